@@ -1,5 +1,5 @@
 // Command shoald is Shoal's daemon: the Engine API, the container engine, the agent and, on managers, the control
-// plane. It turns flags and daemon.json into a configuration and runs it.
+// plane. It loads the configuration from flags and daemon.json and runs the node.
 package main
 
 import (

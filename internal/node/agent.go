@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// agentHost implements [agent.Host]. A simulated machine lacks some probes; their answers then hold nothing up.
+// agentHost implements [agent.Host]. Probes that a simulated machine lacks always succeed.
 type agentHost struct {
 	node   *localNode
 	member *member

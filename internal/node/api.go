@@ -16,10 +16,10 @@ import (
 	"time"
 )
 
-// headerTimeout bounds how long a client may take to send its request's head.
+// headerTimeout bounds how long a client may take to send its request headers.
 const headerTimeout = 10 * time.Second
 
-// listenAPI opens the API's sockets. A socket that another daemon answers on is not taken from it.
+// listenAPI opens the API's sockets. It fails if another daemon is listening on one of them.
 func (n *localNode) listenAPI() ([]net.Listener, error) {
 	var out []net.Listener
 	for _, h := range n.cfg.Hosts {
@@ -74,8 +74,7 @@ func listenUnix(path, group string) (net.Listener, error) {
 		return nil, err
 	}
 
-	// The socket gets its mode by chmod: the umask is the process's, not a thread's. Until then its folder's owner
-	// could connect, which is root.
+	// Set the mode with chmod, because the umask is process-wide. Until then only root, the owner, can connect.
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, err
@@ -94,12 +93,12 @@ func listenUnix(path, group string) (net.Listener, error) {
 	return l, nil
 }
 
-// serveAPI serves the handler until ctx ends, then gives requests a second to end.
+// serveAPI serves h until ctx is done, then gives open requests a second to finish.
 func serveAPI(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
 	s := &http.Server{
 		Handler: h, ReadHeaderTimeout: headerTimeout, MaxHeaderBytes: 1 << 20,
 		BaseContext: func(net.Listener) context.Context { return ctx },
-		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelWarn), // who fails to connect: an operator wants to know
+		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelWarn), // operators want to see failed connections
 	}
 	stop := context.AfterFunc(ctx, func() {
 		shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
-// attachClient is the swarm as package attach sees it: it asks the manager that the node's agent has a link to.
+// attachClient implements [attach.Swarm] over the agent's link to a manager.
 type attachClient struct{ node *localNode }
 
 func (c attachClient) call(ctx context.Context, r rpc.AttachRequest) (out rpc.AttachResponse, err error) {
@@ -38,7 +38,6 @@ func (c attachClient) call(ctx context.Context, r rpc.AttachRequest) (out rpc.At
 	return out, rpc.Post(ctx, l.Client(), rpc.PathAttach, &r, &out)
 }
 
-// Find implements attach.Swarm.
 func (c attachClient) Find(ctx context.Context, ref string) (*network.Inspect, error) {
 	out, err := c.call(ctx, rpc.AttachRequest{Find: ref})
 	if err == nil && out.Network == nil {
@@ -47,7 +46,6 @@ func (c attachClient) Find(ctx context.Context, ref string) (*network.Inspect, e
 	return out.Network, err
 }
 
-// Attach implements attach.Swarm.
 func (c attachClient) Attach(ctx context.Context, r cluster.AttachRequest) (*cluster.Attachment, error) {
 	out, err := c.call(ctx, rpc.AttachRequest{Attach: &r})
 	if err == nil && out.Attachment == nil {
@@ -56,13 +54,12 @@ func (c attachClient) Attach(ctx context.Context, r cluster.AttachRequest) (*clu
 	return out.Attachment, err
 }
 
-// Detach implements attach.Swarm.
 func (c attachClient) Detach(ctx context.Context, taskIDs []string) error {
 	_, err := c.call(ctx, rpc.AttachRequest{Detach: taskIDs})
 	return err
 }
 
-// leaveNetworks takes plain containers off the networks of a swarm that the node is to leave.
+// leaveNetworks disconnects standalone containers from swarm networks before the node leaves.
 func (n *localNode) leaveNetworks(ctx context.Context) {
 	for _, i := range n.engine.LocalNetworks() {
 		if i.Scope != "swarm" {

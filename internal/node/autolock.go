@@ -20,28 +20,28 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// A swarm locks its managers (autolock) by a key that is in its records and nowhere on a manager's disk in the clear: it
-// seals RaftKey in the manager's state.json, and RaftKey seals the log, the snapshots and the node's private key. So a
-// change of the unlock key replaces one file.
+// With autolock, the swarm's unlock key encrypts ("seals") RaftKey in each manager's state.json, and RaftKey encrypts
+// the log, the snapshots and the node's private key. Rotating the unlock key therefore re-encrypts only state.json.
+// The unlock key is a record in the store and is never on disk in plaintext.
 
-// Lock is the part of a manager's state that the swarm's unlock key decides.
+// Lock holds the autolock fields of a manager's state.
 type Lock struct {
-	// SealedRaftKey is RaftKey, sealed by the swarm's unlock key. Where it is on the disk RaftKey is not.
+	// SealedRaftKey is RaftKey encrypted with the unlock key. The file never has both.
 	SealedRaftKey []byte `json:",omitempty"`
-	// LockVersion is the version of the swarm's unlock key, or of its absence, that the disk has. It never goes back: a
-	// log that is read again at a start shows keys that were replaced long ago.
+	// LockVersion is the version of the unlock key record that the disk reflects, even if the key is empty. It never
+	// decreases, because replaying the log at startup passes through old keys.
 	LockVersion uint64 `json:",omitempty"`
-	// UnlockKey is the key itself while this manager runs; none: it is not locked.
+	// UnlockKey is kept only in memory. It is empty without autolock.
 	UnlockKey []byte `json:"-"`
 }
 
 const (
 	purposeRaftKey = "shoal raft key 1"
-	// autolockRetryInterval is the wait after the disk refused a new lock.
+	// autolockRetryInterval is the delay after a failure to apply a new unlock key.
 	autolockRetryInterval = time.Second
 )
 
-// onDisk is what of the state may be written.
+// onDisk returns the state as it is stored: with autolock, RaftKey is replaced by SealedRaftKey.
 func (s *state) onDisk() *state {
 	d := *s
 	d.SealedRaftKey = nil
@@ -57,10 +57,10 @@ func (s *state) raftKeyPurpose() string {
 	return purposeRaftKey + " " + s.SwarmID + " " + s.NodeID
 }
 
-// isLocked says whether the state was read from the disk of a locked manager.
+// isLocked reports whether the state needs the unlock key before it can be used.
 func (s *state) isLocked() bool { return len(s.SealedRaftKey) > 0 }
 
-// unlock returns the state with what the key opens, or an error that is pki.ErrSeal.
+// unlock returns a copy of the state with RaftKey decrypted. A wrong key yields [pki.ErrSeal].
 func (s *state) unlock(key []byte) (*state, error) {
 	raftKey, err := pki.Open(key, s.SealedRaftKey, s.raftKeyPurpose())
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *state) unlock(key []byte) (*state, error) {
 	return &open, nil
 }
 
-// identityKey is what the node's private key is sealed with on the disk; nil: with nothing.
+// identityKey returns the key that encrypts the node's private key on disk, or nil without autolock.
 func (s *state) identityKey() []byte {
 	if len(s.UnlockKey) == 0 {
 		return nil
@@ -79,9 +79,9 @@ func (s *state) identityKey() []byte {
 	return s.RaftKey
 }
 
-// saveSteps are the steps that bring the disk to the state: after each of them, and after a crash in one, what is there opens
-// with the old key or with the new one. The private key is sealed before RaftKey is taken from the disk in the clear, and
-// readable before RaftKey goes for good.
+// saveSteps returns the writes of state and identity in a crash-safe order: at every point, either the old or the new
+// unlock key opens the files. The private key is encrypted before the plaintext RaftKey is removed, and decrypted
+// before RaftKey is discarded.
 func (s *state) saveSteps(dir string, id *pki.Identity) []func() error {
 	identity := func() error { return pki.SaveIdentity(dir, id, s.identityKey()) }
 	save := func() error { return s.save(dir) }
@@ -91,6 +91,7 @@ func (s *state) saveSteps(dir string, id *pki.Identity) []func() error {
 	return []func() error{identity, save}
 }
 
+// saveWithIdentity writes the state and the node's certificate and key.
 func (s *state) saveWithIdentity(dir string, id *pki.Identity) error {
 	for _, step := range s.saveSteps(dir, id) {
 		if err := step(); err != nil {
@@ -98,7 +99,7 @@ func (s *state) saveWithIdentity(dir string, id *pki.Identity) error {
 		}
 	}
 
-	// A write that a crash cut off may have left a key that is readable.
+	// A crash during an earlier write may have left a plaintext key in a temporary file.
 	leftovers, err := filepath.Glob(filepath.Join(dir, ".node.pem.*"))
 	if err != nil {
 		return err
@@ -113,14 +114,14 @@ func (s *state) saveWithIdentity(dir string, id *pki.Identity) error {
 	return nil
 }
 
-// switchRole makes the state and the disk those of a node of another role, whose certificate is id. A worker has no log and
-// no lock.
+// switchRole updates the state and the files for a new role, whose certificate is id. It discards the Raft log and
+// the autolock fields.
 func (s *state) switchRole(role swarm.NodeRole, dir string, id *pki.Identity) error {
 	s.Role, s.Lock, s.HasLog = role, Lock{}, false
 	raftDir := filepath.Join(dir, "raft")
 	if role == swarm.NodeRoleManager {
 		s.RaftKey = newRaftKey()
-		return errors.Join(os.RemoveAll(raftDir), s.saveWithIdentity(dir, id)) // a log from before is of another key
+		return errors.Join(os.RemoveAll(raftDir), s.saveWithIdentity(dir, id)) // an old log has another key
 	}
 
 	s.RaftKey, s.Bootstrap = nil, false
@@ -131,7 +132,7 @@ func (s *state) switchRole(role swarm.NodeRole, dir string, id *pki.Identity) er
 	return os.RemoveAll(raftDir)
 }
 
-// saveIdentity saves a new certificate, sealed if the swarm locks its managers, and has it used from the next connection on.
+// saveIdentity stores a new certificate and uses it for future connections.
 func (m *member) saveIdentity(id *pki.Identity) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -142,8 +143,8 @@ func (m *member) saveIdentity(id *pki.Identity) error {
 	return nil
 }
 
-// applyUnlockKey brings this manager's disk to the swarm's unlock key, if that is newer than what the disk has. It says whether a
-// disk that was readable is sealed now.
+// applyUnlockKey rewrites this manager's files if the swarm's unlock key is newer than theirs. It reports whether
+// they went from plaintext to encrypted.
 func (m *member) applyUnlockKey() (sealed bool, err error) {
 	if m.manager == nil {
 		return false, nil
@@ -171,7 +172,7 @@ func (m *member) applyUnlockKey() (sealed bool, err error) {
 	return sealed, nil
 }
 
-// watchUnlockKey takes up every change of the swarm's unlock key until ctx ends.
+// watchUnlockKey applies each change of the unlock key until ctx is done.
 func (m *member) watchUnlockKey(ctx context.Context, n *localNode) error {
 	w, _ := m.manager.Store().Watch()
 	defer w.Close()
@@ -183,7 +184,8 @@ func (m *member) watchUnlockKey(ctx context.Context, n *localNode) error {
 			n.log.Error("this manager's disk is not locked as the swarm wants", "node", m.state.NodeID, "error", err, "again", autolockRetryInterval)
 			retry = time.After(autolockRetryInterval)
 		case sealed:
-			// The private key lay on the disk in the clear until now. The next renewal comes anyway, so one try is enough.
+			// Replace the private key, which was on disk in plaintext. One attempt is enough: the regular renewal
+			// replaces it too.
 			if _, err := m.renewCertificate(ctx, m.callAnyManager); err != nil && ctx.Err() == nil {
 				n.log.Info("the certificate was not replaced when the manager was locked; it is when it is next renewed", "node", m.state.NodeID, "error", err)
 			}
@@ -199,15 +201,15 @@ func (m *member) watchUnlockKey(ctx context.Context, n *localNode) error {
 	}
 }
 
-// suspendLocked leaves a manager's membership where it is until its key comes. Its tasks run on. n.mu is held.
+// suspendLocked keeps a manager out of the swarm until it is unlocked. Its tasks keep running. n.mu must be held.
 func (n *localNode) suspendLocked(st *state) {
 	n.suspended.Store(st)
 	n.control.Deactivate(control.Locked)
 	n.log.Warn("this manager is locked: its tasks run on, and it takes part in the swarm again once it is unlocked", "node", st.NodeID)
 }
 
-// suspendDamaged leaves the membership of a manager where it is whose log cannot be used. Its tasks run on, and the host's own
-// containers can be used. n.mu is held.
+// suspendDamaged keeps a manager with an unusable Raft log out of the swarm. Its tasks keep running, and standalone
+// containers still work. n.mu must be held.
 func (n *localNode) suspendDamaged(st *state, cause error) {
 	st.logDamage = fmt.Sprintf("This manager takes no part in the swarm: %s. If others are left: \"docker swarm leave --force\" here, \"docker node demote %s\" and "+
 		"\"docker node rm %s\" there, and join again. If not, leave and restore a backup (shoal swarm restore).", cause, st.NodeID, st.NodeID)
@@ -216,7 +218,7 @@ func (n *localNode) suspendDamaged(st *state, cause error) {
 	n.log.Error("this manager's log of the swarm cannot be used: its tasks run on, and it takes no part in the swarm", "node", st.NodeID, "error", cause)
 }
 
-// suspensionReason is why a membership waits that was left where it is.
+// suspensionReason returns the error text for swarm requests to a suspended manager.
 func (s *state) suspensionReason() string {
 	if s.logDamage != "" {
 		return s.logDamage
@@ -224,14 +226,14 @@ func (s *state) suspensionReason() string {
 	return control.Locked
 }
 
-// Unlock takes up the membership of a locked manager.
+// Unlock decrypts a locked manager's state and starts its membership.
 func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	st := n.suspended.Load()
 	if st == nil || st.logDamage != "" {
 		switch m := n.member.Load(); {
-		case st != nil:
+		case st != nil: // damaged, not locked
 		case m == nil:
 			return errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
 		case m.manager == nil:
@@ -266,7 +268,7 @@ func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	return nil
 }
 
-// leaveSuspended ends the membership of a locked manager. n.mu is held.
+// leaveSuspended is Leave for a locked or damaged manager. n.mu must be held.
 func (n *localNode) leaveSuspended(ctx context.Context, st *state, force bool) error {
 	if !force && st.logDamage != "" {
 		return errdefs.ErrUnavailable.WithMessage(st.logDamage)
@@ -280,7 +282,7 @@ func (n *localNode) leaveSuspended(ctx context.Context, st *state, force bool) e
 	return n.removeSwarmState(ctx)
 }
 
-// checkNotInSwarm refuses what only a node can do that is in none. n.mu is held.
+// checkNotInSwarm returns an error if the node is in a swarm, even if suspended. n.mu must be held.
 func (n *localNode) checkNotInSwarm() error {
 	if st := n.suspended.Load(); st != nil {
 		return errdefs.ErrUnavailable.WithMessage(strings.TrimSpace(msgAlreadyInSwarm + " " + st.logDamage))
@@ -291,7 +293,7 @@ func (n *localNode) checkNotInSwarm() error {
 	return nil
 }
 
-// suspendedInfo is the view of the swarm of a manager that is locked, or whose log is damaged.
+// suspendedInfo returns the swarm info of a locked or damaged manager.
 func suspendedInfo(st *state) swarm.Info {
 	host, _, _ := net.SplitHostPort(st.AdvertiseAddr)
 	nodeState := swarm.LocalNodeStateLocked

@@ -25,7 +25,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// reopenFromDisk reads what the disk has as a daemon does that starts: with the key if it is locked, and opens the log.
+// reopenFromDisk loads the state as a starting daemon does, unlocks it with key if needed, and opens the log.
 func reopenFromDisk(t *testing.T, dir string, key []byte) (*state, *pki.Identity, error) {
 	t.Helper()
 	st, err := loadState(dir)
@@ -63,7 +63,7 @@ func reopenFromDisk(t *testing.T, dir string, key []byte) (*state, *pki.Identity
 	})
 }
 
-// readAllFiles are the contents of all files below a folder.
+// readAllFiles returns the contents of all files under dir, by path.
 func readAllFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -83,8 +83,8 @@ func readAllFiles(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-// TestACrashInTheMiddleOfALockLosesNothing cuts every change of the unlock key off before, between and after its writes,
-// each of them also torn, and starts anew with what a user has then: the old key or the new one.
+// Each change of the unlock key is interrupted before, between and after its writes, with and without torn files. The
+// manager must then start with the old key or the new one.
 func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 	k1, k2 := pki.NewUnlockKey(), pki.NewUnlockKey()
 	for _, c := range []struct {
@@ -115,7 +115,7 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 						}
 					}
 
-					if torn { // what a crash leaves of a write that it cut off
+					if torn { // temporary files left by an interrupted write
 						for _, name := range []string{"state.json.new", ".node.pem.123"} {
 							if err := os.WriteFile(filepath.Join(m.dir, name), []byte(`{"RaftK`), 0o600); err != nil {
 								t.Fatal(err)
@@ -146,7 +146,7 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 						t.Errorf("the node came back as %+v", got)
 					}
 
-					// What was cut off is done again, and then the old key is worth nothing.
+					// Repeat the interrupted change. Afterwards only the new key works.
 					got.UnlockKey, got.LockVersion = c.to, 8
 					if err := got.saveWithIdentity(m.dir, id); err != nil {
 						t.Fatal(err)
@@ -176,7 +176,7 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 	}
 }
 
-// TestALockedDiskHasNoKey looks for the key of the log and for the private key in every file of a locked manager.
+// No file of a locked manager contains the Raft key, the unlock key or the private key in plaintext.
 func TestALockedDiskHasNoKey(t *testing.T) {
 	m := newTestSwarm(t)
 	me := &member{
@@ -239,7 +239,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 		}
 	}
 
-	// A certificate that is renewed and a list of managers that changes stay sealed.
+	// Saving a new certificate or manager list keeps the files encrypted.
 	if err := me.saveIdentity(m.id); err != nil {
 		t.Fatal(err)
 	}
@@ -254,7 +254,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 		t.Errorf("the renewed private key is readable: %v", err)
 	}
 
-	// A key that the disk has had already, as a log that is read again shows it, changes nothing.
+	// An older key, as seen during log replay, changes nothing.
 	newer := me.state.LockVersion
 	me.state.LockVersion = newer + 5
 	set(func(k *cluster.UnlockKey) { k.Bytes = pki.NewUnlockKey() })
@@ -266,7 +266,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 		set(func(k *cluster.UnlockKey) {})
 	}
 
-	// Switched off.
+	// Turn autolock off.
 	set(func(k *cluster.UnlockKey) { k.Bytes = nil })
 	if sealed, err := me.applyUnlockKey(); sealed || err != nil {
 		t.Fatalf("unlocked: %v, %v", sealed, err)
@@ -281,7 +281,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 	}
 }
 
-// TestADemotedManagerForgetsTheLock looks at each step of the way from a locked manager to a worker and back.
+// The test checks each step from a locked manager to a worker and back.
 func TestADemotedManagerForgetsTheLock(t *testing.T) {
 	m := newTestSwarm(t)
 	m.stop()

@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Backup writes all records of the swarm, see [store.Snapshot.Backup].
+// Backup writes all of the swarm's records to w; see [store.Snapshot.Backup].
 func (n *localNode) Backup(ctx context.Context, w io.Writer) error {
 	snap, err := n.control.Snapshot(ctx)
 	if err != nil {
@@ -26,8 +26,8 @@ func (n *localNode) Backup(ctx context.Context, w io.Writer) error {
 	return snap.Backup(w)
 }
 
-// Restore makes a swarm of this node alone that has every record of a backup, the authority and the tokens included: the
-// nodes of the old swarm that know this address, or are told of it by a new join, go on as its members.
+// Restore recreates a swarm from a backup, including its CA and join tokens, with this node as the only manager. Old
+// nodes that know this address remain members; the others must join again. It returns the new node ID.
 func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.Reader) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -71,8 +71,8 @@ func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backu
 	return st.NodeID, nil
 }
 
-// identityFromBackup makes the records those of a swarm whose only manager is the node of st, a new one, and gives it a certificate
-// of the swarm's authority.
+// identityFromBackup copies the swarm's ID, unlock key and data path port from a backup into st, and issues the node
+// a certificate from the backup's CA.
 func identityFromBackup(st *state, backup *store.Snapshot) (*pki.Identity, error) {
 	s := backup.Swarm()
 	ca, ok := store.Get[*cluster.Authority](backup, cluster.SingletonID)

@@ -39,7 +39,7 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// syncBuffer is everything that was written to it.
+// syncBuffer is a buffer that is safe for concurrent use.
 type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -71,9 +71,9 @@ func waitUntil(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// TestASecretIsNowhereToBeRead makes a secret with known bytes, which are the password of a registry too, uses it on a
-// node, and looks for them in every answer of the API, in the logs at their most talkative, in the events, in what another node is sent, and on the disks of the
-// manager and the node.
+// The test creates a secret with known bytes, which are also a registry password, and uses it on a node. It then
+// searches for them in API responses, debug logs, events, another node's session, and the disks of the manager and
+// the node.
 func TestASecretIsNowhereToBeRead(t *testing.T) {
 	canary := strings.Repeat("canary-d3e9f1", 3) // a multiple of three bytes, so that it has one form in base64
 	encoded := base64.StdEncoding.EncodeToString([]byte(canary))
@@ -95,7 +95,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		return stop
 	}
 
-	// A manager with a log on the disk.
+	// Start a manager with a Raft log on disk.
 	dir, agentDir := t.TempDir(), t.TempDir()
 	ca, err := pki.NewAuthority(time.Now().Add(-time.Hour))
 	if err != nil {
@@ -169,7 +169,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	}
 	write(&cluster.Swarm{Epoch: 1}, node("n1"), node("n2"))
 
-	// Its API, and two nodes.
+	// Start its API and two nodes.
 	eng := fake.New()
 	t.Cleanup(eng.Close)
 	eng.AnyImage = true
@@ -243,7 +243,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		return err
 	})
 
-	// The secret, and what goes wrong with it.
+	// Create the secret, and provoke errors that might echo it.
 	ask("POST", "/secrets/create", `{"Name":"pass","Labels":{"a":"b"},"Data":"`+encoded+`"}`)
 	sec, ok := s.Snapshot().SecretByName("pass")
 	if !ok {
@@ -298,7 +298,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		t.Error("the removal of a secret in use was not refused")
 	}
 
-	for i := range 60 { // so that there is a snapshot with it
+	for i := range 60 { // force a snapshot
 		write(&cluster.Claim{ID: fmt.Sprint("filler", i)})
 	}
 

@@ -20,24 +20,23 @@ import (
 )
 
 const (
-	// minRenewalInterval is the least time between two certificates that a node asks for because the swarm wants another: a manager
-	// that is behind may want one that is gone.
+	// minRenewalInterval rate-limits the renewals that the swarm requests. A lagging manager may keep asking for a
+	// certificate from a CA that is gone.
 	minRenewalInterval = 2 * time.Second
-	// reportTimeout bounds the telling of the swarm what certificate the node has.
+	// reportTimeout bounds reporting the node's certificate to a manager.
 	reportTimeout = 5 * time.Second
 )
 
-// certState is what a member does about its certificate when the swarm says something of it.
+// certState tracks the work that onCertificate has started.
 type certState struct {
 	mu        sync.Mutex
-	notBefore time.Time   // before which no certificate is asked for
-	scheduled bool        // for the node's turn
-	reporting atomic.Bool // what certificate the node has
+	notBefore time.Time   // earliest time to schedule another renewal
+	scheduled bool        // a renewal timer is pending
+	reporting atomic.Bool // a report is in flight
 }
 
-// onCertificate renews the certificate where the swarm wants another, at a random moment so that not all nodes ask at
-// once, and tells the swarm what the node has where it does not know. It is told again with every heartbeat, so nothing is
-// lost for good that fails.
+// onCertificate schedules a renewal if the swarm wants a different certificate, or reports the current one if the
+// swarm's record is stale. It runs on every heartbeat, which retries any failure.
 func (m *member) onCertificate(n *localNode, c protocol.Certificate) {
 	have := m.identity.Get().TLSInfo()
 	if c.Wants(have) {
@@ -59,7 +58,7 @@ func (m *member) onCertificate(n *localNode, c protocol.Certificate) {
 	})
 }
 
-// scheduleRenewal has the certificate renewed once, at a random moment.
+// scheduleRenewal triggers one renewal at a random time within spread, so that nodes do not all renew at once.
 func (m *member) scheduleRenewal(spread time.Duration) {
 	m.certs.mu.Lock()
 	defer m.certs.mu.Unlock()
@@ -75,12 +74,12 @@ func (m *member) scheduleRenewal(spread time.Duration) {
 		m.certs.mu.Unlock()
 		select {
 		case m.renewNow <- struct{}{}:
-		default: // it is about to be renewed
+		default: // already triggered
 		}
 	})
 }
 
-// reportFacts tells the swarm what the node is, its certificate among it, over the agent's link.
+// reportFacts sends the node's description, including its certificate, over the agent's link.
 func (m *member) reportFacts(ctx context.Context, n *localNode) error {
 	l, a := m.link.Load(), m.agent.Load()
 	if l == nil || a == nil {
@@ -96,19 +95,19 @@ func (m *member) reportFacts(ctx context.Context, n *localNode) error {
 	}}})
 }
 
-// renewalTime is when to renew a certificate: at a random point between a half and four fifths of its life, as in Swarm, so
-// that the nodes of a swarm do not all ask at once.
+// renewalTime returns a random time between 50% and 80% of the certificate's lifetime, as in Swarm, so that nodes do
+// not all renew at once.
 func renewalTime(id *pki.Identity) time.Time {
 	life := id.NotAfter().Sub(id.NotBefore())
 	return id.NotBefore().Add(life/2 + rand.N(3*life/10+1))
 }
 
-// runRenewals renews the node's certificate until ctx ends.
+// runRenewals keeps renewing the node's certificate, and its key for encrypted networks, until ctx is done.
 func (m *member) runRenewals(ctx context.Context, n *localNode) error {
 	at := renewalTime(m.identity.Get())
 	for {
 		if n.machine.sleepUntil(ctx, at, m.renewNow) != nil {
-			return nil // the membership ends
+			return nil // shutting down
 		}
 
 		role, err := m.renewCertificate(ctx, m.callAnyManager)
@@ -132,7 +131,7 @@ func (m *member) runRenewals(ctx context.Context, n *localNode) error {
 	}
 }
 
-// renewCertificate gets a new certificate and uses it from the next connection on. It returns the role that it says.
+// renewCertificate requests and installs a new certificate. It returns the role that the certificate grants.
 func (m *member) renewCertificate(ctx context.Context, call callFunc) (swarm.NodeRole, error) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
@@ -151,7 +150,7 @@ func (m *member) renewCertificate(ctx context.Context, call callFunc) (swarm.Nod
 	return m.installCertificate(key, &resp)
 }
 
-// installCertificate makes a certificate that was granted the node's.
+// installCertificate checks that a new certificate is for this node, saves it and returns its role.
 func (m *member) installCertificate(key []byte, resp *rpc.RenewResponse) (swarm.NodeRole, error) {
 	if len(resp.Root) == 0 {
 		resp.Root = m.identity.Get().RootPEM
@@ -171,8 +170,8 @@ func (m *member) installCertificate(key []byte, resp *rpc.RenewResponse) (swarm.
 	return id.Role, nil
 }
 
-// renewFromReplica makes this manager a certificate of its own replica's authority. It is for when no manager can be asked,
-// because without certificates that are good none can reach another: see docs/adr.
+// renewFromReplica signs this manager's certificate with the CA key in its own replica. It is the last resort,
+// because managers with expired certificates cannot reach each other; see docs/adr.
 func (m *member) renewFromReplica() (swarm.NodeRole, error) {
 	m.renewMu.Lock()
 	defer m.renewMu.Unlock()
@@ -183,7 +182,8 @@ func (m *member) renewFromReplica() (swarm.NodeRole, error) {
 	return m.installCertificate(key, resp)
 }
 
-// ensureValidCertificate is renewAlone for a manager that starts: what it knows is in its log. A manager that cannot starts anyway.
+// ensureValidCertificate replaces a starting manager's invalid certificate, using the CA key in its Raft log. On
+// failure the manager starts anyway.
 func (n *localNode) ensureValidCertificate(dir string, st *state, holder *pki.Holder) {
 	invalid := pki.ValidAt(holder.Get(), time.Now())
 	if invalid == nil {
@@ -221,7 +221,7 @@ func (n *localNode) renewFromLog(dir string, st *state) (*pki.Identity, error) {
 	return id, pki.SaveIdentity(dir, id, st.identityKey())
 }
 
-// signOwnCertificate makes a manager's certificate.
+// signOwnCertificate creates a key and a manager certificate, provided that snap lists this node as a manager.
 func signOwnCertificate(snap *store.Snapshot, st *state) (key []byte, resp *rpc.RenewResponse, err error) {
 	s := snap.Swarm()
 	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)

@@ -49,12 +49,12 @@ func TestCertificatesAreRenewedInTime(t *testing.T) {
 	}
 }
 
-// TestAManagerThatWasOffForLongCertifiesItself is a swarm of which every certificate expired while it was switched off.
+// All certificates of a swarm expire while it is powered off.
 func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 	m := newTestSwarm(t)
 	ca, _ := store.Get[*cluster.Authority](m.Store().Snapshot(), cluster.SingletonID)
 	m.stop()
-	// The authority of foundSwarm is an hour old; this certificate ended 30 minutes ago.
+	// The CA is an hour old; this certificate expired 30 minutes ago.
 	old := identityIssuedAgo(t, ca, "m1", swarm.NodeRoleManager, 90*time.Minute)
 	if pki.ValidAt(old, time.Now()) == nil {
 		t.Fatal("the certificate is good")
@@ -82,7 +82,7 @@ func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 		t.Error("the records are gone")
 	}
 
-	// One that runs while its certificate ends, and can ask nobody, does the same.
+	// A running manager that cannot reach any other does the same.
 	running := &member{
 		state:    *m.st,
 		dir:      m.dir,
@@ -94,7 +94,7 @@ func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 	}
 
 	again.stop()
-	// One that is no manager by its own log gets nothing.
+	// A node that is not a manager according to its own log gets no certificate.
 	st := *m.st
 	st.NodeID = "w1"
 	worker := identityIssuedAgo(t, ca, "w1", swarm.NodeRoleManager, 90*time.Minute)

@@ -12,12 +12,11 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
-// dialStagger is how long a manager may take to answer before the next one is asked as well. One that is there answers within
-// milliseconds; one whose host has no power never does, and several of those in a row must not keep a node from the swarm
-// for as long as makes it count as lost.
+// dialStagger is how long to wait for one manager before also dialing the next. A live manager responds within
+// milliseconds, a powered-off one never. Waiting out several of those in turn would get the node marked down.
 const dialStagger = 500 * time.Millisecond
 
-// connect opens the agent's link to the first manager that answers.
+// connect opens the agent's link to the first manager that responds.
 func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
@@ -55,8 +54,8 @@ func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, erro
 	return agent.Session{RoundTripper: l, Done: l.Done(), Close: func() { l.Close() }}, nil
 }
 
-// dialFirst dials addresses one after the other, the next one as soon as one fails or has not answered for [dialStagger], and
-// returns the first link that there is. Links that come later are closed. The error is of all.
+// dialFirst returns the first link that it can open and closes any later ones. It dials addrs in order, starting the
+// next after a failure or after [dialStagger]. If all fail, it returns all their errors.
 func dialFirst[L interface{ Close() error }](ctx context.Context, addrs []string, dial func(context.Context, string) (L, error)) (first L, err error) {
 	type result struct {
 		link L
@@ -67,7 +66,7 @@ func dialFirst[L interface{ Close() error }](ctx context.Context, addrs []string
 	pending := 0
 	defer func() {
 		cancel()
-		go func() { // ends with the dials, which ctx ends
+		go func() { // exits once the canceled dials return
 			for range pending {
 				if r := <-results; r.err == nil {
 					r.link.Close()
@@ -112,7 +111,8 @@ func dialFirst[L interface{ Close() error }](ctx context.Context, addrs []string
 	return first, err
 }
 
-// rotateManagerAddrs are the managers' addresses, each time another one first. A manager has itself only.
+// rotateManagerAddrs returns the managers' addresses, starting with a different one on each call. A manager's agent
+// connects only to its own node.
 func (m *member) rotateManagerAddrs() []string {
 	if m.manager != nil {
 		return []string{m.manager.LocalAddr()}
@@ -133,18 +133,18 @@ func (m *member) rotateManagerAddrs() []string {
 	return addrs
 }
 
-// callFunc asks some manager.
+// callFunc sends a request to a manager; see [rpc.Post].
 type callFunc func(ctx context.Context, path string, in, out any) error
 
-// callerFor asks the manager at an address.
+// callerFor returns a callFunc for the manager at addr. This node must be a manager.
 func (m *member) callerFor(addr string) callFunc {
 	return func(ctx context.Context, path string, in, out any) error {
 		return m.manager.Call(ctx, addr, path, in, out)
 	}
 }
 
-// callAnyManager asks the managers one after the other: a worker the one that its agent is connected to, a manager the others
-// first, because a manager that was demoted may not know who leads any more.
+// callAnyManager sends a request to some manager. A worker uses its agent's link. A manager tries the others before
+// itself, because after a demotion it may no longer know the leader.
 func (m *member) callAnyManager(ctx context.Context, path string, in, out any) error {
 	if m.manager == nil {
 		l := m.link.Load()

@@ -20,17 +20,17 @@ func (l fakeLink) Close() error {
 	return nil
 }
 
-// The first manager that answers is taken, whatever those before it do; nothing is left open or running.
+// The first manager to respond wins, whatever the earlier ones do. No link or goroutine leaks.
 func TestTheFirstManagerThatAnswersIsTaken(t *testing.T) {
 	const never = time.Hour
 	for _, c := range []struct {
 		name  string
-		takes map[string]time.Duration // until it answers; negative: fails after so long
+		takes map[string]time.Duration // dial time; a negative one fails after that long
 		addrs []string
 		got   string
 		after time.Duration
 		err   string
-		late  string // a link that comes too late
+		late  string // the address whose link opens after the winner's
 	}{
 		{"the first", map[string]time.Duration{"a": time.Millisecond, "b": 0}, []string{"a", "b"}, "a", time.Millisecond, "", ""},
 		{"two without power", map[string]time.Duration{"a": never, "b": never, "c": time.Millisecond}, []string{"a", "b", "c"}, "c", 2*dialStagger + time.Millisecond, "", ""},

@@ -17,18 +17,17 @@ import (
 )
 
 const (
-	// diskCheckInterval is how often the disk and the images are looked at.
 	diskCheckInterval = time.Minute
-	// minImageIdleTime is how long no container may have used an image before it is removed for room.
+	// minImageIdleTime is how long an image must be unused before it may be removed.
 	minImageIdleTime = 24 * time.Hour
-	// diskHysteresis is how many percent of the disk must be free again before a full node takes tasks, so that it does not
-	// change its mind with every file.
+	// diskHysteresis is how many percentage points below the limit usage must fall before a full node takes tasks
+	// again. It prevents flapping.
 	diskHysteresis = 5
 )
 
-// diskMonitor watches the disk of a member of a swarm. Above cleanup percent it removes images that no container has used for
-// [minImageIdleTime] while it has looked, the longest unused first; above full percent the node takes no tasks, until it is
-// [diskHysteresis] percent below. What runs is left alone.
+// diskMonitor watches a swarm member's disk usage. Above cleanupPercent it removes the images that it has seen unused
+// for [minImageIdleTime], longest unused first. Above fullPercent the node takes no new tasks. Running tasks are not
+// affected.
 type diskMonitor struct {
 	cleanupPercent, fullPercent int // percent; 0: never
 	engine                      interface {
@@ -36,12 +35,12 @@ type diskMonitor struct {
 		Images(ctx context.Context, o engine.ImageListOptions) ([]imagetypes.Summary, error)
 		RemoveImage(ctx context.Context, ref string, force bool) ([]imagetypes.DeleteResponse, error)
 	}
-	used func() (percent int, err error) // of the disk
+	used func() (percent int, err error)
 	now  func() time.Time
 	log  *slog.Logger
 
-	fullAt    atomic.Int64         // the percentage with which the node was found full; 0: it is not
-	idleSince map[string]time.Time // by ID, the images that are not used, since when
+	fullAt    atomic.Int64         // see diskFull
+	idleSince map[string]time.Time // by image ID, for unused images
 }
 
 func newDiskMonitor(n *localNode) *diskMonitor {
@@ -55,13 +54,14 @@ func newDiskMonitor(n *localNode) *diskMonitor {
 	}
 }
 
-// diskUsed is how much of the disk under a folder is used, in percent of what others than root may use, rounded up as by df.
+// diskUsed returns the usage of dir's file system as df does: in percent of the space available to non-root users,
+// rounded up.
 func diskUsed(dir string) (int, error) {
 	d, err := doctor.DiskOf(dir)
 	return d.Used, err
 }
 
-// run looks again and again until ctx ends.
+// run checks the disk periodically until ctx is done.
 func (m *diskMonitor) run(ctx context.Context) error {
 	tick := time.NewTicker(diskCheckInterval)
 	defer tick.Stop()
@@ -78,7 +78,7 @@ func (m *diskMonitor) run(ctx context.Context) error {
 	}
 }
 
-// diskFull is the percentage of the disk that was used when the node was found full; 0: it takes tasks.
+// diskFull returns the usage, in percent, at which the node stopped taking tasks, or 0 if it takes them.
 func (m *diskMonitor) diskFull() int { return int(m.fullAt.Load()) }
 
 func (m *diskMonitor) check(ctx context.Context) error {
@@ -89,7 +89,7 @@ func (m *diskMonitor) check(ctx context.Context) error {
 
 	err = m.pruneImages(ctx, used)
 	if again, e := m.used(); e == nil {
-		used = again // what was removed counts
+		used = again
 	}
 
 	was := m.diskFull()
@@ -105,7 +105,7 @@ func (m *diskMonitor) check(ctx context.Context) error {
 	return err
 }
 
-// pruneImages notes which images are not used and, if the disk is that full, removes those that have not been for long.
+// pruneImages updates idleSince and removes idle images while usage is above cleanupPercent.
 func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 	containers, err := m.engine.List(ctx, engine.ListOptions{All: true})
 	if err != nil {
@@ -154,7 +154,7 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 		}
 
 		if err := m.removeImage(ctx, img); err != nil {
-			// A container may have begun to use it; the next one may still go.
+			// A new container may be using it. Try the next image.
 			m.log.Warn("removing an image that nobody uses", "image", img.ID, "error", err)
 			continue
 		}
@@ -168,8 +168,8 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 	return nil
 }
 
-// removeImage removes an image with all its names: what a service pins has a digest and often no tag, and one digest may have
-// come from several repositories. Without force, so that a container that uses it since keeps it.
+// removeImage removes all references to an image. Images pinned by services often have only digests, possibly from
+// several repositories. It does not force, so an image that has come into use stays.
 func (m *diskMonitor) removeImage(ctx context.Context, img imagetypes.Summary) error {
 	refs := slices.Concat(img.RepoTags, img.RepoDigests)
 	if len(refs) == 0 {
@@ -177,7 +177,7 @@ func (m *diskMonitor) removeImage(ctx context.Context, img imagetypes.Summary) e
 	}
 
 	for _, ref := range refs {
-		// A repository's last tag takes its digest along.
+		// Not found is expected: removing a repository's last tag also removes its digest.
 		if _, err := m.engine.RemoveImage(ctx, ref, false); err != nil && !errdefs.IsNotFound(err) {
 			return err
 		}

@@ -18,11 +18,11 @@ import (
 
 // fakeDisk is an engine whose images take one percent of the disk each.
 type fakeDisk struct {
-	other   int // percent that others take
+	other   int // percent used by other data
 	images  []imagetypes.Summary
-	using   []string // IDs of the images of containers
+	using   []string // IDs of images in use
 	refuse  string   // the image that cannot be removed
-	removed []string // what was removed, in order
+	removed []string // removed references, in order
 }
 
 func (d *fakeDisk) used() (int, error) { return d.other + len(d.images), nil }
@@ -42,7 +42,8 @@ func (d *fakeDisk) Images(context.Context, engine.ImageListOptions) ([]imagetype
 	return slices.Clone(d.images), nil
 }
 
-// RemoveImage removes a name, as the engine does: a repository's last tag takes its digest along, the last name the image.
+// RemoveImage mimics the engine: a repository's last tag also removes its digest, and the last reference removes the
+// image.
 func (d *fakeDisk) RemoveImage(_ context.Context, ref string, force bool) ([]imagetypes.DeleteResponse, error) {
 	at := slices.IndexFunc(d.images, func(i imagetypes.Summary) bool {
 		return i.ID == ref || slices.Contains(i.RepoTags, ref) || slices.Contains(i.RepoDigests, ref)
@@ -105,13 +106,13 @@ func TestDiskMonitor(t *testing.T) {
 	}
 	used := []string{"used"}
 	step(0, 60, append(used, "one"), 0)
-	step(time.Hour, 85, used, 0)    // nothing is idle for long enough; "one" begins to be
-	step(23*time.Hour, 78, used, 0, // 82 percent: one that is idle for longest, then another
+	step(time.Hour, 85, used, 0)    // nothing has been idle long enough; "one" becomes idle
+	step(23*time.Hour, 78, used, 0, // 82 percent: the two longest idle images go
 		"two:1", "two:2", "untagged")
 	step(time.Hour, 80, used, 0, "one:1")
-	step(48*time.Hour, 85, used, 0) // what is used stays
+	step(48*time.Hour, 85, used, 0) // images in use stay
 	step(time.Hour, 90, used, 91)
-	step(time.Hour, 95, used, 91) // what it was found full with
+	step(time.Hour, 95, used, 91) // still reports the usage at which it became full
 	step(time.Hour, 89, used, 91) // 90: not low enough
 	step(time.Hour, 84, used, 0)
 	step(time.Hour, 89, used, 0) // 90 is not above
@@ -124,8 +125,8 @@ func TestDiskMonitor(t *testing.T) {
 	})
 	d.refuse = "a:1"
 	step(time.Hour, 70, nil, 0)
-	step(25*time.Hour, 78, used, 0, "b:1") // a container has just begun to use one of them
-	// What services pin has no tag, and may come from two repositories.
+	step(25*time.Hour, 78, used, 0, "b:1") // a container has just started using "a"
+	// An image pinned by services has no tag and may come from two repositories.
 	d.images, d.refuse = append(d.images, imagetypes.Summary{
 		ID:          "pinned",
 		RepoDigests: []string{"mirror/pinned@1", "pinned@1"},
@@ -134,7 +135,7 @@ func TestDiskMonitor(t *testing.T) {
 	step(time.Hour, 70, d.using, 0)
 	step(25*time.Hour, 85, d.using, 0, "mirror/pinned@1", "pinned@1")
 	r.cleanupPercent, r.fullPercent = 0, 0
-	step(25*time.Hour, 97, used, 0) // neither is wanted
+	step(25*time.Hour, 97, used, 0) // both thresholds are disabled
 }
 
 func TestDiskUsed(t *testing.T) {

@@ -16,19 +16,19 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// newFirewallKeeper makes what looks at other programs' packet filters.
+// newFirewallKeeper returns the watcher of other programs' packet filters.
 func (n *localNode) newFirewallKeeper() *firewall.Keeper {
 	return firewall.NewKeeper(firewall.Config{
 		Nft: doctor.Nft, Generation: ruleset.Generation, Log: n.log,
 		Question: func() firewall.Question {
 			q := doctor.ThisHost().Question(&doctor.Facts{IPv6: n.hasIPv6()})
-			q.Ports = nil // they are the doctor's: a task does not suffer by them alone
+			q.Ports = nil // only `doctor` checks ports; a closed one alone does not break a task
 			return q
 		},
 	}, n.cfg.ManagesFirewall())
 }
 
-// hasIPv6 says whether a network of this host has IPv6, or others can reach it and the swarm's routing mesh over IPv6.
+// hasIPv6 reports whether a local network has IPv6, or both the host and the routing mesh have it.
 func (n *localNode) hasIPv6() bool {
 	if m := n.member.Load(); m != nil && m.agent.Load() != nil && n.machine.Addrs != nil {
 		desired, _ := m.agent.Load().Network()
@@ -39,7 +39,7 @@ func (n *localNode) hasIPv6() bool {
 	return slices.ContainsFunc(n.engine.LocalNetworks(), func(i network.Inspect) bool { return i.EnableIPv6 && i.Scope == "local" })
 }
 
-// Examine examines this host.
+// Examine runs the checks of `shoal doctor` on this host.
 func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report {
 	f := doctor.DefaultFacts()
 	f.Running, f.Runtime, f.DataRoot, f.Cleanup, f.Full, f.Relief = true, n.cfg.Runtime, n.cfg.DataRoot, n.cfg.DiskCleanup, n.cfg.DiskFull, diskHysteresis
@@ -66,7 +66,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 	return report
 }
 
-// otherManagerAddrs are the addresses of the other managers that this node knows.
+// otherManagerAddrs returns the addresses of the known managers, except this node.
 func (m *member) otherManagerAddrs() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,7 +80,7 @@ func (m *member) otherManagerAddrs() []string {
 	return all
 }
 
-// daemonFinding is what the daemon says of itself.
+// daemonFinding reports the daemon's version and swarm status.
 func (n *localNode) daemonFinding() doctor.Finding {
 	found := doctor.Finding{Check: "daemon", Level: doctor.OK, Found: "shoald " + n.version + " runs"}
 	switch m := n.member.Load(); {
@@ -114,7 +114,7 @@ func (n *localNode) clockOffsets(ctx context.Context, m *member) []doctor.Clock 
 
 	h, err := n.Health(ctx)
 	if err != nil {
-		return nil // the daemon's own line says it
+		return nil // daemonFinding reports the cause
 	}
 
 	var all []doctor.Clock
@@ -127,7 +127,7 @@ func (n *localNode) clockOffsets(ctx context.Context, m *member) []doctor.Clock 
 	return all
 }
 
-// Health asks every manager how it is.
+// Health reports the state of the swarm's managers. This node must be one of them.
 func (n *localNode) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	m := n.member.Load()
 	switch {

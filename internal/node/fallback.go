@@ -11,19 +11,19 @@ import (
 )
 
 const (
-	// maxFallbackAddrs is how many other nodes' addresses a node keeps: all of a small swarm, a sample of a large one.
+	// maxFallbackAddrs limits how many other nodes' addresses are saved. In a larger swarm they are a random sample.
 	maxFallbackAddrs = 64
-	// fallbackAfterFailures is how many tries to reach a manager fail before other nodes are asked: ten seconds and more. Managers
-	// that start again must not have every node ask every other.
+	// fallbackAfterFailures is how many connection attempts, ten seconds or more, fail before other nodes are tried.
+	// A restart of the managers must not make every node dial every other.
 	fallbackAfterFailures = 5
-	// fallbackBatchSize is how many of them are asked with each try.
+	// fallbackBatchSize is how many fallback addresses each attempt tries.
 	fallbackBatchSize = 4
-	// fallbackSaveInterval is the least time between two writes of them to the disk.
+	// fallbackSaveInterval is the minimum time between two saves of the addresses.
 	fallbackSaveInterval = 5 * time.Second
 )
 
-// onNodes notes where the swarm's nodes are. Any of them may be a manager by the time that all those are gone which this one
-// knows as managers.
+// onNodes records the other nodes' addresses as a fallback. If all known managers disappear, one of these nodes may
+// have been promoted.
 func (m *member) onNodes(mesh *network.Ingress) {
 	_, port, _ := net.SplitHostPort(m.state.AdvertiseAddr)
 	var addrs []string
@@ -40,7 +40,7 @@ func (m *member) onNodes(mesh *network.Ingress) {
 	}
 }
 
-// persistNodeAddrs keeps on the disk what onNodes noted, until ctx ends.
+// persistNodeAddrs saves the addresses from onNodes until ctx is done.
 func (m *member) persistNodeAddrs(ctx context.Context, n *localNode) error {
 	for {
 		select {
@@ -68,13 +68,13 @@ func (m *member) persistNodeAddrs(ctx context.Context, n *localNode) error {
 	}
 }
 
-// isFullSample says whether kept are still as many of all as are to be kept.
+// isFullSample reports whether kept is a subset of all of the largest allowed size.
 func isFullSample(kept, all []string) bool {
 	return len(kept) == min(len(all), maxFallbackAddrs) && !slices.ContainsFunc(kept, func(a string) bool { return !slices.Contains(all, a) })
 }
 
-// nextFallbackAddrs are a few addresses where a manager may be that this node does not know as one: those that it joined by, which may
-// be names, and other nodes', each time others.
+// nextFallbackAddrs returns the next batch of addresses at which an unknown manager might be: those given to `swarm
+// join`, which may be DNS names, and those of other nodes.
 func (m *member) nextFallbackAddrs() []string {
 	m.mu.Lock()
 	all := slices.Concat(m.state.JoinedBy, m.state.Nodes)

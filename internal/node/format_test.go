@@ -24,13 +24,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// What a manager has on its disk is kept here as every version wrote it: testdata/format-N, which this test loads and
-// never changes. A version that writes another format adds a folder:
+// Each testdata/format-N holds a manager's files as some version wrote them, and must never change. A version with a
+// new format adds a directory:
 //
 //	go test ./internal/node -run TestEveryFormatLoads -format.write format-2
 var writeFormat = flag.String("format.write", "", "the name of a folder in testdata to write with what a manager has on its disk")
 
-// sampleRecords are a record of every kind but those that a swarm begins with, with values that encodings like to lose.
+// sampleRecords returns a record of every kind that a new swarm lacks, with values that encodings tend to lose.
 func sampleRecords() []cluster.Object {
 	at := time.Date(2026, 5, 1, 12, 0, 0, 123456789, time.UTC)
 	zero, interval := uint64(0), 1500*time.Millisecond
@@ -98,7 +98,7 @@ func sampleRecords() []cluster.Object {
 		&cluster.UnlockKey{ID: cluster.SingletonID}}
 }
 
-// writeFormatDir writes what a manager has on its disk: half of the records in a snapshot, half in the log behind it.
+// writeFormatDir writes a manager's files, with half of the records in a snapshot and half in the log.
 func writeFormatDir(t *testing.T, dir string) {
 	t.Helper()
 	m := newTestSwarm(t)
@@ -145,7 +145,7 @@ func writeFormatDir(t *testing.T, dir string) {
 	}
 
 	write(again.Store(), all[len(all)/2:])
-	// A rotation of the root is under way.
+	// Start a CA rotation.
 	if _, err := again.Store().Update(t.Context(), func(tx *store.Tx) error {
 		ca, _ := store.Get[*cluster.Authority](tx.Snapshot, cluster.SingletonID)
 		ca = ca.Clone().(*cluster.Authority)
@@ -172,7 +172,7 @@ func writeFormatDir(t *testing.T, dir string) {
 	}
 }
 
-// trimLogFile cuts off the pages that a log's file is longer than what is in it: the file grows by 16 MB at a time.
+// trimLogFile removes the empty pages at the end of a log file, which grows 16 MB at a time.
 func trimLogFile(t *testing.T, path string) {
 	t.Helper()
 	b, err := os.ReadFile(path)
@@ -187,7 +187,7 @@ func trimLogFile(t *testing.T, path string) {
 	}
 }
 
-// recordsJSON is every record of a snapshot, in JSON.
+// recordsJSON returns all records of a snapshot as JSON.
 func recordsJSON(t *testing.T, snap *store.Snapshot) []byte {
 	t.Helper()
 	out := map[string]any{}
@@ -226,7 +226,7 @@ func addAll[T cluster.Object](snap *store.Snapshot, add func(cluster.Object)) {
 	}
 }
 
-// startFromCopy copies a folder and starts a manager on it, as a daemon does.
+// startFromCopy copies a directory, optionally damages it, and starts a manager from it.
 func startFromCopy(t *testing.T, from string, damage func(dir string)) (dir string, m *testManager, err error) {
 	t.Helper()
 	dir = t.TempDir()
@@ -236,7 +236,7 @@ func startFromCopy(t *testing.T, from string, damage func(dir string)) (dir stri
 
 	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() {
-			err = os.Chmod(path, 0o600) // git knows no modes but one bit
+			err = os.Chmod(path, 0o600) // git stores only the executable bit
 		}
 
 		return err
@@ -297,7 +297,7 @@ func TestEveryFormatLoads(t *testing.T) {
 				t.Errorf("records are not as they were:\n%s", d)
 			}
 
-			// It is a swarm that goes on: its certificates are made, and changes taken.
+			// The swarm still issues certificates.
 			if _, err := m.renewCertificate(t, "w1"); err != nil {
 				t.Error(err)
 			}
@@ -310,7 +310,7 @@ func TestEveryFormatLoads(t *testing.T) {
 	}
 }
 
-// testDamagedFiles cuts off and changes each file in turn: the error says so, and the damage is left for a look.
+// testDamagedFiles corrupts each file in turn. Startup must fail, name the directory and leave the file untouched.
 func testDamagedFiles(t *testing.T, from string) {
 	var files []string
 	if err := filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
@@ -358,7 +358,7 @@ func testDamagedFiles(t *testing.T, from string) {
 				}
 
 				if len(before) == 0 && filepath.Base(file) == "log.db" {
-					return // made anew, and refused as long as there is a snapshot
+					return // recreated, but rejected as long as a snapshot exists
 				}
 
 				if after, err := os.ReadFile(filepath.Join(dir, file)); err != nil || !bytes.Equal(before, after) {

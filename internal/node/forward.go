@@ -8,8 +8,7 @@ import (
 	"shoal.dev/shoal/internal/node/manager"
 )
 
-// forwardWrites passes changes of the swarm from a manager that follows to the one that leads. Everything else is answered
-// here.
+// forwardWrites sends a manager's swarm writes to the leader. It serves all other requests with next.
 func (n *localNode) forwardWrites(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m := n.manager()
@@ -22,10 +21,10 @@ func (n *localNode) forwardWrites(next http.Handler) http.Handler {
 	})
 }
 
-// StaleHeader is set on answers that a manager gave from its own replica while the swarm had no leader.
+// StaleHeader marks responses served from a manager's own replica while the swarm had no leader.
 const StaleHeader = "Shoal-Stale"
 
-// allowStaleReads lets reads be answered from this manager's own replica while the swarm has no leader, and says so.
+// allowStaleReads serves a request, letting reads fall back to the local replica while there is no leader.
 func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		next.ServeHTTP(w, r)
@@ -35,7 +34,7 @@ func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) 
 	next.ServeHTTP(&staleWriter{ResponseWriter: w, stale: &mark}, r.WithContext(control.AllowStale(r.Context(), &mark)))
 }
 
-// staleWriter adds the header where the mark was set before the answer began.
+// staleWriter adds [StaleHeader] if stale is set before the response starts.
 type staleWriter struct {
 	http.ResponseWriter
 	stale   *atomic.Bool

@@ -12,11 +12,11 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-// gwbridge is what Docker calls the network by which containers leave that are on networks of the swarm. Here that is the
-// network bridge; programs look its gateway up under this name to reach the host from a service.
+// gwbridge is Docker's name for the network that carries the outbound traffic of containers on swarm networks. Shoal
+// uses the default bridge for that, but programs look up this name's gateway to reach the host from a service.
 const gwbridge = "docker_gwbridge"
 
-// withGwbridge adds the network bridge under Docker's name for it on a node of a swarm.
+// withGwbridge appends the default bridge under the alias docker_gwbridge, if the node is in a swarm.
 func (b networkBackend) withGwbridge(all []network.Inspect) []network.Inspect {
 	i := slices.IndexFunc(all, func(n network.Inspect) bool { return n.Name == local.Bridge })
 	if i < 0 || b.node.member.Load() == nil && b.node.suspended.Load() == nil || slices.ContainsFunc(all, func(n network.Inspect) bool { return n.Name == gwbridge }) {
@@ -30,7 +30,7 @@ func (b networkBackend) withGwbridge(all []network.Inspect) []network.Inspect {
 	return append(all, out)
 }
 
-// refuseGwbridge says why there is no other one. One that is made would be used by nothing.
+// refuseGwbridge rejects a user-created docker_gwbridge, which nothing would use.
 func refuseGwbridge(name string) error {
 	if name != gwbridge {
 		return nil

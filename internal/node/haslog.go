@@ -4,9 +4,9 @@ import (
 	"context"
 )
 
-// recordHasLog keeps in the state that this manager has entries of the swarm's log, once it has any. A log that is empty after
-// that was lost or emptied. Without the note the manager would begin anew: it would have forgotten for whom it voted and
-// what it confirmed, and the one that made the swarm would take itself for a swarm without a record.
+// recordHasLog sets HasLog in state.json once the Raft log has an entry, so that a lost log is detected at startup.
+// Otherwise the manager would start afresh, forgetting its votes and acknowledged entries, and the swarm's founder
+// would see an empty swarm.
 func (m *member) recordHasLog(ctx context.Context, n *localNode) error {
 	w, _ := m.manager.Store().Watch()
 	defer w.Close()

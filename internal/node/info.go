@@ -22,7 +22,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// hostInfo says what this machine is.
+// hostInfo returns the host's part of `docker info`.
 func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	var uts unix.Utsname
 	if err := unix.Uname(&uts); err != nil {
@@ -88,7 +88,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	info.NFd = countOpenFiles()
 	info.Debug = n.currentConfig().Debug
 	for _, w := range n.cfg.SecurityWarnings() {
-		info.Warnings = append(info.Warnings, "WARNING: "+w) // clients print them as they are
+		info.Warnings = append(info.Warnings, "WARNING: "+w) // clients print warnings verbatim
 	}
 
 	info.CDISpecDirs = n.cfg.CDISpecDirs
@@ -115,7 +115,7 @@ func hostname() string {
 	return h
 }
 
-// hostResources is what the machine has: processors and bytes of memory.
+// hostResources returns the number of CPUs and the memory in bytes.
 func hostResources() (cpus int, mem int64) {
 	var si unix.Sysinfo_t
 	if unix.Sysinfo(&si) == nil {
@@ -133,7 +133,7 @@ func cgroupVersion() string {
 	return "1"
 }
 
-// osName is PRETTY_NAME of os-release(5).
+// osName returns PRETTY_NAME from os-release(5).
 func osName() string {
 	for _, p := range []string{"/etc/os-release", "/usr/lib/os-release"} {
 		data, err := os.ReadFile(p)
@@ -151,12 +151,12 @@ func osName() string {
 	return "Linux"
 }
 
-// describe is what the node tells the swarm about itself.
+// describe returns the node description, without its TLS info.
 func (n *localNode) describe(context.Context) swarm.NodeDescription {
 	var uts unix.Utsname
 	_ = unix.Uname(&uts) // cannot fail with a valid pointer
 	cpus, mem := hostResources()
-	generic, _ := cluster.ParseGenericResources(n.cfg.GenericResources) // Validate has read them
+	generic, _ := cluster.ParseGenericResources(n.cfg.GenericResources) // already validated
 	plugins := []swarm.PluginDescription{
 		{Type: "Log", Name: "json-file"}, {Type: "Network", Name: "bridge"}, {Type: "Network", Name: "host"},
 		{Type: "Network", Name: "null"}, {Type: "Network", Name: "overlay"}, {Type: "Volume", Name: "local"},
@@ -173,15 +173,15 @@ func (n *localNode) describe(context.Context) swarm.NodeDescription {
 	}
 }
 
-// hostBackend is the node as httpapi's Host.
+// hostBackend implements [httpapi.Host].
 type hostBackend struct{ node *localNode }
 
 func (h hostBackend) Info(ctx context.Context) (system.Info, error) { return h.node.hostInfo(ctx) }
 
-// Info is this node's view of the swarm, for httpapi's Swarm.
+// Info implements [httpapi.Swarm].
 func (n *localNode) Info(context.Context) swarm.Info { return n.swarmInfo() }
 
-// swarmInfo is this node's view of the swarm. It never waits.
+// swarmInfo returns the swarm part of `docker info`. It never waits for other nodes.
 func (n *localNode) swarmInfo() swarm.Info {
 	if st := n.suspended.Load(); st != nil {
 		return suspendedInfo(st)

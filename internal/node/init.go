@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// Init makes a swarm of this node alone.
+// Init creates a swarm with this node as its only manager and returns the node ID.
 func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -86,7 +86,7 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 	return st.NodeID, nil
 }
 
-// initPools fills in the request's address pools and returns the routing mesh's part of them.
+// initPools fills in the request's address pools and returns the routing mesh's subnet.
 func (n *localNode) initPools(r *swarm.InitRequest) (ingress netip.Prefix, err error) {
 	var routed []netip.Prefix
 	if n.machine.Routed != nil {
@@ -98,7 +98,7 @@ func (n *localNode) initPools(r *swarm.InitRequest) (ingress netip.Prefix, err e
 	return ingress, err
 }
 
-// initState checks the request and says what the node will remember.
+// initState validates the request and returns the state of a new swarm's first manager.
 func (n *localNode) initState(r *swarm.InitRequest) (*state, error) {
 	dataPort, err := control.DataPathPort(r.DataPathPort)
 	if err == nil {

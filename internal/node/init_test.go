@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// TestBadOptionsOfASwarm are those that Docker's client passes on unread. Nothing is made of them.
+// Docker's client passes these options on unchecked, so the daemon must reject them.
 func TestBadOptionsOfASwarm(t *testing.T) {
 	const (
 		badListen    = "listen address must be an IP address or network interface (with optional port number)"

@@ -26,15 +26,16 @@ const (
 	joinTimeout = 20 * time.Second
 	// joinDialTimeout bounds the wait for one remote address.
 	joinDialTimeout = 8 * time.Second
-	// initTimeout bounds the making of a swarm, which needs no other node.
+	// initTimeout bounds creating a swarm, which involves no other node.
 	initTimeout = 20 * time.Second
 )
 
+// taskContainers selects all containers that belong to tasks.
 var taskContainers = engine.ListOptions{All: true, Filters: map[string][]string{"label": {labelTask}}}
 
 const msgAlreadyInSwarm = `This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`
 
-// Join makes this node a member of the swarm that one of the remote addresses belongs to.
+// Join joins a swarm through the first remote address that accepts the request.
 func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -71,7 +72,7 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 			return n.becomeMember(ctx, key, root, listen, r.RemoteAddrs, req, resp)
 		}
 
-		// Another manager of the same swarm would say the same.
+		// Every other manager would reject the request too.
 		if errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err) {
 			return err
 		}
@@ -82,6 +83,7 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 	return errdefs.ErrUnavailable.WithMessage(strings.Join(refused, "; "))
 }
 
+// newJoinRequest validates the user's options. It returns the request, without a CSR, and the listen address.
 func (n *localNode) newJoinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, string, error) {
 	listen, err := hostaddr.ResolveListen(r.ListenAddr)
 	if err != nil {
@@ -99,7 +101,7 @@ func (n *localNode) newJoinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, strin
 	}
 
 	_, port := hostaddr.SplitPort(listen)
-	advertise := net.JoinHostPort("", port) // the manager fills in the address that it sees
+	advertise := net.JoinHostPort("", port) // the manager fills in the source address
 	if r.AdvertiseAddr != "" {
 		if advertise, err = hostaddr.ResolveAdvertise(r.AdvertiseAddr, listen); err != nil {
 			return nil, "", err
@@ -116,7 +118,7 @@ func (n *localNode) newJoinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, strin
 	}, listen, nil
 }
 
-// sendJoinRequest asks one manager. Nothing is kept of an attempt that fails.
+// sendJoinRequest contacts one manager and returns its response and the root certificate. It saves nothing.
 func (n *localNode) sendJoinRequest(ctx context.Context, addr string, token pki.Token, req *rpc.JoinRequest) (*rpc.JoinResponse, []byte, error) {
 	dialCtx, cancel := context.WithTimeout(ctx, joinDialTimeout)
 	defer cancel()
@@ -172,7 +174,7 @@ func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen s
 		return nil
 	}
 
-	m.changingRole.Store(true) // this is its way to a vote: it looks for no other
+	m.changingRole.Store(true) // keeps watchForSuccessor from starting a second join
 	err = m.manager.JoinRaft(ctx, st.Managers)
 	m.changingRole.Store(false)
 	switch {
@@ -187,7 +189,7 @@ func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen s
 		return errors.Join(fmt.Errorf("joining the swarm's managers: %w", err), n.abortMembership(m))
 	}
 
-	// The others may count on its vote already, and lack a majority for ever if it forgot the swarm now.
+	// This node may already be a voter. If it gave up now, the others could lose their quorum permanently.
 	n.log.Warn("joining the swarm's managers takes longer than the request may: it goes on", "node", st.NodeID, "error", err)
 	n.spawn(func(ctx context.Context) error {
 		m.retryJoinRaft(ctx, n)
@@ -196,5 +198,5 @@ func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen s
 	return errdefs.ErrUnavailable.WithMessage(msgJoinTimeout)
 }
 
-// msgJoinTimeout are Docker's words (moby cluster.errSwarmJoinTimeoutReached).
+// msgJoinTimeout is Docker's message (moby cluster.errSwarmJoinTimeoutReached).
 const msgJoinTimeout = "Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the \"docker info\" command to see the current swarm status of your node."

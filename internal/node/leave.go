@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/node/manager"
 )
 
-// Leave ends the membership: the node's tasks are stopped, and what it knew of the swarm is deleted.
+// Leave leaves the swarm. It stops the node's tasks and deletes its swarm state.
 func (n *localNode) Leave(ctx context.Context, force bool) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -57,11 +57,12 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 	return n.removeSwarmState(ctx)
 }
 
-// removeSwarmState removes what a membership left.
+// removeSwarmState removes the task containers, the swarm's networks and the swarm directory's contents.
 func (n *localNode) removeSwarmState(ctx context.Context) error {
 	return errors.Join(n.removeTasks(ctx), n.kernel.Apply(ctx, network.Desired{}), clearDir(n.swarmDir()))
 }
 
+// leaveWarning returns the error text for a manager that leaves without --force.
 func leaveWarning(m *manager.Manager) string {
 	text := "You are attempting to leave the swarm on a node that is participating as a manager. "
 	if rest := len(m.Managers()) - 1; rest > 0 {
@@ -77,7 +78,7 @@ func pluralize(n int, noun string) string {
 	return fmt.Sprint(n, " ", noun)
 }
 
-// removeTasks removes the containers that tasks left.
+// removeTasks removes all task containers.
 func (n *localNode) removeTasks(ctx context.Context) error {
 	list, err := n.engine.List(ctx, taskContainers)
 	if err != nil {
@@ -109,16 +110,15 @@ func clearDir(dir string) error {
 }
 
 const (
-	// goodbyeTimeout bounds how long a node that leaves tries to say so; the managers miss its heartbeats then.
-	goodbyeTimeout = 2 * time.Second
-	// maxParallelKills is how many containers are killed at a time.
+	// goodbyeTimeout bounds notifying the managers that the node has left.
+	goodbyeTimeout   = 2 * time.Second
 	maxParallelKills = 8
 )
 
-// announceLeave ends the node's tasks and tells the managers that it is gone, so that they replace them at once. The agent has
-// ended. Without an answer the managers find out by themselves, so an error ends nothing.
+// announceLeave kills the node's tasks and notifies the managers, so that they reschedule them at once. The agent
+// must have stopped. An error is harmless: the managers then notice the missing heartbeats.
 func (m *member) announceLeave(ctx context.Context, n *localNode) error {
-	// In this order: what is replaced must not run here as well.
+	// Kill first, so that a task never runs alongside its replacement.
 	if err := n.killTasks(ctx); err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (m *member) announceLeave(ctx context.Context, n *localNode) error {
 	return errors.Join(protocol.Post(ctx, l, protocol.PathGoodbye, struct{}{}), l.Close())
 }
 
-// killTasks kills the containers of tasks.
+// killTasks sends SIGKILL to all running task containers.
 func (n *localNode) killTasks(ctx context.Context) error {
 	list, err := n.engine.List(ctx, taskContainers)
 	if err != nil {
@@ -163,7 +163,7 @@ func (n *localNode) killTasks(ctx context.Context) error {
 		group.Go(func() error {
 			err := n.engine.Kill(ctx, c.ID, "SIGKILL")
 			if errdefs.IsConflict(err) || errdefs.IsNotFound(err) {
-				return nil // it has ended
+				return nil // already exited
 			}
 
 			return err

@@ -24,33 +24,31 @@ import (
 	"shoal.dev/shoal/internal/node/config"
 )
 
-// Machine is what a daemon stands on. [Run] makes one of this host; the simulator has machines in memory.
+// Machine holds the host facilities that a daemon uses. [Run] uses the real host; the simulator supplies fakes. Only
+// Engine and Kernel are required.
 type Machine struct {
-	// Builder builds images; nil if the machine cannot.
 	Builder engine.Builder
 	Engine  Engine
 	Kernel  Kernel
-	// Listens says whether somebody in the network of a container's process takes connections; it may be nil.
+	// Listens reports whether the container of process pid accepts connections from outside.
 	Listens func(pid int) (bool, error)
-	// Routed is what the host's addresses and routes cover; it may be nil.
+	// Routed returns the prefixes covered by the host's addresses and routes.
 	Routed func() ([]netip.Prefix, error)
-	// Addrs are the host's own addresses, see cluster.Node; nil is a host without any that matter.
+	// Addrs returns the host's own addresses; see cluster.Node.
 	Addrs func() []netip.Addr
-	// Reachable says whether somebody is at an address on the routing mesh, if only to refuse; it may be nil.
+	// Reachable reports whether an address on the routing mesh responds. A refused connection is a response.
 	Reachable func(context.Context, netip.AddrPort) bool
-	// Attach is what the engine has for its network; nil if plain containers are not on the swarm's.
+	// Attach connects standalone containers to swarm networks. It must be the one that Engine uses.
 	Attach *attach.Sandboxes
-	// Dial and Listen reach other nodes; nil is TCP.
+	// Dial and Listen replace TCP between nodes.
 	Dial   link.Dialer
 	Listen func(addr string) (net.Listener, error)
-	// Clock is what the host's clock says where managers stamp the swarm's log and where nodes renew their certificates; it
-	// may be set. Nil is time.Now.
+	// Clock replaces time.Now for the timestamps of log entries and for certificate renewal. It may jump.
 	Clock func() time.Time
-	// Probe is told what becomes of a manager's log; it may be nil.
+	// Probe observes a manager's Raft log.
 	Probe consensus.Probe
 }
 
-// now is the time by the host's clock.
 func (m *Machine) now() time.Time {
 	if m.Clock != nil {
 		return m.Clock()
@@ -58,11 +56,11 @@ func (m *Machine) now() time.Time {
 	return time.Now()
 }
 
-// clockPollInterval is how often the host's clock is looked at by who waits for a time that it is to say.
+// clockPollInterval is how often sleepUntil checks whether the clock has jumped.
 const clockPollInterval = time.Minute
 
-// sleepUntil returns when the host's clock says at, or soon after something comes from wake. The clock may be set meanwhile: that
-// of a host without a battery after its start, or of one that slept. The error is ctx's.
+// sleepUntil waits until the host's clock reaches at, wake delivers a value, or ctx is done. It tolerates clock
+// jumps, such as after a suspend or after booting without a battery-backed clock.
 func (m *Machine) sleepUntil(ctx context.Context, at time.Time, wake <-chan struct{}) error {
 	for {
 		left := at.Sub(m.now())
@@ -80,31 +78,31 @@ func (m *Machine) sleepUntil(ctx context.Context, at time.Time, wake <-chan stru
 	}
 }
 
-// Engine is the container engine with what a daemon does to it beside the contract.
+// Engine extends [engine.Engine] with the methods that only the daemon calls.
 type Engine interface {
 	engine.Engine
-	// Run looks after what outlives requests until ctx ends.
+	// Run does the engine's background work until ctx is done.
 	Run(ctx context.Context) error
 	LocalNetworks() []apinetwork.Inspect
 	SetRegistries(insecure, mirrors []string) error
 }
 
-// Kernel is the host's network.
+// Kernel manages the host's network state.
 type Kernel interface {
 	agent.Network
-	// Connections is what [agent.Host] says of it.
+	// Connections is described at [agent.Host].
 	Connections() (map[netip.Addr]uint64, error)
-	// Seal is how others encrypt for this host on encrypted networks, or why they cannot; RenewKey makes that anew.
+	// Seal returns this host's public key and port for encrypted networks. RenewKey replaces the key.
 	Seal() (network.Seal, error)
 	RenewKey() error
-	// Run repairs what others broke until ctx ends.
+	// Run repairs drift periodically until ctx is done.
 	Run(ctx context.Context) error
-	// Check says what others broke, and repairs it.
+	// Check repairs drift now and returns what it found.
 	Check(ctx context.Context) ([]network.Finding, error)
 	Close() error
 }
 
-// probeTCP asks the kernel's way. What is filtered or has no host does not answer.
+// probeTCP reports whether addr accepts or refuses a connection. A filtered or absent host does neither.
 func probeTCP(ctx context.Context, addr netip.AddrPort) bool {
 	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr.String())
 	if err != nil {
@@ -125,8 +123,8 @@ func (m *Machine) listen(addr string) (net.Listener, error) {
 	return l, nil
 }
 
-// RunOn runs a daemon on a machine that is not this host until ctx ends. Of the configuration only DataRoot counts. ready
-// is given the Engine API once, when the node has taken up its membership.
+// RunOn runs a daemon on a simulated machine until ctx is done. cfg needs only DataRoot. ready is called once with
+// the Engine API, after any saved membership has been resumed.
 func RunOn(ctx context.Context, m Machine, cfg config.Config, log *slog.Logger, ready func(http.Handler)) error {
 	if err := os.MkdirAll(filepath.Join(cfg.DataRoot, "swarm"), 0o700); err != nil {
 		return err

@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// TestAClockThatIsSetWhileSomethingWaits waits for a time in an hour while the clock is put a day forth, as that of a host
-// without a battery after its start, and back again.
+// sleepUntil follows a clock that jumps forward, as after booting without a battery-backed clock, or backward.
 func TestAClockThatIsSetWhileSomethingWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
@@ -31,7 +30,7 @@ func TestAClockThatIsSetWhileSomethingWaits(t *testing.T) {
 		}
 
 		began = time.Now()
-		ahead.Store(int64(time.Hour)) // it is to say two hours more, and is put back
+		ahead.Store(int64(time.Hour)) // the clock is an hour ahead, then corrected
 		done = wait(t.Context(), began.Add(2*time.Hour), nil)
 		ahead.Store(0)
 		if err := <-done; err != nil || time.Since(began) != 2*time.Hour {

@@ -92,7 +92,8 @@ func newManagerIdentity(t *testing.T, ca *cluster.Authority, swarmID, nodeID str
 	return id
 }
 
-// newTestSwarm makes a swarm of one manager whose records also have another manager, a worker and a task on each.
+// newTestSwarm creates a swarm with one running manager, m1, and records of a manager m2, a worker w1 and a task on
+// each.
 func newTestSwarm(t *testing.T) *testManager {
 	t.Helper()
 	ca, err := pki.NewAuthority(time.Now().Add(-time.Hour))

@@ -23,10 +23,10 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// labelTask marks the containers that are a task's; see package agent.
+// labelTask is the label of task containers; see package agent.
 const labelTask = "com.docker.swarm.task.id"
 
-// member is this node's membership in a swarm, from its start to its end or the daemon's.
+// member runs the node's membership in a swarm. A change of role or address stops it and starts a new one.
 type member struct {
 	state       state // guarded by mu after start, as far as it changes: Managers, Lock
 	mu          sync.Mutex
@@ -58,7 +58,7 @@ type member struct {
 
 func (n *localNode) swarmDir() string { return filepath.Join(n.cfg.DataRoot, "swarm") }
 
-// manager returns the manager's part, nil if this node has none.
+// manager returns the running manager, or nil if this node is not one.
 func (n *localNode) manager() *manager.Manager {
 	if m := n.member.Load(); m != nil {
 		return m.manager
@@ -66,7 +66,7 @@ func (n *localNode) manager() *manager.Manager {
 	return nil
 }
 
-// resumeMembership takes up the membership of the daemon's last life.
+// resumeMembership starts the membership saved by the daemon's previous run, if any.
 func (n *localNode) resumeMembership(context.Context) error {
 	st, err := loadState(n.swarmDir())
 	if err != nil || st == nil {
@@ -97,7 +97,7 @@ func (n *localNode) resumeMembership(context.Context) error {
 	return err
 }
 
-// startMembership begins a membership whose state and identity are on disk. n.mu is held.
+// startMembership starts a membership whose state and identity are already on disk. n.mu must be held.
 func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error) {
 	m := &member{
 		state:        *st,
@@ -127,8 +127,8 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 		defer close(m.done)
 		m.err = m.run(ctx, n)
 	}()
-	// The membership ends with the daemon, and a membership that fails ends the daemon: systemd starts it anew, and
-	// no container notices.
+	// The membership stops with the daemon. If it fails, the daemon exits and systemd restarts it; containers are not
+	// affected.
 	n.spawn(func(daemonCtx context.Context) error {
 		select {
 		case <-daemonCtx.Done():
@@ -151,7 +151,7 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 	return m, nil
 }
 
-// run runs the manager and the agent until ctx ends.
+// run runs the agent and, on a manager, the manager until ctx is done.
 func (m *member) run(ctx context.Context, n *localNode) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if m.manager != nil {
@@ -181,15 +181,15 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 	return group.Wait()
 }
 
-// describe adds the certificate's facts to the machine's.
+// describe returns the node description with its TLS info.
 func (m *member) describe(ctx context.Context, n *localNode) swarm.NodeDescription {
 	d := n.describe(ctx)
 	d.TLSInfo = m.identity.Get().TLSInfo()
 	return d
 }
 
-// saveManagers keeps the list of managers for the next connection and the next start. Each node has its own order, so
-// that agents spread over the managers.
+// saveManagers stores the list of managers for reconnects and restarts. It shuffles the list, so that agents spread
+// over the managers.
 func (m *member) saveManagers(n *localNode, managers []swarm.Peer) {
 	if len(managers) == 0 {
 		return
@@ -205,8 +205,8 @@ func (m *member) saveManagers(n *localNode, managers []swarm.Peer) {
 	}
 }
 
-// createMembership writes a new membership to disk, with the log that seed makes, and starts it. What fails leaves nothing, and of
-// one that a crash cut off nothing is taken.
+// createMembership saves a new membership and starts it. seed, if not nil, writes the initial Raft log. The directory
+// is cleared first, in case an earlier attempt crashed, and again on failure.
 func (n *localNode) createMembership(st *state, id *pki.Identity, seed func() error) (*member, error) {
 	err := clearDir(n.swarmDir())
 	if err == nil && seed != nil {
@@ -227,7 +227,7 @@ func (n *localNode) createMembership(st *state, id *pki.Identity, seed func() er
 	return nil, errors.Join(err, clearDir(n.swarmDir()))
 }
 
-// abortMembership takes a membership back that could not be completed.
+// abortMembership undoes createMembership.
 func (n *localNode) abortMembership(m *member) error {
 	n.control.Deactivate(control.NotInSwarm)
 	m.cancel()

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
+// handleNetworkReport checks and repairs this node's networks on behalf of a manager.
 func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) {
 	if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
 		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))

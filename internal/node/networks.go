@@ -14,18 +14,18 @@ import (
 	"shoal.dev/shoal/internal/node/manager"
 )
 
-// networkBackend is the node as httpapi's Networks: the host's networks, which are the engine's, and the swarm's.
+// networkBackend implements [httpapi.Networks] by merging the engine's local networks with the swarm's.
 type networkBackend struct{ node *localNode }
 
-// listAll are the host's networks and, on a manager, the swarm's.
+// listAll returns the local networks and, on a manager, all swarm networks.
 func (b networkBackend) listAll(ctx context.Context) []network.Inspect {
 	all := b.withGwbridge(b.node.engine.LocalNetworks())
 	swarmNets, err := b.node.control.Networks(ctx)
 	if err != nil {
-		return all // with those of the swarm that are on this host
+		return all // includes the swarm networks in use on this host
 	}
 
-	// One that was removed stays on this host until its last container has ended. Its name may be another one's by now.
+	// Hide removed swarm networks. They linger until their last container exits, and their name may have been reused.
 	all = slices.DeleteFunc(all, func(l network.Inspect) bool {
 		return l.Scope == "swarm" && !slices.ContainsFunc(swarmNets, func(i network.Inspect) bool { return i.ID == l.ID })
 	})
@@ -43,7 +43,6 @@ func (b networkBackend) listAll(ctx context.Context) []network.Inspect {
 	return all
 }
 
-// Networks implements httpapi.Networks.
 func (b networkBackend) Networks(ctx context.Context, filters map[string][]string) ([]network.Inspect, error) {
 	f, err := local.NewFilter(filters)
 	if err != nil {
@@ -60,10 +59,9 @@ func (b networkBackend) Networks(ctx context.Context, filters map[string][]strin
 	return out, nil
 }
 
-// Network implements httpapi.Networks.
 func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose bool) (*network.Inspect, error) {
 	if scope == "swarm" && cluster.OfNode(ref) {
-		// Of every node the same, as a service that is to use it says.
+		// Predefined networks exist on every node, so services can refer to them in swarm scope.
 		i := &network.Inspect{}
 		i.ID, i.Name, i.Driver, i.Scope = ref, ref, ref, scope
 		return i, nil
@@ -81,7 +79,7 @@ func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose 
 	return i, nil
 }
 
-// CreateNetwork implements httpapi.Networks. A network of the driver overlay is the swarm's.
+// CreateNetwork creates overlay networks in the swarm and all others locally.
 func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
 	if r.Driver == "overlay" || r.Scope == "swarm" || r.Ingress {
 		id, err := b.node.changeSwarmNetwork(ctx, manager.NetworkChange{Create: &r})
@@ -112,7 +110,6 @@ func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateReque
 	return &network.CreateResponse{ID: i.ID}, nil
 }
 
-// RemoveNetwork implements httpapi.Networks.
 func (b networkBackend) RemoveNetwork(ctx context.Context, ref string) error {
 	i, err := b.Network(ctx, ref, "", false)
 	if err != nil {
@@ -131,7 +128,6 @@ func (b networkBackend) RemoveNetwork(ctx context.Context, ref string) error {
 	return b.node.engine.RemoveNetwork(ctx, i.ID)
 }
 
-// PruneNetworks implements httpapi.Networks.
 func (b networkBackend) PruneNetworks(ctx context.Context, filters map[string][]string) (*network.PruneReport, error) {
 	out, err := b.node.engine.PruneNetworks(ctx, filters)
 	if err != nil {
@@ -154,23 +150,21 @@ func (b networkBackend) PruneNetworks(ctx context.Context, filters map[string][]
 			out.NetworksDeleted = append(out.NetworksDeleted, i.Name)
 		case ctx.Err() != nil:
 			return nil, err
-		} // else somebody uses it
+		} // any other error means that the network is in use
 	}
 
 	return out, nil
 }
 
-// Connect implements httpapi.Networks.
 func (b networkBackend) Connect(ctx context.Context, ref, container string, settings *network.EndpointSettings) error {
 	return b.node.engine.Connect(ctx, ref, container, settings)
 }
 
-// Disconnect implements httpapi.Networks.
 func (b networkBackend) Disconnect(ctx context.Context, ref, container string, force bool) error {
 	return b.node.engine.Disconnect(ctx, ref, container, force)
 }
 
-// changeSwarmNetwork has a network of the swarm changed: by this node, or by the manager that leads.
+// changeSwarmNetwork creates or removes a swarm network through the leader.
 func (n *localNode) changeSwarmNetwork(ctx context.Context, change manager.NetworkChange) (id string, err error) {
 	m := n.manager()
 	if m == nil {

@@ -1,8 +1,8 @@
-// Package node wires a daemon together. It is the one package that sees every other.
+// Package node wires a daemon together, and may import every other internal package.
 //
-// It decides nothing about containers, services or networks; it decides what this host is a member of: it makes a
-// swarm, joins one, leaves it, and runs the parts that its role needs. It owns the daemon's configuration, the API's
-// sockets and DataRoot/swarm. It never plans.
+// It manages this host's swarm membership: it creates, joins and leaves swarms, and runs the parts that the node's
+// role needs. It owns the API's sockets and DataRoot/swarm. It makes no decisions about containers, services or
+// networks.
 package node
 
 import (
@@ -33,33 +33,33 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// localNode is a running daemon.
+// localNode is the running daemon.
 type localNode struct {
-	cfg      config.Config // that the daemon was started with
-	liveCfg  atomic.Pointer[config.Config]
+	cfg      config.Config                 // as of startup
+	liveCfg  atomic.Pointer[config.Config] // as of the last reload
 	versions componentVersions
 	version  string
 	log      *slog.Logger
 	id       string // the engine's ID, for `info`
 
 	machine Machine
-	engine  Engine // the machine's, as the kernel is
-	kernel  Kernel
+	engine  Engine // machine.Engine
+	kernel  Kernel // machine.Kernel
 	control *control.Control
 	api     http.Handler // the Engine API without forwarding
 	dryRuns *dryrun.Runs
 	// planners run while this node is the leader.
 	planners []reconcile.Planner
-	// firewall looks at other programs' packet filters; nil on a machine that has no kernel.
+	// firewall watches other programs' packet filters. It is nil on a simulated machine.
 	firewall *firewall.Keeper
 
 	mu        yieldingMutex // held while the membership changes
 	spawn     func(func(context.Context) error)
-	member    atomic.Pointer[member] // nil: in no swarm
-	suspended atomic.Pointer[state]  // what this manager needs its swarm's unlock key for; nil: it is not locked
+	member    atomic.Pointer[member] // nil outside a swarm and while suspended
+	suspended atomic.Pointer[state]  // set while a manager is locked or its log is damaged
 }
 
-// Run runs a daemon until ctx ends. The configuration has been validated. Containers go on when it returns.
+// Run runs a daemon until ctx is done. cfg must have been validated. Containers keep running after it returns.
 func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) error {
 	for dir, mode := range map[string]os.FileMode{cfg.DataRoot: 0o700, cfg.ExecRoot: 0o711, filepath.Join(cfg.DataRoot, "swarm"): 0o700} {
 		if err := os.MkdirAll(dir, mode); err != nil {
@@ -113,7 +113,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	})
 }
 
-// run runs all parts until ctx ends. ready is called once, with the API, when the node has taken up its membership.
+// run runs all parts until ctx is done. It calls ready once with the API, after resuming any saved membership.
 func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	n.spawn = func(f func(context.Context) error) { group.Go(func() error { return f(ctx) }) }
@@ -137,10 +137,10 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	return err
 }
 
-// localAPI is the Engine API of this node alone.
+// localAPI returns the Engine API without routing to other nodes' containers.
 func (n *localNode) localAPI() http.Handler { return n.dryRuns.Wrap(n.forwardWrites(n.api)) }
 
-// openMachine opens what every node has: the network, the engine and the API.
+// openMachine opens the real host's network and container engine, and wires the API to them.
 func (n *localNode) openMachine(ctx context.Context) error {
 	kernel, err := overlay.Open(ctx, overlay.Config{
 		StateDir:      filepath.Join(n.cfg.DataRoot, "network"),
@@ -209,7 +209,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 	return nil
 }
 
-// wireAPI puts the API on a machine.
+// wireAPI builds the control plane's front end and the Engine API on top of m.
 func (n *localNode) wireAPI(m Machine) {
 	eng := m.Engine
 	n.machine, n.engine, n.kernel = m, eng, m.Kernel
@@ -248,7 +248,7 @@ func (n *localNode) close() {
 	}
 }
 
-// encryption is this node's part in encrypted networks, for the swarm's records.
+// encryption returns this node's key and port for encrypted networks, or the reason it has none.
 func (n *localNode) encryption() cluster.Encryption {
 	s, err := n.kernel.Seal()
 	e := cluster.Encryption{Key: s.Key, Port: s.Port}
@@ -258,7 +258,7 @@ func (n *localNode) encryption() cluster.Encryption {
 	return e
 }
 
-// loadOrCreateEngineID is made at the first start and kept.
+// loadOrCreateEngineID returns the engine ID, generating it on the first start.
 func loadOrCreateEngineID(root string) (string, error) {
 	path := filepath.Join(root, "engine-id")
 	data, err := os.ReadFile(path)
@@ -273,5 +273,6 @@ func loadOrCreateEngineID(root string) (string, error) {
 	return id, writeFileAtomic(path, []byte(id+"\n"))
 }
 
-// certsDirs are the folders of registries' certificates: Docker's, so that what is there goes on to count, and ours.
+// certsDirs returns the directories of registry certificates. Docker's is included so that existing ones keep
+// working.
 func certsDirs() []string { return []string{"/etc/docker/certs.d", "/etc/shoal/certs.d"} }

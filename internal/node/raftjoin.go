@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// resumeJoinRaft goes on with the way of a new manager into the consensus if a restart cut it off: the leader has taken out by
-// then who did not come up with the log.
+// resumeJoinRaft restarts a Raft join that a daemon restart interrupted. By then the leader has removed the member
+// that failed to catch up.
 func (m *member) resumeJoinRaft(n *localNode) {
 	if m.manager == nil || !m.manager.LacksVote() {
 		return
@@ -20,9 +20,9 @@ func (m *member) resumeJoinRaft(n *localNode) {
 	})
 }
 
-// rejoinRaft asks for the vote of a manager that hears of no leader, where the swarm, asked for another role, said that it
-// counts on this manager. It may have been taken out of the consensus, as one that was demoted, and promoted again before
-// it heard of that: no leader speaks to it then, and it does not know that it has to ask. Who has a vote keeps it.
+// rejoinRaft requests a vote for a manager that knows no leader although the swarm refuses to make it a worker. It
+// may have been demoted, removed from the Raft group and promoted again while unreachable, in which case no leader
+// will ever contact it. For a voter the request is harmless.
 func (m *member) rejoinRaft(ctx context.Context, n *localNode, roleErr error) {
 	if m.manager == nil || !errors.Is(roleErr, errRoleNotGranted) {
 		return
@@ -44,7 +44,7 @@ func (m *member) rejoinRaft(ctx context.Context, n *localNode, roleErr error) {
 	n.log.Info("this manager has its vote again", "node", st.NodeID)
 }
 
-// retryJoinRaft takes a promoted node into the consensus, however often it has to ask.
+// retryJoinRaft tries to join the Raft group until it succeeds or the membership stops.
 func (m *member) retryJoinRaft(ctx context.Context, n *localNode) {
 	for {
 		attemptCtx, cancel := context.WithTimeout(ctx, raftJoinTimeout)

@@ -14,11 +14,12 @@ import (
 	"shoal.dev/shoal/internal/node/hostaddr"
 )
 
+// addressPropagationDelay gives connected nodes time to learn a sole manager's new address, since they have no other
+// manager to ask. Managers send their addresses once a second.
 const addressPropagationDelay = 2 * time.Second
 
-// Readdress has a manager be found at another address, and the swarm know it, without leaving. The running membership tells
-// the swarm if it can; then it is ended and begun again at the new address, and that one tells it for as long as it takes.
-// No task notices.
+// Readdress changes a manager's advertise address without leaving the swarm or affecting tasks. It announces the
+// address if it can, then restarts the membership, which keeps announcing it until the swarm has it.
 func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -48,7 +49,7 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 		err := m.manager.AnnounceAddress(ctx, advertise)
 		switch {
 		case errdefs.IsInvalidArgument(err):
-			return err // the swarm says that it does not find this manager there
+			return err // the leader cannot reach this manager there
 		case err != nil:
 			n.log.Info("the swarm is told this manager's new address later", "node", next.NodeID, "addr", advertise, "error", err)
 		case len(m.manager.Managers()) == 1:
@@ -66,7 +67,7 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	next.Lock = m.state.Lock
 	m.mu.Unlock()
 	if err := next.save(m.dir); err != nil {
-		next = m.state // as before
+		next = m.state // keep the old address
 		n.log.Error("keeping this manager's new address", "node", next.NodeID, "error", err)
 	}
 
@@ -84,8 +85,9 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	return restarted.manager.WaitAddressKnown(ctx)
 }
 
-// setAdvertiseAddr changes the addresses of a manager that is found elsewhere. One that listens on one address only listens on the new
-// one where that is the host's, and on all where it is not.
+// setAdvertiseAddr updates the advertise address and the addresses that depend on it. A manager that listened on the
+// old address, or on one that the host has lost, moves to the new address if the host has it and to 0.0.0.0
+// otherwise.
 func (s *state) setAdvertiseAddr(advertise string, onHost func(netip.Addr) bool) {
 	oldHost, _, _ := net.SplitHostPort(s.AdvertiseAddr)
 	host, _, _ := net.SplitHostPort(advertise)

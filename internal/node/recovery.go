@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// recoverTimeout bounds the way from a lost quorum to a swarm that takes changes: the whole state is read and written once.
+	// recoverTimeout bounds recovery from a lost quorum, which reads and writes all records once.
 	recoverTimeout = 2 * time.Minute
-	// successorCheckInterval is for how long a manager hears of no leader before it asks whether the swarm goes on without it, and the
-	// time between two such questions. An election takes three seconds.
+	// successorCheckInterval is how long a manager goes without a leader before, and between, checks whether it has
+	// been superseded. An election takes up to three seconds.
 	successorCheckInterval = 10 * time.Second
 )
 
-// forceNewCluster makes the swarm one of this manager alone, with all its records, where a majority is lost for good.
-// The tasks notice nothing. n.mu is held.
+// forceNewCluster makes this the only manager of a swarm that has permanently lost its quorum. All records are kept
+// and tasks are not affected. n.mu must be held.
 func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.InitRequest) (string, error) {
 	if m.manager == nil {
 		return "", errdefs.ErrUnavailable.WithMessage(control.NotManager)
@@ -48,7 +48,7 @@ func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.Init
 	m.cancel()
 	<-m.done
 	m.mu.Lock()
-	old.Lock, next.Lock = m.state.Lock, m.state.Lock // it may have changed until now
+	old.Lock, next.Lock = m.state.Lock, m.state.Lock // may have changed before the membership stopped
 	m.mu.Unlock()
 	err = manager.Recover(ctx, n.managerConfig(m.dir, &next, m.identity))
 	if err == nil {
@@ -57,12 +57,11 @@ func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.Init
 
 	st := &next
 	if err != nil {
-		st = &old // what is on the disk is the old swarm, or the new one at the address that it has anyway
+		st = &old // state.json is unchanged; the log is of the old epoch or the new one
 	}
 
 	restarted, startErr := n.startMembership(st, m.identity.Get())
 	if startErr != nil {
-		// There is no membership now that could be ended or repaired: the daemon starts anew.
 		n.exitForRestart(startErr)
 		return "", errors.Join(err, startErr)
 	}
@@ -76,7 +75,7 @@ func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.Init
 	return next.NodeID, nil
 }
 
-// soleManagerState is what the node remembers once it is the only manager. It keeps its addresses unless others are asked for.
+// soleManagerState returns the state after --force-new-cluster. Addresses change only if the request sets them.
 func soleManagerState(st state, r *swarm.InitRequest) (state, error) {
 	const clientsDefault = "0.0.0.0:" + hostaddr.DefaultPort
 	if r.ListenAddr != "" && r.ListenAddr != clientsDefault {
@@ -110,9 +109,8 @@ func soleManagerState(st state, r *swarm.InitRequest) (state, error) {
 	return st, nil
 }
 
-// watchForSuccessor asks whether the swarm goes on without this manager: while this one hears of no leader, and when another
-// manager has said so. Where another manager was made a swarm of its own, this node is a worker there, and becomes one with
-// all its tasks.
+// watchForSuccessor turns this manager into a worker, with its tasks, if --force-new-cluster ran on another manager.
+// While it is leaderless or superseded, it keeps asking for a certificate; getting a worker's confirms the change.
 func (m *member) watchForSuccessor(ctx context.Context, n *localNode) error {
 	for ctx.Err() == nil {
 		successor, superseded := m.manager.Successor()
@@ -130,10 +128,10 @@ func (m *member) watchForSuccessor(ctx context.Context, n *localNode) error {
 		if ctx.Err() == nil && n.member.Load() == m && m.changingRole.CompareAndSwap(false, true) {
 			call := m.callAnyManager
 			if superseded {
-				call = m.callerFor(successor) // others of the past would say that all is well
+				call = m.callerFor(successor) // managers of the old epoch would renew it as a manager
 			}
 
-			// Not as part of this membership, which it would end.
+			// Run outside this membership, because changeRole stops it and waits for it.
 			n.spawn(func(ctx context.Context) error {
 				defer m.changingRole.Store(false)
 				err := n.changeRole(ctx, m, swarm.NodeRoleWorker, call)

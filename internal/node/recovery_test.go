@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// stableRecords are what must be as it was: all but the swarm and the nodes.
+// stableRecords returns the records that recovery must not change: all except the swarm and the nodes.
 func stableRecords(m *manager.Manager) map[string]cluster.Object {
 	out := map[string]cluster.Object{}
 	snap := m.Store().Snapshot()
@@ -84,7 +84,7 @@ func TestTheSurvivorsSwarmHasEveryRecordAndOneManager(t *testing.T) {
 		}
 	}
 
-	// The manager that was given up gets a worker's certificate if it asks, and the survivor goes on taking changes.
+	// The lost manager renews as a worker, and the survivor accepts writes.
 	if r, err := alone.renewCertificate(t, "m2"); err != nil || r.Role != swarm.NodeRoleWorker {
 		t.Errorf("m2 asks for a certificate: %s, %v", r.Role, err)
 	}
@@ -156,7 +156,7 @@ func TestARestoredSwarmHasEveryRecordAndANewManager(t *testing.T) {
 		}
 	}
 
-	// The swarm takes changes, and its tokens are good.
+	// The swarm accepts writes, and its join tokens still work.
 	join := rpc.JoinRequest{
 		Token:         next.Store().Snapshot().Swarm().JoinTokens.Worker,
 		AdvertiseAddr: "198.51.100.9:2377",

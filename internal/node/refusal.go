@@ -15,13 +15,13 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// msgCertificatesExpired are Docker's words (moby cluster.errSwarmCertificatesExpired).
+// msgCertificatesExpired is Docker's message (moby cluster.errSwarmCertificatesExpired).
 const msgCertificatesExpired = "Swarm certificates have expired. To replace them, leave the swarm and join again."
 
-// refusal is why the managers that were asked last take this node no more; nil if one does, or none was reached.
+// refusal holds the reason why a manager last rejected this node. It is nil until then, and once one accepts it.
 type refusal struct{ atomic.Pointer[string] }
 
-// recordContact takes in how the last try to reach a manager ended: err is nil if one took this node.
+// recordContact updates m.refusal with the result of an attempt to reach a manager.
 func (m *member) recordContact(n *localNode, err error) {
 	reason := ""
 	var refused *link.RefusedError
@@ -35,7 +35,7 @@ func (m *member) recordContact(n *localNode, err error) {
 	case errors.As(err, &unknown):
 		reason = "the managers have certificates of another root than this node knows: the swarm's authority was rotated (ca --rotate) while this node was away, or another swarm is at their addresses"
 	default:
-		return // not reached: that says nothing
+		return // unreachable is not a rejection
 	}
 
 	if old := m.refusal.Swap(&reason); old == nil || *old != reason {
@@ -43,7 +43,7 @@ func (m *member) recordContact(n *localNode, err error) {
 	}
 }
 
-// refusalMessage says why this node has no place in its swarm any more, and the way back; "" while it has.
+// refusalMessage explains why the swarm no longer accepts this node and how to rejoin. It returns "" if all is well.
 func (m *member) refusalMessage() string {
 	reason := ""
 	if p := m.refusal.Load(); p != nil {
@@ -53,7 +53,7 @@ func (m *member) refusalMessage() string {
 	id := m.identity.Get()
 	switch now := time.Now(); {
 	case m.manager != nil && reason == "":
-		return "" // it certifies itself
+		return "" // a manager can renew its own expired certificate
 	case now.After(id.NotAfter().Add(pki.Leeway)):
 		reason = fmt.Sprintf("%s This node's ended at %s.", msgCertificatesExpired, id.NotAfter().UTC().Format(time.RFC3339))
 	case reason == "":

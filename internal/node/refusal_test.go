@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// identityIssuedAgo is a certificate that was issued so long ago, for an hour.
+// identityIssuedAgo returns a certificate that was issued in the past and is valid for an hour.
 func identityIssuedAgo(t *testing.T, ca *cluster.Authority, nodeID string, role swarm.NodeRole, ago time.Duration) *pki.Identity {
 	t.Helper()
 	key, csr, err := pki.NewRequest()
@@ -60,7 +60,7 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 	for name, tt := range map[string]struct {
 		id   *pki.Identity
 		err  error
-		want []string // none: there is no trouble
+		want []string // substrings of the error, if one is expected
 	}{
 		"all is well":     {good, nil, nil},
 		"not reached":     {good, errors.New("no route to host"), nil},

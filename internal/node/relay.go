@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// linkHandler is what a node serves to the managers that it holds links to: the logs of tasks, its Engine API and
-// what its network is.
+// linkHandler returns the handler for requests that managers send over this node's links: task logs, the Engine API
+// and network reports.
 func (n *localNode) linkHandler() http.Handler {
 	rest := http.NewServeMux()
 	rest.Handle("/", tasklog.Handler(n.engine))
@@ -29,7 +29,7 @@ func (n *localNode) linkHandler() http.Handler {
 	})
 }
 
-// isManagerPeer says whether the peer is a manager, by its certificate and, on a manager, by its record.
+// isManagerPeer reports whether the peer is a manager. A worker can check only the certificate.
 func (n *localNode) isManagerPeer(p link.Peer) bool {
 	if m := n.manager(); m != nil {
 		return m.IsManager(p)
@@ -37,7 +37,7 @@ func (n *localNode) isManagerPeer(p link.Peer) bool {
 	return p.Role == swarm.NodeRoleManager
 }
 
-// reachNode is [manager.reachVia] of whatever manager this node is now.
+// reachNode calls [manager.Manager.Reach] on the currently running manager.
 func (n *localNode) reachNode(ctx context.Context, nodeID string) (http.RoundTripper, error) {
 	m := n.manager()
 	if m == nil {

@@ -12,20 +12,20 @@ import (
 	"shoal.dev/shoal/internal/node/config"
 )
 
-// Reloader is how a running daemon learns of a new configuration.
+// Reloader lets a running daemon reload its configuration. The zero value never reloads.
 type Reloader struct {
-	// Wanted asks for it by a value; nil never does.
+	// Wanted triggers a reload for each value received.
 	Wanted <-chan os.Signal
-	// Load reads the flags and the file again. What it returns without an error is valid.
+	// Load returns the new, validated configuration.
 	Load func() (config.Config, error)
-	// Level is that of the daemon's own log.
+	// Level is set to the new log level.
 	Level *slog.LevelVar
 }
 
-// currentConfig is the configuration as it was last reloaded.
+// currentConfig returns the configuration as of the last reload.
 func (n *localNode) currentConfig() *config.Config { return n.liveCfg.Load() }
 
-// runReloads takes up new configurations until ctx ends. One that is wrong in any key changes nothing.
+// runReloads handles reload requests until ctx is done. An invalid configuration changes nothing.
 func (n *localNode) runReloads(ctx context.Context, r Reloader) error {
 	for {
 		select {

@@ -17,28 +17,27 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
-// A manager answers for the containers of every node: requests that name another node, or a container of a task there,
-// go to that node's own API, over the link that it holds to a manager. There they are not looked at for names again, so
-// that none goes round.
+// A manager serves the containers of every node. It proxies a request that names another node, or a task's container
+// there, to that node's API over the node's link. The target does not route it again, so requests cannot loop.
 const (
-	// nodeHeader names the node, by its ID, its name or a prefix of its ID, whose API a request is for.
+	// nodeHeader selects the target node by ID, ID prefix or name.
 	nodeHeader = "Shoal-Node"
 
-	// enginePrefix is where a node serves its Engine API to managers over a link.
+	// enginePrefix is the path prefix of a node's Engine API on a link.
 	enginePrefix = "/engine"
-	// maxExecResponse is how many bytes of an answer about an exec are read: one with its whole command line has a few thousand.
+	// maxExecResponse limits an exec create or inspect response, in bytes. A typical one has a few thousand.
 	maxExecResponse = 1 << 20
 )
 
-// destination is where a request goes.
+// destination is the node and path that serve a request.
 type destination struct {
 	nodeID, nodeName string // of the node
 	path             string
-	// exec says that the answer is about an exec, whose ID gets the node's added.
+	// exec is true if the response contains an exec ID; see qualifyExecID.
 	exec bool
 }
 
-// routeToNodes passes on what other nodes have to answer, and gives the rest to next.
+// routeToNodes proxies requests meant for other nodes and serves the rest with next.
 func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m := n.manager()
@@ -77,13 +76,15 @@ func (d *destination) unavailableMessage(err error) string {
 	return fmt.Sprintf("node %s is not available: %s", d.nodeName, err)
 }
 
-// containerPath has the API's version, the container's name or ID and what is asked of it; execPath likewise.
+// containerPath captures the prefix, the container reference and the action. execPath captures the prefix, the exec
+// ID, the node ID and the action.
 var (
 	containerPath = regexp.MustCompile(`^((?:/v[0-9]+\.[0-9]+)?/containers/)/?([^/]+)(/[a-z]+)?$`)
 	execPath      = regexp.MustCompile(`^((?:/v[0-9]+\.[0-9]+)?/exec/)([0-9a-f]+)\.([0-9a-z]+)(/[a-z]+)$`)
 )
 
-// findDestination says where a request goes that does not belong to this node without question; nil is here.
+// findDestination returns the target of a request, or nil to serve it here unchanged. m is nil unless this node is a
+// manager.
 func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*destination, error) {
 	if name := r.Header.Get(nodeHeader); name != "" {
 		id, nodeName, err := n.control.LocateNode(r.Context(), name)
@@ -91,7 +92,7 @@ func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*desti
 			err = errdefs.ErrUnavailable.WithMessage(control.NotManager)
 		}
 		if err != nil {
-			return nil, err // of a node that is not a manager, too
+			return nil, err
 		}
 
 		return &destination{nodeID: id, nodeName: nodeName, path: r.URL.Path}, nil
@@ -105,30 +106,29 @@ func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*desti
 	}
 
 	p := containerPath.FindStringSubmatch(r.URL.Path)
-	// Without a verb only DELETE has a name: the others are /containers/json, create and prune.
+	// Without an action, only DELETE names a container. The others are /containers/json, create and prune.
 	if p == nil || p[3] == "" && r.Method != http.MethodDelete {
 		return nil, nil
 	}
 
 	ref := p[2]
 	if _, err := n.engine.Inspect(r.Context(), ref); !errdefs.IsNotFound(err) {
-		return nil, nil // a container of this node comes first
+		return nil, nil // local containers take precedence
 	}
 
-	// Docker's `inspect` asks for a container first, and then for a task: the ID of a task is that of the task.
+	// `docker inspect` tries containers before tasks, so there a task ID must not resolve to its container.
 	loc, err := n.control.LocateTask(r.Context(), ref, p[3] != "/json")
 	switch {
 	case errdefs.IsConflict(err), errdefs.IsInvalidArgument(err):
 		return nil, err
 	case err != nil:
-		return nil, nil // this node has the words for a container that is not there
+		return nil, nil // let the local engine report "No such container"
 	}
 
 	nodeName := control.NameOfNode(m.Store().Snapshot(), loc.NodeID)
 	return &destination{loc.NodeID, nodeName, p[1] + loc.ContainerID + p[3], p[3] == "/exec"}, nil
 }
 
-// modifyResponse looks at an answer before it is passed on.
 func (d *destination) modifyResponse(resp *http.Response) error {
 	if d.exec && resp.StatusCode < http.StatusMultipleChoices {
 		return d.qualifyExecID(resp)
@@ -136,7 +136,7 @@ func (d *destination) modifyResponse(resp *http.Response) error {
 	return rpc.ExplainBrokenStream(resp)
 }
 
-// qualifyExecID adds the node's ID to the ID of an exec, so that every manager knows where it is.
+// qualifyExecID rewrites the exec ID in a response to EXEC.NODE, so that any manager can route later requests.
 func (d *destination) qualifyExecID(resp *http.Response) error {
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxExecResponse))
 	if err != nil {
@@ -165,7 +165,7 @@ func (d *destination) qualifyExecID(resp *http.Response) error {
 	return nil
 }
 
-// serveEngine serves this node's API to managers, which may do all that root on this node may.
+// serveEngine serves this node's API over a link. It is equivalent to root access, so only managers may use it.
 func (n *localNode) serveEngine(w http.ResponseWriter, r *http.Request, path string) {
 	p, ok := link.PeerFrom(r.Context())
 	if !ok || !n.isManagerPeer(p) {

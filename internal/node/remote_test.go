@@ -27,10 +27,10 @@ import (
 	"shoal.dev/shoal/internal/node/config"
 )
 
-// fakeEngine and wholeKernel are fakes with what a daemon wants beside the contracts.
+// fakeEngine and fakeKernel add the methods that [Engine] and [Kernel] need to the shared fakes.
 type fakeEngine struct {
 	*fake.Engine
-	followed chan struct{} // has a value for each log that is followed no more
+	followed chan struct{} // receives a value when a followed log is closed
 }
 
 func (e fakeEngine) Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error {
@@ -48,7 +48,7 @@ type fakeKernel struct{ *networkfake.Network }
 func (fakeKernel) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (fakeKernel) Close() error                  { return nil }
 
-// testDaemon is a whole daemon on a machine in memory whose links are on this host's loopback.
+// testDaemon is a complete daemon with a fake engine and kernel. Its links use loopback TCP.
 type testDaemon struct {
 	t    *testing.T
 	id   string
@@ -58,7 +58,7 @@ type testDaemon struct {
 	stop func()
 
 	mu    sync.Mutex
-	links []net.Conn // that it opened
+	links []net.Conn // outgoing connections
 }
 
 func (d *testDaemon) dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -71,7 +71,7 @@ func (d *testDaemon) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// closeLinks breaks its links; it opens others.
+// closeLinks breaks the daemon's links. It will reconnect.
 func (d *testDaemon) closeLinks() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -115,7 +115,7 @@ func newTestDaemon(t *testing.T) *testDaemon {
 	return d
 }
 
-// request asks the daemon's API as the node that is named, "" for its own, with further headers: a name, a value.
+// request calls the daemon's API, targeting node unless that is "". headers alternates names and values.
 func (d *testDaemon) request(method, path string, body any, node string, headers ...string) (int, string) {
 	d.t.Helper()
 	var in io.Reader
@@ -169,7 +169,7 @@ func (d *testDaemon) mustRequest(method, path string, body any) string {
 	return out
 }
 
-// hijack sends a request that takes its connection over and returns the connection, after the head of the answer.
+// hijack sends an upgrade request and returns the connection, positioned after the response headers.
 func (d *testDaemon) hijack(path, body string) (net.Conn, *bufio.Reader) {
 	d.t.Helper()
 	c, err := net.Dial("tcp", d.api.Listener.Addr().String())
@@ -189,7 +189,8 @@ func (d *testDaemon) hijack(path, body string) (net.Conn, *bufio.Reader) {
 	return c, br
 }
 
-// newSwarmOfThree has two managers, of which the first leads, and a worker, in this order, and a service web whose only task is on the worker.
+// newSwarmOfThree returns a leader, a follower and a worker, and the only task of service web, which runs on the
+// worker.
 func newSwarmOfThree(t *testing.T) (ds []*testDaemon, task swarm.Task) {
 	t.Helper()
 	for range 3 {
@@ -273,7 +274,7 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			}
 		}
 
-		// A container of the node itself comes first.
+		// A local container takes precedence.
 		spec := engine.Spec{
 			Name:       "web.1",
 			Config:     &container.Config{Image: "hello:1"},
@@ -310,7 +311,7 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			other := ds[1-i] // has never heard of it
+			other := ds[1-i] // did not create the exec
 			c, br := other.hijack("/v1.51/exec/"+created.ID+"/start", `{}`)
 			if status, out := d.request("POST", "/exec/"+created.ID+"/resize?h=1&w=1", nil, ""); status != 200 {
 				t.Errorf("resize: %d %s", status, out)
@@ -359,7 +360,7 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			}
 		}
 
-		// A change of the swarm through a manager that follows goes on to the one that leads.
+		// A write addressed to a follower is forwarded to the leader.
 		if status, out := m1.request("POST", "/configs/create", map[string]any{"Name": "c1", "Data": "eA=="}, m2.id); status != 201 {
 			t.Errorf("a change through another manager: %d %s", status, out)
 		}

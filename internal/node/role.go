@@ -11,18 +11,19 @@ import (
 )
 
 const (
-	// renewTimeout bounds one try to get a certificate.
+	// renewTimeout bounds one attempt to renew the certificate.
 	renewTimeout = 15 * time.Second
-	// renewRetryInterval is the wait after a try that failed, on average: the nodes of a swarm that could ask nobody do not all ask at once. A certificate is renewed weeks before it ends, so there is time.
+	// renewRetryInterval is the mean delay after a failed renewal, jittered so that nodes do not all retry at once.
+	// Renewal starts weeks before expiry, so there is no hurry.
 	renewRetryInterval = time.Minute
-	// roleRetryInterval is the wait after a change of role that failed, and before the leader looks again at managers to dismiss.
+	// roleRetryInterval is the delay after a failed role change or Raft join.
 	roleRetryInterval = time.Second
-	// raftJoinTimeout bounds a promoted node's way into the consensus: it gets the whole state first.
+	// raftJoinTimeout bounds one attempt to join the Raft group, which includes transferring all records.
 	raftJoinTimeout = time.Minute
 )
 
-// onRole starts a change of role when the swarm wants another one than the node has. It goes on trying without being
-// told again: a manager that was taken out of the consensus may hear nothing more from the swarm.
+// onRole starts a role change if the desired role differs from the current one. It retries on its own, because a
+// manager removed from the Raft group may receive no further updates.
 func (m *member) onRole(n *localNode, want swarm.NodeRole) {
 	if want == "" {
 		return
@@ -57,7 +58,7 @@ func (m *member) onRole(n *localNode, want swarm.NodeRole) {
 	})
 }
 
-// recordRoleError notes why the node's role is not changed yet, and says it once.
+// recordRoleError records why a role change failed, and warns when the reason changes.
 func (m *member) recordRoleError(n *localNode, err error) {
 	if errors.Is(err, errRoleNotGranted) {
 		n.log.Debug("the node's role is not changed yet", "node", m.state.NodeID, "again", roleRetryInterval, "error", err)
@@ -69,7 +70,7 @@ func (m *member) recordRoleError(n *localNode, err error) {
 	}
 }
 
-// roleErrorMessage says why the node has not got the role yet that the swarm wants for it; "" if nothing is in the way.
+// roleErrorMessage explains why a role change is stuck, or returns "" if none is.
 func (m *member) roleErrorMessage() string {
 	reason := m.roleError.Load()
 	if reason == nil {
@@ -78,11 +79,11 @@ func (m *member) roleErrorMessage() string {
 	return fmt.Sprintf("This node is to become a %s and cannot yet: %s. It goes on trying.", *m.desiredRole.Load(), *reason)
 }
 
-// errRoleNotGranted is a swarm's answer to a node that asks for another role than it shall have.
+// errRoleNotGranted means that the renewed certificate does not have the requested role.
 var errRoleNotGranted = errors.New("the swarm still counts on this node")
 
-// changeRole makes a worker a manager, or the reverse, without stopping a task: the membership is ended and begun again
-// with a certificate of the new role. Where that fails the node goes on as what it was.
+// changeRole promotes or demotes this node without stopping its tasks: it obtains a certificate for the new role and
+// restarts the membership. On failure the node keeps its old role.
 func (n *localNode) changeRole(ctx context.Context, m *member, want swarm.NodeRole, call callFunc) error {
 	if want == swarm.NodeRoleManager {
 		if err := n.checkPortFree(m.state.ListenAddr); err != nil {
@@ -101,7 +102,7 @@ func (n *localNode) changeRole(ctx context.Context, m *member, want swarm.NodeRo
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.member.Load() != m {
-		return nil // it left meanwhile
+		return nil // the node has left in the meantime
 	}
 
 	m.cancel()
@@ -128,7 +129,7 @@ func (n *localNode) changeRole(ctx context.Context, m *member, want swarm.NodeRo
 	return nil
 }
 
-// checkPortFree says why the port that a manager listens on cannot be opened. On a worker's host others may use it.
+// checkPortFree returns an error if the swarm port cannot be opened. On a worker, another program may be using it.
 func (n *localNode) checkPortFree(addr string) error {
 	l, err := n.machine.listen(addr)
 	if l == nil && err == nil {
@@ -140,7 +141,7 @@ func (n *localNode) checkPortFree(addr string) error {
 	return l.Close()
 }
 
-// restoreMembership takes up again the membership that ended for a change of role that failed.
+// restoreMembership restarts the previous membership after a failed role change.
 func (n *localNode) restoreMembership(prev *state, m *member) error {
 	err := prev.saveWithIdentity(m.dir, m.identity.Get())
 	if err == nil {
@@ -152,7 +153,8 @@ func (n *localNode) restoreMembership(prev *state, m *member) error {
 	return err
 }
 
-// exitForRestart ends the daemon, for systemd to start it again: there is no membership now that could be ended or repaired.
+// exitForRestart makes the daemon exit so that systemd restarts it. It is the last resort when a stopped membership
+// cannot be started again.
 func (n *localNode) exitForRestart(cause error) {
 	n.spawn(func(context.Context) error { return fmt.Errorf("taking up the membership in the swarm: %w", cause) })
 }

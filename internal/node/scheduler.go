@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Explain says what the scheduler thinks of a service, from this manager's replica; for httpapi's Scheduler.
+// Explain returns the scheduler's view of a service, computed from this manager's replica.
 func (n *localNode) Explain(ctx context.Context, ref string) (*cluster.Explanation, error) {
 	m, snap, svc, err := n.serviceRecord(ctx, ref)
 	if err != nil {
@@ -23,12 +23,12 @@ func (n *localNode) Explain(ctx context.Context, ref string) (*cluster.Explanati
 	return &e, nil
 }
 
-// Rebalance is for httpapi's Scheduler.
+// Rebalance requests that a service's tasks be spread evenly again.
 func (n *localNode) Rebalance(ctx context.Context, ref string) error {
 	return n.control.RebalanceService(ctx, ref)
 }
 
-// Autoscale is how a service is scaled by its usage; what usage says now is known to the leader.
+// Autoscale returns a service's autoscaling status. Only the leader can add the current reason.
 func (n *localNode) Autoscale(ctx context.Context, ref string) (*control.ServiceScale, error) {
 	m, _, svc, err := n.serviceRecord(ctx, ref)
 	if err != nil {
@@ -49,7 +49,7 @@ func (n *localNode) Autoscale(ctx context.Context, ref string) (*control.Service
 	return out, nil
 }
 
-// serviceRecord is a service as this manager's replica has it, with every acknowledged write.
+// serviceRecord looks up a service in this manager's replica, after a read barrier.
 func (n *localNode) serviceRecord(ctx context.Context, ref string) (*manager.Manager, *store.Snapshot, *cluster.Service, error) {
 	found, err := n.control.Service(ctx, ref, false)
 	if err != nil {

@@ -12,40 +12,40 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// state is what a node remembers of its membership: DataRoot/swarm/state.json. Its certificate lies beside it.
+// state is a node's persistent membership, stored in DataRoot/swarm/state.json next to its certificate.
 type state struct {
 	SwarmID, NodeID string
 	Role            swarm.NodeRole
-	// ListenAddr is where the node's own port is opened, a manager's only.
+	// ListenAddr is the address of the swarm port. Only managers open it.
 	ListenAddr string
-	// AdvertiseAddr is where others find it, with the port.
+	// AdvertiseAddr is the host:port at which other nodes reach this one.
 	AdvertiseAddr string
 	DataPathAddr  netip.Addr
 	DataPathPort  uint16
-	// Managers are the managers that are known, most recent knowledge.
+	// Managers is the last known list of managers.
 	Managers []swarm.Peer
-	// JoinedBy are the addresses or names that the node joined by, Nodes those of other nodes: see elsewhere.go.
+	// JoinedBy holds the addresses given to `swarm join`, Nodes those of other nodes; see fallback.go.
 	JoinedBy, Nodes []string `json:",omitempty"`
-	// RaftKey seals the log and the snapshots on disk, 32 bytes.
+	// RaftKey encrypts the log and the snapshots on disk. It has 32 bytes.
 	RaftKey []byte `json:",omitempty"`
 	Lock
-	// HasLog says that this manager has had entries of the swarm's log: one that is empty then was lost.
+	// HasLog is true once the Raft log has had an entry; see recordHasLog.
 	HasLog bool `json:",omitempty"`
-	// logDamage says that this manager's log cannot be used, and the way out; see comeUpDamaged.
+	// logDamage explains why the Raft log is unusable and what to do; see suspendDamaged.
 	logDamage string
-	// Bootstrap says that this node made the swarm; it starts a log of its own if there is none.
+	// Bootstrap is true if this node created the swarm.
 	Bootstrap bool `json:",omitempty"`
 }
 
 func newRaftKey() []byte {
 	k := make([]byte, 32)
-	rand.Read(k) // never fails: crypto/rand ends the program instead
+	rand.Read(k) // never returns an error
 	return k
 }
 
 func statePath(dir string) string { return filepath.Join(dir, "state.json") }
 
-// loadState returns nil for a node that is in no swarm.
+// loadState reads state.json. It returns nil if the node is not in a swarm.
 func loadState(dir string) (*state, error) {
 	data, err := os.ReadFile(statePath(dir))
 	if errors.Is(err, os.ErrNotExist) {
@@ -63,7 +63,7 @@ func loadState(dir string) (*state, error) {
 	return &s, nil
 }
 
-// save writes the state. While the swarm locks its managers, what opens the log is sealed in the file.
+// save writes state.json. With autolock, RaftKey is stored encrypted.
 func (s *state) save(dir string) error {
 	data, err := json.MarshalIndent(s.onDisk(), "", "\t")
 	if err != nil {
@@ -72,7 +72,7 @@ func (s *state) save(dir string) error {
 	return writeFileAtomic(statePath(dir), data)
 }
 
-// writeFileAtomic replaces a file so that after a crash it is the old one or the new one, whole.
+// writeFileAtomic durably replaces a file. After a crash it has either the old or the new content.
 func writeFileAtomic(path string, data []byte) error {
 	tmp := path + ".new"
 	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// componentVersions are the versions of what the engine is made of, for `info` and `version`.
+// componentVersions holds the versions of the engine's components, for `info` and `version`.
 type componentVersions struct {
-	containerd string // of the module that is linked in
-	runtime    string // as the OCI runtime says
+	containerd string // the linked module
+	runtime    string // the OCI runtime
 }
 
-// detectVersions asks the runtime; one that does not answer has no version.
+// detectVersions returns the components' versions, leaving empty those that it cannot determine.
 func detectVersions(ctx context.Context, runtime string) componentVersions {
 	var p componentVersions
 	if build, ok := debug.ReadBuildInfo(); ok {
@@ -42,7 +42,7 @@ func firstLine(s string) string {
 	return line
 }
 
-// proxySettings are those that the daemon pulls through. Passwords in them are not shown.
+// proxySettings returns the daemon's proxy variables with credentials masked.
 func proxySettings() (http, https, no string) {
 	get := func(name string) string {
 		v := os.Getenv(name)
@@ -54,7 +54,7 @@ func proxySettings() (http, https, no string) {
 	return withoutPassword(get("HTTP_PROXY")), withoutPassword(get("HTTPS_PROXY")), get("NO_PROXY")
 }
 
-// withoutPassword hides the user information of a URL as Docker does.
+// withoutPassword masks the user information of a URL, as Docker does.
 func withoutPassword(proxy string) string {
 	scheme, rest, ok := strings.Cut(proxy, "://")
 	if !ok {
@@ -72,7 +72,7 @@ func withoutPassword(proxy string) string {
 	return rest
 }
 
-// countOpenFiles counts the daemon's file descriptors, 0 if it cannot.
+// countOpenFiles returns the number of the daemon's file descriptors, or 0 on error.
 func countOpenFiles() int {
 	entries, err := os.ReadDir("/proc/self/fd")
 	if err != nil {

@@ -13,16 +13,16 @@ import (
 	"github.com/containerd/errdefs"
 )
 
-// reply is an answer to a change.
+// reply is the response to one attempt.
 type reply struct {
 	status int
 	text   string
 }
 
 var retryCases = map[string]struct {
-	replies []reply // the last one is given again and again
-	tries   int     // 0: for as long as it is repeated
-	want    int     // the reply that the client gets
+	replies []reply // the last one repeats
+	tries   int     // expected attempts; 0 means until the deadline
+	want    int     // index of the reply that the client gets
 }{
 	"made at once":                  {[]reply{{http.StatusCreated, `{"ID":"x"}`}}, 1, 0},
 	"no leader":                     {[]reply{leaderless}, 1, 0},
@@ -39,7 +39,7 @@ var (
 	leaderless     = reply{http.StatusServiceUnavailable, "no leader"}
 )
 
-// attemptChecker checks that every try of a change has one identity.
+// attemptChecker checks that all attempts of a request share one ID.
 type attemptChecker struct {
 	t        *testing.T
 	id       string
@@ -56,7 +56,7 @@ func (c *attemptChecker) next(ctx context.Context, replies []reply) reply {
 	return replies[min(c.attempts, len(replies))-1]
 }
 
-// TestServeRetries makes a change while leaders change: who asked learns what became of it.
+// The client learns the outcome of its write even if the leader changes.
 func TestServeRetries(t *testing.T) {
 	for name, tc := range retryCases {
 		t.Run(name, func(t *testing.T) {
@@ -79,7 +79,7 @@ func TestServeRetries(t *testing.T) {
 	}
 }
 
-// TestDoRetries is the same for what is not of the Engine API.
+// Do retries in the same cases as Serve.
 func TestDoRetries(t *testing.T) {
 	for name, tc := range retryCases {
 		t.Run(name, func(t *testing.T) {
@@ -104,7 +104,7 @@ func TestDoRetries(t *testing.T) {
 	}
 }
 
-// TestRequestHeader between managers, and only there.
+// A request's ID travels between managers, but a client cannot choose it.
 func TestRequestHeader(t *testing.T) {
 	want := Request{ID: strings.Repeat("a", 25), Since: 9, Attempt: 2}
 	r := httptest.NewRequest(http.MethodPost, "/", nil)
@@ -116,7 +116,7 @@ func TestRequestHeader(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 
-	SetHeader(received) // as of a client that made one up
+	SetHeader(received) // drops the header, as if a client had set it
 	if _, ok := FromContext(AdoptHeader(received).Context()); ok {
 		t.Error("a client chose its request's identity")
 	}

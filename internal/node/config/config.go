@@ -13,71 +13,70 @@ import (
 	"shoal.dev/shoal/internal/network/overlay"
 )
 
-// Config is what a daemon is started with: daemon.json's keys are Docker's where Docker has the key. The swarm's own
-// settings are not here; they live in the store.
+// Config holds a daemon's settings. Its JSON keys match Docker's daemon.json wherever Docker has the setting.
 type Config struct {
-	// Hosts are the addresses that the Engine API is served on: unix://PATH and tcp://ADDRESS:PORT.
+	// Hosts lists the Engine API's addresses, as unix://PATH or tcp://ADDRESS:PORT.
 	Hosts []string `json:"hosts"`
-	// TLS secures the API on TCP with TLSCert and TLSKey; TLSVerify does too, and serves only clients with a certificate
-	// of TLSCACert. An explicit false for TLS is how somebody says that he wants it open.
+	// TLS enables TLS on TCP hosts, with TLSCert and TLSKey. TLSVerify implies it and also requires a client
+	// certificate signed by TLSCACert. Plain TCP is allowed only if TLS is explicitly false.
 	TLS       *bool  `json:"tls"`
 	TLSVerify bool   `json:"tlsverify"`
 	TLSCACert string `json:"tlscacert"`
 	TLSCert   string `json:"tlscert"`
 	TLSKey    string `json:"tlskey"`
-	// DataRoot keeps images, containers and the swarm's state.
+	// DataRoot holds images, containers and the swarm's state.
 	DataRoot string `json:"data-root"`
-	// ExecRoot keeps what ends with a reboot: sockets, mounts, namespaces. Sockets live in it, so keep it short.
+	// ExecRoot holds state that a reboot discards: sockets, mounts and namespaces. Socket paths have a length limit,
+	// so keep it short.
 	ExecRoot string `json:"exec-root"`
-	// Pidfile is written at start and removed at the end; "" for none.
+	// Pidfile, if set, is written at startup and removed on exit.
 	Pidfile string `json:"pidfile"`
-	// LogLevel is debug, info, warn or error; Debug stands for the first and is shown by `info`.
+	// LogLevel is debug, info, warn or error. Debug overrides it and shows in `info`.
 	LogLevel string `json:"log-level"`
 	Debug    bool   `json:"debug"`
-	// Labels are the engine's, as key=value.
+	// Labels are the engine labels, as KEY=VALUE.
 	Labels []string `json:"labels"`
-	// GenericResources are what the node has for tasks to reserve, as KIND=NUMBER or KIND=NAME.
+	// GenericResources lists resources that tasks can reserve, as KIND=NUMBER or KIND=NAME.
 	GenericResources []string `json:"node-generic-resources"`
-	// DiskCleanup is how many percent of the disk of DataRoot may be used before images that no container has used for a day
-	// are removed, and DiskFull with how many the node takes no new tasks. 0: never. Both are for members of a swarm.
+	// DiskCleanup and DiskFull are usage thresholds of DataRoot's disk, in percent; 0 disables them. Above
+	// DiskCleanup, images unused for a day are removed. Above DiskFull, the node takes no new tasks. Both apply only
+	// in a swarm.
 	DiskCleanup int `json:"disk-cleanup"`
 	DiskFull    int `json:"disk-full"`
-	// InsecureRegistries are host[:port] of registries that are spoken to without TLS.
+	// InsecureRegistries lists the registries without TLS, as HOST[:PORT].
 	InsecureRegistries []string `json:"insecure-registries"`
-	// RegistryMirrors are URLs that are asked before docker.io.
+	// RegistryMirrors lists URLs to try before docker.io.
 	RegistryMirrors []string `json:"registry-mirrors"`
-	// CgroupParent is the cgroup that containers' cgroups are made in: a path, made by runc itself, or the name of a
-	// slice, made by systemd. By default it is shoal.slice where systemd runs the machine, else /shoal.
+	// CgroupParent is the parent of containers' cgroups: a path, managed by runc, or a slice, managed by systemd. The
+	// default is shoal.slice under systemd and /shoal otherwise.
 	CgroupParent string `json:"cgroup-parent"`
-	// Runtime is the OCI runtime's program.
+	// Runtime is the OCI runtime binary.
 	Runtime string `json:"runtime"`
-	// Shim is the path of containerd-shim-shoal-v1; by default it is looked for beside shoald.
+	// Shim is the path of containerd-shim-shoal-v1, by default next to shoald.
 	Shim string `json:"shim"`
-	// LogDriver and LogOpts are those of containers that name no driver; "" is json-file.
+	// LogDriver and LogOpts apply to containers that specify no log driver. The default is json-file.
 	LogDriver string            `json:"log-driver"`
 	LogOpts   map[string]string `json:"log-opts"`
-	// Init gives containers that do not say an init process, and InitPath is its program; by default shoal-init is looked
-	// for beside shoald.
+	// Init is the default for --init. InitPath is the init binary, by default shoal-init next to shoald.
 	Init     bool   `json:"init"`
 	InitPath string `json:"init-path"`
-	// BIP is the host's address on the network bridge, with its subnet, such as 10.200.0.1/24; by default the subnet is one that
-	// the host has nothing in.
+	// BIP is the host's address on the default bridge, such as 10.200.0.1/24. If empty, a free subnet is chosen.
 	BIP string `json:"bip"`
-	// IPv6 gives the network bridge addresses of IPv6, which with a swarm its tasks leave by, and FixedCIDRv6 says which; by
-	// default they are local ones (RFC 4193) that follow from the node's ID.
+	// IPv6 enables IPv6 on the default bridge, which also carries the outbound traffic of tasks. FixedCIDRv6 is its
+	// subnet, by default a unique local one (RFC 4193) derived from the engine ID.
 	IPv6        bool   `json:"ipv6"`
 	FixedCIDRv6 string `json:"fixed-cidr-v6"`
-	// Firewall is "manage" for accepts of Shoal in the chains that dockerd, firewalld and ufw leave to the host's user, where
-	// they would drop what containers send and get; "" for none.
+	// Firewall is "" or "manage". With "manage", Shoal adds accept rules to the user chains of dockerd, firewalld and
+	// ufw if they would drop container traffic.
 	Firewall string `json:"firewall"`
-	// EncryptedPort is the UDP port of encrypted networks, and Encrypter the program that encrypts where the kernel has no
-	// WireGuard; by default shoal-wireguard is looked for beside shoald.
+	// EncryptedPort is the UDP port of encrypted networks. Encrypter is the userspace fallback for kernels without
+	// WireGuard, by default shoal-wireguard next to shoald.
 	EncryptedPort int    `json:"encrypted-port"`
 	Encrypter     string `json:"encrypter"`
 	// SocketGroup owns the API's socket.
 	SocketGroup string `json:"group"`
 	ContainerDefaults
-	// ignoredKeys are the keys of Docker's that the file had and that mean nothing here.
+	// ignoredKeys lists the keys in the file that only dockerd needs.
 	ignoredKeys []string `json:"-"`
 }
 
@@ -133,7 +132,7 @@ func (c *Config) addFlags(fs *flag.FlagSet) {
 	fs.StringVar(&c.SocketGroup, "group", c.SocketGroup, "`group` that may use the socket")
 }
 
-// Default is a plain machine's.
+// Default returns the configuration that applies without a file or flags.
 func Default() Config {
 	return Config{
 		Hosts:             []string{"unix:///run/shoal.sock"},
@@ -150,7 +149,7 @@ func Default() Config {
 	}
 }
 
-// SocketPath is the first unix socket that the API is served on; "" if it is on none.
+// SocketPath returns the path of the API's first Unix socket, or "" if there is none.
 func (c *Config) SocketPath() string {
 	for _, h := range c.Hosts {
 		if path, ok := strings.CutPrefix(h, "unix://"); ok {
@@ -160,22 +159,22 @@ func (c *Config) SocketPath() string {
 	return ""
 }
 
-// UsesSystemdCgroups says whether systemd makes the containers' cgroups.
+// UsesSystemdCgroups reports whether systemd creates the containers' cgroups.
 func (c *Config) UsesSystemdCgroups() bool { return strings.HasSuffix(c.CgroupParent, ".slice") }
 
-// BridgeSubnet is what the network bridge has of IPv4: the zero one leaves it to the network. The configuration is valid.
+// BridgeSubnet returns the IPv4 subnet of the default bridge, or the zero prefix if none is configured.
 func (c *Config) BridgeSubnet() netip.Prefix {
 	p, _ := netip.ParsePrefix(c.BIP)
 	return p.Masked()
 }
 
-// BridgeSubnet6 is what the network bridge has of IPv6: the zero one leaves it to the network. The configuration is valid.
+// BridgeSubnet6 returns the IPv6 subnet of the default bridge, or the zero prefix if none is configured.
 func (c *Config) BridgeSubnet6() netip.Prefix {
 	p, _ := netip.ParsePrefix(c.FixedCIDRv6)
 	return p
 }
 
-// Level is that of the daemon's own log. The configuration is valid.
+// Level returns the daemon's log level. c must be valid.
 func (c *Config) Level() slog.Level {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(c.LogLevel)); err != nil || c.Debug {
@@ -187,7 +186,7 @@ func (c *Config) Level() slog.Level {
 // ManagesFirewall reports whether the daemon may add rules to other programs' chains.
 func (c *Config) ManagesFirewall() bool { return c.Firewall == manageFirewall }
 
-// DefaultLogDriver is that of containers that name none.
+// DefaultLogDriver returns the log driver of containers that specify none.
 func (c *Config) DefaultLogDriver() string {
 	if c.LogDriver == "" {
 		return "json-file"
@@ -195,6 +194,7 @@ func (c *Config) DefaultLogDriver() string {
 	return c.LogDriver
 }
 
+// LabelMap returns the engine labels as a map.
 func (c *Config) LabelMap() map[string]string {
 	m := map[string]string{}
 	for _, l := range c.Labels {
@@ -204,5 +204,5 @@ func (c *Config) LabelMap() map[string]string {
 	return m
 }
 
-// manageFirewall is the value of "firewall" with which other programs' chains are opened.
+// manageFirewall is the only non-empty value of Config.Firewall.
 const manageFirewall = "manage"

@@ -114,7 +114,7 @@ func TestDaemonJSON(t *testing.T) {
 		}
 	}
 
-	// One that served dockerd.
+	// A file written for dockerd.
 	write(`{"live-restore": true, "storage-driver": "overlay2", "dns": ["192.0.2.1"], "default-ulimits": {"nofile": {"Name": "nofile", "Hard": 64000, "Soft": 64000}},
 		"default-runtime": "nvidia", "runtimes": {"nvidia": {"args": [], "path": "nvidia-container-runtime"}}}`)
 	old := Default()

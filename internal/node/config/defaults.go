@@ -15,9 +15,10 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-// ContainerDefaults is what containers get that do not say, with the keys of Docker's daemon.json.
+// ContainerDefaults holds the daemon.json settings that apply unless a container overrides them.
 type ContainerDefaults struct {
-	// Runtimes are OCI runtimes beside runc, such as nvidia-container-runtime; DefaultRuntime is one of them, or "" for runc.
+	// Runtimes are additional OCI runtimes, such as nvidia-container-runtime. DefaultRuntime names one of them, or is
+	// "" for runc.
 	Runtimes       map[string]system.Runtime `json:"runtimes"`
 	DefaultRuntime string                    `json:"default-runtime"`
 
@@ -30,13 +31,13 @@ type ContainerDefaults struct {
 	NoNewPrivileges bool                         `json:"no-new-privileges"`
 	// SeccompProfile is "builtin", "unconfined" or the path of a profile.
 	SeccompProfile string `json:"seccomp-profile"`
-	// CDISpecDirs are the folders with vendors' descriptions of devices, such as those of GPUs.
+	// CDISpecDirs lists directories of Container Device Interface specs, which describe GPUs and other devices.
 	CDISpecDirs []string `json:"cdi-spec-dirs"`
-	// AddressPools are where the host's own networks get their subnets from that ask for none.
+	// AddressPools supplies subnets for local networks created without one.
 	AddressPools []local.Pool `json:"default-address-pools"`
 }
 
-// RuntimeCommands are the runtimes as the engine takes them.
+// RuntimeCommands returns the command line of each additional runtime, by name.
 func (d *ContainerDefaults) RuntimeCommands() (map[string][]string, error) {
 	all := map[string][]string{}
 	for name, r := range d.Runtimes {
@@ -48,7 +49,7 @@ func (d *ContainerDefaults) RuntimeCommands() (map[string][]string, error) {
 	return all, nil
 }
 
-// HostConfig is the rest as the engine takes it.
+// HostConfig returns the defaults that map to a container's HostConfig. It reads the seccomp profile from disk.
 func (d *ContainerDefaults) HostConfig() (*container.HostConfig, error) {
 	h := &container.HostConfig{
 		CgroupnsMode: d.CgroupnsMode,

@@ -10,7 +10,8 @@ import (
 	"strings"
 )
 
-// loadFile reads daemon.json over c. Unknown keys are refused by name; then c is as it was.
+// loadFile merges a daemon.json file into c. If the file has unknown keys, it names them in the error and leaves c
+// unchanged.
 func (c *Config) loadFile(path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -50,8 +51,8 @@ func (c *Config) loadFile(path string) error {
 	return nil
 }
 
-// ignoredKeyReasons are keys of Docker's daemon.json that mean nothing here whatever their value is, and why. They are passed over,
-// so that a file that served dockerd serves shoald, and named in the log.
+// ignoredKeyReasons maps the dockerd keys that have no effect in Shoal to the reason. They are logged rather than
+// rejected, so that an existing daemon.json keeps working.
 func ignoredKeyReasons() map[string]string {
 	return map[string]string{
 		"live-restore":             "containers always outlive the daemon",
@@ -72,7 +73,7 @@ func ignoredKeyReasons() map[string]string {
 	}
 }
 
-// IgnoredKeyWarnings are what the log says of keys that were passed over.
+// IgnoredKeyWarnings returns a warning for each key of the file that was ignored.
 func (c *Config) IgnoredKeyWarnings() []string {
 	var list []string
 	for _, key := range c.ignoredKeys {

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// reloadableKeys are the keys of daemon.json that take effect without a restart; each is one of Docker's but firewall and log-level.
+// reloadableKeys take effect without a restart. Docker reloads the same keys, except firewall and log-level.
 var reloadableKeys = []string{"debug", "firewall", "insecure-registries", "labels", "log-level", "registry-mirrors"}
 
 // Reloaded returns a copy of c with the reloadable settings of next.
@@ -33,7 +33,7 @@ func forEachKey(c *Config, fn func(key string, value any)) {
 	}
 }
 
-// KeysNeedingRestart are the keys that differ and are not live.
+// KeysNeedingRestart returns the keys that changed but cannot be reloaded, sorted.
 func KeysNeedingRestart(old, next *Config) []string {
 	oldValues := map[string]any{}
 	forEachKey(old, func(k string, v any) { oldValues[k] = v })
@@ -47,14 +47,14 @@ func KeysNeedingRestart(old, next *Config) []string {
 	return keys
 }
 
-// liveAttributes are those of the daemon's reload event: its name and the live keys as JSON.
+// ReloadableValues returns the reloadable settings by key, for the reload event. Values other than strings are JSON.
 func (c *Config) ReloadableValues() map[string]string {
 	values := map[string]string{}
 	forEachKey(c, func(k string, v any) {
 		if s, isText := v.(string); isText && slices.Contains(reloadableKeys, k) {
 			values[k] = s
 		} else if slices.Contains(reloadableKeys, k) {
-			data, _ := json.Marshal(v) // lists of text and truth values
+			data, _ := json.Marshal(v) // cannot fail for string slices and bools
 			values[k] = string(data)
 		}
 	})

@@ -10,17 +10,15 @@ import (
 	"github.com/docker/go-connections/tlsconfig"
 )
 
-// Ports of the API on TCP when a host names none, as dockerd has them.
+// Default TCP ports of the API, as in dockerd.
 const (
 	plainPort = "2375"
 	tlsPort   = "2376"
 )
 
-// usesTLS says whether the API on TCP has TLS.
 func (c *Config) usesTLS() bool { return c.TLSVerify || c.TLS != nil && *c.TLS }
 
-// ServerTLS is how the API on TCP is secured, nil if it is not: with tlsverify only clients with a certificate of
-// tlscacert are served.
+// ServerTLS returns the TLS configuration of TCP hosts, or nil if TLS is off. It reads the certificate files.
 func (c *Config) ServerTLS() (*tls.Config, error) {
 	if !c.usesTLS() {
 		return nil, nil
@@ -46,11 +44,11 @@ func (c *Config) ServerTLS() (*tls.Config, error) {
 		return nil, fmt.Errorf("TLS on TCP: %w", err)
 	}
 
-	config.NextProtos = []string{"http/1.1"} // attach takes the connection over, which HTTP/2 has no way for
+	config.NextProtos = []string{"http/1.1"} // attach hijacks the connection, which HTTP/2 cannot do
 	return config, nil
 }
 
-// TCPAddr reads a host tcp://ADDRESS[:PORT]. Without TLS it is refused unless that was asked for in so many words.
+// TCPAddr converts tcp://ADDRESS[:PORT] to host:port. It fails unless TLS is either on or explicitly off.
 func (c *Config) TCPAddr(host string) (string, error) {
 	addr := strings.TrimPrefix(host, "tcp://")
 	if !c.usesTLS() && c.TLS == nil {
@@ -76,7 +74,7 @@ func (c *Config) TCPAddr(host string) (string, error) {
 	return net.JoinHostPort(name, port), nil
 }
 
-// SecurityWarnings is a warning for each host whose API is open to more than those it should be.
+// SecurityWarnings returns a warning for each TCP host that does not authenticate its clients.
 func (c *Config) SecurityWarnings() []string {
 	var all []string
 	for _, h := range c.Hosts {

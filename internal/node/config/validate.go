@@ -14,7 +14,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Validate says what cannot be. It makes relative paths absolute and finds the shim.
+// Validate returns an error for the first invalid setting. It also makes the root directories absolute and fills in
+// the defaults that depend on the host.
 func (c *Config) Validate() error {
 	if len(c.Hosts) == 0 {
 		return errors.New(`no hosts to listen on: set "hosts", for example to ["unix:///run/shoal.sock"]`)

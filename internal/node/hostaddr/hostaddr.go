@@ -15,10 +15,10 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// DefaultPort is Swarm's port for everything between nodes but tunnels.
+// DefaultPort is the swarm port, which carries all traffic between nodes except tunnels.
 const DefaultPort = "2377"
 
-// Docker's words for addresses that are none.
+// Docker's error messages.
 const (
 	msgInvalidListen    = "listen address must be an IP address or network interface (with optional port number)"
 	msgInvalidAdvertise = "advertise address must be a non-zero IP address or network interface (with optional port number)"
@@ -32,7 +32,7 @@ func invalidAddress(text, value string) error {
 // InvalidAdvertise returns Docker's error for an unusable advertise address.
 func InvalidAdvertise(addr string) error { return invalidAddress(msgInvalidAdvertise, addr) }
 
-// ResolveListen reads a listen address: ADDR, INTERFACE or either with :PORT. "" is all addresses.
+// ResolveListen converts a listen address, IP[:PORT] or INTERFACE[:PORT], to IP:PORT. "" means all addresses.
 func ResolveListen(s string) (string, error) {
 	if s == "" {
 		return net.JoinHostPort("0.0.0.0", DefaultPort), nil
@@ -43,14 +43,15 @@ func ResolveListen(s string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if port != "0" && !validPort(port) { // 0 is any: tests
+	if port != "0" && !validPort(port) { // tests use 0 for any free port
 		return "", invalidAddress(msgInvalidListen, s)
 	}
 
 	return net.JoinHostPort(a.String(), port), nil
 }
 
-// ResolveAdvertise reads an advertise address likewise. "" chooses the host's only address.
+// ResolveAdvertise converts an advertise address to IP:PORT, with listen's port as the default. "" means the listen
+// address or, if that is a wildcard, the host's only address.
 func ResolveAdvertise(s, listen string) (string, error) {
 	listenHost, listenPort := SplitPort(listen)
 	if s == "" {
@@ -82,7 +83,8 @@ func ResolveAdvertise(s, listen string) (string, error) {
 	return net.JoinHostPort(a.String(), port), nil
 }
 
-// ResolveDataPath reads the address that tunnels use; "" leaves the choice to the manager.
+// ResolveDataPath converts an IP or interface name to the address that tunnels use. For "" it returns the zero
+// address, which leaves the choice to the manager.
 func ResolveDataPath(s string) (netip.Addr, error) {
 	if s == "" {
 		return netip.Addr{}, nil
@@ -94,6 +96,7 @@ func ResolveDataPath(s string) (netip.Addr, error) {
 	return a, err
 }
 
+// SplitPort splits HOST[:PORT], defaulting to [DefaultPort].
 func SplitPort(s string) (host, port string) {
 	if h, p, err := net.SplitHostPort(s); err == nil {
 		return h, p
@@ -106,7 +109,7 @@ func validPort(s string) bool {
 	return err == nil && n > 0
 }
 
-// resolveHost is an address, or that of the interface of the name; bad is what to say of anything else.
+// resolveHost resolves an interface name or parses an IP address. For anything else it fails with invalidMsg.
 func resolveHost(s, invalidMsg string) (netip.Addr, error) {
 	if ifi, err := net.InterfaceByName(s); err == nil {
 		return interfaceAddr(ifi)
@@ -134,15 +137,15 @@ func interfaceAddr(ifi *net.Interface) (netip.Addr, error) {
 	return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("interface %s has more than one %s address (%s)", ifi.Name, network.FamilyOf(found[0]), joinAnd(found)))
 }
 
-// candidate is an address that others could use.
+// candidate is an address that the node could advertise.
 type candidate struct {
 	addr  netip.Addr
-	iface string // its interface
+	iface string
 }
 
 func (c candidate) String() string { return c.addr.String() + " on " + c.iface }
 
-// detectAddr is the host's address, if it has exactly one that others could use.
+// detectAddr returns the host's address, if it has exactly one that other nodes could use.
 func detectAddr() (netip.Addr, error) {
 	all, err := net.Interfaces()
 	if err != nil {
@@ -168,7 +171,8 @@ func detectAddr() (netip.Addr, error) {
 	return pickOnlyCandidate(found)
 }
 
-// pickOnlyCandidate takes the only candidate. The client adds to Docker's words that --advertise-addr chooses one.
+// pickOnlyCandidate fails with Docker's message unless there is exactly one candidate. The client appends the hint to
+// use --advertise-addr.
 func pickOnlyCandidate(found []candidate) (netip.Addr, error) {
 	if len(found) == 1 {
 		return found[0].addr, nil
@@ -194,7 +198,7 @@ func pickOnlyCandidate(found []candidate) (netip.Addr, error) {
 	return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(text)
 }
 
-// joinAnd is "a, b and c".
+// joinAnd formats a list as "a, b and c".
 func joinAnd[T fmt.Stringer](all []T) string {
 	var b strings.Builder
 	for i, v := range all {
@@ -212,7 +216,8 @@ func joinAnd[T fmt.Stringer](all []T) string {
 	return b.String()
 }
 
-// usableAddrs are the interface's IPv4 addresses that are not link-local; where it has none, those of IPv6, as in Docker.
+// usableAddrs returns the interface's IPv4 addresses or, if it has none, its IPv6 addresses, as Docker does. It skips
+// link-local addresses.
 func usableAddrs(ifi *net.Interface) ([]netip.Addr, error) {
 	addrs, err := ifi.Addrs()
 	if err != nil {
@@ -237,7 +242,7 @@ func usableAddrs(ifi *net.Interface) ([]netip.Addr, error) {
 	return v6, nil
 }
 
-// IsAssigned says whether an interface of the host has the address.
+// IsAssigned reports whether one of the host's interfaces has the address.
 func IsAssigned(a netip.Addr) bool {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {

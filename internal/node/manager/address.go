@@ -24,19 +24,21 @@ import (
 )
 
 const (
-	// pathAddress is where managers say under which address they are found now: POST addressRequest.
+	// pathAddress takes an addressRequest with a manager's new advertise address.
 	pathAddress = "/manager/v1/address"
 
-	// announceTimeout bounds one try to tell the swarm a new address, tellAgain is the wait for the next.
+	// announceTimeout bounds one attempt to announce a new address.
 	announceTimeout       = 5 * time.Second
 	announceRetryInterval = time.Second
-	// addressChangeTimeout bounds the wait for a manager's first word from the swarm at its new address.
+	// addressChangeTimeout bounds [Manager.WaitAddressKnown].
 	addressChangeTimeout = 15 * time.Second
 )
 
 type addressRequest struct{ NodeID, Addr string }
 
-// AnnounceAddress tells the leader an address, by way of another manager if this one hears of no leader: it may be the reason itself.
+// AnnounceAddress reports this manager's new address to the leader. A follower goes through any other manager,
+// because after a move it may no longer know the leader. An invalid-argument error means that the leader could not
+// reach it at addr.
 func (m *Manager) AnnounceAddress(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
@@ -74,7 +76,7 @@ func (m *Manager) handleAddress(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, struct{}{}, m.runOnLeader(r.Context(), set, pathAddress, req, nil))
 }
 
-// setAddress takes up a manager's new address. It must run on the leader.
+// setAddress verifies a manager's new address and updates Raft and its record. It must run on the leader.
 func (m *Manager) setAddress(ctx context.Context, req addressRequest) error {
 	host, _, err := net.SplitHostPort(req.Addr)
 	if err != nil {
@@ -108,7 +110,7 @@ func (m *Manager) setAddress(ctx context.Context, req addressRequest) error {
 
 		node := old.Clone().(*cluster.Node)
 		if node.ManagerStatus != nil {
-			// Tunnels follow unless they have an address of their own.
+			// The data path address follows, unless it was set separately.
 			if was, _, _ := net.SplitHostPort(node.ManagerStatus.Addr); was == node.DataPathAddr.String() {
 				node.DataPathAddr = addr.Unmap()
 			}
@@ -122,7 +124,7 @@ func (m *Manager) setAddress(ctx context.Context, req addressRequest) error {
 	return err
 }
 
-// raftAddr is where the others look for this manager, as far as it knows; ok is false before it is one of them.
+// raftAddr returns this manager's address in the Raft configuration. ok is false until it is a member.
 func (m *Manager) raftAddr() (addr string, ok bool) {
 	for _, p := range m.Managers() {
 		if p.NodeID == m.cfg.NodeID {
@@ -132,7 +134,7 @@ func (m *Manager) raftAddr() (addr string, ok bool) {
 	return "", false
 }
 
-// syncAddress tells the swarm where this manager is until it looks for it there, or ctx ends.
+// syncAddress announces the advertise address until the Raft configuration has it or ctx is done.
 func (m *Manager) syncAddress(ctx context.Context) error {
 	for {
 		addr, ok := m.raftAddr()
@@ -155,7 +157,7 @@ func (m *Manager) syncAddress(ctx context.Context) error {
 	}
 }
 
-// WaitAddressKnown waits until the swarm knows this manager's address and this manager the swarm's state.
+// WaitAddressKnown waits until the Raft group uses this manager's advertise address and its replica is up to date.
 func (m *Manager) WaitAddressKnown(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, addressChangeTimeout)
 	defer cancel()
@@ -174,15 +176,15 @@ func (m *Manager) WaitAddressKnown(ctx context.Context) error {
 	}
 }
 
-// openPort opens the swarm's port. A manager whose listen address is not the host's any more comes up without it, reached by
-// nobody, so that it can be told another.
+// openPort listens on the swarm port. If the host has lost the listen address, an existing manager falls back to
+// loopback, so that it can start and be given a new address.
 func (m *Manager) openPort(c link.ServerConfig) (*link.Server, error) {
 	s, err := link.NewServer(c)
 	if !errors.Is(err, unix.EADDRNOTAVAIL) {
 		return s, err
 	}
 	if _, noLog := os.Stat(filepath.Join(m.cfg.Dir, "raft", "log.db")); noLog != nil {
-		return nil, err // it has never been a manager there
+		return nil, err // a new manager has no fallback
 	}
 
 	_, port, _ := net.SplitHostPort(c.ListenAddr)

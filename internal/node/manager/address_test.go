@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// TestAManagerThatMovedIsFound moves one of three managers, and then the leader, to another address: each tells the swarm
-// after it came up there, by way of whoever it reaches, and a wrong address is refused.
+// A follower and then the leader restart at new addresses and announce them through any manager. Wrong addresses are
+// rejected.
 func TestAManagerThatMovedIsFound(t *testing.T) {
 	m1 := newTestSwarm(t)
 	addr := map[string]string{"m2": freeAddr(t, "127.0.0.1"), "m3": freeAddr(t, "127.0.0.1")}
@@ -48,7 +48,7 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 			})
 		}
 	}
-	move("m1") // the only one; it is its own leader
+	move("m1") // the sole manager
 	m1 = all["m1"]
 	for _, id := range []string{"m2", "m3"} {
 		all[id] = startManager(t, newConfig(t, ca, id, addr[id]))
@@ -106,8 +106,7 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 	})
 }
 
-// TestAManagerWhoseListenAddressIsGoneComesUp opens a manager on an address that this host does not have, which only one
-// that has been a manager survives.
+// An existing manager starts even if the host has lost its listen address. A new one does not.
 func TestAManagerWhoseListenAddressIsGoneComesUp(t *testing.T) {
 	m := newTestSwarm(t)
 	m.stop()

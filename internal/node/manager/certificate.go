@@ -59,8 +59,8 @@ func (m *Manager) signRenewal(req rpc.RenewRequest) (rpc.RenewResponse, error) {
 		return rpc.RenewResponse{}, errdefs.ErrPermissionDenied.WithMessage("node " + req.NodeID + " is not a member of this swarm")
 	}
 
-	// A manager that is demoted stays one until it is out of the consensus: if it stopped before, the others might lack
-	// the majority to take it out.
+	// A demoted manager keeps its role until it has left the Raft group. If it stopped earlier, the others might lack
+	// the quorum to remove it.
 	role := node.Spec.Role
 	if m.inRaftGroup(node.ID) {
 		role = swarm.NodeRoleManager
@@ -74,7 +74,7 @@ func (m *Manager) signRenewal(req rpc.RenewRequest) (rpc.RenewResponse, error) {
 	return rpc.RenewResponse{Cert: cert, Role: role, Root: ca.Cert}, nil
 }
 
-// CertValidity is how long the swarm's certificates are good.
+// CertValidity returns the lifetime of the swarm's node certificates.
 func CertValidity(s *cluster.Swarm) time.Duration {
 	if v := s.Spec.CAConfig.NodeCertExpiry; v != 0 {
 		return v

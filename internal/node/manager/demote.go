@@ -25,8 +25,8 @@ const (
 	demotionTimeout = 10 * time.Second
 )
 
-// checkDemotion says why the swarm cannot do without the manager. Those that are to go already do not count. It must run on
-// the leader.
+// checkDemotion returns an error if the swarm would have no quorum without the given manager. Managers that are
+// already demoted do not count. It must run on the leader.
 func (m *Manager) checkDemotion(id string) error {
 	m.raft.Meet()
 	servers, err := m.raft.Servers()
@@ -58,8 +58,8 @@ func (m *Manager) checkDemotion(id string) error {
 	return nil
 }
 
-// waitDemoted waits until a node that is to be a worker is out of the consensus, which [manager.dismiss] sees to. If this manager
-// hands over meanwhile, the next leader is asked again.
+// waitDemoted waits until a demoted node has left the Raft group. If this manager loses leadership first, the error
+// makes the caller retry on the next leader.
 func (m *Manager) waitDemoted(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, demotionTimeout)
 	defer cancel()
@@ -83,8 +83,8 @@ func (m *Manager) waitDemoted(ctx context.Context, id string) error {
 	}
 }
 
-// watchDemotions takes managers out of the consensus that are to be workers, while this manager leads. One that is to be
-// dismissed itself hands over, and its successor does the rest.
+// watchDemotions removes demoted managers from the Raft group. It runs on the leader. A demoted leader transfers
+// leadership, and the next leader removes it.
 func (m *Manager) watchDemotions(ctx context.Context) {
 	w, _ := m.store.Watch()
 	defer w.Close()
@@ -110,12 +110,12 @@ func (m *Manager) watchDemotions(ctx context.Context) {
 	}
 }
 
-// demotedMembers are the managers of the consensus that are to be workers, in the order in which they go: first those that cannot be
-// reached, so that the others never lack a majority, and this one last.
+// demotedMembers returns the demoted members of the Raft group in removal order: unreachable ones first, to preserve
+// the quorum, and this manager last.
 func (m *Manager) demotedMembers() []string {
 	servers, err := m.raft.Servers()
 	if err != nil {
-		return nil // it does not lead any more
+		return nil // no longer the leader
 	}
 
 	snap := m.store.Snapshot()
@@ -140,7 +140,7 @@ func (m *Manager) demotedMembers() []string {
 	return out
 }
 
-// removeDemoted says whether something is left to do.
+// removeDemoted removes all demoted managers from the Raft group and reports whether any removal failed.
 func (m *Manager) removeDemoted(ctx context.Context) (retry bool) {
 	for _, id := range m.demotedMembers() {
 		var err error
@@ -174,8 +174,8 @@ func (m *Manager) setManagerStatus(ctx context.Context, id string, status *swarm
 	return err
 }
 
-// isDemoted says whether a node is to be no manager by the records: it is a worker, or was removed since, perhaps before it was
-// taken out of the consensus. One that joins has no record yet.
+// isDemoted reports whether the records show the node as a worker or as removed; it may still be in the Raft group. A
+// node without a record may be joining, and does not count as demoted.
 func isDemoted(snap *store.Snapshot, id string) bool {
 	if node, ok := store.Get[*cluster.Node](snap, id); ok {
 		return node.Spec.Role != swarm.NodeRoleManager

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// "node demote a b" by way of a, or of the leader: each is asked for while those before it are still in the consensus.
+// In "node demote a b", each request arrives while the earlier nodes are still in the Raft group.
 func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
 	ms := newThreeManagers(t)
 	leader := ms[0].Manager

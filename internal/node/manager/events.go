@@ -12,8 +12,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// publishEvents reports what happens to the swarm's records as events, on every manager. It begins once this replica has
-// what was committed before: the log that a manager reads again at its start is no news.
+// publishEvents turns changes of the records into Docker events, on every manager. It first waits for the replica to
+// catch up, so that replaying the log at startup produces no events.
 func (m *Manager) publishEvents(ctx context.Context, report func(engine.Event)) error {
 	for {
 		index, err := m.readIndex(ctx)
@@ -33,7 +33,7 @@ func (m *Manager) publishEvents(ctx context.Context, report func(engine.Event)) 
 	for {
 		changes, _, err := w.Next(ctx)
 		if err != nil {
-			return nil // the daemon ends
+			return nil // shutting down
 		}
 
 		for _, c := range changes {
@@ -48,7 +48,7 @@ func (m *Manager) publishEvents(ctx context.Context, report func(engine.Event)) 
 	}
 }
 
-// swarmEvent is what Docker reports of a record's change; its attributes tell what an update changed.
+// swarmEvent returns the Docker event for a change, or false if Docker has none.
 func swarmEvent(c store.Event) (engine.Event, bool) {
 	e := engine.Event{
 		ID:         c.ID,
@@ -99,7 +99,7 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 	return e, true
 }
 
-// eventAttributes are those of an event: what changed stands in them twice, as KEY.old and KEY.new.
+// eventAttributes holds an event's attributes. A changed value appears as KEY.old and KEY.new.
 type eventAttributes map[string]string
 
 func (a eventAttributes) addIfChanged(key, old, cur string) {

@@ -13,13 +13,12 @@ import (
 	"shoal.dev/shoal/internal/once"
 )
 
-// apiPrefix is where a manager serves the Engine API to other managers over a link.
+// apiPrefix is the path prefix of Engine API requests that followers forward to the leader.
 const apiPrefix = "/api"
 
 var apiVersion = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
 
-// NeedsLeader says whether a request changes the swarm's records, which only the leader does, or asks for what only the
-// leader knows.
+// NeedsLeader reports whether an API request writes the swarm's records or reads state that only the leader has.
 func NeedsLeader(r *http.Request) bool {
 	if r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/shoal/v1/services/") && strings.HasSuffix(r.URL.Path, "/autoscale") {
 		return true
@@ -44,7 +43,6 @@ func (m *Manager) ServeWrite(local http.Handler, w http.ResponseWriter, r *http.
 	once.Serve(w, r, m.store.Index(), func(w http.ResponseWriter, r *http.Request) { m.serveWriteAttempt(local, w, r) })
 }
 
-// serveWriteAttempt has the leader make a change, which may be this manager; next is the API of it.
 func (m *Manager) serveWriteAttempt(local http.Handler, w http.ResponseWriter, r *http.Request) {
 	if err := m.CheckWritable(); err != nil {
 		rpc.RespondUnavailable(w, err.Error())
@@ -64,7 +62,7 @@ func (m *Manager) serveWriteAttempt(local http.Handler, w http.ResponseWriter, r
 	m.leaderProxy().ServeHTTP(w, r)
 }
 
-// leaderProxy passes requests to the leader's Engine API.
+// leaderProxy returns a proxy to the leader's Engine API.
 func (m *Manager) leaderProxy() http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
@@ -74,10 +72,10 @@ func (m *Manager) leaderProxy() http.Handler {
 			once.SetHeader(p.Out)
 		},
 		Transport: leaderTransport{m},
-		// Where half an answer came, nobody knows what the rest says.
+		// Buffer the response, so that a truncated one counts as an unknown outcome.
 		ModifyResponse: func(resp *http.Response) error {
 			body, err := io.ReadAll(resp.Body)
-			_ = resp.Body.Close() // it was read
+			_ = resp.Body.Close()
 			resp.Body = io.NopCloser(bytes.NewReader(body))
 			return err
 		},
@@ -85,7 +83,7 @@ func (m *Manager) leaderProxy() http.Handler {
 	}
 }
 
-// handleForwarded serves the Engine API to a manager that forwards a change. It is not forwarded again.
+// handleForwarded serves a request that a follower forwarded. It is never forwarded again.
 func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 	p, ok := link.PeerFrom(r.Context())
 	if !ok || !m.IsManager(p) {

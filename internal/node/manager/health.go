@@ -21,33 +21,32 @@ import (
 )
 
 const (
-	// healthTimeout bounds the asking of one manager.
+	// healthTimeout bounds the request to each manager.
 	healthTimeout = 2 * time.Second
-	// maxLag is how many entries a manager may lack before it is said: two seconds of writing as fast as it goes. Whoever
-	// asks during a burst sees some at any time.
+	// maxLag is how many log entries a healthy manager may be behind: two seconds of writes at full speed. Some lag
+	// is normal during a burst.
 	maxLag = 5000
-	// minDiskFree is the part of the disk that must be free; a node with less takes no more tasks.
+	// minDiskFree is the fraction of the disk that must be free. By default, a node with less takes no new tasks.
 	minDiskFree = 0.1
-	// maxClockOffset is how far clocks may be apart before it is said. Certificates and the order of logs suffer first.
+	// maxClockOffset is the tolerated clock skew. Skew first affects certificates and the order of log lines.
 	maxClockOffset = protocol.MaxClockOffset
 )
 
-// pathHealth is where a manager says how it is: POST, answered with a selfReport.
+// pathHealth responds to a POST with a healthReport.
 const pathHealth = "/manager/v1/health"
 
-// healthReport is what a manager says of itself.
+// healthReport is a manager's view of its own state.
 type healthReport struct {
 	LastIndex   uint64
 	Leader      string
-	LastContact time.Duration // negative: never
-	NotBefore   time.Time
+	LastContact time.Duration // since the last contact with a leader; negative means never
+	NotBefore   time.Time     // of the certificate
 	NotAfter    time.Time
 	DiskFree    uint64
 	DiskTotal   uint64
 	Now         time.Time
 }
 
-// localHealth is this manager's. dir is on the disk that is looked at.
 func (m *Manager) localHealth() healthReport {
 	id := m.cfg.Identity.Get()
 	stats := m.raft.Stats()
@@ -111,7 +110,7 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	return h, nil
 }
 
-// assessHealth puts together what the managers said; who did not answer has nil.
+// assessHealth combines the managers' reports. reports[i] belongs to servers[i] and is nil if it did not respond.
 func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*healthReport, now time.Time) *httpapi.SwarmHealth {
 	h := &httpapi.SwarmHealth{Reasons: []string{}, Managers: []httpapi.ManagerHealth{}}
 	if s := snap.Swarm(); s != nil {
@@ -119,7 +118,7 @@ func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*h
 	}
 
 	var newest uint64
-	leaderVotes := map[string]int{} // how many say who leads
+	leaderVotes := map[string]int{} // by node ID, how many voters consider it the leader
 	for i, r := range reports {
 		if r == nil {
 			continue
@@ -199,7 +198,7 @@ func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*h
 	return h
 }
 
-// pendingPromotions are the nodes that were promoted and are no managers yet.
+// pendingPromotions returns a message for each promoted node that has not joined the Raft group.
 func pendingPromotions(snap *store.Snapshot, servers []consensus.Server) (out []string) {
 	for n := range store.List[*cluster.Node](snap) {
 		if n.Spec.Role == swarm.NodeRoleManager && !slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == n.ID }) {
@@ -209,13 +208,12 @@ func pendingPromotions(snap *store.Snapshot, servers []consensus.Server) (out []
 	return out
 }
 
-// renewalOverdue says whether a certificate should have been renewed: that is tried from half its life on, and by four fifths at the
-// latest for the first time.
+// renewalOverdue reports whether a certificate is past 90% of its lifetime. Renewal starts between 50% and 80%.
 func renewalOverdue(r *healthReport, now time.Time) bool {
 	return now.After(r.NotBefore.Add(r.NotAfter.Sub(r.NotBefore) / 10 * 9))
 }
 
-// managerProblems are what is wrong with one manager.
+// managerProblems returns a message for each problem of one manager.
 func managerProblems(m *httpapi.ManagerHealth) []string {
 	name := m.Hostname
 	if name == "" {

@@ -59,7 +59,7 @@ func TestAssessHealth(t *testing.T) {
 		change    func(r []*healthReport)
 		status    string
 		tolerance int
-		reasons   []string // their parts, in turn
+		reasons   []string // a substring of each reason, in order
 	}{
 		"all well":            {three, func([]*healthReport) {}, httpapi.StatusOK, 1, nil},
 		"one manager":         {three[1:2], func([]*healthReport) {}, httpapi.StatusOK, 0, nil},

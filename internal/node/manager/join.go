@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// joinRoutes is what a manager serves to strangers: certificate requests, no more.
+// joinRoutes returns the handler for clients without a certificate. They can only ask to join.
 func (m *Manager) joinRoutes() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+rpc.PathJoin, func(w http.ResponseWriter, r *http.Request) {
@@ -44,7 +44,7 @@ func (m *Manager) joinRoutes() http.Handler {
 	return mux
 }
 
-// completeAddr puts the host of remote where addr has none.
+// completeAddr fills in a missing host from remote, and a missing port with the default.
 func completeAddr(addr, remote string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -66,7 +66,7 @@ func (m *Manager) handleIssue(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, resp, err)
 }
 
-// registerNode makes a member: its record and its certificate. It must run on the leader.
+// registerNode creates a new node's record and signs its certificate. It must run on the leader.
 func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
 	id := once.RecordID(ctx)
 	var out *rpc.JoinResponse
@@ -95,7 +95,7 @@ func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.
 		tx.Write(store.Create(node))
 		return nil
 	})
-	if err == nil && out == nil { // an earlier try of the request made the record
+	if err == nil && out == nil { // an earlier attempt already created the record
 		snap := m.store.Snapshot()
 		node, ok := store.Get[*cluster.Node](snap, id)
 		if !ok {
@@ -112,7 +112,7 @@ func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.
 	return out, nil
 }
 
-// newJoinResponse is what a new member is told, with its certificate.
+// newJoinResponse signs a new node's certificate and builds the response.
 func (m *Manager) newJoinResponse(snap *store.Snapshot, node *cluster.Node, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
 	s, now := snap.Swarm(), time.Now()
 	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
@@ -142,7 +142,7 @@ func (m *Manager) newJoinResponse(snap *store.Snapshot, node *cluster.Node, req 
 	return out, nil
 }
 
-// roleForToken says what the token makes of its holder.
+// roleForToken returns the role that a join token grants.
 func roleForToken(s *cluster.Swarm, token string) (swarm.NodeRole, error) {
 	switch {
 	case pki.SecretEqual(token, s.JoinTokens.Manager):
@@ -154,7 +154,7 @@ func roleForToken(s *cluster.Swarm, token string) (swarm.NodeRole, error) {
 		"see 'swarm join-token' on a manager")
 }
 
-// newNodeRecord is the record of a new member.
+// newNodeRecord returns the record of a joining node.
 func newNodeRecord(id string, role swarm.NodeRole, req *rpc.JoinRequest) (*cluster.Node, error) {
 	host, _, err := net.SplitHostPort(req.AdvertiseAddr)
 	if err != nil {

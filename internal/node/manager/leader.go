@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// leaderPollInterval is how often a request that waits for its answer looks whether the one that it was sent to still leads.
+	// leaderPollInterval is how often a pending request checks whether the leader has changed.
 	leaderPollInterval = 50 * time.Millisecond
-	// leaderGracePeriod is for how long it waits once that one leads no more: a leader that hands over answers what it has begun.
+	// leaderGracePeriod is how long a request keeps waiting after a leader change. A leader that hands over still
+	// finishes the requests in flight.
 	leaderGracePeriod = 100 * time.Millisecond
-	// handOverTimeout bounds the handing over of leadership by a daemon that is told to end. Without it the others need an
-	// election time-out.
+	// handOverTimeout bounds the leadership transfer at shutdown.
 	handOverTimeout = 2 * time.Second
 )
 
-// errLeaderChanged ends what waits for a manager that leads no more.
+// errLeaderChanged is the cause with which requests to a former leader are canceled.
 var errLeaderChanged = errors.New("the manager leads no more")
 
-// leaderTransport sends requests to whoever leads when they are made. A leader that dies in between answers nothing and its
-// connection may look sound for seconds, so a request waits only as long as this manager takes that one for the leader.
+// leaderTransport sends each request to the current leader and cancels it if the leader changes. The connection to a
+// dead leader can look healthy for seconds.
 type leaderTransport struct{ m *Manager }
 
 func (t leaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -54,7 +54,7 @@ func (t leaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	if resp.StatusCode == http.StatusSwitchingProtocols {
-		context.AfterFunc(r.Context(), func() { cancel(nil) }) // its body must stay one that can be written to
+		context.AfterFunc(r.Context(), func() { cancel(nil) }) // no wrapper: the body must stay writable
 		return resp, nil
 	}
 
@@ -62,12 +62,12 @@ func (t leaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// errNoResponse says that a request may have reached the leader, whose answer did not come.
+// errNoResponse means that a request may have reached the leader, but no response arrived.
 var errNoResponse = errdefs.ErrUnavailable.WithMessage(once.ErrUnknownOutcome.Error())
 
 func wrapNoResponse(err error) error { return fmt.Errorf("%w (%w)", errNoResponse, err) }
 
-// leaderResponseBody frees what belongs to a request once its answer is read.
+// leaderResponseBody marks read errors as unknown outcomes and releases the request's context on Close.
 type leaderResponseBody struct {
 	io.ReadCloser
 	cancel context.CancelCauseFunc
@@ -86,8 +86,8 @@ func (b *leaderResponseBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// dialLeader returns a link to the manager that leads. Nothing is sent before there is one, so it waits for the next leader
-// where the last one cannot be reached.
+// dialLeader returns the leader's node ID and a link to it. If the leader is unreachable, it waits for the next one,
+// which is safe because nothing has been sent yet.
 func (m *Manager) dialLeader(ctx context.Context) (string, *link.Link, error) {
 	waitCtx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
@@ -117,10 +117,11 @@ func (m *Manager) dialLeader(ctx context.Context) (string, *link.Link, error) {
 	}
 }
 
-// cancelOnLeaderChange calls end with errDeposed when the manager leads no more, until ctx ends or stop is called.
+// cancelOnLeaderChange calls abort once node id is no longer the leader. It watches until ctx is done or stop is
+// called.
 func (m *Manager) cancelOnLeaderChange(ctx context.Context, id string, abort context.CancelCauseFunc) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	// Most requests are over before the first look.
+	// Most requests finish before the timer fires, and need no goroutine.
 	timer := time.AfterFunc(leaderPollInterval, func() {
 		tick := time.NewTicker(leaderPollInterval)
 		defer tick.Stop()
@@ -149,7 +150,8 @@ func (m *Manager) cancelOnLeaderChange(ctx context.Context, id string, abort con
 	}
 }
 
-// HandOver gives leadership to another manager before this one ends, so that the swarm needs no election time-out.
+// HandOver transfers leadership before a shutdown, which saves the swarm an election timeout. It does nothing on a
+// follower or a sole manager, and only logs a failure.
 func (m *Manager) HandOver(ctx context.Context) {
 	if servers, err := m.raft.Servers(); err != nil || len(servers) < 2 || !m.raft.IsLeader() {
 		return
@@ -161,19 +163,19 @@ func (m *Manager) HandOver(ctx context.Context) {
 	}
 }
 
-// leaderTimeout is how long a change waits for a leader: an election takes a second, with a split vote three.
+// leaderTimeout is how long a write waits for a leader. An election takes one second, or three with a split vote.
 const leaderTimeout = 4 * time.Second
 
-// minLeaderTimeout is how long it waits where there has been no leader for longer than an election takes: one that is there
-// again is heard every 0.2 s.
+// minLeaderTimeout applies once the swarm has been leaderless for longer than an election takes. A leader that is
+// back sends a heartbeat every 0.2 s.
 const minLeaderTimeout = 300 * time.Millisecond
 
-// leaderWaitTime is how long to wait for a leader: as long as an election may still be under way.
+// leaderWaitTime returns how long to wait for a leader: as long as an election may still be in progress.
 func (m *Manager) leaderWaitTime() time.Duration {
 	return max(leaderTimeout-m.raft.Leaderless(), minLeaderTimeout)
 }
 
-// WaitForLeader waits until a leader is known.
+// WaitForLeader waits up to d for a leader and reports whether one is known.
 func (m *Manager) WaitForLeader(ctx context.Context, d time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
@@ -192,7 +194,8 @@ func (m *Manager) WaitForLeader(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// runOnLeader runs here if this manager leads, else asks the leader at path. It repeats that as [once.Do] does.
+// runOnLeader calls local if this manager is the leader, and otherwise posts in to path on the leader. It retries as
+// [once.Do] does.
 func (m *Manager) runOnLeader(ctx context.Context, local func(context.Context) error, path string, in, out any) error {
 	return once.Do(ctx, m.store.Index(), func(ctx context.Context) error {
 		if !m.WaitForLeader(ctx, m.leaderWaitTime()) {
@@ -210,7 +213,7 @@ func (m *Manager) callLeader(ctx context.Context, path string, in, out any) erro
 	return rpc.Post(ctx, &http.Client{Transport: leaderTransport{m}}, path, in, out)
 }
 
-// leaderRoute is what the dispatcher asks.
+// leaderRoute returns a transport to the leader for the dispatcher, or true if this manager is the leader.
 func (m *Manager) leaderRoute() (http.RoundTripper, bool, error) {
 	if m.raft.IsLeader() {
 		return nil, true, nil

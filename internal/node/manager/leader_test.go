@@ -30,8 +30,7 @@ func TestAManagerThatEndsHandsOver(t *testing.T) {
 	}
 }
 
-// A manager that has lost the others goes on telling agents that begin what it knows, but not after it has begun anew itself: then
-// it knows what was in its last snapshot.
+// A manager without a quorum still accepts agent sessions, unless it has restarted and has only its last snapshot.
 func TestSessionBarrierWithoutLeader(t *testing.T) {
 	ms := newThreeManagers(t)
 	m := ms[2]
@@ -53,7 +52,7 @@ func TestSessionBarrierWithoutLeader(t *testing.T) {
 	}
 }
 
-// A leader that is frozen or cut off answers nothing, and its connection is not closed for seconds.
+// A frozen or partitioned leader does not respond, and its connection stays open for seconds.
 func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 	ms := newThreeManagers(t)
 	asked := make(chan struct{})
@@ -109,7 +108,7 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 		t.Fatal("it waits for the old leader")
 	}
 
-	// What is asked next goes to the new one, and an answer can be read to its end.
+	// The next request goes to the new leader, and its response can be read in full.
 	waitUntil(t, "the new leader answers", func() bool {
 		r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://leader"+pathReadIndex, nil)
 		resp, err := leaderTransport{ms[1].Manager}.RoundTrip(r)

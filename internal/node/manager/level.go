@@ -10,8 +10,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// watchFeatureLevel ends a manager whose version is older than what the swarm's records may have: it would drop what it does not
-// know.
+// watchFeatureLevel fails, stopping the manager, if the swarm's feature level exceeds this version's. An older
+// manager would drop the fields that it does not know.
 func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 	w, snap := m.store.Watch()
 	defer w.Close()
@@ -20,14 +20,14 @@ func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 			return fmt.Errorf("the swarm's records are of feature level %d and this version of shoald knows level %d: it is older than the swarm, install the newer one again", s.LevelOf(), cluster.Level)
 		}
 		if _, _, err := w.Next(ctx); err != nil {
-			return nil // the daemon ends
+			return nil // shutting down
 		}
 
 		snap = m.store.Snapshot()
 	}
 }
 
-// checkFeatureLevel refuses a manager that is too old for the swarm.
+// checkFeatureLevel rejects a joining manager whose version is too old for the swarm.
 func checkFeatureLevel(s *cluster.Swarm, role swarm.NodeRole, level int) error {
 	if level = max(level, 1); role != swarm.NodeRoleManager || level >= s.LevelOf() {
 		return nil

@@ -1,7 +1,7 @@
 // Package manager runs the parts of a daemon that exist only while its node is a manager: the swarm port, Raft, the
 // replica of the records, the dispatcher and, on the leader, the planners.
 //
-// It decides who may join the swarm, who votes, and how a request reaches the leader. It owns the Raft directory. It
+// It decides who may join the swarm, who votes, and how a request reaches the leader. It writes the Raft log. It
 // never changes its own node's role, certificate or state.json: package node does, and opens a new [Manager] for a new
 // role or address.
 //
@@ -176,6 +176,7 @@ func Open(cfg Config) (*Manager, error) {
 	raftCfg.Probe = cfg.Probe
 	m.raft, err = consensus.Open(raftCfg)
 	if err != nil {
+		// Running the server with a canceled context closes its port.
 		closed, cancel := context.WithCancel(context.Background())
 		cancel()
 		return nil, errors.Join(fmt.Errorf("opening the swarm's log: %w", err), m.server.Run(closed))
@@ -184,7 +185,7 @@ func Open(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-// rootCert is the swarm's root certificate by its records, nil before there are any.
+// rootCert returns the swarm's root certificate, or nil while the replica is empty.
 func (m *Manager) rootCert() []byte {
 	if ca, ok := store.Get[*cluster.Authority](m.store.Snapshot(), cluster.SingletonID); ok {
 		return ca.Cert
@@ -192,7 +193,7 @@ func (m *Manager) rootCert() []byte {
 	return nil
 }
 
-// Run runs the manager until ctx ends.
+// Run runs the manager until ctx is done or one of its parts fails. It must be called exactly once.
 func (m *Manager) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.server.Run(ctx) })
@@ -230,7 +231,7 @@ func (m *Manager) HasLeader() bool {
 	return ok
 }
 
-// Managers are the members of the Raft group.
+// Managers returns the members of the Raft group, including non-voters.
 func (m *Manager) Managers() []swarm.Peer {
 	servers, err := m.raft.Servers()
 	if err != nil {
@@ -245,9 +246,9 @@ func (m *Manager) Managers() []swarm.Peer {
 	return out
 }
 
-// admitPeer refuses the certificates of nodes that were removed. One that this replica does not know is admitted: it may
-// have joined a moment ago, and a manager that was away for long needs the log of managers that it never heard of.
-// What a node may do is decided by each route.
+// admitPeer rejects connections from removed nodes. It admits nodes that this replica does not know: they may have
+// just joined, and a manager that was offline needs the log from managers that joined meanwhile. Each route does its
+// own authorization.
 func (m *Manager) admitPeer(p link.Peer) error {
 	snap := m.store.Snapshot()
 	if _, removed := store.Get[*cluster.Claim](snap, cluster.ClaimRemoved(p.NodeID)); removed {
@@ -256,14 +257,14 @@ func (m *Manager) admitPeer(p link.Peer) error {
 	return nil
 }
 
-// disconnectRemoved closes the connections of nodes that are removed.
+// disconnectRemoved closes a node's connections when its record is deleted.
 func (m *Manager) disconnectRemoved(ctx context.Context) error {
 	w, _ := m.store.Watch()
 	defer w.Close()
 	for {
 		events, _, err := w.Next(ctx)
 		if err != nil {
-			return nil // the daemon ends
+			return nil // shutting down
 		}
 
 		for _, e := range events {

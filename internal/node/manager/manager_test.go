@@ -147,7 +147,7 @@ func waitUntil(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// newThreeManagers makes a swarm of three managers; the first leads.
+// newThreeManagers creates a swarm of three managers. The first is the leader.
 func newThreeManagers(t *testing.T) []*testManager {
 	t.Helper()
 	all := []*testManager{newTestSwarmAt(t, freeAddr(t, "127.0.0.1"))}
@@ -166,7 +166,7 @@ func newThreeManagers(t *testing.T) []*testManager {
 	return all
 }
 
-// freeAddr is an address of the loopback device that nobody listens on.
+// freeAddr returns an address on host with an unused port.
 func freeAddr(t *testing.T, host string) string {
 	t.Helper()
 	l, err := net.Listen("tcp", host+":0")

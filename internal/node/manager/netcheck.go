@@ -24,9 +24,9 @@ import (
 )
 
 const (
-	// networkCheckTimeout bounds the asking of one node. What differs for less is on its way.
+	// networkCheckTimeout bounds the check of one node. A difference that clears up sooner was an update in flight.
 	networkCheckTimeout = 5 * time.Second
-	// networkCheckInterval is the time between two questions.
+	// networkCheckInterval is the delay between polls of one node.
 	networkCheckInterval = 200 * time.Millisecond
 )
 
@@ -92,8 +92,8 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 	return c.out, nil
 }
 
-// compareNetwork asks a node until it agrees with the records, or its time is over. What its kernel had lost counts even
-// though it is there again.
+// compareNetwork polls a node until its state matches the records or the timeout expires. Drift in its kernel is
+// reported even if the node has repaired it.
 func (m *Manager) compareNetwork(ctx context.Context, nodeID string) (found []network.Finding, want *network.Desired, err error) {
 	ctx, cancel := context.WithTimeout(ctx, networkCheckTimeout)
 	defer cancel()
@@ -157,12 +157,12 @@ func (m *Manager) fetchNetworkReport(ctx context.Context, nodeID string) (out rp
 	return out, json.NewDecoder(io.LimitReader(resp.Body, protocol.MaxFrame)).Decode(&out)
 }
 
-// checkCollector puts together what nodes answer.
+// checkCollector merges the results of concurrent node checks.
 type checkCollector struct {
-	onlyID    string // the ID of the one network that is asked for, or ""
-	ingressID string // the routing mesh's ID
-	names     map[string]string
-	down      map[string]bool // nodes, by ID: that others do not reach them says nothing
+	onlyID    string            // the network to report, or "" for all
+	ingressID string            // the routing mesh's network
+	names     map[string]string // network names by ID
+	down      map[string]bool   // IDs of down nodes; findings about them are ignored
 
 	mu  sync.Mutex
 	out *httpapi.NetworkCheck

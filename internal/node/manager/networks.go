@@ -13,11 +13,11 @@ import (
 	"shoal.dev/shoal/internal/once"
 )
 
-// NetworkChange makes a network of the swarm, or removes it.
+// NetworkChange creates or removes a swarm network. Followers send it to the leader as JSON.
 type NetworkChange struct {
 	Create *network.CreateRequest `json:",omitempty"`
-	Remove string                 `json:",omitempty"` // its ID
-	Unused bool                   `json:",omitempty"` // nothing is waited for
+	Remove string                 `json:",omitempty"` // network ID
+	Unused bool                   `json:",omitempty"` // remove only if already unused, without waiting
 }
 
 type networkResponse struct{ ID string }
@@ -53,7 +53,7 @@ func (m *Manager) handleNetwork(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, networkResponse{ID: id}, err)
 }
 
-// attachRoute answers a node. Who a node says that it is counts from managers only, which pass requests on.
+// handleAttach serves an [rpc.AttachRequest]. It trusts the NodeID field only from managers, which forward requests.
 func (m *Manager) handleAttach(w http.ResponseWriter, r *http.Request) {
 	var req rpc.AttachRequest
 	if !rpc.ReadRequest(w, r, &req) {

@@ -43,12 +43,12 @@ func (m *Manager) watchLeadership(ctx context.Context) error {
 				stop()
 			}
 
-			return nil // this membership plans no more
+			return nil
 		}
 	}
 }
 
-// startPlanning starts the planners and returns what stops them and waits for their end.
+// startPlanning starts the planners. The returned function stops them and waits for them to exit.
 func (m *Manager) startPlanning(ctx context.Context) func() {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -63,12 +63,12 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 	go func() {
 		defer close(done)
 		defer m.runner.CompareAndSwap(runner, nil)
-		// A plan must not be made from a state older than what the last leader acknowledged.
+		// Plans must be based on every write that the previous leader acknowledged.
 		if err := m.catchUp(ctx); err != nil {
-			return // leadership was lost, or the daemon ends
+			return // lost leadership, or shutting down
 		}
 
-		// Nodes are heard from here on: none can have a session with a manager that is behind it.
+		// Start the heartbeat deadlines only now: nodes cannot open a session with a manager that is behind.
 		m.dispatch.BecomeLeader()
 		go m.watchDemotions(ctx)
 		if err := runner.Run(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrNotLeader) {
@@ -90,7 +90,8 @@ func (m *Manager) PlannerReasons() []reconcile.Reason {
 	return nil
 }
 
-// replanForNode has planned at once what depends on news of a node: its liveness, and the tasks that wait for its kernel.
+// replanForNode wakes the planners that depend on a node's reports: its liveness, and the tasks that wait for its
+// network state.
 func (m *Manager) replanForNode(nodeID string) {
 	if r := m.runner.Load(); r != nil {
 		r.Poke(liveness.Planner{}.Name(), reconcile.Key(nodeID))
@@ -98,7 +99,7 @@ func (m *Manager) replanForNode(nodeID string) {
 	}
 }
 
-// catchUp repeats until this leader's store has everything that was committed.
+// catchUp waits until the leader's store has applied every committed entry.
 func (m *Manager) catchUp(ctx context.Context) error {
 	for {
 		index, err := m.raft.ReadIndex(ctx)

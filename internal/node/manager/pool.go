@@ -26,20 +26,20 @@ func (m *Manager) Call(ctx context.Context, addr, path string, in, out any) erro
 	return rpc.Post(ctx, l.Client(), path, in, out)
 }
 
-// linkPool holds this manager's own links to the other managers: what it asks the leader goes over them.
+// linkPool holds this manager's outgoing links to other managers, one per address.
 type linkPool struct {
 	identity *pki.Holder
-	handler  http.Handler // what other managers may ask this node over its links
+	handler  http.Handler // serves requests that come back over the links
 	dial     link.Dialer
 	log      *slog.Logger
 
-	mu     sync.Mutex // never held while anything is waited for
+	mu     sync.Mutex // never held while blocking
 	byAddr map[string]*pooledLink
 	closed bool
 }
 
 type pooledLink struct {
-	busy chan struct{} // capacity 1; has a value while somebody dials or looks
+	busy chan struct{} // semaphore of capacity 1 that guards link
 	link *link.Link
 }
 
@@ -53,7 +53,7 @@ func newLinkPool(id *pki.Holder, handler http.Handler, dial link.Dialer, log *sl
 	}
 }
 
-// get returns a live link to the manager at addr.
+// get returns an open link to the manager at addr, dialing if necessary.
 func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 	p.mu.Lock()
 	if p.closed {
@@ -106,8 +106,8 @@ func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 	return l, nil
 }
 
-// closeFromLostAddrs closes the links that begin at an address which the host has no more: nothing comes back over them, which shows
-// after seconds only.
+// closeFromLostAddrs closes the links whose source address the host no longer has. They are dead, but would take
+// seconds to time out.
 func (p *linkPool) closeFromLostAddrs(onHost func(netip.Addr) bool) {
 	p.mu.Lock()
 	all := slices.Collect(maps.Values(p.byAddr))
@@ -116,7 +116,7 @@ func (p *linkPool) closeFromLostAddrs(onHost func(netip.Addr) bool) {
 		select {
 		case pl.busy <- struct{}{}:
 		default:
-			continue // it is being made anew
+			continue // being redialed
 		}
 
 		if pl.link != nil {
@@ -129,7 +129,8 @@ func (p *linkPool) closeFromLostAddrs(onHost func(netip.Addr) bool) {
 	}
 }
 
-// identify says which node is at an address now, over a connection of its own: a link that is there may be to one that left.
+// identify returns the ID of the node at addr. It dials a new link, because a pooled one may lead to a node that has
+// left.
 func (p *linkPool) identify(ctx context.Context, addr string) (nodeID string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
@@ -149,14 +150,14 @@ func (p *linkPool) identify(ctx context.Context, addr string) (nodeID string, er
 
 var errPoolClosed = errors.New("this manager ends")
 
-// close closes all links; there are none afterwards.
+// close closes all links and makes later calls of get fail.
 func (p *linkPool) close() {
 	p.mu.Lock()
 	p.closed = true
 	all := slices.Collect(maps.Values(p.byAddr))
 	p.mu.Unlock()
 	for _, pl := range all {
-		pl.busy <- struct{}{} // a dial ends within dialTimeout
+		pl.busy <- struct{}{} // waits at most rpc.DialTimeout
 		if pl.link != nil {
 			pl.link.Close()
 		}

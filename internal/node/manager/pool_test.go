@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// A manager that ends waits for a dial that is under way; who asks for a link meanwhile is not held up. Seed 1062 of
-// sim/swarm stood still here.
+// close waits for a dial in progress, but must not block other callers meanwhile. Regression test for seed 1062 of
+// sim/swarm.
 func TestClosingThePoolBlocksNoCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dial := func(ctx context.Context, _ string) (net.Conn, error) {

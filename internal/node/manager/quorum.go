@@ -15,10 +15,10 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
-// quorumProbeTimeout bounds the asking of managers for a refusal: who does not answer within it cannot be reached.
+// quorumProbeTimeout is how long noLeaderMessage waits before it counts a manager as unreachable.
 const quorumProbeTimeout = time.Second
 
-// noLeaderMessage says that the swarm has no leader and how many managers are missing, as seen from here.
+// noLeaderMessage returns the no-leader error text, with the number of managers reachable from here.
 func (m *Manager) noLeaderMessage(ctx context.Context) string {
 	servers, err := m.raft.Servers()
 	if err != nil || len(servers) == 0 {
@@ -49,15 +49,16 @@ func (m *Manager) noLeaderMessage(ctx context.Context) string {
 	return fmt.Sprintf("%s (%d of %d managers can be reached from here; %d are needed)", control.NoLeader, reachable.Load(), voters, voters/2+1)
 }
 
-// staleError is an error of [control.ErrStale]'s class with the text for the user. A read that is answered all the same has no
-// use for the text, and does not wait for managers that do not answer to be counted.
+// staleError matches [control.ErrStale]. Its text is computed lazily, so that a read that tolerates stale data does
+// not wait for unreachable managers to be counted.
 type staleError struct{ text func() string }
 
 func (s staleError) Error() string        { return s.text() }
 func (s staleError) Is(target error) bool { return target == control.ErrStale }
 func (s staleError) Unwrap() error        { return errdefs.ErrUnavailable }
 
-// readBarrier waits until the store has every write that was acknowledged before, for as long as a change waits for a leader.
+// readBarrier waits until the replica has every write acknowledged before the call. Without a leader it returns a
+// staleError after leaderWaitTime.
 func (m *Manager) readBarrier(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, m.leaderWaitTime())
 	defer cancel()
@@ -85,8 +86,8 @@ func (m *Manager) readBarrier(ctx context.Context) error {
 	}
 }
 
-// sessionBarrier is readBarrier for agents that begin, which have use for what this manager knows also where nobody knows better. But one
-// that has just begun itself knows no more than its last snapshot until it hears a leader.
+// sessionBarrier is the read barrier for new agent sessions. Without a leader, agents still benefit from this
+// replica, but only if it has caught up once: after a restart it holds only its last snapshot.
 func (m *Manager) sessionBarrier(ctx context.Context) error {
 	if err := m.readBarrier(ctx); !errors.Is(err, control.ErrStale) || !m.synced.Load() {
 		return err
@@ -94,6 +95,7 @@ func (m *Manager) sessionBarrier(ctx context.Context) error {
 	return nil
 }
 
+// readIndex returns the log index that a consistent read must wait for.
 func (m *Manager) readIndex(ctx context.Context) (uint64, error) {
 	if m.raft.IsLeader() {
 		return m.raft.ReadIndex(ctx)

@@ -37,8 +37,7 @@ func (m *Manager) Successor() (addr string, ok bool) {
 	return s.addr, true
 }
 
-// onSuperseded is called when another manager refuses this one for its epoch. From then on this one plans nothing and takes
-// no changes; see lookForSuccessor for how it ends.
+// onSuperseded is called when a manager of a newer epoch rejects this one.
 func (m *Manager) onSuperseded(addr, reason string) {
 	if !m.successor.CompareAndSwap(nil, &successor{addr, reason}) {
 		return
@@ -49,7 +48,7 @@ func (m *Manager) onSuperseded(addr, reason string) {
 		"node", m.cfg.NodeID, "there", addr, "reason", reason)
 }
 
-// CheckWritable refuses changes of a history that the swarm has left.
+// CheckWritable returns an error if this manager has been superseded.
 func (m *Manager) CheckWritable() error {
 	if s := m.successor.Load(); s != nil {
 		return errdefs.ErrUnavailable.WithMessage("this manager belongs to a past of the swarm: another manager was made a new swarm (--force-new-cluster), which goes on at " +
@@ -58,7 +57,8 @@ func (m *Manager) CheckWritable() error {
 	return nil
 }
 
-// CheckQuorumLost refuses while the swarm can decide by itself: the others would go on, too, and there would be two swarms.
+// CheckQuorumLost returns an error if the swarm has several managers and a leader. --force-new-cluster would then
+// split it in two.
 func (m *Manager) CheckQuorumLost() error {
 	servers, err := m.raft.Servers()
 	if err != nil {
@@ -125,7 +125,7 @@ func Restore(ctx context.Context, cfg Config, records *store.Store, desc swarm.N
 	return consensus.Seed(cfg.raftConfig(), records)
 }
 
-// setManagerRecord makes a node's record that of a manager at the addresses of st.
+// setManagerRecord updates node to describe a ready manager at the addresses in cfg.
 func setManagerRecord(node *cluster.Node, cfg *Config) error {
 	host, _, err := net.SplitHostPort(cfg.AdvertiseAddr)
 	if err != nil {
@@ -151,8 +151,8 @@ func setManagerRecord(node *cluster.Node, cfg *Config) error {
 	return nil
 }
 
-// beginEpoch raises the epoch and makes workers of all managers but one. They keep their records and their tasks until they
-// are found to be down: one that lives comes back as a worker (lookForSuccessor), one that does not is removed by its user.
+// beginEpoch starts a new epoch and demotes all managers except the survivor. They keep their records, and their
+// tasks until they are marked down. Those that return become workers; the user removes the rest.
 func beginEpoch(tx *store.Tx, survivorID string) error {
 	old := tx.Swarm()
 	if old == nil {
@@ -175,7 +175,7 @@ func beginEpoch(tx *store.Tx, survivorID string) error {
 	return nil
 }
 
-// epoch is the swarm's, as far as this manager knows.
+// epoch returns the swarm's epoch according to this replica, or 0 while it is empty.
 func (m *Manager) epoch() uint64 {
 	if s := m.store.Snapshot().Swarm(); s != nil {
 		return s.Epoch

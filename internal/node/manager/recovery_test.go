@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Two of three managers are lost, the third is made a swarm of its own, and the two come back together: they are a majority
-// of what they know.
+// Two of three managers are lost and the third runs --force-new-cluster. The two return together and form a quorum of
+// the old epoch.
 func TestSupersededManagersRejectWrites(t *testing.T) {
 	ms := newThreeManagers(t)
 	waitUntil(t, "all know the swarm", func() bool { return ms[1].epoch() == 1 && ms[2].epoch() == 1 })
@@ -56,7 +56,7 @@ func TestSupersededManagersRejectWrites(t *testing.T) {
 		t.Errorf("the survivor takes none: %v", err)
 	}
 
-	// Asked there, the way back is a worker's certificate.
+	// The survivor renews them as workers.
 	for _, id := range []string{"m2", "m3"} {
 		r, err := survivor.signRenewal(rpc.RenewRequest{NodeID: id, CSR: newCSR(t)})
 		if id == "m2" && (err != nil || r.Role != swarm.NodeRoleWorker) {

@@ -15,10 +15,10 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// A manager reaches a node over the link that the node holds to some manager: its own, or that of another manager, which
-// passes the request on. Who passes it on looks at its own links only, so that nothing goes round.
+// A node holds a link to one manager, which relays the requests of the others. It relays only over its own links, so
+// requests cannot loop.
 const (
-	pathLinked  = "/manager/v1/linked" // POST linkedRequest: whether a manager has a node's link
+	pathLinked  = "/manager/v1/linked" // linkedRequest: does this manager have the node's link?
 	relayPrefix = "/node/"             // /node/ID/PATH: PATH on the node
 )
 

@@ -22,8 +22,7 @@ import (
 	"shoal.dev/shoal/internal/tasklog"
 )
 
-// TestLogsReachAManagerThroughAnother has a worker with a link to m2 only, and asks m1 for the log of its task, over
-// real links.
+// A worker has a link only to m2. m1 must still be able to read its task's log, over real links.
 func TestLogsReachAManagerThroughAnother(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	ca, err := pki.NewAuthority(time.Now().Add(-time.Hour))
@@ -160,7 +159,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 			Tail:   -1,
 		}, func(bool) {}, func(l control.TaskLine) error {
 			got = append(got, l.NodeID+" "+string(l.Line))
-			return io.EOF // enough
+			return io.EOF // stop following
 		})
 		cancel()
 		if err != io.EOF || len(got) != 1 || got[0] != "w1 hello\n" {
@@ -176,7 +175,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 		t.Errorf("a node that was removed: %v", err)
 	}
 
-	// A worker reaches no other node through a manager, and a manager reaches nothing but the log.
+	// Workers cannot use the relay, and managers reach only the routes that the node serves.
 	for _, path := range []string{relayPrefix + "w1" + tasklog.Path, pathLinked} {
 		resp, err := l.Client().Post("http://manager"+path, "application/json", strings.NewReader(`{"NodeID":"w1"}`))
 		if err != nil || resp.StatusCode != http.StatusForbidden {

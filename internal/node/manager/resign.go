@@ -18,16 +18,16 @@ import (
 )
 
 const (
-	// pathResign is where a manager says that it leaves: POST resignRequest.
+	// pathResign takes a resignRequest.
 	pathResign = "/manager/v1/resign"
-	// resignTimeout bounds a manager's way out of the consensus; it leaves then without.
+	// resignTimeout bounds leaving the Raft group. After it, the node leaves the swarm anyway.
 	resignTimeout = 5 * time.Second
 )
 
-// resignRequest names the manager that leaves; only it can say so itself, or another manager that passes it on.
+// resignRequest names a manager that is leaving. An empty NodeID means the caller.
 type resignRequest struct {
 	NodeID string
-	// Forget says that it never was a part of the swarm: its record goes, too.
+	// Forget also deletes the node's record, after a failed join.
 	Forget bool `json:",omitempty"`
 }
 
@@ -51,7 +51,7 @@ func (m *Manager) handleResign(w http.ResponseWriter, r *http.Request) {
 	}, pathResign, req, nil))
 }
 
-// removeResigned takes a manager that leaves out of the consensus: the others no longer count on it. It must run on the leader.
+// removeResigned demotes a leaving manager and removes it from the Raft group. It must run on the leader.
 func (m *Manager) removeResigned(ctx context.Context, req resignRequest) error {
 	if req.NodeID == m.cfg.NodeID {
 		return errdefs.ErrUnavailable.WithMessage("this manager leads: it hands over first")
@@ -82,8 +82,8 @@ func (m *Manager) removeResigned(ctx context.Context, req resignRequest) error {
 	return err
 }
 
-// Resign has the swarm do without this manager before it leaves. A leader hands over first. Where the swarm cannot, the
-// others go on counting this manager towards their majority.
+// Resign removes this manager from the Raft group before the node leaves the swarm. A leader hands over first. If
+// Resign fails, the others keep counting this manager towards their quorum.
 func (m *Manager) Resign(ctx context.Context) error {
 	servers, err := m.raft.Servers()
 	if err != nil || len(servers) < 2 {
@@ -103,7 +103,7 @@ func (m *Manager) Resign(ctx context.Context) error {
 		}
 
 		if errdefs.IsPermissionDenied(err) {
-			return nil // it is no manager any more: an answer got lost
+			return nil // already removed; an earlier response was lost
 		}
 		if rpc.IsPermanent(err) {
 			return err
@@ -117,7 +117,7 @@ func (m *Manager) Resign(ctx context.Context) error {
 	}
 }
 
-// callOtherManagers asks the other managers, one after the other, until one does it or refuses it for good.
+// callOtherManagers tries the other managers in turn until one succeeds or fails permanently.
 func (m *Manager) callOtherManagers(ctx context.Context, path string, in any) error {
 	others := m.otherManagers()
 	if len(others) == 0 {
@@ -137,7 +137,7 @@ func (m *Manager) callOtherManagers(ctx context.Context, path string, in any) er
 	return errors.Join(errs...)
 }
 
-// otherManagers are the other managers: those of the consensus, or, for one that is not in it yet, those that it was told when it joined.
+// otherManagers returns the other members of the Raft group or, if it knows none yet, the configured managers.
 func (m *Manager) otherManagers() []swarm.Peer {
 	self := func(p swarm.Peer) bool { return p.NodeID == m.cfg.NodeID }
 	if others := slices.DeleteFunc(m.Managers(), self); len(others) > 0 {

@@ -9,10 +9,9 @@ import (
 	"shoal.dev/shoal/internal/consensus"
 )
 
-// retentionRetryInterval is the wait after a change of the snapshots' settings that failed.
+// retentionRetryInterval is the delay after a failure to apply the snapshot settings.
 const retentionRetryInterval = 10 * time.Second
 
-// retentionFromSpec is how the swarm wants its log kept.
 func retentionFromSpec(r swarm.RaftConfig) consensus.Retention {
 	out := consensus.Retention{Interval: r.SnapshotInterval, Trailing: r.LogEntriesForSlowFollowers}
 	if r.KeepOldSnapshots != nil {
@@ -21,7 +20,7 @@ func retentionFromSpec(r swarm.RaftConfig) consensus.Retention {
 	return out
 }
 
-// syncRetention has this manager's log follow the swarm's settings until ctx ends.
+// syncRetention applies the swarm's snapshot settings to this manager's log until ctx is done.
 func (m *Manager) syncRetention(ctx context.Context) error {
 	w, _ := m.store.Watch()
 	defer w.Close()

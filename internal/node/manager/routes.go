@@ -19,7 +19,7 @@ const (
 	pathReadIndex = "/manager/v1/read-index" // returns the log index that a consistent read must wait for
 )
 
-// routes is what a manager serves to nodes with a certificate.
+// routes returns the handler for nodes with a certificate.
 func (m *Manager) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/dispatch/", m.dispatch.Handler())
@@ -40,8 +40,7 @@ func (m *Manager) routes() http.Handler {
 	return mux
 }
 
-// managersOnly lets requests of managers pass: of nodes whose certificate says so and whose record, if this replica has
-// it, does not say otherwise. A node that was demoted keeps a certificate for a while that says more than it may.
+// managersOnly rejects requests from peers for which [Manager.IsManager] is false.
 func (m *Manager) managersOnly(h http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p, ok := link.PeerFrom(r.Context()); !ok || !m.IsManager(p) {
@@ -52,13 +51,13 @@ func (m *Manager) managersOnly(h http.HandlerFunc) http.Handler {
 	})
 }
 
-// IsManager says whether a peer may act as a manager, by its certificate and its record. One that is demoted may until it is
-// out of the consensus: the command that demotes several is perhaps asked of it.
+// IsManager reports whether a peer may act as a manager. Its certificate is not enough, because that outlives a
+// demotion. A demoted manager keeps its rights until it has left the Raft group, since it may be forwarding the rest
+// of a "node demote a b c".
 func (m *Manager) IsManager(p link.Peer) bool {
 	return p.Role == swarm.NodeRoleManager && (!isDemoted(m.store.Snapshot(), p.NodeID) || m.inRaftGroup(p.NodeID))
 }
 
-// inRaftGroup says whether a node is in the consensus.
 func (m *Manager) inRaftGroup(id string) bool {
 	return slices.ContainsFunc(m.Managers(), func(p swarm.Peer) bool { return p.NodeID == id })
 }

@@ -94,7 +94,7 @@ func TestNewNode(t *testing.T) {
 	}
 }
 
-// TestANodeJoinsOnce repeats the request of a node that got no answer, because the leader died.
+// A join that is retried after the leader died creates only one node.
 func TestANodeJoinsOnce(t *testing.T) {
 	m := newTestSwarm(t)
 	joins := once.Request{ID: cluster.NewID(), Since: m.store.Index(), Attempt: 1}

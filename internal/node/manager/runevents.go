@@ -11,14 +11,14 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// The actions of a service's events that Docker does not have.
+// Service event actions for scheduled jobs. Docker does not have them.
 const (
-	actionRunStart = "run_start" // of a job on a schedule: a run began
-	actionRunEnd   = "run_end"   // a run ended; its attribute result says how
-	actionRunSkip  = "run_skip"  // a time of its schedule passed without a run; reason says why
+	actionRunStart = "run_start"
+	actionRunEnd   = "run_end"  // with the attribute "result"
+	actionRunSkip  = "run_skip" // a scheduled time passed without a run; with the attribute "reason"
 )
 
-// jobRunEvents is what a record's change says of the runs of a job on a schedule.
+// jobRunEvents returns an event for each run of a scheduled job that started, ended or was skipped in a change.
 func jobRunEvents(c store.Event) []engine.Event {
 	s, _ := c.New.(*cluster.Service)
 	if s == nil || s.Schedule == nil {

@@ -17,19 +17,19 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// voterRequest asks to take part in the consensus.
+// voterRequest asks to add a manager to the Raft group.
 type voterRequest struct {
 	NodeID, Addr string
-	// Within is for how long the manager waits for an answer; 0: as long as its request is there.
+	// Within is the leader's timeout for the operation. If 0, only the request's context bounds it.
 	Within time.Duration `json:",omitempty"`
 }
 
-// JoinRaft asks for a vote and waits until this manager has the swarm's state. An error that is not [rpc.IsPermanent] leaves open
-// whether it has a vote.
+// JoinRaft asks the given managers in turn to make this one a voter, then waits for its replica to catch up. After an
+// error that is not [rpc.IsPermanent], it may or may not be a voter.
 func (m *Manager) JoinRaft(ctx context.Context, managers []swarm.Peer) error {
 	req := voterRequest{NodeID: m.cfg.NodeID, Addr: m.cfg.AdvertiseAddr}
 	if d, ok := ctx.Deadline(); ok {
-		req.Within = max(time.Until(d)*3/4, time.Millisecond) // the refusal is to arrive in time
+		req.Within = max(time.Until(d)*3/4, time.Millisecond) // leave time for the error to arrive
 	}
 
 	var errs []error
@@ -63,7 +63,7 @@ func (m *Manager) LacksVote() bool {
 	return err == nil && needsVote(m.cfg.NodeID, m.cfg.Managers, servers)
 }
 
-// needsVote says whether a manager knows of others and not of a vote of its own.
+// needsVote reports whether manager id knows of other managers but is not a voter.
 func needsVote(id string, known []swarm.Peer, servers []consensus.Server) bool {
 	others := slices.ContainsFunc(known, func(p swarm.Peer) bool { return p.NodeID != id })
 	return others && !slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == id && s.Voter })
@@ -78,7 +78,7 @@ func (m *Manager) handleVoter(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, struct{}{}, m.addVoter(r.Context(), req))
 }
 
-// addVoter makes a manager that has its certificate a member of the consensus.
+// addVoter adds a manager to the Raft group, after the leader has verified its address.
 func (m *Manager) addVoter(ctx context.Context, req voterRequest) error {
 	return m.runOnLeader(ctx, func(ctx context.Context) error {
 		node, ok := store.Get[*cluster.Node](m.store.Snapshot(), req.NodeID)

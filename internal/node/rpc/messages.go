@@ -23,19 +23,20 @@ const (
 // PathNetworkReport is served by every node, to managers only. A POST returns a [NetworkReport].
 const PathNetworkReport = "/shoal/v1/network"
 
-// JoinRequest asks for membership. The token's secret proves the right to it and says the role.
+// JoinRequest asks to join the swarm. The token authorizes the request and determines the role.
 type JoinRequest struct {
 	Token        string
 	CSR          []byte
 	Availability swarm.NodeAvailability
-	// AdvertiseAddr is host:port; the manager fills in the address that it sees if the host is missing.
+	// AdvertiseAddr is host:port. If the host is empty, the manager uses the request's source address.
 	AdvertiseAddr string
 	DataPathAddr  netip.Addr `json:"DataPathAddr,omitzero"`
 	Description   swarm.NodeDescription
-	// Level is the highest feature level that the node's version knows.
+	// Level is the highest feature level that the node supports.
 	Level int
 }
 
+// JoinResponse holds a new node's certificate and initial state.
 type JoinResponse struct {
 	SwarmID, NodeID string
 	Role            swarm.NodeRole
@@ -43,45 +44,49 @@ type JoinResponse struct {
 	AdvertiseAddr   string
 	DataPathPort    uint16
 	Managers        []swarm.Peer
-	// Clock is what the manager's clock says.
+	// Clock is the manager's current time.
 	Clock time.Time `json:"Clock,omitzero"`
-	// UnlockKey and LockVersion are a new manager's lock, see Lock.
+	// UnlockKey and LockVersion are the autolock key and its version. Only managers receive them.
 	UnlockKey   []byte `json:",omitempty"`
 	LockVersion uint64 `json:",omitempty"`
 }
 
-// RenewRequest asks for a certificate in place of the one that the node has.
+// RenewRequest asks for a new certificate for a member.
 type RenewRequest struct {
 	NodeID string
 	CSR    []byte
 }
 
+// RenewResponse holds a new certificate and the role that it grants.
 type RenewResponse struct {
 	Cert []byte
 	Role swarm.NodeRole
-	// Root is the root certificate that the node is to trust from now on; empty: the one that it trusts.
+	// Root is the root certificate to trust from now on. If empty, the node keeps its current one.
 	Root []byte
 }
 
-// AttachRequest is what a node asks for a plain container: exactly one of the fields is set.
+// AttachRequest manages the overlay attachments of a standalone container. Exactly one of Find, Attach and Detach is
+// set.
 type AttachRequest struct {
-	Find   string                 `json:",omitempty"` // a network of the swarm
+	Find   string                 `json:",omitempty"` // name or ID of a swarm network
 	Attach *cluster.AttachRequest `json:",omitempty"`
-	Detach []string               `json:",omitempty"`
-	// NodeID is the node that asks, where a manager passes it on.
+	Detach []string               `json:",omitempty"` // task IDs of attachments
+	// NodeID is the original caller, if a follower forwards the request.
 	NodeID string `json:",omitempty"`
 }
 
+// AttachResponse holds the result of Find or Attach.
 type AttachResponse struct {
 	Network    *apinetwork.Inspect `json:",omitempty"`
 	Attachment *cluster.Attachment `json:",omitempty"`
 }
 
-// NetworkReport is what a node says of its network.
+// NetworkReport describes a node's network state for `network check`.
 type NetworkReport struct {
+	// Told is the desired state that the node last received.
 	Told network.Desired
-	// Failed is why the kernel does not hold it.
+	// Failed is the error from applying or checking that state.
 	Failed string `json:",omitempty"`
-	// Found is what of the kernel was not as it was left. It is repaired.
+	// Found lists the drift that the check found in the kernel and repaired.
 	Found []network.Finding `json:",omitempty"`
 }

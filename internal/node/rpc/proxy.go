@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/api/types"
 )
 
-// NewProxy passes a request on over a link.
+// NewProxy returns a streaming proxy that sends requests to path on the node behind transport.
 func NewProxy(transport http.RoundTripper, path string) *httputil.ReverseProxy {
 	return &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
@@ -24,8 +24,8 @@ func NewProxy(transport http.RoundTripper, path string) *httputil.ReverseProxy {
 	}
 }
 
-// ExplainBrokenStream has a hijacked stream end with the reason where the connection to the node breaks: such a stream has no
-// other place for it, and its client would take the end for that of the command.
+// ExplainBrokenStream makes a hijacked stream end with an error message if the link to the node breaks. Such a stream
+// has no status, so the client would otherwise assume that the command had exited.
 func ExplainBrokenStream(resp *http.Response) error {
 	rwc, ok := resp.Body.(io.ReadWriteCloser)
 	if resp.StatusCode == http.StatusSwitchingProtocols && ok {
@@ -37,15 +37,15 @@ func ExplainBrokenStream(resp *http.Response) error {
 	return nil
 }
 
-// hijackedStream is a hijacked stream from a node. It is read by one goroutine.
+// hijackedStream is an attach or exec stream from a node. Read is not safe for concurrent use.
 type hijackedStream struct {
 	io.ReadWriteCloser
-	muxed   bool
-	trailer []byte // what is still to be said
+	muxed   bool   // stdout and stderr are multiplexed
+	trailer []byte // unread part of the error message
 	err     error
 }
 
-// Read reads from the node and, when that fails, the reason.
+// Read reads from the node. After a failure it yields the error message, then the error.
 func (s *hijackedStream) Read(p []byte) (int, error) {
 	if s.err == nil {
 		n, err := s.ReadWriteCloser.Read(p)
@@ -55,7 +55,7 @@ func (s *hijackedStream) Read(p []byte) (int, error) {
 
 		s.err = err
 		s.trailer = []byte("\r\nshoal: the stream broke off: " + err.Error() + "\r\n")
-		if s.muxed { // a frame on stderr, see httpapi
+		if s.muxed { // wrap it in a stderr frame; see httpapi
 			head := []byte{2, 0, 0, 0, 0, 0, byte(len(s.trailer) >> 8), byte(len(s.trailer))}
 			s.trailer = append(head, s.trailer...)
 		}
@@ -74,7 +74,7 @@ func (s *hijackedStream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// CloseWrite ends the direction to the node.
+// CloseWrite half-closes the stream to the node.
 func (s *hijackedStream) CloseWrite() error {
 	if c, ok := s.ReadWriteCloser.(interface{ CloseWrite() error }); ok {
 		return c.CloseWrite()

@@ -22,19 +22,19 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// DialTimeout bounds opening a link to another manager. It is below Swarm's 5 s for a dial, so that a caller still
-// has time for another manager.
+// DialTimeout bounds opening a link to a manager. It is shorter than Swarm's 5 s, so that the caller has time to try
+// another manager.
 const DialTimeout = 3 * time.Second
 
 // maxBody limits requests and responses, in bytes. The largest is a certificate request.
 const maxBody = 64 << 10
 
-// errorBody is how a refusal travels: its text, with the status as its class.
+// errorBody is the body of an error response. The HTTP status carries the error's class.
 type errorBody struct {
 	Message string `json:"message"`
 }
 
-// ReadRequest reads a JSON body, or answers why it cannot.
+// ReadRequest decodes a JSON request body. On failure it sends an error response and returns false.
 func ReadRequest(w http.ResponseWriter, r *http.Request, into any) bool {
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(into)
 	if err != nil {
@@ -43,7 +43,7 @@ func ReadRequest(w http.ResponseWriter, r *http.Request, into any) bool {
 	return err == nil
 }
 
-// errorClasses are the error classes that travel between nodes, as HTTP statuses.
+// errorClasses maps between errdefs classes and HTTP statuses.
 var errorClasses = []struct {
 	status int
 	class  interface {
@@ -59,6 +59,7 @@ var errorClasses = []struct {
 	{http.StatusServiceUnavailable, errdefs.ErrUnavailable},
 }
 
+// Respond sends v as JSON, or an error response if err is not nil.
 func Respond(w http.ResponseWriter, v any, err error) {
 	status := http.StatusOK
 	if err != nil {
@@ -81,7 +82,8 @@ func Respond(w http.ResponseWriter, v any, err error) {
 	_ = json.NewEncoder(w).Encode(v) // the peer is gone if this fails
 }
 
-// Post asks a peer. Its refusal comes back as an error of the same class and text.
+// Post sends in as JSON and decodes the response into out, unless out is nil. A remote error is returned with its
+// original class and text.
 func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -99,7 +101,7 @@ func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
 	if err != nil {
 		var urlErr *url.Error
 		if errors.As(err, &urlErr) {
-			return urlErr.Err // the URL says nothing: the connection chose the peer
+			return urlErr.Err // the URL is a placeholder; the link determines the peer
 		}
 
 		return err
@@ -133,14 +135,15 @@ func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
 	return json.Unmarshal(data, out)
 }
 
+// RespondUnavailable sends a 503 response in the Engine API's error format.
 func RespondUnavailable(w http.ResponseWriter, text string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusServiceUnavailable)
-	// The client is gone if this fails; there is nobody to tell.
+	// This fails only if the client is gone.
 	_ = json.NewEncoder(w).Encode(map[string]string{"message": text})
 }
 
-// IsPermanent says whether a manager's refusal is every manager's, and leaves nothing open.
+// IsPermanent reports whether err is a definite rejection that every other manager would repeat.
 func IsPermanent(err error) bool {
 	return errdefs.IsFailedPrecondition(err) || errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err)
 }

@@ -16,19 +16,19 @@ type stream struct {
 	fabric *fabric
 	path   path
 	id     uint64
-	wake   chan struct{} // capacity 1; for the reader
+	wake   chan struct{} // capacity 1; wakes the reader
 
 	mu          sync.Mutex
-	ready       []byte // what has arrived
+	ready       []byte // delivered but not yet read
 	queue       []segment
 	sent        uint64
 	lastSent    time.Time // when the last segment was sent
 	lastArrival time.Time // when it arrives, at the earliest
-	fin         bool      // nothing more comes after the queue
+	fin         bool      // EOF follows the queue
 }
 
-// deliver takes in what has arrived by now: all that was sent at one time together. yamux holds a lock from a frame's first
-// byte to its last, so time could not go on if a frame came in parts.
+// deliver moves the segments that have arrived to s.ready. Segments sent at the same instant arrive together: yamux
+// holds a lock while it reads a frame, so a partial frame would stop the bubble's clock.
 func (s *stream) deliver(now time.Time) {
 	n := 0
 	for n < len(s.queue) && !s.queue[n].at.After(now) {
@@ -85,7 +85,7 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// conn is one end of a connection. Writes never wait: the receive buffer has no bound.
+// conn is one end of a connection. Writes never block, because the receive buffer is unbounded.
 type conn struct {
 	fabric        *fabric
 	proc          *process
@@ -94,7 +94,7 @@ type conn struct {
 	local, remote tcpAddr
 
 	mu                          sync.Mutex
-	err                         error // why nothing goes any more
+	err                         error // set once the connection is closed or broken
 	readDeadline, writeDeadline time.Time
 }
 
@@ -180,7 +180,7 @@ func (c *conn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// checkLiveness breaks the connection if the other end does not acknowledge, or is gone and its kernel says so.
+// checkLiveness resets the connection if the peer is gone, and times it out if data stays unacknowledged.
 func (c *conn) checkLiveness() {
 	if _, _, err := c.state(); err != nil {
 		c.fabric.mu.Lock()

@@ -15,8 +15,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// deploy sends a manager what `stack deploy` does for a config whose file may have changed and for services that use it. It
-// ends at the first refusal, as the client does.
+// deploy sends the requests of a `stack deploy` with one config and the services that use it. Like the client, it
+// stops at the first error.
 func deploy(ctx context.Context, h *host, services []swarm.ServiceSpec, page string) error {
 	send := func(path string, body any) error {
 		a, err := h.request(ctx, http.MethodPost, path, body)
@@ -63,8 +63,8 @@ func deploy(ctx context.Context, h *host, services []swarm.ServiceSpec, page str
 	return nil
 }
 
-// The leader dies at one write or another of a stack's deploy: the client is told, and the same deploy again completes it,
-// with one new version of the file that has changed.
+// The leader crashes at each write of a deploy in turn. Repeating the deploy completes it, with exactly one new
+// version of the changed config.
 func TestTheLeaderDiesInADeploy(t *testing.T) {
 	stride := int64(1)
 	if testing.Short() {

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// injectFaults does what a schedule says, each thing at its time, and waits for the end of all.
+// injectFaults starts each fault at its time and waits until all are over.
 func (w *world) injectFaults(faults []fault) {
 	began := time.Now()
 	var all sync.WaitGroup
@@ -27,7 +27,7 @@ func (w *world) injectFaults(faults []fault) {
 	all.Wait()
 }
 
-// injectFault is one fault from its beginning to its end.
+// injectFault applies one fault and returns when it is over.
 func (w *world) injectFault(f fault, rng *rand.Rand) {
 	h := w.hosts[f.host]
 	if leader := w.leader(); leader != nil && slices.Contains([]string{killLeader, cutLeader, demoteLeader}, f.kind) {
@@ -157,7 +157,7 @@ func (w *world) degradeFor(f fault, ps []path) {
 	set(false)
 }
 
-// slowEntries makes the hosts' writes of entries, which begin within d, take so much longer.
+// slowEntries adds lag to the hosts' log appends that start within the next d.
 func (w *world) slowEntries(lag, d time.Duration, hosts ...*host) {
 	for _, h := range hosts {
 		h.entryLag.Store(int64(lag))
@@ -184,7 +184,7 @@ func (w *world) downFor(d time.Duration, powerLoss bool, hosts ...*host) {
 	}
 }
 
-// leader is who leads, as the first manager says that knows; nil if none does.
+// leader returns the leader according to the first manager that knows one, or nil.
 func (w *world) leader() (found *host) {
 	w.tryHosts(0, func(m *host) bool {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -206,7 +206,7 @@ func (w *world) leader() (found *host) {
 	return found
 }
 
-// hostOf is the host that is a node; nil if none is.
+// hostOf returns the host with the given node ID, or nil.
 func (w *world) hostOf(id string) *host {
 	for _, h := range w.hosts {
 		if h.id() == id {
@@ -216,7 +216,7 @@ func (w *world) hostOf(id string) *host {
 	return nil
 }
 
-// tryHosts asks one host after the other, from a place that the seed says, until one does it.
+// tryHosts calls do on each running host, starting at index first, until it returns true.
 func (w *world) tryHosts(first int, do func(*host) bool) bool {
 	for i := range w.hosts {
 		h := w.hosts[(first+i)%len(w.hosts)]
@@ -227,7 +227,7 @@ func (w *world) tryHosts(first int, do func(*host) bool) bool {
 	return false
 }
 
-// updateNode changes a node's specification through some manager.
+// updateNode changes a node's spec through any manager.
 func (w *world) updateNode(h *host, change func(*swarm.NodeSpec)) bool {
 	return w.updateNodeByID(h.id(), change)
 }
@@ -252,7 +252,7 @@ func (w *world) updateNodeByID(id string, change func(*swarm.NodeSpec)) bool {
 	})
 }
 
-// leaveAndRejoin takes a host out of the swarm as its users do, and in again as another node.
+// leaveAndRejoin demotes a host, makes it leave, removes its node, and joins it again as a new node.
 func (w *world) leaveAndRejoin(h *host) {
 	id := h.id()
 	manager := false
@@ -260,7 +260,7 @@ func (w *world) leaveAndRejoin(h *host) {
 		manager = s.Role == swarm.NodeRoleManager
 		s.Role = swarm.NodeRoleWorker
 	})
-	demoted := func() bool { // it is no manager any more
+	demoted := func() bool {
 		var n swarm.Node
 		return w.tryHosts(0, func(m *host) bool {
 			ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
@@ -290,8 +290,8 @@ func (w *world) leaveAndRejoin(h *host) {
 	w.rejoin(h, manager)
 }
 
-// replaceHost has a host die for good. A script demotes and removes its node in one go, and a new machine joins as what it was,
-// under the same address. Where the swarm cannot do without the host, it comes back as it was.
+// replaceHost simulates a script that demotes and removes a dead host's node at once, then joins a new machine with
+// the same role and address. If the swarm cannot spare the node, the old host comes back instead.
 func (w *world) replaceHost(h *host) {
 	id, manager, removed := h.id(), false, false
 	w.mu.Lock()
@@ -320,7 +320,7 @@ func (w *world) replaceHost(h *host) {
 	}
 }
 
-// forceLeave has a host be in no swarm, as a new machine.
+// forceLeave makes a host leave its swarm and reports whether it did.
 func (w *world) forceLeave(h *host) bool {
 	a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil)
 	if err != nil || a.status != http.StatusOK {
@@ -330,7 +330,7 @@ func (w *world) forceLeave(h *host) bool {
 	return true
 }
 
-// rejoin makes a host that left a member again, however often it has to ask.
+// rejoin joins a host to the swarm, with retries, and reports whether it succeeded.
 func (w *world) rejoin(h *host, manager bool) bool {
 	for range 20 {
 		var through []*host

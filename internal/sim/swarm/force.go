@@ -11,10 +11,10 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// rejoinTimeout bounds the time until a manager of the past that has met the new swarm is a worker of it.
+// rejoinTimeout bounds how long a superseded manager may take to become a worker.
 const rejoinTimeout = 90 * time.Second
 
-// clampHosts keeps the hosts of a schedule to those that there are.
+// clampHosts maps the faults' host indexes into the range of existing hosts.
 func clampHosts(faults []fault, hosts int) []fault {
 	for i := range faults {
 		f := &faults[i]
@@ -31,13 +31,13 @@ func clampHosts(faults []fault, hosts int) []fault {
 	return faults
 }
 
-// forceNewCluster takes all managers but one from the swarm for good and makes that one a swarm of its own. The others come
-// back then and must become its workers. What was acknowledged must be there: clients rest until every manager has it, as
-// nobody can ask more of a manager that is alone. It says whether there were managers to lose.
+// forceNewCluster kills all managers but one and runs --force-new-cluster on the survivor. The others then return and
+// must become workers. Clients pause first until every manager has every acknowledged write, since the survivor can
+// keep only what it has. It returns false if there was only one manager or a check failed.
 func (w *world) forceNewCluster(work *workload) bool {
 	work.paused.Store(true)
 	defer work.paused.Store(false)
-	time.Sleep(requestTimeout) // what was asked is answered by then
+	time.Sleep(requestTimeout) // let pending requests finish
 	w.settle()
 	var managers []*host
 	for n := range store.List[*cluster.Node](w.snapshot()) {
@@ -78,7 +78,7 @@ func (w *world) forceNewCluster(work *workload) bool {
 	}
 
 	work.paused.Store(false)
-	for _, h := range lost { // one at a time: a majority of them would go on with the old swarm
+	for _, h := range lost { // one at a time: together they could form a quorum of the old swarm
 		h.start()
 		began := time.Now()
 		for !w.isWorker(h) {
@@ -105,7 +105,7 @@ func (w *world) forceNewCluster(work *workload) bool {
 	return true
 }
 
-// isWorker says whether a host is a node of the swarm and no manager.
+// isWorker reports whether a host is an active worker.
 func (w *world) isWorker(h *host) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

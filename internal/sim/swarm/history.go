@@ -9,7 +9,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// opKind is a verb of the control API.
+// opKind is an operation on a service.
 type opKind int
 
 const (
@@ -21,40 +21,40 @@ const (
 
 func (k opKind) String() string { return [...]string{"create", "inspect", "update", "remove"}[k] }
 
-// outcome is what a request's answer says.
+// outcome classifies a response.
 type outcome int
 
 const (
 	outcomeOK            outcome = iota
 	outcomeNotFound              // there is no such service
 	outcomeExists                // the name is in use
-	outcomeOutOfSequence         // the version is an old one
-	outcomeUnknown               // nobody knows what became of it
+	outcomeOutOfSequence         // the version is stale
+	outcomeUnknown               // the request may or may not have taken effect
 )
 
 func (r outcome) String() string {
 	return [...]string{"done", "not found", "exists already", "out of sequence", "unknown"}[r]
 }
 
-// input is one request about the service of a name. Every value is written once, so a value stands for a version.
+// input is one request for a named service. Each value is written only once, so it identifies a version.
 type input struct {
 	kind   opKind
-	value  string // that is written
-	expect string // update: the value of the version that the request names
+	value  string // the value to write
+	expect string // for updates, the value of the version being replaced
 }
 
 type output struct {
 	result outcome
-	value  string // inspect: what was read
+	value  string // the value that inspect read
 }
 
-// history is what clients asked and heard. It is safe for concurrent use.
+// history records the clients' requests and responses. It is safe for concurrent use.
 type history struct {
 	mu             sync.Mutex
 	tick           int64
-	valueByVersion map[string]string // "ID@version" -> value, as they were read
+	valueByVersion map[string]string // keyed by "ID@version"
 	ops            map[string][]porcupine.Operation
-	// counts
+	// Counters; see runStats.
 	acked, reads, stale, refused, lost int
 }
 
@@ -91,7 +91,7 @@ func (h *history) end(client int, host, name string, call int64, in input, out o
 	})
 }
 
-// checkVersion checks that a version has one value only.
+// checkVersion returns an error if the same version was read before with a different value.
 func (h *history) checkVersion(id string, version uint64, value string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -103,13 +103,13 @@ func (h *history) checkVersion(id string, version uint64, value string) error {
 	return nil
 }
 
-// serviceState is the model: a name's service, or none.
+// serviceState is the model's state for one service name.
 type serviceState struct {
 	exists bool
 	value  string
 }
 
-// serviceModel says what a service may answer when requests follow each other.
+// serviceModel returns the sequential specification of a service, for porcupine.
 func serviceModel() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return serviceState{} },
@@ -120,7 +120,8 @@ func serviceModel() porcupine.Model {
 	}
 }
 
-// stepModel is a request. One of unknown outcome takes effect at its place in the order, which may be the last.
+// stepModel applies one request and reports whether its output is legal. A request with an unknown outcome always
+// takes effect, but may be ordered last.
 func stepModel(s serviceState, in input, out output) (bool, serviceState) {
 	if in.kind == opInspect {
 		return out == output{result: outcomeNotFound} && !s.exists || out.result == outcomeOK && s.exists && out.value == s.value, s
@@ -141,10 +142,11 @@ func stepModel(s serviceState, in input, out output) (bool, serviceState) {
 	return out.result == want || out.result == outcomeUnknown, next
 }
 
-// checkTimeout bounds the search for an order, in real time.
+// checkTimeout bounds the linearizability check of one service, in real time.
 const checkTimeout = 20 * time.Second
 
-// check says which service's history no order explains. It must not be called in a bubble: it uses real time.
+// check returns an error if a service's history is not linearizable. It uses real time, so it must run outside the
+// synctest bubble.
 func (h *history) check() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -153,7 +155,7 @@ func (h *history) check() error {
 		end := h.tick + 1
 		for i := range ops {
 			if ops[i].Output.(output).result == outcomeUnknown {
-				ops[i].Return = end // it may take effect whenever
+				ops[i].Return = end // it may take effect at any later time
 			}
 		}
 

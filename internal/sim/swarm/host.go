@@ -35,19 +35,19 @@ type host struct {
 	ip    string
 
 	mu         sync.Mutex
-	disk       string // the folder of its data, another one after each crash
+	disk       string // data directory; replaced by a copy at each crash
 	diskCopies int
 	engine     *enginefake.Engine // nil without power
 	kernel     *networkfake.Network
-	nodeID     string   // in the swarm; "" before it is in one
+	nodeID     string   // "" outside a swarm
 	proc       *process // nil while the daemon is down
-	lastProc   *process // the latest
-	superseded bool     // it belongs to a history that was cut: its log is not compared any more
+	lastProc   *process // the most recent process, running or not
+	superseded bool     // its log belongs to another epoch and is not compared
 
-	// crashAt is the number of writes to the disk after which the host crashes; 0 is never.
+	// crashAt counts down before and after each disk write, and crashes the daemon on reaching 0. 0 disables it.
 	crashAt atomic.Int64
 	diskLag atomic.Int64 // nanoseconds that a write takes
-	// entryLag is how many nanoseconds more a write of entries takes: votes are quick, and what is decided is not.
+	// entryLag is the extra latency of log appends, in nanoseconds. It slows commits but not elections.
 	entryLag    atomic.Int64
 	diskFull    atomic.Bool  // entries cannot be written
 	clockOffset atomic.Int64 // nanoseconds that the host's clock is ahead
@@ -57,13 +57,13 @@ type host struct {
 type process struct {
 	host      *host
 	cancel    context.CancelFunc
-	dead      chan struct{} // closed when nothing of it counts any more
-	diskSaved chan struct{} // closed then, too, once the disk is kept as it was
-	done      chan struct{} // closed when all of it has ended
-	ready     chan struct{} // closed when the API is there
+	dead      chan struct{} // closed when the process is stopped or crashes
+	diskSaved chan struct{} // closed after dead, once the disk has been copied
+	done      chan struct{} // closed when its goroutines have exited
+	ready     chan struct{} // closed when api is set
 	api       http.Handler
 	err       error
-	store     atomic.Pointer[store.Store] // of its part as a manager, as far as anything was applied
+	store     atomic.Pointer[store.Store] // a manager's replica, once it has applied anything
 	once      sync.Once
 }
 
@@ -83,7 +83,7 @@ func newHost(w *world, i int) *host {
 	return h
 }
 
-// powerOn gives the host power: an engine without a running container.
+// powerOn boots the host with a fresh kernel and an empty engine.
 func (h *host) powerOn() {
 	h.mu.Lock()
 	h.kernel = &networkfake.Network{}
@@ -95,7 +95,7 @@ func (h *host) powerOn() {
 	h.world.net.update(func() { h.world.net.up[h.ip] = true })
 }
 
-// start starts the daemon if it does not run, on a host that has power from then on.
+// start starts the daemon unless it is running, powering the host on if needed.
 func (h *host) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	proc := &process{
@@ -119,7 +119,7 @@ func (h *host) start() {
 	}
 
 	h.mu.Lock()
-	if h.proc != nil { // somebody else was quicker
+	if h.proc != nil { // a concurrent start won
 		h.mu.Unlock()
 		cancel()
 		return
@@ -152,14 +152,14 @@ func (h *host) start() {
 	}()
 }
 
-// daemon returns the daemon that runs, nil if none does.
+// daemon returns the running process, or nil.
 func (h *host) daemon() *process {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.proc
 }
 
-// stop ends the daemon as a package update does; its containers go on.
+// stop shuts the daemon down gracefully, as a package upgrade does. Its containers keep running.
 func (h *host) stop() {
 	proc := h.daemon()
 	if proc == nil {
@@ -178,8 +178,8 @@ func (h *host) stop() {
 	h.world.net.closeSockets(proc)
 }
 
-// crash ends the daemon in the middle of whatever it does: nothing that it does from now on reaches its disk or
-// another host. With power, the whole host is gone: its containers, and its kernel, which would reset connections.
+// crash kills the daemon: nothing that it does afterwards reaches the disk or the network. A power loss also kills
+// the containers and the kernel, so peers get no connection resets.
 func (h *host) crash(powerLoss bool) {
 	proc := h.daemon()
 	if proc == nil {
@@ -200,7 +200,7 @@ func (h *host) crash(powerLoss bool) {
 	}
 }
 
-// currentEngine is the host's engine; nil without power.
+// currentEngine returns the host's engine, or nil without power.
 func (h *host) currentEngine() *enginefake.Engine {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -219,7 +219,7 @@ func (h *host) setID(id string) {
 	h.nodeID = id
 }
 
-// crashProcess cuts a daemon off from the world. It is also called by the daemon's own goroutines.
+// crashProcess detaches a process from the disk and the network. Its own goroutines may call it.
 func (h *host) crashProcess(proc *process) {
 	proc.once.Do(func() {
 		close(proc.dead)
@@ -239,12 +239,12 @@ func (h *host) crashProcess(proc *process) {
 	})
 }
 
-// copyTree copies what is on the disk now. bbolt's first pages, which say what counts, come before what they refer to, so
-// that a copy made during a transaction is what a crash during it leaves.
+// copyTree copies a live directory. bbolt's meta pages precede the pages that they refer to, so a copy made during a
+// transaction looks like the result of a crash.
 func copyTree(from, to string) error {
 	return filepath.WalkDir(from, func(name string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // it was renamed meanwhile
+			return nil // renamed during the walk
 		}
 		if err != nil {
 			return err
@@ -270,10 +270,10 @@ func copyTree(from, to string) error {
 	})
 }
 
-// pageSize is the unit in which a file system leaves out what was never written.
+// pageSize is the granularity of holes in sparse files.
 const pageSize = 4096
 
-// writeSparse writes a file without its empty pages, of which a log's file has megabytes.
+// writeSparse writes a file, skipping zero pages. A log file has megabytes of them.
 func writeSparse(name string, data []byte) (err error) {
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -293,14 +293,14 @@ func writeSparse(name string, data []byte) (err error) {
 	return f.Truncate(int64(len(data)))
 }
 
-// response is what the API said.
+// response is a response of the Engine API.
 type response struct {
 	status int
 	body   []byte
 	stale  bool
 }
 
-// message is the text of an error.
+// message returns the text of an error response.
 func (a response) message() string {
 	var m struct{ Message string }
 	if json.Unmarshal(a.body, &m) != nil {
@@ -313,7 +313,7 @@ var errDied = errors.New("the daemon died before it answered")
 
 var errDown = errors.New("the daemon is down")
 
-// request asks the host's own API, as a client on the host does. An error says that nothing is known of what became of it.
+// request calls the host's API as a local client. After an error the outcome is unknown.
 func (h *host) request(ctx context.Context, method, path string, body any) (response, error) {
 	proc := h.daemon()
 	if proc == nil {
@@ -351,7 +351,7 @@ func (h *host) request(ctx context.Context, method, path string, body any) (resp
 	select {
 	case <-served:
 	case <-proc.dead:
-		<-proc.diskSaved // a request that ends cleans up, which a crash does not
+		<-proc.diskSaved // a canceled request cleans up, which must not reach the crashed disk
 		cancel()
 		<-served
 	}
@@ -366,7 +366,7 @@ func (h *host) request(ctx context.Context, method, path string, body any) (resp
 	return response{rec.Code, rec.Body.Bytes(), rec.Header().Get(node.StaleHeader) != ""}, nil
 }
 
-// get decodes an answer.
+// get sends a GET request and decodes the response.
 func (h *host) get(ctx context.Context, path string, out any) error {
 	a, err := h.request(ctx, http.MethodGet, path, nil)
 	if err != nil {
@@ -378,7 +378,7 @@ func (h *host) get(ctx context.Context, path string, out any) error {
 	return json.Unmarshal(a.body, out)
 }
 
-// runningTasks are the containers of tasks that run on the host, by task.
+// runningTasks returns the host's running task containers, by task ID.
 func (h *host) runningTasks() map[string]container.Summary {
 	out := map[string]container.Summary{}
 	e := h.currentEngine()
@@ -408,7 +408,7 @@ type machineKernel struct{ *networkfake.Network }
 func (machineKernel) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (machineKernel) Close() error                  { return nil }
 
-// logProbe is the host's disk and the auditor's ear.
+// logProbe injects disk faults into a manager's Raft log and passes applied entries to the audit.
 type logProbe struct{ proc *process }
 
 var _ consensus.Probe = logProbe{}
@@ -434,7 +434,7 @@ func (p logProbe) BeforeWrite(w consensus.Write) error {
 
 func (p logProbe) AfterWrite(consensus.Write) { p.countWrite() }
 
-// countWrite crashes the host if that was planned for this write.
+// countWrite counts down host.crashAt and crashes the daemon at 0.
 func (p logProbe) countWrite() {
 	if p.proc.isDead() {
 		return

@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// A worker's host may have a program on the port that managers use. Promoting it must not cost the swarm the node.
+// Another program may hold the swarm port on a worker. Promoting that worker must not take it down.
 func TestAPromotionWhosePortIsTaken(t *testing.T) {
 	runScenario(t, 1, 1, func(t *testing.T, w *world) {
 		w.createService(t, "web", 4)
@@ -60,8 +60,8 @@ func TestAPromotionWhosePortIsTaken(t *testing.T) {
 	})
 }
 
-// Whoever gives up a join may do so when the swarm counts on the new manager's vote already. Were that one to forget its
-// membership then, a swarm of two would lack a majority for ever. Found by seed 3712.
+// A client may cancel a join when the new manager is already a voter. If the manager then dropped its membership, a
+// swarm of two would lose its quorum permanently. Found by seed 3712.
 func TestAJoinThatIsGivenUp(t *testing.T) {
 	runScenario(t, 1, 1, func(t *testing.T, w *world) {
 		h := w.hosts[1]
@@ -83,7 +83,7 @@ func TestAJoinThatIsGivenUp(t *testing.T) {
 	})
 }
 
-// Of two managers the one that leads leaves. The other must not go on counting it: it would lack a majority for ever.
+// When the leader of two managers leaves, the other must stop counting it, or it would never have a quorum again.
 func TestTheLeaderOfTwoLeaves(t *testing.T) {
 	runScenario(t, 2, 0, func(t *testing.T, w *world) {
 		h := w.waitForLeader(t)
@@ -101,7 +101,7 @@ func TestTheLeaderOfTwoLeaves(t *testing.T) {
 	})
 }
 
-// A node that leaves says so: it is down and its tasks are replaced before a heartbeat of it could have been missed.
+// A leaving node notifies the managers. It is marked down and its tasks are replaced before it misses a heartbeat.
 func TestANodeThatLeavesIsReplacedAtOnce(t *testing.T) {
 	for _, manager := range []bool{false, true} {
 		runScenario(t, 3, 2, func(t *testing.T, w *world) {
@@ -134,7 +134,7 @@ func TestANodeThatLeavesIsReplacedAtOnce(t *testing.T) {
 	}
 }
 
-// A manager that the others do not find where it says is refused, and leaves nothing in the swarm's records.
+// A manager that is unreachable at its advertise address is rejected and leaves no record.
 func TestAJoinFromAnAddressThatIsNotThere(t *testing.T) {
 	runScenario(t, 1, 1, func(t *testing.T, w *world) {
 		h := w.hosts[1]
@@ -163,8 +163,8 @@ func TestAJoinFromAnAddressThatIsNotThere(t *testing.T) {
 	})
 }
 
-// moby/moby#24132: certificates end while their nodes are off. Managers make themselves new ones, each alone, since none could
-// reach another without. A worker says what happened and the way back, and joins again.
+// moby/moby#24132: certificates expire while all nodes are off. Each manager renews its own, since it cannot reach
+// the others without one. A worker reports the problem and how to fix it, and can rejoin.
 func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 	runScenarioWith(t, runOptions{CertValidity: time.Hour}, 3, 1, func(t *testing.T, w *world) {
 		w.createService(t, "web", 4)
@@ -193,8 +193,8 @@ func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 	})
 }
 
-// While a host is off, every manager that it knows is replaced by another and has no power when it comes back. It finds the
-// new ones among the nodes that it knew.
+// While a host is off, all managers that it knows are replaced and powered off. It finds the new ones among the nodes
+// that it knew.
 func TestEveryManagerIsReplacedWhileANodeIsOff(t *testing.T) {
 	runScenario(t, 1, 2, func(t *testing.T, w *world) {
 		w.createService(t, "web", 3)
@@ -218,8 +218,8 @@ func TestEveryManagerIsReplacedWhileANodeIsOff(t *testing.T) {
 	})
 }
 
-// A manager is lost for good: a script demotes and removes its node in one go, and a new machine takes its place and its address.
-// The swarm must not go on counting the lost one, whose record is gone before it was taken out of the consensus.
+// A script demotes and removes a dead manager at once, and a new machine takes its address. The Raft group must drop
+// the old member even though its record is deleted so quickly.
 func TestALostManagerIsRemovedAtOnce(t *testing.T) {
 	runScenario(t, 3, 0, func(t *testing.T, w *world) {
 		leader := w.waitForLeader(t)
@@ -252,8 +252,8 @@ func TestALostManagerIsRemovedAtOnce(t *testing.T) {
 	})
 }
 
-// Of two managers one is demoted and removed in one go, while it lives. The other needs it once more, to go on without it: would
-// its certificate be refused before, there would be no majority for ever. Found by seed 5021.
+// One of two live managers is demoted and removed at once. Its vote is needed for its own removal, so rejecting its
+// certificate too early would lose the quorum permanently. Found by seed 5021.
 func TestAManagerOfTwoIsRemovedAtOnce(t *testing.T) {
 	for _, leads := range []bool{false, true} {
 		runScenario(t, 2, 0, func(t *testing.T, w *world) {

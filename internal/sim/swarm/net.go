@@ -11,25 +11,25 @@ import (
 )
 
 const (
-	// ackTimeout is how long what was sent may stay unacknowledged before its connection breaks, as TCP_USER_TIMEOUT does
-	// for a daemon's connections.
+	// ackTimeout is how long data may stay unacknowledged before the connection breaks. It models the daemon's
+	// TCP_USER_TIMEOUT.
 	ackTimeout = 5 * time.Second
-	// connCheckInterval is how often connections are looked at for it.
+	// connCheckInterval is how often connections are checked for timeouts and resets.
 	connCheckInterval = 250 * time.Millisecond
-	// backlog is how many connections wait for their listener.
+	// backlog is the length of a listener's accept queue.
 	backlog = 64
 )
 
-// fabric is the network between hosts: TCP connections in memory whose segments take time, wait behind a cut until it
-// heals, and are lost with their host.
+// fabric simulates TCP between hosts, in memory. Segments have latency, are held back until a partition heals, and
+// are lost if their host dies.
 type fabric struct {
 	seed uint64
 
 	mu        sync.Mutex
 	changed   chan struct{} // closed when paths or listeners change
-	cut       map[path]int  // how many faults cut it
+	cut       map[path]int  // number of active faults that block the path
 	slow      map[path]time.Duration
-	lossy     map[path]int // percent of segments that are sent again, after 200 ms
+	lossy     map[path]int // percent of segments retransmitted after 200 ms
 	listeners map[string]*listener
 	up        map[string]bool // by IP: the host has power
 	conns     map[*conn]struct{}
@@ -52,7 +52,7 @@ func newFabric(seed uint64) *fabric {
 	}
 }
 
-// update changes the network and lets everybody who waits look again.
+// update runs change under the lock and wakes all blocked dials and reads.
 func (f *fabric) update(change func()) {
 	f.mu.Lock()
 	change()
@@ -69,7 +69,7 @@ func (f *fabric) update(change func()) {
 	}
 }
 
-// isOpen says whether segments of the path arrive now.
+// isOpen reports whether the path currently delivers segments.
 func (f *fabric) isOpen(p path) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -80,7 +80,7 @@ func (f *fabric) isOpenLocked(p path) bool {
 	return p.from == p.to || f.cut[p] == 0 && f.up[p.to]
 }
 
-// latency is how long the n-th segment of a connection takes: a function of the seed.
+// latency returns the delay of segment n of stream id, derived from the seed.
 func (f *fabric) latency(p path, id, n uint64) time.Duration {
 	if p.from == p.to {
 		return 20 * time.Microsecond
@@ -92,13 +92,13 @@ func (f *fabric) latency(p path, id, n uint64) time.Duration {
 	defer f.mu.Unlock()
 	d += f.slow[p]/2 + time.Duration(float64(f.slow[p])*float64(h>>11%1000)/1000)
 	if int(h>>32%100) < f.lossy[p] {
-		d += 200 * time.Millisecond // Linux's shortest time until something is sent again (TCP_RTO_MIN)
+		d += 200 * time.Millisecond // Linux's minimum retransmission timeout (TCP_RTO_MIN)
 	}
 
 	return d
 }
 
-// mix is a hash (the finalizer of splitmix64).
+// mix hashes values with the finalizer of splitmix64.
 func mix(values ...uint64) uint64 {
 	x := uint64(0x9e3779b97f4a7c15)
 	for _, v := range values {
@@ -112,7 +112,7 @@ func mix(values ...uint64) uint64 {
 	return x
 }
 
-// run looks after connections until ctx ends.
+// run checks connections periodically until ctx is done.
 func (f *fabric) run(ctx context.Context) {
 	tick := time.NewTicker(connCheckInterval)
 	defer tick.Stop()
@@ -136,7 +136,7 @@ func (f *fabric) run(ctx context.Context) {
 	}
 }
 
-// listen opens a port of a daemon.
+// listen opens a port for proc.
 func (f *fabric) listen(proc *process, addr string) (net.Listener, error) {
 	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -164,7 +164,7 @@ func (f *fabric) listen(proc *process, addr string) (net.Listener, error) {
 	return ln, nil
 }
 
-// dial connects a daemon to an address.
+// dial connects proc to addr. It blocks while the path is cut.
 func (f *fabric) dial(ctx context.Context, proc *process, addr string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -225,7 +225,7 @@ func (f *fabric) dial(ctx context.Context, proc *process, addr string) (net.Conn
 	}
 }
 
-// newConnPair makes the two ends of a connection.
+// newConnPair returns the client's and the server's end of a new connection.
 func (f *fabric) newConnPair(proc *process, ln *listener, id uint64) (*conn, *conn) {
 	localAddr := fmt.Sprintf("%s:%d", proc.host.ip, 32768+id%28000)
 	forward, back := newStream(f, path{proc.host.ip, ln.proc.host.ip}, 2*id), newStream(f, path{ln.proc.host.ip, proc.host.ip}, 2*id+1)
@@ -252,7 +252,7 @@ func (f *fabric) newConnPair(proc *process, ln *listener, id uint64) (*conn, *co
 	return a, b
 }
 
-// reset breaks the connections between two hosts, as a firewall that forgets them does.
+// reset breaks all connections between two hosts, like a firewall that loses its state.
 func (f *fabric) reset(a, b string) {
 	f.forEachConn(func(c *conn) {
 		if p := c.out.path; p == (path{a, b}) || p == (path{b, a}) {
@@ -261,7 +261,7 @@ func (f *fabric) reset(a, b string) {
 	})
 }
 
-// closeSockets ends what a daemon that died has. Its kernel closes its connections, if it has power.
+// closeSockets closes a dead process's listeners and connections. Peers see a reset if the host still has power.
 func (f *fabric) closeSockets(proc *process) {
 	f.update(func() {
 		for at, ln := range f.listeners {

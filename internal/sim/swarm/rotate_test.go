@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// countServicesUsing are how many services have the secret or config.
+// countServicesUsing returns the number of services that use a secret or config.
 func (w *world) countServicesUsing(file string) (n int) {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
 		for id := range cluster.FileIDs(&s.Spec.TaskTemplate) {
@@ -27,8 +27,8 @@ func (w *world) countServicesUsing(file string) (n int) {
 	return n
 }
 
-// The leader dies at one write or another of a rotation: all of it is there or nothing, it can be repeated, and there is
-// one new version however often that is done.
+// The leader crashes at each write of a secret rotation in turn. The rotation is atomic, and repeating it yields only
+// one new version.
 func TestTheLeaderDiesInARotation(t *testing.T) {
 	stride := int64(1)
 	if testing.Short() {

@@ -19,18 +19,18 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// inBubble runs fn in a bubble of its own. yamux keeps timers in a pool of the process; one of another bubble must not come
-// back, and what was collected twice does not.
+// inBubble runs fn in a new synctest bubble. yamux keeps timers in a global sync.Pool; two garbage collections empty
+// it, so that no timer from an earlier bubble is reused.
 func inBubble(t *testing.T, fn func(*testing.T)) {
 	runtime.GC()
 	runtime.GC()
 	synctest.Test(t, fn)
 }
 
-// advanceTime lets time pass in a bubble.
+// advanceTime advances the bubble's clock.
 func advanceTime(d time.Duration) { time.Sleep(d) }
 
-// runScenario makes a swarm and lets do do what it wants with it; then nothing may have happened that must not.
+// runScenario creates a swarm, runs do, and checks that no invariant was violated.
 func runScenario(t *testing.T, managers, workers int, do func(t *testing.T, w *world)) {
 	t.Helper()
 	runScenarioWith(t, runOptions{}, managers, workers, do)
@@ -63,7 +63,7 @@ func runScenarioWith(t *testing.T, o runOptions, managers, workers int, do func(
 	}
 }
 
-// retryRequest asks any host but some for something until it is done, and says how long that took.
+// retryRequest sends a request to the hosts in turn until it succeeds, and returns how long that took.
 func (w *world) retryRequest(t *testing.T, method, path string, body any, except ...*host) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -93,7 +93,7 @@ func (w *world) createService(t *testing.T, name string, replicas uint64) time.D
 	return w.retryRequest(t, http.MethodPost, "/services/create", (&workload{world: w}).spec(name, name, replicas))
 }
 
-// mustSettle waits until the swarm is what its users want.
+// mustSettle waits until the swarm reaches its desired state.
 func (w *world) mustSettle(t *testing.T) {
 	t.Helper()
 	w.settle()
@@ -116,7 +116,7 @@ func (w *world) waitForLeader(t *testing.T) *host {
 	return nil
 }
 
-// containers are the tasks that run, with their containers.
+// containers returns the container ID of each running task.
 func (w *world) containers() map[string]string {
 	out := map[string]string{}
 	for _, h := range w.hosts {
@@ -127,7 +127,8 @@ func (w *world) containers() map[string]string {
 	return out
 }
 
-// moby/moby#34384: a leader that is demoted leaves the swarm without one. Ours hands over first, and its tasks notice nothing.
+// moby/moby#34384: demoting the leader leaves the swarm leaderless. Shoal's leader hands over first, and its tasks
+// keep running.
 func TestTheLeaderIsDemoted(t *testing.T) {
 	runScenario(t, 3, 1, func(t *testing.T, w *world) {
 		w.createService(t, "web", 4)
@@ -161,7 +162,7 @@ func TestTheLeaderIsDemoted(t *testing.T) {
 	})
 }
 
-// moby/moby#30847: the swarm survives the first leader's death and not the second one's, although the first is back.
+// moby/moby#30847: the swarm survives the first leader's death but not the second's, although the first is back.
 func TestTheLeaderDiesAgainAndAgain(t *testing.T) {
 	runScenario(t, 3, 1, func(t *testing.T, w *world) {
 		w.createService(t, "web", 2)
@@ -203,7 +204,7 @@ func TestAllManagersAreRebooted(t *testing.T) {
 	})
 }
 
-// moby/swarmkit#1741: after a partition two tasks run in one slot for good.
+// moby/swarmkit#1741: after a partition, two tasks keep running in one slot.
 func TestASlotIsThereOnceAfterAPartition(t *testing.T) {
 	runScenario(t, 3, 2, func(t *testing.T, w *world) {
 		w.createService(t, "web", 5)
@@ -233,7 +234,7 @@ func TestASlotIsThereOnceAfterAPartition(t *testing.T) {
 	})
 }
 
-// moby/moby#34280: a node that is dead is shown as ready, also when the leader died with it.
+// moby/moby#34280: a dead node is shown as ready. The test also covers the leader dying at the same time.
 func TestADeadNodeIsShownDown(t *testing.T) {
 	runScenario(t, 3, 2, func(t *testing.T, w *world) {
 		w.mustSettle(t)
@@ -241,7 +242,7 @@ func TestADeadNodeIsShownDown(t *testing.T) {
 			dead, limit := w.hosts[3], 8*time.Second
 			down := []*host{dead}
 			if with {
-				down, limit = append(down, w.waitForLeader(t)), 14*time.Second // an election, and a period in which nobody counts as absent
+				down, limit = append(down, w.waitForLeader(t)), 14*time.Second // an election, plus the new leader's grace period
 			}
 
 			for _, h := range down {
@@ -277,8 +278,8 @@ func TestADeadNodeIsShownDown(t *testing.T) {
 	})
 }
 
-// moby/moby#33795: a new leader gives out addresses that tasks have. Every run looks for that after every entry and on
-// every host; here with leaders that change while services grow and shrink.
+// moby/moby#33795: a new leader allocates addresses that are in use. Every run checks for that; this one changes
+// leaders while services come and go.
 func TestAddressesAreGivenOnceByEveryLeader(t *testing.T) {
 	runScenario(t, 3, 1, func(t *testing.T, w *world) {
 		for i := range 5 {
@@ -311,8 +312,8 @@ func TestAddressesAreGivenOnceByEveryLeader(t *testing.T) {
 	})
 }
 
-// A manager whose daemon dies on its way to a vote comes back with a manager's certificate and no place among the
-// managers; it must ask for one again. Found by seed 5.
+// A manager that crashes while joining the Raft group restarts with a manager's certificate but no vote. It must ask
+// again. Found by seed 5.
 func TestACrashOnTheWayToAVote(t *testing.T) {
 	stride := int64(5)
 	if testing.Short() {
@@ -338,8 +339,8 @@ func TestACrashOnTheWayToAVote(t *testing.T) {
 	}
 }
 
-// A majority that is lost for good: reads say that they may be old, changes are refused, and --force-new-cluster on the
-// manager that is left keeps every record and every task. The others come back as workers and can be managers again.
+// Without a quorum, reads are marked stale and writes fail. --force-new-cluster on the survivor keeps every record
+// and task. The lost managers return as workers and can be promoted again.
 func TestAMajorityIsLostForGood(t *testing.T) {
 	runScenario(t, 3, 2, func(t *testing.T, w *world) {
 		for i := range 4 {
@@ -372,7 +373,7 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 			t.Errorf("a change without a quorum: %v %v", a.status, err)
 		}
 
-		if d := time.Since(began); d > 1500*time.Millisecond { // who has no power does not refuse, so a second goes by
+		if d := time.Since(began); d > 1500*time.Millisecond { // probing the powered-off managers takes a second
 			t.Errorf("the change was refused after %v", d)
 		}
 
@@ -395,7 +396,7 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 		}
 
 		w.createService(t, "after", 1)
-		for _, h := range lost { // one at a time: two of three would go on with the old swarm
+		for _, h := range lost { // one at a time: together they would form a quorum of the old swarm
 			h.start()
 			for range 60 {
 				time.Sleep(time.Second)
@@ -424,8 +425,8 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 	})
 }
 
-// A manager that is cut off is demoted, and promoted again before it hears of that. It was taken out of the consensus and
-// does not know it: it must get its vote again. Found by seed 1505.
+// A partitioned manager is demoted and promoted again without noticing. It was removed from the Raft group and must
+// rejoin. Found by seed 1505.
 func TestADemotionThatIsTakenBackUnheard(t *testing.T) {
 	runScenario(t, 3, 1, func(t *testing.T, w *world) {
 		w.createService(t, "web", 2)
@@ -463,8 +464,8 @@ func TestADemotionThatIsTakenBackUnheard(t *testing.T) {
 	})
 }
 
-// clientOperations are what clients of a swarm do. Each is done over and over, with another name, by one client through one manager, and
-// fails where that is told anything but that it was done.
+// clientOperations are typical writes. A client repeats one with fresh names through one manager, and every request
+// must succeed.
 var clientOperations = map[string]func(c *client, name string){
 	"service": func(c *client, name string) {
 		c.mustRequest(http.MethodPost, "/services/create", (&workload{world: c.world}).spec(name, name, 0))
@@ -503,14 +504,14 @@ var clientOperations = map[string]func(c *client, name string){
 	},
 }
 
-// client asks one manager.
+// client sends requests to one manager.
 type client struct {
 	t     *testing.T
 	world *world
 	host  *host
 }
 
-// mustRequest makes a request that is to succeed.
+// mustRequest sends a request and fails the test unless it succeeds.
 func (c *client) mustRequest(method, path string, body any) response {
 	a, err := c.world.call(c.host, time.Minute, method, path, body)
 	if err != nil || a.status >= http.StatusMultipleChoices {
@@ -525,12 +526,12 @@ func (c *client) decode(a response, into any) {
 	}
 }
 
-// TestChangesWhoseLeaderGoes has clients change all that there is in a swarm while the leader dies, is cut off or hands over:
-// every change is made, once, and whoever asked is told so.
+// Clients write every kind of object while the leader dies or hands over. Each write must take effect exactly once
+// and report success.
 func TestChangesWhoseLeaderGoes(t *testing.T) {
 	runScenario(t, 3, 0, func(t *testing.T, w *world) {
 		for _, h := range w.hosts {
-			h.diskLag.Store(int64(20 * time.Millisecond)) // so that there is always something under way
+			h.diskLag.Store(int64(20 * time.Millisecond)) // keeps requests in flight
 		}
 
 		for round, trouble := range []func(*host){

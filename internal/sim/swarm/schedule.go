@@ -9,15 +9,14 @@ import (
 	"time"
 )
 
-// fault is something that goes wrong, or a change of the members, at a time. A schedule of faults is a function of the
-// seed and of nothing else.
+// fault is a scheduled failure or membership change.
 type fault struct {
-	at              time.Duration // since the load began
+	at              time.Duration // since the workload started
 	kind            string
-	host, otherHost int           // hosts, by their place
-	side            []int         // the hosts of one side
-	duration        time.Duration // for how long
-	amount          int64
+	host, otherHost int   // indexes into world.hosts
+	side            []int // one side of a partition
+	duration        time.Duration
+	amount          int64 // unit depends on kind; see String
 }
 
 func (f fault) String() string {
@@ -49,7 +48,7 @@ func (f fault) String() string {
 	return s
 }
 
-// What can happen.
+// Fault kinds. The values appear in traces.
 const (
 	isolate      = "is cut off"
 	dropInbound  = "hears nothing"
@@ -80,7 +79,7 @@ const (
 	replace      = "dies for good, is removed at once and replaced"
 )
 
-// faultWeights say how often what happens.
+// faultWeights holds the relative frequency of each kind.
 var faultWeights = []struct {
 	what string
 	n    int
@@ -90,21 +89,21 @@ var faultWeights = []struct {
 	{killLeader, 6}, {cutLeader, 8}, {promote, 5}, {demote, 3}, {swapRoles, 3}, {demoteLeader, 4}, {drain, 2}, {leave, 2}, {crashTask, 3},
 }
 
-// schedule is what happens in a run.
+// schedule describes a run. It depends only on the seed and the run's length.
 type schedule struct {
 	managers, workers int
 	faults            []fault
-	// force says that the majority is lost for good after the faults, and that a survivor is made a swarm of its own
-	// (--force-new-cluster), to which other faults happen then.
+	// force adds a second phase: the quorum is lost permanently, a survivor runs --force-new-cluster, and more faults
+	// follow.
 	force bool
 }
 
-// randomDuration draws a duration.
+// randomDuration returns a duration in [lo, hi).
 func randomDuration(rng *rand.Rand, lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(rng.Int64N(int64(hi-lo)))
 }
 
-// newSchedule draws a schedule from a seed.
+// newSchedule generates the schedule of a seed.
 func newSchedule(seed uint64, length time.Duration) schedule {
 	rng := rand.New(rand.NewPCG(seed, 0x5eed))
 	s := schedule{managers: 3, workers: 1 + rng.IntN(3), force: rng.IntN(8) == 0}
@@ -118,11 +117,11 @@ func newSchedule(seed uint64, length time.Duration) schedule {
 	}
 
 	hosts := s.managers + s.workers
-	// Some runs are wild and some leave time to recover.
+	// Vary the pace: some runs overlap their faults, others leave time to recover.
 	pace := randomDuration(rng, time.Second, 6*time.Second)
 	for at := randomDuration(rng, 0, pace); at < length; at += randomDuration(rng, pace/4, 2*pace) {
 		f := fault{at: at, host: rng.IntN(hosts), duration: randomDuration(rng, 200*time.Millisecond, 8*time.Second)}
-		if rng.IntN(3) > 0 { // what concerns managers is more likely to show something
+		if rng.IntN(3) > 0 { // faults on managers are more likely to find bugs
 			f.host = rng.IntN(s.managers)
 		}
 
@@ -153,7 +152,8 @@ func newSchedule(seed uint64, length time.Duration) schedule {
 		s.faults = append(s.faults, f)
 	}
 
-	// Clocks and replacements are drawn apart from the rest, which came before them and whose schedules are known by their seeds.
+	// Clock jumps and replacements use their own generators, so that they do not alter the other faults of known
+	// seeds.
 	rng = rand.New(rand.NewPCG(seed, 0xc10c))
 	for range rng.IntN(5) {
 		s.faults = append(s.faults, fault{
@@ -173,5 +173,5 @@ func newSchedule(seed uint64, length time.Duration) schedule {
 	return s
 }
 
-// maxClockSkew is how many seconds a clock is wrong at most: what a swarm puts up with.
+// maxClockSkew is the largest clock error that a swarm tolerates, in seconds.
 const maxClockSkew = 600

@@ -14,19 +14,19 @@ import (
 )
 
 const (
-	// settleTimeout is how long a swarm may take after the last fault to become what its users want: an election, a
-	// heartbeat's three periods for each node, restart delays, and managers that come back as workers, who ask every 10 s.
+	// settleTimeout bounds convergence after the last fault. It allows for an election, three heartbeat periods per
+	// node, restart delays, and superseded managers, which check every 10 s.
 	settleTimeout = 90 * time.Second
-	// quietPeriod is for how long nothing may be written before a swarm counts as settled: addresses become free when every
-	// node has let go of them, and old tasks go.
+	// quietPeriod is how long there must be no writes before the swarm counts as settled. Releasing addresses and
+	// reaping old tasks happen with a delay.
 	quietPeriod = 8 * time.Second
-	// stablePeriod is for how long nothing may change afterwards.
+	// stablePeriod is how long a settled swarm must then stay unchanged.
 	stablePeriod = 20 * time.Second
-	// pollInterval is how often a swarm that settles is looked at.
+	// pollInterval is how often the swarm's state is checked.
 	pollInterval = 250 * time.Millisecond
 )
 
-// heal ends all faults and makes every host a member.
+// heal clears all faults and starts every daemon.
 func (w *world) heal() {
 	w.tracef("all faults end")
 	w.net.update(func() {
@@ -43,7 +43,7 @@ func (w *world) heal() {
 	}
 }
 
-// settle waits until the swarm is what its users want and checks that it stays so.
+// settle waits until the swarm reaches its desired state and checks that it stays there.
 func (w *world) settle() {
 	began := time.Now()
 	var reason string
@@ -92,7 +92,8 @@ func (w *world) settle() {
 	w.compareReplicas()
 }
 
-// repairMembership makes members of those that are none, and takes out nodes that are no host's any more.
+// repairMembership joins hosts that are outside the swarm and removes nodes without a host. It returns what is still
+// wrong, or "".
 func (w *world) repairMembership() string {
 	for i, h := range w.hosts {
 		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
@@ -130,7 +131,7 @@ func (w *world) repairMembership() string {
 			continue
 		}
 
-		if n.Spec.Role == swarm.NodeRoleManager { // its host lost it before it was a voter
+		if n.Spec.Role == swarm.NodeRoleManager { // its host abandoned the join before becoming a voter
 			w.updateNodeByID(n.ID, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
 		}
 
@@ -144,7 +145,8 @@ func (w *world) repairMembership() string {
 	return ""
 }
 
-// unsettledReason says what is not yet as users want it, or "".
+// unsettledReason returns how the swarm differs from its desired state, or "". It also repairs membership and
+// reactivates drained nodes.
 func (w *world) unsettledReason() string {
 	for _, h := range w.hosts {
 		proc := h.daemon()
@@ -183,7 +185,7 @@ func (w *world) unsettledReason() string {
 	return w.unsettledTasks(snap)
 }
 
-// unsettledHost checks that a host is what its node's record says, and that a manager answers reads.
+// unsettledHost checks that a host has the role in its record, and that a manager serves consistent reads.
 func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) string {
 	n, ok := store.Get[*cluster.Node](snap, h.id())
 	if !ok {
@@ -217,8 +219,7 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 	return ""
 }
 
-// unsettledTasks checks that every service has its replicas, that each of them runs once, where its record says, and that
-// nothing else runs.
+// unsettledTasks checks that every replica runs exactly once, on its assigned node, and that nothing else runs.
 func (w *world) unsettledTasks(snap *store.Snapshot) string {
 	hostByTask := map[string]*host{}
 	for _, h := range w.hosts {
@@ -262,7 +263,7 @@ func (w *world) unsettledTasks(snap *store.Snapshot) string {
 	return ""
 }
 
-// compareReplicas checks that all managers have what was committed.
+// compareReplicas checks that every manager's store matches the committed state.
 func (w *world) compareReplicas() {
 	for _, h := range w.hosts {
 		proc := h.daemon()
@@ -285,7 +286,7 @@ func (w *world) compareReplicas() {
 	}
 }
 
-// watchAddresses looks at all containers until the end: no two that run may have one address.
+// watchAddresses checks, until ctx is done, that no two running containers share an address.
 func (w *world) watchAddresses(ctx context.Context) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()

@@ -18,7 +18,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// A manager whose log is lost must not begin as if it had never had one: it has forgotten its vote and what it confirmed.
+// A manager that has lost its log must not start afresh: it has forgotten its votes and acknowledged entries.
 func TestALostLogIsNamedAtTheStart(t *testing.T) {
 	lose := map[string]func(string) error{
 		"deleted": os.Remove,
@@ -28,7 +28,7 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 		w.createService(t, "web", 2)
 		w.mustSettle(t)
 		for how, do := range lose {
-			for _, h := range w.hosts[:2] { // the one that made the swarm, and one that joined it
+			for _, h := range w.hosts[:2] { // the founder, and a manager that joined
 				h.stop()
 				name := filepath.Join(h.disk, "swarm", "raft", "log.db")
 				kept := name + ".kept"
@@ -63,8 +63,8 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 	})
 }
 
-// A new leader may need long until it has what the last one acknowledged. Nobody can have a session meanwhile, so whom it
-// has not heard is not absent: no task may be moved.
+// A new leader may take long to catch up. Nodes cannot open sessions meanwhile, so it must not mark them down or move
+// their tasks.
 func TestALeaderThatIsLongBehindMissesNobody(t *testing.T) {
 	runScenario(t, 3, 2, func(t *testing.T, w *world) {
 		w.createService(t, "web", 5)
@@ -84,8 +84,7 @@ func TestALeaderThatIsLongBehindMissesNobody(t *testing.T) {
 	})
 }
 
-// A swarm that is restored from the backup of one that locks its managers locks its own with the same key: nobody else has
-// one to hand out.
+// A swarm restored from the backup of an autolocked swarm keeps the unlock key, the only one that the user has.
 func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 	runScenario(t, 1, 1, func(t *testing.T, w *world) {
 		w.createService(t, "web", 1)
@@ -120,7 +119,7 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 
 		must(h, http.MethodPost, "/swarm/leave?force=1", nil)
 		w.mu.Lock()
-		h.superseded = true // what it applies is another history
+		h.superseded = true // its log diverges from here on
 		w.mu.Unlock()
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/shoal/v1/swarm/restore?advertise="+h.ip+":2377", bytes.NewReader(backup))
 		r.Header.Set("Content-Type", "application/vnd.shoal.backup")

@@ -1,16 +1,17 @@
-// Package swarm is the simulator's upper level: a whole swarm in one process. Its hosts run daemons as package node wires
-// them, each with its own Raft, log on a disk, store, runner, dispatcher, agent and links with their certificates; only
-// the containers, the kernel and the network between hosts are in memory.
+// Package swarm simulates a whole swarm in one process. Each host runs a real daemon from package node, with its own
+// Raft log on disk, store, planners, dispatcher, agent and TLS links. Only the containers, the kernel and the network
+// between hosts are fakes.
 //
-// It decides what goes wrong and when: a schedule that is a function of the seed. It owns the hosts, their disks and the
-// network, works at the control API of every manager meanwhile, and checks what DESIGN.md says must never happen, that no
-// acknowledged write is lost or doubled, that every answer fits one order of all requests (porcupine), and that the swarm
-// comes to rest after the last fault. It must run in a testing/synctest bubble. The schedule of a seed is always the
-// same; how goroutines take turns within the same instant is not, so a seed that failed may have to be run some times.
-// It never looks into a daemon to steer it, and nothing in the daemon imports it.
+// A run injects faults from a seeded schedule while clients use the API of every manager. It checks the invariants of
+// [sim.Audit], that no acknowledged write is lost or duplicated, that the responses are linearizable (with
+// porcupine), and that the swarm converges after the last fault. It never steers a daemon from the inside, and no
+// daemon code imports it.
 //
-// Time is the bubble's and passes alike on all hosts. What managers stamp the swarm's log with is each host's own clock,
-// which jumps; certificates are judged by the bubble's, and clocks that differ there are tested in packages pki and link.
+// A run must be inside a testing/synctest bubble. A seed always yields the same schedule, but goroutine order within
+// one instant varies, so a failure may take several runs to reproduce.
+//
+// All hosts share the bubble's time. Managers stamp log entries with their host's clock, which faults can shift.
+// Certificates are verified against the bubble's time; packages pki and link test clock skew there.
 package swarm
 
 import (
@@ -26,26 +27,26 @@ import (
 	"shoal.dev/shoal/internal/sim"
 )
 
-// runOptions says how a run goes.
+// runOptions configures a run.
 type runOptions struct {
-	// Dir is where the hosts' disks are.
+	// Dir holds the hosts' data directories.
 	Dir string
-	// Length is how long things go wrong; 0 is a minute.
+	// Length is the period in which faults start. The default is a minute.
 	Length time.Duration
-	// CertValidity is for how long nodes' certificates are good; 0 is the swarm's default.
+	// CertValidity is the lifetime of node certificates, or 0 for the swarm's default.
 	CertValidity time.Duration
-	// Log gets what daemons log; it may be nil.
+	// Log receives the daemons' logs. It may be nil.
 	Log *slog.Logger
 }
 
-// runStats counts what happened, to show that a run is not empty.
+// runStats counts events, to show that a run exercised the swarm.
 type runStats struct {
 	Entries, Faults, Crashes, Forced int
 	// Forced are swarms that lost their majority for good and went on with a manager that was forced.
 	// Writes were acknowledged or refused for a reason, Reads answered, Stale answered without a quorum, Refused for want
 	// of a leader, Lost are writes of which nobody knows what became of them.
 	Writes, Reads, Stale, Refused, Lost int
-	// Slowest is the longest time until a swarm was at rest after the last fault.
+	// Slowest is the longest time that a swarm took to settle.
 	Slowest time.Duration
 }
 
@@ -63,18 +64,18 @@ func (s *runStats) Add(o runStats) {
 	s.Slowest = max(s.Slowest, o.Slowest)
 }
 
-// runResult is a run that is over.
+// runResult holds a finished run.
 type runResult struct {
 	Stats runStats
 	Seed  uint64
 	world *world
 }
 
-// Trace is what happened, in the order of time.
+// Trace returns the run's events in chronological order.
 func (r *runResult) Trace() []string { return r.world.trace }
 
-// Check says what must not have happened, nil if nothing did. It searches for an order of the requests, in real time, so
-// it must be called outside of the bubble.
+// Check returns the run's violations as an error, or nil. The linearizability check uses real time, so call it
+// outside the bubble.
 func (r *runResult) Check() error {
 	what := r.world.violations
 	if err := r.world.hist.check(); err != nil {
@@ -86,7 +87,7 @@ func (r *runResult) Check() error {
 	return fmt.Errorf("seed %d: %s", r.Seed, strings.Join(what, "\n"))
 }
 
-// newWorld makes hosts whose daemons run and that are in no swarm.
+// newWorld starts the given number of hosts. They are not in a swarm yet.
 func newWorld(seed uint64, hosts int, o runOptions) *world {
 	w := &world{
 		opts:  o,
@@ -126,7 +127,7 @@ func newWorld(seed uint64, hosts int, o runOptions) *world {
 	return w
 }
 
-// createSwarm makes the hosts a swarm, the first of them managers.
+// createSwarm joins all hosts into a swarm. The first hosts become its managers.
 func (w *world) createSwarm(managers int) error {
 	if err := w.initSwarm(w.hosts[0], false); err != nil {
 		return err
@@ -141,7 +142,7 @@ func (w *world) createSwarm(managers int) error {
 	return nil
 }
 
-// runSeed is one run of a seed. Its error says that the run could not begin.
+// runSeed runs one seed. An error means that the setup failed; see [runResult.Check] for violations.
 func runSeed(seed uint64, o runOptions) (*runResult, error) {
 	if o.Length == 0 {
 		o.Length = time.Minute
@@ -170,9 +171,9 @@ func runSeed(seed uint64, o runOptions) (*runResult, error) {
 	return w.result(), nil
 }
 
-// finish ends the load and waits until the swarm has settled.
+// finish stops the workload, waits for the swarm to settle and reads the final state.
 func (w *world) finish(work *workload) {
-	time.Sleep(10 * time.Second) // the load goes on for a while without faults
+	time.Sleep(10 * time.Second) // run the workload without faults for a while
 	work.stop()
 	w.settle()
 	work.inspectAll()

@@ -19,8 +19,8 @@ var (
 	debug = flag.Bool("swarm.debug", false, "print what the daemons log")
 )
 
-// makeDiskDir is a folder for the hosts' disks: in memory where there is such a file system, since nobody pulls the plug here.
-// It must be removed when the run is over: thousands of runs do not fit.
+// makeDiskDir creates a directory for the hosts' disks, in memory if possible, since crashes are only simulated. Call
+// remove after each run: thousands of runs would not fit.
 func makeDiskDir(t *testing.T) (dir string, remove func()) {
 	parent := "/dev/shm"
 	if _, err := os.Stat(parent); err != nil {
@@ -65,7 +65,7 @@ func checkSeed(t *testing.T, seed uint64) (stats runStats, err error) {
 	return r.Stats, err
 }
 
-// TestSwarm runs seeds. One that fails is printed with everything that happened, and how to run it again.
+// TestSwarm runs random schedules. For a failing seed it prints the trace and the command to reproduce it.
 func TestSwarm(t *testing.T) {
 	from, n := *first, *seeds
 	switch {

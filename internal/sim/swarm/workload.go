@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	// concurrentServices is how many services clients work on at the same time, turn how many requests a name gets before the next
-	// one takes its place: an order is searched for among a name's requests.
+	// Clients work on concurrentServices services at a time, and move to a new name after requestsPerName requests.
+	// That keeps each history short enough to check.
 	concurrentServices = 4
 	requestsPerName    = 60
-	// requestTimeout is how long a client waits.
+	// requestTimeout bounds a client's request.
 	requestTimeout = 15 * time.Second
 )
 
-// workload is the clients' work.
+// workload runs clients that create, read, update and remove services.
 type workload struct {
 	world   *world
 	count   [concurrentServices]atomic.Int64
@@ -34,7 +34,7 @@ type workload struct {
 	clients sync.WaitGroup
 }
 
-// runClient works at one host until the load ends.
+// runClient sends random requests to one host until the workload stops.
 func (l *workload) runClient(clientID int, h *host) {
 	rng := rand.New(rand.NewPCG(l.world.seed, uint64(clientID)))
 	for i := 0; ; i++ {
@@ -57,14 +57,14 @@ func (l *workload) runClient(clientID int, h *host) {
 		case roll < 55:
 			l.create(clientID, h, name, value, replicas)
 		case roll < 88:
-			// An update names the version that it read, as clients do.
+			// Read, then update that version, as real clients do.
 			spec, version, ok := l.inspect(clientID, h, name)
 			if !ok {
 				continue
 			}
 
 			if roll < 60 {
-				select { // another one may come between
+				select { // give another client the chance to write first
 				case <-time.After(randomDuration(rng, 0, 300*time.Millisecond)):
 				case <-l.stopped:
 					return
@@ -104,7 +104,7 @@ func (l *workload) spec(name, value string, replicas uint64) swarm.ServiceSpec {
 
 const image = "hello:1@sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824"
 
-// request makes a request and says what its answer means. ok is false where the answer says that nothing was done.
+// request sends a request and classifies the response. It returns false if the request was definitely not executed.
 func (l *workload) request(h *host, method, path string, body any) (response, outcome, bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
@@ -198,13 +198,13 @@ func (w *world) startWorkload() *workload {
 	return l
 }
 
-// stop ends the load and waits for its last answers.
+// stop stops the clients and waits for their last responses.
 func (l *workload) stop() {
 	close(l.stopped)
 	l.clients.Wait()
 }
 
-// inspectAll reads every service that there ever was through every manager.
+// inspectAll reads every service name ever used, through every host.
 func (l *workload) inspectAll() {
 	for slot := range concurrentServices {
 		for n := range l.count[slot].Load()/requestsPerName + 1 {

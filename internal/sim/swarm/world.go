@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// world is everything in a run.
+// world holds the state of one run.
 type world struct {
 	opts  runOptions
 	seed  uint64
@@ -30,9 +30,9 @@ type world struct {
 	trace      []string
 	violations []string
 	audit      *sim.Audit
-	log        map[uint64][sha256.Size]byte // what was committed, by index
+	log        map[uint64][sha256.Size]byte // hashes of committed entries, by index
 	joinToken  swarm.JoinTokens
-	forcing    *host // the one that is being made a swarm of its own
+	forcing    *host // the host that is running --force-new-cluster
 	stats      runStats
 	closed     atomic.Bool
 	close      func()
@@ -48,7 +48,7 @@ func (w *world) traceLocked(text string) {
 	w.trace = append(w.trace, fmt.Sprintf("%9.3fs %s", time.Since(w.start).Seconds(), text))
 }
 
-// failf notes what must not happen. The run goes on to its end, so that everything is closed.
+// failf records a violation. The run continues, so that it shuts down cleanly.
 func (w *world) failf(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -62,10 +62,10 @@ func (w *world) failLocked(text string) {
 	}
 }
 
-// maxViolations is how many are kept: the first says what is wrong.
+// maxViolations limits how many violations are kept. The first usually shows the cause.
 const maxViolations = 5
 
-// onApplied is called with every entry that a manager's store has applied.
+// onApplied audits each new log entry and checks that all managers apply the same entry at each index.
 func (w *world) onApplied(proc *process, index uint64, entry []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -83,7 +83,7 @@ func (w *world) onApplied(proc *process, index uint64, entry []byte) {
 	}
 
 	if index <= w.audit.Index() {
-		return // of the time before the history was cut
+		return // from before --force-new-cluster
 	}
 
 	w.log[index] = sum
@@ -91,7 +91,7 @@ func (w *world) onApplied(proc *process, index uint64, entry []byte) {
 	w.audit.Apply(index, entry)
 }
 
-// onRestored is called when a manager's store was replaced by a snapshot.
+// onRestored restarts the audit from the survivor's snapshot after --force-new-cluster.
 func (w *world) onRestored(proc *process, s *store.Store) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -106,14 +106,14 @@ func (w *world) onRestored(proc *process, s *store.Store) {
 	}
 }
 
-// snapshot is what was committed.
+// snapshot returns the committed state.
 func (w *world) snapshot() *store.Snapshot {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.audit.Snapshot()
 }
 
-// runningHosts are the hosts whose daemons run.
+// runningHosts returns the hosts whose daemon is running.
 func (w *world) runningHosts() []*host {
 	var out []*host
 	for _, h := range w.hosts {
@@ -124,7 +124,7 @@ func (w *world) runningHosts() []*host {
 	return out
 }
 
-// call asks a host's API for something of the swarm's life and notes it.
+// call sends a request to a host and records the result in the trace.
 func (w *world) call(h *host, timeout time.Duration, method, path string, body any) (response, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -141,10 +141,10 @@ func (w *world) call(h *host, timeout time.Duration, method, path string, body a
 	return a, err
 }
 
-// membershipTimeout bounds what changes a host's membership.
+// membershipTimeout bounds init, join and leave requests.
 const membershipTimeout = 40 * time.Second
 
-// initSwarm makes a swarm of a host alone; with force, of one that has lost the others.
+// initSwarm runs `swarm init` on a host, with --force-new-cluster if force is set.
 func (w *world) initSwarm(h *host, force bool) error {
 	r := swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: h.ip + ":2377", ForceNewCluster: force}
 	r.Spec.CAConfig.NodeCertExpiry = w.opts.CertValidity
@@ -159,7 +159,7 @@ func (w *world) initSwarm(h *host, force bool) error {
 	return w.readMembership(h)
 }
 
-// readMembership reads the host's ID and the join tokens.
+// readMembership fetches the host's node ID and, the first time, the join tokens.
 func (w *world) readMembership(h *host) error {
 	ctx, cancel := context.WithTimeout(context.Background(), membershipTimeout)
 	defer cancel()
@@ -187,7 +187,7 @@ func (w *world) readMembership(h *host) error {
 	return nil
 }
 
-// join makes a host a member through others.
+// join joins h to the swarm through the given hosts.
 func (w *world) join(h *host, manager bool, through ...*host) error {
 	w.mu.Lock()
 	token := w.joinToken.Worker
@@ -212,7 +212,7 @@ func (w *world) join(h *host, manager bool, through ...*host) error {
 	return w.readMembership(h)
 }
 
-// logger keeps what a daemon logs, for the trace of a failure.
+// logger returns the logger of a host's daemon.
 func (w *world) logger(h *host) *slog.Logger {
 	if w.opts.Log == nil {
 		return slog.New(slog.DiscardHandler)
