@@ -43,6 +43,7 @@ func (c attachClient) Find(ctx context.Context, ref string) (*network.Inspect, e
 	if err == nil && out.Network == nil {
 		err = fmt.Errorf("the manager's answer has no network")
 	}
+
 	return out.Network, err
 }
 
@@ -51,6 +52,7 @@ func (c attachClient) Attach(ctx context.Context, r cluster.AttachRequest) (*clu
 	if err == nil && out.Attachment == nil {
 		err = fmt.Errorf("the manager's answer has no attachment")
 	}
+
 	return out.Attachment, err
 }
 

@@ -49,6 +49,7 @@ func (s *state) onDisk() *state {
 		d.SealedRaftKey = pki.Seal(s.UnlockKey, s.RaftKey, s.raftKeyPurpose())
 		d.RaftKey = nil
 	}
+
 	return &d
 }
 
@@ -66,8 +67,11 @@ func (s *state) unlock(key []byte) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	open := *s
-	open.RaftKey, open.SealedRaftKey, open.UnlockKey = raftKey, nil, slices.Clone(key)
+	open.RaftKey = raftKey
+	open.SealedRaftKey = nil
+	open.UnlockKey = slices.Clone(key)
 	return &open, nil
 }
 
@@ -76,6 +80,7 @@ func (s *state) identityKey() []byte {
 	if len(s.UnlockKey) == 0 {
 		return nil
 	}
+
 	return s.RaftKey
 }
 
@@ -88,6 +93,7 @@ func (s *state) saveSteps(dir string, id *pki.Identity) []func() error {
 	if len(s.UnlockKey) == 0 && len(s.RaftKey) > 0 {
 		return []func() error{save, identity}
 	}
+
 	return []func() error{identity, save}
 }
 
@@ -117,14 +123,18 @@ func (s *state) saveWithIdentity(dir string, id *pki.Identity) error {
 // switchRole updates the state and the files for a new role, whose certificate is id. It discards the Raft log and
 // the autolock fields.
 func (s *state) switchRole(role swarm.NodeRole, dir string, id *pki.Identity) error {
-	s.Role, s.Lock, s.HasLog = role, Lock{}, false
+	s.Role = role
+	s.Lock = Lock{}
+	s.HasLog = false
+
 	raftDir := filepath.Join(dir, "raft")
 	if role == swarm.NodeRoleManager {
 		s.RaftKey = newRaftKey()
 		return errors.Join(os.RemoveAll(raftDir), s.saveWithIdentity(dir, id)) // an old log has another key
 	}
 
-	s.RaftKey, s.Bootstrap = nil, false
+	s.RaftKey = nil
+	s.Bootstrap = false
 	if err := s.saveWithIdentity(dir, id); err != nil {
 		return err
 	}
@@ -136,6 +146,7 @@ func (s *state) switchRole(role swarm.NodeRole, dir string, id *pki.Identity) er
 func (m *member) saveIdentity(id *pki.Identity) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if err := pki.SaveIdentity(m.dir, id, m.state.identityKey()); err != nil {
 		return err
 	}
@@ -157,12 +168,14 @@ func (m *member) applyUnlockKey() (sealed bool, err error) {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if k.Version.Index <= m.state.LockVersion {
 		return false, nil
 	}
 
 	next := m.state
-	next.UnlockKey, next.LockVersion = slices.Clone(k.Bytes), k.Version.Index
+	next.UnlockKey = slices.Clone(k.Bytes)
+	next.LockVersion = k.Version.Index
 	if err := next.saveWithIdentity(m.dir, m.identity.Get()); err != nil {
 		return false, fmt.Errorf("taking up the swarm's unlock key: %w", err)
 	}
@@ -176,6 +189,7 @@ func (m *member) applyUnlockKey() (sealed bool, err error) {
 func (m *member) watchUnlockKey(ctx context.Context, n *localNode) error {
 	w, _ := m.manager.Store().Watch()
 	defer w.Close()
+
 	for {
 		var retry <-chan time.Time
 		sealed, err := m.applyUnlockKey()
@@ -211,8 +225,11 @@ func (n *localNode) suspendLocked(st *state) {
 // suspendDamaged keeps a manager with an unusable Raft log out of the swarm. Its tasks keep running, and standalone
 // containers still work. n.mu must be held.
 func (n *localNode) suspendDamaged(st *state, cause error) {
-	st.logDamage = fmt.Sprintf("This manager takes no part in the swarm: %s. If others are left: \"docker swarm leave --force\" here, \"docker node demote %s\" and "+
-		"\"docker node rm %s\" there, and join again. If not, leave and restore a backup (shoal swarm restore).", cause, st.NodeID, st.NodeID)
+	st.logDamage = fmt.Sprintf("This manager takes no part in the swarm: %s. "+
+		`If others are left: "docker swarm leave --force" here, "docker node demote %s" and "docker node rm %s" `+
+		"there, and join again. If not, leave and restore a backup (shoal swarm restore).",
+		cause, st.NodeID, st.NodeID)
+
 	n.suspended.Store(st)
 	n.control.Deactivate(st.logDamage)
 	n.log.Error("this manager's log of the swarm cannot be used: its tasks run on, and it takes no part in the swarm", "node", st.NodeID, "error", cause)
@@ -223,6 +240,7 @@ func (s *state) suspensionReason() string {
 	if s.logDamage != "" {
 		return s.logDamage
 	}
+
 	return control.Locked
 }
 
@@ -230,6 +248,7 @@ func (s *state) suspensionReason() string {
 func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	st := n.suspended.Load()
 	if st == nil || st.logDamage != "" {
 		switch m := n.member.Load(); {
@@ -274,7 +293,8 @@ func (n *localNode) leaveSuspended(ctx context.Context, st *state, force bool) e
 		return errdefs.ErrUnavailable.WithMessage(st.logDamage)
 	}
 	if !force {
-		return errdefs.ErrUnavailable.WithMessage("Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.")
+		return errdefs.ErrUnavailable.WithMessage(
+			"Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.")
 	}
 
 	n.control.Deactivate(control.NotInSwarm)
@@ -290,6 +310,7 @@ func (n *localNode) checkNotInSwarm() error {
 	if m := n.member.Load(); m != nil {
 		return errdefs.ErrUnavailable.WithMessage(strings.TrimSpace(msgAlreadyInSwarm + " " + m.refusalMessage()))
 	}
+
 	return nil
 }
 

@@ -38,7 +38,8 @@ func reopenFromDisk(t *testing.T, dir string, key []byte) (*state, *pki.Identity
 			t.Error("the state has the key of the log in the clear beside the sealed one")
 		}
 
-		if st, err = st.unlock(key); err != nil {
+		st, err = st.unlock(key)
+		if err != nil {
 			return nil, nil, err
 		}
 	}
@@ -272,7 +273,8 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 		t.Fatalf("unlocked: %v, %v", sealed, err)
 	}
 
-	if st, err = loadState(m.dir); err != nil || st.isLocked() || !bytes.Equal(st.RaftKey, m.st.RaftKey) {
+	st, err = loadState(m.dir)
+	if err != nil || st.isLocked() || !bytes.Equal(st.RaftKey, m.st.RaftKey) {
 		t.Errorf("%+v, %v", st, err)
 	}
 
@@ -366,7 +368,8 @@ func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
 		t.Errorf("leave: %v", err)
 	}
 
-	if i := n.swarmInfo(); i.LocalNodeState != swarm.LocalNodeStateLocked || i.ControlAvailable || i.Error != words || i.NodeID != "m1" || len(i.RemoteManagers) != 1 {
+	if i := n.swarmInfo(); i.LocalNodeState != swarm.LocalNodeStateLocked || i.ControlAvailable ||
+		i.Error != words || i.NodeID != "m1" || len(i.RemoteManagers) != 1 {
 		t.Errorf("info: %+v", i)
 	}
 
@@ -376,7 +379,8 @@ func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
 	}
 
 	wrong := pki.FormatUnlockKey(pki.NewUnlockKey())
-	if err := n.Unlock(t.Context(), swarm.UnlockRequest{UnlockKey: wrong}); err == nil || err.Error() != "swarm could not be unlocked: invalid key provided" || !errdefs.IsUnauthorized(err) {
+	if err := n.Unlock(t.Context(), swarm.UnlockRequest{UnlockKey: wrong}); err == nil ||
+		err.Error() != "swarm could not be unlocked: invalid key provided" || !errdefs.IsUnauthorized(err) {
 		t.Errorf("the wrong key: %v", err)
 	}
 

@@ -23,6 +23,7 @@ func (n *localNode) Backup(ctx context.Context, w io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	return snap.Backup(w)
 }
 
@@ -31,6 +32,7 @@ func (n *localNode) Backup(ctx context.Context, w io.Writer) error {
 func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backup io.Reader) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if err := n.checkNotInSwarm(); err != nil {
 		return "", err
 	}
@@ -77,15 +79,18 @@ func identityFromBackup(st *state, backup *store.Snapshot) (*pki.Identity, error
 	s := backup.Swarm()
 	ca, ok := store.Get[*cluster.Authority](backup, cluster.SingletonID)
 	if s == nil || !ok {
-		return nil, errdefs.ErrInvalidArgument.WithMessage("the backup has no swarm: its settings or its certificate authority are missing")
+		return nil, errdefs.ErrInvalidArgument.WithMessage(
+			"the backup has no swarm: its settings or its certificate authority are missing")
 	}
 	if s.Beyond() {
 		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("the backup is of feature level %d and this version of shoald knows level %d: restore it with a newer one", s.LevelOf(), cluster.Level))
 	}
 
-	st.SwarmID, st.Bootstrap = s.ID, false
+	st.SwarmID = s.ID
+	st.Bootstrap = false
 	if k, ok := store.Get[*cluster.UnlockKey](backup, cluster.SingletonID); ok {
-		st.UnlockKey, st.LockVersion = k.Bytes, k.Version.Index
+		st.UnlockKey = k.Bytes
+		st.LockVersion = k.Version.Index
 	}
 
 	if s.DataPathPort != 0 {

@@ -251,8 +251,13 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	}
 
 	for _, body := range []string{
-		`{"Name":"pass","Data":"` + encoded + `"}`, `{"Name":"_","Data":"` + encoded + `"}`, `{"Name":"x","Data":"` + encoded, `{"Name":7,"Data":"` + encoded + `"}`,
-		`{"Name":"x","Data":"` + encoded + `%"}`, `{"Name":"x","Data":"` + encoded + `","Templating":{"Name":"y"}}`, `{"Name":"x","Data":"` + encoded + `","Driver":{"Name":"y"}}`,
+		`{"Name":"pass","Data":"` + encoded + `"}`,
+		`{"Name":"_","Data":"` + encoded + `"}`,
+		`{"Name":"x","Data":"` + encoded,
+		`{"Name":7,"Data":"` + encoded + `"}`,
+		`{"Name":"x","Data":"` + encoded + `%"}`,
+		`{"Name":"x","Data":"` + encoded + `","Templating":{"Name":"y"}}`,
+		`{"Name":"x","Data":"` + encoded + `","Driver":{"Name":"y"}}`,
 	} {
 		ask("POST", "/secrets/create", body)
 	}
@@ -266,7 +271,8 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		t.Fatal(answered.text())
 	}
 
-	ask("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index-1), `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
+	ask("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index-1),
+		`{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	ask("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index), `{"Name":"","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	task := &cluster.Task{ServiceName: "web"}
 	task.ID, task.ServiceID, task.NodeID, task.Slot, task.DesiredState = "task1", svc.ID, "n1", 1, swarm.TaskStateRunning
@@ -286,8 +292,10 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	}
 
 	for _, path := range []string{
-		"/services/" + svc.ID, "/secrets", "/secrets/pass", "/secrets/" + sec.ID, "/configs", "/services", "/services/web?insertDefaults=true", "/tasks", "/tasks/task1", "/swarm",
-		"/nodes", "/nodes/n1", "/services/web/logs?stdout=1&stderr=1&details=1", "/tasks/task1/logs?stdout=1", "/containers/json?all=1", "/containers/" + container + "/json",
+		"/services/" + svc.ID, "/secrets", "/secrets/pass", "/secrets/" + sec.ID, "/configs",
+		"/services", "/services/web?insertDefaults=true", "/tasks", "/tasks/task1", "/swarm",
+		"/nodes", "/nodes/n1", "/services/web/logs?stdout=1&stderr=1&details=1", "/tasks/task1/logs?stdout=1",
+		"/containers/json?all=1", "/containers/" + container + "/json",
 		"/containers/" + container + "/logs?stdout=1&stderr=1", "/events?since=1&until=" + fmt.Sprint(time.Now().Unix()), "/info", "/volumes", "/images/json",
 	} {
 		ask("GET", path, "")

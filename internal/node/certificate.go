@@ -25,6 +25,11 @@ const (
 	minRenewalInterval = 2 * time.Second
 	// reportTimeout bounds reporting the node's certificate to a manager.
 	reportTimeout = 5 * time.Second
+	// renewTimeout bounds one attempt to renew the certificate.
+	renewTimeout = 15 * time.Second
+	// renewRetryInterval is the mean delay after a failed renewal, jittered so that nodes do not all retry at once.
+	// Renewal starts weeks before expiry, so there is no hurry.
+	renewRetryInterval = time.Minute
 )
 
 // certState tracks the work that onCertificate has started.
@@ -50,6 +55,7 @@ func (m *member) onCertificate(n *localNode, c protocol.Certificate) {
 
 	n.spawn(func(ctx context.Context) error {
 		defer m.certs.reporting.Store(false)
+
 		if err := m.reportFacts(ctx, n); err != nil && ctx.Err() == nil {
 			n.log.Debug("the swarm was not told of the node's certificate", "node", m.state.NodeID, "error", err)
 		}
@@ -62,6 +68,7 @@ func (m *member) onCertificate(n *localNode, c protocol.Certificate) {
 func (m *member) scheduleRenewal(spread time.Duration) {
 	m.certs.mu.Lock()
 	defer m.certs.mu.Unlock()
+
 	now := time.Now()
 	if m.certs.scheduled || now.Before(m.certs.notBefore) {
 		return
@@ -70,7 +77,8 @@ func (m *member) scheduleRenewal(spread time.Duration) {
 	m.certs.scheduled = true
 	time.AfterFunc(rand.N(max(spread, 1)), func() {
 		m.certs.mu.Lock()
-		m.certs.scheduled, m.certs.notBefore = false, time.Now().Add(minRenewalInterval)
+		m.certs.scheduled = false
+		m.certs.notBefore = time.Now().Add(minRenewalInterval)
 		m.certs.mu.Unlock()
 		select {
 		case m.renewNow <- struct{}{}:
@@ -81,18 +89,20 @@ func (m *member) scheduleRenewal(spread time.Duration) {
 
 // reportFacts sends the node's description, including its certificate, over the agent's link.
 func (m *member) reportFacts(ctx context.Context, n *localNode) error {
-	l, a := m.link.Load(), m.agent.Load()
+	l := m.link.Load()
+	a := m.agent.Load()
 	if l == nil || a == nil {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
+
 	facts := a.Facts()
 	facts.Description = m.describe(ctx, n)
-	return protocol.Post(ctx, l, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{{
-		NodeID: m.state.NodeID, Facts: &facts,
-	}}})
+	report := protocol.NodeReport{NodeID: m.state.NodeID, Facts: &facts}
+
+	return protocol.Post(ctx, l, protocol.PathStatus, protocol.StatusRequest{Nodes: []protocol.NodeReport{report}})
 }
 
 // renewalTime returns a random time between 50% and 80% of the certificate's lifetime, as in Swarm, so that nodes do
@@ -135,8 +145,10 @@ func (m *member) runRenewals(ctx context.Context, n *localNode) error {
 func (m *member) renewCertificate(ctx context.Context, call callFunc) (swarm.NodeRole, error) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
+
 	m.renewMu.Lock()
 	defer m.renewMu.Unlock()
+
 	key, csr, err := pki.NewRequest()
 	if err != nil {
 		return "", err
@@ -175,10 +187,12 @@ func (m *member) installCertificate(key []byte, resp *rpc.RenewResponse) (swarm.
 func (m *member) renewFromReplica() (swarm.NodeRole, error) {
 	m.renewMu.Lock()
 	defer m.renewMu.Unlock()
+
 	key, resp, err := signOwnCertificate(m.manager.Store().Snapshot(), &m.state)
 	if err != nil {
 		return "", err
 	}
+
 	return m.installCertificate(key, resp)
 }
 
@@ -203,6 +217,7 @@ func (n *localNode) ensureValidCertificate(dir string, st *state, holder *pki.Ho
 func (n *localNode) renewFromLog(dir string, st *state) (*pki.Identity, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), recoverTimeout)
 	defer cancel()
+
 	records, err := manager.ReadRecords(ctx, n.managerConfig(dir, st, nil))
 	if err != nil {
 		return nil, err

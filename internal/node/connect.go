@@ -20,12 +20,17 @@ const dialStagger = 500 * time.Millisecond
 func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
+
 	addrs := m.rotateManagerAddrs()
 	var others []string
 	if misses := m.connectAttempts.Add(1); m.manager == nil && misses > fallbackAfterFailures {
 		others = m.nextFallbackAddrs()
-		if addrs = slices.Concat(addrs, others); misses%2 == 0 { // managers without power take up the time for a try
-			addrs = slices.Concat(others, addrs[:len(addrs)-len(others)])
+
+		// Alternate the order, because powered-off managers can use up the whole timeout.
+		if misses%2 == 0 {
+			addrs = slices.Concat(others, addrs)
+		} else {
+			addrs = slices.Concat(addrs, others)
 		}
 	}
 
@@ -61,6 +66,7 @@ func dialFirst[L interface{ Close() error }](ctx context.Context, addrs []string
 		link L
 		err  error
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	results := make(chan result, len(addrs))
 	pending := 0
@@ -74,8 +80,10 @@ func dialFirst[L interface{ Close() error }](ctx context.Context, addrs []string
 			}
 		}()
 	}()
+
 	next := time.NewTimer(0)
 	defer next.Stop()
+
 	for len(addrs) > 0 || pending > 0 {
 		select {
 		case <-next.C:
@@ -120,6 +128,7 @@ func (m *member) rotateManagerAddrs() []string {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if len(m.state.Managers) == 0 {
 		return nil
 	}
@@ -155,18 +164,8 @@ func (m *member) callAnyManager(ctx context.Context, path string, in, out any) e
 		return rpc.Post(ctx, l.Client(), path, in, out)
 	}
 
-	m.mu.Lock()
-	peers := m.state.Managers
-	m.mu.Unlock()
-	var addrs []string
-	for _, p := range peers {
-		if p.NodeID != m.state.NodeID {
-			addrs = append(addrs, p.Addr)
-		}
-	}
-
 	var errs []error
-	for _, addr := range slices.Concat(addrs, m.nextFallbackAddrs()) {
+	for _, addr := range slices.Concat(m.otherManagerAddrs(), m.nextFallbackAddrs()) {
 		err := m.manager.Call(ctx, addr, path, in, out)
 		if err == nil {
 			return nil

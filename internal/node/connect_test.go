@@ -33,7 +33,8 @@ func TestTheFirstManagerThatAnswersIsTaken(t *testing.T) {
 		late  string // the address whose link opens after the winner's
 	}{
 		{"the first", map[string]time.Duration{"a": time.Millisecond, "b": 0}, []string{"a", "b"}, "a", time.Millisecond, "", ""},
-		{"two without power", map[string]time.Duration{"a": never, "b": never, "c": time.Millisecond}, []string{"a", "b", "c"}, "c", 2*dialStagger + time.Millisecond, "", ""},
+		{"two without power", map[string]time.Duration{"a": never, "b": never, "c": time.Millisecond},
+			[]string{"a", "b", "c"}, "c", 2*dialStagger + time.Millisecond, "", ""},
 		{"one that fails at once", map[string]time.Duration{"a": -1, "b": time.Millisecond}, []string{"a", "b"}, "b", time.Millisecond + 1, "", ""},
 		{"a slow one is not given up", map[string]time.Duration{"a": 2 * time.Second, "b": -1}, []string{"a", "b"}, "a", 2 * time.Second, "", ""},
 		{"both are slow", map[string]time.Duration{"a": dialStagger + 2, "b": 1}, []string{"a", "b"}, "b", dialStagger + 1, "", "a"},

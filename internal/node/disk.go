@@ -29,8 +29,10 @@ const (
 // for [minImageIdleTime], longest unused first. Above fullPercent the node takes no new tasks. Running tasks are not
 // affected.
 type diskMonitor struct {
-	cleanupPercent, fullPercent int // percent; 0: never
-	engine                      interface {
+	cleanupPercent int // 0 disables cleanup
+	fullPercent    int // 0 disables the limit
+
+	engine interface {
 		List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error)
 		Images(ctx context.Context, o engine.ImageListOptions) ([]imagetypes.Summary, error)
 		RemoveImage(ctx context.Context, ref string, force bool) ([]imagetypes.DeleteResponse, error)
@@ -65,6 +67,7 @@ func diskUsed(dir string) (int, error) {
 func (m *diskMonitor) run(ctx context.Context) error {
 	tick := time.NewTicker(diskCheckInterval)
 	defer tick.Stop()
+
 	for {
 		if err := m.check(ctx); err != nil && ctx.Err() == nil {
 			m.log.Warn("making room on the disk", "error", err)
@@ -88,8 +91,8 @@ func (m *diskMonitor) check(ctx context.Context) error {
 	}
 
 	err = m.pruneImages(ctx, used)
-	if again, e := m.used(); e == nil {
-		used = again
+	if afterPrune, err := m.used(); err == nil {
+		used = afterPrune
 	}
 
 	was := m.diskFull()
@@ -148,6 +151,7 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 	slices.SortFunc(old, func(a, b imagetypes.Summary) int {
 		return cmp.Or(idle[a.ID].Compare(idle[b.ID]), cmp.Compare(a.ID, b.ID))
 	})
+
 	for _, img := range old {
 		if used <= m.cleanupPercent {
 			return nil
@@ -160,7 +164,8 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 		}
 
 		m.log.Info("removed an image that nobody uses: the disk is nearly full", "image", img.ID, "names", img.RepoTags, "used", used)
-		if used, err = m.used(); err != nil {
+		used, err = m.used()
+		if err != nil {
 			return err
 		}
 	}

@@ -72,17 +72,10 @@ func (d *fakeDisk) RemoveImage(_ context.Context, ref string, force bool) ([]ima
 
 func TestDiskMonitor(t *testing.T) {
 	d := &fakeDisk{other: 60, images: []imagetypes.Summary{
-		{
-			ID:       "used",
-			RepoTags: []string{"used:1"},
-		}, {
-			ID:          "two",
-			RepoTags:    []string{"two:1", "two:2"},
-			RepoDigests: []string{"two@2"},
-		}, {
-			ID:       "one",
-			RepoTags: []string{"one:1"},
-		}, {ID: "untagged"},
+		{ID: "used", RepoTags: []string{"used:1"}},
+		{ID: "two", RepoTags: []string{"two:1", "two:2"}, RepoDigests: []string{"two@2"}},
+		{ID: "one", RepoTags: []string{"one:1"}},
+		{ID: "untagged"},
 	}}
 	now := time.Now()
 	r := &diskMonitor{
@@ -116,21 +109,12 @@ func TestDiskMonitor(t *testing.T) {
 	step(time.Hour, 89, used, 91) // 90: not low enough
 	step(time.Hour, 84, used, 0)
 	step(time.Hour, 89, used, 0) // 90 is not above
-	d.images = append(d.images, imagetypes.Summary{
-		ID:       "a",
-		RepoTags: []string{"a:1"},
-	}, imagetypes.Summary{
-		ID:       "b",
-		RepoTags: []string{"b:1"},
-	})
+	d.images = append(d.images, imagetypes.Summary{ID: "a", RepoTags: []string{"a:1"}}, imagetypes.Summary{ID: "b", RepoTags: []string{"b:1"}})
 	d.refuse = "a:1"
 	step(time.Hour, 70, nil, 0)
 	step(25*time.Hour, 78, used, 0, "b:1") // a container has just started using "a"
 	// An image pinned by services has no tag and may come from two repositories.
-	d.images, d.refuse = append(d.images, imagetypes.Summary{
-		ID:          "pinned",
-		RepoDigests: []string{"mirror/pinned@1", "pinned@1"},
-	}), ""
+	d.images, d.refuse = append(d.images, imagetypes.Summary{ID: "pinned", RepoDigests: []string{"mirror/pinned@1", "pinned@1"}}), ""
 	d.using = append(used, "a")
 	step(time.Hour, 70, d.using, 0)
 	step(25*time.Hour, 85, d.using, 0, "mirror/pinned@1", "pinned@1")

@@ -19,7 +19,9 @@ import (
 // newFirewallKeeper returns the watcher of other programs' packet filters.
 func (n *localNode) newFirewallKeeper() *firewall.Keeper {
 	return firewall.NewKeeper(firewall.Config{
-		Nft: doctor.Nft, Generation: ruleset.Generation, Log: n.log,
+		Nft:        doctor.Nft,
+		Generation: ruleset.Generation,
+		Log:        n.log,
 		Question: func() firewall.Question {
 			q := doctor.ThisHost().Question(&doctor.Facts{IPv6: n.hasIPv6()})
 			q.Ports = nil // only `doctor` checks ports; a closed one alone does not break a task
@@ -32,21 +34,36 @@ func (n *localNode) newFirewallKeeper() *firewall.Keeper {
 func (n *localNode) hasIPv6() bool {
 	if m := n.member.Load(); m != nil && m.agent.Load() != nil && n.machine.Addrs != nil {
 		desired, _ := m.agent.Load().Network()
-		if desired.Ingress != nil && desired.Ingress.Subnet6.IsValid() && slices.ContainsFunc(n.machine.Addrs(), func(a netip.Addr) bool { return a.Is6() && !a.IsLoopback() }) {
+		meshHasIPv6 := desired.Ingress != nil && desired.Ingress.Subnet6.IsValid()
+		isIPv6 := func(a netip.Addr) bool { return a.Is6() && !a.IsLoopback() }
+		if meshHasIPv6 && slices.ContainsFunc(n.machine.Addrs(), isIPv6) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(n.engine.LocalNetworks(), func(i network.Inspect) bool { return i.EnableIPv6 && i.Scope == "local" })
+	return slices.ContainsFunc(n.engine.LocalNetworks(), func(i network.Inspect) bool {
+		return i.EnableIPv6 && i.Scope == "local"
+	})
 }
 
 // Examine runs the checks of `shoal doctor` on this host.
 func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report {
 	f := doctor.DefaultFacts()
-	f.Running, f.Runtime, f.DataRoot, f.Cleanup, f.Full, f.Relief = true, n.cfg.Runtime, n.cfg.DataRoot, n.cfg.DiskCleanup, n.cfg.DiskFull, diskHysteresis
-	f.MaxOffset, f.Managed, f.IPv6 = protocol.MaxClockOffset, n.currentConfig().ManagesFirewall(), n.hasIPv6()
-	f.Peers, f.Encrypted, f.Unencrypted = peers, uint16(n.cfg.EncryptedPort), n.encryption().Failure
+	f.Running = true
+	f.Runtime = n.cfg.Runtime
+	f.DataRoot = n.cfg.DataRoot
+	f.Cleanup = n.cfg.DiskCleanup
+	f.Full = n.cfg.DiskFull
+	f.Relief = diskHysteresis
+	f.MaxOffset = protocol.MaxClockOffset
+	f.Managed = n.currentConfig().ManagesFirewall()
+	f.IPv6 = n.hasIPv6()
+	f.Peers = peers
+	f.Encrypted = uint16(n.cfg.EncryptedPort)
+	f.Unencrypted = n.encryption().Failure
+
 	if m := n.member.Load(); m != nil {
-		f.Member, f.Tunnels = true, m.state.DataPathPort
+		f.Member = true
+		f.Tunnels = m.state.DataPathPort
 		if at, err := netip.ParseAddrPort(m.state.ListenAddr); err == nil {
 			f.Port = at.Port()
 		}
@@ -56,7 +73,8 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 		if a := m.agent.Load(); a != nil {
 			desired, _ := a.Network()
 			if i := desired.OnMesh(); i >= 0 {
-				f.From, f.Sealed = desired.Ingress.Nodes[i].Underlay, desired.Ingress.Encrypted
+				f.From = desired.Ingress.Nodes[i].Underlay
+				f.Sealed = desired.Ingress.Encrypted
 			}
 		}
 	}
@@ -70,6 +88,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 func (m *member) otherManagerAddrs() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var all []string
 	for _, p := range m.state.Managers {
 		if p.NodeID != m.state.NodeID {
@@ -83,11 +102,16 @@ func (m *member) otherManagerAddrs() []string {
 // daemonFinding reports the daemon's version and swarm status.
 func (n *localNode) daemonFinding() doctor.Finding {
 	found := doctor.Finding{Check: "daemon", Level: doctor.OK, Found: "shoald " + n.version + " runs"}
+
 	switch m := n.member.Load(); {
 	case n.suspended.Load() != nil && n.suspended.Load().logDamage != "":
-		found.Level, found.Found, found.Remedy = doctor.Failure, found.Found+". "+n.suspended.Load().logDamage, "shoal swarm leave --force"
+		found.Level = doctor.Failure
+		found.Found += ". " + n.suspended.Load().logDamage
+		found.Remedy = "shoal swarm leave --force"
 	case n.suspended.Load() != nil:
-		found.Level, found.Found, found.Remedy = doctor.Failure, found.Found+", and is locked: nothing of the swarm works here", "shoal swarm unlock"
+		found.Level = doctor.Failure
+		found.Found += ", and is locked: nothing of the swarm works here"
+		found.Remedy = "shoal swarm unlock"
 	case m == nil:
 		found.Found += ", in no swarm"
 	case m.manager == nil:
@@ -95,7 +119,9 @@ func (n *localNode) daemonFinding() doctor.Finding {
 	default:
 		found.Found += ", a manager"
 		if err := m.manager.CheckWritable(); err != nil {
-			found.Level, found.Found, found.Remedy = doctor.Failure, found.Found+": "+err.Error(), "shoal swarm health"
+			found.Level = doctor.Failure
+			found.Found += ": " + err.Error()
+			found.Remedy = "shoal swarm health"
 		}
 	}
 

@@ -70,7 +70,8 @@ func (m *member) persistNodeAddrs(ctx context.Context, n *localNode) error {
 
 // isFullSample reports whether kept is a subset of all of the largest allowed size.
 func isFullSample(kept, all []string) bool {
-	return len(kept) == min(len(all), maxFallbackAddrs) && !slices.ContainsFunc(kept, func(a string) bool { return !slices.Contains(all, a) })
+	gone := func(addr string) bool { return !slices.Contains(all, addr) }
+	return len(kept) == min(len(all), maxFallbackAddrs) && !slices.ContainsFunc(kept, gone)
 }
 
 // nextFallbackAddrs returns the next batch of addresses at which an unknown manager might be: those given to `swarm

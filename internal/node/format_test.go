@@ -65,13 +65,10 @@ func sampleRecords() []cluster.Object {
 	}
 	task.ID, task.ServiceID, task.Slot, task.NodeID, task.DesiredState = "task1", "service1", 1, "w1", swarm.TaskStateRunning
 	task.Status = swarm.TaskStatus{
-		Timestamp: at,
-		State:     swarm.TaskStateRunning,
-		Message:   "started",
-		ContainerStatus: &swarm.ContainerStatus{
-			ContainerID: "c",
-			PID:         9,
-		},
+		Timestamp:       at,
+		State:           swarm.TaskStateRunning,
+		Message:         "started",
+		ContainerStatus: &swarm.ContainerStatus{ContainerID: "c", PID: 9},
 	}
 	task.NetworksAttachments = []swarm.NetworkAttachment{{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.5/24")}}}
 	n := &cluster.Network{}

@@ -30,6 +30,7 @@ func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) 
 		next.ServeHTTP(w, r)
 		return
 	}
+
 	var mark atomic.Bool
 	next.ServeHTTP(&staleWriter{ResponseWriter: w, stale: &mark}, r.WithContext(control.AllowStale(r.Context(), &mark)))
 }

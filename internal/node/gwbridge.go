@@ -19,13 +19,17 @@ const gwbridge = "docker_gwbridge"
 // withGwbridge appends the default bridge under the alias docker_gwbridge, if the node is in a swarm.
 func (b networkBackend) withGwbridge(all []network.Inspect) []network.Inspect {
 	i := slices.IndexFunc(all, func(n network.Inspect) bool { return n.Name == local.Bridge })
-	if i < 0 || b.node.member.Load() == nil && b.node.suspended.Load() == nil || slices.ContainsFunc(all, func(n network.Inspect) bool { return n.Name == gwbridge }) {
+	inSwarm := b.node.member.Load() != nil || b.node.suspended.Load() != nil
+	nameTaken := slices.ContainsFunc(all, func(n network.Inspect) bool { return n.Name == gwbridge })
+	if i < 0 || !inSwarm || nameTaken {
 		return all
 	}
 
 	out := all[i]
 	sum := sha256.Sum256([]byte(out.ID + gwbridge))
-	out.Name, out.ID, out.Options = gwbridge, hex.EncodeToString(sum[:]), maps.Clone(out.Options)
+	out.Name = gwbridge
+	out.ID = hex.EncodeToString(sum[:])
+	out.Options = maps.Clone(out.Options)
 	delete(out.Options, "com.docker.network.bridge.default_bridge")
 	return append(all, out)
 }
@@ -35,5 +39,6 @@ func refuseGwbridge(name string) error {
 	if name != gwbridge {
 		return nil
 	}
-	return errdefs.ErrNotImplemented.WithMessage("a " + gwbridge + " of one's own is not implemented: containers of services leave by the network bridge")
+	return errdefs.ErrNotImplemented.WithMessage(
+		"a " + gwbridge + " of one's own is not implemented: containers of services leave by the network bridge")
 }

@@ -10,6 +10,7 @@ import (
 func (m *member) recordHasLog(ctx context.Context, n *localNode) error {
 	w, _ := m.manager.Store().Watch()
 	defer w.Close()
+
 	for {
 		if m.manager.HasLog() {
 			err := m.saveHasLog()
@@ -32,6 +33,7 @@ func (m *member) recordHasLog(ctx context.Context, n *localNode) error {
 func (m *member) saveHasLog() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.state.HasLog {
 		return nil
 	}

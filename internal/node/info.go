@@ -83,7 +83,9 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		info.RegistryConfig.IndexConfigs[r] = &registry.IndexInfo{Name: r, Mirrors: []string{}}
 	}
 
-	info.ContainerdCommit.ID, info.RuncCommit.ID, info.InitCommit.ID = n.versions.containerd, n.versions.runtime, n.version
+	info.ContainerdCommit.ID = n.versions.containerd
+	info.RuncCommit.ID = n.versions.runtime
+	info.InitCommit.ID = n.version
 	info.HTTPProxy, info.HTTPSProxy, info.NoProxy = proxySettings()
 	info.NFd = countOpenFiles()
 	info.Debug = n.currentConfig().Debug
@@ -112,6 +114,7 @@ func hostname() string {
 	if err != nil {
 		return "localhost"
 	}
+
 	return h
 }
 
@@ -121,6 +124,7 @@ func hostResources() (cpus int, mem int64) {
 	if unix.Sysinfo(&si) == nil {
 		mem = int64(si.Totalram) * int64(si.Unit)
 	}
+
 	return runtime.NumCPU(), mem
 }
 
@@ -130,6 +134,7 @@ func cgroupVersion() string {
 	if _, err := os.Stat("/sys/fs/cgroup/cgroup.controllers"); err == nil {
 		return "2"
 	}
+
 	return "1"
 }
 
@@ -157,6 +162,7 @@ func (n *localNode) describe(context.Context) swarm.NodeDescription {
 	_ = unix.Uname(&uts) // cannot fail with a valid pointer
 	cpus, mem := hostResources()
 	generic, _ := cluster.ParseGenericResources(n.cfg.GenericResources) // already validated
+
 	plugins := []swarm.PluginDescription{
 		{Type: "Log", Name: "json-file"}, {Type: "Network", Name: "bridge"}, {Type: "Network", Name: "host"},
 		{Type: "Network", Name: "null"}, {Type: "Network", Name: "overlay"}, {Type: "Volume", Name: "local"},
@@ -169,7 +175,11 @@ func (n *localNode) describe(context.Context) swarm.NodeDescription {
 		Hostname:  hostname(),
 		Platform:  swarm.Platform{Architecture: architecture(uts), OS: runtime.GOOS},
 		Resources: swarm.Resources{NanoCPUs: int64(cpus) * 1e9, MemoryBytes: mem, GenericResources: generic},
-		Engine:    swarm.EngineDescription{EngineVersion: n.version, Labels: n.currentConfig().LabelMap(), Plugins: plugins},
+		Engine: swarm.EngineDescription{
+			EngineVersion: n.version,
+			Labels:        n.currentConfig().LabelMap(),
+			Plugins:       plugins,
+		},
 	}
 }
 
@@ -195,11 +205,16 @@ func (n *localNode) swarmInfo() swarm.Info {
 	m.mu.Lock()
 	host, _, _ := net.SplitHostPort(m.state.AdvertiseAddr)
 	info := swarm.Info{
-		NodeID: m.state.NodeID, NodeAddr: host, LocalNodeState: swarm.LocalNodeStateActive,
-		ControlAvailable: m.manager != nil, RemoteManagers: slices.Clone(m.state.Managers),
+		NodeID:           m.state.NodeID,
+		NodeAddr:         host,
+		LocalNodeState:   swarm.LocalNodeStateActive,
+		ControlAvailable: m.manager != nil,
+		RemoteManagers:   slices.Clone(m.state.Managers),
 	}
 	m.mu.Unlock()
-	if info.Error = m.refusalMessage(); info.Error != "" {
+
+	info.Error = m.refusalMessage()
+	if info.Error != "" {
 		info.LocalNodeState = swarm.LocalNodeStateError
 	} else {
 		info.Error = m.roleErrorMessage()

@@ -20,6 +20,7 @@ import (
 func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if m := n.member.Load(); m != nil && r.ForceNewCluster {
 		return n.forceNewCluster(ctx, m, r)
 	} else if n.suspended.Load() != nil && r.ForceNewCluster {
@@ -28,6 +29,7 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 
 	ctx, cancel := context.WithTimeout(ctx, initTimeout)
 	defer cancel()
+
 	if err := n.checkNotInSwarm(); err != nil {
 		return "", err
 	}
@@ -90,7 +92,8 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 func (n *localNode) initPools(r *swarm.InitRequest) (ingress netip.Prefix, err error) {
 	var routed []netip.Prefix
 	if n.machine.Routed != nil {
-		if routed, err = n.machine.Routed(); err != nil {
+		routed, err = n.machine.Routed()
+		if err != nil {
 			return ingress, err
 		}
 	}
@@ -101,13 +104,14 @@ func (n *localNode) initPools(r *swarm.InitRequest) (ingress netip.Prefix, err e
 // initState validates the request and returns the state of a new swarm's first manager.
 func (n *localNode) initState(r *swarm.InitRequest) (*state, error) {
 	dataPort, err := control.DataPathPort(r.DataPathPort)
-	if err == nil {
-		err = control.CheckSwarmSpec(r.Spec)
+	if err != nil {
+		return nil, err
+	}
+	if err := control.CheckSwarmSpec(r.Spec); err != nil {
+		return nil, err
 	}
 
-	if err == nil {
-		r.Availability, err = control.NodeAvailability(r.Availability)
-	}
+	r.Availability, err = control.NodeAvailability(r.Availability)
 	if err != nil {
 		return nil, err
 	}

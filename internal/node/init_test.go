@@ -34,7 +34,8 @@ func TestBadOptionsOfASwarm(t *testing.T) {
 		{"a tunnel port of the system", func(r *swarm.InitRequest) { r.DataPathPort = 53 }, "Datapath port number is not in valid range (1024-49151) : 53"},
 		{"availability", func(r *swarm.InitRequest) { r.Availability = "asleep" }, `invalid Availability: "asleep"`},
 		{"subnets too small", func(r *swarm.InitRequest) { r.SubnetSize = 30 }, "subnet size is out of range: 30"},
-		{"another authority", func(r *swarm.InitRequest) { r.Spec.CAConfig.ExternalCAs = []*swarm.ExternalCA{{}} }, "external certificate authorities (--external-ca) are not implemented by Shoal"},
+		{"another authority", func(r *swarm.InitRequest) { r.Spec.CAConfig.ExternalCAs = []*swarm.ExternalCA{{}} },
+			"external certificate authorities (--external-ca) are not implemented by Shoal"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			r := good

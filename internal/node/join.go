@@ -33,14 +33,17 @@ const (
 // taskContainers selects all containers that belong to tasks.
 var taskContainers = engine.ListOptions{All: true, Filters: map[string][]string{"label": {labelTask}}}
 
-const msgAlreadyInSwarm = `This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`
+const msgAlreadyInSwarm = `This node is already part of a swarm. ` +
+	`Use "docker swarm leave" to leave this swarm and join another one.`
 
 // Join joins a swarm through the first remote address that accepts the request.
 func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if err := n.checkNotInSwarm(); err != nil {
 		return err
 	}
@@ -64,6 +67,7 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 	}
 
 	req.CSR = csr
+
 	var refused []string
 	for _, remote := range r.RemoteAddrs {
 		host, port := hostaddr.SplitPort(remote)
@@ -103,7 +107,8 @@ func (n *localNode) newJoinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, strin
 	_, port := hostaddr.SplitPort(listen)
 	advertise := net.JoinHostPort("", port) // the manager fills in the source address
 	if r.AdvertiseAddr != "" {
-		if advertise, err = hostaddr.ResolveAdvertise(r.AdvertiseAddr, listen); err != nil {
+		advertise, err = hostaddr.ResolveAdvertise(r.AdvertiseAddr, listen)
+		if err != nil {
 			return nil, "", err
 		}
 	}
@@ -122,6 +127,7 @@ func (n *localNode) newJoinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, strin
 func (n *localNode) sendJoinRequest(ctx context.Context, addr string, token pki.Token, req *rpc.JoinRequest) (*rpc.JoinResponse, []byte, error) {
 	dialCtx, cancel := context.WithTimeout(ctx, joinDialTimeout)
 	defer cancel()
+
 	c, err := link.JoinDial(dialCtx, n.machine.Dial, addr, token)
 	if err != nil {
 		return nil, nil, err
@@ -159,7 +165,9 @@ func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen s
 	}
 
 	if st.Role == swarm.NodeRoleManager {
-		st.RaftKey, st.UnlockKey, st.LockVersion = newRaftKey(), resp.UnlockKey, resp.LockVersion
+		st.RaftKey = newRaftKey()
+		st.UnlockKey = resp.UnlockKey
+		st.LockVersion = resp.LockVersion
 	}
 
 	if off := time.Since(resp.Clock); !resp.Clock.IsZero() && off.Abs() > protocol.MaxClockOffset {
@@ -177,6 +185,7 @@ func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen s
 	m.changingRole.Store(true) // keeps watchForSuccessor from starting a second join
 	err = m.manager.JoinRaft(ctx, st.Managers)
 	m.changingRole.Store(false)
+
 	switch {
 	case err == nil:
 		return nil
@@ -195,8 +204,11 @@ func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen s
 		m.retryJoinRaft(ctx, n)
 		return nil
 	})
+
 	return errdefs.ErrUnavailable.WithMessage(msgJoinTimeout)
 }
 
 // msgJoinTimeout is Docker's message (moby cluster.errSwarmJoinTimeoutReached).
-const msgJoinTimeout = "Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the \"docker info\" command to see the current swarm status of your node."
+const msgJoinTimeout = "Timeout was reached before node joined. " +
+	"The attempt to join the swarm will continue in the background. " +
+	`Use the "docker info" command to see the current swarm status of your node.`

@@ -23,6 +23,7 @@ import (
 func (n *localNode) Leave(ctx context.Context, force bool) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	m := n.member.Load()
 	if locked := n.suspended.Load(); locked != nil {
 		return n.leaveSuspended(ctx, locked, force)
@@ -68,13 +69,15 @@ func leaveWarning(m *manager.Manager) string {
 	if rest := len(m.Managers()) - 1; rest > 0 {
 		return text + fmt.Sprintf("With `--force` it hands over and leaves %s, of which %d must be reachable for changes.", pluralize(rest, "manager"), rest/2+1)
 	}
-	return text + "Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. "
+	return text + "Removing the last manager erases all current state of the swarm. " +
+		"Use `--force` to ignore this message. "
 }
 
 func pluralize(n int, noun string) string {
 	if n != 1 {
 		noun += "s"
 	}
+
 	return fmt.Sprint(n, " ", noun)
 }
 
@@ -123,19 +126,14 @@ func (m *member) announceLeave(ctx context.Context, n *localNode) error {
 		return err
 	}
 
-	var addrs []string
-	for _, p := range m.state.Managers {
-		if p.NodeID != m.state.NodeID {
-			addrs = append(addrs, p.Addr)
-		}
-	}
-
+	addrs := m.otherManagerAddrs()
 	if len(addrs) == 0 {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
+
 	l, err := dialFirst(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
 		return link.Dial(ctx, addr, link.DialConfig{Identity: m.identity, Dial: n.machine.Dial, Log: n.log})
 	})

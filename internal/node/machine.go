@@ -53,6 +53,7 @@ func (m *Machine) now() time.Time {
 	if m.Clock != nil {
 		return m.Clock()
 	}
+
 	return time.Now()
 }
 
@@ -116,10 +117,12 @@ func (m *Machine) listen(addr string) (net.Listener, error) {
 	if m.Listen == nil {
 		return nil, nil // package link listens on TCP
 	}
+
 	l, err := m.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf("opening the swarm's port %s: %w", addr, err)
 	}
+
 	return l, nil
 }
 

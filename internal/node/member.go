@@ -28,32 +28,53 @@ const labelTask = "com.docker.swarm.task.id"
 
 // member runs the node's membership in a swarm. A change of role or address stops it and starts a new one.
 type member struct {
-	state       state // guarded by mu after start, as far as it changes: Managers, Lock
-	mu          sync.Mutex
-	dir         string
-	identity    *pki.Holder
-	manager     *manager.Manager // nil on a worker
-	nextManager atomic.Uint32
-	// nodeAddrs are other nodes' addresses, nextOther the place of the next that is asked, misses counts tries to reach a manager.
-	nodeAddrs       atomic.Pointer[[]string]
-	nodesChanged    chan struct{} // capacity 1
-	nextFallback    atomic.Uint32
-	connectAttempts atomic.Uint32
-	link            atomic.Pointer[link.Link] // the agent's, nil while there is none
-	agent           atomic.Pointer[agent.Agent]
-	changingRole    atomic.Bool // the role is being changed
-	desiredRole     atomic.Pointer[swarm.NodeRole]
-	// roleError is why the node has not got that role yet; nil while nothing is in the way.
-	roleError atomic.Pointer[string]
-	renewMu   sync.Mutex    // held while a certificate is asked for
-	renewNow  chan struct{} // capacity 1: the certificate is to be renewed before its time
-	certs     certState
-	refusal   refusal
-	cancel    context.CancelFunc
-	done      chan struct{}
-	err       error // why it ended; read after done
-	// clockAhead is how far this host's clock was ahead of its manager's at the last heartbeat.
-	clockAhead atomic.Pointer[time.Duration]
+	dir      string
+	identity *pki.Holder
+	manager  *manager.Manager // nil on a worker
+	agent    atomic.Pointer[agent.Agent]
+
+	mu    sync.Mutex // guards state's Managers, Nodes, Lock and HasLog; its other fields never change
+	state state
+
+	// The agent's connection to a manager.
+	link            atomic.Pointer[link.Link] // nil until the first connection
+	connectAttempts atomic.Uint32             // since the last success
+	nextManager     atomic.Uint32             // rotates through state.Managers
+	refusal         refusal
+	clockAhead      atomic.Pointer[time.Duration] // relative to the manager, at the last heartbeat
+
+	// Fallback addresses; see fallback.go.
+	nodeAddrs    atomic.Pointer[[]string]
+	nodesChanged chan struct{} // capacity 1
+	nextFallback atomic.Uint32
+
+	// Role changes.
+	changingRole atomic.Bool
+	desiredRole  atomic.Pointer[swarm.NodeRole]
+	roleError    atomic.Pointer[string] // why the change is stuck, or nil
+
+	// Certificate renewal.
+	renewMu  sync.Mutex    // held during a renewal
+	renewNow chan struct{} // capacity 1; triggers an early renewal
+	certs    certState
+
+	cancel context.CancelFunc
+	done   chan struct{}
+	err    error // result of run; valid once done is closed
+}
+
+// copyState returns a copy of the current state.
+func (m *member) copyState() state {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	return m.state
+}
+
+// stop stops the membership and waits for it to exit. Tasks keep running.
+func (m *member) stop() {
+	m.cancel()
+	<-m.done
 }
 
 func (n *localNode) swarmDir() string { return filepath.Join(n.cfg.DataRoot, "swarm") }
@@ -63,6 +84,7 @@ func (n *localNode) manager() *manager.Manager {
 	if m := n.member.Load(); m != nil {
 		return m.manager
 	}
+
 	return nil
 }
 
@@ -75,6 +97,7 @@ func (n *localNode) resumeMembership(context.Context) error {
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if st.isLocked() {
 		n.suspendLocked(st)
 		return nil
@@ -109,7 +132,8 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 	}
 	if st.Role == swarm.NodeRoleManager {
 		var err error
-		if m.manager, err = n.openManager(m.dir, st, m.identity); err != nil {
+		m.manager, err = n.openManager(m.dir, st, m.identity)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -123,10 +147,13 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 
 	ctx, cancel := context.WithCancel(context.Background())
 	m.cancel = cancel
+
 	go func() {
 		defer close(m.done)
+
 		m.err = m.run(ctx, n)
 	}()
+
 	// The membership stops with the daemon. If it fails, the daemon exits and systemd restarts it; containers are not
 	// affected.
 	n.spawn(func(daemonCtx context.Context) error {
@@ -136,8 +163,7 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 				m.manager.HandOver(ctx)
 			}
 
-			cancel()
-			<-m.done
+			m.stop()
 			return nil
 		case <-m.done:
 		}
@@ -148,6 +174,7 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 
 		return nil
 	})
+
 	return m, nil
 }
 
@@ -164,6 +191,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 	host, _, _ := net.SplitHostPort(m.state.AdvertiseAddr)
 	disk := newDiskMonitor(n)
 	group.Go(func() error { return disk.run(ctx) })
+
 	a := agent.New(agent.Config{
 		NodeID:     m.state.NodeID,
 		Addr:       host,
@@ -197,8 +225,10 @@ func (m *member) saveManagers(n *localNode, managers []swarm.Peer) {
 
 	managers = slices.Clone(managers)
 	rand.Shuffle(len(managers), func(i, j int) { managers[i], managers[j] = managers[j], managers[i] })
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.state.Managers = managers
 	if err := m.state.save(m.dir); err != nil {
 		n.log.Warn("keeping the list of managers", "error", err)
@@ -219,7 +249,8 @@ func (n *localNode) createMembership(st *state, id *pki.Identity, seed func() er
 
 	if err == nil {
 		var m *member
-		if m, err = n.startMembership(st, id); err == nil {
+		m, err = n.startMembership(st, id)
+		if err == nil {
 			return m, nil
 		}
 	}
@@ -230,8 +261,7 @@ func (n *localNode) createMembership(st *state, id *pki.Identity, seed func() er
 // abortMembership undoes createMembership.
 func (n *localNode) abortMembership(m *member) error {
 	n.control.Deactivate(control.NotInSwarm)
-	m.cancel()
-	<-m.done
+	m.stop()
 	n.member.Store(nil)
 	return clearDir(n.swarmDir())
 }

@@ -29,8 +29,9 @@ func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) 
 	var out rpc.NetworkReport
 	found, err := n.kernel.Check(r.Context())
 	desired, failed := m.agent.Load().Network()
-	out.Told, out.Found = desired, found
-	if err = cmp.Or(err, failed); err != nil {
+	out.Told = desired
+	out.Found = found
+	if err := cmp.Or(err, failed); err != nil {
 		out.Failed = err.Error()
 	}
 

@@ -27,8 +27,10 @@ func (b networkBackend) listAll(ctx context.Context) []network.Inspect {
 
 	// Hide removed swarm networks. They linger until their last container exits, and their name may have been reused.
 	all = slices.DeleteFunc(all, func(l network.Inspect) bool {
-		return l.Scope == "swarm" && !slices.ContainsFunc(swarmNets, func(i network.Inspect) bool { return i.ID == l.ID })
+		exists := slices.ContainsFunc(swarmNets, func(i network.Inspect) bool { return i.ID == l.ID })
+		return l.Scope == "swarm" && !exists
 	})
+
 	for _, i := range swarmNets {
 		at := slices.IndexFunc(all, func(l network.Inspect) bool { return l.ID == i.ID })
 		if at < 0 {
@@ -63,7 +65,10 @@ func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose 
 	if scope == "swarm" && cluster.OfNode(ref) {
 		// Predefined networks exist on every node, so services can refer to them in swarm scope.
 		i := &network.Inspect{}
-		i.ID, i.Name, i.Driver, i.Scope = ref, ref, ref, scope
+		i.ID = ref
+		i.Name = ref
+		i.Driver = ref
+		i.Scope = scope
 		return i, nil
 	}
 
@@ -73,7 +78,8 @@ func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose 
 	}
 
 	if more, err := b.node.control.Network(ctx, i.ID, verbose); err == nil {
-		i.Peers, i.Services = more.Peers, more.Services
+		i.Peers = more.Peers
+		i.Services = more.Services
 	}
 
 	return i, nil

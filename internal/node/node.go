@@ -53,15 +53,22 @@ type localNode struct {
 	// firewall watches other programs' packet filters. It is nil on a simulated machine.
 	firewall *firewall.Keeper
 
-	mu        yieldingMutex // held while the membership changes
-	spawn     func(func(context.Context) error)
+	// spawn runs a function in the background until the daemon stops. If it returns an error, the daemon exits.
+	spawn func(func(context.Context) error)
+
+	mu        yieldingMutex          // held while the membership changes
 	member    atomic.Pointer[member] // nil outside a swarm and while suspended
 	suspended atomic.Pointer[state]  // set while a manager is locked or its log is damaged
 }
 
 // Run runs a daemon until ctx is done. cfg must have been validated. Containers keep running after it returns.
 func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) error {
-	for dir, mode := range map[string]os.FileMode{cfg.DataRoot: 0o700, cfg.ExecRoot: 0o711, filepath.Join(cfg.DataRoot, "swarm"): 0o700} {
+	dirs := map[string]os.FileMode{
+		cfg.DataRoot:                         0o700,
+		cfg.ExecRoot:                         0o711,
+		filepath.Join(cfg.DataRoot, "swarm"): 0o700,
+	}
+	for dir, mode := range dirs {
 		if err := os.MkdirAll(dir, mode); err != nil {
 			return err
 		}
@@ -206,15 +213,19 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Addrs:     kernel.Addrs,
 		Reachable: probeTCP,
 	})
+
 	return nil
 }
 
 // wireAPI builds the control plane's front end and the Engine API on top of m.
 func (n *localNode) wireAPI(m Machine) {
 	eng := m.Engine
-	n.machine, n.engine, n.kernel = m, eng, m.Kernel
+	n.machine = m
+	n.engine = eng
+	n.kernel = m.Kernel
 	n.control = control.New(eng)
 	n.planners = allPlanners()
+
 	n.dryRuns = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
 	n.api = httpapi.New(httpapi.Config{
 		Version:    n.version,
@@ -233,12 +244,9 @@ func (n *localNode) wireAPI(m Machine) {
 		Control:    n.control,
 		Networks:   networkBackend{n},
 		Doctor:     n,
-		TaskLogs: &tasklog.Reader{
-			Tasks: n.control,
-			Reach: n.reachNode,
-		},
-		DryRuns: n.dryRuns,
-		Log:     n.log,
+		TaskLogs:   &tasklog.Reader{Tasks: n.control, Reach: n.reachNode},
+		DryRuns:    n.dryRuns,
+		Log:        n.log,
 	})
 }
 
@@ -255,6 +263,7 @@ func (n *localNode) encryption() cluster.Encryption {
 	if err != nil {
 		e.Failure = err.Error()
 	}
+
 	return e
 }
 

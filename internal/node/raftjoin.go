@@ -33,9 +33,8 @@ func (m *member) rejoinRaft(ctx context.Context, n *localNode, roleErr error) {
 
 	ctx, cancel := context.WithTimeout(ctx, raftJoinTimeout)
 	defer cancel()
-	m.mu.Lock()
-	st := m.state
-	m.mu.Unlock()
+
+	st := m.copyState()
 	if err := m.manager.JoinRaft(ctx, st.Managers); err != nil {
 		n.log.Debug("asking for the vote again", "node", st.NodeID, "error", err)
 		return
@@ -48,10 +47,7 @@ func (m *member) rejoinRaft(ctx context.Context, n *localNode, roleErr error) {
 func (m *member) retryJoinRaft(ctx context.Context, n *localNode) {
 	for {
 		attemptCtx, cancel := context.WithTimeout(ctx, raftJoinTimeout)
-		m.mu.Lock()
-		st := m.state
-		m.mu.Unlock()
-		err := m.manager.JoinRaft(attemptCtx, st.Managers)
+		err := m.manager.JoinRaft(attemptCtx, m.copyState().Managers)
 		cancel()
 		if err == nil {
 			return

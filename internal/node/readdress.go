@@ -23,6 +23,7 @@ const addressPropagationDelay = 2 * time.Second
 func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	m := n.member.Load()
 	switch {
 	case n.suspended.Load() != nil:
@@ -35,9 +36,7 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 		return hostaddr.InvalidAdvertise(addr)
 	}
 
-	m.mu.Lock()
-	next := m.state
-	m.mu.Unlock()
+	next := m.copyState()
 	advertise, err := hostaddr.ResolveAdvertise(addr, next.ListenAddr)
 	if err != nil || advertise == next.AdvertiseAddr {
 		return err
@@ -61,11 +60,9 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	}
 
 	m.manager.HandOver(ctx)
-	m.cancel()
-	<-m.done
-	m.mu.Lock()
-	next.Lock = m.state.Lock
-	m.mu.Unlock()
+	m.stop()
+
+	next.Lock = m.copyState().Lock
 	if err := next.save(m.dir); err != nil {
 		next = m.state // keep the old address
 		n.log.Error("keeping this manager's new address", "node", next.NodeID, "error", err)

@@ -29,9 +29,7 @@ func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.Init
 		return "", errdefs.ErrUnavailable.WithMessage(control.NotManager)
 	}
 
-	m.mu.Lock()
-	old := m.state
-	m.mu.Unlock()
+	old := m.copyState()
 	if err := m.manager.CheckQuorumLost(); err != nil {
 		return "", err
 	}
@@ -43,13 +41,14 @@ func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.Init
 
 	ctx, cancel := context.WithTimeout(ctx, recoverTimeout)
 	defer cancel()
+
 	n.log.Warn("making a new swarm of this manager alone", "node", old.NodeID)
 	n.control.Deactivate(control.NoLeader)
-	m.cancel()
-	<-m.done
-	m.mu.Lock()
-	old.Lock, next.Lock = m.state.Lock, m.state.Lock // may have changed before the membership stopped
-	m.mu.Unlock()
+	m.stop()
+
+	old.Lock = m.copyState().Lock // may have changed before the membership stopped
+	next.Lock = old.Lock
+
 	err = manager.Recover(ctx, n.managerConfig(m.dir, &next, m.identity))
 	if err == nil {
 		err = next.save(m.dir)
@@ -134,6 +133,7 @@ func (m *member) watchForSuccessor(ctx context.Context, n *localNode) error {
 			// Run outside this membership, because changeRole stops it and waits for it.
 			n.spawn(func(ctx context.Context) error {
 				defer m.changingRole.Store(false)
+
 				err := n.changeRole(ctx, m, swarm.NodeRoleWorker, call)
 				if err == nil {
 					return nil

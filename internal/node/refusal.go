@@ -33,7 +33,9 @@ func (m *member) recordContact(n *localNode, err error) {
 	case errors.As(err, &refused):
 		reason = refused.Reason
 	case errors.As(err, &unknown):
-		reason = "the managers have certificates of another root than this node knows: the swarm's authority was rotated (ca --rotate) while this node was away, or another swarm is at their addresses"
+		reason = "the managers have certificates of another root than this node knows: " +
+			"the swarm's authority was rotated (ca --rotate) while this node was away, " +
+			"or another swarm is at their addresses"
 	default:
 		return // unreachable is not a rejection
 	}
@@ -72,5 +74,6 @@ func (m *member) refusalMessage() string {
 		role = "manager"
 	}
 
-	return fmt.Sprintf("%s Here: \"%s\"; on a manager: \"docker swarm join-token %s\"; then here: \"docker swarm join --token TOKEN MANAGER:%s\"", reason, leave, role, hostaddr.DefaultPort)
+	return fmt.Sprintf(`%s Here: "%s"; on a manager: "docker swarm join-token %s"; `+
+		`then here: "docker swarm join --token TOKEN MANAGER:%s"`, reason, leave, role, hostaddr.DefaultPort)
 }

@@ -62,11 +62,12 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 		err  error
 		want []string // substrings of the error, if one is expected
 	}{
-		"all is well":     {good, nil, nil},
-		"not reached":     {good, errors.New("no route to host"), nil},
-		"removed":         {good, refused, append(way, "Node n1 was removed from the swarm. ")},
-		"another root":    {good, unknown, append(way, "of another root than this node knows")},
-		"expired":         {over, errors.New("no route to host"), append(way, "Swarm certificates have expired. To replace them, leave the swarm and join again.")},
+		"all is well":  {good, nil, nil},
+		"not reached":  {good, errors.New("no route to host"), nil},
+		"removed":      {good, refused, append(way, "Node n1 was removed from the swarm. ")},
+		"another root": {good, unknown, append(way, "of another root than this node knows")},
+		"expired": {over, errors.New("no route to host"),
+			append(way, "Swarm certificates have expired. To replace them, leave the swarm and join again.")},
 		"expired, by him": {over, refused, append(way, "Swarm certificates have expired.")},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -101,7 +102,8 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 				t.Errorf("said %d times:\n%s", got, log.String())
 			}
 
-			if err := n.Join(t.Context(), swarm.JoinRequest{}); err == nil || !strings.Contains(err.Error(), "already part of a swarm") || !strings.Contains(err.Error(), way[0]) {
+			if err := n.Join(t.Context(), swarm.JoinRequest{}); err == nil || !strings.Contains(err.Error(), "already part of a swarm") ||
+				!strings.Contains(err.Error(), way[0]) {
 				t.Errorf("a join says %v", err)
 			}
 

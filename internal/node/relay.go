@@ -34,6 +34,7 @@ func (n *localNode) isManagerPeer(p link.Peer) bool {
 	if m := n.manager(); m != nil {
 		return m.IsManager(p)
 	}
+
 	return p.Role == swarm.NodeRoleManager
 }
 
@@ -43,5 +44,6 @@ func (n *localNode) reachNode(ctx context.Context, nodeID string) (http.RoundTri
 	if m == nil {
 		return nil, errdefs.ErrUnavailable.WithMessage("this node is not a manager any more")
 	}
+
 	return m.Reach(ctx, nodeID)
 }

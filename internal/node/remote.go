@@ -31,8 +31,9 @@ const (
 
 // destination is the node and path that serve a request.
 type destination struct {
-	nodeID, nodeName string // of the node
-	path             string
+	nodeID   string
+	nodeName string
+	path     string
 	// exec is true if the response contains an exec ID; see qualifyExecID.
 	exec bool
 }
@@ -102,22 +103,33 @@ func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*desti
 		return nil, nil // a dry run touches no container
 	}
 	if p := execPath.FindStringSubmatch(r.URL.Path); p != nil {
-		return &destination{p[3], control.NameOfNode(m.Store().Snapshot(), p[3]), p[1] + p[2] + p[4], p[4] == "/json"}, nil
+		prefix, execID, nodeID, action := p[1], p[2], p[3], p[4]
+		return &destination{
+			nodeID:   nodeID,
+			nodeName: control.NameOfNode(m.Store().Snapshot(), nodeID),
+			path:     prefix + execID + action,
+			exec:     action == "/json",
+		}, nil
 	}
 
 	p := containerPath.FindStringSubmatch(r.URL.Path)
-	// Without an action, only DELETE names a container. The others are /containers/json, create and prune.
-	if p == nil || p[3] == "" && r.Method != http.MethodDelete {
+	if p == nil {
 		return nil, nil
 	}
 
-	ref := p[2]
+	prefix, ref, action := p[1], p[2], p[3]
+
+	// Without an action, only DELETE names a container. The others are /containers/json, create and prune.
+	if action == "" && r.Method != http.MethodDelete {
+		return nil, nil
+	}
+
 	if _, err := n.engine.Inspect(r.Context(), ref); !errdefs.IsNotFound(err) {
 		return nil, nil // local containers take precedence
 	}
 
 	// `docker inspect` tries containers before tasks, so there a task ID must not resolve to its container.
-	loc, err := n.control.LocateTask(r.Context(), ref, p[3] != "/json")
+	loc, err := n.control.LocateTask(r.Context(), ref, action != "/json")
 	switch {
 	case errdefs.IsConflict(err), errdefs.IsInvalidArgument(err):
 		return nil, err
@@ -125,14 +137,19 @@ func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*desti
 		return nil, nil // let the local engine report "No such container"
 	}
 
-	nodeName := control.NameOfNode(m.Store().Snapshot(), loc.NodeID)
-	return &destination{loc.NodeID, nodeName, p[1] + loc.ContainerID + p[3], p[3] == "/exec"}, nil
+	return &destination{
+		nodeID:   loc.NodeID,
+		nodeName: control.NameOfNode(m.Store().Snapshot(), loc.NodeID),
+		path:     prefix + loc.ContainerID + action,
+		exec:     action == "/exec",
+	}, nil
 }
 
 func (d *destination) modifyResponse(resp *http.Response) error {
 	if d.exec && resp.StatusCode < http.StatusMultipleChoices {
 		return d.qualifyExecID(resp)
 	}
+
 	return rpc.ExplainBrokenStream(resp)
 }
 
@@ -144,6 +161,7 @@ func (d *destination) qualifyExecID(resp *http.Response) error {
 	}
 
 	resp.Body.Close()
+
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(body, &fields); err != nil {
 		return fmt.Errorf("reading its answer: %w", err)
@@ -156,11 +174,13 @@ func (d *destination) qualifyExecID(resp *http.Response) error {
 		}
 	}
 
-	if body, err = json.Marshal(fields); err != nil {
+	body, err = json.Marshal(fields)
+	if err != nil {
 		return err
 	}
 
-	resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	resp.ContentLength = int64(len(body))
 	resp.Header.Set("Content-Length", fmt.Sprint(len(body)))
 	return nil
 }

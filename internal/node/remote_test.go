@@ -179,7 +179,8 @@ func (d *testDaemon) hijack(path, body string) (net.Conn, *bufio.Reader) {
 
 	d.t.Cleanup(func() { c.Close() })
 	_ = c.SetDeadline(time.Now().Add(30 * time.Second))
-	fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", path, len(body), body)
+	fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"+
+		"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", path, len(body), body)
 	br := bufio.NewReader(c)
 	resp, err := http.ReadResponse(br, nil)
 	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
@@ -268,7 +269,12 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			}
 		}
 
-		for ref, want := range map[string]string{"web.2": "No such container: web.2", "web.1.nothing": "No such container", id[:6]: "No such container: " + id[:6], task.ID: "No such container"} {
+		for ref, want := range map[string]string{
+			"web.2":         "No such container: web.2",
+			"web.1.nothing": "No such container",
+			id[:6]:          "No such container: " + id[:6],
+			task.ID:         "No such container",
+		} {
 			if status, out := m1.request("GET", "/containers/"+ref+"/json", nil, ""); status != 404 || !strings.Contains(out, want) {
 				t.Errorf("inspect of %s: %d %s", ref, status, out)
 			}
@@ -327,7 +333,8 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			}
 
 			var ended container.ExecInspectResponse
-			if err := json.Unmarshal([]byte(d.mustRequest("GET", "/exec/"+created.ID+"/json", nil)), &ended); err != nil || ended.ID != created.ID || ended.ExitCode == nil || *ended.ExitCode != 0 {
+			if err := json.Unmarshal([]byte(d.mustRequest("GET", "/exec/"+created.ID+"/json", nil)), &ended); err != nil ||
+				ended.ID != created.ID || ended.ExitCode == nil || *ended.ExitCode != 0 {
 				t.Errorf("the exec: %+v, %v", ended, err)
 			}
 		}

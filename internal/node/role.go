@@ -11,11 +11,6 @@ import (
 )
 
 const (
-	// renewTimeout bounds one attempt to renew the certificate.
-	renewTimeout = 15 * time.Second
-	// renewRetryInterval is the mean delay after a failed renewal, jittered so that nodes do not all retry at once.
-	// Renewal starts weeks before expiry, so there is no hurry.
-	renewRetryInterval = time.Minute
 	// roleRetryInterval is the delay after a failed role change or Raft join.
 	roleRetryInterval = time.Second
 	// raftJoinTimeout bounds one attempt to join the Raft group, which includes transferring all records.
@@ -37,6 +32,7 @@ func (m *member) onRole(n *localNode, want swarm.NodeRole) {
 	n.spawn(func(ctx context.Context) error {
 		defer m.changingRole.Store(false)
 		defer m.roleError.Store(nil)
+
 		for *m.desiredRole.Load() != m.state.Role {
 			err := n.changeRole(ctx, m, *m.desiredRole.Load(), m.callAnyManager)
 			if err == nil || ctx.Err() != nil {
@@ -64,6 +60,7 @@ func (m *member) recordRoleError(n *localNode, err error) {
 		n.log.Debug("the node's role is not changed yet", "node", m.state.NodeID, "again", roleRetryInterval, "error", err)
 		return
 	}
+
 	reason := err.Error()
 	if old := m.roleError.Swap(&reason); old == nil || *old != reason {
 		n.log.Warn("the node's role is not changed yet", "node", m.state.NodeID, "again", roleRetryInterval, "error", err)
@@ -76,6 +73,7 @@ func (m *member) roleErrorMessage() string {
 	if reason == nil {
 		return ""
 	}
+
 	return fmt.Sprintf("This node is to become a %s and cannot yet: %s. It goes on trying.", *m.desiredRole.Load(), *reason)
 }
 
@@ -101,17 +99,18 @@ func (n *localNode) changeRole(ctx context.Context, m *member, want swarm.NodeRo
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.member.Load() != m {
 		return nil // the node has left in the meantime
 	}
 
-	m.cancel()
-	<-m.done
-	m.mu.Lock()
-	prev, st := m.state, m.state
-	m.mu.Unlock()
+	m.stop()
+	prev := m.copyState()
+	st := prev
+
 	var next *member
-	if err = st.switchRole(want, m.dir, m.identity.Get()); err == nil {
+	err = st.switchRole(want, m.dir, m.identity.Get())
+	if err == nil {
 		next, err = n.startMembership(&st, m.identity.Get())
 	}
 	if err != nil {
@@ -138,6 +137,7 @@ func (n *localNode) checkPortFree(addr string) error {
 	if err != nil {
 		return fmt.Errorf("the swarm's port: %w", err)
 	}
+
 	return l.Close()
 }
 
@@ -150,6 +150,7 @@ func (n *localNode) restoreMembership(prev *state, m *member) error {
 	if err != nil {
 		n.exitForRestart(err)
 	}
+
 	return err
 }
 

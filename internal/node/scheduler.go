@@ -19,6 +19,7 @@ func (n *localNode) Explain(ctx context.Context, ref string) (*cluster.Explanati
 	if err != nil {
 		return nil, err
 	}
+
 	e := placement.Explain(snap, svc, m.Store().Now())
 	return &e, nil
 }

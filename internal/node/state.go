@@ -14,8 +14,9 @@ import (
 
 // state is a node's persistent membership, stored in DataRoot/swarm/state.json next to its certificate.
 type state struct {
-	SwarmID, NodeID string
-	Role            swarm.NodeRole
+	SwarmID string
+	NodeID  string
+	Role    swarm.NodeRole
 	// ListenAddr is the address of the swarm port. Only managers open it.
 	ListenAddr string
 	// AdvertiseAddr is the host:port at which other nodes reach this one.
@@ -25,7 +26,8 @@ type state struct {
 	// Managers is the last known list of managers.
 	Managers []swarm.Peer
 	// JoinedBy holds the addresses given to `swarm join`, Nodes those of other nodes; see fallback.go.
-	JoinedBy, Nodes []string `json:",omitempty"`
+	JoinedBy []string `json:",omitempty"`
+	Nodes    []string `json:",omitempty"`
 	// RaftKey encrypts the log and the snapshots on disk. It has 32 bytes.
 	RaftKey []byte `json:",omitempty"`
 	Lock
@@ -69,6 +71,7 @@ func (s *state) save(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	return writeFileAtomic(statePath(dir), data)
 }
 
@@ -81,7 +84,7 @@ func writeFileAtomic(path string, data []byte) error {
 	}
 
 	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
 	if err := os.Rename(tmp, path); err != nil {

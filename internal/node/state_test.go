@@ -25,12 +25,9 @@ func TestStateIsKeptAndDamageIsNamed(t *testing.T) {
 		AdvertiseAddr: "198.18.0.1:2377",
 		DataPathAddr:  netip.MustParseAddr("198.18.1.1"),
 		DataPathPort:  4789,
-		Managers: []swarm.Peer{{
-			NodeID: "n",
-			Addr:   "198.18.0.1:2377",
-		}},
-		RaftKey:   newRaftKey(),
-		Bootstrap: true,
+		Managers:      []swarm.Peer{{NodeID: "n", Addr: "198.18.0.1:2377"}},
+		RaftKey:       newRaftKey(),
+		Bootstrap:     true,
 	}
 	if err := want.save(dir); err != nil {
 		t.Fatal(err)

@@ -28,6 +28,7 @@ func detectVersions(ctx context.Context, runtime string) componentVersions {
 
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	// "runc version 1.1.5+ds1\ncommit: ...": the last word of the first line.
 	out, err := exec.CommandContext(ctx, runtime, "--version").Output()
 	if first := strings.Fields(firstLine(string(out))); err == nil && len(first) > 0 {
@@ -51,6 +52,7 @@ func proxySettings() (http, https, no string) {
 		}
 		return v
 	}
+
 	return withoutPassword(get("HTTP_PROXY")), withoutPassword(get("HTTPS_PROXY")), get("NO_PROXY")
 }
 
@@ -78,5 +80,6 @@ func countOpenFiles() int {
 	if err != nil {
 		return 0
 	}
+
 	return len(entries)
 }

@@ -62,7 +62,8 @@ func TestServeRetries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, c := httptest.NewRecorder(), attemptChecker{t: t}
-				Serve(w, httptest.NewRequest(http.MethodPost, "/v1.44/services/create", strings.NewReader("{}")), 7, func(w http.ResponseWriter, r *http.Request) {
+				req := httptest.NewRequest(http.MethodPost, "/v1.44/services/create", strings.NewReader("{}"))
+				Serve(w, req, 7, func(w http.ResponseWriter, r *http.Request) {
 					if b, err := io.ReadAll(r.Body); err != nil || string(b) != "{}" || r.ContentLength != 2 {
 						t.Errorf("try %d has the body %q of %d, %v", c.attempts, b, r.ContentLength, err)
 					}

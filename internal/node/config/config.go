@@ -17,6 +17,7 @@ import (
 type Config struct {
 	// Hosts lists the Engine API's addresses, as unix://PATH or tcp://ADDRESS:PORT.
 	Hosts []string `json:"hosts"`
+
 	// TLS enables TLS on TCP hosts, with TLSCert and TLSKey. TLSVerify implies it and also requires a client
 	// certificate signed by TLSCACert. Plain TCP is allowed only if TLS is explicitly false.
 	TLS       *bool  `json:"tls"`
@@ -24,6 +25,7 @@ type Config struct {
 	TLSCACert string `json:"tlscacert"`
 	TLSCert   string `json:"tlscert"`
 	TLSKey    string `json:"tlskey"`
+
 	// DataRoot holds images, containers and the swarm's state.
 	DataRoot string `json:"data-root"`
 	// ExecRoot holds state that a reboot discards: sockets, mounts and namespaces. Socket paths have a length limit,
@@ -31,22 +33,27 @@ type Config struct {
 	ExecRoot string `json:"exec-root"`
 	// Pidfile, if set, is written at startup and removed on exit.
 	Pidfile string `json:"pidfile"`
+
 	// LogLevel is debug, info, warn or error. Debug overrides it and shows in `info`.
 	LogLevel string `json:"log-level"`
 	Debug    bool   `json:"debug"`
+
 	// Labels are the engine labels, as KEY=VALUE.
 	Labels []string `json:"labels"`
 	// GenericResources lists resources that tasks can reserve, as KIND=NUMBER or KIND=NAME.
 	GenericResources []string `json:"node-generic-resources"`
+
 	// DiskCleanup and DiskFull are usage thresholds of DataRoot's disk, in percent; 0 disables them. Above
 	// DiskCleanup, images unused for a day are removed. Above DiskFull, the node takes no new tasks. Both apply only
 	// in a swarm.
 	DiskCleanup int `json:"disk-cleanup"`
 	DiskFull    int `json:"disk-full"`
+
 	// InsecureRegistries lists the registries without TLS, as HOST[:PORT].
 	InsecureRegistries []string `json:"insecure-registries"`
 	// RegistryMirrors lists URLs to try before docker.io.
 	RegistryMirrors []string `json:"registry-mirrors"`
+
 	// CgroupParent is the parent of containers' cgroups: a path, managed by runc, or a slice, managed by systemd. The
 	// default is shoal.slice under systemd and /shoal otherwise.
 	CgroupParent string `json:"cgroup-parent"`
@@ -54,12 +61,14 @@ type Config struct {
 	Runtime string `json:"runtime"`
 	// Shim is the path of containerd-shim-shoal-v1, by default next to shoald.
 	Shim string `json:"shim"`
+
 	// LogDriver and LogOpts apply to containers that specify no log driver. The default is json-file.
 	LogDriver string            `json:"log-driver"`
 	LogOpts   map[string]string `json:"log-opts"`
 	// Init is the default for --init. InitPath is the init binary, by default shoal-init next to shoald.
 	Init     bool   `json:"init"`
 	InitPath string `json:"init-path"`
+
 	// BIP is the host's address on the default bridge, such as 10.200.0.1/24. If empty, a free subnet is chosen.
 	BIP string `json:"bip"`
 	// IPv6 enables IPv6 on the default bridge, which also carries the outbound traffic of tasks. FixedCIDRv6 is its
@@ -73,11 +82,14 @@ type Config struct {
 	// WireGuard, by default shoal-wireguard next to shoald.
 	EncryptedPort int    `json:"encrypted-port"`
 	Encrypter     string `json:"encrypter"`
+
 	// SocketGroup owns the API's socket.
 	SocketGroup string `json:"group"`
+
 	ContainerDefaults
+
 	// ignoredKeys lists the keys in the file that only dockerd needs.
-	ignoredKeys []string `json:"-"`
+	ignoredKeys []string
 }
 
 // addFlags defines the flags that set c's fields, in the order of the fields. The current values are the defaults.
@@ -156,6 +168,7 @@ func (c *Config) SocketPath() string {
 			return path
 		}
 	}
+
 	return ""
 }
 
@@ -180,6 +193,7 @@ func (c *Config) Level() slog.Level {
 	if err := l.UnmarshalText([]byte(c.LogLevel)); err != nil || c.Debug {
 		return slog.LevelDebug
 	}
+
 	return l
 }
 
@@ -191,6 +205,7 @@ func (c *Config) DefaultLogDriver() string {
 	if c.LogDriver == "" {
 		return "json-file"
 	}
+
 	return c.LogDriver
 }
 
@@ -201,6 +216,7 @@ func (c *Config) LabelMap() map[string]string {
 		k, v, _ := strings.Cut(l, "=")
 		m[k] = v
 	}
+
 	return m
 }
 

@@ -38,10 +38,11 @@ func TestConfigIsRefusedByName(t *testing.T) {
 		"no host":          {func(c *Config) { c.Hosts = nil }, "no hosts to listen on"},
 		"tcp":              {func(c *Config) { c.Hosts = []string{"tcp://0.0.0.0:2375"} }, `host "tcp://0.0.0.0:2375": whoever reaches the API is root`},
 		"tcp without port": {func(c *Config) { c.Hosts, c.TLS = []string{"tcp://host:x"}, new(bool) }, `host "tcp://host:x": give it as tcp://ADDRESS:PORT`},
-		"tcp with a path":  {func(c *Config) { c.Hosts, c.TLS = []string{"tcp://host/path"}, new(bool) }, `host "tcp://host/path": give it as tcp://ADDRESS:PORT`},
-		"another host":     {func(c *Config) { c.Hosts = []string{"fd://"} }, `host "fd://": give it as unix://PATH or tcp://ADDRESS:PORT`},
-		"tls of nobody":    {func(c *Config) { c.TLSVerify, c.TLSCACert, c.TLSKey = true, "ca.pem", "key.pem" }, `TLS on TCP needs "tlscert"`},
-		"tls of no CA":     {func(c *Config) { c.TLSVerify, c.TLSCert, c.TLSKey = true, "cert.pem", "key.pem" }, `tlsverify needs "tlscacert"`},
+		"tcp with a path": {func(c *Config) { c.Hosts, c.TLS = []string{"tcp://host/path"}, new(bool) },
+			`host "tcp://host/path": give it as tcp://ADDRESS:PORT`},
+		"another host":  {func(c *Config) { c.Hosts = []string{"fd://"} }, `host "fd://": give it as unix://PATH or tcp://ADDRESS:PORT`},
+		"tls of nobody": {func(c *Config) { c.TLSVerify, c.TLSCACert, c.TLSKey = true, "ca.pem", "key.pem" }, `TLS on TCP needs "tlscert"`},
+		"tls of no CA":  {func(c *Config) { c.TLSVerify, c.TLSCert, c.TLSKey = true, "cert.pem", "key.pem" }, `tlsverify needs "tlscacert"`},
 		"tls without files": {func(c *Config) {
 			c.TLSVerify, c.TLSCACert, c.TLSCert, c.TLSKey = true, "/nowhere/ca", "/nowhere/cert", "/nowhere/key"
 		}, "/nowhere/"},
@@ -65,10 +66,7 @@ func TestConfigIsRefusedByName(t *testing.T) {
 		}, "default-address-pools: invalid pools size: 8"},
 		"shm size": {func(c *Config) { c.ShmSize = "much" }, `default-shm-size: "much"`},
 		"ulimit": {func(c *Config) {
-			c.Ulimits = map[string]*container.Ulimit{"fish": {
-				Soft: 1,
-				Hard: 1,
-			}}
+			c.Ulimits = map[string]*container.Ulimit{"fish": {Soft: 1, Hard: 1}}
 		}, "default-ulimits: invalid ulimit type: fish"},
 		"seccomp":   {func(c *Config) { c.SeccompProfile = "/nowhere/profile" }, "seccomp-profile: open /nowhere/profile"},
 		"log level": {func(c *Config) { c.LogLevel = "chatty" }, `log level "chatty"`},
@@ -115,7 +113,8 @@ func TestDaemonJSON(t *testing.T) {
 	}
 
 	// A file written for dockerd.
-	write(`{"live-restore": true, "storage-driver": "overlay2", "dns": ["192.0.2.1"], "default-ulimits": {"nofile": {"Name": "nofile", "Hard": 64000, "Soft": 64000}},
+	write(`{"live-restore": true, "storage-driver": "overlay2", "dns": ["192.0.2.1"],
+		"default-ulimits": {"nofile": {"Name": "nofile", "Hard": 64000, "Soft": 64000}},
 		"default-runtime": "nvidia", "runtimes": {"nvidia": {"args": [], "path": "nvidia-container-runtime"}}}`)
 	old := Default()
 	if err := old.loadFile(file); err != nil {

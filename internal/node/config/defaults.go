@@ -46,6 +46,7 @@ func (d *ContainerDefaults) RuntimeCommands() (map[string][]string, error) {
 		}
 		all[name] = append([]string{r.Path}, r.Args...)
 	}
+
 	return all, nil
 }
 

@@ -29,6 +29,7 @@ func (c *Config) loadFile(path string) error {
 	}
 
 	forEachKey(c, func(key string, _ any) { delete(unknown, key) })
+
 	var ignored []string
 	for _, key := range slices.Sorted(maps.Keys(unknown)) {
 		if ignoredKeyReasons()[key] != "" {
@@ -38,7 +39,8 @@ func (c *Config) loadFile(path string) error {
 	}
 
 	if len(unknown) > 0 {
-		return fail(fmt.Errorf("the following directives don't match any configuration option: %s", strings.Join(slices.Sorted(maps.Keys(unknown)), ", ")))
+		keys := strings.Join(slices.Sorted(maps.Keys(unknown)), ", ")
+		return fail(fmt.Errorf("the following directives don't match any configuration option: %s", keys))
 	}
 
 	next := *c
@@ -79,5 +81,6 @@ func (c *Config) IgnoredKeyWarnings() []string {
 	for _, key := range c.ignoredKeys {
 		list = append(list, fmt.Sprintf("%q in the configuration is not needed: %s", key, ignoredKeyReasons()[key]))
 	}
+
 	return list
 }

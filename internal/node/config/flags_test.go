@@ -42,7 +42,7 @@ func TestFlagsOverrideTheFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(want, got); diff != "" {
+		if diff := cmp.Diff(want, got, cmp.AllowUnexported(Config{})); diff != "" {
 			t.Error(diff)
 		}
 	}

@@ -37,12 +37,14 @@ func forEachKey(c *Config, fn func(key string, value any)) {
 func KeysNeedingRestart(old, next *Config) []string {
 	oldValues := map[string]any{}
 	forEachKey(old, func(k string, v any) { oldValues[k] = v })
+
 	var keys []string
 	forEachKey(next, func(k string, v any) {
 		if !slices.Contains(reloadableKeys, k) && !reflect.DeepEqual(oldValues[k], v) {
 			keys = append(keys, k)
 		}
 	})
+
 	slices.Sort(keys)
 	return keys
 }
@@ -51,12 +53,17 @@ func KeysNeedingRestart(old, next *Config) []string {
 func (c *Config) ReloadableValues() map[string]string {
 	values := map[string]string{}
 	forEachKey(c, func(k string, v any) {
-		if s, isText := v.(string); isText && slices.Contains(reloadableKeys, k) {
+		if !slices.Contains(reloadableKeys, k) {
+			return
+		}
+
+		if s, ok := v.(string); ok {
 			values[k] = s
-		} else if slices.Contains(reloadableKeys, k) {
+		} else {
 			data, _ := json.Marshal(v) // cannot fail for string slices and bools
 			values[k] = string(data)
 		}
 	})
+
 	return values
 }

@@ -36,7 +36,9 @@ func (c *Config) ServerTLS() (*tls.Config, error) {
 			return nil, fmt.Errorf("tlsverify needs %q, the path of a PEM file: whose clients are served", "tlscacert")
 		}
 
-		o.CAFile, o.ClientAuth, o.ExclusiveRootPools = c.TLSCACert, tls.RequireAndVerifyClientCert, true
+		o.CAFile = c.TLSCACert
+		o.ClientAuth = tls.RequireAndVerifyClientCert
+		o.ExclusiveRootPools = true
 	}
 
 	config, err := tlsconfig.Server(o)
@@ -52,7 +54,8 @@ func (c *Config) ServerTLS() (*tls.Config, error) {
 func (c *Config) TCPAddr(host string) (string, error) {
 	addr := strings.TrimPrefix(host, "tcp://")
 	if !c.usesTLS() && c.TLS == nil {
-		return "", fmt.Errorf(`host %q: whoever reaches the API is root on this machine: set "tlsverify" with "tlscacert", "tlscert" and "tlskey", or, to open it to everybody, "tls": false (--tls=false)`, host)
+		return "", fmt.Errorf(`host %q: whoever reaches the API is root on this machine: set "tlsverify" with `+
+			`"tlscacert", "tlscert" and "tlskey", or, to open it to everybody, "tls": false (--tls=false)`, host)
 	}
 
 	if addr == "" {
@@ -76,15 +79,17 @@ func (c *Config) TCPAddr(host string) (string, error) {
 
 // SecurityWarnings returns a warning for each TCP host that does not authenticate its clients.
 func (c *Config) SecurityWarnings() []string {
+	const risk = ": access to it is equivalent to root access on the host"
+
 	var all []string
 	for _, h := range c.Hosts {
 		addr, isTCP := strings.CutPrefix(h, "tcp://")
 		switch {
 		case !isTCP || c.TLSVerify:
 		case c.usesTLS():
-			all = append(all, "API is accessible on https://"+addr+" without TLS client verification: access to it is equivalent to root access on the host")
+			all = append(all, "API is accessible on https://"+addr+" without TLS client verification"+risk)
 		default:
-			all = append(all, "API is accessible on http://"+addr+" without encryption: access to it is equivalent to root access on the host")
+			all = append(all, "API is accessible on http://"+addr+" without encryption"+risk)
 		}
 	}
 

@@ -70,11 +70,19 @@ func (c *Config) Validate() error {
 	if c.Firewall != "" && c.Firewall != manageFirewall {
 		return fmt.Errorf("firewall: %q: give %q, or nothing", c.Firewall, manageFirewall)
 	}
-	if p, err := netip.ParsePrefix(c.BIP); c.BIP != "" && (err != nil || !p.Addr().Is4() || p.Bits() > 29 || p.Addr() != p.Masked().Addr().Next()) {
-		return fmt.Errorf("bip: %q: give the first address of a subnet of IPv4 with the subnet's length, such as 10.200.0.1/24", c.BIP)
+
+	if c.BIP != "" {
+		p, err := netip.ParsePrefix(c.BIP)
+		if err != nil || !p.Addr().Is4() || p.Bits() > 29 || p.Addr() != p.Masked().Addr().Next() {
+			return fmt.Errorf("bip: %q: give the first address of a subnet of IPv4 with the subnet's length, such as 10.200.0.1/24", c.BIP)
+		}
 	}
-	if p, err := netip.ParsePrefix(c.FixedCIDRv6); c.FixedCIDRv6 != "" && (err != nil || !p.Addr().Is6() || p.Bits() > 120) {
-		return fmt.Errorf("fixed-cidr-v6: %q: give a subnet of IPv6, such as fd00:1::/64", c.FixedCIDRv6)
+
+	if c.FixedCIDRv6 != "" {
+		p, err := netip.ParsePrefix(c.FixedCIDRv6)
+		if err != nil || !p.Addr().Is6() || p.Bits() > 120 {
+			return fmt.Errorf("fixed-cidr-v6: %q: give a subnet of IPv6, such as fd00:1::/64", c.FixedCIDRv6)
+		}
 	}
 
 	for _, m := range c.RegistryMirrors {
@@ -105,6 +113,11 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("log level %q: choose debug, info, warn or error", c.LogLevel)
 	}
 
+	return c.setHostDefaults()
+}
+
+// setHostDefaults fills in the cgroup parent and the paths of helper binaries, and checks that the shim exists.
+func (c *Config) setHostDefaults() error {
 	if c.CgroupParent == "" {
 		c.CgroupParent = "/shoal"
 		if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
@@ -112,7 +125,12 @@ func (c *Config) Validate() error {
 		}
 	}
 
-	for path, name := range map[*string]string{&c.Shim: "containerd-shim-shoal-v1", &c.InitPath: "shoal-init", &c.Encrypter: "shoal-wireguard"} {
+	binaries := map[*string]string{
+		&c.Shim:      "containerd-shim-shoal-v1",
+		&c.InitPath:  "shoal-init",
+		&c.Encrypter: "shoal-wireguard",
+	}
+	for path, name := range binaries {
 		if *path != "" {
 			continue
 		}

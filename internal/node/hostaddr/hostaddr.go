@@ -21,8 +21,9 @@ const DefaultPort = "2377"
 // Docker's error messages.
 const (
 	msgInvalidListen    = "listen address must be an IP address or network interface (with optional port number)"
-	msgInvalidAdvertise = "advertise address must be a non-zero IP address or network interface (with optional port number)"
-	msgInvalidDataPath  = "data path address must be a non-zero IP address or network interface (without a port number)"
+	msgInvalidAdvertise = "advertise address must be a non-zero IP address or network interface " +
+		"(with optional port number)"
+	msgInvalidDataPath = "data path address must be a non-zero IP address or network interface (without a port number)"
 )
 
 func invalidAddress(text, value string) error {
@@ -89,10 +90,12 @@ func ResolveDataPath(s string) (netip.Addr, error) {
 	if s == "" {
 		return netip.Addr{}, nil
 	}
+
 	a, err := resolveHost(s, msgInvalidDataPath)
 	if err == nil && a.IsUnspecified() {
 		err = invalidAddress(msgInvalidDataPath, s)
 	}
+
 	return a, err
 }
 
@@ -101,6 +104,7 @@ func SplitPort(s string) (host, port string) {
 	if h, p, err := net.SplitHostPort(s); err == nil {
 		return h, p
 	}
+
 	return s, DefaultPort
 }
 
@@ -114,10 +118,12 @@ func resolveHost(s, invalidMsg string) (netip.Addr, error) {
 	if ifi, err := net.InterfaceByName(s); err == nil {
 		return interfaceAddr(ifi)
 	}
+
 	a, err := netip.ParseAddr(s)
 	if err != nil {
 		return netip.Addr{}, invalidAddress(invalidMsg, s)
 	}
+
 	return a.Unmap(), nil
 }
 

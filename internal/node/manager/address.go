@@ -131,6 +131,7 @@ func (m *Manager) raftAddr() (addr string, ok bool) {
 			return p.Addr, true
 		}
 	}
+
 	return "", false
 }
 
@@ -144,8 +145,9 @@ func (m *Manager) syncAddress(ctx context.Context) error {
 
 		if ok {
 			if err := m.AnnounceAddress(ctx, m.cfg.AdvertiseAddr); err != nil && ctx.Err() == nil {
-				m.log.Warn("the swarm looks for this manager at its old address and could not be told the new one", "node", m.cfg.NodeID, "old", addr,
-					"new", m.cfg.AdvertiseAddr, "error", err, "again", announceRetryInterval)
+				m.log.Warn("the swarm looks for this manager at its old address and could not be told the new one",
+					"node", m.cfg.NodeID, "old", addr, "new", m.cfg.AdvertiseAddr,
+					"error", err, "again", announceRetryInterval)
 			}
 		}
 
@@ -161,8 +163,10 @@ func (m *Manager) syncAddress(ctx context.Context) error {
 func (m *Manager) WaitAddressKnown(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, addressChangeTimeout)
 	defer cancel()
+
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		if addr, ok := m.raftAddr(); ok && addr == m.cfg.AdvertiseAddr && m.readBarrier(ctx) == nil {
 			return nil
@@ -201,5 +205,6 @@ func (m *Manager) LocalAddr() string {
 	if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
 		return net.JoinHostPort("127.0.0.1", port)
 	}
+
 	return listen
 }

@@ -36,7 +36,8 @@ func (m *Manager) Bootstrap(ctx context.Context, seed NewSwarm) error {
 	s := &cluster.Swarm{Epoch: 1, Level: cluster.Level}
 	s.ID = m.cfg.SwarmID
 	s.TLSInfo = m.cfg.Identity.Get().TLSInfo()
-	s.DefaultAddrPool, s.SubnetSize = seed.Request.DefaultAddrPool, seed.Request.SubnetSize
+	s.DefaultAddrPool = seed.Request.DefaultAddrPool
+	s.SubnetSize = seed.Request.SubnetSize
 	s.DataPathPort = uint32(m.cfg.DataPathPort)
 	s.JoinTokens.Worker = pki.NewToken(seed.Authority.Cert)
 	s.JoinTokens.Manager = pki.NewToken(seed.Authority.Cert)
@@ -103,6 +104,7 @@ func (m *Manager) WaitLeading(ctx context.Context) error {
 func (m *Manager) waitElected(ctx context.Context) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
+
 	for !m.raft.IsLeader() {
 		select {
 		case <-tick.C:

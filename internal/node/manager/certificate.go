@@ -56,7 +56,8 @@ func (m *Manager) signRenewal(req rpc.RenewRequest) (rpc.RenewResponse, error) {
 	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
 	node, member := store.Get[*cluster.Node](snap, req.NodeID)
 	if s == nil || !ok || !member {
-		return rpc.RenewResponse{}, errdefs.ErrPermissionDenied.WithMessage("node " + req.NodeID + " is not a member of this swarm")
+		return rpc.RenewResponse{}, errdefs.ErrPermissionDenied.WithMessage(
+			"node " + req.NodeID + " is not a member of this swarm")
 	}
 
 	// A demoted manager keeps its role until it has left the Raft group. If it stopped earlier, the others might lack
@@ -79,5 +80,6 @@ func CertValidity(s *cluster.Swarm) time.Duration {
 	if v := s.Spec.CAConfig.NodeCertExpiry; v != 0 {
 		return v
 	}
+
 	return pki.DefaultValidity
 }

@@ -51,8 +51,9 @@ func (m *Manager) checkDemotion(id string) error {
 		return errdefs.ErrFailedPrecondition.WithMessage("attempting to demote the last manager of the swarm")
 	}
 	if need := rest/2 + 1; reachable < need {
-		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("can't remove manager %s from the swarm: of the %d managers that would be left %d can be reached, and a majority of %d is needed: "+
-			"bring managers back first", id, rest, reachable, need))
+		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+			"can't remove manager %s from the swarm: of the %d managers that would be left %d can be reached, "+
+				"and a majority of %d is needed: bring managers back first", id, rest, reachable, need))
 	}
 
 	return nil
@@ -63,6 +64,7 @@ func (m *Manager) checkDemotion(id string) error {
 func (m *Manager) waitDemoted(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, demotionTimeout)
 	defer cancel()
+
 	for {
 		servers, err := m.raft.Servers()
 		if err != nil {
@@ -78,7 +80,8 @@ func (m *Manager) waitDemoted(ctx context.Context, id string) error {
 		select {
 		case <-time.After(leaderPollInterval):
 		case <-ctx.Done():
-			return errdefs.ErrFailedPrecondition.WithMessage("node " + id + " is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal")
+			return errdefs.ErrFailedPrecondition.WithMessage("node " + id + " is a cluster manager " +
+				"and is a member of the raft cluster. It must be demoted to worker before removal")
 		}
 	}
 }
@@ -88,6 +91,7 @@ func (m *Manager) waitDemoted(ctx context.Context, id string) error {
 func (m *Manager) watchDemotions(ctx context.Context) {
 	w, _ := m.store.Watch()
 	defer w.Close()
+
 	known := 0
 	due := time.After(removalDelay)
 	for {
@@ -95,7 +99,8 @@ func (m *Manager) watchDemotions(ctx context.Context) {
 		case <-w.Ready():
 			w.Take()
 			if n := len(m.demotedMembers()); n != known {
-				known, due = n, time.After(removalDelay)
+				known = n
+				due = time.After(removalDelay)
 			}
 		case <-due:
 			due = nil
@@ -136,6 +141,7 @@ func (m *Manager) demotedMembers() []string {
 
 		return 0
 	}
+
 	slices.SortStableFunc(out, func(a, b string) int { return rank(a) - rank(b) })
 	return out
 }
@@ -146,8 +152,8 @@ func (m *Manager) removeDemoted(ctx context.Context) (retry bool) {
 		var err error
 		if id == m.cfg.NodeID {
 			err = m.raft.Transfer(ctx)
-		} else if err = m.raft.Remove(ctx, id); err == nil {
-			err = m.setManagerStatus(ctx, id, nil)
+		} else {
+			err = m.removeMember(ctx, id)
 		}
 
 		if err != nil && ctx.Err() == nil {
@@ -157,6 +163,15 @@ func (m *Manager) removeDemoted(ctx context.Context) (retry bool) {
 	}
 
 	return retry
+}
+
+// removeMember removes a manager from the Raft group and clears the manager status in its record.
+func (m *Manager) removeMember(ctx context.Context, id string) error {
+	if err := m.raft.Remove(ctx, id); err != nil {
+		return err
+	}
+
+	return m.setManagerStatus(ctx, id, nil)
 }
 
 func (m *Manager) setManagerStatus(ctx context.Context, id string, status *swarm.ManagerStatus) error {
@@ -180,6 +195,7 @@ func isDemoted(snap *store.Snapshot, id string) bool {
 	if node, ok := store.Get[*cluster.Node](snap, id); ok {
 		return node.Spec.Role != swarm.NodeRoleManager
 	}
+
 	_, removed := store.Get[*cluster.Claim](snap, cluster.ClaimRemoved(id))
 	return removed
 }

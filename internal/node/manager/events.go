@@ -30,6 +30,7 @@ func (m *Manager) publishEvents(ctx context.Context, report func(engine.Event)) 
 
 	w, _ := m.store.Watch()
 	defer w.Close()
+
 	for {
 		changes, _, err := w.Next(ctx)
 		if err != nil {
@@ -56,12 +57,14 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 		Action:     string(events.ActionUpdate),
 		Attributes: map[string]string{},
 	}
+
 	now := c.New
 	switch {
 	case c.Reset:
 		return e, false
 	case c.New == nil:
-		e.Action, now = string(events.ActionRemove), c.Old
+		e.Action = string(events.ActionRemove)
+		now = c.Old
 	case c.Old == nil:
 		e.Action = string(events.ActionCreate)
 	}
@@ -70,7 +73,8 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 	switch now := now.(type) {
 	case *cluster.Node:
 		e.Type = string(events.NodeEventType)
-		if a["name"] = now.Spec.Name; now.Spec.Name == "" {
+		a["name"] = now.Spec.Name
+		if now.Spec.Name == "" {
 			a["name"] = now.Description.Hostname
 		}
 
@@ -138,5 +142,6 @@ func serviceImage(s *cluster.Service) string {
 	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil {
 		return c.Image
 	}
+
 	return ""
 }

@@ -18,17 +18,23 @@ const apiPrefix = "/api"
 
 var apiVersion = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
 
+// swarmPathPrefixes lists the API paths under which a POST, PUT or DELETE writes the swarm's records.
+var swarmPathPrefixes = []string{
+	"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/",
+	"/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/",
+}
+
 // NeedsLeader reports whether an API request writes the swarm's records or reads state that only the leader has.
 func NeedsLeader(r *http.Request) bool {
-	if r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/shoal/v1/services/") && strings.HasSuffix(r.URL.Path, "/autoscale") {
-		return true
+	if r.Method == http.MethodGet {
+		return strings.HasPrefix(r.URL.Path, "/shoal/v1/services/") && strings.HasSuffix(r.URL.Path, "/autoscale")
 	}
 	if r.Method != http.MethodPost && r.Method != http.MethodDelete && r.Method != http.MethodPut {
 		return false
 	}
 
 	path := apiVersion.ReplaceAllString(r.URL.Path, "")
-	for _, p := range []string{"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/", "/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/"} {
+	for _, p := range swarmPathPrefixes {
 		if strings.HasPrefix(path, p) {
 			return true
 		}
@@ -79,7 +85,9 @@ func (m *Manager) leaderProxy() http.Handler {
 			resp.Body = io.NopCloser(bytes.NewReader(body))
 			return err
 		},
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { rpc.RespondUnavailable(w, err.Error()) },
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			rpc.RespondUnavailable(w, err.Error())
+		},
 	}
 }
 

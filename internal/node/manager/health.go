@@ -64,7 +64,8 @@ func (m *Manager) localHealth() healthReport {
 
 	var fs unix.Statfs_t
 	if unix.Statfs(m.cfg.Dir, &fs) == nil {
-		r.DiskFree, r.DiskTotal = fs.Bavail*uint64(fs.Bsize), fs.Blocks*uint64(fs.Bsize)
+		r.DiskFree = fs.Bavail * uint64(fs.Bsize)
+		r.DiskTotal = fs.Blocks * uint64(fs.Bsize)
 	}
 
 	return r
@@ -84,6 +85,7 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	self := m.localHealth()
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
+
 	reports := make([]*healthReport, len(servers))
 	var wg sync.WaitGroup
 	for i, s := range servers {
@@ -102,9 +104,11 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	}
 
 	wg.Wait()
+
 	h := assessHealth(m.store.Snapshot(), servers, reports, time.Now())
 	if err := m.CheckWritable(); err != nil {
-		h.Status, h.Reasons = httpapi.StatusNoQuorum, slices.Insert(h.Reasons, 0, err.Error())
+		h.Status = httpapi.StatusNoQuorum
+		h.Reasons = slices.Insert(h.Reasons, 0, err.Error())
 	}
 
 	return h, nil
@@ -114,7 +118,8 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*healthReport, now time.Time) *httpapi.SwarmHealth {
 	h := &httpapi.SwarmHealth{Reasons: []string{}, Managers: []httpapi.ManagerHealth{}}
 	if s := snap.Swarm(); s != nil {
-		h.Epoch, h.Level = cluster.EpochNumber(s.Epoch), s.LevelOf()
+		h.Epoch = cluster.EpochNumber(s.Epoch)
+		h.Level = s.LevelOf()
 	}
 
 	var newest uint64
@@ -151,9 +156,13 @@ func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*h
 				h.Reachable++
 			}
 
-			m.Lag, m.LastContact = newest-r.LastIndex, r.LastContact
-			m.CertificateNotAfter, m.CertificateLate = r.NotAfter, renewalOverdue(r, now)
-			m.DiskFree, m.DiskTotal, m.ClockOffset = r.DiskFree, r.DiskTotal, r.Now.Sub(now)
+			m.Lag = newest - r.LastIndex
+			m.LastContact = r.LastContact
+			m.CertificateNotAfter = r.NotAfter
+			m.CertificateLate = renewalOverdue(r, now)
+			m.DiskFree = r.DiskFree
+			m.DiskTotal = r.DiskTotal
+			m.ClockOffset = r.Now.Sub(now)
 		}
 
 		h.Managers = append(h.Managers, m)
@@ -181,6 +190,7 @@ func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*h
 
 		return strings.Compare(a.ID, b.ID)
 	})
+
 	h.Status = httpapi.StatusOK
 	if len(h.Reasons) > 0 {
 		h.Status = httpapi.StatusDegraded
@@ -201,10 +211,12 @@ func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*h
 // pendingPromotions returns a message for each promoted node that has not joined the Raft group.
 func pendingPromotions(snap *store.Snapshot, servers []consensus.Server) (out []string) {
 	for n := range store.List[*cluster.Node](snap) {
-		if n.Spec.Role == swarm.NodeRoleManager && !slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == n.ID }) {
+		inRaft := func(s consensus.Server) bool { return s.ID == n.ID }
+		if n.Spec.Role == swarm.NodeRoleManager && !slices.ContainsFunc(servers, inRaft) {
 			out = append(out, fmt.Sprintf("node %s was promoted and is no manager yet: \"shoal --node %s info\" says what is in the way", n.Description.Hostname, n.Description.Hostname))
 		}
 	}
+
 	return out
 }
 
@@ -230,10 +242,15 @@ func managerProblems(m *httpapi.ManagerHealth) []string {
 			out = append(out, fmt.Sprintf("manager %s "+format, append([]any{name}, args...)...))
 		}
 	}
+
+	diskLow := m.DiskTotal > 0 && float64(m.DiskFree) < minDiskFree*float64(m.DiskTotal)
+	offset := m.ClockOffset
+
 	addIf(!m.Voter, "has no vote yet: it is catching up")
 	addIf(m.Lag > maxLag, "lacks %d entries of the log", m.Lag)
-	addIf(m.CertificateLate, "has not renewed its certificate, which ends at %s", m.CertificateNotAfter.UTC().Format(time.RFC3339))
-	addIf(m.DiskTotal > 0 && float64(m.DiskFree) < minDiskFree*float64(m.DiskTotal), "has %.0f %% of its disk free", 100*float64(m.DiskFree)/float64(max(m.DiskTotal, 1)))
-	addIf(m.ClockOffset.Abs() > maxClockOffset, "has a clock that is %s off this one's", m.ClockOffset.Round(time.Second))
+	addIf(m.CertificateLate, "has not renewed its certificate, which ends at %s",
+		m.CertificateNotAfter.UTC().Format(time.RFC3339))
+	addIf(diskLow, "has %.0f %% of its disk free", 100*float64(m.DiskFree)/float64(max(m.DiskTotal, 1)))
+	addIf(offset.Abs() > maxClockOffset, "has a clock that is %s off this one's", offset.Round(time.Second))
 	return out
 }

@@ -41,19 +41,7 @@ func TestAssessHealth(t *testing.T) {
 			Now:       now,
 		}
 	}
-	three := []consensus.Server{{
-		ID:    "c",
-		Addr:  "3:1",
-		Voter: true,
-	}, {
-		ID:    "a",
-		Addr:  "1:1",
-		Voter: true,
-	}, {
-		ID:    "b",
-		Addr:  "2:1",
-		Voter: true,
-	}}
+	three := []consensus.Server{{ID: "c", Addr: "3:1", Voter: true}, {ID: "a", Addr: "1:1", Voter: true}, {ID: "b", Addr: "2:1", Voter: true}}
 	for name, c := range map[string]struct {
 		servers   []consensus.Server
 		change    func(r []*healthReport)
@@ -61,26 +49,27 @@ func TestAssessHealth(t *testing.T) {
 		tolerance int
 		reasons   []string // a substring of each reason, in order
 	}{
-		"all well":            {three, func([]*healthReport) {}, httpapi.StatusOK, 1, nil},
-		"one manager":         {three[1:2], func([]*healthReport) {}, httpapi.StatusOK, 0, nil},
-		"one lost":            {three, func(r []*healthReport) { r[2] = nil }, httpapi.StatusDegraded, 0, []string{"manager host-b at 2:1 cannot be reached"}},
-		"two lost":            {three, func(r []*healthReport) { r[0], r[2] = nil, nil }, httpapi.StatusNoQuorum, 0, []string{"1 of 3 managers can be reached and 2 are needed", "host-c", "host-b"}},
-		"nobody leads":        {three, func(r []*healthReport) { r[0].Leader, r[1].Leader, r[2].Leader = "", "", "" }, httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
+		"all well":    {three, func([]*healthReport) {}, httpapi.StatusOK, 1, nil},
+		"one manager": {three[1:2], func([]*healthReport) {}, httpapi.StatusOK, 0, nil},
+		"one lost":    {three, func(r []*healthReport) { r[2] = nil }, httpapi.StatusDegraded, 0, []string{"manager host-b at 2:1 cannot be reached"}},
+		"two lost": {three, func(r []*healthReport) { r[0], r[2] = nil, nil },
+			httpapi.StatusNoQuorum, 0, []string{"1 of 3 managers can be reached and 2 are needed", "host-c", "host-b"}},
+		"nobody leads": {three, func(r []*healthReport) { r[0].Leader, r[1].Leader, r[2].Leader = "", "", "" },
+			httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
 		"one hears no leader": {three, func(r []*healthReport) { r[0].Leader = "" }, httpapi.StatusOK, 1, nil},
-		"they do not agree":   {three, func(r []*healthReport) { r[0].Leader, r[2].Leader = "c", "" }, httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
-		"one is behind":       {three, func(r []*healthReport) { r[0].LastIndex = 10 }, httpapi.StatusDegraded, 1, []string{"manager host-c lacks 9990 entries"}},
-		"a little behind":     {three, func(r []*healthReport) { r[0].LastIndex = 9000 }, httpapi.StatusOK, 1, nil},
-		"a late certificate":  {three, func(r []*healthReport) { r[1].NotAfter = now.Add(time.Minute) }, httpapi.StatusDegraded, 1, []string{"manager host-a has not renewed its certificate"}},
-		"a full disk":         {three, func(r []*healthReport) { r[1].DiskFree = 9 }, httpapi.StatusDegraded, 1, []string{"manager host-a has 9 % of its disk free"}},
-		"a clock that is off": {three, func(r []*healthReport) { r[2].Now = now.Add(-10 * time.Minute) }, httpapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
-		"one that catches up": {append(three[:3:3], consensus.Server{
-			ID:   "d",
-			Addr: "4:1",
-		}), func([]*healthReport) {}, httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
-		"its vote counts none": {append(three[:3:3], consensus.Server{
-			ID:   "d",
-			Addr: "4:1",
-		}), func(r []*healthReport) { r[0], r[2] = nil, nil }, httpapi.StatusNoQuorum, 0, []string{"1 of 3", "host-c", "host-b", "manager d"}},
+		"they do not agree": {three, func(r []*healthReport) { r[0].Leader, r[2].Leader = "c", "" },
+			httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
+		"one is behind": {three, func(r []*healthReport) { r[0].LastIndex = 10 },
+			httpapi.StatusDegraded, 1, []string{"manager host-c lacks 9990 entries"}},
+		"a little behind": {three, func(r []*healthReport) { r[0].LastIndex = 9000 }, httpapi.StatusOK, 1, nil},
+		"a late certificate": {three, func(r []*healthReport) { r[1].NotAfter = now.Add(time.Minute) },
+			httpapi.StatusDegraded, 1, []string{"manager host-a has not renewed its certificate"}},
+		"a full disk": {three, func(r []*healthReport) { r[1].DiskFree = 9 },
+			httpapi.StatusDegraded, 1, []string{"manager host-a has 9 % of its disk free"}},
+		"a clock that is off": {three, func(r []*healthReport) { r[2].Now = now.Add(-10 * time.Minute) },
+			httpapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
+		"one that catches up":  {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func([]*healthReport) {}, httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
+		"its vote counts none": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func(r []*healthReport) { r[0], r[2] = nil, nil }, httpapi.StatusNoQuorum, 0, []string{"1 of 3", "host-c", "host-b", "manager d"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reports []*healthReport
@@ -123,7 +112,8 @@ func TestAssessHealth(t *testing.T) {
 func TestAManagerReportsItself(t *testing.T) {
 	m := newTestSwarm(t)
 	r := m.localHealth()
-	if r.Leader != "m1" || r.LastIndex == 0 || r.LastContact < 0 || r.NotAfter != m.cfg.Identity.Get().NotAfter() || r.DiskTotal == 0 || r.DiskFree > r.DiskTotal {
+	if r.Leader != "m1" || r.LastIndex == 0 || r.LastContact < 0 || r.NotAfter != m.cfg.Identity.Get().NotAfter() ||
+		r.DiskTotal == 0 || r.DiskFree > r.DiskTotal {
 		t.Errorf("%+v", r)
 	}
 }

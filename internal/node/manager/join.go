@@ -30,6 +30,7 @@ func (m *Manager) joinRoutes() http.Handler {
 		}
 
 		req.AdvertiseAddr = completeAddr(req.AdvertiseAddr, r.RemoteAddr)
+
 		var out rpc.JoinResponse
 		err := m.runOnLeader(r.Context(), func(ctx context.Context) error {
 			got, err := m.registerNode(ctx, &req)
@@ -41,6 +42,7 @@ func (m *Manager) joinRoutes() http.Handler {
 		}, rpc.PathIssue, &req, &out)
 		rpc.Respond(w, out, err)
 	})
+
 	return mux
 }
 
@@ -53,6 +55,7 @@ func completeAddr(addr, remote string) string {
 	if host == "" {
 		host, _, _ = net.SplitHostPort(remote)
 	}
+
 	return net.JoinHostPort(host, port)
 }
 
@@ -88,7 +91,9 @@ func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.
 		if err != nil {
 			return err
 		}
-		if out, err = m.newJoinResponse(tx.Snapshot, node, req); err != nil {
+
+		out, err = m.newJoinResponse(tx.Snapshot, node, req)
+		if err != nil {
 			return err
 		}
 
@@ -114,7 +119,8 @@ func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.
 
 // newJoinResponse signs a new node's certificate and builds the response.
 func (m *Manager) newJoinResponse(snap *store.Snapshot, node *cluster.Node, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
-	s, now := snap.Swarm(), time.Now()
+	s := snap.Swarm()
+	now := time.Now()
 	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
 	if s == nil || !ok {
 		return nil, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
@@ -135,8 +141,11 @@ func (m *Manager) newJoinResponse(snap *store.Snapshot, node *cluster.Node, req 
 		Managers:      m.Managers(),
 		Clock:         now,
 	}
-	if k, ok := store.Get[*cluster.UnlockKey](snap, cluster.SingletonID); ok && node.Spec.Role == swarm.NodeRoleManager {
-		out.UnlockKey, out.LockVersion = k.Bytes, k.Version.Index
+
+	k, ok := store.Get[*cluster.UnlockKey](snap, cluster.SingletonID)
+	if ok && node.Spec.Role == swarm.NodeRoleManager {
+		out.UnlockKey = k.Bytes
+		out.LockVersion = k.Version.Index
 	}
 
 	return out, nil
@@ -150,8 +159,8 @@ func roleForToken(s *cluster.Swarm, token string) (swarm.NodeRole, error) {
 	case pki.SecretEqual(token, s.JoinTokens.Worker):
 		return swarm.NodeRoleWorker, nil
 	}
-	return "", errdefs.ErrInvalidArgument.WithMessage("A valid join token is necessary to join this cluster: the token is not, or no longer, one of this swarm's; " +
-		"see 'swarm join-token' on a manager")
+	return "", errdefs.ErrInvalidArgument.WithMessage("A valid join token is necessary to join this cluster: " +
+		"the token is not, or no longer, one of this swarm's; see 'swarm join-token' on a manager")
 }
 
 // newNodeRecord returns the record of a joining node.
@@ -178,7 +187,8 @@ func newNodeRecord(id string, role swarm.NodeRole, req *rpc.JoinRequest) (*clust
 		n.Spec.Availability = swarm.NodeAvailabilityActive
 	}
 
-	n.Description, n.Level = req.Description, req.Level
+	n.Description = req.Description
+	n.Level = req.Level
 	n.Status = swarm.NodeStatus{State: swarm.NodeStateUnknown, Addr: addr.Unmap().String()}
 	if role == swarm.NodeRoleManager {
 		n.ManagerStatus = &swarm.ManagerStatus{Addr: req.AdvertiseAddr}

@@ -78,6 +78,7 @@ func (b *leaderResponseBody) Read(p []byte) (int, error) {
 	if err != nil && err != io.EOF {
 		err = wrapNoResponse(err)
 	}
+
 	return n, err
 }
 
@@ -91,6 +92,7 @@ func (b *leaderResponseBody) Close() error {
 func (m *Manager) dialLeader(ctx context.Context) (string, *link.Link, error) {
 	waitCtx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
+
 	for {
 		id, addr, ok := m.raft.Leader()
 		if !ok {
@@ -112,7 +114,8 @@ func (m *Manager) dialLeader(ctx context.Context) (string, *link.Link, error) {
 		}
 
 		if waitCtx.Err() != nil || !m.WaitForLeader(waitCtx, leaderTimeout) {
-			return "", nil, errdefs.ErrUnavailable.WithMessage("the swarm's leader at " + addr + " cannot be reached: " + err.Error())
+			return "", nil, errdefs.ErrUnavailable.WithMessage(
+				"the swarm's leader at " + addr + " cannot be reached: " + err.Error())
 		}
 	}
 }
@@ -125,6 +128,7 @@ func (m *Manager) cancelOnLeaderChange(ctx context.Context, id string, abort con
 	timer := time.AfterFunc(leaderPollInterval, func() {
 		tick := time.NewTicker(leaderPollInterval)
 		defer tick.Stop()
+
 		var since time.Time
 		for {
 			now := time.Now()
@@ -156,8 +160,10 @@ func (m *Manager) HandOver(ctx context.Context) {
 	if servers, err := m.raft.Servers(); err != nil || len(servers) < 2 || !m.raft.IsLeader() {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
+
 	if err := m.raft.Transfer(ctx); err != nil {
 		m.log.Warn("handing over before the end", "node", m.cfg.NodeID, "error", err)
 	}
@@ -179,10 +185,12 @@ func (m *Manager) leaderWaitTime() time.Duration {
 func (m *Manager) WaitForLeader(ctx context.Context, d time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
+
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
-		if _, _, ok := m.raft.Leader(); ok {
+		if m.HasLeader() {
 			return true
 		}
 
@@ -218,8 +226,9 @@ func (m *Manager) leaderRoute() (http.RoundTripper, bool, error) {
 	if m.raft.IsLeader() {
 		return nil, true, nil
 	}
-	if _, _, ok := m.raft.Leader(); !ok {
+	if !m.HasLeader() {
 		return nil, false, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 	}
+
 	return leaderTransport{m}, false, nil
 }

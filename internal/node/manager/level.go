@@ -15,6 +15,7 @@ import (
 func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 	w, snap := m.store.Watch()
 	defer w.Close()
+
 	for {
 		if s := snap.Swarm(); s != nil && s.Beyond() {
 			return fmt.Errorf("the swarm's records are of feature level %d and this version of shoald knows level %d: it is older than the swarm, install the newer one again", s.LevelOf(), cluster.Level)
@@ -29,8 +30,10 @@ func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 
 // checkFeatureLevel rejects a joining manager whose version is too old for the swarm.
 func checkFeatureLevel(s *cluster.Swarm, role swarm.NodeRole, level int) error {
-	if level = max(level, 1); role != swarm.NodeRoleManager || level >= s.LevelOf() {
+	level = max(level, 1)
+	if role != swarm.NodeRoleManager || level >= s.LevelOf() {
 		return nil
 	}
+
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("this node's version of Shoal knows feature level %d and the swarm's records are of level %d: install a newer version to join as a manager", level, s.LevelOf()))
 }

@@ -190,6 +190,7 @@ func (m *Manager) rootCert() []byte {
 	if ca, ok := store.Get[*cluster.Authority](m.store.Snapshot(), cluster.SingletonID); ok {
 		return ca.Cert
 	}
+
 	return nil
 }
 
@@ -210,6 +211,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		m.peers.close()
 		return nil
 	})
+
 	return group.Wait()
 }
 
@@ -254,6 +256,7 @@ func (m *Manager) admitPeer(p link.Peer) error {
 	if _, removed := store.Get[*cluster.Claim](snap, cluster.ClaimRemoved(p.NodeID)); removed {
 		return fmt.Errorf("node %s was removed from the swarm", p.NodeID)
 	}
+
 	return nil
 }
 
@@ -261,6 +264,7 @@ func (m *Manager) admitPeer(p link.Peer) error {
 func (m *Manager) disconnectRemoved(ctx context.Context) error {
 	w, _ := m.store.Watch()
 	defer w.Close()
+
 	for {
 		events, _, err := w.Next(ctx)
 		if err != nil {

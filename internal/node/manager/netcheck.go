@@ -82,6 +82,7 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 	}
 
 	wg.Wait()
+
 	slices.SortFunc(c.out.Networks, func(a, b httpapi.NetworkOnNode) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Hostname, b.Hostname), cmp.Compare(a.NodeID, b.NodeID))
 	})
@@ -97,14 +98,18 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 func (m *Manager) compareNetwork(ctx context.Context, nodeID string) (found []network.Finding, want *network.Desired, err error) {
 	ctx, cancel := context.WithTimeout(ctx, networkCheckTimeout)
 	defer cancel()
+
 	tick := time.NewTicker(networkCheckInterval)
 	defer tick.Stop()
+
 	for {
-		var report rpc.NetworkReport
-		if report, err = m.fetchNetworkReport(ctx, nodeID); err != nil && ctx.Err() == nil {
+		report, err := m.fetchNetworkReport(ctx, nodeID)
+		if err != nil && ctx.Err() == nil {
 			return nil, nil, err
 		}
-		if want = m.dispatch.Network(nodeID); want == nil {
+
+		want = m.dispatch.Network(nodeID)
+		if want == nil {
 			return nil, nil, errdefs.ErrUnavailable.WithMessage("this manager is starting")
 		}
 
@@ -113,7 +118,8 @@ func (m *Manager) compareNetwork(ctx context.Context, nodeID string) (found []ne
 			found = append(found, report.Found...)
 			diffs = network.Differences(*want, report.Told)
 			if report.Failed != "" {
-				diffs = append(diffs, network.Finding{What: "the kernel does not hold what the node was told: " + report.Failed})
+				what := "the kernel does not hold what the node was told: " + report.Failed
+				diffs = append(diffs, network.Finding{What: what})
 			}
 
 			if len(diffs) == 0 {
@@ -171,6 +177,7 @@ type checkCollector struct {
 func (c *checkCollector) add(node httpapi.SilentNode, found []network.Finding, want *network.Desired, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if err != nil {
 		node.Why = err.Error()
 		c.out.Silent = append(c.out.Silent, node)

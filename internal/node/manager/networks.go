@@ -76,6 +76,7 @@ func (m *Manager) handleAttach(w http.ResponseWriter, r *http.Request) {
 		out, err = m.applyAttach(ctx, req)
 		return err
 	}
+
 	if forwarded {
 		r = once.AdoptHeader(r)
 	}

@@ -20,6 +20,7 @@ func (m *Manager) watchLeadership(ctx context.Context) error {
 			stop()
 		}
 	}()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -60,9 +61,11 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 		Planners: m.cfg.Planners,
 	})
 	m.runner.Store(runner)
+
 	go func() {
 		defer close(done)
 		defer m.runner.CompareAndSwap(runner, nil)
+
 		// Plans must be based on every write that the previous leader acknowledged.
 		if err := m.catchUp(ctx); err != nil {
 			return // lost leadership, or shutting down
@@ -75,6 +78,7 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 			m.log.Error("the planners stopped", "error", err)
 		}
 	}()
+
 	return func() {
 		cancel()
 		<-done

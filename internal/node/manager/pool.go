@@ -92,6 +92,7 @@ func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
+
 	l, err := link.Dial(ctx, addr, link.DialConfig{
 		Identity: p.identity,
 		Handler:  p.handler,
@@ -112,6 +113,7 @@ func (p *linkPool) closeFromLostAddrs(onHost func(netip.Addr) bool) {
 	p.mu.Lock()
 	all := slices.Collect(maps.Values(p.byAddr))
 	p.mu.Unlock()
+
 	for _, pl := range all {
 		select {
 		case pl.busy <- struct{}{}:
@@ -134,6 +136,7 @@ func (p *linkPool) closeFromLostAddrs(onHost func(netip.Addr) bool) {
 func (p *linkPool) identify(ctx context.Context, addr string) (nodeID string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
+
 	l, err := link.Dial(ctx, addr, link.DialConfig{
 		Identity: p.identity,
 		Handler:  p.handler,
@@ -156,6 +159,7 @@ func (p *linkPool) close() {
 	p.closed = true
 	all := slices.Collect(maps.Values(p.byAddr))
 	p.mu.Unlock()
+
 	for _, pl := range all {
 		pl.busy <- struct{}{} // waits at most rpc.DialTimeout
 		if pl.link != nil {

@@ -15,7 +15,7 @@ import (
 
 // close waits for a dial in progress, but must not block other callers meanwhile. Regression test for seed 1062 of
 // sim/swarm.
-func TestClosingThePoolBlocksNoCaller(t *testing.T) {
+func TestNobodyWaitsForTheEndOfLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dial := func(ctx context.Context, _ string) (net.Conn, error) {
 			<-ctx.Done()

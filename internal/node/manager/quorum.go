@@ -27,6 +27,7 @@ func (m *Manager) noLeaderMessage(ctx context.Context) string {
 
 	ctx, cancel := context.WithTimeout(ctx, quorumProbeTimeout)
 	defer cancel()
+
 	var voters int
 	var reachable atomic.Int64
 	var wg sync.WaitGroup
@@ -62,6 +63,7 @@ func (s staleError) Unwrap() error        { return errdefs.ErrUnavailable }
 func (m *Manager) readBarrier(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, m.leaderWaitTime())
 	defer cancel()
+
 	for {
 		index, err := m.readIndex(ctx)
 		if err == nil {
@@ -92,6 +94,7 @@ func (m *Manager) sessionBarrier(ctx context.Context) error {
 	if err := m.readBarrier(ctx); !errors.Is(err, control.ErrStale) || !m.synced.Load() {
 		return err
 	}
+
 	return nil
 }
 
@@ -100,6 +103,7 @@ func (m *Manager) readIndex(ctx context.Context) (uint64, error) {
 	if m.raft.IsLeader() {
 		return m.raft.ReadIndex(ctx)
 	}
+
 	var out readIndexResponse
 	err := m.callLeader(ctx, pathReadIndex, nil, &out)
 	return out.Index, err

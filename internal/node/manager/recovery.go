@@ -54,6 +54,7 @@ func (m *Manager) CheckWritable() error {
 		return errdefs.ErrUnavailable.WithMessage("this manager belongs to a past of the swarm: another manager was made a new swarm (--force-new-cluster), which goes on at " +
 			s.addr + " without it. It becomes a worker there by itself; if it does not, let it leave (swarm leave --force) and join again")
 	}
+
 	return nil
 }
 
@@ -67,8 +68,10 @@ func (m *Manager) CheckQuorumLost() error {
 
 	leader, _, ok := m.raft.Leader()
 	if ok && len(servers) > 1 {
-		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("the swarm has a leader, %s, and a majority of its %d managers: --force-new-cluster is for one that has lost it. "+
-			"To have fewer managers, use \"docker node demote\"", leader, len(servers)))
+		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+			"the swarm has a leader, %s, and a majority of its %d managers: "+
+				`--force-new-cluster is for one that has lost it. To have fewer managers, use "docker node demote"`,
+			leader, len(servers)))
 	}
 
 	return nil
@@ -146,7 +149,8 @@ func setManagerRecord(node *cluster.Node, cfg *Config) error {
 	}
 
 	node.Spec.Role = swarm.NodeRoleManager
-	node.Status.State, node.Status.Addr = swarm.NodeStateReady, host
+	node.Status.State = swarm.NodeStateReady
+	node.Status.Addr = host
 	node.ManagerStatus = &swarm.ManagerStatus{Addr: cfg.AdvertiseAddr}
 	return nil
 }
@@ -162,13 +166,15 @@ func beginEpoch(tx *store.Tx, survivorID string) error {
 	s := old.Clone().(*cluster.Swarm)
 	s.Epoch = cluster.NextEpoch(s.Epoch, rand.Uint32())
 	tx.Write(store.PutState(s))
+
 	for node := range store.List[*cluster.Node](tx.Snapshot) {
 		if node.ID == survivorID || node.Spec.Role != swarm.NodeRoleManager && node.ManagerStatus == nil {
 			continue
 		}
 
 		n := node.Clone().(*cluster.Node)
-		n.Spec.Role, n.ManagerStatus = swarm.NodeRoleWorker, nil
+		n.Spec.Role = swarm.NodeRoleWorker
+		n.ManagerStatus = nil
 		tx.Write(store.PutBoth(n))
 	}
 
@@ -180,5 +186,6 @@ func (m *Manager) epoch() uint64 {
 	if s := m.store.Snapshot().Swarm(); s != nil {
 		return s.Epoch
 	}
+
 	return 0
 }

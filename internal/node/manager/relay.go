@@ -37,6 +37,7 @@ func (m *Manager) addRelayRoutes(mux *http.ServeMux) {
 		_, ok := m.server.Link(req.NodeID)
 		rpc.Respond(w, linkedResponse{ok}, nil)
 	}))
+
 	mux.Handle(relayPrefix, m.managersOnly(func(w http.ResponseWriter, r *http.Request) {
 		id, path, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, relayPrefix), "/")
 		l, ok := m.server.Link(id)
@@ -77,6 +78,7 @@ func (m *Manager) reachVia(ctx context.Context, nodeID string, managers []swarm.
 
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
+
 	found := make(chan *link.Link, len(managers))
 	asked := 0
 	for _, p := range managers {

@@ -153,11 +153,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 		}}
 		var got []string
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		err := r.TaskLogs(ctx, control.LogsOf{Task: "t1"}, engine.LogOptions{
-			Stdout: true,
-			Follow: true,
-			Tail:   -1,
-		}, func(bool) {}, func(l control.TaskLine) error {
+		err := r.TaskLogs(ctx, control.LogsOf{Task: "t1"}, engine.LogOptions{Stdout: true, Follow: true, Tail: -1}, func(bool) {}, func(l control.TaskLine) error {
 			got = append(got, l.NodeID+" "+string(l.Line))
 			return io.EOF // stop following
 		})
@@ -167,7 +163,8 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 		}
 	}
 
-	if _, err := managers["m1"].reachVia(t.Context(), "w2", peers); err == nil || !strings.Contains(err.Error(), "none of the 2 managers that were asked has a connection to it") {
+	if _, err := managers["m1"].reachVia(t.Context(), "w2", peers); err == nil ||
+		!strings.Contains(err.Error(), "none of the 2 managers that were asked has a connection to it") {
 		t.Errorf("a node without a link: %v", err)
 	}
 

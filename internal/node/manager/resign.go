@@ -41,14 +41,16 @@ func (m *Manager) handleResign(w http.ResponseWriter, r *http.Request) {
 		req.NodeID = p.NodeID
 	}
 
-	rpc.Respond(w, struct{}{}, m.runOnLeader(r.Context(), func(ctx context.Context) error {
+	remove := func(ctx context.Context) error {
 		err := m.removeResigned(ctx, req)
 		if err == nil && req.Forget {
 			err = m.cfg.Control.RemoveNode(ctx, req.NodeID, true)
 		}
 
 		return err
-	}, pathResign, req, nil))
+	}
+
+	rpc.Respond(w, struct{}{}, m.runOnLeader(r.Context(), remove, pathResign, req, nil))
 }
 
 // removeResigned demotes a leaving manager and removes it from the Raft group. It must run on the leader.
@@ -71,15 +73,11 @@ func (m *Manager) removeResigned(ctx context.Context, req resignRequest) error {
 		tx.Write(store.PutSpec(n))
 		return nil
 	})
-	if err == nil {
-		err = m.raft.Remove(ctx, req.NodeID)
+	if err != nil {
+		return err
 	}
 
-	if err == nil {
-		err = m.setManagerStatus(ctx, req.NodeID, nil)
-	}
-
-	return err
+	return m.removeMember(ctx, req.NodeID)
 }
 
 // Resign removes this manager from the Raft group before the node leaves the swarm. A leader hands over first. If
@@ -92,14 +90,18 @@ func (m *Manager) Resign(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
 	defer cancel()
+
 	for {
 		if m.raft.IsLeader() {
 			err = m.checkDemotion(m.cfg.NodeID)
 			if err == nil {
 				err = m.raft.Transfer(ctx)
 			}
-		} else if err = m.callOtherManagers(ctx, pathResign, resignRequest{}); err == nil {
-			return nil
+		} else {
+			err = m.callOtherManagers(ctx, pathResign, resignRequest{})
+			if err == nil {
+				return nil
+			}
 		}
 
 		if errdefs.IsPermissionDenied(err) {
@@ -143,5 +145,6 @@ func (m *Manager) otherManagers() []swarm.Peer {
 	if others := slices.DeleteFunc(m.Managers(), self); len(others) > 0 {
 		return others
 	}
+
 	return slices.DeleteFunc(slices.Clone(m.cfg.Managers), self)
 }

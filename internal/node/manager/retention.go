@@ -17,6 +17,7 @@ func retentionFromSpec(r swarm.RaftConfig) consensus.Retention {
 	if r.KeepOldSnapshots != nil {
 		out.OldSnapshots = *r.KeepOldSnapshots
 	}
+
 	return out
 }
 
@@ -24,6 +25,7 @@ func retentionFromSpec(r swarm.RaftConfig) consensus.Retention {
 func (m *Manager) syncRetention(ctx context.Context) error {
 	w, _ := m.store.Watch()
 	defer w.Close()
+
 	var have *consensus.Retention
 	for {
 		var retry <-chan time.Time

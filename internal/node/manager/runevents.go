@@ -47,18 +47,22 @@ func jobRunEvents(c store.Event) []engine.Event {
 				Scope:      "swarm",
 				Attributes: map[string]string{"name": s.Spec.Name},
 			}
-			for k, v := range map[string]string{"run": strconv.FormatUint(r.Run, 10), "scheduled": r.Scheduled.Format(time.RFC3339), "reason": r.Reason} {
-				if v != "" && !(k == "run" && r.Run == 0) && !(k == "scheduled" && r.Scheduled.IsZero()) {
-					e.Attributes[k] = v
-				}
+			if r.Run != 0 {
+				e.Attributes["run"] = strconv.FormatUint(r.Run, 10)
 			}
-
+			if !r.Scheduled.IsZero() {
+				e.Attributes["scheduled"] = r.Scheduled.Format(time.RFC3339)
+			}
+			if r.Reason != "" {
+				e.Attributes["reason"] = r.Reason
+			}
 			if action == actionRunEnd {
 				e.Attributes["result"] = string(r.Result)
 			}
 
 			out = append(out, e)
 		}
+
 		switch {
 		case known && old.Result == r.Result:
 			continue

@@ -42,11 +42,14 @@ func TestRunEvents(t *testing.T) {
 		old, now *cluster.Service
 		want     []engine.Event
 	}{
-		"nothing":           {job(run(1, "running")), job(run(1, "running")), nil},
-		"it begins":         {job(), job(run(1, "running")), []engine.Event{event("run_start", "run", "1", "scheduled", three)}},
-		"it ends":           {job(run(1, "running")), job(run(1, "failed")), []engine.Event{event("run_end", "run", "1", "scheduled", three, "result", "failed")}},
-		"it is short":       {nil, job(run(1, "complete")), []engine.Event{event("run_start", "run", "1", "scheduled", three), event("run_end", "run", "1", "scheduled", three, "result", "complete")}},
-		"a time is skipped": {job(run(1, "running")), job(run(1, "running"), skip), []engine.Event{event("run_skip", "scheduled", four, "reason", "run 1 is still at work")}},
+		"nothing":   {job(run(1, "running")), job(run(1, "running")), nil},
+		"it begins": {job(), job(run(1, "running")), []engine.Event{event("run_start", "run", "1", "scheduled", three)}},
+		"it ends": {job(run(1, "running")), job(run(1, "failed")),
+			[]engine.Event{event("run_end", "run", "1", "scheduled", three, "result", "failed")}},
+		"it is short": {nil, job(run(1, "complete")),
+			[]engine.Event{event("run_start", "run", "1", "scheduled", three), event("run_end", "run", "1", "scheduled", three, "result", "complete")}},
+		"a time is skipped": {job(run(1, "running")), job(run(1, "running"), skip),
+			[]engine.Event{event("run_skip", "scheduled", four, "reason", "run 1 is still at work")}},
 		"by hand": {job(run(1, "running")), job(run(1, "replaced"), hand),
 			[]engine.Event{event("run_end", "run", "1", "scheduled", three, "result", "replaced"), event("run_start", "run", "2", "reason", "by hand")}},
 	} {

@@ -19,7 +19,8 @@ import (
 
 // voterRequest asks to add a manager to the Raft group.
 type voterRequest struct {
-	NodeID, Addr string
+	NodeID string
+	Addr   string
 	// Within is the leader's timeout for the operation. If 0, only the request's context bounds it.
 	Within time.Duration `json:",omitempty"`
 }
@@ -98,7 +99,9 @@ func (m *Manager) addVoter(ctx context.Context, req voterRequest) error {
 			}
 
 			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-				"manager %s is not found at %s (%s): give it an address where the other managers reach it, with --advertise-addr", req.NodeID, req.Addr, err))
+				"manager %s is not found at %s (%s): "+
+					"give it an address where the other managers reach it, with --advertise-addr",
+				req.NodeID, req.Addr, err))
 		}
 
 		if err := m.raft.AddVoter(ctx, req.NodeID, req.Addr); err != nil {

@@ -38,12 +38,13 @@ type JoinRequest struct {
 
 // JoinResponse holds a new node's certificate and initial state.
 type JoinResponse struct {
-	SwarmID, NodeID string
-	Role            swarm.NodeRole
-	Cert            []byte
-	AdvertiseAddr   string
-	DataPathPort    uint16
-	Managers        []swarm.Peer
+	SwarmID       string
+	NodeID        string
+	Role          swarm.NodeRole
+	Cert          []byte
+	AdvertiseAddr string
+	DataPathPort  uint16
+	Managers      []swarm.Peer
 	// Clock is the manager's current time.
 	Clock time.Time `json:"Clock,omitzero"`
 	// UnlockKey and LockVersion are the autolock key and its version. Only managers receive them.

@@ -34,6 +34,7 @@ func ExplainBrokenStream(resp *http.Response) error {
 			muxed:           resp.Header.Get("Content-Type") == types.MediaTypeMultiplexedStream,
 		}
 	}
+
 	return nil
 }
 
@@ -79,5 +80,6 @@ func (s *hijackedStream) CloseWrite() error {
 	if c, ok := s.ReadWriteCloser.(interface{ CloseWrite() error }); ok {
 		return c.CloseWrite()
 	}
+
 	return nil
 }

@@ -40,6 +40,7 @@ func ReadRequest(w http.ResponseWriter, r *http.Request, into any) bool {
 	if err != nil {
 		Respond(w, nil, errdefs.ErrInvalidArgument.WithMessage("the request cannot be read: "+err.Error()))
 	}
+
 	return err == nil
 }
 
@@ -71,7 +72,8 @@ func Respond(w http.ResponseWriter, v any, err error) {
 		}
 
 		if errors.Is(err, store.ErrNotLeader) {
-			status, err = http.StatusServiceUnavailable, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
+			status = http.StatusServiceUnavailable
+			err = errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 		}
 
 		v = errorBody{err.Error()}
@@ -97,6 +99,7 @@ func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
 
 	req.Header.Set("Content-Type", "application/json")
 	once.SetHeader(req)
+
 	resp, err := c.Do(req)
 	if err != nil {
 		var urlErr *url.Error

@@ -66,7 +66,8 @@ func (s *stream) push(p []byte, fin bool) {
 	lag := s.fabric.latency(s.path, s.id, s.sent)
 	now := time.Now()
 	if !now.Equal(s.lastSent) {
-		s.lastArrival, s.lastSent = later(s.lastArrival, now.Add(lag)), now
+		s.lastArrival = later(s.lastArrival, now.Add(lag))
+		s.lastSent = now
 	}
 
 	if !s.fin {
@@ -82,6 +83,7 @@ func later(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
 	}
+
 	return b
 }
 
@@ -243,6 +245,7 @@ func (c *conn) SetReadDeadline(t time.Time) error {
 func (c *conn) SetWriteDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.writeDeadline = t
 	return nil
 }

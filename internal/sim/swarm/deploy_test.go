@@ -73,13 +73,14 @@ func TestTheLeaderDiesInADeploy(t *testing.T) {
 
 	for write := int64(1); write <= 7; write += stride {
 		runScenario(t, 3, 1, func(t *testing.T, w *world) {
-			services := []swarm.ServiceSpec{(&workload{world: w}).spec("shop_a", "x", 2), (&workload{world: w}).spec("shop_b", "x", 2)}
+			services := []swarm.ServiceSpec{serviceSpec("shop_a", "x", 2), serviceSpec("shop_b", "x", 2)}
 			again := func(page string) {
 				t.Helper()
 				var err error
 				for began := time.Now(); time.Since(began) < time.Minute; advanceTime(100 * time.Millisecond) {
 					for _, h := range w.runningHosts() {
-						if err = deploy(t.Context(), h, services, page); err == nil {
+						err = deploy(t.Context(), h, services, page)
+						if err == nil {
 							return
 						}
 					}

@@ -46,7 +46,9 @@ func (w *world) injectFault(f fault, rng *rand.Rand) {
 
 		return ps
 	}
-	me, other := []*host{h}, []*host{w.hosts[f.otherHost]}
+
+	me := []*host{h}
+	other := []*host{w.hosts[f.otherHost]}
 	switch f.kind {
 	case isolate, cutLeader:
 		w.cutFor(f.duration, append(paths(me, w.hosts), paths(w.hosts, me)...))
@@ -189,6 +191,7 @@ func (w *world) leader() (found *host) {
 	w.tryHosts(0, func(m *host) bool {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
+
 		a, err := m.request(ctx, http.MethodGet, "/nodes", nil)
 		var nodes []swarm.Node
 		if err != nil || a.status != http.StatusOK || a.stale || json.Unmarshal(a.body, &nodes) != nil {
@@ -203,6 +206,7 @@ func (w *world) leader() (found *host) {
 
 		return found != nil
 	})
+
 	return found
 }
 
@@ -213,6 +217,7 @@ func (w *world) hostOf(id string) *host {
 			return h
 		}
 	}
+
 	return nil
 }
 
@@ -224,6 +229,7 @@ func (w *world) tryHosts(first int, do func(*host) bool) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -236,6 +242,7 @@ func (w *world) updateNodeByID(id string, change func(*swarm.NodeSpec)) bool {
 	return w.tryHosts(int(mix(w.seed)%7), func(m *host) bool {
 		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 		defer cancel()
+
 		a, err := m.request(ctx, http.MethodGet, "/nodes/"+id, nil)
 		if err != nil || a.status != http.StatusOK || a.stale {
 			return false
@@ -247,7 +254,8 @@ func (w *world) updateNodeByID(id string, change func(*swarm.NodeSpec)) bool {
 		}
 
 		change(&n.Spec)
-		a, err = w.call(m, requestTimeout, http.MethodPost, fmt.Sprintf("/nodes/%s/update?version=%d", id, n.Version.Index), n.Spec)
+		url := fmt.Sprintf("/nodes/%s/update?version=%d", id, n.Version.Index)
+		a, err = w.call(m, requestTimeout, http.MethodPost, url, n.Spec)
 		return err == nil && a.status < 500
 	})
 }
@@ -265,6 +273,7 @@ func (w *world) leaveAndRejoin(h *host) {
 		return w.tryHosts(0, func(m *host) bool {
 			ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 			defer cancel()
+
 			return m.get(ctx, "/nodes/"+id, &n) == nil
 		}) && n.Spec.Role == swarm.NodeRoleWorker && n.ManagerStatus == nil
 	}
@@ -293,7 +302,9 @@ func (w *world) leaveAndRejoin(h *host) {
 // replaceHost simulates a script that demotes and removes a dead host's node at once, then joins a new machine with
 // the same role and address. If the swarm cannot spare the node, the old host comes back instead.
 func (w *world) replaceHost(h *host) {
-	id, manager, removed := h.id(), false, false
+	id := h.id()
+	manager := false
+	removed := false
 	w.mu.Lock()
 	w.stats.Crashes++
 	w.mu.Unlock()

@@ -19,7 +19,8 @@ func clampHosts(faults []fault, hosts int) []fault {
 	for i := range faults {
 		f := &faults[i]
 		f.host %= hosts
-		if f.otherHost %= hosts; f.otherHost == f.host {
+		f.otherHost %= hosts
+		if f.otherHost == f.host {
 			f.otherHost = (f.host + 1) % hosts
 		}
 
@@ -37,6 +38,7 @@ func clampHosts(faults []fault, hosts int) []fault {
 func (w *world) forceNewCluster(work *workload) bool {
 	work.paused.Store(true)
 	defer work.paused.Store(false)
+
 	time.Sleep(requestTimeout) // let pending requests finish
 	w.settle()
 	var managers []*host
@@ -55,7 +57,8 @@ func (w *world) forceNewCluster(work *workload) bool {
 
 	rng := rand.New(rand.NewPCG(w.seed, 0xf04ce))
 	rng.Shuffle(len(managers), func(i, j int) { managers[i], managers[j] = managers[j], managers[i] })
-	survivor, lost := managers[0], managers[1:]
+	survivor := managers[0]
+	lost := managers[1:]
 	w.tracef("%s loses the other managers for good", survivor.name)
 	w.mu.Lock()
 	w.stats.Forced++
@@ -109,6 +112,11 @@ func (w *world) forceNewCluster(work *workload) bool {
 func (w *world) isWorker(h *host) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
+
 	var info struct{ Swarm swarm.Info }
-	return h.get(ctx, "/info", &info) == nil && info.Swarm.LocalNodeState == swarm.LocalNodeStateActive && !info.Swarm.ControlAvailable
+	if h.get(ctx, "/info", &info) != nil {
+		return false
+	}
+
+	return info.Swarm.LocalNodeState == swarm.LocalNodeStateActive && !info.Swarm.ControlAvailable
 }

@@ -55,12 +55,17 @@ type history struct {
 	valueByVersion map[string]string // keyed by "ID@version"
 	ops            map[string][]porcupine.Operation
 	// Counters; see runStats.
-	acked, reads, stale, refused, lost int
+	acked   int
+	reads   int
+	stale   int
+	refused int
+	lost    int
 }
 
 func (h *history) begin() int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.tick++
 	return h.tick
 }
@@ -69,6 +74,7 @@ func (h *history) begin() int64 {
 func (h *history) end(client int, host, name string, call int64, in input, out output) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.tick++
 	switch {
 	case out.result == outcomeUnknown && in.kind == opInspect:
@@ -95,6 +101,7 @@ func (h *history) end(client int, host, name string, call int64, in input, out o
 func (h *history) checkVersion(id string, version uint64, value string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	key := fmt.Sprintf("%s@%d", id, version)
 	if had, ok := h.valueByVersion[key]; ok && had != value {
 		return fmt.Errorf("service %s has two values at version %d: %q and %q", id, version, had, value)
@@ -124,7 +131,11 @@ func serviceModel() porcupine.Model {
 // takes effect, but may be ordered last.
 func stepModel(s serviceState, in input, out output) (bool, serviceState) {
 	if in.kind == opInspect {
-		return out == output{result: outcomeNotFound} && !s.exists || out.result == outcomeOK && s.exists && out.value == s.value, s
+		if !s.exists {
+			return out == output{result: outcomeNotFound}, s
+		}
+
+		return out == output{result: outcomeOK, value: s.value}, s
 	}
 
 	want, next := outcomeOK, serviceState{true, in.value}
@@ -150,6 +161,7 @@ const checkTimeout = 20 * time.Second
 func (h *history) check() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	for name, ops := range h.ops {
 		ops = slices.Clone(ops)
 		end := h.tick + 1
@@ -174,7 +186,8 @@ func formatOperations(ops []porcupine.Operation) string {
 	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
 	var s string
 	for _, o := range ops {
-		in, out := o.Input.(input), o.Output.(output)
+		in := o.Input.(input)
+		out := o.Output.(output)
 		s += fmt.Sprintf("  [%d, %d] client %d at %s: %v", o.Call, o.Return, o.ClientId, o.Metadata, in.kind)
 		if in.expect != "" {
 			s += fmt.Sprintf(" of %q", in.expect)

@@ -89,7 +89,8 @@ func (h *host) powerOn() {
 	h.kernel = &networkfake.Network{}
 	h.engine = enginefake.New()
 	h.engine.AnyImage = true
-	h.engine.PullTime, h.engine.StartTime = 50*time.Millisecond, 20*time.Millisecond
+	h.engine.PullTime = 50 * time.Millisecond
+	h.engine.StartTime = 20 * time.Millisecond
 	h.engine.Sandboxes = h.kernel
 	h.mu.Unlock()
 	h.world.net.update(func() { h.world.net.up[h.ip] = true })
@@ -107,7 +108,8 @@ func (h *host) start() {
 		ready:     make(chan struct{}),
 	}
 	h.mu.Lock()
-	last, runs := h.lastProc, h.proc != nil
+	last := h.lastProc
+	runs := h.proc != nil
 	h.mu.Unlock()
 	if runs {
 		cancel()
@@ -125,7 +127,8 @@ func (h *host) start() {
 		return
 	}
 
-	h.proc, h.lastProc = proc, proc
+	h.proc = proc
+	h.lastProc = proc
 	h.mu.Unlock()
 	if h.currentEngine() == nil {
 		h.powerOn()
@@ -133,15 +136,19 @@ func (h *host) start() {
 
 	h.mu.Lock()
 	machine := node.Machine{
-		Engine: machineEngine{h.engine}, Kernel: machineKernel{h.kernel}, Probe: logProbe{proc},
+		Engine: machineEngine{h.engine},
+		Kernel: machineKernel{h.kernel},
+		Probe:  logProbe{proc},
 		Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return h.world.net.dial(ctx, proc, addr) },
 		Listen: func(addr string) (net.Listener, error) { return h.world.net.listen(proc, addr) },
 		Clock:  func() time.Time { return time.Now().Add(time.Duration(h.clockOffset.Load())) },
 	}
+
 	disk := h.disk
 	h.mu.Unlock()
 	go func() {
 		defer close(proc.done)
+
 		proc.err = node.RunOn(ctx, machine, config.Config{DataRoot: disk}, h.world.logger(h), func(api http.Handler) {
 			proc.api = api
 			close(proc.ready)
@@ -216,6 +223,7 @@ func (h *host) id() string {
 func (h *host) setID(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.nodeID = id
 }
 
@@ -306,6 +314,7 @@ func (a response) message() string {
 	if json.Unmarshal(a.body, &m) != nil {
 		return string(a.body)
 	}
+
 	return m.Message
 }
 
@@ -340,12 +349,14 @@ func (h *host) request(ctx context.Context, method, path string, body any) (resp
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	r := httptest.NewRequestWithContext(ctx, method, path, in)
 	r.Header.Set("Content-Type", "application/json")
 	rec := httptest.NewRecorder()
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
+
 		proc.api.ServeHTTP(rec, r)
 	}()
 	select {
@@ -375,6 +386,7 @@ func (h *host) get(ctx context.Context, path string, out any) error {
 	if a.status != http.StatusOK {
 		return fmt.Errorf("%s: %d %s", path, a.status, a.message())
 	}
+
 	return json.Unmarshal(a.body, out)
 }
 
@@ -386,7 +398,8 @@ func (h *host) runningTasks() map[string]container.Summary {
 		return out
 	}
 
-	list, err := e.List(context.Background(), engine.ListOptions{Filters: map[string][]string{"label": {"com.docker.swarm.task.id"}}})
+	tasks := engine.ListOptions{Filters: map[string][]string{"label": {"com.docker.swarm.task.id"}}}
+	list, err := e.List(context.Background(), tasks)
 	if err != nil {
 		h.world.failf("listing the containers of %s: %v", h.name, err)
 	}

@@ -45,7 +45,8 @@ func TestAPromotionWhosePortIsTaken(t *testing.T) {
 		}
 
 		var health struct{ Reasons []string }
-		if err := w.hosts[0].get(t.Context(), "/shoal/v1/swarm/health", &health); err != nil || !strings.Contains(strings.Join(health.Reasons, ";"), "promoted") {
+		if err := w.hosts[0].get(t.Context(), "/shoal/v1/swarm/health", &health); err != nil ||
+			!strings.Contains(strings.Join(health.Reasons, ";"), "promoted") {
 			t.Errorf("the swarm's health: %q, %v", health.Reasons, err)
 		}
 
@@ -76,7 +77,8 @@ func TestAJoinThatIsGivenUp(t *testing.T) {
 			}
 			_, err := w.call(h, after, http.MethodPost, "/swarm/join", r)
 			advanceTime(5 * time.Second)
-			if a, err2 := w.call(w.hosts[0], requestTimeout, http.MethodPost, "/services/create", (&workload{world: w}).spec(after.String(), after.String(), 0)); err2 != nil || a.status >= 300 {
+			if a, err2 := w.call(w.hosts[0], requestTimeout, http.MethodPost, "/services/create", serviceSpec(after.String(), after.String(), 0)); err2 != nil ||
+				a.status >= 300 {
 				t.Fatalf("given up after %v (%v), the swarm takes no changes: %d %s %v", after, err, a.status, a.message(), err2)
 			}
 		}
@@ -87,7 +89,8 @@ func TestAJoinThatIsGivenUp(t *testing.T) {
 func TestTheLeaderOfTwoLeaves(t *testing.T) {
 	runScenario(t, 2, 0, func(t *testing.T, w *world) {
 		h := w.waitForLeader(t)
-		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave", nil); err != nil || !strings.Contains(a.message(), "leaves 1 manager, of which 1 must be reachable") {
+		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave", nil); err != nil ||
+			!strings.Contains(a.message(), "leaves 1 manager, of which 1 must be reachable") {
 			t.Errorf("leaving without force: %d %s, %v", a.status, a.message(), err)
 		}
 
@@ -95,7 +98,7 @@ func TestTheLeaderOfTwoLeaves(t *testing.T) {
 			t.Fatalf("leaving: %d %s, %v", a.status, a.message(), err)
 		}
 
-		if d := w.retryRequest(t, http.MethodPost, "/services/create", (&workload{world: w}).spec("web", "web", 1), h); d > 5*time.Second {
+		if d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("web", "web", 1), h); d > 5*time.Second {
 			t.Errorf("the other takes changes after %v", d)
 		}
 	})
@@ -116,7 +119,8 @@ func TestANodeThatLeavesIsReplacedAtOnce(t *testing.T) {
 
 			advanceTime(1500 * time.Millisecond)
 			var n swarm.Node
-			if err := leader.get(t.Context(), "/nodes/"+id, &n); err != nil || n.Status.State != swarm.NodeStateDown || n.Status.Message != "the node left the swarm" {
+			if err := leader.get(t.Context(), "/nodes/"+id, &n); err != nil ||
+				n.Status.State != swarm.NodeStateDown || n.Status.Message != "the node left the swarm" {
 				t.Errorf("the node is %+v, %v", n.Status, err)
 			}
 
@@ -146,7 +150,8 @@ func TestAJoinFromAnAddressThatIsNotThere(t *testing.T) {
 			JoinToken:     w.joinToken.Manager,
 			RemoteAddrs:   []string{w.hosts[0].ip + ":2377"},
 		}
-		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/join", r); err != nil || !strings.Contains(a.message(), "is not found at 10.9.9.9:2377") {
+		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/join", r); err != nil ||
+			!strings.Contains(a.message(), "is not found at 10.9.9.9:2377") {
 			t.Errorf("%d %s, %v", a.status, a.message(), err)
 		}
 
@@ -170,7 +175,7 @@ func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 		w.createService(t, "web", 4)
 		w.mustSettle(t)
 		w.downFor(3*time.Hour, true, w.hosts...)
-		if d := w.retryRequest(t, http.MethodPost, "/services/create", (&workload{world: w}).spec("after", "after", 1), w.hosts[3]); d > 10*time.Second {
+		if d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("after", "after", 1), w.hosts[3]); d > 10*time.Second {
 			t.Errorf("the managers take changes after %v", d)
 		}
 
@@ -265,7 +270,7 @@ func TestAManagerOfTwoIsRemovedAtOnce(t *testing.T) {
 				t.Errorf("removing it, leader %t: %d %s, %v", leads, a.status, a.message(), err)
 			}
 
-			if d := w.retryRequest(t, http.MethodPost, "/services/create", (&workload{world: w}).spec("web", "web", 1), h); d > 5*time.Second {
+			if d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("web", "web", 1), h); d > 5*time.Second {
 				t.Errorf("leader %t: the other takes changes after %v", leads, d)
 			}
 		})

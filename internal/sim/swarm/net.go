@@ -90,6 +90,7 @@ func (f *fabric) latency(p path, id, n uint64) time.Duration {
 	d := 150*time.Microsecond + time.Duration(h%2000)*time.Microsecond
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	d += f.slow[p]/2 + time.Duration(float64(f.slow[p])*float64(h>>11%1000)/1000)
 	if int(h>>32%100) < f.lossy[p] {
 		d += 200 * time.Millisecond // Linux's minimum retransmission timeout (TCP_RTO_MIN)
@@ -116,6 +117,7 @@ func mix(values ...uint64) uint64 {
 func (f *fabric) run(ctx context.Context) {
 	tick := time.NewTicker(connCheckInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:
@@ -151,9 +153,11 @@ func (f *fabric) listen(proc *process, addr string) (net.Listener, error) {
 		conns:  make(chan *conn, backlog),
 		closed: make(chan struct{}),
 	}
+
 	var taken bool
 	f.update(func() {
-		if _, taken = f.listeners[at]; !taken {
+		_, taken = f.listeners[at]
+		if !taken {
 			f.listeners[at] = ln
 		}
 	})
@@ -183,7 +187,9 @@ func (f *fabric) dial(ctx context.Context, proc *process, addr string) (net.Conn
 			Err:  err,
 		}
 	}
-	forward, back := path{proc.host.ip, host}, path{host, proc.host.ip}
+
+	forward := path{proc.host.ip, host}
+	back := path{host, proc.host.ip}
 	for {
 		if proc.isDead() {
 			return fail(net.ErrClosed)
@@ -192,7 +198,8 @@ func (f *fabric) dial(ctx context.Context, proc *process, addr string) (net.Conn
 		f.mu.Lock()
 		f.opened++
 		id := f.opened
-		changed, open := f.changed, f.isOpenLocked(forward) && f.isOpenLocked(back)
+		changed := f.changed
+		open := f.isOpenLocked(forward) && f.isOpenLocked(back)
 		ln := f.listeners[net.JoinHostPort(host, port)]
 		f.mu.Unlock()
 		if open {
@@ -228,7 +235,9 @@ func (f *fabric) dial(ctx context.Context, proc *process, addr string) (net.Conn
 // newConnPair returns the client's and the server's end of a new connection.
 func (f *fabric) newConnPair(proc *process, ln *listener, id uint64) (*conn, *conn) {
 	localAddr := fmt.Sprintf("%s:%d", proc.host.ip, 32768+id%28000)
-	forward, back := newStream(f, path{proc.host.ip, ln.proc.host.ip}, 2*id), newStream(f, path{ln.proc.host.ip, proc.host.ip}, 2*id+1)
+	forward := newStream(f, path{proc.host.ip, ln.proc.host.ip}, 2*id)
+	back := newStream(f, path{ln.proc.host.ip, proc.host.ip}, 2*id+1)
+
 	a := &conn{
 		fabric: f,
 		proc:   proc,
@@ -237,6 +246,7 @@ func (f *fabric) newConnPair(proc *process, ln *listener, id uint64) (*conn, *co
 		local:  tcpAddr(localAddr),
 		remote: ln.addr,
 	}
+
 	b := &conn{
 		fabric: f,
 		proc:   ln.proc,
@@ -245,9 +255,11 @@ func (f *fabric) newConnPair(proc *process, ln *listener, id uint64) (*conn, *co
 		local:  ln.addr,
 		remote: tcpAddr(localAddr),
 	}
-	a.peer, b.peer = b, a
+	a.peer = b
+	b.peer = a
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.conns[a], f.conns[b] = struct{}{}, struct{}{}
 	return a, b
 }

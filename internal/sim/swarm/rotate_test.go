@@ -48,7 +48,7 @@ func TestTheLeaderDiesInARotation(t *testing.T) {
 			}
 
 			for i := range services {
-				spec := (&workload{world: w}).spec(fmt.Sprint("web", i), "x", 2)
+				spec := serviceSpec(fmt.Sprint("web", i), "x", 2)
 				spec.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{{
 					SecretID:   first.ID,
 					SecretName: "pass",

@@ -90,7 +90,7 @@ func (w *world) retryRequest(t *testing.T, method, path string, body any, except
 
 func (w *world) createService(t *testing.T, name string, replicas uint64) time.Duration {
 	t.Helper()
-	return w.retryRequest(t, http.MethodPost, "/services/create", (&workload{world: w}).spec(name, name, replicas))
+	return w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec(name, name, replicas))
 }
 
 // mustSettle waits until the swarm reaches its desired state.
@@ -369,7 +369,8 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 		}
 
 		began := time.Now()
-		if a, err := survivor.request(ctx, http.MethodPost, "/services/create", (&workload{world: w}).spec("lost", "lost", 0)); err != nil || a.status != http.StatusServiceUnavailable {
+		if a, err := survivor.request(ctx, http.MethodPost, "/services/create", serviceSpec("lost", "lost", 0)); err != nil ||
+			a.status != http.StatusServiceUnavailable {
 			t.Errorf("a change without a quorum: %v %v", a.status, err)
 		}
 
@@ -379,7 +380,8 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 
 		var gone swarm.Node
 		began = time.Now()
-		if err := survivor.get(ctx, "/nodes/"+lost[0].id(), &gone); err != nil || gone.Status.State != swarm.NodeStateUnknown || time.Since(began) > 500*time.Millisecond {
+		if err := survivor.get(ctx, "/nodes/"+lost[0].id(), &gone); err != nil ||
+			gone.Status.State != swarm.NodeStateUnknown || time.Since(began) > 500*time.Millisecond {
 			t.Errorf("a node that nobody judges is %s, %v, after %v", gone.Status.State, err, time.Since(began))
 		}
 
@@ -468,7 +470,7 @@ func TestADemotionThatIsTakenBackUnheard(t *testing.T) {
 // must succeed.
 var clientOperations = map[string]func(c *client, name string){
 	"service": func(c *client, name string) {
-		c.mustRequest(http.MethodPost, "/services/create", (&workload{world: c.world}).spec(name, name, 0))
+		c.mustRequest(http.MethodPost, "/services/create", serviceSpec(name, name, 0))
 		c.mustRequest(http.MethodDelete, "/services/"+name, nil)
 	},
 	"network": func(c *client, name string) {
@@ -483,11 +485,12 @@ var clientOperations = map[string]func(c *client, name string){
 		c.mustRequest(http.MethodDelete, "/secrets/"+name, nil)
 	},
 	"job": func(c *client, name string) {
-		spec := (&workload{world: c.world}).spec(name, name, 0)
+		spec := serviceSpec(name, name, 0)
 		spec.Mode, spec.EndpointSpec = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}, nil
 		c.mustRequest(http.MethodPost, "/services/create", spec)
 		var run struct{ Run uint64 }
-		if c.decode(c.mustRequest(http.MethodPost, "/shoal/v1/services/"+name+"/run", nil), &run); run.Run != 1 {
+		c.decode(c.mustRequest(http.MethodPost, "/shoal/v1/services/"+name+"/run", nil), &run)
+		if run.Run != 1 {
 			c.t.Errorf("the second run of %s is %d", name, run.Run)
 		}
 	},

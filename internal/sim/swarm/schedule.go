@@ -79,14 +79,18 @@ const (
 	replace      = "dies for good, is removed at once and replaced"
 )
 
+type faultWeight struct {
+	kind   string
+	weight int
+}
+
 // faultWeights holds the relative frequency of each kind.
-var faultWeights = []struct {
-	what string
-	n    int
-}{
-	{isolate, 6}, {dropInbound, 4}, {dropOutbound, 4}, {cutOneWay, 6}, {cutBoth, 6}, {partition, 8}, {slowNet, 4}, {lossyNet, 4}, {resetConns, 4},
+var faultWeights = []faultWeight{
+	{isolate, 6}, {dropInbound, 4}, {dropOutbound, 4}, {cutOneWay, 6}, {cutBoth, 6}, {partition, 8},
+	{slowNet, 4}, {lossyNet, 4}, {resetConns, 4},
 	{kill, 6}, {losePower, 5}, {crashInWrite, 8}, {restart, 3}, {slowDisk, 3}, {fullDisk, 2}, {blackout, 1},
-	{killLeader, 6}, {cutLeader, 8}, {promote, 5}, {demote, 3}, {swapRoles, 3}, {demoteLeader, 4}, {drain, 2}, {leave, 2}, {crashTask, 3},
+	{killLeader, 6}, {cutLeader, 8}, {promote, 5}, {demote, 3}, {swapRoles, 3}, {demoteLeader, 4},
+	{drain, 2}, {leave, 2}, {crashTask, 3},
 }
 
 // schedule describes a run. It depends only on the seed and the run's length.
@@ -113,7 +117,7 @@ func newSchedule(seed uint64, length time.Duration) schedule {
 
 	total := 0
 	for _, w := range faultWeights {
-		total += w.n
+		total += w.weight
 	}
 
 	hosts := s.managers + s.workers
@@ -127,14 +131,11 @@ func newSchedule(seed uint64, length time.Duration) schedule {
 
 		f.otherHost = (f.host + 1 + rng.IntN(hosts-1)) % hosts
 		k := rng.IntN(total)
-		i := slices.IndexFunc(faultWeights, func(w struct {
-			what string
-			n    int
-		}) bool {
-			k -= w.n
+		i := slices.IndexFunc(faultWeights, func(w faultWeight) bool {
+			k -= w.weight
 			return k < 0
 		})
-		f.kind = faultWeights[i].what
+		f.kind = faultWeights[i].kind
 		switch f.kind {
 		case partition:
 			f.side = rng.Perm(hosts)[:1+rng.IntN(hosts-1)]
@@ -166,7 +167,8 @@ func newSchedule(seed uint64, length time.Duration) schedule {
 
 	rng = rand.New(rand.NewPCG(seed, 0xdead))
 	for range rng.IntN(3) {
-		s.faults = append(s.faults, fault{at: randomDuration(rng, 0, length), kind: replace, host: rng.IntN(s.managers)})
+		at := randomDuration(rng, 0, length)
+		s.faults = append(s.faults, fault{at: at, kind: replace, host: rng.IntN(s.managers)})
 	}
 
 	slices.SortStableFunc(s.faults, func(a, b fault) int { return cmp.Compare(a.at, b.at) })

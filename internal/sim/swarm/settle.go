@@ -52,11 +52,13 @@ func (w *world) settle() {
 	for time.Since(began) < settleTimeout {
 		w.mu.Lock()
 		if now := w.audit.Index(); now != index {
-			index, since = now, time.Now()
+			index = now
+			since = time.Now()
 		}
 		w.mu.Unlock()
 
-		if reason = w.unsettledReason(); reason == "" {
+		reason = w.unsettledReason()
+		if reason == "" {
 			if time.Since(since) >= quietPeriod {
 				break
 			}
@@ -194,6 +196,7 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
+
 	var info struct{ Swarm swarm.Info }
 	if err := h.get(ctx, "/info", &info); err != nil {
 		return err.Error()
@@ -290,6 +293,7 @@ func (w *world) compareReplicas() {
 func (w *world) watchAddresses(ctx context.Context) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:

@@ -47,7 +47,8 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 					t.Errorf("%s of %s: %s %q, %v", how, h.name, info.Swarm.LocalNodeState, info.Swarm.Error, err)
 				}
 
-				if a, err := w.call(h, requestTimeout, http.MethodGet, "/nodes", nil); err != nil || !strings.Contains(a.message(), "docker swarm leave --force") {
+				if a, err := w.call(h, requestTimeout, http.MethodGet, "/nodes", nil); err != nil ||
+					!strings.Contains(a.message(), "docker swarm leave --force") {
 					t.Errorf("%s of %s: it answers %d %s, %v", how, h.name, a.status, a.message(), err)
 				}
 

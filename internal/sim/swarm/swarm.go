@@ -41,11 +41,17 @@ type runOptions struct {
 
 // runStats counts events, to show that a run exercised the swarm.
 type runStats struct {
-	Entries, Faults, Crashes, Forced int
-	// Forced are swarms that lost their majority for good and went on with a manager that was forced.
-	// Writes were acknowledged or refused for a reason, Reads answered, Stale answered without a quorum, Refused for want
-	// of a leader, Lost are writes of which nobody knows what became of them.
-	Writes, Reads, Stale, Refused, Lost int
+	Entries int
+	Faults  int
+	Crashes int
+	Forced  int // uses of --force-new-cluster
+
+	Writes  int // writes with a definite outcome
+	Reads   int // consistent reads
+	Stale   int // reads served without a quorum
+	Refused int // requests rejected for lack of a leader
+	Lost    int // writes with an unknown outcome
+
 	// Slowest is the longest time that a swarm took to settle.
 	Slowest time.Duration
 }
@@ -84,6 +90,7 @@ func (r *runResult) Check() error {
 	if len(what) == 0 {
 		return nil
 	}
+
 	return fmt.Errorf("seed %d: %s", r.Seed, strings.Join(what, "\n"))
 }
 
@@ -96,7 +103,8 @@ func newWorld(seed uint64, hosts int, o runOptions) *world {
 		net:   newFabric(seed),
 		log:   map[uint64][32]byte{},
 	}
-	w.hist.ops, w.hist.valueByVersion = map[string][]porcupine.Operation{}, map[string]string{}
+	w.hist.ops = map[string][]porcupine.Operation{}
+	w.hist.valueByVersion = map[string]string{}
 	w.audit = sim.NewAudit(w.traceLocked, w.failLocked)
 	ctx, cancel := context.WithCancel(context.Background())
 	var helpers sync.WaitGroup
@@ -124,6 +132,7 @@ func newWorld(seed uint64, hosts int, o runOptions) *world {
 		cancel()
 		helpers.Wait()
 	}
+
 	return w
 }
 
@@ -151,6 +160,7 @@ func runSeed(seed uint64, o runOptions) (*runResult, error) {
 	s := newSchedule(seed, o.Length)
 	w := newWorld(seed, s.managers+s.workers, o)
 	defer w.close()
+
 	w.tracef("seed %d: %d managers, %d workers", seed, s.managers, s.workers)
 	if err := w.createSwarm(s.managers); err != nil {
 		return nil, fmt.Errorf("seed %d: making the swarm: %w", seed, err)
@@ -182,7 +192,12 @@ func (w *world) finish(work *workload) {
 func (w *world) result() *runResult {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	s := &w.stats
-	s.Writes, s.Reads, s.Stale, s.Refused, s.Lost = w.hist.acked, w.hist.reads, w.hist.stale, w.hist.refused, w.hist.lost
+	s.Writes = w.hist.acked
+	s.Reads = w.hist.reads
+	s.Stale = w.hist.stale
+	s.Refused = w.hist.refused
+	s.Lost = w.hist.lost
 	return &runResult{Stats: *s, Seed: w.seed, world: w}
 }

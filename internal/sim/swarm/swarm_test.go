@@ -56,7 +56,8 @@ func checkSeed(t *testing.T, seed uint64) (stats runStats, err error) {
 		return stats, err
 	}
 
-	if err = r.Check(); err != nil || testing.Verbose() && *debug {
+	err = r.Check()
+	if err != nil || testing.Verbose() && *debug {
 		for _, l := range r.Trace() {
 			t.Log(l)
 		}

@@ -44,7 +44,9 @@ func (l *workload) runClient(clientID int, h *host) {
 			return
 		}
 
-		slot, roll, value := rng.IntN(concurrentServices), rng.IntN(100), fmt.Sprintf("%d.%d", clientID, i)
+		slot := rng.IntN(concurrentServices)
+		roll := rng.IntN(100)
+		value := fmt.Sprintf("%d.%d", clientID, i)
 		replicas := uint64(rng.IntN(3))
 		if l.paused.Load() || h.daemon() == nil {
 			continue
@@ -84,9 +86,10 @@ func (l *workload) nextName(slot int) string {
 
 const valueLabel = "value"
 
-func (l *workload) spec(name, value string, replicas uint64) swarm.ServiceSpec {
+func serviceSpec(name, value string, replicas uint64) swarm.ServiceSpec {
 	s := swarm.ServiceSpec{}
-	s.Name, s.Labels = name, map[string]string{valueLabel: value}
+	s.Name = name
+	s.Labels = map[string]string{valueLabel: value}
 	s.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: image, Args: []string{"sleep"}}
 	delay := time.Second
 	s.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionAny, Delay: &delay}
@@ -99,6 +102,7 @@ func (l *workload) spec(name, value string, replicas uint64) swarm.ServiceSpec {
 			PublishMode: swarm.PortConfigPublishModeIngress,
 		}},
 	}
+
 	return s
 }
 
@@ -108,6 +112,7 @@ const image = "hello:1@sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73
 func (l *workload) request(h *host, method, path string, body any) (response, outcome, bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
+
 	a, err := h.request(ctx, method, path, body)
 	if err != nil {
 		return a, outcomeUnknown, true
@@ -121,9 +126,11 @@ func (l *workload) request(h *host, method, path string, body any) (response, ou
 		return a, outcomeNotFound, true
 	case a.status == http.StatusConflict:
 		return a, outcomeExists, true
-	case strings.Contains(text, "update out of sequence") && a.status == http.StatusInternalServerError && !strings.Contains(text, ":"):
+	case strings.Contains(text, "update out of sequence") && a.status == http.StatusInternalServerError &&
+		!strings.Contains(text, ":"):
 		return a, outcomeOutOfSequence, true
-	case strings.HasPrefix(text, control.NoLeader), text == control.NotManager, text == control.NotInSwarm, a.status == http.StatusForbidden:
+	case strings.HasPrefix(text, control.NoLeader), text == control.NotManager, text == control.NotInSwarm,
+		a.status == http.StatusForbidden:
 		l.world.hist.mu.Lock()
 		l.world.hist.refused++
 		l.world.hist.mu.Unlock()
@@ -139,7 +146,7 @@ func (l *workload) record(clientID int, h *host, name string, call int64, in inp
 
 func (l *workload) create(clientID int, h *host, name, value string, replicas uint64) {
 	call := l.world.hist.begin()
-	if _, r, ok := l.request(h, http.MethodPost, "/services/create", l.spec(name, value, replicas)); ok {
+	if _, r, ok := l.request(h, http.MethodPost, "/services/create", serviceSpec(name, value, replicas)); ok {
 		l.record(clientID, h, name, call, input{kind: opCreate, value: value}, output{result: r})
 	}
 }
@@ -177,8 +184,10 @@ func (l *workload) inspect(clientID int, h *host, name string) (spec swarm.Servi
 
 func (l *workload) update(clientID int, h *host, name string, old swarm.ServiceSpec, version uint64, value string, replicas uint64) {
 	call := l.world.hist.begin()
-	if _, r, ok := l.request(h, http.MethodPost, fmt.Sprintf("/services/%s/update?version=%d", name, version), l.spec(name, value, replicas)); ok {
-		l.record(clientID, h, name, call, input{kind: opUpdate, value: value, expect: old.Labels[valueLabel]}, output{result: r})
+	url := fmt.Sprintf("/services/%s/update?version=%d", name, version)
+	if _, r, ok := l.request(h, http.MethodPost, url, serviceSpec(name, value, replicas)); ok {
+		in := input{kind: opUpdate, value: value, expect: old.Labels[valueLabel]}
+		l.record(clientID, h, name, call, in, output{result: r})
 	}
 }
 
@@ -195,6 +204,7 @@ func (w *world) startWorkload() *workload {
 	for i, h := range w.hosts {
 		l.clients.Go(func() { l.runClient(i+1, h) })
 	}
+
 	return l
 }
 

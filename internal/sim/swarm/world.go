@@ -41,6 +41,7 @@ type world struct {
 func (w *world) tracef(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.traceLocked(fmt.Sprintf(format, args...))
 }
 
@@ -52,6 +53,7 @@ func (w *world) traceLocked(text string) {
 func (w *world) failf(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.failLocked(fmt.Sprintf(format, args...))
 }
 
@@ -69,6 +71,7 @@ const maxViolations = 5
 func (w *world) onApplied(proc *process, index uint64, entry []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if proc.isDead() || proc.host.superseded || w.closed.Load() {
 		return
 	}
@@ -95,6 +98,7 @@ func (w *world) onApplied(proc *process, index uint64, entry []byte) {
 func (w *world) onRestored(proc *process, s *store.Store) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.forcing != proc.host || proc.isDead() {
 		return
 	}
@@ -121,6 +125,7 @@ func (w *world) runningHosts() []*host {
 			out = append(out, h)
 		}
 	}
+
 	return out
 }
 
@@ -128,6 +133,7 @@ func (w *world) runningHosts() []*host {
 func (w *world) call(h *host, timeout time.Duration, method, path string, body any) (response, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+
 	a, err := h.request(ctx, method, path, body)
 	switch {
 	case err != nil:
@@ -163,6 +169,7 @@ func (w *world) initSwarm(h *host, force bool) error {
 func (w *world) readMembership(h *host) error {
 	ctx, cancel := context.WithTimeout(context.Background(), membershipTimeout)
 	defer cancel()
+
 	var info struct{ Swarm swarm.Info }
 	if err := h.get(ctx, "/info", &info); err != nil {
 		return err
@@ -217,5 +224,6 @@ func (w *world) logger(h *host) *slog.Logger {
 	if w.opts.Log == nil {
 		return slog.New(slog.DiscardHandler)
 	}
+
 	return w.opts.Log.With("host", h.name)
 }
