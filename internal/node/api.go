@@ -64,7 +64,7 @@ func (n *localNode) listenAt(host string) (net.Listener, error) {
 func listenUnix(path, group string) (net.Listener, error) {
 	if c, err := net.DialTimeout("unix", path, time.Second); err == nil {
 		c.Close()
-		return nil, errors.New("another daemon answers on it")
+		return nil, errors.New("another daemon is listening on it")
 	}
 
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {

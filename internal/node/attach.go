@@ -41,7 +41,7 @@ func (c attachClient) call(ctx context.Context, r rpc.AttachRequest) (out rpc.At
 func (c attachClient) Find(ctx context.Context, ref string) (*network.Inspect, error) {
 	out, err := c.call(ctx, rpc.AttachRequest{Find: ref})
 	if err == nil && out.Network == nil {
-		err = fmt.Errorf("the manager's answer has no network")
+		err = fmt.Errorf("the manager's response has no network")
 	}
 
 	return out.Network, err
@@ -50,7 +50,7 @@ func (c attachClient) Find(ctx context.Context, ref string) (*network.Inspect, e
 func (c attachClient) Attach(ctx context.Context, r cluster.AttachRequest) (*cluster.Attachment, error) {
 	out, err := c.call(ctx, rpc.AttachRequest{Attach: &r})
 	if err == nil && out.Attachment == nil {
-		err = fmt.Errorf("the manager's answer has no attachment")
+		err = fmt.Errorf("the manager's response has no attachment")
 	}
 
 	return out.Attachment, err
@@ -74,7 +74,8 @@ func (n *localNode) leaveNetworks(ctx context.Context) {
 			}
 
 			if err := n.engine.Disconnect(ctx, i.ID, id, true); err != nil {
-				n.log.Warn("a container stays on a network of the swarm", "container", id, "network", i.Name, "error", err)
+				n.log.Warn("failed to disconnect a container from a swarm network",
+					"container", id, "network", i.Name, "error", err)
 			}
 		}
 	}

@@ -177,7 +177,7 @@ func (m *member) applyUnlockKey() (sealed bool, err error) {
 	next.UnlockKey = slices.Clone(k.Bytes)
 	next.LockVersion = k.Version.Index
 	if err := next.saveWithIdentity(m.dir, m.identity.Get()); err != nil {
-		return false, fmt.Errorf("taking up the swarm's unlock key: %w", err)
+		return false, fmt.Errorf("applying the swarm's unlock key: %w", err)
 	}
 
 	sealed = len(m.state.UnlockKey) == 0 && len(next.UnlockKey) > 0
@@ -195,13 +195,15 @@ func (m *member) watchUnlockKey(ctx context.Context, n *localNode) error {
 		sealed, err := m.applyUnlockKey()
 		switch {
 		case err != nil:
-			n.log.Error("this manager's disk is not locked as the swarm wants", "node", m.state.NodeID, "error", err, "again", autolockRetryInterval)
+			n.log.Error("failed to apply the swarm's autolock setting",
+				"node", m.state.NodeID, "error", err, "again", autolockRetryInterval)
 			retry = time.After(autolockRetryInterval)
 		case sealed:
 			// Replace the private key, which was on disk in plaintext. One attempt is enough: the regular renewal
 			// replaces it too.
 			if _, err := m.renewCertificate(ctx, m.callAnyManager); err != nil && ctx.Err() == nil {
-				n.log.Info("the certificate was not replaced when the manager was locked; it is when it is next renewed", "node", m.state.NodeID, "error", err)
+				n.log.Info("failed to replace the certificate after enabling autolock; the next renewal will",
+					"node", m.state.NodeID, "error", err)
 			}
 		}
 
@@ -219,7 +221,8 @@ func (m *member) watchUnlockKey(ctx context.Context, n *localNode) error {
 func (n *localNode) suspendLocked(st *state) {
 	n.suspended.Store(st)
 	n.control.Deactivate(control.Locked)
-	n.log.Warn("this manager is locked: its tasks run on, and it takes part in the swarm again once it is unlocked", "node", st.NodeID)
+	n.log.Warn("this manager is locked: its tasks keep running, and it rejoins the swarm once unlocked",
+		"node", st.NodeID)
 }
 
 // suspendDamaged keeps a manager with an unusable Raft log out of the swarm. Its tasks keep running, and standalone
@@ -232,7 +235,8 @@ func (n *localNode) suspendDamaged(st *state, cause error) {
 
 	n.suspended.Store(st)
 	n.control.Deactivate(st.logDamage)
-	n.log.Error("this manager's log of the swarm cannot be used: its tasks run on, and it takes no part in the swarm", "node", st.NodeID, "error", cause)
+	n.log.Error("this manager's Raft log is unusable: its tasks keep running, but it takes no part in the swarm",
+		"node", st.NodeID, "error", cause)
 }
 
 // suspensionReason returns the error text for swarm requests to a suspended manager.
@@ -287,7 +291,7 @@ func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	return nil
 }
 
-// leaveSuspended is Leave for a locked or damaged manager. n.mu must be held.
+// leaveSuspended removes a locked or damaged manager's swarm state, if forced. n.mu must be held.
 func (n *localNode) leaveSuspended(ctx context.Context, st *state, force bool) error {
 	if !force && st.logDamage != "" {
 		return errdefs.ErrUnavailable.WithMessage(st.logDamage)

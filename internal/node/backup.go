@@ -83,7 +83,9 @@ func identityFromBackup(st *state, backup *store.Snapshot) (*pki.Identity, error
 			"the backup has no swarm: its settings or its certificate authority are missing")
 	}
 	if s.Beyond() {
-		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("the backup is of feature level %d and this version of shoald knows level %d: restore it with a newer one", s.LevelOf(), cluster.Level))
+		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+			"the backup is of feature level %d and this version of shoald knows level %d: restore it with a newer one",
+			s.LevelOf(), cluster.Level))
 	}
 
 	st.SwarmID = s.ID

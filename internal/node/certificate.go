@@ -57,7 +57,7 @@ func (m *member) onCertificate(n *localNode, c protocol.Certificate) {
 		defer m.certs.reporting.Store(false)
 
 		if err := m.reportFacts(ctx, n); err != nil && ctx.Err() == nil {
-			n.log.Debug("the swarm was not told of the node's certificate", "node", m.state.NodeID, "error", err)
+			n.log.Debug("failed to report the node's certificate", "node", m.state.NodeID, "error", err)
 		}
 
 		return nil
@@ -129,13 +129,16 @@ func (m *member) runRenewals(ctx context.Context, n *localNode) error {
 		case ctx.Err() != nil:
 			return nil
 		case err != nil:
-			n.log.Warn("the node's certificate was not renewed", "node", m.state.NodeID, "expires", m.identity.Get().NotAfter(), "error", err)
+			n.log.Warn("the node's certificate was not renewed",
+				"node", m.state.NodeID, "expires", m.identity.Get().NotAfter(), "error", err)
 			at = n.machine.now().Add(renewRetryInterval/2 + rand.N(renewRetryInterval))
 		default:
-			n.log.Info("the node's certificate was renewed", "node", m.state.NodeID, "role", role, "expires", m.identity.Get().NotAfter())
+			n.log.Info("the node's certificate was renewed",
+				"node", m.state.NodeID, "role", role, "expires", m.identity.Get().NotAfter())
 			at = renewalTime(m.identity.Get())
 			if err := n.kernel.RenewKey(); err != nil {
-				n.log.Warn("the node's key for encrypted networks was not renewed", "node", m.state.NodeID, "error", err)
+				n.log.Warn("the node's key for encrypted networks was not renewed",
+					"node", m.state.NodeID, "error", err)
 			}
 		}
 	}
@@ -170,10 +173,10 @@ func (m *member) installCertificate(key []byte, resp *rpc.RenewResponse) (swarm.
 
 	id, err := pki.NewIdentity(key, resp.Cert, resp.Root)
 	if err != nil {
-		return "", fmt.Errorf("the manager's answer: %w", err)
+		return "", fmt.Errorf("the manager's response: %w", err)
 	}
 	if id.NodeID != m.state.NodeID || id.SwarmID != m.state.SwarmID {
-		return "", fmt.Errorf("the manager's answer is a certificate of node %s of swarm %s", id.NodeID, id.SwarmID)
+		return "", fmt.Errorf("the manager's response is a certificate of node %s of swarm %s", id.NodeID, id.SwarmID)
 	}
 	if err := m.saveIdentity(id); err != nil {
 		return "", err
@@ -206,12 +209,14 @@ func (n *localNode) ensureValidCertificate(dir string, st *state, holder *pki.Ho
 
 	id, err := n.renewFromLog(dir, st)
 	if err != nil {
-		n.log.Error("this manager's certificate is of no use, and it could not make itself another", "node", st.NodeID, "because", invalid, "error", err)
+		n.log.Error("this manager's certificate is invalid and could not be replaced",
+			"node", st.NodeID, "because", invalid, "error", err)
 		return
 	}
 
 	holder.Set(id)
-	n.log.Warn("this manager made itself a certificate with the authority's key in its log", "node", st.NodeID, "because", invalid, "expires", id.NotAfter())
+	n.log.Warn("this manager renewed its own certificate with the CA key from its Raft log",
+		"node", st.NodeID, "because", invalid, "expires", id.NotAfter())
 }
 
 func (n *localNode) renewFromLog(dir string, st *state) (*pki.Identity, error) {
@@ -244,7 +249,7 @@ func signOwnCertificate(snap *store.Snapshot, st *state) (key []byte, resp *rpc.
 		return nil, nil, errdefs.ErrNotFound.WithMessage("this manager has no certificate authority")
 	}
 	if n, ok := store.Get[*cluster.Node](snap, st.NodeID); !ok || n.Spec.Role != swarm.NodeRoleManager {
-		return nil, nil, errdefs.ErrNotFound.WithMessage("node " + st.NodeID + " is no manager of this swarm")
+		return nil, nil, errdefs.ErrNotFound.WithMessage("node " + st.NodeID + " is not a manager of this swarm")
 	}
 
 	key, csr, err := pki.NewRequest()

@@ -61,7 +61,11 @@ func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, erro
 
 // dialFirst returns the first link that it can open and closes any later ones. It dials addrs in order, starting the
 // next after a failure or after [dialStagger]. If all fail, it returns all their errors.
-func dialFirst[L interface{ Close() error }](ctx context.Context, addrs []string, dial func(context.Context, string) (L, error)) (first L, err error) {
+func dialFirst[L interface{ Close() error }](
+	ctx context.Context,
+	addrs []string,
+	dial func(context.Context, string) (L, error),
+) (first L, err error) {
 	type result struct {
 		link L
 		err  error

@@ -70,7 +70,7 @@ func (m *diskMonitor) run(ctx context.Context) error {
 
 	for {
 		if err := m.check(ctx); err != nil && ctx.Err() == nil {
-			m.log.Warn("making room on the disk", "error", err)
+			m.log.Warn("failed to check or free disk space", "error", err)
 		}
 
 		select {
@@ -159,11 +159,12 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 
 		if err := m.removeImage(ctx, img); err != nil {
 			// A new container may be using it. Try the next image.
-			m.log.Warn("removing an image that nobody uses", "image", img.ID, "error", err)
+			m.log.Warn("failed to remove an unused image", "image", img.ID, "error", err)
 			continue
 		}
 
-		m.log.Info("removed an image that nobody uses: the disk is nearly full", "image", img.ID, "names", img.RepoTags, "used", used)
+		m.log.Info("removed an unused image: the disk is nearly full",
+			"image", img.ID, "names", img.RepoTags, "used", used)
 		used, err = m.used()
 		if err != nil {
 			return err

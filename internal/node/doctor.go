@@ -110,7 +110,7 @@ func (n *localNode) daemonFinding() doctor.Finding {
 		found.Remedy = "shoal swarm leave --force"
 	case n.suspended.Load() != nil:
 		found.Level = doctor.Failure
-		found.Found += ", and is locked: nothing of the swarm works here"
+		found.Found += ", and is locked: swarm commands are unavailable"
 		found.Remedy = "shoal swarm unlock"
 	case m == nil:
 		found.Found += ", in no swarm"

@@ -55,7 +55,7 @@ func (m *member) persistNodeAddrs(ctx context.Context, n *localNode) error {
 			rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
 			m.state.Nodes = addrs[:min(len(addrs), maxFallbackAddrs)]
 			if err := m.state.save(m.dir); err != nil {
-				n.log.Warn("keeping where the swarm's nodes are", "error", err)
+				n.log.Warn("failed to save the addresses of other nodes", "error", err)
 			}
 		}
 		m.mu.Unlock()

@@ -28,7 +28,7 @@ import (
 // new format adds a directory:
 //
 //	go test ./internal/node -run TestEveryFormatLoads -format.write format-2
-var writeFormat = flag.String("format.write", "", "the name of a folder in testdata to write with what a manager has on its disk")
+var writeFormat = flag.String("format.write", "", "write a manager's files to this new directory in testdata")
 
 // sampleRecords returns a record of every kind that a new swarm lacks, with values that encodings tend to lose.
 func sampleRecords() []cluster.Object {

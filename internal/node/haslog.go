@@ -18,7 +18,7 @@ func (m *member) recordHasLog(ctx context.Context, n *localNode) error {
 				return nil
 			}
 
-			n.log.Warn("it is not noted yet that this manager has the swarm's log", "node", m.state.NodeID, "error", err)
+			n.log.Warn("failed to record that this manager has a Raft log", "node", m.state.NodeID, "error", err)
 		}
 
 		select {

@@ -124,7 +124,12 @@ func (n *localNode) newJoinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, strin
 }
 
 // sendJoinRequest contacts one manager and returns its response and the root certificate. It saves nothing.
-func (n *localNode) sendJoinRequest(ctx context.Context, addr string, token pki.Token, req *rpc.JoinRequest) (*rpc.JoinResponse, []byte, error) {
+func (n *localNode) sendJoinRequest(
+	ctx context.Context,
+	addr string,
+	token pki.Token,
+	req *rpc.JoinRequest,
+) (*rpc.JoinResponse, []byte, error) {
 	dialCtx, cancel := context.WithTimeout(ctx, joinDialTimeout)
 	defer cancel()
 
@@ -143,10 +148,17 @@ func (n *localNode) sendJoinRequest(ctx context.Context, addr string, token pki.
 }
 
 // becomeMember starts the membership that a manager granted.
-func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen string, remoteAddrs []string, req *rpc.JoinRequest, resp *rpc.JoinResponse) error {
+func (n *localNode) becomeMember(
+	ctx context.Context,
+	key, root []byte,
+	listen string,
+	remoteAddrs []string,
+	req *rpc.JoinRequest,
+	resp *rpc.JoinResponse,
+) error {
 	id, err := pki.NewIdentity(key, resp.Cert, root)
 	if err != nil {
-		return fmt.Errorf("the manager's answer: %w", err)
+		return fmt.Errorf("the manager's response: %w", err)
 	}
 
 	st := &state{
@@ -171,7 +183,8 @@ func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen s
 	}
 
 	if off := time.Since(resp.Clock); !resp.Clock.IsZero() && off.Abs() > protocol.MaxClockOffset {
-		n.log.Warn("the clock of this node differs from the manager's: set both by NTP", "node", st.NodeID, "ahead", off.Round(time.Second))
+		n.log.Warn("the clock of this node differs from the manager's: set both by NTP",
+			"node", st.NodeID, "ahead", off.Round(time.Second))
 	}
 
 	m, err := n.createMembership(st, id, nil)
@@ -190,16 +203,16 @@ func (n *localNode) becomeMember(ctx context.Context, key, root []byte, listen s
 	case err == nil:
 		return nil
 	case rpc.IsPermanent(err):
-		n.log.Info("the swarm's managers do not take this one", "node", st.NodeID, "error", err)
+		n.log.Info("the swarm's managers rejected this manager", "node", st.NodeID, "error", err)
 		if err := m.manager.AbortJoin(context.WithoutCancel(ctx)); err != nil {
-			n.log.Warn("the swarm keeps a record of this node, which did not join it", "node", st.NodeID, "error", err)
+			n.log.Warn("failed to delete this node's record after a failed join", "node", st.NodeID, "error", err)
 		}
 
 		return errors.Join(fmt.Errorf("joining the swarm's managers: %w", err), n.abortMembership(m))
 	}
 
 	// This node may already be a voter. If it gave up now, the others could lose their quorum permanently.
-	n.log.Warn("joining the swarm's managers takes longer than the request may: it goes on", "node", st.NodeID, "error", err)
+	n.log.Warn("joining the swarm's managers continues in the background", "node", st.NodeID, "error", err)
 	n.spawn(func(ctx context.Context) error {
 		m.retryJoinRaft(ctx, n)
 		return nil

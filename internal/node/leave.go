@@ -37,7 +37,8 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 
 	if m.manager != nil {
 		if err := m.manager.Resign(ctx); err != nil {
-			n.log.Warn("the other managers go on counting this one towards their majority", "node", m.state.NodeID, "error", err)
+			n.log.Warn("failed to leave the Raft group: this manager still counts towards the quorum",
+				"node", m.state.NodeID, "error", err)
 		}
 	}
 
@@ -47,12 +48,14 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 	select {
 	case <-m.done:
 	case <-ctx.Done():
-		return errdefs.ErrUnavailable.WithMessage("leaving the swarm takes longer than this request may: it goes on")
+		return errdefs.ErrUnavailable.WithMessage(
+			"leaving the swarm did not finish before the request ended: it continues")
 	}
 
 	n.member.Store(nil)
 	if err := m.announceLeave(ctx, n); err != nil {
-		n.log.Info("the managers will miss this node's heartbeats", "node", m.state.NodeID, "error", err)
+		n.log.Info("failed to notify the managers; they will notice the missing heartbeats",
+			"node", m.state.NodeID, "error", err)
 	}
 
 	return n.removeSwarmState(ctx)
@@ -67,7 +70,9 @@ func (n *localNode) removeSwarmState(ctx context.Context) error {
 func leaveWarning(m *manager.Manager) string {
 	text := "You are attempting to leave the swarm on a node that is participating as a manager. "
 	if rest := len(m.Managers()) - 1; rest > 0 {
-		return text + fmt.Sprintf("With `--force` it hands over and leaves %s, of which %d must be reachable for changes.", pluralize(rest, "manager"), rest/2+1)
+		return text + fmt.Sprintf(
+			"With `--force` it hands over and leaves %s, of which %d must be reachable for changes.",
+			pluralize(rest, "manager"), rest/2+1)
 	}
 	return text + "Removing the last manager erases all current state of the swarm. " +
 		"Use `--force` to ignore this message. "

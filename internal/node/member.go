@@ -231,7 +231,7 @@ func (m *member) saveManagers(n *localNode, managers []swarm.Peer) {
 
 	m.state.Managers = managers
 	if err := m.state.save(m.dir); err != nil {
-		n.log.Warn("keeping the list of managers", "error", err)
+		n.log.Warn("failed to save the list of managers", "error", err)
 	}
 }
 

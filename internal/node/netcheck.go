@@ -22,7 +22,7 @@ func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) 
 
 	m := n.member.Load()
 	if m == nil || m.agent.Load() == nil {
-		rpc.Respond(w, nil, errdefs.ErrUnavailable.WithMessage("the node's agent does not run yet"))
+		rpc.Respond(w, nil, errdefs.ErrUnavailable.WithMessage("the node's agent is not running yet"))
 		return
 	}
 

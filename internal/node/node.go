@@ -127,7 +127,7 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	n.spawn(n.engine.Run)
 	n.spawn(n.kernel.Run)
 	if err := n.resumeMembership(ctx); err != nil {
-		return fmt.Errorf("taking up the membership in the swarm: %w", err)
+		return fmt.Errorf("resuming the swarm membership: %w", err)
 	}
 
 	if a := n.machine.Attach; a != nil {

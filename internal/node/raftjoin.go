@@ -13,7 +13,7 @@ func (m *member) resumeJoinRaft(n *localNode) {
 		return
 	}
 
-	n.log.Info("asking for the vote that this manager has not got yet", "node", m.state.NodeID)
+	n.log.Info("resuming an interrupted join of the Raft group", "node", m.state.NodeID)
 	n.spawn(func(ctx context.Context) error {
 		m.retryJoinRaft(ctx, n)
 		return nil
@@ -36,11 +36,11 @@ func (m *member) rejoinRaft(ctx context.Context, n *localNode, roleErr error) {
 
 	st := m.copyState()
 	if err := m.manager.JoinRaft(ctx, st.Managers); err != nil {
-		n.log.Debug("asking for the vote again", "node", st.NodeID, "error", err)
+		n.log.Debug("failed to rejoin the Raft group", "node", st.NodeID, "error", err)
 		return
 	}
 
-	n.log.Info("this manager has its vote again", "node", st.NodeID)
+	n.log.Info("this manager rejoined the Raft group", "node", st.NodeID)
 }
 
 // retryJoinRaft tries to join the Raft group until it succeeds or the membership stops.

@@ -50,7 +50,8 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 		case errdefs.IsInvalidArgument(err):
 			return err // the leader cannot reach this manager there
 		case err != nil:
-			n.log.Info("the swarm is told this manager's new address later", "node", next.NodeID, "addr", advertise, "error", err)
+			n.log.Info("will announce this manager's new address later",
+				"node", next.NodeID, "addr", advertise, "error", err)
 		case len(m.manager.Managers()) == 1:
 			select {
 			case <-time.After(addressPropagationDelay):
@@ -65,7 +66,7 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	next.Lock = m.copyState().Lock
 	if err := next.save(m.dir); err != nil {
 		next = m.state // keep the old address
-		n.log.Error("keeping this manager's new address", "node", next.NodeID, "error", err)
+		n.log.Error("failed to save this manager's new address", "node", next.NodeID, "error", err)
 	}
 
 	restarted, err := n.startMembership(&next, m.identity.Get())
@@ -75,10 +76,10 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	}
 
 	if next.AdvertiseAddr != advertise {
-		return errors.New("the new address could not be kept on the disk, and is not used")
+		return errors.New("the new address could not be saved and is not in use")
 	}
 
-	n.log.Info("this manager has another address", "node", next.NodeID, "addr", advertise)
+	n.log.Info("this manager changed its address", "node", next.NodeID, "addr", advertise)
 	return restarted.manager.WaitAddressKnown(ctx)
 }
 

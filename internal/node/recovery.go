@@ -42,7 +42,7 @@ func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.Init
 	ctx, cancel := context.WithTimeout(ctx, recoverTimeout)
 	defer cancel()
 
-	n.log.Warn("making a new swarm of this manager alone", "node", old.NodeID)
+	n.log.Warn("forcing a new cluster with this node as the only manager", "node", old.NodeID)
 	n.control.Deactivate(control.NoLeader)
 	m.stop()
 
@@ -140,7 +140,7 @@ func (m *member) watchForSuccessor(ctx context.Context, n *localNode) error {
 				}
 
 				m.recordContact(n, err)
-				n.log.Debug("no manager says that the swarm goes on without this one", "node", m.state.NodeID, "error", err)
+				n.log.Debug("found no newer epoch of the swarm", "node", m.state.NodeID, "error", err)
 				if !superseded {
 					m.rejoinRaft(ctx, n, err)
 				}

@@ -41,7 +41,7 @@ func (m *member) recordContact(n *localNode, err error) {
 	}
 
 	if old := m.refusal.Swap(&reason); old == nil || *old != reason {
-		n.log.Error("the swarm does not take this node any more", "node", m.state.NodeID, "reason", m.refusalMessage())
+		n.log.Error("the swarm no longer accepts this node", "node", m.state.NodeID, "reason", m.refusalMessage())
 	}
 }
 
@@ -57,7 +57,8 @@ func (m *member) refusalMessage() string {
 	case m.manager != nil && reason == "":
 		return "" // a manager can renew its own expired certificate
 	case now.After(id.NotAfter().Add(pki.Leeway)):
-		reason = fmt.Sprintf("%s This node's ended at %s.", msgCertificatesExpired, id.NotAfter().UTC().Format(time.RFC3339))
+		reason = fmt.Sprintf("%s This node's expired at %s.",
+			msgCertificatesExpired, id.NotAfter().UTC().Format(time.RFC3339))
 	case reason == "":
 		return ""
 	default:

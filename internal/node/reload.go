@@ -44,7 +44,8 @@ func (n *localNode) runReloads(ctx context.Context, r Reloader) error {
 		}
 
 		if keys := config.KeysNeedingRestart(&n.cfg, &next); len(keys) > 0 {
-			n.log.Warn("configuration that takes effect only when shoald is restarted", "keys", strings.Join(keys, ", "))
+			n.log.Warn("configuration that takes effect only when shoald is restarted",
+				"keys", strings.Join(keys, ", "))
 		}
 
 		live := n.cfg.Reloaded(&next)

@@ -164,7 +164,7 @@ func (d *destination) qualifyExecID(resp *http.Response) error {
 
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(body, &fields); err != nil {
-		return fmt.Errorf("reading its answer: %w", err)
+		return fmt.Errorf("reading its response: %w", err)
 	}
 
 	for _, key := range []string{"Id", "ID"} {

@@ -57,13 +57,13 @@ func (m *member) onRole(n *localNode, want swarm.NodeRole) {
 // recordRoleError records why a role change failed, and warns when the reason changes.
 func (m *member) recordRoleError(n *localNode, err error) {
 	if errors.Is(err, errRoleNotGranted) {
-		n.log.Debug("the node's role is not changed yet", "node", m.state.NodeID, "again", roleRetryInterval, "error", err)
+		n.log.Debug("role change is pending", "node", m.state.NodeID, "again", roleRetryInterval, "error", err)
 		return
 	}
 
 	reason := err.Error()
 	if old := m.roleError.Swap(&reason); old == nil || *old != reason {
-		n.log.Warn("the node's role is not changed yet", "node", m.state.NodeID, "again", roleRetryInterval, "error", err)
+		n.log.Warn("role change is pending", "node", m.state.NodeID, "again", roleRetryInterval, "error", err)
 	}
 }
 
@@ -74,7 +74,7 @@ func (m *member) roleErrorMessage() string {
 		return ""
 	}
 
-	return fmt.Sprintf("This node is to become a %s and cannot yet: %s. It goes on trying.", *m.desiredRole.Load(), *reason)
+	return fmt.Sprintf("This node cannot become a %s yet: %s. It keeps trying.", *m.desiredRole.Load(), *reason)
 }
 
 // errRoleNotGranted means that the renewed certificate does not have the requested role.
@@ -157,5 +157,5 @@ func (n *localNode) restoreMembership(prev *state, m *member) error {
 // exitForRestart makes the daemon exit so that systemd restarts it. It is the last resort when a stopped membership
 // cannot be started again.
 func (n *localNode) exitForRestart(cause error) {
-	n.spawn(func(context.Context) error { return fmt.Errorf("taking up the membership in the swarm: %w", cause) })
+	n.spawn(func(context.Context) error { return fmt.Errorf("resuming the swarm membership: %w", cause) })
 }

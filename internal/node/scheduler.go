@@ -51,7 +51,10 @@ func (n *localNode) Autoscale(ctx context.Context, ref string) (*control.Service
 }
 
 // serviceRecord looks up a service in this manager's replica, after a read barrier.
-func (n *localNode) serviceRecord(ctx context.Context, ref string) (*manager.Manager, *store.Snapshot, *cluster.Service, error) {
+func (n *localNode) serviceRecord(
+	ctx context.Context,
+	ref string,
+) (*manager.Manager, *store.Snapshot, *cluster.Service, error) {
 	found, err := n.control.Service(ctx, ref, false)
 	if err != nil {
 		return nil, nil, nil, err

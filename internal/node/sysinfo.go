@@ -15,7 +15,7 @@ type componentVersions struct {
 	runtime    string // the OCI runtime
 }
 
-// detectVersions returns the components' versions, leaving empty those that it cannot determine.
+// detectVersions returns the components' versions. Unknown ones are empty.
 func detectVersions(ctx context.Context, runtime string) componentVersions {
 	var p componentVersions
 	if build, ok := debug.ReadBuildInfo(); ok {

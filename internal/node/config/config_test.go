@@ -48,10 +48,10 @@ func TestConfigIsRefusedByName(t *testing.T) {
 		}, "/nowhere/"},
 		"empty socket":      {func(c *Config) { c.Hosts = []string{"unix://"} }, `host "unix://"`},
 		"no data":           {func(c *Config) { c.DataRoot = "" }, "data-root"},
-		"a full disk":       {func(c *Config) { c.DiskFull = 101 }, "disk-full: 101: give percent of the disk"},
+		"a full disk":       {func(c *Config) { c.DiskFull = 101 }, "disk-full: 101: give a percentage of the disk"},
 		"generic resource":  {func(c *Config) { c.GenericResources = []string{"gpu"} }, "could not parse GenericResource: incorrect term gpu"},
 		"label":             {func(c *Config) { c.Labels = []string{"zone"} }, "bad attribute format: zone"},
-		"IPv6":              {func(c *Config) { c.FixedCIDRv6 = "10.0.0.0/8" }, `fixed-cidr-v6: "10.0.0.0/8": give a subnet of IPv6, such as fd00:1::/64`},
+		"IPv6":              {func(c *Config) { c.FixedCIDRv6 = "10.0.0.0/8" }, `fixed-cidr-v6: "10.0.0.0/8": give an IPv6 subnet, such as fd00:1::/64`},
 		"firewall":          {func(c *Config) { c.Firewall = "off" }, `firewall: "off": give "manage", or nothing`},
 		"mirror":            {func(c *Config) { c.RegistryMirrors = []string{"mirror:5000"} }, `invalid mirror: "mirror:5000"`},
 		"insecure registry": {func(c *Config) { c.InsecureRegistries = []string{"http://r:5000"} }, `insecure registry "http://r:5000"`},
@@ -127,7 +127,7 @@ func TestDaemonJSON(t *testing.T) {
 	}
 
 	if d := cmp.Diff([]string{`"live-restore" in the configuration is not needed: containers always outlive the daemon`,
-		`"storage-driver" in the configuration is not needed: there is one, overlayfs`}, old.IgnoredKeyWarnings()); d != "" {
+		`"storage-driver" in the configuration is not needed: overlayfs is the only driver`}, old.IgnoredKeyWarnings()); d != "" {
 		t.Error(d)
 	}
 

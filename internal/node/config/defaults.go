@@ -42,7 +42,9 @@ func (d *ContainerDefaults) RuntimeCommands() (map[string][]string, error) {
 	all := map[string][]string{}
 	for name, r := range d.Runtimes {
 		if r.Type != "" || len(r.Options) > 0 {
-			return nil, fmt.Errorf("runtime %s: containerd's runtimes (runtimeType) are not supported: give the \"path\" of an OCI runtime", name)
+			return nil, fmt.Errorf(
+				"runtime %s: containerd's runtimes (runtimeType) are not supported: "+
+					"give the \"path\" of an OCI runtime", name)
 		}
 		all[name] = append([]string{r.Path}, r.Args...)
 	}

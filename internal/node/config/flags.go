@@ -45,7 +45,7 @@ func (c CommandLine) Load() (Config, error) {
 	return cfg, nil
 }
 
-// parseFlags applies the flags in args to cfg and returns those that are not settings.
+// parseFlags applies the settings in args to cfg and returns the remaining options.
 func parseFlags(args []string, cfg *Config) (CommandLine, error) {
 	cmd := CommandLine{args: args}
 

@@ -33,7 +33,7 @@ func (c *Config) ServerTLS() (*tls.Config, error) {
 
 	if c.TLSVerify {
 		if c.TLSCACert == "" {
-			return nil, fmt.Errorf("tlsverify needs %q, the path of a PEM file: whose clients are served", "tlscacert")
+			return nil, fmt.Errorf("tlsverify needs %q, the path of a PEM file with the client CAs", "tlscacert")
 		}
 
 		o.CAFile = c.TLSCACert

@@ -60,7 +60,7 @@ func (c *Config) Validate() error {
 
 	for key, v := range map[string]int{"disk-cleanup": c.DiskCleanup, "disk-full": c.DiskFull} {
 		if v < 0 || v > 100 {
-			return fmt.Errorf("%s: %d: give percent of the disk, or 0 for never", key, v)
+			return fmt.Errorf("%s: %d: give a percentage of the disk, or 0 for never", key, v)
 		}
 	}
 
@@ -74,14 +74,16 @@ func (c *Config) Validate() error {
 	if c.BIP != "" {
 		p, err := netip.ParsePrefix(c.BIP)
 		if err != nil || !p.Addr().Is4() || p.Bits() > 29 || p.Addr() != p.Masked().Addr().Next() {
-			return fmt.Errorf("bip: %q: give the first address of a subnet of IPv4 with the subnet's length, such as 10.200.0.1/24", c.BIP)
+			return fmt.Errorf(
+				"bip: %q: give the first address of an IPv4 subnet with its prefix length, such as 10.200.0.1/24",
+				c.BIP)
 		}
 	}
 
 	if c.FixedCIDRv6 != "" {
 		p, err := netip.ParsePrefix(c.FixedCIDRv6)
 		if err != nil || !p.Addr().Is6() || p.Bits() > 120 {
-			return fmt.Errorf("fixed-cidr-v6: %q: give a subnet of IPv6, such as fd00:1::/64", c.FixedCIDRv6)
+			return fmt.Errorf("fixed-cidr-v6: %q: give an IPv6 subnet, such as fd00:1::/64", c.FixedCIDRv6)
 		}
 	}
 

@@ -135,12 +135,14 @@ func interfaceAddr(ifi *net.Interface) (netip.Addr, error) {
 
 	switch len(found) {
 	case 0:
-		return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("interface %s has no usable IPv4 or IPv6 address", ifi.Name))
+		return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+			"interface %s has no usable IPv4 or IPv6 address", ifi.Name))
 	case 1:
 		return found[0], nil
 	}
 
-	return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("interface %s has more than one %s address (%s)", ifi.Name, network.FamilyOf(found[0]), joinAnd(found)))
+	return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+		"interface %s has more than one %s address (%s)", ifi.Name, network.FamilyOf(found[0]), joinAnd(found)))
 }
 
 // candidate is an address that the node could advertise.

@@ -90,10 +90,12 @@ func (m *Manager) setAddress(ctx context.Context, req addressRequest) error {
 
 	l, err := m.peers.get(ctx, req.Addr)
 	if err != nil {
-		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("manager %s is not found at %s, so its address is not changed: %s", req.NodeID, req.Addr, err))
+		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+			"manager %s is not found at %s, so its address is not changed: %s", req.NodeID, req.Addr, err))
 	}
 	if id := l.Peer().NodeID; id != req.NodeID {
-		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("at %s is node %s, not manager %s", req.Addr, id, req.NodeID))
+		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+			"%s belongs to node %s, not manager %s", req.Addr, id, req.NodeID))
 	}
 	if err := m.raft.SetAddress(ctx, req.NodeID, req.Addr); err != nil {
 		return err
@@ -145,7 +147,7 @@ func (m *Manager) syncAddress(ctx context.Context) error {
 
 		if ok {
 			if err := m.AnnounceAddress(ctx, m.cfg.AdvertiseAddr); err != nil && ctx.Err() == nil {
-				m.log.Warn("the swarm looks for this manager at its old address and could not be told the new one",
+				m.log.Warn("failed to announce this manager's new address",
 					"node", m.cfg.NodeID, "old", addr, "new", m.cfg.AdvertiseAddr,
 					"error", err, "again", announceRetryInterval)
 			}
@@ -175,7 +177,9 @@ func (m *Manager) WaitAddressKnown(ctx context.Context) error {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("this manager uses the address %s now, and it has not reached a majority of the others yet: it goes on trying", m.cfg.AdvertiseAddr))
+			return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(
+				"this manager now uses the address %s but has not reached a quorum yet: it keeps trying",
+				m.cfg.AdvertiseAddr))
 		}
 	}
 }
@@ -192,8 +196,9 @@ func (m *Manager) openPort(c link.ServerConfig) (*link.Server, error) {
 	}
 
 	_, port, _ := net.SplitHostPort(c.ListenAddr)
-	m.log.Error(`this manager's listen address is not one of the host's any more, and no other node reaches it: give it another with "shoal swarm update --advertise-addr"`,
-		"addr", c.ListenAddr)
+	m.log.Error("this manager is unreachable because the host lost its listen address: "+
+		`set a new one with "shoal swarm update --advertise-addr"`, "addr", c.ListenAddr)
+
 	c.ListenAddr = net.JoinHostPort("127.0.0.1", port)
 	return link.NewServer(c)
 }

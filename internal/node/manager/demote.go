@@ -157,7 +157,7 @@ func (m *Manager) removeDemoted(ctx context.Context) (retry bool) {
 		}
 
 		if err != nil && ctx.Err() == nil {
-			m.log.Warn("dismissing a manager", "node", id, "error", err, "again", removalRetryInterval)
+			m.log.Warn("failed to remove a demoted manager", "node", id, "error", err, "again", removalRetryInterval)
 			retry = true
 		}
 	}

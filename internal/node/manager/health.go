@@ -115,7 +115,12 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 }
 
 // assessHealth combines the managers' reports. reports[i] belongs to servers[i] and is nil if it did not respond.
-func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*healthReport, now time.Time) *httpapi.SwarmHealth {
+func assessHealth(
+	snap *store.Snapshot,
+	servers []consensus.Server,
+	reports []*healthReport,
+	now time.Time,
+) *httpapi.SwarmHealth {
 	h := &httpapi.SwarmHealth{Reasons: []string{}, Managers: []httpapi.ManagerHealth{}}
 	if s := snap.Swarm(); s != nil {
 		h.Epoch = cluster.EpochNumber(s.Epoch)
@@ -199,7 +204,8 @@ func assessHealth(snap *store.Snapshot, servers []consensus.Server, reports []*h
 	switch {
 	case h.Reachable < h.Quorum:
 		h.Status = httpapi.StatusNoQuorum
-		h.Reasons = slices.Insert(h.Reasons, 0, fmt.Sprintf("%d of %d managers can be reached and %d are needed: changes are refused", h.Reachable, h.Voters, h.Quorum))
+		h.Reasons = slices.Insert(h.Reasons, 0, fmt.Sprintf(
+			"%d of %d managers can be reached and %d are needed: changes are refused", h.Reachable, h.Voters, h.Quorum))
 	case h.Leader == "":
 		h.Status = httpapi.StatusNoQuorum
 		h.Reasons = slices.Insert(h.Reasons, 0, "no manager is the leader for a majority: an election may be under way")
@@ -213,7 +219,9 @@ func pendingPromotions(snap *store.Snapshot, servers []consensus.Server) (out []
 	for n := range store.List[*cluster.Node](snap) {
 		inRaft := func(s consensus.Server) bool { return s.ID == n.ID }
 		if n.Spec.Role == swarm.NodeRoleManager && !slices.ContainsFunc(servers, inRaft) {
-			out = append(out, fmt.Sprintf("node %s was promoted and is no manager yet: \"shoal --node %s info\" says what is in the way", n.Description.Hostname, n.Description.Hostname))
+			out = append(out, fmt.Sprintf(
+				"node %s was promoted but is not a manager yet: \"shoal --node %s info\" shows why",
+				n.Description.Hostname, n.Description.Hostname))
 		}
 	}
 
@@ -248,7 +256,7 @@ func managerProblems(m *httpapi.ManagerHealth) []string {
 
 	addIf(!m.Voter, "has no vote yet: it is catching up")
 	addIf(m.Lag > maxLag, "lacks %d entries of the log", m.Lag)
-	addIf(m.CertificateLate, "has not renewed its certificate, which ends at %s",
+	addIf(m.CertificateLate, "has not renewed its certificate, which expires at %s",
 		m.CertificateNotAfter.UTC().Format(time.RFC3339))
 	addIf(diskLow, "has %.0f %% of its disk free", 100*float64(m.DiskFree)/float64(max(m.DiskTotal, 1)))
 	addIf(offset.Abs() > maxClockOffset, "has a clock that is %s off this one's", offset.Round(time.Second))

@@ -68,8 +68,10 @@ func TestAssessHealth(t *testing.T) {
 			httpapi.StatusDegraded, 1, []string{"manager host-a has 9 % of its disk free"}},
 		"a clock that is off": {three, func(r []*healthReport) { r[2].Now = now.Add(-10 * time.Minute) },
 			httpapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
-		"one that catches up":  {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func([]*healthReport) {}, httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
-		"its vote counts none": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func(r []*healthReport) { r[0], r[2] = nil, nil }, httpapi.StatusNoQuorum, 0, []string{"1 of 3", "host-c", "host-b", "manager d"}},
+		"one that catches up": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func([]*healthReport) {},
+			httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
+		"its vote counts none": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func(r []*healthReport) { r[0], r[2] = nil, nil },
+			httpapi.StatusNoQuorum, 0, []string{"1 of 3", "host-c", "host-b", "manager d"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reports []*healthReport

@@ -118,7 +118,11 @@ func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.
 }
 
 // newJoinResponse signs a new node's certificate and builds the response.
-func (m *Manager) newJoinResponse(snap *store.Snapshot, node *cluster.Node, req *rpc.JoinRequest) (*rpc.JoinResponse, error) {
+func (m *Manager) newJoinResponse(
+	snap *store.Snapshot,
+	node *cluster.Node,
+	req *rpc.JoinRequest,
+) (*rpc.JoinResponse, error) {
 	s := snap.Swarm()
 	now := time.Now()
 	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
@@ -167,7 +171,8 @@ func roleForToken(s *cluster.Swarm, token string) (swarm.NodeRole, error) {
 func newNodeRecord(id string, role swarm.NodeRole, req *rpc.JoinRequest) (*cluster.Node, error) {
 	host, _, err := net.SplitHostPort(req.AdvertiseAddr)
 	if err != nil {
-		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("advertise address %q: %s", req.AdvertiseAddr, err))
+		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+			"advertise address %q: %s", req.AdvertiseAddr, err))
 	}
 
 	addr, err := netip.ParseAddr(host)

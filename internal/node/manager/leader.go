@@ -27,7 +27,7 @@ const (
 )
 
 // errLeaderChanged is the cause with which requests to a former leader are canceled.
-var errLeaderChanged = errors.New("the manager leads no more")
+var errLeaderChanged = errors.New("the leader changed")
 
 // leaderTransport sends each request to the current leader and cancels it if the leader changes. The connection to a
 // dead leader can look healthy for seconds.
@@ -165,7 +165,7 @@ func (m *Manager) HandOver(ctx context.Context) {
 	defer cancel()
 
 	if err := m.raft.Transfer(ctx); err != nil {
-		m.log.Warn("handing over before the end", "node", m.cfg.NodeID, "error", err)
+		m.log.Warn("failed to transfer leadership before shutdown", "node", m.cfg.NodeID, "error", err)
 	}
 }
 

@@ -18,7 +18,9 @@ func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 
 	for {
 		if s := snap.Swarm(); s != nil && s.Beyond() {
-			return fmt.Errorf("the swarm's records are of feature level %d and this version of shoald knows level %d: it is older than the swarm, install the newer one again", s.LevelOf(), cluster.Level)
+			return fmt.Errorf(
+				"the swarm's records are of feature level %d and this version of shoald knows level %d: "+
+					"it is older than the swarm, install the newer one again", s.LevelOf(), cluster.Level)
 		}
 		if _, _, err := w.Next(ctx); err != nil {
 			return nil // shutting down
@@ -35,5 +37,7 @@ func checkFeatureLevel(s *cluster.Swarm, role swarm.NodeRole, level int) error {
 		return nil
 	}
 
-	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("this node's version of Shoal knows feature level %d and the swarm's records are of level %d: install a newer version to join as a manager", level, s.LevelOf()))
+	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+		"this node's version of Shoal knows feature level %d and the swarm's records are of level %d: "+
+			"install a newer version to join as a manager", level, s.LevelOf()))
 }

@@ -95,7 +95,10 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 
 // compareNetwork polls a node until its state matches the records or the timeout expires. Drift in its kernel is
 // reported even if the node has repaired it.
-func (m *Manager) compareNetwork(ctx context.Context, nodeID string) (found []network.Finding, want *network.Desired, err error) {
+func (m *Manager) compareNetwork(
+	ctx context.Context,
+	nodeID string,
+) (found []network.Finding, want *network.Desired, err error) {
 	ctx, cancel := context.WithTimeout(ctx, networkCheckTimeout)
 	defer cancel()
 
@@ -118,7 +121,7 @@ func (m *Manager) compareNetwork(ctx context.Context, nodeID string) (found []ne
 			found = append(found, report.Found...)
 			diffs = network.Differences(*want, report.Told)
 			if report.Failed != "" {
-				what := "the kernel does not hold what the node was told: " + report.Failed
+				what := "the node failed to apply its network state: " + report.Failed
 				diffs = append(diffs, network.Finding{What: what})
 			}
 

@@ -72,7 +72,7 @@ func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 	case pl.busy <- struct{}{}:
 		defer func() { <-pl.busy }()
 	case <-ctx.Done():
-		return nil, fmt.Errorf("connecting to the manager at %s, which somebody else tries already: %w", addr, context.Cause(ctx))
+		return nil, fmt.Errorf("waiting for a pending dial to the manager at %s: %w", addr, context.Cause(ctx))
 	}
 
 	p.mu.Lock()
@@ -151,7 +151,7 @@ func (p *linkPool) identify(ctx context.Context, addr string) (nodeID string, er
 	return l.Peer().NodeID, nil
 }
 
-var errPoolClosed = errors.New("this manager ends")
+var errPoolClosed = errors.New("this manager is shutting down")
 
 // close closes all links and makes later calls of get fail.
 func (p *linkPool) close() {

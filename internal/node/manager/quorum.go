@@ -47,7 +47,8 @@ func (m *Manager) noLeaderMessage(ctx context.Context) string {
 	}
 
 	wg.Wait()
-	return fmt.Sprintf("%s (%d of %d managers can be reached from here; %d are needed)", control.NoLeader, reachable.Load(), voters, voters/2+1)
+	return fmt.Sprintf("%s (%d of %d managers can be reached from here; %d are needed)",
+		control.NoLeader, reachable.Load(), voters, voters/2+1)
 }
 
 // staleError matches [control.ErrStale]. Its text is computed lazily, so that a read that tolerates stale data does
@@ -72,7 +73,9 @@ func (m *Manager) readBarrier(ctx context.Context) error {
 				return nil
 			}
 
-			return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("this manager is behind the swarm's leader (entry %d of %d): try again or ask another manager", m.store.Index(), index))
+			return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(
+				"this manager is behind the swarm's leader (entry %d of %d): try again or ask another manager",
+				m.store.Index(), index))
 		}
 
 		select {
@@ -88,8 +91,8 @@ func (m *Manager) readBarrier(ctx context.Context) error {
 	}
 }
 
-// sessionBarrier is the read barrier for new agent sessions. Without a leader, agents still benefit from this
-// replica, but only if it has caught up once: after a restart it holds only its last snapshot.
+// sessionBarrier waits until this replica may serve a new agent session. Without a leader, agents still benefit from
+// it, but only if it has caught up once: after a restart it holds only its last snapshot.
 func (m *Manager) sessionBarrier(ctx context.Context) error {
 	if err := m.readBarrier(ctx); !errors.Is(err, control.ErrStale) || !m.synced.Load() {
 		return err

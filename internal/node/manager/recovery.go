@@ -37,22 +37,23 @@ func (m *Manager) Successor() (addr string, ok bool) {
 	return s.addr, true
 }
 
-// onSuperseded is called when a manager of a newer epoch rejects this one.
+// onSuperseded records that a manager of a newer epoch has rejected this one.
 func (m *Manager) onSuperseded(addr, reason string) {
 	if !m.successor.CompareAndSwap(nil, &successor{addr, reason}) {
 		return
 	}
 
 	close(m.superseded)
-	m.log.Error("the swarm's history was cut and goes on without this manager, which takes no more changes and is to become a worker of it",
+	m.log.Error("this manager was superseded by a newer epoch: it rejects changes and will become a worker",
 		"node", m.cfg.NodeID, "there", addr, "reason", reason)
 }
 
 // CheckWritable returns an error if this manager has been superseded.
 func (m *Manager) CheckWritable() error {
 	if s := m.successor.Load(); s != nil {
-		return errdefs.ErrUnavailable.WithMessage("this manager belongs to a past of the swarm: another manager was made a new swarm (--force-new-cluster), which goes on at " +
-			s.addr + " without it. It becomes a worker there by itself; if it does not, let it leave (swarm leave --force) and join again")
+		return errdefs.ErrUnavailable.WithMessage("this manager was superseded: " +
+			"another manager ran --force-new-cluster, and the swarm goes on at " + s.addr + " without it. " +
+			"It will become a worker automatically; if it does not, leave (swarm leave --force) and join again")
 	}
 
 	return nil
@@ -156,11 +157,11 @@ func setManagerRecord(node *cluster.Node, cfg *Config) error {
 }
 
 // beginEpoch starts a new epoch and demotes all managers except the survivor. They keep their records, and their
-// tasks until they are marked down. Those that return become workers; the user removes the rest.
+// tasks until they are marked down. Managers that return become workers; the user removes the rest.
 func beginEpoch(tx *store.Tx, survivorID string) error {
 	old := tx.Swarm()
 	if old == nil {
-		return errors.New("the records have no swarm's settings")
+		return errors.New("the swarm record is missing")
 	}
 
 	s := old.Clone().(*cluster.Swarm)

@@ -108,5 +108,6 @@ func (m *Manager) reachVia(ctx context.Context, nodeID string, managers []swarm.
 		}
 	}
 
-	return nil, errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("none of the %d managers that were asked has a connection to it", asked+1))
+	return nil, errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(
+		"none of the %d managers that were asked has a connection to it", asked+1))
 }

@@ -153,7 +153,8 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 		}}
 		var got []string
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		err := r.TaskLogs(ctx, control.LogsOf{Task: "t1"}, engine.LogOptions{Stdout: true, Follow: true, Tail: -1}, func(bool) {}, func(l control.TaskLine) error {
+		opts := engine.LogOptions{Stdout: true, Follow: true, Tail: -1}
+		err := r.TaskLogs(ctx, control.LogsOf{Task: "t1"}, opts, func(bool) {}, func(l control.TaskLine) error {
 			got = append(got, l.NodeID+" "+string(l.Line))
 			return io.EOF // stop following
 		})

@@ -56,7 +56,7 @@ func (m *Manager) handleResign(w http.ResponseWriter, r *http.Request) {
 // removeResigned demotes a leaving manager and removes it from the Raft group. It must run on the leader.
 func (m *Manager) removeResigned(ctx context.Context, req resignRequest) error {
 	if req.NodeID == m.cfg.NodeID {
-		return errdefs.ErrUnavailable.WithMessage("this manager leads: it hands over first")
+		return errdefs.ErrUnavailable.WithMessage("this manager is the leader and must hand over first")
 	}
 	if err := m.checkDemotion(req.NodeID); err != nil {
 		return err
@@ -123,7 +123,7 @@ func (m *Manager) Resign(ctx context.Context) error {
 func (m *Manager) callOtherManagers(ctx context.Context, path string, in any) error {
 	others := m.otherManagers()
 	if len(others) == 0 {
-		return errdefs.ErrUnavailable.WithMessage("this manager knows no other")
+		return errdefs.ErrUnavailable.WithMessage("no other manager is known")
 	}
 
 	var errs []error

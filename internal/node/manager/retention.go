@@ -32,7 +32,8 @@ func (m *Manager) syncRetention(ctx context.Context) error {
 		if s := m.store.Snapshot().Swarm(); s != nil {
 			if want := retentionFromSpec(s.Spec.Raft); have == nil || *have != want {
 				if err := m.raft.SetRetention(want); err != nil {
-					m.log.Warn("the settings of the log's snapshots are not in effect", "node", m.cfg.NodeID, "error", err, "again", retentionRetryInterval)
+					m.log.Warn("failed to apply the Raft snapshot settings",
+						"node", m.cfg.NodeID, "error", err, "again", retentionRetryInterval)
 					retry = time.After(retentionRetryInterval)
 				} else {
 					have = &want

@@ -175,7 +175,8 @@ func (h *history) check() error {
 		case porcupine.Illegal:
 			return fmt.Errorf("the history of service %s is not linearizable:\n%s", name, formatOperations(ops))
 		case porcupine.Unknown:
-			return fmt.Errorf("the history of service %s, %d requests, was not checked in %v", name, len(ops), checkTimeout)
+			return fmt.Errorf("the history of service %s, %d requests, was not checked in %v",
+				name, len(ops), checkTimeout)
 		}
 	}
 

@@ -77,8 +77,8 @@ func TestAJoinThatIsGivenUp(t *testing.T) {
 			}
 			_, err := w.call(h, after, http.MethodPost, "/swarm/join", r)
 			advanceTime(5 * time.Second)
-			if a, err2 := w.call(w.hosts[0], requestTimeout, http.MethodPost, "/services/create", serviceSpec(after.String(), after.String(), 0)); err2 != nil ||
-				a.status >= 300 {
+			spec := serviceSpec(after.String(), after.String(), 0)
+			if a, err2 := w.call(w.hosts[0], requestTimeout, http.MethodPost, "/services/create", spec); err2 != nil || a.status >= 300 {
 				t.Fatalf("given up after %v (%v), the swarm takes no changes: %d %s %v", after, err, a.status, a.message(), err2)
 			}
 		}

@@ -248,7 +248,8 @@ func (w *world) unsettledTasks(snap *store.Snapshot) string {
 
 			slots[t.Slot], wanted[t.ID] = t.ID, true
 			if h := hostByTask[t.ID]; h == nil || h.id() != t.NodeID || t.Status.State != swarm.TaskStateRunning {
-				return fmt.Sprintf("task %s of %s.%d is %s (%s)", t.ID, s.Spec.Name, t.Slot, t.Status.State, t.Status.Err)
+				return fmt.Sprintf("task %s of %s.%d is %s (%s)",
+					t.ID, s.Spec.Name, t.Slot, t.Status.State, t.Status.Err)
 			}
 		}
 

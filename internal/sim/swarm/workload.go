@@ -182,7 +182,15 @@ func (l *workload) inspect(clientID int, h *host, name string) (spec swarm.Servi
 	return s.Spec, s.Version.Index, true
 }
 
-func (l *workload) update(clientID int, h *host, name string, old swarm.ServiceSpec, version uint64, value string, replicas uint64) {
+func (l *workload) update(
+	clientID int,
+	h *host,
+	name string,
+	old swarm.ServiceSpec,
+	version uint64,
+	value string,
+	replicas uint64,
+) {
 	call := l.world.hist.begin()
 	url := fmt.Sprintf("/services/%s/update?version=%d", name, version)
 	if _, r, ok := l.request(h, http.MethodPost, url, serviceSpec(name, value, replicas)); ok {
