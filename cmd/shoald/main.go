@@ -66,5 +66,5 @@ func run(args []string) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 
-	return node.Run(ctx, cfg, version, log, node.Reloader{Wanted: hup, Load: cmd.Load, Level: &level})
+	return node.Run(ctx, cfg, version, log, node.Reloader{Signals: hup, Load: cmd.Load, Level: &level})
 }

@@ -48,17 +48,17 @@ func (n *localNode) listenAt(host string) (net.Listener, error) {
 		return nil, err
 	}
 
-	secure, err := n.cfg.ServerTLS()
+	tlsConfig, err := n.cfg.ServerTLS()
 	if err != nil {
 		return nil, err
 	}
 
 	l, err := net.Listen("tcp", addr)
-	if err != nil || secure == nil {
+	if err != nil || tlsConfig == nil {
 		return l, err
 	}
 
-	return tls.NewListener(l, secure), nil
+	return tls.NewListener(l, tlsConfig), nil
 }
 
 func listenUnix(path, group string) (net.Listener, error) {

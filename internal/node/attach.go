@@ -63,19 +63,19 @@ func (c attachClient) Detach(ctx context.Context, taskIDs []string) error {
 
 // leaveNetworks disconnects standalone containers from swarm networks before the node leaves.
 func (n *localNode) leaveNetworks(ctx context.Context) {
-	for _, i := range n.engine.LocalNetworks() {
-		if i.Scope != "swarm" {
+	for _, nw := range n.engine.LocalNetworks() {
+		if nw.Scope != "swarm" {
 			continue
 		}
 
-		for id := range i.Containers {
+		for id := range nw.Containers {
 			if c, err := n.engine.Inspect(ctx, id); err != nil || c.Config.Labels[labelTask] != "" {
 				continue
 			}
 
-			if err := n.engine.Disconnect(ctx, i.ID, id, true); err != nil {
+			if err := n.engine.Disconnect(ctx, nw.ID, id, true); err != nil {
 				n.log.Warn("failed to disconnect a container from a swarm network",
-					"container", id, "network", i.Name, "error", err)
+					"container", id, "network", nw.Name, "error", err)
 			}
 		}
 	}

@@ -68,11 +68,11 @@ func (s *state) unlock(key []byte) (*state, error) {
 		return nil, err
 	}
 
-	open := *s
-	open.RaftKey = raftKey
-	open.SealedRaftKey = nil
-	open.UnlockKey = slices.Clone(key)
-	return &open, nil
+	unlocked := *s
+	unlocked.RaftKey = raftKey
+	unlocked.SealedRaftKey = nil
+	unlocked.UnlockKey = slices.Clone(key)
+	return &unlocked, nil
 }
 
 // identityKey returns the key that encrypts the node's private key on disk, or nil without autolock.
@@ -150,6 +150,7 @@ func (m *member) saveIdentity(id *pki.Identity) error {
 	if err := pki.SaveIdentity(m.dir, id, m.state.identityKey()); err != nil {
 		return err
 	}
+
 	m.identity.Set(id)
 	return nil
 }
@@ -271,15 +272,15 @@ func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 		return errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
 
-	open, err := st.unlock(key)
+	unlocked, err := st.unlock(key)
 	if err != nil {
 		return errdefs.ErrUnauthenticated.WithMessage("swarm could not be unlocked: invalid key provided")
 	}
 
-	id, err := pki.LoadIdentity(n.swarmDir(), open.RaftKey)
+	id, err := pki.LoadIdentity(n.swarmDir(), unlocked.RaftKey)
 	var m *member
 	if err == nil {
-		m, err = n.startMembership(open, id)
+		m, err = n.startMembership(unlocked, id)
 	}
 	if err != nil {
 		return fmt.Errorf("swarm component could not be started: %w", err)

@@ -61,9 +61,9 @@ type noNetwork struct{}
 
 func (noNetwork) Apply(context.Context, network.Desired) error { return nil }
 
-func waitUntil(t *testing.T, what string, is func() bool) {
+func waitUntil(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !is(); {
+	for deadline := time.Now().Add(30 * time.Second); !cond(); {
 		if time.Now().After(deadline) {
 			t.Fatalf("never: %s", what)
 		}
@@ -78,7 +78,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	canary := strings.Repeat("canary-d3e9f1", 3) // a multiple of three bytes, so that it has one form in base64
 	encoded := base64.StdEncoding.EncodeToString([]byte(canary))
 	auth := base64.URLEncoding.EncodeToString([]byte(`{"username":"u","password":"` + canary + `"}`))
-	var logged, answered syncBuffer
+	var logged, responses syncBuffer
 	log := slog.New(slog.NewTextHandler(&logged, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	checkNoSecret := func(where, text string) {
 		t.Helper()
@@ -199,7 +199,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 			return memhttp.Dial(t, tasklog.Handler(eng), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager}), nil
 		}},
 	})
-	ask := func(method, path, body string) string {
+	call := func(method, path, body string) string {
 		r := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
 		r.Header.Set("Content-Type", "application/json")
 		if strings.HasPrefix(path, "/services/") {
@@ -208,7 +208,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 
 		w := httptest.NewRecorder()
 		api.ServeHTTP(w, r)
-		fmt.Fprintln(&answered, method, path, w.Code, w.Body)
+		fmt.Fprintln(&responses, method, path, w.Code, w.Body)
 		return w.Body.String()
 	}
 	d := dispatch.New(dispatch.Config{
@@ -244,10 +244,10 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	})
 
 	// Create the secret, and provoke errors that might echo it.
-	ask("POST", "/secrets/create", `{"Name":"pass","Labels":{"a":"b"},"Data":"`+encoded+`"}`)
+	call("POST", "/secrets/create", `{"Name":"pass","Labels":{"a":"b"},"Data":"`+encoded+`"}`)
 	sec, ok := s.Snapshot().SecretByName("pass")
 	if !ok {
-		t.Fatal(answered.text())
+		t.Fatal(responses.text())
 	}
 
 	for _, body := range []string{
@@ -259,21 +259,21 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		`{"Name":"x","Data":"` + encoded + `","Templating":{"Name":"y"}}`,
 		`{"Name":"x","Data":"` + encoded + `","Driver":{"Name":"y"}}`,
 	} {
-		ask("POST", "/secrets/create", body)
+		call("POST", "/secrets/create", body)
 	}
 
-	ask("POST", "/secrets/"+sec.ID+"/update?version=1", `{"Name":"pass","Data":"`+encoded+`"}`)
-	ask("POST", fmt.Sprintf("/secrets/%s/update?version=%d", sec.ID, sec.Version.Index), `{"Name":"other","Data":"`+encoded+`"}`)
+	call("POST", "/secrets/"+sec.ID+"/update?version=1", `{"Name":"pass","Data":"`+encoded+`"}`)
+	call("POST", fmt.Sprintf("/secrets/%s/update?version=%d", sec.ID, sec.Version.Index), `{"Name":"other","Data":"`+encoded+`"}`)
 	ref := `{"File":{"Name":"pass","UID":"0","GID":"0","Mode":292},"SecretID":"` + sec.ID + `","SecretName":"pass"}`
-	ask("POST", "/services/create", `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1","Args":["print","up;","sleep"],"Secrets":[`+ref+`]}}}`)
+	call("POST", "/services/create", `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1","Args":["print","up;","sleep"],"Secrets":[`+ref+`]}}}`)
 	svc, ok := s.Snapshot().ServiceByName("web")
 	if !ok {
-		t.Fatal(answered.text())
+		t.Fatal(responses.text())
 	}
 
-	ask("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index-1),
+	call("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index-1),
 		`{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
-	ask("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index), `{"Name":"","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
+	call("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index), `{"Name":"","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	task := &cluster.Task{ServiceName: "web"}
 	task.ID, task.ServiceID, task.NodeID, task.Slot, task.DesiredState = "task1", svc.ID, "n1", 1, swarm.TaskStateRunning
 	task.Status.State, task.Spec = swarm.TaskStateAssigned, svc.Spec.TaskTemplate
@@ -298,11 +298,11 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		"/containers/json?all=1", "/containers/" + container + "/json",
 		"/containers/" + container + "/logs?stdout=1&stderr=1", "/events?since=1&until=" + fmt.Sprint(time.Now().Unix()), "/info", "/volumes", "/images/json",
 	} {
-		ask("GET", path, "")
+		call("GET", path, "")
 	}
 
-	ask("DELETE", "/secrets/pass", "")
-	if !strings.Contains(answered.text(), "secret 'pass' is in use by the following service: web") {
+	call("DELETE", "/secrets/pass", "")
+	if !strings.Contains(responses.text(), "secret 'pass' is in use by the following service: web") {
 		t.Error("the removal of a secret in use was not refused")
 	}
 
@@ -318,7 +318,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	waitUntil(t, "node n2 heard something", func() bool { return sent.text() != "" })
 	stopLog()
 
-	checkNoSecret("an answer of the API", answered.text())
+	checkNoSecret("an answer of the API", responses.text())
 	checkNoSecret("a log", logged.text())
 	checkNoSecret("what another node was sent", sent.text())
 	if logged.text() == "" {

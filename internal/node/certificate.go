@@ -80,6 +80,7 @@ func (m *member) scheduleRenewal(spread time.Duration) {
 		m.certs.scheduled = false
 		m.certs.notBefore = time.Now().Add(minRenewalInterval)
 		m.certs.mu.Unlock()
+
 		select {
 		case m.renewNow <- struct{}{}:
 		default: // already triggered

@@ -22,15 +22,15 @@ func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, erro
 	defer cancel()
 
 	addrs := m.rotateManagerAddrs()
-	var others []string
-	if misses := m.connectAttempts.Add(1); m.manager == nil && misses > fallbackAfterFailures {
-		others = m.nextFallbackAddrs()
+	var fallbacks []string
+	if attempt := m.connectAttempts.Add(1); m.manager == nil && attempt > fallbackAfterFailures {
+		fallbacks = m.nextFallbackAddrs()
 
 		// Alternate the order, because powered-off managers can use up the whole timeout.
-		if misses%2 == 0 {
-			addrs = slices.Concat(others, addrs)
+		if attempt%2 == 0 {
+			addrs = slices.Concat(fallbacks, addrs)
 		} else {
-			addrs = slices.Concat(addrs, others)
+			addrs = slices.Concat(addrs, fallbacks)
 		}
 	}
 
@@ -41,7 +41,7 @@ func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, erro
 			Dial:     n.machine.Dial,
 			Log:      n.log,
 		})
-		if err == nil || !slices.Contains(others, addr) {
+		if err == nil || !slices.Contains(fallbacks, addr) {
 			m.recordContact(n, err)
 		}
 		if err != nil {
@@ -184,4 +184,19 @@ func (m *member) callAnyManager(ctx context.Context, path string, in, out any) e
 	}
 
 	return errors.Join(append(errs, err)...)
+}
+
+// otherManagerAddrs returns the addresses of the known managers, except this node.
+func (m *member) otherManagerAddrs() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	var all []string
+	for _, p := range m.state.Managers {
+		if p.NodeID != m.state.NodeID {
+			all = append(all, p.Addr)
+		}
+	}
+
+	return all
 }

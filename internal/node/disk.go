@@ -95,12 +95,12 @@ func (m *diskMonitor) check(ctx context.Context) error {
 		used = afterPrune
 	}
 
-	was := m.diskFull()
+	fullAt := m.diskFull()
 	switch {
-	case m.fullPercent > 0 && used > m.fullPercent && was == 0:
+	case m.fullPercent > 0 && used > m.fullPercent && fullAt == 0:
 		m.fullAt.Store(int64(used))
 		m.log.Warn("the disk is nearly full: the node takes no new tasks", "used", used, "limit", m.fullPercent)
-	case was > 0 && (m.fullPercent == 0 || used <= m.fullPercent-diskHysteresis):
+	case fullAt > 0 && (m.fullPercent == 0 || used <= m.fullPercent-diskHysteresis):
 		m.fullAt.Store(0)
 		m.log.Info("the disk has room: the node takes tasks again", "used", used)
 	}

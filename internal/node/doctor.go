@@ -40,6 +40,7 @@ func (n *localNode) hasIPv6() bool {
 			return true
 		}
 	}
+
 	return slices.ContainsFunc(n.engine.LocalNetworks(), func(i network.Inspect) bool {
 		return i.EnableIPv6 && i.Scope == "local"
 	})
@@ -47,85 +48,70 @@ func (n *localNode) hasIPv6() bool {
 
 // Examine runs the checks of `shoal doctor` on this host.
 func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report {
-	f := doctor.DefaultFacts()
-	f.Running = true
-	f.Runtime = n.cfg.Runtime
-	f.DataRoot = n.cfg.DataRoot
-	f.Cleanup = n.cfg.DiskCleanup
-	f.Full = n.cfg.DiskFull
-	f.Relief = diskHysteresis
-	f.MaxOffset = protocol.MaxClockOffset
-	f.Managed = n.currentConfig().ManagesFirewall()
-	f.IPv6 = n.hasIPv6()
-	f.Peers = peers
-	f.Encrypted = uint16(n.cfg.EncryptedPort)
-	f.Unencrypted = n.encryption().Failure
+	facts := doctor.DefaultFacts()
+	facts.Running = true
+	facts.Runtime = n.cfg.Runtime
+	facts.DataRoot = n.cfg.DataRoot
+	facts.Cleanup = n.cfg.DiskCleanup
+	facts.Full = n.cfg.DiskFull
+	facts.Relief = diskHysteresis
+	facts.MaxOffset = protocol.MaxClockOffset
+	facts.Managed = n.currentConfig().ManagesFirewall()
+	facts.IPv6 = n.hasIPv6()
+	facts.Peers = peers
+	facts.Encrypted = uint16(n.cfg.EncryptedPort)
+	facts.Unencrypted = n.encryption().Failure
 
 	if m := n.member.Load(); m != nil {
-		f.Member = true
-		f.Tunnels = m.state.DataPathPort
+		facts.Member = true
+		facts.Tunnels = m.state.DataPathPort
 		if at, err := netip.ParseAddrPort(m.state.ListenAddr); err == nil {
-			f.Port = at.Port()
+			facts.Port = at.Port()
 		}
 
-		f.Peers = append(f.Peers, m.otherManagerAddrs()...)
-		f.Clocks = n.clockOffsets(ctx, m)
+		facts.Peers = append(facts.Peers, m.otherManagerAddrs()...)
+		facts.Clocks = n.clockOffsets(ctx, m)
 		if a := m.agent.Load(); a != nil {
 			desired, _ := a.Network()
 			if i := desired.OnMesh(); i >= 0 {
-				f.From = desired.Ingress.Nodes[i].Underlay
-				f.Sealed = desired.Ingress.Encrypted
+				facts.From = desired.Ingress.Nodes[i].Underlay
+				facts.Sealed = desired.Ingress.Encrypted
 			}
 		}
 	}
 
-	report := doctor.ThisHost().Examine(ctx, f)
+	report := doctor.ThisHost().Examine(ctx, facts)
 	report.Findings = append([]doctor.Finding{n.daemonFinding()}, report.Findings...)
 	return report
 }
 
-// otherManagerAddrs returns the addresses of the known managers, except this node.
-func (m *member) otherManagerAddrs() []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	var all []string
-	for _, p := range m.state.Managers {
-		if p.NodeID != m.state.NodeID {
-			all = append(all, p.Addr)
-		}
-	}
-
-	return all
-}
-
 // daemonFinding reports the daemon's version and swarm status.
 func (n *localNode) daemonFinding() doctor.Finding {
-	found := doctor.Finding{Check: "daemon", Level: doctor.OK, Found: "shoald " + n.version + " runs"}
+	finding := doctor.Finding{Check: "daemon", Level: doctor.OK, Found: "shoald " + n.version + " runs"}
 
 	switch m := n.member.Load(); {
 	case n.suspended.Load() != nil && n.suspended.Load().logDamage != "":
-		found.Level = doctor.Failure
-		found.Found += ". " + n.suspended.Load().logDamage
-		found.Remedy = "shoal swarm leave --force"
+		finding.Level = doctor.Failure
+		finding.Found += ". " + n.suspended.Load().logDamage
+		finding.Remedy = "shoal swarm leave --force"
 	case n.suspended.Load() != nil:
-		found.Level = doctor.Failure
-		found.Found += ", and is locked: swarm commands are unavailable"
-		found.Remedy = "shoal swarm unlock"
+		finding.Level = doctor.Failure
+		finding.Found += ", and is locked: swarm commands are unavailable"
+		finding.Remedy = "shoal swarm unlock"
 	case m == nil:
-		found.Found += ", in no swarm"
+		finding.Found += ", in no swarm"
 	case m.manager == nil:
-		found.Found += ", a worker"
+		finding.Found += ", a worker"
 	default:
-		found.Found += ", a manager"
+		finding.Found += ", a manager"
 		if err := m.manager.CheckWritable(); err != nil {
-			found.Level = doctor.Failure
-			found.Found += ": " + err.Error()
-			found.Remedy = "shoal swarm health"
+			finding.Level = doctor.Failure
+			finding.Found += ": " + err.Error()
+			finding.Remedy = "shoal swarm health"
 		}
 	}
 
-	return found
+	return finding
 }
 
 // clockOffsets compares this host's clock with those of managers.

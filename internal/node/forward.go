@@ -31,8 +31,9 @@ func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) 
 		return
 	}
 
-	var mark atomic.Bool
-	next.ServeHTTP(&staleWriter{ResponseWriter: w, stale: &mark}, r.WithContext(control.AllowStale(r.Context(), &mark)))
+	var stale atomic.Bool
+	r = r.WithContext(control.AllowStale(r.Context(), &stale))
+	next.ServeHTTP(&staleWriter{ResponseWriter: w, stale: &stale}, r)
 }
 
 // staleWriter adds [StaleHeader] if stale is set before the response starts.

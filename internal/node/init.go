@@ -74,7 +74,7 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 		return "", err
 	}
 
-	seed := manager.NewSwarm{
+	seed := manager.SwarmSeed{
 		Request:       r,
 		Authority:     ca,
 		IngressSubnet: ingress,

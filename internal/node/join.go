@@ -14,7 +14,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -29,9 +28,6 @@ const (
 	// initTimeout bounds creating a swarm, which involves no other node.
 	initTimeout = 20 * time.Second
 )
-
-// taskContainers selects all containers that belong to tasks.
-var taskContainers = engine.ListOptions{All: true, Filters: map[string][]string{"label": {labelTask}}}
 
 const msgAlreadyInSwarm = `This node is already part of a swarm. ` +
 	`Use "docker swarm leave" to leave this swarm and join another one.`

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/node/manager"
@@ -25,8 +26,8 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 	defer n.mu.Unlock()
 
 	m := n.member.Load()
-	if locked := n.suspended.Load(); locked != nil {
-		return n.leaveSuspended(ctx, locked, force)
+	if st := n.suspended.Load(); st != nil {
+		return n.leaveSuspended(ctx, st, force)
 	}
 	if m == nil {
 		return errdefs.ErrUnavailable.WithMessage("This node is not part of a swarm")
@@ -175,3 +176,6 @@ func (n *localNode) killTasks(ctx context.Context) error {
 
 	return group.Wait()
 }
+
+// taskContainers selects all containers that belong to tasks.
+var taskContainers = engine.ListOptions{All: true, Filters: map[string][]string{"label": {labelTask}}}

@@ -113,7 +113,7 @@ func newTestSwarm(t *testing.T) *testManager {
 	}
 	m := openTestManager(t, t.TempDir(), st, id)
 
-	seed := manager.NewSwarm{
+	seed := manager.SwarmSeed{
 		Authority:     ca,
 		IngressSubnet: netip.MustParsePrefix("10.255.0.0/16"),
 		Description:   swarm.NodeDescription{Hostname: "node1"},

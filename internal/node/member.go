@@ -178,7 +178,7 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 	return m, nil
 }
 
-// run runs the agent and, on a manager, the manager until ctx is done.
+// run runs the agent, the manager if there is one, and their helpers until ctx is done.
 func (m *member) run(ctx context.Context, n *localNode) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if m.manager != nil {
@@ -206,6 +206,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 	group.Go(func() error { return a.Run(ctx) })
 	group.Go(func() error { return m.runRenewals(ctx, n) })
 	group.Go(func() error { return m.persistNodeAddrs(ctx, n) })
+
 	return group.Wait()
 }
 

@@ -11,9 +11,9 @@ type yieldingMutex struct {
 	held chan struct{}
 }
 
-func (l *yieldingMutex) Lock() {
-	l.once.Do(func() { l.held = make(chan struct{}, 1) })
-	l.held <- struct{}{}
+func (m *yieldingMutex) Lock() {
+	m.once.Do(func() { m.held = make(chan struct{}, 1) })
+	m.held <- struct{}{}
 }
 
-func (l *yieldingMutex) Unlock() { <-l.held }
+func (m *yieldingMutex) Unlock() { <-m.held }

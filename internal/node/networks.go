@@ -1,17 +1,23 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network/local"
 	"shoal.dev/shoal/internal/node/manager"
+	"shoal.dev/shoal/internal/node/rpc"
 )
 
 // networkBackend implements [httpapi.Networks] by merging the engine's local networks with the swarm's.
@@ -27,19 +33,19 @@ func (b networkBackend) listAll(ctx context.Context) []network.Inspect {
 
 	// Hide removed swarm networks. They linger until their last container exits, and their name may have been reused.
 	all = slices.DeleteFunc(all, func(l network.Inspect) bool {
-		exists := slices.ContainsFunc(swarmNets, func(i network.Inspect) bool { return i.ID == l.ID })
+		exists := slices.ContainsFunc(swarmNets, func(nw network.Inspect) bool { return nw.ID == l.ID })
 		return l.Scope == "swarm" && !exists
 	})
 
-	for _, i := range swarmNets {
-		at := slices.IndexFunc(all, func(l network.Inspect) bool { return l.ID == i.ID })
+	for _, nw := range swarmNets {
+		at := slices.IndexFunc(all, func(l network.Inspect) bool { return l.ID == nw.ID })
 		if at < 0 {
-			all = append(all, i)
+			all = append(all, nw)
 			continue
 		}
 
-		i.Containers = all[at].Containers
-		all[at] = i
+		nw.Containers = all[at].Containers
+		all[at] = nw
 	}
 
 	return all
@@ -52,9 +58,9 @@ func (b networkBackend) Networks(ctx context.Context, filters map[string][]strin
 	}
 
 	out := []network.Inspect{}
-	for _, i := range b.listAll(ctx) {
-		if f.Match(&i) {
-			out = append(out, i)
+	for _, nw := range b.listAll(ctx) {
+		if f.Match(&nw) {
+			out = append(out, nw)
 		}
 	}
 
@@ -64,25 +70,25 @@ func (b networkBackend) Networks(ctx context.Context, filters map[string][]strin
 func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose bool) (*network.Inspect, error) {
 	if scope == "swarm" && cluster.OfNode(ref) {
 		// Predefined networks exist on every node, so services can refer to them in swarm scope.
-		i := &network.Inspect{}
-		i.ID = ref
-		i.Name = ref
-		i.Driver = ref
-		i.Scope = scope
-		return i, nil
+		nw := &network.Inspect{}
+		nw.ID = ref
+		nw.Name = ref
+		nw.Driver = ref
+		nw.Scope = scope
+		return nw, nil
 	}
 
-	i, err := local.Pick(b.listAll(ctx), ref, scope)
-	if err != nil || i.Scope != "swarm" {
-		return i, err
+	nw, err := local.Pick(b.listAll(ctx), ref, scope)
+	if err != nil || nw.Scope != "swarm" {
+		return nw, err
 	}
 
-	if more, err := b.node.control.Network(ctx, i.ID, verbose); err == nil {
-		i.Peers = more.Peers
-		i.Services = more.Services
+	if more, err := b.node.control.Network(ctx, nw.ID, verbose); err == nil {
+		nw.Peers = more.Peers
+		nw.Services = more.Services
 	}
 
-	return i, nil
+	return nw, nil
 }
 
 // CreateNetwork creates overlay networks in the swarm and all others locally.
@@ -101,37 +107,37 @@ func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateReque
 	}
 
 	if all, err := b.node.control.Networks(ctx); err == nil {
-		for _, i := range all {
-			if i.Name == r.Name {
+		for _, nw := range all {
+			if nw.Name == r.Name {
 				return nil, errdefs.ErrConflict.WithMessage(fmt.Sprintf("network with name %s already exists", r.Name))
 			}
 		}
 	}
 
-	i, err := b.node.engine.CreateNetwork(ctx, r)
+	nw, err := b.node.engine.CreateNetwork(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 
-	return &network.CreateResponse{ID: i.ID}, nil
+	return &network.CreateResponse{ID: nw.ID}, nil
 }
 
 func (b networkBackend) RemoveNetwork(ctx context.Context, ref string) error {
-	i, err := b.Network(ctx, ref, "", false)
+	nw, err := b.Network(ctx, ref, "", false)
 	if err != nil {
 		return err
 	}
 
-	if i.Scope == "swarm" {
-		_, err := b.node.changeSwarmNetwork(ctx, manager.NetworkChange{Remove: i.ID})
+	if nw.Scope == "swarm" {
+		_, err := b.node.changeSwarmNetwork(ctx, manager.NetworkChange{Remove: nw.ID})
 		return err
 	}
 
-	if i.Name == gwbridge {
+	if nw.Name == gwbridge {
 		return errdefs.ErrPermissionDenied.WithMessage(gwbridge + " is a pre-defined network and cannot be removed")
 	}
 
-	return b.node.engine.RemoveNetwork(ctx, i.ID)
+	return b.node.engine.RemoveNetwork(ctx, nw.ID)
 }
 
 func (b networkBackend) PruneNetworks(ctx context.Context, filters map[string][]string) (*network.PruneReport, error) {
@@ -150,10 +156,10 @@ func (b networkBackend) PruneNetworks(ctx context.Context, filters map[string][]
 		return nil, err
 	}
 
-	for _, i := range list {
-		switch _, err := b.node.changeSwarmNetwork(ctx, manager.NetworkChange{Remove: i.ID, Unused: true}); {
+	for _, nw := range list {
+		switch _, err := b.node.changeSwarmNetwork(ctx, manager.NetworkChange{Remove: nw.ID, Unused: true}); {
 		case err == nil:
-			out.NetworksDeleted = append(out.NetworksDeleted, i.Name)
+			out.NetworksDeleted = append(out.NetworksDeleted, nw.Name)
 		case ctx.Err() != nil:
 			return nil, err
 		} // any other error means that the network is in use
@@ -178,4 +184,40 @@ func (n *localNode) changeSwarmNetwork(ctx context.Context, change manager.Netwo
 	}
 
 	return m.ChangeNetwork(ctx, change)
+}
+
+// handleNetworkReport checks and repairs this node's networks on behalf of a manager.
+func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) {
+	if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
+		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
+		return
+	}
+
+	m := n.member.Load()
+	if m == nil || m.agent.Load() == nil {
+		rpc.Respond(w, nil, errdefs.ErrUnavailable.WithMessage("the node's agent is not running yet"))
+		return
+	}
+
+	var out rpc.NetworkReport
+	found, err := n.kernel.Check(r.Context())
+	desired, failed := m.agent.Load().Network()
+	out.Told = desired
+	out.Found = found
+	if err := cmp.Or(err, failed); err != nil {
+		out.Failed = err.Error()
+	}
+
+	rpc.Respond(w, out, nil)
+}
+
+// CheckNetworks implements [httpapi.Upkeep].
+func (n *localNode) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkCheck, error) {
+	m := n.manager()
+	if m == nil {
+		_, err := n.control.Networks(ctx)
+		return nil, cmp.Or(err, errdefs.ErrUnavailable.WithMessage(control.NotManager))
+	}
+
+	return m.CheckNetworks(ctx, ref)
 }

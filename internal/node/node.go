@@ -126,6 +126,7 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	n.spawn = func(f func(context.Context) error) { group.Go(func() error { return f(ctx) }) }
 	n.spawn(n.engine.Run)
 	n.spawn(n.kernel.Run)
+
 	if err := n.resumeMembership(ctx); err != nil {
 		return fmt.Errorf("resuming the swarm membership: %w", err)
 	}

@@ -17,8 +17,8 @@ import (
 const (
 	// recoverTimeout bounds recovery from a lost quorum, which reads and writes all records once.
 	recoverTimeout = 2 * time.Minute
-	// successorCheckInterval is how long a manager goes without a leader before, and between, checks whether it has
-	// been superseded. An election takes up to three seconds.
+	// successorCheckInterval is how often a leaderless manager checks whether it has been superseded. It is well
+	// above the three seconds that an election can take.
 	successorCheckInterval = 10 * time.Second
 )
 

@@ -51,12 +51,12 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 	mixed := *identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 0)
 	mixed.Roots = identityIssuedAgo(t, other, "m9", swarm.NodeRoleManager, 0).Roots
 	unknown := pki.ValidAt(&mixed, time.Now())
-	good, over := identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 0), identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 2*time.Hour)
+	good, expired := identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 0), identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 2*time.Hour)
 	refused := fmt.Errorf("connecting: %w", &link.RefusedError{
 		Addr:   "198.51.100.1:2377",
 		Reason: "node n1 was removed from the swarm",
 	})
-	way := []string{`"docker swarm leave"`, "docker swarm join-token worker", "docker swarm join --token TOKEN"}
+	remedy := []string{`"docker swarm leave"`, "docker swarm join-token worker", "docker swarm join --token TOKEN"}
 	for name, tt := range map[string]struct {
 		id   *pki.Identity
 		err  error
@@ -64,11 +64,11 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 	}{
 		"all is well":  {good, nil, nil},
 		"not reached":  {good, errors.New("no route to host"), nil},
-		"removed":      {good, refused, append(way, "Node n1 was removed from the swarm. ")},
-		"another root": {good, unknown, append(way, "of another root than this node knows")},
-		"expired": {over, errors.New("no route to host"),
-			append(way, "Swarm certificates have expired. To replace them, leave the swarm and join again.")},
-		"expired, by him": {over, refused, append(way, "Swarm certificates have expired.")},
+		"removed":      {good, refused, append(remedy, "Node n1 was removed from the swarm. ")},
+		"another root": {good, unknown, append(remedy, "of another root than this node knows")},
+		"expired": {expired, errors.New("no route to host"),
+			append(remedy, "Swarm certificates have expired. To replace them, leave the swarm and join again.")},
+		"expired, by him": {expired, refused, append(remedy, "Swarm certificates have expired.")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log bytes.Buffer
@@ -103,7 +103,7 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 			}
 
 			if err := n.Join(t.Context(), swarm.JoinRequest{}); err == nil || !strings.Contains(err.Error(), "already part of a swarm") ||
-				!strings.Contains(err.Error(), way[0]) {
+				!strings.Contains(err.Error(), remedy[0]) {
 				t.Errorf("a join says %v", err)
 			}
 

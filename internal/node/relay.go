@@ -16,16 +16,16 @@ import (
 // linkHandler returns the handler for requests that managers send over this node's links: task logs, the Engine API
 // and network reports.
 func (n *localNode) linkHandler() http.Handler {
-	rest := http.NewServeMux()
-	rest.Handle("/", tasklog.Handler(n.engine))
-	rest.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
+	mux := http.NewServeMux()
+	mux.Handle("/", tasklog.Handler(n.engine))
+	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if path, ok := strings.CutPrefix(r.URL.Path, enginePrefix+"/"); ok {
 			n.serveEngine(w, r, "/"+path)
 			return
 		}
 
-		rest.ServeHTTP(w, r)
+		mux.ServeHTTP(w, r)
 	})
 }
 

@@ -14,8 +14,8 @@ import (
 
 // Reloader lets a running daemon reload its configuration. The zero value never reloads.
 type Reloader struct {
-	// Wanted triggers a reload for each value received.
-	Wanted <-chan os.Signal
+	// Signals triggers a reload for each value received.
+	Signals <-chan os.Signal
 	// Load returns the new, validated configuration.
 	Load func() (config.Config, error)
 	// Level is set to the new log level.
@@ -31,7 +31,7 @@ func (n *localNode) runReloads(ctx context.Context, r Reloader) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-r.Wanted:
+		case <-r.Signals:
 		}
 
 		next, err := r.Load()

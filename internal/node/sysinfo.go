@@ -17,11 +17,11 @@ type componentVersions struct {
 
 // detectVersions returns the components' versions. Unknown ones are empty.
 func detectVersions(ctx context.Context, runtime string) componentVersions {
-	var p componentVersions
+	var versions componentVersions
 	if build, ok := debug.ReadBuildInfo(); ok {
 		for _, m := range build.Deps {
 			if m.Path == "github.com/containerd/containerd/v2" {
-				p.containerd = m.Version
+				versions.containerd = m.Version
 			}
 		}
 	}
@@ -32,10 +32,10 @@ func detectVersions(ctx context.Context, runtime string) componentVersions {
 	// "runc version 1.1.5+ds1\ncommit: ...": the last word of the first line.
 	out, err := exec.CommandContext(ctx, runtime, "--version").Output()
 	if first := strings.Fields(firstLine(string(out))); err == nil && len(first) > 0 {
-		p.runtime = first[len(first)-1]
+		versions.runtime = first[len(first)-1]
 	}
 
-	return p
+	return versions
 }
 
 func firstLine(s string) string {

@@ -113,7 +113,7 @@ func (m *Manager) setAddress(ctx context.Context, req addressRequest) error {
 		node := old.Clone().(*cluster.Node)
 		if node.ManagerStatus != nil {
 			// The data path address follows, unless it was set separately.
-			if was, _, _ := net.SplitHostPort(node.ManagerStatus.Addr); was == node.DataPathAddr.String() {
+			if oldHost, _, _ := net.SplitHostPort(node.ManagerStatus.Addr); oldHost == node.DataPathAddr.String() {
 				node.DataPathAddr = addr.Unmap()
 			}
 		}

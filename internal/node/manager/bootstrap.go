@@ -15,8 +15,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// NewSwarm holds the initial settings of a swarm.
-type NewSwarm struct {
+// SwarmSeed holds the initial settings of a swarm.
+type SwarmSeed struct {
 	Request       swarm.InitRequest // validated, with its address pools filled in
 	Authority     *cluster.Authority
 	IngressSubnet netip.Prefix
@@ -25,7 +25,7 @@ type NewSwarm struct {
 }
 
 // Bootstrap makes this manager the only voter of a new Raft group and writes the swarm's first records.
-func (m *Manager) Bootstrap(ctx context.Context, seed NewSwarm) error {
+func (m *Manager) Bootstrap(ctx context.Context, seed SwarmSeed) error {
 	if err := m.raft.Bootstrap(); err != nil {
 		return fmt.Errorf("starting the swarm's log: %w", err)
 	}

@@ -35,25 +35,25 @@ func (m *Manager) checkDemotion(id string) error {
 	}
 
 	snap := m.store.Snapshot()
-	rest, reachable := 0, 0
+	remaining, reachable := 0, 0
 	for _, s := range servers {
 		if s.ID == id || !s.Voter || isDemoted(snap, s.ID) {
 			continue
 		}
 
-		rest++
+		remaining++
 		if m.raft.Reachable(s.ID) {
 			reachable++
 		}
 	}
 
-	if rest == 0 {
+	if remaining == 0 {
 		return errdefs.ErrFailedPrecondition.WithMessage("attempting to demote the last manager of the swarm")
 	}
-	if need := rest/2 + 1; reachable < need {
+	if need := remaining/2 + 1; reachable < need {
 		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 			"can't remove manager %s from the swarm: of the %d managers that would be left %d can be reached, "+
-				"and a majority of %d is needed: bring managers back first", id, rest, reachable, need))
+				"and a majority of %d is needed: bring managers back first", id, remaining, reachable, need))
 	}
 
 	return nil

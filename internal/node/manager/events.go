@@ -58,44 +58,44 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 		Attributes: map[string]string{},
 	}
 
-	now := c.New
+	record := c.New
 	switch {
 	case c.Reset:
 		return e, false
 	case c.New == nil:
 		e.Action = string(events.ActionRemove)
-		now = c.Old
+		record = c.Old
 	case c.Old == nil:
 		e.Action = string(events.ActionCreate)
 	}
 
 	a := eventAttributes(e.Attributes)
-	switch now := now.(type) {
+	switch record := record.(type) {
 	case *cluster.Node:
 		e.Type = string(events.NodeEventType)
-		a["name"] = now.Spec.Name
-		if now.Spec.Name == "" {
-			a["name"] = now.Description.Hostname
+		a["name"] = record.Spec.Name
+		if record.Spec.Name == "" {
+			a["name"] = record.Description.Hostname
 		}
 
 		if old, _ := c.Old.(*cluster.Node); old != nil && c.New != nil {
-			a.addNodeChanges(old, now)
+			a.addNodeChanges(old, record)
 		}
 	case *cluster.Service:
 		e.Type = string(events.ServiceEventType)
-		a["name"] = now.Spec.Name
+		a["name"] = record.Spec.Name
 		if old, _ := c.Old.(*cluster.Service); old != nil && c.New != nil {
-			a.addServiceChanges(old, now)
+			a.addServiceChanges(old, record)
 		}
 	case *cluster.Network:
 		e.Type = string(events.NetworkEventType)
-		a["name"] = now.Spec.Name
+		a["name"] = record.Spec.Name
 	case *cluster.Secret:
 		e.Type = string(events.SecretEventType)
-		a["name"] = now.Spec.Name
+		a["name"] = record.Spec.Name
 	case *cluster.Config:
 		e.Type = string(events.ConfigEventType)
-		a["name"] = now.Spec.Name
+		a["name"] = record.Spec.Name
 	default:
 		return e, false
 	}

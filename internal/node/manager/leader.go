@@ -31,16 +31,16 @@ var errLeaderChanged = errors.New("the leader changed")
 
 // leaderTransport sends each request to the current leader and cancels it if the leader changes. The connection to a
 // dead leader can look healthy for seconds.
-type leaderTransport struct{ m *Manager }
+type leaderTransport struct{ manager *Manager }
 
 func (t leaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	id, l, err := t.m.dialLeader(r.Context())
+	id, l, err := t.manager.dialLeader(r.Context())
 	if err != nil {
 		return nil, err
 	}
 
 	ctx, cancel := context.WithCancelCause(r.Context())
-	stop := t.m.cancelOnLeaderChange(ctx, id, cancel)
+	stop := t.manager.cancelOnLeaderChange(ctx, id, cancel)
 	resp, err := l.RoundTrip(r.WithContext(ctx))
 	stop()
 	if err != nil {

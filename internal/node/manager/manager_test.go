@@ -84,7 +84,7 @@ func newTestSwarmAt(t *testing.T, listen string) *testManager {
 	}
 
 	m := startManager(t, cfg)
-	if err := m.Bootstrap(t.Context(), NewSwarm{Authority: ca, IngressSubnet: netip.MustParsePrefix("10.255.0.0/16")}); err != nil {
+	if err := m.Bootstrap(t.Context(), SwarmSeed{Authority: ca, IngressSubnet: netip.MustParsePrefix("10.255.0.0/16")}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -137,9 +137,9 @@ func newCSR(t *testing.T) []byte {
 	return csr
 }
 
-func waitUntil(t *testing.T, what string, is func() bool) {
+func waitUntil(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !is(); {
+	for deadline := time.Now().Add(30 * time.Second); !cond(); {
 		if time.Now().After(deadline) {
 			t.Fatalf("never: %s", what)
 		}

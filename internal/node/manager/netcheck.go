@@ -39,12 +39,12 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 
 	only := ""
 	if ref != "" {
-		i, err := local.Pick(all, ref, "swarm")
+		nw, err := local.Pick(all, ref, "swarm")
 		if err != nil {
 			return nil, err
 		}
 
-		only = i.ID
+		only = nw.ID
 	}
 
 	c := &checkCollector{
@@ -53,10 +53,10 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 		down:   map[string]bool{},
 		out:    &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{}},
 	}
-	for _, i := range all {
-		c.names[i.ID] = i.Name
-		if i.Ingress {
-			c.ingressID = i.ID
+	for _, nw := range all {
+		c.names[nw.ID] = nw.Name
+		if nw.Ingress {
+			c.ingressID = nw.ID
 		}
 	}
 

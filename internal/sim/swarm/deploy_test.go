@@ -19,9 +19,9 @@ import (
 // stops at the first error.
 func deploy(ctx context.Context, h *host, services []swarm.ServiceSpec, page string) error {
 	send := func(path string, body any) error {
-		a, err := h.request(ctx, http.MethodPost, path, body)
-		if err == nil && a.status >= http.StatusMultipleChoices {
-			err = fmt.Errorf("%s: %d %s", path, a.status, a.message())
+		resp, err := h.request(ctx, http.MethodPost, path, body)
+		if err == nil && resp.status >= http.StatusMultipleChoices {
+			err = fmt.Errorf("%s: %d %s", path, resp.status, resp.message())
 		}
 
 		return err

@@ -192,9 +192,9 @@ func (w *world) leader() (found *host) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 
-		a, err := m.request(ctx, http.MethodGet, "/nodes", nil)
+		resp, err := m.request(ctx, http.MethodGet, "/nodes", nil)
 		var nodes []swarm.Node
-		if err != nil || a.status != http.StatusOK || a.stale || json.Unmarshal(a.body, &nodes) != nil {
+		if err != nil || resp.status != http.StatusOK || resp.stale || json.Unmarshal(resp.body, &nodes) != nil {
 			return false
 		}
 
@@ -243,20 +243,20 @@ func (w *world) updateNodeByID(id string, change func(*swarm.NodeSpec)) bool {
 		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 		defer cancel()
 
-		a, err := m.request(ctx, http.MethodGet, "/nodes/"+id, nil)
-		if err != nil || a.status != http.StatusOK || a.stale {
+		resp, err := m.request(ctx, http.MethodGet, "/nodes/"+id, nil)
+		if err != nil || resp.status != http.StatusOK || resp.stale {
 			return false
 		}
 
 		var n swarm.Node
-		if json.Unmarshal(a.body, &n) != nil {
+		if json.Unmarshal(resp.body, &n) != nil {
 			return false
 		}
 
 		change(&n.Spec)
 		url := fmt.Sprintf("/nodes/%s/update?version=%d", id, n.Version.Index)
-		a, err = w.call(m, requestTimeout, http.MethodPost, url, n.Spec)
-		return err == nil && a.status < 500
+		resp, err = w.call(m, requestTimeout, http.MethodPost, url, n.Spec)
+		return err == nil && resp.status < 500
 	})
 }
 
@@ -293,8 +293,8 @@ func (w *world) leaveAndRejoin(h *host) {
 	}
 
 	w.tryHosts(1, func(m *host) bool {
-		a, err := w.call(m, requestTimeout, http.MethodDelete, "/nodes/"+id+"?force=1", nil)
-		return err == nil && (a.status == http.StatusOK || a.status == http.StatusNotFound)
+		resp, err := w.call(m, requestTimeout, http.MethodDelete, "/nodes/"+id+"?force=1", nil)
+		return err == nil && (resp.status == http.StatusOK || resp.status == http.StatusNotFound)
 	})
 	w.rejoin(h, manager)
 }
@@ -315,8 +315,8 @@ func (w *world) replaceHost(h *host) {
 			s.Role = swarm.NodeRoleWorker
 		})
 		removed = w.tryHosts(1, func(m *host) bool {
-			a, err := w.call(m, requestTimeout, http.MethodDelete, "/nodes/"+id+"?force=1", nil)
-			return err == nil && (a.status == http.StatusOK || a.status == http.StatusNotFound)
+			resp, err := w.call(m, requestTimeout, http.MethodDelete, "/nodes/"+id+"?force=1", nil)
+			return err == nil && (resp.status == http.StatusOK || resp.status == http.StatusNotFound)
 		})
 		if removed {
 			break

@@ -309,10 +309,10 @@ type response struct {
 }
 
 // message returns the text of an error response.
-func (a response) message() string {
+func (r response) message() string {
 	var m struct{ Message string }
-	if json.Unmarshal(a.body, &m) != nil {
-		return string(a.body)
+	if json.Unmarshal(r.body, &m) != nil {
+		return string(r.body)
 	}
 
 	return m.Message
@@ -379,15 +379,15 @@ func (h *host) request(ctx context.Context, method, path string, body any) (resp
 
 // get sends a GET request and decodes the response.
 func (h *host) get(ctx context.Context, path string, out any) error {
-	a, err := h.request(ctx, http.MethodGet, path, nil)
+	resp, err := h.request(ctx, http.MethodGet, path, nil)
 	if err != nil {
 		return err
 	}
-	if a.status != http.StatusOK {
-		return fmt.Errorf("%s: %d %s", path, a.status, a.message())
+	if resp.status != http.StatusOK {
+		return fmt.Errorf("%s: %d %s", path, resp.status, resp.message())
 	}
 
-	return json.Unmarshal(a.body, out)
+	return json.Unmarshal(resp.body, out)
 }
 
 // runningTasks returns the host's running task containers, by task ID.

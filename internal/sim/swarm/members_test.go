@@ -55,8 +55,8 @@ func TestAPromotionWhosePortIsTaken(t *testing.T) {
 		}
 
 		w.mustSettle(t)
-		if a, err := h.request(t.Context(), http.MethodGet, "/nodes", nil); err != nil || a.status != http.StatusOK {
-			t.Errorf("the node is no manager: %d %v", a.status, err)
+		if resp, err := h.request(t.Context(), http.MethodGet, "/nodes", nil); err != nil || resp.status != http.StatusOK {
+			t.Errorf("the node is no manager: %d %v", resp.status, err)
 		}
 	})
 }
@@ -78,8 +78,8 @@ func TestAJoinThatIsGivenUp(t *testing.T) {
 			_, err := w.call(h, after, http.MethodPost, "/swarm/join", r)
 			advanceTime(5 * time.Second)
 			spec := serviceSpec(after.String(), after.String(), 0)
-			if a, err2 := w.call(w.hosts[0], requestTimeout, http.MethodPost, "/services/create", spec); err2 != nil || a.status >= 300 {
-				t.Fatalf("given up after %v (%v), the swarm takes no changes: %d %s %v", after, err, a.status, a.message(), err2)
+			if resp, err2 := w.call(w.hosts[0], requestTimeout, http.MethodPost, "/services/create", spec); err2 != nil || resp.status >= 300 {
+				t.Fatalf("given up after %v (%v), the swarm takes no changes: %d %s %v", after, err, resp.status, resp.message(), err2)
 			}
 		}
 	})
@@ -89,13 +89,13 @@ func TestAJoinThatIsGivenUp(t *testing.T) {
 func TestTheLeaderOfTwoLeaves(t *testing.T) {
 	runScenario(t, 2, 0, func(t *testing.T, w *world) {
 		h := w.waitForLeader(t)
-		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave", nil); err != nil ||
-			!strings.Contains(a.message(), "leaves 1 manager, of which 1 must be reachable") {
-			t.Errorf("leaving without force: %d %s, %v", a.status, a.message(), err)
+		if resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave", nil); err != nil ||
+			!strings.Contains(resp.message(), "leaves 1 manager, of which 1 must be reachable") {
+			t.Errorf("leaving without force: %d %s, %v", resp.status, resp.message(), err)
 		}
 
-		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
-			t.Fatalf("leaving: %d %s, %v", a.status, a.message(), err)
+		if resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || resp.status != http.StatusOK {
+			t.Fatalf("leaving: %d %s, %v", resp.status, resp.message(), err)
 		}
 
 		if d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("web", "web", 1), h); d > 5*time.Second {
@@ -113,8 +113,8 @@ func TestANodeThatLeavesIsReplacedAtOnce(t *testing.T) {
 			leader := w.waitForLeader(t)
 			h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h != leader && w.isWorker(h) != manager })]
 			id := h.id()
-			if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
-				t.Fatalf("leaving: %d %s, %v", a.status, a.message(), err)
+			if resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || resp.status != http.StatusOK {
+				t.Fatalf("leaving: %d %s, %v", resp.status, resp.message(), err)
 			}
 
 			advanceTime(1500 * time.Millisecond)
@@ -150,9 +150,9 @@ func TestAJoinFromAnAddressThatIsNotThere(t *testing.T) {
 			JoinToken:     w.joinToken.Manager,
 			RemoteAddrs:   []string{w.hosts[0].ip + ":2377"},
 		}
-		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/join", r); err != nil ||
-			!strings.Contains(a.message(), "is not found at 10.9.9.9:2377") {
-			t.Errorf("%d %s, %v", a.status, a.message(), err)
+		if resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/join", r); err != nil ||
+			!strings.Contains(resp.message(), "is not found at 10.9.9.9:2377") {
+			t.Errorf("%d %s, %v", resp.status, resp.message(), err)
 		}
 
 		var nodes []swarm.Node
@@ -186,8 +186,8 @@ func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 			t.Errorf("the worker is %s and says %q, %v", info.Swarm.LocalNodeState, info.Swarm.Error, err)
 		}
 
-		if a, err := w.call(worker, membershipTimeout, http.MethodPost, "/swarm/leave", nil); err != nil || a.status != http.StatusOK {
-			t.Fatalf("the worker does not leave: %s %v", a.message(), err)
+		if resp, err := w.call(worker, membershipTimeout, http.MethodPost, "/swarm/leave", nil); err != nil || resp.status != http.StatusOK {
+			t.Fatalf("the worker does not leave: %s %v", resp.message(), err)
 		}
 
 		if err := w.join(worker, false, w.hosts[:3]...); err != nil {
@@ -233,8 +233,8 @@ func TestALostManagerIsRemovedAtOnce(t *testing.T) {
 		h.crash(true)
 		advanceTime(10 * time.Second) // until it is down
 		w.updateNodeByID(lost, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
-		if a, err := w.call(leader, requestTimeout, http.MethodDelete, "/nodes/"+lost, nil); err != nil || a.status != http.StatusOK {
-			t.Fatalf("removing it: %d %s, %v", a.status, a.message(), err)
+		if resp, err := w.call(leader, requestTimeout, http.MethodDelete, "/nodes/"+lost, nil); err != nil || resp.status != http.StatusOK {
+			t.Fatalf("removing it: %d %s, %v", resp.status, resp.message(), err)
 		}
 
 		advanceTime(5 * time.Second)
@@ -245,8 +245,8 @@ func TestALostManagerIsRemovedAtOnce(t *testing.T) {
 
 		h.start()
 		advanceTime(time.Second)
-		if a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || a.status != http.StatusOK {
-			t.Fatalf("the machine does not forget the swarm: %d %s, %v", a.status, a.message(), err)
+		if resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || resp.status != http.StatusOK {
+			t.Fatalf("the machine does not forget the swarm: %d %s, %v", resp.status, resp.message(), err)
 		}
 
 		if err := w.join(h, true, leader); err != nil {
@@ -266,8 +266,8 @@ func TestAManagerOfTwoIsRemovedAtOnce(t *testing.T) {
 			h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return (h == leader) == leads })]
 			rest := w.hosts[slices.IndexFunc(w.hosts, func(o *host) bool { return o != h })]
 			w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
-			if a, err := w.call(rest, requestTimeout, http.MethodDelete, "/nodes/"+h.id()+"?force=1", nil); err != nil || a.status != http.StatusOK {
-				t.Errorf("removing it, leader %t: %d %s, %v", leads, a.status, a.message(), err)
+			if resp, err := w.call(rest, requestTimeout, http.MethodDelete, "/nodes/"+h.id()+"?force=1", nil); err != nil || resp.status != http.StatusOK {
+				t.Errorf("removing it, leader %t: %d %s, %v", leads, resp.status, resp.message(), err)
 			}
 
 			if d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("web", "web", 1), h); d > 5*time.Second {

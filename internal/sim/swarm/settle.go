@@ -138,8 +138,8 @@ func (w *world) repairMembership() string {
 		}
 
 		w.tryHosts(0, func(m *host) bool {
-			a, err := w.call(m, requestTimeout, http.MethodDelete, "/nodes/"+n.ID+"?force=1", nil)
-			return err == nil && a.status == http.StatusOK
+			resp, err := w.call(m, requestTimeout, http.MethodDelete, "/nodes/"+n.ID+"?force=1", nil)
+			return err == nil && resp.status == http.StatusOK
 		})
 		return "node " + n.ID + " is no host's"
 	}
@@ -211,12 +211,12 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 		return fmt.Sprintf("knows %d managers of %d", len(info.Swarm.RemoteManagers), managers)
 	}
 
-	a, err := h.request(ctx, http.MethodGet, "/services", nil)
+	resp, err := h.request(ctx, http.MethodGet, "/services", nil)
 	switch {
 	case err != nil:
 		return err.Error()
-	case a.status != http.StatusOK || a.stale:
-		return fmt.Sprintf("answers %d, stale: %v: %s", a.status, a.stale, a.message())
+	case resp.status != http.StatusOK || resp.stale:
+		return fmt.Sprintf("answers %d, stale: %v: %s", resp.status, resp.stale, resp.message())
 	}
 
 	return ""

@@ -47,9 +47,9 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 					t.Errorf("%s of %s: %s %q, %v", how, h.name, info.Swarm.LocalNodeState, info.Swarm.Error, err)
 				}
 
-				if a, err := w.call(h, requestTimeout, http.MethodGet, "/nodes", nil); err != nil ||
-					!strings.Contains(a.message(), "docker swarm leave --force") {
-					t.Errorf("%s of %s: it answers %d %s, %v", how, h.name, a.status, a.message(), err)
+				if resp, err := w.call(h, requestTimeout, http.MethodGet, "/nodes", nil); err != nil ||
+					!strings.Contains(resp.message(), "docker swarm leave --force") {
+					t.Errorf("%s of %s: it answers %d %s, %v", how, h.name, resp.status, resp.message(), err)
 				}
 
 				h.stop()
@@ -93,12 +93,12 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 		old, h := w.hosts[0], w.hosts[1]
 		must := func(h *host, method, path string, body any) response {
 			t.Helper()
-			a, err := w.call(h, membershipTimeout, method, path, body)
-			if err != nil || a.status != http.StatusOK {
-				t.Fatalf("%s %s: %d %s, %v", method, path, a.status, a.message(), err)
+			resp, err := w.call(h, membershipTimeout, method, path, body)
+			if err != nil || resp.status != http.StatusOK {
+				t.Fatalf("%s %s: %d %s, %v", method, path, resp.status, resp.message(), err)
 			}
 
-			return a
+			return resp
 		}
 		key := func(h *host) (k swarm.UnlockKeyResponse) {
 			t.Helper()

@@ -35,12 +35,12 @@ type workload struct {
 }
 
 // runClient sends random requests to one host until the workload stops.
-func (l *workload) runClient(clientID int, h *host) {
-	rng := rand.New(rand.NewPCG(l.world.seed, uint64(clientID)))
+func (wl *workload) runClient(clientID int, h *host) {
+	rng := rand.New(rand.NewPCG(wl.world.seed, uint64(clientID)))
 	for i := 0; ; i++ {
 		select {
 		case <-time.After(randomDuration(rng, 20*time.Millisecond, 500*time.Millisecond)):
-		case <-l.stopped:
+		case <-wl.stopped:
 			return
 		}
 
@@ -48,19 +48,19 @@ func (l *workload) runClient(clientID int, h *host) {
 		roll := rng.IntN(100)
 		value := fmt.Sprintf("%d.%d", clientID, i)
 		replicas := uint64(rng.IntN(3))
-		if l.paused.Load() || h.daemon() == nil {
+		if wl.paused.Load() || h.daemon() == nil {
 			continue
 		}
 
-		name := l.nextName(slot)
+		name := wl.nextName(slot)
 		switch {
 		case roll < 30:
-			l.inspect(clientID, h, name)
+			wl.inspect(clientID, h, name)
 		case roll < 55:
-			l.create(clientID, h, name, value, replicas)
+			wl.create(clientID, h, name, value, replicas)
 		case roll < 88:
 			// Read, then update that version, as real clients do.
-			spec, version, ok := l.inspect(clientID, h, name)
+			spec, version, ok := wl.inspect(clientID, h, name)
 			if !ok {
 				continue
 			}
@@ -68,20 +68,20 @@ func (l *workload) runClient(clientID int, h *host) {
 			if roll < 60 {
 				select { // give another client the chance to write first
 				case <-time.After(randomDuration(rng, 0, 300*time.Millisecond)):
-				case <-l.stopped:
+				case <-wl.stopped:
 					return
 				}
 			}
 
-			l.update(clientID, h, name, spec, version, value, replicas)
+			wl.update(clientID, h, name, spec, version, value, replicas)
 		default:
-			l.remove(clientID, h, name)
+			wl.remove(clientID, h, name)
 		}
 	}
 }
 
-func (l *workload) nextName(slot int) string {
-	return fmt.Sprintf("s%d-%d", slot, l.count[slot].Add(1)/requestsPerName)
+func (wl *workload) nextName(slot int) string {
+	return fmt.Sprintf("s%d-%d", slot, wl.count[slot].Add(1)/requestsPerName)
 }
 
 const valueLabel = "value"
@@ -109,80 +109,80 @@ func serviceSpec(name, value string, replicas uint64) swarm.ServiceSpec {
 const image = "hello:1@sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824"
 
 // request sends a request and classifies the response. It returns false if the request was definitely not executed.
-func (l *workload) request(h *host, method, path string, body any) (response, outcome, bool) {
+func (wl *workload) request(h *host, method, path string, body any) (response, outcome, bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 
-	a, err := h.request(ctx, method, path, body)
+	resp, err := h.request(ctx, method, path, body)
 	if err != nil {
-		return a, outcomeUnknown, true
+		return resp, outcomeUnknown, true
 	}
 
-	text := a.message()
+	text := resp.message()
 	switch {
-	case a.status < 300:
-		return a, outcomeOK, true
-	case a.status == http.StatusNotFound:
-		return a, outcomeNotFound, true
-	case a.status == http.StatusConflict:
-		return a, outcomeExists, true
-	case strings.Contains(text, "update out of sequence") && a.status == http.StatusInternalServerError &&
+	case resp.status < 300:
+		return resp, outcomeOK, true
+	case resp.status == http.StatusNotFound:
+		return resp, outcomeNotFound, true
+	case resp.status == http.StatusConflict:
+		return resp, outcomeExists, true
+	case strings.Contains(text, "update out of sequence") && resp.status == http.StatusInternalServerError &&
 		!strings.Contains(text, ":"):
-		return a, outcomeOutOfSequence, true
+		return resp, outcomeOutOfSequence, true
 	case strings.HasPrefix(text, control.NoLeader), text == control.NotManager, text == control.NotInSwarm,
-		a.status == http.StatusForbidden:
-		l.world.hist.mu.Lock()
-		l.world.hist.refused++
-		l.world.hist.mu.Unlock()
-		return a, outcomeUnknown, false
+		resp.status == http.StatusForbidden:
+		wl.world.hist.mu.Lock()
+		wl.world.hist.refused++
+		wl.world.hist.mu.Unlock()
+		return resp, outcomeUnknown, false
 	}
 
-	return a, outcomeUnknown, true
+	return resp, outcomeUnknown, true
 }
 
-func (l *workload) record(clientID int, h *host, name string, call int64, in input, out output) {
-	l.world.hist.end(clientID, h.name, name, call, in, out)
+func (wl *workload) record(clientID int, h *host, name string, call int64, in input, out output) {
+	wl.world.hist.end(clientID, h.name, name, call, in, out)
 }
 
-func (l *workload) create(clientID int, h *host, name, value string, replicas uint64) {
-	call := l.world.hist.begin()
-	if _, r, ok := l.request(h, http.MethodPost, "/services/create", serviceSpec(name, value, replicas)); ok {
-		l.record(clientID, h, name, call, input{kind: opCreate, value: value}, output{result: r})
+func (wl *workload) create(clientID int, h *host, name, value string, replicas uint64) {
+	call := wl.world.hist.begin()
+	if _, r, ok := wl.request(h, http.MethodPost, "/services/create", serviceSpec(name, value, replicas)); ok {
+		wl.record(clientID, h, name, call, input{kind: opCreate, value: value}, output{result: r})
 	}
 }
 
-func (l *workload) inspect(clientID int, h *host, name string) (spec swarm.ServiceSpec, version uint64, ok bool) {
-	call := l.world.hist.begin()
-	a, r, ok := l.request(h, http.MethodGet, "/services/"+name, nil)
+func (wl *workload) inspect(clientID int, h *host, name string) (spec swarm.ServiceSpec, version uint64, ok bool) {
+	call := wl.world.hist.begin()
+	resp, r, ok := wl.request(h, http.MethodGet, "/services/"+name, nil)
 	switch {
 	case !ok:
 		return spec, 0, false
-	case a.stale:
-		l.world.hist.mu.Lock()
-		l.world.hist.stale++
-		l.world.hist.mu.Unlock()
+	case resp.stale:
+		wl.world.hist.mu.Lock()
+		wl.world.hist.stale++
+		wl.world.hist.mu.Unlock()
 		return spec, 0, false
 	case r != outcomeOK:
-		l.record(clientID, h, name, call, input{kind: opInspect}, output{result: r})
+		wl.record(clientID, h, name, call, input{kind: opInspect}, output{result: r})
 		return spec, 0, false
 	}
 
 	var s swarm.Service
-	if err := json.Unmarshal(a.body, &s); err != nil {
-		l.world.failf("reading service %s: %v", name, err)
+	if err := json.Unmarshal(resp.body, &s); err != nil {
+		wl.world.failf("reading service %s: %v", name, err)
 		return spec, 0, false
 	}
 
 	value := s.Spec.Labels[valueLabel]
-	l.record(clientID, h, name, call, input{kind: opInspect}, output{outcomeOK, value})
-	if err := l.world.hist.checkVersion(s.ID, s.Version.Index, value); err != nil {
-		l.world.failf("%v", err)
+	wl.record(clientID, h, name, call, input{kind: opInspect}, output{outcomeOK, value})
+	if err := wl.world.hist.checkVersion(s.ID, s.Version.Index, value); err != nil {
+		wl.world.failf("%v", err)
 	}
 
 	return s.Spec, s.Version.Index, true
 }
 
-func (l *workload) update(
+func (wl *workload) update(
 	clientID int,
 	h *host,
 	name string,
@@ -191,43 +191,43 @@ func (l *workload) update(
 	value string,
 	replicas uint64,
 ) {
-	call := l.world.hist.begin()
+	call := wl.world.hist.begin()
 	url := fmt.Sprintf("/services/%s/update?version=%d", name, version)
-	if _, r, ok := l.request(h, http.MethodPost, url, serviceSpec(name, value, replicas)); ok {
+	if _, r, ok := wl.request(h, http.MethodPost, url, serviceSpec(name, value, replicas)); ok {
 		in := input{kind: opUpdate, value: value, expect: old.Labels[valueLabel]}
-		l.record(clientID, h, name, call, in, output{result: r})
+		wl.record(clientID, h, name, call, in, output{result: r})
 	}
 }
 
-func (l *workload) remove(clientID int, h *host, name string) {
-	call := l.world.hist.begin()
-	if _, r, ok := l.request(h, http.MethodDelete, "/services/"+name, nil); ok {
-		l.record(clientID, h, name, call, input{kind: opRemove}, output{result: r})
+func (wl *workload) remove(clientID int, h *host, name string) {
+	call := wl.world.hist.begin()
+	if _, r, ok := wl.request(h, http.MethodDelete, "/services/"+name, nil); ok {
+		wl.record(clientID, h, name, call, input{kind: opRemove}, output{result: r})
 	}
 }
 
 // startWorkload starts a client at every host.
 func (w *world) startWorkload() *workload {
-	l := &workload{world: w, stopped: make(chan struct{})}
+	wl := &workload{world: w, stopped: make(chan struct{})}
 	for i, h := range w.hosts {
-		l.clients.Go(func() { l.runClient(i+1, h) })
+		wl.clients.Go(func() { wl.runClient(i+1, h) })
 	}
 
-	return l
+	return wl
 }
 
 // stop stops the clients and waits for their last responses.
-func (l *workload) stop() {
-	close(l.stopped)
-	l.clients.Wait()
+func (wl *workload) stop() {
+	close(wl.stopped)
+	wl.clients.Wait()
 }
 
 // inspectAll reads every service name ever used, through every host.
-func (l *workload) inspectAll() {
+func (wl *workload) inspectAll() {
 	for slot := range concurrentServices {
-		for n := range l.count[slot].Load()/requestsPerName + 1 {
-			for i, h := range l.world.hosts {
-				l.inspect(i+1, h, fmt.Sprintf("s%d-%d", slot, n))
+		for n := range wl.count[slot].Load()/requestsPerName + 1 {
+			for i, h := range wl.world.hosts {
+				wl.inspect(i+1, h, fmt.Sprintf("s%d-%d", slot, n))
 			}
 		}
 	}

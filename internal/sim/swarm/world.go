@@ -134,17 +134,17 @@ func (w *world) call(h *host, timeout time.Duration, method, path string, body a
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 
-	a, err := h.request(ctx, method, path, body)
+	resp, err := h.request(ctx, method, path, body)
 	switch {
 	case err != nil:
 		w.tracef("%s: %s %s: %v", h.name, method, path, err)
-	case a.status >= 300:
-		w.tracef("%s: %s %s: %d %s", h.name, method, path, a.status, a.message())
+	case resp.status >= 300:
+		w.tracef("%s: %s %s: %d %s", h.name, method, path, resp.status, resp.message())
 	default:
 		w.tracef("%s: %s %s", h.name, method, path)
 	}
 
-	return a, err
+	return resp, err
 }
 
 // membershipTimeout bounds init, join and leave requests.
@@ -154,9 +154,9 @@ const membershipTimeout = 40 * time.Second
 func (w *world) initSwarm(h *host, force bool) error {
 	r := swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: h.ip + ":2377", ForceNewCluster: force}
 	r.Spec.CAConfig.NodeCertExpiry = w.opts.CertValidity
-	a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/init", r)
-	if err == nil && a.status != http.StatusOK {
-		err = fmt.Errorf("%d %s", a.status, a.message())
+	resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/init", r)
+	if err == nil && resp.status != http.StatusOK {
+		err = fmt.Errorf("%d %s", resp.status, resp.message())
 	}
 	if err != nil {
 		return err
@@ -208,9 +208,10 @@ func (w *world) join(h *host, manager bool, through ...*host) error {
 		r.RemoteAddrs = append(r.RemoteAddrs, t.ip+":2377")
 	}
 
-	a, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/join", r)
-	if err == nil && a.status != http.StatusOK && !strings.Contains(a.message(), "will continue in the background") {
-		err = fmt.Errorf("%d %s", a.status, a.message())
+	resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/join", r)
+	if err == nil && resp.status != http.StatusOK &&
+		!strings.Contains(resp.message(), "will continue in the background") {
+		err = fmt.Errorf("%d %s", resp.status, resp.message())
 	}
 	if err != nil {
 		return err
