@@ -310,7 +310,7 @@ func TestFindings(t *testing.T) {
 			delete(h.Root.(fstest.MapFS), "proc/net/route")
 			h.putFile("proc/net/ipv6_route", strings.Repeat("0", 32)+" 00 "+strings.Repeat("0", 32)+
 				" 00 fe800000000000000000000000000001 00000400 00000001 00000000 00000003     eth0\n")
-		}, want: Finding{"MTU", OK, "leaves 1430 for networks", ""}},
+		}, want: Finding{"MTU", OK, "leaves 1430 for overlay networks", ""}},
 		"no way out": {
 			host: func(h *Host) { delete(h.Root.(fstest.MapFS), "proc/net/route") },
 			want: Finding{"MTU", OK, "no default route", ""},
