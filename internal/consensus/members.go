@@ -55,8 +55,8 @@ func (c *Consensus) Reachable(id string) bool {
 	return ok && c.IsLeader() && time.Since(last.at) < 2*c.cfg.Tuning.Heartbeat
 }
 
-// Meet waits until [Consensus.Reachable] is reliable on a new leader: all members have responded, or two heartbeat
-// timeouts have passed since the election.
+// Meet waits until [Consensus.Reachable] is reliable on a new leader: all members have responded, or
+// two heartbeat timeouts have passed since the election.
 func (c *Consensus) Meet() {
 	for c.IsLeader() {
 		began := c.leadership.since.Load()
@@ -166,8 +166,8 @@ func (c *Consensus) waitCaughtUp(ctx context.Context, id raft.ServerID) error {
 }
 
 // Remove removes a manager from the group, if it is a member. It refuses if the remaining voters would lack a
-// reachable quorum. A leader that removes itself steps down once the removal commits; call Transfer first to avoid an
-// election. Followers return [store.ErrNotLeader].
+// reachable quorum. A leader that removes itself steps down once the removal commits; transfer leadership first to
+// avoid an election. Followers return [store.ErrNotLeader].
 func (c *Consensus) Remove(ctx context.Context, id string) error {
 	ctx, timeout, servers, release, err := c.lockMembership(ctx)
 	if err != nil {
@@ -212,8 +212,8 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 	return nil
 }
 
-// Transfer hands leadership to the most up-to-date voter and waits for it to take over. It fails if there is no other
-// voter.
+// Transfer hands leadership to the most up-to-date voter and waits for it to take over. It fails if
+// there is no other voter.
 func (c *Consensus) Transfer(ctx context.Context) error {
 	ctx, cancel, _ := withDeadline(ctx)
 	defer cancel()

@@ -37,7 +37,8 @@ func (h *Host) checkDiskUsage(f *Facts, d Disk, where string) []Finding {
 	switch {
 	case f.Full > 0 && d.Used > f.Full:
 		return finding(check, Failure, prune,
-			"%s; above %d %% the node takes no new tasks, until it is at %d %%", state, f.Full, f.Full-f.Relief)
+			"%s; above %d %% the node takes no new tasks, until it is at %d %%",
+			state, f.Full, f.Full-f.Relief)
 	case d.UsedInodes > maxInodePercent:
 		return finding(check, Failure, prune,
 			"%s; %d %% of its inodes are used, and no file can be created once they run out", state, d.UsedInodes)

@@ -32,8 +32,8 @@ func NewNext(a *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
 	return prepareRotation(a, next, now)
 }
 
-// BringNext prepares a user-supplied root as [NewNext] does a generated one. It takes a single CA certificate and its
-// unencrypted key, and returns nil, nil if that is already a's root.
+// BringNext prepares a user-supplied root as [NewNext] does a generated one. It takes a single CA
+// certificate and its unencrypted key, and returns nil, nil if that is already a's root.
 func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cluster.NextRoot, error) {
 	if len(keyPEM) > 0 && len(certPEM) == 0 {
 		return nil, errors.New("if a signing CA key is provided, the signing CA cert must also be provided")
@@ -265,7 +265,8 @@ func (id *Identity) readTLSInfo(root *x509.Certificate) swarm.TLSInfo {
 	return info
 }
 
-// Former reports whether cert names the swarm's previous root as its issuer. It does not verify the signature.
+// Former reports whether cert names the swarm's previous root as its issuer. It does not verify the
+// signature.
 func (id *Identity) Former(cert *x509.Certificate) bool {
 	for _, c := range id.chain[1:] {
 		if cert != nil && len(c.AuthorityKeyId) > 0 && bytes.Equal(c.AuthorityKeyId, cert.AuthorityKeyId) {

@@ -86,7 +86,8 @@ func TestTrustBetweenRotationStages(t *testing.T) {
 		t.Error("a certificate of the root before is not known as such")
 	}
 
-	if stages["after"].Former(issueIdentity(t, mustAuthority(t), "stranger").Cert.Leaf) || stages["before"].Former(stages["before"].Cert.Leaf) {
+	if stages["after"].Former(issueIdentity(t, mustAuthority(t), "stranger").Cert.Leaf) ||
+		stages["before"].Former(stages["before"].Cert.Leaf) {
 		t.Error("a stranger's certificate counts as one of the root before")
 	}
 

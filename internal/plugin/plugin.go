@@ -42,7 +42,8 @@ type Plugins struct {
 	callSlots chan struct{}
 }
 
-// New returns a client that discovers plugins in the given directories. Docker's are [Sockets] and [Specs].
+// New returns a client that discovers plugins in the given directories. Docker's are [Sockets] and
+// [Specs].
 func New(socketDir string, specDirs []string) *Plugins {
 	return &Plugins{socketDir: socketDir, specDirs: specDirs, callSlots: make(chan struct{}, maxConcurrentCalls)}
 }

@@ -58,8 +58,8 @@ func (s *Snapshot) Backup(w io.Writer) error {
 	return err
 }
 
-// ReadBackup reads a backup into a new store without a proposer. It returns [ErrNoBackup] for incomplete or corrupt
-// input. Any other error comes from r.
+// ReadBackup reads a backup into a new store without a proposer. It returns [ErrNoBackup] for
+// incomplete or corrupt input. Any other error comes from r.
 func ReadBackup(r io.Reader) (*Store, error) {
 	body := &digestReader{src: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 	magic := make([]byte, len(backupMagic))
