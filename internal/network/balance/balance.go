@@ -22,6 +22,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
@@ -105,10 +106,8 @@ type Direct struct {
 
 // Config says where a [Table] works.
 type Config struct {
-	// NetNS is a descriptor of the network namespace; it stays the caller's.
-	NetNS int
-	// In runs a function on a thread that is in the namespace.
-	In func(func() error) error
+	// NetNS is the namespace that holds the tables. The caller keeps ownership of it.
+	NetNS *netns.Namespace
 	// Netlink is bound to the namespace; it stays the caller's.
 	Netlink *netlink.Handle
 	Log     *slog.Logger
@@ -129,13 +128,13 @@ type Table struct {
 
 // Open connects to the kernel and changes nothing.
 func Open(cfg Config) (*Table, error) {
-	conn, err := nftables.New(nftables.WithNetNSFd(cfg.NetNS), nftables.WithSockOptions(ruleset.Roomy), nftables.AsLasting())
+	conn, err := nftables.New(nftables.WithNetNSFd(cfg.NetNS.FD()), nftables.WithSockOptions(ruleset.Roomy), nftables.AsLasting())
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
 
 	t := &Table{cfg: cfg, conn: conn}
-	if err := cfg.In(func() (err error) { t.six, err = hasIPv6(); return err }); err != nil {
+	if err := cfg.NetNS.Do(func() (err error) { t.six, err = hasIPv6(); return err }); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 
@@ -226,7 +225,7 @@ func (t *Table) Check() (bool, error) {
 	}
 
 	var ok bool
-	err := t.cfg.In(func() (err error) {
+	err := t.cfg.NetNS.Do(func() (err error) {
 		if ok, err = t.seal.Intact(t.tables()); err != nil || !ok {
 			return err
 		}
@@ -261,7 +260,7 @@ func (t *Table) replace(ctx context.Context, want State) error {
 	if err := t.nft(ctx, render(want, t.six)); err != nil {
 		return err
 	}
-	if err := t.cfg.In(func() error { return t.seal.PutAndRead(t.tables()) }); err != nil {
+	if err := t.cfg.NetNS.Do(func() error { return t.seal.PutAndRead(t.tables()) }); err != nil {
 		return err
 	}
 
@@ -275,7 +274,7 @@ var errForeign = errors.New("somebody else changed the ruleset")
 // update writes the difference in one transaction, to a ruleset that is known to be ours.
 func (t *Table) update(old, want State) error {
 	var ok bool
-	err := t.cfg.In(func() (err error) {
+	err := t.cfg.NetNS.Do(func() (err error) {
 		ok, err = t.seal.Intact(t.tables())
 		return err
 	})
@@ -290,7 +289,7 @@ func (t *Table) update(old, want State) error {
 			return nil
 		}
 
-		err = t.cfg.In(func() (err error) {
+		err = t.cfg.NetNS.Do(func() (err error) {
 			ok, err = t.seal.Step()
 			return err
 		})

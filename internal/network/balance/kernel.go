@@ -21,7 +21,7 @@ const nftTimeout = 30 * time.Second
 func (t *Table) nft(ctx context.Context, text string) error {
 	ctx, cancel := context.WithTimeout(ctx, nftTimeout)
 	defer cancel()
-	return t.cfg.In(func() error {
+	return t.cfg.NetNS.Do(func() error {
 		cmd := exec.CommandContext(ctx, "nft", "-f", "-")
 		cmd.Stdin = strings.NewReader(text)
 		out, err := cmd.CombinedOutput()

@@ -77,7 +77,7 @@ func (t *Table) flush(w *writer) error {
 
 // discard replaces the connection: the library has no other way to drop what is queued, or an error that it kept.
 func (t *Table) discard() {
-	if c, err := nftables.New(nftables.WithNetNSFd(t.cfg.NetNS), nftables.WithSockOptions(ruleset.Roomy), nftables.AsLasting()); err == nil {
+	if c, err := nftables.New(nftables.WithNetNSFd(t.cfg.NetNS.FD()), nftables.WithSockOptions(ruleset.Roomy), nftables.AsLasting()); err == nil {
 		_ = t.conn.CloseLasting() // its queue goes with it
 		t.conn = c
 	}

@@ -200,7 +200,7 @@ func (k *Kernel) ensureBase() error {
 		}
 	}
 
-	return k.host.in(func() error {
+	return k.host.Do(func() error {
 		changed, err := setSysctl("net/ipv4/ip_forward", "1")
 		if err != nil {
 			return fmt.Errorf("containers need the host to forward packets: %w", err)
@@ -274,7 +274,7 @@ func bridgeMTU(n local.Network) int { return cmp.Or(n.MTU(), maxMTU) }
 // it is told to: one that has its way out from them keeps it.
 func (k *Kernel) ensureForward6() error {
 	const all = "net/ipv6/conf/all/forwarding"
-	return k.host.in(func() error {
+	return k.host.Do(func() error {
 		on, err := os.ReadFile(filepath.Join("/proc/sys", all))
 		if errors.Is(err, fs.ErrNotExist) {
 			return errdefs.ErrNotImplemented.WithMessage("the kernel of this host has no IPv6, which a network of it asks for: remove the network, or boot without ipv6.disable=1")
@@ -316,7 +316,7 @@ var meshSettings6 = [][2]string{settings6[0], settings6[1], {"ipv6/%s/addr_gen_m
 // ensureSettings sets what an interface of ours needs: answers to 127.0.0.1 come in over it, the way back may be
 // another one, and IPv6 is on it only if it has an address of it.
 func (k *Kernel) ensureSettings(dev string, six bool) error {
-	return k.host.in(func() error {
+	return k.host.Do(func() error {
 		// The kernel takes the larger of "all" and the interface's: 2 asks only that some route exists. Where it can
 		// be had, 0 also lets in clients that this node has no route to; they came through another node.
 		filter := "2"

@@ -24,6 +24,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
 	"shoal.dev/shoal/internal/network/local"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/ports"
 	"shoal.dev/shoal/internal/network/ruleset"
 )
@@ -77,7 +78,7 @@ type endpoint struct {
 // boxes are all containers' networks.
 type boxes struct {
 	cfg      Config
-	host     *space
+	host     *netns.Namespace
 	nl       *netlink.Handle
 	names    *dns.Server
 	segments *segments
@@ -92,7 +93,7 @@ type boxes struct {
 }
 
 // loadBoxes reads what is known from before.
-func loadBoxes(cfg Config, bridge []netip.Prefix, host *space, six bool, nl *netlink.Handle, s *segments) (*boxes, error) {
+func loadBoxes(cfg Config, bridge []netip.Prefix, host *netns.Namespace, six bool, nl *netlink.Handle, s *segments) (*boxes, error) {
 	b := &boxes{
 		cfg:      cfg,
 		host:     host,

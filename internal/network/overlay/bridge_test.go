@@ -17,7 +17,7 @@ func TestBridgeSubnetCanBeChosen(t *testing.T) {
 		l.must(h.k.Close())
 		h.cfg.Subnet = netip.MustParsePrefix(subnet)
 		l.open(h)
-		if out := l.sh(h.space, "ip", "-4", "-br", "addr", "show", "dev", "shoal-gw"); strings.Count(out, "/") != 1 || !strings.Contains(out, " "+want) {
+		if out := l.sh(h.Namespace, "ip", "-4", "-br", "addr", "show", "dev", "shoal-gw"); strings.Count(out, "/") != 1 || !strings.Contains(out, " "+want) {
 			t.Errorf("%s: the bridge has %q, want %s", what, out, want)
 		}
 	}
@@ -26,12 +26,12 @@ func TestBridgeSubnetCanBeChosen(t *testing.T) {
 	again("back", "10.200.0.1/24", "10.200.0.1/24")
 	a := l.run(h, "a", "")
 	again("with a container", "10.201.0.1/24", "10.200.0.1/24")
-	if who, _, err := ask(a.space, "tcp", "", a.addr.String()+":80"); err != nil || who != "a" {
+	if who, _, err := ask(a.Namespace, "tcp", "", a.addr.String()+":80"); err != nil || who != "a" {
 		t.Errorf("the container: %q %v", who, err)
 	}
 
 	l.must(h.k.Detach(t.Context(), a.id))
-	l.sh(a.space, "ip", "link", "del", "eth0") // which this test keeps alive by holding the namespace
+	l.sh(a.Namespace, "ip", "link", "del", "eth0") // which this test keeps alive by holding the namespace
 	again("without it", "10.201.0.1/24", "10.201.0.1/24")
 }
 
@@ -42,7 +42,7 @@ func TestWhereTheHostIs(t *testing.T) {
 	before, err := h.k.Routed()
 	l.must(err)
 	for _, r := range []string{"0.0.0.0/1 via 198.18.77.250", "128.0.0.0/1 via 198.18.77.250", "10.0.0.0/8 via 198.18.77.250", "10.60.0.0/16 dev shoal-gw"} {
-		l.sh(h.space, append([]string{"ip", "route", "add"}, strings.Fields(r)...)...)
+		l.sh(h.Namespace, append([]string{"ip", "route", "add"}, strings.Fields(r)...)...)
 	}
 
 	after, err := h.k.Routed()
@@ -71,7 +71,7 @@ func TestAHostInTheMesh(t *testing.T) {
 		t.Fatal(found, err)
 	}
 
-	l.sh(h.space, "ip", "addr", "add", "10.77.0.129/25", "dev", "lo")
+	l.sh(h.Namespace, "ip", "addr", "add", "10.77.0.129/25", "dev", "lo")
 	found, err = h.k.Check(t.Context())
 	if err != nil || len(found) != 1 || !strings.HasPrefix(found[0].What, "the host is in 10.77.0.128/25, which overlaps the routing mesh's subnet 10.77.0.0/24") {
 		t.Error(found, err)

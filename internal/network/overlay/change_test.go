@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/networktest"
 )
 
@@ -84,10 +85,10 @@ func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 func TestUDPFlowsMoveWhenTheirBackendGoes(t *testing.T) {
 	l := meshLab(t)
 	for _, from := range []struct {
-		*space
+		*netns.Namespace
 		to string
-	}{{l.client, l.hosts[0].addr + ":8080"}, {l.hosts[0].space, "127.0.0.1:8080"}} {
-		c, err := dial(from.space, "udp", "", from.to)
+	}{{l.client, l.hosts[0].addr + ":8080"}, {l.hosts[0].Namespace, "127.0.0.1:8080"}} {
+		c, err := dial(from.Namespace, "udp", "", from.to)
 		l.must(err)
 		defer c.Close()
 		first, _, err := c.ask()
@@ -145,7 +146,7 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 	}
 
 	// Somebody else's change of the rulesets makes ours be looked at, and left alone.
-	l.sh(h.space, "nft", "add table ip other")
+	l.sh(h.Namespace, "nft", "add table ip other")
 	l.must(h.k.Repair(t.Context()))
 	if len(h.k.did) > 0 {
 		t.Errorf("Repair after a change of others: %v", h.k.did)
@@ -155,7 +156,7 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 		t.Error(err)
 	}
 
-	l.sh(h.space, "nft", "delete table ip other")
+	l.sh(h.Namespace, "nft", "delete table ip other")
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" {
 		t.Errorf("Attach of what is attached: %s", d)
 	}
@@ -186,11 +187,11 @@ func TestDriftIsRepaired(t *testing.T) {
 			}
 		}
 
-		if _, _, err := ask(h.space, "tcp", "", "127.0.0.1:8082"); err != nil {
+		if _, _, err := ask(h.Namespace, "tcp", "", "127.0.0.1:8082"); err != nil {
 			return fmt.Errorf("loopback: %w", err)
 		}
 
-		_, _, err := ask(l.boxes[0].space, "tcp", "", h.addr+":8082")
+		_, _, err := ask(l.boxes[0].Namespace, "tcp", "", h.addr+":8082")
 		return err
 	}
 	l.must(works())
@@ -207,7 +208,7 @@ func TestDriftIsRepaired(t *testing.T) {
 		"ip route replace unreachable 10.77.0.12", "ip route add 10.99.0.0/24 dev shoal-gw proto 83",
 	} {
 		want := normal(l.dumpHost(h))
-		l.sh(h.space, strings.Fields(damage)...)
+		l.sh(h.Namespace, strings.Fields(damage)...)
 		l.eventually(damage, func() bool { return cmp.Diff(want, normal(l.dumpHost(h))) == "" })
 		l.eventually("everything works after "+damage, func() bool { return works() == nil })
 	}
@@ -377,10 +378,10 @@ func TestDownLeavesNothing(t *testing.T) {
 	l.must(h.k.Down(t.Context()))
 	l.must(h.k.Close())
 	const foreign = "table ip docker-like { chain forward { type filter hook forward priority 0; policy accept; tcp dport 25 drop; }; }"
-	l.sh(h.space, "nft", foreign)
-	hl := l.handle(h.space)
+	l.sh(h.Namespace, "nft", foreign)
+	hl := l.handle(h.Namespace)
 	l.must(hl.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "docker0", TxQLen: -1}}))
-	l.sh(h.space, "ip", "rule", "add", "pref", "777", "lookup", "777")
+	l.sh(h.Namespace, "ip", "rule", "add", "pref", "777", "lookup", "777")
 	before := l.dumpHost(h)
 	l.open(h)
 	l.run(h, "c", "10.77.0.11")
@@ -389,7 +390,7 @@ func TestDownLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if !strings.Contains(l.sh(h.space, "nft", "list", "ruleset"), "docker-like") {
+	if !strings.Contains(l.sh(h.Namespace, "nft", "list", "ruleset"), "docker-like") {
 		t.Error("the other table is gone")
 	}
 
@@ -420,15 +421,15 @@ func TestSubnetAvoidsTheHosts(t *testing.T) {
 	h := l.hosts[0]
 	l.must(h.k.Down(t.Context()))
 	l.must(h.k.Close())
-	l.sh(h.space, "ip", "route", "add", "172.18.128.0/24", "dev", "eth0")
-	l.sh(h.space, "ip", "addr", "add", "172.19.0.1/30", "dev", "eth0")
+	l.sh(h.Namespace, "ip", "route", "add", "172.18.128.0/24", "dev", "eth0")
+	l.sh(h.Namespace, "ip", "addr", "add", "172.19.0.1/30", "dev", "eth0")
 	l.open(h)
 	box := l.run(h, "c", "")
 	if want := netip.MustParsePrefix("172.20.0.0/16"); !want.Contains(box.addr) {
 		t.Errorf("address %s, want one of %s", box.addr, want)
 	}
 
-	l.sh(h.space, "ip", "addr", "del", "172.19.0.1/30", "dev", "eth0")
+	l.sh(h.Namespace, "ip", "addr", "del", "172.19.0.1/30", "dev", "eth0")
 	l.must(h.k.Close())
 	l.open(h)
 	if got := h.k.subnet.String(); got != "172.20.0.0/16" {
@@ -438,7 +439,7 @@ func TestSubnetAvoidsTheHosts(t *testing.T) {
 
 func TestForwardingIsTurnedOn(t *testing.T) {
 	l := newLab(t, 1)
-	if v := l.sh(l.hosts[0].space, "cat", "/proc/sys/net/ipv4/ip_forward"); v != "1\n" {
+	if v := l.sh(l.hosts[0].Namespace, "cat", "/proc/sys/net/ipv4/ip_forward"); v != "1\n" {
 		t.Error(v)
 	}
 }
@@ -506,10 +507,10 @@ func TestAttachAndDetach(t *testing.T) {
 	}
 
 	x := k.boxes.byID["p0"]
-	s, err := openSpace(k.boxes.netnsOf(x))
+	s, err := netns.Open(k.boxes.netnsOf(x))
 	l.must(err)
 	out := l.sh(s, "ip", "addr", "show", "eth0")
-	l.must(s.close()) // the namespace would live as long
+	l.must(s.Close()) // the namespace would live as long
 	if strings.Contains(out, "10.77.0.50") || !strings.Contains(out, "10.77.0.51/32") {
 		t.Error(out)
 	}
@@ -518,7 +519,7 @@ func TestAttachAndDetach(t *testing.T) {
 		l.must(k.Detach(t.Context(), fmt.Sprintf("p%d", i)))
 	}
 
-	l.eventually("interfaces are gone", func() bool { return !strings.Contains(l.sh(l.hosts[0].space, "ip", "link"), "master shoal-gw") })
+	l.eventually("interfaces are gone", func() bool { return !strings.Contains(l.sh(l.hosts[0].Namespace, "ip", "link"), "master shoal-gw") })
 }
 
 func TestSuite(t *testing.T) {

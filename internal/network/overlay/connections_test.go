@@ -3,6 +3,8 @@ package overlay
 import (
 	"net"
 	"testing"
+
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // A connection counts once, on the task's node, whichever node it comes through; its later packets do not, and counting
@@ -10,7 +12,7 @@ import (
 func TestConnectionsAreCountedWhereTheTaskIs(t *testing.T) {
 	l := meshLab(t)
 	for _, h := range l.hosts {
-		for _, from := range []*space{l.client, h.space} {
+		for _, from := range []*netns.Namespace{l.client, h.Namespace} {
 			if _, _, err := ask(from, "tcp", "", net.JoinHostPort(h.addr, "8081")); err != nil {
 				t.Fatal(err)
 			}
@@ -32,7 +34,7 @@ func TestConnectionsAreCountedWhereTheTaskIs(t *testing.T) {
 			t.Errorf("%s: %v, want %d", h.id, got, want)
 		}
 
-		l.sh(h.space, "nft", "add table ip other") // so that ours is looked at
+		l.sh(h.Namespace, "nft", "add table ip other") // so that ours is looked at
 		l.must(h.k.Repair(t.Context()))
 		if len(h.k.did) > 0 {
 			t.Errorf("%s: repaired: %v", h.id, h.k.did)

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // unstable is what of a dump differs after something was made anew: numbers, and the names of interfaces that are drawn.
@@ -51,10 +52,10 @@ func TestDrift(t *testing.T) {
 		l.must(h.k.Apply(t.Context(), d))
 	}
 
-	inner, err := openSpace(h.k.segmentPath(id))
+	inner, err := netns.Open(h.k.segmentPath(id))
 	l.must(err)
-	defer inner.close()
-	spaces := map[string]*space{"host": h.space, "network": inner, "c1": boxes[0].space, "c2": boxes[1].space}
+	defer inner.Close()
+	spaces := map[string]*netns.Namespace{"host": h.Namespace, "network": inner, "c1": boxes[0].Namespace, "c2": boxes[1].Namespace}
 	dump := func(where string) string {
 		t.Helper()
 		var b strings.Builder
@@ -70,12 +71,12 @@ func TestDrift(t *testing.T) {
 		t.Helper()
 		for _, b := range boxes[:2] {
 			for proto, to := range map[string]string{"tcp": "10.1.1.2:80", "udp": "10.1.1.13:80"} {
-				if who, _, err := ask(b.space, proto, "", to); who != "c3" {
+				if who, _, err := ask(b.Namespace, proto, "", to); who != "c3" {
 					t.Errorf("%s: %s asks %s: %q %v", when, b.id, to, who, err)
 				}
 			}
 
-			if got := resolve(b.space, "udp", "web", mdns.TypeA); got != "NOERROR 10.1.1.2" {
+			if got := resolve(b.Namespace, "udp", "web", mdns.TypeA); got != "NOERROR 10.1.1.2" {
 				t.Errorf("%s: %s asks for a name: %s", when, b.id, got)
 			}
 		}
@@ -187,7 +188,7 @@ func TestDriftOfOneself(t *testing.T) {
 		"ip addr add 10.99.0.1/24 dev eth1", "ip route add 10.98.0.0/16 via 10.1.1.12", "nft add table ip mine", "nft add chain ip mine out { type filter hook output priority 0 ; }",
 		"ip route replace default via 10.1.1.12",
 	} {
-		l.sh(boxes[0].space, strings.Fields(own)...)
+		l.sh(boxes[0].Namespace, strings.Fields(own)...)
 	}
 
 	l.must(k.Repair(t.Context()))
@@ -195,7 +196,7 @@ func TestDriftOfOneself(t *testing.T) {
 		t.Errorf("repaired: %v", k.did)
 	}
 
-	out := l.sh(boxes[0].space, "ip", "route") + l.sh(boxes[0].space, "ip", "addr") + l.sh(boxes[0].space, "nft", "list", "ruleset")
+	out := l.sh(boxes[0].Namespace, "ip", "route") + l.sh(boxes[0].Namespace, "ip", "addr") + l.sh(boxes[0].Namespace, "nft", "list", "ruleset")
 	for _, own := range []string{"10.99.0.1/24", "10.98.0.0/16", "table ip mine", "default via 10.1.1.12"} {
 		if !strings.Contains(out, own) {
 			t.Errorf("%s is gone: %s", own, out)

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/overhead"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/network/wireguard"
@@ -40,7 +41,7 @@ type cipher struct {
 	changed  chan struct{}               // holds one if nodes or keys have changed since somebody looked
 
 	// Kernel.mu guards what follows.
-	space *space // nil while there is none
+	space *netns.Namespace // nil while there is none
 	nl    *netlink.Handle
 	have  []network.Peer
 }
@@ -68,7 +69,7 @@ func (k *Kernel) loadCipher() (err error) {
 	k.cipher.now.Store(&cipherState{})
 	k.cipher.changed = make(chan struct{}, 1)
 	k.cipher.inKernel = sync.OnceValue(func() bool {
-		return k.host.in(func() error { _, err := netlink.GenlFamilyGet("wireguard"); return err }) == nil
+		return k.host.Do(func() error { _, err := netlink.GenlFamilyGet("wireguard"); return err }) == nil
 	})
 	h := fnv.New32a()
 	h.Write([]byte(k.cfg.NetnsDir)) // a hash.Hash never fails
@@ -84,7 +85,7 @@ func (k *Kernel) Seal() (network.Seal, error) {
 	switch now := k.cipher.now.Load(); {
 	case now.failed != nil && time.Since(now.when) < failureCounts:
 		return s, now.failed
-	case now.up || isSpace(k.cipher.path): // also from before a restart: then the port is its own
+	case now.up || netns.Exists(k.cipher.path): // also from before a restart: then the port is its own
 		return s, nil
 	}
 
@@ -92,7 +93,7 @@ func (k *Kernel) Seal() (network.Seal, error) {
 		return s, err
 	}
 
-	return s, k.host.in(func() error { return free(s.Port) })
+	return s, k.host.Do(func() error { return free(s.Port) })
 }
 
 // RenewKey gives the host another key pair. Others are told, and use it from the moment in which the host does.
@@ -131,7 +132,7 @@ func (k *Kernel) freed(ctx context.Context, port uint16) (err error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for range 30 {
-		if err = k.host.in(func() error { return free(port) }); err == nil {
+		if err = k.host.Do(func() error { return free(port) }); err == nil {
 			return nil
 		}
 
@@ -258,7 +259,7 @@ func (k *Kernel) ensureCipher(ctx context.Context, peers []network.Peer) error {
 	}
 
 	var changed []string
-	err = c.space.in(func() (err error) {
+	err = c.space.Do(func() (err error) {
 		changed, err = c.link.Apply(ctx, want)
 		return err
 	})
@@ -319,7 +320,7 @@ func (k *Kernel) greet(ctx context.Context) {
 		k.mu.Lock()
 		waiting = false
 		if s := k.cipher.space; s != nil {
-			err := s.in(func() (err error) {
+			err := s.Do(func() (err error) {
 				waiting, err = k.cipher.link.Greet(ctx)
 				return err
 			})
@@ -359,24 +360,24 @@ func sealedAddr(p network.Peer) netip.Addr {
 // openCipher finds or makes the namespace.
 func (k *Kernel) openCipher() error {
 	c := &k.cipher
-	if c.space != nil && isSpace(c.path) {
+	if c.space != nil && netns.Exists(c.path) {
 		return nil
 	}
 
 	k.closeCipher()
-	if !isSpace(c.path) {
+	if !netns.Exists(c.path) {
 		k.note("namespace of encrypted networks")
-		if err := makeSpace(c.path, setUpSegment); err != nil {
+		if err := netns.Create(c.path, setUpSegment); err != nil {
 			return err
 		}
 	}
 
-	s, err := openSpace(c.path)
+	s, err := netns.Open(c.path)
 	if err != nil {
 		return err
 	}
-	if c.nl, err = netlink.NewHandleAt(s.ns, unix.NETLINK_ROUTE); err != nil {
-		return errors.Join(err, s.close())
+	if c.nl, err = s.Netlink(unix.NETLINK_ROUTE); err != nil {
+		return errors.Join(err, s.Close())
 	}
 
 	c.space = s
@@ -415,11 +416,11 @@ func (k *Kernel) ensureWireGuard(ctx context.Context, port uint16) (netlink.Link
 		if err != nil {
 			return nil, err
 		}
-		if err := k.nl.LinkSetNsFd(made, int(c.space.ns)); err != nil {
+		if err := k.nl.LinkSetNsFd(made, c.space.FD()); err != nil {
 			return nil, errors.Join(err, k.nl.LinkDel(made))
 		}
 	case errors.Is(err, unix.EOPNOTSUPP):
-		if err := k.host.in(func() error { return c.link.Start(ctx, k.cfg.Encrypter, c.path) }); err != nil {
+		if err := k.host.Do(func() error { return c.link.Start(ctx, k.cfg.Encrypter, c.path) }); err != nil {
 			return nil, fmt.Errorf("the kernel has no WireGuard, and in user space it does not start: %w", err)
 		}
 	default:
@@ -432,7 +433,7 @@ func (k *Kernel) ensureWireGuard(ctx context.Context, port uint16) (netlink.Link
 // dropCipher removes it if no network needs it. The program ends with its interface.
 func (k *Kernel) dropCipher() error {
 	c := &k.cipher
-	if !isSpace(c.path) || k.want != nil && len(k.partners()) > 0 {
+	if !netns.Exists(c.path) || k.want != nil && len(k.partners()) > 0 {
 		return nil
 	}
 	if err := k.openCipher(); err != nil {
@@ -453,14 +454,14 @@ func (k *Kernel) dropCipher() error {
 		c.now.Store(&cipherState{})
 	}
 
-	return dropSpace(c.path)
+	return netns.Remove(c.path)
 }
 
 func (k *Kernel) closeCipher() {
 	c := &k.cipher
 	if c.space != nil {
 		c.nl.Close()
-		_ = c.space.close()
+		_ = c.space.Close()
 	}
 	c.space, c.have = nil, nil
 }
@@ -518,7 +519,7 @@ func (k *Kernel) unheard(ctx context.Context) (out []network.Finding) {
 	}
 
 	var silent []string
-	err := c.space.in(func() (err error) {
+	err := c.space.Do(func() (err error) {
 		silent, err = c.link.Silent(ctx)
 		return err
 	})

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // remake removes the routing mesh from all hosts and makes it anew, encrypted or not, with the ports of meshLab.
@@ -22,7 +23,7 @@ func (l *lab) remake(sealed bool) {
 	l.t.Helper()
 	for _, h := range l.hosts {
 		l.must(h.k.Apply(l.t.Context(), network.Desired{Self: h.id}))
-		if isSpace(h.k.cipher.path) {
+		if netns.Exists(h.k.cipher.path) {
 			l.t.Errorf("without a mesh, %s goes on encrypting", h.id)
 		}
 	}
@@ -121,7 +122,7 @@ func TestEncryptedMesh(t *testing.T) {
 	fake := strings.ReplaceAll("ip link add shoal-vx address MAC type vxlan id 4177 dstport 4789 local 10.0.0.1 nolearning", "MAC", vx.Attrs().HardwareAddr.String())
 	for _, damage := range []string{"ip link del shoal-vx", "ip link set shoal-vx down", "ip link del shoal-vx;" + fake + ";ip link set shoal-vx up"} {
 		for cmd := range strings.SplitSeq(damage, ";") {
-			l.sh(h.space, strings.Fields(cmd)...)
+			l.sh(h.Namespace, strings.Fields(cmd)...)
 		}
 
 		if found, err := h.k.Check(t.Context()); err != nil || len(found) == 0 {
@@ -136,7 +137,7 @@ func TestEncryptedMesh(t *testing.T) {
 	}
 
 	l.must(h.k.cipher.link.Stop())
-	l.must(dropSpace(h.k.cipher.path))
+	l.must(netns.Remove(h.k.cipher.path))
 	l.eventually("in a new namespace it passes again", func() bool {
 		l.must(h.k.Repair(t.Context()))
 		return l.tell(l.client, through, "said in secret") == nil
@@ -158,7 +159,7 @@ func TestMeshCannotEncrypt(t *testing.T) {
 	l.canEncrypt()
 	h := l.hosts[0]
 	var taken net.PacketConn
-	l.must(h.in(func() (err error) { taken, err = net.ListenPacket("udp", ":7946"); return err }))
+	l.must(h.Do(func() (err error) { taken, err = net.ListenPacket("udp", ":7946"); return err }))
 	l.remake(true)
 	check := func(what string) {
 		t.Helper()
@@ -239,7 +240,7 @@ func (l *lab) late(h *labHost, port, to int) {
 	l.t.Helper()
 	open := func(addr string) (*net.UDPConn, error) {
 		var c net.PacketConn
-		err := h.in(func() (err error) { c, err = net.ListenPacket("udp4", addr); return err })
+		err := h.Do(func() (err error) { c, err = net.ListenPacket("udp4", addr); return err })
 		if err != nil {
 			return nil, err
 		}

@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // encrypter builds the program that encrypts in user space.
@@ -60,7 +61,7 @@ type tap struct {
 func (l *lab) tap() *tap {
 	l.t.Helper()
 	fd := -1
-	l.must(l.wire.in(func() (err error) {
+	l.must(l.wire.Do(func() (err error) {
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, int(binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})))
 		return err
 	}))
@@ -99,7 +100,7 @@ func (w *tap) saw(text string) (n int) {
 }
 
 // tell sends a text from a namespace to an address and waits for the answer.
-func (l *lab) tell(from *space, to, text string) error {
+func (l *lab) tell(from *netns.Namespace, to, text string) error {
 	c, err := dial(from, "tcp", "", to)
 	if err != nil {
 		return err
@@ -122,11 +123,11 @@ func TestEncrypted(t *testing.T) {
 	a, b := l.runIn(l.hosts[0], "a", secret, "10.1.1.11"), l.runIn(l.hosts[1], "b", secret, "10.1.1.12")
 	pa, _ := l.runIn(l.hosts[0], "pa", open, "10.1.2.11"), l.runIn(l.hosts[1], "pb", open, "10.1.2.12")
 	wire := l.tap()
-	l.must(l.tell(pa.space, "10.1.2.12:80", "said in the open"))
+	l.must(l.tell(pa.Namespace, "10.1.2.12:80", "said in the open"))
 	l.eventually("the wire shows what is not encrypted", func() bool { return wire.saw("said in the open") > 0 })
 	l.reaches(a, "10.1.1.12", "b", "10.1.1.11")
 	l.reaches(b, "10.1.1.11", "a", "10.1.1.12")
-	l.must(l.tell(a.space, "10.1.1.12:80", strings.Repeat("said in secret ", 5000)))
+	l.must(l.tell(a.Namespace, "10.1.1.12:80", strings.Repeat("said in secret ", 5000)))
 
 	agree := func() {
 		t.Helper()
@@ -140,7 +141,7 @@ func TestEncrypted(t *testing.T) {
 
 	// A connection outlives the daemon and does not wait for it.
 	h := l.hosts[0]
-	lasting, err := dial(a.space, "tcp", "", "10.1.1.12:80")
+	lasting, err := dial(a.Namespace, "tcp", "", "10.1.1.12:80")
 	l.must(err)
 	defer lasting.Close()
 	lasting.patience = 20 * time.Second // a greeting with a new key that is lost is repeated after 5 s
@@ -184,9 +185,9 @@ func TestEncrypted(t *testing.T) {
 
 	// Without the program nothing passes, neither encrypted nor in the open, until it is there again.
 	l.must(h.k.cipher.link.Stop())
-	l.eventually("nothing passes", func() bool { return l.tell(a.space, "10.1.1.12:80", "said in secret") != nil })
+	l.eventually("nothing passes", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") != nil })
 	l.must(h.k.Repair(t.Context()))
-	l.eventually("it passes again", func() bool { return l.tell(a.space, "10.1.1.12:80", "said in secret") == nil })
+	l.eventually("it passes again", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
 	// What others change of it is found and repaired.
 	for _, damage := range []string{"ip addr flush dev LINK", "ip link set LINK down", "ip link set LINK mtu 1300", "ip route flush dev LINK", "ip link del LINK"} {
 		l.sh(h.k.cipher.space, strings.Fields(strings.ReplaceAll(damage, "LINK", h.k.cipher.link.Name))...)
@@ -194,15 +195,15 @@ func TestEncrypted(t *testing.T) {
 			t.Errorf("%s: the check finds %v %v", damage, found, err)
 		}
 
-		l.eventually("after "+damage+" it passes again", func() bool { return l.tell(a.space, "10.1.1.12:80", "said in secret") == nil })
+		l.eventually("after "+damage+" it passes again", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
 		agree()
 	}
 
-	l.must(dropSpace(h.k.cipher.path))
+	l.must(netns.Remove(h.k.cipher.path))
 	l.must(h.k.Repair(t.Context()))
 	l.eventually("in a new namespace it passes again", func() bool {
 		l.must(h.k.Repair(t.Context()))
-		return l.tell(a.space, "10.1.1.12:80", "said in secret") == nil
+		return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") == nil
 	})
 	if n := wire.saw("said in secret"); n > 0 {
 		t.Errorf("%d packets carry what was said on the encrypted network", n)
@@ -211,7 +212,7 @@ func TestEncrypted(t *testing.T) {
 	// It costs nothing where no container is on such a network.
 	l.must(h.k.Detach(t.Context(), "a"))
 	l.change(secret, func(o *network.Overlay) { o.Endpoints = o.Endpoints[1:] })
-	if h.k.cipher.link.Serves() || isSpace(h.k.cipher.path) {
+	if h.k.cipher.link.Serves() || netns.Exists(h.k.cipher.path) {
 		t.Error("the host goes on encrypting for nobody")
 	}
 }
@@ -222,7 +223,7 @@ func TestCannotEncrypt(t *testing.T) {
 	l, secret, open := newEncryptedLab(t, 1)
 	h := l.hosts[0]
 	var taken net.PacketConn
-	l.must(h.in(func() (err error) {
+	l.must(h.Do(func() (err error) {
 		taken, err = net.ListenPacket("udp", ":7946")
 		return err
 	}))

@@ -27,7 +27,7 @@ func (g *segment) answer6(mtu int) error {
 		return fmt.Errorf("IPv6 needs an MTU of %d, and a tunnel from this host has %d: make the network without IPv6, or raise the MTU of the host's interface", least, mtu)
 	}
 
-	return (&space{g.ns}).in(func() error {
+	return g.ns.Do(func() error {
 		for _, s := range [][2]string{{"addr_gen_mode", "1"}, {"disable_ipv6", "0"}} {
 			if _, err := setSysctl("net/ipv6/conf/"+segmentTunnel+"/"+s[0], s[1]); err != nil {
 				return fmt.Errorf("IPv6 of the tunnel: %w", err)

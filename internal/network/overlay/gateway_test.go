@@ -8,6 +8,7 @@ import (
 	apinetwork "github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // TestGateways is how the host can stand between a network and the rest: who comes in at containers' own addresses, and with
@@ -16,8 +17,8 @@ func TestGateways(t *testing.T) {
 	l := newLab(t, 2)
 	h, far := l.hosts[0], l.hosts[1]
 	const second = "198.18.77.99"
-	l.sh(h.space, "ip", "addr", "add", second+"/24", "dev", "eth0")
-	for _, s := range []*space{l.client, far.space} {
+	l.sh(h.Namespace, "ip", "addr", "add", second+"/24", "dev", "eth0")
+	for _, s := range []*netns.Namespace{l.client, far.Namespace} {
 		l.sh(s, "ip", "route", "add", "10.61.0.0/16", "via", h.addr)
 	}
 
@@ -53,7 +54,7 @@ func TestGateways(t *testing.T) {
 	for _, b := range []*labBox{isolated, inhibited} {
 		n, err := h.k.FindNetwork(b.id)
 		l.must(err)
-		if out := l.sh(h.space, "ip", "-o", "-4", "addr", "show", "dev", "shoal-"+n.ID[:9]); out != "" {
+		if out := l.sh(h.Namespace, "ip", "-o", "-4", "addr", "show", "dev", "shoal-"+n.ID[:9]); out != "" {
 			t.Errorf("the host is on the network %s: %s", b.id, out)
 		}
 	}
@@ -61,14 +62,14 @@ func TestGateways(t *testing.T) {
 	check := func(when string) {
 		t.Helper()
 		for _, c := range []struct {
-			from  *space
+			from  *netns.Namespace
 			proto string
 			to    *labBox
 			works bool
 		}{
-			{l.client, "tcp", routed, true}, {l.client, "udp", routed, false}, {plain.space, "tcp", routed, true}, {plain.space, "udp", routed, false},
-			{l.client, "tcp", open, true}, {l.client, "udp", open, true}, {plain.space, "udp", open, false},
-			{l.client, "tcp", trusting, true}, {l.client, "udp", trusting, false}, {plain.space, "tcp", trusting, false},
+			{l.client, "tcp", routed, true}, {l.client, "udp", routed, false}, {plain.Namespace, "tcp", routed, true}, {plain.Namespace, "udp", routed, false},
+			{l.client, "tcp", open, true}, {l.client, "udp", open, true}, {plain.Namespace, "udp", open, false},
+			{l.client, "tcp", trusting, true}, {l.client, "udp", trusting, false}, {plain.Namespace, "tcp", trusting, false},
 			{l.client, "tcp", plain, false},
 		} {
 			id, _, err := ask(c.from, c.proto, "", c.to.addr.String()+":80")
@@ -82,7 +83,7 @@ func TestGateways(t *testing.T) {
 		}
 
 		for b, want := range map[*labBox]string{routed: routed.addr.String(), open: h.addr, plain: second} {
-			if _, seen, err := ask(b.space, "tcp", "", far.addr+":8080"); err != nil || seen.String() != want {
+			if _, seen, err := ask(b.Namespace, "tcp", "", far.addr+":8080"); err != nil || seen.String() != want {
 				t.Errorf("%s: %s leaves with %s, %v; want %s", when, b.id, seen, err, want)
 			}
 		}
@@ -104,7 +105,7 @@ func TestGatewaysOfIPv6(t *testing.T) {
 	l := newLab(t, 2)
 	l.six()
 	h, far := l.hosts[0], l.hosts[1]
-	l.sh(far.space, "ip", "route", "add", "fd61::/16", "via", h.addr6())
+	l.sh(far.Namespace, "ip", "route", "add", "fd61::/16", "via", h.addr6())
 	l.sh(l.client, "ip", "route", "add", "fd61::/16", "via", h.addr6())
 	yes := true
 	l.network(far, apinetwork.CreateRequest{Name: "six", EnableIPv6: &yes})
@@ -141,12 +142,12 @@ func TestGatewaysOfIPv6(t *testing.T) {
 			t.Errorf("%s: at the host's port: %q, %v", test.mode, id, err)
 		}
 
-		_, seen, err = ask(b.space, "tcp", "", "["+far.addr6()+"]:8080")
+		_, seen, err = ask(b.Namespace, "tcp", "", "["+far.addr6()+"]:8080")
 		if err == nil && seen.String() != test.leaves || err != nil && test.leaves != "" {
 			t.Errorf("%s: it leaves with %s, %v; want %q", test.mode, seen, err, test.leaves)
 		}
 
-		if out := l.sh(h.space, "ip", "-o", "-6", "addr", "show", "dev", "shoal-"+n.ID[:9], "scope", "global"); (out == "") != (test.mode == "isolated") {
+		if out := l.sh(h.Namespace, "ip", "-o", "-6", "addr", "show", "dev", "shoal-"+n.ID[:9], "scope", "global"); (out == "") != (test.mode == "isolated") {
 			t.Errorf("%s: the host's address on it: %q", test.mode, out)
 		}
 

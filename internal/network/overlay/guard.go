@@ -86,7 +86,7 @@ func (g *segment) checkGuards(note func(string, ...any)) error {
 	}
 
 	var ok bool
-	err := (&space{g.ns}).in(func() (err error) {
+	err := g.ns.Do(func() (err error) {
 		if ok, err = g.seal.Intact(guardTables()); err != nil || !ok {
 			return err
 		}
@@ -114,7 +114,7 @@ func (g *segment) writeGuards() error {
 	}
 
 	maps.DeleteFunc(g.senders, func(name string, _ sender) bool { return !there[name] })
-	conn, err := nftables.New(nftables.WithNetNSFd(int(g.ns)), nftables.WithSockOptions(ruleset.Roomy))
+	conn, err := nftables.New(nftables.WithNetNSFd(g.ns.FD()), nftables.WithSockOptions(ruleset.Roomy))
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
@@ -169,7 +169,7 @@ func (g *segment) writeGuards() error {
 		return fmt.Errorf("change nftables: %w", err)
 	}
 
-	return (&space{g.ns}).in(g.seal.Put)
+	return g.ns.Do(g.seal.Put)
 }
 
 func isMeta(key expr.MetaKey, value []byte) []expr.Any {

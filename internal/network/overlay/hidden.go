@@ -30,7 +30,7 @@ func (k *Kernel) hidden(was, now *network.Ingress) []network.Finding {
 		found = k.within(now.Subnet)
 	}
 
-	_ = k.host.in(func() error {
+	_ = k.host.Do(func() error {
 		held := map[string]map[uint16]bool{}
 		for _, p := range now.Ports {
 			// At some addresses only, the port is meant to be shared.

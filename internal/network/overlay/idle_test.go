@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // TestIdleConnectionsLive has a connection through another node's published port and one to a virtual address, and asks each
@@ -32,13 +33,13 @@ func TestIdleConnectionsLive(t *testing.T) {
 	}
 
 	for _, c := range []struct {
-		from *space
+		from *netns.Namespace
 		to   string
 		by   string
-		way  map[string]*space
+		way  map[string]*netns.Namespace
 	}{
-		{l.client, l.hosts[0].addr + ":8080", "server", map[string]*space{"the node that is asked": l.hosts[0].space, "the task's node": l.hosts[1].space}},
-		{asker.space, "10.1.1.2:80", named.id, map[string]*space{"the container": asker.space}},
+		{l.client, l.hosts[0].addr + ":8080", "server", map[string]*netns.Namespace{"the node that is asked": l.hosts[0].Namespace, "the task's node": l.hosts[1].Namespace}},
+		{asker.Namespace, "10.1.1.2:80", named.id, map[string]*netns.Namespace{"the container": asker.Namespace}},
 	} {
 		conn, err := dial(c.from, "tcp", "", c.to)
 		l.must(err)
@@ -49,7 +50,7 @@ func TestIdleConnectionsLive(t *testing.T) {
 
 		port := netip.MustParseAddrPort(conn.LocalAddr().String()).Port()
 		for who, at := range c.way {
-			h, err := netlink.NewHandleAt(at.ns, unix.NETLINK_NETFILTER)
+			h, err := at.Netlink(unix.NETLINK_NETFILTER)
 			l.must(err)
 			flows, err := h.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
 			h.Close()

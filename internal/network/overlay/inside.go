@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/ruleset"
 	"shoal.dev/shoal/internal/network/virtual"
 )
@@ -24,8 +25,8 @@ func insideTables() []ruleset.Table {
 
 // write runs what writes rules in the container's namespace. A seal that others broke stays broken, so that the next
 // repair writes all of them. x is locked.
-func (x *box) write(inside *space, rules func() error) error {
-	return inside.in(func() error {
+func (x *box) write(inside *netns.Namespace, rules func() error) error {
+	return inside.Do(func() error {
 		ok, err := x.seal.Intact(insideTables())
 		if err != nil {
 			return err
@@ -41,8 +42,8 @@ func (x *box) write(inside *space, rules func() error) error {
 }
 
 // renewRules has whoever writes rules next write all of them, if others did so meanwhile. x is locked.
-func (x *box) renewRules(inside *space) error {
-	return inside.in(func() error {
+func (x *box) renewRules(inside *netns.Namespace) error {
+	return inside.Do(func() error {
 		ok, err := x.seal.Intact(insideTables())
 		if err != nil || ok {
 			return err
@@ -55,14 +56,14 @@ func (x *box) renewRules(inside *space) error {
 // repairInside makes what the container's namespace lacks of what plug made. What is there beside it is the container's
 // own: one with NET_ADMIN may have addresses, routes and rules. x is locked.
 func (b *boxes) repairInside(x *box, note func(string, ...any)) error {
-	inside, err := openSpace(b.netnsOf(x))
+	inside, err := netns.Open(b.netnsOf(x))
 	if err != nil {
 		return err
 	}
-	defer inside.close()
+	defer inside.Close()
 
 	var laid, ruled bool
-	err = inside.in(func() (err error) {
+	err = inside.Do(func() (err error) {
 		if laid, err = x.laid(); err != nil {
 			return err
 		}

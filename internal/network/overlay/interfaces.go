@@ -8,6 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // nameInterfaces gives the interfaces of new endpoints the names that are wanted, and the others eth0, eth1 … or what
@@ -40,12 +41,12 @@ func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 }
 
 // tune sets what the container wants set for its interface.
-func (p *endpoint) tune(inside *space) error {
+func (p *endpoint) tune(inside *netns.Namespace) error {
 	if len(p.Sysctls) == 0 {
 		return nil
 	}
 
-	return inside.in(func() error {
+	return inside.Do(func() error {
 		for path, value := range p.Sysctls {
 			path = strings.Replace(path, engine.IFNAME, p.Inside, 1)
 			if _, err := setSysctl(path, value); err != nil {

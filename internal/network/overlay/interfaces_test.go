@@ -30,16 +30,16 @@ func TestInterfaces(t *testing.T) {
 	c := l.runOn(h, "x", wanted)
 	check := func(when string) {
 		t.Helper()
-		if out := l.sh(c.space, "ls", "/proc/sys/net/ipv4/conf"); strings.Join(strings.Fields(out), " ") != "all default eth0 eth1 lan0 lo wan0" {
+		if out := l.sh(c.Namespace, "ls", "/proc/sys/net/ipv4/conf"); strings.Join(strings.Fields(out), " ") != "all default eth0 eth1 lan0 lo wan0" {
 			t.Errorf("%s: interfaces %s", when, out)
 		}
 
-		if out := l.sh(c.space, "cat", "/proc/sys/net/ipv4/conf/lan0/log_martians"); out != "1\n" {
+		if out := l.sh(c.Namespace, "cat", "/proc/sys/net/ipv4/conf/lan0/log_martians"); out != "1\n" {
 			t.Errorf("%s: log_martians of lan0 is %q", when, out)
 		}
 	}
 	check("at first")
-	l.sh(c.space, "ip", "link", "del", "lan0")
+	l.sh(c.Namespace, "ip", "link", "del", "lan0")
 	l.must(h.k.Repair(t.Context()))
 	check("after a repair")
 
@@ -82,18 +82,18 @@ func TestLinkLocal(t *testing.T) {
 	check := func(when string) {
 		t.Helper()
 		for _, to := range []string{"169.254.34.68:80", "[fe80::68%eth0]:80", a.addr.String() + ":80"} {
-			if id, _, err := ask(b.space, "tcp", "", to); id != "a" {
+			if id, _, err := ask(b.Namespace, "tcp", "", to); id != "a" {
 				t.Errorf("%s: %s: %q, %v", when, to, id, err)
 			}
 		}
 
-		if _, seen, err := ask(b.space, "tcp", "", a.addr.String()+":80"); seen != b.addr {
+		if _, seen, err := ask(b.Namespace, "tcp", "", a.addr.String()+":80"); seen != b.addr {
 			t.Errorf("%s: it is seen as %s, %v", when, seen, err)
 		}
 	}
 	check("at first")
-	l.sh(a.space, "ip", "addr", "del", "169.254.34.68/16", "dev", "eth0")
-	l.sh(a.space, "ip", "addr", "del", "fe80::68/64", "dev", "eth0")
+	l.sh(a.Namespace, "ip", "addr", "del", "169.254.34.68/16", "dev", "eth0")
+	l.sh(a.Namespace, "ip", "addr", "del", "fe80::68/64", "dev", "eth0")
 	l.must(h.k.Repair(t.Context()))
 	check("after a repair")
 }

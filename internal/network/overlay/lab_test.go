@@ -26,14 +26,15 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // lab is a few hosts and an outside client on one wire, each in a network namespace. Nothing of it is in the
 // namespace of the tests.
 type lab struct {
 	t      testing.TB
-	wire   *space
-	client *space
+	wire   *netns.Namespace
+	client *netns.Namespace
 	hosts  []*labHost
 	boxes  []*labBox
 	sealed bool // the routing mesh is encrypted
@@ -41,7 +42,7 @@ type lab struct {
 
 // labHost is a host with a Kernel of its own.
 type labHost struct {
-	*space
+	*netns.Namespace
 	id   string
 	addr string // on the wire
 	name string // of its namespace
@@ -67,7 +68,7 @@ func (h *labHost) seal(i int) network.Seal {
 
 // labBox is a container: a namespace in which this process listens on port 80, TCP and UDP.
 type labBox struct {
-	*space
+	*netns.Namespace
 	id       string
 	host     *labHost
 	ingress  netip.Addr
@@ -98,7 +99,7 @@ func newLab(t testing.TB, hosts int) *lab {
 
 	l := &lab{t: t}
 	prefix := fmt.Sprintf("shoalt-net-%d-%d-", os.Getpid(), labCount.Add(1))
-	l.wire = l.space(prefix + "wire")
+	l.wire = l.newNamespace(prefix + "wire")
 	wire := l.handle(l.wire)
 	l.must(wire.LinkAdd(&netlink.Bridge{
 		LinkAttrs: netlink.LinkAttrs{
@@ -110,9 +111,9 @@ func newLab(t testing.TB, hosts int) *lab {
 	br, err := wire.LinkByName("br0")
 	l.must(err)
 	l.must(wire.LinkSetUp(br))
-	plugIn := func(s *space, port, addr string) {
+	plugIn := func(s *netns.Namespace, port, addr string) {
 		v := netlink.NewVeth(netlink.LinkAttrs{Name: port, TxQLen: -1})
-		v.PeerName, v.PeerNamespace = "eth0", netlink.NsFd(s.ns)
+		v.PeerName, v.PeerNamespace = "eth0", netlink.NsFd(s.FD())
 		l.must(wire.LinkAdd(v))
 		l.must(wire.LinkSetMaster(v, br))
 		l.must(wire.LinkSetUp(v))
@@ -122,7 +123,7 @@ func newLab(t testing.TB, hosts int) *lab {
 		l.must(h.AddrAdd(eth, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(addr + "/24"))}))
 		l.must(h.LinkSetUp(eth))
 	}
-	l.client = l.space(prefix + "client")
+	l.client = l.newNamespace(prefix + "client")
 	plugIn(l.client, "client", clientAddr)
 	for i := 1; i <= hosts; i++ {
 		h := &labHost{
@@ -130,8 +131,8 @@ func newLab(t testing.TB, hosts int) *lab {
 			addr: fmt.Sprintf("198.18.77.%d", i),
 			name: fmt.Sprintf("%sh%d", prefix, i),
 		}
-		h.space = l.space(h.name)
-		plugIn(h.space, h.id, h.addr)
+		h.Namespace = l.newNamespace(h.name)
+		plugIn(h.Namespace, h.id, h.addr)
 		dir := t.TempDir()
 		h.cfg = Config{
 			StateDir: filepath.Join(dir, "state"), NetnsDir: filepath.Join(dir, "netns"), NetNS: "/run/netns/" + h.name,
@@ -159,22 +160,22 @@ func (l *lab) must(err error) {
 	}
 }
 
-// space makes a named network namespace that goes with the test.
-func (l *lab) space(name string) *space {
+// newNamespace makes a named network namespace that goes with the test.
+func (l *lab) newNamespace(name string) *netns.Namespace {
 	l.t.Helper()
 	path := "/run/netns/" + name
 	l.must(os.MkdirAll("/run/netns", 0o755))
-	l.t.Cleanup(func() { l.must(dropSpace(path)) })
-	l.must(makeSpace(path, setUpInside))
-	s, err := openSpace(path)
+	l.t.Cleanup(func() { l.must(netns.Remove(path)) })
+	l.must(netns.Create(path, setUpInside))
+	s, err := netns.Open(path)
 	l.must(err)
-	l.t.Cleanup(func() { _ = s.close() })
+	l.t.Cleanup(func() { _ = s.Close() })
 	return s
 }
 
-func (l *lab) handle(s *space) *netlink.Handle {
+func (l *lab) handle(s *netns.Namespace) *netlink.Handle {
 	l.t.Helper()
-	h, err := netlink.NewHandleAt(s.ns, netlinkFamilies...)
+	h, err := s.Netlink(netlinkFamilies...)
 	l.must(err)
 	l.t.Cleanup(h.Close)
 	return h
@@ -201,11 +202,11 @@ func (l *lab) runOn(h *labHost, id string, a engine.Attachment) *labBox {
 		b.addr = sb.Endpoints[0].Addr
 	}
 
-	b.space, err = openSpace(sb.NetNS)
+	b.Namespace, err = netns.Open(sb.NetNS)
 	l.must(err)
 	var tcp net.Listener
 	var udp net.PacketConn
-	l.must(b.in(func() (err error) {
+	l.must(b.Do(func() (err error) {
 		if tcp, err = net.Listen("tcp", ":80"); err != nil {
 			return err
 		}
@@ -213,7 +214,7 @@ func (l *lab) runOn(h *labHost, id string, a engine.Attachment) *labBox {
 		udp, err = net.ListenPacket("udp", ":80")
 		return err
 	}))
-	l.t.Cleanup(func() { _ = tcp.Close(); _ = udp.Close(); _ = b.close() })
+	l.t.Cleanup(func() { _ = tcp.Close(); _ = udp.Close(); _ = b.Close() })
 	go func() {
 		for {
 			c, err := tcp.Accept()
@@ -343,7 +344,7 @@ type conn struct {
 const patience = 2 * time.Second
 
 // dial connects from the namespace; from is "" or the local address and port.
-func dial(s *space, proto, from, to string) (*conn, error) {
+func dial(s *netns.Namespace, proto, from, to string) (*conn, error) {
 	d := net.Dialer{Timeout: patience, Control: func(_, _ string, c syscall.RawConn) (err error) {
 		_ = c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) })
 		return err
@@ -357,7 +358,7 @@ func dial(s *space, proto, from, to string) (*conn, error) {
 	}
 
 	var c net.Conn
-	err := s.in(func() (err error) {
+	err := s.Do(func() (err error) {
 		c, err = d.Dial(proto, to)
 		return err
 	})
@@ -388,7 +389,7 @@ func (c *conn) answer() (string, netip.Addr, error) {
 }
 
 // ask connects, asks once and disconnects without leaving the port in TIME_WAIT.
-func ask(s *space, proto, from, to string) (string, netip.Addr, error) {
+func ask(s *netns.Namespace, proto, from, to string) (string, netip.Addr, error) {
 	c, err := dial(s, proto, from, to)
 	if err != nil {
 		return "", netip.Addr{}, err
@@ -428,10 +429,10 @@ func (l *lab) comesTrue(within time.Duration, cond func() bool) bool {
 }
 
 // sh runs a command in the namespace and returns its output.
-func (l *lab) sh(s *space, argv ...string) string {
+func (l *lab) sh(s *netns.Namespace, argv ...string) string {
 	l.t.Helper()
 	var out []byte
-	l.must(s.in(func() (err error) {
+	l.must(s.Do(func() (err error) {
 		var said bytes.Buffer // ip complains there of namespaces that end while it looks
 		cmd := exec.Command(argv[0], argv[1:]...)
 		cmd.Stderr = &said
@@ -457,7 +458,7 @@ func (l *lab) dumpHost(h *labHost) string {
 			continue
 		}
 
-		fmt.Fprintf(&b, "# %v\n%s", argv, l.sh(h.space, argv...))
+		fmt.Fprintf(&b, "# %v\n%s", argv, l.sh(h.Namespace, argv...))
 	}
 
 	return itself.ReplaceAllString(b.String(), "")

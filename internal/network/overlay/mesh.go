@@ -234,7 +234,7 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 
 	if old == nil {
 		k.note("interface %s", k.cfg.TunnelName)
-		if _, err := w.makeTunnel(dev, k.nl, k.host.ns, k.cfg.TunnelName); err != nil {
+		if _, err := w.makeTunnel(dev, k.nl, k.host, k.cfg.TunnelName); err != nil {
 			return false, fmt.Errorf("make interface %s: %w", k.cfg.TunnelName, err)
 		}
 	}
@@ -280,7 +280,7 @@ func (k *Kernel) leadsBy(v *netlink.Vxlan, w way) (bool, error) {
 	if w.nl == k.nl {
 		return v.NetNsID == -1, nil
 	}
-	n, err := k.nl.GetNetNsIdByFd(int(k.cipher.space.ns))
+	n, err := k.nl.GetNetNsIdByFd(k.cipher.space.FD())
 	if err != nil {
 		return false, fmt.Errorf("number of the namespace of encrypted networks: %w", err)
 	}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // meshLab is three hosts with a container each. Ports 8081 to 8083 lead to the container of that number, 8080 to all,
@@ -43,7 +44,7 @@ func TestMesh(t *testing.T) {
 		t.Run("bridge-nf-call-iptables="+bridged, func(t *testing.T) {
 			l := meshLab(t)
 			for _, h := range l.hosts {
-				l.must(h.in(func() error {
+				l.must(h.Do(func() error {
 					_, err := setSysctl("net/bridge/bridge-nf-call-iptables", bridged)
 					if errors.Is(err, os.ErrNotExist) {
 						t.Skip("the kernel has no br_netfilter")
@@ -78,7 +79,7 @@ func TestMeshOverTheOtherFamily(t *testing.T) {
 }
 
 func testEveryWay(t *testing.T, l *lab, proto string) {
-	expect := func(who string, s *space, to string, box *labBox, client string) {
+	expect := func(who string, s *netns.Namespace, to string, box *labBox, client string) {
 		t.Helper()
 		id, seen, err := ask(s, proto, "", to)
 		switch {
@@ -99,18 +100,18 @@ func testEveryWay(t *testing.T, l *lab, proto string) {
 			}
 
 			expect("client", l.client, net.JoinHostPort(h.addr, port), box, clientAddr)
-			expect(h.id+" itself", h.space, net.JoinHostPort(h.addr, port), box, own)
-			expect(h.id+" by loopback", h.space, net.JoinHostPort("127.0.0.1", port), box, "")
-			expect("container on "+h.id, l.boxes[i].space, net.JoinHostPort(h.addr, port), box, "")
-			expect("container on "+h.id+" by its gateway", l.boxes[i].space, net.JoinHostPort("172.18.0.1", port), box, "")
+			expect(h.id+" itself", h.Namespace, net.JoinHostPort(h.addr, port), box, own)
+			expect(h.id+" by loopback", h.Namespace, net.JoinHostPort("127.0.0.1", port), box, "")
+			expect("container on "+h.id, l.boxes[i].Namespace, net.JoinHostPort(h.addr, port), box, "")
+			expect("container on "+h.id+" by its gateway", l.boxes[i].Namespace, net.JoinHostPort("172.18.0.1", port), box, "")
 			other := l.hosts[(i+1)%3]
-			expect(h.id, h.space, net.JoinHostPort(other.addr, port), box, "")
-			expect("container on "+h.id, l.boxes[i].space, net.JoinHostPort(other.addr, port), box, "")
+			expect(h.id, h.Namespace, net.JoinHostPort(other.addr, port), box, "")
+			expect("container on "+h.id, l.boxes[i].Namespace, net.JoinHostPort(other.addr, port), box, "")
 
 			expect("client over IPv6", l.client, net.JoinHostPort(h.addr6(), port), box, client6)
-			expect(h.id+" itself over IPv6", h.space, net.JoinHostPort(h.addr6(), port), box, own6)
-			expect("container on "+h.id+" over IPv6", l.boxes[i].space, net.JoinHostPort(h.addr6(), port), box, "")
-			expect(h.id+" over IPv6", h.space, net.JoinHostPort(other.addr6(), port), box, "")
+			expect(h.id+" itself over IPv6", h.Namespace, net.JoinHostPort(h.addr6(), port), box, own6)
+			expect("container on "+h.id+" over IPv6", l.boxes[i].Namespace, net.JoinHostPort(h.addr6(), port), box, "")
+			expect(h.id+" over IPv6", h.Namespace, net.JoinHostPort(other.addr6(), port), box, "")
 		}
 	}
 }
@@ -147,8 +148,8 @@ func TestPortWithoutTasksRefusesAtOnce(t *testing.T) {
 	l := meshLab(t)
 	h := l.hosts[0]
 	// A host's firewall that drops what it does not know would make the kernel's own refusal silent.
-	l.sh(h.space, "nft", "add table ip firewall; add chain ip firewall in { type filter hook input priority 0; policy drop; }; add rule ip firewall in iif lo accept; add rule ip firewall in meta l4proto icmp accept")
-	for name, from := range map[string]*space{"client": l.client, "node": h.space, "container": l.boxes[0].space} {
+	l.sh(h.Namespace, "nft", "add table ip firewall; add chain ip firewall in { type filter hook input priority 0; policy drop; }; add rule ip firewall in iif lo accept; add rule ip firewall in meta l4proto icmp accept")
+	for name, from := range map[string]*netns.Namespace{"client": l.client, "node": h.Namespace, "container": l.boxes[0].Namespace} {
 		for _, proto := range []string{"tcp", "udp"} {
 			start := time.Now()
 			_, _, err := ask(from, proto, "", h.addr+":8089")
@@ -197,12 +198,12 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 	l := meshLab(t)
 	const size = 8 << 20
 	for name, from := range map[string]struct {
-		*space
+		*netns.Namespace
 		to string
 	}{
-		"client": {l.client, l.hosts[0].addr + ":8082"}, "node": {l.hosts[0].space, "127.0.0.1:8082"}, "container": {l.boxes[0].space, l.hosts[0].addr + ":8082"},
+		"client": {l.client, l.hosts[0].addr + ":8082"}, "node": {l.hosts[0].Namespace, "127.0.0.1:8082"}, "container": {l.boxes[0].Namespace, l.hosts[0].addr + ":8082"},
 	} {
-		c, err := dial(from.space, "tcp", "", from.to)
+		c, err := dial(from.Namespace, "tcp", "", from.to)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
@@ -261,7 +262,7 @@ func TestOutsidersReachTasksByPublishedPortsOnly(t *testing.T) {
 		}
 	}
 
-	if _, _, err := ask(l.boxes[2].space, "tcp", "", netip.AddrPortFrom(box.ingress, 80).String()); !isTimeout(err) {
+	if _, _, err := ask(l.boxes[2].Namespace, "tcp", "", netip.AddrPortFrom(box.ingress, 80).String()); !isTimeout(err) {
 		t.Errorf("container to another task's address: %v", err)
 	}
 
@@ -269,7 +270,7 @@ func TestOutsidersReachTasksByPublishedPortsOnly(t *testing.T) {
 		t.Errorf("the published port: %v", err)
 	}
 
-	if _, _, err := ask(l.hosts[0].space, "tcp", "", "10.77.0.99:80"); err == nil || isTimeout(err) {
+	if _, _, err := ask(l.hosts[0].Namespace, "tcp", "", "10.77.0.99:80"); err == nil || isTimeout(err) {
 		t.Errorf("an address of the mesh without a task is not refused at once: %v", err)
 	}
 }
@@ -279,16 +280,16 @@ func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 	h, box := l.hosts[0], l.run(l.hosts[0], "c", "10.77.0.11")
 	l.apply()
 	var server net.Listener
-	l.must(h.in(func() (err error) { server, err = net.Listen("tcp4", "127.0.0.1:9000"); return err }))
+	l.must(h.Do(func() (err error) { server, err = net.Listen("tcp4", "127.0.0.1:9000"); return err }))
 	defer server.Close()
-	if c, err := dial(h.space, "tcp", "", "127.0.0.1:9000"); err != nil {
+	if c, err := dial(h.Namespace, "tcp", "", "127.0.0.1:9000"); err != nil {
 		t.Fatal(err)
 	} else {
 		_ = c.Close()
 	}
 
 	// A container that may change its routes can send packets to 127.0.0.1 over its gateway.
-	in := l.handle(box.space)
+	in := l.handle(box.Namespace)
 	lo, err := in.LinkByName("lo")
 	l.must(err)
 	eth, err := in.LinkByName("eth0")
@@ -299,8 +300,8 @@ func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 		Dst:       ipNet(netip.MustParsePrefix("127.0.0.0/8")),
 		Gw:        net.ParseIP("172.18.0.1"),
 	}))
-	l.must(box.in(func() error { _, err := setSysctl("net/ipv4/conf/eth0/route_localnet", "1"); return err }))
-	if _, err := dial(box.space, "tcp", box.addr.String()+":0", "127.0.0.1:9000"); !isTimeout(err) {
+	l.must(box.Do(func() error { _, err := setSysctl("net/ipv4/conf/eth0/route_localnet", "1"); return err }))
+	if _, err := dial(box.Namespace, "tcp", box.addr.String()+":0", "127.0.0.1:9000"); !isTimeout(err) {
 		t.Errorf("container to the host's loopback: %v", err)
 	}
 }
@@ -362,9 +363,9 @@ func TestEgressIsMasqueraded(t *testing.T) {
 	l := newLab(t, 1)
 	box := l.run(l.hosts[0], "plain", "") // outside a swarm: nothing was applied
 	var server net.Listener
-	l.must(l.client.in(func() (err error) { server, err = net.Listen("tcp4", ":9000"); return err }))
+	l.must(l.client.Do(func() (err error) { server, err = net.Listen("tcp4", ":9000"); return err }))
 	defer server.Close()
-	c, err := dial(box.space, "tcp", "", clientAddr+":9000")
+	c, err := dial(box.Namespace, "tcp", "", clientAddr+":9000")
 	l.must(err)
 	defer c.Close()
 	in, err := server.Accept()
@@ -378,7 +379,7 @@ func TestEgressIsMasqueraded(t *testing.T) {
 func TestPlainContainersReachEachOther(t *testing.T) {
 	l := newLab(t, 1)
 	a, b := l.run(l.hosts[0], "a", ""), l.run(l.hosts[0], "b", "")
-	if id, seen, err := ask(a.space, "tcp", "", netip.AddrPortFrom(b.addr, 80).String()); err != nil || id != "b" || seen != a.addr {
+	if id, seen, err := ask(a.Namespace, "tcp", "", netip.AddrPortFrom(b.addr, 80).String()); err != nil || id != "b" || seen != a.addr {
 		t.Error(id, seen, err)
 	}
 	if _, err := os.Stat(filepath.Join(l.hosts[0].cfg.NetnsDir, "a")); err != nil {

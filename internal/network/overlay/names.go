@@ -15,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // namesTable is our table in containers' namespaces.
@@ -64,11 +65,11 @@ func (b *boxes) asker(x *box) *dns.Asker {
 		path := b.netnsOf(x)
 		a.Servers.List = func() []netip.AddrPort { return servers }
 		a.Servers.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			inside, err := openSpace(path)
+			inside, err := netns.Open(path)
 			if err != nil {
 				return nil, err
 			}
-			defer inside.close()
+			defer inside.Close()
 
 			return dialIn(ctx, inside, network, addr)
 		}
@@ -82,8 +83,8 @@ func (b *boxes) asker(x *box) *dns.Asker {
 	return a
 }
 
-func dialIn(ctx context.Context, s *space, network, addr string) (c net.Conn, err error) {
-	err = s.in(func() (err error) {
+func dialIn(ctx context.Context, s *netns.Namespace, network, addr string) (c net.Conn, err error) {
+	err = s.Do(func() (err error) {
 		c, err = new(net.Dialer).DialContext(ctx, network, addr)
 		return err
 	})
@@ -101,11 +102,11 @@ func (b *boxes) serve(x *box) error {
 		return nil
 	}
 
-	inside, err := openSpace(b.netnsOf(x))
+	inside, err := netns.Open(b.netnsOf(x))
 	if err != nil {
 		return err
 	}
-	defer inside.close()
+	defer inside.Close()
 
 	if x.session == nil {
 		if err := b.listen(x, inside); err != nil {
@@ -113,7 +114,7 @@ func (b *boxes) serve(x *box) error {
 		}
 	}
 
-	if err := x.write(inside, func() error { return redirect(int(inside.ns), x.servers[0], x.servers[1]) }); err != nil {
+	if err := x.write(inside, func() error { return redirect(inside.FD(), x.servers[0], x.servers[1]) }); err != nil {
 		return fmt.Errorf("name server: %w", err)
 	}
 
@@ -122,11 +123,11 @@ func (b *boxes) serve(x *box) error {
 }
 
 // listen begins to answer the container's questions, which nothing leads there yet. x is locked.
-func (b *boxes) listen(x *box, inside *space) error {
+func (b *boxes) listen(x *box, inside *netns.Namespace) error {
 	var udp net.PacketConn
 	var tcp net.Listener
 	// Ports of the kernel's choice: the container may have a server of its own on 53.
-	err := inside.in(func() (err error) {
+	err := inside.Do(func() (err error) {
 		if udp, err = net.ListenPacket("udp4", dns.Addr+":0"); err != nil {
 			return err
 		}

@@ -18,12 +18,13 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network/dns"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // resolve asks the name server of a container, and returns the code and the data of its answer.
-func resolve(s *space, proto, name string, kind uint16) string {
+func resolve(s *netns.Namespace, proto, name string, kind uint16) string {
 	var r *mdns.Msg
-	err := s.in(func() error {
+	err := s.Do(func() error {
 		c, err := net.Dial(proto+"4", dns.Addr+":53")
 		if err != nil {
 			return err
@@ -50,11 +51,11 @@ func resolve(s *space, proto, name string, kind uint16) string {
 }
 
 // nameServer runs one in a namespace that says the address of everything.
-func (l *lab) nameServer(s *space, at, says string) {
+func (l *lab) nameServer(s *netns.Namespace, at, says string) {
 	l.t.Helper()
 	var udp net.PacketConn
 	var tcp net.Listener
-	l.must(s.in(func() (err error) {
+	l.must(s.Do(func() (err error) {
 		if udp, err = net.ListenPacket("udp4", at+":53"); err != nil {
 			return err
 		}
@@ -95,7 +96,7 @@ func TestNames(t *testing.T) {
 	h.cfg.ResolvConf = filepath.Join(t.TempDir(), "resolv.conf")
 	l.must(os.WriteFile(h.cfg.ResolvConf, []byte("nameserver 127.0.0.53\n"), 0o600))
 	l.open(h)
-	l.nameServer(h.space, "127.0.0.53", "203.0.113.53")
+	l.nameServer(h.Namespace, "127.0.0.53", "203.0.113.53")
 	for _, r := range []apinetwork.CreateRequest{{Name: "front"}, {Name: "back"}, {Name: "inner", Internal: true}} {
 		l.network(h, r)
 	}
@@ -109,7 +110,7 @@ func TestNames(t *testing.T) {
 	plain := l.run(h, "plain", "")
 	own := called("inner", "own")
 	own.Resolvers = append(own.Resolvers, inner.addr)
-	l.nameServer(inner.space, inner.addr.String(), "203.0.113.99")
+	l.nameServer(inner.Namespace, inner.addr.String(), "203.0.113.99")
 	asks := l.runOn(h, "asks", own)
 
 	check := func(when string) {
@@ -134,7 +135,7 @@ func TestNames(t *testing.T) {
 			{asks, "inner", mdns.TypeA, "NOERROR " + inner.addr.String()},
 		} {
 			for _, proto := range []string{"udp", "tcp"} {
-				if got := resolve(test.from.space, proto, test.name, test.kind); got != test.want {
+				if got := resolve(test.from.Namespace, proto, test.name, test.kind); got != test.want {
 					t.Errorf("%s: %s asks for %s by %s: %q; want %q", when, test.from.id, test.name, proto, got, test.want)
 				}
 			}
@@ -142,23 +143,23 @@ func TestNames(t *testing.T) {
 
 		b := web.addr.As4()
 		reverse := fmt.Sprintf("%d.%d.%d.%d.in-addr.arpa", b[3], b[2], b[1], b[0])
-		if got := resolve(two.space, "udp", reverse, mdns.TypePTR); got != "NOERROR web.front." {
+		if got := resolve(two.Namespace, "udp", reverse, mdns.TypePTR); got != "NOERROR web.front." {
 			t.Errorf("%s: the name of an address: %q", when, got)
 		}
 
-		if got := resolve(two.space, "udp", "www", mdns.TypeA); !strings.Contains(got, web.addr.String()) || !strings.Contains(got, two.addr.String()) {
+		if got := resolve(two.Namespace, "udp", "www", mdns.TypeA); !strings.Contains(got, web.addr.String()) || !strings.Contains(got, two.addr.String()) {
 			t.Errorf("%s: an alias of two: %q", when, got)
 		}
 	}
 	check("at first")
-	if got := resolve(plain.space, "udp", "web", mdns.TypeA); !strings.Contains(got, "refused") {
+	if got := resolve(plain.Namespace, "udp", "web", mdns.TypeA); !strings.Contains(got, "refused") {
 		t.Errorf("the network bridge has names: %q", got)
 	}
 
 	// A container's own server on port 53 of every address gets what is sent to it, and not what is sent to ours.
-	l.nameServer(web.space, "0.0.0.0", "203.0.113.1")
+	l.nameServer(web.Namespace, "0.0.0.0", "203.0.113.1")
 	check("beside a name server in the container")
-	err := two.in(func() error {
+	err := two.Do(func() error {
 		r, _, err := (&mdns.Client{Timeout: patience}).Exchange(new(mdns.Msg).SetQuestion("x.", mdns.TypeA), web.addr.String()+":53")
 		if err == nil && !strings.Contains(r.String(), "203.0.113.1") {
 			err = errors.New(r.String())
@@ -171,7 +172,7 @@ func TestNames(t *testing.T) {
 	}
 
 	l.must(h.k.Close())
-	if got := resolve(two.space, "udp", "web", mdns.TypeA); strings.HasPrefix(got, "NOERROR") {
+	if got := resolve(two.Namespace, "udp", "web", mdns.TypeA); strings.HasPrefix(got, "NOERROR") {
 		t.Errorf("somebody answers while the daemon is away: %q", got)
 	}
 
@@ -182,16 +183,16 @@ func TestNames(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if got := resolve(two.space, "udp", "renamed", mdns.TypeA); got != "NOERROR "+web.addr.String() {
+	if got := resolve(two.Namespace, "udp", "renamed", mdns.TypeA); got != "NOERROR "+web.addr.String() {
 		t.Errorf("a new name: %q", got)
 	}
 
-	if got := resolve(two.space, "udp", "web", mdns.TypeA); got != "NOERROR 203.0.113.53" {
+	if got := resolve(two.Namespace, "udp", "web", mdns.TypeA); got != "NOERROR 203.0.113.53" {
 		t.Errorf("the old name: %q", got)
 	}
 
 	l.must(h.k.Detach(t.Context(), "web"))
-	if got := resolve(two.space, "udp", "www", mdns.TypeA); got != "NOERROR "+two.addr.String() {
+	if got := resolve(two.Namespace, "udp", "www", mdns.TypeA); got != "NOERROR "+two.addr.String() {
 		t.Errorf("after its end: %q", got)
 	}
 
@@ -199,13 +200,13 @@ func TestNames(t *testing.T) {
 	l.must(err)
 	outside := h.k.boxes.byID["short"].Endpoints[0].Outside
 	l.must(h.k.Detach(t.Context(), "short"))
-	l.eventually("nothing of ours keeps a namespace", func() bool { return !strings.Contains(l.sh(h.space, "ip", "link"), outside) })
+	l.eventually("nothing of ours keeps a namespace", func() bool { return !strings.Contains(l.sh(h.Namespace, "ip", "link"), outside) })
 
 	if sb, err := h.k.Attach(t.Context(), "plain", at("bridge", "front")); err != nil || !sb.Names {
 		t.Errorf("%+v, %v", sb, err)
 	}
 
-	if got := resolve(plain.space, "udp", "two", mdns.TypeA); got != "NOERROR "+two.addr.String() {
+	if got := resolve(plain.Namespace, "udp", "two", mdns.TypeA); got != "NOERROR "+two.addr.String() {
 		t.Errorf("from the bridge and another network: %q", got)
 	}
 }
@@ -231,7 +232,7 @@ func TestAtOnce(t *testing.T) {
 					return
 				}
 
-				s, err := openSpace(b.NetNS)
+				s, err := netns.Open(b.NetNS)
 				if err != nil {
 					t.Error(err)
 					return
@@ -245,7 +246,7 @@ func TestAtOnce(t *testing.T) {
 					t.Errorf("%s is removed while used: %v", name, err)
 				}
 
-				if err := errors.Join(s.close(), k.Repair(t.Context()), k.Detach(t.Context(), name+"a"), k.Detach(t.Context(), name+"b")); err != nil {
+				if err := errors.Join(s.Close(), k.Repair(t.Context()), k.Detach(t.Context(), name+"a"), k.Detach(t.Context(), name+"b")); err != nil {
 					t.Error(err)
 				}
 

@@ -49,7 +49,7 @@ func TestNetworks(t *testing.T) {
 		"i1": l.runOn(h, "i1", at("inner")), "i2": l.runOn(h, "i2", at("inner", "front")), "a1": l.runOn(h, "a1", bound), "a2": l.runOn(h, "a2", at("apart")),
 		"old": l.run(h, "old", ""),
 	}
-	if out := l.sh(boxes["b1"].space, "ip", "link", "show", "eth0"); !strings.Contains(out, "mtu 1400") {
+	if out := l.sh(boxes["b1"].Namespace, "ip", "link", "show", "eth0"); !strings.Contains(out, "mtu 1400") {
 		t.Error(out)
 	}
 
@@ -67,7 +67,7 @@ func TestNetworks(t *testing.T) {
 		defer all.Wait()
 		reach := func(from, to string, want string) {
 			all.Go(func() {
-				id, _, err := ask(boxes[from].space, "tcp", "", to)
+				id, _, err := ask(boxes[from].Namespace, "tcp", "", to)
 				if want == "" && err == nil {
 					t.Errorf("%s: %s reaches %s: %s", when, from, to, id)
 				}
@@ -103,12 +103,12 @@ func TestNetworks(t *testing.T) {
 				t.Errorf("%s: what is bound to loopback is reached from outside", when)
 			}
 		})
-		if id, _, err := ask(h.space, "tcp", "", "127.0.0.1:8081"); err != nil || id != "a1" {
+		if id, _, err := ask(h.Namespace, "tcp", "", "127.0.0.1:8081"); err != nil || id != "a1" {
 			t.Errorf("%s: on the host: %q, %v", when, id, err)
 		}
 
 		for _, from := range []string{"f1", "b1", "both", "a2"} { // out, with the host's address
-			out := l.sh(boxes[from].space, "ip", "route", "get", clientAddr)
+			out := l.sh(boxes[from].Namespace, "ip", "route", "get", clientAddr)
 			if !strings.Contains(out, "via") {
 				t.Errorf("%s: %s has no way out: %s", when, from, out)
 			}
@@ -125,7 +125,7 @@ func TestNetworks(t *testing.T) {
 		{"ip", "link", "del", bridge("front")}, {"ip", "addr", "flush", "dev", bridge("inner")}, {"ip", "link", "set", bridge("back"), "down"},
 		{"nft", "flush", "set", "ip", "shoal", "internal"}, {"nft", "flush", "ruleset"},
 	} {
-		l.sh(h.space, damage...)
+		l.sh(h.Namespace, damage...)
 		l.must(h.k.Repair(t.Context()))
 		check("after " + strings.Join(damage, " "))
 	}
@@ -147,16 +147,16 @@ func TestNetworks(t *testing.T) {
 	boxes["task"] = task
 	check("in a swarm")
 	for _, from := range []string{"f1", "b1", "both"} {
-		if id, _, err := ask(boxes[from].space, "tcp", "", h.addr+":8090"); err != nil || id != "task" {
+		if id, _, err := ask(boxes[from].Namespace, "tcp", "", h.addr+":8090"); err != nil || id != "task" {
 			t.Errorf("%s asks a service: %q, %v", from, id, err)
 		}
 	}
 
-	if _, _, err := ask(boxes["i1"].space, "tcp", "", h.addr+":8090"); err == nil {
+	if _, _, err := ask(boxes["i1"].Namespace, "tcp", "", h.addr+":8090"); err == nil {
 		t.Error("an internal network reaches a service")
 	}
 
-	if _, _, err := ask(boxes["f1"].space, "tcp", "", "10.77.0.11:80"); err == nil {
+	if _, _, err := ask(boxes["f1"].Namespace, "tcp", "", "10.77.0.11:80"); err == nil {
 		t.Error("a container reaches a task past its port")
 	}
 
@@ -165,11 +165,11 @@ func TestNetworks(t *testing.T) {
 	l.network(h, apinetwork.CreateRequest{Name: "late"})
 	boxes["l1"], boxes["l2"] = l.runOn(h, "l1", at("late")), l.runOn(h, "l2", at("late"))
 	check("after a restart in a swarm")
-	if id, _, err := ask(boxes["l1"].space, "tcp", "", h.addr+":8090"); err != nil || id != "task" {
+	if id, _, err := ask(boxes["l1"].Namespace, "tcp", "", h.addr+":8090"); err != nil || id != "task" {
 		t.Errorf("a new network's container asks a service: %q, %v", id, err)
 	}
 
-	if _, _, err := ask(boxes["l1"].space, "tcp", "", boxes["f2"].addr.String()+":80"); err == nil {
+	if _, _, err := ask(boxes["l1"].Namespace, "tcp", "", boxes["f2"].addr.String()+":80"); err == nil {
 		t.Error("a new network is not apart")
 	}
 
@@ -184,7 +184,7 @@ func TestNetworks(t *testing.T) {
 	}
 
 	for _, name := range names {
-		if out := l.sh(h.space, "ip", "link"); strings.Contains(out, name+":") {
+		if out := l.sh(h.Namespace, "ip", "link"); strings.Contains(out, name+":") {
 			t.Errorf("%s is left: %s", name, out)
 		}
 	}
@@ -203,7 +203,7 @@ func TestConnect(t *testing.T) {
 	first := at("a")
 	first.Ports = ports
 	c := l.runOn(h, "c", first)
-	way := func() string { return l.sh(c.space, "ip", "route", "show", "default") }
+	way := func() string { return l.sh(c.Namespace, "ip", "route", "show", "default") }
 	again := func(what, want string, a engine.Attachment) engine.Sandbox {
 		t.Helper()
 		a.Ports = ports
@@ -229,14 +229,14 @@ func TestConnect(t *testing.T) {
 	prio.Networks[1].Priority = 1
 	again("by priority", "dev eth1", prio)
 	again("only the second", "dev eth1", at("b"))
-	if out := l.sh(c.space, "ip", "link"); strings.Contains(out, "eth0") {
+	if out := l.sh(c.Namespace, "ip", "link"); strings.Contains(out, "eth0") {
 		t.Error(out)
 	}
 
 	again("back to the first", "dev eth0", at("a", "b"))
 	again("internal only", "", at("inner"))
 	if inner.Internal {
-		if out := l.sh(c.space, "ip", "-4", "-br", "addr"); strings.Count(out, "eth") != 1 || !strings.Contains(out, inner.IPAM.Config[0].Subnet.Addr().String()[:6]) {
+		if out := l.sh(c.Namespace, "ip", "-4", "-br", "addr"); strings.Count(out, "eth") != 1 || !strings.Contains(out, inner.IPAM.Config[0].Subnet.Addr().String()[:6]) {
 			t.Error(out)
 		}
 	}
@@ -246,7 +246,7 @@ func TestConnect(t *testing.T) {
 	fixed.Networks[0].Addr = netip.MustParseAddr("172.19.0.200")
 	fixed.Networks[0].MAC = "02:00:00:00:00:99"
 	again("with an address", "dev eth0", fixed)
-	if out := l.sh(c.space, "ip", "addr"); !strings.Contains(out, "172.19.0.200/16") || !strings.Contains(out, "02:00:00:00:00:99") {
+	if out := l.sh(c.Namespace, "ip", "addr"); !strings.Contains(out, "172.19.0.200/16") || !strings.Contains(out, "02:00:00:00:00:99") {
 		t.Error(out)
 	}
 }

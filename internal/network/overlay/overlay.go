@@ -29,6 +29,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/balance"
 	"shoal.dev/shoal/internal/network/local"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // Config is where and under which names a [Kernel] works.
@@ -69,7 +70,7 @@ const DefaultEncryptedPort = 7946
 // Kernel is the network of one host. Its methods are safe for concurrent use. It implements engine.Sandboxes.
 type Kernel struct {
 	cfg   Config
-	host  *space
+	host  *netns.Namespace
 	six   bool // the host has IPv6
 	nl    *netlink.Handle
 	table *balance.Table
@@ -105,22 +106,17 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 			_ = k.Close()
 		}
 	}()
-	if k.host, err = openSpace(cfg.NetNS); err != nil {
+	if k.host, err = netns.Open(cfg.NetNS); err != nil {
 		return nil, err
 	}
 	if k.six, err = k.hasIPv6(); err != nil {
 		return nil, err
 	}
-	if k.nl, err = netlink.NewHandleAt(k.host.ns, netlinkFamilies...); err != nil {
+	if k.nl, err = k.host.Netlink(netlinkFamilies...); err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
 	}
 
-	k.table, err = balance.Open(balance.Config{
-		NetNS:   int(k.host.ns),
-		In:      k.host.in,
-		Netlink: k.nl,
-		Log:     cfg.Log,
-	})
+	k.table, err = balance.Open(balance.Config{NetNS: k.host, Netlink: k.nl, Log: cfg.Log})
 	if err != nil {
 		return nil, err
 	}
@@ -295,7 +291,7 @@ func (k *Kernel) Close() error {
 	}
 
 	if k.host != nil {
-		errs = append(errs, k.host.close())
+		errs = append(errs, k.host.Close())
 	}
 
 	return errors.Join(errs...)

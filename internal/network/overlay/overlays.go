@@ -12,11 +12,11 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/local"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
@@ -168,7 +168,7 @@ func (k *Kernel) dropSegment(g *segment) error {
 	k.segments.mu.Unlock()
 	k.boxes.renewNow()
 	g.close()
-	return dropSpace(g.path)
+	return netns.Remove(g.path)
 }
 
 func (b *boxes) renewNow() {
@@ -181,7 +181,7 @@ func (b *boxes) renewNow() {
 func (k *Kernel) loadSegments() error {
 	k.segments.byID = map[string]*segment{}
 	for _, n := range k.boxes.overlays() {
-		if !isSpace(k.segmentPath(n.ID)) {
+		if !netns.Exists(k.segmentPath(n.ID)) {
 			continue // the host was restarted
 		}
 
@@ -201,7 +201,7 @@ func (k *Kernel) clearSegments() error {
 	var errs []error
 	for _, g := range k.segments.all() {
 		g.close()
-		errs = append(errs, dropSpace(g.path))
+		errs = append(errs, netns.Remove(g.path))
 	}
 
 	k.segments.mu.Lock()
@@ -294,7 +294,7 @@ func (b *boxes) reviseOne(x *box, networkID string, links linkMap, note func(str
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	p := x.on(networkID)
-	if p == nil || !isSpace(b.netnsOf(x)) {
+	if p == nil || !netns.Exists(b.netnsOf(x)) {
 		return nil
 	}
 	if links == nil || links.has(p) {
@@ -306,7 +306,7 @@ func (b *boxes) reviseOne(x *box, networkID string, links linkMap, note func(str
 }
 
 // plugOverlay makes whatever is missing of an endpoint on a network of the swarm. x is locked.
-func (b *boxes) plugOverlay(x *box, p *endpoint, ns netns.NsHandle, in *netlink.Handle) error {
+func (b *boxes) plugOverlay(x *box, p *endpoint, ns *netns.Namespace, in *netlink.Handle) error {
 	g := b.segments.get(p.NetworkID)
 	if g == nil {
 		return errdefs.ErrUnavailable.WithMessage("it is not on this node yet")
@@ -326,7 +326,7 @@ func (b *boxes) plugOverlay(x *box, p *endpoint, ns netns.NsHandle, in *netlink.
 		}
 
 		v := netlink.NewVeth(netlink.LinkAttrs{Name: p.Outside, MTU: mtu, TxQLen: -1})
-		v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = p.Inside, net.HardwareAddr(p.MAC), netlink.NsFd(ns), uint32(mtu)
+		v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = p.Inside, net.HardwareAddr(p.MAC), netlink.NsFd(ns.FD()), uint32(mtu)
 		if err = g.nl.LinkAdd(v); err == nil {
 			inside, err = in.LinkByName(p.Inside)
 		}
@@ -394,15 +394,15 @@ func (b *boxes) setVirtual(x *box) error {
 		return nil
 	}
 
-	inside, err := openSpace(b.netnsOf(x))
+	inside, err := netns.Open(b.netnsOf(x))
 	if err != nil {
 		return err
 	}
-	defer inside.close()
+	defer inside.Close()
 
-	write := func() error { return virtual.Apply(inside.ns, vips) }
+	write := func() error { return virtual.Apply(inside, vips) }
 	if x.virtual {
-		write = func() error { return virtual.Change(inside.ns, x.vips, vips) }
+		write = func() error { return virtual.Change(inside, x.vips, vips) }
 	}
 
 	if err := x.write(inside, write); err != nil {

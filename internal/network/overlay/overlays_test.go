@@ -16,6 +16,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // overlayLab is hosts with networks of the swarm on them.
@@ -109,14 +110,14 @@ func (l *overlayLab) runIn(h *labHost, name, id, addr string) *labBox {
 func (l *overlayLab) reaches(from *labBox, to string, want string, seen string) {
 	l.t.Helper()
 	for _, proto := range []string{"tcp", "udp"} {
-		got, by, err := ask(from.space, proto, "", to+":80")
+		got, by, err := ask(from.Namespace, proto, "", to+":80")
 		if err != nil || got != want || by.String() != seen {
 			l.t.Errorf("%s from %s to %s: answered by %q, which sees %v: %v", proto, from.id, to, got, by, err)
 		}
 	}
 }
 
-func (l *overlayLab) doesNotReach(from *space, who, to string) {
+func (l *overlayLab) doesNotReach(from *netns.Namespace, who, to string) {
 	l.t.Helper()
 	if got, _, err := ask(from, "tcp", "", to+":80"); err == nil {
 		l.t.Errorf("%s reaches %s: %s", who, to, got)
@@ -152,7 +153,7 @@ func TestOverlay(t *testing.T) {
 	l.reaches(second, "10.1.1.11", "c1", "10.1.1.14")
 	l.reaches(boxes[2], "10.1.1.14", "c4", "10.1.1.13")
 	// What is larger than one packet arrives in both directions.
-	c, err := dial(boxes[0].space, "tcp", "", "10.1.1.12:80")
+	c, err := dial(boxes[0].Namespace, "tcp", "", "10.1.1.12:80")
 	l.must(err)
 	defer c.Close()
 	const size = 2 << 20
@@ -167,10 +168,10 @@ func TestOverlay(t *testing.T) {
 	// Networks are apart, and neither the hosts nor others are on them.
 	other := l.net(2)
 	stranger := l.runIn(l.hosts[1], "stranger", other, "10.1.2.11")
-	l.doesNotReach(stranger.space, "a container of another network", "10.1.1.12")
-	l.doesNotReach(l.hosts[1].space, "the host", "10.1.1.12")
+	l.doesNotReach(stranger.Namespace, "a container of another network", "10.1.1.12")
+	l.doesNotReach(l.hosts[1].Namespace, "the host", "10.1.1.12")
 	l.doesNotReach(l.client, "a client outside", "10.1.1.12")
-	l.doesNotReach(boxes[1].space, "a container", "10.1.2.11")
+	l.doesNotReach(boxes[1].Namespace, "a container", "10.1.2.11")
 }
 
 func TestOverlayVirtualAddress(t *testing.T) {
@@ -192,7 +193,7 @@ func TestOverlayVirtualAddress(t *testing.T) {
 	for _, from := range boxes { // a backend asks itself, too
 		got := map[string]int{}
 		for range 90 {
-			who, _, err := ask(from.space, "tcp", "", "10.1.1.2:80")
+			who, _, err := ask(from.Namespace, "tcp", "", "10.1.1.2:80")
 			l.must(err)
 			got[who]++
 		}
@@ -204,14 +205,14 @@ func TestOverlayVirtualAddress(t *testing.T) {
 		}
 	}
 
-	stays, err := dial(boxes[0].space, "tcp", "", "10.1.1.2:80")
+	stays, err := dial(boxes[0].Namespace, "tcp", "", "10.1.1.2:80")
 	l.must(err)
 	defer stays.Close()
 	first, _, err := stays.ask()
 	l.must(err)
 	set(2)
 	for range 20 {
-		if who, _, err := ask(boxes[0].space, "tcp", "", "10.1.1.2:80"); who != "c2" {
+		if who, _, err := ask(boxes[0].Namespace, "tcp", "", "10.1.1.2:80"); who != "c2" {
 			t.Fatalf("a new connection went to %q: %v", who, err)
 		}
 	}
@@ -221,7 +222,7 @@ func TestOverlayVirtualAddress(t *testing.T) {
 	}
 
 	set()
-	if _, err := dial(boxes[0].space, "tcp", "", "10.1.1.2:80"); !errors.Is(err, unix.ECONNREFUSED) {
+	if _, err := dial(boxes[0].Namespace, "tcp", "", "10.1.1.2:80"); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("without a backend: %v", err)
 	}
 
@@ -240,7 +241,7 @@ func TestOverlayMoves(t *testing.T) {
 	l.change(id, func(o *network.Overlay) {
 		o.Endpoints = slices.DeleteFunc(o.Endpoints, func(e network.Endpoint) bool { return e.Addr == moved })
 	})
-	l.doesNotReach(boxes[0].space, "c1", "10.1.1.12")
+	l.doesNotReach(boxes[0].Namespace, "c1", "10.1.1.12")
 	l.runIn(l.hosts[2], "again", id, "10.1.1.12")
 	l.reaches(boxes[0], "10.1.1.12", "again", "10.1.1.11")
 	l.reaches(boxes[2], "10.1.1.12", "again", "10.1.1.13")
@@ -269,26 +270,26 @@ func TestOverlayNames(t *testing.T) {
 		})
 	for _, b := range boxes {
 		for name, want := range map[string]string{"web": "10.1.1.2", "WEB": "10.1.1.2", "tasks.web": "10.1.1.11 10.1.1.12", "web.1.t": "10.1.1.11"} {
-			if got := resolve(b.space, "udp", name, mdns.TypeA); got != "NOERROR "+want {
+			if got := resolve(b.Namespace, "udp", name, mdns.TypeA); got != "NOERROR "+want {
 				t.Errorf("%s asks for %s: %q, want %q", b.id, name, got, want)
 			}
 		}
 
-		if got := resolve(b.space, "tcp", "11.1.1.10.in-addr.arpa", mdns.TypePTR); got != "NOERROR web.1.t.net1." {
+		if got := resolve(b.Namespace, "tcp", "11.1.1.10.in-addr.arpa", mdns.TypePTR); got != "NOERROR web.1.t.net1." {
 			t.Errorf("%s asks whose address it is: %q", b.id, got)
 		}
 	}
 
-	if got := resolve(stranger.space, "udp", "web", mdns.TypeA); strings.Contains(got, "10.1.1.") {
+	if got := resolve(stranger.Namespace, "udp", "web", mdns.TypeA); strings.Contains(got, "10.1.1.") {
 		t.Errorf("a container of another network finds %q", got)
 	}
 
 	names(network.Name{Name: "web", Addrs: []netip.Addr{a("10.1.1.3")}})
-	if got := resolve(boxes[0].space, "udp", "web", mdns.TypeA); got != "NOERROR 10.1.1.3" {
+	if got := resolve(boxes[0].Namespace, "udp", "web", mdns.TypeA); got != "NOERROR 10.1.1.3" {
 		t.Errorf("after a change: %q", got)
 	}
 
-	if got := resolve(boxes[0].space, "udp", "tasks.web", mdns.TypeA); strings.Contains(got, "10.1.1.") {
+	if got := resolve(boxes[0].Namespace, "udp", "tasks.web", mdns.TypeA); strings.Contains(got, "10.1.1.") {
 		t.Errorf("a name that is gone: %q", got)
 	}
 }
@@ -343,7 +344,7 @@ func TestOverlaySurvivesTheDaemon(t *testing.T) {
 			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.13")},
 		}}
 	})
-	c, err := dial(boxes[0].space, "tcp", "", "10.1.1.2:80")
+	c, err := dial(boxes[0].Namespace, "tcp", "", "10.1.1.2:80")
 	l.must(err)
 	defer c.Close()
 	h := l.hosts[0]
@@ -377,7 +378,7 @@ func TestOverlayGoesWithItsLastContainer(t *testing.T) {
 		o.Endpoints = slices.DeleteFunc(o.Endpoints, func(e network.Endpoint) bool { return e.NodeID == h.id })
 	}
 	l.change(id, gone) // the task has ended, its container is still there
-	if !isSpace(h.k.segmentPath(id)) {
+	if !netns.Exists(h.k.segmentPath(id)) {
 		t.Fatal("the network went before its container")
 	}
 

@@ -33,6 +33,6 @@ func TestOwnAddresses(t *testing.T) {
 func (h *labHost) must(l *lab, commands ...string) {
 	l.t.Helper()
 	for _, c := range commands {
-		l.sh(h.space, strings.Fields(c)...)
+		l.sh(h.Namespace, strings.Fields(c)...)
 	}
 }

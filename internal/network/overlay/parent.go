@@ -7,10 +7,10 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network/local"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // madeHere is the alias of interfaces that networks of the drivers macvlan and ipvlan have made for themselves. They go with
@@ -83,7 +83,7 @@ var (
 
 // connectDirectly makes the container's interface on the link of the host's: with a link address of its own, or with the host's.
 // Older kernels (Linux 6.1 is one) refuse a new interface the name of one of the host, as eth0, wherever it is to be: it gets it there.
-func (b *boxes) connectDirectly(p *endpoint, ns netns.NsHandle, in *netlink.Handle) error {
+func (b *boxes) connectDirectly(p *endpoint, ns *netns.Namespace, in *netlink.Handle) error {
 	on, err := parent(b.nl, &p.net)
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (b *boxes) connectDirectly(p *endpoint, ns netns.NsHandle, in *netlink.Hand
 		ParentIndex:  on.Attrs().Index,
 		HardwareAddr: net.HardwareAddr(p.MAC),
 		MTU:          p.net.MTU(),
-		Namespace:    netlink.NsFd(ns),
+		Namespace:    netlink.NsFd(ns.FD()),
 		TxQLen:       -1,
 	}
 	var l netlink.Link = &netlink.Macvlan{LinkAttrs: attrs, Mode: macvlanModes[p.net.ParentMode()]}

@@ -50,16 +50,16 @@ func TestMacvlan(t *testing.T) {
 			}
 		}
 
-		if id, seen, err := ask(a.space, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
+		if id, seen, err := ask(a.Namespace, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
 			t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 		}
 
-		if out := l.sh(a.space, "ip", "route", "show", "default"); !strings.Contains(out, "via "+clientAddr+" dev eth0") {
+		if out := l.sh(a.Namespace, "ip", "route", "show", "default"); !strings.Contains(out, "via "+clientAddr+" dev eth0") {
 			t.Errorf("%s: the way out is %q", when, out)
 		}
 	}
 	check("at first")
-	l.sh(a.space, "ip", "link", "del", "eth0")
+	l.sh(a.Namespace, "ip", "link", "del", "eth0")
 	l.must(h.k.Repair(t.Context()))
 	check("after a repair")
 	l.must(h.k.Close())
@@ -69,7 +69,7 @@ func TestMacvlan(t *testing.T) {
 		t.Error(err)
 	}
 
-	if out := l.sh(b.space, "ip", "-o", "link"); strings.Contains(out, "eth0") || !strings.Contains(out, "eth1") {
+	if out := l.sh(b.Namespace, "ip", "-o", "link"); strings.Contains(out, "eth0") || !strings.Contains(out, "eth1") {
 		t.Errorf("after it was disconnected: %s", out)
 	}
 
@@ -109,7 +109,7 @@ func TestParentsThatAreMade(t *testing.T) {
 					Subnet: netip.MustParsePrefix("10.99.0.0/24"), Gateway: client,
 				}}},
 			}
-			made := func() string { return l.sh(h.space, "ip", "-br", "link") }
+			made := func() string { return l.sh(h.Namespace, "ip", "-br", "link") }
 			if _, err := h.k.CreateNetwork(t.Context(), r); errors.Is(err, unix.EOPNOTSUPP) {
 				if now := made(); test.parent != "" && strings.Contains(now, test.parent) {
 					t.Errorf("a refused network leaves %s", now)
@@ -137,12 +137,12 @@ func TestParentsThatAreMade(t *testing.T) {
 			a, b := l.runOn(h, "a", at("lan")), l.runOn(h, "b", at("lan"))
 			check := func(when string) {
 				t.Helper()
-				if id, seen, err := ask(a.space, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
+				if id, seen, err := ask(a.Namespace, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
 					t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 				}
 
 				if !test.out {
-					if way := l.sh(a.space, "ip", "route", "show", "default"); way != "" {
+					if way := l.sh(a.Namespace, "ip", "route", "show", "default"); way != "" {
 						t.Errorf("%s: a way out to nowhere: %s", when, way)
 					}
 
@@ -157,7 +157,7 @@ func TestParentsThatAreMade(t *testing.T) {
 			if test.parent != "" {
 				for line := range strings.Lines(made()) {
 					if own, _, _ := strings.Cut(strings.Fields(line)[0], "@"); strings.HasPrefix(own, test.parent) {
-						l.sh(h.space, "ip", "link", "del", own)
+						l.sh(h.Namespace, "ip", "link", "del", own)
 					}
 				}
 

@@ -11,35 +11,34 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // plug makes whatever is missing of the container's network. x is locked.
 func (b *boxes) plug(x *box) error {
 	path := b.netnsOf(x)
-	if !isSpace(path) {
-		if err := makeSpace(path, setUpInside); err != nil {
+	if !netns.Exists(path) {
+		if err := netns.Create(path, setUpInside); err != nil {
 			return err
 		}
 
 		x.seal.Break()
 	}
 
-	inside, err := openSpace(path)
+	inside, err := netns.Open(path)
 	if err != nil {
 		return err
 	}
-	defer inside.close()
+	defer inside.Close()
 
-	ns := inside.ns
 	if err := x.renewRules(inside); err != nil {
 		return err
 	}
 
-	in, err := netlink.NewHandleAt(ns, netlinkFamilies[0])
+	in, err := inside.Netlink(netlinkFamilies[0])
 	if err != nil {
 		return err
 	}
@@ -64,7 +63,7 @@ func (b *boxes) plug(x *box) error {
 
 	x.leftInside = nil
 	for _, p := range x.Endpoints {
-		if err := b.plugOne(x, p, ns, in); err != nil {
+		if err := b.plugOne(x, p, inside, in); err != nil {
 			return fmt.Errorf("network %s: %w", p.net.Name, err)
 		}
 		if err := p.tune(inside); err != nil {
@@ -84,7 +83,7 @@ func (b *boxes) plug(x *box) error {
 }
 
 // plugOne makes whatever is missing of one endpoint.
-func (b *boxes) plugOne(x *box, p *endpoint, ns netns.NsHandle, in *netlink.Handle) error {
+func (b *boxes) plugOne(x *box, p *endpoint, ns *netns.Namespace, in *netlink.Handle) error {
 	if p.net.OfSwarm() {
 		return b.plugOverlay(x, p, ns, in)
 	}
@@ -136,7 +135,7 @@ func setUpInside() error {
 }
 
 // connect makes the pair of interfaces that joins the namespace and the host.
-func (b *boxes) connect(p *endpoint, ns netns.NsHandle) error {
+func (b *boxes) connect(p *endpoint, ns *netns.Namespace) error {
 	if old, err := b.nl.LinkByName(p.Outside); err == nil { // its other end is gone to where we cannot see it
 		if err := b.nl.LinkDel(old); err != nil {
 			return err
@@ -149,7 +148,7 @@ func (b *boxes) connect(p *endpoint, ns netns.NsHandle) error {
 	}
 
 	v := netlink.NewVeth(netlink.LinkAttrs{Name: p.Outside, MTU: mtu, TxQLen: -1})
-	v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = p.Inside, net.HardwareAddr(p.MAC), netlink.NsFd(ns), uint32(mtu)
+	v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = p.Inside, net.HardwareAddr(p.MAC), netlink.NsFd(ns.FD()), uint32(mtu)
 	return b.nl.LinkAdd(v)
 }
 
@@ -260,7 +259,7 @@ func (b *boxes) families() []network.Family {
 	return network.Families[:1]
 }
 
-func (b *boxes) plugInside(x *box, p *endpoint, ns netns.NsHandle, in *netlink.Handle, eth netlink.Link) error {
+func (b *boxes) plugInside(x *box, p *endpoint, ns *netns.Namespace, in *netlink.Handle, eth netlink.Link) error {
 	switch {
 	case p.has6():
 		if err := turn6(ns, p.Inside, settings6); err != nil {
@@ -324,8 +323,8 @@ func (b *boxes) plugInside(x *box, p *endpoint, ns netns.NsHandle, in *netlink.H
 }
 
 // turn6 turns IPv6 of a container's interface on or off.
-func turn6(ns netns.NsHandle, name string, settings [][2]string) error {
-	return (&space{ns}).in(func() error {
+func turn6(ns *netns.Namespace, name string, settings [][2]string) error {
+	return ns.Do(func() error {
 		for _, s := range settings {
 			if _, err := setSysctl(fmt.Sprintf("net/"+s[0], "conf/"+name), s[1]); err != nil {
 				return fmt.Errorf("IPv6 of %s: %w", name, err)
@@ -406,7 +405,7 @@ func (b *boxes) unplug(x *box) error {
 
 	b.forgetNeighbour(x)
 	x.silence() // its sockets would keep the namespace
-	if err := dropSpace(b.netnsOf(x)); err != nil {
+	if err := netns.Remove(b.netnsOf(x)); err != nil {
 		return err
 	}
 	if err := os.Remove(b.file(x.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -505,7 +504,7 @@ func (b *boxes) repairOne(x *box, o *outside, note func(string, ...any)) (err er
 	}
 	b.mu.Unlock()
 
-	if !current || !isSpace(b.netnsOf(x)) {
+	if !current || !netns.Exists(b.netnsOf(x)) {
 		return nil
 	}
 

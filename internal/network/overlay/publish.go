@@ -192,7 +192,7 @@ func (k *Kernel) republish(ctx context.Context) error {
 // SCTP without the kernel's module for it.
 func (k *Kernel) probe(protocol string, ip netip.Addr, port uint16) error {
 	var owner string
-	err := k.host.in(func() (err error) {
+	err := k.host.Do(func() (err error) {
 		defer func() {
 			if errors.Is(err, unix.EADDRINUSE) {
 				owner, _ = sockets.Owner(protocol, ip, port)

@@ -10,6 +10,7 @@ import (
 	apinetwork "github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 func request(port string, ip string, host uint16) engine.PortRequest {
@@ -32,7 +33,7 @@ func TestPublish(t *testing.T) {
 		t.Helper()
 		for _, test := range []struct {
 			name      string
-			from      *space
+			from      *netns.Namespace
 			proto, to string
 			seen      netip.Addr // invalid: it must not get through
 		}{
@@ -40,15 +41,15 @@ func TestPublish(t *testing.T) {
 			{"outside, UDP", l.client, "udp", h.addr + ":8080", client},
 			{"outside, one address", l.client, "tcp", h.addr + ":8082", client},
 			{"outside, loopback's", l.client, "tcp", h.addr + ":8081", netip.Addr{}},
-			{"host, own address", h.space, "tcp", h.addr + ":8080", own},
-			{"host, loopback", h.space, "tcp", "127.0.0.1:8080", gw},
-			{"host, loopback, UDP", h.space, "udp", "127.0.0.1:8080", gw},
-			{"host, loopback's", h.space, "tcp", "127.0.0.1:8081", gw},
-			{"host, not at loopback", h.space, "tcp", "127.0.0.1:8082", netip.Addr{}},
-			{"another container", other.space, "tcp", h.addr + ":8080", gw},
-			{"another container, by the gateway", other.space, "tcp", gw.String() + ":8080", gw},
-			{"another container, UDP", other.space, "udp", h.addr + ":8080", gw},
-			{"itself", c.space, "tcp", h.addr + ":8080", gw},
+			{"host, own address", h.Namespace, "tcp", h.addr + ":8080", own},
+			{"host, loopback", h.Namespace, "tcp", "127.0.0.1:8080", gw},
+			{"host, loopback, UDP", h.Namespace, "udp", "127.0.0.1:8080", gw},
+			{"host, loopback's", h.Namespace, "tcp", "127.0.0.1:8081", gw},
+			{"host, not at loopback", h.Namespace, "tcp", "127.0.0.1:8082", netip.Addr{}},
+			{"another container", other.Namespace, "tcp", h.addr + ":8080", gw},
+			{"another container, by the gateway", other.Namespace, "tcp", gw.String() + ":8080", gw},
+			{"another container, UDP", other.Namespace, "udp", h.addr + ":8080", gw},
+			{"itself", c.Namespace, "tcp", h.addr + ":8080", gw},
 		} {
 			id, seen, err := ask(test.from, test.proto, "", test.to)
 			if !test.seen.IsValid() {
@@ -62,7 +63,7 @@ func TestPublish(t *testing.T) {
 	}
 	check("outside a swarm")
 
-	l.sh(h.space, "nft", "flush map ip shoal published")
+	l.sh(h.Namespace, "nft", "flush map ip shoal published")
 	l.must(h.k.Repair(t.Context()))
 	check("after a repair")
 
@@ -109,7 +110,7 @@ func TestPublishBesideProcesses(t *testing.T) {
 	h := l.hosts[0]
 	var tcp net.Listener
 	var udp net.PacketConn
-	l.must(h.in(func() (err error) {
+	l.must(h.Do(func() (err error) {
 		if tcp, err = net.Listen("tcp4", "127.0.0.1:9000"); err != nil {
 			return err
 		}

@@ -53,7 +53,7 @@ func TestPublishing(t *testing.T) {
 			t.Errorf("%s at the address of IPv6: %v %v", proto, seen, err)
 		}
 
-		if _, _, err := ask(a.space, proto, "", "127.0.0.1:8080"); err != nil {
+		if _, _, err := ask(a.Namespace, proto, "", "127.0.0.1:8080"); err != nil {
 			t.Errorf("%s at the loopback: %v", proto, err)
 		}
 	}
@@ -124,7 +124,7 @@ func TestPublishing(t *testing.T) {
 	for i := range 20 {
 		l.sh(l.client, "ip", "addr", "add", fmt.Sprintf("%s/32", clientNumber(i)), "dev", "lo")
 		for _, h := range l.hosts {
-			l.sh(h.space, "ip", "route", "add", clientNumber(i).String(), "via", clientAddr)
+			l.sh(h.Namespace, "ip", "route", "add", clientNumber(i).String(), "via", clientAddr)
 		}
 
 		first := ""

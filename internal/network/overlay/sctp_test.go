@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // Chunks of SCTP (RFC 9260).
@@ -34,7 +35,7 @@ func sctpPacket(from, to uint16, chunk byte, verification, initiate uint32) []by
 }
 
 // rawSCTP is a socket of the namespace for packets of SCTP, of the family of an address.
-func (l *lab) rawSCTP(s *space, of string) net.PacketConn {
+func (l *lab) rawSCTP(s *netns.Namespace, of string) net.PacketConn {
 	l.t.Helper()
 	network, all := "ip4:132", "0.0.0.0"
 	if strings.Contains(of, ":") {
@@ -42,7 +43,7 @@ func (l *lab) rawSCTP(s *space, of string) net.PacketConn {
 	}
 
 	var c net.PacketConn
-	l.must(s.in(func() (err error) {
+	l.must(s.Do(func() (err error) {
 		c, err = net.ListenPacket(network, all)
 		return err
 	}))
@@ -73,7 +74,7 @@ func TestSCTP(t *testing.T) {
 
 	for _, c := range []struct {
 		name       string
-		from       *space
+		from       *netns.Namespace
 		to         string
 		port       uint16
 		server     *labBox
@@ -82,9 +83,9 @@ func TestSCTP(t *testing.T) {
 	}{
 		{"a published port", l.client, l.hosts[0].addr, 9900, server, 80, clientAddr},
 		{"a published port over IPv6", l.client, l.hosts[0].addr6(), 9900, server, 80, client6},
-		{"a virtual address", asker.space, "10.1.1.2", 9901, named, 9901, "10.1.1.11"},
+		{"a virtual address", asker.Namespace, "10.1.1.2", 9901, named, 9901, "10.1.1.11"},
 	} {
-		client, task := l.rawSCTP(c.from, c.to), l.rawSCTP(c.server.space, c.to)
+		client, task := l.rawSCTP(c.from, c.to), l.rawSCTP(c.server.Namespace, c.to)
 		receive := func(s net.PacketConn, who string) (packet []byte, from string) {
 			t.Helper()
 			l.must(s.SetReadDeadline(time.Now().Add(patience)))

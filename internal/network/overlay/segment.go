@@ -11,11 +11,11 @@ import (
 	"sync"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/overhead"
 	"shoal.dev/shoal/internal/network/ruleset"
 )
@@ -34,7 +34,7 @@ const (
 type segment struct {
 	id   string
 	path string
-	ns   netns.NsHandle
+	ns   *netns.Namespace
 	nl   *netlink.Handle
 
 	mu    sync.Mutex // guards what follows
@@ -121,18 +121,18 @@ func (k *Kernel) segmentPath(id string) string { return filepath.Join(k.cfg.Netn
 // openSegment finds or makes the namespace of a network.
 func (k *Kernel) openSegment(id string) (*segment, error) {
 	g := &segment{id: id, path: k.segmentPath(id)}
-	if !isSpace(g.path) {
-		if err := makeSpace(g.path, setUpSegment); err != nil {
+	if !netns.Exists(g.path) {
+		if err := netns.Create(g.path, setUpSegment); err != nil {
 			return nil, err
 		}
 	}
 
 	var err error
-	if g.ns, err = netns.GetFromPath(g.path); err != nil {
+	if g.ns, err = netns.Open(g.path); err != nil {
 		return nil, err
 	}
 
-	if g.nl, err = netlink.NewHandleAt(g.ns, unix.NETLINK_ROUTE); err != nil {
+	if g.nl, err = g.ns.Netlink(unix.NETLINK_ROUTE); err != nil {
 		_ = g.ns.Close()
 		return nil, err
 	}
@@ -302,7 +302,7 @@ func (g *segment) mtuBefore() int {
 
 // makeTunnel makes a tunnel device in the namespace where its packets are sent and received, and moves it to another one, of which
 // there are a handle and a descriptor, where it gets another name.
-func (w way) makeTunnel(dev *netlink.Vxlan, to *netlink.Handle, ns netns.NsHandle, name string) (netlink.Link, error) {
+func (w way) makeTunnel(dev *netlink.Vxlan, to *netlink.Handle, ns *netns.Namespace, name string) (netlink.Link, error) {
 	if old, err := w.nl.LinkByName(dev.Name); err == nil {
 		if err := w.nl.LinkDel(old); err != nil {
 			return nil, err
@@ -321,7 +321,7 @@ func (w way) makeTunnel(dev *netlink.Vxlan, to *netlink.Handle, ns netns.NsHandl
 	if err != nil {
 		return nil, err
 	}
-	if err := w.nl.LinkSetNsFd(made, int(ns)); err != nil {
+	if err := w.nl.LinkSetNsFd(made, ns.FD()); err != nil {
 		return nil, errors.Join(err, w.nl.LinkDel(made))
 	}
 

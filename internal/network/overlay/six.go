@@ -19,7 +19,7 @@ var linkGateway = netip.MustParsePrefix("fe80::1/64")
 
 // hasIPv6 says whether the host has IPv6, and nobody has turned it off there.
 func (k *Kernel) hasIPv6() (has bool, err error) {
-	err = k.host.in(func() error {
+	err = k.host.Do(func() error {
 		off, err := os.ReadFile("/proc/sys/net/ipv6/conf/all/disable_ipv6")
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil

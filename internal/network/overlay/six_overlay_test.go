@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // dual gives network number n IPv6, fd0n::/64, and runs a container on each host, with 11, 12 … at the end of its addresses.
@@ -74,10 +75,10 @@ func TestOverlayTwoFamilies(t *testing.T) {
 		o.VIPs = []network.VIP{{Addr: vip}, {Addr: vip6, Backends: []netip.Addr{netip.MustParseAddr("fd01::13")}}}
 	})
 	l.reaches(boxes[0], "[fd01::2]", "c3", "fd01::11")
-	l.doesNotReach(boxes[0].space, "c1", "10.1.1.2")
+	l.doesNotReach(boxes[0].Namespace, "c1", "10.1.1.2")
 
 	// What is larger than one packet arrives.
-	c, err := dial(boxes[0].space, "tcp", "", "[fd01::12]:80")
+	c, err := dial(boxes[0].Namespace, "tcp", "", "[fd01::12]:80")
 	l.must(err)
 	defer c.Close()
 	const size = 2 << 20
@@ -90,16 +91,16 @@ func TestOverlayTwoFamilies(t *testing.T) {
 	}
 
 	// As another, or as nobody, it sends nothing.
-	l.sh(boxes[0].space, "ip", "addr", "add", "fd01::99/128", "dev", "eth1", "nodad")
+	l.sh(boxes[0].Namespace, "ip", "addr", "add", "fd01::99/128", "dev", "eth1", "nodad")
 	before := boxes[1].datagram.Load()
-	u, err := dial(boxes[0].space, "udp", "[fd01::99]:0", "[fd01::12]:80")
+	u, err := dial(boxes[0].Namespace, "udp", "[fd01::99]:0", "[fd01::12]:80")
 	l.must(err)
 	defer u.Close()
 	for range 10 {
 		_, _ = fmt.Fprintln(u, "?")
 	}
 
-	if who, _, err := ask(boxes[0].space, "udp", "[fd01::11]:0", "[fd01::12]:80"); who != "c2" { // comes after it
+	if who, _, err := ask(boxes[0].Namespace, "udp", "[fd01::11]:0", "[fd01::12]:80"); who != "c2" { // comes after it
 		t.Errorf("as itself: %q %v", who, err)
 	}
 
@@ -107,11 +108,11 @@ func TestOverlayTwoFamilies(t *testing.T) {
 		t.Error("what c1 sends as fd01::99 arrives")
 	}
 
-	l.sh(boxes[0].space, "ip", "addr", "del", "fd01::99/128", "dev", "eth1")
+	l.sh(boxes[0].Namespace, "ip", "addr", "del", "fd01::99/128", "dev", "eth1")
 
-	inner, err := openSpace(l.hosts[0].k.segmentPath(id))
+	inner, err := netns.Open(l.hosts[0].k.segmentPath(id))
 	l.must(err)
-	defer inner.close()
+	defer inner.Close()
 	if out := l.sh(inner, "ip", "-6", "neigh", "show", "nud", "permanent"); strings.Count(out, "fd01::") != 1 {
 		t.Errorf("neighbours: %s", out)
 	}
@@ -157,7 +158,7 @@ func TestOverlaySubnets(t *testing.T) {
 		}
 	}
 	check()
-	l.sh(boxes[0].space, "ip", "route", "del", "10.3.0.0/24")
+	l.sh(boxes[0].Namespace, "ip", "route", "del", "10.3.0.0/24")
 	l.must(l.hosts[0].k.Repair(t.Context()))
 	check()
 }
@@ -182,12 +183,12 @@ func TestTunnelsOverIPv6(t *testing.T) {
 	l.six()
 	for _, h := range l.hosts {
 		h.six = true
-		l.sh(h.space, "ip", "addr", "flush", "dev", "eth0", "scope", "global")
-		l.sh(h.space, "ip", "addr", "add", h.addr6()+"/64", "dev", "eth0", "nodad")
-		l.sh(h.space, "ip", "route", "add", clientAddr, "dev", "eth0") // answers to it go by the other host
+		l.sh(h.Namespace, "ip", "addr", "flush", "dev", "eth0", "scope", "global")
+		l.sh(h.Namespace, "ip", "addr", "add", h.addr6()+"/64", "dev", "eth0", "nodad")
+		l.sh(h.Namespace, "ip", "route", "add", clientAddr, "dev", "eth0") // answers to it go by the other host
 	}
 
-	l.sh(l.hosts[0].space, "ip", "addr", "add", l.hosts[0].addr+"/24", "dev", "eth0")
+	l.sh(l.hosts[0].Namespace, "ip", "addr", "add", l.hosts[0].addr+"/24", "dev", "eth0")
 	boxes := l.dual(l.net(1), 1, "c", l.hosts[0], l.hosts[1])
 	task := l.run(l.hosts[1], "task", "10.77.0.11")
 	for _, h := range l.hosts {
@@ -196,19 +197,19 @@ func TestTunnelsOverIPv6(t *testing.T) {
 		l.must(h.k.Apply(t.Context(), d))
 	}
 
-	if out := l.sh(l.hosts[0].space, "ip", "-d", "link", "show", "shoal-vx"); !strings.Contains(out, "mtu 1430") || !strings.Contains(out, "local fd77::1") {
+	if out := l.sh(l.hosts[0].Namespace, "ip", "-d", "link", "show", "shoal-vx"); !strings.Contains(out, "mtu 1430") || !strings.Contains(out, "local fd77::1") {
 		t.Errorf("the tunnel: %s", out)
 	}
 
 	const size = 1 << 20
 	for _, c := range []struct {
-		from *space
+		from *netns.Namespace
 		to   string
 		who  string
 		seen string
 	}{
-		{l.client, "[fd77::1]:8080", "task", client6}, {l.client, l.hosts[0].addr + ":8080", "task", clientAddr}, {l.hosts[0].space, "[fd77::1]:8080", "task", ""},
-		{boxes[0].space, "[fd01::12]:80", "c2", "fd01::11"}, {boxes[1].space, "10.1.1.11:80", "c1", "10.1.1.12"},
+		{l.client, "[fd77::1]:8080", "task", client6}, {l.client, l.hosts[0].addr + ":8080", "task", clientAddr}, {l.hosts[0].Namespace, "[fd77::1]:8080", "task", ""},
+		{boxes[0].Namespace, "[fd01::12]:80", "c2", "fd01::11"}, {boxes[1].Namespace, "10.1.1.11:80", "c1", "10.1.1.12"},
 	} {
 		conn, err := dial(c.from, "tcp", "", c.to)
 		if err != nil {

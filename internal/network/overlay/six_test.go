@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // client6 is the client's address of IPv6, see six.
@@ -22,13 +23,13 @@ const client6 = "fd77::250"
 // six gives the wire IPv6: host N is fd77::N.
 func (l *lab) six() {
 	l.t.Helper()
-	give := func(s *space, addr string) {
+	give := func(s *netns.Namespace, addr string) {
 		l.sh(s, "sysctl", "-q", "-w", "net.ipv6.conf.eth0.accept_dad=0", "net.ipv6.conf.eth0.disable_ipv6=0") // addresses are there at once
 		l.sh(s, "ip", "addr", "add", addr+"/64", "dev", "eth0", "nodad")
 	}
 	give(l.client, client6)
 	for _, h := range l.hosts {
-		give(h.space, h.addr6())
+		give(h.Namespace, h.addr6())
 	}
 }
 
@@ -73,15 +74,15 @@ func TestTwoFamilies(t *testing.T) {
 		defer all.Wait()
 		for _, test := range []struct {
 			name      string
-			from      *space
+			from      *netns.Namespace
 			proto, to string
 			who, seen string // "": it must not get through
 		}{
-			{"one network", b.space, "tcp", "[" + six(a, "dual") + "]:80", "a", six(b, "dual")},
-			{"one network, IPv4", b.space, "tcp", a.addr.String() + ":80", "a", b.addr.String()},
-			{"a network that leads nowhere else", i2.space, "tcp", "[" + six(i1, "inner") + "]:80", "i1", six(i2, "inner")},
-			{"another network", only.space, "tcp", "[" + six(a, "dual") + "]:80", "", ""},
-			{"into a network that leads nowhere else", a.space, "tcp", "[" + six(i1, "inner") + "]:80", "", ""},
+			{"one network", b.Namespace, "tcp", "[" + six(a, "dual") + "]:80", "a", six(b, "dual")},
+			{"one network, IPv4", b.Namespace, "tcp", a.addr.String() + ":80", "a", b.addr.String()},
+			{"a network that leads nowhere else", i2.Namespace, "tcp", "[" + six(i1, "inner") + "]:80", "i1", six(i2, "inner")},
+			{"another network", only.Namespace, "tcp", "[" + six(a, "dual") + "]:80", "", ""},
+			{"into a network that leads nowhere else", a.Namespace, "tcp", "[" + six(i1, "inner") + "]:80", "", ""},
 			{"from outside past the ports", l.client, "tcp", "[" + six(a, "dual") + "]:80", "", ""},
 			{"a port, outside", l.client, "tcp", "[fd77::1]:8080", "a", client6},
 			{"a port, outside, IPv4", l.client, "tcp", h.addr + ":8080", "a", clientAddr},
@@ -89,10 +90,10 @@ func TestTwoFamilies(t *testing.T) {
 			{"a port of one address", l.client, "tcp", "[fd77::1]:8082", "a", client6},
 			{"a port of one address, IPv4", l.client, "tcp", h.addr + ":8082", "", ""},
 			{"a port, IPv6 only", l.client, "tcp", "[fd77::1]:8083", "only", client6},
-			{"a port, from the host", h.space, "tcp", "[fd77::1]:8080", "a", "fd77::1"},
-			{"a port, from a container of its network", b.space, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
-			{"a port, from another network", only.space, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
-			{"a port, from itself", a.space, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
+			{"a port, from the host", h.Namespace, "tcp", "[fd77::1]:8080", "a", "fd77::1"},
+			{"a port, from a container of its network", b.Namespace, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
+			{"a port, from another network", only.Namespace, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
+			{"a port, from itself", a.Namespace, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
 		} {
 			if test.who == "" && !strict {
 				continue
@@ -110,25 +111,25 @@ func TestTwoFamilies(t *testing.T) {
 			})
 		}
 
-		if _, _, err := ask(h.space, "tcp", "", "[::1]:8080"); !errors.Is(err, unix.ECONNREFUSED) { // so that localhost is tried on IPv4 next
+		if _, _, err := ask(h.Namespace, "tcp", "", "[::1]:8080"); !errors.Is(err, unix.ECONNREFUSED) { // so that localhost is tried on IPv4 next
 			t.Errorf("%s: a port at ::1: %v", when, err)
 		}
 
-		if out := l.sh(four.space, "ip", "-6", "addr", "show", "dev", "eth0"); out != "" {
+		if out := l.sh(four.Namespace, "ip", "-6", "addr", "show", "dev", "eth0"); out != "" {
 			t.Errorf("%s: a network without IPv6 has it: %s", when, out)
 		}
 
-		if out := l.sh(a.space, "ip", "-6", "route", "show", "default"); !strings.Contains(out, "via fd10::1") {
+		if out := l.sh(a.Namespace, "ip", "-6", "route", "show", "default"); !strings.Contains(out, "via fd10::1") {
 			t.Errorf("%s: the way out: %q", when, out)
 		}
 
-		if got := resolve(b.space, "udp", "a", mdns.TypeAAAA); got != "NOERROR "+six(a, "dual") {
+		if got := resolve(b.Namespace, "udp", "a", mdns.TypeAAAA); got != "NOERROR "+six(a, "dual") {
 			t.Errorf("%s: name: %q", when, got)
 		}
 
 		reverse, err := mdns.ReverseAddr(six(a, "dual"))
 		l.must(err)
-		if got := resolve(b.space, "udp", reverse, mdns.TypePTR); got != "NOERROR a.dual." {
+		if got := resolve(b.Namespace, "udp", reverse, mdns.TypePTR); got != "NOERROR a.dual." {
 			t.Errorf("%s: reverse: %q", when, got)
 		}
 	}
@@ -136,7 +137,7 @@ func TestTwoFamilies(t *testing.T) {
 
 	// What leaves the host has the host's address.
 	var outside net.Listener
-	l.must(l.client.in(func() (err error) {
+	l.must(l.client.Do(func() (err error) {
 		outside, err = net.Listen("tcp6", "[::]:81")
 		return err
 	}))
@@ -152,7 +153,7 @@ func TestTwoFamilies(t *testing.T) {
 
 		seen <- c.RemoteAddr().(*net.TCPAddr).IP.String()
 	}()
-	c, err := dial(a.space, "tcp", "", "["+client6+"]:81")
+	c, err := dial(a.Namespace, "tcp", "", "["+client6+"]:81")
 	l.must(err)
 	defer c.Close()
 	if got := <-seen; got != "fd77::1" {
@@ -165,13 +166,13 @@ func TestTwoFamilies(t *testing.T) {
 		{"ip", "link", "set", bridge.BridgeName(), "down"}, {"ip", "-6", "addr", "flush", "dev", bridge.BridgeName(), "scope", "global"},
 		{"sysctl", "-q", "-w", "net.ipv6.conf.all.forwarding=0"}, {"nft", "delete", "table", "ip6", "shoal"}, {"nft", "flush", "ruleset"},
 	} {
-		l.sh(h.space, damage...)
+		l.sh(h.Namespace, damage...)
 		l.must(h.k.Repair(t.Context()))
 		check("after "+strings.Join(damage, " "), damage[0] == "nft")
 	}
 
 	for _, damage := range [][]string{{"ip", "-6", "addr", "flush", "dev", "eth0", "scope", "global"}, {"ip", "-6", "route", "del", "default"}} {
-		l.sh(a.space, damage...)
+		l.sh(a.Namespace, damage...)
 		l.must(h.k.Repair(t.Context()))
 		check("inside after "+strings.Join(damage, " "), false)
 	}
@@ -213,20 +214,20 @@ func TestBridgeGetsIPv6(t *testing.T) {
 
 		l.open(h)
 		for _, x := range []*labBox{a, b} {
-			out := l.sh(x.space, "ip", "-6", "-br", "addr", "show", "dev", "eth0", "scope", "global")
+			out := l.sh(x.Namespace, "ip", "-6", "-br", "addr", "show", "dev", "eth0", "scope", "global")
 			if strings.Count(out, "/64") != min(1, len(want)) || !strings.Contains(out, want) {
 				t.Errorf("%s: %s has %q; want one in %q", what, x.id, out, want)
 			}
 
-			if who, _, err := ask(x.space, "tcp", "", a.addr.String()+":80"); err != nil || who != "a" {
+			if who, _, err := ask(x.Namespace, "tcp", "", a.addr.String()+":80"); err != nil || who != "a" {
 				t.Errorf("%s: IPv4: %q %v", what, who, err)
 			}
 		}
 	}
 	again("on", true, "", " fd")
-	first := l.sh(b.space, "ip", "-6", "-br", "addr", "show", "dev", "eth0", "scope", "global")
+	first := l.sh(b.Namespace, "ip", "-6", "-br", "addr", "show", "dev", "eth0", "scope", "global")
 	again("on again", true, "", " fd")
-	if now := l.sh(b.space, "ip", "-6", "-br", "addr", "show", "dev", "eth0", "scope", "global"); now != first {
+	if now := l.sh(b.Namespace, "ip", "-6", "-br", "addr", "show", "dev", "eth0", "scope", "global"); now != first {
 		t.Errorf("%q, then %q", first, now)
 	}
 
@@ -245,11 +246,11 @@ func TestHostWithoutIPv6(t *testing.T) {
 	l := newLab(t, 2)
 	h := l.hosts[0]
 	l.must(h.k.Close())
-	l.sh(h.space, "sysctl", "-q", "-w", "net.ipv6.conf.all.disable_ipv6=1")
+	l.sh(h.Namespace, "sysctl", "-q", "-w", "net.ipv6.conf.all.disable_ipv6=1")
 	l.open(h)
 	box := l.run(h, "c1", "10.77.0.11")
 	l.apply(pub{"tcp", 8080, []*labBox{box}})
-	if out := l.sh(h.space, "ip", "-6", "addr"); out != "" || slices.ContainsFunc(h.k.Addrs(), netip.Addr.Is6) {
+	if out := l.sh(h.Namespace, "ip", "-6", "addr"); out != "" || slices.ContainsFunc(h.k.Addrs(), netip.Addr.Is6) {
 		t.Errorf("it has IPv6: %s %v", out, h.k.Addrs())
 	}
 

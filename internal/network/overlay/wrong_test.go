@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // TestForeignTunnel has a host that is no node send into a network of the swarm: nothing of it arrives, until the host
@@ -81,15 +82,15 @@ func TestSpoof(t *testing.T) {
 	l, id, boxes := threeOn(t)
 	from := boxes[0]
 	near := l.runIn(l.hosts[0], "c4", id, "10.1.1.14")
-	l.sh(from.space, "ip", "addr", "add", "10.1.1.12/32", "dev", "eth1") // another container's
-	l.sh(from.space, "ip", "addr", "add", "10.9.9.9/32", "dev", "eth1")  // and nobody's
+	l.sh(from.Namespace, "ip", "addr", "add", "10.1.1.12/32", "dev", "eth1") // another container's
+	l.sh(from.Namespace, "ip", "addr", "add", "10.9.9.9/32", "dev", "eth1")  // and nobody's
 	for i, b := range []*labBox{from, near} {
-		l.sh(b.space, "sysctl", "-q", "-w", "net.ipv6.conf.eth1.disable_ipv6=0")
-		l.sh(b.space, "ip", "addr", "add", fmt.Sprintf("fd00::%d/64", i+1), "dev", "eth1", "nodad")
+		l.sh(b.Namespace, "sysctl", "-q", "-w", "net.ipv6.conf.eth1.disable_ipv6=0")
+		l.sh(b.Namespace, "ip", "addr", "add", fmt.Sprintf("fd00::%d/64", i+1), "dev", "eth1", "nodad")
 	}
 
 	var six net.PacketConn
-	l.must(near.in(func() (err error) {
+	l.must(near.Do(func() (err error) {
 		six, err = net.ListenPacket("udp6", "[::]:81")
 		return err
 	}))
@@ -97,7 +98,7 @@ func TestSpoof(t *testing.T) {
 	arrives := func(source string, to *labBox, addr string) bool {
 		t.Helper()
 		before := to.datagram.Load()
-		c, err := dial(from.space, "udp", source+":0", addr+":80")
+		c, err := dial(from.Namespace, "udp", source+":0", addr+":80")
 		l.must(err)
 		defer c.Close()
 		for range 10 {
@@ -109,7 +110,7 @@ func TestSpoof(t *testing.T) {
 	}
 	sixArrives := func() bool {
 		t.Helper()
-		l.must(from.in(func() error {
+		l.must(from.Do(func() error {
 			c, err := net.Dial("udp6", "[fd00::2]:81")
 			if err != nil {
 				return err
@@ -138,9 +139,9 @@ func TestSpoof(t *testing.T) {
 		t.Error("IPv6 arrives on a network without it")
 	}
 
-	inner, err := openSpace(l.hosts[0].k.segmentPath(id))
+	inner, err := netns.Open(l.hosts[0].k.segmentPath(id))
 	l.must(err)
-	defer inner.close()
+	defer inner.Close()
 	l.sh(inner, "nft", "delete", "table", "bridge", guardTable)
 	l.eventually("without the rules it arrives", func() bool { return arrives("10.9.9.9", near, "10.1.1.14") })
 	l.eventually("without the rules IPv6 arrives", sixArrives)

@@ -5,16 +5,15 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"runtime"
 	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // datagramsSet has the virtual addresses that the container has sent UDP to. To look for flows that are to move costs the
@@ -45,7 +44,7 @@ func (w *writer) noteDatagrams(chain *nftables.Chain) {
 
 // moveFlows makes conntrack forget UDP flows to virtual addresses that do not go to one of their backends. Where the table is
 // a new one, flows may be older than what it remembers.
-func (w *writer) moveFlows(ns netns.NsHandle, vips []network.VIP, fresh bool) error {
+func (w *writer) moveFlows(ns *netns.Namespace, vips []network.VIP, fresh bool) error {
 	if len(vips) == 0 {
 		return nil
 	}
@@ -68,7 +67,7 @@ func (w *writer) moveFlows(ns netns.NsHandle, vips []network.VIP, fresh bool) er
 		}
 	}
 
-	h, err := netlink.NewHandleAt(ns, unix.NETLINK_NETFILTER)
+	h, err := ns.Netlink(unix.NETLINK_NETFILTER)
 	if err != nil {
 		return fmt.Errorf("open conntrack: %w", err)
 	}
@@ -124,26 +123,15 @@ func (f staleFlow) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 }
 
 // tracks says whether conntrack has any flow of the namespace.
-func tracks(ns netns.NsHandle) (bool, error) {
-	type answer struct {
-		text []byte
-		err  error
-	}
-	c := make(chan answer)
-	go func() {
-		runtime.LockOSThread() // for good: the thread ends with the function, and is nobody else's
-		if err := netns.Set(ns); err != nil {
-			c <- answer{err: err}
-			return
-		}
-
-		text, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count") // of the thread's namespace
-		c <- answer{text, err}
-	}()
-	a := <-c
-	if a.err != nil {
-		return false, fmt.Errorf("ask conntrack for its size: %w", a.err)
+func tracks(ns *netns.Namespace) (bool, error) {
+	var count []byte
+	err := ns.Do(func() (err error) {
+		count, err = os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
+		return err
+	})
+	if err != nil {
+		return false, fmt.Errorf("ask conntrack for its size: %w", err)
 	}
 
-	return string(bytes.TrimSpace(a.text)) != "0", nil
+	return string(bytes.TrimSpace(count)) != "0", nil
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
@@ -60,7 +60,7 @@ const regFirst = 1
 
 // Apply makes the namespace's virtual addresses those of vips, in one transaction, and has the datagrams of gone backends
 // move. Without any there is no table.
-func Apply(ns netns.NsHandle, vips []network.VIP) error {
+func Apply(ns *netns.Namespace, vips []network.VIP) error {
 	for _, f := range families {
 		if err := f.apply(ns, f.of(vips)); err != nil {
 			return err
@@ -69,7 +69,7 @@ func Apply(ns netns.NsHandle, vips []network.VIP) error {
 	return nil
 }
 
-func (f family) apply(ns netns.NsHandle, vips []network.VIP) error {
+func (f family) apply(ns *netns.Namespace, vips []network.VIP) error {
 	w, err := newWriter(f, ns)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (f family) apply(ns netns.NsHandle, vips []network.VIP) error {
 
 // Change is [Apply] where the namespace has those of old: only what differs is written, in time that grows with that; see
 // [Arrange]. What others have changed of it meanwhile is not repaired, but where the table is gone it is made.
-func Change(ns netns.NsHandle, old, vips []network.VIP) error {
+func Change(ns *netns.Namespace, old, vips []network.VIP) error {
 	for _, f := range families {
 		was, now := f.of(old), f.of(vips)
 		if len(was)+len(now) == 0 {
@@ -113,7 +113,7 @@ func Change(ns netns.NsHandle, old, vips []network.VIP) error {
 	return nil
 }
 
-func (f family) change(ns netns.NsHandle, old, vips []network.VIP) error {
+func (f family) change(ns *netns.Namespace, old, vips []network.VIP) error {
 	was := make(map[netip.Addr]network.VIP, len(old))
 	for _, v := range old {
 		was[v.Addr] = v
@@ -169,8 +169,8 @@ type writer struct {
 	err    error
 }
 
-func newWriter(f family, ns netns.NsHandle) (*writer, error) {
-	conn, err := nftables.New(nftables.WithNetNSFd(int(ns)), nftables.WithSockOptions(ruleset.Roomy), nftables.AsLasting())
+func newWriter(f family, ns *netns.Namespace) (*writer, error) {
+	conn, err := nftables.New(nftables.WithNetNSFd(ns.FD()), nftables.WithSockOptions(ruleset.Roomy), nftables.AsLasting())
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}

@@ -10,17 +10,17 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"runtime"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
@@ -28,7 +28,7 @@ import (
 // answers with its address.
 type world struct {
 	t  *testing.T
-	ns netns.NsHandle
+	ns *netns.Namespace
 }
 
 var (
@@ -37,19 +37,21 @@ var (
 	tasks = []netip.Addr{netip.MustParseAddr("10.1.0.11"), netip.MustParseAddr("10.1.0.12"), netip.MustParseAddr("10.1.0.13")}
 )
 
-// in runs fn on a thread in the namespace; the thread ends with it.
-func (w *world) in(fn func() error) error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		if err := netns.Set(w.ns); err != nil {
-			done <- err
-			return
-		}
+// newNamespace returns an empty network namespace that is removed with the test.
+func newNamespace(t testing.TB) *netns.Namespace {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "ns")
+	if err := netns.Create(path, func() error { return nil }); err != nil {
+		t.Fatal(err)
+	}
 
-		done <- fn()
-	}()
-	return <-done
+	ns, err := netns.Open(path)
+	if err := errors.Join(err, netns.Remove(path)); err != nil { // the open descriptor keeps it alive
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { ns.Close() })
+	return ns
 }
 
 func newWorld(t *testing.T) *world {
@@ -62,27 +64,8 @@ func newWorld(t *testing.T) *world {
 		t.Skip("network namespaces need root")
 	}
 
-	made := make(chan netns.NsHandle)
-	fail := make(chan error)
-	go func() {
-		runtime.LockOSThread() // the thread ends with the goroutine
-		ns, err := netns.New()
-		if err != nil {
-			fail <- err
-			return
-		}
-
-		made <- ns
-	}()
-	w := &world{t: t}
-	select {
-	case w.ns = <-made:
-	case err := <-fail:
-		t.Fatal(err)
-	}
-
-	t.Cleanup(func() { w.ns.Close() })
-	h, err := netlink.NewHandleAt(w.ns, unix.NETLINK_ROUTE)
+	w := &world{t: t, ns: newNamespace(t)}
+	h, err := w.ns.Netlink(unix.NETLINK_ROUTE)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +105,7 @@ func newWorld(t *testing.T) *world {
 // serve answers on port 80 of TCP and UDP with the address.
 func (w *world) serve(a netip.Addr) {
 	at := netip.AddrPortFrom(a, 80)
-	err := w.in(func() error {
+	err := w.ns.Do(func() error {
 		l, err := net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(at))
 		if err != nil {
 			return err
@@ -180,7 +163,7 @@ func (w *world) apply(vips ...network.VIP) {
 }
 
 func (w *world) dial(network string, to netip.Addr) (c net.Conn, err error) {
-	err = w.in(func() (err error) {
+	err = w.ns.Do(func() (err error) {
 		c, err = net.DialTimeout(network, netip.AddrPortFrom(to, 80).String(), 2*time.Second)
 		return err
 	})
@@ -410,7 +393,7 @@ func TestNothingIsLeft(t *testing.T) {
 	w.apply()
 	w.apply() // and of nothing
 	var out []byte
-	if err := w.in(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").CombinedOutput(); return err }); err != nil || len(out) > 0 {
+	if err := w.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").CombinedOutput(); return err }); err != nil || len(out) > 0 {
 		t.Errorf("%v: %s", err, out)
 	}
 }
@@ -503,7 +486,7 @@ func TestChange(t *testing.T) {
 func (w *world) ruleset() []string {
 	w.t.Helper()
 	var out []byte
-	if err := w.in(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").Output(); return err }); err != nil {
+	if err := w.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").Output(); return err }); err != nil {
 		w.t.Fatal(err)
 	}
 	lines := strings.Split(string(out), "\n")
@@ -525,10 +508,10 @@ func BenchmarkApply(b *testing.B) {
 func BenchmarkChange(b *testing.B) {
 	for _, size := range []struct{ containers, services, tasks int }{{1, 50, 10}, {1, 1, 1000}, {50, 50, 10}, {50, 1, 1000}} {
 		b.Run(fmt.Sprintf("%dx%dx%d", size.containers, size.services, size.tasks), func(b *testing.B) {
-			var spaces []netns.NsHandle
+			var spaces []*netns.Namespace
 			var vips []network.VIP
 			for range size.containers {
-				var ns netns.NsHandle
+				var ns *netns.Namespace
 				ns, vips = many(b, size.services, size.tasks)
 				spaces = append(spaces, ns)
 				if err := virtual.Apply(ns, vips); err != nil {
@@ -553,19 +536,8 @@ func BenchmarkChange(b *testing.B) {
 }
 
 // many are services with as many tasks each, for a new namespace.
-func many(b *testing.B, services, tasks int) (netns.NsHandle, []network.VIP) {
-	made := make(chan netns.NsHandle)
-	go func() {
-		runtime.LockOSThread()
-		ns, err := netns.New()
-		if err != nil {
-			b.Error(err)
-		}
-
-		made <- ns
-	}()
-	ns := <-made
-	b.Cleanup(func() { ns.Close() })
+func many(b *testing.B, services, tasks int) (*netns.Namespace, []network.VIP) {
+	ns := newNamespace(b)
 	var vips []network.VIP
 	for i := range services {
 		v := network.VIP{Addr: netip.AddrFrom4([4]byte{10, 2, 0, byte(i + 2)})}
