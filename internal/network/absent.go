@@ -66,16 +66,16 @@ func (d Desired) Signs() map[string]netip.AddrPort {
 		return out
 	}
 
-	on := map[netip.Addr]string{}
+	nodeOf := map[netip.Addr]string{}
 	for _, e := range d.Ingress.Endpoints {
 		if e.NodeID != d.Self {
-			on[e.Addr] = e.NodeID
+			nodeOf[e.Addr] = e.NodeID
 		}
 	}
 
 	for _, p := range d.Ingress.Ports {
 		for _, b := range p.Backends {
-			if node := on[b.Addr]; node != "" && p.Protocol == "tcp" {
+			if node := nodeOf[b.Addr]; node != "" && p.Protocol == "tcp" {
 				out[node] = netip.AddrPortFrom(b.Addr, b.Port)
 			}
 		}

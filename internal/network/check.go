@@ -28,36 +28,36 @@ const MeshNetwork = "ingress"
 // compared: that of a node may be older where nothing of its own changed.
 func Differences(want, have Desired) []Finding {
 	var out []Finding
-	say := func(id string, all []string) {
-		for _, what := range all {
+	report := func(id string, diffs []string) {
+		for _, what := range diffs {
 			out = append(out, Finding{Network: id, What: what})
 		}
 	}
 	a, b := cmp.Or(want.Ingress, &Ingress{}), cmp.Or(have.Ingress, &Ingress{})
-	say(MeshNetwork, compare("settings", []Head{*a.head()}, []Head{*b.head()}, func(Head) string { return "of the tunnels" }))
-	say(MeshNetwork, compare("node", a.Nodes, b.Nodes, func(n Node) string { return n.ID }))
-	say(MeshNetwork, compare("client", a.Own, b.Own, netip.Addr.String))
-	say(MeshNetwork, compareEndpoints(a.Endpoints, b.Endpoints))
-	say(MeshNetwork, compare("port", a.Ports, b.Ports, func(p Port) string { return fmt.Sprintf("%d/%s", p.Published, p.Protocol) }))
+	report(MeshNetwork, describeDiff("settings", []Head{*a.head()}, []Head{*b.head()}, func(Head) string { return "of the tunnels" }))
+	report(MeshNetwork, describeDiff("node", a.Nodes, b.Nodes, func(n Node) string { return n.ID }))
+	report(MeshNetwork, describeDiff("client", a.Own, b.Own, netip.Addr.String))
+	report(MeshNetwork, compareEndpoints(a.Endpoints, b.Endpoints))
+	report(MeshNetwork, describeDiff("port", a.Ports, b.Ports, func(p Port) string { return fmt.Sprintf("%d/%s", p.Published, p.Protocol) }))
 
-	told := map[string]*Overlay{}
+	received := map[string]*Overlay{}
 	for _, o := range have.Overlays {
-		told[o.ID] = o
+		received[o.ID] = o
 	}
 
 	for _, o := range want.Overlays {
-		had := told[o.ID]
-		delete(told, o.ID)
+		got := received[o.ID]
+		delete(received, o.ID)
 		switch {
-		case had == nil:
-			say(o.ID, []string{"the node was not told of it"})
-		case !o.Equal(had):
-			say(o.ID, compareOverlays(o, had))
+		case got == nil:
+			report(o.ID, []string{"the node was not told of it"})
+		case !o.Equal(got):
+			report(o.ID, compareOverlays(o, got))
 		}
 	}
 
-	for _, id := range slices.Sorted(maps.Keys(told)) {
-		say(id, []string{"the node was told of it and has no task on it"})
+	for _, id := range slices.Sorted(maps.Keys(received)) {
+		report(id, []string{"the node was told of it and has no task on it"})
 	}
 
 	return out
@@ -71,20 +71,20 @@ func compareOverlays(a, b *Overlay) []string {
 	}
 	addr := func(a netip.Addr) string { return a.String() }
 	return slices.Concat(
-		compare("settings", settings(a), settings(b), func(o Overlay) string { return "of " + o.ID }),
-		compare("node", a.Peers, b.Peers, func(p Peer) string { return p.NodeID }),
+		describeDiff("settings", settings(a), settings(b), func(o Overlay) string { return "of " + o.ID }),
+		describeDiff("node", a.Peers, b.Peers, func(p Peer) string { return p.NodeID }),
 		compareEndpoints(a.Endpoints, b.Endpoints),
-		compare("virtual address", a.VIPs, b.VIPs, func(v VIP) string { return addr(v.Addr) }),
-		compare("name", a.Names, b.Names, func(n Name) string { return n.Name }),
+		describeDiff("virtual address", a.VIPs, b.VIPs, func(v VIP) string { return addr(v.Addr) }),
+		describeDiff("name", a.Names, b.Names, func(n Name) string { return n.Name }),
 	)
 }
 
 func compareEndpoints(a, b []Endpoint) []string {
-	return compare("address", a, b, func(e Endpoint) string { return e.Addr.String() })
+	return describeDiff("address", a, b, func(e Endpoint) string { return e.Addr.String() })
 }
 
-// compare says how two lists of things that are known by a key differ.
-func compare[T any](what string, want, have []T, key func(T) string) []string {
+// describeDiff says how two lists of things that are known by a key differ.
+func describeDiff[T any](kind string, want, have []T, key func(T) string) []string {
 	texts := func(list []T) map[string]string {
 		out := make(map[string]string, len(list))
 		for _, x := range list {
@@ -99,14 +99,14 @@ func compare[T any](what string, want, have []T, key func(T) string) []string {
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(all)) {
 		w, inRecords := a[k]
-		h, told := b[k]
+		h, onNode := b[k]
 		switch {
-		case !told:
-			out = append(out, fmt.Sprintf("%s %s: the records have %s, the node was told nothing", what, k, w))
+		case !onNode:
+			out = append(out, fmt.Sprintf("%s %s: the records have %s, the node was told nothing", kind, k, w))
 		case !inRecords:
-			out = append(out, fmt.Sprintf("%s %s: the records have nothing, the node was told %s", what, k, h))
+			out = append(out, fmt.Sprintf("%s %s: the records have nothing, the node was told %s", kind, k, h))
 		case w != h:
-			out = append(out, fmt.Sprintf("%s %s: the records have %s, the node was told %s", what, k, w, h))
+			out = append(out, fmt.Sprintf("%s %s: the records have %s, the node was told %s", kind, k, w, h))
 		}
 	}
 

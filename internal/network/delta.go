@@ -50,8 +50,8 @@ type PortDelta struct {
 }
 
 // Diff returns what makes new out of old, or nil if they are equal. Either may be nil.
-func Diff(old, new *Ingress) *Delta {
-	if new == nil {
+func Diff(old, next *Ingress) *Delta {
+	if next == nil {
 		if old == nil {
 			return nil
 		}
@@ -61,16 +61,16 @@ func Diff(old, new *Ingress) *Delta {
 
 	d := &Delta{}
 	if old == nil {
-		d.Head = new.head()
+		d.Head = next.head()
 		old = &Ingress{}
-	} else if *old.head() != *new.head() {
-		d.Head = new.head()
+	} else if *old.head() != *next.head() {
+		d.Head = next.head()
 	}
 
-	d.DropNodes, d.PutNodes = diff(old.Nodes, new.Nodes, func(n Node) string { return n.ID })
-	d.DropOwn, d.PutOwn = diff(old.Own, new.Own, itself)
-	d.DropEndpoints, d.PutEndpoints = diff(old.Endpoints, new.Endpoints, func(e Endpoint) netip.Addr { return e.Addr })
-	d.Ports = diffPorts(old.Ports, new.Ports)
+	d.DropNodes, d.PutNodes = diffByKey(old.Nodes, next.Nodes, func(n Node) string { return n.ID })
+	d.DropOwn, d.PutOwn = diffByKey(old.Own, next.Own, identity)
+	d.DropEndpoints, d.PutEndpoints = diffByKey(old.Endpoints, next.Endpoints, func(e Endpoint) netip.Addr { return e.Addr })
+	d.Ports = diffPorts(old.Ports, next.Ports)
 	if d.Head == nil && len(d.DropNodes)+len(d.PutNodes)+len(d.DropOwn)+len(d.PutOwn)+len(d.DropEndpoints)+len(d.PutEndpoints)+len(d.Ports) == 0 {
 		return nil
 	}
@@ -97,9 +97,9 @@ func (d *Delta) Apply(old *Ingress) *Ingress {
 		out.Subnet, out.Subnet6, out.VNI, out.Port, out.Encrypted = h.Subnet, h.Subnet6, h.VNI, h.Port, h.Encrypted
 	}
 
-	out.Nodes = patch(out.Nodes, d.DropNodes, d.PutNodes, func(n Node) string { return n.ID }, cmp.Compare)
-	out.Own = patch(out.Own, d.DropOwn, d.PutOwn, itself, netip.Addr.Compare)
-	out.Endpoints = patch(out.Endpoints, d.DropEndpoints, d.PutEndpoints, func(e Endpoint) netip.Addr { return e.Addr }, netip.Addr.Compare)
+	out.Nodes = patchByKey(out.Nodes, d.DropNodes, d.PutNodes, func(n Node) string { return n.ID }, cmp.Compare)
+	out.Own = patchByKey(out.Own, d.DropOwn, d.PutOwn, identity, netip.Addr.Compare)
+	out.Endpoints = patchByKey(out.Endpoints, d.DropEndpoints, d.PutEndpoints, func(e Endpoint) netip.Addr { return e.Addr }, netip.Addr.Compare)
 	out.Ports = patchPorts(out.Ports, d.Ports)
 	return out
 }
@@ -133,23 +133,23 @@ func (i *Ingress) Equal(o *Ingress) bool {
 
 func (i *Ingress) head() *Head { return &Head{i.Subnet, i.Subnet6, i.VNI, i.Port, i.Encrypted} }
 
-// diff gives the keys that went and the values that are new or changed, in the order of the slices.
-func diff[K, V comparable](old, new []V, key func(V) K) (drop []K, put []V) {
-	had := make(map[K]V, len(old))
+// diffByKey gives the keys that went and the values that are new or changed, in the order of the slices.
+func diffByKey[K, V comparable](old, next []V, key func(V) K) (drop []K, put []V) {
+	before := make(map[K]V, len(old))
 	for _, v := range old {
-		had[key(v)] = v
+		before[key(v)] = v
 	}
 
-	for _, v := range new {
-		if o, ok := had[key(v)]; !ok || o != v {
+	for _, v := range next {
+		if o, ok := before[key(v)]; !ok || o != v {
 			put = append(put, v)
 		}
 
-		delete(had, key(v))
+		delete(before, key(v))
 	}
 
 	for _, v := range old {
-		if _, gone := had[key(v)]; gone {
+		if _, gone := before[key(v)]; gone {
 			drop = append(drop, key(v))
 		}
 	}
@@ -157,8 +157,8 @@ func diff[K, V comparable](old, new []V, key func(V) K) (drop []K, put []V) {
 	return drop, put
 }
 
-// patch undoes diff. The result is sorted by key and nil if empty.
-func patch[K, V comparable](old []V, drop []K, put []V, key func(V) K, order func(a, b K) int) []V {
+// patchByKey undoes diff. The result is sorted by key and nil if empty.
+func patchByKey[K, V comparable](old []V, drop []K, put []V, key func(V) K, order func(a, b K) int) []V {
 	if len(drop)+len(put) == 0 {
 		return old
 	}
@@ -179,27 +179,27 @@ func patch[K, V comparable](old []V, drop []K, put []V, key func(V) K, order fun
 	return slices.SortedFunc(maps.Values(all), func(a, b V) int { return order(key(a), key(b)) })
 }
 
-func itself[T any](v T) T { return v }
+func identity[T any](v T) T { return v }
 
-func diffPorts(old, new []Port) []PortDelta {
-	had := make(map[portKey]Port, len(old))
+func diffPorts(old, next []Port) []PortDelta {
+	before := make(map[portKey]Port, len(old))
 	for _, p := range old {
-		had[p.key()] = p
+		before[p.key()] = p
 	}
 
 	var out []PortDelta
-	for _, p := range new {
-		o, ok := had[p.key()]
-		delete(had, p.key())
+	for _, p := range next {
+		o, ok := before[p.key()]
+		delete(before, p.key())
 		d := PortDelta{Protocol: p.Protocol, Published: p.Published, Publishing: p.Publishing}
-		d.Drop, d.Put = diff(o.Backends, p.Backends, itself)
+		d.Drop, d.Put = diffByKey(o.Backends, p.Backends, identity)
 		if !ok || len(d.Drop)+len(d.Put) > 0 || !o.Publishing.Equal(p.Publishing) {
 			out = append(out, d)
 		}
 	}
 
 	for _, p := range old {
-		if _, gone := had[p.key()]; gone {
+		if _, gone := before[p.key()]; gone {
 			out = append(out, PortDelta{Protocol: p.Protocol, Published: p.Published, Gone: true})
 		}
 	}
@@ -227,7 +227,7 @@ func patchPorts(old []Port, deltas []PortDelta) []Port {
 			continue
 		}
 
-		all[k] = Port{d.Protocol, d.Published, patch(all[k].Backends, d.Drop, d.Put, itself, compareBackends), d.Publishing}
+		all[k] = Port{d.Protocol, d.Published, patchByKey(all[k].Backends, d.Drop, d.Put, identity, compareBackends), d.Publishing}
 	}
 
 	return slices.SortedFunc(maps.Values(all), func(a, b Port) int { return comparePorts(a.key(), b.key()) })

@@ -32,7 +32,7 @@ type Input struct {
 // task is there without backends. Where two records hold one address or one port, which claims rule out, the one with
 // the lower ID wins, so that the result is a function of the records in any case.
 func Derive(in Input) *Ingress {
-	subnet, vni, ok := overlayOf(in.Network)
+	subnet, vni, ok := subnetAndVNI(in.Network)
 	if !ok {
 		return nil
 	}
@@ -46,27 +46,27 @@ func Derive(in Input) *Ingress {
 	}
 	reachable := make(map[string]bool, len(in.Nodes)) // by node ID: may take new connections
 	for _, n := range in.Nodes {
-		u := underlay(n)
-		if n.Index == 0 || !subnet.Contains(n.IngressAddr) || !u.IsValid() {
+		underlay := underlayAddr(n)
+		if n.Index == 0 || !subnet.Contains(n.IngressAddr) || !underlay.IsValid() {
 			continue
 		}
 
-		on := Node{
+		node := Node{
 			ID:       n.ID,
 			Index:    n.Index,
-			Underlay: u,
+			Underlay: underlay,
 			Addr:     n.IngressAddr,
 			Six:      slices.ContainsFunc(n.Addrs, netip.Addr.Is6),
 		}
 		if ing.Encrypted {
-			if on.Seal = sealOf(n); on.Seal == (Seal{}) {
+			if node.Seal = wireGuardPeerOf(n); node.Seal == (Seal{}) {
 				continue
 			}
 		}
 
-		ing.Nodes = append(ing.Nodes, on)
+		ing.Nodes = append(ing.Nodes, node)
 		for _, a := range n.Addrs {
-			if !a.IsLoopback() && a != u {
+			if !a.IsLoopback() && a != underlay {
 				ing.Own = append(ing.Own, a)
 			}
 		}
@@ -95,24 +95,24 @@ func Derive(in Input) *Ingress {
 	}
 
 	slices.SortFunc(ing.Endpoints, func(a, b Endpoint) int { return a.Addr.Compare(b.Addr) })
-	ing.Ports = ports(in.Services, byService)
+	ing.Ports = derivePorts(in.Services, byService)
 	return ing
 }
 
-func ports(services []*cluster.Service, backends map[string][]netip.Addr) []Port {
+func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) []Port {
 	sorted := slices.SortedFunc(slices.Values(services), func(a, b *cluster.Service) int { return cmp.Compare(a.ID, b.ID) })
 	taken := make(map[portKey]bool)
 	var out []Port
 	for _, s := range sorted {
-		how, _ := cluster.PublishingOf(s.Spec.Labels) // it was valid when it was written
+		publishing, _ := cluster.PublishingOf(s.Spec.Labels) // it was valid when it was written
 		for _, c := range s.Endpoint.Ports {
 			k := portKey{protocolOf(c), uint16(c.PublishedPort)}
-			if c.PublishMode == swarm.PortConfigPublishModeHost || !inRange(c.PublishedPort) || !inRange(c.TargetPort) || taken[k] {
+			if c.PublishMode == swarm.PortConfigPublishModeHost || !isValidPort(c.PublishedPort) || !isValidPort(c.TargetPort) || taken[k] {
 				continue
 			}
 
 			taken[k] = true
-			p := Port{Protocol: k.Protocol, Published: k.Published, Publishing: how}
+			p := Port{Protocol: k.Protocol, Published: k.Published, Publishing: publishing}
 			for _, a := range backends[s.ID] {
 				p.Backends = append(p.Backends, Backend{Addr: a, Port: uint16(c.TargetPort)})
 			}
@@ -142,13 +142,13 @@ func compareBackends(a, b Backend) int {
 	return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Port, b.Port))
 }
 
-func inRange(port uint32) bool { return port > 0 && port <= 65535 }
+func isValidPort(port uint32) bool { return port > 0 && port <= 65535 }
 
 // protocolOf is the port's protocol; the API's default is TCP.
 func protocolOf(c swarm.PortConfig) string { return cmp.Or(strings.ToLower(string(c.Protocol)), "tcp") }
 
-// overlayOf is the network's subnet and VXLAN identifier.
-func overlayOf(n *cluster.Network) (netip.Prefix, uint32, bool) {
+// subnetAndVNI is the network's subnet and VXLAN identifier.
+func subnetAndVNI(n *cluster.Network) (netip.Prefix, uint32, bool) {
 	if n == nil {
 		return netip.Prefix{}, 0, false
 	}
@@ -157,8 +157,8 @@ func overlayOf(n *cluster.Network) (netip.Prefix, uint32, bool) {
 	return subnet, vni, ok && vni != 0
 }
 
-// underlay is where tunnels to the node go: its data path address, else the address that its manager sees.
-func underlay(n *cluster.Node) netip.Addr {
+// underlayAddr is where tunnels to the node go: its data path address, else the address that its manager sees.
+func underlayAddr(n *cluster.Node) netip.Addr {
 	if n.DataPathAddr.IsValid() {
 		return n.DataPathAddr
 	}

@@ -38,7 +38,7 @@ func (d Desired) OnMesh() int {
 // every node.
 type Ingress struct {
 	Subnet netip.Prefix
-	// Subnet6 has an address of IPv6 for each of Subnet, see [Ingress.Six]; zero: there is none.
+	// Subnet6 has an address of IPv6 for each of Subnet, see [Ingress.IPv6]; zero: there is none.
 	Subnet6 netip.Prefix `json:"Subnet6,omitzero"`
 	// VNI is the VXLAN network identifier of the tunnels that carry it.
 	VNI uint32

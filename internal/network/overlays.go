@@ -110,7 +110,7 @@ func (n Name) Equal(m Name) bool {
 // container's short ID, unless a service or another container is called so. A plain container is found by its names.
 // Nodes that cannot encrypt have no part in encrypted networks.
 func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
-	d := deriving{nodes: map[string]peerState{}, networks: map[string]*overlayParts{}}
+	d := derivation{nodes: map[string]peerState{}, networks: map[string]*overlayBuilder{}}
 	for _, n := range networks {
 		if _, _, ok := n.Subnet(); n.Spec.Ingress || !ok || n.VNI() == 0 {
 			continue
@@ -122,7 +122,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 		}
 
 		slices.SortStableFunc(subnets, func(a, b Subnet) int { return cmp.Compare(a.Prefix.Addr().BitLen(), b.Prefix.Addr().BitLen()) })
-		d.networks[n.ID] = &overlayParts{
+		d.networks[n.ID] = &overlayBuilder{
 			peers:   map[string]Peer{},
 			taken:   map[netip.Addr]bool{},
 			running: map[string][]netip.Addr{},
@@ -147,13 +147,13 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	}
 
 	for _, n := range in.Nodes {
-		if u := underlay(n); u.IsValid() {
+		if u := underlayAddr(n); u.IsValid() {
 			d.nodes[n.ID] = peerState{
 				peer: Peer{
 					NodeID:   n.ID,
 					Underlay: u,
 				},
-				seal:      sealOf(n),
+				wireGuard: wireGuardPeerOf(n),
 				reachable: n.Status.State != swarm.NodeStateDown,
 				record:    n,
 			}
@@ -161,21 +161,21 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	}
 
 	for _, t := range slices.SortedFunc(slices.Values(in.Tasks), func(a, b *cluster.Task) int { return cmp.Compare(a.ID, b.ID) }) {
-		d.task(t)
+		d.addTask(t)
 	}
 
 	for _, s := range slices.SortedFunc(slices.Values(in.Services), func(a, b *cluster.Service) int { return cmp.Compare(a.ID, b.ID) }) {
 		for _, n := range s.Spec.TaskTemplate.Networks {
-			if p := d.networks[n.Target]; p != nil {
-				p.service(s, n.Aliases)
+			if ob := d.networks[n.Target]; ob != nil {
+				ob.addService(s, n.Aliases)
 			}
 		}
 	}
 
 	var out []*Overlay
-	for _, p := range d.networks {
-		if len(p.overlay.Endpoints) > 0 {
-			out = append(out, p.finish())
+	for _, ob := range d.networks {
+		if len(ob.overlay.Endpoints) > 0 {
+			out = append(out, ob.build())
 		}
 	}
 
@@ -183,38 +183,38 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	return out
 }
 
-// deriving is what one derivation has gathered.
-type deriving struct {
+// derivation is what one derivation has gathered.
+type derivation struct {
 	nodes    map[string]peerState
-	networks map[string]*overlayParts
+	networks map[string]*overlayBuilder
 }
 
 type peerState struct {
 	peer      Peer
-	seal      Seal // zero: it cannot encrypt
+	wireGuard Seal // zero: it cannot encrypt
 	reachable bool
 	record    *cluster.Node
 }
 
-// sealOf is how others encrypt for a node; zero if it has not said.
-func sealOf(n *cluster.Node) Seal {
+// wireGuardPeerOf is how others encrypt for a node; zero if it has not said.
+func wireGuardPeerOf(n *cluster.Node) Seal {
 	if n.Encryption.Key == "" || n.Index == 0 {
 		return Seal{}
 	}
 	return Seal{Index: n.Index, Key: n.Encryption.Key, Port: n.Encryption.Port}
 }
 
-// on is the node as a peer of a network, false if it cannot be one: no other node is to send it anything in plain text.
-func (s peerState) on(o *Overlay) (Peer, bool) {
+// peerFor is the node as a peer of a network, false if it cannot be one: no other node is to send it anything in plain text.
+func (s peerState) peerFor(o *Overlay) (Peer, bool) {
 	if !o.Encrypted {
 		return s.peer, true
 	}
-	s.peer.Seal = s.seal
-	return s.peer, s.seal != Seal{}
+	s.peer.Seal = s.wireGuard
+	return s.peer, s.wireGuard != Seal{}
 }
 
-// overlayParts is a network that is not sorted yet.
-type overlayParts struct {
+// overlayBuilder is a network that is not sorted yet.
+type overlayBuilder struct {
 	overlay Overlay
 	peers   map[string]Peer
 	running map[string][]netip.Addr // by service: tasks that take connections
@@ -224,34 +224,34 @@ type overlayParts struct {
 	hosts   map[string][]netip.Addr // by what tasks' containers call themselves
 }
 
-func (d *deriving) task(t *cluster.Task) {
+func (d *derivation) addTask(t *cluster.Task) {
 	n, ok := d.nodes[t.NodeID]
 	if !ok || t.Ended() {
 		return
 	}
 
 	for _, a := range t.NetworksAttachments {
-		p := d.networks[a.Network.ID]
+		ob := d.networks[a.Network.ID]
 		addr := t.Address(a.Network.ID)
-		if p == nil || !addr.IsValid() || p.taken[addr] { // claims rule the last out
+		if ob == nil || !addr.IsValid() || ob.taken[addr] { // claims rule the last out
 			continue
 		}
 
-		peer, ok := n.on(&p.overlay)
+		peer, ok := n.peerFor(&ob.overlay)
 		if !ok {
 			continue
 		}
 
-		p.taken[addr] = true
+		ob.taken[addr] = true
 		addrs := []netip.Addr{addr}
 		addr6 := t.Address6(a.Network.ID)
-		if addr6.IsValid() && !p.taken[addr6] {
-			p.taken[addr6] = true
+		if addr6.IsValid() && !ob.taken[addr6] {
+			ob.taken[addr6] = true
 			addrs = append(addrs, addr6)
 		}
 
-		p.overlay.Endpoints = append(p.overlay.Endpoints, Endpoint{Addr: addr, Addr6: addr6, NodeID: t.NodeID})
-		p.peers[t.NodeID] = peer
+		ob.overlay.Endpoints = append(ob.overlay.Endpoints, Endpoint{Addr: addr, Addr6: addr6, NodeID: t.NodeID})
+		ob.peers[t.NodeID] = peer
 		if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() || !n.reachable {
 			continue
 		}
@@ -259,68 +259,68 @@ func (d *deriving) task(t *cluster.Task) {
 		if t.Attaches() {
 			for _, n := range t.Spec.Networks {
 				for i, name := range n.Aliases {
-					p.name(name, i > 0, addrs...)
+					ob.addName(name, i > 0, addrs...)
 				}
 			}
 
 			continue
 		}
 
-		p.running[t.ServiceID] = append(p.running[t.ServiceID], addrs...)
+		ob.running[t.ServiceID] = append(ob.running[t.ServiceID], addrs...)
 		slot := strconv.Itoa(t.Slot)
 		if t.Slot == 0 {
 			slot = t.NodeID
 		}
 
-		p.name(t.ServiceName+"."+slot+"."+t.ID, false, addrs...)
+		ob.addName(t.ServiceName+"."+slot+"."+t.ID, false, addrs...)
 		for _, h := range hostNames(t, n.record) {
-			p.hosts[h] = append(p.hosts[h], addrs...)
+			ob.hosts[h] = append(ob.hosts[h], addrs...)
 		}
 	}
 }
 
-// shortID is how many letters of a container's ID are its host name if it has no other.
-const shortID = 12
+// shortIDLength is how many letters of a container's ID are its host name if it has no other.
+const shortIDLength = 12
 
 // hostNames are what a task's container is called besides the task's name, in lower case.
 func hostNames(t *cluster.Task, n *cluster.Node) []string {
 	var names []string
-	if c := t.Status.ContainerStatus; c != nil && len(c.ContainerID) >= shortID {
-		names = append(names, strings.ToLower(c.ContainerID[:shortID]))
+	if c := t.Status.ContainerStatus; c != nil && len(c.ContainerID) >= shortIDLength {
+		names = append(names, strings.ToLower(c.ContainerID[:shortIDLength]))
 	}
 
-	at := template.Node{
+	node := template.Node{
 		ID:           n.ID,
 		Hostname:     n.Description.Hostname,
 		OS:           n.Description.Platform.OS,
 		Architecture: n.Description.Platform.Architecture,
 	}
-	if h := strings.ToLower(template.Hostname(t, at)); h != "" && !slices.Contains(names, h) {
+	if h := strings.ToLower(template.Hostname(t, node)); h != "" && !slices.Contains(names, h) {
 		names = append(names, h)
 	}
 
 	return names
 }
 
-func (p *overlayParts) name(name string, alias bool, addrs ...netip.Addr) {
+func (ob *overlayBuilder) addName(name string, alias bool, addrs ...netip.Addr) {
 	name = strings.ToLower(name)
-	_, known := p.names[name]
-	p.names[name] = append(p.names[name], addrs...)
-	p.aliases[name] = alias && (p.aliases[name] || !known)
+	_, known := ob.names[name]
+	ob.names[name] = append(ob.names[name], addrs...)
+	ob.aliases[name] = alias && (ob.aliases[name] || !known)
 }
 
-// service adds what a service of the network is found by.
-func (p *overlayParts) service(s *cluster.Service, aliases []string) {
-	o := &p.overlay
-	running := slices.SortedFunc(slices.Values(p.running[s.ID]), netip.Addr.Compare)
-	var at []netip.Addr
+// addService adds what a service of the network is found by.
+func (ob *overlayBuilder) addService(s *cluster.Service, aliases []string) {
+	o := &ob.overlay
+	running := slices.SortedFunc(slices.Values(ob.running[s.ID]), netip.Addr.Compare)
+	var addrs []netip.Addr
 	for _, v := range s.Endpoint.VirtualIPs {
 		addr := v.Addr.Addr()
-		if v.NetworkID == o.ID && v.Addr.IsValid() && !p.taken[addr] {
-			p.taken[addr] = true
-			at = append(at, addr)
-			how, _ := cluster.PublishingOf(s.Spec.Labels)
-			v := VIP{Addr: addr, Sticky: how != nil && how.Sticky}
+		if v.NetworkID == o.ID && v.Addr.IsValid() && !ob.taken[addr] {
+			ob.taken[addr] = true
+			addrs = append(addrs, addr)
+			publishing, _ := cluster.PublishingOf(s.Spec.Labels)
+			v := VIP{Addr: addr, Sticky: publishing != nil && publishing.Sticky}
 			for _, a := range running {
 				if a.BitLen() == addr.BitLen() {
 					v.Backends = append(v.Backends, a)
@@ -331,32 +331,32 @@ func (p *overlayParts) service(s *cluster.Service, aliases []string) {
 		}
 	}
 
-	if at == nil {
-		at = running
+	if addrs == nil {
+		addrs = running
 	}
 
 	for _, n := range slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(aliases), s.Spec.Name)))) {
-		p.name(n, n != s.Spec.Name, at...)
-		p.name("tasks."+n, true, running...)
+		ob.addName(n, n != s.Spec.Name, addrs...)
+		ob.addName("tasks."+n, true, running...)
 	}
 }
 
-// finish sorts what was gathered.
-func (p *overlayParts) finish() *Overlay {
-	o := &p.overlay
-	for name, addrs := range p.hosts {
-		if _, taken := p.names[name]; !taken {
-			p.name(name, true, addrs...)
+// build sorts what was gathered.
+func (ob *overlayBuilder) build() *Overlay {
+	o := &ob.overlay
+	for name, addrs := range ob.hosts {
+		if _, taken := ob.names[name]; !taken {
+			ob.addName(name, true, addrs...)
 		}
 	}
 
-	for _, peer := range p.peers {
+	for _, peer := range ob.peers {
 		o.Peers = append(o.Peers, peer)
 	}
 
-	for name, addrs := range p.names {
+	for name, addrs := range ob.names {
 		slices.SortFunc(addrs, netip.Addr.Compare)
-		o.Names = append(o.Names, Name{name, slices.Compact(addrs), p.aliases[name]})
+		o.Names = append(o.Names, Name{name, slices.Compact(addrs), ob.aliases[name]})
 	}
 
 	slices.SortFunc(o.Peers, func(a, b Peer) int { return cmp.Compare(a.NodeID, b.NodeID) })

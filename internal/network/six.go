@@ -7,9 +7,9 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Six is the routing mesh as it is over IPv6, or nil if it is not: the same nodes and ports, less those nodes whose hosts have no
+// IPv6 is the routing mesh as it is over IPv6, or nil if it is not: the same nodes and ports, less those nodes whose hosts have no
 // IPv6, with the addresses of tasks that [Twin] gives. The nodes' own are as they were.
-func (i *Ingress) Six() *Ingress {
+func (i *Ingress) IPv6() *Ingress {
 	if i == nil || !i.Subnet6.IsValid() {
 		return nil
 	}
@@ -21,19 +21,19 @@ func (i *Ingress) Six() *Ingress {
 		Encrypted: i.Encrypted,
 		Own:       i.Own,
 	}
-	can := make(map[string]bool, len(i.Nodes))
+	hasIPv6 := make(map[string]bool, len(i.Nodes))
 	for _, n := range i.Nodes {
 		if n.Six {
-			can[n.ID] = true
+			hasIPv6[n.ID] = true
 			out.Nodes = append(out.Nodes, n)
 		}
 	}
 
-	there := make(map[netip.Addr]netip.Addr, len(i.Endpoints))
+	mapped := make(map[netip.Addr]netip.Addr, len(i.Endpoints))
 	for _, e := range i.Endpoints {
-		if can[e.NodeID] {
+		if hasIPv6[e.NodeID] {
 			a := Twin(e.Addr, i.Subnet, i.Subnet6)
-			there[e.Addr] = a
+			mapped[e.Addr] = a
 			out.Endpoints = append(out.Endpoints, Endpoint{Addr: a, NodeID: e.NodeID})
 		}
 	}
@@ -41,7 +41,7 @@ func (i *Ingress) Six() *Ingress {
 	for _, p := range i.Ports {
 		var backends []Backend
 		for _, b := range p.Backends {
-			if a, ok := there[b.Addr]; ok {
+			if a, ok := mapped[b.Addr]; ok {
 				backends = append(backends, Backend{a, b.Port})
 			}
 		}
@@ -56,20 +56,20 @@ func (i *Ingress) Six() *Ingress {
 // Twin is the address that is as far into one subnet as another address is into its own; the subnets are of at most 32 bits for
 // hosts, or only so many of them are used. So a task has an address of IPv6 on the mesh without being given one.
 func Twin(a netip.Addr, from, to netip.Prefix) netip.Addr {
-	whole, far := to.Masked().Addr().As16(), a.As16()
-	host := ^uint32(0)
+	out, in := to.Masked().Addr().As16(), a.As16()
+	hostMask := ^uint32(0)
 	if from.Addr().Is4() {
-		host >>= from.Bits()
+		hostMask >>= from.Bits()
 	} else {
-		host >>= to.Bits()
+		hostMask >>= to.Bits()
 	}
 
-	binary.BigEndian.PutUint32(whole[12:], binary.BigEndian.Uint32(whole[12:])|binary.BigEndian.Uint32(far[12:])&host)
+	binary.BigEndian.PutUint32(out[12:], binary.BigEndian.Uint32(out[12:])|binary.BigEndian.Uint32(in[12:])&hostMask)
 	if to.Addr().Is4() {
-		return netip.AddrFrom16(whole).Unmap()
+		return netip.AddrFrom16(out).Unmap()
 	}
 
-	return netip.AddrFrom16(whole)
+	return netip.AddrFrom16(out)
 }
 
 // subnet6 is the routing mesh's subnet of IPv6, if it has one.

@@ -41,11 +41,11 @@ func TestSix(t *testing.T) {
 		Endpoints: []Endpoint{{Addr: addr("fd07::104"), NodeID: "has"}},
 		Ports:     []Port{{"tcp", 8080, []Backend{{addr("fd07::104"), 80}}, nil}, {"tcp", 8081, nil, nil}},
 	}
-	if d := cmp.Diff(want, i.Six(), byValue); d != "" {
+	if d := cmp.Diff(want, i.IPv6(), byValue); d != "" {
 		t.Error(d)
 	}
 
-	if i.Subnet6 = (netip.Prefix{}); i.Six() != nil || (*Ingress)(nil).Six() != nil {
+	if i.Subnet6 = (netip.Prefix{}); i.IPv6() != nil || (*Ingress)(nil).IPv6() != nil {
 		t.Error("a mesh without a subnet of IPv6 has IPv6")
 	}
 }

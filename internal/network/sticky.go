@@ -13,12 +13,12 @@ const StickySlots = 1021
 // StickySeed is what the kernel's hash begins with, the same on every node: a client finds its task through each.
 const StickySeed = 0x53686f61
 
-// Sticky gives each slot one of the backends, by its index. Each backend has about as many slots as any other, and when one
+// StickyTable gives each slot one of the backends, by its index. Each backend has about as many slots as any other, and when one
 // comes or goes few others' slots move. The backends must not be empty; the same ones, in the same order, give the same.
 //
 // It is the table of Maglev (Eisenbud et al., NSDI 2016, 3.4): each backend has its own order of all slots, and they take the
 // next free one in turn.
-func Sticky(backends []netip.Addr) []int {
+func StickyTable(backends []netip.Addr) []int {
 	type order struct{ next, step uint32 }
 	orders := make([]order, len(backends))
 	for i, a := range backends {

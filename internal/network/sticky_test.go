@@ -13,7 +13,7 @@ func TestSticky(t *testing.T) {
 	}
 
 	for _, n := range []int{1, 2, 3, 10, 50} {
-		slots, count := Sticky(all[:n]), make([]int, n)
+		slots, count := StickyTable(all[:n]), make([]int, n)
 		for _, b := range slots {
 			count[b]++
 		}
@@ -29,7 +29,7 @@ func TestSticky(t *testing.T) {
 		}
 
 		moved := 0
-		for i, b := range Sticky(all[1:n]) {
+		for i, b := range StickyTable(all[1:n]) {
 			if slots[i] != 0 && slots[i] != b+1 {
 				moved++
 			}

@@ -37,8 +37,8 @@ const (
 // node they go to: locally administered, and "shoal" in ASCII.
 var anycast = [6]byte{0x02, 's', 'h', 'o', 'a', 'l'}
 
-// Anycast returns the link address that answers carry before they are given their node's.
-func Anycast() []byte { return anycast[:] }
+// AnycastMAC returns the link address that answers carry before they are given their node's.
+func AnycastMAC() []byte { return anycast[:] }
 
 // State is what the ruleset shall do.
 type State struct {
@@ -49,39 +49,39 @@ type State struct {
 	// MTU is the tunnel's, in bytes.
 	MTU int
 	// Published are the ports of the host that lead to containers, sorted.
-	Published []Published
+	Published []PublishedPort
 	// Direct are containers' ports that are reached at their own addresses from where their bridge says, sorted.
-	Direct []Direct
+	Direct []DirectPort
 	// Tunnels are where those of the swarm's networks and of the mesh may come from, and TunnelPort is their UDP port.
 	Tunnels    []Tunnel
 	TunnelPort uint16
 	// Mesh is nil outside a swarm; then the ruleset gives containers a way out and no more.
 	Mesh *network.Ingress
-	// Mesh6 is the same over IPv6, see [network.Ingress.Six]; nil if it is not.
+	// Mesh6 is the same over IPv6, see [network.Ingress.IPv6]; nil if it is not.
 	Mesh6 *network.Ingress
 }
 
 // Bridge is an interface that the containers of one network hang on.
 type Bridge struct {
 	Name string
-	// Sides are one of a family at most; those that are not there are zero.
-	Sides [2]Side
-	// Together says whether its containers may reach each other through the host.
-	Together bool
+	// Subnets are one of a family at most; those that are not there are zero.
+	Subnets [2]BridgeSubnet
+	// ICC says whether its containers may reach each other through the host.
+	ICC bool
 	// Internal says that nothing goes in or out.
 	Internal bool
 	// Trusted are interfaces, separated by colons, from where containers' ports in [State.Direct] are reached.
 	Trusted string
 }
 
-// Side is what a bridge has of one address family.
-type Side struct {
-	Subnet netip.Prefix
+// BridgeSubnet is what a bridge has of one address family.
+type BridgeSubnet struct {
+	Prefix netip.Prefix
 	// Masquerade says that what leaves the host gets the host's address: Source, or if that is zero that of its way.
 	Masquerade bool
 	Source     netip.Addr
 	// Routed says that containers' ports in [State.Direct] are reached from everywhere, Open that all ports are.
-	Routed, Open bool
+	Routed, Unprotected bool
 }
 
 // Tunnel is a node that is on a network of this host.
@@ -90,18 +90,18 @@ type Tunnel struct {
 	From netip.Addr
 }
 
-// Published is a port of the host that leads to a container's.
-type Published struct {
+// PublishedPort is a port of the host that leads to a container's.
+type PublishedPort struct {
 	Protocol string
 	IP       netip.Addr // of the host; 0.0.0.0 and :: are all of their family
 	Port     uint16
 	To       netip.AddrPort // of the same family
 }
 
-// Direct is a container's port that may be reached at the container's own address.
-type Direct struct {
+// DirectPort is a container's port that may be reached at the container's own address.
+type DirectPort struct {
 	Protocol string
-	At       netip.AddrPort
+	Addr     netip.AddrPort
 }
 
 // Config says where a [Table] works.
@@ -117,24 +117,24 @@ type Config struct {
 type Table struct {
 	cfg  Config
 	conn *nftables.Conn
-	six  bool // the kernel has IPv6
+	ipv6 bool // the kernel has IPv6
 
 	mu sync.Mutex
 	// have is what the kernel holds if nobody else wrote to our tables; nil if that is not known.
 	have *State
-	// seal is on our tables since have was true.
-	seal ruleset.Seal
+	// baseline is on our tables since have was true.
+	baseline ruleset.Baseline
 }
 
 // Open connects to the kernel and changes nothing.
 func Open(cfg Config) (*Table, error) {
-	conn, err := nftables.New(nftables.WithNetNSFd(cfg.NetNS.FD()), nftables.WithSockOptions(ruleset.Roomy), nftables.AsLasting())
+	conn, err := nftables.New(nftables.WithNetNSFd(cfg.NetNS.FD()), nftables.WithSockOptions(ruleset.LargeBuffers), nftables.AsLasting())
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
 
 	t := &Table{cfg: cfg, conn: conn}
-	if err := cfg.NetNS.Do(func() (err error) { t.six, err = hasIPv6(); return err }); err != nil {
+	if err := cfg.NetNS.Do(func() (err error) { t.ipv6, err = hasIPv6(); return err }); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
 
@@ -154,9 +154,9 @@ func (t *Table) Exists() (bool, error) {
 }
 
 // HasMesh says whether the kernel has a ruleset of ours with a routing mesh, for instance from before a restart.
-func (t *Table) HasMesh() (bool, error) { return t.hasMesh(ip4) }
+func (t *Table) HasMesh() (bool, error) { return t.familyHasMesh(ip4) }
 
-func (t *Table) hasMesh(f family) (bool, error) {
+func (t *Table) familyHasMesh(f family) (bool, error) {
 	chains, err := t.conn.ListChainsOfTableFamily(f.nft)
 	if err != nil {
 		return false, fmt.Errorf("list nftables: %w", err)
@@ -164,25 +164,25 @@ func (t *Table) hasMesh(f family) (bool, error) {
 	return slices.ContainsFunc(chains, func(c *nftables.Chain) bool { return c.Table.Name == tableName && c.Name == "mesh-in" }), nil
 }
 
-// Publish replaces the bridges and the published ports of a ruleset from before a restart and leaves the rest of it
+// ApplyHostRules replaces the bridges and the published ports of a ruleset from before a restart and leaves the rest of it
 // alone.
-func (t *Table) Publish(ctx context.Context, s State) error {
+func (t *Table) ApplyHostRules(ctx context.Context, s State) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.have = nil
-	six := false
-	if t.six {
+	ipv6 := false
+	if t.ipv6 {
 		var err error
-		if six, err = t.hasMesh(ip6); err != nil {
+		if ipv6, err = t.familyHasMesh(ip6); err != nil {
 			return err
 		}
 	}
 
-	if err := t.nft(ctx, publishText(s, six)); err != nil {
+	if err := t.runNft(ctx, renderHostUpdate(s, ipv6)); err != nil {
 		return err
 	}
 
-	return t.moveFlows(nil, s)
+	return t.flushStaleFlows(nil, s)
 }
 
 // Apply makes the kernel hold want, by the smallest change that it knows to be enough. It then moves UDP flows away
@@ -207,7 +207,7 @@ func (t *Table) Apply(ctx context.Context, want State) error {
 		}
 	}
 
-	if err := t.moveFlows(old, want); err != nil {
+	if err := t.flushStaleFlows(old, want); err != nil {
 		t.have = nil // the next Apply looks at every port again
 		return err
 	}
@@ -226,11 +226,11 @@ func (t *Table) Check() (bool, error) {
 
 	var ok bool
 	err := t.cfg.NetNS.Do(func() (err error) {
-		if ok, err = t.seal.Intact(t.tables()); err != nil || !ok {
+		if ok, err = t.baseline.Intact(t.tables()); err != nil || !ok {
 			return err
 		}
 
-		return t.seal.Settle(t.tables())
+		return t.baseline.EnsureDigest(t.tables())
 	})
 	if err != nil || !ok {
 		t.have = nil
@@ -239,8 +239,8 @@ func (t *Table) Check() (bool, error) {
 	return ok && err == nil, err
 }
 
-// Forget makes the next Apply write all of the ruleset: for whoever made an interface that rules refer to.
-func (t *Table) Forget() {
+// Invalidate makes the next Apply write all of the ruleset: for whoever made an interface that rules refer to.
+func (t *Table) Invalidate() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.have = nil
@@ -251,16 +251,16 @@ func (t *Table) Remove(ctx context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.have = nil
-	return t.nft(ctx, clearText(t.six))
+	return t.runNft(ctx, renderDelete(t.ipv6))
 }
 
 // replace writes everything in one transaction.
 func (t *Table) replace(ctx context.Context, want State) error {
 	t.have = nil
-	if err := t.nft(ctx, render(want, t.six)); err != nil {
+	if err := t.runNft(ctx, render(want, t.ipv6)); err != nil {
 		return err
 	}
-	if err := t.cfg.NetNS.Do(func() error { return t.seal.PutAndRead(t.tables()) }); err != nil {
+	if err := t.cfg.NetNS.Do(func() error { return t.baseline.RecordWithDigest(t.tables()) }); err != nil {
 		return err
 	}
 
@@ -268,19 +268,19 @@ func (t *Table) replace(ctx context.Context, want State) error {
 	return nil
 }
 
-// errForeign says that others wrote to the host's rulesets and ours may have suffered.
-var errForeign = errors.New("somebody else changed the ruleset")
+// errModified says that others wrote to the host's rulesets and ours may have suffered.
+var errModified = errors.New("somebody else changed the ruleset")
 
 // update writes the difference in one transaction, to a ruleset that is known to be ours.
 func (t *Table) update(old, want State) error {
 	var ok bool
 	err := t.cfg.NetNS.Do(func() (err error) {
-		ok, err = t.seal.Intact(t.tables())
+		ok, err = t.baseline.Intact(t.tables())
 		return err
 	})
 	if err == nil && ok {
 		var changed bool
-		if changed, err = t.transact(old, want); err != nil {
+		if changed, err = t.writeDiff(old, want); err != nil {
 			return err
 		}
 
@@ -290,7 +290,7 @@ func (t *Table) update(old, want State) error {
 		}
 
 		err = t.cfg.NetNS.Do(func() (err error) {
-			ok, err = t.seal.Step()
+			ok, err = t.baseline.Advance()
 			return err
 		})
 	}
@@ -299,7 +299,7 @@ func (t *Table) update(old, want State) error {
 	case err != nil:
 		return err
 	case !ok:
-		return errForeign
+		return errModified
 	}
 
 	t.have = &want

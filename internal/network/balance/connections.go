@@ -9,8 +9,8 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// countedSet has the addresses of this node's tasks and how many connections were begun to each through the mesh.
-const countedSet = "connections"
+// connectionsSet has the addresses of this node's tasks and how many connections were begun to each through the mesh.
+const connectionsSet = "connections"
 
 // Connections is how many connections were begun to each task of this node through published ports, by the task's address on
 // the mesh. They count from zero again where the ruleset was written anew or nobody came for ten minutes. It is nil outside a
@@ -29,7 +29,7 @@ func (t *Table) Connections() (map[netip.Addr]uint64, error) {
 			continue
 		}
 
-		all, err := t.conn.GetSetElements(&nftables.Set{Table: f.table(), Name: countedSet, KeyType: f.typ})
+		all, err := t.conn.GetSetElements(&nftables.Set{Table: f.table(), Name: connectionsSet, KeyType: f.addrType})
 		if err != nil {
 			return nil, fmt.Errorf("read the counters of nftables: %w", err)
 		}

@@ -16,19 +16,19 @@ import (
 // family is what of the rules differs between address families.
 type family struct {
 	network.Family
-	nft      nftables.TableFamily
-	ip       string // the family's word in rules
-	addr     string // the type of its addresses
-	loopback string
-	// here matches the host's own addresses where it is a client of its own. A container's answer to ::1 the kernel drops:
+	nft          nftables.TableFamily
+	ip           string // the family's word in rules
+	addrTypeName string // the type of its addresses
+	loopback     string
+	// matchLocal matches the host's own addresses where it is a client of its own. A container's answer to ::1 the kernel drops:
 	// what nobody is led to is refused at once, and clients of localhost go on to 127.0.0.1.
-	here string
-	link string // what never leaves a link: multicast, which IPv6 finds link addresses by, and addresses of one link
+	matchLocal string
+	linkScope  string // what never leaves a link: multicast, which IPv6 finds link addresses by, and addresses of one link
 	// tcpOverhead is a header of IP and one of TCP, in bytes: what a segment leaves of an MTU.
 	tcpOverhead int
-	typ         nftables.SetDatatype // of its addresses
-	destination uint32               // where a packet has its destination, in bytes (RFC 791, RFC 8200)
-	nat         uint32               // the family in rules that translate
+	addrType    nftables.SetDatatype // of its addresses
+	dstOffset   uint32               // where a packet has its destination, in bytes (RFC 791, RFC 8200)
+	natFamily   uint32               // the family in rules that translate
 	portReg     uint32               // the register behind that of an address
 }
 
@@ -40,9 +40,9 @@ var (
 // table is the family's table.
 func (f family) table() *nftables.Table { return &nftables.Table{Family: f.nft, Name: tableName} }
 
-// words puts the family's into a text.
-func (f family) words(text string) string {
-	return strings.NewReplacer("$IP", f.ip, "$ADDR", f.addr, "$LOOPBACK", f.loopback, "$HERE", f.here, "$LINK", f.link).Replace(text)
+// expand puts the family's into a text.
+func (f family) expand(text string) string {
+	return strings.NewReplacer("$IP", f.ip, "$ADDR", f.addrTypeName, "$LOOPBACK", f.loopback, "$HERE", f.matchLocal, "$LINK", f.linkScope).Replace(text)
 }
 
 // mesh is the routing mesh of a family; nil if there is none.
@@ -57,15 +57,15 @@ func (s State) mesh(f network.Family) *network.Ingress {
 // A kernel without IPv6 is not asked for any.
 func (s State) families() []family {
 	if s.Mesh6 != nil || slices.ContainsFunc(s.Tunnels, func(t Tunnel) bool { return t.From.Is6() }) ||
-		slices.ContainsFunc(s.Bridges, func(b Bridge) bool { return b.has(network.IPv6) }) {
+		slices.ContainsFunc(s.Bridges, func(b Bridge) bool { return b.hasFamily(network.IPv6) }) {
 		return []family{ip4, ip6}
 	}
 	return []family{ip4}
 }
 
-// has says whether the bridge has a subnet of the family.
-func (b Bridge) has(f network.Family) bool {
-	return slices.ContainsFunc(b.Sides[:], func(s Side) bool { return s.Subnet.IsValid() && network.FamilyOf(s.Subnet.Addr()) == f })
+// hasFamily says whether the bridge has a subnet of the family.
+func (b Bridge) hasFamily(f network.Family) bool {
+	return slices.ContainsFunc(b.Subnets[:], func(s BridgeSubnet) bool { return s.Prefix.IsValid() && network.FamilyOf(s.Prefix.Addr()) == f })
 }
 
 // hasIPv6 says whether the kernel has IPv6 in the namespace of the calling thread.

@@ -12,20 +12,20 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// moveFlows makes conntrack forget UDP flows to published ports that do not go where their port goes: to a backend that
+// flushStaleFlows makes conntrack forget UDP flows to published ports that do not go where their port goes: to a backend that
 // is gone, or to the host itself from before the port was published. Their next packet is balanced anew. It looks at
 // the ports that differ between the two states, or at all of want's if old is nil.
-func (t *Table) moveFlows(old *State, want State) error {
+func (t *Table) flushStaleFlows(old *State, want State) error {
 	for _, f := range want.families() {
-		if err := t.moveFlowsOf(f.Family, old, want); err != nil {
+		if err := t.flushFamilyFlows(f.Family, old, want); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (t *Table) moveFlowsOf(family network.Family, old *State, want State) error {
-	changed := changedUDP(family, old, want)
+func (t *Table) flushFamilyFlows(family network.Family, old *State, want State) error {
+	changed := changedUDPPorts(family, old, want)
 	if len(changed) == 0 {
 		return nil
 	}
@@ -35,7 +35,7 @@ func (t *Table) moveFlowsOf(family network.Family, old *State, want State) error
 		return fmt.Errorf("list addresses: %w", err)
 	}
 
-	f := staleFlow{ports: changed, local: make(map[netip.Addr]bool, len(addrs))}
+	f := staleFlowFilter{ports: changed, local: make(map[netip.Addr]bool, len(addrs))}
 	for _, a := range addrs {
 		f.local[addrOf(a.IP)] = true
 	}
@@ -54,20 +54,20 @@ func (t *Table) moveFlowsOf(family network.Family, old *State, want State) error
 
 func addrOf(ip net.IP) netip.Addr { a, _ := netip.AddrFromSlice(ip); return a.Unmap() }
 
-// changedUDP gives the UDP ports whose backends of the family differ, with their backends now.
-func changedUDP(f network.Family, old *State, want State) map[uint16]network.Port {
+// changedUDPPorts gives the UDP ports whose backends of the family differ, with their backends now.
+func changedUDPPorts(f network.Family, old *State, want State) map[uint16]network.Port {
 	before := map[uint16]network.Port{}
 	if old != nil {
 		before = udpPorts(f, *old)
 	}
 
 	after := udpPorts(f, want)
-	for p, was := range before {
-		now, stays := after[p]
+	for p, prev := range before {
+		next, stays := after[p]
 		switch {
 		case !stays:
 			after[p] = network.Port{}
-		case was.Equal(now):
+		case prev.Equal(next):
 			delete(after, p)
 		}
 	}
@@ -96,14 +96,14 @@ func udpPorts(f network.Family, s State) map[uint16]network.Port {
 	return out
 }
 
-// staleFlow matches flows that came for a port of this host and go elsewhere than to the port's backends.
-type staleFlow struct {
+// staleFlowFilter matches flows that came for a port of this host and go elsewhere than to the port's backends.
+type staleFlowFilter struct {
 	ports map[uint16]network.Port
 	local map[netip.Addr]bool
 }
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter].
-func (f staleFlow) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+func (f staleFlowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	if flow.Forward.Protocol != unix.IPPROTO_UDP {
 		return false
 	}

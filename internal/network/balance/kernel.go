@@ -17,8 +17,8 @@ import (
 // nftTimeout bounds one run of the nft program. Loading 100,000 elements takes about a second.
 const nftTimeout = 30 * time.Second
 
-// nft has the nft program execute text as one transaction.
-func (t *Table) nft(ctx context.Context, text string) error {
+// runNft has the nft program execute text as one transaction.
+func (t *Table) runNft(ctx context.Context, text string) error {
 	ctx, cancel := context.WithTimeout(ctx, nftTimeout)
 	defer cancel()
 	return t.cfg.NetNS.Do(func() error {
@@ -41,19 +41,19 @@ func (t *Table) tables() []ruleset.Table {
 	sets := []string{"zones", "marks", "nodes", "ports", "closed", "bound", "published", "direct", "vnis", "senders"}
 	list := []ruleset.Table{
 		{
-			Family:  byte(nftables.TableFamilyIPv4),
-			Name:    tableName,
-			Sets:    sets,
-			Passing: []string{countedSet},
+			Family:      byte(nftables.TableFamilyIPv4),
+			Name:        tableName,
+			Sets:        sets,
+			DynamicSets: []string{connectionsSet},
 		},
 		{Family: byte(nftables.TableFamilyNetdev), Name: tableName, Sets: []string{"peers"}},
 	}
-	if t.six {
+	if t.ipv6 {
 		list = append(list, ruleset.Table{
-			Family:  byte(nftables.TableFamilyIPv6),
-			Name:    tableName,
-			Sets:    sets,
-			Passing: []string{countedSet},
+			Family:      byte(nftables.TableFamilyIPv6),
+			Name:        tableName,
+			Sets:        sets,
+			DynamicSets: []string{connectionsSet},
 		})
 	}
 

@@ -17,11 +17,11 @@ import (
 // tableName is the name of all our tables.
 const tableName = "shoal"
 
-// clearText removes our tables whether they are there or not. A kernel without IPv6 may know no table of it.
-func clearText(six bool) string {
+// renderDelete removes our tables whether they are there or not. A kernel without IPv6 may know no table of it.
+func renderDelete(ipv6 bool) string {
 	text := ""
 	for _, f := range []string{ip4.ip, "netdev", ip6.ip} {
-		if f != ip6.ip || six {
+		if f != ip6.ip || ipv6 {
 			text += fmt.Sprintf("table %[1]s %[2]s\ndelete table %[1]s %[2]s\n", f, tableName)
 		}
 	}
@@ -58,8 +58,8 @@ func (p portKey) chain() string { return fmt.Sprintf("%s-%d", p.protocol, p.port
 
 // elements is what of the ruleset changes with the swarm.
 type elements struct {
-	peers map[uint32]hwAddr // the mark of answers and a node's tunnel address
-	of    map[network.Family]familyElements
+	peers    map[uint32]hwAddr // the mark of answers and a node's tunnel address
+	byFamily map[network.Family]familyElements
 }
 
 // familyElements are those of a family's rules.
@@ -99,9 +99,9 @@ var protocols = map[string]byte{"tcp": 6, "udp": 17, "sctp": 132}
 
 // elementsOf leaves out what the kernel could not express: protocols without ports.
 func elementsOf(s State) elements {
-	e := elements{peers: map[uint32]hwAddr{}, of: map[network.Family]familyElements{}}
+	e := elements{peers: map[uint32]hwAddr{}, byFamily: map[network.Family]familyElements{}}
 	for _, f := range network.Families {
-		e.of[f] = familyElements{
+		e.byFamily[f] = familyElements{
 			zones:     map[hwAddr]uint16{},
 			marks:     map[uint16]uint32{},
 			nodes:     map[netip.Addr]struct{}{},
@@ -115,7 +115,7 @@ func elementsOf(s State) elements {
 			senders:   map[Tunnel]struct{}{},
 		}
 		if m := s.mesh(f); m != nil {
-			e.of[f].mesh(f, m)
+			e.byFamily[f].addMesh(f, m)
 		}
 	}
 
@@ -126,24 +126,24 @@ func elementsOf(s State) elements {
 	}
 
 	for _, t := range s.Tunnels {
-		h := e.of[network.FamilyOf(t.From)]
-		h.vnis[vni(t.VNI)], h.senders[t] = struct{}{}, struct{}{}
+		elems := e.byFamily[network.FamilyOf(t.From)]
+		elems.vnis[vni(t.VNI)], elems.senders[t] = struct{}{}, struct{}{}
 	}
 
 	for _, p := range s.Published {
-		k, h := portKey{p.Protocol, p.Port}, e.of[network.FamilyOf(p.To.Addr())]
+		k, elems := portKey{p.Protocol, p.Port}, e.byFamily[network.FamilyOf(p.To.Addr())]
 		switch {
 		case protocols[p.Protocol] == 0:
 		case p.IP.IsUnspecified():
-			h.published[k] = p.To
+			elems.published[k] = p.To
 		default:
-			h.bound[boundKey{p.IP, k}] = p.To
+			elems.bound[boundKey{p.IP, k}] = p.To
 		}
 	}
 
 	for _, d := range s.Direct {
 		if protocols[d.Protocol] != 0 {
-			e.of[network.FamilyOf(d.At.Addr())].direct[boundKey{d.At.Addr(), portKey{d.Protocol, d.At.Port()}}] = struct{}{}
+			e.byFamily[network.FamilyOf(d.Addr.Addr())].direct[boundKey{d.Addr.Addr(), portKey{d.Protocol, d.Addr.Port()}}] = struct{}{}
 		}
 	}
 
@@ -152,8 +152,8 @@ func elementsOf(s State) elements {
 
 func markOf(n network.Node) uint32 { return MarkBase | uint32(n.Index) }
 
-// mesh fills in what follows from the routing mesh of the family.
-func (e familyElements) mesh(f network.Family, m *network.Ingress) {
+// addMesh fills in what follows from the routing mesh of the family.
+func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 	for _, n := range m.Nodes {
 		e.zones[hwAddr(network.MAC(n.Addr))], e.marks[n.Index] = n.Index, markOf(n)
 		if network.FamilyOf(n.Underlay) == f {
@@ -217,16 +217,16 @@ func sameElements(a, b State) bool {
 
 // render is the whole ruleset as text for the nft program, in place of whatever is in our tables. six says that the
 // kernel has IPv6.
-func render(s State, six bool) string {
+func render(s State, ipv6 bool) string {
 	var b strings.Builder
-	writeNames(&b, s)
-	b.WriteString(clearText(six))
+	writeDefines(&b, s)
+	b.WriteString(renderDelete(ipv6))
 	e := elementsOf(s)
 	for _, f := range s.families() {
-		b.WriteString(f.words(baseText))
-		writeHost(&b, f, s, e.of[f.Family])
+		b.WriteString(f.expand(baseText))
+		writeHost(&b, f, s, e.byFamily[f.Family])
 		if s.mesh(f.Family) != nil {
-			writeMesh(&b, f, s, e.of[f.Family])
+			writeMesh(&b, f, s, e.byFamily[f.Family])
 		}
 	}
 
@@ -241,15 +241,15 @@ func render(s State, six bool) string {
 // writeMesh adds the routing mesh of a family.
 func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	subnet, table := s.mesh(f.Family).Subnet.Masked().String(), f.ip+" "+tableName
-	b.WriteString(strings.NewReplacer("$MESH", subnet, "$MSS", strconv.Itoa(s.MTU-f.tcpOverhead)).Replace(f.words(meshText)))
+	b.WriteString(strings.NewReplacer("$MESH", subnet, "$MSS", strconv.Itoa(s.MTU-f.tcpOverhead)).Replace(f.expand(meshText)))
 	fmt.Fprintf(b, "table %s {\n", table)
-	if f.Family == network.IPv6 && !slices.ContainsFunc(s.Bridges, func(r Bridge) bool { return r.Name == s.Bridge && r.has(f.Family) }) {
+	if f.Family == network.IPv6 && !slices.ContainsFunc(s.Bridges, func(br Bridge) bool { return br.Name == s.Bridge && br.hasFamily(f.Family) }) {
 		// Tasks have the family to answer by only: others are not to find a way out by it, which the rest does not have.
 		fmt.Fprintf(b, "chain mesh-forward {\n%s saddr %s ct state new reject with icmpv6 no-route\n}\n", f.ip, subnet)
 	}
 
 	for _, p := range slices.SortedFunc(maps.Keys(e.open), comparePorts) {
-		fmt.Fprintf(b, "chain %s {\n%s\n}\n", p.chain(), f.pickText(p, e.open[p]))
+		fmt.Fprintf(b, "chain %s {\n%s\n}\n", p.chain(), f.renderPortChain(p, e.open[p]))
 	}
 
 	b.WriteString("}\n")
@@ -267,8 +267,8 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	writeElements(b, table+" ports", targets, func(p portKey) string { return " : goto " + p.chain() })
 }
 
-// writeNames defines what the texts call their interfaces and ports.
-func writeNames(b *strings.Builder, s State) {
+// writeDefines defines what the texts call their interfaces and ports.
+func writeDefines(b *strings.Builder, s State) {
 	fmt.Fprintf(b, "define BRIDGE = %q\ndefine TUNNEL = %q\ndefine VXLAN = %d\n", s.Bridge, s.Tunnel, cmp.Or(s.TunnelPort, vxlanPort))
 }
 
@@ -294,40 +294,40 @@ func writeBridges(b *strings.Builder, f family, bridges []Bridge) {
 
 		all[set][element] = struct{}{}
 	}
-	for _, r := range bridges {
-		name := fmt.Sprintf("%q", r.Name)
+	for _, br := range bridges {
+		name := fmt.Sprintf("%q", br.Name)
 		add("bridges", name)
-		if r.Together {
+		if br.ICC {
 			add("together", name+" . "+name)
 		}
 
-		if r.Internal {
+		if br.Internal {
 			add("internal", name)
 		}
 
-		for _, i := range strings.FieldsFunc(r.Trusted, func(r rune) bool { return r == ':' }) {
+		for _, i := range strings.FieldsFunc(br.Trusted, func(r rune) bool { return r == ':' }) {
 			add("trusted", fmt.Sprintf("%q . %s", i, name))
 		}
 
-		for _, side := range r.Sides {
-			p := side.Subnet
+		for _, subnet := range br.Subnets {
+			p := subnet.Prefix
 			if !p.IsValid() || network.FamilyOf(p.Addr()) != f.Family {
 				continue
 			}
 
 			add("subnets", p.Masked().String())
-			if side.Routed {
+			if subnet.Routed {
 				add("routed", name)
 			}
 
-			if side.Open {
+			if subnet.Unprotected {
 				add("open", name)
 			}
 
 			switch {
-			case side.Masquerade && side.Source.IsValid():
-				add("sources", fmt.Sprintf("%s : %s", p.Masked(), side.Source))
-			case side.Masquerade:
+			case subnet.Masquerade && subnet.Source.IsValid():
+				add("sources", fmt.Sprintf("%s : %s", p.Masked(), subnet.Source))
+			case subnet.Masquerade:
 				add("masqueraded", p.Masked().String())
 			}
 		}
@@ -348,17 +348,17 @@ const newSets = `table $IP shoal {
 }
 `
 
-// publishText replaces the bridges and the published ports in one transaction, beside a mesh that stays. six says that there is
+// renderHostUpdate replaces the bridges and the published ports in one transaction, beside a mesh that stays. six says that there is
 // one over IPv6; without, the rules of IPv6 have no more than these.
-func publishText(s State, six bool) string {
+func renderHostUpdate(s State, ipv6 bool) string {
 	var b strings.Builder
-	writeNames(&b, s)
+	writeDefines(&b, s)
 	s.Tunnels = nil // those of before stay
 	e := elementsOf(s)
 	for _, f := range []family{ip4, ip6} {
 		switch {
-		case f.Family == network.IPv4 || six:
-			b.WriteString(f.words(newSets))
+		case f.Family == network.IPv4 || ipv6:
+			b.WriteString(f.expand(newSets))
 			for _, set := range []string{"bridges", "subnets", "together", "internal", "masqueraded", "routed", "open", "trusted", "direct"} {
 				fmt.Fprintf(&b, "flush set %s %s %s\n", f.ip, tableName, set)
 			}
@@ -367,23 +367,23 @@ func publishText(s State, six bool) string {
 		case len(s.families()) == 1:
 			continue
 		default:
-			fmt.Fprintf(&b, "table %[1]s %[2]s\ndelete table %[1]s %[2]s\n%[3]s", f.ip, tableName, f.words(baseText))
+			fmt.Fprintf(&b, "table %[1]s %[2]s\ndelete table %[1]s %[2]s\n%[3]s", f.ip, tableName, f.expand(baseText))
 		}
 
-		writeHost(&b, f, s, e.of[f.Family])
+		writeHost(&b, f, s, e.byFamily[f.Family])
 	}
 
 	return b.String()
 }
 
-// pickText is the rules that pick one of the backends, each as likely as the other. The second is for the packet that is
+// renderPortChain is the rules that pick one of the backends, each as likely as the other. The second is for the packet that is
 // in the chain while the first is replaced: the kernel may have taken the old map's elements away by then. Dropped, it is
 // sent again and balanced; without, it would reach a closed port of the host and be refused.
-func (f family) pickText(p portKey, port network.Port) string {
+func (f family) renderPortChain(p portKey, port network.Port) string {
 	var b strings.Builder
-	if at, some := f.addressesOf(port); some {
-		if len(at) > 0 {
-			fmt.Fprintf(&b, "%s daddr != { %s } ", f.ip, strings.Join(at, ", "))
+	if addrs, restricted := f.listenAddrs(port); restricted {
+		if len(addrs) > 0 {
+			fmt.Fprintf(&b, "%s daddr != { %s } ", f.ip, strings.Join(addrs, ", "))
 		}
 
 		b.WriteString("return\n")
@@ -392,7 +392,7 @@ func (f family) pickText(p portKey, port network.Port) string {
 	backends := port.Backends
 	fmt.Fprintf(&b, "meta l4proto %s dnat to ", p.protocol)
 	if port.Publishing != nil && port.Publishing.Sticky {
-		backends = slotsOf(port.Backends)
+		backends = stickyBackends(port.Backends)
 		fmt.Fprintf(&b, "jhash %s saddr mod %d seed %#x map {", f.ip, len(backends), network.StickySeed)
 	} else {
 		fmt.Fprintf(&b, "numgen random mod %d map {", len(backends))
@@ -410,29 +410,29 @@ func (f family) pickText(p portKey, port network.Port) string {
 	return b.String()
 }
 
-// addressesOf are the host's addresses of the family that a port is published at, if it is not at all of them.
-func (f family) addressesOf(port network.Port) (at []string, some bool) {
+// listenAddrs are the host's addresses of the family that a port is published at, if it is not at all of them.
+func (f family) listenAddrs(port network.Port) (addrs []string, restricted bool) {
 	if port.Publishing == nil || len(port.Publishing.At) == 0 {
 		return nil, false
 	}
 
 	for _, p := range port.Publishing.At {
 		if network.FamilyOf(p.Addr()) == f.Family {
-			at = append(at, p.String())
+			addrs = append(addrs, p.String())
 		}
 	}
 
-	return at, true
+	return addrs, true
 }
 
-// slotsOf is the backend of each slot of clients.
-func slotsOf(backends []network.Backend) []network.Backend {
+// stickyBackends is the backend of each slot of clients.
+func stickyBackends(backends []network.Backend) []network.Backend {
 	addrs := make([]netip.Addr, len(backends))
 	for i, b := range backends {
 		addrs[i] = b.Addr
 	}
 
-	slots := network.Sticky(addrs)
+	slots := network.StickyTable(addrs)
 	out := make([]network.Backend, len(slots))
 	for i, k := range slots {
 		out[i] = backends[k]

@@ -14,20 +14,20 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// regFirst is NFT_REG_1 of nftables expressions (uapi/linux/netfilter/nf_tables.h).
-const regFirst = 1
+// reg1 is NFT_REG_1 of nftables expressions (uapi/linux/netfilter/nf_tables.h).
+const reg1 = 1
 
 // concatKeySize is what each part of a concatenation fills up: whole registers, in bytes.
 const concatKeySize = 4
 
-// transact writes what differs between old and want in one transaction, and says whether anything does. The two have the same rules.
-func (t *Table) transact(old, want State) (changed bool, err error) {
+// writeDiff writes what differs between old and want in one transaction, and says whether anything does. The two have the same rules.
+func (t *Table) writeDiff(old, want State) (changed bool, err error) {
 	a, b := elementsOf(old), elementsOf(want)
 	w := &writer{conn: t.conn}
 	none := func(struct{}) []byte { return nil }
 	for _, f := range want.families() {
 		w.family, w.table = f, f.table()
-		a, b := a.of[f.Family], b.of[f.Family]
+		a, b := a.byFamily[f.Family], b.byFamily[f.Family]
 		addr := func(k netip.Addr) []byte { return k.AsSlice() }
 		changeSet(w, w.set("published", true), a.published, b.published, portBytes, targetBytes)
 		changeSet(w, w.set("bound", true), a.bound, b.bound, func(k boundKey) []byte { return append(k.ip.AsSlice(), portBytes(k.portKey)...) }, targetBytes)
@@ -45,7 +45,7 @@ func (t *Table) transact(old, want State) (changed bool, err error) {
 		changeSet(w, w.set("nodes", false), a.nodes, b.nodes, addr, none)
 		changeSet(w, w.set("closed", false), a.closed, b.closed, portBytes, none)
 		changeSet(w, w.set("masked", false), a.masked, b.masked, addr, none)
-		w.ports(a.open, b.open)
+		w.changePorts(a.open, b.open)
 	}
 
 	if old.Mesh != nil {
@@ -63,21 +63,21 @@ func (t *Table) transact(old, want State) (changed bool, err error) {
 // flush executes what is queued, or drops it if some of it could not be.
 func (t *Table) flush(w *writer) error {
 	if w.err != nil {
-		t.discard()
+		t.resetConn()
 		return w.err
 	}
 
 	if err := t.conn.Flush(); err != nil {
-		t.discard()
+		t.resetConn()
 		return fmt.Errorf("change nftables: %w", err)
 	}
 
 	return nil
 }
 
-// discard replaces the connection: the library has no other way to drop what is queued, or an error that it kept.
-func (t *Table) discard() {
-	if c, err := nftables.New(nftables.WithNetNSFd(t.cfg.NetNS.FD()), nftables.WithSockOptions(ruleset.Roomy), nftables.AsLasting()); err == nil {
+// resetConn replaces the connection: the library has no other way to drop what is queued, or an error that it kept.
+func (t *Table) resetConn() {
+	if c, err := nftables.New(nftables.WithNetNSFd(t.cfg.NetNS.FD()), nftables.WithSockOptions(ruleset.LargeBuffers), nftables.AsLasting()); err == nil {
 		_ = t.conn.CloseLasting() // its queue goes with it
 		t.conn = c
 	}
@@ -99,7 +99,7 @@ func (w *writer) set(name string, isMap bool) *nftables.Set {
 	return &nftables.Set{Table: w.table, Name: name, IsMap: isMap}
 }
 
-func (w *writer) note(err error) {
+func (w *writer) keepErr(err error) {
 	if w.err == nil {
 		w.err = err
 	}
@@ -122,16 +122,16 @@ func changeSet[K, V comparable](w *writer, s *nftables.Set, old, want map[K]V, k
 
 	w.changed = w.changed || len(del)+len(add) > 0
 	if len(del) > 0 {
-		w.note(w.conn.SetDeleteElements(s, del))
+		w.keepErr(w.conn.SetDeleteElements(s, del))
 	}
 
 	if len(add) > 0 {
-		w.note(w.conn.SetAddElements(s, add))
+		w.keepErr(w.conn.SetAddElements(s, add))
 	}
 }
 
-// ports queues the changes of the map of published ports and of their chains.
-func (w *writer) ports(old, want map[portKey]network.Port) {
+// changePorts queues the changes of the map of published ports and of their chains.
+func (w *writer) changePorts(old, want map[portKey]network.Port) {
 	ports := w.set("ports", true)
 	element := func(p portKey) []nftables.SetElement {
 		return []nftables.SetElement{{
@@ -146,7 +146,7 @@ func (w *writer) ports(old, want map[portKey]network.Port) {
 		if _, stays := want[p]; !stays {
 			chain := &nftables.Chain{Table: w.table, Name: p.chain()}
 			w.changed = true
-			w.note(w.conn.SetDeleteElements(ports, element(p)))
+			w.keepErr(w.conn.SetDeleteElements(ports, element(p)))
 			w.conn.FlushChain(chain)
 			w.conn.DelChain(chain)
 		}
@@ -154,35 +154,35 @@ func (w *writer) ports(old, want map[portKey]network.Port) {
 
 	for p, port := range want {
 		chain := &nftables.Chain{Table: w.table, Name: p.chain()}
-		was, had := old[p]
-		if had && was.Equal(port) {
+		prev, existed := old[p]
+		if existed && prev.Equal(port) {
 			continue
 		}
 
 		w.changed = true
-		if had {
+		if existed {
 			w.conn.FlushChain(chain)
 		} else {
 			w.conn.AddChain(chain)
 		}
 
-		w.limit(chain, port)
-		w.pick(chain, p, port)
-		if !had {
-			w.note(w.conn.SetAddElements(ports, element(p)))
+		w.addAddrFilter(chain, port)
+		w.addBalanceRules(chain, p, port)
+		if !existed {
+			w.keepErr(w.conn.SetAddElements(ports, element(p)))
 		}
 	}
 }
 
-// limit queues the rule that leaves connections to other addresses alone, where a port is published at some only.
-func (w *writer) limit(chain *nftables.Chain, port network.Port) {
-	at, some := w.addressesOf(port)
-	if !some {
+// addAddrFilter queues the rule that leaves connections to other addresses alone, where a port is published at some only.
+func (w *writer) addAddrFilter(chain *nftables.Chain, port network.Port) {
+	addrs, restricted := w.listenAddrs(port)
+	if !restricted {
 		return
 	}
 
 	leave := &expr.Verdict{Kind: expr.VerdictReturn}
-	if len(at) == 0 {
+	if len(addrs) == 0 {
 		w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: []expr.Any{leave}})
 		return
 	}
@@ -195,32 +195,32 @@ func (w *writer) limit(chain *nftables.Chain, port network.Port) {
 		Anonymous: true,
 		Constant:  true,
 		Interval:  true,
-		KeyType:   w.typ,
+		KeyType:   w.addrType,
 	}
 	var elements []nftables.SetElement
-	for _, s := range at {
-		first, behind, err := nftables.NetFirstAndLastIP(s)
+	for _, s := range addrs {
+		first, last, err := nftables.NetFirstAndLastIP(s)
 		if err != nil {
-			w.note(err)
+			w.keepErr(err)
 			return
 		}
 
 		elements = append(elements, nftables.SetElement{Key: first})
-		if end, ok := netip.AddrFromSlice(behind); ok && end.Next().IsValid() {
+		if end, ok := netip.AddrFromSlice(last); ok && end.Next().IsValid() {
 			elements = append(elements, nftables.SetElement{Key: end.Next().AsSlice(), IntervalEnd: true})
 		}
 	}
 
-	w.note(w.conn.AddSet(set, elements))
+	w.keepErr(w.conn.AddSet(set, elements))
 	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: []expr.Any{
 		&expr.Payload{
-			DestRegister: regFirst,
+			DestRegister: reg1,
 			Base:         expr.PayloadBaseNetworkHeader,
-			Offset:       w.destination,
-			Len:          w.typ.Bytes,
+			Offset:       w.dstOffset,
+			Len:          w.addrType.Bytes,
 		},
 		&expr.Lookup{
-			SourceRegister: regFirst,
+			SourceRegister: reg1,
 			SetName:        set.Name,
 			SetID:          set.ID,
 			Invert:         true,
@@ -229,17 +229,17 @@ func (w *writer) limit(chain *nftables.Chain, port network.Port) {
 	}})
 }
 
-// pick queues the rules that pick one of the backends; see pickText, which says the same.
-func (w *writer) pick(chain *nftables.Chain, p portKey, port network.Port) {
+// addBalanceRules queues the rules that pick one of the backends; see pickText, which says the same.
+func (w *writer) addBalanceRules(chain *nftables.Chain, p portKey, port network.Port) {
 	backends := port.Backends
-	choice := []expr.Any{&expr.Numgen{Register: regFirst, Modulus: uint32(len(backends)), Type: unix.NFT_NG_RANDOM}}
+	choice := []expr.Any{&expr.Numgen{Register: reg1, Modulus: uint32(len(backends)), Type: unix.NFT_NG_RANDOM}}
 	if port.Publishing != nil && port.Publishing.Sticky {
-		backends, choice = slotsOf(backends), ruleset.BySource(w.Family)
+		backends, choice = stickyBackends(backends), ruleset.HashSourceAddr(w.Family)
 	}
 
-	target, err := nftables.ConcatSetType(w.typ, nftables.TypeInetService)
+	target, err := nftables.ConcatSetType(w.addrType, nftables.TypeInetService)
 	if err != nil {
-		w.note(err)
+		w.keepErr(err)
 		return
 	}
 
@@ -262,23 +262,23 @@ func (w *writer) pick(chain *nftables.Chain, p portKey, port network.Port) {
 		}
 	}
 
-	w.note(ruleset.AddMap(w.conn, m, elements))
+	w.keepErr(ruleset.AddMap(w.conn, m, elements))
 	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: append(append([]expr.Any{
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regFirst},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: regFirst, Data: []byte{protocols[p.protocol]}},
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{protocols[p.protocol]}},
 	}, choice...),
 		&expr.Lookup{
-			SourceRegister: regFirst,
-			DestRegister:   regFirst,
+			SourceRegister: reg1,
+			DestRegister:   reg1,
 			IsDestRegSet:   true,
 			SetName:        m.Name,
 			SetID:          m.ID,
 		},
 		&expr.NAT{
 			Type:        expr.NATTypeDestNAT,
-			Family:      w.nat,
-			RegAddrMin:  regFirst,
-			RegAddrMax:  regFirst,
+			Family:      w.natFamily,
+			RegAddrMin:  reg1,
+			RegAddrMax:  reg1,
 			RegProtoMin: w.portReg,
 			RegProtoMax: w.portReg,
 			Specified:   true,

@@ -11,8 +11,8 @@ import (
 const (
 	// ttl of containers' names, in seconds: whoever keeps an answer keeps it when the container is gone.
 	ttl = 0
-	// maxUDP is the longest message over UDP, in bytes; RFC 6891 suggests it.
-	maxUDP = 4096
+	// maxUDPSize is the longest message over UDP, in bytes; RFC 6891 suggests it.
+	maxUDPSize = 4096
 )
 
 // respond answers a question. It returns nil if there is nothing to answer to.
@@ -21,16 +21,16 @@ func (s *Session) respond(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Ms
 		return nil
 	}
 
-	limit := limitOf(q, overTCP)
+	limit := maxResponseSize(q, overTCP)
 	r := s.resolve(ctx, q, overTCP)
 	if opt := q.IsEdns0(); opt != nil {
 		if r.IsEdns0() == nil {
-			r.SetEdns0(maxUDP, opt.Do())
+			r.SetEdns0(maxUDPSize, opt.Do())
 		}
 
 		if opt.Version() != 0 {
-			r = fail(q, dns.RcodeBadVers)
-			r.SetEdns0(maxUDP, false)
+			r = newErrorReply(q, dns.RcodeBadVers)
+			r.SetEdns0(maxUDPSize, false)
 		}
 	}
 
@@ -39,74 +39,74 @@ func (s *Session) respond(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Ms
 	return r
 }
 
-// limitOf is how long an answer may be, in bytes.
-func limitOf(q *dns.Msg, overTCP bool) int {
+// maxResponseSize is how long an answer may be, in bytes.
+func maxResponseSize(q *dns.Msg, overTCP bool) int {
 	if overTCP {
 		return dns.MaxMsgSize
 	}
 	limit := dns.MinMsgSize
 	if opt := q.IsEdns0(); opt != nil {
-		limit = max(limit, min(int(opt.UDPSize()), maxUDP))
+		limit = max(limit, min(int(opt.UDPSize()), maxUDPSize))
 	}
 	return limit
 }
 
 func (s *Session) resolve(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Msg {
 	if q.Opcode != dns.OpcodeQuery {
-		return fail(q, dns.RcodeNotImplemented)
+		return newErrorReply(q, dns.RcodeNotImplemented)
 	}
 	if len(q.Question) != 1 {
-		return fail(q, dns.RcodeFormatError)
+		return newErrorReply(q, dns.RcodeFormatError)
 	}
 
-	names, asker := s.server.names.Load(), s.asker.Load()
+	names, view := s.server.names.Load(), s.view.Load()
 	question := q.Question[0]
 	if question.Qclass == dns.ClassINET || question.Qclass == dns.ClassANY {
-		if r := local(names, asker, q); r != nil {
+		if r := resolveLocal(names, view, q); r != nil {
 			return r
 		}
 	}
 
-	return s.forward(ctx, asker, q, overTCP)
+	return s.forward(ctx, view, q, overTCP)
 }
 
-// local answers from the table, or returns nil if others are to be asked.
-func local(names *Names, asker *Asker, q *dns.Msg) *dns.Msg {
+// resolveLocal answers from the table, or returns nil if others are to be asked.
+func resolveLocal(names *Names, view *View, q *dns.Msg) *dns.Msg {
 	question := q.Question[0]
 	if question.Qtype == dns.TypePTR {
-		addr, ok := reverseAddr(question.Name)
+		addr, ok := parseReverseName(question.Name)
 		if !ok {
 			return nil
 		}
 
-		name, own := names.Reverse(asker, addr)
-		if !own {
+		name, authoritative := names.reverseLookup(view, addr)
+		if !authoritative {
 			return nil
 		}
 
 		if name == "" {
-			r := fail(q, dns.RcodeNameError)
+			r := newErrorReply(q, dns.RcodeNameError)
 			r.Authoritative = true
 			return r
 		}
 
-		r := reply(q)
+		r := newReply(q)
 		r.Answer = []dns.RR{&dns.PTR{Hdr: header(question.Name, dns.TypePTR), Ptr: dns.Fqdn(name)}}
 		return r
 	}
 
-	addrs, known := names.Lookup(asker, question.Name)
+	addrs, known := names.Lookup(view, question.Name)
 	if !known {
 		return nil
 	}
 
-	r := reply(q) // of another type than it has: the name is there, the data is not
+	r := newReply(q) // of another type than it has: the name is there, the data is not
 	for _, a := range shuffled(addrs) {
-		any := question.Qtype == dns.TypeANY
+		anyType := question.Qtype == dns.TypeANY
 		switch {
-		case a.Is4() && (any || question.Qtype == dns.TypeA):
+		case a.Is4() && (anyType || question.Qtype == dns.TypeA):
 			r.Answer = append(r.Answer, &dns.A{Hdr: header(question.Name, dns.TypeA), A: a.AsSlice()})
-		case a.Is6() && (any || question.Qtype == dns.TypeAAAA):
+		case a.Is6() && (anyType || question.Qtype == dns.TypeAAAA):
 			r.Answer = append(r.Answer, &dns.AAAA{Hdr: header(question.Name, dns.TypeAAAA), AAAA: a.AsSlice()})
 		}
 	}
@@ -132,14 +132,14 @@ func header(name string, kind uint16) dns.RR_Header {
 	}
 }
 
-// reply begins an answer from the table, which nobody knows better.
-func reply(q *dns.Msg) *dns.Msg {
+// newReply begins an answer from the table, which nobody knows better.
+func newReply(q *dns.Msg) *dns.Msg {
 	r := new(dns.Msg).SetReply(q)
 	r.Authoritative, r.RecursionAvailable = true, true
 	return r
 }
 
-func fail(q *dns.Msg, code int) *dns.Msg {
+func newErrorReply(q *dns.Msg, code int) *dns.Msg {
 	r := new(dns.Msg).SetRcode(q, code)
 	r.RecursionAvailable = true
 	return r

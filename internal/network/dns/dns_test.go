@@ -50,19 +50,19 @@ func table() *Names {
 	})
 }
 
-func asker(networks ...string) *Asker {
-	a := &Asker{Networks: networks, Links: map[string]string{"Base": "DB"}}
+func asker(networks ...string) *View {
+	view := &View{Networks: networks, Links: map[string]string{"Base": "DB"}}
 	for _, n := range networks {
-		a.Subnets = append(a.Subnets, map[string]netip.Prefix{"n1": netip.MustParsePrefix("10.1.0.0/24"), "n2": netip.MustParsePrefix("10.2.0.0/24")}[n])
+		view.Subnets = append(view.Subnets, map[string]netip.Prefix{"n1": netip.MustParsePrefix("10.1.0.0/24"), "n2": netip.MustParsePrefix("10.2.0.0/24")}[n])
 	}
-	return a
+	return view
 }
 
-func session(a *Asker) *Session {
+func session(view *View) *Session {
 	s := New(Config{Log: slog.New(slog.DiscardHandler)})
-	s.Set(table())
-	x := &Session{server: s, waiting: make(chan struct{}, maxPerAsker)}
-	x.asker.Store(a)
+	s.SetNames(table())
+	x := &Session{server: s, forwardSlots: make(chan struct{}, maxForwardsPerSession)}
+	x.view.Store(view)
 	return x
 }
 
@@ -91,7 +91,7 @@ func shown(r *dns.Msg) string {
 func TestAnswers(t *testing.T) {
 	for _, test := range []struct {
 		name string
-		a    *Asker
+		a    *View
 		q    *dns.Msg
 		want string
 	}{
@@ -161,7 +161,7 @@ func TestTruncation(t *testing.T) {
 	}
 
 	x := session(asker("n1"))
-	x.server.Set(NewNames([]Record{{
+	x.server.SetNames(NewNames([]Record{{
 		Network:     "n1",
 		NetworkName: "front",
 		Names:       []string{"many"},
@@ -222,7 +222,7 @@ func TestTable(t *testing.T) {
 				}
 
 				for _, asked := range []string{name, strings.ToUpper(name) + ".", name + ".net" + id[2:]} {
-					if got, known := n.Lookup(&Asker{Networks: []string{id}}, asked); known != exists || !slices.Equal(got, want) {
+					if got, known := n.Lookup(&View{Networks: []string{id}}, asked); known != exists || !slices.Equal(got, want) {
 						t.Fatalf("%s on %s: %v %t; want %v %t", asked, id, got, known, want, exists)
 					}
 				}
@@ -263,8 +263,8 @@ func says(code int, a string) dns.HandlerFunc {
 	}
 }
 
-func servers(list ...netip.AddrPort) Servers {
-	return Servers{List: func() []netip.AddrPort { return list }, Dial: new(net.Dialer).DialContext}
+func servers(list ...netip.AddrPort) Upstreams {
+	return Upstreams{List: func() []netip.AddrPort { return list }, Dial: new(net.Dialer).DialContext}
 }
 
 func TestForward(t *testing.T) {
@@ -279,7 +279,7 @@ func TestForward(t *testing.T) {
 	closed := netip.MustParseAddrPort("127.0.0.1:1")
 	for _, test := range []struct {
 		name string
-		s    Servers
+		s    Upstreams
 		want string
 	}{
 		{"one", servers(good), "NOERROR 203.0.113.5"},
@@ -289,18 +289,18 @@ func TestForward(t *testing.T) {
 		{"no such name", servers(missing, good), "NXDOMAIN"},
 		{"all broken", servers(broken, refusing), "REFUSED"},
 		{"nobody there", servers(closed), "SERVFAIL"},
-		{"nobody to ask", Servers{}, "NXDOMAIN"},
+		{"nobody to ask", Upstreams{}, "NXDOMAIN"},
 	} {
 		for _, tcp := range []bool{false, true} {
-			a := asker("n1")
-			a.Servers = test.s
+			view := asker("n1")
+			view.Upstreams = test.s
 			q := question("www.example.com", dns.TypeA)
-			r := session(a).respond(t.Context(), q, tcp)
+			r := session(view).respond(t.Context(), q, tcp)
 			if got := shown(r); got != test.want || r.Id != q.Id || r.Question[0] != q.Question[0] {
 				t.Errorf("%s (TCP %t): %q; want %q", test.name, tcp, got, test.want)
 			}
 
-			if got := shown(session(a).respond(t.Context(), question("web1", dns.TypeA), tcp)); got != "NOERROR 10.1.0.2" {
+			if got := shown(session(view).respond(t.Context(), question("web1", dns.TypeA), tcp)); got != "NOERROR 10.1.0.2" {
 				t.Errorf("%s: a container's name: %s", test.name, got)
 			}
 		}
@@ -311,8 +311,8 @@ func TestForward(t *testing.T) {
 func TestForwardIsBounded(t *testing.T) {
 	release := make(chan struct{})
 	var waiting atomic.Int32
-	a := asker("n1")
-	a.Servers = Servers{List: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:53")} },
+	view := asker("n1")
+	view.Upstreams = Upstreams{List: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:53")} },
 		Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			waiting.Add(1)
 			select {
@@ -322,15 +322,15 @@ func TestForwardIsBounded(t *testing.T) {
 
 			return nil, errors.New("no way there")
 		}}
-	x := session(a)
+	x := session(view)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan string)
-	for range maxPerAsker {
+	for range maxForwardsPerSession {
 		go func() { done <- shown(x.respond(ctx, question("www.example.com", dns.TypeA), false)) }()
 	}
 
 	deadline := time.After(10 * time.Second)
-	for waiting.Load() < maxPerAsker {
+	for waiting.Load() < maxForwardsPerSession {
 		select {
 		case <-deadline:
 			t.Fatalf("%d wait", waiting.Load())
@@ -347,7 +347,7 @@ func TestForwardIsBounded(t *testing.T) {
 	}
 
 	cancel()
-	for range maxPerAsker {
+	for range maxForwardsPerSession {
 		if got := <-done; got != "SERVFAIL" {
 			t.Errorf("at the end: %s", got)
 		}
@@ -369,7 +369,7 @@ func TestServe(t *testing.T) {
 	}
 
 	s := New(Config{Log: slog.New(slog.DiscardHandler)})
-	s.Set(table())
+	s.SetNames(table())
 	x := s.Serve(asker("n1"), udp, tcp)
 	if c, err := net.Dial("udp4", udp.LocalAddr().String()); err == nil {
 		_, _ = c.Write([]byte("not a question"))
@@ -393,7 +393,7 @@ func TestServe(t *testing.T) {
 		}
 	}
 
-	x.Set(asker("n2"))
+	x.SetView(asker("n2"))
 	if got := ask("udp", udp.LocalAddr().String()); got != "NXDOMAIN" {
 		t.Errorf("on another network: %s", got)
 	}
@@ -443,7 +443,7 @@ func FuzzRespond(f *testing.F) {
 			return // the server answers SERVFAIL
 		}
 
-		if r.Id != q.Id || !r.Response || len(b) > limitOf(q, tcp) {
+		if r.Id != q.Id || !r.Response || len(b) > maxResponseSize(q, tcp) {
 			t.Fatalf("%d bytes: %v answers %v", len(b), r, q)
 		}
 	})

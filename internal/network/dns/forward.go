@@ -12,16 +12,16 @@ import (
 
 // Bounds of forwarding. A resolver gives up on us after 5 s by default (resolv.conf(5)) and asks again.
 const (
-	serverTimeout  = 2 * time.Second  // for one server's answer
-	forwardTimeout = 10 * time.Second // for all of them, twice
-	rounds         = 2
-	maxPerAsker    = 128  // questions of one container that wait for servers
-	maxForwards    = 1024 // and of all; the figure is Docker's
-	maxServers     = 8
+	serverTimeout         = 2 * time.Second  // for one server's answer
+	forwardTimeout        = 10 * time.Second // for all of them, twice
+	forwardRounds         = 2
+	maxForwardsPerSession = 128  // questions of one container that wait for servers
+	maxForwards           = 1024 // and of all; the figure is Docker's
+	maxServers            = 8
 )
 
-// Servers is where to ask for names that no container has.
-type Servers struct {
+// Upstreams is where to ask for names that no container has.
+type Upstreams struct {
 	// List gives the servers of the moment; nil or an empty list is that there is nobody to ask.
 	List func() []netip.AddrPort
 	// Dial connects to one, from wherever it is to be reached.
@@ -46,37 +46,37 @@ func HostServers(path string) []netip.AddrPort {
 }
 
 // forward asks the asker's servers. Without any, a name that no container has does not exist.
-func (s *Session) forward(ctx context.Context, asker *Asker, q *dns.Msg, overTCP bool) *dns.Msg {
+func (s *Session) forward(ctx context.Context, view *View, q *dns.Msg, overTCP bool) *dns.Msg {
 	var servers []netip.AddrPort
-	if asker.Servers.List != nil {
-		servers = asker.Servers.List()
+	if view.Upstreams.List != nil {
+		servers = view.Upstreams.List()
 	}
 
 	if len(servers) == 0 {
-		return fail(q, dns.RcodeNameError)
+		return newErrorReply(q, dns.RcodeNameError)
 	}
 
 	servers = servers[:min(len(servers), maxServers)]
 	select {
-	case s.waiting <- struct{}{}:
-		defer func() { <-s.waiting }()
+	case s.forwardSlots <- struct{}{}:
+		defer func() { <-s.forwardSlots }()
 	default:
-		return fail(q, dns.RcodeRefused)
+		return newErrorReply(q, dns.RcodeRefused)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
 	select {
-	case s.server.waiting <- struct{}{}:
-		defer func() { <-s.server.waiting }()
+	case s.server.forwardSlots <- struct{}{}:
+		defer func() { <-s.server.forwardSlots }()
 	case <-ctx.Done():
-		return fail(q, dns.RcodeServerFailure)
+		return newErrorReply(q, dns.RcodeServerFailure)
 	}
 
 	var last *dns.Msg
-	for range rounds {
+	for range forwardRounds {
 		for _, server := range servers {
-			r, err := exchange(ctx, asker.Servers.Dial, server, q, overTCP)
+			r, err := exchange(ctx, view.Upstreams.Dial, server, q, overTCP)
 			if err != nil {
 				if ctx.Err() != nil {
 					break
@@ -100,7 +100,7 @@ func (s *Session) forward(ctx context.Context, asker *Asker, q *dns.Msg, overTCP
 		}
 	}
 
-	return fail(q, dns.RcodeServerFailure)
+	return newErrorReply(q, dns.RcodeServerFailure)
 }
 
 // exchange asks one server. Its answer has the question's ID; what does not answer the question is no answer.
@@ -120,14 +120,14 @@ func exchange(ctx context.Context, dial func(context.Context, string, string) (n
 
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	ask := q.Copy()
-	ask.Id = dns.Id()
+	query := q.Copy()
+	query.Id = dns.Id()
 	client := &dns.Client{
 		Net:     network,
 		Timeout: serverTimeout,
 		UDPSize: dns.MaxMsgSize,
 	} // some servers send more than they are asked for
-	r, _, err := client.ExchangeWithConnContext(ctx, ask, &dns.Conn{Conn: c})
+	r, _, err := client.ExchangeWithConnContext(ctx, query, &dns.Conn{Conn: c})
 	if err != nil {
 		return nil, err
 	}

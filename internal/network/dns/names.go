@@ -86,23 +86,23 @@ func Join(parts ...*Names) *Names {
 	return n
 }
 
-// Asker is what a container may see.
-type Asker struct {
+// View is what a container may see.
+type View struct {
 	// Networks are the IDs of those that it is on. If several know a name, the first answers.
 	Networks []string
 	// Subnets are these networks': nobody else knows names of their addresses.
 	Subnets []netip.Prefix
 	// Links are names that only this container has for others.
 	Links map[string]string
-	// Servers are asked for names that no container has, in order.
-	Servers Servers
+	// Upstreams are asked for names that no container has, in order.
+	Upstreams Upstreams
 }
 
 // Lookup returns the addresses of a name as the asker sees it, and whether there is such a name. A name may be followed
 // by a dot and the name of one of the asker's networks.
-func (n *Names) Lookup(a *Asker, name string) (addrs []netip.Addr, known bool) {
+func (n *Names) Lookup(view *View, name string) (addrs []netip.Addr, known bool) {
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	for alias, to := range a.Links {
+	for alias, to := range view.Links {
 		if strings.ToLower(alias) == name {
 			name = strings.ToLower(to)
 			break
@@ -110,7 +110,7 @@ func (n *Names) Lookup(a *Asker, name string) (addrs []netip.Addr, known bool) {
 	}
 
 	var zones []*zone
-	for _, id := range a.Networks {
+	for _, id := range view.Networks {
 		if z := n.zones[id]; z != nil {
 			if addrs, known = z.addrs[name]; known {
 				return addrs, true
@@ -135,30 +135,30 @@ func (n *Names) Lookup(a *Asker, name string) (addrs []netip.Addr, known bool) {
 	return nil, false
 }
 
-// Reverse returns the name of an address as the asker sees it, "" if it has none. own says that the address is of one of
+// reverseLookup returns the name of an address as the asker sees it, "" if it has none. own says that the address is of one of
 // the asker's networks, so that nobody else is to be asked.
-func (n *Names) Reverse(a *Asker, addr netip.Addr) (name string, own bool) {
-	for _, id := range a.Networks {
+func (n *Names) reverseLookup(view *View, addr netip.Addr) (name string, authoritative bool) {
+	for _, id := range view.Networks {
 		if z := n.zones[id]; z != nil && z.names[addr] != "" {
 			return z.names[addr], true
 		}
 	}
-	return "", slices.ContainsFunc(a.Subnets, func(p netip.Prefix) bool { return p.Contains(addr) })
+	return "", slices.ContainsFunc(view.Subnets, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
-// reverseAddr reads the name of a question for an address: 4.3.2.1.in-addr.arpa, or the 32 hexadecimal digits of one of IPv6
+// parseReverseName reads the name of a question for an address: 4.3.2.1.in-addr.arpa, or the 32 hexadecimal digits of one of IPv6
 // in front of ip6.arpa, the last first.
-func reverseAddr(name string) (netip.Addr, bool) {
+func parseReverseName(name string) (netip.Addr, bool) {
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	labels, four := strings.CutSuffix(name, ".in-addr.arpa")
-	labels, six := strings.CutSuffix(labels, ".ip6.arpa")
+	labels, isIPv4 := strings.CutSuffix(name, ".in-addr.arpa")
+	labels, isIPv6 := strings.CutSuffix(labels, ".ip6.arpa")
 	parts := strings.Split(labels, ".")
 	slices.Reverse(parts)
 	switch {
-	case four:
+	case isIPv4:
 		a, err := netip.ParseAddr(strings.Join(parts, "."))
 		return a, err == nil && a.Is4()
-	case six:
+	case isIPv6:
 		b, err := hex.DecodeString(strings.Join(parts, ""))
 		if err != nil || len(parts) != 32 || len(b) != 16 {
 			return netip.Addr{}, false

@@ -27,16 +27,16 @@ type Network struct {
 	desired  network.Desired
 	applied  int
 	attached map[string]attachment
-	networks *local.Book // nil until it is needed
-	made     int         // networks and endpoints, for their IDs
-	book     ports.Book
-	fail     error
+	networks *local.Registry // nil until it is needed
+	lastID   int             // networks and endpoints, for their IDs
+	ports    ports.Allocator
+	failure  error
 }
 
 type attachment struct {
 	ingress   netip.Addr
 	endpoints []engine.Endpoint
-	asked     []engine.PortRequest
+	requested []engine.PortRequest
 	ports     []engine.PublishedPort
 }
 
@@ -44,13 +44,13 @@ type attachment struct {
 func (n *Network) Apply(ctx context.Context, d network.Desired) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.refusal(ctx); err != nil {
+	if err := n.injectedErr(ctx); err != nil {
 		return err
 	}
 
 	n.desired = d
 	n.applied++
-	n.takeOverlays(d.Overlays)
+	n.syncOverlays(d.Overlays)
 	return nil
 }
 
@@ -67,7 +67,7 @@ func (n *Network) RenewKey() error { return nil }
 func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment) (engine.Sandbox, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.refusal(ctx); err != nil {
+	if err := n.injectedErr(ctx); err != nil {
 		return engine.Sandbox{}, err
 	}
 	if id == "" {
@@ -77,7 +77,7 @@ func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment)
 	a := n.attached[id]
 	a.ingress = want.Ingress
 	var err error
-	if a.endpoints, err = n.place(id, want, a.endpoints); err != nil {
+	if a.endpoints, err = n.assignEndpoints(id, want, a.endpoints); err != nil {
 		return engine.Sandbox{}, err
 	}
 
@@ -85,20 +85,20 @@ func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment)
 		n.attached = map[string]attachment{}
 	}
 
-	if !slices.Equal(a.asked, want.Ports) {
-		n.book.Release(id)
+	if !slices.Equal(a.requested, want.Ports) {
+		n.ports.Release(id)
 		var swarm []network.Port
 		if n.desired.Ingress != nil {
 			swarm = n.desired.Ingress.Ports
 		}
 
-		a.asked = want.Ports
-		if a.ports, err = n.book.Take(ports.Holder{
-			ID:   id,
-			Name: want.Name,
-			At:   ports.Everywhere(&engine.Sandbox{Endpoints: a.endpoints}),
+		a.requested = want.Ports
+		if a.ports, err = n.ports.Allocate(ports.Holder{
+			ID:        id,
+			Name:      want.Name,
+			Wildcards: ports.Wildcards(&engine.Sandbox{Endpoints: a.endpoints}),
 		}, want.Ports, swarm, nil); err != nil {
-			a.asked = nil
+			a.requested = nil
 		}
 	}
 
@@ -114,11 +114,11 @@ func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment)
 func (n *Network) Detach(ctx context.Context, id string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.refusal(ctx); err != nil {
+	if err := n.injectedErr(ctx); err != nil {
 		return err
 	}
 
-	n.book.Release(id)
+	n.ports.Release(id)
 	for _, e := range n.attached[id].endpoints {
 		n.networks.Leave(e.NetworkID, e.ID)
 	}
@@ -131,7 +131,7 @@ func (n *Network) Detach(ctx context.Context, id string) error {
 func (n *Network) Fail(err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.fail = err
+	n.failure = err
 }
 
 // Desired returns what was last applied, and how often Apply succeeded.
@@ -149,11 +149,11 @@ func (n *Network) Ingress(id string) (netip.Addr, bool) {
 	return a.ingress, ok
 }
 
-func (n *Network) refusal(ctx context.Context) error {
+func (n *Network) injectedErr(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return n.fail
+	return n.failure
 }
 
 // Check implements node.Kernel: nobody breaks what is in memory.

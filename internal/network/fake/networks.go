@@ -16,48 +16,48 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-// nets is the book of networks. n.mu is held.
-func (n *Network) nets() *local.Book {
+// registry is the book of networks. n.mu is held.
+func (n *Network) registry() *local.Registry {
 	if n.networks == nil {
-		n.networks = local.NewBook("fake", "shoal-gw", time.Now(), subnet)
+		n.networks = local.NewRegistry("fake", "shoal-gw", time.Now(), subnet)
 	}
 	return n.networks
 }
 
-// takeOverlays has the swarm's networks come to the host and go from it. n.mu is held.
-func (n *Network) takeOverlays(list []*network.Overlay) {
-	here := map[string]bool{}
+// syncOverlays has the swarm's networks come to the host and go from it. n.mu is held.
+func (n *Network) syncOverlays(list []*network.Overlay) {
+	wanted := map[string]bool{}
 	for _, o := range list {
-		here[o.ID] = true
-		n.nets().PutOverlay(local.Overlay(o))
+		wanted[o.ID] = true
+		n.registry().PutOverlay(local.FromOverlay(o))
 	}
 
-	for _, x := range n.nets().All() {
-		if x.OfSwarm() && !here[x.ID] {
-			n.nets().DropOverlay(x.ID)
+	for _, nw := range n.registry().All() {
+		if nw.IsOverlay() && !wanted[nw.ID] {
+			n.registry().RemoveOverlay(nw.ID)
 		}
 	}
 }
 
 func (n *Network) newID() string {
-	n.made++
-	return fmt.Sprintf("%05x%059x", n.made, n.made)
+	n.lastID++
+	return fmt.Sprintf("%05x%059x", n.lastID, n.lastID)
 }
 
 // CreateNetwork implements engine.LocalNetworks.
 func (n *Network) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) (*apinetwork.Inspect, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.refusal(ctx); err != nil {
+	if err := n.injectedErr(ctx); err != nil {
 		return nil, err
 	}
 
-	made, err := n.nets().Create(n.newID(), r, local.Taken{}, time.Now())
+	created, err := n.registry().Create(n.newID(), r, local.UsedSubnets{}, time.Now())
 	if err != nil {
 		return nil, err
 	}
 
-	out := n.nets().Inspect(made.ID)
+	out := n.registry().Inspect(created.ID)
 	return &out, nil
 }
 
@@ -65,11 +65,11 @@ func (n *Network) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 func (n *Network) RemoveNetwork(ctx context.Context, ref string) (*apinetwork.Inspect, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.refusal(ctx); err != nil {
+	if err := n.injectedErr(ctx); err != nil {
 		return nil, err
 	}
 
-	gone, err := n.nets().Remove(ref)
+	gone, err := n.registry().Remove(ref)
 	if err != nil {
 		return nil, err
 	}
@@ -82,8 +82,8 @@ func (n *Network) LocalNetworks() []apinetwork.Inspect {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var out []apinetwork.Inspect
-	for _, x := range n.nets().All() {
-		out = append(out, n.nets().Inspect(x.ID))
+	for _, nw := range n.registry().All() {
+		out = append(out, n.registry().Inspect(nw.ID))
 	}
 	return out
 }
@@ -92,68 +92,68 @@ func (n *Network) LocalNetworks() []apinetwork.Inspect {
 func (n *Network) FindNetwork(ref string) (*apinetwork.Inspect, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	x, err := n.nets().Find(ref)
+	nw, err := n.registry().Find(ref)
 	if err != nil {
 		return nil, err
 	}
-	out := n.nets().Inspect(x.ID)
+	out := n.registry().Inspect(nw.ID)
 	return &out, nil
 }
 
-// place gives a container its places on networks; it keeps those that it had, and all of them if it fails. n.mu is held.
-func (n *Network) place(id string, want engine.Attachment, had []engine.Endpoint) ([]engine.Endpoint, error) {
+// assignEndpoints gives a container its places on networks; it keeps those that it had, and all of them if it fails. n.mu is held.
+func (n *Network) assignEndpoints(id string, want engine.Attachment, old []engine.Endpoint) ([]engine.Endpoint, error) {
 	list := want.Networks
 	if list == nil {
 		list = []engine.EndpointRequest{{Network: local.Bridge}}
 	}
 
-	var now, fresh []engine.Endpoint
+	var endpoints, allocated []engine.Endpoint
 	for _, r := range list {
-		x, err := n.nets().Find(r.Network)
-		i := slices.IndexFunc(had, func(e engine.Endpoint) bool { return err == nil && e.NetworkID == x.ID })
+		nw, err := n.registry().Find(r.Network)
+		i := slices.IndexFunc(old, func(e engine.Endpoint) bool { return err == nil && e.NetworkID == nw.ID })
 		var e engine.Endpoint
 		switch {
 		case err != nil:
-		case slices.ContainsFunc(now, func(e engine.Endpoint) bool { return e.NetworkID == x.ID }):
-			err = errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("endpoint with name %s already exists in network %s", want.Name, x.Name))
-		case i >= 0 && (!r.Addr.IsValid() || r.Addr == had[i].Addr) && (!r.Addr6.IsValid() || r.Addr6 == had[i].Addr6) && (r.MAC == "" || r.MAC == had[i].MAC):
-			e = had[i]
+		case slices.ContainsFunc(endpoints, func(e engine.Endpoint) bool { return e.NetworkID == nw.ID }):
+			err = errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("endpoint with name %s already exists in network %s", want.Name, nw.Name))
+		case i >= 0 && (!r.Addr.IsValid() || r.Addr == old[i].Addr) && (!r.Addr6.IsValid() || r.Addr6 == old[i].Addr6) && (r.MAC == "" || r.MAC == old[i].MAC):
+			e = old[i]
 		default:
-			if e, err = n.join(id, want.Name, x, r); err == nil {
-				fresh = append(fresh, e)
+			if e, err = n.allocateEndpoint(id, want.Name, nw, r); err == nil {
+				allocated = append(allocated, e)
 			}
 		}
 		if err != nil {
-			for _, e := range fresh {
+			for _, e := range allocated {
 				n.networks.Leave(e.NetworkID, e.ID)
 			}
 
-			return had, err
+			return old, err
 		}
 
 		e.Names, e.Priority = r.Names, r.Priority
-		now = append(now, e)
+		endpoints = append(endpoints, e)
 	}
 
-	for _, e := range had {
-		if !slices.ContainsFunc(now, func(o engine.Endpoint) bool { return o.ID == e.ID }) {
+	for _, e := range old {
+		if !slices.ContainsFunc(endpoints, func(o engine.Endpoint) bool { return o.ID == e.ID }) {
 			n.networks.Leave(e.NetworkID, e.ID)
 		}
 	}
 
-	for i := range now {
-		for k := 0; now[i].Interface == ""; k++ {
+	for i := range endpoints {
+		for k := 0; endpoints[i].Interface == ""; k++ {
 			name := fmt.Sprintf("eth%d", k)
-			if !slices.ContainsFunc(now, func(e engine.Endpoint) bool { return e.Interface == name }) {
-				now[i].Interface = name
+			if !slices.ContainsFunc(endpoints, func(e engine.Endpoint) bool { return e.Interface == name }) {
+				endpoints[i].Interface = name
 			}
 		}
 	}
 
-	return now, nil
+	return endpoints, nil
 }
 
-func (n *Network) join(id, name string, x local.Network, r engine.EndpointRequest) (engine.Endpoint, error) {
+func (n *Network) allocateEndpoint(id, name string, nw local.Network, r engine.EndpointRequest) (engine.Endpoint, error) {
 	p := local.Endpoint{
 		ID:        n.newID(),
 		Container: id,
@@ -170,25 +170,25 @@ func (n *Network) join(id, name string, x local.Network, r engine.EndpointReques
 		p.MAC = apinetwork.HardwareAddr(mac)
 	}
 
-	p, err := n.networks.Join(x.ID, p, func(a netip.Addr) apinetwork.HardwareAddr { return apinetwork.HardwareAddr(network.MAC(a)) })
+	p, err := n.networks.Join(nw.ID, p, func(a netip.Addr) apinetwork.HardwareAddr { return apinetwork.HardwareAddr(network.MAC(a)) })
 	if err != nil {
 		return engine.Endpoint{}, err
 	}
 
 	e := engine.Endpoint{
 		ID:        p.ID,
-		NetworkID: x.ID,
-		Network:   x.Name,
-		Driver:    x.Driver,
+		NetworkID: nw.ID,
+		Network:   nw.Name,
+		Driver:    nw.Driver,
 		MAC:       p.MAC.String(),
-		Internal:  x.Internal,
+		Internal:  nw.Internal,
 		Addr:      p.Addr,
-		Bits:      max(0, x.Within(p.Addr).Bits()),
+		Bits:      max(0, nw.WithPrefixLen(p.Addr).Bits()),
 		Addr6:     p.Addr6,
-		Bits6:     max(0, x.Within(p.Addr6).Bits()),
+		Bits6:     max(0, nw.WithPrefixLen(p.Addr6).Bits()),
 	}
-	if !x.Internal && !x.OfSwarm() {
-		e.Gateway, e.Gateway6 = x.Gateway(network.IPv4), x.Gateway(network.IPv6)
+	if !nw.Internal && !nw.IsOverlay() {
+		e.Gateway, e.Gateway6 = nw.Gateway(network.IPv4), nw.Gateway(network.IPv6)
 	}
 
 	return e, nil

@@ -17,8 +17,8 @@ import (
 // ownTable is the name of Shoal's tables, see package balance.
 const ownTable = "shoal"
 
-// interfaces is how nft writes what all of Shoal's interfaces on a host are called.
-const interfaces = "shoal*"
+// interfacePattern is how nft writes what all of Shoal's interfaces on a host are called.
+const interfacePattern = "shoal*"
 
 // Nft runs the program nft with arguments and an input, and returns what it prints.
 type Nft func(ctx context.Context, input string, args ...string) ([]byte, error)
@@ -70,25 +70,25 @@ type Question struct {
 
 // packets are what is followed, by the hook that it passes.
 func (q *Question) packets() []packet {
-	const box, tunnel = "shoal-gw", "shoal-vx"
+	const bridge, tunnel = "shoal-gw", "shoal-vx"
 	all := []packet{
 		{
-			what:  "what containers send",
+			desc:  "what containers send",
 			hook:  "forward",
-			in:    box,
+			in:    bridge,
 			out:   q.Uplink,
 			proto: "tcp",
 		},
 		{
-			what:  "what is sent to published ports",
+			desc:  "what is sent to published ports",
 			hook:  "forward",
 			in:    q.Uplink,
-			out:   box,
+			out:   bridge,
 			proto: "tcp",
 			dnat:  true,
 		},
 		{
-			what:  "what goes to tasks of other nodes",
+			desc:  "what goes to tasks of other nodes",
 			hook:  "forward",
 			in:    q.Uplink,
 			out:   tunnel,
@@ -96,33 +96,33 @@ func (q *Question) packets() []packet {
 			dnat:  true,
 		},
 		{
-			what:  "what comes from other nodes for tasks",
+			desc:  "what comes from other nodes for tasks",
 			hook:  "forward",
 			in:    tunnel,
-			out:   box,
+			out:   bridge,
 			proto: "tcp",
 		},
 		{
-			what:   "what comes from other nodes for tasks",
-			hook:   "prerouting",
-			in:     tunnel,
-			proto:  "tcp",
-			astray: true,
+			desc:       "what comes from other nodes for tasks",
+			hook:       "prerouting",
+			in:         tunnel,
+			proto:      "tcp",
+			asymmetric: true,
 		},
 	}
 	if q.Bridged {
 		all = append(all, packet{
-			what:  "what containers send each other",
+			desc:  "what containers send each other",
 			hook:  "forward",
-			in:    box,
-			out:   box,
+			in:    bridge,
+			out:   bridge,
 			proto: "tcp",
 		})
 	}
 
 	if q.IPv6 {
 		for _, p := range slices.Clone(all) {
-			p.what, p.six = p.what+" over IPv6", true
+			p.desc, p.ipv6 = p.desc+" over IPv6", true
 			all = append(all, p)
 		}
 	}
@@ -130,14 +130,14 @@ func (q *Question) packets() []packet {
 	if q.Ports != nil {
 		all = append(all,
 			packet{
-				what:  fmt.Sprintf("the swarm's port %d/tcp", q.Ports.Swarm),
+				desc:  fmt.Sprintf("the swarm's port %d/tcp", q.Ports.Swarm),
 				hook:  "input",
 				in:    q.Uplink,
 				proto: "tcp",
 				port:  q.Ports.Swarm,
 			},
 			packet{
-				what:  fmt.Sprintf("tunnels, port %d/udp", q.Ports.Tunnels),
+				desc:  fmt.Sprintf("tunnels, port %d/udp", q.Ports.Tunnels),
 				hook:  "input",
 				in:    q.Uplink,
 				proto: "udp",
@@ -152,15 +152,15 @@ func (q *Question) packets() []packet {
 // Obstacles are the chains of others that drop packets of ours, in the order in which nft lists them.
 func (r *Ruleset) Obstacles(q Question) []Obstacle {
 	var all []Obstacle
-	for _, base := range r.bases {
+	for _, base := range r.baseChains {
 		var found *Obstacle
 		for _, p := range q.packets() {
-			if p.hook != base.hook || base.family == "ip" && p.six || base.family == "ip6" && !p.six {
+			if p.hook != base.hook || base.family == "ip" && p.ipv6 || base.family == "ip6" && !p.ipv6 {
 				continue
 			}
 
-			typical := walk{rules: r, packet: p}
-			if typical.base(base) != drops {
+			typical := tracer{rules: r, packet: p}
+			if typical.traceBaseChain(base) != drops {
 				continue
 			}
 
@@ -175,9 +175,9 @@ func (r *Ruleset) Obstacles(q Question) []Obstacle {
 				}
 			}
 
-			found.What = append(found.What, p.what)
-			sure := walk{rules: r, packet: p, careful: true}
-			found.Possible = found.Possible && sure.base(base) != drops
+			found.What = append(found.What, p.desc)
+			optimistic := tracer{rules: r, packet: p, optimistic: true}
+			found.Possible = found.Possible && optimistic.traceBaseChain(base) != drops
 		}
 
 		if found != nil {
@@ -191,13 +191,13 @@ func (r *Ruleset) Obstacles(q Question) []Obstacle {
 
 // Chains that programs leave to the host's user.
 const (
-	dockerUser       = "DOCKER-USER"
-	ufwForward       = "ufw-user-forward"
-	ufwForward6      = "ufw6-user-forward"
-	ufwNotLocal      = "ufw-not-local" // drops what is for others' addresses, by a match that nft does not spell out
-	firewalldTable   = "firewalld"
-	firewalldForward = "filter_FORWARD"
-	firewalldArrival = "filter_PREROUTING"
+	dockerUser          = "DOCKER-USER"
+	ufwForward          = "ufw-user-forward"
+	ufwForward6         = "ufw6-user-forward"
+	ufwNotLocal         = "ufw-not-local" // drops what is for others' addresses, by a match that nft does not spell out
+	firewalldTable      = "firewalld"
+	firewalldForward    = "filter_FORWARD"
+	firewalldPrerouting = "filter_PREROUTING"
 )
 
 // owner says whose a base chain is.
@@ -229,30 +229,30 @@ func remedy(o *Obstacle, hook string, ports *Ports) string {
 			return each("iptables -I INPUT -p tcp --dport %d -j ACCEPT && iptables -I INPUT -p udp --dport %d -j ACCEPT", p.Swarm, p.Tunnels)
 		}
 
-		at := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
-		return each("%s tcp dport %d accept && %s udp dport %d accept", at, p.Swarm, at, p.Tunnels)
+		insert := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
+		return each("%s tcp dport %d accept && %s udp dport %d accept", insert, p.Swarm, insert, p.Tunnels)
 	}
 
-	at := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
+	insert := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
 	switch {
 	case o.Owner == "firewalld" && hook == "prerouting":
 		return "sed -i 's/^IPv6_rpfilter=.*/IPv6_rpfilter=no/' /etc/firewalld/firewalld.conf && firewall-cmd --reload"
 	case hook == "prerouting":
-		return each(`%s iifname '"%s"' accept`, at, interfaces)
+		return each(`%s iifname '"%s"' accept`, insert, interfacePattern)
 	case o.Owner == "docker":
-		return iptables(o.Family, dockerUser)
+		return iptablesRemedy(o.Family, dockerUser)
 	case o.Owner == "firewalld":
 		return "firewall-cmd --permanent --zone=trusted --add-interface=shoal+ && firewall-cmd --reload"
 	case o.Owner == "ufw":
 		return "ufw route allow in on shoal+ && ufw route allow out on shoal+"
 	case o.Family != "inet" && o.Table == "filter" && o.Chain == "FORWARD":
-		return iptables(o.Family, o.Chain)
+		return iptablesRemedy(o.Family, o.Chain)
 	}
 
-	return each(`%s iifname '"%s"' accept && %s oifname '"%s"' accept`, at, interfaces, at, interfaces)
+	return each(`%s iifname '"%s"' accept && %s oifname '"%s"' accept`, insert, interfacePattern, insert, interfacePattern)
 }
 
-func iptables(family, chain string) string {
+func iptablesRemedy(family, chain string) string {
 	program := map[string]string{"ip": "iptables", "ip6": "ip6tables"}[family]
 	return fmt.Sprintf("%[1]s -I %[2]s -i shoal+ -j ACCEPT && %[1]s -I %[2]s -o shoal+ -j ACCEPT", program, chain)
 }

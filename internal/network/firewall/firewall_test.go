@@ -306,7 +306,7 @@ func (h *host) keeper(manage bool) *Keeper {
 
 func (h *host) look(k *Keeper) {
 	h.t.Helper()
-	if err := k.Look(h.t.Context()); err != nil {
+	if err := k.refresh(h.t.Context()); err != nil {
 		h.t.Fatal(err)
 	}
 }
@@ -335,14 +335,14 @@ func TestKeeperManages(t *testing.T) {
 				t.Errorf("still in the way: %s", got)
 			}
 
-			ours := func() int { return strings.Count(h.sh("nft list chain "+c.chain), comment) }
+			ours := func() int { return strings.Count(h.sh("nft list chain "+c.chain), ruleComment) }
 			if ours() != 2 {
 				t.Errorf("%d rules of ours in %s, want 2", ours(), c.chain)
 			}
 
 			var rest []string
 			for line := range strings.Lines(h.sh("nft -s list ruleset")) {
-				if !strings.Contains(line, comment) {
+				if !strings.Contains(line, ruleComment) {
 					rest = append(rest, line)
 				}
 			}
@@ -384,7 +384,7 @@ func TestComplaint(t *testing.T) {
 	h.sh(strings.Replace(firewalld, "table inet firewalld {", "table inet firewalld {\n"+rpfilterChain, 1))
 	k := h.keeper(false)
 	h.look(k)
-	if all, got := k.Obstacles(), k.Complaint(); len(all) != 2 || !strings.HasPrefix(got, "chain filter_FORWARD ") {
+	if all, got := k.lastObstacles(), k.Complaint(); len(all) != 2 || !strings.HasPrefix(got, "chain filter_FORWARD ") {
 		t.Errorf("of %v it is %q", all, got)
 	}
 }
@@ -400,13 +400,13 @@ func TestKeeperLooksWhenSomethingChanged(t *testing.T) {
 	}, false)
 	for _, step := range []struct{ gen, want int }{{1, 1}, {1, 1}, {2, 2}, {2, 2}} {
 		gen = step.gen
-		if err := k.Look(t.Context()); err != nil || lists != step.want {
+		if err := k.refresh(t.Context()); err != nil || lists != step.want {
 			t.Errorf("generation %d: %d lists, %v, want %d", gen, lists, err, step.want)
 		}
 	}
 
 	k.Manage(true)
-	if err := k.Look(t.Context()); err != nil || lists != 3 {
+	if err := k.refresh(t.Context()); err != nil || lists != 3 {
 		t.Errorf("after a change of mind: %d lists, %v", lists, err)
 	}
 
@@ -433,7 +433,7 @@ func FuzzParse(f *testing.F) {
 		}
 
 		for _, manage := range []bool{false, true} {
-			_ = r.change(r.Obstacles(Question{Uplink: "eth0", Bridged: true, Ports: &Ports{2377, 4789}}), manage)
+			_ = r.changeScript(r.Obstacles(Question{Uplink: "eth0", Bridged: true, Ports: &Ports{2377, 4789}}), manage)
 		}
 	})
 }

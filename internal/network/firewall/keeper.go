@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// comment marks our rules in others' chains.
-const comment = "shoal: firewall=manage"
+// ruleComment marks our rules in others' chains.
+const ruleComment = "shoal: firewall=manage"
 
 // Config is what a [Keeper] works with.
 type Config struct {
@@ -20,9 +20,9 @@ type Config struct {
 	Generation func() (uint32, error)
 	// Question is asked anew before each look.
 	Question func() Question
-	// Every is how often it is asked whether the rules changed; 0 is 5 s.
-	Every time.Duration
-	Log   *slog.Logger
+	// PollInterval is how often it is asked whether the rules changed; 0 is 5 s.
+	PollInterval time.Duration
+	Log          *slog.Logger
 }
 
 // Keeper knows what stands in the way, and where it manages removes it. Its methods are safe for concurrent use, and a nil
@@ -32,15 +32,15 @@ type Keeper struct {
 
 	mu        sync.Mutex
 	manage    bool
-	looked    bool // at generation, with manage as it is
+	upToDate  bool // at generation, with manage as it is
 	gen       uint32
 	obstacles []Obstacle
 }
 
 // NewKeeper returns a keeper that begins with [Keeper.Run].
 func NewKeeper(cfg Config, manage bool) *Keeper {
-	if cfg.Every == 0 {
-		cfg.Every = 5 * time.Second
+	if cfg.PollInterval == 0 {
+		cfg.PollInterval = 5 * time.Second
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -57,12 +57,12 @@ func (k *Keeper) Manage(on bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.manage != on {
-		k.manage, k.looked = on, false
+		k.manage, k.upToDate = on, false
 	}
 }
 
-// Obstacles are those of the last look that drop what is forwarded.
-func (k *Keeper) Obstacles() []Obstacle {
+// lastObstacles are those of the last look that drop what is forwarded.
+func (k *Keeper) lastObstacles() []Obstacle {
 	if k == nil {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (k *Keeper) Obstacles() []Obstacle {
 // several it is the one that drops most.
 func (k *Keeper) Complaint() string {
 	var worst Obstacle
-	for _, o := range k.Obstacles() {
+	for _, o := range k.lastObstacles() {
 		if !o.Possible && len(o.What) > len(worst.What) {
 			worst = o
 		}
@@ -91,16 +91,16 @@ func (k *Keeper) Complaint() string {
 // Run looks at the host's rules whenever they change until ctx ends, which is its only error. The rules that it has put into
 // others' chains stay then, because containers do, too.
 func (k *Keeper) Run(ctx context.Context) error {
-	tick := time.NewTicker(k.cfg.Every)
+	tick := time.NewTicker(k.cfg.PollInterval)
 	defer tick.Stop()
-	failed := ""
+	lastErr := ""
 	for {
-		err := k.Look(ctx)
+		err := k.refresh(ctx)
 		switch {
 		case err == nil:
-			failed = ""
-		case ctx.Err() == nil && err.Error() != failed:
-			failed = err.Error()
+			lastErr = ""
+		case ctx.Err() == nil && err.Error() != lastErr:
+			lastErr = err.Error()
 			k.cfg.Log.Warn("cannot see whether other programs' packet filters let containers' packets through", "error", err)
 		}
 
@@ -112,15 +112,15 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// Look does what is to be done, if the rules or the order changed since the last time.
-func (k *Keeper) Look(ctx context.Context) error {
+// refresh does what is to be done, if the rules or the order changed since the last time.
+func (k *Keeper) refresh(ctx context.Context) error {
 	gen, err := k.cfg.Generation()
 	if err != nil {
 		return err
 	}
 
 	k.mu.Lock()
-	manage, known := k.manage, k.looked && k.gen == gen
+	manage, known := k.manage, k.upToDate && k.gen == gen
 	k.mu.Unlock()
 	if known {
 		return nil
@@ -133,7 +133,7 @@ func (k *Keeper) Look(ctx context.Context) error {
 	}
 
 	found := rules.Obstacles(q)
-	if script := rules.change(found, manage); script != "" {
+	if script := rules.changeScript(found, manage); script != "" {
 		if _, err := k.cfg.Nft(ctx, script, "-f", "-"); err != nil {
 			return fmt.Errorf("change the chains of other programs: %w", err)
 		}
@@ -149,21 +149,21 @@ func (k *Keeper) Look(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, o := range found {
-		if !slices.ContainsFunc(k.obstacles, func(had Obstacle) bool { return had.String() == o.String() }) {
+		if !slices.ContainsFunc(k.obstacles, func(old Obstacle) bool { return old.String() == o.String() }) {
 			k.cfg.Log.Warn("another program's packet filter is in the way", "chain", o.String(), "remedy", o.Remedy)
 		}
 	}
 
 	// If the rules changed meanwhile, ours included, the next look reads them again.
-	k.gen, k.looked, k.obstacles = gen, k.manage == manage, found
+	k.gen, k.upToDate, k.obstacles = gen, k.manage == manage, found
 	return nil
 }
 
-// change is what is to be done to our rules in others' chains, as input of nft; "" if they are right.
-func (r *Ruleset) change(found []Obstacle, manage bool) string {
+// changeScript is what is to be done to our rules in others' chains, as input of nft; "" if they are right.
+func (r *Ruleset) changeScript(found []Obstacle, manage bool) string {
 	var script strings.Builder
 	if !manage {
-		for _, m := range r.own {
+		for _, m := range r.ownRules {
 			fmt.Fprintf(&script, "delete rule %s %s %s handle %d\n", m.family, m.table, m.name, m.handle)
 		}
 
@@ -171,32 +171,32 @@ func (r *Ruleset) change(found []Obstacle, manage bool) string {
 	}
 
 	for _, o := range found {
-		at, ok := o.door()
-		if !ok || r.chains[at] == nil || slices.ContainsFunc(r.own, func(m mark) bool { return m.chainKey == at }) {
+		key, ok := o.userChain()
+		if !ok || r.chains[key] == nil || slices.ContainsFunc(r.ownRules, func(m ownRule) bool { return m.chainKey == key }) {
 			continue
 		}
 
 		sides := []string{"iifname", "oifname"}
-		if r.chains[at].hook == "prerouting" { // where it is not known yet by which it leaves
+		if r.chains[key].hook == "prerouting" { // where it is not known yet by which it leaves
 			sides = sides[:1]
 		}
 
 		for _, side := range sides {
-			fmt.Fprintf(&script, "insert rule %s %s %s %s %s counter accept comment %s\n", at.family, at.table, at.name, side, quote(interfaces), quote(comment))
+			fmt.Fprintf(&script, "insert rule %s %s %s %s %s counter accept comment %s\n", key.family, key.table, key.name, side, quote(interfacePattern), quote(ruleComment))
 		}
 	}
 
 	return script.String()
 }
 
-// door is the chain in which an obstacle's program expects rules of the host's user.
-func (o *Obstacle) door() (chainKey, bool) {
+// userChain is the chain in which an obstacle's program expects rules of the host's user.
+func (o *Obstacle) userChain() (chainKey, bool) {
 	switch {
 	case o.Owner == "docker":
 		return chainKey{o.Family, o.Table, dockerUser}, true
 	case o.Owner == "ufw" && o.Chain == "FORWARD":
 		return chainKey{o.Family, o.Table, map[string]string{"ip": ufwForward, "ip6": ufwForward6}[o.Family]}, true
-	case o.Owner == "firewalld" && (o.Chain == firewalldForward || o.Chain == firewalldArrival):
+	case o.Owner == "firewalld" && (o.Chain == firewalldForward || o.Chain == firewalldPrerouting):
 		return chainKey{o.Family, o.Table, o.Chain}, true
 	}
 

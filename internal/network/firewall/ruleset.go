@@ -7,14 +7,14 @@ import (
 	"regexp"
 )
 
-// maxRuleset is how many bytes of a ruleset are looked at: some 100,000 rules.
-const maxRuleset = 64 << 20
+// maxRulesetSize is how many bytes of a ruleset are looked at: some 100,000 rules.
+const maxRulesetSize = 64 << 20
 
 // Ruleset is what other programs filter.
 type Ruleset struct {
-	bases  []*chain
-	chains map[chainKey]*chain
-	own    []mark // our rules in others' chains
+	baseChains []*chain
+	chains     map[chainKey]*chain
+	ownRules   []ownRule // our rules in others' chains
 }
 
 // identifier is what nft takes for a name as it stands.
@@ -29,8 +29,8 @@ type chain struct {
 	rules [][]map[string]any
 }
 
-// mark is a rule of ours in somebody else's chain.
-type mark struct {
+// ownRule is a rule of ours in somebody else's chain.
+type ownRule struct {
 	chainKey
 	handle int
 }
@@ -47,8 +47,8 @@ func Read(ctx context.Context, nft Nft) (*Ruleset, error) {
 
 // Parse reads what `nft -j list ruleset` prints. Shoal's own tables are left out.
 func Parse(data []byte) (*Ruleset, error) {
-	if len(data) > maxRuleset {
-		return nil, fmt.Errorf("the host's packet filter has more than %d MB of rules", maxRuleset>>20)
+	if len(data) > maxRulesetSize {
+		return nil, fmt.Errorf("the host's packet filter has more than %d MB of rules", maxRulesetSize>>20)
 	}
 
 	var list struct {
@@ -68,7 +68,7 @@ func Parse(data []byte) (*Ruleset, error) {
 	r := &Ruleset{chains: map[chainKey]*chain{}}
 	for _, o := range list.Nftables {
 		switch {
-		case o.Chain != nil && o.Chain.Table != ownTable && filters(o.Chain.Family):
+		case o.Chain != nil && o.Chain.Table != ownTable && filtersIP(o.Chain.Family):
 			c := &chain{
 				chainKey: chainKey{o.Chain.Family, o.Chain.Table, o.Chain.Name},
 				hook:     o.Chain.Hook,
@@ -76,7 +76,7 @@ func Parse(data []byte) (*Ruleset, error) {
 			}
 			r.chains[c.chainKey] = c
 			if c.hook != "" {
-				r.bases = append(r.bases, c)
+				r.baseChains = append(r.baseChains, c)
 			}
 		case o.Rule != nil && o.Rule.Table != ownTable:
 			k := chainKey{o.Rule.Family, o.Rule.Table, o.Rule.Chain}
@@ -84,8 +84,8 @@ func Parse(data []byte) (*Ruleset, error) {
 				c.rules = append(c.rules, o.Rule.Expr)
 			}
 
-			if o.Rule.Comment == comment && identifier.MatchString(k.table+k.name) {
-				r.own = append(r.own, mark{k, o.Rule.Handle})
+			if o.Rule.Comment == ruleComment && identifier.MatchString(k.table+k.name) {
+				r.ownRules = append(r.ownRules, ownRule{k, o.Rule.Handle})
 			}
 		}
 	}
@@ -93,5 +93,5 @@ func Parse(data []byte) (*Ruleset, error) {
 	return r, nil
 }
 
-// filters says whether packets of IPv4 or IPv6 pass the tables of a family.
-func filters(family string) bool { return family == "ip" || family == "ip6" || family == "inet" }
+// filtersIP says whether packets of IPv4 or IPv6 pass the tables of a family.
+func filtersIP(family string) bool { return family == "ip" || family == "ip6" || family == "inet" }

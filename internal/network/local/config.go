@@ -9,15 +9,15 @@ import (
 	"github.com/moby/moby/api/types/network"
 )
 
-// parseConfig checks a request for a network that only holds what others are made with. Nothing of it is taken: neither its
+// parseConfigOnly checks a request for a network that only holds what others are made with. Nothing of it is taken: neither its
 // subnet nor an interface.
-func parseConfig(id string, r network.CreateRequest, now time.Time) (Network, error) {
+func parseConfigOnly(id string, r network.CreateRequest, now time.Time) (Network, error) {
 	if r.Internal || r.Attachable || r.Ingress || r.Scope != "" {
 		return Network{}, forbidden("configuration network can only contain network specific fields. Network operator fields like [ ingress | internal | attachable | scope ] are not supported.")
 	}
 
 	r.Driver = "" // the client says bridge; which one it is for is said later
-	n, err := parse(id, r, now)
+	n, err := parseRequest(id, r, now)
 	n.Driver, n.ConfigOnly = "null", true
 	if n.IPAM.Config = nil; r.IPAM != nil {
 		n.IPAM.Config = r.IPAM.Config
@@ -26,8 +26,8 @@ func parseConfig(id string, r network.CreateRequest, now time.Time) (Network, er
 	return n, err
 }
 
-// configured is a request with what the network says that it names as its configuration.
-func (b *Book) configured(r network.CreateRequest) (network.CreateRequest, error) {
+// resolveConfigFrom is a request with what the network says that it names as its configuration.
+func (reg *Registry) resolveConfigFrom(r network.CreateRequest) (network.CreateRequest, error) {
 	if r.ConfigFrom == nil || r.ConfigFrom.Network == "" {
 		return r, nil
 	}
@@ -35,14 +35,14 @@ func (b *Book) configured(r network.CreateRequest) (network.CreateRequest, error
 		return r, forbidden("a configuration network cannot depend on another configuration network")
 	}
 
-	is := func(b *bool, v bool) bool { return b != nil && *b == v }
-	i := r.IPAM
-	if is(r.EnableIPv4, false) || is(r.EnableIPv6, true) || len(r.Options) > 0 ||
-		i != nil && (len(i.Config) > 0 || len(i.Options) > 0 || i.Driver != "" && i.Driver != "default") {
+	isSetTo := func(b *bool, v bool) bool { return b != nil && *b == v }
+	ipam := r.IPAM
+	if isSetTo(r.EnableIPv4, false) || isSetTo(r.EnableIPv6, true) || len(r.Options) > 0 ||
+		ipam != nil && (len(ipam.Config) > 0 || len(ipam.Options) > 0 || ipam.Driver != "" && ipam.Driver != "default") {
 		return r, forbidden("user specified configurations are not supported if the network depends on a configuration network")
 	}
 
-	e := b.named(r.ConfigFrom.Network)
+	e := reg.byName(r.ConfigFrom.Network)
 	if e == nil || !e.ConfigOnly {
 		return r, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("configuration network %q not found", r.ConfigFrom.Network))
 	}

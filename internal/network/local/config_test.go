@@ -11,42 +11,42 @@ import (
 
 // TestConfig: a network that is configuration only takes nothing; another one is made with what it holds.
 func TestConfig(t *testing.T) {
-	b := book()
+	reg := book()
 	subnet := network.IPAMConfig{Subnet: prefix("10.9.0.0/24"), IPRange: prefix("10.9.0.128/25")}
-	cfg, err := b.Create(id(1), network.CreateRequest{
+	cfg, err := reg.Create(id(1), network.CreateRequest{
 		Name:       "cfg",
 		Driver:     "bridge",
 		ConfigOnly: true,
 		IPAM:       asks(subnet),
 		Options:    map[string]string{optionMTU: "1400"},
 		Labels:     map[string]string{"a": "1", "b": "1"},
-	}, Taken{}, now)
+	}, UsedSubnets{}, now)
 	if err != nil || cfg.Driver != "null" || !cfg.ConfigOnly || len(cfg.IPAM.Config) != 1 {
 		t.Fatalf("%+v, %v", cfg, err)
 	}
 
-	if _, err := b.Join(cfg.ID, Endpoint{ID: "e"}, mac); !errdefs.IsPermissionDenied(err) {
+	if _, err := reg.Join(cfg.ID, Endpoint{ID: "e"}, mac); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("a container on a configuration: %v", err)
 	}
 
-	n, err := b.Create(id(2), network.CreateRequest{
+	n, err := reg.Create(id(2), network.CreateRequest{
 		Name:       "real",
 		Driver:     "bridge",
 		ConfigFrom: &network.ConfigReference{Network: "cfg"},
 		IPAM:       &network.IPAM{Driver: "default"},
 		Labels:     map[string]string{"b": "2"},
-	}, Taken{}, now)
+	}, UsedSubnets{}, now)
 	if err != nil || n.ConfigFrom.Network != "cfg" || n.Subnets()[0] != subnet.Subnet || n.Gateway(shoalnet.IPv4) != addr("10.9.0.1") || n.MTU() != 1400 || n.Labels["a"] != "1" || n.Labels["b"] != "2" {
 		t.Errorf("%+v, %v", n, err)
 	}
 
-	p, err := b.Join(n.ID, Endpoint{ID: "e"}, mac)
-	if err != nil || !subnet.IPRange.Contains(p.Addr) {
-		t.Errorf("its first container has %s, %v", p.Addr, err)
+	ep, err := reg.Join(n.ID, Endpoint{ID: "e"}, mac)
+	if err != nil || !subnet.IPRange.Contains(ep.Addr) {
+		t.Errorf("its first container has %s, %v", ep.Addr, err)
 	}
 
-	b.Leave(n.ID, p.ID)
-	if _, err := b.Remove("cfg"); !errdefs.IsPermissionDenied(err) || err.Error() != `configuration network "cfg" is in use` {
+	reg.Leave(n.ID, ep.ID)
+	if _, err := reg.Remove("cfg"); !errdefs.IsPermissionDenied(err) || err.Error() != `configuration network "cfg" is in use` {
 		t.Errorf("a configuration that is in use: %v", err)
 	}
 

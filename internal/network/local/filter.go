@@ -35,7 +35,7 @@ func NewFilter(want map[string][]string) (Filter, error) {
 
 // Match says whether a network passes: every key, and of a key one value, of labels all.
 func (f Filter) Match(n *network.Inspect) bool {
-	predefined := Predefined(n.Name) || n.Ingress
+	predefined := isPredefined(n.Name) || n.Ingress
 	for k, values := range f {
 		if len(values) == 0 {
 			continue

@@ -3,7 +3,7 @@
 //
 // It decides which networks may be made and removed, which subnet one gets that asks for none, which address a
 // container gets, what the filters of a list mean, and the words of each refusal, which are Docker's. It owns memory
-// only. It never touches a kernel or a file: what the host's routes cover it is told, and who keeps a [Book] writes its
+// only. It never touches a kernel or a file: what the host's routes cover it is told, and who keeps a [Registry] writes its
 // networks down. It knows the drivers bridge, macvlan and ipvlan, and the predefined networks bridge, host and none.
 package local
 
@@ -28,9 +28,9 @@ import (
 
 // The networks that every host has.
 const (
-	Bridge = network.NetworkBridge
-	Host   = network.NetworkHost
-	None   = network.NetworkNone
+	Bridge      = network.NetworkBridge
+	hostNetwork = network.NetworkHost
+	noneNetwork = network.NetworkNone
 )
 
 // Endpoint is a container's place on a network.
@@ -39,21 +39,21 @@ type Endpoint struct {
 	Container string // its ID
 	Name      string // the container's, for messages
 	Addr      netip.Addr
-	Addr6     netip.Addr // of IPv6; one of the two may be missing, see [Network.Has]
+	Addr6     netip.Addr // of IPv6; one of the two may be missing, see [Network.HasFamily]
 	MAC       network.HardwareAddr
 }
 
 // Addrs are those that it has, that of IPv4 first.
-func (p *Endpoint) Addrs() []netip.Addr {
-	return slices.DeleteFunc([]netip.Addr{p.Addr, p.Addr6}, func(a netip.Addr) bool { return !a.IsValid() })
+func (ep *Endpoint) Addrs() []netip.Addr {
+	return slices.DeleteFunc([]netip.Addr{ep.Addr, ep.Addr6}, func(a netip.Addr) bool { return !a.IsValid() })
 }
 
-// Book is the networks of a host and the addresses that are given on them. It is not safe for concurrent use.
-type Book struct {
+// Registry is the networks of a host and the addresses that are given on them. It is not safe for concurrent use.
+type Registry struct {
 	// Pools are where networks get their subnets of IPv4 from that ask for none; none are the default ones, see [Subnets].
-	Pools []Pool
-	nets  map[string]*entry // by ID
-	host  string
+	Pools  []Pool
+	nets   map[string]*entry // by ID
+	hostID string
 }
 
 type entry struct {
@@ -62,14 +62,14 @@ type entry struct {
 	endpoints map[string]Endpoint // by ID
 }
 
-// NewBook returns a book with the predefined networks. Their IDs follow from host, so that they stay and differ
+// NewRegistry returns a book with the predefined networks. Their IDs follow from host, so that they stay and differ
 // between hosts; they are made now, as in Docker whenever the daemon starts. bridge are the subnets of the network of that name, IPv4's first; the first address of each is the host's.
-func NewBook(host, bridgeName string, now time.Time, bridge ...netip.Prefix) *Book {
-	b := &Book{nets: map[string]*entry{}, host: host}
-	for name, driver := range map[string]string{Bridge: "bridge", Host: "host", None: "null"} {
+func NewRegistry(host, bridgeName string, now time.Time, bridge ...netip.Prefix) *Registry {
+	reg := &Registry{nets: map[string]*entry{}, hostID: host}
+	for name, driver := range map[string]string{Bridge: "bridge", hostNetwork: "host", noneNetwork: "null"} {
 		n := Network{network.Network{
 			Name:       name,
-			ID:         idOf(host, name),
+			ID:         predefinedID(host, name),
 			Created:    now,
 			Scope:      "local",
 			Driver:     driver,
@@ -86,51 +86,53 @@ func NewBook(host, bridgeName string, now time.Time, bridge ...netip.Prefix) *Bo
 				})
 			}
 
-			n.EnableIPv6 = n.Has(shoalnet.IPv6)
+			n.EnableIPv6 = n.HasFamily(shoalnet.IPv6)
 			n.Options[optionBridge], n.Options["com.docker.network.bridge.default_bridge"] = bridgeName, "true"
 		}
 
-		b.insert(n)
+		reg.insert(n)
 	}
 
-	return b
+	return reg
 }
 
-func idOf(host, name string) string {
+func predefinedID(host, name string) string {
 	sum := sha256.Sum256([]byte(host + "/" + name))
 	return hex.EncodeToString(sum[:])
 }
 
-// Predefined says whether a name is that of a network that every host has.
-func Predefined(name string) bool { return name == Bridge || name == Host || name == None }
+// isPredefined says whether a name is that of a network that every host has.
+func isPredefined(name string) bool {
+	return name == Bridge || name == hostNetwork || name == noneNetwork
+}
 
-func (b *Book) insert(n Network) *entry {
+func (reg *Registry) insert(n Network) *entry {
 	e := &entry{Network: n, endpoints: map[string]Endpoint{}}
 	for _, c := range n.IPAM.Config {
 		if !n.ConfigOnly {
 			e.pools = append(e.pools, newPool(c))
 		}
 	}
-	b.nets[n.ID] = e
+	reg.nets[n.ID] = e
 	return e
 }
 
 // Add takes in a network that was made before.
-func (b *Book) Add(n Network) error {
+func (reg *Registry) Add(n Network) error {
 	incomplete := func(c network.IPAMConfig) bool { return !c.Subnet.IsValid() || !c.Gateway.IsValid() }
 	if n.ID == "" || n.Name == "" || !n.ConfigOnly && (len(n.IPAM.Config) == 0 || slices.ContainsFunc(n.IPAM.Config, incomplete)) {
 		return fmt.Errorf("network %q (%s) has no name, subnet or gateway: %w", n.Name, n.ID, errdefs.ErrInvalidArgument)
 	}
-	if b.nets[n.ID] != nil || b.named(n.Name) != nil {
+	if reg.nets[n.ID] != nil || reg.byName(n.Name) != nil {
 		return conflict("network with name %s already exists", n.Name)
 	}
 
-	b.insert(n)
+	reg.insert(n)
 	return nil
 }
 
-func (b *Book) named(name string) *entry {
-	for _, e := range b.nets {
+func (reg *Registry) byName(name string) *entry {
+	for _, e := range reg.nets {
 		if e.Name == name {
 			return e
 		}
@@ -139,24 +141,24 @@ func (b *Book) named(name string) *entry {
 }
 
 // Find returns the network of that ID, name or unambiguous prefix of an ID.
-func (b *Book) Find(ref string) (Network, error) {
-	e, err := b.find(ref)
+func (reg *Registry) Find(ref string) (Network, error) {
+	e, err := reg.findEntry(ref)
 	if err != nil {
 		return Network{}, err
 	}
 	return e.Network, nil
 }
 
-func (b *Book) find(ref string) (*entry, error) {
-	if e := b.nets[ref]; e != nil {
+func (reg *Registry) findEntry(ref string) (*entry, error) {
+	if e := reg.nets[ref]; e != nil {
 		return e, nil
 	}
-	if e := b.named(ref); e != nil {
+	if e := reg.byName(ref); e != nil {
 		return e, nil
 	}
 
 	var found []*entry
-	for id, e := range b.nets {
+	for id, e := range reg.nets {
 		if ref != "" && strings.HasPrefix(id, ref) {
 			found = append(found, e)
 		}
@@ -173,9 +175,9 @@ func (b *Book) find(ref string) (*entry, error) {
 }
 
 // All returns the networks by name.
-func (b *Book) All() []Network {
-	out := make([]Network, 0, len(b.nets))
-	for _, e := range b.nets {
+func (reg *Registry) All() []Network {
+	out := make([]Network, 0, len(reg.nets))
+	for _, e := range reg.nets {
 		out = append(out, e.Network)
 	}
 	slices.SortFunc(out, func(a, b Network) int { return cmp.Compare(a.Name, b.Name) })
@@ -183,8 +185,8 @@ func (b *Book) All() []Network {
 }
 
 // Inspect is a network as the API shows it, with the containers that are on it.
-func (b *Book) Inspect(id string) network.Inspect {
-	e := b.nets[id]
+func (reg *Registry) Inspect(id string) network.Inspect {
+	e := reg.nets[id]
 	if e == nil {
 		return network.Inspect{}
 	}
@@ -192,13 +194,13 @@ func (b *Book) Inspect(id string) network.Inspect {
 	out := network.Inspect{Network: e.Network.Network, Containers: map[string]network.EndpointResource{}}
 	out.Options, out.Labels = maps.Clone(e.Options), maps.Clone(e.Labels)
 	out.IPAM.Config = slices.Clone(e.IPAM.Config)
-	for _, p := range e.endpoints {
-		out.Containers[p.Container] = network.EndpointResource{
-			Name:        p.Name,
-			EndpointID:  p.ID,
-			MacAddress:  p.MAC,
-			IPv4Address: e.Within(p.Addr),
-			IPv6Address: e.Within(p.Addr6),
+	for _, ep := range e.endpoints {
+		out.Containers[ep.Container] = network.EndpointResource{
+			Name:        ep.Name,
+			EndpointID:  ep.ID,
+			MacAddress:  ep.MAC,
+			IPv4Address: e.WithPrefixLen(ep.Addr),
+			IPv6Address: e.WithPrefixLen(ep.Addr6),
 		}
 	}
 
@@ -212,44 +214,44 @@ func (b *Book) Inspect(id string) network.Inspect {
 	return out
 }
 
-// Taken is what subnets are in use beside those of the book.
-type Taken struct {
+// UsedSubnets is what subnets are in use beside those of the book.
+type UsedSubnets struct {
 	Host  []netip.Prefix // what the host's addresses and routes cover: a subnet that is chosen here avoids them
 	Swarm []netip.Prefix // the swarm's: no network may overlap them
 }
 
 // Create makes a network. It changes nothing if it fails.
-func (b *Book) Create(id string, r network.CreateRequest, taken Taken, now time.Time) (Network, error) {
-	r, err := b.configured(r)
+func (reg *Registry) Create(id string, r network.CreateRequest, taken UsedSubnets, now time.Time) (Network, error) {
+	r, err := reg.resolveConfigFrom(r)
 	if err != nil {
 		return Network{}, err
 	}
 
-	n, err := parse(id, r, now)
+	n, err := parseRequest(id, r, now)
 	if r.ConfigOnly {
-		n, err = parseConfig(id, r, now)
+		n, err = parseConfigOnly(id, r, now)
 	}
 	if err != nil {
 		return Network{}, err
 	}
-	if b.named(n.Name) != nil {
+	if reg.byName(n.Name) != nil {
 		return Network{}, conflict("network with name %s already exists", n.Name)
 	}
 
 	if n.ConfigOnly {
-		b.insert(n)
+		reg.insert(n)
 		return n, nil
 	}
 
-	for _, e := range b.nets {
-		if e.Bridged() && n.Bridged() && e.BridgeName() == n.BridgeName() {
+	for _, e := range reg.nets {
+		if e.IsBridge() && n.IsBridge() && e.BridgeName() == n.BridgeName() {
 			return Network{}, forbidden("cannot create network %s (%s): conflicts with network %s (%s): networks have same bridge name",
 				n.ID, n.BridgeName(), e.ID, e.BridgeName())
 		}
 	}
 
 	used := slices.Clone(taken.Swarm)
-	for _, e := range b.nets {
+	for _, e := range reg.nets {
 		if !e.ConfigOnly {
 			used = append(used, e.Subnets()...)
 		}
@@ -261,7 +263,7 @@ func (b *Book) Create(id string, r network.CreateRequest, taken Taken, now time.
 			if slices.ContainsFunc(used, c.Subnet.Overlaps) {
 				return Network{}, forbidden("invalid pool request: Pool overlaps with other one on this address space")
 			}
-		} else if c.Subnet, err = freePool(b.defaults(i == 0 && n.EnableIPv4), append(slices.Clip(used), taken.Host...)); err != nil {
+		} else if c.Subnet, err = firstFreeSubnet(reg.candidateSubnets(i == 0 && n.EnableIPv4), append(slices.Clip(used), taken.Host...)); err != nil {
 			return Network{}, err
 		}
 
@@ -274,20 +276,20 @@ func (b *Book) Create(id string, r network.CreateRequest, taken Taken, now time.
 		used = append(used, c.Subnet)
 	}
 
-	b.insert(n)
+	reg.insert(n)
 	return n, nil
 }
 
-// defaults are the subnets that networks get which ask for none.
-func (b *Book) defaults(four bool) iter.Seq[netip.Prefix] {
-	if four {
-		return Subnets(b.Pools)
+// candidateSubnets are the subnets that networks get which ask for none.
+func (reg *Registry) candidateSubnets(ipv4 bool) iter.Seq[netip.Prefix] {
+	if ipv4 {
+		return Subnets(reg.Pools)
 	}
-	return Pools6(b.host)
+	return Subnets6(reg.hostID)
 }
 
-// freePool is the first default pool that nothing overlaps.
-func freePool(pools iter.Seq[netip.Prefix], used []netip.Prefix) (netip.Prefix, error) {
+// firstFreeSubnet is the first default pool that nothing overlaps.
+func firstFreeSubnet(pools iter.Seq[netip.Prefix], used []netip.Prefix) (netip.Prefix, error) {
 	for p := range pools {
 		if !slices.ContainsFunc(used, p.Overlaps) {
 			return p, nil
@@ -313,10 +315,10 @@ func (p Pool) Check() error {
 	return nil
 }
 
-// Subnets goes through the subnets of the pools, which are valid; of none, through [Pools].
+// Subnets goes through the subnets of the pools, which are valid; of none, through [defaultSubnets].
 func Subnets(pools []Pool) iter.Seq[netip.Prefix] {
 	if len(pools) == 0 {
-		return Pools
+		return defaultSubnets
 	}
 
 	return func(yield func(netip.Prefix) bool) {
@@ -334,9 +336,9 @@ func Subnets(pools []Pool) iter.Seq[netip.Prefix] {
 	}
 }
 
-// Pools6 is what [Pools] is, for IPv6: the subnets of a prefix of local addresses (RFC 4193) that follows from the host, so
+// Subnets6 is what [defaultSubnets] is, for IPv6: the subnets of a prefix of local addresses (RFC 4193) that follows from the host, so
 // that two hosts rarely have the same. It is Docker's.
-func Pools6(host string) iter.Seq[netip.Prefix] {
+func Subnets6(host string) iter.Seq[netip.Prefix] {
 	sum := sha256.Sum256([]byte(host))
 	a := [16]byte{0: 0xfd}
 	copy(a[1:6], sum[3:8])
@@ -350,8 +352,8 @@ func Pools6(host string) iter.Seq[netip.Prefix] {
 	}
 }
 
-// Pools goes through the subnets that networks get which ask for none: Docker's, without that of Docker's own bridge.
-func Pools(yield func(netip.Prefix) bool) {
+// defaultSubnets goes through the subnets that networks get which ask for none: Docker's, without that of Docker's own bridge.
+func defaultSubnets(yield func(netip.Prefix) bool) {
 	for n := byte(18); n < 32; n++ {
 		if !yield(netip.PrefixFrom(netip.AddrFrom4([4]byte{172, n, 0, 0}), 16)) {
 			return
@@ -366,19 +368,19 @@ func Pools(yield func(netip.Prefix) bool) {
 }
 
 // Remove takes a network out that no container is on.
-func (b *Book) Remove(ref string) (Network, error) {
-	e, err := b.find(ref)
+func (reg *Registry) Remove(ref string) (Network, error) {
+	e, err := reg.findEntry(ref)
 	if err != nil {
 		return Network{}, err
 	}
-	if Predefined(e.Name) {
+	if isPredefined(e.Name) {
 		return Network{}, forbidden("%s is a pre-defined network and cannot be removed", e.Name)
 	}
 
 	if len(e.endpoints) > 0 {
 		var users []string
-		for _, p := range e.endpoints {
-			users = append(users, fmt.Sprintf("name:%q id:%q", p.Name, p.ID[:min(12, len(p.ID))]))
+		for _, ep := range e.endpoints {
+			users = append(users, fmt.Sprintf("name:%q id:%q", ep.Name, ep.ID[:min(12, len(ep.ID))]))
 		}
 
 		slices.Sort(users)
@@ -386,19 +388,22 @@ func (b *Book) Remove(ref string) (Network, error) {
 	}
 
 	if e.ConfigOnly {
-		for _, o := range b.nets {
+		for _, o := range reg.nets {
 			if o.ConfigFrom.Network == e.Name {
 				return Network{}, forbidden("configuration network %q is in use", e.Name)
 			}
 		}
 	}
 
-	delete(b.nets, e.ID)
+	delete(reg.nets, e.ID)
 	return e.Network, nil
 }
 
 // InUse says whether containers are on the network.
-func (b *Book) InUse(id string) bool { e := b.nets[id]; return e != nil && len(e.endpoints) > 0 }
+func (reg *Registry) InUse(id string) bool {
+	e := reg.nets[id]
+	return e != nil && len(e.endpoints) > 0
+}
 
 func conflict(format string, args ...any) error {
 	return errdefs.ErrConflict.WithMessage(fmt.Sprintf(format, args...))

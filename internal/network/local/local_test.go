@@ -21,7 +21,7 @@ var (
 	addr   = netip.MustParseAddr
 )
 
-func book() *Book { return NewBook("host", "shoal-gw", now, prefix("172.18.0.0/16")) }
+func book() *Registry { return NewRegistry("host", "shoal-gw", now, prefix("172.18.0.0/16")) }
 
 func id(n int) string { return fmt.Sprintf("%05x%059x", n, n) }
 
@@ -227,21 +227,21 @@ func TestRefusals(t *testing.T) {
 		}, errdefs.IsPermissionDenied, "user specified configurations are not supported if the network depends on a configuration network"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			b := book()
-			if _, err := b.Create(id(1), network.CreateRequest{
+			reg := book()
+			if _, err := reg.Create(id(1), network.CreateRequest{
 				Name: "there",
 				IPAM: asks(network.IPAMConfig{Subnet: prefix("10.5.0.0/16")}, network.IPAMConfig{Subnet: prefix("fd05::/48")}),
-			}, Taken{}, now); err != nil {
+			}, UsedSubnets{}, now); err != nil {
 				t.Fatal(err)
 			}
 
-			_, err := b.Create(id(2), test.r, Taken{Swarm: []netip.Prefix{prefix("10.255.0.0/16")}}, now)
+			_, err := reg.Create(id(2), test.r, UsedSubnets{Swarm: []netip.Prefix{prefix("10.255.0.0/16")}}, now)
 			if !test.is(err) || !strings.HasPrefix(err.Error(), test.words) && !strings.Contains(err.Error(), test.words) {
 				t.Errorf("%v; want %q", err, test.words)
 			}
 
-			if len(b.All()) != 4 {
-				t.Errorf("left: %v", b.All())
+			if len(reg.All()) != 4 {
+				t.Errorf("left: %v", reg.All())
 			}
 		})
 	}
@@ -249,11 +249,11 @@ func TestRefusals(t *testing.T) {
 
 // TestPools: default subnets in order, around what is in use, until there are none.
 func TestPools(t *testing.T) {
-	b := book()
-	taken := Taken{Host: []netip.Prefix{prefix("172.20.5.0/24"), prefix("192.168.0.0/24")}}
+	reg := book()
+	taken := UsedSubnets{Host: []netip.Prefix{prefix("172.20.5.0/24"), prefix("192.168.0.0/24")}}
 	var got []string
 	for i := range 100 {
-		n, err := b.Create(id(i), network.CreateRequest{Name: fmt.Sprint("n", i)}, taken, now)
+		n, err := reg.Create(id(i), network.CreateRequest{Name: fmt.Sprint("n", i)}, taken, now)
 		if err != nil {
 			if !errdefs.IsInvalidArgument(err) || err.Error() != "all predefined address pools have been fully subnetted" {
 				t.Error(err)
@@ -276,11 +276,11 @@ func TestPools(t *testing.T) {
 
 // TestOwnPools: subnets of pools that the host's owner has chosen.
 func TestOwnPools(t *testing.T) {
-	b := book()
-	b.Pools = []Pool{{prefix("10.10.0.0/23"), 24}, {prefix("192.168.0.0/29"), 29}}
+	reg := book()
+	reg.Pools = []Pool{{prefix("10.10.0.0/23"), 24}, {prefix("192.168.0.0/29"), 29}}
 	var got []string
 	for i := range 4 {
-		n, err := b.Create(id(i), network.CreateRequest{Name: fmt.Sprint("n", i)}, Taken{}, now)
+		n, err := reg.Create(id(i), network.CreateRequest{Name: fmt.Sprint("n", i)}, UsedSubnets{}, now)
 		if err != nil {
 			got = append(got, err.Error())
 			break
@@ -301,24 +301,24 @@ func TestOwnPools(t *testing.T) {
 }
 
 func TestFind(t *testing.T) {
-	b := book()
-	for _, n := range b.All() {
+	reg := book()
+	for _, n := range reg.All() {
 		if !n.Created.Equal(now) {
 			t.Errorf("%s was created at %s", n.Name, n.Created)
 		}
 	}
 
 	for i, name := range []string{"one", "two", id(1)[:6]} {
-		if _, err := b.Create(id(i+1), network.CreateRequest{Name: name}, Taken{}, now); err != nil {
+		if _, err := reg.Create(id(i+1), network.CreateRequest{Name: name}, UsedSubnets{}, now); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	for ref, want := range map[string]string{
-		"one": id(1), id(2): id(2), id(2)[:5]: id(2), id(1)[:6]: id(3), "bridge": idOf("host", "bridge"),
+		"one": id(1), id(2): id(2), id(2)[:5]: id(2), id(1)[:6]: id(3), "bridge": predefinedID("host", "bridge"),
 		"": "network  not found", "o": "network o not found", "0000": "network 0000 is ambiguous (3 matches found based on ID prefix)",
 	} {
-		n, err := b.Find(ref)
+		n, err := reg.Find(ref)
 		if err != nil {
 			n.ID = err.Error()
 		}
@@ -341,15 +341,15 @@ func TestAddresses(t *testing.T) {
 func addresses(t *rapid.T, base netip.Addr) {
 	f := shoalnet.FamilyOf(base)
 	c := network.IPAMConfig{Subnet: netip.PrefixFrom(base, base.BitLen()-rapid.IntRange(1, 8).Draw(t, "bits"))}
-	first, last := bounds(c.Subnet)
+	first, last := hostRange(c.Subnet)
 	if rapid.Bool().Draw(t, "ranged") && c.Subnet.Bits() < base.BitLen()-2 {
 		c.IPRange = netip.PrefixFrom(base, rapid.IntRange(c.Subnet.Bits(), base.BitLen()-2).Draw(t, "range"))
 	}
 
 	c.AuxAddress = map[string]netip.Addr{"a": last}
-	b := book()
+	reg := book()
 	four := f == shoalnet.IPv4
-	n, err := b.Create(id(1), network.CreateRequest{Name: "n", EnableIPv4: &four, IPAM: asks(c)}, Taken{}, now)
+	n, err := reg.Create(id(1), network.CreateRequest{Name: "n", EnableIPv4: &four, IPAM: asks(c)}, UsedSubnets{}, now)
 	if err != nil {
 		t.Skip(err)
 	}
@@ -359,7 +359,7 @@ func addresses(t *rapid.T, base netip.Addr) {
 		name := fmt.Sprint("e", i)
 		if rapid.IntRange(0, 3).Draw(t, "step") == 0 {
 			for e := range have {
-				b.Leave(n.ID, e)
+				reg.Leave(n.ID, e)
 				delete(have, e)
 				break
 			}
@@ -367,39 +367,39 @@ func addresses(t *rapid.T, base netip.Addr) {
 			continue
 		}
 
-		var asked netip.Addr
+		var requested netip.Addr
 		if rapid.IntRange(0, 4).Draw(t, "static") == 0 {
 			bytes := base.AsSlice()
 			bytes[len(bytes)-1] = byte(rapid.IntRange(0, 255).Draw(t, "addr"))
-			asked, _ = netip.AddrFromSlice(bytes)
+			requested, _ = netip.AddrFromSlice(bytes)
 		}
 
 		want := Endpoint{ID: name, Container: name, Name: name}
 		if four {
-			want.Addr = asked
+			want.Addr = requested
 		} else {
-			want.Addr6 = asked
+			want.Addr6 = requested
 		}
 
-		p, err := b.Join(n.ID, want, mac)
-		inUse := asked == n.Gateway(f) || asked == last
+		ep, err := reg.Join(n.ID, want, mac)
+		inUse := requested == n.Gateway(f) || requested == last
 		for _, a := range have {
-			inUse = inUse || a == asked
+			inUse = inUse || a == requested
 		}
 
-		if asked.IsValid() && (err == nil) == (inUse || asked.Less(first) || last.Less(asked)) {
-			t.Fatalf("%s asked for: %v", asked, err)
+		if requested.IsValid() && (err == nil) == (inUse || requested.Less(first) || last.Less(requested)) {
+			t.Fatalf("%s asked for: %v", requested, err)
 		}
 		if err != nil {
-			if free := b.Inspect(n.ID).Status.IPAM.Subnets[c.Subnet].DynamicIPsAvailable; !asked.IsValid() && free != 0 {
+			if free := reg.Inspect(n.ID).Status.IPAM.Subnets[c.Subnet].DynamicIPsAvailable; !requested.IsValid() && free != 0 {
 				t.Fatalf("%v with %d free", err, free)
 			}
 
 			continue
 		}
 
-		got := p.Addrs()
-		if len(got) != 1 || got[0] == n.Gateway(f) || got[0] == last || got[0].Less(first) || last.Less(got[0]) || !asked.IsValid() && c.IPRange.IsValid() && !c.IPRange.Contains(got[0]) {
+		got := ep.Addrs()
+		if len(got) != 1 || got[0] == n.Gateway(f) || got[0] == last || got[0].Less(first) || last.Less(got[0]) || !requested.IsValid() && c.IPRange.IsValid() && !c.IPRange.Contains(got[0]) {
 			t.Fatalf("%s of %+v", got, c)
 		}
 
@@ -412,8 +412,8 @@ func addresses(t *rapid.T, base netip.Addr) {
 		have[name] = got[0]
 	}
 
-	i := b.Inspect(n.ID)
-	if len(i.Containers) != len(have) || (len(have) > 0) != b.InUse(n.ID) {
+	i := reg.Inspect(n.ID)
+	if len(i.Containers) != len(have) || (len(have) > 0) != reg.InUse(n.ID) {
 		t.Fatalf("%d containers, want %d", len(i.Containers), len(have))
 	}
 }
@@ -445,32 +445,32 @@ func TestFamilies(t *testing.T) {
 		}, "fd63:47b0:172c::/64", "fd63:47b0:172c::2"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			b := book()
+			reg := book()
 			test.r.Name = "n"
-			n, err := b.Create(id(1), test.r, Taken{}, now)
+			n, err := reg.Create(id(1), test.r, UsedSubnets{}, now)
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			if got := strings.Trim(fmt.Sprint(n.Subnets()), "[]"); got != test.want || n.EnableIPv4 != n.Has(shoalnet.IPv4) || n.EnableIPv6 != n.Has(shoalnet.IPv6) {
+			if got := strings.Trim(fmt.Sprint(n.Subnets()), "[]"); got != test.want || n.EnableIPv4 != n.HasFamily(shoalnet.IPv4) || n.EnableIPv6 != n.HasFamily(shoalnet.IPv6) {
 				t.Errorf("%+v; want %s", n, test.want)
 			}
 
-			p, err := b.Join(n.ID, Endpoint{ID: "e", Container: "c"}, mac)
-			if got := strings.Trim(fmt.Sprint(p.Addrs()), "[]"); err != nil || got != test.got {
+			ep, err := reg.Join(n.ID, Endpoint{ID: "e", Container: "c"}, mac)
+			if got := strings.Trim(fmt.Sprint(ep.Addrs()), "[]"); err != nil || got != test.got {
 				t.Errorf("%s, %v; want %s", got, err, test.got)
 			}
 
-			if e := b.Inspect(n.ID).Containers["c"]; e.IPv4Address.Addr() != p.Addr || e.IPv6Address.Addr() != p.Addr6 {
+			if e := reg.Inspect(n.ID).Containers["c"]; e.IPv4Address.Addr() != ep.Addr || e.IPv6Address.Addr() != ep.Addr6 {
 				t.Errorf("%+v", e)
 			}
 
 			// A refusal of one family leaves nothing of the other.
-			if _, err := b.Join(n.ID, Endpoint{ID: "f", Addr6: addr("fdff::1")}, mac); !errdefs.IsInvalidArgument(err) {
+			if _, err := reg.Join(n.ID, Endpoint{ID: "f", Addr6: addr("fdff::1")}, mac); !errdefs.IsInvalidArgument(err) {
 				t.Error(err)
 			}
 
-			if q, err := b.Join(n.ID, Endpoint{
+			if q, err := reg.Join(n.ID, Endpoint{
 				ID:   "f",
 				Addr: addr("172.19.0.3"),
 			}, mac); n.EnableIPv4 && n.Subnets()[0].Contains(addr("172.19.0.3")) && err != nil {
@@ -481,21 +481,21 @@ func TestFamilies(t *testing.T) {
 }
 
 func TestAddressRests(t *testing.T) {
-	b := book()
-	n, err := b.Create(id(1), network.CreateRequest{Name: "n"}, Taken{}, now)
+	reg := book()
+	n, err := reg.Create(id(1), network.CreateRequest{Name: "n"}, UsedSubnets{}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	var got []netip.Addr
 	for range 3 {
-		p, err := b.Join(n.ID, Endpoint{ID: "e"}, mac)
+		ep, err := reg.Join(n.ID, Endpoint{ID: "e"}, mac)
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		got = append(got, p.Addr)
-		b.Leave(n.ID, "e")
+		got = append(got, ep.Addr)
+		reg.Leave(n.ID, "e")
 	}
 
 	if want := []netip.Addr{addr("172.19.0.2"), addr("172.19.0.3"), addr("172.19.0.4")}; !slices.Equal(got, want) {

@@ -26,13 +26,13 @@ func TestParents(t *testing.T) {
 				Name:    "a",
 				Driver:  test.driver,
 				Options: test.options,
-			}, Taken{}, now)
+			}, UsedSubnets{}, now)
 			if err != nil {
 				t.Fatal(err)
 			}
 
 			_, vlan := n.VLAN()
-			if got := fmt.Sprint(n.Parent(), " ", n.ParentMode(), " ", vlan, " ", n.Closed()); got != test.want {
+			if got := fmt.Sprint(n.Parent(), " ", n.ParentMode(), " ", vlan, " ", n.NoEgress()); got != test.want {
 				t.Errorf("got %q, want %q", got, test.want)
 			}
 		})
@@ -41,32 +41,32 @@ func TestParents(t *testing.T) {
 
 // TestSeveralSubnets: on a link of the host's there may be several, each with its own way out.
 func TestSeveralSubnets(t *testing.T) {
-	b := book()
-	n, err := b.Create(id(1), network.CreateRequest{Name: "a", Driver: "ipvlan", IPAM: asks(
+	reg := book()
+	n, err := reg.Create(id(1), network.CreateRequest{Name: "a", Driver: "ipvlan", IPAM: asks(
 		network.IPAMConfig{Subnet: prefix("10.1.0.0/24")}, network.IPAMConfig{
 			Subnet:  prefix("10.2.0.0/24"),
 			Gateway: addr("10.2.0.254"),
 		},
-	)}, Taken{}, now)
+	)}, UsedSubnets{}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	p, err := b.Join(n.ID, Endpoint{ID: "p", Addr: addr("10.2.0.7")}, mac)
-	if err != nil || n.GatewayOf(p.Addr) != addr("10.2.0.254") || len(p.MAC) > 0 {
-		t.Errorf("%+v by %s, %v", p, n.GatewayOf(p.Addr), err)
+	ep, err := reg.Join(n.ID, Endpoint{ID: "p", Addr: addr("10.2.0.7")}, mac)
+	if err != nil || n.GatewayOf(ep.Addr) != addr("10.2.0.254") || len(ep.MAC) > 0 {
+		t.Errorf("%+v by %s, %v", ep, n.GatewayOf(ep.Addr), err)
 	}
 
-	if _, err := b.Join(n.ID, Endpoint{
+	if _, err := reg.Join(n.ID, Endpoint{
 		ID:  "q",
-		MAC: mac(p.Addr),
+		MAC: mac(ep.Addr),
 	}, mac); !errdefs.IsInvalidArgument(err) || err.Error() != "ipvlan interfaces do not support custom mac address assignment" {
 		t.Errorf("with a MAC address of its own: %v", err)
 	}
 
-	_, err = b.Create(id(2), network.CreateRequest{Name: "b", Driver: "macvlan", IPAM: asks(
+	_, err = reg.Create(id(2), network.CreateRequest{Name: "b", Driver: "macvlan", IPAM: asks(
 		network.IPAMConfig{Subnet: prefix("10.3.0.0/24")}, network.IPAMConfig{Subnet: prefix("10.3.0.0/25")},
-	)}, Taken{}, now)
+	)}, UsedSubnets{}, now)
 	if !errdefs.IsPermissionDenied(err) {
 		t.Errorf("one subnet inside the other: %v", err)
 	}

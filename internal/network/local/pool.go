@@ -21,7 +21,7 @@ type pool struct {
 
 func newPool(c network.IPAMConfig) *pool {
 	p := &pool{IPAMConfig: c, used: map[netip.Addr]bool{}}
-	first, _ := p.span()
+	first, _ := p.dynamicRange()
 	p.cursor = first.Prev()
 	if c.Gateway.IsValid() {
 		p.used[c.Gateway] = true
@@ -34,8 +34,8 @@ func newPool(c network.IPAMConfig) *pool {
 	return p
 }
 
-// bounds are the first and the last address of a subnet that a host may have.
-func bounds(p netip.Prefix) (first, last netip.Addr) {
+// hostRange are the first and the last address of a subnet that a host may have.
+func hostRange(p netip.Prefix) (first, last netip.Addr) {
 	if !p.IsValid() {
 		return netip.Addr{}, netip.Addr{}
 	}
@@ -58,15 +58,15 @@ func bounds(p netip.Prefix) (first, last netip.Addr) {
 	return first, last
 }
 
-// span is the first and the last address that are given to containers that ask for any.
-func (p *pool) span() (first, last netip.Addr) {
-	first, last = bounds(p.Subnet)
+// dynamicRange is the first and the last address that are given to containers that ask for any.
+func (p *pool) dynamicRange() (first, last netip.Addr) {
+	first, last = hostRange(p.Subnet)
 	r := p.IPRange
 	if !r.IsValid() {
 		return first, last
 	}
 
-	low, high := bounds(r)
+	low, high := hostRange(r)
 	if r.Addr().BitLen()-r.Bits() > 1 && r.Bits() > p.Subnet.Bits() { // inside the subnet, a range has no addresses of its own
 		low = low.Prev()
 		if high.Is4() {
@@ -85,10 +85,10 @@ func (p *pool) span() (first, last netip.Addr) {
 	return first, last
 }
 
-// take gives an address that somebody asks for.
-func (p *pool) take(a netip.Addr) error {
-	if first, last := bounds(p.Subnet); a.Less(first) || last.Less(a) {
-		return errElsewhere(a)
+// reserve gives an address that somebody asks for.
+func (p *pool) reserve(a netip.Addr) error {
+	if first, last := hostRange(p.Subnet); a.Less(first) || last.Less(a) {
+		return errOutsideSubnets(a)
 	}
 	if p.used[a] {
 		return forbidden("Address already in use")
@@ -97,13 +97,13 @@ func (p *pool) take(a netip.Addr) error {
 	return nil
 }
 
-func errElsewhere(a netip.Addr) error {
+func errOutsideSubnets(a netip.Addr) error {
 	return invalid("no configured subnet contains IP address %s", a)
 }
 
-// next gives the first free address after the one that was given last.
-func (p *pool) next() (netip.Addr, bool) {
-	first, last := p.span()
+// allocateNext gives the first free address after the one that was given last.
+func (p *pool) allocateNext() (netip.Addr, bool) {
+	first, last := p.dynamicRange()
 	a := p.cursor
 	for range len(p.used) + 2 { // so many are taken at most, and one step goes from the last to the first
 		if a = a.Next(); a.Less(first) || last.Less(a) {
@@ -121,22 +121,22 @@ func (p *pool) next() (netip.Addr, bool) {
 
 // status counts addresses, as `inspect` shows them since API 1.52.
 func (p *pool) status() network.SubnetStatus {
-	first, last := bounds(p.Subnet)
-	in := uint64(len(p.used)) + count(p.Subnet.Masked().Addr(), first) - 1
+	first, last := hostRange(p.Subnet)
+	inUse := uint64(len(p.used)) + countAddrs(p.Subnet.Masked().Addr(), first) - 1
 	if last.Is4() && first != p.Subnet.Masked().Addr() {
-		in++
+		inUse++
 	}
 
 	for a := range p.used { // an address outside of the subnet's hosts is not counted twice
 		if a.Less(first) || last.Less(a) {
-			in--
+			inUse--
 		}
 	}
 
-	low, high := p.span()
-	free := count(low, high)
+	low, high := p.dynamicRange()
+	free := countAddrs(low, high)
 	if free == math.MaxUint64 {
-		return network.SubnetStatus{IPsInUse: in, DynamicIPsAvailable: free}
+		return network.SubnetStatus{IPsInUse: inUse, DynamicIPsAvailable: free}
 	}
 
 	for a := range p.used {
@@ -145,11 +145,11 @@ func (p *pool) status() network.SubnetStatus {
 		}
 	}
 
-	return network.SubnetStatus{IPsInUse: in, DynamicIPsAvailable: free}
+	return network.SubnetStatus{IPsInUse: inUse, DynamicIPsAvailable: free}
 }
 
-// count is how many addresses there are from first to last, at most what the type holds.
-func count(first, last netip.Addr) uint64 {
+// countAddrs is how many addresses there are from first to last, at most what the type holds.
+func countAddrs(first, last netip.Addr) uint64 {
 	a, b := first.As16(), last.As16()
 	low, borrow := bits.Sub64(binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint64(a[8:]), 0)
 	high, _ := bits.Sub64(binary.BigEndian.Uint64(b[:8]), binary.BigEndian.Uint64(a[:8]), borrow)
@@ -159,8 +159,8 @@ func count(first, last netip.Addr) uint64 {
 	return low + 1
 }
 
-// of are the pools of a family.
-func (e *entry) of(f shoalnet.Family) []*pool {
+// poolsOf are the pools of a family.
+func (e *entry) poolsOf(f shoalnet.Family) []*pool {
 	var out []*pool
 	for _, p := range e.pools {
 		if shoalnet.FamilyOf(p.Subnet.Addr()) == f {
@@ -170,21 +170,21 @@ func (e *entry) of(f shoalnet.Family) []*pool {
 	return out
 }
 
-// give gives an address of the family: the one that is asked for, if any is.
-func (e *entry) give(f shoalnet.Family, asked netip.Addr) (netip.Addr, error) {
-	pools := e.of(f)
-	if asked.IsValid() {
+// allocate gives an address of the family: the one that is asked for, if any is.
+func (e *entry) allocate(f shoalnet.Family, requested netip.Addr) (netip.Addr, error) {
+	pools := e.poolsOf(f)
+	if requested.IsValid() {
 		for _, p := range pools {
-			if p.Subnet.Contains(asked) {
-				return asked, p.take(asked)
+			if p.Subnet.Contains(requested) {
+				return requested, p.reserve(requested)
 			}
 		}
 
-		return asked, errElsewhere(asked)
+		return requested, errOutsideSubnets(requested)
 	}
 
 	for _, p := range pools {
-		if a, ok := p.next(); ok {
+		if a, ok := p.allocateNext(); ok {
 			return a, nil
 		}
 	}
@@ -204,8 +204,8 @@ func subnetsText(pools []*pool) string {
 	return text
 }
 
-// back takes an address back.
-func (e *entry) back(a netip.Addr) {
+// release takes an address back.
+func (e *entry) release(a netip.Addr) {
 	for _, p := range e.pools {
 		if p.Subnet.Contains(a) {
 			delete(p.used, a)

@@ -43,8 +43,8 @@ func (n *Network) Subnets() []netip.Prefix {
 	return out
 }
 
-// Has says whether the network has addresses of the family.
-func (n *Network) Has(f shoalnet.Family) bool { return n.Gateway(f).IsValid() }
+// HasFamily says whether the network has addresses of the family.
+func (n *Network) HasFamily(f shoalnet.Family) bool { return n.Gateway(f).IsValid() }
 
 // Gateway is the host's address of the family on the network, if it has one.
 func (n *Network) Gateway(f shoalnet.Family) netip.Addr {
@@ -66,8 +66,8 @@ func (n *Network) GatewayOf(a netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// Within is an address of the network with the length of its subnet's prefix. It is zero for the zero address.
-func (n *Network) Within(a netip.Addr) netip.Prefix {
+// WithPrefixLen is an address of the network with the length of its subnet's prefix. It is zero for the zero address.
+func (n *Network) WithPrefixLen(a netip.Addr) netip.Prefix {
 	for _, c := range n.IPAM.Config {
 		if c.Subnet.Contains(a) {
 			return netip.PrefixFrom(a, c.Subnet.Bits())
@@ -87,11 +87,11 @@ func (n *Network) BridgeName() string {
 // MTU is in bytes; 0 is the host's.
 func (n *Network) MTU() int { v, _ := strconv.Atoi(n.Options[optionMTU]); return v }
 
-// Prefix is what the names of containers' interfaces on it begin with; a number follows.
-func (n *Network) Prefix() string { return cmp.Or(n.Options[optionPrefix], "eth") }
+// InterfacePrefix is what the names of containers' interfaces on it begin with; a number follows.
+func (n *Network) InterfacePrefix() string { return cmp.Or(n.Options[optionPrefix], "eth") }
 
-// Together says whether its containers reach each other.
-func (n *Network) Together() bool { return n.on(optionICC) }
+// ICC says whether its containers reach each other.
+func (n *Network) ICC() bool { return n.enabled(optionICC) }
 
 // HostBinding is the address of the host that ports are published on which name none; invalid is all.
 func (n *Network) HostBinding() netip.Addr {
@@ -102,18 +102,18 @@ func (n *Network) HostBinding() netip.Addr {
 	return a
 }
 
-// Named says whether containers resolve each other's names on it.
-func (n *Network) Named() bool { return !Predefined(n.Name) }
+// HasDNS says whether containers resolve each other's names on it.
+func (n *Network) HasDNS() bool { return !isPredefined(n.Name) }
 
-// on reads an option that is true unless it says otherwise.
-func (n *Network) on(option string) bool {
+// enabled reads an option that is true unless it says otherwise.
+func (n *Network) enabled(option string) bool {
 	v, err := strconv.ParseBool(n.Options[option])
 	return err != nil || v
 }
 
 func defaultGateway(c network.IPAMConfig) (netip.Addr, error) {
 	aux := slices.Collect(maps.Values(c.AuxAddress))
-	for a, last := bounds(c.Subnet); a.Compare(last) <= 0; a = a.Next() {
+	for a, last := hostRange(c.Subnet); a.Compare(last) <= 0; a = a.Next() {
 		if !slices.Contains(aux, a) {
 			return a, nil
 		}
@@ -121,11 +121,11 @@ func defaultGateway(c network.IPAMConfig) (netip.Addr, error) {
 	return netip.Addr{}, invalid("no available addresses on this pool")
 }
 
-// validBridge is what the kernel takes as an interface's name and a rule as a string.
-var validBridge = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,14}$`)
+// validInterfaceName is what the kernel takes as an interface's name and a rule as a string.
+var validInterfaceName = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,14}$`)
 
-// parse checks a request as far as it can be without knowing other networks.
-func parse(id string, r network.CreateRequest, now time.Time) (Network, error) {
+// parseRequest checks a request as far as it can be without knowing other networks.
+func parseRequest(id string, r network.CreateRequest, now time.Time) (Network, error) {
 	n := Network{network.Network{
 		ID:         id,
 		Name:       r.Name,
@@ -145,9 +145,9 @@ func parse(id string, r network.CreateRequest, now time.Time) (Network, error) {
 		n.Labels = map[string]string{}
 	}
 
-	_, onParent := sublinks[r.Driver]
+	_, onParent := parentDrivers[r.Driver]
 	switch {
-	case Predefined(r.Name):
+	case isPredefined(r.Name):
 		return n, forbidden("operation is not permitted on predefined %s network ", r.Name)
 	case strings.TrimSpace(r.Name) == "":
 		return n, invalid("invalid name: name is empty")
@@ -186,23 +186,23 @@ func parse(id string, r network.CreateRequest, now time.Time) (Network, error) {
 		n.ConfigFrom = *r.ConfigFrom
 	}
 
-	return n, n.takePools(pools, r.EnableIPv4, r.EnableIPv6)
+	return n, n.setPools(pools, r.EnableIPv4, r.EnableIPv6)
 }
 
-// takePools decides which families the network has and which subnet it asks for in each: the zero one is any. A subnet
+// setPools decides which families the network has and which subnet it asks for in each: the zero one is any. A subnet
 // of IPv6 asks for IPv6; where IPv6 is off it means nothing, as in Docker.
-func (n *Network) takePools(asked []network.IPAMConfig, four, six *bool) error {
-	n.EnableIPv4 = four == nil || *four
-	n.EnableIPv6 = six != nil && *six || six == nil && slices.ContainsFunc(asked, func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() })
+func (n *Network) setPools(requested []network.IPAMConfig, ipv4, ipv6 *bool) error {
+	n.EnableIPv4 = ipv4 == nil || *ipv4
+	n.EnableIPv6 = ipv6 != nil && *ipv6 || ipv6 == nil && slices.ContainsFunc(requested, func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() })
 	if !n.EnableIPv4 && !n.EnableIPv6 {
 		return invalid("IPv4 or IPv6 must be enabled")
 	}
 
 	enabled := map[shoalnet.Family]bool{shoalnet.IPv4: n.EnableIPv4, shoalnet.IPv6: n.EnableIPv6}
-	asked = slices.DeleteFunc(slices.Clone(asked), func(c network.IPAMConfig) bool {
+	requested = slices.DeleteFunc(slices.Clone(requested), func(c network.IPAMConfig) bool {
 		return c.Subnet.IsValid() && !enabled[shoalnet.FamilyOf(c.Subnet.Addr())]
 	})
-	if err := checkPools(asked); err != nil {
+	if err := checkPools(requested); err != nil {
 		return err
 	}
 
@@ -212,11 +212,11 @@ func (n *Network) takePools(asked []network.IPAMConfig, four, six *bool) error {
 		}
 
 		found := false
-		for _, c := range asked {
+		for _, c := range requested {
 			if !c.Subnet.IsValid() || shoalnet.FamilyOf(c.Subnet.Addr()) != f {
 				continue
 			}
-			if found && n.Bridged() {
+			if found && n.IsBridge() {
 				return forbidden("bridge driver doesn't support multiple subnets")
 			}
 
@@ -237,14 +237,14 @@ func checkOptions(options map[string]string) error {
 		return invalid("failed to parse %s value: %s (%s)", option, options[option], err)
 	}
 	for _, o := range []string{optionICC, optionMasquerade, optionInhibit} {
-		if v, is := options[o]; is {
+		if v, ok := options[o]; ok {
 			if _, err := strconv.ParseBool(v); err != nil {
 				return bad(o, err)
 			}
 		}
 	}
 
-	if v, is := options[optionMTU]; is {
+	if v, ok := options[optionMTU]; ok {
 		mtu, err := strconv.Atoi(v)
 		if err != nil {
 			return bad(optionMTU, err)
@@ -254,16 +254,16 @@ func checkOptions(options map[string]string) error {
 		}
 	}
 
-	if v, is := options[optionHostBinding]; is {
+	if v, ok := options[optionHostBinding]; ok {
 		if a, err := netip.ParseAddr(v); err != nil || !a.Is4() {
 			return bad(optionHostBinding, errors.New("nil ip"))
 		}
 	}
 
-	if v := options[optionPrefix]; v != "" && (len(v) > 12 || !validBridge.MatchString(v)) { // a number needs room
+	if v := options[optionPrefix]; v != "" && (len(v) > 12 || !validInterfaceName.MatchString(v)) { // a number needs room
 		return invalid("invalid prefix of interfaces %q: at most 12 letters, digits, '_', '.' and '-'", v)
 	}
-	if v, is := options[optionBridge]; is && v != "" && !validBridge.MatchString(v) {
+	if v, ok := options[optionBridge]; ok && v != "" && !validInterfaceName.MatchString(v) {
 		return invalid("invalid bridge name %q: at most 15 letters, digits, '_', '.' and '-'", v)
 	}
 
@@ -306,12 +306,12 @@ func checkPools(list []network.IPAMConfig) error {
 			}
 		}
 
-		if err := within(c.Gateway, c.Subnet); err != nil {
+		if err := checkInSubnet(c.Gateway, c.Subnet); err != nil {
 			bad("invalid gateway %s: %w", c.Gateway, err)
 		}
 
 		for name, a := range c.AuxAddress {
-			if err := within(a, c.Subnet); err != nil {
+			if err := checkInSubnet(a, c.Subnet); err != nil {
 				bad("invalid auxiliary address %s: %w", name, err)
 			} else if a == c.Gateway {
 				bad("invalid auxiliary address %s: Address already in use", name)
@@ -326,7 +326,7 @@ func checkPools(list []network.IPAMConfig) error {
 	return nil
 }
 
-func within(a netip.Addr, subnet netip.Prefix) error {
+func checkInSubnet(a netip.Addr, subnet netip.Prefix) error {
 	switch {
 	case !a.IsValid():
 		return nil

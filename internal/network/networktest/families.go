@@ -12,8 +12,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// families: addresses and ports on networks with IPv4, IPv6 and both.
-func families(t *testing.T, n Network) {
+// testFamilies: addresses and ports on networks with IPv4, IPv6 and both.
+func testFamilies(t *testing.T, n Network) {
 	yes, no := true, false
 	for name, r := range map[string]apinetwork.CreateRequest{
 		"both": {
@@ -30,11 +30,11 @@ func families(t *testing.T, n Network) {
 	}
 
 	addr := netip.MustParseAddr
-	on := func(id string, ports []engine.PortRequest, want ...engine.EndpointRequest) (engine.Sandbox, error) {
+	attachTo := func(id string, ports []engine.PortRequest, want ...engine.EndpointRequest) (engine.Sandbox, error) {
 		return n.Attach(t.Context(), id, engine.Attachment{Name: id, Networks: want, Ports: ports})
 	}
 	ports := []engine.PortRequest{{Port: web, First: 28100, Last: 28100}}
-	a, err := on("a", ports, engine.EndpointRequest{Network: "both", Addr6: addr("fd91::77")})
+	a, err := attachTo("a", ports, engine.EndpointRequest{Network: "both", Addr6: addr("fd91::77")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,27 +60,27 @@ func families(t *testing.T, n Network) {
 		t.Errorf("%+v %v", i, err)
 	}
 
-	if _, err := on("b", nil, engine.EndpointRequest{
+	if _, err := attachTo("b", nil, engine.EndpointRequest{
 		Network: "both",
 		Addr6:   addr("fd91::77"),
 	}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("a taken address: %v", err)
 	}
 
-	if _, err := on("b", nil, engine.EndpointRequest{
+	if _, err := attachTo("b", nil, engine.EndpointRequest{
 		Network: "four",
 		Addr6:   addr("fd91::78"),
 	}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("an address of IPv6 on a network without it: %v", err)
 	}
 
-	b, err := on("b", nil, engine.EndpointRequest{Network: "six"}, engine.EndpointRequest{Network: "four"})
+	b, err := attachTo("b", nil, engine.EndpointRequest{Network: "six"}, engine.EndpointRequest{Network: "four"})
 	if err != nil || b.On("six").Addr.IsValid() || !b.On("six").Addr6.Is6() || b.Gateway6() != b.On("six") || b.Gateway() != b.On("four") {
 		t.Errorf("a way out of each family: %+v %v", b, err)
 	}
 
 	// The same port of IPv6 is another one's, and a port is no use where nothing can be led to.
-	if c, err := on("c", []engine.PortRequest{{
+	if c, err := attachTo("c", []engine.PortRequest{{
 		Port:   web,
 		First:  28101,
 		Last:   28101,
@@ -89,7 +89,7 @@ func families(t *testing.T, n Network) {
 		t.Errorf("%+v %v", c, err)
 	}
 
-	if d, err := on("d", []engine.PortRequest{{
+	if d, err := attachTo("d", []engine.PortRequest{{
 		Port:  web,
 		First: 28101,
 		Last:  28101,
@@ -97,7 +97,7 @@ func families(t *testing.T, n Network) {
 		t.Errorf("%+v %v", d, err)
 	}
 
-	_, err = on("e", []engine.PortRequest{{
+	_, err = attachTo("e", []engine.PortRequest{{
 		Port:   web,
 		First:  28102,
 		Last:   28102,

@@ -79,9 +79,9 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 			t.Errorf("%s is used again at once", s.Endpoints[0].Addr)
 		}
 	})
-	t.Run("networks", func(t *testing.T) { networks(t, open(t)) })
-	t.Run("two families", func(t *testing.T) { families(t, open(t)) })
-	t.Run("published ports", func(t *testing.T) { published(t, open(t)) })
+	t.Run("networks", func(t *testing.T) { testNetworks(t, open(t)) })
+	t.Run("two families", func(t *testing.T) { testFamilies(t, open(t)) })
+	t.Run("published ports", func(t *testing.T) { testPublishedPorts(t, open(t)) })
 	t.Run("any state follows any", func(t *testing.T) {
 		n := open(t)
 		self := network.Node{

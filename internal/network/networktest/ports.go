@@ -20,22 +20,22 @@ var (
 	localhost = netip.MustParseAddr("127.0.0.1")
 )
 
-// published: the host's ports of containers, each of which only one has.
-func published(t *testing.T, n Network) {
-	take := func(id string, want ...engine.PortRequest) (engine.Sandbox, error) {
+// testPublishedPorts: the host's ports of containers, each of which only one has.
+func testPublishedPorts(t *testing.T, n Network) {
+	publish := func(id string, want ...engine.PortRequest) (engine.Sandbox, error) {
 		return n.Attach(t.Context(), id, engine.Attachment{Name: "box-" + id, Ports: want})
 	}
-	at := func(port uint16) engine.PortRequest { return engine.PortRequest{Port: web, First: port, Last: port} }
-	is := func(what string, s engine.Sandbox, err error, want ...engine.PublishedPort) {
+	hostPort := func(port uint16) engine.PortRequest { return engine.PortRequest{Port: web, First: port, Last: port} }
+	wantPorts := func(what string, s engine.Sandbox, err error, want ...engine.PublishedPort) {
 		t.Helper()
 		if err != nil || !reflect.DeepEqual(s.Ports, want) {
 			t.Errorf("%s: %+v, %v; want %+v", what, s.Ports, err, want)
 		}
 	}
-	refused := func(what, words string, err error) {
+	wantErr := func(what, message string, err error) {
 		t.Helper()
-		if !errdefs.IsConflict(err) || !strings.Contains(err.Error(), words) {
-			t.Errorf("%s: %v; want %q", what, err, words)
+		if !errdefs.IsConflict(err) || !strings.Contains(err.Error(), message) {
+			t.Errorf("%s: %v; want %q", what, err, message)
 		}
 	}
 	detach := func(id string) {
@@ -45,7 +45,7 @@ func published(t *testing.T, n Network) {
 		}
 	}
 
-	a, err := take("a", at(28080), engine.PortRequest{Port: dns, First: 28080, Last: 28080})
+	a, err := publish("a", hostPort(28080), engine.PortRequest{Port: dns, First: 28080, Last: 28080})
 	both := []engine.PublishedPort{{
 		Port:     web,
 		HostIP:   anywhere,
@@ -55,57 +55,57 @@ func published(t *testing.T, n Network) {
 		HostIP:   anywhere,
 		HostPort: 28080,
 	}}
-	is("two protocols", a, err, both...)
-	again, err := take("a", at(28080), engine.PortRequest{Port: dns, First: 28080, Last: 28080})
-	is("attached again", again, err, both...)
+	wantPorts("two protocols", a, err, both...)
+	again, err := publish("a", hostPort(28080), engine.PortRequest{Port: dns, First: 28080, Last: 28080})
+	wantPorts("attached again", again, err, both...)
 
-	_, err = take("b", at(28081), at(28080))
-	refused("a taken port", "Bind for 0.0.0.0:28080 failed: port is already allocated: container box-a has it", err)
+	_, err = publish("b", hostPort(28081), hostPort(28080))
+	wantErr("a taken port", "Bind for 0.0.0.0:28080 failed: port is already allocated: container box-a has it", err)
 	detach("b")
-	_, err = take("b", engine.PortRequest{
+	_, err = publish("b", engine.PortRequest{
 		Port:   web,
 		HostIP: localhost,
 		First:  28080,
 		Last:   28080,
 	})
-	refused("a taken port at one address", "Bind for 127.0.0.1:28080 failed: port is already allocated", err)
+	wantErr("a taken port at one address", "Bind for 127.0.0.1:28080 failed: port is already allocated", err)
 	detach("b")
-	b, err := take("b", engine.PortRequest{
+	b, err := publish("b", engine.PortRequest{
 		Port:   web,
 		HostIP: localhost,
 		First:  28081,
 		Last:   28081,
 	})
-	is("a port that a refused one gave back", b, err, engine.PublishedPort{
+	wantPorts("a port that a refused one gave back", b, err, engine.PublishedPort{
 		Port:     web,
 		HostIP:   localhost,
 		HostPort: 28081,
 	})
-	_, err = take("c", at(28081))
-	refused("all addresses of a port that is taken at one", "Bind for 0.0.0.0:28081 failed: port is already allocated", err)
+	_, err = publish("c", hostPort(28081))
+	wantErr("all addresses of a port that is taken at one", "Bind for 0.0.0.0:28081 failed: port is already allocated", err)
 	detach("c")
 
-	c, err := take("c", engine.PortRequest{Port: web, First: 28080, Last: 28083})
-	is("a range", c, err, engine.PublishedPort{Port: web, HostIP: anywhere, HostPort: 28082})
-	any1, err := take("d", engine.PortRequest{Port: web}, engine.PortRequest{Port: dns})
+	c, err := publish("c", engine.PortRequest{Port: web, First: 28080, Last: 28083})
+	wantPorts("a range", c, err, engine.PublishedPort{Port: web, HostIP: anywhere, HostPort: 28082})
+	any1, err := publish("d", engine.PortRequest{Port: web}, engine.PortRequest{Port: dns})
 	if err != nil || len(any1.Ports) != 2 || any1.Ports[0].HostPort < 32768 || any1.Ports[1].HostPort > 60999 {
 		t.Errorf("any ports: %+v, %v", any1.Ports, err)
 	}
 
-	any2, err := take("e", engine.PortRequest{Port: web})
+	any2, err := publish("e", engine.PortRequest{Port: web})
 	if err != nil || len(any2.Ports) != 1 || any2.Ports[0].HostPort == any1.Ports[0].HostPort {
 		t.Errorf("any ports of another: %+v, %v", any2.Ports, err)
 	}
 
 	detach("a")
-	moved, err := take("b", at(28080))
-	is("other ports for the same container", moved, err, engine.PublishedPort{
+	moved, err := publish("b", hostPort(28080))
+	wantPorts("other ports for the same container", moved, err, engine.PublishedPort{
 		Port:     web,
 		HostIP:   anywhere,
 		HostPort: 28080,
 	})
-	f, err := take("f", at(28081))
-	is("a port that was let go", f, err, engine.PublishedPort{Port: web, HostIP: anywhere, HostPort: 28081})
+	f, err := publish("f", hostPort(28081))
+	wantPorts("a port that was let go", f, err, engine.PublishedPort{Port: web, HostIP: anywhere, HostPort: 28081})
 
 	self := network.Node{
 		ID:       "n1",
@@ -127,6 +127,6 @@ func published(t *testing.T, n Network) {
 		t.Fatal(err)
 	}
 
-	_, err = take("g", at(28090))
-	refused("a port of the swarm", "port is already allocated: a service of the swarm publishes it", err)
+	_, err = publish("g", hostPort(28090))
+	wantErr("a port of the swarm", "port is already allocated: a service of the swarm publishes it", err)
 }

@@ -10,8 +10,8 @@ const (
 	VXLAN = 20 + 8 + 8 + 14
 	// ipv6 is what the header of IPv6 is longer by than that of IPv4 (RFC 8200).
 	ipv6 = 20
-	// WireGuard is what an encrypted packet is longer by: the headers of IPv6, over which it may go, and UDP, and its own.
-	WireGuard = 40 + 8 + 32
+	// wireGuard is what an encrypted packet is longer by: the headers of IPv6, over which it may go, and UDP, and its own.
+	wireGuard = 40 + 8 + 32
 )
 
 // Of is that of the tunnels that come from an address, which is zero if it is not known, or of encrypted ones: these are in
@@ -19,7 +19,7 @@ const (
 func Of(from netip.Addr, encrypted bool) int {
 	switch {
 	case encrypted:
-		return VXLAN + WireGuard
+		return VXLAN + wireGuard
 	case from.Is6():
 		return VXLAN + ipv6
 	}

@@ -26,8 +26,8 @@ const maxMTU = 1500
 
 func (k *Kernel) subnetFile() string { return filepath.Join(k.cfg.StateDir, "bridge.json") }
 
-// chosen is what the bridge has, as it is kept.
-type chosen struct {
+// bridgeSubnets is what the bridge has, as it is kept.
+type bridgeSubnets struct {
 	Subnet  netip.Prefix
 	Subnet6 netip.Prefix `json:",omitzero"`
 }
@@ -35,69 +35,69 @@ type chosen struct {
 // chooseSubnets returns the bridge's subnets: those of before, else what is asked for, the one of a bridge that is there, or a
 // free one.
 func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
-	var kept chosen
+	var saved bridgeSubnets
 	data, err := os.ReadFile(k.subnetFile())
 	switch {
 	case err == nil:
-		if err := json.Unmarshal(data, &kept); err != nil || !kept.Subnet.Addr().Is4() {
+		if err := json.Unmarshal(data, &saved); err != nil || !saved.Subnet.Addr().Is4() {
 			k.cfg.Log.Warn("file cannot be read and is written anew", "file", k.subnetFile())
-			kept = chosen{}
+			saved = bridgeSubnets{}
 		}
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, err
 	}
 
-	now := chosen{Subnet: kept.Subnet.Masked()}
-	if own := k.cfg.Subnet.Masked(); own.IsValid() && now.Subnet.IsValid() && now.Subnet != own {
-		switch idle, err := k.dropIdleBridge(); {
+	chosen := bridgeSubnets{Subnet: saved.Subnet.Masked()}
+	if configured := k.cfg.Subnet.Masked(); configured.IsValid() && chosen.Subnet.IsValid() && chosen.Subnet != configured {
+		switch idle, err := k.removeIdleBridge(); {
 		case err != nil:
 			return nil, err
 		case idle:
-			now.Subnet = netip.Prefix{}
+			chosen.Subnet = netip.Prefix{}
 		default:
-			k.cfg.Log.Warn("the bridge keeps its subnet while containers are on it", "subnet", now.Subnet, "wanted", own)
+			k.cfg.Log.Warn("the bridge keeps its subnet while containers are on it", "subnet", chosen.Subnet, "wanted", configured)
 		}
 	}
 
-	if !now.Subnet.IsValid() {
-		if now.Subnet, err = k.findSubnet(); err != nil {
+	if !chosen.Subnet.IsValid() {
+		if chosen.Subnet, err = k.findSubnet(); err != nil {
 			return nil, err
 		}
 	}
 
 	if k.cfg.IPv6 {
-		if now.Subnet6 = k.cfg.Subnet6.Masked(); !now.Subnet6.IsValid() {
-			now.Subnet6 = kept.Subnet6.Masked()
+		if chosen.Subnet6 = k.cfg.Subnet6.Masked(); !chosen.Subnet6.IsValid() {
+			chosen.Subnet6 = saved.Subnet6.Masked()
 		}
 
-		if !now.Subnet6.IsValid() {
+		if !chosen.Subnet6.IsValid() {
 			used, err := k.Routed()
 			if err != nil {
 				return nil, err
 			}
 
-			for p := range local.Pools6(k.cfg.HostID) {
-				if now.Subnet6 = p; !slices.ContainsFunc(used, p.Overlaps) {
+			for p := range local.Subnets6(k.cfg.HostID) {
+				if chosen.Subnet6 = p; !slices.ContainsFunc(used, p.Overlaps) {
 					break
 				}
 			}
 		}
 	}
 
-	out := []netip.Prefix{now.Subnet}
-	if now.Subnet6.IsValid() {
-		out = append(out, now.Subnet6)
+	out := []netip.Prefix{chosen.Subnet}
+	if chosen.Subnet6.IsValid() {
+		out = append(out, chosen.Subnet6)
 	}
 
-	if now == kept {
+	if chosen == saved {
 		return out, nil
 	}
 
-	return out, writeJSON(k.subnetFile(), now)
+	return out, writeJSON(k.subnetFile(), chosen)
 }
 
-// dropIdleBridge removes the bridge, with its addresses, unless containers are on it.
-func (k *Kernel) dropIdleBridge() (bool, error) {
+// removeIdleBridge removes the bridge, with its addresses, unless containers are on it.
+func (k *Kernel) removeIdleBridge() (bool, error) {
 	br, err := k.nl.LinkByName(k.cfg.BridgeName)
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
 		return true, nil
@@ -132,22 +132,22 @@ func (k *Kernel) findSubnet() (netip.Prefix, error) {
 		return netip.Prefix{}, err
 	}
 
-	if own := k.cfg.Subnet.Masked(); own.IsValid() {
-		if !slices.ContainsFunc(used, own.Overlaps) {
-			return own, nil
+	if configured := k.cfg.Subnet.Masked(); configured.IsValid() {
+		if !slices.ContainsFunc(used, configured.Overlaps) {
+			return configured, nil
 		}
 
-		k.cfg.Log.Warn("the host is in the subnet that the bridge was to have: it gets another one", "wanted", own)
+		k.cfg.Log.Warn("the host is in the subnet that the bridge was to have: it gets another one", "wanted", configured)
 	}
 
 	var first, last netip.Prefix
-	for c := range local.Subnets(k.cfg.Pools) {
-		if !slices.ContainsFunc(used, c.Overlaps) {
-			return c, nil
+	for candidate := range local.Subnets(k.cfg.Pools) {
+		if !slices.ContainsFunc(used, candidate.Overlaps) {
+			return candidate, nil
 		}
 
-		if last = c; !first.IsValid() {
-			first = c
+		if last = candidate; !first.IsValid() {
+			first = candidate
 		}
 	}
 
@@ -183,7 +183,7 @@ func (k *Kernel) Routed() ([]netip.Prefix, error) {
 		for _, r := range routes {
 			onLink := r.Gw == nil && r.Via == nil && len(r.MultiPath) == 0
 			ours := r.Protocol == routeProtocol // to tasks, whose subnets are known otherwise
-			if onLink && !ours && !isDefault(&r) && prefixOf(r.Dst).Bits() > 1 {
+			if onLink && !ours && !isDefaultRoute(&r) && prefixOf(r.Dst).Bits() > 1 {
 				used = append(used, prefixOf(r.Dst))
 			}
 		}
@@ -192,9 +192,9 @@ func (k *Kernel) Routed() ([]netip.Prefix, error) {
 	return used, nil
 }
 
-// ensureBase makes the bridges and the settings that containers need.
-func (k *Kernel) ensureBase() error {
-	for _, n := range k.boxes.networks() {
+// ensureHost makes the bridges and the settings that containers need.
+func (k *Kernel) ensureHost() error {
+	for _, n := range k.sandboxes.bridgeNetworks() {
 		if err := k.ensureBridge(n); err != nil {
 			return err
 		}
@@ -207,7 +207,7 @@ func (k *Kernel) ensureBase() error {
 		}
 
 		if changed {
-			k.note("net.ipv4.ip_forward")
+			k.recordChange("net.ipv4.ip_forward")
 			k.cfg.Log.Info("net.ipv4.ip_forward was 0 and is now 1: containers need the host to forward their packets")
 		}
 
@@ -219,21 +219,21 @@ func (k *Kernel) ensureBase() error {
 func (k *Kernel) ensureBridge(n local.Network) error {
 	var addrs []netip.Prefix
 	for _, f := range network.Families {
-		if n.Hosted(f) {
-			addrs = append(addrs, n.Within(n.Gateway(f)))
+		if n.HostIsGateway(f) {
+			addrs = append(addrs, n.WithPrefixLen(n.Gateway(f)))
 		}
 	}
 
 	first := cmp.Or(n.Gateway(network.IPv4), n.Gateway(network.IPv6))
-	if n.Has(network.IPv6) {
-		if err := k.ensureForward6(); err != nil {
+	if n.HasFamily(network.IPv6) {
+		if err := k.ensureIPv6Forwarding(); err != nil {
 			return err
 		}
 	}
 
-	six := n.Has(network.IPv6)
-	if n.Name == local.Bridge && k.six {
-		six, addrs = true, append(addrs, linkGateway)
+	ipv6 := n.HasFamily(network.IPv6)
+	if n.Name == local.Bridge && k.ipv6 {
+		ipv6, addrs = true, append(addrs, linkLocalGateway)
 	}
 
 	l, err := k.ensureLink(&netlink.Bridge{
@@ -248,7 +248,7 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 	if err != nil {
 		return err
 	}
-	if err := k.ensureSettings(l.Attrs().Name, six); err != nil {
+	if err := k.ensureSysctls(l.Attrs().Name, ipv6); err != nil {
 		return err
 	}
 	if err := k.ensureAddrs(l, addrs...); err != nil {
@@ -259,7 +259,7 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 	}
 
 	for _, a := range addrs {
-		if err := k.ensureConnected(l, a); err != nil {
+		if err := k.ensureConnectedRoute(l, a); err != nil {
 			return err
 		}
 	}
@@ -270,25 +270,25 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 // bridgeMTU is what the network asks for; containers' interfaces may have less.
 func bridgeMTU(n local.Network) int { return cmp.Or(n.MTU(), maxMTU) }
 
-// ensureForward6 has the host forward packets of IPv6. A host that does is a router, which takes no route from others unless
+// ensureIPv6Forwarding has the host forward packets of IPv6. A host that does is a router, which takes no route from others unless
 // it is told to: one that has its way out from them keeps it.
-func (k *Kernel) ensureForward6() error {
+func (k *Kernel) ensureIPv6Forwarding() error {
 	const all = "net/ipv6/conf/all/forwarding"
 	return k.host.Do(func() error {
-		on, err := os.ReadFile(filepath.Join("/proc/sys", all))
+		forwarding, err := os.ReadFile(filepath.Join("/proc/sys", all))
 		if errors.Is(err, fs.ErrNotExist) {
 			return errdefs.ErrNotImplemented.WithMessage("the kernel of this host has no IPv6, which a network of it asks for: remove the network, or boot without ipv6.disable=1")
 		}
-		if err != nil || string(on) != "0\n" {
+		if err != nil || string(forwarding) != "0\n" {
 			return err
 		}
 
-		taking, err := filepath.Glob("/proc/sys/net/ipv6/conf/*/accept_ra")
+		acceptRAFiles, err := filepath.Glob("/proc/sys/net/ipv6/conf/*/accept_ra")
 		if err != nil {
 			return err
 		}
 
-		for _, file := range taking {
+		for _, file := range acceptRAFiles {
 			if v, err := os.ReadFile(file); err == nil && string(v) == "1\n" {
 				if err := os.WriteFile(file, []byte("2"), 0o644); err != nil {
 					return err
@@ -300,38 +300,38 @@ func (k *Kernel) ensureForward6() error {
 			return fmt.Errorf("containers need the host to forward packets of IPv6: %w", err)
 		}
 
-		k.note("net.ipv6.conf.all.forwarding")
+		k.recordChange("net.ipv6.conf.all.forwarding")
 		k.cfg.Log.Info("net.ipv6.conf.all.forwarding was 0 and is now 1: containers need the host to forward their packets")
 		return nil
 	})
 }
 
-// settings6 give an interface IPv6, in this order. It has the addresses and routes that it is given, and none that others on its
+// ipv6Sysctls give an interface IPv6, in this order. It has the addresses and routes that it is given, and none that others on its
 // network announce; its own address of the link can be used at once, without which nobody is found for a second.
-var settings6 = [][2]string{{"ipv6/%s/accept_ra", "0"}, {"ipv6/%s/accept_dad", "0"}, {"ipv6/%s/addr_gen_mode", "0"}, {"ipv6/%s/disable_ipv6", "0"}}
+var ipv6Sysctls = [][2]string{{"ipv6/%s/accept_ra", "0"}, {"ipv6/%s/accept_dad", "0"}, {"ipv6/%s/addr_gen_mode", "0"}, {"ipv6/%s/disable_ipv6", "0"}}
 
-// meshSettings6 are those of an interface that has IPv6 for the routing mesh only: it makes itself no address of the link.
-var meshSettings6 = [][2]string{settings6[0], settings6[1], {"ipv6/%s/addr_gen_mode", "1"}, settings6[3]}
+// meshIPv6Sysctls are those of an interface that has IPv6 for the routing mesh only: it makes itself no address of the link.
+var meshIPv6Sysctls = [][2]string{ipv6Sysctls[0], ipv6Sysctls[1], {"ipv6/%s/addr_gen_mode", "1"}, ipv6Sysctls[3]}
 
-// ensureSettings sets what an interface of ours needs: answers to 127.0.0.1 come in over it, the way back may be
+// ensureSysctls sets what an interface of ours needs: answers to 127.0.0.1 come in over it, the way back may be
 // another one, and IPv6 is on it only if it has an address of it.
-func (k *Kernel) ensureSettings(dev string, six bool) error {
+func (k *Kernel) ensureSysctls(dev string, ipv6 bool) error {
 	return k.host.Do(func() error {
 		// The kernel takes the larger of "all" and the interface's: 2 asks only that some route exists. Where it can
 		// be had, 0 also lets in clients that this node has no route to; they came through another node.
-		filter := "2"
+		rpFilter := "2"
 		if all, err := os.ReadFile("/proc/sys/net/ipv4/conf/all/rp_filter"); err == nil && string(all) == "0\n" {
-			filter = "0"
+			rpFilter = "0"
 		}
 
-		settings := [][2]string{{"ipv4/%s/route_localnet", "1"}, {"ipv4/%s/rp_filter", filter}, {"ipv4/%s/send_redirects", "0"}}
-		if six {
-			own := settings6
+		settings := [][2]string{{"ipv4/%s/route_localnet", "1"}, {"ipv4/%s/rp_filter", rpFilter}, {"ipv4/%s/send_redirects", "0"}}
+		if ipv6 {
+			extra := ipv6Sysctls
 			if dev == k.cfg.BridgeName || dev == k.cfg.TunnelName { // the bridge has linkGateway
-				own = meshSettings6
+				extra = meshIPv6Sysctls
 			}
 
-			settings = append(settings, own...)
+			settings = append(settings, extra...)
 		} else {
 			settings = append(settings, [2]string{"ipv6/%s/disable_ipv6", "1"})
 		}
@@ -347,7 +347,7 @@ func (k *Kernel) ensureSettings(dev string, six bool) error {
 			}
 
 			if changed {
-				k.note("%s", name)
+				k.recordChange("%s", name)
 			}
 		}
 
@@ -359,8 +359,8 @@ func (k *Kernel) ensureSettings(dev string, six bool) error {
 func (k *Kernel) ensureLink(want netlink.Link) (netlink.Link, error) {
 	a := want.Attrs()
 	l, err := k.nl.LinkByName(a.Name)
-	if isNotFound(err) {
-		k.note("interface %s", a.Name)
+	if isLinkNotFound(err) {
+		k.recordChange("interface %s", a.Name)
 		if err := k.nl.LinkAdd(want); err != nil {
 			return nil, fmt.Errorf("make interface %s: %w", a.Name, err)
 		}
@@ -375,14 +375,14 @@ func (k *Kernel) ensureLink(want netlink.Link) (netlink.Link, error) {
 	}
 
 	if l.Attrs().HardwareAddr.String() != a.HardwareAddr.String() {
-		k.note("link address of %s", a.Name)
+		k.recordChange("link address of %s", a.Name)
 		if err := k.nl.LinkSetHardwareAddr(l, a.HardwareAddr); err != nil {
 			return nil, fmt.Errorf("set link address of %s: %w", a.Name, err)
 		}
 	}
 
 	if l.Attrs().MTU != a.MTU {
-		k.note("MTU of %s", a.Name)
+		k.recordChange("MTU of %s", a.Name)
 		if err := k.nl.LinkSetMTU(l, a.MTU); err != nil {
 			return nil, fmt.Errorf("set MTU of %s to %d: %w", a.Name, a.MTU, err)
 		}
@@ -393,7 +393,7 @@ func (k *Kernel) ensureLink(want netlink.Link) (netlink.Link, error) {
 
 // ensureAddrs makes addrs the link's only addresses, but for those of IPv6 that every interface has.
 func (k *Kernel) ensureAddrs(l netlink.Link, addrs ...netip.Prefix) error {
-	there := map[netip.Prefix]bool{}
+	present := map[netip.Prefix]bool{}
 	for _, f := range network.Families {
 		have, err := k.nl.AddrList(l, int(f))
 		if err != nil {
@@ -402,11 +402,11 @@ func (k *Kernel) ensureAddrs(l netlink.Link, addrs ...netip.Prefix) error {
 
 		for _, a := range have {
 			p := prefixOf(a.IPNet)
-			if there[p] = true; slices.Contains(addrs, p) || f == network.IPv6 && p.Addr().IsLinkLocalUnicast() {
+			if present[p] = true; slices.Contains(addrs, p) || f == network.IPv6 && p.Addr().IsLinkLocalUnicast() {
 				continue
 			}
 
-			k.note("address %s of %s", p, l.Attrs().Name)
+			k.recordChange("address %s of %s", p, l.Attrs().Name)
 			if err := k.nl.AddrDel(l, &a); err != nil {
 				return fmt.Errorf("remove address %s of %s: %w", p, l.Attrs().Name, err)
 			}
@@ -414,12 +414,12 @@ func (k *Kernel) ensureAddrs(l netlink.Link, addrs ...netip.Prefix) error {
 	}
 
 	for _, p := range addrs {
-		if there[p] {
+		if present[p] {
 			continue
 		}
 
-		k.note("address %s of %s", p, l.Attrs().Name)
-		if err := k.nl.AddrReplace(l, address(p)); err != nil {
+		k.recordChange("address %s of %s", p, l.Attrs().Name)
+		if err := k.nl.AddrReplace(l, netlinkAddr(p)); err != nil {
 			return fmt.Errorf("give %s the address %s: %w", l.Attrs().Name, p, err)
 		}
 	}
@@ -427,9 +427,9 @@ func (k *Kernel) ensureAddrs(l netlink.Link, addrs ...netip.Prefix) error {
 	return nil
 }
 
-// address is one that is used at once: of IPv6, the kernel would first ask for a second whether others have it, which the
+// netlinkAddr is one that is used at once: of IPv6, the kernel would first ask for a second whether others have it, which the
 // book rules out.
-func address(p netip.Prefix) *netlink.Addr {
+func netlinkAddr(p netip.Prefix) *netlink.Addr {
 	a := &netlink.Addr{IPNet: ipNet(p)}
 	if p.Addr().Is6() {
 		a.Flags = unix.IFA_F_NODAD
@@ -441,12 +441,12 @@ func (k *Kernel) ensureUp(l netlink.Link) error {
 	if l.Attrs().Flags&net.FlagUp != 0 {
 		return nil
 	}
-	k.note("state of %s", l.Attrs().Name)
+	k.recordChange("state of %s", l.Attrs().Name)
 	return k.nl.LinkSetUp(l)
 }
 
-// ensureConnected sees that the host has the route to a bridge's subnet.
-func (k *Kernel) ensureConnected(l netlink.Link, addr netip.Prefix) error {
+// ensureConnectedRoute sees that the host has the route to a bridge's subnet.
+func (k *Kernel) ensureConnectedRoute(l netlink.Link, addr netip.Prefix) error {
 	have, err := k.nl.RouteListFiltered(int(network.FamilyOf(addr.Addr())), &netlink.Route{
 		LinkIndex: l.Attrs().Index,
 		Dst:       ipNet(addr.Masked()),
@@ -458,30 +458,30 @@ func (k *Kernel) ensureConnected(l netlink.Link, addr netip.Prefix) error {
 		return nil
 	}
 
-	k.note("route %s", addr.Masked())
-	return connected(k.nl, l, addr)
+	k.recordChange("route %s", addr.Masked())
+	return addConnectedRoute(k.nl, l, addr)
 }
 
 func (k *Kernel) removeLink(name string) error {
 	l, err := k.nl.LinkByName(name)
-	if isNotFound(err) {
+	if isLinkNotFound(err) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 
-	k.note("interface %s", name)
+	k.recordChange("interface %s", name)
 	return k.nl.LinkDel(l)
 }
 
-func isNotFound(err error) bool {
+func isLinkNotFound(err error) bool {
 	var nf netlink.LinkNotFoundError
 	return errors.As(err, &nf)
 }
 
-// gateway is the bridge's own address: the first of its subnet.
-func gateway(subnet netip.Prefix) netip.Addr { return subnet.Addr().Next() }
+// firstAddr is the bridge's own address: the first of its subnet.
+func firstAddr(subnet netip.Prefix) netip.Addr { return subnet.Addr().Next() }
 
 func prefixOf(n *net.IPNet) netip.Prefix {
 	a, _ := netip.AddrFromSlice(n.IP)
@@ -493,7 +493,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-func host(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
+func singleIPNet(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
 
 // writeJSON replaces the file at once, so that a crash leaves the old one or the new one.
 func writeJSON(path string, v any) error {

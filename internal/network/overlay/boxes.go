@@ -32,9 +32,9 @@ import (
 // validID is what a container may be called: its files are named after it.
 var validID = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$`)
 
-// box is a container's network. It is written to its file before the kernel has any of it, and removed after, so that
+// sandbox is a container's network. It is written to its file before the kernel has any of it, and removed after, so that
 // a crash at any point leaves what the next Attach or Detach finishes.
-type box struct {
+type sandbox struct {
 	mu sync.Mutex // held while the kernel is changed for it
 
 	ID        string
@@ -46,16 +46,16 @@ type box struct {
 	Ports     []engine.PublishedPort `json:",omitempty"` // what Asked got
 	Resolvers []netip.Addr           `json:",omitempty"`
 
-	moved      bool     // it has other addresses than its namespace
-	left       []string // the host's ends of interfaces that are to go
-	leftInside []string // and the container's ends, of interfaces whose other end is in a network's own namespace
+	addrsChanged      bool     // it has other addresses than its namespace
+	staleHostLinks    []string // the host's ends of interfaces that are to go
+	staleSandboxLinks []string // and the container's ends, of interfaces whose other end is in a network's own namespace
 
-	vips       []network.VIP // that its namespace has
-	virtual    bool          // vips is known
-	session    *dns.Session  // nil if it gets no answers for names
-	servers    [2]uint16     // the ports of its name server, UDP and TCP
-	redirected bool          // questions lead to these
-	seal       ruleset.Seal  // on our tables in its namespace
+	vips          []network.VIP    // that its namespace has
+	vipsApplied   bool             // vips is known
+	dnsSession    *dns.Session     // nil if it gets no answers for names
+	dnsPorts      [2]uint16        // the ports of its name server, UDP and TCP
+	dnsRedirected bool             // questions lead to these
+	rulesBaseline ruleset.Baseline // on our tables in its namespace
 }
 
 // endpoint is a container's place on a network. boxes.mu guards what changes of it.
@@ -75,50 +75,50 @@ type endpoint struct {
 	net local.Network
 }
 
-// boxes are all containers' networks.
-type boxes struct {
+// sandboxSet are all containers' networks.
+type sandboxSet struct {
 	cfg      Config
 	host     *netns.Namespace
 	nl       *netlink.Handle
-	names    *dns.Server
+	dns      *dns.Server
 	segments *segments
 
-	mu     sync.Mutex
-	nets   *local.Book
-	byID   map[string]*box
-	book   ports.Book
-	closed bool
-	mesh   [2]netip.Prefix // the subnets of the routing mesh, of IPv4 and IPv6; zero if not known, and if there is none
-	six    bool            // the host has IPv6
+	mu          sync.Mutex
+	networks    *local.Registry
+	byID        map[string]*sandbox
+	ports       ports.Allocator
+	closed      bool
+	meshSubnets [2]netip.Prefix // the subnets of the routing mesh, of IPv4 and IPv6; zero if not known, and if there is none
+	ipv6        bool            // the host has IPv6
 }
 
-// loadBoxes reads what is known from before.
-func loadBoxes(cfg Config, bridge []netip.Prefix, host *netns.Namespace, six bool, nl *netlink.Handle, s *segments) (*boxes, error) {
-	b := &boxes{
+// loadSandboxes reads what is known from before.
+func loadSandboxes(cfg Config, subnets []netip.Prefix, host *netns.Namespace, ipv6 bool, nl *netlink.Handle, segs *segments) (*sandboxSet, error) {
+	set := &sandboxSet{
 		cfg:      cfg,
 		host:     host,
-		six:      six,
+		ipv6:     ipv6,
 		nl:       nl,
-		names:    dns.New(dns.Config{Log: cfg.Log}),
-		segments: s,
-		byID:     map[string]*box{},
-		nets:     local.NewBook(cfg.HostID, cfg.BridgeName, time.Now(), bridge...),
+		dns:      dns.New(dns.Config{Log: cfg.Log}),
+		segments: segs,
+		byID:     map[string]*sandbox{},
+		networks: local.NewRegistry(cfg.HostID, cfg.BridgeName, time.Now(), subnets...),
 	}
-	b.nets.Pools = cfg.Pools
-	if err := b.loadNetworks(); err != nil {
+	set.networks.Pools = cfg.Pools
+	if err := set.loadNetworks(); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(b.dir(), 0o700); err != nil {
+	if err := os.MkdirAll(set.dir(), 0o700); err != nil {
 		return nil, err
 	}
 
-	files, err := os.ReadDir(b.dir())
+	files, err := os.ReadDir(set.dir())
 	if err != nil {
 		return nil, err
 	}
 
 	for _, f := range files {
-		path := filepath.Join(b.dir(), f.Name())
+		path := filepath.Join(set.dir(), f.Name())
 		if strings.HasSuffix(f.Name(), ".tmp") {
 			_ = os.Remove(path)
 			continue
@@ -129,60 +129,60 @@ func loadBoxes(cfg Config, bridge []netip.Prefix, host *netns.Namespace, six boo
 			return nil, err
 		}
 
-		x := &box{}
-		if err := json.Unmarshal(data, x); err != nil || x.ID != f.Name() || !b.resume(x) {
+		sb := &sandbox{}
+		if err := json.Unmarshal(data, sb); err != nil || sb.ID != f.Name() || !set.restoreEndpoints(sb) {
 			cfg.Log.Warn("a container's network cannot be read; it gets a new one when it starts again", "file", path)
 			_ = os.Remove(path)
 			continue
 		}
 
-		if now, err := json.Marshal(x); err != nil || !bytes.Equal(now, data) { // it was given other addresses
-			if err := writeJSON(path, x); err != nil {
+		if updated, err := json.Marshal(sb); err != nil || !bytes.Equal(updated, data) { // it was given other addresses
+			if err := writeJSON(path, sb); err != nil {
 				return nil, err
 			}
 
-			x.moved = true
+			sb.addrsChanged = true
 		}
 
-		b.byID[x.ID] = x
-		for _, p := range x.Ports {
-			b.book.Add(ports.Holder{ID: x.ID, Name: x.Name}, p)
+		set.byID[sb.ID] = sb
+		for _, p := range sb.Ports {
+			set.ports.Add(ports.Holder{ID: sb.ID, Name: sb.Name}, p)
 		}
 	}
 
-	b.renew()
-	return b, nil
+	set.rebuildDNSLocked()
+	return set, nil
 }
 
-// resume gives a container the addresses that it had.
-func (b *boxes) resume(x *box) bool {
-	for i, p := range x.Endpoints {
-		n, err := b.nets.Find(p.NetworkID)
-		if !n.Within(p.Addr6).IsValid() { // the bridge's may be others than before, or none
-			p.Addr6 = netip.Addr{}
+// restoreEndpoints gives a container the addresses that it had.
+func (set *sandboxSet) restoreEndpoints(sb *sandbox) bool {
+	for i, ep := range sb.Endpoints {
+		n, err := set.networks.Find(ep.NetworkID)
+		if !n.WithPrefixLen(ep.Addr6).IsValid() { // the bridge's may be others than before, or none
+			ep.Addr6 = netip.Addr{}
 		}
 
 		if err == nil {
 			var got local.Endpoint
-			got, err = b.nets.Join(n.ID, local.Endpoint{
-				ID:        p.ID,
-				Container: x.ID,
-				Name:      x.Name,
-				Addr:      p.Addr,
-				Addr6:     p.Addr6,
-				MAC:       p.MAC,
+			got, err = set.networks.Join(n.ID, local.Endpoint{
+				ID:        ep.ID,
+				Container: sb.ID,
+				Name:      sb.Name,
+				Addr:      ep.Addr,
+				Addr6:     ep.Addr6,
+				MAC:       ep.MAC,
 			}, macOf)
-			p.Addr6 = got.Addr6
+			ep.Addr6 = got.Addr6
 		}
 		if err != nil {
-			for _, p := range x.Endpoints[:i] {
-				b.nets.Leave(p.NetworkID, p.ID)
+			for _, ep := range sb.Endpoints[:i] {
+				set.networks.Leave(ep.NetworkID, ep.ID)
 			}
 
 			return false
 		}
 
-		p.net = n
+		ep.net = n
 	}
 
 	return true
@@ -190,25 +190,25 @@ func (b *boxes) resume(x *box) bool {
 
 func macOf(a netip.Addr) apinetwork.HardwareAddr { return apinetwork.HardwareAddr(network.MAC(a)) }
 
-func (b *boxes) dir() string           { return filepath.Join(b.cfg.StateDir, "containers") }
-func (b *boxes) file(id string) string { return filepath.Join(b.dir(), id) }
-func (b *boxes) netnsOf(x *box) string { return filepath.Join(b.cfg.NetnsDir, x.ID) }
+func (set *sandboxSet) dir() string                  { return filepath.Join(set.cfg.StateDir, "containers") }
+func (set *sandboxSet) file(id string) string        { return filepath.Join(set.dir(), id) }
+func (set *sandboxSet) netnsPath(sb *sandbox) string { return filepath.Join(set.cfg.NetnsDir, sb.ID) }
 
-// addrs are the endpoint's addresses with the length of their subnets' prefixes, that of IPv4 first.
-func (p *endpoint) addrs() []netip.Prefix {
+// prefixes are the endpoint's addresses with the length of their subnets' prefixes, that of IPv4 first.
+func (ep *endpoint) prefixes() []netip.Prefix {
 	var out []netip.Prefix
-	for _, a := range []netip.Addr{p.Addr, p.Addr6} {
+	for _, a := range []netip.Addr{ep.Addr, ep.Addr6} {
 		if a.IsValid() {
-			out = append(out, p.net.Within(a))
+			out = append(out, ep.net.WithPrefixLen(a))
 		}
 	}
 	return out
 }
 
-// linkLocal are the addresses that it has beside these, with the length of their prefixes (RFC 3927, RFC 4291).
-func (p *endpoint) linkLocal() []netip.Prefix {
+// linkLocalPrefixes are the addresses that it has beside these, with the length of their prefixes (RFC 3927, RFC 4291).
+func (ep *endpoint) linkLocalPrefixes() []netip.Prefix {
 	var out []netip.Prefix
-	for _, a := range p.LinkLocal {
+	for _, a := range ep.LinkLocal {
 		bits := 16
 		if a.Is6() {
 			bits = 64
@@ -220,60 +220,60 @@ func (p *endpoint) linkLocal() []netip.Prefix {
 	return out
 }
 
-// has6 says whether it has an address of IPv6.
-func (p *endpoint) has6() bool {
-	return p.Addr6.IsValid() || slices.ContainsFunc(p.LinkLocal, netip.Addr.Is6)
+// hasIPv6 says whether it has an address of IPv6.
+func (ep *endpoint) hasIPv6() bool {
+	return ep.Addr6.IsValid() || slices.ContainsFunc(ep.LinkLocal, netip.Addr.Is6)
 }
 
 // addr is the endpoint's address of the family, or the zero one.
-func (p *endpoint) addr(f network.Family) netip.Addr {
+func (ep *endpoint) addr(f network.Family) netip.Addr {
 	if f == network.IPv4 {
-		return p.Addr
+		return ep.Addr
 	}
-	return p.Addr6
+	return ep.Addr6
 }
 
-func (b *boxes) sandbox(x *box) engine.Sandbox {
-	s := x.sandbox()
-	s.NetNS, s.Ports, s.Names = b.netnsOf(x), slices.Clone(x.Ports), x.named()
+func (set *sandboxSet) describe(sb *sandbox) engine.Sandbox {
+	s := sb.toEngine()
+	s.NetNS, s.Ports, s.Names = set.netnsPath(sb), slices.Clone(sb.Ports), sb.needsDNS()
 	return *s
 }
 
-// sandbox is the container's places.
-func (x *box) sandbox() *engine.Sandbox {
+// toEngine is the container's places.
+func (sb *sandbox) toEngine() *engine.Sandbox {
 	s := &engine.Sandbox{}
-	for _, p := range x.Endpoints {
-		s.Endpoints = append(s.Endpoints, p.shown())
+	for _, ep := range sb.Endpoints {
+		s.Endpoints = append(s.Endpoints, ep.toEngine())
 	}
 	return s
 }
 
-func (p *endpoint) shown() engine.Endpoint {
+func (ep *endpoint) toEngine() engine.Endpoint {
 	e := engine.Endpoint{
-		ID:        p.ID,
-		NetworkID: p.NetworkID,
-		Network:   p.net.Name,
-		Driver:    p.net.Driver,
-		Interface: p.Inside,
-		Addr:      p.Addr,
-		Bits:      max(0, p.net.Within(p.Addr).Bits()),
-		Addr6:     p.Addr6,
-		Bits6:     max(0, p.net.Within(p.Addr6).Bits()),
-		MAC:       p.MAC.String(),
-		Internal:  p.net.Internal,
-		Names:     slices.Clone(p.Names),
-		Priority:  p.Priority,
+		ID:        ep.ID,
+		NetworkID: ep.NetworkID,
+		Network:   ep.net.Name,
+		Driver:    ep.net.Driver,
+		Interface: ep.Inside,
+		Addr:      ep.Addr,
+		Bits:      max(0, ep.net.WithPrefixLen(ep.Addr).Bits()),
+		Addr6:     ep.Addr6,
+		Bits6:     max(0, ep.net.WithPrefixLen(ep.Addr6).Bits()),
+		MAC:       ep.MAC.String(),
+		Internal:  ep.net.Internal,
+		Names:     slices.Clone(ep.Names),
+		Priority:  ep.Priority,
 	}
-	if !p.net.Closed() { // as those of the swarm are: the way out is the network bridge
-		e.Gateway, e.Gateway6 = p.net.GatewayOf(p.Addr), p.net.GatewayOf(p.Addr6)
+	if !ep.net.NoEgress() { // as those of the swarm are: the way out is the network bridge
+		e.Gateway, e.Gateway6 = ep.net.GatewayOf(ep.Addr), ep.net.GatewayOf(ep.Addr6)
 	}
 
 	return e
 }
 
-// way is the endpoint that the family's default route leads through, or nil.
-func (x *box) way(f network.Family) *endpoint {
-	s := x.sandbox()
+// gatewayEndpoint is the endpoint that the family's default route leads through, or nil.
+func (sb *sandbox) gatewayEndpoint(f network.Family) *endpoint {
+	s := sb.toEngine()
 	g := s.Gateway()
 	if f == network.IPv6 {
 		g = s.Gateway6()
@@ -283,23 +283,23 @@ func (x *box) way(f network.Family) *endpoint {
 		return nil
 	}
 
-	return x.on(g.NetworkID)
+	return sb.endpointOn(g.NetworkID)
 }
 
-func (x *box) on(networkID string) *endpoint {
-	for _, p := range x.Endpoints {
-		if p.NetworkID == networkID {
-			return p
+func (sb *sandbox) endpointOn(networkID string) *endpoint {
+	for _, ep := range sb.Endpoints {
+		if ep.NetworkID == networkID {
+			return ep
 		}
 	}
 	return nil
 }
 
-// home is the endpoint on the network bridge, which the ingress address goes with; nil if there is none.
-func (x *box) home() *endpoint {
-	for _, p := range x.Endpoints {
-		if p.net.Name == local.Bridge {
-			return p
+// bridgeEndpoint is the endpoint on the network bridge, which the ingress address goes with; nil if there is none.
+func (sb *sandbox) bridgeEndpoint() *endpoint {
+	for _, ep := range sb.Endpoints {
+		if ep.net.Name == local.Bridge {
+			return ep
 		}
 	}
 	return nil
@@ -307,126 +307,126 @@ func (x *box) home() *endpoint {
 
 // reserve finds or makes the record of a container, with places on the networks that it asks for, and returns it
 // locked. If a place cannot be had, it keeps those that it had.
-func (b *boxes) reserve(id string, a engine.Attachment) (*box, error) {
+func (set *sandboxSet) reserve(id string, req engine.Attachment) (*sandbox, error) {
 	for {
-		x, err := b.find(id)
+		sb, err := set.getOrCreate(id)
 		if err != nil {
 			return nil, err
 		}
 
-		x.mu.Lock()
-		b.mu.Lock()
-		current := b.byID[id] == x
-		b.mu.Unlock()
+		sb.mu.Lock()
+		set.mu.Lock()
+		current := set.byID[id] == sb
+		set.mu.Unlock()
 		if !current { // detached while we waited
-			x.mu.Unlock()
+			sb.mu.Unlock()
 			continue
 		}
 
-		if err := b.place(x, a); err != nil {
-			x.mu.Unlock()
+		if err := set.assignEndpoints(sb, req); err != nil {
+			sb.mu.Unlock()
 			return nil, err
 		}
 
-		if err := writeJSON(b.file(id), x); err != nil {
-			x.mu.Unlock()
+		if err := writeJSON(set.file(id), sb); err != nil {
+			sb.mu.Unlock()
 			return nil, err
 		}
 
-		return x, nil
+		return sb, nil
 	}
 }
 
-func (b *boxes) find(id string) (*box, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.closed {
+func (set *sandboxSet) getOrCreate(id string) (*sandbox, error) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if set.closed {
 		return nil, errDown()
 	}
 
-	x := b.byID[id]
-	if x == nil {
-		x = &box{ID: id}
-		b.byID[id] = x
+	sb := set.byID[id]
+	if sb == nil {
+		sb = &sandbox{ID: id}
+		set.byID[id] = sb
 	}
 
-	return x, nil
+	return sb, nil
 }
 
-// place gives the container its places. x is locked.
-func (b *boxes) place(x *box, a engine.Attachment) error {
-	want := a.Networks
+// assignEndpoints gives the container its places. x is locked.
+func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error {
+	want := req.Networks
 	if want == nil {
 		want = []engine.EndpointRequest{{Network: local.Bridge}}
 	}
 
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	had := x.Endpoints
-	var now, fresh []*endpoint
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	old := sb.Endpoints
+	var endpoints, allocated []*endpoint
 	err := func() error {
 		for _, r := range want {
-			n, err := b.nets.Find(r.Network)
+			n, err := set.networks.Find(r.Network)
 			if err != nil {
 				return err
 			}
-			if slices.ContainsFunc(now, func(p *endpoint) bool { return p.NetworkID == n.ID }) {
-				return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("endpoint with name %s already exists in network %s", a.Name, n.Name))
+			if slices.ContainsFunc(endpoints, func(ep *endpoint) bool { return ep.NetworkID == n.ID }) {
+				return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("endpoint with name %s already exists in network %s", req.Name, n.Name))
 			}
 
-			p := x.on(n.ID)
-			if p == nil || r.Addr.IsValid() && r.Addr != p.Addr || r.Addr6.IsValid() && r.Addr6 != p.Addr6 || r.MAC != "" && r.MAC != p.MAC.String() {
-				if p, err = b.join(x, a.Name, n, r); err != nil {
+			ep := sb.endpointOn(n.ID)
+			if ep == nil || r.Addr.IsValid() && r.Addr != ep.Addr || r.Addr6.IsValid() && r.Addr6 != ep.Addr6 || r.MAC != "" && r.MAC != ep.MAC.String() {
+				if ep, err = set.allocateEndpoint(sb, req.Name, n, r); err != nil {
 					return err
 				}
 
-				fresh = append(fresh, p)
+				allocated = append(allocated, ep)
 			}
 
-			now = append(now, p)
+			endpoints = append(endpoints, ep)
 		}
 
-		return nameInterfaces(now, want)
+		return nameInterfaces(endpoints, want)
 	}()
 	if err != nil {
-		for _, p := range fresh {
-			b.nets.Leave(p.NetworkID, p.ID)
+		for _, ep := range allocated {
+			set.networks.Leave(ep.NetworkID, ep.ID)
 		}
 
 		return err
 	}
 
-	for _, p := range had {
-		if !slices.Contains(now, p) {
-			b.nets.Leave(p.NetworkID, p.ID)
-			if !p.net.Bridged() {
-				x.leftInside = append(x.leftInside, p.Inside)
+	for _, ep := range old {
+		if !slices.Contains(endpoints, ep) {
+			set.networks.Leave(ep.NetworkID, ep.ID)
+			if !ep.net.IsBridge() {
+				sb.staleSandboxLinks = append(sb.staleSandboxLinks, ep.Inside)
 			} else {
-				x.left = append(x.left, p.Outside)
+				sb.staleHostLinks = append(sb.staleHostLinks, ep.Outside)
 			}
 		}
 	}
 
 	for i, r := range want {
-		p := now[i]
-		p.Names, p.Links, p.Priority, p.Sysctls, p.LinkLocal = r.Names, r.Links, r.Priority, r.Sysctls, r.LinkLocal
-		b.nets.Rename(p.NetworkID, p.ID, a.Name)
+		ep := endpoints[i]
+		ep.Names, ep.Links, ep.Priority, ep.Sysctls, ep.LinkLocal = r.Names, r.Links, r.Priority, r.Sysctls, r.LinkLocal
+		set.networks.Rename(ep.NetworkID, ep.ID, req.Name)
 	}
 
-	if x.Ingress != a.Ingress {
-		b.forgetNeighbour(x)
+	if sb.Ingress != req.Ingress {
+		set.removeMeshNeighbors(sb)
 	}
 
-	x.Name, x.Endpoints, x.Ingress, x.Ingress6, x.Resolvers = a.Name, now, a.Ingress, b.twin(a.Ingress, netip.Addr{}), slices.Clone(a.Resolvers)
-	b.renew()
+	sb.Name, sb.Endpoints, sb.Ingress, sb.Ingress6, sb.Resolvers = req.Name, endpoints, req.Ingress, set.meshAddr6(req.Ingress, netip.Addr{}), slices.Clone(req.Resolvers)
+	set.rebuildDNSLocked()
 	return nil
 }
 
-// join takes a place on a network. b.mu is held.
-func (b *boxes) join(x *box, name string, n local.Network, r engine.EndpointRequest) (*endpoint, error) {
-	p := local.Endpoint{
+// allocateEndpoint takes a place on a network. b.mu is held.
+func (set *sandboxSet) allocateEndpoint(sb *sandbox, name string, n local.Network, r engine.EndpointRequest) (*endpoint, error) {
+	lease := local.Endpoint{
 		ID:        newID(),
-		Container: x.ID,
+		Container: sb.ID,
 		Name:      name,
 		Addr:      r.Addr,
 		Addr6:     r.Addr6,
@@ -437,10 +437,10 @@ func (b *boxes) join(x *box, name string, n local.Network, r engine.EndpointRequ
 			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid MAC address: %s", r.MAC))
 		}
 
-		p.MAC = apinetwork.HardwareAddr(mac)
+		lease.MAC = apinetwork.HardwareAddr(mac)
 	}
 
-	p, err := b.nets.Join(n.ID, p, macOf)
+	lease, err := set.networks.Join(n.ID, lease, macOf)
 	if err != nil {
 		return nil, err
 	}
@@ -448,22 +448,22 @@ func (b *boxes) join(x *box, name string, n local.Network, r engine.EndpointRequ
 	var random [4]byte
 	_, _ = rand.Read(random[:]) // never fails on Linux
 	return &endpoint{
-		ID:        p.ID,
+		ID:        lease.ID,
 		NetworkID: n.ID,
-		Addr:      p.Addr,
-		Addr6:     p.Addr6,
-		MAC:       p.MAC,
+		Addr:      lease.Addr,
+		Addr6:     lease.Addr6,
+		MAC:       lease.MAC,
 		Outside:   "shoal-" + hex.EncodeToString(random[:]),
 		net:       n,
 	}, nil
 }
 
-func (b *boxes) all() []*box {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	out := make([]*box, 0, len(b.byID))
-	for _, x := range b.byID {
-		out = append(out, x)
+func (set *sandboxSet) all() []*sandbox {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	out := make([]*sandbox, 0, len(set.byID))
+	for _, sb := range set.byID {
+		out = append(out, sb)
 	}
 	return out
 }

@@ -141,15 +141,15 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 	}
 
 	l.must(h.k.Repair(t.Context()))
-	if d := cmp.Diff(before, l.dumpHost(h)); d != "" || len(h.k.did) > 0 {
-		t.Errorf("Repair of what is right: %v %s", h.k.did, d)
+	if d := cmp.Diff(before, l.dumpHost(h)); d != "" || len(h.k.changes) > 0 {
+		t.Errorf("Repair of what is right: %v %s", h.k.changes, d)
 	}
 
 	// Somebody else's change of the rulesets makes ours be looked at, and left alone.
 	l.sh(h.Namespace, "nft", "add table ip other")
 	l.must(h.k.Repair(t.Context()))
-	if len(h.k.did) > 0 {
-		t.Errorf("Repair after a change of others: %v", h.k.did)
+	if len(h.k.changes) > 0 {
+		t.Errorf("Repair after a change of others: %v", h.k.changes)
 	}
 
 	if _, err := h.k.Attach(t.Context(), "c1", engine.Attachment{Ingress: l.boxes[0].ingress}); err != nil {
@@ -165,7 +165,7 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 func TestDriftIsRepaired(t *testing.T) {
 	l := meshLab(t)
 	h := l.hosts[0]
-	h.k.cfg.CheckEvery = 50 * time.Millisecond // a repair is the same whenever it comes; the default is 5 s
+	h.k.cfg.RepairInterval = 50 * time.Millisecond // a repair is the same whenever it comes; the default is 5 s
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- h.k.Run(ctx) }()
@@ -195,7 +195,7 @@ func TestDriftIsRepaired(t *testing.T) {
 		return err
 	}
 	l.must(works())
-	outside := h.k.boxes.byID["c1"].Endpoints[0].Outside
+	outside := h.k.sandboxes.byID["c1"].Endpoints[0].Outside
 	l.eventually("no other host has the addresses of IPv6", func() bool { return !strings.Contains(l.dumpHost(h), "tentative") })
 	for _, damage := range []string{
 		"ip route del 10.77.0.11", "ip route del 10.77.0.12", "ip route flush table 200", "ip rule del pref 200",
@@ -307,11 +307,11 @@ func TestIncrementalIsAsWhole(t *testing.T) {
 
 		got := dump()
 		l.must(h.k.Repair(t.Context()))
-		if len(h.k.did) > 0 {
-			t.Fatalf("step %d: a full comparison finds %v", step, h.k.did)
+		if len(h.k.changes) > 0 {
+			t.Fatalf("step %d: a full comparison finds %v", step, h.k.changes)
 		}
 
-		h.k.table.Forget()
+		h.k.rules.Invalidate()
 		l.must(h.k.Repair(t.Context()))
 		if diff := cmp.Diff(dump(), got); diff != "" {
 			t.Fatalf("step %d: %s", step, diff)
@@ -506,8 +506,8 @@ func TestAttachAndDetach(t *testing.T) {
 		l.must(err)
 	}
 
-	x := k.boxes.byID["p0"]
-	s, err := netns.Open(k.boxes.netnsOf(x))
+	sb := k.sandboxes.byID["p0"]
+	s, err := netns.Open(k.sandboxes.netnsPath(sb))
 	l.must(err)
 	out := l.sh(s, "ip", "addr", "show", "eth0")
 	l.must(s.Close()) // the namespace would live as long

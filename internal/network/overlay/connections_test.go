@@ -36,8 +36,8 @@ func TestConnectionsAreCountedWhereTheTaskIs(t *testing.T) {
 
 		l.sh(h.Namespace, "nft", "add table ip other") // so that ours is looked at
 		l.must(h.k.Repair(t.Context()))
-		if len(h.k.did) > 0 {
-			t.Errorf("%s: repaired: %v", h.id, h.k.did)
+		if len(h.k.changes) > 0 {
+			t.Errorf("%s: repaired: %v", h.id, h.k.changes)
 		}
 	}
 }

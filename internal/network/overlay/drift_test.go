@@ -147,7 +147,7 @@ func TestDrift(t *testing.T) {
 		}
 
 		l.must(h.k.Repair(t.Context()))
-		if len(h.k.did) == 0 {
+		if len(h.k.changes) == 0 {
 			t.Errorf("%s in %s: nothing was found", damage, c.where)
 		}
 
@@ -168,8 +168,8 @@ func TestDrift(t *testing.T) {
 		}
 
 		l.must(h.k.Repair(t.Context()))
-		if len(h.k.did) > 0 {
-			t.Errorf("%s in %s: repaired twice: %v", damage, c.where, h.k.did)
+		if len(h.k.changes) > 0 {
+			t.Errorf("%s in %s: repaired twice: %v", damage, c.where, h.k.changes)
 		}
 
 		works("after " + damage + " in " + c.where)
@@ -192,8 +192,8 @@ func TestDriftOfOneself(t *testing.T) {
 	}
 
 	l.must(k.Repair(t.Context()))
-	if len(k.did) > 0 {
-		t.Errorf("repaired: %v", k.did)
+	if len(k.changes) > 0 {
+		t.Errorf("repaired: %v", k.changes)
 	}
 
 	out := l.sh(boxes[0].Namespace, "ip", "route") + l.sh(boxes[0].Namespace, "ip", "addr") + l.sh(boxes[0].Namespace, "nft", "list", "ruleset")
@@ -205,16 +205,18 @@ func TestDriftOfOneself(t *testing.T) {
 }
 
 // boxOf is a container's place on a network.
-func boxOf(h *labHost, id, network string) *endpoint { return h.k.boxes.byID[id].on(network) }
+func boxOf(h *labHost, id, network string) *endpoint {
+	return h.k.sandboxes.byID[id].endpointOn(network)
+}
 
 // TestAContainerThatCameMeanwhileIsNotBroken: the host is looked at once for all containers, and some begin after that.
 func TestAContainerThatCameMeanwhileIsNotBroken(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	before, err := h.k.boxes.look()
+	before, err := h.k.sandboxes.readHostLinks()
 	l.must(err)
 	l.run(h, "late", "10.77.0.11")
-	for _, x := range h.k.boxes.all() {
-		l.must(h.k.boxes.repairOne(x, &before, func(what string, args ...any) { t.Errorf("repaired: "+what, args...) }))
+	for _, sb := range h.k.sandboxes.all() {
+		l.must(h.k.sandboxes.repairSandbox(sb, &before, func(what string, args ...any) { t.Errorf("repaired: "+what, args...) }))
 	}
 }

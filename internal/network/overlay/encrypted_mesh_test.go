@@ -23,7 +23,7 @@ func (l *lab) remake(sealed bool) {
 	l.t.Helper()
 	for _, h := range l.hosts {
 		l.must(h.k.Apply(l.t.Context(), network.Desired{Self: h.id}))
-		if netns.Exists(h.k.cipher.path) {
+		if netns.Exists(h.k.enc.path) {
 			l.t.Errorf("without a mesh, %s goes on encrypting", h.id)
 		}
 	}
@@ -136,8 +136,8 @@ func TestEncryptedMesh(t *testing.T) {
 		l.agree("after " + damage)
 	}
 
-	l.must(h.k.cipher.link.Stop())
-	l.must(netns.Remove(h.k.cipher.path))
+	l.must(h.k.enc.link.Stop())
+	l.must(netns.Remove(h.k.enc.path))
 	l.eventually("in a new namespace it passes again", func() bool {
 		l.must(h.k.Repair(t.Context()))
 		return l.tell(l.client, through, "said in secret") == nil

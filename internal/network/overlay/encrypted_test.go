@@ -184,13 +184,13 @@ func TestEncrypted(t *testing.T) {
 	}
 
 	// Without the program nothing passes, neither encrypted nor in the open, until it is there again.
-	l.must(h.k.cipher.link.Stop())
+	l.must(h.k.enc.link.Stop())
 	l.eventually("nothing passes", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") != nil })
 	l.must(h.k.Repair(t.Context()))
 	l.eventually("it passes again", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
 	// What others change of it is found and repaired.
 	for _, damage := range []string{"ip addr flush dev LINK", "ip link set LINK down", "ip link set LINK mtu 1300", "ip route flush dev LINK", "ip link del LINK"} {
-		l.sh(h.k.cipher.space, strings.Fields(strings.ReplaceAll(damage, "LINK", h.k.cipher.link.Name))...)
+		l.sh(h.k.enc.ns, strings.Fields(strings.ReplaceAll(damage, "LINK", h.k.enc.link.Name))...)
 		if found, err := h.k.Check(t.Context()); err != nil || len(found) == 0 {
 			t.Errorf("%s: the check finds %v %v", damage, found, err)
 		}
@@ -199,7 +199,7 @@ func TestEncrypted(t *testing.T) {
 		agree()
 	}
 
-	l.must(netns.Remove(h.k.cipher.path))
+	l.must(netns.Remove(h.k.enc.path))
 	l.must(h.k.Repair(t.Context()))
 	l.eventually("in a new namespace it passes again", func() bool {
 		l.must(h.k.Repair(t.Context()))
@@ -212,7 +212,7 @@ func TestEncrypted(t *testing.T) {
 	// It costs nothing where no container is on such a network.
 	l.must(h.k.Detach(t.Context(), "a"))
 	l.change(secret, func(o *network.Overlay) { o.Endpoints = o.Endpoints[1:] })
-	if h.k.cipher.link.Serves() || netns.Exists(h.k.cipher.path) {
+	if h.k.enc.link.Running() || netns.Exists(h.k.enc.path) {
 		t.Error("the host goes on encrypting for nobody")
 	}
 }

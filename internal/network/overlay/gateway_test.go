@@ -30,9 +30,9 @@ func TestGateways(t *testing.T) {
 			Internal: name == "isolated",
 			IPAM:     &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix(subnet)}}},
 		})
-		a := at(name)
-		a.Name, a.Ports = name, ports
-		return l.runOn(h, name, a)
+		req := at(name)
+		req.Name, req.Ports = name, ports
+		return l.runOn(h, name, req)
 	}
 	const mode, web = "com.docker.network.bridge.gateway_mode_ipv4", 8080
 	routed := on("routed", "10.61.1.0/24", map[string]string{mode: "routed"}, request("80/tcp", "", web))
@@ -43,9 +43,9 @@ func TestGateways(t *testing.T) {
 	inhibited := on("inhibited", "10.61.6.0/24", map[string]string{"com.docker.network.bridge.inhibit_ipv4": "true"})
 
 	sb, err := h.k.Attach(t.Context(), "routed", func() engine.Attachment {
-		a := at("routed")
-		a.Name, a.Ports = "routed", []engine.PortRequest{request("80/tcp", "", web)}
-		return a
+		req := at("routed")
+		req.Name, req.Ports = "routed", []engine.PortRequest{request("80/tcp", "", web)}
+		return req
 	}())
 	if err != nil || len(sb.Ports) != 1 || sb.Ports[0].HostPort != 0 {
 		t.Errorf("a routed container's ports: %+v, %v", sb.Ports, err)
@@ -93,7 +93,7 @@ func TestGateways(t *testing.T) {
 		}
 	}
 	check("at first")
-	h.k.table.Forget()
+	h.k.rules.Invalidate()
 	l.must(h.k.Repair(t.Context()))
 	l.must(h.k.Close())
 	l.open(h)
@@ -128,11 +128,11 @@ func TestGatewaysOfIPv6(t *testing.T) {
 			Options:    map[string]string{"com.docker.network.bridge.gateway_mode_ipv6": test.mode},
 			IPAM:       &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{Subnet: netip.MustParsePrefix(test.subnet)}}},
 		})
-		a := at(test.mode)
-		a.Networks[0].Addr6 = netip.MustParsePrefix(test.subnet).Addr().Next().Next()
-		a.Ports = []engine.PortRequest{request("80/tcp", "", 8080)}
-		b := l.runOn(h, test.mode, a)
-		id, seen, err := ask(l.client, "tcp", "", "["+a.Networks[0].Addr6.String()+"]:80")
+		req := at(test.mode)
+		req.Networks[0].Addr6 = netip.MustParsePrefix(test.subnet).Addr().Next().Next()
+		req.Ports = []engine.PortRequest{request("80/tcp", "", 8080)}
+		b := l.runOn(h, test.mode, req)
+		id, seen, err := ask(l.client, "tcp", "", "["+req.Networks[0].Addr6.String()+"]:80")
 		if works := err == nil && id == test.mode && seen.String() == client6; works != test.direct {
 			t.Errorf("%s: at its own address: %q saw %s, %v", test.mode, id, seen, err)
 		}

@@ -10,39 +10,39 @@ import (
 	"shoal.dev/shoal/internal/network/sockets"
 )
 
-// hidden is what the routing mesh takes the place of on the host: processes that listen on a port that it publishes, as whoever
+// meshConflicts is what the routing mesh takes the place of on the host: processes that listen on a port that it publishes, as whoever
 // connects reaches a task instead, and subnets with addresses that tasks may have. was is the mesh of before; what that hid is left out.
-func (k *Kernel) hidden(was, now *network.Ingress) []network.Finding {
-	if now == nil {
+func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding {
+	if current == nil {
 		return nil
 	}
 
 	known := map[string]bool{}
 	name := func(p network.Port) string { return fmt.Sprintf("%d/%s", p.Published, p.Protocol) }
-	if was != nil {
-		for _, p := range was.Ports {
+	if old != nil {
+		for _, p := range old.Ports {
 			known[name(p)] = true
 		}
 	}
 
 	var found []network.Finding
-	if was == nil || was.Subnet != now.Subnet {
-		found = k.within(now.Subnet)
+	if old == nil || old.Subnet != current.Subnet {
+		found = k.subnetConflicts(current.Subnet)
 	}
 
 	_ = k.host.Do(func() error {
-		held := map[string]map[uint16]bool{}
-		for _, p := range now.Ports {
+		listening := map[string]map[uint16]bool{}
+		for _, p := range current.Ports {
 			// At some addresses only, the port is meant to be shared.
 			if known[name(p)] || p.Publishing != nil && len(p.Publishing.At) > 0 {
 				continue
 			}
 
-			if held[p.Protocol] == nil {
-				held[p.Protocol] = sockets.Ports(p.Protocol)
+			if listening[p.Protocol] == nil {
+				listening[p.Protocol] = sockets.ListeningPorts(p.Protocol)
 			}
 
-			if !held[p.Protocol][p.Published] {
+			if !listening[p.Protocol][p.Published] {
 				continue
 			}
 
@@ -57,8 +57,8 @@ func (k *Kernel) hidden(was, now *network.Ingress) []network.Finding {
 	return found
 }
 
-// within are the subnets that the host is in and that overlap the routing mesh's. The first manager's host is in none.
-func (k *Kernel) within(mesh netip.Prefix) (found []network.Finding) {
+// subnetConflicts are the subnets that the host is in and that overlap the routing mesh's. The first manager's host is in none.
+func (k *Kernel) subnetConflicts(mesh netip.Prefix) (found []network.Finding) {
 	used, err := k.Routed()
 	if err != nil {
 		return nil // whoever looks next says so
@@ -79,18 +79,18 @@ func (k *Kernel) within(mesh netip.Prefix) (found []network.Finding) {
 	return found
 }
 
-// warnOfHidden logs what the mesh newly hides. k.mu is held.
-func (k *Kernel) warnOfHidden(was *network.Desired) {
+// logMeshConflicts logs what the mesh newly hides. k.mu is held.
+func (k *Kernel) logMeshConflicts(old *network.Desired) {
 	var before *network.Ingress
-	if was != nil {
-		if was.Ingress.Equal(k.want.Ingress) {
+	if old != nil {
+		if old.Ingress.Equal(k.want.Ingress) {
 			return
 		}
 
-		before = was.Ingress
+		before = old.Ingress
 	}
 
-	for _, f := range k.hidden(before, k.want.Ingress) {
+	for _, f := range k.meshConflicts(before, k.want.Ingress) {
 		k.cfg.Log.Warn("the routing mesh hides a part of this host", "reason", f.What)
 	}
 }

@@ -17,78 +17,78 @@ import (
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
-// insideTables are our tables in a container's namespace. Elements do not count: there can be a thousand in each container, and
+// sandboxTables are our tables in a container's namespace. Elements do not count: there can be a thousand in each container, and
 // nobody but the container itself would change them.
-func insideTables() []ruleset.Table {
-	return append(virtual.Tables(), ruleset.Table{Family: byte(nftables.TableFamilyIPv4), Name: namesTable})
+func sandboxTables() []ruleset.Table {
+	return append(virtual.Tables(), ruleset.Table{Family: byte(nftables.TableFamilyIPv4), Name: dnsTable})
 }
 
-// write runs what writes rules in the container's namespace. A seal that others broke stays broken, so that the next
+// writeRules runs what writes rules in the container's namespace. A seal that others broke stays broken, so that the next
 // repair writes all of them. x is locked.
-func (x *box) write(inside *netns.Namespace, rules func() error) error {
-	return inside.Do(func() error {
-		ok, err := x.seal.Intact(insideTables())
+func (sb *sandbox) writeRules(ns *netns.Namespace, rules func() error) error {
+	return ns.Do(func() error {
+		ok, err := sb.rulesBaseline.Intact(sandboxTables())
 		if err != nil {
 			return err
 		}
 
-		x.seal.Break()
+		sb.rulesBaseline.Invalidate()
 		if err := rules(); err != nil || !ok {
 			return err
 		}
 
-		return x.seal.Put()
+		return sb.rulesBaseline.Record()
 	})
 }
 
-// renewRules has whoever writes rules next write all of them, if others did so meanwhile. x is locked.
-func (x *box) renewRules(inside *netns.Namespace) error {
-	return inside.Do(func() error {
-		ok, err := x.seal.Intact(insideTables())
+// invalidateDriftedRules has whoever writes rules next write all of them, if others did so meanwhile. x is locked.
+func (sb *sandbox) invalidateDriftedRules(ns *netns.Namespace) error {
+	return ns.Do(func() error {
+		ok, err := sb.rulesBaseline.Intact(sandboxTables())
 		if err != nil || ok {
 			return err
 		}
-		x.virtual, x.redirected = false, false
-		return x.seal.Put()
+		sb.vipsApplied, sb.dnsRedirected = false, false
+		return sb.rulesBaseline.Record()
 	})
 }
 
-// repairInside makes what the container's namespace lacks of what plug made. What is there beside it is the container's
+// repairNamespace makes what the container's namespace lacks of what plug made. What is there beside it is the container's
 // own: one with NET_ADMIN may have addresses, routes and rules. x is locked.
-func (b *boxes) repairInside(x *box, note func(string, ...any)) error {
-	inside, err := netns.Open(b.netnsOf(x))
+func (set *sandboxSet) repairNamespace(sb *sandbox, record func(string, ...any)) error {
+	ns, err := netns.Open(set.netnsPath(sb))
 	if err != nil {
 		return err
 	}
-	defer inside.Close()
+	defer ns.Close()
 
-	var laid, ruled bool
-	err = inside.Do(func() (err error) {
-		if laid, err = x.laid(); err != nil {
+	var linksOK, rulesOK bool
+	err = ns.Do(func() (err error) {
+		if linksOK, err = sb.linksIntact(); err != nil {
 			return err
 		}
-		if ruled, err = x.seal.Intact(insideTables()); err != nil || !ruled {
+		if rulesOK, err = sb.rulesBaseline.Intact(sandboxTables()); err != nil || !rulesOK {
 			return err
 		}
 
-		return x.seal.Settle(insideTables())
+		return sb.rulesBaseline.EnsureDigest(sandboxTables())
 	})
 	switch {
 	case err != nil:
 		return err
-	case !laid:
-		note("interfaces, addresses and routes of container %s", x.ID)
-		return b.plug(x)
-	case !ruled:
-		note("ruleset of container %s", x.ID)
-		return errors.Join(x.renewRules(inside), b.setVirtual(x), b.serve(x))
+	case !linksOK:
+		record("interfaces, addresses and routes of container %s", sb.ID)
+		return set.ensureSandbox(sb)
+	case !rulesOK:
+		record("ruleset of container %s", sb.ID)
+		return errors.Join(sb.invalidateDriftedRules(ns), set.applyVIPs(sb), set.ensureDNS(sb))
 	}
 
 	return nil
 }
 
-// laid says whether the namespace of the calling thread has the container's interfaces, addresses and routes.
-func (x *box) laid() (bool, error) {
+// linksIntact says whether the namespace of the calling thread has the container's interfaces, addresses and routes.
+func (sb *sandbox) linksIntact() (bool, error) {
 	h, err := netlink.NewHandle(netlinkFamilies[0])
 	if err != nil {
 		return false, err
@@ -107,19 +107,19 @@ func (x *box) laid() (bool, error) {
 		}
 	}
 
-	type place struct {
-		link int
-		what netip.Prefix
+	type linkPrefix struct {
+		link   int
+		prefix netip.Prefix
 	}
-	have, ways := map[place]bool{}, map[place]bool{}
-	for _, f := range x.families() {
+	hasAddr, hasRoute := map[linkPrefix]bool{}, map[linkPrefix]bool{}
+	for _, f := range sb.families() {
 		addrs, err := h.AddrList(nil, int(f))
 		if err != nil {
 			return false, fmt.Errorf("list addresses: %w", err)
 		}
 
 		for _, a := range addrs {
-			have[place{a.LinkIndex, prefixOf(a.IPNet)}] = true
+			hasAddr[linkPrefix{a.LinkIndex, prefixOf(a.IPNet)}] = true
 		}
 
 		routes, err := h.RouteListFiltered(int(f), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
@@ -127,48 +127,48 @@ func (x *box) laid() (bool, error) {
 			return false, fmt.Errorf("list routes: %w", err)
 		}
 
-		out := false // there is some default route; it may be of the container's choice
+		hasDefault := false // there is some default route; it may be of the container's choice
 		for _, r := range routes {
-			if isDefault(&r) {
-				out = true
+			if isDefaultRoute(&r) {
+				hasDefault = true
 			} else {
-				ways[place{r.LinkIndex, prefixOf(r.Dst)}] = true
+				hasRoute[linkPrefix{r.LinkIndex, prefixOf(r.Dst)}] = true
 			}
 		}
 
-		if p, _ := x.exit(f); !out && p != nil {
+		if ep, _ := sb.defaultRoute(f); !hasDefault && ep != nil {
 			return false, nil
 		}
 	}
 
-	for _, p := range x.Endpoints {
-		for _, own := range p.addrs() {
-			at := up[p.Inside]
-			if at == 0 || !have[place{at, own}] {
+	for _, ep := range sb.Endpoints {
+		for _, prefix := range ep.prefixes() {
+			index := up[ep.Inside]
+			if index == 0 || !hasAddr[linkPrefix{index, prefix}] {
 				return false, nil
 			}
 
-			for _, s := range append(p.others(own.Addr()), own.Masked()) {
-				if !ways[place{at, s}] {
+			for _, s := range append(ep.otherSubnets(prefix.Addr()), prefix.Masked()) {
+				if !hasRoute[linkPrefix{index, s}] {
 					return false, nil
 				}
 			}
 		}
 	}
 
-	for _, p := range x.Endpoints {
-		for _, own := range p.linkLocal() {
-			if !have[place{up[p.Inside], own}] {
+	for _, ep := range sb.Endpoints {
+		for _, prefix := range ep.linkLocalPrefixes() {
+			if !hasAddr[linkPrefix{up[ep.Inside], prefix}] {
 				return false, nil
 			}
 		}
 	}
 
-	for _, a := range x.ingress() {
-		home := x.home()
-		at := up[home.Inside]
-		exit, gw := x.exit(network.FamilyOf(a))
-		if !have[place{at, prefixOf(host(a))}] || exit == home && gw != linkGateway.Addr() && !ways[place{at, prefixOf(host(gw))}] {
+	for _, a := range sb.meshAddrs() {
+		bridgeEP := sb.bridgeEndpoint()
+		index := up[bridgeEP.Inside]
+		via, gw := sb.defaultRoute(network.FamilyOf(a))
+		if !hasAddr[linkPrefix{index, prefixOf(singleIPNet(a))}] || via == bridgeEP && gw != linkLocalGateway.Addr() && !hasRoute[linkPrefix{index, prefixOf(singleIPNet(gw))}] {
 			return false, nil
 		}
 	}
@@ -177,31 +177,31 @@ func (x *box) laid() (bool, error) {
 }
 
 // families are those that the container has addresses of; IPv4 is looked at in any case.
-func (x *box) families() []network.Family {
+func (sb *sandbox) families() []network.Family {
 	out := []network.Family{network.IPv4}
-	if x.Ingress6.IsValid() || slices.ContainsFunc(x.Endpoints, (*endpoint).has6) {
+	if sb.Ingress6.IsValid() || slices.ContainsFunc(sb.Endpoints, (*endpoint).hasIPv6) {
 		out = append(out, network.IPv6)
 	}
 	return out
 }
 
-// isDefault says whether the route leads everywhere.
-func isDefault(r *netlink.Route) bool { return r.Dst == nil || prefixOf(r.Dst).Bits() == 0 }
+// isDefaultRoute says whether the route leads everywhere.
+func isDefaultRoute(r *netlink.Route) bool { return r.Dst == nil || prefixOf(r.Dst).Bits() == 0 }
 
-// addrPriority is what the kernel gives the route that comes with an address of IPv6 (IP6_RT_PRIO_ADDRCONF, net/ip6_route.h).
-const addrPriority = 256
+// addrconfMetric is what the kernel gives the route that comes with an address of IPv6 (IP6_RT_PRIO_ADDRCONF, net/ip6_route.h).
+const addrconfMetric = 256
 
-// connected makes the route to the subnet of an address of the link, which the kernel makes by itself once, when the
+// addConnectedRoute makes the route to the subnet of an address of the link, which the kernel makes by itself once, when the
 // address is given.
-func connected(nl *netlink.Handle, l netlink.Link, addr netip.Prefix) error {
+func addConnectedRoute(nl *netlink.Handle, l netlink.Link, addr netip.Prefix) error {
 	if addr.IsSingleIP() {
 		return nil
 	}
-	return onLink(nl, l, addr.Addr(), addr.Masked())
+	return addOnLinkRoute(nl, l, addr.Addr(), addr.Masked())
 }
 
-// onLink makes the route to a subnet whose addresses are on the link, from an address of the link.
-func onLink(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet netip.Prefix) error {
+// addOnLinkRoute makes the route to a subnet whose addresses are on the link, from an address of the link.
+func addOnLinkRoute(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet netip.Prefix) error {
 	r := &netlink.Route{
 		LinkIndex: l.Attrs().Index,
 		Dst:       ipNet(subnet),
@@ -210,7 +210,7 @@ func onLink(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet netip.Pr
 		Protocol:  unix.RTPROT_KERNEL,
 	}
 	if from.Is6() {
-		r.Src, r.Priority = nil, addrPriority
+		r.Src, r.Priority = nil, addrconfMetric
 	}
 
 	if err := nl.RouteReplace(r); err != nil {
@@ -220,10 +220,10 @@ func onLink(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet netip.Pr
 	return nil
 }
 
-// others are the subnets of the endpoint's network that an address is not of and that have its family: their addresses are on
+// otherSubnets are the subnets of the endpoint's network that an address is not of and that have its family: their addresses are on
 // the same link.
-func (p *endpoint) others(a netip.Addr) (out []netip.Prefix) {
-	for _, s := range p.net.Subnets() {
+func (ep *endpoint) otherSubnets(a netip.Addr) (out []netip.Prefix) {
+	for _, s := range ep.net.Subnets() {
 		if s.Addr().BitLen() == a.BitLen() && !s.Contains(a) {
 			out = append(out, s)
 		}

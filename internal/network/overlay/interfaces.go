@@ -15,24 +15,24 @@ import (
 // their network has instead of eth.
 func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 	has := func(name string) bool {
-		return slices.ContainsFunc(all, func(p *endpoint) bool { return p.Inside == name })
+		return slices.ContainsFunc(all, func(ep *endpoint) bool { return ep.Inside == name })
 	}
-	for i, p := range all {
+	for i, ep := range all {
 		name := want[i].Interface
-		if p.Inside != "" || name == "" {
+		if ep.Inside != "" || name == "" {
 			continue
 		}
 		if has(name) {
-			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the container already has an interface %s", p.net.Name, name))
+			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the container already has an interface %s", ep.net.Name, name))
 		}
 
-		p.Inside = name
+		ep.Inside = name
 	}
 
-	for _, p := range all {
-		for i := 0; p.Inside == ""; i++ {
-			if name := fmt.Sprintf("%s%d", p.net.Prefix(), i); !has(name) {
-				p.Inside = name
+	for _, ep := range all {
+		for i := 0; ep.Inside == ""; i++ {
+			if name := fmt.Sprintf("%s%d", ep.net.InterfacePrefix(), i); !has(name) {
+				ep.Inside = name
 			}
 		}
 	}
@@ -40,15 +40,15 @@ func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 	return nil
 }
 
-// tune sets what the container wants set for its interface.
-func (p *endpoint) tune(inside *netns.Namespace) error {
-	if len(p.Sysctls) == 0 {
+// applySysctls sets what the container wants set for its interface.
+func (ep *endpoint) applySysctls(ns *netns.Namespace) error {
+	if len(ep.Sysctls) == 0 {
 		return nil
 	}
 
-	return inside.Do(func() error {
-		for path, value := range p.Sysctls {
-			path = strings.Replace(path, engine.IFNAME, p.Inside, 1)
+	return ns.Do(func() error {
+		for path, value := range ep.Sysctls {
+			path = strings.Replace(path, engine.IFNAME, ep.Inside, 1)
 			if _, err := setSysctl(path, value); err != nil {
 				return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %s=%s: %s", strings.ReplaceAll(path, "/", "."), value, err))
 			}

@@ -71,12 +71,12 @@ func TestLinkLocal(t *testing.T) {
 	h := l.hosts[0]
 	l.network(h, apinetwork.CreateRequest{Name: "own"})
 	on := func(id string, addrs ...string) *labBox {
-		a := at("own")
+		req := at("own")
 		for _, s := range addrs {
-			a.Networks[0].LinkLocal = append(a.Networks[0].LinkLocal, netip.MustParseAddr(s))
+			req.Networks[0].LinkLocal = append(req.Networks[0].LinkLocal, netip.MustParseAddr(s))
 		}
 
-		return l.runOn(h, id, a)
+		return l.runOn(h, id, req)
 	}
 	a, b := on("a", "169.254.34.68", "fe80::68"), on("b", "169.254.34.69", "fe80::69")
 	check := func(when string) {

@@ -118,10 +118,10 @@ func newLab(t testing.TB, hosts int) *lab {
 		l.must(wire.LinkSetMaster(v, br))
 		l.must(wire.LinkSetUp(v))
 		h := l.handle(s)
-		eth, err := h.LinkByName("eth0")
+		iface, err := h.LinkByName("eth0")
 		l.must(err)
-		l.must(h.AddrAdd(eth, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(addr + "/24"))}))
-		l.must(h.LinkSetUp(eth))
+		l.must(h.AddrAdd(iface, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(addr + "/24"))}))
+		l.must(h.LinkSetUp(iface))
 	}
 	l.client = l.newNamespace(prefix + "client")
 	plugIn(l.client, "client", clientAddr)
@@ -166,7 +166,7 @@ func (l *lab) newNamespace(name string) *netns.Namespace {
 	path := "/run/netns/" + name
 	l.must(os.MkdirAll("/run/netns", 0o755))
 	l.t.Cleanup(func() { l.must(netns.Remove(path)) })
-	l.must(netns.Create(path, setUpInside))
+	l.must(netns.Create(path, initSandboxNamespace))
 	s, err := netns.Open(path)
 	l.must(err)
 	l.t.Cleanup(func() { _ = s.Close() })
@@ -185,18 +185,18 @@ func (l *lab) handle(s *netns.Namespace) *netlink.Handle {
 // that it sees; a line "put N" is answered after N more bytes.
 func (l *lab) run(h *labHost, id, ingress string, ports ...engine.PortRequest) *labBox {
 	l.t.Helper()
-	a := engine.Attachment{Ports: ports}
+	req := engine.Attachment{Ports: ports}
 	if ingress != "" {
-		a.Ingress = netip.MustParseAddr(ingress)
+		req.Ingress = netip.MustParseAddr(ingress)
 	}
-	return l.runOn(h, id, a)
+	return l.runOn(h, id, req)
 }
 
 // runOn is run with everything that can be asked of the network.
-func (l *lab) runOn(h *labHost, id string, a engine.Attachment) *labBox {
+func (l *lab) runOn(h *labHost, id string, req engine.Attachment) *labBox {
 	l.t.Helper()
-	b := &labBox{id: id, host: h, ingress: a.Ingress}
-	sb, err := h.k.Attach(l.t.Context(), id, a)
+	b := &labBox{id: id, host: h, ingress: req.Ingress}
+	sb, err := h.k.Attach(l.t.Context(), id, req)
 	l.must(err)
 	if len(sb.Endpoints) > 0 {
 		b.addr = sb.Endpoints[0].Addr

@@ -18,7 +18,7 @@ import (
 // the rule matches the bridge and our marks, the table has one route.
 const (
 	routeProtocol = 83  // marks our routes; see /etc/iproute2/rt_protos for those of others
-	answerTable   = 200 // the table of answers that go back through another node
+	replyTable    = 200 // the table of answers that go back through another node
 	rulePriority  = 200 // of the rule that leads there; the main table's is 32766
 	// fallbackMetric lets any other route to the mesh's subnet win over the one that refuses unknown addresses.
 	fallbackMetric = 1 << 30
@@ -27,65 +27,65 @@ const (
 // anycastAddr is the next hop of answers: no node's, it only leads to the link address that the ruleset replaces.
 var anycastAddr = netip.AddrFrom4([4]byte{169, 254, 83, 83})
 
-// hopOf is the next hop by which a family reaches a node with that address on the mesh; the zero address stays. That of IPv6 is
+// nextHop is the next hop by which a family reaches a node with that address on the mesh; the zero address stays. That of IPv6 is
 // an address of the link, with the other at its end.
-func hopOf(f network.Family, a netip.Addr) netip.Addr {
+func nextHop(f network.Family, a netip.Addr) netip.Addr {
 	if f == network.IPv4 || !a.IsValid() {
 		return a
 	}
-	b, end := [16]byte{0: 0xfe, 1: 0x80}, a.As4()
-	copy(b[12:], end[:])
+	b, v4 := [16]byte{0: 0xfe, 1: 0x80}, a.As4()
+	copy(b[12:], v4[:])
 	return netip.AddrFrom16(b)
 }
 
-// hopMAC is the link address of a next hop.
-func hopMAC(hop netip.Addr) net.HardwareAddr {
+// nextHopMAC is the link address of a next hop.
+func nextHopMAC(hop netip.Addr) net.HardwareAddr {
 	b := hop.As16()
 	return network.MAC(netip.AddrFrom4([4]byte(b[12:])))
 }
 
 // mesh is the routing mesh as links, routes and neighbours.
 type mesh struct {
-	ingress *network.Ingress // nil if there is none
-	six     *network.Ingress // the same over IPv6; nil if it is not
-	self    network.Node
-	links   links
+	ingress  *network.Ingress // nil if there is none
+	ingress6 *network.Ingress // the same over IPv6; nil if it is not
+	self     network.Node
+	links    meshLinks
 	// routes leads each task's addresses to the next hop, see hopOf; the zero address is the bridge.
 	routes map[netip.Addr]netip.Addr
 	// peers leads each other node's mesh address to where its tunnels end. Its next hop of IPv6 is there with the zero address.
 	peers map[netip.Addr]netip.Addr
 	// fallback refuses the addresses of the subnets that have no route, which would otherwise leave by the default
 	// route.
-	fallback map[netip.Prefix]bool
-	answers  bool // the rule, the route and the neighbour for answers are there
-	stray    []netlink.Route
+	fallback  map[netip.Prefix]bool
+	replyPath bool // the rule, the route and the neighbour for answers are there
+	stray     []netlink.Route
 }
 
-// links are the indexes of the interfaces and the tunnel's MTU.
-type links struct{ bridge, tunnel, mtu int }
+// meshLinks are the indexes of the interfaces and the tunnel's MTU.
+type meshLinks struct{ bridge, tunnel, mtu int }
 
 // families are those that the mesh has.
 func (m *mesh) families() []network.Family {
-	if m.six == nil {
+	if m.ingress6 == nil {
 		return network.Families[:1]
 	}
 	return network.Families[:]
 }
 
-// meshOf leaves out what cannot be done, and says so in the error; the rest is valid all the same. six says that the host has
+// desiredMesh leaves out what cannot be done, and says so in the error; the rest is valid all the same. six says that the host has
 // IPv6, sealed why it cannot encrypt: then nothing new goes to other nodes on an encrypted mesh.
-func meshOf(d network.Desired, six bool, sealed error) (*mesh, error) {
+func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) {
 	if d.Ingress == nil {
 		return &mesh{}, nil
 	}
 
 	m := &mesh{
-		routes:   map[netip.Addr]netip.Addr{},
-		peers:    map[netip.Addr]netip.Addr{},
-		fallback: map[netip.Prefix]bool{d.Ingress.Subnet.Masked(): true},
-		answers:  true,
+		routes:    map[netip.Addr]netip.Addr{},
+		peers:     map[netip.Addr]netip.Addr{},
+		fallback:  map[netip.Prefix]bool{d.Ingress.Subnet.Masked(): true},
+		replyPath: true,
 	}
-	var bad error
+	var meshErr error
 	ing := *d.Ingress
 	ing.Nodes, ing.Ports = nil, nil
 	hops := make(map[string]netip.Addr, len(d.Ingress.Nodes))
@@ -96,7 +96,7 @@ func meshOf(d network.Desired, six bool, sealed error) (*mesh, error) {
 
 	for _, n := range d.Ingress.Nodes {
 		if own := d.Ingress.Nodes[i].Underlay; !n.Addr.Is4() || n.Underlay.BitLen() != own.BitLen() {
-			bad = errors.Join(bad, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("no tunnel leads from %s to %s, the address of node %s: give both nodes addresses of one family by --data-path-addr", own, n.Underlay, n.ID)))
+			meshErr = errors.Join(meshErr, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("no tunnel leads from %s to %s, the address of node %s: give both nodes addresses of one family by --data-path-addr", own, n.Underlay, n.ID)))
 			continue
 		}
 
@@ -106,7 +106,7 @@ func meshOf(d network.Desired, six bool, sealed error) (*mesh, error) {
 			m.self = n
 			hops[n.ID] = netip.Addr{}
 		} else {
-			m.peers[n.Addr] = end(ing.Encrypted, n.Peer())
+			m.peers[n.Addr] = tunnelAddr(ing.Encrypted, n.Peer())
 		}
 	}
 
@@ -119,7 +119,7 @@ func meshOf(d network.Desired, six bool, sealed error) (*mesh, error) {
 	for _, p := range d.Ingress.Ports {
 		reachable := make([]network.Backend, 0, len(p.Backends))
 		for _, b := range p.Backends {
-			if hop, ok := m.routes[b.Addr]; ok && (!hop.IsValid() || !ing.Encrypted || sealed == nil) {
+			if hop, ok := m.routes[b.Addr]; ok && (!hop.IsValid() || !ing.Encrypted || encryptErr == nil) {
 				reachable = append(reachable, b)
 			}
 		}
@@ -129,41 +129,41 @@ func meshOf(d network.Desired, six bool, sealed error) (*mesh, error) {
 	}
 
 	m.ingress = &ing
-	if six {
-		m.addSix(hops)
+	if ipv6 {
+		m.addIPv6(hops)
 	}
 
-	return m, bad
+	return m, meshErr
 }
 
-// addSix adds what there is over IPv6. hops leads to the nodes, by ID.
-func (m *mesh) addSix(hops map[string]netip.Addr) {
-	if m.six = m.ingress.Six(); m.six == nil {
+// addIPv6 adds what there is over IPv6. hops leads to the nodes, by ID.
+func (m *mesh) addIPv6(hops map[string]netip.Addr) {
+	if m.ingress6 = m.ingress.IPv6(); m.ingress6 == nil {
 		return
 	}
 
-	m.fallback[m.six.Subnet.Masked()] = true
-	for _, n := range m.six.Nodes {
+	m.fallback[m.ingress6.Subnet.Masked()] = true
+	for _, n := range m.ingress6.Nodes {
 		if n.ID != m.self.ID {
-			m.peers[hopOf(network.IPv6, n.Addr)] = netip.Addr{}
+			m.peers[nextHop(network.IPv6, n.Addr)] = netip.Addr{}
 		}
 	}
 
-	for _, e := range m.six.Endpoints {
-		m.routes[e.Addr] = hopOf(network.IPv6, hops[e.NodeID])
+	for _, e := range m.ingress6.Endpoints {
+		m.routes[e.Addr] = nextHop(network.IPv6, hops[e.NodeID])
 	}
 }
 
 // subnets are those of IPv4 and of IPv6; the second is zero if there is none.
 func (m *mesh) subnets() [2]netip.Prefix {
-	if m.six == nil {
+	if m.ingress6 == nil {
 		return [2]netip.Prefix{m.ingress.Subnet}
 	}
-	return [2]netip.Prefix{m.ingress.Subnet, m.six.Subnet}
+	return [2]netip.Prefix{m.ingress.Subnet, m.ingress6.Subnet}
 }
 
-// sameDevice says whether want can use the tunnel device of m.
-func (m *mesh) sameDevice(want *mesh) bool {
+// sameTunnel says whether want can use the tunnel device of m.
+func (m *mesh) sameTunnel(want *mesh) bool {
 	return m.links.tunnel != 0 && m.ingress != nil && m.self == want.self && m.subnets() == want.subnets() && m.ingress.VNI == want.ingress.VNI && m.ingress.Port == want.ingress.Port && m.ingress.Encrypted == want.ingress.Encrypted
 }
 
@@ -184,15 +184,15 @@ func (m *mesh) withoutTunnel() *mesh {
 	return left
 }
 
-// ensureTunnel makes the tunnel device and says whether it is a new one.
-func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
+// ensureMeshTunnel makes the tunnel device and says whether it is a new one.
+func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 	if want.ingress.Encrypted {
-		if err := k.openCipher(); err != nil {
+		if err := k.openEncryption(); err != nil {
 			return false, err
 		}
 	}
 
-	w, err := k.wayOf(want.ingress.Encrypted, want.self.Peer())
+	tr, err := k.transportFor(want.ingress.Encrypted, want.self.Peer())
 	if err != nil {
 		return false, err
 	}
@@ -200,28 +200,28 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 	dev := &netlink.Vxlan{
 		LinkAttrs: netlink.LinkAttrs{
 			Name:         k.cfg.TunnelName,
-			MTU:          w.mtu,
+			MTU:          tr.mtu,
 			HardwareAddr: network.MAC(want.self.Addr),
 			TxQLen:       -1,
 		},
 		VxlanId: int(want.ingress.VNI),
 		Port:    int(want.ingress.Port),
-		SrcAddr: w.local,
+		SrcAddr: tr.source,
 		UDPCSum: true,
 	}
-	before := 0
+	oldIndex := 0
 	old, err := k.nl.LinkByName(k.cfg.TunnelName)
 	if err == nil {
-		before = old.Attrs().Index
-		v, ok := old.(*netlink.Vxlan)
-		leads := true
-		if ok {
-			if leads, err = k.leadsBy(v, w); err != nil {
+		oldIndex = old.Attrs().Index
+		v, isVXLAN := old.(*netlink.Vxlan)
+		sameTransport := true
+		if isVXLAN {
+			if sameTransport, err = k.usesTransport(v, tr); err != nil {
 				return false, err
 			}
 		}
 
-		if ok && (v.VxlanId != dev.VxlanId || v.Port != dev.Port || !comesFrom(v, w.local) || v.Learning || !leads) {
+		if isVXLAN && (v.VxlanId != dev.VxlanId || v.Port != dev.Port || !hasSourceAddr(v, tr.source) || v.Learning || !sameTransport) {
 			if err := k.removeLink(k.cfg.TunnelName); err != nil {
 				return false, fmt.Errorf("replace interface %s: %w", k.cfg.TunnelName, err)
 			}
@@ -229,12 +229,12 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 			old = nil
 		}
 
-		fresh = ok && v.Attrs().HardwareAddr.String() != dev.HardwareAddr.String()
+		reset = isVXLAN && v.Attrs().HardwareAddr.String() != dev.HardwareAddr.String()
 	}
 
 	if old == nil {
-		k.note("interface %s", k.cfg.TunnelName)
-		if _, err := w.makeTunnel(dev, k.nl, k.host, k.cfg.TunnelName); err != nil {
+		k.recordChange("interface %s", k.cfg.TunnelName)
+		if _, err := tr.createTunnel(dev, k.nl, k.host, k.cfg.TunnelName); err != nil {
 			return false, fmt.Errorf("make interface %s: %w", k.cfg.TunnelName, err)
 		}
 	}
@@ -243,14 +243,14 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if err := k.ensureSettings(l.Attrs().Name, want.six != nil); err != nil {
+	if err := k.ensureSysctls(l.Attrs().Name, want.ingress6 != nil); err != nil {
 		return false, err
 	}
 
 	addrs := []netip.Prefix{netip.PrefixFrom(want.self.Addr, 32)}
-	if want.six != nil {
-		addrs = append(addrs, netip.PrefixFrom(network.Twin(want.self.Addr, want.ingress.Subnet, want.six.Subnet), 128))
-		if err := k.ensureForward6(); err != nil {
+	if want.ingress6 != nil {
+		addrs = append(addrs, netip.PrefixFrom(network.Twin(want.self.Addr, want.ingress.Subnet, want.ingress6.Subnet), 128))
+		if err := k.ensureIPv6Forwarding(); err != nil {
 			return false, err
 		}
 	}
@@ -260,7 +260,7 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 	}
 
 	// A device that goes down loses its routes and neighbours too.
-	fresh = fresh || l.Attrs().Index != before || l.Attrs().Flags&net.FlagUp == 0
+	reset = reset || l.Attrs().Index != oldIndex || l.Attrs().Flags&net.FlagUp == 0
 	if err := k.ensureUp(l); err != nil {
 		return false, err
 	}
@@ -270,42 +270,42 @@ func (k *Kernel) ensureTunnel(want *mesh) (fresh bool, err error) {
 		return false, err
 	}
 
-	want.links = links{bridge: bridge.Attrs().Index, tunnel: l.Attrs().Index, mtu: w.mtu}
-	return fresh, nil
+	want.links = meshLinks{bridge: bridge.Attrs().Index, tunnel: l.Attrs().Index, mtu: tr.mtu}
+	return reset, nil
 }
 
-// leadsBy says whether the packets of a tunnel device in the host's namespace leave by that of the way. The kernel says it by
+// usesTransport says whether the packets of a tunnel device in the host's namespace leave by that of the way. The kernel says it by
 // a number, -1 for the host's own, and for another to which nothing leads yet.
-func (k *Kernel) leadsBy(v *netlink.Vxlan, w way) (bool, error) {
-	if w.nl == k.nl {
+func (k *Kernel) usesTransport(v *netlink.Vxlan, tr transport) (bool, error) {
+	if tr.nl == k.nl {
 		return v.NetNsID == -1, nil
 	}
-	n, err := k.nl.GetNetNsIdByFd(k.cipher.space.FD())
+	n, err := k.nl.GetNetNsIdByFd(k.enc.ns.FD())
 	if err != nil {
 		return false, fmt.Errorf("number of the namespace of encrypted networks: %w", err)
 	}
 	return n != -1 && v.NetNsID == n, nil
 }
 
-// comesFrom says whether the packets of a tunnel device come from an address. The kernel does not say that it is to choose.
-func comesFrom(v *netlink.Vxlan, local net.IP) bool {
-	return v.SrcAddr.Equal(local) || v.SrcAddr == nil && local.IsUnspecified()
+// hasSourceAddr says whether the packets of a tunnel device come from an address. The kernel does not say that it is to choose.
+func hasSourceAddr(v *netlink.Vxlan, source net.IP) bool {
+	return v.SrcAddr.Equal(source) || v.SrcAddr == nil && source.IsUnspecified()
 }
 
-// underlay finds the MTU that tunnels from the address have to fit in, and the address if it is the host's own: behind address
+// inspectUnderlay finds the MTU that tunnels from the address have to fit in, and the address if it is the host's own: behind address
 // translation it is not, and the kernel chooses.
-func (k *Kernel) underlay(a netip.Addr) (mtu int, local net.IP, err error) {
+func (k *Kernel) inspectUnderlay(a netip.Addr) (mtu int, source net.IP, err error) {
 	addrs, err := k.nl.AddrList(nil, int(network.FamilyOf(a)))
 	if err != nil {
 		return 0, nil, fmt.Errorf("list addresses: %w", err)
 	}
 
-	for _, h := range addrs {
-		if prefixOf(h.IPNet).Addr() != a {
+	for _, hostAddr := range addrs {
+		if prefixOf(hostAddr.IPNet).Addr() != a {
 			continue
 		}
 
-		l, err := k.nl.LinkByIndex(h.LinkIndex)
+		l, err := k.nl.LinkByIndex(hostAddr.LinkIndex)
 		if err != nil {
 			return 0, nil, err
 		}
@@ -314,30 +314,30 @@ func (k *Kernel) underlay(a netip.Addr) (mtu int, local net.IP, err error) {
 	}
 
 	if a.Is6() { // the device has to know that much
-		local = net.IPv6unspecified
+		source = net.IPv6unspecified
 	}
 
-	return maxMTU, local, nil
+	return maxMTU, source, nil
 }
 
 // families are those that the host has.
 func (k *Kernel) families() []network.Family {
-	if k.six {
+	if k.ipv6 {
 		return network.Families[:]
 	}
 	return network.Families[:1]
 }
 
-// put adds and replaces what want has and have lacks.
-func (k *Kernel) put(have, want *mesh) error {
-	at := want.links
+// addMeshRoutes adds and replaces what want has and have lacks.
+func (k *Kernel) addMeshRoutes(have, want *mesh) error {
+	links := want.links
 	for a, underlay := range want.peers {
-		if was, ok := have.peers[a]; ok && was == underlay {
+		if old, ok := have.peers[a]; ok && old == underlay {
 			continue
 		}
 
-		k.note("neighbour %s", a)
-		for _, n := range neighbours(at.tunnel, a, underlay) {
+		k.recordChange("neighbour %s", a)
+		for _, n := range peerEntries(links.tunnel, a, underlay) {
 			if err := k.nl.NeighSet(n); err != nil {
 				return fmt.Errorf("tunnel to %s at %s: %w", a, underlay, err)
 			}
@@ -349,30 +349,30 @@ func (k *Kernel) put(have, want *mesh) error {
 			continue
 		}
 
-		k.note("route %s", p)
+		k.recordChange("route %s", p)
 		if err := k.nl.RouteReplace(fallbackRoute(p)); err != nil {
 			return fmt.Errorf("route to %s: %w", p, err)
 		}
 	}
 
 	for a, hop := range want.routes {
-		if was, ok := have.routes[a]; ok && was == hop {
+		if old, ok := have.routes[a]; ok && old == hop {
 			continue
 		}
 
-		k.note("route %s", a)
-		if err := k.nl.RouteReplace(taskRoute(at, a, hop)); err != nil {
+		k.recordChange("route %s", a)
+		if err := k.nl.RouteReplace(taskRoute(links, a, hop)); err != nil {
 			return fmt.Errorf("route to task address %s: %w", a, err)
 		}
 	}
 
-	if have.answers {
+	if have.replyPath {
 		return nil
 	}
 
-	k.note("route of answers")
+	k.recordChange("route of answers")
 	for _, f := range want.families() {
-		if err := k.putAnswers(f, at); err != nil {
+		if err := k.ensureReplyPath(f, links); err != nil {
 			return err
 		}
 	}
@@ -380,57 +380,57 @@ func (k *Kernel) put(have, want *mesh) error {
 	return nil
 }
 
-// putAnswers sends answers that the ruleset has marked into the tunnel.
-func (k *Kernel) putAnswers(f network.Family, at links) error {
-	hop := hopOf(f, anycastAddr)
-	any := &netlink.Neigh{
-		LinkIndex:    at.tunnel,
+// ensureReplyPath sends answers that the ruleset has marked into the tunnel.
+func (k *Kernel) ensureReplyPath(f network.Family, links meshLinks) error {
+	hop := nextHop(f, anycastAddr)
+	anycast := &netlink.Neigh{
+		LinkIndex:    links.tunnel,
 		Family:       int(f),
 		State:        netlink.NUD_PERMANENT,
 		IP:           hop.AsSlice(),
-		HardwareAddr: balance.Anycast(),
+		HardwareAddr: balance.AnycastMAC(),
 	}
-	if err := k.nl.NeighSet(any); err != nil {
+	if err := k.nl.NeighSet(anycast); err != nil {
 		return fmt.Errorf("neighbour %s: %w", hop, err)
 	}
-	if err := k.nl.RouteReplace(answerRoute(f, at.tunnel)); err != nil {
-		return fmt.Errorf("default route of table %d: %w", answerTable, err)
+	if err := k.nl.RouteReplace(replyRoute(f, links.tunnel)); err != nil {
+		return fmt.Errorf("default route of table %d: %w", replyTable, err)
 	}
 
-	rules, err := k.ourRules(f)
+	rules, err := k.listReplyRules(f)
 	if err != nil {
 		return err
 	}
 
-	there := false
+	found := false
 	for _, r := range rules {
-		if !there && k.isAnswerRule(r) {
-			there = true
+		if !found && k.isReplyRule(r) {
+			found = true
 		} else if err := k.nl.RuleDel(&r); err != nil {
 			return fmt.Errorf("remove rule %v: %w", r, err)
 		}
 	}
 
-	if there {
+	if found {
 		return nil
 	}
-	if err := k.nl.RuleAdd(k.answerRule(f)); err != nil {
+	if err := k.nl.RuleAdd(k.replyRule(f)); err != nil {
 		return fmt.Errorf("rule for answers: %w", err)
 	}
 
 	return nil
 }
 
-// drop removes what have has and want does not.
-func (k *Kernel) drop(have, want *mesh) error {
-	at := want.links
+// pruneMeshRoutes removes what have has and want does not.
+func (k *Kernel) pruneMeshRoutes(have, want *mesh) error {
+	links := want.links
 	for a, hop := range have.routes {
 		if _, stays := want.routes[a]; stays {
 			continue
 		}
 
-		k.note("route %s", a)
-		if err := k.nl.RouteDel(taskRoute(at, a, hop)); err != nil && !isGone(err) {
+		k.recordChange("route %s", a)
+		if err := k.nl.RouteDel(taskRoute(links, a, hop)); err != nil && !isGone(err) {
 			return fmt.Errorf("remove route to %s: %w", a, err)
 		}
 	}
@@ -442,7 +442,7 @@ func (k *Kernel) drop(have, want *mesh) error {
 	}
 
 	for _, r := range have.stray {
-		k.note("route %s", r.Dst)
+		k.recordChange("route %s", r.Dst)
 		if err := k.nl.RouteDel(&r); err != nil && !isGone(err) {
 			return fmt.Errorf("remove route to %s: %w", r.Dst, err)
 		}
@@ -453,8 +453,8 @@ func (k *Kernel) drop(have, want *mesh) error {
 			continue
 		}
 
-		k.note("neighbour %s", a)
-		for _, n := range neighbours(at.tunnel, a, underlay) {
+		k.recordChange("neighbour %s", a)
+		for _, n := range peerEntries(links.tunnel, a, underlay) {
 			if err := k.nl.NeighDel(n); err != nil && !isGone(err) {
 				return fmt.Errorf("remove tunnel to %s: %w", a, err)
 			}
@@ -468,24 +468,24 @@ func (k *Kernel) drop(have, want *mesh) error {
 func (k *Kernel) removeMesh() error {
 	errs := []error{k.removeLink(k.cfg.TunnelName)}
 	for _, f := range k.families() {
-		for _, table := range []int{unix.RT_TABLE_MAIN, answerTable} {
+		for _, table := range []int{unix.RT_TABLE_MAIN, replyTable} {
 			routes, err := k.nl.RouteListFiltered(int(f), &netlink.Route{
 				Protocol: routeProtocol,
 				Table:    table,
 			}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 			errs = append(errs, err)
 			for _, r := range routes {
-				k.note("route %s", r.Dst)
+				k.recordChange("route %s", r.Dst)
 				if err := k.nl.RouteDel(&r); err != nil && !isGone(err) {
 					errs = append(errs, fmt.Errorf("remove route to %s: %w", r.Dst, err))
 				}
 			}
 		}
 
-		rules, err := k.ourRules(f)
+		rules, err := k.listReplyRules(f)
 		errs = append(errs, err)
 		for _, r := range rules {
-			k.note("rule %v", r)
+			k.recordChange("rule %v", r)
 			errs = append(errs, k.nl.RuleDel(&r))
 		}
 	}
@@ -495,11 +495,11 @@ func (k *Kernel) removeMesh() error {
 
 func isGone(err error) bool { return errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) }
 
-// neighbours are the entries that lead to a node: its link address, and where tunnels to that go. For IPv6 there is only the
+// peerEntries are the entries that lead to a node: its link address, and where tunnels to that go. For IPv6 there is only the
 // first to add.
-func neighbours(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
-	mac := hopMAC(a)
-	known := &netlink.Neigh{
+func peerEntries(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
+	mac := nextHopMAC(a)
+	entry := &netlink.Neigh{
 		LinkIndex:    tunnel,
 		Family:       int(network.FamilyOf(a)),
 		State:        netlink.NUD_PERMANENT,
@@ -507,7 +507,7 @@ func neighbours(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
 		HardwareAddr: mac,
 	}
 	if a.Is6() {
-		return []*netlink.Neigh{known}
+		return []*netlink.Neigh{entry}
 	}
 
 	forward := &netlink.Neigh{
@@ -521,18 +521,18 @@ func neighbours(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
 		forward.IP = underlay.AsSlice()
 	}
 
-	return []*netlink.Neigh{forward, known}
+	return []*netlink.Neigh{forward, entry}
 }
 
-func taskRoute(at links, a, hop netip.Addr) *netlink.Route {
+func taskRoute(links meshLinks, a, hop netip.Addr) *netlink.Route {
 	r := &netlink.Route{
-		LinkIndex: at.bridge,
-		Dst:       host(a),
+		LinkIndex: links.bridge,
+		Dst:       singleIPNet(a),
 		Scope:     netlink.SCOPE_LINK,
 		Protocol:  routeProtocol,
 	}
 	if hop.IsValid() {
-		r.LinkIndex, r.Gw, r.Scope, r.Flags = at.tunnel, hop.AsSlice(), netlink.SCOPE_UNIVERSE, int(netlink.FLAG_ONLINK)
+		r.LinkIndex, r.Gw, r.Scope, r.Flags = links.tunnel, hop.AsSlice(), netlink.SCOPE_UNIVERSE, int(netlink.FLAG_ONLINK)
 	}
 
 	return r
@@ -547,32 +547,32 @@ func fallbackRoute(subnet netip.Prefix) *netlink.Route {
 	}
 }
 
-func answerRoute(f network.Family, tunnel int) *netlink.Route {
+func replyRoute(f network.Family, tunnel int) *netlink.Route {
 	return &netlink.Route{
 		LinkIndex: tunnel,
-		Gw:        hopOf(f, anycastAddr).AsSlice(),
-		Table:     answerTable,
+		Gw:        nextHop(f, anycastAddr).AsSlice(),
+		Table:     replyTable,
 		Flags:     int(netlink.FLAG_ONLINK),
 		Protocol:  routeProtocol,
 	}
 }
 
-func (k *Kernel) answerRule(f network.Family) *netlink.Rule {
+func (k *Kernel) replyRule(f network.Family) *netlink.Rule {
 	mask := uint32(balance.MarkMask)
 	r := netlink.NewRule()
-	r.Family, r.Priority, r.Table = int(f), rulePriority, answerTable
+	r.Family, r.Priority, r.Table = int(f), rulePriority, replyTable
 	r.Mark, r.Mask, r.IifName = balance.MarkBase, &mask, k.cfg.BridgeName
 	return r
 }
 
-func (k *Kernel) isAnswerRule(r netlink.Rule) bool {
-	w := k.answerRule(network.Family(r.Family))
+func (k *Kernel) isReplyRule(r netlink.Rule) bool {
+	w := k.replyRule(network.Family(r.Family))
 	return r.Priority == w.Priority && r.Table == w.Table && r.Mark == w.Mark && r.Mask != nil && *r.Mask == *w.Mask && r.IifName == w.IifName
 }
 
-// ourRules lists the routing rules that lead to our table.
-func (k *Kernel) ourRules(f network.Family) ([]netlink.Rule, error) {
-	all, err := k.nl.RuleListFiltered(int(f), &netlink.Rule{Table: answerTable}, netlink.RT_FILTER_TABLE)
+// listReplyRules lists the routing rules that lead to our table.
+func (k *Kernel) listReplyRules(f network.Family) ([]netlink.Rule, error) {
+	all, err := k.nl.RuleListFiltered(int(f), &netlink.Rule{Table: replyTable}, netlink.RT_FILTER_TABLE)
 	if err != nil {
 		return nil, fmt.Errorf("list routing rules: %w", err)
 	}

@@ -246,11 +246,11 @@ func segmentSize(t *testing.T, c net.Conn) (size int) {
 func TestOutsidersReachTasksByPublishedPortsOnly(t *testing.T) {
 	l := meshLab(t)
 	client, box := l.handle(l.client), l.boxes[0]
-	eth, err := client.LinkByName("eth0")
+	iface, err := client.LinkByName("eth0")
 	l.must(err)
 	for _, n := range []string{labSubnet, "172.18.0.0/16"} {
 		l.must(client.RouteAdd(&netlink.Route{
-			LinkIndex: eth.Attrs().Index,
+			LinkIndex: iface.Attrs().Index,
 			Dst:       ipNet(netip.MustParsePrefix(n)),
 			Gw:        net.ParseIP(l.hosts[0].addr),
 		}))
@@ -289,14 +289,14 @@ func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 	}
 
 	// A container that may change its routes can send packets to 127.0.0.1 over its gateway.
-	in := l.handle(box.Namespace)
-	lo, err := in.LinkByName("lo")
+	nl := l.handle(box.Namespace)
+	lo, err := nl.LinkByName("lo")
 	l.must(err)
-	eth, err := in.LinkByName("eth0")
+	iface, err := nl.LinkByName("eth0")
 	l.must(err)
-	l.must(in.AddrDel(lo, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("127.0.0.1/8"))}))
-	l.must(in.RouteAdd(&netlink.Route{
-		LinkIndex: eth.Attrs().Index,
+	l.must(nl.AddrDel(lo, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("127.0.0.1/8"))}))
+	l.must(nl.RouteAdd(&netlink.Route{
+		LinkIndex: iface.Attrs().Index,
 		Dst:       ipNet(netip.MustParsePrefix("127.0.0.0/8")),
 		Gw:        net.ParseIP("172.18.0.1"),
 	}))
@@ -331,7 +331,7 @@ func TestTunnelsAreTakenFromNodesOnly(t *testing.T) {
 	}))
 	l.must(client.RouteAdd(&netlink.Route{
 		LinkIndex: vx.Attrs().Index,
-		Dst:       host(box.ingress),
+		Dst:       singleIPNet(box.ingress),
 		Gw:        hop.AsSlice(),
 		Flags:     int(netlink.FLAG_ONLINK),
 	}))

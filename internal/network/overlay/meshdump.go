@@ -10,21 +10,21 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// dump reads from the kernel what there is of want's mesh, and of an older one. It never says that a device is as
+// readMesh reads from the kernel what there is of want's mesh, and of an older one. It never says that a device is as
 // wanted: that is ensureTunnel's to see.
-func (k *Kernel) dump(want *mesh) (*mesh, error) {
+func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 	m := &mesh{ingress: &network.Ingress{}, routes: map[netip.Addr]netip.Addr{}, fallback: map[netip.Prefix]bool{}}
 	if want.ingress == nil {
 		return m, nil
 	}
 
-	var at links
+	var links meshLinks
 	if l, err := k.nl.LinkByName(k.cfg.BridgeName); err == nil {
-		at.bridge = l.Attrs().Index
+		links.bridge = l.Attrs().Index
 	}
 
 	if l, err := k.nl.LinkByName(k.cfg.TunnelName); err == nil {
-		at.tunnel = l.Attrs().Index
+		links.tunnel = l.Attrs().Index
 	}
 
 	for _, f := range k.families() {
@@ -34,49 +34,49 @@ func (k *Kernel) dump(want *mesh) (*mesh, error) {
 		}
 
 		for _, r := range routes {
-			k.sortRoute(m, r, at)
+			k.classifyRoute(m, r, links)
 		}
 	}
 
-	if at.tunnel == 0 {
+	if links.tunnel == 0 {
 		return m, nil
 	}
 
 	var err error
-	if m.peers, err = k.dumpPeers(at.tunnel); err != nil {
+	if m.peers, err = k.readMeshPeers(links.tunnel); err != nil {
 		return nil, err
 	}
 
-	m.answers = true
+	m.replyPath = true
 	for _, f := range want.families() {
-		ok, err := k.answers(f, at.tunnel)
+		ok, err := k.hasReplyPath(f, links.tunnel)
 		if err != nil {
 			return nil, err
 		}
 
-		_, anycast := m.peers[hopOf(f, anycastAddr)]
-		m.answers = m.answers && ok && anycast
+		_, anycast := m.peers[nextHop(f, anycastAddr)]
+		m.replyPath = m.replyPath && ok && anycast
 	}
 
 	for _, f := range network.Families {
-		delete(m.peers, hopOf(f, anycastAddr))
+		delete(m.peers, nextHop(f, anycastAddr))
 	}
 
 	return m, nil
 }
 
-// answers says whether the rule and the route for answers of a family are there.
-func (k *Kernel) answers(f network.Family, tunnel int) (bool, error) {
-	answer, err := k.nl.RouteListFiltered(int(f), answerRoute(f, tunnel), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_OIF|netlink.RT_FILTER_GW)
+// hasReplyPath says whether the rule and the route for answers of a family are there.
+func (k *Kernel) hasReplyPath(f network.Family, tunnel int) (bool, error) {
+	routes, err := k.nl.RouteListFiltered(int(f), replyRoute(f, tunnel), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_OIF|netlink.RT_FILTER_GW)
 	if err != nil {
-		return false, fmt.Errorf("list routes of table %d: %w", answerTable, err)
+		return false, fmt.Errorf("list routes of table %d: %w", replyTable, err)
 	}
-	rules, err := k.ourRules(f)
-	return len(answer) == 1 && len(rules) == 1 && k.isAnswerRule(rules[0]), err
+	rules, err := k.listReplyRules(f)
+	return len(routes) == 1 && len(rules) == 1 && k.isReplyRule(rules[0]), err
 }
 
-// sortRoute notes in m what a route of ours does.
-func (k *Kernel) sortRoute(m *mesh, r netlink.Route, at links) {
+// classifyRoute notes in m what a route of ours does.
+func (k *Kernel) classifyRoute(m *mesh, r netlink.Route, links meshLinks) {
 	dst := netip.Prefix{}
 	if r.Dst != nil {
 		dst = prefixOf(r.Dst)
@@ -85,26 +85,26 @@ func (k *Kernel) sortRoute(m *mesh, r netlink.Route, at links) {
 	switch {
 	case r.Type == unix.RTN_UNREACHABLE && dst.IsValid():
 		m.fallback[dst] = true
-	case dst.IsSingleIP() && r.LinkIndex == at.bridge && r.Gw == nil:
+	case dst.IsSingleIP() && r.LinkIndex == links.bridge && r.Gw == nil:
 		m.routes[dst.Addr()] = netip.Addr{}
-	case dst.IsSingleIP() && r.LinkIndex == at.tunnel && r.Gw != nil:
+	case dst.IsSingleIP() && r.LinkIndex == links.tunnel && r.Gw != nil:
 		m.routes[dst.Addr()] = addrOf(r.Gw)
 	default:
 		m.stray = append(m.stray, r)
 	}
 }
 
-// dumpPeers reads the neighbours of the tunnel. One of which a half is missing is there with the zero address, so that
+// readMeshPeers reads the neighbours of the tunnel. One of which a half is missing is there with the zero address, so that
 // it differs from any that is wanted.
-func (k *Kernel) dumpPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
-	var neighbours []netlink.Neigh
+func (k *Kernel) readMeshPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
+	var neighbors []netlink.Neigh
 	for _, f := range k.families() {
 		list, err := k.nl.NeighList(tunnel, int(f))
 		if err != nil {
 			return nil, fmt.Errorf("list neighbours: %w", err)
 		}
 
-		neighbours = append(neighbours, list...)
+		neighbors = append(neighbors, list...)
 	}
 
 	forwards, err := k.nl.NeighList(tunnel, unix.AF_BRIDGE)
@@ -113,16 +113,16 @@ func (k *Kernel) dumpPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 	}
 
 	peers := map[netip.Addr]netip.Addr{}
-	known := map[string]netip.Addr{}
-	for _, n := range neighbours {
+	byMAC := map[string]netip.Addr{}
+	for _, n := range neighbors {
 		a := addrOf(n.IP)
 		if !a.IsValid() || n.State&netlink.NUD_PERMANENT == 0 {
 			continue
 		}
 
 		if a.Is4() {
-			known[n.HardwareAddr.String()] = a
-		} else if a != hopOf(network.IPv6, anycastAddr) && n.HardwareAddr.String() != hopMAC(a).String() {
+			byMAC[n.HardwareAddr.String()] = a
+		} else if a != nextHop(network.IPv6, anycastAddr) && n.HardwareAddr.String() != nextHopMAC(a).String() {
 			continue // it is told anew
 		}
 
@@ -134,13 +134,13 @@ func (k *Kernel) dumpPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 			continue
 		}
 
-		h := f.HardwareAddr
-		a := netip.AddrFrom4([4]byte(h[2:])) // see network.MAC
-		if h.String() != network.MAC(a).String() {
+		mac := f.HardwareAddr
+		a := netip.AddrFrom4([4]byte(mac[2:])) // see network.MAC
+		if mac.String() != network.MAC(a).String() {
 			continue
 		}
 
-		if _, half := peers[a]; half && known[h.String()] == a {
+		if _, ok := peers[a]; ok && byMAC[mac.String()] == a {
 			peers[a] = addrOf(f.IP)
 		} else {
 			peers[a] = netip.Addr{}

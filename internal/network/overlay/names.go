@@ -18,25 +18,25 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// namesTable is our table in containers' namespaces.
-const namesTable = "shoal-names"
+// dnsTable is our table in containers' namespaces.
+const dnsTable = "shoal-names"
 
 // dnsPort is where programs look for a name server.
 const dnsPort = 53
 
-// named says whether the container is on a network with names.
-func (x *box) named() bool {
-	return slices.ContainsFunc(x.Endpoints, func(p *endpoint) bool { return p.net.Named() })
+// needsDNS says whether the container is on a network with names.
+func (sb *sandbox) needsDNS() bool {
+	return slices.ContainsFunc(sb.Endpoints, func(ep *endpoint) bool { return ep.net.HasDNS() })
 }
 
-// asker is what the container may see of names: those of its networks, that of the default route first.
-func (b *boxes) asker(x *box) *dns.Asker {
-	a := &dns.Asker{Links: map[string]string{}}
-	way := cmp.Or(x.way(network.IPv4), x.way(network.IPv6))
-	list := slices.Clone(x.Endpoints)
-	slices.SortStableFunc(list, func(p, q *endpoint) int {
-		switch way {
-		case p:
+// dnsView is what the container may see of names: those of its networks, that of the default route first.
+func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
+	view := &dns.View{Links: map[string]string{}}
+	gateway := cmp.Or(sb.gatewayEndpoint(network.IPv4), sb.gatewayEndpoint(network.IPv6))
+	list := slices.Clone(sb.Endpoints)
+	slices.SortStableFunc(list, func(ep, q *endpoint) int {
+		switch gateway {
+		case ep:
 			return -1
 		case q:
 			return 1
@@ -44,90 +44,90 @@ func (b *boxes) asker(x *box) *dns.Asker {
 
 		return 0
 	})
-	for _, p := range list {
-		if p.net.Named() {
-			a.Networks = append(a.Networks, p.NetworkID)
-			a.Subnets = append(a.Subnets, p.net.Subnets()...)
+	for _, ep := range list {
+		if ep.net.HasDNS() {
+			view.Networks = append(view.Networks, ep.NetworkID)
+			view.Subnets = append(view.Subnets, ep.net.Subnets()...)
 		}
 
-		for alias, to := range p.Links {
-			a.Links[alias] = to
+		for alias, to := range ep.Links {
+			view.Links[alias] = to
 		}
 	}
 
 	switch {
-	case len(x.Resolvers) > 0: // the container's own, which it may reach without a way out
+	case len(sb.Resolvers) > 0: // the container's own, which it may reach without a way out
 		var servers []netip.AddrPort
-		for _, r := range x.Resolvers {
+		for _, r := range sb.Resolvers {
 			servers = append(servers, netip.AddrPortFrom(r, dnsPort))
 		}
 
-		path := b.netnsOf(x)
-		a.Servers.List = func() []netip.AddrPort { return servers }
-		a.Servers.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			inside, err := netns.Open(path)
+		path := set.netnsPath(sb)
+		view.Upstreams.List = func() []netip.AddrPort { return servers }
+		view.Upstreams.Dial = func(ctx context.Context, proto, addr string) (net.Conn, error) {
+			ns, err := netns.Open(path)
 			if err != nil {
 				return nil, err
 			}
-			defer inside.Close()
+			defer ns.Close()
 
-			return dialIn(ctx, inside, network, addr)
+			return dialIn(ctx, ns, proto, addr)
 		}
-	case way != nil: // from the host, which also reaches servers on its own loopback
-		a.Servers.List = func() []netip.AddrPort { return dns.HostServers(b.cfg.ResolvConf) }
-		a.Servers.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			return dialIn(ctx, b.host, network, addr)
+	case gateway != nil: // from the host, which also reaches servers on its own loopback
+		view.Upstreams.List = func() []netip.AddrPort { return dns.HostServers(set.cfg.ResolvConf) }
+		view.Upstreams.Dial = func(ctx context.Context, proto, addr string) (net.Conn, error) {
+			return dialIn(ctx, set.host, proto, addr)
 		}
 	}
 
-	return a
+	return view
 }
 
-func dialIn(ctx context.Context, s *netns.Namespace, network, addr string) (c net.Conn, err error) {
+func dialIn(ctx context.Context, s *netns.Namespace, proto, addr string) (c net.Conn, err error) {
 	err = s.Do(func() (err error) {
-		c, err = new(net.Dialer).DialContext(ctx, network, addr)
+		c, err = new(net.Dialer).DialContext(ctx, proto, addr)
 		return err
 	})
 	return c, err
 }
 
-// serve answers the container's questions for names, if it is on a network with names. x is locked.
-func (b *boxes) serve(x *box) error {
-	if x.session != nil {
-		x.session.Set(b.asker(x))
-		if x.redirected {
+// ensureDNS answers the container's questions for names, if it is on a network with names. x is locked.
+func (set *sandboxSet) ensureDNS(sb *sandbox) error {
+	if sb.dnsSession != nil {
+		sb.dnsSession.SetView(set.dnsView(sb))
+		if sb.dnsRedirected {
 			return nil
 		}
-	} else if !x.named() {
+	} else if !sb.needsDNS() {
 		return nil
 	}
 
-	inside, err := netns.Open(b.netnsOf(x))
+	ns, err := netns.Open(set.netnsPath(sb))
 	if err != nil {
 		return err
 	}
-	defer inside.Close()
+	defer ns.Close()
 
-	if x.session == nil {
-		if err := b.listen(x, inside); err != nil {
+	if sb.dnsSession == nil {
+		if err := set.listenDNS(sb, ns); err != nil {
 			return fmt.Errorf("name server: %w", err)
 		}
 	}
 
-	if err := x.write(inside, func() error { return redirect(inside.FD(), x.servers[0], x.servers[1]) }); err != nil {
+	if err := sb.writeRules(ns, func() error { return redirectDNS(ns.FD(), sb.dnsPorts[0], sb.dnsPorts[1]) }); err != nil {
 		return fmt.Errorf("name server: %w", err)
 	}
 
-	x.redirected = true
+	sb.dnsRedirected = true
 	return nil
 }
 
-// listen begins to answer the container's questions, which nothing leads there yet. x is locked.
-func (b *boxes) listen(x *box, inside *netns.Namespace) error {
+// listenDNS begins to answer the container's questions, which nothing leads there yet. x is locked.
+func (set *sandboxSet) listenDNS(sb *sandbox, ns *netns.Namespace) error {
 	var udp net.PacketConn
 	var tcp net.Listener
 	// Ports of the kernel's choice: the container may have a server of its own on 53.
-	err := inside.Do(func() (err error) {
+	err := ns.Do(func() (err error) {
 		if udp, err = net.ListenPacket("udp4", dns.Addr+":0"); err != nil {
 			return err
 		}
@@ -142,8 +142,8 @@ func (b *boxes) listen(x *box, inside *netns.Namespace) error {
 		return err
 	}
 
-	x.servers, x.redirected = [2]uint16{portOf(udp.LocalAddr()), portOf(tcp.Addr())}, false
-	x.session = b.names.Serve(b.asker(x), udp, tcp)
+	sb.dnsPorts, sb.dnsRedirected = [2]uint16{portOf(udp.LocalAddr()), portOf(tcp.Addr())}, false
+	sb.dnsSession = set.dns.Serve(set.dnsView(sb), udp, tcp)
 	return nil
 }
 
@@ -155,14 +155,14 @@ func portOf(a net.Addr) uint16 {
 	return p.Port()
 }
 
-// redirect has packets to the name server's address go to these ports, in place of what was there.
-func redirect(ns int, udp, tcp uint16) error {
+// redirectDNS has packets to the name server's address go to these ports, in place of what was there.
+func redirectDNS(ns int, udp, tcp uint16) error {
 	c, err := nftables.New(nftables.WithNetNSFd(ns))
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
 
-	t := c.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: namesTable})
+	t := c.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: dnsTable})
 	c.FlushTable(t)
 	chain := c.AddChain(&nftables.Chain{
 		Table:    t,
@@ -208,46 +208,46 @@ func redirect(ns int, udp, tcp uint16) error {
 	return nil
 }
 
-// silence ends the answers. x is locked.
-func (x *box) silence() {
-	if x.session != nil {
-		_ = x.session.Close()
-		x.session = nil
+// stopDNS ends the answers. x is locked.
+func (sb *sandbox) stopDNS() {
+	if sb.dnsSession != nil {
+		_ = sb.dnsSession.Close()
+		sb.dnsSession = nil
 	}
 }
 
-// silence ends all answers.
-func (b *boxes) silence() {
-	for _, x := range b.all() {
-		x.mu.Lock()
-		x.silence()
-		x.mu.Unlock()
+// stopDNS ends all answers.
+func (set *sandboxSet) stopDNS() {
+	for _, sb := range set.all() {
+		sb.mu.Lock()
+		sb.stopDNS()
+		sb.mu.Unlock()
 	}
 }
 
-func addrsOf(p *endpoint) (out []netip.Addr) {
-	for _, a := range p.addrs() {
+func addrsOf(ep *endpoint) (out []netip.Addr) {
+	for _, a := range ep.prefixes() {
 		out = append(out, a.Addr())
 	}
 	return out
 }
 
-// renew makes the table of names anew: it follows from who is on which network of the host, and from what the swarm says
+// rebuildDNSLocked makes the table of names anew: it follows from who is on which network of the host, and from what the swarm says
 // of its own. b.mu is held.
-func (b *boxes) renew() {
+func (set *sandboxSet) rebuildDNSLocked() {
 	var list []dns.Record
-	for _, x := range b.byID {
-		for _, p := range x.Endpoints {
-			if p.net.Named() && !p.net.OfSwarm() {
+	for _, sb := range set.byID {
+		for _, ep := range sb.Endpoints {
+			if ep.net.HasDNS() && !ep.net.IsOverlay() {
 				list = append(list, dns.Record{
-					Network:     p.NetworkID,
-					NetworkName: p.net.Name,
-					Names:       p.Names,
-					Addrs:       addrsOf(p),
+					Network:     ep.NetworkID,
+					NetworkName: ep.net.Name,
+					Names:       ep.Names,
+					Addrs:       addrsOf(ep),
 				})
 			}
 		}
 	}
 
-	b.names.Set(dns.Join(append(b.segments.names(), dns.NewNames(list))...))
+	set.dns.SetNames(dns.Join(append(set.segments.dnsNames(), dns.NewNames(list))...))
 }

@@ -83,9 +83,9 @@ func (l *lab) nameServer(s *netns.Namespace, at, says string) {
 }
 
 func called(network string, names ...string) engine.Attachment {
-	a := at(network)
-	a.Networks[0].Names = names
-	return a
+	req := at(network)
+	req.Networks[0].Names = names
+	return req
 }
 
 // TestNames is what containers resolve, from inside.
@@ -198,7 +198,7 @@ func TestNames(t *testing.T) {
 
 	_, err = h.k.Attach(t.Context(), "short", called("front", "short"))
 	l.must(err)
-	outside := h.k.boxes.byID["short"].Endpoints[0].Outside
+	outside := h.k.sandboxes.byID["short"].Endpoints[0].Outside
 	l.must(h.k.Detach(t.Context(), "short"))
 	l.eventually("nothing of ours keeps a namespace", func() bool { return !strings.Contains(l.sh(h.Namespace, "ip", "link"), outside) })
 

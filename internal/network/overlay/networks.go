@@ -42,7 +42,7 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 		return nil, errDown()
 	}
 
-	var taken local.Taken
+	var taken local.UsedSubnets
 	var err error
 	if taken.Host, err = k.Routed(); err != nil {
 		return nil, err
@@ -52,8 +52,8 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 		taken.Swarm = append(taken.Swarm, k.want.Ingress.Subnet)
 	} // the book has the other networks of the swarm that are on this host
 
-	n, err := k.boxes.makeNetwork(r, taken, func(n local.Network) error {
-		if _, err := k.nl.LinkByName(n.BridgeName()); n.Bridged() && err == nil {
+	n, err := k.sandboxes.createNetwork(r, taken, func(n local.Network) error {
+		if _, err := k.nl.LinkByName(n.BridgeName()); n.IsBridge() && err == nil {
 			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("cannot create network %s (%s): the host has an interface of that name", n.ID, n.BridgeName()))
 		}
 
@@ -64,16 +64,16 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 	}
 
 	switch {
-	case n.Bridged():
-		err = errors.Join(k.ensureBridge(n), k.republish(ctx))
+	case n.IsBridge():
+		err = errors.Join(k.ensureBridge(n), k.syncRulesLocked(ctx))
 	case !n.ConfigOnly:
-		_, err = parent(k.nl, &n)
+		_, err = ensureParent(k.nl, &n)
 	}
 	if err != nil {
-		return nil, errors.Join(err, k.dropNetwork(context.WithoutCancel(ctx), n))
+		return nil, errors.Join(err, k.tearDownNetwork(context.WithoutCancel(ctx), n))
 	}
 
-	out := k.boxes.inspect(n.ID)
+	out := k.sandboxes.inspectNetwork(n.ID)
 	return &out, nil
 }
 
@@ -85,36 +85,36 @@ func (k *Kernel) RemoveNetwork(ctx context.Context, ref string) (*apinetwork.Ins
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	n, err := k.boxes.removeNetwork(ref)
+	n, err := k.sandboxes.removeNetwork(ref)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := k.dropNetwork(ctx, n); err != nil {
-		k.boxes.restoreNetwork(n)
+	if err := k.tearDownNetwork(ctx, n); err != nil {
+		k.sandboxes.restoreNetwork(n)
 		return nil, fmt.Errorf("error while removing network: %w", err)
 	}
 
 	return &apinetwork.Inspect{Network: n.Network}, nil
 }
 
-// dropNetwork removes what the kernel and the disk have of a network that is out of the book. k.mu is held.
-func (k *Kernel) dropNetwork(ctx context.Context, n local.Network) error {
-	k.boxes.forgetNetwork(n)
+// tearDownNetwork removes what the kernel and the disk have of a network that is out of the book. k.mu is held.
+func (k *Kernel) tearDownNetwork(ctx context.Context, n local.Network) error {
+	k.sandboxes.forgetNetwork(n)
 	sharesParent := func(o local.Network) bool { return n.Parent() != "" && o.Parent() == n.Parent() }
-	if !slices.ContainsFunc(k.boxes.records(), sharesParent) {
-		if err := k.dropLink(n); err != nil {
+	if !slices.ContainsFunc(k.sandboxes.allNetworks(), sharesParent) {
+		if err := k.removeNetworkLink(n); err != nil {
 			return err
 		}
 	}
 
-	if n.Bridged() {
-		if err := k.republish(ctx); err != nil {
+	if n.IsBridge() {
+		if err := k.syncRulesLocked(ctx); err != nil {
 			return err
 		}
 	}
 
-	if err := os.Remove(k.boxes.networkFile(n.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(k.sandboxes.networkFile(n.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
@@ -123,24 +123,24 @@ func (k *Kernel) dropNetwork(ctx context.Context, n local.Network) error {
 
 // LocalNetworks implements engine.LocalNetworks.
 func (k *Kernel) LocalNetworks() []apinetwork.Inspect {
-	k.boxes.mu.Lock()
-	defer k.boxes.mu.Unlock()
+	k.sandboxes.mu.Lock()
+	defer k.sandboxes.mu.Unlock()
 	var out []apinetwork.Inspect
-	for _, n := range k.boxes.nets.All() {
-		out = append(out, k.boxes.nets.Inspect(n.ID))
+	for _, n := range k.sandboxes.networks.All() {
+		out = append(out, k.sandboxes.networks.Inspect(n.ID))
 	}
 	return out
 }
 
 // FindNetwork implements engine.LocalNetworks.
 func (k *Kernel) FindNetwork(ref string) (*apinetwork.Inspect, error) {
-	k.boxes.mu.Lock()
-	defer k.boxes.mu.Unlock()
-	n, err := k.boxes.nets.Find(ref)
+	k.sandboxes.mu.Lock()
+	defer k.sandboxes.mu.Unlock()
+	n, err := k.sandboxes.networks.Find(ref)
 	if err != nil {
 		return nil, err
 	}
-	out := k.boxes.nets.Inspect(n.ID)
+	out := k.sandboxes.networks.Inspect(n.ID)
 	return &out, nil
 }
 
@@ -148,22 +148,22 @@ func errDown() error {
 	return fmt.Errorf("the network of this host was taken down: %w", errdefs.ErrUnavailable)
 }
 
-func (b *boxes) networksDir() string          { return filepath.Join(b.cfg.StateDir, "networks") }
-func (b *boxes) networkFile(id string) string { return filepath.Join(b.networksDir(), id) }
+func (set *sandboxSet) networksDir() string          { return filepath.Join(set.cfg.StateDir, "networks") }
+func (set *sandboxSet) networkFile(id string) string { return filepath.Join(set.networksDir(), id) }
 
 // loadNetworks reads the networks that were made before.
-func (b *boxes) loadNetworks() error {
-	if err := os.MkdirAll(b.networksDir(), 0o700); err != nil {
+func (set *sandboxSet) loadNetworks() error {
+	if err := os.MkdirAll(set.networksDir(), 0o700); err != nil {
 		return err
 	}
 
-	files, err := os.ReadDir(b.networksDir())
+	files, err := os.ReadDir(set.networksDir())
 	if err != nil {
 		return err
 	}
 
 	for _, f := range files {
-		path := filepath.Join(b.networksDir(), f.Name())
+		path := filepath.Join(set.networksDir(), f.Name())
 		if strings.HasSuffix(f.Name(), ".tmp") {
 			_ = os.Remove(path)
 			continue
@@ -179,9 +179,9 @@ func (b *boxes) loadNetworks() error {
 			return fmt.Errorf("the record of a network in %s cannot be read: restore or remove it", path)
 		}
 
-		if n.OfSwarm() {
-			b.nets.PutOverlay(n)
-		} else if err := b.nets.Add(n); err != nil {
+		if n.IsOverlay() {
+			set.networks.PutOverlay(n)
+		} else if err := set.networks.Add(n); err != nil {
 			return fmt.Errorf("the record of a network in %s: %w", path, err)
 		}
 	}
@@ -189,88 +189,88 @@ func (b *boxes) loadNetworks() error {
 	return nil
 }
 
-// makeNetwork takes a network into the book and writes it down, unless check refuses it.
-func (b *boxes) makeNetwork(r apinetwork.CreateRequest, taken local.Taken, check func(local.Network) error) (local.Network, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	n, err := b.nets.Create(newID(), r, taken, time.Now().UTC())
+// createNetwork takes a network into the book and writes it down, unless check refuses it.
+func (set *sandboxSet) createNetwork(r apinetwork.CreateRequest, taken local.UsedSubnets, check func(local.Network) error) (local.Network, error) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	n, err := set.networks.Create(newID(), r, taken, time.Now().UTC())
 	if err != nil {
 		return n, err
 	}
 
 	if err = check(n); err == nil {
-		err = writeJSON(b.networkFile(n.ID), n)
+		err = writeJSON(set.networkFile(n.ID), n)
 	}
 	if err != nil {
-		_, _ = b.nets.Remove(n.ID) // nobody can be on it yet
+		_, _ = set.networks.Remove(n.ID) // nobody can be on it yet
 	}
 
 	return n, err
 }
 
-func (b *boxes) removeNetwork(ref string) (local.Network, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.nets.Remove(ref)
+func (set *sandboxSet) removeNetwork(ref string) (local.Network, error) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return set.networks.Remove(ref)
 }
 
 // forgetNetwork takes a network out of the book if it is there.
-func (b *boxes) forgetNetwork(n local.Network) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if _, err := b.nets.Find(n.ID); err == nil {
-		_, _ = b.nets.Remove(n.ID)
+func (set *sandboxSet) forgetNetwork(n local.Network) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if _, err := set.networks.Find(n.ID); err == nil {
+		_, _ = set.networks.Remove(n.ID)
 	}
 }
 
-func (b *boxes) restoreNetwork(n local.Network) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if err := b.nets.Add(n); err != nil {
-		b.cfg.Log.Warn("a network that could not be removed is gone from the list until the next start", "network", n.Name, "error", err)
+func (set *sandboxSet) restoreNetwork(n local.Network) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if err := set.networks.Add(n); err != nil {
+		set.cfg.Log.Warn("a network that could not be removed is gone from the list until the next start", "network", n.Name, "error", err)
 	}
 }
 
-func (b *boxes) inspect(id string) apinetwork.Inspect {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.nets.Inspect(id)
+func (set *sandboxSet) inspectNetwork(id string) apinetwork.Inspect {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return set.networks.Inspect(id)
 }
 
-// records are all networks, by name.
-func (b *boxes) records() []local.Network {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.nets.All()
+// allNetworks are all networks, by name.
+func (set *sandboxSet) allNetworks() []local.Network {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return set.networks.All()
 }
 
-// networks are those that have a bridge, by name.
-func (b *boxes) networks() []local.Network {
-	return slices.DeleteFunc(b.records(), func(n local.Network) bool { return !n.Bridged() })
+// bridgeNetworks are those that have a bridge, by name.
+func (set *sandboxSet) bridgeNetworks() []local.Network {
+	return slices.DeleteFunc(set.allNetworks(), func(n local.Network) bool { return !n.IsBridge() })
 }
 
-// bridges is what the ruleset is told of the networks.
-func (b *boxes) bridges() []balance.Bridge {
+// bridgeRules is what the ruleset is told of the networks.
+func (set *sandboxSet) bridgeRules() []balance.Bridge {
 	var out []balance.Bridge
-	for _, n := range b.networks() {
-		b := balance.Bridge{
+	for _, n := range set.bridgeNetworks() {
+		bridge := balance.Bridge{
 			Name:     n.BridgeName(),
-			Together: n.Together(),
+			ICC:      n.ICC(),
 			Internal: n.Internal,
-			Trusted:  strings.Join(n.Trusted(), ":"),
+			Trusted:  strings.Join(n.TrustedInterfaces(), ":"),
 		}
 		for i, p := range n.Subnets() { // one of a family at most
 			f := network.FamilyOf(p.Addr())
-			b.Sides[i] = balance.Side{
-				Subnet:     p,
-				Masquerade: n.Masquerade(f),
-				Source:     n.Source(f),
-				Routed:     n.Routed(f),
-				Open:       n.Open(f),
+			bridge.Subnets[i] = balance.BridgeSubnet{
+				Prefix:      p,
+				Masquerade:  n.Masquerade(f),
+				Source:      n.SNATAddr(f),
+				Routed:      n.Routed(f),
+				Unprotected: n.Unprotected(f),
 			}
 		}
 
-		out = append(out, b)
+		out = append(out, bridge)
 	}
 
 	return out

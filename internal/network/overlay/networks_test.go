@@ -21,11 +21,11 @@ func (l *lab) network(h *labHost, r apinetwork.CreateRequest) *apinetwork.Inspec
 }
 
 func at(networks ...string) engine.Attachment {
-	a := engine.Attachment{Networks: []engine.EndpointRequest{}}
+	req := engine.Attachment{Networks: []engine.EndpointRequest{}}
 	for _, n := range networks {
-		a.Networks = append(a.Networks, engine.EndpointRequest{Network: n})
+		req.Networks = append(req.Networks, engine.EndpointRequest{Network: n})
 	}
-	return a
+	return req
 }
 
 // TestNetworks is who reaches whom over the networks of a host, over a repair, a restart of the daemon and of the host.
@@ -57,9 +57,9 @@ func TestNetworks(t *testing.T) {
 		t.Helper()
 		addrs := map[string]string{}
 		for id := range boxes {
-			x := h.k.boxes.byID[id]
-			for _, p := range x.Endpoints {
-				addrs[id+"@"+p.net.Name] = p.Addr.String() + ":80"
+			sb := h.k.sandboxes.byID[id]
+			for _, ep := range sb.Endpoints {
+				addrs[id+"@"+ep.net.Name] = ep.Addr.String() + ":80"
 			}
 		}
 
@@ -117,7 +117,7 @@ func TestNetworks(t *testing.T) {
 	check("at first")
 
 	bridge := func(name string) string {
-		n, err := h.k.boxes.nets.Find(name)
+		n, err := h.k.sandboxes.networks.Find(name)
 		l.must(err)
 		return n.BridgeName()
 	}
@@ -204,10 +204,10 @@ func TestConnect(t *testing.T) {
 	first.Ports = ports
 	c := l.runOn(h, "c", first)
 	way := func() string { return l.sh(c.Namespace, "ip", "route", "show", "default") }
-	again := func(what, want string, a engine.Attachment) engine.Sandbox {
+	again := func(what, want string, req engine.Attachment) engine.Sandbox {
 		t.Helper()
-		a.Ports = ports
-		sb, err := h.k.Attach(t.Context(), "c", a)
+		req.Ports = ports
+		sb, err := h.k.Attach(t.Context(), "c", req)
 		l.must(err)
 		if got := way(); want == "" && got != "" || !strings.Contains(got, want) {
 			t.Errorf("%s: the way out is %q; want %q", what, got, want)

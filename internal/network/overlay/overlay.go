@@ -47,7 +47,7 @@ type Config struct {
 	Subnet netip.Prefix
 	// Pools are where networks of the host get their subnets from that ask for none, see [local.Subnets].
 	Pools []local.Pool
-	// IPv6 gives the bridge addresses of IPv6 as well: of Subnet6, and if that is zero of the first free one of [local.Pools6].
+	// IPv6 gives the bridge addresses of IPv6 as well: of Subnet6, and if that is zero of the first free one of [local.Subnets6].
 	IPv6    bool
 	Subnet6 netip.Prefix
 	// ResolvConf names the servers that know what no container is called; "" is /etc/resolv.conf.
@@ -58,9 +58,9 @@ type Config struct {
 	Encrypter string
 	// EncryptedPort is the UDP port of encrypted networks; 0 is [DefaultEncryptedPort].
 	EncryptedPort uint16
-	// CheckEvery is how often Run compares the kernel with what is desired; 0 is 5 s.
-	CheckEvery time.Duration
-	Log        *slog.Logger
+	// RepairInterval is how often Run compares the kernel with what is desired; 0 is 5 s.
+	RepairInterval time.Duration
+	Log            *slog.Logger
 }
 
 // DefaultEncryptedPort is the UDP port of encrypted networks. Swarm has its gossip there: whoever comes from it has the port
@@ -69,25 +69,25 @@ const DefaultEncryptedPort = 7946
 
 // Kernel is the network of one host. Its methods are safe for concurrent use. It implements engine.Sandboxes.
 type Kernel struct {
-	cfg   Config
-	host  *netns.Namespace
-	six   bool // the host has IPv6
-	nl    *netlink.Handle
-	table *balance.Table
-	boxes *boxes
+	cfg       Config
+	host      *netns.Namespace
+	ipv6      bool // the host has IPv6
+	nl        *netlink.Handle
+	rules     *balance.Table
+	sandboxes *sandboxSet
 
 	segments segments
-	cipher   cipher
+	enc      encryption
 
-	mu     turn
-	subnet netip.Prefix // of the bridge, masked, of IPv4
-	want   *network.Desired
-	have   *mesh // what was last applied; nil if that is not known
-	bad    error // what of want cannot be done
-	sealed error // why encrypted networks of want do not work
-	did    []network.Finding
-	ways   map[netip.Addr]way // by where tunnels come from, while networks are compared, with the MTU of what is below them
-	at     string             // the ID of the network that is worked on; "" for what the host has beside these
+	mu             yieldingMutex
+	subnet         netip.Prefix // of the bridge, masked, of IPv4
+	want           *network.Desired
+	have           *mesh // what was last applied; nil if that is not known
+	meshErr        error // what of want cannot be done
+	encryptErr     error // why encrypted networks of want do not work
+	changes        []network.Finding
+	transports     map[netip.Addr]transport // by where tunnels come from, while networks are compared, with the MTU of what is below them
+	currentNetwork string                   // the ID of the network that is worked on; "" for what the host has beside these
 }
 
 // Open connects to the kernel and makes the bridge and what containers need to reach the outside. A routing mesh that
@@ -109,14 +109,14 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	if k.host, err = netns.Open(cfg.NetNS); err != nil {
 		return nil, err
 	}
-	if k.six, err = k.hasIPv6(); err != nil {
+	if k.ipv6, err = k.hasIPv6(); err != nil {
 		return nil, err
 	}
 	if k.nl, err = k.host.Netlink(netlinkFamilies...); err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
 	}
 
-	k.table, err = balance.Open(balance.Config{NetNS: k.host, Netlink: k.nl, Log: cfg.Log})
+	k.rules, err = balance.Open(balance.Config{NetNS: k.host, Netlink: k.nl, Log: cfg.Log})
 	if err != nil {
 		return nil, err
 	}
@@ -127,10 +127,10 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	}
 
 	k.subnet = bridge[0]
-	if err = k.loadCipher(); err != nil {
+	if err = k.initEncryption(); err != nil {
 		return nil, err
 	}
-	if k.boxes, err = loadBoxes(cfg, bridge, k.host, k.six, k.nl, &k.segments); err != nil {
+	if k.sandboxes, err = loadSandboxes(cfg, bridge, k.host, k.ipv6, k.nl, &k.segments); err != nil {
 		return nil, err
 	}
 	if err = k.loadSegments(); err != nil {
@@ -159,8 +159,8 @@ func setDefaults(cfg *Config) {
 		cfg.EncryptedPort = DefaultEncryptedPort
 	}
 
-	if cfg.CheckEvery == 0 {
-		cfg.CheckEvery = 5 * time.Second
+	if cfg.RepairInterval == 0 {
+		cfg.RepairInterval = 5 * time.Second
 	}
 
 	if cfg.Log == nil {
@@ -170,7 +170,7 @@ func setDefaults(cfg *Config) {
 
 // Connections is how many connections were begun through the routing mesh to each task of this node, by the task's address on
 // it; see [balance.Table.Connections].
-func (k *Kernel) Connections() (map[netip.Addr]uint64, error) { return k.table.Connections() }
+func (k *Kernel) Connections() (map[netip.Addr]uint64, error) { return k.rules.Connections() }
 
 // Apply makes the kernel hold d, which must not be changed afterwards. It may be called again with the same or with any
 // other state. After an error it does everything again at the next call, and Run does so within seconds. The first call
@@ -180,33 +180,33 @@ func (k *Kernel) Connections() (map[netip.Addr]uint64, error) { return k.table.C
 func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	was := k.want
+	old := k.want
 	k.want = &d
-	k.warnOfHidden(was)
+	k.logMeshConflicts(old)
 	if k.have == nil {
 		return k.reconcile(ctx)
 	}
-	if err := k.applyCipher(ctx, false); err != nil {
+	if err := k.applyEncryption(ctx, false); err != nil {
 		return err
 	}
 
-	if was != nil && was.Self == d.Self && was.Ingress.Equal(d.Ingress) {
-		if err := k.table.Apply(ctx, k.rules(k.have)); err != nil {
+	if old != nil && old.Self == d.Self && old.Ingress.Equal(d.Ingress) {
+		if err := k.rules.Apply(ctx, k.desiredRules(k.have)); err != nil {
 			k.have = nil
 			return err
 		}
 
-		return errors.Join(k.bad, k.applyOverlays(ctx, false))
+		return errors.Join(k.meshErr, k.applyOverlays(ctx, false))
 	}
 
-	want, bad := meshOf(d, k.six, k.sealed)
-	if err := k.apply(ctx, want, k.have); err != nil {
+	want, meshErr := desiredMesh(d, k.ipv6, k.encryptErr)
+	if err := k.applyMesh(ctx, want, k.have); err != nil {
 		k.have = nil
 		return err
 	}
 
-	k.bad = bad
-	return errors.Join(bad, k.applyOverlays(ctx, false))
+	k.meshErr = meshErr
+	return errors.Join(meshErr, k.applyOverlays(ctx, false))
 }
 
 // Repair compares the whole kernel with what is desired, and puts right what differs.
@@ -222,22 +222,22 @@ func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	err := k.reconcile(ctx)
-	found := append(k.did, k.unheard(ctx)...)
+	found := append(k.changes, k.encryptionFindings(ctx)...)
 	if k.want != nil {
-		found = append(found, k.hidden(nil, k.want.Ingress)...)
+		found = append(found, k.meshConflicts(nil, k.want.Ingress)...)
 	}
 	return found, err
 }
 
 // Run repairs the kernel every [Config].CheckEvery until ctx ends, which is its only error.
 func (k *Kernel) Run(ctx context.Context) error {
-	var greeting sync.WaitGroup
-	defer greeting.Wait()
-	greeting.Go(func() { k.greet(ctx) })
-	tick := time.NewTicker(k.cfg.CheckEvery)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { k.retryHandshakes(ctx) })
+	tick := time.NewTicker(k.cfg.RepairInterval)
 	defer tick.Stop()
-	failed := "" // the last failure, so that it is logged once
-	gaveWay := false
+	lastErr := "" // the last failure, so that it is logged once
+	yielded := false
 	for {
 		select {
 		case <-ctx.Done():
@@ -245,25 +245,25 @@ func (k *Kernel) Run(ctx context.Context) error {
 		case <-tick.C:
 		}
 
-		var did []network.Finding
+		var repairs []network.Finding
 		var err error
 		// One that gave way to a change is made up for at the next time, whatever comes: what others break is repaired in 10 s.
-		gaveWay, err = k.mu.compare(ctx, gaveWay, func(ctx context.Context) error {
-			defer func() { did = k.did }()
+		yielded, err = k.mu.runYielding(ctx, yielded, func(ctx context.Context) error {
+			defer func() { repairs = k.changes }()
 			return k.reconcile(ctx)
 		})
-		if gaveWay {
+		if yielded {
 			err = nil
 		}
 
 		switch {
-		case err != nil && ctx.Err() == nil && err.Error() != failed:
-			failed = err.Error()
+		case err != nil && ctx.Err() == nil && err.Error() != lastErr:
+			lastErr = err.Error()
 			k.cfg.Log.Error("network is not as desired", "error", err)
 		case err == nil:
-			failed = ""
-			if len(did) > 0 {
-				k.cfg.Log.Warn("network was changed by others and is repaired", "repairs", did)
+			lastErr = ""
+			if len(repairs) > 0 {
+				k.cfg.Log.Warn("network was changed by others and is repaired", "repairs", repairs)
 			}
 		}
 	}
@@ -273,19 +273,19 @@ func (k *Kernel) Run(ctx context.Context) error {
 // are not answered until the next Open.
 func (k *Kernel) Close() error {
 	var errs []error
-	if k.boxes != nil {
-		k.boxes.silence()
+	if k.sandboxes != nil {
+		k.sandboxes.stopDNS()
 	}
 
-	if k.table != nil {
-		errs = append(errs, k.table.Close())
+	if k.rules != nil {
+		errs = append(errs, k.rules.Close())
 	}
 
-	for _, g := range k.segments.all() {
-		g.close()
+	for _, seg := range k.segments.all() {
+		seg.close()
 	}
 
-	k.closeCipher()
+	k.closeEncryption()
 	if k.nl != nil {
 		k.nl.Close()
 	}
@@ -304,88 +304,88 @@ func (k *Kernel) Down(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.want, k.have = nil, nil
-	errs := []error{k.table.Remove(ctx), k.removeMesh(), k.boxes.clear(), k.clearSegments(), k.dropCipher()}
-	for _, n := range k.boxes.records() {
-		errs = append(errs, k.dropLink(n))
+	errs := []error{k.rules.Remove(ctx), k.removeMesh(), k.sandboxes.removeAll(), k.removeAllSegments(), k.removeUnusedEncryption()}
+	for _, n := range k.sandboxes.allNetworks() {
+		errs = append(errs, k.removeNetworkLink(n))
 	}
 
-	errs = append(errs, os.RemoveAll(k.boxes.networksDir()), os.RemoveAll(k.subnetFile()), os.RemoveAll(k.keysFile()))
+	errs = append(errs, os.RemoveAll(k.sandboxes.networksDir()), os.RemoveAll(k.subnetFile()), os.RemoveAll(k.keysFile()))
 	k.subnet = netip.Prefix{}
 	return errors.Join(errs...)
 }
 
 // reconcile compares everything with the kernel and puts right what differs. k.mu is held.
 func (k *Kernel) reconcile(ctx context.Context) error {
-	k.did = nil
+	k.changes = nil
 	if !k.subnet.IsValid() {
 		return fmt.Errorf("the network of this host was taken down: %w", errdefs.ErrUnavailable)
 	}
 
-	had := k.have
+	previous := k.have
 	k.have = nil
-	if err := k.ensureBase(); err != nil {
+	if err := k.ensureHost(); err != nil {
 		return err
 	}
 
-	if err := k.boxes.repair(ctx, k.note); err != nil {
-		if ctx.Err() != nil && len(k.did) == 0 { // it gave way, and all was well so far
-			k.have = had
+	if err := k.sandboxes.repairAll(ctx, k.recordChange); err != nil {
+		if ctx.Err() != nil && len(k.changes) == 0 { // it gave way, and all was well so far
+			k.have = previous
 		}
 
 		return err
 	}
 
-	intact, err := k.table.Check()
+	intact, err := k.rules.Check()
 	if err != nil {
 		return err
 	}
 
 	if k.want == nil { // no Apply yet: what is there from before is better than nothing
-		if mesh, err := k.table.HasMesh(); err != nil || mesh {
+		if hasMesh, err := k.rules.HasMesh(); err != nil || hasMesh {
 			return err
 		}
 
-		return k.table.Apply(ctx, k.rules(&mesh{}))
+		return k.rules.Apply(ctx, k.desiredRules(&mesh{}))
 	}
 
 	if !intact {
-		k.note("ruleset")
+		k.recordChange("ruleset")
 	}
 
-	if err := k.applyCipher(ctx, true); err != nil {
-		if len(k.did) == 0 { // likewise
-			k.have = had
+	if err := k.applyEncryption(ctx, true); err != nil {
+		if len(k.changes) == 0 { // likewise
+			k.have = previous
 		}
 
 		return err
 	}
 
-	want, bad := meshOf(*k.want, k.six, k.sealed)
-	have, err := k.dump(want)
+	want, meshErr := desiredMesh(*k.want, k.ipv6, k.encryptErr)
+	have, err := k.readMesh(want)
 	if err != nil {
 		return err
 	}
-	if err := k.apply(ctx, want, have); err != nil {
+	if err := k.applyMesh(ctx, want, have); err != nil {
 		return err
 	}
 
-	k.bad = bad
-	return errors.Join(bad, k.applyOverlays(ctx, true))
+	k.meshErr = meshErr
+	return errors.Join(meshErr, k.applyOverlays(ctx, true))
 }
 
-// on has notes say that they are of a network until done is called.
-func (k *Kernel) on(id string) (done func()) {
-	before := k.at
-	k.at = id
-	return func() { k.at = before }
+// attributeChangesTo has notes say that they are of a network until done is called.
+func (k *Kernel) attributeChangesTo(id string) (done func()) {
+	before := k.currentNetwork
+	k.currentNetwork = id
+	return func() { k.currentNetwork = before }
 }
 
-// apply goes from have to want: first what traffic needs to arrive, then the rules that send it, then what no rule
+// applyMesh goes from have to want: first what traffic needs to arrive, then the rules that send it, then what no rule
 // needs any more. k.mu is held.
-func (k *Kernel) apply(ctx context.Context, want, have *mesh) error {
-	defer k.on(network.MeshNetwork)()
+func (k *Kernel) applyMesh(ctx context.Context, want, have *mesh) error {
+	defer k.attributeChangesTo(network.MeshNetwork)()
 	if want.ingress == nil {
-		if err := k.table.Apply(ctx, k.rules(&mesh{})); err != nil {
+		if err := k.rules.Apply(ctx, k.desiredRules(&mesh{})); err != nil {
 			return err
 		}
 
@@ -399,33 +399,33 @@ func (k *Kernel) apply(ctx context.Context, want, have *mesh) error {
 		return nil
 	}
 
-	if have.sameDevice(want) {
+	if have.sameTunnel(want) {
 		want.links = have.links
 	} else {
-		fresh, err := k.ensureTunnel(want)
+		fresh, err := k.ensureMeshTunnel(want)
 		if err != nil {
 			return err
 		}
 
 		if fresh { // what hung on an old device went with it
-			k.table.Forget()
+			k.rules.Invalidate()
 			have = have.withoutTunnel()
 		}
 	}
 
-	if k.boxes.onMesh(want.subnets()) {
-		if err := k.boxes.repair(ctx, k.note); err != nil {
+	if k.sandboxes.setMeshSubnets(want.subnets()) {
+		if err := k.sandboxes.repairAll(ctx, k.recordChange); err != nil {
 			return err
 		}
 	}
 
-	if err := k.put(have, want); err != nil {
+	if err := k.addMeshRoutes(have, want); err != nil {
 		return err
 	}
-	if err := k.table.Apply(ctx, k.rules(want)); err != nil {
+	if err := k.rules.Apply(ctx, k.desiredRules(want)); err != nil {
 		return err
 	}
-	if err := k.drop(have, want); err != nil {
+	if err := k.pruneMeshRoutes(have, want); err != nil {
 		return err
 	}
 
@@ -433,16 +433,16 @@ func (k *Kernel) apply(ctx context.Context, want, have *mesh) error {
 	return nil
 }
 
-func (k *Kernel) rules(m *mesh) balance.State {
+func (k *Kernel) desiredRules(m *mesh) balance.State {
 	s := balance.State{
 		Bridge:    k.cfg.BridgeName,
 		Tunnel:    k.cfg.TunnelName,
-		Bridges:   k.boxes.bridges(),
+		Bridges:   k.sandboxes.bridgeRules(),
 		MTU:       m.links.mtu,
 		Mesh:      m.ingress,
-		Mesh6:     m.six,
-		Published: k.boxes.published(),
-		Direct:    k.boxes.direct(),
+		Mesh6:     m.ingress6,
+		Published: k.sandboxes.publishedPorts(),
+		Direct:    k.sandboxes.directPorts(),
 	}
 	if m.ingress != nil {
 		s.TunnelPort = m.ingress.Port // one for the whole swarm
@@ -473,7 +473,7 @@ func (k *Kernel) rules(m *mesh) balance.State {
 	return s
 }
 
-// note remembers what was changed, for Run's log.
-func (k *Kernel) note(format string, args ...any) {
-	k.did = append(k.did, network.Finding{Network: k.at, What: fmt.Sprintf(format, args...)})
+// recordChange remembers what was changed, for Run's log.
+func (k *Kernel) recordChange(format string, args ...any) {
+	k.changes = append(k.changes, network.Finding{Network: k.currentNetwork, What: fmt.Sprintf(format, args...)})
 }

@@ -23,7 +23,7 @@ import (
 // applyOverlays brings the host's parts of the swarm's networks to what is desired: first what leads to new addresses,
 // then the services' virtual addresses in the containers, then what nothing leads to any more. With check, everything is
 // compared with the kernel, else what differs from the last time is changed. k.mu is held.
-func (k *Kernel) applyOverlays(ctx context.Context, check bool) error {
+func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 	var errs []error
 	wanted := map[string]bool{}
 	for _, o := range k.want.Overlays {
@@ -34,39 +34,39 @@ func (k *Kernel) applyOverlays(ctx context.Context, check bool) error {
 		wanted[o.ID] = true
 		if o.Encrypted {
 			// Without encryption there is no network, and containers are refused; the host's others are not held up.
-			if k.segments.refuse(o.ID, k.sealed); k.sealed != nil {
-				errs = append(errs, k.boxes.putOverlay(o))
+			if k.segments.setEncryptErr(o.ID, k.encryptErr); k.encryptErr != nil {
+				errs = append(errs, k.sandboxes.registerOverlay(o))
 				continue
 			}
 		}
 
-		if err := k.applyOverlay(o, check); err != nil {
+		if err := k.applyOverlay(o, full); err != nil {
 			errs = append(errs, fmt.Errorf("network %s: %w", o.Name, err))
 		}
 	}
 
-	for _, g := range k.segments.all() {
-		if !wanted[g.id] {
-			errs = append(errs, k.dropSegment(g))
+	for _, seg := range k.segments.all() {
+		if !wanted[seg.id] {
+			errs = append(errs, k.removeUnusedSegment(seg))
 		}
 	}
 
-	for _, n := range k.boxes.overlays() {
+	for _, n := range k.sandboxes.overlayNetworks() {
 		if !wanted[n.ID] && k.segments.get(n.ID) == nil { // it never got as far
-			_, err := k.boxes.dropOverlay(n.ID)
+			_, err := k.sandboxes.unregisterOverlay(n.ID)
 			errs = append(errs, err)
 		}
 	}
 
-	errs = append(errs, k.dropCipher())
+	errs = append(errs, k.removeUnusedEncryption())
 	return errors.Join(errs...)
 }
 
-func (k *Kernel) applyOverlay(o *network.Overlay, check bool) error {
-	defer k.on(o.ID)()
-	g := k.segments.get(o.ID)
-	if g != nil && !check {
-		if was, _ := g.overlay(); was != nil && was.Equal(o) {
+func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
+	defer k.attributeChangesTo(o.ID)()
+	seg := k.segments.get(o.ID)
+	if seg != nil && !full {
+		if old, _ := seg.lastApplied(); old != nil && old.Equal(o) {
 			return nil
 		}
 	}
@@ -75,133 +75,133 @@ func (k *Kernel) applyOverlay(o *network.Overlay, check bool) error {
 	if i < 0 {
 		return errdefs.ErrUnavailable.WithMessage("the swarm knows no address for tunnels to this node yet")
 	}
-	if err := k.boxes.putOverlay(o); err != nil {
+	if err := k.sandboxes.registerOverlay(o); err != nil {
 		return err
 	}
 
-	if g == nil {
+	if seg == nil {
 		var err error
-		if g, err = k.openSegment(o.ID); err != nil {
+		if seg, err = k.openSegment(o.ID); err != nil {
 			return err
 		}
 
 		k.segments.mu.Lock()
-		k.segments.byID[o.ID] = g
+		k.segments.byID[o.ID] = seg
 		k.segments.mu.Unlock()
 	}
 
-	g.mu.Lock()
-	have := g.have
-	g.have = nil // until all is done
-	g.mu.Unlock()
-	look := have == nil || check
-	links, err := g.links(look)
+	seg.mu.Lock()
+	have := seg.neighbors
+	seg.neighbors = nil // until all is done
+	seg.mu.Unlock()
+	reread := have == nil || full
+	links, err := seg.readLinks(reread)
 	if err != nil {
 		return err
 	}
 
-	mtu, fresh, err := k.devices(g, o, o.Peers[i], links)
+	mtu, reset, err := k.ensureSegmentLinks(seg, o, o.Peers[i], links)
 	if err != nil {
 		return err
 	}
 
-	if fresh {
-		if links, err = g.links(true); err != nil {
+	if reset {
+		if links, err = seg.readLinks(true); err != nil {
 			return err
 		}
 	}
 
-	at := links[segmentTunnel].Attrs().Index
-	if look || fresh {
-		if have, err = g.dump(at); err != nil {
+	tunnel := links[segmentTunnel].Attrs().Index
+	if reread || reset {
+		if have, err = seg.readNeighbors(tunnel); err != nil {
 			return err
 		}
 	} else {
 		links = nil
 	}
 
-	want := remote(o, k.want.Self)
-	if err := g.put(at, have, want, k.note); err != nil {
+	want := remoteNeighbors(o, k.want.Self)
+	if err := seg.addNeighbors(tunnel, have, want, k.recordChange); err != nil {
 		return err
 	}
 
-	g.mu.Lock()
-	same := g.o == o
-	if g.mtu = mtu; !same {
-		g.o, g.vips, g.names = o, virtual.Arrange(g.vips, o.VIPs), namesOf(o)
+	seg.mu.Lock()
+	same := seg.overlay == o
+	if seg.mtu = mtu; !same {
+		seg.overlay, seg.vips, seg.names = o, virtual.Arrange(seg.vips, o.VIPs), dnsNamesOf(o)
 	}
-	g.mu.Unlock()
+	seg.mu.Unlock()
 
 	if !same {
-		k.boxes.renewNow()
+		k.sandboxes.rebuildDNS()
 	}
 
-	if err := k.boxes.revise(o.ID, links, k.note); err != nil {
+	if err := k.sandboxes.updateAttached(o.ID, links, k.recordChange); err != nil {
 		return err
 	}
 
-	if check {
-		if err := g.checkGuards(k.note); err != nil {
+	if full {
+		if err := seg.repairAntiSpoofRules(k.recordChange); err != nil {
 			return err
 		}
 	}
 
-	if err := g.drop(at, have, want, k.note); err != nil {
+	if err := seg.pruneNeighbors(tunnel, have, want, k.recordChange); err != nil {
 		return err
 	}
 
-	g.mu.Lock()
-	g.have = want
-	g.mu.Unlock()
+	seg.mu.Lock()
+	seg.neighbors = want
+	seg.mu.Unlock()
 	return nil
 }
 
-// dropSegment removes the host's part of a network that it needs no more, once the last container has left it.
-func (k *Kernel) dropSegment(g *segment) error {
-	gone, err := k.boxes.dropOverlay(g.id)
+// removeUnusedSegment removes the host's part of a network that it needs no more, once the last container has left it.
+func (k *Kernel) removeUnusedSegment(seg *segment) error {
+	gone, err := k.sandboxes.unregisterOverlay(seg.id)
 	if err != nil || !gone {
 		return err
 	}
 
 	k.segments.mu.Lock()
-	delete(k.segments.byID, g.id)
+	delete(k.segments.byID, seg.id)
 	k.segments.mu.Unlock()
-	k.boxes.renewNow()
-	g.close()
-	return netns.Remove(g.path)
+	k.sandboxes.rebuildDNS()
+	seg.close()
+	return netns.Remove(seg.path)
 }
 
-func (b *boxes) renewNow() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.renew()
+func (set *sandboxSet) rebuildDNS() {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.rebuildDNSLocked()
 }
 
 // loadSegments finds the parts of networks that are there from before a restart.
 func (k *Kernel) loadSegments() error {
 	k.segments.byID = map[string]*segment{}
-	for _, n := range k.boxes.overlays() {
+	for _, n := range k.sandboxes.overlayNetworks() {
 		if !netns.Exists(k.segmentPath(n.ID)) {
 			continue // the host was restarted
 		}
 
-		g, err := k.openSegment(n.ID)
+		seg, err := k.openSegment(n.ID)
 		if err != nil {
 			return fmt.Errorf("network %s: %w", n.Name, err)
 		}
 
-		k.segments.byID[n.ID] = g
+		k.segments.byID[n.ID] = seg
 	}
 
 	return nil
 }
 
-// clearSegments removes every network of the swarm.
-func (k *Kernel) clearSegments() error {
+// removeAllSegments removes every network of the swarm.
+func (k *Kernel) removeAllSegments() error {
 	var errs []error
-	for _, g := range k.segments.all() {
-		g.close()
-		errs = append(errs, netns.Remove(g.path))
+	for _, seg := range k.segments.all() {
+		seg.close()
+		errs = append(errs, netns.Remove(seg.path))
 	}
 
 	k.segments.mu.Lock()
@@ -210,43 +210,43 @@ func (k *Kernel) clearSegments() error {
 	return errors.Join(errs...)
 }
 
-// putOverlay takes a network of the swarm into the book, and writes it down: after a restart its containers are found on
+// registerOverlay takes a network of the swarm into the book, and writes it down: after a restart its containers are found on
 // it before any manager says so.
-func (b *boxes) putOverlay(o *network.Overlay) error {
-	n := local.Overlay(o)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if _, err := os.Stat(b.networkFile(n.ID)); errors.Is(err, fs.ErrNotExist) {
-		if err := writeJSON(b.networkFile(n.ID), n); err != nil {
+func (set *sandboxSet) registerOverlay(o *network.Overlay) error {
+	n := local.FromOverlay(o)
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if _, err := os.Stat(set.networkFile(n.ID)); errors.Is(err, fs.ErrNotExist) {
+		if err := writeJSON(set.networkFile(n.ID), n); err != nil {
 			return err
 		}
 	}
 
-	b.nets.PutOverlay(n)
+	set.networks.PutOverlay(n)
 	return nil
 }
 
-// dropOverlay takes it out, unless a container is on it.
-func (b *boxes) dropOverlay(id string) (bool, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.nets.DropOverlay(id) {
+// unregisterOverlay takes it out, unless a container is on it.
+func (set *sandboxSet) unregisterOverlay(id string) (bool, error) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if !set.networks.RemoveOverlay(id) {
 		return false, nil
 	}
-	if err := os.Remove(b.networkFile(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(set.networkFile(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
 
 	return true, nil
 }
 
-// overlays are the networks of the swarm that the book has.
-func (b *boxes) overlays() []local.Network {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+// overlayNetworks are the networks of the swarm that the book has.
+func (set *sandboxSet) overlayNetworks() []local.Network {
+	set.mu.Lock()
+	defer set.mu.Unlock()
 	var out []local.Network
-	for _, n := range b.nets.All() {
-		if n.OfSwarm() {
+	for _, n := range set.networks.All() {
+		if n.IsOverlay() {
 			out = append(out, n)
 		}
 	}
@@ -254,134 +254,134 @@ func (b *boxes) overlays() []local.Network {
 	return out
 }
 
-// revise brings the containers on a network to what it is now: the virtual addresses, and with the links of the network's part
+// updateAttached brings the containers on a network to what it is now: the virtual addresses, and with the links of the network's part
 // also their interfaces, which go with one that is made anew.
-func (b *boxes) revise(networkID string, links linkMap, note func(string, ...any)) error {
-	b.mu.Lock()
-	var boxes []*box
-	for _, x := range b.byID {
-		if x.on(networkID) != nil {
-			boxes = append(boxes, x)
+func (set *sandboxSet) updateAttached(networkID string, links linkMap, record func(string, ...any)) error {
+	set.mu.Lock()
+	var attached []*sandbox
+	for _, sb := range set.byID {
+		if sb.endpointOn(networkID) != nil {
+			attached = append(attached, sb)
 		}
 	}
-	b.mu.Unlock()
+	set.mu.Unlock()
 
-	errs := make([]error, len(boxes))
-	var noting sync.Mutex
-	noteOne := func(format string, args ...any) {
-		noting.Lock()
-		defer noting.Unlock()
-		note(format, args...)
+	errs := make([]error, len(attached))
+	var recordMu sync.Mutex
+	recordSafely := func(format string, args ...any) {
+		recordMu.Lock()
+		defer recordMu.Unlock()
+		record(format, args...)
 	}
-	var all errgroup.Group
-	all.SetLimit(revisedAtOnce)
-	for i, x := range boxes {
-		all.Go(func() error {
-			errs[i] = b.reviseOne(x, networkID, links, noteOne)
+	var group errgroup.Group
+	group.SetLimit(maxParallelUpdates)
+	for i, sb := range attached {
+		group.Go(func() error {
+			errs[i] = set.updateSandbox(sb, networkID, links, recordSafely)
 			return nil // the others are revised all the same
 		})
 	}
 
-	_ = all.Wait()
+	_ = group.Wait()
 	return errors.Join(errs...)
 }
 
-// revisedAtOnce is how many containers are brought to a change at a time. Each waits for the kernel, some 15 ms, more than it
+// maxParallelUpdates is how many containers are brought to a change at a time. Each waits for the kernel, some 15 ms, more than it
 // computes.
-const revisedAtOnce = 32
+const maxParallelUpdates = 32
 
-func (b *boxes) reviseOne(x *box, networkID string, links linkMap, note func(string, ...any)) error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	p := x.on(networkID)
-	if p == nil || !netns.Exists(b.netnsOf(x)) {
+func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMap, record func(string, ...any)) error {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	ep := sb.endpointOn(networkID)
+	if ep == nil || !netns.Exists(set.netnsPath(sb)) {
 		return nil
 	}
-	if links == nil || links.has(p) {
-		return b.setVirtual(x)
+	if links == nil || links.isAttached(ep) {
+		return set.applyVIPs(sb)
 	}
 
-	note("network of container %s", x.ID)
-	return b.plug(x)
+	record("network of container %s", sb.ID)
+	return set.ensureSandbox(sb)
 }
 
-// plugOverlay makes whatever is missing of an endpoint on a network of the swarm. x is locked.
-func (b *boxes) plugOverlay(x *box, p *endpoint, ns *netns.Namespace, in *netlink.Handle) error {
-	g := b.segments.get(p.NetworkID)
-	if g == nil {
+// ensureOverlayEndpoint makes whatever is missing of an endpoint on a network of the swarm. x is locked.
+func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netlink.Handle) error {
+	seg := set.segments.get(ep.NetworkID)
+	if seg == nil {
 		return errdefs.ErrUnavailable.WithMessage("it is not on this node yet")
 	}
 
-	_, mtu := g.overlay()
+	_, mtu := seg.lastApplied()
 	if mtu == 0 {
-		mtu = g.mtuBefore() // after a restart, until a manager says more
+		mtu = seg.currentMTU() // after a restart, until a manager says more
 	}
 
-	inside, err := in.LinkByName(p.Inside)
-	if isNotFound(err) {
-		if old, err := g.nl.LinkByName(p.Outside); err == nil {
-			if err := g.nl.LinkDel(old); err != nil {
+	iface, err := nl.LinkByName(ep.Inside)
+	if isLinkNotFound(err) {
+		if old, err := seg.nl.LinkByName(ep.Outside); err == nil {
+			if err := seg.nl.LinkDel(old); err != nil {
 				return err
 			}
 		}
 
-		v := netlink.NewVeth(netlink.LinkAttrs{Name: p.Outside, MTU: mtu, TxQLen: -1})
-		v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = p.Inside, net.HardwareAddr(p.MAC), netlink.NsFd(ns.FD()), uint32(mtu)
-		if err = g.nl.LinkAdd(v); err == nil {
-			inside, err = in.LinkByName(p.Inside)
+		v := netlink.NewVeth(netlink.LinkAttrs{Name: ep.Outside, MTU: mtu, TxQLen: -1})
+		v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = ep.Inside, net.HardwareAddr(ep.MAC), netlink.NsFd(ns.FD()), uint32(mtu)
+		if err = seg.nl.LinkAdd(v); err == nil {
+			iface, err = nl.LinkByName(ep.Inside)
 		}
 	}
 	if err != nil {
 		return err
 	}
 
-	bridge, err := g.nl.LinkByName(segmentBridge)
+	bridge, err := seg.nl.LinkByName(segmentBridge)
 	if err != nil {
 		return fmt.Errorf("bridge: %w", err)
 	}
 
-	out, err := g.nl.LinkByName(p.Outside)
-	if isNotFound(err) { // its namespace was made anew: so must be the pair
-		if err := in.LinkDel(inside); err != nil {
+	port, err := seg.nl.LinkByName(ep.Outside)
+	if isLinkNotFound(err) { // its namespace was made anew: so must be the pair
+		if err := nl.LinkDel(iface); err != nil {
 			return err
 		}
 
-		return b.plugOverlay(x, p, ns, in)
+		return set.ensureOverlayEndpoint(sb, ep, ns, nl)
 	}
 	if err != nil {
 		return err
 	}
 
-	if out.Attrs().MasterIndex != bridge.Attrs().Index {
-		if err := g.nl.LinkSetMaster(out, bridge); err != nil {
+	if port.Attrs().MasterIndex != bridge.Attrs().Index {
+		if err := seg.nl.LinkSetMaster(port, bridge); err != nil {
 			return err
 		}
 	}
 
-	if err := g.guard(p); err != nil {
+	if err := seg.restrictSource(ep); err != nil {
 		return err
 	}
-	if err := g.nl.LinkSetUp(out); err != nil {
+	if err := seg.nl.LinkSetUp(port); err != nil {
 		return err
 	}
 
-	return b.plugInside(x, p, ns, in, inside)
+	return set.configureInterface(sb, ep, ns, nl, iface)
 }
 
-// setVirtual gives the container the virtual addresses of the services on its networks. x is locked.
-func (b *boxes) setVirtual(x *box) error {
+// applyVIPs gives the container the virtual addresses of the services on its networks. x is locked.
+func (set *sandboxSet) applyVIPs(sb *sandbox) error {
 	var vips []network.VIP
 	known := false
-	for _, p := range x.Endpoints {
-		if !p.net.OfSwarm() {
+	for _, ep := range sb.Endpoints {
+		if !ep.net.IsOverlay() {
 			continue
 		}
 
-		if g := b.segments.get(p.NetworkID); g != nil {
-			g.mu.Lock()
-			known = known || g.o != nil
-			vips = append(vips, g.vips...)
-			g.mu.Unlock()
+		if seg := set.segments.get(ep.NetworkID); seg != nil {
+			seg.mu.Lock()
+			known = known || seg.overlay != nil
+			vips = append(vips, seg.vips...)
+			seg.mu.Unlock()
 		}
 	}
 
@@ -390,25 +390,25 @@ func (b *boxes) setVirtual(x *box) error {
 	}
 
 	slices.SortFunc(vips, func(a, b network.VIP) int { return a.Addr.Compare(b.Addr) })
-	if x.virtual && slices.EqualFunc(x.vips, vips, network.VIP.Equal) {
+	if sb.vipsApplied && slices.EqualFunc(sb.vips, vips, network.VIP.Equal) {
 		return nil
 	}
 
-	inside, err := netns.Open(b.netnsOf(x))
+	ns, err := netns.Open(set.netnsPath(sb))
 	if err != nil {
 		return err
 	}
-	defer inside.Close()
+	defer ns.Close()
 
-	write := func() error { return virtual.Apply(inside, vips) }
-	if x.virtual {
-		write = func() error { return virtual.Change(inside, x.vips, vips) }
+	write := func() error { return virtual.Apply(ns, vips) }
+	if sb.vipsApplied {
+		write = func() error { return virtual.Change(ns, sb.vips, vips) }
 	}
 
-	if err := x.write(inside, write); err != nil {
-		return fmt.Errorf("virtual addresses of container %s: %w", x.ID, err)
+	if err := sb.writeRules(ns, write); err != nil {
+		return fmt.Errorf("virtual addresses of container %s: %w", sb.ID, err)
 	}
 
-	x.vips, x.virtual = vips, true
+	sb.vips, sb.vipsApplied = vips, true
 	return nil
 }

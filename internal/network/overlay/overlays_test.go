@@ -45,8 +45,8 @@ func (l *overlayLab) net(n int) string {
 	return id
 }
 
-func farAt(addr, underlay string) far {
-	return far{macArray(netip.MustParseAddr(addr)), netip.MustParseAddr(underlay)}
+func farAt(addr, underlay string) neighbor {
+	return neighbor{macArray(netip.MustParseAddr(addr)), netip.MustParseAddr(underlay)}
 }
 
 // change gives a network another value and has every host hold it that has a container on it.
@@ -297,33 +297,33 @@ func TestOverlayNames(t *testing.T) {
 func TestOverlayIsRepaired(t *testing.T) {
 	l, id, boxes := threeOn(t)
 	k := l.hosts[0].k
-	g := k.segments.get(id)
+	seg := k.segments.get(id)
 	link := func(name string) netlink.Link {
 		t.Helper()
-		at, err := g.nl.LinkByName(name)
+		at, err := seg.nl.LinkByName(name)
 		l.must(err)
 		return at
 	}
 	l.must(k.Repair(t.Context()))
-	if len(k.did) > 0 {
-		t.Fatalf("what was right was repaired: %v", k.did)
+	if len(k.changes) > 0 {
+		t.Fatalf("what was right was repaired: %v", k.changes)
 	}
 
 	for name, damage := range map[string]func() error{
-		"tunnel":         func() error { return g.nl.LinkDel(link(segmentTunnel)) },
-		"tunnel down":    func() error { return g.nl.LinkSetDown(link(segmentTunnel)) },
-		"bridge":         func() error { return g.nl.LinkDel(link(segmentBridge)) },
-		"off the bridge": func() error { return g.nl.LinkSetNoMaster(link(segmentTunnel)) },
+		"tunnel":         func() error { return seg.nl.LinkDel(link(segmentTunnel)) },
+		"tunnel down":    func() error { return seg.nl.LinkSetDown(link(segmentTunnel)) },
+		"bridge":         func() error { return seg.nl.LinkDel(link(segmentBridge)) },
+		"off the bridge": func() error { return seg.nl.LinkSetNoMaster(link(segmentTunnel)) },
 		"one entry": func() error {
-			return g.nl.NeighDel(entries(link(segmentTunnel).Attrs().Index, netip.MustParseAddr("10.1.1.12"), farAt("10.1.1.12", l.hosts[1].addr))[0])
+			return seg.nl.NeighDel(neighborEntries(link(segmentTunnel).Attrs().Index, netip.MustParseAddr("10.1.1.12"), farAt("10.1.1.12", l.hosts[1].addr))[0])
 		},
 		"where it leads": func() error {
-			return g.nl.NeighSet(entries(link(segmentTunnel).Attrs().Index, netip.MustParseAddr("10.1.1.12"), farAt("10.1.1.12", "198.18.77.99"))[0])
+			return seg.nl.NeighSet(neighborEntries(link(segmentTunnel).Attrs().Index, netip.MustParseAddr("10.1.1.12"), farAt("10.1.1.12", "198.18.77.99"))[0])
 		},
 	} {
 		l.must(damage())
 		l.must(k.Repair(t.Context()))
-		t.Log(name, k.did)
+		t.Log(name, k.changes)
 		l.allReachAll(boxes)
 		if t.Failed() {
 			t.Fatalf("after: %s", name)
@@ -331,8 +331,8 @@ func TestOverlayIsRepaired(t *testing.T) {
 	}
 
 	l.must(k.Repair(t.Context()))
-	if len(k.did) > 0 {
-		t.Errorf("what was repaired is repaired again: %v", k.did)
+	if len(k.changes) > 0 {
+		t.Errorf("what was repaired is repaired again: %v", k.changes)
 	}
 }
 
@@ -384,7 +384,7 @@ func TestOverlayGoesWithItsLastContainer(t *testing.T) {
 
 	l.must(h.k.Detach(t.Context(), "c1"))
 	l.must(h.k.Repair(t.Context()))
-	for _, path := range []string{h.k.segmentPath(id), h.k.boxes.networkFile(id)} {
+	for _, path := range []string{h.k.segmentPath(id), h.k.sandboxes.networkFile(id)} {
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s: %v", path, err)
 		}

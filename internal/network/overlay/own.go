@@ -9,12 +9,12 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// mostOwn is how many addresses of a family a host tells the swarm at most.
-const mostOwn = 32
+// maxHostAddrs is how many addresses of a family a host tells the swarm at most.
+const maxHostAddrs = 32
 
-// ofDocker are the names of Docker's bridges. Many hosts have the same addresses on them, and none is another node's client by
+// dockerBridgeName are the names of Docker's bridges. Many hosts have the same addresses on them, and none is another node's client by
 // one.
-var ofDocker = regexp.MustCompile(`^(docker0|docker_gwbridge|br-[0-9a-f]{12})$`)
+var dockerBridgeName = regexp.MustCompile(`^(docker0|docker_gwbridge|br-[0-9a-f]{12})$`)
 
 // Addrs are the host's own addresses of both families, sorted: those that others may see it under, and ::1 where there is IPv6. It
 // is empty if they cannot be read.
@@ -24,10 +24,10 @@ func (k *Kernel) Addrs() []netip.Addr {
 		return nil
 	}
 
-	counts := map[int]bool{} // by the interface's number
+	included := map[int]bool{} // by the interface's number
 	var out []netip.Addr
-	for _, h := range all {
-		a := prefixOf(h.IPNet).Addr()
+	for _, hostAddr := range all {
+		a := prefixOf(hostAddr.IPNet).Addr()
 		if a == netip.IPv6Loopback() {
 			out = append(out, a)
 		}
@@ -36,24 +36,24 @@ func (k *Kernel) Addrs() []netip.Addr {
 			continue
 		}
 
-		yes, known := counts[h.LinkIndex]
+		include, known := included[hostAddr.LinkIndex]
 		if !known {
-			l, err := k.nl.LinkByIndex(h.LinkIndex)
-			yes = err == nil && !strings.HasPrefix(l.Attrs().Name, "shoal") && !ofDocker.MatchString(l.Attrs().Name)
-			counts[h.LinkIndex] = yes
+			l, err := k.nl.LinkByIndex(hostAddr.LinkIndex)
+			include = err == nil && !strings.HasPrefix(l.Attrs().Name, "shoal") && !dockerBridgeName.MatchString(l.Attrs().Name)
+			included[hostAddr.LinkIndex] = include
 		}
 
-		if yes {
+		if include {
 			out = append(out, a)
 		}
 	}
 
 	slices.SortFunc(out, netip.Addr.Compare) // those of IPv4 first
 	out = slices.Compact(out)
-	six := slices.IndexFunc(out, netip.Addr.Is6)
-	if six < 0 {
-		six = len(out)
+	firstIPv6 := slices.IndexFunc(out, netip.Addr.Is6)
+	if firstIPv6 < 0 {
+		firstIPv6 = len(out)
 	}
 
-	return slices.Concat(out[:min(six, mostOwn)], out[six:min(len(out), six+mostOwn)])
+	return slices.Concat(out[:min(firstIPv6, maxHostAddrs)], out[firstIPv6:min(len(out), firstIPv6+maxHostAddrs)])
 }

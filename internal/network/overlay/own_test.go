@@ -21,11 +21,11 @@ func TestOwnAddresses(t *testing.T) {
 		t.Errorf("%s, want %s", got, want)
 	}
 
-	for i := range 2 * mostOwn {
+	for i := range 2 * maxHostAddrs {
 		h.must(l, fmt.Sprintf("ip addr add 10.9.0.%d/32 dev lo", i+1))
 	}
 
-	if got := h.k.Addrs(); len(got) != mostOwn+2 || !slices.Contains(got, netip.MustParseAddr("fd77::1")) {
+	if got := h.k.Addrs(); len(got) != maxHostAddrs+2 || !slices.Contains(got, netip.MustParseAddr("fd77::1")) {
 		t.Errorf("of many: %v", got)
 	}
 }

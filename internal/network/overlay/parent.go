@@ -13,33 +13,33 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// madeHere is the alias of interfaces that networks of the drivers macvlan and ipvlan have made for themselves. They go with
+// createdByShoal is the alias of interfaces that networks of the drivers macvlan and ipvlan have made for themselves. They go with
 // the last network on them.
-const madeHere = "shoal"
+const createdByShoal = "shoal"
 
 // maxVLAN is the last identifier of a VLAN (IEEE 802.1Q).
 const maxVLAN = 4094
 
-// parent is the interface of the host that a network of the drivers macvlan and ipvlan is on. That of a VLAN, and one that leads
+// ensureParent is the interface of the host that a network of the drivers macvlan and ipvlan is on. That of a VLAN, and one that leads
 // nowhere, is made if it is missing, as after a reboot.
-func parent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
+func ensureParent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
 	l, err := nl.LinkByName(n.Parent())
-	if !isNotFound(err) {
+	if !isLinkNotFound(err) {
 		return l, err
 	}
 
 	attrs := netlink.LinkAttrs{Name: n.Parent(), TxQLen: -1}
 	l = &netlink.Dummy{LinkAttrs: attrs}
-	if !n.Nowhere() {
-		on, id := n.VLAN()
-		base, err := nl.LinkByName(on)
+	if !n.HasDummyParent() {
+		baseName, id := n.VLAN()
+		base, err := nl.LinkByName(baseName)
 		switch {
-		case isNotFound(err):
-			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the host has no interface %s", n.Name, on))
+		case isLinkNotFound(err):
+			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the host has no interface %s", n.Name, baseName))
 		case err != nil:
 			return nil, err
 		case id < 1 || id > maxVLAN:
-			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the host has no interface %s, and it is not the name of a VLAN from 1 to %d, as %s.10 is", n.Name, n.Parent(), maxVLAN, on))
+			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the host has no interface %s, and it is not the name of a VLAN from 1 to %d, as %s.10 is", n.Name, n.Parent(), maxVLAN, baseName))
 		}
 
 		attrs.ParentIndex = base.Attrs().Index
@@ -49,16 +49,16 @@ func parent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
 	if err := nl.LinkAdd(l); err != nil {
 		return nil, fmt.Errorf("network %s: make the interface %s (%s): %w", n.Name, n.Parent(), l.Type(), err)
 	}
-	if err := errors.Join(nl.LinkSetAlias(l, madeHere), nl.LinkSetUp(l)); err != nil {
+	if err := errors.Join(nl.LinkSetAlias(l, createdByShoal), nl.LinkSetUp(l)); err != nil {
 		return nil, errors.Join(fmt.Errorf("network %s: interface %s: %w", n.Name, n.Parent(), err), nl.LinkDel(l))
 	}
 
 	return l, nil
 }
 
-// dropLink removes the interface of a network, if it was made for it.
-func (k *Kernel) dropLink(n local.Network) error {
-	if n.Bridged() {
+// removeNetworkLink removes the interface of a network, if it was made for it.
+func (k *Kernel) removeNetworkLink(n local.Network) error {
+	if n.IsBridge() {
 		return k.removeLink(n.BridgeName())
 	}
 	if n.Parent() == "" {
@@ -66,7 +66,7 @@ func (k *Kernel) dropLink(n local.Network) error {
 	}
 
 	l, err := k.nl.LinkByName(n.Parent())
-	if isNotFound(err) || err == nil && l.Attrs().Alias != madeHere {
+	if isLinkNotFound(err) || err == nil && l.Attrs().Alias != createdByShoal {
 		return nil
 	}
 
@@ -81,37 +81,37 @@ var (
 	ipvlanFlags = map[string]netlink.IPVlanFlag{"bridge": netlink.IPVLAN_FLAG_BRIDGE, "private": netlink.IPVLAN_FLAG_PRIVATE, "vepa": netlink.IPVLAN_FLAG_VEPA}
 )
 
-// connectDirectly makes the container's interface on the link of the host's: with a link address of its own, or with the host's.
+// createSubinterface makes the container's interface on the link of the host's: with a link address of its own, or with the host's.
 // Older kernels (Linux 6.1 is one) refuse a new interface the name of one of the host, as eth0, wherever it is to be: it gets it there.
-func (b *boxes) connectDirectly(p *endpoint, ns *netns.Namespace, in *netlink.Handle) error {
-	on, err := parent(b.nl, &p.net)
+func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl *netlink.Handle) error {
+	parent, err := ensureParent(set.nl, &ep.net)
 	if err != nil {
 		return err
 	}
 
 	attrs := netlink.LinkAttrs{
-		Name:         p.Outside,
-		ParentIndex:  on.Attrs().Index,
-		HardwareAddr: net.HardwareAddr(p.MAC),
-		MTU:          p.net.MTU(),
+		Name:         ep.Outside,
+		ParentIndex:  parent.Attrs().Index,
+		HardwareAddr: net.HardwareAddr(ep.MAC),
+		MTU:          ep.net.MTU(),
 		Namespace:    netlink.NsFd(ns.FD()),
 		TxQLen:       -1,
 	}
-	var l netlink.Link = &netlink.Macvlan{LinkAttrs: attrs, Mode: macvlanModes[p.net.ParentMode()]}
-	if p.net.Driver == "ipvlan" {
+	var l netlink.Link = &netlink.Macvlan{LinkAttrs: attrs, Mode: macvlanModes[ep.net.ParentMode()]}
+	if ep.net.Driver == "ipvlan" {
 		l = &netlink.IPVlan{
 			LinkAttrs: attrs,
-			Mode:      ipvlanModes[p.net.ParentMode()],
-			Flag:      ipvlanFlags[p.net.ParentFlag()],
+			Mode:      ipvlanModes[ep.net.ParentMode()],
+			Flag:      ipvlanFlags[ep.net.ParentFlag()],
 		}
 	}
 
-	if err := b.nl.LinkAdd(l); err != nil && !errors.Is(err, unix.EEXIST) { // from before a crash
-		return fmt.Errorf("make an interface (%s) on %s: %w", l.Type(), p.net.Parent(), err)
+	if err := set.nl.LinkAdd(l); err != nil && !errors.Is(err, unix.EEXIST) { // from before a crash
+		return fmt.Errorf("make an interface (%s) on %s: %w", l.Type(), ep.net.Parent(), err)
 	}
-	if l, err = in.LinkByName(p.Outside); err != nil {
+	if l, err = nl.LinkByName(ep.Outside); err != nil {
 		return err
 	}
 
-	return in.LinkSetName(l, p.Inside)
+	return nl.LinkSetName(l, ep.Inside)
 }

@@ -17,105 +17,105 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// plug makes whatever is missing of the container's network. x is locked.
-func (b *boxes) plug(x *box) error {
-	path := b.netnsOf(x)
+// ensureSandbox makes whatever is missing of the container's network. x is locked.
+func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
+	path := set.netnsPath(sb)
 	if !netns.Exists(path) {
-		if err := netns.Create(path, setUpInside); err != nil {
+		if err := netns.Create(path, initSandboxNamespace); err != nil {
 			return err
 		}
 
-		x.seal.Break()
+		sb.rulesBaseline.Invalidate()
 	}
 
-	inside, err := netns.Open(path)
+	ns, err := netns.Open(path)
 	if err != nil {
 		return err
 	}
-	defer inside.Close()
+	defer ns.Close()
 
-	if err := x.renewRules(inside); err != nil {
+	if err := sb.invalidateDriftedRules(ns); err != nil {
 		return err
 	}
 
-	in, err := inside.Netlink(netlinkFamilies[0])
+	nl, err := ns.Netlink(netlinkFamilies[0])
 	if err != nil {
 		return err
 	}
-	defer in.Close()
+	defer nl.Close()
 
-	for _, name := range x.left {
-		if l, err := b.nl.LinkByName(name); err == nil {
-			if err := b.nl.LinkDel(l); err != nil {
+	for _, name := range sb.staleHostLinks {
+		if l, err := set.nl.LinkByName(name); err == nil {
+			if err := set.nl.LinkDel(l); err != nil {
 				return fmt.Errorf("remove interface %s: %w", name, err)
 			}
 		}
 	}
 
-	x.left = nil
-	for _, name := range x.leftInside {
-		if l, err := in.LinkByName(name); err == nil {
-			if err := in.LinkDel(l); err != nil {
+	sb.staleHostLinks = nil
+	for _, name := range sb.staleSandboxLinks {
+		if l, err := nl.LinkByName(name); err == nil {
+			if err := nl.LinkDel(l); err != nil {
 				return fmt.Errorf("remove interface %s: %w", name, err)
 			}
 		}
 	}
 
-	x.leftInside = nil
-	for _, p := range x.Endpoints {
-		if err := b.plugOne(x, p, inside, in); err != nil {
-			return fmt.Errorf("network %s: %w", p.net.Name, err)
+	sb.staleSandboxLinks = nil
+	for _, ep := range sb.Endpoints {
+		if err := set.ensureEndpoint(sb, ep, ns, nl); err != nil {
+			return fmt.Errorf("network %s: %w", ep.net.Name, err)
 		}
-		if err := p.tune(inside); err != nil {
+		if err := ep.applySysctls(ns); err != nil {
 			return err
 		}
 	}
 
-	x.moved = false
-	if err := b.setVirtual(x); err != nil {
+	sb.addrsChanged = false
+	if err := set.applyVIPs(sb); err != nil {
 		return err
 	}
-	if err := b.route(x, in); err != nil {
+	if err := set.ensureDefaultRoutes(sb, nl); err != nil {
 		return err
 	}
 
-	return b.serve(x)
+	return set.ensureDNS(sb)
 }
 
-// plugOne makes whatever is missing of one endpoint.
-func (b *boxes) plugOne(x *box, p *endpoint, ns *netns.Namespace, in *netlink.Handle) error {
-	if p.net.OfSwarm() {
-		return b.plugOverlay(x, p, ns, in)
+// ensureEndpoint makes whatever is missing of one endpoint.
+func (set *sandboxSet) ensureEndpoint(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netlink.Handle) error {
+	if ep.net.IsOverlay() {
+		return set.ensureOverlayEndpoint(sb, ep, ns, nl)
 	}
 
-	inside, err := in.LinkByName(p.Inside)
-	if isNotFound(err) {
-		if p.net.Bridged() {
-			err = b.connect(p, ns)
+	iface, err := nl.LinkByName(ep.Inside)
+	if isLinkNotFound(err) {
+		if ep.net.IsBridge() {
+			err = set.createVeth(ep, ns)
 		} else {
-			err = b.connectDirectly(p, ns, in)
+			err = set.createSubinterface(ep, ns, nl)
 		}
 
 		if err == nil {
-			inside, err = in.LinkByName(p.Inside)
+			iface, err = nl.LinkByName(ep.Inside)
 		}
 	}
 	if err != nil {
 		return err
 	}
 
-	if p.net.Bridged() {
-		if err := b.plugOutside(x, p); err != nil {
+	if ep.net.IsBridge() {
+		if err := set.ensureBridgePort(sb, ep); err != nil {
 			return err
 		}
 	}
 
-	return b.plugInside(x, p, ns, in, inside)
+	return set.configureInterface(sb, ep, ns, nl, iface)
 }
 
-// setUpInside runs in a new namespace. IPv6 stays on for the loopback interface, and is turned on where an interface gets an
+// initSandboxNamespace runs in a new namespace. IPv6 stays on for the loopback interface, and is turned on where an interface gets an
 // address of it.
-func setUpInside() error {
+func initSandboxNamespace() error {
 	if _, err := setSysctl("net/ipv6/conf/default/disable_ipv6", "1"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -134,27 +134,27 @@ func setUpInside() error {
 	return h.LinkSetUp(lo)
 }
 
-// connect makes the pair of interfaces that joins the namespace and the host.
-func (b *boxes) connect(p *endpoint, ns *netns.Namespace) error {
-	if old, err := b.nl.LinkByName(p.Outside); err == nil { // its other end is gone to where we cannot see it
-		if err := b.nl.LinkDel(old); err != nil {
+// createVeth makes the pair of interfaces that joins the namespace and the host.
+func (set *sandboxSet) createVeth(ep *endpoint, ns *netns.Namespace) error {
+	if old, err := set.nl.LinkByName(ep.Outside); err == nil { // its other end is gone to where we cannot see it
+		if err := set.nl.LinkDel(old); err != nil {
 			return err
 		}
 	}
 
-	mtu := p.net.MTU()
+	mtu := ep.net.MTU()
 	if mtu == 0 {
-		mtu = b.mtu()
+		mtu = set.defaultMTU()
 	}
 
-	v := netlink.NewVeth(netlink.LinkAttrs{Name: p.Outside, MTU: mtu, TxQLen: -1})
-	v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = p.Inside, net.HardwareAddr(p.MAC), netlink.NsFd(ns.FD()), uint32(mtu)
-	return b.nl.LinkAdd(v)
+	v := netlink.NewVeth(netlink.LinkAttrs{Name: ep.Outside, MTU: mtu, TxQLen: -1})
+	v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = ep.Inside, net.HardwareAddr(ep.MAC), netlink.NsFd(ns.FD()), uint32(mtu)
+	return set.nl.LinkAdd(v)
 }
 
-// mtu is that of the host's way out, but not more than the bridge's.
-func (b *boxes) mtu() int {
-	routes, err := b.nl.RouteList(nil, netlink.FAMILY_V4)
+// defaultMTU is that of the host's way out, but not more than the bridge's.
+func (set *sandboxSet) defaultMTU() int {
+	routes, err := set.nl.RouteList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return maxMTU
 	}
@@ -163,7 +163,7 @@ func (b *boxes) mtu() int {
 		if r.Dst != nil && prefixOf(r.Dst).Bits() > 0 {
 			continue
 		}
-		if l, err := b.nl.LinkByIndex(r.LinkIndex); err == nil {
+		if l, err := set.nl.LinkByIndex(r.LinkIndex); err == nil {
 			return min(l.Attrs().MTU, maxMTU)
 		}
 	}
@@ -171,52 +171,52 @@ func (b *boxes) mtu() int {
 	return maxMTU
 }
 
-func (b *boxes) plugOutside(x *box, p *endpoint) error {
-	bridge, err := b.nl.LinkByName(p.net.BridgeName())
+func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
+	bridge, err := set.nl.LinkByName(ep.net.BridgeName())
 	if err != nil {
-		return fmt.Errorf("bridge %s: %w", p.net.BridgeName(), err)
+		return fmt.Errorf("bridge %s: %w", ep.net.BridgeName(), err)
 	}
 
-	out, err := b.nl.LinkByName(p.Outside)
+	port, err := set.nl.LinkByName(ep.Outside)
 	if err != nil {
-		return fmt.Errorf("interface %s: %w", p.Outside, err)
+		return fmt.Errorf("interface %s: %w", ep.Outside, err)
 	}
 
-	if out.Attrs().MasterIndex != bridge.Attrs().Index {
-		if err := b.nl.LinkSetIP6AddrGenMode(out, 1); err != nil { // IN6_ADDR_GEN_MODE_NONE: a port has no address
-			b.cfg.Log.Debug("IPv6 addresses of interface stay on", "interface", p.Outside, "error", err)
+	if port.Attrs().MasterIndex != bridge.Attrs().Index {
+		if err := set.nl.LinkSetIP6AddrGenMode(port, 1); err != nil { // IN6_ADDR_GEN_MODE_NONE: a port has no address
+			set.cfg.Log.Debug("IPv6 addresses of interface stay on", "interface", ep.Outside, "error", err)
 		}
 
-		if err := b.nl.LinkSetMaster(out, bridge); err != nil {
+		if err := set.nl.LinkSetMaster(port, bridge); err != nil {
 			return err
 		}
 
 		// Where bridged frames pass the host's IP rules (net.bridge.bridge-nf-call-iptables, often on), the kernel
 		// hands what is load-balanced back to its sender directly to the port that it came from.
-		if err := b.nl.LinkSetHairpin(out, true); err != nil {
-			return fmt.Errorf("hairpin mode of %s: %w", p.Outside, err)
+		if err := set.nl.LinkSetHairpin(port, true); err != nil {
+			return fmt.Errorf("hairpin mode of %s: %w", ep.Outside, err)
 		}
 
-		if !p.net.Together() {
-			if err := b.nl.LinkSetIsolated(out, true); err != nil {
-				return fmt.Errorf("isolation of %s: %w", p.Outside, err)
+		if !ep.net.ICC() {
+			if err := set.nl.LinkSetIsolated(port, true); err != nil {
+				return fmt.Errorf("isolation of %s: %w", ep.Outside, err)
 			}
 		}
 	}
 
-	if out.Attrs().Flags&net.FlagUp == 0 {
-		if err := b.nl.LinkSetUp(out); err != nil {
+	if port.Attrs().Flags&net.FlagUp == 0 {
+		if err := set.nl.LinkSetUp(port); err != nil {
 			return err
 		}
 	}
 
-	if p != x.home() {
+	if ep != sb.bridgeEndpoint() {
 		return nil
 	}
 
 	// The address may have been another container's a moment ago; its link address is not asked for but told.
-	for _, a := range x.ingress() {
-		if err := b.nl.NeighSet(neighbour(bridge, a, p)); err != nil {
+	for _, a := range sb.meshAddrs() {
+		if err := set.nl.NeighSet(meshNeighbor(bridge, a, ep)); err != nil {
 			return err
 		}
 	}
@@ -224,73 +224,73 @@ func (b *boxes) plugOutside(x *box, p *endpoint) error {
 	return nil
 }
 
-func neighbour(bridge netlink.Link, a netip.Addr, home *endpoint) *netlink.Neigh {
+func meshNeighbor(bridge netlink.Link, a netip.Addr, bridgeEP *endpoint) *netlink.Neigh {
 	return &netlink.Neigh{
 		LinkIndex: bridge.Attrs().Index, Family: int(network.FamilyOf(a)), State: netlink.NUD_PERMANENT,
-		IP: a.AsSlice(), HardwareAddr: net.HardwareAddr(home.MAC),
+		IP: a.AsSlice(), HardwareAddr: net.HardwareAddr(bridgeEP.MAC),
 	}
 }
 
-// forgetNeighbour removes the ingress addresses' link address, unless another container has them by now.
-func (b *boxes) forgetNeighbour(x *box) {
-	own := x.ingress()
-	bridge, err := b.nl.LinkByName(b.cfg.BridgeName)
-	if err != nil || len(own) == 0 {
+// removeMeshNeighbors removes the ingress addresses' link address, unless another container has them by now.
+func (set *sandboxSet) removeMeshNeighbors(sb *sandbox) {
+	addrs := sb.meshAddrs()
+	bridge, err := set.nl.LinkByName(set.cfg.BridgeName)
+	if err != nil || len(addrs) == 0 {
 		return
 	}
 
-	all, err := told(b.nl, bridge.Attrs().Index, b.families())
+	all, err := permanentNeighbors(set.nl, bridge.Attrs().Index, set.families())
 	if err != nil {
 		return
 	}
 
-	for _, a := range own {
-		if want := neighbour(bridge, a, x.home()); all[a] == want.HardwareAddr.String() {
-			_ = b.nl.NeighDel(want)
+	for _, a := range addrs {
+		if want := meshNeighbor(bridge, a, sb.bridgeEndpoint()); all[a] == want.HardwareAddr.String() {
+			_ = set.nl.NeighDel(want)
 		}
 	}
 }
 
 // families are those that the host has.
-func (b *boxes) families() []network.Family {
-	if b.six {
+func (set *sandboxSet) families() []network.Family {
+	if set.ipv6 {
 		return network.Families[:]
 	}
 	return network.Families[:1]
 }
 
-func (b *boxes) plugInside(x *box, p *endpoint, ns *netns.Namespace, in *netlink.Handle, eth netlink.Link) error {
+func (set *sandboxSet) configureInterface(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netlink.Handle, iface netlink.Link) error {
 	switch {
-	case p.has6():
-		if err := turn6(ns, p.Inside, settings6); err != nil {
+	case ep.hasIPv6():
+		if err := setIPv6Sysctls(ns, ep.Inside, ipv6Sysctls); err != nil {
 			return err
 		}
-	case x.Ingress6.IsValid() && p == x.home():
-		if err := turn6(ns, p.Inside, meshSettings6); err != nil {
+	case sb.Ingress6.IsValid() && ep == sb.bridgeEndpoint():
+		if err := setIPv6Sysctls(ns, ep.Inside, meshIPv6Sysctls); err != nil {
 			return err
 		}
-	case x.moved:
-		if err := turn6(ns, p.Inside, [][2]string{{"ipv6/%s/disable_ipv6", "1"}}); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	case sb.addrsChanged:
+		if err := setIPv6Sysctls(ns, ep.Inside, [][2]string{{"ipv6/%s/disable_ipv6", "1"}}); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
 
-	addrs := append(p.addrs(), p.linkLocal()...) // the first of a family is what the container sends from
-	if p == x.home() {
-		for _, a := range x.ingress() {
-			addrs = append(addrs, prefixOf(host(a)))
+	addrs := append(ep.prefixes(), ep.linkLocalPrefixes()...) // the first of a family is what the container sends from
+	if ep == sb.bridgeEndpoint() {
+		for _, a := range sb.meshAddrs() {
+			addrs = append(addrs, prefixOf(singleIPNet(a)))
 		}
 	}
 
-	for _, f := range x.families() {
-		have, err := in.AddrList(eth, int(f))
+	for _, f := range sb.families() {
+		have, err := nl.AddrList(iface, int(f))
 		if err != nil {
 			return err
 		}
 
 		for _, a := range have {
 			if own := prefixOf(a.IPNet); !slices.Contains(addrs, own) && !(f == network.IPv6 && own.Addr().IsLinkLocalUnicast()) {
-				if err := in.AddrDel(eth, &a); err != nil {
+				if err := nl.AddrDel(iface, &a); err != nil {
 					return err
 				}
 			}
@@ -298,22 +298,22 @@ func (b *boxes) plugInside(x *box, p *endpoint, ns *netns.Namespace, in *netlink
 	}
 
 	for _, a := range addrs {
-		if err := in.AddrReplace(eth, address(a)); err != nil {
+		if err := nl.AddrReplace(iface, netlinkAddr(a)); err != nil {
 			return fmt.Errorf("address %s: %w", a.Addr(), err)
 		}
 	}
 
-	if err := in.LinkSetUp(eth); err != nil {
+	if err := nl.LinkSetUp(iface); err != nil {
 		return err
 	}
 
-	for _, a := range p.addrs() {
-		if err := connected(in, eth, a); err != nil {
+	for _, a := range ep.prefixes() {
+		if err := addConnectedRoute(nl, iface, a); err != nil {
 			return err
 		}
 
-		for _, s := range p.others(a.Addr()) {
-			if err := onLink(in, eth, a.Addr(), s); err != nil {
+		for _, s := range ep.otherSubnets(a.Addr()) {
+			if err := addOnLinkRoute(nl, iface, a.Addr(), s); err != nil {
 				return err
 			}
 		}
@@ -322,8 +322,8 @@ func (b *boxes) plugInside(x *box, p *endpoint, ns *netns.Namespace, in *netlink
 	return nil
 }
 
-// turn6 turns IPv6 of a container's interface on or off.
-func turn6(ns *netns.Namespace, name string, settings [][2]string) error {
+// setIPv6Sysctls turns IPv6 of a container's interface on or off.
+func setIPv6Sysctls(ns *netns.Namespace, name string, settings [][2]string) error {
 	return ns.Do(func() error {
 		for _, s := range settings {
 			if _, err := setSysctl(fmt.Sprintf("net/"+s[0], "conf/"+name), s[1]); err != nil {
@@ -334,27 +334,27 @@ func turn6(ns *netns.Namespace, name string, settings [][2]string) error {
 	})
 }
 
-// route gives the container its default routes.
-func (b *boxes) route(x *box, in *netlink.Handle) error {
+// ensureDefaultRoutes gives the container its default routes.
+func (set *sandboxSet) ensureDefaultRoutes(sb *sandbox, nl *netlink.Handle) error {
 	for _, f := range network.Families {
-		if err := b.routeOf(f, x, in); err != nil {
+		if err := set.ensureDefaultRoute(f, sb, nl); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (b *boxes) routeOf(f network.Family, x *box, in *netlink.Handle) error {
-	p, gw := x.exit(f)
-	if p == nil {
-		all, err := in.RouteListFiltered(int(f), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
+func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *netlink.Handle) error {
+	ep, gw := sb.defaultRoute(f)
+	if ep == nil {
+		all, err := nl.RouteListFiltered(int(f), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 		if err != nil {
 			return fmt.Errorf("list routes: %w", err)
 		}
 
 		for _, r := range all {
-			if isDefault(&r) {
-				if err := in.RouteDel(&r); err != nil && !isGone(err) {
+			if isDefaultRoute(&r) {
+				if err := nl.RouteDel(&r); err != nil && !isGone(err) {
 					return fmt.Errorf("remove default route: %w", err)
 				}
 			}
@@ -363,182 +363,182 @@ func (b *boxes) routeOf(f network.Family, x *box, in *netlink.Handle) error {
 		return nil
 	}
 
-	eth, err := in.LinkByName(p.Inside)
+	iface, err := nl.LinkByName(ep.Inside)
 	if err != nil {
 		return err
 	}
 
 	// A server on UDP that is bound to no address answers from the one that the route says. It was asked at its ingress
 	// address, so it has to be that, also on the way to the bridge, from where the host's own requests come.
-	way := &netlink.Route{LinkIndex: eth.Attrs().Index, Gw: gw.AsSlice()}
-	own := x.ingress()
-	if i := slices.IndexFunc(own, func(a netip.Addr) bool { return network.FamilyOf(a) == f }); i >= 0 && p == x.home() {
-		way.Src = own[i].AsSlice()
-		if gw != linkGateway.Addr() { // which asks nobody: the host's other addresses do
+	route := &netlink.Route{LinkIndex: iface.Attrs().Index, Gw: gw.AsSlice()}
+	meshAddrs := sb.meshAddrs()
+	if i := slices.IndexFunc(meshAddrs, func(a netip.Addr) bool { return network.FamilyOf(a) == f }); i >= 0 && ep == sb.bridgeEndpoint() {
+		route.Src = meshAddrs[i].AsSlice()
+		if gw != linkLocalGateway.Addr() { // which asks nobody: the host's other addresses do
 			bridge := &netlink.Route{
-				LinkIndex: eth.Attrs().Index,
-				Dst:       host(gw),
+				LinkIndex: iface.Attrs().Index,
+				Dst:       singleIPNet(gw),
 				Scope:     netlink.SCOPE_LINK,
-				Src:       way.Src,
+				Src:       route.Src,
 			}
-			if err := in.RouteReplace(bridge); err != nil {
+			if err := nl.RouteReplace(bridge); err != nil {
 				return fmt.Errorf("route to %s: %w", gw, err)
 			}
 		}
 	}
 
-	if err := in.RouteReplace(way); err != nil {
+	if err := nl.RouteReplace(route); err != nil {
 		return fmt.Errorf("default route: %w", err)
 	}
 
 	return nil
 }
 
-// unplug drops the container's network. x is locked.
-func (b *boxes) unplug(x *box) error {
-	b.mu.Lock()
-	current := b.byID[x.ID] == x
-	b.mu.Unlock()
+// removeSandbox drops the container's network. x is locked.
+func (set *sandboxSet) removeSandbox(sb *sandbox) error {
+	set.mu.Lock()
+	current := set.byID[sb.ID] == sb
+	set.mu.Unlock()
 	if !current {
 		return nil
 	}
 
-	b.forgetNeighbour(x)
-	x.silence() // its sockets would keep the namespace
-	if err := netns.Remove(b.netnsOf(x)); err != nil {
+	set.removeMeshNeighbors(sb)
+	sb.stopDNS() // its sockets would keep the namespace
+	if err := netns.Remove(set.netnsPath(sb)); err != nil {
 		return err
 	}
-	if err := os.Remove(b.file(x.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(set.file(sb.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.byID, x.ID)
-	for _, p := range x.Endpoints {
-		b.nets.Leave(p.NetworkID, p.ID)
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	delete(set.byID, sb.ID)
+	for _, ep := range sb.Endpoints {
+		set.networks.Leave(ep.NetworkID, ep.ID)
 	}
 
-	b.book.Release(x.ID)
-	b.renew()
+	set.ports.Release(sb.ID)
+	set.rebuildDNSLocked()
 	return nil
 }
 
-// outside is what the host's side of the kernel has of containers.
-type outside struct {
-	index      map[string]int // by the name of the interface
-	master     map[string]int // likewise; 0 of one that is down
-	neighbours map[netip.Addr]string
+// hostLinks is what the host's side of the kernel has of containers.
+type hostLinks struct {
+	index     map[string]int // by the name of the interface
+	master    map[string]int // likewise; 0 of one that is down
+	neighbors map[netip.Addr]string
 }
 
-// look reads the host's side.
-func (b *boxes) look() (o outside, err error) {
-	list, err := b.nl.LinkList()
+// readHostLinks reads the host's side.
+func (set *sandboxSet) readHostLinks() (links hostLinks, err error) {
+	list, err := set.nl.LinkList()
 	if err != nil {
-		return o, fmt.Errorf("list interfaces: %w", err)
+		return links, fmt.Errorf("list interfaces: %w", err)
 	}
 
-	o = outside{index: make(map[string]int, len(list)), master: make(map[string]int, len(list))}
+	links = hostLinks{index: make(map[string]int, len(list)), master: make(map[string]int, len(list))}
 	for _, l := range list {
-		o.index[l.Attrs().Name] = l.Attrs().Index
+		links.index[l.Attrs().Name] = l.Attrs().Index
 		if l.Attrs().Flags&net.FlagUp != 0 {
-			o.master[l.Attrs().Name] = l.Attrs().MasterIndex
+			links.master[l.Attrs().Name] = l.Attrs().MasterIndex
 		}
 	}
 
-	if o.neighbours, err = told(b.nl, o.index[b.cfg.BridgeName], b.families()); err != nil {
-		return o, err
+	if links.neighbors, err = permanentNeighbors(set.nl, links.index[set.cfg.BridgeName], set.families()); err != nil {
+		return links, err
 	}
 
-	return o, nil
+	return links, nil
 }
 
-// plugged says whether the host's side has all of a container's.
-func (o outside) plugged(x *box) bool {
-	for _, p := range x.Endpoints {
+// isAttached says whether the host's side has all of a container's.
+func (links hostLinks) isAttached(sb *sandbox) bool {
+	for _, ep := range sb.Endpoints {
 		// Others' networks look after it, or it has nothing on the host.
-		if p.net.Bridged() && o.master[p.Outside] != o.index[p.net.BridgeName()] {
+		if ep.net.IsBridge() && links.master[ep.Outside] != links.index[ep.net.BridgeName()] {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(x.ingress(), func(a netip.Addr) bool { return o.neighbours[a] != x.home().MAC.String() })
+	return !slices.ContainsFunc(sb.meshAddrs(), func(a netip.Addr) bool { return links.neighbors[a] != sb.bridgeEndpoint().MAC.String() })
 }
 
-// repair plugs containers in again whose interface is gone or not on the bridge.
-func (b *boxes) repair(ctx context.Context, note func(string, ...any)) error {
-	o, err := b.look()
+// repairAll plugs containers in again whose interface is gone or not on the bridge.
+func (set *sandboxSet) repairAll(ctx context.Context, record func(string, ...any)) error {
+	links, err := set.readHostLinks()
 	if err != nil {
 		return err
 	}
 
-	for _, x := range b.all() {
+	for _, sb := range set.all() {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 
-		if err := b.repairOne(x, &o, note); err != nil {
-			b.cfg.Log.Error("a container's network cannot be repaired", "container", x.ID, "error", err)
+		if err := set.repairSandbox(sb, &links, record); err != nil {
+			set.cfg.Log.Error("a container's network cannot be repaired", "container", sb.ID, "error", err)
 		}
 	}
 
 	return nil
 }
 
-// repairOne leaves containers without a namespace alone: the host was restarted, they do not run, and the engine
+// repairSandbox leaves containers without a namespace alone: the host was restarted, they do not run, and the engine
 // attaches them when they start.
-func (b *boxes) repairOne(x *box, o *outside, note func(string, ...any)) (err error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	b.mu.Lock()
-	current := b.byID[x.ID] == x
-	if own := b.twin(x.Ingress, x.Ingress6); current && own != x.Ingress6 {
-		if x.Ingress6.IsValid() {
-			b.forgetNeighbour(x)
+func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(string, ...any)) (err error) {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+	set.mu.Lock()
+	current := set.byID[sb.ID] == sb
+	if addr6 := set.meshAddr6(sb.Ingress, sb.Ingress6); current && addr6 != sb.Ingress6 {
+		if sb.Ingress6.IsValid() {
+			set.removeMeshNeighbors(sb)
 		}
 
-		x.Ingress6, x.moved = own, true
-		if err := writeJSON(b.file(x.ID), x); err != nil {
-			b.mu.Unlock()
+		sb.Ingress6, sb.addrsChanged = addr6, true
+		if err := writeJSON(set.file(sb.ID), sb); err != nil {
+			set.mu.Unlock()
 			return err
 		}
 	}
-	b.mu.Unlock()
+	set.mu.Unlock()
 
-	if !current || !netns.Exists(b.netnsOf(x)) {
+	if !current || !netns.Exists(set.netnsPath(sb)) {
 		return nil
 	}
 
-	if !o.plugged(x) { // it may have come since the host was looked at
-		if *o, err = b.look(); err != nil {
+	if !links.isAttached(sb) { // it may have come since the host was looked at
+		if *links, err = set.readHostLinks(); err != nil {
 			return err
 		}
 	}
 
-	if x.moved || x.named() && x.session == nil || !o.plugged(x) {
-		note("network of container %s", x.ID)
-		return b.plug(x)
+	if sb.addrsChanged || sb.needsDNS() && sb.dnsSession == nil || !links.isAttached(sb) {
+		record("network of container %s", sb.ID)
+		return set.ensureSandbox(sb)
 	}
 
-	return b.repairInside(x, note)
+	return set.repairNamespace(sb, record)
 }
 
-// clear drops every container's network, interfaces included, and refuses new ones.
-func (b *boxes) clear() error {
-	b.mu.Lock()
-	b.closed = true
-	b.mu.Unlock()
+// removeAll drops every container's network, interfaces included, and refuses new ones.
+func (set *sandboxSet) removeAll() error {
+	set.mu.Lock()
+	set.closed = true
+	set.mu.Unlock()
 	var errs []error
-	for _, x := range b.all() {
-		x.mu.Lock()
-		for _, p := range x.Endpoints {
-			if l, err := b.nl.LinkByName(p.Outside); err == nil {
-				errs = append(errs, b.nl.LinkDel(l))
+	for _, sb := range set.all() {
+		sb.mu.Lock()
+		for _, ep := range sb.Endpoints {
+			if l, err := set.nl.LinkByName(ep.Outside); err == nil {
+				errs = append(errs, set.nl.LinkDel(l))
 			}
 		}
 
-		errs = append(errs, b.unplug(x))
-		x.mu.Unlock()
+		errs = append(errs, set.removeSandbox(sb))
+		sb.mu.Unlock()
 	}
 
-	return errors.Join(append(errs, os.RemoveAll(b.dir()))...)
+	return errors.Join(append(errs, os.RemoveAll(set.dir()))...)
 }

@@ -18,131 +18,131 @@ import (
 	"shoal.dev/shoal/internal/network/sockets"
 )
 
-// takePorts gives a container the ports that it asks for, or leaves it those that it has if it asks for the same. x is
+// allocatePorts gives a container the ports that it asks for, or leaves it those that it has if it asks for the same. x is
 // locked.
-func (b *boxes) takePorts(x *box, want []engine.PortRequest, swarm []network.Port, probe ports.Probe) error {
-	want = x.bound(want)
-	if slices.Equal(x.Asked, want) && !slices.ContainsFunc(x.Ports, func(p engine.PublishedPort) bool {
-		return (p.HostPort == 0) != x.routed(network.FamilyOf(p.HostIP))
+func (set *sandboxSet) allocatePorts(sb *sandbox, want []engine.PortRequest, swarm []network.Port, probe ports.Probe) error {
+	want = sb.withHostBinding(want)
+	if slices.Equal(sb.Asked, want) && !slices.ContainsFunc(sb.Ports, func(p engine.PublishedPort) bool {
+		return (p.HostPort == 0) != sb.isRouted(network.FamilyOf(p.HostIP))
 	}) {
 		return nil
 	}
 
-	hosts, own := x.split(want)
-	b.mu.Lock()
-	b.book.Release(x.ID)
-	at := slices.DeleteFunc(ports.Everywhere(x.sandbox()), func(a netip.Addr) bool { return x.routed(network.FamilyOf(a)) })
-	got, err := b.book.Take(ports.Holder{ID: x.ID, Name: x.Name, At: at}, hosts, swarm, probe)
+	onHost, routed := sb.splitPorts(want)
+	set.mu.Lock()
+	set.ports.Release(sb.ID)
+	wildcards := slices.DeleteFunc(ports.Wildcards(sb.toEngine()), func(a netip.Addr) bool { return sb.isRouted(network.FamilyOf(a)) })
+	got, err := set.ports.Allocate(ports.Holder{ID: sb.ID, Name: sb.Name, Wildcards: wildcards}, onHost, swarm, probe)
 	if err != nil {
-		want, own = nil, nil
+		want, routed = nil, nil
 	}
 
-	x.Asked, x.Ports = slices.Clone(want), append(got, own...)
-	b.mu.Unlock()
-	return errors.Join(err, writeJSON(b.file(x.ID), x))
+	sb.Asked, sb.Ports = slices.Clone(want), append(got, routed...)
+	set.mu.Unlock()
+	return errors.Join(err, writeJSON(set.file(sb.ID), sb))
 }
 
-// routed says whether the container's ports of the family are its own, at its own address, and none of the host's.
-func (x *box) routed(f network.Family) bool {
-	way := x.way(f)
-	return way != nil && way.net.Routed(f)
+// isRouted says whether the container's ports of the family are its own, at its own address, and none of the host's.
+func (sb *sandbox) isRouted(f network.Family) bool {
+	gateway := sb.gatewayEndpoint(f)
+	return gateway != nil && gateway.net.Routed(f)
 }
 
-// split parts what a container publishes into ports of the host and its own, which have no number on the host.
-func (x *box) split(want []engine.PortRequest) (hosts []engine.PortRequest, own []engine.PublishedPort) {
+// splitPorts parts what a container publishes into ports of the host and its own, which have no number on the host.
+func (sb *sandbox) splitPorts(want []engine.PortRequest) (onHost []engine.PortRequest, routed []engine.PublishedPort) {
 	for _, r := range want {
-		left := 0
+		natFamilies := 0
 		for _, f := range network.Families {
 			switch {
-			case x.way(f) == nil && !r.HostIP.IsValid(), r.HostIP.IsValid() && network.FamilyOf(r.HostIP) != f:
-			case x.routed(f):
-				all := netip.IPv4Unspecified()
+			case sb.gatewayEndpoint(f) == nil && !r.HostIP.IsValid(), r.HostIP.IsValid() && network.FamilyOf(r.HostIP) != f:
+			case sb.isRouted(f):
+				wildcard := netip.IPv4Unspecified()
 				if f == network.IPv6 {
-					all = netip.IPv6Unspecified()
+					wildcard = netip.IPv6Unspecified()
 				}
 
-				own = append(own, engine.PublishedPort{Port: r.Port, HostIP: all})
+				routed = append(routed, engine.PublishedPort{Port: r.Port, HostIP: wildcard})
 			default:
-				left++
+				natFamilies++
 			}
 		}
 
-		if left > 0 {
-			hosts = append(hosts, r)
+		if natFamilies > 0 {
+			onHost = append(onHost, r)
 		}
 	}
 
-	return hosts, own
+	return onHost, routed
 }
 
-// direct are the ports of containers that are reached at their own addresses, sorted.
-func (b *boxes) direct() []balance.Direct {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	var list []balance.Direct
-	for _, x := range b.byID {
-		for _, p := range x.Ports {
+// directPorts are the ports of containers that are reached at their own addresses, sorted.
+func (set *sandboxSet) directPorts() []balance.DirectPort {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	var list []balance.DirectPort
+	for _, sb := range set.byID {
+		for _, p := range sb.Ports {
 			f := network.FamilyOf(p.HostIP)
-			if way := x.way(f); way != nil && (way.net.Routed(f) || len(way.net.Trusted()) > 0) {
-				list = append(list, balance.Direct{
+			if gateway := sb.gatewayEndpoint(f); gateway != nil && (gateway.net.Routed(f) || len(gateway.net.TrustedInterfaces()) > 0) {
+				list = append(list, balance.DirectPort{
 					Protocol: string(p.Port.Proto()),
-					At:       netip.AddrPortFrom(way.addr(f), p.Port.Num()),
+					Addr:     netip.AddrPortFrom(gateway.addr(f), p.Port.Num()),
 				})
 			}
 		}
 	}
 
-	slices.SortFunc(list, func(a, b balance.Direct) int {
-		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), a.At.Compare(b.At))
+	slices.SortFunc(list, func(a, b balance.DirectPort) int {
+		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), a.Addr.Compare(b.Addr))
 	})
 	return slices.Compact(list)
 }
 
-// bound fills in the address of the host that the container's network has for ports that name none. A container that
+// withHostBinding fills in the address of the host that the container's network has for ports that name none. A container that
 // nothing reaches through the host publishes no port, as in Docker: it is on internal networks only, or its way out is
 // the host's own link.
-func (x *box) bound(want []engine.PortRequest) []engine.PortRequest {
-	way := x.way(network.IPv4)
-	if w := cmp.Or(way, x.way(network.IPv6)); w == nil || !w.net.Bridged() {
+func (sb *sandbox) withHostBinding(want []engine.PortRequest) []engine.PortRequest {
+	gateway := sb.gatewayEndpoint(network.IPv4)
+	if ep := cmp.Or(gateway, sb.gatewayEndpoint(network.IPv6)); ep == nil || !ep.net.IsBridge() {
 		return nil
 	}
-	if way == nil || !way.net.HostBinding().IsValid() {
+	if gateway == nil || !gateway.net.HostBinding().IsValid() {
 		return want
 	}
 
 	want = slices.Clone(want)
 	for i := range want {
 		if !want[i].HostIP.IsValid() {
-			want[i].HostIP = way.net.HostBinding()
+			want[i].HostIP = gateway.net.HostBinding()
 		}
 	}
 
 	return want
 }
 
-// published are the ports of all containers, sorted.
-func (b *boxes) published() []balance.Published {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	var list []balance.Published
-	for _, x := range b.byID {
-		for _, p := range x.Ports {
+// publishedPorts are the ports of all containers, sorted.
+func (set *sandboxSet) publishedPorts() []balance.PublishedPort {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	var list []balance.PublishedPort
+	for _, sb := range set.byID {
+		for _, p := range sb.Ports {
 			f := network.FamilyOf(p.HostIP)
-			way := x.way(f)
-			if way == nil || !way.net.Bridged() || p.HostPort == 0 { // nothing comes in through the host, as in Docker
+			gateway := sb.gatewayEndpoint(f)
+			if gateway == nil || !gateway.net.IsBridge() || p.HostPort == 0 { // nothing comes in through the host, as in Docker
 				continue
 			}
 
-			list = append(list, balance.Published{
+			list = append(list, balance.PublishedPort{
 				Protocol: string(p.Port.Proto()),
 				IP:       p.HostIP,
 				Port:     p.HostPort,
-				To:       netip.AddrPortFrom(way.addr(f), p.Port.Num()),
+				To:       netip.AddrPortFrom(gateway.addr(f), p.Port.Num()),
 			})
 		}
 	}
 
-	slices.SortFunc(list, func(a, b balance.Published) int {
+	slices.SortFunc(list, func(a, b balance.PublishedPort) int {
 		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port), a.IP.Compare(b.IP))
 	})
 	return list
@@ -158,39 +158,39 @@ func (k *Kernel) swarmPorts() []network.Port {
 	return k.want.Ingress.Ports
 }
 
-// publish brings the ruleset to the host's networks and the containers' ports.
-func (k *Kernel) publish(ctx context.Context) error {
+// syncRules brings the ruleset to the host's networks and the containers' ports.
+func (k *Kernel) syncRules(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.republish(ctx)
+	return k.syncRulesLocked(ctx)
 }
 
-// republish is publish with k.mu held.
-func (k *Kernel) republish(ctx context.Context) error {
+// syncRulesLocked is publish with k.mu held.
+func (k *Kernel) syncRulesLocked(ctx context.Context) error {
 	switch {
 	case !k.subnet.IsValid(): // taken down meanwhile
 		return nil
 	case k.have != nil:
-		return k.table.Apply(ctx, k.rules(k.have))
+		return k.rules.Apply(ctx, k.desiredRules(k.have))
 	case k.want != nil:
 		return k.reconcile(ctx)
 	}
 
 	// No Apply yet: a mesh from before a restart goes on untouched.
-	there, err := k.table.HasMesh()
+	hasMesh, err := k.rules.HasMesh()
 	if err != nil {
 		return err
 	}
-	if there {
-		return k.table.Publish(ctx, k.rules(&mesh{}))
+	if hasMesh {
+		return k.rules.ApplyHostRules(ctx, k.desiredRules(&mesh{}))
 	}
 
-	return k.table.Apply(ctx, k.rules(&mesh{}))
+	return k.rules.Apply(ctx, k.desiredRules(&mesh{}))
 }
 
-// probe binds a port of the host for a moment, to see whether a process has it. There is no way to ask for a port of
+// probeHostPort binds a port of the host for a moment, to see whether a process has it. There is no way to ask for a port of
 // SCTP without the kernel's module for it.
-func (k *Kernel) probe(protocol string, ip netip.Addr, port uint16) error {
+func (k *Kernel) probeHostPort(protocol string, ip netip.Addr, port uint16) error {
 	var owner string
 	err := k.host.Do(func() (err error) {
 		defer func() {
@@ -198,21 +198,21 @@ func (k *Kernel) probe(protocol string, ip netip.Addr, port uint16) error {
 				owner, _ = sockets.Owner(protocol, ip, port)
 			}
 		}()
-		at, version := netip.AddrPortFrom(ip, port), "4"
+		addr, version := netip.AddrPortFrom(ip, port), "4"
 		if ip.Is6() {
 			version = "6" // which leaves the port's IPv4 side alone
 		}
 
 		switch protocol {
 		case "tcp":
-			l, err := net.ListenTCP("tcp"+version, net.TCPAddrFromAddrPort(at))
+			l, err := net.ListenTCP("tcp"+version, net.TCPAddrFromAddrPort(addr))
 			if err != nil {
 				return err
 			}
 
 			return l.Close()
 		case "udp":
-			c, err := net.ListenUDP("udp"+version, net.UDPAddrFromAddrPort(at))
+			c, err := net.ListenUDP("udp"+version, net.UDPAddrFromAddrPort(addr))
 			if err != nil {
 				return err
 			}

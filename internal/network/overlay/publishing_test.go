@@ -62,7 +62,7 @@ func TestPublishing(t *testing.T) {
 		apply(&cluster.Publishing{Masquerade: true}, boxes)
 		if how == "written as text" {
 			for _, h := range l.hosts {
-				h.k.table.Forget()
+				h.k.rules.Invalidate()
 				l.must(h.k.Repair(t.Context()))
 			}
 		}

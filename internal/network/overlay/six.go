@@ -13,9 +13,9 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// linkGateway is an address of the network bridge by which tasks that are reached over IPv6 answer, whether the bridge has a subnet
+// linkLocalGateway is an address of the network bridge by which tasks that are reached over IPv6 answer, whether the bridge has a subnet
 // of IPv6 or not. Docker's bridges have the same.
-var linkGateway = netip.MustParsePrefix("fe80::1/64")
+var linkLocalGateway = netip.MustParsePrefix("fe80::1/64")
 
 // hasIPv6 says whether the host has IPv6, and nobody has turned it off there.
 func (k *Kernel) hasIPv6() (has bool, err error) {
@@ -31,51 +31,51 @@ func (k *Kernel) hasIPv6() (has bool, err error) {
 	return has, err
 }
 
-// onMesh says where the addresses of tasks on the mesh are from, and whether a container has to get another one, which the next
+// setMeshSubnets says where the addresses of tasks on the mesh are from, and whether a container has to get another one, which the next
 // repair does.
-func (b *boxes) onMesh(subnets [2]netip.Prefix) (moved bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.mesh = subnets
-	for _, x := range b.byID {
-		moved = moved || x.Ingress6 != b.twin(x.Ingress, x.Ingress6)
+func (set *sandboxSet) setMeshSubnets(subnets [2]netip.Prefix) (changed bool) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.meshSubnets = subnets
+	for _, sb := range set.byID {
+		changed = changed || sb.Ingress6 != set.meshAddr6(sb.Ingress, sb.Ingress6)
 	}
-	return moved
+	return changed
 }
 
-// twin is the address of IPv6 that goes with one on the mesh. It is the one that is had as long as nothing is known of the mesh. b.mu is
+// meshAddr6 is the address of IPv6 that goes with one on the mesh. It is the one that is had as long as nothing is known of the mesh. b.mu is
 // held.
-func (b *boxes) twin(ingress, had netip.Addr) netip.Addr {
+func (set *sandboxSet) meshAddr6(ingress, current netip.Addr) netip.Addr {
 	switch {
 	case !ingress.IsValid():
 		return netip.Addr{}
-	case !b.mesh[0].IsValid():
-		return had
-	case !b.mesh[1].IsValid():
+	case !set.meshSubnets[0].IsValid():
+		return current
+	case !set.meshSubnets[1].IsValid():
 		return netip.Addr{}
 	}
 
-	return network.Twin(ingress, b.mesh[0], b.mesh[1])
+	return network.Twin(ingress, set.meshSubnets[0], set.meshSubnets[1])
 }
 
-// ingress are the container's addresses on the routing mesh, that of IPv4 first.
-func (x *box) ingress() (out []netip.Addr) {
-	for _, a := range []netip.Addr{x.Ingress, x.Ingress6} {
-		if a.IsValid() && x.home() != nil {
+// meshAddrs are the container's addresses on the routing mesh, that of IPv4 first.
+func (sb *sandbox) meshAddrs() (out []netip.Addr) {
+	for _, a := range []netip.Addr{sb.Ingress, sb.Ingress6} {
+		if a.IsValid() && sb.bridgeEndpoint() != nil {
 			out = append(out, a)
 		}
 	}
 	return out
 }
 
-// exit is the endpoint that the family's default route leads through, and the next hop. The endpoint is nil if there is no such
+// defaultRoute is the endpoint that the family's default route leads through, and the next hop. The endpoint is nil if there is no such
 // route. Whoever is reached over IPv6 has a way to answer, wherever else it leads.
-func (x *box) exit(f network.Family) (*endpoint, netip.Addr) {
-	if p := x.way(f); p != nil {
-		return p, p.net.GatewayOf(p.addr(f))
+func (sb *sandbox) defaultRoute(f network.Family) (*endpoint, netip.Addr) {
+	if ep := sb.gatewayEndpoint(f); ep != nil {
+		return ep, ep.net.GatewayOf(ep.addr(f))
 	}
-	if f == network.IPv6 && x.Ingress6.IsValid() {
-		return x.home(), linkGateway.Addr()
+	if f == network.IPv6 && sb.Ingress6.IsValid() {
+		return sb.bridgeEndpoint(), linkLocalGateway.Addr()
 	}
 	return nil, netip.Addr{}
 }
@@ -83,8 +83,8 @@ func (x *box) exit(f network.Family) (*endpoint, netip.Addr) {
 // addrOf is an address as netlink has it; zero if there is none.
 func addrOf(ip net.IP) netip.Addr { a, _ := netip.AddrFromSlice(ip); return a.Unmap() }
 
-// told are the permanent neighbours of an interface with their link addresses.
-func told(nl *netlink.Handle, link int, families []network.Family) (map[netip.Addr]string, error) {
+// permanentNeighbors are the permanent neighbours of an interface with their link addresses.
+func permanentNeighbors(nl *netlink.Handle, link int, families []network.Family) (map[netip.Addr]string, error) {
 	out := map[netip.Addr]string{}
 	for _, f := range families {
 		known, err := nl.NeighList(link, int(f))

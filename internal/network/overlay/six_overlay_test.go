@@ -228,7 +228,7 @@ func TestTunnelsOverIPv6(t *testing.T) {
 	}
 
 	l.must(l.hosts[0].k.Repair(t.Context()))
-	if did := l.hosts[0].k.did; len(did) > 0 {
+	if did := l.hosts[0].k.changes; len(did) > 0 {
 		t.Errorf("a repair of what is right does %v", did)
 	}
 }

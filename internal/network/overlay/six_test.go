@@ -52,13 +52,13 @@ func TestTwoFamilies(t *testing.T) {
 	l.network(h, apinetwork.CreateRequest{Name: "four"})
 	l.network(h, apinetwork.CreateRequest{Name: "inner", EnableIPv6: &yes, Internal: true})
 	on := func(id string, ports []engine.PortRequest, networks ...string) *labBox {
-		a := at(networks...)
-		a.Name, a.Ports = id, ports
-		for i := range a.Networks {
-			a.Networks[i].Names = []string{id}
+		req := at(networks...)
+		req.Name, req.Ports = id, ports
+		for i := range req.Networks {
+			req.Networks[i].Names = []string{id}
 		}
 
-		return l.runOn(h, id, a)
+		return l.runOn(h, id, req)
 	}
 	asked := []engine.PortRequest{request("80/tcp", "", 8080), request("80/udp", "", 8080), request("80/tcp", "fd77::1", 8082)}
 	a, b, only, four := on("a", asked, "dual"), on("b", nil, "dual"), on("only", []engine.PortRequest{request("80/tcp", "", 8083)}, "six"), on("four", nil, "four")
@@ -160,7 +160,7 @@ func TestTwoFamilies(t *testing.T) {
 		t.Errorf("outside sees %s", got)
 	}
 
-	bridge, err := h.k.boxes.nets.Find(dual.ID)
+	bridge, err := h.k.sandboxes.networks.Find(dual.ID)
 	l.must(err)
 	for _, damage := range [][]string{
 		{"ip", "link", "set", bridge.BridgeName(), "down"}, {"ip", "-6", "addr", "flush", "dev", bridge.BridgeName(), "scope", "global"},
@@ -261,7 +261,7 @@ func TestHostWithoutIPv6(t *testing.T) {
 	}
 
 	l.must(h.k.Repair(t.Context()))
-	if len(h.k.did) > 0 {
-		t.Errorf("a repair of what is right does %v", h.k.did)
+	if len(h.k.changes) > 0 {
+		t.Errorf("a repair of what is right does %v", h.k.changes)
 	}
 }

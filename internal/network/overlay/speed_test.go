@@ -90,7 +90,7 @@ func BenchmarkApply(b *testing.B) {
 		})
 		b.Run(name+"rules-anew", func(b *testing.B) {
 			for b.Loop() {
-				h.k.table.Forget()
+				h.k.rules.Invalidate()
 				l.must(h.k.Repair(b.Context()))
 			}
 		})

@@ -6,43 +6,43 @@ import (
 	"sync/atomic"
 )
 
-// turn is a lock that the comparison with the kernel, which can take a while on a node with many networks, gives back at once
+// yieldingMutex is a lock that the comparison with the kernel, which can take a while on a node with many networks, gives back at once
 // to whoever brings a change.
-type turn struct {
-	mu      sync.Mutex
-	waiting atomic.Int32
-	giveWay atomic.Pointer[context.CancelFunc]
+type yieldingMutex struct {
+	mu           sync.Mutex
+	waiters      atomic.Int32
+	cancelHolder atomic.Pointer[context.CancelFunc]
 }
 
 // Lock has a comparison that is under way end soon.
-func (t *turn) Lock() {
-	t.waiting.Add(1)
-	if end := t.giveWay.Load(); end != nil {
-		(*end)()
+func (m *yieldingMutex) Lock() {
+	m.waiters.Add(1)
+	if cancel := m.cancelHolder.Load(); cancel != nil {
+		(*cancel)()
 	}
-	t.mu.Lock()
-	t.waiting.Add(-1)
+	m.mu.Lock()
+	m.waiters.Add(-1)
 }
 
-func (t *turn) Unlock() { t.mu.Unlock() }
+func (m *yieldingMutex) Unlock() { m.mu.Unlock() }
 
-// compare runs a comparison with the lock held; its context ends when somebody else wants the lock, unless it is to be
+// runYielding runs a comparison with the lock held; its context ends when somebody else wants the lock, unless it is to be
 // stubborn. It says whether it gave way.
-func (t *turn) compare(ctx context.Context, stubborn bool, fn func(context.Context) error) (gaveWay bool, err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if stubborn {
+func (m *yieldingMutex) runYielding(ctx context.Context, mustFinish bool, fn func(context.Context) error) (yielded bool, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if mustFinish {
 		return false, fn(ctx)
 	}
 
-	mine, end := context.WithCancel(ctx)
-	defer end()
-	t.giveWay.Store(&end)
-	defer t.giveWay.Store(nil)
-	if t.waiting.Load() > 0 { // who came before the line above
-		end()
+	fnCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	m.cancelHolder.Store(&cancel)
+	defer m.cancelHolder.Store(nil)
+	if m.waiters.Load() > 0 { // who came before the line above
+		cancel()
 	}
 
-	err = fn(mine)
-	return err != nil && mine.Err() != nil && ctx.Err() == nil, err
+	err = fn(fnCtx)
+	return err != nil && fnCtx.Err() != nil && ctx.Err() == nil, err
 }

@@ -7,7 +7,7 @@ import (
 
 // TestTurn: a comparison ends when somebody brings a change, but not one that has to be made up for.
 func TestTurn(t *testing.T) {
-	var turn turn
+	var turn yieldingMutex
 	began := make(chan struct{})
 	go func() {
 		<-began
@@ -15,27 +15,27 @@ func TestTurn(t *testing.T) {
 		defer turn.Unlock()
 		began <- struct{}{}
 	}()
-	gaveWay, err := turn.compare(t.Context(), false, func(ctx context.Context) error {
+	yielded, err := turn.runYielding(t.Context(), false, func(ctx context.Context) error {
 		began <- struct{}{}
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	if !gaveWay || err == nil {
-		t.Errorf("%v, %v", gaveWay, err)
+	if !yielded || err == nil {
+		t.Errorf("%v, %v", yielded, err)
 	}
 
 	<-began
-	gaveWay, err = turn.compare(t.Context(), true, func(ctx context.Context) error {
-		turn.waiting.Add(1)
-		defer turn.waiting.Add(-1)
+	yielded, err = turn.runYielding(t.Context(), true, func(ctx context.Context) error {
+		turn.waiters.Add(1)
+		defer turn.waiters.Add(-1)
 		return ctx.Err()
 	})
-	if gaveWay || err != nil {
-		t.Errorf("%v, %v", gaveWay, err)
+	if yielded || err != nil {
+		t.Errorf("%v, %v", yielded, err)
 	}
 
-	turn.waiting.Add(1) // it came before the comparison could be told to end
-	if gaveWay, _ = turn.compare(t.Context(), false, context.Context.Err); !gaveWay {
+	turn.waiters.Add(1) // it came before the comparison could be told to end
+	if yielded, _ = turn.runYielding(t.Context(), false, context.Context.Err); !yielded {
 		t.Error("who waited already is not let in")
 	}
 }

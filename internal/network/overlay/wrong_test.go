@@ -31,7 +31,7 @@ func TestForeignTunnel(t *testing.T) {
 	l.must(err)
 	l.must(nl.AddrAdd(vx, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("10.1.1.66/24"))}))
 	l.must(nl.LinkSetUp(vx))
-	for _, n := range entries(vx.Attrs().Index, at, farAt(at.String(), l.hosts[0].addr)) {
+	for _, n := range neighborEntries(vx.Attrs().Index, at, farAt(at.String(), l.hosts[0].addr)) {
 		if n.Flags != netlink.NTF_MASTER {
 			l.must(nl.NeighSet(n))
 		}
@@ -142,7 +142,7 @@ func TestSpoof(t *testing.T) {
 	inner, err := netns.Open(l.hosts[0].k.segmentPath(id))
 	l.must(err)
 	defer inner.Close()
-	l.sh(inner, "nft", "delete", "table", "bridge", guardTable)
+	l.sh(inner, "nft", "delete", "table", "bridge", antiSpoofTable)
 	l.eventually("without the rules it arrives", func() bool { return arrives("10.9.9.9", near, "10.1.1.14") })
 	l.eventually("without the rules IPv6 arrives", sixArrives)
 	l.must(l.hosts[0].k.Repair(t.Context()))

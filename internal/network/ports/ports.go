@@ -16,12 +16,12 @@ import (
 )
 
 // The host's ports of containers that ask for any: Linux' ephemeral ports, which Docker takes, too.
-const firstAny, lastAny = 32768, 60999
+const firstEphemeral, lastEphemeral = 32768, 60999
 
-// Book is the ports that are given. The zero value has none. It is not safe for concurrent use.
-type Book struct {
-	held   map[key][]holder
-	cursor uint16 // the last port that was given to who asked for any
+// Allocator is the ports that are given. The zero value has none. It is not safe for concurrent use.
+type Allocator struct {
+	bindings map[key][]binding
+	cursor   uint16 // the last port that was given to who asked for any
 }
 
 type key struct {
@@ -32,23 +32,23 @@ type key struct {
 // Holder is a container that has ports; the name is for those who cannot have them.
 type Holder struct {
 	ID, Name string
-	// At is what stands for all addresses of the host where a port names none: 0.0.0.0, :: or both, as the container has
+	// Wildcards is what stands for all addresses of the host where a port names none: 0.0.0.0, :: or both, as the container has
 	// addresses of a family; none is 0.0.0.0. Such a port has one number at both.
-	At []netip.Addr
+	Wildcards []netip.Addr
 }
 
-// Everywhere is a [Holder]'s At for a container with this network.
-func Everywhere(s *engine.Sandbox) (at []netip.Addr) {
+// Wildcards is a [Holder]'s At for a container with this network.
+func Wildcards(s *engine.Sandbox) (addrs []netip.Addr) {
 	if s.Gateway() != nil {
-		at = append(at, netip.IPv4Unspecified())
+		addrs = append(addrs, netip.IPv4Unspecified())
 	}
 	if s.Gateway6() != nil {
-		at = append(at, netip.IPv6Unspecified())
+		addrs = append(addrs, netip.IPv6Unspecified())
 	}
-	return at
+	return addrs
 }
 
-type holder struct {
+type binding struct {
 	id, name string
 	ip       netip.Addr
 }
@@ -56,14 +56,14 @@ type holder struct {
 // Probe says why a port of the host cannot be used, such as that a process has it; nil if it can.
 type Probe func(protocol string, ip netip.Addr, port uint16) error
 
-// Take gives a container the ports that it asks for, all or none. It fails with Conflict if one is another
+// Allocate gives a container the ports that it asks for, all or none. It fails with Conflict if one is another
 // container's, is one of swarm, or probe refuses it; probe may be nil.
-func (b *Book) Take(c Holder, want []engine.PortRequest, swarm []network.Port, probe Probe) ([]engine.PublishedPort, error) {
+func (al *Allocator) Allocate(holder Holder, want []engine.PortRequest, swarm []network.Port, probe Probe) ([]engine.PublishedPort, error) {
 	var got []engine.PublishedPort
 	for _, r := range want {
-		p, err := b.one(c, r, swarm, probe)
+		p, err := al.allocateOne(holder, r, swarm, probe)
 		if err != nil {
-			b.Release(c.ID)
+			al.Release(holder.ID)
 			return nil, err
 		}
 
@@ -73,27 +73,27 @@ func (b *Book) Take(c Holder, want []engine.PortRequest, swarm []network.Port, p
 	return got, nil
 }
 
-func (b *Book) one(c Holder, r engine.PortRequest, swarm []network.Port, probe Probe) ([]engine.PublishedPort, error) {
-	at := c.At
-	if len(at) == 0 {
-		at = []netip.Addr{netip.IPv4Unspecified()}
+func (al *Allocator) allocateOne(holder Holder, r engine.PortRequest, swarm []network.Port, probe Probe) ([]engine.PublishedPort, error) {
+	addrs := holder.Wildcards
+	if len(addrs) == 0 {
+		addrs = []netip.Addr{netip.IPv4Unspecified()}
 	}
 
 	if r.HostIP.IsValid() {
-		if !slices.ContainsFunc(at, func(a netip.Addr) bool { return a.BitLen() == r.HostIP.BitLen() }) {
+		if !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.BitLen() == r.HostIP.BitLen() }) {
 			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("cannot publish port %s at %s, because the container has no %[3]s address: put it on a network with %[3]s",
 				r.Port, r.HostIP, network.FamilyOf(r.HostIP)))
 		}
 
-		at = []netip.Addr{r.HostIP}
+		addrs = []netip.Addr{r.HostIP}
 	}
 
 	first, n := r.First, int(r.Last-r.First)+1
 	low := first
 	if first == 0 {
-		low, n = firstAny, lastAny-firstAny+1
-		if first = b.cursor + 1; first < firstAny || first > lastAny {
-			first = firstAny
+		low, n = firstEphemeral, lastEphemeral-firstEphemeral+1
+		if first = al.cursor + 1; first < firstEphemeral || first > lastEphemeral {
+			first = firstEphemeral
 		}
 	}
 
@@ -101,9 +101,9 @@ func (b *Book) one(c Holder, r engine.PortRequest, swarm []network.Port, probe P
 	for i := range n {
 		port := low + uint16((int(first-low)+i)%n)
 		var got []engine.PublishedPort
-		for _, ip := range at {
+		for _, ip := range addrs {
 			p := engine.PublishedPort{Port: r.Port, HostIP: ip, HostPort: port}
-			if err = b.refusal(p, swarm, probe); err != nil {
+			if err = al.checkFree(p, swarm, probe); err != nil {
 				break
 			}
 
@@ -112,11 +112,11 @@ func (b *Book) one(c Holder, r engine.PortRequest, swarm []network.Port, probe P
 
 		if err == nil {
 			if r.First == 0 {
-				b.cursor = port
+				al.cursor = port
 			}
 
 			for _, p := range got {
-				b.Add(c, p)
+				al.Add(holder, p)
 			}
 
 			return got, nil
@@ -124,33 +124,33 @@ func (b *Book) one(c Holder, r engine.PortRequest, swarm []network.Port, probe P
 	}
 
 	if r.First == 0 {
-		err = refused("all ports are allocated")
+		err = conflict("all ports are allocated")
 	}
 
 	return nil, err
 }
 
-// refused is a Conflict with exactly these words.
-func refused(format string, args ...any) error {
+// conflict is a Conflict with exactly these words.
+func conflict(format string, args ...any) error {
 	return errdefs.ErrConflict.WithMessage(fmt.Sprintf(format, args...))
 }
 
-func (b *Book) refusal(p engine.PublishedPort, swarm []network.Port, probe Probe) error {
+func (al *Allocator) checkFree(p engine.PublishedPort, swarm []network.Port, probe Probe) error {
 	protocol := string(p.Port.Proto())
-	at := netip.AddrPortFrom(p.HostIP, p.HostPort)
-	for _, h := range b.held[key{protocol, p.HostPort}] {
-		if h.ip == p.HostIP || h.ip.BitLen() == p.HostIP.BitLen() && (h.ip.IsUnspecified() || p.HostIP.IsUnspecified()) {
-			if h.name != "" {
-				return refused("Bind for %s failed: port is already allocated: container %s has it", at, h.name)
+	addr := netip.AddrPortFrom(p.HostIP, p.HostPort)
+	for _, b := range al.bindings[key{protocol, p.HostPort}] {
+		if b.ip == p.HostIP || b.ip.BitLen() == p.HostIP.BitLen() && (b.ip.IsUnspecified() || p.HostIP.IsUnspecified()) {
+			if b.name != "" {
+				return conflict("Bind for %s failed: port is already allocated: container %s has it", addr, b.name)
 			}
 
-			return refused("Bind for %s failed: port is already allocated", at)
+			return conflict("Bind for %s failed: port is already allocated", addr)
 		}
 	}
 
 	for _, s := range swarm {
 		if s.Protocol == protocol && s.Published == p.HostPort {
-			return refused("Bind for %s failed: port is already allocated: a service of the swarm publishes it", at)
+			return conflict("Bind for %s failed: port is already allocated: a service of the swarm publishes it", addr)
 		}
 	}
 
@@ -158,35 +158,35 @@ func (b *Book) refusal(p engine.PublishedPort, swarm []network.Port, probe Probe
 		return nil
 	}
 	if err := probe(protocol, p.HostIP, p.HostPort); err != nil {
-		return refused("failed to bind host port for %s:%s: %s", at, p.Port, err)
+		return conflict("failed to bind host port for %s:%s: %s", addr, p.Port, err)
 	}
 
 	return nil
 }
 
 // Add notes a port that a container has from before.
-func (b *Book) Add(c Holder, p engine.PublishedPort) {
-	if b.held == nil {
-		b.held = map[key][]holder{}
+func (al *Allocator) Add(holder Holder, p engine.PublishedPort) {
+	if al.bindings == nil {
+		al.bindings = map[key][]binding{}
 	}
 	k := key{string(p.Port.Proto()), p.HostPort}
-	b.held[k] = append(b.held[k], holder{c.ID, c.Name, p.HostIP})
+	al.bindings[k] = append(al.bindings[k], binding{holder.ID, holder.Name, p.HostIP})
 }
 
 // Release gives back what a container has.
-func (b *Book) Release(id string) {
-	for k, list := range b.held {
-		var left []holder
-		for _, h := range list {
-			if h.id != id {
-				left = append(left, h)
+func (al *Allocator) Release(id string) {
+	for k, list := range al.bindings {
+		var left []binding
+		for _, b := range list {
+			if b.id != id {
+				left = append(left, b)
 			}
 		}
 
 		if len(left) == 0 {
-			delete(b.held, k)
+			delete(al.bindings, k)
 		} else {
-			b.held[k] = left
+			al.bindings[k] = left
 		}
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/google/nftables"
 )
 
-// atOnce is how many elements go into one message, of which the kernel takes 64 KB.
-const atOnce = 1000
+// maxElementsPerMessage is how many elements go into one message, of which the kernel takes 64 KB.
+const maxElementsPerMessage = 1000
 
 // AddMap queues an anonymous set or map with any number of elements. Its ID must be set.
 func AddMap(conn *nftables.Conn, m *nftables.Set, elements []nftables.SetElement) error {
@@ -20,17 +20,17 @@ func AddMap(conn *nftables.Conn, m *nftables.Set, elements []nftables.SetElement
 
 // AddElements queues any number of elements of a set or map, and DeleteElements their removal.
 func AddElements(conn *nftables.Conn, m *nftables.Set, elements []nftables.SetElement) error {
-	return inParts(conn.SetAddElements, m, elements)
+	return queueInChunks(conn.SetAddElements, m, elements)
 }
 
 func DeleteElements(conn *nftables.Conn, m *nftables.Set, elements []nftables.SetElement) error {
-	return inParts(conn.SetDeleteElements, m, elements)
+	return queueInChunks(conn.SetDeleteElements, m, elements)
 }
 
-func inParts(queue func(*nftables.Set, []nftables.SetElement) error, m *nftables.Set, elements []nftables.SetElement) error {
+func queueInChunks(queue func(*nftables.Set, []nftables.SetElement) error, m *nftables.Set, elements []nftables.SetElement) error {
 	named := *m
 	named.Anonymous = false // the library lets nobody add to an anonymous one; the kernel does until a rule has it
-	for part := range slices.Chunk(elements, atOnce) {
+	for part := range slices.Chunk(elements, maxElementsPerMessage) {
 		if err := queue(&named, part); err != nil {
 			return err
 		}

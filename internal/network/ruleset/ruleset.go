@@ -23,82 +23,82 @@ type Table struct {
 	Name   string
 	// Sets are the named sets and maps whose elements count.
 	Sets []string
-	// Passing are the sets that packets change: neither they nor their elements count.
-	Passing []string
+	// DynamicSets are the sets that packets change: neither they nor their elements count.
+	DynamicSets []string
 }
 
-// Seal is put on tables after they were written. Every change of any ruleset in the namespace raises a number in the
+// Baseline is put on tables after they were written. Every change of any ruleset in the namespace raises a number in the
 // kernel, so that a look at an unbroken seal is one question; only when that number was raised are the tables read. The
 // zero Seal is broken.
-type Seal struct {
-	gen   uint32
-	print []byte // nil if it was not taken
-	set   bool
+type Baseline struct {
+	gen    uint32
+	digest []byte // nil if it was not taken
+	valid  bool
 }
 
-// Put seals what the kernel holds now.
-func (s *Seal) Put() error {
+// Record seals what the kernel holds now.
+func (b *Baseline) Record() error {
 	gen, err := Generation()
-	*s = Seal{gen: gen, set: err == nil}
+	*b = Baseline{gen: gen, valid: err == nil}
 	return err
 }
 
-// PutAndRead is Put for tables that others may write to at once: what they hold is read now, and not only at the next look.
-func (s *Seal) PutAndRead(tables []Table) (err error) {
-	if err = s.Put(); err == nil {
-		s.print, err = fingerprint(tables)
+// RecordWithDigest is Put for tables that others may write to at once: what they hold is read now, and not only at the next look.
+func (b *Baseline) RecordWithDigest(tables []Table) (err error) {
+	if err = b.Record(); err == nil {
+		b.digest, err = fingerprint(tables)
 	}
 	return err
 }
 
-// Step moves an unbroken seal over one transaction of the caller's. It says whether nobody else wrote meanwhile.
-func (s *Seal) Step() (bool, error) {
-	had := s.gen
-	err := s.Put()
-	return s.gen == had+1, err
+// Advance moves an unbroken seal over one transaction of the caller's. It says whether nobody else wrote meanwhile.
+func (b *Baseline) Advance() (bool, error) {
+	previous := b.gen
+	err := b.Record()
+	return b.gen == previous+1, err
 }
 
-// Break makes the next Intact say no.
-func (s *Seal) Break() { *s = Seal{} }
+// Invalidate makes the next Intact say no.
+func (b *Baseline) Invalidate() { *b = Baseline{} }
 
 // Intact says whether the tables are known to be as they were sealed.
-func (s *Seal) Intact(tables []Table) (bool, error) {
-	if !s.set {
+func (b *Baseline) Intact(tables []Table) (bool, error) {
+	if !b.valid {
 		return false, nil
 	}
 
 	gen, err := Generation()
-	if err != nil || gen == s.gen {
+	if err != nil || gen == b.gen {
 		return err == nil, err
 	}
-	if s.print == nil {
+	if b.digest == nil {
 		return false, nil
 	}
 
-	print, err := fingerprint(tables)
-	if err != nil || !bytes.Equal(print, s.print) {
+	digest, err := fingerprint(tables)
+	if err != nil || !bytes.Equal(digest, b.digest) {
 		return false, err
 	}
 
-	s.gen = gen
+	b.gen = gen
 	return true, nil
 }
 
-// Settle reads what an unbroken seal is on, so that other people's changes of other tables do not break it any more.
-func (s *Seal) Settle(tables []Table) error {
-	if s.print != nil {
+// EnsureDigest reads what an unbroken seal is on, so that other people's changes of other tables do not break it any more.
+func (b *Baseline) EnsureDigest(tables []Table) error {
+	if b.digest != nil {
 		return nil
 	}
 
-	print, err := fingerprint(tables)
+	digest, err := fingerprint(tables)
 	if err != nil {
 		return err
 	}
-	if gen, err := Generation(); err != nil || gen != s.gen {
+	if gen, err := Generation(); err != nil || gen != b.gen {
 		return err // somebody writes at this moment; the next time will do
 	}
 
-	s.print = print
+	b.digest = digest
 	return nil
 }
 
@@ -110,11 +110,11 @@ const (
 	attrElementList = 3
 )
 
-// nfHeader is the size of the header in front of each message's attributes; it has the generation in it.
-const nfHeader = 4
+// nfHeaderSize is the size of the header in front of each message's attributes; it has the generation in it.
+const nfHeaderSize = 4
 
-// message asks for nftables messages; nl.NetlinkRequest has the rest.
-func message(kind, flags int, family byte, attrs ...*nl.RtAttr) *nl.NetlinkRequest {
+// newRequest asks for nftables messages; nl.NetlinkRequest has the rest.
+func newRequest(kind, flags int, family byte, attrs ...*nl.RtAttr) *nl.NetlinkRequest {
 	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags)
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: family, Version: nl.NFNETLINK_V0})
 	for _, a := range attrs {
@@ -125,13 +125,13 @@ func message(kind, flags int, family byte, attrs ...*nl.RtAttr) *nl.NetlinkReque
 
 // Generation is the number that the kernel raises with every change of any ruleset in the calling thread's namespace.
 func Generation() (uint32, error) {
-	msgs, err := message(unix.NFT_MSG_GETGEN, unix.NLM_F_REQUEST|unix.NLM_F_ACK, unix.AF_UNSPEC).Execute(unix.NETLINK_NETFILTER, 0)
+	msgs, err := newRequest(unix.NFT_MSG_GETGEN, unix.NLM_F_REQUEST|unix.NLM_F_ACK, unix.AF_UNSPEC).Execute(unix.NETLINK_NETFILTER, 0)
 	if err != nil {
 		return 0, fmt.Errorf("read the generation of nftables: %w", err)
 	}
 
 	for _, m := range msgs {
-		attrs, err := nl.ParseRouteAttr(m[nfHeader:])
+		attrs, err := nl.ParseRouteAttr(m[nfHeaderSize:])
 		if err != nil {
 			return 0, fmt.Errorf("read the generation of nftables: %w", err)
 		}
@@ -157,7 +157,7 @@ func fingerprint(tables []Table) ([]byte, error) {
 			}
 
 			for _, m := range msgs {
-				if kind != unix.NFT_MSG_GETSET || !t.passes(m) {
+				if kind != unix.NFT_MSG_GETSET || !t.isDynamicSet(m) {
 					h.Write(m)
 				}
 			}
@@ -178,11 +178,11 @@ func fingerprint(tables []Table) ([]byte, error) {
 	return h.Sum(nil), nil
 }
 
-// passes says whether the message, without its header, is of a set that does not count.
-func (t Table) passes(msg []byte) bool {
+// isDynamicSet says whether the message, without its header, is of a set that does not count.
+func (t Table) isDynamicSet(msg []byte) bool {
 	attrs, err := nl.ParseRouteAttr(msg)
 	return err == nil && slices.ContainsFunc(attrs, func(a syscall.NetlinkRouteAttr) bool {
-		return a.Attr.Type == attrSetName && slices.Contains(t.Passing, nl.BytesToString(a.Value))
+		return a.Attr.Type == attrSetName && slices.Contains(t.DynamicSets, nl.BytesToString(a.Value))
 	})
 }
 
@@ -195,7 +195,7 @@ func (t Table) dump(kind int) ([][]byte, error) {
 		attrs = append(attrs, t.attr()) // others take no filter
 	}
 
-	msgs, err := message(kind, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, attrs...).Execute(unix.NETLINK_NETFILTER, 0)
+	msgs, err := newRequest(kind, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, attrs...).Execute(unix.NETLINK_NETFILTER, 0)
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil
 	}
@@ -205,13 +205,13 @@ func (t Table) dump(kind int) ([][]byte, error) {
 
 	var ours [][]byte
 	for _, m := range msgs {
-		parsed, err := nl.ParseRouteAttr(m[nfHeader:])
+		parsed, err := nl.ParseRouteAttr(m[nfHeaderSize:])
 		if err != nil {
 			return nil, err
 		}
 
 		if len(parsed) > 0 && parsed[0].Attr.Type == attrTable && nl.BytesToString(parsed[0].Value) == t.Name {
-			ours = append(ours, m[nfHeader:])
+			ours = append(ours, m[nfHeaderSize:])
 		}
 	}
 
@@ -220,7 +220,7 @@ func (t Table) dump(kind int) ([][]byte, error) {
 
 // elements returns the elements of a set in an order that does not depend on the kernel's hashing.
 func (t Table) elements(name string) ([][]byte, error) {
-	req := message(unix.NFT_MSG_GETSETELEM, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, t.attr(), nl.NewRtAttr(attrSetName, nl.ZeroTerminated(name)))
+	req := newRequest(unix.NFT_MSG_GETSETELEM, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, t.attr(), nl.NewRtAttr(attrSetName, nl.ZeroTerminated(name)))
 	msgs, err := req.Execute(unix.NETLINK_NETFILTER, 0)
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil
@@ -231,7 +231,7 @@ func (t Table) elements(name string) ([][]byte, error) {
 
 	var all [][]byte
 	for _, m := range msgs {
-		attrs, err := nl.ParseRouteAttr(m[nfHeader:])
+		attrs, err := nl.ParseRouteAttr(m[nfHeaderSize:])
 		if err != nil {
 			return nil, err
 		}

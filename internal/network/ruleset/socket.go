@@ -8,8 +8,8 @@ import "github.com/mdlayher/netlink"
 // for 4,000 services on one network.
 const bufferBytes = 64 << 20
 
-// Roomy gives a socket room for a large transaction.
-func Roomy(c *netlink.Conn) error {
+// LargeBuffers gives a socket room for a large transaction.
+func LargeBuffers(c *netlink.Conn) error {
 	if err := c.SetWriteBuffer(bufferBytes); err != nil {
 		return err
 	}

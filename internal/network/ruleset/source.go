@@ -6,25 +6,25 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// regFirst is NFT_REG_1 (uapi/linux/netfilter/nf_tables.h).
-const regFirst = 1
+// reg1 is NFT_REG_1 (uapi/linux/netfilter/nf_tables.h).
+const reg1 = 1
 
-// BySource puts the number of a packet's slot by its source address into the first register; see [network.Sticky].
-func BySource(f network.Family) []expr.Any {
-	offset, bytes := uint32(12), uint32(4) // RFC 791
+// HashSourceAddr puts the number of a packet's slot by its source address into the first register; see [network.StickyTable].
+func HashSourceAddr(f network.Family) []expr.Any {
+	offset, length := uint32(12), uint32(4) // RFC 791
 	if f == network.IPv6 {
-		offset, bytes = 8, 16 // RFC 8200
+		offset, length = 8, 16 // RFC 8200
 	}
 
 	return []expr.Any{
 		&expr.Payload{
-			DestRegister: regFirst,
+			DestRegister: reg1,
 			Base:         expr.PayloadBaseNetworkHeader,
 			Offset:       offset,
-			Len:          bytes,
+			Len:          length,
 		},
 		&expr.Hash{
-			SourceRegister: regFirst, DestRegister: regFirst, Length: bytes,
+			SourceRegister: reg1, DestRegister: reg1, Length: length,
 			Modulus: network.StickySlots, Seed: network.StickySeed, Type: expr.HashTypeJenkins,
 		},
 	}

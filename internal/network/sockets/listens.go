@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// loopback is ::1 as the kernel prints it in /proc/net/tcp6.
-const loopback = "00000000000000000000000001000000"
+// loopback6 is ::1 as the kernel prints it in /proc/net/tcp6.
+const loopback6 = "00000000000000000000000001000000"
 
 // Listens says whether a process in the network of process pid takes connections or datagrams from others: on any port of an
 // address that is not the loopback's. The error says that the process has gone, or nearly.
@@ -21,7 +21,7 @@ func Listens(pid int) (bool, error) {
 
 			for line := range strings.Lines(string(data)) {
 				s, ok := parseSocket(line)
-				if ok && s.state == open && s.addr != loopback && (len(s.addr) != 8 || !strings.HasSuffix(s.addr, "7F")) {
+				if ok && s.state == open && s.addr != loopback6 && (len(s.addr) != 8 || !strings.HasSuffix(s.addr, "7F")) {
 					return true, nil
 				}
 			}

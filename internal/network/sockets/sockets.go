@@ -29,7 +29,7 @@ func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool
 		}
 
 		for line := range strings.Lines(string(data)) {
-			if inode, ok := socketOn(line, protocol, ip, port); ok {
+			if inode, ok := matchSocket(line, protocol, ip, port); ok {
 				inodes = append(inodes, "socket:["+inode+"]")
 			}
 		}
@@ -62,8 +62,8 @@ func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool
 	return "", true
 }
 
-// Ports are those of the namespace that the calling thread is in on which somebody listens.
-func Ports(protocol string) map[uint16]bool {
+// ListeningPorts are those of the namespace that the calling thread is in on which somebody listens.
+func ListeningPorts(protocol string) map[uint16]bool {
 	ports := map[uint16]bool{}
 	for _, file := range []string{protocol, protocol + "6"} {
 		data, err := os.ReadFile("/proc/thread-self/net/" + file)
@@ -81,8 +81,8 @@ func Ports(protocol string) map[uint16]bool {
 	return ports
 }
 
-// socketOn reads a line of /proc/net/{tcp,udp}{,6}; ok says that its socket has the port at the address.
-func socketOn(line, protocol string, ip netip.Addr, port uint16) (inode string, ok bool) {
+// matchSocket reads a line of /proc/net/{tcp,udp}{,6}; ok says that its socket has the port at the address.
+func matchSocket(line, protocol string, ip netip.Addr, port uint16) (inode string, ok bool) {
 	s, ok := parseSocket(line)
 	if !ok || s.port != port || protocol == "tcp" && s.state != tcpListen {
 		return "", false

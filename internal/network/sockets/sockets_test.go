@@ -26,7 +26,7 @@ func TestSocketOn(t *testing.T) {
 		{"the heading", "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode", "tcp", "0.0.0.0", 9000, ""},
 		{"nothing", "", "tcp", "0.0.0.0", 9000, ""},
 	} {
-		inode, ok := socketOn(tt.line, tt.protocol, netip.MustParseAddr(tt.ip), tt.port)
+		inode, ok := matchSocket(tt.line, tt.protocol, netip.MustParseAddr(tt.ip), tt.port)
 		if ok != (tt.inode != "") || ok && inode != tt.inode {
 			t.Errorf("%s: %q, %v", tt.name, inode, ok)
 		}

@@ -9,15 +9,15 @@ import (
 // Arrange returns vips with their backends in an order in which as few as can be have another place than in old: the kernel
 // picks them by number, so that [Change] has little to write. Those of sticky services stay in their order, which matters.
 func Arrange(old, vips []network.VIP) []network.VIP {
-	was := make(map[netip.Addr][]netip.Addr, len(old))
+	before := make(map[netip.Addr][]netip.Addr, len(old))
 	for _, v := range old {
-		was[v.Addr] = v.Backends
+		before[v.Addr] = v.Backends
 	}
 
 	out := make([]network.VIP, len(vips))
 	for i, v := range vips {
 		if !v.Sticky {
-			v.Backends = arrange(was[v.Addr], v.Backends)
+			v.Backends = keepPositions(before[v.Addr], v.Backends)
 		}
 
 		out[i] = v
@@ -26,22 +26,22 @@ func Arrange(old, vips []network.VIP) []network.VIP {
 	return out
 }
 
-func arrange(old, now []netip.Addr) []netip.Addr {
-	left := make(map[netip.Addr]bool, len(now)) // without a place
-	for _, a := range now {
-		left[a] = true
+func keepPositions(old, backends []netip.Addr) []netip.Addr {
+	unplaced := make(map[netip.Addr]bool, len(backends)) // without a place
+	for _, a := range backends {
+		unplaced[a] = true
 	}
 
-	out := make([]netip.Addr, len(now))
-	for i, a := range old[:min(len(old), len(now))] {
-		if left[a] {
-			out[i], left[a] = a, false
+	out := make([]netip.Addr, len(backends))
+	for i, a := range old[:min(len(old), len(backends))] {
+		if unplaced[a] {
+			out[i], unplaced[a] = a, false
 		}
 	}
 
 	free := 0
-	for _, a := range now {
-		if left[a] {
+	for _, a := range backends {
+		if unplaced[a] {
 			for out[free].IsValid() {
 				free++
 			}

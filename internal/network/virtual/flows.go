@@ -23,38 +23,38 @@ const datagramsSet = "datagrams"
 func (w *writer) datagrams() *nftables.Set {
 	return &nftables.Set{
 		Table:   w.table,
-		ID:      w.id(),
+		ID:      w.newSetID(),
 		Name:    datagramsSet,
 		Dynamic: true,
 		Size:    maxServices,
-		KeyType: w.addr,
+		KeyType: w.addrType,
 	}
 }
 
 const maxServices = 1 << 16 // on the networks of one container
 
-// noteDatagrams queues the rule that remembers a service when a UDP flow to it begins.
-func (w *writer) noteDatagrams(chain *nftables.Chain) {
-	w.rule(chain,
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regFirst},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: regFirst, Data: []byte{unix.IPPROTO_UDP}},
-		w.sentTo(),
-		&expr.Dynset{SrcRegKey: regFirst, SetName: datagramsSet, Operation: unix.NFT_DYNSET_OP_UPDATE})
+// addUDPTrackingRule queues the rule that remembers a service when a UDP flow to it begins.
+func (w *writer) addUDPTrackingRule(chain *nftables.Chain) {
+	w.addRule(chain,
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{unix.IPPROTO_UDP}},
+		w.loadDestination(),
+		&expr.Dynset{SrcRegKey: reg1, SetName: datagramsSet, Operation: unix.NFT_DYNSET_OP_UPDATE})
 }
 
-// moveFlows makes conntrack forget UDP flows to virtual addresses that do not go to one of their backends. Where the table is
+// flushStaleFlows makes conntrack forget UDP flows to virtual addresses that do not go to one of their backends. Where the table is
 // a new one, flows may be older than what it remembers.
-func (w *writer) moveFlows(ns *netns.Namespace, vips []network.VIP, fresh bool) error {
+func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTable bool) error {
 	if len(vips) == 0 {
 		return nil
 	}
 
-	if fresh {
-		if any, err := tracks(ns); err != nil || !any {
+	if newTable {
+		if found, err := hasFlows(ns); err != nil || !found {
 			return err
 		}
 	} else {
-		sent, err := w.conn.GetSetElements(&nftables.Set{Table: w.table, Name: datagramsSet, KeyType: w.addr})
+		sent, err := w.conn.GetSetElements(&nftables.Set{Table: w.table, Name: datagramsSet, KeyType: w.addrType})
 		if err != nil {
 			return fmt.Errorf("read nftables: %w", err)
 		}
@@ -73,7 +73,7 @@ func (w *writer) moveFlows(ns *netns.Namespace, vips []network.VIP, fresh bool) 
 	}
 	defer func() { go h.Close() }() // as in close
 
-	f := staleFlow{backends: map[netip.Addr][]netip.Addr{}, stay: map[netip.Addr]bool{}}
+	f := staleFlowFilter{backends: map[netip.Addr][]netip.Addr{}, active: map[netip.Addr]bool{}}
 	for _, v := range vips {
 		f.backends[v.Addr] = v.Backends
 	}
@@ -81,27 +81,27 @@ func (w *writer) moveFlows(ns *netns.Namespace, vips []network.VIP, fresh bool) 
 	if _, err := h.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(w.Family), f); err != nil {
 		return fmt.Errorf("move UDP flows: %w", err)
 	}
-	if !fresh || len(f.stay) == 0 {
+	if !newTable || len(f.active) == 0 {
 		return nil
 	}
 
-	var stay []nftables.SetElement
-	for a := range f.stay {
-		stay = append(stay, nftables.SetElement{Key: a.AsSlice()})
+	var active []nftables.SetElement
+	for a := range f.active {
+		active = append(active, nftables.SetElement{Key: a.AsSlice()})
 	}
 
-	w.note(w.conn.SetAddElements(&nftables.Set{Table: w.table, Name: datagramsSet, KeyType: w.addr}, stay))
+	w.keepErr(w.conn.SetAddElements(&nftables.Set{Table: w.table, Name: datagramsSet, KeyType: w.addrType}, active))
 	return w.flush()
 }
 
-// staleFlow matches UDP flows to a virtual address that go elsewhere than to its backends.
-type staleFlow struct {
+// staleFlowFilter matches UDP flows to a virtual address that go elsewhere than to its backends.
+type staleFlowFilter struct {
 	backends map[netip.Addr][]netip.Addr
-	stay     map[netip.Addr]bool // the virtual addresses of flows that it has seen and not matched
+	active   map[netip.Addr]bool // the virtual addresses of flows that it has seen and not matched
 }
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter].
-func (f staleFlow) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+func (f staleFlowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	if flow.Forward.Protocol != unix.IPPROTO_UDP {
 		return false
 	}
@@ -115,15 +115,15 @@ func (f staleFlow) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	}
 
 	if slices.Contains(backends, src) {
-		f.stay[dst] = true
+		f.active[dst] = true
 		return false
 	}
 
 	return true
 }
 
-// tracks says whether conntrack has any flow of the namespace.
-func tracks(ns *netns.Namespace) (bool, error) {
+// hasFlows says whether conntrack has any flow of the namespace.
+func hasFlows(ns *netns.Namespace) (bool, error) {
 	var count []byte
 	err := ns.Do(func() (err error) {
 		count, err = os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")

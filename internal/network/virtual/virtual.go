@@ -30,7 +30,7 @@ const tableName = "shoal_vip"
 func Tables() []ruleset.Table {
 	var out []ruleset.Table
 	for _, f := range families {
-		out = append(out, ruleset.Table{Family: byte(f.nft), Name: tableName, Passing: []string{datagramsSet}})
+		out = append(out, ruleset.Table{Family: byte(f.nft), Name: tableName, DynamicSets: []string{datagramsSet}})
 	}
 	return out
 }
@@ -39,9 +39,9 @@ func Tables() []ruleset.Table {
 type family struct {
 	network.Family
 	nft         nftables.TableFamily
-	destination uint32 // its offset in the header (RFC 791, RFC 8200)
-	addr        nftables.SetDatatype
-	nat         uint32
+	dstOffset   uint32 // its offset in the header (RFC 791, RFC 8200)
+	addrType    nftables.SetDatatype
+	natFamily   uint32
 	unreachable uint8 // the code of "port unreachable" (RFC 792, RFC 4443)
 }
 
@@ -50,19 +50,19 @@ var families = []family{
 	{network.IPv6, nftables.TableFamilyIPv6, 24, nftables.TypeIP6Addr, unix.NFPROTO_IPV6, 4},
 }
 
-// of are those of the family.
-func (f family) of(vips []network.VIP) []network.VIP {
+// filter are those of the family.
+func (f family) filter(vips []network.VIP) []network.VIP {
 	return slices.DeleteFunc(slices.Clone(vips), func(v network.VIP) bool { return network.FamilyOf(v.Addr) != f.Family })
 }
 
-// regFirst is NFT_REG_1, the first register of nftables expressions (uapi/linux/netfilter/nf_tables.h).
-const regFirst = 1
+// reg1 is NFT_REG_1, the first register of nftables expressions (uapi/linux/netfilter/nf_tables.h).
+const reg1 = 1
 
 // Apply makes the namespace's virtual addresses those of vips, in one transaction, and has the datagrams of gone backends
 // move. Without any there is no table.
 func Apply(ns *netns.Namespace, vips []network.VIP) error {
 	for _, f := range families {
-		if err := f.apply(ns, f.of(vips)); err != nil {
+		if err := f.apply(ns, f.filter(vips)); err != nil {
 			return err
 		}
 	}
@@ -87,25 +87,25 @@ func (f family) apply(ns *netns.Namespace, vips []network.VIP) error {
 	w.conn.DelTable(w.table)
 	if len(vips) > 0 {
 		w.conn.AddTable(w.table)
-		w.rules(vips)
+		w.addRuleset(vips)
 	}
 
 	if err := w.flush(); err != nil {
 		return err
 	}
 
-	return w.moveFlows(ns, vips, true)
+	return w.flushStaleFlows(ns, vips, true)
 }
 
 // Change is [Apply] where the namespace has those of old: only what differs is written, in time that grows with that; see
 // [Arrange]. What others have changed of it meanwhile is not repaired, but where the table is gone it is made.
 func Change(ns *netns.Namespace, old, vips []network.VIP) error {
 	for _, f := range families {
-		was, now := f.of(old), f.of(vips)
-		if len(was)+len(now) == 0 {
+		before, next := f.filter(old), f.filter(vips)
+		if len(before)+len(next) == 0 {
 			continue
 		}
-		if err := f.change(ns, was, now); err != nil {
+		if err := f.change(ns, before, next); err != nil {
 			return err
 		}
 	}
@@ -114,12 +114,12 @@ func Change(ns *netns.Namespace, old, vips []network.VIP) error {
 }
 
 func (f family) change(ns *netns.Namespace, old, vips []network.VIP) error {
-	was := make(map[netip.Addr]network.VIP, len(old))
+	before := make(map[netip.Addr]network.VIP, len(old))
 	for _, v := range old {
-		was[v.Addr] = v
+		before[v.Addr] = v
 	}
 
-	gone := maps.Clone(was)
+	gone := maps.Clone(before)
 	for _, v := range vips {
 		delete(gone, v.Addr)
 	}
@@ -134,21 +134,21 @@ func (f family) change(ns *netns.Namespace, old, vips []network.VIP) error {
 	}
 	defer w.close()
 
-	w.remove(gone)
-	var moved []network.VIP // the services of which a flow may go to what is no backend
+	w.removeServices(gone)
+	var stale []network.VIP // the services of which a flow may go to what is no backend
 	for _, v := range vips {
-		had, ok := was[v.Addr]
+		prev, ok := before[v.Addr]
 		switch {
 		case !ok:
-			w.service(v)
-			moved = append(moved, v)
-		case had.Equal(v):
+			w.addService(v)
+			stale = append(stale, v)
+		case prev.Equal(v):
 			continue
-		case w.update(had, v):
-			moved = append(moved, v)
+		case w.updateService(prev, v):
+			stale = append(stale, v)
 		}
 
-		if idle := len(v.Backends) == 0; ok && idle != (len(had.Backends) == 0) {
+		if idle := len(v.Backends) == 0; ok && idle != (len(prev.Backends) == 0) {
 			w.setIdle(v, idle)
 		}
 	}
@@ -157,7 +157,7 @@ func (f family) change(ns *netns.Namespace, old, vips []network.VIP) error {
 		return f.apply(ns, vips)
 	}
 
-	return w.moveFlows(ns, moved, false)
+	return w.flushStaleFlows(ns, stale, false)
 }
 
 // writer queues the messages of the transaction and keeps the first error.
@@ -170,7 +170,7 @@ type writer struct {
 }
 
 func newWriter(f family, ns *netns.Namespace) (*writer, error) {
-	conn, err := nftables.New(nftables.WithNetNSFd(ns.FD()), nftables.WithSockOptions(ruleset.Roomy), nftables.AsLasting())
+	conn, err := nftables.New(nftables.WithNetNSFd(ns.FD()), nftables.WithSockOptions(ruleset.LargeBuffers), nftables.AsLasting())
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
@@ -191,35 +191,35 @@ func (w *writer) flush() error {
 	return nil
 }
 
-func (w *writer) note(err error) {
+func (w *writer) keepErr(err error) {
 	if w.err == nil {
 		w.err = err
 	}
 }
 
-// rules are for each service one that leads to its chain, without a set: a packet that is on its way while they are replaced
+// addRuleset are for each service one that leads to its chain, without a set: a packet that is on its way while they are replaced
 // goes through the old rules to their end, but the kernel may have taken the elements of old sets away by then. The last
 // rule of a service's chain is for that, too: what was not balanced is dropped, and so sent again.
-func (w *writer) rules(vips []network.VIP) {
+func (w *writer) addRuleset(vips []network.VIP) {
 	out, refuse := w.chain("out"), w.chain("refuse")
 	out.Type, out.Hooknum, out.Priority = nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest
 	refuse.Type, refuse.Hooknum, refuse.Priority = nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityFilter
 	w.conn.AddChain(out)
 	w.conn.AddChain(refuse)
-	w.note(w.conn.AddSet(w.datagrams(), nil))
-	w.note(w.conn.AddSet(w.idle(), nil))
-	w.rule(refuse, w.sentTo(), &expr.Lookup{
-		SourceRegister: regFirst,
+	w.keepErr(w.conn.AddSet(w.datagrams(), nil))
+	w.keepErr(w.conn.AddSet(w.idle(), nil))
+	w.addRule(refuse, w.loadDestination(), &expr.Lookup{
+		SourceRegister: reg1,
 		SetName:        idleSet,
 		Invert:         true,
 	}, &expr.Verdict{Kind: expr.VerdictAccept})
-	w.rule(refuse,
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regFirst},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: regFirst, Data: []byte{unix.IPPROTO_TCP}},
+	w.addRule(refuse,
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{unix.IPPROTO_TCP}},
 		&expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
-	w.rule(refuse, &expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: w.unreachable})
+	w.addRule(refuse, &expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: w.unreachable})
 	for _, v := range vips {
-		w.service(v)
+		w.addService(v)
 	}
 }
 
@@ -229,9 +229,9 @@ const idleSet = "idle"
 func (w *writer) idle() *nftables.Set {
 	return &nftables.Set{
 		Table:   w.table,
-		ID:      w.id(),
+		ID:      w.newSetID(),
 		Name:    idleSet,
-		KeyType: w.addr,
+		KeyType: w.addrType,
 	}
 }
 
@@ -240,7 +240,7 @@ func (w *writer) setIdle(v network.VIP, idle bool) {
 	if idle {
 		change = w.conn.SetAddElements
 	}
-	w.note(change(w.idle(), []nftables.SetElement{{Key: v.Addr.AsSlice()}}))
+	w.keepErr(change(w.idle(), []nftables.SetElement{{Key: v.Addr.AsSlice()}}))
 }
 
 // chain is named, not made.
@@ -254,37 +254,37 @@ func (w *writer) chainOf(v network.VIP) *nftables.Chain { return w.chain("vip-" 
 func (w *writer) backendsOf(v network.VIP) *nftables.Set {
 	return &nftables.Set{
 		Table:    w.table,
-		ID:       w.id(),
+		ID:       w.newSetID(),
 		Name:     "backends-" + v.Addr.String(),
 		IsMap:    true,
 		KeyType:  nftables.TypeInteger,
-		DataType: w.addr,
+		DataType: w.addrType,
 	}
 }
 
-// service adds a service.
-func (w *writer) service(v network.VIP) {
+// addService adds a service.
+func (w *writer) addService(v network.VIP) {
 	w.conn.AddChain(w.chainOf(v))
-	w.note(w.conn.AddSet(w.backendsOf(v), nil))
-	w.update(network.VIP{Addr: v.Addr}, v)
+	w.keepErr(w.conn.AddSet(w.backendsOf(v), nil))
+	w.updateService(network.VIP{Addr: v.Addr}, v)
 	if len(v.Backends) == 0 {
 		w.setIdle(v, true)
 	}
 
-	w.rule(w.chain("out"),
-		w.sentTo(),
-		&expr.Cmp{Op: expr.CmpOpEq, Register: regFirst, Data: v.Addr.AsSlice()},
+	w.addRule(w.chain("out"),
+		w.loadDestination(),
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: v.Addr.AsSlice()},
 		&expr.Verdict{Kind: expr.VerdictGoto, Chain: w.chainOf(v).Name})
 }
 
-// remove takes services away.
-func (w *writer) remove(gone map[netip.Addr]network.VIP) {
+// removeServices takes services away.
+func (w *writer) removeServices(gone map[netip.Addr]network.VIP) {
 	if len(gone) == 0 {
 		return
 	}
 
 	rules, err := w.conn.GetRules(w.table, w.chain("out"))
-	w.note(err)
+	w.keepErr(err)
 	for _, r := range rules {
 		for _, e := range r.Exprs {
 			to, ok := e.(*expr.Cmp)
@@ -294,7 +294,7 @@ func (w *writer) remove(gone map[netip.Addr]network.VIP) {
 
 			a, _ := netip.AddrFromSlice(to.Data)
 			if v, ok := gone[a]; ok {
-				w.note(w.conn.DelRule(&nftables.Rule{Table: w.table, Chain: w.chain("out"), Handle: r.Handle}))
+				w.keepErr(w.conn.DelRule(&nftables.Rule{Table: w.table, Chain: w.chain("out"), Handle: r.Handle}))
 				w.conn.FlushChain(w.chainOf(v))
 				w.conn.DelChain(w.chainOf(v))
 				w.conn.DelSet(w.backendsOf(v))
@@ -306,11 +306,11 @@ func (w *writer) remove(gone map[netip.Addr]network.VIP) {
 	}
 }
 
-// update writes what differs between two states of a service, and says whether there may be flows to what is no backend of it.
-func (w *writer) update(old, now network.VIP) (moved bool) {
-	a, b := numbered(old), numbered(now)
+// updateService writes what differs between two states of a service, and says whether there may be flows to what is no backend of it.
+func (w *writer) updateService(old, next network.VIP) (stale bool) {
+	a, b := backendTable(old), backendTable(next)
 	var del, add []nftables.SetElement
-	var gone, fresh []netip.Addr
+	var removed, added []netip.Addr
 	for i := range max(len(a), len(b)) {
 		if i < len(a) && i < len(b) && a[i] == b[i] {
 			continue
@@ -318,32 +318,32 @@ func (w *writer) update(old, now network.VIP) (moved bool) {
 
 		key := binaryutil.NativeEndian.PutUint32(uint32(i))
 		if i < len(a) {
-			del, gone = append(del, nftables.SetElement{Key: key, Val: a[i].AsSlice()}), append(gone, a[i])
+			del, removed = append(del, nftables.SetElement{Key: key, Val: a[i].AsSlice()}), append(removed, a[i])
 		}
 
 		if i < len(b) {
-			add, fresh = append(add, nftables.SetElement{Key: key, Val: b[i].AsSlice()}), append(fresh, b[i])
+			add, added = append(add, nftables.SetElement{Key: key, Val: b[i].AsSlice()}), append(added, b[i])
 		}
 	}
 
-	m := w.backendsOf(now)
-	w.note(ruleset.DeleteElements(w.conn, m, del))
-	w.note(ruleset.AddElements(w.conn, m, add))
-	if old.Sticky != now.Sticky || len(a) != len(b) {
+	m := w.backendsOf(next)
+	w.keepErr(ruleset.DeleteElements(w.conn, m, del))
+	w.keepErr(ruleset.AddElements(w.conn, m, add))
+	if old.Sticky != next.Sticky || len(a) != len(b) {
 		if len(a) > 0 {
-			w.conn.FlushChain(w.chainOf(now))
+			w.conn.FlushChain(w.chainOf(next))
 		}
 
 		if len(b) > 0 {
-			w.pick(now, len(b))
+			w.addBalanceRules(next, len(b))
 		}
 	}
 
-	return len(a) == 0 || !within(gone, fresh)
+	return len(a) == 0 || !isSubset(removed, added)
 }
 
-// within says whether all of some are among all.
-func within(some, all []netip.Addr) bool {
+// isSubset says whether all of some are among all.
+func isSubset(some, all []netip.Addr) bool {
 	set := make(map[netip.Addr]struct{}, len(all))
 	for _, a := range all {
 		set[a] = struct{}{}
@@ -351,13 +351,13 @@ func within(some, all []netip.Addr) bool {
 	return !slices.ContainsFunc(some, func(a netip.Addr) bool { _, ok := set[a]; return !ok })
 }
 
-// numbered are a service's backends as the kernel picks from them.
-func numbered(v network.VIP) []netip.Addr {
+// backendTable are a service's backends as the kernel picks from them.
+func backendTable(v network.VIP) []netip.Addr {
 	if !v.Sticky || len(v.Backends) == 0 {
 		return v.Backends
 	}
 
-	slots := network.Sticky(v.Backends)
+	slots := network.StickyTable(v.Backends)
 	out := make([]netip.Addr, len(slots))
 	for i, k := range slots {
 		out[i] = v.Backends[k]
@@ -366,51 +366,51 @@ func numbered(v network.VIP) []netip.Addr {
 	return out
 }
 
-func (w *writer) rule(chain *nftables.Chain, exprs ...expr.Any) {
+func (w *writer) addRule(chain *nftables.Chain, exprs ...expr.Any) {
 	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: exprs})
 }
 
-// sentTo reads where a packet is sent to.
-func (f family) sentTo() *expr.Payload {
+// loadDestination reads where a packet is sent to.
+func (f family) loadDestination() *expr.Payload {
 	return &expr.Payload{
-		DestRegister: regFirst,
+		DestRegister: reg1,
 		Base:         expr.PayloadBaseNetworkHeader,
-		Offset:       f.destination,
-		Len:          f.addr.Bytes,
+		Offset:       f.dstOffset,
+		Len:          f.addrType.Bytes,
 	}
 }
 
-// id is unique in the transaction; the library's own counter is shared by all connections without a lock.
-func (w *writer) id() uint32 {
+// newSetID is unique in the transaction; the library's own counter is shared by all connections without a lock.
+func (w *writer) newSetID() uint32 {
 	w.nextID++
 	return w.nextID
 }
 
-// pick queues the rules that pick one of so many backends. A packet that is on its way while the number changes may find none
+// addBalanceRules queues the rules that pick one of so many backends. A packet that is on its way while the number changes may find none
 // under its number; the first is always there.
-func (w *writer) pick(v network.VIP, n int) {
+func (w *writer) addBalanceRules(v network.VIP, n int) {
 	chain, m := w.chainOf(v), w.backendsOf(v)
-	w.noteDatagrams(chain)
-	choice := []expr.Any{&expr.Numgen{Register: regFirst, Modulus: uint32(n), Type: unix.NFT_NG_RANDOM}}
+	w.addUDPTrackingRule(chain)
+	choice := []expr.Any{&expr.Numgen{Register: reg1, Modulus: uint32(n), Type: unix.NFT_NG_RANDOM}}
 	if v.Sticky {
-		choice = ruleset.BySource(w.Family)
+		choice = ruleset.HashSourceAddr(w.Family)
 	}
 
-	for _, number := range [][]expr.Any{choice, {&expr.Immediate{Register: regFirst, Data: make([]byte, 4)}}} {
-		w.rule(chain, append(number,
+	for _, number := range [][]expr.Any{choice, {&expr.Immediate{Register: reg1, Data: make([]byte, 4)}}} {
+		w.addRule(chain, append(number,
 			&expr.Lookup{
-				SourceRegister: regFirst,
-				DestRegister:   regFirst,
+				SourceRegister: reg1,
+				DestRegister:   reg1,
 				IsDestRegSet:   true,
 				SetName:        m.Name,
 			},
 			&expr.NAT{
 				Type:       expr.NATTypeDestNAT,
-				Family:     w.nat,
-				RegAddrMin: regFirst,
-				RegAddrMax: regFirst,
+				Family:     w.natFamily,
+				RegAddrMin: reg1,
+				RegAddrMax: reg1,
 			})...)
 	}
 
-	w.rule(chain, &expr.Verdict{Kind: expr.VerdictDrop})
+	w.addRule(chain, &expr.Verdict{Kind: expr.VerdictDrop})
 }

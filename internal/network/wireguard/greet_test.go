@@ -26,7 +26,7 @@ func TestGreetings(t *testing.T) {
 		"greets by itself":          {large, small, begun, time.Time{}, false, true},
 		"has answered":              {small, large, begun, begun.Add(time.Millisecond), false, false},
 		"nothing has changed":       {small, large, time.Time{}, time.Time{}, false, false},
-		"WireGuard has tried again": {small, large, now.Add(-patience - time.Second), time.Time{}, false, false},
+		"WireGuard has tried again": {small, large, now.Add(-rekeyTimeout - time.Second), time.Time{}, false, false},
 	} {
 		have := &wgtypes.Device{
 			PublicKey: tc.own,
@@ -35,9 +35,9 @@ func TestGreetings(t *testing.T) {
 				LastHandshakeTime: tc.heard,
 			}, {PublicKey: newKey(t)}},
 		}
-		again, waited := greetings(have, map[wgtypes.Key]told{tc.other: {begun: tc.begun}}, now)
-		if greets := len(again) == 2 && again[0].Remove && again[1].PublicKey == tc.other && !again[1].Remove; greets != tc.greets || waited != tc.waited || !greets && len(again) > 0 {
-			t.Errorf("%s: %v, waited for: %t", name, again, waited)
+		retries, waited := handshakeRetries(have, map[wgtypes.Key]peerState{tc.other: {resetAt: tc.begun}}, now)
+		if greets := len(retries) == 2 && retries[0].Remove && retries[1].PublicKey == tc.other && !retries[1].Remove; greets != tc.greets || waited != tc.waited || !greets && len(retries) > 0 {
+			t.Errorf("%s: %v, waited for: %t", name, retries, waited)
 		}
 	}
 }

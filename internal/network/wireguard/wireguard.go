@@ -28,19 +28,19 @@ import (
 const (
 	// socketDir is where programs look for WireGuard in user space (wg(8)).
 	socketDir = "/run/wireguard"
-	// keepalive is the time between two signs of life to a node that is sent nothing else. With them there is always a
+	// keepaliveInterval is the time between two signs of life to a node that is sent nothing else. With them there is always a
 	// session, a node behind address translation can be reached, and whoever hears nothing knows.
-	keepalive = 25 * time.Second
-	// silence is from when on a node that was not heard counts as unreachable: sessions end after so long (RejectAfterTime
+	keepaliveInterval = 25 * time.Second
+	// sessionTimeout is from when on a node that was not heard counts as unreachable: sessions end after so long (RejectAfterTime
 	// in the WireGuard paper). One that never was has firstSilence: it is greeted every 5 s.
-	silence      = 3 * time.Minute
-	firstSilence = 15 * time.Second
-	// answerTime bounds one question to an interface, startTime the start of the program.
-	answerTime = 5 * time.Second
-	startTime  = 5 * time.Second
-	startAgain = 10 * time.Millisecond
-	// patience is how long WireGuard waits for the answer to a greeting before it sends another one (RekeyTimeout in the paper).
-	patience = 5 * time.Second
+	sessionTimeout        = 3 * time.Minute
+	firstHandshakeTimeout = 15 * time.Second
+	// requestTimeout bounds one question to an interface, startTime the start of the program.
+	requestTimeout    = 5 * time.Second
+	startTimeout      = 5 * time.Second
+	startPollInterval = 10 * time.Millisecond
+	// rekeyTimeout is how long WireGuard waits for the answer to a greeting before it sends another one (RekeyTimeout in the paper).
+	rekeyTimeout = 5 * time.Second
 )
 
 // Settings are what an interface is to know.
@@ -60,127 +60,127 @@ type Peer struct {
 // Link is an interface. It remembers where others were said to be; its methods are not safe for concurrent use.
 type Link struct {
 	// Name is the interface's, also that of the program's socket: no other on the machine may have it.
-	Name string
-	told map[wgtypes.Key]told
+	Name  string
+	peers map[wgtypes.Key]peerState
 }
 
-// told is where a node was said to be last, since when the interface knows the node, and when their session had to begin anew.
-type told struct {
-	at    netip.AddrPort
-	since time.Time
-	begun time.Time
+// peerState is where a node was said to be last, since when the interface knows the node, and when their session had to begin anew.
+type peerState struct {
+	endpoint netip.AddrPort
+	addedAt  time.Time
+	resetAt  time.Time
 }
 
 // Apply has the interface know what it is to, and says in words what it did not. Sessions with nodes that are no different go
 // on. It must run in the interface's network namespace.
 func (l *Link) Apply(ctx context.Context, want Settings) (changed []string, err error) {
-	type done struct {
-		words []string
-		begun map[wgtypes.Key]bool
+	type result struct {
+		changes []string
+		reset   map[wgtypes.Key]bool
 	}
-	known, now := maps.Clone(l.told), time.Now()
-	did, err := ask(ctx, func(c *wgctrl.Client) (done, error) {
+	known, now := maps.Clone(l.peers), time.Now()
+	res, err := withClient(ctx, func(c *wgctrl.Client) (result, error) {
 		have, err := c.Device(l.Name)
 		if err != nil {
-			return done{}, err
+			return result{}, err
 		}
 
-		change, words, err := difference(have, want, known, now)
-		if err != nil || len(words) == 0 {
-			return done{}, err
+		change, changes, err := diffConfig(have, want, known, now)
+		if err != nil || len(changes) == 0 {
+			return result{}, err
 		}
 
-		begun := map[wgtypes.Key]bool{}
+		reset := map[wgtypes.Key]bool{}
 		for _, p := range change.Peers {
-			begun[p.PublicKey] = !p.Remove
+			reset[p.PublicKey] = !p.Remove
 		}
 
-		return done{words, begun}, c.ConfigureDevice(l.Name, *change)
+		return result{changes, reset}, c.ConfigureDevice(l.Name, *change)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("configure %s: %w", l.Name, err)
 	}
 
-	had := l.told
-	l.told = map[wgtypes.Key]told{}
+	previous := l.peers
+	l.peers = map[wgtypes.Key]peerState{}
 	for _, p := range want.Peers {
 		if key, err := wgtypes.ParseKey(p.Public); err == nil {
-			t := told{at: p.Endpoint, since: now}
-			if h, known := had[key]; known {
-				t.since, t.begun = h.since, h.begun
+			state := peerState{endpoint: p.Endpoint, addedAt: now}
+			if old, known := previous[key]; known {
+				state.addedAt, state.resetAt = old.addedAt, old.resetAt
 			}
 
-			if did.begun[key] {
-				t.begun = now
+			if res.reset[key] {
+				state.resetAt = now
 			}
 
-			l.told[key] = t
+			l.peers[key] = state
 		}
 	}
 
-	return did.words, nil
+	return res.changes, nil
 }
 
-// Silent are the public keys of the nodes that do not answer. It must run in the interface's namespace.
-func (l *Link) Silent(ctx context.Context) (keys []string, err error) {
-	have, err := ask(ctx, func(c *wgctrl.Client) (*wgtypes.Device, error) { return c.Device(l.Name) })
+// UnresponsivePeers are the public keys of the nodes that do not answer. It must run in the interface's namespace.
+func (l *Link) UnresponsivePeers(ctx context.Context) (keys []string, err error) {
+	have, err := withClient(ctx, func(c *wgctrl.Client) (*wgtypes.Device, error) { return c.Device(l.Name) })
 	if err != nil {
 		return nil, err
 	}
-	return silent(have, l.told, time.Now()), nil
+	return unresponsivePeers(have, l.peers, time.Now()), nil
 }
 
-func silent(have *wgtypes.Device, known map[wgtypes.Key]told, now time.Time) (keys []string) {
+func unresponsivePeers(have *wgtypes.Device, known map[wgtypes.Key]peerState, now time.Time) (keys []string) {
 	for _, p := range have.Peers {
-		t, ok := known[p.PublicKey]
-		if ok && now.Sub(t.since) > firstSilence && now.Sub(p.LastHandshakeTime) > silence {
+		state, ok := known[p.PublicKey]
+		if ok && now.Sub(state.addedAt) > firstHandshakeTimeout && now.Sub(p.LastHandshakeTime) > sessionTimeout {
 			keys = append(keys, p.PublicKey.String())
 		}
 	}
 	return keys
 }
 
-// ask asks an interface, or gives up: a program that is stopped would never answer. What fn uses must be its own.
-func ask[T any](ctx context.Context, fn func(*wgctrl.Client) (T, error)) (T, error) {
-	type answer struct {
+// withClient asks an interface, or gives up: a program that is stopped would never answer. What fn uses must be its own.
+func withClient[T any](ctx context.Context, fn func(*wgctrl.Client) (T, error)) (T, error) {
+	type result struct {
 		value T
 		err   error
 	}
-	var none T
+	var zero T
 	c, err := wgctrl.New() // its sockets are of this thread's namespace, wherever they are used
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 
-	done := make(chan answer, 1)
+	done := make(chan result, 1)
 	go func() {
 		v, err := fn(c)
-		done <- answer{v, errors.Join(err, c.Close())}
+		done <- result{v, errors.Join(err, c.Close())}
 	}()
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	select {
 	case a := <-done:
 		return a.value, a.err
 	case <-ctx.Done():
-		return none, fmt.Errorf("no answer: %w", ctx.Err())
+		return zero, fmt.Errorf("no answer: %w", ctx.Err())
 	}
 }
 
-// difference is what makes have what is wanted, and the same in words. known is what it was told last: a node that is
+// diffConfig is what makes have what is wanted, and the same in words. known is what it was told last: a node that is
 // heard from elsewhere, because it is behind address translation or has moved, stays there until something else is said.
-func difference(have *wgtypes.Device, want Settings, known map[wgtypes.Key]told, now time.Time) (*wgtypes.Config, []string, error) {
-	change, port, every := &wgtypes.Config{}, int(want.Port), keepalive
-	var words []string
+func diffConfig(have *wgtypes.Device, want Settings, known map[wgtypes.Key]peerState, now time.Time) (*wgtypes.Config, []string, error) {
+	config, port, keepalive := &wgtypes.Config{}, int(want.Port), keepaliveInterval
+	var changes []string
 	renewed := have.PrivateKey != want.Private
 	if renewed {
-		change.PrivateKey = &want.Private
-		words = append(words, "key of this node")
+		config.PrivateKey = &want.Private
+		changes = append(changes, "key of this node")
 	}
 
 	if have.ListenPort != port {
-		change.ListenPort = &port
-		words = append(words, fmt.Sprintf("port %d/udp", port))
+		config.ListenPort = &port
+		changes = append(changes, fmt.Sprintf("port %d/udp", port))
 	}
 
 	wanted := map[wgtypes.Key]bool{}
@@ -195,28 +195,28 @@ func difference(have *wgtypes.Device, want Settings, known map[wgtypes.Key]told,
 		allowed := net.IPNet{IP: p.Addr.AsSlice(), Mask: net.CIDRMask(p.Addr.BitLen(), p.Addr.BitLen())}
 		if i >= 0 {
 			h := have.Peers[i]
-			there := h.Endpoint != nil && unmapped(h.Endpoint) == p.Endpoint || known[key].at == p.Endpoint && now.Sub(h.LastHandshakeTime) < silence
-			if there && h.PersistentKeepaliveInterval == keepalive && len(h.AllowedIPs) == 1 && h.AllowedIPs[0].String() == allowed.String() {
+			endpointOK := h.Endpoint != nil && unmapped(h.Endpoint) == p.Endpoint || known[key].endpoint == p.Endpoint && now.Sub(h.LastHandshakeTime) < sessionTimeout
+			if endpointOK && h.PersistentKeepaliveInterval == keepaliveInterval && len(h.AllowedIPs) == 1 && h.AllowedIPs[0].String() == allowed.String() {
 				if renewed {
 					// Its session ended with the old key. Whoever changes last has to greet, or the other tries again in 5 s only:
 					// a sign of life is sent when these are switched on.
-					change.Peers = append(change.Peers, wgtypes.PeerConfig{
+					config.Peers = append(config.Peers, wgtypes.PeerConfig{
 						PublicKey:                   key,
 						UpdateOnly:                  true,
 						PersistentKeepaliveInterval: new(time.Duration),
 					},
-						wgtypes.PeerConfig{PublicKey: key, UpdateOnly: true, PersistentKeepaliveInterval: &every})
+						wgtypes.PeerConfig{PublicKey: key, UpdateOnly: true, PersistentKeepaliveInterval: &keepalive})
 				}
 
 				continue
 			}
 		}
 
-		words = append(words, "node at "+p.Endpoint.String())
-		change.Peers = append(change.Peers, wgtypes.PeerConfig{
+		changes = append(changes, "node at "+p.Endpoint.String())
+		config.Peers = append(config.Peers, wgtypes.PeerConfig{
 			PublicKey:                   key,
 			Endpoint:                    net.UDPAddrFromAddrPort(p.Endpoint),
-			PersistentKeepaliveInterval: &every,
+			PersistentKeepaliveInterval: &keepalive,
 			ReplaceAllowedIPs:           true,
 			AllowedIPs:                  []net.IPNet{allowed},
 		})
@@ -224,12 +224,12 @@ func difference(have *wgtypes.Device, want Settings, known map[wgtypes.Key]told,
 
 	for _, h := range have.Peers {
 		if !wanted[h.PublicKey] {
-			words = append(words, "node of before")
-			change.Peers = append(change.Peers, wgtypes.PeerConfig{PublicKey: h.PublicKey, Remove: true})
+			changes = append(changes, "node of before")
+			config.Peers = append(config.Peers, wgtypes.PeerConfig{PublicKey: h.PublicKey, Remove: true})
 		}
 	}
 
-	return change, words, nil
+	return config, changes, nil
 }
 
 // unmapped is an address as others write it: a socket for both families has those of IPv4 as IPv6.
@@ -238,9 +238,9 @@ func unmapped(a *net.UDPAddr) netip.AddrPort {
 	return netip.AddrPortFrom(p.Addr().Unmap(), p.Port())
 }
 
-// Serves says whether the program is there for the interface.
-func (l *Link) Serves() bool {
-	c, err := net.DialTimeout("unix", l.socket(), answerTime)
+// Running says whether the program is there for the interface.
+func (l *Link) Running() bool {
+	c, err := net.DialTimeout("unix", l.socket(), requestTimeout)
 	if err != nil {
 		return false
 	}
@@ -250,7 +250,7 @@ func (l *Link) Serves() bool {
 
 // Stop ends the program, if it is there: by the process that holds its socket.
 func (l *Link) Stop() error {
-	c, err := net.DialTimeout("unix", l.socket(), answerTime)
+	c, err := net.DialTimeout("unix", l.socket(), requestTimeout)
 	if err != nil {
 		return nil // nobody listens
 	}
@@ -295,26 +295,26 @@ func (l *Link) Start(ctx context.Context, program, namespace string) error {
 		return err
 	}
 
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	late := time.After(startTime)
-	tick := time.NewTicker(startAgain)
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	timeout := time.After(startTimeout)
+	tick := time.NewTicker(startPollInterval)
 	defer tick.Stop()
-	for !l.Serves() {
+	for !l.Running() {
 		select {
 		case <-tick.C:
 			continue
-		case err = <-ended:
-		case <-late:
+		case err = <-exited:
+		case <-timeout:
 			err = errors.New("it does not answer")
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
 
-		said := make([]byte, 500)
-		n, _ := log.ReadAt(said, 0)
+		output := make([]byte, 500)
+		n, _ := log.ReadAt(output, 0)
 		_ = cmd.Process.Kill() // it may have ended
-		return fmt.Errorf("%s: %w: %s", filepath.Base(program), err, said[:n])
+		return fmt.Errorf("%s: %w: %s", filepath.Base(program), err, output[:n])
 	}
 
 	return nil

@@ -30,7 +30,7 @@ func TestDifference(t *testing.T) {
 		p := wgtypes.Peer{
 			PublicKey:                   a,
 			Endpoint:                    net.UDPAddrFromAddrPort(at),
-			PersistentKeepaliveInterval: keepalive,
+			PersistentKeepaliveInterval: keepaliveInterval,
 			LastHandshakeTime:           now,
 			AllowedIPs:                  []net.IPNet{{IP: net.IP{10, 0, 0, 1}, Mask: net.CIDRMask(32, 32)}},
 		}
@@ -50,10 +50,10 @@ func TestDifference(t *testing.T) {
 			Addr:     netip.MustParseAddr("10.0.0.1"),
 		}},
 	}
-	known := map[wgtypes.Key]told{a: {at: at}}
+	known := map[wgtypes.Key]peerState{a: {endpoint: at}}
 	for name, tc := range map[string]struct {
 		have wgtypes.Device
-		told map[wgtypes.Key]told
+		told map[wgtypes.Key]peerState
 		want string
 	}{
 		"new": {wgtypes.Device{}, nil, "key of this node, port 7946/udp, node at 192.0.2.1:7946"},
@@ -71,11 +71,11 @@ func TestDifference(t *testing.T) {
 			PrivateKey: own,
 			ListenPort: 7946,
 			Peers:      []wgtypes.Peer{peer(elsewhere)},
-		}, map[wgtypes.Key]told{a: {at: moved}}, "node at 192.0.2.1:7946"},
+		}, map[wgtypes.Key]peerState{a: {endpoint: moved}}, "node at 192.0.2.1:7946"},
 		"not heard there any more": {wgtypes.Device{
 			PrivateKey: own,
 			ListenPort: 7946,
-			Peers:      []wgtypes.Peer{peer(elsewhere, func(p *wgtypes.Peer) { p.LastHandshakeTime = now.Add(-silence) })},
+			Peers:      []wgtypes.Peer{peer(elsewhere, func(p *wgtypes.Peer) { p.LastHandshakeTime = now.Add(-sessionTimeout) })},
 		}, known, "node at 192.0.2.1:7946"},
 		"another address behind it": {wgtypes.Device{
 			PrivateKey: own,
@@ -93,14 +93,14 @@ func TestDifference(t *testing.T) {
 			Peers:      []wgtypes.Peer{peer()},
 		}, known, "key of this node"},
 	} {
-		change, words, err := difference(&tc.have, want, tc.told, now)
-		if got := strings.Join(words, ", "); err != nil || got != tc.want || change.ReplacePeers {
+		change, changes, err := diffConfig(&tc.have, want, tc.told, now)
+		if got := strings.Join(changes, ", "); err != nil || got != tc.want || change.ReplacePeers {
 			t.Errorf("%s: %q, want %q: %v", name, got, tc.want, err)
 		}
 	}
 
 	want.Peers[0].Public = "nonsense"
-	if _, _, err := difference(&wgtypes.Device{}, want, nil, now); err == nil {
+	if _, _, err := diffConfig(&wgtypes.Device{}, want, nil, now); err == nil {
 		t.Error("a key that is none was taken")
 	}
 }
@@ -123,7 +123,7 @@ func TestSilent(t *testing.T) {
 			PublicKey:         key,
 			LastHandshakeTime: tc.heard,
 		}, {PublicKey: newKey(t)}}}
-		if got := silent(have, map[wgtypes.Key]told{key: {since: tc.since}}, now); (len(got) == 1) != tc.want {
+		if got := unresponsivePeers(have, map[wgtypes.Key]peerState{key: {addedAt: tc.since}}, now); (len(got) == 1) != tc.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
