@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Without is what is desired where nothing new goes to tasks of some nodes, by ID: they are no backends and have no names.
-// Addresses and routes stay as they are, so that all is well again as soon as they are.
+// Without returns a copy of d in which tasks on the given nodes are neither backends nor in DNS. Their addresses and
+// routes remain, so that traffic resumes as soon as the nodes are back. gone is keyed by node ID.
 func (d Desired) Without(gone map[string]bool) Desired {
 	if len(gone) == 0 {
 		return d
@@ -58,8 +58,8 @@ func endpointsOn(all []Endpoint, nodes map[string]bool) map[netip.Addr]bool {
 	return out
 }
 
-// Signs are where to look whether other nodes are there: a published TCP port of one task on each, by the node's ID. A node
-// without one cannot be judged.
+// Signs returns an address for probing each other node, by node ID: the TCP port of one of its mesh backends. Nodes
+// without such a backend are missing.
 func (d Desired) Signs() map[string]netip.AddrPort {
 	out := map[string]netip.AddrPort{}
 	if d.Ingress == nil {

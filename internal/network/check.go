@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// Finding is something that is not as it should be.
+// Finding describes a problem that a network check has found.
 type Finding struct {
-	// Network is the ID of the swarm's network that it is of; "" is what the host has beside these.
+	// Network is the ID of the affected swarm network, or "" for the host's own networking.
 	Network string `json:",omitempty"`
-	// Node is the ID of another node that it is about, if it is.
+	// Node is the ID of the other node involved, if any.
 	Node string `json:",omitempty"`
 	What string
 }
@@ -24,8 +24,8 @@ func (f Finding) String() string { return f.What }
 // MeshNetwork stands for the routing mesh in a [Finding].
 const MeshNetwork = "ingress"
 
-// Differences are how what a node was told, have, differs from what follows from the records, want. Versions are not
-// compared: that of a node may be older where nothing of its own changed.
+// Differences compares the state that a node has received, have, with the state derived from the records, want. It
+// ignores versions, because a node's version lags when the changes do not concern it.
 func Differences(want, have Desired) []Finding {
 	var out []Finding
 	report := func(id string, diffs []string) {
@@ -83,7 +83,7 @@ func compareEndpoints(a, b []Endpoint) []string {
 	return describeDiff("address", a, b, func(e Endpoint) string { return e.Addr.String() })
 }
 
-// describeDiff says how two lists of things that are known by a key differ.
+// describeDiff returns one line for each key whose values differ between want and have.
 func describeDiff[T any](kind string, want, have []T, key func(T) string) []string {
 	texts := func(list []T) map[string]string {
 		out := make(map[string]string, len(list))

@@ -10,12 +10,12 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Delta is what changed between two states of the routing mesh, so that an agent is sent that and not everything.
-// Removals go before additions.
+// Delta holds the changes between two states of the routing mesh, so that agents need not receive the whole mesh.
+// Removals apply before additions.
 type Delta struct {
-	// Gone says that there is no routing mesh any more; nothing else is set.
+	// Gone means that the routing mesh was removed. No other field is set.
 	Gone bool `json:",omitempty"`
-	// Head is the new subnet, VXLAN identifier and port if any of them changed.
+	// Head holds the new mesh-wide settings if any of them changed.
 	Head *Head `json:",omitempty"`
 
 	DropNodes     []string     `json:",omitempty"`
@@ -27,29 +27,29 @@ type Delta struct {
 	Ports         []PortDelta  `json:",omitempty"`
 }
 
-// Head is what is true of the whole mesh.
+// Head holds the mesh-wide settings of an [Ingress].
 type Head struct {
 	Subnet  netip.Prefix
 	Subnet6 netip.Prefix `json:"Subnet6,omitzero"`
 	VNI     uint32
 	Port    uint16
-	// Encrypted says that the tunnels go through WireGuard.
+	// Encrypted means that the tunnels go through WireGuard.
 	Encrypted bool `json:",omitempty"`
 }
 
-// PortDelta is what changed about one published port. A port that was not there is added.
+// PortDelta holds the changes to one published port. An unknown port is added.
 type PortDelta struct {
 	Protocol  string
 	Published uint16
-	// Gone says that it is not published any more.
+	// Gone means that the port is no longer published.
 	Gone bool      `json:",omitempty"`
 	Drop []Backend `json:",omitempty"`
 	Put  []Backend `json:",omitempty"`
-	// Publishing is how connections are led now, whether that changed or not.
+	// Publishing holds the port's current options, whether or not they changed.
 	Publishing *cluster.Publishing `json:",omitempty"`
 }
 
-// Diff returns what makes new out of old, or nil if they are equal. Either may be nil.
+// Diff returns the changes from old to next, or nil if they are equal. Either may be nil.
 func Diff(old, next *Ingress) *Delta {
 	if next == nil {
 		if old == nil {
@@ -78,8 +78,8 @@ func Diff(old, next *Ingress) *Delta {
 	return d
 }
 
-// Apply returns old with the changes; it leaves old as it is and shares with it what did not change. A nil delta
-// changes nothing. Applied to a state that the delta was not made from, it gives some valid state.
+// Apply returns old with the changes applied. It does not modify old, but shares unchanged parts with it. A nil Delta
+// changes nothing. If old is not the state that d was computed from, the result is still well-formed.
 func (d *Delta) Apply(old *Ingress) *Ingress {
 	switch {
 	case d == nil:
@@ -104,7 +104,7 @@ func (d *Delta) Apply(old *Ingress) *Ingress {
 	return out
 }
 
-// String is the change in one line, for logs and tests.
+// String returns a one-line summary for logs and tests.
 func (d *Delta) String() string {
 	switch {
 	case d == nil:
@@ -122,7 +122,7 @@ func (d *Delta) String() string {
 	return s
 }
 
-// Equal says whether the two are the same; either may be nil.
+// Equal reports whether i and o are equal. Either may be nil.
 func (i *Ingress) Equal(o *Ingress) bool {
 	if i == nil || o == nil || i == o {
 		return i == o
@@ -133,7 +133,7 @@ func (i *Ingress) Equal(o *Ingress) bool {
 
 func (i *Ingress) head() *Head { return &Head{i.Subnet, i.Subnet6, i.VNI, i.Port, i.Encrypted} }
 
-// diffByKey gives the keys that went and the values that are new or changed, in the order of the slices.
+// diffByKey returns the removed keys and the new or changed values, in slice order.
 func diffByKey[K, V comparable](old, next []V, key func(V) K) (drop []K, put []V) {
 	before := make(map[K]V, len(old))
 	for _, v := range old {
@@ -157,7 +157,7 @@ func diffByKey[K, V comparable](old, next []V, key func(V) K) (drop []K, put []V
 	return drop, put
 }
 
-// patchByKey undoes diff. The result is sorted by key and nil if empty.
+// patchByKey applies the result of diffByKey. The returned slice is sorted by key, and nil if empty.
 func patchByKey[K, V comparable](old []V, drop []K, put []V, key func(V) K, order func(a, b K) int) []V {
 	if len(drop)+len(put) == 0 {
 		return old

@@ -11,26 +11,28 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Input is the part of the swarm's records that the routing mesh follows from. The order of the slices does not matter.
+// Input holds the records from which the network state is derived. The order of the slices does not matter.
 type Input struct {
 	Nodes    []*cluster.Node
 	Services []*cluster.Service
 	Tasks    []*cluster.Task
-	// Network is the ingress network; nil while there is none.
+	// Network is the ingress network, or nil.
 	Network *cluster.Network
 	// Port is the UDP port of the tunnels.
 	Port uint16
 }
 
-// Derive returns the routing mesh of the records, or nil if there is no ingress network or it has no subnet or VXLAN
-// identifier yet.
+// Derive computes the routing mesh. It returns nil until there is an ingress network with a subnet and a VNI.
 //
-// A node is on the mesh once it has an index, an address on the mesh and an address for tunnels. A task has an endpoint
-// from the moment it has a node until it has ended, so that connections to it can drain; it takes new connections only
-// while it runs, is meant to run, and its node is on the mesh and not down. An encrypted mesh has no nodes that have told no
-// key, and tasks on those that fail to encrypt take no new connections. A published port whose service has no such
-// task is there without backends. Where two records hold one address or one port, which claims rule out, the one with
-// the lower ID wins, so that the result is a function of the records in any case.
+//   - A node is on the mesh once it has an index, a mesh address, an underlay address and, if the mesh is encrypted,
+//     a public key.
+//   - A task has an endpoint from its assignment until it exits, so that its connections can drain.
+//   - A task is a backend while its observed and desired states are running, and its node is on the mesh, not down
+//     and able to encrypt if required.
+//   - A published port is listed even if it has no backends.
+//
+// Claims keep two records from holding the same address or port. Should it happen anyway, the lower ID wins, so that
+// the result is deterministic.
 func Derive(in Input) *Ingress {
 	subnet, vni, ok := subnetAndVNI(in.Network)
 	if !ok {
@@ -104,7 +106,7 @@ func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) 
 	taken := make(map[portKey]bool)
 	var out []Port
 	for _, s := range sorted {
-		publishing, _ := cluster.PublishingOf(s.Spec.Labels) // it was valid when it was written
+		publishing, _ := cluster.PublishingOf(s.Spec.Labels) // validated when the spec was stored
 		for _, c := range s.Endpoint.Ports {
 			k := portKey{protocolOf(c), uint16(c.PublishedPort)}
 			if c.PublishMode == swarm.PortConfigPublishModeHost || !isValidPort(c.PublishedPort) || !isValidPort(c.TargetPort) || taken[k] {
@@ -126,7 +128,7 @@ func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) 
 	return out
 }
 
-// portKey is what a published port is known by.
+// portKey identifies a published port.
 type portKey struct {
 	Protocol  string
 	Published uint16
@@ -144,10 +146,10 @@ func compareBackends(a, b Backend) int {
 
 func isValidPort(port uint32) bool { return port > 0 && port <= 65535 }
 
-// protocolOf is the port's protocol; the API's default is TCP.
+// protocolOf returns the port's protocol in lower case. The API's default is TCP.
 func protocolOf(c swarm.PortConfig) string { return cmp.Or(strings.ToLower(string(c.Protocol)), "tcp") }
 
-// subnetAndVNI is the network's subnet and VXLAN identifier.
+// subnetAndVNI returns n's subnet and VXLAN identifier, and whether it has both.
 func subnetAndVNI(n *cluster.Network) (netip.Prefix, uint32, bool) {
 	if n == nil {
 		return netip.Prefix{}, 0, false
@@ -157,7 +159,7 @@ func subnetAndVNI(n *cluster.Network) (netip.Prefix, uint32, bool) {
 	return subnet, vni, ok && vni != 0
 }
 
-// underlayAddr is where tunnels to the node go: its data path address, else the address that its manager sees.
+// underlayAddr returns the address for tunnels to n: its data path address, or else the one that its manager sees.
 func underlayAddr(n *cluster.Node) netip.Addr {
 	if n.DataPathAddr.IsValid() {
 		return n.DataPathAddr

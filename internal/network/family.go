@@ -2,19 +2,19 @@ package network
 
 import "net/netip"
 
-// Family is an address family, by its number in the kernel (AF_INET and AF_INET6 of socket(2)).
+// Family is an address family. Its values are the kernel's AF_INET and AF_INET6.
 type Family int
 
-// The address families that there are.
+// The address families.
 const (
 	IPv4 Family = 2
 	IPv6 Family = 10
 )
 
-// Families are both, in the order in which they are looked at.
+// Families lists both families, IPv4 first.
 var Families = [...]Family{IPv4, IPv6}
 
-// FamilyOf is the family of a valid address.
+// FamilyOf returns the family of a, which must be valid.
 func FamilyOf(a netip.Addr) Family {
 	if a.Is4() {
 		return IPv4
@@ -30,7 +30,7 @@ func (f Family) String() string {
 	return "IPv6"
 }
 
-// Unspecified is the address that stands for all of the family.
+// Unspecified returns the family's wildcard address, 0.0.0.0 or ::.
 func (f Family) Unspecified() netip.Addr {
 	if f == IPv4 {
 		return netip.IPv4Unspecified()

@@ -6,9 +6,9 @@ import (
 	"net/netip"
 )
 
-// MAC is the link address that goes with an IPv4 address: locally administered, 02:42 and the address, as Docker has
-// it. Tunnels need no address resolution, and an address that is used again brings its old link address along. One that
-// has an IPv6 address only gets 02:46 and a sum of it.
+// MAC derives a locally administered MAC address from a. For IPv4 it is 02:42 followed by the address, as in Docker;
+// for IPv6, 02:46 followed by a hash. Thus tunnels need no address resolution, and a reused IP address keeps its MAC
+// address.
 func MAC(a netip.Addr) net.HardwareAddr {
 	if a.Is6() {
 		b := a.As16()

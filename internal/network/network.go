@@ -1,9 +1,9 @@
-// Package network derives what a node's kernel shall hold, as data, from the swarm's records. It is pure: it touches
-// no kernel and no store.
+// Package network derives a node's desired network state from the swarm's records. It is pure: it touches neither the
+// kernel nor the store.
 //
-// It decides which tasks receive traffic and where each address lives. Package overlay (tunnels, namespaces, routes)
-// and package balance (the load balancer) bring a kernel to it; package fake keeps it in memory. It never imports
-// them.
+// It decides which tasks receive traffic and which node has each address. Packages overlay (tunnels, namespaces,
+// routes) and balance (the load balancer) program that state into the kernel, and package fake keeps it in memory.
+// This package imports none of them.
 package network
 
 import (
@@ -13,20 +13,20 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Desired is everything that a node's kernel shall hold. It is a function of the node and the state version; all
-// slices are sorted, so that equal states are equal values.
+// Desired is the desired network state of one node. It depends only on the node and the store version. All slices are
+// sorted, so that equal states compare equal.
 type Desired struct {
 	// Version is the store version that it was derived from.
 	Version uint64
-	// Self is the ID of the node that it is for.
+	// Self is the node's ID.
 	Self string
-	// Ingress is the routing mesh; nil while the swarm has none.
+	// Ingress is the routing mesh, or nil if the swarm has none.
 	Ingress *Ingress `json:",omitempty"`
-	// Overlays are the swarm's networks that a task of this node is on, by ID.
+	// Overlays are the overlay networks on which the node has a task, sorted by ID.
 	Overlays []*Overlay `json:",omitempty"`
 }
 
-// OnMesh is where the node is among those of the routing mesh; -1 if it is not on it yet, or there is none.
+// OnMesh returns the node's position in d.Ingress.Nodes, or -1 if it is not on a routing mesh.
 func (d Desired) OnMesh() int {
 	if d.Ingress == nil {
 		return -1
@@ -38,21 +38,21 @@ func (d Desired) OnMesh() int {
 // every node.
 type Ingress struct {
 	Subnet netip.Prefix
-	// Subnet6 has an address of IPv6 for each of Subnet, see [Ingress.IPv6]; zero: there is none.
+	// Subnet6 has an IPv6 counterpart for each address in Subnet; see [Ingress.IPv6]. It is zero without IPv6.
 	Subnet6 netip.Prefix `json:"Subnet6,omitzero"`
-	// VNI is the VXLAN network identifier of the tunnels that carry it.
+	// VNI is the VXLAN network identifier.
 	VNI uint32
 	// Port is the UDP port of the tunnels.
 	Port uint16
-	// Encrypted says that the tunnels go through WireGuard, so that nodes send each other nothing of it in plain text.
+	// Encrypted means that the tunnels go through WireGuard.
 	Encrypted bool `json:",omitempty"`
-	// Nodes are all nodes that can be reached, the node itself among them, by ID.
+	// Nodes are all nodes on the mesh, including the local one, sorted by ID.
 	Nodes []Node
-	// Own are the nodes' own addresses of either family beside their Underlay, by address: as clients they have any of them.
+	// Own lists, sorted, the nodes' host addresses other than Underlay. A node may connect from any of them.
 	Own []netip.Addr `json:",omitempty"`
-	// Endpoints are the addresses of all tasks that are assigned to a node and have not ended, by address.
+	// Endpoints are the addresses of all assigned tasks that have not exited, sorted by address.
 	Endpoints []Endpoint
-	// Ports are the published ports, by protocol and number.
+	// Ports are the published ports, sorted by protocol and number.
 	Ports []Port
 }
 
@@ -60,20 +60,20 @@ type Ingress struct {
 type Node struct {
 	ID       string
 	Index    uint16     // its conntrack zone and mark, see cluster.Node.Index
-	Underlay netip.Addr // where tunnels to it go
+	Underlay netip.Addr // destination of tunnels to the node
 	Addr     netip.Addr // its address on the mesh
-	Six      bool       `json:",omitempty"` // its host has IPv6
-	// Seal is how an encrypted mesh reaches it; zero on others.
+	Six      bool       `json:",omitempty"` // whether the host has IPv6
+	// Seal is the node's WireGuard identity. It is zero unless the mesh is encrypted.
 	Seal Seal `json:"Seal,omitzero"`
 }
 
-// Peer is the node as tunnels reach it.
+// Peer returns n as a tunnel peer.
 func (n Node) Peer() Peer { return Peer{n.ID, n.Underlay, n.Seal} }
 
-// Endpoint is a task's address on the mesh or on another network of the swarm.
+// Endpoint is a task's address on the routing mesh or on an overlay network.
 type Endpoint struct {
 	Addr   netip.Addr
-	Addr6  netip.Addr `json:",omitzero"` // of IPv6, on a network that has it; its link address is that of Addr
+	Addr6  netip.Addr `json:",omitzero"` // set on IPv6 networks; shares the MAC address of Addr
 	NodeID string
 }
 
@@ -89,13 +89,13 @@ func (e Endpoint) String() string {
 type Port struct {
 	Protocol  string // "tcp", "udp" or "sctp"
 	Published uint16
-	// Backends are the tasks that take new connections, by address. With none, connections are reset.
+	// Backends are the tasks that take new connections, sorted by address. If there are none, connections are reset.
 	Backends []Backend
-	// Publishing is how the service wants connections to be led; nil is as usual.
+	// Publishing holds the service's load-balancing options, or nil for the defaults.
 	Publishing *cluster.Publishing `json:",omitempty"`
 }
 
-// Equal says whether the two are the same.
+// Equal reports whether p and q are equal.
 func (p Port) Equal(q Port) bool {
 	return p.key() == q.key() && slices.Equal(p.Backends, q.Backends) && p.Publishing.Equal(q.Publishing)
 }

@@ -14,79 +14,79 @@ import (
 	"shoal.dev/shoal/internal/template"
 )
 
-// Overlay is a network of the swarm with everything that a node needs that has a task on it. Values are not changed once
-// they are made.
+// Overlay holds everything that a node needs to run tasks on an overlay network. It is immutable.
 type Overlay struct {
 	ID, Name string
-	Subnets  []Subnet // that of IPv4 first
-	// VNI is the VXLAN network identifier of the tunnels that carry it, and Port their UDP port.
+	Subnets  []Subnet // IPv4 first
+	// VNI is the VXLAN network identifier, and Port the UDP port of the tunnels.
 	VNI  uint32
 	Port uint16
-	// MTU is what its interfaces are to have in bytes; 0 leaves it to the node.
+	// MTU is the MTU of its interfaces, in bytes. If 0, each node chooses.
 	MTU int `json:",omitempty"`
-	// Internal networks lead nowhere else.
+	// Internal means that the network has no access to the outside.
 	Internal bool `json:",omitempty"`
-	// Encrypted says that its tunnels go through WireGuard, so that nothing of it leaves a node in plain text.
+	// Encrypted means that the tunnels go through WireGuard.
 	Encrypted bool `json:",omitempty"`
-	// Peers are the nodes with a task on it, by ID.
+	// Peers are the nodes with a task on the network, sorted by ID.
 	Peers []Peer
-	// Endpoints are the addresses of all its tasks that are assigned to a node and have not ended, by address.
+	// Endpoints are the addresses of all assigned tasks that have not exited, sorted by address.
 	Endpoints []Endpoint
-	// VIPs are the services' virtual addresses, by address.
+	// VIPs are the services' virtual addresses, sorted by address.
 	VIPs []VIP `json:",omitempty"`
-	// Names are what the network's containers may ask for, in lower case, by name.
+	// Names are the network's DNS names, in lower case and sorted.
 	Names []Name `json:",omitempty"`
 }
 
-// Subnet is one of a network's, of either family.
+// Subnet is an IPv4 or IPv6 subnet of an overlay network.
 type Subnet struct {
 	Prefix  netip.Prefix
-	Gateway netip.Addr // an address of it that no task has
+	Gateway netip.Addr // reserved; never assigned to a task
 }
 
-// Peer is a node that has a part of a network.
+// Peer is a node that takes part in a network.
 type Peer struct {
 	NodeID   string
-	Underlay netip.Addr // where tunnels to it go
-	// Seal is how an encrypted network reaches it; zero on others.
+	Underlay netip.Addr // destination of tunnels to the node
+	// Seal is the node's WireGuard identity. It is zero unless the network is encrypted.
 	Seal Seal `json:"Seal,omitzero"`
 }
 
-// Seal is a node as others encrypt for it.
+// Seal identifies a node as a WireGuard peer.
 type Seal struct {
-	Index uint16 // its number among the nodes, see cluster.Node.Index
-	Key   string // its public key, see cluster.Encryption
-	Port  uint16 // the UDP port at which it takes what is encrypted
+	Index uint16 // see cluster.Node.Index
+	Key   string // public key; see cluster.Encryption
+	Port  uint16 // UDP listen port
 }
 
 // VIP is a service's virtual address.
 type VIP struct {
 	Addr     netip.Addr
-	Backends []netip.Addr // of the same family; tasks that take new connections, by address; with none, connections are reset
-	// Sticky has each container go to the same task.
+	Backends []netip.Addr // tasks that take new connections, sorted, in Addr's family; if none, connections are reset
+	// Sticky pins each client container to one task.
 	Sticky bool `json:",omitempty"`
 }
 
-// Equal says whether the two are the same.
+// Equal reports whether v and w are equal.
 func (v VIP) Equal(w VIP) bool {
 	return v.Addr == w.Addr && v.Sticky == w.Sticky && slices.Equal(v.Backends, w.Backends)
 }
 
-// Name is what a name on a network stands for.
+// Name is a DNS name on an overlay network.
 type Name struct {
 	Name  string
-	Addrs []netip.Addr // sorted; a name that is there but stands for nothing at the moment has none
-	// Alias says that its addresses have another name, which is what they are called.
+	Addrs []netip.Addr // sorted; empty if the name exists but currently has no addresses
+	// Alias means that reverse lookups should prefer another name.
 	Alias bool `json:",omitempty"`
 }
 
-// Equal says whether the two are the same.
+// Equal reports whether o and p are equal. Either may be nil.
 func (o *Overlay) Equal(p *Overlay) bool {
 	if o == p || o == nil || p == nil {
 		return o == p
 	}
 
-	a, b := *o, *p // reflection looks at the rest, whatever that is: it takes its time with what is long
+	// Reflection covers any future field but is slow, so the long slices are compared directly.
+	a, b := *o, *p
 	for _, x := range []*Overlay{&a, &b} {
 		x.Peers, x.Endpoints, x.VIPs, x.Names = nil, nil, nil, nil
 	}
@@ -95,20 +95,22 @@ func (o *Overlay) Equal(p *Overlay) bool {
 		slices.EqualFunc(o.Names, p.Names, Name.Equal) && reflect.DeepEqual(a, b)
 }
 
-// Equal says whether the two are the same.
+// Equal reports whether n and m are equal.
 func (n Name) Equal(m Name) bool {
 	return n.Name == m.Name && n.Alias == m.Alias && slices.Equal(n.Addrs, m.Addrs)
 }
 
-// DeriveOverlays returns the swarm's networks that have tasks, but for the routing mesh, by ID. in.Network is not looked
-// at.
+// DeriveOverlays computes the overlay networks that have tasks, sorted by ID. It skips the ingress network and
+// ignores in.Network. Nodes without a public key take no part in encrypted networks.
 //
-// A task has an endpoint from the moment it has a node until it has ended. It is a backend of its service's virtual
-// address, and found by its service's names, while it runs, is meant to run and its node is not down. A service is found
-// by its name and its aliases on the network: by its virtual address if it has one, else by its tasks' addresses; these
-// are always found by tasks.NAME. A task is also found by what its container calls itself, its host name, and by the
-// container's short ID, unless a service or another container is called so. A plain container is found by its names.
-// Nodes that cannot encrypt have no part in encrypted networks.
+// A task has an endpoint from its assignment until it exits. It is a VIP backend and in DNS while its observed and
+// desired states are running and its node is not down. Names resolve as follows:
+//
+//   - A service's name and aliases resolve to its VIP, or to its tasks if it has none.
+//   - tasks.NAME always resolves to the tasks.
+//   - A task's name resolves to the task. So do its hostname and short container ID, unless a service or another
+//     container has that name.
+//   - A plain container's names resolve to the container.
 func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	d := derivation{nodes: map[string]peerState{}, networks: map[string]*overlayBuilder{}}
 	for _, n := range networks {
@@ -183,7 +185,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	return out
 }
 
-// derivation is what one derivation has gathered.
+// derivation holds the working state of DeriveOverlays.
 type derivation struct {
 	nodes    map[string]peerState
 	networks map[string]*overlayBuilder
@@ -191,12 +193,12 @@ type derivation struct {
 
 type peerState struct {
 	peer      Peer
-	wireGuard Seal // zero: it cannot encrypt
+	wireGuard Seal // zero if the node cannot encrypt
 	reachable bool
 	record    *cluster.Node
 }
 
-// wireGuardPeerOf is how others encrypt for a node; zero if it has not said.
+// wireGuardPeerOf returns n's WireGuard identity, or zero if n has no key or index yet.
 func wireGuardPeerOf(n *cluster.Node) Seal {
 	if n.Encryption.Key == "" || n.Index == 0 {
 		return Seal{}
@@ -204,7 +206,8 @@ func wireGuardPeerOf(n *cluster.Node) Seal {
 	return Seal{Index: n.Index, Key: n.Encryption.Key, Port: n.Encryption.Port}
 }
 
-// peerFor is the node as a peer of a network, false if it cannot be one: no other node is to send it anything in plain text.
+// peerFor returns the node as a peer of o. It returns false if o is encrypted and the node has no key, so that it is
+// never sent plaintext.
 func (s peerState) peerFor(o *Overlay) (Peer, bool) {
 	if !o.Encrypted {
 		return s.peer, true
@@ -213,15 +216,15 @@ func (s peerState) peerFor(o *Overlay) (Peer, bool) {
 	return s.peer, s.wireGuard != Seal{}
 }
 
-// overlayBuilder is a network that is not sorted yet.
+// overlayBuilder collects the unsorted parts of an Overlay.
 type overlayBuilder struct {
 	overlay Overlay
 	peers   map[string]Peer
-	running map[string][]netip.Addr // by service: tasks that take connections
+	running map[string][]netip.Addr // backends by service ID
 	taken   map[netip.Addr]bool
 	names   map[string][]netip.Addr
-	aliases map[string]bool         // by name: an alias for all that have it
-	hosts   map[string][]netip.Addr // by what tasks' containers call themselves
+	aliases map[string]bool         // names that were only ever added as an alias
+	hosts   map[string][]netip.Addr // by hostname and short container ID
 }
 
 func (d *derivation) addTask(t *cluster.Task) {
@@ -233,7 +236,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 	for _, a := range t.NetworksAttachments {
 		ob := d.networks[a.Network.ID]
 		addr := t.Address(a.Network.ID)
-		if ob == nil || !addr.IsValid() || ob.taken[addr] { // claims rule the last out
+		if ob == nil || !addr.IsValid() || ob.taken[addr] { // claims should prevent duplicates
 			continue
 		}
 
@@ -279,10 +282,10 @@ func (d *derivation) addTask(t *cluster.Task) {
 	}
 }
 
-// shortIDLength is how many letters of a container's ID are its host name if it has no other.
+// shortIDLength is the length of the container ID prefix that serves as the default hostname.
 const shortIDLength = 12
 
-// hostNames are what a task's container is called besides the task's name, in lower case.
+// hostNames returns the short container ID and the hostname of a task, in lower case.
 func hostNames(t *cluster.Task, n *cluster.Node) []string {
 	var names []string
 	if c := t.Status.ContainerStatus; c != nil && len(c.ContainerID) >= shortIDLength {
@@ -309,7 +312,7 @@ func (ob *overlayBuilder) addName(name string, alias bool, addrs ...netip.Addr) 
 	ob.aliases[name] = alias && (ob.aliases[name] || !known)
 }
 
-// addService adds what a service of the network is found by.
+// addService adds the VIPs and names of a service.
 func (ob *overlayBuilder) addService(s *cluster.Service, aliases []string) {
 	o := &ob.overlay
 	running := slices.SortedFunc(slices.Values(ob.running[s.ID]), netip.Addr.Compare)
@@ -341,7 +344,7 @@ func (ob *overlayBuilder) addService(s *cluster.Service, aliases []string) {
 	}
 }
 
-// build sorts what was gathered.
+// build returns the finished, sorted Overlay.
 func (ob *overlayBuilder) build() *Overlay {
 	o := &ob.overlay
 	for name, addrs := range ob.hosts {

@@ -7,8 +7,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// IPv6 is the routing mesh as it is over IPv6, or nil if it is not: the same nodes and ports, less those nodes whose hosts have no
-// IPv6, with the addresses of tasks that [Twin] gives. The nodes' own are as they were.
+// IPv6 returns the IPv6 side of the routing mesh, or nil if it has none. It omits nodes without IPv6 and maps task
+// addresses with [Twin]. Node addresses are unchanged.
 func (i *Ingress) IPv6() *Ingress {
 	if i == nil || !i.Subnet6.IsValid() {
 		return nil
@@ -53,8 +53,8 @@ func (i *Ingress) IPv6() *Ingress {
 	return out
 }
 
-// Twin is the address that is as far into one subnet as another address is into its own; the subnets are of at most 32 bits for
-// hosts, or only so many of them are used. So a task has an address of IPv6 on the mesh without being given one.
+// Twin maps a to the address at the same offset in another subnet, using at most the low 32 bits. This gives each
+// task an IPv6 mesh address without a separate allocation.
 func Twin(a netip.Addr, from, to netip.Prefix) netip.Addr {
 	out, in := to.Masked().Addr().As16(), a.As16()
 	hostMask := ^uint32(0)
@@ -72,7 +72,7 @@ func Twin(a netip.Addr, from, to netip.Prefix) netip.Addr {
 	return netip.AddrFrom16(out)
 }
 
-// subnet6 is the routing mesh's subnet of IPv6, if it has one.
+// subnet6 returns n's IPv6 subnet, or zero.
 func subnet6(n *cluster.Network) netip.Prefix {
 	for _, c := range n.Subnets() {
 		if c.Subnet.Addr().Is6() {

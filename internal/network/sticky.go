@@ -6,18 +6,18 @@ import (
 	"net/netip"
 )
 
-// StickySlots is into how many parts clients are divided, by a hash of their address, where a service wants each to stay
-// with one task. It is prime, so that every step leads through all of them. From some hundred tasks on the shares are uneven.
+// StickySlots is the number of buckets into which a sticky service hashes client addresses. It is prime, so that any
+// step size visits every slot. Beyond a few hundred tasks, the shares become uneven.
 const StickySlots = 1021
 
-// StickySeed is what the kernel's hash begins with, the same on every node: a client finds its task through each.
+// StickySeed seeds the kernel's hash. It is the same everywhere, so a client reaches its task through any node.
 const StickySeed = 0x53686f61
 
-// StickyTable gives each slot one of the backends, by its index. Each backend has about as many slots as any other, and when one
-// comes or goes few others' slots move. The backends must not be empty; the same ones, in the same order, give the same.
+// StickyTable assigns each slot the index of a backend. The shares are about equal, and adding or removing a backend
+// moves few slots of the others. The result depends only on backends and their order. backends must not be empty.
 //
-// It is the table of Maglev (Eisenbud et al., NSDI 2016, 3.4): each backend has its own order of all slots, and they take the
-// next free one in turn.
+// This is Maglev hashing (Eisenbud et al., NSDI 2016, section 3.4): each backend has its own permutation of the
+// slots, and they take turns claiming their next free one.
 func StickyTable(backends []netip.Addr) []int {
 	type order struct{ next, step uint32 }
 	orders := make([]order, len(backends))
@@ -25,7 +25,7 @@ func StickyTable(backends []netip.Addr) []int {
 		h := fnv.New64a()
 		_, _ = h.Write(a.AsSlice())
 		sum := binary.BigEndian.Uint64(h.Sum(nil))
-		sum ^= sum >> 29 // neighbours among addresses differ in the last bits only, which FNV mixes little
+		sum ^= sum >> 29 // adjacent addresses differ only in the low bits, which FNV mixes poorly
 		sum *= 0xbf58476d1ce4e5b9
 		orders[i] = order{uint32(sum>>32) % StickySlots, uint32(sum)%(StickySlots-1) + 1}
 	}

@@ -1,12 +1,12 @@
-// Package balance is the load balancer of published ports in a host's kernel: an nftables ruleset that picks a task for
-// each new connection, keeps the client's address, and sends the answer back through the node that it came through.
+// Package balance maintains the host's nftables ruleset: isolation and NAT for bridge networks, containers' published
+// ports, and the routing mesh's load balancer. The load balancer picks a task for each new connection, preserves the
+// client's address, and sends replies back through the node that the client connected to.
 //
-// It decides what the ruleset says, and owns the tables "ip shoal", "ip6 shoal" and "netdev shoal" and the conntrack entries of UDP
-// flows to published ports. It never touches other tables, links or routes; those are package overlay's.
+// The package owns the tables "ip shoal", "ip6 shoal" and "netdev shoal", and the conntrack entries of UDP flows to
+// published ports. It never touches other tables. Links and routes belong to package overlay.
 //
-// The whole ruleset is written as text by the nft program in one transaction; what changes afterwards is written by
-// netlink, again in one transaction, so that no connection meets a half of it. Established connections live in
-// conntrack and feel neither.
+// The full ruleset is rendered as text and loaded with nft. Later changes go over netlink. Each is one transaction,
+// so no packet sees a partial update. Established connections live in conntrack and are unaffected.
 package balance
 
 import (
@@ -26,89 +26,89 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// A connection that came through another node has a mark in its answers: MarkBase and the node's index. MarkMask tells
-// these marks from other people's.
+// Replies to a connection that came through another node are marked with MarkBase plus that node's index. MarkMask
+// distinguishes these marks from the marks of other programs.
 const (
 	MarkBase = 0x10000
 	MarkMask = 0xffff0000
 )
 
-// anycast is the link address of answers on their way into the tunnel, before the ruleset replaces it by that of the
-// node they go to: locally administered, and "shoal" in ASCII.
+// anycast is locally administered and spells "shoal".
 var anycast = [6]byte{0x02, 's', 'h', 'o', 'a', 'l'}
 
-// AnycastMAC returns the link address that answers carry before they are given their node's.
+// AnycastMAC returns the placeholder destination of replies that enter the tunnel. The ruleset replaces it with the
+// MAC address of the right node.
 func AnycastMAC() []byte { return anycast[:] }
 
-// State is what the ruleset shall do.
+// State describes the desired ruleset.
 type State struct {
-	Bridge string // the interface that tasks of services hang on
-	Tunnel string // the interface of tunnels to other nodes
-	// Bridges are all interfaces that containers hang on, Bridge among them, always in the same order.
+	Bridge string // name of the default bridge, to which tasks are attached
+	Tunnel string // name of the mesh's VXLAN device
+	// Bridges lists all container bridges, including Bridge, in a stable order.
 	Bridges []Bridge
-	// MTU is the tunnel's, in bytes.
+	// MTU is the tunnel's MTU, in bytes.
 	MTU int
-	// Published are the ports of the host that lead to containers, sorted.
+	// Published lists the host ports that are forwarded to containers, sorted.
 	Published []PublishedPort
-	// Direct are containers' ports that are reached at their own addresses from where their bridge says, sorted.
+	// Direct lists, sorted, the ports that are reachable at a container's own address if its bridge allows it.
 	Direct []DirectPort
-	// Tunnels are where those of the swarm's networks and of the mesh may come from, and TunnelPort is their UDP port.
+	// Tunnels lists the permitted senders of VXLAN packets to the UDP port TunnelPort.
 	Tunnels    []Tunnel
 	TunnelPort uint16
-	// Mesh is nil outside a swarm; then the ruleset gives containers a way out and no more.
+	// Mesh is the routing mesh, or nil outside a swarm.
 	Mesh *network.Ingress
-	// Mesh6 is the same over IPv6, see [network.Ingress.IPv6]; nil if it is not.
+	// Mesh6 is its IPv6 side, or nil; see [network.Ingress.IPv6].
 	Mesh6 *network.Ingress
 }
 
-// Bridge is an interface that the containers of one network hang on.
+// Bridge describes the bridge of a local network.
 type Bridge struct {
 	Name string
-	// Subnets are one of a family at most; those that are not there are zero.
+	// Subnets holds at most one subnet per family. Unused entries are zero.
 	Subnets [2]BridgeSubnet
-	// ICC says whether its containers may reach each other through the host.
+	// ICC allows inter-container communication.
 	ICC bool
-	// Internal says that nothing goes in or out.
+	// Internal blocks all traffic into and out of the network.
 	Internal bool
-	// Trusted are interfaces, separated by colons, from where containers' ports in [State.Direct] are reached.
+	// Trusted is a colon-separated list of the interfaces that may reach the ports in [State.Direct].
 	Trusted string
 }
 
-// BridgeSubnet is what a bridge has of one address family.
+// BridgeSubnet holds a bridge's settings for one address family.
 type BridgeSubnet struct {
 	Prefix netip.Prefix
-	// Masquerade says that what leaves the host gets the host's address: Source, or if that is zero that of its way.
+	// Masquerade rewrites the source of outbound packets to Source or, if that is zero, to the outgoing interface.
 	Masquerade bool
 	Source     netip.Addr
-	// Routed says that containers' ports in [State.Direct] are reached from everywhere, Open that all ports are.
+	// Routed opens the ports in [State.Direct] to all sources. Unprotected opens every port.
 	Routed, Unprotected bool
 }
 
-// Tunnel is a node that is on a network of this host.
+// Tunnel permits a node to send VXLAN packets for one network.
 type Tunnel struct {
 	VNI  uint32
 	From netip.Addr
 }
 
-// PublishedPort is a port of the host that leads to a container's.
+// PublishedPort is a host port that is forwarded to a container.
 type PublishedPort struct {
 	Protocol string
-	IP       netip.Addr // of the host; 0.0.0.0 and :: are all of their family
+	IP       netip.Addr // host address; may be 0.0.0.0 or ::
 	Port     uint16
-	To       netip.AddrPort // of the same family
+	To       netip.AddrPort // in the same family
 }
 
-// DirectPort is a container's port that may be reached at the container's own address.
+// DirectPort is a port that may be reached at the container's own address.
 type DirectPort struct {
 	Protocol string
 	Addr     netip.AddrPort
 }
 
-// Config says where a [Table] works.
+// Config configures a [Table].
 type Config struct {
 	// NetNS is the namespace that holds the tables. The caller keeps ownership of it.
 	NetNS *netns.Namespace
-	// Netlink is bound to the namespace; it stays the caller's.
+	// Netlink is a handle in NetNS. The caller keeps ownership of it.
 	Netlink *netlink.Handle
 	Log     *slog.Logger
 }
@@ -117,12 +117,12 @@ type Config struct {
 type Table struct {
 	cfg  Config
 	conn *nftables.Conn
-	ipv6 bool // the kernel has IPv6
+	ipv6 bool // whether the kernel has IPv6
 
 	mu sync.Mutex
-	// have is what the kernel holds if nobody else wrote to our tables; nil if that is not known.
+	// have is the last applied state, or nil if the kernel's state is unknown.
 	have *State
-	// baseline is on our tables since have was true.
+	// baseline detects foreign changes to our tables since have was applied.
 	baseline ruleset.Baseline
 }
 
@@ -141,10 +141,10 @@ func Open(cfg Config) (*Table, error) {
 	return t, nil
 }
 
-// Close lets go of the kernel and leaves the ruleset as it is.
+// Close closes the netlink connection and leaves the ruleset in place.
 func (t *Table) Close() error { return t.conn.CloseLasting() }
 
-// Exists says whether the kernel has a ruleset of ours, for instance from before a restart.
+// Exists reports whether the kernel has our ruleset, for example from before a restart.
 func (t *Table) Exists() (bool, error) {
 	tables, err := t.conn.ListTablesOfFamily(nftables.TableFamilyIPv4)
 	if err != nil {
@@ -153,7 +153,7 @@ func (t *Table) Exists() (bool, error) {
 	return slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == tableName }), nil
 }
 
-// HasMesh says whether the kernel has a ruleset of ours with a routing mesh, for instance from before a restart.
+// HasMesh reports whether the kernel has our ruleset with a routing mesh, for example from before a restart.
 func (t *Table) HasMesh() (bool, error) { return t.familyHasMesh(ip4) }
 
 func (t *Table) familyHasMesh(f family) (bool, error) {
@@ -164,8 +164,8 @@ func (t *Table) familyHasMesh(f family) (bool, error) {
 	return slices.ContainsFunc(chains, func(c *nftables.Chain) bool { return c.Table.Name == tableName && c.Name == "mesh-in" }), nil
 }
 
-// ApplyHostRules replaces the bridges and the published ports of a ruleset from before a restart and leaves the rest of it
-// alone.
+// ApplyHostRules replaces the bridges and published ports in the previous daemon's ruleset, and leaves its routing
+// mesh untouched.
 func (t *Table) ApplyHostRules(ctx context.Context, s State) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -185,8 +185,8 @@ func (t *Table) ApplyHostRules(ctx context.Context, s State) error {
 	return t.flushStaleFlows(nil, s)
 }
 
-// Apply makes the kernel hold want, by the smallest change that it knows to be enough. It then moves UDP flows away
-// from backends that are gone: delivery to them would go on for as long as their clients send.
+// Apply programs want into the kernel, incrementally if possible. It then flushes UDP flows to removed backends,
+// which would otherwise persist as long as their clients keep sending.
 func (t *Table) Apply(ctx context.Context, want State) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -208,15 +208,15 @@ func (t *Table) Apply(ctx context.Context, want State) error {
 	}
 
 	if err := t.flushStaleFlows(old, want); err != nil {
-		t.have = nil // the next Apply looks at every port again
+		t.have = nil // the next Apply checks every port again
 		return err
 	}
 
 	return nil
 }
 
-// Check says whether the ruleset is as it was last applied. If it is not, or cannot be known, the next Apply writes all
-// of it. It costs little while nobody changes any nftables ruleset of the host.
+// Check reports whether the ruleset is unchanged since the last Apply. If not, or in doubt, the next Apply rewrites
+// it. Check is cheap as long as no nftables table on the host changes.
 func (t *Table) Check() (bool, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -239,7 +239,7 @@ func (t *Table) Check() (bool, error) {
 	return ok && err == nil, err
 }
 
-// Invalidate makes the next Apply write all of the ruleset: for whoever made an interface that rules refer to.
+// Invalidate makes the next Apply rewrite the ruleset. Call it after recreating an interface that the rules use.
 func (t *Table) Invalidate() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -254,7 +254,7 @@ func (t *Table) Remove(ctx context.Context) error {
 	return t.runNft(ctx, renderDelete(t.ipv6))
 }
 
-// replace writes everything in one transaction.
+// replace rewrites the whole ruleset in one transaction.
 func (t *Table) replace(ctx context.Context, want State) error {
 	t.have = nil
 	if err := t.runNft(ctx, render(want, t.ipv6)); err != nil {
@@ -268,10 +268,10 @@ func (t *Table) replace(ctx context.Context, want State) error {
 	return nil
 }
 
-// errModified says that others wrote to the host's rulesets and ours may have suffered.
+// errModified means that another program has written to nftables and may have changed our tables.
 var errModified = errors.New("somebody else changed the ruleset")
 
-// update writes the difference in one transaction, to a ruleset that is known to be ours.
+// update applies the difference in one transaction. It returns errModified if the tables may have drifted from old.
 func (t *Table) update(old, want State) error {
 	var ok bool
 	err := t.cfg.NetNS.Do(func() (err error) {
@@ -284,7 +284,7 @@ func (t *Table) update(old, want State) error {
 			return err
 		}
 
-		if !changed { // what differs is no matter of rules
+		if !changed { // the difference does not affect the ruleset
 			t.have = &want
 			return nil
 		}

@@ -9,12 +9,11 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// connectionsSet has the addresses of this node's tasks and how many connections were begun to each through the mesh.
+// connectionsSet counts new mesh connections per local task address.
 const connectionsSet = "connections"
 
-// Connections is how many connections were begun to each task of this node through published ports, by the task's address on
-// the mesh. They count from zero again where the ruleset was written anew or nobody came for ten minutes. It is nil outside a
-// swarm.
+// Connections returns the number of connections that the routing mesh has opened to each local task, by mesh address.
+// A counter restarts when the ruleset is rewritten and after ten idle minutes. The map is nil outside a swarm.
 func (t *Table) Connections() (map[netip.Addr]uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

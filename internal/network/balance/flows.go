@@ -12,9 +12,9 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// flushStaleFlows makes conntrack forget UDP flows to published ports that do not go where their port goes: to a backend that
-// is gone, or to the host itself from before the port was published. Their next packet is balanced anew. It looks at
-// the ports that differ between the two states, or at all of want's if old is nil.
+// flushStaleFlows deletes the conntrack entries of UDP flows to published ports that point to a removed backend, or
+// to the host from before the port was published. Their next packet is balanced again. It checks the ports that
+// differ between the two states, or all ports if old is nil.
 func (t *Table) flushStaleFlows(old *State, want State) error {
 	for _, f := range want.families() {
 		if err := t.flushFamilyFlows(f.Family, old, want); err != nil {
@@ -54,7 +54,7 @@ func (t *Table) flushFamilyFlows(family network.Family, old *State, want State) 
 
 func addrOf(ip net.IP) netip.Addr { a, _ := netip.AddrFromSlice(ip); return a.Unmap() }
 
-// changedUDPPorts gives the UDP ports whose backends of the family differ, with their backends now.
+// changedUDPPorts returns the UDP ports that changed in family f, with their new backends.
 func changedUDPPorts(f network.Family, old *State, want State) map[uint16]network.Port {
 	before := map[uint16]network.Port{}
 	if old != nil {
@@ -86,8 +86,9 @@ func udpPorts(f network.Family, s State) map[uint16]network.Port {
 	}
 
 	for _, p := range s.Published {
-		if p.Protocol == "udp" && network.FamilyOf(p.To.Addr()) == f { // the list of the mesh is not ours to append to
+		if p.Protocol == "udp" && network.FamilyOf(p.To.Addr()) == f {
 			o := out[p.Port]
+			// Clip, because the mesh's slice is shared.
 			o.Backends = append(slices.Clip(o.Backends), network.Backend{Addr: p.To.Addr(), Port: p.To.Port()})
 			out[p.Port] = o
 		}
@@ -96,7 +97,7 @@ func udpPorts(f network.Family, s State) map[uint16]network.Port {
 	return out
 }
 
-// staleFlowFilter matches flows that came for a port of this host and go elsewhere than to the port's backends.
+// staleFlowFilter matches UDP flows to a published port that do not end at one of its backends.
 type staleFlowFilter struct {
 	ports map[uint16]network.Port
 	local map[netip.Addr]bool
@@ -113,7 +114,7 @@ func (f staleFlowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	if !ours || !f.local[dst] && !dst.IsLoopback() {
 		return false
 	}
-	if !port.Publishing.Answers(dst) { // the port is the host's own there
+	if !port.Publishing.Answers(dst) { // not published at this address, so the flow must not be translated
 		return src != dst
 	}
 

@@ -17,7 +17,7 @@ import (
 // nftTimeout bounds one run of the nft program. Loading 100,000 elements takes about a second.
 const nftTimeout = 30 * time.Second
 
-// runNft has the nft program execute text as one transaction.
+// runNft executes text with the nft program, as one transaction.
 func (t *Table) runNft(ctx context.Context, text string) error {
 	ctx, cancel := context.WithTimeout(ctx, nftTimeout)
 	defer cancel()
@@ -36,7 +36,7 @@ func (t *Table) runNft(ctx context.Context, text string) error {
 	})
 }
 
-// tables are ours; of sets that change with the swarm the elements count.
+// tables lists our tables, and the sets whose elements are checked for drift.
 func (t *Table) tables() []ruleset.Table {
 	sets := []string{"zones", "marks", "nodes", "ports", "closed", "bound", "published", "direct", "vnis", "senders"}
 	list := []ruleset.Table{

@@ -17,7 +17,8 @@ import (
 // tableName is the name of all our tables.
 const tableName = "shoal"
 
-// renderDelete removes our tables whether they are there or not. A kernel without IPv6 may know no table of it.
+// renderDelete returns nft commands that delete our tables, whether or not they exist. It skips the ip6 table unless
+// ipv6 is set, because the kernel may not support that family.
 func renderDelete(ipv6 bool) string {
 	text := ""
 	for _, f := range []string{ip4.ip, "netdev", ip6.ip} {
@@ -40,12 +41,12 @@ var peersText string
 // vxlanPort is the UDP port of VXLAN (RFC 7348), for a ruleset that has no tunnels.
 const vxlanPort = 4789
 
-// hwAddr is a link address that can be compared.
+// hwAddr is a comparable MAC address.
 type hwAddr [6]byte
 
 func (a hwAddr) String() string { return net.HardwareAddr(a[:]).String() }
 
-// portKey is a published port; it prints as an element of the sets and maps of ports.
+// portKey identifies a published port. It prints as an nft set element.
 type portKey struct {
 	protocol string
 	port     uint16
@@ -53,26 +54,27 @@ type portKey struct {
 
 func (p portKey) String() string { return fmt.Sprintf("%s . %d", p.protocol, p.port) }
 
-// chain is the name of the port's chain.
+// chain returns the name of the port's chain.
 func (p portKey) chain() string { return fmt.Sprintf("%s-%d", p.protocol, p.port) }
 
-// elements is what of the ruleset changes with the swarm.
+// elements holds the contents of the sets and maps that are updated incrementally.
 type elements struct {
-	peers    map[uint32]hwAddr // the mark of answers and a node's tunnel address
+	peers    map[uint32]hwAddr // reply mark to the node's MAC address
 	byFamily map[network.Family]familyElements
 }
 
-// familyElements are those of a family's rules.
+// familyElements holds the elements of one family's table.
 type familyElements struct {
-	zones map[hwAddr]uint16 // a node's tunnel address and its conntrack zone
-	marks map[uint16]uint32 // the zone and the mark of answers
+	zones map[hwAddr]uint16 // a node's MAC address to its conntrack zone
+	marks map[uint16]uint32 // conntrack zone to reply mark
 	nodes map[netip.Addr]struct{}
 	open  map[portKey]network.Port
-	// closed are the published ports without tasks; not those at some addresses only, which may be others' elsewhere.
+	// closed holds the published ports without backends. It omits ports that are published on specific addresses,
+	// since a host process may use them on the others.
 	closed map[portKey]struct{}
-	// masked are the tasks that see this node instead of their clients.
+	// masked holds the tasks whose clients are masqueraded.
 	masked map[netip.Addr]struct{}
-	// published and bound lead to containers, at all addresses of the host and at one.
+	// published and bound map host ports to containers, on all host addresses and on a single one.
 	published map[portKey]netip.AddrPort
 	bound     map[boundKey]netip.AddrPort
 	direct    map[boundKey]struct{} // at containers' own addresses
@@ -83,10 +85,10 @@ type familyElements struct {
 // vni is a VXLAN network identifier.
 type vni uint32
 
-// String prints the tunnel as an element.
+// String formats the tunnel as an nft set element.
 func (t Tunnel) String() string { return fmt.Sprintf("%s . %d", t.From, t.VNI) }
 
-// boundKey is a published port at one address; it prints as an element.
+// boundKey identifies a port at one address. It prints as an nft set element.
 type boundKey struct {
 	ip netip.Addr
 	portKey
@@ -94,10 +96,10 @@ type boundKey struct {
 
 func (k boundKey) String() string { return fmt.Sprintf("%s . %s", k.ip, k.portKey) }
 
-// protocols are those that have ports, with their numbers.
+// protocols maps the protocols that have ports to their IP protocol numbers.
 var protocols = map[string]byte{"tcp": 6, "udp": 17, "sctp": 132}
 
-// elementsOf leaves out what the kernel could not express: protocols without ports.
+// elementsOf computes the set elements for s. It skips protocols without ports.
 func elementsOf(s State) elements {
 	e := elements{peers: map[uint32]hwAddr{}, byFamily: map[network.Family]familyElements{}}
 	for _, f := range network.Families {
@@ -152,7 +154,7 @@ func elementsOf(s State) elements {
 
 func markOf(n network.Node) uint32 { return MarkBase | uint32(n.Index) }
 
-// addMesh fills in what follows from the routing mesh of the family.
+// addMesh adds the elements of family f's routing mesh.
 func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 	for _, n := range m.Nodes {
 		e.zones[hwAddr(network.MAC(n.Addr))], e.marks[n.Index] = n.Index, markOf(n)
@@ -188,7 +190,7 @@ func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 	}
 }
 
-// sameRules says whether the two differ at most in elements.
+// sameRules reports whether a and b differ at most in set elements.
 func sameRules(a, b State) bool {
 	for _, f := range network.Families {
 		m, n := a.mesh(f), b.mesh(f)
@@ -199,7 +201,7 @@ func sameRules(a, b State) bool {
 	return a.Bridge == b.Bridge && a.Tunnel == b.Tunnel && a.TunnelPort == b.TunnelPort && slices.Equal(a.Bridges, b.Bridges) && len(a.families()) == len(b.families())
 }
 
-// sameElements says whether the two, which have the same rules, have equal elements.
+// sameElements reports whether a and b, which must have the same rules, also have the same elements.
 func sameElements(a, b State) bool {
 	if !slices.Equal(a.Published, b.Published) || !slices.Equal(a.Direct, b.Direct) || !slices.Equal(a.Tunnels, b.Tunnels) {
 		return false
@@ -215,8 +217,7 @@ func sameElements(a, b State) bool {
 	return true
 }
 
-// render is the whole ruleset as text for the nft program, in place of whatever is in our tables. six says that the
-// kernel has IPv6.
+// render returns an nft script that replaces our tables with the ruleset for s. ipv6 is whether the kernel has IPv6.
 func render(s State, ipv6 bool) string {
 	var b strings.Builder
 	writeDefines(&b, s)
@@ -244,7 +245,7 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	b.WriteString(strings.NewReplacer("$MESH", subnet, "$MSS", strconv.Itoa(s.MTU-f.tcpOverhead)).Replace(f.expand(meshText)))
 	fmt.Fprintf(b, "table %s {\n", table)
 	if f.Family == network.IPv6 && !slices.ContainsFunc(s.Bridges, func(br Bridge) bool { return br.Name == s.Bridge && br.hasFamily(f.Family) }) {
-		// Tasks have the family to answer by only: others are not to find a way out by it, which the rest does not have.
+		// The bridge has no IPv6, so tasks have it only for replies. Reject the connections that they open.
 		fmt.Fprintf(b, "chain mesh-forward {\n%s saddr %s ct state new reject with icmpv6 no-route\n}\n", f.ip, subnet)
 	}
 
@@ -267,12 +268,12 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	writeElements(b, table+" ports", targets, func(p portKey) string { return " : goto " + p.chain() })
 }
 
-// writeDefines defines what the texts call their interfaces and ports.
+// writeDefines defines the nft variables that the templates use.
 func writeDefines(b *strings.Builder, s State) {
 	fmt.Fprintf(b, "define BRIDGE = %q\ndefine TUNNEL = %q\ndefine VXLAN = %d\n", s.Bridge, s.Tunnel, cmp.Or(s.TunnelPort, vxlanPort))
 }
 
-// writeHost fills the sets of a family's table that follow from the host.
+// writeHost fills the sets that base.nft declares.
 func writeHost(b *strings.Builder, f family, s State, e familyElements) {
 	writeBridges(b, f, s.Bridges)
 	to := func(a netip.AddrPort) string { return fmt.Sprintf(" : %s . %d", a.Addr(), a.Port()) }
@@ -284,7 +285,7 @@ func writeHost(b *strings.Builder, f family, s State, e familyElements) {
 	writeElements(b, f.ip+" shoal senders", e.senders, none)
 }
 
-// writeBridges fills the sets of bridges, which change too seldom to be worth a difference.
+// writeBridges fills the sets that describe bridges. They change too rarely to be worth updating incrementally.
 func writeBridges(b *strings.Builder, f family, bridges []Bridge) {
 	all := map[string]map[string]struct{}{}
 	add := func(set, element string) {
@@ -338,7 +339,7 @@ func writeBridges(b *strings.Builder, f family, bridges []Bridge) {
 	}
 }
 
-// newSets are those that the ruleset of an older daemon may lack. Its rules do not ask them until they are written anew.
+// newSets declares the sets that an older daemon's ruleset may lack. No rule uses them until the next full rewrite.
 const newSets = `table $IP shoal {
 	map sources { type $ADDR : $ADDR; flags interval; }
 	set direct { type $ADDR . inet_proto . inet_service; }
@@ -348,12 +349,12 @@ const newSets = `table $IP shoal {
 }
 `
 
-// renderHostUpdate replaces the bridges and the published ports in one transaction, beside a mesh that stays. six says that there is
-// one over IPv6; without, the rules of IPv6 have no more than these.
+// renderHostUpdate returns an nft script that replaces the bridges and published ports but keeps the routing mesh.
+// ipv6 is whether that mesh has IPv6; if not, the ip6 table is rewritten as a whole.
 func renderHostUpdate(s State, ipv6 bool) string {
 	var b strings.Builder
 	writeDefines(&b, s)
-	s.Tunnels = nil // those of before stay
+	s.Tunnels = nil // keep the existing ones
 	e := elementsOf(s)
 	for _, f := range []family{ip4, ip6} {
 		switch {
@@ -376,9 +377,10 @@ func renderHostUpdate(s State, ipv6 bool) string {
 	return b.String()
 }
 
-// renderPortChain is the rules that pick one of the backends, each as likely as the other. The second is for the packet that is
-// in the chain while the first is replaced: the kernel may have taken the old map's elements away by then. Dropped, it is
-// sent again and balanced; without, it would reach a closed port of the host and be refused.
+// renderPortChain returns the rules that pick a backend for a port, uniformly at random or by a hash of the source.
+//
+// The final drop catches a packet that is in the chain during an update, when the kernel may already have emptied the
+// old map. The client retransmits it. Otherwise it would reach a closed port of the host and be refused.
 func (f family) renderPortChain(p portKey, port network.Port) string {
 	var b strings.Builder
 	if addrs, restricted := f.listenAddrs(port); restricted {
@@ -410,7 +412,7 @@ func (f family) renderPortChain(p portKey, port network.Port) string {
 	return b.String()
 }
 
-// listenAddrs are the host's addresses of the family that a port is published at, if it is not at all of them.
+// listenAddrs reports whether a port is restricted to specific host addresses, and returns the ones in family f.
 func (f family) listenAddrs(port network.Port) (addrs []string, restricted bool) {
 	if port.Publishing == nil || len(port.Publishing.At) == 0 {
 		return nil, false
@@ -425,7 +427,7 @@ func (f family) listenAddrs(port network.Port) (addrs []string, restricted bool)
 	return addrs, true
 }
 
-// stickyBackends is the backend of each slot of clients.
+// stickyBackends returns the backend of each slot; see [network.StickyTable].
 func stickyBackends(backends []network.Backend) []network.Backend {
 	addrs := make([]netip.Addr, len(backends))
 	for i, b := range backends {

@@ -14,13 +14,14 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// reg1 is NFT_REG_1 of nftables expressions (uapi/linux/netfilter/nf_tables.h).
+// reg1 is NFT_REG_1 (uapi/linux/netfilter/nf_tables.h).
 const reg1 = 1
 
-// concatKeySize is what each part of a concatenation fills up: whole registers, in bytes.
+// concatKeySize is the register size, in bytes, to which each part of a concatenation is padded.
 const concatKeySize = 4
 
-// writeDiff writes what differs between old and want in one transaction, and says whether anything does. The two have the same rules.
+// writeDiff writes the difference between old and want in one transaction, and reports whether there was any. The two
+// states must have the same rules.
 func (t *Table) writeDiff(old, want State) (changed bool, err error) {
 	a, b := elementsOf(old), elementsOf(want)
 	w := &writer{conn: t.conn}
@@ -34,9 +35,9 @@ func (t *Table) writeDiff(old, want State) (changed bool, err error) {
 		changeSet(w, w.set("direct", false), a.direct, b.direct, func(k boundKey) []byte { return append(k.ip.AsSlice(), portBytes(k.portKey)...) }, none)
 		changeSet(w, w.set("vnis", false), a.vnis, b.vnis, func(k vni) []byte { return vniBytes(uint32(k)) }, none)
 		changeSet(w, w.set("senders", false), a.senders, b.senders, func(k Tunnel) []byte {
-			return append(append(k.From.AsSlice(), vniBytes(k.VNI)...), 0) // filled up to a whole register
+			return append(append(k.From.AsSlice(), vniBytes(k.VNI)...), 0) // padded to a whole register
 		}, none)
-		if old.mesh(f.Family) == nil { // then there are no other sets
+		if old.mesh(f.Family) == nil { // the remaining sets exist only with a mesh
 			continue
 		}
 
@@ -60,7 +61,7 @@ func (t *Table) writeDiff(old, want State) (changed bool, err error) {
 	return true, t.flush(w)
 }
 
-// flush executes what is queued, or drops it if some of it could not be.
+// flush commits the queued messages, or discards them if queuing failed.
 func (t *Table) flush(w *writer) error {
 	if w.err != nil {
 		t.resetConn()
@@ -75,10 +76,10 @@ func (t *Table) flush(w *writer) error {
 	return nil
 }
 
-// resetConn replaces the connection: the library has no other way to drop what is queued, or an error that it kept.
+// resetConn replaces the connection, the only way to clear the library's queue and its stored error.
 func (t *Table) resetConn() {
 	if c, err := nftables.New(nftables.WithNetNSFd(t.cfg.NetNS.FD()), nftables.WithSockOptions(ruleset.LargeBuffers), nftables.AsLasting()); err == nil {
-		_ = t.conn.CloseLasting() // its queue goes with it
+		_ = t.conn.CloseLasting()
 		t.conn = c
 	}
 }
@@ -91,10 +92,10 @@ type writer struct {
 	nextID uint32
 	err    error
 
-	changed bool // something is queued
+	changed bool // whether anything is queued
 }
 
-// set is a reference to a set or map that the ruleset has.
+// set returns a reference to an existing set or map.
 func (w *writer) set(name string, isMap bool) *nftables.Set {
 	return &nftables.Set{Table: w.table, Name: name, IsMap: isMap}
 }
@@ -130,7 +131,7 @@ func changeSet[K, V comparable](w *writer, s *nftables.Set, old, want map[K]V, k
 	}
 }
 
-// changePorts queues the changes of the map of published ports and of their chains.
+// changePorts queues the changes to the map of published ports and to their chains.
 func (w *writer) changePorts(old, want map[portKey]network.Port) {
 	ports := w.set("ports", true)
 	element := func(p portKey) []nftables.SetElement {
@@ -174,7 +175,7 @@ func (w *writer) changePorts(old, want map[portKey]network.Port) {
 	}
 }
 
-// addAddrFilter queues the rule that leaves connections to other addresses alone, where a port is published at some only.
+// addAddrFilter queues a rule that skips other destinations, if the port is restricted to specific addresses.
 func (w *writer) addAddrFilter(chain *nftables.Chain, port network.Port) {
 	addrs, restricted := w.listenAddrs(port)
 	if !restricted {
@@ -229,7 +230,7 @@ func (w *writer) addAddrFilter(chain *nftables.Chain, port network.Port) {
 	}})
 }
 
-// addBalanceRules queues the rules that pick one of the backends; see pickText, which says the same.
+// addBalanceRules queues the rules that pick a backend. It is the netlink equivalent of renderPortChain.
 func (w *writer) addBalanceRules(chain *nftables.Chain, p portKey, port network.Port) {
 	backends := port.Backends
 	choice := []expr.Any{&expr.Numgen{Register: reg1, Modulus: uint32(len(backends)), Type: unix.NFT_NG_RANDOM}}
@@ -291,22 +292,22 @@ func (w *writer) addBalanceRules(chain *nftables.Chain, p portKey, port network.
 	})
 }
 
-// portBytes is the key of a published port in the sets and maps of ports.
+// portBytes encodes a published port as a set key.
 func portBytes(p portKey) []byte {
 	return append([]byte{protocols[p.protocol], 0, 0, 0}, concatPort(p.port)...)
 }
 
-// targetBytes is where a published port leads, as an element's value.
+// targetBytes encodes a DNAT target as a map value.
 func targetBytes(a netip.AddrPort) []byte { return append(a.Addr().AsSlice(), concatPort(a.Port())...) }
 
-// concatPort is a port as a part of a concatenation.
+// concatPort encodes a port as part of a concatenation.
 func concatPort(port uint16) []byte {
 	b := make([]byte, concatKeySize)
 	binary.BigEndian.PutUint16(b, port)
 	return b
 }
 
-// vniBytes is a network identifier as it is in a packet.
+// vniBytes encodes a VNI as the three bytes of the VXLAN header.
 func vniBytes(v uint32) []byte { return binary.BigEndian.AppendUint32(nil, v)[1:] }
 
 func native16(v uint16) []byte { return binaryutil.NativeEndian.PutUint16(v) }

@@ -9,13 +9,13 @@ import (
 )
 
 const (
-	// ttl of containers' names, in seconds: whoever keeps an answer keeps it when the container is gone.
+	// ttl is the TTL of container names. It is zero because a cached response would outlive the container.
 	ttl = 0
-	// maxUDPSize is the longest message over UDP, in bytes; RFC 6891 suggests it.
+	// maxUDPSize is the largest UDP message, in bytes, as RFC 6891 suggests.
 	maxUDPSize = 4096
 )
 
-// respond answers a question. It returns nil if there is nothing to answer to.
+// respond returns the response to q, or nil if q is not a query.
 func (s *Session) respond(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Msg {
 	if q == nil || q.Response {
 		return nil
@@ -39,7 +39,7 @@ func (s *Session) respond(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Ms
 	return r
 }
 
-// maxResponseSize is how long an answer may be, in bytes.
+// maxResponseSize returns the size limit for the response to q, in bytes.
 func maxResponseSize(q *dns.Msg, overTCP bool) int {
 	if overTCP {
 		return dns.MaxMsgSize
@@ -70,7 +70,7 @@ func (s *Session) resolve(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Ms
 	return s.forward(ctx, view, q, overTCP)
 }
 
-// resolveLocal answers from the table, or returns nil if others are to be asked.
+// resolveLocal answers q from the table. It returns nil if the query must be forwarded.
 func resolveLocal(names *Names, view *View, q *dns.Msg) *dns.Msg {
 	question := q.Question[0]
 	if question.Qtype == dns.TypePTR {
@@ -100,7 +100,7 @@ func resolveLocal(names *Names, view *View, q *dns.Msg) *dns.Msg {
 		return nil
 	}
 
-	r := newReply(q) // of another type than it has: the name is there, the data is not
+	r := newReply(q) // stays empty (NODATA) if the name has no record of the requested type
 	for _, a := range shuffled(addrs) {
 		anyType := question.Qtype == dns.TypeANY
 		switch {
@@ -114,7 +114,7 @@ func resolveLocal(names *Names, view *View, q *dns.Msg) *dns.Msg {
 	return r
 }
 
-// shuffled is a copy in any order, so that clients that take the first spread.
+// shuffled returns a copy in random order, which spreads out clients that use the first address.
 func shuffled(addrs []netip.Addr) []netip.Addr {
 	out := make([]netip.Addr, len(addrs))
 	for i, k := range rand.Perm(len(addrs)) {
@@ -132,7 +132,7 @@ func header(name string, kind uint16) dns.RR_Header {
 	}
 }
 
-// newReply begins an answer from the table, which nobody knows better.
+// newReply returns an empty authoritative response to q.
 func newReply(q *dns.Msg) *dns.Msg {
 	r := new(dns.Msg).SetReply(q)
 	r.Authoritative, r.RecursionAvailable = true, true

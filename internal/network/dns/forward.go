@@ -10,21 +10,21 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Bounds of forwarding. A resolver gives up on us after 5 s by default (resolv.conf(5)) and asks again.
+// Limits on forwarding. By default, a client retries after 5 s (resolv.conf(5)).
 const (
-	serverTimeout         = 2 * time.Second  // for one server's answer
-	forwardTimeout        = 10 * time.Second // for all of them, twice
+	serverTimeout         = 2 * time.Second  // per upstream server
+	forwardTimeout        = 10 * time.Second // for all servers and rounds
 	forwardRounds         = 2
-	maxForwardsPerSession = 128  // questions of one container that wait for servers
-	maxForwards           = 1024 // and of all; the figure is Docker's
+	maxForwardsPerSession = 128  // concurrent queries per container
+	maxForwards           = 1024 // concurrent queries in total, as in Docker
 	maxServers            = 8
 )
 
-// Upstreams is where to ask for names that no container has.
+// Upstreams describes the servers that resolve external names.
 type Upstreams struct {
-	// List gives the servers of the moment; nil or an empty list is that there is nobody to ask.
+	// List returns the current servers. It may be nil or return none.
 	List func() []netip.AddrPort
-	// Dial connects to one, from wherever it is to be reached.
+	// Dial connects to a server from the appropriate network namespace.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
@@ -45,7 +45,7 @@ func HostServers(path string) []netip.AddrPort {
 	return out
 }
 
-// forward asks the asker's servers. Without any, a name that no container has does not exist.
+// forward sends q to the view's upstream servers in turn. Without any, the response is NXDOMAIN.
 func (s *Session) forward(ctx context.Context, view *View, q *dns.Msg, overTCP bool) *dns.Msg {
 	var servers []netip.AddrPort
 	if view.Upstreams.List != nil {
@@ -87,7 +87,7 @@ func (s *Session) forward(ctx context.Context, view *View, q *dns.Msg, overTCP b
 			}
 
 			switch r.Rcode {
-			case dns.RcodeServerFailure, dns.RcodeRefused, dns.RcodeNotImplemented: // another one may know
+			case dns.RcodeServerFailure, dns.RcodeRefused, dns.RcodeNotImplemented: // try the next server
 				last = r
 				continue
 			}
@@ -95,7 +95,7 @@ func (s *Session) forward(ctx context.Context, view *View, q *dns.Msg, overTCP b
 			return r
 		}
 
-		if last != nil { // all that answer refuse
+		if last != nil { // every server that responded has failed
 			return last
 		}
 	}
@@ -103,7 +103,8 @@ func (s *Session) forward(ctx context.Context, view *View, q *dns.Msg, overTCP b
 	return newErrorReply(q, dns.RcodeServerFailure)
 }
 
-// exchange asks one server. Its answer has the question's ID; what does not answer the question is no answer.
+// exchange sends q to one server under a fresh ID, and returns the response with q's ID. It rejects a response to a
+// different question.
 func exchange(ctx context.Context, dial func(context.Context, string, string) (net.Conn, error), server netip.AddrPort, q *dns.Msg, overTCP bool) (*dns.Msg, error) {
 	network := "udp"
 	if overTCP {
@@ -125,8 +126,8 @@ func exchange(ctx context.Context, dial func(context.Context, string, string) (n
 	client := &dns.Client{
 		Net:     network,
 		Timeout: serverTimeout,
-		UDPSize: dns.MaxMsgSize,
-	} // some servers send more than they are asked for
+		UDPSize: dns.MaxMsgSize, // some servers exceed the advertised size
+	}
 	r, _, err := client.ExchangeWithConnContext(ctx, query, &dns.Conn{Conn: c})
 	if err != nil {
 		return nil, err

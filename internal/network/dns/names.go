@@ -1,9 +1,9 @@
-// Package dns answers containers' questions for names: those of other containers from a table, all others by asking
-// the name servers of the host or of the container.
+// Package dns is the embedded DNS server for containers. It resolves container and service names from a table, and
+// forwards other queries to the host's or the container's name servers.
 //
-// It decides who may see which name, what an answer says, and when a question goes on to another server. The table is a
-// value that its user makes anew from the state of the network, so that it cannot go stale. It owns the sockets that it
-// is given. It never touches a namespace or a rule: how packets to 127.0.0.11 reach those sockets is package overlay's.
+// It decides which names a container can see and when a query is forwarded. The table is immutable: the caller
+// rebuilds it from the network state, so it cannot go stale. The package owns the sockets that it is given, but never
+// touches namespaces or rules. Package overlay redirects 127.0.0.11 to those sockets.
 package dns
 
 import (
@@ -14,30 +14,30 @@ import (
 	"strings"
 )
 
-// Record says what some addresses are called on one network.
+// Record maps names to addresses on one network.
 type Record struct {
 	Network     string // its ID
 	NetworkName string
-	// Names are of equal worth, but an address is called by the first.
+	// Names all resolve to Addrs. Reverse lookups return the first.
 	Names []string
-	// Addrs are what the names stand for; with none, the names are known all the same.
+	// Addrs may be empty; the names still exist.
 	Addrs []netip.Addr
 }
 
-// Names is a table of names. It does not change.
+// Names is an immutable table of names.
 type Names struct {
 	zones map[string]*zone // by the network's ID
 }
 
-// zone is the names of one network.
+// zone holds the names of one network.
 type zone struct {
-	name  string // the network's, in lower case
+	name  string // network name in lower case
 	addrs map[string][]netip.Addr
 	names map[netip.Addr]string
 }
 
-// NewNames makes a table. A name that several records of one network have stands for all their addresses; a name is
-// the same in upper and lower case.
+// NewNames builds a table. Names are case-insensitive. A name in several records of a network resolves to all their
+// addresses.
 func NewNames(records []Record) *Names {
 	n := &Names{zones: map[string]*zone{}}
 	for _, r := range records {
@@ -77,7 +77,7 @@ func NewNames(records []Record) *Names {
 	return n
 }
 
-// Join makes one table of several that have no network in common. It costs little, however many names there are.
+// Join merges tables that have no network in common. Its cost does not depend on the number of names.
 func Join(parts ...*Names) *Names {
 	n := &Names{zones: map[string]*zone{}}
 	for _, p := range parts {
@@ -86,20 +86,19 @@ func Join(parts ...*Names) *Names {
 	return n
 }
 
-// View is what a container may see.
+// View defines which names a container can resolve.
 type View struct {
-	// Networks are the IDs of those that it is on. If several know a name, the first answers.
+	// Networks lists the IDs of the container's networks. The first one that has a name wins.
 	Networks []string
-	// Subnets are these networks': nobody else knows names of their addresses.
+	// Subnets lists the subnets of these networks. Reverse lookups in them are never forwarded.
 	Subnets []netip.Prefix
-	// Links are names that only this container has for others.
+	// Links maps the container's private aliases to names.
 	Links map[string]string
-	// Upstreams are asked for names that no container has, in order.
+	// Upstreams resolve all other names.
 	Upstreams Upstreams
 }
 
-// Lookup returns the addresses of a name as the asker sees it, and whether there is such a name. A name may be followed
-// by a dot and the name of one of the asker's networks.
+// Lookup returns the addresses of name in view, and whether the name exists. It also accepts NAME.NETWORK.
 func (n *Names) Lookup(view *View, name string) (addrs []netip.Addr, known bool) {
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
 	for alias, to := range view.Links {
@@ -135,8 +134,8 @@ func (n *Names) Lookup(view *View, name string) (addrs []netip.Addr, known bool)
 	return nil, false
 }
 
-// reverseLookup returns the name of an address as the asker sees it, "" if it has none. own says that the address is of one of
-// the asker's networks, so that nobody else is to be asked.
+// reverseLookup returns the name of addr in view, or "". authoritative means that addr is on one of the view's
+// networks, so the query must not be forwarded.
 func (n *Names) reverseLookup(view *View, addr netip.Addr) (name string, authoritative bool) {
 	for _, id := range view.Networks {
 		if z := n.zones[id]; z != nil && z.names[addr] != "" {
@@ -146,8 +145,7 @@ func (n *Names) reverseLookup(view *View, addr netip.Addr) (name string, authori
 	return "", slices.ContainsFunc(view.Subnets, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
-// parseReverseName reads the name of a question for an address: 4.3.2.1.in-addr.arpa, or the 32 hexadecimal digits of one of IPv6
-// in front of ip6.arpa, the last first.
+// parseReverseName parses the name of a PTR query: 4.3.2.1.in-addr.arpa, or 32 reversed hex digits under ip6.arpa.
 func parseReverseName(name string) (netip.Addr, bool) {
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
 	labels, isIPv4 := strings.CutSuffix(name, ".in-addr.arpa")

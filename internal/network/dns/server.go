@@ -12,26 +12,26 @@ import (
 	"golang.org/x/net/netutil"
 )
 
-// Addr is where containers find their name server; people write it into files.
+// Addr is the address of the embedded DNS server in every container. Users hard-code it, so it must not change.
 const Addr = "127.0.0.11"
 
 const (
-	idleTimeout    = 10 * time.Second // of a connection
-	udpReadTimeout = time.Hour        // of a server that nobody asks; the library's 2 s would wake the daemon for each container
-	maxConns       = 64               // of one container
+	idleTimeout    = 10 * time.Second // per TCP connection
+	udpReadTimeout = time.Hour        // the library's default would wake the daemon every 2 s per container
+	maxConns       = 64               // per container
 )
 
-// Config is what a [Server] needs.
+// Config configures a [Server].
 type Config struct{ Log *slog.Logger }
 
-// Server answers all containers of a host. Its methods are safe for concurrent use.
+// Server serves all containers of a host. It is safe for concurrent use.
 type Server struct {
 	cfg          Config
 	names        atomic.Pointer[Names]
 	forwardSlots chan struct{}
 }
 
-// New returns a server that knows no names.
+// New returns a server with an empty table.
 func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, forwardSlots: make(chan struct{}, maxForwards)}
 	s.names.Store(NewNames(nil))
@@ -41,7 +41,7 @@ func New(cfg Config) *Server {
 // SetNames replaces the table of names.
 func (s *Server) SetNames(n *Names) { s.names.Store(n) }
 
-// Session answers one container. Its methods are safe for concurrent use.
+// Session serves one container. It is safe for concurrent use.
 type Session struct {
 	server       *Server
 	view         atomic.Pointer[View]
@@ -51,7 +51,7 @@ type Session struct {
 	cancel       context.CancelFunc
 }
 
-// Serve answers the asker on the sockets, which are the session's from now on, until Close.
+// Serve answers queries on the sockets until the session is closed. The session takes ownership of them.
 func (s *Server) Serve(view *View, udp net.PacketConn, tcp net.Listener) *Session {
 	ctx, cancel := context.WithCancel(context.Background())
 	session := &Session{
@@ -70,7 +70,7 @@ func (s *Server) Serve(view *View, udp net.PacketConn, tcp net.Listener) *Sessio
 			}
 
 			if err := w.WriteMsg(r); err != nil && ctx.Err() == nil {
-				// What cannot be packed came from a server; the client shall not wait for it.
+				// An upstream response may fail to pack. Do not leave the client waiting.
 				_ = w.WriteMsg(newErrorReply(q, dns.RcodeServerFailure))
 			}
 		})
@@ -99,10 +99,10 @@ func (s *Server) Serve(view *View, udp net.PacketConn, tcp net.Listener) *Sessio
 	return session
 }
 
-// SetView replaces what the container may see.
+// SetView replaces the container's view.
 func (s *Session) SetView(view *View) { s.view.Store(view) }
 
-// Close closes the sockets and ends what is under way.
+// Close closes the sockets and cancels pending queries.
 func (s *Session) Close() error {
 	s.cancel()
 	return errors.Join(s.udp.Close(), s.tcp.Close())

@@ -1,5 +1,5 @@
-// Package fake is a host's network in memory, for tests of what drives a network and for the simulator. It keeps the
-// promises of package overlay as far as a caller can see them, and touches no kernel.
+// Package fake implements a host's network in memory, for tests and the simulator. To its callers it behaves like
+// package overlay, but it never touches the kernel.
 package fake
 
 import (
@@ -17,18 +17,18 @@ import (
 	"shoal.dev/shoal/internal/network/ports"
 )
 
-// subnet is that of the network bridge.
+// subnet is the subnet of the default bridge.
 var subnet = netip.MustParsePrefix("172.18.0.0/16")
 
-// Network is the network of one host. The zero value is a host that was just started. Its methods are safe for
-// concurrent use. It implements engine.Sandboxes.
+// Network is the network of one host. The zero value is a freshly booted host. It implements engine.Sandboxes and is
+// safe for concurrent use.
 type Network struct {
 	mu       sync.Mutex
 	desired  network.Desired
 	applied  int
 	attached map[string]attachment
-	networks *local.Registry // nil until it is needed
-	lastID   int             // networks and endpoints, for their IDs
+	networks *local.Registry // created lazily by registry
+	lastID   int             // counter for network and endpoint IDs
 	ports    ports.Allocator
 	failure  error
 }
@@ -40,7 +40,7 @@ type attachment struct {
 	ports     []engine.PublishedPort
 }
 
-// Apply keeps d as what the kernel would hold.
+// Apply stores d as the applied state.
 func (n *Network) Apply(ctx context.Context, d network.Desired) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -54,16 +54,16 @@ func (n *Network) Apply(ctx context.Context, d network.Desired) error {
 	return nil
 }
 
-// Connections counts none: nothing reaches a network in memory.
+// Connections returns no counters, since a fake network carries no traffic.
 func (n *Network) Connections() (map[netip.Addr]uint64, error) { return nil, nil }
 
-// Seal is that of a host that can encrypt; nothing is.
+// Seal returns a placeholder key, so that the host appears able to encrypt.
 func (n *Network) Seal() (network.Seal, error) { return network.Seal{Key: "fake", Port: 7946}, nil }
 
 // RenewKey does nothing.
 func (n *Network) RenewKey() error { return nil }
 
-// Attach implements engine.Sandboxes. The path that it returns leads nowhere.
+// Attach implements engine.Sandboxes. The returned namespace path does not exist.
 func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment) (engine.Sandbox, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -127,14 +127,14 @@ func (n *Network) Detach(ctx context.Context, id string) error {
 	return nil
 }
 
-// Fail makes every later call fail with err, until it is nil.
+// Fail makes later calls fail with err. Fail(nil) restores normal operation.
 func (n *Network) Fail(err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.failure = err
 }
 
-// Desired returns what was last applied, and how often Apply succeeded.
+// Desired returns the last applied state and the number of successful Apply calls.
 func (n *Network) Desired() (network.Desired, int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -156,5 +156,5 @@ func (n *Network) injectedErr(ctx context.Context) error {
 	return n.failure
 }
 
-// Check implements node.Kernel: nobody breaks what is in memory.
+// Check implements node.Kernel. It finds nothing, since memory does not drift.
 func (n *Network) Check(ctx context.Context) ([]network.Finding, error) { return nil, ctx.Err() }

@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-// registry is the book of networks. n.mu is held.
+// registry returns the network registry, creating it on first use. The caller must hold n.mu.
 func (n *Network) registry() *local.Registry {
 	if n.networks == nil {
 		n.networks = local.NewRegistry("fake", "shoal-gw", time.Now(), subnet)
@@ -24,7 +24,7 @@ func (n *Network) registry() *local.Registry {
 	return n.networks
 }
 
-// syncOverlays has the swarm's networks come to the host and go from it. n.mu is held.
+// syncOverlays registers the listed overlay networks and removes unused others. The caller must hold n.mu.
 func (n *Network) syncOverlays(list []*network.Overlay) {
 	wanted := map[string]bool{}
 	for _, o := range list {
@@ -100,7 +100,8 @@ func (n *Network) FindNetwork(ref string) (*apinetwork.Inspect, error) {
 	return &out, nil
 }
 
-// assignEndpoints gives a container its places on networks; it keeps those that it had, and all of them if it fails. n.mu is held.
+// assignEndpoints returns the requested endpoints, reusing old ones where it can. On failure it returns old. The
+// caller must hold n.mu.
 func (n *Network) assignEndpoints(id string, want engine.Attachment, old []engine.Endpoint) ([]engine.Endpoint, error) {
 	list := want.Networks
 	if list == nil {

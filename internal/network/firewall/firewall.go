@@ -1,10 +1,11 @@
-// Package firewall finds what other programs' packet filters do to the packets that Shoal forwards and receives.
+// Package firewall detects packet filters of other programs that block Shoal's traffic.
 //
-// The kernel asks every table, and a drop in one of them is final: an accept in Shoal's own table does not help against
-// the forward chain of a dockerd, of firewalld or of ufw. This package decides which chain stands in the way, by
-// following a few packets through the rules as nft lists them, and which command opens it. It owns the rules that carry
-// its comment: with a [Keeper] that manages, it puts them where those programs expect a user's rules, and takes them
-// away again. It never touches another rule, and Shoal's own tables are package balance's.
+// A packet passes through every nftables table, and a drop in any of them is final. So an accept in Shoal's table
+// cannot override the forward chain of dockerd, firewalld or ufw. This package traces a few sample packets through
+// the rules that nft lists, finds the chains that drop them, and suggests a command to open each.
+//
+// In managed mode, a [Keeper] inserts accept rules where those programs expect user rules. It owns the rules that
+// carry its comment and never touches any other. Shoal's own tables belong to package balance.
 package firewall
 
 import (
@@ -17,23 +18,23 @@ import (
 // ownTable is the name of Shoal's tables, see package balance.
 const ownTable = "shoal"
 
-// interfacePattern is how nft writes what all of Shoal's interfaces on a host are called.
+// interfacePattern matches all of Shoal's host interfaces, in nft syntax.
 const interfacePattern = "shoal*"
 
-// Nft runs the program nft with arguments and an input, and returns what it prints.
+// Nft runs the nft program with the given standard input and arguments, and returns its output.
 type Nft func(ctx context.Context, input string, args ...string) ([]byte, error)
 
-// Obstacle is a chain that drops packets of ours.
+// Obstacle is a chain that drops Shoal's packets.
 type Obstacle struct {
-	// Family, Table and Chain name the chain that is hooked into the kernel: "ip", "filter", "FORWARD".
+	// Family, Table and Chain name the base chain, such as "ip", "filter", "FORWARD".
 	Family, Table, Chain string
-	// Owner is the program whose chain it is: "docker", "firewalld", "ufw"; "" if that is not known.
+	// Owner is the program that manages the chain: "docker", "firewalld", "ufw", or "" if unknown.
 	Owner string
-	// Why is what drops: "its policy", or a rule of which chain.
+	// Why names the cause of the drop: the chain's policy, or the chain with the rule.
 	Why string
-	// What are the packets, in words.
+	// What describes the dropped traffic.
 	What []string
-	// Possible says that a rule was met of which it cannot be told whether it lets the packets through.
+	// Possible means that the drop is uncertain, because a rule that cannot be evaluated may accept the packets.
 	Possible bool
 	// Remedy is a command that lets the packets through.
 	Remedy string
@@ -53,22 +54,22 @@ func (o *Obstacle) String() string {
 	return fmt.Sprintf("chain %s of table %s %s%s %s %s, by %s", o.Chain, o.Family, o.Table, by, verb, strings.Join(o.What, " and "), o.Why)
 }
 
-// Ports are those that a node receives on: the swarm's own, TCP, and that of the tunnels, UDP.
+// Ports holds the ports on which a node listens: TCP for the swarm and UDP for the tunnels.
 type Ports struct{ Swarm, Tunnels uint16 }
 
-// Question is what [Ruleset.Obstacles] looks for.
+// Question describes the traffic that [Ruleset.Obstacles] checks.
 type Question struct {
-	// Uplink is the interface of the host's default route; "" if it is not known.
+	// Uplink is the interface of the host's default route, or "" if unknown.
 	Uplink string
-	// Bridged says that frames between containers of one bridge pass the host's rules, too (bridge-nf-call-iptables).
+	// Bridged means that frames within a bridge also pass through the host's rules (bridge-nf-call-iptables).
 	Bridged bool
-	// IPv6 says that a network of the host or the routing mesh has IPv6.
+	// IPv6 means that a local network or the routing mesh uses IPv6.
 	IPv6 bool
-	// Ports are those that other nodes must reach; nil asks for none.
+	// Ports must be reachable from other nodes. If nil, input chains are not checked.
 	Ports *Ports
 }
 
-// packets are what is followed, by the hook that it passes.
+// packets returns the sample packets to trace.
 func (q *Question) packets() []packet {
 	const bridge, tunnel = "shoal-gw", "shoal-vx"
 	all := []packet{
@@ -149,7 +150,7 @@ func (q *Question) packets() []packet {
 	return all
 }
 
-// Obstacles are the chains of others that drop packets of ours, in the order in which nft lists them.
+// Obstacles returns the chains of other programs that drop Shoal's packets, in nft's order.
 func (r *Ruleset) Obstacles(q Question) []Obstacle {
 	var all []Obstacle
 	for _, base := range r.baseChains {
@@ -189,18 +190,18 @@ func (r *Ruleset) Obstacles(q Question) []Obstacle {
 	return all
 }
 
-// Chains that programs leave to the host's user.
+// Well-known tables and chains of other programs.
 const (
 	dockerUser          = "DOCKER-USER"
 	ufwForward          = "ufw-user-forward"
 	ufwForward6         = "ufw6-user-forward"
-	ufwNotLocal         = "ufw-not-local" // drops what is for others' addresses, by a match that nft does not spell out
+	ufwNotLocal         = "ufw-not-local" // drops non-local destinations with a match that nft cannot show
 	firewalldTable      = "firewalld"
 	firewalldForward    = "filter_FORWARD"
 	firewalldPrerouting = "filter_PREROUTING"
 )
 
-// owner says whose a base chain is.
+// owner returns the program that manages a base chain, or "".
 func (r *Ruleset) owner(c *chain) string {
 	has := func(name string) bool { return r.chains[chainKey{c.family, c.table, name}] != nil }
 	switch {
@@ -215,7 +216,7 @@ func (r *Ruleset) owner(c *chain) string {
 	return ""
 }
 
-// remedy is the command that lets pass what an obstacle drops.
+// remedy returns a shell command that accepts the traffic that o drops.
 func remedy(o *Obstacle, hook string, ports *Ports) string {
 	each := func(format string, args ...any) string { return fmt.Sprintf(format, args...) }
 	if hook == "input" {

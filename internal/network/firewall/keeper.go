@@ -10,34 +10,34 @@ import (
 	"time"
 )
 
-// ruleComment marks our rules in others' chains.
+// ruleComment marks our rules in the chains of other programs.
 const ruleComment = "shoal: firewall=manage"
 
-// Config is what a [Keeper] works with.
+// Config configures a [Keeper].
 type Config struct {
 	Nft Nft
-	// Generation changes with every change of the host's rules: package balance's.
+	// Generation returns a number that changes whenever the host's rules do; see package ruleset.
 	Generation func() (uint32, error)
-	// Question is asked anew before each look.
+	// Question returns the traffic to check. It is called before each scan.
 	Question func() Question
-	// PollInterval is how often it is asked whether the rules changed; 0 is 5 s.
+	// PollInterval is how often Generation is polled. It defaults to 5 s.
 	PollInterval time.Duration
 	Log          *slog.Logger
 }
 
-// Keeper knows what stands in the way, and where it manages removes it. Its methods are safe for concurrent use, and a nil
-// one knows of nothing.
+// Keeper watches the host's rules for obstacles and, in managed mode, opens them. It is safe for concurrent use. A
+// nil Keeper reports no obstacles.
 type Keeper struct {
 	cfg Config
 
 	mu        sync.Mutex
 	manage    bool
-	upToDate  bool // at generation, with manage as it is
+	upToDate  bool // obstacles was computed at gen, in the current mode
 	gen       uint32
 	obstacles []Obstacle
 }
 
-// NewKeeper returns a keeper that begins with [Keeper.Run].
+// NewKeeper returns a [Keeper] that does nothing until [Keeper.Run] is called.
 func NewKeeper(cfg Config, manage bool) *Keeper {
 	if cfg.PollInterval == 0 {
 		cfg.PollInterval = 5 * time.Second
@@ -48,8 +48,8 @@ func NewKeeper(cfg Config, manage bool) *Keeper {
 	return &Keeper{cfg: cfg, manage: manage}
 }
 
-// Manage says from now on whether the keeper opens the chains of dockerd, firewalld and ufw. Where it ceases to, its rules
-// go within seconds.
+// Manage turns managed mode on or off. In managed mode, the chains of dockerd, firewalld and ufw are opened. When it
+// is turned off, our rules are removed within seconds.
 func (k *Keeper) Manage(on bool) {
 	if k == nil {
 		return
@@ -61,7 +61,7 @@ func (k *Keeper) Manage(on bool) {
 	}
 }
 
-// lastObstacles are those of the last look that drop what is forwarded.
+// lastObstacles returns the result of the last scan.
 func (k *Keeper) lastObstacles() []Obstacle {
 	if k == nil {
 		return nil
@@ -71,8 +71,8 @@ func (k *Keeper) lastObstacles() []Obstacle {
 	return slices.Clone(k.obstacles)
 }
 
-// Complaint says what certainly stands in the way of what is forwarded, with the command that helps; "" if nothing does. Of
-// several it is the one that drops most.
+// Complaint describes the certain obstacle that drops the most kinds of traffic, with its remedy. It returns "" if
+// there is none.
 func (k *Keeper) Complaint() string {
 	var worst Obstacle
 	for _, o := range k.lastObstacles() {
@@ -88,8 +88,8 @@ func (k *Keeper) Complaint() string {
 	return worst.String() + "; run: " + worst.Remedy
 }
 
-// Run looks at the host's rules whenever they change until ctx ends, which is its only error. The rules that it has put into
-// others' chains stay then, because containers do, too.
+// Run scans the host's rules whenever they change, until ctx is done, and returns ctx.Err(). The rules that it has
+// inserted stay in place, because containers keep running.
 func (k *Keeper) Run(ctx context.Context) error {
 	tick := time.NewTicker(k.cfg.PollInterval)
 	defer tick.Stop()
@@ -112,7 +112,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// refresh does what is to be done, if the rules or the order changed since the last time.
+// refresh scans the rules and inserts or removes ours, if the rules or the mode have changed since the last call.
 func (k *Keeper) refresh(ctx context.Context) error {
 	gen, err := k.cfg.Generation()
 	if err != nil {
@@ -154,12 +154,12 @@ func (k *Keeper) refresh(ctx context.Context) error {
 		}
 	}
 
-	// If the rules changed meanwhile, ours included, the next look reads them again.
+	// If the rules have changed meanwhile, even through us, gen is stale and the next call scans again.
 	k.gen, k.upToDate, k.obstacles = gen, k.manage == manage, found
 	return nil
 }
 
-// changeScript is what is to be done to our rules in others' chains, as input of nft; "" if they are right.
+// changeScript returns the nft script that inserts or removes our rules, or "" if no change is needed.
 func (r *Ruleset) changeScript(found []Obstacle, manage bool) string {
 	var script strings.Builder
 	if !manage {
@@ -177,7 +177,7 @@ func (r *Ruleset) changeScript(found []Obstacle, manage bool) string {
 		}
 
 		sides := []string{"iifname", "oifname"}
-		if r.chains[key].hook == "prerouting" { // where it is not known yet by which it leaves
+		if r.chains[key].hook == "prerouting" { // the output interface is not known yet
 			sides = sides[:1]
 		}
 
@@ -189,7 +189,7 @@ func (r *Ruleset) changeScript(found []Obstacle, manage bool) string {
 	return script.String()
 }
 
-// userChain is the chain in which an obstacle's program expects rules of the host's user.
+// userChain returns the chain in which the obstacle's owner expects user rules.
 func (o *Obstacle) userChain() (chainKey, bool) {
 	switch {
 	case o.Owner == "docker":

@@ -7,37 +7,37 @@ import (
 	"regexp"
 )
 
-// maxRulesetSize is how many bytes of a ruleset are looked at: some 100,000 rules.
+// maxRulesetSize limits the JSON that is parsed, in bytes. It allows for about 100,000 rules.
 const maxRulesetSize = 64 << 20
 
-// Ruleset is what other programs filter.
+// Ruleset holds the filter rules of other programs.
 type Ruleset struct {
 	baseChains []*chain
 	chains     map[chainKey]*chain
-	ownRules   []ownRule // our rules in others' chains
+	ownRules   []ownRule
 }
 
-// identifier is what nft takes for a name as it stands.
+// identifier matches the names that nft accepts without quoting.
 var identifier = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9/\\_.-]*$`)
 
 type chainKey struct{ family, table, name string }
 
 type chain struct {
 	chainKey
-	hook  string // "" if only other chains lead to it
-	drop  bool   // the policy
+	hook  string // "" unless it is a base chain
+	drop  bool   // whether the policy is drop
 	rules [][]map[string]any
 }
 
-// ownRule is a rule of ours in somebody else's chain.
+// ownRule locates one of our rules in another program's chain.
 type ownRule struct {
 	chainKey
 	handle int
 }
 
-// Read asks nft for the host's rules.
+// Read lists the host's rules with nft.
 func Read(ctx context.Context, nft Nft) (*Ruleset, error) {
-	// Terse: named sets may have millions of addresses.
+	// -t omits the elements of named sets, which may hold millions of addresses.
 	out, err := nft(ctx, "", "-j", "-t", "list", "ruleset")
 	if err != nil {
 		return nil, fmt.Errorf("list the host's packet filter: %w", err)
@@ -45,7 +45,7 @@ func Read(ctx context.Context, nft Nft) (*Ruleset, error) {
 	return Parse(out)
 }
 
-// Parse reads what `nft -j list ruleset` prints. Shoal's own tables are left out.
+// Parse parses the output of `nft -j list ruleset`, skipping Shoal's own tables.
 func Parse(data []byte) (*Ruleset, error) {
 	if len(data) > maxRulesetSize {
 		return nil, fmt.Errorf("the host's packet filter has more than %d MB of rules", maxRulesetSize>>20)
@@ -93,5 +93,5 @@ func Parse(data []byte) (*Ruleset, error) {
 	return r, nil
 }
 
-// filtersIP says whether packets of IPv4 or IPv6 pass the tables of a family.
+// filtersIP reports whether tables of the nftables family see IPv4 or IPv6 packets.
 func filtersIP(family string) bool { return family == "ip" || family == "ip6" || family == "inet" }

@@ -6,18 +6,18 @@ import (
 	"strings"
 )
 
-// packet is the first one of a connection.
+// packet describes the first packet of a sample connection.
 type packet struct {
 	desc, hook string
-	in, out    string // interfaces; "" is one that is not known
+	in, out    string // interface names; "" if unknown
 	proto      string
-	port       uint16 // its destination; 0: any
+	port       uint16 // destination port; 0 means any
 	dnat       bool   // its destination was translated
-	ipv6       bool   // it is of IPv6
-	asymmetric bool   // the way back to its sender is another one
+	ipv6       bool
+	asymmetric bool // the route back to its source uses another interface
 }
 
-// tristate is whether a rule's condition holds.
+// tristate is the result of a match. Its order makes min a logical AND and max a logical OR.
 type tristate uint8
 
 const (
@@ -33,29 +33,29 @@ func tristateOf(b bool) tristate {
 	return no
 }
 
-// outcome is what a chain does to a packet.
+// outcome is the effect of a chain on a packet.
 type outcome uint8
 
 const (
-	continues outcome = iota // to the next rule of who called, or the policy
+	continues outcome = iota // with the calling chain's next rule, or the policy
 	accepts
 	drops
 )
 
-// maxDepth is how deep chains may lead to each other; the kernel's own limit is 16.
+// maxDepth is the kernel's limit on nested jumps.
 const maxDepth = 16
 
-// tracer follows a packet. Of a condition that cannot be told it takes that it does not hold; a careful one takes that it
-// does where that lets the packet through.
+// tracer follows a packet through a ruleset. It treats a match that it cannot evaluate as false. An optimistic tracer
+// treats it as true if that lets the packet through.
 type tracer struct {
 	rules      *Ruleset
 	packet     packet
 	optimistic bool
-	culprit    string // what dropped
+	culprit    string // the policy or rule that dropped the packet
 	seen       map[*chain]outcome
 }
 
-// traceBaseChain follows the packet through a chain that the kernel calls.
+// traceBaseChain follows the packet through a base chain and applies its policy.
 func (t *tracer) traceBaseChain(c *chain) outcome {
 	t.seen = map[*chain]outcome{}
 	got := t.traceChain(c, 0)
@@ -71,7 +71,7 @@ func (t *tracer) traceChain(c *chain, depth int) outcome {
 		return got
 	}
 
-	t.seen[c] = continues // one that leads to itself, which the kernel refuses, ends
+	t.seen[c] = continues // guards against loops, although the kernel rejects them
 	got := continues
 	for _, exprs := range c.rules {
 		f, final := t.traceRule(c, exprs, depth)
@@ -85,7 +85,7 @@ func (t *tracer) traceChain(c *chain, depth int) outcome {
 	return got
 }
 
-// traceRule says what a rule does, and whether that ends its chain.
+// traceRule returns the outcome of a rule and whether it terminates the chain.
 func (t *tracer) traceRule(c *chain, exprs []map[string]any, depth int) (outcome, bool) {
 	holds := yes
 	for _, e := range exprs {
@@ -119,7 +119,7 @@ func (t *tracer) traceRule(c *chain, exprs []map[string]any, depth int) (outcome
 	return continues, false
 }
 
-// traceVerdict says what a verdict does to the packet under a condition, and whether it ends the chain.
+// traceVerdict returns the outcome of a verdict whose condition is holds, and whether it terminates the chain.
 func (t *tracer) traceVerdict(c *chain, kind string, v any, holds tristate, depth int) (outcome, bool) {
 	taken := holds == yes || holds == maybe && t.optimistic
 	switch kind {
@@ -160,7 +160,7 @@ func (t *tracer) recordDrop(c *chain) outcome {
 	return drops
 }
 
-// traceVerdictMap looks for the packet in a verdict map.
+// traceVerdictMap looks the packet up in a verdict map and follows the verdict.
 func (t *tracer) traceVerdictMap(c *chain, v any, holds tristate, depth int) (outcome, bool) {
 	m, _ := v.(map[string]any)
 	for _, e := range setElements(m["data"]) {
@@ -185,7 +185,7 @@ func (t *tracer) traceVerdictMap(c *chain, v any, holds tristate, depth int) (ou
 	return continues, false
 }
 
-// match says whether a condition of nft's own holds.
+// match evaluates a native nftables match.
 func (t *tracer) match(v any) tristate {
 	m, _ := v.(map[string]any)
 	op, _ := m["op"].(string)
@@ -201,7 +201,7 @@ func (t *tracer) match(v any) tristate {
 	return got
 }
 
-// matchAny compares with a value, or with each of several. What a named set has is not listed.
+// matchAny compares left with a value, list or anonymous set. The elements of named sets are unknown.
 func (t *tracer) matchAny(left, right any) tristate {
 	list, several := right.([]any)
 	if m, ok := right.(map[string]any); ok && m["set"] != nil {
@@ -223,14 +223,14 @@ func (t *tracer) matchAny(left, right any) tristate {
 	return got
 }
 
-// setElements are those of a set or map that is written out in a rule.
+// setElements returns the elements of an anonymous set or map.
 func setElements(v any) []any {
 	m, _ := v.(map[string]any)
 	list, _ := m["set"].([]any)
 	return list
 }
 
-// compare says whether what is left of a comparison has a value.
+// compare evaluates whether the expression left equals value for the packet.
 func (t *tracer) compare(left, value any) tristate {
 	l, _ := left.(map[string]any)
 	if parts, ok := l["concat"].([]any); ok {
@@ -241,10 +241,10 @@ func (t *tracer) compare(left, value any) tristate {
 	}
 
 	switch {
-	case stringField(l["fib"], "result") == "oif" && value == false: // missing
+	case stringField(l["fib"], "result") == "oif" && value == false: // "fib ... oif missing"
 		flags, _ := l["fib"].(map[string]any)["flags"].([]any)
 		return tristateOf(t.packet.asymmetric && slices.Contains(flags, any("saddr")) && slices.Contains(flags, any("iif")))
-	case slices.Contains([]string{"icmp", "icmpv6"}, stringField(l["payload"], "protocol")): // it begins no connection
+	case slices.Contains([]string{"icmp", "icmpv6"}, stringField(l["payload"], "protocol")): // no sample is ICMP
 		return no
 	case stringField(l["meta"], "key") == "iifname":
 		return matchInterface(t.packet.in, value)
@@ -284,7 +284,7 @@ func (t *tracer) compareConcat(parts []any, value any) tristate {
 	return got
 }
 
-// matchInterface compares an interface with a name, which may be the beginning of several and a star.
+// matchInterface compares an interface name with a pattern, which may end in "*".
 func matchInterface(name string, value any) tristate {
 	pattern, ok := value.(string)
 	if !ok {
@@ -330,8 +330,8 @@ func (t *tracer) matchPort(proto string, value any) tristate {
 	return maybe
 }
 
-// matchXtables says whether a match of iptables' own holds, of which nft lists the name only. The one that is everywhere is
-// for connections that are known or broken, which that of a first packet is not.
+// matchXtables evaluates an iptables extension, for which nft lists only the name. Conntrack matches nearly always
+// test for established or invalid connections, so they are taken to miss a first packet.
 func (t *tracer) matchXtables(v any) tristate {
 	if stringField(v, "type") == "match" && slices.Contains([]string{"conntrack", "state"}, stringField(v, "name")) {
 		return no
@@ -342,7 +342,7 @@ func (t *tracer) matchXtables(v any) tristate {
 	return maybe
 }
 
-// stringField is a field of an object that should have it.
+// stringField returns a field of the JSON object v as a string, or "" if it is missing.
 func stringField(v any, key string) string {
 	m, _ := v.(map[string]any)
 	switch s := m[key].(type) {

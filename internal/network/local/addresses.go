@@ -10,9 +10,9 @@ import (
 	shoalnet "shoal.dev/shoal/internal/network"
 )
 
-// Join gives a container a place on a network, with an address of each family that the network has: the one that it asks
-// for, or with none the first free one after that which was given last. A MAC address of nil is made from the first address, except where containers have their parent's.
-// The ID is the caller's; one that is there already is a Conflict.
+// Join adds an endpoint to a network and returns it with an address in each of the network's families: the requested
+// one, or else the next free one. An empty MAC address is derived from the first address by calling mac, except on
+// ipvlan, where containers share the parent's. The caller chooses the ID; a duplicate is a Conflict.
 func (reg *Registry) Join(networkID string, ep Endpoint, mac func(netip.Addr) network.HardwareAddr) (Endpoint, error) {
 	e := reg.nets[networkID]
 	if e == nil {
@@ -51,7 +51,7 @@ func (reg *Registry) Join(networkID string, ep Endpoint, mac func(netip.Addr) ne
 	return ep, nil
 }
 
-// Leave gives a container's place back. One that is not there is no error.
+// Leave removes an endpoint, if it exists, and releases its addresses.
 func (reg *Registry) Leave(networkID, endpointID string) {
 	e := reg.nets[networkID]
 	if e == nil {
@@ -66,7 +66,7 @@ func (reg *Registry) Leave(networkID, endpointID string) {
 	}
 }
 
-// Rename notes the new name of a container, for messages.
+// Rename updates the container name of an endpoint.
 func (reg *Registry) Rename(networkID, endpointID, name string) {
 	if e := reg.nets[networkID]; e != nil {
 		if ep, ok := e.endpoints[endpointID]; ok {

@@ -9,14 +9,13 @@ import (
 	"github.com/moby/moby/api/types/network"
 )
 
-// parseConfigOnly checks a request for a network that only holds what others are made with. Nothing of it is taken: neither its
-// subnet nor an interface.
+// parseConfigOnly validates a request for a --config-only network, which reserves neither subnets nor an interface.
 func parseConfigOnly(id string, r network.CreateRequest, now time.Time) (Network, error) {
 	if r.Internal || r.Attachable || r.Ingress || r.Scope != "" {
 		return Network{}, forbidden("configuration network can only contain network specific fields. Network operator fields like [ ingress | internal | attachable | scope ] are not supported.")
 	}
 
-	r.Driver = "" // the client says bridge; which one it is for is said later
+	r.Driver = "" // the client sends "bridge", but the real driver is chosen with --config-from
 	n, err := parseRequest(id, r, now)
 	n.Driver, n.ConfigOnly = "null", true
 	if n.IPAM.Config = nil; r.IPAM != nil {
@@ -26,7 +25,7 @@ func parseConfigOnly(id string, r network.CreateRequest, now time.Time) (Network
 	return n, err
 }
 
-// resolveConfigFrom is a request with what the network says that it names as its configuration.
+// resolveConfigFrom returns r with the settings of its --config-from network filled in.
 func (reg *Registry) resolveConfigFrom(r network.CreateRequest) (network.CreateRequest, error) {
 	if r.ConfigFrom == nil || r.ConfigFrom.Network == "" {
 		return r, nil

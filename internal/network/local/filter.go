@@ -7,10 +7,10 @@ import (
 	"github.com/moby/moby/api/types/network"
 )
 
-// Filter chooses networks as GET /networks does.
+// Filter selects networks as GET /networks does.
 type Filter map[string][]string
 
-// NewFilter is a filter of a list. What it does not know is InvalidArgument.
+// NewFilter validates the filters of a list request. An unknown key or bad value is an InvalidArgument.
 func NewFilter(want map[string][]string) (Filter, error) {
 	known := []string{"dangling", "driver", "id", "label", "name", "scope", "type"}
 	for k, values := range want {
@@ -33,7 +33,7 @@ func NewFilter(want map[string][]string) (Filter, error) {
 	return Filter(want), nil
 }
 
-// Match says whether a network passes: every key, and of a key one value, of labels all.
+// Match reports whether n matches every key. A key needs one matching value, except "label", which needs all.
 func (f Filter) Match(n *network.Inspect) bool {
 	predefined := isPredefined(n.Name) || n.Ingress
 	for k, values := range f {

@@ -10,13 +10,13 @@ import (
 	shoalnet "shoal.dev/shoal/internal/network"
 )
 
-// The options of the bridge driver that say how the host stands between a network and the rest; Docker's.
+// Docker's bridge options that control the host's role as a gateway.
 const (
 	optionInhibit = "com.docker.network.bridge.inhibit_ipv4"
 	optionTrusted = "com.docker.network.bridge.trusted_host_interfaces"
 )
 
-// The options of one family each, of IPv4 and of IPv6.
+// Docker's per-family bridge options.
 var (
 	optionGatewayMode = map[shoalnet.Family]string{
 		shoalnet.IPv4: "com.docker.network.bridge.gateway_mode_ipv4", shoalnet.IPv6: "com.docker.network.bridge.gateway_mode_ipv6",
@@ -24,12 +24,12 @@ var (
 	optionHostIP = map[shoalnet.Family]string{shoalnet.IPv4: "com.docker.network.host_ipv4", shoalnet.IPv6: "com.docker.network.host_ipv6"}
 )
 
-// The modes of a gateway.
+// Gateway modes.
 const (
-	modeNAT         = "nat"             // the default: containers are reached by ports of the host
-	modeUnprotected = "nat-unprotected" // they are also reached at their own addresses, at every port
-	modeRouted      = "routed"          // they are reached at their own addresses, at the ports that they publish, and leave with them
-	modeIsolated    = "isolated"        // the host itself is not on the network, which is internal
+	modeNAT         = "nat"             // the default: containers are reached through host ports
+	modeUnprotected = "nat-unprotected" // like nat, but every port is also open at the container's address
+	modeRouted      = "routed"          // no NAT: published ports are open at the container's address
+	modeIsolated    = "isolated"        // an internal network on which the host has no address
 )
 
 func (n *Network) gatewayMode(f shoalnet.Family) string {
@@ -39,30 +39,30 @@ func (n *Network) gatewayMode(f shoalnet.Family) string {
 	return modeNAT
 }
 
-// HostIsGateway says whether the host has its address of the family on the bridge. Without, it is left to somebody else there.
+// HostIsGateway reports whether the bridge gets the gateway address of family f. If not, another device may use it.
 func (n *Network) HostIsGateway(f shoalnet.Family) bool {
 	inhibited, _ := strconv.ParseBool(n.Options[optionInhibit])
 	return n.HasFamily(f) && n.gatewayMode(f) != modeIsolated && (f != shoalnet.IPv4 || !inhibited)
 }
 
-// Masquerade says whether what leaves the host gets the host's address.
+// Masquerade reports whether outbound packets get the host's source address.
 func (n *Network) Masquerade(f shoalnet.Family) bool {
 	return n.enabled(optionMasquerade) && !n.Internal && n.gatewayMode(f) != modeRouted
 }
 
-// SNATAddr is the address of the host that it gets; zero is that of the way that it takes.
+// SNATAddr returns the source address for masquerading, or zero to use the outgoing interface's.
 func (n *Network) SNATAddr(f shoalnet.Family) netip.Addr {
 	a, _ := netip.ParseAddr(n.Options[optionHostIP[f]])
 	return a
 }
 
-// Routed says whether published ports are the containers' own, at their own addresses, and none of the host's.
+// Routed reports whether ports are published at the containers' own addresses instead of on the host.
 func (n *Network) Routed(f shoalnet.Family) bool { return n.gatewayMode(f) == modeRouted }
 
-// Unprotected says whether containers are reached at their own addresses at every port.
+// Unprotected reports whether every port is reachable at the containers' own addresses.
 func (n *Network) Unprotected(f shoalnet.Family) bool { return n.gatewayMode(f) == modeUnprotected }
 
-// TrustedInterfaces are interfaces of the host from where published ports are reached at containers' own addresses, too.
+// TrustedInterfaces returns the host interfaces that may reach published ports at the containers' own addresses.
 func (n *Network) TrustedInterfaces() []string {
 	return strings.FieldsFunc(n.Options[optionTrusted], func(r rune) bool { return r == ':' })
 }

@@ -1,10 +1,9 @@
-// Package local keeps the networks of one host as records: which there are, their subnets, and which address on them
-// is whose.
+// Package local is the in-memory registry of a host's networks, subnets and addresses (IPAM). It supports the bridge,
+// macvlan and ipvlan drivers and the predefined networks bridge, host and none.
 //
-// It decides which networks may be made and removed, which subnet one gets that asks for none, which address a
-// container gets, what the filters of a list mean, and the words of each refusal, which are Docker's. It owns memory
-// only. It never touches a kernel or a file: what the host's routes cover it is told, and who keeps a [Registry] writes its
-// networks down. It knows the drivers bridge, macvlan and ipvlan, and the predefined networks bridge, host and none.
+// It decides which networks may be created and removed, allocates subnets and addresses, and implements list filters,
+// all with Docker's error messages. It never touches the kernel or the disk: the owner of a [Registry] supplies the
+// host's routes and saves the networks.
 package local
 
 import (
@@ -26,31 +25,31 @@ import (
 	shoalnet "shoal.dev/shoal/internal/network"
 )
 
-// The networks that every host has.
+// Names of the predefined networks.
 const (
 	Bridge      = network.NetworkBridge
 	hostNetwork = network.NetworkHost
 	noneNetwork = network.NetworkNone
 )
 
-// Endpoint is a container's place on a network.
+// Endpoint is a container's attachment to a network.
 type Endpoint struct {
 	ID        string
 	Container string // its ID
-	Name      string // the container's, for messages
+	Name      string // container name, for display
 	Addr      netip.Addr
-	Addr6     netip.Addr // of IPv6; one of the two may be missing, see [Network.HasFamily]
+	Addr6     netip.Addr // either address may be zero; see [Network.HasFamily]
 	MAC       network.HardwareAddr
 }
 
-// Addrs are those that it has, that of IPv4 first.
+// Addrs returns the endpoint's addresses, IPv4 first.
 func (ep *Endpoint) Addrs() []netip.Addr {
 	return slices.DeleteFunc([]netip.Addr{ep.Addr, ep.Addr6}, func(a netip.Addr) bool { return !a.IsValid() })
 }
 
-// Registry is the networks of a host and the addresses that are given on them. It is not safe for concurrent use.
+// Registry holds a host's networks and their allocated addresses. It is not safe for concurrent use.
 type Registry struct {
-	// Pools are where networks get their subnets of IPv4 from that ask for none; none are the default ones, see [Subnets].
+	// Pools provide the IPv4 subnets of networks that request none. If empty, the defaults apply; see [Subnets].
 	Pools  []Pool
 	nets   map[string]*entry // by ID
 	hostID string
@@ -62,8 +61,9 @@ type entry struct {
 	endpoints map[string]Endpoint // by ID
 }
 
-// NewRegistry returns a book with the predefined networks. Their IDs follow from host, so that they stay and differ
-// between hosts; they are made now, as in Docker whenever the daemon starts. bridge are the subnets of the network of that name, IPv4's first; the first address of each is the host's.
+// NewRegistry returns a registry with the predefined networks. Their IDs derive from host, so they are stable and
+// differ between hosts. Their creation time is now, as in Docker after each daemon start. bridge lists the subnets of
+// the default bridge, IPv4 first; the first address of each is the gateway.
 func NewRegistry(host, bridgeName string, now time.Time, bridge ...netip.Prefix) *Registry {
 	reg := &Registry{nets: map[string]*entry{}, hostID: host}
 	for name, driver := range map[string]string{Bridge: "bridge", hostNetwork: "host", noneNetwork: "null"} {
@@ -101,7 +101,7 @@ func predefinedID(host, name string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// isPredefined says whether a name is that of a network that every host has.
+// isPredefined reports whether name is bridge, host or none.
 func isPredefined(name string) bool {
 	return name == Bridge || name == hostNetwork || name == noneNetwork
 }
@@ -117,7 +117,7 @@ func (reg *Registry) insert(n Network) *entry {
 	return e
 }
 
-// Add takes in a network that was made before.
+// Add registers a previously created network.
 func (reg *Registry) Add(n Network) error {
 	incomplete := func(c network.IPAMConfig) bool { return !c.Subnet.IsValid() || !c.Gateway.IsValid() }
 	if n.ID == "" || n.Name == "" || !n.ConfigOnly && (len(n.IPAM.Config) == 0 || slices.ContainsFunc(n.IPAM.Config, incomplete)) {
@@ -140,7 +140,7 @@ func (reg *Registry) byName(name string) *entry {
 	return nil
 }
 
-// Find returns the network of that ID, name or unambiguous prefix of an ID.
+// Find returns the network with the given ID, name or unique ID prefix.
 func (reg *Registry) Find(ref string) (Network, error) {
 	e, err := reg.findEntry(ref)
 	if err != nil {
@@ -174,7 +174,7 @@ func (reg *Registry) findEntry(ref string) (*entry, error) {
 	return nil, invalid("network %s is ambiguous (%d matches found based on ID prefix)", ref, len(found))
 }
 
-// All returns the networks by name.
+// All returns the networks, sorted by name.
 func (reg *Registry) All() []Network {
 	out := make([]Network, 0, len(reg.nets))
 	for _, e := range reg.nets {
@@ -184,7 +184,7 @@ func (reg *Registry) All() []Network {
 	return out
 }
 
-// Inspect is a network as the API shows it, with the containers that are on it.
+// Inspect returns the API representation of a network, including its containers.
 func (reg *Registry) Inspect(id string) network.Inspect {
 	e := reg.nets[id]
 	if e == nil {
@@ -214,13 +214,13 @@ func (reg *Registry) Inspect(id string) network.Inspect {
 	return out
 }
 
-// UsedSubnets is what subnets are in use beside those of the book.
+// UsedSubnets lists the subnets in use outside the registry.
 type UsedSubnets struct {
-	Host  []netip.Prefix // what the host's addresses and routes cover: a subnet that is chosen here avoids them
-	Swarm []netip.Prefix // the swarm's: no network may overlap them
+	Host  []netip.Prefix // the host's addresses and routes; automatic allocation avoids them
+	Swarm []netip.Prefix // the swarm's subnets; no network may overlap them
 }
 
-// Create makes a network. It changes nothing if it fails.
+// Create validates r, allocates its subnets and registers the network. On failure it changes nothing.
 func (reg *Registry) Create(id string, r network.CreateRequest, taken UsedSubnets, now time.Time) (Network, error) {
 	r, err := reg.resolveConfigFrom(r)
 	if err != nil {
@@ -280,7 +280,7 @@ func (reg *Registry) Create(id string, r network.CreateRequest, taken UsedSubnet
 	return n, nil
 }
 
-// candidateSubnets are the subnets that networks get which ask for none.
+// candidateSubnets returns the IPv4 or IPv6 subnets for automatic allocation.
 func (reg *Registry) candidateSubnets(ipv4 bool) iter.Seq[netip.Prefix] {
 	if ipv4 {
 		return Subnets(reg.Pools)
@@ -288,7 +288,7 @@ func (reg *Registry) candidateSubnets(ipv4 bool) iter.Seq[netip.Prefix] {
 	return Subnets6(reg.hostID)
 }
 
-// firstFreeSubnet is the first default pool that nothing overlaps.
+// firstFreeSubnet returns the first subnet in pools that overlaps nothing in used.
 func firstFreeSubnet(pools iter.Seq[netip.Prefix], used []netip.Prefix) (netip.Prefix, error) {
 	for p := range pools {
 		if !slices.ContainsFunc(used, p.Overlaps) {
@@ -298,13 +298,13 @@ func firstFreeSubnet(pools iter.Seq[netip.Prefix], used []netip.Prefix) (netip.P
 	return netip.Prefix{}, invalid("all predefined address pools have been fully subnetted")
 }
 
-// Pool is a range of addresses that subnets with a prefix of Size bits are taken from, as Docker's daemon.json has it.
+// Pool is an address range that is divided into subnets of prefix length Size, as in Docker's daemon.json.
 type Pool struct {
 	Base netip.Prefix `json:"base"`
 	Size int          `json:"size"`
 }
 
-// Check refuses what is no pool, in Docker's words.
+// Check validates the pool, with Docker's error messages.
 func (p Pool) Check() error {
 	if !p.Base.IsValid() || !p.Base.Addr().Is4() || p.Base != p.Base.Masked() {
 		return invalid("invalid base pool %q: give a subnet of IPv4, such as 10.10.0.0/16", p.Base)
@@ -315,7 +315,7 @@ func (p Pool) Check() error {
 	return nil
 }
 
-// Subnets goes through the subnets of the pools, which are valid; of none, through [defaultSubnets].
+// Subnets iterates over the subnets of pools, which must be valid. Without pools it yields Docker's defaults.
 func Subnets(pools []Pool) iter.Seq[netip.Prefix] {
 	if len(pools) == 0 {
 		return defaultSubnets
@@ -336,8 +336,8 @@ func Subnets(pools []Pool) iter.Seq[netip.Prefix] {
 	}
 }
 
-// Subnets6 is what [defaultSubnets] is, for IPv6: the subnets of a prefix of local addresses (RFC 4193) that follows from the host, so
-// that two hosts rarely have the same. It is Docker's.
+// Subnets6 iterates over the /64 subnets of a unique local prefix (RFC 4193). As in Docker, the prefix derives from
+// host, so that two hosts rarely collide.
 func Subnets6(host string) iter.Seq[netip.Prefix] {
 	sum := sha256.Sum256([]byte(host))
 	a := [16]byte{0: 0xfd}
@@ -352,7 +352,7 @@ func Subnets6(host string) iter.Seq[netip.Prefix] {
 	}
 }
 
-// defaultSubnets goes through the subnets that networks get which ask for none: Docker's, without that of Docker's own bridge.
+// defaultSubnets iterates over Docker's default subnets, except the one of docker0.
 func defaultSubnets(yield func(netip.Prefix) bool) {
 	for n := byte(18); n < 32; n++ {
 		if !yield(netip.PrefixFrom(netip.AddrFrom4([4]byte{172, n, 0, 0}), 16)) {
@@ -367,7 +367,7 @@ func defaultSubnets(yield func(netip.Prefix) bool) {
 	}
 }
 
-// Remove takes a network out that no container is on.
+// Remove unregisters a network that is neither predefined nor in use.
 func (reg *Registry) Remove(ref string) (Network, error) {
 	e, err := reg.findEntry(ref)
 	if err != nil {
@@ -399,7 +399,7 @@ func (reg *Registry) Remove(ref string) (Network, error) {
 	return e.Network, nil
 }
 
-// InUse says whether containers are on the network.
+// InUse reports whether containers are attached to the network.
 func (reg *Registry) InUse(id string) bool {
 	e := reg.nets[id]
 	return e != nil && len(e.endpoints) > 0

@@ -7,15 +7,14 @@ import (
 	"strings"
 )
 
-// optionParent names the interface of the host that a network of the drivers macvlan and ipvlan is on; Docker's.
+// optionParent is Docker's option for the host interface of a macvlan or ipvlan network.
 const optionParent = "parent"
 
-// parentDriver is a driver that puts containers on a link of the host's, with its option for how they are there and what that may
-// be, the default first; all Docker's.
+// parentDriver describes a driver that attaches containers to a host interface. The values are Docker's.
 type parentDriver struct {
 	modeOption  string
-	modes       []string
-	dummyPrefix string // what the name of an interface begins with that stands for a missing parent
+	modes       []string // the default comes first
+	dummyPrefix string   // name prefix of the dummy interface used when no parent is given
 }
 
 var parentDrivers = map[string]parentDriver{
@@ -23,17 +22,17 @@ var parentDrivers = map[string]parentDriver{
 	"ipvlan":  {"ipvlan_mode", []string{"l2", "l3", "l3s"}, "di-"},
 }
 
-// optionFlag says how containers on an ipvlan network reach each other; Docker's.
+// optionFlag is Docker's option for how containers on an ipvlan network reach each other.
 const optionFlag = "ipvlan_flag"
 
 var ipvlanFlags = []string{"bridge", "private", "vepa"}
 
-// IsBridge says whether the network is a bridge of this host. Others have no interface and no rules on it, and no port is
-// published on them.
+// IsBridge reports whether the network uses the bridge driver. Only such networks have a bridge, rules and published
+// ports on the host.
 func (n *Network) IsBridge() bool { return n.Driver == "bridge" }
 
-// Parent is the interface of the host that a network of the drivers macvlan and ipvlan is on; "" for other drivers. For one
-// that names none it is an interface that leads nowhere, see Nowhere.
+// Parent returns the parent interface of a macvlan or ipvlan network, or "" for other drivers. It defaults to a dummy
+// interface.
 func (n *Network) Parent() string {
 	d, ok := parentDrivers[n.Driver]
 	if !ok {
@@ -42,26 +41,25 @@ func (n *Network) Parent() string {
 	return cmp.Or(n.Options[optionParent], d.dummyPrefix+n.ID[:min(12, len(n.ID))])
 }
 
-// HasDummyParent says whether the network's parent is one that leads nowhere: its containers have each other only.
+// HasDummyParent reports whether the parent is a dummy interface, so that containers reach only each other.
 func (n *Network) HasDummyParent() bool {
 	_, ok := parentDrivers[n.Driver]
 	return ok && n.Options[optionParent] == ""
 }
 
-// NoEgress says whether the network has no way out of its own.
+// NoEgress reports whether the network gives its containers no default gateway.
 func (n *Network) NoEgress() bool { return n.Internal || n.IsOverlay() || n.HasDummyParent() }
 
-// ParentMode is how its containers are on the parent: bridge, vepa, passthru or private for macvlan, l2, l3 or l3s for ipvlan.
+// ParentMode returns bridge, vepa, passthru or private for macvlan, and l2, l3 or l3s for ipvlan.
 func (n *Network) ParentMode() string {
 	d := parentDrivers[n.Driver]
 	return cmp.Or(n.Options[d.modeOption], append(d.modes, "")[0])
 }
 
-// ParentFlag is how containers on a network of the driver ipvlan reach each other: bridge, private or vepa.
+// ParentFlag returns the ipvlan flag: bridge, private or vepa.
 func (n *Network) ParentFlag() string { return cmp.Or(n.Options[optionFlag], ipvlanFlags[0]) }
 
-// VLAN is what the name of a parent says that is one of a VLAN, as eth0.10 does: the interface that it is on, and which VLAN.
-// The identifier is 0 if the name says none.
+// VLAN splits a parent name such as eth0.10 into the base interface and the VLAN ID, which is 0 if there is none.
 func (n *Network) VLAN() (base string, id int) {
 	base, number, _ := strings.Cut(n.Parent(), ".")
 	id, _ = strconv.Atoi(number)

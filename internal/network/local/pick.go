@@ -8,8 +8,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 )
 
-// Pick finds the network that a user means: by ID, by name, by a prefix of the ID that only one has. scope is "",
-// "swarm", "local" or "global".
+// Pick finds a network by ID, name or unique ID prefix, in that order. scope is "swarm", "local", "global", or "" for
+// any.
 func Pick(all []network.Inspect, ref, scope string) (*network.Inspect, error) {
 	var matches, byPrefix []*network.Inspect
 	for i := range all {

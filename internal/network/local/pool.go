@@ -12,11 +12,11 @@ import (
 	shoalnet "shoal.dev/shoal/internal/network"
 )
 
-// pool is the addresses of one subnet, of either family.
+// pool allocates the addresses of one subnet.
 type pool struct {
 	network.IPAMConfig
 	used   map[netip.Addr]bool
-	cursor netip.Addr // the address that was given last: one that was just freed rests as long as possible
+	cursor netip.Addr // last allocated address; round-robin allocation delays reuse
 }
 
 func newPool(c network.IPAMConfig) *pool {
@@ -34,7 +34,7 @@ func newPool(c network.IPAMConfig) *pool {
 	return p
 }
 
-// hostRange are the first and the last address of a subnet that a host may have.
+// hostRange returns the first and last usable address of a subnet.
 func hostRange(p netip.Prefix) (first, last netip.Addr) {
 	if !p.IsValid() {
 		return netip.Addr{}, netip.Addr{}
@@ -48,7 +48,7 @@ func hostRange(p netip.Prefix) (first, last netip.Addr) {
 	}
 
 	last, _ = netip.AddrFromSlice(b)
-	if first.BitLen()-p.Bits() > 1 { // its own address, which of IPv6 is any router's, and that of broadcasts
+	if first.BitLen()-p.Bits() > 1 { // skip the network (or subnet-router anycast) and broadcast addresses
 		first = first.Next()
 		if last.Is4() {
 			last = last.Prev()
@@ -58,7 +58,7 @@ func hostRange(p netip.Prefix) (first, last netip.Addr) {
 	return first, last
 }
 
-// dynamicRange is the first and the last address that are given to containers that ask for any.
+// dynamicRange returns the first and last address for automatic allocation.
 func (p *pool) dynamicRange() (first, last netip.Addr) {
 	first, last = hostRange(p.Subnet)
 	r := p.IPRange
@@ -67,7 +67,8 @@ func (p *pool) dynamicRange() (first, last netip.Addr) {
 	}
 
 	low, high := hostRange(r)
-	if r.Addr().BitLen()-r.Bits() > 1 && r.Bits() > p.Subnet.Bits() { // inside the subnet, a range has no addresses of its own
+	// A range inside the subnet has no network or broadcast address of its own.
+	if r.Addr().BitLen()-r.Bits() > 1 && r.Bits() > p.Subnet.Bits() {
 		low = low.Prev()
 		if high.Is4() {
 			high = high.Next()
@@ -85,7 +86,7 @@ func (p *pool) dynamicRange() (first, last netip.Addr) {
 	return first, last
 }
 
-// reserve gives an address that somebody asks for.
+// reserve allocates a specific address.
 func (p *pool) reserve(a netip.Addr) error {
 	if first, last := hostRange(p.Subnet); a.Less(first) || last.Less(a) {
 		return errOutsideSubnets(a)
@@ -101,11 +102,11 @@ func errOutsideSubnets(a netip.Addr) error {
 	return invalid("no configured subnet contains IP address %s", a)
 }
 
-// allocateNext gives the first free address after the one that was given last.
+// allocateNext allocates the first free address after the cursor.
 func (p *pool) allocateNext() (netip.Addr, bool) {
 	first, last := p.dynamicRange()
 	a := p.cursor
-	for range len(p.used) + 2 { // so many are taken at most, and one step goes from the last to the first
+	for range len(p.used) + 2 { // enough to pass every used address and wrap around
 		if a = a.Next(); a.Less(first) || last.Less(a) {
 			a = first
 		}
@@ -119,7 +120,7 @@ func (p *pool) allocateNext() (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// status counts addresses, as `inspect` shows them since API 1.52.
+// status returns the address counts that inspect shows since API 1.52.
 func (p *pool) status() network.SubnetStatus {
 	first, last := hostRange(p.Subnet)
 	inUse := uint64(len(p.used)) + countAddrs(p.Subnet.Masked().Addr(), first) - 1
@@ -127,7 +128,7 @@ func (p *pool) status() network.SubnetStatus {
 		inUse++
 	}
 
-	for a := range p.used { // an address outside of the subnet's hosts is not counted twice
+	for a := range p.used { // addresses outside the host range are already counted
 		if a.Less(first) || last.Less(a) {
 			inUse--
 		}
@@ -148,7 +149,7 @@ func (p *pool) status() network.SubnetStatus {
 	return network.SubnetStatus{IPsInUse: inUse, DynamicIPsAvailable: free}
 }
 
-// countAddrs is how many addresses there are from first to last, at most what the type holds.
+// countAddrs returns the number of addresses from first to last inclusive, capped at math.MaxUint64.
 func countAddrs(first, last netip.Addr) uint64 {
 	a, b := first.As16(), last.As16()
 	low, borrow := bits.Sub64(binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint64(a[8:]), 0)
@@ -159,7 +160,7 @@ func countAddrs(first, last netip.Addr) uint64 {
 	return low + 1
 }
 
-// poolsOf are the pools of a family.
+// poolsOf returns the network's pools in family f.
 func (e *entry) poolsOf(f shoalnet.Family) []*pool {
 	var out []*pool
 	for _, p := range e.pools {
@@ -170,7 +171,8 @@ func (e *entry) poolsOf(f shoalnet.Family) []*pool {
 	return out
 }
 
-// allocate gives an address of the family: the one that is asked for, if any is.
+// allocate reserves the requested address or, if it is zero, any address in family f. The result is zero if the
+// network lacks that family.
 func (e *entry) allocate(f shoalnet.Family, requested netip.Addr) (netip.Addr, error) {
 	pools := e.poolsOf(f)
 	if requested.IsValid() {
@@ -204,7 +206,6 @@ func subnetsText(pools []*pool) string {
 	return text
 }
 
-// release takes an address back.
 func (e *entry) release(a netip.Addr) {
 	for _, p := range e.pools {
 		if p.Subnet.Contains(a) {

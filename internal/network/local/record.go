@@ -18,7 +18,7 @@ import (
 	shoalnet "shoal.dev/shoal/internal/network"
 )
 
-// The options of the bridge driver that mean something here; Docker's.
+// The Docker bridge options that Shoal supports; see also gateway.go.
 const (
 	optionBridge      = "com.docker.network.bridge.name"
 	optionICC         = "com.docker.network.bridge.enable_icc"
@@ -28,13 +28,13 @@ const (
 	optionPrefix      = "com.docker.network.container_iface_prefix"
 )
 
-// maxMTU is the largest MTU that the kernel gives an interface, in bytes.
+// maxMTU is the largest MTU that the kernel allows, in bytes.
 const maxMTU = 65535
 
-// Network is a network of the host: the API's own record, in which the subnet and the gateway are always filled in.
+// Network wraps the API's network record. Its subnets and gateways are always filled in.
 type Network struct{ network.Network }
 
-// Subnets are none for the networks host and none.
+// Subnets returns the network's subnets. The networks host and none have no subnets.
 func (n *Network) Subnets() []netip.Prefix {
 	out := make([]netip.Prefix, len(n.IPAM.Config))
 	for i, c := range n.IPAM.Config {
@@ -43,10 +43,10 @@ func (n *Network) Subnets() []netip.Prefix {
 	return out
 }
 
-// HasFamily says whether the network has addresses of the family.
+// HasFamily reports whether the network has addresses in family f.
 func (n *Network) HasFamily(f shoalnet.Family) bool { return n.Gateway(f).IsValid() }
 
-// Gateway is the host's address of the family on the network, if it has one.
+// Gateway returns the network's first gateway in family f, or zero.
 func (n *Network) Gateway(f shoalnet.Family) netip.Addr {
 	for _, c := range n.IPAM.Config {
 		if c.Gateway.IsValid() && shoalnet.FamilyOf(c.Gateway) == f {
@@ -56,7 +56,7 @@ func (n *Network) Gateway(f shoalnet.Family) netip.Addr {
 	return netip.Addr{}
 }
 
-// GatewayOf is the way out of the subnet that an address is in; zero for one that is in none.
+// GatewayOf returns the gateway of the subnet that contains a, or zero.
 func (n *Network) GatewayOf(a netip.Addr) netip.Addr {
 	for _, c := range n.IPAM.Config {
 		if c.Subnet.Contains(a) {
@@ -66,7 +66,7 @@ func (n *Network) GatewayOf(a netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// WithPrefixLen is an address of the network with the length of its subnet's prefix. It is zero for the zero address.
+// WithPrefixLen returns a with the prefix length of its subnet, or zero if no subnet contains it.
 func (n *Network) WithPrefixLen(a netip.Addr) netip.Prefix {
 	for _, c := range n.IPAM.Config {
 		if c.Subnet.Contains(a) {
@@ -76,24 +76,24 @@ func (n *Network) WithPrefixLen(a netip.Addr) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// BridgeName is the name of its interface on the host.
+// BridgeName returns the name of the network's bridge interface.
 func (n *Network) BridgeName() string {
 	if name := n.Options[optionBridge]; name != "" {
 		return name
 	}
-	return "shoal-" + n.ID[:min(9, len(n.ID))] // with the most that a name may have, 15 characters
+	return "shoal-" + n.ID[:min(9, len(n.ID))] // interface names are limited to 15 bytes
 }
 
-// MTU is in bytes; 0 is the host's.
+// MTU returns the configured MTU in bytes, or 0 to use the host's.
 func (n *Network) MTU() int { v, _ := strconv.Atoi(n.Options[optionMTU]); return v }
 
-// InterfacePrefix is what the names of containers' interfaces on it begin with; a number follows.
+// InterfacePrefix returns the name prefix of container interfaces, such as "eth".
 func (n *Network) InterfacePrefix() string { return cmp.Or(n.Options[optionPrefix], "eth") }
 
-// ICC says whether its containers reach each other.
+// ICC reports whether inter-container communication is enabled.
 func (n *Network) ICC() bool { return n.enabled(optionICC) }
 
-// HostBinding is the address of the host that ports are published on which name none; invalid is all.
+// HostBinding returns the default host address for published ports, or zero for all addresses.
 func (n *Network) HostBinding() netip.Addr {
 	a, _ := netip.ParseAddr(n.Options[optionHostBinding])
 	if a.IsUnspecified() {
@@ -102,10 +102,10 @@ func (n *Network) HostBinding() netip.Addr {
 	return a
 }
 
-// HasDNS says whether containers resolve each other's names on it.
+// HasDNS reports whether containers on the network can resolve each other's names.
 func (n *Network) HasDNS() bool { return !isPredefined(n.Name) }
 
-// enabled reads an option that is true unless it says otherwise.
+// enabled returns the value of a boolean option that defaults to true.
 func (n *Network) enabled(option string) bool {
 	v, err := strconv.ParseBool(n.Options[option])
 	return err != nil || v
@@ -121,10 +121,10 @@ func defaultGateway(c network.IPAMConfig) (netip.Addr, error) {
 	return netip.Addr{}, invalid("no available addresses on this pool")
 }
 
-// validInterfaceName is what the kernel takes as an interface's name and a rule as a string.
+// validInterfaceName matches names that the kernel accepts and that are safe to put into an nft rule.
 var validInterfaceName = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,14}$`)
 
-// parseRequest checks a request as far as it can be without knowing other networks.
+// parseRequest converts a request to a Network, with all the validation that does not depend on other networks.
 func parseRequest(id string, r network.CreateRequest, now time.Time) (Network, error) {
 	n := Network{network.Network{
 		ID:         id,
@@ -189,8 +189,8 @@ func parseRequest(id string, r network.CreateRequest, now time.Time) (Network, e
 	return n, n.setPools(pools, r.EnableIPv4, r.EnableIPv6)
 }
 
-// setPools decides which families the network has and which subnet it asks for in each: the zero one is any. A subnet
-// of IPv6 asks for IPv6; where IPv6 is off it means nothing, as in Docker.
+// setPools sets the network's address families and requested subnets. A zero subnet is left for automatic allocation.
+// As in Docker, an IPv6 subnet implies IPv6, but is ignored if IPv6 is explicitly off.
 func (n *Network) setPools(requested []network.IPAMConfig, ipv4, ipv6 *bool) error {
 	n.EnableIPv4 = ipv4 == nil || *ipv4
 	n.EnableIPv6 = ipv6 != nil && *ipv6 || ipv6 == nil && slices.ContainsFunc(requested, func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() })
@@ -249,7 +249,7 @@ func checkOptions(options map[string]string) error {
 		if err != nil {
 			return bad(optionMTU, err)
 		}
-		if mtu != 0 && (mtu < 68 || mtu > maxMTU) { // the least that IPv4 allows
+		if mtu != 0 && (mtu < 68 || mtu > maxMTU) { // 68 is the IPv4 minimum
 			return invalid("invalid MTU number: %d", mtu)
 		}
 	}
@@ -260,7 +260,8 @@ func checkOptions(options map[string]string) error {
 		}
 	}
 
-	if v := options[optionPrefix]; v != "" && (len(v) > 12 || !validInterfaceName.MatchString(v)) { // a number needs room
+	// The limit of 12 bytes leaves room for the interface number.
+	if v := options[optionPrefix]; v != "" && (len(v) > 12 || !validInterfaceName.MatchString(v)) {
 		return invalid("invalid prefix of interfaces %q: at most 12 letters, digits, '_', '.' and '-'", v)
 	}
 	if v, ok := options[optionBridge]; ok && v != "" && !validInterfaceName.MatchString(v) {
@@ -270,7 +271,7 @@ func checkOptions(options map[string]string) error {
 	return nil
 }
 
-// checkPools is Docker's check of the subnets that a user names, all errors at once.
+// checkPools validates user-specified subnets as Docker does, and reports all errors together.
 func checkPools(list []network.IPAMConfig) error {
 	var errs []error
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }

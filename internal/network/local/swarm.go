@@ -8,7 +8,7 @@ import (
 	shoalnet "shoal.dev/shoal/internal/network"
 )
 
-// FromOverlay is a network of the swarm as a record of this host.
+// FromOverlay converts an overlay network to a registry record.
 func FromOverlay(o *shoalnet.Overlay) Network {
 	n := Network{network.Network{
 		Name:       o.Name,
@@ -33,12 +33,12 @@ func FromOverlay(o *shoalnet.Overlay) Network {
 	return n
 }
 
-// IsOverlay says whether the network is one of the swarm's: it has no bridge on the host, and the swarm gives its
+// IsOverlay reports whether n is an overlay network. It has no bridge on the host, and managers allocate its
 // addresses.
 func (n *Network) IsOverlay() bool { return n.Driver == "overlay" }
 
-// PutOverlay takes in a network of the swarm, or replaces it; containers stay on it. Unlike the host's own networks, it
-// may have a name that another one has: it goes by its ID.
+// PutOverlay adds or replaces an overlay network, keeping its endpoints. Unlike a local network, it may share its
+// name with another network.
 func (reg *Registry) PutOverlay(n Network) {
 	if e := reg.nets[n.ID]; e != nil {
 		e.Network = n
@@ -47,7 +47,7 @@ func (reg *Registry) PutOverlay(n Network) {
 	reg.insert(n)
 }
 
-// RemoveOverlay takes a network of the swarm out, unless containers are on it.
+// RemoveOverlay removes an overlay network unless containers are attached. It reports whether the network is gone.
 func (reg *Registry) RemoveOverlay(id string) bool {
 	if e := reg.nets[id]; e != nil && (!e.IsOverlay() || len(e.endpoints) > 0) {
 		return false

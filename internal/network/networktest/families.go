@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// testFamilies: addresses and ports on networks with IPv4, IPv6 and both.
+// testFamilies checks addresses and ports on IPv4, IPv6 and dual-stack networks.
 func testFamilies(t *testing.T, n Network) {
 	yes, no := true, false
 	for name, r := range map[string]apinetwork.CreateRequest{
@@ -79,7 +79,7 @@ func testFamilies(t *testing.T, n Network) {
 		t.Errorf("a way out of each family: %+v %v", b, err)
 	}
 
-	// The same port of IPv6 is another one's, and a port is no use where nothing can be led to.
+	// Host ports are allocated per family, and only in families in which the container has an address.
 	if c, err := attachTo("c", []engine.PortRequest{{
 		Port:   web,
 		First:  28101,

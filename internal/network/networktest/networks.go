@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// testNetworks: containers on networks that users make.
+// testNetworks checks containers on user-defined networks.
 func testNetworks(t *testing.T, n Network) {
 	create := func(name, subnet string, internal bool) string {
 		t.Helper()

@@ -1,5 +1,5 @@
-// Package networktest is the suite that every implementation of a host's network passes. It decides nothing about how
-// a network works; it holds what its consumers, the agent and the engine, rely on.
+// Package networktest is the conformance suite for implementations of a host's network. It checks the behavior that
+// the agent and the engine rely on.
 package networktest
 
 import (
@@ -15,13 +15,13 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// Network is what consumers see of a host's network.
+// Network is the interface under test.
 type Network interface {
 	Apply(ctx context.Context, d network.Desired) error
 	engine.Sandboxes
 }
 
-// Run runs the suite; open gives a fresh network, whose end it arranges itself.
+// Run runs the suite. open must return a fresh network and register its cleanup.
 func Run(t *testing.T, open func(t *testing.T) Network) {
 	none := netip.Addr{}
 	t.Run("attach is repeatable", func(t *testing.T) {

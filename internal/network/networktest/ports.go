@@ -20,7 +20,7 @@ var (
 	localhost = netip.MustParseAddr("127.0.0.1")
 )
 
-// testPublishedPorts: the host's ports of containers, each of which only one has.
+// testPublishedPorts checks that each host port is allocated to only one container.
 func testPublishedPorts(t *testing.T, n Network) {
 	publish := func(id string, want ...engine.PortRequest) (engine.Sandbox, error) {
 		return n.Attach(t.Context(), id, engine.Attachment{Name: "box-" + id, Ports: want})

@@ -1,21 +1,21 @@
-// Package overhead says how much longer packets are in the tunnels between nodes, for who makes the tunnels and for who only looks
-// at a host. It imports nothing of ours.
+// Package overhead computes how many bytes the tunnels between nodes add to a packet. It has no dependencies, so that
+// host diagnostics can share it with the code that creates tunnels.
 package overhead
 
 import "net/netip"
 
-// All are in bytes.
+// Header sizes in bytes.
 const (
-	// VXLAN is what a tunnel over IPv4 adds to a packet: the headers of IPv4, UDP, VXLAN and Ethernet (RFC 7348).
+	// VXLAN is the overhead over IPv4: the IPv4, UDP, VXLAN and Ethernet headers (RFC 7348).
 	VXLAN = 20 + 8 + 8 + 14
-	// ipv6 is what the header of IPv6 is longer by than that of IPv4 (RFC 8200).
+	// ipv6 is how much longer the IPv6 header is than the IPv4 header (RFC 8200).
 	ipv6 = 20
-	// wireGuard is what an encrypted packet is longer by: the headers of IPv6, over which it may go, and UDP, and its own.
+	// wireGuard is the overhead in the worst case: the IPv6, UDP and WireGuard headers.
 	wireGuard = 40 + 8 + 32
 )
 
-// Of is that of the tunnels that come from an address, which is zero if it is not known, or of encrypted ones: these are in
-// WireGuard, and within it always over IPv4.
+// Of returns the overhead of tunnels from the given address, which may be zero if unknown. Inside WireGuard, VXLAN
+// always runs over IPv4.
 func Of(from netip.Addr, encrypted bool) int {
 	switch {
 	case encrypted:

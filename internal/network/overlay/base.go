@@ -21,19 +21,19 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-// maxMTU is the MTU of containers' interfaces, in bytes, unless the host's way out has a smaller one.
+// maxMTU is the default MTU of container interfaces, in bytes. A smaller MTU on the host's uplink lowers it.
 const maxMTU = 1500
 
 func (k *Kernel) subnetFile() string { return filepath.Join(k.cfg.StateDir, "bridge.json") }
 
-// bridgeSubnets is what the bridge has, as it is kept.
+// bridgeSubnets holds the subnets of the default bridge as they are saved on disk.
 type bridgeSubnets struct {
 	Subnet  netip.Prefix
 	Subnet6 netip.Prefix `json:",omitzero"`
 }
 
-// chooseSubnets returns the bridge's subnets: those of before, else what is asked for, the one of a bridge that is there, or a
-// free one.
+// chooseSubnets picks and saves the subnets of the default bridge, IPv4 first. It keeps the saved IPv4 subnet unless
+// the configuration names another one and no container is on the bridge.
 func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 	var saved bridgeSubnets
 	data, err := os.ReadFile(k.subnetFile())
@@ -96,7 +96,7 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 	return out, writeJSON(k.subnetFile(), chosen)
 }
 
-// removeIdleBridge removes the bridge, with its addresses, unless containers are on it.
+// removeIdleBridge removes the default bridge unless containers are attached. It reports whether the bridge is gone.
 func (k *Kernel) removeIdleBridge() (bool, error) {
 	br, err := k.nl.LinkByName(k.cfg.BridgeName)
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
@@ -120,6 +120,8 @@ func (k *Kernel) removeIdleBridge() (bool, error) {
 	return true, nil
 }
 
+// findSubnet returns an IPv4 subnet for the default bridge: the one it already has, else the configured one if it is
+// free, else the first free one in the address pools.
 func (k *Kernel) findSubnet() (netip.Prefix, error) {
 	if l, err := k.nl.LinkByName(k.cfg.BridgeName); err == nil {
 		if addrs, err := k.nl.AddrList(l, netlink.FAMILY_V4); err == nil && len(addrs) > 0 {
@@ -154,9 +156,9 @@ func (k *Kernel) findSubnet() (netip.Prefix, error) {
 	return netip.Prefix{}, fmt.Errorf("no free subnet for the bridge %s: the host is in each of %s to %s", k.cfg.BridgeName, first, last)
 }
 
-// Routed is what no network gets by itself: the subnets that the host is in, and its name servers. What it has a gateway to may
-// be in use or not, as with the default route: whoever is in a large private network or a VPN has such routes to all of
-// 10.0.0.0/8, or to both halves of the Internet.
+// Routed returns the prefixes that automatic subnet allocation must avoid: the host's on-link subnets and its DNS
+// servers. Routes through a gateway do not count, because large private networks and VPNs route all of 10.0.0.0/8, or
+// both halves of the Internet, whether or not the addresses are in use.
 func (k *Kernel) Routed() ([]netip.Prefix, error) {
 	var used []netip.Prefix
 	for _, s := range dns.HostServers(k.cfg.ResolvConf) {
@@ -182,7 +184,7 @@ func (k *Kernel) Routed() ([]netip.Prefix, error) {
 
 		for _, r := range routes {
 			onLink := r.Gw == nil && r.Via == nil && len(r.MultiPath) == 0
-			ours := r.Protocol == routeProtocol // to tasks, whose subnets are known otherwise
+			ours := r.Protocol == routeProtocol // routes to tasks; callers know those subnets already
 			if onLink && !ours && !isDefaultRoute(&r) && prefixOf(r.Dst).Bits() > 1 {
 				used = append(used, prefixOf(r.Dst))
 			}
@@ -192,7 +194,7 @@ func (k *Kernel) Routed() ([]netip.Prefix, error) {
 	return used, nil
 }
 
-// ensureHost makes the bridges and the settings that containers need.
+// ensureHost sets up the bridges of all local networks and enables IPv4 forwarding.
 func (k *Kernel) ensureHost() error {
 	for _, n := range k.sandboxes.bridgeNetworks() {
 		if err := k.ensureBridge(n); err != nil {
@@ -215,7 +217,7 @@ func (k *Kernel) ensureHost() error {
 	})
 }
 
-// ensureBridge makes the interface that a network's containers hang on.
+// ensureBridge creates or repairs the bridge of a local network, with its sysctls, addresses and routes.
 func (k *Kernel) ensureBridge(n local.Network) error {
 	var addrs []netip.Prefix
 	for _, f := range network.Families {
@@ -267,11 +269,11 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 	return nil
 }
 
-// bridgeMTU is what the network asks for; containers' interfaces may have less.
+// bridgeMTU returns the MTU of n's bridge. Container interfaces may have a smaller one.
 func bridgeMTU(n local.Network) int { return cmp.Or(n.MTU(), maxMTU) }
 
-// ensureIPv6Forwarding has the host forward packets of IPv6. A host that does is a router, which takes no route from others unless
-// it is told to: one that has its way out from them keeps it.
+// ensureIPv6Forwarding enables IPv6 forwarding. A forwarding host ignores router advertisements unless accept_ra is
+// 2, so interfaces that accept them are switched to 2 first. Otherwise the host could lose its default route.
 func (k *Kernel) ensureIPv6Forwarding() error {
 	const all = "net/ipv6/conf/all/forwarding"
 	return k.host.Do(func() error {
@@ -306,19 +308,20 @@ func (k *Kernel) ensureIPv6Forwarding() error {
 	})
 }
 
-// ipv6Sysctls give an interface IPv6, in this order. It has the addresses and routes that it is given, and none that others on its
-// network announce; its own address of the link can be used at once, without which nobody is found for a second.
+// ipv6Sysctls enable IPv6 on an interface, and must be applied in order. The interface ignores router advertisements.
+// It also skips duplicate address detection, which would block neighbor discovery for a second.
 var ipv6Sysctls = [][2]string{{"ipv6/%s/accept_ra", "0"}, {"ipv6/%s/accept_dad", "0"}, {"ipv6/%s/addr_gen_mode", "0"}, {"ipv6/%s/disable_ipv6", "0"}}
 
-// meshIPv6Sysctls are those of an interface that has IPv6 for the routing mesh only: it makes itself no address of the link.
+// meshIPv6Sysctls are for interfaces that need IPv6 only for the routing mesh. They generate no link-local address.
 var meshIPv6Sysctls = [][2]string{ipv6Sysctls[0], ipv6Sysctls[1], {"ipv6/%s/addr_gen_mode", "1"}, ipv6Sysctls[3]}
 
-// ensureSysctls sets what an interface of ours needs: answers to 127.0.0.1 come in over it, the way back may be
-// another one, and IPv6 is on it only if it has an address of it.
+// ensureSysctls configures one of our host interfaces to route replies to 127.0.0.1 and to allow asymmetric paths,
+// and turns its IPv6 on or off.
 func (k *Kernel) ensureSysctls(dev string, ipv6 bool) error {
 	return k.host.Do(func() error {
-		// The kernel takes the larger of "all" and the interface's: 2 asks only that some route exists. Where it can
-		// be had, 0 also lets in clients that this node has no route to; they came through another node.
+		// The kernel uses the larger rp_filter of "all" and the interface. Loose mode (2) requires some route to the
+		// source. Off (0) is better where "all" permits it, because this node may have no route to a client that came
+		// through another node.
 		rpFilter := "2"
 		if all, err := os.ReadFile("/proc/sys/net/ipv4/conf/all/rp_filter"); err == nil && string(all) == "0\n" {
 			rpFilter = "0"
@@ -327,7 +330,7 @@ func (k *Kernel) ensureSysctls(dev string, ipv6 bool) error {
 		settings := [][2]string{{"ipv4/%s/route_localnet", "1"}, {"ipv4/%s/rp_filter", rpFilter}, {"ipv4/%s/send_redirects", "0"}}
 		if ipv6 {
 			extra := ipv6Sysctls
-			if dev == k.cfg.BridgeName || dev == k.cfg.TunnelName { // the bridge has linkGateway
+			if dev == k.cfg.BridgeName || dev == k.cfg.TunnelName { // the bridge uses linkLocalGateway instead
 				extra = meshIPv6Sysctls
 			}
 
@@ -355,7 +358,7 @@ func (k *Kernel) ensureSysctls(dev string, ipv6 bool) error {
 	})
 }
 
-// ensureLink returns the link of the name, made if need be, with its link address and MTU.
+// ensureLink creates the host interface want if it is missing, corrects its MAC address and MTU, and returns it.
 func (k *Kernel) ensureLink(want netlink.Link) (netlink.Link, error) {
 	a := want.Attrs()
 	l, err := k.nl.LinkByName(a.Name)
@@ -391,7 +394,7 @@ func (k *Kernel) ensureLink(want netlink.Link) (netlink.Link, error) {
 	return l, nil
 }
 
-// ensureAddrs makes addrs the link's only addresses, but for those of IPv6 that every interface has.
+// ensureAddrs gives l the addresses addrs and removes all others, except IPv6 link-local ones.
 func (k *Kernel) ensureAddrs(l netlink.Link, addrs ...netip.Prefix) error {
 	present := map[netip.Prefix]bool{}
 	for _, f := range network.Families {
@@ -427,8 +430,8 @@ func (k *Kernel) ensureAddrs(l netlink.Link, addrs ...netip.Prefix) error {
 	return nil
 }
 
-// netlinkAddr is one that is used at once: of IPv6, the kernel would first ask for a second whether others have it, which the
-// book rules out.
+// netlinkAddr converts p to a netlink address that is usable at once. It skips IPv6 duplicate address detection,
+// which takes a second; our address allocation already rules out duplicates.
 func netlinkAddr(p netip.Prefix) *netlink.Addr {
 	a := &netlink.Addr{IPNet: ipNet(p)}
 	if p.Addr().Is6() {
@@ -445,7 +448,7 @@ func (k *Kernel) ensureUp(l netlink.Link) error {
 	return k.nl.LinkSetUp(l)
 }
 
-// ensureConnectedRoute sees that the host has the route to a bridge's subnet.
+// ensureConnectedRoute restores the host's route to a bridge's subnet if it is missing.
 func (k *Kernel) ensureConnectedRoute(l netlink.Link, addr netip.Prefix) error {
 	have, err := k.nl.RouteListFiltered(int(network.FamilyOf(addr.Addr())), &netlink.Route{
 		LinkIndex: l.Attrs().Index,
@@ -462,6 +465,7 @@ func (k *Kernel) ensureConnectedRoute(l netlink.Link, addr netip.Prefix) error {
 	return addConnectedRoute(k.nl, l, addr)
 }
 
+// removeLink removes a host interface if it exists.
 func (k *Kernel) removeLink(name string) error {
 	l, err := k.nl.LinkByName(name)
 	if isLinkNotFound(err) {
@@ -480,7 +484,7 @@ func isLinkNotFound(err error) bool {
 	return errors.As(err, &nf)
 }
 
-// firstAddr is the bridge's own address: the first of its subnet.
+// firstAddr returns the first host address of subnet, which is the default gateway.
 func firstAddr(subnet netip.Prefix) netip.Addr { return subnet.Addr().Next() }
 
 func prefixOf(n *net.IPNet) netip.Prefix {
@@ -493,9 +497,10 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
+// singleIPNet returns a as a /32 or /128 network.
 func singleIPNet(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
 
-// writeJSON replaces the file at once, so that a crash leaves the old one or the new one.
+// writeJSON replaces the file atomically, so that a crash leaves either the old or the new content.
 func writeJSON(path string, v any) error {
 	data, err := json.Marshal(v)
 	if err != nil {

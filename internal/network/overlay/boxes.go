@@ -29,53 +29,53 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// validID is what a container may be called: its files are named after it.
+// validID matches the container IDs that are safe to use as file names.
 var validID = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$`)
 
-// sandbox is a container's network. It is written to its file before the kernel has any of it, and removed after, so that
-// a crash at any point leaves what the next Attach or Detach finishes.
+// sandbox holds a container's network state. Its exported fields are saved as JSON before the kernel is changed, and
+// the file is deleted after the namespace. So the next Attach or Detach can finish whatever a crash interrupted.
 type sandbox struct {
-	mu sync.Mutex // held while the kernel is changed for it
+	mu sync.Mutex // held while the sandbox's kernel state changes
 
 	ID        string
 	Name      string `json:",omitempty"`
 	Endpoints []*endpoint
-	Ingress   netip.Addr             `json:"Ingress,omitzero"`
-	Ingress6  netip.Addr             `json:"Ingress6,omitzero"` // see twin
-	Asked     []engine.PortRequest   `json:",omitempty"`
-	Ports     []engine.PublishedPort `json:",omitempty"` // what Asked got
-	Resolvers []netip.Addr           `json:",omitempty"`
+	Ingress   netip.Addr             `json:"Ingress,omitzero"`  // address on the routing mesh, if any
+	Ingress6  netip.Addr             `json:"Ingress6,omitzero"` // see sandboxSet.meshAddr6
+	Asked     []engine.PortRequest   `json:",omitempty"`        // requested host ports
+	Ports     []engine.PublishedPort `json:",omitempty"`        // ports allocated for Asked
+	Resolvers []netip.Addr           `json:",omitempty"`        // the container's own DNS servers
 
-	addrsChanged      bool     // it has other addresses than its namespace
-	staleHostLinks    []string // the host's ends of interfaces that are to go
-	staleSandboxLinks []string // and the container's ends, of interfaces whose other end is in a network's own namespace
+	addrsChanged      bool     // the namespace still has outdated addresses
+	staleHostLinks    []string // interfaces to delete on the host, after leaving a bridge network
+	staleSandboxLinks []string // interfaces to delete in the sandbox, after leaving any other network
 
-	vips          []network.VIP    // that its namespace has
-	vipsApplied   bool             // vips is known
-	dnsSession    *dns.Session     // nil if it gets no answers for names
-	dnsPorts      [2]uint16        // the ports of its name server, UDP and TCP
-	dnsRedirected bool             // questions lead to these
-	rulesBaseline ruleset.Baseline // on our tables in its namespace
+	vips          []network.VIP    // VIPs programmed into the namespace
+	vipsApplied   bool             // whether vips is accurate
+	dnsSession    *dns.Session     // nil while the container has no embedded DNS server
+	dnsPorts      [2]uint16        // UDP and TCP port of dnsSession
+	dnsRedirected bool             // whether port 53 is redirected to dnsPorts
+	rulesBaseline ruleset.Baseline // detects foreign changes to our tables in the namespace
 }
 
-// endpoint is a container's place on a network. boxes.mu guards what changes of it.
+// endpoint is a sandbox's attachment to one network. sandboxSet.mu guards its mutable fields.
 type endpoint struct {
 	ID, NetworkID string
 	Addr          netip.Addr
 	Addr6         netip.Addr `json:",omitzero"`
 	MAC           apinetwork.HardwareAddr
-	Outside       string            // the name of the host's end of its interface
-	Inside        string            // and of the container's: eth0, eth1 …
-	Names         []string          `json:",omitempty"`
-	Links         map[string]string `json:",omitempty"`
-	Priority      int               `json:",omitempty"`
+	Outside       string            // name of the veth end on the bridge
+	Inside        string            // interface name in the container, such as eth0
+	Names         []string          `json:",omitempty"` // DNS names
+	Links         map[string]string `json:",omitempty"` // legacy container links: alias to name
+	Priority      int               `json:",omitempty"` // for the choice of the default gateway
 	Sysctls       map[string]string `json:",omitempty"`
 	LinkLocal     []netip.Addr      `json:",omitempty"`
 
 	net local.Network
 }
 
-// sandboxSet are all containers' networks.
+// sandboxSet holds all sandboxes of the host, and allocates their addresses and host ports.
 type sandboxSet struct {
 	cfg      Config
 	host     *netns.Namespace
@@ -83,16 +83,16 @@ type sandboxSet struct {
 	dns      *dns.Server
 	segments *segments
 
-	mu          sync.Mutex
+	mu          sync.Mutex // guards the fields below
 	networks    *local.Registry
 	byID        map[string]*sandbox
 	ports       ports.Allocator
 	closed      bool
-	meshSubnets [2]netip.Prefix // the subnets of the routing mesh, of IPv4 and IPv6; zero if not known, and if there is none
-	ipv6        bool            // the host has IPv6
+	meshSubnets [2]netip.Prefix // IPv4 and IPv6 subnet of the routing mesh; zero if unknown or absent
+	ipv6        bool            // whether the host has IPv6
 }
 
-// loadSandboxes reads what is known from before.
+// loadSandboxes reads the saved networks and sandboxes. subnets are the subnets of the default bridge.
 func loadSandboxes(cfg Config, subnets []netip.Prefix, host *netns.Namespace, ipv6 bool, nl *netlink.Handle, segs *segments) (*sandboxSet, error) {
 	set := &sandboxSet{
 		cfg:      cfg,
@@ -136,7 +136,7 @@ func loadSandboxes(cfg Config, subnets []netip.Prefix, host *netns.Namespace, ip
 			continue
 		}
 
-		if updated, err := json.Marshal(sb); err != nil || !bytes.Equal(updated, data) { // it was given other addresses
+		if updated, err := json.Marshal(sb); err != nil || !bytes.Equal(updated, data) { // it got new addresses
 			if err := writeJSON(path, sb); err != nil {
 				return nil, err
 			}
@@ -154,11 +154,11 @@ func loadSandboxes(cfg Config, subnets []netip.Prefix, host *netns.Namespace, ip
 	return set, nil
 }
 
-// restoreEndpoints gives a container the addresses that it had.
+// restoreEndpoints reserves the saved addresses of sb, all or none, and reports whether it succeeded.
 func (set *sandboxSet) restoreEndpoints(sb *sandbox) bool {
 	for i, ep := range sb.Endpoints {
 		n, err := set.networks.Find(ep.NetworkID)
-		if !n.WithPrefixLen(ep.Addr6).IsValid() { // the bridge's may be others than before, or none
+		if !n.WithPrefixLen(ep.Addr6).IsValid() { // the bridge's IPv6 subnet has changed or is gone
 			ep.Addr6 = netip.Addr{}
 		}
 
@@ -194,7 +194,7 @@ func (set *sandboxSet) dir() string                  { return filepath.Join(set.
 func (set *sandboxSet) file(id string) string        { return filepath.Join(set.dir(), id) }
 func (set *sandboxSet) netnsPath(sb *sandbox) string { return filepath.Join(set.cfg.NetnsDir, sb.ID) }
 
-// prefixes are the endpoint's addresses with the length of their subnets' prefixes, that of IPv4 first.
+// prefixes returns the endpoint's addresses with their prefix lengths, IPv4 first.
 func (ep *endpoint) prefixes() []netip.Prefix {
 	var out []netip.Prefix
 	for _, a := range []netip.Addr{ep.Addr, ep.Addr6} {
@@ -205,7 +205,7 @@ func (ep *endpoint) prefixes() []netip.Prefix {
 	return out
 }
 
-// linkLocalPrefixes are the addresses that it has beside these, with the length of their prefixes (RFC 3927, RFC 4291).
+// linkLocalPrefixes returns the endpoint's extra link-local addresses with their prefix lengths (RFC 3927, RFC 4291).
 func (ep *endpoint) linkLocalPrefixes() []netip.Prefix {
 	var out []netip.Prefix
 	for _, a := range ep.LinkLocal {
@@ -220,12 +220,12 @@ func (ep *endpoint) linkLocalPrefixes() []netip.Prefix {
 	return out
 }
 
-// hasIPv6 says whether it has an address of IPv6.
+// hasIPv6 reports whether the endpoint has any IPv6 address.
 func (ep *endpoint) hasIPv6() bool {
 	return ep.Addr6.IsValid() || slices.ContainsFunc(ep.LinkLocal, netip.Addr.Is6)
 }
 
-// addr is the endpoint's address of the family, or the zero one.
+// addr returns the endpoint's address in family f, or the zero address.
 func (ep *endpoint) addr(f network.Family) netip.Addr {
 	if f == network.IPv4 {
 		return ep.Addr
@@ -233,13 +233,14 @@ func (ep *endpoint) addr(f network.Family) netip.Addr {
 	return ep.Addr6
 }
 
+// describe returns the complete description of sb that Attach hands to the engine.
 func (set *sandboxSet) describe(sb *sandbox) engine.Sandbox {
 	s := sb.toEngine()
 	s.NetNS, s.Ports, s.Names = set.netnsPath(sb), slices.Clone(sb.Ports), sb.needsDNS()
 	return *s
 }
 
-// toEngine is the container's places.
+// toEngine returns an engine.Sandbox with only the endpoints filled in.
 func (sb *sandbox) toEngine() *engine.Sandbox {
 	s := &engine.Sandbox{}
 	for _, ep := range sb.Endpoints {
@@ -264,14 +265,14 @@ func (ep *endpoint) toEngine() engine.Endpoint {
 		Names:     slices.Clone(ep.Names),
 		Priority:  ep.Priority,
 	}
-	if !ep.net.NoEgress() { // as those of the swarm are: the way out is the network bridge
+	if !ep.net.NoEgress() { // containers on overlay networks reach the outside through the default bridge
 		e.Gateway, e.Gateway6 = ep.net.GatewayOf(ep.Addr), ep.net.GatewayOf(ep.Addr6)
 	}
 
 	return e
 }
 
-// gatewayEndpoint is the endpoint that the family's default route leads through, or nil.
+// gatewayEndpoint returns the endpoint whose network provides the default gateway for family f, or nil.
 func (sb *sandbox) gatewayEndpoint(f network.Family) *endpoint {
 	s := sb.toEngine()
 	g := s.Gateway()
@@ -286,6 +287,7 @@ func (sb *sandbox) gatewayEndpoint(f network.Family) *endpoint {
 	return sb.endpointOn(g.NetworkID)
 }
 
+// endpointOn returns the sandbox's endpoint on a network, or nil.
 func (sb *sandbox) endpointOn(networkID string) *endpoint {
 	for _, ep := range sb.Endpoints {
 		if ep.NetworkID == networkID {
@@ -295,7 +297,7 @@ func (sb *sandbox) endpointOn(networkID string) *endpoint {
 	return nil
 }
 
-// bridgeEndpoint is the endpoint on the network bridge, which the ingress address goes with; nil if there is none.
+// bridgeEndpoint returns the endpoint on the default bridge, or nil. Its interface also carries the mesh addresses.
 func (sb *sandbox) bridgeEndpoint() *endpoint {
 	for _, ep := range sb.Endpoints {
 		if ep.net.Name == local.Bridge {
@@ -305,8 +307,8 @@ func (sb *sandbox) bridgeEndpoint() *endpoint {
 	return nil
 }
 
-// reserve finds or makes the record of a container, with places on the networks that it asks for, and returns it
-// locked. If a place cannot be had, it keeps those that it had.
+// reserve finds or creates a container's sandbox, assigns the requested endpoints, saves it, and returns it locked.
+// If an endpoint cannot be assigned, the sandbox keeps its previous endpoints.
 func (set *sandboxSet) reserve(id string, req engine.Attachment) (*sandbox, error) {
 	for {
 		sb, err := set.getOrCreate(id)
@@ -353,7 +355,7 @@ func (set *sandboxSet) getOrCreate(id string) (*sandbox, error) {
 	return sb, nil
 }
 
-// assignEndpoints gives the container its places. x is locked.
+// assignEndpoints updates sb's record to match req, reusing endpoints where it can. The caller must hold sb.mu.
 func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error {
 	want := req.Networks
 	if want == nil {
@@ -422,7 +424,7 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 	return nil
 }
 
-// allocateEndpoint takes a place on a network. b.mu is held.
+// allocateEndpoint allocates the addresses and the veth name of a new endpoint. The caller must hold set.mu.
 func (set *sandboxSet) allocateEndpoint(sb *sandbox, name string, n local.Network, r engine.EndpointRequest) (*endpoint, error) {
 	lease := local.Endpoint{
 		ID:        newID(),

@@ -27,44 +27,47 @@ import (
 	"shoal.dev/shoal/internal/network/wireguard"
 )
 
-// encryption carries encrypted networks, and the routing mesh if it is one, to other nodes: a network namespace whose only way out is a WireGuard interface. The
-// tunnels of these networks are made in it, so what they send leaves the host encrypted or not at all, whatever becomes of
-// rules, routes and programs; and nothing that the host receives gets into it. It is there while the host is on such a
-// network.
+// encryption holds the WireGuard namespace, whose only exit is a WireGuard interface. It exists while the host is on
+// an encrypted overlay network or an encrypted routing mesh.
+//
+// The VXLAN devices of those networks are created in this namespace, so their packets leave the host encrypted or not
+// at all, whatever happens to rules, routes or processes. Plaintext that the host receives cannot get in.
 type encryption struct {
 	keys *wireguard.Keys
 	path string // of the namespace
 	link wireguard.Link
-	// inKernel says whether the kernel has WireGuard. It is asked once, because it looks for a module.
+	// inKernel reports whether the kernel has WireGuard. It caches the result, because the probe searches for a
+	// module.
 	inKernel func() bool
-	status   atomic.Pointer[encryptionStatus] // never nil; Seal reads it without Kernel.mu, which may be held for long
-	changed  chan struct{}                    // holds one if nodes or keys have changed since somebody looked
+	status   atomic.Pointer[encryptionStatus] // never nil; read without Kernel.mu, which can be held for long
+	changed  chan struct{}                    // wakes retryHandshakes after peers or keys change
 
-	// Kernel.mu guards what follows.
-	ns    *netns.Namespace // nil while there is none
+	// Kernel.mu guards the fields below.
+	ns    *netns.Namespace // nil while the namespace is not open
 	nl    *netlink.Handle
-	peers []network.Peer
+	peers []network.Peer // as last applied
 }
 
-// encryptionStatus is how a cipher is.
+// encryptionStatus holds the result of the last attempt to set up WireGuard.
 type encryptionStatus struct {
 	up       bool
-	err      error // why it does not work, and when that was found
+	err      error
 	failedAt time.Time
 }
 
-// wireGuardSubnet has the addresses of nodes in the namespace, by their index. They mean nothing elsewhere.
+// wireGuardSubnet contains the nodes' addresses inside the WireGuard namespace. They have no meaning outside it.
 var wireGuardSubnet = netip.MustParsePrefix("10.0.0.0/8")
 
-// encryptionBackoff is how long nobody sends the host tasks on encrypted networks after it could not do its part. Then it may
-// try again.
+// encryptionBackoff is how long the host keeps reporting a WireGuard failure. Until it expires, managers assign the
+// host no tasks on encrypted networks.
 const encryptionBackoff = time.Minute
 
-// handshakeRetryInterval is after what time nodes are greeted again that did not answer: many round trips, and little for a connection.
+// handshakeRetryInterval is long enough for many round trips, yet barely delays a waiting connection.
 const handshakeRetryInterval = 250 * time.Millisecond
 
 func (k *Kernel) keysFile() string { return filepath.Join(k.cfg.StateDir, "wireguard.json") }
 
+// initEncryption loads or generates the host's WireGuard keys. It does not change the kernel.
 func (k *Kernel) initEncryption() (err error) {
 	k.enc.status.Store(&encryptionStatus{})
 	k.enc.changed = make(chan struct{}, 1)
@@ -74,18 +77,18 @@ func (k *Kernel) initEncryption() (err error) {
 	h := fnv.New32a()
 	h.Write([]byte(k.cfg.NetnsDir)) // a hash.Hash never fails
 	k.enc.path = filepath.Join(k.cfg.NetnsDir, "encrypted")
-	k.enc.link.Name = fmt.Sprintf("shoal-%08x", h.Sum32()) // several hosts of a test are one machine
+	k.enc.link.Name = fmt.Sprintf("shoal-%08x", h.Sum32()) // unique, because tests run several hosts on one machine
 	k.enc.keys, err = wireguard.LoadKeys(k.keysFile())
 	return err
 }
 
-// Seal is how others encrypt for this host, or why they cannot.
+// Seal returns the host's WireGuard public key and port. An error means that the host cannot encrypt.
 func (k *Kernel) Seal() (network.Seal, error) {
 	self := network.Seal{Key: k.enc.keys.Public(), Port: k.cfg.EncryptedPort}
 	switch status := k.enc.status.Load(); {
 	case status.err != nil && time.Since(status.failedAt) < encryptionBackoff:
 		return self, status.err
-	case status.up || netns.Exists(k.enc.path): // also from before a restart: then the port is its own
+	case status.up || netns.Exists(k.enc.path): // the port is ours, perhaps since before a restart
 		return self, nil
 	}
 
@@ -96,10 +99,10 @@ func (k *Kernel) Seal() (network.Seal, error) {
 	return self, k.host.Do(func() error { return checkUDPPortFree(self.Port) })
 }
 
-// RenewKey gives the host another key pair. Others are told, and use it from the moment in which the host does.
+// RenewKey generates a new WireGuard key pair. The host and its peers switch to it when the desired state names it.
 func (k *Kernel) RenewKey() error { return k.enc.keys.Renew() }
 
-// checkWireGuardSupport says what is missing for encrypted networks.
+// checkWireGuardSupport returns an error if WireGuard is available neither in the kernel nor in user space.
 func (k *Kernel) checkWireGuardSupport() error {
 	if _, err := os.Stat("/sys/module/wireguard"); err == nil {
 		return nil
@@ -117,7 +120,7 @@ func (k *Kernel) checkWireGuardSupport() error {
 	return fmt.Errorf("the kernel has no WireGuard, and in user space it does not work: %w", cmp.Or(programErr, deviceErr))
 }
 
-// checkUDPPortFree says who has a UDP port of the namespace of the calling thread.
+// checkUDPPortFree returns an error that names the port's owner if it is in use in the calling thread's namespace.
 func checkUDPPortFree(port uint16) error {
 	c, err := net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
 	if err == nil {
@@ -127,7 +130,7 @@ func checkUDPPortFree(port uint16) error {
 	return fmt.Errorf("port %d/udp is in use by %s: free it, or choose another one by \"encrypted-port\" in daemon.json", port, cmp.Or(owner, "the kernel or a container"))
 }
 
-// waitUDPPortFree waits a moment for the port: that of a program which has just ended is free a little later.
+// waitUDPPortFree waits up to 300 ms for port, which stays bound for a moment after its process has been killed.
 func (k *Kernel) waitUDPPortFree(ctx context.Context, port uint16) (err error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -146,7 +149,7 @@ func (k *Kernel) waitUDPPortFree(ctx context.Context, port uint16) (err error) {
 	return err
 }
 
-// encryptedNetworks are the nodes of each encrypted network that the host is on, itself among them, by the network's ID.
+// encryptedNetworks returns the peers, including this host, of each desired encrypted network, by network ID.
 func (k *Kernel) encryptedNetworks() map[string][]network.Peer {
 	all := map[string][]network.Peer{}
 	if k.want.OnMesh() >= 0 && k.want.Ingress.Encrypted {
@@ -164,7 +167,7 @@ func (k *Kernel) encryptedNetworks() map[string][]network.Peer {
 	return all
 }
 
-// wireGuardPeers are the nodes that the host shares encrypted networks with, itself among them, by ID.
+// wireGuardPeers returns the nodes that share an encrypted network with this host, including itself, sorted by ID.
 func (k *Kernel) wireGuardPeers() []network.Peer {
 	all := map[string]network.Peer{}
 	for _, peers := range k.encryptedNetworks() {
@@ -175,8 +178,9 @@ func (k *Kernel) wireGuardPeers() []network.Peer {
 	return slices.SortedFunc(maps.Values(all), func(a, b network.Peer) int { return cmp.Compare(a.NodeID, b.NodeID) })
 }
 
-// applyEncryption brings the cipher to what the encrypted networks need. With check, it is compared with the kernel. What does not
-// work is in k.sealed afterwards: the host's other networks are not held up by it. k.mu is held.
+// applyEncryption configures WireGuard for the desired encrypted networks. Unless full is set, it does nothing if the
+// peers are unchanged. It stores a failure in k.encryptErr instead of returning it, so that unencrypted networks
+// still get applied. The caller must hold k.mu.
 func (k *Kernel) applyEncryption(ctx context.Context, full bool) error {
 	k.transports = map[netip.Addr]transport{}
 	enc, peers := &k.enc, k.wireGuardPeers()
@@ -192,7 +196,7 @@ func (k *Kernel) applyEncryption(ctx context.Context, full bool) error {
 	enc.peers = nil
 	err := k.ensureEncryption(ctx, peers)
 	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
-		return err // newer records are there: it says nothing about the host
+		return err // interrupted by a newer desired state; the host is not at fault
 	}
 
 	if k.encryptErr = err; err == nil {
@@ -209,6 +213,7 @@ func (k *Kernel) applyEncryption(ctx context.Context, full bool) error {
 	return nil
 }
 
+// ensureEncryption creates or repairs the WireGuard namespace and its interface, address, peers and route.
 func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) error {
 	i := slices.IndexFunc(peers, func(p network.Peer) bool { return p.NodeID == k.want.Self })
 	if i < 0 {
@@ -270,12 +275,12 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 	if len(changed) > 0 {
 		select {
 		case enc.changed <- struct{}{}:
-		default: // it is known already
+		default: // already signaled
 		}
 	}
 
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		return errors.Join(err, enc.link.Stop()) // a program that hangs; the next look starts another
+		return errors.Join(err, enc.link.Stop()) // shoal-wireguard hangs; the next reconcile restarts it
 	}
 	if err != nil {
 		return err
@@ -300,7 +305,8 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 	return addConnectedRoute(enc.nl, l, addr)
 }
 
-// retryHandshakes has nodes greeted again after a change, until all have answered or ctx ends; see [wireguard.Link.RetryHandshakes].
+// retryHandshakes runs until ctx is done. After each WireGuard change it retries handshakes while any are pending;
+// see [wireguard.Link.RetryHandshakes].
 func (k *Kernel) retryHandshakes(ctx context.Context) {
 	for pending := false; ; {
 		if !pending {
@@ -325,14 +331,14 @@ func (k *Kernel) retryHandshakes(ctx context.Context) {
 				return err
 			})
 			if err != nil && ctx.Err() == nil {
-				k.cfg.Log.Debug("nodes are not greeted again", "error", err) // the next comparison repairs it
+				k.cfg.Log.Debug("nodes are not greeted again", "error", err) // the next reconcile repairs it
 			}
 		}
 		k.mu.Unlock()
 	}
 }
 
-// ensureWireGuardAddr gives the interface its one address.
+// ensureWireGuardAddr makes addr the only IPv4 address of the WireGuard interface.
 func (k *Kernel) ensureWireGuardAddr(l netlink.Link, addr netip.Prefix) error {
 	nl := k.enc.nl
 	have, err := nl.AddrList(l, netlink.FAMILY_V4)
@@ -350,14 +356,14 @@ func (k *Kernel) ensureWireGuardAddr(l netlink.Link, addr netip.Prefix) error {
 	return nl.AddrReplace(l, &netlink.Addr{IPNet: ipNet(addr)})
 }
 
-// wireGuardAddr is a node's in the namespace.
+// wireGuardAddr returns a node's address in wireGuardSubnet, derived from its node index.
 func wireGuardAddr(p network.Peer) netip.Addr {
 	a := wireGuardSubnet.Addr().As4()
 	a[2], a[3] = byte(p.Seal.Index>>8), byte(p.Seal.Index)
 	return netip.AddrFrom4(a)
 }
 
-// openEncryption finds or makes the namespace.
+// openEncryption opens the WireGuard namespace, creating it if necessary.
 func (k *Kernel) openEncryption() error {
 	enc := &k.enc
 	if enc.ns != nil && netns.Exists(enc.path) {
@@ -384,7 +390,8 @@ func (k *Kernel) openEncryption() error {
 	return nil
 }
 
-// ensureWireGuardLink finds or makes the interface: the kernel's, or else that of the program.
+// ensureWireGuardLink returns the WireGuard interface, creating it if necessary. If the kernel has no WireGuard, it
+// starts shoal-wireguard.
 func (k *Kernel) ensureWireGuardLink(ctx context.Context, port uint16) (netlink.Link, error) {
 	enc := &k.enc
 	l, err := enc.nl.LinkByName(enc.link.Name)
@@ -399,7 +406,7 @@ func (k *Kernel) ensureWireGuardLink(ctx context.Context, port uint16) (netlink.
 	if err != nil && !isLinkNotFound(err) {
 		return nil, err
 	}
-	if err := enc.link.Stop(); err != nil { // one that hangs, or has lost its interface
+	if err := enc.link.Stop(); err != nil { // the process may hang, or have lost its interface
 		return nil, err
 	}
 	if err := k.waitUDPPortFree(ctx, port); err != nil {
@@ -407,7 +414,7 @@ func (k *Kernel) ensureWireGuardLink(ctx context.Context, port uint16) (netlink.
 	}
 
 	k.recordChange("WireGuard interface %s", enc.link.Name)
-	// Its packets are sent and received where it is made.
+	// Create the interface on the host and then move it: its UDP socket stays in the namespace where it was created.
 	dev := &netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: enc.link.Name, TxQLen: -1}}
 	err = k.nl.LinkAdd(dev)
 	switch {
@@ -430,7 +437,8 @@ func (k *Kernel) ensureWireGuardLink(ctx context.Context, port uint16) (netlink.
 	return enc.nl.LinkByName(enc.link.Name)
 }
 
-// removeUnusedEncryption removes it if no network needs it. The program ends with its interface.
+// removeUnusedEncryption removes the WireGuard namespace if no network needs it. shoal-wireguard exits when its
+// interface is deleted.
 func (k *Kernel) removeUnusedEncryption() error {
 	enc := &k.enc
 	if !netns.Exists(enc.path) || k.want != nil && len(k.wireGuardPeers()) > 0 {
@@ -466,14 +474,14 @@ func (k *Kernel) closeEncryption() {
 	enc.ns, enc.peers = nil, nil
 }
 
-// transport is what the tunnels of a network are made of.
+// transport describes how VXLAN packets reach other nodes: directly over the underlay, or through WireGuard.
 type transport struct {
-	nl     *netlink.Handle // of the namespace that their packets leave by
-	mtu    int             // that they leave to containers
-	source net.IP          // where they come from; nil leaves it to the kernel
+	nl     *netlink.Handle // for the namespace that sends the packets
+	mtu    int             // MTU left for containers
+	source net.IP          // outer source address; nil lets the kernel choose
 }
 
-// transportFor is the way of encrypted networks, or of others.
+// transportFor returns this node's transport for encrypted or unencrypted networks.
 func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, err error) {
 	tr, known := k.transports[self.Underlay]
 	if !known {
@@ -493,7 +501,7 @@ func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, 
 	return tr, nil
 }
 
-// tunnelAddr is where tunnels of encrypted networks, or of others, to a node go.
+// tunnelAddr returns the outer destination address of VXLAN packets to p.
 func tunnelAddr(encrypted bool, p network.Peer) netip.Addr {
 	if encrypted {
 		return wireGuardAddr(p)
@@ -501,7 +509,7 @@ func tunnelAddr(encrypted bool, p network.Peer) netip.Addr {
 	return p.Underlay
 }
 
-// encryptionFindings are the encrypted networks that the host cannot be on, and the nodes of others that do not answer.
+// encryptionFindings lists the encrypted networks that do not work on this host, or else their unresponsive peers.
 func (k *Kernel) encryptionFindings(ctx context.Context) (out []network.Finding) {
 	enc := &k.enc
 	if k.want == nil || len(k.wireGuardPeers()) == 0 {
@@ -542,7 +550,7 @@ func (k *Kernel) encryptionFindings(ctx context.Context) (out []network.Finding)
 	return out
 }
 
-// checkUsable is why no container of the host can be on a network of the swarm; nil if none is known.
+// checkUsable returns an error if containers must not join an overlay network because the host cannot encrypt it.
 func (s *segments) checkUsable(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

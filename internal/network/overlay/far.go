@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// neighbor is where an address of a task on another node is: its link address and, of IPv4, where tunnels to the node go, which of
-// IPv6 the task's other address says.
+// neighbor locates an address of a task on another node. For IPv6 addresses tunnelAddr is zero, because the task's
+// IPv4 neighbor already maps the same MAC address to its node.
 type neighbor struct {
 	mac        [6]byte
 	tunnelAddr netip.Addr
@@ -20,7 +20,8 @@ type neighbor struct {
 
 func macArray(a netip.Addr) [6]byte { return [6]byte(network.MAC(a)) }
 
-// enableNDPProxy has the tunnel answer for addresses of IPv6 on other nodes, for which it needs IPv6 itself, but no address.
+// enableNDPProxy lets the VXLAN device answer neighbor solicitations for remote addresses. For that the device needs
+// IPv6 enabled, but no address.
 func (seg *segment) enableNDPProxy(mtu int) error {
 	const minMTU = 1280 // RFC 8200
 	if mtu < minMTU {
@@ -38,7 +39,7 @@ func (seg *segment) enableNDPProxy(mtu int) error {
 	})
 }
 
-// remoteNeighbors are the addresses of a network that live on other nodes.
+// remoteNeighbors returns the addresses of o that are on nodes other than self.
 func remoteNeighbors(o *network.Overlay, self string) map[netip.Addr]neighbor {
 	tunnelAddrs := make(map[string]netip.Addr, len(o.Peers))
 	for _, p := range o.Peers {
@@ -61,8 +62,8 @@ func remoteNeighbors(o *network.Overlay, self string) map[netip.Addr]neighbor {
 	return out
 }
 
-// neighborEntries are what leads to an address on another node: its link address, to be answered for it; where that is behind
-// the tunnel; and that it is behind the tunnel.
+// neighborEntries returns the kernel entries for a remote address: the VXLAN FDB entry (MAC to node), the bridge FDB
+// entry (MAC to VXLAN port) and the ARP or NDP entry (IP to MAC). An IPv6 address needs only the last.
 func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
 	mac := net.HardwareAddr(nb.mac[:])
 	proxy := &netlink.Neigh{
@@ -100,7 +101,8 @@ func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
 	}
 }
 
-// readNeighbors reads which addresses the segment leads elsewhere. One of IPv4 of which a part is missing is there without a node.
+// readNeighbors reads the segment's neighbors from the kernel. An IPv4 address that lacks one of its three entries
+// gets a zero tunnelAddr, so that it differs from the desired neighbor and is rewritten.
 func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 	out := map[netip.Addr]neighbor{}
 	parts := map[netip.Addr]int{}
@@ -136,7 +138,7 @@ func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 
 	for _, f := range forwards {
 		if len(f.HardwareAddr) != 6 || f.LinkIndex != tunnel || f.Flags&netlink.NTF_MASTER != 0 && f.State&netlink.NUD_PERMANENT != 0 {
-			continue // the last is the device's own, which is drawn and may look like one of ours
+			continue // the device's own MAC address is random and may look like a task's
 		}
 
 		a := netip.AddrFrom4([4]byte(f.HardwareAddr[2:])) // see network.MAC
@@ -161,7 +163,7 @@ func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 	return out, nil
 }
 
-// addNeighbors leads the addresses of want elsewhere.
+// addNeighbors writes the neighbors in want that are missing or different in have.
 func (seg *segment) addNeighbors(tunnel int, have, want map[netip.Addr]neighbor, record func(string, ...any)) error {
 	for a, nb := range want {
 		if old, ok := have[a]; ok && old == nb {
@@ -179,7 +181,7 @@ func (seg *segment) addNeighbors(tunnel int, have, want map[netip.Addr]neighbor,
 	return nil
 }
 
-// pruneNeighbors forgets the addresses that are not in want any more.
+// pruneNeighbors deletes the neighbors in have that are not in want.
 func (seg *segment) pruneNeighbors(tunnel int, have, want map[netip.Addr]neighbor, record func(string, ...any)) error {
 	for a, nb := range have {
 		if _, stays := want[a]; stays {

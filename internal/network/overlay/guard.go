@@ -15,28 +15,28 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// antiSpoofTable is our table in the namespace of a network of the swarm.
+// antiSpoofTable is the name of the nftables table in a segment's namespace.
 const antiSpoofTable = "shoal"
 
 func antiSpoofTables() []ruleset.Table {
 	return []ruleset.Table{{Family: byte(nftables.TableFamilyBridge), Name: antiSpoofTable}}
 }
 
-// allowedSource is what the container behind an interface may send as.
+// allowedSource holds the source addresses that the container behind a bridge port may use.
 type allowedSource struct {
 	mac   [6]byte
 	addr  netip.Addr
-	addr6 netip.Addr // the zero one: it sends nothing over IPv6
+	addr6 netip.Addr // if zero, all IPv6 is dropped
 }
 
-// linkLocalAddr is the address of IPv6 that the sender's interface has by itself (RFC 4291, appendix A).
+// linkLocalAddr returns the IPv6 link-local address derived from the MAC address (RFC 4291, appendix A).
 func (s allowedSource) linkLocalAddr() netip.Addr {
 	m := s.mac
 	return netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 8: m[0] ^ 2, 9: m[1], 10: m[2], 11: 0xff, 12: 0xfe, 13: m[3], 14: m[4], 15: m[5]})
 }
 
-// Offsets of the sender's addresses in the headers of Ethernet (IEEE 802.3), IPv4 (RFC 791), IPv6 (RFC 8200) and ARP (RFC
-// 826), and of the registers of nftables expressions the first, NFT_REG_1.
+// Byte offsets of the source addresses in the Ethernet (IEEE 802.3), IPv4 (RFC 791), IPv6 (RFC 8200) and ARP (RFC
+// 826) headers.
 const (
 	etherSourceOffset  = 6
 	ipSourceOffset     = 12
@@ -46,8 +46,7 @@ const (
 	reg1               = 1
 )
 
-// What containers say of link addresses and routes over IPv6 (RFC 4861): types of ICMPv6, and where one names the address that it
-// speaks of.
+// ICMPv6 types of the Neighbor Discovery Protocol, and the offset of an advertisement's target address (RFC 4861).
 const (
 	ndpRouterAdvert   = 134
 	ndpNeighborAdvert = 136
@@ -55,8 +54,8 @@ const (
 	ndpTargetOffset   = 8
 )
 
-// restrictSource has the container send under its own addresses only, over IPv4 and ARP and the IPv6 that it has: what is sent as another's, or over a
-// protocol that the network does not have, is dropped before the bridge looks at it.
+// restrictSource lets ep send only IPv4, ARP and, if it has an address, IPv6, and only from its own addresses. All
+// other frames are dropped before the bridge sees them.
 func (seg *segment) restrictSource(ep *endpoint) error {
 	if len(ep.MAC) != 6 {
 		return fmt.Errorf("link address %s has %d bytes", ep.MAC, len(ep.MAC))
@@ -77,7 +76,7 @@ func (seg *segment) restrictSource(ep *endpoint) error {
 	return seg.writeAntiSpoofRules()
 }
 
-// repairAntiSpoofRules writes the rules anew if somebody else changed them.
+// repairAntiSpoofRules rewrites the rules if another program has changed them.
 func (seg *segment) repairAntiSpoofRules(record func(string, ...any)) error {
 	seg.antiSpoofMu.Lock()
 	defer seg.antiSpoofMu.Unlock()
@@ -101,7 +100,8 @@ func (seg *segment) repairAntiSpoofRules(record func(string, ...any)) error {
 	return seg.writeAntiSpoofRules()
 }
 
-// writeAntiSpoofRules replaces the rules in one transaction. Interfaces that are gone are forgotten. g.guardMu is held.
+// writeAntiSpoofRules replaces the rules in one transaction, and forgets interfaces that no longer exist. The caller
+// must hold seg.antiSpoofMu.
 func (seg *segment) writeAntiSpoofRules() error {
 	links, err := seg.nl.LinkList()
 	if err != nil {
@@ -120,7 +120,7 @@ func (seg *segment) writeAntiSpoofRules() error {
 	}
 
 	t := &nftables.Table{Family: nftables.TableFamilyBridge, Name: antiSpoofTable}
-	conn.AddTable(t) // one can only be deleted if it is there
+	conn.AddTable(t) // deleting a missing table would fail
 	conn.DelTable(t)
 	conn.AddTable(t)
 	in := conn.AddChain(&nftables.Chain{
@@ -150,7 +150,7 @@ func (seg *segment) writeAntiSpoofRules() error {
 			}
 			rule(port, expr.Verdict{Kind: expr.VerdictDrop}, ipv6, icmpType(ndpRouterAdvert))
 			rule(port, expr.Verdict{Kind: expr.VerdictDrop}, ipv6, icmpType(ndpRedirect))
-			for _, a := range []netip.Addr{src.addr6, src.linkLocalAddr()} { // as itself, and of itself
+			for _, a := range []netip.Addr{src.addr6, src.linkLocalAddr()} { // it may advertise only its own addresses
 				rule(port, expr.Verdict{Kind: expr.VerdictAccept}, ownMAC, ipv6, icmpType(ndpNeighborAdvert), matchPayload(expr.PayloadBaseNetworkHeader, ip6SourceOffset, a.AsSlice()),
 					matchPayload(expr.PayloadBaseTransportHeader, ndpTargetOffset, a.AsSlice()))
 			}

@@ -10,8 +10,9 @@ import (
 	"shoal.dev/shoal/internal/network/sockets"
 )
 
-// meshConflicts is what the routing mesh takes the place of on the host: processes that listen on a port that it publishes, as whoever
-// connects reaches a task instead, and subnets with addresses that tasks may have. was is the mesh of before; what that hid is left out.
+// meshConflicts lists the parts of the host that the routing mesh shadows: processes that listen on a published port,
+// whose clients reach a task instead, and subnets that overlap the mesh. It skips ports and subnets that old had
+// already. old may be nil.
 func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding {
 	if current == nil {
 		return nil
@@ -33,7 +34,7 @@ func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding 
 	_ = k.host.Do(func() error {
 		listening := map[string]map[uint16]bool{}
 		for _, p := range current.Ports {
-			// At some addresses only, the port is meant to be shared.
+			// A port that is published on specific addresses is meant to be shared with the host.
 			if known[name(p)] || p.Publishing != nil && len(p.Publishing.At) > 0 {
 				continue
 			}
@@ -57,11 +58,12 @@ func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding 
 	return found
 }
 
-// subnetConflicts are the subnets that the host is in and that overlap the routing mesh's. The first manager's host is in none.
+// subnetConflicts lists the host's subnets that overlap the mesh subnet. The first manager has none, since it chose
+// the subnet.
 func (k *Kernel) subnetConflicts(mesh netip.Prefix) (found []network.Finding) {
 	used, err := k.Routed()
 	if err != nil {
-		return nil // whoever looks next says so
+		return nil // left to the next check
 	}
 
 	for i := range used {
@@ -79,7 +81,7 @@ func (k *Kernel) subnetConflicts(mesh netip.Prefix) (found []network.Finding) {
 	return found
 }
 
-// logMeshConflicts logs what the mesh newly hides. k.mu is held.
+// logMeshConflicts warns about conflicts that are new since old. The caller must hold k.mu.
 func (k *Kernel) logMeshConflicts(old *network.Desired) {
 	var before *network.Ingress
 	if old != nil {

@@ -17,14 +17,14 @@ import (
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
-// sandboxTables are our tables in a container's namespace. Elements do not count: there can be a thousand in each container, and
-// nobody but the container itself would change them.
+// sandboxTables lists our nftables tables in a sandbox. Set elements are not checked for drift: there can be a
+// thousand per container, and only the container itself would change them.
 func sandboxTables() []ruleset.Table {
 	return append(virtual.Tables(), ruleset.Table{Family: byte(nftables.TableFamilyIPv4), Name: dnsTable})
 }
 
-// writeRules runs what writes rules in the container's namespace. A seal that others broke stays broken, so that the next
-// repair writes all of them. x is locked.
+// writeRules calls rules inside the sandbox and records the result as the new baseline. If the rules had drifted
+// before, the baseline stays invalid, so that the next repair rewrites them all. The caller must hold sb.mu.
 func (sb *sandbox) writeRules(ns *netns.Namespace, rules func() error) error {
 	return ns.Do(func() error {
 		ok, err := sb.rulesBaseline.Intact(sandboxTables())
@@ -41,7 +41,8 @@ func (sb *sandbox) writeRules(ns *netns.Namespace, rules func() error) error {
 	})
 }
 
-// invalidateDriftedRules has whoever writes rules next write all of them, if others did so meanwhile. x is locked.
+// invalidateDriftedRules makes the next applyVIPs and ensureDNS rewrite their rules if another program has changed
+// them. The caller must hold sb.mu.
 func (sb *sandbox) invalidateDriftedRules(ns *netns.Namespace) error {
 	return ns.Do(func() error {
 		ok, err := sb.rulesBaseline.Intact(sandboxTables())
@@ -53,8 +54,8 @@ func (sb *sandbox) invalidateDriftedRules(ns *netns.Namespace) error {
 	})
 }
 
-// repairNamespace makes what the container's namespace lacks of what plug made. What is there beside it is the container's
-// own: one with NET_ADMIN may have addresses, routes and rules. x is locked.
+// repairNamespace restores the interfaces, addresses, routes and rules that are missing inside a sandbox. Extra ones
+// are not drift, since a container with NET_ADMIN may add its own. The caller must hold sb.mu.
 func (set *sandboxSet) repairNamespace(sb *sandbox, record func(string, ...any)) error {
 	ns, err := netns.Open(set.netnsPath(sb))
 	if err != nil {
@@ -87,7 +88,7 @@ func (set *sandboxSet) repairNamespace(sb *sandbox, record func(string, ...any))
 	return nil
 }
 
-// linksIntact says whether the namespace of the calling thread has the container's interfaces, addresses and routes.
+// linksIntact reports whether the calling thread's namespace has all of sb's interfaces, addresses and routes.
 func (sb *sandbox) linksIntact() (bool, error) {
 	h, err := netlink.NewHandle(netlinkFamilies[0])
 	if err != nil {
@@ -127,7 +128,7 @@ func (sb *sandbox) linksIntact() (bool, error) {
 			return false, fmt.Errorf("list routes: %w", err)
 		}
 
-		hasDefault := false // there is some default route; it may be of the container's choice
+		hasDefault := false // any default route will do; the container may have set its own
 		for _, r := range routes {
 			if isDefaultRoute(&r) {
 				hasDefault = true
@@ -176,7 +177,7 @@ func (sb *sandbox) linksIntact() (bool, error) {
 	return true, nil
 }
 
-// families are those that the container has addresses of; IPv4 is looked at in any case.
+// families returns IPv4, plus IPv6 if the sandbox has an IPv6 address.
 func (sb *sandbox) families() []network.Family {
 	out := []network.Family{network.IPv4}
 	if sb.Ingress6.IsValid() || slices.ContainsFunc(sb.Endpoints, (*endpoint).hasIPv6) {
@@ -185,14 +186,12 @@ func (sb *sandbox) families() []network.Family {
 	return out
 }
 
-// isDefaultRoute says whether the route leads everywhere.
 func isDefaultRoute(r *netlink.Route) bool { return r.Dst == nil || prefixOf(r.Dst).Bits() == 0 }
 
-// addrconfMetric is what the kernel gives the route that comes with an address of IPv6 (IP6_RT_PRIO_ADDRCONF, net/ip6_route.h).
+// addrconfMetric is the kernel's metric for IPv6 connected routes (IP6_RT_PRIO_ADDRCONF in net/ip6_route.h).
 const addrconfMetric = 256
 
-// addConnectedRoute makes the route to the subnet of an address of the link, which the kernel makes by itself once, when the
-// address is given.
+// addConnectedRoute adds the route to addr's subnet. The kernel adds it only once, when the address is assigned.
 func addConnectedRoute(nl *netlink.Handle, l netlink.Link, addr netip.Prefix) error {
 	if addr.IsSingleIP() {
 		return nil
@@ -200,7 +199,7 @@ func addConnectedRoute(nl *netlink.Handle, l netlink.Link, addr netip.Prefix) er
 	return addOnLinkRoute(nl, l, addr.Addr(), addr.Masked())
 }
 
-// addOnLinkRoute makes the route to a subnet whose addresses are on the link, from an address of the link.
+// addOnLinkRoute adds a route to subnet over l, without a gateway. from is an address of l.
 func addOnLinkRoute(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet netip.Prefix) error {
 	r := &netlink.Route{
 		LinkIndex: l.Attrs().Index,
@@ -220,8 +219,7 @@ func addOnLinkRoute(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet 
 	return nil
 }
 
-// otherSubnets are the subnets of the endpoint's network that an address is not of and that have its family: their addresses are on
-// the same link.
+// otherSubnets returns the network's subnets in a's family that do not contain a. They are all on the same link.
 func (ep *endpoint) otherSubnets(a netip.Addr) (out []netip.Prefix) {
 	for _, s := range ep.net.Subnets() {
 		if s.Addr().BitLen() == a.BitLen() && !s.Contains(a) {

@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// nameInterfaces gives the interfaces of new endpoints the names that are wanted, and the others eth0, eth1 … or what
-// their network has instead of eth.
+// nameInterfaces names the interfaces of new endpoints; all[i] belongs to want[i]. Requested names come first. The
+// rest get the network's interface prefix and the lowest free number, such as eth0.
 func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 	has := func(name string) bool {
 		return slices.ContainsFunc(all, func(ep *endpoint) bool { return ep.Inside == name })
@@ -40,7 +40,7 @@ func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 	return nil
 }
 
-// applySysctls sets what the container wants set for its interface.
+// applySysctls sets the sysctls that the container requested for this interface.
 func (ep *endpoint) applySysctls(ns *netns.Namespace) error {
 	if len(ep.Sysctls) == 0 {
 		return nil

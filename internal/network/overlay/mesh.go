@@ -14,21 +14,22 @@ import (
 	"shoal.dev/shoal/internal/network/balance"
 )
 
-// What of the host's routing is ours. The numbers are free by convention only, so each is used as narrowly as can be:
-// the rule matches the bridge and our marks, the table has one route.
+// These numbers identify our entries in the host's routing. They are free only by convention, so we use them
+// narrowly: the rule matches only our bridge and marks, and the table has a single route.
 const (
-	routeProtocol = 83  // marks our routes; see /etc/iproute2/rt_protos for those of others
-	replyTable    = 200 // the table of answers that go back through another node
-	rulePriority  = 200 // of the rule that leads there; the main table's is 32766
-	// fallbackMetric lets any other route to the mesh's subnet win over the one that refuses unknown addresses.
+	routeProtocol = 83  // tags our routes; see /etc/iproute2/rt_protos
+	replyTable    = 200 // routes replies back through the node that the client connected to
+	rulePriority  = 200 // of the rule for replyTable; the main table's rule has 32766
+	// fallbackMetric lets any other route to the mesh subnet win over our unreachable route.
 	fallbackMetric = 1 << 30
 )
 
-// anycastAddr is the next hop of answers: no node's, it only leads to the link address that the ruleset replaces.
+// anycastAddr is the next hop of replies. It belongs to no node: it resolves to [balance.AnycastMAC], which nftables
+// then replaces with the MAC address of the right node.
 var anycastAddr = netip.AddrFrom4([4]byte{169, 254, 83, 83})
 
-// nextHop is the next hop by which a family reaches a node with that address on the mesh; the zero address stays. That of IPv6 is
-// an address of the link, with the other at its end.
+// nextHop returns the next hop in family f for the node with mesh address a. For IPv6 that is a link-local address
+// that ends in a. The zero address maps to itself.
 func nextHop(f network.Family, a netip.Addr) netip.Addr {
 	if f == network.IPv4 || !a.IsValid() {
 		return a
@@ -38,33 +39,33 @@ func nextHop(f network.Family, a netip.Addr) netip.Addr {
 	return netip.AddrFrom16(b)
 }
 
-// nextHopMAC is the link address of a next hop.
+// nextHopMAC returns the MAC address of the node behind a next hop.
 func nextHopMAC(hop netip.Addr) net.HardwareAddr {
 	b := hop.As16()
 	return network.MAC(netip.AddrFrom4([4]byte(b[12:])))
 }
 
-// mesh is the routing mesh as links, routes and neighbours.
+// mesh holds the desired or observed routing mesh in the kernel's terms: links, routes and neighbors.
 type mesh struct {
-	ingress  *network.Ingress // nil if there is none
-	ingress6 *network.Ingress // the same over IPv6; nil if it is not
+	ingress  *network.Ingress // nil without a routing mesh
+	ingress6 *network.Ingress // its IPv6 side, or nil
 	self     network.Node
 	links    meshLinks
-	// routes leads each task's addresses to the next hop, see hopOf; the zero address is the bridge.
+	// routes maps each task address to its next hop. The zero address means a local task, on the default bridge.
 	routes map[netip.Addr]netip.Addr
-	// peers leads each other node's mesh address to where its tunnels end. Its next hop of IPv6 is there with the zero address.
+	// peers maps the next hop of each other node to its tunnel address. IPv6 next hops map to the zero address.
 	peers map[netip.Addr]netip.Addr
-	// fallback refuses the addresses of the subnets that have no route, which would otherwise leave by the default
-	// route.
+	// fallback holds the subnets with an unreachable route. It keeps packets for unused mesh addresses from leaving
+	// by the default route.
 	fallback  map[netip.Prefix]bool
-	replyPath bool // the rule, the route and the neighbour for answers are there
-	stray     []netlink.Route
+	replyPath bool            // whether the rule, route and neighbor for replies exist
+	stray     []netlink.Route // routes with our protocol number that must be deleted
 }
 
-// meshLinks are the indexes of the interfaces and the tunnel's MTU.
+// meshLinks holds the interface indexes of the default bridge and the mesh tunnel, and the tunnel's MTU.
 type meshLinks struct{ bridge, tunnel, mtu int }
 
-// families are those that the mesh has.
+// families returns the address families of the mesh.
 func (m *mesh) families() []network.Family {
 	if m.ingress6 == nil {
 		return network.Families[:1]
@@ -72,8 +73,9 @@ func (m *mesh) families() []network.Family {
 	return network.Families[:]
 }
 
-// desiredMesh leaves out what cannot be done, and says so in the error; the rest is valid all the same. six says that the host has
-// IPv6, sealed why it cannot encrypt: then nothing new goes to other nodes on an encrypted mesh.
+// desiredMesh translates d into routes and neighbors. It omits nodes that no tunnel can reach and names them in the
+// error; the result is valid even then. ipv6 is whether the host has IPv6. If encryptErr is set, an encrypted mesh
+// sends new connections to local tasks only.
 func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) {
 	if d.Ingress == nil {
 		return &mesh{}, nil
@@ -90,7 +92,7 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 	ing.Nodes, ing.Ports = nil, nil
 	hops := make(map[string]netip.Addr, len(d.Ingress.Nodes))
 	i := d.OnMesh()
-	if i < 0 { // not numbered yet; it will be within moments
+	if i < 0 { // this node is about to get its index and mesh address
 		return &mesh{}, nil
 	}
 
@@ -136,7 +138,7 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 	return m, meshErr
 }
 
-// addIPv6 adds what there is over IPv6. hops leads to the nodes, by ID.
+// addIPv6 adds the IPv6 routes and peers, if the mesh has IPv6. hops maps node IDs to IPv4 next hops.
 func (m *mesh) addIPv6(hops map[string]netip.Addr) {
 	if m.ingress6 = m.ingress.IPv6(); m.ingress6 == nil {
 		return
@@ -154,7 +156,7 @@ func (m *mesh) addIPv6(hops map[string]netip.Addr) {
 	}
 }
 
-// subnets are those of IPv4 and of IPv6; the second is zero if there is none.
+// subnets returns the IPv4 and the IPv6 subnet. The latter may be zero.
 func (m *mesh) subnets() [2]netip.Prefix {
 	if m.ingress6 == nil {
 		return [2]netip.Prefix{m.ingress.Subnet}
@@ -162,12 +164,12 @@ func (m *mesh) subnets() [2]netip.Prefix {
 	return [2]netip.Prefix{m.ingress.Subnet, m.ingress6.Subnet}
 }
 
-// sameTunnel says whether want can use the tunnel device of m.
+// sameTunnel reports whether want can reuse m's tunnel device.
 func (m *mesh) sameTunnel(want *mesh) bool {
 	return m.links.tunnel != 0 && m.ingress != nil && m.self == want.self && m.subnets() == want.subnets() && m.ingress.VNI == want.ingress.VNI && m.ingress.Port == want.ingress.Port && m.ingress.Encrypted == want.ingress.Encrypted
 }
 
-// withoutTunnel is what is left of m when its tunnel device is gone.
+// withoutTunnel returns the part of m that survives the loss of its tunnel device.
 func (m *mesh) withoutTunnel() *mesh {
 	left := &mesh{
 		ingress:  m.ingress,
@@ -184,7 +186,8 @@ func (m *mesh) withoutTunnel() *mesh {
 	return left
 }
 
-// ensureMeshTunnel makes the tunnel device and says whether it is a new one.
+// ensureMeshTunnel creates or repairs the mesh's VXLAN device and sets want.links. It reports whether the device has
+// lost its routes and neighbors.
 func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 	if want.ingress.Encrypted {
 		if err := k.openEncryption(); err != nil {
@@ -259,7 +262,7 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 		return false, err
 	}
 
-	// A device that goes down loses its routes and neighbours too.
+	// A device that goes down also loses its routes and neighbors.
 	reset = reset || l.Attrs().Index != oldIndex || l.Attrs().Flags&net.FlagUp == 0
 	if err := k.ensureUp(l); err != nil {
 		return false, err
@@ -274,8 +277,8 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 	return reset, nil
 }
 
-// usesTransport says whether the packets of a tunnel device in the host's namespace leave by that of the way. The kernel says it by
-// a number, -1 for the host's own, and for another to which nothing leads yet.
+// usesTransport reports whether the host's VXLAN device v sends its packets from tr's namespace. The kernel uses the
+// namespace ID -1 both for the host itself and for a namespace that no device refers to yet.
 func (k *Kernel) usesTransport(v *netlink.Vxlan, tr transport) (bool, error) {
 	if tr.nl == k.nl {
 		return v.NetNsID == -1, nil
@@ -287,13 +290,13 @@ func (k *Kernel) usesTransport(v *netlink.Vxlan, tr transport) (bool, error) {
 	return n != -1 && v.NetNsID == n, nil
 }
 
-// hasSourceAddr says whether the packets of a tunnel device come from an address. The kernel does not say that it is to choose.
+// hasSourceAddr reports whether v sends from source. The kernel reports an unspecified source as nil.
 func hasSourceAddr(v *netlink.Vxlan, source net.IP) bool {
 	return v.SrcAddr.Equal(source) || v.SrcAddr == nil && source.IsUnspecified()
 }
 
-// inspectUnderlay finds the MTU that tunnels from the address have to fit in, and the address if it is the host's own: behind address
-// translation it is not, and the kernel chooses.
+// inspectUnderlay returns the underlay MTU and the source address for tunnels from a. Behind NAT the host does not
+// own a; the MTU is then the default, and the kernel chooses the source.
 func (k *Kernel) inspectUnderlay(a netip.Addr) (mtu int, source net.IP, err error) {
 	addrs, err := k.nl.AddrList(nil, int(network.FamilyOf(a)))
 	if err != nil {
@@ -313,14 +316,14 @@ func (k *Kernel) inspectUnderlay(a netip.Addr) (mtu int, source net.IP, err erro
 		return min(l.Attrs().MTU, 65535), a.AsSlice(), nil
 	}
 
-	if a.Is6() { // the device has to know that much
+	if a.Is6() { // the device must at least know the family
 		source = net.IPv6unspecified
 	}
 
 	return maxMTU, source, nil
 }
 
-// families are those that the host has.
+// families returns the address families that the host supports.
 func (k *Kernel) families() []network.Family {
 	if k.ipv6 {
 		return network.Families[:]
@@ -328,7 +331,7 @@ func (k *Kernel) families() []network.Family {
 	return network.Families[:1]
 }
 
-// addMeshRoutes adds and replaces what want has and have lacks.
+// addMeshRoutes writes the neighbors, routes and reply path of want that are missing or different in have.
 func (k *Kernel) addMeshRoutes(have, want *mesh) error {
 	links := want.links
 	for a, underlay := range want.peers {
@@ -380,7 +383,7 @@ func (k *Kernel) addMeshRoutes(have, want *mesh) error {
 	return nil
 }
 
-// ensureReplyPath sends answers that the ruleset has marked into the tunnel.
+// ensureReplyPath routes the replies that nftables has marked into the tunnel.
 func (k *Kernel) ensureReplyPath(f network.Family, links meshLinks) error {
 	hop := nextHop(f, anycastAddr)
 	anycast := &netlink.Neigh{
@@ -421,7 +424,7 @@ func (k *Kernel) ensureReplyPath(f network.Family, links meshLinks) error {
 	return nil
 }
 
-// pruneMeshRoutes removes what have has and want does not.
+// pruneMeshRoutes deletes the routes and neighbors in have that are not in want.
 func (k *Kernel) pruneMeshRoutes(have, want *mesh) error {
 	links := want.links
 	for a, hop := range have.routes {
@@ -464,7 +467,7 @@ func (k *Kernel) pruneMeshRoutes(have, want *mesh) error {
 	return nil
 }
 
-// removeMesh removes the tunnel and every route and rule of ours.
+// removeMesh removes the mesh tunnel and all our routes and routing rules.
 func (k *Kernel) removeMesh() error {
 	errs := []error{k.removeLink(k.cfg.TunnelName)}
 	for _, f := range k.families() {
@@ -493,10 +496,11 @@ func (k *Kernel) removeMesh() error {
 	return errors.Join(errs...)
 }
 
+// isGone reports whether a deletion failed because the route or neighbor does not exist.
 func isGone(err error) bool { return errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) }
 
-// peerEntries are the entries that lead to a node: its link address, and where tunnels to that go. For IPv6 there is only the
-// first to add.
+// peerEntries returns the kernel entries for a node's next hop: the FDB entry (MAC to tunnel address) and the ARP or
+// NDP entry (IP to MAC). An IPv6 next hop needs only the latter.
 func peerEntries(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
 	mac := nextHopMAC(a)
 	entry := &netlink.Neigh{
@@ -524,6 +528,7 @@ func peerEntries(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
 	return []*netlink.Neigh{forward, entry}
 }
 
+// taskRoute returns the host route to task address a: through the tunnel via hop, or over the bridge if hop is zero.
 func taskRoute(links meshLinks, a, hop netip.Addr) *netlink.Route {
 	r := &netlink.Route{
 		LinkIndex: links.bridge,
@@ -570,7 +575,7 @@ func (k *Kernel) isReplyRule(r netlink.Rule) bool {
 	return r.Priority == w.Priority && r.Table == w.Table && r.Mark == w.Mark && r.Mask != nil && *r.Mask == *w.Mask && r.IifName == w.IifName
 }
 
-// listReplyRules lists the routing rules that lead to our table.
+// listReplyRules returns the routing rules that point to replyTable.
 func (k *Kernel) listReplyRules(f network.Family) ([]netlink.Rule, error) {
 	all, err := k.nl.RuleListFiltered(int(f), &netlink.Rule{Table: replyTable}, netlink.RT_FILTER_TABLE)
 	if err != nil {

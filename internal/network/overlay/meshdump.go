@@ -10,8 +10,8 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// readMesh reads from the kernel what there is of want's mesh, and of an older one. It never says that a device is as
-// wanted: that is ensureTunnel's to see.
+// readMesh reads the observed mesh from the kernel, including leftovers of an older one. It leaves links zero, so
+// that applyMesh always has ensureMeshTunnel check the device.
 func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 	m := &mesh{ingress: &network.Ingress{}, routes: map[netip.Addr]netip.Addr{}, fallback: map[netip.Prefix]bool{}}
 	if want.ingress == nil {
@@ -65,7 +65,7 @@ func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 	return m, nil
 }
 
-// hasReplyPath says whether the rule and the route for answers of a family are there.
+// hasReplyPath reports whether the routing rule and the route for replies exist in family f.
 func (k *Kernel) hasReplyPath(f network.Family, tunnel int) (bool, error) {
 	routes, err := k.nl.RouteListFiltered(int(f), replyRoute(f, tunnel), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_OIF|netlink.RT_FILTER_GW)
 	if err != nil {
@@ -75,7 +75,7 @@ func (k *Kernel) hasReplyPath(f network.Family, tunnel int) (bool, error) {
 	return len(routes) == 1 && len(rules) == 1 && k.isReplyRule(rules[0]), err
 }
 
-// classifyRoute notes in m what a route of ours does.
+// classifyRoute adds one of our routes to m as a fallback, task or stray route.
 func (k *Kernel) classifyRoute(m *mesh, r netlink.Route, links meshLinks) {
 	dst := netip.Prefix{}
 	if r.Dst != nil {
@@ -94,8 +94,8 @@ func (k *Kernel) classifyRoute(m *mesh, r netlink.Route, links meshLinks) {
 	}
 }
 
-// readMeshPeers reads the neighbours of the tunnel. One of which a half is missing is there with the zero address, so that
-// it differs from any that is wanted.
+// readMeshPeers reads the tunnel's peers from the kernel. An IPv4 peer that lacks one of its two entries maps to the
+// zero address, so that it differs from the desired peer and is rewritten.
 func (k *Kernel) readMeshPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 	var neighbors []netlink.Neigh
 	for _, f := range k.families() {
@@ -123,7 +123,7 @@ func (k *Kernel) readMeshPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 		if a.Is4() {
 			byMAC[n.HardwareAddr.String()] = a
 		} else if a != nextHop(network.IPv6, anycastAddr) && n.HardwareAddr.String() != nextHopMAC(a).String() {
-			continue // it is told anew
+			continue // wrong MAC address; treat the entry as missing
 		}
 
 		peers[a] = netip.Addr{}

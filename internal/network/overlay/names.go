@@ -18,18 +18,17 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// dnsTable is our table in containers' namespaces.
+// dnsTable is the name of the nftables table that redirects DNS queries in a sandbox.
 const dnsTable = "shoal-names"
 
-// dnsPort is where programs look for a name server.
 const dnsPort = 53
 
-// needsDNS says whether the container is on a network with names.
+// needsDNS reports whether the sandbox is on a network with name resolution.
 func (sb *sandbox) needsDNS() bool {
 	return slices.ContainsFunc(sb.Endpoints, func(ep *endpoint) bool { return ep.net.HasDNS() })
 }
 
-// dnsView is what the container may see of names: those of its networks, that of the default route first.
+// dnsView returns the networks, links and upstream servers for sb's queries. The default gateway's network is first.
 func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 	view := &dns.View{Links: map[string]string{}}
 	gateway := cmp.Or(sb.gatewayEndpoint(network.IPv4), sb.gatewayEndpoint(network.IPv6))
@@ -56,7 +55,7 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 	}
 
 	switch {
-	case len(sb.Resolvers) > 0: // the container's own, which it may reach without a way out
+	case len(sb.Resolvers) > 0: // dial from the sandbox, which may reach them even without a gateway
 		var servers []netip.AddrPort
 		for _, r := range sb.Resolvers {
 			servers = append(servers, netip.AddrPortFrom(r, dnsPort))
@@ -73,7 +72,7 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 
 			return dialIn(ctx, ns, proto, addr)
 		}
-	case gateway != nil: // from the host, which also reaches servers on its own loopback
+	case gateway != nil: // dial from the host, whose servers may listen on its loopback
 		view.Upstreams.List = func() []netip.AddrPort { return dns.HostServers(set.cfg.ResolvConf) }
 		view.Upstreams.Dial = func(ctx context.Context, proto, addr string) (net.Conn, error) {
 			return dialIn(ctx, set.host, proto, addr)
@@ -83,6 +82,7 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 	return view
 }
 
+// dialIn opens a connection from inside a namespace.
 func dialIn(ctx context.Context, s *netns.Namespace, proto, addr string) (c net.Conn, err error) {
 	err = s.Do(func() (err error) {
 		c, err = new(net.Dialer).DialContext(ctx, proto, addr)
@@ -91,7 +91,7 @@ func dialIn(ctx context.Context, s *netns.Namespace, proto, addr string) (c net.
 	return c, err
 }
 
-// ensureDNS answers the container's questions for names, if it is on a network with names. x is locked.
+// ensureDNS starts or updates the sandbox's embedded DNS server, if it needs one. The caller must hold sb.mu.
 func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 	if sb.dnsSession != nil {
 		sb.dnsSession.SetView(set.dnsView(sb))
@@ -122,11 +122,12 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 	return nil
 }
 
-// listenDNS begins to answer the container's questions, which nothing leads there yet. x is locked.
+// listenDNS starts serving DNS on sockets inside the sandbox. It does not redirect queries to them. The caller must
+// hold sb.mu.
 func (set *sandboxSet) listenDNS(sb *sandbox, ns *netns.Namespace) error {
 	var udp net.PacketConn
 	var tcp net.Listener
-	// Ports of the kernel's choice: the container may have a server of its own on 53.
+	// Use ephemeral ports, because the container may run its own server on port 53.
 	err := ns.Do(func() (err error) {
 		if udp, err = net.ListenPacket("udp4", dns.Addr+":0"); err != nil {
 			return err
@@ -155,7 +156,7 @@ func portOf(a net.Addr) uint16 {
 	return p.Port()
 }
 
-// redirectDNS has packets to the name server's address go to these ports, in place of what was there.
+// redirectDNS replaces the DNAT rules from 127.0.0.11:53 to the given ports. ns is a namespace's file descriptor.
 func redirectDNS(ns int, udp, tcp uint16) error {
 	c, err := nftables.New(nftables.WithNetNSFd(ns))
 	if err != nil {
@@ -179,7 +180,7 @@ func redirectDNS(ns int, udp, tcp uint16) error {
 				Base:         expr.PayloadBaseNetworkHeader,
 				Offset:       16,
 				Len:          4,
-			}, // the destination
+			}, // destination address
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: addr},
 			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{proto}},
@@ -188,7 +189,7 @@ func redirectDNS(ns int, udp, tcp uint16) error {
 				Base:         expr.PayloadBaseTransportHeader,
 				Offset:       2,
 				Len:          2,
-			}, // and its port
+			}, // destination port
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binary.BigEndian.AppendUint16(nil, dnsPort)},
 			&expr.Immediate{Register: 1, Data: addr},
 			&expr.Immediate{Register: 2, Data: binary.BigEndian.AppendUint16(nil, port)},
@@ -208,7 +209,7 @@ func redirectDNS(ns int, udp, tcp uint16) error {
 	return nil
 }
 
-// stopDNS ends the answers. x is locked.
+// stopDNS stops the sandbox's DNS server. The caller must hold sb.mu.
 func (sb *sandbox) stopDNS() {
 	if sb.dnsSession != nil {
 		_ = sb.dnsSession.Close()
@@ -216,7 +217,7 @@ func (sb *sandbox) stopDNS() {
 	}
 }
 
-// stopDNS ends all answers.
+// stopDNS stops the DNS servers of all sandboxes.
 func (set *sandboxSet) stopDNS() {
 	for _, sb := range set.all() {
 		sb.mu.Lock()
@@ -232,8 +233,8 @@ func addrsOf(ep *endpoint) (out []netip.Addr) {
 	return out
 }
 
-// rebuildDNSLocked makes the table of names anew: it follows from who is on which network of the host, and from what the swarm says
-// of its own. b.mu is held.
+// rebuildDNSLocked rebuilds the DNS table from the endpoints on local networks and the names of overlay networks. The
+// caller must hold set.mu.
 func (set *sandboxSet) rebuildDNSLocked() {
 	var list []dns.Record
 	for _, sb := range set.byID {

@@ -22,15 +22,15 @@ import (
 	"shoal.dev/shoal/internal/network/local"
 )
 
-// newID makes up an ID of a network or an endpoint, as long as Docker's.
+// newID returns a random network or endpoint ID in Docker's format.
 func newID() string {
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // never fails on Linux
 	return hex.EncodeToString(b[:])
 }
 
-// CreateNetwork implements engine.LocalNetworks. The record is written before the kernel has any of it, so that a crash
-// leaves a network that the next start completes.
+// CreateNetwork implements engine.LocalNetworks. It saves the network before changing the kernel, so that the next
+// start completes it after a crash.
 func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) (*apinetwork.Inspect, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -48,9 +48,10 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 		return nil, err
 	}
 
+	// The registry knows the overlay networks on this host, but not the routing mesh.
 	if k.want != nil && k.want.Ingress != nil {
 		taken.Swarm = append(taken.Swarm, k.want.Ingress.Subnet)
-	} // the book has the other networks of the swarm that are on this host
+	}
 
 	n, err := k.sandboxes.createNetwork(r, taken, func(n local.Network) error {
 		if _, err := k.nl.LinkByName(n.BridgeName()); n.IsBridge() && err == nil {
@@ -98,7 +99,7 @@ func (k *Kernel) RemoveNetwork(ctx context.Context, ref string) (*apinetwork.Ins
 	return &apinetwork.Inspect{Network: n.Network}, nil
 }
 
-// tearDownNetwork removes what the kernel and the disk have of a network that is out of the book. k.mu is held.
+// tearDownNetwork removes a local network from the registry, the kernel and the disk. The caller must hold k.mu.
 func (k *Kernel) tearDownNetwork(ctx context.Context, n local.Network) error {
 	k.sandboxes.forgetNetwork(n)
 	sharesParent := func(o local.Network) bool { return n.Parent() != "" && o.Parent() == n.Parent() }
@@ -144,6 +145,7 @@ func (k *Kernel) FindNetwork(ref string) (*apinetwork.Inspect, error) {
 	return &out, nil
 }
 
+// errDown returns the error for calls after [Kernel.Down].
 func errDown() error {
 	return fmt.Errorf("the network of this host was taken down: %w", errdefs.ErrUnavailable)
 }
@@ -151,7 +153,7 @@ func errDown() error {
 func (set *sandboxSet) networksDir() string          { return filepath.Join(set.cfg.StateDir, "networks") }
 func (set *sandboxSet) networkFile(id string) string { return filepath.Join(set.networksDir(), id) }
 
-// loadNetworks reads the networks that were made before.
+// loadNetworks reads the saved networks into the registry.
 func (set *sandboxSet) loadNetworks() error {
 	if err := os.MkdirAll(set.networksDir(), 0o700); err != nil {
 		return err
@@ -189,7 +191,7 @@ func (set *sandboxSet) loadNetworks() error {
 	return nil
 }
 
-// createNetwork takes a network into the book and writes it down, unless check refuses it.
+// createNetwork registers and saves a new network, unless check rejects it.
 func (set *sandboxSet) createNetwork(r apinetwork.CreateRequest, taken local.UsedSubnets, check func(local.Network) error) (local.Network, error) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -202,7 +204,7 @@ func (set *sandboxSet) createNetwork(r apinetwork.CreateRequest, taken local.Use
 		err = writeJSON(set.networkFile(n.ID), n)
 	}
 	if err != nil {
-		_, _ = set.networks.Remove(n.ID) // nobody can be on it yet
+		_, _ = set.networks.Remove(n.ID) // cannot fail: it has no endpoints yet
 	}
 
 	return n, err
@@ -214,7 +216,7 @@ func (set *sandboxSet) removeNetwork(ref string) (local.Network, error) {
 	return set.networks.Remove(ref)
 }
 
-// forgetNetwork takes a network out of the book if it is there.
+// forgetNetwork removes a network from the registry if it is still registered.
 func (set *sandboxSet) forgetNetwork(n local.Network) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -223,6 +225,7 @@ func (set *sandboxSet) forgetNetwork(n local.Network) {
 	}
 }
 
+// restoreNetwork registers a network again after its removal has failed.
 func (set *sandboxSet) restoreNetwork(n local.Network) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -237,19 +240,19 @@ func (set *sandboxSet) inspectNetwork(id string) apinetwork.Inspect {
 	return set.networks.Inspect(id)
 }
 
-// allNetworks are all networks, by name.
+// allNetworks returns the registered networks, sorted by name.
 func (set *sandboxSet) allNetworks() []local.Network {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	return set.networks.All()
 }
 
-// bridgeNetworks are those that have a bridge, by name.
+// bridgeNetworks returns the networks of the bridge driver, sorted by name.
 func (set *sandboxSet) bridgeNetworks() []local.Network {
 	return slices.DeleteFunc(set.allNetworks(), func(n local.Network) bool { return !n.IsBridge() })
 }
 
-// bridgeRules is what the ruleset is told of the networks.
+// bridgeRules describes the bridge networks for the host's ruleset.
 func (set *sandboxSet) bridgeRules() []balance.Bridge {
 	var out []balance.Bridge
 	for _, n := range set.bridgeNetworks() {
@@ -259,7 +262,7 @@ func (set *sandboxSet) bridgeRules() []balance.Bridge {
 			Internal: n.Internal,
 			Trusted:  strings.Join(n.TrustedInterfaces(), ":"),
 		}
-		for i, p := range n.Subnets() { // one of a family at most
+		for i, p := range n.Subnets() { // at most one per family
 			f := network.FamilyOf(p.Addr())
 			bridge.Subnets[i] = balance.BridgeSubnet{
 				Prefix:      p,

@@ -1,16 +1,3 @@
-// Package overlay brings a host's kernel to the network that is desired: the bridges that containers hang on, their
-// network namespaces, the tunnels to other nodes, and the routes to the addresses of tasks. Package balance, which it
-// drives, has the rules, package local the host's networks, and package dns the names of containers.
-//
-// It decides how the desired network is put into links, routes and rules, and in which order, so that nothing is sent
-// to where it cannot arrive yet or any more. It owns the bridges of the host's networks and the tunnel device named in
-// [Config], the routes and rules of protocol 83, routing table 200, the namespaces in [Config].NetnsDir, and the files in [Config].StateDir. It
-// never touches other interfaces, and of the host's settings only net.ipv4.ip_forward, which it turns on, and
-// where a network has IPv6 the same of that.
-//
-// The mesh: each task's address on it is a second address of its container's interface. Every node has a route to
-// each, over the bridge or through the tunnel to its node. A container answers by its ordinary default route; the node
-// sends answers to connections that came through another node back through that node (table 200).
 package overlay
 
 import (
@@ -32,46 +19,47 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// Config is where and under which names a [Kernel] works.
+// Config configures a [Kernel].
 type Config struct {
-	// StateDir keeps the bridge's subnets and the containers' addresses over restarts.
+	// StateDir holds the networks, sandboxes and keys that must survive a restart.
 	StateDir string
-	// NetnsDir gets a file for each container's network namespace.
+	// NetnsDir holds the mount points of the network namespaces.
 	NetnsDir string
-	// BridgeName, of the network "bridge", and TunnelName name the interfaces; "" is shoal-gw and shoal-vx.
+	// BridgeName and TunnelName name the default bridge and the mesh tunnel. They default to shoal-gw and shoal-vx.
 	BridgeName, TunnelName string
-	// HostID is what the IDs of the predefined networks follow from: any text that stays and differs between hosts.
+	// HostID seeds the IDs of the predefined networks. It must be stable and differ between hosts.
 	HostID string
-	// Subnet is the bridge's if the host has nothing else in it and no container is on the bridge with addresses of another;
-	// otherwise, and if it is zero, it is the one of before, else the first free one of Pools.
+	// Subnet is the preferred subnet of the default bridge. It is ignored if it overlaps a subnet of the host, or
+	// while containers use the previous one. By default the bridge keeps its subnet or gets the first free one in
+	// Pools.
 	Subnet netip.Prefix
-	// Pools are where networks of the host get their subnets from that ask for none, see [local.Subnets].
+	// Pools provide the subnets of local networks that request none; see [local.Subnets].
 	Pools []local.Pool
-	// IPv6 gives the bridge addresses of IPv6 as well: of Subnet6, and if that is zero of the first free one of [local.Subnets6].
+	// IPv6 enables IPv6 on the default bridge. It uses Subnet6, by default the first free one of [local.Subnets6].
 	IPv6    bool
 	Subnet6 netip.Prefix
-	// ResolvConf names the servers that know what no container is called; "" is /etc/resolv.conf.
+	// ResolvConf is the file that lists the upstream DNS servers. It defaults to /etc/resolv.conf.
 	ResolvConf string
-	// NetNS is the path of the network namespace to work in; "" is the process's own.
+	// NetNS is the path of the namespace that acts as the host. It defaults to the process's own.
 	NetNS string
-	// Encrypter is the path of the program shoal-wireguard, which encrypts where the kernel has no WireGuard.
+	// Encrypter is the path of shoal-wireguard, which is used if the kernel has no WireGuard.
 	Encrypter string
-	// EncryptedPort is the UDP port of encrypted networks; 0 is [DefaultEncryptedPort].
+	// EncryptedPort is WireGuard's UDP port. It defaults to [DefaultEncryptedPort].
 	EncryptedPort uint16
-	// RepairInterval is how often Run compares the kernel with what is desired; 0 is 5 s.
+	// RepairInterval is how often Run reconciles the kernel with the desired state. It defaults to 5 s.
 	RepairInterval time.Duration
 	Log            *slog.Logger
 }
 
-// DefaultEncryptedPort is the UDP port of encrypted networks. Swarm has its gossip there: whoever comes from it has the port
-// open between nodes.
+// DefaultEncryptedPort is the default UDP port of encrypted networks. It is Docker Swarm's gossip port, so users who
+// migrate already have it open between their nodes.
 const DefaultEncryptedPort = 7946
 
-// Kernel is the network of one host. Its methods are safe for concurrent use. It implements engine.Sandboxes.
+// Kernel manages the container networking of one host. It implements engine.Sandboxes and is safe for concurrent use.
 type Kernel struct {
 	cfg       Config
 	host      *netns.Namespace
-	ipv6      bool // the host has IPv6
+	ipv6      bool // whether the host has IPv6
 	nl        *netlink.Handle
 	rules     *balance.Table
 	sandboxes *sandboxSet
@@ -79,19 +67,19 @@ type Kernel struct {
 	segments segments
 	enc      encryption
 
-	mu             yieldingMutex
-	subnet         netip.Prefix // of the bridge, masked, of IPv4
-	want           *network.Desired
-	have           *mesh // what was last applied; nil if that is not known
-	meshErr        error // what of want cannot be done
-	encryptErr     error // why encrypted networks of want do not work
-	changes        []network.Finding
-	transports     map[netip.Addr]transport // by where tunnels come from, while networks are compared, with the MTU of what is below them
-	currentNetwork string                   // the ID of the network that is worked on; "" for what the host has beside these
+	mu             yieldingMutex            // guards the fields below
+	subnet         netip.Prefix             // IPv4 subnet of the default bridge; zero after Down
+	want           *network.Desired         // nil until the first Apply
+	have           *mesh                    // as last applied; nil forces a full reconcile
+	meshErr        error                    // why part of the desired mesh cannot be applied
+	encryptErr     error                    // why encrypted networks do not work
+	changes        []network.Finding        // kernel changes since the last full reconcile began
+	transports     map[netip.Addr]transport // cache of inspectUnderlay, reset on each pass
+	currentNetwork string                   // network ID for recordChange; "" means the host itself
 }
 
-// Open connects to the kernel and makes the bridge and what containers need to reach the outside. A routing mesh that
-// is there from before a restart goes on untouched until the first Apply.
+// Open loads the saved state and sets up the bridges and rules that containers need to reach the outside. A routing
+// mesh left by the previous daemon keeps working, untouched, until the first Apply.
 func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	setDefaults(&cfg)
 	for _, dir := range []string{cfg.StateDir, cfg.NetnsDir} {
@@ -168,15 +156,15 @@ func setDefaults(cfg *Config) {
 	}
 }
 
-// Connections is how many connections were begun through the routing mesh to each task of this node, by the task's address on
-// it; see [balance.Table.Connections].
+// Connections returns the number of connections that the routing mesh has opened to each local task, by mesh address;
+// see [balance.Table.Connections].
 func (k *Kernel) Connections() (map[netip.Addr]uint64, error) { return k.rules.Connections() }
 
-// Apply makes the kernel hold d, which must not be changed afterwards. It may be called again with the same or with any
-// other state. After an error it does everything again at the next call, and Run does so within seconds. The first call
-// compares the whole kernel; others change what differs from the last.
+// Apply programs the kernel with the desired state d, which the caller must not modify afterwards. It is idempotent,
+// and any state may follow any other. The first call reconciles everything; later calls write only the difference.
+// After an error, the next call starts over, as does Run within seconds.
 //
-// A Desired without an Ingress is a host outside a swarm, or in a swarm that publishes nothing.
+// d.Ingress is nil on a host outside a swarm, or in a swarm without a routing mesh.
 func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -209,15 +197,15 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	return errors.Join(meshErr, k.applyOverlays(ctx, false))
 }
 
-// Repair compares the whole kernel with what is desired, and puts right what differs.
+// Repair reconciles the whole kernel with the desired state.
 func (k *Kernel) Repair(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.reconcile(ctx)
 }
 
-// Check is Repair that says what it found. What was found is right afterwards, but for processes of the host on ports that
-// services publish.
+// Check reconciles the whole kernel with the desired state and returns the repairs it made. It also lists problems
+// that it cannot repair: WireGuard failures, and host ports and subnets that the routing mesh shadows.
 func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -229,14 +217,14 @@ func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {
 	return found, err
 }
 
-// Run repairs the kernel every [Config].CheckEvery until ctx ends, which is its only error.
+// Run repairs drift every [Config].RepairInterval until ctx is done. It always returns ctx.Err().
 func (k *Kernel) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { k.retryHandshakes(ctx) })
 	tick := time.NewTicker(k.cfg.RepairInterval)
 	defer tick.Stop()
-	lastErr := "" // the last failure, so that it is logged once
+	lastErr := "" // so that a repeated error is logged once
 	yielded := false
 	for {
 		select {
@@ -247,7 +235,7 @@ func (k *Kernel) Run(ctx context.Context) error {
 
 		var repairs []network.Finding
 		var err error
-		// One that gave way to a change is made up for at the next time, whatever comes: what others break is repaired in 10 s.
+		// A pass yields to other callers, but never twice in a row, so drift is repaired within two intervals.
 		yielded, err = k.mu.runYielding(ctx, yielded, func(ctx context.Context) error {
 			defer func() { repairs = k.changes }()
 			return k.reconcile(ctx)
@@ -269,8 +257,8 @@ func (k *Kernel) Run(ctx context.Context) error {
 	}
 }
 
-// Close lets go of the kernel and leaves everything as it is: containers keep their network and the mesh goes on. Names
-// are not answered until the next Open.
+// Close releases the Kernel's handles and changes nothing: containers and the routing mesh keep working. Only the
+// embedded DNS server is down until the next Open.
 func (k *Kernel) Close() error {
 	var errs []error
 	if k.sandboxes != nil {
@@ -297,9 +285,10 @@ func (k *Kernel) Close() error {
 	return errors.Join(errs...)
 }
 
-// Down removes everything: rules, tunnels, containers' namespaces, the bridge and the state. To leave a swarm and keep
-// plain containers running, Apply a Desired without an Ingress instead. net.ipv4.ip_forward stays as it is, because
-// others may rely on it by now. A later Apply or Attach fails; Open makes everything anew.
+// Down removes all rules, tunnels, namespaces, bridges and saved state. It leaves IP forwarding on, because other
+// programs may rely on it by now. Apply and Attach fail afterwards; a new Open starts from scratch.
+//
+// To leave a swarm but keep plain containers running, Apply a state without an Ingress instead.
 func (k *Kernel) Down(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -314,7 +303,7 @@ func (k *Kernel) Down(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// reconcile compares everything with the kernel and puts right what differs. k.mu is held.
+// reconcile reads the whole state from the kernel and corrects every difference. The caller must hold k.mu.
 func (k *Kernel) reconcile(ctx context.Context) error {
 	k.changes = nil
 	if !k.subnet.IsValid() {
@@ -328,7 +317,7 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 	}
 
 	if err := k.sandboxes.repairAll(ctx, k.recordChange); err != nil {
-		if ctx.Err() != nil && len(k.changes) == 0 { // it gave way, and all was well so far
+		if ctx.Err() != nil && len(k.changes) == 0 { // interrupted before it found any drift
 			k.have = previous
 		}
 
@@ -340,7 +329,7 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 		return err
 	}
 
-	if k.want == nil { // no Apply yet: what is there from before is better than nothing
+	if k.want == nil { // no Apply yet: the previous daemon's mesh is better than none
 		if hasMesh, err := k.rules.HasMesh(); err != nil || hasMesh {
 			return err
 		}
@@ -353,7 +342,7 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 	}
 
 	if err := k.applyEncryption(ctx, true); err != nil {
-		if len(k.changes) == 0 { // likewise
+		if len(k.changes) == 0 { // interrupted before it found any drift
 			k.have = previous
 		}
 
@@ -373,15 +362,15 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 	return errors.Join(meshErr, k.applyOverlays(ctx, true))
 }
 
-// attributeChangesTo has notes say that they are of a network until done is called.
+// attributeChangesTo makes recordChange name the network id until done is called.
 func (k *Kernel) attributeChangesTo(id string) (done func()) {
 	before := k.currentNetwork
 	k.currentNetwork = id
 	return func() { k.currentNetwork = before }
 }
 
-// applyMesh goes from have to want: first what traffic needs to arrive, then the rules that send it, then what no rule
-// needs any more. k.mu is held.
+// applyMesh moves the routing mesh from have to want. It adds routes, then updates the load balancer, and then
+// deletes unused routes, so that no backend is ever without a route. The caller must hold k.mu.
 func (k *Kernel) applyMesh(ctx context.Context, want, have *mesh) error {
 	defer k.attributeChangesTo(network.MeshNetwork)()
 	if want.ingress == nil {
@@ -407,7 +396,7 @@ func (k *Kernel) applyMesh(ctx context.Context, want, have *mesh) error {
 			return err
 		}
 
-		if fresh { // what hung on an old device went with it
+		if fresh { // the device's routes, neighbors and netdev rules are gone
 			k.rules.Invalidate()
 			have = have.withoutTunnel()
 		}
@@ -433,6 +422,7 @@ func (k *Kernel) applyMesh(ctx context.Context, want, have *mesh) error {
 	return nil
 }
 
+// desiredRules returns the input for the host's nftables ruleset, with m as the routing mesh.
 func (k *Kernel) desiredRules(m *mesh) balance.State {
 	s := balance.State{
 		Bridge:    k.cfg.BridgeName,
@@ -445,10 +435,10 @@ func (k *Kernel) desiredRules(m *mesh) balance.State {
 		Direct:    k.sandboxes.directPorts(),
 	}
 	if m.ingress != nil {
-		s.TunnelPort = m.ingress.Port // one for the whole swarm
+		s.TunnelPort = m.ingress.Port // the same for all networks of the swarm
 		for _, n := range m.ingress.Nodes {
 			if m.ingress.Encrypted {
-				break // its tunnels do not pass through the host's rules
+				break // encrypted tunnels bypass the host's rules
 			}
 
 			s.Tunnels = append(s.Tunnels, balance.Tunnel{VNI: m.ingress.VNI, From: n.Underlay})
@@ -461,7 +451,7 @@ func (k *Kernel) desiredRules(m *mesh) balance.State {
 
 	for _, o := range k.want.Overlays {
 		if o.Encrypted {
-			continue // likewise
+			continue // encrypted tunnels bypass the host's rules
 		}
 
 		s.TunnelPort = o.Port
@@ -473,7 +463,7 @@ func (k *Kernel) desiredRules(m *mesh) balance.State {
 	return s
 }
 
-// recordChange remembers what was changed, for Run's log.
+// recordChange records a kernel object that had to be changed, for Check's result and Run's log.
 func (k *Kernel) recordChange(format string, args ...any) {
 	k.changes = append(k.changes, network.Finding{Network: k.currentNetwork, What: fmt.Sprintf(format, args...)})
 }

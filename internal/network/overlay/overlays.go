@@ -20,9 +20,8 @@ import (
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
-// applyOverlays brings the host's parts of the swarm's networks to what is desired: first what leads to new addresses,
-// then the services' virtual addresses in the containers, then what nothing leads to any more. With check, everything is
-// compared with the kernel, else what differs from the last time is changed. k.mu is held.
+// applyOverlays applies the desired overlay networks and removes unused segments. If full is set, it compares with
+// the kernel instead of with the last applied state. The caller must hold k.mu.
 func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 	var errs []error
 	wanted := map[string]bool{}
@@ -33,7 +32,7 @@ func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 
 		wanted[o.ID] = true
 		if o.Encrypted {
-			// Without encryption there is no network, and containers are refused; the host's others are not held up.
+			// Without WireGuard the network gets no segment and rejects containers. Other networks are unaffected.
 			if k.segments.setEncryptErr(o.ID, k.encryptErr); k.encryptErr != nil {
 				errs = append(errs, k.sandboxes.registerOverlay(o))
 				continue
@@ -52,7 +51,7 @@ func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 	}
 
 	for _, n := range k.sandboxes.overlayNetworks() {
-		if !wanted[n.ID] && k.segments.get(n.ID) == nil { // it never got as far
+		if !wanted[n.ID] && k.segments.get(n.ID) == nil { // registered, but never got a segment
 			_, err := k.sandboxes.unregisterOverlay(n.ID)
 			errs = append(errs, err)
 		}
@@ -62,6 +61,8 @@ func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 	return errors.Join(errs...)
 }
 
+// applyOverlay creates or updates the segment of o. It adds neighbors, then updates DNS and the containers' VIPs, and
+// then deletes unused neighbors, so that traffic is never sent to an unreachable address.
 func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	defer k.attributeChangesTo(o.ID)()
 	seg := k.segments.get(o.ID)
@@ -92,7 +93,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 
 	seg.mu.Lock()
 	have := seg.neighbors
-	seg.neighbors = nil // until all is done
+	seg.neighbors = nil // unknown unless this call succeeds
 	seg.mu.Unlock()
 	reread := have == nil || full
 	links, err := seg.readLinks(reread)
@@ -117,7 +118,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 			return err
 		}
 	} else {
-		links = nil
+		links = nil // updateAttached need not check the veths
 	}
 
 	want := remoteNeighbors(o, k.want.Self)
@@ -156,7 +157,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	return nil
 }
 
-// removeUnusedSegment removes the host's part of a network that it needs no more, once the last container has left it.
+// removeUnusedSegment removes a segment that is no longer desired, unless a container is still attached.
 func (k *Kernel) removeUnusedSegment(seg *segment) error {
 	gone, err := k.sandboxes.unregisterOverlay(seg.id)
 	if err != nil || !gone {
@@ -177,12 +178,12 @@ func (set *sandboxSet) rebuildDNS() {
 	set.rebuildDNSLocked()
 }
 
-// loadSegments finds the parts of networks that are there from before a restart.
+// loadSegments opens the segments that the previous daemon left behind.
 func (k *Kernel) loadSegments() error {
 	k.segments.byID = map[string]*segment{}
 	for _, n := range k.sandboxes.overlayNetworks() {
 		if !netns.Exists(k.segmentPath(n.ID)) {
-			continue // the host was restarted
+			continue // lost in a reboot
 		}
 
 		seg, err := k.openSegment(n.ID)
@@ -196,7 +197,7 @@ func (k *Kernel) loadSegments() error {
 	return nil
 }
 
-// removeAllSegments removes every network of the swarm.
+// removeAllSegments removes every segment, even if it is in use.
 func (k *Kernel) removeAllSegments() error {
 	var errs []error
 	for _, seg := range k.segments.all() {
@@ -210,8 +211,8 @@ func (k *Kernel) removeAllSegments() error {
 	return errors.Join(errs...)
 }
 
-// registerOverlay takes a network of the swarm into the book, and writes it down: after a restart its containers are found on
-// it before any manager says so.
+// registerOverlay adds an overlay network to the registry and saves it, so that its sandboxes can be restored after a
+// restart without a manager.
 func (set *sandboxSet) registerOverlay(o *network.Overlay) error {
 	n := local.FromOverlay(o)
 	set.mu.Lock()
@@ -226,7 +227,7 @@ func (set *sandboxSet) registerOverlay(o *network.Overlay) error {
 	return nil
 }
 
-// unregisterOverlay takes it out, unless a container is on it.
+// unregisterOverlay undoes registerOverlay unless a container is attached. It reports whether the network is gone.
 func (set *sandboxSet) unregisterOverlay(id string) (bool, error) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -240,7 +241,7 @@ func (set *sandboxSet) unregisterOverlay(id string) (bool, error) {
 	return true, nil
 }
 
-// overlayNetworks are the networks of the swarm that the book has.
+// overlayNetworks returns the registered overlay networks.
 func (set *sandboxSet) overlayNetworks() []local.Network {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -254,8 +255,8 @@ func (set *sandboxSet) overlayNetworks() []local.Network {
 	return out
 }
 
-// updateAttached brings the containers on a network to what it is now: the virtual addresses, and with the links of the network's part
-// also their interfaces, which go with one that is made anew.
+// updateAttached updates the VIPs of all sandboxes on an overlay network. If links lists the segment's interfaces, it
+// also reattaches the sandboxes whose veth is missing, as happens when a segment is recreated.
 func (set *sandboxSet) updateAttached(networkID string, links linkMap, record func(string, ...any)) error {
 	set.mu.Lock()
 	var attached []*sandbox
@@ -278,7 +279,7 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record fu
 	for i, sb := range attached {
 		group.Go(func() error {
 			errs[i] = set.updateSandbox(sb, networkID, links, recordSafely)
-			return nil // the others are revised all the same
+			return nil // one failure must not stop the others
 		})
 	}
 
@@ -286,8 +287,8 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record fu
 	return errors.Join(errs...)
 }
 
-// maxParallelUpdates is how many containers are brought to a change at a time. Each waits for the kernel, some 15 ms, more than it
-// computes.
+// maxParallelUpdates limits how many sandboxes are updated at once. An update mostly waits for the kernel, about 15
+// ms.
 const maxParallelUpdates = 32
 
 func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMap, record func(string, ...any)) error {
@@ -305,7 +306,7 @@ func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMa
 	return set.ensureSandbox(sb)
 }
 
-// ensureOverlayEndpoint makes whatever is missing of an endpoint on a network of the swarm. x is locked.
+// ensureOverlayEndpoint creates or repairs the veth between a sandbox and a segment. The caller must hold sb.mu.
 func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netlink.Handle) error {
 	seg := set.segments.get(ep.NetworkID)
 	if seg == nil {
@@ -314,7 +315,7 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 
 	_, mtu := seg.lastApplied()
 	if mtu == 0 {
-		mtu = seg.currentMTU() // after a restart, until a manager says more
+		mtu = seg.currentMTU() // no Apply since the daemon started
 	}
 
 	iface, err := nl.LinkByName(ep.Inside)
@@ -341,7 +342,7 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 	}
 
 	port, err := seg.nl.LinkByName(ep.Outside)
-	if isLinkNotFound(err) { // its namespace was made anew: so must be the pair
+	if isLinkNotFound(err) { // the segment was recreated, so the veth must be too
 		if err := nl.LinkDel(iface); err != nil {
 			return err
 		}
@@ -368,7 +369,7 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 	return set.configureInterface(sb, ep, ns, nl, iface)
 }
 
-// applyVIPs gives the container the virtual addresses of the services on its networks. x is locked.
+// applyVIPs programs the VIPs of sb's overlay networks into its namespace. The caller must hold sb.mu.
 func (set *sandboxSet) applyVIPs(sb *sandbox) error {
 	var vips []network.VIP
 	known := false
@@ -385,7 +386,7 @@ func (set *sandboxSet) applyVIPs(sb *sandbox) error {
 		}
 	}
 
-	if !known { // of before a restart, until a manager says more
+	if !known { // after a restart, keep the existing rules until the first Apply
 		return nil
 	}
 

@@ -9,22 +9,21 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// maxHostAddrs is how many addresses of a family a host tells the swarm at most.
+// maxHostAddrs limits how many addresses per family a host reports to the swarm.
 const maxHostAddrs = 32
 
-// dockerBridgeName are the names of Docker's bridges. Many hosts have the same addresses on them, and none is another node's client by
-// one.
+// dockerBridgeName matches Docker's bridges. Their addresses repeat across hosts, and other nodes never see them.
 var dockerBridgeName = regexp.MustCompile(`^(docker0|docker_gwbridge|br-[0-9a-f]{12})$`)
 
-// Addrs are the host's own addresses of both families, sorted: those that others may see it under, and ::1 where there is IPv6. It
-// is empty if they cannot be read.
+// Addrs returns the sorted addresses from which other nodes may see this host connect, plus ::1 if it has IPv6. It
+// returns nil if they cannot be read.
 func (k *Kernel) Addrs() []netip.Addr {
 	all, err := k.nl.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil
 	}
 
-	included := map[int]bool{} // by the interface's number
+	included := map[int]bool{} // by interface index
 	var out []netip.Addr
 	for _, hostAddr := range all {
 		a := prefixOf(hostAddr.IPNet).Addr()
@@ -48,7 +47,7 @@ func (k *Kernel) Addrs() []netip.Addr {
 		}
 	}
 
-	slices.SortFunc(out, netip.Addr.Compare) // those of IPv4 first
+	slices.SortFunc(out, netip.Addr.Compare) // IPv4 sorts first
 	out = slices.Compact(out)
 	firstIPv6 := slices.IndexFunc(out, netip.Addr.Is6)
 	if firstIPv6 < 0 {

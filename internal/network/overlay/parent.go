@@ -13,15 +13,15 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// createdByShoal is the alias of interfaces that networks of the drivers macvlan and ipvlan have made for themselves. They go with
-// the last network on them.
+// createdByShoal is the alias of the parent interfaces that we create for macvlan and ipvlan networks. They are
+// removed with their last network.
 const createdByShoal = "shoal"
 
-// maxVLAN is the last identifier of a VLAN (IEEE 802.1Q).
+// maxVLAN is the highest VLAN ID (IEEE 802.1Q).
 const maxVLAN = 4094
 
-// ensureParent is the interface of the host that a network of the drivers macvlan and ipvlan is on. That of a VLAN, and one that leads
-// nowhere, is made if it is missing, as after a reboot.
+// ensureParent returns the parent interface of a macvlan or ipvlan network. It creates a VLAN or dummy parent that is
+// missing, for example after a reboot.
 func ensureParent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
 	l, err := nl.LinkByName(n.Parent())
 	if !isLinkNotFound(err) {
@@ -56,7 +56,7 @@ func ensureParent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
 	return l, nil
 }
 
-// removeNetworkLink removes the interface of a network, if it was made for it.
+// removeNetworkLink removes a network's bridge, or its parent interface if we created it.
 func (k *Kernel) removeNetworkLink(n local.Network) error {
 	if n.IsBridge() {
 		return k.removeLink(n.BridgeName())
@@ -81,8 +81,8 @@ var (
 	ipvlanFlags = map[string]netlink.IPVlanFlag{"bridge": netlink.IPVLAN_FLAG_BRIDGE, "private": netlink.IPVLAN_FLAG_PRIVATE, "vepa": netlink.IPVLAN_FLAG_VEPA}
 )
 
-// createSubinterface makes the container's interface on the link of the host's: with a link address of its own, or with the host's.
-// Older kernels (Linux 6.1 is one) refuse a new interface the name of one of the host, as eth0, wherever it is to be: it gets it there.
+// createSubinterface creates ep's macvlan or ipvlan interface in the sandbox. It uses a temporary name first, because
+// older kernels such as Linux 6.1 reject a name that exists on the host, like eth0, even for another namespace.
 func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl *netlink.Handle) error {
 	parent, err := ensureParent(set.nl, &ep.net)
 	if err != nil {
@@ -106,7 +106,7 @@ func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl 
 		}
 	}
 
-	if err := set.nl.LinkAdd(l); err != nil && !errors.Is(err, unix.EEXIST) { // from before a crash
+	if err := set.nl.LinkAdd(l); err != nil && !errors.Is(err, unix.EEXIST) { // left by a crash
 		return fmt.Errorf("make an interface (%s) on %s: %w", l.Type(), ep.net.Parent(), err)
 	}
 	if l, err = nl.LinkByName(ep.Outside); err != nil {

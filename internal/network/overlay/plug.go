@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// ensureSandbox makes whatever is missing of the container's network. x is locked.
+// ensureSandbox creates or repairs sb's namespace, interfaces, VIPs, routes and DNS. The caller must hold sb.mu.
 func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 	path := set.netnsPath(sb)
 	if !netns.Exists(path) {
@@ -82,7 +82,7 @@ func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 	return set.ensureDNS(sb)
 }
 
-// ensureEndpoint makes whatever is missing of one endpoint.
+// ensureEndpoint creates or repairs the interface of one endpoint. ns and nl refer to the sandbox's namespace.
 func (set *sandboxSet) ensureEndpoint(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netlink.Handle) error {
 	if ep.net.IsOverlay() {
 		return set.ensureOverlayEndpoint(sb, ep, ns, nl)
@@ -113,8 +113,8 @@ func (set *sandboxSet) ensureEndpoint(sb *sandbox, ep *endpoint, ns *netns.Names
 	return set.configureInterface(sb, ep, ns, nl, iface)
 }
 
-// initSandboxNamespace runs in a new namespace. IPv6 stays on for the loopback interface, and is turned on where an interface gets an
-// address of it.
+// initSandboxNamespace runs inside a new sandbox. It brings up the loopback interface and disables IPv6 on future
+// interfaces; configureInterface enables it where needed.
 func initSandboxNamespace() error {
 	if _, err := setSysctl("net/ipv6/conf/default/disable_ipv6", "1"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -134,9 +134,9 @@ func initSandboxNamespace() error {
 	return h.LinkSetUp(lo)
 }
 
-// createVeth makes the pair of interfaces that joins the namespace and the host.
+// createVeth creates the veth pair between a sandbox and the host.
 func (set *sandboxSet) createVeth(ep *endpoint, ns *netns.Namespace) error {
-	if old, err := set.nl.LinkByName(ep.Outside); err == nil { // its other end is gone to where we cannot see it
+	if old, err := set.nl.LinkByName(ep.Outside); err == nil { // its peer is no longer in the sandbox
 		if err := set.nl.LinkDel(old); err != nil {
 			return err
 		}
@@ -152,7 +152,7 @@ func (set *sandboxSet) createVeth(ep *endpoint, ns *netns.Namespace) error {
 	return set.nl.LinkAdd(v)
 }
 
-// defaultMTU is that of the host's way out, but not more than the bridge's.
+// defaultMTU returns the MTU of the host's default route, capped at maxMTU.
 func (set *sandboxSet) defaultMTU() int {
 	routes, err := set.nl.RouteList(nil, netlink.FAMILY_V4)
 	if err != nil {
@@ -171,6 +171,7 @@ func (set *sandboxSet) defaultMTU() int {
 	return maxMTU
 }
 
+// ensureBridgePort attaches the host end of ep's veth to its bridge and brings it up.
 func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 	bridge, err := set.nl.LinkByName(ep.net.BridgeName())
 	if err != nil {
@@ -183,7 +184,7 @@ func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 	}
 
 	if port.Attrs().MasterIndex != bridge.Attrs().Index {
-		if err := set.nl.LinkSetIP6AddrGenMode(port, 1); err != nil { // IN6_ADDR_GEN_MODE_NONE: a port has no address
+		if err := set.nl.LinkSetIP6AddrGenMode(port, 1); err != nil { // IN6_ADDR_GEN_MODE_NONE: ports need no address
 			set.cfg.Log.Debug("IPv6 addresses of interface stay on", "interface", ep.Outside, "error", err)
 		}
 
@@ -191,8 +192,8 @@ func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 			return err
 		}
 
-		// Where bridged frames pass the host's IP rules (net.bridge.bridge-nf-call-iptables, often on), the kernel
-		// hands what is load-balanced back to its sender directly to the port that it came from.
+		// With net.bridge.bridge-nf-call-iptables, which is often on, a packet that is load-balanced back to its
+		// sender must leave by the port where it arrived.
 		if err := set.nl.LinkSetHairpin(port, true); err != nil {
 			return fmt.Errorf("hairpin mode of %s: %w", ep.Outside, err)
 		}
@@ -214,7 +215,7 @@ func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 		return nil
 	}
 
-	// The address may have been another container's a moment ago; its link address is not asked for but told.
+	// Set static neighbors, because the cache may still point to the container that had the address before.
 	for _, a := range sb.meshAddrs() {
 		if err := set.nl.NeighSet(meshNeighbor(bridge, a, ep)); err != nil {
 			return err
@@ -231,7 +232,7 @@ func meshNeighbor(bridge netlink.Link, a netip.Addr, bridgeEP *endpoint) *netlin
 	}
 }
 
-// removeMeshNeighbors removes the ingress addresses' link address, unless another container has them by now.
+// removeMeshNeighbors deletes the static neighbors of sb's mesh addresses, unless another container has taken over.
 func (set *sandboxSet) removeMeshNeighbors(sb *sandbox) {
 	addrs := sb.meshAddrs()
 	bridge, err := set.nl.LinkByName(set.cfg.BridgeName)
@@ -251,7 +252,7 @@ func (set *sandboxSet) removeMeshNeighbors(sb *sandbox) {
 	}
 }
 
-// families are those that the host has.
+// families returns the address families that the host supports.
 func (set *sandboxSet) families() []network.Family {
 	if set.ipv6 {
 		return network.Families[:]
@@ -259,6 +260,7 @@ func (set *sandboxSet) families() []network.Family {
 	return network.Families[:1]
 }
 
+// configureInterface sets the addresses and on-link routes of ep's interface in the sandbox, and brings it up.
 func (set *sandboxSet) configureInterface(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netlink.Handle, iface netlink.Link) error {
 	switch {
 	case ep.hasIPv6():
@@ -275,7 +277,7 @@ func (set *sandboxSet) configureInterface(sb *sandbox, ep *endpoint, ns *netns.N
 		}
 	}
 
-	addrs := append(ep.prefixes(), ep.linkLocalPrefixes()...) // the first of a family is what the container sends from
+	addrs := append(ep.prefixes(), ep.linkLocalPrefixes()...) // the first in each family is the default source
 	if ep == sb.bridgeEndpoint() {
 		for _, a := range sb.meshAddrs() {
 			addrs = append(addrs, prefixOf(singleIPNet(a)))
@@ -322,7 +324,7 @@ func (set *sandboxSet) configureInterface(sb *sandbox, ep *endpoint, ns *netns.N
 	return nil
 }
 
-// setIPv6Sysctls turns IPv6 of a container's interface on or off.
+// setIPv6Sysctls applies settings to an interface in a sandbox.
 func setIPv6Sysctls(ns *netns.Namespace, name string, settings [][2]string) error {
 	return ns.Do(func() error {
 		for _, s := range settings {
@@ -334,7 +336,7 @@ func setIPv6Sysctls(ns *netns.Namespace, name string, settings [][2]string) erro
 	})
 }
 
-// ensureDefaultRoutes gives the container its default routes.
+// ensureDefaultRoutes sets the sandbox's default route in each family, or deletes it if there is no gateway.
 func (set *sandboxSet) ensureDefaultRoutes(sb *sandbox, nl *netlink.Handle) error {
 	for _, f := range network.Families {
 		if err := set.ensureDefaultRoute(f, sb, nl); err != nil {
@@ -368,13 +370,13 @@ func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *net
 		return err
 	}
 
-	// A server on UDP that is bound to no address answers from the one that the route says. It was asked at its ingress
-	// address, so it has to be that, also on the way to the bridge, from where the host's own requests come.
+	// An unbound UDP server replies from the route's source address. Its clients sent to the mesh address, so that
+	// must be the source. The same goes for the route to the gateway, where the host's own requests come from.
 	route := &netlink.Route{LinkIndex: iface.Attrs().Index, Gw: gw.AsSlice()}
 	meshAddrs := sb.meshAddrs()
 	if i := slices.IndexFunc(meshAddrs, func(a netip.Addr) bool { return network.FamilyOf(a) == f }); i >= 0 && ep == sb.bridgeEndpoint() {
 		route.Src = meshAddrs[i].AsSlice()
-		if gw != linkLocalGateway.Addr() { // which asks nobody: the host's other addresses do
+		if gw != linkLocalGateway.Addr() { // the host never sends requests from that address
 			bridge := &netlink.Route{
 				LinkIndex: iface.Attrs().Index,
 				Dst:       singleIPNet(gw),
@@ -394,7 +396,7 @@ func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *net
 	return nil
 }
 
-// removeSandbox drops the container's network. x is locked.
+// removeSandbox deletes sb's namespace and file, and releases its addresses and ports. The caller must hold sb.mu.
 func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	set.mu.Lock()
 	current := set.byID[sb.ID] == sb
@@ -404,7 +406,7 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	}
 
 	set.removeMeshNeighbors(sb)
-	sb.stopDNS() // its sockets would keep the namespace
+	sb.stopDNS() // its sockets would keep the namespace alive
 	if err := netns.Remove(set.netnsPath(sb)); err != nil {
 		return err
 	}
@@ -424,14 +426,13 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	return nil
 }
 
-// hostLinks is what the host's side of the kernel has of containers.
+// hostLinks is a snapshot of the host's interfaces.
 type hostLinks struct {
-	index     map[string]int // by the name of the interface
-	master    map[string]int // likewise; 0 of one that is down
-	neighbors map[netip.Addr]string
+	index     map[string]int        // by interface name
+	master    map[string]int        // index of the interface's bridge; 0 if the interface is down
+	neighbors map[netip.Addr]string // static MAC addresses on the default bridge
 }
 
-// readHostLinks reads the host's side.
 func (set *sandboxSet) readHostLinks() (links hostLinks, err error) {
 	list, err := set.nl.LinkList()
 	if err != nil {
@@ -453,10 +454,10 @@ func (set *sandboxSet) readHostLinks() (links hostLinks, err error) {
 	return links, nil
 }
 
-// isAttached says whether the host's side has all of a container's.
+// isAttached reports whether all of sb's bridge ports and mesh neighbors are in place.
 func (links hostLinks) isAttached(sb *sandbox) bool {
 	for _, ep := range sb.Endpoints {
-		// Others' networks look after it, or it has nothing on the host.
+		// applyOverlay checks overlay endpoints. Macvlan and ipvlan endpoints have nothing on the host.
 		if ep.net.IsBridge() && links.master[ep.Outside] != links.index[ep.net.BridgeName()] {
 			return false
 		}
@@ -464,7 +465,7 @@ func (links hostLinks) isAttached(sb *sandbox) bool {
 	return !slices.ContainsFunc(sb.meshAddrs(), func(a netip.Addr) bool { return links.neighbors[a] != sb.bridgeEndpoint().MAC.String() })
 }
 
-// repairAll plugs containers in again whose interface is gone or not on the bridge.
+// repairAll repairs every sandbox. It logs the failure of a single sandbox and continues.
 func (set *sandboxSet) repairAll(ctx context.Context, record func(string, ...any)) error {
 	links, err := set.readHostLinks()
 	if err != nil {
@@ -484,8 +485,8 @@ func (set *sandboxSet) repairAll(ctx context.Context, record func(string, ...any
 	return nil
 }
 
-// repairSandbox leaves containers without a namespace alone: the host was restarted, they do not run, and the engine
-// attaches them when they start.
+// repairSandbox repairs one sandbox. It skips a sandbox without a namespace: the host has rebooted, and the engine
+// will call Attach when the container starts.
 func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(string, ...any)) (err error) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
@@ -508,7 +509,7 @@ func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(
 		return nil
 	}
 
-	if !links.isAttached(sb) { // it may have come since the host was looked at
+	if !links.isAttached(sb) { // the sandbox may be newer than the snapshot
 		if *links, err = set.readHostLinks(); err != nil {
 			return err
 		}
@@ -522,7 +523,7 @@ func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(
 	return set.repairNamespace(sb, record)
 }
 
-// removeAll drops every container's network, interfaces included, and refuses new ones.
+// removeAll removes all sandboxes with their interfaces, and rejects new ones.
 func (set *sandboxSet) removeAll() error {
 	set.mu.Lock()
 	set.closed = true

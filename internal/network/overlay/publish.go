@@ -18,8 +18,8 @@ import (
 	"shoal.dev/shoal/internal/network/sockets"
 )
 
-// allocatePorts gives a container the ports that it asks for, or leaves it those that it has if it asks for the same. x is
-// locked.
+// allocatePorts allocates the host ports that sb requests. If the request is unchanged, sb keeps its ports. The
+// caller must hold sb.mu.
 func (set *sandboxSet) allocatePorts(sb *sandbox, want []engine.PortRequest, swarm []network.Port, probe ports.Probe) error {
 	want = sb.withHostBinding(want)
 	if slices.Equal(sb.Asked, want) && !slices.ContainsFunc(sb.Ports, func(p engine.PublishedPort) bool {
@@ -42,19 +42,20 @@ func (set *sandboxSet) allocatePorts(sb *sandbox, want []engine.PortRequest, swa
 	return errors.Join(err, writeJSON(set.file(sb.ID), sb))
 }
 
-// isRouted says whether the container's ports of the family are its own, at its own address, and none of the host's.
+// isRouted reports whether sb's gateway for family f is in routed mode. Its ports are then reached at the container's
+// own address instead of through a host port.
 func (sb *sandbox) isRouted(f network.Family) bool {
 	gateway := sb.gatewayEndpoint(f)
 	return gateway != nil && gateway.net.Routed(f)
 }
 
-// splitPorts parts what a container publishes into ports of the host and its own, which have no number on the host.
+// splitPorts separates the requests that need a host port from the ports that are published in routed mode.
 func (sb *sandbox) splitPorts(want []engine.PortRequest) (onHost []engine.PortRequest, routed []engine.PublishedPort) {
 	for _, r := range want {
 		natFamilies := 0
 		for _, f := range network.Families {
 			switch {
-			case sb.gatewayEndpoint(f) == nil && !r.HostIP.IsValid(), r.HostIP.IsValid() && network.FamilyOf(r.HostIP) != f:
+			case sb.gatewayEndpoint(f) == nil && !r.HostIP.IsValid(), r.HostIP.IsValid() && network.FamilyOf(r.HostIP) != f: // not in this family
 			case sb.isRouted(f):
 				wildcard := netip.IPv4Unspecified()
 				if f == network.IPv6 {
@@ -75,7 +76,7 @@ func (sb *sandbox) splitPorts(want []engine.PortRequest) (onHost []engine.PortRe
 	return onHost, routed
 }
 
-// directPorts are the ports of containers that are reached at their own addresses, sorted.
+// directPorts returns, sorted, the published ports that are reachable at their container's own address.
 func (set *sandboxSet) directPorts() []balance.DirectPort {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -98,9 +99,8 @@ func (set *sandboxSet) directPorts() []balance.DirectPort {
 	return slices.Compact(list)
 }
 
-// withHostBinding fills in the address of the host that the container's network has for ports that name none. A container that
-// nothing reaches through the host publishes no port, as in Docker: it is on internal networks only, or its way out is
-// the host's own link.
+// withHostBinding fills in the network's default host address for requests that name none. Like Docker, it drops all
+// requests if the container's gateway is not a bridge, as on internal, macvlan and ipvlan networks.
 func (sb *sandbox) withHostBinding(want []engine.PortRequest) []engine.PortRequest {
 	gateway := sb.gatewayEndpoint(network.IPv4)
 	if ep := cmp.Or(gateway, sb.gatewayEndpoint(network.IPv6)); ep == nil || !ep.net.IsBridge() {
@@ -120,7 +120,7 @@ func (sb *sandbox) withHostBinding(want []engine.PortRequest) []engine.PortReque
 	return want
 }
 
-// publishedPorts are the ports of all containers, sorted.
+// publishedPorts returns the host ports of all containers, sorted.
 func (set *sandboxSet) publishedPorts() []balance.PublishedPort {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -129,7 +129,7 @@ func (set *sandboxSet) publishedPorts() []balance.PublishedPort {
 		for _, p := range sb.Ports {
 			f := network.FamilyOf(p.HostIP)
 			gateway := sb.gatewayEndpoint(f)
-			if gateway == nil || !gateway.net.IsBridge() || p.HostPort == 0 { // nothing comes in through the host, as in Docker
+			if gateway == nil || !gateway.net.IsBridge() || p.HostPort == 0 { // not reached through the host
 				continue
 			}
 
@@ -148,7 +148,7 @@ func (set *sandboxSet) publishedPorts() []balance.PublishedPort {
 	return list
 }
 
-// swarmPorts are the ports that services publish.
+// swarmPorts returns the ports that services publish on the routing mesh.
 func (k *Kernel) swarmPorts() []network.Port {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -158,17 +158,17 @@ func (k *Kernel) swarmPorts() []network.Port {
 	return k.want.Ingress.Ports
 }
 
-// syncRules brings the ruleset to the host's networks and the containers' ports.
+// syncRules updates the host's ruleset after a change of local networks or published ports.
 func (k *Kernel) syncRules(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.syncRulesLocked(ctx)
 }
 
-// syncRulesLocked is publish with k.mu held.
+// syncRulesLocked is like syncRules, but the caller must hold k.mu.
 func (k *Kernel) syncRulesLocked(ctx context.Context) error {
 	switch {
-	case !k.subnet.IsValid(): // taken down meanwhile
+	case !k.subnet.IsValid(): // Down was called
 		return nil
 	case k.have != nil:
 		return k.rules.Apply(ctx, k.desiredRules(k.have))
@@ -176,7 +176,7 @@ func (k *Kernel) syncRulesLocked(ctx context.Context) error {
 		return k.reconcile(ctx)
 	}
 
-	// No Apply yet: a mesh from before a restart goes on untouched.
+	// No Apply yet: leave the previous daemon's mesh untouched.
 	hasMesh, err := k.rules.HasMesh()
 	if err != nil {
 		return err
@@ -188,8 +188,8 @@ func (k *Kernel) syncRulesLocked(ctx context.Context) error {
 	return k.rules.Apply(ctx, k.desiredRules(&mesh{}))
 }
 
-// probeHostPort binds a port of the host for a moment, to see whether a process has it. There is no way to ask for a port of
-// SCTP without the kernel's module for it.
+// probeHostPort briefly binds a host port to check that no process uses it. It skips SCTP, which would need a kernel
+// module.
 func (k *Kernel) probeHostPort(protocol string, ip netip.Addr, port uint16) error {
 	var owner string
 	err := k.host.Do(func() (err error) {
@@ -200,7 +200,7 @@ func (k *Kernel) probeHostPort(protocol string, ip netip.Addr, port uint16) erro
 		}()
 		addr, version := netip.AddrPortFrom(ip, port), "4"
 		if ip.Is6() {
-			version = "6" // which leaves the port's IPv4 side alone
+			version = "6" // does not bind the IPv4 port
 		}
 
 		switch protocol {
@@ -223,7 +223,7 @@ func (k *Kernel) probeHostPort(protocol string, ip netip.Addr, port uint16) erro
 		return nil
 	})
 	var errno unix.Errno
-	if errors.As(err, &errno) { // Docker's words are the kernel's alone
+	if errors.As(err, &errno) { // like Docker, report the bare errno
 		if owner != "" {
 			return fmt.Errorf("%w: %s has it", errno, owner)
 		}

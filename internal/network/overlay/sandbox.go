@@ -10,8 +10,8 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// Attach implements engine.Sandboxes. A container's address on a network is the same until it leaves it or Detach, also
-// over restarts. A call with another ingress address replaces it.
+// Attach implements engine.Sandboxes. A container keeps its address on a network, even across restarts, until it
+// leaves the network or is detached. A different ingress address replaces the previous one.
 func (k *Kernel) Attach(ctx context.Context, id string, req engine.Attachment) (engine.Sandbox, error) {
 	if !validID.MatchString(id) {
 		return engine.Sandbox{}, fmt.Errorf("invalid container ID %q: %w", id, errdefs.ErrInvalidArgument)
@@ -31,6 +31,7 @@ func (k *Kernel) Attach(ctx context.Context, id string, req engine.Attachment) (
 	return sb, k.syncRules(ctx)
 }
 
+// setUpSandbox allocates a container's endpoints and host ports, and creates its namespace.
 func (k *Kernel) setUpSandbox(id string, req engine.Attachment, swarm []network.Port) (engine.Sandbox, error) {
 	for _, r := range req.Networks {
 		if n, err := k.FindNetwork(r.Network); err == nil {
@@ -56,8 +57,8 @@ func (k *Kernel) setUpSandbox(id string, req engine.Attachment, swarm []network.
 	return k.sandboxes.describe(sb), nil
 }
 
-// Detach implements engine.Sandboxes. The namespace is dropped; the kernel takes the interfaces with it in its own time,
-// at the latest when the last process has left.
+// Detach implements engine.Sandboxes. It unmounts the namespace. The kernel deletes the interfaces asynchronously,
+// once the last process has left.
 func (k *Kernel) Detach(ctx context.Context, id string) error {
 	k.sandboxes.mu.Lock()
 	sb := k.sandboxes.byID[id]

@@ -20,40 +20,39 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// The names of a segment's interfaces, in its namespace.
+// Interface names inside a segment's namespace.
 const (
 	segmentBridge = "br0"
 	segmentTunnel = "vxlan0"
 )
 
-// segment is the part of a swarm's network on this host: a namespace with a bridge that containers hang on, and a tunnel
-// device that leads to the other nodes. The namespace keeps bridged frames away from the host's rules.
+// segment is this host's part of an overlay network: a namespace with a bridge for the containers and a VXLAN device
+// to the other nodes. The namespace keeps bridged frames away from the host's firewall.
 //
-// Nothing is learned and nobody is asked: where each address is, and what its link address is, stands in the tunnel
-// device's and the bridge's tables.
+// The tunnel neither learns nor floods. Every remote address has static neighbor and FDB entries.
 type segment struct {
 	id   string
 	path string
 	ns   *netns.Namespace
 	nl   *netlink.Handle
 
-	mu        sync.Mutex // guards what follows
-	overlay   *network.Overlay
+	mu        sync.Mutex       // guards the fields below
+	overlay   *network.Overlay // nil until the first Apply
 	mtu       int
-	vips      []network.VIP           // those of o, as containers have them
-	names     *dns.Names              // likewise
-	neighbors map[netip.Addr]neighbor // by address of a task elsewhere; nil if not known
+	vips      []network.VIP           // the overlay's VIPs, in the backend order that sandboxes use
+	names     *dns.Names              // the overlay's DNS names
+	neighbors map[netip.Addr]neighbor // as last applied; nil if unknown
 
-	antiSpoofMu   sync.Mutex               // guards what follows, and is held while the rules are written
-	sources       map[string]allowedSource // by the name of the interface here: who is behind it
-	rulesBaseline ruleset.Baseline         // on our table here
+	antiSpoofMu   sync.Mutex               // guards the fields below; held while the rules are written
+	sources       map[string]allowedSource // by the name of the bridge port
+	rulesBaseline ruleset.Baseline         // detects foreign changes to antiSpoofTable
 }
 
-// segments are those of this host, by the network's ID.
+// segments holds the host's segments by network ID.
 type segments struct {
 	mu          sync.Mutex
 	byID        map[string]*segment
-	encryptErrs map[string]error // networks that the host cannot do its part of, and why
+	encryptErrs map[string]error // why an encrypted network is unusable; nil if it works
 }
 
 func (s *segments) get(id string) *segment {
@@ -72,7 +71,7 @@ func (s *segments) all() []*segment {
 	return out
 }
 
-// dnsNames are what the swarm's networks on this host call their addresses.
+// dnsNames returns the DNS tables of all segments.
 func (s *segments) dnsNames() (out []*dns.Names) {
 	for _, seg := range s.all() {
 		seg.mu.Lock()
@@ -84,7 +83,7 @@ func (s *segments) dnsNames() (out []*dns.Names) {
 	return out
 }
 
-// dnsNamesOf are the network's. An address is called by a name that is no alias, if it has one.
+// dnsNamesOf builds the DNS table of o. Aliases come last, so that reverse lookups prefer the canonical name.
 func dnsNamesOf(o *network.Overlay) *dns.Names {
 	var out, aliases []dns.Record
 	for _, n := range o.Names {
@@ -104,7 +103,7 @@ func dnsNamesOf(o *network.Overlay) *dns.Names {
 	return dns.NewNames(append(out, aliases...))
 }
 
-// lastApplied is the network as it was last applied.
+// lastApplied returns the network and its MTU as last applied, or nil and 0.
 func (seg *segment) lastApplied() (*network.Overlay, int) {
 	seg.mu.Lock()
 	defer seg.mu.Unlock()
@@ -118,7 +117,7 @@ func (seg *segment) close() {
 
 func (k *Kernel) segmentPath(id string) string { return filepath.Join(k.cfg.NetnsDir, "net-"+id) }
 
-// openSegment finds or makes the namespace of a network.
+// openSegment opens the namespace of an overlay network, creating it if necessary.
 func (k *Kernel) openSegment(id string) (*segment, error) {
 	seg := &segment{id: id, path: k.segmentPath(id)}
 	if !netns.Exists(seg.path) {
@@ -140,7 +139,7 @@ func (k *Kernel) openSegment(id string) (*segment, error) {
 	return seg, nil
 }
 
-// initTunnelNamespace runs in a new namespace. It has no address and routes nothing.
+// initTunnelNamespace runs inside a new segment or WireGuard namespace. It disables IPv6 and bridge netfilter.
 func initTunnelNamespace() error {
 	for _, name := range []string{"net/ipv6/conf/default/disable_ipv6", "net/ipv6/conf/all/disable_ipv6"} {
 		if _, err := setSysctl(name, "1"); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -148,7 +147,7 @@ func initTunnelNamespace() error {
 		}
 	}
 
-	// Where the kernel has it, bridged frames would pass the namespace's IP rules, and its conntrack.
+	// With br_netfilter loaded, bridged frames would pass through the namespace's IP rules and conntrack.
 	for _, name := range []string{"net/bridge/bridge-nf-call-iptables", "net/bridge/bridge-nf-call-ip6tables"} {
 		if _, err := setSysctl(name, "0"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -158,10 +157,10 @@ func initTunnelNamespace() error {
 	return nil
 }
 
-// linkMap is interfaces of a segment's namespace, by name.
+// linkMap holds a segment's interfaces by name.
 type linkMap map[string]netlink.Link
 
-// readLinks reads the segment's interfaces: its own two, or all.
+// readLinks reads the segment's bridge and tunnel and, if all is set, its veths.
 func (seg *segment) readLinks(all bool) (linkMap, error) {
 	out := linkMap{}
 	if all {
@@ -188,14 +187,14 @@ func (seg *segment) readLinks(all bool) (linkMap, error) {
 	return out, nil
 }
 
-// isAttached says whether the host's end of a container's interface is on the bridge.
+// isAttached reports whether ep's veth is up and on the segment's bridge.
 func (l linkMap) isAttached(ep *endpoint) bool {
 	bridge, port := l[segmentBridge], l[ep.Outside]
 	return bridge != nil && port != nil && port.Attrs().MasterIndex == bridge.Attrs().Index && port.Attrs().Flags&net.FlagUp != 0
 }
 
-// ensureSegmentLinks makes whatever is missing of the segment's two interfaces, of which there are those in links, and says whether the
-// tunnel is a new one.
+// ensureSegmentLinks creates or repairs the segment's bridge and tunnel; links holds the existing interfaces. It
+// returns the network's MTU and whether the tunnel may have lost its neighbors.
 func (k *Kernel) ensureSegmentLinks(seg *segment, o *network.Overlay, self network.Peer, links linkMap) (mtu int, reset bool, err error) {
 	tr, err := k.transportFor(o.Encrypted, self)
 	if err != nil {
@@ -250,10 +249,10 @@ func (k *Kernel) ensureSegmentLinks(seg *segment, o *network.Overlay, self netwo
 		reset = true
 		tunnel, err = tr.createTunnel(&netlink.Vxlan{
 			LinkAttrs: netlink.LinkAttrs{
-				Name:   "shoal-" + o.ID[:min(9, len(o.ID))],
+				Name:   "shoal-" + o.ID[:min(9, len(o.ID))], // interface names are limited to 15 bytes
 				MTU:    mtu,
 				TxQLen: -1,
-			}, // with the most that a name may have, 15 characters
+			},
 			VxlanId: int(o.VNI),
 			Port:    int(o.Port),
 			SrcAddr: tr.source,
@@ -292,7 +291,7 @@ func (k *Kernel) ensureSegmentLinks(seg *segment, o *network.Overlay, self netwo
 	return mtu, reset, nil
 }
 
-// currentMTU is what the segment's interfaces have from before a restart.
+// currentMTU returns the MTU of the segment's tunnel in the kernel, or a default if there is no tunnel.
 func (seg *segment) currentMTU() int {
 	if l, err := seg.nl.LinkByName(segmentTunnel); err == nil {
 		return l.Attrs().MTU
@@ -300,8 +299,8 @@ func (seg *segment) currentMTU() int {
 	return maxMTU - overhead.VXLAN
 }
 
-// createTunnel makes a tunnel device in the namespace where its packets are sent and received, and moves it to another one, of which
-// there are a handle and a descriptor, where it gets another name.
+// createTunnel creates dev in the transport's namespace, where its UDP socket stays. It then moves the device to ns,
+// whose netlink handle is to, and renames it.
 func (tr transport) createTunnel(dev *netlink.Vxlan, to *netlink.Handle, ns *netns.Namespace, name string) (netlink.Link, error) {
 	if old, err := tr.nl.LinkByName(dev.Name); err == nil {
 		if err := tr.nl.LinkDel(old); err != nil {

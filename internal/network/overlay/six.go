@@ -13,11 +13,11 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// linkLocalGateway is an address of the network bridge by which tasks that are reached over IPv6 answer, whether the bridge has a subnet
-// of IPv6 or not. Docker's bridges have the same.
+// linkLocalGateway is an address of the default bridge. It lets tasks reply to IPv6 clients of the routing mesh even
+// if the bridge has no IPv6 subnet. Docker's bridges use the same address.
 var linkLocalGateway = netip.MustParsePrefix("fe80::1/64")
 
-// hasIPv6 says whether the host has IPv6, and nobody has turned it off there.
+// hasIPv6 reports whether IPv6 is available and enabled on the host.
 func (k *Kernel) hasIPv6() (has bool, err error) {
 	err = k.host.Do(func() error {
 		off, err := os.ReadFile("/proc/sys/net/ipv6/conf/all/disable_ipv6")
@@ -31,8 +31,8 @@ func (k *Kernel) hasIPv6() (has bool, err error) {
 	return has, err
 }
 
-// setMeshSubnets says where the addresses of tasks on the mesh are from, and whether a container has to get another one, which the next
-// repair does.
+// setMeshSubnets stores the subnets of the routing mesh. It reports whether any sandbox needs a different IPv6 mesh
+// address, which the next repair assigns.
 func (set *sandboxSet) setMeshSubnets(subnets [2]netip.Prefix) (changed bool) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -43,8 +43,8 @@ func (set *sandboxSet) setMeshSubnets(subnets [2]netip.Prefix) (changed bool) {
 	return changed
 }
 
-// meshAddr6 is the address of IPv6 that goes with one on the mesh. It is the one that is had as long as nothing is known of the mesh. b.mu is
-// held.
+// meshAddr6 returns the IPv6 counterpart of the mesh address ingress, or current while the mesh subnets are unknown.
+// The caller must hold set.mu.
 func (set *sandboxSet) meshAddr6(ingress, current netip.Addr) netip.Addr {
 	switch {
 	case !ingress.IsValid():
@@ -58,7 +58,7 @@ func (set *sandboxSet) meshAddr6(ingress, current netip.Addr) netip.Addr {
 	return network.Twin(ingress, set.meshSubnets[0], set.meshSubnets[1])
 }
 
-// meshAddrs are the container's addresses on the routing mesh, that of IPv4 first.
+// meshAddrs returns the sandbox's addresses on the routing mesh, IPv4 first.
 func (sb *sandbox) meshAddrs() (out []netip.Addr) {
 	for _, a := range []netip.Addr{sb.Ingress, sb.Ingress6} {
 		if a.IsValid() && sb.bridgeEndpoint() != nil {
@@ -68,8 +68,8 @@ func (sb *sandbox) meshAddrs() (out []netip.Addr) {
 	return out
 }
 
-// defaultRoute is the endpoint that the family's default route leads through, and the next hop. The endpoint is nil if there is no such
-// route. Whoever is reached over IPv6 has a way to answer, wherever else it leads.
+// defaultRoute returns the endpoint and next hop of the default route in family f. The endpoint is nil if there is no
+// such route. A task with an IPv6 mesh address always has one, so that it can reply.
 func (sb *sandbox) defaultRoute(f network.Family) (*endpoint, netip.Addr) {
 	if ep := sb.gatewayEndpoint(f); ep != nil {
 		return ep, ep.net.GatewayOf(ep.addr(f))
@@ -80,10 +80,10 @@ func (sb *sandbox) defaultRoute(f network.Family) (*endpoint, netip.Addr) {
 	return nil, netip.Addr{}
 }
 
-// addrOf is an address as netlink has it; zero if there is none.
+// addrOf converts ip to a netip.Addr. A nil ip gives the zero address.
 func addrOf(ip net.IP) netip.Addr { a, _ := netip.AddrFromSlice(ip); return a.Unmap() }
 
-// permanentNeighbors are the permanent neighbours of an interface with their link addresses.
+// permanentNeighbors returns the MAC addresses of an interface's static neighbors.
 func permanentNeighbors(nl *netlink.Handle, link int, families []network.Family) (map[netip.Addr]string, error) {
 	out := map[netip.Addr]string{}
 	for _, f := range families {

@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// netlinkFamilies are the kinds of netlink socket that a handle has: links and routes, and conntrack.
+// netlinkFamilies are the sockets of the host's netlink handle: one for links and routes, one for conntrack.
 var netlinkFamilies = []int{unix.NETLINK_ROUTE, unix.NETLINK_NETFILTER}
 
-// setSysctl writes a setting of the namespace of the thread it is called on, and says whether it was different. The
-// name has slashes.
+// setSysctl sets a sysctl in the calling thread's namespace and reports whether its value changed. name is a path
+// relative to /proc/sys.
 func setSysctl(name, value string) (bool, error) {
 	path := filepath.Join("/proc/sys", name)
 	old, err := os.ReadFile(path)

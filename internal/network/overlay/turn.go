@@ -6,15 +6,15 @@ import (
 	"sync/atomic"
 )
 
-// yieldingMutex is a lock that the comparison with the kernel, which can take a while on a node with many networks, gives back at once
-// to whoever brings a change.
+// yieldingMutex is a mutex that background work gives up on demand. It keeps the periodic reconcile, which is slow on
+// a node with many networks, from delaying real changes.
 type yieldingMutex struct {
 	mu           sync.Mutex
 	waiters      atomic.Int32
 	cancelHolder atomic.Pointer[context.CancelFunc]
 }
 
-// Lock has a comparison that is under way end soon.
+// Lock cancels the function that runYielding is running, if any, and acquires the mutex.
 func (m *yieldingMutex) Lock() {
 	m.waiters.Add(1)
 	if cancel := m.cancelHolder.Load(); cancel != nil {
@@ -26,8 +26,8 @@ func (m *yieldingMutex) Lock() {
 
 func (m *yieldingMutex) Unlock() { m.mu.Unlock() }
 
-// runYielding runs a comparison with the lock held; its context ends when somebody else wants the lock, unless it is to be
-// stubborn. It says whether it gave way.
+// runYielding calls fn with the mutex held. Unless mustFinish is set, a call of Lock cancels fn's context. It reports
+// whether fn failed after such a cancellation.
 func (m *yieldingMutex) runYielding(ctx context.Context, mustFinish bool, fn func(context.Context) error) (yielded bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -39,7 +39,7 @@ func (m *yieldingMutex) runYielding(ctx context.Context, mustFinish bool, fn fun
 	defer cancel()
 	m.cancelHolder.Store(&cancel)
 	defer m.cancelHolder.Store(nil)
-	if m.waiters.Load() > 0 { // who came before the line above
+	if m.waiters.Load() > 0 { // they called Lock before cancelHolder was set
 		cancel()
 	}
 

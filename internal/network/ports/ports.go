@@ -1,7 +1,7 @@
-// Package ports keeps which port of a host leads to which container.
+// Package ports allocates host ports to containers.
 //
-// It decides whether a port that a container asks for is free, which one it gets if it asks for any, and the words of
-// a refusal. It owns memory only. It never touches a kernel: whether a process of the host has a port it is told.
+// It decides whether a requested port is free, picks ephemeral ports, and words the errors. It never touches the
+// kernel: a [Probe] from the caller detects ports that host processes use.
 package ports
 
 import (
@@ -15,13 +15,13 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// The host's ports of containers that ask for any: Linux' ephemeral ports, which Docker takes, too.
+// Containers that request no particular host port get one from Linux's ephemeral range, as in Docker.
 const firstEphemeral, lastEphemeral = 32768, 60999
 
-// Allocator is the ports that are given. The zero value has none. It is not safe for concurrent use.
+// Allocator tracks allocated host ports. The zero value is ready to use. It is not safe for concurrent use.
 type Allocator struct {
 	bindings map[key][]binding
-	cursor   uint16 // the last port that was given to who asked for any
+	cursor   uint16 // last allocated ephemeral port
 }
 
 type key struct {
@@ -29,15 +29,15 @@ type key struct {
 	port     uint16
 }
 
-// Holder is a container that has ports; the name is for those who cannot have them.
+// Holder identifies the container that holds a port. Name appears in conflict errors.
 type Holder struct {
 	ID, Name string
-	// Wildcards is what stands for all addresses of the host where a port names none: 0.0.0.0, :: or both, as the container has
-	// addresses of a family; none is 0.0.0.0. Such a port has one number at both.
+	// Wildcards are the addresses to bind if a request names none: 0.0.0.0 (the default), :: or both. A port gets the
+	// same number on both.
 	Wildcards []netip.Addr
 }
 
-// Wildcards is a [Holder]'s At for a container with this network.
+// Wildcards returns the wildcard address of each family in which s has a gateway.
 func Wildcards(s *engine.Sandbox) (addrs []netip.Addr) {
 	if s.Gateway() != nil {
 		addrs = append(addrs, netip.IPv4Unspecified())
@@ -53,11 +53,11 @@ type binding struct {
 	ip       netip.Addr
 }
 
-// Probe says why a port of the host cannot be used, such as that a process has it; nil if it can.
+// Probe returns an error if a host port cannot be used, for example because a process has bound it.
 type Probe func(protocol string, ip netip.Addr, port uint16) error
 
-// Allocate gives a container the ports that it asks for, all or none. It fails with Conflict if one is another
-// container's, is one of swarm, or probe refuses it; probe may be nil.
+// Allocate allocates the requested ports, all or none. It fails with Conflict if a port belongs to another container,
+// is listed in swarm, or is rejected by probe. probe may be nil.
 func (al *Allocator) Allocate(holder Holder, want []engine.PortRequest, swarm []network.Port, probe Probe) ([]engine.PublishedPort, error) {
 	var got []engine.PublishedPort
 	for _, r := range want {
@@ -130,7 +130,7 @@ func (al *Allocator) allocateOne(holder Holder, r engine.PortRequest, swarm []ne
 	return nil, err
 }
 
-// conflict is a Conflict with exactly these words.
+// conflict returns a Conflict error with exactly this message.
 func conflict(format string, args ...any) error {
 	return errdefs.ErrConflict.WithMessage(fmt.Sprintf(format, args...))
 }
@@ -164,7 +164,7 @@ func (al *Allocator) checkFree(p engine.PublishedPort, swarm []network.Port, pro
 	return nil
 }
 
-// Add notes a port that a container has from before.
+// Add records a port as allocated without checking it, for example after a restart.
 func (al *Allocator) Add(holder Holder, p engine.PublishedPort) {
 	if al.bindings == nil {
 		al.bindings = map[key][]binding{}
@@ -173,7 +173,7 @@ func (al *Allocator) Add(holder Holder, p engine.PublishedPort) {
 	al.bindings[k] = append(al.bindings[k], binding{holder.ID, holder.Name, p.HostIP})
 }
 
-// Release gives back what a container has.
+// Release frees all ports of a container.
 func (al *Allocator) Release(id string) {
 	for k, list := range al.bindings {
 		var left []binding

@@ -1,7 +1,7 @@
-// Package ruleset tells whether tables of nftables are still as somebody left them.
+// Package ruleset detects drift in nftables tables, and has helpers for building large nftables transactions.
 //
-// It decides what counts as a change: any table, chain, rule, set, or element of the sets that were named. It reads only,
-// always in the network namespace of the thread that calls, and owns nothing in the kernel.
+// Drift is any change to a table, chain, rule or set, or to the elements of selected sets. Detection only reads, and
+// always in the calling thread's network namespace. The package owns nothing in the kernel.
 package ruleset
 
 import (
@@ -17,33 +17,33 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Table is a table that is looked at.
+// Table names a table to check for drift.
 type Table struct {
 	Family byte // a nftables.TableFamily
 	Name   string
-	// Sets are the named sets and maps whose elements count.
+	// Sets lists the named sets and maps whose elements are checked.
 	Sets []string
-	// DynamicSets are the sets that packets change: neither they nor their elements count.
+	// DynamicSets lists the sets that packets update. They are ignored entirely.
 	DynamicSets []string
 }
 
-// Baseline is put on tables after they were written. Every change of any ruleset in the namespace raises a number in the
-// kernel, so that a look at an unbroken seal is one question; only when that number was raised are the tables read. The
-// zero Seal is broken.
+// Baseline remembers the state of tables after a write. The kernel increments a generation number on every nftables
+// change in the namespace, so a check normally costs one request. The tables are read and hashed only if the
+// generation has moved. The zero Baseline is invalid.
 type Baseline struct {
 	gen    uint32
-	digest []byte // nil if it was not taken
+	digest []byte // nil until computed
 	valid  bool
 }
 
-// Record seals what the kernel holds now.
+// Record makes the kernel's current generation the baseline.
 func (b *Baseline) Record() error {
 	gen, err := Generation()
 	*b = Baseline{gen: gen, valid: err == nil}
 	return err
 }
 
-// RecordWithDigest is Put for tables that others may write to at once: what they hold is read now, and not only at the next look.
+// RecordWithDigest is like Record, but also hashes the tables. Use it where other programs may write at any moment.
 func (b *Baseline) RecordWithDigest(tables []Table) (err error) {
 	if err = b.Record(); err == nil {
 		b.digest, err = fingerprint(tables)
@@ -51,17 +51,17 @@ func (b *Baseline) RecordWithDigest(tables []Table) (err error) {
 	return err
 }
 
-// Advance moves an unbroken seal over one transaction of the caller's. It says whether nobody else wrote meanwhile.
+// Advance moves an intact baseline past one transaction of the caller. It reports whether that was the only change.
 func (b *Baseline) Advance() (bool, error) {
 	previous := b.gen
 	err := b.Record()
 	return b.gen == previous+1, err
 }
 
-// Invalidate makes the next Intact say no.
+// Invalidate makes Intact report false until the next Record.
 func (b *Baseline) Invalidate() { *b = Baseline{} }
 
-// Intact says whether the tables are known to be as they were sealed.
+// Intact reports whether the tables are known to match the baseline.
 func (b *Baseline) Intact(tables []Table) (bool, error) {
 	if !b.valid {
 		return false, nil
@@ -84,7 +84,7 @@ func (b *Baseline) Intact(tables []Table) (bool, error) {
 	return true, nil
 }
 
-// EnsureDigest reads what an unbroken seal is on, so that other people's changes of other tables do not break it any more.
+// EnsureDigest hashes the tables of an intact baseline, so that changes to unrelated tables no longer count as drift.
 func (b *Baseline) EnsureDigest(tables []Table) error {
 	if b.digest != nil {
 		return nil
@@ -95,25 +95,25 @@ func (b *Baseline) EnsureDigest(tables []Table) error {
 		return err
 	}
 	if gen, err := Generation(); err != nil || gen != b.gen {
-		return err // somebody writes at this moment; the next time will do
+		return err // a concurrent write; the next call retries
 	}
 
 	b.digest = digest
 	return nil
 }
 
-// Attributes of nftables messages (uapi/linux/netfilter/nf_tables.h). Tables, chains, rules, sets and elements all
-// name their table, or a table itself, in the first.
+// Attributes of nftables messages (uapi/linux/netfilter/nf_tables.h). In messages about tables, chains, rules, sets
+// and elements, the first attribute is the table name.
 const (
 	attrTable       = 1
 	attrSetName     = 2
 	attrElementList = 3
 )
 
-// nfHeaderSize is the size of the header in front of each message's attributes; it has the generation in it.
+// nfHeaderSize is the size of the header before a message's attributes. It holds the generation, so digests skip it.
 const nfHeaderSize = 4
 
-// newRequest asks for nftables messages; nl.NetlinkRequest has the rest.
+// newRequest builds an nftables netlink request.
 func newRequest(kind, flags int, family byte, attrs ...*nl.RtAttr) *nl.NetlinkRequest {
 	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags)
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: family, Version: nl.NFNETLINK_V0})
@@ -123,7 +123,8 @@ func newRequest(kind, flags int, family byte, attrs ...*nl.RtAttr) *nl.NetlinkRe
 	return req
 }
 
-// Generation is the number that the kernel raises with every change of any ruleset in the calling thread's namespace.
+// Generation returns the number that the kernel increments on every nftables change in the calling thread's
+// namespace.
 func Generation() (uint32, error) {
 	msgs, err := newRequest(unix.NFT_MSG_GETGEN, unix.NLM_F_REQUEST|unix.NLM_F_ACK, unix.AF_UNSPEC).Execute(unix.NETLINK_NETFILTER, 0)
 	if err != nil {
@@ -146,7 +147,7 @@ func Generation() (uint32, error) {
 	return 0, errors.New("read the generation of nftables: no answer")
 }
 
-// fingerprint is a digest of all that the kernel holds in the tables.
+// fingerprint returns a digest of the tables' contents.
 func fingerprint(tables []Table) ([]byte, error) {
 	h := sha256.New()
 	for _, t := range tables {
@@ -178,7 +179,7 @@ func fingerprint(tables []Table) ([]byte, error) {
 	return h.Sum(nil), nil
 }
 
-// isDynamicSet says whether the message, without its header, is of a set that does not count.
+// isDynamicSet reports whether msg, without its header, describes one of t.DynamicSets.
 func (t Table) isDynamicSet(msg []byte) bool {
 	attrs, err := nl.ParseRouteAttr(msg)
 	return err == nil && slices.ContainsFunc(attrs, func(a syscall.NetlinkRouteAttr) bool {
@@ -188,11 +189,11 @@ func (t Table) isDynamicSet(msg []byte) bool {
 
 func (t Table) attr() *nl.RtAttr { return nl.NewRtAttr(attrTable, nl.ZeroTerminated(t.Name)) }
 
-// dump returns what the table holds of a kind, as the kernel words it.
+// dump returns the raw messages, without headers, for the table's objects of one kind.
 func (t Table) dump(kind int) ([][]byte, error) {
 	var attrs []*nl.RtAttr
 	if kind == unix.NFT_MSG_GETRULE || kind == unix.NFT_MSG_GETSET {
-		attrs = append(attrs, t.attr()) // others take no filter
+		attrs = append(attrs, t.attr()) // the other kinds cannot be filtered by table
 	}
 
 	msgs, err := newRequest(kind, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, attrs...).Execute(unix.NETLINK_NETFILTER, 0)

@@ -9,7 +9,8 @@ import (
 // reg1 is NFT_REG_1 (uapi/linux/netfilter/nf_tables.h).
 const reg1 = 1
 
-// HashSourceAddr puts the number of a packet's slot by its source address into the first register; see [network.StickyTable].
+// HashSourceAddr returns expressions that load the sticky slot of a packet's source address into register 1; see
+// [network.StickyTable].
 func HashSourceAddr(f network.Family) []expr.Any {
 	offset, length := uint32(12), uint32(4) // RFC 791
 	if f == network.IPv6 {

@@ -9,8 +9,8 @@ import (
 // loopback6 is ::1 as the kernel prints it in /proc/net/tcp6.
 const loopback6 = "00000000000000000000000001000000"
 
-// Listens says whether a process in the network of process pid takes connections or datagrams from others: on any port of an
-// address that is not the loopback's. The error says that the process has gone, or nearly.
+// Listens reports whether the network namespace of process pid has a listening TCP or unconnected UDP socket on a
+// non-loopback address. An error means that the process has exited or is exiting.
 func Listens(pid int) (bool, error) {
 	for protocol, open := range map[string]string{"tcp": tcpListen, "udp": udpUnconnected} {
 		for _, version := range []string{"", "6"} {

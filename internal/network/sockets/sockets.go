@@ -1,6 +1,4 @@
-// Package sockets finds out which process holds a port of the host, and whether anybody listens.
-//
-// It decides nothing and owns nothing: it reads what the kernel says of sockets and of processes' files.
+// Package sockets finds listening sockets and the processes that own them. It only reads /proc.
 package sockets
 
 import (
@@ -12,14 +10,15 @@ import (
 	"strings"
 )
 
-// States of a socket in /proc/net/tcp and udp: one that listens, one without a peer (include/net/tcp_states.h).
+// Socket states in /proc/net/tcp and /proc/net/udp (include/net/tcp_states.h).
 const (
 	tcpListen      = "0A"
 	udpUnconnected = "07"
 )
 
-// Owner says who has a port of the namespace that the calling thread is in, as "process NAME (PID)". The text is "" if that
-// cannot be found out: it may be the kernel's, or one of another namespace of processes. An unspecified address is any.
+// Owner reports whether a port is bound in the calling thread's namespace, and names its owner as "process NAME
+// (PID)". The owner is "" if unknown, as for the kernel or a process in another PID namespace. An unspecified ip
+// matches any address.
 func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool) {
 	var inodes []string
 	for _, file := range []string{protocol, protocol + "6"} {
@@ -62,7 +61,7 @@ func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool
 	return "", true
 }
 
-// ListeningPorts are those of the namespace that the calling thread is in on which somebody listens.
+// ListeningPorts returns the ports with a listener in the calling thread's namespace.
 func ListeningPorts(protocol string) map[uint16]bool {
 	ports := map[uint16]bool{}
 	for _, file := range []string{protocol, protocol + "6"} {
@@ -81,7 +80,7 @@ func ListeningPorts(protocol string) map[uint16]bool {
 	return ports
 }
 
-// matchSocket reads a line of /proc/net/{tcp,udp}{,6}; ok says that its socket has the port at the address.
+// matchSocket parses a line of /proc/net/{tcp,udp}{,6} and reports whether its socket is bound to ip and port.
 func matchSocket(line, protocol string, ip netip.Addr, port uint16) (inode string, ok bool) {
 	s, ok := parseSocket(line)
 	if !ok || s.port != port || protocol == "tcp" && s.state != tcpListen {
@@ -91,12 +90,12 @@ func matchSocket(line, protocol string, ip netip.Addr, port uint16) (inode strin
 		return s.inode, true
 	}
 
-	// The kernel prints the address as a number of this machine, which is little-endian wherever Shoal is built for.
+	// The kernel prints the address in host byte order, which is little-endian on all supported platforms.
 	b := ip.As4()
 	return s.inode, s.addr == fmt.Sprintf("%02X%02X%02X%02X", b[3], b[2], b[1], b[0])
 }
 
-// socket is a line of /proc/net/{tcp,udp}{,6}, with its own address as the kernel prints it.
+// socket is a line of /proc/net/{tcp,udp}{,6}. addr is the local address in the kernel's hex format.
 type socket struct {
 	addr         string
 	port         uint16

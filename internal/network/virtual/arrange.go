@@ -6,8 +6,9 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// Arrange returns vips with their backends in an order in which as few as can be have another place than in old: the kernel
-// picks them by number, so that [Change] has little to write. Those of sticky services stay in their order, which matters.
+// Arrange returns vips with the backends reordered so that as many as possible keep their position from old. The
+// kernel's map is keyed by position, so this minimizes the writes of [Change]. Sticky services keep their order,
+// because their slots depend on it.
 func Arrange(old, vips []network.VIP) []network.VIP {
 	before := make(map[netip.Addr][]netip.Addr, len(old))
 	for _, v := range old {
@@ -27,7 +28,7 @@ func Arrange(old, vips []network.VIP) []network.VIP {
 }
 
 func keepPositions(old, backends []netip.Addr) []netip.Addr {
-	unplaced := make(map[netip.Addr]bool, len(backends)) // without a place
+	unplaced := make(map[netip.Addr]bool, len(backends))
 	for _, a := range backends {
 		unplaced[a] = true
 	}

@@ -16,8 +16,9 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// datagramsSet has the virtual addresses that the container has sent UDP to. To look for flows that are to move costs the
-// kernel 9 ms of CPU time a container, ten times the change itself, because it keeps those of all namespaces in one table.
+// datagramsSet records the VIPs to which the container has sent UDP, so that most changes can skip the conntrack
+// scan. A scan costs 9 ms of CPU per container, ten times the change itself, because all namespaces share one
+// conntrack table.
 const datagramsSet = "datagrams"
 
 func (w *writer) datagrams() *nftables.Set {
@@ -33,7 +34,7 @@ func (w *writer) datagrams() *nftables.Set {
 
 const maxServices = 1 << 16 // on the networks of one container
 
-// addUDPTrackingRule queues the rule that remembers a service when a UDP flow to it begins.
+// addUDPTrackingRule queues the rule that adds the VIP of each new UDP flow to datagramsSet.
 func (w *writer) addUDPTrackingRule(chain *nftables.Chain) {
 	w.addRule(chain,
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
@@ -42,8 +43,8 @@ func (w *writer) addUDPTrackingRule(chain *nftables.Chain) {
 		&expr.Dynset{SrcRegKey: reg1, SetName: datagramsSet, Operation: unix.NFT_DYNSET_OP_UPDATE})
 }
 
-// flushStaleFlows makes conntrack forget UDP flows to virtual addresses that do not go to one of their backends. Where the table is
-// a new one, flows may be older than what it remembers.
+// flushStaleFlows deletes the conntrack entries of UDP flows to vips that do not end at a current backend. newTable
+// means that the table was just recreated, so datagramsSet misses older flows and must be refilled.
 func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTable bool) error {
 	if len(vips) == 0 {
 		return nil
@@ -71,7 +72,7 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 	if err != nil {
 		return fmt.Errorf("open conntrack: %w", err)
 	}
-	defer func() { go h.Close() }() // as in close
+	defer func() { go h.Close() }() // see writer.close
 
 	f := staleFlowFilter{backends: map[netip.Addr][]netip.Addr{}, active: map[netip.Addr]bool{}}
 	for _, v := range vips {
@@ -94,10 +95,10 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 	return w.flush()
 }
 
-// staleFlowFilter matches UDP flows to a virtual address that go elsewhere than to its backends.
+// staleFlowFilter matches UDP flows to a VIP that do not end at one of its backends.
 type staleFlowFilter struct {
 	backends map[netip.Addr][]netip.Addr
-	active   map[netip.Addr]bool // the virtual addresses of flows that it has seen and not matched
+	active   map[netip.Addr]bool // collects the VIPs that still have valid flows
 }
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter].
@@ -122,7 +123,7 @@ func (f staleFlowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	return true
 }
 
-// hasFlows says whether conntrack has any flow of the namespace.
+// hasFlows reports whether the namespace has any conntrack entries.
 func hasFlows(ns *netns.Namespace) (bool, error) {
 	var count []byte
 	err := ns.Do(func() (err error) {

@@ -1,10 +1,11 @@
-// Package virtual balances connections to services' virtual addresses over their tasks, inside the network namespace of
-// the container that connects, in one nftables table there.
+// Package virtual load-balances connections to service VIPs. It does so with nftables inside the network namespace of
+// the client container.
 //
-// It decides what the rules are. A new connection goes to one of the backends at random, whatever the protocol; one that
-// is there stays with its backend, also after that is no backend any more; a datagram's next one moves. Where a service
-// has no backend, a connection is refused at once instead of left to time out. It owns the tables named shoal_vip of a
-// namespace and touches nothing else there; it keeps nothing in memory.
+// A new connection of any protocol goes to a random backend, or to a fixed one if the service is sticky. An
+// established connection stays with its backend even after that is removed; a UDP flow moves with its next datagram.
+// If a service has no backends, connections are refused instead of timing out.
+//
+// The package owns the tables named shoal_vip, touches no others, and keeps no state in memory.
 package virtual
 
 import (
@@ -23,10 +24,10 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// tableName is the table of a container's namespace.
+// tableName is the name of our tables in a container's namespace.
 const tableName = "shoal_vip"
 
-// Tables are what a namespace may have of ours, to look whether it is as it was.
+// Tables lists the tables that this package may create, for drift detection.
 func Tables() []ruleset.Table {
 	var out []ruleset.Table
 	for _, f := range families {
@@ -35,14 +36,14 @@ func Tables() []ruleset.Table {
 	return out
 }
 
-// family is what of the rules differs between address families.
+// family holds the parts of the rules that differ between IPv4 and IPv6.
 type family struct {
 	network.Family
 	nft         nftables.TableFamily
-	dstOffset   uint32 // its offset in the header (RFC 791, RFC 8200)
+	dstOffset   uint32 // byte offset of the destination address (RFC 791, RFC 8200)
 	addrType    nftables.SetDatatype
 	natFamily   uint32
-	unreachable uint8 // the code of "port unreachable" (RFC 792, RFC 4443)
+	unreachable uint8 // ICMP code for "port unreachable" (RFC 792, RFC 4443)
 }
 
 var families = []family{
@@ -50,7 +51,7 @@ var families = []family{
 	{network.IPv6, nftables.TableFamilyIPv6, 24, nftables.TypeIP6Addr, unix.NFPROTO_IPV6, 4},
 }
 
-// filter are those of the family.
+// filter returns the VIPs in family f.
 func (f family) filter(vips []network.VIP) []network.VIP {
 	return slices.DeleteFunc(slices.Clone(vips), func(v network.VIP) bool { return network.FamilyOf(v.Addr) != f.Family })
 }
@@ -58,8 +59,8 @@ func (f family) filter(vips []network.VIP) []network.VIP {
 // reg1 is NFT_REG_1, the first register of nftables expressions (uapi/linux/netfilter/nf_tables.h).
 const reg1 = 1
 
-// Apply makes the namespace's virtual addresses those of vips, in one transaction, and has the datagrams of gone backends
-// move. Without any there is no table.
+// Apply replaces the namespace's VIPs, in one transaction per family, and flushes UDP flows to removed backends. A
+// family without VIPs gets no table.
 func Apply(ns *netns.Namespace, vips []network.VIP) error {
 	for _, f := range families {
 		if err := f.apply(ns, f.filter(vips)); err != nil {
@@ -76,13 +77,13 @@ func (f family) apply(ns *netns.Namespace, vips []network.VIP) error {
 	}
 	defer w.close()
 
-	if f.Family == network.IPv6 && len(vips) == 0 { // most have none, and a kernel may not know the family
+	if f.Family == network.IPv6 && len(vips) == 0 { // the common case; the kernel may even lack IPv6
 		if tables, err := w.conn.ListTablesOfFamily(f.nft); err != nil || !slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == tableName }) {
 			return nil
 		}
 	}
 
-	// A table can only be deleted if it is there; the transaction as a whole replaces it.
+	// Add the table first, because deleting a missing table would fail.
 	w.conn.AddTable(w.table)
 	w.conn.DelTable(w.table)
 	if len(vips) > 0 {
@@ -97,8 +98,8 @@ func (f family) apply(ns *netns.Namespace, vips []network.VIP) error {
 	return w.flushStaleFlows(ns, vips, true)
 }
 
-// Change is [Apply] where the namespace has those of old: only what differs is written, in time that grows with that; see
-// [Arrange]. What others have changed of it meanwhile is not repaired, but where the table is gone it is made.
+// Change is like [Apply] for a namespace that holds old. It writes only the difference, in time proportional to it;
+// see [Arrange]. It does not repair drift, but recreates a missing table.
 func Change(ns *netns.Namespace, old, vips []network.VIP) error {
 	for _, f := range families {
 		before, next := f.filter(old), f.filter(vips)
@@ -135,7 +136,7 @@ func (f family) change(ns *netns.Namespace, old, vips []network.VIP) error {
 	defer w.close()
 
 	w.removeServices(gone)
-	var stale []network.VIP // the services of which a flow may go to what is no backend
+	var stale []network.VIP // services that may have flows to a removed backend
 	for _, v := range vips {
 		prev, ok := before[v.Addr]
 		switch {
@@ -177,10 +178,11 @@ func newWriter(f family, ns *netns.Namespace) (*writer, error) {
 	return &writer{family: f, conn: conn, table: &nftables.Table{Family: f.nft, Name: tableName}}, nil
 }
 
-// close ends the writer. It takes the kernel a grace period of 15 ms, twenty times the change itself, for which nobody waits.
+// close closes the connection in the background. The kernel's grace period takes 15 ms, twenty times the change
+// itself.
 func (w *writer) close() { go w.conn.CloseLasting() }
 
-// flush executes what is queued.
+// flush commits the queued messages.
 func (w *writer) flush() error {
 	if w.err != nil {
 		return w.err
@@ -197,9 +199,11 @@ func (w *writer) keepErr(err error) {
 	}
 }
 
-// addRuleset are for each service one that leads to its chain, without a set: a packet that is on its way while they are replaced
-// goes through the old rules to their end, but the kernel may have taken the elements of old sets away by then. The last
-// rule of a service's chain is for that, too: what was not balanced is dropped, and so sent again.
+// addRuleset queues the base chains, the sets and all services.
+//
+// Each service gets its own rule instead of a map entry. A packet in flight during a replacement finishes under the
+// old rules, but the kernel may already have emptied the old sets. For the same reason each service chain ends in a
+// drop, so that the client retransmits a packet that found no backend.
 func (w *writer) addRuleset(vips []network.VIP) {
 	out, refuse := w.chain("out"), w.chain("refuse")
 	out.Type, out.Hooknum, out.Priority = nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest
@@ -223,7 +227,7 @@ func (w *writer) addRuleset(vips []network.VIP) {
 	}
 }
 
-// idleSet has the virtual addresses of services without a backend.
+// idleSet holds the VIPs without backends.
 const idleSet = "idle"
 
 func (w *writer) idle() *nftables.Set {
@@ -243,14 +247,14 @@ func (w *writer) setIdle(v network.VIP, idle bool) {
 	w.keepErr(change(w.idle(), []nftables.SetElement{{Key: v.Addr.AsSlice()}}))
 }
 
-// chain is named, not made.
+// chain returns a reference to a chain without creating it.
 func (w *writer) chain(name string) *nftables.Chain {
 	return &nftables.Chain{Table: w.table, Name: name}
 }
 
 func (w *writer) chainOf(v network.VIP) *nftables.Chain { return w.chain("vip-" + v.Addr.String()) }
 
-// backendsOf is the map of a service's backends, by number.
+// backendsOf returns the map from positions to a service's backends.
 func (w *writer) backendsOf(v network.VIP) *nftables.Set {
 	return &nftables.Set{
 		Table:    w.table,
@@ -262,7 +266,7 @@ func (w *writer) backendsOf(v network.VIP) *nftables.Set {
 	}
 }
 
-// addService adds a service.
+// addService queues a service's chain, its backend map and the rule that leads to the chain.
 func (w *writer) addService(v network.VIP) {
 	w.conn.AddChain(w.chainOf(v))
 	w.keepErr(w.conn.AddSet(w.backendsOf(v), nil))
@@ -277,7 +281,7 @@ func (w *writer) addService(v network.VIP) {
 		&expr.Verdict{Kind: expr.VerdictGoto, Chain: w.chainOf(v).Name})
 }
 
-// removeServices takes services away.
+// removeServices undoes addService for each service in gone.
 func (w *writer) removeServices(gone map[netip.Addr]network.VIP) {
 	if len(gone) == 0 {
 		return
@@ -306,7 +310,7 @@ func (w *writer) removeServices(gone map[netip.Addr]network.VIP) {
 	}
 }
 
-// updateService writes what differs between two states of a service, and says whether there may be flows to what is no backend of it.
+// updateService queues the difference between two states of a service. It reports whether flows may be stale.
 func (w *writer) updateService(old, next network.VIP) (stale bool) {
 	a, b := backendTable(old), backendTable(next)
 	var del, add []nftables.SetElement
@@ -342,7 +346,7 @@ func (w *writer) updateService(old, next network.VIP) (stale bool) {
 	return len(a) == 0 || !isSubset(removed, added)
 }
 
-// isSubset says whether all of some are among all.
+// isSubset reports whether every address in some is also in all.
 func isSubset(some, all []netip.Addr) bool {
 	set := make(map[netip.Addr]struct{}, len(all))
 	for _, a := range all {
@@ -351,7 +355,7 @@ func isSubset(some, all []netip.Addr) bool {
 	return !slices.ContainsFunc(some, func(a netip.Addr) bool { _, ok := set[a]; return !ok })
 }
 
-// backendTable are a service's backends as the kernel picks from them.
+// backendTable returns the contents of a service's backend map, by position.
 func backendTable(v network.VIP) []netip.Addr {
 	if !v.Sticky || len(v.Backends) == 0 {
 		return v.Backends
@@ -370,7 +374,7 @@ func (w *writer) addRule(chain *nftables.Chain, exprs ...expr.Any) {
 	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: exprs})
 }
 
-// loadDestination reads where a packet is sent to.
+// loadDestination returns an expression that loads the packet's destination address into register 1.
 func (f family) loadDestination() *expr.Payload {
 	return &expr.Payload{
 		DestRegister: reg1,
@@ -380,14 +384,14 @@ func (f family) loadDestination() *expr.Payload {
 	}
 }
 
-// newSetID is unique in the transaction; the library's own counter is shared by all connections without a lock.
+// newSetID returns an ID that is unique in the transaction. The library's own counter is global and has no lock.
 func (w *writer) newSetID() uint32 {
 	w.nextID++
 	return w.nextID
 }
 
-// addBalanceRules queues the rules that pick one of so many backends. A packet that is on its way while the number changes may find none
-// under its number; the first is always there.
+// addBalanceRules queues the rules that pick one of n backends. A packet in flight while n changes may draw an empty
+// position, so a second rule falls back to position 0.
 func (w *writer) addBalanceRules(v network.VIP, n int) {
 	chain, m := w.chainOf(v), w.backendsOf(v)
 	w.addUDPTrackingRule(chain)

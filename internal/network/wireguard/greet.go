@@ -12,10 +12,12 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// RetryHandshakes greets nodes again that have not answered since their session had to begin anew. Two that greet each other in the same
-// moment each answer the other's greeting and forget their own, so that both answers come to nobody, and WireGuard itself tries
-// again only after five seconds. Greet can be called after some round trips, and again as long as it says that some are waited
-// for. It must run in the interface's namespace.
+// RetryHandshakes restarts the handshakes that have not completed since a session was reset. When two peers initiate
+// at the same moment, each responds to the other and discards its own attempt, so both fail, and WireGuard retries
+// only after five seconds.
+//
+// Call it a few round trips after a change, and again while it reports pending handshakes. It must run in the
+// interface's namespace.
 func (l *Link) RetryHandshakes(ctx context.Context) (pending bool, err error) {
 	known := maps.Clone(l.peers)
 	pending, err = withClient(ctx, func(c *wgctrl.Client) (bool, error) {
@@ -38,9 +40,9 @@ func (l *Link) RetryHandshakes(ctx context.Context) (pending bool, err error) {
 	return pending, nil
 }
 
-// handshakeRetries are what has an interface greet nodes again, and whether any have not answered. Of two nodes it is the one with the
-// smaller key that does it, or they would meet again. Only a node that is new to the interface is greeted at once, so it is
-// forgotten first.
+// handshakeRetries returns the configuration that restarts pending handshakes, and whether any are pending. Only the
+// peer with the smaller key retries, or the two would collide again. WireGuard initiates at once only with a new
+// peer, so each peer is removed and added back.
 func handshakeRetries(have *wgtypes.Device, known map[wgtypes.Key]peerState, now time.Time) (retries []wgtypes.PeerConfig, pending bool) {
 	keepalive := keepaliveInterval
 	for _, p := range have.Peers {

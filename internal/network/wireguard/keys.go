@@ -11,16 +11,16 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// Keys are a node's key pairs, in a file that only root may read. There are two while others are told of a new one. The
-// methods are safe for concurrent use.
+// Keys holds a node's key pairs, saved in a file that only root can read. During a rotation there are two. Keys is
+// safe for concurrent use.
 type Keys struct {
 	path string
 
 	mu  sync.Mutex
-	all []wgtypes.Key // private ones, the newest first; never empty
+	all []wgtypes.Key // private keys, newest first; never empty
 }
 
-// LoadKeys reads the file at path, or makes it with a first pair.
+// LoadKeys reads the file at path, or creates it with a new key pair.
 func LoadKeys(path string) (*Keys, error) {
 	k := &Keys{path: path}
 	data, err := os.ReadFile(path)
@@ -52,14 +52,15 @@ func LoadKeys(path string) (*Keys, error) {
 	return k, nil
 }
 
-// Public is the newest public key, in base64: what others are to be told.
+// Public returns the newest public key in base64, for announcing to the swarm.
 func (k *Keys) Public() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.all[0].PublicKey().String()
 }
 
-// Private is the private key of a public one, false if there is none. Older pairs are forgotten: who asks uses this one.
+// Private returns the private key for public, or false if it is unknown. It discards all older keys, since the caller
+// is about to use this one.
 func (k *Keys) Private(public string) (wgtypes.Key, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -69,7 +70,7 @@ func (k *Keys) Private(public string) (wgtypes.Key, bool) {
 		}
 
 		if i+1 < len(k.all) {
-			if err := k.save(k.all[:i+1]); err != nil { // it is tried again when it is asked next
+			if err := k.save(k.all[:i+1]); err != nil { // the next call retries
 				return key, true
 			}
 		}
@@ -80,7 +81,7 @@ func (k *Keys) Private(public string) (wgtypes.Key, bool) {
 	return wgtypes.Key{}, false
 }
 
-// Renew makes a new pair, and keeps the last until others use the new one.
+// Renew generates a new key pair. The previous one is kept until the new one is in use.
 func (k *Keys) Renew() error {
 	key, err := wgtypes.GeneratePrivateKey()
 	if err != nil {
@@ -89,14 +90,14 @@ func (k *Keys) Renew() error {
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.all) > 1 { // the last new one is still on its way
+	if len(k.all) > 1 { // a rotation is still in progress
 		return nil
 	}
 
 	return k.save(append([]wgtypes.Key{key}, k.all...))
 }
 
-// save writes the file and then takes the keys. k.mu is held.
+// save writes all to the file and then adopts it. The caller must hold k.mu.
 func (k *Keys) save(all []wgtypes.Key) error {
 	texts := make([]string, len(all))
 	for i, key := range all {

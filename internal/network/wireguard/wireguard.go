@@ -1,9 +1,8 @@
-// Package wireguard has a WireGuard interface know a node's keys and the other nodes: one of the kernel's, or that of the
-// program shoal-wireguard where the kernel has none. Both are spoken to in the same way, which is also that of the program
-// wg.
+// Package wireguard configures the keys and peers of a WireGuard interface. The interface is either the kernel's or
+// provided by the userspace program shoal-wireguard. Both are configured the way wg(8) does it.
 //
-// It decides what of an interface is written anew. It owns a node's key pairs and, in user space, the program and its
-// socket. It makes no interface of the kernel's and no address or route; those are package overlay's.
+// The package decides which settings must be rewritten. It owns the node's key pairs and the userspace process with
+// its socket. Kernel interfaces, addresses and routes belong to package overlay.
 package wireguard
 
 import (
@@ -26,24 +25,23 @@ import (
 )
 
 const (
-	// socketDir is where programs look for WireGuard in user space (wg(8)).
+	// socketDir holds the control sockets of userspace WireGuard (wg(8)).
 	socketDir = "/run/wireguard"
-	// keepaliveInterval is the time between two signs of life to a node that is sent nothing else. With them there is always a
-	// session, a node behind address translation can be reached, and whoever hears nothing knows.
+	// keepaliveInterval keeps idle sessions and NAT mappings alive, and makes a dead peer detectable.
 	keepaliveInterval = 25 * time.Second
-	// sessionTimeout is from when on a node that was not heard counts as unreachable: sessions end after so long (RejectAfterTime
-	// in the WireGuard paper). One that never was has firstSilence: it is greeted every 5 s.
+	// sessionTimeout is how long after its last handshake a peer counts as unresponsive (RejectAfterTime in the
+	// WireGuard paper). A new peer gets firstHandshakeTimeout, enough for three attempts.
 	sessionTimeout        = 3 * time.Minute
 	firstHandshakeTimeout = 15 * time.Second
-	// requestTimeout bounds one question to an interface, startTime the start of the program.
+	// requestTimeout bounds one request to the interface, and startTimeout the start of shoal-wireguard.
 	requestTimeout    = 5 * time.Second
 	startTimeout      = 5 * time.Second
 	startPollInterval = 10 * time.Millisecond
-	// rekeyTimeout is how long WireGuard waits for the answer to a greeting before it sends another one (RekeyTimeout in the paper).
+	// rekeyTimeout is how long WireGuard waits before it retries a handshake (RekeyTimeout in the paper).
 	rekeyTimeout = 5 * time.Second
 )
 
-// Settings are what an interface is to know.
+// Settings holds the desired configuration of an interface.
 type Settings struct {
 	Private wgtypes.Key
 	Port    uint16
@@ -54,25 +52,25 @@ type Settings struct {
 type Peer struct {
 	Public   string // its public key, in base64
 	Endpoint netip.AddrPort
-	Addr     netip.Addr // its one address behind the interface
+	Addr     netip.Addr // its only allowed IP
 }
 
-// Link is an interface. It remembers where others were said to be; its methods are not safe for concurrent use.
+// Link is a WireGuard interface. It is not safe for concurrent use.
 type Link struct {
-	// Name is the interface's, also that of the program's socket: no other on the machine may have it.
+	// Name names both the interface and the control socket. It must be unique on the machine.
 	Name  string
 	peers map[wgtypes.Key]peerState
 }
 
-// peerState is where a node was said to be last, since when the interface knows the node, and when their session had to begin anew.
+// peerState holds a peer's last configured endpoint, when the peer was added, and when its session was last reset.
 type peerState struct {
 	endpoint netip.AddrPort
 	addedAt  time.Time
 	resetAt  time.Time
 }
 
-// Apply has the interface know what it is to, and says in words what it did not. Sessions with nodes that are no different go
-// on. It must run in the interface's network namespace.
+// Apply configures the interface and describes each setting that it changed. Sessions with unchanged peers continue.
+// It must run in the interface's namespace.
 func (l *Link) Apply(ctx context.Context, want Settings) (changed []string, err error) {
 	type result struct {
 		changes []string
@@ -121,7 +119,8 @@ func (l *Link) Apply(ctx context.Context, want Settings) (changed []string, err 
 	return res.changes, nil
 }
 
-// UnresponsivePeers are the public keys of the nodes that do not answer. It must run in the interface's namespace.
+// UnresponsivePeers returns the public keys of peers without a recent handshake. It must run in the interface's
+// namespace.
 func (l *Link) UnresponsivePeers(ctx context.Context) (keys []string, err error) {
 	have, err := withClient(ctx, func(c *wgctrl.Client) (*wgtypes.Device, error) { return c.Device(l.Name) })
 	if err != nil {
@@ -140,14 +139,15 @@ func unresponsivePeers(have *wgtypes.Device, known map[wgtypes.Key]peerState, no
 	return keys
 }
 
-// withClient asks an interface, or gives up: a program that is stopped would never answer. What fn uses must be its own.
+// withClient calls fn with a WireGuard client, under a timeout, because a stopped process would never respond. fn may
+// outlive the call, so it must not share mutable data with the caller.
 func withClient[T any](ctx context.Context, fn func(*wgctrl.Client) (T, error)) (T, error) {
 	type result struct {
 		value T
 		err   error
 	}
 	var zero T
-	c, err := wgctrl.New() // its sockets are of this thread's namespace, wherever they are used
+	c, err := wgctrl.New() // its sockets stay in this thread's namespace, whichever goroutine uses them
 	if err != nil {
 		return zero, err
 	}
@@ -167,8 +167,9 @@ func withClient[T any](ctx context.Context, fn func(*wgctrl.Client) (T, error)) 
 	}
 }
 
-// diffConfig is what makes have what is wanted, and the same in words. known is what it was told last: a node that is
-// heard from elsewhere, because it is behind address translation or has moved, stays there until something else is said.
+// diffConfig returns the configuration that turns have into want, and a description of each change. known holds the
+// endpoints configured last. A live peer that has roamed, or is behind NAT, keeps its learned endpoint until the
+// desired one changes.
 func diffConfig(have *wgtypes.Device, want Settings, known map[wgtypes.Key]peerState, now time.Time) (*wgtypes.Config, []string, error) {
 	config, port, keepalive := &wgtypes.Config{}, int(want.Port), keepaliveInterval
 	var changes []string
@@ -198,8 +199,8 @@ func diffConfig(have *wgtypes.Device, want Settings, known map[wgtypes.Key]peerS
 			endpointOK := h.Endpoint != nil && unmapped(h.Endpoint) == p.Endpoint || known[key].endpoint == p.Endpoint && now.Sub(h.LastHandshakeTime) < sessionTimeout
 			if endpointOK && h.PersistentKeepaliveInterval == keepaliveInterval && len(h.AllowedIPs) == 1 && h.AllowedIPs[0].String() == allowed.String() {
 				if renewed {
-					// Its session ended with the old key. Whoever changes last has to greet, or the other tries again in 5 s only:
-					// a sign of life is sent when these are switched on.
+					// The session ended with the old key. The side that switches last must initiate, or the other
+					// retries only after 5 s. Turning keepalives off and on sends a packet at once.
 					config.Peers = append(config.Peers, wgtypes.PeerConfig{
 						PublicKey:                   key,
 						UpdateOnly:                  true,
@@ -232,13 +233,13 @@ func diffConfig(have *wgtypes.Device, want Settings, known map[wgtypes.Key]peerS
 	return config, changes, nil
 }
 
-// unmapped is an address as others write it: a socket for both families has those of IPv4 as IPv6.
+// unmapped converts a, undoing the IPv4-mapped form that dual-stack sockets report.
 func unmapped(a *net.UDPAddr) netip.AddrPort {
 	p := a.AddrPort()
 	return netip.AddrPortFrom(p.Addr().Unmap(), p.Port())
 }
 
-// Running says whether the program is there for the interface.
+// Running reports whether shoal-wireguard accepts connections on the control socket.
 func (l *Link) Running() bool {
 	c, err := net.DialTimeout("unix", l.socket(), requestTimeout)
 	if err != nil {
@@ -248,11 +249,11 @@ func (l *Link) Running() bool {
 	return true
 }
 
-// Stop ends the program, if it is there: by the process that holds its socket.
+// Stop kills the process that listens on the control socket, if any.
 func (l *Link) Stop() error {
 	c, err := net.DialTimeout("unix", l.socket(), requestTimeout)
 	if err != nil {
-		return nil // nobody listens
+		return nil // not running
 	}
 	defer c.Close()
 
@@ -274,8 +275,9 @@ func (l *Link) Stop() error {
 
 func (l *Link) socket() string { return filepath.Join(socketDir, l.Name+".sock") }
 
-// Start starts the program, which makes the interface in the network namespace at the path, and waits until it is there. What
-// is encrypted leaves by the namespace of the calling thread. The program outlives the daemon, and ends with its interface.
+// Start starts shoal-wireguard and waits for its control socket. The program creates the interface in the namespace
+// at the given path, and sends encrypted packets from the calling thread's namespace. It outlives the daemon and
+// exits when its interface is deleted.
 func (l *Link) Start(ctx context.Context, program, namespace string) error {
 	if err := os.MkdirAll(socketDir, 0o700); err != nil {
 		return err
@@ -287,7 +289,7 @@ func (l *Link) Start(ctx context.Context, program, namespace string) error {
 	}
 	defer log.Close()
 
-	_ = os.Remove(log.Name()) // it lives as long as the program
+	_ = os.Remove(log.Name()) // the open file lasts as long as the process
 	cmd := exec.Command(program, namespace, l.Name, l.socket())
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -313,7 +315,7 @@ func (l *Link) Start(ctx context.Context, program, namespace string) error {
 
 		output := make([]byte, 500)
 		n, _ := log.ReadAt(output, 0)
-		_ = cmd.Process.Kill() // it may have ended
+		_ = cmd.Process.Kill() // it may have exited already
 		return fmt.Errorf("%s: %w: %s", filepath.Base(program), err, output[:n])
 	}
 
