@@ -33,6 +33,7 @@ func Differences(want, have Desired) []Finding {
 			out = append(out, Finding{Network: id, What: what})
 		}
 	}
+
 	a, b := cmp.Or(want.Ingress, &Ingress{}), cmp.Or(have.Ingress, &Ingress{})
 	report(MeshNetwork, describeDiff("settings", []Head{*a.head()}, []Head{*b.head()}, func(Head) string { return "of the tunnels" }))
 	report(MeshNetwork, describeDiff("node", a.Nodes, b.Nodes, func(n Node) string { return n.ID }))
@@ -93,9 +94,11 @@ func describeDiff[T any](kind string, want, have []T, key func(T) string) []stri
 
 		return out
 	}
+
 	a, b := texts(want), texts(have)
 	all := maps.Clone(b)
 	maps.Copy(all, a)
+
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(all)) {
 		w, inRecords := a[k]

@@ -69,9 +69,13 @@ func Diff(old, next *Ingress) *Delta {
 
 	d.DropNodes, d.PutNodes = diffByKey(old.Nodes, next.Nodes, func(n Node) string { return n.ID })
 	d.DropOwn, d.PutOwn = diffByKey(old.Own, next.Own, identity)
-	d.DropEndpoints, d.PutEndpoints = diffByKey(old.Endpoints, next.Endpoints, func(e Endpoint) netip.Addr { return e.Addr })
+	endpointAddr := func(e Endpoint) netip.Addr { return e.Addr }
+	d.DropEndpoints, d.PutEndpoints = diffByKey(old.Endpoints, next.Endpoints, endpointAddr)
 	d.Ports = diffPorts(old.Ports, next.Ports)
-	if d.Head == nil && len(d.DropNodes)+len(d.PutNodes)+len(d.DropOwn)+len(d.PutOwn)+len(d.DropEndpoints)+len(d.PutEndpoints)+len(d.Ports) == 0 {
+
+	changes := len(d.DropNodes) + len(d.PutNodes) + len(d.DropOwn) + len(d.PutOwn) +
+		len(d.DropEndpoints) + len(d.PutEndpoints) + len(d.Ports)
+	if d.Head == nil && changes == 0 {
 		return nil
 	}
 
@@ -99,7 +103,8 @@ func (d *Delta) Apply(old *Ingress) *Ingress {
 
 	out.Nodes = patchByKey(out.Nodes, d.DropNodes, d.PutNodes, func(n Node) string { return n.ID }, cmp.Compare)
 	out.Own = patchByKey(out.Own, d.DropOwn, d.PutOwn, identity, netip.Addr.Compare)
-	out.Endpoints = patchByKey(out.Endpoints, d.DropEndpoints, d.PutEndpoints, func(e Endpoint) netip.Addr { return e.Addr }, netip.Addr.Compare)
+	out.Endpoints = patchByKey(out.Endpoints, d.DropEndpoints, d.PutEndpoints,
+		func(e Endpoint) netip.Addr { return e.Addr }, netip.Addr.Compare)
 	out.Ports = patchPorts(out.Ports, d.Ports)
 	return out
 }
@@ -127,7 +132,10 @@ func (i *Ingress) Equal(o *Ingress) bool {
 	if i == nil || o == nil || i == o {
 		return i == o
 	}
-	return *i.head() == *o.head() && slices.Equal(i.Nodes, o.Nodes) && slices.Equal(i.Own, o.Own) && slices.Equal(i.Endpoints, o.Endpoints) &&
+	return *i.head() == *o.head() &&
+		slices.Equal(i.Nodes, o.Nodes) &&
+		slices.Equal(i.Own, o.Own) &&
+		slices.Equal(i.Endpoints, o.Endpoints) &&
 		slices.EqualFunc(i.Ports, o.Ports, Port.Equal)
 }
 
@@ -227,7 +235,8 @@ func patchPorts(old []Port, deltas []PortDelta) []Port {
 			continue
 		}
 
-		all[k] = Port{d.Protocol, d.Published, patchByKey(all[k].Backends, d.Drop, d.Put, identity, compareBackends), d.Publishing}
+		backends := patchByKey(all[k].Backends, d.Drop, d.Put, identity, compareBackends)
+		all[k] = Port{d.Protocol, d.Published, backends, d.Publishing}
 	}
 
 	return slices.SortedFunc(maps.Values(all), func(a, b Port) int { return comparePorts(a.key(), b.key()) })

@@ -46,6 +46,7 @@ func Derive(in Input) *Ingress {
 		Port:      in.Port,
 		Encrypted: in.Network.Encrypted(),
 	}
+
 	reachable := make(map[string]bool, len(in.Nodes)) // by node ID: may take new connections
 	for _, n := range in.Nodes {
 		underlay := underlayAddr(n)
@@ -80,7 +81,7 @@ func Derive(in Input) *Ingress {
 	slices.SortFunc(ing.Own, netip.Addr.Compare)
 	ing.Own = slices.Compact(ing.Own)
 
-	tasks := slices.SortedFunc(slices.Values(in.Tasks), func(a, b *cluster.Task) int { return cmp.Compare(a.ID, b.ID) })
+	tasks := slices.SortedFunc(slices.Values(in.Tasks), compareTasks)
 	byService := make(map[string][]netip.Addr)
 	taken := make(map[netip.Addr]bool)
 	for _, t := range tasks {
@@ -102,14 +103,15 @@ func Derive(in Input) *Ingress {
 }
 
 func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) []Port {
-	sorted := slices.SortedFunc(slices.Values(services), func(a, b *cluster.Service) int { return cmp.Compare(a.ID, b.ID) })
+	sorted := slices.SortedFunc(slices.Values(services), compareServices)
 	taken := make(map[portKey]bool)
 	var out []Port
 	for _, s := range sorted {
 		publishing, _ := cluster.PublishingOf(s.Spec.Labels) // validated when the spec was stored
 		for _, c := range s.Endpoint.Ports {
 			k := portKey{protocolOf(c), uint16(c.PublishedPort)}
-			if c.PublishMode == swarm.PortConfigPublishModeHost || !isValidPort(c.PublishedPort) || !isValidPort(c.TargetPort) || taken[k] {
+			valid := isValidPort(c.PublishedPort) && isValidPort(c.TargetPort)
+			if c.PublishMode == swarm.PortConfigPublishModeHost || !valid || taken[k] {
 				continue
 			}
 
@@ -135,6 +137,10 @@ type portKey struct {
 }
 
 func (p Port) key() portKey { return portKey{p.Protocol, p.Published} }
+
+func compareTasks(a, b *cluster.Task) int { return cmp.Compare(a.ID, b.ID) }
+
+func compareServices(a, b *cluster.Service) int { return cmp.Compare(a.ID, b.ID) }
 
 func comparePorts(a, b portKey) int {
 	return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Published, b.Published))

@@ -91,8 +91,11 @@ func (o *Overlay) Equal(p *Overlay) bool {
 		x.Peers, x.Endpoints, x.VIPs, x.Names = nil, nil, nil, nil
 	}
 
-	return slices.Equal(o.Peers, p.Peers) && slices.Equal(o.Endpoints, p.Endpoints) && slices.EqualFunc(o.VIPs, p.VIPs, VIP.Equal) &&
-		slices.EqualFunc(o.Names, p.Names, Name.Equal) && reflect.DeepEqual(a, b)
+	return slices.Equal(o.Peers, p.Peers) &&
+		slices.Equal(o.Endpoints, p.Endpoints) &&
+		slices.EqualFunc(o.VIPs, p.VIPs, VIP.Equal) &&
+		slices.EqualFunc(o.Names, p.Names, Name.Equal) &&
+		reflect.DeepEqual(a, b)
 }
 
 // Equal reports whether n and m are equal.
@@ -151,10 +154,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	for _, n := range in.Nodes {
 		if u := underlayAddr(n); u.IsValid() {
 			d.nodes[n.ID] = peerState{
-				peer: Peer{
-					NodeID:   n.ID,
-					Underlay: u,
-				},
+				peer:      Peer{NodeID: n.ID, Underlay: u},
 				wireGuard: wireGuardPeerOf(n),
 				reachable: n.Status.State != swarm.NodeStateDown,
 				record:    n,
@@ -162,11 +162,11 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 		}
 	}
 
-	for _, t := range slices.SortedFunc(slices.Values(in.Tasks), func(a, b *cluster.Task) int { return cmp.Compare(a.ID, b.ID) }) {
+	for _, t := range slices.SortedFunc(slices.Values(in.Tasks), compareTasks) {
 		d.addTask(t)
 	}
 
-	for _, s := range slices.SortedFunc(slices.Values(in.Services), func(a, b *cluster.Service) int { return cmp.Compare(a.ID, b.ID) }) {
+	for _, s := range slices.SortedFunc(slices.Values(in.Services), compareServices) {
 		for _, n := range s.Spec.TaskTemplate.Networks {
 			if ob := d.networks[n.Target]; ob != nil {
 				ob.addService(s, n.Aliases)

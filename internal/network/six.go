@@ -21,6 +21,7 @@ func (i *Ingress) IPv6() *Ingress {
 		Encrypted: i.Encrypted,
 		Own:       i.Own,
 	}
+
 	hasIPv6 := make(map[string]bool, len(i.Nodes))
 	for _, n := range i.Nodes {
 		if n.Six {

@@ -128,7 +128,7 @@ type Table struct {
 
 // Open connects to the kernel and changes nothing.
 func Open(cfg Config) (*Table, error) {
-	conn, err := nftables.New(nftables.WithNetNSFd(cfg.NetNS.FD()), nftables.WithSockOptions(ruleset.LargeBuffers), nftables.AsLasting())
+	conn, err := ruleset.Connect(cfg.NetNS)
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}

@@ -33,15 +33,47 @@ type family struct {
 }
 
 var (
-	ip4 = family{network.IPv4, nftables.TableFamilyIPv4, "ip", "ipv4_addr", "127.0.0.0/8", "fib daddr type local", "{ 224.0.0.0/4, 255.255.255.255, 169.254.0.0/16 }", 40, nftables.TypeIPAddr, 16, unix.NFPROTO_IPV4, 9}
-	ip6 = family{network.IPv6, nftables.TableFamilyIPv6, "ip6", "ipv6_addr", "::1/128", "ip6 daddr != ::1 fib daddr type local", "{ ff00::/8, fe80::/10 }", 60, nftables.TypeIP6Addr, 24, unix.NFPROTO_IPV6, 2}
+	ip4 = family{
+		Family:       network.IPv4,
+		nft:          nftables.TableFamilyIPv4,
+		ip:           "ip",
+		addrTypeName: "ipv4_addr",
+		loopback:     "127.0.0.0/8",
+		matchLocal:   "fib daddr type local",
+		linkScope:    "{ 224.0.0.0/4, 255.255.255.255, 169.254.0.0/16 }",
+		tcpOverhead:  40,
+		addrType:     nftables.TypeIPAddr,
+		dstOffset:    16,
+		natFamily:    unix.NFPROTO_IPV4,
+		portReg:      9,
+	}
+	ip6 = family{
+		Family:       network.IPv6,
+		nft:          nftables.TableFamilyIPv6,
+		ip:           "ip6",
+		addrTypeName: "ipv6_addr",
+		loopback:     "::1/128",
+		matchLocal:   "ip6 daddr != ::1 fib daddr type local",
+		linkScope:    "{ ff00::/8, fe80::/10 }",
+		tcpOverhead:  60,
+		addrType:     nftables.TypeIP6Addr,
+		dstOffset:    24,
+		natFamily:    unix.NFPROTO_IPV6,
+		portReg:      2,
+	}
 )
 
 func (f family) table() *nftables.Table { return &nftables.Table{Family: f.nft, Name: tableName} }
 
 // expand replaces the family's placeholders in a ruleset template.
 func (f family) expand(text string) string {
-	return strings.NewReplacer("$IP", f.ip, "$ADDR", f.addrTypeName, "$LOOPBACK", f.loopback, "$HERE", f.matchLocal, "$LINK", f.linkScope).Replace(text)
+	return strings.NewReplacer(
+		"$IP", f.ip,
+		"$ADDR", f.addrTypeName,
+		"$LOOPBACK", f.loopback,
+		"$HERE", f.matchLocal,
+		"$LINK", f.linkScope,
+	).Replace(text)
 }
 
 // mesh returns the routing mesh of family f, or nil.

@@ -52,7 +52,10 @@ func (t *Table) flushFamilyFlows(family network.Family, old *State, want State) 
 	return nil
 }
 
-func addrOf(ip net.IP) netip.Addr { a, _ := netip.AddrFromSlice(ip); return a.Unmap() }
+func addrOf(ip net.IP) netip.Addr {
+	a, _ := netip.AddrFromSlice(ip)
+	return a.Unmap()
+}
 
 // changedUDPPorts returns the UDP ports that changed in family f, with their new backends.
 func changedUDPPorts(f network.Family, old *State, want State) map[uint16]network.Port {

@@ -145,7 +145,8 @@ func elementsOf(s State) elements {
 
 	for _, d := range s.Direct {
 		if protocols[d.Protocol] != 0 {
-			e.byFamily[network.FamilyOf(d.Addr.Addr())].direct[boundKey{d.Addr.Addr(), portKey{d.Protocol, d.Addr.Port()}}] = struct{}{}
+			key := boundKey{d.Addr.Addr(), portKey{d.Protocol, d.Addr.Port()}}
+			e.byFamily[network.FamilyOf(key.ip)].direct[key] = struct{}{}
 		}
 	}
 
@@ -198,18 +199,27 @@ func sameRules(a, b State) bool {
 			return false
 		}
 	}
-	return a.Bridge == b.Bridge && a.Tunnel == b.Tunnel && a.TunnelPort == b.TunnelPort && slices.Equal(a.Bridges, b.Bridges) && len(a.families()) == len(b.families())
+
+	return a.Bridge == b.Bridge && a.Tunnel == b.Tunnel && a.TunnelPort == b.TunnelPort &&
+		slices.Equal(a.Bridges, b.Bridges) && len(a.families()) == len(b.families())
 }
 
 // sameElements reports whether a and b, which must have the same rules, also have the same elements.
 func sameElements(a, b State) bool {
-	if !slices.Equal(a.Published, b.Published) || !slices.Equal(a.Direct, b.Direct) || !slices.Equal(a.Tunnels, b.Tunnels) {
+	if !slices.Equal(a.Published, b.Published) ||
+		!slices.Equal(a.Direct, b.Direct) ||
+		!slices.Equal(a.Tunnels, b.Tunnels) {
 		return false
 	}
 
 	for _, f := range network.Families {
 		m, n := a.mesh(f), b.mesh(f)
-		if m != nil && !(slices.Equal(m.Nodes, n.Nodes) && slices.Equal(m.Own, n.Own) && slices.EqualFunc(m.Ports, n.Ports, network.Port.Equal)) {
+		if m == nil {
+			continue
+		}
+
+		sameNodes := slices.Equal(m.Nodes, n.Nodes) && slices.Equal(m.Own, n.Own)
+		if !sameNodes || !slices.EqualFunc(m.Ports, n.Ports, network.Port.Equal) {
 			return false
 		}
 	}
@@ -242,9 +252,12 @@ func render(s State, ipv6 bool) string {
 // writeMesh adds the routing mesh of a family.
 func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	subnet, table := s.mesh(f.Family).Subnet.Masked().String(), f.ip+" "+tableName
-	b.WriteString(strings.NewReplacer("$MESH", subnet, "$MSS", strconv.Itoa(s.MTU-f.tcpOverhead)).Replace(f.expand(meshText)))
+	placeholders := strings.NewReplacer("$MESH", subnet, "$MSS", strconv.Itoa(s.MTU-f.tcpOverhead))
+	b.WriteString(placeholders.Replace(f.expand(meshText)))
+
 	fmt.Fprintf(b, "table %s {\n", table)
-	if f.Family == network.IPv6 && !slices.ContainsFunc(s.Bridges, func(br Bridge) bool { return br.Name == s.Bridge && br.hasFamily(f.Family) }) {
+	bridgeHasFamily := slices.ContainsFunc(s.Bridges, func(br Bridge) bool { return br.Name == s.Bridge && br.hasFamily(f.Family) })
+	if f.Family == network.IPv6 && !bridgeHasFamily {
 		// The bridge has no IPv6, so tasks have it only for replies. Reject the connections that they open.
 		fmt.Fprintf(b, "chain mesh-forward {\n%s saddr %s ct state new reject with icmpv6 no-route\n}\n", f.ip, subnet)
 	}
@@ -254,12 +267,14 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	}
 
 	b.WriteString("}\n")
+
 	none := func(struct{}) string { return "" }
 	writeElements(b, table+" zones", e.zones, func(z uint16) string { return fmt.Sprintf(" : %d", z) })
 	writeElements(b, table+" marks", e.marks, func(m uint32) string { return fmt.Sprintf(" : %#x", m) })
 	writeElements(b, table+" nodes", e.nodes, none)
 	writeElements(b, table+" closed", e.closed, none)
 	writeElements(b, table+" masked", e.masked, none)
+
 	targets := make(map[portKey]portKey, len(e.open))
 	for p := range e.open {
 		targets[p] = p
@@ -295,6 +310,7 @@ func writeBridges(b *strings.Builder, f family, bridges []Bridge) {
 
 		all[set][element] = struct{}{}
 	}
+
 	for _, br := range bridges {
 		name := fmt.Sprintf("%q", br.Name)
 		add("bridges", name)
@@ -356,15 +372,21 @@ func renderHostUpdate(s State, ipv6 bool) string {
 	writeDefines(&b, s)
 	s.Tunnels = nil // keep the existing ones
 	e := elementsOf(s)
+
 	for _, f := range []family{ip4, ip6} {
 		switch {
 		case f.Family == network.IPv4 || ipv6:
 			b.WriteString(f.expand(newSets))
-			for _, set := range []string{"bridges", "subnets", "together", "internal", "masqueraded", "routed", "open", "trusted", "direct"} {
+			sets := []string{
+				"bridges", "subnets", "together", "internal", "masqueraded", "routed", "open", "trusted", "direct",
+			}
+			for _, set := range sets {
 				fmt.Fprintf(&b, "flush set %s %s %s\n", f.ip, tableName, set)
 			}
 
-			fmt.Fprintf(&b, "flush map %[1]s %[2]s published\nflush map %[1]s %[2]s bound\nflush map %[1]s %[2]s sources\n", f.ip, tableName)
+			for _, name := range []string{"published", "bound", "sources"} {
+				fmt.Fprintf(&b, "flush map %s %s %s\n", f.ip, tableName, name)
+			}
 		case len(s.families()) == 1:
 			continue
 		default:

@@ -31,8 +31,9 @@ func (t *Table) writeDiff(old, want State) (changed bool, err error) {
 		a, b := a.byFamily[f.Family], b.byFamily[f.Family]
 		addr := func(k netip.Addr) []byte { return k.AsSlice() }
 		changeSet(w, w.set("published", true), a.published, b.published, portBytes, targetBytes)
-		changeSet(w, w.set("bound", true), a.bound, b.bound, func(k boundKey) []byte { return append(k.ip.AsSlice(), portBytes(k.portKey)...) }, targetBytes)
-		changeSet(w, w.set("direct", false), a.direct, b.direct, func(k boundKey) []byte { return append(k.ip.AsSlice(), portBytes(k.portKey)...) }, none)
+		bound := func(k boundKey) []byte { return append(k.ip.AsSlice(), portBytes(k.portKey)...) }
+		changeSet(w, w.set("bound", true), a.bound, b.bound, bound, targetBytes)
+		changeSet(w, w.set("direct", false), a.direct, b.direct, bound, none)
 		changeSet(w, w.set("vnis", false), a.vnis, b.vnis, func(k vni) []byte { return vniBytes(uint32(k)) }, none)
 		changeSet(w, w.set("senders", false), a.senders, b.senders, func(k Tunnel) []byte {
 			return append(append(k.From.AsSlice(), vniBytes(k.VNI)...), 0) // padded to a whole register
@@ -78,7 +79,7 @@ func (t *Table) flush(w *writer) error {
 
 // resetConn replaces the connection, the only way to clear the library's queue and its stored error.
 func (t *Table) resetConn() {
-	if c, err := nftables.New(nftables.WithNetNSFd(t.cfg.NetNS.FD()), nftables.WithSockOptions(ruleset.LargeBuffers), nftables.AsLasting()); err == nil {
+	if c, err := ruleset.Connect(t.cfg.NetNS); err == nil {
 		_ = t.conn.CloseLasting()
 		t.conn = c
 	}
@@ -136,13 +137,11 @@ func (w *writer) changePorts(old, want map[portKey]network.Port) {
 	ports := w.set("ports", true)
 	element := func(p portKey) []nftables.SetElement {
 		return []nftables.SetElement{{
-			Key: portBytes(p),
-			VerdictData: &expr.Verdict{
-				Kind:  expr.VerdictGoto,
-				Chain: p.chain(),
-			},
+			Key:         portBytes(p),
+			VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: p.chain()},
 		}}
 	}
+
 	for p := range old {
 		if _, stays := want[p]; !stays {
 			chain := &nftables.Chain{Table: w.table, Name: p.chain()}

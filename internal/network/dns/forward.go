@@ -121,6 +121,7 @@ func exchange(ctx context.Context, dial func(context.Context, string, string) (n
 
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
+
 	query := q.Copy()
 	query.Id = dns.Id()
 	client := &dns.Client{
@@ -132,7 +133,9 @@ func exchange(ctx context.Context, dial func(context.Context, string, string) (n
 	if err != nil {
 		return nil, err
 	}
-	if len(r.Question) != 1 || !strings.EqualFold(r.Question[0].Name, q.Question[0].Name) || r.Question[0].Qtype != q.Question[0].Qtype {
+	if len(r.Question) != 1 ||
+		!strings.EqualFold(r.Question[0].Name, q.Question[0].Name) ||
+		r.Question[0].Qtype != q.Question[0].Qtype {
 		return nil, dns.ErrId
 	}
 

@@ -111,7 +111,7 @@ func (n *Names) Lookup(view *View, name string) (addrs []netip.Addr, known bool)
 	var zones []*zone
 	for _, id := range view.Networks {
 		if z := n.zones[id]; z != nil {
-			if addrs, known = z.addrs[name]; known {
+			if addrs, known := z.addrs[name]; known {
 				return addrs, true
 			}
 
@@ -125,7 +125,7 @@ func (n *Names) Lookup(view *View, name string) (addrs []netip.Addr, known bool)
 		}
 
 		for _, z := range zones {
-			if addrs, known = z.addrs[name[:i]]; known && z.name == name[i+1:] {
+			if addrs, known := z.addrs[name[:i]]; known && z.name == name[i+1:] {
 				return addrs, true
 			}
 		}

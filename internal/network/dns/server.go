@@ -62,6 +62,7 @@ func (s *Server) Serve(view *View, udp net.PacketConn, tcp net.Listener) *Sessio
 		cancel:       cancel,
 	}
 	session.view.Store(view)
+
 	handler := func(overTCP bool) dns.Handler {
 		return dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 			r := session.respond(ctx, q, overTCP)
@@ -75,6 +76,7 @@ func (s *Server) Serve(view *View, udp net.PacketConn, tcp net.Listener) *Sessio
 			}
 		})
 	}
+
 	for _, srv := range []*dns.Server{
 		{
 			PacketConn:  udp,

@@ -93,11 +93,13 @@ func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment)
 		}
 
 		a.requested = want.Ports
-		if a.ports, err = n.ports.Allocate(ports.Holder{
+		holder := ports.Holder{
 			ID:        id,
 			Name:      want.Name,
 			Wildcards: ports.Wildcards(&engine.Sandbox{Endpoints: a.endpoints}),
-		}, want.Ports, swarm, nil); err != nil {
+		}
+		a.ports, err = n.ports.Allocate(holder, want.Ports, swarm, nil)
+		if err != nil {
 			a.requested = nil
 		}
 	}

@@ -117,7 +117,10 @@ func (n *Network) assignEndpoints(id string, want engine.Attachment, old []engin
 		case err != nil:
 		case slices.ContainsFunc(endpoints, func(e engine.Endpoint) bool { return e.NetworkID == nw.ID }):
 			err = errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("endpoint with name %s already exists in network %s", want.Name, nw.Name))
-		case i >= 0 && (!r.Addr.IsValid() || r.Addr == old[i].Addr) && (!r.Addr6.IsValid() || r.Addr6 == old[i].Addr6) && (r.MAC == "" || r.MAC == old[i].MAC):
+		case i >= 0 &&
+			(!r.Addr.IsValid() || r.Addr == old[i].Addr) &&
+			(!r.Addr6.IsValid() || r.Addr6 == old[i].Addr6) &&
+			(r.MAC == "" || r.MAC == old[i].MAC):
 			e = old[i]
 		default:
 			if e, err = n.allocateEndpoint(id, want.Name, nw, r); err == nil {

@@ -218,20 +218,19 @@ func (r *Ruleset) owner(c *chain) string {
 
 // remedy returns a shell command that accepts the traffic that o drops.
 func remedy(o *Obstacle, hook string, ports *Ports) string {
-	each := func(format string, args ...any) string { return fmt.Sprintf(format, args...) }
 	if hook == "input" {
 		p := *ports
 		switch {
 		case o.Owner == "firewalld":
-			return each("firewall-cmd --permanent --add-port=%d/tcp --add-port=%d/udp && firewall-cmd --reload", p.Swarm, p.Tunnels)
+			return fmt.Sprintf("firewall-cmd --permanent --add-port=%d/tcp --add-port=%d/udp && firewall-cmd --reload", p.Swarm, p.Tunnels)
 		case o.Owner == "ufw":
-			return each("ufw allow %d/tcp && ufw allow %d/udp", p.Swarm, p.Tunnels)
+			return fmt.Sprintf("ufw allow %d/tcp && ufw allow %d/udp", p.Swarm, p.Tunnels)
 		case o.Family == "ip" && o.Table == "filter" && o.Chain == "INPUT":
-			return each("iptables -I INPUT -p tcp --dport %d -j ACCEPT && iptables -I INPUT -p udp --dport %d -j ACCEPT", p.Swarm, p.Tunnels)
+			return fmt.Sprintf("iptables -I INPUT -p tcp --dport %d -j ACCEPT && iptables -I INPUT -p udp --dport %d -j ACCEPT", p.Swarm, p.Tunnels)
 		}
 
 		insert := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
-		return each("%s tcp dport %d accept && %s udp dport %d accept", insert, p.Swarm, insert, p.Tunnels)
+		return fmt.Sprintf("%s tcp dport %d accept && %s udp dport %d accept", insert, p.Swarm, insert, p.Tunnels)
 	}
 
 	insert := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
@@ -239,7 +238,7 @@ func remedy(o *Obstacle, hook string, ports *Ports) string {
 	case o.Owner == "firewalld" && hook == "prerouting":
 		return "sed -i 's/^IPv6_rpfilter=.*/IPv6_rpfilter=no/' /etc/firewalld/firewalld.conf && firewall-cmd --reload"
 	case hook == "prerouting":
-		return each(`%s iifname '"%s"' accept`, insert, interfacePattern)
+		return fmt.Sprintf(`%s iifname '"%s"' accept`, insert, interfacePattern)
 	case o.Owner == "docker":
 		return iptablesRemedy(o.Family, dockerUser)
 	case o.Owner == "firewalld":
@@ -250,7 +249,7 @@ func remedy(o *Obstacle, hook string, ports *Ports) string {
 		return iptablesRemedy(o.Family, o.Chain)
 	}
 
-	return each(`%s iifname '"%s"' accept && %s oifname '"%s"' accept`, insert, interfacePattern, insert, interfacePattern)
+	return fmt.Sprintf(`%[1]s iifname '"%[2]s"' accept && %[1]s oifname '"%[2]s"' accept`, insert, interfacePattern)
 }
 
 func iptablesRemedy(family, chain string) string {

@@ -93,6 +93,7 @@ func (k *Keeper) Complaint() string {
 func (k *Keeper) Run(ctx context.Context) error {
 	tick := time.NewTicker(k.cfg.PollInterval)
 	defer tick.Stop()
+
 	lastErr := ""
 	for {
 		err := k.refresh(ctx)
@@ -172,7 +173,8 @@ func (r *Ruleset) changeScript(found []Obstacle, manage bool) string {
 
 	for _, o := range found {
 		key, ok := o.userChain()
-		if !ok || r.chains[key] == nil || slices.ContainsFunc(r.ownRules, func(m ownRule) bool { return m.chainKey == key }) {
+		opened := slices.ContainsFunc(r.ownRules, func(m ownRule) bool { return m.chainKey == key })
+		if !ok || r.chains[key] == nil || opened {
 			continue
 		}
 

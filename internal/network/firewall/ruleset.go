@@ -53,11 +53,20 @@ func Parse(data []byte) (*Ruleset, error) {
 
 	var list struct {
 		Nftables []struct {
-			Chain *struct{ Family, Table, Name, Hook, Policy string }
-			Rule  *struct {
-				Family, Table, Chain, Comment string
-				Handle                        int
-				Expr                          []map[string]any
+			Chain *struct {
+				Family string
+				Table  string
+				Name   string
+				Hook   string
+				Policy string
+			}
+			Rule *struct {
+				Family  string
+				Table   string
+				Chain   string
+				Comment string
+				Handle  int
+				Expr    []map[string]any
 			}
 		}
 	}

@@ -8,7 +8,8 @@ import (
 
 // packet describes the first packet of a sample connection.
 type packet struct {
-	desc, hook string
+	desc       string
+	hook       string
 	in, out    string // interface names; "" if unknown
 	proto      string
 	port       uint16 // destination port; 0 means any
@@ -95,7 +96,7 @@ func (t *tracer) traceRule(c *chain, exprs []map[string]any, depth int) (outcome
 				holds = min(holds, t.match(v))
 			case "xt":
 				holds = min(holds, t.matchXtables(v))
-				if what := stringField(v, "name"); stringField(v, "type") == "target" && what == "REJECT" && holds == yes {
+				if stringField(v, "type") == "target" && stringField(v, "name") == "REJECT" && holds == yes {
 					return t.recordDrop(c), true
 				}
 			case "limit":
@@ -236,14 +237,17 @@ func (t *tracer) compare(left, value any) tristate {
 	if parts, ok := l["concat"].([]any); ok {
 		return t.compareConcat(parts, value)
 	}
-	if masked, ok := l["&"].([]any); ok && len(masked) == 2 && stringField(masked[0], "ct") != "" && masked[1] == value {
+
+	masked, ok := l["&"].([]any)
+	if ok && len(masked) == 2 && stringField(masked[0], "ct") != "" && masked[1] == value {
 		return t.compare(masked[0], value)
 	}
 
 	switch {
 	case stringField(l["fib"], "result") == "oif" && value == false: // "fib ... oif missing"
 		flags, _ := l["fib"].(map[string]any)["flags"].([]any)
-		return tristateOf(t.packet.asymmetric && slices.Contains(flags, any("saddr")) && slices.Contains(flags, any("iif")))
+		reversePathCheck := slices.Contains(flags, any("saddr")) && slices.Contains(flags, any("iif"))
+		return tristateOf(t.packet.asymmetric && reversePathCheck)
 	case slices.Contains([]string{"icmp", "icmpv6"}, stringField(l["payload"], "protocol")): // no sample is ICMP
 		return no
 	case stringField(l["meta"], "key") == "iifname":
@@ -254,7 +258,9 @@ func (t *tracer) compare(left, value any) tristate {
 		return tristateOf(value == "ipv6" == t.packet.ipv6)
 	case stringField(l["meta"], "key") == "protocol":
 		return tristateOf(value == "ip6" == t.packet.ipv6)
-	case stringField(l["meta"], "key") == "l4proto", stringField(l["payload"], "protocol") == "ip" && stringField(l["payload"], "field") == "protocol", stringField(l["payload"], "field") == "nexthdr":
+	case stringField(l["meta"], "key") == "l4proto",
+		stringField(l["payload"], "protocol") == "ip" && stringField(l["payload"], "field") == "protocol",
+		stringField(l["payload"], "field") == "nexthdr":
 		return tristateOf(value == t.packet.proto)
 	case stringField(l["ct"], "key") == "state":
 		return tristateOf(value == "new")

@@ -36,8 +36,9 @@ func (reg *Registry) resolveConfigFrom(r network.CreateRequest) (network.CreateR
 
 	isSetTo := func(b *bool, v bool) bool { return b != nil && *b == v }
 	ipam := r.IPAM
-	if isSetTo(r.EnableIPv4, false) || isSetTo(r.EnableIPv6, true) || len(r.Options) > 0 ||
-		ipam != nil && (len(ipam.Config) > 0 || len(ipam.Options) > 0 || ipam.Driver != "" && ipam.Driver != "default") {
+	customIPAM := ipam != nil &&
+		(len(ipam.Config) > 0 || len(ipam.Options) > 0 || ipam.Driver != "" && ipam.Driver != "default")
+	if isSetTo(r.EnableIPv4, false) || isSetTo(r.EnableIPv6, true) || len(r.Options) > 0 || customIPAM {
 		return r, forbidden("user specified configurations are not supported if the network depends on a configuration network")
 	}
 

@@ -60,6 +60,7 @@ func (f Filter) Match(n *network.Inspect) bool {
 
 			return hasLabel(n.Labels, v)
 		}
+
 		var pass bool
 		if k == "label" {
 			pass = !slices.ContainsFunc(values, func(v string) bool { return !ok(v) })

@@ -19,9 +19,13 @@ const (
 // Docker's per-family bridge options.
 var (
 	optionGatewayMode = map[shoalnet.Family]string{
-		shoalnet.IPv4: "com.docker.network.bridge.gateway_mode_ipv4", shoalnet.IPv6: "com.docker.network.bridge.gateway_mode_ipv6",
+		shoalnet.IPv4: "com.docker.network.bridge.gateway_mode_ipv4",
+		shoalnet.IPv6: "com.docker.network.bridge.gateway_mode_ipv6",
 	}
-	optionHostIP = map[shoalnet.Family]string{shoalnet.IPv4: "com.docker.network.host_ipv4", shoalnet.IPv6: "com.docker.network.host_ipv6"}
+	optionHostIP = map[shoalnet.Family]string{
+		shoalnet.IPv4: "com.docker.network.host_ipv4",
+		shoalnet.IPv6: "com.docker.network.host_ipv6",
+	}
 )
 
 // Gateway modes.

@@ -120,7 +120,8 @@ func (reg *Registry) insert(n Network) *entry {
 // Add registers a previously created network.
 func (reg *Registry) Add(n Network) error {
 	incomplete := func(c network.IPAMConfig) bool { return !c.Subnet.IsValid() || !c.Gateway.IsValid() }
-	if n.ID == "" || n.Name == "" || !n.ConfigOnly && (len(n.IPAM.Config) == 0 || slices.ContainsFunc(n.IPAM.Config, incomplete)) {
+	missingSubnet := !n.ConfigOnly && (len(n.IPAM.Config) == 0 || slices.ContainsFunc(n.IPAM.Config, incomplete))
+	if n.ID == "" || n.Name == "" || missingSubnet {
 		return fmt.Errorf("network %q (%s) has no name, subnet or gateway: %w", n.Name, n.ID, errdefs.ErrInvalidArgument)
 	}
 	if reg.nets[n.ID] != nil || reg.byName(n.Name) != nil {
@@ -245,7 +246,8 @@ func (reg *Registry) Create(id string, r network.CreateRequest, taken UsedSubnet
 
 	for _, e := range reg.nets {
 		if e.IsBridge() && n.IsBridge() && e.BridgeName() == n.BridgeName() {
-			return Network{}, forbidden("cannot create network %s (%s): conflicts with network %s (%s): networks have same bridge name",
+			return Network{}, forbidden(
+				"cannot create network %s (%s): conflicts with network %s (%s): networks have same bridge name",
 				n.ID, n.BridgeName(), e.ID, e.BridgeName())
 		}
 	}
@@ -263,8 +265,12 @@ func (reg *Registry) Create(id string, r network.CreateRequest, taken UsedSubnet
 			if slices.ContainsFunc(used, c.Subnet.Overlaps) {
 				return Network{}, forbidden("invalid pool request: Pool overlaps with other one on this address space")
 			}
-		} else if c.Subnet, err = firstFreeSubnet(reg.candidateSubnets(i == 0 && n.EnableIPv4), append(slices.Clip(used), taken.Host...)); err != nil {
-			return Network{}, err
+		} else {
+			candidates := reg.candidateSubnets(i == 0 && n.EnableIPv4)
+			c.Subnet, err = firstFreeSubnet(candidates, append(slices.Clip(used), taken.Host...))
+			if err != nil {
+				return Network{}, err
+			}
 		}
 
 		if !c.Gateway.IsValid() {
@@ -408,12 +414,15 @@ func (reg *Registry) InUse(id string) bool {
 func conflict(format string, args ...any) error {
 	return errdefs.ErrConflict.WithMessage(fmt.Sprintf(format, args...))
 }
+
 func forbidden(format string, args ...any) error {
 	return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(format, args...))
 }
+
 func invalid(format string, args ...any) error {
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 }
+
 func unavailable(format string, args ...any) error {
 	return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(format, args...))
 }

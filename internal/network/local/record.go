@@ -85,7 +85,10 @@ func (n *Network) BridgeName() string {
 }
 
 // MTU returns the configured MTU in bytes, or 0 to use the host's.
-func (n *Network) MTU() int { v, _ := strconv.Atoi(n.Options[optionMTU]); return v }
+func (n *Network) MTU() int {
+	v, _ := strconv.Atoi(n.Options[optionMTU])
+	return v
+}
 
 // InterfacePrefix returns the name prefix of container interfaces, such as "eth".
 func (n *Network) InterfacePrefix() string { return cmp.Or(n.Options[optionPrefix], "eth") }
@@ -193,7 +196,8 @@ func parseRequest(id string, r network.CreateRequest, now time.Time) (Network, e
 // As in Docker, an IPv6 subnet implies IPv6, but is ignored if IPv6 is explicitly off.
 func (n *Network) setPools(requested []network.IPAMConfig, ipv4, ipv6 *bool) error {
 	n.EnableIPv4 = ipv4 == nil || *ipv4
-	n.EnableIPv6 = ipv6 != nil && *ipv6 || ipv6 == nil && slices.ContainsFunc(requested, func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() })
+	hasSubnet6 := slices.ContainsFunc(requested, func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() })
+	n.EnableIPv6 = ipv6 != nil && *ipv6 || ipv6 == nil && hasSubnet6
 	if !n.EnableIPv4 && !n.EnableIPv6 {
 		return invalid("IPv4 or IPv6 must be enabled")
 	}
@@ -285,7 +289,7 @@ func checkPools(list []network.IPAMConfig) error {
 			continue
 		case c.Subnet != c.Subnet.Masked():
 			bad("invalid subnet %s: it should be %s", c.Subnet, c.Subnet.Masked())
-		case c.Subnet.Bits() < 8 || c.Subnet.Addr().IsMulticast() || c.Subnet.Addr().IsLoopback() || c.Subnet.Addr().Is4In6():
+		case c.Subnet.Bits() < 8, c.Subnet.Addr().IsMulticast(), c.Subnet.Addr().IsLoopback(), c.Subnet.Addr().Is4In6():
 			bad("invalid subnet %s: it is not a network of hosts", c.Subnet)
 		}
 

@@ -33,6 +33,7 @@ func testFamilies(t *testing.T, n Network) {
 	attachTo := func(id string, ports []engine.PortRequest, want ...engine.EndpointRequest) (engine.Sandbox, error) {
 		return n.Attach(t.Context(), id, engine.Attachment{Name: id, Networks: want, Ports: ports})
 	}
+
 	ports := []engine.PortRequest{{Port: web, First: 28100, Last: 28100}}
 	a, err := attachTo("a", ports, engine.EndpointRequest{Network: "both", Addr6: addr("fd91::77")})
 	if err != nil {
@@ -40,60 +41,54 @@ func testFamilies(t *testing.T, n Network) {
 	}
 
 	e := a.On("both")
-	if e.Addr6 != addr("fd91::77") || e.Bits6 != 64 || e.Gateway6 != addr("fd91::1") || !e.Addr.Is4() || !e.Gateway.Is4() || a.Gateway() != e || a.Gateway6() != e {
+	if e.Addr6 != addr("fd91::77") || e.Bits6 != 64 || e.Gateway6 != addr("fd91::1") ||
+		!e.Addr.Is4() || !e.Gateway.Is4() || a.Gateway() != e || a.Gateway6() != e {
 		t.Errorf("on both: %+v", a)
 	}
 
-	if want := []engine.PublishedPort{{
-		Port:     web,
-		HostIP:   anywhere,
-		HostPort: 28100,
-	}, {
-		Port:     web,
-		HostIP:   netip.IPv6Unspecified(),
-		HostPort: 28100,
-	}}; !reflect.DeepEqual(a.Ports, want) {
+	want := []engine.PublishedPort{
+		{Port: web, HostIP: anywhere, HostPort: 28100},
+		{Port: web, HostIP: netip.IPv6Unspecified(), HostPort: 28100},
+	}
+	if !reflect.DeepEqual(a.Ports, want) {
 		t.Errorf("ports of both: %+v", a.Ports)
 	}
 
-	if i, err := n.FindNetwork("both"); err != nil || !i.EnableIPv6 || i.Containers["a"].IPv6Address != netip.MustParsePrefix("fd91::77/64") {
+	i, err := n.FindNetwork("both")
+	if err != nil || !i.EnableIPv6 || i.Containers["a"].IPv6Address != netip.MustParsePrefix("fd91::77/64") {
 		t.Errorf("%+v %v", i, err)
 	}
 
-	if _, err := attachTo("b", nil, engine.EndpointRequest{
-		Network: "both",
-		Addr6:   addr("fd91::77"),
-	}); !errdefs.IsPermissionDenied(err) {
+	_, err = attachTo("b", nil, engine.EndpointRequest{Network: "both", Addr6: addr("fd91::77")})
+	if !errdefs.IsPermissionDenied(err) {
 		t.Errorf("a taken address: %v", err)
 	}
 
-	if _, err := attachTo("b", nil, engine.EndpointRequest{
-		Network: "four",
-		Addr6:   addr("fd91::78"),
-	}); !errdefs.IsInvalidArgument(err) {
+	_, err = attachTo("b", nil, engine.EndpointRequest{Network: "four", Addr6: addr("fd91::78")})
+	if !errdefs.IsInvalidArgument(err) {
 		t.Errorf("an address of IPv6 on a network without it: %v", err)
 	}
 
 	b, err := attachTo("b", nil, engine.EndpointRequest{Network: "six"}, engine.EndpointRequest{Network: "four"})
-	if err != nil || b.On("six").Addr.IsValid() || !b.On("six").Addr6.Is6() || b.Gateway6() != b.On("six") || b.Gateway() != b.On("four") {
+	if err != nil || b.On("six").Addr.IsValid() || !b.On("six").Addr6.Is6() ||
+		b.Gateway6() != b.On("six") || b.Gateway() != b.On("four") {
 		t.Errorf("a way out of each family: %+v %v", b, err)
 	}
 
 	// Host ports are allocated per family, and only in families in which the container has an address.
-	if c, err := attachTo("c", []engine.PortRequest{{
+	ports = []engine.PortRequest{{
 		Port:   web,
 		First:  28101,
 		Last:   28101,
 		HostIP: anywhere,
-	}}, engine.EndpointRequest{Network: "four"}); err != nil || len(c.Ports) != 1 {
+	}}
+	if c, err := attachTo("c", ports, engine.EndpointRequest{Network: "four"}); err != nil || len(c.Ports) != 1 {
 		t.Errorf("%+v %v", c, err)
 	}
 
-	if d, err := attachTo("d", []engine.PortRequest{{
-		Port:  web,
-		First: 28101,
-		Last:  28101,
-	}}, engine.EndpointRequest{Network: "six"}); err != nil || len(d.Ports) != 1 || !d.Ports[0].HostIP.Is6() {
+	ports = []engine.PortRequest{{Port: web, First: 28101, Last: 28101}}
+	d, err := attachTo("d", ports, engine.EndpointRequest{Network: "six"})
+	if err != nil || len(d.Ports) != 1 || !d.Ports[0].HostIP.Is6() {
 		t.Errorf("%+v %v", d, err)
 	}
 
@@ -103,7 +98,9 @@ func testFamilies(t *testing.T, n Network) {
 		Last:   28102,
 		HostIP: netip.IPv6Unspecified(),
 	}}, engine.EndpointRequest{Network: "four"})
-	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "cannot publish port 80/tcp at ::, because the container has no IPv6 address: put it on a network with IPv6") {
+	const message = "cannot publish port 80/tcp at ::, because the container has no IPv6 address: " +
+		"put it on a network with IPv6"
+	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), message) {
 		t.Errorf("a port of IPv6 for a container without: %v", err)
 	}
 }

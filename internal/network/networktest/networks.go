@@ -45,15 +45,19 @@ func testNetworks(t *testing.T, n Network) {
 			t.Errorf("%s: %v; want %q", what, err, message)
 		}
 	}
+
 	front, back := create("front", "10.91.0.0/24", false), create("back", "10.92.0.0/24", true)
 	addr := netip.MustParseAddr
-	one := must(attachTo("a", engine.EndpointRequest{Network: "front", Addr: addr("10.91.0.77"), MAC: "02:00:00:00:00:01"}))
-	if e := one.On(front); e == nil || e.Addr != addr("10.91.0.77") || e.MAC != "02:00:00:00:00:01" || e.Gateway != addr("10.91.0.1") || e.Interface != "eth0" {
+	one := must(attachTo("a",
+		engine.EndpointRequest{Network: "front", Addr: addr("10.91.0.77"), MAC: "02:00:00:00:00:01"}))
+	if e := one.On(front); e == nil || e.Addr != addr("10.91.0.77") || e.MAC != "02:00:00:00:00:01" ||
+		e.Gateway != addr("10.91.0.1") || e.Interface != "eth0" {
 		t.Errorf("on one network: %+v", one)
 	}
 
 	both := must(attachTo("a", engine.EndpointRequest{Network: back}, engine.EndpointRequest{Network: front[:12]}))
-	if e := both.On("back"); e == nil || e.Interface != "eth1" || e.Gateway.IsValid() || !e.Internal || both.On("front").ID != one.On("front").ID || both.Gateway().Network != "front" {
+	if e := both.On("back"); e == nil || e.Interface != "eth1" || e.Gateway.IsValid() || !e.Internal ||
+		both.On("front").ID != one.On("front").ID || both.Gateway().Network != "front" {
 		t.Errorf("on two networks: %+v", both)
 	}
 
@@ -67,17 +71,25 @@ func testNetworks(t *testing.T, n Network) {
 	_, err = attachTo("c", engine.EndpointRequest{Network: "front", Addr: addr("10.91.0.77")})
 	wantErr("a taken address", "Address already in use", errdefs.IsPermissionDenied, err)
 	_, err = attachTo("c", engine.EndpointRequest{Network: "front", Addr: addr("10.93.0.1")})
-	wantErr("an address elsewhere", "no configured subnet contains IP address 10.93.0.1", errdefs.IsInvalidArgument, err)
-	_, err = attachTo("a", engine.EndpointRequest{Network: "front"}, engine.EndpointRequest{Network: "back"}, engine.EndpointRequest{Network: "front"})
+	wantErr("an address elsewhere", "no configured subnet contains IP address 10.93.0.1",
+		errdefs.IsInvalidArgument, err)
+	_, err = attachTo("a",
+		engine.EndpointRequest{Network: "front"},
+		engine.EndpointRequest{Network: "back"},
+		engine.EndpointRequest{Network: "front"})
 	wantErr("twice", "already exists in network front", errdefs.IsPermissionDenied, err)
-	if i, err := n.FindNetwork("front"); err != nil || len(i.Containers) != 1 || i.Containers["a"].Name != "name-a" || i.Containers["a"].IPv4Address != netip.MustParsePrefix("10.91.0.77/24") {
+	if i, err := n.FindNetwork("front"); err != nil || len(i.Containers) != 1 || i.Containers["a"].Name != "name-a" ||
+		i.Containers["a"].IPv4Address != netip.MustParsePrefix("10.91.0.77/24") {
 		t.Errorf("what a refusal leaves: %+v, %v", i, err)
 	}
 
 	_, err = n.RemoveNetwork(t.Context(), "front")
-	wantErr("removal while used", `error while removing network: network front has active endpoints (name:"name-a" id:"`, errdefs.IsPermissionDenied, err)
+	wantErr("removal while used",
+		`error while removing network: network front has active endpoints (name:"name-a" id:"`,
+		errdefs.IsPermissionDenied, err)
 	left := must(attachTo("a", engine.EndpointRequest{Network: "back"}))
-	if e := left.On("back"); len(left.Endpoints) != 1 || e.Interface != "eth1" || e.ID != both.On("back").ID || left.Gateway() != nil {
+	if e := left.On("back"); len(left.Endpoints) != 1 || e.Interface != "eth1" ||
+		e.ID != both.On("back").ID || left.Gateway() != nil {
 		t.Errorf("after it left a network: %+v", left)
 	}
 
@@ -87,7 +99,9 @@ func testNetworks(t *testing.T, n Network) {
 
 	_, err = n.RemoveNetwork(t.Context(), "front")
 	wantErr("removal again", "network front not found", errdefs.IsNotFound, err)
-	if err := errors.Join(n.Detach(t.Context(), "a"), n.Detach(t.Context(), "b"), n.Detach(t.Context(), "c")); err != nil {
+
+	err = errors.Join(n.Detach(t.Context(), "a"), n.Detach(t.Context(), "b"), n.Detach(t.Context(), "c"))
+	if err != nil {
 		t.Error(err)
 	}
 

@@ -37,10 +37,12 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 
 		e := first.Endpoints[0]
 		p := netip.PrefixFrom(e.Gateway, e.Bits).Masked()
-		if first.NetNS == "" || e.Network != "bridge" || e.Interface != "eth0" || !p.Contains(e.Addr) || e.Addr == e.Gateway || e.MAC != network.MAC(e.Addr).String() {
+		if first.NetNS == "" || e.Network != "bridge" || e.Interface != "eth0" ||
+			!p.Contains(e.Addr) || e.Addr == e.Gateway || e.MAC != network.MAC(e.Addr).String() {
 			t.Errorf("%+v", first)
 		}
 	})
+
 	t.Run("no two containers share anything", func(t *testing.T) {
 		n := open(t)
 		var mu sync.Mutex
@@ -62,7 +64,8 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 
 		all.Wait()
 	})
-	t.Run("detach frees, and an address rests", func(t *testing.T) {
+
+	t.Run("detach frees, and an address is not reused at once", func(t *testing.T) {
 		n := open(t)
 		if err := n.Detach(t.Context(), "never attached"); err != nil {
 			t.Error(err)
@@ -79,9 +82,11 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 			t.Errorf("%s is used again at once", s.Endpoints[0].Addr)
 		}
 	})
+
 	t.Run("networks", func(t *testing.T) { testNetworks(t, open(t)) })
 	t.Run("two families", func(t *testing.T) { testFamilies(t, open(t)) })
 	t.Run("published ports", func(t *testing.T) { testPublishedPorts(t, open(t)) })
+
 	t.Run("any state follows any", func(t *testing.T) {
 		n := open(t)
 		self := network.Node{
@@ -103,33 +108,26 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 			Nodes:  []network.Node{self},
 		}
 		full := *empty
-		full.Endpoints = []network.Endpoint{{
-			Addr:   netip.MustParseAddr("10.77.0.11"),
-			NodeID: "n1",
-		}, {
-			Addr:   netip.MustParseAddr("10.77.0.12"),
-			NodeID: "unknown",
-		}}
-		full.Ports = []network.Port{{
-			Protocol:  "tcp",
-			Published: 80,
-			Backends: []network.Backend{{
-				Addr: netip.MustParseAddr("10.77.0.11"),
-				Port: 80,
-			}},
-		}, {
-			Protocol:  "udp",
-			Published: 53,
-		}}
+		full.Endpoints = []network.Endpoint{
+			{Addr: netip.MustParseAddr("10.77.0.11"), NodeID: "n1"},
+			{Addr: netip.MustParseAddr("10.77.0.12"), NodeID: "unknown"},
+		}
+		backends := []network.Backend{{Addr: netip.MustParseAddr("10.77.0.11"), Port: 80}}
+		full.Ports = []network.Port{
+			{Protocol: "tcp", Published: 80, Backends: backends},
+			{Protocol: "udp", Published: 53},
+		}
 		unnumbered := full
 		unnumbered.Nodes = nil
+
 		for i, ing := range []*network.Ingress{nil, empty, &full, &full, other, &unnumbered, &full, nil, &full} {
 			if err := n.Apply(t.Context(), network.Desired{Version: uint64(i), Self: "n1", Ingress: ing}); err != nil {
 				t.Errorf("state %d: %v", i, err)
 			}
 		}
 	})
-	t.Run("a context that ended", func(t *testing.T) {
+
+	t.Run("a canceled context", func(t *testing.T) {
 		n := open(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

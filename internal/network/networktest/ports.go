@@ -46,15 +46,10 @@ func testPublishedPorts(t *testing.T, n Network) {
 	}
 
 	a, err := publish("a", hostPort(28080), engine.PortRequest{Port: dns, First: 28080, Last: 28080})
-	both := []engine.PublishedPort{{
-		Port:     web,
-		HostIP:   anywhere,
-		HostPort: 28080,
-	}, {
-		Port:     dns,
-		HostIP:   anywhere,
-		HostPort: 28080,
-	}}
+	both := []engine.PublishedPort{
+		{Port: web, HostIP: anywhere, HostPort: 28080},
+		{Port: dns, HostIP: anywhere, HostPort: 28080},
+	}
 	wantPorts("two protocols", a, err, both...)
 	again, err := publish("a", hostPort(28080), engine.PortRequest{Port: dns, First: 28080, Last: 28080})
 	wantPorts("attached again", again, err, both...)
@@ -118,10 +113,7 @@ func testPublishedPorts(t *testing.T, n Network) {
 		VNI:    4177,
 		Port:   4789,
 		Nodes:  []network.Node{self},
-		Ports: []network.Port{{
-			Protocol:  "tcp",
-			Published: 28090,
-		}},
+		Ports:  []network.Port{{Protocol: "tcp", Published: 28090}},
 	}
 	if err := n.Apply(t.Context(), network.Desired{Self: "n1", Ingress: ing}); err != nil {
 		t.Fatal(err)

@@ -48,7 +48,8 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 	}
 
 	chosen := bridgeSubnets{Subnet: saved.Subnet.Masked()}
-	if configured := k.cfg.Subnet.Masked(); configured.IsValid() && chosen.Subnet.IsValid() && chosen.Subnet != configured {
+	configured := k.cfg.Subnet.Masked()
+	if configured.IsValid() && chosen.Subnet.IsValid() && chosen.Subnet != configured {
 		switch idle, err := k.removeIdleBridge(); {
 		case err != nil:
 			return nil, err
@@ -235,7 +236,8 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 
 	ipv6 := n.HasFamily(network.IPv6)
 	if n.Name == local.Bridge && k.ipv6 {
-		ipv6, addrs = true, append(addrs, linkLocalGateway)
+		ipv6 = true
+		addrs = append(addrs, linkLocalGateway)
 	}
 
 	l, err := k.ensureLink(&netlink.Bridge{
@@ -310,10 +312,20 @@ func (k *Kernel) ensureIPv6Forwarding() error {
 
 // ipv6Sysctls enable IPv6 on an interface, and must be applied in order. The interface ignores router advertisements.
 // It also skips duplicate address detection, which would block neighbor discovery for a second.
-var ipv6Sysctls = [][2]string{{"ipv6/%s/accept_ra", "0"}, {"ipv6/%s/accept_dad", "0"}, {"ipv6/%s/addr_gen_mode", "0"}, {"ipv6/%s/disable_ipv6", "0"}}
+var ipv6Sysctls = [][2]string{
+	{"ipv6/%s/accept_ra", "0"},
+	{"ipv6/%s/accept_dad", "0"},
+	{"ipv6/%s/addr_gen_mode", "0"},
+	{"ipv6/%s/disable_ipv6", "0"},
+}
 
 // meshIPv6Sysctls are for interfaces that need IPv6 only for the routing mesh. They generate no link-local address.
-var meshIPv6Sysctls = [][2]string{ipv6Sysctls[0], ipv6Sysctls[1], {"ipv6/%s/addr_gen_mode", "1"}, ipv6Sysctls[3]}
+var meshIPv6Sysctls = [][2]string{
+	{"ipv6/%s/accept_ra", "0"},
+	{"ipv6/%s/accept_dad", "0"},
+	{"ipv6/%s/addr_gen_mode", "1"},
+	{"ipv6/%s/disable_ipv6", "0"},
+}
 
 // ensureSysctls configures one of our host interfaces to route replies to 127.0.0.1 and to allow asymmetric paths,
 // and turns its IPv6 on or off.
@@ -327,7 +339,11 @@ func (k *Kernel) ensureSysctls(dev string, ipv6 bool) error {
 			rpFilter = "0"
 		}
 
-		settings := [][2]string{{"ipv4/%s/route_localnet", "1"}, {"ipv4/%s/rp_filter", rpFilter}, {"ipv4/%s/send_redirects", "0"}}
+		settings := [][2]string{
+			{"ipv4/%s/route_localnet", "1"},
+			{"ipv4/%s/rp_filter", rpFilter},
+			{"ipv4/%s/send_redirects", "0"},
+		}
 		if ipv6 {
 			extra := ipv6Sysctls
 			if dev == k.cfg.BridgeName || dev == k.cfg.TunnelName { // the bridge uses linkLocalGateway instead

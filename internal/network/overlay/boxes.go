@@ -60,17 +60,18 @@ type sandbox struct {
 
 // endpoint is a sandbox's attachment to one network. sandboxSet.mu guards its mutable fields.
 type endpoint struct {
-	ID, NetworkID string
-	Addr          netip.Addr
-	Addr6         netip.Addr `json:",omitzero"`
-	MAC           apinetwork.HardwareAddr
-	Outside       string            // name of the veth end on the bridge
-	Inside        string            // interface name in the container, such as eth0
-	Names         []string          `json:",omitempty"` // DNS names
-	Links         map[string]string `json:",omitempty"` // legacy container links: alias to name
-	Priority      int               `json:",omitempty"` // for the choice of the default gateway
-	Sysctls       map[string]string `json:",omitempty"`
-	LinkLocal     []netip.Addr      `json:",omitempty"`
+	ID        string
+	NetworkID string
+	Addr      netip.Addr
+	Addr6     netip.Addr `json:",omitzero"`
+	MAC       apinetwork.HardwareAddr
+	Outside   string            // name of the veth end on the bridge
+	Inside    string            // interface name in the container, such as eth0
+	Names     []string          `json:",omitempty"` // DNS names
+	Links     map[string]string `json:",omitempty"` // legacy container links: alias to name
+	Priority  int               `json:",omitempty"` // for the choice of the default gateway
+	Sysctls   map[string]string `json:",omitempty"`
+	LinkLocal []netip.Addr      `json:",omitempty"`
 
 	net local.Network
 }
@@ -105,6 +106,7 @@ func loadSandboxes(cfg Config, subnets []netip.Prefix, host *netns.Namespace, ip
 		networks: local.NewRegistry(cfg.HostID, cfg.BridgeName, time.Now(), subnets...),
 	}
 	set.networks.Pools = cfg.Pools
+
 	if err := set.loadNetworks(); err != nil {
 		return nil, err
 	}
@@ -377,7 +379,11 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 			}
 
 			ep := sb.endpointOn(n.ID)
-			if ep == nil || r.Addr.IsValid() && r.Addr != ep.Addr || r.Addr6.IsValid() && r.Addr6 != ep.Addr6 || r.MAC != "" && r.MAC != ep.MAC.String() {
+			needsNew := ep == nil ||
+				r.Addr.IsValid() && r.Addr != ep.Addr ||
+				r.Addr6.IsValid() && r.Addr6 != ep.Addr6 ||
+				r.MAC != "" && r.MAC != ep.MAC.String()
+			if needsNew {
 				if ep, err = set.allocateEndpoint(sb, req.Name, n, r); err != nil {
 					return err
 				}

@@ -74,10 +74,12 @@ func (k *Kernel) initEncryption() (err error) {
 	k.enc.inKernel = sync.OnceValue(func() bool {
 		return k.host.Do(func() error { _, err := netlink.GenlFamilyGet("wireguard"); return err }) == nil
 	})
+
 	h := fnv.New32a()
 	h.Write([]byte(k.cfg.NetnsDir)) // a hash.Hash never fails
 	k.enc.path = filepath.Join(k.cfg.NetnsDir, "encrypted")
 	k.enc.link.Name = fmt.Sprintf("shoal-%08x", h.Sum32()) // unique, because tests run several hosts on one machine
+
 	k.enc.keys, err = wireguard.LoadKeys(k.keysFile())
 	return err
 }
@@ -126,6 +128,7 @@ func checkUDPPortFree(port uint16) error {
 	if err == nil {
 		return c.Close()
 	}
+
 	owner, _ := sockets.Owner("udp", netip.IPv4Unspecified(), port)
 	return fmt.Errorf("port %d/udp is in use by %s: free it, or choose another one by \"encrypted-port\" in daemon.json", port, cmp.Or(owner, "the kernel or a container"))
 }
@@ -134,6 +137,7 @@ func checkUDPPortFree(port uint16) error {
 func (k *Kernel) waitUDPPortFree(ctx context.Context, port uint16) (err error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
+
 	for range 30 {
 		if err = k.host.Do(func() error { return checkUDPPortFree(port) }); err == nil {
 			return nil
@@ -175,6 +179,7 @@ func (k *Kernel) wireGuardPeers() []network.Peer {
 			all[p.NodeID] = p
 		}
 	}
+
 	return slices.SortedFunc(maps.Values(all), func(a, b network.Peer) int { return cmp.Compare(a.NodeID, b.NodeID) })
 }
 
@@ -520,7 +525,8 @@ func (k *Kernel) encryptionFindings(ctx context.Context) (out []network.Finding)
 	networks := slices.Sorted(maps.Keys(all))
 	if k.encryptErr != nil {
 		for _, id := range networks {
-			out = append(out, network.Finding{Network: id, What: fmt.Sprintf("the node cannot encrypt: %v", k.encryptErr)})
+			what := fmt.Sprintf("the node cannot encrypt: %v", k.encryptErr)
+			out = append(out, network.Finding{Network: id, What: what})
 		}
 
 		return out
@@ -555,7 +561,8 @@ func (s *segments) checkUsable(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.encryptErrs[id]; err != nil {
-		return errdefs.ErrFailedPrecondition.WithMessage("the network is encrypted, which does not work on this node: " + err.Error())
+		return errdefs.ErrFailedPrecondition.WithMessage(
+			"the network is encrypted, which does not work on this node: " + err.Error())
 	}
 	return nil
 }

@@ -114,7 +114,8 @@ func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 
 		for _, n := range entries {
 			a, ok := netip.AddrFromSlice(n.IP)
-			if a = a.Unmap(); !ok || n.State&netlink.NUD_PERMANENT == 0 || len(n.HardwareAddr) != 6 || a.IsMulticast() {
+			a = a.Unmap()
+			if !ok || n.State&netlink.NUD_PERMANENT == 0 || len(n.HardwareAddr) != 6 || a.IsMulticast() {
 				continue
 			}
 
@@ -137,7 +138,8 @@ func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 	}
 
 	for _, f := range forwards {
-		if len(f.HardwareAddr) != 6 || f.LinkIndex != tunnel || f.Flags&netlink.NTF_MASTER != 0 && f.State&netlink.NUD_PERMANENT != 0 {
+		deviceOwn := f.Flags&netlink.NTF_MASTER != 0 && f.State&netlink.NUD_PERMANENT != 0
+		if len(f.HardwareAddr) != 6 || f.LinkIndex != tunnel || deviceOwn {
 			continue // the device's own MAC address is random and may look like a task's
 		}
 

@@ -32,7 +32,10 @@ type allowedSource struct {
 // linkLocalAddr returns the IPv6 link-local address derived from the MAC address (RFC 4291, appendix A).
 func (s allowedSource) linkLocalAddr() netip.Addr {
 	m := s.mac
-	return netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 8: m[0] ^ 2, 9: m[1], 10: m[2], 11: 0xff, 12: 0xfe, 13: m[3], 14: m[4], 15: m[5]})
+	return netip.AddrFrom16([16]byte{
+		0: 0xfe, 1: 0x80,
+		8: m[0] ^ 2, 9: m[1], 10: m[2], 11: 0xff, 12: 0xfe, 13: m[3], 14: m[4], 15: m[5],
+	})
 }
 
 // Byte offsets of the source addresses in the Ethernet (IEEE 802.3), IPv4 (RFC 791), IPv6 (RFC 8200) and ARP (RFC
@@ -43,8 +46,10 @@ const (
 	ip6SourceOffset    = 8
 	arpSourceMACOffset = 8
 	arpSourceIPOffset  = 14
-	reg1               = 1
 )
+
+// reg1 is NFT_REG_1, the first data register of nftables.
+const reg1 = 1
 
 // ICMPv6 types of the Neighbor Discovery Protocol, and the offset of an advertisement's target address (RFC 4861).
 const (
@@ -62,6 +67,7 @@ func (seg *segment) restrictSource(ep *endpoint) error {
 	}
 
 	s := allowedSource{[6]byte(ep.MAC), ep.Addr, ep.Addr6}
+
 	seg.antiSpoofMu.Lock()
 	defer seg.antiSpoofMu.Unlock()
 	if seg.sources[ep.Outside] == s {
@@ -114,6 +120,7 @@ func (seg *segment) writeAntiSpoofRules() error {
 	}
 
 	maps.DeleteFunc(seg.sources, func(name string, _ allowedSource) bool { return !exists[name] })
+
 	conn, err := nftables.New(nftables.WithNetNSFd(seg.ns.FD()), nftables.WithSockOptions(ruleset.LargeBuffers))
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
@@ -130,38 +137,14 @@ func (seg *segment) writeAntiSpoofRules() error {
 		Hooknum:  nftables.ChainHookPrerouting,
 		Priority: nftables.ChainPriorityFilter,
 	})
+
 	for i, name := range slices.Sorted(maps.Keys(seg.sources)) {
-		src := seg.sources[name]
 		port := conn.AddChain(&nftables.Chain{Table: t, Name: fmt.Sprintf("port-%d", i)})
-		rule := func(c *nftables.Chain, verdict expr.Verdict, exprs ...[]expr.Any) {
-			conn.AddRule(&nftables.Rule{Table: t, Chain: c, Exprs: append(slices.Concat(exprs...), &verdict)})
-		}
-		rule(in, expr.Verdict{
-			Kind:  expr.VerdictGoto,
-			Chain: port.Name,
-		}, matchMeta(expr.MetaKeyIIFNAME, append([]byte(name), make([]byte, unix.IFNAMSIZ-len(name))...)))
-		ownMAC := matchPayload(expr.PayloadBaseLLHeader, etherSourceOffset, src.mac[:])
-		rule(port, expr.Verdict{Kind: expr.VerdictAccept}, ownMAC, matchEtherType(unix.ETH_P_IP), matchPayload(expr.PayloadBaseNetworkHeader, ipSourceOffset, src.addr.AsSlice()))
-		rule(port, expr.Verdict{Kind: expr.VerdictAccept}, ownMAC, matchEtherType(unix.ETH_P_ARP),
-			matchPayload(expr.PayloadBaseNetworkHeader, arpSourceMACOffset, src.mac[:]), matchPayload(expr.PayloadBaseNetworkHeader, arpSourceIPOffset, src.addr.AsSlice()))
-		if src.addr6.IsValid() {
-			ipv6, icmpType := matchEtherType(unix.ETH_P_IPV6), func(kind byte) []expr.Any {
-				return append(matchMeta(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_ICMPV6}), matchPayload(expr.PayloadBaseTransportHeader, 0, []byte{kind})...)
-			}
-			rule(port, expr.Verdict{Kind: expr.VerdictDrop}, ipv6, icmpType(ndpRouterAdvert))
-			rule(port, expr.Verdict{Kind: expr.VerdictDrop}, ipv6, icmpType(ndpRedirect))
-			for _, a := range []netip.Addr{src.addr6, src.linkLocalAddr()} { // it may advertise only its own addresses
-				rule(port, expr.Verdict{Kind: expr.VerdictAccept}, ownMAC, ipv6, icmpType(ndpNeighborAdvert), matchPayload(expr.PayloadBaseNetworkHeader, ip6SourceOffset, a.AsSlice()),
-					matchPayload(expr.PayloadBaseTransportHeader, ndpTargetOffset, a.AsSlice()))
-			}
-
-			rule(port, expr.Verdict{Kind: expr.VerdictDrop}, ipv6, icmpType(ndpNeighborAdvert))
-			for _, a := range []netip.Addr{src.addr6, src.linkLocalAddr()} {
-				rule(port, expr.Verdict{Kind: expr.VerdictAccept}, ownMAC, ipv6, matchPayload(expr.PayloadBaseNetworkHeader, ip6SourceOffset, a.AsSlice()))
-			}
-		}
-
-		rule(port, expr.Verdict{Kind: expr.VerdictDrop})
+		paddedName := append([]byte(name), make([]byte, unix.IFNAMSIZ-len(name))...)
+		toPort := &expr.Verdict{Kind: expr.VerdictGoto, Chain: port.Name}
+		exprs := append(matchMeta(expr.MetaKeyIIFNAME, paddedName), toPort)
+		conn.AddRule(&nftables.Rule{Table: t, Chain: in, Exprs: exprs})
+		addSourceRules(conn, port, seg.sources[name])
 	}
 
 	seg.rulesBaseline.Invalidate()
@@ -172,15 +155,55 @@ func (seg *segment) writeAntiSpoofRules() error {
 	return seg.ns.Do(seg.rulesBaseline.Record)
 }
 
+// addSourceRules queues the rules of one bridge port's chain: accept frames from src and drop all others.
+func addSourceRules(conn *nftables.Conn, chain *nftables.Chain, src allowedSource) {
+	rule := func(verdict expr.VerdictKind, matches ...[]expr.Any) {
+		exprs := append(slices.Concat(matches...), &expr.Verdict{Kind: verdict})
+		conn.AddRule(&nftables.Rule{Table: chain.Table, Chain: chain, Exprs: exprs})
+	}
+
+	ownMAC := matchPayload(expr.PayloadBaseLLHeader, etherSourceOffset, src.mac[:])
+	rule(expr.VerdictAccept, ownMAC, matchEtherType(unix.ETH_P_IP),
+		matchPayload(expr.PayloadBaseNetworkHeader, ipSourceOffset, src.addr.AsSlice()))
+	rule(expr.VerdictAccept, ownMAC, matchEtherType(unix.ETH_P_ARP),
+		matchPayload(expr.PayloadBaseNetworkHeader, arpSourceMACOffset, src.mac[:]),
+		matchPayload(expr.PayloadBaseNetworkHeader, arpSourceIPOffset, src.addr.AsSlice()))
+
+	if src.addr6.IsValid() {
+		ipv6 := matchEtherType(unix.ETH_P_IPV6)
+		ownAddrs := []netip.Addr{src.addr6, src.linkLocalAddr()}
+
+		// A container must not act as a router, and may advertise only its own addresses.
+		rule(expr.VerdictDrop, ipv6, matchICMPv6Type(ndpRouterAdvert))
+		rule(expr.VerdictDrop, ipv6, matchICMPv6Type(ndpRedirect))
+		for _, a := range ownAddrs {
+			rule(expr.VerdictAccept, ownMAC, ipv6, matchICMPv6Type(ndpNeighborAdvert),
+				matchPayload(expr.PayloadBaseNetworkHeader, ip6SourceOffset, a.AsSlice()),
+				matchPayload(expr.PayloadBaseTransportHeader, ndpTargetOffset, a.AsSlice()))
+		}
+		rule(expr.VerdictDrop, ipv6, matchICMPv6Type(ndpNeighborAdvert))
+
+		for _, a := range ownAddrs {
+			rule(expr.VerdictAccept, ownMAC, ipv6,
+				matchPayload(expr.PayloadBaseNetworkHeader, ip6SourceOffset, a.AsSlice()))
+		}
+	}
+
+	rule(expr.VerdictDrop)
+}
+
+func matchICMPv6Type(kind byte) []expr.Any {
+	return slices.Concat(
+		matchMeta(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_ICMPV6}),
+		matchPayload(expr.PayloadBaseTransportHeader, 0, []byte{kind}),
+	)
+}
+
 func matchMeta(key expr.MetaKey, value []byte) []expr.Any {
-	return []expr.Any{&expr.Meta{
-		Key:      key,
-		Register: reg1,
-	}, &expr.Cmp{
-		Op:       expr.CmpOpEq,
-		Register: reg1,
-		Data:     value,
-	}}
+	return []expr.Any{
+		&expr.Meta{Key: key, Register: reg1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: value},
+	}
 }
 
 func matchEtherType(etherType uint16) []expr.Any {

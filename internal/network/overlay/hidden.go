@@ -49,12 +49,14 @@ func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding 
 
 			if owner, still := sockets.Owner(p.Protocol, netip.IPv4Unspecified(), p.Published); still {
 				found = append(found, network.Finding{Network: network.MeshNetwork, What: fmt.Sprintf(
-					"%s listens on port %s, which a service publishes on every node: connections go to the service", cmp.Or(owner, "a process"), name(p))})
+					"%s listens on port %s, which a service publishes on every node: connections go to the service",
+					cmp.Or(owner, "a process"), name(p))})
 			}
 		}
 
 		return nil
 	})
+
 	return found
 }
 
@@ -74,7 +76,9 @@ func (k *Kernel) subnetConflicts(mesh netip.Prefix) (found []network.Finding) {
 	for _, p := range slices.Compact(used) {
 		if p.Overlaps(mesh) && !p.IsSingleIP() {
 			found = append(found, network.Finding{Network: network.MeshNetwork, What: fmt.Sprintf(
-				"the host is in %s, which overlaps the routing mesh's subnet %s: a task may hide what has its address there; make the ingress network anew with another subnet", p, mesh)})
+				"the host is in %s, which overlaps the routing mesh's subnet %s: "+
+					"a task may hide what has its address there; make the ingress network anew with another subnet",
+				p, mesh)})
 		}
 	}
 

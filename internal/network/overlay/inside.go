@@ -112,6 +112,7 @@ func (sb *sandbox) linksIntact() (bool, error) {
 		link   int
 		prefix netip.Prefix
 	}
+
 	hasAddr, hasRoute := map[linkPrefix]bool{}, map[linkPrefix]bool{}
 	for _, f := range sb.families() {
 		addrs, err := h.AddrList(nil, int(f))
@@ -169,7 +170,12 @@ func (sb *sandbox) linksIntact() (bool, error) {
 		bridgeEP := sb.bridgeEndpoint()
 		index := up[bridgeEP.Inside]
 		via, gw := sb.defaultRoute(network.FamilyOf(a))
-		if !hasAddr[linkPrefix{index, prefixOf(singleIPNet(a))}] || via == bridgeEP && gw != linkLocalGateway.Addr() && !hasRoute[linkPrefix{index, prefixOf(singleIPNet(gw))}] {
+		if !hasAddr[linkPrefix{index, prefixOf(singleIPNet(a))}] {
+			return false, nil
+		}
+
+		needsGatewayRoute := via == bridgeEP && gw != linkLocalGateway.Addr()
+		if needsGatewayRoute && !hasRoute[linkPrefix{index, prefixOf(singleIPNet(gw))}] {
 			return false, nil
 		}
 	}

@@ -17,6 +17,7 @@ func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 	has := func(name string) bool {
 		return slices.ContainsFunc(all, func(ep *endpoint) bool { return ep.Inside == name })
 	}
+
 	for i, ep := range all {
 		name := want[i].Interface
 		if ep.Inside != "" || name == "" {

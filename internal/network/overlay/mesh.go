@@ -34,6 +34,7 @@ func nextHop(f network.Family, a netip.Addr) netip.Addr {
 	if f == network.IPv4 || !a.IsValid() {
 		return a
 	}
+
 	b, v4 := [16]byte{0: 0xfe, 1: 0x80}, a.As4()
 	copy(b[12:], v4[:])
 	return netip.AddrFrom16(b)
@@ -87,18 +88,22 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 		fallback:  map[netip.Prefix]bool{d.Ingress.Subnet.Masked(): true},
 		replyPath: true,
 	}
+
 	var meshErr error
 	ing := *d.Ingress
 	ing.Nodes, ing.Ports = nil, nil
 	hops := make(map[string]netip.Addr, len(d.Ingress.Nodes))
+
 	i := d.OnMesh()
 	if i < 0 { // this node is about to get its index and mesh address
 		return &mesh{}, nil
 	}
 
 	for _, n := range d.Ingress.Nodes {
-		if own := d.Ingress.Nodes[i].Underlay; !n.Addr.Is4() || n.Underlay.BitLen() != own.BitLen() {
-			meshErr = errors.Join(meshErr, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("no tunnel leads from %s to %s, the address of node %s: give both nodes addresses of one family by --data-path-addr", own, n.Underlay, n.ID)))
+		local := d.Ingress.Nodes[i].Underlay
+		if !n.Addr.Is4() || n.Underlay.BitLen() != local.BitLen() {
+			msg := fmt.Sprintf("no tunnel leads from %s to %s, the address of node %s: give both nodes addresses of one family by --data-path-addr", local, n.Underlay, n.ID)
+			meshErr = errors.Join(meshErr, errdefs.ErrFailedPrecondition.WithMessage(msg))
 			continue
 		}
 
@@ -166,7 +171,12 @@ func (m *mesh) subnets() [2]netip.Prefix {
 
 // sameTunnel reports whether want can reuse m's tunnel device.
 func (m *mesh) sameTunnel(want *mesh) bool {
-	return m.links.tunnel != 0 && m.ingress != nil && m.self == want.self && m.subnets() == want.subnets() && m.ingress.VNI == want.ingress.VNI && m.ingress.Port == want.ingress.Port && m.ingress.Encrypted == want.ingress.Encrypted
+	return m.links.tunnel != 0 && m.ingress != nil &&
+		m.self == want.self &&
+		m.subnets() == want.subnets() &&
+		m.ingress.VNI == want.ingress.VNI &&
+		m.ingress.Port == want.ingress.Port &&
+		m.ingress.Encrypted == want.ingress.Encrypted
 }
 
 // withoutTunnel returns the part of m that survives the loss of its tunnel device.
@@ -212,6 +222,7 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 		SrcAddr: tr.source,
 		UDPCSum: true,
 	}
+
 	oldIndex := 0
 	old, err := k.nl.LinkByName(k.cfg.TunnelName)
 	if err == nil {
@@ -224,7 +235,9 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 			}
 		}
 
-		if isVXLAN && (v.VxlanId != dev.VxlanId || v.Port != dev.Port || !hasSourceAddr(v, tr.source) || v.Learning || !sameTransport) {
+		outdated := isVXLAN &&
+			(v.VxlanId != dev.VxlanId || v.Port != dev.Port || !hasSourceAddr(v, tr.source) || v.Learning)
+		if outdated || !sameTransport {
 			if err := k.removeLink(k.cfg.TunnelName); err != nil {
 				return false, fmt.Errorf("replace interface %s: %w", k.cfg.TunnelName, err)
 			}
@@ -252,7 +265,8 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 
 	addrs := []netip.Prefix{netip.PrefixFrom(want.self.Addr, 32)}
 	if want.ingress6 != nil {
-		addrs = append(addrs, netip.PrefixFrom(network.Twin(want.self.Addr, want.ingress.Subnet, want.ingress6.Subnet), 128))
+		addr6 := network.Twin(want.self.Addr, want.ingress.Subnet, want.ingress6.Subnet)
+		addrs = append(addrs, netip.PrefixFrom(addr6, 128))
 		if err := k.ensureIPv6Forwarding(); err != nil {
 			return false, err
 		}
@@ -283,6 +297,7 @@ func (k *Kernel) usesTransport(v *netlink.Vxlan, tr transport) (bool, error) {
 	if tr.nl == k.nl {
 		return v.NetNsID == -1, nil
 	}
+
 	n, err := k.nl.GetNetNsIdByFd(k.enc.ns.FD())
 	if err != nil {
 		return false, fmt.Errorf("number of the namespace of encrypted networks: %w", err)
@@ -572,7 +587,8 @@ func (k *Kernel) replyRule(f network.Family) *netlink.Rule {
 
 func (k *Kernel) isReplyRule(r netlink.Rule) bool {
 	w := k.replyRule(network.Family(r.Family))
-	return r.Priority == w.Priority && r.Table == w.Table && r.Mark == w.Mark && r.Mask != nil && *r.Mask == *w.Mask && r.IifName == w.IifName
+	return r.Priority == w.Priority && r.Table == w.Table &&
+		r.Mark == w.Mark && r.Mask != nil && *r.Mask == *w.Mask && r.IifName == w.IifName
 }
 
 // listReplyRules returns the routing rules that point to replyTable.
@@ -581,6 +597,7 @@ func (k *Kernel) listReplyRules(f network.Family) ([]netlink.Rule, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list routing rules: %w", err)
 	}
+
 	for i := range all {
 		all[i].Family = int(f)
 	}

@@ -28,7 +28,8 @@ func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 	}
 
 	for _, f := range k.families() {
-		routes, err := k.nl.RouteListFiltered(int(f), &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL)
+		filter := &netlink.Route{Protocol: routeProtocol}
+		routes, err := k.nl.RouteListFiltered(int(f), filter, netlink.RT_FILTER_PROTOCOL)
 		if err != nil {
 			return nil, fmt.Errorf("list routes: %w", err)
 		}
@@ -67,10 +68,12 @@ func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 
 // hasReplyPath reports whether the routing rule and the route for replies exist in family f.
 func (k *Kernel) hasReplyPath(f network.Family, tunnel int) (bool, error) {
-	routes, err := k.nl.RouteListFiltered(int(f), replyRoute(f, tunnel), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_OIF|netlink.RT_FILTER_GW)
+	const fields = netlink.RT_FILTER_TABLE | netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_OIF | netlink.RT_FILTER_GW
+	routes, err := k.nl.RouteListFiltered(int(f), replyRoute(f, tunnel), fields)
 	if err != nil {
 		return false, fmt.Errorf("list routes of table %d: %w", replyTable, err)
 	}
+
 	rules, err := k.listReplyRules(f)
 	return len(routes) == 1 && len(rules) == 1 && k.isReplyRule(rules[0]), err
 }

@@ -43,6 +43,7 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 
 		return 0
 	})
+
 	for _, ep := range list {
 		if ep.net.HasDNS() {
 			view.Networks = append(view.Networks, ep.NetworkID)
@@ -114,7 +115,8 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 		}
 	}
 
-	if err := sb.writeRules(ns, func() error { return redirectDNS(ns.FD(), sb.dnsPorts[0], sb.dnsPorts[1]) }); err != nil {
+	redirect := func() error { return redirectDNS(ns.FD(), sb.dnsPorts[0], sb.dnsPorts[1]) }
+	if err := sb.writeRules(ns, redirect); err != nil {
 		return fmt.Errorf("name server: %w", err)
 	}
 
@@ -172,6 +174,7 @@ func redirectDNS(ns int, udp, tcp uint16) error {
 		Hooknum:  nftables.ChainHookOutput,
 		Priority: nftables.ChainPriorityNATDest,
 	})
+
 	addr := netip.MustParseAddr(dns.Addr).AsSlice()
 	for proto, port := range map[byte]uint16{unix.IPPROTO_UDP: udp, unix.IPPROTO_TCP: tcp} {
 		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{

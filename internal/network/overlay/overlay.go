@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/vishvananda/netlink"
 
 	"shoal.dev/shoal/internal/network"
@@ -94,6 +93,7 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 			_ = k.Close()
 		}
 	}()
+
 	if k.host, err = netns.Open(cfg.NetNS); err != nil {
 		return nil, err
 	}
@@ -115,13 +115,13 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	}
 
 	k.subnet = bridge[0]
-	if err = k.initEncryption(); err != nil {
+	if err := k.initEncryption(); err != nil {
 		return nil, err
 	}
 	if k.sandboxes, err = loadSandboxes(cfg, bridge, k.host, k.ipv6, k.nl, &k.segments); err != nil {
 		return nil, err
 	}
-	if err = k.loadSegments(); err != nil {
+	if err := k.loadSegments(); err != nil {
 		return nil, err
 	}
 
@@ -171,6 +171,7 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	old := k.want
 	k.want = &d
 	k.logMeshConflicts(old)
+
 	if k.have == nil {
 		return k.reconcile(ctx)
 	}
@@ -222,8 +223,10 @@ func (k *Kernel) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { k.retryHandshakes(ctx) })
+
 	tick := time.NewTicker(k.cfg.RepairInterval)
 	defer tick.Stop()
+
 	lastErr := "" // so that a repeated error is logged once
 	yielded := false
 	for {
@@ -293,12 +296,21 @@ func (k *Kernel) Down(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.want, k.have = nil, nil
-	errs := []error{k.rules.Remove(ctx), k.removeMesh(), k.sandboxes.removeAll(), k.removeAllSegments(), k.removeUnusedEncryption()}
+	errs := []error{
+		k.rules.Remove(ctx),
+		k.removeMesh(),
+		k.sandboxes.removeAll(),
+		k.removeAllSegments(),
+		k.removeUnusedEncryption(),
+	}
 	for _, n := range k.sandboxes.allNetworks() {
 		errs = append(errs, k.removeNetworkLink(n))
 	}
 
-	errs = append(errs, os.RemoveAll(k.sandboxes.networksDir()), os.RemoveAll(k.subnetFile()), os.RemoveAll(k.keysFile()))
+	for _, path := range []string{k.sandboxes.networksDir(), k.subnetFile(), k.keysFile()} {
+		errs = append(errs, os.RemoveAll(path))
+	}
+
 	k.subnet = netip.Prefix{}
 	return errors.Join(errs...)
 }
@@ -307,7 +319,7 @@ func (k *Kernel) Down(ctx context.Context) error {
 func (k *Kernel) reconcile(ctx context.Context) error {
 	k.changes = nil
 	if !k.subnet.IsValid() {
-		return fmt.Errorf("the network of this host was taken down: %w", errdefs.ErrUnavailable)
+		return errDown()
 	}
 
 	previous := k.have

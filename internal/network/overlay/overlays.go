@@ -95,6 +95,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	have := seg.neighbors
 	seg.neighbors = nil // unknown unless this call succeeds
 	seg.mu.Unlock()
+
 	reread := have == nil || full
 	links, err := seg.readLinks(reread)
 	if err != nil {
@@ -167,6 +168,7 @@ func (k *Kernel) removeUnusedSegment(seg *segment) error {
 	k.segments.mu.Lock()
 	delete(k.segments.byID, seg.id)
 	k.segments.mu.Unlock()
+
 	k.sandboxes.rebuildDNS()
 	seg.close()
 	return netns.Remove(seg.path)
@@ -274,6 +276,7 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record fu
 		defer recordMu.Unlock()
 		record(format, args...)
 	}
+
 	var group errgroup.Group
 	group.SetLimit(maxParallelUpdates)
 	for i, sb := range attached {

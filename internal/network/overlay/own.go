@@ -38,7 +38,9 @@ func (k *Kernel) Addrs() []netip.Addr {
 		include, known := included[hostAddr.LinkIndex]
 		if !known {
 			l, err := k.nl.LinkByIndex(hostAddr.LinkIndex)
-			include = err == nil && !strings.HasPrefix(l.Attrs().Name, "shoal") && !dockerBridgeName.MatchString(l.Attrs().Name)
+			include = err == nil &&
+				!strings.HasPrefix(l.Attrs().Name, "shoal") &&
+				!dockerBridgeName.MatchString(l.Attrs().Name)
 			included[hostAddr.LinkIndex] = include
 		}
 

@@ -75,10 +75,21 @@ func (k *Kernel) removeNetworkLink(n local.Network) error {
 
 var (
 	macvlanModes = map[string]netlink.MacvlanMode{
-		"bridge": netlink.MACVLAN_MODE_BRIDGE, "vepa": netlink.MACVLAN_MODE_VEPA, "passthru": netlink.MACVLAN_MODE_PASSTHRU, "private": netlink.MACVLAN_MODE_PRIVATE,
+		"bridge":   netlink.MACVLAN_MODE_BRIDGE,
+		"vepa":     netlink.MACVLAN_MODE_VEPA,
+		"passthru": netlink.MACVLAN_MODE_PASSTHRU,
+		"private":  netlink.MACVLAN_MODE_PRIVATE,
 	}
-	ipvlanModes = map[string]netlink.IPVlanMode{"l2": netlink.IPVLAN_MODE_L2, "l3": netlink.IPVLAN_MODE_L3, "l3s": netlink.IPVLAN_MODE_L3S}
-	ipvlanFlags = map[string]netlink.IPVlanFlag{"bridge": netlink.IPVLAN_FLAG_BRIDGE, "private": netlink.IPVLAN_FLAG_PRIVATE, "vepa": netlink.IPVLAN_FLAG_VEPA}
+	ipvlanModes = map[string]netlink.IPVlanMode{
+		"l2":  netlink.IPVLAN_MODE_L2,
+		"l3":  netlink.IPVLAN_MODE_L3,
+		"l3s": netlink.IPVLAN_MODE_L3S,
+	}
+	ipvlanFlags = map[string]netlink.IPVlanFlag{
+		"bridge":  netlink.IPVLAN_FLAG_BRIDGE,
+		"private": netlink.IPVLAN_FLAG_PRIVATE,
+		"vepa":    netlink.IPVLAN_FLAG_VEPA,
+	}
 )
 
 // createSubinterface creates ep's macvlan or ipvlan interface in the sandbox. It uses a temporary name first, because

@@ -227,8 +227,11 @@ func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 
 func meshNeighbor(bridge netlink.Link, a netip.Addr, bridgeEP *endpoint) *netlink.Neigh {
 	return &netlink.Neigh{
-		LinkIndex: bridge.Attrs().Index, Family: int(network.FamilyOf(a)), State: netlink.NUD_PERMANENT,
-		IP: a.AsSlice(), HardwareAddr: net.HardwareAddr(bridgeEP.MAC),
+		LinkIndex:    bridge.Attrs().Index,
+		Family:       int(network.FamilyOf(a)),
+		State:        netlink.NUD_PERMANENT,
+		IP:           a.AsSlice(),
+		HardwareAddr: net.HardwareAddr(bridgeEP.MAC),
 	}
 }
 
@@ -272,7 +275,8 @@ func (set *sandboxSet) configureInterface(sb *sandbox, ep *endpoint, ns *netns.N
 			return err
 		}
 	case sb.addrsChanged:
-		if err := setIPv6Sysctls(ns, ep.Inside, [][2]string{{"ipv6/%s/disable_ipv6", "1"}}); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		err := setIPv6Sysctls(ns, ep.Inside, [][2]string{{"ipv6/%s/disable_ipv6", "1"}})
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -291,7 +295,9 @@ func (set *sandboxSet) configureInterface(sb *sandbox, ep *endpoint, ns *netns.N
 		}
 
 		for _, a := range have {
-			if own := prefixOf(a.IPNet); !slices.Contains(addrs, own) && !(f == network.IPv6 && own.Addr().IsLinkLocalUnicast()) {
+			prefix := prefixOf(a.IPNet)
+			linkLocal := f == network.IPv6 && prefix.Addr().IsLinkLocalUnicast()
+			if !slices.Contains(addrs, prefix) && !linkLocal {
 				if err := nl.AddrDel(iface, &a); err != nil {
 					return err
 				}
@@ -374,7 +380,8 @@ func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *net
 	// must be the source. The same goes for the route to the gateway, where the host's own requests come from.
 	route := &netlink.Route{LinkIndex: iface.Attrs().Index, Gw: gw.AsSlice()}
 	meshAddrs := sb.meshAddrs()
-	if i := slices.IndexFunc(meshAddrs, func(a netip.Addr) bool { return network.FamilyOf(a) == f }); i >= 0 && ep == sb.bridgeEndpoint() {
+	i := slices.IndexFunc(meshAddrs, func(a netip.Addr) bool { return network.FamilyOf(a) == f })
+	if i >= 0 && ep == sb.bridgeEndpoint() {
 		route.Src = meshAddrs[i].AsSlice()
 		if gw != linkLocalGateway.Addr() { // the host never sends requests from that address
 			bridge := &netlink.Route{
@@ -462,6 +469,7 @@ func (links hostLinks) isAttached(sb *sandbox) bool {
 			return false
 		}
 	}
+
 	return !slices.ContainsFunc(sb.meshAddrs(), func(a netip.Addr) bool { return links.neighbors[a] != sb.bridgeEndpoint().MAC.String() })
 }
 
@@ -528,6 +536,7 @@ func (set *sandboxSet) removeAll() error {
 	set.mu.Lock()
 	set.closed = true
 	set.mu.Unlock()
+
 	var errs []error
 	for _, sb := range set.all() {
 		sb.mu.Lock()

@@ -22,13 +22,15 @@ import (
 // caller must hold sb.mu.
 func (set *sandboxSet) allocatePorts(sb *sandbox, want []engine.PortRequest, swarm []network.Port, probe ports.Probe) error {
 	want = sb.withHostBinding(want)
-	if slices.Equal(sb.Asked, want) && !slices.ContainsFunc(sb.Ports, func(p engine.PublishedPort) bool {
+	modeChanged := func(p engine.PublishedPort) bool {
 		return (p.HostPort == 0) != sb.isRouted(network.FamilyOf(p.HostIP))
-	}) {
+	}
+	if slices.Equal(sb.Asked, want) && !slices.ContainsFunc(sb.Ports, modeChanged) {
 		return nil
 	}
 
 	onHost, routed := sb.splitPorts(want)
+
 	set.mu.Lock()
 	set.ports.Release(sb.ID)
 	wildcards := slices.DeleteFunc(ports.Wildcards(sb.toEngine()), func(a netip.Addr) bool { return sb.isRouted(network.FamilyOf(a)) })
@@ -39,6 +41,7 @@ func (set *sandboxSet) allocatePorts(sb *sandbox, want []engine.PortRequest, swa
 
 	sb.Asked, sb.Ports = slices.Clone(want), append(got, routed...)
 	set.mu.Unlock()
+
 	return errors.Join(err, writeJSON(set.file(sb.ID), sb))
 }
 
@@ -55,14 +58,11 @@ func (sb *sandbox) splitPorts(want []engine.PortRequest) (onHost []engine.PortRe
 		natFamilies := 0
 		for _, f := range network.Families {
 			switch {
-			case sb.gatewayEndpoint(f) == nil && !r.HostIP.IsValid(), r.HostIP.IsValid() && network.FamilyOf(r.HostIP) != f: // not in this family
+			case sb.gatewayEndpoint(f) == nil && !r.HostIP.IsValid(),
+				r.HostIP.IsValid() && network.FamilyOf(r.HostIP) != f:
+				// The request does not apply to this family.
 			case sb.isRouted(f):
-				wildcard := netip.IPv4Unspecified()
-				if f == network.IPv6 {
-					wildcard = netip.IPv6Unspecified()
-				}
-
-				routed = append(routed, engine.PublishedPort{Port: r.Port, HostIP: wildcard})
+				routed = append(routed, engine.PublishedPort{Port: r.Port, HostIP: f.Unspecified()})
 			default:
 				natFamilies++
 			}
@@ -84,7 +84,8 @@ func (set *sandboxSet) directPorts() []balance.DirectPort {
 	for _, sb := range set.byID {
 		for _, p := range sb.Ports {
 			f := network.FamilyOf(p.HostIP)
-			if gateway := sb.gatewayEndpoint(f); gateway != nil && (gateway.net.Routed(f) || len(gateway.net.TrustedInterfaces()) > 0) {
+			gateway := sb.gatewayEndpoint(f)
+			if gateway != nil && (gateway.net.Routed(f) || len(gateway.net.TrustedInterfaces()) > 0) {
 				list = append(list, balance.DirectPort{
 					Protocol: string(p.Port.Proto()),
 					Addr:     netip.AddrPortFrom(gateway.addr(f), p.Port.Num()),
@@ -165,7 +166,7 @@ func (k *Kernel) syncRules(ctx context.Context) error {
 	return k.syncRulesLocked(ctx)
 }
 
-// syncRulesLocked is like syncRules, but the caller must hold k.mu.
+// syncRulesLocked does the work of syncRules. The caller must hold k.mu.
 func (k *Kernel) syncRulesLocked(ctx context.Context) error {
 	switch {
 	case !k.subnet.IsValid(): // Down was called
@@ -198,6 +199,7 @@ func (k *Kernel) probeHostPort(protocol string, ip netip.Addr, port uint16) erro
 				owner, _ = sockets.Owner(protocol, ip, port)
 			}
 		}()
+
 		addr, version := netip.AddrPortFrom(ip, port), "4"
 		if ip.Is6() {
 			version = "6" // does not bind the IPv4 port
@@ -222,6 +224,7 @@ func (k *Kernel) probeHostPort(protocol string, ip netip.Addr, port uint16) erro
 
 		return nil
 	})
+
 	var errno unix.Errno
 	if errors.As(err, &errno) { // like Docker, report the bare errno
 		if owner != "" {

@@ -190,7 +190,8 @@ func (seg *segment) readLinks(all bool) (linkMap, error) {
 // isAttached reports whether ep's veth is up and on the segment's bridge.
 func (l linkMap) isAttached(ep *endpoint) bool {
 	bridge, port := l[segmentBridge], l[ep.Outside]
-	return bridge != nil && port != nil && port.Attrs().MasterIndex == bridge.Attrs().Index && port.Attrs().Flags&net.FlagUp != 0
+	return bridge != nil && port != nil &&
+		port.Attrs().MasterIndex == bridge.Attrs().Index && port.Attrs().Flags&net.FlagUp != 0
 }
 
 // ensureSegmentLinks creates or repairs the segment's bridge and tunnel; links holds the existing interfaces. It
@@ -235,7 +236,9 @@ func (k *Kernel) ensureSegmentLinks(seg *segment, o *network.Overlay, self netwo
 
 	if tunnel != nil {
 		v, ok := tunnel.(*netlink.Vxlan)
-		if !ok || v.VxlanId != int(o.VNI) || v.Port != int(o.Port) || !hasSourceAddr(v, tr.source) || !v.Proxy || v.Attrs().MTU != mtu {
+		current := ok && v.VxlanId == int(o.VNI) && v.Port == int(o.Port) &&
+			hasSourceAddr(v, tr.source) && v.Proxy && v.Attrs().MTU == mtu
+		if !current {
 			if err := seg.nl.LinkDel(tunnel); err != nil {
 				return 0, false, err
 			}

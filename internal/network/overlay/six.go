@@ -81,7 +81,10 @@ func (sb *sandbox) defaultRoute(f network.Family) (*endpoint, netip.Addr) {
 }
 
 // addrOf converts ip to a netip.Addr. A nil ip gives the zero address.
-func addrOf(ip net.IP) netip.Addr { a, _ := netip.AddrFromSlice(ip); return a.Unmap() }
+func addrOf(ip net.IP) netip.Addr {
+	a, _ := netip.AddrFromSlice(ip)
+	return a.Unmap()
+}
 
 // permanentNeighbors returns the MAC addresses of an interface's static neighbors.
 func permanentNeighbors(nl *netlink.Handle, link int, families []network.Family) (map[netip.Addr]string, error) {

@@ -20,6 +20,7 @@ func (m *yieldingMutex) Lock() {
 	if cancel := m.cancelHolder.Load(); cancel != nil {
 		(*cancel)()
 	}
+
 	m.mu.Lock()
 	m.waiters.Add(-1)
 }
@@ -37,6 +38,7 @@ func (m *yieldingMutex) runYielding(ctx context.Context, mustFinish bool, fn fun
 
 	fnCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	m.cancelHolder.Store(&cancel)
 	defer m.cancelHolder.Store(nil)
 	if m.waiters.Load() > 0 { // they called Lock before cancelHolder was set

@@ -81,7 +81,9 @@ func (al *Allocator) allocateOne(holder Holder, r engine.PortRequest, swarm []ne
 
 	if r.HostIP.IsValid() {
 		if !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.BitLen() == r.HostIP.BitLen() }) {
-			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("cannot publish port %s at %s, because the container has no %[3]s address: put it on a network with %[3]s",
+			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+				"cannot publish port %s at %s, because the container has no %[3]s address: "+
+					"put it on a network with %[3]s",
 				r.Port, r.HostIP, network.FamilyOf(r.HostIP)))
 		}
 
@@ -139,7 +141,8 @@ func (al *Allocator) checkFree(p engine.PublishedPort, swarm []network.Port, pro
 	protocol := string(p.Port.Proto())
 	addr := netip.AddrPortFrom(p.HostIP, p.HostPort)
 	for _, b := range al.bindings[key{protocol, p.HostPort}] {
-		if b.ip == p.HostIP || b.ip.BitLen() == p.HostIP.BitLen() && (b.ip.IsUnspecified() || p.HostIP.IsUnspecified()) {
+		wildcard := b.ip.IsUnspecified() || p.HostIP.IsUnspecified()
+		if b.ip == p.HostIP || b.ip.BitLen() == p.HostIP.BitLen() && wildcard {
 			if b.name != "" {
 				return conflict("Bind for %s failed: port is already allocated: container %s has it", addr, b.name)
 			}

@@ -43,7 +43,7 @@ func (b *Baseline) Record() error {
 	return err
 }
 
-// RecordWithDigest is like Record, but also hashes the tables. Use it where other programs may write at any moment.
+// RecordWithDigest calls Record and also hashes the tables. Use it where other programs may write at any moment.
 func (b *Baseline) RecordWithDigest(tables []Table) (err error) {
 	if err = b.Record(); err == nil {
 		b.digest, err = fingerprint(tables)
@@ -126,7 +126,8 @@ func newRequest(kind, flags int, family byte, attrs ...*nl.RtAttr) *nl.NetlinkRe
 // Generation returns the number that the kernel increments on every nftables change in the calling thread's
 // namespace.
 func Generation() (uint32, error) {
-	msgs, err := newRequest(unix.NFT_MSG_GETGEN, unix.NLM_F_REQUEST|unix.NLM_F_ACK, unix.AF_UNSPEC).Execute(unix.NETLINK_NETFILTER, 0)
+	req := newRequest(unix.NFT_MSG_GETGEN, unix.NLM_F_REQUEST|unix.NLM_F_ACK, unix.AF_UNSPEC)
+	msgs, err := req.Execute(unix.NETLINK_NETFILTER, 0)
 	if err != nil {
 		return 0, fmt.Errorf("read the generation of nftables: %w", err)
 	}
@@ -149,9 +150,10 @@ func Generation() (uint32, error) {
 
 // fingerprint returns a digest of the tables' contents.
 func fingerprint(tables []Table) ([]byte, error) {
+	kinds := []int{unix.NFT_MSG_GETTABLE, unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_GETRULE, unix.NFT_MSG_GETSET}
 	h := sha256.New()
 	for _, t := range tables {
-		for _, kind := range []int{unix.NFT_MSG_GETTABLE, unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_GETRULE, unix.NFT_MSG_GETSET} {
+		for _, kind := range kinds {
 			msgs, err := t.dump(kind)
 			if err != nil {
 				return nil, fmt.Errorf("read nftables: %w", err)
@@ -196,7 +198,8 @@ func (t Table) dump(kind int) ([][]byte, error) {
 		attrs = append(attrs, t.attr()) // the other kinds cannot be filtered by table
 	}
 
-	msgs, err := newRequest(kind, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, attrs...).Execute(unix.NETLINK_NETFILTER, 0)
+	req := newRequest(kind, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, attrs...)
+	msgs, err := req.Execute(unix.NETLINK_NETFILTER, 0)
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil
 	}
@@ -221,7 +224,8 @@ func (t Table) dump(kind int) ([][]byte, error) {
 
 // elements returns the elements of a set in an order that does not depend on the kernel's hashing.
 func (t Table) elements(name string) ([][]byte, error) {
-	req := newRequest(unix.NFT_MSG_GETSETELEM, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, t.attr(), nl.NewRtAttr(attrSetName, nl.ZeroTerminated(name)))
+	req := newRequest(unix.NFT_MSG_GETSETELEM, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family,
+		t.attr(), nl.NewRtAttr(attrSetName, nl.ZeroTerminated(name)))
 	msgs, err := req.Execute(unix.NETLINK_NETFILTER, 0)
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil

@@ -25,8 +25,12 @@ func HashSourceAddr(f network.Family) []expr.Any {
 			Len:          length,
 		},
 		&expr.Hash{
-			SourceRegister: reg1, DestRegister: reg1, Length: length,
-			Modulus: network.StickySlots, Seed: network.StickySeed, Type: expr.HashTypeJenkins,
+			SourceRegister: reg1,
+			DestRegister:   reg1,
+			Length:         length,
+			Modulus:        network.StickySlots,
+			Seed:           network.StickySeed,
+			Type:           expr.HashTypeJenkins,
 		},
 	}
 }

@@ -21,7 +21,8 @@ func Listens(pid int) (bool, error) {
 
 			for line := range strings.Lines(string(data)) {
 				s, ok := parseSocket(line)
-				if ok && s.state == open && s.addr != loopback6 && (len(s.addr) != 8 || !strings.HasSuffix(s.addr, "7F")) {
+				loopback := s.addr == loopback6 || len(s.addr) == 8 && strings.HasSuffix(s.addr, "7F")
+				if ok && s.state == open && !loopback {
 					return true, nil
 				}
 			}

@@ -71,7 +71,8 @@ func ListeningPorts(protocol string) map[uint16]bool {
 		}
 
 		for line := range strings.Lines(string(data)) {
-			if s, ok := parseSocket(line); ok && (protocol == "tcp" && s.state == tcpListen || protocol == "udp" && s.state == udpUnconnected) {
+			s, ok := parseSocket(line)
+			if ok && (protocol == "tcp" && s.state == tcpListen || protocol == "udp" && s.state == udpUnconnected) {
 				ports[s.port] = true
 			}
 		}
@@ -97,9 +98,10 @@ func matchSocket(line, protocol string, ip netip.Addr, port uint16) (inode strin
 
 // socket is a line of /proc/net/{tcp,udp}{,6}. addr is the local address in the kernel's hex format.
 type socket struct {
-	addr         string
-	port         uint16
-	state, inode string
+	addr  string
+	port  uint16
+	state string
+	inode string
 }
 
 func parseSocket(line string) (s socket, ok bool) {

@@ -78,7 +78,8 @@ func (f family) apply(ns *netns.Namespace, vips []network.VIP) error {
 	defer w.close()
 
 	if f.Family == network.IPv6 && len(vips) == 0 { // the common case; the kernel may even lack IPv6
-		if tables, err := w.conn.ListTablesOfFamily(f.nft); err != nil || !slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == tableName }) {
+		tables, err := w.conn.ListTablesOfFamily(f.nft)
+		if err != nil || !slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == tableName }) {
 			return nil
 		}
 	}
@@ -98,8 +99,8 @@ func (f family) apply(ns *netns.Namespace, vips []network.VIP) error {
 	return w.flushStaleFlows(ns, vips, true)
 }
 
-// Change is like [Apply] for a namespace that holds old. It writes only the difference, in time proportional to it;
-// see [Arrange]. It does not repair drift, but recreates a missing table.
+// Change does the same as [Apply] for a namespace that holds old. It writes only the difference, in time proportional
+// to it; see [Arrange]. It does not repair drift, but recreates a missing table.
 func Change(ns *netns.Namespace, old, vips []network.VIP) error {
 	for _, f := range families {
 		before, next := f.filter(old), f.filter(vips)
@@ -171,7 +172,7 @@ type writer struct {
 }
 
 func newWriter(f family, ns *netns.Namespace) (*writer, error) {
-	conn, err := nftables.New(nftables.WithNetNSFd(ns.FD()), nftables.WithSockOptions(ruleset.LargeBuffers), nftables.AsLasting())
+	conn, err := ruleset.Connect(ns)
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
@@ -208,20 +209,22 @@ func (w *writer) addRuleset(vips []network.VIP) {
 	out, refuse := w.chain("out"), w.chain("refuse")
 	out.Type, out.Hooknum, out.Priority = nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest
 	refuse.Type, refuse.Hooknum, refuse.Priority = nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityFilter
+
 	w.conn.AddChain(out)
 	w.conn.AddChain(refuse)
 	w.keepErr(w.conn.AddSet(w.datagrams(), nil))
 	w.keepErr(w.conn.AddSet(w.idle(), nil))
-	w.addRule(refuse, w.loadDestination(), &expr.Lookup{
-		SourceRegister: reg1,
-		SetName:        idleSet,
-		Invert:         true,
-	}, &expr.Verdict{Kind: expr.VerdictAccept})
+
+	w.addRule(refuse,
+		w.loadDestination(),
+		&expr.Lookup{SourceRegister: reg1, SetName: idleSet, Invert: true},
+		&expr.Verdict{Kind: expr.VerdictAccept})
 	w.addRule(refuse,
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{unix.IPPROTO_TCP}},
 		&expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
 	w.addRule(refuse, &expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: w.unreachable})
+
 	for _, v := range vips {
 		w.addService(v)
 	}

@@ -47,7 +47,8 @@ func handshakeRetries(have *wgtypes.Device, known map[wgtypes.Key]peerState, now
 	keepalive := keepaliveInterval
 	for _, p := range have.Peers {
 		state, ok := known[p.PublicKey]
-		if !ok || state.resetAt.IsZero() || now.Sub(state.resetAt) > rekeyTimeout || p.LastHandshakeTime.After(state.resetAt) {
+		recentlyReset := ok && !state.resetAt.IsZero() && now.Sub(state.resetAt) <= rekeyTimeout
+		if !recentlyReset || p.LastHandshakeTime.After(state.resetAt) {
 			continue
 		}
 

@@ -70,9 +70,7 @@ func (k *Keys) Private(public string) (wgtypes.Key, bool) {
 		}
 
 		if i+1 < len(k.all) {
-			if err := k.save(k.all[:i+1]); err != nil { // the next call retries
-				return key, true
-			}
+			_ = k.save(k.all[:i+1]) // the next call retries
 		}
 
 		return key, true

@@ -76,6 +76,7 @@ func (l *Link) Apply(ctx context.Context, want Settings) (changed []string, err 
 		changes []string
 		reset   map[wgtypes.Key]bool
 	}
+
 	known, now := maps.Clone(l.peers), time.Now()
 	res, err := withClient(ctx, func(c *wgctrl.Client) (result, error) {
 		have, err := c.Device(l.Name)
@@ -146,6 +147,7 @@ func withClient[T any](ctx context.Context, fn func(*wgctrl.Client) (T, error)) 
 		value T
 		err   error
 	}
+
 	var zero T
 	c, err := wgctrl.New() // its sockets stay in this thread's namespace, whichever goroutine uses them
 	if err != nil {
@@ -157,6 +159,7 @@ func withClient[T any](ctx context.Context, fn func(*wgctrl.Client) (T, error)) 
 		v, err := fn(c)
 		done <- result{v, errors.Join(err, c.Close())}
 	}()
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	select {
@@ -196,16 +199,16 @@ func diffConfig(have *wgtypes.Device, want Settings, known map[wgtypes.Key]peerS
 		allowed := net.IPNet{IP: p.Addr.AsSlice(), Mask: net.CIDRMask(p.Addr.BitLen(), p.Addr.BitLen())}
 		if i >= 0 {
 			h := have.Peers[i]
-			endpointOK := h.Endpoint != nil && unmapped(h.Endpoint) == p.Endpoint || known[key].endpoint == p.Endpoint && now.Sub(h.LastHandshakeTime) < sessionTimeout
-			if endpointOK && h.PersistentKeepaliveInterval == keepaliveInterval && len(h.AllowedIPs) == 1 && h.AllowedIPs[0].String() == allowed.String() {
+			roaming := known[key].endpoint == p.Endpoint && now.Sub(h.LastHandshakeTime) < sessionTimeout
+			endpointOK := h.Endpoint != nil && unmapped(h.Endpoint) == p.Endpoint || roaming
+			allowedOK := len(h.AllowedIPs) == 1 && h.AllowedIPs[0].String() == allowed.String()
+			if endpointOK && allowedOK && h.PersistentKeepaliveInterval == keepaliveInterval {
 				if renewed {
 					// The session ended with the old key. The side that switches last must initiate, or the other
 					// retries only after 5 s. Turning keepalives off and on sends a packet at once.
-					config.Peers = append(config.Peers, wgtypes.PeerConfig{
-						PublicKey:                   key,
-						UpdateOnly:                  true,
-						PersistentKeepaliveInterval: new(time.Duration),
-					},
+					var off time.Duration
+					config.Peers = append(config.Peers,
+						wgtypes.PeerConfig{PublicKey: key, UpdateOnly: true, PersistentKeepaliveInterval: &off},
 						wgtypes.PeerConfig{PublicKey: key, UpdateOnly: true, PersistentKeepaliveInterval: &keepalive})
 				}
 
@@ -263,8 +266,11 @@ func (l *Link) Stop() error {
 	}
 
 	var peer *unix.Ucred
-	if e := raw.Control(func(fd uintptr) { peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); e != nil || err != nil {
-		return errors.Join(e, err)
+	controlErr := raw.Control(func(fd uintptr) {
+		peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+	})
+	if err := errors.Join(controlErr, err); err != nil {
+		return err
 	}
 	if err := unix.Kill(int(peer.Pid), unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("end process %d: %w", peer.Pid, err)
@@ -302,6 +308,7 @@ func (l *Link) Start(ctx context.Context, program, namespace string) error {
 	timeout := time.After(startTimeout)
 	tick := time.NewTicker(startPollInterval)
 	defer tick.Stop()
+
 	for !l.Running() {
 		select {
 		case <-tick.C:
