@@ -156,8 +156,8 @@ func TestDerive(t *testing.T) {
 	}
 }
 
-// TestDeriveEncrypted: an encrypted mesh has the nodes' keys, not the nodes that have told none, and no new connections for those that
-// fail to encrypt.
+// TestDeriveEncrypted checks that an encrypted mesh carries the nodes' keys, omits nodes without one, and has no
+// backends on nodes that fail to encrypt.
 func TestDeriveEncrypted(t *testing.T) {
 	in := Input{
 		Network:  ingressNetwork(),
@@ -268,7 +268,7 @@ func TestDeriveIgnoresOrder(t *testing.T) {
 	})
 }
 
-// ingresses generates meshes, or none, whose port also differs.
+// ingresses generates a random mesh with a random tunnel port, or nil.
 func ingresses(t *rapid.T, label string) *Ingress {
 	in := inputs(t)
 	if rapid.IntRange(0, 5).Draw(t, label+" absent") == 0 {

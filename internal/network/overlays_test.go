@@ -61,10 +61,10 @@ func TestDeriveOverlays(t *testing.T) {
 		Tasks: []*cluster.Task{
 			on(task("t1", "web", "n1", "", run, run), "a", "10.1.0.11", 1),
 			on(task("t2", "web", "n2", "", run, run), "a", "10.1.0.10", 2),
-			on(task("t3", "web", "n2", "", run, shut), "a", "10.1.0.12", 3),      // on its way out
-			on(task("t4", "web", "down", "", run, run), "a", "10.1.0.13", 4),     // its node is gone
-			on(task("t5", "web", "n2", "", shut, shut), "a", "10.1.0.14", 5),     // ended
-			on(task("t6", "web", "n1", "", ready, run), "a", "10.1.0.15", 6),     // not there yet
+			on(task("t3", "web", "n2", "", run, shut), "a", "10.1.0.12", 3),      // shutting down
+			on(task("t4", "web", "down", "", run, run), "a", "10.1.0.13", 4),     // its node is down
+			on(task("t5", "web", "n2", "", shut, shut), "a", "10.1.0.14", 5),     // exited
+			on(task("t6", "web", "n1", "", ready, run), "a", "10.1.0.15", 6),     // not running yet
 			on(task("t7", "rr", "n1", "", run, run), "a", "10.1.0.20", 0),        // of a global service
 			on(task("t8", "other", "", "", run, run), "b", "10.2.0.9", 1),        // without a node
 			on(task("t9", "gone", "n2", "", run, run), "a", "10.1.0.30", 1),      // of a service that is removed
@@ -146,7 +146,7 @@ func TestDeriveOverlays(t *testing.T) {
 	}
 }
 
-// TestHostNames: tasks are found by what their containers call themselves, but never instead of a service.
+// TestHostNames checks that a task's hostname resolves, but never shadows a service.
 func TestHostNames(t *testing.T) {
 	const run = swarm.TaskStateRunning
 	in := Input{
@@ -175,7 +175,7 @@ func TestHostNames(t *testing.T) {
 	}
 }
 
-// TestAttachments: a plain container is found by its names and called by the first.
+// TestAttachments checks that a plain container's first name is canonical and the others are aliases.
 func TestAttachments(t *testing.T) {
 	box := on(task("t1", "", "n1", "", swarm.TaskStateRunning, swarm.TaskStateRunning), "a", "10.1.0.11", 0)
 	box.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: "c"}
@@ -188,8 +188,7 @@ func TestAttachments(t *testing.T) {
 	}
 }
 
-// TestEncryptedOverlay: only nodes that can encrypt are on an encrypted network, so that nobody sends them anything in plain
-// text.
+// TestEncryptedOverlay checks that nodes without a key are left out, so that they are never sent plaintext.
 func TestEncryptedOverlay(t *testing.T) {
 	const run = swarm.TaskStateRunning
 	can, cannot := node("can", 1, swarm.NodeStateReady), node("cannot", 2, swarm.NodeStateReady)
@@ -213,7 +212,8 @@ func TestEncryptedOverlay(t *testing.T) {
 	}
 }
 
-// TestFamilies: of a network with both families, a name stands for an address of each, and a virtual address leads to its own.
+// TestFamilies checks that on a dual-stack network names resolve in both families and each VIP has backends of its
+// own family.
 func TestFamilies(t *testing.T) {
 	const run = swarm.TaskStateRunning
 	n := overlayNetwork("a", "fd01::/64", "4097")

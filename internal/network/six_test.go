@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestSix: over IPv6 tasks have the addresses that go with theirs, and those on hosts without IPv6 are not there.
+// TestIngressIPv6 checks that tasks get matching IPv6 addresses and that hosts without IPv6 are left out.
 func TestSix(t *testing.T) {
 	addr := netip.MustParseAddr
 	i := &Ingress{
@@ -55,7 +55,7 @@ func TestTwinLeadsBack(t *testing.T) {
 		bits := rapid.IntRange(8, 29).Draw(t, "bits")
 		four := netip.PrefixFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "subnet"))), bits).Masked()
 		six := netip.PrefixFrom(netip.AddrFrom16([16]byte(append([]byte{0xfd}, rapid.SliceOfN(rapid.Byte(), 15, 15).Draw(t, "subnet of IPv6")...))), rapid.IntRange(16, 96+bits).Draw(t, "bits of IPv6")).Masked()
-		a := Twin(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "address"))), netip.PrefixFrom(four.Addr(), bits), four) // any of the subnet
+		a := Twin(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "address"))), netip.PrefixFrom(four.Addr(), bits), four) // a random address in the subnet
 		b := Twin(a, four, six)
 		if !four.Contains(a) || !six.Contains(b) || Twin(b, six, four) != a {
 			t.Fatalf("%s of %s is %s of %s, and that %s", a, four, b, six, Twin(b, six, four))

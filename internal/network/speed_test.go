@@ -9,8 +9,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// BenchmarkOverlays is what a manager pays for a change where 500 services have 1,000 tasks on 200 networks: their state is
-// derived, and compared with that of before.
+// BenchmarkOverlays measures a manager's cost per change: deriving and comparing 200 networks with 500 services and
+// 1,000 tasks.
 func BenchmarkOverlays(b *testing.B) {
 	const run = swarm.TaskStateRunning
 	in := Input{Port: 4789}

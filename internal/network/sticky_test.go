@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestSticky: the slots are shared evenly, and one backend less moves hardly any other's.
+// TestSticky checks that slots are shared evenly and that removing a backend moves few slots of the others.
 func TestSticky(t *testing.T) {
 	var all []netip.Addr
 	for i := range 50 {

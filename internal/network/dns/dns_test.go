@@ -19,7 +19,7 @@ import (
 
 var addr = netip.MustParseAddr
 
-// table is two networks, of which "front" has two containers of one alias.
+// testNames returns two networks. On "front", two containers share an alias.
 func table() *Names {
 	return NewNames([]Record{
 		{
@@ -70,7 +70,7 @@ func question(name string, kind uint16) *dns.Msg {
 	return new(dns.Msg).SetQuestion(dns.Fqdn(name), kind)
 }
 
-// shown is an answer's code and data, sorted.
+// summarize returns the response code and the sorted answer data.
 func shown(r *dns.Msg) string {
 	out := []string{}
 	for _, rr := range r.Answer {
@@ -124,7 +124,7 @@ func TestAnswers(t *testing.T) {
 			q := question("web1", dns.TypeA).SetEdns0(1232, false)
 			q.IsEdns0().SetVersion(1)
 			return q
-		}(), "BADSIG"}, // the number is that of BADVERS, too
+		}(), "BADSIG"}, // BADVERS has the same number
 	} {
 		q := test.q.Copy()
 		r := session(test.a).respond(t.Context(), q, false)
@@ -142,7 +142,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// TestSpread: of several addresses each comes first at times.
+// TestSpread checks that each address of a name sometimes comes first.
 func TestSpread(t *testing.T) {
 	x, first := session(asker("n1")), map[string]int{}
 	for range 200 {
@@ -153,7 +153,7 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-// TestTruncation: what is too long for the client is cut and marked, and whole over TCP.
+// TestTruncation checks that an oversized response is truncated over UDP and complete over TCP.
 func TestTruncation(t *testing.T) {
 	var many []netip.Addr
 	for i := range 200 {
@@ -187,7 +187,7 @@ func TestTruncation(t *testing.T) {
 	}
 }
 
-// TestTable: the table says what its records say, whatever they are.
+// TestTable compares lookups with a linear search of random records.
 func TestTable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var records []Record
@@ -231,7 +231,7 @@ func TestTable(t *testing.T) {
 	})
 }
 
-// upstream is a name server of the outside.
+// upstream starts a name server on the loopback interface and returns its address.
 func upstream(t *testing.T, h dns.HandlerFunc) netip.AddrPort {
 	t.Helper()
 	udp, err := net.ListenPacket("udp4", "127.0.0.1:0")
@@ -307,7 +307,7 @@ func TestForward(t *testing.T) {
 	}
 }
 
-// TestForwardIsBounded: questions that wait for servers end with their time, and one container has so many at most.
+// TestForwardIsBounded checks the per-container limit on forwarded queries, and that they can be canceled.
 func TestForwardIsBounded(t *testing.T) {
 	release := make(chan struct{})
 	var waiting atomic.Int32
@@ -356,7 +356,7 @@ func TestForwardIsBounded(t *testing.T) {
 	close(release)
 }
 
-// TestServe is the sockets: UDP, TCP, garbage, and the end.
+// TestServe covers real sockets: UDP, TCP, malformed packets and Close.
 func TestServe(t *testing.T) {
 	udp, err := net.ListenPacket("udp4", "127.0.0.1:0")
 	if err != nil {
@@ -407,7 +407,7 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// FuzzRespond: whatever arrives is answered by what fits and belongs to it, or not at all.
+// FuzzRespond checks that every query gets a matching response within the size limit.
 func FuzzRespond(f *testing.F) {
 	for _, q := range []*dns.Msg{
 		question("web", dns.TypeA), question("web1.front", dns.TypeAAAA).SetEdns0(1232, true), question("2.0.1.10.in-addr.arpa", dns.TypePTR),

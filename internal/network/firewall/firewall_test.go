@@ -52,7 +52,7 @@ func (h *host) in(ctx context.Context, input string, args ...string) ([]byte, er
 	return out, err
 }
 
-// sh runs lines in the namespace and gives what they print.
+// sh runs a shell script in the namespace and returns its output.
 func (h *host) sh(script string) string {
 	h.t.Helper()
 	out, err := h.in(h.t.Context(), "", "sh", "-ec", script)
@@ -75,7 +75,7 @@ func (h *host) obstacles(q Question) []Obstacle {
 	return r.Obstacles(q)
 }
 
-// The rules of other programs, as they put them.
+// Scripts that install the rules of other programs.
 const (
 	dockerd = `
 iptables-nft -P FORWARD DROP
@@ -138,7 +138,7 @@ table inet firewalld {
 }
 X
 `
-	// What firewalld does with IPv6_rpfilter=yes, its default.
+	// firewalld's chain for IPv6_rpfilter=yes, its default.
 	rpfilterChain = `chain filter_PREROUTING { type filter hook prerouting priority -290; policy accept; icmpv6 type { nd-router-advert, nd-neighbor-solicit } accept; meta nfproto ipv6 fib saddr . mark . iif oif missing drop; }`
 	rpfilter      = `nft 'table inet firewalld { ` + rpfilterChain + `; }'
 `
@@ -276,7 +276,7 @@ func TestObstacles(t *testing.T) {
 	}
 }
 
-// TestRemedies runs the commands that can be run here, and looks again.
+// TestRemedies runs the suggested commands and checks that the obstacles are gone.
 func TestRemedies(t *testing.T) {
 	for name, rules := range map[string]string{"dockerd": dockerd, "own rules": own} {
 		t.Run(name, func(t *testing.T) {
@@ -298,7 +298,7 @@ func (h *host) keeper(manage bool) *Keeper {
 		Nft:      h.nft,
 		Question: func() Question { return Question{IPv6: true} },
 		Generation: func() (uint32, error) {
-			// Every look counts as a change: the kernel's number is of another namespace.
+			// Report a change every time, since the real generation is in another namespace.
 			return uint32(hosts.Add(1)), nil
 		},
 	}, manage)
@@ -320,7 +320,7 @@ func TestKeeperManages(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			h := newHost(t, "iptables-nft")
 			h.sh(c.rules)
-			// Others' rules on the same host, which nobody is to touch.
+			// Unrelated rules, which must stay untouched.
 			h.sh(strings.ReplaceAll(own, "policy drop", "policy accept"))
 			before := h.sh("nft -s list ruleset")
 			k := h.keeper(false)
@@ -368,7 +368,7 @@ func TestKeeperManages(t *testing.T) {
 				t.Errorf("%d rules of ours after a reload, and %q", ours(), k.Complaint())
 			}
 
-			// A daemon that is started without the key finds what the one before left.
+			// A daemon without managed mode removes the rules of its predecessor.
 			k = h.keeper(false)
 			h.look(k)
 			if ours() != 0 || k.Complaint() == "" {
@@ -378,7 +378,7 @@ func TestKeeperManages(t *testing.T) {
 	}
 }
 
-// TestComplaint: a task's status has room for one obstacle, the worst.
+// TestComplaint checks that the worst obstacle is reported, since a task's status has room for only one.
 func TestComplaint(t *testing.T) {
 	h := newHost(t)
 	h.sh(strings.Replace(firewalld, "table inet firewalld {", "table inet firewalld {\n"+rpfilterChain, 1))

@@ -9,7 +9,7 @@ import (
 	shoalnet "shoal.dev/shoal/internal/network"
 )
 
-// TestConfig: a network that is configuration only takes nothing; another one is made with what it holds.
+// TestConfig checks that a config-only network reserves nothing and passes its settings on.
 func TestConfig(t *testing.T) {
 	reg := book()
 	subnet := network.IPAMConfig{Subnet: prefix("10.9.0.0/24"), IPRange: prefix("10.9.0.128/25")}

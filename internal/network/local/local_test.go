@@ -31,7 +31,7 @@ func asks(c ...network.IPAMConfig) *network.IPAM {
 
 func mac(a netip.Addr) network.HardwareAddr { return network.HardwareAddr(shoalnet.MAC(a)) }
 
-// TestRefusals holds Docker's words, and that a refusal changes nothing.
+// TestRefusals checks Docker's error messages, and that a rejected request changes nothing.
 func TestRefusals(t *testing.T) {
 	yes, no := true, false
 	for _, test := range []struct {
@@ -247,7 +247,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestPools: default subnets in order, around what is in use, until there are none.
+// TestPools checks that default subnets are allocated in order, skipping used ones, until they run out.
 func TestPools(t *testing.T) {
 	reg := book()
 	taken := UsedSubnets{Host: []netip.Prefix{prefix("172.20.5.0/24"), prefix("192.168.0.0/24")}}
@@ -274,7 +274,7 @@ func TestPools(t *testing.T) {
 	}
 }
 
-// TestOwnPools: subnets of pools that the host's owner has chosen.
+// TestOwnPools checks allocation from configured address pools.
 func TestOwnPools(t *testing.T) {
 	reg := book()
 	reg.Pools = []Pool{{prefix("10.10.0.0/23"), 24}, {prefix("192.168.0.0/29"), 29}}
@@ -329,15 +329,15 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// TestAddresses: whatever comes and goes, no address has two owners, none is outside of its range or reserved, and who
-// is refused is refused because there is none left.
+// TestAddresses checks, under random joins and leaves, that addresses are unique, in range and not reserved, and that
+// allocation fails only when the pool is exhausted.
 func TestAddresses(t *testing.T) {
 	for _, base := range []string{"10.9.0.0", "fd09::"} {
 		t.Run(base, func(t *testing.T) { rapid.Check(t, func(t *rapid.T) { addresses(t, addr(base)) }) })
 	}
 }
 
-// addresses tries it on a network with one subnet, which begins at base.
+// checkAllocation runs one random sequence on a subnet that starts at base.
 func addresses(t *rapid.T, base netip.Addr) {
 	f := shoalnet.FamilyOf(base)
 	c := network.IPAMConfig{Subnet: netip.PrefixFrom(base, base.BitLen()-rapid.IntRange(1, 8).Draw(t, "bits"))}
@@ -418,7 +418,7 @@ func addresses(t *rapid.T, base netip.Addr) {
 	}
 }
 
-// TestFamilies is which families a network has, by what is asked for, and what its containers get.
+// TestFamilies checks which subnets and container addresses result from each IPv4 and IPv6 request.
 func TestFamilies(t *testing.T) {
 	yes, no := true, false
 	six := network.IPAMConfig{Subnet: prefix("fd07::/64"), Gateway: addr("fd07::9")}
@@ -465,7 +465,7 @@ func TestFamilies(t *testing.T) {
 				t.Errorf("%+v", e)
 			}
 
-			// A refusal of one family leaves nothing of the other.
+			// A failure in one family releases the address of the other.
 			if _, err := reg.Join(n.ID, Endpoint{ID: "f", Addr6: addr("fdff::1")}, mac); !errdefs.IsInvalidArgument(err) {
 				t.Error(err)
 			}

@@ -12,7 +12,7 @@ func TestParents(t *testing.T) {
 	for name, test := range map[string]struct {
 		driver  string
 		options map[string]string
-		want    string // parent, mode, VLAN, whether it is closed
+		want    string // parent, mode, VLAN, NoEgress
 	}{
 		"a bridge":            {"bridge", nil, "  0 false"},
 		"macvlan":             {"macvlan", map[string]string{"parent": "eth0"}, "eth0 bridge 0 false"},
@@ -39,7 +39,7 @@ func TestParents(t *testing.T) {
 	}
 }
 
-// TestSeveralSubnets: on a link of the host's there may be several, each with its own way out.
+// TestSeveralSubnets checks that macvlan and ipvlan networks may have several subnets, each with its own gateway.
 func TestSeveralSubnets(t *testing.T) {
 	reg := book()
 	n, err := reg.Create(id(1), network.CreateRequest{Name: "a", Driver: "ipvlan", IPAM: asks(

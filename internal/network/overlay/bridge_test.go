@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestBridgeSubnetCanBeChosen gives the network bridge another subnet at a restart: while nobody is on it, and not while a
-// container is; nor one that the host uses.
+// TestBridgeSubnetCanBeChosen checks that a restart changes the default bridge's subnet, unless a container is
+// attached or the host uses that subnet.
 func TestBridgeSubnetCanBeChosen(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
@@ -31,11 +31,11 @@ func TestBridgeSubnetCanBeChosen(t *testing.T) {
 	}
 
 	l.must(h.k.Detach(t.Context(), a.id))
-	l.sh(a.Namespace, "ip", "link", "del", "eth0") // which this test keeps alive by holding the namespace
+	l.sh(a.Namespace, "ip", "link", "del", "eth0") // the test's open namespace would keep it alive
 	again("without it", "10.201.0.1/24", "10.201.0.1/24")
 }
 
-// TestWhereTheHostIs: a VPN's routes to all private addresses, or to both halves of the Internet, leave room for networks.
+// TestRoutedIgnoresGatewayRoutes checks that a VPN's broad routes do not block subnet allocation.
 func TestWhereTheHostIs(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
@@ -61,7 +61,7 @@ func TestWhereTheHostIs(t *testing.T) {
 	}
 }
 
-// TestAHostInTheMesh: a node may join whose host is where tasks have their addresses; it is told.
+// TestHostSubnetOverlapsMesh checks that such an overlap is reported.
 func TestAHostInTheMesh(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]

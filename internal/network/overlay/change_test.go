@@ -26,7 +26,7 @@ import (
 
 func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 	l := meshLab(t)
-	var kept []*conn // to the container that will go
+	var kept []*conn // to the backend that will be removed
 	for len(kept) < 6 {
 		c, err := dial(l.client, "tcp", "", l.hosts[len(kept)%3].addr+":8080")
 		l.must(err)
@@ -60,13 +60,13 @@ func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 	count := func() int { mu.Lock(); defer mu.Unlock(); return served }
 	after := func(n int) { l.eventually("load goes on", func() bool { return count() >= n || ctx.Err() != nil }) }
 	after(50)
-	for range 10 { // there and back again, to make it hard
+	for range 10 { // flap, to provoke races
 		l.apply(pub{"tcp", 8080, l.boxes[1:]})
 		l.apply(pub{"tcp", 8080, l.boxes})
 	}
 
 	l.apply(pub{"tcp", 8080, l.boxes[1:]})
-	after(count() + 20) // connections that were on their way have arrived
+	after(count() + 20) // let connections in flight finish
 	before := l.boxes[0].accepted.Load()
 	after(count() + 100)
 	stop()
@@ -107,7 +107,7 @@ func TestUDPFlowsMoveWhenTheirBackendGoes(t *testing.T) {
 		}
 
 		other := id
-		l.apply(pub{"udp", 8080, l.boxes}) // a backend that comes takes no flow from others
+		l.apply(pub{"udp", 8080, l.boxes}) // a new backend takes over no existing flow
 		if id, _, err := c.ask(); err != nil || id != other {
 			t.Errorf("%s: flow moved from %s to %s: %v", from.to, other, id, err)
 		}
@@ -120,7 +120,7 @@ func TestUDPFlowFromBeforeThePortWasPublished(t *testing.T) {
 	l.must(err)
 	defer c.Close()
 	for range 3 {
-		_, _, _ = c.ask() // refused by the host, and yet a flow of conntrack's
+		_, _, _ = c.ask() // refused, but it creates a conntrack entry
 	}
 
 	l.apply(pub{"udp", 7000, l.boxes[:1]})
@@ -145,7 +145,7 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 		t.Errorf("Repair of what is right: %v %s", h.k.changes, d)
 	}
 
-	// Somebody else's change of the rulesets makes ours be looked at, and left alone.
+	// A change to an unrelated table triggers a check of ours, but no rewrite.
 	l.sh(h.Namespace, "nft", "add table ip other")
 	l.must(h.k.Repair(t.Context()))
 	if len(h.k.changes) > 0 {
@@ -165,7 +165,7 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 func TestDriftIsRepaired(t *testing.T) {
 	l := meshLab(t)
 	h := l.hosts[0]
-	h.k.cfg.RepairInterval = 50 * time.Millisecond // a repair is the same whenever it comes; the default is 5 s
+	h.k.cfg.RepairInterval = 50 * time.Millisecond // the default of 5 s would only slow the test down
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- h.k.Run(ctx) }()
@@ -214,7 +214,7 @@ func TestDriftIsRepaired(t *testing.T) {
 	}
 }
 
-// normal takes out of a dump what differs between two things that are alike.
+// normalizeDump removes the details that differ between equivalent kernel states.
 func normal(dump string) string {
 	for _, re := range []struct{ find, put string }{
 		{`# handle \d+`, ""}, {`(?m)^\d+: `, ""}, {`@if\d+`, "@if"}, {`__(set|map)\d+`, ""}, {`\bstate \w+`, ""}, {`link-netns \S+`, ""}, {`link-netnsid \d+`, ""},
@@ -234,8 +234,7 @@ func normal(dump string) string {
 	return strings.Join(lines, "\n")
 }
 
-// TestIncrementalIsAsWhole walks through random states by small changes, and compares with what writing the last of
-// them at once gives.
+// TestIncrementalMatchesFullRewrite applies random states incrementally and compares the result with a full rewrite.
 func TestIncrementalIsAsWhole(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
@@ -288,7 +287,7 @@ func TestIncrementalIsAsWhole(t *testing.T) {
 
 		return d
 	}
-	// The two ways differ in how nft prints the numbers of a pick, which are 0 to N-1 in either byte order.
+	// The two paths differ in the byte order in which nft prints the keys of backend maps.
 	index := regexp.MustCompile(`\b\d+ : ((10\.77\.0\.|fd78::)\w+ \. \d+)`)
 	words := regexp.MustCompile(`[^\s,{}]+( : [^\s,{}]+( [^\s,{}]+)*)?`)
 	dump := func() string {
@@ -470,7 +469,7 @@ func TestAttachAndDetach(t *testing.T) {
 
 	l.must(k.Detach(t.Context(), "never attached"))
 	seen := map[netip.Addr]bool{}
-	for i := range 20 { // an address rests before it is used again
+	for i := range 20 { // a released address is not reused at once
 		sb, err := k.Attach(t.Context(), "c", engine.Attachment{})
 		l.must(err)
 		if seen[sb.Endpoints[0].Addr] {
@@ -485,7 +484,7 @@ func TestAttachAndDetach(t *testing.T) {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	at := map[netip.Addr]string{}
-	for i := range 24 { // at the same time, each twice
+	for i := range 24 { // concurrently, each container twice
 		wg.Go(func() {
 			id := fmt.Sprintf("p%d", i/2)
 			sb, err := k.Attach(t.Context(), id, engine.Attachment{})
@@ -510,7 +509,7 @@ func TestAttachAndDetach(t *testing.T) {
 	s, err := netns.Open(k.sandboxes.netnsPath(sb))
 	l.must(err)
 	out := l.sh(s, "ip", "addr", "show", "eth0")
-	l.must(s.Close()) // the namespace would live as long
+	l.must(s.Close()) // or it would keep the namespace alive
 	if strings.Contains(out, "10.77.0.50") || !strings.Contains(out, "10.77.0.51/32") {
 		t.Error(out)
 	}

@@ -7,8 +7,7 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// A connection counts once, on the task's node, whichever node it comes through; its later packets do not, and counting
-// is no change of the ruleset.
+// A connection counts once, on the task's node, whichever node it enters through. The counters are not drift.
 func TestConnectionsAreCountedWhereTheTaskIs(t *testing.T) {
 	l := meshLab(t)
 	for _, h := range l.hosts {
@@ -34,7 +33,7 @@ func TestConnectionsAreCountedWhereTheTaskIs(t *testing.T) {
 			t.Errorf("%s: %v, want %d", h.id, got, want)
 		}
 
-		l.sh(h.Namespace, "nft", "add table ip other") // so that ours is looked at
+		l.sh(h.Namespace, "nft", "add table ip other") // forces a check of our tables
 		l.must(h.k.Repair(t.Context()))
 		if len(h.k.changes) > 0 {
 			t.Errorf("%s: repaired: %v", h.id, h.k.changes)

@@ -16,14 +16,14 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// unstable is what of a dump differs after something was made anew: numbers, and the names of interfaces that are drawn.
+// unstable matches the parts of a dump that change when an object is recreated: indexes, handles and random names.
 var unstable = regexp.MustCompile(`(?m)^(?:[0-9a-f]{2}:){5}[0-9a-f]{2} dev (?:shoal-[0-9a-f]{8}|vxlan0 master br0 permanent).*\n|^\d+: |@if\d+|link-netnsid \d+|shoal-[0-9a-f]{8}\b| # handle \d+|udp dport 53 .*|tcp dport 53 .*|link-netns \S+`)
 
-// passing is what the kernel notices in its own time: that the other end is up again, and what a bridge has learned.
+// transient matches state that the kernel updates asynchronously: carrier flags and learned bridge entries.
 var passing = regexp.MustCompile(`(?m)^.* master \S+ \n|linkdown `)
 
-// TestDrift has others change what is ours, in every kind of namespace: the next repair makes what it was before, in one
-// go, and leaves alone what nobody touched.
+// TestDrift damages the host, a segment and a sandbox in turn. One repair must restore the previous state and leave
+// the other namespaces untouched.
 func TestDrift(t *testing.T) {
 	l := newOverlayLab(t, 2)
 	id := l.net(1)
@@ -91,7 +91,7 @@ func TestDrift(t *testing.T) {
 	mac := "02:42:0a:01:01:0d"
 	for _, c := range []struct {
 		where, damage string
-		also          string // what else changes with it
+		also          string // another namespace that is affected
 	}{
 		{"host", "nft flush ruleset", ""},
 		{"host", "nft delete table ip shoal", ""},
@@ -162,7 +162,7 @@ func TestDrift(t *testing.T) {
 				diff = cmp.Diff(slices.Sorted(strings.Lines(was)), slices.Sorted(strings.Lines(is)))
 				return diff == ""
 			}
-			if !l.comesTrue(5*time.Second, same) { // the kernel adds the routes of an address of IPv6 a little after the address
+			if !l.comesTrue(5*time.Second, same) { // the kernel adds IPv6 routes shortly after their address
 				t.Errorf("%s in %s changes %s:\n%s", damage, c.where, where, diff)
 			}
 		}
@@ -179,7 +179,7 @@ func TestDrift(t *testing.T) {
 	}
 }
 
-// TestDriftOfOneself leaves a container what it made in its own namespace.
+// TestContainerChangesAreNotDrift checks that a repair keeps a container's own addresses, routes and rules.
 func TestDriftOfOneself(t *testing.T) {
 	l, _, boxes := threeOn(t)
 	k := l.hosts[0].k
@@ -204,12 +204,12 @@ func TestDriftOfOneself(t *testing.T) {
 	}
 }
 
-// boxOf is a container's place on a network.
+// endpointOf returns a container's endpoint on a network.
 func boxOf(h *labHost, id, network string) *endpoint {
 	return h.k.sandboxes.byID[id].endpointOn(network)
 }
 
-// TestAContainerThatCameMeanwhileIsNotBroken: the host is looked at once for all containers, and some begin after that.
+// TestRepairWithStaleSnapshot checks that a sandbox newer than the snapshot of host links does not count as broken.
 func TestAContainerThatCameMeanwhileIsNotBroken(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]

@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// remake removes the routing mesh from all hosts and makes it anew, encrypted or not, with the ports of meshLab.
+// recreateMesh removes the routing mesh from all hosts and applies a new one, encrypted or not.
 func (l *lab) remake(sealed bool) {
 	l.t.Helper()
 	for _, h := range l.hosts {
@@ -32,7 +32,7 @@ func (l *lab) remake(sealed bool) {
 	l.applySame()
 }
 
-// applySame has all hosts hold the ports of meshLab.
+// applyMeshPorts publishes one TCP and one UDP port per container, starting at 8081.
 func (l *lab) applySame() {
 	l.t.Helper()
 	var pubs []pub
@@ -47,7 +47,7 @@ func (l *lab) applySame() {
 	l.apply(pubs...)
 }
 
-// agree sees that a check finds nothing.
+// wantNoFindings fails the test if Check finds anything on any host.
 func (l *lab) agree(when string) {
 	l.t.Helper()
 	for _, h := range l.hosts {
@@ -57,9 +57,8 @@ func (l *lab) agree(when string) {
 	}
 }
 
-// TestEncryptedMesh: where the routing mesh is encrypted, published ports answer in every way in which they do otherwise, and
-// the wire between the nodes shows nothing of it: not after it was made anew from one that is not encrypted, nor when others
-// change it, nor while nodes get other keys, which no connection feels.
+// TestEncryptedMesh checks that published ports work on an encrypted mesh and that no plaintext crosses the wire:
+// after a switch from an unencrypted mesh, after drift, and during key rotation, which connections must survive.
 func TestEncryptedMesh(t *testing.T) {
 	l := meshLab(t)
 	l.canEncrypt()
@@ -79,7 +78,7 @@ func TestEncryptedMesh(t *testing.T) {
 	lasting, err := dial(l.client, "tcp", "", through)
 	l.must(err)
 	defer lasting.Close()
-	lasting.patience = 20 * time.Second // a greeting with a new key that is lost is repeated after 5 s
+	lasting.patience = 20 * time.Second // a lost handshake is retried after 5 s
 	goesOn := func(when string) {
 		t.Helper()
 		if who, seen, err := lasting.ask(); who != "c2" || seen.String() != clientAddr {
@@ -116,7 +115,7 @@ func TestEncryptedMesh(t *testing.T) {
 	goesOn("after its restart")
 	l.agree("after its restart")
 
-	// One that others put in its place, whose packets would leave the host as they are, is replaced.
+	// Repair must also replace a lookalike tunnel that would send plaintext.
 	vx, err := h.k.nl.LinkByName(h.k.cfg.TunnelName)
 	l.must(err)
 	fake := strings.ReplaceAll("ip link add shoal-vx address MAC type vxlan id 4177 dstport 4789 local 10.0.0.1 nolearning", "MAC", vx.Attrs().HardwareAddr.String())
@@ -152,8 +151,8 @@ func TestEncryptedMesh(t *testing.T) {
 	l.agree("in the end")
 }
 
-// TestMeshCannotEncrypt: a host that cannot encrypt leads clients to its own tasks, and refuses at once what it would have to
-// send to others.
+// TestMeshCannotEncrypt checks that a host without working WireGuard serves its own tasks and refuses other
+// connections.
 func TestMeshCannotEncrypt(t *testing.T) {
 	l := meshLab(t)
 	l.canEncrypt()
@@ -183,8 +182,8 @@ func TestMeshCannotEncrypt(t *testing.T) {
 	l.eventually("it leads to others' tasks", func() bool { who, _, _ := ask(l.client, "tcp", "", h.addr+":8082"); return who == "c2" })
 }
 
-// TestKeysAreRenewedAtOnce: hosts that hear of a new key in the same moment greet each other across a network that takes its time,
-// and each would wait for the other's answer. Connections go on all the same.
+// TestKeysAreRenewedAtOnce checks that connections survive colliding handshakes, which happen when hosts switch keys
+// simultaneously on a network with latency.
 func TestKeysAreRenewedAtOnce(t *testing.T) {
 	l := meshLab(t)
 	l.canEncrypt()
@@ -193,7 +192,7 @@ func TestKeysAreRenewedAtOnce(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	const slow = 7000 // the port of each host by which it is reached late
+	const slow = 7000 // each host's delaying proxy
 	for _, h := range l.hosts {
 		l.late(h, slow, 7946)
 		running.Go(func() { _ = h.k.Run(ctx) })
@@ -235,7 +234,7 @@ func TestKeysAreRenewedAtOnce(t *testing.T) {
 	}
 }
 
-// late has a host take what is sent to a UDP port of it at another one a moment later, and answer likewise.
+// startDelayProxy forwards UDP from port to the host's port to, with a delay in both directions.
 func (l *lab) late(h *labHost, port, to int) {
 	l.t.Helper()
 	open := func(addr string) (*net.UDPConn, error) {
@@ -264,7 +263,7 @@ func (l *lab) late(h *labHost, port, to int) {
 	front, err := open(fmt.Sprintf(":%d", port))
 	l.must(err)
 	inner := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(to))
-	backs := map[netip.AddrPort]*net.UDPConn{} // by who sends
+	backs := map[netip.AddrPort]*net.UDPConn{} // by sender
 	go pass(front, func(who netip.AddrPort) (*net.UDPConn, netip.AddrPort) {
 		back := backs[who]
 		if back == nil {

@@ -22,7 +22,7 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// encrypter builds the program that encrypts in user space.
+// buildEncrypter builds shoal-wireguard and returns its path.
 func encrypter(t testing.TB) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "shoal-wireguard")
@@ -34,7 +34,7 @@ func encrypter(t testing.TB) string {
 	return path
 }
 
-// canEncrypt gives all hosts the program.
+// installEncrypter configures shoal-wireguard on all hosts.
 func (l *lab) canEncrypt() {
 	l.t.Helper()
 	program := encrypter(l.t)
@@ -43,7 +43,7 @@ func (l *lab) canEncrypt() {
 	}
 }
 
-// newEncryptedLab is a lab with network 1, which is encrypted, and 2, which is not.
+// newEncryptedLab returns a lab and the IDs of its encrypted network 1 and its unencrypted network 2.
 func newEncryptedLab(t *testing.T, hosts int) (l *overlayLab, secret, open string) {
 	l = newOverlayLab(t, hosts)
 	l.canEncrypt()
@@ -52,7 +52,7 @@ func newEncryptedLab(t *testing.T, hosts int) (l *overlayLab, secret, open strin
 	return l, secret, open
 }
 
-// tap is what passes over the wire between the hosts.
+// tap captures the packets on the wire between the hosts.
 type tap struct {
 	mu      sync.Mutex
 	packets [][]byte
@@ -65,7 +65,7 @@ func (l *lab) tap() *tap {
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, int(binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})))
 		return err
 	}))
-	file := os.NewFile(uintptr(fd), "tap") // reads end when it is closed
+	file := os.NewFile(uintptr(fd), "tap") // closing it interrupts Read
 	w := &tap{}
 	l.t.Cleanup(func() { _ = file.Close() })
 	go func() {
@@ -84,13 +84,13 @@ func (l *lab) tap() *tap {
 	return w
 }
 
-// saw says how many packets hold the text, of those between hosts: what the client says and hears is its own.
+// count returns the number of packets between hosts that contain text. It ignores the client's traffic.
 func (w *tap) saw(text string) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	client := netip.MustParseAddr(clientAddr).AsSlice()
 	for _, p := range w.packets {
-		const addresses = 14 + 12 // where IPv4 has them behind Ethernet, 8 bytes
+		const addresses = 14 + 12 // offset of the two IPv4 addresses in the frame
 		if len(p) > addresses+8 && !bytes.Contains(p[addresses:addresses+8], client) && bytes.Contains(p, []byte(text)) {
 			n++
 		}
@@ -99,7 +99,7 @@ func (w *tap) saw(text string) (n int) {
 	return n
 }
 
-// tell sends a text from a namespace to an address and waits for the answer.
+// send sends a line from a namespace and waits for the response.
 func (l *lab) tell(from *netns.Namespace, to, text string) error {
 	c, err := dial(from, "tcp", "", to)
 	if err != nil {
@@ -116,8 +116,8 @@ func (l *lab) tell(from *netns.Namespace, to, text string) error {
 	return err
 }
 
-// TestEncrypted: on an encrypted network containers reach each other as on any other, whatever the size of what they send,
-// and the wire carries none of it in plain text, also while the daemon or its program is away.
+// TestEncrypted checks that containers communicate on an encrypted network, with small and large payloads, and that
+// no plaintext crosses the wire, even while the daemon or shoal-wireguard is down.
 func TestEncrypted(t *testing.T) {
 	l, secret, open := newEncryptedLab(t, 2)
 	a, b := l.runIn(l.hosts[0], "a", secret, "10.1.1.11"), l.runIn(l.hosts[1], "b", secret, "10.1.1.12")
@@ -144,7 +144,7 @@ func TestEncrypted(t *testing.T) {
 	lasting, err := dial(a.Namespace, "tcp", "", "10.1.1.12:80")
 	l.must(err)
 	defer lasting.Close()
-	lasting.patience = 20 * time.Second // a greeting with a new key that is lost is repeated after 5 s
+	lasting.patience = 20 * time.Second // a lost handshake is retried after 5 s
 	l.must(h.k.Close())
 	for range 3 {
 		if got, _, err := lasting.ask(); got != "b" {
@@ -160,7 +160,7 @@ func TestEncrypted(t *testing.T) {
 
 	agree()
 
-	// Hosts get another key, one alone or both at once, and go over to it when they hear of it.
+	// Rotate the key of each host, then of both at once.
 	for _, who := range [][]*labHost{l.hosts[:1], l.hosts[1:], l.hosts} {
 		before := l.nets[secret].Peers
 		for _, h := range who {
@@ -183,12 +183,12 @@ func TestEncrypted(t *testing.T) {
 		agree()
 	}
 
-	// Without the program nothing passes, neither encrypted nor in the open, until it is there again.
+	// Without shoal-wireguard, no traffic passes until a repair restarts it.
 	l.must(h.k.enc.link.Stop())
 	l.eventually("nothing passes", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") != nil })
 	l.must(h.k.Repair(t.Context()))
 	l.eventually("it passes again", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
-	// What others change of it is found and repaired.
+	// Drift is detected and repaired.
 	for _, damage := range []string{"ip addr flush dev LINK", "ip link set LINK down", "ip link set LINK mtu 1300", "ip route flush dev LINK", "ip link del LINK"} {
 		l.sh(h.k.enc.ns, strings.Fields(strings.ReplaceAll(damage, "LINK", h.k.enc.link.Name))...)
 		if found, err := h.k.Check(t.Context()); err != nil || len(found) == 0 {
@@ -209,7 +209,7 @@ func TestEncrypted(t *testing.T) {
 		t.Errorf("%d packets carry what was said on the encrypted network", n)
 	}
 
-	// It costs nothing where no container is on such a network.
+	// WireGuard is removed with the last container on an encrypted network.
 	l.must(h.k.Detach(t.Context(), "a"))
 	l.change(secret, func(o *network.Overlay) { o.Endpoints = o.Endpoints[1:] })
 	if h.k.enc.link.Running() || netns.Exists(h.k.enc.path) {
@@ -217,8 +217,8 @@ func TestEncrypted(t *testing.T) {
 	}
 }
 
-// TestCannotEncrypt: a host that cannot encrypt says why, also to a container that it refuses, and its other networks are as
-// they were.
+// TestCannotEncrypt checks that a host without working WireGuard reports the reason, rejects containers on encrypted
+// networks, and keeps its other networks working.
 func TestCannotEncrypt(t *testing.T) {
 	l, secret, open := newEncryptedLab(t, 1)
 	h := l.hosts[0]

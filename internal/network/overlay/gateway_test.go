@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// TestGateways is how the host can stand between a network and the rest: who comes in at containers' own addresses, and with
-// which address they leave, over a repair and a restart.
+// TestGateways checks direct access and the outbound source address in each gateway mode, across a repair and a
+// restart.
 func TestGateways(t *testing.T) {
 	l := newLab(t, 2)
 	h, far := l.hosts[0], l.hosts[1]
@@ -100,7 +100,7 @@ func TestGateways(t *testing.T) {
 	check("after a restart")
 }
 
-// TestGatewaysOfIPv6 is the modes that a network has for IPv6.
+// TestGatewaysOfIPv6 checks the IPv6 gateway modes.
 func TestGatewaysOfIPv6(t *testing.T) {
 	l := newLab(t, 2)
 	l.six()
@@ -114,8 +114,8 @@ func TestGatewaysOfIPv6(t *testing.T) {
 	l.runOn(far, "out", out)
 	for _, test := range []struct {
 		mode, subnet string
-		direct       bool   // it is reached at its own address
-		leaves       string // with which address; "": it does not
+		direct       bool   // reachable at its own address
+		leaves       string // outbound source address; "" if there is no egress
 	}{
 		{"nat", "fd61:1::/64", false, h.addr6()},
 		{"routed", "fd61:2::/64", true, "fd61:2::2"},

@@ -12,8 +12,7 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// TestIdleConnectionsLive has a connection through another node's published port and one to a virtual address, and asks each
-// kernel on the way for how long it remembers them if nobody says anything.
+// TestIdleConnectionsLive checks that conntrack keeps idle mesh and VIP connections for at least a day at every hop.
 func TestIdleConnectionsLive(t *testing.T) {
 	l := newOverlayLab(t, 2)
 	id := l.net(1)

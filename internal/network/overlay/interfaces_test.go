@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// TestInterfaces gives a container's interfaces names and settings, also again when one was lost.
+// TestInterfaces checks custom interface names and sysctls, also after a repair.
 func TestInterfaces(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
@@ -65,7 +65,7 @@ func TestInterfaces(t *testing.T) {
 	}
 }
 
-// TestLinkLocal gives containers addresses of the link beside those of their network.
+// TestLinkLocal checks additional link-local addresses.
 func TestLinkLocal(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]

@@ -29,8 +29,8 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// lab is a few hosts and an outside client on one wire, each in a network namespace. Nothing of it is in the
-// namespace of the tests.
+// lab is a few hosts and an external client on one wire, each in its own network namespace. It does not touch the
+// namespace of the test process.
 type lab struct {
 	t      testing.TB
 	wire   *netns.Namespace
@@ -51,7 +51,7 @@ type labHost struct {
 	six  bool // tunnels go over IPv6
 }
 
-// underlay is where tunnels to the host go.
+// underlay returns the host's tunnel address.
 func (h *labHost) underlay() netip.Addr {
 	if h.six {
 		return netip.MustParseAddr(h.addr6())
@@ -59,14 +59,14 @@ func (h *labHost) underlay() netip.Addr {
 	return netip.MustParseAddr(h.addr)
 }
 
-// seal is how others encrypt for the host, which is number i of the lab.
+// wireGuardPeer returns the WireGuard identity of the host, which has index i in the lab.
 func (h *labHost) seal(i int) network.Seal {
-	s, _ := h.k.Seal() // a host that cannot has a key all the same
+	s, _ := h.k.Seal() // the key is valid even if the host cannot encrypt
 	s.Index = uint16(i + 1)
 	return s
 }
 
-// labBox is a container: a namespace in which this process listens on port 80, TCP and UDP.
+// labContainer is a sandbox in which the test process serves TCP and UDP port 80.
 type labBox struct {
 	*netns.Namespace
 	id       string
@@ -86,7 +86,7 @@ const (
 
 var labCount atomic.Int64
 
-// newLab makes a lab, or skips the test where it cannot be made.
+// newLab creates a lab. It skips the test without root or nft.
 func newLab(t testing.TB, hosts int) *lab {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -160,7 +160,7 @@ func (l *lab) must(err error) {
 	}
 }
 
-// newNamespace makes a named network namespace that goes with the test.
+// newNamespace creates a named network namespace that is removed with the test.
 func (l *lab) newNamespace(name string) *netns.Namespace {
 	l.t.Helper()
 	path := "/run/netns/" + name
@@ -181,8 +181,8 @@ func (l *lab) handle(s *netns.Namespace) *netlink.Handle {
 	return h
 }
 
-// run starts a container with a server in it. The server answers each line or datagram with its ID and the address
-// that it sees; a line "put N" is answered after N more bytes.
+// run starts a container with a server. The server responds to each line or datagram with its ID and the client's
+// address. After a line "put N" it first reads N more bytes.
 func (l *lab) run(h *labHost, id, ingress string, ports ...engine.PortRequest) *labBox {
 	l.t.Helper()
 	req := engine.Attachment{Ports: ports}
@@ -192,7 +192,7 @@ func (l *lab) run(h *labHost, id, ingress string, ports ...engine.PortRequest) *
 	return l.runOn(h, id, req)
 }
 
-// runOn is run with everything that can be asked of the network.
+// runOn starts a container as run does, with a custom attachment.
 func (l *lab) runOn(h *labHost, id string, req engine.Attachment) *labBox {
 	l.t.Helper()
 	b := &labBox{id: id, host: h, ingress: req.Ingress}
@@ -271,14 +271,14 @@ func (b *labBox) serve(c net.Conn) {
 	}
 }
 
-// pub is a published port in a test: its backends, by container.
+// meshPort is a published port and its backends.
 type pub struct {
 	protocol string
 	port     uint16
 	boxes    []*labBox
 }
 
-// desired is the state with all hosts, all containers and the ports.
+// desired returns h's desired state: all hosts, all containers and the given ports.
 func (l *lab) desired(h *labHost, pubs ...pub) network.Desired {
 	ing := &network.Ingress{
 		Subnet:    netip.MustParsePrefix(labSubnet),
@@ -338,7 +338,7 @@ func isTimeout(err error) bool {
 type conn struct {
 	net.Conn
 	r        *bufio.Reader
-	patience time.Duration // with an answer, if it is more than the usual
+	patience time.Duration // overrides ioTimeout if longer
 }
 
 const patience = 2 * time.Second
@@ -369,7 +369,7 @@ func dial(s *netns.Namespace, proto, from, to string) (*conn, error) {
 	return &conn{Conn: c, r: bufio.NewReader(c)}, nil
 }
 
-// ask sends a line and returns who answered, and what address they saw.
+// query sends a line and returns the server's ID and the client address that it saw.
 func (c *conn) ask() (id string, seen netip.Addr, err error) {
 	_ = c.SetDeadline(time.Now().Add(max(patience, c.patience)))
 	if _, err := c.Write([]byte("?\n")); err != nil {
@@ -388,7 +388,7 @@ func (c *conn) answer() (string, netip.Addr, error) {
 	return id, ap.Addr().Unmap(), err
 }
 
-// ask connects, asks once and disconnects without leaving the port in TIME_WAIT.
+// query connects, queries once and disconnects without leaving the port in TIME_WAIT.
 func ask(s *netns.Namespace, proto, from, to string) (string, netip.Addr, error) {
 	c, err := dial(s, proto, from, to)
 	if err != nil {
@@ -411,7 +411,7 @@ func (l *lab) eventually(what string, cond func() bool) {
 	}
 }
 
-// comesTrue says whether the condition holds before the time is over.
+// poll reports whether cond becomes true before the timeout.
 func (l *lab) comesTrue(within time.Duration, cond func() bool) bool {
 	deadline := time.NewTimer(within)
 	defer deadline.Stop()
@@ -433,7 +433,7 @@ func (l *lab) sh(s *netns.Namespace, argv ...string) string {
 	l.t.Helper()
 	var out []byte
 	l.must(s.Do(func() (err error) {
-		var said bytes.Buffer // ip complains there of namespaces that end while it looks
+		var said bytes.Buffer // kept apart, because ip warns about namespaces that vanish while it runs
 		cmd := exec.Command(argv[0], argv[1:]...)
 		cmd.Stderr = &said
 		if out, err = cmd.Output(); err != nil {
@@ -445,8 +445,8 @@ func (l *lab) sh(s *netns.Namespace, argv ...string) string {
 	return string(out)
 }
 
-// dumpHost is all that a Kernel could change on a host, with the kernel's own numbers of it, so that something that was
-// removed and made again differs.
+// dumpHost returns all the state that a Kernel can change on a host. It includes indexes and handles, so that a
+// recreated object shows up as a difference.
 func (l *lab) dumpHost(h *labHost) string {
 	l.t.Helper()
 	var b strings.Builder
@@ -464,5 +464,5 @@ func (l *lab) dumpHost(h *labHost) string {
 	return itself.ReplaceAllString(b.String(), "")
 }
 
-// itself is what of a dump changes by itself: timers, and the connections that are counted.
+// volatile matches the parts of a dump that change on their own: timers and connection counters.
 var itself = regexp.MustCompile(`\w+_timer +[\d.]+|\s+elements = \{[^}]* counter packets [^}]*\}`)

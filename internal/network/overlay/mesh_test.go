@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// meshLab is three hosts with a container each. Ports 8081 to 8083 lead to the container of that number, 8080 to all,
+// meshLab returns three hosts with one container each. Ports 8081 to 8083 go to one container each, 8080 to all, and
 // 8089 to none.
 func meshLab(t *testing.T) *lab {
 	l := newLab(t, 3)
@@ -37,8 +37,7 @@ func meshLab(t *testing.T) *lab {
 	return l
 }
 
-// TestMesh is every way to a published port, with and without bridged frames passing the host's IP rules (the kernel's
-// default is that they do; many hosts turn it off).
+// TestMesh checks every path to a published port, with bridge netfilter on (the kernel's default) and off.
 func TestMesh(t *testing.T) {
 	for _, bridged := range []string{"1", "0"} {
 		t.Run("bridge-nf-call-iptables="+bridged, func(t *testing.T) {
@@ -61,8 +60,7 @@ func TestMesh(t *testing.T) {
 	}
 }
 
-// TestMeshOverTheOtherFamily: nodes whose tunnels go over IPv6 reach each other's published ports by their addresses of IPv4, too,
-// whether the mesh is encrypted or not.
+// TestMeshOverTheOtherFamily checks published ports of both families over an IPv6 underlay, encrypted or not.
 func TestMeshOverTheOtherFamily(t *testing.T) {
 	l := meshLab(t)
 	for _, h := range l.hosts {
@@ -94,7 +92,7 @@ func testEveryWay(t *testing.T, l *lab, proto string) {
 	for i, h := range l.hosts {
 		for j, box := range l.boxes {
 			port := fmt.Sprint(8081 + j)
-			own, own6 := "", "" // who asks a task of its own node keeps its address
+			own, own6 := "", "" // a node keeps its source address only toward local tasks
 			if i == j {
 				own, own6 = h.addr, h.addr6()
 			}
@@ -147,7 +145,7 @@ func TestOneSourcePortThroughSeveralNodes(t *testing.T) {
 func TestPortWithoutTasksRefusesAtOnce(t *testing.T) {
 	l := meshLab(t)
 	h := l.hosts[0]
-	// A host's firewall that drops what it does not know would make the kernel's own refusal silent.
+	// A default-drop firewall would swallow the kernel's own reset.
 	l.sh(h.Namespace, "nft", "add table ip firewall; add chain ip firewall in { type filter hook input priority 0; policy drop; }; add rule ip firewall in iif lo accept; add rule ip firewall in meta l4proto icmp accept")
 	for name, from := range map[string]*netns.Namespace{"client": l.client, "node": h.Namespace, "container": l.boxes[0].Namespace} {
 		for _, proto := range []string{"tcp", "udp"} {
@@ -166,7 +164,7 @@ func TestPortWithoutTasksRefusesAtOnce(t *testing.T) {
 
 func TestConnectionsSpreadEvenly(t *testing.T) {
 	l := meshLab(t)
-	// Once as the ruleset was written at first, once as netlink changes it.
+	// Test the rules as loaded by nft, then as updated over netlink.
 	for _, how := range []string{"written as text", "changed by netlink"} {
 		const n = 600
 		count := map[string]float64{}
@@ -231,7 +229,7 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 	}
 }
 
-// segment is the size of the segments that the connection sends.
+// segmentSize returns the connection's TCP MSS.
 func segmentSize(t *testing.T, c net.Conn) (size int) {
 	raw, err := c.(*net.TCPConn).SyscallConn()
 	if err == nil {
@@ -309,7 +307,7 @@ func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 func TestTunnelsAreTakenFromNodesOnly(t *testing.T) {
 	l := meshLab(t)
 	victim, box := l.hosts[1], l.boxes[1]
-	// The client makes itself a tunnel end with the address of a node inside.
+	// The client creates a tunnel that uses a node's inner MAC address.
 	client := l.handle(l.client)
 	l.must(client.LinkAdd(&netlink.Vxlan{
 		LinkAttrs: netlink.LinkAttrs{
@@ -341,7 +339,7 @@ func TestTunnelsAreTakenFromNodesOnly(t *testing.T) {
 		defer c.Close()
 		_, err = c.Write([]byte("?\n"))
 		l.must(err)
-		// What was sent before has arrived when this has: one wire, one queue.
+		// The wire keeps packets in order, so this round trip acts as a barrier.
 		if _, _, err := ask(l.client, "udp", "", victim.addr+":8082"); err != nil {
 			t.Fatal(err)
 		}
@@ -351,7 +349,7 @@ func TestTunnelsAreTakenFromNodesOnly(t *testing.T) {
 		t.Errorf("%d datagrams arrived, want the asked one only", n)
 	}
 
-	// The same from an address that is a node's arrives, so it was not something else that stopped it.
+	// Control: the same packet arrives once the client's address belongs to a node.
 	d := l.desired(victim, pub{"udp", 8082, []*labBox{box}})
 	d.Ingress.Nodes[0].Underlay = netip.MustParseAddr(clientAddr)
 	l.must(victim.k.Apply(t.Context(), d))

@@ -21,7 +21,7 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// resolve asks the name server of a container, and returns the code and the data of its answer.
+// resolve queries a container's embedded DNS server and returns the response code and data.
 func resolve(s *netns.Namespace, proto, name string, kind uint16) string {
 	var r *mdns.Msg
 	err := s.Do(func() error {
@@ -50,7 +50,7 @@ func resolve(s *netns.Namespace, proto, name string, kind uint16) string {
 	return strings.TrimSpace(mdns.RcodeToString[r.Rcode] + " " + strings.Join(out, " "))
 }
 
-// nameServer runs one in a namespace that says the address of everything.
+// startNameServer starts a name server that resolves every name to answer.
 func (l *lab) nameServer(s *netns.Namespace, at, says string) {
 	l.t.Helper()
 	var udp net.PacketConn
@@ -88,7 +88,7 @@ func called(network string, names ...string) engine.Attachment {
 	return req
 }
 
-// TestNames is what containers resolve, from inside.
+// TestNames checks name resolution from inside containers.
 func TestNames(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
@@ -127,7 +127,7 @@ func TestNames(t *testing.T) {
 			{two, "db", mdns.TypeA, "NOERROR " + web.addr.String()},
 			{web, "two", mdns.TypeA, "NOERROR " + two.addr.String()},
 			{db, "db", mdns.TypeA, "NOERROR " + db.addr.String()},
-			{db, "web", mdns.TypeA, "NOERROR 203.0.113.53"}, // the outside knows everything
+			{db, "web", mdns.TypeA, "NOERROR 203.0.113.53"}, // the upstream server resolves every name
 			{two, "www.example.com", mdns.TypeA, "NOERROR 203.0.113.53"},
 			{inner, "www.example.com", mdns.TypeA, "NXDOMAIN"},
 			{inner, "web", mdns.TypeA, "NXDOMAIN"},
@@ -156,7 +156,7 @@ func TestNames(t *testing.T) {
 		t.Errorf("the network bridge has names: %q", got)
 	}
 
-	// A container's own server on port 53 of every address gets what is sent to it, and not what is sent to ours.
+	// A container's own server on 0.0.0.0:53 gets its own queries, but not the ones to 127.0.0.11.
 	l.nameServer(web.Namespace, "0.0.0.0", "203.0.113.1")
 	check("beside a name server in the container")
 	err := two.Do(func() error {
@@ -211,7 +211,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestAtOnce makes and removes networks and containers on them, which find each other, all at the same time.
+// TestConcurrentNetworks creates, uses and removes networks and containers concurrently.
 func TestAtOnce(t *testing.T) {
 	l := newLab(t, 1)
 	k := l.hosts[0].k
@@ -263,7 +263,7 @@ func TestAtOnce(t *testing.T) {
 	}
 }
 
-// BenchmarkAttachNamed is what a network with names adds to a container's start.
+// BenchmarkAttachNamed measures how much the embedded DNS server adds to a container's start.
 func BenchmarkAttachNamed(b *testing.B) {
 	l := newLab(b, 1)
 	h := l.hosts[0]

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// network makes a network on the host.
+// createNetwork creates a local network on h.
 func (l *lab) network(h *labHost, r apinetwork.CreateRequest) *apinetwork.Inspect {
 	l.t.Helper()
 	n, err := h.k.CreateNetwork(l.t.Context(), r)
@@ -28,7 +28,7 @@ func at(networks ...string) engine.Attachment {
 	return req
 }
 
-// TestNetworks is who reaches whom over the networks of a host, over a repair, a restart of the daemon and of the host.
+// TestNetworks checks connectivity and isolation of local networks, across repairs and restarts.
 func TestNetworks(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
@@ -63,7 +63,7 @@ func TestNetworks(t *testing.T) {
 			}
 		}
 
-		var all sync.WaitGroup // what is dropped takes its time to be seen
+		var all sync.WaitGroup // in parallel, since detecting a drop takes a timeout
 		defer all.Wait()
 		reach := func(from, to string, want string) {
 			all.Go(func() {
@@ -107,7 +107,7 @@ func TestNetworks(t *testing.T) {
 			t.Errorf("%s: on the host: %q, %v", when, id, err)
 		}
 
-		for _, from := range []string{"f1", "b1", "both", "a2"} { // out, with the host's address
+		for _, from := range []string{"f1", "b1", "both", "a2"} { // these have a default route
 			out := l.sh(boxes[from].Namespace, "ip", "route", "get", clientAddr)
 			if !strings.Contains(out, "via") {
 				t.Errorf("%s: %s has no way out: %s", when, from, out)
@@ -141,7 +141,7 @@ func TestNetworks(t *testing.T) {
 		t.Errorf("%+v, %v", n, err)
 	}
 
-	// A swarm's mesh beside them.
+	// Add a routing mesh.
 	task := l.run(h, "task", "10.77.0.11")
 	l.apply(pub{"tcp", 8090, []*labBox{task}})
 	boxes["task"] = task
@@ -161,7 +161,7 @@ func TestNetworks(t *testing.T) {
 	}
 
 	l.must(h.k.Close())
-	l.open(h) // before the first Apply, the mesh is from before
+	l.open(h) // the old mesh stays until the first Apply
 	l.network(h, apinetwork.CreateRequest{Name: "late"})
 	boxes["l1"], boxes["l2"] = l.runOn(h, "l1", at("late")), l.runOn(h, "l2", at("late"))
 	check("after a restart in a swarm")

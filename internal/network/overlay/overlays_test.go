@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// overlayLab is hosts with networks of the swarm on them.
+// overlayLab is a lab with overlay networks.
 type overlayLab struct {
 	*lab
 	nets map[string]*network.Overlay
@@ -29,7 +29,7 @@ func newOverlayLab(t testing.TB, hosts int) *overlayLab {
 	return &overlayLab{newLab(t, hosts), map[string]*network.Overlay{}}
 }
 
-// net makes network number n, 10.1.n.0/24, of which nothing is on any host yet.
+// addOverlay defines network n with subnet 10.1.n.0/24 and returns its ID. It applies nothing.
 func (l *overlayLab) net(n int) string {
 	id := fmt.Sprintf("net%dxxxxxxxxxxxxxxxxxxxxx", n)
 	l.nets[id] = &network.Overlay{
@@ -49,7 +49,7 @@ func farAt(addr, underlay string) neighbor {
 	return neighbor{macArray(netip.MustParseAddr(addr)), netip.MustParseAddr(underlay)}
 }
 
-// change gives a network another value and has every host hold it that has a container on it.
+// change modifies a copy of a network and applies it on every host that has an endpoint on it.
 func (l *overlayLab) change(id string, fn func(*network.Overlay)) {
 	l.t.Helper()
 	o := *l.nets[id]
@@ -72,7 +72,7 @@ func (l *overlayLab) change(id string, fn func(*network.Overlay)) {
 	l.applyAll()
 }
 
-// desiredOn is what a host is to hold.
+// desiredOn returns h's desired state, including its overlay networks.
 func (l *overlayLab) desiredOn(h *labHost) network.Desired {
 	d := l.desired(h)
 	for _, o := range l.nets {
@@ -124,7 +124,7 @@ func (l *overlayLab) doesNotReach(from *netns.Namespace, who, to string) {
 	}
 }
 
-// threeOn is a network with a container on each of three hosts.
+// threeHostOverlay returns a lab with one overlay network and a container on each of three hosts.
 func threeOn(t *testing.T) (*overlayLab, string, []*labBox) {
 	l := newOverlayLab(t, 3)
 	id := l.net(1)
@@ -152,7 +152,7 @@ func TestOverlay(t *testing.T) {
 	second := l.runIn(l.hosts[0], "c4", id, "10.1.1.14") // a neighbour on the same host
 	l.reaches(second, "10.1.1.11", "c1", "10.1.1.14")
 	l.reaches(boxes[2], "10.1.1.14", "c4", "10.1.1.13")
-	// What is larger than one packet arrives in both directions.
+	// A transfer of many full-size packets succeeds.
 	c, err := dial(boxes[0].Namespace, "tcp", "", "10.1.1.12:80")
 	l.must(err)
 	defer c.Close()
@@ -165,7 +165,7 @@ func TestOverlay(t *testing.T) {
 		t.Errorf("after %d bytes: %q %v", size, got, err)
 	}
 
-	// Networks are apart, and neither the hosts nor others are on them.
+	// The network is isolated from other networks, the hosts and the outside.
 	other := l.net(2)
 	stranger := l.runIn(l.hosts[1], "stranger", other, "10.1.2.11")
 	l.doesNotReach(stranger.Namespace, "a container of another network", "10.1.1.12")
@@ -190,7 +190,7 @@ func TestOverlayVirtualAddress(t *testing.T) {
 		l.change(id, func(o *network.Overlay) { o.VIPs = []network.VIP{{Addr: vip, Backends: at(list...)}} })
 	}
 	set(1, 2, 3)
-	for _, from := range boxes { // a backend asks itself, too
+	for _, from := range boxes { // a backend can also reach itself
 		got := map[string]int{}
 		for range 90 {
 			who, _, err := ask(from.Namespace, "tcp", "", "10.1.1.2:80")
@@ -226,13 +226,13 @@ func TestOverlayVirtualAddress(t *testing.T) {
 		t.Errorf("without a backend: %v", err)
 	}
 
-	// Who comes to the network later gets what is true then.
+	// A container that joins later gets the current backends.
 	set(3)
 	late := l.runIn(l.hosts[1], "late", id, "10.1.1.19")
 	l.reaches(late, "10.1.1.2", "c3", "10.1.1.19")
 }
 
-// TestOverlayMoves sees that an address that is given again, on another node, is found where it is.
+// TestOverlayMoves checks that an address is reachable after it is reused on another node.
 func TestOverlayMoves(t *testing.T) {
 	l, id, boxes := threeOn(t)
 	l.reaches(boxes[0], "10.1.1.12", "c2", "10.1.1.11")
@@ -250,7 +250,7 @@ func TestOverlayMoves(t *testing.T) {
 	}
 }
 
-// TestOverlayNames sees that a container asks for the names of its own networks, as they are at the moment.
+// TestOverlayNames checks that a container resolves the current names of its own networks only.
 func TestOverlayNames(t *testing.T) {
 	l, id, boxes := threeOn(t)
 	other := l.net(2)
@@ -354,7 +354,7 @@ func TestOverlaySurvivesTheDaemon(t *testing.T) {
 	}
 
 	l.open(h)
-	l.allReachAll(boxes) // before a manager says anything
+	l.allReachAll(boxes) // before the first Apply
 	l.reaches(boxes[0], "10.1.1.2", "c3", "10.1.1.11")
 	l.applyAll()
 	if who, _, err := c.ask(); who != "c3" {
@@ -377,7 +377,7 @@ func TestOverlayGoesWithItsLastContainer(t *testing.T) {
 	gone := func(o *network.Overlay) {
 		o.Endpoints = slices.DeleteFunc(o.Endpoints, func(e network.Endpoint) bool { return e.NodeID == h.id })
 	}
-	l.change(id, gone) // the task has ended, its container is still there
+	l.change(id, gone) // the task has exited, but its container is still attached
 	if !netns.Exists(h.k.segmentPath(id)) {
 		t.Fatal("the network went before its container")
 	}
@@ -401,7 +401,7 @@ func TestOverlayGoesWithItsLastContainer(t *testing.T) {
 	l.must(h.k.Detach(t.Context(), "early"))
 }
 
-// TestManyOnOneHost has as many containers on one network of a host as a busy node has.
+// TestManyOnOneHost attaches 100 containers to one segment.
 func TestManyOnOneHost(t *testing.T) {
 	l := newOverlayLab(t, 1)
 	h, id := l.hosts[0], l.net(1)

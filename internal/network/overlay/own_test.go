@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// TestOwnAddresses: a host tells the addresses that others may see it under, and not those of its containers' bridges, which other
-// hosts have, too.
+// TestOwnAddresses checks that Addrs omits container bridges, whose addresses repeat across hosts.
 func TestOwnAddresses(t *testing.T) {
 	l := newLab(t, 1)
 	l.six()

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// TestMacvlan puts containers on the host's own link, where others see them under addresses of their own.
+// TestMacvlan checks that macvlan containers are reachable at their own addresses on the host's link.
 func TestMacvlan(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
@@ -81,13 +81,13 @@ func TestMacvlan(t *testing.T) {
 	l.must(err)
 }
 
-// TestParentsThatAreMade needs a kernel with more than a developer's may have: whole distributions have it (make debian).
+// TestParentsThatAreMade needs the dummy, VLAN and ipvlan drivers, which minimal kernels lack; see "make debian".
 func TestParentsThatAreMade(t *testing.T) {
 	for name, test := range map[string]struct {
 		driver  string
 		options map[string]string
-		parent  string // that is made, or ""
-		out     bool   // the client outside is reached
+		parent  string // name prefix of the created parent, or ""
+		out     bool   // reachable from the external client
 	}{
 		"macvlan on nothing": {"macvlan", nil, "dm-", false},
 		"ipvlan on nothing":  {"ipvlan", nil, "di-", false},
@@ -124,7 +124,7 @@ func TestParentsThatAreMade(t *testing.T) {
 				l.sh(l.client, "ip", "link", "add", "link", "eth0", "name", "vlan", "type", "vlan", "id", "10")
 				l.sh(l.client, "ip", "link", "set", "vlan", "up")
 				l.sh(l.client, "ip", "addr", "add", client.String()+"/24", "dev", "vlan")
-			} else if strings.HasPrefix(test.options["ipvlan_mode"], "l3") { // nobody asks for link addresses there
+			} else if strings.HasPrefix(test.options["ipvlan_mode"], "l3") { // L3 modes have no ARP
 				l.sh(l.client, "ip", "route", "add", "10.99.0.0/24", "via", h.addr)
 			} else if test.out {
 				l.sh(l.client, "ip", "addr", "add", client.String()+"/24", "dev", "eth0")

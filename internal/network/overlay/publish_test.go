@@ -21,7 +21,8 @@ func request(port string, ip string, host uint16) engine.PortRequest {
 	return r
 }
 
-// TestPublish is a plain container's ports, from everywhere, in and out of a swarm, over a restart and a repair.
+// TestPublish checks a plain container's ports from every source, with and without a swarm, across a restart and a
+// repair.
 func TestPublish(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
@@ -35,7 +36,7 @@ func TestPublish(t *testing.T) {
 			name      string
 			from      *netns.Namespace
 			proto, to string
-			seen      netip.Addr // invalid: it must not get through
+			seen      netip.Addr // zero if the connection must fail
 		}{
 			{"outside", l.client, "tcp", h.addr + ":8080", client},
 			{"outside, UDP", l.client, "udp", h.addr + ":8080", client},
@@ -84,7 +85,7 @@ func TestPublish(t *testing.T) {
 	}
 
 	l.must(h.k.Close())
-	l.open(h) // before the first Apply, the mesh is from before
+	l.open(h) // the old mesh stays until the first Apply
 	late := l.run(h, "late", "", request("80/tcp", "", 8083))
 	check("in a swarm, after a restart")
 	for port, want := range map[string]string{":8083": "late", ":8090": "task"} {
@@ -104,7 +105,7 @@ func TestPublish(t *testing.T) {
 	}
 }
 
-// TestPublishBesideProcesses: what a process of the host listens on is refused, in words that name it.
+// TestPublishBesideProcesses checks that a port in use on the host is rejected with the name of its process.
 func TestPublishBesideProcesses(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
@@ -134,7 +135,7 @@ func TestPublishBesideProcesses(t *testing.T) {
 		l.must(h.k.Detach(t.Context(), "c"))
 	}
 
-	// The routing mesh cannot ask before it takes them: it says whose they were.
+	// The routing mesh takes such ports regardless, and Check reports the conflict.
 	web := l.run(h, "web", "10.77.0.11")
 	l.apply(pub{"tcp", 9000, []*labBox{web}}, pub{"tcp", 9002, []*labBox{web}}, pub{"udp", 9001, []*labBox{web}})
 	found, err := h.k.Check(t.Context())

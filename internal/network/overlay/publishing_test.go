@@ -10,8 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// TestPublishing is what a service can want of its published ports: some addresses only, the node's address instead of the
-// client's, and one task for each client, the same through every node.
+// TestPublishing checks a service's port options: specific host addresses, masquerading, and stickiness across nodes.
 func TestPublishing(t *testing.T) {
 	l := newLab(t, 2)
 	l.six()
@@ -105,7 +104,7 @@ func TestPublishing(t *testing.T) {
 			}
 		}
 		stays(a.addr, b.addr)
-		var left []*labBox // without one of the others
+		var left []*labBox // all but one backend that this client does not use
 		for i, x := range boxes {
 			if x.id != mine && len(left) == i {
 				left = append(boxes[:i:i], boxes[i+1:]...)
@@ -119,7 +118,7 @@ func TestPublishing(t *testing.T) {
 		stays(a.addr)
 	}
 
-	// Others stay with theirs.
+	// Other clients are sticky too, and spread over the backends.
 	used := map[string]bool{}
 	for i := range 20 {
 		l.sh(l.client, "ip", "addr", "add", fmt.Sprintf("%s/32", clientNumber(i)), "dev", "lo")

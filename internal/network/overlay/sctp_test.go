@@ -19,8 +19,8 @@ const (
 	sctpInitAck = 2
 )
 
-// sctpPacket is an SCTP packet with the first or the second chunk of an association. It is made by hand because the
-// machines of the tests need not have SCTP sockets: what carries it is conntrack.
+// sctpPacket builds an INIT or INIT ACK packet. Raw packets work even without SCTP sockets in the kernel, since only
+// conntrack has to understand them.
 func sctpPacket(from, to uint16, chunk byte, verification, initiate uint32) []byte {
 	b := binary.BigEndian.AppendUint16(nil, from)
 	b = binary.BigEndian.AppendUint16(b, to)
@@ -34,7 +34,7 @@ func sctpPacket(from, to uint16, chunk byte, verification, initiate uint32) []by
 	return b
 }
 
-// rawSCTP is a socket of the namespace for packets of SCTP, of the family of an address.
+// rawSCTP opens a raw SCTP socket in a namespace, in the family of addr.
 func (l *lab) rawSCTP(s *netns.Namespace, of string) net.PacketConn {
 	l.t.Helper()
 	network, all := "ip4:132", "0.0.0.0"
@@ -51,8 +51,8 @@ func (l *lab) rawSCTP(s *netns.Namespace, of string) net.PacketConn {
 	return c
 }
 
-// TestSCTP begins an association through a published port, by way of another node, and through a virtual address: it is
-// led to a task's port, the answer comes back as from what was asked, and the task sees the client.
+// TestSCTP starts an association through the routing mesh and through a VIP. The task must see the client's address,
+// and the reply must come from the address that the client used.
 func TestSCTP(t *testing.T) {
 	l := newOverlayLab(t, 2)
 	l.six()

@@ -12,7 +12,8 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// dual gives network number n IPv6, fd0n::/64, and runs a container on each host, with 11, 12 … at the end of its addresses.
+// runDualStack adds fd0n::/64 to network n and runs a container on each host. Their addresses end in 11, 12 and so
+// on.
 func (l *overlayLab) dual(id string, n int, name string, hosts ...*labHost) (boxes []*labBox) {
 	l.t.Helper()
 	l.change(id, func(o *network.Overlay) {
@@ -36,8 +37,8 @@ func (l *overlayLab) dual(id string, n int, name string, hosts ...*labHost) (box
 	return boxes
 }
 
-// TestOverlayTwoFamilies is a network of the swarm with IPv6: between nodes and on one, by virtual address, over a restart and a
-// repair, and not under another's address.
+// TestOverlayTwoFamilies checks a dual-stack overlay network: local and remote traffic, VIPs, anti-spoofing, repair
+// and restart.
 func TestOverlayTwoFamilies(t *testing.T) {
 	l := newOverlayLab(t, 2)
 	id := l.net(1)
@@ -77,7 +78,7 @@ func TestOverlayTwoFamilies(t *testing.T) {
 	l.reaches(boxes[0], "[fd01::2]", "c3", "fd01::11")
 	l.doesNotReach(boxes[0].Namespace, "c1", "10.1.1.2")
 
-	// What is larger than one packet arrives.
+	// A transfer of many full-size packets succeeds.
 	c, err := dial(boxes[0].Namespace, "tcp", "", "[fd01::12]:80")
 	l.must(err)
 	defer c.Close()
@@ -90,7 +91,7 @@ func TestOverlayTwoFamilies(t *testing.T) {
 		t.Errorf("after %d bytes: %q %v", size, got, err)
 	}
 
-	// As another, or as nobody, it sends nothing.
+	// Packets with a spoofed source are dropped.
 	l.sh(boxes[0].Namespace, "ip", "addr", "add", "fd01::99/128", "dev", "eth1", "nodad")
 	before := boxes[1].datagram.Load()
 	u, err := dial(boxes[0].Namespace, "udp", "[fd01::99]:0", "[fd01::12]:80")
@@ -100,7 +101,7 @@ func TestOverlayTwoFamilies(t *testing.T) {
 		_, _ = fmt.Fprintln(u, "?")
 	}
 
-	if who, _, err := ask(boxes[0].Namespace, "udp", "[fd01::11]:0", "[fd01::12]:80"); who != "c2" { // comes after it
+	if who, _, err := ask(boxes[0].Namespace, "udp", "[fd01::11]:0", "[fd01::12]:80"); who != "c2" { // acts as a barrier
 		t.Errorf("as itself: %q %v", who, err)
 	}
 
@@ -131,7 +132,7 @@ func TestOverlayTwoFamilies(t *testing.T) {
 	}
 }
 
-// TestOverlaySubnets is a network of the swarm with two subnets of IPv4: their containers reach each other.
+// TestOverlaySubnets checks that containers in two IPv4 subnets of one overlay network reach each other.
 func TestOverlaySubnets(t *testing.T) {
 	l := newOverlayLab(t, 2)
 	id := l.net(1)
@@ -163,7 +164,7 @@ func TestOverlaySubnets(t *testing.T) {
 	check()
 }
 
-// TestEncryptedIPv6: of an encrypted network, what is sent over IPv6 is not to be read between the hosts either.
+// TestEncryptedIPv6 checks that an encrypted network also encrypts IPv6 traffic.
 func TestEncryptedIPv6(t *testing.T) {
 	l, secret, open := newEncryptedLab(t, 2)
 	veiled, bare := l.dual(secret, 1, "veiled", l.hosts...), l.dual(open, 2, "bare", l.hosts...)
@@ -176,8 +177,8 @@ func TestEncryptedIPv6(t *testing.T) {
 	}
 }
 
-// TestTunnelsOverIPv6 is nodes that reach each other by IPv6: the routing mesh and a network of the swarm, for both families, with
-// what is as large as a packet may be.
+// TestTunnelsOverIPv6 checks the routing mesh and an overlay network on an IPv6 underlay, with full-size packets of
+// both families.
 func TestTunnelsOverIPv6(t *testing.T) {
 	l := newOverlayLab(t, 2)
 	l.six()
@@ -185,7 +186,7 @@ func TestTunnelsOverIPv6(t *testing.T) {
 		h.six = true
 		l.sh(h.Namespace, "ip", "addr", "flush", "dev", "eth0", "scope", "global")
 		l.sh(h.Namespace, "ip", "addr", "add", h.addr6()+"/64", "dev", "eth0", "nodad")
-		l.sh(h.Namespace, "ip", "route", "add", clientAddr, "dev", "eth0") // answers to it go by the other host
+		l.sh(h.Namespace, "ip", "route", "add", clientAddr, "dev", "eth0") // replies to the client go through the other host
 	}
 
 	l.sh(l.hosts[0].Namespace, "ip", "addr", "add", l.hosts[0].addr+"/24", "dev", "eth0")

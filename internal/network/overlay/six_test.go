@@ -17,14 +17,14 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// client6 is the client's address of IPv6, see six.
+// client6 is the client's IPv6 address; see enableIPv6.
 const client6 = "fd77::250"
 
-// six gives the wire IPv6: host N is fd77::N.
+// enableIPv6 adds IPv6 to the wire. Host N gets fd77::N.
 func (l *lab) six() {
 	l.t.Helper()
 	give := func(s *netns.Namespace, addr string) {
-		l.sh(s, "sysctl", "-q", "-w", "net.ipv6.conf.eth0.accept_dad=0", "net.ipv6.conf.eth0.disable_ipv6=0") // addresses are there at once
+		l.sh(s, "sysctl", "-q", "-w", "net.ipv6.conf.eth0.accept_dad=0", "net.ipv6.conf.eth0.disable_ipv6=0") // addresses are usable at once
 		l.sh(s, "ip", "addr", "add", addr+"/64", "dev", "eth0", "nodad")
 	}
 	give(l.client, client6)
@@ -33,11 +33,11 @@ func (l *lab) six() {
 	}
 }
 
-// addr6 is the host's address of IPv6 on the wire.
+// addr6 returns the host's IPv6 address on the wire.
 func (h *labHost) addr6() string { return "fd77::" + strings.TrimPrefix(h.id, "n") }
 
-// TestTwoFamilies is a network of one host that has both families, one that has IPv6 only and one that has none: who reaches
-// whom, in and out, over repairs and a restart.
+// TestTwoFamilies checks connectivity on dual-stack, IPv6-only and IPv4-only local networks, across repairs and a
+// restart.
 func TestTwoFamilies(t *testing.T) {
 	l := newLab(t, 1)
 	l.six()
@@ -68,7 +68,7 @@ func TestTwoFamilies(t *testing.T) {
 		l.must(err)
 		return n.Containers[b.id].IPv6Address.Addr().String()
 	}
-	check := func(when string, strict bool) { // with what must not get through, which takes its time to be seen
+	check := func(when string, strict bool) { // strict adds the blocked paths, which are slow to test
 		t.Helper()
 		var all sync.WaitGroup
 		defer all.Wait()
@@ -76,7 +76,7 @@ func TestTwoFamilies(t *testing.T) {
 			name      string
 			from      *netns.Namespace
 			proto, to string
-			who, seen string // "": it must not get through
+			who, seen string // "" if the connection must fail
 		}{
 			{"one network", b.Namespace, "tcp", "[" + six(a, "dual") + "]:80", "a", six(b, "dual")},
 			{"one network, IPv4", b.Namespace, "tcp", a.addr.String() + ":80", "a", b.addr.String()},
@@ -101,7 +101,7 @@ func TestTwoFamilies(t *testing.T) {
 
 			all.Go(func() {
 				who, seen, err := ask(test.from, test.proto, "", test.to)
-				if test.who != "" && err != nil { // where an address was gone, the kernel forgets its connections a moment later
+				if test.who != "" && err != nil { // after an address is deleted, the kernel flushes its connections with a delay
 					who, seen, err = ask(test.from, test.proto, "", test.to)
 				}
 
@@ -135,7 +135,7 @@ func TestTwoFamilies(t *testing.T) {
 	}
 	check("at first", true)
 
-	// What leaves the host has the host's address.
+	// Outbound traffic is masqueraded.
 	var outside net.Listener
 	l.must(l.client.Do(func() (err error) {
 		outside, err = net.Listen("tcp6", "[::]:81")
@@ -187,7 +187,7 @@ func TestTwoFamilies(t *testing.T) {
 	l.open(h)
 	check("after a restart", true)
 
-	l.apply(pub{"tcp", 8090, []*labBox{l.run(h, "task", "10.77.0.11")}}) // beside a swarm's mesh
+	l.apply(pub{"tcp", 8090, []*labBox{l.run(h, "task", "10.77.0.11")}}) // add a routing mesh
 	check("in a swarm", true)
 	l.must(h.k.Close())
 	l.open(h)
@@ -198,7 +198,7 @@ func TestTwoFamilies(t *testing.T) {
 	}
 }
 
-// TestBridgeGetsIPv6 turns IPv6 of the network bridge on, changes its subnet and turns it off while containers run.
+// TestBridgeGetsIPv6 enables, renumbers and disables IPv6 on the default bridge while containers run.
 func TestBridgeGetsIPv6(t *testing.T) {
 	l := newLab(t, 1)
 	l.six()
@@ -241,7 +241,7 @@ func TestBridgeGetsIPv6(t *testing.T) {
 	again("off", false, "", "")
 }
 
-// TestHostWithoutIPv6: where IPv6 is turned off it stays so, and the mesh is of IPv4.
+// TestHostWithoutIPv6 checks that IPv6 stays disabled on such a host and that the mesh works over IPv4.
 func TestHostWithoutIPv6(t *testing.T) {
 	l := newLab(t, 2)
 	h := l.hosts[0]

@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// bigDesired is ports ports with 10 backends each, of which every task has its own, spread over nodes nodes.
+// bigDesired returns a mesh with the given numbers of nodes and ports. Each port has 10 tasks of its own.
 func bigDesired(h *labHost, nodes, ports int) network.Desired {
 	ing := &network.Ingress{Subnet: netip.MustParsePrefix("10.96.0.0/12"), VNI: labVNI, Port: 4789}
 	mesh := netip.MustParseAddr("10.96.0.0")
@@ -48,7 +48,7 @@ func bigDesired(h *labHost, nodes, ports int) network.Desired {
 	return network.Desired{Self: h.id, Ingress: ing}
 }
 
-// without is d less the last backend of its first port.
+// withoutOneBackend returns d without the last backend of its first port.
 func without(d network.Desired) network.Desired {
 	ing := *d.Ingress
 	ing.Ports = append([]network.Port(nil), ing.Ports...)
@@ -56,7 +56,7 @@ func without(d network.Desired) network.Desired {
 	return network.Desired{Self: d.Self, Ingress: &ing}
 }
 
-// BenchmarkApply is what a node pays for changes of the swarm, at two sizes.
+// BenchmarkApply measures mesh updates at two swarm sizes.
 func BenchmarkApply(b *testing.B) {
 	for _, size := range []struct{ nodes, ports int }{{3, 100}, {100, 1000}} {
 		l := newLab(b, 1)
@@ -97,7 +97,7 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// BenchmarkAttach is what a container's start pays, and its end.
+// BenchmarkAttach measures attaching and detaching a container.
 func BenchmarkAttach(b *testing.B) {
 	l := newLab(b, 1)
 	k := l.hosts[0].k
@@ -128,8 +128,8 @@ func BenchmarkAttach(b *testing.B) {
 	})
 }
 
-// BenchmarkBackend is what a node with 50 containers on a network pays when one of a service's 1,000 tasks there, all of them
-// elsewhere, comes or goes: until every container leads to the others only. CPU time is that of the whole process.
+// BenchmarkBackend measures updating 50 local containers when one of a service's 1,000 remote tasks comes or goes. It
+// reports the CPU time of the whole process.
 func BenchmarkBackend(b *testing.B) {
 	const containers, tasks = 50, 1000
 	l := newOverlayLab(b, 1)
@@ -181,8 +181,8 @@ func BenchmarkBackend(b *testing.B) {
 	b.ReportMetric(float64(used)/float64(n)/1e6, "CPU-ms/op")
 }
 
-// BenchmarkNetworks is a node that is on 200 networks with 500 services and 1,000 endpoints in all, and has a container on
-// each network: what that takes to make, and then a change of one network, and the comparison of everything every 5 s.
+// BenchmarkNetworks measures setup, a single change and a full reconcile on a node with 200 networks, 500 services
+// and 1,000 endpoints, and one local container per network.
 func BenchmarkNetworks(b *testing.B) {
 	const networks, services, endpoints = 200, 500, 1000
 	l := newOverlayLab(b, 1)
@@ -272,7 +272,8 @@ func BenchmarkNetworks(b *testing.B) {
 	})
 }
 
-// memory is what the process and the kernel use, in KB. The kernel's part is that of the whole machine, which is to do nothing else.
+// memoryKB returns the memory use of the process plus the kernel. The kernel's part is machine-wide, so the machine
+// must be otherwise idle.
 func memory(b *testing.B) float64 {
 	runtime.GC()
 	var m runtime.MemStats

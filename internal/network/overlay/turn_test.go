@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestTurn: a comparison ends when somebody brings a change, but not one that has to be made up for.
+// TestYieldingMutex checks that Lock cancels background work unless it must finish.
 func TestTurn(t *testing.T) {
 	var turn yieldingMutex
 	began := make(chan struct{})
@@ -34,7 +34,7 @@ func TestTurn(t *testing.T) {
 		t.Errorf("%v, %v", yielded, err)
 	}
 
-	turn.waiters.Add(1) // it came before the comparison could be told to end
+	turn.waiters.Add(1) // a waiter that arrived before the work started
 	if yielded, _ = turn.runYielding(t.Context(), false, context.Context.Err); !yielded {
 		t.Error("who waited already is not let in")
 	}

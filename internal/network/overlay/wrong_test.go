@@ -13,12 +13,11 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// TestForeignTunnel has a host that is no node send into a network of the swarm: nothing of it arrives, until the host
-// becomes a node, and again after it is one no more.
+// TestForeignTunnel checks that VXLAN packets from a host are accepted only while it is a node of the network.
 func TestForeignTunnel(t *testing.T) {
 	l, id, boxes := threeOn(t)
 	victim, at := boxes[0], netip.MustParseAddr("10.1.1.11")
-	// The client outside has a tunnel like a node's, with all addresses right.
+	// Give the external client a tunnel that is configured like a node's.
 	nl := l.handle(l.client)
 	o := l.nets[id]
 	l.must(nl.LinkAdd(&netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{
@@ -43,10 +42,10 @@ func TestForeignTunnel(t *testing.T) {
 		l.must(err)
 		defer c.Close()
 		for range 20 {
-			_, _ = fmt.Fprintln(c, "?") // without a way there, the kernel may say so with the next one
+			_, _ = fmt.Fprintln(c, "?") // a write may return the ICMP error of the previous one
 		}
 	}
-	// What is sent after it, from a node, arrives after it.
+	// A later round trip from a node acts as a barrier.
 	arrives := func() bool {
 		t.Helper()
 		before := victim.datagram.Load()
@@ -63,7 +62,7 @@ func TestForeignTunnel(t *testing.T) {
 		t.Error("after a change of the network, what a host sends that is no node arrives")
 	}
 
-	// The test would see it: with the host among the nodes it arrives.
+	// Control: the packets arrive once the client is a peer.
 	d := l.desiredOn(l.hosts[0])
 	grown := *d.Overlays[0]
 	grown.Peers = append(grown.Peers, network.Peer{NodeID: "n9", Underlay: netip.MustParseAddr(clientAddr)})
@@ -76,14 +75,14 @@ func TestForeignTunnel(t *testing.T) {
 	}
 }
 
-// TestSpoof has a container send as somebody else: nothing of it arrives, on its own host or on another. What tells is the
-// same without the rules.
+// TestSpoof checks that packets with a spoofed source reach neither local nor remote containers. As a control, they
+// arrive once the rules are deleted.
 func TestSpoof(t *testing.T) {
 	l, id, boxes := threeOn(t)
 	from := boxes[0]
 	near := l.runIn(l.hosts[0], "c4", id, "10.1.1.14")
 	l.sh(from.Namespace, "ip", "addr", "add", "10.1.1.12/32", "dev", "eth1") // another container's
-	l.sh(from.Namespace, "ip", "addr", "add", "10.9.9.9/32", "dev", "eth1")  // and nobody's
+	l.sh(from.Namespace, "ip", "addr", "add", "10.9.9.9/32", "dev", "eth1")  // unassigned
 	for i, b := range []*labBox{from, near} {
 		l.sh(b.Namespace, "sysctl", "-q", "-w", "net.ipv6.conf.eth1.disable_ipv6=0")
 		l.sh(b.Namespace, "ip", "addr", "add", fmt.Sprintf("fd00::%d/64", i+1), "dev", "eth1", "nodad")
@@ -105,7 +104,7 @@ func TestSpoof(t *testing.T) {
 			_, _ = fmt.Fprintln(c, "?")
 		}
 
-		l.reaches(from, addr, to.id, "10.1.1.11") // comes after it
+		l.reaches(from, addr, to.id, "10.1.1.11") // acts as a barrier
 		return to.datagram.Load() > before+1
 	}
 	sixArrives := func() bool {

@@ -59,11 +59,11 @@ func TestListens(t *testing.T) {
 	}
 }
 
-// inNewNamespace calls fn on a thread with a network of its own, which ends with it. The loopback is up.
+// inNewNamespace calls fn on a thread in a temporary network namespace whose loopback interface is up.
 func inNewNamespace(fn func()) error {
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // and never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		err := unix.Unshare(unix.CLONE_NEWNET)
 		if err == nil {
 			err = netlink.LinkSetUp(&netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Name: "lo"}})

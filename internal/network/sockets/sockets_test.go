@@ -13,7 +13,7 @@ func TestSocketOn(t *testing.T) {
 	for _, tt := range []struct {
 		name, line, protocol, ip string
 		port                     uint16
-		inode                    string // "": not it
+		inode                    string // "" if the line must not match
 	}{
 		{"all addresses", listen, "tcp", "0.0.0.0", 9000, "3661"},
 		{"its address", listen, "tcp", "127.0.0.1", 9000, "3661"},

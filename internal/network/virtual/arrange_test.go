@@ -11,7 +11,8 @@ import (
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
-// TestArrange: all backends are there once, and whoever stayed and has a place among so many keeps it.
+// TestArrange checks that the result is a permutation in which remaining backends keep their position if it still
+// exists.
 func TestArrange(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		backends := rapid.SliceOfDistinct(rapid.Custom(func(t *rapid.T) netip.Addr {

@@ -24,8 +24,8 @@ import (
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
-// world is a container's namespace with addresses of its own on the loopback interface, which stand for tasks: each
-// answers with its address.
+// sandbox is a container's namespace. Addresses on its loopback interface act as tasks, and respond with their
+// address.
 type world struct {
 	t  *testing.T
 	ns *netns.Namespace
@@ -80,7 +80,7 @@ func newWorld(t *testing.T) *world {
 		t.Fatal(err)
 	}
 
-	// The subnet leads to the interface, as in a container; only tasks' addresses are there.
+	// Route the whole subnet to the interface, as in a container, but assign only the tasks' addresses.
 	subnet := &net.IPNet{IP: net.IPv4(10, 1, 0, 0).To4(), Mask: net.CIDRMask(24, 32)}
 	if err := h.RouteAdd(&netlink.Route{
 		LinkIndex: lo.Attrs().Index,
@@ -102,7 +102,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// serve answers on port 80 of TCP and UDP with the address.
+// serve responds with a on its TCP and UDP port 80.
 func (w *world) serve(a netip.Addr) {
 	at := netip.AddrPortFrom(a, 80)
 	err := w.ns.Do(func() error {
@@ -124,7 +124,7 @@ func (w *world) serve(a netip.Addr) {
 					return
 				}
 
-				go func() { // a line for a line
+				go func() { // one line per byte received
 					defer c.Close()
 					b := make([]byte, 1)
 					for {
@@ -170,7 +170,7 @@ func (w *world) dial(network string, to netip.Addr) (c net.Conn, err error) {
 	return c, err
 }
 
-// ask sends one byte and returns the answer.
+// query sends one byte and returns the response.
 func ask(c net.Conn) (string, error) {
 	c.SetDeadline(time.Now().Add(2 * time.Second))
 	if _, err := c.Write([]byte("?")); err != nil {
@@ -181,7 +181,7 @@ func ask(c net.Conn) (string, error) {
 	return strings.TrimSpace(string(b[:n])), err
 }
 
-// who asks so many new connections who answers.
+// sampleBackends opens n connections and counts them by backend.
 func (w *world) who(proto string, to netip.Addr, n int) map[string]int {
 	w.t.Helper()
 	got := map[string]int{}
@@ -203,7 +203,7 @@ func (w *world) who(proto string, to netip.Addr, n int) map[string]int {
 	return got
 }
 
-// TestSticky: a container that is to stay with one backend does, while others go.
+// TestSticky checks that a container keeps its backend when another backend is removed.
 func TestSticky(t *testing.T) {
 	w := newWorld(t)
 	w.apply(network.VIP{Addr: vip, Backends: tasks, Sticky: true})
@@ -289,7 +289,7 @@ func TestAConnectionStaysWithItsBackendAndADatagramMoves(t *testing.T) {
 		t.Errorf("the next datagram went to %q: %v", a, err)
 	}
 
-	// A flow is remembered from before the table was written anew, and from since then.
+	// Flows must move whether they began before or after the table was last rewritten.
 	w.apply(network.VIP{Addr: vip, Backends: tasks[1:]})
 	later, err := w.dial("udp4", other)
 	if err != nil {
@@ -337,7 +337,7 @@ func TestWithoutABackendConnectionsAreRefusedAtOnce(t *testing.T) {
 	w.who("tcp4", vip, 5)
 }
 
-// TestNoConnectionIsLostWhileBackendsChange makes connections as fast as it can while the table is replaced, and changed.
+// TestNoConnectionIsLostWhileBackendsChange connects in a tight loop while the table is replaced and updated.
 func TestNoConnectionIsLostWhileBackendsChange(t *testing.T) {
 	w := newWorld(t)
 	w.apply(network.VIP{Addr: vip, Backends: tasks})
@@ -391,14 +391,14 @@ func TestNothingIsLeft(t *testing.T) {
 	w := newWorld(t)
 	w.apply(network.VIP{Addr: vip, Backends: tasks})
 	w.apply()
-	w.apply() // and of nothing
+	w.apply() // removing a missing table succeeds
 	var out []byte
 	if err := w.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").CombinedOutput(); return err }); err != nil || len(out) > 0 {
 		t.Errorf("%v: %s", err, out)
 	}
 }
 
-// TestManyServices has as many services as a large stack on one network.
+// TestManyServices applies 1,000 services in one transaction.
 func TestManyServices(t *testing.T) {
 	w := newWorld(t)
 	var vips []network.VIP
@@ -415,7 +415,7 @@ func TestManyServices(t *testing.T) {
 	}
 }
 
-// TestManyTasks has more tasks of one service than fit into one message to the kernel.
+// TestManyTasks applies more backends than fit into one netlink message.
 func TestManyTasks(t *testing.T) {
 	w := newWorld(t)
 	v := network.VIP{Addr: vip}
@@ -429,7 +429,7 @@ func TestManyTasks(t *testing.T) {
 	}
 }
 
-// TestChange writes what differs, and compares with what is written from nothing.
+// TestChange compares incremental updates with a full rewrite.
 func TestChange(t *testing.T) {
 	w, fresh := newWorld(t), newWorld(t)
 	third := netip.MustParseAddr("10.1.0.4")
@@ -473,7 +473,7 @@ func TestChange(t *testing.T) {
 		old = vips
 	}
 
-	// Others have taken the table away.
+	// Change recreates a deleted table.
 	w.apply()
 	if err := virtual.Change(w.ns, old, []network.VIP{{Addr: vip, Backends: tasks[:1]}}); err != nil {
 		t.Fatal(err)
@@ -482,7 +482,7 @@ func TestChange(t *testing.T) {
 	w.who("tcp4", vip, 3)
 }
 
-// ruleset is all rules, in an order that does not depend on when each was made.
+// ruleset returns the sorted lines of the namespace's ruleset.
 func (w *world) ruleset() []string {
 	w.t.Helper()
 	var out []byte
@@ -504,7 +504,7 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// BenchmarkChange has one task of one service come and go: in one namespace, and in those of a node with 50 containers.
+// BenchmarkChange adds and removes one backend, in one namespace and in 50.
 func BenchmarkChange(b *testing.B) {
 	for _, size := range []struct{ containers, services, tasks int }{{1, 50, 10}, {1, 1, 1000}, {50, 50, 10}, {50, 1, 1000}} {
 		b.Run(fmt.Sprintf("%dx%dx%d", size.containers, size.services, size.tasks), func(b *testing.B) {
@@ -535,7 +535,7 @@ func BenchmarkChange(b *testing.B) {
 	}
 }
 
-// many are services with as many tasks each, for a new namespace.
+// benchFixture returns a new namespace and VIPs with the given number of tasks each.
 func many(b *testing.B, services, tasks int) (*netns.Namespace, []network.VIP) {
 	ns := newNamespace(b)
 	var vips []network.VIP

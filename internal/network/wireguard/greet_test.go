@@ -8,7 +8,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// TestGreetings: of two nodes that wait for each other's answer, one greets the other again, and nobody else is disturbed.
+// TestHandshakeRetries checks that only one side of a pending handshake retries, and that other peers are untouched.
 func TestGreetings(t *testing.T) {
 	now := time.Unix(10000, 0)
 	small, large := newKey(t).PublicKey(), newKey(t).PublicKey()

@@ -21,7 +21,7 @@ func newKey(t *testing.T) wgtypes.Key {
 	return k
 }
 
-// TestDifference: only what is different is written, so that sessions with other nodes go on.
+// TestDifference checks that only changed settings are written, so that other sessions continue.
 func TestDifference(t *testing.T) {
 	now := time.Unix(10000, 0)
 	own, a, b := newKey(t), newKey(t).PublicKey(), newKey(t).PublicKey()
@@ -105,7 +105,7 @@ func TestDifference(t *testing.T) {
 	}
 }
 
-// TestSilent: a node counts as silent when it had time to answer and has not.
+// TestUnresponsivePeers checks that a peer is reported only after it has had time to respond.
 func TestSilent(t *testing.T) {
 	now := time.Unix(10000, 0)
 	key := newKey(t).PublicKey()
@@ -129,7 +129,7 @@ func TestSilent(t *testing.T) {
 	}
 }
 
-// TestKeys: a key that others use is kept until they use the next one, over restarts, and only root may read it.
+// TestKeys checks that a key survives restarts until its successor is used, and that the file is private.
 func TestKeys(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state", "keys.json")
 	load := func() *Keys {
