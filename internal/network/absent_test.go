@@ -10,25 +10,25 @@ import (
 
 func TestWithoutTheTasksOfANode(t *testing.T) {
 	a, b, vip := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("10.0.0.9")
-	make := func(backends []Backend, addrs []netip.Addr) Desired {
-		ends := []Endpoint{{Addr: a, NodeID: "n1"}, {Addr: b, NodeID: "n2"}}
+	desired := func(backends []Backend, addrs []netip.Addr) Desired {
+		endpoints := []Endpoint{{Addr: a, NodeID: "n1"}, {Addr: b, NodeID: "n2"}}
 		return Desired{
 			Self:    "n1",
-			Ingress: &Ingress{Endpoints: ends, Ports: []Port{{Protocol: "tcp", Published: 8080, Backends: backends}}},
+			Ingress: &Ingress{Endpoints: endpoints, Ports: []Port{{Protocol: "tcp", Published: 8080, Backends: backends}}},
 			Overlays: []*Overlay{{
-				ID: "o", Endpoints: ends, VIPs: []VIP{{Addr: vip, Backends: addrs}},
+				ID: "o", Endpoints: endpoints, VIPs: []VIP{{Addr: vip, Backends: addrs}},
 				Names: []Name{{Name: "tasks.web", Addrs: addrs}, {Name: "web", Addrs: []netip.Addr{vip}}},
 			}},
 		}
 	}
-	whole := func() Desired { return make([]Backend{{a, 80}, {b, 80}}, []netip.Addr{a, b}) }
+	complete := func() Desired { return desired([]Backend{{a, 80}, {b, 80}}, []netip.Addr{a, b}) }
 	equal := cmp.Options{cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}, netip.Prefix{})}
-	d := whole()
-	if diff := cmp.Diff(make([]Backend{{a, 80}}, []netip.Addr{a}), d.Without(map[string]bool{"n2": true}), equal); diff != "" {
+	d := complete()
+	if diff := cmp.Diff(desired([]Backend{{a, 80}}, []netip.Addr{a}), d.Without(map[string]bool{"n2": true}), equal); diff != "" {
 		t.Error(diff)
 	}
 
-	if diff := cmp.Diff(whole(), d, equal); diff != "" {
+	if diff := cmp.Diff(complete(), d, equal); diff != "" {
 		t.Errorf("what it was made of has changed: %s", diff)
 	}
 

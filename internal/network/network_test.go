@@ -220,7 +220,7 @@ func TestDeriveWithoutANetwork(t *testing.T) {
 // inputs generates records that collide on purpose: few addresses, few ports, few services.
 func inputs(t *rapid.T) Input {
 	in := Input{Network: ingressNetwork(), Port: 4789}
-	pick := func(label string, max int) int { return rapid.IntRange(0, max).Draw(t, label) }
+	pick := func(label string, limit int) int { return rapid.IntRange(0, limit).Draw(t, label) }
 	if pick("encrypted", 2) == 0 {
 		in.Network.DriverState.Options[cluster.OptionEncrypted] = ""
 	}
@@ -278,7 +278,7 @@ func ingresses(t *rapid.T, label string) *Ingress {
 	return Derive(in)
 }
 
-func TestDeltaMakesTheOneOutOfTheOther(t *testing.T) {
+func TestDeltaRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := ingresses(t, "a"), ingresses(t, "b")
 		before, err := store.Marshal(a)

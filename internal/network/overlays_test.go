@@ -18,7 +18,7 @@ func overlayNetwork(id, subnet, vni string) *cluster.Network {
 	return n
 }
 
-func on(t *cluster.Task, networkID, addr string, slot int) *cluster.Task {
+func withAddr(t *cluster.Task, networkID, addr string, slot int) *cluster.Task {
 	t.Slot, t.ServiceName = slot, t.ServiceID+"-name"
 	t.NetworksAttachments = append(t.NetworksAttachments, swarm.NetworkAttachment{
 		Network: swarm.Network{ID: networkID}, Addresses: []netip.Prefix{netip.MustParsePrefix(addr + "/24")},
@@ -59,16 +59,16 @@ func TestDeriveOverlays(t *testing.T) {
 			serviceOn("web", "a", "10.1.0.2", "www", "www"), serviceOn("rr", "a", ""), serviceOn("none", "a", "10.1.0.3"), serviceOn("other", "b", "10.2.0.2"),
 		},
 		Tasks: []*cluster.Task{
-			on(task("t1", "web", "n1", "", run, run), "a", "10.1.0.11", 1),
-			on(task("t2", "web", "n2", "", run, run), "a", "10.1.0.10", 2),
-			on(task("t3", "web", "n2", "", run, shut), "a", "10.1.0.12", 3),      // shutting down
-			on(task("t4", "web", "down", "", run, run), "a", "10.1.0.13", 4),     // its node is down
-			on(task("t5", "web", "n2", "", shut, shut), "a", "10.1.0.14", 5),     // exited
-			on(task("t6", "web", "n1", "", ready, run), "a", "10.1.0.15", 6),     // not running yet
-			on(task("t7", "rr", "n1", "", run, run), "a", "10.1.0.20", 0),        // of a global service
-			on(task("t8", "other", "", "", run, run), "b", "10.2.0.9", 1),        // without a node
-			on(task("t9", "gone", "n2", "", run, run), "a", "10.1.0.30", 1),      // of a service that is removed
-			on(task("ta", "web", "n1", "", run, run), "ingress", "10.0.0.40", 9), // only on the mesh
+			withAddr(task("t1", "web", "n1", "", run, run), "a", "10.1.0.11", 1),
+			withAddr(task("t2", "web", "n2", "", run, run), "a", "10.1.0.10", 2),
+			withAddr(task("t3", "web", "n2", "", run, shut), "a", "10.1.0.12", 3),      // shutting down
+			withAddr(task("t4", "web", "down", "", run, run), "a", "10.1.0.13", 4),     // its node is down
+			withAddr(task("t5", "web", "n2", "", shut, shut), "a", "10.1.0.14", 5),     // exited
+			withAddr(task("t6", "web", "n1", "", ready, run), "a", "10.1.0.15", 6),     // not running yet
+			withAddr(task("t7", "rr", "n1", "", run, run), "a", "10.1.0.20", 0),        // of a global service
+			withAddr(task("t8", "other", "", "", run, run), "b", "10.2.0.9", 1),        // without a node
+			withAddr(task("t9", "gone", "n2", "", run, run), "a", "10.1.0.30", 1),      // of a service that is removed
+			withAddr(task("ta", "web", "n1", "", run, run), "ingress", "10.0.0.40", 9), // only on the mesh
 		},
 	}
 	got := DeriveOverlays(in, []*cluster.Network{overlayNetwork("b", "10.2.0.0/24", "4098"), overlayNetwork("a", "10.1.0.0/24", "4097"), ingress})
@@ -154,10 +154,10 @@ func TestHostNames(t *testing.T) {
 		Services: []*cluster.Service{serviceOn("db", "a", "10.1.0.2"), serviceOn("web", "a", "10.1.0.3")},
 	}
 	for i, host := range []string{"DB-{{.Task.Slot}}", "DB-{{.Task.Slot}}", "web-name", "{{.Broken", "twin", "twin"} {
-		k := on(task(string(rune('a'+i)), "db", "n1", "", run, run), "a", "10.1.0.1"+string(rune('0'+i)), i+1)
-		k.Spec.ContainerSpec = &swarm.ContainerSpec{Hostname: host}
-		k.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: "0123456789a" + string(rune('a'+i)) + "beyond"}
-		in.Tasks = append(in.Tasks, k)
+		tsk := withAddr(task(string(rune('a'+i)), "db", "n1", "", run, run), "a", "10.1.0.1"+string(rune('0'+i)), i+1)
+		tsk.Spec.ContainerSpec = &swarm.ContainerSpec{Hostname: host}
+		tsk.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: "0123456789a" + string(rune('a'+i)) + "beyond"}
+		in.Tasks = append(in.Tasks, tsk)
 	}
 
 	got := map[string][]netip.Addr{}
@@ -177,10 +177,10 @@ func TestHostNames(t *testing.T) {
 
 // TestAttachments checks that a plain container's first name is canonical and the others are aliases.
 func TestAttachments(t *testing.T) {
-	box := on(task("t1", "", "n1", "", swarm.TaskStateRunning, swarm.TaskStateRunning), "a", "10.1.0.11", 0)
-	box.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: "c"}
-	box.Spec.Networks = []swarm.NetworkAttachmentConfig{{Target: "a", Aliases: []string{"Box", "alias"}}}
-	in := Input{Nodes: []*cluster.Node{node("n1", 1, swarm.NodeStateReady)}, Tasks: []*cluster.Task{box}}
+	attachment := withAddr(task("t1", "", "n1", "", swarm.TaskStateRunning, swarm.TaskStateRunning), "a", "10.1.0.11", 0)
+	attachment.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: "c"}
+	attachment.Spec.Networks = []swarm.NetworkAttachmentConfig{{Target: "a", Aliases: []string{"Box", "alias"}}}
+	in := Input{Nodes: []*cluster.Node{node("n1", 1, swarm.NodeStateReady)}, Tasks: []*cluster.Task{attachment}}
 	got := DeriveOverlays(in, []*cluster.Network{overlayNetwork("a", "10.1.0.0/24", "4097")})
 	at := addrs("10.1.0.11")
 	if d := cmp.Diff([]Name{{"alias", at, true}, {"box", at, false}}, got[0].Names, byValue); d != "" || len(got[0].Endpoints) != 1 {
@@ -194,7 +194,7 @@ func TestEncryptedOverlay(t *testing.T) {
 	can, cannot := node("can", 1, swarm.NodeStateReady), node("cannot", 2, swarm.NodeStateReady)
 	can.Encryption = cluster.Encryption{Key: "key", Port: 7946}
 	in := Input{Nodes: []*cluster.Node{can, cannot}, Tasks: []*cluster.Task{
-		on(task("t1", "web", "can", "", run, run), "a", "10.1.0.11", 1), on(task("t2", "web", "cannot", "", run, run), "a", "10.1.0.12", 2),
+		withAddr(task("t1", "web", "can", "", run, run), "a", "10.1.0.11", 1), withAddr(task("t2", "web", "cannot", "", run, run), "a", "10.1.0.12", 2),
 	}}
 	n := overlayNetwork("a", "10.1.0.0/24", "4097")
 	n.DriverState.Options[cluster.OptionEncrypted] = ""
@@ -223,7 +223,7 @@ func TestFamilies(t *testing.T) {
 		NetworkID: "a",
 		Addr:      netip.MustParsePrefix("fd01::2/64"),
 	})
-	one := on(task("t1", "web", "n1", "", run, run), "a", "10.1.0.11", 1)
+	one := withAddr(task("t1", "web", "n1", "", run, run), "a", "10.1.0.11", 1)
 	one.NetworksAttachments[0].Addresses = append(one.NetworksAttachments[0].Addresses, netip.MustParsePrefix("fd01::11/64"))
 	got := DeriveOverlays(Input{
 		Nodes:    []*cluster.Node{node("n1", 1, swarm.NodeStateReady)},

@@ -9,7 +9,7 @@ import (
 )
 
 // TestIngressIPv6 checks that tasks get matching IPv6 addresses and that hosts without IPv6 are left out.
-func TestSix(t *testing.T) {
+func TestIngressIPv6(t *testing.T) {
 	addr := netip.MustParseAddr
 	i := &Ingress{
 		Subnet:  netip.MustParsePrefix("10.255.0.0/16"),
@@ -50,15 +50,15 @@ func TestSix(t *testing.T) {
 	}
 }
 
-func TestTwinLeadsBack(t *testing.T) {
+func TestTwinRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bits := rapid.IntRange(8, 29).Draw(t, "bits")
-		four := netip.PrefixFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "subnet"))), bits).Masked()
-		six := netip.PrefixFrom(netip.AddrFrom16([16]byte(append([]byte{0xfd}, rapid.SliceOfN(rapid.Byte(), 15, 15).Draw(t, "subnet of IPv6")...))), rapid.IntRange(16, 96+bits).Draw(t, "bits of IPv6")).Masked()
-		a := Twin(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "address"))), netip.PrefixFrom(four.Addr(), bits), four) // a random address in the subnet
-		b := Twin(a, four, six)
-		if !four.Contains(a) || !six.Contains(b) || Twin(b, six, four) != a {
-			t.Fatalf("%s of %s is %s of %s, and that %s", a, four, b, six, Twin(b, six, four))
+		subnet4 := netip.PrefixFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "subnet"))), bits).Masked()
+		prefix6 := netip.PrefixFrom(netip.AddrFrom16([16]byte(append([]byte{0xfd}, rapid.SliceOfN(rapid.Byte(), 15, 15).Draw(t, "subnet of IPv6")...))), rapid.IntRange(16, 96+bits).Draw(t, "bits of IPv6")).Masked()
+		a := Twin(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "address"))), netip.PrefixFrom(subnet4.Addr(), bits), subnet4) // a random address in the subnet
+		b := Twin(a, subnet4, prefix6)
+		if !subnet4.Contains(a) || !prefix6.Contains(b) || Twin(b, prefix6, subnet4) != a {
+			t.Fatalf("%s of %s is %s of %s, and that %s", a, subnet4, b, prefix6, Twin(b, prefix6, subnet4))
 		}
 	})
 }

@@ -28,7 +28,7 @@ func BenchmarkOverlays(b *testing.B) {
 		in.Services = append(in.Services, serviceOn(id, networks[at].ID, fmt.Sprintf("10.1.%d.%d", at, 10+i/200)))
 		for k := range 2 {
 			t := task(fmt.Sprint("t", i, "-", k), id, fmt.Sprint("n", (i+k)%3), "", run, run)
-			in.Tasks = append(in.Tasks, on(t, networks[at].ID, fmt.Sprintf("10.1.%d.%d", at, 100+i/200*2+k), k+1))
+			in.Tasks = append(in.Tasks, withAddr(t, networks[at].ID, fmt.Sprintf("10.1.%d.%d", at, 100+i/200*2+k), k+1))
 		}
 	}
 

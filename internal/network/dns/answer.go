@@ -95,7 +95,7 @@ func resolveLocal(names *Names, view *View, q *dns.Msg) *dns.Msg {
 		return r
 	}
 
-	addrs, known := names.Lookup(view, question.Name)
+	addrs, known := names.lookup(view, question.Name)
 	if !known {
 		return nil
 	}

@@ -20,7 +20,7 @@ import (
 var addr = netip.MustParseAddr
 
 // testNames returns two networks. On "front", two containers share an alias.
-func table() *Names {
+func testNames() *Names {
 	return NewNames([]Record{
 		{
 			Network:     "n1",
@@ -50,7 +50,7 @@ func table() *Names {
 	})
 }
 
-func asker(networks ...string) *View {
+func viewOf(networks ...string) *View {
 	view := &View{Networks: networks, Links: map[string]string{"Base": "DB"}}
 	for _, n := range networks {
 		view.Subnets = append(view.Subnets, map[string]netip.Prefix{"n1": netip.MustParsePrefix("10.1.0.0/24"), "n2": netip.MustParsePrefix("10.2.0.0/24")}[n])
@@ -58,20 +58,20 @@ func asker(networks ...string) *View {
 	return view
 }
 
-func session(view *View) *Session {
+func newSession(view *View) *Session {
 	s := New(Config{Log: slog.New(slog.DiscardHandler)})
-	s.SetNames(table())
-	x := &Session{server: s, forwardSlots: make(chan struct{}, maxForwardsPerSession)}
-	x.view.Store(view)
-	return x
+	s.SetNames(testNames())
+	session := &Session{server: s, forwardSlots: make(chan struct{}, maxForwardsPerSession)}
+	session.view.Store(view)
+	return session
 }
 
-func question(name string, kind uint16) *dns.Msg {
+func newQuery(name string, kind uint16) *dns.Msg {
 	return new(dns.Msg).SetQuestion(dns.Fqdn(name), kind)
 }
 
 // summarize returns the response code and the sorted answer data.
-func shown(r *dns.Msg) string {
+func summarize(r *dns.Msg) string {
 	out := []string{}
 	for _, rr := range r.Answer {
 		switch v := rr.(type) {
@@ -91,44 +91,44 @@ func shown(r *dns.Msg) string {
 func TestAnswers(t *testing.T) {
 	for _, test := range []struct {
 		name string
-		a    *View
+		view *View
 		q    *dns.Msg
 		want string
 	}{
-		{"by name", asker("n1"), question("web1", dns.TypeA), "NOERROR 10.1.0.2"},
-		{"in capitals", asker("n1"), question("WEB1", dns.TypeA), "NOERROR 10.1.0.2"},
-		{"by short ID", asker("n1"), question("a1b2c3d4e5f6", dns.TypeA), "NOERROR 10.1.0.2"},
-		{"a name with a dot", asker("n1"), question("my.host", dns.TypeA), "NOERROR 10.1.0.2"},
-		{"with its network", asker("n1"), question("web1.front", dns.TypeA), "NOERROR 10.1.0.2"},
-		{"with another network", asker("n1"), question("web.back", dns.TypeA), "NXDOMAIN"},
-		{"with the second network", asker("n1", "n2"), question("web.back", dns.TypeA), "NOERROR 10.2.0.9"},
-		{"a shared alias", asker("n1"), question("web", dns.TypeA), "NOERROR 10.1.0.2 10.1.0.3"},
-		{"the first network's", asker("n2", "n1"), question("web", dns.TypeA), "NOERROR 10.2.0.9"},
-		{"of another network", asker("n1"), question("db", dns.TypeA), "NXDOMAIN"},
-		{"a link", asker("n2"), question("base", dns.TypeA), "NOERROR 10.2.0.2"},
-		{"IPv6", asker("n2"), question("db", dns.TypeAAAA), "NOERROR fd00::2"},
-		{"any", asker("n2"), question("db", dns.TypeANY), "NOERROR 10.2.0.2 fd00::2"},
-		{"no IPv6", asker("n1"), question("web1", dns.TypeAAAA), "NOERROR"},
-		{"another type", asker("n1"), question("web1", dns.TypeMX), "NOERROR"},
-		{"a name without an address", asker("n2"), question("nobody", dns.TypeA), "NOERROR"},
-		{"no such name", asker("n1"), question("nothing", dns.TypeA), "NXDOMAIN"},
-		{"no networks", asker(), question("web1", dns.TypeA), "NXDOMAIN"},
-		{"reverse", asker("n1"), question("2.0.1.10.in-addr.arpa", dns.TypePTR), "NOERROR web1.front."},
-		{"reverse of nobody", asker("n1"), question("77.0.1.10.in-addr.arpa", dns.TypePTR), "NXDOMAIN"},
-		{"reverse of another network", asker("n1"), question("2.0.2.10.in-addr.arpa", dns.TypePTR), "NXDOMAIN"},
-		{"reverse of nothing", asker("n1"), question("x.in-addr.arpa", dns.TypePTR), "NXDOMAIN"},
-		{"no question", asker("n1"), new(dns.Msg), "FORMERR"},
-		{"two questions", asker("n1"), &dns.Msg{Question: []dns.Question{question("a", 1).Question[0], question("b", 1).Question[0]}}, "FORMERR"},
-		{"an update", asker("n1"), new(dns.Msg).SetUpdate("front."), "NOTIMP"},
-		{"EDNS of the future", asker("n1"), func() *dns.Msg {
-			q := question("web1", dns.TypeA).SetEdns0(1232, false)
+		{"by name", viewOf("n1"), newQuery("web1", dns.TypeA), "NOERROR 10.1.0.2"},
+		{"in capitals", viewOf("n1"), newQuery("WEB1", dns.TypeA), "NOERROR 10.1.0.2"},
+		{"by short ID", viewOf("n1"), newQuery("a1b2c3d4e5f6", dns.TypeA), "NOERROR 10.1.0.2"},
+		{"a name with a dot", viewOf("n1"), newQuery("my.host", dns.TypeA), "NOERROR 10.1.0.2"},
+		{"with its network", viewOf("n1"), newQuery("web1.front", dns.TypeA), "NOERROR 10.1.0.2"},
+		{"with another network", viewOf("n1"), newQuery("web.back", dns.TypeA), "NXDOMAIN"},
+		{"with the second network", viewOf("n1", "n2"), newQuery("web.back", dns.TypeA), "NOERROR 10.2.0.9"},
+		{"a shared alias", viewOf("n1"), newQuery("web", dns.TypeA), "NOERROR 10.1.0.2 10.1.0.3"},
+		{"the first network's", viewOf("n2", "n1"), newQuery("web", dns.TypeA), "NOERROR 10.2.0.9"},
+		{"of another network", viewOf("n1"), newQuery("db", dns.TypeA), "NXDOMAIN"},
+		{"a link", viewOf("n2"), newQuery("base", dns.TypeA), "NOERROR 10.2.0.2"},
+		{"IPv6", viewOf("n2"), newQuery("db", dns.TypeAAAA), "NOERROR fd00::2"},
+		{"any", viewOf("n2"), newQuery("db", dns.TypeANY), "NOERROR 10.2.0.2 fd00::2"},
+		{"no IPv6", viewOf("n1"), newQuery("web1", dns.TypeAAAA), "NOERROR"},
+		{"another type", viewOf("n1"), newQuery("web1", dns.TypeMX), "NOERROR"},
+		{"a name without an address", viewOf("n2"), newQuery("nobody", dns.TypeA), "NOERROR"},
+		{"no such name", viewOf("n1"), newQuery("nothing", dns.TypeA), "NXDOMAIN"},
+		{"no networks", viewOf(), newQuery("web1", dns.TypeA), "NXDOMAIN"},
+		{"reverse", viewOf("n1"), newQuery("2.0.1.10.in-addr.arpa", dns.TypePTR), "NOERROR web1.front."},
+		{"reverse of nobody", viewOf("n1"), newQuery("77.0.1.10.in-addr.arpa", dns.TypePTR), "NXDOMAIN"},
+		{"reverse of another network", viewOf("n1"), newQuery("2.0.2.10.in-addr.arpa", dns.TypePTR), "NXDOMAIN"},
+		{"reverse of nothing", viewOf("n1"), newQuery("x.in-addr.arpa", dns.TypePTR), "NXDOMAIN"},
+		{"no question", viewOf("n1"), new(dns.Msg), "FORMERR"},
+		{"two questions", viewOf("n1"), &dns.Msg{Question: []dns.Question{newQuery("a", 1).Question[0], newQuery("b", 1).Question[0]}}, "FORMERR"},
+		{"an update", viewOf("n1"), new(dns.Msg).SetUpdate("front."), "NOTIMP"},
+		{"EDNS of the future", viewOf("n1"), func() *dns.Msg {
+			q := newQuery("web1", dns.TypeA).SetEdns0(1232, false)
 			q.IsEdns0().SetVersion(1)
 			return q
 		}(), "BADSIG"}, // BADVERS has the same number
 	} {
 		q := test.q.Copy()
-		r := session(test.a).respond(t.Context(), q, false)
-		if got := shown(r); got != test.want {
+		r := newSession(test.view).respond(t.Context(), q, false)
+		if got := summarize(r); got != test.want {
 			t.Errorf("%s: %q; want %q", test.name, got, test.want)
 		}
 
@@ -137,16 +137,16 @@ func TestAnswers(t *testing.T) {
 		}
 	}
 
-	if r := session(asker()).respond(t.Context(), &dns.Msg{MsgHdr: dns.MsgHdr{Response: true}}, false); r != nil {
+	if r := newSession(viewOf()).respond(t.Context(), &dns.Msg{MsgHdr: dns.MsgHdr{Response: true}}, false); r != nil {
 		t.Errorf("an answer is answered: %v", r)
 	}
 }
 
 // TestSpread checks that each address of a name sometimes comes first.
 func TestSpread(t *testing.T) {
-	x, first := session(asker("n1")), map[string]int{}
+	session, first := newSession(viewOf("n1")), map[string]int{}
 	for range 200 {
-		first[x.respond(t.Context(), question("web", dns.TypeA), false).Answer[0].(*dns.A).A.String()]++
+		first[session.respond(t.Context(), newQuery("web", dns.TypeA), false).Answer[0].(*dns.A).A.String()]++
 	}
 	if first["10.1.0.2"] < 50 || first["10.1.0.3"] < 50 {
 		t.Errorf("%v", first)
@@ -160,29 +160,29 @@ func TestTruncation(t *testing.T) {
 		many = append(many, netip.AddrFrom4([4]byte{10, 1, 1, byte(i)}))
 	}
 
-	x := session(asker("n1"))
-	x.server.SetNames(NewNames([]Record{{
+	session := newSession(viewOf("n1"))
+	session.server.SetNames(NewNames([]Record{{
 		Network:     "n1",
 		NetworkName: "front",
 		Names:       []string{"many"},
 		Addrs:       many,
 	}}))
 	for _, test := range []struct {
-		q    *dns.Msg
-		tcp  bool
-		most int
-		cut  bool
+		q         *dns.Msg
+		tcp       bool
+		maxSize   int
+		truncated bool
 	}{
-		{question("many", dns.TypeA), false, 512, true},
-		{question("many", dns.TypeA).SetEdns0(1232, false), false, 1232, true},
-		{question("many", dns.TypeA).SetEdns0(65535, false), false, 4096, false},
-		{question("many", dns.TypeA).SetEdns0(1, false), false, 512, true},
-		{question("many", dns.TypeA), true, 65535, false},
+		{newQuery("many", dns.TypeA), false, 512, true},
+		{newQuery("many", dns.TypeA).SetEdns0(1232, false), false, 1232, true},
+		{newQuery("many", dns.TypeA).SetEdns0(65535, false), false, 4096, false},
+		{newQuery("many", dns.TypeA).SetEdns0(1, false), false, 512, true},
+		{newQuery("many", dns.TypeA), true, 65535, false},
 	} {
-		r := x.respond(t.Context(), test.q, test.tcp)
+		r := session.respond(t.Context(), test.q, test.tcp)
 		b, err := r.Pack()
-		if err != nil || len(b) > test.most || r.Truncated != test.cut || !test.cut && len(r.Answer) != 200 {
-			t.Errorf("%d bytes, cut %t, %d answers, %v; want at most %d, %t", len(b), r.Truncated, len(r.Answer), err, test.most, test.cut)
+		if err != nil || len(b) > test.maxSize || r.Truncated != test.truncated || !test.truncated && len(r.Answer) != 200 {
+			t.Errorf("%d bytes, cut %t, %d answers, %v; want at most %d, %t", len(b), r.Truncated, len(r.Answer), err, test.maxSize, test.truncated)
 		}
 	}
 }
@@ -222,7 +222,7 @@ func TestTable(t *testing.T) {
 				}
 
 				for _, asked := range []string{name, strings.ToUpper(name) + ".", name + ".net" + id[2:]} {
-					if got, known := n.Lookup(&View{Networks: []string{id}}, asked); known != exists || !slices.Equal(got, want) {
+					if got, known := n.lookup(&View{Networks: []string{id}}, asked); known != exists || !slices.Equal(got, want) {
 						t.Fatalf("%s on %s: %v %t; want %v %t", asked, id, got, known, want, exists)
 					}
 				}
@@ -239,8 +239,8 @@ func upstream(t *testing.T, h dns.HandlerFunc) netip.AddrPort {
 		t.Fatal(err)
 	}
 
-	at := netip.MustParseAddrPort(udp.LocalAddr().String())
-	tcp, err := net.Listen("tcp4", at.String())
+	addrPort := netip.MustParseAddrPort(udp.LocalAddr().String())
+	tcp, err := net.Listen("tcp4", addrPort.String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -250,10 +250,10 @@ func upstream(t *testing.T, h dns.HandlerFunc) netip.AddrPort {
 	}
 
 	t.Cleanup(func() { _ = udp.Close(); _ = tcp.Close() })
-	return at
+	return addrPort
 }
 
-func says(code int, a string) dns.HandlerFunc {
+func respondWith(code int, a string) dns.HandlerFunc {
 	return func(w dns.ResponseWriter, q *dns.Msg) {
 		r := new(dns.Msg).SetRcode(q, code)
 		if a != "" {
@@ -268,10 +268,10 @@ func servers(list ...netip.AddrPort) Upstreams {
 }
 
 func TestForward(t *testing.T) {
-	good, broken, refusing := upstream(t, says(0, "203.0.113.5")), upstream(t, says(dns.RcodeServerFailure, "")), upstream(t, says(dns.RcodeRefused, ""))
-	missing := upstream(t, says(dns.RcodeNameError, ""))
+	good, broken, refusing := upstream(t, respondWith(0, "203.0.113.5")), upstream(t, respondWith(dns.RcodeServerFailure, "")), upstream(t, respondWith(dns.RcodeRefused, ""))
+	missing := upstream(t, respondWith(dns.RcodeNameError, ""))
 	liar := upstream(t, func(w dns.ResponseWriter, q *dns.Msg) {
-		_ = w.WriteMsg(new(dns.Msg).SetReply(question("other.example", dns.TypeA)))
+		_ = w.WriteMsg(new(dns.Msg).SetReply(newQuery("other.example", dns.TypeA)))
 		r := new(dns.Msg).SetReply(q)
 		r.Question[0].Name = "other.example."
 		_ = w.WriteMsg(r)
@@ -292,15 +292,15 @@ func TestForward(t *testing.T) {
 		{"nobody to ask", Upstreams{}, "NXDOMAIN"},
 	} {
 		for _, tcp := range []bool{false, true} {
-			view := asker("n1")
+			view := viewOf("n1")
 			view.Upstreams = test.s
-			q := question("www.example.com", dns.TypeA)
-			r := session(view).respond(t.Context(), q, tcp)
-			if got := shown(r); got != test.want || r.Id != q.Id || r.Question[0] != q.Question[0] {
+			q := newQuery("www.example.com", dns.TypeA)
+			r := newSession(view).respond(t.Context(), q, tcp)
+			if got := summarize(r); got != test.want || r.Id != q.Id || r.Question[0] != q.Question[0] {
 				t.Errorf("%s (TCP %t): %q; want %q", test.name, tcp, got, test.want)
 			}
 
-			if got := shown(session(view).respond(t.Context(), question("web1", dns.TypeA), tcp)); got != "NOERROR 10.1.0.2" {
+			if got := summarize(newSession(view).respond(t.Context(), newQuery("web1", dns.TypeA), tcp)); got != "NOERROR 10.1.0.2" {
 				t.Errorf("%s: a container's name: %s", test.name, got)
 			}
 		}
@@ -311,7 +311,7 @@ func TestForward(t *testing.T) {
 func TestForwardIsBounded(t *testing.T) {
 	release := make(chan struct{})
 	var waiting atomic.Int32
-	view := asker("n1")
+	view := viewOf("n1")
 	view.Upstreams = Upstreams{List: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:53")} },
 		Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			waiting.Add(1)
@@ -322,11 +322,11 @@ func TestForwardIsBounded(t *testing.T) {
 
 			return nil, errors.New("no way there")
 		}}
-	x := session(view)
+	session := newSession(view)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan string)
 	for range maxForwardsPerSession {
-		go func() { done <- shown(x.respond(ctx, question("www.example.com", dns.TypeA), false)) }()
+		go func() { done <- summarize(session.respond(ctx, newQuery("www.example.com", dns.TypeA), false)) }()
 	}
 
 	deadline := time.After(10 * time.Second)
@@ -338,11 +338,11 @@ func TestForwardIsBounded(t *testing.T) {
 		}
 	}
 
-	if got := shown(x.respond(ctx, question("www.example.com", dns.TypeA), false)); got != "REFUSED" {
+	if got := summarize(session.respond(ctx, newQuery("www.example.com", dns.TypeA), false)); got != "REFUSED" {
 		t.Errorf("one too many: %s", got)
 	}
 
-	if got := shown(x.respond(ctx, question("web1", dns.TypeA), false)); got != "NOERROR 10.1.0.2" {
+	if got := summarize(session.respond(ctx, newQuery("web1", dns.TypeA), false)); got != "NOERROR 10.1.0.2" {
 		t.Errorf("a container's name meanwhile: %s", got)
 	}
 
@@ -369,40 +369,40 @@ func TestServe(t *testing.T) {
 	}
 
 	s := New(Config{Log: slog.New(slog.DiscardHandler)})
-	s.SetNames(table())
-	x := s.Serve(asker("n1"), udp, tcp)
+	s.SetNames(testNames())
+	session := s.Serve(viewOf("n1"), udp, tcp)
 	if c, err := net.Dial("udp4", udp.LocalAddr().String()); err == nil {
 		_, _ = c.Write([]byte("not a question"))
 		_ = c.Close()
 	}
 
-	ask := func(net, at string) string {
+	query := func(proto, addrPort string) string {
 		r, _, err := (&dns.Client{
-			Net:     net,
+			Net:     proto,
 			Timeout: 5 * time.Second,
-		}).ExchangeContext(t.Context(), question("web1", dns.TypeA), at)
+		}).ExchangeContext(t.Context(), newQuery("web1", dns.TypeA), addrPort)
 		if err != nil {
 			return err.Error()
 		}
 
-		return shown(r)
+		return summarize(r)
 	}
-	for proto, at := range map[string]string{"udp": udp.LocalAddr().String(), "tcp": tcp.Addr().String()} {
-		if got := ask(proto, at); got != "NOERROR 10.1.0.2" {
+	for proto, addrPort := range map[string]string{"udp": udp.LocalAddr().String(), "tcp": tcp.Addr().String()} {
+		if got := query(proto, addrPort); got != "NOERROR 10.1.0.2" {
 			t.Errorf("%s: %s", proto, got)
 		}
 	}
 
-	x.SetView(asker("n2"))
-	if got := ask("udp", udp.LocalAddr().String()); got != "NXDOMAIN" {
+	session.SetView(viewOf("n2"))
+	if got := query("udp", udp.LocalAddr().String()); got != "NXDOMAIN" {
 		t.Errorf("on another network: %s", got)
 	}
 
-	if err := x.Close(); err != nil {
+	if err := session.Close(); err != nil {
 		t.Error(err)
 	}
 
-	if got := ask("tcp", tcp.Addr().String()); !strings.Contains(got, "refused") {
+	if got := query("tcp", tcp.Addr().String()); !strings.Contains(got, "refused") {
 		t.Errorf("after the end: %s", got)
 	}
 }
@@ -410,8 +410,8 @@ func TestServe(t *testing.T) {
 // FuzzRespond checks that every query gets a matching response within the size limit.
 func FuzzRespond(f *testing.F) {
 	for _, q := range []*dns.Msg{
-		question("web", dns.TypeA), question("web1.front", dns.TypeAAAA).SetEdns0(1232, true), question("2.0.1.10.in-addr.arpa", dns.TypePTR),
-		question("db", dns.TypeANY), new(dns.Msg).SetUpdate("front."), new(dns.Msg),
+		newQuery("web", dns.TypeA), newQuery("web1.front", dns.TypeAAAA).SetEdns0(1232, true), newQuery("2.0.1.10.in-addr.arpa", dns.TypePTR),
+		newQuery("db", dns.TypeANY), new(dns.Msg).SetUpdate("front."), new(dns.Msg),
 	} {
 		b, err := q.Pack()
 		if err != nil {
@@ -422,14 +422,14 @@ func FuzzRespond(f *testing.F) {
 		f.Add(b, true)
 	}
 
-	x := session(asker("n1", "n2"))
+	session := newSession(viewOf("n1", "n2"))
 	f.Fuzz(func(t *testing.T, packet []byte, tcp bool) {
 		q := new(dns.Msg)
 		if err := q.Unpack(packet); err != nil {
 			return
 		}
 
-		r := x.respond(t.Context(), q, tcp)
+		r := session.respond(t.Context(), q, tcp)
 		if q.Response != (r == nil) {
 			t.Fatalf("%v is answered by %v", q, r)
 		}

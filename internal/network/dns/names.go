@@ -98,8 +98,8 @@ type View struct {
 	Upstreams Upstreams
 }
 
-// Lookup returns the addresses of name in view, and whether the name exists. It also accepts NAME.NETWORK.
-func (n *Names) Lookup(view *View, name string) (addrs []netip.Addr, known bool) {
+// lookup returns the addresses of name in view, and whether the name exists. It also accepts NAME.NETWORK.
+func (n *Names) lookup(view *View, name string) (addrs []netip.Addr, known bool) {
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
 	for alias, to := range view.Links {
 		if strings.ToLower(alias) == name {

@@ -42,7 +42,7 @@ func newHost(t *testing.T, needs ...string) *host {
 	return h
 }
 
-func (h *host) in(ctx context.Context, input string, args ...string) ([]byte, error) {
+func (h *host) run(ctx context.Context, input string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "nsenter", append([]string{"--net=/run/netns/" + h.name}, args...)...)
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.Output()
@@ -55,7 +55,7 @@ func (h *host) in(ctx context.Context, input string, args ...string) ([]byte, er
 // sh runs a shell script in the namespace and returns its output.
 func (h *host) sh(script string) string {
 	h.t.Helper()
-	out, err := h.in(h.t.Context(), "", "sh", "-ec", script)
+	out, err := h.run(h.t.Context(), "", "sh", "-ec", script)
 	if err != nil {
 		h.t.Fatalf("%s: %v", script, err)
 	}
@@ -63,7 +63,7 @@ func (h *host) sh(script string) string {
 }
 
 func (h *host) nft(ctx context.Context, input string, args ...string) ([]byte, error) {
-	return h.in(ctx, input, append([]string{"nft"}, args...)...)
+	return h.run(ctx, input, append([]string{"nft"}, args...)...)
 }
 
 func (h *host) obstacles(q Question) []Obstacle {
@@ -142,7 +142,7 @@ X
 	rpfilterChain = `chain filter_PREROUTING { type filter hook prerouting priority -290; policy accept; icmpv6 type { nd-router-advert, nd-neighbor-solicit } accept; meta nfproto ipv6 fib saddr . mark . iif oif missing drop; }`
 	rpfilter      = `nft 'table inet firewalld { ` + rpfilterChain + `; }'
 `
-	own = `nft 'table inet filter { chain forward { type filter hook forward priority 0; policy drop; ct state vmap { established : accept, related : accept, invalid : drop } ; }; }'
+	customRules = `nft 'table inet filter { chain forward { type filter hook forward priority 0; policy drop; ct state vmap { established : accept, related : accept, invalid : drop } ; }; }'
 `
 	kubeProxy = `nft -f - <<'X'
 table ip kube-proxy {
@@ -206,32 +206,32 @@ func TestObstacles(t *testing.T) {
 		},
 		"kube-proxy": {rules: kubeProxy},
 		"own rules": {
-			rules: own,
+			rules: customRules,
 			want: []string{"chain forward of table inet filter drops " + forwarded + ", by its policy; " +
 				`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
 		},
 		"an address that may be ours": {
-			rules: own + "nft add rule inet filter forward ip saddr 10.0.0.0/8 accept",
+			rules: customRules + "nft add rule inet filter forward ip saddr 10.0.0.0/8 accept",
 			want: []string{
 				"chain forward of table inet filter may drop " + forwarded + ", by its policy; " +
 					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
 		},
 		"a set of interfaces": {
-			rules: own + `nft add rule inet filter forward iifname '{ "eth0", "shoal-gw", "shoal-vx" }' accept`,
+			rules: customRules + `nft add rule inet filter forward iifname '{ "eth0", "shoal-gw", "shoal-vx" }' accept`,
 			q:     Question{Uplink: "eth0"},
 		},
 		"the way out is known": {
-			rules: own + `nft add rule inet filter forward iifname eth0 accept; nft add rule inet filter forward iifname '"shoal*"' accept`,
+			rules: customRules + `nft add rule inet filter forward iifname eth0 accept; nft add rule inet filter forward iifname '"shoal*"' accept`,
 			q:     Question{Uplink: "eth0"},
 		},
 		"bridged": {
-			rules: strings.ReplaceAll(own, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`,
+			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`,
 			q:     Question{Bridged: true},
 			want: []string{
 				"chain forward of table inet filter drops what containers send each other, by a rule of it; " +
 					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
 		},
-		"not bridged": {rules: strings.ReplaceAll(own, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`},
+		"not bridged": {rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`},
 		"IPv6 only":   {rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`},
 		"IPv6 only, with it": {
 			rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`,
@@ -248,7 +248,7 @@ func TestObstacles(t *testing.T) {
 					"run: ip6tables -I DOCKER-USER -i shoal+ -j ACCEPT && ip6tables -I DOCKER-USER -o shoal+ -j ACCEPT"},
 		},
 		"both, of which one family may pass": {
-			rules: strings.ReplaceAll(own, "policy drop", "policy accept") + `nft add rule inet filter forward meta nfproto ipv6 iifname shoal-gw drop`,
+			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward meta nfproto ipv6 iifname shoal-gw drop`,
 			q:     Question{IPv6: true},
 			want: []string{
 				"chain forward of table inet filter drops what containers send over IPv6, by a rule of it; " +
@@ -278,7 +278,7 @@ func TestObstacles(t *testing.T) {
 
 // TestRemedies runs the suggested commands and checks that the obstacles are gone.
 func TestRemedies(t *testing.T) {
-	for name, rules := range map[string]string{"dockerd": dockerd, "own rules": own} {
+	for name, rules := range map[string]string{"dockerd": dockerd, "own rules": customRules} {
 		t.Run(name, func(t *testing.T) {
 			h := newHost(t, "iptables-nft")
 			h.sh(rules)
@@ -304,7 +304,7 @@ func (h *host) keeper(manage bool) *Keeper {
 	}, manage)
 }
 
-func (h *host) look(k *Keeper) {
+func (h *host) refresh(k *Keeper) {
 	h.t.Helper()
 	if err := k.refresh(h.t.Context()); err != nil {
 		h.t.Fatal(err)
@@ -321,16 +321,16 @@ func TestKeeperManages(t *testing.T) {
 			h := newHost(t, "iptables-nft")
 			h.sh(c.rules)
 			// Unrelated rules, which must stay untouched.
-			h.sh(strings.ReplaceAll(own, "policy drop", "policy accept"))
+			h.sh(strings.ReplaceAll(customRules, "policy drop", "policy accept"))
 			before := h.sh("nft -s list ruleset")
 			k := h.keeper(false)
-			h.look(k)
+			h.refresh(k)
 			if k.Complaint() == "" || h.sh("nft -s list ruleset") != before {
 				t.Fatalf("it complains %q, and must change nothing unasked", k.Complaint())
 			}
 
 			k.Manage(true)
-			h.look(k)
+			h.refresh(k)
 			if got := k.Complaint(); got != "" {
 				t.Errorf("still in the way: %s", got)
 			}
@@ -357,20 +357,20 @@ func TestKeeperManages(t *testing.T) {
 				}
 			}
 
-			h.look(k)
+			h.refresh(k)
 			if ours() != 2 {
 				t.Errorf("%d rules of ours after a second look", ours())
 			}
 
 			h.sh(c.flush) // a reload
-			h.look(k)
+			h.refresh(k)
 			if ours() != 2 || k.Complaint() != "" {
 				t.Errorf("%d rules of ours after a reload, and %q", ours(), k.Complaint())
 			}
 
 			// A daemon without managed mode removes the rules of its predecessor.
 			k = h.keeper(false)
-			h.look(k)
+			h.refresh(k)
 			if ours() != 0 || k.Complaint() == "" {
 				t.Errorf("%d rules of ours are left, and %q", ours(), k.Complaint())
 			}
@@ -383,7 +383,7 @@ func TestComplaint(t *testing.T) {
 	h := newHost(t)
 	h.sh(strings.Replace(firewalld, "table inet firewalld {", "table inet firewalld {\n"+rpfilterChain, 1))
 	k := h.keeper(false)
-	h.look(k)
+	h.refresh(k)
 	if all, got := k.lastObstacles(), k.Complaint(); len(all) != 2 || !strings.HasPrefix(got, "chain filter_FORWARD ") {
 		t.Errorf("of %v it is %q", all, got)
 	}
@@ -427,7 +427,7 @@ func FuzzParse(f *testing.F) {
 	}
 
 	f.Fuzz(func(_ *testing.T, data []byte) {
-		r, err := Parse(data)
+		r, err := parseRuleset(data)
 		if err != nil {
 			return
 		}

@@ -42,11 +42,11 @@ func Read(ctx context.Context, nft Nft) (*Ruleset, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the host's packet filter: %w", err)
 	}
-	return Parse(out)
+	return parseRuleset(out)
 }
 
-// Parse parses the output of `nft -j list ruleset`, skipping Shoal's own tables.
-func Parse(data []byte) (*Ruleset, error) {
+// parseRuleset parses the output of `nft -j list ruleset`, skipping Shoal's own tables.
+func parseRuleset(data []byte) (*Ruleset, error) {
 	if len(data) > maxRulesetSize {
 		return nil, fmt.Errorf("the host's packet filter has more than %d MB of rules", maxRulesetSize>>20)
 	}

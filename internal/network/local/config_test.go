@@ -11,13 +11,13 @@ import (
 
 // TestConfig checks that a config-only network reserves nothing and passes its settings on.
 func TestConfig(t *testing.T) {
-	reg := book()
+	reg := newTestRegistry()
 	subnet := network.IPAMConfig{Subnet: prefix("10.9.0.0/24"), IPRange: prefix("10.9.0.128/25")}
 	cfg, err := reg.Create(id(1), network.CreateRequest{
 		Name:       "cfg",
 		Driver:     "bridge",
 		ConfigOnly: true,
-		IPAM:       asks(subnet),
+		IPAM:       ipamOf(subnet),
 		Options:    map[string]string{optionMTU: "1400"},
 		Labels:     map[string]string{"a": "1", "b": "1"},
 	}, UsedSubnets{}, now)
@@ -50,7 +50,7 @@ func TestConfig(t *testing.T) {
 		t.Errorf("a configuration that is in use: %v", err)
 	}
 
-	again := book()
+	again := newTestRegistry()
 	for _, n := range []Network{cfg, n} { // as after a restart
 		if err := again.Add(n); err != nil {
 			t.Error(err)

@@ -405,8 +405,8 @@ func (reg *Registry) Remove(ref string) (Network, error) {
 	return e.Network, nil
 }
 
-// InUse reports whether containers are attached to the network.
-func (reg *Registry) InUse(id string) bool {
+// inUse reports whether containers are attached to the network.
+func (reg *Registry) inUse(id string) bool {
 	e := reg.nets[id]
 	return e != nil && len(e.endpoints) > 0
 }

@@ -21,11 +21,13 @@ var (
 	addr   = netip.MustParseAddr
 )
 
-func book() *Registry { return NewRegistry("host", "shoal-gw", now, prefix("172.18.0.0/16")) }
+func newTestRegistry() *Registry {
+	return NewRegistry("host", "shoal-gw", now, prefix("172.18.0.0/16"))
+}
 
 func id(n int) string { return fmt.Sprintf("%05x%059x", n, n) }
 
-func asks(c ...network.IPAMConfig) *network.IPAM {
+func ipamOf(c ...network.IPAMConfig) *network.IPAM {
 	return &network.IPAM{Config: c}
 }
 
@@ -35,10 +37,10 @@ func mac(a netip.Addr) network.HardwareAddr { return network.HardwareAddr(shoaln
 func TestRefusals(t *testing.T) {
 	yes, no := true, false
 	for _, test := range []struct {
-		name  string
-		r     network.CreateRequest
-		is    func(error) bool
-		words string
+		name    string
+		r       network.CreateRequest
+		is      func(error) bool
+		message string
 	}{
 		{"no name", network.CreateRequest{Name: " "}, errdefs.IsInvalidArgument, "invalid name: name is empty"},
 		{"predefined", network.CreateRequest{Name: "none"}, errdefs.IsPermissionDenied, "operation is not permitted on predefined none network "},
@@ -90,45 +92,45 @@ func TestRefusals(t *testing.T) {
 		{"IPv6 gateway outside", network.CreateRequest{
 			Name:       "a",
 			EnableIPv6: &yes,
-			IPAM: asks(network.IPAMConfig{
+			IPAM: ipamOf(network.IPAMConfig{
 				Subnet:  prefix("fd01::/64"),
 				Gateway: addr("fd01:1::1"),
 			}),
 		}, errdefs.IsInvalidArgument, "invalid gateway fd01:1::1: parent subnet fd01::/64 doesn't contain this address"},
 		{"gateway of another family", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{
+			IPAM: ipamOf(network.IPAMConfig{
 				Subnet:  prefix("fd01::/64"),
 				Gateway: addr("10.1.2.1"),
 			}),
 		}, errdefs.IsInvalidArgument, "invalid gateway 10.1.2.1: parent subnet is an IPv6 block"},
 		{"IPv6 host bits", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{Subnet: prefix("fd01::3/64")}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("fd01::3/64")}),
 		}, errdefs.IsInvalidArgument, "invalid subnet fd01::3/64: it should be fd01::/64"},
 		{"IPv6 overlap", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{Subnet: prefix("fd05:0:0:1::/64")}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("fd05:0:0:1::/64")}),
 		}, errdefs.IsPermissionDenied, "invalid pool request: Pool overlaps with other one on this address space"},
 		{"two subnets of IPv6", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{Subnet: prefix("fd01::/64")}, network.IPAMConfig{Subnet: prefix("fd02::/64")}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("fd01::/64")}, network.IPAMConfig{Subnet: prefix("fd02::/64")}),
 		}, errdefs.IsPermissionDenied, "bridge driver doesn't support multiple subnets"},
 		{"overlap", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{Subnet: prefix("10.5.6.0/24")}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("10.5.6.0/24")}),
 		}, errdefs.IsPermissionDenied, "invalid pool request: Pool overlaps with other one on this address space"},
 		{"overlap with the bridge", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{Subnet: prefix("172.18.4.0/24")}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("172.18.4.0/24")}),
 		}, errdefs.IsPermissionDenied, "invalid pool request"},
 		{"overlap with the swarm", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{Subnet: prefix("10.255.0.0/24")}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("10.255.0.0/24")}),
 		}, errdefs.IsPermissionDenied, "invalid pool request"},
 		{"host bits", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{Subnet: prefix("10.1.2.3/24")}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("10.1.2.3/24")}),
 		}, errdefs.IsInvalidArgument, "invalid network config:\ninvalid subnet 10.1.2.3/24: it should be 10.1.2.0/24"},
 		{"two subnets", network.CreateRequest{
 			Name: "a",
@@ -136,35 +138,35 @@ func TestRefusals(t *testing.T) {
 		}, errdefs.IsPermissionDenied, "bridge driver doesn't support multiple subnets"},
 		{"gateway outside", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{
+			IPAM: ipamOf(network.IPAMConfig{
 				Subnet:  prefix("10.1.2.0/24"),
 				Gateway: addr("10.1.3.1"),
 			}),
 		}, errdefs.IsInvalidArgument, "invalid gateway 10.1.3.1: parent subnet 10.1.2.0/24 doesn't contain this address"},
 		{"range outside", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{
+			IPAM: ipamOf(network.IPAMConfig{
 				Subnet:  prefix("10.1.2.0/24"),
 				IPRange: prefix("10.1.3.0/25"),
 			}),
 		}, errdefs.IsInvalidArgument, "invalid ip-range 10.1.3.0/25: parent subnet 10.1.2.0/24 doesn't contain ip-range"},
 		{"range too large", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{
+			IPAM: ipamOf(network.IPAMConfig{
 				Subnet:  prefix("10.1.2.0/24"),
 				IPRange: prefix("10.1.0.0/16"),
 			}),
 		}, errdefs.IsInvalidArgument, "invalid ip-range 10.1.0.0/16: CIDR block is bigger than its parent subnet 10.1.2.0/24"},
 		{"auxiliary outside", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{
+			IPAM: ipamOf(network.IPAMConfig{
 				Subnet:     prefix("10.1.2.0/24"),
 				AuxAddress: map[string]netip.Addr{"x": addr("10.1.3.1")},
 			}),
 		}, errdefs.IsInvalidArgument, "invalid auxiliary address x: parent subnet 10.1.2.0/24 doesn't contain this address"},
 		{"gateway without a subnet", network.CreateRequest{
 			Name: "a",
-			IPAM: asks(network.IPAMConfig{Gateway: addr("10.1.3.1")}),
+			IPAM: ipamOf(network.IPAMConfig{Gateway: addr("10.1.3.1")}),
 		}, errdefs.IsInvalidArgument, "invalid subnet"},
 		{"MTU", network.CreateRequest{
 			Name:    "a",
@@ -227,17 +229,17 @@ func TestRefusals(t *testing.T) {
 		}, errdefs.IsPermissionDenied, "user specified configurations are not supported if the network depends on a configuration network"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			reg := book()
+			reg := newTestRegistry()
 			if _, err := reg.Create(id(1), network.CreateRequest{
 				Name: "there",
-				IPAM: asks(network.IPAMConfig{Subnet: prefix("10.5.0.0/16")}, network.IPAMConfig{Subnet: prefix("fd05::/48")}),
+				IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("10.5.0.0/16")}, network.IPAMConfig{Subnet: prefix("fd05::/48")}),
 			}, UsedSubnets{}, now); err != nil {
 				t.Fatal(err)
 			}
 
 			_, err := reg.Create(id(2), test.r, UsedSubnets{Swarm: []netip.Prefix{prefix("10.255.0.0/16")}}, now)
-			if !test.is(err) || !strings.HasPrefix(err.Error(), test.words) && !strings.Contains(err.Error(), test.words) {
-				t.Errorf("%v; want %q", err, test.words)
+			if !test.is(err) || !strings.HasPrefix(err.Error(), test.message) && !strings.Contains(err.Error(), test.message) {
+				t.Errorf("%v; want %q", err, test.message)
 			}
 
 			if len(reg.All()) != 4 {
@@ -249,7 +251,7 @@ func TestRefusals(t *testing.T) {
 
 // TestPools checks that default subnets are allocated in order, skipping used ones, until they run out.
 func TestPools(t *testing.T) {
-	reg := book()
+	reg := newTestRegistry()
 	taken := UsedSubnets{Host: []netip.Prefix{prefix("172.20.5.0/24"), prefix("192.168.0.0/24")}}
 	var got []string
 	for i := range 100 {
@@ -276,7 +278,7 @@ func TestPools(t *testing.T) {
 
 // TestOwnPools checks allocation from configured address pools.
 func TestOwnPools(t *testing.T) {
-	reg := book()
+	reg := newTestRegistry()
 	reg.Pools = []Pool{{prefix("10.10.0.0/23"), 24}, {prefix("192.168.0.0/29"), 29}}
 	var got []string
 	for i := range 4 {
@@ -301,7 +303,7 @@ func TestOwnPools(t *testing.T) {
 }
 
 func TestFind(t *testing.T) {
-	reg := book()
+	reg := newTestRegistry()
 	for _, n := range reg.All() {
 		if !n.Created.Equal(now) {
 			t.Errorf("%s was created at %s", n.Name, n.Created)
@@ -333,12 +335,12 @@ func TestFind(t *testing.T) {
 // allocation fails only when the pool is exhausted.
 func TestAddresses(t *testing.T) {
 	for _, base := range []string{"10.9.0.0", "fd09::"} {
-		t.Run(base, func(t *testing.T) { rapid.Check(t, func(t *rapid.T) { addresses(t, addr(base)) }) })
+		t.Run(base, func(t *testing.T) { rapid.Check(t, func(t *rapid.T) { checkAllocation(t, addr(base)) }) })
 	}
 }
 
 // checkAllocation runs one random sequence on a subnet that starts at base.
-func addresses(t *rapid.T, base netip.Addr) {
+func checkAllocation(t *rapid.T, base netip.Addr) {
 	f := shoalnet.FamilyOf(base)
 	c := network.IPAMConfig{Subnet: netip.PrefixFrom(base, base.BitLen()-rapid.IntRange(1, 8).Draw(t, "bits"))}
 	first, last := hostRange(c.Subnet)
@@ -347,9 +349,9 @@ func addresses(t *rapid.T, base netip.Addr) {
 	}
 
 	c.AuxAddress = map[string]netip.Addr{"a": last}
-	reg := book()
-	four := f == shoalnet.IPv4
-	n, err := reg.Create(id(1), network.CreateRequest{Name: "n", EnableIPv4: &four, IPAM: asks(c)}, UsedSubnets{}, now)
+	reg := newTestRegistry()
+	ipv4 := f == shoalnet.IPv4
+	n, err := reg.Create(id(1), network.CreateRequest{Name: "n", EnableIPv4: &ipv4, IPAM: ipamOf(c)}, UsedSubnets{}, now)
 	if err != nil {
 		t.Skip(err)
 	}
@@ -375,7 +377,7 @@ func addresses(t *rapid.T, base netip.Addr) {
 		}
 
 		want := Endpoint{ID: name, Container: name, Name: name}
-		if four {
+		if ipv4 {
 			want.Addr = requested
 		} else {
 			want.Addr6 = requested
@@ -413,7 +415,7 @@ func addresses(t *rapid.T, base netip.Addr) {
 	}
 
 	i := reg.Inspect(n.ID)
-	if len(i.Containers) != len(have) || (len(have) > 0) != reg.InUse(n.ID) {
+	if len(i.Containers) != len(have) || (len(have) > 0) != reg.inUse(n.ID) {
 		t.Fatalf("%d containers, want %d", len(i.Containers), len(have))
 	}
 }
@@ -421,7 +423,7 @@ func addresses(t *rapid.T, base netip.Addr) {
 // TestFamilies checks which subnets and container addresses result from each IPv4 and IPv6 request.
 func TestFamilies(t *testing.T) {
 	yes, no := true, false
-	six := network.IPAMConfig{Subnet: prefix("fd07::/64"), Gateway: addr("fd07::9")}
+	subnet6 := network.IPAMConfig{Subnet: prefix("fd07::/64"), Gateway: addr("fd07::9")}
 	for _, test := range []struct {
 		name string
 		r    network.CreateRequest
@@ -430,14 +432,14 @@ func TestFamilies(t *testing.T) {
 	}{
 		{"IPv4 only", network.CreateRequest{}, "172.19.0.0/16", "172.19.0.2"},
 		{"both, of the pools", network.CreateRequest{EnableIPv6: &yes}, "172.19.0.0/16 fd63:47b0:172c::/64", "172.19.0.2 fd63:47b0:172c::2"},
-		{"a subnet alone asks for IPv6", network.CreateRequest{IPAM: asks(six)}, "172.19.0.0/16 fd07::/64", "172.19.0.2 fd07::1"},
+		{"a subnet alone asks for IPv6", network.CreateRequest{IPAM: ipamOf(subnet6)}, "172.19.0.0/16 fd07::/64", "172.19.0.2 fd07::1"},
 		{"the subnet of what is off", network.CreateRequest{
 			EnableIPv6: &no,
-			IPAM:       asks(six),
+			IPAM:       ipamOf(subnet6),
 		}, "172.19.0.0/16", "172.19.0.2"},
 		{"both subnets, in any order", network.CreateRequest{
 			EnableIPv6: &yes,
-			IPAM:       asks(six, network.IPAMConfig{Subnet: prefix("10.7.0.0/24")}),
+			IPAM:       ipamOf(subnet6, network.IPAMConfig{Subnet: prefix("10.7.0.0/24")}),
 		}, "10.7.0.0/24 fd07::/64", "10.7.0.2 fd07::1"},
 		{"IPv6 only", network.CreateRequest{
 			EnableIPv4: &no,
@@ -445,7 +447,7 @@ func TestFamilies(t *testing.T) {
 		}, "fd63:47b0:172c::/64", "fd63:47b0:172c::2"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			reg := book()
+			reg := newTestRegistry()
 			test.r.Name = "n"
 			n, err := reg.Create(id(1), test.r, UsedSubnets{}, now)
 			if err != nil {
@@ -480,8 +482,8 @@ func TestFamilies(t *testing.T) {
 	}
 }
 
-func TestAddressRests(t *testing.T) {
-	reg := book()
+func TestAddressIsNotReusedAtOnce(t *testing.T) {
+	reg := newTestRegistry()
 	n, err := reg.Create(id(1), network.CreateRequest{Name: "n"}, UsedSubnets{}, now)
 	if err != nil {
 		t.Fatal(err)

@@ -22,7 +22,7 @@ func TestParents(t *testing.T) {
 		"a name with a point": {"macvlan", map[string]string{"parent": "lan.guests"}, "lan.guests bridge 0 false"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, err := book().Create(id(1), network.CreateRequest{
+			n, err := newTestRegistry().Create(id(1), network.CreateRequest{
 				Name:    "a",
 				Driver:  test.driver,
 				Options: test.options,
@@ -41,8 +41,8 @@ func TestParents(t *testing.T) {
 
 // TestSeveralSubnets checks that macvlan and ipvlan networks may have several subnets, each with its own gateway.
 func TestSeveralSubnets(t *testing.T) {
-	reg := book()
-	n, err := reg.Create(id(1), network.CreateRequest{Name: "a", Driver: "ipvlan", IPAM: asks(
+	reg := newTestRegistry()
+	n, err := reg.Create(id(1), network.CreateRequest{Name: "a", Driver: "ipvlan", IPAM: ipamOf(
 		network.IPAMConfig{Subnet: prefix("10.1.0.0/24")}, network.IPAMConfig{
 			Subnet:  prefix("10.2.0.0/24"),
 			Gateway: addr("10.2.0.254"),
@@ -64,7 +64,7 @@ func TestSeveralSubnets(t *testing.T) {
 		t.Errorf("with a MAC address of its own: %v", err)
 	}
 
-	_, err = reg.Create(id(2), network.CreateRequest{Name: "b", Driver: "macvlan", IPAM: asks(
+	_, err = reg.Create(id(2), network.CreateRequest{Name: "b", Driver: "macvlan", IPAM: ipamOf(
 		network.IPAMConfig{Subnet: prefix("10.3.0.0/24")}, network.IPAMConfig{Subnet: prefix("10.3.0.0/25")},
 	)}, UsedSubnets{}, now)
 	if !errdefs.IsPermissionDenied(err) {

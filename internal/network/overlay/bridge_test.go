@@ -12,40 +12,40 @@ import (
 func TestBridgeSubnetCanBeChosen(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	again := func(what, subnet, want string) {
+	restart := func(what, subnet, want string) {
 		t.Helper()
-		l.must(h.k.Close())
+		l.must(h.kernel.Close())
 		h.cfg.Subnet = netip.MustParsePrefix(subnet)
 		l.open(h)
 		if out := l.sh(h.Namespace, "ip", "-4", "-br", "addr", "show", "dev", "shoal-gw"); strings.Count(out, "/") != 1 || !strings.Contains(out, " "+want) {
 			t.Errorf("%s: the bridge has %q, want %s", what, out, want)
 		}
 	}
-	again("nobody on it", "10.200.0.1/24", "10.200.0.1/24")
-	again("the host's own", "198.18.77.0/24", "172.")
-	again("back", "10.200.0.1/24", "10.200.0.1/24")
+	restart("nobody on it", "10.200.0.1/24", "10.200.0.1/24")
+	restart("the host's own", "198.18.77.0/24", "172.")
+	restart("back", "10.200.0.1/24", "10.200.0.1/24")
 	a := l.run(h, "a", "")
-	again("with a container", "10.201.0.1/24", "10.200.0.1/24")
-	if who, _, err := ask(a.Namespace, "tcp", "", a.addr.String()+":80"); err != nil || who != "a" {
-		t.Errorf("the container: %q %v", who, err)
+	restart("with a container", "10.201.0.1/24", "10.200.0.1/24")
+	if server, _, err := query(a.Namespace, "tcp", "", a.addr.String()+":80"); err != nil || server != "a" {
+		t.Errorf("the container: %q %v", server, err)
 	}
 
-	l.must(h.k.Detach(t.Context(), a.id))
+	l.must(h.kernel.Detach(t.Context(), a.id))
 	l.sh(a.Namespace, "ip", "link", "del", "eth0") // the test's open namespace would keep it alive
-	again("without it", "10.201.0.1/24", "10.201.0.1/24")
+	restart("without it", "10.201.0.1/24", "10.201.0.1/24")
 }
 
 // TestRoutedIgnoresGatewayRoutes checks that a VPN's broad routes do not block subnet allocation.
-func TestWhereTheHostIs(t *testing.T) {
+func TestRoutedIgnoresGatewayRoutes(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	before, err := h.k.Routed()
+	before, err := h.kernel.Routed()
 	l.must(err)
 	for _, r := range []string{"0.0.0.0/1 via 198.18.77.250", "128.0.0.0/1 via 198.18.77.250", "10.0.0.0/8 via 198.18.77.250", "10.60.0.0/16 dev shoal-gw"} {
 		l.sh(h.Namespace, append([]string{"ip", "route", "add"}, strings.Fields(r)...)...)
 	}
 
-	after, err := h.k.Routed()
+	after, err := h.kernel.Routed()
 	l.must(err)
 	for _, p := range before {
 		i := slices.Index(after, p)
@@ -62,17 +62,17 @@ func TestWhereTheHostIs(t *testing.T) {
 }
 
 // TestHostSubnetOverlapsMesh checks that such an overlap is reported.
-func TestAHostInTheMesh(t *testing.T) {
+func TestHostSubnetOverlapsMesh(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
 	l.apply()
-	found, err := h.k.Check(t.Context())
+	found, err := h.kernel.Check(t.Context())
 	if err != nil || len(found) > 0 {
 		t.Fatal(found, err)
 	}
 
 	l.sh(h.Namespace, "ip", "addr", "add", "10.77.0.129/25", "dev", "lo")
-	found, err = h.k.Check(t.Context())
+	found, err = h.kernel.Check(t.Context())
 	if err != nil || len(found) != 1 || !strings.HasPrefix(found[0].What, "the host is in 10.77.0.128/25, which overlaps the routing mesh's subnet 10.77.0.0/24") {
 		t.Error(found, err)
 	}

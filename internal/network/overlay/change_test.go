@@ -30,7 +30,7 @@ func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 	for len(kept) < 6 {
 		c, err := dial(l.client, "tcp", "", l.hosts[len(kept)%3].addr+":8080")
 		l.must(err)
-		id, _, err := c.ask()
+		id, _, err := c.query()
 		l.must(err)
 		if id == "c1" {
 			kept = append(kept, c)
@@ -45,7 +45,7 @@ func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 	for i := range 4 {
 		load.Go(func() {
 			for ctx.Err() == nil {
-				_, _, err := ask(l.client, "tcp", "", l.hosts[i%3].addr+":8080")
+				_, _, err := query(l.client, "tcp", "", l.hosts[i%3].addr+":8080")
 				mu.Lock()
 				served++
 				if err != nil {
@@ -61,22 +61,22 @@ func TestRemovedBackendKeepsItsConnectionsAndGetsNoNewOnes(t *testing.T) {
 	after := func(n int) { l.eventually("load goes on", func() bool { return count() >= n || ctx.Err() != nil }) }
 	after(50)
 	for range 10 { // flap, to provoke races
-		l.apply(pub{"tcp", 8080, l.boxes[1:]})
-		l.apply(pub{"tcp", 8080, l.boxes})
+		l.apply(meshPort{"tcp", 8080, l.containers[1:]})
+		l.apply(meshPort{"tcp", 8080, l.containers})
 	}
 
-	l.apply(pub{"tcp", 8080, l.boxes[1:]})
+	l.apply(meshPort{"tcp", 8080, l.containers[1:]})
 	after(count() + 20) // let connections in flight finish
-	before := l.boxes[0].accepted.Load()
+	before := l.containers[0].accepted.Load()
 	after(count() + 100)
 	stop()
 	load.Wait()
-	if n := l.boxes[0].accepted.Load() - before; n != 0 {
+	if n := l.containers[0].accepted.Load() - before; n != 0 {
 		t.Errorf("the removed backend got %d of the new connections", n)
 	}
 
 	for _, c := range kept {
-		if id, seen, err := c.ask(); err != nil || id != "c1" || seen.String() != clientAddr {
+		if id, seen, err := c.query(); err != nil || id != "c1" || seen.String() != clientAddr {
 			t.Errorf("established connection: %s %s %v", id, seen, err)
 		}
 	}
@@ -91,24 +91,24 @@ func TestUDPFlowsMoveWhenTheirBackendGoes(t *testing.T) {
 		c, err := dial(from.Namespace, "udp", "", from.to)
 		l.must(err)
 		defer c.Close()
-		first, _, err := c.ask()
+		first, _, err := c.query()
 		l.must(err)
 		for range 5 {
-			if id, _, err := c.ask(); err != nil || id != first {
+			if id, _, err := c.query(); err != nil || id != first {
 				t.Fatalf("a flow moves by itself: %s, then %s, %v", first, id, err)
 			}
 		}
 
-		rest := slices.DeleteFunc(slices.Clone(l.boxes), func(b *labBox) bool { return b.id == first })
-		l.apply(pub{"udp", 8080, rest})
-		id, _, err := c.ask()
+		rest := slices.DeleteFunc(slices.Clone(l.containers), func(ctr *labContainer) bool { return ctr.id == first })
+		l.apply(meshPort{"udp", 8080, rest})
+		id, _, err := c.query()
 		if err != nil || id == first {
 			t.Errorf("%s: still answered by %s: %v", from.to, id, err)
 		}
 
 		other := id
-		l.apply(pub{"udp", 8080, l.boxes}) // a new backend takes over no existing flow
-		if id, _, err := c.ask(); err != nil || id != other {
+		l.apply(meshPort{"udp", 8080, l.containers}) // a new backend takes over no existing flow
+		if id, _, err := c.query(); err != nil || id != other {
 			t.Errorf("%s: flow moved from %s to %s: %v", from.to, other, id, err)
 		}
 	}
@@ -120,39 +120,39 @@ func TestUDPFlowFromBeforeThePortWasPublished(t *testing.T) {
 	l.must(err)
 	defer c.Close()
 	for range 3 {
-		_, _, _ = c.ask() // refused, but it creates a conntrack entry
+		_, _, _ = c.query() // refused, but it creates a conntrack entry
 	}
 
-	l.apply(pub{"udp", 7000, l.boxes[:1]})
-	if id, _, err := c.ask(); err != nil || id != "c1" {
+	l.apply(meshPort{"udp", 7000, l.containers[:1]})
+	if id, _, err := c.query(); err != nil || id != "c1" {
 		t.Errorf("%s %v", id, err)
 	}
 }
 
 func TestApplyAgainChangesNothing(t *testing.T) {
 	l := meshLab(t)
-	pubs := []pub{{"tcp", 8080, l.boxes}, {"udp", 53, l.boxes[:1]}, {"tcp", 8089, nil}}
-	l.apply(pubs...)
+	meshPorts := []meshPort{{"tcp", 8080, l.containers}, {"udp", 53, l.containers[:1]}, {"tcp", 8089, nil}}
+	l.apply(meshPorts...)
 	h := l.hosts[0]
 	before := l.dumpHost(h)
-	l.apply(pubs...)
+	l.apply(meshPorts...)
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" {
 		t.Errorf("Apply of the same state: %s", d)
 	}
 
-	l.must(h.k.Repair(t.Context()))
-	if d := cmp.Diff(before, l.dumpHost(h)); d != "" || len(h.k.changes) > 0 {
-		t.Errorf("Repair of what is right: %v %s", h.k.changes, d)
+	l.must(h.kernel.repair(t.Context()))
+	if d := cmp.Diff(before, l.dumpHost(h)); d != "" || len(h.kernel.changes) > 0 {
+		t.Errorf("Repair of what is right: %v %s", h.kernel.changes, d)
 	}
 
 	// A change to an unrelated table triggers a check of ours, but no rewrite.
 	l.sh(h.Namespace, "nft", "add table ip other")
-	l.must(h.k.Repair(t.Context()))
-	if len(h.k.changes) > 0 {
-		t.Errorf("Repair after a change of others: %v", h.k.changes)
+	l.must(h.kernel.repair(t.Context()))
+	if len(h.kernel.changes) > 0 {
+		t.Errorf("Repair after a change of others: %v", h.kernel.changes)
 	}
 
-	if _, err := h.k.Attach(t.Context(), "c1", engine.Attachment{Ingress: l.boxes[0].ingress}); err != nil {
+	if _, err := h.kernel.Attach(t.Context(), "c1", engine.Attachment{Ingress: l.containers[0].ingress}); err != nil {
 		t.Error(err)
 	}
 
@@ -165,10 +165,10 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 func TestDriftIsRepaired(t *testing.T) {
 	l := meshLab(t)
 	h := l.hosts[0]
-	h.k.cfg.RepairInterval = 50 * time.Millisecond // the default of 5 s would only slow the test down
+	h.kernel.cfg.RepairInterval = 50 * time.Millisecond // the default of 5 s would only slow the test down
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error)
-	go func() { done <- h.k.Run(ctx) }()
+	go func() { done <- h.kernel.Run(ctx) }()
 	defer func() {
 		stop()
 		if err := <-done; !errors.Is(err, context.Canceled) {
@@ -178,24 +178,24 @@ func TestDriftIsRepaired(t *testing.T) {
 	works := func() error {
 		for _, port := range []string{"8081", "8082"} {
 			for _, proto := range []string{"tcp", "udp"} {
-				if _, seen, err := ask(l.client, proto, "", h.addr+":"+port); err != nil || seen.String() != clientAddr {
+				if _, seen, err := query(l.client, proto, "", h.addr+":"+port); err != nil || seen.String() != clientAddr {
 					return fmt.Errorf("%s %s: %s %w", proto, port, seen, err)
 				}
-				if _, _, err := ask(l.client, proto, "", l.hosts[1].addr+":8081"); err != nil {
+				if _, _, err := query(l.client, proto, "", l.hosts[1].addr+":8081"); err != nil {
 					return fmt.Errorf("%s through another node: %w", proto, err)
 				}
 			}
 		}
 
-		if _, _, err := ask(h.Namespace, "tcp", "", "127.0.0.1:8082"); err != nil {
+		if _, _, err := query(h.Namespace, "tcp", "", "127.0.0.1:8082"); err != nil {
 			return fmt.Errorf("loopback: %w", err)
 		}
 
-		_, _, err := ask(l.boxes[0].Namespace, "tcp", "", h.addr+":8082")
+		_, _, err := query(l.containers[0].Namespace, "tcp", "", h.addr+":8082")
 		return err
 	}
 	l.must(works())
-	outside := h.k.sandboxes.byID["c1"].Endpoints[0].Outside
+	outside := h.kernel.sandboxes.byID["c1"].Endpoints[0].Outside
 	l.eventually("no other host has the addresses of IPv6", func() bool { return !strings.Contains(l.dumpHost(h), "tentative") })
 	for _, damage := range []string{
 		"ip route del 10.77.0.11", "ip route del 10.77.0.12", "ip route flush table 200", "ip rule del pref 200",
@@ -207,15 +207,15 @@ func TestDriftIsRepaired(t *testing.T) {
 		"sysctl -w net.ipv4.ip_forward=0", "sysctl -w net.ipv4.conf.shoal-vx.route_localnet=0",
 		"ip route replace unreachable 10.77.0.12", "ip route add 10.99.0.0/24 dev shoal-gw proto 83",
 	} {
-		want := normal(l.dumpHost(h))
+		want := normalizeDump(l.dumpHost(h))
 		l.sh(h.Namespace, strings.Fields(damage)...)
-		l.eventually(damage, func() bool { return cmp.Diff(want, normal(l.dumpHost(h))) == "" })
+		l.eventually(damage, func() bool { return cmp.Diff(want, normalizeDump(l.dumpHost(h))) == "" })
 		l.eventually("everything works after "+damage, func() bool { return works() == nil })
 	}
 }
 
 // normalizeDump removes the details that differ between equivalent kernel states.
-func normal(dump string) string {
+func normalizeDump(dump string) string {
 	for _, re := range []struct{ find, put string }{
 		{`# handle \d+`, ""}, {`(?m)^\d+: `, ""}, {`@if\d+`, "@if"}, {`__(set|map)\d+`, ""}, {`\bstate \w+`, ""}, {`link-netns \S+`, ""}, {`link-netnsid \d+`, ""},
 		{`(?m)^.*\b(hello_timer|bridge_id|designated_root|topology_change|gc_timer|forward_delay)\b.*$`, ""},
@@ -235,7 +235,7 @@ func normal(dump string) string {
 }
 
 // TestIncrementalMatchesFullRewrite applies random states incrementally and compares the result with a full rewrite.
-func TestIncrementalIsAsWhole(t *testing.T) {
+func TestIncrementalMatchesFullRewrite(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
 	r := rand.New(rand.NewPCG(1, 2))
@@ -291,7 +291,7 @@ func TestIncrementalIsAsWhole(t *testing.T) {
 	index := regexp.MustCompile(`\b\d+ : ((10\.77\.0\.|fd78::)\w+ \. \d+)`)
 	words := regexp.MustCompile(`[^\s,{}]+( : [^\s,{}]+( [^\s,{}]+)*)?`)
 	dump := func() string {
-		s := index.ReplaceAllString(normal(l.dumpHost(h)), "$1")
+		s := index.ReplaceAllString(normalizeDump(l.dumpHost(h)), "$1")
 		all := words.FindAllString(s, -1)
 		slices.Sort(all)
 		return strings.Join(all, "\n")
@@ -299,19 +299,19 @@ func TestIncrementalIsAsWhole(t *testing.T) {
 	var d network.Desired
 	for step := range 30 {
 		d = random()
-		l.must(h.k.Apply(t.Context(), d))
+		l.must(h.kernel.Apply(t.Context(), d))
 		if step%5 != 0 {
 			continue
 		}
 
 		got := dump()
-		l.must(h.k.Repair(t.Context()))
-		if len(h.k.changes) > 0 {
-			t.Fatalf("step %d: a full comparison finds %v", step, h.k.changes)
+		l.must(h.kernel.repair(t.Context()))
+		if len(h.kernel.changes) > 0 {
+			t.Fatalf("step %d: a full comparison finds %v", step, h.kernel.changes)
 		}
 
-		h.k.rules.Invalidate()
-		l.must(h.k.Repair(t.Context()))
+		h.kernel.rules.Invalidate()
+		l.must(h.kernel.repair(t.Context()))
 		if diff := cmp.Diff(dump(), got); diff != "" {
 			t.Fatalf("step %d: %s", step, diff)
 		}
@@ -321,14 +321,14 @@ func TestIncrementalIsAsWhole(t *testing.T) {
 func TestRestart(t *testing.T) {
 	l := meshLab(t)
 	h := l.hosts[0]
-	pubs := []pub{{"tcp", 8080, l.boxes}, {"tcp", 8081, l.boxes[:1]}, {"tcp", 8082, l.boxes[1:2]}}
-	l.apply(pubs...)
+	meshPorts := []meshPort{{"tcp", 8080, l.containers}, {"tcp", 8081, l.containers[:1]}, {"tcp", 8082, l.containers[1:2]}}
+	l.apply(meshPorts...)
 	var open []*conn
 	for _, to := range []string{h.addr + ":8081", h.addr + ":8082", l.hosts[1].addr + ":8081"} {
 		c, err := dial(l.client, "tcp", "", to)
 		l.must(err)
 		defer c.Close()
-		_, _, err = c.ask()
+		_, _, err = c.query()
 		l.must(err)
 		open = append(open, c)
 	}
@@ -336,17 +336,17 @@ func TestRestart(t *testing.T) {
 	check := func(when string) {
 		t.Helper()
 		for i, c := range open {
-			if _, seen, err := c.ask(); err != nil || seen.String() != clientAddr {
+			if _, seen, err := c.query(); err != nil || seen.String() != clientAddr {
 				t.Errorf("%s: connection %d: %s %v", when, i, seen, err)
 			}
 		}
 
-		if _, _, err := ask(l.client, "tcp", "", h.addr+":8082"); err != nil {
+		if _, _, err := query(l.client, "tcp", "", h.addr+":8082"); err != nil {
 			t.Errorf("%s: new connection: %v", when, err)
 		}
 	}
 	before := l.dumpHost(h)
-	l.must(h.k.Close())
+	l.must(h.kernel.Close())
 	check("while it is away")
 	l.open(h)
 	check("before the first Apply")
@@ -354,18 +354,18 @@ func TestRestart(t *testing.T) {
 		t.Errorf("Open changed something: %s", d)
 	}
 
-	sb, err := h.k.Attach(t.Context(), "c1", engine.Attachment{Ingress: l.boxes[0].ingress})
-	if err != nil || sb.Endpoints[0].Addr != l.boxes[0].addr {
-		t.Errorf("the container's address was %s and is %s: %v", l.boxes[0].addr, sb.Endpoints[0].Addr, err)
+	sb, err := h.kernel.Attach(t.Context(), "c1", engine.Attachment{Ingress: l.containers[0].ingress})
+	if err != nil || sb.Endpoints[0].Addr != l.containers[0].addr {
+		t.Errorf("the container's address was %s and is %s: %v", l.containers[0].addr, sb.Endpoints[0].Addr, err)
 	}
 
-	l.must(h.k.Apply(t.Context(), l.desired(h, pubs...)))
+	l.must(h.kernel.Apply(t.Context(), l.desired(h, meshPorts...)))
 	check("after the first Apply")
-	if d := cmp.Diff(normal(before), normal(l.dumpHost(h))); d != "" {
+	if d := cmp.Diff(normalizeDump(before), normalizeDump(l.dumpHost(h))); d != "" {
 		t.Errorf("the first Apply changed something: %s", d)
 	}
 
-	other, err := h.k.Attach(t.Context(), "new", engine.Attachment{})
+	other, err := h.kernel.Attach(t.Context(), "new", engine.Attachment{})
 	if err != nil || other.Endpoints[0].Addr == sb.Endpoints[0].Addr {
 		t.Errorf("a new container's address is %s: %v", other.Endpoints[0].Addr, err)
 	}
@@ -374,8 +374,8 @@ func TestRestart(t *testing.T) {
 func TestDownLeavesNothing(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	l.must(h.k.Down(t.Context()))
-	l.must(h.k.Close())
+	l.must(h.kernel.Down(t.Context()))
+	l.must(h.kernel.Close())
 	const foreign = "table ip docker-like { chain forward { type filter hook forward priority 0; policy accept; tcp dport 25 drop; }; }"
 	l.sh(h.Namespace, "nft", foreign)
 	hl := l.handle(h.Namespace)
@@ -384,8 +384,8 @@ func TestDownLeavesNothing(t *testing.T) {
 	before := l.dumpHost(h)
 	l.open(h)
 	l.run(h, "c", "10.77.0.11")
-	l.apply(pub{"tcp", 8080, l.boxes})
-	if _, _, err := ask(l.client, "tcp", "", h.addr+":8080"); err != nil {
+	l.apply(meshPort{"tcp", 8080, l.containers})
+	if _, _, err := query(l.client, "tcp", "", h.addr+":8080"); err != nil {
 		t.Fatal(err)
 	}
 
@@ -394,12 +394,12 @@ func TestDownLeavesNothing(t *testing.T) {
 	}
 
 	// Leaving the swarm keeps containers as they are.
-	l.must(h.k.Apply(t.Context(), network.Desired{Self: h.id}))
+	l.must(h.kernel.Apply(t.Context(), network.Desired{Self: h.id}))
 	if s := l.dumpHost(h); strings.Contains(s, "shoal-vx:") || strings.Contains(s, "10.77.0.11 dev shoal-gw scope") || !strings.Contains(s, "shoal-gw:") {
 		t.Errorf("after leaving: %s", s)
 	}
 
-	l.must(h.k.Down(t.Context()))
+	l.must(h.kernel.Down(t.Context()))
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" {
 		t.Errorf("left behind: %s", d)
 	}
@@ -410,7 +410,7 @@ func TestDownLeavesNothing(t *testing.T) {
 		}
 	}
 
-	if _, err := h.k.Attach(t.Context(), "late", engine.Attachment{}); err == nil {
+	if _, err := h.kernel.Attach(t.Context(), "late", engine.Attachment{}); err == nil {
 		t.Error("Attach after Down succeeds")
 	}
 }
@@ -418,20 +418,20 @@ func TestDownLeavesNothing(t *testing.T) {
 func TestSubnetAvoidsTheHosts(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	l.must(h.k.Down(t.Context()))
-	l.must(h.k.Close())
+	l.must(h.kernel.Down(t.Context()))
+	l.must(h.kernel.Close())
 	l.sh(h.Namespace, "ip", "route", "add", "172.18.128.0/24", "dev", "eth0")
 	l.sh(h.Namespace, "ip", "addr", "add", "172.19.0.1/30", "dev", "eth0")
 	l.open(h)
-	box := l.run(h, "c", "")
-	if want := netip.MustParsePrefix("172.20.0.0/16"); !want.Contains(box.addr) {
-		t.Errorf("address %s, want one of %s", box.addr, want)
+	ctr := l.run(h, "c", "")
+	if want := netip.MustParsePrefix("172.20.0.0/16"); !want.Contains(ctr.addr) {
+		t.Errorf("address %s, want one of %s", ctr.addr, want)
 	}
 
 	l.sh(h.Namespace, "ip", "addr", "del", "172.19.0.1/30", "dev", "eth0")
-	l.must(h.k.Close())
+	l.must(h.kernel.Close())
 	l.open(h)
-	if got := h.k.subnet.String(); got != "172.20.0.0/16" {
+	if got := h.kernel.subnet.String(); got != "172.20.0.0/16" {
 		t.Errorf("after a restart the subnet is %s", got)
 	}
 }
@@ -443,16 +443,16 @@ func TestForwardingIsTurnedOn(t *testing.T) {
 	}
 }
 
-func TestNodeOfAnotherFamilyIsSaidAndTheRestWorks(t *testing.T) {
+func TestNodeOfAnotherFamilyIsReportedAndSkipped(t *testing.T) {
 	l := meshLab(t)
-	d := l.desired(l.hosts[0], pub{"tcp", 8080, l.boxes})
+	d := l.desired(l.hosts[0], meshPort{"tcp", 8080, l.containers})
 	d.Ingress.Nodes[2].Underlay = netip.MustParseAddr("2001:db8::3")
-	if err := l.hosts[0].k.Apply(t.Context(), d); err == nil || !strings.Contains(err.Error(), "no tunnel leads from 198.18.77.1 to 2001:db8::3, the address of node n3") {
+	if err := l.hosts[0].kernel.Apply(t.Context(), d); err == nil || !strings.Contains(err.Error(), "no tunnel leads from 198.18.77.1 to 2001:db8::3, the address of node n3") {
 		t.Error(err)
 	}
 
 	for range 8 {
-		if id, _, err := ask(l.client, "tcp", "", l.hosts[0].addr+":8080"); err != nil || id == "c3" {
+		if id, _, err := query(l.client, "tcp", "", l.hosts[0].addr+":8080"); err != nil || id == "c3" {
 			t.Errorf("%s %v", id, err)
 		}
 	}
@@ -460,7 +460,7 @@ func TestNodeOfAnotherFamilyIsSaidAndTheRestWorks(t *testing.T) {
 
 func TestAttachAndDetach(t *testing.T) {
 	l := newLab(t, 1)
-	k := l.hosts[0].k
+	k := l.hosts[0].kernel
 	for _, id := range []string{"", "../x", "a/b", ".hidden", strings.Repeat("x", 200)} {
 		if _, err := k.Attach(t.Context(), id, engine.Attachment{}); err == nil {
 			t.Errorf("container ID %q is taken", id)
@@ -506,10 +506,10 @@ func TestAttachAndDetach(t *testing.T) {
 	}
 
 	sb := k.sandboxes.byID["p0"]
-	s, err := netns.Open(k.sandboxes.netnsPath(sb))
+	ns, err := netns.Open(k.sandboxes.netnsPath(sb))
 	l.must(err)
-	out := l.sh(s, "ip", "addr", "show", "eth0")
-	l.must(s.Close()) // or it would keep the namespace alive
+	out := l.sh(ns, "ip", "addr", "show", "eth0")
+	l.must(ns.Close()) // or it would keep the namespace alive
 	if strings.Contains(out, "10.77.0.50") || !strings.Contains(out, "10.77.0.51/32") {
 		t.Error(out)
 	}
@@ -522,5 +522,5 @@ func TestAttachAndDetach(t *testing.T) {
 }
 
 func TestSuite(t *testing.T) {
-	networktest.Run(t, func(t *testing.T) networktest.Network { return newLab(t, 1).hosts[0].k })
+	networktest.Run(t, func(t *testing.T) networktest.Network { return newLab(t, 1).hosts[0].kernel })
 }

@@ -12,14 +12,14 @@ func TestConnectionsAreCountedWhereTheTaskIs(t *testing.T) {
 	l := meshLab(t)
 	for _, h := range l.hosts {
 		for _, from := range []*netns.Namespace{l.client, h.Namespace} {
-			if _, _, err := ask(from, "tcp", "", net.JoinHostPort(h.addr, "8081")); err != nil {
+			if _, _, err := query(from, "tcp", "", net.JoinHostPort(h.addr, "8081")); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 
 	for i, h := range l.hosts {
-		got, err := h.k.Connections()
+		got, err := h.kernel.Connections()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,14 +29,14 @@ func TestConnectionsAreCountedWhereTheTaskIs(t *testing.T) {
 			want = 6
 		}
 
-		if n := got[l.boxes[0].ingress]; n != want || len(got) > 1 {
+		if n := got[l.containers[0].ingress]; n != want || len(got) > 1 {
 			t.Errorf("%s: %v, want %d", h.id, got, want)
 		}
 
 		l.sh(h.Namespace, "nft", "add table ip other") // forces a check of our tables
-		l.must(h.k.Repair(t.Context()))
-		if len(h.k.changes) > 0 {
-			t.Errorf("%s: repaired: %v", h.id, h.k.changes)
+		l.must(h.kernel.repair(t.Context()))
+		if len(h.kernel.changes) > 0 {
+			t.Errorf("%s: repaired: %v", h.id, h.kernel.changes)
 		}
 	}
 }

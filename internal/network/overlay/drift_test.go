@@ -20,15 +20,15 @@ import (
 var unstable = regexp.MustCompile(`(?m)^(?:[0-9a-f]{2}:){5}[0-9a-f]{2} dev (?:shoal-[0-9a-f]{8}|vxlan0 master br0 permanent).*\n|^\d+: |@if\d+|link-netnsid \d+|shoal-[0-9a-f]{8}\b| # handle \d+|udp dport 53 .*|tcp dport 53 .*|link-netns \S+`)
 
 // transient matches state that the kernel updates asynchronously: carrier flags and learned bridge entries.
-var passing = regexp.MustCompile(`(?m)^.* master \S+ \n|linkdown `)
+var transient = regexp.MustCompile(`(?m)^.* master \S+ \n|linkdown `)
 
 // TestDrift damages the host, a segment and a sandbox in turn. One repair must restore the previous state and leave
 // the other namespaces untouched.
 func TestDrift(t *testing.T) {
 	l := newOverlayLab(t, 2)
-	id := l.net(1)
+	id := l.addOverlay(1)
 	ip := netip.MustParseAddr
-	join := func(h *labHost, name, addr, ingress string) *labBox {
+	join := func(h *labHost, name, addr, ingress string) *labContainer {
 		l.change(id, func(o *network.Overlay) {
 			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: ip(addr), NodeID: h.id})
 		})
@@ -41,53 +41,53 @@ func TestDrift(t *testing.T) {
 		})
 	}
 	h := l.hosts[0]
-	boxes := []*labBox{join(h, "c1", "10.1.1.11", "10.77.0.11"), join(h, "c2", "10.1.1.12", "10.77.0.12"), join(l.hosts[1], "c3", "10.1.1.13", "10.77.0.13")}
+	containers := []*labContainer{join(h, "c1", "10.1.1.11", "10.77.0.11"), join(h, "c2", "10.1.1.12", "10.77.0.12"), join(l.hosts[1], "c3", "10.1.1.13", "10.77.0.13")}
 	l.change(id, func(o *network.Overlay) {
 		o.VIPs = []network.VIP{{Addr: ip("10.1.1.2"), Backends: []netip.Addr{ip("10.1.1.13")}}}
 		o.Names = []network.Name{{Name: "web", Addrs: []netip.Addr{ip("10.1.1.2")}}}
 	})
 	for _, h := range l.hosts {
 		d := l.desiredOn(h)
-		d.Ingress = l.desired(h, pub{"tcp", 8080, boxes[2:]}).Ingress
-		l.must(h.k.Apply(t.Context(), d))
+		d.Ingress = l.desired(h, meshPort{"tcp", 8080, containers[2:]}).Ingress
+		l.must(h.kernel.Apply(t.Context(), d))
 	}
 
-	inner, err := netns.Open(h.k.segmentPath(id))
+	segmentNS, err := netns.Open(h.kernel.segmentPath(id))
 	l.must(err)
-	defer inner.Close()
-	spaces := map[string]*netns.Namespace{"host": h.Namespace, "network": inner, "c1": boxes[0].Namespace, "c2": boxes[1].Namespace}
+	defer segmentNS.Close()
+	namespaces := map[string]*netns.Namespace{"host": h.Namespace, "network": segmentNS, "c1": containers[0].Namespace, "c2": containers[1].Namespace}
 	dump := func(where string) string {
 		t.Helper()
 		var b strings.Builder
 		for _, argv := range [][]string{
 			{"nft", "-a", "list", "ruleset"}, {"ip", "-o", "addr"}, {"ip", "route", "show", "table", "all"}, {"ip", "rule"}, {"ip", "neigh", "show", "nud", "permanent"}, {"bridge", "fdb", "show"},
 		} {
-			b.WriteString(passing.ReplaceAllString(itself.ReplaceAllString(l.sh(spaces[where], argv...), ""), ""))
+			b.WriteString(transient.ReplaceAllString(volatile.ReplaceAllString(l.sh(namespaces[where], argv...), ""), ""))
 		}
 
 		return b.String()
 	}
 	works := func(when string) {
 		t.Helper()
-		for _, b := range boxes[:2] {
+		for _, ctr := range containers[:2] {
 			for proto, to := range map[string]string{"tcp": "10.1.1.2:80", "udp": "10.1.1.13:80"} {
-				if who, _, err := ask(b.Namespace, proto, "", to); who != "c3" {
-					t.Errorf("%s: %s asks %s: %q %v", when, b.id, to, who, err)
+				if server, _, err := query(ctr.Namespace, proto, "", to); server != "c3" {
+					t.Errorf("%s: %s asks %s: %q %v", when, ctr.id, to, server, err)
 				}
 			}
 
-			if got := resolve(b.Namespace, "udp", "web", mdns.TypeA); got != "NOERROR 10.1.1.2" {
-				t.Errorf("%s: %s asks for a name: %s", when, b.id, got)
+			if got := resolve(ctr.Namespace, "udp", "web", mdns.TypeA); got != "NOERROR 10.1.1.2" {
+				t.Errorf("%s: %s asks for a name: %s", when, ctr.id, got)
 			}
 		}
 
-		if who, seen, err := ask(l.client, "tcp", "", h.addr+":8080"); who != "c3" || seen.String() != clientAddr {
-			t.Errorf("%s: a client asks: %q %v %v", when, who, seen, err)
+		if server, seen, err := query(l.client, "tcp", "", h.addr+":8080"); server != "c3" || seen.String() != clientAddr {
+			t.Errorf("%s: a client asks: %q %v %v", when, server, seen, err)
 		}
 	}
-	l.must(h.k.Repair(t.Context()))
+	l.must(h.kernel.repair(t.Context()))
 	works("at first")
-	out := boxOf(h, "c1", id).Outside
+	out := endpointOf(h, "c1", id).Outside
 	mac := "02:42:0a:01:01:0d"
 	for _, c := range []struct {
 		where, damage string
@@ -136,22 +136,22 @@ func TestDrift(t *testing.T) {
 		{"c1", "ip link del eth1", "network"},
 	} {
 		before := map[string]string{}
-		for where := range spaces {
+		for where := range namespaces {
 			before[where] = dump(where)
 		}
 
-		damage := strings.ReplaceAll(c.damage, "$SUBNET", h.k.subnet.String())
-		l.sh(spaces[c.where], strings.Fields(damage)...)
+		damage := strings.ReplaceAll(c.damage, "$SUBNET", h.kernel.subnet.String())
+		l.sh(namespaces[c.where], strings.Fields(damage)...)
 		if dump(c.where) == before[c.where] {
 			t.Fatalf("%s in %s changes nothing", damage, c.where)
 		}
 
-		l.must(h.k.Repair(t.Context()))
-		if len(h.k.changes) == 0 {
+		l.must(h.kernel.repair(t.Context()))
+		if len(h.kernel.changes) == 0 {
 			t.Errorf("%s in %s: nothing was found", damage, c.where)
 		}
 
-		for where := range spaces {
+		for where := range namespaces {
 			diff := ""
 			same := func() bool {
 				was, is := before[where], dump(where)
@@ -162,14 +162,14 @@ func TestDrift(t *testing.T) {
 				diff = cmp.Diff(slices.Sorted(strings.Lines(was)), slices.Sorted(strings.Lines(is)))
 				return diff == ""
 			}
-			if !l.comesTrue(5*time.Second, same) { // the kernel adds IPv6 routes shortly after their address
+			if !l.poll(5*time.Second, same) { // the kernel adds IPv6 routes shortly after their address
 				t.Errorf("%s in %s changes %s:\n%s", damage, c.where, where, diff)
 			}
 		}
 
-		l.must(h.k.Repair(t.Context()))
-		if len(h.k.changes) > 0 {
-			t.Errorf("%s in %s: repaired twice: %v", damage, c.where, h.k.changes)
+		l.must(h.kernel.repair(t.Context()))
+		if len(h.kernel.changes) > 0 {
+			t.Errorf("%s in %s: repaired twice: %v", damage, c.where, h.kernel.changes)
 		}
 
 		works("after " + damage + " in " + c.where)
@@ -180,23 +180,23 @@ func TestDrift(t *testing.T) {
 }
 
 // TestContainerChangesAreNotDrift checks that a repair keeps a container's own addresses, routes and rules.
-func TestDriftOfOneself(t *testing.T) {
-	l, _, boxes := threeOn(t)
-	k := l.hosts[0].k
-	l.must(k.Repair(t.Context()))
+func TestContainerChangesAreNotDrift(t *testing.T) {
+	l, _, containers := threeHostOverlay(t)
+	k := l.hosts[0].kernel
+	l.must(k.repair(t.Context()))
 	for _, own := range []string{
 		"ip addr add 10.99.0.1/24 dev eth1", "ip route add 10.98.0.0/16 via 10.1.1.12", "nft add table ip mine", "nft add chain ip mine out { type filter hook output priority 0 ; }",
 		"ip route replace default via 10.1.1.12",
 	} {
-		l.sh(boxes[0].Namespace, strings.Fields(own)...)
+		l.sh(containers[0].Namespace, strings.Fields(own)...)
 	}
 
-	l.must(k.Repair(t.Context()))
+	l.must(k.repair(t.Context()))
 	if len(k.changes) > 0 {
 		t.Errorf("repaired: %v", k.changes)
 	}
 
-	out := l.sh(boxes[0].Namespace, "ip", "route") + l.sh(boxes[0].Namespace, "ip", "addr") + l.sh(boxes[0].Namespace, "nft", "list", "ruleset")
+	out := l.sh(containers[0].Namespace, "ip", "route") + l.sh(containers[0].Namespace, "ip", "addr") + l.sh(containers[0].Namespace, "nft", "list", "ruleset")
 	for _, own := range []string{"10.99.0.1/24", "10.98.0.0/16", "table ip mine", "default via 10.1.1.12"} {
 		if !strings.Contains(out, own) {
 			t.Errorf("%s is gone: %s", own, out)
@@ -205,18 +205,18 @@ func TestDriftOfOneself(t *testing.T) {
 }
 
 // endpointOf returns a container's endpoint on a network.
-func boxOf(h *labHost, id, network string) *endpoint {
-	return h.k.sandboxes.byID[id].endpointOn(network)
+func endpointOf(h *labHost, id, networkID string) *endpoint {
+	return h.kernel.sandboxes.byID[id].endpointOn(networkID)
 }
 
 // TestRepairWithStaleSnapshot checks that a sandbox newer than the snapshot of host links does not count as broken.
-func TestAContainerThatCameMeanwhileIsNotBroken(t *testing.T) {
+func TestRepairWithStaleSnapshot(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	before, err := h.k.sandboxes.readHostLinks()
+	before, err := h.kernel.sandboxes.readHostLinks()
 	l.must(err)
 	l.run(h, "late", "10.77.0.11")
-	for _, sb := range h.k.sandboxes.all() {
-		l.must(h.k.sandboxes.repairSandbox(sb, &before, func(what string, args ...any) { t.Errorf("repaired: "+what, args...) }))
+	for _, sb := range h.kernel.sandboxes.all() {
+		l.must(h.kernel.sandboxes.repairSandbox(sb, &before, func(what string, args ...any) { t.Errorf("repaired: "+what, args...) }))
 	}
 }

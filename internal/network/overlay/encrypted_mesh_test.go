@@ -19,39 +19,39 @@ import (
 )
 
 // recreateMesh removes the routing mesh from all hosts and applies a new one, encrypted or not.
-func (l *lab) remake(sealed bool) {
+func (l *lab) recreateMesh(encrypted bool) {
 	l.t.Helper()
 	for _, h := range l.hosts {
-		l.must(h.k.Apply(l.t.Context(), network.Desired{Self: h.id}))
-		if netns.Exists(h.k.enc.path) {
+		l.must(h.kernel.Apply(l.t.Context(), network.Desired{Self: h.id}))
+		if netns.Exists(h.kernel.enc.path) {
 			l.t.Errorf("without a mesh, %s goes on encrypting", h.id)
 		}
 	}
 
-	l.sealed = sealed
-	l.applySame()
+	l.encrypted = encrypted
+	l.applyMeshPorts()
 }
 
 // applyMeshPorts publishes one TCP and one UDP port per container, starting at 8081.
-func (l *lab) applySame() {
+func (l *lab) applyMeshPorts() {
 	l.t.Helper()
-	var pubs []pub
-	for i, b := range l.boxes {
-		pubs = append(pubs, pub{"tcp", uint16(8081 + i), []*labBox{b}})
+	var meshPorts []meshPort
+	for i, ctr := range l.containers {
+		meshPorts = append(meshPorts, meshPort{"tcp", uint16(8081 + i), []*labContainer{ctr}})
 	}
 
-	for i, b := range l.boxes {
-		pubs = append(pubs, pub{"udp", uint16(8081 + i), []*labBox{b}})
+	for i, ctr := range l.containers {
+		meshPorts = append(meshPorts, meshPort{"udp", uint16(8081 + i), []*labContainer{ctr}})
 	}
 
-	l.apply(pubs...)
+	l.apply(meshPorts...)
 }
 
 // wantNoFindings fails the test if Check finds anything on any host.
-func (l *lab) agree(when string) {
+func (l *lab) wantNoFindings(when string) {
 	l.t.Helper()
 	for _, h := range l.hosts {
-		if found, err := h.k.Check(l.t.Context()); err != nil || len(found) > 0 {
+		if found, err := h.kernel.Check(l.t.Context()); err != nil || len(found) > 0 {
 			l.t.Errorf("%s nothing was changed on %s, and the check finds %v %v", when, h.id, found, err)
 		}
 	}
@@ -61,62 +61,62 @@ func (l *lab) agree(when string) {
 // after a switch from an unencrypted mesh, after drift, and during key rotation, which connections must survive.
 func TestEncryptedMesh(t *testing.T) {
 	l := meshLab(t)
-	l.canEncrypt()
+	l.installEncrypter()
 	wire := l.tap()
 	through := l.hosts[0].addr + ":8082" // to a task on the second host
-	l.must(l.tell(l.client, through, "said in the open"))
-	l.eventually("the wire shows what is not encrypted", func() bool { return wire.saw("said in the open") > 0 })
+	l.must(l.send(l.client, through, "said in the open"))
+	l.eventually("the wire shows what is not encrypted", func() bool { return wire.count("said in the open") > 0 })
 
-	l.remake(true)
-	l.must(l.tell(l.client, through, strings.Repeat("said in secret ", 5000)))
+	l.recreateMesh(true)
+	l.must(l.send(l.client, through, strings.Repeat("said in secret ", 5000)))
 	for _, proto := range []string{"tcp", "udp"} {
-		testEveryWay(t, l, proto)
+		testAllPaths(t, l, proto)
 	}
 
-	l.agree("at first")
+	l.wantNoFindings("at first")
 
-	lasting, err := dial(l.client, "tcp", "", through)
+	longLived, err := dial(l.client, "tcp", "", through)
 	l.must(err)
-	defer lasting.Close()
-	lasting.patience = 20 * time.Second // a lost handshake is retried after 5 s
-	goesOn := func(when string) {
+	defer longLived.Close()
+	longLived.timeout = 20 * time.Second // a lost handshake is retried after 5 s
+	wantAlive := func(when string) {
 		t.Helper()
-		if who, seen, err := lasting.ask(); who != "c2" || seen.String() != clientAddr {
-			t.Errorf("%s: %q sees %v: %v", when, who, seen, err)
+		if server, seen, err := longLived.query(); server != "c2" || seen.String() != clientAddr {
+			t.Errorf("%s: %q sees %v: %v", when, server, seen, err)
 		}
 	}
-	for _, who := range [][]*labHost{l.hosts[:1], l.hosts[1:2], l.hosts} {
+	for _, hosts := range [][]*labHost{l.hosts[:1], l.hosts[1:2], l.hosts} {
 		before := l.desired(l.hosts[0]).Ingress.Nodes
-		for _, h := range who {
-			l.must(h.k.RenewKey())
+		for _, h := range hosts {
+			l.must(h.kernel.RenewKey())
 		}
 
-		goesOn("before others know the new key")
-		l.applySame()
-		goesOn("with new keys")
+		wantAlive("before others know the new key")
+		l.applyMeshPorts()
+		wantAlive("with new keys")
 		for i, n := range l.desired(l.hosts[0]).Ingress.Nodes {
-			if got, want := n.Seal.Key != before[i].Seal.Key, slices.Contains(who, l.hosts[i]); got != want {
+			if got, want := n.Seal.Key != before[i].Seal.Key, slices.Contains(hosts, l.hosts[i]); got != want {
 				t.Errorf("%s has another key: %v", n.ID, got)
 			}
 		}
 
-		l.agree("with new keys")
+		l.wantNoFindings("with new keys")
 	}
 
 	h := l.hosts[0]
-	l.must(h.k.Close())
-	goesOn("without the daemon")
+	l.must(h.kernel.Close())
+	wantAlive("without the daemon")
 	l.open(h)
-	if _, err := h.k.Seal(); err != nil {
+	if _, err := h.kernel.Seal(); err != nil {
 		t.Errorf("right after its restart the host says that it cannot encrypt: %v", err)
 	}
 
-	l.applySame()
-	goesOn("after its restart")
-	l.agree("after its restart")
+	l.applyMeshPorts()
+	wantAlive("after its restart")
+	l.wantNoFindings("after its restart")
 
 	// Repair must also replace a lookalike tunnel that would send plaintext.
-	vx, err := h.k.nl.LinkByName(h.k.cfg.TunnelName)
+	vx, err := h.kernel.nl.LinkByName(h.kernel.cfg.TunnelName)
 	l.must(err)
 	fake := strings.ReplaceAll("ip link add shoal-vx address MAC type vxlan id 4177 dstport 4789 local 10.0.0.1 nolearning", "MAC", vx.Attrs().HardwareAddr.String())
 	for _, damage := range []string{"ip link del shoal-vx", "ip link set shoal-vx down", "ip link del shoal-vx;" + fake + ";ip link set shoal-vx up"} {
@@ -124,84 +124,84 @@ func TestEncryptedMesh(t *testing.T) {
 			l.sh(h.Namespace, strings.Fields(cmd)...)
 		}
 
-		if found, err := h.k.Check(t.Context()); err != nil || len(found) == 0 {
+		if found, err := h.kernel.Check(t.Context()); err != nil || len(found) == 0 {
 			t.Errorf("%s: the check finds %v %v", damage, found, err)
 		}
 
-		if err := l.tell(l.client, through, "said in secret"); err != nil {
+		if err := l.send(l.client, through, "said in secret"); err != nil {
 			t.Errorf("after %s: %v", damage, err)
 		}
 
-		l.agree("after " + damage)
+		l.wantNoFindings("after " + damage)
 	}
 
-	l.must(h.k.enc.link.Stop())
-	l.must(netns.Remove(h.k.enc.path))
+	l.must(h.kernel.enc.link.Stop())
+	l.must(netns.Remove(h.kernel.enc.path))
 	l.eventually("in a new namespace it passes again", func() bool {
-		l.must(h.k.Repair(t.Context()))
-		return l.tell(l.client, through, "said in secret") == nil
+		l.must(h.kernel.repair(t.Context()))
+		return l.send(l.client, through, "said in secret") == nil
 	})
-	if n := wire.saw("said in secret"); n > 0 {
+	if n := wire.count("said in secret"); n > 0 {
 		t.Errorf("%d packets between nodes carry what was said on the encrypted mesh", n)
 	}
 
-	l.remake(false)
-	l.must(l.tell(l.client, through, "open again"))
-	l.eventually("the wire shows what is not encrypted any more", func() bool { return wire.saw("open again") > 0 })
-	l.agree("in the end")
+	l.recreateMesh(false)
+	l.must(l.send(l.client, through, "open again"))
+	l.eventually("the wire shows what is not encrypted any more", func() bool { return wire.count("open again") > 0 })
+	l.wantNoFindings("in the end")
 }
 
 // TestMeshCannotEncrypt checks that a host without working WireGuard serves its own tasks and refuses other
 // connections.
 func TestMeshCannotEncrypt(t *testing.T) {
 	l := meshLab(t)
-	l.canEncrypt()
+	l.installEncrypter()
 	h := l.hosts[0]
 	var taken net.PacketConn
 	l.must(h.Do(func() (err error) { taken, err = net.ListenPacket("udp", ":7946"); return err }))
-	l.remake(true)
+	l.recreateMesh(true)
 	check := func(what string) {
 		t.Helper()
-		if who, _, err := ask(l.client, "tcp", "", h.addr+":8081"); who != "c1" {
-			t.Errorf("%s, its own task: %q %v", what, who, err)
+		if server, _, err := query(l.client, "tcp", "", h.addr+":8081"); server != "c1" {
+			t.Errorf("%s, its own task: %q %v", what, server, err)
 		}
 	}
 	check("without encryption")
-	if _, _, err := ask(l.client, "tcp", "", h.addr+":8082"); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, _, err := query(l.client, "tcp", "", h.addr+":8082"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("another node's task: %v", err)
 	}
 
 	const words = "the node cannot encrypt: port 7946/udp is in use by process "
-	if found, err := h.k.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != network.MeshNetwork || !strings.HasPrefix(found[0].What, words) {
+	if found, err := h.kernel.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != network.MeshNetwork || !strings.HasPrefix(found[0].What, words) {
 		t.Errorf("the check finds %v %v", found, err)
 	}
 
 	l.must(taken.Close())
-	l.must(h.k.Repair(context.WithoutCancel(t.Context())))
+	l.must(h.kernel.repair(context.WithoutCancel(t.Context())))
 	check("with encryption")
-	l.eventually("it leads to others' tasks", func() bool { who, _, _ := ask(l.client, "tcp", "", h.addr+":8082"); return who == "c2" })
+	l.eventually("it leads to others' tasks", func() bool { server, _, _ := query(l.client, "tcp", "", h.addr+":8082"); return server == "c2" })
 }
 
 // TestKeysAreRenewedAtOnce checks that connections survive colliding handshakes, which happen when hosts switch keys
 // simultaneously on a network with latency.
 func TestKeysAreRenewedAtOnce(t *testing.T) {
 	l := meshLab(t)
-	l.canEncrypt()
-	l.remake(true)
+	l.installEncrypter()
+	l.recreateMesh(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
 	const slow = 7000 // each host's delaying proxy
 	for _, h := range l.hosts {
-		l.late(h, slow, 7946)
-		running.Go(func() { _ = h.k.Run(ctx) })
+		l.startDelayProxy(h, slow, 7946)
+		running.Go(func() { _ = h.kernel.Run(ctx) })
 	}
 
-	renew := func(who ...*labHost) {
+	renew := func(hosts ...*labHost) {
 		t.Helper()
-		for _, h := range who {
-			l.must(h.k.RenewKey())
+		for _, h := range hosts {
+			l.must(h.kernel.RenewKey())
 		}
 
 		var all sync.WaitGroup
@@ -214,7 +214,7 @@ func TestKeysAreRenewedAtOnce(t *testing.T) {
 			}
 
 			all.Go(func() {
-				if err := h.k.Apply(ctx, d); err != nil {
+				if err := h.kernel.Apply(ctx, d); err != nil {
 					t.Error(err)
 				}
 			})
@@ -225,17 +225,17 @@ func TestKeysAreRenewedAtOnce(t *testing.T) {
 	c, err := dial(l.client, "tcp", "", l.hosts[0].addr+":8082")
 	l.must(err)
 	defer c.Close()
-	c.patience = 4 * time.Second // WireGuard alone tries again after 5 s
+	c.timeout = 4 * time.Second // WireGuard alone tries again after 5 s
 	for i := range 6 {
 		renew(l.hosts[i%2 : 2]...)
-		if who, _, err := c.ask(); who != "c2" {
-			t.Fatalf("after change %d: %q %v", i+1, who, err)
+		if server, _, err := c.query(); server != "c2" {
+			t.Fatalf("after change %d: %q %v", i+1, server, err)
 		}
 	}
 }
 
 // startDelayProxy forwards UDP from port to the host's port to, with a delay in both directions.
-func (l *lab) late(h *labHost, port, to int) {
+func (l *lab) startDelayProxy(h *labHost, port, to int) {
 	l.t.Helper()
 	open := func(addr string) (*net.UDPConn, error) {
 		var c net.PacketConn
@@ -250,12 +250,12 @@ func (l *lab) late(h *labHost, port, to int) {
 	pass := func(from *net.UDPConn, to func(netip.AddrPort) (*net.UDPConn, netip.AddrPort)) {
 		buf := make([]byte, 1<<16)
 		for {
-			n, who, err := from.ReadFromUDPAddrPort(buf)
+			n, sender, err := from.ReadFromUDPAddrPort(buf)
 			if err != nil {
 				return
 			}
 
-			by, at := to(who)
+			by, at := to(sender)
 			p := bytes.Clone(buf[:n])
 			time.AfterFunc(30*time.Millisecond, func() { _, _ = by.WriteToUDPAddrPort(p, at) })
 		}
@@ -264,17 +264,17 @@ func (l *lab) late(h *labHost, port, to int) {
 	l.must(err)
 	inner := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(to))
 	backs := map[netip.AddrPort]*net.UDPConn{} // by sender
-	go pass(front, func(who netip.AddrPort) (*net.UDPConn, netip.AddrPort) {
-		back := backs[who]
+	go pass(front, func(sender netip.AddrPort) (*net.UDPConn, netip.AddrPort) {
+		back := backs[sender]
 		if back == nil {
 			var err error
 			if back, err = open("127.0.0.1:0"); err != nil {
 				l.t.Error(err)
-				return front, who
+				return front, sender
 			}
 
-			backs[who] = back
-			go pass(back, func(netip.AddrPort) (*net.UDPConn, netip.AddrPort) { return front, who })
+			backs[sender] = back
+			go pass(back, func(netip.AddrPort) (*net.UDPConn, netip.AddrPort) { return front, sender })
 		}
 
 		return back, inner

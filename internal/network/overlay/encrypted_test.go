@@ -23,7 +23,7 @@ import (
 )
 
 // buildEncrypter builds shoal-wireguard and returns its path.
-func encrypter(t testing.TB) string {
+func buildEncrypter(t testing.TB) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "shoal-wireguard")
 	cmd := exec.Command("go", "build", "-o", path, "shoal.dev/shoal/cmd/shoal-wireguard")
@@ -35,19 +35,19 @@ func encrypter(t testing.TB) string {
 }
 
 // installEncrypter configures shoal-wireguard on all hosts.
-func (l *lab) canEncrypt() {
+func (l *lab) installEncrypter() {
 	l.t.Helper()
-	program := encrypter(l.t)
+	program := buildEncrypter(l.t)
 	for _, h := range l.hosts {
-		h.cfg.Encrypter, h.k.cfg.Encrypter = program, program
+		h.cfg.Encrypter, h.kernel.cfg.Encrypter = program, program
 	}
 }
 
 // newEncryptedLab returns a lab and the IDs of its encrypted network 1 and its unencrypted network 2.
 func newEncryptedLab(t *testing.T, hosts int) (l *overlayLab, secret, open string) {
 	l = newOverlayLab(t, hosts)
-	l.canEncrypt()
-	secret, open = l.net(1), l.net(2)
+	l.installEncrypter()
+	secret, open = l.addOverlay(1), l.addOverlay(2)
 	l.nets[secret].Encrypted = true
 	return l, secret, open
 }
@@ -85,7 +85,7 @@ func (l *lab) tap() *tap {
 }
 
 // count returns the number of packets between hosts that contain text. It ignores the client's traffic.
-func (w *tap) saw(text string) (n int) {
+func (w *tap) count(text string) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	client := netip.MustParseAddr(clientAddr).AsSlice()
@@ -100,19 +100,19 @@ func (w *tap) saw(text string) (n int) {
 }
 
 // send sends a line from a namespace and waits for the response.
-func (l *lab) tell(from *netns.Namespace, to, text string) error {
+func (l *lab) send(from *netns.Namespace, to, text string) error {
 	c, err := dial(from, "tcp", "", to)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(ioTimeout))
 	if _, err := fmt.Fprintln(c, text); err != nil {
 		return err
 	}
 
-	_, _, err = c.answer()
+	_, _, err = c.readResponse()
 	return err
 }
 
@@ -120,54 +120,54 @@ func (l *lab) tell(from *netns.Namespace, to, text string) error {
 // no plaintext crosses the wire, even while the daemon or shoal-wireguard is down.
 func TestEncrypted(t *testing.T) {
 	l, secret, open := newEncryptedLab(t, 2)
-	a, b := l.runIn(l.hosts[0], "a", secret, "10.1.1.11"), l.runIn(l.hosts[1], "b", secret, "10.1.1.12")
+	a, ctr := l.runIn(l.hosts[0], "a", secret, "10.1.1.11"), l.runIn(l.hosts[1], "b", secret, "10.1.1.12")
 	pa, _ := l.runIn(l.hosts[0], "pa", open, "10.1.2.11"), l.runIn(l.hosts[1], "pb", open, "10.1.2.12")
 	wire := l.tap()
-	l.must(l.tell(pa.Namespace, "10.1.2.12:80", "said in the open"))
-	l.eventually("the wire shows what is not encrypted", func() bool { return wire.saw("said in the open") > 0 })
+	l.must(l.send(pa.Namespace, "10.1.2.12:80", "said in the open"))
+	l.eventually("the wire shows what is not encrypted", func() bool { return wire.count("said in the open") > 0 })
 	l.reaches(a, "10.1.1.12", "b", "10.1.1.11")
-	l.reaches(b, "10.1.1.11", "a", "10.1.1.12")
-	l.must(l.tell(a.Namespace, "10.1.1.12:80", strings.Repeat("said in secret ", 5000)))
+	l.reaches(ctr, "10.1.1.11", "a", "10.1.1.12")
+	l.must(l.send(a.Namespace, "10.1.1.12:80", strings.Repeat("said in secret ", 5000)))
 
-	agree := func() {
+	wantNoFindings := func() {
 		t.Helper()
 		for _, h := range l.hosts {
-			if found, err := h.k.Check(t.Context()); err != nil || len(found) > 0 {
+			if found, err := h.kernel.Check(t.Context()); err != nil || len(found) > 0 {
 				t.Errorf("nothing was changed on %s, and the check finds %v %v", h.id, found, err)
 			}
 		}
 	}
-	agree()
+	wantNoFindings()
 
 	// A connection outlives the daemon and does not wait for it.
 	h := l.hosts[0]
-	lasting, err := dial(a.Namespace, "tcp", "", "10.1.1.12:80")
+	longLived, err := dial(a.Namespace, "tcp", "", "10.1.1.12:80")
 	l.must(err)
-	defer lasting.Close()
-	lasting.patience = 20 * time.Second // a lost handshake is retried after 5 s
-	l.must(h.k.Close())
+	defer longLived.Close()
+	longLived.timeout = 20 * time.Second // a lost handshake is retried after 5 s
+	l.must(h.kernel.Close())
 	for range 3 {
-		if got, _, err := lasting.ask(); got != "b" {
+		if got, _, err := longLived.query(); got != "b" {
 			t.Errorf("while the daemon is away: %q %v", got, err)
 		}
 	}
 
 	l.open(h)
 	l.applyAll()
-	if got, _, err := lasting.ask(); got != "b" {
+	if got, _, err := longLived.query(); got != "b" {
 		t.Errorf("after its restart: %q %v", got, err)
 	}
 
-	agree()
+	wantNoFindings()
 
 	// Rotate the key of each host, then of both at once.
-	for _, who := range [][]*labHost{l.hosts[:1], l.hosts[1:], l.hosts} {
+	for _, hosts := range [][]*labHost{l.hosts[:1], l.hosts[1:], l.hosts} {
 		before := l.nets[secret].Peers
-		for _, h := range who {
-			l.must(h.k.RenewKey())
+		for _, h := range hosts {
+			l.must(h.kernel.RenewKey())
 		}
 
-		agree()
+		wantNoFindings()
 		l.change(secret, func(*network.Overlay) {})
 		changed := 0
 		for i, p := range l.nets[secret].Peers {
@@ -176,43 +176,43 @@ func TestEncrypted(t *testing.T) {
 			}
 		}
 
-		if got, _, err := lasting.ask(); got != "b" || changed != len(who) {
+		if got, _, err := longLived.query(); got != "b" || changed != len(hosts) {
 			t.Errorf("after a change of %d keys: %q %v", changed, got, err)
 		}
 
-		agree()
+		wantNoFindings()
 	}
 
 	// Without shoal-wireguard, no traffic passes until a repair restarts it.
-	l.must(h.k.enc.link.Stop())
-	l.eventually("nothing passes", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") != nil })
-	l.must(h.k.Repair(t.Context()))
-	l.eventually("it passes again", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
+	l.must(h.kernel.enc.link.Stop())
+	l.eventually("nothing passes", func() bool { return l.send(a.Namespace, "10.1.1.12:80", "said in secret") != nil })
+	l.must(h.kernel.repair(t.Context()))
+	l.eventually("it passes again", func() bool { return l.send(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
 	// Drift is detected and repaired.
 	for _, damage := range []string{"ip addr flush dev LINK", "ip link set LINK down", "ip link set LINK mtu 1300", "ip route flush dev LINK", "ip link del LINK"} {
-		l.sh(h.k.enc.ns, strings.Fields(strings.ReplaceAll(damage, "LINK", h.k.enc.link.Name))...)
-		if found, err := h.k.Check(t.Context()); err != nil || len(found) == 0 {
+		l.sh(h.kernel.enc.ns, strings.Fields(strings.ReplaceAll(damage, "LINK", h.kernel.enc.link.Name))...)
+		if found, err := h.kernel.Check(t.Context()); err != nil || len(found) == 0 {
 			t.Errorf("%s: the check finds %v %v", damage, found, err)
 		}
 
-		l.eventually("after "+damage+" it passes again", func() bool { return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
-		agree()
+		l.eventually("after "+damage+" it passes again", func() bool { return l.send(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
+		wantNoFindings()
 	}
 
-	l.must(netns.Remove(h.k.enc.path))
-	l.must(h.k.Repair(t.Context()))
+	l.must(netns.Remove(h.kernel.enc.path))
+	l.must(h.kernel.repair(t.Context()))
 	l.eventually("in a new namespace it passes again", func() bool {
-		l.must(h.k.Repair(t.Context()))
-		return l.tell(a.Namespace, "10.1.1.12:80", "said in secret") == nil
+		l.must(h.kernel.repair(t.Context()))
+		return l.send(a.Namespace, "10.1.1.12:80", "said in secret") == nil
 	})
-	if n := wire.saw("said in secret"); n > 0 {
+	if n := wire.count("said in secret"); n > 0 {
 		t.Errorf("%d packets carry what was said on the encrypted network", n)
 	}
 
 	// WireGuard is removed with the last container on an encrypted network.
-	l.must(h.k.Detach(t.Context(), "a"))
+	l.must(h.kernel.Detach(t.Context(), "a"))
 	l.change(secret, func(o *network.Overlay) { o.Endpoints = o.Endpoints[1:] })
-	if h.k.enc.link.Running() || netns.Exists(h.k.enc.path) {
+	if h.kernel.enc.link.Running() || netns.Exists(h.kernel.enc.path) {
 		t.Error("the host goes on encrypting for nobody")
 	}
 }
@@ -227,42 +227,42 @@ func TestCannotEncrypt(t *testing.T) {
 		taken, err = net.ListenPacket("udp", ":7946")
 		return err
 	}))
-	_, err := h.k.Seal()
-	const words = "port 7946/udp is in use by process "
-	if err == nil || !strings.HasPrefix(err.Error(), words) {
+	_, err := h.kernel.Seal()
+	const message = "port 7946/udp is in use by process "
+	if err == nil || !strings.HasPrefix(err.Error(), message) {
 		t.Errorf("the port is taken: %v", err)
 	}
 
 	at := netip.MustParseAddr("10.1.1.11")
 	l.change(secret, func(o *network.Overlay) { o.Endpoints = []network.Endpoint{{Addr: at, NodeID: h.id}} })
-	ask := engine.Attachment{Networks: []engine.EndpointRequest{{Network: secret, Addr: at}}}
-	if _, err := h.k.Attach(t.Context(), "a", ask); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the network is encrypted, which does not work on this node: "+words) {
+	req := engine.Attachment{Networks: []engine.EndpointRequest{{Network: secret, Addr: at}}}
+	if _, err := h.kernel.Attach(t.Context(), "a", req); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the network is encrypted, which does not work on this node: "+message) {
 		t.Errorf("a container on the network: %v", err)
 	}
 
-	if found, err := h.k.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != secret || !strings.HasPrefix(found[0].What, "the node cannot encrypt: "+words) {
+	if found, err := h.kernel.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != secret || !strings.HasPrefix(found[0].What, "the node cannot encrypt: "+message) {
 		t.Errorf("the check finds %v %v", found, err)
 	}
 
 	l.runIn(h, "b", open, "10.1.2.11")
 	l.must(taken.Close())
-	l.must(h.k.Repair(t.Context()))
-	if _, err := h.k.Seal(); err != nil {
+	l.must(h.kernel.repair(t.Context()))
+	if _, err := h.kernel.Seal(); err != nil {
 		t.Errorf("the port is free: %v", err)
 	}
 
-	if _, err := h.k.Attach(t.Context(), "a", ask); err != nil {
+	if _, err := h.kernel.Attach(t.Context(), "a", req); err != nil {
 		t.Error(err)
 	}
 
-	h.k.cfg.Encrypter = "/nowhere/shoal-wireguard"
-	l.must(h.k.Detach(t.Context(), "a"))
+	h.kernel.cfg.Encrypter = "/nowhere/shoal-wireguard"
+	l.must(h.kernel.Detach(t.Context(), "a"))
 	l.change(secret, func(o *network.Overlay) { o.Endpoints = nil })
 	if _, err := os.Stat("/sys/module/wireguard"); err == nil {
 		t.Skip("this kernel needs no program")
 	}
 
-	if _, err := h.k.Seal(); err == nil || err.Error() != "the kernel has no WireGuard, and in user space it does not work: stat /nowhere/shoal-wireguard: no such file or directory" {
+	if _, err := h.kernel.Seal(); err == nil || err.Error() != "the kernel has no WireGuard, and in user space it does not work: stat /nowhere/shoal-wireguard: no such file or directory" {
 		t.Errorf("the program is missing: %v", err)
 	}
 }

@@ -15,8 +15,8 @@ import (
 // TestIdleConnectionsLive checks that conntrack keeps idle mesh and VIP connections for at least a day at every hop.
 func TestIdleConnectionsLive(t *testing.T) {
 	l := newOverlayLab(t, 2)
-	id := l.net(1)
-	asker := l.runIn(l.hosts[0], "asker", id, "10.1.1.11")
+	id := l.addOverlay(1)
+	caller := l.runIn(l.hosts[0], "asker", id, "10.1.1.11")
 	named := l.runIn(l.hosts[1], "named", id, "10.1.1.12")
 	server := l.run(l.hosts[1], "server", "10.77.0.12")
 	l.change(id, func(o *network.Overlay) {
@@ -27,29 +27,29 @@ func TestIdleConnectionsLive(t *testing.T) {
 	})
 	for _, h := range l.hosts {
 		d := l.desiredOn(h)
-		d.Ingress = l.desired(h, pub{"tcp", 8080, []*labBox{server}}).Ingress
-		l.must(h.k.Apply(t.Context(), d))
+		d.Ingress = l.desired(h, meshPort{"tcp", 8080, []*labContainer{server}}).Ingress
+		l.must(h.kernel.Apply(t.Context(), d))
 	}
 
 	for _, c := range []struct {
 		from *netns.Namespace
 		to   string
 		by   string
-		way  map[string]*netns.Namespace
+		hops map[string]*netns.Namespace
 	}{
 		{l.client, l.hosts[0].addr + ":8080", "server", map[string]*netns.Namespace{"the node that is asked": l.hosts[0].Namespace, "the task's node": l.hosts[1].Namespace}},
-		{asker.Namespace, "10.1.1.2:80", named.id, map[string]*netns.Namespace{"the container": asker.Namespace}},
+		{caller.Namespace, "10.1.1.2:80", named.id, map[string]*netns.Namespace{"the container": caller.Namespace}},
 	} {
 		conn, err := dial(c.from, "tcp", "", c.to)
 		l.must(err)
 		defer conn.Close()
-		if by, _, err := conn.ask(); err != nil || by != c.by {
+		if by, _, err := conn.query(); err != nil || by != c.by {
 			t.Fatalf("%s: %q, %v", c.to, by, err)
 		}
 
 		port := netip.MustParseAddrPort(conn.LocalAddr().String()).Port()
-		for who, at := range c.way {
-			h, err := at.Netlink(unix.NETLINK_NETFILTER)
+		for hop, ns := range c.hops {
+			h, err := ns.Netlink(unix.NETLINK_NETFILTER)
 			l.must(err)
 			flows, err := h.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
 			h.Close()
@@ -62,12 +62,12 @@ func TestIdleConnectionsLive(t *testing.T) {
 
 				found = true
 				if left := time.Duration(f.TimeOut) * time.Second; left < 24*time.Hour {
-					t.Errorf("%s forgets a connection to %s after %v", who, c.to, left)
+					t.Errorf("%s forgets a connection to %s after %v", hop, c.to, left)
 				}
 			}
 
 			if !found {
-				t.Errorf("%s does not know the connection to %s", who, c.to)
+				t.Errorf("%s does not know the connection to %s", hop, c.to)
 			}
 		}
 	}

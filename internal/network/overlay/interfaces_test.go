@@ -16,14 +16,14 @@ func TestInterfaces(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
 	for _, n := range []string{"a", "b", "c"} {
-		l.network(h, apinetwork.CreateRequest{Name: n})
+		l.createNetwork(h, apinetwork.CreateRequest{Name: n})
 	}
 
-	l.network(h, apinetwork.CreateRequest{
+	l.createNetwork(h, apinetwork.CreateRequest{
 		Name:    "d",
 		Options: map[string]string{"com.docker.network.container_iface_prefix": "wan"},
 	})
-	wanted := at("a", "b", "c", "d")
+	wanted := onNetworks("a", "b", "c", "d")
 	wanted.Networks[1].Interface = "eth0"
 	wanted.Networks[2].Interface = "lan0"
 	wanted.Networks[2].Sysctls = map[string]string{"net/ipv4/conf/" + engine.IFNAME + "/log_martians": "1"}
@@ -40,27 +40,27 @@ func TestInterfaces(t *testing.T) {
 	}
 	check("at first")
 	l.sh(c.Namespace, "ip", "link", "del", "lan0")
-	l.must(h.k.Repair(t.Context()))
+	l.must(h.kernel.repair(t.Context()))
 	check("after a repair")
 
-	twice := at("a", "b")
+	twice := onNetworks("a", "b")
 	twice.Networks[0].Interface, twice.Networks[1].Interface = "lan0", "lan0"
-	if _, err := h.k.Attach(t.Context(), "y", twice); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "already has an interface lan0") {
+	if _, err := h.kernel.Attach(t.Context(), "y", twice); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "already has an interface lan0") {
 		t.Errorf("two interfaces of one name: %v", err)
 	}
 
-	unknown := at("a")
+	unknown := onNetworks("a")
 	unknown.Networks[0].Sysctls = map[string]string{"net/ipv4/conf/" + engine.IFNAME + "/nothing": "1"}
-	if _, err := h.k.Attach(t.Context(), "z", unknown); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "sysctl net.ipv4.conf.eth0.nothing=1") {
+	if _, err := h.kernel.Attach(t.Context(), "z", unknown); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "sysctl net.ipv4.conf.eth0.nothing=1") {
 		t.Errorf("an unknown sysctl: %v", err)
 	}
 
 	for _, id := range []string{"x", "y", "z"} {
-		l.must(h.k.Detach(t.Context(), id))
+		l.must(h.kernel.Detach(t.Context(), id))
 	}
 
 	for _, n := range []string{"a", "b", "c", "d"} {
-		_, err := h.k.RemoveNetwork(t.Context(), n)
+		_, err := h.kernel.RemoveNetwork(t.Context(), n)
 		l.must(err)
 	}
 }
@@ -69,31 +69,31 @@ func TestInterfaces(t *testing.T) {
 func TestLinkLocal(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	l.network(h, apinetwork.CreateRequest{Name: "own"})
-	on := func(id string, addrs ...string) *labBox {
-		req := at("own")
+	l.createNetwork(h, apinetwork.CreateRequest{Name: "own"})
+	run := func(id string, addrs ...string) *labContainer {
+		req := onNetworks("own")
 		for _, s := range addrs {
 			req.Networks[0].LinkLocal = append(req.Networks[0].LinkLocal, netip.MustParseAddr(s))
 		}
 
 		return l.runOn(h, id, req)
 	}
-	a, b := on("a", "169.254.34.68", "fe80::68"), on("b", "169.254.34.69", "fe80::69")
+	a, ctr := run("a", "169.254.34.68", "fe80::68"), run("b", "169.254.34.69", "fe80::69")
 	check := func(when string) {
 		t.Helper()
 		for _, to := range []string{"169.254.34.68:80", "[fe80::68%eth0]:80", a.addr.String() + ":80"} {
-			if id, _, err := ask(b.Namespace, "tcp", "", to); id != "a" {
+			if id, _, err := query(ctr.Namespace, "tcp", "", to); id != "a" {
 				t.Errorf("%s: %s: %q, %v", when, to, id, err)
 			}
 		}
 
-		if _, seen, err := ask(b.Namespace, "tcp", "", a.addr.String()+":80"); seen != b.addr {
+		if _, seen, err := query(ctr.Namespace, "tcp", "", a.addr.String()+":80"); seen != ctr.addr {
 			t.Errorf("%s: it is seen as %s, %v", when, seen, err)
 		}
 	}
 	check("at first")
 	l.sh(a.Namespace, "ip", "addr", "del", "169.254.34.68/16", "dev", "eth0")
 	l.sh(a.Namespace, "ip", "addr", "del", "fe80::68/64", "dev", "eth0")
-	l.must(h.k.Repair(t.Context()))
+	l.must(h.kernel.repair(t.Context()))
 	check("after a repair")
 }

@@ -32,42 +32,42 @@ import (
 // lab is a few hosts and an external client on one wire, each in its own network namespace. It does not touch the
 // namespace of the test process.
 type lab struct {
-	t      testing.TB
-	wire   *netns.Namespace
-	client *netns.Namespace
-	hosts  []*labHost
-	boxes  []*labBox
-	sealed bool // the routing mesh is encrypted
+	t          testing.TB
+	wire       *netns.Namespace
+	client     *netns.Namespace
+	hosts      []*labHost
+	containers []*labContainer
+	encrypted  bool // the routing mesh is encrypted
 }
 
 // labHost is a host with a Kernel of its own.
 type labHost struct {
 	*netns.Namespace
-	id   string
-	addr string // on the wire
-	name string // of its namespace
-	cfg  Config
-	k    *Kernel
-	six  bool // tunnels go over IPv6
+	id     string
+	addr   string // on the wire
+	name   string // of its namespace
+	cfg    Config
+	kernel *Kernel
+	ipv6   bool // tunnels go over IPv6
 }
 
 // underlay returns the host's tunnel address.
 func (h *labHost) underlay() netip.Addr {
-	if h.six {
+	if h.ipv6 {
 		return netip.MustParseAddr(h.addr6())
 	}
 	return netip.MustParseAddr(h.addr)
 }
 
 // wireGuardPeer returns the WireGuard identity of the host, which has index i in the lab.
-func (h *labHost) seal(i int) network.Seal {
-	s, _ := h.k.Seal() // the key is valid even if the host cannot encrypt
+func (h *labHost) wireGuardPeer(i int) network.Seal {
+	s, _ := h.kernel.Seal() // the key is valid even if the host cannot encrypt
 	s.Index = uint16(i + 1)
 	return s
 }
 
 // labContainer is a sandbox in which the test process serves TCP and UDP port 80.
-type labBox struct {
+type labContainer struct {
 	*netns.Namespace
 	id       string
 	host     *labHost
@@ -111,13 +111,13 @@ func newLab(t testing.TB, hosts int) *lab {
 	br, err := wire.LinkByName("br0")
 	l.must(err)
 	l.must(wire.LinkSetUp(br))
-	plugIn := func(s *netns.Namespace, port, addr string) {
+	plugIn := func(ns *netns.Namespace, port, addr string) {
 		v := netlink.NewVeth(netlink.LinkAttrs{Name: port, TxQLen: -1})
-		v.PeerName, v.PeerNamespace = "eth0", netlink.NsFd(s.FD())
+		v.PeerName, v.PeerNamespace = "eth0", netlink.NsFd(ns.FD())
 		l.must(wire.LinkAdd(v))
 		l.must(wire.LinkSetMaster(v, br))
 		l.must(wire.LinkSetUp(v))
-		h := l.handle(s)
+		h := l.handle(ns)
 		iface, err := h.LinkByName("eth0")
 		l.must(err)
 		l.must(h.AddrAdd(iface, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(addr + "/24"))}))
@@ -139,7 +139,7 @@ func newLab(t testing.TB, hosts int) *lab {
 			Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", h.id),
 		}
 		l.open(h)
-		t.Cleanup(func() { l.must(errors.Join(h.k.Down(context.Background()), h.k.Close())) })
+		t.Cleanup(func() { l.must(errors.Join(h.kernel.Down(context.Background()), h.kernel.Close())) })
 		l.hosts = append(l.hosts, h)
 	}
 
@@ -150,7 +150,7 @@ func (l *lab) open(h *labHost) {
 	l.t.Helper()
 	k, err := Open(l.t.Context(), h.cfg)
 	l.must(err)
-	h.k = k
+	h.kernel = k
 }
 
 func (l *lab) must(err error) {
@@ -167,15 +167,15 @@ func (l *lab) newNamespace(name string) *netns.Namespace {
 	l.must(os.MkdirAll("/run/netns", 0o755))
 	l.t.Cleanup(func() { l.must(netns.Remove(path)) })
 	l.must(netns.Create(path, initSandboxNamespace))
-	s, err := netns.Open(path)
+	ns, err := netns.Open(path)
 	l.must(err)
-	l.t.Cleanup(func() { _ = s.Close() })
-	return s
+	l.t.Cleanup(func() { _ = ns.Close() })
+	return ns
 }
 
-func (l *lab) handle(s *netns.Namespace) *netlink.Handle {
+func (l *lab) handle(ns *netns.Namespace) *netlink.Handle {
 	l.t.Helper()
-	h, err := s.Netlink(netlinkFamilies...)
+	h, err := ns.Netlink(netlinkFamilies...)
 	l.must(err)
 	l.t.Cleanup(h.Close)
 	return h
@@ -183,7 +183,7 @@ func (l *lab) handle(s *netns.Namespace) *netlink.Handle {
 
 // run starts a container with a server. The server responds to each line or datagram with its ID and the client's
 // address. After a line "put N" it first reads N more bytes.
-func (l *lab) run(h *labHost, id, ingress string, ports ...engine.PortRequest) *labBox {
+func (l *lab) run(h *labHost, id, ingress string, ports ...engine.PortRequest) *labContainer {
 	l.t.Helper()
 	req := engine.Attachment{Ports: ports}
 	if ingress != "" {
@@ -193,20 +193,20 @@ func (l *lab) run(h *labHost, id, ingress string, ports ...engine.PortRequest) *
 }
 
 // runOn starts a container as run does, with a custom attachment.
-func (l *lab) runOn(h *labHost, id string, req engine.Attachment) *labBox {
+func (l *lab) runOn(h *labHost, id string, req engine.Attachment) *labContainer {
 	l.t.Helper()
-	b := &labBox{id: id, host: h, ingress: req.Ingress}
-	sb, err := h.k.Attach(l.t.Context(), id, req)
+	ctr := &labContainer{id: id, host: h, ingress: req.Ingress}
+	sb, err := h.kernel.Attach(l.t.Context(), id, req)
 	l.must(err)
 	if len(sb.Endpoints) > 0 {
-		b.addr = sb.Endpoints[0].Addr
+		ctr.addr = sb.Endpoints[0].Addr
 	}
 
-	b.Namespace, err = netns.Open(sb.NetNS)
+	ctr.Namespace, err = netns.Open(sb.NetNS)
 	l.must(err)
 	var tcp net.Listener
 	var udp net.PacketConn
-	l.must(b.Do(func() (err error) {
+	l.must(ctr.Do(func() (err error) {
 		if tcp, err = net.Listen("tcp", ":80"); err != nil {
 			return err
 		}
@@ -214,7 +214,7 @@ func (l *lab) runOn(h *labHost, id string, req engine.Attachment) *labBox {
 		udp, err = net.ListenPacket("udp", ":80")
 		return err
 	}))
-	l.t.Cleanup(func() { _ = tcp.Close(); _ = udp.Close(); _ = b.Close() })
+	l.t.Cleanup(func() { _ = tcp.Close(); _ = udp.Close(); _ = ctr.Close() })
 	go func() {
 		for {
 			c, err := tcp.Accept()
@@ -222,8 +222,8 @@ func (l *lab) runOn(h *labHost, id string, req engine.Attachment) *labBox {
 				return
 			}
 
-			b.accepted.Add(1)
-			go b.serve(c)
+			ctr.accepted.Add(1)
+			go ctr.serve(c)
 		}
 	}()
 	go func() {
@@ -234,12 +234,12 @@ func (l *lab) runOn(h *labHost, id string, req engine.Attachment) *labBox {
 				return
 			}
 
-			b.datagram.Add(1)
+			ctr.datagram.Add(1)
 			_, _ = fmt.Fprintf(writerTo{udp, from}, "%s %s\n", id, from)
 		}
 	}()
-	l.boxes = append(l.boxes, b)
-	return b
+	l.containers = append(l.containers, ctr)
+	return ctr
 }
 
 type writerTo struct {
@@ -249,7 +249,7 @@ type writerTo struct {
 
 func (w writerTo) Write(p []byte) (int, error) { return w.WriteTo(p, w.to) }
 
-func (b *labBox) serve(c net.Conn) {
+func (ctr *labContainer) serve(c net.Conn) {
 	defer c.Close()
 	r := bufio.NewReader(c)
 	for {
@@ -265,27 +265,27 @@ func (b *labBox) serve(c net.Conn) {
 			}
 		}
 
-		if _, err := fmt.Fprintf(c, "%s %s\n", b.id, c.RemoteAddr()); err != nil {
+		if _, err := fmt.Fprintf(c, "%s %s\n", ctr.id, c.RemoteAddr()); err != nil {
 			return
 		}
 	}
 }
 
 // meshPort is a published port and its backends.
-type pub struct {
+type meshPort struct {
 	protocol string
 	port     uint16
-	boxes    []*labBox
+	backends []*labContainer
 }
 
 // desired returns h's desired state: all hosts, all containers and the given ports.
-func (l *lab) desired(h *labHost, pubs ...pub) network.Desired {
+func (l *lab) desired(h *labHost, meshPorts ...meshPort) network.Desired {
 	ing := &network.Ingress{
 		Subnet:    netip.MustParsePrefix(labSubnet),
 		Subnet6:   netip.MustParsePrefix(labSubnet6),
 		VNI:       labVNI,
 		Port:      4789,
-		Encrypted: l.sealed,
+		Encrypted: l.encrypted,
 	}
 	for i, h := range l.hosts {
 		n := network.Node{
@@ -295,25 +295,25 @@ func (l *lab) desired(h *labHost, pubs ...pub) network.Desired {
 			Addr:     netip.AddrFrom4([4]byte{10, 77, 0, byte(i + 1)}),
 			Six:      true,
 		}
-		if l.sealed {
-			n.Seal = h.seal(i)
+		if l.encrypted {
+			n.Seal = h.wireGuardPeer(i)
 		}
 
 		ing.Nodes = append(ing.Nodes, n)
-		ing.Own = append(ing.Own, slices.DeleteFunc(h.k.Addrs(), netip.Addr.IsLoopback)...)
+		ing.Own = append(ing.Own, slices.DeleteFunc(h.kernel.Addrs(), netip.Addr.IsLoopback)...)
 	}
 
-	for _, b := range l.boxes {
-		if b.ingress.IsValid() {
-			ing.Endpoints = append(ing.Endpoints, network.Endpoint{Addr: b.ingress, NodeID: b.host.id})
+	for _, ctr := range l.containers {
+		if ctr.ingress.IsValid() {
+			ing.Endpoints = append(ing.Endpoints, network.Endpoint{Addr: ctr.ingress, NodeID: ctr.host.id})
 		}
 	}
 
 	slices.SortFunc(ing.Endpoints, func(a, b network.Endpoint) int { return a.Addr.Compare(b.Addr) })
-	for _, p := range pubs {
+	for _, p := range meshPorts {
 		q := network.Port{Protocol: p.protocol, Published: p.port}
-		for _, b := range p.boxes {
-			q.Backends = append(q.Backends, network.Backend{Addr: b.ingress, Port: 80})
+		for _, ctr := range p.backends {
+			q.Backends = append(q.Backends, network.Backend{Addr: ctr.ingress, Port: 80})
 		}
 
 		ing.Ports = append(ing.Ports, q)
@@ -322,10 +322,10 @@ func (l *lab) desired(h *labHost, pubs ...pub) network.Desired {
 	return network.Desired{Version: 1, Self: h.id, Ingress: ing}
 }
 
-func (l *lab) apply(pubs ...pub) {
+func (l *lab) apply(meshPorts ...meshPort) {
 	l.t.Helper()
 	for _, h := range l.hosts {
-		l.must(h.k.Apply(l.t.Context(), l.desired(h, pubs...)))
+		l.must(h.kernel.Apply(l.t.Context(), l.desired(h, meshPorts...)))
 	}
 }
 
@@ -337,15 +337,15 @@ func isTimeout(err error) bool {
 // conn is a client's connection that speaks the servers' protocol.
 type conn struct {
 	net.Conn
-	r        *bufio.Reader
-	patience time.Duration // overrides ioTimeout if longer
+	r       *bufio.Reader
+	timeout time.Duration // overrides ioTimeout if longer
 }
 
-const patience = 2 * time.Second
+const ioTimeout = 2 * time.Second
 
 // dial connects from the namespace; from is "" or the local address and port.
-func dial(s *netns.Namespace, proto, from, to string) (*conn, error) {
-	d := net.Dialer{Timeout: patience, Control: func(_, _ string, c syscall.RawConn) (err error) {
+func dial(ns *netns.Namespace, proto, from, to string) (*conn, error) {
+	d := net.Dialer{Timeout: ioTimeout, Control: func(_, _ string, c syscall.RawConn) (err error) {
 		_ = c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) })
 		return err
 	}}
@@ -358,7 +358,7 @@ func dial(s *netns.Namespace, proto, from, to string) (*conn, error) {
 	}
 
 	var c net.Conn
-	err := s.Do(func() (err error) {
+	err := ns.Do(func() (err error) {
 		c, err = d.Dial(proto, to)
 		return err
 	})
@@ -370,15 +370,15 @@ func dial(s *netns.Namespace, proto, from, to string) (*conn, error) {
 }
 
 // query sends a line and returns the server's ID and the client address that it saw.
-func (c *conn) ask() (id string, seen netip.Addr, err error) {
-	_ = c.SetDeadline(time.Now().Add(max(patience, c.patience)))
+func (c *conn) query() (id string, seen netip.Addr, err error) {
+	_ = c.SetDeadline(time.Now().Add(max(ioTimeout, c.timeout)))
 	if _, err := c.Write([]byte("?\n")); err != nil {
 		return "", netip.Addr{}, err
 	}
-	return c.answer()
+	return c.readResponse()
 }
 
-func (c *conn) answer() (string, netip.Addr, error) {
+func (c *conn) readResponse() (string, netip.Addr, error) {
 	line, err := c.r.ReadString('\n')
 	if err != nil {
 		return "", netip.Addr{}, err
@@ -389,8 +389,8 @@ func (c *conn) answer() (string, netip.Addr, error) {
 }
 
 // query connects, queries once and disconnects without leaving the port in TIME_WAIT.
-func ask(s *netns.Namespace, proto, from, to string) (string, netip.Addr, error) {
-	c, err := dial(s, proto, from, to)
+func query(ns *netns.Namespace, proto, from, to string) (string, netip.Addr, error) {
+	c, err := dial(ns, proto, from, to)
 	if err != nil {
 		return "", netip.Addr{}, err
 	}
@@ -400,20 +400,20 @@ func ask(s *netns.Namespace, proto, from, to string) (string, netip.Addr, error)
 		_ = t.SetLinger(0)
 	}
 
-	return c.ask()
+	return c.query()
 }
 
 // eventually waits until the condition holds.
 func (l *lab) eventually(what string, cond func() bool) {
 	l.t.Helper()
-	if !l.comesTrue(15*time.Second, cond) {
+	if !l.poll(15*time.Second, cond) {
 		l.t.Fatalf("not in 15 s: %s", what)
 	}
 }
 
 // poll reports whether cond becomes true before the timeout.
-func (l *lab) comesTrue(within time.Duration, cond func() bool) bool {
-	deadline := time.NewTimer(within)
+func (l *lab) poll(timeout time.Duration, cond func() bool) bool {
+	deadline := time.NewTimer(timeout)
 	defer deadline.Stop()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -429,15 +429,15 @@ func (l *lab) comesTrue(within time.Duration, cond func() bool) bool {
 }
 
 // sh runs a command in the namespace and returns its output.
-func (l *lab) sh(s *netns.Namespace, argv ...string) string {
+func (l *lab) sh(ns *netns.Namespace, argv ...string) string {
 	l.t.Helper()
 	var out []byte
-	l.must(s.Do(func() (err error) {
-		var said bytes.Buffer // kept apart, because ip warns about namespaces that vanish while it runs
+	l.must(ns.Do(func() (err error) {
+		var stderr bytes.Buffer // kept apart, because ip warns about namespaces that vanish while it runs
 		cmd := exec.Command(argv[0], argv[1:]...)
-		cmd.Stderr = &said
+		cmd.Stderr = &stderr
 		if out, err = cmd.Output(); err != nil {
-			err = fmt.Errorf("%v: %w: %s%s", argv, err, out, &said)
+			err = fmt.Errorf("%v: %w: %s%s", argv, err, out, &stderr)
 		}
 
 		return err
@@ -461,8 +461,8 @@ func (l *lab) dumpHost(h *labHost) string {
 		fmt.Fprintf(&b, "# %v\n%s", argv, l.sh(h.Namespace, argv...))
 	}
 
-	return itself.ReplaceAllString(b.String(), "")
+	return volatile.ReplaceAllString(b.String(), "")
 }
 
 // volatile matches the parts of a dump that change on their own: timers and connection counters.
-var itself = regexp.MustCompile(`\w+_timer +[\d.]+|\s+elements = \{[^}]* counter packets [^}]*\}`)
+var volatile = regexp.MustCompile(`\w+_timer +[\d.]+|\s+elements = \{[^}]* counter packets [^}]*\}`)

@@ -23,17 +23,17 @@ import (
 // 8089 to none.
 func meshLab(t *testing.T) *lab {
 	l := newLab(t, 3)
-	l.six()
-	var pubs []pub
+	l.enableIPv6()
+	var meshPorts []meshPort
 	for i, h := range l.hosts {
-		b := l.run(h, fmt.Sprintf("c%d", i+1), fmt.Sprintf("10.77.0.1%d", i+1))
+		ctr := l.run(h, fmt.Sprintf("c%d", i+1), fmt.Sprintf("10.77.0.1%d", i+1))
 		for _, p := range []string{"tcp", "udp"} {
-			pubs = append(pubs, pub{p, uint16(8081 + i), []*labBox{b}})
+			meshPorts = append(meshPorts, meshPort{p, uint16(8081 + i), []*labContainer{ctr}})
 		}
 	}
 
-	pubs = append(pubs, pub{"tcp", 8080, l.boxes}, pub{"udp", 8080, l.boxes}, pub{"tcp", 8089, nil}, pub{"udp", 8089, nil})
-	l.apply(pubs...)
+	meshPorts = append(meshPorts, meshPort{"tcp", 8080, l.containers}, meshPort{"udp", 8080, l.containers}, meshPort{"tcp", 8089, nil}, meshPort{"udp", 8089, nil})
+	l.apply(meshPorts...)
 	return l
 }
 
@@ -54,7 +54,7 @@ func TestMesh(t *testing.T) {
 			}
 
 			for _, proto := range []string{"tcp", "udp"} {
-				t.Run(proto, func(t *testing.T) { testEveryWay(t, l, proto) })
+				t.Run(proto, func(t *testing.T) { testAllPaths(t, l, proto) })
 			}
 		})
 	}
@@ -64,59 +64,59 @@ func TestMesh(t *testing.T) {
 func TestMeshOverTheOtherFamily(t *testing.T) {
 	l := meshLab(t)
 	for _, h := range l.hosts {
-		h.six = true
+		h.ipv6 = true
 	}
 
-	l.canEncrypt()
-	for _, sealed := range []bool{false, true} {
-		l.remake(sealed)
+	l.installEncrypter()
+	for _, encrypted := range []bool{false, true} {
+		l.recreateMesh(encrypted)
 		for _, proto := range []string{"tcp", "udp"} {
-			testEveryWay(t, l, proto)
+			testAllPaths(t, l, proto)
 		}
 	}
 }
 
-func testEveryWay(t *testing.T, l *lab, proto string) {
-	expect := func(who string, s *netns.Namespace, to string, box *labBox, client string) {
+func testAllPaths(t *testing.T, l *lab, proto string) {
+	expect := func(server string, ns *netns.Namespace, to string, ctr *labContainer, client string) {
 		t.Helper()
-		id, seen, err := ask(s, proto, "", to)
+		id, seen, err := query(ns, proto, "", to)
 		switch {
 		case err != nil:
-			t.Errorf("%s to %s: %v", who, to, err)
-		case id != box.id:
-			t.Errorf("%s to %s: answer of %s, want %s", who, to, id, box.id)
+			t.Errorf("%s to %s: %v", server, to, err)
+		case id != ctr.id:
+			t.Errorf("%s to %s: answer of %s, want %s", server, to, id, ctr.id)
 		case client != "" && seen.String() != client:
-			t.Errorf("%s to %s: %s sees %s, want %s", who, to, id, seen, client)
+			t.Errorf("%s to %s: %s sees %s, want %s", server, to, id, seen, client)
 		}
 	}
 	for i, h := range l.hosts {
-		for j, box := range l.boxes {
+		for j, ctr := range l.containers {
 			port := fmt.Sprint(8081 + j)
 			own, own6 := "", "" // a node keeps its source address only toward local tasks
 			if i == j {
 				own, own6 = h.addr, h.addr6()
 			}
 
-			expect("client", l.client, net.JoinHostPort(h.addr, port), box, clientAddr)
-			expect(h.id+" itself", h.Namespace, net.JoinHostPort(h.addr, port), box, own)
-			expect(h.id+" by loopback", h.Namespace, net.JoinHostPort("127.0.0.1", port), box, "")
-			expect("container on "+h.id, l.boxes[i].Namespace, net.JoinHostPort(h.addr, port), box, "")
-			expect("container on "+h.id+" by its gateway", l.boxes[i].Namespace, net.JoinHostPort("172.18.0.1", port), box, "")
+			expect("client", l.client, net.JoinHostPort(h.addr, port), ctr, clientAddr)
+			expect(h.id+" itself", h.Namespace, net.JoinHostPort(h.addr, port), ctr, own)
+			expect(h.id+" by loopback", h.Namespace, net.JoinHostPort("127.0.0.1", port), ctr, "")
+			expect("container on "+h.id, l.containers[i].Namespace, net.JoinHostPort(h.addr, port), ctr, "")
+			expect("container on "+h.id+" by its gateway", l.containers[i].Namespace, net.JoinHostPort("172.18.0.1", port), ctr, "")
 			other := l.hosts[(i+1)%3]
-			expect(h.id, h.Namespace, net.JoinHostPort(other.addr, port), box, "")
-			expect("container on "+h.id, l.boxes[i].Namespace, net.JoinHostPort(other.addr, port), box, "")
+			expect(h.id, h.Namespace, net.JoinHostPort(other.addr, port), ctr, "")
+			expect("container on "+h.id, l.containers[i].Namespace, net.JoinHostPort(other.addr, port), ctr, "")
 
-			expect("client over IPv6", l.client, net.JoinHostPort(h.addr6(), port), box, client6)
-			expect(h.id+" itself over IPv6", h.Namespace, net.JoinHostPort(h.addr6(), port), box, own6)
-			expect("container on "+h.id+" over IPv6", l.boxes[i].Namespace, net.JoinHostPort(h.addr6(), port), box, "")
-			expect(h.id+" over IPv6", h.Namespace, net.JoinHostPort(other.addr6(), port), box, "")
+			expect("client over IPv6", l.client, net.JoinHostPort(h.addr6(), port), ctr, client6)
+			expect(h.id+" itself over IPv6", h.Namespace, net.JoinHostPort(h.addr6(), port), ctr, own6)
+			expect("container on "+h.id+" over IPv6", l.containers[i].Namespace, net.JoinHostPort(h.addr6(), port), ctr, "")
+			expect(h.id+" over IPv6", h.Namespace, net.JoinHostPort(other.addr6(), port), ctr, "")
 		}
 	}
 }
 
 func TestOneSourcePortThroughSeveralNodes(t *testing.T) {
 	l := meshLab(t)
-	for j, box := range l.boxes {
+	for j, ctr := range l.containers {
 		var open []*conn
 		for _, h := range l.hosts {
 			c, err := dial(l.client, "tcp", clientAddr+":40000", net.JoinHostPort(h.addr, fmt.Sprint(8081+j)))
@@ -129,8 +129,8 @@ func TestOneSourcePortThroughSeveralNodes(t *testing.T) {
 
 		for range 2 {
 			for i, c := range open {
-				if id, seen, err := c.ask(); err != nil || id != box.id || seen.String() != clientAddr {
-					t.Errorf("to %s through %s: %s %s %v", box.id, l.hosts[i].id, id, seen, err)
+				if id, seen, err := c.query(); err != nil || id != ctr.id || seen.String() != clientAddr {
+					t.Errorf("to %s through %s: %s %s %v", ctr.id, l.hosts[i].id, id, seen, err)
 				}
 			}
 		}
@@ -147,17 +147,17 @@ func TestPortWithoutTasksRefusesAtOnce(t *testing.T) {
 	h := l.hosts[0]
 	// A default-drop firewall would swallow the kernel's own reset.
 	l.sh(h.Namespace, "nft", "add table ip firewall; add chain ip firewall in { type filter hook input priority 0; policy drop; }; add rule ip firewall in iif lo accept; add rule ip firewall in meta l4proto icmp accept")
-	for name, from := range map[string]*netns.Namespace{"client": l.client, "node": h.Namespace, "container": l.boxes[0].Namespace} {
+	for name, from := range map[string]*netns.Namespace{"client": l.client, "node": h.Namespace, "container": l.containers[0].Namespace} {
 		for _, proto := range []string{"tcp", "udp"} {
 			start := time.Now()
-			_, _, err := ask(from, proto, "", h.addr+":8089")
+			_, _, err := query(from, proto, "", h.addr+":8089")
 			if !errors.Is(err, syscall.ECONNREFUSED) || time.Since(start) > time.Second {
 				t.Errorf("%s by %s: %v after %v", name, proto, err, time.Since(start))
 			}
 		}
 	}
 
-	if _, _, err := ask(l.client, "tcp", "", h.addr+":8090"); !isTimeout(err) {
+	if _, _, err := query(l.client, "tcp", "", h.addr+":8090"); !isTimeout(err) {
 		t.Errorf("the firewall of the test does not work: %v", err)
 	}
 }
@@ -169,7 +169,7 @@ func TestConnectionsSpreadEvenly(t *testing.T) {
 		const n = 600
 		count := map[string]float64{}
 		for range n {
-			id, _, err := ask(l.client, "tcp", "", l.hosts[0].addr+":8080")
+			id, _, err := query(l.client, "tcp", "", l.hosts[0].addr+":8080")
 			if err != nil {
 				t.Fatalf("%s: %v", how, err)
 			}
@@ -178,8 +178,8 @@ func TestConnectionsSpreadEvenly(t *testing.T) {
 		}
 
 		chi := 0.0
-		for _, b := range l.boxes {
-			d := count[b.id] - n/3
+		for _, ctr := range l.containers {
+			d := count[ctr.id] - n/3
 			chi += d * d / (n / 3)
 		}
 
@@ -187,8 +187,8 @@ func TestConnectionsSpreadEvenly(t *testing.T) {
 			t.Errorf("%s: %v, χ² = %.1f", how, count, chi)
 		}
 
-		l.apply(pub{"tcp", 8080, l.boxes[:1]})
-		l.apply(pub{"tcp", 8080, l.boxes})
+		l.apply(meshPort{"tcp", 8080, l.containers[:1]})
+		l.apply(meshPort{"tcp", 8080, l.containers})
 	}
 }
 
@@ -199,7 +199,7 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 		*netns.Namespace
 		to string
 	}{
-		"client": {l.client, l.hosts[0].addr + ":8082"}, "node": {l.hosts[0].Namespace, "127.0.0.1:8082"}, "container": {l.boxes[0].Namespace, l.hosts[0].addr + ":8082"},
+		"client": {l.client, l.hosts[0].addr + ":8082"}, "node": {l.hosts[0].Namespace, "127.0.0.1:8082"}, "container": {l.containers[0].Namespace, l.hosts[0].addr + ":8082"},
 	} {
 		c, err := dial(from.Namespace, "tcp", "", from.to)
 		if err != nil {
@@ -218,7 +218,7 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 
 		var id string
 		if err == nil {
-			id, _, err = c.answer()
+			id, _, err = c.readResponse()
 		}
 
 		if took := time.Since(start); err != nil || id != "c2" || took > 3*time.Second {
@@ -243,7 +243,7 @@ func segmentSize(t *testing.T, c net.Conn) (size int) {
 
 func TestOutsidersReachTasksByPublishedPortsOnly(t *testing.T) {
 	l := meshLab(t)
-	client, box := l.handle(l.client), l.boxes[0]
+	client, ctr := l.handle(l.client), l.containers[0]
 	iface, err := client.LinkByName("eth0")
 	l.must(err)
 	for _, n := range []string{labSubnet, "172.18.0.0/16"} {
@@ -254,28 +254,28 @@ func TestOutsidersReachTasksByPublishedPortsOnly(t *testing.T) {
 		}))
 	}
 
-	for _, to := range []netip.Addr{box.ingress, box.addr, l.boxes[1].ingress} {
-		if _, _, err := ask(l.client, "tcp", "", netip.AddrPortFrom(to, 80).String()); !isTimeout(err) {
+	for _, to := range []netip.Addr{ctr.ingress, ctr.addr, l.containers[1].ingress} {
+		if _, _, err := query(l.client, "tcp", "", netip.AddrPortFrom(to, 80).String()); !isTimeout(err) {
 			t.Errorf("client to %s: %v", to, err)
 		}
 	}
 
-	if _, _, err := ask(l.boxes[2].Namespace, "tcp", "", netip.AddrPortFrom(box.ingress, 80).String()); !isTimeout(err) {
+	if _, _, err := query(l.containers[2].Namespace, "tcp", "", netip.AddrPortFrom(ctr.ingress, 80).String()); !isTimeout(err) {
 		t.Errorf("container to another task's address: %v", err)
 	}
 
-	if _, _, err := ask(l.client, "tcp", "", l.hosts[0].addr+":8081"); err != nil {
+	if _, _, err := query(l.client, "tcp", "", l.hosts[0].addr+":8081"); err != nil {
 		t.Errorf("the published port: %v", err)
 	}
 
-	if _, _, err := ask(l.hosts[0].Namespace, "tcp", "", "10.77.0.99:80"); err == nil || isTimeout(err) {
+	if _, _, err := query(l.hosts[0].Namespace, "tcp", "", "10.77.0.99:80"); err == nil || isTimeout(err) {
 		t.Errorf("an address of the mesh without a task is not refused at once: %v", err)
 	}
 }
 
 func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 	l := newLab(t, 1)
-	h, box := l.hosts[0], l.run(l.hosts[0], "c", "10.77.0.11")
+	h, ctr := l.hosts[0], l.run(l.hosts[0], "c", "10.77.0.11")
 	l.apply()
 	var server net.Listener
 	l.must(h.Do(func() (err error) { server, err = net.Listen("tcp4", "127.0.0.1:9000"); return err }))
@@ -287,7 +287,7 @@ func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 	}
 
 	// A container that may change its routes can send packets to 127.0.0.1 over its gateway.
-	nl := l.handle(box.Namespace)
+	nl := l.handle(ctr.Namespace)
 	lo, err := nl.LinkByName("lo")
 	l.must(err)
 	iface, err := nl.LinkByName("eth0")
@@ -298,15 +298,15 @@ func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 		Dst:       ipNet(netip.MustParsePrefix("127.0.0.0/8")),
 		Gw:        net.ParseIP("172.18.0.1"),
 	}))
-	l.must(box.Do(func() error { _, err := setSysctl("net/ipv4/conf/eth0/route_localnet", "1"); return err }))
-	if _, err := dial(box.Namespace, "tcp", box.addr.String()+":0", "127.0.0.1:9000"); !isTimeout(err) {
+	l.must(ctr.Do(func() error { _, err := setSysctl("net/ipv4/conf/eth0/route_localnet", "1"); return err }))
+	if _, err := dial(ctr.Namespace, "tcp", ctr.addr.String()+":0", "127.0.0.1:9000"); !isTimeout(err) {
 		t.Errorf("container to the host's loopback: %v", err)
 	}
 }
 
 func TestTunnelsAreTakenFromNodesOnly(t *testing.T) {
 	l := meshLab(t)
-	victim, box := l.hosts[1], l.boxes[1]
+	victim, ctr := l.hosts[1], l.containers[1]
 	// The client creates a tunnel that uses a node's inner MAC address.
 	client := l.handle(l.client)
 	l.must(client.LinkAdd(&netlink.Vxlan{
@@ -329,41 +329,41 @@ func TestTunnelsAreTakenFromNodesOnly(t *testing.T) {
 	}))
 	l.must(client.RouteAdd(&netlink.Route{
 		LinkIndex: vx.Attrs().Index,
-		Dst:       singleIPNet(box.ingress),
+		Dst:       singleIPNet(ctr.ingress),
 		Gw:        hop.AsSlice(),
 		Flags:     int(netlink.FLAG_ONLINK),
 	}))
 	send := func() {
-		c, err := dial(l.client, "udp", "", netip.AddrPortFrom(box.ingress, 80).String())
+		c, err := dial(l.client, "udp", "", netip.AddrPortFrom(ctr.ingress, 80).String())
 		l.must(err)
 		defer c.Close()
 		_, err = c.Write([]byte("?\n"))
 		l.must(err)
 		// The wire keeps packets in order, so this round trip acts as a barrier.
-		if _, _, err := ask(l.client, "udp", "", victim.addr+":8082"); err != nil {
+		if _, _, err := query(l.client, "udp", "", victim.addr+":8082"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	send()
-	if n := box.datagram.Load(); n != 1 {
+	if n := ctr.datagram.Load(); n != 1 {
 		t.Errorf("%d datagrams arrived, want the asked one only", n)
 	}
 
 	// Control: the same packet arrives once the client's address belongs to a node.
-	d := l.desired(victim, pub{"udp", 8082, []*labBox{box}})
+	d := l.desired(victim, meshPort{"udp", 8082, []*labContainer{ctr}})
 	d.Ingress.Nodes[0].Underlay = netip.MustParseAddr(clientAddr)
-	l.must(victim.k.Apply(t.Context(), d))
+	l.must(victim.kernel.Apply(t.Context(), d))
 	send()
-	l.eventually("the datagram of a node arrives", func() bool { return box.datagram.Load() == 3 })
+	l.eventually("the datagram of a node arrives", func() bool { return ctr.datagram.Load() == 3 })
 }
 
 func TestEgressIsMasqueraded(t *testing.T) {
 	l := newLab(t, 1)
-	box := l.run(l.hosts[0], "plain", "") // outside a swarm: nothing was applied
+	ctr := l.run(l.hosts[0], "plain", "") // outside a swarm: nothing was applied
 	var server net.Listener
 	l.must(l.client.Do(func() (err error) { server, err = net.Listen("tcp4", ":9000"); return err }))
 	defer server.Close()
-	c, err := dial(box.Namespace, "tcp", "", clientAddr+":9000")
+	c, err := dial(ctr.Namespace, "tcp", "", clientAddr+":9000")
 	l.must(err)
 	defer c.Close()
 	in, err := server.Accept()
@@ -376,8 +376,8 @@ func TestEgressIsMasqueraded(t *testing.T) {
 
 func TestPlainContainersReachEachOther(t *testing.T) {
 	l := newLab(t, 1)
-	a, b := l.run(l.hosts[0], "a", ""), l.run(l.hosts[0], "b", "")
-	if id, seen, err := ask(a.Namespace, "tcp", "", netip.AddrPortFrom(b.addr, 80).String()); err != nil || id != "b" || seen != a.addr {
+	a, ctr := l.run(l.hosts[0], "a", ""), l.run(l.hosts[0], "b", "")
+	if id, seen, err := query(a.Namespace, "tcp", "", netip.AddrPortFrom(ctr.addr, 80).String()); err != nil || id != "b" || seen != a.addr {
 		t.Error(id, seen, err)
 	}
 	if _, err := os.Stat(filepath.Join(l.hosts[0].cfg.NetnsDir, "a")); err != nil {

@@ -84,8 +84,8 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 }
 
 // dialIn opens a connection from inside a namespace.
-func dialIn(ctx context.Context, s *netns.Namespace, proto, addr string) (c net.Conn, err error) {
-	err = s.Do(func() (err error) {
+func dialIn(ctx context.Context, ns *netns.Namespace, proto, addr string) (c net.Conn, err error) {
+	err = ns.Do(func() (err error) {
 		c, err = new(net.Dialer).DialContext(ctx, proto, addr)
 		return err
 	})

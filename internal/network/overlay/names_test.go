@@ -22,9 +22,9 @@ import (
 )
 
 // resolve queries a container's embedded DNS server and returns the response code and data.
-func resolve(s *netns.Namespace, proto, name string, kind uint16) string {
+func resolve(ns *netns.Namespace, proto, name string, kind uint16) string {
 	var r *mdns.Msg
-	err := s.Do(func() error {
+	err := ns.Do(func() error {
 		c, err := net.Dial(proto+"4", dns.Addr+":53")
 		if err != nil {
 			return err
@@ -33,7 +33,7 @@ func resolve(s *netns.Namespace, proto, name string, kind uint16) string {
 
 		r, _, err = (&mdns.Client{
 			Net:     proto,
-			Timeout: patience,
+			Timeout: ioTimeout,
 		}).ExchangeWithConn(new(mdns.Msg).SetQuestion(mdns.Fqdn(name), kind), &mdns.Conn{Conn: c})
 		return err
 	})
@@ -51,11 +51,11 @@ func resolve(s *netns.Namespace, proto, name string, kind uint16) string {
 }
 
 // startNameServer starts a name server that resolves every name to answer.
-func (l *lab) nameServer(s *netns.Namespace, at, says string) {
+func (l *lab) startNameServer(ns *netns.Namespace, at, answer string) {
 	l.t.Helper()
 	var udp net.PacketConn
 	var tcp net.Listener
-	l.must(s.Do(func() (err error) {
+	l.must(ns.Do(func() (err error) {
 		if udp, err = net.ListenPacket("udp4", at+":53"); err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ func (l *lab) nameServer(s *netns.Namespace, at, says string) {
 				Rrtype: mdns.TypeA,
 				Class:  mdns.ClassINET,
 			},
-			A: net.ParseIP(says),
+			A: net.ParseIP(answer),
 		}}
 		_ = w.WriteMsg(r)
 	})
@@ -82,8 +82,8 @@ func (l *lab) nameServer(s *netns.Namespace, at, says string) {
 	l.t.Cleanup(func() { _ = udp.Close(); _ = tcp.Close() })
 }
 
-func called(network string, names ...string) engine.Attachment {
-	req := at(network)
+func withNames(network string, names ...string) engine.Attachment {
+	req := onNetworks(network)
 	req.Networks[0].Names = names
 	return req
 }
@@ -92,31 +92,31 @@ func called(network string, names ...string) engine.Attachment {
 func TestNames(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	l.must(h.k.Close())
+	l.must(h.kernel.Close())
 	h.cfg.ResolvConf = filepath.Join(t.TempDir(), "resolv.conf")
 	l.must(os.WriteFile(h.cfg.ResolvConf, []byte("nameserver 127.0.0.53\n"), 0o600))
 	l.open(h)
-	l.nameServer(h.Namespace, "127.0.0.53", "203.0.113.53")
+	l.startNameServer(h.Namespace, "127.0.0.53", "203.0.113.53")
 	for _, r := range []apinetwork.CreateRequest{{Name: "front"}, {Name: "back"}, {Name: "inner", Internal: true}} {
-		l.network(h, r)
+		l.createNetwork(h, r)
 	}
 
-	web := l.runOn(h, "web", called("front", "web", "www"))
-	linked := called("front", "two", "www")
+	web := l.runOn(h, "web", withNames("front", "web", "www"))
+	linked := withNames("front", "two", "www")
 	linked.Networks[0].Links = map[string]string{"db": "web"}
 	two := l.runOn(h, "two", linked)
-	db := l.runOn(h, "db", called("back", "db"))
-	inner := l.runOn(h, "inner", called("inner", "inner"))
+	db := l.runOn(h, "db", withNames("back", "db"))
+	inner := l.runOn(h, "inner", withNames("inner", "inner"))
 	plain := l.run(h, "plain", "")
-	own := called("inner", "own")
+	own := withNames("inner", "own")
 	own.Resolvers = append(own.Resolvers, inner.addr)
-	l.nameServer(inner.Namespace, inner.addr.String(), "203.0.113.99")
+	l.startNameServer(inner.Namespace, inner.addr.String(), "203.0.113.99")
 	asks := l.runOn(h, "asks", own)
 
 	check := func(when string) {
 		t.Helper()
 		for _, test := range []struct {
-			from *labBox
+			from *labContainer
 			name string
 			kind uint16
 			want string
@@ -157,10 +157,10 @@ func TestNames(t *testing.T) {
 	}
 
 	// A container's own server on 0.0.0.0:53 gets its own queries, but not the ones to 127.0.0.11.
-	l.nameServer(web.Namespace, "0.0.0.0", "203.0.113.1")
+	l.startNameServer(web.Namespace, "0.0.0.0", "203.0.113.1")
 	check("beside a name server in the container")
 	err := two.Do(func() error {
-		r, _, err := (&mdns.Client{Timeout: patience}).Exchange(new(mdns.Msg).SetQuestion("x.", mdns.TypeA), web.addr.String()+":53")
+		r, _, err := (&mdns.Client{Timeout: ioTimeout}).Exchange(new(mdns.Msg).SetQuestion("x.", mdns.TypeA), web.addr.String()+":53")
 		if err == nil && !strings.Contains(r.String(), "203.0.113.1") {
 			err = errors.New(r.String())
 		}
@@ -171,7 +171,7 @@ func TestNames(t *testing.T) {
 		t.Errorf("a container's own name server: %v", err)
 	}
 
-	l.must(h.k.Close())
+	l.must(h.kernel.Close())
 	if got := resolve(two.Namespace, "udp", "web", mdns.TypeA); strings.HasPrefix(got, "NOERROR") {
 		t.Errorf("somebody answers while the daemon is away: %q", got)
 	}
@@ -179,7 +179,7 @@ func TestNames(t *testing.T) {
 	l.open(h)
 	check("after a restart")
 
-	if _, err := h.k.Attach(t.Context(), "web", called("front", "renamed")); err != nil {
+	if _, err := h.kernel.Attach(t.Context(), "web", withNames("front", "renamed")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -191,18 +191,18 @@ func TestNames(t *testing.T) {
 		t.Errorf("the old name: %q", got)
 	}
 
-	l.must(h.k.Detach(t.Context(), "web"))
+	l.must(h.kernel.Detach(t.Context(), "web"))
 	if got := resolve(two.Namespace, "udp", "www", mdns.TypeA); got != "NOERROR "+two.addr.String() {
 		t.Errorf("after its end: %q", got)
 	}
 
-	_, err = h.k.Attach(t.Context(), "short", called("front", "short"))
+	_, err = h.kernel.Attach(t.Context(), "short", withNames("front", "short"))
 	l.must(err)
-	outside := h.k.sandboxes.byID["short"].Endpoints[0].Outside
-	l.must(h.k.Detach(t.Context(), "short"))
+	outside := h.kernel.sandboxes.byID["short"].Endpoints[0].Outside
+	l.must(h.kernel.Detach(t.Context(), "short"))
 	l.eventually("nothing of ours keeps a namespace", func() bool { return !strings.Contains(l.sh(h.Namespace, "ip", "link"), outside) })
 
-	if sb, err := h.k.Attach(t.Context(), "plain", at("bridge", "front")); err != nil || !sb.Names {
+	if sb, err := h.kernel.Attach(t.Context(), "plain", onNetworks("bridge", "front")); err != nil || !sb.Names {
 		t.Errorf("%+v, %v", sb, err)
 	}
 
@@ -212,9 +212,9 @@ func TestNames(t *testing.T) {
 }
 
 // TestConcurrentNetworks creates, uses and removes networks and containers concurrently.
-func TestAtOnce(t *testing.T) {
+func TestConcurrentNetworks(t *testing.T) {
 	l := newLab(t, 1)
-	k := l.hosts[0].k
+	k := l.hosts[0].kernel
 	var all sync.WaitGroup
 	for i := range 6 {
 		all.Go(func() {
@@ -225,20 +225,20 @@ func TestAtOnce(t *testing.T) {
 					return
 				}
 
-				a, err := k.Attach(t.Context(), name+"a", called(name, "a"))
-				b, berr := k.Attach(t.Context(), name+"b", called(name, "b"))
+				a, err := k.Attach(t.Context(), name+"a", withNames(name, "a"))
+				b, berr := k.Attach(t.Context(), name+"b", withNames(name, "b"))
 				if err = errors.Join(err, berr); err != nil {
 					t.Error(err)
 					return
 				}
 
-				s, err := netns.Open(b.NetNS)
+				ns, err := netns.Open(b.NetNS)
 				if err != nil {
 					t.Error(err)
 					return
 				}
 
-				if got := resolve(s, "udp", "a", mdns.TypeA); got != "NOERROR "+a.Endpoints[0].Addr.String() {
+				if got := resolve(ns, "udp", "a", mdns.TypeA); got != "NOERROR "+a.Endpoints[0].Addr.String() {
 					t.Errorf("%s: %q", name, got)
 				}
 
@@ -246,7 +246,7 @@ func TestAtOnce(t *testing.T) {
 					t.Errorf("%s is removed while used: %v", name, err)
 				}
 
-				if err := errors.Join(s.Close(), k.Repair(t.Context()), k.Detach(t.Context(), name+"a"), k.Detach(t.Context(), name+"b")); err != nil {
+				if err := errors.Join(ns.Close(), k.repair(t.Context()), k.Detach(t.Context(), name+"a"), k.Detach(t.Context(), name+"b")); err != nil {
 					t.Error(err)
 				}
 
@@ -267,19 +267,19 @@ func TestAtOnce(t *testing.T) {
 func BenchmarkAttachNamed(b *testing.B) {
 	l := newLab(b, 1)
 	h := l.hosts[0]
-	l.network(h, apinetwork.CreateRequest{Name: "named"})
+	l.createNetwork(h, apinetwork.CreateRequest{Name: "named"})
 	for _, network := range []string{"bridge", "named"} {
 		b.Run(network, func(b *testing.B) {
 			var attached time.Duration
 			for i := range b.N {
 				id := fmt.Sprint(network, i)
 				begin := time.Now()
-				if _, err := h.k.Attach(b.Context(), id, called(network, id)); err != nil {
+				if _, err := h.kernel.Attach(b.Context(), id, withNames(network, id)); err != nil {
 					b.Fatal(err)
 				}
 
 				attached += time.Since(begin)
-				l.must(h.k.Detach(b.Context(), id))
+				l.must(h.kernel.Detach(b.Context(), id))
 			}
 
 			b.ReportMetric(float64(attached.Microseconds())/float64(b.N), "µs/attach")

@@ -198,8 +198,8 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	return errors.Join(meshErr, k.applyOverlays(ctx, false))
 }
 
-// Repair reconciles the whole kernel with the desired state.
-func (k *Kernel) Repair(ctx context.Context) error {
+// repair reconciles the whole kernel with the desired state.
+func (k *Kernel) repair(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.reconcile(ctx)

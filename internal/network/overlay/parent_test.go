@@ -29,28 +29,28 @@ func TestMacvlan(t *testing.T) {
 	}
 	nowhere := lan
 	nowhere.Options = map[string]string{"parent": "eth7"}
-	if _, err := h.k.CreateNetwork(t.Context(), nowhere); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "the host has no interface eth7") {
+	if _, err := h.kernel.CreateNetwork(t.Context(), nowhere); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "the host has no interface eth7") {
 		t.Errorf("on an interface that is not there: %v", err)
 	}
 
-	l.network(h, lan)
-	l.network(h, apinetwork.CreateRequest{Name: "own"})
-	a, b := l.runOn(h, "a", at("lan")), l.runOn(h, "b", at("lan", "own"))
-	published := at("lan")
-	published.Ports = []engine.PortRequest{request("80/tcp", "", 8080)}
-	if sb, err := h.k.Attach(t.Context(), "a", published); err != nil || len(sb.Ports) > 0 {
+	l.createNetwork(h, lan)
+	l.createNetwork(h, apinetwork.CreateRequest{Name: "own"})
+	a, ctr := l.runOn(h, "a", onNetworks("lan")), l.runOn(h, "b", onNetworks("lan", "own"))
+	published := onNetworks("lan")
+	published.Ports = []engine.PortRequest{portRequest("80/tcp", "", 8080)}
+	if sb, err := h.kernel.Attach(t.Context(), "a", published); err != nil || len(sb.Ports) > 0 {
 		t.Errorf("a port that nobody can reach is published: %+v, %v", sb.Ports, err)
 	}
 
 	check := func(when string) {
 		t.Helper()
-		for _, c := range []*labBox{a, b} {
-			if id, seen, err := ask(l.client, "tcp", "", c.addr.String()+":80"); err != nil || id != c.id || seen.String() != clientAddr {
+		for _, c := range []*labContainer{a, ctr} {
+			if id, seen, err := query(l.client, "tcp", "", c.addr.String()+":80"); err != nil || id != c.id || seen.String() != clientAddr {
 				t.Errorf("%s: the outside asks %s: %q %s %v", when, c.id, id, seen, err)
 			}
 		}
 
-		if id, seen, err := ask(a.Namespace, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
+		if id, seen, err := query(a.Namespace, "tcp", "", ctr.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
 			t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 		}
 
@@ -60,24 +60,24 @@ func TestMacvlan(t *testing.T) {
 	}
 	check("at first")
 	l.sh(a.Namespace, "ip", "link", "del", "eth0")
-	l.must(h.k.Repair(t.Context()))
+	l.must(h.kernel.repair(t.Context()))
 	check("after a repair")
-	l.must(h.k.Close())
+	l.must(h.kernel.Close())
 	l.open(h)
 	check("after a restart")
-	if _, err := h.k.Attach(t.Context(), "b", at("own")); err != nil {
+	if _, err := h.kernel.Attach(t.Context(), "b", onNetworks("own")); err != nil {
 		t.Error(err)
 	}
 
-	if out := l.sh(b.Namespace, "ip", "-o", "link"); strings.Contains(out, "eth0") || !strings.Contains(out, "eth1") {
+	if out := l.sh(ctr.Namespace, "ip", "-o", "link"); strings.Contains(out, "eth0") || !strings.Contains(out, "eth1") {
 		t.Errorf("after it was disconnected: %s", out)
 	}
 
 	for _, id := range []string{"a", "b"} {
-		l.must(h.k.Detach(t.Context(), id))
+		l.must(h.kernel.Detach(t.Context(), id))
 	}
 
-	_, err := h.k.RemoveNetwork(t.Context(), "lan")
+	_, err := h.kernel.RemoveNetwork(t.Context(), "lan")
 	l.must(err)
 }
 
@@ -110,7 +110,7 @@ func TestParentsThatAreMade(t *testing.T) {
 				}}},
 			}
 			made := func() string { return l.sh(h.Namespace, "ip", "-br", "link") }
-			if _, err := h.k.CreateNetwork(t.Context(), r); errors.Is(err, unix.EOPNOTSUPP) {
+			if _, err := h.kernel.CreateNetwork(t.Context(), r); errors.Is(err, unix.EOPNOTSUPP) {
 				if now := made(); test.parent != "" && strings.Contains(now, test.parent) {
 					t.Errorf("a refused network leaves %s", now)
 				}
@@ -130,14 +130,14 @@ func TestParentsThatAreMade(t *testing.T) {
 				l.sh(l.client, "ip", "addr", "add", client.String()+"/24", "dev", "eth0")
 			}
 
-			if _, err := h.k.Attach(t.Context(), "a", at("lan")); errors.Is(err, unix.EOPNOTSUPP) {
+			if _, err := h.kernel.Attach(t.Context(), "a", onNetworks("lan")); errors.Is(err, unix.EOPNOTSUPP) {
 				t.Skip("not with this kernel:", err)
 			}
 
-			a, b := l.runOn(h, "a", at("lan")), l.runOn(h, "b", at("lan"))
+			a, ctr := l.runOn(h, "a", onNetworks("lan")), l.runOn(h, "b", onNetworks("lan"))
 			check := func(when string) {
 				t.Helper()
-				if id, seen, err := ask(a.Namespace, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
+				if id, seen, err := query(a.Namespace, "tcp", "", ctr.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
 					t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 				}
 
@@ -149,7 +149,7 @@ func TestParentsThatAreMade(t *testing.T) {
 					return
 				}
 
-				if id, _, err := ask(l.client, "tcp", "", a.addr.String()+":80"); err != nil || id != "a" {
+				if id, _, err := query(l.client, "tcp", "", a.addr.String()+":80"); err != nil || id != "a" {
 					t.Errorf("%s: the outside asks a: %q %v", when, id, err)
 				}
 			}
@@ -161,15 +161,15 @@ func TestParentsThatAreMade(t *testing.T) {
 					}
 				}
 
-				l.must(h.k.Repair(t.Context()))
+				l.must(h.kernel.repair(t.Context()))
 				check("after a repair")
 			}
 
 			for _, id := range []string{"a", "b"} {
-				l.must(h.k.Detach(t.Context(), id))
+				l.must(h.kernel.Detach(t.Context(), id))
 			}
 
-			_, err := h.k.RemoveNetwork(t.Context(), "lan")
+			_, err := h.kernel.RemoveNetwork(t.Context(), "lan")
 			l.must(err)
 			if now := made(); test.parent != "" && strings.Contains(now, test.parent) {
 				t.Errorf("left behind: %s", now)

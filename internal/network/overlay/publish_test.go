@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-func request(port string, ip string, host uint16) engine.PortRequest {
+func portRequest(port string, ip string, host uint16) engine.PortRequest {
 	r := engine.PortRequest{Port: apinetwork.MustParsePort(port), First: host, Last: host}
 	if ip != "" {
 		r.HostIP = netip.MustParseAddr(ip)
@@ -27,9 +27,9 @@ func TestPublish(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
 	other := l.run(h, "other", "")
-	ports := []engine.PortRequest{request("80/tcp", "", 8080), request("80/udp", "", 8080), request("80/tcp", "127.0.0.1", 8081), request("80/tcp", h.addr, 8082)}
+	ports := []engine.PortRequest{portRequest("80/tcp", "", 8080), portRequest("80/udp", "", 8080), portRequest("80/tcp", "127.0.0.1", 8081), portRequest("80/tcp", h.addr, 8082)}
 	c := l.run(h, "c", "", ports...)
-	client, own, gw := netip.MustParseAddr(clientAddr), netip.MustParseAddr(h.addr), firstAddr(h.k.subnet)
+	client, own, gw := netip.MustParseAddr(clientAddr), netip.MustParseAddr(h.addr), firstAddr(h.kernel.subnet)
 	check := func(when string) {
 		t.Helper()
 		for _, test := range []struct {
@@ -52,7 +52,7 @@ func TestPublish(t *testing.T) {
 			{"another container, UDP", other.Namespace, "udp", h.addr + ":8080", gw},
 			{"itself", c.Namespace, "tcp", h.addr + ":8080", gw},
 		} {
-			id, seen, err := ask(test.from, test.proto, "", test.to)
+			id, seen, err := query(test.from, test.proto, "", test.to)
 			if !test.seen.IsValid() {
 				if err == nil {
 					t.Errorf("%s: %s: reached %s", when, test.name, id)
@@ -65,12 +65,12 @@ func TestPublish(t *testing.T) {
 	check("outside a swarm")
 
 	l.sh(h.Namespace, "nft", "flush map ip shoal published")
-	l.must(h.k.Repair(t.Context()))
+	l.must(h.kernel.repair(t.Context()))
 	check("after a repair")
 
-	l.must(h.k.Close())
+	l.must(h.kernel.Close())
 	l.open(h)
-	again, err := h.k.Attach(t.Context(), "c", engine.Attachment{Ports: ports})
+	again, err := h.kernel.Attach(t.Context(), "c", engine.Attachment{Ports: ports})
 	if err != nil || len(again.Ports) != len(ports) {
 		t.Errorf("attached again: %+v, %v", again, err)
 	}
@@ -78,28 +78,28 @@ func TestPublish(t *testing.T) {
 	check("after a restart")
 
 	task := l.run(h, "task", "10.77.0.11")
-	l.apply(pub{"tcp", 8090, []*labBox{task}})
+	l.apply(meshPort{"tcp", 8090, []*labContainer{task}})
 	check("in a swarm")
-	if id, _, err := ask(l.client, "tcp", "", h.addr+":8090"); err != nil || id != "task" {
+	if id, _, err := query(l.client, "tcp", "", h.addr+":8090"); err != nil || id != "task" {
 		t.Errorf("the swarm's port: %q, %v", id, err)
 	}
 
-	l.must(h.k.Close())
+	l.must(h.kernel.Close())
 	l.open(h) // the old mesh stays until the first Apply
-	late := l.run(h, "late", "", request("80/tcp", "", 8083))
+	late := l.run(h, "late", "", portRequest("80/tcp", "", 8083))
 	check("in a swarm, after a restart")
 	for port, want := range map[string]string{":8083": "late", ":8090": "task"} {
-		if id, _, err := ask(l.client, "tcp", "", h.addr+port); err != nil || id != want {
+		if id, _, err := query(l.client, "tcp", "", h.addr+port); err != nil || id != want {
 			t.Errorf("%s: %q, %v", port, id, err)
 		}
 	}
 
-	l.apply(pub{"tcp", 8090, []*labBox{task}})
-	l.must(h.k.Detach(t.Context(), late.id))
+	l.apply(meshPort{"tcp", 8090, []*labContainer{task}})
+	l.must(h.kernel.Detach(t.Context(), late.id))
 	check("after another one went")
-	l.must(h.k.Detach(t.Context(), "c"))
+	l.must(h.kernel.Detach(t.Context(), "c"))
 	for _, proto := range []string{"tcp", "udp"} {
-		if id, _, err := ask(l.client, proto, "", h.addr+":8080"); err == nil {
+		if id, _, err := query(l.client, proto, "", h.addr+":8080"); err == nil {
 			t.Errorf("%s: %s answers at a port that was given back", proto, id)
 		}
 	}
@@ -123,22 +123,22 @@ func TestPublishBesideProcesses(t *testing.T) {
 		r     engine.PortRequest
 		words string
 	}{
-		{request("80/tcp", "", 9000), "failed to bind host port for 0.0.0.0:9000:80/tcp: address already in use: process overlay.test"},
-		{request("53/udp", "", 9001), "failed to bind host port for 0.0.0.0:9001:53/udp: address already in use: process overlay.test"},
-		{request("80/tcp", "192.0.2.1", 9002), "failed to bind host port for 192.0.2.1:9002:80/tcp: cannot assign requested address"},
+		{portRequest("80/tcp", "", 9000), "failed to bind host port for 0.0.0.0:9000:80/tcp: address already in use: process overlay.test"},
+		{portRequest("53/udp", "", 9001), "failed to bind host port for 0.0.0.0:9001:53/udp: address already in use: process overlay.test"},
+		{portRequest("80/tcp", "192.0.2.1", 9002), "failed to bind host port for 192.0.2.1:9002:80/tcp: cannot assign requested address"},
 	} {
-		_, err := h.k.Attach(t.Context(), "c", engine.Attachment{Ports: []engine.PortRequest{test.r}})
+		_, err := h.kernel.Attach(t.Context(), "c", engine.Attachment{Ports: []engine.PortRequest{test.r}})
 		if !errdefs.IsConflict(err) || !strings.Contains(err.Error(), test.words) {
 			t.Errorf("%v; want %q", err, test.words)
 		}
 
-		l.must(h.k.Detach(t.Context(), "c"))
+		l.must(h.kernel.Detach(t.Context(), "c"))
 	}
 
 	// The routing mesh takes such ports regardless, and Check reports the conflict.
 	web := l.run(h, "web", "10.77.0.11")
-	l.apply(pub{"tcp", 9000, []*labBox{web}}, pub{"tcp", 9002, []*labBox{web}}, pub{"udp", 9001, []*labBox{web}})
-	found, err := h.k.Check(t.Context())
+	l.apply(meshPort{"tcp", 9000, []*labContainer{web}}, meshPort{"tcp", 9002, []*labContainer{web}}, meshPort{"udp", 9001, []*labContainer{web}})
+	found, err := h.kernel.Check(t.Context())
 	l.must(err)
 	if len(found) != 2 || !strings.HasPrefix(found[0].What, "process overlay.test (") || !strings.HasSuffix(found[0].What, " listens on port 9000/tcp, which a service publishes on every node: connections go to the service") {
 		t.Errorf("%v", found)
@@ -147,8 +147,8 @@ func TestPublishBesideProcesses(t *testing.T) {
 	l.apply()
 	l.must(tcp.Close())
 	l.must(udp.Close())
-	l.run(h, "c", "", request("80/tcp", "", 9000), request("80/udp", "", 9001))
-	if id, _, err := ask(l.client, "tcp", "", h.addr+":9000"); err != nil || id != "c" {
+	l.run(h, "c", "", portRequest("80/tcp", "", 9000), portRequest("80/udp", "", 9001))
+	if id, _, err := query(l.client, "tcp", "", h.addr+":9000"); err != nil || id != "c" {
 		t.Errorf("%q, %v", id, err)
 	}
 }

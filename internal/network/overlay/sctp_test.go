@@ -35,16 +35,16 @@ func sctpPacket(from, to uint16, chunk byte, verification, initiate uint32) []by
 }
 
 // rawSCTP opens a raw SCTP socket in a namespace, in the family of addr.
-func (l *lab) rawSCTP(s *netns.Namespace, of string) net.PacketConn {
+func (l *lab) rawSCTP(ns *netns.Namespace, addr string) net.PacketConn {
 	l.t.Helper()
-	network, all := "ip4:132", "0.0.0.0"
-	if strings.Contains(of, ":") {
-		network, all = "ip6:132", "::"
+	proto, all := "ip4:132", "0.0.0.0"
+	if strings.Contains(addr, ":") {
+		proto, all = "ip6:132", "::"
 	}
 
 	var c net.PacketConn
-	l.must(s.Do(func() (err error) {
-		c, err = net.ListenPacket(network, all)
+	l.must(ns.Do(func() (err error) {
+		c, err = net.ListenPacket(proto, all)
 		return err
 	}))
 	l.t.Cleanup(func() { _ = c.Close() })
@@ -55,9 +55,9 @@ func (l *lab) rawSCTP(s *netns.Namespace, of string) net.PacketConn {
 // and the reply must come from the address that the client used.
 func TestSCTP(t *testing.T) {
 	l := newOverlayLab(t, 2)
-	l.six()
-	id := l.net(1)
-	asker := l.runIn(l.hosts[0], "asker", id, "10.1.1.11")
+	l.enableIPv6()
+	id := l.addOverlay(1)
+	caller := l.runIn(l.hosts[0], "asker", id, "10.1.1.11")
 	server := l.run(l.hosts[1], "server", "10.77.0.12")
 	named := l.runIn(l.hosts[1], "named", id, "10.1.1.12")
 	l.change(id, func(o *network.Overlay) {
@@ -68,8 +68,8 @@ func TestSCTP(t *testing.T) {
 	})
 	for _, h := range l.hosts {
 		d := l.desiredOn(h)
-		d.Ingress = l.desired(h, pub{"sctp", 9900, []*labBox{server}}).Ingress
-		l.must(h.k.Apply(t.Context(), d))
+		d.Ingress = l.desired(h, meshPort{"sctp", 9900, []*labContainer{server}}).Ingress
+		l.must(h.kernel.Apply(t.Context(), d))
 	}
 
 	for _, c := range []struct {
@@ -77,22 +77,22 @@ func TestSCTP(t *testing.T) {
 		from       *netns.Namespace
 		to         string
 		port       uint16
-		server     *labBox
+		server     *labContainer
 		serverPort uint16
 		seen       string
 	}{
 		{"a published port", l.client, l.hosts[0].addr, 9900, server, 80, clientAddr},
 		{"a published port over IPv6", l.client, l.hosts[0].addr6(), 9900, server, 80, client6},
-		{"a virtual address", asker.Namespace, "10.1.1.2", 9901, named, 9901, "10.1.1.11"},
+		{"a virtual address", caller.Namespace, "10.1.1.2", 9901, named, 9901, "10.1.1.11"},
 	} {
 		client, task := l.rawSCTP(c.from, c.to), l.rawSCTP(c.server.Namespace, c.to)
-		receive := func(s net.PacketConn, who string) (packet []byte, from string) {
+		receive := func(s net.PacketConn, server string) (packet []byte, from string) {
 			t.Helper()
-			l.must(s.SetReadDeadline(time.Now().Add(patience)))
+			l.must(s.SetReadDeadline(time.Now().Add(ioTimeout)))
 			buf := make([]byte, 2048)
 			n, a, err := s.ReadFrom(buf)
 			if err != nil {
-				t.Fatalf("%s: %s: %v", c.name, who, err)
+				t.Fatalf("%s: %s: %v", c.name, server, err)
 			}
 
 			return buf[:n], a.String()

@@ -14,7 +14,7 @@ import (
 
 // runDualStack adds fd0n::/64 to network n and runs a container on each host. Their addresses end in 11, 12 and so
 // on.
-func (l *overlayLab) dual(id string, n int, name string, hosts ...*labHost) (boxes []*labBox) {
+func (l *overlayLab) runDualStack(id string, n int, name string, hosts ...*labHost) (containers []*labContainer) {
 	l.t.Helper()
 	l.change(id, func(o *network.Overlay) {
 		o.Subnets = append(o.Subnets, network.Subnet{
@@ -27,26 +27,26 @@ func (l *overlayLab) dual(id string, n int, name string, hosts ...*labHost) (box
 		l.change(id, func(o *network.Overlay) {
 			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: a, Addr6: a6, NodeID: h.id})
 		})
-		boxes = append(boxes, l.runOn(h, fmt.Sprint(name, i+1), engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
+		containers = append(containers, l.runOn(h, fmt.Sprint(name, i+1), engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
 			Network: id,
 			Addr:    a,
 			Addr6:   a6,
 		}}}))
 	}
 
-	return boxes
+	return containers
 }
 
 // TestOverlayTwoFamilies checks a dual-stack overlay network: local and remote traffic, VIPs, anti-spoofing, repair
 // and restart.
 func TestOverlayTwoFamilies(t *testing.T) {
 	l := newOverlayLab(t, 2)
-	id := l.net(1)
-	boxes := l.dual(id, 1, "c", l.hosts[0], l.hosts[1], l.hosts[0])
+	id := l.addOverlay(1)
+	containers := l.runDualStack(id, 1, "c", l.hosts[0], l.hosts[1], l.hosts[0])
 	check := func(when string) {
 		t.Helper()
-		for i, from := range boxes {
-			for j, to := range boxes {
+		for i, from := range containers {
+			for j, to := range containers {
 				if i != j {
 					l.reaches(from, fmt.Sprintf("[fd01::1%d]", j+1), to.id, fmt.Sprintf("fd01::1%d", i+1))
 					l.reaches(from, fmt.Sprintf("10.1.1.1%d", j+1), to.id, fmt.Sprintf("10.1.1.1%d", i+1))
@@ -70,16 +70,16 @@ func TestOverlayTwoFamilies(t *testing.T) {
 			Backends: []netip.Addr{netip.MustParseAddr("fd01::12")},
 		}}
 	})
-	l.reaches(boxes[0], "[fd01::2]", "c2", "fd01::11")
-	l.reaches(boxes[0], "10.1.1.2", "c2", "10.1.1.11")
+	l.reaches(containers[0], "[fd01::2]", "c2", "fd01::11")
+	l.reaches(containers[0], "10.1.1.2", "c2", "10.1.1.11")
 	l.change(id, func(o *network.Overlay) {
 		o.VIPs = []network.VIP{{Addr: vip}, {Addr: vip6, Backends: []netip.Addr{netip.MustParseAddr("fd01::13")}}}
 	})
-	l.reaches(boxes[0], "[fd01::2]", "c3", "fd01::11")
-	l.doesNotReach(boxes[0].Namespace, "c1", "10.1.1.2")
+	l.reaches(containers[0], "[fd01::2]", "c3", "fd01::11")
+	l.doesNotReach(containers[0].Namespace, "c1", "10.1.1.2")
 
 	// A transfer of many full-size packets succeeds.
-	c, err := dial(boxes[0].Namespace, "tcp", "", "[fd01::12]:80")
+	c, err := dial(containers[0].Namespace, "tcp", "", "[fd01::12]:80")
 	l.must(err)
 	defer c.Close()
 	const size = 2 << 20
@@ -87,47 +87,47 @@ func TestOverlayTwoFamilies(t *testing.T) {
 	l.must(err)
 	_, err = c.Write(make([]byte, size))
 	l.must(err)
-	if got, _, err := c.answer(); got != "c2" {
+	if got, _, err := c.readResponse(); got != "c2" {
 		t.Errorf("after %d bytes: %q %v", size, got, err)
 	}
 
 	// Packets with a spoofed source are dropped.
-	l.sh(boxes[0].Namespace, "ip", "addr", "add", "fd01::99/128", "dev", "eth1", "nodad")
-	before := boxes[1].datagram.Load()
-	u, err := dial(boxes[0].Namespace, "udp", "[fd01::99]:0", "[fd01::12]:80")
+	l.sh(containers[0].Namespace, "ip", "addr", "add", "fd01::99/128", "dev", "eth1", "nodad")
+	before := containers[1].datagram.Load()
+	u, err := dial(containers[0].Namespace, "udp", "[fd01::99]:0", "[fd01::12]:80")
 	l.must(err)
 	defer u.Close()
 	for range 10 {
 		_, _ = fmt.Fprintln(u, "?")
 	}
 
-	if who, _, err := ask(boxes[0].Namespace, "udp", "[fd01::11]:0", "[fd01::12]:80"); who != "c2" { // acts as a barrier
-		t.Errorf("as itself: %q %v", who, err)
+	if server, _, err := query(containers[0].Namespace, "udp", "[fd01::11]:0", "[fd01::12]:80"); server != "c2" { // acts as a barrier
+		t.Errorf("as itself: %q %v", server, err)
 	}
 
-	if boxes[1].datagram.Load() != before+1 {
+	if containers[1].datagram.Load() != before+1 {
 		t.Error("what c1 sends as fd01::99 arrives")
 	}
 
-	l.sh(boxes[0].Namespace, "ip", "addr", "del", "fd01::99/128", "dev", "eth1")
+	l.sh(containers[0].Namespace, "ip", "addr", "del", "fd01::99/128", "dev", "eth1")
 
-	inner, err := netns.Open(l.hosts[0].k.segmentPath(id))
+	segmentNS, err := netns.Open(l.hosts[0].kernel.segmentPath(id))
 	l.must(err)
-	defer inner.Close()
-	if out := l.sh(inner, "ip", "-6", "neigh", "show", "nud", "permanent"); strings.Count(out, "fd01::") != 1 {
+	defer segmentNS.Close()
+	if out := l.sh(segmentNS, "ip", "-6", "neigh", "show", "nud", "permanent"); strings.Count(out, "fd01::") != 1 {
 		t.Errorf("neighbours: %s", out)
 	}
 
-	l.sh(inner, "ip", "-6", "neigh", "flush", "nud", "permanent", "dev", segmentTunnel)
-	l.must(l.hosts[0].k.Repair(t.Context()))
+	l.sh(segmentNS, "ip", "-6", "neigh", "flush", "nud", "permanent", "dev", segmentTunnel)
+	l.must(l.hosts[0].kernel.repair(t.Context()))
 	check("after its neighbours were lost")
-	l.must(l.hosts[0].k.Close())
+	l.must(l.hosts[0].kernel.Close())
 	l.open(l.hosts[0])
 	check("after a restart")
 	l.applyAll()
 	check("after a restart and the first state")
 	l.change(id, func(o *network.Overlay) { o.Endpoints = o.Endpoints[:1] })
-	if out := l.sh(inner, "ip", "-6", "neigh", "show", "nud", "permanent"); strings.Contains(out, "fd01::") {
+	if out := l.sh(segmentNS, "ip", "-6", "neigh", "show", "nud", "permanent"); strings.Contains(out, "fd01::") {
 		t.Errorf("neighbours that are gone: %s", out)
 	}
 }
@@ -135,7 +135,7 @@ func TestOverlayTwoFamilies(t *testing.T) {
 // TestOverlaySubnets checks that containers in two IPv4 subnets of one overlay network reach each other.
 func TestOverlaySubnets(t *testing.T) {
 	l := newOverlayLab(t, 2)
-	id := l.net(1)
+	id := l.addOverlay(1)
 	l.change(id, func(o *network.Overlay) {
 		o.Subnets = append(o.Subnets, network.Subnet{
 			Prefix:  netip.MustParsePrefix("10.3.0.0/24"),
@@ -143,15 +143,15 @@ func TestOverlaySubnets(t *testing.T) {
 		})
 	})
 	addrs := []string{"10.1.1.11", "10.3.0.12", "10.3.0.13"}
-	var boxes []*labBox
+	var containers []*labContainer
 	for i, a := range addrs {
-		boxes = append(boxes, l.runIn(l.hosts[i%2], fmt.Sprint("c", i+1), id, a))
+		containers = append(containers, l.runIn(l.hosts[i%2], fmt.Sprint("c", i+1), id, a))
 	}
 
 	check := func() {
 		t.Helper()
-		for i, from := range boxes {
-			for j, to := range boxes {
+		for i, from := range containers {
+			for j, to := range containers {
 				if i != j {
 					l.reaches(from, addrs[j], to.id, addrs[i])
 				}
@@ -159,20 +159,20 @@ func TestOverlaySubnets(t *testing.T) {
 		}
 	}
 	check()
-	l.sh(boxes[0].Namespace, "ip", "route", "del", "10.3.0.0/24")
-	l.must(l.hosts[0].k.Repair(t.Context()))
+	l.sh(containers[0].Namespace, "ip", "route", "del", "10.3.0.0/24")
+	l.must(l.hosts[0].kernel.repair(t.Context()))
 	check()
 }
 
 // TestEncryptedIPv6 checks that an encrypted network also encrypts IPv6 traffic.
 func TestEncryptedIPv6(t *testing.T) {
 	l, secret, open := newEncryptedLab(t, 2)
-	veiled, bare := l.dual(secret, 1, "veiled", l.hosts...), l.dual(open, 2, "bare", l.hosts...)
+	encrypted, plain := l.runDualStack(secret, 1, "veiled", l.hosts...), l.runDualStack(open, 2, "bare", l.hosts...)
 	w := l.tap()
-	l.reaches(veiled[0], "[fd01::12]", "veiled2", "fd01::11")
-	l.reaches(bare[0], "[fd02::12]", "bare2", "fd02::11")
-	l.eventually("what is not encrypted is seen", func() bool { return w.saw("bare2") > 0 })
-	if n := w.saw("veiled2"); n > 0 {
+	l.reaches(encrypted[0], "[fd01::12]", "veiled2", "fd01::11")
+	l.reaches(plain[0], "[fd02::12]", "bare2", "fd02::11")
+	l.eventually("what is not encrypted is seen", func() bool { return w.count("bare2") > 0 })
+	if n := w.count("veiled2"); n > 0 {
 		t.Errorf("%d packets can be read", n)
 	}
 }
@@ -181,21 +181,21 @@ func TestEncryptedIPv6(t *testing.T) {
 // both families.
 func TestTunnelsOverIPv6(t *testing.T) {
 	l := newOverlayLab(t, 2)
-	l.six()
+	l.enableIPv6()
 	for _, h := range l.hosts {
-		h.six = true
+		h.ipv6 = true
 		l.sh(h.Namespace, "ip", "addr", "flush", "dev", "eth0", "scope", "global")
 		l.sh(h.Namespace, "ip", "addr", "add", h.addr6()+"/64", "dev", "eth0", "nodad")
 		l.sh(h.Namespace, "ip", "route", "add", clientAddr, "dev", "eth0") // replies to the client go through the other host
 	}
 
 	l.sh(l.hosts[0].Namespace, "ip", "addr", "add", l.hosts[0].addr+"/24", "dev", "eth0")
-	boxes := l.dual(l.net(1), 1, "c", l.hosts[0], l.hosts[1])
+	containers := l.runDualStack(l.addOverlay(1), 1, "c", l.hosts[0], l.hosts[1])
 	task := l.run(l.hosts[1], "task", "10.77.0.11")
 	for _, h := range l.hosts {
 		d := l.desiredOn(h)
-		d.Ingress = l.desired(h, pub{"tcp", 8080, []*labBox{task}}).Ingress
-		l.must(h.k.Apply(t.Context(), d))
+		d.Ingress = l.desired(h, meshPort{"tcp", 8080, []*labContainer{task}}).Ingress
+		l.must(h.kernel.Apply(t.Context(), d))
 	}
 
 	if out := l.sh(l.hosts[0].Namespace, "ip", "-d", "link", "show", "shoal-vx"); !strings.Contains(out, "mtu 1430") || !strings.Contains(out, "local fd77::1") {
@@ -210,7 +210,7 @@ func TestTunnelsOverIPv6(t *testing.T) {
 		seen string
 	}{
 		{l.client, "[fd77::1]:8080", "task", client6}, {l.client, l.hosts[0].addr + ":8080", "task", clientAddr}, {l.hosts[0].Namespace, "[fd77::1]:8080", "task", ""},
-		{boxes[0].Namespace, "[fd01::12]:80", "c2", "fd01::11"}, {boxes[1].Namespace, "10.1.1.11:80", "c1", "10.1.1.12"},
+		{containers[0].Namespace, "[fd01::12]:80", "c2", "fd01::11"}, {containers[1].Namespace, "10.1.1.11:80", "c1", "10.1.1.12"},
 	} {
 		conn, err := dial(c.from, "tcp", "", c.to)
 		if err != nil {
@@ -221,15 +221,15 @@ func TestTunnelsOverIPv6(t *testing.T) {
 		_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
 		_, err = fmt.Fprintf(conn, "put %d\n%s", size, make([]byte, size))
 		l.must(err)
-		if who, seen, err := conn.answer(); err != nil || who != c.who || c.seen != "" && seen.String() != c.seen {
-			t.Errorf("to %s: %q sees %s, %v", c.to, who, seen, err)
+		if server, seen, err := conn.readResponse(); err != nil || server != c.who || c.seen != "" && seen.String() != c.seen {
+			t.Errorf("to %s: %q sees %s, %v", c.to, server, seen, err)
 		}
 
 		_ = conn.Close()
 	}
 
-	l.must(l.hosts[0].k.Repair(t.Context()))
-	if did := l.hosts[0].k.changes; len(did) > 0 {
-		t.Errorf("a repair of what is right does %v", did)
+	l.must(l.hosts[0].kernel.repair(t.Context()))
+	if changes := l.hosts[0].kernel.changes; len(changes) > 0 {
+		t.Errorf("a repair of what is right does %v", changes)
 	}
 }

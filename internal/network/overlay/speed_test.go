@@ -49,7 +49,7 @@ func bigDesired(h *labHost, nodes, ports int) network.Desired {
 }
 
 // withoutOneBackend returns d without the last backend of its first port.
-func without(d network.Desired) network.Desired {
+func withoutOneBackend(d network.Desired) network.Desired {
 	ing := *d.Ingress
 	ing.Ports = append([]network.Port(nil), ing.Ports...)
 	ing.Ports[0].Backends = ing.Ports[0].Backends[:9]
@@ -62,8 +62,8 @@ func BenchmarkApply(b *testing.B) {
 		l := newLab(b, 1)
 		h := l.hosts[0]
 		d := bigDesired(h, size.nodes, size.ports)
-		states := []network.Desired{without(d), d}
-		apply := func(d network.Desired) { l.must(h.k.Apply(b.Context(), d)) }
+		states := []network.Desired{withoutOneBackend(d), d}
+		apply := func(d network.Desired) { l.must(h.kernel.Apply(b.Context(), d)) }
 		name := fmt.Sprintf("%dx10/", size.ports)
 		b.Run(name+"everything", func(b *testing.B) {
 			for b.Loop() {
@@ -85,13 +85,13 @@ func BenchmarkApply(b *testing.B) {
 		})
 		b.Run(name+"check", func(b *testing.B) {
 			for b.Loop() {
-				l.must(h.k.Repair(b.Context()))
+				l.must(h.kernel.repair(b.Context()))
 			}
 		})
 		b.Run(name+"rules-anew", func(b *testing.B) {
 			for b.Loop() {
-				h.k.rules.Invalidate()
-				l.must(h.k.Repair(b.Context()))
+				h.kernel.rules.Invalidate()
+				l.must(h.kernel.repair(b.Context()))
 			}
 		})
 	}
@@ -100,7 +100,7 @@ func BenchmarkApply(b *testing.B) {
 // BenchmarkAttach measures attaching and detaching a container.
 func BenchmarkAttach(b *testing.B) {
 	l := newLab(b, 1)
-	k := l.hosts[0].k
+	k := l.hosts[0].kernel
 	attach := func(i int) {
 		_, err := k.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{})
 		l.must(err)
@@ -133,7 +133,7 @@ func BenchmarkAttach(b *testing.B) {
 func BenchmarkBackend(b *testing.B) {
 	const containers, tasks = 50, 1000
 	l := newOverlayLab(b, 1)
-	h, id := l.hosts[0], l.net(1)
+	h, id := l.hosts[0], l.addOverlay(1)
 	o := *l.nets[id]
 	o.Subnets[0].Prefix = netip.MustParsePrefix("10.1.0.0/16")
 	o.Peers = []network.Peer{{
@@ -160,9 +160,9 @@ func BenchmarkBackend(b *testing.B) {
 	less.VIPs = []network.VIP{{Addr: v.Addr, Backends: v.Backends[1:]}}
 	states := []network.Desired{l.desired(h), l.desired(h)}
 	states[0].Overlays, states[1].Overlays = []*network.Overlay{&less}, []*network.Overlay{&o}
-	l.must(h.k.Apply(b.Context(), states[1]))
+	l.must(h.kernel.Apply(b.Context(), states[1]))
 	for i := range containers {
-		_, err := h.k.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
+		_, err := h.kernel.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
 			Network: id,
 			Addr:    netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}),
 		}}})
@@ -173,7 +173,7 @@ func BenchmarkBackend(b *testing.B) {
 	l.must(unix.Getrusage(unix.RUSAGE_SELF, &before))
 	n := 0
 	for ; b.Loop(); n++ {
-		l.must(h.k.Apply(b.Context(), states[n%2]))
+		l.must(h.kernel.Apply(b.Context(), states[n%2]))
 	}
 
 	l.must(unix.Getrusage(unix.RUSAGE_SELF, &after))
@@ -229,18 +229,18 @@ func BenchmarkNetworks(b *testing.B) {
 		l.must(unix.Getrusage(unix.RUSAGE_SELF, &u))
 		return float64(u.Utime.Nano()+u.Stime.Nano()) / 1e6
 	}
-	began, empty := cpu(), memory(b)
-	l.must(h.k.Apply(b.Context(), d))
-	applied, made := cpu(), memory(b)
+	began, empty := cpu(), memoryKB(b)
+	l.must(h.kernel.Apply(b.Context(), d))
+	applied, made := cpu(), memoryKB(b)
 	for i, o := range d.Overlays {
-		_, err := h.k.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
+		_, err := h.kernel.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
 			Network: o.ID,
 			Addr:    o.Endpoints[0].Addr,
 		}}})
 		l.must(err)
 	}
 
-	attached, full := cpu(), memory(b)
+	attached, full := cpu(), memoryKB(b)
 	less := *d.Overlays[7]
 	less.VIPs = []network.VIP{{
 		Addr:     less.VIPs[0].Addr,
@@ -253,7 +253,7 @@ func BenchmarkNetworks(b *testing.B) {
 	b.Run("change", func(b *testing.B) {
 		before, n := cpu(), 0
 		for ; b.Loop(); n++ {
-			l.must(h.k.Apply(b.Context(), states[n%2]))
+			l.must(h.kernel.Apply(b.Context(), states[n%2]))
 		}
 
 		b.ReportMetric((cpu()-before)/float64(n), "CPU-ms/op")
@@ -261,7 +261,7 @@ func BenchmarkNetworks(b *testing.B) {
 	b.Run("check", func(b *testing.B) {
 		before, n := cpu(), 0
 		for ; b.Loop(); n++ {
-			l.must(h.k.Repair(b.Context()))
+			l.must(h.kernel.repair(b.Context()))
 		}
 
 		b.ReportMetric((cpu()-before)/float64(n), "CPU-ms/op")
@@ -274,7 +274,7 @@ func BenchmarkNetworks(b *testing.B) {
 
 // memoryKB returns the memory use of the process plus the kernel. The kernel's part is machine-wide, so the machine
 // must be otherwise idle.
-func memory(b *testing.B) float64 {
+func memoryKB(b *testing.B) float64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)

@@ -6,16 +6,16 @@ import (
 )
 
 // TestYieldingMutex checks that Lock cancels background work unless it must finish.
-func TestTurn(t *testing.T) {
-	var turn yieldingMutex
+func TestYieldingMutex(t *testing.T) {
+	var mu yieldingMutex
 	began := make(chan struct{})
 	go func() {
 		<-began
-		turn.Lock()
-		defer turn.Unlock()
+		mu.Lock()
+		defer mu.Unlock()
 		began <- struct{}{}
 	}()
-	yielded, err := turn.runYielding(t.Context(), false, func(ctx context.Context) error {
+	yielded, err := mu.runYielding(t.Context(), false, func(ctx context.Context) error {
 		began <- struct{}{}
 		<-ctx.Done()
 		return ctx.Err()
@@ -25,17 +25,17 @@ func TestTurn(t *testing.T) {
 	}
 
 	<-began
-	yielded, err = turn.runYielding(t.Context(), true, func(ctx context.Context) error {
-		turn.waiters.Add(1)
-		defer turn.waiters.Add(-1)
+	yielded, err = mu.runYielding(t.Context(), true, func(ctx context.Context) error {
+		mu.waiters.Add(1)
+		defer mu.waiters.Add(-1)
 		return ctx.Err()
 	})
 	if yielded || err != nil {
 		t.Errorf("%v, %v", yielded, err)
 	}
 
-	turn.waiters.Add(1) // a waiter that arrived before the work started
-	if yielded, _ = turn.runYielding(t.Context(), false, context.Context.Err); !yielded {
+	mu.waiters.Add(1) // a waiter that arrived before the work started
+	if yielded, _ = mu.runYielding(t.Context(), false, context.Context.Err); !yielded {
 		t.Error("who waited already is not let in")
 	}
 }

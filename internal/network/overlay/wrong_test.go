@@ -15,8 +15,8 @@ import (
 
 // TestForeignTunnel checks that VXLAN packets from a host are accepted only while it is a node of the network.
 func TestForeignTunnel(t *testing.T) {
-	l, id, boxes := threeOn(t)
-	victim, at := boxes[0], netip.MustParseAddr("10.1.1.11")
+	l, id, containers := threeHostOverlay(t)
+	victim, at := containers[0], netip.MustParseAddr("10.1.1.11")
 	// Give the external client a tunnel that is configured like a node's.
 	nl := l.handle(l.client)
 	o := l.nets[id]
@@ -30,7 +30,7 @@ func TestForeignTunnel(t *testing.T) {
 	l.must(err)
 	l.must(nl.AddrAdd(vx, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("10.1.1.66/24"))}))
 	l.must(nl.LinkSetUp(vx))
-	for _, n := range neighborEntries(vx.Attrs().Index, at, farAt(at.String(), l.hosts[0].addr)) {
+	for _, n := range neighborEntries(vx.Attrs().Index, at, neighborAt(at.String(), l.hosts[0].addr)) {
 		if n.Flags != netlink.NTF_MASTER {
 			l.must(nl.NeighSet(n))
 		}
@@ -50,7 +50,7 @@ func TestForeignTunnel(t *testing.T) {
 		t.Helper()
 		before := victim.datagram.Load()
 		send()
-		l.reaches(boxes[1], at.String(), "c1", "10.1.1.12")
+		l.reaches(containers[1], at.String(), "c1", "10.1.1.12")
 		return victim.datagram.Load() > before+1
 	}
 	if arrives() {
@@ -67,9 +67,9 @@ func TestForeignTunnel(t *testing.T) {
 	grown := *d.Overlays[0]
 	grown.Peers = append(grown.Peers, network.Peer{NodeID: "n9", Underlay: netip.MustParseAddr(clientAddr)})
 	d.Overlays = []*network.Overlay{&grown}
-	l.must(l.hosts[0].k.Apply(t.Context(), d))
+	l.must(l.hosts[0].kernel.Apply(t.Context(), d))
 	l.eventually("what a node sends arrives", arrives)
-	l.must(l.hosts[0].k.Apply(t.Context(), l.desiredOn(l.hosts[0])))
+	l.must(l.hosts[0].kernel.Apply(t.Context(), l.desiredOn(l.hosts[0])))
 	if arrives() {
 		t.Error("what a host sends that is no node any more arrives")
 	}
@@ -78,14 +78,14 @@ func TestForeignTunnel(t *testing.T) {
 // TestSpoof checks that packets with a spoofed source reach neither local nor remote containers. As a control, they
 // arrive once the rules are deleted.
 func TestSpoof(t *testing.T) {
-	l, id, boxes := threeOn(t)
-	from := boxes[0]
+	l, id, containers := threeHostOverlay(t)
+	from := containers[0]
 	near := l.runIn(l.hosts[0], "c4", id, "10.1.1.14")
 	l.sh(from.Namespace, "ip", "addr", "add", "10.1.1.12/32", "dev", "eth1") // another container's
 	l.sh(from.Namespace, "ip", "addr", "add", "10.9.9.9/32", "dev", "eth1")  // unassigned
-	for i, b := range []*labBox{from, near} {
-		l.sh(b.Namespace, "sysctl", "-q", "-w", "net.ipv6.conf.eth1.disable_ipv6=0")
-		l.sh(b.Namespace, "ip", "addr", "add", fmt.Sprintf("fd00::%d/64", i+1), "dev", "eth1", "nodad")
+	for i, ctr := range []*labContainer{from, near} {
+		l.sh(ctr.Namespace, "sysctl", "-q", "-w", "net.ipv6.conf.eth1.disable_ipv6=0")
+		l.sh(ctr.Namespace, "ip", "addr", "add", fmt.Sprintf("fd00::%d/64", i+1), "dev", "eth1", "nodad")
 	}
 
 	var six net.PacketConn
@@ -94,7 +94,7 @@ func TestSpoof(t *testing.T) {
 		return err
 	}))
 	defer six.Close()
-	arrives := func(source string, to *labBox, addr string) bool {
+	arrives := func(source string, to *labContainer, addr string) bool {
 		t.Helper()
 		before := to.datagram.Load()
 		c, err := dial(from.Namespace, "udp", source+":0", addr+":80")
@@ -122,12 +122,12 @@ func TestSpoof(t *testing.T) {
 
 			return nil
 		}))
-		_ = six.SetReadDeadline(time.Now().Add(patience / 4))
+		_ = six.SetReadDeadline(time.Now().Add(ioTimeout / 4))
 		_, _, err := six.ReadFrom(make([]byte, 64))
 		return err == nil
 	}
 	for _, source := range []string{"10.1.1.12", "10.9.9.9"} {
-		for addr, to := range map[string]*labBox{"10.1.1.14": near, "10.1.1.13": boxes[2]} {
+		for addr, to := range map[string]*labContainer{"10.1.1.14": near, "10.1.1.13": containers[2]} {
 			if arrives(source, to, addr) {
 				t.Errorf("what c1 sends as %s arrives at %s", source, to.id)
 			}
@@ -138,13 +138,13 @@ func TestSpoof(t *testing.T) {
 		t.Error("IPv6 arrives on a network without it")
 	}
 
-	inner, err := netns.Open(l.hosts[0].k.segmentPath(id))
+	segmentNS, err := netns.Open(l.hosts[0].kernel.segmentPath(id))
 	l.must(err)
-	defer inner.Close()
-	l.sh(inner, "nft", "delete", "table", "bridge", antiSpoofTable)
+	defer segmentNS.Close()
+	l.sh(segmentNS, "nft", "delete", "table", "bridge", antiSpoofTable)
 	l.eventually("without the rules it arrives", func() bool { return arrives("10.9.9.9", near, "10.1.1.14") })
 	l.eventually("without the rules IPv6 arrives", sixArrives)
-	l.must(l.hosts[0].k.Repair(t.Context()))
+	l.must(l.hosts[0].kernel.repair(t.Context()))
 	if arrives("10.9.9.9", near, "10.1.1.14") {
 		t.Error("after the repair what c1 sends as 10.9.9.9 arrives")
 	}

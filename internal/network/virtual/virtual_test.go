@@ -26,7 +26,7 @@ import (
 
 // sandbox is a container's namespace. Addresses on its loopback interface act as tasks, and respond with their
 // address.
-type world struct {
+type sandbox struct {
 	t  *testing.T
 	ns *netns.Namespace
 }
@@ -54,7 +54,7 @@ func newNamespace(t testing.TB) *netns.Namespace {
 	return ns
 }
 
-func newWorld(t *testing.T) *world {
+func newSandbox(t *testing.T) *sandbox {
 	t.Helper()
 	if os.Getuid() != 0 {
 		if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
@@ -64,8 +64,8 @@ func newWorld(t *testing.T) *world {
 		t.Skip("network namespaces need root")
 	}
 
-	w := &world{t: t, ns: newNamespace(t)}
-	h, err := w.ns.Netlink(unix.NETLINK_ROUTE)
+	sb := &sandbox{t: t, ns: newNamespace(t)}
+	h, err := sb.ns.Netlink(unix.NETLINK_ROUTE)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,16 +96,16 @@ func newWorld(t *testing.T) *world {
 			t.Fatal(err)
 		}
 
-		w.serve(a)
+		sb.serve(a)
 	}
 
-	return w
+	return sb
 }
 
 // serve responds with a on its TCP and UDP port 80.
-func (w *world) serve(a netip.Addr) {
+func (sb *sandbox) serve(a netip.Addr) {
 	at := netip.AddrPortFrom(a, 80)
-	err := w.ns.Do(func() error {
+	err := sb.ns.Do(func() error {
 		l, err := net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(at))
 		if err != nil {
 			return err
@@ -116,7 +116,7 @@ func (w *world) serve(a netip.Addr) {
 			return err
 		}
 
-		w.t.Cleanup(func() { l.Close(); u.Close() })
+		sb.t.Cleanup(func() { l.Close(); u.Close() })
 		go func() {
 			for {
 				c, err := l.Accept()
@@ -151,27 +151,27 @@ func (w *world) serve(a netip.Addr) {
 		return nil
 	})
 	if err != nil {
-		w.t.Fatal(err)
+		sb.t.Fatal(err)
 	}
 }
 
-func (w *world) apply(vips ...network.VIP) {
-	w.t.Helper()
-	if err := virtual.Apply(w.ns, vips); err != nil {
-		w.t.Fatal(err)
+func (sb *sandbox) apply(vips ...network.VIP) {
+	sb.t.Helper()
+	if err := virtual.Apply(sb.ns, vips); err != nil {
+		sb.t.Fatal(err)
 	}
 }
 
-func (w *world) dial(network string, to netip.Addr) (c net.Conn, err error) {
-	err = w.ns.Do(func() (err error) {
-		c, err = net.DialTimeout(network, netip.AddrPortFrom(to, 80).String(), 2*time.Second)
+func (sb *sandbox) dial(proto string, to netip.Addr) (c net.Conn, err error) {
+	err = sb.ns.Do(func() (err error) {
+		c, err = net.DialTimeout(proto, netip.AddrPortFrom(to, 80).String(), 2*time.Second)
 		return err
 	})
 	return c, err
 }
 
 // query sends one byte and returns the response.
-func ask(c net.Conn) (string, error) {
+func query(c net.Conn) (string, error) {
 	c.SetDeadline(time.Now().Add(2 * time.Second))
 	if _, err := c.Write([]byte("?")); err != nil {
 		return "", err
@@ -182,19 +182,19 @@ func ask(c net.Conn) (string, error) {
 }
 
 // sampleBackends opens n connections and counts them by backend.
-func (w *world) who(proto string, to netip.Addr, n int) map[string]int {
-	w.t.Helper()
+func (sb *sandbox) sampleBackends(proto string, to netip.Addr, n int) map[string]int {
+	sb.t.Helper()
 	got := map[string]int{}
 	for range n {
-		c, err := w.dial(proto, to)
+		c, err := sb.dial(proto, to)
 		if err != nil {
-			w.t.Fatal(err)
+			sb.t.Fatal(err)
 		}
 
-		answer, err := ask(c)
+		answer, err := query(c)
 		c.Close()
 		if err != nil {
-			w.t.Fatal(err)
+			sb.t.Fatal(err)
 		}
 
 		got[answer]++
@@ -205,9 +205,9 @@ func (w *world) who(proto string, to netip.Addr, n int) map[string]int {
 
 // TestSticky checks that a container keeps its backend when another backend is removed.
 func TestSticky(t *testing.T) {
-	w := newWorld(t)
-	w.apply(network.VIP{Addr: vip, Backends: tasks, Sticky: true})
-	got := w.who("tcp4", vip, 20)
+	sb := newSandbox(t)
+	sb.apply(network.VIP{Addr: vip, Backends: tasks, Sticky: true})
+	got := sb.sampleBackends("tcp4", vip, 20)
 	if len(got) != 1 {
 		t.Fatalf("connections went to %v", got)
 	}
@@ -220,7 +220,7 @@ func TestSticky(t *testing.T) {
 		}
 	}
 
-	if err := virtual.Change(w.ns, []network.VIP{{
+	if err := virtual.Change(sb.ns, []network.VIP{{
 		Addr:     vip,
 		Backends: tasks,
 		Sticky:   true,
@@ -232,66 +232,66 @@ func TestSticky(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if now := w.who("udp4", vip, 20); len(now) != 1 || now[slices.Collect(maps.Keys(got))[0]] == 0 {
+	if now := sb.sampleBackends("udp4", vip, 20); len(now) != 1 || now[slices.Collect(maps.Keys(got))[0]] == 0 {
 		t.Errorf("%v before another backend went, %v after", got, now)
 	}
 }
 
 func TestNewConnectionsAreSpread(t *testing.T) {
-	w := newWorld(t)
-	w.apply(network.VIP{Addr: vip, Backends: tasks}, network.VIP{Addr: other, Backends: tasks[:1]})
+	sb := newSandbox(t)
+	sb.apply(network.VIP{Addr: vip, Backends: tasks}, network.VIP{Addr: other, Backends: tasks[:1]})
 	for _, proto := range []string{"tcp4", "udp4"} {
-		got := w.who(proto, vip, 300)
+		got := sb.sampleBackends(proto, vip, 300)
 		for _, a := range tasks {
 			if n := got[a.String()]; n < 60 || n > 140 { // 100 each; six standard deviations are 49
 				t.Errorf("%s: %d of 300 connections went to %s: %v", proto, n, a, got)
 			}
 		}
 
-		if got := w.who(proto, other, 20); got[tasks[0].String()] != 20 {
+		if got := sb.sampleBackends(proto, other, 20); got[tasks[0].String()] != 20 {
 			t.Errorf("%s: the other service: %v", proto, got)
 		}
 	}
 
-	w.apply(network.VIP{Addr: vip, Backends: tasks[1:2]})
-	if got := w.who("tcp4", vip, 20); got[tasks[1].String()] != 20 {
+	sb.apply(network.VIP{Addr: vip, Backends: tasks[1:2]})
+	if got := sb.sampleBackends("tcp4", vip, 20); got[tasks[1].String()] != 20 {
 		t.Errorf("after a change: %v", got)
 	}
 }
 
 func TestAConnectionStaysWithItsBackendAndADatagramMoves(t *testing.T) {
-	w := newWorld(t)
-	w.apply(network.VIP{Addr: vip, Backends: tasks[:1]})
-	tcp, err := w.dial("tcp4", vip)
+	sb := newSandbox(t)
+	sb.apply(network.VIP{Addr: vip, Backends: tasks[:1]})
+	tcp, err := sb.dial("tcp4", vip)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer tcp.Close()
 
-	udp, err := w.dial("udp4", vip)
+	udp, err := sb.dial("udp4", vip)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer udp.Close()
 
 	for _, c := range []net.Conn{tcp, udp} {
-		if a, err := ask(c); a != tasks[0].String() {
+		if a, err := query(c); a != tasks[0].String() {
 			t.Fatal(a, err)
 		}
 	}
 
-	w.apply(network.VIP{Addr: vip, Backends: tasks[2:]})
-	if a, err := ask(tcp); a != tasks[0].String() {
+	sb.apply(network.VIP{Addr: vip, Backends: tasks[2:]})
+	if a, err := query(tcp); a != tasks[0].String() {
 		t.Errorf("the connection went to %q: %v", a, err)
 	}
 
-	if a, err := ask(udp); a != tasks[2].String() {
+	if a, err := query(udp); a != tasks[2].String() {
 		t.Errorf("the next datagram went to %q: %v", a, err)
 	}
 
 	// Flows must move whether they began before or after the table was last rewritten.
-	w.apply(network.VIP{Addr: vip, Backends: tasks[1:]})
-	later, err := w.dial("udp4", other)
+	sb.apply(network.VIP{Addr: vip, Backends: tasks[1:]})
+	later, err := sb.dial("udp4", other)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -303,13 +303,13 @@ func TestAConnectionStaysWithItsBackendAndADatagramMoves(t *testing.T) {
 		{{Addr: vip, Backends: tasks[1:2]}, {Addr: other, Backends: tasks[:1]}},
 		{{Addr: vip, Backends: tasks[:1]}, {Addr: other, Backends: tasks[2:]}},
 	} {
-		if err := virtual.Change(w.ns, old, next); err != nil {
+		if err := virtual.Change(sb.ns, old, next); err != nil {
 			t.Fatal(err)
 		}
 
 		old = next
 		for i, c := range []net.Conn{udp, later} {
-			if a, err := ask(c); !slices.Contains(next[i].Backends, netip.MustParseAddr(cmp.Or(a, "0.0.0.0"))) {
+			if a, err := query(c); !slices.Contains(next[i].Backends, netip.MustParseAddr(cmp.Or(a, "0.0.0.0"))) {
 				t.Errorf("a datagram to %s went to %q and not to %v: %v", next[i].Addr, a, next[i].Backends, err)
 			}
 		}
@@ -317,30 +317,30 @@ func TestAConnectionStaysWithItsBackendAndADatagramMoves(t *testing.T) {
 }
 
 func TestWithoutABackendConnectionsAreRefusedAtOnce(t *testing.T) {
-	w := newWorld(t)
-	w.apply(network.VIP{Addr: vip})
-	if c, err := w.dial("tcp4", vip); !errors.Is(err, unix.ECONNREFUSED) {
+	sb := newSandbox(t)
+	sb.apply(network.VIP{Addr: vip})
+	if c, err := sb.dial("tcp4", vip); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("%v, %v", c, err)
 	}
 
-	udp, err := w.dial("udp4", vip)
+	udp, err := sb.dial("udp4", vip)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer udp.Close()
 
-	if _, err := ask(udp); err == nil || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, io.EOF) {
+	if _, err := query(udp); err == nil || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, io.EOF) {
 		t.Errorf("a datagram: %v", err)
 	}
 
-	w.apply(network.VIP{Addr: vip, Backends: tasks})
-	w.who("tcp4", vip, 5)
+	sb.apply(network.VIP{Addr: vip, Backends: tasks})
+	sb.sampleBackends("tcp4", vip, 5)
 }
 
 // TestNoConnectionIsLostWhileBackendsChange connects in a tight loop while the table is replaced and updated.
 func TestNoConnectionIsLostWhileBackendsChange(t *testing.T) {
-	w := newWorld(t)
-	w.apply(network.VIP{Addr: vip, Backends: tasks})
+	sb := newSandbox(t)
+	sb.apply(network.VIP{Addr: vip, Backends: tasks})
 	done := make(chan error, 2)
 	stop := make(chan struct{})
 	for range cap(done) {
@@ -353,9 +353,9 @@ func TestNoConnectionIsLostWhileBackendsChange(t *testing.T) {
 				default:
 				}
 
-				c, err := w.dial("tcp4", vip)
+				c, err := sb.dial("tcp4", vip)
 				if err == nil {
-					_, err = ask(c)
+					_, err = query(c)
 					_ = c.(*net.TCPConn).SetLinger(0) // no port stays in TIME_WAIT
 					c.Close()
 				}
@@ -368,13 +368,13 @@ func TestNoConnectionIsLostWhileBackendsChange(t *testing.T) {
 	}
 
 	for i := range 60 {
-		w.apply(network.VIP{Addr: other, Backends: tasks[:1]}, network.VIP{Addr: vip, Backends: tasks[i%2:]})
+		sb.apply(network.VIP{Addr: other, Backends: tasks[:1]}, network.VIP{Addr: vip, Backends: tasks[i%2:]})
 	}
 
 	states := [][]network.VIP{{{Addr: vip, Backends: tasks}}, {{Addr: vip, Backends: []netip.Addr{tasks[2], tasks[1]}}}}
-	w.apply(states[0]...)
+	sb.apply(states[0]...)
 	for i := range 200 {
-		if err := virtual.Change(w.ns, states[i%2], states[(i+1)%2]); err != nil {
+		if err := virtual.Change(sb.ns, states[i%2], states[(i+1)%2]); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -388,19 +388,19 @@ func TestNoConnectionIsLostWhileBackendsChange(t *testing.T) {
 }
 
 func TestNothingIsLeft(t *testing.T) {
-	w := newWorld(t)
-	w.apply(network.VIP{Addr: vip, Backends: tasks})
-	w.apply()
-	w.apply() // removing a missing table succeeds
+	sb := newSandbox(t)
+	sb.apply(network.VIP{Addr: vip, Backends: tasks})
+	sb.apply()
+	sb.apply() // removing a missing table succeeds
 	var out []byte
-	if err := w.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").CombinedOutput(); return err }); err != nil || len(out) > 0 {
+	if err := sb.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").CombinedOutput(); return err }); err != nil || len(out) > 0 {
 		t.Errorf("%v: %s", err, out)
 	}
 }
 
 // TestManyServices applies 1,000 services in one transaction.
 func TestManyServices(t *testing.T) {
-	w := newWorld(t)
+	sb := newSandbox(t)
 	var vips []network.VIP
 	for i := range 1000 {
 		vips = append(vips, network.VIP{
@@ -409,29 +409,29 @@ func TestManyServices(t *testing.T) {
 		})
 	}
 
-	w.apply(append(vips, network.VIP{Addr: vip, Backends: tasks})...)
-	if got := w.who("tcp", vip, 3); len(got) == 0 {
+	sb.apply(append(vips, network.VIP{Addr: vip, Backends: tasks})...)
+	if got := sb.sampleBackends("tcp", vip, 3); len(got) == 0 {
 		t.Error("the last service does not answer")
 	}
 }
 
 // TestManyTasks applies more backends than fit into one netlink message.
 func TestManyTasks(t *testing.T) {
-	w := newWorld(t)
+	sb := newSandbox(t)
 	v := network.VIP{Addr: vip}
 	for i := range 5000 {
 		v.Backends = append(v.Backends, tasks[i%len(tasks)])
 	}
 
-	w.apply(v)
-	if got := w.who("tcp4", vip, 100); len(got) != len(tasks) {
+	sb.apply(v)
+	if got := sb.sampleBackends("tcp4", vip, 100); len(got) != len(tasks) {
 		t.Errorf("connections went to %v", got)
 	}
 }
 
 // TestChange compares incremental updates with a full rewrite.
 func TestChange(t *testing.T) {
-	w, fresh := newWorld(t), newWorld(t)
+	sb, fresh := newSandbox(t), newSandbox(t)
 	third := netip.MustParseAddr("10.1.0.4")
 	var old []network.VIP
 	for i, vips := range [][]network.VIP{
@@ -448,23 +448,23 @@ func TestChange(t *testing.T) {
 		nil,
 		{{Addr: vip, Backends: tasks}},
 	} {
-		if err := virtual.Change(w.ns, old, vips); err != nil {
+		if err := virtual.Change(sb.ns, old, vips); err != nil {
 			t.Fatal(err)
 		}
 
 		fresh.apply(vips...)
-		if got, want := w.ruleset(), fresh.ruleset(); !slices.Equal(got, want) {
+		if got, want := sb.ruleset(), fresh.ruleset(); !slices.Equal(got, want) {
 			t.Fatalf("step %d: %q, want %q", i, got, want)
 		}
 
 		for _, v := range vips {
 			if len(v.Backends) > 0 {
-				for who := range w.who("tcp4", v.Addr, 5) {
-					if !slices.Contains(v.Backends, netip.MustParseAddr(who)) {
-						t.Errorf("step %d: %s answers for %s", i, who, v.Addr)
+				for backend := range sb.sampleBackends("tcp4", v.Addr, 5) {
+					if !slices.Contains(v.Backends, netip.MustParseAddr(backend)) {
+						t.Errorf("step %d: %s answers for %s", i, backend, v.Addr)
 					}
 				}
-			} else if c, err := w.dial("tcp4", v.Addr); err == nil {
+			} else if c, err := sb.dial("tcp4", v.Addr); err == nil {
 				c.Close()
 				t.Errorf("step %d: somebody answers for %s", i, v.Addr)
 			}
@@ -474,20 +474,20 @@ func TestChange(t *testing.T) {
 	}
 
 	// Change recreates a deleted table.
-	w.apply()
-	if err := virtual.Change(w.ns, old, []network.VIP{{Addr: vip, Backends: tasks[:1]}}); err != nil {
+	sb.apply()
+	if err := virtual.Change(sb.ns, old, []network.VIP{{Addr: vip, Backends: tasks[:1]}}); err != nil {
 		t.Fatal(err)
 	}
 
-	w.who("tcp4", vip, 3)
+	sb.sampleBackends("tcp4", vip, 3)
 }
 
 // ruleset returns the sorted lines of the namespace's ruleset.
-func (w *world) ruleset() []string {
-	w.t.Helper()
+func (sb *sandbox) ruleset() []string {
+	sb.t.Helper()
 	var out []byte
-	if err := w.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").Output(); return err }); err != nil {
-		w.t.Fatal(err)
+	if err := sb.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").Output(); return err }); err != nil {
+		sb.t.Fatal(err)
 	}
 	lines := strings.Split(string(out), "\n")
 	slices.Sort(lines)
@@ -496,7 +496,7 @@ func (w *world) ruleset() []string {
 
 // BenchmarkApply replaces a namespace's 50 services of 10 tasks.
 func BenchmarkApply(b *testing.B) {
-	ns, vips := many(b, 50, 10)
+	ns, vips := benchFixture(b, 50, 10)
 	for b.Loop() {
 		if err := virtual.Apply(ns, vips); err != nil {
 			b.Fatal(err)
@@ -508,12 +508,12 @@ func BenchmarkApply(b *testing.B) {
 func BenchmarkChange(b *testing.B) {
 	for _, size := range []struct{ containers, services, tasks int }{{1, 50, 10}, {1, 1, 1000}, {50, 50, 10}, {50, 1, 1000}} {
 		b.Run(fmt.Sprintf("%dx%dx%d", size.containers, size.services, size.tasks), func(b *testing.B) {
-			var spaces []*netns.Namespace
+			var namespaces []*netns.Namespace
 			var vips []network.VIP
 			for range size.containers {
 				var ns *netns.Namespace
-				ns, vips = many(b, size.services, size.tasks)
-				spaces = append(spaces, ns)
+				ns, vips = benchFixture(b, size.services, size.tasks)
+				namespaces = append(namespaces, ns)
 				if err := virtual.Apply(ns, vips); err != nil {
 					b.Fatal(err)
 				}
@@ -523,7 +523,7 @@ func BenchmarkChange(b *testing.B) {
 			less[size.services/2].Backends = less[size.services/2].Backends[1:]
 			less = virtual.Arrange(vips, less)
 			for b.Loop() {
-				for _, ns := range spaces {
+				for _, ns := range namespaces {
 					if err := virtual.Change(ns, vips, less); err != nil {
 						b.Fatal(err)
 					}
@@ -536,7 +536,7 @@ func BenchmarkChange(b *testing.B) {
 }
 
 // benchFixture returns a new namespace and VIPs with the given number of tasks each.
-func many(b *testing.B, services, tasks int) (*netns.Namespace, []network.VIP) {
+func benchFixture(b *testing.B, services, tasks int) (*netns.Namespace, []network.VIP) {
 	ns := newNamespace(b)
 	var vips []network.VIP
 	for i := range services {

@@ -9,22 +9,22 @@ import (
 )
 
 // TestHandshakeRetries checks that only one side of a pending handshake retries, and that other peers are untouched.
-func TestGreetings(t *testing.T) {
+func TestHandshakeRetries(t *testing.T) {
 	now := time.Unix(10000, 0)
 	small, large := newKey(t).PublicKey(), newKey(t).PublicKey()
 	if bytes.Compare(small[:], large[:]) > 0 {
 		small, large = large, small
 	}
 
-	begun := now.Add(-time.Second)
+	resetAt := now.Add(-time.Second)
 	for name, tc := range map[string]struct {
-		own, other     wgtypes.Key
-		begun, heard   time.Time
-		greets, waited bool
+		own, other             wgtypes.Key
+		resetAt, lastHandshake time.Time
+		retried, pending       bool
 	}{
-		"has not answered":          {small, large, begun, begun.Add(-time.Minute), true, true},
-		"greets by itself":          {large, small, begun, time.Time{}, false, true},
-		"has answered":              {small, large, begun, begun.Add(time.Millisecond), false, false},
+		"has not answered":          {small, large, resetAt, resetAt.Add(-time.Minute), true, true},
+		"greets by itself":          {large, small, resetAt, time.Time{}, false, true},
+		"has answered":              {small, large, resetAt, resetAt.Add(time.Millisecond), false, false},
 		"nothing has changed":       {small, large, time.Time{}, time.Time{}, false, false},
 		"WireGuard has tried again": {small, large, now.Add(-rekeyTimeout - time.Second), time.Time{}, false, false},
 	} {
@@ -32,12 +32,12 @@ func TestGreetings(t *testing.T) {
 			PublicKey: tc.own,
 			Peers: []wgtypes.Peer{{
 				PublicKey:         tc.other,
-				LastHandshakeTime: tc.heard,
+				LastHandshakeTime: tc.lastHandshake,
 			}, {PublicKey: newKey(t)}},
 		}
-		retries, waited := handshakeRetries(have, map[wgtypes.Key]peerState{tc.other: {resetAt: tc.begun}}, now)
-		if greets := len(retries) == 2 && retries[0].Remove && retries[1].PublicKey == tc.other && !retries[1].Remove; greets != tc.greets || waited != tc.waited || !greets && len(retries) > 0 {
-			t.Errorf("%s: %v, waited for: %t", name, retries, waited)
+		retries, pending := handshakeRetries(have, map[wgtypes.Key]peerState{tc.other: {resetAt: tc.resetAt}}, now)
+		if retried := len(retries) == 2 && retries[0].Remove && retries[1].PublicKey == tc.other && !retries[1].Remove; retried != tc.retried || pending != tc.pending || !retried && len(retries) > 0 {
+			t.Errorf("%s: %v, waited for: %t", name, retries, pending)
 		}
 	}
 }

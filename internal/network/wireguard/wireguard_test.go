@@ -52,9 +52,9 @@ func TestDifference(t *testing.T) {
 	}
 	known := map[wgtypes.Key]peerState{a: {endpoint: at}}
 	for name, tc := range map[string]struct {
-		have wgtypes.Device
-		told map[wgtypes.Key]peerState
-		want string
+		have  wgtypes.Device
+		known map[wgtypes.Key]peerState
+		want  string
 	}{
 		"new": {wgtypes.Device{}, nil, "key of this node, port 7946/udp, node at 192.0.2.1:7946"},
 		"as it is to be": {wgtypes.Device{
@@ -93,7 +93,7 @@ func TestDifference(t *testing.T) {
 			Peers:      []wgtypes.Peer{peer()},
 		}, known, "key of this node"},
 	} {
-		change, changes, err := diffConfig(&tc.have, want, tc.told, now)
+		change, changes, err := diffConfig(&tc.have, want, tc.known, now)
 		if got := strings.Join(changes, ", "); err != nil || got != tc.want || change.ReplacePeers {
 			t.Errorf("%s: %q, want %q: %v", name, got, tc.want, err)
 		}
@@ -106,12 +106,12 @@ func TestDifference(t *testing.T) {
 }
 
 // TestUnresponsivePeers checks that a peer is reported only after it has had time to respond.
-func TestSilent(t *testing.T) {
+func TestUnresponsivePeers(t *testing.T) {
 	now := time.Unix(10000, 0)
 	key := newKey(t).PublicKey()
 	for name, tc := range map[string]struct {
-		since, heard time.Time
-		want         bool
+		addedAt, lastHandshake time.Time
+		want                   bool
 	}{
 		"new":               {now.Add(-time.Second), time.Time{}, false},
 		"never heard":       {now.Add(-time.Minute), time.Time{}, true},
@@ -121,9 +121,9 @@ func TestSilent(t *testing.T) {
 	} {
 		have := &wgtypes.Device{Peers: []wgtypes.Peer{{
 			PublicKey:         key,
-			LastHandshakeTime: tc.heard,
+			LastHandshakeTime: tc.lastHandshake,
 		}, {PublicKey: newKey(t)}}}
-		if got := unresponsivePeers(have, map[wgtypes.Key]peerState{key: {addedAt: tc.since}}, now); (len(got) == 1) != tc.want {
+		if got := unresponsivePeers(have, map[wgtypes.Key]peerState{key: {addedAt: tc.addedAt}}, now); (len(got) == 1) != tc.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
