@@ -51,14 +51,14 @@ func Differences(want, have Desired) []Finding {
 		delete(received, o.ID)
 		switch {
 		case got == nil:
-			report(o.ID, []string{"the node was not told of it"})
+			report(o.ID, []string{"the node has not received this network"})
 		case !o.Equal(got):
 			report(o.ID, compareOverlays(o, got))
 		}
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(received)) {
-		report(id, []string{"the node was told of it and has no task on it"})
+		report(id, []string{"the node has received this network but has no task on it"})
 	}
 
 	return out

@@ -102,8 +102,8 @@ func TestDifferences(t *testing.T) {
 		"a address 10.0.1.3: the records have 10.0.1.3 on n1, the node was told 10.0.1.3 on n2",
 		"a address 10.0.1.4: the records have 10.0.1.4 on n2, the node was told nothing",
 		"a address 10.0.1.5: the records have nothing, the node was told 10.0.1.5 on n2",
-		"b the node was not told of it",
-		"c the node was told of it and has no task on it",
+		"b the node has not received this network",
+		"c the node has received this network but has no task on it",
 	}, got); d != "" {
 		t.Error(d)
 	}

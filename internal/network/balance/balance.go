@@ -200,7 +200,7 @@ func (t *Table) Apply(ctx context.Context, want State) error {
 		return nil
 	default:
 		if err := t.update(*old, want); err != nil {
-			t.cfg.Log.Info("load balancer is written anew", "reason", err)
+			t.cfg.Log.Info("rewriting the load balancer ruleset", "reason", err)
 			if err := t.replace(ctx, want); err != nil {
 				return err
 			}
@@ -269,7 +269,7 @@ func (t *Table) replace(ctx context.Context, want State) error {
 }
 
 // errModified means that another program has written to nftables and may have changed our tables.
-var errModified = errors.New("somebody else changed the ruleset")
+var errModified = errors.New("another program changed the ruleset")
 
 // update applies the difference in one transaction. It returns errModified if the tables may have drifted from old.
 func (t *Table) update(old, want State) error {

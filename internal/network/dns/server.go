@@ -93,7 +93,7 @@ func (s *Server) Serve(view *View, udp net.PacketConn, tcp net.Listener) *Sessio
 	} {
 		go func() {
 			if err := srv.ActivateAndServe(); err != nil && ctx.Err() == nil && !errors.Is(err, net.ErrClosed) {
-				s.cfg.Log.Warn("a container's name server ended", "error", err)
+				s.cfg.Log.Warn("a container's name server stopped", "error", err)
 			}
 		}()
 	}

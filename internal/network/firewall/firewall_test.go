@@ -24,7 +24,7 @@ var hosts atomic.Int64
 func newHost(t *testing.T, needs ...string) *host {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("needs root: makes network namespaces")
+		t.Skip("needs root: creates network namespaces")
 	}
 
 	for _, p := range append(needs, "nft", "ip", "nsenter") {

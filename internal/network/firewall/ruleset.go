@@ -71,7 +71,7 @@ func parseRuleset(data []byte) (*Ruleset, error) {
 		}
 	}
 	if err := json.Unmarshal(data, &list); err != nil {
-		return nil, fmt.Errorf("read what nft lists: %w", err)
+		return nil, fmt.Errorf("parse nft output: %w", err)
 	}
 
 	r := &Ruleset{chains: map[chainKey]*chain{}}

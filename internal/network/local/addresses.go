@@ -19,7 +19,7 @@ func (reg *Registry) Join(networkID string, ep Endpoint, mac func(netip.Addr) ne
 		return ep, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("network %s not found", networkID))
 	}
 	if e.ConfigOnly {
-		return ep, forbidden("network %s holds the configuration of other networks and no containers: make one with --config-from %[1]s", e.Name)
+		return ep, forbidden("network %s is config-only and cannot have containers: create a network with --config-from %[1]s", e.Name)
 	}
 	if len(e.pools) == 0 {
 		return ep, invalid("the network %s has no addresses", e.Name)

@@ -313,7 +313,7 @@ type Pool struct {
 // Check validates the pool, with Docker's error messages.
 func (p Pool) Check() error {
 	if !p.Base.IsValid() || !p.Base.Addr().Is4() || p.Base != p.Base.Masked() {
-		return invalid("invalid base pool %q: give a subnet of IPv4, such as 10.10.0.0/16", p.Base)
+		return invalid("invalid base pool %q: use an IPv4 subnet, such as 10.10.0.0/16", p.Base)
 	}
 	if p.Size < p.Base.Bits() || p.Size > 30 {
 		return invalid("invalid pools size: %d: give a prefix length from that of %s to 30", p.Size, p.Base)

@@ -56,7 +56,7 @@ func TestRefusals(t *testing.T) {
 		{"a long prefix", network.CreateRequest{
 			Name:    "a",
 			Options: map[string]string{"com.docker.network.container_iface_prefix": "abcdefghijklm"},
-		}, errdefs.IsInvalidArgument, `invalid prefix of interfaces "abcdefghijklm"`},
+		}, errdefs.IsInvalidArgument, `invalid interface prefix "abcdefghijklm"`},
 		{"ipvlan of no mode", network.CreateRequest{
 			Name:    "a",
 			Driver:  "ipvlan",

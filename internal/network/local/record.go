@@ -266,7 +266,7 @@ func checkOptions(options map[string]string) error {
 
 	// The limit of 12 bytes leaves room for the interface number.
 	if v := options[optionPrefix]; v != "" && (len(v) > 12 || !validInterfaceName.MatchString(v)) {
-		return invalid("invalid prefix of interfaces %q: at most 12 letters, digits, '_', '.' and '-'", v)
+		return invalid("invalid interface prefix %q: at most 12 letters, digits, '_', '.' and '-'", v)
 	}
 	if v, ok := options[optionBridge]; ok && v != "" && !validInterfaceName.MatchString(v) {
 		return invalid("invalid bridge name %q: at most 15 letters, digits, '_', '.' and '-'", v)

@@ -40,7 +40,7 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 	switch {
 	case err == nil:
 		if err := json.Unmarshal(data, &saved); err != nil || !saved.Subnet.Addr().Is4() {
-			k.cfg.Log.Warn("file cannot be read and is written anew", "file", k.subnetFile())
+			k.cfg.Log.Warn("rewriting unreadable file", "file", k.subnetFile())
 			saved = bridgeSubnets{}
 		}
 	case !errors.Is(err, fs.ErrNotExist):
@@ -140,7 +140,7 @@ func (k *Kernel) findSubnet() (netip.Prefix, error) {
 			return configured, nil
 		}
 
-		k.cfg.Log.Warn("the host is in the subnet that the bridge was to have: it gets another one", "wanted", configured)
+		k.cfg.Log.Warn("the configured bridge subnet is in use on the host; choosing another", "wanted", configured)
 	}
 
 	var first, last netip.Prefix
@@ -154,7 +154,7 @@ func (k *Kernel) findSubnet() (netip.Prefix, error) {
 		}
 	}
 
-	return netip.Prefix{}, fmt.Errorf("no free subnet for the bridge %s: the host is in each of %s to %s", k.cfg.BridgeName, first, last)
+	return netip.Prefix{}, fmt.Errorf("no free subnet for the bridge %s: all of %s to %s are in use on the host", k.cfg.BridgeName, first, last)
 }
 
 // Routed returns the prefixes that automatic subnet allocation must avoid: the host's on-link subnets and its DNS
@@ -281,7 +281,7 @@ func (k *Kernel) ensureIPv6Forwarding() error {
 	return k.host.Do(func() error {
 		forwarding, err := os.ReadFile(filepath.Join("/proc/sys", all))
 		if errors.Is(err, fs.ErrNotExist) {
-			return errdefs.ErrNotImplemented.WithMessage("the kernel of this host has no IPv6, which a network of it asks for: remove the network, or boot without ipv6.disable=1")
+			return errdefs.ErrNotImplemented.WithMessage("a network needs IPv6, but the kernel of this host has none: remove the network, or boot without ipv6.disable=1")
 		}
 		if err != nil || string(forwarding) != "0\n" {
 			return err
@@ -301,7 +301,7 @@ func (k *Kernel) ensureIPv6Forwarding() error {
 		}
 
 		if _, err := setSysctl(all, "1"); err != nil {
-			return fmt.Errorf("containers need the host to forward packets of IPv6: %w", err)
+			return fmt.Errorf("containers need the host to forward IPv6 packets: %w", err)
 		}
 
 		k.recordChange("net.ipv6.conf.all.forwarding")
@@ -381,7 +381,7 @@ func (k *Kernel) ensureLink(want netlink.Link) (netlink.Link, error) {
 	if isLinkNotFound(err) {
 		k.recordChange("interface %s", a.Name)
 		if err := k.nl.LinkAdd(want); err != nil {
-			return nil, fmt.Errorf("make interface %s: %w", a.Name, err)
+			return nil, fmt.Errorf("create interface %s: %w", a.Name, err)
 		}
 
 		l, err = k.nl.LinkByName(a.Name)
@@ -394,9 +394,9 @@ func (k *Kernel) ensureLink(want netlink.Link) (netlink.Link, error) {
 	}
 
 	if l.Attrs().HardwareAddr.String() != a.HardwareAddr.String() {
-		k.recordChange("link address of %s", a.Name)
+		k.recordChange("MAC address of %s", a.Name)
 		if err := k.nl.LinkSetHardwareAddr(l, a.HardwareAddr); err != nil {
-			return nil, fmt.Errorf("set link address of %s: %w", a.Name, err)
+			return nil, fmt.Errorf("set MAC address of %s: %w", a.Name, err)
 		}
 	}
 

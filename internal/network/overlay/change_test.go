@@ -447,7 +447,7 @@ func TestNodeOfAnotherFamilyIsReportedAndSkipped(t *testing.T) {
 	l := meshLab(t)
 	d := l.desired(l.hosts[0], meshPort{"tcp", 8080, l.containers})
 	d.Ingress.Nodes[2].Underlay = netip.MustParseAddr("2001:db8::3")
-	if err := l.hosts[0].kernel.Apply(t.Context(), d); err == nil || !strings.Contains(err.Error(), "no tunnel leads from 198.18.77.1 to 2001:db8::3, the address of node n3") {
+	if err := l.hosts[0].kernel.Apply(t.Context(), d); err == nil || !strings.Contains(err.Error(), "cannot tunnel from 198.18.77.1 to 2001:db8::3, the address of node n3") {
 		t.Error(err)
 	}
 

@@ -229,7 +229,7 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 	want := wireguard.Settings{Port: self.Seal.Port}
 	var known bool
 	if want.Private, known = enc.keys.Private(self.Seal.Key); !known {
-		return errors.New("the swarm knows a key of this host that it does not have any more: it is being told the new one")
+		return errors.New("the swarm has an outdated key for this host: the new key is being announced")
 	}
 
 	for _, p := range peers {
@@ -336,7 +336,7 @@ func (k *Kernel) retryHandshakes(ctx context.Context) {
 				return err
 			})
 			if err != nil && ctx.Err() == nil {
-				k.cfg.Log.Debug("nodes are not greeted again", "error", err) // the next reconcile repairs it
+				k.cfg.Log.Debug("cannot retry WireGuard handshakes", "error", err) // the next reconcile repairs it
 			}
 		}
 		k.mu.Unlock()
@@ -436,7 +436,7 @@ func (k *Kernel) ensureWireGuardLink(ctx context.Context, port uint16) (netlink.
 			return nil, fmt.Errorf("the kernel has no WireGuard, and in user space it does not start: %w", err)
 		}
 	default:
-		return nil, fmt.Errorf("make the WireGuard interface %s: %w", enc.link.Name, err)
+		return nil, fmt.Errorf("create WireGuard interface %s: %w", enc.link.Name, err)
 	}
 
 	return enc.nl.LinkByName(enc.link.Name)

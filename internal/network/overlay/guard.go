@@ -63,7 +63,7 @@ const (
 // other frames are dropped before the bridge sees them.
 func (seg *segment) restrictSource(ep *endpoint) error {
 	if len(ep.MAC) != 6 {
-		return fmt.Errorf("link address %s has %d bytes", ep.MAC, len(ep.MAC))
+		return fmt.Errorf("MAC address %s has %d bytes", ep.MAC, len(ep.MAC))
 	}
 
 	s := allowedSource{[6]byte(ep.MAC), ep.Addr, ep.Addr6}

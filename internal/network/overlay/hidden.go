@@ -77,7 +77,7 @@ func (k *Kernel) subnetConflicts(mesh netip.Prefix) (found []network.Finding) {
 		if p.Overlaps(mesh) && !p.IsSingleIP() {
 			found = append(found, network.Finding{Network: network.MeshNetwork, What: fmt.Sprintf(
 				"the host is in %s, which overlaps the routing mesh's subnet %s: "+
-					"a task may hide what has its address there; make the ingress network anew with another subnet",
+					"a task may shadow an address there; recreate the ingress network with another subnet",
 				p, mesh)})
 		}
 	}

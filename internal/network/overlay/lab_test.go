@@ -90,7 +90,7 @@ var labCount atomic.Int64
 func newLab(t testing.TB, hosts int) *lab {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("needs root: makes network namespaces")
+		t.Skip("needs root: creates network namespaces")
 	}
 
 	if _, err := exec.LookPath("nft"); err != nil {

@@ -102,7 +102,7 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 	for _, n := range d.Ingress.Nodes {
 		local := d.Ingress.Nodes[i].Underlay
 		if !n.Addr.Is4() || n.Underlay.BitLen() != local.BitLen() {
-			msg := fmt.Sprintf("no tunnel leads from %s to %s, the address of node %s: give both nodes addresses of one family by --data-path-addr", local, n.Underlay, n.ID)
+			msg := fmt.Sprintf("cannot tunnel from %s to %s, the address of node %s: give both nodes addresses of the same family with --data-path-addr", local, n.Underlay, n.ID)
 			meshErr = errors.Join(meshErr, errdefs.ErrFailedPrecondition.WithMessage(msg))
 			continue
 		}
@@ -251,7 +251,7 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 	if old == nil {
 		k.recordChange("interface %s", k.cfg.TunnelName)
 		if _, err := tr.createTunnel(dev, k.nl, k.host, k.cfg.TunnelName); err != nil {
-			return false, fmt.Errorf("make interface %s: %w", k.cfg.TunnelName, err)
+			return false, fmt.Errorf("create interface %s: %w", k.cfg.TunnelName, err)
 		}
 	}
 
@@ -300,7 +300,7 @@ func (k *Kernel) usesTransport(v *netlink.Vxlan, tr transport) (bool, error) {
 
 	n, err := k.nl.GetNetNsIdByFd(k.enc.ns.FD())
 	if err != nil {
-		return false, fmt.Errorf("number of the namespace of encrypted networks: %w", err)
+		return false, fmt.Errorf("get ID of the WireGuard namespace: %w", err)
 	}
 	return n != -1 && v.NetNsID == n, nil
 }
@@ -388,7 +388,7 @@ func (k *Kernel) addMeshRoutes(have, want *mesh) error {
 		return nil
 	}
 
-	k.recordChange("route of answers")
+	k.recordChange("route for replies")
 	for _, f := range want.families() {
 		if err := k.ensureReplyPath(f, links); err != nil {
 			return err
@@ -433,7 +433,7 @@ func (k *Kernel) ensureReplyPath(f network.Family, links meshLinks) error {
 		return nil
 	}
 	if err := k.nl.RuleAdd(k.replyRule(f)); err != nil {
-		return fmt.Errorf("rule for answers: %w", err)
+		return fmt.Errorf("add routing rule for replies: %w", err)
 	}
 
 	return nil

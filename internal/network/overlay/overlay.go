@@ -254,7 +254,7 @@ func (k *Kernel) Run(ctx context.Context) error {
 		case err == nil:
 			lastErr = ""
 			if len(repairs) > 0 {
-				k.cfg.Log.Warn("network was changed by others and is repaired", "repairs", repairs)
+				k.cfg.Log.Warn("repaired network changes made by another program", "repairs", repairs)
 			}
 		}
 	}

@@ -47,7 +47,7 @@ func ensureParent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
 	}
 
 	if err := nl.LinkAdd(l); err != nil {
-		return nil, fmt.Errorf("network %s: make the interface %s (%s): %w", n.Name, n.Parent(), l.Type(), err)
+		return nil, fmt.Errorf("network %s: create interface %s (%s): %w", n.Name, n.Parent(), l.Type(), err)
 	}
 	if err := errors.Join(nl.LinkSetAlias(l, createdByShoal), nl.LinkSetUp(l)); err != nil {
 		return nil, errors.Join(fmt.Errorf("network %s: interface %s: %w", n.Name, n.Parent(), err), nl.LinkDel(l))
@@ -118,7 +118,7 @@ func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl 
 	}
 
 	if err := set.nl.LinkAdd(l); err != nil && !errors.Is(err, unix.EEXIST) { // left by a crash
-		return fmt.Errorf("make an interface (%s) on %s: %w", l.Type(), ep.net.Parent(), err)
+		return fmt.Errorf("create %s interface on %s: %w", l.Type(), ep.net.Parent(), err)
 	}
 	if l, err = nl.LinkByName(ep.Outside); err != nil {
 		return err

@@ -185,7 +185,7 @@ func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 
 	if port.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := set.nl.LinkSetIP6AddrGenMode(port, 1); err != nil { // IN6_ADDR_GEN_MODE_NONE: ports need no address
-			set.cfg.Log.Debug("IPv6 addresses of interface stay on", "interface", ep.Outside, "error", err)
+			set.cfg.Log.Debug("cannot disable IPv6 address generation", "interface", ep.Outside, "error", err)
 		}
 
 		if err := set.nl.LinkSetMaster(port, bridge); err != nil {

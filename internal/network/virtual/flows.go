@@ -131,7 +131,7 @@ func hasFlows(ns *netns.Namespace) (bool, error) {
 		return err
 	})
 	if err != nil {
-		return false, fmt.Errorf("ask conntrack for its size: %w", err)
+		return false, fmt.Errorf("read conntrack entry count: %w", err)
 	}
 
 	return string(bytes.TrimSpace(count)) != "0", nil

@@ -34,7 +34,7 @@ func (l *Link) RetryHandshakes(ctx context.Context) (pending bool, err error) {
 		return pending, c.ConfigureDevice(l.Name, wgtypes.Config{Peers: retries})
 	})
 	if err != nil {
-		return false, fmt.Errorf("greet nodes by %s: %w", l.Name, err)
+		return false, fmt.Errorf("retry handshakes on %s: %w", l.Name, err)
 	}
 
 	return pending, nil

@@ -228,7 +228,7 @@ func diffConfig(have *wgtypes.Device, want Settings, known map[wgtypes.Key]peerS
 
 	for _, h := range have.Peers {
 		if !wanted[h.PublicKey] {
-			changes = append(changes, "node of before")
+			changes = append(changes, "stale peer")
 			config.Peers = append(config.Peers, wgtypes.PeerConfig{PublicKey: h.PublicKey, Remove: true})
 		}
 	}
@@ -273,7 +273,7 @@ func (l *Link) Stop() error {
 		return err
 	}
 	if err := unix.Kill(int(peer.Pid), unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("end process %d: %w", peer.Pid, err)
+		return fmt.Errorf("kill process %d: %w", peer.Pid, err)
 	}
 
 	return nil

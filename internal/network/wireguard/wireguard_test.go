@@ -86,7 +86,7 @@ func TestDifference(t *testing.T) {
 			PrivateKey: own,
 			ListenPort: 7946,
 			Peers:      []wgtypes.Peer{peer(), {PublicKey: b}},
-		}, known, "node of before"},
+		}, known, "stale peer"},
 		"another key of this node's": {wgtypes.Device{
 			PrivateKey: newKey(t),
 			ListenPort: 7946,
