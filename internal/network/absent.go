@@ -13,10 +13,13 @@ func (d Desired) Without(gone map[string]bool) Desired {
 	}
 
 	if d.Ingress != nil {
-		in, lost := *d.Ingress, endpointsOn(d.Ingress.Endpoints, gone)
+		in := *d.Ingress
+		lost := endpointsOn(d.Ingress.Endpoints, gone)
 		in.Ports = slices.Clone(in.Ports)
 		for i, p := range in.Ports {
-			in.Ports[i].Backends = slices.DeleteFunc(slices.Clone(p.Backends), func(b Backend) bool { return lost[b.Addr] })
+			in.Ports[i].Backends = slices.DeleteFunc(slices.Clone(p.Backends), func(b Backend) bool {
+				return lost[b.Addr]
+			})
 		}
 
 		d.Ingress = &in

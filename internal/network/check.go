@@ -35,11 +35,15 @@ func Differences(want, have Desired) []Finding {
 	}
 
 	a, b := cmp.Or(want.Ingress, &Ingress{}), cmp.Or(have.Ingress, &Ingress{})
-	report(MeshNetwork, describeDiff("settings", []Head{*a.head()}, []Head{*b.head()}, func(Head) string { return "of the tunnels" }))
+	report(MeshNetwork, describeDiff("settings", []Head{*a.head()}, []Head{*b.head()}, func(Head) string {
+		return "of the tunnels"
+	}))
 	report(MeshNetwork, describeDiff("node", a.Nodes, b.Nodes, func(n Node) string { return n.ID }))
 	report(MeshNetwork, describeDiff("client", a.Own, b.Own, netip.Addr.String))
 	report(MeshNetwork, compareEndpoints(a.Endpoints, b.Endpoints))
-	report(MeshNetwork, describeDiff("port", a.Ports, b.Ports, func(p Port) string { return fmt.Sprintf("%d/%s", p.Published, p.Protocol) }))
+	report(MeshNetwork, describeDiff("port", a.Ports, b.Ports, func(p Port) string {
+		return fmt.Sprintf("%d/%s", p.Published, p.Protocol)
+	}))
 
 	received := map[string]*Overlay{}
 	for _, o := range have.Overlays {

@@ -22,27 +22,17 @@ func TestDifferences(t *testing.T) {
 				Addr:     a("10.0.0.2"),
 				Underlay: a("192.0.2.1"),
 			}},
-			Ports: []network.Port{{
-				Protocol:  "tcp",
-				Published: 80,
-				Backends: []network.Backend{{
-					Addr: a("10.0.0.5"),
-					Port: 8080,
-				}},
-			}},
+			Ports: []network.Port{{Protocol: "tcp", Published: 80, Backends: []network.Backend{{Addr: a("10.0.0.5"), Port: 8080}}}},
 		},
 		Overlays: []*network.Overlay{
 			{
 				ID:   "a",
 				Name: "shop",
 				VNI:  4097,
-				Endpoints: []network.Endpoint{{
-					Addr:   a("10.0.1.3"),
-					NodeID: "n1",
-				}, {
-					Addr:   a("10.0.1.4"),
-					NodeID: "n2",
-				}},
+				Endpoints: []network.Endpoint{
+					{Addr: a("10.0.1.3"), NodeID: "n1"},
+					{Addr: a("10.0.1.4"), NodeID: "n2"},
+				},
 				Names: []network.Name{},
 			},
 			{ID: "b", Name: "back", VNI: 4098},
@@ -54,23 +44,17 @@ func TestDifferences(t *testing.T) {
 			VNI:   4096,
 			Port:  4789,
 			Nodes: want.Ingress.Nodes,
-			Ports: []network.Port{{
-				Protocol:  "tcp",
-				Published: 80,
-			}},
+			Ports: []network.Port{{Protocol: "tcp", Published: 80}},
 		},
 		Overlays: []*network.Overlay{
 			{
 				ID:   "a",
 				Name: "shop",
 				VNI:  4099,
-				Endpoints: []network.Endpoint{{
-					Addr:   a("10.0.1.3"),
-					NodeID: "n2",
-				}, {
-					Addr:   a("10.0.1.5"),
-					NodeID: "n2",
-				}},
+				Endpoints: []network.Endpoint{
+					{Addr: a("10.0.1.3"), NodeID: "n2"},
+					{Addr: a("10.0.1.5"), NodeID: "n2"},
+				},
 			},
 			{ID: "c", Name: "old"},
 		},

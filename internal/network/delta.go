@@ -98,7 +98,11 @@ func (d *Delta) Apply(old *Ingress) *Ingress {
 	}
 
 	if h := d.Head; h != nil {
-		out.Subnet, out.Subnet6, out.VNI, out.Port, out.Encrypted = h.Subnet, h.Subnet6, h.VNI, h.Port, h.Encrypted
+		out.Subnet = h.Subnet
+		out.Subnet6 = h.Subnet6
+		out.VNI = h.VNI
+		out.Port = h.Port
+		out.Encrypted = h.Encrypted
 	}
 
 	out.Nodes = patchByKey(out.Nodes, d.DropNodes, d.PutNodes, func(n Node) string { return n.ID }, cmp.Compare)
@@ -121,7 +125,8 @@ func (d *Delta) String() string {
 	s := fmt.Sprintf("nodes +%d -%d, endpoints +%d -%d, ports %d",
 		len(d.PutNodes), len(d.DropNodes), len(d.PutEndpoints), len(d.DropEndpoints), len(d.Ports))
 	if h := d.Head; h != nil {
-		s = fmt.Sprintf("subnet %s, %s, VNI %d, port %d, encrypted: %v, ", h.Subnet, h.Subnet6, h.VNI, h.Port, h.Encrypted) + s
+		s = fmt.Sprintf("subnet %s, %s, VNI %d, port %d, encrypted: %v, ",
+			h.Subnet, h.Subnet6, h.VNI, h.Port, h.Encrypted) + s
 	}
 
 	return s

@@ -62,7 +62,8 @@ func Derive(in Input) *Ingress {
 			Six:      slices.ContainsFunc(n.Addrs, netip.Addr.Is6),
 		}
 		if ing.Encrypted {
-			if node.Seal = wireGuardPeerOf(n); node.Seal == (Seal{}) {
+			node.Seal = wireGuardPeerOf(n)
+			if node.Seal == (Seal{}) {
 				continue
 			}
 		}

@@ -125,29 +125,13 @@ func TestDerive(t *testing.T) {
 		},
 		Own: addrs("203.0.113.9", "2001:db8::1"),
 		Endpoints: []Endpoint{
-			{
-				Addr:   addr("10.0.0.10"),
-				NodeID: "n3",
-			}, {
-				Addr:   addr("10.0.0.11"),
-				NodeID: "n1",
-			}, {
-				Addr:   addr("10.0.0.12"),
-				NodeID: "n2",
-			}, {
-				Addr:   addr("10.0.0.13"),
-				NodeID: "n1",
-			},
-			{
-				Addr:   addr("10.0.0.14"),
-				NodeID: "n1",
-			}, {
-				Addr:   addr("10.0.0.15"),
-				NodeID: "n1",
-			}, {
-				Addr:   addr("10.0.0.18"),
-				NodeID: "unnumbered",
-			},
+			{Addr: addr("10.0.0.10"), NodeID: "n3"},
+			{Addr: addr("10.0.0.11"), NodeID: "n1"},
+			{Addr: addr("10.0.0.12"), NodeID: "n2"},
+			{Addr: addr("10.0.0.13"), NodeID: "n1"},
+			{Addr: addr("10.0.0.14"), NodeID: "n1"},
+			{Addr: addr("10.0.0.15"), NodeID: "n1"},
+			{Addr: addr("10.0.0.18"), NodeID: "unnumbered"},
 		},
 		Ports: []Port{{"tcp", 8080, web(80), nil}, {"tcp", 8081, nil, nil}, {"udp", 5353, web(53), nil}},
 	}
@@ -165,14 +149,7 @@ func TestDeriveEncrypted(t *testing.T) {
 		Services: []*cluster.Service{service("web", published("tcp", 80, 8080))},
 	}
 	in.Network.DriverState.Options[cluster.OptionEncrypted] = ""
-	for i, e := range []cluster.Encryption{{
-		Key:  "a",
-		Port: 7946,
-	}, {}, {
-		Key:     "c",
-		Port:    7947,
-		Failure: "no /dev/net/tun",
-	}} {
+	for i, e := range []cluster.Encryption{{Key: "a", Port: 7946}, {}, {Key: "c", Port: 7947, Failure: "no /dev/net/tun"}} {
 		n := node(fmt.Sprintf("n%d", i+1), uint16(i+1), swarm.NodeStateReady)
 		n.Encryption = e
 		in.Nodes = append(in.Nodes, n)

@@ -126,7 +126,9 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 			subnets = append(subnets, Subnet{c.Subnet, c.Gateway})
 		}
 
-		slices.SortStableFunc(subnets, func(a, b Subnet) int { return cmp.Compare(a.Prefix.Addr().BitLen(), b.Prefix.Addr().BitLen()) })
+		slices.SortStableFunc(subnets, func(a, b Subnet) int {
+			return cmp.Compare(a.Prefix.Addr().BitLen(), b.Prefix.Addr().BitLen())
+		})
 		d.networks[n.ID] = &overlayBuilder{
 			peers:   map[string]Peer{},
 			taken:   map[netip.Addr]bool{},

@@ -31,10 +31,7 @@ func serviceOn(id, networkID, vip string, aliases ...string) *cluster.Service {
 	s.ID, s.Spec.Name = id, id+"-Name"
 	s.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: networkID, Aliases: aliases}}
 	if vip != "" {
-		s.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{
-			NetworkID: networkID,
-			Addr:      netip.MustParsePrefix(vip + "/24"),
-		}}
+		s.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{NetworkID: networkID, Addr: netip.MustParsePrefix(vip + "/24")}}
 	}
 
 	return s
@@ -79,37 +76,18 @@ func TestDeriveOverlays(t *testing.T) {
 		VNI:     4097,
 		Port:    4789,
 		MTU:     1400,
-		Peers: []Peer{{
-			NodeID:   "down",
-			Underlay: netip.MustParseAddr("192.0.2.3"),
-		}, {
-			NodeID:   "n1",
-			Underlay: netip.MustParseAddr("192.0.2.1"),
-		}, {
-			NodeID:   "n2",
-			Underlay: netip.MustParseAddr("192.0.2.2"),
-		}},
+		Peers: []Peer{
+			{NodeID: "down", Underlay: netip.MustParseAddr("192.0.2.3")},
+			{NodeID: "n1", Underlay: netip.MustParseAddr("192.0.2.1")},
+			{NodeID: "n2", Underlay: netip.MustParseAddr("192.0.2.2")},
+		},
 		Endpoints: []Endpoint{
-			{
-				Addr:   netip.MustParseAddr("10.1.0.10"),
-				NodeID: "n2",
-			}, {
-				Addr:   netip.MustParseAddr("10.1.0.11"),
-				NodeID: "n1",
-			}, {
-				Addr:   netip.MustParseAddr("10.1.0.12"),
-				NodeID: "n2",
-			},
-			{
-				Addr:   netip.MustParseAddr("10.1.0.13"),
-				NodeID: "down",
-			}, {
-				Addr:   netip.MustParseAddr("10.1.0.15"),
-				NodeID: "n1",
-			}, {
-				Addr:   netip.MustParseAddr("10.1.0.20"),
-				NodeID: "n1",
-			},
+			{Addr: netip.MustParseAddr("10.1.0.10"), NodeID: "n2"},
+			{Addr: netip.MustParseAddr("10.1.0.11"), NodeID: "n1"},
+			{Addr: netip.MustParseAddr("10.1.0.12"), NodeID: "n2"},
+			{Addr: netip.MustParseAddr("10.1.0.13"), NodeID: "down"},
+			{Addr: netip.MustParseAddr("10.1.0.15"), NodeID: "n1"},
+			{Addr: netip.MustParseAddr("10.1.0.20"), NodeID: "n1"},
 			{Addr: netip.MustParseAddr("10.1.0.30"), NodeID: "n2"},
 		},
 		VIPs: []VIP{{
@@ -247,13 +225,10 @@ func TestFamilies(t *testing.T) {
 		t.Error(d)
 	}
 
-	if d := cmp.Diff([]VIP{{
-		Addr:     addrs("10.1.0.2")[0],
-		Backends: addrs("10.1.0.11"),
-	}, {
-		Addr:     addrs("fd01::2")[0],
-		Backends: addrs("fd01::11"),
-	}}, o.VIPs, byValue); d != "" {
+	if d := cmp.Diff([]VIP{
+		{Addr: addrs("10.1.0.2")[0], Backends: addrs("10.1.0.11")},
+		{Addr: addrs("fd01::2")[0], Backends: addrs("fd01::11")},
+	}, o.VIPs, byValue); d != "" {
 		t.Error(d)
 	}
 

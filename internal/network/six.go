@@ -57,7 +57,8 @@ func (i *Ingress) IPv6() *Ingress {
 // Twin maps a to the address at the same offset in another subnet, using at most the low 32 bits. This gives each
 // task an IPv6 mesh address without a separate allocation.
 func Twin(a netip.Addr, from, to netip.Prefix) netip.Addr {
-	out, in := to.Masked().Addr().As16(), a.As16()
+	out := to.Masked().Addr().As16()
+	in := a.As16()
 	hostMask := ^uint32(0)
 	if from.Addr().Is4() {
 		hostMask >>= from.Bits()

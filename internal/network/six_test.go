@@ -45,7 +45,8 @@ func TestIngressIPv6(t *testing.T) {
 		t.Error(d)
 	}
 
-	if i.Subnet6 = (netip.Prefix{}); i.IPv6() != nil || (*Ingress)(nil).IPv6() != nil {
+	i.Subnet6 = (netip.Prefix{})
+	if i.IPv6() != nil || (*Ingress)(nil).IPv6() != nil {
 		t.Error("a mesh without a subnet of IPv6 has IPv6")
 	}
 }

@@ -43,7 +43,8 @@ func StickyTable(backends []netip.Addr) []int {
 			}
 
 			slots[o.next] = i
-			if left--; left == 0 {
+			left--
+			if left == 0 {
 				break
 			}
 		}

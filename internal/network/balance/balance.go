@@ -161,7 +161,9 @@ func (t *Table) familyHasMesh(f family) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("list nftables: %w", err)
 	}
-	return slices.ContainsFunc(chains, func(c *nftables.Chain) bool { return c.Table.Name == tableName && c.Name == "mesh-in" }), nil
+	return slices.ContainsFunc(chains, func(c *nftables.Chain) bool {
+		return c.Table.Name == tableName && c.Name == "mesh-in"
+	}), nil
 }
 
 // ApplyHostRules replaces the bridges and published ports in the previous daemon's ruleset, and leaves its routing
@@ -169,11 +171,13 @@ func (t *Table) familyHasMesh(f family) (bool, error) {
 func (t *Table) ApplyHostRules(ctx context.Context, s State) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.have = nil
 	ipv6 := false
 	if t.ipv6 {
 		var err error
-		if ipv6, err = t.familyHasMesh(ip6); err != nil {
+		ipv6, err = t.familyHasMesh(ip6)
+		if err != nil {
 			return err
 		}
 	}
@@ -190,6 +194,7 @@ func (t *Table) ApplyHostRules(ctx context.Context, s State) error {
 func (t *Table) Apply(ctx context.Context, want State) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	old := t.have
 	switch {
 	case old == nil || !sameRules(*old, want):
@@ -220,13 +225,15 @@ func (t *Table) Apply(ctx context.Context, want State) error {
 func (t *Table) Check() (bool, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.have == nil {
 		return false, nil
 	}
 
 	var ok bool
 	err := t.cfg.NetNS.Do(func() (err error) {
-		if ok, err = t.baseline.Intact(t.tables()); err != nil || !ok {
+		ok, err = t.baseline.Intact(t.tables())
+		if err != nil || !ok {
 			return err
 		}
 
@@ -250,6 +257,7 @@ func (t *Table) Invalidate() {
 func (t *Table) Remove(ctx context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.have = nil
 	return t.runNft(ctx, renderDelete(t.ipv6))
 }
@@ -280,7 +288,8 @@ func (t *Table) update(old, want State) error {
 	})
 	if err == nil && ok {
 		var changed bool
-		if changed, err = t.writeDiff(old, want); err != nil {
+		changed, err = t.writeDiff(old, want)
+		if err != nil {
 			return err
 		}
 

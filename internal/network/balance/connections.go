@@ -17,6 +17,7 @@ const connectionsSet = "connections"
 func (t *Table) Connections() (map[netip.Addr]uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.have == nil || t.have.Mesh == nil {
 		return nil, nil
 	}

@@ -96,7 +96,9 @@ func (s State) families() []family {
 
 // hasFamily reports whether the bridge has a subnet in family f.
 func (b Bridge) hasFamily(f network.Family) bool {
-	return slices.ContainsFunc(b.Subnets[:], func(s BridgeSubnet) bool { return s.Prefix.IsValid() && network.FamilyOf(s.Prefix.Addr()) == f })
+	return slices.ContainsFunc(b.Subnets[:], func(s BridgeSubnet) bool {
+		return s.Prefix.IsValid() && network.FamilyOf(s.Prefix.Addr()) == f
+	})
 }
 
 // hasIPv6 reports whether the kernel has IPv6 in the calling thread's namespace.

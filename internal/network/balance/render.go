@@ -133,7 +133,8 @@ func elementsOf(s State) elements {
 	}
 
 	for _, p := range s.Published {
-		k, elems := portKey{p.Protocol, p.Port}, e.byFamily[network.FamilyOf(p.To.Addr())]
+		k := portKey{p.Protocol, p.Port}
+		elems := e.byFamily[network.FamilyOf(p.To.Addr())]
 		switch {
 		case protocols[p.Protocol] == 0:
 		case p.IP.IsUnspecified():
@@ -158,7 +159,8 @@ func markOf(n network.Node) uint32 { return MarkBase | uint32(n.Index) }
 // addMesh adds the elements of family f's routing mesh.
 func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 	for _, n := range m.Nodes {
-		e.zones[hwAddr(network.MAC(n.Addr))], e.marks[n.Index] = n.Index, markOf(n)
+		e.zones[hwAddr(network.MAC(n.Addr))] = n.Index
+		e.marks[n.Index] = markOf(n)
 		if network.FamilyOf(n.Underlay) == f {
 			e.nodes[n.Underlay] = struct{}{}
 		}
@@ -256,7 +258,9 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	b.WriteString(placeholders.Replace(f.expand(meshText)))
 
 	fmt.Fprintf(b, "table %s {\n", table)
-	bridgeHasFamily := slices.ContainsFunc(s.Bridges, func(br Bridge) bool { return br.Name == s.Bridge && br.hasFamily(f.Family) })
+	bridgeHasFamily := slices.ContainsFunc(s.Bridges, func(br Bridge) bool {
+		return br.Name == s.Bridge && br.hasFamily(f.Family)
+	})
 	if f.Family == network.IPv6 && !bridgeHasFamily {
 		// The bridge has no IPv6, so tasks have it only for replies. Reject the connections that they open.
 		fmt.Fprintf(b, "chain mesh-forward {\n%s saddr %s ct state new reject with icmpv6 no-route\n}\n", f.ip, subnet)
@@ -285,7 +289,8 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 
 // writeDefines defines the nft variables that the templates use.
 func writeDefines(b *strings.Builder, s State) {
-	fmt.Fprintf(b, "define BRIDGE = %q\ndefine TUNNEL = %q\ndefine VXLAN = %d\n", s.Bridge, s.Tunnel, cmp.Or(s.TunnelPort, vxlanPort))
+	fmt.Fprintf(b, "define BRIDGE = %q\ndefine TUNNEL = %q\ndefine VXLAN = %d\n",
+		s.Bridge, s.Tunnel, cmp.Or(s.TunnelPort, vxlanPort))
 }
 
 // writeHost fills the sets that base.nft declares.

@@ -28,7 +28,8 @@ func (t *Table) writeDiff(old, want State) (changed bool, err error) {
 	none := func(struct{}) []byte { return nil }
 	for _, f := range want.families() {
 		w.family, w.table = f, f.table()
-		a, b := a.byFamily[f.Family], b.byFamily[f.Family]
+		a := a.byFamily[f.Family]
+		b := b.byFamily[f.Family]
 		addr := func(k netip.Addr) []byte { return k.AsSlice() }
 		changeSet(w, w.set("published", true), a.published, b.published, portBytes, targetBytes)
 		bound := func(k boundKey) []byte { return append(k.ip.AsSlice(), portBytes(k.portKey)...) }
@@ -234,7 +235,8 @@ func (w *writer) addBalanceRules(chain *nftables.Chain, p portKey, port network.
 	backends := port.Backends
 	choice := []expr.Any{&expr.Numgen{Register: reg1, Modulus: uint32(len(backends)), Type: unix.NFT_NG_RANDOM}}
 	if port.Publishing != nil && port.Publishing.Sticky {
-		backends, choice = stickyBackends(backends), ruleset.HashSourceAddr(w.Family)
+		backends = stickyBackends(backends)
+		choice = ruleset.HashSourceAddr(w.Family)
 	}
 
 	target, err := nftables.ConcatSetType(w.addrType, nftables.TypeInetService)

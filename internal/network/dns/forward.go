@@ -105,7 +105,13 @@ func (s *Session) forward(ctx context.Context, view *View, q *dns.Msg, overTCP b
 
 // exchange sends q to one server under a fresh ID, and returns the response with q's ID. It rejects a response to a
 // different question.
-func exchange(ctx context.Context, dial func(context.Context, string, string) (net.Conn, error), server netip.AddrPort, q *dns.Msg, overTCP bool) (*dns.Msg, error) {
+func exchange(
+	ctx context.Context,
+	dial func(context.Context, string, string) (net.Conn, error),
+	server netip.AddrPort,
+	q *dns.Msg,
+	overTCP bool,
+) (*dns.Msg, error) {
 	network := "udp"
 	if overTCP {
 		network = "tcp"

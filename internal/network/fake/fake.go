@@ -44,6 +44,7 @@ type attachment struct {
 func (n *Network) Apply(ctx context.Context, d network.Desired) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if err := n.injectedErr(ctx); err != nil {
 		return err
 	}
@@ -67,6 +68,7 @@ func (n *Network) RenewKey() error { return nil }
 func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment) (engine.Sandbox, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if err := n.injectedErr(ctx); err != nil {
 		return engine.Sandbox{}, err
 	}
@@ -77,7 +79,8 @@ func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment)
 	a := n.attached[id]
 	a.ingress = want.Ingress
 	var err error
-	if a.endpoints, err = n.assignEndpoints(id, want, a.endpoints); err != nil {
+	a.endpoints, err = n.assignEndpoints(id, want, a.endpoints)
+	if err != nil {
 		return engine.Sandbox{}, err
 	}
 
@@ -116,6 +119,7 @@ func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment)
 func (n *Network) Detach(ctx context.Context, id string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if err := n.injectedErr(ctx); err != nil {
 		return err
 	}
@@ -147,6 +151,7 @@ func (n *Network) Desired() (network.Desired, int) {
 func (n *Network) Ingress(id string) (netip.Addr, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	a, ok := n.attached[id]
 	return a.ingress, ok
 }

@@ -48,6 +48,7 @@ func (n *Network) newID() string {
 func (n *Network) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) (*apinetwork.Inspect, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if err := n.injectedErr(ctx); err != nil {
 		return nil, err
 	}
@@ -65,6 +66,7 @@ func (n *Network) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 func (n *Network) RemoveNetwork(ctx context.Context, ref string) (*apinetwork.Inspect, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if err := n.injectedErr(ctx); err != nil {
 		return nil, err
 	}
@@ -81,6 +83,7 @@ func (n *Network) RemoveNetwork(ctx context.Context, ref string) (*apinetwork.In
 func (n *Network) LocalNetworks() []apinetwork.Inspect {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	var out []apinetwork.Inspect
 	for _, nw := range n.registry().All() {
 		out = append(out, n.registry().Inspect(nw.ID))
@@ -92,6 +95,7 @@ func (n *Network) LocalNetworks() []apinetwork.Inspect {
 func (n *Network) FindNetwork(ref string) (*apinetwork.Inspect, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	nw, err := n.registry().Find(ref)
 	if err != nil {
 		return nil, err
@@ -116,14 +120,16 @@ func (n *Network) assignEndpoints(id string, want engine.Attachment, old []engin
 		switch {
 		case err != nil:
 		case slices.ContainsFunc(endpoints, func(e engine.Endpoint) bool { return e.NetworkID == nw.ID }):
-			err = errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("endpoint with name %s already exists in network %s", want.Name, nw.Name))
+			err = errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
+				"endpoint with name %s already exists in network %s", want.Name, nw.Name))
 		case i >= 0 &&
 			(!r.Addr.IsValid() || r.Addr == old[i].Addr) &&
 			(!r.Addr6.IsValid() || r.Addr6 == old[i].Addr6) &&
 			(r.MAC == "" || r.MAC == old[i].MAC):
 			e = old[i]
 		default:
-			if e, err = n.allocateEndpoint(id, want.Name, nw, r); err == nil {
+			e, err = n.allocateEndpoint(id, want.Name, nw, r)
+			if err == nil {
 				allocated = append(allocated, e)
 			}
 		}
@@ -157,7 +163,11 @@ func (n *Network) assignEndpoints(id string, want engine.Attachment, old []engin
 	return endpoints, nil
 }
 
-func (n *Network) allocateEndpoint(id, name string, nw local.Network, r engine.EndpointRequest) (engine.Endpoint, error) {
+func (n *Network) allocateEndpoint(
+	id, name string,
+	nw local.Network,
+	r engine.EndpointRequest,
+) (engine.Endpoint, error) {
 	p := local.Endpoint{
 		ID:        n.newID(),
 		Container: id,
@@ -168,13 +178,16 @@ func (n *Network) allocateEndpoint(id, name string, nw local.Network, r engine.E
 	if r.MAC != "" {
 		mac, err := net.ParseMAC(r.MAC)
 		if err != nil {
-			return engine.Endpoint{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid MAC address: %s", r.MAC))
+			return engine.Endpoint{}, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+				"invalid MAC address: %s", r.MAC))
 		}
 
 		p.MAC = apinetwork.HardwareAddr(mac)
 	}
 
-	p, err := n.networks.Join(nw.ID, p, func(a netip.Addr) apinetwork.HardwareAddr { return apinetwork.HardwareAddr(network.MAC(a)) })
+	p, err := n.networks.Join(nw.ID, p, func(a netip.Addr) apinetwork.HardwareAddr {
+		return apinetwork.HardwareAddr(network.MAC(a))
+	})
 	if err != nil {
 		return engine.Endpoint{}, err
 	}

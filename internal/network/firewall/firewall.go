@@ -51,7 +51,8 @@ func (o *Obstacle) String() string {
 		by = " (" + o.Owner + ")"
 	}
 
-	return fmt.Sprintf("chain %s of table %s %s%s %s %s, by %s", o.Chain, o.Family, o.Table, by, verb, strings.Join(o.What, " and "), o.Why)
+	return fmt.Sprintf("chain %s of table %s %s%s %s %s, by %s",
+		o.Chain, o.Family, o.Table, by, verb, strings.Join(o.What, " and "), o.Why)
 }
 
 // Ports holds the ports on which a node listens: TCP for the swarm and UDP for the tunnels.
@@ -222,11 +223,14 @@ func remedy(o *Obstacle, hook string, ports *Ports) string {
 		p := *ports
 		switch {
 		case o.Owner == "firewalld":
-			return fmt.Sprintf("firewall-cmd --permanent --add-port=%d/tcp --add-port=%d/udp && firewall-cmd --reload", p.Swarm, p.Tunnels)
+			return fmt.Sprintf("firewall-cmd --permanent --add-port=%d/tcp --add-port=%d/udp && firewall-cmd --reload",
+				p.Swarm, p.Tunnels)
 		case o.Owner == "ufw":
 			return fmt.Sprintf("ufw allow %d/tcp && ufw allow %d/udp", p.Swarm, p.Tunnels)
 		case o.Family == "ip" && o.Table == "filter" && o.Chain == "INPUT":
-			return fmt.Sprintf("iptables -I INPUT -p tcp --dport %d -j ACCEPT && iptables -I INPUT -p udp --dport %d -j ACCEPT", p.Swarm, p.Tunnels)
+			return fmt.Sprintf(
+				"iptables -I INPUT -p tcp --dport %d -j ACCEPT && iptables -I INPUT -p udp --dport %d -j ACCEPT",
+				p.Swarm, p.Tunnels)
 		}
 
 		insert := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")

@@ -56,6 +56,7 @@ func (k *Keeper) Manage(on bool) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if k.manage != on {
 		k.manage, k.upToDate = on, false
 	}
@@ -102,7 +103,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 			lastErr = ""
 		case ctx.Err() == nil && err.Error() != lastErr:
 			lastErr = err.Error()
-			k.cfg.Log.Warn("cannot see whether other programs' packet filters let containers' packets through", "error", err)
+			k.cfg.Log.Warn("cannot see whether other programs' packet filters let containers' packets through",
+				"error", err)
 		}
 
 		select {
@@ -140,7 +142,8 @@ func (k *Keeper) refresh(ctx context.Context) error {
 		}
 
 		k.cfg.Log.Info("changed the chains of other programs", "manage", manage, "rules", strings.TrimSpace(script))
-		if rules, err = Read(ctx, k.cfg.Nft); err != nil {
+		rules, err = Read(ctx, k.cfg.Nft)
+		if err != nil {
 			return err
 		}
 
@@ -149,6 +152,7 @@ func (k *Keeper) refresh(ctx context.Context) error {
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	for _, o := range found {
 		if !slices.ContainsFunc(k.obstacles, func(old Obstacle) bool { return old.String() == o.String() }) {
 			k.cfg.Log.Warn("another program's packet filter is in the way", "chain", o.String(), "remedy", o.Remedy)
@@ -156,7 +160,9 @@ func (k *Keeper) refresh(ctx context.Context) error {
 	}
 
 	// If the rules have changed meanwhile, even through us, gen is stale and the next call scans again.
-	k.gen, k.upToDate, k.obstacles = gen, k.manage == manage, found
+	k.gen = gen
+	k.upToDate = k.manage == manage
+	k.obstacles = found
 	return nil
 }
 
@@ -184,7 +190,8 @@ func (r *Ruleset) changeScript(found []Obstacle, manage bool) string {
 		}
 
 		for _, side := range sides {
-			fmt.Fprintf(&script, "insert rule %s %s %s %s %s counter accept comment %s\n", key.family, key.table, key.name, side, quote(interfacePattern), quote(ruleComment))
+			fmt.Fprintf(&script, "insert rule %s %s %s %s %s counter accept comment %s\n",
+				key.family, key.table, key.name, side, quote(interfacePattern), quote(ruleComment))
 		}
 	}
 

@@ -206,7 +206,8 @@ func (t *tracer) match(v any) tristate {
 func (t *tracer) matchAny(left, right any) tristate {
 	list, several := right.([]any)
 	if m, ok := right.(map[string]any); ok && m["set"] != nil {
-		list, several = setElements(right), true
+		list = setElements(right)
+		several = true
 	}
 
 	if name, ok := right.(string); ok && strings.HasPrefix(name, "@") {

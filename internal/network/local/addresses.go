@@ -19,7 +19,9 @@ func (reg *Registry) Join(networkID string, ep Endpoint, mac func(netip.Addr) ne
 		return ep, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("network %s not found", networkID))
 	}
 	if e.ConfigOnly {
-		return ep, forbidden("network %s is config-only and cannot have containers: create a network with --config-from %[1]s", e.Name)
+		return ep, forbidden(
+			"network %s is config-only and cannot have containers: create a network with --config-from %[1]s",
+			e.Name)
 	}
 	if len(e.pools) == 0 {
 		return ep, invalid("the network %s has no addresses", e.Name)
@@ -34,11 +36,13 @@ func (reg *Registry) Join(networkID string, ep Endpoint, mac func(netip.Addr) ne
 	}
 
 	var err error
-	if ep.Addr, err = e.allocate(shoalnet.IPv4, ep.Addr); err != nil {
+	ep.Addr, err = e.allocate(shoalnet.IPv4, ep.Addr)
+	if err != nil {
 		return ep, err
 	}
 
-	if ep.Addr6, err = e.allocate(shoalnet.IPv6, ep.Addr6); err != nil {
+	ep.Addr6, err = e.allocate(shoalnet.IPv6, ep.Addr6)
+	if err != nil {
 		e.release(ep.Addr)
 		return ep, err
 	}

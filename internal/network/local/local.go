@@ -122,7 +122,8 @@ func (reg *Registry) Add(n Network) error {
 	incomplete := func(c network.IPAMConfig) bool { return !c.Subnet.IsValid() || !c.Gateway.IsValid() }
 	missingSubnet := !n.ConfigOnly && (len(n.IPAM.Config) == 0 || slices.ContainsFunc(n.IPAM.Config, incomplete))
 	if n.ID == "" || n.Name == "" || missingSubnet {
-		return fmt.Errorf("network %q (%s) has no name, subnet or gateway: %w", n.Name, n.ID, errdefs.ErrInvalidArgument)
+		return fmt.Errorf("network %q (%s) has no name, subnet or gateway: %w",
+			n.Name, n.ID, errdefs.ErrInvalidArgument)
 	}
 	if reg.nets[n.ID] != nil || reg.byName(n.Name) != nil {
 		return conflict("network with name %s already exists", n.Name)
@@ -274,7 +275,8 @@ func (reg *Registry) Create(id string, r network.CreateRequest, taken UsedSubnet
 		}
 
 		if !c.Gateway.IsValid() {
-			if c.Gateway, err = defaultGateway(*c); err != nil {
+			c.Gateway, err = defaultGateway(*c)
+			if err != nil {
 				return Network{}, err
 			}
 		}
@@ -390,7 +392,8 @@ func (reg *Registry) Remove(ref string) (Network, error) {
 		}
 
 		slices.Sort(users)
-		return Network{}, forbidden("error while removing network: network %s has active endpoints (%s)", e.Name, strings.Join(users, ", "))
+		return Network{}, forbidden("error while removing network: network %s has active endpoints (%s)",
+			e.Name, strings.Join(users, ", "))
 	}
 
 	if e.ConfigOnly {

@@ -92,17 +92,11 @@ func TestRefusals(t *testing.T) {
 		{"IPv6 gateway outside", network.CreateRequest{
 			Name:       "a",
 			EnableIPv6: &yes,
-			IPAM: ipamOf(network.IPAMConfig{
-				Subnet:  prefix("fd01::/64"),
-				Gateway: addr("fd01:1::1"),
-			}),
+			IPAM:       ipamOf(network.IPAMConfig{Subnet: prefix("fd01::/64"), Gateway: addr("fd01:1::1")}),
 		}, errdefs.IsInvalidArgument, "invalid gateway fd01:1::1: parent subnet fd01::/64 doesn't contain this address"},
 		{"gateway of another family", network.CreateRequest{
 			Name: "a",
-			IPAM: ipamOf(network.IPAMConfig{
-				Subnet:  prefix("fd01::/64"),
-				Gateway: addr("10.1.2.1"),
-			}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("fd01::/64"), Gateway: addr("10.1.2.1")}),
 		}, errdefs.IsInvalidArgument, "invalid gateway 10.1.2.1: parent subnet is an IPv6 block"},
 		{"IPv6 host bits", network.CreateRequest{
 			Name: "a",
@@ -138,31 +132,19 @@ func TestRefusals(t *testing.T) {
 		}, errdefs.IsPermissionDenied, "bridge driver doesn't support multiple subnets"},
 		{"gateway outside", network.CreateRequest{
 			Name: "a",
-			IPAM: ipamOf(network.IPAMConfig{
-				Subnet:  prefix("10.1.2.0/24"),
-				Gateway: addr("10.1.3.1"),
-			}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("10.1.2.0/24"), Gateway: addr("10.1.3.1")}),
 		}, errdefs.IsInvalidArgument, "invalid gateway 10.1.3.1: parent subnet 10.1.2.0/24 doesn't contain this address"},
 		{"range outside", network.CreateRequest{
 			Name: "a",
-			IPAM: ipamOf(network.IPAMConfig{
-				Subnet:  prefix("10.1.2.0/24"),
-				IPRange: prefix("10.1.3.0/25"),
-			}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("10.1.2.0/24"), IPRange: prefix("10.1.3.0/25")}),
 		}, errdefs.IsInvalidArgument, "invalid ip-range 10.1.3.0/25: parent subnet 10.1.2.0/24 doesn't contain ip-range"},
 		{"range too large", network.CreateRequest{
 			Name: "a",
-			IPAM: ipamOf(network.IPAMConfig{
-				Subnet:  prefix("10.1.2.0/24"),
-				IPRange: prefix("10.1.0.0/16"),
-			}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("10.1.2.0/24"), IPRange: prefix("10.1.0.0/16")}),
 		}, errdefs.IsInvalidArgument, "invalid ip-range 10.1.0.0/16: CIDR block is bigger than its parent subnet 10.1.2.0/24"},
 		{"auxiliary outside", network.CreateRequest{
 			Name: "a",
-			IPAM: ipamOf(network.IPAMConfig{
-				Subnet:     prefix("10.1.2.0/24"),
-				AuxAddress: map[string]netip.Addr{"x": addr("10.1.3.1")},
-			}),
+			IPAM: ipamOf(network.IPAMConfig{Subnet: prefix("10.1.2.0/24"), AuxAddress: map[string]netip.Addr{"x": addr("10.1.3.1")}}),
 		}, errdefs.IsInvalidArgument, "invalid auxiliary address x: parent subnet 10.1.2.0/24 doesn't contain this address"},
 		{"gateway without a subnet", network.CreateRequest{
 			Name: "a",
@@ -401,7 +383,8 @@ func checkAllocation(t *rapid.T, base netip.Addr) {
 		}
 
 		got := ep.Addrs()
-		if len(got) != 1 || got[0] == n.Gateway(f) || got[0] == last || got[0].Less(first) || last.Less(got[0]) || !requested.IsValid() && c.IPRange.IsValid() && !c.IPRange.Contains(got[0]) {
+		if len(got) != 1 || got[0] == n.Gateway(f) || got[0] == last || got[0].Less(first) || last.Less(got[0]) ||
+			!requested.IsValid() && c.IPRange.IsValid() && !c.IPRange.Contains(got[0]) {
 			t.Fatalf("%s of %+v", got, c)
 		}
 
@@ -454,7 +437,8 @@ func TestFamilies(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if got := strings.Trim(fmt.Sprint(n.Subnets()), "[]"); got != test.want || n.EnableIPv4 != n.HasFamily(shoalnet.IPv4) || n.EnableIPv6 != n.HasFamily(shoalnet.IPv6) {
+			if got := strings.Trim(fmt.Sprint(n.Subnets()), "[]"); got != test.want || n.EnableIPv4 != n.HasFamily(shoalnet.IPv4) ||
+				n.EnableIPv6 != n.HasFamily(shoalnet.IPv6) {
 				t.Errorf("%+v; want %s", n, test.want)
 			}
 

@@ -69,7 +69,8 @@ func (n *Network) VLAN() (base string, id int) {
 func (n *Network) checkParent() error {
 	d := parentDrivers[n.Driver]
 	if m := n.ParentMode(); !slices.Contains(d.modes, m) {
-		return invalid("requested %s mode '%s' is not valid, '%s' mode is the %[1]s driver default", n.Driver, m, d.modes[0])
+		return invalid("requested %s mode '%s' is not valid, '%s' mode is the %[1]s driver default",
+			n.Driver, m, d.modes[0])
 	}
 	if f := n.ParentFlag(); n.Driver == "ipvlan" && !slices.Contains(ipvlanFlags, f) {
 		return invalid("requested ipvlan flag '%s' is not valid, 'bridge' is the ipvlan driver default", f)

@@ -37,5 +37,6 @@ func Pick(all []network.Inspect, ref, scope string) (*network.Inspect, error) {
 		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("network %s not found", ref))
 	}
 
-	return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s is ambiguous (%d matches found based on %s)", ref, len(matches), by))
+	return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+		"network %s is ambiguous (%d matches found based on %s)", ref, len(matches), by))
 }

@@ -107,7 +107,8 @@ func (p *pool) allocateNext() (netip.Addr, bool) {
 	first, last := p.dynamicRange()
 	a := p.cursor
 	for range len(p.used) + 2 { // enough to pass every used address and wrap around
-		if a = a.Next(); a.Less(first) || last.Less(a) {
+		a = a.Next()
+		if a.Less(first) || last.Less(a) {
 			a = first
 		}
 
@@ -195,7 +196,8 @@ func (e *entry) allocate(f shoalnet.Family, requested netip.Addr) (netip.Addr, e
 		return netip.Addr{}, nil
 	}
 
-	return netip.Addr{}, unavailable("no available %s addresses on the network %s (%s, %d containers)", f, e.Name, subnetsText(pools), len(e.endpoints))
+	return netip.Addr{}, unavailable("no available %s addresses on the network %s (%s, %d containers)",
+		f, e.Name, subnetsText(pools), len(e.endpoints))
 }
 
 func subnetsText(pools []*pool) string {

@@ -159,7 +159,8 @@ func parseRequest(id string, r network.CreateRequest, now time.Time) (Network, e
 	case r.Driver == "overlay" || r.Scope == "swarm" || r.Ingress:
 		return n, invalid("a network of the driver overlay is the swarm's, not one host's")
 	case r.Driver != "" && r.Driver != "bridge" && r.Driver != "default" && !onParent:
-		return n, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("could not find plugin %s in v1 plugin registry: plugin not found", r.Driver))
+		return n, errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
+			"could not find plugin %s in v1 plugin registry: plugin not found", r.Driver))
 	case r.Scope != "" && r.Scope != "local":
 		return n, invalid("invalid scope %q: a network of one host is local", r.Scope)
 	}

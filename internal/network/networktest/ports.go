@@ -77,7 +77,8 @@ func testPublishedPorts(t *testing.T, n Network) {
 		HostPort: 28081,
 	})
 	_, err = publish("c", hostPort(28081))
-	wantErr("all addresses of a port that is taken at one", "Bind for 0.0.0.0:28081 failed: port is already allocated", err)
+	wantErr("all addresses of a port that is taken at one",
+		"Bind for 0.0.0.0:28081 failed: port is already allocated", err)
 	detach("c")
 
 	c, err := publish("c", engine.PortRequest{Port: web, First: 28080, Last: 28083})

@@ -56,18 +56,21 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 		case idle:
 			chosen.Subnet = netip.Prefix{}
 		default:
-			k.cfg.Log.Warn("the bridge keeps its subnet while containers are on it", "subnet", chosen.Subnet, "wanted", configured)
+			k.cfg.Log.Warn("the bridge keeps its subnet while containers are on it",
+				"subnet", chosen.Subnet, "wanted", configured)
 		}
 	}
 
 	if !chosen.Subnet.IsValid() {
-		if chosen.Subnet, err = k.findSubnet(); err != nil {
+		chosen.Subnet, err = k.findSubnet()
+		if err != nil {
 			return nil, err
 		}
 	}
 
 	if k.cfg.IPv6 {
-		if chosen.Subnet6 = k.cfg.Subnet6.Masked(); !chosen.Subnet6.IsValid() {
+		chosen.Subnet6 = k.cfg.Subnet6.Masked()
+		if !chosen.Subnet6.IsValid() {
 			chosen.Subnet6 = saved.Subnet6.Masked()
 		}
 
@@ -78,7 +81,8 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 			}
 
 			for p := range local.Subnets6(k.cfg.HostID) {
-				if chosen.Subnet6 = p; !slices.ContainsFunc(used, p.Overlaps) {
+				chosen.Subnet6 = p
+				if !slices.ContainsFunc(used, p.Overlaps) {
 					break
 				}
 			}
@@ -149,12 +153,14 @@ func (k *Kernel) findSubnet() (netip.Prefix, error) {
 			return candidate, nil
 		}
 
-		if last = candidate; !first.IsValid() {
+		last = candidate
+		if !first.IsValid() {
 			first = candidate
 		}
 	}
 
-	return netip.Prefix{}, fmt.Errorf("no free subnet for the bridge %s: all of %s to %s are in use on the host", k.cfg.BridgeName, first, last)
+	return netip.Prefix{}, fmt.Errorf("no free subnet for the bridge %s: all of %s to %s are in use on the host",
+		k.cfg.BridgeName, first, last)
 }
 
 // Routed returns the prefixes that automatic subnet allocation must avoid: the host's on-link subnets and its DNS
@@ -281,7 +287,9 @@ func (k *Kernel) ensureIPv6Forwarding() error {
 	return k.host.Do(func() error {
 		forwarding, err := os.ReadFile(filepath.Join("/proc/sys", all))
 		if errors.Is(err, fs.ErrNotExist) {
-			return errdefs.ErrNotImplemented.WithMessage("a network needs IPv6, but the kernel of this host has none: remove the network, or boot without ipv6.disable=1")
+			return errdefs.ErrNotImplemented.WithMessage(
+				"a network needs IPv6, but the kernel of this host has none: " +
+					"remove the network, or boot without ipv6.disable=1")
 		}
 		if err != nil || string(forwarding) != "0\n" {
 			return err
@@ -305,7 +313,8 @@ func (k *Kernel) ensureIPv6Forwarding() error {
 		}
 
 		k.recordChange("net.ipv6.conf.all.forwarding")
-		k.cfg.Log.Info("net.ipv6.conf.all.forwarding was 0 and is now 1: containers need the host to forward their packets")
+		k.cfg.Log.Info(
+			"net.ipv6.conf.all.forwarding was 0 and is now 1: containers need the host to forward their packets")
 		return nil
 	})
 }
@@ -421,7 +430,8 @@ func (k *Kernel) ensureAddrs(l netlink.Link, addrs ...netip.Prefix) error {
 
 		for _, a := range have {
 			p := prefixOf(a.IPNet)
-			if present[p] = true; slices.Contains(addrs, p) || f == network.IPv6 && p.Addr().IsLinkLocalUnicast() {
+			present[p] = true
+			if slices.Contains(addrs, p) || f == network.IPv6 && p.Addr().IsLinkLocalUnicast() {
 				continue
 			}
 

@@ -94,7 +94,14 @@ type sandboxSet struct {
 }
 
 // loadSandboxes reads the saved networks and sandboxes. subnets are the subnets of the default bridge.
-func loadSandboxes(cfg Config, subnets []netip.Prefix, host *netns.Namespace, ipv6 bool, nl *netlink.Handle, segs *segments) (*sandboxSet, error) {
+func loadSandboxes(
+	cfg Config,
+	subnets []netip.Prefix,
+	host *netns.Namespace,
+	ipv6 bool,
+	nl *netlink.Handle,
+	segs *segments,
+) (*sandboxSet, error) {
 	set := &sandboxSet{
 		cfg:      cfg,
 		host:     host,
@@ -238,7 +245,9 @@ func (ep *endpoint) addr(f network.Family) netip.Addr {
 // describe returns the complete description of sb that Attach hands to the engine.
 func (set *sandboxSet) describe(sb *sandbox) engine.Sandbox {
 	s := sb.toEngine()
-	s.NetNS, s.Ports, s.Names = set.netnsPath(sb), slices.Clone(sb.Ports), sb.needsDNS()
+	s.NetNS = set.netnsPath(sb)
+	s.Ports = slices.Clone(sb.Ports)
+	s.Names = sb.needsDNS()
 	return *s
 }
 
@@ -344,6 +353,7 @@ func (set *sandboxSet) reserve(id string, req engine.Attachment) (*sandbox, erro
 func (set *sandboxSet) getOrCreate(id string) (*sandbox, error) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	if set.closed {
 		return nil, errDown()
 	}
@@ -366,6 +376,7 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	old := sb.Endpoints
 	var endpoints, allocated []*endpoint
 	err := func() error {
@@ -375,7 +386,8 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 				return err
 			}
 			if slices.ContainsFunc(endpoints, func(ep *endpoint) bool { return ep.NetworkID == n.ID }) {
-				return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("endpoint with name %s already exists in network %s", req.Name, n.Name))
+				return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
+					"endpoint with name %s already exists in network %s", req.Name, n.Name))
 			}
 
 			ep := sb.endpointOn(n.ID)
@@ -384,7 +396,8 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 				r.Addr6.IsValid() && r.Addr6 != ep.Addr6 ||
 				r.MAC != "" && r.MAC != ep.MAC.String()
 			if needsNew {
-				if ep, err = set.allocateEndpoint(sb, req.Name, n, r); err != nil {
+				ep, err = set.allocateEndpoint(sb, req.Name, n, r)
+				if err != nil {
 					return err
 				}
 
@@ -417,7 +430,11 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 
 	for i, r := range want {
 		ep := endpoints[i]
-		ep.Names, ep.Links, ep.Priority, ep.Sysctls, ep.LinkLocal = r.Names, r.Links, r.Priority, r.Sysctls, r.LinkLocal
+		ep.Names = r.Names
+		ep.Links = r.Links
+		ep.Priority = r.Priority
+		ep.Sysctls = r.Sysctls
+		ep.LinkLocal = r.LinkLocal
 		set.networks.Rename(ep.NetworkID, ep.ID, req.Name)
 	}
 
@@ -425,13 +442,22 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 		set.removeMeshNeighbors(sb)
 	}
 
-	sb.Name, sb.Endpoints, sb.Ingress, sb.Ingress6, sb.Resolvers = req.Name, endpoints, req.Ingress, set.meshAddr6(req.Ingress, netip.Addr{}), slices.Clone(req.Resolvers)
+	sb.Name = req.Name
+	sb.Endpoints = endpoints
+	sb.Ingress = req.Ingress
+	sb.Ingress6 = set.meshAddr6(req.Ingress, netip.Addr{})
+	sb.Resolvers = slices.Clone(req.Resolvers)
 	set.rebuildDNSLocked()
 	return nil
 }
 
 // allocateEndpoint allocates the addresses and the veth name of a new endpoint. The caller must hold set.mu.
-func (set *sandboxSet) allocateEndpoint(sb *sandbox, name string, n local.Network, r engine.EndpointRequest) (*endpoint, error) {
+func (set *sandboxSet) allocateEndpoint(
+	sb *sandbox,
+	name string,
+	n local.Network,
+	r engine.EndpointRequest,
+) (*endpoint, error) {
 	lease := local.Endpoint{
 		ID:        newID(),
 		Container: sb.ID,
@@ -469,6 +495,7 @@ func (set *sandboxSet) allocateEndpoint(sb *sandbox, name string, n local.Networ
 func (set *sandboxSet) all() []*sandbox {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	out := make([]*sandbox, 0, len(set.byID))
 	for _, sb := range set.byID {
 		out = append(out, sb)

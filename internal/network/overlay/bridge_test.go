@@ -73,7 +73,8 @@ func TestHostSubnetOverlapsMesh(t *testing.T) {
 
 	l.sh(h.Namespace, "ip", "addr", "add", "10.77.0.129/25", "dev", "lo")
 	found, err = h.kernel.Check(t.Context())
-	if err != nil || len(found) != 1 || !strings.HasPrefix(found[0].What, "the host is in 10.77.0.128/25, which overlaps the routing mesh's subnet 10.77.0.0/24") {
+	if err != nil || len(found) != 1 ||
+		!strings.HasPrefix(found[0].What, "the host is in 10.77.0.128/25, which overlaps the routing mesh's subnet 10.77.0.0/24") {
 		t.Error(found, err)
 	}
 }

@@ -217,10 +217,19 @@ func TestDriftIsRepaired(t *testing.T) {
 // normalizeDump removes the details that differ between equivalent kernel states.
 func normalizeDump(dump string) string {
 	for _, re := range []struct{ find, put string }{
-		{`# handle \d+`, ""}, {`(?m)^\d+: `, ""}, {`@if\d+`, "@if"}, {`__(set|map)\d+`, ""}, {`\bstate \w+`, ""}, {`link-netns \S+`, ""}, {`link-netnsid \d+`, ""},
+		{`# handle \d+`, ""},
+		{`(?m)^\d+: `, ""},
+		{`@if\d+`, "@if"},
+		{`__(set|map)\d+`, ""},
+		{`\bstate \w+`, ""},
+		{`link-netns \S+`, ""},
+		{`link-netnsid \d+`, ""},
 		{`(?m)^.*\b(hello_timer|bridge_id|designated_root|topology_change|gc_timer|forward_delay)\b.*$`, ""},
 		{`(?m)link/ether \S+ brd`, "link/ether brd"}, {` linkdown`, ""}, {`NO-CARRIER,?`, ""}, {`,LOWER_UP`, ""},
-		{`\b(port_id|port_no|designated_port|designated_root|designated_bridge) \S+`, ""}, {`(?m)^.*bridge_slave.*$`, ""}, {`qdisc \w+`, ""}, {`broadcast .*\n`, ""},
+		{`\b(port_id|port_no|designated_port|designated_root|designated_bridge) \S+`, ""},
+		{`(?m)^.*bridge_slave.*$`, ""},
+		{`qdisc \w+`, ""},
+		{`broadcast .*\n`, ""},
 	} {
 		dump = regexp.MustCompile(re.find).ReplaceAllString(dump, re.put)
 	}
@@ -447,7 +456,8 @@ func TestNodeOfAnotherFamilyIsReportedAndSkipped(t *testing.T) {
 	l := meshLab(t)
 	d := l.desired(l.hosts[0], meshPort{"tcp", 8080, l.containers})
 	d.Ingress.Nodes[2].Underlay = netip.MustParseAddr("2001:db8::3")
-	if err := l.hosts[0].kernel.Apply(t.Context(), d); err == nil || !strings.Contains(err.Error(), "cannot tunnel from 198.18.77.1 to 2001:db8::3, the address of node n3") {
+	if err := l.hosts[0].kernel.Apply(t.Context(), d); err == nil ||
+		!strings.Contains(err.Error(), "cannot tunnel from 198.18.77.1 to 2001:db8::3, the address of node n3") {
 		t.Error(err)
 	}
 

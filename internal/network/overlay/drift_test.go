@@ -33,11 +33,8 @@ func TestDrift(t *testing.T) {
 			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: ip(addr), NodeID: h.id})
 		})
 		return l.runOn(h, name, engine.Attachment{
-			Ingress: ip(ingress),
-			Networks: []engine.EndpointRequest{{Network: "bridge"}, {
-				Network: id,
-				Addr:    ip(addr),
-			}},
+			Ingress:  ip(ingress),
+			Networks: []engine.EndpointRequest{{Network: "bridge"}, {Network: id, Addr: ip(addr)}},
 		})
 	}
 	h := l.hosts[0]
@@ -60,7 +57,12 @@ func TestDrift(t *testing.T) {
 		t.Helper()
 		var b strings.Builder
 		for _, argv := range [][]string{
-			{"nft", "-a", "list", "ruleset"}, {"ip", "-o", "addr"}, {"ip", "route", "show", "table", "all"}, {"ip", "rule"}, {"ip", "neigh", "show", "nud", "permanent"}, {"bridge", "fdb", "show"},
+			{"nft", "-a", "list", "ruleset"},
+			{"ip", "-o", "addr"},
+			{"ip", "route", "show", "table", "all"},
+			{"ip", "rule"},
+			{"ip", "neigh", "show", "nud", "permanent"},
+			{"bridge", "fdb", "show"},
 		} {
 			b.WriteString(transient.ReplaceAllString(volatile.ReplaceAllString(l.sh(namespaces[where], argv...), ""), ""))
 		}
@@ -185,7 +187,10 @@ func TestContainerChangesAreNotDrift(t *testing.T) {
 	k := l.hosts[0].kernel
 	l.must(k.repair(t.Context()))
 	for _, own := range []string{
-		"ip addr add 10.99.0.1/24 dev eth1", "ip route add 10.98.0.0/16 via 10.1.1.12", "nft add table ip mine", "nft add chain ip mine out { type filter hook output priority 0 ; }",
+		"ip addr add 10.99.0.1/24 dev eth1",
+		"ip route add 10.98.0.0/16 via 10.1.1.12",
+		"nft add table ip mine",
+		"nft add chain ip mine out { type filter hook output priority 0 ; }",
 		"ip route replace default via 10.1.1.12",
 	} {
 		l.sh(containers[0].Namespace, strings.Fields(own)...)

@@ -119,7 +119,8 @@ func (k *Kernel) checkWireGuardSupport() error {
 		return nil
 	}
 
-	return fmt.Errorf("the kernel has no WireGuard, and in user space it does not work: %w", cmp.Or(programErr, deviceErr))
+	return fmt.Errorf("the kernel has no WireGuard, and in user space it does not work: %w",
+		cmp.Or(programErr, deviceErr))
 }
 
 // checkUDPPortFree returns an error that names the port's owner if it is in use in the calling thread's namespace.
@@ -130,7 +131,9 @@ func checkUDPPortFree(port uint16) error {
 	}
 
 	owner, _ := sockets.Owner("udp", netip.IPv4Unspecified(), port)
-	return fmt.Errorf("port %d/udp is in use by %s: free it, or choose another one by \"encrypted-port\" in daemon.json", port, cmp.Or(owner, "the kernel or a container"))
+	return fmt.Errorf(
+		"port %d/udp is in use by %s: free it, or choose another one by \"encrypted-port\" in daemon.json",
+		port, cmp.Or(owner, "the kernel or a container"))
 }
 
 // waitUDPPortFree waits up to 300 ms for port, which stays bound for a moment after its process has been killed.
@@ -139,7 +142,8 @@ func (k *Kernel) waitUDPPortFree(ctx context.Context, port uint16) (err error) {
 	defer tick.Stop()
 
 	for range 30 {
-		if err = k.host.Do(func() error { return checkUDPPortFree(port) }); err == nil {
+		err = k.host.Do(func() error { return checkUDPPortFree(port) })
+		if err == nil {
 			return nil
 		}
 
@@ -188,7 +192,8 @@ func (k *Kernel) wireGuardPeers() []network.Peer {
 // still get applied. The caller must hold k.mu.
 func (k *Kernel) applyEncryption(ctx context.Context, full bool) error {
 	k.transports = map[netip.Addr]transport{}
-	enc, peers := &k.enc, k.wireGuardPeers()
+	enc := &k.enc
+	peers := k.wireGuardPeers()
 	if len(peers) == 0 {
 		k.encryptErr = nil
 		return nil
@@ -204,7 +209,8 @@ func (k *Kernel) applyEncryption(ctx context.Context, full bool) error {
 		return err // interrupted by a newer desired state; the host is not at fault
 	}
 
-	if k.encryptErr = err; err == nil {
+	k.encryptErr = err
+	if err == nil {
 		enc.peers = peers
 		enc.status.Store(&encryptionStatus{up: true})
 		return nil
@@ -228,7 +234,8 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 	self, enc := peers[i], &k.enc
 	want := wireguard.Settings{Port: self.Seal.Port}
 	var known bool
-	if want.Private, known = enc.keys.Private(self.Seal.Key); !known {
+	want.Private, known = enc.keys.Private(self.Seal.Key)
+	if !known {
 		return errors.New("the swarm has an outdated key for this host: the new key is being announced")
 	}
 
@@ -387,7 +394,9 @@ func (k *Kernel) openEncryption() error {
 	if err != nil {
 		return err
 	}
-	if enc.nl, err = ns.Netlink(unix.NETLINK_ROUTE); err != nil {
+
+	enc.nl, err = ns.Netlink(unix.NETLINK_ROUTE)
+	if err != nil {
 		return errors.Join(err, ns.Close())
 	}
 
@@ -491,7 +500,8 @@ func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, 
 	tr, known := k.transports[self.Underlay]
 	if !known {
 		tr.nl = k.nl
-		if tr.mtu, tr.source, err = k.inspectUnderlay(self.Underlay); err != nil {
+		tr.mtu, tr.source, err = k.inspectUnderlay(self.Underlay)
+		if err != nil {
 			return tr, err
 		}
 
@@ -499,7 +509,8 @@ func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, 
 	}
 
 	if encrypted {
-		tr.nl, tr.source = k.enc.nl, wireGuardAddr(self).AsSlice()
+		tr.nl = k.enc.nl
+		tr.source = wireGuardAddr(self).AsSlice()
 	}
 
 	tr.mtu -= overhead.Of(self.Underlay, encrypted)
@@ -547,7 +558,8 @@ func (k *Kernel) encryptionFindings(ctx context.Context) (out []network.Finding)
 				out = append(out, network.Finding{
 					Network: id,
 					Node:    p.NodeID,
-					What:    fmt.Sprintf("node %s at %s does not answer: is %d/udp open between the nodes?", p.NodeID, p.Underlay, p.Seal.Port),
+					What: fmt.Sprintf("node %s at %s does not answer: is %d/udp open between the nodes?",
+						p.NodeID, p.Underlay, p.Seal.Port),
 				})
 			}
 		}
@@ -560,6 +572,7 @@ func (k *Kernel) encryptionFindings(ctx context.Context) (out []network.Finding)
 func (s *segments) checkUsable(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := s.encryptErrs[id]; err != nil {
 		return errdefs.ErrFailedPrecondition.WithMessage(
 			"the network is encrypted, which does not work on this node: " + err.Error())
@@ -570,6 +583,7 @@ func (s *segments) checkUsable(id string) error {
 func (s *segments) setEncryptErr(id string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.encryptErrs == nil {
 		s.encryptErrs = map[string]error{}
 	}

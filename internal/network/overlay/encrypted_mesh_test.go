@@ -172,7 +172,8 @@ func TestMeshCannotEncrypt(t *testing.T) {
 	}
 
 	const words = "the node cannot encrypt: port 7946/udp is in use by process "
-	if found, err := h.kernel.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != network.MeshNetwork || !strings.HasPrefix(found[0].What, words) {
+	if found, err := h.kernel.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != network.MeshNetwork ||
+		!strings.HasPrefix(found[0].What, words) {
 		t.Errorf("the check finds %v %v", found, err)
 	}
 
@@ -268,7 +269,8 @@ func (l *lab) startDelayProxy(h *labHost, port, to int) {
 		back := backs[sender]
 		if back == nil {
 			var err error
-			if back, err = open("127.0.0.1:0"); err != nil {
+			back, err = open("127.0.0.1:0")
+			if err != nil {
 				l.t.Error(err)
 				return front, sender
 			}

@@ -88,6 +88,7 @@ func (l *lab) tap() *tap {
 func (w *tap) count(text string) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	client := netip.MustParseAddr(clientAddr).AsSlice()
 	for _, p := range w.packets {
 		const addresses = 14 + 12 // offset of the two IPv4 addresses in the frame
@@ -236,11 +237,13 @@ func TestCannotEncrypt(t *testing.T) {
 	at := netip.MustParseAddr("10.1.1.11")
 	l.change(secret, func(o *network.Overlay) { o.Endpoints = []network.Endpoint{{Addr: at, NodeID: h.id}} })
 	req := engine.Attachment{Networks: []engine.EndpointRequest{{Network: secret, Addr: at}}}
-	if _, err := h.kernel.Attach(t.Context(), "a", req); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the network is encrypted, which does not work on this node: "+message) {
+	if _, err := h.kernel.Attach(t.Context(), "a", req); !errdefs.IsFailedPrecondition(err) ||
+		!strings.Contains(err.Error(), "the network is encrypted, which does not work on this node: "+message) {
 		t.Errorf("a container on the network: %v", err)
 	}
 
-	if found, err := h.kernel.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != secret || !strings.HasPrefix(found[0].What, "the node cannot encrypt: "+message) {
+	if found, err := h.kernel.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != secret ||
+		!strings.HasPrefix(found[0].What, "the node cannot encrypt: "+message) {
 		t.Errorf("the check finds %v %v", found, err)
 	}
 
@@ -262,7 +265,8 @@ func TestCannotEncrypt(t *testing.T) {
 		t.Skip("this kernel needs no program")
 	}
 
-	if _, err := h.kernel.Seal(); err == nil || err.Error() != "the kernel has no WireGuard, and in user space it does not work: stat /nowhere/shoal-wireguard: no such file or directory" {
+	if _, err := h.kernel.Seal(); err == nil ||
+		err.Error() != "the kernel has no WireGuard, and in user space it does not work: stat /nowhere/shoal-wireguard: no such file or directory" {
 		t.Errorf("the program is missing: %v", err)
 	}
 }

@@ -25,7 +25,10 @@ func macArray(a netip.Addr) [6]byte { return [6]byte(network.MAC(a)) }
 func (seg *segment) enableNDPProxy(mtu int) error {
 	const minMTU = 1280 // RFC 8200
 	if mtu < minMTU {
-		return fmt.Errorf("IPv6 needs an MTU of %d, and a tunnel from this host has %d: create the network without IPv6, or raise the MTU of the host's interface", minMTU, mtu)
+		return fmt.Errorf(
+			"IPv6 needs an MTU of %d, and a tunnel from this host has %d: "+
+				"create the network without IPv6, or raise the MTU of the host's interface",
+			minMTU, mtu)
 	}
 
 	return seg.ns.Do(func() error {

@@ -70,6 +70,7 @@ func (seg *segment) restrictSource(ep *endpoint) error {
 
 	seg.antiSpoofMu.Lock()
 	defer seg.antiSpoofMu.Unlock()
+
 	if seg.sources[ep.Outside] == s {
 		return nil
 	}
@@ -86,13 +87,15 @@ func (seg *segment) restrictSource(ep *endpoint) error {
 func (seg *segment) repairAntiSpoofRules(record func(string, ...any)) error {
 	seg.antiSpoofMu.Lock()
 	defer seg.antiSpoofMu.Unlock()
+
 	if len(seg.sources) == 0 {
 		return nil
 	}
 
 	var ok bool
 	err := seg.ns.Do(func() (err error) {
-		if ok, err = seg.rulesBaseline.Intact(antiSpoofTables()); err != nil || !ok {
+		ok, err = seg.rulesBaseline.Intact(antiSpoofTables())
+		if err != nil || !ok {
 			return err
 		}
 

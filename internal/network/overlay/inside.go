@@ -65,10 +65,13 @@ func (set *sandboxSet) repairNamespace(sb *sandbox, record func(string, ...any))
 
 	var linksOK, rulesOK bool
 	err = ns.Do(func() (err error) {
-		if linksOK, err = sb.linksIntact(); err != nil {
+		linksOK, err = sb.linksIntact()
+		if err != nil {
 			return err
 		}
-		if rulesOK, err = sb.rulesBaseline.Intact(sandboxTables()); err != nil || !rulesOK {
+
+		rulesOK, err = sb.rulesBaseline.Intact(sandboxTables())
+		if err != nil || !rulesOK {
 			return err
 		}
 
@@ -215,7 +218,8 @@ func addOnLinkRoute(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet 
 		Protocol:  unix.RTPROT_KERNEL,
 	}
 	if from.Is6() {
-		r.Src, r.Priority = nil, addrconfMetric
+		r.Src = nil
+		r.Priority = addrconfMetric
 	}
 
 	if err := nl.RouteReplace(r); err != nil {

@@ -24,7 +24,8 @@ func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 			continue
 		}
 		if has(name) {
-			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the container already has an interface %s", ep.net.Name, name))
+			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+				"network %s: the container already has an interface %s", ep.net.Name, name))
 		}
 
 		ep.Inside = name
@@ -51,7 +52,8 @@ func (ep *endpoint) applySysctls(ns *netns.Namespace) error {
 		for path, value := range ep.Sysctls {
 			path = strings.Replace(path, engine.IFNAME, ep.Inside, 1)
 			if _, err := setSysctl(path, value); err != nil {
-				return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %s=%s: %s", strings.ReplaceAll(path, "/", "."), value, err))
+				return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+					"sysctl %s=%s: %s", strings.ReplaceAll(path, "/", "."), value, err))
 			}
 		}
 

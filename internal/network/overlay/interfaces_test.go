@@ -51,7 +51,8 @@ func TestInterfaces(t *testing.T) {
 
 	unknown := onNetworks("a")
 	unknown.Networks[0].Sysctls = map[string]string{"net/ipv4/conf/" + engine.IFNAME + "/nothing": "1"}
-	if _, err := h.kernel.Attach(t.Context(), "z", unknown); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "sysctl net.ipv4.conf.eth0.nothing=1") {
+	if _, err := h.kernel.Attach(t.Context(), "z", unknown); !errdefs.IsInvalidArgument(err) ||
+		!strings.Contains(err.Error(), "sysctl net.ipv4.conf.eth0.nothing=1") {
 		t.Errorf("an unknown sysctl: %v", err)
 	}
 

@@ -207,7 +207,8 @@ func (l *lab) runOn(h *labHost, id string, req engine.Attachment) *labContainer 
 	var tcp net.Listener
 	var udp net.PacketConn
 	l.must(ctr.Do(func() (err error) {
-		if tcp, err = net.Listen("tcp", ":80"); err != nil {
+		tcp, err = net.Listen("tcp", ":80")
+		if err != nil {
 			return err
 		}
 
@@ -436,7 +437,8 @@ func (l *lab) sh(ns *netns.Namespace, argv ...string) string {
 		var stderr bytes.Buffer // kept apart, because ip warns about namespaces that vanish while it runs
 		cmd := exec.Command(argv[0], argv[1:]...)
 		cmd.Stderr = &stderr
-		if out, err = cmd.Output(); err != nil {
+		out, err = cmd.Output()
+		if err != nil {
 			err = fmt.Errorf("%v: %w: %s%s", argv, err, out, &stderr)
 		}
 

@@ -35,7 +35,8 @@ func nextHop(f network.Family, a netip.Addr) netip.Addr {
 		return a
 	}
 
-	b, v4 := [16]byte{0: 0xfe, 1: 0x80}, a.As4()
+	b := [16]byte{0: 0xfe, 1: 0x80}
+	v4 := a.As4()
 	copy(b[12:], v4[:])
 	return netip.AddrFrom16(b)
 }
@@ -102,7 +103,10 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 	for _, n := range d.Ingress.Nodes {
 		local := d.Ingress.Nodes[i].Underlay
 		if !n.Addr.Is4() || n.Underlay.BitLen() != local.BitLen() {
-			msg := fmt.Sprintf("cannot tunnel from %s to %s, the address of node %s: give both nodes addresses of the same family with --data-path-addr", local, n.Underlay, n.ID)
+			msg := fmt.Sprintf(
+				"cannot tunnel from %s to %s, the address of node %s: "+
+					"give both nodes addresses of the same family with --data-path-addr",
+				local, n.Underlay, n.ID)
 			meshErr = errors.Join(meshErr, errdefs.ErrFailedPrecondition.WithMessage(msg))
 			continue
 		}
@@ -145,7 +149,8 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 
 // addIPv6 adds the IPv6 routes and peers, if the mesh has IPv6. hops maps node IDs to IPv4 next hops.
 func (m *mesh) addIPv6(hops map[string]netip.Addr) {
-	if m.ingress6 = m.ingress.IPv6(); m.ingress6 == nil {
+	m.ingress6 = m.ingress.IPv6()
+	if m.ingress6 == nil {
 		return
 	}
 
@@ -230,7 +235,8 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 		v, isVXLAN := old.(*netlink.Vxlan)
 		sameTransport := true
 		if isVXLAN {
-			if sameTransport, err = k.usesTransport(v, tr); err != nil {
+			sameTransport, err = k.usesTransport(v, tr)
+			if err != nil {
 				return false, err
 			}
 		}
@@ -552,7 +558,10 @@ func taskRoute(links meshLinks, a, hop netip.Addr) *netlink.Route {
 		Protocol:  routeProtocol,
 	}
 	if hop.IsValid() {
-		r.LinkIndex, r.Gw, r.Scope, r.Flags = links.tunnel, hop.AsSlice(), netlink.SCOPE_UNIVERSE, int(netlink.FLAG_ONLINK)
+		r.LinkIndex = links.tunnel
+		r.Gw = hop.AsSlice()
+		r.Scope = netlink.SCOPE_UNIVERSE
+		r.Flags = int(netlink.FLAG_ONLINK)
 	}
 
 	return r
@@ -580,8 +589,12 @@ func replyRoute(f network.Family, tunnel int) *netlink.Route {
 func (k *Kernel) replyRule(f network.Family) *netlink.Rule {
 	mask := uint32(balance.MarkMask)
 	r := netlink.NewRule()
-	r.Family, r.Priority, r.Table = int(f), rulePriority, replyTable
-	r.Mark, r.Mask, r.IifName = balance.MarkBase, &mask, k.cfg.BridgeName
+	r.Family = int(f)
+	r.Priority = rulePriority
+	r.Table = replyTable
+	r.Mark = balance.MarkBase
+	r.Mask = &mask
+	r.IifName = k.cfg.BridgeName
 	return r
 }
 

@@ -199,7 +199,9 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 		*netns.Namespace
 		to string
 	}{
-		"client": {l.client, l.hosts[0].addr + ":8082"}, "node": {l.hosts[0].Namespace, "127.0.0.1:8082"}, "container": {l.containers[0].Namespace, l.hosts[0].addr + ":8082"},
+		"client":    {l.client, l.hosts[0].addr + ":8082"},
+		"node":      {l.hosts[0].Namespace, "127.0.0.1:8082"},
+		"container": {l.containers[0].Namespace, l.hosts[0].addr + ":8082"},
 	} {
 		c, err := dial(from.Namespace, "tcp", "", from.to)
 		if err != nil {
@@ -212,7 +214,8 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 
 		start := time.Now()
 		_ = c.SetDeadline(start.Add(10 * time.Second))
-		if _, err = fmt.Fprintf(c, "put %d\n", size); err == nil {
+		_, err = fmt.Fprintf(c, "put %d\n", size)
+		if err == nil {
 			_, err = c.Write(make([]byte, size))
 		}
 

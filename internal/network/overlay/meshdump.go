@@ -44,7 +44,8 @@ func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 	}
 
 	var err error
-	if m.peers, err = k.readMeshPeers(links.tunnel); err != nil {
+	m.peers, err = k.readMeshPeers(links.tunnel)
+	if err != nil {
 		return nil, err
 	}
 

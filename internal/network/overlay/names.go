@@ -131,11 +131,13 @@ func (set *sandboxSet) listenDNS(sb *sandbox, ns *netns.Namespace) error {
 	var tcp net.Listener
 	// Use ephemeral ports, because the container may run its own server on port 53.
 	err := ns.Do(func() (err error) {
-		if udp, err = net.ListenPacket("udp4", dns.Addr+":0"); err != nil {
+		udp, err = net.ListenPacket("udp4", dns.Addr+":0")
+		if err != nil {
 			return err
 		}
 
-		if tcp, err = net.Listen("tcp4", dns.Addr+":0"); err != nil {
+		tcp, err = net.Listen("tcp4", dns.Addr+":0")
+		if err != nil {
 			_ = udp.Close()
 		}
 
@@ -145,7 +147,8 @@ func (set *sandboxSet) listenDNS(sb *sandbox, ns *netns.Namespace) error {
 		return err
 	}
 
-	sb.dnsPorts, sb.dnsRedirected = [2]uint16{portOf(udp.LocalAddr()), portOf(tcp.Addr())}, false
+	sb.dnsPorts = [2]uint16{portOf(udp.LocalAddr()), portOf(tcp.Addr())}
+	sb.dnsRedirected = false
 	sb.dnsSession = set.dns.Serve(set.dnsView(sb), udp, tcp)
 	return nil
 }

@@ -56,7 +56,8 @@ func (l *lab) startNameServer(ns *netns.Namespace, at, answer string) {
 	var udp net.PacketConn
 	var tcp net.Listener
 	l.must(ns.Do(func() (err error) {
-		if udp, err = net.ListenPacket("udp4", at+":53"); err != nil {
+		udp, err = net.ListenPacket("udp4", at+":53")
+		if err != nil {
 			return err
 		}
 
@@ -227,7 +228,8 @@ func TestConcurrentNetworks(t *testing.T) {
 
 				a, err := k.Attach(t.Context(), name+"a", withNames(name, "a"))
 				b, berr := k.Attach(t.Context(), name+"b", withNames(name, "b"))
-				if err = errors.Join(err, berr); err != nil {
+				err = errors.Join(err, berr)
+				if err != nil {
 					t.Error(err)
 					return
 				}

@@ -38,13 +38,15 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if !k.subnet.IsValid() {
 		return nil, errDown()
 	}
 
 	var taken local.UsedSubnets
 	var err error
-	if taken.Host, err = k.Routed(); err != nil {
+	taken.Host, err = k.Routed()
+	if err != nil {
 		return nil, err
 	}
 
@@ -55,7 +57,8 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 
 	n, err := k.sandboxes.createNetwork(r, taken, func(n local.Network) error {
 		if _, err := k.nl.LinkByName(n.BridgeName()); n.IsBridge() && err == nil {
-			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("cannot create network %s (%s): the host has an interface of that name", n.ID, n.BridgeName()))
+			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
+				"cannot create network %s (%s): the host has an interface of that name", n.ID, n.BridgeName()))
 		}
 
 		return nil
@@ -86,6 +89,7 @@ func (k *Kernel) RemoveNetwork(ctx context.Context, ref string) (*apinetwork.Ins
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	n, err := k.sandboxes.removeNetwork(ref)
 	if err != nil {
 		return nil, err
@@ -126,6 +130,7 @@ func (k *Kernel) tearDownNetwork(ctx context.Context, n local.Network) error {
 func (k *Kernel) LocalNetworks() []apinetwork.Inspect {
 	k.sandboxes.mu.Lock()
 	defer k.sandboxes.mu.Unlock()
+
 	var out []apinetwork.Inspect
 	for _, n := range k.sandboxes.networks.All() {
 		out = append(out, k.sandboxes.networks.Inspect(n.ID))
@@ -137,6 +142,7 @@ func (k *Kernel) LocalNetworks() []apinetwork.Inspect {
 func (k *Kernel) FindNetwork(ref string) (*apinetwork.Inspect, error) {
 	k.sandboxes.mu.Lock()
 	defer k.sandboxes.mu.Unlock()
+
 	n, err := k.sandboxes.networks.Find(ref)
 	if err != nil {
 		return nil, err
@@ -192,15 +198,21 @@ func (set *sandboxSet) loadNetworks() error {
 }
 
 // createNetwork registers and saves a new network, unless check rejects it.
-func (set *sandboxSet) createNetwork(r apinetwork.CreateRequest, taken local.UsedSubnets, check func(local.Network) error) (local.Network, error) {
+func (set *sandboxSet) createNetwork(
+	r apinetwork.CreateRequest,
+	taken local.UsedSubnets,
+	check func(local.Network) error,
+) (local.Network, error) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	n, err := set.networks.Create(newID(), r, taken, time.Now().UTC())
 	if err != nil {
 		return n, err
 	}
 
-	if err = check(n); err == nil {
+	err = check(n)
+	if err == nil {
 		err = writeJSON(set.networkFile(n.ID), n)
 	}
 	if err != nil {
@@ -220,6 +232,7 @@ func (set *sandboxSet) removeNetwork(ref string) (local.Network, error) {
 func (set *sandboxSet) forgetNetwork(n local.Network) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	if _, err := set.networks.Find(n.ID); err == nil {
 		_, _ = set.networks.Remove(n.ID)
 	}
@@ -229,8 +242,10 @@ func (set *sandboxSet) forgetNetwork(n local.Network) {
 func (set *sandboxSet) restoreNetwork(n local.Network) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	if err := set.networks.Add(n); err != nil {
-		set.cfg.Log.Warn("a network that could not be removed is gone from the list until the next start", "network", n.Name, "error", err)
+		set.cfg.Log.Warn("a network that could not be removed is gone from the list until the next start",
+			"network", n.Name, "error", err)
 	}
 }
 

@@ -45,9 +45,15 @@ func TestNetworks(t *testing.T) {
 	bound := onNetworks("apart")
 	bound.Ports = []engine.PortRequest{portRequest("80/tcp", "", 8081)}
 	containers := map[string]*labContainer{
-		"f1": l.runOn(h, "f1", web), "f2": l.runOn(h, "f2", onNetworks("front")), "b1": l.runOn(h, "b1", onNetworks("back")), "both": l.runOn(h, "both", onNetworks("front", "back")),
-		"i1": l.runOn(h, "i1", onNetworks("inner")), "i2": l.runOn(h, "i2", onNetworks("inner", "front")), "a1": l.runOn(h, "a1", bound), "a2": l.runOn(h, "a2", onNetworks("apart")),
-		"old": l.run(h, "old", ""),
+		"f1":   l.runOn(h, "f1", web),
+		"f2":   l.runOn(h, "f2", onNetworks("front")),
+		"b1":   l.runOn(h, "b1", onNetworks("back")),
+		"both": l.runOn(h, "both", onNetworks("front", "back")),
+		"i1":   l.runOn(h, "i1", onNetworks("inner")),
+		"i2":   l.runOn(h, "i2", onNetworks("inner", "front")),
+		"a1":   l.runOn(h, "a1", bound),
+		"a2":   l.runOn(h, "a2", onNetworks("apart")),
+		"old":  l.run(h, "old", ""),
 	}
 	if out := l.sh(containers["b1"].Namespace, "ip", "link", "show", "eth0"); !strings.Contains(out, "mtu 1400") {
 		t.Error(out)
@@ -236,7 +242,8 @@ func TestConnect(t *testing.T) {
 	reattach("back to the first", "dev eth0", onNetworks("a", "b"))
 	reattach("internal only", "", onNetworks("inner"))
 	if inner.Internal {
-		if out := l.sh(c.Namespace, "ip", "-4", "-br", "addr"); strings.Count(out, "eth") != 1 || !strings.Contains(out, inner.IPAM.Config[0].Subnet.Addr().String()[:6]) {
+		if out := l.sh(c.Namespace, "ip", "-4", "-br", "addr"); strings.Count(out, "eth") != 1 ||
+			!strings.Contains(out, inner.IPAM.Config[0].Subnet.Addr().String()[:6]) {
 			t.Error(out)
 		}
 	}

@@ -94,13 +94,18 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 		}
 	}()
 
-	if k.host, err = netns.Open(cfg.NetNS); err != nil {
+	k.host, err = netns.Open(cfg.NetNS)
+	if err != nil {
 		return nil, err
 	}
-	if k.ipv6, err = k.hasIPv6(); err != nil {
+
+	k.ipv6, err = k.hasIPv6()
+	if err != nil {
 		return nil, err
 	}
-	if k.nl, err = k.host.Netlink(netlinkFamilies...); err != nil {
+
+	k.nl, err = k.host.Netlink(netlinkFamilies...)
+	if err != nil {
 		return nil, fmt.Errorf("open netlink: %w", err)
 	}
 
@@ -118,7 +123,9 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	if err := k.initEncryption(); err != nil {
 		return nil, err
 	}
-	if k.sandboxes, err = loadSandboxes(cfg, bridge, k.host, k.ipv6, k.nl, &k.segments); err != nil {
+
+	k.sandboxes, err = loadSandboxes(cfg, bridge, k.host, k.ipv6, k.nl, &k.segments)
+	if err != nil {
 		return nil, err
 	}
 	if err := k.loadSegments(); err != nil {
@@ -168,6 +175,7 @@ func (k *Kernel) Connections() (map[netip.Addr]uint64, error) { return k.rules.C
 func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	old := k.want
 	k.want = &d
 	k.logMeshConflicts(old)
@@ -210,6 +218,7 @@ func (k *Kernel) repair(ctx context.Context) error {
 func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	err := k.reconcile(ctx)
 	found := append(k.changes, k.encryptionFindings(ctx)...)
 	if k.want != nil {
@@ -295,6 +304,7 @@ func (k *Kernel) Close() error {
 func (k *Kernel) Down(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.want, k.have = nil, nil
 	errs := []error{
 		k.rules.Remove(ctx),

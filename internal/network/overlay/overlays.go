@@ -33,7 +33,8 @@ func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 		wanted[o.ID] = true
 		if o.Encrypted {
 			// Without WireGuard the network gets no segment and rejects containers. Other networks are unaffected.
-			if k.segments.setEncryptErr(o.ID, k.encryptErr); k.encryptErr != nil {
+			k.segments.setEncryptErr(o.ID, k.encryptErr)
+			if k.encryptErr != nil {
 				errs = append(errs, k.sandboxes.registerOverlay(o))
 				continue
 			}
@@ -82,7 +83,8 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 
 	if seg == nil {
 		var err error
-		if seg, err = k.openSegment(o.ID); err != nil {
+		seg, err = k.openSegment(o.ID)
+		if err != nil {
 			return err
 		}
 
@@ -108,14 +110,16 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	}
 
 	if reset {
-		if links, err = seg.readLinks(true); err != nil {
+		links, err = seg.readLinks(true)
+		if err != nil {
 			return err
 		}
 	}
 
 	tunnel := links[segmentTunnel].Attrs().Index
 	if reread || reset {
-		if have, err = seg.readNeighbors(tunnel); err != nil {
+		have, err = seg.readNeighbors(tunnel)
+		if err != nil {
 			return err
 		}
 	} else {
@@ -129,8 +133,11 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 
 	seg.mu.Lock()
 	same := seg.overlay == o
-	if seg.mtu = mtu; !same {
-		seg.overlay, seg.vips, seg.names = o, virtual.Arrange(seg.vips, o.VIPs), dnsNamesOf(o)
+	seg.mtu = mtu
+	if !same {
+		seg.overlay = o
+		seg.vips = virtual.Arrange(seg.vips, o.VIPs)
+		seg.names = dnsNamesOf(o)
 	}
 	seg.mu.Unlock()
 
@@ -209,6 +216,7 @@ func (k *Kernel) removeAllSegments() error {
 
 	k.segments.mu.Lock()
 	defer k.segments.mu.Unlock()
+
 	k.segments.byID = map[string]*segment{}
 	return errors.Join(errs...)
 }
@@ -219,6 +227,7 @@ func (set *sandboxSet) registerOverlay(o *network.Overlay) error {
 	n := local.FromOverlay(o)
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	if _, err := os.Stat(set.networkFile(n.ID)); errors.Is(err, fs.ErrNotExist) {
 		if err := writeJSON(set.networkFile(n.ID), n); err != nil {
 			return err
@@ -233,6 +242,7 @@ func (set *sandboxSet) registerOverlay(o *network.Overlay) error {
 func (set *sandboxSet) unregisterOverlay(id string) (bool, error) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	if !set.networks.RemoveOverlay(id) {
 		return false, nil
 	}
@@ -247,6 +257,7 @@ func (set *sandboxSet) unregisterOverlay(id string) (bool, error) {
 func (set *sandboxSet) overlayNetworks() []local.Network {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	var out []local.Network
 	for _, n := range set.networks.All() {
 		if n.IsOverlay() {
@@ -297,6 +308,7 @@ const maxParallelUpdates = 32
 func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMap, record func(string, ...any)) error {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
+
 	ep := sb.endpointOn(networkID)
 	if ep == nil || !netns.Exists(set.netnsPath(sb)) {
 		return nil
@@ -330,8 +342,12 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 		}
 
 		v := netlink.NewVeth(netlink.LinkAttrs{Name: ep.Outside, MTU: mtu, TxQLen: -1})
-		v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = ep.Inside, net.HardwareAddr(ep.MAC), netlink.NsFd(ns.FD()), uint32(mtu)
-		if err = seg.nl.LinkAdd(v); err == nil {
+		v.PeerName = ep.Inside
+		v.PeerHardwareAddr = net.HardwareAddr(ep.MAC)
+		v.PeerNamespace = netlink.NsFd(ns.FD())
+		v.PeerMTU = uint32(mtu)
+		err = seg.nl.LinkAdd(v)
+		if err == nil {
 			iface, err = nl.LinkByName(ep.Inside)
 		}
 	}
@@ -413,6 +429,7 @@ func (set *sandboxSet) applyVIPs(sb *sandbox) error {
 		return fmt.Errorf("virtual addresses of container %s: %w", sb.ID, err)
 	}
 
-	sb.vips, sb.vipsApplied = vips, true
+	sb.vips = vips
+	sb.vipsApplied = true
 	return nil
 }

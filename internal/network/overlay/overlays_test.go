@@ -96,15 +96,9 @@ func (l *overlayLab) runIn(h *labHost, name, id, addr string) *labContainer {
 	l.t.Helper()
 	a := netip.MustParseAddr(addr)
 	l.change(id, func(o *network.Overlay) {
-		o.Endpoints = append(o.Endpoints, network.Endpoint{
-			Addr:   a,
-			NodeID: h.id,
-		})
+		o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: a, NodeID: h.id})
 	})
-	return l.runOn(h, name, engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
-		Network: id,
-		Addr:    a,
-	}}})
+	return l.runOn(h, name, engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {Network: id, Addr: a}}})
 }
 
 func (l *overlayLab) reaches(from *labContainer, to string, want string, seen string) {
@@ -339,10 +333,7 @@ func TestOverlayIsRepaired(t *testing.T) {
 func TestOverlaySurvivesTheDaemon(t *testing.T) {
 	l, id, containers := threeHostOverlay(t)
 	l.change(id, func(o *network.Overlay) {
-		o.VIPs = []network.VIP{{
-			Addr:     netip.MustParseAddr("10.1.1.2"),
-			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.13")},
-		}}
+		o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2"), Backends: []netip.Addr{netip.MustParseAddr("10.1.1.13")}}}
 	})
 	c, err := dial(containers[0].Namespace, "tcp", "", "10.1.1.2:80")
 	l.must(err)
@@ -407,10 +398,7 @@ func TestManyOnOneHost(t *testing.T) {
 	h, id := l.hosts[0], l.addOverlay(1)
 	l.change(id, func(o *network.Overlay) {
 		for i := range 100 {
-			o.Endpoints = append(o.Endpoints, network.Endpoint{
-				Addr:   netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}),
-				NodeID: h.id,
-			})
+			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}), NodeID: h.id})
 		}
 	})
 	for i, e := range l.nets[id].Endpoints {

@@ -35,11 +35,14 @@ func ensureParent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
 		base, err := nl.LinkByName(baseName)
 		switch {
 		case isLinkNotFound(err):
-			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the host has no interface %s", n.Name, baseName))
+			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+				"network %s: the host has no interface %s", n.Name, baseName))
 		case err != nil:
 			return nil, err
 		case id < 1 || id > maxVLAN:
-			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("network %s: the host has no interface %s, and it is not the name of a VLAN from 1 to %d, as %s.10 is", n.Name, n.Parent(), maxVLAN, baseName))
+			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+				"network %s: the host has no interface %s, and it is not the name of a VLAN from 1 to %d, as %s.10 is",
+				n.Name, n.Parent(), maxVLAN, baseName))
 		}
 
 		attrs.ParentIndex = base.Attrs().Index
@@ -120,7 +123,9 @@ func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl 
 	if err := set.nl.LinkAdd(l); err != nil && !errors.Is(err, unix.EEXIST) { // left by a crash
 		return fmt.Errorf("create %s interface on %s: %w", l.Type(), ep.net.Parent(), err)
 	}
-	if l, err = nl.LinkByName(ep.Outside); err != nil {
+
+	l, err = nl.LinkByName(ep.Outside)
+	if err != nil {
 		return err
 	}
 

@@ -29,7 +29,8 @@ func TestMacvlan(t *testing.T) {
 	}
 	nowhere := lan
 	nowhere.Options = map[string]string{"parent": "eth7"}
-	if _, err := h.kernel.CreateNetwork(t.Context(), nowhere); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "the host has no interface eth7") {
+	if _, err := h.kernel.CreateNetwork(t.Context(), nowhere); !errdefs.IsInvalidArgument(err) ||
+		!strings.Contains(err.Error(), "the host has no interface eth7") {
 		t.Errorf("on an interface that is not there: %v", err)
 	}
 

@@ -148,7 +148,10 @@ func (set *sandboxSet) createVeth(ep *endpoint, ns *netns.Namespace) error {
 	}
 
 	v := netlink.NewVeth(netlink.LinkAttrs{Name: ep.Outside, MTU: mtu, TxQLen: -1})
-	v.PeerName, v.PeerHardwareAddr, v.PeerNamespace, v.PeerMTU = ep.Inside, net.HardwareAddr(ep.MAC), netlink.NsFd(ns.FD()), uint32(mtu)
+	v.PeerName = ep.Inside
+	v.PeerHardwareAddr = net.HardwareAddr(ep.MAC)
+	v.PeerNamespace = netlink.NsFd(ns.FD())
+	v.PeerMTU = uint32(mtu)
 	return set.nl.LinkAdd(v)
 }
 
@@ -264,7 +267,13 @@ func (set *sandboxSet) families() []network.Family {
 }
 
 // configureInterface sets the addresses and on-link routes of ep's interface in the sandbox, and brings it up.
-func (set *sandboxSet) configureInterface(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netlink.Handle, iface netlink.Link) error {
+func (set *sandboxSet) configureInterface(
+	sb *sandbox,
+	ep *endpoint,
+	ns *netns.Namespace,
+	nl *netlink.Handle,
+	iface netlink.Link,
+) error {
 	switch {
 	case ep.hasIPv6():
 		if err := setIPv6Sysctls(ns, ep.Inside, ipv6Sysctls); err != nil {
@@ -423,6 +432,7 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	delete(set.byID, sb.ID)
 	for _, ep := range sb.Endpoints {
 		set.networks.Leave(ep.NetworkID, ep.ID)
@@ -454,7 +464,8 @@ func (set *sandboxSet) readHostLinks() (links hostLinks, err error) {
 		}
 	}
 
-	if links.neighbors, err = permanentNeighbors(set.nl, links.index[set.cfg.BridgeName], set.families()); err != nil {
+	links.neighbors, err = permanentNeighbors(set.nl, links.index[set.cfg.BridgeName], set.families())
+	if err != nil {
 		return links, err
 	}
 
@@ -470,7 +481,9 @@ func (links hostLinks) isAttached(sb *sandbox) bool {
 		}
 	}
 
-	return !slices.ContainsFunc(sb.meshAddrs(), func(a netip.Addr) bool { return links.neighbors[a] != sb.bridgeEndpoint().MAC.String() })
+	return !slices.ContainsFunc(sb.meshAddrs(), func(a netip.Addr) bool {
+		return links.neighbors[a] != sb.bridgeEndpoint().MAC.String()
+	})
 }
 
 // repairAll repairs every sandbox. It logs the failure of a single sandbox and continues.
@@ -498,6 +511,7 @@ func (set *sandboxSet) repairAll(ctx context.Context, record func(string, ...any
 func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(string, ...any)) (err error) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
+
 	set.mu.Lock()
 	current := set.byID[sb.ID] == sb
 	if addr6 := set.meshAddr6(sb.Ingress, sb.Ingress6); current && addr6 != sb.Ingress6 {
@@ -505,7 +519,8 @@ func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(
 			set.removeMeshNeighbors(sb)
 		}
 
-		sb.Ingress6, sb.addrsChanged = addr6, true
+		sb.Ingress6 = addr6
+		sb.addrsChanged = true
 		if err := writeJSON(set.file(sb.ID), sb); err != nil {
 			set.mu.Unlock()
 			return err
@@ -518,7 +533,8 @@ func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(
 	}
 
 	if !links.isAttached(sb) { // the sandbox may be newer than the snapshot
-		if *links, err = set.readHostLinks(); err != nil {
+		*links, err = set.readHostLinks()
+		if err != nil {
 			return err
 		}
 	}

@@ -20,7 +20,12 @@ import (
 
 // allocatePorts allocates the host ports that sb requests. If the request is unchanged, sb keeps its ports. The
 // caller must hold sb.mu.
-func (set *sandboxSet) allocatePorts(sb *sandbox, want []engine.PortRequest, swarm []network.Port, probe ports.Probe) error {
+func (set *sandboxSet) allocatePorts(
+	sb *sandbox,
+	want []engine.PortRequest,
+	swarm []network.Port,
+	probe ports.Probe,
+) error {
 	want = sb.withHostBinding(want)
 	modeChanged := func(p engine.PublishedPort) bool {
 		return (p.HostPort == 0) != sb.isRouted(network.FamilyOf(p.HostIP))
@@ -33,13 +38,16 @@ func (set *sandboxSet) allocatePorts(sb *sandbox, want []engine.PortRequest, swa
 
 	set.mu.Lock()
 	set.ports.Release(sb.ID)
-	wildcards := slices.DeleteFunc(ports.Wildcards(sb.toEngine()), func(a netip.Addr) bool { return sb.isRouted(network.FamilyOf(a)) })
+	wildcards := slices.DeleteFunc(ports.Wildcards(sb.toEngine()), func(a netip.Addr) bool {
+		return sb.isRouted(network.FamilyOf(a))
+	})
 	got, err := set.ports.Allocate(ports.Holder{ID: sb.ID, Name: sb.Name, Wildcards: wildcards}, onHost, swarm, probe)
 	if err != nil {
 		want, routed = nil, nil
 	}
 
-	sb.Asked, sb.Ports = slices.Clone(want), append(got, routed...)
+	sb.Asked = slices.Clone(want)
+	sb.Ports = append(got, routed...)
 	set.mu.Unlock()
 
 	return errors.Join(err, writeJSON(set.file(sb.ID), sb))
@@ -80,6 +88,7 @@ func (sb *sandbox) splitPorts(want []engine.PortRequest) (onHost []engine.PortRe
 func (set *sandboxSet) directPorts() []balance.DirectPort {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	var list []balance.DirectPort
 	for _, sb := range set.byID {
 		for _, p := range sb.Ports {
@@ -125,6 +134,7 @@ func (sb *sandbox) withHostBinding(want []engine.PortRequest) []engine.PortReque
 func (set *sandboxSet) publishedPorts() []balance.PublishedPort {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	var list []balance.PublishedPort
 	for _, sb := range set.byID {
 		for _, p := range sb.Ports {
@@ -153,6 +163,7 @@ func (set *sandboxSet) publishedPorts() []balance.PublishedPort {
 func (k *Kernel) swarmPorts() []network.Port {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if k.want == nil || k.want.Ingress == nil {
 		return nil
 	}

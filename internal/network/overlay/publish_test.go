@@ -112,7 +112,8 @@ func TestPublishBesideProcesses(t *testing.T) {
 	var tcp net.Listener
 	var udp net.PacketConn
 	l.must(h.Do(func() (err error) {
-		if tcp, err = net.Listen("tcp4", "127.0.0.1:9000"); err != nil {
+		tcp, err = net.Listen("tcp4", "127.0.0.1:9000")
+		if err != nil {
 			return err
 		}
 
@@ -140,7 +141,8 @@ func TestPublishBesideProcesses(t *testing.T) {
 	l.apply(meshPort{"tcp", 9000, []*labContainer{web}}, meshPort{"tcp", 9002, []*labContainer{web}}, meshPort{"udp", 9001, []*labContainer{web}})
 	found, err := h.kernel.Check(t.Context())
 	l.must(err)
-	if len(found) != 2 || !strings.HasPrefix(found[0].What, "process overlay.test (") || !strings.HasSuffix(found[0].What, " listens on port 9000/tcp, which a service publishes on every node: connections go to the service") {
+	if len(found) != 2 || !strings.HasPrefix(found[0].What, "process overlay.test (") ||
+		!strings.HasSuffix(found[0].What, " listens on port 9000/tcp, which a service publishes on every node: connections go to the service") {
 		t.Errorf("%v", found)
 	}
 

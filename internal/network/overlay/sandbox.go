@@ -17,7 +17,9 @@ func (k *Kernel) Attach(ctx context.Context, id string, req engine.Attachment) (
 		return engine.Sandbox{}, fmt.Errorf("invalid container ID %q: %w", id, errdefs.ErrInvalidArgument)
 	}
 	if req.Ingress.IsValid() && !req.Ingress.Is4() {
-		return engine.Sandbox{}, fmt.Errorf("ingress address %s of container %s: the routing mesh does not support IPv6 yet: %w", req.Ingress, id, errdefs.ErrNotImplemented)
+		return engine.Sandbox{}, fmt.Errorf(
+			"ingress address %s of container %s: the routing mesh does not support IPv6 yet: %w",
+			req.Ingress, id, errdefs.ErrNotImplemented)
 	}
 	if err := ctx.Err(); err != nil {
 		return engine.Sandbox{}, err

@@ -64,6 +64,7 @@ func (s *segments) get(id string) *segment {
 func (s *segments) all() []*segment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	out := make([]*segment, 0, len(s.byID))
 	for _, seg := range s.byID {
 		out = append(out, seg)
@@ -127,11 +128,13 @@ func (k *Kernel) openSegment(id string) (*segment, error) {
 	}
 
 	var err error
-	if seg.ns, err = netns.Open(seg.path); err != nil {
+	seg.ns, err = netns.Open(seg.path)
+	if err != nil {
 		return nil, err
 	}
 
-	if seg.nl, err = seg.ns.Netlink(unix.NETLINK_ROUTE); err != nil {
+	seg.nl, err = seg.ns.Netlink(unix.NETLINK_ROUTE)
+	if err != nil {
 		_ = seg.ns.Close()
 		return nil, err
 	}
@@ -196,7 +199,12 @@ func (l linkMap) isAttached(ep *endpoint) bool {
 
 // ensureSegmentLinks creates or repairs the segment's bridge and tunnel; links holds the existing interfaces. It
 // returns the network's MTU and whether the tunnel may have lost its neighbors.
-func (k *Kernel) ensureSegmentLinks(seg *segment, o *network.Overlay, self network.Peer, links linkMap) (mtu int, reset bool, err error) {
+func (k *Kernel) ensureSegmentLinks(
+	seg *segment,
+	o *network.Overlay,
+	self network.Peer,
+	links linkMap,
+) (mtu int, reset bool, err error) {
 	tr, err := k.transportFor(o.Encrypted, self)
 	if err != nil {
 		return 0, false, err
@@ -219,7 +227,9 @@ func (k *Kernel) ensureSegmentLinks(seg *segment, o *network.Overlay, self netwo
 			},
 			MulticastSnooping: new(bool),
 		}
-		if err = seg.nl.LinkAdd(bridge); err == nil {
+
+		err = seg.nl.LinkAdd(bridge)
+		if err == nil {
 			bridge, err = seg.nl.LinkByName(segmentBridge)
 		}
 	}
@@ -304,7 +314,12 @@ func (seg *segment) currentMTU() int {
 
 // createTunnel creates dev in the transport's namespace, where its UDP socket stays. It then moves the device to ns,
 // whose netlink handle is to, and renames it.
-func (tr transport) createTunnel(dev *netlink.Vxlan, to *netlink.Handle, ns *netns.Namespace, name string) (netlink.Link, error) {
+func (tr transport) createTunnel(
+	dev *netlink.Vxlan,
+	to *netlink.Handle,
+	ns *netns.Namespace,
+	name string,
+) (netlink.Link, error) {
 	if old, err := tr.nl.LinkByName(dev.Name); err == nil {
 		if err := tr.nl.LinkDel(old); err != nil {
 			return nil, err
@@ -313,7 +328,10 @@ func (tr transport) createTunnel(dev *netlink.Vxlan, to *netlink.Handle, ns *net
 
 	if err := tr.nl.LinkAdd(dev); err != nil {
 		if errors.Is(err, unix.EEXIST) {
-			return nil, fmt.Errorf("the host has another tunnel with the VXLAN identifier %d on port %d: remove it, or give the network another identifier: %w", dev.VxlanId, dev.Port, err)
+			return nil, fmt.Errorf(
+				"the host has another tunnel with the VXLAN identifier %d on port %d: "+
+					"remove it, or give the network another identifier: %w",
+				dev.VxlanId, dev.Port, err)
 		}
 
 		return nil, err

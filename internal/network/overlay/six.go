@@ -36,6 +36,7 @@ func (k *Kernel) hasIPv6() (has bool, err error) {
 func (set *sandboxSet) setMeshSubnets(subnets [2]netip.Prefix) (changed bool) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	set.meshSubnets = subnets
 	for _, sb := range set.byID {
 		changed = changed || sb.Ingress6 != set.meshAddr6(sb.Ingress, sb.Ingress6)

@@ -62,13 +62,10 @@ func TestOverlayTwoFamilies(t *testing.T) {
 
 	vip, vip6 := netip.MustParseAddr("10.1.1.2"), netip.MustParseAddr("fd01::2")
 	l.change(id, func(o *network.Overlay) {
-		o.VIPs = []network.VIP{{
-			Addr:     vip,
-			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")},
-		}, {
-			Addr:     vip6,
-			Backends: []netip.Addr{netip.MustParseAddr("fd01::12")},
-		}}
+		o.VIPs = []network.VIP{
+			{Addr: vip, Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")}},
+			{Addr: vip6, Backends: []netip.Addr{netip.MustParseAddr("fd01::12")}},
+		}
 	})
 	l.reaches(containers[0], "[fd01::2]", "c2", "fd01::11")
 	l.reaches(containers[0], "10.1.1.2", "c2", "10.1.1.11")
@@ -198,7 +195,8 @@ func TestTunnelsOverIPv6(t *testing.T) {
 		l.must(h.kernel.Apply(t.Context(), d))
 	}
 
-	if out := l.sh(l.hosts[0].Namespace, "ip", "-d", "link", "show", "shoal-vx"); !strings.Contains(out, "mtu 1430") || !strings.Contains(out, "local fd77::1") {
+	if out := l.sh(l.hosts[0].Namespace, "ip", "-d", "link", "show", "shoal-vx"); !strings.Contains(out, "mtu 1430") ||
+		!strings.Contains(out, "local fd77::1") {
 		t.Errorf("the tunnel: %s", out)
 	}
 
@@ -209,7 +207,9 @@ func TestTunnelsOverIPv6(t *testing.T) {
 		who  string
 		seen string
 	}{
-		{l.client, "[fd77::1]:8080", "task", client6}, {l.client, l.hosts[0].addr + ":8080", "task", clientAddr}, {l.hosts[0].Namespace, "[fd77::1]:8080", "task", ""},
+		{l.client, "[fd77::1]:8080", "task", client6},
+		{l.client, l.hosts[0].addr + ":8080", "task", clientAddr},
+		{l.hosts[0].Namespace, "[fd77::1]:8080", "task", ""},
 		{containers[0].Namespace, "[fd01::12]:80", "c2", "fd01::11"}, {containers[1].Namespace, "10.1.1.11:80", "c1", "10.1.1.12"},
 	} {
 		conn, err := dial(c.from, "tcp", "", c.to)

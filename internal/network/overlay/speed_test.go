@@ -35,10 +35,7 @@ func bigDesired(h *labHost, nodes, ports int) network.Desired {
 		q := network.Port{Protocol: "tcp", Published: uint16(10000 + p)}
 		for b := range 10 {
 			mesh = mesh.Next()
-			ing.Endpoints = append(ing.Endpoints, network.Endpoint{
-				Addr:   mesh,
-				NodeID: fmt.Sprintf("n%d", 1+(p+b)%nodes),
-			})
+			ing.Endpoints = append(ing.Endpoints, network.Endpoint{Addr: mesh, NodeID: fmt.Sprintf("n%d", 1+(p+b)%nodes)})
 			q.Backends = append(q.Backends, network.Backend{Addr: mesh, Port: 80})
 		}
 
@@ -136,13 +133,10 @@ func BenchmarkBackend(b *testing.B) {
 	h, id := l.hosts[0], l.addOverlay(1)
 	o := *l.nets[id]
 	o.Subnets[0].Prefix = netip.MustParsePrefix("10.1.0.0/16")
-	o.Peers = []network.Peer{{
-		NodeID:   h.id,
-		Underlay: netip.MustParseAddr(h.addr),
-	}, {
-		NodeID:   "other",
-		Underlay: netip.MustParseAddr("198.18.77.200"),
-	}}
+	o.Peers = []network.Peer{
+		{NodeID: h.id, Underlay: netip.MustParseAddr(h.addr)},
+		{NodeID: "other", Underlay: netip.MustParseAddr("198.18.77.200")},
+	}
 	v := network.VIP{Addr: netip.MustParseAddr("10.1.0.2")}
 	for i := range tasks {
 		a := netip.AddrFrom4([4]byte{10, 1, byte(8 + i>>8), byte(i)})
@@ -188,29 +182,20 @@ func BenchmarkNetworks(b *testing.B) {
 	l := newOverlayLab(b, 1)
 	h := l.hosts[0]
 	d := l.desired(h)
-	peers := []network.Peer{{
-		NodeID:   h.id,
-		Underlay: netip.MustParseAddr(h.addr),
-	}, {
-		NodeID:   "other",
-		Underlay: netip.MustParseAddr("198.18.77.200"),
-	}}
+	peers := []network.Peer{
+		{NodeID: h.id, Underlay: netip.MustParseAddr(h.addr)},
+		{NodeID: "other", Underlay: netip.MustParseAddr("198.18.77.200")},
+	}
 	for i := range networks {
 		at := func(last int) netip.Addr { return netip.AddrFrom4([4]byte{10, 1, byte(i), byte(last)}) }
 		o := &network.Overlay{
-			ID:   fmt.Sprintf("net%03dxxxxxxxxxxxxxxxxxxx", i),
-			Name: fmt.Sprint("net", i),
-			Subnets: []network.Subnet{{
-				Prefix:  netip.PrefixFrom(at(0), 24),
-				Gateway: at(1),
-			}},
-			VNI:   uint32(5000 + i),
-			Port:  4789,
-			Peers: peers,
-			Endpoints: []network.Endpoint{{
-				Addr:   at(100),
-				NodeID: h.id,
-			}},
+			ID:        fmt.Sprintf("net%03dxxxxxxxxxxxxxxxxxxx", i),
+			Name:      fmt.Sprint("net", i),
+			Subnets:   []network.Subnet{{Prefix: netip.PrefixFrom(at(0), 24), Gateway: at(1)}},
+			VNI:       uint32(5000 + i),
+			Port:      4789,
+			Peers:     peers,
+			Endpoints: []network.Endpoint{{Addr: at(100), NodeID: h.id}},
 		}
 		for k := range endpoints/networks - 1 {
 			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: at(101 + k), NodeID: "other"})
@@ -242,10 +227,7 @@ func BenchmarkNetworks(b *testing.B) {
 
 	attached, full := cpu(), memoryKB(b)
 	less := *d.Overlays[7]
-	less.VIPs = []network.VIP{{
-		Addr:     less.VIPs[0].Addr,
-		Backends: less.VIPs[0].Backends[1:],
-	}, less.VIPs[1], less.VIPs[2]}
+	less.VIPs = []network.VIP{{Addr: less.VIPs[0].Addr, Backends: less.VIPs[0].Backends[1:]}, less.VIPs[1], less.VIPs[2]}
 	with := d
 	with.Overlays = append([]*network.Overlay{}, d.Overlays...)
 	with.Overlays[7] = &less

@@ -29,9 +29,14 @@ func (m *yieldingMutex) Unlock() { m.mu.Unlock() }
 
 // runYielding calls fn with the mutex held. Unless mustFinish is set, a call of Lock cancels fn's context. It reports
 // whether fn failed after such a cancellation.
-func (m *yieldingMutex) runYielding(ctx context.Context, mustFinish bool, fn func(context.Context) error) (yielded bool, err error) {
+func (m *yieldingMutex) runYielding(
+	ctx context.Context,
+	mustFinish bool,
+	fn func(context.Context) error,
+) (yielded bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if mustFinish {
 		return false, fn(ctx)
 	}

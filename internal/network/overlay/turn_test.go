@@ -35,7 +35,8 @@ func TestYieldingMutex(t *testing.T) {
 	}
 
 	mu.waiters.Add(1) // a waiter that arrived before the work started
-	if yielded, _ = mu.runYielding(t.Context(), false, context.Context.Err); !yielded {
+	yielded, _ = mu.runYielding(t.Context(), false, context.Context.Err)
+	if !yielded {
 		t.Error("who waited already is not let in")
 	}
 }

@@ -58,7 +58,12 @@ type Probe func(protocol string, ip netip.Addr, port uint16) error
 
 // Allocate allocates the requested ports, all or none. It fails with Conflict if a port belongs to another container,
 // is listed in swarm, or is rejected by probe. probe may be nil.
-func (al *Allocator) Allocate(holder Holder, want []engine.PortRequest, swarm []network.Port, probe Probe) ([]engine.PublishedPort, error) {
+func (al *Allocator) Allocate(
+	holder Holder,
+	want []engine.PortRequest,
+	swarm []network.Port,
+	probe Probe,
+) ([]engine.PublishedPort, error) {
 	var got []engine.PublishedPort
 	for _, r := range want {
 		p, err := al.allocateOne(holder, r, swarm, probe)
@@ -73,7 +78,12 @@ func (al *Allocator) Allocate(holder Holder, want []engine.PortRequest, swarm []
 	return got, nil
 }
 
-func (al *Allocator) allocateOne(holder Holder, r engine.PortRequest, swarm []network.Port, probe Probe) ([]engine.PublishedPort, error) {
+func (al *Allocator) allocateOne(
+	holder Holder,
+	r engine.PortRequest,
+	swarm []network.Port,
+	probe Probe,
+) ([]engine.PublishedPort, error) {
 	addrs := holder.Wildcards
 	if len(addrs) == 0 {
 		addrs = []netip.Addr{netip.IPv4Unspecified()}
@@ -90,11 +100,14 @@ func (al *Allocator) allocateOne(holder Holder, r engine.PortRequest, swarm []ne
 		addrs = []netip.Addr{r.HostIP}
 	}
 
-	first, n := r.First, int(r.Last-r.First)+1
+	first := r.First
+	n := int(r.Last-r.First) + 1
 	low := first
 	if first == 0 {
-		low, n = firstEphemeral, lastEphemeral-firstEphemeral+1
-		if first = al.cursor + 1; first < firstEphemeral || first > lastEphemeral {
+		low = firstEphemeral
+		n = lastEphemeral - firstEphemeral + 1
+		first = al.cursor + 1
+		if first < firstEphemeral || first > lastEphemeral {
 			first = firstEphemeral
 		}
 	}
@@ -105,7 +118,8 @@ func (al *Allocator) allocateOne(holder Holder, r engine.PortRequest, swarm []ne
 		var got []engine.PublishedPort
 		for _, ip := range addrs {
 			p := engine.PublishedPort{Port: r.Port, HostIP: ip, HostPort: port}
-			if err = al.checkFree(p, swarm, probe); err != nil {
+			err = al.checkFree(p, swarm, probe)
+			if err != nil {
 				break
 			}
 

@@ -28,7 +28,11 @@ func DeleteElements(conn *nftables.Conn, m *nftables.Set, elements []nftables.Se
 	return queueInChunks(conn.SetDeleteElements, m, elements)
 }
 
-func queueInChunks(queue func(*nftables.Set, []nftables.SetElement) error, m *nftables.Set, elements []nftables.SetElement) error {
+func queueInChunks(
+	queue func(*nftables.Set, []nftables.SetElement) error,
+	m *nftables.Set,
+	elements []nftables.SetElement,
+) error {
 	named := *m
 	named.Anonymous = false // the library refuses anonymous sets; the kernel allows them until a rule binds them
 	for part := range slices.Chunk(elements, maxElementsPerMessage) {

@@ -45,7 +45,8 @@ func (b *Baseline) Record() error {
 
 // RecordWithDigest calls Record and also hashes the tables. Use it where other programs may write at any moment.
 func (b *Baseline) RecordWithDigest(tables []Table) (err error) {
-	if err = b.Record(); err == nil {
+	err = b.Record()
+	if err == nil {
 		b.digest, err = fingerprint(tables)
 	}
 	return err

@@ -20,10 +20,7 @@ func TestArrange(t *testing.T) {
 		}), func(a netip.Addr) netip.Addr { return a })
 		old, now := backends.Draw(t, "old"), backends.Draw(t, "now")
 		sticky := rapid.Bool().Draw(t, "sticky")
-		got := virtual.Arrange([]network.VIP{{
-			Addr:     vip,
-			Backends: old,
-		}}, []network.VIP{{
+		got := virtual.Arrange([]network.VIP{{Addr: vip, Backends: old}}, []network.VIP{{
 			Addr:     vip,
 			Backends: now,
 			Sticky:   sticky,

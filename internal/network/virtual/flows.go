@@ -61,7 +61,9 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 		}
 
 		vips = slices.DeleteFunc(slices.Clone(vips), func(v network.VIP) bool {
-			return !slices.ContainsFunc(sent, func(e nftables.SetElement) bool { return slices.Equal(e.Key, v.Addr.AsSlice()) })
+			return !slices.ContainsFunc(sent, func(e nftables.SetElement) bool {
+				return slices.Equal(e.Key, v.Addr.AsSlice())
+			})
 		})
 		if len(vips) == 0 {
 			return nil
@@ -109,7 +111,8 @@ func (f staleFlowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 
 	dst, _ := netip.AddrFromSlice(flow.Forward.DstIP)
 	src, _ := netip.AddrFromSlice(flow.Reverse.SrcIP)
-	dst, src = dst.Unmap(), src.Unmap()
+	dst = dst.Unmap()
+	src = src.Unmap()
 	backends, ours := f.backends[dst]
 	if !ours {
 		return false

@@ -53,7 +53,9 @@ var families = []family{
 
 // filter returns the VIPs in family f.
 func (f family) filter(vips []network.VIP) []network.VIP {
-	return slices.DeleteFunc(slices.Clone(vips), func(v network.VIP) bool { return network.FamilyOf(v.Addr) != f.Family })
+	return slices.DeleteFunc(slices.Clone(vips), func(v network.VIP) bool {
+		return network.FamilyOf(v.Addr) != f.Family
+	})
 }
 
 // reg1 is NFT_REG_1, the first register of nftables expressions (uapi/linux/netfilter/nf_tables.h).
@@ -207,8 +209,12 @@ func (w *writer) keepErr(err error) {
 // drop, so that the client retransmits a packet that found no backend.
 func (w *writer) addRuleset(vips []network.VIP) {
 	out, refuse := w.chain("out"), w.chain("refuse")
-	out.Type, out.Hooknum, out.Priority = nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest
-	refuse.Type, refuse.Hooknum, refuse.Priority = nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityFilter
+	out.Type = nftables.ChainTypeNAT
+	out.Hooknum = nftables.ChainHookOutput
+	out.Priority = nftables.ChainPriorityNATDest
+	refuse.Type = nftables.ChainTypeFilter
+	refuse.Hooknum = nftables.ChainHookOutput
+	refuse.Priority = nftables.ChainPriorityFilter
 
 	w.conn.AddChain(out)
 	w.conn.AddChain(refuse)

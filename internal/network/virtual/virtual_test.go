@@ -220,11 +220,7 @@ func TestSticky(t *testing.T) {
 		}
 	}
 
-	if err := virtual.Change(sb.ns, []network.VIP{{
-		Addr:     vip,
-		Backends: tasks,
-		Sticky:   true,
-	}}, []network.VIP{{
+	if err := virtual.Change(sb.ns, []network.VIP{{Addr: vip, Backends: tasks, Sticky: true}}, []network.VIP{{
 		Addr:     vip,
 		Backends: left,
 		Sticky:   true,

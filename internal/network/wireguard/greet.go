@@ -43,7 +43,11 @@ func (l *Link) RetryHandshakes(ctx context.Context) (pending bool, err error) {
 // handshakeRetries returns the configuration that restarts pending handshakes, and whether any are pending. Only the
 // peer with the smaller key retries, or the two would collide again. WireGuard initiates at once only with a new
 // peer, so each peer is removed and added back.
-func handshakeRetries(have *wgtypes.Device, known map[wgtypes.Key]peerState, now time.Time) (retries []wgtypes.PeerConfig, pending bool) {
+func handshakeRetries(
+	have *wgtypes.Device,
+	known map[wgtypes.Key]peerState,
+	now time.Time,
+) (retries []wgtypes.PeerConfig, pending bool) {
 	keepalive := keepaliveInterval
 	for _, p := range have.Peers {
 		state, ok := known[p.PublicKey]

@@ -64,6 +64,7 @@ func (k *Keys) Public() string {
 func (k *Keys) Private(public string) (wgtypes.Key, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	for i, key := range k.all {
 		if key.PublicKey().String() != public {
 			continue
@@ -88,6 +89,7 @@ func (k *Keys) Renew() error {
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if len(k.all) > 1 { // a rotation is still in progress
 		return nil
 	}

@@ -77,7 +77,8 @@ func (l *Link) Apply(ctx context.Context, want Settings) (changed []string, err 
 		reset   map[wgtypes.Key]bool
 	}
 
-	known, now := maps.Clone(l.peers), time.Now()
+	known := maps.Clone(l.peers)
+	now := time.Now()
 	res, err := withClient(ctx, func(c *wgctrl.Client) (result, error) {
 		have, err := c.Device(l.Name)
 		if err != nil {
@@ -173,8 +174,15 @@ func withClient[T any](ctx context.Context, fn func(*wgctrl.Client) (T, error)) 
 // diffConfig returns the configuration that turns have into want, and a description of each change. known holds the
 // endpoints configured last. A live peer that has roamed, or is behind NAT, keeps its learned endpoint until the
 // desired one changes.
-func diffConfig(have *wgtypes.Device, want Settings, known map[wgtypes.Key]peerState, now time.Time) (*wgtypes.Config, []string, error) {
-	config, port, keepalive := &wgtypes.Config{}, int(want.Port), keepaliveInterval
+func diffConfig(
+	have *wgtypes.Device,
+	want Settings,
+	known map[wgtypes.Key]peerState,
+	now time.Time,
+) (*wgtypes.Config, []string, error) {
+	config := &wgtypes.Config{}
+	port := int(want.Port)
+	keepalive := keepaliveInterval
 	var changes []string
 	renewed := have.PrivateKey != want.Private
 	if renewed {

@@ -44,11 +44,7 @@ func TestDifference(t *testing.T) {
 	want := Settings{
 		Private: own,
 		Port:    7946,
-		Peers: []Peer{{
-			Public:   a.String(),
-			Endpoint: at,
-			Addr:     netip.MustParseAddr("10.0.0.1"),
-		}},
+		Peers:   []Peer{{Public: a.String(), Endpoint: at, Addr: netip.MustParseAddr("10.0.0.1")}},
 	}
 	known := map[wgtypes.Key]peerState{a: {endpoint: at}}
 	for name, tc := range map[string]struct {
@@ -119,10 +115,7 @@ func TestUnresponsivePeers(t *testing.T) {
 		"heard no more":     {now.Add(-time.Hour), now.Add(-time.Hour), true},
 		"after our restart": {now, now.Add(-time.Hour), false},
 	} {
-		have := &wgtypes.Device{Peers: []wgtypes.Peer{{
-			PublicKey:         key,
-			LastHandshakeTime: tc.lastHandshake,
-		}, {PublicKey: newKey(t)}}}
+		have := &wgtypes.Device{Peers: []wgtypes.Peer{{PublicKey: key, LastHandshakeTime: tc.lastHandshake}, {PublicKey: newKey(t)}}}
 		if got := unresponsivePeers(have, map[wgtypes.Key]peerState{key: {addedAt: tc.addedAt}}, now); (len(got) == 1) != tc.want {
 			t.Errorf("%s: %v", name, got)
 		}
