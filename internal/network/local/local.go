@@ -408,12 +408,6 @@ func (reg *Registry) Remove(ref string) (Network, error) {
 	return e.Network, nil
 }
 
-// inUse reports whether containers are attached to the network.
-func (reg *Registry) inUse(id string) bool {
-	e := reg.nets[id]
-	return e != nil && len(e.endpoints) > 0
-}
-
 func conflict(format string, args ...any) error {
 	return errdefs.ErrConflict.WithMessage(fmt.Sprintf(format, args...))
 }

@@ -543,3 +543,9 @@ func TestFilter(t *testing.T) {
 		}
 	}
 }
+
+// inUse reports whether containers are attached to the network.
+func (reg *Registry) inUse(id string) bool {
+	e := reg.nets[id]
+	return e != nil && len(e.endpoints) > 0
+}

@@ -181,12 +181,6 @@ func (k *Kernel) removeUnusedSegment(seg *segment) error {
 	return netns.Remove(seg.path)
 }
 
-func (set *sandboxSet) rebuildDNS() {
-	set.mu.Lock()
-	defer set.mu.Unlock()
-	set.rebuildDNSLocked()
-}
-
 // loadSegments opens the segments that the previous daemon left behind.
 func (k *Kernel) loadSegments() error {
 	k.segments.byID = map[string]*segment{}

@@ -154,3 +154,6 @@ func TestPublishBesideProcesses(t *testing.T) {
 		t.Errorf("%q, %v", id, err)
 	}
 }
+
+// firstAddr returns the first host address of subnet, which is the default gateway.
+func firstAddr(subnet netip.Prefix) netip.Addr { return subnet.Addr().Next() }

@@ -1,81 +1,536 @@
 package overlay
 
 import (
-	"context"
+	"bytes"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
 	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
 
 	"github.com/containerd/errdefs"
+	apinetwork "github.com/moby/moby/api/types/network"
+	"github.com/vishvananda/netlink"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/dns"
+	"shoal.dev/shoal/internal/network/local"
+	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/internal/network/ports"
+	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// Attach implements engine.Sandboxes. A container keeps its address on a network, even across restarts, until it
-// leaves the network or is detached. A different ingress address replaces the previous one.
-func (k *Kernel) Attach(ctx context.Context, id string, req engine.Attachment) (engine.Sandbox, error) {
-	if !validID.MatchString(id) {
-		return engine.Sandbox{}, fmt.Errorf("invalid container ID %q: %w", id, errdefs.ErrInvalidArgument)
-	}
-	if req.Ingress.IsValid() && !req.Ingress.Is4() {
-		return engine.Sandbox{}, fmt.Errorf(
-			"ingress address %s of container %s: the routing mesh does not support IPv6 yet: %w",
-			req.Ingress, id, errdefs.ErrNotImplemented)
-	}
-	if err := ctx.Err(); err != nil {
-		return engine.Sandbox{}, err
-	}
+// validID matches the container IDs that are safe to use as file names.
+var validID = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$`)
 
-	sb, err := k.setUpSandbox(id, req, k.swarmPorts())
-	if err != nil || len(sb.Ports) == 0 {
-		return sb, err
-	}
+// sandbox holds a container's network state. Its exported fields are saved as JSON before the kernel is changed, and
+// the file is deleted after the namespace. So the next Attach or Detach can finish whatever a crash interrupted.
+type sandbox struct {
+	mu sync.Mutex // held while the sandbox's kernel state changes
 
-	return sb, k.syncRules(ctx)
+	ID        string
+	Name      string `json:",omitempty"`
+	Endpoints []*endpoint
+	Ingress   netip.Addr             `json:"Ingress,omitzero"`  // address on the routing mesh, if any
+	Ingress6  netip.Addr             `json:"Ingress6,omitzero"` // see sandboxSet.meshAddr6
+	Asked     []engine.PortRequest   `json:",omitempty"`        // requested host ports
+	Ports     []engine.PublishedPort `json:",omitempty"`        // ports allocated for Asked
+	Resolvers []netip.Addr           `json:",omitempty"`        // the container's own DNS servers
+
+	addrsChanged      bool     // the namespace still has outdated addresses
+	staleHostLinks    []string // interfaces to delete on the host, after leaving a bridge network
+	staleSandboxLinks []string // interfaces to delete in the sandbox, after leaving any other network
+
+	vips          []network.VIP    // VIPs programmed into the namespace
+	vipsApplied   bool             // whether vips is accurate
+	dnsSession    *dns.Session     // nil while the container has no embedded DNS server
+	dnsPorts      [2]uint16        // UDP and TCP port of dnsSession
+	dnsRedirected bool             // whether port 53 is redirected to dnsPorts
+	rulesBaseline ruleset.Baseline // detects foreign changes to our tables in the namespace
 }
 
-// setUpSandbox allocates a container's endpoints and host ports, and creates its namespace.
-func (k *Kernel) setUpSandbox(id string, req engine.Attachment, swarm []network.Port) (engine.Sandbox, error) {
-	for _, r := range req.Networks {
-		if n, err := k.FindNetwork(r.Network); err == nil {
-			if err := k.segments.checkUsable(n.ID); err != nil {
-				return engine.Sandbox{}, fmt.Errorf("network %s: %w", n.Name, err)
+// endpoint is a sandbox's attachment to one network. sandboxSet.mu guards its mutable fields.
+type endpoint struct {
+	ID        string
+	NetworkID string
+	Addr      netip.Addr
+	Addr6     netip.Addr `json:",omitzero"`
+	MAC       apinetwork.HardwareAddr
+	Outside   string            // name of the veth end on the bridge
+	Inside    string            // interface name in the container, such as eth0
+	Names     []string          `json:",omitempty"` // DNS names
+	Links     map[string]string `json:",omitempty"` // legacy container links: alias to name
+	Priority  int               `json:",omitempty"` // for the choice of the default gateway
+	Sysctls   map[string]string `json:",omitempty"`
+	LinkLocal []netip.Addr      `json:",omitempty"`
+
+	net local.Network
+}
+
+// sandboxSet holds all sandboxes of the host, and allocates their addresses and host ports.
+type sandboxSet struct {
+	cfg      Config
+	host     *netns.Namespace
+	nl       *netlink.Handle
+	dns      *dns.Server
+	segments *segments
+
+	mu          sync.Mutex // guards the fields below
+	networks    *local.Registry
+	byID        map[string]*sandbox
+	ports       ports.Allocator
+	closed      bool
+	meshSubnets [2]netip.Prefix // IPv4 and IPv6 subnet of the routing mesh; zero if unknown or absent
+	ipv6        bool            // whether the host has IPv6
+}
+
+// loadSandboxes reads the saved networks and sandboxes. subnets are the subnets of the default bridge.
+func loadSandboxes(
+	cfg Config,
+	subnets []netip.Prefix,
+	host *netns.Namespace,
+	ipv6 bool,
+	nl *netlink.Handle,
+	segs *segments,
+) (*sandboxSet, error) {
+	set := &sandboxSet{
+		cfg:      cfg,
+		host:     host,
+		ipv6:     ipv6,
+		nl:       nl,
+		dns:      dns.New(dns.Config{Log: cfg.Log}),
+		segments: segs,
+		byID:     map[string]*sandbox{},
+		networks: local.NewRegistry(cfg.HostID, cfg.BridgeName, time.Now(), subnets...),
+	}
+	set.networks.Pools = cfg.Pools
+
+	if err := set.loadNetworks(); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(set.dir(), 0o700); err != nil {
+		return nil, err
+	}
+
+	files, err := os.ReadDir(set.dir())
+	if err != nil {
+		return nil, err
+	}
+
+	for _, f := range files {
+		path := filepath.Join(set.dir(), f.Name())
+		if strings.HasSuffix(f.Name(), ".tmp") {
+			_ = os.Remove(path)
+			continue
+		}
+
+		data, err := os.ReadFile(path)
+		if err != nil {
+			return nil, err
+		}
+
+		sb := &sandbox{}
+		if err := json.Unmarshal(data, sb); err != nil || sb.ID != f.Name() || !set.restoreEndpoints(sb) {
+			cfg.Log.Warn("a container's network cannot be read; it gets a new one when it starts again", "file", path)
+			_ = os.Remove(path)
+			continue
+		}
+
+		if updated, err := json.Marshal(sb); err != nil || !bytes.Equal(updated, data) { // it got new addresses
+			if err := writeJSON(path, sb); err != nil {
+				return nil, err
+			}
+
+			sb.addrsChanged = true
+		}
+
+		set.byID[sb.ID] = sb
+		for _, p := range sb.Ports {
+			set.ports.Add(ports.Holder{ID: sb.ID, Name: sb.Name}, p)
+		}
+	}
+
+	set.rebuildDNSLocked()
+	return set, nil
+}
+
+// restoreEndpoints reserves the saved addresses of sb, all or none, and reports whether it succeeded.
+func (set *sandboxSet) restoreEndpoints(sb *sandbox) bool {
+	for i, ep := range sb.Endpoints {
+		n, err := set.networks.Find(ep.NetworkID)
+		if !n.WithPrefixLen(ep.Addr6).IsValid() { // the bridge's IPv6 subnet has changed or is gone
+			ep.Addr6 = netip.Addr{}
+		}
+
+		if err == nil {
+			var got local.Endpoint
+			got, err = set.networks.Join(n.ID, local.Endpoint{
+				ID:        ep.ID,
+				Container: sb.ID,
+				Name:      sb.Name,
+				Addr:      ep.Addr,
+				Addr6:     ep.Addr6,
+				MAC:       ep.MAC,
+			}, macOf)
+			ep.Addr6 = got.Addr6
+		}
+		if err != nil {
+			for _, ep := range sb.Endpoints[:i] {
+				set.networks.Leave(ep.NetworkID, ep.ID)
+			}
+
+			return false
+		}
+
+		ep.net = n
+	}
+
+	return true
+}
+
+func macOf(a netip.Addr) apinetwork.HardwareAddr { return apinetwork.HardwareAddr(network.MAC(a)) }
+
+func (set *sandboxSet) dir() string                  { return filepath.Join(set.cfg.StateDir, "containers") }
+func (set *sandboxSet) file(id string) string        { return filepath.Join(set.dir(), id) }
+func (set *sandboxSet) netnsPath(sb *sandbox) string { return filepath.Join(set.cfg.NetnsDir, sb.ID) }
+
+// prefixes returns the endpoint's addresses with their prefix lengths, IPv4 first.
+func (ep *endpoint) prefixes() []netip.Prefix {
+	var out []netip.Prefix
+	for _, a := range []netip.Addr{ep.Addr, ep.Addr6} {
+		if a.IsValid() {
+			out = append(out, ep.net.WithPrefixLen(a))
+		}
+	}
+	return out
+}
+
+// linkLocalPrefixes returns the endpoint's extra link-local addresses with their prefix lengths (RFC 3927, RFC 4291).
+func (ep *endpoint) linkLocalPrefixes() []netip.Prefix {
+	var out []netip.Prefix
+	for _, a := range ep.LinkLocal {
+		bits := 16
+		if a.Is6() {
+			bits = 64
+		}
+
+		out = append(out, netip.PrefixFrom(a, bits))
+	}
+
+	return out
+}
+
+// hasIPv6 reports whether the endpoint has any IPv6 address.
+func (ep *endpoint) hasIPv6() bool {
+	return ep.Addr6.IsValid() || slices.ContainsFunc(ep.LinkLocal, netip.Addr.Is6)
+}
+
+// addr returns the endpoint's address in family f, or the zero address.
+func (ep *endpoint) addr(f network.Family) netip.Addr {
+	if f == network.IPv4 {
+		return ep.Addr
+	}
+	return ep.Addr6
+}
+
+// describe returns the complete description of sb that Attach hands to the engine.
+func (set *sandboxSet) describe(sb *sandbox) engine.Sandbox {
+	s := sb.toEngine()
+	s.NetNS = set.netnsPath(sb)
+	s.Ports = slices.Clone(sb.Ports)
+	s.Names = sb.needsDNS()
+	return *s
+}
+
+// toEngine returns an engine.Sandbox with only the endpoints filled in.
+func (sb *sandbox) toEngine() *engine.Sandbox {
+	s := &engine.Sandbox{}
+	for _, ep := range sb.Endpoints {
+		s.Endpoints = append(s.Endpoints, ep.toEngine())
+	}
+	return s
+}
+
+func (ep *endpoint) toEngine() engine.Endpoint {
+	e := engine.Endpoint{
+		ID:        ep.ID,
+		NetworkID: ep.NetworkID,
+		Network:   ep.net.Name,
+		Driver:    ep.net.Driver,
+		Interface: ep.Inside,
+		Addr:      ep.Addr,
+		Bits:      max(0, ep.net.WithPrefixLen(ep.Addr).Bits()),
+		Addr6:     ep.Addr6,
+		Bits6:     max(0, ep.net.WithPrefixLen(ep.Addr6).Bits()),
+		MAC:       ep.MAC.String(),
+		Internal:  ep.net.Internal,
+		Names:     slices.Clone(ep.Names),
+		Priority:  ep.Priority,
+	}
+	if !ep.net.NoEgress() { // containers on overlay networks reach the outside through the default bridge
+		e.Gateway, e.Gateway6 = ep.net.GatewayOf(ep.Addr), ep.net.GatewayOf(ep.Addr6)
+	}
+
+	return e
+}
+
+// gatewayEndpoint returns the endpoint whose network provides the default gateway for family f, or nil.
+func (sb *sandbox) gatewayEndpoint(f network.Family) *endpoint {
+	s := sb.toEngine()
+	g := s.Gateway()
+	if f == network.IPv6 {
+		g = s.Gateway6()
+	}
+
+	if g == nil {
+		return nil
+	}
+
+	return sb.endpointOn(g.NetworkID)
+}
+
+// endpointOn returns the sandbox's endpoint on a network, or nil.
+func (sb *sandbox) endpointOn(networkID string) *endpoint {
+	for _, ep := range sb.Endpoints {
+		if ep.NetworkID == networkID {
+			return ep
+		}
+	}
+	return nil
+}
+
+// bridgeEndpoint returns the endpoint on the default bridge, or nil. Its interface also carries the mesh addresses.
+func (sb *sandbox) bridgeEndpoint() *endpoint {
+	for _, ep := range sb.Endpoints {
+		if ep.net.Name == local.Bridge {
+			return ep
+		}
+	}
+	return nil
+}
+
+// reserve finds or creates a container's sandbox, assigns the requested endpoints, saves it, and returns it locked.
+// If an endpoint cannot be assigned, the sandbox keeps its previous endpoints.
+func (set *sandboxSet) reserve(id string, req engine.Attachment) (*sandbox, error) {
+	for {
+		sb, err := set.getOrCreate(id)
+		if err != nil {
+			return nil, err
+		}
+
+		sb.mu.Lock()
+		set.mu.Lock()
+		current := set.byID[id] == sb
+		set.mu.Unlock()
+		if !current { // detached while we waited
+			sb.mu.Unlock()
+			continue
+		}
+
+		if err := set.assignEndpoints(sb, req); err != nil {
+			sb.mu.Unlock()
+			return nil, err
+		}
+
+		if err := writeJSON(set.file(id), sb); err != nil {
+			sb.mu.Unlock()
+			return nil, err
+		}
+
+		return sb, nil
+	}
+}
+
+func (set *sandboxSet) getOrCreate(id string) (*sandbox, error) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+
+	if set.closed {
+		return nil, errDown()
+	}
+
+	sb := set.byID[id]
+	if sb == nil {
+		sb = &sandbox{ID: id}
+		set.byID[id] = sb
+	}
+
+	return sb, nil
+}
+
+// assignEndpoints updates sb's record to match req, reusing endpoints where it can. The caller must hold sb.mu.
+func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error {
+	want := req.Networks
+	if want == nil {
+		want = []engine.EndpointRequest{{Network: local.Bridge}}
+	}
+
+	set.mu.Lock()
+	defer set.mu.Unlock()
+
+	old := sb.Endpoints
+	var endpoints, allocated []*endpoint
+	err := func() error {
+		for _, r := range want {
+			n, err := set.networks.Find(r.Network)
+			if err != nil {
+				return err
+			}
+			if slices.ContainsFunc(endpoints, func(ep *endpoint) bool { return ep.NetworkID == n.ID }) {
+				return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
+					"endpoint with name %s already exists in network %s", req.Name, n.Name))
+			}
+
+			ep := sb.endpointOn(n.ID)
+			needsNew := ep == nil ||
+				r.Addr.IsValid() && r.Addr != ep.Addr ||
+				r.Addr6.IsValid() && r.Addr6 != ep.Addr6 ||
+				r.MAC != "" && r.MAC != ep.MAC.String()
+			if needsNew {
+				ep, err = set.allocateEndpoint(sb, req.Name, n, r)
+				if err != nil {
+					return err
+				}
+
+				allocated = append(allocated, ep)
+			}
+
+			endpoints = append(endpoints, ep)
+		}
+
+		return nameInterfaces(endpoints, want)
+	}()
+	if err != nil {
+		for _, ep := range allocated {
+			set.networks.Leave(ep.NetworkID, ep.ID)
+		}
+
+		return err
+	}
+
+	for _, ep := range old {
+		if !slices.Contains(endpoints, ep) {
+			set.networks.Leave(ep.NetworkID, ep.ID)
+			if !ep.net.IsBridge() {
+				sb.staleSandboxLinks = append(sb.staleSandboxLinks, ep.Inside)
+			} else {
+				sb.staleHostLinks = append(sb.staleHostLinks, ep.Outside)
 			}
 		}
 	}
 
-	sb, err := k.sandboxes.reserve(id, req)
-	if err != nil {
-		return engine.Sandbox{}, err
-	}
-	defer sb.mu.Unlock()
-
-	if err := k.sandboxes.allocatePorts(sb, req.Ports, swarm, k.probeHostPort); err != nil {
-		return engine.Sandbox{}, err
-	}
-	if err := k.sandboxes.ensureSandbox(sb); err != nil {
-		return engine.Sandbox{}, fmt.Errorf("network of container %s: %w", id, err)
+	for i, r := range want {
+		ep := endpoints[i]
+		ep.Names = r.Names
+		ep.Links = r.Links
+		ep.Priority = r.Priority
+		ep.Sysctls = r.Sysctls
+		ep.LinkLocal = r.LinkLocal
+		set.networks.Rename(ep.NetworkID, ep.ID, req.Name)
 	}
 
-	return k.sandboxes.describe(sb), nil
+	if sb.Ingress != req.Ingress {
+		set.removeMeshNeighbors(sb)
+	}
+
+	sb.Name = req.Name
+	sb.Endpoints = endpoints
+	sb.Ingress = req.Ingress
+	sb.Ingress6 = set.meshAddr6(req.Ingress, netip.Addr{})
+	sb.Resolvers = slices.Clone(req.Resolvers)
+	set.rebuildDNSLocked()
+	return nil
 }
 
-// Detach implements engine.Sandboxes. It unmounts the namespace. The kernel deletes the interfaces asynchronously,
-// once the last process has left.
-func (k *Kernel) Detach(ctx context.Context, id string) error {
-	k.sandboxes.mu.Lock()
-	sb := k.sandboxes.byID[id]
-	k.sandboxes.mu.Unlock()
-	if sb == nil {
-		return nil
+// allocateEndpoint allocates the addresses and the veth name of a new endpoint. The caller must hold set.mu.
+func (set *sandboxSet) allocateEndpoint(
+	sb *sandbox,
+	name string,
+	n local.Network,
+	r engine.EndpointRequest,
+) (*endpoint, error) {
+	lease := local.Endpoint{
+		ID:        newID(),
+		Container: sb.ID,
+		Name:      name,
+		Addr:      r.Addr,
+		Addr6:     r.Addr6,
+	}
+	if r.MAC != "" {
+		mac, err := net.ParseMAC(r.MAC)
+		if err != nil || len(mac) != 6 {
+			return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid MAC address: %s", r.MAC))
+		}
+
+		lease.MAC = apinetwork.HardwareAddr(mac)
 	}
 
-	sb.mu.Lock()
-	published := len(sb.Ports) > 0
-	err := k.sandboxes.removeSandbox(sb)
-	sb.mu.Unlock()
-	if published && err == nil {
-		err = k.syncRules(ctx)
+	lease, err := set.networks.Join(n.ID, lease, macOf)
+	if err != nil {
+		return nil, err
 	}
 
-	return err
+	var random [4]byte
+	_, _ = rand.Read(random[:]) // never fails on Linux
+	return &endpoint{
+		ID:        lease.ID,
+		NetworkID: n.ID,
+		Addr:      lease.Addr,
+		Addr6:     lease.Addr6,
+		MAC:       lease.MAC,
+		Outside:   "shoal-" + hex.EncodeToString(random[:]),
+		net:       n,
+	}, nil
+}
+
+func (set *sandboxSet) all() []*sandbox {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+
+	out := make([]*sandbox, 0, len(set.byID))
+	for _, sb := range set.byID {
+		out = append(out, sb)
+	}
+	return out
+}
+
+// otherSubnets returns the network's subnets in a's family that do not contain a. They are all on the same link.
+func (ep *endpoint) otherSubnets(a netip.Addr) (out []netip.Prefix) {
+	for _, s := range ep.net.Subnets() {
+		if s.Addr().BitLen() == a.BitLen() && !s.Contains(a) {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// meshAddrs returns the sandbox's addresses on the routing mesh, IPv4 first.
+func (sb *sandbox) meshAddrs() (out []netip.Addr) {
+	for _, a := range []netip.Addr{sb.Ingress, sb.Ingress6} {
+		if a.IsValid() && sb.bridgeEndpoint() != nil {
+			out = append(out, a)
+		}
+	}
+	return out
+}
+
+// defaultRoute returns the endpoint and next hop of the default route in family f. The endpoint is nil if there is no
+// such route. A task with an IPv6 mesh address always has one, so that it can reply.
+func (sb *sandbox) defaultRoute(f network.Family) (*endpoint, netip.Addr) {
+	if ep := sb.gatewayEndpoint(f); ep != nil {
+		return ep, ep.net.GatewayOf(ep.addr(f))
+	}
+	if f == network.IPv6 && sb.Ingress6.IsValid() {
+		return sb.bridgeEndpoint(), linkLocalGateway.Addr()
+	}
+	return nil, netip.Addr{}
 }

@@ -258,3 +258,9 @@ func (set *sandboxSet) rebuildDNSLocked() {
 
 	set.dns.SetNames(dns.Join(append(set.segments.dnsNames(), dns.NewNames(list))...))
 }
+
+func (set *sandboxSet) rebuildDNS() {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.rebuildDNSLocked()
+}

@@ -2,13 +2,9 @@ package overlay
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
-	"net"
 	"net/netip"
 	"os"
-
-	"github.com/vishvananda/netlink"
 
 	"shoal.dev/shoal/internal/network"
 )
@@ -59,49 +55,10 @@ func (set *sandboxSet) meshAddr6(ingress, current netip.Addr) netip.Addr {
 	return network.Twin(ingress, set.meshSubnets[0], set.meshSubnets[1])
 }
 
-// meshAddrs returns the sandbox's addresses on the routing mesh, IPv4 first.
-func (sb *sandbox) meshAddrs() (out []netip.Addr) {
-	for _, a := range []netip.Addr{sb.Ingress, sb.Ingress6} {
-		if a.IsValid() && sb.bridgeEndpoint() != nil {
-			out = append(out, a)
-		}
+// families returns the address families that the host supports.
+func (k *Kernel) families() []network.Family {
+	if k.ipv6 {
+		return network.Families[:]
 	}
-	return out
-}
-
-// defaultRoute returns the endpoint and next hop of the default route in family f. The endpoint is nil if there is no
-// such route. A task with an IPv6 mesh address always has one, so that it can reply.
-func (sb *sandbox) defaultRoute(f network.Family) (*endpoint, netip.Addr) {
-	if ep := sb.gatewayEndpoint(f); ep != nil {
-		return ep, ep.net.GatewayOf(ep.addr(f))
-	}
-	if f == network.IPv6 && sb.Ingress6.IsValid() {
-		return sb.bridgeEndpoint(), linkLocalGateway.Addr()
-	}
-	return nil, netip.Addr{}
-}
-
-// addrOf converts ip to a netip.Addr. A nil ip gives the zero address.
-func addrOf(ip net.IP) netip.Addr {
-	a, _ := netip.AddrFromSlice(ip)
-	return a.Unmap()
-}
-
-// permanentNeighbors returns the MAC addresses of an interface's static neighbors.
-func permanentNeighbors(nl *netlink.Handle, link int, families []network.Family) (map[netip.Addr]string, error) {
-	out := map[netip.Addr]string{}
-	for _, f := range families {
-		known, err := nl.NeighList(link, int(f))
-		if err != nil {
-			return nil, fmt.Errorf("list neighbours: %w", err)
-		}
-
-		for _, n := range known {
-			if a := addrOf(n.IP); a.IsValid() && n.State&netlink.NUD_PERMANENT != 0 {
-				out[a] = n.HardwareAddr.String()
-			}
-		}
-	}
-
-	return out, nil
+	return network.Families[:1]
 }

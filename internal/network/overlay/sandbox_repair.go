@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -195,46 +196,106 @@ func (sb *sandbox) families() []network.Family {
 	return out
 }
 
-func isDefaultRoute(r *netlink.Route) bool { return r.Dst == nil || prefixOf(r.Dst).Bits() == 0 }
-
-// addrconfMetric is the kernel's metric for IPv6 connected routes (IP6_RT_PRIO_ADDRCONF in net/ip6_route.h).
-const addrconfMetric = 256
-
-// addConnectedRoute adds the route to addr's subnet. The kernel adds it only once, when the address is assigned.
-func addConnectedRoute(nl *netlink.Handle, l netlink.Link, addr netip.Prefix) error {
-	if addr.IsSingleIP() {
-		return nil
-	}
-	return addOnLinkRoute(nl, l, addr.Addr(), addr.Masked())
+// hostLinks is a snapshot of the host's interfaces.
+type hostLinks struct {
+	index     map[string]int        // by interface name
+	master    map[string]int        // index of the interface's bridge; 0 if the interface is down
+	neighbors map[netip.Addr]string // static MAC addresses on the default bridge
 }
 
-// addOnLinkRoute adds a route to subnet over l, without a gateway. from is an address of l.
-func addOnLinkRoute(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet netip.Prefix) error {
-	r := &netlink.Route{
-		LinkIndex: l.Attrs().Index,
-		Dst:       ipNet(subnet),
-		Src:       from.AsSlice(),
-		Scope:     netlink.SCOPE_LINK,
-		Protocol:  unix.RTPROT_KERNEL,
-	}
-	if from.Is6() {
-		r.Src = nil
-		r.Priority = addrconfMetric
+func (set *sandboxSet) readHostLinks() (links hostLinks, err error) {
+	list, err := set.nl.LinkList()
+	if err != nil {
+		return links, fmt.Errorf("list interfaces: %w", err)
 	}
 
-	if err := nl.RouteReplace(r); err != nil {
-		return fmt.Errorf("route to %s: %w", subnet, err)
+	links = hostLinks{index: make(map[string]int, len(list)), master: make(map[string]int, len(list))}
+	for _, l := range list {
+		links.index[l.Attrs().Name] = l.Attrs().Index
+		if l.Attrs().Flags&net.FlagUp != 0 {
+			links.master[l.Attrs().Name] = l.Attrs().MasterIndex
+		}
+	}
+
+	links.neighbors, err = permanentNeighbors(set.nl, links.index[set.cfg.BridgeName], set.families())
+	if err != nil {
+		return links, err
+	}
+
+	return links, nil
+}
+
+// isAttached reports whether all of sb's bridge ports and mesh neighbors are in place.
+func (links hostLinks) isAttached(sb *sandbox) bool {
+	for _, ep := range sb.Endpoints {
+		// applyOverlay checks overlay endpoints. Macvlan and ipvlan endpoints have nothing on the host.
+		if ep.net.IsBridge() && links.master[ep.Outside] != links.index[ep.net.BridgeName()] {
+			return false
+		}
+	}
+
+	return !slices.ContainsFunc(sb.meshAddrs(), func(a netip.Addr) bool {
+		return links.neighbors[a] != sb.bridgeEndpoint().MAC.String()
+	})
+}
+
+// repairAll repairs every sandbox. It logs the failure of a single sandbox and continues.
+func (set *sandboxSet) repairAll(ctx context.Context, record func(string, ...any)) error {
+	links, err := set.readHostLinks()
+	if err != nil {
+		return err
+	}
+
+	for _, sb := range set.all() {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		if err := set.repairSandbox(sb, &links, record); err != nil {
+			set.cfg.Log.Error("a container's network cannot be repaired", "container", sb.ID, "error", err)
+		}
 	}
 
 	return nil
 }
 
-// otherSubnets returns the network's subnets in a's family that do not contain a. They are all on the same link.
-func (ep *endpoint) otherSubnets(a netip.Addr) (out []netip.Prefix) {
-	for _, s := range ep.net.Subnets() {
-		if s.Addr().BitLen() == a.BitLen() && !s.Contains(a) {
-			out = append(out, s)
+// repairSandbox repairs one sandbox. It skips a sandbox without a namespace: the host has rebooted, and the engine
+// will call Attach when the container starts.
+func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(string, ...any)) (err error) {
+	sb.mu.Lock()
+	defer sb.mu.Unlock()
+
+	set.mu.Lock()
+	current := set.byID[sb.ID] == sb
+	if addr6 := set.meshAddr6(sb.Ingress, sb.Ingress6); current && addr6 != sb.Ingress6 {
+		if sb.Ingress6.IsValid() {
+			set.removeMeshNeighbors(sb)
+		}
+
+		sb.Ingress6 = addr6
+		sb.addrsChanged = true
+		if err := writeJSON(set.file(sb.ID), sb); err != nil {
+			set.mu.Unlock()
+			return err
 		}
 	}
-	return out
+	set.mu.Unlock()
+
+	if !current || !netns.Exists(set.netnsPath(sb)) {
+		return nil
+	}
+
+	if !links.isAttached(sb) { // the sandbox may be newer than the snapshot
+		*links, err = set.readHostLinks()
+		if err != nil {
+			return err
+		}
+	}
+
+	if sb.addrsChanged || sb.needsDNS() && sb.dnsSession == nil || !links.isAttached(sb) {
+		record("network of container %s", sb.ID)
+		return set.ensureSandbox(sb)
+	}
+
+	return set.repairNamespace(sb, record)
 }

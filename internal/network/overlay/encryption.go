@@ -488,43 +488,6 @@ func (k *Kernel) closeEncryption() {
 	enc.ns, enc.peers = nil, nil
 }
 
-// transport describes how VXLAN packets reach other nodes: directly over the underlay, or through WireGuard.
-type transport struct {
-	nl     *netlink.Handle // for the namespace that sends the packets
-	mtu    int             // MTU left for containers
-	source net.IP          // outer source address; nil lets the kernel choose
-}
-
-// transportFor returns this node's transport for encrypted or unencrypted networks.
-func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, err error) {
-	tr, known := k.transports[self.Underlay]
-	if !known {
-		tr.nl = k.nl
-		tr.mtu, tr.source, err = k.inspectUnderlay(self.Underlay)
-		if err != nil {
-			return tr, err
-		}
-
-		k.transports[self.Underlay] = tr
-	}
-
-	if encrypted {
-		tr.nl = k.enc.nl
-		tr.source = wireGuardAddr(self).AsSlice()
-	}
-
-	tr.mtu -= overhead.Of(self.Underlay, encrypted)
-	return tr, nil
-}
-
-// tunnelAddr returns the outer destination address of VXLAN packets to p.
-func tunnelAddr(encrypted bool, p network.Peer) netip.Addr {
-	if encrypted {
-		return wireGuardAddr(p)
-	}
-	return p.Underlay
-}
-
 // encryptionFindings lists the encrypted networks that do not work on this host, or else their unresponsive peers.
 func (k *Kernel) encryptionFindings(ctx context.Context) (out []network.Finding) {
 	enc := &k.enc

@@ -206,13 +206,6 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	return errors.Join(meshErr, k.applyOverlays(ctx, false))
 }
 
-// repair reconciles the whole kernel with the desired state.
-func (k *Kernel) repair(ctx context.Context) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.reconcile(ctx)
-}
-
 // Check reconciles the whole kernel with the desired state and returns the repairs it made. It also lists problems
 // that it cannot repair: WireGuard failures, and host ports and subnets that the routing mesh shadows.
 func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {

@@ -1,7 +1,6 @@
 package overlay
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -339,18 +338,6 @@ func (set *sandboxSet) configureInterface(
 	return nil
 }
 
-// setIPv6Sysctls applies settings to an interface in a sandbox.
-func setIPv6Sysctls(ns *netns.Namespace, name string, settings [][2]string) error {
-	return ns.Do(func() error {
-		for _, s := range settings {
-			if _, err := setSysctl(fmt.Sprintf("net/"+s[0], "conf/"+name), s[1]); err != nil {
-				return fmt.Errorf("IPv6 of %s: %w", name, err)
-			}
-		}
-		return nil
-	})
-}
-
 // ensureDefaultRoutes sets the sandbox's default route in each family, or deletes it if there is no gateway.
 func (set *sandboxSet) ensureDefaultRoutes(sb *sandbox, nl *netlink.Handle) error {
 	for _, f := range network.Families {
@@ -441,110 +428,6 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	set.ports.Release(sb.ID)
 	set.rebuildDNSLocked()
 	return nil
-}
-
-// hostLinks is a snapshot of the host's interfaces.
-type hostLinks struct {
-	index     map[string]int        // by interface name
-	master    map[string]int        // index of the interface's bridge; 0 if the interface is down
-	neighbors map[netip.Addr]string // static MAC addresses on the default bridge
-}
-
-func (set *sandboxSet) readHostLinks() (links hostLinks, err error) {
-	list, err := set.nl.LinkList()
-	if err != nil {
-		return links, fmt.Errorf("list interfaces: %w", err)
-	}
-
-	links = hostLinks{index: make(map[string]int, len(list)), master: make(map[string]int, len(list))}
-	for _, l := range list {
-		links.index[l.Attrs().Name] = l.Attrs().Index
-		if l.Attrs().Flags&net.FlagUp != 0 {
-			links.master[l.Attrs().Name] = l.Attrs().MasterIndex
-		}
-	}
-
-	links.neighbors, err = permanentNeighbors(set.nl, links.index[set.cfg.BridgeName], set.families())
-	if err != nil {
-		return links, err
-	}
-
-	return links, nil
-}
-
-// isAttached reports whether all of sb's bridge ports and mesh neighbors are in place.
-func (links hostLinks) isAttached(sb *sandbox) bool {
-	for _, ep := range sb.Endpoints {
-		// applyOverlay checks overlay endpoints. Macvlan and ipvlan endpoints have nothing on the host.
-		if ep.net.IsBridge() && links.master[ep.Outside] != links.index[ep.net.BridgeName()] {
-			return false
-		}
-	}
-
-	return !slices.ContainsFunc(sb.meshAddrs(), func(a netip.Addr) bool {
-		return links.neighbors[a] != sb.bridgeEndpoint().MAC.String()
-	})
-}
-
-// repairAll repairs every sandbox. It logs the failure of a single sandbox and continues.
-func (set *sandboxSet) repairAll(ctx context.Context, record func(string, ...any)) error {
-	links, err := set.readHostLinks()
-	if err != nil {
-		return err
-	}
-
-	for _, sb := range set.all() {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-
-		if err := set.repairSandbox(sb, &links, record); err != nil {
-			set.cfg.Log.Error("a container's network cannot be repaired", "container", sb.ID, "error", err)
-		}
-	}
-
-	return nil
-}
-
-// repairSandbox repairs one sandbox. It skips a sandbox without a namespace: the host has rebooted, and the engine
-// will call Attach when the container starts.
-func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(string, ...any)) (err error) {
-	sb.mu.Lock()
-	defer sb.mu.Unlock()
-
-	set.mu.Lock()
-	current := set.byID[sb.ID] == sb
-	if addr6 := set.meshAddr6(sb.Ingress, sb.Ingress6); current && addr6 != sb.Ingress6 {
-		if sb.Ingress6.IsValid() {
-			set.removeMeshNeighbors(sb)
-		}
-
-		sb.Ingress6 = addr6
-		sb.addrsChanged = true
-		if err := writeJSON(set.file(sb.ID), sb); err != nil {
-			set.mu.Unlock()
-			return err
-		}
-	}
-	set.mu.Unlock()
-
-	if !current || !netns.Exists(set.netnsPath(sb)) {
-		return nil
-	}
-
-	if !links.isAttached(sb) { // the sandbox may be newer than the snapshot
-		*links, err = set.readHostLinks()
-		if err != nil {
-			return err
-		}
-	}
-
-	if sb.addrsChanged || sb.needsDNS() && sb.dnsSession == nil || !links.isAttached(sb) {
-		record("network of container %s", sb.ID)
-		return set.ensureSandbox(sb)
-	}
-
-	return set.repairNamespace(sb, record)
 }
 
 // removeAll removes all sandboxes with their interfaces, and rejects new ones.

@@ -534,3 +534,10 @@ func TestAttachAndDetach(t *testing.T) {
 func TestSuite(t *testing.T) {
 	networktest.Run(t, func(t *testing.T) networktest.Network { return newLab(t, 1).hosts[0].kernel })
 }
+
+// repair reconciles the whole kernel with the desired state.
+func (k *Kernel) repair(ctx context.Context) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.reconcile(ctx)
+}

@@ -1,0 +1,143 @@
+package overlay
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/internal/network/overhead"
+)
+
+// transport describes how VXLAN packets reach other nodes: directly over the underlay, or through WireGuard.
+type transport struct {
+	nl     *netlink.Handle // for the namespace that sends the packets
+	mtu    int             // MTU left for containers
+	source net.IP          // outer source address; nil lets the kernel choose
+}
+
+// transportFor returns this node's transport for encrypted or unencrypted networks.
+func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, err error) {
+	tr, known := k.transports[self.Underlay]
+	if !known {
+		tr.nl = k.nl
+		tr.mtu, tr.source, err = k.inspectUnderlay(self.Underlay)
+		if err != nil {
+			return tr, err
+		}
+
+		k.transports[self.Underlay] = tr
+	}
+
+	if encrypted {
+		tr.nl = k.enc.nl
+		tr.source = wireGuardAddr(self).AsSlice()
+	}
+
+	tr.mtu -= overhead.Of(self.Underlay, encrypted)
+	return tr, nil
+}
+
+// tunnelAddr returns the outer destination address of VXLAN packets to p.
+func tunnelAddr(encrypted bool, p network.Peer) netip.Addr {
+	if encrypted {
+		return wireGuardAddr(p)
+	}
+	return p.Underlay
+}
+
+// usesTransport reports whether the host's VXLAN device v sends its packets from tr's namespace. The kernel uses the
+// namespace ID -1 both for the host itself and for a namespace that no device refers to yet.
+func (k *Kernel) usesTransport(v *netlink.Vxlan, tr transport) (bool, error) {
+	if tr.nl == k.nl {
+		return v.NetNsID == -1, nil
+	}
+
+	n, err := k.nl.GetNetNsIdByFd(k.enc.ns.FD())
+	if err != nil {
+		return false, fmt.Errorf("get ID of the WireGuard namespace: %w", err)
+	}
+	return n != -1 && v.NetNsID == n, nil
+}
+
+// hasSourceAddr reports whether v sends from source. The kernel reports an unspecified source as nil.
+func hasSourceAddr(v *netlink.Vxlan, source net.IP) bool {
+	return v.SrcAddr.Equal(source) || v.SrcAddr == nil && source.IsUnspecified()
+}
+
+// inspectUnderlay returns the underlay MTU and the source address for tunnels from a. Behind NAT the host does not
+// own a; the MTU is then the default, and the kernel chooses the source.
+func (k *Kernel) inspectUnderlay(a netip.Addr) (mtu int, source net.IP, err error) {
+	addrs, err := k.nl.AddrList(nil, int(network.FamilyOf(a)))
+	if err != nil {
+		return 0, nil, fmt.Errorf("list addresses: %w", err)
+	}
+
+	for _, hostAddr := range addrs {
+		if prefixOf(hostAddr.IPNet).Addr() != a {
+			continue
+		}
+
+		l, err := k.nl.LinkByIndex(hostAddr.LinkIndex)
+		if err != nil {
+			return 0, nil, err
+		}
+
+		return min(l.Attrs().MTU, 65535), a.AsSlice(), nil
+	}
+
+	if a.Is6() { // the device must at least know the family
+		source = net.IPv6unspecified
+	}
+
+	return maxMTU, source, nil
+}
+
+// createTunnel creates dev in the transport's namespace, where its UDP socket stays. It then moves the device to ns,
+// whose netlink handle is to, and renames it.
+func (tr transport) createTunnel(
+	dev *netlink.Vxlan,
+	to *netlink.Handle,
+	ns *netns.Namespace,
+	name string,
+) (netlink.Link, error) {
+	if old, err := tr.nl.LinkByName(dev.Name); err == nil {
+		if err := tr.nl.LinkDel(old); err != nil {
+			return nil, err
+		}
+	}
+
+	if err := tr.nl.LinkAdd(dev); err != nil {
+		if errors.Is(err, unix.EEXIST) {
+			return nil, fmt.Errorf(
+				"the host has another tunnel with the VXLAN identifier %d on port %d: "+
+					"remove it, or give the network another identifier: %w",
+				dev.VxlanId, dev.Port, err)
+		}
+
+		return nil, err
+	}
+
+	created, err := tr.nl.LinkByName(dev.Name)
+	if err != nil {
+		return nil, err
+	}
+	if err := tr.nl.LinkSetNsFd(created, ns.FD()); err != nil {
+		return nil, errors.Join(err, tr.nl.LinkDel(created))
+	}
+
+	moved, err := to.LinkByName(dev.Name)
+	if err != nil {
+		return nil, err
+	}
+	if err := to.LinkSetName(moved, name); err != nil {
+		return nil, err
+	}
+
+	return to.LinkByName(name)
+}
