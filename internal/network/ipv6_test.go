@@ -30,7 +30,10 @@ func TestIngressIPv6(t *testing.T) {
 		}},
 		Own:       addrs("2001:db8::1"),
 		Endpoints: []Endpoint{{Addr: addr("10.255.1.4"), NodeID: "has"}, {Addr: addr("10.255.1.5"), NodeID: "lacks"}},
-		Ports:     []Port{{"tcp", 8080, []Backend{{addr("10.255.1.4"), 80}, {addr("10.255.1.5"), 80}}, nil}, {"tcp", 8081, []Backend{{addr("10.255.1.5"), 80}}, nil}},
+		Ports: []Port{
+			{"tcp", 8080, []Backend{{addr("10.255.1.4"), 80}, {addr("10.255.1.5"), 80}}, nil},
+			{"tcp", 8081, []Backend{{addr("10.255.1.5"), 80}}, nil},
+		},
 	}
 	want := &Ingress{
 		Subnet:    netip.MustParsePrefix("fd07::/64"),
@@ -55,8 +58,10 @@ func TestTwinRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bits := rapid.IntRange(8, 29).Draw(t, "bits")
 		subnet4 := netip.PrefixFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "subnet"))), bits).Masked()
-		prefix6 := netip.PrefixFrom(netip.AddrFrom16([16]byte(append([]byte{0xfd}, rapid.SliceOfN(rapid.Byte(), 15, 15).Draw(t, "subnet of IPv6")...))), rapid.IntRange(16, 96+bits).Draw(t, "bits of IPv6")).Masked()
-		a := Twin(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "address"))), netip.PrefixFrom(subnet4.Addr(), bits), subnet4) // a random address in the subnet
+		prefix6 := netip.PrefixFrom(netip.AddrFrom16([16]byte(append([]byte{0xfd}, rapid.SliceOfN(rapid.Byte(), 15, 15).Draw(t, "subnet of IPv6")...))),
+			rapid.IntRange(16, 96+bits).Draw(t, "bits of IPv6")).Masked()
+		a := Twin(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "address"))),
+			netip.PrefixFrom(subnet4.Addr(), bits), subnet4) // a random address in the subnet
 		b := Twin(a, subnet4, prefix6)
 		if !subnet4.Contains(a) || !prefix6.Contains(b) || Twin(b, prefix6, subnet4) != a {
 			t.Fatalf("%s of %s is %s of %s, and that %s", a, subnet4, b, prefix6, Twin(b, prefix6, subnet4))

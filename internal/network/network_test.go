@@ -300,7 +300,8 @@ func TestDeltaIsSmall(t *testing.T) {
 			Services: []*cluster.Service{service("web", published("tcp", 80, 8080))},
 		}
 		for i := range backends {
-			in.Tasks = append(in.Tasks, task(fmt.Sprintf("t%03d", i), "web", "n1", fmt.Sprintf("10.0.0.%d", 10+i), swarm.TaskStateRunning, swarm.TaskStateRunning))
+			in.Tasks = append(in.Tasks, task(fmt.Sprintf("t%03d", i), "web", "n1", fmt.Sprintf("10.0.0.%d", 10+i),
+				swarm.TaskStateRunning, swarm.TaskStateRunning))
 		}
 
 		return Derive(in)

@@ -213,7 +213,10 @@ func TestFamilies(t *testing.T) {
 	}
 
 	o := got[0]
-	if d := cmp.Diff([]Subnet{{netip.MustParsePrefix("10.1.0.0/24"), netip.MustParseAddr("10.1.0.1")}, {netip.MustParsePrefix("fd01::/64"), netip.MustParseAddr("fd01::1")}}, o.Subnets, byValue); d != "" {
+	if d := cmp.Diff([]Subnet{
+		{netip.MustParsePrefix("10.1.0.0/24"), netip.MustParseAddr("10.1.0.1")},
+		{netip.MustParsePrefix("fd01::/64"), netip.MustParseAddr("fd01::1")},
+	}, o.Subnets, byValue); d != "" {
 		t.Error(d)
 	}
 
@@ -232,7 +235,11 @@ func TestFamilies(t *testing.T) {
 		t.Error(d)
 	}
 
-	if d := cmp.Diff([]Name{{"tasks.web-name", addrs("10.1.0.11", "fd01::11"), true}, {"web-name", addrs("10.1.0.2", "fd01::2"), false}, {"web-name.1.t1", addrs("10.1.0.11", "fd01::11"), false}}, o.Names, byValue); d != "" {
+	if d := cmp.Diff([]Name{
+		{"tasks.web-name", addrs("10.1.0.11", "fd01::11"), true},
+		{"web-name", addrs("10.1.0.2", "fd01::2"), false},
+		{"web-name.1.t1", addrs("10.1.0.11", "fd01::11"), false},
+	}, o.Names, byValue); d != "" {
 		t.Error(d)
 	}
 }

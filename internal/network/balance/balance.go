@@ -144,15 +144,6 @@ func Open(cfg Config) (*Table, error) {
 // Close closes the netlink connection and leaves the ruleset in place.
 func (t *Table) Close() error { return t.conn.CloseLasting() }
 
-// Exists reports whether the kernel has our ruleset, for example from before a restart.
-func (t *Table) Exists() (bool, error) {
-	tables, err := t.conn.ListTablesOfFamily(nftables.TableFamilyIPv4)
-	if err != nil {
-		return false, fmt.Errorf("list nftables: %w", err)
-	}
-	return slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == tableName }), nil
-}
-
 // HasMesh reports whether the kernel has our ruleset with a routing mesh, for example from before a restart.
 func (t *Table) HasMesh() (bool, error) { return t.familyHasMesh(ip4) }
 

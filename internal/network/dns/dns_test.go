@@ -268,7 +268,9 @@ func servers(list ...netip.AddrPort) Upstreams {
 }
 
 func TestForward(t *testing.T) {
-	good, broken, refusing := upstream(t, respondWith(0, "203.0.113.5")), upstream(t, respondWith(dns.RcodeServerFailure, "")), upstream(t, respondWith(dns.RcodeRefused, ""))
+	good := upstream(t, respondWith(0, "203.0.113.5"))
+	broken := upstream(t, respondWith(dns.RcodeServerFailure, ""))
+	refusing := upstream(t, respondWith(dns.RcodeRefused, ""))
 	missing := upstream(t, respondWith(dns.RcodeNameError, ""))
 	liar := upstream(t, func(w dns.ResponseWriter, q *dns.Msg) {
 		_ = w.WriteMsg(new(dns.Msg).SetReply(newQuery("other.example", dns.TypeA)))

@@ -38,7 +38,11 @@ func TestDrift(t *testing.T) {
 		})
 	}
 	h := l.hosts[0]
-	containers := []*labContainer{join(h, "c1", "10.1.1.11", "10.77.0.11"), join(h, "c2", "10.1.1.12", "10.77.0.12"), join(l.hosts[1], "c3", "10.1.1.13", "10.77.0.13")}
+	containers := []*labContainer{
+		join(h, "c1", "10.1.1.11", "10.77.0.11"),
+		join(h, "c2", "10.1.1.12", "10.77.0.12"),
+		join(l.hosts[1], "c3", "10.1.1.13", "10.77.0.13"),
+	}
 	l.change(id, func(o *network.Overlay) {
 		o.VIPs = []network.VIP{{Addr: ip("10.1.1.2"), Backends: []netip.Addr{ip("10.1.1.13")}}}
 		o.Names = []network.Name{{Name: "web", Addrs: []netip.Addr{ip("10.1.1.2")}}}

@@ -118,7 +118,8 @@ func TestEncryptedMesh(t *testing.T) {
 	// Repair must also replace a lookalike tunnel that would send plaintext.
 	vx, err := h.kernel.nl.LinkByName(h.kernel.cfg.TunnelName)
 	l.must(err)
-	fake := strings.ReplaceAll("ip link add shoal-vx address MAC type vxlan id 4177 dstport 4789 local 10.0.0.1 nolearning", "MAC", vx.Attrs().HardwareAddr.String())
+	fake := strings.ReplaceAll("ip link add shoal-vx address MAC type vxlan id 4177 dstport 4789 local 10.0.0.1 nolearning",
+		"MAC", vx.Attrs().HardwareAddr.String())
 	for _, damage := range []string{"ip link del shoal-vx", "ip link set shoal-vx down", "ip link del shoal-vx;" + fake + ";ip link set shoal-vx up"} {
 		for cmd := range strings.SplitSeq(damage, ";") {
 			l.sh(h.Namespace, strings.Fields(cmd)...)

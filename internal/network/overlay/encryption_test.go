@@ -121,13 +121,13 @@ func (l *lab) send(from *netns.Namespace, to, text string) error {
 // no plaintext crosses the wire, even while the daemon or shoal-wireguard is down.
 func TestEncrypted(t *testing.T) {
 	l, secret, open := newEncryptedLab(t, 2)
-	a, ctr := l.runIn(l.hosts[0], "a", secret, "10.1.1.11"), l.runIn(l.hosts[1], "b", secret, "10.1.1.12")
+	a, b := l.runIn(l.hosts[0], "a", secret, "10.1.1.11"), l.runIn(l.hosts[1], "b", secret, "10.1.1.12")
 	pa, _ := l.runIn(l.hosts[0], "pa", open, "10.1.2.11"), l.runIn(l.hosts[1], "pb", open, "10.1.2.12")
 	wire := l.tap()
 	l.must(l.send(pa.Namespace, "10.1.2.12:80", "said in the open"))
 	l.eventually("the wire shows what is not encrypted", func() bool { return wire.count("said in the open") > 0 })
 	l.reaches(a, "10.1.1.12", "b", "10.1.1.11")
-	l.reaches(ctr, "10.1.1.11", "a", "10.1.1.12")
+	l.reaches(b, "10.1.1.11", "a", "10.1.1.12")
 	l.must(l.send(a.Namespace, "10.1.1.12:80", strings.Repeat("said in secret ", 5000)))
 
 	wantNoFindings := func() {
@@ -190,7 +190,9 @@ func TestEncrypted(t *testing.T) {
 	l.must(h.kernel.repair(t.Context()))
 	l.eventually("it passes again", func() bool { return l.send(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
 	// Drift is detected and repaired.
-	for _, damage := range []string{"ip addr flush dev LINK", "ip link set LINK down", "ip link set LINK mtu 1300", "ip route flush dev LINK", "ip link del LINK"} {
+	for _, damage := range []string{
+		"ip addr flush dev LINK", "ip link set LINK down", "ip link set LINK mtu 1300", "ip route flush dev LINK", "ip link del LINK",
+	} {
 		l.sh(h.kernel.enc.ns, strings.Fields(strings.ReplaceAll(damage, "LINK", h.kernel.enc.link.Name))...)
 		if found, err := h.kernel.Check(t.Context()); err != nil || len(found) == 0 {
 			t.Errorf("%s: the check finds %v %v", damage, found, err)

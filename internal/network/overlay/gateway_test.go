@@ -37,7 +37,8 @@ func TestGateways(t *testing.T) {
 	const mode, web = "com.docker.network.bridge.gateway_mode_ipv4", 8080
 	routed := run("routed", "10.61.1.0/24", map[string]string{mode: "routed"}, portRequest("80/tcp", "", web))
 	open := run("open", "10.61.2.0/24", map[string]string{mode: "nat-unprotected"}, portRequest("80/tcp", "", web)) // the port is still free
-	trusting := run("trusting", "10.61.3.0/24", map[string]string{"com.docker.network.bridge.trusted_host_interfaces": "eth7:eth0"}, portRequest("80/tcp", "", 8083))
+	trusting := run("trusting", "10.61.3.0/24", map[string]string{"com.docker.network.bridge.trusted_host_interfaces": "eth7:eth0"},
+		portRequest("80/tcp", "", 8083))
 	plain := run("plain", "10.61.4.0/24", map[string]string{"com.docker.network.host_ipv4": second}, portRequest("80/tcp", "", 8084))
 	isolated := run("isolated", "10.61.5.0/24", map[string]string{mode: "isolated"})
 	inhibited := run("inhibited", "10.61.6.0/24", map[string]string{"com.docker.network.bridge.inhibit_ipv4": "true"})

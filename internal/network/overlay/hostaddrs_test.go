@@ -14,7 +14,8 @@ func TestOwnAddresses(t *testing.T) {
 	l.enableIPv6()
 	h := l.hosts[0]
 	h.runCommands(l, "ip addr add 203.0.113.9/32 dev lo", "ip link add docker0 type bridge", "ip addr add 172.17.0.1/16 dev docker0",
-		"ip link add br-0123456789ab type bridge", "ip addr add 172.19.0.1/16 dev br-0123456789ab", "ip link add br-lan type bridge", "ip addr add 192.0.2.7/24 dev br-lan")
+		"ip link add br-0123456789ab type bridge", "ip addr add 172.19.0.1/16 dev br-0123456789ab",
+		"ip link add br-lan type bridge", "ip addr add 192.0.2.7/24 dev br-lan")
 	want := "[192.0.2.7 198.18.77.1 203.0.113.9 ::1 fd77::1]"
 	if got := fmt.Sprint(h.kernel.Addrs()); got != want {
 		t.Errorf("%s, want %s", got, want)

@@ -34,7 +34,10 @@ func TestIdleConnectionsLive(t *testing.T) {
 		by   string
 		hops map[string]*netns.Namespace
 	}{
-		{l.client, l.hosts[0].addr + ":8080", "server", map[string]*netns.Namespace{"the node that is asked": l.hosts[0].Namespace, "the task's node": l.hosts[1].Namespace}},
+		{l.client, l.hosts[0].addr + ":8080", "server", map[string]*netns.Namespace{
+			"the node that is asked": l.hosts[0].Namespace,
+			"the task's node":        l.hosts[1].Namespace,
+		}},
 		{caller.Namespace, "10.1.1.2:80", named.id, map[string]*netns.Namespace{"the container": caller.Namespace}},
 	} {
 		conn, err := dial(c.from, "tcp", "", c.to)

@@ -79,16 +79,16 @@ func TestLinkLocal(t *testing.T) {
 
 		return l.runOn(h, id, req)
 	}
-	a, ctr := run("a", "169.254.34.68", "fe80::68"), run("b", "169.254.34.69", "fe80::69")
+	a, b := run("a", "169.254.34.68", "fe80::68"), run("b", "169.254.34.69", "fe80::69")
 	check := func(when string) {
 		t.Helper()
 		for _, to := range []string{"169.254.34.68:80", "[fe80::68%eth0]:80", a.addr.String() + ":80"} {
-			if id, _, err := query(ctr.Namespace, "tcp", "", to); id != "a" {
+			if id, _, err := query(b.Namespace, "tcp", "", to); id != "a" {
 				t.Errorf("%s: %s: %q, %v", when, to, id, err)
 			}
 		}
 
-		if _, seen, err := query(ctr.Namespace, "tcp", "", a.addr.String()+":80"); seen != ctr.addr {
+		if _, seen, err := query(b.Namespace, "tcp", "", a.addr.String()+":80"); seen != b.addr {
 			t.Errorf("%s: it is seen as %s, %v", when, seen, err)
 		}
 	}

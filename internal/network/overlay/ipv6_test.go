@@ -61,12 +61,14 @@ func TestTwoFamilies(t *testing.T) {
 		return l.runOn(h, id, req)
 	}
 	asked := []engine.PortRequest{portRequest("80/tcp", "", 8080), portRequest("80/udp", "", 8080), portRequest("80/tcp", "fd77::1", 8082)}
-	a, ctr, only, four := run("a", asked, "dual"), run("b", nil, "dual"), run("only", []engine.PortRequest{portRequest("80/tcp", "", 8083)}, "six"), run("four", nil, "four")
+	a, b := run("a", asked, "dual"), run("b", nil, "dual")
+	only := run("only", []engine.PortRequest{portRequest("80/tcp", "", 8083)}, "six")
+	four := run("four", nil, "four")
 	i1, i2 := run("i1", nil, "inner"), run("i2", nil, "inner", "four")
-	addr6 := func(ctr *labContainer, network string) string {
+	addr6 := func(b *labContainer, network string) string {
 		n, err := h.kernel.FindNetwork(network)
 		l.must(err)
-		return n.Containers[ctr.id].IPv6Address.Addr().String()
+		return n.Containers[b.id].IPv6Address.Addr().String()
 	}
 	check := func(when string, strict bool) { // strict adds the blocked paths, which are slow to test
 		t.Helper()
@@ -78,8 +80,8 @@ func TestTwoFamilies(t *testing.T) {
 			proto, to string
 			who, seen string // "" if the connection must fail
 		}{
-			{"one network", ctr.Namespace, "tcp", "[" + addr6(a, "dual") + "]:80", "a", addr6(ctr, "dual")},
-			{"one network, IPv4", ctr.Namespace, "tcp", a.addr.String() + ":80", "a", ctr.addr.String()},
+			{"one network", b.Namespace, "tcp", "[" + addr6(a, "dual") + "]:80", "a", addr6(b, "dual")},
+			{"one network, IPv4", b.Namespace, "tcp", a.addr.String() + ":80", "a", b.addr.String()},
 			{"a network that leads nowhere else", i2.Namespace, "tcp", "[" + addr6(i1, "inner") + "]:80", "i1", addr6(i2, "inner")},
 			{"another network", only.Namespace, "tcp", "[" + addr6(a, "dual") + "]:80", "", ""},
 			{"into a network that leads nowhere else", a.Namespace, "tcp", "[" + addr6(i1, "inner") + "]:80", "", ""},
@@ -91,7 +93,7 @@ func TestTwoFamilies(t *testing.T) {
 			{"a port of one address, IPv4", l.client, "tcp", h.addr + ":8082", "", ""},
 			{"a port, IPv6 only", l.client, "tcp", "[fd77::1]:8083", "only", client6},
 			{"a port, from the host", h.Namespace, "tcp", "[fd77::1]:8080", "a", "fd77::1"},
-			{"a port, from a container of its network", ctr.Namespace, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
+			{"a port, from a container of its network", b.Namespace, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
 			{"a port, from another network", only.Namespace, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
 			{"a port, from itself", a.Namespace, "tcp", "[fd77::1]:8080", "a", "fd10::1"},
 		} {
@@ -123,13 +125,13 @@ func TestTwoFamilies(t *testing.T) {
 			t.Errorf("%s: the way out: %q", when, out)
 		}
 
-		if got := resolve(ctr.Namespace, "udp", "a", mdns.TypeAAAA); got != "NOERROR "+addr6(a, "dual") {
+		if got := resolve(b.Namespace, "udp", "a", mdns.TypeAAAA); got != "NOERROR "+addr6(a, "dual") {
 			t.Errorf("%s: name: %q", when, got)
 		}
 
 		reverse, err := mdns.ReverseAddr(addr6(a, "dual"))
 		l.must(err)
-		if got := resolve(ctr.Namespace, "udp", reverse, mdns.TypePTR); got != "NOERROR a.dual." {
+		if got := resolve(b.Namespace, "udp", reverse, mdns.TypePTR); got != "NOERROR a.dual." {
 			t.Errorf("%s: reverse: %q", when, got)
 		}
 	}

@@ -281,7 +281,11 @@ func TestIncrementalMatchesFullRewrite(t *testing.T) {
 				q := network.Port{Protocol: proto, Published: uint16(8080 + p)}
 				if r.IntN(3) == 0 {
 					q.Publishing = &cluster.Publishing{Sticky: r.IntN(4) == 0, Masquerade: r.IntN(2) == 0}
-					q.Publishing.At = [][]netip.Prefix{nil, {netip.MustParsePrefix("198.18.77.0/25"), netip.MustParsePrefix("203.0.113.7/32")}, {netip.MustParsePrefix("2001:db8::/32")}}[r.IntN(3)]
+					q.Publishing.At = [][]netip.Prefix{
+						nil,
+						{netip.MustParsePrefix("198.18.77.0/25"), netip.MustParsePrefix("203.0.113.7/32")},
+						{netip.MustParsePrefix("2001:db8::/32")},
+					}[r.IntN(3)]
 				}
 
 				for _, e := range ing.Endpoints {

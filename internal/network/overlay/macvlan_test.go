@@ -36,7 +36,7 @@ func TestMacvlan(t *testing.T) {
 
 	l.createNetwork(h, lan)
 	l.createNetwork(h, apinetwork.CreateRequest{Name: "own"})
-	a, ctr := l.runOn(h, "a", onNetworks("lan")), l.runOn(h, "b", onNetworks("lan", "own"))
+	a, b := l.runOn(h, "a", onNetworks("lan")), l.runOn(h, "b", onNetworks("lan", "own"))
 	published := onNetworks("lan")
 	published.Ports = []engine.PortRequest{portRequest("80/tcp", "", 8080)}
 	if sb, err := h.kernel.Attach(t.Context(), "a", published); err != nil || len(sb.Ports) > 0 {
@@ -45,13 +45,13 @@ func TestMacvlan(t *testing.T) {
 
 	check := func(when string) {
 		t.Helper()
-		for _, c := range []*labContainer{a, ctr} {
+		for _, c := range []*labContainer{a, b} {
 			if id, seen, err := query(l.client, "tcp", "", c.addr.String()+":80"); err != nil || id != c.id || seen.String() != clientAddr {
 				t.Errorf("%s: the outside asks %s: %q %s %v", when, c.id, id, seen, err)
 			}
 		}
 
-		if id, seen, err := query(a.Namespace, "tcp", "", ctr.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
+		if id, seen, err := query(a.Namespace, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
 			t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 		}
 
@@ -70,7 +70,7 @@ func TestMacvlan(t *testing.T) {
 		t.Error(err)
 	}
 
-	if out := l.sh(ctr.Namespace, "ip", "-o", "link"); strings.Contains(out, "eth0") || !strings.Contains(out, "eth1") {
+	if out := l.sh(b.Namespace, "ip", "-o", "link"); strings.Contains(out, "eth0") || !strings.Contains(out, "eth1") {
 		t.Errorf("after it was disconnected: %s", out)
 	}
 
@@ -135,10 +135,10 @@ func TestParentsThatAreMade(t *testing.T) {
 				t.Skip("not with this kernel:", err)
 			}
 
-			a, ctr := l.runOn(h, "a", onNetworks("lan")), l.runOn(h, "b", onNetworks("lan"))
+			a, b := l.runOn(h, "a", onNetworks("lan")), l.runOn(h, "b", onNetworks("lan"))
 			check := func(when string) {
 				t.Helper()
-				if id, seen, err := query(a.Namespace, "tcp", "", ctr.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
+				if id, seen, err := query(a.Namespace, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
 					t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 				}
 

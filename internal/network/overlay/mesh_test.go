@@ -32,7 +32,9 @@ func meshLab(t *testing.T) *lab {
 		}
 	}
 
-	meshPorts = append(meshPorts, meshPort{"tcp", 8080, l.containers}, meshPort{"udp", 8080, l.containers}, meshPort{"tcp", 8089, nil}, meshPort{"udp", 8089, nil})
+	meshPorts = append(meshPorts,
+		meshPort{"tcp", 8080, l.containers}, meshPort{"udp", 8080, l.containers},
+		meshPort{"tcp", 8089, nil}, meshPort{"udp", 8089, nil})
 	l.apply(meshPorts...)
 	return l
 }
@@ -146,7 +148,8 @@ func TestPortWithoutTasksRefusesAtOnce(t *testing.T) {
 	l := meshLab(t)
 	h := l.hosts[0]
 	// A default-drop firewall would swallow the kernel's own reset.
-	l.sh(h.Namespace, "nft", "add table ip firewall; add chain ip firewall in { type filter hook input priority 0; policy drop; }; add rule ip firewall in iif lo accept; add rule ip firewall in meta l4proto icmp accept")
+	l.sh(h.Namespace, "nft", "add table ip firewall; add chain ip firewall in { type filter hook input priority 0; policy drop; }; "+
+		"add rule ip firewall in iif lo accept; add rule ip firewall in meta l4proto icmp accept")
 	for name, from := range map[string]*netns.Namespace{"client": l.client, "node": h.Namespace, "container": l.containers[0].Namespace} {
 		for _, proto := range []string{"tcp", "udp"} {
 			start := time.Now()
@@ -379,8 +382,8 @@ func TestEgressIsMasqueraded(t *testing.T) {
 
 func TestPlainContainersReachEachOther(t *testing.T) {
 	l := newLab(t, 1)
-	a, ctr := l.run(l.hosts[0], "a", ""), l.run(l.hosts[0], "b", "")
-	if id, seen, err := query(a.Namespace, "tcp", "", netip.AddrPortFrom(ctr.addr, 80).String()); err != nil || id != "b" || seen != a.addr {
+	a, b := l.run(l.hosts[0], "a", ""), l.run(l.hosts[0], "b", "")
+	if id, seen, err := query(a.Namespace, "tcp", "", netip.AddrPortFrom(b.addr, 80).String()); err != nil || id != "b" || seen != a.addr {
 		t.Error(id, seen, err)
 	}
 	if _, err := os.Stat(filepath.Join(l.hosts[0].cfg.NetnsDir, "a")); err != nil {

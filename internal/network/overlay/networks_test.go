@@ -39,7 +39,10 @@ func TestNetworks(t *testing.T) {
 	})
 	l.createNetwork(h, apinetwork.CreateRequest{Name: "inner", Internal: true})
 	l.createNetwork(h, apinetwork.CreateRequest{Name: "apart", Options: map[string]string{
-		"com.docker.network.bridge.enable_icc": "false", "com.docker.network.bridge.name": "mine0", "com.docker.network.bridge.host_binding_ipv4": "127.0.0.1"}})
+		"com.docker.network.bridge.enable_icc":        "false",
+		"com.docker.network.bridge.name":              "mine0",
+		"com.docker.network.bridge.host_binding_ipv4": "127.0.0.1",
+	}})
 	web := onNetworks("front")
 	web.Ports = []engine.PortRequest{portRequest("80/tcp", "", 8080)}
 	bound := onNetworks("apart")

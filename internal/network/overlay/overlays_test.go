@@ -309,10 +309,12 @@ func TestOverlayIsRepaired(t *testing.T) {
 		"bridge":         func() error { return seg.nl.LinkDel(link(segmentBridge)) },
 		"off the bridge": func() error { return seg.nl.LinkSetNoMaster(link(segmentTunnel)) },
 		"one entry": func() error {
-			return seg.nl.NeighDel(neighborEntries(link(segmentTunnel).Attrs().Index, netip.MustParseAddr("10.1.1.12"), neighborAt("10.1.1.12", l.hosts[1].addr))[0])
+			return seg.nl.NeighDel(neighborEntries(link(segmentTunnel).Attrs().Index, netip.MustParseAddr("10.1.1.12"),
+				neighborAt("10.1.1.12", l.hosts[1].addr))[0])
 		},
 		"where it leads": func() error {
-			return seg.nl.NeighSet(neighborEntries(link(segmentTunnel).Attrs().Index, netip.MustParseAddr("10.1.1.12"), neighborAt("10.1.1.12", "198.18.77.99"))[0])
+			return seg.nl.NeighSet(neighborEntries(link(segmentTunnel).Attrs().Index, netip.MustParseAddr("10.1.1.12"),
+				neighborAt("10.1.1.12", "198.18.77.99"))[0])
 		},
 	} {
 		l.must(damage())

@@ -27,7 +27,12 @@ func TestPublish(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
 	other := l.run(h, "other", "")
-	ports := []engine.PortRequest{portRequest("80/tcp", "", 8080), portRequest("80/udp", "", 8080), portRequest("80/tcp", "127.0.0.1", 8081), portRequest("80/tcp", h.addr, 8082)}
+	ports := []engine.PortRequest{
+		portRequest("80/tcp", "", 8080),
+		portRequest("80/udp", "", 8080),
+		portRequest("80/tcp", "127.0.0.1", 8081),
+		portRequest("80/tcp", h.addr, 8082),
+	}
 	c := l.run(h, "c", "", ports...)
 	client, own, gw := netip.MustParseAddr(clientAddr), netip.MustParseAddr(h.addr), firstAddr(h.kernel.subnet)
 	check := func(when string) {
