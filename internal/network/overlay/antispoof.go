@@ -38,8 +38,8 @@ func (s allowedSource) linkLocalAddr() netip.Addr {
 	})
 }
 
-// Byte offsets of the source addresses in the Ethernet (IEEE 802.3), IPv4 (RFC 791), IPv6 (RFC 8200) and ARP (RFC
-// 826) headers.
+// Byte offsets of the source addresses in the headers of Ethernet (IEEE 802.3), IPv4 (RFC 791), IPv6 (RFC 8200)
+// and ARP (RFC 826).
 const (
 	etherSourceOffset  = 6
 	ipSourceOffset     = 12
@@ -84,7 +84,7 @@ func (seg *segment) restrictSource(ep *endpoint) error {
 }
 
 // repairAntiSpoofRules rewrites the rules if another program has changed them.
-func (seg *segment) repairAntiSpoofRules(record func(string, ...any)) error {
+func (seg *segment) repairAntiSpoofRules(record recordFunc) error {
 	seg.antiSpoofMu.Lock()
 	defer seg.antiSpoofMu.Unlock()
 
@@ -133,6 +133,7 @@ func (seg *segment) writeAntiSpoofRules() error {
 	conn.AddTable(t) // deleting a missing table would fail
 	conn.DelTable(t)
 	conn.AddTable(t)
+
 	in := conn.AddChain(&nftables.Chain{
 		Table:    t,
 		Name:     "in",

@@ -65,6 +65,7 @@ func (k *Kernel) Detach(ctx context.Context, id string) error {
 	k.sandboxes.mu.Lock()
 	sb := k.sandboxes.byID[id]
 	k.sandboxes.mu.Unlock()
+
 	if sb == nil {
 		return nil
 	}
@@ -73,6 +74,7 @@ func (k *Kernel) Detach(ctx context.Context, id string) error {
 	published := len(sb.Ports) > 0
 	err := k.sandboxes.removeSandbox(sb)
 	sb.mu.Unlock()
+
 	if published && err == nil {
 		err = k.syncRules(ctx)
 	}

@@ -101,7 +101,7 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 // removeIdleBridge removes the default bridge unless containers are attached. It reports whether the bridge is gone.
 func (k *Kernel) removeIdleBridge() (bool, error) {
 	br, err := k.nl.LinkByName(k.cfg.BridgeName)
-	if errors.As(err, new(netlink.LinkNotFoundError)) {
+	if isLinkNotFound(err) {
 		return true, nil
 	}
 	if err != nil {

@@ -33,11 +33,11 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 	view := &dns.View{Links: map[string]string{}}
 	gateway := cmp.Or(sb.gatewayEndpoint(network.IPv4), sb.gatewayEndpoint(network.IPv6))
 	list := slices.Clone(sb.Endpoints)
-	slices.SortStableFunc(list, func(ep, q *endpoint) int {
+	slices.SortStableFunc(list, func(a, b *endpoint) int {
 		switch gateway {
-		case ep:
+		case a:
 			return -1
-		case q:
+		case b:
 			return 1
 		}
 
@@ -115,7 +115,7 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 		}
 	}
 
-	redirect := func() error { return redirectDNS(ns.FD(), sb.dnsPorts[0], sb.dnsPorts[1]) }
+	redirect := func() error { return redirectDNS(ns, sb.dnsPorts[0], sb.dnsPorts[1]) }
 	if err := sb.writeRules(ns, redirect); err != nil {
 		return fmt.Errorf("name server: %w", err)
 	}
@@ -161,9 +161,9 @@ func portOf(a net.Addr) uint16 {
 	return p.Port()
 }
 
-// redirectDNS replaces the DNAT rules from 127.0.0.11:53 to the given ports. ns is a namespace's file descriptor.
-func redirectDNS(ns int, udp, tcp uint16) error {
-	c, err := nftables.New(nftables.WithNetNSFd(ns))
+// redirectDNS replaces the DNAT rules that send 127.0.0.11:53 to the given ports.
+func redirectDNS(ns *netns.Namespace, udp, tcp uint16) error {
+	c, err := nftables.New(nftables.WithNetNSFd(ns.FD()))
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
@@ -181,21 +181,21 @@ func redirectDNS(ns int, udp, tcp uint16) error {
 	addr := netip.MustParseAddr(dns.Addr).AsSlice()
 	for proto, port := range map[byte]uint16{unix.IPPROTO_UDP: udp, unix.IPPROTO_TCP: tcp} {
 		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
-			&expr.Payload{
+			&expr.Payload{ // destination address
 				DestRegister: 1,
 				Base:         expr.PayloadBaseNetworkHeader,
 				Offset:       16,
 				Len:          4,
-			}, // destination address
+			},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: addr},
 			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{proto}},
-			&expr.Payload{
+			&expr.Payload{ // destination port
 				DestRegister: 1,
 				Base:         expr.PayloadBaseTransportHeader,
 				Offset:       2,
 				Len:          2,
-			}, // destination port
+			},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binary.BigEndian.AppendUint16(nil, dnsPort)},
 			&expr.Immediate{Register: 1, Data: addr},
 			&expr.Immediate{Register: 2, Data: binary.BigEndian.AppendUint16(nil, port)},

@@ -15,6 +15,8 @@
 //   - The routing mesh, or ingress network, makes a service's published port reachable on every node.
 //   - The underlay is the network between the nodes. A transport carries VXLAN over it, directly or inside WireGuard.
 //   - An FDB (forwarding database) maps a MAC address to a bridge port or, in a VXLAN device, to a node.
+//   - A link is a network interface, as in netlink. A neighbor entry maps an IP address to a MAC address (ARP, NDP).
+//   - The Seal field of a peer holds its WireGuard public key, port and node index.
 //
 // # Topology
 //
@@ -42,7 +44,7 @@
 // # Reading order
 //
 //  1. kernel.go: the entry points and the reconcile loop.
-//  2. attach.go, sandbox.go, sandbox_setup.go, sandbox_repair.go: the life of a container's network.
+//  2. attach.go, sandbox.go, endpoint.go, sandbox_setup.go, sandbox_repair.go: the life of a container's network.
 //  3. networks.go, bridge.go, macvlan.go, publish.go, dns.go: local networks, host ports and names.
 //  4. mesh.go, mesh_routes.go, mesh_read.go: the routing mesh.
 //  5. overlays.go, segment.go, neighbors.go, antispoof.go: overlay networks.

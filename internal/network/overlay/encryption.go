@@ -36,8 +36,7 @@ type encryption struct {
 	keys *wireguard.Keys
 	path string // of the namespace
 	link wireguard.Link
-	// inKernel reports whether the kernel has WireGuard. It caches the result, because the probe searches for a
-	// module.
+	// inKernel reports whether the kernel has WireGuard. The result is cached, since probing searches for a module.
 	inKernel func() bool
 	status   atomic.Pointer[encryptionStatus] // never nil; read without Kernel.mu, which can be held for long
 	changed  chan struct{}                    // wakes retryHandshakes after peers or keys change
@@ -231,7 +230,8 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 		return errors.New("the swarm does not know this host's key yet")
 	}
 
-	self, enc := peers[i], &k.enc
+	self := peers[i]
+	enc := &k.enc
 	want := wireguard.Settings{Port: self.Seal.Port}
 	var known bool
 	want.Private, known = enc.keys.Private(self.Seal.Key)
@@ -320,7 +320,8 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 // retryHandshakes runs until ctx is done. After each WireGuard change it retries handshakes while any are pending;
 // see [wireguard.Link.RetryHandshakes].
 func (k *Kernel) retryHandshakes(ctx context.Context) {
-	for pending := false; ; {
+	pending := false
+	for {
 		if !pending {
 			select {
 			case <-k.enc.changed:
@@ -428,6 +429,7 @@ func (k *Kernel) ensureWireGuardLink(ctx context.Context, port uint16) (netlink.
 	}
 
 	k.recordChange("WireGuard interface %s", enc.link.Name)
+
 	// Create the interface on the host and then move it: its UDP socket stays in the namespace where it was created.
 	dev := &netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: enc.link.Name, TxQLen: -1}}
 	err = k.nl.LinkAdd(dev)

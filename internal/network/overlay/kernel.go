@@ -187,6 +187,7 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 		return err
 	}
 
+	// The mesh is unchanged, but the host's rules also list the peers of overlay networks.
 	if old != nil && old.Self == d.Self && old.Ingress.Equal(d.Ingress) {
 		if err := k.rules.Apply(ctx, k.desiredRules(k.have)); err != nil {
 			k.have = nil
@@ -388,6 +389,7 @@ func (k *Kernel) attributeChangesTo(id string) (done func()) {
 // deletes unused routes, so that no backend is ever without a route. The caller must hold k.mu.
 func (k *Kernel) applyMesh(ctx context.Context, want, have *mesh) error {
 	defer k.attributeChangesTo(network.MeshNetwork)()
+
 	if want.ingress == nil {
 		if err := k.rules.Apply(ctx, k.desiredRules(&mesh{})); err != nil {
 			return err
@@ -406,12 +408,12 @@ func (k *Kernel) applyMesh(ctx context.Context, want, have *mesh) error {
 	if have.sameTunnel(want) {
 		want.links = have.links
 	} else {
-		fresh, err := k.ensureMeshTunnel(want)
+		reset, err := k.ensureMeshTunnel(want)
 		if err != nil {
 			return err
 		}
 
-		if fresh { // the device's routes, neighbors and netdev rules are gone
+		if reset { // the device's routes, neighbors and netdev rules are gone
 			k.rules.Invalidate()
 			have = have.withoutTunnel()
 		}
@@ -477,6 +479,9 @@ func (k *Kernel) desiredRules(m *mesh) balance.State {
 
 	return s
 }
+
+// recordFunc is [Kernel.recordChange], handed to code that has no access to the Kernel.
+type recordFunc func(format string, args ...any)
 
 // recordChange records a kernel object that had to be changed, for Check's result and Run's log.
 func (k *Kernel) recordChange(format string, args ...any) {

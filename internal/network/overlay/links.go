@@ -153,7 +153,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// singleIPNet returns a as a /32 or /128 network.
+// singleIPNet returns the /32 or /128 network of an address.
 func singleIPNet(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
 
 // addrOf converts ip to a netip.Addr. A nil ip gives the zero address.

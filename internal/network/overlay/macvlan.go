@@ -120,7 +120,7 @@ func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl 
 		}
 	}
 
-	if err := set.nl.LinkAdd(l); err != nil && !errors.Is(err, unix.EEXIST) { // left by a crash
+	if err := set.nl.LinkAdd(l); err != nil && !errors.Is(err, unix.EEXIST) { // a crash may have left it behind
 		return fmt.Errorf("create %s interface on %s: %w", l.Type(), ep.net.Parent(), err)
 	}
 

@@ -47,7 +47,7 @@ func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding 
 				continue
 			}
 
-			if owner, still := sockets.Owner(p.Protocol, netip.IPv4Unspecified(), p.Published); still {
+			if owner, held := sockets.Owner(p.Protocol, netip.IPv4Unspecified(), p.Published); held {
 				found = append(found, network.Finding{Network: network.MeshNetwork, What: fmt.Sprintf(
 					"%s listens on port %s, which a service publishes on every node: connections go to the service",
 					cmp.Or(owner, "a process"), name(p))})
@@ -62,7 +62,7 @@ func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding 
 
 // subnetConflicts lists the host's subnets that overlap the mesh subnet. The first manager has none, since it chose
 // the subnet.
-func (k *Kernel) subnetConflicts(mesh netip.Prefix) (found []network.Finding) {
+func (k *Kernel) subnetConflicts(meshSubnet netip.Prefix) (found []network.Finding) {
 	used, err := k.Routed()
 	if err != nil {
 		return nil // left to the next check
@@ -74,11 +74,11 @@ func (k *Kernel) subnetConflicts(mesh netip.Prefix) (found []network.Finding) {
 
 	slices.SortFunc(used, netip.Prefix.Compare)
 	for _, p := range slices.Compact(used) {
-		if p.Overlaps(mesh) && !p.IsSingleIP() {
+		if p.Overlaps(meshSubnet) && !p.IsSingleIP() {
 			found = append(found, network.Finding{Network: network.MeshNetwork, What: fmt.Sprintf(
 				"the host is in %s, which overlaps the routing mesh's subnet %s: "+
 					"a task may shadow an address there; recreate the ingress network with another subnet",
-				p, mesh)})
+				p, meshSubnet)})
 		}
 	}
 

@@ -108,7 +108,7 @@ func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
 // gets a zero tunnelAddr, so that it differs from the desired neighbor and is rewritten.
 func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 	out := map[netip.Addr]neighbor{}
-	parts := map[netip.Addr]int{}
+	parts := map[netip.Addr]int{} // entries found per IPv4 address
 	for _, f := range network.Families {
 		entries, err := seg.nl.NeighList(tunnel, int(f))
 		if err != nil {
@@ -169,7 +169,7 @@ func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 }
 
 // addNeighbors writes the neighbors in want that are missing or different in have.
-func (seg *segment) addNeighbors(tunnel int, have, want map[netip.Addr]neighbor, record func(string, ...any)) error {
+func (seg *segment) addNeighbors(tunnel int, have, want map[netip.Addr]neighbor, record recordFunc) error {
 	for a, nb := range want {
 		if old, ok := have[a]; ok && old == nb {
 			continue
@@ -187,7 +187,7 @@ func (seg *segment) addNeighbors(tunnel int, have, want map[netip.Addr]neighbor,
 }
 
 // pruneNeighbors deletes the neighbors in have that are not in want.
-func (seg *segment) pruneNeighbors(tunnel int, have, want map[netip.Addr]neighbor, record func(string, ...any)) error {
+func (seg *segment) pruneNeighbors(tunnel int, have, want map[netip.Addr]neighbor, record recordFunc) error {
 	for a, nb := range have {
 		if _, stays := want[a]; stays {
 			continue

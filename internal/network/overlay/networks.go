@@ -106,6 +106,7 @@ func (k *Kernel) RemoveNetwork(ctx context.Context, ref string) (*apinetwork.Ins
 // tearDownNetwork removes a local network from the registry, the kernel and the disk. The caller must hold k.mu.
 func (k *Kernel) tearDownNetwork(ctx context.Context, n local.Network) error {
 	k.sandboxes.forgetNetwork(n)
+
 	sharesParent := func(o local.Network) bool { return n.Parent() != "" && o.Parent() == n.Parent() }
 	if !slices.ContainsFunc(k.sandboxes.allNetworks(), sharesParent) {
 		if err := k.removeNetworkLink(n); err != nil {
@@ -147,6 +148,7 @@ func (k *Kernel) FindNetwork(ref string) (*apinetwork.Inspect, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := k.sandboxes.networks.Inspect(n.ID)
 	return &out, nil
 }

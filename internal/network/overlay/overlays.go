@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"slices"
 	"sync"
@@ -66,6 +65,7 @@ func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 // then deletes unused neighbors, so that traffic is never sent to an unreachable address.
 func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	defer k.attributeChangesTo(o.ID)()
+
 	seg := k.segments.get(o.ID)
 	if seg != nil && !full {
 		if old, _ := seg.lastApplied(); old != nil && old.Equal(o) {
@@ -264,7 +264,7 @@ func (set *sandboxSet) overlayNetworks() []local.Network {
 
 // updateAttached updates the VIPs of all sandboxes on an overlay network. If links lists the segment's interfaces, it
 // also reattaches the sandboxes whose veth is missing, as happens when a segment is recreated.
-func (set *sandboxSet) updateAttached(networkID string, links linkMap, record func(string, ...any)) error {
+func (set *sandboxSet) updateAttached(networkID string, links linkMap, record recordFunc) error {
 	set.mu.Lock()
 	var attached []*sandbox
 	for _, sb := range set.byID {
@@ -295,11 +295,10 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record fu
 	return errors.Join(errs...)
 }
 
-// maxParallelUpdates limits how many sandboxes are updated at once. An update mostly waits for the kernel, about 15
-// ms.
+// maxParallelUpdates limits how many sandboxes are updated at once. Each mostly waits about 15 ms for the kernel.
 const maxParallelUpdates = 32
 
-func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMap, record func(string, ...any)) error {
+func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMap, record recordFunc) error {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 
@@ -335,12 +334,7 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 			}
 		}
 
-		v := netlink.NewVeth(netlink.LinkAttrs{Name: ep.Outside, MTU: mtu, TxQLen: -1})
-		v.PeerName = ep.Inside
-		v.PeerHardwareAddr = net.HardwareAddr(ep.MAC)
-		v.PeerNamespace = netlink.NsFd(ns.FD())
-		v.PeerMTU = uint32(mtu)
-		err = seg.nl.LinkAdd(v)
+		err = seg.nl.LinkAdd(ep.veth(ns, mtu))
 		if err == nil {
 			iface, err = nl.LinkByName(ep.Inside)
 		}

@@ -211,7 +211,8 @@ func (k *Kernel) probeHostPort(protocol string, ip netip.Addr, port uint16) erro
 			}
 		}()
 
-		addr, version := netip.AddrPortFrom(ip, port), "4"
+		addr := netip.AddrPortFrom(ip, port)
+		version := "4"
 		if ip.Is6() {
 			version = "6" // does not bind the IPv4 port
 		}

@@ -58,28 +58,11 @@ type sandbox struct {
 	rulesBaseline ruleset.Baseline // detects foreign changes to our tables in the namespace
 }
 
-// endpoint is a sandbox's attachment to one network. sandboxSet.mu guards its mutable fields.
-type endpoint struct {
-	ID        string
-	NetworkID string
-	Addr      netip.Addr
-	Addr6     netip.Addr `json:",omitzero"`
-	MAC       apinetwork.HardwareAddr
-	Outside   string            // name of the veth end on the bridge
-	Inside    string            // interface name in the container, such as eth0
-	Names     []string          `json:",omitempty"` // DNS names
-	Links     map[string]string `json:",omitempty"` // legacy container links: alias to name
-	Priority  int               `json:",omitempty"` // for the choice of the default gateway
-	Sysctls   map[string]string `json:",omitempty"`
-	LinkLocal []netip.Addr      `json:",omitempty"`
-
-	net local.Network
-}
-
 // sandboxSet holds all sandboxes of the host, and allocates their addresses and host ports.
 type sandboxSet struct {
 	cfg      Config
 	host     *netns.Namespace
+	ipv6     bool // whether the host has IPv6
 	nl       *netlink.Handle
 	dns      *dns.Server
 	segments *segments
@@ -90,7 +73,6 @@ type sandboxSet struct {
 	ports       ports.Allocator
 	closed      bool
 	meshSubnets [2]netip.Prefix // IPv4 and IPv6 subnet of the routing mesh; zero if unknown or absent
-	ipv6        bool            // whether the host has IPv6
 }
 
 // loadSandboxes reads the saved networks and sandboxes. subnets are the subnets of the default bridge.
@@ -203,45 +185,6 @@ func (set *sandboxSet) dir() string                  { return filepath.Join(set.
 func (set *sandboxSet) file(id string) string        { return filepath.Join(set.dir(), id) }
 func (set *sandboxSet) netnsPath(sb *sandbox) string { return filepath.Join(set.cfg.NetnsDir, sb.ID) }
 
-// prefixes returns the endpoint's addresses with their prefix lengths, IPv4 first.
-func (ep *endpoint) prefixes() []netip.Prefix {
-	var out []netip.Prefix
-	for _, a := range []netip.Addr{ep.Addr, ep.Addr6} {
-		if a.IsValid() {
-			out = append(out, ep.net.WithPrefixLen(a))
-		}
-	}
-	return out
-}
-
-// linkLocalPrefixes returns the endpoint's extra link-local addresses with their prefix lengths (RFC 3927, RFC 4291).
-func (ep *endpoint) linkLocalPrefixes() []netip.Prefix {
-	var out []netip.Prefix
-	for _, a := range ep.LinkLocal {
-		bits := 16
-		if a.Is6() {
-			bits = 64
-		}
-
-		out = append(out, netip.PrefixFrom(a, bits))
-	}
-
-	return out
-}
-
-// hasIPv6 reports whether the endpoint has any IPv6 address.
-func (ep *endpoint) hasIPv6() bool {
-	return ep.Addr6.IsValid() || slices.ContainsFunc(ep.LinkLocal, netip.Addr.Is6)
-}
-
-// addr returns the endpoint's address in family f, or the zero address.
-func (ep *endpoint) addr(f network.Family) netip.Addr {
-	if f == network.IPv4 {
-		return ep.Addr
-	}
-	return ep.Addr6
-}
-
 // describe returns the complete description of sb that Attach hands to the engine.
 func (set *sandboxSet) describe(sb *sandbox) engine.Sandbox {
 	s := sb.toEngine()
@@ -258,29 +201,6 @@ func (sb *sandbox) toEngine() *engine.Sandbox {
 		s.Endpoints = append(s.Endpoints, ep.toEngine())
 	}
 	return s
-}
-
-func (ep *endpoint) toEngine() engine.Endpoint {
-	e := engine.Endpoint{
-		ID:        ep.ID,
-		NetworkID: ep.NetworkID,
-		Network:   ep.net.Name,
-		Driver:    ep.net.Driver,
-		Interface: ep.Inside,
-		Addr:      ep.Addr,
-		Bits:      max(0, ep.net.WithPrefixLen(ep.Addr).Bits()),
-		Addr6:     ep.Addr6,
-		Bits6:     max(0, ep.net.WithPrefixLen(ep.Addr6).Bits()),
-		MAC:       ep.MAC.String(),
-		Internal:  ep.net.Internal,
-		Names:     slices.Clone(ep.Names),
-		Priority:  ep.Priority,
-	}
-	if !ep.net.NoEgress() { // containers on overlay networks reach the outside through the default bridge
-		e.Gateway, e.Gateway6 = ep.net.GatewayOf(ep.Addr), ep.net.GatewayOf(ep.Addr6)
-	}
-
-	return e
 }
 
 // gatewayEndpoint returns the endpoint whose network provides the default gateway for family f, or nil.
@@ -499,16 +419,6 @@ func (set *sandboxSet) all() []*sandbox {
 	out := make([]*sandbox, 0, len(set.byID))
 	for _, sb := range set.byID {
 		out = append(out, sb)
-	}
-	return out
-}
-
-// otherSubnets returns the network's subnets in a's family that do not contain a. They are all on the same link.
-func (ep *endpoint) otherSubnets(a netip.Addr) (out []netip.Prefix) {
-	for _, s := range ep.net.Subnets() {
-		if s.Addr().BitLen() == a.BitLen() && !s.Contains(a) {
-			out = append(out, s)
-		}
 	}
 	return out
 }

@@ -50,6 +50,7 @@ func (sb *sandbox) invalidateDriftedRules(ns *netns.Namespace) error {
 		if err != nil || ok {
 			return err
 		}
+
 		sb.vipsApplied, sb.dnsRedirected = false, false
 		return sb.rulesBaseline.Record()
 	})
@@ -57,7 +58,7 @@ func (sb *sandbox) invalidateDriftedRules(ns *netns.Namespace) error {
 
 // repairNamespace restores the interfaces, addresses, routes and rules that are missing inside a sandbox. Extra ones
 // are not drift, since a container with NET_ADMIN may add its own. The caller must hold sb.mu.
-func (set *sandboxSet) repairNamespace(sb *sandbox, record func(string, ...any)) error {
+func (set *sandboxSet) repairNamespace(sb *sandbox, record recordFunc) error {
 	ns, err := netns.Open(set.netnsPath(sb))
 	if err != nil {
 		return err
@@ -94,7 +95,7 @@ func (set *sandboxSet) repairNamespace(sb *sandbox, record func(string, ...any))
 
 // linksIntact reports whether the calling thread's namespace has all of sb's interfaces, addresses and routes.
 func (sb *sandbox) linksIntact() (bool, error) {
-	h, err := netlink.NewHandle(netlinkFamilies[0])
+	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return false, err
 	}
@@ -240,7 +241,7 @@ func (links hostLinks) isAttached(sb *sandbox) bool {
 }
 
 // repairAll repairs every sandbox. It logs the failure of a single sandbox and continues.
-func (set *sandboxSet) repairAll(ctx context.Context, record func(string, ...any)) error {
+func (set *sandboxSet) repairAll(ctx context.Context, record recordFunc) error {
 	links, err := set.readHostLinks()
 	if err != nil {
 		return err
@@ -261,12 +262,12 @@ func (set *sandboxSet) repairAll(ctx context.Context, record func(string, ...any
 
 // repairSandbox repairs one sandbox. It skips a sandbox without a namespace: the host has rebooted, and the engine
 // will call Attach when the container starts.
-func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record func(string, ...any)) (err error) {
+func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record recordFunc) (err error) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 
 	set.mu.Lock()
-	current := set.byID[sb.ID] == sb
+	current := set.byID[sb.ID] == sb // false if detached meanwhile
 	if addr6 := set.meshAddr6(sb.Ingress, sb.Ingress6); current && addr6 != sb.Ingress6 {
 		if sb.Ingress6.IsValid() {
 			set.removeMeshNeighbors(sb)

@@ -37,7 +37,7 @@ func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 		return err
 	}
 
-	nl, err := ns.Netlink(netlinkFamilies[0])
+	nl, err := ns.Netlink(unix.NETLINK_ROUTE)
 	if err != nil {
 		return err
 	}
@@ -50,8 +50,8 @@ func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 			}
 		}
 	}
-
 	sb.staleHostLinks = nil
+
 	for _, name := range sb.staleSandboxLinks {
 		if l, err := nl.LinkByName(name); err == nil {
 			if err := nl.LinkDel(l); err != nil {
@@ -59,8 +59,8 @@ func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 			}
 		}
 	}
-
 	sb.staleSandboxLinks = nil
+
 	for _, ep := range sb.Endpoints {
 		if err := set.ensureEndpoint(sb, ep, ns, nl); err != nil {
 			return fmt.Errorf("network %s: %w", ep.net.Name, err)
@@ -69,8 +69,8 @@ func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 			return err
 		}
 	}
-
 	sb.addrsChanged = false
+
 	if err := set.applyVIPs(sb); err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func initSandboxNamespace() error {
 		return err
 	}
 
-	h, err := netlink.NewHandle(netlinkFamilies[0])
+	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return err
 	}
@@ -146,12 +146,7 @@ func (set *sandboxSet) createVeth(ep *endpoint, ns *netns.Namespace) error {
 		mtu = set.defaultMTU()
 	}
 
-	v := netlink.NewVeth(netlink.LinkAttrs{Name: ep.Outside, MTU: mtu, TxQLen: -1})
-	v.PeerName = ep.Inside
-	v.PeerHardwareAddr = net.HardwareAddr(ep.MAC)
-	v.PeerNamespace = netlink.NsFd(ns.FD())
-	v.PeerMTU = uint32(mtu)
-	return set.nl.LinkAdd(v)
+	return set.nl.LinkAdd(ep.veth(ns, mtu))
 }
 
 // defaultMTU returns the MTU of the host's default route, capped at maxMTU.
@@ -162,7 +157,7 @@ func (set *sandboxSet) defaultMTU() int {
 	}
 
 	for _, r := range routes {
-		if r.Dst != nil && prefixOf(r.Dst).Bits() > 0 {
+		if !isDefaultRoute(&r) {
 			continue
 		}
 		if l, err := set.nl.LinkByIndex(r.LinkIndex); err == nil {
@@ -404,7 +399,7 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	set.mu.Lock()
 	current := set.byID[sb.ID] == sb
 	set.mu.Unlock()
-	if !current {
+	if !current { // already detached
 		return nil
 	}
 

@@ -67,8 +67,9 @@ func (k *Kernel) ensureIPv6Forwarding() error {
 	})
 }
 
-// ipv6Sysctls enable IPv6 on an interface, and must be applied in order. The interface ignores router advertisements.
-// It also skips duplicate address detection, which would block neighbor discovery for a second.
+// ipv6Sysctls holds the names and values that enable IPv6 on an interface, in the order of writing; %s stands for
+// conf/IFNAME. The interface ignores router advertisements. It also skips duplicate address detection, which would
+// block neighbor discovery for a second.
 var ipv6Sysctls = [][2]string{
 	{"ipv6/%s/accept_ra", "0"},
 	{"ipv6/%s/accept_dad", "0"},

@@ -1,0 +1,169 @@
+package overlay
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	apinetwork "github.com/moby/moby/api/types/network"
+	"github.com/vishvananda/netlink"
+
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/local"
+	"shoal.dev/shoal/internal/network/netns"
+)
+
+// endpoint is a sandbox's attachment to one network. sandboxSet.mu guards its mutable fields.
+type endpoint struct {
+	ID        string
+	NetworkID string
+	Addr      netip.Addr
+	Addr6     netip.Addr `json:",omitzero"`
+	MAC       apinetwork.HardwareAddr
+	Outside   string            // name of the veth end on the bridge
+	Inside    string            // interface name in the container, such as eth0
+	Names     []string          `json:",omitempty"` // DNS names
+	Links     map[string]string `json:",omitempty"` // legacy container links: alias to name
+	Priority  int               `json:",omitempty"` // for the choice of the default gateway
+	Sysctls   map[string]string `json:",omitempty"`
+	LinkLocal []netip.Addr      `json:",omitempty"`
+
+	net local.Network
+}
+
+// applySysctls sets the sysctls that the container requested for this interface.
+func (ep *endpoint) applySysctls(ns *netns.Namespace) error {
+	if len(ep.Sysctls) == 0 {
+		return nil
+	}
+
+	return ns.Do(func() error {
+		for path, value := range ep.Sysctls {
+			path = strings.Replace(path, engine.IFNAME, ep.Inside, 1)
+			if _, err := setSysctl(path, value); err != nil {
+				return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+					"sysctl %s=%s: %s", strings.ReplaceAll(path, "/", "."), value, err))
+			}
+		}
+
+		return nil
+	})
+}
+
+// prefixes returns the endpoint's addresses with their prefix lengths, IPv4 first.
+func (ep *endpoint) prefixes() []netip.Prefix {
+	var out []netip.Prefix
+	for _, a := range []netip.Addr{ep.Addr, ep.Addr6} {
+		if a.IsValid() {
+			out = append(out, ep.net.WithPrefixLen(a))
+		}
+	}
+	return out
+}
+
+// linkLocalPrefixes returns the endpoint's extra link-local addresses with their prefix lengths (RFC 3927, RFC 4291).
+func (ep *endpoint) linkLocalPrefixes() []netip.Prefix {
+	var out []netip.Prefix
+	for _, a := range ep.LinkLocal {
+		bits := 16
+		if a.Is6() {
+			bits = 64
+		}
+
+		out = append(out, netip.PrefixFrom(a, bits))
+	}
+
+	return out
+}
+
+// hasIPv6 reports whether the endpoint has any IPv6 address.
+func (ep *endpoint) hasIPv6() bool {
+	return ep.Addr6.IsValid() || slices.ContainsFunc(ep.LinkLocal, netip.Addr.Is6)
+}
+
+// addr returns the endpoint's address in family f, or the zero address.
+func (ep *endpoint) addr(f network.Family) netip.Addr {
+	if f == network.IPv4 {
+		return ep.Addr
+	}
+	return ep.Addr6
+}
+
+func (ep *endpoint) toEngine() engine.Endpoint {
+	e := engine.Endpoint{
+		ID:        ep.ID,
+		NetworkID: ep.NetworkID,
+		Network:   ep.net.Name,
+		Driver:    ep.net.Driver,
+		Interface: ep.Inside,
+		Addr:      ep.Addr,
+		Bits:      max(0, ep.net.WithPrefixLen(ep.Addr).Bits()),
+		Addr6:     ep.Addr6,
+		Bits6:     max(0, ep.net.WithPrefixLen(ep.Addr6).Bits()),
+		MAC:       ep.MAC.String(),
+		Internal:  ep.net.Internal,
+		Names:     slices.Clone(ep.Names),
+		Priority:  ep.Priority,
+	}
+	// Internal and overlay networks have no gateway; the latter reach the outside through the default bridge.
+	if !ep.net.NoEgress() {
+		e.Gateway, e.Gateway6 = ep.net.GatewayOf(ep.Addr), ep.net.GatewayOf(ep.Addr6)
+	}
+
+	return e
+}
+
+// otherSubnets returns the network's subnets in a's family that do not contain a. They are all on the same link.
+func (ep *endpoint) otherSubnets(a netip.Addr) (out []netip.Prefix) {
+	for _, s := range ep.net.Subnets() {
+		if s.Addr().BitLen() == a.BitLen() && !s.Contains(a) {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// veth describes the endpoint's veth pair, with the inside end in ns.
+func (ep *endpoint) veth(ns *netns.Namespace, mtu int) *netlink.Veth {
+	v := netlink.NewVeth(netlink.LinkAttrs{Name: ep.Outside, MTU: mtu, TxQLen: -1})
+	v.PeerName = ep.Inside
+	v.PeerHardwareAddr = net.HardwareAddr(ep.MAC)
+	v.PeerNamespace = netlink.NsFd(ns.FD())
+	v.PeerMTU = uint32(mtu)
+	return v
+}
+
+// nameInterfaces names the interfaces of new endpoints; all[i] belongs to want[i]. Requested names come first. The
+// rest get the network's interface prefix and the lowest free number, such as eth0.
+func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
+	has := func(name string) bool {
+		return slices.ContainsFunc(all, func(ep *endpoint) bool { return ep.Inside == name })
+	}
+
+	for i, ep := range all {
+		name := want[i].Interface
+		if ep.Inside != "" || name == "" {
+			continue
+		}
+		if has(name) {
+			return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+				"network %s: the container already has an interface %s", ep.net.Name, name))
+		}
+
+		ep.Inside = name
+	}
+
+	for _, ep := range all {
+		for i := 0; ep.Inside == ""; i++ {
+			if name := fmt.Sprintf("%s%d", ep.net.InterfacePrefix(), i); !has(name) {
+				ep.Inside = name
+			}
+		}
+	}
+
+	return nil
+}
