@@ -26,7 +26,7 @@ type Config struct {
 }
 
 // Keeper watches the host's rules for obstacles and, in managed mode, opens them. It is safe for concurrent use. A
-// nil Keeper reports no obstacles.
+// nil receiver reports no obstacles.
 type Keeper struct {
 	cfg Config
 
