@@ -1,15 +1,9 @@
 package containerd
 
 import (
-	"context"
-	"strings"
-
-	"github.com/containerd/containerd/v2/core/remotes/docker"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/builder"
-	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/containerd/images"
 )
 
 // Builder gives what builds images for this engine. It ends with Run.
@@ -21,20 +15,14 @@ func (e *Engine) building(root string) builder.Config {
 		Root:         root,
 		Containerd:   e.client,
 		Namespace:    e.cfg.Namespace,
-		Snapshotter:  snapshotter,
-		Registries:   func(host string) ([]docker.RegistryHost, error) { return e.registries.pullHosts(host, nil) },
-		Name:         e.nameBuilt,
+		Snapshotter:  images.Snapshotter,
+		Registries:   e.images.RegistryHosts,
+		Name:         e.images.TagBuilt,
 		Sandboxes:    e.cfg.Sandboxes,
 		Runtime:      e.cfg.Runtime,
 		CgroupParent: e.cfg.CgroupParent,
-		AppArmor: func() (string, error) {
-			if !e.host.apparmor {
-				return "", nil
-			}
-
-			return defaultAppArmor, loadAppArmor()
-		},
-		Log: e.cfg.Log,
+		AppArmor:     e.host.LoadDefaultAppArmor,
+		Log:          e.cfg.Log,
 	}
 }
 
@@ -42,22 +30,4 @@ func (e *Engine) closeBuilder() {
 	if err := e.builder.Close(); err != nil {
 		e.cfg.Log.Warn("cannot close the build cache", "error", err)
 	}
-}
-
-// nameBuilt names an image that was built as a pull does.
-func (e *Engine) nameBuilt(ctx context.Context, name string, target ocispec.Descriptor) error {
-	if !strings.HasPrefix(name, ledger.Dangling) {
-		ref, err := ledger.ParseImageTag(name)
-		if err != nil {
-			return err
-		}
-
-		name = ref.String()
-	}
-
-	target = ocispec.Descriptor{MediaType: target.MediaType, Digest: target.Digest, Size: target.Size}
-	e.known.forget(target.Digest)
-	e.using.mu.Lock()
-	defer e.using.mu.Unlock()
-	return e.name(e.scope(ctx), name, target, "tag")
 }

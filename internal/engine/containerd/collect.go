@@ -3,22 +3,10 @@ package containerd
 import (
 	"context"
 	"time"
-
-	"github.com/containerd/containerd/v2/core/leases"
 )
 
 // collectDelay is how long garbage waits, so that one collection serves many removals.
 const collectDelay = 500 * time.Millisecond
-
-// collect frees what nothing refers to any more, and returns when that is done.
-func (e *Engine) collect(ctx context.Context) error {
-	ls := e.client.LeasesService()
-	l, err := ls.Create(ctx, leases.WithRandomID(), leases.WithExpiration(time.Minute))
-	if err != nil {
-		return err
-	}
-	return ls.Delete(ctx, l, leases.SynchronousDelete)
-}
 
 // litter says that there is something to collect soon.
 func (e *Engine) litter() {
@@ -46,7 +34,7 @@ func (e *Engine) collectGarbage(ctx context.Context) {
 		case <-wait.C:
 		}
 
-		if err := e.collect(ctx); err != nil && ctx.Err() == nil {
+		if err := e.images.CollectGarbage(ctx); err != nil && ctx.Err() == nil {
 			e.cfg.Log.Warn("cannot free what removed containers held; the next removal tries again", "error", err)
 		}
 	}

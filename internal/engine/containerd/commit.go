@@ -5,15 +5,12 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/containerd/errdefs"
-	dockerspec "github.com/moby/docker-image-spec/specs-go/v1"
 	"github.com/moby/moby/api/types/container"
-	"github.com/opencontainers/go-digest"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/dockerfile"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
@@ -54,7 +51,7 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 		defer unlock()
 	}
 
-	_, parent, err := e.imageOf(ctx, c)
+	parent, err := e.images.FindByContainer(ctx, c)
 	if err != nil {
 		return "", err
 	}
@@ -69,12 +66,11 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 		}
 	}()
 
-	target, err := e.commitContent(ctx, c, parent, cfg, o)
+	id, err := e.commitImage(ctx, c, parent, cfg, o)
 	if err != nil {
 		return "", fmt.Errorf("commit container %s: %w", c.ID, err)
 	}
 
-	id := target.Digest.String()
 	e.ledger.ReportCommit(c, id, o)
 	return id, nil
 }
@@ -94,64 +90,22 @@ func committedConfig(c *ledger.Container, o engine.CommitOptions) (*container.Co
 	return ledger.Merged(cfg, c.Config)
 }
 
-// commitContent makes the image of c.
-func (e *Engine) commitContent(ctx context.Context, c *ledger.Container, parent *imageInfo, cfg *container.Config, o engine.CommitOptions) (ocispec.Descriptor, error) {
-	layer, diffID, err := e.commitLayer(ctx, c)
+// commitImage stores c's changes on top of parent and returns the ID of the new image.
+func (e *Engine) commitImage(ctx context.Context, c *ledger.Container, parent *images.Image, cfg *container.Config, o engine.CommitOptions) (string, error) {
+	layers, err := e.layersOf(ctx, c)
 	if err != nil {
-		return ocispec.Descriptor{}, err
+		return "", err
 	}
 
-	now := time.Now().UTC()
-	made := dockerspec.DockerOCIImage{
-		Image: ocispec.Image{
-			Created:  &now,
-			Author:   o.Author,
-			Platform: parent.image.Platform,
-			RootFS:   ocispec.RootFS{Type: "layers"},
-		},
-	}
-	if made.Author == "" {
-		made.Author = parent.image.Author
-	}
-
-	made.Config = ledger.ImageConfig(cfg)
-	made.History = append(append(made.History, parent.image.History...), ocispec.History{
-		Created:    &now,
-		CreatedBy:  strings.Join(c.Config.Cmd, " "),
-		Author:     made.Author,
-		Comment:    o.Comment,
-		EmptyLayer: layer == nil,
-	})
-	made.RootFS.DiffIDs = append(made.RootFS.DiffIDs, parent.image.RootFS.DiffIDs...)
-	n := newImage{image: made}
-	if o.Ref != nil {
-		n.name = o.Ref.String()
-	}
-
-	for _, l := range parent.layers {
-		n.layers = append(n.layers, l.Descriptor)
-	}
-
-	if layer != nil {
-		n.image.RootFS.DiffIDs = append(n.image.RootFS.DiffIDs, diffID)
-		n.layers = append(n.layers, *layer)
-	}
-
-	return e.makeImage(ctx, n)
-}
-
-// commitLayer writes what a container has changed as a layer; nil if nothing.
-func (e *Engine) commitLayer(ctx context.Context, c *ledger.Container) (_ *ocispec.Descriptor, diffID digest.Digest, err error) {
-	l, err := e.layersOf(ctx, c)
+	changed, err := layers.Changes(ctx)
 	if err != nil {
-		return nil, "", err
+		return "", err
 	}
 
-	changes, err := l.Changes(ctx)
-	if err != nil || len(changes) == 0 {
-		return nil, "", err
+	change := images.Change{Config: cfg, CreatedBy: strings.Join(c.Config.Cmd, " ")}
+	if len(changed) > 0 {
+		change.WriteLayer = func(w io.Writer) error { return layers.Archive(ctx, w, changed) }
 	}
 
-	d, diffID, err := e.writeLayer(ctx, func(w io.Writer) error { return l.Archive(ctx, w, changes) })
-	return &d, diffID, err
+	return e.images.Commit(ctx, parent, change, o)
 }

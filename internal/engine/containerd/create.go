@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -12,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/volume"
 )
@@ -31,30 +31,36 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	s.HostConfig.LogConfig = e.mergedLog(s.HostConfig.LogConfig)
+	s.HostConfig.LogConfig = logs.WithDefaults(s.HostConfig.LogConfig, e.cfg.logConfig())
 	e.cfg.withDefaults(s.HostConfig)
 	if err := e.check(s.Config, s.HostConfig); err != nil {
 		return "", nil, err
 	}
-	if warnings, err = e.host.limits.fit(&s.HostConfig.Resources, false); err != nil {
+
+	opts, err := e.parseOptions(s.HostConfig)
+	if err != nil {
+		return "", nil, err
+	}
+
+	if warnings, err = e.host.FitResources(&s.HostConfig.Resources, false); err != nil {
 		return "", nil, err
 	}
 	if err := ledger.CheckFiles(s.Files); err != nil {
 		return "", nil, err
 	}
 
-	img, info, done, err := e.useImage(ctx, s.Config.Image, s.Platform)
+	img, release, err := e.images.Acquire(ctx, s.Config.Image, s.Platform)
 	if err != nil {
 		return "", nil, err
 	}
-	defer done()
+	defer release()
 
-	if host := platforms.DefaultSpec(); s.Platform == "" && info.platform.OS != "" && !platforms.Default().Match(info.platform) {
+	if host := platforms.DefaultSpec(); s.Platform == "" && img.Platform.OS != "" && !platforms.Default().Match(img.Platform) {
 		warnings = append(warnings, fmt.Sprintf("The requested image's platform (%s) does not match the detected host platform (%s) and no specific platform was requested",
-			platforms.FormatAll(info.platform), platforms.FormatAll(host)))
+			platforms.FormatAll(img.Platform), platforms.FormatAll(host)))
 	}
 
-	cfg, err := ledger.Merged(s.Config, info.config)
+	cfg, err := ledger.Merged(s.Config, img.Config)
 	if err != nil {
 		return "", nil, err
 	}
@@ -77,7 +83,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 
 	if cfg.Hostname == "" {
 		if cfg.Hostname = id[:12]; s.HostConfig.NetworkMode.IsHost() || s.HostConfig.UTSMode.IsHost() {
-			cfg.Hostname = e.host.hostname
+			cfg.Hostname = e.hostname
 		}
 	}
 
@@ -92,9 +98,9 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		Name:       name,
 		Created:    time.Now().UTC(),
 		Config:     cfg,
-		HostConfig: e.completed(s.HostConfig),
-		ImageID:    img.Target.Digest.String(),
-		Manifest:   &info.desc,
+		HostConfig: e.host.WithDefaults(s.HostConfig),
+		ImageID:    img.ID,
+		Manifest:   img.Manifest,
 		Ingress:    s.Ingress,
 		Networks:   networks,
 		Mounts:     points,
@@ -117,12 +123,12 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	}
 
 	// The record first: it is what keeps containerd's collector from the snapshot, and so spares a lease.
-	if err := e.insert(ctx, c, img.Name); err != nil {
+	if err := e.insert(ctx, c, img.Name, opts.runtimePath); err != nil {
 		undo()
 		return "", nil, fmt.Errorf("create container: %w", err)
 	}
 
-	if err := e.prepare(ctx, id, img, info); err != nil {
+	if err := e.images.PrepareSnapshot(ctx, id, img); err != nil {
 		undo()
 		return "", nil, err
 	}
@@ -142,6 +148,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
+	e.options.Store(id, opts)
 	e.ledger.Add(c, "create")
 	return id, append(warnings, e.warnings(c.HostConfig)...), nil
 }
@@ -153,138 +160,4 @@ func (e *Engine) warnings(h *container.HostConfig) []string {
 		list = append(list, "Published ports are discarded when using host network mode")
 	}
 	return list
-}
-
-// completed fills the settings that Docker fills, so that `inspect` shows what holds.
-func (e *Engine) completed(h *container.HostConfig) *container.HostConfig {
-	n := *h
-	if n.NetworkMode == "" || n.NetworkMode == "default" {
-		n.NetworkMode = "bridge"
-	}
-
-	if n.RestartPolicy.Name == "" {
-		n.RestartPolicy.Name = container.RestartPolicyDisabled
-	}
-
-	if n.Memory > 0 && n.MemorySwap == 0 {
-		n.MemorySwap = doubled(n.Memory)
-	}
-
-	if n.OomKillDisable == nil && e.host.limits.oomKillDisable {
-		n.OomKillDisable = new(bool)
-	}
-
-	if n.ShmSize == 0 {
-		n.ShmSize = defaultShmSize
-	}
-
-	if n.Runtime == "" {
-		n.Runtime = runc
-	}
-
-	if n.IpcMode == "" {
-		n.IpcMode = container.IPCModePrivate
-	}
-
-	if n.CgroupnsMode == "" {
-		if n.CgroupnsMode = container.CgroupnsModeHost; e.host.cgroup2 { // as in Docker, also for privileged ones
-			n.CgroupnsMode = container.CgroupnsModePrivate
-		}
-	}
-
-	if n.MaskedPaths == nil && !n.Privileged {
-		n.MaskedPaths = maskedPaths()
-	}
-
-	if n.ReadonlyPaths == nil && !n.Privileged {
-		n.ReadonlyPaths = readonlyPaths()
-	}
-
-	return &n
-}
-
-// check refuses what Docker refuses and what is not there yet. Every setting that means something is looked at here
-// or made so in spec.go; limits have their own place.
-func (e *Engine) check(c *container.Config, h *container.HostConfig) error {
-	if err := ledger.CheckOptions(c, h); err != nil {
-		return err
-	}
-	if err := container.ValidateRestartPolicy(h.RestartPolicy); err != nil {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
-	}
-	if h.AutoRemove && !h.RestartPolicy.IsNone() {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "can't create 'AutoRemove' container with restart policy")
-	}
-
-	missing := []struct {
-		is   bool
-		what string
-	}{
-		{h.Cgroup != "", "another container's cgroup"},
-	}
-	for _, m := range missing {
-		if m.is {
-			return notYet(m.what)
-		}
-	}
-
-	if _, err := ledger.PortRequests(nil, h); err != nil {
-		return err
-	}
-
-	switch m := h.NetworkMode; {
-	case m.IsHost(), m.IsNone(), m.IsContainer():
-	case e.cfg.Sandboxes == nil:
-		return notYet("networks on a host without Shoal's network")
-	}
-
-	return e.checkValues(c, h)
-}
-
-func notYet(what string) error {
-	return ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: %s", what)
-}
-
-// checkValues refuses values that Docker refuses.
-func (e *Engine) checkValues(c *container.Config, h *container.HostConfig) error {
-	bad := func(format string, args ...any) error {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
-	}
-	if c.WorkingDir != "" && c.WorkingDir[0] != '/' {
-		return bad("the working directory '%s' is invalid, it needs to be an absolute path", c.WorkingDir)
-	}
-
-	for _, kv := range c.Env {
-		if kv == "" || kv[0] == '=' {
-			return bad("invalid environment variable: %s", kv)
-		}
-	}
-
-	if c.StopSignal != "" {
-		if _, err := ledger.ParseSignal(c.StopSignal); err != nil {
-			return err
-		}
-	}
-
-	if err := checkLog(h.LogConfig); err != nil {
-		return err
-	}
-	if _, err := e.cfg.program(h.Runtime); err != nil {
-		return err
-	}
-	if e.cfg.SystemdCgroup && h.CgroupParent != "" && (len(h.CgroupParent) <= len(".slice") || !strings.HasSuffix(h.CgroupParent, ".slice")) {
-		return bad("cgroup-parent for systemd cgroup should be a valid slice named as \"xxx.slice\"")
-	}
-	if _, err := capabilities(h); err != nil {
-		return err
-	}
-	if err := checkDevices(h); err != nil {
-		return err
-	}
-	if err := checkDeviceRequests(h); err != nil {
-		return err
-	}
-
-	_, err := e.securityOptions(h)
-	return err
 }

@@ -3,7 +3,6 @@ package containerd
 import (
 	"context"
 
-	"github.com/moby/moby/api/types/image"
 	"github.com/moby/moby/api/types/system"
 
 	"shoal.dev/shoal/internal/engine"
@@ -28,7 +27,7 @@ func (e *Engine) DiskUsage(ctx context.Context, o engine.DiskUsageOptions) (*sys
 			return nil, err
 		}
 
-		total, err := e.imageBytes(ctx, list)
+		total, err := e.images.TotalSize(ctx, list)
 		if err != nil {
 			return nil, err
 		}
@@ -41,24 +40,4 @@ func (e *Engine) DiskUsage(ctx context.Context, o engine.DiskUsageOptions) (*sys
 	}
 
 	return u, ctx.Err()
-}
-
-// imageBytes is what images take together, what several have in common counted once.
-func (e *Engine) imageBytes(ctx context.Context, list []image.Summary) (sum int64, err error) {
-	ctx = e.scope(ctx)
-	all := holdings{}
-	for _, i := range list {
-		variants, err := e.variants(ctx, *i.Descriptor)
-		if err != nil {
-			continue // removed meanwhile
-		}
-
-		all.add(*i.Descriptor, variants)
-	}
-
-	for _, n := range all {
-		sum += n
-	}
-
-	return sum, ctx.Err()
 }

@@ -28,7 +28,6 @@ import (
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/cmd/containerd/server"
 	"github.com/containerd/containerd/v2/core/containers"
-	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/moby/moby/api/types/container"
@@ -36,12 +35,13 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/builder"
+	"shoal.dev/shoal/internal/engine/containerd/images"
+	"shoal.dev/shoal/internal/engine/containerd/inprocess"
+	"shoal.dev/shoal/internal/engine/containerd/logs"
+	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/volume"
 )
-
-// snapshotter is containerd's name for the driver of root filesystems.
-const snapshotter = "overlayfs"
 
 // Config says where an engine lives.
 type Config struct {
@@ -112,49 +112,59 @@ func (c *Config) Validate() error {
 	if err := c.checkRuntimes(); err != nil {
 		return err
 	}
-	if err := checkLog(container.LogConfig{Type: c.LogDriver, Config: c.LogOpts}); err != nil {
+	if _, err := logs.ParseOptions(c.logConfig()); err != nil {
 		return fmt.Errorf("failed to set log opts: %w", err)
 	}
 
-	_, err := newRegistries(c)
-	return err
+	return c.registryConfig().Validate()
 }
 
-func (c *Config) ttrpcSocket() string { return filepath.Join(c.State, "ttrpc") }
-func (c *Config) shimSockets() string { return filepath.Join(c.State, "s") }
+func (c *Config) logConfig() container.LogConfig {
+	return container.LogConfig{Type: c.LogDriver, Config: c.LogOpts}
+}
+
+func (c *Config) registryConfig() images.RegistryConfig {
+	return images.RegistryConfig{InsecureRegistries: c.InsecureRegistries, Mirrors: c.Mirrors, CertsDirs: c.CertsDirs}
+}
 func (c *Config) containerDir(id string) string {
 	return filepath.Join(c.Root, "containers", id)
 }
 
+// imageAPI is the part of [images.Service] that an Engine exposes as its own methods.
+type imageAPI interface {
+	engine.Images
+	SetRegistries(insecure, mirrors []string) error
+}
+
 // Engine implements engine.Engine.
 type Engine struct {
-	cfg        Config
+	imageAPI
+
+	cfg      Config
+	host     *ocispec.Host
+	hostname string
+
 	server     *server.Server
 	client     *client.Client
 	containers containers.Store
 	tasks      tasks.TasksClient
 	snapshots  snapshots.Snapshotter
-	images     images.Store
-	ledger     *ledger.Ledger
-	volumes    *volume.Store
-	builder    *builder.Builder
-	known      imageCache
-	using      imageUse
-	pruning    sync.Mutex
-	registries *registries
-	host       host
-	rro        struct { // whether read-only mounts can be so to the bottom; asked once
-		once sync.Once
-		err  error
-	}
-	pulls     keyedLock
-	execs     ledger.Execs
-	waiting   waiting
-	probes    probes
-	shipments shipments
-	garbage   chan struct{}   // of one: a removal left something to collect
-	life      context.Context // ends with Run: what outlives the call that began it ends then
-	endLife   context.CancelFunc
+
+	ledger  *ledger.Ledger
+	images  *images.Service
+	volumes *volume.Store
+	builder *builder.Builder
+	shipper *logs.Shipper
+
+	options sync.Map // container ID to *containerOptions
+	execs   ledger.Execs
+	waiting waiting
+	probes  probes
+	garbage chan struct{} // capacity 1; signaled when a removal leaves garbage
+
+	// life is the context of work that outlives the call that started it. It is canceled when Run returns.
+	life    context.Context
+	endLife context.CancelFunc
 }
 
 var _ engine.Engine = (*Engine)(nil)
@@ -163,11 +173,6 @@ var _ engine.Engine = (*Engine)(nil)
 // engine then answers, but learns of exits and lets go of containerd only in Run, which must follow.
 func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	if err := cfg.Validate(); err != nil {
-		return nil, err
-	}
-
-	regs, err := newRegistries(&cfg)
-	if err != nil {
 		return nil, err
 	}
 
@@ -187,7 +192,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	}
 
 	// containerd's parts live until Stop, whatever becomes of the context of Open.
-	srv, cl, err := startServer(context.WithoutCancel(ctx), &cfg)
+	srv, cl, err := inprocess.Start(context.WithoutCancel(ctx), cfg.Root, cfg.State, images.Snapshotter)
 	if err != nil {
 		return nil, err
 	}
@@ -198,31 +203,48 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		client:     cl,
 		containers: cl.ContainerService(),
 		tasks:      cl.TaskService(),
-		snapshots:  cl.SnapshotService(snapshotter),
-		images:     cl.ImageService(),
+		snapshots:  cl.SnapshotService(images.Snapshotter),
 		ledger:     ledger.New(),
-		registries: regs,
-		host:       probeHost(),
+		host:       ocispec.ProbeHost(cfg.Runtime),
 		garbage:    make(chan struct{}, 1),
 	}
+	e.hostname, _ = os.Hostname()
 	e.life, e.endLife = context.WithCancel(context.WithoutCancel(ctx))
-	err = e.openVolumes()
-	if err == nil {
-		err = e.load(e.scope(ctx))
-	}
+	e.shipper = logs.NewShipper(e.ledger, cfg.Log)
 
-	if err == nil {
-		e.builder = builder.New(ctx, e.building(filepath.Join(cfg.Root, "build")))
-		e.renewSockets(e.scope(ctx))
-		err = e.resumeHealth()
-	}
-	if err != nil {
+	if err := e.restore(ctx); err != nil {
 		e.endLife()
 		srv.Stop()
 		return nil, err
 	}
 
 	return e, nil
+}
+
+// restore opens the engine's stores and takes over the containers of the previous daemon.
+func (e *Engine) restore(ctx context.Context) (err error) {
+	e.images, err = images.New(images.Config{
+		Client:     e.client,
+		Namespace:  e.cfg.Namespace,
+		Ledger:     e.ledger,
+		Registries: e.cfg.registryConfig(),
+		Log:        e.cfg.Log,
+	})
+	if err != nil {
+		return err
+	}
+	e.imageAPI = e.images
+
+	if err := e.openVolumes(); err != nil {
+		return err
+	}
+	if err := e.load(e.scope(ctx)); err != nil {
+		return err
+	}
+
+	e.builder = builder.New(ctx, e.building(filepath.Join(e.cfg.Root, "build")))
+	e.renewSockets(e.scope(ctx))
+	return e.resumeHealth()
 }
 
 // Run follows containers until ctx ends, then stops containerd; containers go on. It is to be called once.
@@ -237,7 +259,7 @@ func (e *Engine) Run(ctx context.Context) error {
 	g.Go(func() error { return e.follow(gctx, g) })
 	g.Go(func() error { e.collectGarbage(gctx); return nil })
 	for _, c := range e.ledger.All() {
-		e.ship(c)
+		e.shipper.Start(e.life, c)
 	}
 
 	e.resume(gctx, g)
@@ -268,16 +290,7 @@ func (e *Engine) Announce(ev engine.Event) { e.ledger.Announce(ev) }
 // Usage implements engine.Engine.
 func (e *Engine) Usage(ctx context.Context) (engine.Usage, error) {
 	u := e.ledger.Usage()
-	list, err := e.images.List(e.scope(ctx))
-	if err != nil {
-		return u, err
-	}
-
-	ids := map[string]bool{}
-	for _, i := range list {
-		ids[i.Target.Digest.String()] = true
-	}
-
-	u.Images = len(ids)
-	return u, nil
+	count, err := e.images.Count(ctx)
+	u.Images = count
+	return u, err
 }

@@ -4,29 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
-	"github.com/containerd/containerd/v2/pkg/cap"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/typeurl/v2"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/sys/user"
 	"github.com/opencontainers/runtime-spec/specs-go"
-	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
-
-// maxAccounts is how much of a container's passwd and group files is read, in bytes.
-const maxAccounts = 4 << 20
 
 // CreateExec implements engine.Execs.
 func (e *Engine) CreateExec(_ context.Context, name string, r container.ExecCreateRequest) (string, error) {
@@ -272,97 +265,7 @@ func (e *Engine) execProcess(ctx context.Context, c *ledger.Container, r *contai
 		return nil, err
 	}
 
-	p := spec.Process
-	if p == nil || p.Capabilities == nil {
-		return nil, fmt.Errorf("container %s has no record of how it was started", c.ID[:12])
-	}
-
-	p.Terminal, p.Args, p.ConsoleSize, p.CommandLine = r.Tty, r.Cmd, nil, ""
-	if r.Tty && r.ConsoleSize != nil {
-		p.ConsoleSize = &specs.Box{Height: r.ConsoleSize[0], Width: r.ConsoleSize[1]}
-	}
-
-	if r.WorkingDir != "" {
-		p.Cwd = r.WorkingDir
-	}
-
-	cfg, own := *c.Config, *c
-	cfg.Tty, cfg.Env = r.Tty, append(append([]string{}, cfg.Env...), r.Env...)
-	own.Config = &cfg
-	p.Env = environment(&own)
-	if r.User != "" {
-		if p.User, err = execUser(c.State.Pid, r.User, p.User); err != nil {
-			return nil, err
-		}
-	}
-
-	caps := p.Capabilities.Bounding
-	if r.Privileged {
-		if caps, err = cap.Current(); err != nil {
-			return nil, err
-		}
-	}
-
-	p.Capabilities = &specs.LinuxCapabilities{Bounding: caps}
-	if p.User.UID == 0 {
-		p.Capabilities.Permitted, p.Capabilities.Effective = caps, caps
-	}
-
-	return p, nil
-}
-
-// execUser looks a user up in the files of the running container.
-func execUser(pid int, name string, own specs.User) (specs.User, error) {
-	passwd, err := readInside(pid, "etc/passwd")
-	if err != nil {
-		return own, err
-	}
-
-	group, err := readInside(pid, "etc/group")
-	if err != nil {
-		return own, err
-	}
-
-	u, err := user.GetExecUser(name, &user.ExecUser{}, strings.NewReader(passwd), strings.NewReader(group))
-	if err != nil {
-		return own, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
-	}
-
-	n := specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: own.Umask}
-	n.AdditionalGids = []uint32{n.GID} // as its container's
-	for _, g := range u.Sgids {
-		n.AdditionalGids = append(n.AdditionalGids, uint32(g))
-	}
-
-	return n, nil
-}
-
-// readInside reads a file of a container through its first process. No link in the container leads out of it. A file
-// that is not there is empty.
-func readInside(pid int, name string) (string, error) {
-	root, err := unix.Open("/proc/"+strconv.Itoa(pid)+"/root", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return "", fmt.Errorf("the container's file system: %w", err)
-	}
-	defer unix.Close(root)
-
-	fd, err := unix.Openat2(root, name, &unix.OpenHow{Flags: unix.O_RDONLY | unix.O_CLOEXEC | unix.O_NONBLOCK | unix.O_NOCTTY,
-		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS})
-	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
-		return "", nil
-	}
-	if err != nil {
-		return "", fmt.Errorf("/%s in the container: %w", name, err)
-	}
-
-	f := os.NewFile(uintptr(fd), name)
-	defer f.Close()
-	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
-		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "/%s in the container is no file", name)
-	}
-
-	b, err := io.ReadAll(io.LimitReader(f, maxAccounts))
-	return string(b), err
+	return ocispec.ExecProcess(spec.Process, c, r)
 }
 
 // execError gives a failed start Docker's words, which are runc's.

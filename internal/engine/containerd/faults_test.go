@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/containerd/cgroups/v3"
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sys/unix"
 
@@ -42,7 +43,7 @@ func TestForkBomb(t *testing.T) {
 	}
 
 	cgroup := filepath.Join("/sys/fs/cgroup/pids", cgroupParent(l.dir), id)
-	if l.engine.host.cgroup2 {
+	if cgroups.Mode() == cgroups.Unified {
 		cgroup = filepath.Join("/sys/fs/cgroup", cgroupParent(l.dir), id)
 	}
 
@@ -177,7 +178,7 @@ func TestLogFlood(t *testing.T) {
 	for _, mode := range []string{"blocking", "non-blocking"} {
 		t.Run(mode, func(t *testing.T) {
 			l.leaksNothing(t)
-			h := logs("local", "max-size=1m", "max-file=3", "mode="+mode)
+			h := logConfig("local", "max-size=1m", "max-file=3", "mode="+mode)
 			id := l.made(t, engine.Spec{
 				Config:     &container.Config{Cmd: []string{"busybox", "yes", "and again"}},
 				HostConfig: &h,

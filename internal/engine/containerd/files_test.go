@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/container"
@@ -60,4 +61,14 @@ func TestResolvConf(t *testing.T) {
 			t.Errorf("%s: %q; want %q", test.name, got, test.want)
 		}
 	}
+}
+
+func FuzzResolvConf(f *testing.F) {
+	f.Add("nameserver 127.0.0.53\nnameserver 10.0.0.1\nsearch a b\noptions x\n# c\n")
+	f.Fuzz(func(t *testing.T, s string) {
+		c := &ledger.Container{HostConfig: &container.HostConfig{NetworkMode: "bridge"}}
+		if out := string(resolvConf(c, []byte(s))); strings.Contains(out, "nameserver 127.") {
+			t.Errorf("%q became %q", s, out)
+		}
+	})
 }

@@ -55,7 +55,7 @@ func TestRemovalFreesTheDisk(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if err := l.engine.collect(l.engine.scope(ctx)); err != nil {
+			if err := l.engine.images.CollectGarbage(l.engine.scope(ctx)); err != nil {
 				t.Fatal(err)
 			}
 

@@ -11,6 +11,7 @@ import (
 	mounttypes "github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/volume"
 )
@@ -24,7 +25,7 @@ func imageReferences(c *ledger.Container) map[string]string {
 	refs := map[string]string{}
 	for i, m := range c.Mounts {
 		if m.Type == mounttypes.TypeImage {
-			refs[fmt.Sprintf("containerd.io/gc.ref.snapshot.%s/%d", snapshotter, i)] = imageSnapshot(c.ID, i)
+			refs[fmt.Sprintf("containerd.io/gc.ref.snapshot.%s/%d", images.Snapshotter, i)] = imageSnapshot(c.ID, i)
 		}
 	}
 	return refs
@@ -37,13 +38,13 @@ func (e *Engine) prepareImages(ctx context.Context, id string, mounts []containe
 			continue
 		}
 
-		img, info, done, err := e.useImage(ctx, m.Source, "")
+		img, release, err := e.images.Acquire(ctx, m.Source, "")
 		if err != nil {
 			return err
 		}
 
-		err = e.prepare(ctx, imageSnapshot(id, i), img, info)
-		done()
+		err = e.images.PrepareSnapshot(ctx, imageSnapshot(id, i), img)
+		release()
 		if err != nil {
 			return err
 		}

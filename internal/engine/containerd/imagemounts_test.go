@@ -40,7 +40,7 @@ func TestMountedImages(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := l.engine.collect(l.engine.scope(ctx)); err != nil {
+	if err := l.engine.images.CollectGarbage(l.engine.scope(ctx)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -62,7 +62,7 @@ func TestMountedImages(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := l.engine.collect(l.engine.scope(ctx)); err != nil {
+	if err := l.engine.images.CollectGarbage(l.engine.scope(ctx)); err != nil {
 		t.Fatal(err)
 	}
 

@@ -103,14 +103,14 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 		return nil, err
 	}
 
-	warnings, err := e.host.limits.fit(&n.HostConfig.Resources, true)
+	warnings, err := e.host.FitResources(&n.HostConfig.Resources, true)
 	if err != nil {
 		return nil, err
 	}
 
 	ctx = e.scope(ctx)
 	if c.Running() {
-		want, err := e.resources(n.HostConfig)
+		want, err := e.host.Resources(n.HostConfig)
 		if err != nil {
 			return nil, err
 		}
@@ -179,8 +179,8 @@ func (e *Engine) Size(ctx context.Context, name string) (rw, rootFS int64, err e
 	}
 
 	rw, rootFS = u.Size, u.Size
-	if _, info, err := e.imageOf(ctx, c); err == nil {
-		rootFS += info.unpacked
+	if img, err := e.images.FindByContainer(ctx, c); err == nil {
+		rootFS += img.UnpackedSize
 	}
 
 	return rw, rootFS, nil

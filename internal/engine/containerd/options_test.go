@@ -1,18 +1,20 @@
 package containerd
 
 import (
-	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/containerd/cgroups/v3"
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/blkiodev"
 	"github.com/moby/moby/api/types/container"
-	"github.com/opencontainers/runtime-spec/specs-go"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
 )
@@ -225,40 +227,40 @@ func TestOptions(t *testing.T) {
 		},
 	}
 	for _, x := range []struct {
-		can  bool
 		file string
 		r    container.Resources
 	}{
-		{l.engine.host.limits.readBps, "read_bps", container.Resources{BlkioDeviceReadBps: []*blkiodev.ThrottleDevice{{
+		{"read_bps", container.Resources{BlkioDeviceReadBps: []*blkiodev.ThrottleDevice{{
 			Path: "/dev/vda",
 			Rate: 1 << 20,
 		}}}},
-		{l.engine.host.limits.writeBps, "write_bps", container.Resources{BlkioDeviceWriteBps: []*blkiodev.ThrottleDevice{{
+		{"write_bps", container.Resources{BlkioDeviceWriteBps: []*blkiodev.ThrottleDevice{{
 			Path: "/dev/vda",
 			Rate: 1 << 20,
 		}}}},
-		{l.engine.host.limits.readIOps, "read_iops", container.Resources{BlkioDeviceReadIOps: []*blkiodev.ThrottleDevice{{
+		{"read_iops", container.Resources{BlkioDeviceReadIOps: []*blkiodev.ThrottleDevice{{
 			Path: "/dev/vda",
 			Rate: 1 << 20,
 		}}}},
-		{l.engine.host.limits.writeIOps, "write_iops", container.Resources{BlkioDeviceWriteIOps: []*blkiodev.ThrottleDevice{{
+		{"write_iops", container.Resources{BlkioDeviceWriteIOps: []*blkiodev.ThrottleDevice{{
 			Path: "/dev/vda",
 			Rate: 1 << 20,
 		}}}},
 	} {
-		major, minor, err := deviceNumber("/dev/vda")
-		if x.can && err == nil {
+		var disk unix.Stat_t
+		unsupported := must(l.engine.host.FitResources(&x.r, false))
+		if len(unsupported) == 0 && unix.Stat("/dev/vda", &disk) == nil {
 			tests = append(tests, test{
 				name: x.file,
 				sh:   cgroup("blkio/blkio.throttle." + x.file + "_device"),
 				h:    container.HostConfig{Resources: x.r},
-				want: fmt.Sprintf("%d:%d 1048576", major, minor),
+				want: fmt.Sprintf("%d:%d 1048576", unix.Major(disk.Rdev), unix.Minor(disk.Rdev)),
 			})
 		}
 	}
 
 	for _, x := range tests {
-		if strings.Contains(x.sh, "/sys/fs/cgroup/") && l.engine.host.cgroup2 {
+		if strings.Contains(x.sh, "/sys/fs/cgroup/") && cgroups.Mode() == cgroups.Unified {
 			continue // other files
 		}
 
@@ -377,7 +379,7 @@ func TestBadHostOptions(t *testing.T) {
 		})
 	}
 
-	if !l.engine.host.apparmor {
+	if !slices.Contains(SecurityOptions(""), "name=apparmor") {
 		h := sec("apparmor=docker-default")
 		h.NetworkMode = "none"
 		_, _, err := l.engine.Create(t.Context(), engine.Spec{
@@ -387,44 +389,6 @@ func TestBadHostOptions(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "AppArmor is not enabled in your kernel") {
 			t.Errorf("apparmor: %v", err)
 		}
-	}
-}
-
-// What this kernel cannot limit is left out, and said.
-func TestLimitsLeftOut(t *testing.T) {
-	yes, seven := true, int64(7)
-	r := container.Resources{
-		Memory:               8 << 20,
-		MemorySwap:           16 << 20,
-		MemoryReservation:    7 << 20,
-		MemorySwappiness:     &seven,
-		OomKillDisable:       &yes,
-		PidsLimit:            &seven,
-		CPUShares:            5,
-		CPUPeriod:            1000,
-		CPUPercent:           5,
-		CpusetCpus:           "0",
-		BlkioWeight:          20,
-		BlkioWeightDevice:    []*blkiodev.WeightDevice{{}},
-		BlkioDeviceReadBps:   []*blkiodev.ThrottleDevice{{}},
-		BlkioDeviceWriteBps:  []*blkiodev.ThrottleDevice{{}},
-		BlkioDeviceReadIOps:  []*blkiodev.ThrottleDevice{{}},
-		BlkioDeviceWriteIOps: []*blkiodev.ThrottleDevice{{}},
-	}
-	warnings, err := (&limits{}).fit(&r, false)
-	if err != nil || len(warnings) != 15 {
-		t.Errorf("%d warnings, %v: %q", len(warnings), err, warnings)
-	}
-
-	left, _ := json.Marshal(r)
-	want, _ := json.Marshal(container.Resources{MemorySwap: -1})
-	if string(left) != string(want) {
-		t.Errorf("left %s; want %s", left, want)
-	}
-
-	r = container.Resources{CPURealtimeRuntime: 5}
-	if _, err := (&limits{}).fit(&r, false); err == nil || err.Error() != "kernel does not support CPU real-time scheduler" {
-		t.Errorf("real time: %v", err)
 	}
 }
 
@@ -483,37 +447,39 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-func FuzzSeccomp(f *testing.F) {
-	f.Add(noChmod)
-	f.Add(`{"defaultAction":"SCMP_ACT_ERRNO","syscalls":[{"name":"x","action":"SCMP_ACT_ALLOW","includes":{"minKernel":"4.8"},"args":[null]}]}`)
-	f.Add(`{"syscalls":[null]}`)
-	f.Add(`{"syscalls":[{"includes":null,"excludes":{"minKernel":null}}],"Syscalls":[null]}`)
-	f.Fuzz(func(t *testing.T, profile string) {
-		s := &specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: []string{"CAP_CHOWN"}}}}
-		if got, err := loadSeccomp(profile, s); err != nil && !errdefs.IsInvalidArgument(err) {
-			t.Errorf("%v, %v", got, err)
+// Start combines the parsed options with the container's current name and limits, whether or not Create cached them.
+func TestStartAfterUpdate(t *testing.T) {
+	l := real(t)
+	ctx := t.Context()
+	for _, name := range []string{"created", "loaded"} {
+		h := logConfig("json-file", "tag={{.Name}}")
+		h.CapDrop = []string{"ALL"}
+		const sh = "grep CapEff /proc/self/status; cat /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/pids.max"
+		id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", sh}}, HostConfig: &h})
+		if name == "loaded" {
+			l.engine.options.Delete(id) // as after a daemon restart
 		}
-	})
-}
 
-func FuzzDeviceRules(f *testing.F) {
-	f.Add("c 1:3 rwm")
-	f.Add("a *:* r")
-	f.Fuzz(func(t *testing.T, rule string) {
-		if got, err := deviceRules([]string{rule}); err == nil && (len(got) != 1 || got[0].Major == nil || got[0].Access == "") {
-			t.Errorf("%q: %+v", rule, got)
+		pids := int64(44)
+		_, err := l.engine.Update(ctx, id, container.UpdateConfig{Resources: container.Resources{PidsLimit: &pids}})
+		if err := errors.Join(err, l.engine.Rename(ctx, id, name), l.engine.Start(ctx, id)); err != nil {
+			t.Fatal(err)
 		}
-	})
-}
 
-func FuzzParseList(f *testing.F) {
-	f.Add("0-3,7")
-	f.Fuzz(func(t *testing.T, s string) {
-		list, err := parseList(s)
-		for _, x := range list {
-			if err == nil && (x.first < 0 || x.last < x.first || x.last > 8191) {
-				t.Errorf("%q: %v", s, list)
-			}
+		got := ""
+		err = l.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Follow: true, Tail: -1}, func(line engine.LogLine) error {
+			got += line.Attrs["tag"] + " " + string(line.Line)
+			return nil
+		})
+		if want := name + " CapEff:\t0000000000000000\n" + name + " 44\n"; err != nil || got != want {
+			t.Errorf("output %q, %v; want %q", got, err, want)
 		}
-	})
+
+		if err := l.engine.Remove(ctx, id, true); err != nil {
+			t.Fatal(err)
+		}
+		if _, ok := l.engine.options.Load(id); ok {
+			t.Errorf("%s: the options outlive the container", name)
+		}
+	}
 }

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
@@ -40,13 +41,17 @@ func encode(c *ledger.Container) (map[string]typeurl.Any, error) {
 }
 
 // insert makes the durable record of a new container.
-func (e *Engine) insert(ctx context.Context, c *ledger.Container, image string) error {
+func (e *Engine) insert(ctx context.Context, c *ledger.Container, image, runtimePath string) error {
 	ext, err := encode(c)
 	if err != nil {
 		return err
 	}
 
-	runtime, err := typeurl.MarshalAny(e.runtimeOptions(c))
+	runtime, err := typeurl.MarshalAny(&options.Options{
+		BinaryName:    runtimePath,
+		Root:          filepath.Join(e.cfg.State, "runc"),
+		SystemdCgroup: e.cfg.SystemdCgroup,
+	})
 	if err != nil {
 		return err
 	}
@@ -59,7 +64,7 @@ func (e *Engine) insert(ctx context.Context, c *ledger.Container, image string) 
 	_, err = e.containers.Create(ctx, containers.Container{
 		ID:          c.ID,
 		Image:       image,
-		Snapshotter: snapshotter,
+		Snapshotter: images.Snapshotter,
 		SnapshotKey: c.ID,
 		Spec:        spec,
 		Extensions:  ext,
@@ -87,16 +92,6 @@ func (e *Engine) save(ctx context.Context, c *ledger.Container, spec *specs.Spec
 
 	_, err = e.containers.Update(ctx, rec, fields...)
 	return err
-}
-
-func (e *Engine) runtimeOptions(c *ledger.Container) *options.Options {
-	program, err := e.cfg.program(c.HostConfig.Runtime)
-	if err != nil { // the configuration has it no more; a start says so
-		program = e.cfg.Runtime
-	}
-	return &options.Options{
-		BinaryName: program, Root: filepath.Join(e.cfg.State, "runc"), SystemdCgroup: e.cfg.SystemdCgroup,
-	}
 }
 
 // load reads all containers into the ledger, with what happened to them while no daemon looked.

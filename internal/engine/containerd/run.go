@@ -101,7 +101,7 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 
 	e.ledger.Put(&n, ledger.Action{Name: "start"})
 	e.watchHealth(&n)
-	e.ship(&n)
+	e.shipper.Start(e.life, &n)
 	e.connectWaiting(ctx, c.ID) // who came while it started
 	return nil
 }
@@ -179,7 +179,12 @@ func (e *Engine) start(ctx context.Context, n *ledger.Container) (err error) {
 	}
 	defer func() { volumesReady(err == nil) }()
 
-	spec, err := e.spec(ctx, n, rootfs)
+	opts, err := e.loadOptions(n)
+	if err != nil {
+		return err
+	}
+
+	spec, err := e.buildSpec(ctx, n, opts.spec, rootfs)
 	if err != nil {
 		return err
 	}
@@ -192,7 +197,7 @@ func (e *Engine) start(ctx context.Context, n *ledger.Container) (err error) {
 		return err
 	}
 
-	target, err := logTarget(n)
+	target, err := opts.log.Target(n)
 	if err != nil {
 		return err
 	}
@@ -245,11 +250,11 @@ func (e *Engine) rootfs(ctx context.Context, c *ledger.Container) ([]mount.Mount
 		return m, err
 	}
 
-	img, info, err := e.imageOf(ctx, c)
+	img, err := e.images.FindByContainer(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	if err := e.prepare(ctx, c.ID, img, info); err != nil {
+	if err := e.images.PrepareSnapshot(ctx, c.ID, img); err != nil {
 		return nil, err
 	}
 

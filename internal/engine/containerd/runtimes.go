@@ -11,11 +11,9 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
+	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
-
-// runc is what the runtime of Config.Runtime is called.
-const runc = "runc"
 
 // program is the path of the OCI runtime of that name, which is one of Docker's for runc or one of the configuration's.
 func (c *Config) program(runtime string) (path string, err error) {
@@ -24,7 +22,7 @@ func (c *Config) program(runtime string) (path string, err error) {
 		return argv[0], nil
 	case len(argv) > 1:
 		return c.wrapper(runtime), nil
-	case runtime == "" || runtime == runc || runtime == "io.containerd.runc.v2":
+	case runtime == "" || runtime == ocispec.DefaultRuntime || runtime == "io.containerd.runc.v2":
 		return c.Runtime, nil
 	}
 

@@ -218,7 +218,7 @@ func TestSandboxSight(t *testing.T) {
 
 	for p, m := range maps.Clone(got) {
 		switch {
-		case slices.Contains(maskedPaths(), p):
+		case slices.Contains(l.engine.host.WithDefaults(&container.HostConfig{}).MaskedPaths, p):
 			if !strings.HasPrefix(m, "tmpfs ro,") && !strings.HasPrefix(m, "tmpfs rw,nosuid") { // a folder is masked by an empty one, a file by null
 				t.Errorf("%s is masked by %s", p, m)
 			}

@@ -53,7 +53,7 @@ func TestLogServer(t *testing.T) {
 	l := real(t)
 	l.leaksNothing(t)
 	socket := filepath.Join(t.TempDir(), "log")
-	h := logs("syslog", "syslog-address=unix://"+socket, "cache-max-size=8k", "cache-max-file=100", "tag={{.Name}}")
+	h := logConfig("syslog", "syslog-address=unix://"+socket, "cache-max-size=8k", "cache-max-file=100", "tag={{.Name}}")
 	count := func(from, to int) []string {
 		return []string{"sh", "-c", fmt.Sprintf("i=%d; while [ $i -lt %d ]; do echo line $i; i=$((i+1)); done", from, to)}
 	}
@@ -88,11 +88,12 @@ func TestLogServer(t *testing.T) {
 		}
 	}
 	expect(0, 400)
-	if !poll(10*time.Second, func() bool {
-		l.engine.shipments.mu.Lock()
-		defer l.engine.shipments.mu.Unlock()
-		return len(l.engine.shipments.byID) == 0
-	}) {
+
+	// Flush returns before the deadline only if the shipment has finished by itself.
+	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second)
+	defer cancel()
+	l.engine.shipper.Flush(ctx, id)
+	if ctx.Err() != nil {
 		t.Error("the sending of a container that has ended goes on")
 	}
 
@@ -104,7 +105,7 @@ func TestLogServer(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	l.engine.ship(c)
+	l.engine.shipper.Start(l.engine.life, c)
 
 	// What a container writes last arrives although it is removed at its end.
 	short := l.made(t, engine.Spec{
@@ -135,7 +136,7 @@ func TestLogServer(t *testing.T) {
 func TestLogServerAway(t *testing.T) {
 	l := real(t)
 	l.leaksNothing(t)
-	h := logs("syslog", "syslog-address=unix://"+filepath.Join(t.TempDir(), "nobody"), "cache-disabled=true")
+	h := logConfig("syslog", "syslog-address=unix://"+filepath.Join(t.TempDir(), "nobody"), "cache-disabled=true")
 	id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo x"}}, HostConfig: &h})
 	if err := l.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
@@ -149,7 +150,7 @@ func TestLogServerAway(t *testing.T) {
 		t.Errorf("logs: %v", err)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), shipLast)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	if err := l.engine.Remove(ctx, id, true); err != nil {
 		t.Error(err)
@@ -159,57 +160,12 @@ func TestLogServerAway(t *testing.T) {
 		t.Errorf("its folder is there: %v", err)
 	}
 
-	bad := logs("gelf")
+	bad := logConfig("gelf")
 	_, _, err = l.engine.Create(t.Context(), engine.Spec{
 		Config:     &container.Config{Image: "busybox:test"},
 		HostConfig: &bad,
 	})
 	if !errdefs.IsInvalidArgument(err) || err.Error() != "gelf-address is a required parameter" {
 		t.Errorf("create: %v", err)
-	}
-}
-
-// Whoever goes on where another stopped gets each line, also one that was half written when the other looked.
-func TestPositionInAHalfWrittenLog(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "log")
-	entry := func(text string) string {
-		return `{"log":"` + text + `\n","stream":"stdout","time":"2026-03-04T05:06:07Z"}` + "\n"
-	}
-	write := func(text string) {
-		t.Helper()
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	read := func(from logPosition) (got string, to logPosition) {
-		t.Helper()
-		r := &logReader{
-			path: path,
-			o: engine.LogOptions{
-				Stdout: true,
-				Tail:   -1,
-			},
-			each: func(l engine.LogLine) error { got += string(l.Line); return nil },
-		}
-		defer r.close()
-		if lost, err := r.seekTo(from); lost || err != nil {
-			t.Fatalf("lost %v, %v", lost, err)
-		}
-
-		if err := r.run(t.Context(), nil); err != nil {
-			t.Fatal(err)
-		}
-
-		return got, r.position()
-	}
-	write(entry("one") + entry("two")[:20])
-	got, at := read(logPosition{})
-	if got != "one\n" {
-		t.Errorf("first %q", got)
-	}
-
-	write(entry("one") + entry("two") + entry("three"))
-	if got, _ := read(at); got != "two\nthree\n" {
-		t.Errorf("then %q", got)
 	}
 }

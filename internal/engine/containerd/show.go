@@ -8,6 +8,8 @@ import (
 	"github.com/moby/moby/api/types/storage"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/images"
+	"shoal.dev/shoal/internal/engine/containerd/logs"
 )
 
 // Inspect implements engine.Containers.
@@ -18,12 +20,10 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 	}
 
 	r := e.ledger.Inspect(c)
-	r.Driver = snapshotter
+	r.Driver = images.Snapshotter
 	r.ExecIDs = e.execs.Of(c.ID)
-	r.Storage = &storage.Storage{RootFS: &storage.RootFSStorage{Snapshot: &storage.RootFSStorageSnapshot{Name: snapshotter}}}
-	if o, err := e.securityOptions(c.HostConfig); err == nil {
-		r.AppArmorProfile = e.appArmorProfile(c.HostConfig, o)
-	}
+	r.Storage = &storage.Storage{RootFS: &storage.RootFSStorage{Snapshot: &storage.RootFSStorageSnapshot{Name: images.Snapshotter}}}
+	r.AppArmorProfile = e.host.AppArmorProfile(c.HostConfig)
 
 	files := e.etcDir(c)
 	r.HostnamePath = filepath.Join(files, "hostname")
@@ -36,12 +36,12 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 func (e *Engine) List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error) {
 	ctx = e.scope(ctx)
 	list, err := e.ledger.List(o, func(ref string) []string {
-		img, _, err := e.findImage(ctx, ref)
+		img, err := e.images.Find(ctx, ref, nil)
 		if err != nil {
 			return nil
 		}
 
-		return []string{img.Target.Digest.String()}
+		return []string{img.ID}
 	})
 	if err != nil || !o.Size {
 		return list, err
@@ -55,10 +55,15 @@ func (e *Engine) List(ctx context.Context, o engine.ListOptions) ([]container.Su
 
 		list[i].SizeRw = u.Size
 		list[i].SizeRootFs = u.Size
-		if _, info, err := e.findImage(ctx, list[i].ImageID); err == nil {
-			list[i].SizeRootFs += info.unpacked
+		if img, err := e.images.Find(ctx, list[i].ImageID, nil); err == nil {
+			list[i].SizeRootFs += img.UnpackedSize
 		}
 	}
 
 	return list, nil
+}
+
+// Logs implements engine.Containers.
+func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error {
+	return logs.Read(ctx, e.ledger, name, o, each)
 }

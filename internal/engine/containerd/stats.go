@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -55,7 +56,7 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 		}
 	}
 
-	s.Read, s.CPUStats.OnlineCPUs = time.Now().UTC(), uint32(cpus())
+	s.Read, s.CPUStats.OnlineCPUs = time.Now().UTC(), uint32(runtime.NumCPU())
 	return s, nil
 }
 

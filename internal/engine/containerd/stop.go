@@ -102,11 +102,12 @@ func (e *Engine) remove(ctx context.Context, name string, force, volumes bool) e
 		return fmt.Errorf("remove container %s: %w", c.ID[:12], err)
 	}
 
-	e.shipLastLines(ctx, c.ID)
+	e.shipper.Flush(ctx, c.ID)
 	e.dropFiles(c)
 	e.dropCgroups(c)
 	e.releaseVolumes(ctx, c, volumes)
 	e.ledger.Drop(c.ID)
+	e.options.Delete(c.ID)
 	e.execs.Drop(c.ID)
 	e.dismissWaiting(c.ID)
 	return os.RemoveAll(c.Dir)

@@ -1,0 +1,93 @@
+package images
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+
+	c8dimages "github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/remotes"
+	"github.com/moby/moby/api/types/registry"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// Distribution implements engine.Registries.
+func (e *Service) Distribution(ctx context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error) {
+	name, err := ledger.ParseImageName(ref)
+	if err != nil {
+		return nil, err
+	}
+
+	resolver := e.registries.resolver(auth, nil)
+	resolved, target, err := resolver.Resolve(ctx, name.String())
+	if err != nil {
+		return nil, pullError(name, nil, err)
+	}
+
+	fetcher, err := resolver.Fetcher(ctx, resolved)
+	if err != nil {
+		return nil, pullError(name, nil, err)
+	}
+
+	out := &registry.DistributionInspect{Descriptor: ocispec.Descriptor{
+		MediaType: target.MediaType,
+		Digest:    target.Digest,
+		Size:      target.Size,
+	}}
+	read := func(d ocispec.Descriptor, v any) error {
+		// What is here by its digest need not be asked for again: registries are far, and some count what is fetched.
+		if e.readJSON(e.scope(ctx), d, v) == nil {
+			return nil
+		}
+
+		return fetchJSON(ctx, fetcher, d, v)
+	}
+	var m struct {
+		Manifests []ocispec.Descriptor `json:"manifests"`
+		Config    ocispec.Descriptor   `json:"config"`
+	}
+	if err := read(target, &m); err != nil {
+		return nil, pullError(name, nil, err)
+	}
+
+	if c8dimages.IsIndexType(target.MediaType) {
+		for _, d := range m.Manifests {
+			if d.Platform != nil {
+				out.Platforms = append(out.Platforms, *d.Platform)
+			}
+		}
+
+		return out, nil
+	}
+
+	var p ocispec.Platform
+	if err := read(m.Config, &p); err != nil {
+		return nil, pullError(name, nil, err)
+	}
+
+	out.Platforms = []ocispec.Platform{p}
+	return out, nil
+}
+
+// fetchJSON reads a small blob of a registry into v and checks its digest.
+func fetchJSON(ctx context.Context, f remotes.Fetcher, d ocispec.Descriptor, v any) error {
+	r, err := f.Fetch(ctx, d)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+
+	const limit = 8 << 20 // the largest manifest that registries accept is half of that
+	b, err := io.ReadAll(io.LimitReader(r, limit))
+	if err != nil {
+		return err
+	}
+	if got := d.Digest.Algorithm().FromBytes(b); got != d.Digest {
+		return fmt.Errorf("the registry sent %s instead of %s", got, d.Digest)
+	}
+
+	return json.Unmarshal(b, v)
+}

@@ -1,0 +1,87 @@
+// Package images implements [engine.Images] on containerd's stores: it pulls, pushes, loads, saves, lists, tags and
+// removes images, and prepares the snapshots from which containers start.
+//
+// It owns image names, blobs, unpacked layers and all traffic with registries. It never changes a container, and
+// knows only which images containers use; see [Ledger].
+package images
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+
+	"github.com/containerd/containerd/v2/client"
+	c8dimages "github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/snapshots"
+	"github.com/containerd/containerd/v2/pkg/namespaces"
+	"github.com/opencontainers/go-digest"
+
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// Snapshotter is the containerd snapshotter that holds unpacked layers and root filesystems.
+const Snapshotter = "overlayfs"
+
+// Ledger is the part of [ledger.Ledger] that a Service needs. Its methods are called concurrently.
+type Ledger interface {
+	// All returns all containers, running or not.
+	All() []*ledger.Container
+	// ReportImage publishes an image event.
+	ReportImage(id, name, action string, labels map[string]string)
+	// ReportImagePrune publishes a prune event with the number of bytes freed.
+	ReportImagePrune(reclaimed uint64)
+}
+
+// Config configures a [Service].
+type Config struct {
+	Client     *client.Client
+	Namespace  string // containerd namespace
+	Ledger     Ledger
+	Registries RegistryConfig
+	Log        *slog.Logger
+}
+
+// Service manages the images in one containerd namespace. It is safe for concurrent use.
+type Service struct {
+	client     *client.Client
+	namespace  string
+	records    c8dimages.Store
+	snapshots  snapshots.Snapshotter
+	ledger     Ledger
+	registries *registries
+	log        *slog.Logger
+
+	known   imageCache
+	pulls   keyedLock  // by image name
+	pruning sync.Mutex // held during a prune
+
+	namesMu  sync.Mutex            // serializes changes of image names and guards acquired
+	acquired map[digest.Digest]int // unreleased Acquire calls, by image ID
+}
+
+var _ engine.Images = (*Service)(nil)
+
+// New returns a Service. It fails only if cfg.Registries is invalid.
+func New(cfg Config) (*Service, error) {
+	regs, err := newRegistries(&cfg.Registries)
+	if err != nil {
+		return nil, err
+	}
+
+	return &Service{
+		client:     cfg.Client,
+		namespace:  cfg.Namespace,
+		records:    cfg.Client.ImageService(),
+		snapshots:  cfg.Client.SnapshotService(Snapshotter),
+		ledger:     cfg.Ledger,
+		registries: regs,
+		log:        cfg.Log,
+		acquired:   map[digest.Digest]int{},
+	}, nil
+}
+
+// scope returns ctx with the service's containerd namespace.
+func (e *Service) scope(ctx context.Context) context.Context {
+	return namespaces.WithNamespace(ctx, e.namespace)
+}

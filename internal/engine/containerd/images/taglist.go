@@ -1,0 +1,91 @@
+package images
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/containerd/containerd/v2/core/remotes/docker"
+	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/registry"
+
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// maxTags is how many tags of a repository are pulled at once; a registry that offers more is not believed.
+const maxTags = 10000
+
+// tags asks for all tags of a repository: the first mirror that knows, or else the registry.
+func (r *registries) tags(ctx context.Context, name reference.Named, auth *registry.AuthConfig) ([]string, error) {
+	hosts, err := r.pullHosts(reference.Domain(name), auth)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, h := range hosts {
+		var all []string
+		if all, err = r.tagsAt(ctx, h, name); err == nil || ctx.Err() != nil {
+			return all, err
+		}
+	}
+
+	return nil, err // of the registry itself, the last
+}
+
+func (r *registries) tagsAt(ctx context.Context, h docker.RegistryHost, name reference.Named) ([]string, error) {
+	repo := reference.Path(name)
+	ctx = docker.WithScope(ctx, "repository:"+repo+":pull")
+	var all []string
+	for path := "/" + repo + "/tags/list?n=1000"; path != ""; {
+		resp, err := r.do(ctx, h, path)
+		if err != nil {
+			return nil, err
+		}
+
+		var page struct{ Tags []string }
+		path = ""
+		if resp.StatusCode == http.StatusOK {
+			if err = json.NewDecoder(io.LimitReader(resp.Body, maxManifest)).Decode(&page); err == nil && len(page.Tags) > 0 {
+				path = nextPage(resp, h.Path)
+			}
+		} else {
+			err = badStatus(resp)
+			if resp.StatusCode == http.StatusNotFound {
+				err = errdefs.ErrNotFound.WithMessage("no such repository")
+			}
+		}
+
+		_ = resp.Body.Close()
+		if err != nil {
+			return nil, err
+		}
+		if all = append(all, page.Tags...); len(all) > maxTags {
+			return nil, ledger.Errorf(errdefs.ErrResourceExhausted, "the repository %s has more than %d tags", name.Name(), maxTags)
+		}
+	}
+
+	return all, nil
+}
+
+// nextPage is the path of the page after this one, "" if it was the last. Only the same registry is followed.
+func nextPage(resp *http.Response, prefix string) string {
+	link, _, ok := strings.Cut(strings.TrimPrefix(resp.Header.Get("Link"), "<"), ">")
+	if !ok {
+		return ""
+	}
+
+	u, err := resp.Request.URL.Parse(link)
+	if err != nil || u.Host != resp.Request.URL.Host {
+		return ""
+	}
+
+	rest, ok := strings.CutPrefix(u.RequestURI(), prefix)
+	if !ok {
+		return ""
+	}
+
+	return rest
+}

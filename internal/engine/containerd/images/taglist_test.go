@@ -1,0 +1,102 @@
+package images
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/containerd/errdefs"
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"shoal.dev/shoal/internal/engine"
+)
+
+// All tags of a repository, over the pages in which a registry gives them; a registry that gives no end of them is left.
+func TestPullAllTags(t *testing.T) {
+	l := sharedFixture(t)
+	l.cleanAfter(t)
+	var pages []string
+	ref, _ := l.hostile(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+		if !strings.HasSuffix(r.URL.Path, "/tags/list") {
+			return false
+		}
+
+		last := r.URL.Query().Get("last")
+		pages = append(pages, last)
+		next := map[string]string{"": "1", "1": "b", "b": "c"}[last]
+		if next != "c" {
+			w.Header().Set("Link", fmt.Sprintf(`</v2/sea/tags/list?last=%s&n=1>; rel="next"`, next))
+		}
+
+		_, _ = fmt.Fprintf(w, `{"name":"sea","tags":[%q]}`, next)
+		return true
+	})
+	host, _, _ := strings.Cut(ref, "/")
+	for tag, mark := range map[string]string{"1": "one", "b": "two", "c": "two"} {
+		img, err := testImage("all " + mark)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		n, err := name.ParseReference(host+"/sea:"+tag, name.Insecure)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if err := remote.Write(n, img); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if err := l.service.Pull(t.Context(), host+"/sea", engine.PullOptions{AllTags: true}, nil); err != nil {
+		t.Fatal(err)
+	}
+
+	if !slices.Equal(pages, []string{"", "1", "b"}) {
+		t.Errorf("pages after %q", pages)
+	}
+
+	list, err := l.service.Images(t.Context(), engine.ImageListOptions{Filters: map[string][]string{"reference": {host + "/sea"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var tags []string
+	for _, i := range list {
+		tags = append(tags, i.RepoTags...)
+	}
+
+	slices.Sort(tags)
+	if want := []string{host + "/sea:1", host + "/sea:b", host + "/sea:c"}; !slices.Equal(tags, want) || len(list) != 2 {
+		t.Errorf("%d images with %q, want %q", len(list), tags, want)
+	}
+
+	for _, tag := range tags {
+		if _, err := l.service.RemoveImage(t.Context(), tag, false); err != nil {
+			t.Error(err)
+		}
+	}
+
+	if err := l.service.Pull(t.Context(), l.registry+"/no/such", engine.PullOptions{AllTags: true}, nil); !errdefs.IsNotFound(err) {
+		t.Errorf("all tags of nothing: %v", err)
+	}
+
+	endless := 0
+	ref, _ = l.hostile(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+		if !strings.HasSuffix(r.URL.Path, "/tags/list") {
+			return false
+		}
+
+		endless++
+		w.Header().Set("Link", fmt.Sprintf(`</v2/sea/monster/tags/list?last=%d>; rel="next"`, endless))
+		_, _ = fmt.Fprintf(w, `{"tags":["1"%s]}`, strings.Repeat(`,"1"`, 999))
+		return true
+	})
+	err = l.service.Pull(t.Context(), ref, engine.PullOptions{AllTags: true}, nil)
+	if err == nil || !strings.Contains(err.Error(), "has more than 10000 tags") || endless > 11 {
+		t.Errorf("after %d pages: %v", endless, err)
+	}
+}

@@ -1,0 +1,183 @@
+package logs
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"text/template"
+	"text/template/parse"
+	"time"
+
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// logAttrs are what the options add to each line: chosen labels and variables of the container, and its tag.
+func logAttrs(c *ledger.Container, opts map[string]string) (map[string]string, error) {
+	attrs := map[string]string{}
+	env := map[string]string{}
+	for _, kv := range c.Config.Env {
+		if k, v, ok := strings.Cut(kv, "="); ok {
+			env[k] = v
+		}
+	}
+
+	for _, x := range []struct {
+		opt  string
+		from map[string]string
+	}{{"labels", c.Config.Labels}, {"env", env}} {
+		for k := range strings.SplitSeq(opts[x.opt], ",") {
+			if v, ok := x.from[k]; ok && k != "" {
+				attrs[k] = v
+			}
+		}
+
+		pattern := opts[x.opt+"-regex"]
+		if pattern == "" {
+			continue
+		}
+
+		re, err := regexp.Compile(pattern)
+		if err != nil {
+			return nil, err
+		}
+
+		for k, v := range x.from {
+			if re.MatchString(k) {
+				attrs[k] = v
+			}
+		}
+	}
+
+	if opts["tag"] == "" {
+		return attrs, nil
+	}
+
+	tag, err := logTag(c, opts["tag"])
+	if err != nil {
+		return nil, err
+	}
+
+	if tag != "" {
+		attrs["tag"] = tag
+	}
+
+	return attrs, nil
+}
+
+// logSubject is what the template of a tag may name; the methods and fields are Docker's.
+type logSubject struct {
+	Config                                          map[string]string
+	ContainerID, ContainerName, ContainerEntrypoint string
+	ContainerArgs                                   []string
+	ContainerImageID, ContainerImageName            string
+	ContainerCreated                                time.Time
+	ContainerEnv                                    []string
+	ContainerLabels                                 map[string]string
+	LogPath, DaemonName                             string
+}
+
+func (s *logSubject) ID() string { return short(s.ContainerID) }
+
+func (s *logSubject) FullID() string { return s.ContainerID }
+
+func (s *logSubject) Name() string { return s.ContainerName }
+
+func (s *logSubject) ImageID() string { return short(s.ContainerImageID) }
+
+func (s *logSubject) ImageFullID() string { return s.ContainerImageID }
+
+func (s *logSubject) ImageName() string { return s.ContainerImageName }
+
+func (s *logSubject) Hostname() (string, error) { return os.Hostname() }
+
+func (s *logSubject) Command() string {
+	return strings.Join(append([]string{s.ContainerEntrypoint}, s.ContainerArgs...), " ")
+}
+
+func short(id string) string {
+	id = strings.TrimPrefix(id, "sha256:")
+	return id[:min(len(id), 12)]
+}
+
+// logTag fills in a tag's template. It may not repeat: a template comes from whoever creates the container, and must
+// end soon.
+func logTag(c *ledger.Container, text string) (string, error) {
+	t, err := template.New("log-tag").Funcs(template.FuncMap{
+		"json":  func(v any) (string, error) { b, err := json.Marshal(v); return string(b), err },
+		"split": strings.Split, "join": strings.Join, "lower": strings.ToLower, "upper": strings.ToUpper,
+		"truncate": func(s string, n int) string { return s[:max(0, min(len(s), n))] },
+		"pad": func(s string, before, after int) (string, error) {
+			if s == "" || before < 0 || after < 0 || before+after > longestTag {
+				return s, nil
+			}
+
+			return strings.Repeat(" ", before) + s + strings.Repeat(" ", after), nil
+		},
+	}).Parse(text)
+	if err != nil {
+		return "", err
+	}
+
+	for _, part := range t.Templates() {
+		if part.Tree != nil && repeats(part.Root) {
+			return "", fmt.Errorf("template: log-tag: range, template and block are not supported in a tag")
+		}
+	}
+
+	argv := c.Argv()
+	s := &logSubject{
+		Config:             c.HostConfig.LogConfig.Config,
+		ContainerID:        c.ID,
+		ContainerName:      c.Name,
+		ContainerImageID:   c.ImageID,
+		ContainerImageName: c.Config.Image,
+		ContainerCreated:   c.Created,
+		ContainerEnv:       c.Config.Env,
+		ContainerLabels:    c.Config.Labels,
+		LogPath:            c.LogPath(),
+		DaemonName:         "docker",
+	}
+	if len(argv) > 0 {
+		s.ContainerEntrypoint, s.ContainerArgs = argv[0], argv[1:]
+	}
+
+	var out limited
+	if err := t.Execute(&out, s); err != nil {
+		return "", err
+	}
+
+	return string(out), nil
+}
+
+// repeats says whether a template contains what may run more than once.
+func repeats(n parse.Node) bool {
+	switch n := n.(type) {
+	case *parse.ListNode:
+		return n != nil && slices.ContainsFunc(n.Nodes, repeats)
+	case *parse.IfNode:
+		return repeats(n.List) || repeats(n.ElseList)
+	case *parse.WithNode:
+		return repeats(n.List) || repeats(n.ElseList)
+	case *parse.RangeNode, *parse.TemplateNode:
+		return true
+	}
+
+	return false
+}
+
+// longestTag bounds a tag, which is in every line of the log, in bytes.
+const longestTag = 4096
+
+// limited takes a tag's bytes and no more.
+type limited []byte
+
+func (l *limited) Write(p []byte) (int, error) {
+	if len(*l)+len(p) > longestTag {
+		return 0, fmt.Errorf("the tag is longer than %d bytes", longestTag)
+	}
+	*l = append(*l, p...)
+	return len(p), nil
+}

@@ -1,0 +1,193 @@
+package logs
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/engine/containerd/shimdata"
+	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/logship"
+)
+
+// The log drivers. "local" differs from "json-file" in its defaults: it keeps five files of 20 MB and compresses all
+// but the newest, as Docker's does.
+const (
+	logJSON  = "json-file"
+	logLocal = "local"
+	logNone  = "none"
+)
+
+// bufferSize is how much of its output a container with mode=non-blocking may be ahead of the disk, in bytes; Docker's.
+const bufferSize = 1 << 20
+
+// WithDefaults returns c with the daemon's defaults filled in. The default options apply only to the default driver.
+func WithDefaults(c, defaults container.LogConfig) container.LogConfig {
+	def := cmp.Or(defaults.Type, logJSON)
+	if c.Type == "" {
+		c.Type = def
+	}
+
+	merged := map[string]string{}
+	if c.Type == def {
+		maps.Copy(merged, defaults.Config)
+	}
+
+	maps.Copy(merged, c.Config)
+	c.Config = merged
+	return c
+}
+
+// Options is a container's parsed log configuration.
+type Options struct {
+	target   shimdata.Target   // without paths and attributes
+	remote   bool              // the lines also go to a log server
+	attrOpts map[string]string // log options that select each line's attributes
+}
+
+// ParseOptions parses a log configuration and rejects what Docker rejects.
+func ParseOptions(cfg container.LogConfig) (Options, error) {
+	if cfg.Type == logNone {
+		return Options{target: shimdata.Target{MaxFile: 1}}, nil
+	}
+
+	// Tags and attributes depend on the container, which may not exist yet. Try them on an empty one.
+	empty := &ledger.Container{Config: &container.Config{}, HostConfig: &container.HostConfig{LogConfig: cfg}}
+
+	driver, opts := cfg.Type, cfg.Config
+	remote := logship.Is(driver)
+	if remote {
+		if err := checkSender(empty); err != nil {
+			return Options{}, err
+		}
+
+		driver, opts = logLocal, cacheOptions(opts)
+	}
+
+	target, err := parseFileOptions(driver, opts)
+	if err != nil {
+		return Options{}, err
+	}
+	if _, err := encodeAttrs(empty, opts); err != nil {
+		return Options{}, err
+	}
+
+	return Options{target: target, remote: remote, attrOpts: opts}, nil
+}
+
+// Target returns the shim's log settings for the next run of c. The caller fills in the paths. Attributes are rendered
+// for each run, because c may have been renamed.
+func (o Options) Target(c *ledger.Container) (shimdata.Target, error) {
+	if o.remote {
+		if err := checkSender(c); err != nil {
+			return shimdata.Target{}, err
+		}
+	}
+
+	attrs, err := encodeAttrs(c, o.attrOpts)
+	if err != nil {
+		return shimdata.Target{}, err
+	}
+
+	target := o.target
+	target.Attrs = attrs
+	return target, nil
+}
+
+// parseFileOptions parses the buffering and rotation options of the json-file and local drivers.
+func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target, err error) {
+	bad := func(format string, args ...any) (shimdata.Target, error) {
+		return shimdata.Target{}, ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
+	}
+
+	t.MaxFile = 1
+	mode := container.LogMode(opts["mode"])
+	switch mode {
+	case container.LogModeUnset, container.LogModeBlocking, container.LogModeNonBlock:
+	default:
+		return bad("logger: logging mode not supported: %s", mode)
+	}
+
+	if mode == container.LogModeNonBlock {
+		t.Buffer = bufferSize
+	}
+
+	if s, ok := opts["max-buffer-size"]; ok {
+		if mode != container.LogModeNonBlock {
+			return bad("logger: max-buffer-size option is only supported with 'mode=%s'", container.LogModeNonBlock)
+		}
+		if t.Buffer, err = units.RAMInBytes(s); err != nil || t.Buffer <= 0 {
+			return bad("error parsing option max-buffer-size: invalid size: '%s'", s)
+		}
+	}
+
+	words := "unknown log opt '%s' for json-file log driver"
+	switch driver {
+	case "", logJSON:
+	case logLocal:
+		words = "unknown log opt '%s' for log driver local"
+		t.MaxSize, t.MaxFile, t.Compress = 20<<20, 5, true
+	default:
+		return bad("logger: no log driver named '%s' is registered", driver)
+	}
+
+	for _, k := range slices.Sorted(maps.Keys(opts)) {
+		v := opts[k]
+		switch k {
+		case "max-size":
+			if t.MaxSize, err = units.FromHumanSize(v); err != nil {
+				return bad("invalid value for max-size: %s: %s", v, err)
+			}
+			if t.MaxSize <= 0 {
+				return bad("max-size must be a positive number")
+			}
+		case "max-file":
+			if t.MaxFile, err = strconv.Atoi(v); err != nil {
+				return bad("invalid value for max-file: %s: %s", v, err)
+			}
+			if t.MaxFile < 1 || t.MaxFile > mostLogFiles {
+				return bad("max-file cannot be less than 1 or more than %d", mostLogFiles)
+			}
+		case "compress":
+			if t.Compress, err = strconv.ParseBool(v); err != nil {
+				return bad("invalid boolean value for compress: %s", err)
+			}
+		case "labels", "labels-regex", "env", "env-regex", "tag", "mode", "max-buffer-size":
+		default:
+			return bad(words, k)
+		}
+	}
+
+	switch {
+	case t.MaxSize == 0 && t.MaxFile > 1:
+		return bad("max-file cannot be set without max-size")
+	case t.Compress && driver == logLocal && t.MaxFile == 1:
+		return bad("compression cannot be enabled when max file count is 1")
+	case t.Compress && (t.MaxFile == 1 || t.MaxSize == 0):
+		return bad("compress cannot be true when max-file is less than 2 or max-size is not set")
+	}
+
+	return t, nil
+}
+
+// encodeAttrs returns the attributes of c's log lines as a JSON object, or nil if there are none.
+func encodeAttrs(c *ledger.Container, opts map[string]string) (json.RawMessage, error) {
+	attrs, err := logAttrs(c, opts)
+	if err != nil {
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
+	}
+	if len(attrs) == 0 {
+		return nil, nil
+	}
+
+	return json.Marshal(attrs)
+}
+
+// mostLogFiles bounds the work of one rotation, which renames them all.
+const mostLogFiles = 1000

@@ -1,0 +1,106 @@
+package ocispec
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/opencontainers/runtime-spec/specs-go"
+	"tags.cncf.io/container-device-interface/pkg/cdi"
+	"tags.cncf.io/container-device-interface/pkg/parser"
+
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// gpuKind is what --gpus asks for without saying whose: NVIDIA's toolkit describes its devices under this name.
+const gpuKind = "nvidia.com/gpu"
+
+// cdiSpecDirs are where the vendors' descriptions of devices are by default.
+func cdiSpecDirs() []string { return []string{"/etc/cdi", "/var/run/cdi"} }
+
+// requestDevices gives s the devices that the container asks for by a name of the Container Device Interface
+// (--device VENDOR/CLASS=NAME), or by their number (--gpus). What belongs to one, nodes, libraries and variables, its
+// vendor's description on the host says.
+func (b *Builder) requestDevices(h *container.HostConfig, s *specs.Spec) error {
+	if len(h.DeviceRequests) == 0 {
+		return nil
+	}
+
+	dirs := b.CDISpecDirs
+	if dirs == nil {
+		dirs = cdiSpecDirs()
+	}
+
+	known, err := cdi.NewCache(cdi.WithSpecDirs(dirs...), cdi.WithAutoRefresh(false))
+	if err != nil {
+		return fmt.Errorf("CDI device injection failed: %w", err)
+	}
+
+	var names []string
+	for _, r := range h.DeviceRequests {
+		more, err := deviceNames(r, slices.ContainsFunc(known.ListDevices(), func(name string) bool { return strings.HasPrefix(name, gpuKind+"=") }))
+		if err != nil {
+			return err
+		}
+
+		names = append(names, more...)
+	}
+
+	if missing, err := known.InjectDevices(s, names...); err != nil {
+		for _, name := range missing { // a description that is broken says more than that the device is not there
+			vendor, _, _ := strings.Cut(name, "/")
+			for _, d := range known.GetVendorSpecs(vendor) {
+				err = errors.Join(append([]error{err}, known.GetSpecErrors(d)...)...)
+			}
+		}
+
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "CDI device injection failed: %s", err)
+	}
+
+	return nil
+}
+
+// deviceNames are the full names of the devices that a request means; gpus says whether the host describes any.
+func deviceNames(r container.DeviceRequest, gpus bool) ([]string, error) {
+	if r.Driver == "cdi" {
+		return r.DeviceIDs, nil
+	}
+
+	wanted := slices.ContainsFunc(r.Capabilities, func(all []string) bool { return slices.Contains(all, "gpu") })
+	switch {
+	case !wanted || !gpus || r.Driver != "" && r.Driver != "nvidia":
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "could not select device driver %q with capabilities: %v", r.Driver, r.Capabilities)
+	case r.Count != 0 && len(r.DeviceIDs) > 0:
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot set both Count and DeviceIDs on device request")
+	case r.Count < 0:
+		return []string{gpuKind + "=all"}, nil
+	}
+
+	ids := r.DeviceIDs
+	for i := range r.Count {
+		ids = append(ids, strconv.Itoa(i))
+	}
+
+	var names []string
+	for _, id := range ids {
+		names = append(names, gpuKind+"="+id)
+	}
+
+	return names, nil
+}
+
+// checkDeviceRequests refuses what is no name of a device. Whether it is there shows at the start.
+func checkDeviceRequests(h *container.HostConfig) error {
+	for _, r := range h.DeviceRequests {
+		for _, id := range r.DeviceIDs {
+			if r.Driver == "cdi" && !parser.IsQualifiedName(id) {
+				return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid CDI device name %q: give it as VENDOR/CLASS=NAME", id)
+			}
+		}
+	}
+	return nil
+}

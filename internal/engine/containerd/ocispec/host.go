@@ -1,0 +1,38 @@
+package ocispec
+
+import (
+	"sync"
+
+	"github.com/containerd/cgroups/v3"
+	"golang.org/x/sys/unix"
+)
+
+// Host describes what this machine supports, which does not change while the daemon runs.
+type Host struct {
+	cgroup2  bool
+	limits   limits
+	apparmor bool
+	seccomp  bool
+	files    uint64 // the daemon's hard limit on open files, which a container's cannot exceed
+
+	// checkRecursiveReadOnly returns nil if read-only mounts can include their submounts. It probes on first use.
+	checkRecursiveReadOnly func() error
+}
+
+// ProbeHost inspects the kernel. runtimePath is the name or path of runc.
+func ProbeHost(runtimePath string) *Host {
+	h := &Host{
+		cgroup2:                cgroups.Mode() == cgroups.Unified,
+		files:                  hardFiles,
+		checkRecursiveReadOnly: sync.OnceValue(func() error { return probeRecursiveReadOnly(runtimePath) }),
+	}
+
+	var own unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &own); err == nil {
+		h.files = min(h.files, own.Max)
+	}
+
+	h.limits = probeLimits()
+	h.probeSecurity()
+	return h
+}

@@ -1,0 +1,209 @@
+package ocispec
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	mounttypes "github.com/moby/moby/api/types/mount"
+	"github.com/opencontainers/runtime-spec/specs-go"
+
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// mounts are the mounts of a container: the kernel's file systems, Docker's three files, and what the user asked for,
+// outer before inner. A user's mount replaces a default one at the same place.
+func (b *Builder) mounts(c *ledger.Container, paths Paths) ([]specs.Mount, error) {
+	h := c.HostConfig
+	list := []specs.Mount{
+		{
+			Destination: "/proc",
+			Type:        "proc",
+			Source:      "proc",
+			Options:     []string{"nosuid", "noexec", "nodev"},
+		},
+		{
+			Destination: "/dev",
+			Type:        "tmpfs",
+			Source:      "tmpfs",
+			Options:     []string{"nosuid", "strictatime", "mode=755", "size=65536k"},
+		},
+		{
+			Destination: "/dev/pts",
+			Type:        "devpts",
+			Source:      "devpts",
+			Options:     []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"},
+		},
+		{
+			Destination: "/sys",
+			Type:        "sysfs",
+			Source:      "sysfs",
+			Options:     []string{"nosuid", "noexec", "nodev", "ro"},
+		},
+		{
+			Destination: "/sys/fs/cgroup",
+			Type:        "cgroup",
+			Source:      "cgroup",
+			Options:     []string{"nosuid", "noexec", "nodev", "ro"},
+		},
+		{
+			Destination: "/dev/mqueue",
+			Type:        "mqueue",
+			Source:      "mqueue",
+			Options:     []string{"nosuid", "noexec", "nodev"},
+		},
+	}
+
+	switch {
+	case paths.Shm != "":
+		list = append(list, specs.Mount{
+			Destination: "/dev/shm",
+			Type:        "bind",
+			Source:      paths.Shm,
+			Options:     []string{"rbind", "rprivate", "rw"},
+		})
+	case !h.IpcMode.IsNone():
+		list = append(list, specs.Mount{Destination: "/dev/shm", Type: "tmpfs", Source: "shm",
+			Options: []string{"nosuid", "noexec", "nodev", "mode=1777", fmt.Sprintf("size=%d", h.ShmSize)}})
+	}
+
+	put := func(m specs.Mount) {
+		list = slices.DeleteFunc(list, func(o specs.Mount) bool { return o.Destination == m.Destination })
+		list = append(list, m)
+	}
+
+	for _, name := range []string{"hostname", "hosts", "resolv.conf"} {
+		put(specs.Mount{
+			Destination: "/etc/" + name,
+			Type:        "bind",
+			Source:      filepath.Join(paths.Etc, name),
+			Options:     []string{"rbind", "rprivate", writable(!h.ReadonlyRootfs)},
+		})
+	}
+
+	for dest, opts := range h.Tmpfs {
+		put(specs.Mount{
+			Destination: path.Clean(dest),
+			Type:        "tmpfs",
+			Source:      "tmpfs",
+			Options:     tmpfsOptions(opts),
+		})
+	}
+
+	created := map[string]bool{}
+	for _, m := range h.Mounts {
+		if m.Type == mounttypes.TypeTmpfs {
+			put(specs.Mount{
+				Destination: path.Clean(m.Target),
+				Type:        "tmpfs",
+				Source:      "tmpfs",
+				Options:     tmpfsMount(m),
+			})
+		}
+
+		if m.BindOptions == nil || !m.BindOptions.CreateMountpoint {
+			created[path.Clean(m.Target)] = true // its source must exist
+		}
+	}
+
+	for i, m := range c.Mounts {
+		if m.Type == mounttypes.TypeVolume || m.Type == mounttypes.TypeImage {
+			put(specs.Mount{
+				Destination: m.Destination,
+				Type:        "bind",
+				Source:      paths.Volume(i),
+				Options:     []string{"rbind", "rprivate", writable(m.RW)},
+			})
+			continue
+		}
+
+		if m.Type != mounttypes.TypeBind {
+			continue
+		}
+
+		source := paths.Bind(m.Source)
+		if _, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) {
+			if created[m.Destination] {
+				return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid mount config for type \"bind\": bind source path does not exist: %s", m.Source)
+			}
+
+			// --volume makes a missing source, --mount does not.
+			if err := os.MkdirAll(m.Source, 0o755); err != nil {
+				return nil, err
+			}
+		}
+
+		options, err := b.bindOptions(c, m)
+		if err != nil {
+			return nil, err
+		}
+
+		put(specs.Mount{
+			Destination: m.Destination,
+			Type:        "bind",
+			Source:      source,
+			Options:     options,
+		})
+	}
+
+	for i, target := range c.Files {
+		put(specs.Mount{
+			Destination: target,
+			Type:        "bind",
+			Source:      paths.File(i),
+			Options:     []string{"bind", "rprivate", "ro", "nosuid", "nodev"},
+		})
+	}
+
+	slices.SortStableFunc(list, func(a, b specs.Mount) int {
+		return strings.Count(a.Destination, "/") - strings.Count(b.Destination, "/")
+	})
+	return list, nil
+}
+
+func writable(yes bool) string {
+	if yes {
+		return "rw"
+	}
+	return "ro"
+}
+
+// tmpfsOptions reads the options of --tmpfs; Docker's defaults come first.
+func tmpfsOptions(opts string) []string {
+	list := []string{"noexec", "nosuid", "nodev"}
+	for o := range strings.SplitSeq(opts, ",") {
+		if o == "" {
+			continue
+		}
+
+		// "exec" undoes "noexec".
+		list = append(slices.DeleteFunc(list, func(s string) bool { return s == o || s == "no"+o }), o)
+	}
+
+	return list
+}
+
+func tmpfsMount(m mounttypes.Mount) []string {
+	list := []string{"noexec", "nosuid", "nodev", "rprivate", writable(!m.ReadOnly)}
+	if o := m.TmpfsOptions; o != nil {
+		if o.SizeBytes > 0 {
+			list = append(list, fmt.Sprintf("size=%d", o.SizeBytes))
+		}
+
+		if o.Mode != 0 {
+			list = append(list, fmt.Sprintf("mode=%o", o.Mode))
+		}
+
+		for _, kv := range o.Options {
+			list = append(list, strings.Join(kv, "="))
+		}
+	}
+
+	return list
+}

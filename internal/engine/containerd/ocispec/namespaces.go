@@ -1,0 +1,67 @@
+package ocispec
+
+import (
+	"fmt"
+
+	"github.com/opencontainers/runtime-spec/specs-go"
+
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// namespaces are the container's own, those of others that it joins, and not those that it shares with the host.
+func (b *Builder) namespaces(c *ledger.Container) ([]specs.LinuxNamespace, error) {
+	h := c.HostConfig
+	list := []specs.LinuxNamespace{{Type: specs.MountNamespace}}
+	add := func(kind specs.LinuxNamespaceType, path string) {
+		list = append(list, specs.LinuxNamespace{Type: kind, Path: path})
+	}
+	of := func(d *ledger.Container, kind string) string { return fmt.Sprintf("/proc/%d/ns/%s", d.State.Pid, kind) }
+	if !h.UTSMode.IsHost() {
+		add(specs.UTSNamespace, "")
+	}
+
+	switch {
+	case h.IpcMode.IsHost():
+	case h.IpcMode.IsContainer():
+		d, err := b.Donors.IPCDonor(c)
+		if err != nil {
+			return nil, err
+		}
+
+		add(specs.IPCNamespace, of(d, "ipc"))
+	default:
+		add(specs.IPCNamespace, "")
+	}
+
+	switch {
+	case h.PidMode.IsHost():
+	case h.PidMode.IsContainer():
+		d, err := b.Donors.PIDDonor(c)
+		if err != nil {
+			return nil, err
+		}
+
+		add(specs.PIDNamespace, of(d, "pid"))
+	default:
+		add(specs.PIDNamespace, "")
+	}
+
+	switch {
+	case h.NetworkMode.IsHost():
+	case h.NetworkMode.IsContainer():
+		d, err := b.Donors.NetworkDonor(c)
+		if err != nil {
+			return nil, err
+		}
+
+		add(specs.NetworkNamespace, of(d, "net"))
+	default:
+		add(specs.NetworkNamespace, c.State.Sandbox.NetNS)
+	}
+
+	if h.CgroupnsMode.IsPrivate() {
+		add(specs.CgroupNamespace, "")
+	}
+
+	return list, nil
+}

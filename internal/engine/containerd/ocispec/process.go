@@ -1,0 +1,147 @@
+package ocispec
+
+import (
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/sys/user"
+	"github.com/opencontainers/runtime-spec/specs-go"
+
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+// The limits of open files that Docker 29 gives containers, which are systemd's defaults. The daemon's own are higher.
+const (
+	softFiles = 1024
+	hardFiles = 524288
+)
+
+func (b *Builder) process(c *ledger.Container, layers []string) (*specs.Process, error) {
+	h := c.HostConfig
+	p := &specs.Process{
+		Terminal:    c.Config.Tty,
+		Args:        c.Argv(),
+		Cwd:         c.Config.WorkingDir,
+		Env:         environment(c),
+		OOMScoreAdj: &h.OomScoreAdj,
+		Rlimits: []specs.POSIXRlimit{{
+			Type: "RLIMIT_NOFILE",
+			Soft: min(softFiles, b.Host.files),
+			Hard: b.Host.files,
+		}},
+	}
+	if p.Cwd == "" {
+		p.Cwd = "/"
+	}
+
+	if c.Config.Tty && h.ConsoleSize[0] > 0 {
+		p.ConsoleSize = &specs.Box{Height: h.ConsoleSize[0], Width: h.ConsoleSize[1]}
+	}
+
+	for _, u := range h.Ulimits {
+		kind := "RLIMIT_" + strings.ToUpper(u.Name)
+		p.Rlimits = slices.DeleteFunc(p.Rlimits, func(r specs.POSIXRlimit) bool { return r.Type == kind })
+		p.Rlimits = append(p.Rlimits, specs.POSIXRlimit{Type: kind, Soft: uint64(u.Soft), Hard: uint64(u.Hard)})
+	}
+
+	passwd, err := readRootfs(layers, "etc/passwd")
+	if err != nil {
+		return nil, err
+	}
+
+	group, err := readRootfs(layers, "etc/group")
+	if err != nil {
+		return nil, err
+	}
+
+	u, err := user.GetExecUser(c.Config.User, &user.ExecUser{}, strings.NewReader(passwd), strings.NewReader(group))
+	if err != nil {
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
+	}
+
+	more, err := user.GetAdditionalGroups(h.GroupAdd, strings.NewReader(group))
+	if err != nil {
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find group …"
+	}
+
+	p.User = specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: h.Umask}
+	p.User.AdditionalGids = []uint32{p.User.GID} // Docker's: a group that a file shuts out cannot be left behind
+	for _, g := range append(u.Sgids, more...) {
+		if !slices.Contains(p.User.AdditionalGids, uint32(g)) {
+			p.User.AdditionalGids = append(p.User.AdditionalGids, uint32(g))
+		}
+	}
+
+	return p, nil
+}
+
+// environment is what the container's settings say, with Docker's defaults before it. An entry without "=" unsets.
+func environment(c *ledger.Container) []string {
+	env := []string{defaultPath, "HOSTNAME=" + c.Config.Hostname}
+	if c.Config.Tty {
+		env = append(env, "TERM=xterm")
+	}
+
+	for _, kv := range c.Config.Env {
+		key, _, has := strings.Cut(kv, "=")
+		same := func(s string) bool { k, _, _ := strings.Cut(s, "="); return k == key }
+		if i := slices.IndexFunc(env, same); !has {
+			env = slices.DeleteFunc(env, same)
+		} else if i >= 0 {
+			env[i] = kv
+		} else {
+			env = append(env, kv)
+		}
+	}
+
+	return env
+}
+
+// readRootfs reads a file of a root file system that is not mounted, from the layers that it will be made of: no
+// mount, and no name in it leads out of its layer. "" if there is no such file.
+func readRootfs(layers []string, name string) (string, error) {
+	for _, dir := range layers {
+		text, found, err := readLayer(dir, name)
+		if err != nil || found {
+			return text, err
+		}
+	}
+	return "", nil
+}
+
+// readLayer reads a file of one layer. found is also true if the layer hides the file of those below.
+func readLayer(dir, name string) (text string, found bool, err error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return "", false, err
+	}
+	defer root.Close()
+
+	st, err := root.Stat(name)
+	if err != nil {
+		return "", false, nil // absent, or a link out of the layer, which no layer of ours should follow
+	}
+	if sys, ok := st.Sys().(*syscall.Stat_t); ok && st.Mode()&fs.ModeCharDevice != 0 && sys.Rdev == 0 {
+		return "", true, nil // a whiteout
+	}
+	if !st.Mode().IsRegular() {
+		return "", true, nil
+	}
+
+	f, err := root.Open(name)
+	if err != nil {
+		return "", false, err
+	}
+	defer f.Close()
+
+	const limit = 4 << 20 // no sane user data base is larger
+	b, err := io.ReadAll(io.LimitReader(f, limit))
+	return string(b), true, err
+}

@@ -1,0 +1,121 @@
+package containerd
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/engine/containerd/logs"
+	"shoal.dev/shoal/internal/engine/containerd/ocispec"
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// containerOptions is the parsed form of a container's HostConfig. It is immutable and kept in memory only. It leaves
+// out everything that Update and Rename can change, so it never goes stale.
+type containerOptions struct {
+	log         logs.Options
+	runtimePath string
+	spec        ocispec.Options
+}
+
+// parseOptions parses h, or returns the reason to reject it.
+func (e *Engine) parseOptions(h *container.HostConfig) (*containerOptions, error) {
+	log, err := logs.ParseOptions(h.LogConfig)
+	if err != nil {
+		return nil, err
+	}
+
+	runtimePath, err := e.cfg.program(cmp.Or(h.Runtime, ocispec.DefaultRuntime))
+	if err != nil {
+		return nil, err
+	}
+
+	if e.cfg.SystemdCgroup && h.CgroupParent != "" {
+		if name, ok := strings.CutSuffix(h.CgroupParent, ".slice"); !ok || name == "" {
+			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+				`cgroup-parent for systemd cgroup should be a valid slice named as "xxx.slice"`)
+		}
+	}
+
+	spec, err := e.host.ParseOptions(h)
+	if err != nil {
+		return nil, err
+	}
+
+	return &containerOptions{log: log, runtimePath: runtimePath, spec: spec}, nil
+}
+
+// loadOptions returns the options that Create parsed for c. If a previous daemon created c, they are parsed on first
+// use, so an option that the host no longer supports fails only that container's start. The caller holds c's lock.
+func (e *Engine) loadOptions(c *ledger.Container) (*containerOptions, error) {
+	if opts, ok := e.options.Load(c.ID); ok {
+		return opts.(*containerOptions), nil
+	}
+
+	opts, err := e.parseOptions(c.HostConfig)
+	if err != nil {
+		return nil, err
+	}
+
+	e.options.Store(c.ID, opts)
+	return opts, nil
+}
+
+// check refuses what Docker refuses and what is not there yet. Every setting that means something is looked at here
+// or made so in spec.go; limits have their own place.
+func (e *Engine) check(c *container.Config, h *container.HostConfig) error {
+	if err := ledger.CheckOptions(c, h); err != nil {
+		return err
+	}
+	if err := container.ValidateRestartPolicy(h.RestartPolicy); err != nil {
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
+	}
+	if h.AutoRemove && !h.RestartPolicy.IsNone() {
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "can't create 'AutoRemove' container with restart policy")
+	}
+
+	if h.Cgroup != "" {
+		return notYet("another container's cgroup")
+	}
+	if _, err := ledger.PortRequests(nil, h); err != nil {
+		return err
+	}
+
+	switch m := h.NetworkMode; {
+	case m.IsHost(), m.IsNone(), m.IsContainer():
+	case e.cfg.Sandboxes == nil:
+		return notYet("networks on a host without Shoal's network")
+	}
+
+	return checkValues(c)
+}
+
+func notYet(what string) error {
+	return ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: %s", what)
+}
+
+// checkValues refuses values that Docker refuses.
+func checkValues(c *container.Config) error {
+	bad := func(format string, args ...any) error {
+		return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
+	}
+	if c.WorkingDir != "" && c.WorkingDir[0] != '/' {
+		return bad("the working directory '%s' is invalid, it needs to be an absolute path", c.WorkingDir)
+	}
+
+	for _, kv := range c.Env {
+		if kv == "" || kv[0] == '=' {
+			return bad("invalid environment variable: %s", kv)
+		}
+	}
+
+	if c.StopSignal != "" {
+		if _, err := ledger.ParseSignal(c.StopSignal); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
