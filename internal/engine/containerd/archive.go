@@ -31,7 +31,7 @@ func (e *Engine) StatFile(ctx context.Context, name, file string) (container.Pat
 	if err != nil {
 		return container.PathStat{}, err
 	}
-	defer v.end()
+	defer v.close()
 	st, err := v.root.Stat(file)
 	return st, fileError(err, file, name)
 }
@@ -42,7 +42,7 @@ func (e *Engine) ReadFiles(ctx context.Context, name, file string, open func(con
 	if err != nil {
 		return err
 	}
-	defer v.end()
+	defer v.close()
 
 	st, err := v.root.Stat(file)
 	if err != nil {
@@ -67,26 +67,26 @@ func (e *Engine) WriteFiles(ctx context.Context, name, file string, archive io.R
 	if err != nil {
 		return err
 	}
-	defer v.end()
+	defer v.close()
 
-	to, err := v.root.Folder(file)
+	dir, err := v.root.Folder(file)
 	if err != nil {
 		return fileError(err, file, name)
 	}
-	defer to.Close()
+	defer dir.Close()
 
-	if to.ReadOnly() {
-		return readOnlyError(v.container, to.Path)
+	if dir.ReadOnly() {
+		return readOnlyError(v.container, dir.Path)
 	}
 
 	opts := rootfs.UnpackOptions{KeepKinds: o.KeepKinds}
 	if o.OwnerUser && v.container.Config.User != "" {
-		if opts.Owner, err = userIn(v.root, v.container.Config.User); err != nil {
+		if opts.Owner, err = lookupUser(v.root, v.container.Config.User); err != nil {
 			return err
 		}
 	}
 
-	if err := to.Unpack(ctx, archive, opts); err != nil {
+	if err := dir.Unpack(ctx, archive, opts); err != nil {
 		return fileError(err, file, name)
 	}
 
@@ -95,17 +95,17 @@ func (e *Engine) WriteFiles(ctx context.Context, name, file string, archive io.R
 }
 
 // readOnlyError says what it is that cannot be written to: a mount of the user's, or the rest.
-func readOnlyError(c *ledger.Container, at string) error {
+func readOnlyError(c *ledger.Container, path string) error {
 	for _, m := range c.Mounts {
-		if at == m.Destination || strings.HasPrefix(at, strings.TrimSuffix(m.Destination, "/")+"/") {
+		if path == m.Destination || strings.HasPrefix(path, strings.TrimSuffix(m.Destination, "/")+"/") {
 			return ledger.Errorf(errdefs.ErrInvalidArgument, "mounted volume is marked read-only")
 		}
 	}
 	return ledger.Errorf(errdefs.ErrInvalidArgument, "container rootfs is marked read-only")
 }
 
-// userIn finds a user in the container's own data base.
-func userIn(root *rootfs.Root, name string) (*rootfs.Owner, error) {
+// lookupUser finds a user in the container's own data base.
+func lookupUser(root *rootfs.Root, name string) (*rootfs.Owner, error) {
 	const limit = 4 << 20 // no sane user data base is larger
 	read := func(p string) (string, error) {
 		b, err := root.ReadFile(p, limit)
@@ -137,7 +137,7 @@ func userIn(root *rootfs.Root, name string) (*rootfs.Owner, error) {
 func (e *Engine) Export(ctx context.Context, name string, w io.Writer) error {
 	v, err := e.openRootfs(ctx, name)
 	if err == nil {
-		defer v.end()
+		defer v.close()
 		err = v.root.Export(ctx, w)
 	}
 
@@ -159,31 +159,31 @@ func (e *Engine) Changes(ctx context.Context, name string) ([]container.Filesyst
 		return nil, err
 	}
 
-	l, err := e.layersOf(e.scope(ctx), c)
+	layers, err := e.containerLayers(e.withNamespace(ctx), c)
 	if err != nil {
 		return nil, err
 	}
 
-	return l.Changes(ctx)
+	return layers.Changes(ctx)
 }
 
-// layersOf says where a container's changes are, what they are changes of, and what only looks like one.
-func (e *Engine) layersOf(ctx context.Context, c *ledger.Container) (rootfs.Layers, error) {
-	m, err := e.rootfs(ctx, c)
+// containerLayers says where a container's changes are, what they are changes of, and what only looks like one.
+func (e *Engine) containerLayers(ctx context.Context, c *ledger.Container) (rootfs.Layers, error) {
+	m, err := e.rootfsMounts(ctx, c)
 	if err != nil {
 		return rootfs.Layers{}, err
 	}
 
-	dirs := layers(m)
+	dirs := layerDirs(m)
 	if len(dirs) == 0 {
 		return rootfs.Layers{}, fmt.Errorf("container %s has no root file system", c.ID)
 	}
 
-	return rootfs.Layers{Upper: dirs[0], Lower: dirs[1:], Hidden: mountpoints()}, nil
+	return rootfs.Layers{Upper: dirs[0], Lower: dirs[1:], Hidden: defaultMountpoints()}, nil
 }
 
-// mountpoints are the places where every container has something mounted. Those of the user's own mounts count as
+// defaultMountpoints are the places where every container has something mounted. Those of the user's own mounts count as
 // changes, as in Docker.
-func mountpoints() []string {
+func defaultMountpoints() []string {
 	return []string{"/proc", "/dev", "/sys", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf"}
 }

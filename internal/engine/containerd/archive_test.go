@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func oneFile(t *testing.T, name, text string) io.Reader {
+func singleFileArchive(t *testing.T, name, text string) io.Reader {
 	t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -30,11 +30,11 @@ func oneFile(t *testing.T, name, text string) io.Reader {
 	return &b
 }
 
-// read gives the text of the first file of what is at a path.
-func (l *lab) read(t *testing.T, id, p string) (string, error) {
+// readFile gives the text of the first file of what is at a path.
+func (fx *fixture) readFile(t *testing.T, id, p string) (string, error) {
 	t.Helper()
 	var b bytes.Buffer
-	if err := l.engine.ReadFiles(t.Context(), id, p, func(container.PathStat) (io.Writer, error) { return &b, nil }); err != nil {
+	if err := fx.engine.ReadFiles(t.Context(), id, p, func(container.PathStat) (io.Writer, error) { return &b, nil }); err != nil {
 		return "", err
 	}
 
@@ -47,29 +47,29 @@ func (l *lab) read(t *testing.T, id, p string) (string, error) {
 	return string(text), err
 }
 
-// waiting starts a container that does something and then says so and waits.
-func (l *lab) waiting(t *testing.T, command string, h *container.HostConfig) string {
+// startAndAwaitReady starts a container that does something and then says so and waits.
+func (fx *fixture) startAndAwaitReady(t *testing.T, command string, h *container.HostConfig) string {
 	t.Helper()
-	id := l.made(t, engine.Spec{
+	id := fx.create(t, engine.Spec{
 		Config:     &container.Config{Cmd: []string{"sh", "-c", command + "; echo ready; exec sleep 1000"}},
 		HostConfig: h,
 	})
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
-	if !poll(20*time.Second, func() bool { return strings.Contains(l.log(t, id), "ready") }) {
-		t.Fatalf("the container says %q", l.log(t, id))
+	if !poll(20*time.Second, func() bool { return strings.Contains(fx.readLog(t, id), "ready") }) {
+		t.Fatalf("the container says %q", fx.readLog(t, id))
 	}
 
 	return id
 }
 
-func (l *lab) kill(t *testing.T, id string) {
+func (fx *fixture) kill(t *testing.T, id string) {
 	t.Helper()
-	gone, err := l.engine.Wait(t.Context(), id, container.WaitConditionNotRunning)
+	gone, err := fx.engine.Wait(t.Context(), id, container.WaitConditionNotRunning)
 	if err == nil {
-		err = l.engine.Kill(t.Context(), id, "")
+		err = fx.engine.Kill(t.Context(), id, "")
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -80,18 +80,18 @@ func (l *lab) kill(t *testing.T, id string) {
 
 // TestFilesInMounts: files are where the container has them.
 func TestFilesInMounts(t *testing.T) {
-	l, bind, ro := real(t), t.TempDir(), t.TempDir()
+	fx, bind, ro := sharedFixture(t), t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(ro, "f"), []byte("of the host"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _ = l.engine.RemoveVolume(t.Context(), "files-vol", true) })
-	id := l.waiting(t, "true", &container.HostConfig{
+	t.Cleanup(func() { _ = fx.engine.RemoveVolume(t.Context(), "files-vol", true) })
+	id := fx.startAndAwaitReady(t, "true", &container.HostConfig{
 		Binds: []string{"files-vol:/vol", bind + ":/bind", ro + ":/ro:ro"},
 		Tmpfs: map[string]string{"/scratch": ""},
 	})
 	put := func(dir, text string) error {
-		return l.engine.WriteFiles(t.Context(), id, dir, oneFile(t, "new", text), engine.WriteOptions{})
+		return fx.engine.WriteFiles(t.Context(), id, dir, singleFileArchive(t, "new", text), engine.WriteOptions{})
 	}
 	for _, when := range []string{"running", "ended"} {
 		places := []string{"/vol", "/bind", "/tmp"}
@@ -104,7 +104,7 @@ func TestFilesInMounts(t *testing.T) {
 				t.Errorf("%s, %s: %v", when, dir, err)
 			}
 
-			if got, err := l.read(t, id, dir+"/new"); got != when {
+			if got, err := fx.readFile(t, id, dir+"/new"); got != when {
 				t.Errorf("%s, %s: %q, %v", when, dir, got, err)
 			}
 		}
@@ -113,7 +113,7 @@ func TestFilesInMounts(t *testing.T) {
 			t.Errorf("%s: the bind has %q, %v", when, b, err)
 		}
 
-		if got, err := l.read(t, id, "/ro/f"); got != "of the host" {
+		if got, err := fx.readFile(t, id, "/ro/f"); got != "of the host" {
 			t.Errorf("%s: %q, %v", when, got, err)
 		}
 
@@ -122,16 +122,16 @@ func TestFilesInMounts(t *testing.T) {
 		}
 
 		var all bytes.Buffer
-		if err := l.engine.Export(t.Context(), id, &all); err != nil || strings.Contains(all.String(), "of the host") || !strings.Contains(all.String(), "tmp/new") {
+		if err := fx.engine.Export(t.Context(), id, &all); err != nil || strings.Contains(all.String(), "of the host") || !strings.Contains(all.String(), "tmp/new") {
 			t.Errorf("%s: the export has what is mounted, or %v", when, err)
 		}
 
 		if when == "running" {
-			if st, err := l.engine.StatFile(t.Context(), id, "/etc/hostname"); err != nil || st.Size == 0 {
+			if st, err := fx.engine.StatFile(t.Context(), id, "/etc/hostname"); err != nil || st.Size == 0 {
 				t.Errorf("/etc/hostname: %+v, %v", st, err)
 			}
 
-			l.kill(t, id)
+			fx.kill(t, id)
 		}
 	}
 
@@ -139,12 +139,12 @@ func TestFilesInMounts(t *testing.T) {
 		t.Errorf("%v, %v", list, err)
 	}
 
-	l.nothingMounted(t)
+	fx.checkNoVolumeMounts(t)
 }
 
 // TestFilesStayInside: a container's links lead nowhere, whoever asks and whatever it does meanwhile.
 func TestFilesStayInside(t *testing.T) {
-	l, host := real(t), t.TempDir()
+	fx, host := sharedFixture(t), t.TempDir()
 	if err := os.WriteFile(filepath.Join(host, "secret"), []byte("the host's"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -158,34 +158,34 @@ func TestFilesStayInside(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := l.engine.Load(t.Context(), dockerArchive("swaps:test", img)); err != nil {
+	if _, err := fx.engine.Load(t.Context(), dockerArchive("swaps:test", img)); err != nil {
 		t.Fatal(err)
 	}
 
 	command = strings.NewReplacer("ln ", "/bin/busybox ln ", "mkdir ", "/bin/busybox mkdir ", "mv ", "/bin/busybox mv ", "rm ", "/bin/busybox rm ").Replace(command)
-	id := l.waiting(t, strings.TrimSuffix(strings.TrimSpace(command), "&")+"& true", nil)
+	id := fx.startAndAwaitReady(t, strings.TrimSuffix(strings.TrimSpace(command), "&")+"& true", nil)
 	for _, when := range []string{"running", "ended"} {
 		for _, p := range []string{"/abs/secret", "/rel/secret", "/magic" + host + "/secret", "/proc/1/root" + host + "/secret", "/proc/self/root" + host + "/secret", up + host + "/secret"} {
-			if got, err := l.read(t, id, p); err == nil {
+			if got, err := fx.readFile(t, id, p); err == nil {
 				t.Errorf("%s: %s: %q", when, p, got)
 			}
 		}
 
 		for _, p := range []string{"/abs", "/rel", "/magic" + host, "/"} {
-			_ = l.engine.WriteFiles(t.Context(), id, p, oneFile(t, "abs/new", "x"), engine.WriteOptions{})
-			_ = l.engine.WriteFiles(t.Context(), id, p, oneFile(t, "new", "x"), engine.WriteOptions{})
+			_ = fx.engine.WriteFiles(t.Context(), id, p, singleFileArchive(t, "abs/new", "x"), engine.WriteOptions{})
+			_ = fx.engine.WriteFiles(t.Context(), id, p, singleFileArchive(t, "new", "x"), engine.WriteOptions{})
 		}
 
 		for range 100 {
-			if got, _ := l.read(t, id, "/swap/secret"); strings.Contains(got, "host") {
+			if got, _ := fx.readFile(t, id, "/swap/secret"); strings.Contains(got, "host") {
 				t.Fatalf("%s: the race was lost", when)
 			}
 
-			_ = l.engine.WriteFiles(t.Context(), id, "/swap", oneFile(t, "secret", "x"), engine.WriteOptions{})
+			_ = fx.engine.WriteFiles(t.Context(), id, "/swap", singleFileArchive(t, "secret", "x"), engine.WriteOptions{})
 		}
 
 		if when == "running" {
-			l.kill(t, id)
+			fx.kill(t, id)
 		}
 	}
 
@@ -195,18 +195,18 @@ func TestFilesStayInside(t *testing.T) {
 		t.Errorf("the host has %v, %q, %v", list, b, err)
 	}
 
-	l.nothingMounted(t)
+	fx.checkNoVolumeMounts(t)
 }
 
 func TestFilesOfUser(t *testing.T) {
-	l := real(t)
-	id := l.made(t, engine.Spec{Config: &container.Config{User: "fish:water", Cmd: []string{"true"}}})
-	if err := l.engine.WriteFiles(t.Context(), id, "/tmp", oneFile(t, "f", "x"), engine.WriteOptions{OwnerUser: true}); err != nil {
+	fx := sharedFixture(t)
+	id := fx.create(t, engine.Spec{Config: &container.Config{User: "fish:water", Cmd: []string{"true"}}})
+	if err := fx.engine.WriteFiles(t.Context(), id, "/tmp", singleFileArchive(t, "f", "x"), engine.WriteOptions{OwnerUser: true}); err != nil {
 		t.Fatal(err)
 	}
 
 	var b bytes.Buffer
-	if err := l.engine.ReadFiles(t.Context(), id, "/tmp/f", func(container.PathStat) (io.Writer, error) { return &b, nil }); err != nil {
+	if err := fx.engine.ReadFiles(t.Context(), id, "/tmp/f", func(container.PathStat) (io.Writer, error) { return &b, nil }); err != nil {
 		t.Fatal(err)
 	}
 
@@ -217,11 +217,11 @@ func TestFilesOfUser(t *testing.T) {
 
 // TestChangesOfContainer: what a container does shows as Docker shows it, and a commit has it.
 func TestChangesOfContainer(t *testing.T) {
-	l := real(t)
-	id := l.waiting(t, "b=/bin/busybox; $b rm /etc/mark; $b rm -r /home; $b mkdir /home; $b rm -r /tmp; echo x >/etc/passwd; $b mkdir /new; $b ln -s /etc /new/l; $b chmod 700 /bin; $b rm /bin/pwd", nil)
+	fx := sharedFixture(t)
+	id := fx.startAndAwaitReady(t, "b=/bin/busybox; $b rm /etc/mark; $b rm -r /home; $b mkdir /home; $b rm -r /tmp; echo x >/etc/passwd; $b mkdir /new; $b ln -s /etc /new/l; $b chmod 700 /bin; $b rm /bin/pwd", nil)
 	want := []string{"C /bin", "D /bin/pwd", "C /etc", "D /etc/mark", "C /etc/passwd", "A /new", "A /new/l", "D /tmp"}
 	for _, when := range []string{"running", "ended"} {
-		list, err := l.engine.Changes(t.Context(), id)
+		list, err := fx.engine.Changes(t.Context(), id)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -236,17 +236,17 @@ func TestChangesOfContainer(t *testing.T) {
 		}
 
 		if when == "running" {
-			l.kill(t, id)
+			fx.kill(t, id)
 		}
 	}
 
-	made, err := l.engine.Commit(t.Context(), id, engine.CommitOptions{})
+	made, err := fx.engine.Commit(t.Context(), id, engine.CommitOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _, _ = l.engine.RemoveImage(t.Context(), made, true) })
-	code, out := l.output(t, engine.Spec{Config: &container.Config{
+	t.Cleanup(func() { _, _ = fx.engine.RemoveImage(t.Context(), made, true) })
+	code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{
 		Image: made,
 		Cmd:   []string{"sh", "-c", "ls -d /bin /etc/* /new/* /home /tmp /bin/pwd; cat /etc/passwd"},
 	}})

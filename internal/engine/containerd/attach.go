@@ -21,105 +21,105 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// greetTime is how long a shim, which is a process of this host, may take to answer.
-const greetTime = 10 * time.Second
+// helloTimeout is how long a shim, which is a process of this host, may take to answer.
+const helloTimeout = 10 * time.Second
 
-// line is a connection to a container's shim, which has greeted.
-type line struct {
+// shimConn is a connection to a container's shim, which has greeted.
+type shimConn struct {
 	conn  net.Conn
 	since time.Time // output from then on comes through it
 	queue *shimdata.Queue
 }
 
-// waiting are attachments to containers that do not run yet, and those to containers that do. The zero value holds none.
-type waiting struct {
-	mu    sync.Mutex
-	byID  map[string]map[chan *line]struct{} // each of size 1; nil is sent if the container will not run
-	lines map[*line]string                   // those that talk, with their containers
+// attachRegistry are attachments to containers that do not run yet, and those to containers that do. The zero value holds none.
+type attachRegistry struct {
+	mu      sync.Mutex
+	pending map[string]map[chan *shimConn]struct{} // each of size 1; nil is sent if the container will not run
+	active  map[*shimConn]string                   // those that talk, with their containers
 }
 
-func (w *waiting) talks(l *line, id string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.lines == nil {
-		w.lines = map[*line]string{}
+func (r *attachRegistry) addActive(shim *shimConn, id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.active == nil {
+		r.active = map[*shimConn]string{}
 	}
-	w.lines[l] = id
+	r.active[shim] = id
 }
 
-func (w *waiting) silent(l *line) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	delete(w.lines, l)
+func (r *attachRegistry) removeActive(shim *shimConn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.active, shim)
 }
 
-// rush takes what the shim of a container that has ended still has for clients, however slow they are: the shim goes.
-func (w *waiting) rush(id string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for l, of := range w.lines {
-		if of == id {
-			l.queue.Rush()
+// unblockOutput takes what the shim of a container that has ended still has for clients, however slow they are: the shim goes.
+func (r *attachRegistry) unblockOutput(id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for shim, owner := range r.active {
+		if owner == id {
+			shim.queue.Rush()
 		}
 	}
 }
 
-func (w *waiting) add(id string) chan *line {
-	ch := make(chan *line, 1)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.byID == nil {
-		w.byID = map[string]map[chan *line]struct{}{}
+func (r *attachRegistry) addPending(id string) chan *shimConn {
+	ch := make(chan *shimConn, 1)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.pending == nil {
+		r.pending = map[string]map[chan *shimConn]struct{}{}
 	}
 
-	if w.byID[id] == nil {
-		w.byID[id] = map[chan *line]struct{}{}
+	if r.pending[id] == nil {
+		r.pending[id] = map[chan *shimConn]struct{}{}
 	}
 
-	w.byID[id][ch] = struct{}{}
+	r.pending[id][ch] = struct{}{}
 	return ch
 }
 
-// leave takes an attachment out, and closes the connection that it may have got meanwhile.
-func (w *waiting) leave(id string, ch chan *line) {
-	w.mu.Lock()
-	delete(w.byID[id], ch)
-	if len(w.byID[id]) == 0 {
-		delete(w.byID, id)
+// removePending takes an attachment out, and closes the connection that it may have got meanwhile.
+func (r *attachRegistry) removePending(id string, ch chan *shimConn) {
+	r.mu.Lock()
+	delete(r.pending[id], ch)
+	if len(r.pending[id]) == 0 {
+		delete(r.pending, id)
 	}
-	w.mu.Unlock()
+	r.mu.Unlock()
 
 	select {
-	case l := <-ch:
-		if l != nil {
-			l.conn.Close()
+	case shim := <-ch:
+		if shim != nil {
+			shim.conn.Close()
 		}
 	default:
 	}
 }
 
-func (w *waiting) take(id string) map[chan *line]struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	list := w.byID[id]
-	delete(w.byID, id)
+func (r *attachRegistry) takePending(id string) map[chan *shimConn]struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	list := r.pending[id]
+	delete(r.pending, id)
 	return list
 }
 
-// connectWaiting connects those who wait for a container to its shim, so that they hear its first byte.
-func (e *Engine) connectWaiting(ctx context.Context, id string) {
-	for ch := range e.waiting.take(id) {
-		l, err := e.dialShim(ctx, id)
+// connectPending connects those who wait for a container to its shim, so that they hear its first byte.
+func (e *Engine) connectPending(ctx context.Context, id string) {
+	for ch := range e.attachments.takePending(id) {
+		shim, err := e.dialShim(ctx, id)
 		if err != nil {
 			e.cfg.Log.Warn("cannot attach to a container that starts", "container", id, "error", err)
 		}
-		ch <- l
+		ch <- shim
 	}
 }
 
-// dismissWaiting tells those who wait for a container that it will not run.
-func (e *Engine) dismissWaiting(id string) {
-	for ch := range e.waiting.take(id) {
+// dismissPending tells those who wait for a container that it will not run.
+func (e *Engine) dismissPending(id string) {
+	for ch := range e.attachments.takePending(id) {
 		ch <- nil
 	}
 }
@@ -128,8 +128,8 @@ func (e *Engine) dismissWaiting(id string) {
 func (c *Config) attachPath(id string) string { return filepath.Join(c.State, "a", id) }
 
 // dialShim connects to a container's shim. It returns nil without an error if there is none: the container has ended.
-func (e *Engine) dialShim(ctx context.Context, id string) (*line, error) {
-	ctx, cancel := context.WithTimeout(ctx, greetTime)
+func (e *Engine) dialShim(ctx context.Context, id string) (*shimConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.cfg.attachPath(id))
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
@@ -139,8 +139,8 @@ func (e *Engine) dialShim(ctx context.Context, id string) (*line, error) {
 		return nil, err
 	}
 
-	end, _ := ctx.Deadline()
-	_ = conn.SetReadDeadline(end)
+	deadline, _ := ctx.Deadline()
+	_ = conn.SetReadDeadline(deadline)
 	kind, data, err := shimdata.ReadFrame(conn, make([]byte, shimdata.MaxFrame))
 	if err != nil || kind != shimdata.FrameHello {
 		conn.Close()
@@ -152,13 +152,13 @@ func (e *Engine) dialShim(ctx context.Context, id string) (*line, error) {
 	}
 
 	_ = conn.SetReadDeadline(time.Time{})
-	at, err := shimdata.HelloTime(data)
+	since, err := shimdata.HelloTime(data)
 	if err != nil {
 		conn.Close()
 		return nil, err
 	}
 
-	return &line{conn: conn, since: at, queue: shimdata.NewQueue()}, nil
+	return &shimConn{conn: conn, since: since, queue: shimdata.NewQueue()}, nil
 }
 
 // Attach implements engine.Attachments.
@@ -189,27 +189,27 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 			return err
 		}
 
-		return e.replay(ctx, c, o, s, time.Time{})
+		return e.replayLog(ctx, c, o, s, time.Time{})
 	}
 
 	// Those who wait are in the list before the state is looked at, and a start looks at the list after it has set the
 	// state: nobody is missed.
-	ch := e.waiting.add(c.ID)
-	defer e.waiting.leave(c.ID, ch)
-	var l *line
-	now, err := e.ledger.Find(c.ID)
+	ch := e.attachments.addPending(c.ID)
+	defer e.attachments.removePending(c.ID, ch)
+	var shim *shimConn
+	current, err := e.ledger.Find(c.ID)
 	if err != nil {
 		return err
 	}
 
-	if now.Running() {
-		e.waiting.leave(c.ID, ch)
-		if l, err = e.dialShim(ctx, c.ID); err != nil {
+	if current.Running() {
+		e.attachments.removePending(c.ID, ch)
+		if shim, err = e.dialShim(ctx, c.ID); err != nil {
 			return fmt.Errorf("attach to container %s: %w", c.ID[:12], err)
 		}
 
-		if l != nil {
-			defer l.conn.Close()
+		if shim != nil {
+			defer shim.conn.Close()
 		}
 	}
 
@@ -220,50 +220,50 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	}
 
 	until := time.Time{}
-	if l != nil {
-		until = l.since
+	if shim != nil {
+		until = shim.since
 	}
 
 	if o.Logs {
-		if err := e.replay(ctx, c, o, s, until); err != nil {
+		if err := e.replayLog(ctx, c, o, s, until); err != nil {
 			return err
 		}
 	}
 
-	if l == nil && !now.Running() {
+	if shim == nil && !current.Running() {
 		select {
-		case l = <-ch:
+		case shim = <-ch:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 
-		if l != nil {
-			defer l.conn.Close()
+		if shim != nil {
+			defer shim.conn.Close()
 		}
 	}
 
-	if l == nil {
+	if shim == nil {
 		return nil // it will not run, or has ended since it was looked at
 	}
 
-	return e.converse(ctx, c, o, s, l, keys)
+	return e.copyStreams(ctx, c, o, s, shim, keys)
 }
 
-// replay writes what the container's log holds, up to a time unless that is zero.
-func (e *Engine) replay(ctx context.Context, c *ledger.Container, o engine.AttachOptions, s engine.Streams, until time.Time) error {
-	lo := engine.LogOptions{
+// replayLog writes what the container's log holds, up to a time unless that is zero.
+func (e *Engine) replayLog(ctx context.Context, c *ledger.Container, o engine.AttachOptions, s engine.Streams, until time.Time) error {
+	logOpts := engine.LogOptions{
 		Stdout: o.Stdout,
 		Stderr: o.Stderr,
 		Until:  until,
 		Tail:   -1,
 	}
-	if !lo.Stdout && !lo.Stderr {
+	if !logOpts.Stdout && !logOpts.Stderr {
 		return nil
 	}
 
-	return e.Logs(ctx, c.ID, lo, func(ll engine.LogLine) error {
+	return e.Logs(ctx, c.ID, logOpts, func(line engine.LogLine) error {
 		w := s.Stdout
-		if ll.Stream == "stderr" {
+		if line.Stream == "stderr" {
 			w = s.Stderr
 		}
 
@@ -271,38 +271,38 @@ func (e *Engine) replay(ctx context.Context, c *ledger.Container, o engine.Attac
 			return nil
 		}
 
-		_, err := w.Write(ll.Line)
+		_, err := w.Write(line.Line)
 		return err
 	})
 }
 
-// converse passes streams both ways until one of them ends the attachment.
-func (e *Engine) converse(ctx context.Context, c *ledger.Container, o engine.AttachOptions, s engine.Streams, l *line, keys []byte) error {
-	stop := context.AfterFunc(ctx, func() { l.conn.Close(); l.queue.Drop() })
+// copyStreams passes streams both ways until one of them ends the attachment.
+func (e *Engine) copyStreams(ctx context.Context, c *ledger.Container, o engine.AttachOptions, s engine.Streams, shim *shimConn, keys []byte) error {
+	stop := context.AfterFunc(ctx, func() { shim.conn.Close(); shim.queue.Drop() })
 	defer stop()
-	defer l.queue.Drop()
-	e.waiting.talks(l, c.ID)
-	defer e.waiting.silent(l)
-	out := make(chan error, 1)
-	go l.fill()
-	go func() { out <- l.output(o, s) }()
-	left := make(chan error, 1)
+	defer shim.queue.Drop()
+	e.attachments.addActive(shim, c.ID)
+	defer e.attachments.removeActive(shim)
+	outputDone := make(chan error, 1)
+	go shim.readFrames()
+	go func() { outputDone <- shim.copyOutput(o, s) }()
+	inputDone := make(chan error, 1)
 	if o.Stdin && s.Stdin != nil && c.Config.OpenStdin {
-		once := c.Config.StdinOnce && !c.Config.Tty
-		go func() { left <- l.input(s.Stdin, c.Config.Tty, once, keys) }()
+		stdinOnce := c.Config.StdinOnce && !c.Config.Tty
+		go func() { inputDone <- shim.copyInput(s.Stdin, c.Config.Tty, stdinOnce, keys) }()
 	}
 
 	for {
 		select {
-		case err := <-out:
+		case err := <-outputDone:
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
 
 			return err
-		case err := <-left:
-			if errors.Is(err, errStdinOver) {
-				left = nil
+		case err := <-inputDone:
+			if errors.Is(err, errStdinClosed) {
+				inputDone = nil
 				continue // its output is still wanted
 			}
 
@@ -315,22 +315,22 @@ func (e *Engine) converse(ctx context.Context, c *ledger.Container, o engine.Att
 	}
 }
 
-// fill takes frames from the shim until it has no more, which is also so if it was killed: its container is, too.
-func (l *line) fill() {
-	defer l.queue.Finish()
+// readFrames takes frames from the shim until it has no more, which is also so if it was killed: its container is, too.
+func (shim *shimConn) readFrames() {
+	defer shim.queue.Finish()
 	buf := make([]byte, shimdata.MaxFrame)
 	for {
-		kind, data, err := shimdata.ReadFrame(l.conn, buf)
-		if err != nil || kind == shimdata.FrameEnd || !l.queue.Push(append([]byte{kind}, data...)) {
+		kind, data, err := shimdata.ReadFrame(shim.conn, buf)
+		if err != nil || kind == shimdata.FrameEnd || !shim.queue.Push(append([]byte{kind}, data...)) {
 			return
 		}
 	}
 }
 
-// output passes on what the container writes until it has ended or the client has gone.
-func (l *line) output(o engine.AttachOptions, s engine.Streams) error {
+// copyOutput passes on what the container writes until it has ended or the client has gone.
+func (shim *shimConn) copyOutput(o engine.AttachOptions, s engine.Streams) error {
 	for {
-		b, more := l.queue.Pop()
+		b, more := shim.queue.Pop()
 		if !more {
 			return nil
 		}
@@ -352,9 +352,9 @@ func (l *line) output(o engine.AttachOptions, s engine.Streams) error {
 	}
 }
 
-// input passes on what the client sends. It returns nil after the detach keys, errStdinOver if the container was told
+// copyInput passes on what the client sends. It returns nil after the detach keys, errStdinOver if the container was told
 // that no more will come, and another error if the client has gone or sends no more.
-func (l *line) input(r io.Reader, tty, once bool, keys []byte) error {
+func (shim *shimConn) copyInput(r io.Reader, tty, stdinOnce bool, keys []byte) error {
 	if tty {
 		r = escape.NewReader(r, keys)
 	}
@@ -365,8 +365,8 @@ func (l *line) input(r io.Reader, tty, once bool, keys []byte) error {
 		n, err := r.Read(buf)
 		if n > 0 {
 			frame = shimdata.AppendFrame(frame[:0], shimdata.FrameStdin, buf[:n])
-			if _, err := l.conn.Write(frame); err != nil {
-				return errStdinOver // the container has ended, which its output will say
+			if _, err := shim.conn.Write(frame); err != nil {
+				return errStdinClosed // the container has ended, which its output will say
 			}
 		}
 
@@ -374,9 +374,9 @@ func (l *line) input(r io.Reader, tty, once bool, keys []byte) error {
 		case err == nil:
 		case errors.Is(err, escape.ErrDetached):
 			return nil
-		case once:
-			_, _ = l.conn.Write(shimdata.AppendFrame(frame[:0], shimdata.FrameEnd, nil))
-			return errStdinOver
+		case stdinOnce:
+			_, _ = shim.conn.Write(shimdata.AppendFrame(frame[:0], shimdata.FrameEnd, nil))
+			return errStdinClosed
 		default:
 			return err
 		}

@@ -15,9 +15,9 @@ import (
 
 // How a folder of the host, with a mount in it, comes into a container, and what comes back.
 func TestBinds(t *testing.T) {
-	l := real(t)
-	l.leaksNothing(t)
-	dir := filepath.Join(l.dir, "outside")
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
+	dir := filepath.Join(fx.dir, "outside")
 	inner := filepath.Join(dir, "inner")
 	if err := os.MkdirAll(inner, 0o700); err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func TestBinds(t *testing.T) {
 			_ = unix.Unmount(at, unix.MNT_DETACH)
 		}
 	})
-	private := filepath.Join(l.dir, "private")
+	private := filepath.Join(fx.dir, "private")
 	if err := os.MkdirAll(private, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +86,7 @@ func TestBinds(t *testing.T) {
 		}()},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			_, out := l.output(t, engine.Spec{
+			_, out := fx.runToExit(t, engine.Spec{
 				Config:     &container.Config{Cmd: []string{"sh", "-c", test.sh}},
 				HostConfig: &test.h,
 			})
@@ -100,10 +100,10 @@ func TestBinds(t *testing.T) {
 		t.Error("what the container mounted in a shared folder is not there")
 	}
 
-	for p, words := range map[mount.Propagation]string{"rshared": "it is not a shared mount", "slave": "it is not a shared or slave mount"} {
+	for p, wantErr := range map[mount.Propagation]string{"rshared": "it is not a shared mount", "slave": "it is not a shared or slave mount"} {
 		h := host(private, false, mount.BindOptions{Propagation: p})
-		id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"true"}}, HostConfig: &h})
-		if err := l.engine.Start(t.Context(), id); err == nil || !strings.Contains(err.Error(), "path "+private+" is mounted on "+private+" but "+words) {
+		id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"true"}}, HostConfig: &h})
+		if err := fx.engine.Start(t.Context(), id); err == nil || !strings.Contains(err.Error(), "path "+private+" is mounted on "+private+" but "+wantErr) {
 			t.Errorf("%s: %v", p, err)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 // Builder gives what builds images for this engine. It ends with Run.
 func (e *Engine) Builder() engine.Builder { return e.builder }
 
-// building says what a builder with that folder works on.
-func (e *Engine) building(root string) builder.Config {
+// builderConfig says what a builder with that folder works on.
+func (e *Engine) builderConfig(root string) builder.Config {
 	return builder.Config{
 		Root:         root,
 		Containerd:   e.client,

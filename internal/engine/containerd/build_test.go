@@ -23,8 +23,8 @@ import (
 	"shoal.dev/shoal/internal/engine/builder"
 )
 
-// contextOf makes an archive of files by name; a name that begins with @ is a link to the content.
-func contextOf(t *testing.T, files map[string]string) io.Reader {
+// buildContext makes an archive of files by name; a name that begins with @ is a link to the content.
+func buildContext(t *testing.T, files map[string]string) io.Reader {
 	t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -69,32 +69,32 @@ func contextOf(t *testing.T, files map[string]string) io.Reader {
 }
 
 // build builds an image and removes it, and the cache, after the test.
-func (l *lab) build(t *testing.T, o engine.BuildOptions, files map[string]string) (id, said string, err error) {
+func (fx *fixture) build(t *testing.T, o engine.BuildOptions, files map[string]string) (id, output string, err error) {
 	t.Helper()
 	t.Cleanup(func() {
 		ctx := context.Background()
 		for _, n := range o.Names {
-			_, _ = l.engine.RemoveImage(ctx, n, true) // or it was not built
+			_, _ = fx.engine.RemoveImage(ctx, n, true) // or it was not built
 		}
 
-		if _, err := l.engine.PruneImages(ctx, map[string][]string{"dangling": {"true"}}); err != nil {
+		if _, err := fx.engine.PruneImages(ctx, map[string][]string{"dangling": {"true"}}); err != nil {
 			t.Error(err)
 		}
 
-		if _, err := l.engine.Builder().PruneBuildCache(ctx, engine.PruneBuildOptions{All: true}); err != nil {
+		if _, err := fx.engine.Builder().PruneBuildCache(ctx, engine.PruneBuildOptions{All: true}); err != nil {
 			t.Error(err)
 		}
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out bytes.Buffer
-	id, err = l.engine.Builder().Build(ctx, contextOf(t, files), o, &out)
+	id, err = fx.engine.Builder().Build(ctx, buildContext(t, files), o, &out)
 	return id, out.String(), err
 }
 
 // TestBuild builds an image of stages on an image that is here, runs it, and builds it again.
 func TestBuild(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	files := map[string]string{"Dockerfile": `FROM busybox:test AS first
 ARG COLOR=none
 RUN echo $COLOR > /color && ls /sys/class/net | grep -v lo > /net; id -u > /user
@@ -110,36 +110,36 @@ CMD cat /from/color /from/user /page; echo $PLACE
 		Args:   map[string]*string{"COLOR": &red},
 		Labels: map[string]string{"made": "here"},
 	}
-	id, said, err := l.build(t, o, files)
+	id, output, err := fx.build(t, o, files)
 	if err != nil {
-		t.Fatalf("%v\n%s", err, said)
+		t.Fatalf("%v\n%s", err, output)
 	}
 
-	i, err := l.engine.InspectImage(t.Context(), "built:1", nil)
+	i, err := fx.engine.InspectImage(t.Context(), "built:1", nil)
 	if err != nil || i.ID != id || i.Config.Labels["made"] != "here" || !slices.Equal(i.RepoTags, []string{"built:1", "built:latest"}) {
 		t.Errorf("inspect: %+v, %v; want %s", i, err, id)
 	}
 
-	if code, out := l.output(t, engine.Spec{Config: &container.Config{Image: "built"}}); code != 0 || out != "red\n0\na page\nhere\n" {
+	if code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Image: "built"}}); code != 0 || out != "red\n0\na page\nhere\n" {
 		t.Errorf("it prints %q and ends with %d", out, code)
 	}
 
-	if _, said, err = l.build(t, o, files); err != nil || strings.Count(said, " CACHED") < 3 {
-		t.Errorf("again: %v\n%s", err, said)
+	if _, output, err = fx.build(t, o, files); err != nil || strings.Count(output, " CACHED") < 3 {
+		t.Errorf("again: %v\n%s", err, output)
 	}
 
 	files["page"] = "another\n"
-	next, _, err := l.build(t, o, files)
+	next, _, err := fx.build(t, o, files)
 	if err != nil || next == id {
 		t.Fatalf("another page: %s, %v", next, err)
 	}
 
 	// Who has lost its name is still there.
-	if i, err := l.engine.InspectImage(t.Context(), id, nil); err != nil || len(i.RepoTags) != 0 {
+	if i, err := fx.engine.InspectImage(t.Context(), id, nil); err != nil || len(i.RepoTags) != 0 {
 		t.Errorf("the image before: %+v, %v", i, err)
 	}
 
-	cache, err := l.engine.Builder().BuildCache(t.Context())
+	cache, err := fx.engine.Builder().BuildCache(t.Context())
 	if err != nil || len(cache) == 0 {
 		t.Errorf("the cache: %v, %v", cache, err)
 	}
@@ -147,7 +147,7 @@ CMD cat /from/color /from/user /page; echo $PLACE
 
 // TestBuildFailures is builds that cannot be: each says why.
 func TestBuildFailures(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	for name, c := range map[string]struct {
 		o     engine.BuildOptions
 		files map[string]string
@@ -160,13 +160,13 @@ func TestBuildFailures(t *testing.T) {
 		"a name that is none":    {engine.BuildOptions{Names: []string{"A B"}}, map[string]string{"Dockerfile": "FROM scratch"}, "invalid reference format"},
 		"a stage that is none":   {engine.BuildOptions{Target: "x"}, map[string]string{"Dockerfile": "FROM busybox:test\n"}, `target stage "x" could not be found`},
 		"a network of one's own": {engine.BuildOptions{Network: "mine"}, map[string]string{"Dockerfile": "FROM busybox:test\n"}, `network mode "mine" not supported by a build`},
-		"an image that is nowhere": {engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM " + l.registry + "/nobody:1\n"},
-			l.registry + "/nobody:1: not found"},
+		"an image that is nowhere": {engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM " + fx.registry + "/nobody:1\n"},
+			fx.registry + "/nobody:1: not found"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			id, said, err := l.build(t, c.o, c.files)
+			id, output, err := fx.build(t, c.o, c.files)
 			if err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("built %s, %v; want %s\n%s", id, err, c.want, said)
+				t.Errorf("built %s, %v; want %s\n%s", id, err, c.want, output)
 			}
 		})
 	}
@@ -174,7 +174,7 @@ func TestBuildFailures(t *testing.T) {
 
 // TestBuildCannotEscape sends contexts that try to write outside of their root.
 func TestBuildCannotEscape(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	outside := filepath.Join(t.TempDir(), "outside")
 	if err := os.Mkdir(outside, 0o755); err != nil {
 		t.Fatal(err)
@@ -186,7 +186,7 @@ func TestBuildCannotEscape(t *testing.T) {
 		"by a link": {"Dockerfile": dockerfile, "@link": outside, "link/x": "x"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, _, err := l.build(t, engine.BuildOptions{}, files) // refused, or kept inside
+			_, _, err := fx.build(t, engine.BuildOptions{}, files) // refused, or kept inside
 			if left, rerr := os.ReadDir(outside); rerr != nil || len(left) > 0 {
 				t.Errorf("%v was written, %v; the build ended with %v", left, rerr, err)
 			}
@@ -196,7 +196,7 @@ func TestBuildCannotEscape(t *testing.T) {
 
 // TestBuildIsCancelled ends a build whose step would go on for long.
 func TestBuildIsCancelled(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	out, report := io.Pipe()
@@ -213,30 +213,30 @@ func TestBuildIsCancelled(t *testing.T) {
 			}
 		}
 	}()
-	_, err := l.engine.Builder().Build(ctx, contextOf(t, map[string]string{"Dockerfile": "FROM busybox:test\nRUN echo it runs; sleep 1000\n"}), engine.BuildOptions{}, report)
+	_, err := fx.engine.Builder().Build(ctx, buildContext(t, map[string]string{"Dockerfile": "FROM busybox:test\nRUN echo it runs; sleep 1000\n"}), engine.BuildOptions{}, report)
 	report.Close()
 	if ctx.Err() == nil || err == nil {
 		t.Fatalf("the build ended with %v before it was cancelled", err)
 	}
 
-	if !poll(20*time.Second, func() bool { return len(l.processes("sleep\x001000")) == 0 }) {
+	if !poll(20*time.Second, func() bool { return len(fx.processes("sleep\x001000")) == 0 }) {
 		t.Error("the step goes on")
 	}
 }
 
 // TestBuildsCutOff leaves a step to run on, as a daemon does that is killed, and begins anew on what there is.
 func TestBuildsCutOff(t *testing.T) {
-	l := real(t)
-	cfg := l.engine.building(filepath.Join(t.TempDir(), "build"))
+	fx := sharedFixture(t)
+	cfg := fx.engine.builderConfig(filepath.Join(t.TempDir(), "build"))
 	first := builder.New(t.Context(), cfg)
 	ended := make(chan error, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go func() {
-		_, err := first.Build(ctx, contextOf(t, map[string]string{"Dockerfile": "FROM busybox:test\nRUN sleep 4321\n"}), engine.BuildOptions{}, io.Discard)
+		_, err := first.Build(ctx, buildContext(t, map[string]string{"Dockerfile": "FROM busybox:test\nRUN sleep 4321\n"}), engine.BuildOptions{}, io.Discard)
 		ended <- err
 	}()
-	runs := func() bool { return len(l.processes("sleep\x004321")) > 0 }
+	runs := func() bool { return len(fx.processes("sleep\x004321")) > 0 }
 	if !poll(20*time.Second, runs) {
 		t.Fatal("the step does not begin")
 	}
@@ -267,19 +267,19 @@ func TestBuildsCutOff(t *testing.T) {
 // TestBuildKitCannotStart has a link to nowhere where a file should be. Once it is gone, BuildKit starts; it does not wait for what the try
 // before left open.
 func TestBuildKitCannotStart(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	root := filepath.Join(t.TempDir(), "build")
-	bad := filepath.Join(root, "cache.db")
-	if err := errors.Join(os.MkdirAll(root, 0o700), os.Symlink("/nowhere/cache.db", bad)); err != nil {
+	invalid := filepath.Join(root, "cache.db")
+	if err := errors.Join(os.MkdirAll(root, 0o700), os.Symlink("/nowhere/cache.db", invalid)); err != nil {
 		t.Fatal(err)
 	}
 
-	b := builder.New(t.Context(), l.engine.building(root))
+	b := builder.New(t.Context(), fx.engine.builderConfig(root))
 	if _, err := b.BuildCache(t.Context()); err == nil || !strings.Contains(err.Error(), root+", can be removed") {
 		t.Errorf("it starts with %v", err)
 	}
 
-	if err := os.Remove(bad); err != nil {
+	if err := os.Remove(invalid); err != nil {
 		t.Fatal(err)
 	}
 

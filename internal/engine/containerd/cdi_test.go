@@ -14,7 +14,7 @@ import (
 
 // Devices by the names that their vendors' descriptions give them; the device is one that every host has.
 func TestDeviceRequests(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	dir := t.TempDir()
 	device := func(name string) string {
 		return `{"name": "` + name + `", "containerEdits": {"deviceNodes": [{"path": "/dev/gpu-` + name + `", "hostPath": "/dev/full"}], "env": ["GPU_` + name + `=yes"]}}`
@@ -24,9 +24,9 @@ func TestDeviceRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	was := l.engine.cfg.CDISpecDirs
-	l.engine.cfg.CDISpecDirs = []string{dir}
-	t.Cleanup(func() { l.engine.cfg.CDISpecDirs = was })
+	saved := fx.engine.cfg.CDISpecDirs
+	fx.engine.cfg.CDISpecDirs = []string{dir}
+	t.Cleanup(func() { fx.engine.cfg.CDISpecDirs = saved })
 	gpu := [][]string{{"gpu"}}
 	cmd := []string{"sh", "-c", "ls /dev | grep gpu | tr '\\n' ' '; env | grep -c GPU_; for d in /dev/gpu-*; do head -c 1 $d | wc -c; done"}
 	for name, test := range map[string]struct {
@@ -78,33 +78,33 @@ func TestDeviceRequests(t *testing.T) {
 				HostConfig: &container.HostConfig{Resources: container.Resources{DeviceRequests: []container.DeviceRequest{test.request}}},
 			}
 			if test.refused == "" {
-				if _, got := l.output(t, s); got != test.want {
+				if _, got := fx.runToExit(t, s); got != test.want {
 					t.Errorf("%q; want %q", got, test.want)
 				}
 
 				return
 			}
 
-			err := l.engine.Start(t.Context(), l.made(t, s))
+			err := fx.engine.Start(t.Context(), fx.create(t, s))
 			if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.refused) {
 				t.Errorf("%v; want %q", err, test.refused)
 			}
 		})
 	}
 
-	l.engine.cfg.CDISpecDirs = []string{t.TempDir()}
-	id := l.made(t, engine.Spec{
+	fx.engine.cfg.CDISpecDirs = []string{t.TempDir()}
+	id := fx.create(t, engine.Spec{
 		Config: &container.Config{Cmd: cmd},
 		HostConfig: &container.HostConfig{Resources: container.Resources{DeviceRequests: []container.DeviceRequest{{
 			Count:        -1,
 			Capabilities: gpu,
 		}}}},
 	})
-	if err := l.engine.Start(t.Context(), id); err == nil || err.Error() != `could not select device driver "" with capabilities: [[gpu]]` {
+	if err := fx.engine.Start(t.Context(), id); err == nil || err.Error() != `could not select device driver "" with capabilities: [[gpu]]` {
 		t.Errorf("no GPUs: %v", err)
 	}
 
-	_, _, err := l.engine.Create(t.Context(), engine.Spec{
+	_, _, err := fx.engine.Create(t.Context(), engine.Spec{
 		Config: &container.Config{Image: "busybox:test"},
 		HostConfig: &container.HostConfig{Resources: container.Resources{
 			DeviceRequests: []container.DeviceRequest{{Driver: "cdi", DeviceIDs: []string{"gpu0"}}}}},

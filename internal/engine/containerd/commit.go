@@ -17,7 +17,7 @@ import (
 
 // Commit implements engine.Committer.
 func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions) (string, error) {
-	ctx = e.scope(ctx)
+	ctx = e.withNamespace(ctx)
 	c, err := e.ledger.Find(name)
 	if err != nil {
 		return "", err
@@ -92,7 +92,7 @@ func committedConfig(c *ledger.Container, o engine.CommitOptions) (*container.Co
 
 // commitImage stores c's changes on top of parent and returns the ID of the new image.
 func (e *Engine) commitImage(ctx context.Context, c *ledger.Container, parent *images.Image, cfg *container.Config, o engine.CommitOptions) (string, error) {
-	layers, err := e.layersOf(ctx, c)
+	layers, err := e.containerLayers(ctx, c)
 	if err != nil {
 		return "", err
 	}

@@ -7,16 +7,16 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	img, err := busybox("remote")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	remote := l.push(t, "team/busybox:1", img)
+	remote := fx.push(t, "team/busybox:1", img)
 	enginetest.Run(t, func(t *testing.T) enginetest.Fixture {
 		return enginetest.Fixture{
-			Engine:  l.engine,
+			Engine:  fx.engine,
 			Image:   "busybox:test",
 			Remote:  remote,
 			Command: script,

@@ -20,8 +20,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// made makes a container that goes with the test.
-func (l *lab) made(t *testing.T, s engine.Spec) string {
+// create makes a container that goes with the test.
+func (fx *fixture) create(t *testing.T, s engine.Spec) string {
 	t.Helper()
 	if s.Config.Image == "" {
 		s.Config.Image = "busybox:test"
@@ -35,30 +35,30 @@ func (l *lab) made(t *testing.T, s engine.Spec) string {
 		s.HostConfig.NetworkMode = "none"
 	}
 
-	id, _, err := l.engine.Create(t.Context(), s)
+	id, _, err := fx.engine.Create(t.Context(), s)
 	if err != nil {
 		t.Fatalf("create: %v", err)
 	}
 
 	t.Cleanup(func() {
-		if err := l.engine.Remove(context.Background(), id, true); err != nil && !errdefs.IsNotFound(err) {
+		if err := fx.engine.Remove(context.Background(), id, true); err != nil && !errdefs.IsNotFound(err) {
 			t.Errorf("clean up: %v", err)
 		}
 	})
 	return id
 }
 
-// output runs a container to its end and returns its exit code and what it wrote.
-func (l *lab) output(t *testing.T, s engine.Spec) (int, string) {
+// runToExit runs a container to its end and returns its exit code and what it wrote.
+func (fx *fixture) runToExit(t *testing.T, s engine.Spec) (int, string) {
 	t.Helper()
-	id := l.made(t, s)
+	id := fx.create(t, s)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := l.engine.Start(ctx, id); err != nil {
+	if err := fx.engine.Start(ctx, id); err != nil {
 		t.Fatalf("start: %v", err)
 	}
 
-	ch, err := l.engine.Wait(ctx, id, container.WaitConditionNotRunning)
+	ch, err := fx.engine.Wait(ctx, id, container.WaitConditionNotRunning)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,13 +68,13 @@ func (l *lab) output(t *testing.T, s engine.Spec) (int, string) {
 		t.Fatal(r.Err)
 	}
 
-	return r.ExitCode, l.log(t, id)
+	return r.ExitCode, fx.readLog(t, id)
 }
 
-func (l *lab) log(t *testing.T, id string) string {
+func (fx *fixture) readLog(t *testing.T, id string) string {
 	t.Helper()
 	var b strings.Builder
-	err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+	err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
 		Stdout: true,
 		Stderr: true,
 		Tail:   -1,
@@ -91,7 +91,7 @@ func (l *lab) log(t *testing.T, id string) string {
 
 // What Docker's settings are inside a container.
 func TestSettings(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	bind := t.TempDir()
 	if err := os.WriteFile(filepath.Join(bind, "f"), []byte("bound\n"), 0o644); err != nil {
 		t.Fatal(err)
@@ -316,7 +316,7 @@ func TestSettings(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.config.Cmd = []string{"sh", "-c", test.sh}
-			_, out := l.output(t, engine.Spec{Config: &test.config, HostConfig: &test.host})
+			_, out := fx.runToExit(t, engine.Spec{Config: &test.config, HostConfig: &test.host})
 			if part, is := strings.CutPrefix(test.want, "~"); is && strings.Contains(out, part) || out == test.want {
 				return
 			}
@@ -327,13 +327,13 @@ func TestSettings(t *testing.T) {
 }
 
 func TestStartErrors(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	for _, test := range []struct {
-		name  string
-		cmd   []string
-		user  string
-		code  int
-		words string
+		name    string
+		cmd     []string
+		user    string
+		code    int
+		wantErr string
 	}{
 		{"no such command", []string{"nonsense"}, "", 127, `exec: "nonsense": executable file not found in $PATH`},
 		{"no such file", []string{"/no/such"}, "", 127, "no such file or directory"},
@@ -341,17 +341,17 @@ func TestStartErrors(t *testing.T) {
 		{"no such user", []string{"true"}, "nobody-here", 128, "unable to find user nobody-here: no matching entries in passwd file"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			id := l.made(t, engine.Spec{Config: &container.Config{Cmd: test.cmd, User: test.user}})
-			err := l.engine.Start(t.Context(), id)
-			if err == nil || !strings.Contains(err.Error(), test.words) || !errdefs.IsInvalidArgument(err) {
-				t.Fatalf("start: %v; want %q", err, test.words)
+			id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: test.cmd, User: test.user}})
+			err := fx.engine.Start(t.Context(), id)
+			if err == nil || !strings.Contains(err.Error(), test.wantErr) || !errdefs.IsInvalidArgument(err) {
+				t.Fatalf("start: %v; want %q", err, test.wantErr)
 			}
 
 			if test.code != 128 && !strings.HasPrefix(err.Error(), "failed to create task for container: failed to create shim task: OCI runtime create failed: ") {
 				t.Errorf("start: %v; it does not begin as Docker's", err)
 			}
 
-			i, ierr := l.engine.Inspect(t.Context(), id)
+			i, ierr := fx.engine.Inspect(t.Context(), id)
 			if ierr != nil {
 				t.Fatal(ierr)
 			}
@@ -360,7 +360,7 @@ func TestStartErrors(t *testing.T) {
 				t.Errorf("state %+v; want exit code %d and the error", i.State, test.code)
 			}
 
-			if err := l.engine.Remove(t.Context(), id, false); err != nil {
+			if err := fx.engine.Remove(t.Context(), id, false); err != nil {
 				t.Error(err)
 			}
 		})
@@ -368,10 +368,10 @@ func TestStartErrors(t *testing.T) {
 }
 
 func TestBadMounts(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	for name, test := range map[string]struct {
-		host  container.HostConfig
-		words string
+		host    container.HostConfig
+		wantErr string
 	}{
 		"missing source": {container.HostConfig{Mounts: []mounttypes.Mount{{
 			Type:   "bind",
@@ -397,28 +397,28 @@ func TestBadMounts(t *testing.T) {
 		"runtime":    {container.HostConfig{Runtime: "walc"}, "unknown or invalid runtime name: walc"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, _, err := l.engine.Create(t.Context(), engine.Spec{
+			_, _, err := fx.engine.Create(t.Context(), engine.Spec{
 				Config:     &container.Config{Image: "busybox:test"},
 				HostConfig: &test.host,
 			})
-			if err == nil || !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.words) {
-				t.Errorf("create: %v; want %q", err, test.words)
+			if err == nil || !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.wantErr) {
+				t.Errorf("create: %v; want %q", err, test.wantErr)
 			}
 		})
 	}
 }
 
 func TestOutOfMemory(t *testing.T) {
-	l := real(t)
-	l.leaksNothing(t)
-	id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"dd", "if=/dev/zero", "of=/dev/null", "bs=200M", "count=1"}},
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
+	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"dd", "if=/dev/zero", "of=/dev/null", "bs=200M", "count=1"}},
 		HostConfig: &container.HostConfig{Resources: container.Resources{Memory: 8 << 20, MemorySwap: 8 << 20}}})
-	events := l.engine.Events(t.Context())
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	events := fx.engine.Events(t.Context())
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
-	ch, err := l.engine.Wait(t.Context(), id, container.WaitConditionNotRunning)
+	ch, err := fx.engine.Wait(t.Context(), id, container.WaitConditionNotRunning)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -427,7 +427,7 @@ func TestOutOfMemory(t *testing.T) {
 		t.Errorf("exit code %d; want 137", r.ExitCode)
 	}
 
-	if i, _ := l.engine.Inspect(t.Context(), id); !i.State.OOMKilled {
+	if i, _ := fx.engine.Inspect(t.Context(), id); !i.State.OOMKilled {
 		t.Errorf("state %+v; want OOMKilled", i.State)
 	}
 
@@ -444,19 +444,19 @@ func TestOutOfMemory(t *testing.T) {
 }
 
 func TestNetwork(t *testing.T) {
-	l := real(t)
-	net := l.engine.cfg.Sandboxes.(*testNet)
+	fx := sharedFixture(t)
+	net := fx.engine.cfg.Sandboxes.(*testNet)
 	ingress := netip.MustParseAddr("10.255.3.4")
-	id := l.made(t, engine.Spec{Config: &container.Config{
+	id := fx.create(t, engine.Spec{Config: &container.Config{
 		Hostname: "deep",
 		Cmd:      []string{"sh", "-c", "grep deep /etc/hosts; exec sleep 1000"},
 	},
 		HostConfig: &container.HostConfig{NetworkMode: "bridge"}, Ingress: ingress})
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
-	i, err := l.engine.Inspect(t.Context(), id)
+	i, err := fx.engine.Inspect(t.Context(), id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -474,47 +474,47 @@ func TestNetwork(t *testing.T) {
 	}
 
 	line := ep.IPAddress.String() + "\tdeep\n"
-	if !poll(10*time.Second, func() bool { return l.log(t, id) == line }) {
-		t.Errorf("/etc/hosts says %q", l.log(t, id))
+	if !poll(10*time.Second, func() bool { return fx.readLog(t, id) == line }) {
+		t.Errorf("/etc/hosts says %q", fx.readLog(t, id))
 	}
 
-	if err := l.engine.Kill(t.Context(), id, ""); err != nil {
+	if err := fx.engine.Kill(t.Context(), id, ""); err != nil {
 		t.Fatal(err)
 	}
 
-	if !poll(10*time.Second, func() bool { net.mu.Lock(); defer net.mu.Unlock(); return slices.Contains(net.got, "detach "+id) }) {
+	if !poll(10*time.Second, func() bool { net.mu.Lock(); defer net.mu.Unlock(); return slices.Contains(net.calls, "detach "+id) }) {
 		t.Error("not detached at its end")
 	}
 
-	if want := fmt.Sprintf("attach %s %s", id, ingress); !slices.Contains(net.got, want) {
-		t.Errorf("calls %q lack %q", net.got, want)
+	if want := fmt.Sprintf("attach %s %s", id, ingress); !slices.Contains(net.calls, want) {
+		t.Errorf("calls %q lack %q", net.calls, want)
 	}
 }
 
 // Nothing of a container is left when it is removed.
 func TestRemoveLeavesNothing(t *testing.T) {
-	l := real(t)
-	id := l.made(t, engine.Spec{
+	fx := sharedFixture(t)
+	id := fx.create(t, engine.Spec{
 		Config:     &container.Config{Cmd: script("sleep")},
 		HostConfig: &container.HostConfig{NetworkMode: "bridge"},
 	})
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := l.engine.Remove(t.Context(), id, true); err != nil {
+	if err := fx.engine.Remove(t.Context(), id, true); err != nil {
 		t.Fatal(err)
 	}
 
 	left := func() []string {
 		var list []string
 		for _, p := range []string{"root/containers/" + id, "netns/" + id, "st/runc/*/" + id, "st/containerd/*/*/" + id, "root/containerd/*/*/" + id} {
-			found, _ := filepath.Glob(filepath.Join(l.dir, p))
+			found, _ := filepath.Glob(filepath.Join(fx.dir, p))
 			list = append(list, found...)
 		}
 
-		cgroups, _ := filepath.Glob("/sys/fs/cgroup/*" + cgroupParent(l.dir) + "/" + id)
-		sockets, _ := os.ReadDir(filepath.Join(l.dir, "st", "s"))
+		cgroups, _ := filepath.Glob("/sys/fs/cgroup/*" + cgroupParent(fx.dir) + "/" + id)
+		sockets, _ := os.ReadDir(filepath.Join(fx.dir, "st", "s"))
 		for _, s := range sockets {
 			list = append(list, s.Name())
 		}
@@ -524,7 +524,7 @@ func TestRemoveLeavesNothing(t *testing.T) {
 			list = append(list, "a mount")
 		}
 
-		if _, err := l.engine.snapshots.Stat(l.engine.scope(context.Background()), id); err == nil {
+		if _, err := fx.engine.snapshots.Stat(fx.engine.withNamespace(context.Background()), id); err == nil {
 			list = append(list, "its snapshot")
 		}
 

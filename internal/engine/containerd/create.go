@@ -18,7 +18,7 @@ import (
 
 // Create implements engine.Containers.
 func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings []string, err error) {
-	ctx = e.scope(ctx)
+	ctx = e.withNamespace(ctx)
 	if s.Config == nil {
 		return "", nil, ledger.Errorf(errdefs.ErrInvalidArgument, "config cannot be empty in order to create a container")
 	}
@@ -32,8 +32,8 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	}
 
 	s.HostConfig.LogConfig = logs.WithDefaults(s.HostConfig.LogConfig, e.cfg.logConfig())
-	e.cfg.withDefaults(s.HostConfig)
-	if err := e.check(s.Config, s.HostConfig); err != nil {
+	e.cfg.applyDefaults(s.HostConfig)
+	if err := e.validateSettings(s.Config, s.HostConfig); err != nil {
 		return "", nil, err
 	}
 
@@ -113,7 +113,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		// The context may be what ended the creation; the traces must go all the same.
 		_ = e.containers.Delete(context.WithoutCancel(ctx), id)
 		_ = os.RemoveAll(c.Dir)
-		e.dropFiles(c)
+		e.removeSecrets(c)
 		e.releaseVolumes(ctx, c, true)
 		e.ledger.Release(name, id)
 	}
@@ -123,7 +123,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	}
 
 	// The record first: it is what keeps containerd's collector from the snapshot, and so spares a lease.
-	if err := e.insert(ctx, c, img.Name, opts.runtimePath); err != nil {
+	if err := e.createRecord(ctx, c, img.Name, opts.runtimePath); err != nil {
 		undo()
 		return "", nil, fmt.Errorf("create container: %w", err)
 	}
@@ -133,28 +133,28 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	if err := e.prepareImages(ctx, id, c.Mounts); err != nil {
+	if err := e.prepareImageMounts(ctx, id, c.Mounts); err != nil {
 		undo()
 		return "", nil, err
 	}
 
-	if err := e.populate(ctx, c, mounts); err != nil {
+	if err := e.populateVolumes(ctx, c, mounts); err != nil {
 		undo()
 		return "", nil, err
 	}
 
-	if err := e.placeFiles(c, s.Files); err != nil {
+	if err := e.writeSecrets(c, s.Files); err != nil {
 		undo()
 		return "", nil, err
 	}
 
 	e.options.Store(id, opts)
 	e.ledger.Add(c, "create")
-	return id, append(warnings, e.warnings(c.HostConfig)...), nil
+	return id, append(warnings, e.portWarnings(c.HostConfig)...), nil
 }
 
-// warnings says what of the settings this host cannot do, as Docker does.
-func (e *Engine) warnings(h *container.HostConfig) []string {
+// portWarnings says what of the settings this host cannot do, as Docker does.
+func (e *Engine) portWarnings(h *container.HostConfig) []string {
 	list := []string{}
 	if h.NetworkMode.IsHost() && (len(h.PortBindings) > 0 || h.PublishAllPorts) {
 		list = append(list, "Published ports are discarded when using host network mode")

@@ -17,9 +17,9 @@ import (
 // dockerRoot is Docker's data directory, whose volumes and containers lie as ours do.
 const dockerRoot = "/var/lib/docker"
 
-// onHost is where the source of a bind lies. What people run beside a swarm (proxies, dashboards, collectors of logs)
+// resolveBindSource is where the source of a bind lies. What people run beside a swarm (proxies, dashboards, collectors of logs)
 // binds Docker's socket and data directory by their paths: where the host has no such file, ours is meant.
-func (e *Engine) onHost(source string) string {
+func (e *Engine) resolveBindSource(source string) string {
 	clean := filepath.Clean(source)
 	ours := ""
 	if clean == "/var/run/docker.sock" || clean == "/run/docker.sock" {
@@ -40,9 +40,9 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// renewSockets gives containers that run the socket of this daemon in the place of the last one's, which is a file that
+// remountAPISockets gives containers that run the socket of this daemon in the place of the last one's, which is a file that
 // nobody serves any more.
-func (e *Engine) renewSockets(ctx context.Context) {
+func (e *Engine) remountAPISockets(ctx context.Context) {
 	if e.cfg.Socket == "" {
 		return
 	}
@@ -53,19 +53,19 @@ func (e *Engine) renewSockets(ctx context.Context) {
 		}
 
 		for _, m := range c.Mounts {
-			if m.Type != mounttypes.TypeBind || !e.isSocket(m.Source) {
+			if m.Type != mounttypes.TypeBind || !e.isAPISocket(m.Source) {
 				continue
 			}
 
-			if err := e.remount(ctx, c, m.Destination, m.RW); err != nil {
+			if err := e.remountAPISocket(ctx, c, m.Destination, m.RW); err != nil {
 				e.cfg.Log.Warn("a container has the API's socket of the last daemon: restart it", "container", c.ID, "path", m.Destination, "error", err)
 			}
 		}
 	}
 }
 
-func (e *Engine) isSocket(source string) bool {
-	a, err := os.Stat(e.onHost(source))
+func (e *Engine) isAPISocket(source string) bool {
+	a, err := os.Stat(e.resolveBindSource(source))
 	if err != nil {
 		return false
 	}
@@ -73,9 +73,9 @@ func (e *Engine) isSocket(source string) bool {
 	return err == nil && os.SameFile(a, b)
 }
 
-// remount puts the API's socket where a running container has another mount.
-func (e *Engine) remount(ctx context.Context, c *ledger.Container, dest string, rw bool) error {
-	ns, err := e.processFile(ctx, c, "ns/mnt", unix.O_RDONLY)
+// remountAPISocket puts the API's socket where a running container has another mount.
+func (e *Engine) remountAPISocket(ctx context.Context, c *ledger.Container, dest string, rw bool) error {
+	ns, err := e.openProcFile(ctx, c, "ns/mnt", unix.O_RDONLY)
 	if err != nil {
 		return err
 	}

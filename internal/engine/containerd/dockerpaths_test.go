@@ -14,17 +14,17 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// answering serves a socket where the engine has the API's: each connection gets a word.
-func answering(t *testing.T, path, word string) (stop func()) {
+// serveWord serves a socket where the engine has the API's: each connection gets a word.
+func serveWord(t *testing.T, path, word string) (stop func()) {
 	t.Helper()
-	l, err := net.Listen("unix", path)
+	ln, err := net.Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	go func() {
 		for {
-			c, err := l.Accept()
+			c, err := ln.Accept()
 			if err != nil {
 				return
 			}
@@ -33,20 +33,20 @@ func answering(t *testing.T, path, word string) (stop func()) {
 			c.Close()
 		}
 	}()
-	return func() { l.Close() }
+	return func() { ln.Close() }
 }
 
 // TestDockerPaths binds Docker's socket and data directory, as what people run beside a swarm does, on a host without
 // Docker: it gets ours, and the socket of the next daemon when there is one.
 func TestDockerPaths(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	if exists("/var/run/docker.sock") || exists(dockerRoot) {
 		t.Skip("this host has a Docker, whose files would be meant")
 	}
 
-	stop := answering(t, l.engine.cfg.Socket, "first")
+	stop := serveWord(t, fx.engine.cfg.Socket, "first")
 	defer func() { stop() }()
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{
+	id, _, err := fx.engine.Create(t.Context(), engine.Spec{
 		Config: &container.Config{
 			Image: "busybox:test",
 			Cmd:   []string{"sleep", "1000"},
@@ -60,18 +60,18 @@ func TestDockerPaths(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _ = l.engine.Purge(t.Context(), id, true) })
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	t.Cleanup(func() { _ = fx.engine.Purge(t.Context(), id, true) })
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
-	i, err := l.engine.Inspect(t.Context(), id)
+	i, err := fx.engine.Inspect(t.Context(), id)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	root := fmt.Sprintf("/proc/%d/root", i.State.Pid)
-	says := func(want string) {
+	expectOutput := func(want string) {
 		t.Helper()
 		for _, path := range []string{"/a.sock", "/var/run/docker.sock"} {
 			c, err := net.Dial("unix", root+path)
@@ -88,15 +88,15 @@ func TestDockerPaths(t *testing.T) {
 			}
 		}
 	}
-	says("first")
+	expectOutput("first")
 	if !exists(filepath.Join(root, "logs", id)) {
 		t.Error("the containers' folders are not below /logs")
 	}
 
 	stop()
-	stop = answering(t, l.engine.cfg.Socket, "second")
-	l.engine.renewSockets(l.engine.scope(t.Context()))
-	says("second")
+	stop = serveWord(t, fx.engine.cfg.Socket, "second")
+	fx.engine.remountAPISockets(fx.engine.withNamespace(t.Context()))
+	expectOutput("second")
 	mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", i.State.Pid))
 	if err != nil {
 		t.Fatal(err)
@@ -107,7 +107,7 @@ func TestDockerPaths(t *testing.T) {
 	}
 
 	for _, m := range i.Mounts {
-		if strings.HasPrefix(m.Source, l.dir) {
+		if strings.HasPrefix(m.Source, fx.dir) {
 			t.Errorf("inspect shows %s, not what was asked for", m.Source)
 		}
 	}

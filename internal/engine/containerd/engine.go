@@ -85,8 +85,8 @@ type Config struct {
 	Log       *slog.Logger
 }
 
-// maxState keeps the longest socket path, STATE/s/<64 hex>, under the kernel's 108 bytes.
-const maxState = 40
+// maxStatePathLen keeps the longest socket path, STATE/s/<64 hex>, under the kernel's 108 bytes.
+const maxStatePathLen = 40
 
 // Validate says what is wrong with c, naming the field.
 func (c *Config) Validate() error {
@@ -96,9 +96,9 @@ func (c *Config) Validate() error {
 		}
 	}
 
-	if len(c.State) > maxState {
+	if len(c.State) > maxStatePathLen {
 		return fmt.Errorf("engine: State %q is longer than %d characters; sockets below it would have paths too long for the kernel",
-			c.State, maxState)
+			c.State, maxStatePathLen)
 	}
 	if st, err := os.Stat(c.ShimPath); err != nil || st.Mode()&0o111 == 0 {
 		return fmt.Errorf("engine: the shim %s is not an executable file", c.ShimPath)
@@ -156,15 +156,15 @@ type Engine struct {
 	builder *builder.Builder
 	shipper *logs.Shipper
 
-	options sync.Map // container ID to *containerOptions
-	execs   ledger.Execs
-	waiting waiting
-	probes  probes
-	garbage chan struct{} // capacity 1; signaled when a removal leaves garbage
+	options     sync.Map // container ID to *containerOptions
+	execs       ledger.Execs
+	attachments attachRegistry
+	probes      healthProbes
+	gcDue       chan struct{} // capacity 1; signaled when a removal leaves garbage
 
-	// life is the context of work that outlives the call that started it. It is canceled when Run returns.
-	life    context.Context
-	endLife context.CancelFunc
+	// runCtx is the context of work that outlives the call that started it. It is canceled when Run returns.
+	runCtx    context.Context
+	cancelRun context.CancelFunc
 }
 
 var _ engine.Engine = (*Engine)(nil)
@@ -206,14 +206,14 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		snapshots:  cl.SnapshotService(images.Snapshotter),
 		ledger:     ledger.New(),
 		host:       ocispec.ProbeHost(cfg.Runtime),
-		garbage:    make(chan struct{}, 1),
+		gcDue:      make(chan struct{}, 1),
 	}
 	e.hostname, _ = os.Hostname()
-	e.life, e.endLife = context.WithCancel(context.WithoutCancel(ctx))
+	e.runCtx, e.cancelRun = context.WithCancel(context.WithoutCancel(ctx))
 	e.shipper = logs.NewShipper(e.ledger, cfg.Log)
 
 	if err := e.restore(ctx); err != nil {
-		e.endLife()
+		e.cancelRun()
 		srv.Stop()
 		return nil, err
 	}
@@ -238,12 +238,12 @@ func (e *Engine) restore(ctx context.Context) (err error) {
 	if err := e.openVolumes(); err != nil {
 		return err
 	}
-	if err := e.load(e.scope(ctx)); err != nil {
+	if err := e.loadContainers(e.withNamespace(ctx)); err != nil {
 		return err
 	}
 
-	e.builder = builder.New(ctx, e.building(filepath.Join(e.cfg.Root, "build")))
-	e.renewSockets(e.scope(ctx))
+	e.builder = builder.New(ctx, e.builderConfig(filepath.Join(e.cfg.Root, "build")))
+	e.remountAPISockets(e.withNamespace(ctx))
 	return e.resumeHealth()
 }
 
@@ -251,18 +251,18 @@ func (e *Engine) restore(ctx context.Context) (err error) {
 func (e *Engine) Run(ctx context.Context) error {
 	defer e.server.Stop()
 	defer e.closeBuilder()
-	defer e.probes.Settle(settleTime)
-	defer e.endLife()
-	ctx = e.scope(ctx)
+	defer e.probes.Settle(probeShutdownTimeout)
+	defer e.cancelRun()
+	ctx = e.withNamespace(ctx)
 	g, gctx := errgroup.WithContext(ctx)
-	g.Go(func() error { e.endOldProbes(gctx); return nil })
-	g.Go(func() error { return e.follow(gctx, g) })
-	g.Go(func() error { e.collectGarbage(gctx); return nil })
+	g.Go(func() error { e.killOrphanedProbes(gctx); return nil })
+	g.Go(func() error { return e.watchExits(gctx, g) })
+	g.Go(func() error { e.runGC(gctx); return nil })
 	for _, c := range e.ledger.All() {
-		e.shipper.Start(e.life, c)
+		e.shipper.Start(e.runCtx, c)
 	}
 
-	e.resume(gctx, g)
+	e.resumeContainers(gctx, g)
 	err := g.Wait()
 	if ctx.Err() != nil {
 		return nil
@@ -271,8 +271,8 @@ func (e *Engine) Run(ctx context.Context) error {
 	return err
 }
 
-// scope puts a call into the engine's containerd namespace.
-func (e *Engine) scope(ctx context.Context) context.Context {
+// withNamespace puts a call into the engine's containerd namespace.
+func (e *Engine) withNamespace(ctx context.Context) context.Context {
 	return namespaces.WithNamespace(ctx, e.cfg.Namespace)
 }
 

@@ -39,9 +39,9 @@ func (e *Engine) InspectExec(_ context.Context, id string) (*container.ExecInspe
 	return ex.Inspect(), nil
 }
 
-// resizeWait is how long a resize waits for its command to run: clients send one as soon as they have asked for the
+// resizeTimeout is how long a resize waits for its command to run: clients send one as soon as they have asked for the
 // start. Docker waits as long.
-const resizeWait = 10 * time.Second
+const resizeTimeout = 10 * time.Second
 
 // ResizeExec implements engine.Execs.
 func (e *Engine) ResizeExec(ctx context.Context, id string, height, width uint) error {
@@ -50,7 +50,7 @@ func (e *Engine) ResizeExec(ctx context.Context, id string, height, width uint) 
 		return err
 	}
 
-	t := time.NewTimer(resizeWait)
+	t := time.NewTimer(resizeTimeout)
 	defer t.Stop()
 	select {
 	case <-ex.Ready():
@@ -64,7 +64,7 @@ func (e *Engine) ResizeExec(ctx context.Context, id string, height, width uint) 
 		return ledger.Errorf(errdefs.ErrConflict, "exec command %s is not running", id)
 	}
 
-	return e.orEnded(ex.Container, e.resize(ctx, ex.Container.ID, ex.ID, height, width))
+	return e.conflictIfExited(ex.Container, e.resizeTerminal(ctx, ex.Container.ID, ex.ID, height, width))
 }
 
 // Resize implements engine.Attachments.
@@ -76,17 +76,17 @@ func (e *Engine) Resize(ctx context.Context, name string, height, width uint) er
 	if !c.Running() {
 		return ledger.Errorf(errdefs.ErrConflict, "container %s is not running", c.ID)
 	}
-	return e.orEnded(c, e.resize(ctx, c.ID, "", height, width))
+	return e.conflictIfExited(c, e.resizeTerminal(ctx, c.ID, "", height, width))
 }
 
-func (e *Engine) resize(ctx context.Context, id, exec string, height, width uint) error {
+func (e *Engine) resizeTerminal(ctx context.Context, id, execID string, height, width uint) error {
 	if height > 0xffff || width > 0xffff {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid terminal size: %d rows and %d columns", height, width)
 	}
 
-	_, err := e.tasks.ResizePty(e.scope(ctx), &tasks.ResizePtyRequest{
+	_, err := e.tasks.ResizePty(e.withNamespace(ctx), &tasks.ResizePtyRequest{
 		ContainerID: id,
-		ExecID:      exec,
+		ExecID:      execID,
 		Width:       uint32(width),
 		Height:      uint32(height),
 	})
@@ -110,51 +110,51 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 	}
 
 	// What runs is not the caller's to end: neither its context nor its connection stop it.
-	life := e.scope(e.life)
-	p, err := e.launch(life, ex, o, streams)
+	runCtx := e.withNamespace(e.runCtx)
+	p, err := e.launchExec(runCtx, ex, o, streams)
 	if err != nil {
-		err = e.orEnded(ex.Container, execError(err))
+		err = e.conflictIfExited(ex.Container, execError(err))
 		ex.Failed(execExitCode(err))
 		return err
 	}
 
-	ended := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
-		defer close(ended)
-		e.watchExec(life, ex, p)
+		defer close(exited)
+		e.watchExec(runCtx, ex, p)
 	}()
 	if o.Detach {
 		return nil
 	}
 
-	left := make(chan error, 1)
+	inputDone := make(chan error, 1)
 	if streams.Stdin != nil {
-		go func() { left <- p.feed(streams.Stdin, ex.Keys, func() { e.closeStdin(life, ex) }) }()
+		go func() { inputDone <- p.copyInput(streams.Stdin, ex.Keys, func() { e.closeStdin(runCtx, ex) }) }()
 	}
 
 	select {
-	case <-ended:
+	case <-exited:
 		return nil
-	case err := <-left:
-		if errors.Is(err, errStdinOver) {
+	case err := <-inputDone:
+		if errors.Is(err, errStdinClosed) {
 			select {
-			case <-ended:
+			case <-exited:
 			case <-ctx.Done():
-				p.mute()
+				p.detachClient()
 				return context.Cause(ctx)
 			}
 
 			return nil
 		}
 
-		p.mute()
+		p.detachClient()
 		if err == nil {
 			e.ledger.Report(ex.Container, "exec_detach", map[string]string{"execID": ex.ID})
 		}
 
 		return nil
 	case <-ctx.Done():
-		p.mute()
+		p.detachClient()
 		return context.Cause(ctx)
 	}
 }
@@ -164,8 +164,8 @@ func (e *Engine) closeStdin(ctx context.Context, ex *ledger.Exec) {
 	_, _ = e.tasks.CloseIO(ctx, &tasks.CloseIORequest{ContainerID: ex.Container.ID, ExecID: ex.ID, Stdin: true})
 }
 
-// launch starts the command with its streams in FIFOs of this process.
-func (e *Engine) launch(ctx context.Context, ex *ledger.Exec, o engine.ExecStart, s engine.Streams) (_ *pipes, err error) {
+// launchExec starts the command with its streams in FIFOs of this process.
+func (e *Engine) launchExec(ctx context.Context, ex *ledger.Exec, o engine.ExecStart, s engine.Streams) (_ *execPipes, err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	c := ex.Container
@@ -209,23 +209,23 @@ func (e *Engine) launch(ctx context.Context, ex *ledger.Exec, o engine.ExecStart
 
 	r, err := e.tasks.Start(ctx, &tasks.StartRequest{ContainerID: c.ID, ExecID: ex.ID})
 	if err != nil {
-		cctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		_, _ = e.tasks.DeleteProcess(cctx, &tasks.DeleteProcessRequest{
+		_, _ = e.tasks.DeleteProcess(cleanupCtx, &tasks.DeleteProcessRequest{
 			ContainerID: c.ID,
 			ExecID:      ex.ID,
 		}) // it may not exist
 		return nil, errgrpc.ToNative(err)
 	}
 
-	p.started()
+	p.closeWriters()
 	ex.Started(int(r.Pid))
 	return p, nil
 }
 
 // watchExec waits for the command's end, then for its output, and only then lets go of it: containerd closes the
 // streams of a process that it deletes.
-func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *pipes) {
+func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	code := exitUnknown
 	r, err := e.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: ex.Container.ID, ExecID: ex.ID})
 	if err == nil {
@@ -235,7 +235,7 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *pipes) {
 	}
 
 	if ctx.Err() != nil { // the daemon ends; the command does not
-		p.mute()
+		p.detachClient()
 		p.close()
 		return
 	}
@@ -243,10 +243,10 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *pipes) {
 	p.drain()
 	ex.End(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
 	p.close()
-	cctx, cancel := context.WithTimeout(ctx, cleanTimeout)
+	cleanupCtx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	go func() {
 		defer cancel()
-		_, err := e.tasks.DeleteProcess(cctx, &tasks.DeleteProcessRequest{ContainerID: ex.Container.ID, ExecID: ex.ID})
+		_, err := e.tasks.DeleteProcess(cleanupCtx, &tasks.DeleteProcessRequest{ContainerID: ex.Container.ID, ExecID: ex.ID})
 		if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
 			e.cfg.Log.Debug("cannot clean up after a command", "container", ex.Container.ID, "exec", ex.ID, "error", err)
 		}
@@ -278,7 +278,7 @@ func execError(err error) error {
 
 	text = strings.TrimSuffix(strings.TrimSpace(text[at:]), ": unknown") + ": unknown"
 	class := error(errdefs.ErrInternal)
-	if code := exitCodeOf(text); code == 126 || code == 127 {
+	if code := exitCodeForError(text); code == 126 || code == 127 {
 		class = errdefs.ErrInvalidArgument
 	}
 
@@ -290,5 +290,5 @@ func execExitCode(err error) int {
 	if !strings.Contains(err.Error(), "OCI runtime exec failed") {
 		return 126
 	}
-	return exitCodeOf(err.Error())
+	return exitCodeForError(err.Error())
 }

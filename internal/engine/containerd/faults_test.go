@@ -17,9 +17,9 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-func (l *lab) state(t *testing.T, id string) container.State {
+func (fx *fixture) state(t *testing.T, id string) container.State {
 	t.Helper()
-	i, err := l.engine.Inspect(t.Context(), id)
+	i, err := fx.engine.Inspect(t.Context(), id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,23 +28,23 @@ func (l *lab) state(t *testing.T, id string) container.State {
 
 // A container that forks endlessly stays within its limit, and goes when it is told to.
 func TestForkBomb(t *testing.T) {
-	l := real(t)
-	l.leaksNothing(t)
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
 	const limit = 24
 	pids := int64(limit)
-	id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "bomb() { bomb | bomb & while :; do sleep 100 & done; }; while :; do bomb; done & while :; do sleep 1; done"}},
+	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "bomb() { bomb | bomb & while :; do sleep 100 & done; }; while :; do bomb; done & while :; do sleep 1; done"}},
 		HostConfig: &container.HostConfig{Resources: container.Resources{PidsLimit: &pids}}})
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
-	if !poll(time.Minute, func() bool { return strings.Contains(l.log(t, id), "can't fork") }) {
-		t.Fatalf("it has not come to its limit: %.300s", l.log(t, id))
+	if !poll(time.Minute, func() bool { return strings.Contains(fx.readLog(t, id), "can't fork") }) {
+		t.Fatalf("it has not come to its limit: %.300s", fx.readLog(t, id))
 	}
 
-	cgroup := filepath.Join("/sys/fs/cgroup/pids", cgroupParent(l.dir), id)
+	cgroup := filepath.Join("/sys/fs/cgroup/pids", cgroupParent(fx.dir), id)
 	if cgroups.Mode() == cgroups.Unified {
-		cgroup = filepath.Join("/sys/fs/cgroup", cgroupParent(l.dir), id)
+		cgroup = filepath.Join("/sys/fs/cgroup", cgroupParent(fx.dir), id)
 	}
 
 	if b, err := os.ReadFile(filepath.Join(cgroup, "cgroup.procs")); err != nil || strings.Count(string(b), "\n") > limit {
@@ -52,26 +52,26 @@ func TestForkBomb(t *testing.T) {
 	}
 
 	// Others are not held up.
-	if code, out := l.output(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo fine"}}}); code != 0 || out != "fine\n" {
+	if code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo fine"}}}); code != 0 || out != "fine\n" {
 		t.Errorf("another container ended with %d: %s", code, out)
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := l.engine.Kill(ctx, id, ""); err != nil {
+	if err := fx.engine.Kill(ctx, id, ""); err != nil {
 		t.Error(err)
 	}
 
-	if s := l.state(t, id); s.Running || s.ExitCode != 137 {
+	if s := fx.state(t, id); s.Running || s.ExitCode != 137 {
 		t.Errorf("state %+v", s)
 	}
 }
 
 // The death of a shim is the death of its container, which is told as such and can run again.
 func TestKilledShim(t *testing.T) {
-	l := real(t)
-	l.leaksNothing(t)
-	id := l.made(t, engine.Spec{
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
+	id := fx.create(t, engine.Spec{
 		Config: &container.Config{Cmd: []string{"sleep", "1000"}},
 		HostConfig: &container.HostConfig{
 			NetworkMode: "bridge",
@@ -79,13 +79,13 @@ func TestKilledShim(t *testing.T) {
 		},
 	})
 	for range 2 {
-		if err := l.engine.Start(t.Context(), id); err != nil {
+		if err := fx.engine.Start(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
 
-		own := l.state(t, id).Pid
+		own := fx.state(t, id).Pid
 		shims := 0
-		for _, pid := range l.processes(id) {
+		for _, pid := range fx.processes(id) {
 			if pid != own {
 				shims++
 				if err := unix.Kill(pid, unix.SIGKILL); err != nil {
@@ -100,7 +100,7 @@ func TestKilledShim(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		ch, err := l.engine.Wait(ctx, id, container.WaitConditionNotRunning)
+		ch, err := fx.engine.Wait(ctx, id, container.WaitConditionNotRunning)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -109,7 +109,7 @@ func TestKilledShim(t *testing.T) {
 			t.Fatal(r.Err)
 		}
 
-		if s := l.state(t, id); s.Running || s.ExitCode != 137 {
+		if s := fx.state(t, id); s.Running || s.ExitCode != 137 {
 			t.Errorf("state %+v", s)
 		}
 
@@ -121,16 +121,16 @@ func TestKilledShim(t *testing.T) {
 
 // A runtime that is killed while it makes a container leaves an error and nothing else.
 func TestKilledRuntime(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	for name, script := range map[string]string{
 		"at once": "kill -9 $$",
 		// As soon as it has written something down.
 		"half way": `runc "$@" & until ls %s/st/runc/*/* >/dev/null 2>&1; do :; done; kill -9 $! $$`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			l.leaksNothing(t)
+			fx.checkLeaks(t)
 			if strings.Contains(script, "%s") {
-				script = fmt.Sprintf(script, l.dir)
+				script = fmt.Sprintf(script, fx.dir)
 			}
 
 			path := filepath.Join(t.TempDir(), "runc")
@@ -140,27 +140,27 @@ func TestKilledRuntime(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			l.engine.cfg.Runtime = path
-			id := l.made(t, engine.Spec{
+			fx.engine.cfg.Runtime = path
+			id := fx.create(t, engine.Spec{
 				Config:     &container.Config{Cmd: []string{"true"}},
 				HostConfig: &container.HostConfig{NetworkMode: "bridge"},
 			})
-			l.engine.cfg.Runtime = "runc"
-			err := l.engine.Start(t.Context(), id)
+			fx.engine.cfg.Runtime = "runc"
+			err := fx.engine.Start(t.Context(), id)
 			if err == nil || !strings.Contains(err.Error(), "runc did not terminate successfully: exit status 137") {
 				t.Errorf("start: %v; want who was killed", err)
 			}
 
-			if s := l.state(t, id); s.Running || s.Error == "" || s.ExitCode != 128 {
+			if s := fx.state(t, id); s.Running || s.Error == "" || s.ExitCode != 128 {
 				t.Errorf("state %+v", s)
 			}
 
 			// The next start is not hindered by what the first left.
-			if err := l.engine.Start(t.Context(), id); err != nil {
+			if err := fx.engine.Start(t.Context(), id); err != nil {
 				t.Errorf("the second start: %v", err)
 			}
 
-			ch, err := l.engine.Wait(t.Context(), id, container.WaitConditionNotRunning)
+			ch, err := fx.engine.Wait(t.Context(), id, container.WaitConditionNotRunning)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -174,21 +174,21 @@ func TestKilledRuntime(t *testing.T) {
 
 // A container that writes more than any disk takes is bounded in what it keeps, and held up by nobody but itself.
 func TestLogFlood(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	for _, mode := range []string{"blocking", "non-blocking"} {
 		t.Run(mode, func(t *testing.T) {
-			l.leaksNothing(t)
+			fx.checkLeaks(t)
 			h := logConfig("local", "max-size=1m", "max-file=3", "mode="+mode)
-			id := l.made(t, engine.Spec{
+			id := fx.create(t, engine.Spec{
 				Config:     &container.Config{Cmd: []string{"busybox", "yes", "and again"}},
 				HostConfig: &h,
 			})
-			if err := l.engine.Start(t.Context(), id); err != nil {
+			if err := fx.engine.Start(t.Context(), id); err != nil {
 				t.Fatal(err)
 			}
 
-			dir := filepath.Join(l.dir, "root", "containers", id)
-			turns, last := 0, int64(0)
+			dir := filepath.Join(fx.dir, "root", "containers", id)
+			rotations, last := 0, int64(0)
 			if !poll(time.Minute, func() bool {
 				found, _ := filepath.Glob(dir + "/container.log*")
 				var sum int64
@@ -205,19 +205,19 @@ func TestLogFlood(t *testing.T) {
 
 				if st, err := os.Stat(dir + "/container.log"); err == nil {
 					if st.Size() < last {
-						turns++
+						rotations++
 					}
 
 					last = st.Size()
 				}
 
-				return turns >= 5
+				return rotations >= 5
 			}) {
-				t.Errorf("the log was turned over %d times", turns)
+				t.Errorf("the log was turned over %d times", rotations)
 			}
 
 			// How many lines are read while whole files of them go is nobody's to say; but reading ends.
-			err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+			err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
 				Stdout: true,
 				Tail:   3,
 			}, func(engine.LogLine) error { return nil })
@@ -227,7 +227,7 @@ func TestLogFlood(t *testing.T) {
 
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
-			if err := l.engine.Kill(ctx, id, ""); err != nil {
+			if err := fx.engine.Kill(ctx, id, ""); err != nil {
 				t.Error(err)
 			}
 		})

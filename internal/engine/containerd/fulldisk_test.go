@@ -19,14 +19,14 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// fullDisk is what an engine whose disk is full says of each step, and what it holds before and after.
-type fullDisk struct {
+// fullDiskReport is what an engine whose disk is full says of each step, and what it holds before and after.
+type fullDiskReport struct {
 	Fill, Create, Start, Load, Remove, Again string
 	Before, After                            []string // folders of containers and snapshots
 }
 
-// fullSurvivor is an engine of its own, on a disk that its containers fill.
-func fullSurvivor() {
+// runFullDiskDaemon is an engine of its own, on a disk that its containers fill.
+func runFullDiskDaemon() {
 	ctx, cancel := context.WithCancel(context.Background())
 	RedirectLogs(slog.New(slog.DiscardHandler))
 	dir := os.Getenv("SHOAL_ENGINE_TEST_DIR")
@@ -73,7 +73,7 @@ func fullSurvivor() {
 	}
 	waiting := must(create("waiting", "true"))
 	filler := must(create("filler", "sh", "-c", "dd if=/dev/zero of=/fill bs=64k; dd if=/dev/zero of=/rest bs=1; exit 7"))
-	var r fullDisk
+	var r fullDiskReport
 	r.Fill = run(filler)
 	r.Before = held()
 	_, err := create("refused", "true")
@@ -98,7 +98,7 @@ func fullSurvivor() {
 
 // On a full disk every error names the cause, nothing is left half made, and what is removed makes room again.
 func TestFullDisk(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	dir, err := os.MkdirTemp("/tmp", "shoalt-f-")
 	if err != nil {
 		t.Fatal(err)
@@ -115,7 +115,7 @@ func TestFullDisk(t *testing.T) {
 	}
 
 	t.Cleanup(func() { _ = unix.Unmount(root, unix.MNT_DETACH) })
-	if err := os.Link(filepath.Join(l.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
+	if err := os.Link(filepath.Join(fx.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -130,7 +130,7 @@ func TestFullDisk(t *testing.T) {
 	}
 
 	_, report, _ := bytes.Cut(out, []byte("REPORT "))
-	var r fullDisk
+	var r fullDiskReport
 	if err := json.Unmarshal(report, &r); err != nil {
 		t.Fatalf("%s: %v", out, err)
 	}
@@ -140,9 +140,9 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("the container that fills the disk: %s", r.Fill)
 	}
 
-	for what, said := range map[string]string{"create": r.Create, "load": r.Load} {
-		if !strings.Contains(said, cause) {
-			t.Errorf("%s: %s; want %q", what, said, cause)
+	for what, output := range map[string]string{"create": r.Create, "load": r.Load} {
+		if !strings.Contains(output, cause) {
+			t.Errorf("%s: %s; want %q", what, output, cause)
 		}
 	}
 

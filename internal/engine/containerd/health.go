@@ -18,13 +18,13 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// settleTime is how long the end of the daemon waits for the probes that it kills.
-const settleTime = 5 * time.Second
+// probeShutdownTimeout is how long the end of the daemon waits for the probes that it kills.
+const probeShutdownTimeout = 5 * time.Second
 
-// probes are the health checks of an engine's containers.
-type probes struct {
+// healthProbes are the health checks of an engine's containers.
+type healthProbes struct {
 	health.Watches
-	old []string // marks of those that another daemon began
+	orphaned []string // marks of those that another daemon began
 }
 
 // probesDir holds a file CONTAINER.EXEC for each probe that runs, so that another daemon finds what a killed one left.
@@ -38,8 +38,8 @@ func (e *Engine) WaitHealth(ctx context.Context, name string, known container.He
 // watchHealth begins to probe c if it has a health check and runs, and ends that if not. The caller holds its lock, or
 // nobody else knows of it yet.
 func (e *Engine) watchHealth(c *ledger.Container) {
-	k := health.Of(c.Config)
-	if k == nil {
+	check := health.Of(c.Config)
+	if check == nil {
 		return
 	}
 
@@ -50,13 +50,13 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 
 	h := c.State.Health
 	if h == nil { // it was started before there were health checks
-		h = k.Begin(nil)
+		h = check.Begin(nil)
 	}
 
-	e.probes.Start(e.life, c.ID, health.Watch{
-		Check: k, Started: c.State.StartedAt, Health: h,
+	e.probes.Start(e.runCtx, c.ID, health.Watch{
+		Check: check, Started: c.State.StartedAt, Health: h,
 		Probe: func(ctx context.Context, out io.Writer, running func()) (int, error) {
-			return e.probe(ctx, c.ID, k, out, running)
+			return e.runProbe(ctx, c.ID, check, out, running)
 		},
 		Publish: func(ctx context.Context, h *container.Health) { e.publishHealth(ctx, c.ID, h) },
 	})
@@ -75,20 +75,20 @@ func (e *Engine) publishHealth(ctx context.Context, id string, h *container.Heal
 		return
 	}
 
-	n, actions := ledger.Probed(c, h)
+	updated, actions := ledger.Probed(c, h)
 	if len(actions) > 0 {
-		if err := e.save(e.scope(ctx), n, nil); err != nil && ctx.Err() == nil {
+		if err := e.saveRecord(e.withNamespace(ctx), updated, nil); err != nil && ctx.Err() == nil {
 			e.cfg.Log.Warn("cannot record the health of a container", "container", id, "error", err)
 		}
 	}
 
-	e.ledger.Put(n, actions...)
+	e.ledger.Put(updated, actions...)
 }
 
-// probe runs a health check's command in a container; see health.Probe.
-func (e *Engine) probe(ctx context.Context, id string, k *health.Check, out io.Writer, running func()) (int, error) {
+// runProbe runs a health check's command in a container; see health.Probe.
+func (e *Engine) runProbe(ctx context.Context, id string, check *health.Check, out io.Writer, running func()) (int, error) {
 	ex, err := e.execs.Add(e.ledger, id, container.ExecCreateRequest{
-		Cmd:          k.Command,
+		Cmd:          check.Command,
 		AttachStdout: true,
 		AttachStderr: true,
 	})
@@ -102,19 +102,19 @@ func (e *Engine) probe(ctx context.Context, id string, k *health.Check, out io.W
 	}
 
 	ex.Begun(e.ledger)
-	mark := filepath.Join(e.cfg.probesDir(), id+"."+ex.ID)
-	if err := os.WriteFile(mark, nil, 0o600); err != nil {
+	marker := filepath.Join(e.cfg.probesDir(), id+"."+ex.ID)
+	if err := os.WriteFile(marker, nil, 0o600); err != nil {
 		return 0, err
 	}
 	defer func() {
 		if ex.Ended() {
-			_ = os.Remove(mark)
+			_ = os.Remove(marker)
 		}
 	}()
 
 	// A start that has begun is not cut off, or nobody would know what became of it.
-	life := e.scope(e.life)
-	p, err := e.launch(life, ex, engine.ExecStart{}, engine.Streams{Stdout: out, Stderr: out})
+	runCtx := e.withNamespace(e.runCtx)
+	p, err := e.launchExec(runCtx, ex, engine.ExecStart{}, engine.Streams{Stdout: out, Stderr: out})
 	if err != nil {
 		err = execError(err)
 		ex.Failed(execExitCode(err))
@@ -122,17 +122,17 @@ func (e *Engine) probe(ctx context.Context, id string, k *health.Check, out io.W
 	}
 
 	running()
-	ended := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
-		defer close(ended)
-		e.watchExec(life, ex, p)
+		defer close(exited)
+		e.watchExec(runCtx, ex, p)
 	}()
 	select {
-	case <-ended:
+	case <-exited:
 	case <-ctx.Done():
-		p.mute()
-		e.endProbe(id, ex.ID, ex.Inspect().Pid)
-		<-ended
+		p.detachClient()
+		e.killProbe(id, ex.ID, ex.Inspect().Pid)
+		<-exited
 	}
 
 	if code := ex.Inspect().ExitCode; code != nil {
@@ -142,10 +142,10 @@ func (e *Engine) probe(ctx context.Context, id string, k *health.Check, out io.W
 	return 0, fmt.Errorf("health check of container %s: nobody knows how it ended", id[:12])
 }
 
-// endProbe kills what a probe started. Its first process leads a session, which those that it made are in unless they
+// killProbe kills what a probe started. Its first process leads a session, which those that it made are in unless they
 // left it on purpose.
-func (e *Engine) endProbe(id, exec string, pid int) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(e.scope(e.life)), cleanTimeout)
+func (e *Engine) killProbe(id, execID string, pid int) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(e.withNamespace(e.runCtx)), cleanupTimeout)
 	defer cancel()
 	const rounds = 3 // while it forks
 	for range rounds {
@@ -167,7 +167,7 @@ func (e *Engine) endProbe(id, exec string, pid int) {
 	}
 
 	// Once more for a container whose processes cannot be listed; a process that has ended is no error.
-	_, _ = e.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, ExecID: exec, Signal: uint32(unix.SIGKILL)})
+	_, _ = e.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, ExecID: execID, Signal: uint32(unix.SIGKILL)})
 }
 
 // resumeHealth goes on with the health checks of containers that ran when the daemon started.
@@ -178,7 +178,7 @@ func (e *Engine) resumeHealth() error {
 	}
 
 	for _, d := range list {
-		e.probes.old = append(e.probes.old, d.Name())
+		e.probes.orphaned = append(e.probes.orphaned, d.Name())
 	}
 
 	for _, c := range e.ledger.All() {
@@ -188,19 +188,19 @@ func (e *Engine) resumeHealth() error {
 	return nil
 }
 
-// endOldProbes kills the probes that another daemon began: nobody hears them any more, and their time-out is gone.
-func (e *Engine) endOldProbes(ctx context.Context) {
-	for _, name := range e.probes.old {
-		id, exec, ok := strings.Cut(name, ".")
+// killOrphanedProbes kills the probes that another daemon began: nobody hears them any more, and their time-out is gone.
+func (e *Engine) killOrphanedProbes(ctx context.Context) {
+	for _, name := range e.probes.orphaned {
+		id, execID, ok := strings.Cut(name, ".")
 		if !ok || ctx.Err() != nil {
 			continue
 		}
 
-		if r := e.findProbe(ctx, id, exec); r != nil && r.Process.GetPid() != 0 {
-			e.endProbe(id, exec, int(r.Process.Pid))
-			dctx, cancel := context.WithTimeout(ctx, cleanTimeout)
-			_, _ = e.tasks.Wait(dctx, &tasks.WaitRequest{ContainerID: id, ExecID: exec})
-			_, _ = e.tasks.DeleteProcess(dctx, &tasks.DeleteProcessRequest{ContainerID: id, ExecID: exec})
+		if r := e.findProbe(ctx, id, execID); r != nil && r.Process.GetPid() != 0 {
+			e.killProbe(id, execID, int(r.Process.Pid))
+			dctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+			_, _ = e.tasks.Wait(dctx, &tasks.WaitRequest{ContainerID: id, ExecID: execID})
+			_, _ = e.tasks.DeleteProcess(dctx, &tasks.DeleteProcessRequest{ContainerID: id, ExecID: execID})
 			cancel()
 		}
 
@@ -208,16 +208,16 @@ func (e *Engine) endOldProbes(ctx context.Context) {
 	}
 }
 
-// oldProbeTries and oldProbeAgain bound how long a probe of another daemon is looked for: its shim may be busy.
+// maxProbeLookups and oldProbeAgain bound how long a probe of another daemon is looked for: its shim may be busy.
 const (
-	oldProbeTries = 20
-	oldProbeAgain = 100 * time.Millisecond
+	maxProbeLookups     = 20
+	probeLookupInterval = 100 * time.Millisecond
 )
 
 // findProbe returns what the shim says of a probe, or nil if it knows none.
-func (e *Engine) findProbe(ctx context.Context, id, exec string) *tasks.GetResponse {
-	for range oldProbeTries {
-		r, err := e.tasks.Get(ctx, &tasks.GetRequest{ContainerID: id, ExecID: exec})
+func (e *Engine) findProbe(ctx context.Context, id, execID string) *tasks.GetResponse {
+	for range maxProbeLookups {
+		r, err := e.tasks.Get(ctx, &tasks.GetRequest{ContainerID: id, ExecID: execID})
 		if err == nil {
 			return r
 		}
@@ -225,7 +225,7 @@ func (e *Engine) findProbe(ctx context.Context, id, exec string) *tasks.GetRespo
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(oldProbeAgain):
+		case <-time.After(probeLookupInterval):
 		}
 	}
 

@@ -18,21 +18,21 @@ import (
 )
 
 // awaitHealth waits until a container's health is want.
-func (l *lab) awaitHealth(t *testing.T, id string, want container.HealthStatus) {
+func (fx *fixture) awaitHealth(t *testing.T, id string, want container.HealthStatus) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	for got := container.HealthStatus(""); got != want; {
 		var err error
-		if got, err = l.engine.WaitHealth(ctx, id, got); err != nil {
-			i, _ := l.engine.Inspect(t.Context(), id)
+		if got, err = fx.engine.WaitHealth(ctx, id, got); err != nil {
+			i, _ := fx.engine.Inspect(t.Context(), id)
 			t.Fatalf("never %s: %v; %+v", want, err, i.State.Health)
 		}
 	}
 }
 
-// commands are the command lines of the processes of a container.
-func commands(t *testing.T, id string) string {
+// commandLines are the command lines of the processes of a container.
+func commandLines(t *testing.T, id string) string {
 	t.Helper()
 	var all []string
 	procs, err := filepath.Glob("/proc/[0-9]*")
@@ -51,18 +51,18 @@ func commands(t *testing.T, id string) string {
 }
 
 func TestHealthFollowsTheContainer(t *testing.T) {
-	l := real(t)
-	id := l.up(t, engine.Spec{Config: &container.Config{User: "fish", WorkingDir: "/tmp", Env: []string{"A=b"},
+	fx := sharedFixture(t)
+	id := fx.startScript(t, engine.Spec{Config: &container.Config{User: "fish", WorkingDir: "/tmp", Env: []string{"A=b"},
 		Healthcheck: &container.HealthConfig{
 			Test:     []string{"CMD-SHELL", "test -e ok && echo $A $(id -un) $(pwd)"},
 			Interval: 100 * time.Millisecond,
 			Retries:  1,
 		}}},
 		"while :; do sleep 1; done")
-	l.awaitHealth(t, id, container.Unhealthy)
+	fx.awaitHealth(t, id, container.Unhealthy)
 	sh := func(cmd string) {
 		t.Helper()
-		if out, code := l.run(t, id, container.ExecCreateRequest{
+		if out, code := fx.exec(t, id, container.ExecCreateRequest{
 			User: "root",
 			Cmd:  []string{"sh", "-c", cmd},
 		}, engine.ExecStart{}, nil); code != 0 {
@@ -70,8 +70,8 @@ func TestHealthFollowsTheContainer(t *testing.T) {
 		}
 	}
 	sh("touch /tmp/ok")
-	l.awaitHealth(t, id, container.Healthy)
-	i, err := l.engine.Inspect(t.Context(), id)
+	fx.awaitHealth(t, id, container.Healthy)
+	i, err := fx.engine.Inspect(t.Context(), id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,43 +82,43 @@ func TestHealthFollowsTheContainer(t *testing.T) {
 	}
 
 	sh("rm /tmp/ok")
-	l.awaitHealth(t, id, container.Unhealthy)
-	if n := len(l.engine.execs.Of(id)); n > 1 {
+	fx.awaitHealth(t, id, container.Unhealthy)
+	if n := len(fx.engine.execs.Of(id)); n > 1 {
 		t.Errorf("%d probes are kept", n)
 	}
 }
 
 // A probe that hangs is killed with all that it started, and neither the engine nor its container waits for it.
 func TestHealthProbeHangs(t *testing.T) {
-	l := real(t)
-	id := l.up(t, engine.Spec{Config: &container.Config{Healthcheck: &container.HealthConfig{
+	fx := sharedFixture(t)
+	id := fx.startScript(t, engine.Spec{Config: &container.Config{Healthcheck: &container.HealthConfig{
 		Test:     []string{"CMD-SHELL", "trap '' TERM HUP; sleep 4711 & (sleep 4712; sleep 4713); echo"},
 		Interval: 100 * time.Millisecond, Timeout: 500 * time.Millisecond, Retries: 2}}}, "sleep 4700")
-	if !poll(10*time.Second, func() bool { return strings.Contains(commands(t, id), "4712") }) {
+	if !poll(10*time.Second, func() bool { return strings.Contains(commandLines(t, id), "4712") }) {
 		t.Fatal("the probe never ran")
 	}
 
-	l.awaitHealth(t, id, container.Unhealthy)
-	l.engine.probes.Stop(id)
-	if !poll(10*time.Second, func() bool { return !strings.Contains(commands(t, id), "471") }) {
-		t.Errorf("the probes left processes:\n%s", commands(t, id))
+	fx.awaitHealth(t, id, container.Unhealthy)
+	fx.engine.probes.Stop(id)
+	if !poll(10*time.Second, func() bool { return !strings.Contains(commandLines(t, id), "471") }) {
+		t.Errorf("the probes left processes:\n%s", commandLines(t, id))
 	}
 
-	if !strings.Contains(commands(t, id), "sleep 4700") {
+	if !strings.Contains(commandLines(t, id), "sleep 4700") {
 		t.Error("the container was killed with its probe")
 	}
 
-	if !poll(10*time.Second, func() bool { left, _ := os.ReadDir(l.engine.cfg.probesDir()); return len(left) == 0 }) {
+	if !poll(10*time.Second, func() bool { left, _ := os.ReadDir(fx.engine.cfg.probesDir()); return len(left) == 0 }) {
 		t.Error("a mark of the probe is left")
 	}
 
-	if left, _ := os.ReadDir(filepath.Join(l.engine.cfg.State, "e")); len(left) != 0 {
+	if left, _ := os.ReadDir(filepath.Join(fx.engine.cfg.State, "e")); len(left) != 0 {
 		t.Errorf("%d folders for streams are left", len(left))
 	}
 }
 
-// healthSurvivor is a daemon with a container whose probe takes long once it was healthy.
-func healthSurvivor(mode string) {
+// runHealthDaemon is a daemon with a container whose probe takes long once it was healthy.
+func runHealthDaemon(mode string) {
 	ctx := context.Background()
 	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	e := must(Open(ctx, testConfig(os.Getenv("SHOAL_ENGINE_TEST_DIR"))))
@@ -161,14 +161,14 @@ func healthSurvivor(mode string) {
 // A daemon that is killed while it probes leaves no process to the next one, which goes on probing. The health stays
 // what it was.
 func TestHealthSurvivesKill(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	dir, err := os.MkdirTemp("/tmp", "shoalt-h-")
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	t.Cleanup(func() { cleanUp(dir) })
-	if err := os.Link(filepath.Join(l.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
+	if err := os.Link(filepath.Join(fx.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -189,21 +189,21 @@ func TestHealthSurvivesKill(t *testing.T) {
 		t.Cleanup(kill)
 		s := bufio.NewScanner(out)
 		return kill, func(prefix string) string {
-			said := ""
+			output := ""
 			for s.Scan() {
-				said = s.Text()
+				output = s.Text()
 				if text, ok := strings.CutPrefix(s.Text(), prefix); ok {
 					return strings.TrimSpace(text)
 				}
 			}
 
-			t.Fatalf("%s ended without %s: %s", mode, prefix, said)
+			t.Fatalf("%s ended without %s: %s", mode, prefix, output)
 			return ""
 		}
 	}
 	kill, line := daemon("health-first")
 	id, _, _ := strings.Cut(line("STATE"), " ")
-	if !poll(20*time.Second, func() bool { return strings.Contains(commands(t, id), "sleep 4711") }) {
+	if !poll(20*time.Second, func() bool { return strings.Contains(commandLines(t, id), "sleep 4711") }) {
 		t.Fatal("the slow probe never ran")
 	}
 
@@ -214,7 +214,7 @@ func TestHealthSurvivesKill(t *testing.T) {
 	}
 
 	line("PROBED")
-	if !poll(20*time.Second, func() bool { return !strings.Contains(commands(t, id), "sleep 4711") }) {
-		t.Errorf("the first daemon's probe runs on:\n%s", commands(t, id))
+	if !poll(20*time.Second, func() bool { return !strings.Contains(commandLines(t, id), "sleep 4711") }) {
+		t.Errorf("the first daemon's probe runs on:\n%s", commandLines(t, id))
 	}
 }

@@ -18,21 +18,21 @@ import (
 
 // A container that mounts an image has files of its own on top of it, as it has on top of the one that it is made of: a
 // snapshot for each mount, by the mount's number.
-func imageSnapshot(id string, i int) string { return fmt.Sprintf("%s-%d", id, i) }
+func imageSnapshotKey(id string, i int) string { return fmt.Sprintf("%s-%d", id, i) }
 
-// imageReferences keep the snapshots of mounted images as long as the container's record is there.
-func imageReferences(c *ledger.Container) map[string]string {
+// imageGCLabels keep the snapshots of mounted images as long as the container's record is there.
+func imageGCLabels(c *ledger.Container) map[string]string {
 	refs := map[string]string{}
 	for i, m := range c.Mounts {
 		if m.Type == mounttypes.TypeImage {
-			refs[fmt.Sprintf("containerd.io/gc.ref.snapshot.%s/%d", images.Snapshotter, i)] = imageSnapshot(c.ID, i)
+			refs[fmt.Sprintf("containerd.io/gc.ref.snapshot.%s/%d", images.Snapshotter, i)] = imageSnapshotKey(c.ID, i)
 		}
 	}
 	return refs
 }
 
-// prepareImages makes the files of the images that a container mounts.
-func (e *Engine) prepareImages(ctx context.Context, id string, mounts []container.MountPoint) error {
+// prepareImageMounts makes the files of the images that a container mounts.
+func (e *Engine) prepareImageMounts(ctx context.Context, id string, mounts []container.MountPoint) error {
 	for i, m := range mounts {
 		if m.Type != mounttypes.TypeImage {
 			continue
@@ -43,7 +43,7 @@ func (e *Engine) prepareImages(ctx context.Context, id string, mounts []containe
 			return err
 		}
 
-		err = e.images.PrepareSnapshot(ctx, imageSnapshot(id, i), img)
+		err = e.images.PrepareSnapshot(ctx, imageSnapshotKey(id, i), img)
 		release()
 		if err != nil {
 			return err
@@ -54,34 +54,34 @@ func (e *Engine) prepareImages(ctx context.Context, id string, mounts []containe
 }
 
 // mountImage mounts the files of mount number i, or the part of them that the container wants, at its volumeSource.
-func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (closed func() error, err error) {
-	layers, err := e.snapshots.Mounts(ctx, imageSnapshot(c.ID, i))
+func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (cleanup func() error, err error) {
+	layers, err := e.snapshots.Mounts(ctx, imageSnapshotKey(c.ID, i))
 	if err != nil {
 		return nil, fmt.Errorf("image %s: %w", c.Mounts[i].Source, err)
 	}
 
-	at, sub := e.volumeSource(c, i), c.Subpaths[c.Mounts[i].Destination]
-	whole := at
+	target, sub := e.volumeSource(c, i), c.Subpaths[c.Mounts[i].Destination]
+	imageDir := target
 	if sub != "" {
-		whole += "-image"
+		imageDir += "-image"
 	}
 
-	if err := os.MkdirAll(whole, 0o700); err != nil {
+	if err := os.MkdirAll(imageDir, 0o700); err != nil {
 		return nil, err
 	}
 
-	unmount := func() error { return errors.Join(mount.UnmountAll(whole, unix.MNT_DETACH), os.Remove(whole)) }
-	if err := mount.All(layers, whole); err != nil {
+	unmount := func() error { return errors.Join(mount.UnmountAll(imageDir, unix.MNT_DETACH), os.Remove(imageDir)) }
+	if err := mount.All(layers, imageDir); err != nil {
 		return nil, errors.Join(fmt.Errorf("mount image %s: %w", c.Mounts[i].Source, err), unmount())
 	}
 	if sub == "" {
 		return unmount, nil
 	}
 
-	part, err := volume.Source(whole, sub, at)
+	unmountSubpath, err := volume.Source(imageDir, sub, target)
 	if err != nil {
 		return nil, errors.Join(err, unmount())
 	}
 
-	return func() error { return errors.Join(part(), unmount()) }, nil
+	return func() error { return errors.Join(unmountSubpath(), unmount()) }, nil
 }

@@ -25,7 +25,7 @@ func withInit(c *container.Config) engine.Spec {
 }
 
 func TestInit(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	sh := func(text string) *container.Config { return &container.Config{Cmd: []string{"sh", "-c", text}} }
 	for _, tc := range []struct {
 		name string
@@ -64,7 +64,7 @@ func TestInit(t *testing.T) {
 				tc.edit(spec.HostConfig)
 			}
 
-			code, out := l.output(t, spec)
+			code, out := fx.runToExit(t, spec)
 			if code != tc.code || !regexp.MustCompile("^"+tc.want+"$").MatchString(out) {
 				t.Errorf("ended with %d after %q", code, out)
 			}
@@ -72,8 +72,8 @@ func TestInit(t *testing.T) {
 	}
 }
 
-// states are the states and names of a container's processes, as "S sleep".
-func states(t *testing.T, id string) []string {
+// processStates are the states and names of a container's processes, as "S sleep".
+func processStates(t *testing.T, id string) []string {
 	t.Helper()
 	var all []string
 	procs, _ := filepath.Glob("/proc/[0-9]*")
@@ -91,19 +91,19 @@ func states(t *testing.T, id string) []string {
 }
 
 func TestInitReapsOrphans(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	for _, init := range []bool{false, true} {
 		t.Run(fmt.Sprint("init=", init), func(t *testing.T) {
-			id := l.made(t, engine.Spec{
+			id := fx.create(t, engine.Spec{
 				Config:     &container.Config{Cmd: []string{"sleep", "1000"}},
 				HostConfig: &container.HostConfig{Init: &init},
 			})
-			if err := l.engine.Start(t.Context(), id); err != nil {
+			if err := fx.engine.Start(t.Context(), id); err != nil {
 				t.Fatal(err)
 			}
 
 			for range 5 {
-				l.run(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "sleep 0.2 >/dev/null 2>&1 &"}}, engine.ExecStart{}, nil)
+				fx.exec(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "sleep 0.2 >/dev/null 2>&1 &"}}, engine.ExecStart{}, nil)
 			}
 
 			want := []string{"S sleep", "Z sleep", "Z sleep", "Z sleep", "Z sleep", "Z sleep"}
@@ -111,49 +111,49 @@ func TestInitReapsOrphans(t *testing.T) {
 				want = []string{"S docker-init", "S sleep"}
 			}
 
-			if !poll(10*time.Second, func() bool { return slices.Equal(states(t, id), want) }) {
-				t.Errorf("processes %q", states(t, id))
+			if !poll(10*time.Second, func() bool { return slices.Equal(processStates(t, id), want) }) {
+				t.Errorf("processes %q", processStates(t, id))
 			}
 		})
 	}
 }
 
 func TestInitPassesSignalsOn(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	run := func(t *testing.T, cmd ...string) string {
 		t.Helper()
-		id := l.made(t, withInit(&container.Config{Cmd: cmd}))
-		if err := l.engine.Start(t.Context(), id); err != nil {
+		id := fx.create(t, withInit(&container.Config{Cmd: cmd}))
+		if err := fx.engine.Start(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
 
 		return id
 	}
-	says := func(t *testing.T, id, want string) {
+	expectOutput := func(t *testing.T, id, want string) {
 		t.Helper()
-		if !poll(10*time.Second, func() bool { return l.log(t, id) == want }) {
-			t.Fatalf("it said %q, not %q", l.log(t, id), want)
+		if !poll(10*time.Second, func() bool { return fx.readLog(t, id) == want }) {
+			t.Fatalf("it said %q, not %q", fx.readLog(t, id), want)
 		}
 	}
 	id := run(t, "sh", "-c", `for s in HUP INT QUIT USR1 USR2 WINCH CONT PIPE ALRM; do trap "echo $s" $s; done; trap "exit 3" TERM; echo ready; while :; do sleep 0.05; done`)
 	want := "ready\n"
-	says(t, id, want)
+	expectOutput(t, id, want)
 	for _, s := range []string{"HUP", "INT", "QUIT", "USR1", "USR2", "WINCH", "CONT", "PIPE", "ALRM"} {
-		if err := l.engine.Kill(t.Context(), id, s); err != nil {
+		if err := fx.engine.Kill(t.Context(), id, s); err != nil {
 			t.Fatal(err)
 		}
 
 		want += s + "\n"
-		says(t, id, want)
+		expectOutput(t, id, want)
 	}
 
 	ended := func(t *testing.T, id string, code int) {
 		t.Helper()
-		if err := l.engine.Stop(t.Context(), id, engine.StopOptions{}); err != nil {
+		if err := fx.engine.Stop(t.Context(), id, engine.StopOptions{}); err != nil {
 			t.Fatal(err)
 		}
 
-		i, err := l.engine.Inspect(t.Context(), id)
+		i, err := fx.engine.Inspect(t.Context(), id)
 		if err != nil || i.State.ExitCode != code {
 			t.Errorf("ended with %d, %v; want %d", i.State.ExitCode, err, code)
 		}
@@ -161,8 +161,8 @@ func TestInitPassesSignalsOn(t *testing.T) {
 	ended(t, id, 3)
 	// Without a handler of its own a command would, as the first process, not end by the signal.
 	id = run(t, "sleep", "1000")
-	if !poll(10*time.Second, func() bool { return slices.Contains(states(t, id), "S sleep") }) {
-		t.Fatalf("processes %q", states(t, id))
+	if !poll(10*time.Second, func() bool { return slices.Contains(processStates(t, id), "S sleep") }) {
+		t.Fatalf("processes %q", processStates(t, id))
 	}
 
 	ended(t, id, 143)
@@ -170,18 +170,18 @@ func TestInitPassesSignalsOn(t *testing.T) {
 
 // On a terminal the command has the foreground: what is typed reaches it, and Ctrl-C reaches it once.
 func TestInitOnATerminal(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	spec := withInit(&container.Config{Tty: true, OpenStdin: true,
 		Cmd: []string{"sh", "-c", `trap "echo int" INT; echo ready; while ! read x; do :; done; echo got $x; exit 9`}})
-	id := l.made(t, spec)
+	id := fx.create(t, spec)
 	in, typed := io.Pipe()
 	defer typed.Close()
-	var out both
+	var out syncBuffer
 	opened, done := make(chan struct{}), make(chan error, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	go func() {
-		done <- l.engine.Attach(ctx, id, engine.AttachOptions{
+		done <- fx.engine.Attach(ctx, id, engine.AttachOptions{
 			Stdin:  true,
 			Stdout: true,
 			Stream: true,
@@ -192,14 +192,14 @@ func TestInitOnATerminal(t *testing.T) {
 		})
 	}()
 	<-opened
-	if err := l.engine.Start(ctx, id); err != nil {
+	if err := fx.engine.Start(ctx, id); err != nil {
 		t.Fatal(err)
 	}
 
 	await := func(text string) {
 		t.Helper()
 		if !poll(10*time.Second, func() bool { return strings.Contains(out.String(), text) }) {
-			t.Fatalf("%q was not said: %q; processes %q", text, out.String(), states(t, id))
+			t.Fatalf("%q was not said: %q; processes %q", text, out.String(), processStates(t, id))
 		}
 	}
 	await("ready")
@@ -219,7 +219,7 @@ func TestInitOnATerminal(t *testing.T) {
 		t.Error(err)
 	}
 
-	ch, err := l.engine.Wait(ctx, id, container.WaitConditionNotRunning)
+	ch, err := fx.engine.Wait(ctx, id, container.WaitConditionNotRunning)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,14 +230,14 @@ func TestInitOnATerminal(t *testing.T) {
 }
 
 func TestInitIsMissing(t *testing.T) {
-	l := real(t)
-	id := l.made(t, withInit(&container.Config{Cmd: []string{"true"}}))
-	path := l.engine.cfg.InitPath
+	fx := sharedFixture(t)
+	id := fx.create(t, withInit(&container.Config{Cmd: []string{"true"}}))
+	path := fx.engine.cfg.InitPath
 	if err := os.Rename(path, path+"-away"); err != nil {
 		t.Fatal(err)
 	}
 
-	err := l.engine.Start(t.Context(), id)
+	err := fx.engine.Start(t.Context(), id)
 	if err := os.Rename(path+"-away", path); err != nil {
 		t.Fatal(err)
 	}
@@ -246,7 +246,7 @@ func TestInitIsMissing(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Errorf("when it is back: %v", err)
 	}
 }

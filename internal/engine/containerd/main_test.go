@@ -40,32 +40,32 @@ import (
 // cgroupParent is where the containers of an engine in dir are; cleanUp removes it.
 func cgroupParent(dir string) string { return "/" + filepath.Base(dir) }
 
-// lab is what the tests of this package share: containerd's registry and configuration belong to the process, so there
+// fixture is what the tests of this package share: containerd's registry and configuration belong to the process, so there
 // is one engine in it.
-type lab struct {
-	dir      string
-	engine   *Engine
-	registry string // host:port
-	once     sync.Once
-	skip     string // why there is none
-	broken   error  // likewise
-	stop     func()
-	hostNS   string // the namespace of the host's network, as a link
+type fixture struct {
+	dir        string
+	engine     *Engine
+	registry   string // host:port
+	once       sync.Once
+	skipReason string // why there is none
+	startErr   error  // likewise
+	stop       func()
+	hostNS     string // the namespace of the host's network, as a link
 }
 
-var shared lab
+var shared fixture
 
 func TestMain(m *testing.M) {
 	if mode := os.Getenv("SHOAL_ENGINE_TEST"); mode != "" {
 		switch {
 		case mode == "full":
-			fullSurvivor()
+			runFullDiskDaemon()
 		case strings.HasPrefix(mode, "policy"):
-			policySurvivor(mode)
+			runPolicyDaemon(mode)
 		case strings.HasPrefix(mode, "health"):
-			healthSurvivor(mode)
+			runHealthDaemon(mode)
 		default:
-			survivor(mode)
+			runKillDaemon(mode)
 		}
 
 		return
@@ -81,8 +81,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// unable says why real containers cannot run here.
-func unable() string {
+// skipReason says why real containers cannot run here.
+func skipReason() string {
 	if os.Getuid() != 0 {
 		return "containers need root"
 	}
@@ -96,24 +96,24 @@ func unable() string {
 	return ""
 }
 
-// real gives the lab, which the first test that asks for it starts.
-func real(t testing.TB) *lab {
+// sharedFixture gives the lab, which the first test that asks for it starts.
+func sharedFixture(t testing.TB) *fixture {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("real containers take their time")
 	}
 
 	shared.once.Do(func() {
-		if shared.skip = unable(); shared.skip == "" {
-			shared.stop, shared.broken = shared.start()
+		if shared.skipReason = skipReason(); shared.skipReason == "" {
+			shared.stop, shared.startErr = shared.start()
 		}
 	})
-	if shared.skip != "" {
-		t.Skip(shared.skip)
+	if shared.skipReason != "" {
+		t.Skip(shared.skipReason)
 	}
 
-	if shared.broken != nil {
-		t.Fatal(shared.broken)
+	if shared.startErr != nil {
+		t.Fatal(shared.startErr)
 	}
 
 	return &shared
@@ -135,23 +135,23 @@ func testConfig(dir string) Config {
 }
 
 // start builds the shim, starts an engine and a registry, and gives both an image. stop undoes it all, also half of it.
-func (l *lab) start() (stop func(), err error) {
+func (fx *fixture) start() (stop func(), err error) {
 	var undo []func()
 	stop = func() {
 		for i := len(undo) - 1; i >= 0; i-- {
 			undo[i]()
 		}
 	}
-	if l.dir, err = os.MkdirTemp("/tmp", "shoalt-e-"); err != nil {
+	if fx.dir, err = os.MkdirTemp("/tmp", "shoalt-e-"); err != nil {
 		return stop, err
 	}
 
-	undo = append(undo, func() { cleanUp(l.dir) })
-	if out, err := exec.Command("go", "build", "-o", filepath.Join(l.dir, "shim"), "shoal.dev/shoal/cmd/containerd-shim-shoal-v1").CombinedOutput(); err != nil {
+	undo = append(undo, func() { cleanUp(fx.dir) })
+	if out, err := exec.Command("go", "build", "-o", filepath.Join(fx.dir, "shim"), "shoal.dev/shoal/cmd/containerd-shim-shoal-v1").CombinedOutput(); err != nil {
 		return stop, fmt.Errorf("build the shim: %w\n%s", err, out)
 	}
 
-	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(l.dir, "init"), "shoal.dev/shoal/cmd/shoal-init")
+	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(fx.dir, "init"), "shoal.dev/shoal/cmd/shoal-init")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return stop, fmt.Errorf("build the init process: %w\n%s", err, out)
@@ -159,13 +159,13 @@ func (l *lab) start() (stop func(), err error) {
 
 	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	ctx, cancel := context.WithCancel(context.Background())
-	if l.engine, err = Open(ctx, testConfig(l.dir)); err != nil {
+	if fx.engine, err = Open(ctx, testConfig(fx.dir)); err != nil {
 		cancel()
 		return stop, err
 	}
 
 	done := make(chan error, 1)
-	go func() { done <- l.engine.Run(ctx) }()
+	go func() { done <- fx.engine.Run(ctx) }()
 	undo = append(undo, func() {
 		cancel()
 		if err := <-done; err != nil {
@@ -174,13 +174,13 @@ func (l *lab) start() (stop func(), err error) {
 	})
 	srv := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	undo = append(undo, srv.Close)
-	l.registry = srv.Listener.Addr().String()
+	fx.registry = srv.Listener.Addr().String()
 	img, err := busybox("local")
 	if err != nil {
 		return stop, err
 	}
 
-	names, err := l.engine.Load(ctx, dockerArchive("busybox:test", img))
+	names, err := fx.engine.Load(ctx, dockerArchive("busybox:test", img))
 	if err != nil || len(names) != 1 || names[0] != "busybox:test" {
 		return stop, fmt.Errorf("load: %q, %w", names, err)
 	}
@@ -188,8 +188,8 @@ func (l *lab) start() (stop func(), err error) {
 	return stop, nil
 }
 
-// endAll ends every process and removes every mount that belongs to dir.
-func endAll(dir string) {
+// killAndUnmount ends every process and removes every mount that belongs to dir.
+func killAndUnmount(dir string) {
 	pids := func() (list []int) {
 		procs, _ := filepath.Glob("/proc/[0-9]*")
 		for _, p := range procs {
@@ -222,7 +222,7 @@ func endAll(dir string) {
 
 // cleanUp ends every process and removes every mount, cgroup and file that belongs to dir.
 func cleanUp(dir string) {
-	endAll(dir)
+	killAndUnmount(dir)
 	for _, pattern := range []string{"/sys/fs/cgroup/*" + cgroupParent(dir), "/sys/fs/cgroup" + cgroupParent(dir)} {
 		found, _ := filepath.Glob(pattern)
 		for _, cg := range found {
@@ -239,12 +239,12 @@ func cleanUp(dir string) {
 }
 
 // poll asks until the answer is yes; false if it is still no at the end.
-func poll(limit time.Duration, is func() bool) bool {
+func poll(limit time.Duration, done func() bool) bool {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	end := time.NewTimer(limit)
 	defer end.Stop()
-	for !is() {
+	for !done() {
 		select {
 		case <-tick.C:
 		case <-end.C:
@@ -258,15 +258,15 @@ func poll(limit time.Duration, is func() bool) bool {
 // testNet makes empty network namespaces and has everything else in memory; it stands for the network.
 type testNet struct {
 	netfake.Network
-	dir string
-	mu  sync.Mutex
-	got []string // "attach ID ADDR" and "detach ID"
+	dir   string
+	mu    sync.Mutex
+	calls []string // "attach ID ADDR" and "detach ID"
 }
 
 func (n *testNet) Attach(ctx context.Context, id string, a engine.Attachment) (engine.Sandbox, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.got = append(n.got, fmt.Sprintf("attach %s %s", id, a.Ingress))
+	n.calls = append(n.calls, fmt.Sprintf("attach %s %s", id, a.Ingress))
 	path := filepath.Join(n.dir, id)
 	for _, p := range a.Ports {
 		if p.First == enginetest.TakenPort {
@@ -315,7 +315,7 @@ func (n *testNet) Detach(ctx context.Context, id string) error {
 		return nil
 	}
 
-	n.got = append(n.got, "detach "+id)
+	n.calls = append(n.calls, "detach "+id)
 	return os.Remove(path)
 }
 
@@ -337,9 +337,9 @@ func busybox(mark string) (v1.Image, error) {
 			return err
 		}
 
-		for _, l := range []string{"sh", "sleep", "cat", "id", "env", "ls", "hostname", "true", "mount", "grep", "dd", "touch", "pwd", "test", "rm"} {
+		for _, applet := range []string{"sh", "sleep", "cat", "id", "env", "ls", "hostname", "true", "mount", "grep", "dd", "touch", "pwd", "test", "rm"} {
 			if err := w.WriteHeader(&tar.Header{
-				Name:     "bin/" + l,
+				Name:     "bin/" + applet,
 				Typeflag: tar.TypeSymlink,
 				Linkname: "busybox",
 			}); err != nil {
@@ -384,9 +384,9 @@ func busybox(mark string) (v1.Image, error) {
 	return mutate.ConfigFile(img, cf)
 }
 
-func tarFile(w *tar.Writer, name string, mode int64, b []byte) error {
+func tarFile(w *tar.Writer, path string, mode int64, b []byte) error {
 	if err := w.WriteHeader(&tar.Header{
-		Name:     name,
+		Name:     path,
 		Typeflag: tar.TypeReg,
 		Mode:     mode,
 		Size:     int64(len(b)),
@@ -422,9 +422,9 @@ func dockerArchive(ref string, img v1.Image) io.Reader {
 }
 
 // push puts an image into the lab's registry under a repository and tag and returns its familiar name.
-func (l *lab) push(t *testing.T, repo string, img v1.Image) string {
+func (fx *fixture) push(t *testing.T, repo string, img v1.Image) string {
 	t.Helper()
-	ref, err := name.ParseReference(l.registry+"/"+repo, name.Insecure)
+	ref, err := name.ParseReference(fx.registry+"/"+repo, name.Insecure)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -433,7 +433,7 @@ func (l *lab) push(t *testing.T, repo string, img v1.Image) string {
 		t.Fatal(err)
 	}
 
-	return l.registry + "/" + repo
+	return fx.registry + "/" + repo
 }
 
 // script is the shell's form of the suite's steps.

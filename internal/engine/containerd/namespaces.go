@@ -12,14 +12,14 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// adopt gives a container the name, and the files about names, of the one whose network it joins.
-func (e *Engine) adopt(c *ledger.Container) error {
-	d, err := e.ledger.NetworkDonor(c)
+// inheritHostname gives a container the name, and the files about names, of the one whose network it joins.
+func (e *Engine) inheritHostname(c *ledger.Container) error {
+	donor, err := e.ledger.NetworkDonor(c)
 	if err != nil {
 		return err
 	}
 	cfg := *c.Config
-	cfg.Hostname, cfg.Domainname = d.Config.Hostname, d.Config.Domainname
+	cfg.Hostname, cfg.Domainname = donor.Config.Hostname, donor.Config.Domainname
 	c.Config = &cfg
 	return nil
 }
@@ -27,8 +27,8 @@ func (e *Engine) adopt(c *ledger.Container) error {
 // etcDir is where the container's /etc/hostname, /etc/hosts and /etc/resolv.conf are.
 func (e *Engine) etcDir(c *ledger.Container) string {
 	if m := c.HostConfig.NetworkMode; m.IsContainer() {
-		if d, err := e.ledger.Find(m.ConnectedContainer()); err == nil {
-			return d.Dir
+		if donor, err := e.ledger.Find(m.ConnectedContainer()); err == nil {
+			return donor.Dir
 		}
 	}
 	return c.Dir
@@ -46,12 +46,12 @@ func (e *Engine) shmSource(c *ledger.Container) (string, error) {
 	case m.IsShareable():
 		return e.shmDir(c.ID), nil
 	case m.IsContainer():
-		d, err := e.ledger.IPCDonor(c)
+		donor, err := e.ledger.IPCDonor(c)
 		if err != nil {
 			return "", err
 		}
 
-		return e.shmSource(d)
+		return e.shmSource(donor)
 	}
 
 	return "", nil
@@ -91,7 +91,7 @@ func (e *Engine) unmountShm(id string) error {
 	return nil
 }
 
-func (e *Engine) dropShm(c *ledger.Container) {
+func (e *Engine) releaseShm(c *ledger.Container) {
 	if !c.HostConfig.IpcMode.IsShareable() {
 		return
 	}
@@ -100,16 +100,16 @@ func (e *Engine) dropShm(c *ledger.Container) {
 	}
 }
 
-// sweepShm unmounts the shared memory of containers that do not run.
-func (e *Engine) sweepShm() error {
+// removeOrphanedShm unmounts the shared memory of containers that do not run.
+func (e *Engine) removeOrphanedShm() error {
 	list, err := os.ReadDir(filepath.Join(e.cfg.State, "shm"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 
-	for _, d := range list {
-		if c, ferr := e.ledger.Find(d.Name()); ferr != nil || !c.Running() {
-			err = errors.Join(err, e.unmountShm(d.Name()))
+	for _, entry := range list {
+		if c, ferr := e.ledger.Find(entry.Name()); ferr != nil || !c.Running() {
+			err = errors.Join(err, e.unmountShm(entry.Name()))
 		}
 	}
 

@@ -10,15 +10,15 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-func (e *Engine) needNetworks() error {
+func (e *Engine) requireNetworking() error {
 	if e.cfg.Sandboxes == nil {
-		return notYet("networks on a host without Shoal's network")
+		return notImplemented("networks on a host without Shoal's network")
 	}
 	return nil
 }
 
 func (e *Engine) findNetwork(ref string) (*network.Inspect, error) {
-	if err := e.needNetworks(); err != nil {
+	if err := e.requireNetworking(); err != nil {
 		return nil, err
 	}
 	return e.cfg.Sandboxes.FindNetwork(ref)
@@ -26,7 +26,7 @@ func (e *Engine) findNetwork(ref string) (*network.Inspect, error) {
 
 // CreateNetwork implements engine.Networks.
 func (e *Engine) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.Inspect, error) {
-	if err := e.needNetworks(); err != nil {
+	if err := e.requireNetworking(); err != nil {
 		return nil, err
 	}
 	n, err := e.cfg.Sandboxes.CreateNetwork(ctx, r)
@@ -38,7 +38,7 @@ func (e *Engine) CreateNetwork(ctx context.Context, r network.CreateRequest) (*n
 
 // RemoveNetwork implements engine.Networks.
 func (e *Engine) RemoveNetwork(ctx context.Context, ref string) error {
-	if err := e.needNetworks(); err != nil {
+	if err := e.requireNetworking(); err != nil {
 		return err
 	}
 	n, err := e.cfg.Sandboxes.RemoveNetwork(ctx, ref)
@@ -63,17 +63,17 @@ func (e *Engine) LocalNetworks() []network.Inspect {
 
 // Connect implements engine.Networks.
 func (e *Engine) Connect(ctx context.Context, ref, name string, s *network.EndpointSettings) error {
-	return e.ledger.Connect(ctx, e.findNetwork, ref, name, s, e.rewire(ctx))
+	return e.ledger.Connect(ctx, e.findNetwork, ref, name, s, e.networkUpdater(ctx))
 }
 
 // Disconnect implements engine.Networks.
 func (e *Engine) Disconnect(ctx context.Context, ref, name string, force bool) error {
-	return e.ledger.Disconnect(ctx, e.findNetwork, ref, name, force, e.rewire(ctx))
+	return e.ledger.Disconnect(ctx, e.findNetwork, ref, name, force, e.networkUpdater(ctx))
 }
 
-// rewire makes the same container with other networks; see ledger.Ledger.Connect. What fails half way is undone.
-func (e *Engine) rewire(ctx context.Context) func(c, n *ledger.Container) (*ledger.Container, error) {
-	ctx = e.scope(ctx)
+// networkUpdater makes the same container with other networks; see ledger.Ledger.Connect. What fails half way is undone.
+func (e *Engine) networkUpdater(ctx context.Context) func(c, updated *ledger.Container) (*ledger.Container, error) {
+	ctx = e.withNamespace(ctx)
 	attach := func(c *ledger.Container) (engine.Sandbox, error) {
 		a, err := c.Attachment()
 		if err != nil {
@@ -82,15 +82,15 @@ func (e *Engine) rewire(ctx context.Context) func(c, n *ledger.Container) (*ledg
 
 		return e.cfg.Sandboxes.Attach(ctx, c.ID, a)
 	}
-	return func(c, n *ledger.Container) (*ledger.Container, error) {
+	return func(c, updated *ledger.Container) (*ledger.Container, error) {
 		if !c.Running() {
-			return n, e.save(ctx, n, nil)
+			return updated, e.saveRecord(ctx, updated, nil)
 		}
 
-		sandbox, err := attach(n)
+		sandbox, err := attach(updated)
 		if err == nil {
-			n = n.Placed(sandbox)
-			err = errors.Join(e.writeFiles(n), e.save(ctx, n, nil))
+			updated = updated.Placed(sandbox)
+			err = errors.Join(e.writeEtcFiles(updated), e.saveRecord(ctx, updated, nil))
 		}
 		if err != nil {
 			if _, uerr := attach(c); uerr != nil {
@@ -98,6 +98,6 @@ func (e *Engine) rewire(ctx context.Context) func(c, n *ledger.Container) (*ledg
 			}
 		}
 
-		return n, err
+		return updated, err
 	}
 }

@@ -20,8 +20,8 @@ import (
 	"shoal.dev/shoal/internal/network/overlay"
 )
 
-// hostNet gives the engine, for the time of the test, the network of a host: a real one, in a namespace of its own.
-func (l *lab) hostNet(t *testing.T) {
+// useRealNetwork gives the engine, for the time of the test, the network of a host: a real one, in a namespace of its own.
+func (fx *fixture) useRealNetwork(t *testing.T) {
 	t.Helper()
 	if _, err := exec.LookPath("nft"); err != nil {
 		t.Skip("needs the program nft")
@@ -40,16 +40,16 @@ func (l *lab) hostNet(t *testing.T) {
 		StateDir: filepath.Join(dir, "state"),
 		NetnsDir: filepath.Join(dir, "netns"),
 		NetNS:    "/run/netns/" + name,
-		Log:      l.engine.cfg.Log,
+		Log:      fx.engine.cfg.Log,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	was := l.engine.cfg.Sandboxes
-	l.engine.cfg.Sandboxes = k
+	saved := fx.engine.cfg.Sandboxes
+	fx.engine.cfg.Sandboxes = k
 	t.Cleanup(func() {
-		l.engine.cfg.Sandboxes = was
+		fx.engine.cfg.Sandboxes = saved
 		if err := k.Down(context.Background()); err != nil {
 			t.Error(err)
 		}
@@ -60,24 +60,24 @@ func (l *lab) hostNet(t *testing.T) {
 
 // TestHostNetworks is containers that find and reach each other by name, with the real network beneath them.
 func TestHostNetworks(t *testing.T) {
-	l := real(t)
-	l.hostNet(t)
+	fx := sharedFixture(t)
+	fx.useRealNetwork(t)
 	ctx := t.Context()
 	for _, n := range []string{"front", "back"} {
-		if _, err := l.engine.CreateNetwork(ctx, network.CreateRequest{Name: n}); err != nil {
+		if _, err := fx.engine.CreateNetwork(ctx, network.CreateRequest{Name: n}); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	start := func(name, mode string, on map[string]*network.EndpointSettings, cmd string) string {
 		t.Helper()
-		id := l.made(t, engine.Spec{
+		id := fx.create(t, engine.Spec{
 			Name:       name,
 			Config:     &container.Config{Cmd: []string{"sh", "-c", cmd}},
 			HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode(mode)},
 			Networks:   on,
 		})
-		if err := l.engine.Start(ctx, id); err != nil {
+		if err := fx.engine.Start(ctx, id); err != nil {
 			t.Fatal(err)
 		}
 
@@ -86,22 +86,22 @@ func TestHostNetworks(t *testing.T) {
 	const serve = "mkdir -p /tmp/www && hostname > /tmp/www/index.html && exec httpd -f -p 80 -h /tmp/www"
 	web := start("web", "front", map[string]*network.EndpointSettings{"front": {Aliases: []string{"www"}}}, serve)
 	start("db", "back", nil, serve)
-	in := func(name, cmd string) string {
+	execIn := func(name, cmd string) string {
 		t.Helper()
-		out, code := l.run(t, name, container.ExecCreateRequest{Cmd: []string{"sh", "-c", cmd}}, engine.ExecStart{}, nil)
+		out, code := fx.exec(t, name, container.ExecCreateRequest{Cmd: []string{"sh", "-c", cmd}}, engine.ExecStart{}, nil)
 		return strings.TrimSpace(fmt.Sprintf("%d %s", code, out))
 	}
 	client := start("client", "front", nil, "exec sleep 1000")
-	is := func(what, got, want string) {
+	expect := func(what, got, want string) {
 		t.Helper()
 		if got != want {
 			t.Errorf("%s: %q; want %q", what, got, want)
 		}
 	}
-	until := func(what, cmd, want string) {
+	eventually := func(what, cmd, want string) {
 		t.Helper()
 		got := ""
-		if !poll(10*time.Second, func() bool { got = in("client", cmd); return got == want }) {
+		if !poll(10*time.Second, func() bool { got = execIn("client", cmd); return got == want }) {
 			t.Errorf("%s: %q; want %q", what, got, want)
 		}
 	}
@@ -109,52 +109,52 @@ func TestHostNetworks(t *testing.T) {
 		return fmt.Sprintf(`printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 2 %s 80 2>/dev/null | tail -n 1`, name)
 	}
 	for _, name := range []string{"web", "www", "WEB", "web.front", web[:12]} {
-		until("by "+name, fetch(name), "0 "+web[:12])
+		eventually("by "+name, fetch(name), "0 "+web[:12])
 	}
 
-	is("ping", in("client", "ping -c 1 -W 2 www > /dev/null && echo fine"), "0 fine")
-	is("resolv.conf", in("client", "grep -c 'nameserver 127.0.0.11' /etc/resolv.conf; grep -c ndots:0 /etc/resolv.conf"), "0 1\n1")
-	is("db is on another network", in("client", fetch("db")), "0")
-	if err := l.engine.Connect(ctx, "back", "client", nil); err != nil {
+	expect("ping", execIn("client", "ping -c 1 -W 2 www > /dev/null && echo fine"), "0 fine")
+	expect("resolv.conf", execIn("client", "grep -c 'nameserver 127.0.0.11' /etc/resolv.conf; grep -c ndots:0 /etc/resolv.conf"), "0 1\n1")
+	expect("db is on another network", execIn("client", fetch("db")), "0")
+	if err := fx.engine.Connect(ctx, "back", "client", nil); err != nil {
 		t.Fatal(err)
 	}
 
-	until("connected", fetch("db")+" | wc -c", "0 13")
-	is("interfaces", in("client", "ls /sys/class/net"), "0 eth0\neth1\nlo")
-	i, err := l.engine.Inspect(ctx, client)
+	eventually("connected", fetch("db")+" | wc -c", "0 13")
+	expect("interfaces", execIn("client", "ls /sys/class/net"), "0 eth0\neth1\nlo")
+	i, err := fx.engine.Inspect(ctx, client)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	for _, n := range []string{"front", "back"} {
 		e := i.NetworkSettings.Networks[n]
-		is("/etc/hosts", in("client", "grep -c '"+e.IPAddress.String()+"' /etc/hosts"), "0 1")
+		expect("/etc/hosts", execIn("client", "grep -c '"+e.IPAddress.String()+"' /etc/hosts"), "0 1")
 		if !slices.Equal(e.DNSNames, []string{"client", client[:12]}) {
 			t.Errorf("names on %s: %q", n, e.DNSNames)
 		}
 	}
 
-	if err := l.engine.Rename(ctx, "web", "shop"); err != nil {
+	if err := fx.engine.Rename(ctx, "web", "shop"); err != nil {
 		t.Fatal(err)
 	}
 
-	is("renamed", in("client", fetch("shop")), "0 "+web[:12])
-	if err := l.engine.Disconnect(ctx, "front", "client", false); err != nil {
+	expect("renamed", execIn("client", fetch("shop")), "0 "+web[:12])
+	if err := fx.engine.Disconnect(ctx, "front", "client", false); err != nil {
 		t.Fatal(err)
 	}
 
-	is("disconnected", in("client", fetch("shop")), "0")
-	is("the other network stays", in("client", fetch("db")+" | wc -c"), "0 13")
-	if err := l.engine.Restart(ctx, "client", engine.StopOptions{Signal: "KILL"}); err != nil {
+	expect("disconnected", execIn("client", fetch("shop")), "0")
+	expect("the other network stays", execIn("client", fetch("db")+" | wc -c"), "0 13")
+	if err := fx.engine.Restart(ctx, "client", engine.StopOptions{Signal: "KILL"}); err != nil {
 		t.Fatal(err)
 	}
 
-	until("after a restart", fetch("db")+" | wc -c", "0 13")
-	is("one interface", in("client", "ls /sys/class/net"), "0 eth0\nlo")
+	eventually("after a restart", fetch("db")+" | wc -c", "0 13")
+	expect("one interface", execIn("client", "ls /sys/class/net"), "0 eth0\nlo")
 
 	// A name server of the container's own, and a fixed address.
 	fixed := netip.MustParseAddr("172.19.0.99")
-	if i, err := l.engine.cfg.Sandboxes.FindNetwork("back"); err == nil {
+	if i, err := fx.engine.cfg.Sandboxes.FindNetwork("back"); err == nil {
 		fixed = netip.AddrFrom4([4]byte{172, i.IPAM.Config[0].Subnet.Addr().As4()[1], 0, 99})
 	}
 
@@ -162,10 +162,10 @@ func TestHostNetworks(t *testing.T) {
 		IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: fixed},
 		MacAddress: network.HardwareAddr(net.HardwareAddr{2, 0, 0, 0, 0, 7}),
 	}}, "exec sleep 1000")
-	is("address", in("fixed", "ip -o addr show eth0 | grep -c '"+fixed.String()+"/16'; cat /sys/class/net/eth0/address"), "0 1\n02:00:00:00:00:07")
+	expect("address", execIn("fixed", "ip -o addr show eth0 | grep -c '"+fixed.String()+"/16'; cat /sys/class/net/eth0/address"), "0 1\n02:00:00:00:00:07")
 	// Links, on the network without a name server.
 	start("store", "bridge", nil, serve)
-	app := l.made(t, engine.Spec{
+	app := fx.create(t, engine.Spec{
 		Name:   "app",
 		Config: &container.Config{Cmd: []string{"sleep", "1000"}},
 		HostConfig: &container.HostConfig{
@@ -173,34 +173,34 @@ func TestHostNetworks(t *testing.T) {
 			Links:       []string{"store:db"},
 		},
 	})
-	if err := l.engine.Start(ctx, app); err != nil {
+	if err := fx.engine.Start(ctx, app); err != nil {
 		t.Fatal(err)
 	}
 
 	for _, name := range []string{"db", "store"} {
-		if got := ""; !poll(10*time.Second, func() bool { got = in("app", fetch(name)+" | wc -c"); return got == "0 13" }) {
-			t.Errorf("linked as %s: %q; /etc/hosts: %s", name, got, in("app", "cat /etc/hosts"))
+		if got := ""; !poll(10*time.Second, func() bool { got = execIn("app", fetch(name)+" | wc -c"); return got == "0 13" }) {
+			t.Errorf("linked as %s: %q; /etc/hosts: %s", name, got, execIn("app", "cat /etc/hosts"))
 		}
 	}
 
-	if err := l.engine.Stop(ctx, "store", engine.StopOptions{Signal: "KILL"}); err != nil {
+	if err := fx.engine.Stop(ctx, "store", engine.StopOptions{Signal: "KILL"}); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := os.WriteFile(filepath.Join(l.engine.cfg.containerDir(app), "hosts"), []byte("192.0.2.1 db\n"), 0o644); err != nil { // as if its address had been another
+	if err := os.WriteFile(filepath.Join(fx.engine.cfg.containerDir(app), "hosts"), []byte("192.0.2.1 db\n"), 0o644); err != nil { // as if its address had been another
 		t.Fatal(err)
 	}
 
-	if err := l.engine.Start(ctx, "store"); err != nil {
+	if err := fx.engine.Start(ctx, "store"); err != nil {
 		t.Fatal(err)
 	}
 
-	store, err := l.engine.Inspect(ctx, "store")
+	store, err := fx.engine.Inspect(ctx, "store")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	is("linked to one that has started again", in("app", "grep -w db /etc/hosts | cut -f1"), "0 "+store.NetworkSettings.Networks["bridge"].IPAddress.String())
+	expect("linked to one that has started again", execIn("app", "grep -w db /etc/hosts | cut -f1"), "0 "+store.NetworkSettings.Networks["bridge"].IPAddress.String())
 
-	is("by its name", in("client", "ping -c 1 -W 2 fixed | grep -c "+fixed.String()+": || ping -c 1 -W 2 fixed"), "0 1")
+	expect("by its name", execIn("client", "ping -c 1 -W 2 fixed | grep -c "+fixed.String()+": || ping -c 1 -W 2 fixed"), "0 1")
 }

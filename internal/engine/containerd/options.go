@@ -27,7 +27,7 @@ func (e *Engine) parseOptions(h *container.HostConfig) (*containerOptions, error
 		return nil, err
 	}
 
-	runtimePath, err := e.cfg.program(cmp.Or(h.Runtime, ocispec.DefaultRuntime))
+	runtimePath, err := e.cfg.runtimePath(cmp.Or(h.Runtime, ocispec.DefaultRuntime))
 	if err != nil {
 		return nil, err
 	}
@@ -63,9 +63,9 @@ func (e *Engine) loadOptions(c *ledger.Container) (*containerOptions, error) {
 	return opts, nil
 }
 
-// check refuses what Docker refuses and what is not there yet. Every setting that means something is looked at here
+// validateSettings refuses what Docker refuses and what is not there yet. Every setting that means something is looked at here
 // or made so in spec.go; limits have their own place.
-func (e *Engine) check(c *container.Config, h *container.HostConfig) error {
+func (e *Engine) validateSettings(c *container.Config, h *container.HostConfig) error {
 	if err := ledger.CheckOptions(c, h); err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (e *Engine) check(c *container.Config, h *container.HostConfig) error {
 	}
 
 	if h.Cgroup != "" {
-		return notYet("another container's cgroup")
+		return notImplemented("another container's cgroup")
 	}
 	if _, err := ledger.PortRequests(nil, h); err != nil {
 		return err
@@ -86,28 +86,28 @@ func (e *Engine) check(c *container.Config, h *container.HostConfig) error {
 	switch m := h.NetworkMode; {
 	case m.IsHost(), m.IsNone(), m.IsContainer():
 	case e.cfg.Sandboxes == nil:
-		return notYet("networks on a host without Shoal's network")
+		return notImplemented("networks on a host without Shoal's network")
 	}
 
-	return checkValues(c)
+	return validateProcess(c)
 }
 
-func notYet(what string) error {
+func notImplemented(what string) error {
 	return ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: %s", what)
 }
 
-// checkValues refuses values that Docker refuses.
-func checkValues(c *container.Config) error {
-	bad := func(format string, args ...any) error {
+// validateProcess refuses values that Docker refuses.
+func validateProcess(c *container.Config) error {
+	invalid := func(format string, args ...any) error {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
 	if c.WorkingDir != "" && c.WorkingDir[0] != '/' {
-		return bad("the working directory '%s' is invalid, it needs to be an absolute path", c.WorkingDir)
+		return invalid("the working directory '%s' is invalid, it needs to be an absolute path", c.WorkingDir)
 	}
 
 	for _, kv := range c.Env {
 		if kv == "" || kv[0] == '=' {
-			return bad("invalid environment variable: %s", kv)
+			return invalid("invalid environment variable: %s", kv)
 		}
 	}
 

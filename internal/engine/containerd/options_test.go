@@ -27,16 +27,16 @@ const noChmod = `{"defaultAction":"SCMP_ACT_ALLOW","archMap":[{"architecture":"S
 
 // Options of docker run that are seen from inside.
 func TestOptions(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	run := func(t *testing.T, sh string, c container.Config, h container.HostConfig) string {
 		t.Helper()
 		c.Cmd = []string{"sh", "-c", sh}
-		_, out := l.output(t, engine.Spec{Config: &c, HostConfig: &h})
+		_, out := fx.runToExit(t, engine.Spec{Config: &c, HostConfig: &h})
 		return strings.TrimSpace(out)
 	}
 	host := func(ns string) string { s, _ := os.Readlink("/proc/self/ns/" + ns); return s }
 	null := container.DeviceMapping{PathOnHost: "/dev/null", PathInContainer: "/dev/nothing", CgroupPermissions: "r"}
-	swappiness, no := int64(7), true
+	swappiness, yes := int64(7), true
 	cgroup := func(file string) string { return "cat /sys/fs/cgroup/" + file }
 	devs := t.TempDir()
 	if err := os.Symlink("/dev/zero", filepath.Join(devs, "link")); err != nil {
@@ -156,7 +156,7 @@ func TestOptions(t *testing.T) {
 			name: "no kill for want of memory",
 			sh:   cgroup("memory/memory.oom_control") + " | head -n 1",
 			h: container.HostConfig{Resources: container.Resources{
-				OomKillDisable: &no,
+				OomKillDisable: &yes,
 				Memory:         8 << 20,
 			}},
 			want: "oom_kill_disable 1",
@@ -183,7 +183,7 @@ func TestOptions(t *testing.T) {
 		{
 			name: "cgroup's parent",
 			sh:   "grep -c '/shoalt-parent/' /proc/self/cgroup | head -c 1 | tr 1-9 y",
-			h:    container.HostConfig{Resources: container.Resources{CgroupParent: cgroupParent(l.dir) + "/shoalt-parent"}},
+			h:    container.HostConfig{Resources: container.Resources{CgroupParent: cgroupParent(fx.dir) + "/shoalt-parent"}},
 			want: "y",
 		},
 		{
@@ -248,7 +248,7 @@ func TestOptions(t *testing.T) {
 		}}}},
 	} {
 		var disk unix.Stat_t
-		unsupported := must(l.engine.host.FitResources(&x.r, false))
+		unsupported := must(fx.engine.host.FitResources(&x.r, false))
 		if len(unsupported) == 0 && unix.Stat("/dev/vda", &disk) == nil {
 			tests = append(tests, test{
 				name: x.file,
@@ -277,13 +277,13 @@ func TestOptions(t *testing.T) {
 
 // What only this host refuses, at the creation or the start.
 func TestBadHostOptions(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	swappiness := int64(101)
 	r := func(r container.Resources) container.HostConfig { return container.HostConfig{Resources: r} }
 	sec := func(opt string) container.HostConfig { return container.HostConfig{SecurityOpt: []string{opt}} }
 	for name, test := range map[string]struct {
-		h     container.HostConfig
-		words string
+		h       container.HostConfig
+		wantErr string
 	}{
 		"capability":    {container.HostConfig{CapAdd: []string{"FLY"}}, `invalid CapAdd: unknown capability: "CAP_FLY"`},
 		"dropped":       {container.HostConfig{CapDrop: []string{"FLY"}}, `invalid CapDrop: unknown capability: "CAP_FLY"`},
@@ -326,25 +326,25 @@ func TestBadHostOptions(t *testing.T) {
 		"cgroup's parent": {container.HostConfig{Runtime: "runsc"}, "unknown or invalid runtime name: runsc"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			before := len(must(l.engine.List(t.Context(), engine.ListOptions{All: true})))
+			before := len(must(fx.engine.List(t.Context(), engine.ListOptions{All: true})))
 			test.h.NetworkMode = "none"
-			_, _, err := l.engine.Create(t.Context(), engine.Spec{
+			_, _, err := fx.engine.Create(t.Context(), engine.Spec{
 				Config:     &container.Config{Image: "busybox:test"},
 				HostConfig: &test.h,
 			})
-			if err == nil || !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.words) {
-				t.Errorf("create: %v; want %q", err, test.words)
+			if err == nil || !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.wantErr) {
+				t.Errorf("create: %v; want %q", err, test.wantErr)
 			}
 
-			if after := len(must(l.engine.List(t.Context(), engine.ListOptions{All: true}))); after != before {
+			if after := len(must(fx.engine.List(t.Context(), engine.ListOptions{All: true}))); after != before {
 				t.Errorf("%d containers became %d", before, after)
 			}
 		})
 	}
 
 	for name, test := range map[string]struct {
-		h     container.HostConfig
-		words string
+		h       container.HostConfig
+		wantErr string
 	}{
 		"no such device": {r(container.Resources{Devices: []container.DeviceMapping{{
 			PathOnHost:        "/dev/nope",
@@ -372,9 +372,9 @@ func TestBadHostOptions(t *testing.T) {
 		}}}), "stat /dev/nope: no such file or directory"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"true"}}, HostConfig: &test.h})
-			if err := l.engine.Start(t.Context(), id); err == nil || !strings.Contains(err.Error(), test.words) {
-				t.Errorf("start: %v; want %q", err, test.words)
+			id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"true"}}, HostConfig: &test.h})
+			if err := fx.engine.Start(t.Context(), id); err == nil || !strings.Contains(err.Error(), test.wantErr) {
+				t.Errorf("start: %v; want %q", err, test.wantErr)
 			}
 		})
 	}
@@ -382,7 +382,7 @@ func TestBadHostOptions(t *testing.T) {
 	if !slices.Contains(SecurityOptions(""), "name=apparmor") {
 		h := sec("apparmor=docker-default")
 		h.NetworkMode = "none"
-		_, _, err := l.engine.Create(t.Context(), engine.Spec{
+		_, _, err := fx.engine.Create(t.Context(), engine.Spec{
 			Config:     &container.Config{Image: "busybox:test"},
 			HostConfig: &h,
 		})
@@ -394,9 +394,9 @@ func TestBadHostOptions(t *testing.T) {
 
 // A container that joins others' namespaces is in them.
 func TestJoin(t *testing.T) {
-	l := real(t)
-	l.leaksNothing(t)
-	donor := l.made(t, engine.Spec{
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
+	donor := fx.create(t, engine.Spec{
 		Name: "donor",
 		Config: &container.Config{
 			Hostname: "giver",
@@ -404,11 +404,11 @@ func TestJoin(t *testing.T) {
 		},
 		HostConfig: &container.HostConfig{IpcMode: "shareable", NetworkMode: "bridge"},
 	})
-	if err := l.engine.Start(t.Context(), donor); err != nil {
+	if err := fx.engine.Start(t.Context(), donor); err != nil {
 		t.Fatal(err)
 	}
 
-	i, err := l.engine.Inspect(t.Context(), donor)
+	i, err := fx.engine.Inspect(t.Context(), donor)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -423,7 +423,7 @@ func TestJoin(t *testing.T) {
 		want += link + "\n"
 	}
 
-	_, out := l.output(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c",
+	_, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c",
 		"for n in ipc net pid; do readlink /proc/self/ns/$n; done; hostname; grep -c giver /etc/hosts; until cat /dev/shm/gift 2>/dev/null; do :; done; echo taken > /dev/shm/thanks"}},
 		HostConfig: &container.HostConfig{
 			IpcMode:     "container:donor",
@@ -434,40 +434,40 @@ func TestJoin(t *testing.T) {
 		t.Errorf("the guest wrote %q; want %q", out, want)
 	}
 
-	if b, err := os.ReadFile(filepath.Join(l.engine.shmDir(donor), "thanks")); string(b) != "taken\n" {
+	if b, err := os.ReadFile(filepath.Join(fx.engine.shmDir(donor), "thanks")); string(b) != "taken\n" {
 		t.Errorf("the donor got %q, %v", b, err)
 	}
 
-	if err := l.engine.Kill(t.Context(), donor, ""); err != nil {
+	if err := fx.engine.Kill(t.Context(), donor, ""); err != nil {
 		t.Fatal(err)
 	}
 
-	if !poll(time.Minute, func() bool { _, err := os.Stat(l.engine.shmDir(donor)); return os.IsNotExist(err) }) {
+	if !poll(time.Minute, func() bool { _, err := os.Stat(fx.engine.shmDir(donor)); return os.IsNotExist(err) }) {
 		t.Error("the shared memory stays mounted")
 	}
 }
 
 // Start combines the parsed options with the container's current name and limits, whether or not Create cached them.
 func TestStartAfterUpdate(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	ctx := t.Context()
 	for _, name := range []string{"created", "loaded"} {
 		h := logConfig("json-file", "tag={{.Name}}")
 		h.CapDrop = []string{"ALL"}
 		const sh = "grep CapEff /proc/self/status; cat /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/pids.max"
-		id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", sh}}, HostConfig: &h})
+		id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", sh}}, HostConfig: &h})
 		if name == "loaded" {
-			l.engine.options.Delete(id) // as after a daemon restart
+			fx.engine.options.Delete(id) // as after a daemon restart
 		}
 
 		pids := int64(44)
-		_, err := l.engine.Update(ctx, id, container.UpdateConfig{Resources: container.Resources{PidsLimit: &pids}})
-		if err := errors.Join(err, l.engine.Rename(ctx, id, name), l.engine.Start(ctx, id)); err != nil {
+		_, err := fx.engine.Update(ctx, id, container.UpdateConfig{Resources: container.Resources{PidsLimit: &pids}})
+		if err := errors.Join(err, fx.engine.Rename(ctx, id, name), fx.engine.Start(ctx, id)); err != nil {
 			t.Fatal(err)
 		}
 
 		got := ""
-		err = l.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Follow: true, Tail: -1}, func(line engine.LogLine) error {
+		err = fx.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Follow: true, Tail: -1}, func(line engine.LogLine) error {
 			got += line.Attrs["tag"] + " " + string(line.Line)
 			return nil
 		})
@@ -475,10 +475,10 @@ func TestStartAfterUpdate(t *testing.T) {
 			t.Errorf("output %q, %v; want %q", got, err, want)
 		}
 
-		if err := l.engine.Remove(ctx, id, true); err != nil {
+		if err := fx.engine.Remove(ctx, id, true); err != nil {
 			t.Fatal(err)
 		}
-		if _, ok := l.engine.options.Load(id); ok {
+		if _, ok := fx.engine.options.Load(id); ok {
 			t.Errorf("%s: the options outlive the container", name)
 		}
 	}

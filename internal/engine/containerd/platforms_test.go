@@ -27,14 +27,14 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// strange is an architecture that this machine does not have.
-const strange = "riscv64"
+// foreignArch is an architecture that this machine does not have.
+const foreignArch = "riscv64"
 
 // pushIndex puts an image for this machine and for a strange one into the lab's registry.
-func (l *lab) pushIndex(t *testing.T, repo string) (ref string, index v1.ImageIndex) {
+func (fx *fixture) pushIndex(t *testing.T, repo string) (ref string, index v1.ImageIndex) {
 	t.Helper()
 	index = mutate.IndexMediaType(empty.Index, ggcr.OCIImageIndex)
-	for _, arch := range []string{runtime.GOARCH, strange} {
+	for _, arch := range []string{runtime.GOARCH, foreignArch} {
 		img, err := busybox(repo + arch)
 		if err != nil {
 			t.Fatal(err)
@@ -60,7 +60,7 @@ func (l *lab) pushIndex(t *testing.T, repo string) (ref string, index v1.ImageIn
 		})
 	}
 
-	ref = l.registry + "/" + repo
+	ref = fx.registry + "/" + repo
 	n, err := name.ParseReference(ref, name.Insecure)
 	if err != nil {
 		t.Fatal(err)
@@ -75,9 +75,9 @@ func (l *lab) pushIndex(t *testing.T, repo string) (ref string, index v1.ImageIn
 
 // What is said of an image of which only another architecture is here, and of both.
 func TestPlatforms(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	ctx := t.Context()
-	ref, index := l.pushIndex(t, "many/arches:1")
+	ref, index := fx.pushIndex(t, "many/arches:1")
 	digest, err := index.Digest()
 	if err != nil {
 		t.Fatal(err)
@@ -88,37 +88,37 @@ func TestPlatforms(t *testing.T) {
 		Architecture: runtime.GOARCH,
 	}, &ocispec.Platform{
 		OS:           "linux",
-		Architecture: strange,
+		Architecture: foreignArch,
 	}
 	missing := &ocispec.Platform{OS: "linux", Architecture: "s390x"}
 	lacks := func(p *ocispec.Platform) string {
 		return fmt.Sprintf("image with reference %s was found but does not provide the specified platform (linux/%s)", ref, p.Architecture)
 	}
-	err = l.engine.Pull(ctx, ref, engine.PullOptions{Platform: missing}, nil)
+	err = fx.engine.Pull(ctx, ref, engine.PullOptions{Platform: missing}, nil)
 	if !errdefs.IsNotFound(err) || !strings.HasPrefix(err.Error(), "no matching manifest for linux/s390x in the manifest list entries") {
 		t.Errorf("a platform that the index lacks: %v", err)
 	}
 
-	if err := l.engine.Pull(ctx, ref, engine.PullOptions{Platform: other}, nil); err != nil {
+	if err := fx.engine.Pull(ctx, ref, engine.PullOptions{Platform: other}, nil); err != nil {
 		t.Fatal(err)
 	}
 
 	t.Cleanup(func() {
-		if _, err := l.engine.RemoveImage(t.Context(), ref, true); err != nil && !errdefs.IsNotFound(err) && !errors.Is(err, t.Context().Err()) {
+		if _, err := fx.engine.RemoveImage(t.Context(), ref, true); err != nil && !errdefs.IsNotFound(err) && !errors.Is(err, t.Context().Err()) {
 			t.Error(err)
 		}
 	})
-	i, err := l.engine.InspectImage(ctx, ref, nil)
-	if err != nil || i.Architecture != strange || i.ID != digest.String() {
+	i, err := fx.engine.InspectImage(ctx, ref, nil)
+	if err != nil || i.Architecture != foreignArch || i.ID != digest.String() {
 		t.Fatalf("inspect: %+v, %v", i, err)
 	}
 
-	if _, err = l.engine.InspectImage(ctx, ref, host); !errdefs.IsNotFound(err) || err.Error() != lacks(host) {
+	if _, err = fx.engine.InspectImage(ctx, ref, host); !errdefs.IsNotFound(err) || err.Error() != lacks(host) {
 		t.Errorf("inspect --platform: %v", err)
 	}
 
 	none := &container.HostConfig{NetworkMode: "none"}
-	_, _, err = l.engine.Create(ctx, engine.Spec{
+	_, _, err = fx.engine.Create(ctx, engine.Spec{
 		Config:     &container.Config{Image: ref},
 		HostConfig: none,
 		Platform:   "linux/" + runtime.GOARCH,
@@ -127,111 +127,111 @@ func TestPlatforms(t *testing.T) {
 		t.Errorf("create --platform: %v", err)
 	}
 
-	_, warnings, err := l.engine.Create(ctx, engine.Spec{
+	_, warnings, err := fx.engine.Create(ctx, engine.Spec{
 		Name:       "stranger",
 		Config:     &container.Config{Image: ref},
 		HostConfig: none,
 	})
-	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "platform (linux/"+strange+") does not match the detected host platform") {
+	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "platform (linux/"+foreignArch+") does not match the detected host platform") {
 		t.Errorf("create: warnings %q, %v", warnings, err)
 	}
 
 	if err == nil {
-		if err := l.engine.Remove(ctx, "stranger", true); err != nil {
+		if err := fx.engine.Remove(ctx, "stranger", true); err != nil {
 			t.Error(err)
 		}
 	}
 
 	// Of an index that is not complete, the manifest goes.
-	copied := l.registry + "/many/copies:1"
-	if err := l.engine.TagImage(ctx, ref, copied); err != nil {
+	copied := fx.registry + "/many/copies:1"
+	if err := fx.engine.TagImage(ctx, ref, copied); err != nil {
 		t.Fatal(err)
 	}
 
-	var said []jsonstream.Message
-	if err := l.engine.Push(ctx, copied, engine.PushOptions{}, func(m jsonstream.Message) { said = append(said, m) }); err != nil {
+	var output []jsonstream.Message
+	if err := fx.engine.Push(ctx, copied, engine.PushOptions{}, func(m jsonstream.Message) { output = append(output, m) }); err != nil {
 		t.Fatal(err)
 	}
 
-	if !slices.ContainsFunc(said, func(m jsonstream.Message) bool {
+	if !slices.ContainsFunc(output, func(m jsonstream.Message) bool {
 		return m.Aux != nil && strings.Contains(string(*m.Aux), `"manifestPushedInsteadOfIndex":true`)
 	}) {
-		t.Errorf("the push did not say that it left something out: %+v", said)
+		t.Errorf("the push did not say that it left something out: %+v", output)
 	}
 
-	d, err := l.engine.Distribution(ctx, copied, nil)
-	if err != nil || d.Descriptor.Digest.String() == digest.String() || len(d.Platforms) != 1 || d.Platforms[0].Architecture != strange {
+	d, err := fx.engine.Distribution(ctx, copied, nil)
+	if err != nil || d.Descriptor.Digest.String() == digest.String() || len(d.Platforms) != 1 || d.Platforms[0].Architecture != foreignArch {
 		t.Errorf("what was pushed: %+v, %v", d, err)
 	}
 
-	if err := l.engine.Push(ctx, copied, engine.PushOptions{Platform: host}, nil); !errdefs.IsNotFound(err) || !strings.HasSuffix(err.Error(), "does not provide the specified platform (linux/"+runtime.GOARCH+")") {
+	if err := fx.engine.Push(ctx, copied, engine.PushOptions{Platform: host}, nil); !errdefs.IsNotFound(err) || !strings.HasSuffix(err.Error(), "does not provide the specified platform (linux/"+runtime.GOARCH+")") {
 		t.Errorf("push --platform: %v", err)
 	}
 
-	err = l.engine.Save(ctx, []string{ref}, []ocispec.Platform{*host}, io.Discard)
+	err = fx.engine.Save(ctx, []string{ref}, []ocispec.Platform{*host}, io.Discard)
 	if !errdefs.IsNotFound(err) || err.Error() != lacks(host) {
 		t.Errorf("save --platform: %v", err)
 	}
 
 	// Both are here: all of it goes.
-	if err := l.engine.Pull(ctx, ref, engine.PullOptions{}, nil); err != nil {
+	if err := fx.engine.Pull(ctx, ref, engine.PullOptions{}, nil); err != nil {
 		t.Fatal(err)
 	}
 
-	if i, err = l.engine.InspectImage(ctx, ref, nil); err != nil || i.Architecture != runtime.GOARCH {
+	if i, err = fx.engine.InspectImage(ctx, ref, nil); err != nil || i.Architecture != runtime.GOARCH {
 		t.Errorf("inspect: %+v, %v", i, err)
 	}
 
-	if i, err = l.engine.InspectImage(ctx, ref, other); err != nil || i.Architecture != strange {
+	if i, err = fx.engine.InspectImage(ctx, ref, other); err != nil || i.Architecture != foreignArch {
 		t.Errorf("inspect --platform: %+v, %v", i, err)
 	}
 
-	if code, out := l.output(t, engine.Spec{Config: &container.Config{
+	if code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{
 		Image: ref,
 		Cmd:   []string{"cat", "/etc/mark"},
 	}}); code != 0 || strings.TrimSpace(out) != "many/arches:1"+runtime.GOARCH {
 		t.Errorf("run: %d %q", code, out)
 	}
 
-	if err := l.engine.Push(ctx, copied, engine.PushOptions{}, nil); err != nil {
+	if err := fx.engine.Push(ctx, copied, engine.PushOptions{}, nil); err != nil {
 		t.Fatal(err)
 	}
 
-	if d, err = l.engine.Distribution(ctx, copied, nil); err != nil || d.Descriptor.Digest.String() != digest.String() || len(d.Platforms) != 2 {
+	if d, err = fx.engine.Distribution(ctx, copied, nil); err != nil || d.Descriptor.Digest.String() != digest.String() || len(d.Platforms) != 2 {
 		t.Errorf("what was pushed: %+v, %v", d, err)
 	}
 
-	if _, err := l.engine.RemoveImage(ctx, copied, false); err != nil {
+	if _, err := fx.engine.RemoveImage(ctx, copied, false); err != nil {
 		t.Error(err)
 	}
 }
 
 // What we save is an OCI layout and what `docker load` reads, and loading it gives back the names and the digests.
 func TestSaveAndLoad(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	ctx := t.Context()
-	ref, _ := l.pushIndex(t, "saved/arches:2")
-	other := ocispec.Platform{OS: "linux", Architecture: strange}
+	ref, _ := fx.pushIndex(t, "saved/arches:2")
+	other := ocispec.Platform{OS: "linux", Architecture: foreignArch}
 	one, err := busybox("one to be saved")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	single := l.push(t, "saved/one:1", one)
+	single := fx.push(t, "saved/one:1", one)
 	for r, p := range map[string]*ocispec.Platform{ref: &other, single: nil} {
-		if err := l.engine.Pull(ctx, r, engine.PullOptions{Platform: p}, nil); err != nil {
+		if err := fx.engine.Pull(ctx, r, engine.PullOptions{Platform: p}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if err := l.engine.TagImage(ctx, single, "saved:again"); err != nil {
+	if err := fx.engine.TagImage(ctx, single, "saved:again"); err != nil {
 		t.Fatal(err)
 	}
 
 	refs := []string{ref, single, "saved:again"}
 	ids := map[string]string{}
 	for _, r := range refs {
-		i, err := l.engine.InspectImage(ctx, r, nil)
+		i, err := fx.engine.InspectImage(ctx, r, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -240,7 +240,7 @@ func TestSaveAndLoad(t *testing.T) {
 	}
 
 	var b bytes.Buffer
-	if err := l.engine.Save(ctx, refs, nil, &b); err != nil {
+	if err := fx.engine.Save(ctx, refs, nil, &b); err != nil {
 		t.Fatal(err)
 	}
 
@@ -283,12 +283,12 @@ func TestSaveAndLoad(t *testing.T) {
 	}
 
 	for _, r := range refs {
-		if _, err := l.engine.RemoveImage(ctx, r, false); err != nil {
+		if _, err := fx.engine.RemoveImage(ctx, r, false); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	names, err := l.engine.Load(ctx, bytes.NewReader(b.Bytes()))
+	names, err := fx.engine.Load(ctx, bytes.NewReader(b.Bytes()))
 	slices.Sort(names)
 	slices.Sort(refs)
 	if err != nil || !slices.Equal(names, refs) {
@@ -296,13 +296,13 @@ func TestSaveAndLoad(t *testing.T) {
 	}
 
 	// Two indexes with no platform in common: each keeps what it has, and there is no one platform for manifest.json.
-	here, _ := l.pushIndex(t, "saved/here:3")
-	if err := l.engine.Pull(ctx, here, engine.PullOptions{}, nil); err != nil {
+	here, _ := fx.pushIndex(t, "saved/here:3")
+	if err := fx.engine.Pull(ctx, here, engine.PullOptions{}, nil); err != nil {
 		t.Fatal(err)
 	}
 
 	b.Reset()
-	if err := l.engine.Save(ctx, []string{ref, here}, nil, &b); err != nil {
+	if err := fx.engine.Save(ctx, []string{ref, here}, nil, &b); err != nil {
 		t.Fatal(err)
 	}
 
@@ -310,20 +310,20 @@ func TestSaveAndLoad(t *testing.T) {
 		t.Error("manifest.json names what is not here")
 	}
 
-	if names, err := l.engine.Load(ctx, &b); err != nil || !slices.Equal(names, []string{ref, here}) {
+	if names, err := fx.engine.Load(ctx, &b); err != nil || !slices.Equal(names, []string{ref, here}) {
 		t.Errorf("loaded %q, %v", names, err)
 	}
 
-	if _, err := l.engine.RemoveImage(ctx, here, false); err != nil {
+	if _, err := fx.engine.RemoveImage(ctx, here, false); err != nil {
 		t.Error(err)
 	}
 
 	for _, r := range refs {
-		if i, err := l.engine.InspectImage(ctx, r, nil); err != nil || i.ID != ids[r] {
+		if i, err := fx.engine.InspectImage(ctx, r, nil); err != nil || i.ID != ids[r] {
 			t.Errorf("%s is %v; want %s; %v", r, i, ids[r], err)
 		}
 
-		if _, err := l.engine.RemoveImage(ctx, r, false); err != nil {
+		if _, err := fx.engine.RemoveImage(ctx, r, false); err != nil {
 			t.Error(err)
 		}
 	}

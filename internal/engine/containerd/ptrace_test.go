@@ -11,13 +11,13 @@ import (
 
 // A process that calls PTRACE_TRACEME makes its parent, the shim or shoal-init, its tracer.
 func TestPtraceStopIsNoExit(t *testing.T) {
-	l := real(t)
-	bind := l.buildTestProgram(t, "traced")
+	fx := sharedFixture(t)
+	bind := fx.buildTestProgram(t, "traced")
 
 	for _, withInit := range []bool{false, true} {
 		for _, cause := range []string{"signal", "exec"} {
 			t.Run(fmt.Sprintf("%s,init=%t", cause, withInit), func(t *testing.T) {
-				code, out := l.output(t, engine.Spec{
+				code, out := fx.runToExit(t, engine.Spec{
 					Config:     &container.Config{Cmd: []string{"/traced/traced", cause}},
 					HostConfig: &container.HostConfig{Binds: []string{bind}, Init: &withInit},
 				})

@@ -11,12 +11,12 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// resumesAtOnce is how many containers start at the same time when the daemon does.
-const resumesAtOnce = 4
+// maxConcurrentResumes is how many containers start at the same time when the daemon does.
+const maxConcurrentResumes = 4
 
-// resume starts what the daemon is to start with, and removes what was to go when it ended while no daemon looked.
-func (e *Engine) resume(ctx context.Context, g *errgroup.Group) {
-	slots := make(chan struct{}, resumesAtOnce)
+// resumeContainers starts what the daemon is to start with, and removes what was to go when it ended while no daemon looked.
+func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
+	slots := make(chan struct{}, maxConcurrentResumes)
 	all := e.ledger.All()
 	started := map[string]chan struct{}{} // closed when a container has been started, or could not be
 	for _, c := range all {
@@ -33,9 +33,9 @@ func (e *Engine) resume(ctx context.Context, g *errgroup.Group) {
 			g.Go(func() error {
 				defer close(started[c.ID])
 				for _, id := range ledger.Donors(c) { // first those whose namespaces it joins
-					if first := started[id]; first != nil && id != c.ID {
+					if donorStarted := started[id]; donorStarted != nil && id != c.ID {
 						select {
-						case <-first:
+						case <-donorStarted:
 						case <-ctx.Done():
 							return nil
 						}
@@ -51,14 +51,14 @@ func (e *Engine) resume(ctx context.Context, g *errgroup.Group) {
 				return nil
 			})
 		case c.Again(c):
-			g.Go(func() error { e.again(ctx, c.ID); return nil })
+			g.Go(func() error { e.restartByPolicy(ctx, c.ID); return nil })
 		}
 	}
 }
 
-// again starts a container that its policy restarts, after its delay, unless a user was quicker. For any other it
+// restartByPolicy starts a container that its policy restarts, after its delay, unless a user was quicker. For any other it
 // does nothing.
-func (e *Engine) again(ctx context.Context, id string) {
+func (e *Engine) restartByPolicy(ctx context.Context, id string) {
 	planned, err := e.ledger.Find(id)
 	if err != nil || !planned.Again(planned) {
 		return
@@ -85,7 +85,7 @@ func (e *Engine) again(ctx context.Context, id string) {
 	err = e.startLocked(ctx, c, true)
 	unlock()
 	if err == nil {
-		e.relink(ctx, id)
+		e.updateLinkedHosts(ctx, id)
 	} else if ctx.Err() == nil {
 		e.cfg.Log.Warn("cannot restart a container", "container", id, "error", err)
 	}

@@ -15,13 +15,13 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// program is the path of the OCI runtime of that name, which is one of Docker's for runc or one of the configuration's.
-func (c *Config) program(runtime string) (path string, err error) {
+// runtimePath is the path of the OCI runtime of that name, which is one of Docker's for runc or one of the configuration's.
+func (c *Config) runtimePath(runtime string) (path string, err error) {
 	switch argv := c.Runtimes[runtime]; {
 	case len(argv) == 1:
 		return argv[0], nil
 	case len(argv) > 1:
-		return c.wrapper(runtime), nil
+		return c.wrapperPath(runtime), nil
 	case runtime == "" || runtime == ocispec.DefaultRuntime || runtime == "io.containerd.runc.v2":
 		return c.Runtime, nil
 	}
@@ -29,8 +29,8 @@ func (c *Config) program(runtime string) (path string, err error) {
 	return "", ledger.Errorf(errdefs.ErrInvalidArgument, "unknown or invalid runtime name: %s", runtime)
 }
 
-// wrapper is the script of a runtime with arguments: the shim knows programs only.
-func (c *Config) wrapper(runtime string) string { return filepath.Join(c.State, "rt", runtime) }
+// wrapperPath is the script of a runtime with arguments: the shim knows programs only.
+func (c *Config) wrapperPath(runtime string) string { return filepath.Join(c.State, "rt", runtime) }
 
 // checkRuntimes refuses a default that there is not, and names that are no file's.
 func (c *Config) checkRuntimes() error {
@@ -43,7 +43,7 @@ func (c *Config) checkRuntimes() error {
 		}
 	}
 
-	if _, err := c.program(c.DefaultRuntime); err != nil {
+	if _, err := c.runtimePath(c.DefaultRuntime); err != nil {
 		return fmt.Errorf("specified default runtime '%s' does not exist", c.DefaultRuntime)
 	}
 
@@ -52,7 +52,7 @@ func (c *Config) checkRuntimes() error {
 
 // writeWrappers makes the scripts anew.
 func (c *Config) writeWrappers() error {
-	dir := filepath.Dir(c.wrapper("x"))
+	dir := filepath.Dir(c.wrapperPath("x"))
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (c *Config) writeWrappers() error {
 			line += " '" + strings.ReplaceAll(a, "'", `'\''`) + "'"
 		}
 
-		if err := os.WriteFile(c.wrapper(name), []byte("#!/bin/sh\n"+line+` "$@"`+"\n"), 0o700); err != nil {
+		if err := os.WriteFile(c.wrapperPath(name), []byte("#!/bin/sh\n"+line+` "$@"`+"\n"), 0o700); err != nil {
 			return err
 		}
 	}
@@ -78,8 +78,8 @@ func (c *Config) writeWrappers() error {
 	return nil
 }
 
-// withDefaults fills in what the daemon's configuration gives containers that do not say. h is the caller's own.
-func (c *Config) withDefaults(h *container.HostConfig) {
+// applyDefaults fills in what the daemon's configuration gives containers that do not say. h is the caller's own.
+func (c *Config) applyDefaults(h *container.HostConfig) {
 	if h.Runtime == "" {
 		h.Runtime = c.DefaultRuntime
 	}
@@ -120,19 +120,19 @@ func (c *Config) withDefaults(h *container.HostConfig) {
 
 	h.SecurityOpt = slices.Clone(h.SecurityOpt)
 	for _, o := range d.SecurityOpt {
-		key := optionName(o)
+		key := securityOptName(o)
 		if key == "seccomp" && h.Privileged { // a privileged container has no profile
 			continue
 		}
 
-		if !slices.ContainsFunc(h.SecurityOpt, func(own string) bool { return optionName(own) == key }) {
+		if !slices.ContainsFunc(h.SecurityOpt, func(own string) bool { return securityOptName(own) == key }) {
 			h.SecurityOpt = append(h.SecurityOpt, o)
 		}
 	}
 }
 
-// optionName is the name of a security option, which may be followed by "=" or, of old, ":".
-func optionName(o string) string {
+// securityOptName is the name of a security option, which may be followed by "=" or, of old, ":".
+func securityOptName(o string) string {
 	if i := strings.IndexAny(o, "=:"); i >= 0 {
 		return o[:i]
 	}

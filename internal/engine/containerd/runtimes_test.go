@@ -15,7 +15,7 @@ import (
 
 // What the daemon's configuration says of runtimes and defaults holds for containers that say nothing else.
 func TestDefaults(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	own, err := exec.LookPath("runc")
 	if err != nil {
 		t.Fatal(err)
@@ -27,9 +27,9 @@ func TestDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	was := l.engine.cfg
-	t.Cleanup(func() { l.engine.cfg = was })
-	c := &l.engine.cfg
+	saved := fx.engine.cfg
+	t.Cleanup(func() { fx.engine.cfg = saved })
+	c := &fx.engine.cfg
 	c.Runtimes, c.DefaultRuntime = map[string][]string{"wrapped": {script, "it's"}}, "wrapped"
 	c.Defaults = &container.HostConfig{
 		ShmSize:     1 << 20,
@@ -54,7 +54,7 @@ func TestDefaults(t *testing.T) {
 	}
 
 	ask := []string{"sh", "-c", "ulimit -n; grep NoNewPrivs /proc/self/status; df -k /dev/shm | tail -n 1 | tr -s ' ' | cut -d' ' -f2; grep -c 192.0.2.7 /etc/resolv.conf"}
-	if _, got := l.output(t, engine.Spec{Config: &container.Config{Cmd: ask}}); got != "77\nNoNewPrivs:\t1\n1024\n1\n" {
+	if _, got := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: ask}}); got != "77\nNoNewPrivs:\t1\n1024\n1\n" {
 		t.Errorf("by default: %q", got)
 	}
 
@@ -73,7 +73,7 @@ func TestDefaults(t *testing.T) {
 		SecurityOpt: []string{"no-new-privileges=false"},
 		Resources:   container.Resources{Ulimits: []*container.Ulimit{{Name: "nofile", Soft: 66, Hard: 66}}},
 	}
-	if _, got := l.output(t, engine.Spec{
+	if _, got := fx.runToExit(t, engine.Spec{
 		Config:     &container.Config{Cmd: ask},
 		HostConfig: h,
 	}); got != "66\nNoNewPrivs:\t0\n2048\n0\n" {

@@ -16,9 +16,9 @@ import (
 )
 
 // buildTestProgram builds testdata/NAME once and returns a bind that makes it /NAME/NAME in a container.
-func (l *lab) buildTestProgram(t *testing.T, name string) string {
+func (fx *fixture) buildTestProgram(t *testing.T, name string) string {
 	t.Helper()
-	dir := filepath.Join(l.dir, name)
+	dir := filepath.Join(fx.dir, name)
 	if _, err := os.Stat(dir); err != nil {
 		cmd := exec.Command("go", "build", "-o", filepath.Join(dir, name), "./testdata/"+name)
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -31,27 +31,27 @@ func (l *lab) buildTestProgram(t *testing.T, name string) string {
 }
 
 // probe runs testdata/probe in a container with these settings and returns what it says, by name.
-func (l *lab) probe(t *testing.T, h container.HostConfig) map[string]string {
+func (fx *fixture) probe(t *testing.T, h container.HostConfig) map[string]string {
 	t.Helper()
-	h.Binds = append(h.Binds, l.buildTestProgram(t, "probe"))
-	code, out := l.output(t, engine.Spec{Config: &container.Config{Cmd: []string{"/probe/probe"}}, HostConfig: &h})
+	h.Binds = append(h.Binds, fx.buildTestProgram(t, "probe"))
+	code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: []string{"/probe/probe"}}, HostConfig: &h})
 	if code != 0 {
 		t.Fatalf("the probe ended with %d: %s", code, out)
 	}
 
-	said := map[string]string{}
+	output := map[string]string{}
 	for line := range strings.Lines(out) {
 		if i := strings.LastIndex(line, " "); i > 0 {
-			said[line[:i]] = strings.TrimSpace(line[i:])
+			output[line[:i]] = strings.TrimSpace(line[i:])
 		}
 	}
 
-	return said
+	return output
 }
 
 // What Docker's sandbox answers by default: seccomp's EPERM, the devices' EPERM, read-only and masked paths.
 func TestSandbox(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	const refused = "EPERM"
 	want := map[string]string{
 		"clone3": "ENOSYS", "clone of a user namespace": refused, "unshare of a mount namespace": refused,
@@ -66,7 +66,7 @@ func TestSandbox(t *testing.T) {
 		want[call] = refused
 	}
 
-	got := l.probe(t, container.HostConfig{})
+	got := fx.probe(t, container.HostConfig{})
 	for name, answer := range got {
 		switch {
 		case strings.HasPrefix(name, "write to /proc/"), strings.HasPrefix(name, "write to /sys/"):
@@ -85,7 +85,7 @@ func TestSandbox(t *testing.T) {
 	}
 
 	// Without the filter the same calls get elsewhere, so it was the filter that answered.
-	open := l.probe(t, container.HostConfig{SecurityOpt: []string{"seccomp=unconfined", "no-new-privileges=true"}})
+	open := fx.probe(t, container.HostConfig{SecurityOpt: []string{"seccomp=unconfined", "no-new-privileges=true"}})
 	for name, answer := range map[string]string{"clone of a user namespace": "done", "personality without random addresses": "done", "no new privileges": "1",
 		"open of that disk": refused, "open of that memory": refused} {
 		if open[name] != answer {
@@ -100,7 +100,7 @@ func TestSandbox(t *testing.T) {
 	}
 
 	// A privileged container is not confined.
-	all := l.probe(t, container.HostConfig{Privileged: true})
+	all := fx.probe(t, container.HostConfig{Privileged: true})
 	for _, name := range []string{"open of that disk", "open of that memory", "open of that log"} { // there need be no such disk
 		if all[name] == refused {
 			t.Errorf("privileged, %s: %s", name, all[name])
@@ -119,8 +119,8 @@ func TestSandbox(t *testing.T) {
 }
 
 // What a container sees of its own confinement: capabilities, mounts, devices, and nothing of the daemon's.
-func TestSandboxSight(t *testing.T) {
-	l := real(t)
+func TestSandboxFromInside(t *testing.T) {
+	fx := sharedFixture(t)
 	// The daemon's own score for the kernel's want of memory, -500 as installed, is not its containers'. (A negative one
 	// needs a privilege that the tests may lack.)
 	const score = "/proc/self/oom_score_adj"
@@ -133,14 +133,14 @@ func TestSandboxSight(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	sight := func(sh string, h container.HostConfig) string {
+	run := func(sh string, h container.HostConfig) string {
 		t.Helper()
-		_, out := l.output(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", sh}}, HostConfig: &h})
+		_, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", sh}}, HostConfig: &h})
 		return out
 	}
-	is := func(path string) bool { _, err := os.Stat(path); return err == nil }
+	exists := func(path string) bool { _, err := os.Stat(path); return err == nil }
 	core := ""
-	if is("/proc/kcore") { // a link to it, if the kernel has one
+	if exists("/proc/kcore") { // a link to it, if the kernel has one
 		core = "core\n"
 	}
 
@@ -180,14 +180,14 @@ func TestSandboxSight(t *testing.T) {
 			h:    container.HostConfig{MaskedPaths: []string{}, ReadonlyPaths: []string{}},
 		},
 	} {
-		if got := sight(test.sh, test.h); got != test.want {
+		if got := run(test.sh, test.h); got != test.want {
 			t.Errorf("%s: %q; want %q", test.name, got, test.want)
 		}
 	}
 
 	// Type and flags of every mount that Docker makes.
 	got := map[string]string{}
-	for line := range strings.Lines(sight("cat /proc/self/mounts", container.HostConfig{})) {
+	for line := range strings.Lines(run("cat /proc/self/mounts", container.HostConfig{})) {
 		f := strings.Fields(line)
 		if strings.HasPrefix(f[1], "/etc/") || f[1] == "/" || strings.HasPrefix(f[1], "/sys/fs/cgroup/") {
 			continue
@@ -209,7 +209,7 @@ func TestSandboxSight(t *testing.T) {
 		"/sys":        "sysfs ro,nosuid,nodev,noexec,relatime",
 	}
 	for _, p := range []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"} {
-		if !is(p) {
+		if !exists(p) {
 			continue
 		}
 
@@ -218,7 +218,7 @@ func TestSandboxSight(t *testing.T) {
 
 	for p, m := range maps.Clone(got) {
 		switch {
-		case slices.Contains(l.engine.host.WithDefaults(&container.HostConfig{}).MaskedPaths, p):
+		case slices.Contains(fx.engine.host.WithDefaults(&container.HostConfig{}).MaskedPaths, p):
 			if !strings.HasPrefix(m, "tmpfs ro,") && !strings.HasPrefix(m, "tmpfs rw,nosuid") { // a folder is masked by an empty one, a file by null
 				t.Errorf("%s is masked by %s", p, m)
 			}

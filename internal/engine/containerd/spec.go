@@ -29,12 +29,12 @@ func (e *Engine) buildSpec(ctx context.Context, c *ledger.Container, opts ocispe
 
 	return b.Build(ctx, c, opts, ocispec.Paths{
 		Cgroup: e.cgroupPath(c),
-		Layers: layers(rootfs),
+		Layers: layerDirs(rootfs),
 		Etc:    e.etcDir(c),
 		Shm:    shm,
 		Volume: func(i int) string { return e.volumeSource(c, i) },
-		File:   func(i int) string { return e.filePath(c.ID, i) },
-		Bind:   e.onHost,
+		File:   func(i int) string { return e.secretPath(c.ID, i) },
+		Bind:   e.resolveBindSource,
 	})
 }
 
@@ -49,8 +49,8 @@ func (e *Engine) cgroupPath(c *ledger.Container) string {
 	return path.Join("/", parent, c.ID)
 }
 
-// layers are the folders of a root file system, the topmost first.
-func layers(rootfs []mount.Mount) []string {
+// layerDirs are the folders of a root file system, the topmost first.
+func layerDirs(rootfs []mount.Mount) []string {
 	var dirs []string
 	for _, m := range rootfs {
 		if m.Type == "bind" {

@@ -35,7 +35,7 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 
 	err = readCgroups("/", c.State.Pid, s)
 	if err == nil {
-		s.CPUStats.SystemUsage, err = systemCPU("/proc/stat")
+		s.CPUStats.SystemUsage, err = readSystemCPU("/proc/stat")
 	}
 
 	if err == nil && e.usesSandbox(c) {
@@ -68,7 +68,7 @@ func readCgroups(root string, pid int, s *container.StatsResponse) error {
 	}
 
 	base := filepath.Join(root, "sys/fs/cgroup")
-	v1, readers := false, readersV1()
+	v1, readers := false, cgroupV1Readers()
 	for line := range strings.Lines(string(b)) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(f) < 3 {
@@ -87,23 +87,23 @@ func readCgroups(root string, pid int, s *container.StatsResponse) error {
 
 	for line := range strings.Lines(string(b)) {
 		if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok && !v1 {
-			return readV2(filepath.Join(base, path), s)
+			return readCgroupV2(filepath.Join(base, path), s)
 		}
 	}
 
 	return nil
 }
 
-// readersV1 reads the cgroup of each controller.
-func readersV1() map[string]func(dir string, s *container.StatsResponse) error {
+// cgroupV1Readers reads the cgroup of each controller.
+func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) error {
 	return map[string]func(dir string, s *container.StatsResponse) error{
 		"cpuacct": func(dir string, s *container.StatsResponse) (err error) {
 			u := &s.CPUStats.CPUUsage
-			if u.TotalUsage, err = number(dir, "cpuacct.usage"); err != nil {
+			if u.TotalUsage, err = readUint(dir, "cpuacct.usage"); err != nil {
 				return err
 			}
 
-			split, err := pairs(dir, "cpuacct.stat")
+			split, err := readKeyValues(dir, "cpuacct.stat")
 			if err != nil {
 				return err
 			}
@@ -118,7 +118,7 @@ func readersV1() map[string]func(dir string, s *container.StatsResponse) error {
 			return err
 		},
 		"cpu": func(dir string, s *container.StatsResponse) error {
-			m, err := pairs(dir, "cpu.stat")
+			m, err := readKeyValues(dir, "cpu.stat")
 			s.CPUStats.ThrottlingData = container.ThrottlingData{
 				Periods:          m["nr_periods"],
 				ThrottledPeriods: m["nr_throttled"],
@@ -129,16 +129,16 @@ func readersV1() map[string]func(dir string, s *container.StatsResponse) error {
 		"memory": func(dir string, s *container.StatsResponse) (err error) {
 			m := &s.MemoryStats
 			for name, field := range map[string]*uint64{"usage": &m.Usage, "max_usage": &m.MaxUsage, "limit": &m.Limit} {
-				if *field, err = number(dir, "memory."+name+"_in_bytes"); err != nil {
+				if *field, err = readUint(dir, "memory."+name+"_in_bytes"); err != nil {
 					return err
 				}
 			}
 
-			if m.Failcnt, err = number(dir, "memory.failcnt"); err != nil {
+			if m.Failcnt, err = readUint(dir, "memory.failcnt"); err != nil {
 				return err
 			}
 
-			m.Stats, err = pairs(dir, "memory.stat")
+			m.Stats, err = readKeyValues(dir, "memory.stat")
 			return err
 		},
 		"pids": readPids,
@@ -148,8 +148,8 @@ func readersV1() map[string]func(dir string, s *container.StatsResponse) error {
 				"blkio.throttle.io_service_bytes": &s.BlkioStats.IoServiceBytesRecursive,
 				"blkio.throttle.io_serviced":      &s.BlkioStats.IoServicedRecursive,
 			} {
-				if *field, err = blkioV1(filepath.Join(dir, file+"_recursive")); errors.Is(err, fs.ErrNotExist) {
-					*field, err = blkioV1(filepath.Join(dir, file))
+				if *field, err = readBlkioV1(filepath.Join(dir, file+"_recursive")); errors.Is(err, fs.ErrNotExist) {
+					*field, err = readBlkioV1(filepath.Join(dir, file))
 				}
 
 				if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -163,14 +163,14 @@ func readersV1() map[string]func(dir string, s *container.StatsResponse) error {
 }
 
 func readPids(dir string, s *container.StatsResponse) (err error) {
-	if s.PidsStats.Current, err = number(dir, "pids.current"); err == nil {
-		s.PidsStats.Limit, err = number(dir, "pids.max")
+	if s.PidsStats.Current, err = readUint(dir, "pids.current"); err == nil {
+		s.PidsStats.Limit, err = readUint(dir, "pids.max")
 	}
 	return err
 }
 
-// readV2 reads a cgroup of the unified hierarchy. A controller that is not enabled has no files.
-func readV2(dir string, s *container.StatsResponse) error {
+// readCgroupV2 reads a cgroup of the unified hierarchy. A controller that is not enabled has no files.
+func readCgroupV2(dir string, s *container.StatsResponse) error {
 	optional := func(err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
@@ -178,7 +178,7 @@ func readV2(dir string, s *container.StatsResponse) error {
 
 		return err
 	}
-	cpu, err := pairs(dir, "cpu.stat")
+	cpu, err := readKeyValues(dir, "cpu.stat")
 	if err != nil {
 		return err
 	}
@@ -195,17 +195,17 @@ func readV2(dir string, s *container.StatsResponse) error {
 		ThrottledTime:    cpu["throttled_usec"] * usec,
 	}
 	m := &s.MemoryStats
-	if m.Usage, err = number(dir, "memory.current"); optional(err) != nil {
+	if m.Usage, err = readUint(dir, "memory.current"); optional(err) != nil {
 		return err
 	}
-	if m.Limit, err = number(dir, "memory.max"); optional(err) != nil {
+	if m.Limit, err = readUint(dir, "memory.max"); optional(err) != nil {
 		return err
 	}
-	if m.Stats, err = pairs(dir, "memory.stat"); optional(err) != nil {
+	if m.Stats, err = readKeyValues(dir, "memory.stat"); optional(err) != nil {
 		return err
 	}
 
-	events, err := pairs(dir, "memory.events")
+	events, err := readKeyValues(dir, "memory.events")
 	if optional(err) != nil {
 		return err
 	}
@@ -215,12 +215,12 @@ func readV2(dir string, s *container.StatsResponse) error {
 		return err
 	}
 
-	s.BlkioStats.IoServiceBytesRecursive, err = ioV2(filepath.Join(dir, "io.stat"))
+	s.BlkioStats.IoServiceBytesRecursive, err = readIOStatV2(filepath.Join(dir, "io.stat"))
 	return optional(err)
 }
 
-// number reads a file of one number; "max" is 0.
-func number(dir, file string) (uint64, error) {
+// readUint reads a file of one number; "max" is 0.
+func readUint(dir, file string) (uint64, error) {
 	b, err := os.ReadFile(filepath.Join(dir, file))
 	if err != nil {
 		return 0, err
@@ -239,8 +239,8 @@ func number(dir, file string) (uint64, error) {
 	return n, nil
 }
 
-// pairs reads a file of lines "name number".
-func pairs(dir, file string) (map[string]uint64, error) {
+// readKeyValues reads a file of lines "name number".
+func readKeyValues(dir, file string) (map[string]uint64, error) {
 	b, err := os.ReadFile(filepath.Join(dir, file))
 	if err != nil {
 		return nil, err
@@ -258,8 +258,8 @@ func pairs(dir, file string) (map[string]uint64, error) {
 	return m, nil
 }
 
-// blkioV1 reads lines "8:0 Read 4096".
-func blkioV1(path string) ([]container.BlkioStatEntry, error) {
+// readBlkioV1 reads lines "8:0 Read 4096".
+func readBlkioV1(path string) ([]container.BlkioStatEntry, error) {
 	b, err := os.ReadFile(path)
 	list := []container.BlkioStatEntry{}
 	for line := range strings.Lines(string(b)) {
@@ -268,32 +268,32 @@ func blkioV1(path string) ([]container.BlkioStatEntry, error) {
 			continue // the total of all devices
 		}
 
-		var x container.BlkioStatEntry
-		if _, err := fmt.Sscanf(f[0]+" "+f[2], "%d:%d %d", &x.Major, &x.Minor, &x.Value); err == nil {
-			x.Op = f[1]
-			list = append(list, x)
+		var entry container.BlkioStatEntry
+		if _, err := fmt.Sscanf(f[0]+" "+f[2], "%d:%d %d", &entry.Major, &entry.Minor, &entry.Value); err == nil {
+			entry.Op = f[1]
+			list = append(list, entry)
 		}
 	}
 
 	return list, err
 }
 
-// ioV2 reads lines "8:0 rbytes=4096 wbytes=0 rios=1 …".
-func ioV2(path string) ([]container.BlkioStatEntry, error) {
+// readIOStatV2 reads lines "8:0 rbytes=4096 wbytes=0 rios=1 …".
+func readIOStatV2(path string) ([]container.BlkioStatEntry, error) {
 	b, err := os.ReadFile(path)
 	list := []container.BlkioStatEntry{}
 	for line := range strings.Lines(string(b)) {
 		dev, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
-		var x container.BlkioStatEntry
-		if _, err := fmt.Sscanf(dev, "%d:%d", &x.Major, &x.Minor); err != nil {
+		var entry container.BlkioStatEntry
+		if _, err := fmt.Sscanf(dev, "%d:%d", &entry.Major, &entry.Minor); err != nil {
 			continue
 		}
 
 		for f := range strings.FieldsSeq(rest) {
 			key, value, _ := strings.Cut(f, "=")
-			if x.Op = map[string]string{"rbytes": "read", "wbytes": "write"}[key]; x.Op != "" {
-				x.Value, _ = strconv.ParseUint(value, 10, 64)
-				list = append(list, x)
+			if entry.Op = map[string]string{"rbytes": "read", "wbytes": "write"}[key]; entry.Op != "" {
+				entry.Value, _ = strconv.ParseUint(value, 10, 64)
+				list = append(list, entry)
 			}
 		}
 	}
@@ -301,9 +301,9 @@ func ioV2(path string) ([]container.BlkioStatEntry, error) {
 	return list, err
 }
 
-// systemCPU is the time that all CPUs have spent, idle or not, in nanoseconds: the first line of /proc/stat without
+// readSystemCPU is the time that all CPUs have spent, idle or not, in nanoseconds: the first line of /proc/stat without
 // the guests' time, which is in the user's.
-func systemCPU(path string) (uint64, error) {
+func readSystemCPU(path string) (uint64, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return 0, err

@@ -12,8 +12,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// tree writes files, "path: text" a line with "|" for newlines, and returns their root.
-func tree(t *testing.T, files string) string {
+// writeTree writes files, "path: text" a line with "|" for newlines, and returns their root.
+func writeTree(t *testing.T, files string) string {
 	t.Helper()
 	root := t.TempDir()
 	for line := range strings.Lines(files) {
@@ -36,7 +36,7 @@ func tree(t *testing.T, files string) string {
 }
 
 func TestCgroupStats(t *testing.T) {
-	v2 := tree(t, `
+	v2 := writeTree(t, `
 		proc/7/cgroup: 0::/shoal/x
 		sys/fs/cgroup/shoal/x/cpu.stat: usage_usec 30|user_usec 20|system_usec 10|nr_periods 4|nr_throttled 3|throttled_usec 2
 		sys/fs/cgroup/shoal/x/memory.current: 4096
@@ -47,7 +47,7 @@ func TestCgroupStats(t *testing.T) {
 		sys/fs/cgroup/shoal/x/pids.max: 9
 		sys/fs/cgroup/shoal/x/io.stat: 8:0 rbytes=10 wbytes=20 rios=1 wios=2|nonsense
 	`)
-	v1 := tree(t, `
+	v1 := writeTree(t, `
 		proc/7/cgroup: 4:memory:/x|3:cpu,cpuacct:/x|2:blkio:/x|1:pids:/x|0::/x
 		sys/fs/cgroup/cpuacct/x/cpuacct.usage: 30000
 		sys/fs/cgroup/cpuacct/x/cpuacct.usage_percpu: 10000 20000
@@ -140,7 +140,7 @@ func TestCgroupStats(t *testing.T) {
 }
 
 func TestNetDev(t *testing.T) {
-	root := tree(t, `dev: Inter-|   Receive  |  Transmit| face |bytes packets|    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0|  eth0: 100 2 3 4 0 0 0 0 500 6 7 8 0 0 0 0`)
+	root := writeTree(t, `dev: Inter-|   Receive  |  Transmit| face |bytes packets|    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0|  eth0: 100 2 3 4 0 0 0 0 500 6 7 8 0 0 0 0`)
 	got, err := readNetDev(filepath.Join(root, "dev"))
 	if err != nil {
 		t.Fatal(err)
@@ -176,9 +176,9 @@ func TestParsePS(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", d)
 	}
 
-	for _, bad := range []string{"", "UID CMD\n", "PID CMD\nx y\n"} {
-		if _, err := parsePS(bad, nil); err == nil {
-			t.Errorf("%q was read", bad)
+	for _, invalid := range []string{"", "UID CMD\n", "PID CMD\nx y\n"} {
+		if _, err := parsePS(invalid, nil); err == nil {
+			t.Errorf("%q was read", invalid)
 		}
 	}
 
@@ -191,9 +191,9 @@ func TestParsePS(t *testing.T) {
 
 // What a container has written counts, and its image beside it.
 func TestSize(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	ctx := t.Context()
-	id, _, err := l.engine.Create(ctx, engine.Spec{Config: &container.Config{
+	id, _, err := fx.engine.Create(ctx, engine.Spec{Config: &container.Config{
 		Image: "busybox:test",
 		Cmd:   []string{"dd", "if=/dev/zero", "of=/big", "bs=1024", "count=512"},
 	},
@@ -202,18 +202,18 @@ func TestSize(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _ = l.engine.Remove(t.Context(), id, true) })
-	ch, err := l.engine.Wait(ctx, id, container.WaitConditionNextExit)
+	t.Cleanup(func() { _ = fx.engine.Remove(t.Context(), id, true) })
+	ch, err := fx.engine.Wait(ctx, id, container.WaitConditionNextExit)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if err := l.engine.Start(ctx, id); err != nil {
+	if err := fx.engine.Start(ctx, id); err != nil {
 		t.Fatal(err)
 	}
 
 	<-ch
-	rw, rootFS, err := l.engine.Size(ctx, id)
+	rw, rootFS, err := fx.engine.Size(ctx, id)
 	if err != nil || rw < 512<<10 || rw > 600<<10 || rootFS < rw+1<<20 {
 		t.Errorf("size %d of %d, %v", rw, rootFS, err)
 	}

@@ -17,33 +17,35 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// ending is what the ledger needs to end containers.
-func (e *Engine) ending() ledger.Ending {
+// stopHooks is what the ledger needs to end containers.
+func (e *Engine) stopHooks() ledger.Ending {
 	return ledger.Ending{
-		Save:   func(ctx context.Context, c *ledger.Container) error { return e.save(e.scope(ctx), c, nil) },
-		Signal: e.signal,
+		Save: func(ctx context.Context, c *ledger.Container) error {
+			return e.saveRecord(e.withNamespace(ctx), c, nil)
+		},
+		Signal: e.sendSignal,
 	}
 }
 
 // Stop implements engine.Containers.
 func (e *Engine) Stop(ctx context.Context, name string, o engine.StopOptions) error {
-	return e.ledger.Stop(ctx, name, o, e.ending())
+	return e.ledger.Stop(ctx, name, o, e.stopHooks())
 }
 
 // Kill implements engine.Containers.
 func (e *Engine) Kill(ctx context.Context, name, signal string) error {
-	return e.ledger.Kill(ctx, name, signal, e.ending())
+	return e.ledger.Kill(ctx, name, signal, e.stopHooks())
 }
 
-// signal sends a signal to the container's first process. That it has ended meanwhile is no error.
-func (e *Engine) signal(ctx context.Context, c *ledger.Container, s unix.Signal) error {
+// sendSignal sends a signal to the container's first process. That it has ended meanwhile is no error.
+func (e *Engine) sendSignal(ctx context.Context, c *ledger.Container, s unix.Signal) error {
 	e.ledger.Report(c, "kill", map[string]string{"signal": strconv.Itoa(int(s))})
-	_, err := e.tasks.Kill(e.scope(ctx), &tasks.KillRequest{ContainerID: c.ID, Signal: uint32(s)})
-	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) && !e.hasEnded(c) {
+	_, err := e.tasks.Kill(e.withNamespace(ctx), &tasks.KillRequest{ContainerID: c.ID, Signal: uint32(s)})
+	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) && !e.hasExited(c) {
 		return fmt.Errorf("cannot kill container %s: %w", c.ID[:12], err)
 	}
 
-	if n, err := e.ledger.Find(c.ID); err == nil && n.State.Status == container.StatePaused && ledger.Ends(n, s) {
+	if current, err := e.ledger.Find(c.ID); err == nil && current.State.Status == container.StatePaused && ledger.Ends(current, s) {
 		if err := e.Unpause(ctx, c.ID); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) { // the signal arrives when it goes on
 			return err
 		}
@@ -54,15 +56,15 @@ func (e *Engine) signal(ctx context.Context, c *ledger.Container, s unix.Signal)
 
 // Remove implements engine.Containers.
 func (e *Engine) Remove(ctx context.Context, name string, force bool) error {
-	return e.remove(ctx, name, force, false)
+	return e.removeContainer(ctx, name, force, false)
 }
 
 // Purge implements engine.Containers.
 func (e *Engine) Purge(ctx context.Context, name string, force bool) error {
-	return e.remove(ctx, name, force, true)
+	return e.removeContainer(ctx, name, force, true)
 }
 
-func (e *Engine) remove(ctx context.Context, name string, force, volumes bool) error {
+func (e *Engine) removeContainer(ctx context.Context, name string, force, volumes bool) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
 		return err
@@ -89,40 +91,40 @@ func (e *Engine) remove(ctx context.Context, name string, force, volumes bool) e
 	}
 	defer unlock()
 
-	ctx = e.scope(ctx)
+	ctx = e.withNamespace(ctx)
 	if e.usesSandbox(c) {
 		if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
 			return fmt.Errorf("detach container %s from the network: %w", c.ID[:12], err)
 		}
 	}
 	// With the record the snapshot loses what keeps it.
-	defer e.litter()
+	defer e.scheduleGC()
 
 	if err := e.containers.Delete(ctx, c.ID); err != nil && !errdefs.IsNotFound(err) {
 		return fmt.Errorf("remove container %s: %w", c.ID[:12], err)
 	}
 
 	e.shipper.Flush(ctx, c.ID)
-	e.dropFiles(c)
-	e.dropCgroups(c)
+	e.removeSecrets(c)
+	e.removeCgroups(c)
 	e.releaseVolumes(ctx, c, volumes)
 	e.ledger.Drop(c.ID)
 	e.options.Delete(c.ID)
 	e.execs.Drop(c.ID)
-	e.dismissWaiting(c.ID)
+	e.dismissPending(c.ID)
 	return os.RemoveAll(c.Dir)
 }
 
-// dropCgroups removes the control groups that are left of a container whose start was cut off by the end of the daemon: runc
+// removeCgroups removes the control groups that are left of a container whose start was cut off by the end of the daemon: runc
 // knows of none before it has written down that there is a container. systemd removes its own.
-func (e *Engine) dropCgroups(c *ledger.Container) {
+func (e *Engine) removeCgroups(c *ledger.Container) {
 	if e.cfg.SystemdCgroup {
 		return
 	}
 
 	for _, root := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/*"} { // cgroup v2, and each hierarchy of v1
-		left, _ := filepath.Glob(root + e.cgroupPath(c)) // the pattern is one
-		for _, dir := range left {
+		dirs, _ := filepath.Glob(root + e.cgroupPath(c)) // the pattern is one
+		for _, dir := range dirs {
 			_ = os.Remove(dir) // one with processes or groups of others stays
 		}
 	}

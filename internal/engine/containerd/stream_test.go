@@ -19,8 +19,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// up runs a shell script in a container until the test ends.
-func (l *lab) up(t *testing.T, spec engine.Spec, text string) string {
+// startScript runs a shell script in a container until the test ends.
+func (fx *fixture) startScript(t *testing.T, spec engine.Spec, text string) string {
 	t.Helper()
 	if spec.Config == nil {
 		spec.Config = &container.Config{}
@@ -32,57 +32,57 @@ func (l *lab) up(t *testing.T, spec engine.Spec, text string) string {
 	}
 
 	spec.HostConfig.NetworkMode = "none"
-	id, _, err := l.engine.Create(t.Context(), spec)
+	id, _, err := fx.engine.Create(t.Context(), spec)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	t.Cleanup(func() {
-		if err := l.engine.Remove(context.Background(), id, true); err != nil && !errdefs.IsNotFound(err) {
+		if err := fx.engine.Remove(context.Background(), id, true); err != nil && !errdefs.IsNotFound(err) {
 			t.Error(err)
 		}
 	})
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
 	return id
 }
 
-// both takes standard output and standard error, which are written at the same time.
-type both struct {
+// syncBuffer takes standard output and standard error, which are written at the same time.
+type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (b *both) Write(p []byte) (int, error) {
+func (b *syncBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.b.Write(p)
 }
 
-func (b *both) String() string {
+func (b *syncBuffer) String() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.b.String()
 }
 
-// run runs a command in a container to its end.
-func (l *lab) run(t *testing.T, name string, r container.ExecCreateRequest, o engine.ExecStart, in io.Reader) (string, int) {
+// exec runs a command in a container to its end.
+func (fx *fixture) exec(t *testing.T, name string, r container.ExecCreateRequest, o engine.ExecStart, in io.Reader) (string, int) {
 	t.Helper()
 	r.AttachStdin, r.AttachStdout, r.AttachStderr = in != nil, true, true
-	id, err := l.engine.CreateExec(t.Context(), name, r)
+	id, err := fx.engine.CreateExec(t.Context(), name, r)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	var out both
+	var out syncBuffer
 	o.Open = func() (engine.Streams, error) { return engine.Streams{Stdin: in, Stdout: &out, Stderr: &out}, nil }
-	if err := l.engine.StartExec(t.Context(), id, o); err != nil {
+	if err := fx.engine.StartExec(t.Context(), id, o); err != nil {
 		fmt.Fprintln(&out, err)
 	}
 
-	i, err := l.engine.InspectExec(t.Context(), id)
+	i, err := fx.engine.InspectExec(t.Context(), id)
 	if err != nil || i.ExitCode == nil {
 		t.Fatalf("inspect: %+v, %v", i, err)
 	}
@@ -91,8 +91,8 @@ func (l *lab) run(t *testing.T, name string, r container.ExecCreateRequest, o en
 }
 
 func TestExecSettings(t *testing.T) {
-	l := real(t)
-	id := l.up(t, engine.Spec{Config: &container.Config{
+	fx := sharedFixture(t)
+	id := fx.startScript(t, engine.Spec{Config: &container.Config{
 		User:       "fish",
 		Env:        []string{"A=1", "B=2"},
 		WorkingDir: "/tmp",
@@ -144,14 +144,14 @@ func TestExecSettings(t *testing.T) {
 				in = r
 			}
 
-			out, code := l.run(t, id, c.r, c.o, in)
+			out, code := fx.exec(t, id, c.r, c.o, in)
 			if out != c.want || code != c.code {
 				t.Errorf("%q, %d; want %q, %d", out, code, c.want, c.code)
 			}
 		})
 	}
 
-	out, code := l.run(t, id, container.ExecCreateRequest{
+	out, code := fx.exec(t, id, container.ExecCreateRequest{
 		Cmd:        []string{"sh", "-c", caps},
 		User:       "0",
 		Privileged: true,
@@ -160,14 +160,14 @@ func TestExecSettings(t *testing.T) {
 		t.Errorf("privileged: %q, %d", out, code)
 	}
 
-	if left, _ := filepath.Glob(filepath.Join(l.engine.cfg.State, "e", "*")); len(left) > 0 {
+	if left, _ := filepath.Glob(filepath.Join(fx.engine.cfg.State, "e", "*")); len(left) > 0 {
 		t.Errorf("streams are left: %q", left)
 	}
 }
 
 // TestExecUserFromInside is a container whose root replaced the list of users by a link to the host's.
 func TestExecUserFromInside(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	secret := filepath.Join(t.TempDir(), "passwd")
 	if err := os.WriteFile(secret, []byte("spy:x:4321:4321::/:/bin/sh\n"), 0o644); err != nil {
 		t.Fatal(err)
@@ -181,12 +181,12 @@ func TestExecUserFromInside(t *testing.T) {
 		"a folder": "busybox rm /etc/passwd; busybox mkdir /etc/passwd",
 	} {
 		t.Run(name, func(t *testing.T) {
-			id := l.up(t, engine.Spec{}, "busybox "+how+"; echo ready; sleep 1000")
-			if !poll(10*time.Second, func() bool { return len(l.log(t, id)) > 0 }) {
+			id := fx.startScript(t, engine.Spec{}, "busybox "+how+"; echo ready; sleep 1000")
+			if !poll(10*time.Second, func() bool { return len(fx.readLog(t, id)) > 0 }) {
 				t.Fatal("it is not ready")
 			}
 
-			if out, code := l.run(t, id, container.ExecCreateRequest{
+			if out, code := fx.exec(t, id, container.ExecCreateRequest{
 				Cmd:  []string{"id"},
 				User: "spy",
 			}, engine.ExecStart{}, nil); code != 126 || strings.Contains(out, "4321") {
@@ -198,27 +198,27 @@ func TestExecUserFromInside(t *testing.T) {
 
 // TestExecLeavesAProcess is a command that ends while a process that it began still holds its output.
 func TestExecLeavesAProcess(t *testing.T) {
-	l := real(t)
-	id := l.up(t, engine.Spec{}, "sleep 1000")
+	fx := sharedFixture(t)
+	id := fx.startScript(t, engine.Spec{}, "sleep 1000")
 	begin := time.Now()
-	out, code := l.run(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "sleep 500 & echo started"}}, engine.ExecStart{}, nil)
+	out, code := fx.exec(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "sleep 500 & echo started"}}, engine.ExecStart{}, nil)
 	if out != "started\n" || code != 0 {
 		t.Errorf("%q, %d", out, code)
 	}
 
-	if took := time.Since(begin); took > 5*drainQuiet {
+	if took := time.Since(begin); took > 5*drainIdleTimeout {
 		t.Errorf("it took %s", took)
 	}
 }
 
-// slow reads nothing until it is told to.
-type slow struct {
+// gatedWriter reads nothing until it is told to.
+type gatedWriter struct {
 	gate chan struct{}
 	mu   sync.Mutex
 	got  bytes.Buffer
 }
 
-func (s *slow) Write(b []byte) (int, error) {
+func (s *gatedWriter) Write(b []byte) (int, error) {
 	<-s.gate
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,9 +227,9 @@ func (s *slow) Write(b []byte) (int, error) {
 
 // TestExecSlowClient takes its time after the command has ended, and gets all.
 func TestExecSlowClient(t *testing.T) {
-	l := real(t)
-	id := l.up(t, engine.Spec{}, "sleep 1000")
-	x, err := l.engine.CreateExec(t.Context(), id, container.ExecCreateRequest{
+	fx := sharedFixture(t)
+	id := fx.startScript(t, engine.Spec{}, "sleep 1000")
+	x, err := fx.engine.CreateExec(t.Context(), id, container.ExecCreateRequest{
 		Cmd:          []string{"busybox", "seq", "1", "20000"},
 		AttachStdout: true,
 	})
@@ -237,10 +237,10 @@ func TestExecSlowClient(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s := &slow{gate: make(chan struct{})}
-	timer := time.AfterFunc(drainQuiet+time.Second, func() { close(s.gate) })
+	s := &gatedWriter{gate: make(chan struct{})}
+	timer := time.AfterFunc(drainIdleTimeout+time.Second, func() { close(s.gate) })
 	defer timer.Stop()
-	err = l.engine.StartExec(t.Context(), x, engine.ExecStart{Open: func() (engine.Streams, error) { return engine.Streams{Stdout: s}, nil }})
+	err = fx.engine.StartExec(t.Context(), x, engine.ExecStart{Open: func() (engine.Streams, error) { return engine.Streams{Stdout: s}, nil }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -252,8 +252,8 @@ func TestExecSlowClient(t *testing.T) {
 
 // TestStuckClient reads nothing at all: the container waits for it, and is killed; its log is whole, and it ends.
 func TestStuckClient(t *testing.T) {
-	l := real(t)
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
+	fx := sharedFixture(t)
+	id, _, err := fx.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
 		Image: "busybox:test",
 		Cmd:   []string{"busybox", "seq", "1", "2000000"},
 	},
@@ -262,11 +262,11 @@ func TestStuckClient(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s := &slow{gate: make(chan struct{})}
+	s := &gatedWriter{gate: make(chan struct{})}
 	defer close(s.gate)
 	opened, done := make(chan struct{}), make(chan error, 1)
 	go func() {
-		done <- l.engine.Attach(t.Context(), id, engine.AttachOptions{
+		done <- fx.engine.Attach(t.Context(), id, engine.AttachOptions{
 			Stream: true,
 			Stdout: true,
 			Open: func() (engine.Streams, error) {
@@ -276,23 +276,23 @@ func TestStuckClient(t *testing.T) {
 		})
 	}()
 	<-opened
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
 	size := 0
 	poll(2*time.Second, func() bool { // it stands still when the client is a few MB behind
-		now := len(l.log(t, id))
+		now := len(fx.readLog(t, id))
 		same := now > 0 && now == size
 		size = now
 		return same
 	})
-	if i, err := l.engine.Inspect(t.Context(), id); err != nil || !i.State.Running {
+	if i, err := fx.engine.Inspect(t.Context(), id); err != nil || !i.State.Running {
 		t.Fatalf("it did not wait for the client: %+v, %v", i.State, err)
 	}
 
 	begin := time.Now()
-	if err := l.engine.Kill(t.Context(), id, "KILL"); err != nil {
+	if err := fx.engine.Kill(t.Context(), id, "KILL"); err != nil {
 		t.Fatal(err)
 	}
 
@@ -301,7 +301,7 @@ func TestStuckClient(t *testing.T) {
 		t.Errorf("it ended %s after it was killed: not all can be in the log", took)
 	}
 
-	log := l.log(t, id)
+	log := fx.readLog(t, id)
 	n := 0
 	for line := range strings.Lines(log) {
 		n++
@@ -314,7 +314,7 @@ func TestStuckClient(t *testing.T) {
 		t.Errorf("the log shrank from %d to %d bytes", size, len(log))
 	}
 
-	if err := l.engine.Remove(t.Context(), id, false); err != nil {
+	if err := fx.engine.Remove(t.Context(), id, false); err != nil {
 		t.Error(err)
 	}
 
@@ -327,8 +327,8 @@ func TestStuckClient(t *testing.T) {
 
 // TestAttachWithoutLog is the log driver none.
 func TestAttachWithoutLog(t *testing.T) {
-	l := real(t)
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
+	fx := sharedFixture(t)
+	id, _, err := fx.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
 		Image: "busybox:test",
 		Cmd:   []string{"sh", "-c", "echo heard"},
 	},
@@ -336,13 +336,13 @@ func TestAttachWithoutLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.engine.Remove(t.Context(), id, true)
+	defer fx.engine.Remove(t.Context(), id, true)
 
 	var out bytes.Buffer
 	open := func() (engine.Streams, error) {
-		return engine.Streams{Stdout: &out}, l.engine.Start(t.Context(), id)
+		return engine.Streams{Stdout: &out}, fx.engine.Start(t.Context(), id)
 	}
-	if err := l.engine.Attach(t.Context(), id, engine.AttachOptions{
+	if err := fx.engine.Attach(t.Context(), id, engine.AttachOptions{
 		Stream: true,
 		Logs:   true,
 		Stdout: true,
@@ -351,7 +351,7 @@ func TestAttachWithoutLog(t *testing.T) {
 		t.Errorf("with its log: %v", err)
 	}
 
-	if err := l.engine.Attach(t.Context(), id, engine.AttachOptions{
+	if err := fx.engine.Attach(t.Context(), id, engine.AttachOptions{
 		Stream: true,
 		Stdout: true,
 		Open:   open,
@@ -359,7 +359,7 @@ func TestAttachWithoutLog(t *testing.T) {
 		t.Errorf("%q, %v", out.String(), err)
 	}
 
-	if left, err := os.Stat(l.engine.cfg.attachPath(id)); !errors.Is(err, os.ErrNotExist) {
+	if left, err := os.Stat(fx.engine.cfg.attachPath(id)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the socket is left: %v, %v", left, err)
 	}
 }
@@ -367,9 +367,9 @@ func TestAttachWithoutLog(t *testing.T) {
 // TestAttachSlowClient is far behind when the container ends, and takes longer than anybody waits. It gets all, and the
 // end is known meanwhile.
 func TestAttachSlowClient(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	const lines = 300000 // 2 MB, more than one side holds
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
+	id, _, err := fx.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
 		Image: "busybox:test",
 		Cmd:   []string{"busybox", "seq", "1", fmt.Sprint(lines)},
 	},
@@ -377,10 +377,10 @@ func TestAttachSlowClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.engine.Remove(context.Background(), id, true)
+	defer fx.engine.Remove(context.Background(), id, true)
 
-	s := &slow{gate: make(chan struct{})}
-	ended, err := l.engine.Wait(t.Context(), id, container.WaitConditionNextExit)
+	s := &gatedWriter{gate: make(chan struct{})}
+	ended, err := fx.engine.Wait(t.Context(), id, container.WaitConditionNextExit)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -389,8 +389,8 @@ func TestAttachSlowClient(t *testing.T) {
 		<-ended
 		time.AfterFunc(7*time.Second, func() { close(s.gate) })
 	}()
-	open := func() (engine.Streams, error) { return engine.Streams{Stdout: s}, l.engine.Start(t.Context(), id) }
-	if err := l.engine.Attach(t.Context(), id, engine.AttachOptions{
+	open := func() (engine.Streams, error) { return engine.Streams{Stdout: s}, fx.engine.Start(t.Context(), id) }
+	if err := fx.engine.Attach(t.Context(), id, engine.AttachOptions{
 		Stream: true,
 		Stdout: true,
 		Open:   open,
@@ -398,7 +398,7 @@ func TestAttachSlowClient(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for who, n := range map[string]int{"the client": strings.Count(s.got.String(), "\n"), "the log": strings.Count(l.log(t, id), "\n")} {
+	for who, n := range map[string]int{"the client": strings.Count(s.got.String(), "\n"), "the log": strings.Count(fx.readLog(t, id), "\n")} {
 		if n != lines {
 			t.Errorf("%s has %d of %d lines", who, n, lines)
 		}

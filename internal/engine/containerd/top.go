@@ -37,9 +37,9 @@ func (e *Engine) Top(ctx context.Context, name string, args []string) (*containe
 		return nil, err
 	}
 
-	r, err := e.tasks.ListPids(e.scope(ctx), &tasks.ListPidsRequest{ContainerID: c.ID})
+	r, err := e.tasks.ListPids(e.withNamespace(ctx), &tasks.ListPidsRequest{ContainerID: c.ID})
 	if err != nil {
-		return nil, e.orEnded(c, fmt.Errorf("processes of container %s: %w", c.ID, errgrpc.ToNative(err)))
+		return nil, e.conflictIfExited(c, fmt.Errorf("processes of container %s: %w", c.ID, errgrpc.ToNative(err)))
 	}
 
 	pids := map[int]bool{}
@@ -85,7 +85,7 @@ func parsePS(out string, pids map[int]bool) (*container.TopResponse, error) {
 	}
 
 	top := &container.TopResponse{Titles: titles, Processes: [][]string{}}
-	mine := false
+	inContainer := false
 	for _, line := range lines[1:] {
 		f := strings.Fields(line)
 		if len(f) <= col {
@@ -99,10 +99,10 @@ func parsePS(out string, pids map[int]bool) (*container.TopResponse, error) {
 				return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Unexpected pid '%s': %s", f[col], err)
 			}
 
-			mine = pids[pid]
+			inContainer = pids[pid]
 		}
 
-		if !mine {
+		if !inContainer {
 			continue
 		}
 

@@ -19,13 +19,13 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
-// mountDir is where what is only mounted for a moment is mounted: images' files while they are copied, parts of
+// tempMountDir is where what is only mounted for a moment is mounted: images' files while they are copied, parts of
 // volumes until a container has them.
-func (e *Engine) mountDir() string { return filepath.Join(e.cfg.State, "m") }
+func (e *Engine) tempMountDir() string { return filepath.Join(e.cfg.State, "m") }
 
 // openVolumes opens the volumes and removes what a daemon that died has left mounted for a moment.
 func (e *Engine) openVolumes() (err error) {
-	if err := clearMounts(e.mountDir()); err != nil {
+	if err := clearMounts(e.tempMountDir()); err != nil {
 		return err
 	}
 	e.volumes, err = volume.Open(filepath.Join(e.cfg.Root, "volumes"), e.ledger.ReportVolume)
@@ -38,11 +38,11 @@ func clearMounts(dir string) error {
 		return nil
 	}
 
-	real, err := filepath.EvalSymlinks(dir)
+	resolved, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return err
 	}
-	if err := mount.UnmountRecursive(real, unix.MNT_DETACH); err != nil {
+	if err := mount.UnmountRecursive(resolved, unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("unmount what is below %s: %w", dir, err)
 	}
 
@@ -52,20 +52,20 @@ func clearMounts(dir string) error {
 // planMounts says which mounts a container gets.
 func (e *Engine) planMounts(cfg *container.Config, h *container.HostConfig) ([]volume.Mount, error) {
 	return volume.Plan(cfg, h, volume.Host{
-		Exists:    func(path string) bool { return exists(e.onHost(path)) },
+		Exists:    func(path string) bool { return exists(e.resolveBindSource(path)) },
 		Container: e.ledger.Find,
 	})
 }
 
-// populate copies the image's files into the container's new volumes.
-func (e *Engine) populate(ctx context.Context, c *ledger.Container, mounts []volume.Mount) error {
+// populateVolumes copies the image's files into the container's new volumes.
+func (e *Engine) populateVolumes(ctx context.Context, c *ledger.Container, mounts []volume.Mount) error {
 	return e.volumes.Populate(ctx, c.ID, mounts, c.Mounts, func(f func(root string) error) (err error) {
 		layers, err := e.snapshots.Mounts(ctx, c.ID)
 		if err != nil {
 			return err
 		}
 
-		dir := filepath.Join(e.mountDir(), c.ID)
+		dir := filepath.Join(e.tempMountDir(), c.ID)
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
@@ -99,7 +99,7 @@ func readOnly(mounts []mount.Mount) []mount.Mount {
 // volumeSource is what a container's mount number i of type volume or image is a mount of.
 func (e *Engine) volumeSource(c *ledger.Container, i int) string {
 	if c.Mounts[i].Type == mounttypes.TypeImage || c.Subpaths[c.Mounts[i].Destination] != "" {
-		return filepath.Join(e.mountDir(), c.ID, fmt.Sprint(i))
+		return filepath.Join(e.tempMountDir(), c.ID, fmt.Sprint(i))
 	}
 	return c.Mounts[i].Source
 }
@@ -111,15 +111,15 @@ func (e *Engine) mountVolumes(ctx context.Context, c *ledger.Container) (done fu
 		return nil, err
 	}
 
-	var opened []func() error
+	var cleanups []func() error
 	done = func(started bool) {
 		var errs []error
-		for _, closed := range opened {
-			errs = append(errs, closed())
+		for _, cleanup := range cleanups {
+			errs = append(errs, cleanup())
 		}
 
-		if len(opened) > 0 {
-			errs = append(errs, os.Remove(filepath.Join(e.mountDir(), c.ID)))
+		if len(cleanups) > 0 {
+			errs = append(errs, os.Remove(filepath.Join(e.tempMountDir(), c.ID)))
 		}
 
 		if err := errors.Join(errs...); err != nil {
@@ -131,12 +131,12 @@ func (e *Engine) mountVolumes(ctx context.Context, c *ledger.Container) (done fu
 		}
 	}
 	for i, m := range c.Mounts {
-		var closed func() error
+		var cleanup func() error
 		switch sub := c.Subpaths[m.Destination]; {
 		case m.Type == mounttypes.TypeImage:
-			closed, err = e.mountImage(ctx, c, i)
+			cleanup, err = e.mountImage(ctx, c, i)
 		case m.Type == mounttypes.TypeVolume && sub != "":
-			closed, err = volume.Source(m.Source, sub, e.volumeSource(c, i))
+			cleanup, err = volume.Source(m.Source, sub, e.volumeSource(c, i))
 		default:
 			continue
 		}
@@ -145,7 +145,7 @@ func (e *Engine) mountVolumes(ctx context.Context, c *ledger.Container) (done fu
 			return nil, err
 		}
 
-		opened = append(opened, closed)
+		cleanups = append(cleanups, cleanup)
 	}
 
 	return done, nil

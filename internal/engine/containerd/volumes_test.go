@@ -18,8 +18,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// withFiles is an image that declares /data a volume and has files there, and an absolute link to it.
-func withFiles(t *testing.T) v1.Image {
+// volumeImage is an image that declares /data a volume and has files there, and an absolute link to it.
+func volumeImage(t *testing.T) v1.Image {
 	t.Helper()
 	img, err := busybox("volumes")
 	if err != nil {
@@ -67,13 +67,13 @@ func withFiles(t *testing.T) v1.Image {
 	return img
 }
 
-// shell runs a command in a container to its end and returns its output and exit code. The container stays until the
+// runShell runs a command in a container to its end and returns its output and exit code. The container stays until the
 // test ends, or goes with its volumes.
-func (l *lab) shell(t *testing.T, image, command string, h *container.HostConfig) (id, out string, code int) {
+func (fx *fixture) runShell(t *testing.T, image, command string, h *container.HostConfig) (id, out string, code int) {
 	t.Helper()
 	ctx := t.Context()
 	h.NetworkMode = "none"
-	id, _, err := l.engine.Create(ctx, engine.Spec{
+	id, _, err := fx.engine.Create(ctx, engine.Spec{
 		Config: &container.Config{
 			Image: image,
 			Cmd:   []string{"sh", "-c", command},
@@ -84,18 +84,18 @@ func (l *lab) shell(t *testing.T, image, command string, h *container.HostConfig
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _ = l.engine.Purge(t.Context(), id, true) })
-	done, err := l.engine.Wait(ctx, id, container.WaitConditionNextExit)
+	t.Cleanup(func() { _ = fx.engine.Purge(t.Context(), id, true) })
+	done, err := fx.engine.Wait(ctx, id, container.WaitConditionNextExit)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if err := l.engine.Start(ctx, id); err != nil {
+	if err := fx.engine.Start(ctx, id); err != nil {
 		return id, err.Error(), -1
 	}
 
 	code = (<-done).ExitCode
-	err = l.engine.Logs(ctx, id, engine.LogOptions{
+	err = fx.engine.Logs(ctx, id, engine.LogOptions{
 		Stdout: true,
 		Stderr: true,
 		Tail:   -1,
@@ -111,15 +111,15 @@ func (l *lab) shell(t *testing.T, image, command string, h *container.HostConfig
 }
 
 func TestVolumeContent(t *testing.T) {
-	l := real(t)
-	names, err := l.engine.Load(t.Context(), dockerArchive("volumes:test", withFiles(t)))
+	fx := sharedFixture(t)
+	names, err := fx.engine.Load(t.Context(), dockerArchive("volumes:test", volumeImage(t)))
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	t.Cleanup(func() {
 		for _, v := range []string{"vol-named", "vol-bare", "vol-tmp", "vol-bind"} {
-			if err := l.engine.RemoveVolume(t.Context(), v, true); err != nil {
+			if err := fx.engine.RemoveVolume(t.Context(), v, true); err != nil {
 				t.Error(err)
 			}
 		}
@@ -163,14 +163,14 @@ func TestVolumeContent(t *testing.T) {
 			[]string{"own"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			id, out, _ := l.shell(t, names[0], test.command, &test.h)
+			id, out, _ := fx.runShell(t, names[0], test.command, &test.h)
 			for _, w := range test.want {
 				if !strings.Contains(strings.Join(strings.Fields(out), " "), strings.Join(strings.Fields(w), " ")) {
 					t.Errorf("output lacks %q:\n%s", w, out)
 				}
 			}
 
-			if err := l.engine.Purge(t.Context(), id, true); err != nil {
+			if err := fx.engine.Purge(t.Context(), id, true); err != nil {
 				t.Error(err)
 			}
 		})
@@ -180,11 +180,11 @@ func TestVolumeContent(t *testing.T) {
 		t.Error(err)
 	}
 
-	l.nothingMounted(t)
+	fx.checkNoVolumeMounts(t)
 }
 
-// nothingMounted says what of volumes is mounted while no container that uses one runs.
-func (l *lab) nothingMounted(t *testing.T) {
+// checkNoVolumeMounts says what of volumes is mounted while no container that uses one runs.
+func (fx *fixture) checkNoVolumeMounts(t *testing.T) {
 	t.Helper()
 	b, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -192,19 +192,19 @@ func (l *lab) nothingMounted(t *testing.T) {
 	}
 
 	for line := range strings.Lines(string(b)) {
-		if strings.Contains(line, l.dir+"/root/volumes") || strings.Contains(line, l.dir+"/st/m/") {
+		if strings.Contains(line, fx.dir+"/root/volumes") || strings.Contains(line, fx.dir+"/st/m/") {
 			t.Errorf("still mounted: %s", line)
 		}
 	}
 }
 
 func TestVolumeSubpath(t *testing.T) {
-	l := real(t)
-	if _, err := l.engine.CreateVolume(t.Context(), volume.CreateRequest{Name: "vol-sub"}); err != nil {
+	fx := sharedFixture(t)
+	if _, err := fx.engine.CreateVolume(t.Context(), volume.CreateRequest{Name: "vol-sub"}); err != nil {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _ = l.engine.RemoveVolume(t.Context(), "vol-sub", true) })
+	t.Cleanup(func() { _ = fx.engine.RemoveVolume(t.Context(), "vol-sub", true) })
 	sub := func(path string) *container.HostConfig {
 		return &container.HostConfig{Mounts: []mount.Mount{{
 			Type:          mount.TypeVolume,
@@ -213,12 +213,12 @@ func TestVolumeSubpath(t *testing.T) {
 			VolumeOptions: &mount.VolumeOptions{Subpath: path},
 		}}}
 	}
-	id, out, code := l.shell(t, "busybox:test", "cd /v; mkdir -p a/b; echo hello >a/b/f; ln -s /etc e; ln -s ../../.. a/up", &container.HostConfig{Binds: []string{"vol-sub:/v"}})
+	id, out, code := fx.runShell(t, "busybox:test", "cd /v; mkdir -p a/b; echo hello >a/b/f; ln -s /etc e; ln -s ../../.. a/up", &container.HostConfig{Binds: []string{"vol-sub:/v"}})
 	if code != 0 {
 		t.Fatal(out)
 	}
 
-	if err := l.engine.Remove(t.Context(), id, true); err != nil {
+	if err := fx.engine.Remove(t.Context(), id, true); err != nil {
 		t.Fatal(err)
 	}
 
@@ -228,29 +228,29 @@ func TestVolumeSubpath(t *testing.T) {
 			command = "cat /x"
 		}
 
-		if _, out, code := l.shell(t, "busybox:test", command, sub(path)); code != 0 || !strings.Contains(out, want) {
+		if _, out, code := fx.runShell(t, "busybox:test", command, sub(path)); code != 0 || !strings.Contains(out, want) {
 			t.Errorf("%s: %d %s", path, code, out)
 		}
 	}
 
 	for _, path := range []string{"e", "a/up", "missing"} {
-		id, out, code := l.shell(t, "busybox:test", "ls /x", sub(path))
+		id, out, code := fx.runShell(t, "busybox:test", "ls /x", sub(path))
 		if code != -1 || !strings.Contains(out, "cannot access path") {
 			t.Errorf("%s: %d %s", path, code, out)
 		}
 
-		if err := l.engine.Remove(t.Context(), id, true); err != nil {
+		if err := fx.engine.Remove(t.Context(), id, true); err != nil {
 			t.Error(err)
 		}
 	}
 
-	l.nothingMounted(t)
+	fx.checkNoVolumeMounts(t)
 }
 
 // TestVolumeThatCannotBeMounted: the container says why it does not start, and leaves nothing.
 func TestVolumeThatCannotBeMounted(t *testing.T) {
-	l := real(t)
-	_, err := l.engine.CreateVolume(t.Context(), volume.CreateRequest{
+	fx := sharedFixture(t)
+	_, err := fx.engine.CreateVolume(t.Context(), volume.CreateRequest{
 		Name:       "vol-bad",
 		DriverOpts: map[string]string{"type": "none", "device": "/no/such/folder", "o": "bind"},
 	})
@@ -258,21 +258,21 @@ func TestVolumeThatCannotBeMounted(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _ = l.engine.RemoveVolume(t.Context(), "vol-bad", true) })
+	t.Cleanup(func() { _ = fx.engine.RemoveVolume(t.Context(), "vol-bad", true) })
 	for _, binds := range [][]string{{"vol-bad:/x"}, {"vol-ok:/a", "vol-bad:/x"}} {
-		id, out, code := l.shell(t, "busybox:test", "true", &container.HostConfig{Binds: binds})
+		id, out, code := fx.runShell(t, "busybox:test", "true", &container.HostConfig{Binds: binds})
 		if code != -1 || !strings.Contains(out, "failed to mount local volume: mount /no/such/folder:") || !strings.Contains(out, "no such file or directory") {
 			t.Errorf("%d %s", code, out)
 		}
 
-		if err := l.engine.Remove(t.Context(), id, true); err != nil {
+		if err := fx.engine.Remove(t.Context(), id, true); err != nil {
 			t.Error(err)
 		}
 	}
 
-	if err := l.engine.RemoveVolume(t.Context(), "vol-ok", true); err != nil {
+	if err := fx.engine.RemoveVolume(t.Context(), "vol-ok", true); err != nil {
 		t.Error(fmt.Errorf("after a failed start: %w", err))
 	}
 
-	l.nothingMounted(t)
+	fx.checkNoVolumeMounts(t)
 }

@@ -26,12 +26,12 @@ import (
 )
 
 // Load implements engine.ImageArchives.
-func (e *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
-	ctx, done, err := e.client.WithLease(e.scope(ctx))
+func (s *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
+	ctx, release, err := s.client.WithLease(s.withNamespace(ctx))
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = done(context.WithoutCancel(ctx)) }() // it expires by itself
+	defer func() { _ = release(context.WithoutCancel(ctx)) }() // it expires by itself
 
 	tar, err := compression.DecompressStream(r)
 	if err != nil {
@@ -39,7 +39,7 @@ func (e *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 	}
 	defer tar.Close()
 
-	store := e.client.ContentStore()
+	store := s.client.ContentStore()
 	index, err := archive.ImportIndex(ctx, store, tar)
 	if err != nil {
 		if cerr := ctx.Err(); cerr != nil {
@@ -50,8 +50,8 @@ func (e *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 	}
 
 	// Content of other platforms may be missing; labels are set on what is there.
-	keep := c8dimages.SetChildrenLabels(store, func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
-		if d.Size > maxManifest && !c8dimages.IsLayerType(d.MediaType) {
+	labelChildren := c8dimages.SetChildrenLabels(store, func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
+		if d.Size > maxManifestSize && !c8dimages.IsLayerType(d.MediaType) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s of type %s has %d bytes", d.Digest, d.MediaType, d.Size)
 		}
 
@@ -62,12 +62,12 @@ func (e *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 
 		return children, err
 	})
-	if err := c8dimages.Walk(ctx, keep, index); err != nil {
+	if err := c8dimages.Walk(ctx, labelChildren, index); err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
 
 	var idx ocispec.Index
-	if err := e.readJSON(ctx, index, &idx); err != nil {
+	if err := s.readJSON(ctx, index, &idx); err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
 
@@ -77,22 +77,22 @@ func (e *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 			continue // about another, not an image
 		}
 
-		shown, err := e.loadOne(ctx, m)
+		display, err := s.loadImage(ctx, m)
 		if err != nil {
 			return names, err
 		}
 
-		names = append(names, shown)
+		names = append(names, display)
 	}
 
 	return names, nil
 }
 
-// loadOne names and unpacks one image of an archive, whose content is here if the archive has it.
-func (e *Service) loadOne(ctx context.Context, d ocispec.Descriptor) (shown string, err error) {
+// loadImage names and unpacks one image of an archive, whose content is here if the archive has it.
+func (s *Service) loadImage(ctx context.Context, d ocispec.Descriptor) (display string, err error) {
 	target := ocispec.Descriptor{MediaType: d.MediaType, Digest: d.Digest, Size: d.Size}
-	e.known.forget(target.Digest)
-	info, err := e.info(ctx, target)
+	s.cache.invalidate(target.Digest)
+	info, err := s.defaultVariant(ctx, target)
 	if err != nil {
 		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s is not complete: %s", target.Digest, err)
 	}
@@ -102,24 +102,24 @@ func (e *Service) loadOne(ctx context.Context, d ocispec.Descriptor) (shown stri
 		name = ledger.Dangling + id
 	}
 
-	if !info.ready && (info.platform.OS == "" || platforms.Default().Match(info.platform)) {
-		if err := e.unpack(ctx, c8dimages.Image{Name: name, Target: target}, info); err != nil {
+	if !info.unpacked && (info.platform.OS == "" || platforms.Default().Match(info.platform)) {
+		if err := s.unpack(ctx, c8dimages.Image{Name: name, Target: target}, info); err != nil {
 			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: unpack %s: %s", target.Digest, err)
 		}
 	}
 
-	e.namesMu.Lock()
-	defer e.namesMu.Unlock()
-	if err := e.name(ctx, name, target, ""); err != nil {
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
+	if err := s.setName(ctx, name, target, ""); err != nil {
 		return "", err
 	}
 
-	e.ledger.ReportImage(id, id, "load", info.image.Config.Labels)
-	if shown = ledger.FamiliarImage(name); shown == "" {
-		shown = id
+	s.ledger.ReportImage(id, id, "load", info.image.Config.Labels)
+	if display = ledger.FamiliarImage(name); display == "" {
+		display = id
 	}
 
-	return shown, nil
+	return display, nil
 }
 
 // archiveName is the canonical name that an archive gives an image, "" for none. A bare tag, as OCI layouts have them,
@@ -141,57 +141,57 @@ func archiveName(annotations map[string]string) string {
 }
 
 // Save implements engine.ImageArchives.
-func (e *Service) Save(ctx context.Context, refs []string, want []ocispec.Platform, w io.Writer) error {
-	ctx, done, err := e.client.WithLease(e.scope(ctx))
+func (s *Service) Save(ctx context.Context, refs []string, want []ocispec.Platform, w io.Writer) error {
+	ctx, release, err := s.client.WithLease(s.withNamespace(ctx))
 	if err != nil {
 		return err
 	}
-	defer func() { _ = done(context.WithoutCancel(ctx)) }() // it expires by itself
+	defer func() { _ = release(context.WithoutCancel(ctx)) }() // it expires by itself
 
-	opts := []archive.ExportOpt{archive.WithSkipNonDistributableBlobs(), archive.WithSkipMissing(e.client.ContentStore())}
-	first := hereFirst{platforms.Default(), map[string]bool{}}
-	var saved [][]*imageInfo
-	ids := map[string]map[string]string{} // labels of what is saved
+	opts := []archive.ExportOpt{archive.WithSkipNonDistributableBlobs(), archive.WithSkipMissing(s.client.ContentStore())}
+	matcher := availableFirst{platforms.Default(), map[string]bool{}}
+	var indexes [][]*variant
+	labelsByID := map[string]map[string]string{} // labels of what is saved
 	for _, ref := range refs {
-		found, err := e.toSave(ctx, ref)
+		found, err := s.findImagesToSave(ctx, ref)
 		if err != nil {
 			return err
 		}
 
 		for _, img := range found {
-			target, err := e.saveTarget(ctx, img, want)
+			target, err := s.saveTarget(ctx, img, want)
 			if err != nil {
 				return err
 			}
-			if err := e.holdContent(ctx, img.Target); err != nil {
+			if err := s.leaseContent(ctx, img.Target); err != nil {
 				return err
 			}
 
-			all, err := e.variants(ctx, img.Target)
+			all, err := s.variants(ctx, img.Target)
 			if err != nil {
 				return err
 			}
 
 			if c8dimages.IsIndexType(target.MediaType) { // there is something to choose
-				saved = append(saved, all)
-				first.learn(all)
+				indexes = append(indexes, all)
+				matcher.addMissing(all)
 			}
 
 			opts = append(opts, archive.WithManifest(target, exportNames(img.Name)...))
-			ids[img.Target.Digest.String()] = e.labels(ctx, img.Target)
+			labelsByID[img.Target.Digest.String()] = s.imageLabels(ctx, img.Target)
 		}
 	}
 
 	if len(want) > 0 {
 		opts = append(opts, archive.WithPlatform(platforms.Ordered(want...)))
 	} else {
-		opts = append(opts, archive.WithPlatform(first))
-		if !first.serves(saved) {
+		opts = append(opts, archive.WithPlatform(matcher))
+		if !matcher.coversAll(indexes) {
 			opts = append(opts, archive.WithSkipDockerManifest())
 		}
 	}
 
-	if err := e.client.Export(ctx, w, opts...); err != nil {
+	if err := s.client.Export(ctx, w, opts...); err != nil {
 		if cerr := ctx.Err(); cerr != nil {
 			return cerr
 		}
@@ -199,8 +199,8 @@ func (e *Service) Save(ctx context.Context, refs []string, want []ocispec.Platfo
 		return fmt.Errorf("save %s: %w", strings.Join(refs, ", "), err)
 	}
 
-	for id, labels := range ids {
-		e.ledger.ReportImage(id, id, "save", labels)
+	for id, labels := range labelsByID {
+		s.ledger.ReportImage(id, id, "save", labels)
 	}
 
 	return nil
@@ -213,14 +213,14 @@ func exportNames(name string) []string {
 	return []string{name}
 }
 
-// toSave finds the images that a reference means: all of a repository if it has no tag. One that is meant by its ID or a
+// findImagesToSave finds the images that a reference means: all of a repository if it has no tag. One that is meant by its ID or a
 // digest has no name.
-func (e *Service) toSave(ctx context.Context, ref string) ([]c8dimages.Image, error) {
-	img, err := e.lookUp(ctx, ref)
+func (s *Service) findImagesToSave(ctx context.Context, ref string) ([]c8dimages.Image, error) {
+	img, err := s.findRecord(ctx, ref)
 	named, nerr := reference.ParseNormalizedNamed(ref)
 	byID := err == nil && isID(img.Target.Digest, ref)
 	if nerr == nil && reference.IsNameOnly(named) && !byID {
-		list, lerr := e.records.List(ctx)
+		list, lerr := s.records.List(ctx)
 		if lerr != nil {
 			return nil, lerr
 		}
@@ -256,10 +256,10 @@ func (e *Service) toSave(ctx context.Context, ref string) ([]c8dimages.Image, er
 
 // saveTarget is what of an image to save: all that is here, or its manifest for one platform, or its index if several
 // are wanted.
-func (e *Service) saveTarget(ctx context.Context, img c8dimages.Image, want []ocispec.Platform) (ocispec.Descriptor, error) {
+func (s *Service) saveTarget(ctx context.Context, img c8dimages.Image, want []ocispec.Platform) (ocispec.Descriptor, error) {
 	target := img.Target
 	for i := range want {
-		info, err := e.infoFor(ctx, shownName(img, img.Target.Digest.String()), img.Target, &want[i])
+		info, err := s.platformVariant(ctx, displayName(img, img.Target.Digest.String()), img.Target, &want[i])
 		if err != nil {
 			return target, err
 		}
@@ -269,7 +269,7 @@ func (e *Service) saveTarget(ctx context.Context, img c8dimages.Image, want []oc
 		}
 	}
 
-	if _, err := e.info(ctx, img.Target); err != nil { // nothing of it is here
+	if _, err := s.defaultVariant(ctx, img.Target); err != nil { // nothing of it is here
 		return target, err
 	}
 
@@ -277,47 +277,47 @@ func (e *Service) saveTarget(ctx context.Context, img c8dimages.Image, want []oc
 	return target, nil
 }
 
-// hereFirst matches every platform. It prefers those of which all saved indexes have what they list, and then this host's:
+// availableFirst matches every platform. It prefers those of which all saved indexes have what they list, and then this host's:
 // manifest.json, which has one platform for each image, must not name what is not here.
-type hereFirst struct {
+type availableFirst struct {
 	platforms.MatchComparer
-	lacking map[string]bool
+	missing map[string]bool
 }
 
-// learn notes what of an image is not here.
-func (h hereFirst) learn(all []*imageInfo) {
-	for _, i := range all {
-		if !i.here {
-			h.lacking[platforms.FormatAll(i.platform)] = true
+// addMissing notes what of an image is not here.
+func (m availableFirst) addMissing(all []*variant) {
+	for _, v := range all {
+		if !v.available {
+			m.missing[platforms.FormatAll(v.platform)] = true
 		}
 	}
 }
 
-// serves says whether there is a platform to choose in each index. If there is not, manifest.json is left out.
-func (h hereFirst) serves(saved [][]*imageInfo) bool {
+// coversAll says whether there is a platform to choose in each index. If there is not, manifest.json is left out.
+func (m availableFirst) coversAll(saved [][]*variant) bool {
 	for _, all := range saved {
-		if !slices.ContainsFunc(all, func(i *imageInfo) bool { return i.about == "" && !h.lacking[platforms.FormatAll(i.platform)] }) {
+		if !slices.ContainsFunc(all, func(v *variant) bool { return v.attests == "" && !m.missing[platforms.FormatAll(v.platform)] }) {
 			return false
 		}
 	}
 	return true
 }
 
-func (hereFirst) Match(ocispec.Platform) bool { return true }
+func (availableFirst) Match(ocispec.Platform) bool { return true }
 
-func (h hereFirst) Less(a, b ocispec.Platform) bool {
-	lacks := func(p ocispec.Platform) bool { return h.lacking[platforms.FormatAll(platforms.Normalize(p))] }
+func (m availableFirst) Less(a, b ocispec.Platform) bool {
+	lacks := func(p ocispec.Platform) bool { return m.missing[platforms.FormatAll(platforms.Normalize(p))] }
 	if al, bl := lacks(a), lacks(b); al != bl {
 		return bl
 	}
-	if am, bm := h.MatchComparer.Match(a), h.MatchComparer.Match(b); am != bm {
+	if am, bm := m.MatchComparer.Match(a), m.MatchComparer.Match(b); am != bm {
 		return am
 	}
-	return h.MatchComparer.Less(a, b)
+	return m.MatchComparer.Less(a, b)
 }
 
 // Import implements engine.ImageArchives.
-func (e *Service) Import(ctx context.Context, r io.Reader, o engine.ImportOptions) (string, error) {
+func (s *Service) Import(ctx context.Context, r io.Reader, o engine.ImportOptions) (string, error) {
 	var name string
 	if o.Name != "" {
 		n, err := ledger.ParseImageTag(o.Name)
@@ -338,11 +338,11 @@ func (e *Service) Import(ctx context.Context, r io.Reader, o engine.ImportOption
 		platform = *o.Platform
 	}
 
-	ctx, done, err := e.client.WithLease(e.scope(ctx))
+	ctx, release, err := s.client.WithLease(s.withNamespace(ctx))
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = done(context.WithoutCancel(ctx)) }() // it expires by itself
+	defer func() { _ = release(context.WithoutCancel(ctx)) }() // it expires by itself
 
 	tar, err := compression.DecompressStream(r)
 	if err != nil {
@@ -350,25 +350,25 @@ func (e *Service) Import(ctx context.Context, r io.Reader, o engine.ImportOption
 	}
 	defer tar.Close()
 
-	layer, diffID, err := e.writeLayer(ctx, func(w io.Writer) error { _, err := io.Copy(w, tar); return err })
+	layer, diffID, err := s.writeLayer(ctx, func(w io.Writer) error { _, err := io.Copy(w, tar); return err })
 	if err != nil {
 		return "", importError(ctx, err)
 	}
 
-	at := now()
-	target, err := e.makeImage(ctx, newImage{
+	created := now()
+	target, err := s.createImage(ctx, imageSpec{
 		name:   name,
 		action: "tag",
 		layers: []ocispec.Descriptor{layer},
 		image: dockerspec.DockerOCIImage{
 			Image: ocispec.Image{
-				Created:  at,
+				Created:  created,
 				Platform: platform,
 				RootFS: ocispec.RootFS{
 					Type:    "layers",
 					DiffIDs: []digest.Digest{diffID},
 				},
-				History: []ocispec.History{{Created: at, Comment: o.Message}},
+				History: []ocispec.History{{Created: created, Comment: o.Message}},
 			},
 			Config: ledger.ImageConfig(config),
 		},
@@ -378,7 +378,7 @@ func (e *Service) Import(ctx context.Context, r io.Reader, o engine.ImportOption
 	}
 
 	id := target.Digest.String()
-	e.ledger.ReportImage(id, id, "import", config.Labels)
+	s.ledger.ReportImage(id, id, "import", config.Labels)
 	return id, nil
 }
 

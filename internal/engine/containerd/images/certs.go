@@ -11,10 +11,10 @@ import (
 	"strings"
 )
 
-// hostTLS is how far a registry is trusted and who we are to it: NAME.crt files are authorities beside the system's,
+// loadTLSConfig is how far a registry is trusted and who we are to it: NAME.crt files are authorities beside the system's,
 // NAME.cert with NAME.key is a certificate of ours. dirs hold a folder HOST[:PORT] each, in Docker's form; later ones add
 // to earlier ones. It returns nil if there is none. They are read at every use, so that a new one counts at once.
-func hostTLS(dirs []string, host string) (*tls.Config, error) {
+func loadTLSConfig(dirs []string, host string) (*tls.Config, error) {
 	var c *tls.Config
 	for _, dir := range dirs {
 		dir = filepath.Join(dir, filepath.Base(host))

@@ -24,17 +24,17 @@ type Image struct {
 	UnpackedSize int64             // bytes
 
 	record c8dimages.Image
-	info   *imageInfo
+	info   *variant
 }
 
-func resolvedImage(record c8dimages.Image, info *imageInfo) *Image {
+func resolvedImage(record c8dimages.Image, info *variant) *Image {
 	return &Image{
 		ID:           record.Target.Digest.String(),
 		Name:         record.Name,
 		Manifest:     &info.desc,
 		Platform:     info.platform,
 		Config:       info.config,
-		UnpackedSize: info.unpacked,
+		UnpackedSize: info.unpackedSize,
 		record:       record,
 		info:         info,
 	}
@@ -42,8 +42,8 @@ func resolvedImage(record c8dimages.Image, info *imageInfo) *Image {
 
 // Find returns the local image with the given name, digest reference, ID or ID prefix. A nil platform prefers the
 // host's.
-func (e *Service) Find(ctx context.Context, ref string, platform *ocispec.Platform) (*Image, error) {
-	record, info, err := e.findImageFor(e.scope(ctx), ref, platform)
+func (s *Service) Find(ctx context.Context, ref string, platform *ocispec.Platform) (*Image, error) {
+	record, info, err := s.findVariant(s.withNamespace(ctx), ref, platform)
 	if err != nil {
 		return nil, err
 	}
@@ -53,54 +53,54 @@ func (e *Service) Find(ctx context.Context, ref string, platform *ocispec.Platfo
 
 // Acquire finds an image and protects it from removal until release is called. That covers the time until the
 // container that needs the image is in the ledger.
-func (e *Service) Acquire(ctx context.Context, ref, platform string) (img *Image, release func(), err error) {
+func (s *Service) Acquire(ctx context.Context, ref, platform string) (img *Image, release func(), err error) {
 	want, err := ledger.ParsePlatform(platform)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	e.namesMu.Lock()
-	defer e.namesMu.Unlock()
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
 
-	img, err = e.Find(ctx, ref, want)
+	img, err = s.Find(ctx, ref, want)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	id := img.record.Target.Digest
-	e.acquired[id]++
+	s.acquired[id]++
 
 	return img, func() {
-		e.namesMu.Lock()
-		defer e.namesMu.Unlock()
+		s.namesMu.Lock()
+		defer s.namesMu.Unlock()
 
-		e.acquired[id]--
-		if e.acquired[id] == 0 {
-			delete(e.acquired, id)
+		s.acquired[id]--
+		if s.acquired[id] == 0 {
+			delete(s.acquired, id)
 		}
 	}, nil
 }
 
 // FindByContainer finds the image that a container was made of.
-func (e *Service) FindByContainer(ctx context.Context, c *ledger.Container) (*Image, error) {
-	ctx = e.scope(ctx)
-	img, err := e.lookUp(ctx, c.ImageID)
+func (s *Service) FindByContainer(ctx context.Context, c *ledger.Container) (*Image, error) {
+	ctx = s.withNamespace(ctx)
+	img, err := s.findRecord(ctx, c.ImageID)
 	if err != nil {
 		return nil, err
 	}
 
-	all, err := e.variants(ctx, img.Target)
+	all, err := s.variants(ctx, img.Target)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, i := range all {
-		if c.Manifest != nil && i.here && i.desc.Digest == c.Manifest.Digest {
-			return resolvedImage(img, i), nil
+	for _, v := range all {
+		if c.Manifest != nil && v.available && v.desc.Digest == c.Manifest.Digest {
+			return resolvedImage(img, v), nil
 		}
 	}
 
-	info, err := e.infoFor(ctx, c.ImageID, img.Target, nil)
+	info, err := s.platformVariant(ctx, c.ImageID, img.Target, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -109,16 +109,16 @@ func (e *Service) FindByContainer(ctx context.Context, c *ledger.Container) (*Im
 }
 
 // PrepareSnapshot makes the root file system of container id, writable, on top of the image's layers.
-func (e *Service) PrepareSnapshot(ctx context.Context, key string, img *Image) error {
-	ctx = e.scope(ctx)
-	_, err := e.snapshots.Prepare(ctx, key, img.info.chain)
+func (s *Service) PrepareSnapshot(ctx context.Context, key string, img *Image) error {
+	ctx = s.withNamespace(ctx)
+	_, err := s.snapshots.Prepare(ctx, key, img.info.chainID)
 	if errdefs.IsNotFound(err) { // a pull was cut short, another platform's image, or the collector was there first
-		if err = e.unpack(ctx, img.record, img.info); err == nil {
-			_, err = e.snapshots.Prepare(ctx, key, img.info.chain)
+		if err = s.unpack(ctx, img.record, img.info); err == nil {
+			_, err = s.snapshots.Prepare(ctx, key, img.info.chainID)
 		}
 
 		if errdefs.IsNotFound(err) {
-			return noSuchImage(shownName(img.record, img.ID))
+			return noSuchImage(displayName(img.record, img.ID))
 		}
 	}
 
@@ -130,8 +130,8 @@ func (e *Service) PrepareSnapshot(ctx context.Context, key string, img *Image) e
 }
 
 // unpack makes the snapshots of an image's layers.
-func (e *Service) unpack(ctx context.Context, img c8dimages.Image, info *imageInfo) error {
-	defer e.known.forget(img.Target.Digest)
+func (s *Service) unpack(ctx context.Context, img c8dimages.Image, info *variant) error {
+	defer s.cache.invalidate(img.Target.Digest)
 	img.Target = info.desc
-	return client.NewImageWithPlatform(e.client, img, platforms.All).Unpack(ctx, Snapshotter)
+	return client.NewImageWithPlatform(s.client, img, platforms.All).Unpack(ctx, Snapshotter)
 }

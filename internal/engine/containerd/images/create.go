@@ -23,8 +23,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// newImage is an image that is made here rather than pulled.
-type newImage struct {
+// imageSpec is an image that is made here rather than pulled.
+type imageSpec struct {
 	image  dockerspec.DockerOCIImage // with the DiffIDs of layers
 	layers []ocispec.Descriptor
 	name   string // canonical; "" for none
@@ -32,19 +32,19 @@ type newImage struct {
 }
 
 // writeLayer stores the uncompressed tar stream that fill writes as a layer. ctx must have a lease, which keeps it from the collector.
-func (e *Service) writeLayer(ctx context.Context, fill func(io.Writer) error) (d ocispec.Descriptor, diffID digest.Digest, err error) {
-	w, err := content.OpenWriter(ctx, e.client.ContentStore(), content.WithRef("shoal-layer-"+ledger.NewID()))
+func (s *Service) writeLayer(ctx context.Context, fill func(io.Writer) error) (d ocispec.Descriptor, diffID digest.Digest, err error) {
+	w, err := content.OpenWriter(ctx, s.client.ContentStore(), content.WithRef("shoal-layer-"+ledger.NewID()))
 	if err != nil {
 		return d, "", err
 	}
 	defer w.Close()
 
-	plain := digest.Canonical.Digester()
+	uncompressed := digest.Canonical.Digester()
 	z, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
 	if err != nil {
 		return d, "", err
 	}
-	if err := fill(io.MultiWriter(z, plain.Hash())); err != nil {
+	if err := fill(io.MultiWriter(z, uncompressed.Hash())); err != nil {
 		return d, "", err
 	}
 	if err := z.Close(); err != nil {
@@ -57,58 +57,58 @@ func (e *Service) writeLayer(ctx context.Context, fill func(io.Writer) error) (d
 	}
 
 	d = ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayerGzip, Digest: w.Digest(), Size: st.Offset}
-	err = w.Commit(ctx, d.Size, d.Digest, content.WithLabels(map[string]string{labels.LabelUncompressed: plain.Digest().String()}))
+	err = w.Commit(ctx, d.Size, d.Digest, content.WithLabels(map[string]string{labels.LabelUncompressed: uncompressed.Digest().String()}))
 	if errdefs.IsAlreadyExists(err) {
 		err = nil
 	}
 
-	return d, plain.Digest(), err
+	return d, uncompressed.Digest(), err
 }
 
-// makeImage stores an image of layers that are here, unpacks it and gives it its name. ctx must have a lease.
-func (e *Service) makeImage(ctx context.Context, n newImage) (ocispec.Descriptor, error) {
-	config, err := e.writeJSON(ctx, ocispec.MediaTypeImageConfig, n.image, nil)
+// createImage stores an image of layers that are here, unpacks it and gives it its name. ctx must have a lease.
+func (s *Service) createImage(ctx context.Context, spec imageSpec) (ocispec.Descriptor, error) {
+	config, err := s.writeJSON(ctx, ocispec.MediaTypeImageConfig, spec.image, nil)
 	if err != nil {
 		return config, err
 	}
 
 	refs := map[string]string{"containerd.io/gc.ref.content.config": config.Digest.String()}
-	for i, l := range n.layers {
+	for i, l := range spec.layers {
 		refs[fmt.Sprintf("containerd.io/gc.ref.content.l.%d", i)] = l.Digest.String()
 	}
 
-	target, err := e.writeJSON(ctx, ocispec.MediaTypeImageManifest, ocispec.Manifest{Versioned: specs.Versioned{SchemaVersion: 2},
-		MediaType: ocispec.MediaTypeImageManifest, Config: config, Layers: n.layers}, refs)
+	target, err := s.writeJSON(ctx, ocispec.MediaTypeImageManifest, ocispec.Manifest{Versioned: specs.Versioned{SchemaVersion: 2},
+		MediaType: ocispec.MediaTypeImageManifest, Config: config, Layers: spec.layers}, refs)
 	if err != nil {
 		return target, err
 	}
 
-	info, err := e.info(ctx, target)
+	info, err := s.defaultVariant(ctx, target)
 	if err != nil {
 		return target, err
 	}
 
-	name := n.name
+	name := spec.name
 	if name == "" {
 		name = ledger.Dangling + target.Digest.String()
 	}
 
-	if err := e.unpack(ctx, c8dimages.Image{Name: name, Target: target}, info); err != nil {
+	if err := s.unpack(ctx, c8dimages.Image{Name: name, Target: target}, info); err != nil {
 		return target, err
 	}
 
-	e.namesMu.Lock()
-	defer e.namesMu.Unlock()
-	return target, e.name(ctx, name, target, n.action)
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
+	return target, s.setName(ctx, name, target, spec.action)
 }
 
-func (e *Service) writeJSON(ctx context.Context, mediaType string, v any, refs map[string]string) (ocispec.Descriptor, error) {
+func (s *Service) writeJSON(ctx context.Context, mediaType string, v any, refs map[string]string) (ocispec.Descriptor, error) {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return ocispec.Descriptor{}, err
 	}
 	d := ocispec.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(b), Size: int64(len(b))}
-	return d, content.WriteBlob(ctx, e.client.ContentStore(), "shoal-"+d.Digest.String(), bytes.NewReader(b), d, content.WithLabels(refs))
+	return d, content.WriteBlob(ctx, s.client.ContentStore(), "shoal-"+d.Digest.String(), bytes.NewReader(b), d, content.WithLabels(refs))
 }
 
 // now is the time of an image that is made here; configurations hold no monotonic clock.
@@ -126,9 +126,9 @@ type Change struct {
 }
 
 // Commit stores parent plus change as a new image and returns its ID. ctx must carry a lease.
-func (e *Service) Commit(ctx context.Context, parent *Image, change Change, o engine.CommitOptions) (string, error) {
-	ctx = e.scope(ctx)
-	spec := newImage{image: committedConfig(&parent.info.image, change, o)}
+func (s *Service) Commit(ctx context.Context, parent *Image, change Change, o engine.CommitOptions) (string, error) {
+	ctx = s.withNamespace(ctx)
+	spec := imageSpec{image: committedConfig(&parent.info.image, change, o)}
 	if o.Ref != nil {
 		spec.name = o.Ref.String()
 	}
@@ -138,7 +138,7 @@ func (e *Service) Commit(ctx context.Context, parent *Image, change Change, o en
 	}
 
 	if change.WriteLayer != nil {
-		layer, diffID, err := e.writeLayer(ctx, change.WriteLayer)
+		layer, diffID, err := s.writeLayer(ctx, change.WriteLayer)
 		if err != nil {
 			return "", err
 		}
@@ -147,14 +147,14 @@ func (e *Service) Commit(ctx context.Context, parent *Image, change Change, o en
 		spec.layers = append(spec.layers, layer)
 	}
 
-	target, err := e.makeImage(ctx, spec)
+	target, err := s.createImage(ctx, spec)
 	return target.Digest.String(), err
 }
 
 // committedConfig returns the config of a committed image, without the diff ID of the new layer.
 func committedConfig(parent *dockerspec.DockerOCIImage, change Change, o engine.CommitOptions) dockerspec.DockerOCIImage {
 	now := time.Now().UTC()
-	made := dockerspec.DockerOCIImage{
+	img := dockerspec.DockerOCIImage{
 		Image: ocispec.Image{
 			Created:  &now,
 			Author:   o.Author,
@@ -162,18 +162,18 @@ func committedConfig(parent *dockerspec.DockerOCIImage, change Change, o engine.
 			RootFS:   ocispec.RootFS{Type: "layers"},
 		},
 	}
-	if made.Author == "" {
-		made.Author = parent.Author
+	if img.Author == "" {
+		img.Author = parent.Author
 	}
 
-	made.Config = ledger.ImageConfig(change.Config)
-	made.History = append(append(made.History, parent.History...), ocispec.History{
+	img.Config = ledger.ImageConfig(change.Config)
+	img.History = append(append(img.History, parent.History...), ocispec.History{
 		Created:    &now,
 		CreatedBy:  change.CreatedBy,
-		Author:     made.Author,
+		Author:     img.Author,
 		Comment:    o.Comment,
 		EmptyLayer: change.WriteLayer == nil,
 	})
-	made.RootFS.DiffIDs = append(made.RootFS.DiffIDs, parent.RootFS.DiffIDs...)
-	return made
+	img.RootFS.DiffIDs = append(img.RootFS.DiffIDs, parent.RootFS.DiffIDs...)
+	return img
 }

@@ -15,13 +15,13 @@ import (
 )
 
 // Distribution implements engine.Registries.
-func (e *Service) Distribution(ctx context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error) {
+func (s *Service) Distribution(ctx context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error) {
 	name, err := ledger.ParseImageName(ref)
 	if err != nil {
 		return nil, err
 	}
 
-	resolver := e.registries.resolver(auth, nil)
+	resolver := s.registries.resolver(auth, nil)
 	resolved, target, err := resolver.Resolve(ctx, name.String())
 	if err != nil {
 		return nil, pullError(name, nil, err)
@@ -39,7 +39,7 @@ func (e *Service) Distribution(ctx context.Context, ref string, auth *registry.A
 	}}
 	read := func(d ocispec.Descriptor, v any) error {
 		// What is here by its digest need not be asked for again: registries are far, and some count what is fetched.
-		if e.readJSON(e.scope(ctx), d, v) == nil {
+		if s.readJSON(s.withNamespace(ctx), d, v) == nil {
 			return nil
 		}
 

@@ -26,14 +26,14 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// hostile is a registry that holds one image of layers that are like no other, and does to requests what spoil says:
+// hostileRegistry is a registry that holds one image of layers that are like no other, and does to requests what spoil says:
 // true if it has answered. honest is the registry behind it.
-func (l *fixture) hostile(t *testing.T, spoil func(w http.ResponseWriter, r *http.Request, honest http.Handler) bool) (ref string, img v1.Image) {
+func (fx *fixture) hostileRegistry(t *testing.T, intercept func(w http.ResponseWriter, r *http.Request, honest http.Handler) bool) (ref string, img v1.Image) {
 	t.Helper()
 	inner := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	var armed atomic.Bool
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if armed.Load() && spoil(w, r, inner) {
+		if armed.Load() && intercept(w, r, inner) {
 			return
 		}
 
@@ -60,47 +60,47 @@ func (l *fixture) hostile(t *testing.T, spoil func(w http.ResponseWriter, r *htt
 	return ref, img
 }
 
-// withStall lets registries be silent for d only.
-func (l *fixture) withStall(t *testing.T, d time.Duration) {
+// setStallTimeout lets registries be silent for d only.
+func (fx *fixture) setStallTimeout(t *testing.T, d time.Duration) {
 	t.Helper()
-	l.with(t, func(r *registries) { r.stall = d })
+	fx.changeRegistries(t, func(r *registries) { r.stallTimeout = d })
 }
 
-// traces is what a transfer may leave behind.
-type traces struct{ Ingests, Leases, Goroutines int }
+// resourceCounts is what a transfer may leave behind.
+type resourceCounts struct{ Ingests, Leases, Goroutines int }
 
-func (l *fixture) traces(t *testing.T) traces {
+func (fx *fixture) countResources(t *testing.T) resourceCounts {
 	t.Helper()
-	ctx := l.service.scope(context.Background())
-	ingests, err := l.service.client.ContentStore().ListStatuses(ctx)
+	ctx := fx.service.withNamespace(context.Background())
+	ingests, err := fx.service.client.ContentStore().ListStatuses(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	ls, err := l.service.client.LeasesService().List(ctx)
+	ls, err := fx.service.client.LeasesService().List(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	return traces{len(ingests), len(ls), runtime.NumGoroutine()}
+	return resourceCounts{len(ingests), len(ls), runtime.NumGoroutine()}
 }
 
-// cleanAfter fails the test if it leaves ingests, leases or goroutines.
-func (l *fixture) cleanAfter(t *testing.T) {
+// checkLeaks fails the test if it leaves ingests, leases or goroutines.
+func (fx *fixture) checkLeaks(t *testing.T) {
 	t.Helper()
-	before := l.traces(t)
+	before := fx.countResources(t)
 	t.Cleanup(func() {
-		l.service.registries.strict.CloseIdleConnections()
-		l.service.registries.lax.CloseIdleConnections()
-		var after traces
+		fx.service.registries.verifying.CloseIdleConnections()
+		fx.service.registries.skipVerify.CloseIdleConnections()
+		var after resourceCounts
 		if !poll(10*time.Second, func() bool {
-			l.service.registries.lax.CloseIdleConnections()
+			fx.service.registries.skipVerify.CloseIdleConnections()
 			// By itself containerd collects after a thousand times as long as that takes: on a slow disk, longer than this waits.
-			if err := l.service.CollectGarbage(l.service.scope(context.Background())); err != nil {
+			if err := fx.service.CollectGarbage(fx.service.withNamespace(context.Background())); err != nil {
 				return false
 			}
 
-			after = l.traces(t)
+			after = fx.countResources(t)
 			return after.Ingests <= before.Ingests && after.Leases <= before.Leases && after.Goroutines <= before.Goroutines+2
 		}) {
 			t.Errorf("left behind: before %+v, after %+v", before, after)
@@ -117,15 +117,15 @@ func isManifest(r *http.Request) bool { return strings.Contains(r.URL.Path, "/ma
 func hang(r *http.Request) { <-r.Context().Done() }
 
 func TestHostileRegistry(t *testing.T) {
-	l := sharedFixture(t)
-	l.withStall(t, 300*time.Millisecond)
+	fx := sharedFixture(t)
+	fx.setStallTimeout(t, 300*time.Millisecond)
 	const limit = 20 * time.Second // far above what any of these takes, far below for ever
 	silent := "has been silent for 300ms"
 	for _, test := range []struct {
-		name  string
-		spoil func(w http.ResponseWriter, r *http.Request, honest http.Handler) bool
-		words string // REF stands for the reference, HOST for the registry
-		class func(error) bool
+		name      string
+		intercept func(w http.ResponseWriter, r *http.Request, honest http.Handler) bool
+		wantErr   string // REF stands for the reference, HOST for the registry
+		class     func(error) bool
 	}{
 		{"never answers", func(_ http.ResponseWriter, r *http.Request, _ http.Handler) bool { hang(r); return true },
 			"cannot pull REF: .*HOST " + silent, errdefs.IsUnavailable},
@@ -248,22 +248,22 @@ func TestHostileRegistry(t *testing.T) {
 		}, "cannot pull REF: the registry sent application/json instead of a manifest", errdefs.IsUnavailable},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			l.cleanAfter(t)
-			ref, _ := l.hostile(t, test.spoil)
+			fx.checkLeaks(t)
+			ref, _ := fx.hostileRegistry(t, test.intercept)
 			host, _, _ := strings.Cut(ref, "/")
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
-			err := l.service.Pull(ctx, ref, engine.PullOptions{}, nil)
+			err := fx.service.Pull(ctx, ref, engine.PullOptions{}, nil)
 			if ctx.Err() != nil {
 				t.Fatalf("the pull went on until its context ended: %v", err)
 			}
 
-			words := strings.NewReplacer("REF", ref, "REPO", strings.TrimSuffix(ref, ":1"), "HOST", host).Replace(test.words)
-			if err == nil || !test.class(err) || !inOrder(err.Error(), strings.Split(words, ".*")) {
-				t.Errorf("error %v; want %q", err, words)
+			wantErr := strings.NewReplacer("REF", ref, "REPO", strings.TrimSuffix(ref, ":1"), "HOST", host).Replace(test.wantErr)
+			if err == nil || !test.class(err) || !inOrder(err.Error(), strings.Split(wantErr, ".*")) {
+				t.Errorf("error %v; want %q", err, wantErr)
 			}
 
-			if _, err := l.service.InspectImage(t.Context(), ref, nil); !errdefs.IsNotFound(err) {
+			if _, err := fx.service.InspectImage(t.Context(), ref, nil); !errdefs.IsNotFound(err) {
 				t.Errorf("something of the image is here: %v", err)
 			}
 		})
@@ -295,10 +295,10 @@ func sendPart(w http.ResponseWriter, r *http.Request, honest http.Handler, part 
 
 // A pull that somebody ends ends at once and leaves nothing, whatever the registry does.
 func TestPullEndsWithItsContext(t *testing.T) {
-	l := sharedFixture(t)
-	l.cleanAfter(t)
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
 	waits := make(chan struct{}, 8)
-	ref, _ := l.hostile(t, func(_ http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+	ref, _ := fx.hostileRegistry(t, func(_ http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 		if !isBlob(r) {
 			return false
 		}
@@ -309,7 +309,7 @@ func TestPullEndsWithItsContext(t *testing.T) {
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- l.service.Pull(ctx, ref, engine.PullOptions{}, nil) }()
+	go func() { done <- fx.service.Pull(ctx, ref, engine.PullOptions{}, nil) }()
 	<-waits
 	cancel()
 	select {
@@ -323,11 +323,11 @@ func TestPullEndsWithItsContext(t *testing.T) {
 }
 
 // A layer that is cut off goes on where it was, and what came is not asked for again.
-func TestPullGoesOn(t *testing.T) {
-	l := sharedFixture(t)
-	l.cleanAfter(t)
+func TestPullResumes(t *testing.T) {
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
 	var cuts, ranges atomic.Int32
-	ref, _ := l.hostile(t, func(w http.ResponseWriter, r *http.Request, honest http.Handler) bool {
+	ref, _ := fx.hostileRegistry(t, func(w http.ResponseWriter, r *http.Request, honest http.Handler) bool {
 		if !isBlob(r) {
 			return false
 		}
@@ -349,7 +349,7 @@ func TestPullGoesOn(t *testing.T) {
 		sendPart(w, r, honest, 0.5)
 		panic(http.ErrAbortHandler)
 	})
-	err := l.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)
+	err := fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)
 	// The layers are no archives, so that the image cannot be used; that all of it came shows in the words.
 	if err != nil && !strings.Contains(err.Error(), "unpack") && !strings.Contains(err.Error(), "extract") && !strings.Contains(err.Error(), "tar") {
 		t.Errorf("pull: %v", err)
@@ -360,7 +360,7 @@ func TestPullGoesOn(t *testing.T) {
 	}
 
 	if err == nil {
-		if _, err := l.service.RemoveImage(t.Context(), ref, true); err != nil {
+		if _, err := fx.service.RemoveImage(t.Context(), ref, true); err != nil {
 			t.Error(err)
 		}
 	}
@@ -368,26 +368,26 @@ func TestPullGoesOn(t *testing.T) {
 
 // A push to a registry that takes nothing ends.
 func TestPushStalls(t *testing.T) {
-	l := sharedFixture(t)
-	l.withStall(t, 300*time.Millisecond)
-	l.cleanAfter(t)
+	fx := sharedFixture(t)
+	fx.setStallTimeout(t, 300*time.Millisecond)
+	fx.checkLeaks(t)
 	srv := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { hang(r) }))
 	defer srv.Close()
 	defer srv.CloseClientConnections()
 	ref := srv.Listener.Addr().String() + "/deep/sea:1"
-	if err := l.service.TagImage(t.Context(), "base:test", ref); err != nil {
+	if err := fx.service.TagImage(t.Context(), "base:test", ref); err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _, _ = l.service.RemoveImage(context.Background(), ref, false) }()
+	defer func() { _, _ = fx.service.RemoveImage(context.Background(), ref, false) }()
 
-	err := l.service.Push(t.Context(), ref, engine.PushOptions{}, nil)
+	err := fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil)
 	if !errdefs.IsUnavailable(err) || !inOrder(err.Error(), []string{"cannot push " + ref, srv.Listener.Addr().String() + " has been silent for 300ms"}) {
 		t.Errorf("push: %v", err)
 	}
 }
 
 // A body may take as long as it likes while bytes move, and rest while nobody reads it.
-func TestPatience(t *testing.T) {
+func TestStallTransport(t *testing.T) {
 	const limit = 200 * time.Millisecond
 	step := make(chan struct{})
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -403,7 +403,7 @@ func TestPatience(t *testing.T) {
 		}
 	}))
 	defer srv.Close()
-	c := &http.Client{Transport: patient{http.DefaultTransport, limit}}
+	c := &http.Client{Transport: stallTransport{http.DefaultTransport, limit}}
 	go func() { step <- struct{}{} }()
 	resp, err := c.Get(srv.URL)
 	if err != nil {

@@ -7,41 +7,41 @@ import (
 // keyedLock lets one caller a key pass at a time. The zero value is ready.
 type keyedLock struct {
 	mu   sync.Mutex
-	held map[string]*keyed
+	held map[string]*lockEntry
 }
 
-type keyed struct {
-	turn  chan struct{} // of size 1
-	users int
+type lockEntry struct {
+	sem  chan struct{} // of size 1
+	refs int
 }
 
 // lock waits for its turn, or for done. release must be called if ok.
 func (l *keyedLock) lock(key string, done <-chan struct{}) (release func(), ok bool) {
 	l.mu.Lock()
 	if l.held == nil {
-		l.held = map[string]*keyed{}
+		l.held = map[string]*lockEntry{}
 	}
 
-	k := l.held[key]
-	if k == nil {
-		k = &keyed{turn: make(chan struct{}, 1)}
-		l.held[key] = k
+	entry := l.held[key]
+	if entry == nil {
+		entry = &lockEntry{sem: make(chan struct{}, 1)}
+		l.held[key] = entry
 	}
 
-	k.users++
+	entry.refs++
 	l.mu.Unlock()
-	leave := func() {
+	unref := func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if k.users--; k.users == 0 {
+		if entry.refs--; entry.refs == 0 {
 			delete(l.held, key)
 		}
 	}
 	select {
-	case k.turn <- struct{}{}:
-		return func() { <-k.turn; leave() }, true
+	case entry.sem <- struct{}{}:
+		return func() { <-entry.sem; unref() }, true
 	case <-done:
-		leave()
+		unref()
 		return nil, false
 	}
 }

@@ -15,91 +15,91 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// named groups images by what they are: all names of one target.
-type named struct {
-	target  ocispec.Descriptor
-	names   []string // containerd's, sorted
-	created time.Time
+// imageGroup groups images by what they are: all names of one target.
+type imageGroup struct {
+	target ocispec.Descriptor
+	names  []string // containerd's, sorted
+	tagged time.Time
 }
 
-func (e *Service) byID(ctx context.Context) (map[digest.Digest]*named, error) {
-	list, err := e.records.List(ctx)
+func (s *Service) groupByID(ctx context.Context) (map[digest.Digest]*imageGroup, error) {
+	list, err := s.records.List(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	all := map[digest.Digest]*named{}
+	all := map[digest.Digest]*imageGroup{}
 	for _, i := range list {
-		n := all[i.Target.Digest]
-		if n == nil {
-			n = &named{target: i.Target}
-			all[i.Target.Digest] = n
+		group := all[i.Target.Digest]
+		if group == nil {
+			group = &imageGroup{target: i.Target}
+			all[i.Target.Digest] = group
 		}
 
-		n.names = append(n.names, i.Name)
-		if i.CreatedAt.After(n.created) {
-			n.created = i.CreatedAt
+		group.names = append(group.names, i.Name)
+		if i.CreatedAt.After(group.tagged) {
+			group.tagged = i.CreatedAt
 		}
 	}
 
-	for _, n := range all {
-		slices.Sort(n.names)
+	for _, group := range all {
+		slices.Sort(group.names)
 	}
 
 	return all, nil
 }
 
-func (n *named) facts(info *imageInfo) ledger.ImageFacts {
+func (group *imageGroup) facts(info *variant) ledger.ImageFacts {
 	return ledger.ImageFacts{
-		Names:   n.names,
+		Names:   group.names,
 		Labels:  info.image.Config.Labels,
-		Created: created(info, n.created),
-		Came:    n.created,
+		Created: createdAt(info, group.tagged),
+		Came:    group.tagged,
 	}
 }
 
-// created is when an image was built, or came here if it does not say.
-func created(info *imageInfo, came time.Time) time.Time {
+// createdAt is when an image was built, or came here if it does not say.
+func createdAt(info *variant, stored time.Time) time.Time {
 	if t := info.image.Created; t != nil && !t.IsZero() {
 		return *t
 	}
-	return came
+	return stored
 }
 
 // Images implements engine.LocalImages.
-func (e *Service) Images(ctx context.Context, o engine.ImageListOptions) ([]image.Summary, error) {
-	ctx = e.scope(ctx)
+func (s *Service) Images(ctx context.Context, o engine.ImageListOptions) ([]image.Summary, error) {
+	ctx = s.withNamespace(ctx)
 	filter, err := ledger.ImageFilter(o, time.Now(), func(ref string) (time.Time, error) {
-		img, info, err := e.findImageFor(ctx, ref, nil)
+		img, info, err := s.findVariant(ctx, ref, nil)
 		if err != nil {
 			return time.Time{}, err
 		}
 
-		return created(info, img.CreatedAt), nil
+		return createdAt(info, img.CreatedAt), nil
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	all, err := e.byID(ctx)
+	all, err := s.groupByID(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	users := e.users()
+	users := s.containersByImage()
 	list := []image.Summary{}
 	layers := layerCount{}
-	consists := map[string][]*imageInfo{}
-	for id, n := range all {
-		variants, err := e.variants(ctx, n.target)
-		info := pick(variants, nil)
+	variantsByID := map[string][]*variant{}
+	for id, group := range all {
+		variants, err := s.variants(ctx, group.target)
+		info := selectVariant(variants, nil)
 		if err != nil || info == nil {
-			e.log.Warn("an image is not complete", "image", id.String(), "error", err)
-			info = &imageInfo{}
+			s.log.Warn("an image is not complete", "image", id.String(), "error", err)
+			info = &variant{}
 		}
 
 		layers.add(variants)
-		names := filter(n.facts(info))
+		names := filter(group.facts(info))
 		if len(names) == 0 {
 			continue
 		}
@@ -109,17 +109,17 @@ func (e *Service) Images(ctx context.Context, o engine.ImageListOptions) ([]imag
 			labels = map[string]string{}
 		}
 
-		s := image.Summary{ID: id.String(), Created: created(info, n.created).Unix(), Labels: labels,
-			SharedSize: -1, Containers: int64(len(users[id.String()])), Descriptor: &n.target}
-		s.RepoTags, s.RepoDigests = ledger.ImageTags(s.ID, names)
-		s.Manifests, s.Size = manifests(variants, users[s.ID])
-		consists[s.ID] = variants
-		list = append(list, s)
+		summary := image.Summary{ID: id.String(), Created: createdAt(info, group.tagged).Unix(), Labels: labels,
+			SharedSize: -1, Containers: int64(len(users[id.String()])), Descriptor: &group.target}
+		summary.RepoTags, summary.RepoDigests = ledger.ImageTags(summary.ID, names)
+		summary.Manifests, summary.Size = summarizeManifests(variants, users[summary.ID])
+		variantsByID[summary.ID] = variants
+		list = append(list, summary)
 	}
 
 	for i := range list {
 		if o.SharedSize {
-			list[i].SharedSize = layers.shared(consists[list[i].ID])
+			list[i].SharedSize = layers.sharedSize(variantsByID[list[i].ID])
 		}
 	}
 
@@ -137,15 +137,15 @@ func (e *Service) Images(ctx context.Context, o engine.ImageListOptions) ([]imag
 type layerCount map[string]int
 
 // add counts the layers of one image, each once.
-func (c layerCount) add(variants []*imageInfo) {
-	for chain := range chains(variants) {
+func (c layerCount) add(variants []*variant) {
+	for chain := range snapshotSizes(variants) {
 		c[chain]++
 	}
 }
 
-// shared is how many bytes of an image's unpacked layers belong to other images, too.
-func (c layerCount) shared(variants []*imageInfo) (sum int64) {
-	for chain, size := range chains(variants) {
+// sharedSize is how many bytes of an image's unpacked layers belong to other images, too.
+func (c layerCount) sharedSize(variants []*variant) (sum int64) {
+	for chain, size := range snapshotSizes(variants) {
 		if c[chain] > 1 {
 			sum += size
 		}
@@ -153,34 +153,34 @@ func (c layerCount) shared(variants []*imageInfo) (sum int64) {
 	return sum
 }
 
-// chains are the sizes of an image's layers, unpacked, by the name of the snapshot.
-func chains(variants []*imageInfo) map[string]int64 {
+// snapshotSizes are the sizes of an image's layers, unpacked, by the name of the snapshot.
+func snapshotSizes(variants []*variant) map[string]int64 {
 	m := map[string]int64{}
-	for _, i := range variants {
-		for _, l := range i.layers {
-			m[l.chain] = l.size
+	for _, v := range variants {
+		for _, l := range v.layers {
+			m[l.chainID] = l.size
 		}
 	}
 	return m
 }
 
-// manifests shows what an image consists of, and how many bytes that is.
-func manifests(variants []*imageInfo, users []*ledger.Container) (list []image.ManifestSummary, size int64) {
-	for _, i := range variants {
+// summarizeManifests shows what an image consists of, and how many bytes that is.
+func summarizeManifests(variants []*variant, users []*ledger.Container) (list []image.ManifestSummary, size int64) {
+	for _, v := range variants {
 		m := image.ManifestSummary{
-			ID:         i.desc.Digest.String(),
-			Descriptor: i.desc,
-			Available:  i.here,
+			ID:         v.desc.Digest.String(),
+			Descriptor: v.desc,
+			Available:  v.available,
 			Kind:       image.ManifestKindImage,
 		}
-		m.Size.Content, m.Size.Total = i.size, i.size+i.unpacked
-		if i.about != "" {
-			m.Kind, m.AttestationData = image.ManifestKindAttestation, &image.AttestationProperties{For: i.about}
+		m.Size.Content, m.Size.Total = v.size, v.size+v.unpackedSize
+		if v.attests != "" {
+			m.Kind, m.AttestationData = image.ManifestKindAttestation, &image.AttestationProperties{For: v.attests}
 		} else {
-			m.ImageData = &image.ImageProperties{Platform: i.platform, Containers: []string{}}
-			m.ImageData.Size.Unpacked = i.unpacked
+			m.ImageData = &image.ImageProperties{Platform: v.platform, Containers: []string{}}
+			m.ImageData.Size.Unpacked = v.unpackedSize
 			for _, c := range users {
-				if c.Manifest != nil && c.Manifest.Digest == i.desc.Digest {
+				if c.Manifest != nil && c.Manifest.Digest == v.desc.Digest {
 					m.ImageData.Containers = append(m.ImageData.Containers, c.ID)
 				}
 			}
@@ -193,45 +193,45 @@ func manifests(variants []*imageInfo, users []*ledger.Container) (list []image.M
 	return list, size
 }
 
-// users are the containers of each image, by its ID.
-func (e *Service) users() map[string][]*ledger.Container {
+// containersByImage are the containers of each image, by its ID.
+func (s *Service) containersByImage() map[string][]*ledger.Container {
 	m := map[string][]*ledger.Container{}
-	for _, c := range e.ledger.All() {
+	for _, c := range s.ledger.All() {
 		m[c.ImageID] = append(m[c.ImageID], c)
 	}
 	return m
 }
 
 // InspectImage implements engine.LocalImages.
-func (e *Service) InspectImage(ctx context.Context, ref string, platform *ocispec.Platform) (*image.InspectResponse, error) {
-	ctx = e.scope(ctx)
-	img, info, err := e.findImageFor(ctx, ref, platform)
+func (s *Service) InspectImage(ctx context.Context, ref string, platform *ocispec.Platform) (*image.InspectResponse, error) {
+	ctx = s.withNamespace(ctx)
+	img, info, err := s.findVariant(ctx, ref, platform)
 	if err != nil {
 		return nil, err
 	}
 
-	n, err := e.namesOf(ctx, img)
+	group, err := s.findGroup(ctx, img)
 	if err != nil {
 		return nil, err
 	}
 
-	variants, err := e.variants(ctx, img.Target)
+	variants, err := s.variants(ctx, img.Target)
 	if err != nil {
 		return nil, err
 	}
 
 	id := img.Target.Digest.String()
 	r := &image.InspectResponse{
-		ID: id, Created: created(info, n.created).UTC().Format(time.RFC3339Nano), Author: info.image.Author,
+		ID: id, Created: createdAt(info, group.tagged).UTC().Format(time.RFC3339Nano), Author: info.image.Author,
 		Config: &info.image.Config, Architecture: info.image.Architecture, Variant: info.image.Variant,
 		Os: info.image.OS, OsVersion: info.image.OSVersion,
-		RootFS: image.RootFS{Type: info.image.RootFS.Type}, Metadata: image.Metadata{LastTagTime: n.created},
-		Descriptor: &n.target,
+		RootFS: image.RootFS{Type: info.image.RootFS.Type}, Metadata: image.Metadata{LastTagTime: group.tagged},
+		Descriptor: &group.target,
 	}
-	r.RepoTags, r.RepoDigests = ledger.ImageTags(id, n.names)
-	r.Manifests, r.Size = manifests(variants, e.users()[id])
+	r.RepoTags, r.RepoDigests = ledger.ImageTags(id, group.names)
+	r.Manifests, r.Size = summarizeManifests(variants, s.containersByImage()[id])
 	if platform != nil {
-		r.Size = info.size + info.unpacked
+		r.Size = info.size + info.unpackedSize
 	}
 
 	for _, d := range info.image.RootFS.DiffIDs {
@@ -245,27 +245,27 @@ func (e *Service) InspectImage(ctx context.Context, ref string, platform *ocispe
 	return r, nil
 }
 
-// namesOf gives all names of an image; NotFound if it has lost the last meanwhile.
-func (e *Service) namesOf(ctx context.Context, img c8dimages.Image) (*named, error) {
-	all, err := e.byID(ctx)
+// findGroup gives all names of an image; NotFound if it has lost the last meanwhile.
+func (s *Service) findGroup(ctx context.Context, img c8dimages.Image) (*imageGroup, error) {
+	all, err := s.groupByID(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if n := all[img.Target.Digest]; n != nil {
-		return n, nil
+	if group := all[img.Target.Digest]; group != nil {
+		return group, nil
 	}
-	return nil, noSuchImage(shownName(img, img.Target.Digest.String()))
+	return nil, noSuchImage(displayName(img, img.Target.Digest.String()))
 }
 
 // ImageHistory implements engine.LocalImages.
-func (e *Service) ImageHistory(ctx context.Context, ref string, platform *ocispec.Platform) ([]image.HistoryResponseItem, error) {
-	ctx = e.scope(ctx)
-	img, info, err := e.findImageFor(ctx, ref, platform)
+func (s *Service) ImageHistory(ctx context.Context, ref string, platform *ocispec.Platform) ([]image.HistoryResponseItem, error) {
+	ctx = s.withNamespace(ctx)
+	img, info, err := s.findVariant(ctx, ref, platform)
 	if err != nil {
 		return nil, err
 	}
 
-	n, err := e.namesOf(ctx, img)
+	group, err := s.findGroup(ctx, img)
 	if err != nil {
 		return nil, err
 	}
@@ -288,18 +288,18 @@ func (e *Service) ImageHistory(ctx context.Context, ref string, platform *ocispe
 	slices.Reverse(list)
 	if len(list) > 0 {
 		list[0].ID = img.Target.Digest.String()
-		list[0].Tags, _ = ledger.ImageTags(list[0].ID, n.names)
+		list[0].Tags, _ = ledger.ImageTags(list[0].ID, group.names)
 	}
 
 	return list, nil
 }
 
 // TotalSize is what images take together, what several have in common counted once.
-func (e *Service) TotalSize(ctx context.Context, list []image.Summary) (sum int64, err error) {
-	ctx = e.scope(ctx)
-	all := holdings{}
+func (s *Service) TotalSize(ctx context.Context, list []image.Summary) (sum int64, err error) {
+	ctx = s.withNamespace(ctx)
+	all := storageSizes{}
 	for _, i := range list {
-		variants, err := e.variants(ctx, *i.Descriptor)
+		variants, err := s.variants(ctx, *i.Descriptor)
 		if err != nil {
 			continue // removed meanwhile
 		}
@@ -307,15 +307,15 @@ func (e *Service) TotalSize(ctx context.Context, list []image.Summary) (sum int6
 		all.add(*i.Descriptor, variants)
 	}
 
-	for _, n := range all {
-		sum += n
+	for _, size := range all {
+		sum += size
 	}
 
 	return sum, ctx.Err()
 }
 
 // Count returns the number of images. An image with several names counts once.
-func (e *Service) Count(ctx context.Context) (int, error) {
-	all, err := e.byID(e.scope(ctx))
+func (s *Service) Count(ctx context.Context) (int, error) {
+	all, err := s.groupByID(s.withNamespace(ctx))
 	return len(all), err
 }

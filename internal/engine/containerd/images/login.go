@@ -14,38 +14,38 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// loginTime bounds a login, as Docker does.
-const loginTime = 15 * time.Second
+// loginTimeout bounds a login, as Docker does.
+const loginTimeout = 15 * time.Second
 
 // Login implements engine.Registries.
-func (e *Service) Login(ctx context.Context, auth *registry.AuthConfig) (string, error) {
+func (s *Service) Login(ctx context.Context, auth *registry.AuthConfig) (string, error) {
 	host, err := loginHost(auth.ServerAddress)
 	if err != nil {
 		return "", err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, loginTime)
+	ctx, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
 	token := ""
-	h, err := e.registries.own(host, auth, func(_ context.Context, t string, _ *http.Request) { token = t })
+	h, err := s.registries.originHost(host, auth, func(_ context.Context, t string, _ *http.Request) { token = t })
 	if err != nil {
 		return "", err
 	}
 
-	at := h.Scheme + "://" + h.Host + h.Path + "/"
-	resp, err := e.registries.do(ctx, h, "/")
+	endpoint := h.Scheme + "://" + h.Host + h.Path + "/"
+	resp, err := s.registries.get(ctx, h, "/")
 	if err != nil {
 		if ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 			return "", context.Cause(ctx)
 		}
 
-		if refused(err) {
-			why, _ := registrySays(err)
-			if why == "" {
-				why = err.Error()
+		if isAuthError(err) {
+			reason, _ := parseRegistryError(err)
+			if reason == "" {
+				reason = err.Error()
 			}
 
-			return "", ledger.Errorf(errdefs.ErrUnauthenticated, "Get %q: unauthorized: %s", at, why)
+			return "", ledger.Errorf(errdefs.ErrUnauthenticated, "Get %q: unauthorized: %s", endpoint, reason)
 		}
 
 		return "", ledger.Errorf(errdefs.ErrUnavailable, "%s", err)
@@ -58,7 +58,7 @@ func (e *Service) Login(ctx context.Context, auth *registry.AuthConfig) (string,
 			class = errdefs.ErrUnauthenticated
 		}
 
-		return "", ledger.Errorf(class, "login attempt to %s failed with status: %d %s", at, resp.StatusCode, http.StatusText(resp.StatusCode))
+		return "", ledger.Errorf(class, "login attempt to %s failed with status: %d %s", endpoint, resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
 
 	return token, nil

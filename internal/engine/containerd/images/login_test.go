@@ -21,26 +21,26 @@ import (
 )
 
 const (
-	guest, password = "fish", "water"
-	pass            = "an identity token"
+	username, password = "fish", "water"
+	identityToken      = "an identity token"
 )
 
-// door is a registry that wants credentials, and its token server.
-type door struct {
+// authRegistry is a registry that wants credentials, and its token server.
+type authRegistry struct {
 	bearer bool // rather than Basic
 	noPost bool // the token server knows only the older way to ask it
 	inner  http.Handler
 }
 
-func (d *door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (d *authRegistry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/token" {
-		d.token(w, r)
+		d.serveToken(w, r)
 		return
 	}
 
 	u, p, basic := r.BasicAuth()
 	token, bearer := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	if !d.bearer && basic && u == guest && p == password || d.bearer && bearer && allows(token, r) {
+	if !d.bearer && basic && u == username && p == password || d.bearer && bearer && tokenAllows(token, r) {
 		d.inner.ServeHTTP(w, r)
 		return
 	}
@@ -51,17 +51,17 @@ func (d *door) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	w.Header().Set("WWW-Authenticate", challenge)
-	refuse(w, "authentication required")
+	writeUnauthorized(w, "authentication required")
 }
 
-func refuse(w http.ResponseWriter, message string) {
+func writeUnauthorized(w http.ResponseWriter, message string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusUnauthorized)
 	_, _ = fmt.Fprintf(w, `{"errors":[{"code":"UNAUTHORIZED","message":%q}]}`, message)
 }
 
-// token gives a token for what is asked for to whoever is somebody. It is the list of scopes, for the test to see.
-func (d *door) token(w http.ResponseWriter, r *http.Request) {
+// serveToken gives a token for what is asked for to whoever is somebody. It is the list of scopes, for the test to see.
+func (d *authRegistry) serveToken(w http.ResponseWriter, r *http.Request) {
 	_ = r.ParseForm()
 	known := false
 	switch u, p, basic := r.BasicAuth(); {
@@ -69,28 +69,28 @@ func (d *door) token(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	case r.PostForm.Get("grant_type") == "refresh_token":
-		known = r.PostForm.Get("refresh_token") == pass
+		known = r.PostForm.Get("refresh_token") == identityToken
 	case r.Method == http.MethodPost:
-		known = r.PostForm.Get("username") == guest && r.PostForm.Get("password") == password
+		known = r.PostForm.Get("username") == username && r.PostForm.Get("password") == password
 	default:
-		known = basic && u == guest && p == password
+		known = basic && u == username && p == password
 	}
 
 	if !known {
-		refuse(w, "incorrect username or password")
+		writeUnauthorized(w, "incorrect username or password")
 		return
 	}
 
 	answer := map[string]string{"access_token": "for:" + strings.Join(r.Form["scope"], " ")}
 	if r.Form.Get("access_type") == "offline" || r.Form.Get("offline_token") == "true" {
-		answer["refresh_token"] = pass
+		answer["refresh_token"] = identityToken
 	}
 
 	_ = json.NewEncoder(w).Encode(answer)
 }
 
-// allows says whether a token is good for a request: its scope names the repository and what is done with it.
-func allows(token string, r *http.Request) bool {
+// tokenAllows says whether a token is good for a request: its scope names the repository and what is done with it.
+func tokenAllows(token string, r *http.Request) bool {
 	scopes, ok := strings.CutPrefix(token, "for:")
 	repo, action, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v2/"), "/")
 	if !ok || repo == "" {
@@ -110,7 +110,7 @@ func allows(token string, r *http.Request) bool {
 }
 
 // serve starts the registry and returns where it is.
-func (d *door) serve(t *testing.T) (host string) {
+func (d *authRegistry) serve(t *testing.T) (host string) {
 	t.Helper()
 	if d.inner == nil {
 		d.inner = registry.New(registry.Logger(log.New(io.Discard, "", 0)))
@@ -121,55 +121,55 @@ func (d *door) serve(t *testing.T) (host string) {
 }
 
 func TestLogin(t *testing.T) {
-	l := sharedFixture(t)
-	l.cleanAfter(t)
-	basic, bearer, old := (&door{}).serve(t), (&door{bearer: true}).serve(t), (&door{
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
+	basic, bearer, old := (&authRegistry{}).serve(t), (&authRegistry{bearer: true}).serve(t), (&authRegistry{
 		bearer: true,
 		noPost: true,
 	}).serve(t)
-	hotel := httptest.NewServer(http.NotFoundHandler())
-	defer hotel.Close()
+	notRegistry := httptest.NewServer(http.NotFoundHandler())
+	defer notRegistry.Close()
 	closed := httptest.NewServer(http.NotFoundHandler())
 	closed.Close()
 	right, wrong := apiregistry.AuthConfig{
-		Username: guest,
+		Username: username,
 		Password: password,
 	}, apiregistry.AuthConfig{
-		Username: guest,
+		Username: username,
 		Password: "air",
 	}
 	for _, test := range []struct {
 		name, at string
 		auth     apiregistry.AuthConfig
 		token    string
-		words    string
+		wantErr  string
 		class    func(error) bool
 	}{
 		{"a password", basic, right, "", "", nil},
 		{"a password as an URL's", "http://" + basic + "/v1/", right, "", "", nil},
 		{"a wrong password", basic, wrong, "", "login attempt to https://HOST/v2/ failed with status: 401 Unauthorized", errdefs.IsUnauthorized},
 		{"nobody", basic, apiregistry.AuthConfig{}, "", "login attempt to https://HOST/v2/ failed with status: 401 Unauthorized", errdefs.IsUnauthorized},
-		{"a token for a password", bearer, right, pass, "", nil},
-		{"a token for an identity token", bearer, apiregistry.AuthConfig{IdentityToken: pass}, pass, "", nil},
-		{"an older token server", old, right, pass, "", nil},
+		{"a token for a password", bearer, right, identityToken, "", nil},
+		{"a token for an identity token", bearer, apiregistry.AuthConfig{IdentityToken: identityToken}, identityToken, "", nil},
+		{"an older token server", old, right, identityToken, "", nil},
 		{"no token for a wrong password", bearer, wrong, "", `Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
 		{"no token of an older server", old, wrong, "", `Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
 		{"no token for a wrong identity", bearer, apiregistry.AuthConfig{IdentityToken: "x"}, "", `Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
-		{"no registry", hotel.Listener.Addr().String(), right, "", "login attempt to https://HOST/v2/ failed with status: 404 Not Found", errdefs.IsUnavailable},
+		{"no registry", notRegistry.Listener.Addr().String(), right, "", "login attempt to https://HOST/v2/ failed with status: 404 Not Found", errdefs.IsUnavailable},
 		{"nothing there", closed.Listener.Addr().String(), right, "", `Get "https://HOST/v2/": dial tcp HOST: connect: connection refused`, errdefs.IsUnavailable},
 		{"an address that is none", "a b", right, "", `unable to parse server address: "https://a b"`, errdefs.IsInvalidArgument},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.auth.ServerAddress = test.at
-			token, err := l.service.Login(t.Context(), &test.auth)
-			words := strings.ReplaceAll(test.words, "HOST", test.at)
+			token, err := fx.service.Login(t.Context(), &test.auth)
+			wantErr := strings.ReplaceAll(test.wantErr, "HOST", test.at)
 			switch {
 			case test.class == nil:
 				if err != nil || token != test.token {
 					t.Errorf("token %q, %v; want %q", token, err, test.token)
 				}
-			case err == nil || err.Error() != words || !test.class(err):
-				t.Errorf("error %v; want %s", err, words)
+			case err == nil || err.Error() != wantErr || !test.class(err):
+				t.Errorf("error %v; want %s", err, wantErr)
 			}
 		})
 	}
@@ -186,13 +186,13 @@ func TestLoginHost(t *testing.T) {
 
 // What can be pulled and pushed with which credentials; those of one registry go to no other host.
 func TestCredentials(t *testing.T) {
-	l := sharedFixture(t)
-	l.cleanAfter(t)
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
 	for _, bearer := range []bool{false, true} {
 		t.Run(fmt.Sprintf("bearer=%v", bearer), func(t *testing.T) {
 			plain := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 			var elsewhere atomic.Bool
-			depot := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			blobServer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				elsewhere.Store(true)
 				if r.Header.Get("Authorization") != "" {
 					t.Error("the credentials went to another host")
@@ -200,12 +200,12 @@ func TestCredentials(t *testing.T) {
 
 				plain.ServeHTTP(w, r)
 			}))
-			defer depot.Close()
-			host := (&door{bearer: bearer, inner: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			defer blobServer.Close()
+			host := (&authRegistry{bearer: bearer, inner: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if isBlob(r) {
 					http.Redirect(w, r, (&url.URL{
 						Scheme: "http",
-						Host:   strings.Replace(depot.Listener.Addr().String(), "127.0.0.1", "localhost", 1),
+						Host:   strings.Replace(blobServer.Listener.Addr().String(), "127.0.0.1", "localhost", 1),
 						Path:   r.URL.Path,
 					}).String(), http.StatusTemporaryRedirect)
 					return
@@ -219,60 +219,60 @@ func TestCredentials(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if _, err := l.service.Load(t.Context(), dockerArchive(ref, img)); err != nil {
+			if _, err := fx.service.Load(t.Context(), dockerArchive(ref, img)); err != nil {
 				t.Fatal(err)
 			}
 
-			right := &apiregistry.AuthConfig{Username: guest, Password: password}
+			right := &apiregistry.AuthConfig{Username: username, Password: password}
 			bad := map[string]*apiregistry.AuthConfig{"none": nil, "wrong": {
-				Username: guest,
+				Username: username,
 				Password: "air",
 			}, "wrong token": {RegistryToken: "x"}}
 			for what, auth := range bad {
-				err := l.service.Push(t.Context(), ref, engine.PushOptions{Auth: auth}, nil)
+				err := fx.service.Push(t.Context(), ref, engine.PushOptions{Auth: auth}, nil)
 				if !errdefs.IsUnauthorized(err) || !strings.HasPrefix(err.Error(), "push access denied, repository does not exist or may require authorization: ") {
 					t.Errorf("push, credentials %s: %v", what, err)
 				}
 			}
 
-			if err := l.service.Push(t.Context(), ref, engine.PushOptions{Auth: right}, nil); err != nil {
+			if err := fx.service.Push(t.Context(), ref, engine.PushOptions{Auth: right}, nil); err != nil {
 				t.Fatal(err)
 			}
 
-			if _, err := l.service.RemoveImage(t.Context(), ref, false); err != nil {
+			if _, err := fx.service.RemoveImage(t.Context(), ref, false); err != nil {
 				t.Fatal(err)
 			}
 
 			for what, auth := range bad {
-				err := l.service.Pull(t.Context(), ref, engine.PullOptions{Auth: auth}, nil)
+				err := fx.service.Pull(t.Context(), ref, engine.PullOptions{Auth: auth}, nil)
 				if !errdefs.IsNotFound(err) || !strings.HasPrefix(err.Error(), "pull access denied for "+host+"/deep/sea, repository does not exist or may require 'docker login': ") {
 					t.Errorf("pull, credentials %s: %v", what, err)
 				}
 
-				if _, err := l.service.Distribution(t.Context(), ref, auth); err == nil {
+				if _, err := fx.service.Distribution(t.Context(), ref, auth); err == nil {
 					t.Errorf("distribution, credentials %s: no error", what)
 				}
 			}
 
 			good := []*apiregistry.AuthConfig{right}
 			if bearer {
-				good = append(good, &apiregistry.AuthConfig{IdentityToken: pass}, &apiregistry.AuthConfig{RegistryToken: "for:repository:deep/sea:pull"})
+				good = append(good, &apiregistry.AuthConfig{IdentityToken: identityToken}, &apiregistry.AuthConfig{RegistryToken: "for:repository:deep/sea:pull"})
 			} else {
 				good = append(good, &apiregistry.AuthConfig{Auth: "ZmlzaDp3YXRlcg=="}) // as configuration files have it
 			}
 
 			for _, auth := range good {
-				if _, err := l.service.Distribution(t.Context(), ref, auth); err != nil {
+				if _, err := fx.service.Distribution(t.Context(), ref, auth); err != nil {
 					t.Errorf("distribution with %+v: %v", auth, err)
 				}
 
 				for _, o := range []engine.PullOptions{{Auth: auth}, {Auth: auth, AllTags: true}} {
-					if err := l.service.Pull(t.Context(), ref, o, nil); err != nil {
+					if err := fx.service.Pull(t.Context(), ref, o, nil); err != nil {
 						t.Errorf("pull with %+v: %v", o, err)
 					}
 				}
 
-				if _, err := l.service.RemoveImage(t.Context(), ref, false); err != nil {
+				if _, err := fx.service.RemoveImage(t.Context(), ref, false); err != nil {
 					t.Error(err)
 				}
 			}

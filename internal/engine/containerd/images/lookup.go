@@ -15,39 +15,39 @@ import (
 
 var hexID = regexp.MustCompile(`^(sha256:)?[0-9a-f]{1,64}$`)
 
-// findImageFor is findImage for a platform.
-func (e *Service) findImageFor(ctx context.Context, ref string, want *ocispec.Platform) (c8dimages.Image, *imageInfo, error) {
-	img, err := e.lookUp(ctx, ref)
+// findVariant is findImage for a platform.
+func (s *Service) findVariant(ctx context.Context, ref string, want *ocispec.Platform) (c8dimages.Image, *variant, error) {
+	img, err := s.findRecord(ctx, ref)
 	if err != nil {
 		return img, nil, err
 	}
-	info, err := e.infoFor(ctx, shownName(img, ref), img.Target, want)
+	info, err := s.platformVariant(ctx, displayName(img, ref), img.Target, want)
 	return img, info, err
 }
 
-// shownName is the familiar name of an image, or ref if it has none.
-func shownName(img c8dimages.Image, ref string) string {
+// displayName is the familiar name of an image, or ref if it has none.
+func displayName(img c8dimages.Image, ref string) string {
 	if n, err := reference.ParseNormalizedNamed(img.Name); err == nil && !strings.HasPrefix(img.Name, ledger.Dangling) {
 		return reference.FamiliarString(n)
 	}
 	return ref
 }
 
-func (e *Service) lookUp(ctx context.Context, ref string) (c8dimages.Image, error) {
+func (s *Service) findRecord(ctx context.Context, ref string) (c8dimages.Image, error) {
 	if ref == "" {
 		return c8dimages.Image{}, ledger.Errorf(errdefs.ErrInvalidArgument, "no image specified")
 	}
 
-	shown := ref
+	display := ref
 	if named, err := ledger.ParseImageName(ref); err == nil && !strings.HasPrefix(ref, "sha256:") {
-		if img, err := e.records.Get(ctx, named.String()); !errdefs.IsNotFound(err) {
+		if img, err := s.records.Get(ctx, named.String()); !errdefs.IsNotFound(err) {
 			return img, err
 		}
 
-		shown = reference.FamiliarString(named)
+		display = reference.FamiliarString(named)
 		if d, ok := named.(reference.Digested); ok {
 			// Another name of the same repository may have brought the content.
-			return e.byTarget(ctx, shown, func(i c8dimages.Image) bool {
+			return s.findUnique(ctx, display, func(i c8dimages.Image) bool {
 				n, err := reference.ParseNormalizedNamed(i.Name)
 				return err == nil && n.Name() == named.Name() && i.Target.Digest == d.Digest()
 			})
@@ -58,25 +58,25 @@ func (e *Service) lookUp(ctx context.Context, ref string) (c8dimages.Image, erro
 
 	if hexID.MatchString(ref) {
 		prefix := "sha256:" + strings.TrimPrefix(ref, "sha256:")
-		return e.byTarget(ctx, shown, func(i c8dimages.Image) bool { return strings.HasPrefix(i.Target.Digest.String(), prefix) })
+		return s.findUnique(ctx, display, func(i c8dimages.Image) bool { return strings.HasPrefix(i.Target.Digest.String(), prefix) })
 	}
 
-	return c8dimages.Image{}, noSuchImage(shown)
+	return c8dimages.Image{}, noSuchImage(display)
 }
 
 func noSuchImage(ref string) error {
 	return ledger.Errorf(errdefs.ErrNotFound, "No such image: %s", ref)
 }
 
-func (e *Service) byTarget(ctx context.Context, ref string, is func(c8dimages.Image) bool) (c8dimages.Image, error) {
-	list, err := e.records.List(ctx)
+func (s *Service) findUnique(ctx context.Context, ref string, matches func(c8dimages.Image) bool) (c8dimages.Image, error) {
+	list, err := s.records.List(ctx)
 	if err != nil {
 		return c8dimages.Image{}, err
 	}
 
 	var found *c8dimages.Image
 	for i := range list {
-		if !is(list[i]) {
+		if !matches(list[i]) {
 			continue
 		}
 		if found != nil && found.Target.Digest != list[i].Target.Digest {

@@ -67,12 +67,12 @@ func sharedFixture(t *testing.T) *fixture {
 }
 
 // start starts containerd and a registry, and loads the image base:test.
-func (l *fixture) start() error {
+func (fx *fixture) start() error {
 	dir, err := os.MkdirTemp("/tmp", "shoalt-i-") // short enough for socket paths
 	if err != nil {
 		return err
 	}
-	l.cleanups = append(l.cleanups, func() { os.RemoveAll(dir) })
+	fx.cleanups = append(fx.cleanups, func() { os.RemoveAll(dir) })
 
 	ctx := context.Background()
 	ctdlog.L.Logger.SetOutput(io.Discard)
@@ -82,10 +82,10 @@ func (l *fixture) start() error {
 	}
 
 	srv := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
-	l.registry = srv.Listener.Addr().String()
-	l.cleanups = append(l.cleanups, server.Stop, srv.Close)
+	fx.registry = srv.Listener.Addr().String()
+	fx.cleanups = append(fx.cleanups, server.Stop, srv.Close)
 
-	l.service, err = New(Config{Client: client, Namespace: "shoalt-images", Ledger: ledger.New(), Log: slog.Default()})
+	fx.service, err = New(Config{Client: client, Namespace: "shoalt-images", Ledger: ledger.New(), Log: slog.Default()})
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (l *fixture) start() error {
 		return err
 	}
 
-	_, err = l.service.Load(ctx, dockerArchive("base:test", img))
+	_, err = fx.service.Load(ctx, dockerArchive("base:test", img))
 	return err
 }
 
@@ -117,12 +117,12 @@ func testImage(mark string) (v1.Image, error) {
 }
 
 // poll asks until the answer is yes; false if it is still no at the end.
-func poll(limit time.Duration, is func() bool) bool {
+func poll(limit time.Duration, done func() bool) bool {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	end := time.NewTimer(limit)
 	defer end.Stop()
-	for !is() {
+	for !done() {
 		select {
 		case <-tick.C:
 		case <-end.C:
@@ -133,9 +133,9 @@ func poll(limit time.Duration, is func() bool) bool {
 	return true
 }
 
-func tarFile(w *tar.Writer, name string, mode int64, b []byte) error {
+func tarFile(w *tar.Writer, path string, mode int64, b []byte) error {
 	if err := w.WriteHeader(&tar.Header{
-		Name:     name,
+		Name:     path,
 		Typeflag: tar.TypeReg,
 		Mode:     mode,
 		Size:     int64(len(b)),
@@ -171,9 +171,9 @@ func dockerArchive(ref string, img v1.Image) io.Reader {
 }
 
 // push puts an image into the lab's registry under a repository and tag and returns its familiar name.
-func (l *fixture) push(t *testing.T, repo string, img v1.Image) string {
+func (fx *fixture) push(t *testing.T, repo string, img v1.Image) string {
 	t.Helper()
-	ref, err := name.ParseReference(l.registry+"/"+repo, name.Insecure)
+	ref, err := name.ParseReference(fx.registry+"/"+repo, name.Insecure)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,5 +182,5 @@ func (l *fixture) push(t *testing.T, repo string, img v1.Image) string {
 		t.Fatal(err)
 	}
 
-	return l.registry + "/" + repo
+	return fx.registry + "/" + repo
 }

@@ -20,79 +20,79 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// imageInfo is one manifest of an image: what its content says, which never changes, and how much of it is here.
-type imageInfo struct {
-	desc     ocispec.Descriptor
-	platform ocispec.Platform
-	about    digest.Digest        // of the manifest that this one is an attestation of; "" for an image
-	here     bool                 // all of its blobs are
-	size     int64                // bytes of its blobs that are here
-	blobs    []ocispec.Descriptor // that are here
+// variant is one manifest of an image: what its content says, which never changes, and how much of it is here.
+type variant struct {
+	desc      ocispec.Descriptor
+	platform  ocispec.Platform
+	attests   digest.Digest        // of the manifest that this one is an attestation of; "" for an image
+	available bool                 // all of its blobs are
+	size      int64                // bytes of its blobs that are here
+	blobs     []ocispec.Descriptor // that are here
 	// What follows is of a manifest that is here.
-	config   *container.Config // what containers inherit
-	image    dockerspec.DockerOCIImage
-	chain    string  // name of the snapshot that containers start from
-	layers   []layer // lowest first
-	unpacked int64   // bytes of its layers, unpacked; 0 if they are not
-	ready    bool    // all layers are unpacked
+	config       *container.Config // what containers inherit
+	image        dockerspec.DockerOCIImage
+	chainID      string  // name of the snapshot that containers start from
+	layers       []layer // lowest first
+	unpackedSize int64   // bytes of its layers, unpacked; 0 if they are not
+	unpacked     bool    // all layers are unpacked
 }
 
 // layer is one layer of an image.
 type layer struct {
 	ocispec.Descriptor
-	chain string // the snapshot of this layer on those below it
-	size  int64  // bytes, unpacked; 0 if it is not
+	chainID string // the snapshot of this layer on those below it
+	size    int64  // bytes, unpacked; 0 if it is not
 }
 
-// imageCache keeps what images consist of by the digest of their target. The zero value is ready.
-type imageCache struct {
-	mu   sync.Mutex
-	by   map[digest.Digest][]*imageInfo
-	turn int // counts what was forgotten, so that what was read before that is not kept after it
+// variantCache keeps what images consist of by the digest of their target. The zero value is ready.
+type variantCache struct {
+	mu         sync.Mutex
+	byID       map[digest.Digest][]*variant
+	generation int // counts what was forgotten, so that what was read before that is not kept after it
 }
 
-// forget is called when content of an image came or went.
-func (c *imageCache) forget(d digest.Digest) {
+// invalidate is called when content of an image came or went.
+func (c *variantCache) invalidate(d digest.Digest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.by, d)
-	c.turn++
+	delete(c.byID, d)
+	c.generation++
 }
 
-func (c *imageCache) get(d digest.Digest) ([]*imageInfo, int) {
+func (c *variantCache) get(d digest.Digest) ([]*variant, int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.by[d], c.turn
+	return c.byID[d], c.generation
 }
 
-func (c *imageCache) put(d digest.Digest, all []*imageInfo, turn int) {
+func (c *variantCache) put(d digest.Digest, all []*variant, generation int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.turn != turn {
+	if c.generation != generation {
 		return
 	}
 
-	if c.by == nil {
-		c.by = map[digest.Digest][]*imageInfo{}
+	if c.byID == nil {
+		c.byID = map[digest.Digest][]*variant{}
 	}
 
-	c.by[d] = all
+	c.byID[d] = all
 }
 
 // Bounds of what an image may consist of, against images made to exhaust the daemon.
 const (
-	// maxManifest is how many bytes a manifest, an index or a configuration may have. Registries accept 4 MiB.
-	maxManifest = 8 << 20
+	// maxManifestSize is how many bytes a manifest, an index or a configuration may have. Registries accept 4 MiB.
+	maxManifestSize = 8 << 20
 	// maxIndexDepth is how deep indexes may nest. The specification allows one in another; more has no use.
 	maxIndexDepth = 3
 )
 
 // readJSON reads a small blob of the content store into v.
-func (e *Service) readJSON(ctx context.Context, d ocispec.Descriptor, v any) error {
-	if d.Size > maxManifest {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s has %d bytes, more than the %d that a manifest or configuration may have", d.Digest, d.Size, maxManifest)
+func (s *Service) readJSON(ctx context.Context, d ocispec.Descriptor, v any) error {
+	if d.Size > maxManifestSize {
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s has %d bytes, more than the %d that a manifest or configuration may have", d.Digest, d.Size, maxManifestSize)
 	}
-	b, err := content.ReadBlob(ctx, e.client.ContentStore(), d)
+	b, err := content.ReadBlob(ctx, s.client.ContentStore(), d)
 	if err != nil {
 		return err
 	}
@@ -100,32 +100,32 @@ func (e *Service) readJSON(ctx context.Context, d ocispec.Descriptor, v any) err
 }
 
 // variants gives all manifests of an image, also those that are not here, in the order of its index.
-func (e *Service) variants(ctx context.Context, target ocispec.Descriptor) ([]*imageInfo, error) {
-	all, turn := e.known.get(target.Digest)
+func (s *Service) variants(ctx context.Context, target ocispec.Descriptor) ([]*variant, error) {
+	all, generation := s.cache.get(target.Digest)
 	if all != nil {
 		return all, nil
 	}
 
-	all, err := e.readVariants(ctx, target, 0)
+	all, err := s.readVariants(ctx, target, 0)
 	if err != nil {
 		return nil, err
 	}
 
-	if best := pick(all, nil); best != nil && best.ready {
-		e.known.put(target.Digest, all, turn)
+	if best := selectVariant(all, nil); best != nil && best.unpacked {
+		s.cache.put(target.Digest, all, generation)
 	}
 
 	return all, nil
 }
 
-func (e *Service) readVariants(ctx context.Context, d ocispec.Descriptor, depth int) ([]*imageInfo, error) {
+func (s *Service) readVariants(ctx context.Context, d ocispec.Descriptor, depth int) ([]*variant, error) {
 	if !c8dimages.IsIndexType(d.MediaType) {
-		i, err := e.readManifest(ctx, d)
-		return []*imageInfo{i}, err
+		v, err := s.readManifest(ctx, d)
+		return []*variant{v}, err
 	}
 
 	var index ocispec.Index
-	if err := e.readJSON(ctx, d, &index); err != nil {
+	if err := s.readJSON(ctx, d, &index); err != nil {
 		if errdefs.IsNotFound(err) && depth > 0 {
 			return nil, nil
 		}
@@ -137,9 +137,9 @@ func (e *Service) readVariants(ctx context.Context, d ocispec.Descriptor, depth 
 		return nil, nil
 	}
 
-	var all []*imageInfo
+	var all []*variant
 	for _, m := range index.Manifests {
-		more, err := e.readVariants(ctx, m, depth+1)
+		more, err := s.readVariants(ctx, m, depth+1)
 		if err != nil {
 			return nil, err
 		}
@@ -150,88 +150,88 @@ func (e *Service) readVariants(ctx context.Context, d ocispec.Descriptor, depth 
 	return all, nil
 }
 
-// attestationFor is the annotation with which BuildKit marks a manifest that is no image.
-const attestationFor = "vnd.docker.reference.digest"
+// attestationAnnotation is the annotation with which BuildKit marks a manifest that is no image.
+const attestationAnnotation = "vnd.docker.reference.digest"
 
-func (e *Service) readManifest(ctx context.Context, d ocispec.Descriptor) (*imageInfo, error) {
-	i := &imageInfo{desc: d, about: digest.Digest(d.Annotations[attestationFor])}
+func (s *Service) readManifest(ctx context.Context, d ocispec.Descriptor) (*variant, error) {
+	v := &variant{desc: d, attests: digest.Digest(d.Annotations[attestationAnnotation])}
 	if d.Platform != nil {
-		i.platform = platforms.Normalize(*d.Platform)
+		v.platform = platforms.Normalize(*d.Platform)
 	}
 
 	var m ocispec.Manifest
-	if err := e.readJSON(ctx, d, &m); errdefs.IsNotFound(err) {
-		return i, nil
+	if err := s.readJSON(ctx, d, &m); errdefs.IsNotFound(err) {
+		return v, nil
 	} else if err != nil {
 		return nil, fmt.Errorf("manifest %s: %w", d.Digest, err)
 	}
 
-	i.size, i.here = d.Size, true
-	i.blobs = []ocispec.Descriptor{d}
+	v.size, v.available = d.Size, true
+	v.blobs = []ocispec.Descriptor{d}
 	for _, b := range append([]ocispec.Descriptor{m.Config}, m.Layers...) {
-		if _, err := e.client.ContentStore().Info(ctx, b.Digest); errdefs.IsNotFound(err) {
-			i.here = false
+		if _, err := s.client.ContentStore().Info(ctx, b.Digest); errdefs.IsNotFound(err) {
+			v.available = false
 		} else if err != nil {
 			return nil, err
 		} else {
-			i.size += b.Size
-			i.blobs = append(i.blobs, b)
+			v.size += b.Size
+			v.blobs = append(v.blobs, b)
 		}
 	}
 
-	if !i.here || i.about != "" {
-		return i, nil
+	if !v.available || v.attests != "" {
+		return v, nil
 	}
-	if err := e.readJSON(ctx, m.Config, &i.image); err != nil {
+	if err := s.readJSON(ctx, m.Config, &v.image); err != nil {
 		return nil, fmt.Errorf("configuration of image %s: %w", d.Digest, err)
 	}
 
 	if d.Platform == nil {
-		i.platform = platforms.Normalize(i.image.Platform)
+		v.platform = platforms.Normalize(v.image.Platform)
 	}
 
-	i.config = inherited(&i.image)
-	ids := i.image.RootFS.DiffIDs
-	i.chain, i.ready = identity.ChainID(ids).String(), true
+	v.config = containerDefaults(&v.image)
+	ids := v.image.RootFS.DiffIDs
+	v.chainID, v.unpacked = identity.ChainID(ids).String(), true
 	for n := range ids {
-		l := layer{chain: identity.ChainID(ids[:n+1]).String()}
+		l := layer{chainID: identity.ChainID(ids[:n+1]).String()}
 		if n < len(m.Layers) {
 			l.Descriptor = m.Layers[n]
 		}
 
-		if u, err := e.snapshots.Usage(ctx, l.chain); err == nil {
+		if u, err := s.snapshots.Usage(ctx, l.chainID); err == nil {
 			l.size = u.Size
 		} else {
-			i.ready = false
+			v.unpacked = false
 		}
 
-		i.unpacked += l.size
-		i.layers = append(i.layers, l)
+		v.unpackedSize += l.size
+		v.layers = append(v.layers, l)
 	}
 
-	return i, nil
+	return v, nil
 }
 
-// pick chooses the manifest for a platform, nil if none of that is here. Without a platform that is this host's, or else
+// selectVariant chooses the manifest for a platform, nil if none of that is here. Without a platform that is this host's, or else
 // the first that is here.
-func pick(all []*imageInfo, want *ocispec.Platform) *imageInfo {
+func selectVariant(all []*variant, want *ocispec.Platform) *variant {
 	match := platforms.Default()
 	if want != nil {
 		match = platforms.OnlyStrict(*want)
 	}
 
-	var best, first *imageInfo
-	for _, i := range all {
-		if !i.here || i.about != "" {
+	var best, first *variant
+	for _, v := range all {
+		if !v.available || v.attests != "" {
 			continue
 		}
 
 		if first == nil {
-			first = i
+			first = v
 		}
 
-		if match.Match(i.platform) && (best == nil || match.Less(i.platform, best.platform)) {
-			best = i
+		if match.Match(v.platform) && (best == nil || match.Less(v.platform, best.platform)) {
+			best = v
 		}
 	}
 
@@ -242,19 +242,19 @@ func pick(all []*imageInfo, want *ocispec.Platform) *imageInfo {
 	return best
 }
 
-// info reads what an image's content says, for this host's platform if it has that.
-func (e *Service) info(ctx context.Context, target ocispec.Descriptor) (*imageInfo, error) {
-	return e.infoFor(ctx, target.Digest.String(), target, nil)
+// defaultVariant reads what an image's content says, for this host's platform if it has that.
+func (s *Service) defaultVariant(ctx context.Context, target ocispec.Descriptor) (*variant, error) {
+	return s.platformVariant(ctx, target.Digest.String(), target, nil)
 }
 
-// infoFor reads what an image's content says for a platform. ref is for the error.
-func (e *Service) infoFor(ctx context.Context, ref string, target ocispec.Descriptor, want *ocispec.Platform) (*imageInfo, error) {
-	all, err := e.variants(ctx, target)
+// platformVariant reads what an image's content says for a platform. ref is for the error.
+func (s *Service) platformVariant(ctx context.Context, ref string, target ocispec.Descriptor, want *ocispec.Platform) (*variant, error) {
+	all, err := s.variants(ctx, target)
 	if err != nil {
 		return nil, err
 	}
-	if i := pick(all, want); i != nil {
-		return i, nil
+	if v := selectVariant(all, want); v != nil {
+		return v, nil
 	}
 
 	what := "any platform"
@@ -265,8 +265,8 @@ func (e *Service) infoFor(ctx context.Context, ref string, target ocispec.Descri
 	return nil, ledger.Errorf(errdefs.ErrNotFound, "image with reference %s was found but does not provide %s", ref, what)
 }
 
-func inherited(i *dockerspec.DockerOCIImage) *container.Config {
-	c := i.Config
+func containerDefaults(img *dockerspec.DockerOCIImage) *container.Config {
+	c := img.Config
 	out := &container.Config{
 		User:         c.User,
 		Env:          c.Env,

@@ -28,8 +28,8 @@ import (
 )
 
 // Pull implements engine.Registries.
-func (e *Service) Pull(ctx context.Context, ref string, o engine.PullOptions, report func(jsonstream.Message)) error {
-	ctx = e.scope(ctx)
+func (s *Service) Pull(ctx context.Context, ref string, o engine.PullOptions, report func(jsonstream.Message)) error {
+	ctx = s.withNamespace(ctx)
 	name, err := ledger.ParseImageName(ref)
 	if err != nil {
 		return err
@@ -40,10 +40,10 @@ func (e *Service) Pull(ctx context.Context, ref string, o engine.PullOptions, re
 	}
 
 	if !o.AllTags {
-		return e.pullOne(ctx, name, &o, report)
+		return s.pullImage(ctx, name, &o, report)
 	}
 
-	tags, err := e.registries.tags(ctx, name, o.Auth)
+	tags, err := s.registries.listTags(ctx, name, o.Auth)
 	if err != nil {
 		return pullError(name, o.Platform, err)
 	}
@@ -51,11 +51,11 @@ func (e *Service) Pull(ctx context.Context, ref string, o engine.PullOptions, re
 	for _, t := range tags {
 		tagged, err := reference.WithTag(reference.TrimNamed(name), t)
 		if err != nil {
-			e.log.Warn("a registry has a tag that is none", "repository", name.Name(), "tag", t)
+			s.log.Warn("a registry has a tag that is none", "repository", name.Name(), "tag", t)
 			continue
 		}
 
-		if err := e.pullOne(ctx, tagged, &o, report); err != nil {
+		if err := s.pullImage(ctx, tagged, &o, report); err != nil {
 			return err
 		}
 	}
@@ -63,10 +63,10 @@ func (e *Service) Pull(ctx context.Context, ref string, o engine.PullOptions, re
 	return nil
 }
 
-func (e *Service) pullOne(ctx context.Context, name reference.Named, o *engine.PullOptions, report func(jsonstream.Message)) error {
+func (s *Service) pullImage(ctx context.Context, name reference.Named, o *engine.PullOptions, report func(jsonstream.Message)) error {
 	familiar := reference.FamiliarString(name)
 	if d, ok := name.(reference.Digested); ok {
-		if img, err := e.lookUp(ctx, name.String()); err == nil && e.complete(ctx, img.Target, o.Platform) { // a digest means the same here and everywhere
+		if img, err := s.findRecord(ctx, name.String()); err == nil && s.isComplete(ctx, img.Target, o.Platform) { // a digest means the same here and everywhere
 			report(jsonstream.Message{Status: "Digest: " + d.Digest().String()})
 			report(jsonstream.Message{Status: "Status: Image is up to date for " + familiar})
 			return nil
@@ -74,13 +74,13 @@ func (e *Service) pullOne(ctx context.Context, name reference.Named, o *engine.P
 	}
 
 	// Tasks of one service start together; the first one pulls.
-	release, ok := e.pulls.lock(name.String(), ctx.Done())
+	release, ok := s.pulls.lock(name.String(), ctx.Done())
 	if !ok {
 		return context.Cause(ctx)
 	}
 	defer release()
 
-	resolver := e.registries.resolver(o.Auth, nil)
+	resolver := s.registries.resolver(o.Auth, nil)
 	_, target, err := resolver.Resolve(ctx, name.String())
 	if err == nil && !c8dimages.IsManifestType(target.MediaType) && !c8dimages.IsIndexType(target.MediaType) {
 		err = fmt.Errorf("the registry sent %s instead of a manifest", target.MediaType)
@@ -95,10 +95,10 @@ func (e *Service) pullOne(ctx context.Context, name reference.Named, o *engine.P
 	}
 
 	report(jsonstream.Message{ID: tag, Status: "Pulling from " + reference.Path(name)})
-	old, err := e.records.Get(ctx, name.String())
+	old, err := s.records.Get(ctx, name.String())
 	same := err == nil && old.Target.Digest == target.Digest
-	if !same || !e.complete(ctx, target, o.Platform) {
-		if err := e.fetch(ctx, name, target, o.Platform, resolver, report); err != nil {
+	if !same || !s.isComplete(ctx, target, o.Platform) {
+		if err := s.fetchImage(ctx, name, target, o.Platform, resolver, report); err != nil {
 			return pullError(name, o.Platform, err)
 		}
 	}
@@ -108,15 +108,15 @@ func (e *Service) pullOne(ctx context.Context, name reference.Named, o *engine.P
 		status = "Downloaded newer image for "
 	}
 
-	e.ledger.ReportImage(familiar, reference.FamiliarName(name), "pull", e.labels(ctx, target))
+	s.ledger.ReportImage(familiar, reference.FamiliarName(name), "pull", s.imageLabels(ctx, target))
 	report(jsonstream.Message{Status: "Digest: " + target.Digest.String()})
 	report(jsonstream.Message{Status: "Status: " + status + familiar})
 	return nil
 }
 
-// complete says whether all that a pull would bring is here and ready to be used.
-func (e *Service) complete(ctx context.Context, target ocispec.Descriptor, want *ocispec.Platform) bool {
-	all, err := e.variants(ctx, target)
+// isComplete says whether all that a pull would bring is here and ready to be used.
+func (s *Service) isComplete(ctx context.Context, target ocispec.Descriptor, want *ocispec.Platform) bool {
+	all, err := s.variants(ctx, target)
 	if err != nil {
 		return false
 	}
@@ -126,86 +126,86 @@ func (e *Service) complete(ctx context.Context, target ocispec.Descriptor, want 
 		want = &host
 	}
 
-	i := pick(all, want)
-	return i != nil && i.ready
+	v := selectVariant(all, want)
+	return v != nil && v.unpacked
 }
 
 // Attempts of a transfer that was cut off, and the time before the second; it doubles. Docker tries five times.
 const (
-	pullAttempts = 4
-	firstPause   = 500 * time.Millisecond
+	maxPullAttempts    = 4
+	initialPullBackoff = 500 * time.Millisecond
 )
 
-// fetch brings the image here and unpacks it, under its name. A transfer that is cut off goes on where it was.
-func (e *Service) fetch(ctx context.Context, name reference.Named, target ocispec.Descriptor, want *ocispec.Platform, resolver remotes.Resolver, report func(jsonstream.Message)) error {
+// fetchImage brings the image here and unpacks it, under its name. A transfer that is cut off goes on where it was.
+func (s *Service) fetchImage(ctx context.Context, name reference.Named, target ocispec.Descriptor, want *ocispec.Platform, resolver remotes.Resolver, report func(jsonstream.Message)) error {
 	// One lease for all attempts: what the first one brought is there for the second.
-	ctx, done, err := e.client.WithLease(ctx)
+	ctx, release, err := s.client.WithLease(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() {
-		if err := done(context.WithoutCancel(ctx)); err != nil {
-			e.log.Warn("cannot release what a pull held", "image", name.String(), "error", err)
+		if err := release(context.WithoutCancel(ctx)); err != nil {
+			s.log.Warn("cannot release what a pull held", "image", name.String(), "error", err)
 		}
 	}()
-	defer e.known.forget(target.Digest)
-	p := &progress{store: e.client.ContentStore(), report: report, layers: map[digest.Digest]*transfer{}}
-	pause := firstPause
+	defer s.cache.invalidate(target.Digest)
+	p := &pullProgress{store: s.client.ContentStore(), report: report, layers: map[digest.Digest]*layerDownload{}}
+	backoff := initialPullBackoff
 	for attempt := 1; ; attempt++ {
-		err := e.fetchOnce(ctx, name, target, want, resolver, p)
+		err := s.fetchOnce(ctx, name, target, want, resolver, p)
 		if err == nil {
 			break
 		}
 
-		if attempt == pullAttempts || !isCut(err) || ctx.Err() != nil {
-			e.dropRefused(ctx, err)
+		if attempt == maxPullAttempts || !isInterrupted(err) || ctx.Err() != nil {
+			s.abortCorruptIngest(ctx, err)
 			return err
 		}
 
-		e.log.Info("a pull was cut off and goes on", "image", name.String(), "error", err)
+		s.log.Info("a pull was cut off and goes on", "image", name.String(), "error", err)
 		select {
-		case <-time.After(pause):
+		case <-time.After(backoff):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 
-		pause *= 2
+		backoff *= 2
 	}
 
 	p.finish()
-	e.namesMu.Lock()
-	defer e.namesMu.Unlock()
-	return e.name(ctx, name.String(), target, "")
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
+	return s.setName(ctx, name.String(), target, "")
 }
 
-func (e *Service) fetchOnce(ctx context.Context, name reference.Named, target ocispec.Descriptor, want *ocispec.Platform, resolver remotes.Resolver, p *progress) error {
+func (s *Service) fetchOnce(ctx context.Context, name reference.Named, target ocispec.Descriptor, want *ocispec.Platform, resolver remotes.Resolver, p *pullProgress) error {
 	match := platforms.Default()
 	if want != nil {
 		match = platforms.Only(*want)
 	}
 
-	pctx, stop := context.WithCancel(ctx)
-	watched := make(chan struct{})
-	go func() { defer close(watched); p.watch(pctx) }()
-	defer func() { stop(); <-watched }()
-	_, err := e.client.Pull(ctx, name.String(),
-		client.WithResolver(pinned{resolver, name.String(), target}),
+	watchCtx, stop := context.WithCancel(ctx)
+	watchDone := make(chan struct{})
+	go func() { defer close(watchDone); p.watch(watchCtx) }()
+	defer func() { stop(); <-watchDone }()
+	_, err := s.client.Pull(ctx, name.String(),
+		client.WithResolver(pinnedResolver{resolver, name.String(), target}),
 		client.WithPlatformMatcher(match),
 		client.WithPullUnpack, client.WithPullSnapshotter(Snapshotter),
-		client.WithImageHandlerWrapper(p.wrap))
+		client.WithImageHandlerWrapper(p.trackLayers))
 	return err
 }
 
-// isCut says whether a transfer failed in a way that another try may mend.
-func isCut(err error) bool {
+// isInterrupted says whether a transfer failed in a way that another try may mend.
+func isInterrupted(err error) bool {
 	return !errors.Is(err, errStalled) && (errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE))
 }
 
-// dropRefused removes what was fetched and is not what its digest says. The next pull would go on behind it otherwise,
+// abortCorruptIngest removes what was fetched and is not what its digest says. The next pull would go on behind it otherwise,
 // and never come to another end; what a pull that was merely cut off has fetched stays for it.
-func (e *Service) dropRefused(ctx context.Context, refused error) {
-	const words = "failed commit on ref " // containerd's, with the name of what was fetched in quotes
-	_, rest, ok := strings.Cut(refused.Error(), words)
+func (s *Service) abortCorruptIngest(ctx context.Context, pullErr error) {
+	const prefix = "failed commit on ref " // containerd's, with the name of what was fetched in quotes
+	_, rest, ok := strings.Cut(pullErr.Error(), prefix)
 	if !ok {
 		return
 	}
@@ -216,55 +216,55 @@ func (e *Service) dropRefused(ctx context.Context, refused error) {
 	}
 
 	if err == nil {
-		err = e.client.ContentStore().Abort(context.WithoutCancel(ctx), ref)
+		err = s.client.ContentStore().Abort(context.WithoutCancel(ctx), ref)
 	}
 
 	if err != nil && !errdefs.IsNotFound(err) {
-		e.log.Warn("cannot drop what a registry sent", "error", err)
+		s.log.Warn("cannot drop what a registry sent", "error", err)
 	}
 }
 
-// pinned resolves every name to what it was resolved to before: a tag that moves during a pull moves after it. The image
+// pinnedResolver resolves every name to what it was resolved to before: a tag that moves during a pull moves after it. The image
 // that the pull makes has no name, so that its own can be moved with care for what had it before.
-type pinned struct {
+type pinnedResolver struct {
 	remotes.Resolver
 	name   string
 	target ocispec.Descriptor
 }
 
-func (p pinned) Resolve(context.Context, string) (string, ocispec.Descriptor, error) {
+func (p pinnedResolver) Resolve(context.Context, string) (string, ocispec.Descriptor, error) {
 	return ledger.Dangling + p.target.Digest.String(), p.target, nil
 }
 
-func (p pinned) Fetcher(ctx context.Context, _ string) (remotes.Fetcher, error) {
+func (p pinnedResolver) Fetcher(ctx context.Context, _ string) (remotes.Fetcher, error) {
 	return p.Resolver.Fetcher(ctx, p.name)
 }
 
-// progress tells how far a pull has come, layer by layer.
-type progress struct {
+// pullProgress tells how far a pull has come, layer by layer.
+type pullProgress struct {
 	store  content.Store
 	report func(jsonstream.Message)
 
 	mu     sync.Mutex
 	order  []digest.Digest
-	layers map[digest.Digest]*transfer
+	layers map[digest.Digest]*layerDownload
 }
 
-type transfer struct {
-	size, got     int64
-	here, started bool
-	done          bool
+type layerDownload struct {
+	size, received  int64
+	cached, started bool
+	done            bool
 }
 
-func (p *progress) say(d digest.Digest, status string, of *jsonstream.Progress) {
-	p.report(jsonstream.Message{ID: d.Encoded()[:12], Status: status, Progress: of})
+func (p *pullProgress) reportLayer(d digest.Digest, status string, progress *jsonstream.Progress) {
+	p.report(jsonstream.Message{ID: d.Encoded()[:12], Status: status, Progress: progress})
 }
 
-// wrap learns the layers from the manifest that the pull reads.
-func (p *progress) wrap(h c8dimages.Handler) c8dimages.Handler {
+// trackLayers learns the layers from the manifest that the pull reads.
+func (p *pullProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
 	return c8dimages.HandlerFunc(func(ctx context.Context, desc ocispec.Descriptor) ([]ocispec.Descriptor, error) {
-		if desc.Size > maxManifest && !c8dimages.IsLayerType(desc.MediaType) {
-			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s of type %s has %d bytes; more than %d are not read", desc.Digest, desc.MediaType, desc.Size, maxManifest)
+		if desc.Size > maxManifestSize && !c8dimages.IsLayerType(desc.MediaType) {
+			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s of type %s has %d bytes; more than %d are not read", desc.Digest, desc.MediaType, desc.Size, maxManifestSize)
 		}
 
 		children, err := h.Handle(ctx, desc)
@@ -281,15 +281,15 @@ func (p *progress) wrap(h c8dimages.Handler) c8dimages.Handler {
 					continue
 				}
 
-				l := &transfer{size: c.Size}
+				l := &layerDownload{size: c.Size}
 				_, serr := p.store.Info(ctx, c.Digest)
-				l.here = serr == nil
+				l.cached = serr == nil
 				p.layers[c.Digest] = l
 				p.order = append(p.order, c.Digest)
-				if l.here {
-					p.say(c.Digest, "Already exists", nil)
+				if l.cached {
+					p.reportLayer(c.Digest, "Already exists", nil)
 				} else {
-					p.say(c.Digest, "Pulling fs layer", nil)
+					p.reportLayer(c.Digest, "Pulling fs layer", nil)
 				}
 			}
 		}
@@ -299,7 +299,7 @@ func (p *progress) wrap(h c8dimages.Handler) c8dimages.Handler {
 }
 
 // watch reports downloads until ctx ends.
-func (p *progress) watch(ctx context.Context) {
+func (p *pullProgress) watch(ctx context.Context) {
 	t := time.NewTicker(100 * time.Millisecond)
 	defer t.Stop()
 	for {
@@ -317,17 +317,17 @@ func (p *progress) watch(ctx context.Context) {
 		p.mu.Lock()
 		for _, d := range p.order {
 			l := p.layers[d]
-			if l.here || l.done {
+			if l.cached || l.done {
 				continue
 			}
 
 			i := slices.IndexFunc(running, func(s content.Status) bool { return strings.Contains(s.Ref, d.String()) })
-			if i >= 0 && running[i].Offset != l.got {
-				l.started, l.got = true, running[i].Offset
-				p.say(d, "Downloading", &jsonstream.Progress{Current: l.got, Total: l.size})
+			if i >= 0 && running[i].Offset != l.received {
+				l.started, l.received = true, running[i].Offset
+				p.reportLayer(d, "Downloading", &jsonstream.Progress{Current: l.received, Total: l.size})
 			} else if i < 0 {
 				if _, err := p.store.Info(ctx, d); err == nil {
-					p.downloaded(d, l)
+					p.markDownloaded(d, l)
 				}
 			}
 		}
@@ -335,28 +335,28 @@ func (p *progress) watch(ctx context.Context) {
 	}
 }
 
-func (p *progress) downloaded(d digest.Digest, l *transfer) {
+func (p *pullProgress) markDownloaded(d digest.Digest, l *layerDownload) {
 	l.done = true
 	if !l.started {
-		p.say(d, "Downloading", &jsonstream.Progress{Current: l.size, Total: l.size})
+		p.reportLayer(d, "Downloading", &jsonstream.Progress{Current: l.size, Total: l.size})
 	}
-	p.say(d, "Download complete", nil)
+	p.reportLayer(d, "Download complete", nil)
 }
 
 // finish reports what the pull had done before watch saw it.
-func (p *progress) finish() {
+func (p *pullProgress) finish() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, d := range p.order {
 		l := p.layers[d]
-		if l.here {
+		if l.cached {
 			continue
 		}
 
 		if !l.done {
-			p.downloaded(d, l)
+			p.markDownloaded(d, l)
 		}
 
-		p.say(d, "Pull complete", nil)
+		p.reportLayer(d, "Pull complete", nil)
 	}
 }

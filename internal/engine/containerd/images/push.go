@@ -24,8 +24,8 @@ import (
 )
 
 // Push implements engine.Registries.
-func (e *Service) Push(ctx context.Context, ref string, o engine.PushOptions, report func(jsonstream.Message)) error {
-	ctx = e.scope(ctx)
+func (s *Service) Push(ctx context.Context, ref string, o engine.PushOptions, report func(jsonstream.Message)) error {
+	ctx = s.withNamespace(ctx)
 	name, err := ledger.ParseImageName(ref)
 	if err != nil {
 		return err
@@ -37,42 +37,42 @@ func (e *Service) Push(ctx context.Context, ref string, o engine.PushOptions, re
 
 	report(jsonstream.Message{Status: "The push refers to repository [" + name.Name() + "]"})
 	if !o.AllTags {
-		return e.pushOne(ctx, name, &o, report)
+		return s.pushImage(ctx, name, &o, report)
 	}
 
-	list, err := e.records.List(ctx)
+	list, err := s.records.List(ctx)
 	if err != nil {
 		return err
 	}
 
-	any := false
+	found := false
 	for _, i := range list {
 		n, err := reference.ParseNormalizedNamed(i.Name)
 		if err != nil || n.Name() != name.Name() || strings.HasPrefix(i.Name, ledger.Dangling) {
 			continue
 		}
 
-		any = true
-		if err := e.pushOne(ctx, n, &o, report); err != nil {
+		found = true
+		if err := s.pushImage(ctx, n, &o, report); err != nil {
 			return err
 		}
 	}
 
-	if !any {
+	if !found {
 		return ledger.Errorf(errdefs.ErrNotFound, "An image does not exist locally with the tag: %s", reference.FamiliarName(name))
 	}
 
 	return nil
 }
 
-func (e *Service) pushOne(ctx context.Context, name reference.Named, o *engine.PushOptions, report func(jsonstream.Message)) error {
-	ctx, done, err := e.client.WithLease(ctx)
+func (s *Service) pushImage(ctx context.Context, name reference.Named, o *engine.PushOptions, report func(jsonstream.Message)) error {
+	ctx, release, err := s.client.WithLease(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = done(context.WithoutCancel(ctx)) }() // it expires by itself
+	defer func() { _ = release(context.WithoutCancel(ctx)) }() // it expires by itself
 
-	img, err := e.records.Get(ctx, name.String())
+	img, err := s.records.Get(ctx, name.String())
 	if errdefs.IsNotFound(err) {
 		return ledger.Errorf(errdefs.ErrNotFound, "tag does not exist: %s", reference.FamiliarString(name))
 	}
@@ -80,105 +80,105 @@ func (e *Service) pushOne(ctx context.Context, name reference.Named, o *engine.P
 		return err
 	}
 
-	target, err := e.present(ctx, img, o.Platform)
+	target, err := s.pushTarget(ctx, img, o.Platform)
 	if err != nil {
 		return err
 	}
-	if err := e.holdContent(ctx, target); err != nil {
+	if err := s.leaseContent(ctx, target); err != nil {
 		return err
 	}
 
 	tracker := docker.NewInMemoryTracker()
-	resolver := e.registries.resolver(o.Auth, tracker)
-	at := name.String() // with the digest, so that the tag is put on this manifest and on none below it
+	resolver := s.registries.resolver(o.Auth, tracker)
+	pushRef := name.String() // with the digest, so that the tag is put on this manifest and on none below it
 	if _, ok := name.(reference.Digested); !ok {
-		at += "@" + target.Digest.String()
+		pushRef += "@" + target.Digest.String()
 	}
 
-	pusher, err := resolver.Pusher(ctx, at)
+	pusher, err := resolver.Pusher(ctx, pushRef)
 	if err != nil {
 		return pushError(name, err)
 	}
 
-	p := &pushing{tracker: tracker, report: report}
-	pctx, stop := context.WithCancel(ctx)
-	watched := make(chan struct{})
-	go func() { defer close(watched); p.watch(pctx) }()
-	err = remotes.PushContent(ctx, pusher, target, e.client.ContentStore(), nil, platforms.All, p.wrap)
+	p := &pushProgress{tracker: tracker, report: report}
+	watchCtx, stop := context.WithCancel(ctx)
+	watchDone := make(chan struct{})
+	go func() { defer close(watchDone); p.watch(watchCtx) }()
+	err = remotes.PushContent(ctx, pusher, target, s.client.ContentStore(), nil, platforms.All, p.trackLayers)
 	stop()
-	<-watched
-	p.look(ctx)
+	<-watchDone
+	p.reportChanges(ctx)
 	if err != nil {
 		return pushError(name, err)
 	}
 
 	if target.Digest != img.Target.Digest && o.Platform == nil {
-		report(jsonstream.Message{Aux: pushedInstead(img.Target, target)})
+		report(jsonstream.Message{Aux: manifestInsteadOfIndexNote(img.Target, target)})
 	}
 
-	e.remember(ctx, name, target)
+	s.recordSource(ctx, name, target)
 	if t, ok := name.(reference.Tagged); ok {
 		report(jsonstream.Message{Status: fmt.Sprintf("%s: digest: %s size: %d", t.Tag(), target.Digest, target.Size)})
 	}
 
-	e.ledger.ReportImage(reference.FamiliarString(name), reference.FamiliarName(name), "push", e.labels(ctx, img.Target))
+	s.ledger.ReportImage(reference.FamiliarString(name), reference.FamiliarName(name), "push", s.imageLabels(ctx, img.Target))
 	return nil
 }
 
-// present chooses what of an image can leave: all of it if all is here, or else the manifest of a platform.
-func (e *Service) present(ctx context.Context, img c8dimages.Image, want *ocispec.Platform) (ocispec.Descriptor, error) {
-	all, err := e.variants(ctx, img.Target)
+// pushTarget chooses what of an image can leave: all of it if all is here, or else the manifest of a platform.
+func (s *Service) pushTarget(ctx context.Context, img c8dimages.Image, want *ocispec.Platform) (ocispec.Descriptor, error) {
+	all, err := s.variants(ctx, img.Target)
 	if err != nil {
 		return ocispec.Descriptor{}, err
 	}
-	if want == nil && !slices.ContainsFunc(all, func(i *imageInfo) bool { return !i.here }) {
+	if want == nil && !slices.ContainsFunc(all, func(v *variant) bool { return !v.available }) {
 		return img.Target, nil
 	}
 
-	info, err := e.infoFor(ctx, shownName(img, img.Name), img.Target, want)
+	info, err := s.platformVariant(ctx, displayName(img, img.Name), img.Target, want)
 	if err != nil {
 		return ocispec.Descriptor{}, err
 	}
 
-	here := 0
-	for _, i := range all {
-		if i.here && i.about == "" {
-			here++
+	available := 0
+	for _, v := range all {
+		if v.available && v.attests == "" {
+			available++
 		}
 	}
 
-	if want == nil && here > 1 && !platforms.Default().Match(info.platform) {
+	if want == nil && available > 1 && !platforms.Default().Match(info.platform) {
 		return ocispec.Descriptor{}, ledger.Errorf(errdefs.ErrConflict, "multiple matching manifests found but no specific platform requested")
 	}
 
 	return info.desc, nil
 }
 
-// holdContent keeps what a target refers to from the collector until the lease of ctx ends.
-func (e *Service) holdContent(ctx context.Context, target ocispec.Descriptor) error {
+// leaseContent keeps what a target refers to from the collector until the lease of ctx ends.
+func (s *Service) leaseContent(ctx context.Context, target ocispec.Descriptor) error {
 	id, ok := leases.FromContext(ctx)
 	if !ok {
 		return nil
 	}
-	return e.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, leases.Resource{
+	return s.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, leases.Resource{
 		ID:   target.Digest.String(),
 		Type: "content",
 	})
 }
 
-// remember notes that a registry has content, so that a push to another of its repositories need not send it again.
-func (e *Service) remember(ctx context.Context, name reference.Named, target ocispec.Descriptor) {
-	store := e.client.ContentStore()
+// recordSource notes that a registry has content, so that a push to another of its repositories need not send it again.
+func (s *Service) recordSource(ctx context.Context, name reference.Named, target ocispec.Descriptor) {
+	store := s.client.ContentStore()
 	note, err := docker.AppendDistributionSourceLabel(store, name.String())
 	if err == nil {
 		err = c8dimages.Dispatch(ctx, c8dimages.Handlers(note, c8dimages.ChildrenHandler(store)), nil, target)
 	}
 	if err != nil {
-		e.log.Debug("cannot note where an image was pushed", "image", name.String(), "error", err)
+		s.log.Debug("cannot note where an image was pushed", "image", name.String(), "error", err)
 	}
 }
 
-func pushedInstead(index, manifest ocispec.Descriptor) *json.RawMessage {
+func manifestInsteadOfIndexNote(index, manifest ocispec.Descriptor) *json.RawMessage {
 	b, err := json.Marshal(struct {
 		Instead  bool               `json:"manifestPushedInsteadOfIndex"`
 		Index    ocispec.Descriptor `json:"originalIndex"`
@@ -192,18 +192,18 @@ func pushedInstead(index, manifest ocispec.Descriptor) *json.RawMessage {
 	return &raw
 }
 
-// pushing tells how far a push has come, layer by layer.
-type pushing struct {
+// pushProgress tells how far a push has come, layer by layer.
+type pushProgress struct {
 	tracker docker.StatusTracker
 	report  func(jsonstream.Message)
 
-	mu    sync.Mutex
-	order []ocispec.Descriptor
-	said  map[string]string // the last thing, by layer
+	mu           sync.Mutex
+	order        []ocispec.Descriptor
+	lastReported map[string]string // the last thing, by layer
 }
 
-// wrap learns the layers that the push comes to.
-func (p *pushing) wrap(h c8dimages.Handler) c8dimages.Handler {
+// trackLayers learns the layers that the push comes to.
+func (p *pushProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
 	return c8dimages.HandlerFunc(func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if c8dimages.IsLayerType(d.MediaType) {
 			p.mu.Lock()
@@ -217,21 +217,21 @@ func (p *pushing) wrap(h c8dimages.Handler) c8dimages.Handler {
 	})
 }
 
-func (p *pushing) watch(ctx context.Context) {
+func (p *pushProgress) watch(ctx context.Context) {
 	t := time.NewTicker(100 * time.Millisecond)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-			p.look(ctx)
+			p.reportChanges(ctx)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// look reports what has changed.
-func (p *pushing) look(ctx context.Context) {
+// reportChanges reports what has changed.
+func (p *pushProgress) reportChanges(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, d := range p.order {
@@ -257,12 +257,12 @@ func (p *pushing) look(ctx context.Context) {
 			key = fmt.Sprint(m.Progress.Current)
 		}
 
-		if p.said == nil {
-			p.said = map[string]string{}
+		if p.lastReported == nil {
+			p.lastReported = map[string]string{}
 		}
 
-		if p.said[m.ID] != key {
-			p.said[m.ID] = key
+		if p.lastReported[m.ID] != key {
+			p.lastReported[m.ID] = key
 			p.report(m)
 		}
 	}

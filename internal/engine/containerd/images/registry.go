@@ -38,32 +38,32 @@ func (c RegistryConfig) Validate() error {
 
 // registries says how to reach registries: over which addresses, and how far they are trusted.
 type registries struct {
-	mu       *sync.RWMutex   // guards the next three
-	hosts    map[string]bool // insecure, HOST:PORT
-	networks []netip.Prefix  // insecure
-	mirrors  []*url.URL      // of docker.io
-	certs    []string        // folders of certificates, see hostTLS
-	stall    time.Duration   // how long a registry may be silent
-	strict   *http.Transport
-	lax      *http.Transport
+	mu               *sync.RWMutex   // guards the next three
+	insecureHosts    map[string]bool // insecure, HOST:PORT
+	insecureNetworks []netip.Prefix  // insecure
+	mirrors          []*url.URL      // of docker.io
+	certsDirs        []string        // folders of certificates, see hostTLS
+	stallTimeout     time.Duration   // how long a registry may be silent
+	verifying        *http.Transport
+	skipVerify       *http.Transport
 }
 
 func newRegistries(c *RegistryConfig) (*registries, error) {
 	r := &registries{
-		mu:     new(sync.RWMutex),
-		hosts:  map[string]bool{},
-		certs:  c.CertsDirs,
-		stall:  engine.StallTime,
-		strict: docker.DefaultHTTPTransport(nil),
-		lax:    docker.DefaultHTTPTransport(&tls.Config{InsecureSkipVerify: true}),
+		mu:            new(sync.RWMutex),
+		insecureHosts: map[string]bool{},
+		certsDirs:     c.CertsDirs,
+		stallTimeout:  engine.StallTime,
+		verifying:     docker.DefaultHTTPTransport(nil),
+		skipVerify:    docker.DefaultHTTPTransport(&tls.Config{InsecureSkipVerify: true}),
 	}
 	for _, s := range append([]string{"127.0.0.0/8", "::1/128"}, c.InsecureRegistries...) {
 		if p, err := netip.ParsePrefix(s); err == nil {
-			r.networks = append(r.networks, p)
+			r.insecureNetworks = append(r.insecureNetworks, p)
 		} else if strings.ContainsAny(s, "/ ") || s == "" {
 			return nil, fmt.Errorf("engine: insecure registry %q is neither HOST[:PORT] nor a network", s)
 		} else {
-			r.hosts[s] = true
+			r.insecureHosts[s] = true
 		}
 	}
 
@@ -80,34 +80,34 @@ func newRegistries(c *RegistryConfig) (*registries, error) {
 }
 
 // SetRegistries replaces the Config's InsecureRegistries and Mirrors for pulls from now on. An error changes nothing.
-func (e *Service) SetRegistries(insecure, mirrors []string) error {
-	now, err := newRegistries(&RegistryConfig{InsecureRegistries: insecure, Mirrors: mirrors})
+func (s *Service) SetRegistries(insecure, mirrors []string) error {
+	parsed, err := newRegistries(&RegistryConfig{InsecureRegistries: insecure, Mirrors: mirrors})
 	if err != nil {
 		return err
 	}
 
-	r := e.registries
+	r := s.registries
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.hosts, r.networks, r.mirrors = now.hosts, now.networks, now.mirrors
+	r.insecureHosts, r.insecureNetworks, r.mirrors = parsed.insecureHosts, parsed.insecureNetworks, parsed.mirrors
 	return nil
 }
 
 // RegistryHosts returns the endpoints from which to pull host's images, mirrors first, without credentials.
-func (e *Service) RegistryHosts(host string) ([]docker.RegistryHost, error) {
-	return e.registries.pullHosts(host, nil)
+func (s *Service) RegistryHosts(host string) ([]docker.RegistryHost, error) {
+	return s.registries.pullHosts(host, nil)
 }
 
-func (r *registries) mirrorsNow() []*url.URL {
+func (r *registries) currentMirrors() []*url.URL {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.mirrors
 }
 
-func (r *registries) insecure(host string) bool {
+func (r *registries) isInsecure(host string) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if r.hosts[host] {
+	if r.insecureHosts[host] {
 		return true
 	}
 
@@ -121,7 +121,7 @@ func (r *registries) insecure(host string) bool {
 	}
 
 	ip, err := netip.ParseAddr(strings.Trim(name, "[]"))
-	for _, p := range r.networks {
+	for _, p := range r.insecureNetworks {
 		if err == nil && p.Contains(ip.Unmap()) {
 			return true
 		}
@@ -145,7 +145,7 @@ func (r *registries) resolver(auth *registry.AuthConfig, tracker docker.StatusTr
 func (r *registries) pullHosts(host string, auth *registry.AuthConfig) ([]docker.RegistryHost, error) {
 	var list []docker.RegistryHost
 	if host == dockerIO {
-		for _, m := range r.mirrorsNow() {
+		for _, m := range r.currentMirrors() {
 			transport, err := r.transport(m.Host)
 			if err != nil {
 				return nil, err
@@ -158,20 +158,20 @@ func (r *registries) pullHosts(host string, auth *registry.AuthConfig) ([]docker
 				Scheme:       m.Scheme,
 				Capabilities: docker.HostCapabilityPull | docker.HostCapabilityResolve,
 				Path:         strings.TrimSuffix(m.Path, "/") + "/v2",
-				Authorizer:   &turns{Authorizer: docker.NewDockerAuthorizer(docker.WithAuthClient(client))},
+				Authorizer:   &serialAuthorizer{Authorizer: docker.NewDockerAuthorizer(docker.WithAuthClient(client))},
 			})
 		}
 	}
 
-	own, err := r.own(host, auth, nil)
-	return append(list, own), err
+	origin, err := r.originHost(host, auth, nil)
+	return append(list, origin), err
 }
 
 const dockerIO = "docker.io"
 
-// own is a registry itself, rather than its mirrors. refreshed is told of a token that can be used instead of a password;
+// originHost is a registry itself, rather than its mirrors. refreshed is told of a token that can be used instead of a password;
 // nil asks for none.
-func (r *registries) own(host string, auth *registry.AuthConfig, refreshed docker.OnFetchRefreshToken) (docker.RegistryHost, error) {
+func (r *registries) originHost(host string, auth *registry.AuthConfig, onToken docker.OnFetchRefreshToken) (docker.RegistryHost, error) {
 	transport, err := r.transport(host)
 	if err != nil {
 		return docker.RegistryHost{}, err
@@ -196,48 +196,48 @@ func (r *registries) own(host string, auth *registry.AuthConfig, refreshed docke
 		user, secret := credentials(auth)
 		return user, secret, nil
 	})}
-	if refreshed != nil {
-		opts = append(opts, docker.WithFetchRefreshToken(refreshed))
+	if onToken != nil {
+		opts = append(opts, docker.WithFetchRefreshToken(onToken))
 	}
 
-	h.Authorizer = &turns{Authorizer: docker.NewDockerAuthorizer(opts...)}
+	h.Authorizer = &serialAuthorizer{Authorizer: docker.NewDockerAuthorizer(opts...)}
 	return h, nil
 }
 
-// turns lets requests ask for a token one after the other: containerd's authorizer looks at when a token expires while
+// serialAuthorizer lets requests ask for a token one after the other: containerd's authorizer looks at when a token expires while
 // another request still fetches it.
-type turns struct {
+type serialAuthorizer struct {
 	mu sync.Mutex
 	docker.Authorizer
 }
 
 // Authorize implements docker.Authorizer.
-func (t *turns) Authorize(ctx context.Context, r *http.Request) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.Authorizer.Authorize(ctx, r)
+func (a *serialAuthorizer) Authorize(ctx context.Context, r *http.Request) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.Authorizer.Authorize(ctx, r)
 }
 
 // transport is how requests to a host travel. One that is insecure may speak TLS that nobody vouches for, or none.
 func (r *registries) transport(host string) (http.RoundTripper, error) {
-	if r.insecure(host) {
-		return checked{docker.NewHTTPFallback(patient{r.lax, r.stall}), nil}, nil
+	if r.isInsecure(host) {
+		return checkTransport{docker.NewHTTPFallback(stallTransport{r.skipVerify, r.stallTimeout}), nil}, nil
 	}
 
-	c, err := hostTLS(r.certs, host)
+	c, err := loadTLSConfig(r.certsDirs, host)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrUnavailable, "certificates of the registry %s: %s", host, err)
 	}
 	if c == nil {
-		return checked{patient{r.strict, r.stall}, r.certs}, nil
+		return checkTransport{stallTransport{r.verifying, r.stallTimeout}, r.certsDirs}, nil
 	}
 
-	return checked{patient{docker.DefaultHTTPTransport(c), r.stall}, r.certs}, nil
+	return checkTransport{stallTransport{docker.DefaultHTTPTransport(c), r.stallTimeout}, r.certsDirs}, nil
 }
 
-// do sends a request to a registry, with whatever credentials it asks for. The answer is not necessarily a success.
-func (r *registries) do(ctx context.Context, h docker.RegistryHost, path string) (*http.Response, error) {
-	var asked []*http.Response
+// get sends a request to a registry, with whatever credentials it asks for. The answer is not necessarily a success.
+func (r *registries) get(ctx context.Context, h docker.RegistryHost, path string) (*http.Response, error) {
+	var responses []*http.Response
 	for {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, h.Scheme+"://"+h.Host+h.Path+path, http.NoBody)
 		if err != nil {
@@ -257,14 +257,14 @@ func (r *registries) do(ctx context.Context, h docker.RegistryHost, path string)
 			return nil, err
 		}
 
-		asked = append(asked, resp)
-		const most = 3 // requests: without credentials, with them, and with those that replace expired ones
-		if resp.StatusCode != http.StatusUnauthorized || len(asked) == most || h.Header != nil {
+		responses = append(responses, resp)
+		const maxRequests = 3 // requests: without credentials, with them, and with those that replace expired ones
+		if resp.StatusCode != http.StatusUnauthorized || len(responses) == maxRequests || h.Header != nil {
 			return resp, nil
 		}
 
 		_ = resp.Body.Close()
-		if err := h.Authorizer.AddResponses(ctx, asked); err != nil {
+		if err := h.Authorizer.AddResponses(ctx, responses); err != nil {
 			return resp, nil // the refusal says more than what went wrong about it
 		}
 	}

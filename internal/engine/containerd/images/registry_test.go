@@ -33,7 +33,7 @@ func TestInsecure(t *testing.T) {
 		"10.1.2.3:80": true, "10.1.2.3": true, "11.1.2.3": false, "localhost:5000": true, "127.0.0.1:1": true, "[::1]:5000": true,
 		"docker.io": false,
 	} {
-		if got := r.insecure(host); got != want {
+		if got := r.isInsecure(host); got != want {
 			t.Errorf("insecure(%q) = %v", host, got)
 		}
 	}
@@ -47,17 +47,17 @@ func TestInsecure(t *testing.T) {
 
 // A mirror is asked for images of docker.io, which is not asked when the mirror has them.
 func TestMirror(t *testing.T) {
-	l := sharedFixture(t)
+	fx := sharedFixture(t)
 	img, err := testImage("mirror")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	l.push(t, "library/mirrored:3", img)
-	saved := l.service.registries
-	defer func() { l.service.registries = saved }()
+	fx.push(t, "library/mirrored:3", img)
+	saved := fx.service.registries
+	defer func() { fx.service.registries = saved }()
 	var fetched atomic.Int64
-	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: l.registry})
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: fx.registry})
 	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			fetched.Add(1)
@@ -66,29 +66,29 @@ func TestMirror(t *testing.T) {
 		forward.ServeHTTP(w, r)
 	}))
 	defer mirror.Close()
-	if l.service.registries, err = newRegistries(&RegistryConfig{Mirrors: []string{mirror.URL}}); err != nil {
+	if fx.service.registries, err = newRegistries(&RegistryConfig{Mirrors: []string{mirror.URL}}); err != nil {
 		t.Fatal(err)
 	}
 
-	if d, err := l.service.Distribution(t.Context(), "mirrored:3", nil); err != nil || len(d.Platforms) != 1 {
+	if d, err := fx.service.Distribution(t.Context(), "mirrored:3", nil); err != nil || len(d.Platforms) != 1 {
 		t.Errorf("distribution of what is not here: %+v, %v", d, err)
 	}
 
-	if err := l.service.Pull(t.Context(), "mirrored:3", engine.PullOptions{}, nil); err != nil {
+	if err := fx.service.Pull(t.Context(), "mirrored:3", engine.PullOptions{}, nil); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := l.service.Pull(t.Context(), "mirrored", engine.PullOptions{AllTags: true}, nil); err != nil {
+	if err := fx.service.Pull(t.Context(), "mirrored", engine.PullOptions{AllTags: true}, nil); err != nil {
 		t.Errorf("all tags: %v", err)
 	}
 
-	i, err := l.service.InspectImage(t.Context(), "docker.io/library/mirrored:3", nil)
+	i, err := fx.service.InspectImage(t.Context(), "docker.io/library/mirrored:3", nil)
 	if err != nil || !slices.Equal(i.RepoTags, []string{"mirrored:3"}) {
 		t.Fatalf("image %+v, %v", i, err)
 	}
 
 	fetched.Store(0)
-	d, err := l.service.Distribution(t.Context(), "mirrored:3", nil)
+	d, err := fx.service.Distribution(t.Context(), "mirrored:3", nil)
 	if n := fetched.Load(); n > 0 {
 		t.Errorf("%d times something was fetched that is here", n)
 	}
@@ -99,35 +99,35 @@ func TestMirror(t *testing.T) {
 
 	// The manager pins the digest; the tag stays in the name that it gives.
 	pinned := "mirrored:3@" + i.ID
-	if err := l.service.Pull(t.Context(), pinned, engine.PullOptions{}, nil); err != nil {
+	if err := fx.service.Pull(t.Context(), pinned, engine.PullOptions{}, nil); err != nil {
 		t.Error(err)
 	}
 
-	if j, err := l.service.InspectImage(t.Context(), pinned, nil); err != nil || j.ID != i.ID {
+	if j, err := fx.service.InspectImage(t.Context(), pinned, nil); err != nil || j.ID != i.ID {
 		t.Errorf("inspect %s: %v", pinned, err)
 	}
 
-	if _, err := l.service.RemoveImage(t.Context(), i.ID[7:19], false); err != nil {
+	if _, err := fx.service.RemoveImage(t.Context(), i.ID[7:19], false); err != nil {
 		t.Error(err)
 	}
 
 	// And a name that is pinned can be pulled when nothing of it is here.
-	if err := l.service.Pull(t.Context(), pinned, engine.PullOptions{}, nil); err != nil {
+	if err := fx.service.Pull(t.Context(), pinned, engine.PullOptions{}, nil); err != nil {
 		t.Fatal(err)
 	}
 
-	list, err := l.service.Images(t.Context(), engine.ImageListOptions{Filters: map[string][]string{"reference": {"mirrored"}, "dangling": {"false"}}})
+	list, err := fx.service.Images(t.Context(), engine.ImageListOptions{Filters: map[string][]string{"reference": {"mirrored"}, "dangling": {"false"}}})
 	if err != nil || len(list) != 1 || len(list[0].RepoTags) != 0 || !slices.Equal(list[0].RepoDigests, []string{"mirrored@" + i.ID}) {
 		t.Errorf("images without a tag: %+v, %v", list, err)
 	}
 
-	if _, err := l.service.RemoveImage(t.Context(), pinned, false); err != nil {
+	if _, err := fx.service.RemoveImage(t.Context(), pinned, false); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestPullWithPassword(t *testing.T) {
-	l := sharedFixture(t)
+	fx := sharedFixture(t)
 	var asked atomic.Int32
 	inner := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -160,83 +160,83 @@ func TestPullWithPassword(t *testing.T) {
 		Username: "fish",
 		Password: "air",
 	}} {
-		err := l.service.Pull(t.Context(), ref, engine.PullOptions{Auth: auth}, nil)
+		err := fx.service.Pull(t.Context(), ref, engine.PullOptions{Auth: auth}, nil)
 		if err == nil || !strings.Contains(err.Error(), "pull access denied for "+strings.TrimSuffix(ref, ":1")) || !errdefs.IsNotFound(err) {
 			t.Errorf("password %s: %v; want access denied", what, err)
 		}
 	}
 
-	if err := l.service.Pull(t.Context(), ref, engine.PullOptions{Auth: &apiregistry.AuthConfig{
+	if err := fx.service.Pull(t.Context(), ref, engine.PullOptions{Auth: &apiregistry.AuthConfig{
 		Username: "fish",
 		Password: "water",
 	}}, nil); err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := l.service.RemoveImage(t.Context(), ref, false); err != nil {
+	if _, err := fx.service.RemoveImage(t.Context(), ref, false); err != nil {
 		t.Error(err)
 	}
 }
 
 // An image under two names: removing one leaves the other.
 func TestTwoNames(t *testing.T) {
-	l := sharedFixture(t)
+	fx := sharedFixture(t)
 	img, err := testImage("twice")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	a, b := l.push(t, "two/a:1", img), l.push(t, "two/b:1", img)
+	a, b := fx.push(t, "two/a:1", img), fx.push(t, "two/b:1", img)
 	for _, ref := range []string{a, b} {
-		if err := l.service.Pull(t.Context(), ref, engine.PullOptions{}, nil); err != nil {
+		if err := fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	i, err := l.service.InspectImage(t.Context(), a, nil)
+	i, err := fx.service.InspectImage(t.Context(), a, nil)
 	if err != nil || !slices.Equal(i.RepoTags, []string{a, b}) {
 		t.Fatalf("tags %q, %v", i.RepoTags, err)
 	}
 
-	_, err = l.service.RemoveImage(t.Context(), i.ID, false)
+	_, err = fx.service.RemoveImage(t.Context(), i.ID, false)
 	if err == nil || !errdefs.IsConflict(err) || !strings.Contains(err.Error(), "(must be forced) - image is referenced in multiple repositories") {
 		t.Errorf("removal by ID: %v", err)
 	}
 
-	gone, err := l.service.RemoveImage(t.Context(), a, false)
+	gone, err := fx.service.RemoveImage(t.Context(), a, false)
 	if err != nil || len(gone) != 1 || gone[0].Untagged != a {
 		t.Errorf("removal of one name: %+v, %v", gone, err)
 	}
 
-	if _, err := l.service.RemoveImage(t.Context(), b, false); err != nil {
+	if _, err := fx.service.RemoveImage(t.Context(), b, false); err != nil {
 		t.Error(err)
 	}
 
 	// Pinned from two repositories, as by services: each digest is a name.
 	for _, ref := range []string{a, b} {
-		if err := l.service.Pull(t.Context(), strings.TrimSuffix(ref, ":1")+"@"+i.ID, engine.PullOptions{}, nil); err != nil {
+		if err := fx.service.Pull(t.Context(), strings.TrimSuffix(ref, ":1")+"@"+i.ID, engine.PullOptions{}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if i, err = l.service.InspectImage(t.Context(), i.ID, nil); err != nil || len(i.RepoTags) != 0 || len(i.RepoDigests) != 2 {
+	if i, err = fx.service.InspectImage(t.Context(), i.ID, nil); err != nil || len(i.RepoTags) != 0 || len(i.RepoDigests) != 2 {
 		t.Fatalf("tags %q, digests %q, %v", i.RepoTags, i.RepoDigests, err)
 	}
 
 	for _, ref := range i.RepoDigests {
-		if _, err := l.service.RemoveImage(t.Context(), ref, false); err != nil {
+		if _, err := fx.service.RemoveImage(t.Context(), ref, false); err != nil {
 			t.Errorf("removal of %s: %v", ref, err)
 		}
 	}
 
-	if _, err := l.service.InspectImage(t.Context(), i.ID, nil); !errdefs.IsNotFound(err) {
+	if _, err := fx.service.InspectImage(t.Context(), i.ID, nil); !errdefs.IsNotFound(err) {
 		t.Errorf("without a name it is still there: %v", err)
 	}
 }
 
 func TestLoadRefuses(t *testing.T) {
-	l := sharedFixture(t)
-	if _, err := l.service.Load(t.Context(), strings.NewReader("this is no archive")); !errdefs.IsInvalidArgument(err) {
+	fx := sharedFixture(t)
+	if _, err := fx.service.Load(t.Context(), strings.NewReader("this is no archive")); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("load of nonsense: %v", err)
 	}
 }

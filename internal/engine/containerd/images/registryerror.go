@@ -34,17 +34,17 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 		}
 
 		return ledger.Errorf(errdefs.ErrNotFound, "no matching manifest for %s in the manifest list entries: %s", p, text)
-	case refused(err):
+	case isAuthError(err):
 		return ledger.Errorf(errdefs.ErrNotFound, "pull access denied for %s, repository does not exist or may require 'docker login': %s",
 			reference.FamiliarName(name), text)
 	}
 
-	if answer := registryAnswer(err); answer != nil {
-		if !errdefs.IsUnknown(answer) {
-			return answer
+	if regErr := registryError(err); regErr != nil {
+		if !errdefs.IsUnknown(regErr) {
+			return regErr
 		}
 
-		text = answer.Error()
+		text = regErr.Error()
 	}
 
 	if errdefs.IsNotFound(err) {
@@ -60,20 +60,20 @@ func pushError(name reference.Named, err error) error {
 	case errors.Is(err, errStalled):
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return err
-	case refused(err):
-		const words = "push access denied, repository does not exist or may require authorization: "
-		return ledger.Errorf(errdefs.ErrUnauthenticated, "%s%s", words, strings.TrimPrefix(err.Error(), words))
+	case isAuthError(err):
+		const prefix = "push access denied, repository does not exist or may require authorization: "
+		return ledger.Errorf(errdefs.ErrUnauthenticated, "%s%s", prefix, strings.TrimPrefix(err.Error(), prefix))
 	default:
-		if answer := registryAnswer(err); answer != nil {
-			return answer
+		if regErr := registryError(err); regErr != nil {
+			return regErr
 		}
 	}
 
 	return ledger.Errorf(errdefs.ErrUnavailable, "cannot push %s: %s", reference.FamiliarString(name), err)
 }
 
-// refused says whether a registry did not accept the credentials, or wants some.
-func refused(err error) bool {
+// isAuthError says whether a registry did not accept the credentials, or wants some.
+func isAuthError(err error) bool {
 	var status remoteerrors.ErrUnexpectedStatus
 	if errors.As(err, &status) && (status.StatusCode == http.StatusUnauthorized || status.StatusCode == http.StatusForbidden) {
 		return true
@@ -82,17 +82,17 @@ func refused(err error) bool {
 		strings.Contains(err.Error(), "401 Unauthorized")
 }
 
-// registryAnswer is the error that a registry gave in the form of the distribution specification; nil if it gave none.
-func registryAnswer(err error) error {
-	words, class := registrySays(err)
-	if words == "" {
+// registryError is the error that a registry gave in the form of the distribution specification; nil if it gave none.
+func registryError(err error) error {
+	text, class := parseRegistryError(err)
+	if text == "" {
 		return nil
 	}
-	return ledger.Errorf(class, "error from registry: %s", words)
+	return ledger.Errorf(class, "error from registry: %s", text)
 }
 
-// registrySays is what a registry, or its token server, said in that form.
-func registrySays(err error) (said string, class error) {
+// parseRegistryError is what a registry, or its token server, said in that form.
+func parseRegistryError(err error) (text string, class error) {
 	var list docker.Errors
 	if !errors.As(err, &list) {
 		var status remoteerrors.ErrUnexpectedStatus
@@ -107,12 +107,12 @@ func registrySays(err error) (said string, class error) {
 		}
 	}
 
-	var words []string
+	var messages []string
 	class = errdefs.ErrUnknown
 	for _, entry := range list {
 		var d docker.Error
 		if !errors.As(entry, &d) {
-			words = append(words, entry.Error())
+			messages = append(messages, entry.Error())
 			continue
 		}
 
@@ -125,7 +125,7 @@ func registrySays(err error) (said string, class error) {
 			message += " - " + detail
 		}
 
-		words = append(words, message)
+		messages = append(messages, message)
 		switch d.Code {
 		case docker.ErrorCodeUnsupported:
 			class = errdefs.ErrNotImplemented
@@ -140,10 +140,10 @@ func registrySays(err error) (said string, class error) {
 		}
 	}
 
-	return strings.Join(slices.Compact(words), "\n"), class
+	return strings.Join(slices.Compact(messages), "\n"), class
 }
 
-// badStatus is the error for an answer that is no success.
-func badStatus(r *http.Response) error {
+// statusError is the error for an answer that is no success.
+func statusError(r *http.Response) error {
 	return fmt.Errorf("%w", remoteerrors.NewUnexpectedStatusErr(r))
 }

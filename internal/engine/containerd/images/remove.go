@@ -19,42 +19,42 @@ import (
 )
 
 // RemoveImage implements engine.LocalImages.
-func (e *Service) RemoveImage(ctx context.Context, ref string, force bool) ([]image.DeleteResponse, error) {
-	ctx = e.scope(ctx)
-	out, last, err := e.removeNames(ctx, ref, force)
+func (s *Service) RemoveImage(ctx context.Context, ref string, force bool) ([]image.DeleteResponse, error) {
+	ctx = s.withNamespace(ctx)
+	out, last, err := s.removeNames(ctx, ref, force)
 	if err == nil && last {
-		err = e.CollectGarbage(ctx)
+		err = s.CollectGarbage(ctx)
 	}
 	return out, err
 }
 
 // removeNames does all of a removal but freeing the bytes. last says whether there are any to be freed.
-func (e *Service) removeNames(ctx context.Context, ref string, force bool) (out []image.DeleteResponse, last bool, err error) {
-	e.namesMu.Lock()
-	defer e.namesMu.Unlock()
-	img, err := e.lookUp(ctx, ref)
+func (s *Service) removeNames(ctx context.Context, ref string, force bool) (out []image.DeleteResponse, last bool, err error) {
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
+	img, err := s.findRecord(ctx, ref)
 	if err != nil {
 		return nil, false, err
 	}
 
-	n, err := e.namesOf(ctx, img)
+	group, err := s.findGroup(ctx, img)
 	if err != nil {
 		return nil, false, err
 	}
 
 	id := img.Target.Digest
-	plan, err := ledger.PlanRemoval(ref, id.String(), !isID(id, ref), n.names, e.users()[id.String()], force)
+	plan, err := ledger.PlanRemoval(ref, id.String(), !isID(id, ref), group.names, s.containersByImage()[id.String()], force)
 	if err != nil {
 		return nil, false, err
 	}
-	if plan.Last && e.acquired[id] > 0 {
+	if plan.Last && s.acquired[id] > 0 {
 		return nil, false, ledger.Errorf(errdefs.ErrConflict,
 			"conflict: unable to delete %s (cannot be forced) - image is being used by a container that is being created", id.Encoded()[:12])
 	}
 
 	ctx = context.WithoutCancel(ctx) // half of it would be neither
 	if plan.Keep {
-		if err := e.putImage(ctx, ledger.Dangling+id.String(), n.target); err != nil {
+		if err := s.putImage(ctx, ledger.Dangling+id.String(), group.target); err != nil {
 			return nil, false, err
 		}
 	}
@@ -64,7 +64,7 @@ func (e *Service) removeNames(ctx context.Context, ref string, force bool) (out 
 		if plan.Keep && strings.HasPrefix(name, ledger.Dangling) {
 			continue
 		}
-		if err := e.untag(ctx, c8dimages.Image{Name: name, Target: img.Target}, &out); err != nil {
+		if err := s.untag(ctx, c8dimages.Image{Name: name, Target: img.Target}, &out); err != nil {
 			return out, false, err
 		}
 	}
@@ -73,8 +73,8 @@ func (e *Service) removeNames(ctx context.Context, ref string, force bool) (out 
 		return out, false, nil
 	}
 
-	e.known.forget(id)
-	e.ledger.ReportImage(id.String(), id.String(), "delete", nil)
+	s.cache.invalidate(id)
+	s.ledger.ReportImage(id.String(), id.String(), "delete", nil)
 	return append(out, image.DeleteResponse{Deleted: id.String()}), true, nil
 }
 
@@ -84,71 +84,71 @@ func isID(id digest.Digest, ref string) bool {
 }
 
 // untag removes one name and adds the line for it.
-func (e *Service) untag(ctx context.Context, img c8dimages.Image, out *[]image.DeleteResponse) error {
-	if err := e.dropName(ctx, img.Name); err != nil {
+func (s *Service) untag(ctx context.Context, img c8dimages.Image, out *[]image.DeleteResponse) error {
+	if err := s.deleteName(ctx, img.Name); err != nil {
 		return err
 	}
-	if shown := ledger.FamiliarImage(img.Name); shown != "" {
-		e.ledger.ReportImage(img.Target.Digest.String(), shown, "untag", nil)
-		*out = append(*out, image.DeleteResponse{Untagged: shown})
+	if display := ledger.FamiliarImage(img.Name); display != "" {
+		s.ledger.ReportImage(img.Target.Digest.String(), display, "untag", nil)
+		*out = append(*out, image.DeleteResponse{Untagged: display})
 	}
 	return nil
 }
 
 // PruneImages implements engine.LocalImages.
-func (e *Service) PruneImages(ctx context.Context, filters map[string][]string) (*image.PruneReport, error) {
-	ctx = e.scope(ctx)
-	danglingOnly, pass, err := ledger.ImagePruneFilter(filters, time.Now())
+func (s *Service) PruneImages(ctx context.Context, filters map[string][]string) (*image.PruneReport, error) {
+	ctx = s.withNamespace(ctx)
+	danglingOnly, matches, err := ledger.ImagePruneFilter(filters, time.Now())
 	if err != nil {
 		return nil, err
 	}
-	if !e.pruning.TryLock() {
+	if !s.pruneMu.TryLock() {
 		return nil, ledger.Errorf(errdefs.ErrConflict, "a prune operation is already running")
 	}
-	defer e.pruning.Unlock()
+	defer s.pruneMu.Unlock()
 
 	r := &image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}
-	was := holdings{}
-	if err := e.pruneNames(ctx, danglingOnly, pass, r, was); err != nil {
+	before := storageSizes{}
+	if err := s.pruneNames(ctx, danglingOnly, matches, r, before); err != nil {
 		return r, err
 	}
-	if err := e.CollectGarbage(ctx); err != nil {
+	if err := s.CollectGarbage(ctx); err != nil {
 		return r, err
 	}
-	if r.SpaceReclaimed, err = e.freed(ctx, was); err != nil {
+	if r.SpaceReclaimed, err = s.freedBytes(ctx, before); err != nil {
 		return r, err
 	}
 
-	e.ledger.ReportImagePrune(r.SpaceReclaimed)
+	s.ledger.ReportImagePrune(r.SpaceReclaimed)
 	return r, nil
 }
 
-func (e *Service) pruneNames(ctx context.Context, danglingOnly bool, pass func(ledger.ImageFacts) bool, r *image.PruneReport, was holdings) error {
-	e.namesMu.Lock()
-	defer e.namesMu.Unlock()
-	all, err := e.byID(ctx)
+func (s *Service) pruneNames(ctx context.Context, danglingOnly bool, matches func(ledger.ImageFacts) bool, r *image.PruneReport, before storageSizes) error {
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
+	all, err := s.groupByID(ctx)
 	if err != nil {
 		return err
 	}
 
 	var names []ledger.ImageName
-	passes := map[string]bool{}
+	prunable := map[string]bool{}
 	for id, n := range all {
-		info, err := e.info(ctx, n.target)
+		info, err := s.defaultVariant(ctx, n.target)
 		if err != nil {
-			info = &imageInfo{}
+			info = &variant{}
 		}
 
-		passes[id.String()] = e.acquired[id] == 0 && pass(n.facts(info))
+		prunable[id.String()] = s.acquired[id] == 0 && matches(n.facts(info))
 		for _, name := range n.names {
 			names = append(names, ledger.ImageName{Name: name, ID: id.String()})
 		}
 	}
 
-	drop := ledger.PlanPrune(names, e.users(), danglingOnly, func(n ledger.ImageName) bool { return passes[n.ID] })
-	left := map[digest.Digest]int{}
+	drop := ledger.PlanPrune(names, s.containersByImage(), danglingOnly, func(n ledger.ImageName) bool { return prunable[n.ID] })
+	namesLeft := map[digest.Digest]int{}
 	for id, n := range all {
-		left[id] = len(n.names)
+		namesLeft[id] = len(n.names)
 	}
 
 	for _, d := range drop {
@@ -157,19 +157,19 @@ func (e *Service) pruneNames(ctx context.Context, danglingOnly bool, pass func(l
 		}
 
 		id := digest.Digest(d.ID)
-		variants, err := e.variants(ctx, all[id].target)
+		variants, err := s.variants(ctx, all[id].target)
 		if err != nil && !errdefs.IsNotFound(err) {
 			return err
 		}
 
-		was.add(all[id].target, variants)
-		if err := e.untag(ctx, c8dimages.Image{Name: d.Name, Target: all[id].target}, &r.ImagesDeleted); err != nil {
+		before.add(all[id].target, variants)
+		if err := s.untag(ctx, c8dimages.Image{Name: d.Name, Target: all[id].target}, &r.ImagesDeleted); err != nil {
 			return err
 		}
 
-		if left[id]--; left[id] == 0 {
-			e.known.forget(id)
-			e.ledger.ReportImage(d.ID, d.ID, "delete", nil)
+		if namesLeft[id]--; namesLeft[id] == 0 {
+			s.cache.invalidate(id)
+			s.ledger.ReportImage(d.ID, d.ID, "delete", nil)
 			r.ImagesDeleted = append(r.ImagesDeleted, image.DeleteResponse{Deleted: d.ID})
 		}
 	}
@@ -177,34 +177,34 @@ func (e *Service) pruneNames(ctx context.Context, danglingOnly bool, pass func(l
 	return nil
 }
 
-// holdings are blobs and snapshots with their sizes in bytes, by digest and name.
-type holdings map[string]int64
+// storageSizes are blobs and snapshots with their sizes in bytes, by digest and name.
+type storageSizes map[string]int64
 
-func (h holdings) add(target ocispec.Descriptor, variants []*imageInfo) {
-	h[target.Digest.String()] = target.Size
-	for _, i := range variants {
-		for _, b := range i.blobs {
-			h[b.Digest.String()] = b.Size
+func (sizes storageSizes) add(target ocispec.Descriptor, variants []*variant) {
+	sizes[target.Digest.String()] = target.Size
+	for _, v := range variants {
+		for _, b := range v.blobs {
+			sizes[b.Digest.String()] = b.Size
 		}
 	}
 
-	for chain, size := range chains(variants) {
-		h["/"+chain] = size
+	for chain, size := range snapshotSizes(variants) {
+		sizes["/"+chain] = size
 	}
 }
 
-// freed counts the bytes of what is not here any more.
-func (e *Service) freed(ctx context.Context, was holdings) (sum uint64, err error) {
-	for key := range maps.Keys(was) {
+// freedBytes counts the bytes of what is not here any more.
+func (s *Service) freedBytes(ctx context.Context, before storageSizes) (sum uint64, err error) {
+	for key := range maps.Keys(before) {
 		var err error
 		if chain, ok := strings.CutPrefix(key, "/"); ok {
-			_, err = e.snapshots.Stat(ctx, chain)
+			_, err = s.snapshots.Stat(ctx, chain)
 		} else {
-			_, err = e.client.ContentStore().Info(ctx, digest.Digest(key))
+			_, err = s.client.ContentStore().Info(ctx, digest.Digest(key))
 		}
 
 		if errdefs.IsNotFound(err) {
-			sum += uint64(was[key])
+			sum += uint64(before[key])
 		} else if err != nil {
 			return sum, errors.Join(fmt.Errorf("disk space that was freed: %w", err))
 		}
@@ -214,9 +214,9 @@ func (e *Service) freed(ctx context.Context, was holdings) (sum uint64, err erro
 }
 
 // CollectGarbage frees what nothing refers to any more, and returns when that is done.
-func (e *Service) CollectGarbage(ctx context.Context) error {
-	ctx = e.scope(ctx)
-	ls := e.client.LeasesService()
+func (s *Service) CollectGarbage(ctx context.Context) error {
+	ctx = s.withNamespace(ctx)
+	ls := s.client.LeasesService()
 	l, err := ls.Create(ctx, leases.WithRandomID(), leases.WithExpiration(time.Minute))
 	if err != nil {
 		return err

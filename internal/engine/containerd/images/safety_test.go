@@ -25,7 +25,7 @@ import (
 // TestLayersStayInside unpacks layers that mean to write to the host. Whether such an image is refused or made
 // harmless is the unpacker's choice; nothing of the host may change.
 func TestLayersStayInside(t *testing.T) {
-	l := sharedFixture(t)
+	fx := sharedFixture(t)
 	header := func(typ byte, name, to string) *tar.Header {
 		return &tar.Header{
 			Typeflag: typ,
@@ -122,13 +122,13 @@ func TestLayersStayInside(t *testing.T) {
 			}
 
 			ref := "team/safety-" + strings.ToLower(strings.NewReplacer(" ", "-", ",", "", "'", "").Replace(name)) + ":1"
-			pulled := l.push(t, ref, img)
-			t.Logf("pull: %v", l.service.Pull(t.Context(), pulled, engine.PullOptions{}, nil))
-			_, err = l.service.Load(t.Context(), dockerArchive(ref, img))
+			pulled := fx.push(t, ref, img)
+			t.Logf("pull: %v", fx.service.Pull(t.Context(), pulled, engine.PullOptions{}, nil))
+			_, err = fx.service.Load(t.Context(), dockerArchive(ref, img))
 			t.Logf("load: %v", err)
 			t.Cleanup(func() {
-				_, _ = l.service.RemoveImage(t.Context(), pulled, true)
-				_, _ = l.service.RemoveImage(t.Context(), ref, true)
+				_, _ = fx.service.RemoveImage(t.Context(), pulled, true)
+				_, _ = fx.service.RemoveImage(t.Context(), ref, true)
 			})
 			list, err := os.ReadDir(host)
 			b, rerr := os.ReadFile(secret)
@@ -140,10 +140,10 @@ func TestLayersStayInside(t *testing.T) {
 	}
 }
 
-// liar is the lab's registry, but for the content of one blob or manifest.
-func (l *fixture) liar(t *testing.T, digest string, lie func([]byte) []byte) string {
+// tamperingProxy is the lab's registry, but for the content of one blob or manifest.
+func (fx *fixture) tamperingProxy(t *testing.T, digest string, tamper func([]byte) []byte) string {
 	t.Helper()
-	to, err := url.Parse("http://" + l.registry)
+	to, err := url.Parse("http://" + fx.registry)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func (l *fixture) liar(t *testing.T, digest string, lie func([]byte) []byte) str
 			return err
 		}
 
-		b = lie(b)
+		b = tamper(b)
 		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(b)), int64(len(b))
 		r.Header.Del("Content-Length")
 		return nil
@@ -171,7 +171,7 @@ func (l *fixture) liar(t *testing.T, digest string, lie func([]byte) []byte) str
 
 // TestWrongDigests: what a registry or an archive gives is what its digest says, or it is refused and not kept.
 func TestWrongDigests(t *testing.T) {
-	l := sharedFixture(t)
+	fx := sharedFixture(t)
 	flip := func(b []byte) []byte {
 		b = bytes.Clone(b)
 		b[len(b)/2] ^= 1
@@ -179,8 +179,8 @@ func TestWrongDigests(t *testing.T) {
 	}
 	layer := func(m *v1.Manifest, _ v1.Hash) string { return m.Layers[1].Digest.String() }
 	for name, test := range map[string]struct {
-		of  func(*v1.Manifest, v1.Hash) string
-		lie func([]byte) []byte
+		digest func(*v1.Manifest, v1.Hash) string
+		tamper func([]byte) []byte
 	}{
 		"a layer":           {layer, flip},
 		"a layer cut short": {layer, func(b []byte) []byte { return b[:len(b)/2] }},
@@ -194,8 +194,8 @@ func TestWrongDigests(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			ref := l.push(t, "team/digests-"+strings.ReplaceAll(name, " ", "-")+":1", img)
-			t.Cleanup(func() { _, _ = l.service.RemoveImage(t.Context(), ref, true) })
+			ref := fx.push(t, "team/digests-"+strings.ReplaceAll(name, " ", "-")+":1", img)
+			t.Cleanup(func() { _, _ = fx.service.RemoveImage(t.Context(), ref, true) })
 			_, repo, _ := strings.Cut(ref, "/")
 			m, err := img.Manifest()
 			if err != nil {
@@ -207,15 +207,15 @@ func TestWrongDigests(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			asked := l.liar(t, test.of(m, d), test.lie) + "/" + repo
-			t.Cleanup(func() { _, _ = l.service.RemoveImage(t.Context(), asked, true) })
-			err = l.service.Pull(t.Context(), asked, engine.PullOptions{}, nil)
+			asked := fx.tamperingProxy(t, test.digest(m, d), test.tamper) + "/" + repo
+			t.Cleanup(func() { _, _ = fx.service.RemoveImage(t.Context(), asked, true) })
+			err = fx.service.Pull(t.Context(), asked, engine.PullOptions{}, nil)
 			if err == nil {
 				t.Error("it was pulled")
 			}
 
 			t.Log(err)
-			if _, err := l.service.InspectImage(t.Context(), asked, nil); err == nil {
+			if _, err := fx.service.InspectImage(t.Context(), asked, nil); err == nil {
 				t.Error("it is here")
 			}
 
@@ -224,7 +224,7 @@ func TestWrongDigests(t *testing.T) {
 			}
 
 			// What the liar sent must not stand in the way of the truth.
-			if err := l.service.Pull(t.Context(), ref, engine.PullOptions{}, nil); err != nil {
+			if err := fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil); err != nil {
 				t.Errorf("from an honest registry: %v", err)
 			}
 		})
@@ -248,40 +248,40 @@ func TestWrongDigests(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		bad := &configured{img, b}
-		pulled := l.push(t, "team/diffid:1", bad)
-		if err := l.service.Pull(t.Context(), pulled, engine.PullOptions{}, nil); err == nil || !strings.Contains(err.Error(), "diff id") {
+		bad := &reconfiguredImage{img, b}
+		pulled := fx.push(t, "team/diffid:1", bad)
+		if err := fx.service.Pull(t.Context(), pulled, engine.PullOptions{}, nil); err == nil || !strings.Contains(err.Error(), "diff id") {
 			t.Errorf("pull: %v", err)
 		}
 
-		if _, err := l.service.InspectImage(t.Context(), pulled, nil); err == nil {
+		if _, err := fx.service.InspectImage(t.Context(), pulled, nil); err == nil {
 			t.Error("the pulled image is here")
 		}
 
-		if _, err := l.service.Load(t.Context(), dockerArchive("diffid:1", bad)); err == nil || !strings.Contains(err.Error(), "diff id") {
+		if _, err := fx.service.Load(t.Context(), dockerArchive("diffid:1", bad)); err == nil || !strings.Contains(err.Error(), "diff id") {
 			t.Errorf("load: %v", err)
 		}
 
-		if _, err := l.service.InspectImage(t.Context(), "diffid:1", nil); err == nil {
+		if _, err := fx.service.InspectImage(t.Context(), "diffid:1", nil); err == nil {
 			t.Error("the loaded image is here")
 		}
 	})
 }
 
-// configured is an image with another configuration.
-type configured struct {
+// reconfiguredImage is an image with another configuration.
+type reconfiguredImage struct {
 	v1.Image
 	config []byte
 }
 
-func (c *configured) RawConfigFile() ([]byte, error) { return c.config, nil }
+func (c *reconfiguredImage) RawConfigFile() ([]byte, error) { return c.config, nil }
 
-func (c *configured) ConfigName() (v1.Hash, error) {
+func (c *reconfiguredImage) ConfigName() (v1.Hash, error) {
 	h, _, err := v1.SHA256(bytes.NewReader(c.config))
 	return h, err
 }
 
-func (c *configured) Manifest() (*v1.Manifest, error) {
+func (c *reconfiguredImage) Manifest() (*v1.Manifest, error) {
 	m, err := c.Image.Manifest()
 	if err != nil {
 		return nil, err
@@ -292,7 +292,7 @@ func (c *configured) Manifest() (*v1.Manifest, error) {
 	return m, err
 }
 
-func (c *configured) RawManifest() ([]byte, error) {
+func (c *reconfiguredImage) RawManifest() ([]byte, error) {
 	m, err := c.Manifest()
 	if err != nil {
 		return nil, err
@@ -300,7 +300,7 @@ func (c *configured) RawManifest() ([]byte, error) {
 	return json.Marshal(m)
 }
 
-func (c *configured) Digest() (v1.Hash, error) {
+func (c *reconfiguredImage) Digest() (v1.Hash, error) {
 	b, err := c.RawManifest()
 	if err != nil {
 		return v1.Hash{}, err

@@ -52,9 +52,9 @@ type Service struct {
 	registries *registries
 	log        *slog.Logger
 
-	known   imageCache
+	cache   variantCache
 	pulls   keyedLock  // by image name
-	pruning sync.Mutex // held during a prune
+	pruneMu sync.Mutex // held during a prune
 
 	namesMu  sync.Mutex            // serializes changes of image names and guards acquired
 	acquired map[digest.Digest]int // unreleased Acquire calls, by image ID
@@ -81,7 +81,7 @@ func New(cfg Config) (*Service, error) {
 	}, nil
 }
 
-// scope returns ctx with the service's containerd namespace.
-func (e *Service) scope(ctx context.Context) context.Context {
-	return namespaces.WithNamespace(ctx, e.namespace)
+// withNamespace returns ctx with the service's containerd namespace.
+func (s *Service) withNamespace(ctx context.Context) context.Context {
+	return namespaces.WithNamespace(ctx, s.namespace)
 }

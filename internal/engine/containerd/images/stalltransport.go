@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// patient ends requests to which a server says nothing for limit, be it before its answer or in the middle of one, and
+// stallTransport ends requests to which a server says nothing for limit, be it before its answer or in the middle of one, and
 // those of which it takes nothing. How long a request takes in all is not bounded as long as bytes move.
-type patient struct {
+type stallTransport struct {
 	next  http.RoundTripper
 	limit time.Duration
 }
@@ -20,30 +20,30 @@ type patient struct {
 var errStalled = errors.New("stalled")
 
 // RoundTrip implements http.RoundTripper.
-func (p patient) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t stallTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	w := &watchdog{
-		limit:  p.limit,
+		limit:  t.limit,
 		host:   r.URL.Host,
 		ctx:    ctx,
 		cancel: cancel,
-		timer:  time.AfterFunc(p.limit, func() { cancel(errStalled) }),
+		timer:  time.AfterFunc(t.limit, func() { cancel(errStalled) }),
 	}
 	r = r.Clone(ctx)
 	if r.Body != nil && r.Body != http.NoBody {
-		r.Body = &sent{r.Body, w}
+		r.Body = &requestBody{r.Body, w}
 	}
 
-	resp, err := p.next.RoundTrip(r)
-	w.answered.Store(true)
+	resp, err := t.next.RoundTrip(r)
+	w.responded.Store(true)
 	w.timer.Stop()
 	if err != nil {
-		err = w.explain(err)
+		err = w.translateError(err)
 		cancel(nil)
 		return nil, err
 	}
 
-	resp.Body = &received{resp.Body, w}
+	resp.Body = &responseBody{resp.Body, w}
 	return resp, nil
 }
 
@@ -54,60 +54,60 @@ type watchdog struct {
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
 
-	answered atomic.Bool
+	responded atomic.Bool
 }
 
-// explain says that the server stalled, if that is why err happened.
-func (w *watchdog) explain(err error) error {
+// translateError says that the server stalled, if that is why err happened.
+func (w *watchdog) translateError(err error) error {
 	if err == nil || !errors.Is(context.Cause(w.ctx), errStalled) {
 		return err
 	}
-	return &silence{w.host, w.limit}
+	return &stallError{w.host, w.limit}
 }
 
-// silence is errStalled with what a user wants to know.
-type silence struct {
+// stallError is errStalled with what a user wants to know.
+type stallError struct {
 	host  string
 	limit time.Duration
 }
 
-func (s *silence) Error() string {
-	return fmt.Sprintf("the registry %s has been silent for %s", s.host, s.limit)
+func (e *stallError) Error() string {
+	return fmt.Sprintf("the registry %s has been silent for %s", e.host, e.limit)
 }
 
-func (s *silence) Is(target error) bool { return target == errStalled }
+func (e *stallError) Is(target error) bool { return target == errStalled }
 
-// sent is the body of a request. Each byte that the server takes is a sign of life.
-type sent struct {
+// requestBody is the body of a request. Each byte that the server takes is a sign of life.
+type requestBody struct {
 	io.ReadCloser
-	w *watchdog
+	watchdog *watchdog
 }
 
-func (s *sent) Read(b []byte) (int, error) {
-	if !s.w.answered.Load() { // an answer may come before all was sent
-		s.w.timer.Reset(s.w.limit)
+func (r *requestBody) Read(b []byte) (int, error) {
+	if !r.watchdog.responded.Load() { // an answer may come before all was sent
+		r.watchdog.timer.Reset(r.watchdog.limit)
 	}
-	return s.ReadCloser.Read(b)
+	return r.ReadCloser.Read(b)
 }
 
-// received is the body of an answer. It may rest while nobody reads it.
-type received struct {
+// responseBody is the body of an answer. It may rest while nobody reads it.
+type responseBody struct {
 	io.ReadCloser
-	w *watchdog
+	watchdog *watchdog
 }
 
-func (r *received) Read(b []byte) (int, error) {
-	r.w.timer.Reset(r.w.limit)
+func (r *responseBody) Read(b []byte) (int, error) {
+	r.watchdog.timer.Reset(r.watchdog.limit)
 	n, err := r.ReadCloser.Read(b)
-	r.w.timer.Stop()
+	r.watchdog.timer.Stop()
 	if err == io.EOF {
 		return n, err
 	}
-	return n, r.w.explain(err)
+	return n, r.watchdog.translateError(err)
 }
 
-func (r *received) Close() error {
-	defer r.w.cancel(nil)
-	r.w.timer.Stop()
+func (r *responseBody) Close() error {
+	defer r.watchdog.cancel(nil)
+	r.watchdog.timer.Stop()
 	return r.ReadCloser.Close()
 }

@@ -14,39 +14,39 @@ import (
 )
 
 // TagImage implements engine.LocalImages.
-func (e *Service) TagImage(ctx context.Context, ref, name string) error {
-	ctx = e.scope(ctx)
+func (s *Service) TagImage(ctx context.Context, ref, name string) error {
+	ctx = s.withNamespace(ctx)
 	tag, err := ledger.ParseImageTag(name)
 	if err != nil {
 		return err
 	}
 
-	e.namesMu.Lock()
-	defer e.namesMu.Unlock()
-	img, err := e.lookUp(ctx, ref)
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
+	img, err := s.findRecord(ctx, ref)
 	if err != nil {
 		return err
 	}
 
-	return e.name(ctx, tag.String(), img.Target, "tag")
+	return s.setName(ctx, tag.String(), img.Target, "tag")
 }
 
-// name gives a target a name, which may be that of one without a name, and reports it as an event if action is not
+// setName gives a target a name, which may be that of one without a name, and reports it as an event if action is not
 // empty. What had that name before stays, without it. The caller holds namesMu.
-func (e *Service) name(ctx context.Context, name string, target ocispec.Descriptor, action string) error {
-	old, err := e.records.Get(ctx, name)
+func (s *Service) setName(ctx context.Context, name string, target ocispec.Descriptor, action string) error {
+	old, err := s.records.Get(ctx, name)
 	if err != nil && !errdefs.IsNotFound(err) {
 		return err
 	}
 
 	if err == nil && old.Target.Digest != target.Digest {
-		if err := e.keep(ctx, old); err != nil {
+		if err := s.keepAsDangling(ctx, old); err != nil {
 			return err
 		}
 	}
 
 	if old.Target.Digest != target.Digest {
-		if err := e.putImage(ctx, name, target); err != nil {
+		if err := s.putImage(ctx, name, target); err != nil {
 			return fmt.Errorf("name image %s: %w", target.Digest, err)
 		}
 	}
@@ -57,43 +57,43 @@ func (e *Service) name(ctx context.Context, name string, target ocispec.Descript
 
 	id := target.Digest.String()
 	if action != "" {
-		e.ledger.ReportImage(id, ledger.FamiliarImage(name), action, e.labels(ctx, target))
+		s.ledger.ReportImage(id, ledger.FamiliarImage(name), action, s.imageLabels(ctx, target))
 	}
 
-	return e.dropName(ctx, ledger.Dangling+id)
+	return s.deleteName(ctx, ledger.Dangling+id)
 }
 
-func (e *Service) putImage(ctx context.Context, name string, target ocispec.Descriptor) error {
+func (s *Service) putImage(ctx context.Context, name string, target ocispec.Descriptor) error {
 	img := c8dimages.Image{Name: name, Target: target, CreatedAt: time.Now().UTC()}
-	_, err := e.records.Create(ctx, img)
+	_, err := s.records.Create(ctx, img)
 	if errdefs.IsAlreadyExists(err) {
-		_, err = e.records.Update(ctx, img, "target")
+		_, err = s.records.Update(ctx, img, "target")
 	}
 	return err
 }
 
-// keep names an image that is about to lose its last name by its ID.
-func (e *Service) keep(ctx context.Context, img c8dimages.Image) error {
-	n, err := e.namesOf(ctx, img)
-	if err != nil || len(n.names) > 1 || strings.HasPrefix(img.Name, ledger.Dangling) {
+// keepAsDangling names an image that is about to lose its last name by its ID.
+func (s *Service) keepAsDangling(ctx context.Context, img c8dimages.Image) error {
+	group, err := s.findGroup(ctx, img)
+	if err != nil || len(group.names) > 1 || strings.HasPrefix(img.Name, ledger.Dangling) {
 		if errdefs.IsNotFound(err) {
 			return nil
 		}
 		return err
 	}
-	return e.putImage(ctx, ledger.Dangling+img.Target.Digest.String(), img.Target)
+	return s.putImage(ctx, ledger.Dangling+img.Target.Digest.String(), img.Target)
 }
 
-func (e *Service) dropName(ctx context.Context, name string) error {
-	if err := e.records.Delete(ctx, name); err != nil && !errdefs.IsNotFound(err) {
+func (s *Service) deleteName(ctx context.Context, name string) error {
+	if err := s.records.Delete(ctx, name); err != nil && !errdefs.IsNotFound(err) {
 		return err
 	}
 	return nil
 }
 
-// labels are those of an image's configuration, for events; none if it cannot be read.
-func (e *Service) labels(ctx context.Context, target ocispec.Descriptor) map[string]string {
-	info, err := e.info(ctx, target)
+// imageLabels are those of an image's configuration, for events; none if it cannot be read.
+func (s *Service) imageLabels(ctx context.Context, target ocispec.Descriptor) map[string]string {
+	info, err := s.defaultVariant(ctx, target)
 	if err != nil {
 		return nil
 	}
@@ -101,7 +101,7 @@ func (e *Service) labels(ctx context.Context, target ocispec.Descriptor) map[str
 }
 
 // TagBuilt names an image that was built as a pull does.
-func (e *Service) TagBuilt(ctx context.Context, name string, target ocispec.Descriptor) error {
+func (s *Service) TagBuilt(ctx context.Context, name string, target ocispec.Descriptor) error {
 	if !strings.HasPrefix(name, ledger.Dangling) {
 		ref, err := ledger.ParseImageTag(name)
 		if err != nil {
@@ -112,8 +112,8 @@ func (e *Service) TagBuilt(ctx context.Context, name string, target ocispec.Desc
 	}
 
 	target = ocispec.Descriptor{MediaType: target.MediaType, Digest: target.Digest, Size: target.Size}
-	e.known.forget(target.Digest)
-	e.namesMu.Lock()
-	defer e.namesMu.Unlock()
-	return e.name(e.scope(ctx), name, target, "tag")
+	s.cache.invalidate(target.Digest)
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
+	return s.setName(s.withNamespace(ctx), name, target, "tag")
 }

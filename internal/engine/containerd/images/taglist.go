@@ -18,8 +18,8 @@ import (
 // maxTags is how many tags of a repository are pulled at once; a registry that offers more is not believed.
 const maxTags = 10000
 
-// tags asks for all tags of a repository: the first mirror that knows, or else the registry.
-func (r *registries) tags(ctx context.Context, name reference.Named, auth *registry.AuthConfig) ([]string, error) {
+// listTags asks for all tags of a repository: the first mirror that knows, or else the registry.
+func (r *registries) listTags(ctx context.Context, name reference.Named, auth *registry.AuthConfig) ([]string, error) {
 	hosts, err := r.pullHosts(reference.Domain(name), auth)
 	if err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func (r *registries) tags(ctx context.Context, name reference.Named, auth *regis
 
 	for _, h := range hosts {
 		var all []string
-		if all, err = r.tagsAt(ctx, h, name); err == nil || ctx.Err() != nil {
+		if all, err = r.listHostTags(ctx, h, name); err == nil || ctx.Err() != nil {
 			return all, err
 		}
 	}
@@ -35,12 +35,12 @@ func (r *registries) tags(ctx context.Context, name reference.Named, auth *regis
 	return nil, err // of the registry itself, the last
 }
 
-func (r *registries) tagsAt(ctx context.Context, h docker.RegistryHost, name reference.Named) ([]string, error) {
+func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, name reference.Named) ([]string, error) {
 	repo := reference.Path(name)
 	ctx = docker.WithScope(ctx, "repository:"+repo+":pull")
 	var all []string
 	for path := "/" + repo + "/tags/list?n=1000"; path != ""; {
-		resp, err := r.do(ctx, h, path)
+		resp, err := r.get(ctx, h, path)
 		if err != nil {
 			return nil, err
 		}
@@ -48,11 +48,11 @@ func (r *registries) tagsAt(ctx context.Context, h docker.RegistryHost, name ref
 		var page struct{ Tags []string }
 		path = ""
 		if resp.StatusCode == http.StatusOK {
-			if err = json.NewDecoder(io.LimitReader(resp.Body, maxManifest)).Decode(&page); err == nil && len(page.Tags) > 0 {
+			if err = json.NewDecoder(io.LimitReader(resp.Body, maxManifestSize)).Decode(&page); err == nil && len(page.Tags) > 0 {
 				path = nextPage(resp, h.Path)
 			}
 		} else {
-			err = badStatus(resp)
+			err = statusError(resp)
 			if resp.StatusCode == http.StatusNotFound {
 				err = errdefs.ErrNotFound.WithMessage("no such repository")
 			}

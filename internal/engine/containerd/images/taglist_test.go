@@ -16,10 +16,10 @@ import (
 
 // All tags of a repository, over the pages in which a registry gives them; a registry that gives no end of them is left.
 func TestPullAllTags(t *testing.T) {
-	l := sharedFixture(t)
-	l.cleanAfter(t)
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
 	var pages []string
-	ref, _ := l.hostile(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+	ref, _ := fx.hostileRegistry(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 		if !strings.HasSuffix(r.URL.Path, "/tags/list") {
 			return false
 		}
@@ -51,7 +51,7 @@ func TestPullAllTags(t *testing.T) {
 		}
 	}
 
-	if err := l.service.Pull(t.Context(), host+"/sea", engine.PullOptions{AllTags: true}, nil); err != nil {
+	if err := fx.service.Pull(t.Context(), host+"/sea", engine.PullOptions{AllTags: true}, nil); err != nil {
 		t.Fatal(err)
 	}
 
@@ -59,7 +59,7 @@ func TestPullAllTags(t *testing.T) {
 		t.Errorf("pages after %q", pages)
 	}
 
-	list, err := l.service.Images(t.Context(), engine.ImageListOptions{Filters: map[string][]string{"reference": {host + "/sea"}}})
+	list, err := fx.service.Images(t.Context(), engine.ImageListOptions{Filters: map[string][]string{"reference": {host + "/sea"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,17 +75,17 @@ func TestPullAllTags(t *testing.T) {
 	}
 
 	for _, tag := range tags {
-		if _, err := l.service.RemoveImage(t.Context(), tag, false); err != nil {
+		if _, err := fx.service.RemoveImage(t.Context(), tag, false); err != nil {
 			t.Error(err)
 		}
 	}
 
-	if err := l.service.Pull(t.Context(), l.registry+"/no/such", engine.PullOptions{AllTags: true}, nil); !errdefs.IsNotFound(err) {
+	if err := fx.service.Pull(t.Context(), fx.registry+"/no/such", engine.PullOptions{AllTags: true}, nil); !errdefs.IsNotFound(err) {
 		t.Errorf("all tags of nothing: %v", err)
 	}
 
 	endless := 0
-	ref, _ = l.hostile(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+	ref, _ = fx.hostileRegistry(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 		if !strings.HasSuffix(r.URL.Path, "/tags/list") {
 			return false
 		}
@@ -95,7 +95,7 @@ func TestPullAllTags(t *testing.T) {
 		_, _ = fmt.Fprintf(w, `{"tags":["1"%s]}`, strings.Repeat(`,"1"`, 999))
 		return true
 	})
-	err = l.service.Pull(t.Context(), ref, engine.PullOptions{AllTags: true}, nil)
+	err = fx.service.Pull(t.Context(), ref, engine.PullOptions{AllTags: true}, nil)
 	if err == nil || !strings.Contains(err.Error(), "has more than 10000 tags") || endless > 11 {
 		t.Errorf("after %d pages: %v", endless, err)
 	}

@@ -30,25 +30,25 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// with lets the engine reach registries as change says until the test ends.
-func (l *fixture) with(t *testing.T, change func(*registries)) {
+// changeRegistries lets the engine reach registries as change says until the test ends.
+func (fx *fixture) changeRegistries(t *testing.T, change func(*registries)) {
 	t.Helper()
-	saved := l.service.registries
+	saved := fx.service.registries
 	own := *saved
 	change(&own)
-	l.service.registries = &own
-	t.Cleanup(func() { l.service.registries = saved })
+	fx.service.registries = &own
+	t.Cleanup(func() { fx.service.registries = saved })
 }
 
-// certificate makes one for names that parent, or itself, vouches for, and returns it with its key, both also as PEM.
-func certificate(t *testing.T, parent *tls.Certificate, names ...string) (c tls.Certificate, certPEM, keyPEM []byte) {
+// newCertificate makes one for names that parent, or itself, vouches for, and returns it with its key, both also as PEM.
+func newCertificate(t *testing.T, parent *tls.Certificate, names ...string) (c tls.Certificate, certPEM, keyPEM []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	form := &x509.Certificate{
+	template := &x509.Certificate{
 		SerialNumber:          big.NewInt(time.Now().UnixNano()),
 		Subject:               pkix.Name{CommonName: strings.Join(names, " ")},
 		DNSNames:              names,
@@ -60,16 +60,16 @@ func certificate(t *testing.T, parent *tls.Certificate, names ...string) (c tls.
 		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
-	signer, by := form, any(key)
+	signer, signerKey := template, any(key)
 	if parent != nil {
 		if signer, err = x509.ParseCertificate(parent.Certificate[0]); err != nil {
 			t.Fatal(err)
 		}
 
-		by = parent.PrivateKey
+		signerKey = parent.PrivateKey
 	}
 
-	der, err := x509.CreateCertificate(rand.Reader, form, signer, key.Public(), by)
+	der, err := x509.CreateCertificate(rand.Reader, template, signer, key.Public(), signerKey)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func certificate(t *testing.T, parent *tls.Certificate, names ...string) (c tls.
 }
 
 // tlsRegistry is the lab's registry behind TLS.
-func (l *fixture) tlsRegistry(t *testing.T, h http.Handler, c *tls.Config) (host string) {
+func (fx *fixture) tlsRegistry(t *testing.T, h http.Handler, c *tls.Config) (host string) {
 	t.Helper()
 	srv := httptest.NewUnstartedServer(h)
 	srv.TLS, srv.Config.ErrorLog = c, log.New(io.Discard, "", 0)
@@ -100,19 +100,19 @@ func (l *fixture) tlsRegistry(t *testing.T, h http.Handler, c *tls.Config) (host
 }
 
 func TestCertificates(t *testing.T) {
-	l := sharedFixture(t)
-	authority, authorityPEM, _ := certificate(t, nil, "authority")
-	server, _, _ := certificate(t, &authority, "reg.test")
-	_, clientPEM, clientKey := certificate(t, &authority, "client")
+	fx := sharedFixture(t)
+	authority, authorityPEM, _ := newCertificate(t, nil, "authority")
+	server, _, _ := newCertificate(t, &authority, "reg.test")
+	_, clientPEM, clientKey := newCertificate(t, &authority, "client")
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(authorityPEM)
 	type files = map[string][]byte
 	for _, test := range []struct {
-		name  string
-		wants bool // a client certificate
-		files files
-		words string // "" for none; HOST and DIR stand for themselves
-		class func(error) bool
+		name            string
+		needsClientCert bool // a client certificate
+		files           files
+		wantErr         string // "" for none; HOST and DIR stand for themselves
+		class           func(error) bool
 	}{
 		{"an authority that nobody knows", false, nil,
 			"tls: failed to verify certificate: x509: certificate signed by unknown authority (if the registry HOST is to be trusted, put the certificate of its authority into DIR/HOST/ca.crt)", errdefs.IsUnavailable},
@@ -128,11 +128,11 @@ func TestCertificates(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := &tls.Config{Certificates: []tls.Certificate{server}}
-			if test.wants {
+			if test.needsClientCert {
 				c.ClientAuth, c.ClientCAs = tls.RequireAndVerifyClientCert, pool
 			}
 
-			host := l.tlsRegistry(t, registry.New(registry.Logger(log.New(io.Discard, "", 0))), c)
+			host := fx.tlsRegistry(t, registry.New(registry.Logger(log.New(io.Discard, "", 0))), c)
 			dir := t.TempDir()
 			if err := os.Mkdir(filepath.Join(dir, host), 0o700); err != nil {
 				t.Fatal(err)
@@ -144,32 +144,32 @@ func TestCertificates(t *testing.T) {
 				}
 			}
 
-			l.with(t, func(r *registries) { r.certs, r.networks = []string{dir}, nil })
+			fx.changeRegistries(t, func(r *registries) { r.certsDirs, r.insecureNetworks = []string{dir}, nil })
 			ref := host + "/deep/sea:1"
-			if err := l.service.TagImage(t.Context(), "base:test", ref); err != nil {
+			if err := fx.service.TagImage(t.Context(), "base:test", ref); err != nil {
 				t.Fatal(err)
 			}
 
-			pushed := l.service.Push(t.Context(), ref, engine.PushOptions{}, nil)
-			if _, err := l.service.RemoveImage(t.Context(), ref, false); err != nil {
+			pushed := fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil)
+			if _, err := fx.service.RemoveImage(t.Context(), ref, false); err != nil {
 				t.Fatal(err)
 			}
 
-			pulled := l.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)
-			_, login := l.service.Login(t.Context(), &apiregistry.AuthConfig{
+			pulled := fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)
+			_, login := fx.service.Login(t.Context(), &apiregistry.AuthConfig{
 				ServerAddress: host,
 				Username:      "fish",
 				Password:      "water",
 			})
-			words := strings.NewReplacer("HOST", host, "DIR", dir).Replace(test.words)
+			wantErr := strings.NewReplacer("HOST", host, "DIR", dir).Replace(test.wantErr)
 			for what, err := range map[string]error{"push": pushed, "pull": pulled, "login": login} {
-				if test.class == nil && err != nil || test.class != nil && (err == nil || !test.class(err) || !strings.Contains(err.Error(), words)) {
-					t.Errorf("%s: %v; want %q", what, err, words)
+				if test.class == nil && err != nil || test.class != nil && (err == nil || !test.class(err) || !strings.Contains(err.Error(), wantErr)) {
+					t.Errorf("%s: %v; want %q", what, err, wantErr)
 				}
 			}
 
 			if pulled == nil {
-				if _, err := l.service.RemoveImage(t.Context(), ref, false); err != nil {
+				if _, err := fx.service.RemoveImage(t.Context(), ref, false); err != nil {
 					t.Error(err)
 				}
 			}
@@ -179,34 +179,34 @@ func TestCertificates(t *testing.T) {
 
 // A registry that is called insecure may have any certificate, or none; one that is not must have one.
 func TestInsecureRegistries(t *testing.T) {
-	l := sharedFixture(t)
-	self, _, _ := certificate(t, nil, "somebody else")
-	hidden := l.tlsRegistry(t, registry.New(registry.Logger(log.New(io.Discard, "", 0))), &tls.Config{Certificates: []tls.Certificate{self}})
-	for what, host := range map[string]string{"plain": l.registry, "TLS": hidden} {
+	fx := sharedFixture(t)
+	self, _, _ := newCertificate(t, nil, "somebody else")
+	hidden := fx.tlsRegistry(t, registry.New(registry.Logger(log.New(io.Discard, "", 0))), &tls.Config{Certificates: []tls.Certificate{self}})
+	for what, host := range map[string]string{"plain": fx.registry, "TLS": hidden} {
 		t.Run(what, func(t *testing.T) {
 			ref := host + "/insecure/sea:1"
-			if err := l.service.TagImage(t.Context(), "base:test", ref); err != nil {
+			if err := fx.service.TagImage(t.Context(), "base:test", ref); err != nil {
 				t.Fatal(err)
 			}
-			defer func() { _, _ = l.service.RemoveImage(context.Background(), ref, false) }()
+			defer func() { _, _ = fx.service.RemoveImage(context.Background(), ref, false) }()
 
-			l.with(t, func(r *registries) { r.hosts, r.networks = map[string]bool{host: true}, nil })
-			if err := l.service.Push(t.Context(), ref, engine.PushOptions{}, nil); err != nil {
+			fx.changeRegistries(t, func(r *registries) { r.insecureHosts, r.insecureNetworks = map[string]bool{host: true}, nil })
+			if err := fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil); err != nil {
 				t.Fatal(err)
 			}
 
-			if err := l.service.Pull(t.Context(), ref, engine.PullOptions{}, nil); err != nil {
+			if err := fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil); err != nil {
 				t.Error(err)
 			}
 
-			l.with(t, func(r *registries) { r.hosts = nil })
-			words := "certificate signed by unknown authority"
+			fx.changeRegistries(t, func(r *registries) { r.insecureHosts = nil })
+			wantErr := "certificate signed by unknown authority"
 			if what == "plain" {
-				words = "http: server gave HTTP response to HTTPS client (if the registry " + host + " is to be used without TLS, add it to insecure-registries)"
+				wantErr = "http: server gave HTTP response to HTTPS client (if the registry " + host + " is to be used without TLS, add it to insecure-registries)"
 			}
 
-			for what, err := range map[string]error{"push": l.service.Push(t.Context(), ref, engine.PushOptions{}, nil), "pull": l.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)} {
-				if err == nil || !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), words) {
+			for what, err := range map[string]error{"push": fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil), "pull": fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)} {
+				if err == nil || !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), wantErr) {
 					t.Errorf("%s from one that is not to be trusted: %v", what, err)
 				}
 			}
@@ -216,7 +216,7 @@ func TestInsecureRegistries(t *testing.T) {
 
 // Mirrors are asked in their order, and docker.io itself when none has the image; only that gets to see credentials.
 func TestMirrorsFallBack(t *testing.T) {
-	l := sharedFixture(t)
+	fx := sharedFixture(t)
 	var mu sync.Mutex
 	var asked []string
 	whoWasAsked := func() string {
@@ -243,9 +243,9 @@ func TestMirrorsFallBack(t *testing.T) {
 	}
 	quiet := registry.Logger(log.New(io.Discard, "", 0))
 	hubStore := registry.New(quiet)
-	authority, _, _ := certificate(t, nil, "authority")
-	server, _, _ := certificate(t, &authority, "registry-1.docker.io")
-	hub := l.tlsRegistry(t, counted("hub", &door{inner: hubStore}), &tls.Config{Certificates: []tls.Certificate{server}})
+	authority, _, _ := newCertificate(t, nil, "authority")
+	server, _, _ := newCertificate(t, &authority, "registry-1.docker.io")
+	hub := fx.tlsRegistry(t, counted("hub", &authRegistry{inner: hubStore}), &tls.Config{Certificates: []tls.Certificate{server}})
 	down := httptest.NewServer(nil)
 	down.Close()
 	empty := httptest.NewServer(counted("empty", registry.New(quiet)))
@@ -264,7 +264,7 @@ func TestMirrorsFallBack(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := l.service.Load(t.Context(), dockerArchive("school/hub:1", img)); err != nil {
+	if _, err := fx.service.Load(t.Context(), dockerArchive("school/hub:1", img)); err != nil {
 		t.Fatal(err)
 	}
 
@@ -273,13 +273,13 @@ func TestMirrorsFallBack(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	r.strict = docker.DefaultHTTPTransport(&tls.Config{RootCAs: poolOf(t, authority)})
-	r.strict.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
+	r.verifying = docker.DefaultHTTPTransport(&tls.Config{RootCAs: certPool(t, authority)})
+	r.verifying.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, hub)
 	}
-	l.with(t, func(old *registries) { *old = *r })
-	auth := &apiregistry.AuthConfig{Username: guest, Password: password}
-	if err := l.service.Push(t.Context(), "school/hub:1", engine.PushOptions{Auth: auth}, nil); err != nil {
+	fx.changeRegistries(t, func(old *registries) { *old = *r })
+	auth := &apiregistry.AuthConfig{Username: username, Password: password}
+	if err := fx.service.Push(t.Context(), "school/hub:1", engine.PushOptions{Auth: auth}, nil); err != nil {
 		t.Fatal(err)
 	}
 
@@ -287,11 +287,11 @@ func TestMirrorsFallBack(t *testing.T) {
 		t.Errorf("a push asked %q", got)
 	}
 
-	if _, err := l.service.RemoveImage(t.Context(), "school/hub:1", false); err != nil {
+	if _, err := fx.service.RemoveImage(t.Context(), "school/hub:1", false); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := l.service.Pull(t.Context(), "school/hub:1", engine.PullOptions{Auth: auth}, nil); err != nil {
+	if err := fx.service.Pull(t.Context(), "school/hub:1", engine.PullOptions{Auth: auth}, nil); err != nil {
 		t.Fatal(err)
 	}
 
@@ -299,17 +299,17 @@ func TestMirrorsFallBack(t *testing.T) {
 		t.Errorf("a pull asked %q", got)
 	}
 
-	if _, err := l.service.RemoveImage(t.Context(), "school/hub:1", false); err != nil {
+	if _, err := fx.service.RemoveImage(t.Context(), "school/hub:1", false); err != nil {
 		t.Error(err)
 	}
 
-	err = l.service.Pull(t.Context(), "school/none:1", engine.PullOptions{Auth: auth}, nil)
+	err = fx.service.Pull(t.Context(), "school/none:1", engine.PullOptions{Auth: auth}, nil)
 	if !errdefs.IsNotFound(err) || err.Error() != "manifest for school/none:1 not found: manifest unknown" {
 		t.Errorf("what nobody has: %v", err)
 	}
 }
 
-func poolOf(t *testing.T, c tls.Certificate) *x509.CertPool {
+func certPool(t *testing.T, c tls.Certificate) *x509.CertPool {
 	t.Helper()
 	leaf, err := x509.ParseCertificate(c.Certificate[0])
 	if err != nil {

@@ -51,7 +51,7 @@ import (
 // The one plugin of ours in containerd's registry, and so the one mutable global of this package. containerd hands its
 // services to plugins only, and finds plugins in a registry of the process; a client without it would go through a
 // socket, at 0.3 ms instead of 2 µs a call (FACTS: 500 calls, 156–206 ms against 1 ms).
-var inProcess struct {
+var handoff struct {
 	once sync.Once
 	mu   sync.Mutex // held while a server starts: registry and configuration are the process's
 	got  *client.Client
@@ -62,7 +62,7 @@ const clientPlugin = "shoal-client"
 // Start starts containerd and returns a client that calls it directly. Persistent data goes below root; sockets and
 // runtime state go below state.
 func Start(ctx context.Context, root, state, snapshotter string) (*server.Server, *client.Client, error) {
-	inProcess.once.Do(func() {
+	handoff.once.Do(func() {
 		registry.Register(&plugin.Registration{
 			Type: plugins.InternalPlugin,
 			ID:   clientPlugin,
@@ -70,13 +70,13 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 				plugins.TransferPlugin, plugins.MountManagerPlugin, plugins.ServicePlugin},
 			InitFn: func(ic *plugin.InitContext) (any, error) {
 				var err error
-				inProcess.got, err = client.New("", client.WithInMemoryServices(ic))
-				return inProcess.got, err
+				handoff.got, err = client.New("", client.WithInMemoryServices(ic))
+				return handoff.got, err
 			},
 		})
 	})
-	inProcess.mu.Lock()
-	defer inProcess.mu.Unlock()
+	handoff.mu.Lock()
+	defer handoff.mu.Unlock()
 
 	cfg := &srvconfig.Config{
 		Version: 4,
@@ -108,8 +108,8 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 	}
 
 	s.Wait()
-	cl := inProcess.got
-	inProcess.got = nil
+	cl := handoff.got
+	handoff.got = nil
 	if cl == nil {
 		s.Stop()
 		return nil, nil, errors.New("start containerd: its client plugin did not start")

@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// logAttrs are what the options add to each line: chosen labels and variables of the container, and its tag.
-func logAttrs(c *ledger.Container, opts map[string]string) (map[string]string, error) {
+// lineAttrs are what the options add to each line: chosen labels and variables of the container, and its tag.
+func lineAttrs(c *ledger.Container, opts map[string]string) (map[string]string, error) {
 	attrs := map[string]string{}
 	env := map[string]string{}
 	for _, kv := range c.Config.Env {
@@ -24,17 +24,17 @@ func logAttrs(c *ledger.Container, opts map[string]string) (map[string]string, e
 		}
 	}
 
-	for _, x := range []struct {
+	for _, source := range []struct {
 		opt  string
 		from map[string]string
 	}{{"labels", c.Config.Labels}, {"env", env}} {
-		for k := range strings.SplitSeq(opts[x.opt], ",") {
-			if v, ok := x.from[k]; ok && k != "" {
+		for k := range strings.SplitSeq(opts[source.opt], ",") {
+			if v, ok := source.from[k]; ok && k != "" {
 				attrs[k] = v
 			}
 		}
 
-		pattern := opts[x.opt+"-regex"]
+		pattern := opts[source.opt+"-regex"]
 		if pattern == "" {
 			continue
 		}
@@ -44,7 +44,7 @@ func logAttrs(c *ledger.Container, opts map[string]string) (map[string]string, e
 			return nil, err
 		}
 
-		for k, v := range x.from {
+		for k, v := range source.from {
 			if re.MatchString(k) {
 				attrs[k] = v
 			}
@@ -55,7 +55,7 @@ func logAttrs(c *ledger.Container, opts map[string]string) (map[string]string, e
 		return attrs, nil
 	}
 
-	tag, err := logTag(c, opts["tag"])
+	tag, err := renderTag(c, opts["tag"])
 	if err != nil {
 		return nil, err
 	}
@@ -79,13 +79,13 @@ type logSubject struct {
 	LogPath, DaemonName                             string
 }
 
-func (s *logSubject) ID() string { return short(s.ContainerID) }
+func (s *logSubject) ID() string { return shortID(s.ContainerID) }
 
 func (s *logSubject) FullID() string { return s.ContainerID }
 
 func (s *logSubject) Name() string { return s.ContainerName }
 
-func (s *logSubject) ImageID() string { return short(s.ContainerImageID) }
+func (s *logSubject) ImageID() string { return shortID(s.ContainerImageID) }
 
 func (s *logSubject) ImageFullID() string { return s.ContainerImageID }
 
@@ -97,20 +97,20 @@ func (s *logSubject) Command() string {
 	return strings.Join(append([]string{s.ContainerEntrypoint}, s.ContainerArgs...), " ")
 }
 
-func short(id string) string {
+func shortID(id string) string {
 	id = strings.TrimPrefix(id, "sha256:")
 	return id[:min(len(id), 12)]
 }
 
-// logTag fills in a tag's template. It may not repeat: a template comes from whoever creates the container, and must
+// renderTag fills in a tag's template. It may not repeat: a template comes from whoever creates the container, and must
 // end soon.
-func logTag(c *ledger.Container, text string) (string, error) {
+func renderTag(c *ledger.Container, text string) (string, error) {
 	t, err := template.New("log-tag").Funcs(template.FuncMap{
 		"json":  func(v any) (string, error) { b, err := json.Marshal(v); return string(b), err },
 		"split": strings.Split, "join": strings.Join, "lower": strings.ToLower, "upper": strings.ToUpper,
 		"truncate": func(s string, n int) string { return s[:max(0, min(len(s), n))] },
 		"pad": func(s string, before, after int) (string, error) {
-			if s == "" || before < 0 || after < 0 || before+after > longestTag {
+			if s == "" || before < 0 || after < 0 || before+after > maxTagSize {
 				return s, nil
 			}
 
@@ -122,7 +122,7 @@ func logTag(c *ledger.Container, text string) (string, error) {
 	}
 
 	for _, part := range t.Templates() {
-		if part.Tree != nil && repeats(part.Root) {
+		if part.Tree != nil && canLoop(part.Root) {
 			return "", fmt.Errorf("template: log-tag: range, template and block are not supported in a tag")
 		}
 	}
@@ -144,7 +144,7 @@ func logTag(c *ledger.Container, text string) (string, error) {
 		s.ContainerEntrypoint, s.ContainerArgs = argv[0], argv[1:]
 	}
 
-	var out limited
+	var out tagBuffer
 	if err := t.Execute(&out, s); err != nil {
 		return "", err
 	}
@@ -152,15 +152,15 @@ func logTag(c *ledger.Container, text string) (string, error) {
 	return string(out), nil
 }
 
-// repeats says whether a template contains what may run more than once.
-func repeats(n parse.Node) bool {
+// canLoop says whether a template contains what may run more than once.
+func canLoop(n parse.Node) bool {
 	switch n := n.(type) {
 	case *parse.ListNode:
-		return n != nil && slices.ContainsFunc(n.Nodes, repeats)
+		return n != nil && slices.ContainsFunc(n.Nodes, canLoop)
 	case *parse.IfNode:
-		return repeats(n.List) || repeats(n.ElseList)
+		return canLoop(n.List) || canLoop(n.ElseList)
 	case *parse.WithNode:
-		return repeats(n.List) || repeats(n.ElseList)
+		return canLoop(n.List) || canLoop(n.ElseList)
 	case *parse.RangeNode, *parse.TemplateNode:
 		return true
 	}
@@ -168,16 +168,16 @@ func repeats(n parse.Node) bool {
 	return false
 }
 
-// longestTag bounds a tag, which is in every line of the log, in bytes.
-const longestTag = 4096
+// maxTagSize bounds a tag, which is in every line of the log, in bytes.
+const maxTagSize = 4096
 
-// limited takes a tag's bytes and no more.
-type limited []byte
+// tagBuffer takes a tag's bytes and no more.
+type tagBuffer []byte
 
-func (l *limited) Write(p []byte) (int, error) {
-	if len(*l)+len(p) > longestTag {
-		return 0, fmt.Errorf("the tag is longer than %d bytes", longestTag)
+func (b *tagBuffer) Write(p []byte) (int, error) {
+	if len(*b)+len(p) > maxTagSize {
+		return 0, fmt.Errorf("the tag is longer than %d bytes", maxTagSize)
 	}
-	*l = append(*l, p...)
+	*b = append(*b, p...)
 	return len(p), nil
 }

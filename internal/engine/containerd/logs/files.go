@@ -14,36 +14,36 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
 
-// name is the log's i-th file: 0 is the one that is written, higher numbers are older.
-func (r *logReader) name(i int) string {
+// filePath is the log's i-th file: 0 is the one that is written, higher numbers are older.
+func (r *reader) filePath(i int) string {
 	if i == 0 {
 		return r.path
 	}
 	return fmt.Sprintf("%s.%d", r.path, i)
 }
 
-// rotations is how often the reader looks again when the files were renamed while it looked; a writer that is quicker
+// maxRotationRetries is how often the reader looks again when the files were renamed while it looked; a writer that is quicker
 // than that loses it lines, as it loses them to the limit on the number of files.
-const rotations = 1000
+const maxRotationRetries = 1000
 
-// numbered is a file of a log and the number it had when it was seen.
-type numbered struct {
-	id shimdata.Identity
-	at int
+// fileRef is a file of a log and the number it had when it was seen.
+type fileRef struct {
+	id     shimdata.Identity
+	number int
 }
 
-// kept are the files that the log had at one moment, the newest first.
+// listFiles are the files that the log had at one moment, the newest first.
 //
 // A rotation renames from the oldest file on, each to the next higher number, and makes a new one last: a look from the
 // lowest number on meets all that were there when it began, some twice. Only if new ones came meanwhile their order is
 // not sure.
-func (r *logReader) kept() ([]numbered, error) {
-	for range rotations {
+func (r *reader) listFiles() ([]fileRef, error) {
+	for range maxRotationRetries {
 		var (
-			files  []numbered
+			files  []fileRef
 			before shimdata.Identity
 		)
-		for i, absent := 0, 0; absent < gaps; i++ {
+		for i, absent := 0, 0; absent < maxGap; i++ {
 			id, err := r.identity(i)
 			if err != nil {
 				return nil, err
@@ -59,8 +59,8 @@ func (r *logReader) kept() ([]numbered, error) {
 			}
 
 			absent = 0
-			if find(files, id) < 0 {
-				files = append(files, numbered{id, i})
+			if indexOfFile(files, id) < 0 {
+				files = append(files, fileRef{id, i})
 			}
 		}
 
@@ -73,17 +73,17 @@ func (r *logReader) kept() ([]numbered, error) {
 	return nil, fmt.Errorf("%s: its files are renamed faster than they can be listed", r.path)
 }
 
-func find(files []numbered, id shimdata.Identity) int {
-	return slices.IndexFunc(files, func(f numbered) bool { return f.id == id })
+func indexOfFile(files []fileRef, id shimdata.Identity) int {
+	return slices.IndexFunc(files, func(f fileRef) bool { return f.id == id })
 }
 
-// gaps is how many numbers in a row have no file, so that there is none after them: a rotation leaves one number free at
+// maxGap is how many numbers in a row have no file, so that there is none after them: a rotation leaves one number free at
 // a time, and one for good if its writer is killed in the middle.
-const gaps = 4
+const maxGap = 4
 
 // identity is the i-th file's, "" if there is none.
-func (r *logReader) identity(i int) (shimdata.Identity, error) {
-	f, err := openLog(r.name(i))
+func (r *reader) identity(i int) (shimdata.Identity, error) {
+	f, err := openLog(r.filePath(i))
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
@@ -93,11 +93,11 @@ func (r *logReader) identity(i int) (shimdata.Identity, error) {
 	return f.id, f.Close()
 }
 
-// open opens a file of the log; it is nil if the limit on the number of files has taken it.
-func (r *logReader) open(n numbered) (*logFile, error) {
-	for range rotations {
-		f, err := openLog(r.name(n.at))
-		if err == nil && f.id == n.id {
+// openFile opens a file of the log; it is nil if the limit on the number of files has taken it.
+func (r *reader) openFile(ref fileRef) (*logFile, error) {
+	for range maxRotationRetries {
+		f, err := openLog(r.filePath(ref.number))
+		if err == nil && f.id == ref.id {
 			return f, nil
 		}
 
@@ -109,49 +109,49 @@ func (r *logReader) open(n numbered) (*logFile, error) {
 			return nil, err
 		}
 
-		files, err := r.kept()
+		files, err := r.listFiles()
 		if err != nil {
 			return nil, err
 		}
 
-		i := find(files, n.id)
+		i := indexOfFile(files, ref.id)
 		if i < 0 {
 			return nil, nil
 		}
 
-		n = files[i]
+		ref = files[i]
 	}
 
 	return nil, fmt.Errorf("%s: its files are renamed faster than they can be opened", r.path)
 }
 
-// next opens the file after the open one, the oldest if none is open or the limit on the number of files has taken it;
+// openNext opens the file after the open one, the oldest if none is open or the limit on the number of files has taken it;
 // ok is false if there is none.
-func (r *logReader) next() (ok bool, err error) {
-	for range rotations {
-		files, err := r.kept()
+func (r *reader) openNext() (ok bool, err error) {
+	for range maxRotationRetries {
+		files, err := r.listFiles()
 		if err != nil {
 			return false, err
 		}
 
-		own := len(files)
+		current := len(files)
 		if r.file != nil {
-			if i := find(files, r.file.id); i >= 0 {
-				own = i
+			if i := indexOfFile(files, r.file.id); i >= 0 {
+				current = i
 			}
 		}
 
-		if own == 0 {
+		if current == 0 {
 			return false, nil
 		}
 
-		f, err := r.open(files[own-1])
+		f, err := r.openFile(files[current-1])
 		if err != nil {
 			return false, err
 		}
 
 		if f != nil {
-			r.use(f)
+			r.setFile(f)
 			return true, nil
 		}
 	}
@@ -162,9 +162,9 @@ func (r *logReader) next() (ok bool, err error) {
 // logFile is an open file of a log, compressed or not.
 type logFile struct {
 	*os.File
-	id    shimdata.Identity
-	text  io.Reader
-	whole bool // compressed: nothing is added any more
+	id         shimdata.Identity
+	text       io.Reader
+	compressed bool // compressed: nothing is added any more
 }
 
 // openLog opens a file of a log in the form in which it is there.
@@ -194,28 +194,28 @@ func openLog(path string) (*logFile, error) {
 		}
 
 		return &logFile{
-			File:  f,
-			id:    id,
-			text:  strings.NewReader(""),
-			whole: true,
+			File:       f,
+			id:         id,
+			text:       strings.NewReader(""),
+			compressed: true,
 		}, nil
 	}
 
 	return &logFile{
-		File:  f,
-		id:    shimdata.Identity(z.Comment),
-		text:  z,
-		whole: true,
+		File:       f,
+		id:         shimdata.Identity(z.Comment),
+		text:       z,
+		compressed: true,
 	}, nil
 }
 
-// entries counts those up to the file's present end.
-func (f *logFile) entries() (n int, err error) {
+// countEntries counts those up to the file's present end.
+func (f *logFile) countEntries() (n int, err error) {
 	buf := make([]byte, 64<<10)
 	for {
 		k, err := f.text.Read(buf)
 		n += bytes.Count(buf[:k], []byte{'\n'})
-		if errors.Is(err, io.EOF) || err != nil && f.whole {
+		if errors.Is(err, io.EOF) || err != nil && f.compressed {
 			return n, nil
 		}
 		if err != nil {
@@ -226,7 +226,7 @@ func (f *logFile) entries() (n int, err error) {
 
 // rewind goes back to the file's beginning.
 func (f *logFile) rewind() error {
-	if _, err := f.Seek(0, io.SeekStart); err != nil || !f.whole {
+	if _, err := f.Seek(0, io.SeekStart); err != nil || !f.compressed {
 		return err
 	}
 

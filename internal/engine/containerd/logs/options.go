@@ -19,17 +19,17 @@ import (
 // The log drivers. "local" differs from "json-file" in its defaults: it keeps five files of 20 MB and compresses all
 // but the newest, as Docker's does.
 const (
-	logJSON  = "json-file"
-	logLocal = "local"
-	logNone  = "none"
+	driverJSON  = "json-file"
+	driverLocal = "local"
+	driverNone  = "none"
 )
 
-// bufferSize is how much of its output a container with mode=non-blocking may be ahead of the disk, in bytes; Docker's.
-const bufferSize = 1 << 20
+// defaultBufferSize is how much of its output a container with mode=non-blocking may be ahead of the disk, in bytes; Docker's.
+const defaultBufferSize = 1 << 20
 
 // WithDefaults returns c with the daemon's defaults filled in. The default options apply only to the default driver.
 func WithDefaults(c, defaults container.LogConfig) container.LogConfig {
-	def := cmp.Or(defaults.Type, logJSON)
+	def := cmp.Or(defaults.Type, driverJSON)
 	if c.Type == "" {
 		c.Type = def
 	}
@@ -53,7 +53,7 @@ type Options struct {
 
 // ParseOptions parses a log configuration and rejects what Docker rejects.
 func ParseOptions(cfg container.LogConfig) (Options, error) {
-	if cfg.Type == logNone {
+	if cfg.Type == driverNone {
 		return Options{target: shimdata.Target{MaxFile: 1}}, nil
 	}
 
@@ -67,7 +67,7 @@ func ParseOptions(cfg container.LogConfig) (Options, error) {
 			return Options{}, err
 		}
 
-		driver, opts = logLocal, cacheOptions(opts)
+		driver, opts = driverLocal, cacheOptions(opts)
 	}
 
 	target, err := parseFileOptions(driver, opts)
@@ -102,7 +102,7 @@ func (o Options) Target(c *ledger.Container) (shimdata.Target, error) {
 
 // parseFileOptions parses the buffering and rotation options of the json-file and local drivers.
 func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target, err error) {
-	bad := func(format string, args ...any) (shimdata.Target, error) {
+	invalid := func(format string, args ...any) (shimdata.Target, error) {
 		return shimdata.Target{}, ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
 
@@ -111,30 +111,30 @@ func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target,
 	switch mode {
 	case container.LogModeUnset, container.LogModeBlocking, container.LogModeNonBlock:
 	default:
-		return bad("logger: logging mode not supported: %s", mode)
+		return invalid("logger: logging mode not supported: %s", mode)
 	}
 
 	if mode == container.LogModeNonBlock {
-		t.Buffer = bufferSize
+		t.Buffer = defaultBufferSize
 	}
 
 	if s, ok := opts["max-buffer-size"]; ok {
 		if mode != container.LogModeNonBlock {
-			return bad("logger: max-buffer-size option is only supported with 'mode=%s'", container.LogModeNonBlock)
+			return invalid("logger: max-buffer-size option is only supported with 'mode=%s'", container.LogModeNonBlock)
 		}
 		if t.Buffer, err = units.RAMInBytes(s); err != nil || t.Buffer <= 0 {
-			return bad("error parsing option max-buffer-size: invalid size: '%s'", s)
+			return invalid("error parsing option max-buffer-size: invalid size: '%s'", s)
 		}
 	}
 
-	words := "unknown log opt '%s' for json-file log driver"
+	unknownOpt := "unknown log opt '%s' for json-file log driver"
 	switch driver {
-	case "", logJSON:
-	case logLocal:
-		words = "unknown log opt '%s' for log driver local"
+	case "", driverJSON:
+	case driverLocal:
+		unknownOpt = "unknown log opt '%s' for log driver local"
 		t.MaxSize, t.MaxFile, t.Compress = 20<<20, 5, true
 	default:
-		return bad("logger: no log driver named '%s' is registered", driver)
+		return invalid("logger: no log driver named '%s' is registered", driver)
 	}
 
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
@@ -142,35 +142,35 @@ func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target,
 		switch k {
 		case "max-size":
 			if t.MaxSize, err = units.FromHumanSize(v); err != nil {
-				return bad("invalid value for max-size: %s: %s", v, err)
+				return invalid("invalid value for max-size: %s: %s", v, err)
 			}
 			if t.MaxSize <= 0 {
-				return bad("max-size must be a positive number")
+				return invalid("max-size must be a positive number")
 			}
 		case "max-file":
 			if t.MaxFile, err = strconv.Atoi(v); err != nil {
-				return bad("invalid value for max-file: %s: %s", v, err)
+				return invalid("invalid value for max-file: %s: %s", v, err)
 			}
-			if t.MaxFile < 1 || t.MaxFile > mostLogFiles {
-				return bad("max-file cannot be less than 1 or more than %d", mostLogFiles)
+			if t.MaxFile < 1 || t.MaxFile > maxLogFiles {
+				return invalid("max-file cannot be less than 1 or more than %d", maxLogFiles)
 			}
 		case "compress":
 			if t.Compress, err = strconv.ParseBool(v); err != nil {
-				return bad("invalid boolean value for compress: %s", err)
+				return invalid("invalid boolean value for compress: %s", err)
 			}
 		case "labels", "labels-regex", "env", "env-regex", "tag", "mode", "max-buffer-size":
 		default:
-			return bad(words, k)
+			return invalid(unknownOpt, k)
 		}
 	}
 
 	switch {
 	case t.MaxSize == 0 && t.MaxFile > 1:
-		return bad("max-file cannot be set without max-size")
-	case t.Compress && driver == logLocal && t.MaxFile == 1:
-		return bad("compression cannot be enabled when max file count is 1")
+		return invalid("max-file cannot be set without max-size")
+	case t.Compress && driver == driverLocal && t.MaxFile == 1:
+		return invalid("compression cannot be enabled when max file count is 1")
 	case t.Compress && (t.MaxFile == 1 || t.MaxSize == 0):
-		return bad("compress cannot be true when max-file is less than 2 or max-size is not set")
+		return invalid("compress cannot be true when max-file is less than 2 or max-size is not set")
 	}
 
 	return t, nil
@@ -178,7 +178,7 @@ func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target,
 
 // encodeAttrs returns the attributes of c's log lines as a JSON object, or nil if there are none.
 func encodeAttrs(c *ledger.Container, opts map[string]string) (json.RawMessage, error) {
-	attrs, err := logAttrs(c, opts)
+	attrs, err := lineAttrs(c, opts)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
@@ -189,5 +189,5 @@ func encodeAttrs(c *ledger.Container, opts map[string]string) (json.RawMessage, 
 	return json.Marshal(attrs)
 }
 
-// mostLogFiles bounds the work of one rotation, which renames them all.
-const mostLogFiles = 1000
+// maxLogFiles bounds the work of one rotation, which renames them all.
+const maxLogFiles = 1000

@@ -24,8 +24,8 @@ func logConfig(driver string, opts ...string) container.HostConfig {
 
 func TestLogTargets(t *testing.T) {
 	for _, test := range []struct {
-		c     container.HostConfig
-		words string
+		c       container.HostConfig
+		wantErr string
 	}{
 		{logConfig("awslogs"), "logger: no log driver named 'awslogs' is registered"},
 		{logConfig("syslog", "max-size=1k"), "unknown log opt 'max-size' for syslog log driver"},
@@ -49,8 +49,8 @@ func TestLogTargets(t *testing.T) {
 		{logConfig("json-file", `tag={{if true}}{{define "a"}}{{template "a"}}{{end}}{{end}}`), "log-tag"},
 		{logConfig("json-file", `tag={{printf "%9000d" 1}}`), "the tag is longer than 4096 bytes"},
 	} {
-		if _, err := ParseOptions(test.c.LogConfig); err == nil || !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.words) {
-			t.Errorf("%v: %v; want %q", test.c.LogConfig, err, test.words)
+		if _, err := ParseOptions(test.c.LogConfig); err == nil || !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.wantErr) {
+			t.Errorf("%v: %v; want %q", test.c.LogConfig, err, test.wantErr)
 		}
 	}
 
@@ -102,7 +102,7 @@ func FuzzLogTag(f *testing.F) {
 			HostConfig: &container.HostConfig{},
 			Created:    time.Unix(0, 0),
 		}
-		if tag, err := logTag(c, text); err == nil && len(tag) > longestTag {
+		if tag, err := renderTag(c, text); err == nil && len(tag) > maxTagSize {
 			t.Errorf("%q: a tag of %d bytes", text, len(tag))
 		}
 	})

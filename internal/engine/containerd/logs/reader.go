@@ -38,51 +38,51 @@ func Read(ctx context.Context, containers Containers, name string, o engine.LogO
 	if err != nil {
 		return err
 	}
-	if t := c.HostConfig.LogConfig; t.Type != logJSON && t.Type != logLocal && (!logship.Is(t.Type) || t.Config["cache-disabled"] == "true") {
+	if t := c.HostConfig.LogConfig; t.Type != driverJSON && t.Type != driverLocal && (!logship.Is(t.Type) || t.Config["cache-disabled"] == "true") {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "configured logging driver does not support reading")
 	}
 
-	var ended <-chan engine.WaitResult
+	var exited <-chan engine.WaitResult
 	if o.Follow && c.Running() {
 		// From here on an end is not missed; if it has come already, the wait says so at once.
 		wctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		if ended, err = containers.Wait(wctx, c.ID, container.WaitConditionNotRunning); err != nil {
+		if exited, err = containers.Wait(wctx, c.ID, container.WaitConditionNotRunning); err != nil {
 			return err
 		}
 	}
 
-	r := &logReader{path: c.LogPath(), o: o, each: each}
+	r := &reader{path: c.LogPath(), opts: o, onLine: each}
 	defer r.close()
-	return r.run(ctx, ended)
+	return r.run(ctx, exited)
 }
 
-// logReader reads a log that its shim writes, and may rotate, meanwhile.
-type logReader struct {
-	path string
-	o    engine.LogOptions
-	each func(engine.LogLine) error
-	idle func() error // unless nil, called when all that is there was read
+// reader reads a log that its shim writes, and may rotate, meanwhile.
+type reader struct {
+	path   string
+	opts   engine.LogOptions
+	onLine func(engine.LogLine) error
+	onIdle func() error // unless nil, called when all that is there was read
 
-	file *logFile
-	br   *bufio.Reader
-	part []byte // of an entry whose end is not there yet
-	read int64  // bytes of file
-	past int64  // of them, those of whole entries
-	skip int    // entries before the tail
+	file     *logFile
+	br       *bufio.Reader
+	partial  []byte // of an entry whose end is not there yet
+	offset   int64  // bytes of file
+	entryEnd int64  // of them, those of whole entries
+	skip     int    // entries before the tail
 }
 
-var errLogEnd = errors.New("past the last line that was asked for")
+var errPastUntil = errors.New("past the last line that was asked for")
 
-func (r *logReader) run(ctx context.Context, ended <-chan engine.WaitResult) error {
-	if r.o.Tail >= 0 {
-		if err := r.seekTail(r.o.Tail); err != nil {
+func (r *reader) run(ctx context.Context, exited <-chan engine.WaitResult) error {
+	if r.opts.Tail >= 0 {
+		if err := r.seekTail(r.opts.Tail); err != nil {
 			return err
 		}
 	}
 
 	var watch *dirWatch
-	if ended != nil {
+	if exited != nil {
 		var err error
 		if watch, err = newDirWatch(filepath.Dir(r.path)); err != nil {
 			return err
@@ -90,24 +90,24 @@ func (r *logReader) run(ctx context.Context, ended <-chan engine.WaitResult) err
 		defer watch.close()
 	}
 
-	for over := ended == nil; ; {
-		if err := r.advance(ctx); err != nil {
-			return endOf(err)
+	for done := exited == nil; ; {
+		if err := r.readAvailable(ctx); err != nil {
+			return ignorePastUntil(err)
 		}
 
-		if r.idle != nil {
-			if err := r.idle(); err != nil {
+		if r.onIdle != nil {
+			if err := r.onIdle(); err != nil {
 				return err
 			}
 		}
 
-		if over {
+		if done {
 			return nil
 		}
 
 		select {
-		case <-ended: // the log was complete before the container counted as ended: one more look is enough
-			over = true
+		case <-exited: // the log was complete before the container counted as ended: one more look is enough
+			done = true
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -120,14 +120,14 @@ func (r *logReader) run(ctx context.Context, ended <-chan engine.WaitResult) err
 
 // seekTail opens the file in which the last n entries begin, if there are more than those. It is open from when its entries
 // were counted: that a rotation discards it, or ones before it, takes nothing from the tail.
-func (r *logReader) seekTail(n int) error {
-	files, err := r.kept()
+func (r *reader) seekTail(n int) error {
+	files, err := r.listFiles()
 	if err != nil {
 		return err
 	}
 
 	for _, file := range files {
-		f, err := r.open(file)
+		f, err := r.openFile(file)
 		if err != nil {
 			return err
 		}
@@ -135,11 +135,11 @@ func (r *logReader) seekTail(n int) error {
 			return nil
 		}
 
-		here, err := f.entries()
-		if err == nil && here >= n {
+		count, err := f.countEntries()
+		if err == nil && count >= n {
 			if err = f.rewind(); err == nil {
-				r.use(f)
-				r.skip = here - n
+				r.setFile(f)
+				r.skip = count - n
 				return nil
 			}
 		}
@@ -149,51 +149,51 @@ func (r *logReader) seekTail(n int) error {
 			return err
 		}
 
-		n -= here
+		n -= count
 	}
 
 	return nil
 }
 
-func endOf(err error) error {
-	if errors.Is(err, errLogEnd) {
+func ignorePastUntil(err error) error {
+	if errors.Is(err, errPastUntil) {
 		return nil
 	}
 	return err
 }
 
-func (r *logReader) use(f *logFile) {
+func (r *reader) setFile(f *logFile) {
 	r.close()
-	r.file, r.br, r.part, r.read = f, bufio.NewReaderSize(f.text, 64<<10), nil, 0
-	r.past = 0
+	r.file, r.br, r.partial, r.offset = f, bufio.NewReaderSize(f.text, 64<<10), nil, 0
+	r.entryEnd = 0
 }
 
-func (r *logReader) close() {
+func (r *reader) close() {
 	if r.file != nil {
 		r.file.Close()
 	}
 }
 
-// advance reads what came since, through the files that a rotation left in between.
-func (r *logReader) advance(ctx context.Context) error {
+// readAvailable reads what came since, through the files that a rotation left in between.
+func (r *reader) readAvailable(ctx context.Context) error {
 	if r.file == nil {
-		if ok, err := r.next(); err != nil || !ok {
+		if ok, err := r.openNext(); err != nil || !ok {
 			return err
 		}
 	}
 
-	own, err := r.file.Stat()
+	info, err := r.file.Stat()
 	if err != nil {
 		return err
 	}
 
-	if !r.file.whole && own.Size() < r.read { // emptied in place
+	if !r.file.compressed && info.Size() < r.offset { // emptied in place
 		if _, err := r.file.Seek(0, io.SeekStart); err != nil {
 			return err
 		}
 
 		r.br.Reset(r.file)
-		r.part, r.read, r.past = nil, 0, 0
+		r.partial, r.offset, r.entryEnd = nil, 0, 0
 	}
 
 	for {
@@ -202,39 +202,39 @@ func (r *logReader) advance(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := r.drain(ctx); err != nil {
+		if err := r.readToEOF(ctx); err != nil {
 			return err
 		}
 		if newest == r.file.id {
 			return nil
 		}
 
-		ok, err := r.next()
+		ok, err := r.openNext()
 		if err != nil || !ok {
 			return err
 		}
 	}
 }
 
-// drain reads the open file to its present end.
-func (r *logReader) drain(ctx context.Context) error {
+// readToEOF reads the open file to its present end.
+func (r *reader) readToEOF(ctx context.Context) error {
 	for {
 		b, err := r.br.ReadSlice('\n')
-		r.read += int64(len(b))
-		r.part = append(r.part, b...)
+		r.offset += int64(len(b))
+		r.partial = append(r.partial, b...)
 		switch {
 		case err == nil:
-			r.past = r.read
-			if err := r.entry(r.part); err != nil {
+			r.entryEnd = r.offset
+			if err := r.emitEntry(r.partial); err != nil {
 				return err
 			}
 
-			r.part = r.part[:0]
+			r.partial = r.partial[:0]
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
 		case errors.Is(err, bufio.ErrBufferFull):
-		case errors.Is(err, io.EOF), r.file.whole: // a compressed file that is damaged ends where it is
+		case errors.Is(err, io.EOF), r.file.compressed: // a compressed file that is damaged ends where it is
 			return nil
 		default:
 			return err
@@ -242,9 +242,9 @@ func (r *logReader) drain(ctx context.Context) error {
 	}
 }
 
-// entry passes one line of the file on, if it was asked for. What is not an entry is skipped: a full disk or a power
+// emitEntry passes one line of the file on, if it was asked for. What is not an entry is skipped: a full disk or a power
 // cut may leave half of one.
-func (r *logReader) entry(b []byte) error {
+func (r *reader) emitEntry(b []byte) error {
 	if r.skip > 0 {
 		r.skip--
 		return nil
@@ -254,13 +254,13 @@ func (r *logReader) entry(b []byte) error {
 	if json.Unmarshal(b, &e) != nil {
 		return nil
 	}
-	if !r.o.Until.IsZero() && e.Time.After(r.o.Until) {
-		return errLogEnd
+	if !r.opts.Until.IsZero() && e.Time.After(r.opts.Until) {
+		return errPastUntil
 	}
-	if !r.o.Since.IsZero() && e.Time.Before(r.o.Since) {
+	if !r.opts.Since.IsZero() && e.Time.Before(r.opts.Since) {
 		return nil
 	}
-	if e.Stream == "stdout" && !r.o.Stdout || e.Stream == "stderr" && !r.o.Stderr {
+	if e.Stream == "stdout" && !r.opts.Stdout || e.Stream == "stderr" && !r.opts.Stderr {
 		return nil
 	}
 
@@ -269,46 +269,46 @@ func (r *logReader) entry(b []byte) error {
 		line.Attrs = nil
 	}
 
-	return r.each(line)
+	return r.onLine(line)
 }
 
-// logPosition is a place in a log that stays the same when its files are renamed and compressed.
-type logPosition struct {
+// position is a place in a log that stays the same when its files are renamed and compressed.
+type position struct {
 	File   shimdata.Identity
 	Offset int64 // in bytes of text
 }
 
 // position is after the entry that was read last.
-func (r *logReader) position() logPosition { return logPosition{r.file.id, r.past} }
+func (r *reader) position() position { return position{r.file.id, r.entryEnd} }
 
 // seekTo goes to a position; lost says that it is not there any more, and that the log's beginning is taken instead.
-func (r *logReader) seekTo(p logPosition) (lost bool, err error) {
+func (r *reader) seekTo(p position) (lost bool, err error) {
 	if p.File == "" {
 		return false, nil
 	}
 
-	files, err := r.kept()
+	files, err := r.listFiles()
 	if err != nil {
 		return false, err
 	}
 
-	i := find(files, p.File)
+	i := indexOfFile(files, p.File)
 	if i < 0 {
 		return true, nil
 	}
 
-	f, err := r.open(files[i])
+	f, err := r.openFile(files[i])
 	if err != nil || f == nil {
 		return f == nil, err
 	}
 
-	r.use(f)
-	r.read, err = io.CopyN(io.Discard, r.br, p.Offset)
-	r.past = r.read
+	r.setFile(f)
+	r.offset, err = io.CopyN(io.Discard, r.br, p.Offset)
+	r.entryEnd = r.offset
 	if errors.Is(err, io.EOF) { // emptied in place
 		if err = f.rewind(); err == nil {
 			r.br.Reset(f.text)
-			r.read, r.past = 0, 0
+			r.offset, r.entryEnd = 0, 0
 		}
 
 		return true, err

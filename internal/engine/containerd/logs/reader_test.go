@@ -18,60 +18,60 @@ import (
 // reading still gives the tail, and what came since.
 func TestTailThroughRotations(t *testing.T) {
 	for _, test := range []struct {
-		tail, turns int
-		first       int // line of what must be there
-		compressed  bool
+		tail, rotations int
+		first           int // line of what must be there
+		compressed      bool
 	}{
 		{
-			tail:  0,
-			turns: 0,
-			first: 30,
+			tail:      0,
+			rotations: 0,
+			first:     30,
 		}, {
-			tail:  5,
-			turns: 0,
-			first: 25,
+			tail:      5,
+			rotations: 0,
+			first:     25,
 		}, {
-			tail:  15,
-			turns: 0,
-			first: 15,
+			tail:      15,
+			rotations: 0,
+			first:     15,
 		}, {
-			tail:  30,
-			turns: 0,
-			first: 0,
+			tail:      30,
+			rotations: 0,
+			first:     0,
 		}, {
-			tail:  99,
-			turns: 0,
-			first: 0,
+			tail:      99,
+			rotations: 0,
+			first:     0,
 		},
 		{
-			tail:  5,
-			turns: 1,
-			first: 25,
+			tail:      5,
+			rotations: 1,
+			first:     25,
 		}, {
-			tail:  15,
-			turns: 1,
-			first: 15,
+			tail:      15,
+			rotations: 1,
+			first:     15,
 		}, {
-			tail:  25,
-			turns: 1,
-			first: 5,
+			tail:      25,
+			rotations: 1,
+			first:     5,
 		}, {
-			tail:  15,
-			turns: 2,
-			first: 15,
+			tail:      15,
+			rotations: 2,
+			first:     15,
 		}, {
-			tail:  5,
-			turns: 3,
-			first: 25,
+			tail:      5,
+			rotations: 3,
+			first:     25,
 		},
 		{
 			tail:       15,
-			turns:      1,
+			rotations:  1,
 			first:      15,
 			compressed: true,
 		}, {
 			tail:       25,
-			turns:      0,
+			rotations:  0,
 			first:      5,
 			compressed: true,
 		},
@@ -91,9 +91,9 @@ func TestTailThroughRotations(t *testing.T) {
 					line++
 				}
 			}
-			turn := func() {
+			rotate := func() {
 				for i := 1; i >= 0; i-- {
-					from := (&logReader{path: path}).name(i)
+					from := (&reader{path: path}).filePath(i)
 					for _, form := range []string{"", shimdata.Compressed} {
 						if err := os.Rename(from+form, fmt.Sprintf("%s.%d%s", path, i+1, form)); err != nil && !os.IsNotExist(err) {
 							t.Fatal(err)
@@ -104,15 +104,15 @@ func TestTailThroughRotations(t *testing.T) {
 				write()
 			}
 			write()
-			turn()
-			turn()
+			rotate()
+			rotate()
 			if test.compressed {
 				compress(t, path+".1")
 				compress(t, path+".2")
 			}
 
 			var got []string
-			r := &logReader{path: path, o: engine.LogOptions{Stdout: true}, each: func(l engine.LogLine) error {
+			r := &reader{path: path, opts: engine.LogOptions{Stdout: true}, onLine: func(l engine.LogLine) error {
 				got = append(got, strings.TrimSpace(string(l.Line)))
 				return nil
 			}}
@@ -121,11 +121,11 @@ func TestTailThroughRotations(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			for range test.turns {
-				turn()
+			for range test.rotations {
+				rotate()
 			}
 
-			if err := r.advance(t.Context()); err != nil {
+			if err := r.readAvailable(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 
@@ -148,20 +148,20 @@ func TestFollowThroughAGap(t *testing.T) {
 		t.Run(fmt.Sprint(gap), func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "log")
 			var got []string
-			r := &logReader{path: path, o: engine.LogOptions{Stdout: true}, each: func(l engine.LogLine) error {
+			r := &reader{path: path, opts: engine.LogOptions{Stdout: true}, onLine: func(l engine.LogLine) error {
 				got = append(got, strings.TrimSpace(string(l.Line)))
 				return nil
 			}}
 			defer r.close()
 			write := func(number, line int) {
 				text := fmt.Sprintf(`{"log":"%d\n","stream":"stdout","time":"2026-01-01T00:00:00Z"}`+"\n", line)
-				if err := os.WriteFile(r.name(number), []byte(text), 0o600); err != nil {
+				if err := os.WriteFile(r.filePath(number), []byte(text), 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}
 			advance := func(want string) {
 				t.Helper()
-				if err := r.advance(t.Context()); err != nil {
+				if err := r.readAvailable(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 
@@ -178,7 +178,7 @@ func TestFollowThroughAGap(t *testing.T) {
 				}
 
 				if i == 5 {
-					if err := os.Rename(path, r.name(6)); err != nil {
+					if err := os.Rename(path, r.filePath(6)); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -193,12 +193,12 @@ func TestFollowThroughAGap(t *testing.T) {
 			}
 
 			var all []string
-			again := &logReader{path: path, o: r.o, each: func(l engine.LogLine) error {
+			again := &reader{path: path, opts: r.opts, onLine: func(l engine.LogLine) error {
 				all = append(all, strings.TrimSpace(string(l.Line)))
 				return nil
 			}}
 			defer again.close()
-			if err := again.advance(t.Context()); err != nil || strings.Join(all, " ") != strings.Join(got, " ") {
+			if err := again.readAvailable(t.Context()); err != nil || strings.Join(all, " ") != strings.Join(got, " ") {
 				t.Errorf("from the beginning: %q, %v", all, err)
 			}
 		})
@@ -206,7 +206,7 @@ func TestFollowThroughAGap(t *testing.T) {
 }
 
 // A follower beside a writer that turns its log over with every line misses none and reads none twice.
-func TestFollowARushOfRotations(t *testing.T) {
+func TestFollowRapidRotations(t *testing.T) {
 	const lines = 300
 	path := filepath.Join(t.TempDir(), "log")
 	w, err := shimdata.OpenLog(shimdata.Target{Log: path, MaxSize: 1, MaxFile: lines + 1})
@@ -227,7 +227,7 @@ func TestFollowARushOfRotations(t *testing.T) {
 		wrote <- errors.Join(<-copied, w.Close())
 	}()
 	n := 0
-	r := &logReader{path: path, o: engine.LogOptions{Stdout: true}, each: func(l engine.LogLine) error {
+	r := &reader{path: path, opts: engine.LogOptions{Stdout: true}, onLine: func(l engine.LogLine) error {
 		if s := strings.TrimSpace(string(l.Line)); s != fmt.Sprint(n) {
 			return fmt.Errorf("read %s; want %d", s, n)
 		}
@@ -236,18 +236,18 @@ func TestFollowARushOfRotations(t *testing.T) {
 		return nil
 	}}
 	defer r.close()
-	for over := false; !over; {
+	for done := false; !done; {
 		select {
 		case err := <-wrote:
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			over = true
+			done = true
 		default:
 		}
 
-		if err := r.advance(t.Context()); err != nil {
+		if err := r.readAvailable(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -297,15 +297,15 @@ func TestPositionInAHalfWrittenLog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	read := func(from logPosition) (got string, to logPosition) {
+	read := func(from position) (got string, to position) {
 		t.Helper()
-		r := &logReader{
+		r := &reader{
 			path: path,
-			o: engine.LogOptions{
+			opts: engine.LogOptions{
 				Stdout: true,
 				Tail:   -1,
 			},
-			each: func(l engine.LogLine) error { got += string(l.Line); return nil },
+			onLine: func(l engine.LogLine) error { got += string(l.Line); return nil },
 		}
 		defer r.close()
 		if lost, err := r.seekTo(from); lost || err != nil {
@@ -319,7 +319,7 @@ func TestPositionInAHalfWrittenLog(t *testing.T) {
 		return got, r.position()
 	}
 	write(entry("one") + entry("two")[:20])
-	got, at := read(logPosition{})
+	got, at := read(position{})
 	if got != "one\n" {
 		t.Errorf("first %q", got)
 	}
@@ -334,14 +334,14 @@ func FuzzLogEntry(f *testing.F) {
 	f.Add([]byte(`{"log":"x\n","stream":"stdout","time":"2026-01-02T03:04:05Z"}`))
 	f.Add([]byte(`{"log":`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r := logReader{
-			o: engine.LogOptions{
+		r := reader{
+			opts: engine.LogOptions{
 				Stdout: true,
 				Stderr: true,
 			},
-			each: func(engine.LogLine) error { return nil },
+			onLine: func(engine.LogLine) error { return nil },
 		}
-		if err := r.entry(b); err != nil {
+		if err := r.emitEntry(b); err != nil {
 			t.Errorf("%q: %v", b, err)
 		}
 	})

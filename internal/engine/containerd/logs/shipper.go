@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	shipBatch = 512              // lines at most that are sent at once
-	shipSaves = time.Second      // how often at most it is written down how far a container's lines were sent
-	shipAgain = time.Second      // the first pause after a server did not take lines; each is twice as long
-	shipPause = 30 * time.Second // the longest
+	maxBatchLines      = 512              // lines at most that are sent at once
+	checkpointInterval = time.Second      // how often at most it is written down how far a container's lines were sent
+	initialBackoff     = time.Second      // the first pause after a server did not take lines; each is twice as long
+	maxBackoff         = 30 * time.Second // the longest
 	// A container that is removed waits for its last lines to be taken, but not for a server that is away.
-	shipLast, shipLastAway = 10 * time.Second, time.Second
+	flushTimeout, unreachableFlushTimeout = 10 * time.Second, time.Second
 )
 
 // Shipper forwards containers' output to log servers. It is safe for concurrent use.
@@ -48,10 +48,10 @@ func NewShipper(containers Containers, log *slog.Logger) *Shipper {
 }
 
 type shipment struct {
-	cancel context.CancelFunc
-	again  bool // the container has started once more
-	away   atomic.Bool
-	done   chan struct{}
+	cancel      context.CancelFunc
+	restarted   bool // the container has started once more
+	unreachable atomic.Bool
+	done        chan struct{}
 }
 
 // Start sends what c writes, and has written and was not sent yet, if that goes to a server.
@@ -62,27 +62,27 @@ func (s *Shipper) Start(ctx context.Context, c *ledger.Container) {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if x := s.byID[c.ID]; x != nil {
-		x.again = true
+	if job := s.byID[c.ID]; job != nil {
+		job.restarted = true
 		return
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	x := &shipment{cancel: cancel, done: make(chan struct{})}
-	s.byID[c.ID] = x
+	job := &shipment{cancel: cancel, done: make(chan struct{})}
+	s.byID[c.ID] = job
 	go func() {
 		defer cancel()
 		for {
-			s.shipRun(ctx, c.ID, &x.away)
+			s.shipWithRetry(ctx, c.ID, &job.unreachable)
 			s.mu.Lock()
-			if !x.again || ctx.Err() != nil {
+			if !job.restarted || ctx.Err() != nil {
 				delete(s.byID, c.ID)
-				close(x.done)
+				close(job.done)
 				s.mu.Unlock()
 				return
 			}
 
-			x.again = false
+			job.restarted = false
 			s.mu.Unlock()
 		}
 	}()
@@ -91,56 +91,56 @@ func (s *Shipper) Start(ctx context.Context, c *ledger.Container) {
 // Flush ends the sending of a container that is to be removed.
 func (s *Shipper) Flush(ctx context.Context, id string) {
 	s.mu.Lock()
-	x := s.byID[id]
+	job := s.byID[id]
 	s.mu.Unlock()
-	if x == nil {
+	if job == nil {
 		return
 	}
 
-	patience := shipLast
-	if x.away.Load() {
-		patience = shipLastAway
+	timeout := flushTimeout
+	if job.unreachable.Load() {
+		timeout = unreachableFlushTimeout
 	}
 
-	t := time.NewTimer(patience)
+	t := time.NewTimer(timeout)
 	defer t.Stop()
 	select {
-	case <-x.done:
+	case <-job.done:
 		return
 	case <-t.C:
 	case <-ctx.Done():
 	}
 
 	s.log.Warn("a container is removed before a log server took its last lines", "container", id)
-	x.cancel()
-	<-x.done
+	job.cancel()
+	<-job.done
 }
 
-// shipRun sends a container's lines until it has ended and all are sent, or ctx ends.
-func (s *Shipper) shipRun(ctx context.Context, id string, away *atomic.Bool) {
+// shipWithRetry sends a container's lines until it has ended and all are sent, or ctx ends.
+func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *atomic.Bool) {
 	c, err := s.containers.Find(id)
 	if err != nil {
 		return
 	}
 
 	log := s.log.With("container", id, "driver", c.HostConfig.LogConfig.Type)
-	to, err := openShip(c)
+	sender, err := openSender(c)
 	if err != nil {
 		log.Warn("a container's lines cannot be sent to its log server", "error", err)
 		return
 	}
-	defer to.Close()
+	defer sender.Close()
 
-	w := &waybill{path: filepath.Join(c.Dir, "sent")}
-	if err := w.load(); err != nil {
+	cp := &checkpoint{path: filepath.Join(c.Dir, "sent")}
+	if err := cp.load(); err != nil {
 		log.Warn("a container's lines are sent to its log server once more", "error", err)
 	}
-	defer w.save()
+	defer cp.save()
 
-	for pause := shipAgain; ; pause = min(2*pause, shipPause) {
-		before := w.at
-		err := s.shipFrom(ctx, c, to, w, func() {
-			if away.Swap(false) {
+	for backoff := initialBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		before := cp.pos
+		err := s.shipFrom(ctx, c, sender, cp, func() {
+			if unreachable.Swap(false) {
 				log.Info("a log server takes a container's lines again")
 			}
 		})
@@ -148,16 +148,16 @@ func (s *Shipper) shipRun(ctx context.Context, id string, away *atomic.Bool) {
 			return
 		}
 
-		if w.at != before {
-			pause = shipAgain
+		if cp.pos != before {
+			backoff = initialBackoff
 		}
 
-		if !away.Swap(true) {
+		if !unreachable.Swap(true) {
 			log.Warn("a log server does not take a container's lines; they are kept and sent again", "error", err)
 		}
 
-		w.save()
-		t := time.NewTimer(pause)
+		cp.save()
+		t := time.NewTimer(backoff)
 		select {
 		case <-t.C:
 		case <-ctx.Done():
@@ -168,95 +168,95 @@ func (s *Shipper) shipRun(ctx context.Context, id string, away *atomic.Bool) {
 }
 
 // shipFrom sends what follows w. taken is called when the server took something.
-func (s *Shipper) shipFrom(ctx context.Context, c *ledger.Container, to logship.Sender, w *waybill, taken func()) error {
+func (s *Shipper) shipFrom(ctx context.Context, c *ledger.Container, sender logship.Sender, cp *checkpoint, onSent func()) error {
 	c, err := s.containers.Find(c.ID)
 	if err != nil {
 		return nil // removed
 	}
 
-	var ended <-chan engine.WaitResult
+	var exited <-chan engine.WaitResult
 	if c.Running() {
 		wctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		if ended, err = s.containers.Wait(wctx, c.ID, container.WaitConditionNotRunning); err != nil {
+		if exited, err = s.containers.Wait(wctx, c.ID, container.WaitConditionNotRunning); err != nil {
 			return nil
 		}
 	}
 
 	var lines []engine.LogLine
-	r := &logReader{path: c.LogPath(), o: engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}}
+	r := &reader{path: c.LogPath(), opts: engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}}
 	defer r.close()
 	send := func() error {
 		if len(lines) == 0 {
 			return nil
 		}
-		if err := to.Send(ctx, lines); err != nil {
+		if err := sender.Send(ctx, lines); err != nil {
 			return err
 		}
 
 		lines = lines[:0]
-		taken()
-		w.set(r.position())
+		onSent()
+		cp.set(r.position())
 		return nil
 	}
-	r.each = func(l engine.LogLine) error {
-		if lines = append(lines, l); len(lines) == shipBatch {
+	r.onLine = func(l engine.LogLine) error {
+		if lines = append(lines, l); len(lines) == maxBatchLines {
 			return send()
 		}
 
 		return nil
 	}
-	r.idle = send
-	if lost, err := r.seekTo(w.at); err != nil {
+	r.onIdle = send
+	if lost, err := r.seekTo(cp.pos); err != nil {
 		return err
 	} else if lost {
 		s.log.Warn("lines of a container were removed from its log before a log server took them", "container", c.ID)
 	}
 
-	return r.run(ctx, ended)
+	return r.run(ctx, exited)
 }
 
-// waybill says how far a container's lines were sent. It is written down now and then only: after a crash the last of
+// checkpoint says how far a container's lines were sent. It is written down now and then only: after a crash the last of
 // them may be sent twice.
-type waybill struct {
+type checkpoint struct {
 	path  string
-	at    logPosition
+	pos   position
 	saved time.Time
 	dirty bool
 }
 
-func (w *waybill) load() error {
-	b, err := os.ReadFile(w.path)
+func (cp *checkpoint) load() error {
+	b, err := os.ReadFile(cp.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	if err == nil {
-		err = json.Unmarshal(b, &w.at)
+		err = json.Unmarshal(b, &cp.pos)
 	}
 	return err
 }
 
-func (w *waybill) set(at logPosition) {
-	w.at, w.dirty = at, true
-	if time.Since(w.saved) > shipSaves {
-		w.save()
+func (cp *checkpoint) set(pos position) {
+	cp.pos, cp.dirty = pos, true
+	if time.Since(cp.saved) > checkpointInterval {
+		cp.save()
 	}
 }
 
-func (w *waybill) save() {
-	b, err := json.Marshal(w.at)
-	if err != nil || !w.dirty {
+func (cp *checkpoint) save() {
+	b, err := json.Marshal(cp.pos)
+	if err != nil || !cp.dirty {
 		return
 	}
-	if os.WriteFile(w.path+".new", b, 0o600) == nil && os.Rename(w.path+".new", w.path) == nil {
-		w.saved, w.dirty = time.Now(), false
+	if os.WriteFile(cp.path+".new", b, 0o600) == nil && os.Rename(cp.path+".new", cp.path) == nil {
+		cp.saved, cp.dirty = time.Now(), false
 	}
 }
 
-// openShip is the way to c's log server.
-func openShip(c *ledger.Container) (logship.Sender, error) {
+// openSender is the way to c's log server.
+func openSender(c *ledger.Container) (logship.Sender, error) {
 	opts := maps.Clone(c.HostConfig.LogConfig.Config)
-	about := logship.Container{
+	meta := logship.Container{
 		ID:      c.ID,
 		Name:    c.Name,
 		ImageID: c.ImageID,
@@ -270,21 +270,21 @@ func openShip(c *ledger.Container) (logship.Sender, error) {
 	}
 
 	var err error
-	if about.Tag, err = logTag(c, tag); err != nil {
+	if meta.Tag, err = renderTag(c, tag); err != nil {
 		return nil, err
 	}
 
 	delete(opts, "tag")
-	if about.Extra, err = logAttrs(c, opts); err != nil {
+	if meta.Extra, err = lineAttrs(c, opts); err != nil {
 		return nil, err
 	}
 
-	return logship.Open(c.HostConfig.LogConfig.Type, c.HostConfig.LogConfig.Config, about)
+	return logship.Open(c.HostConfig.LogConfig.Type, c.HostConfig.LogConfig.Config, meta)
 }
 
 // checkSender returns an error if c's options for its log server are unusable.
 func checkSender(c *ledger.Container) error {
-	sender, err := openShip(c)
+	sender, err := openSender(c)
 	if err != nil {
 		return err
 	}

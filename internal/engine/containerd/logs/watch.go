@@ -11,7 +11,7 @@ import (
 
 // dirWatch tells of changes in a folder. Several may come as one.
 type dirWatch struct {
-	f       *os.File
+	file    *os.File
 	changed chan struct{} // of size 1
 }
 
@@ -22,7 +22,7 @@ func newDirWatch(dir string) (*dirWatch, error) {
 			return nil, fmt.Errorf("watch %s: %w", dir, err)
 		}
 
-		return watchOf(fd), nil // never ready: the look now and then remains
+		return startWatch(fd), nil // never ready: the look now and then remains
 	}
 	if err != nil {
 		return nil, fmt.Errorf("watch %s: %w", dir, err)
@@ -33,16 +33,16 @@ func newDirWatch(dir string) (*dirWatch, error) {
 		return nil, fmt.Errorf("watch %s: %w", dir, err)
 	}
 
-	return watchOf(fd), nil
+	return startWatch(fd), nil
 }
 
-func watchOf(fd int) *dirWatch {
-	w := &dirWatch{f: os.NewFile(uintptr(fd), "inotify"), changed: make(chan struct{}, 1)}
+func startWatch(fd int) *dirWatch {
+	w := &dirWatch{file: os.NewFile(uintptr(fd), "inotify"), changed: make(chan struct{}, 1)}
 	go func() { // ends when the file is closed
 		buf := make([]byte, 4096)
 		for {
-			_ = w.f.SetReadDeadline(time.Now().Add(time.Second)) // a look now and then costs little and misses nothing
-			if _, err := w.f.Read(buf); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+			_ = w.file.SetReadDeadline(time.Now().Add(time.Second)) // a look now and then costs little and misses nothing
+			if _, err := w.file.Read(buf); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 				return
 			}
 
@@ -55,4 +55,4 @@ func watchOf(fd int) *dirWatch {
 	return w
 }
 
-func (w *dirWatch) close() { w.f.Close() }
+func (w *dirWatch) close() { w.file.Close() }

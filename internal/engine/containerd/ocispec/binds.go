@@ -22,9 +22,9 @@ import (
 // it, where the kernel and the runtime can do that, as in Docker.
 func (b *Builder) bindOptions(c *ledger.Container, m container.MountPoint) ([]string, error) {
 	var o mounttypes.BindOptions
-	for _, asked := range c.HostConfig.Mounts {
-		if asked.BindOptions != nil && filepath.Clean(asked.Target) == m.Destination {
-			o = *asked.BindOptions
+	for _, requested := range c.HostConfig.Mounts {
+		if requested.BindOptions != nil && filepath.Clean(requested.Target) == m.Destination {
+			o = *requested.BindOptions
 		}
 	}
 
@@ -65,15 +65,15 @@ func probeRecursiveReadOnly(runtimePath string) error {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "recursive read-only mounts need Linux 5.12")
 	}
 
-	var can struct {
+	var features struct {
 		MountOptions []string `json:"mountOptions"`
 	}
 	out, err := exec.Command(runtimePath, "features").Output()
 	if err == nil {
-		err = json.Unmarshal(out, &can)
+		err = json.Unmarshal(out, &features)
 	}
 
-	if err != nil || !slices.Contains(can.MountOptions, "rro") {
+	if err != nil || !slices.Contains(features.MountOptions, "rro") {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "the runtime %s does not support recursive read-only mounts", runtimePath)
 	}
 
@@ -89,9 +89,9 @@ func rootPropagation(c *ledger.Container) (string, error) {
 			continue
 		}
 
-		p := strings.TrimPrefix(string(m.Propagation), "r")
+		mode := strings.TrimPrefix(string(m.Propagation), "r")
 		var needs []string
-		switch p {
+		switch mode {
 		case "shared":
 			needs = []string{"shared:"}
 		case "slave":
@@ -100,25 +100,25 @@ func rootPropagation(c *ledger.Container) (string, error) {
 			continue
 		}
 
-		real, err := filepath.EvalSymlinks(m.Source)
+		resolved, err := filepath.EvalSymlinks(m.Source)
 		if err != nil {
 			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
 		}
 
-		info, err := mount.Lookup(real)
+		info, err := mount.Lookup(resolved)
 		if err != nil {
 			return "", fmt.Errorf("look for the mount of %s: %w", m.Source, err)
 		}
 
-		is := func(o string) bool {
+		matches := func(o string) bool {
 			return slices.ContainsFunc(needs, func(n string) bool { return strings.HasPrefix(o, n) })
 		}
-		if !slices.ContainsFunc(strings.Fields(info.Optional), is) {
-			what := map[string]string{"shared": "a shared", "slave": "a shared or slave"}[p]
+		if !slices.ContainsFunc(strings.Fields(info.Optional), matches) {
+			what := map[string]string{"shared": "a shared", "slave": "a shared or slave"}[mode]
 			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "path %s is mounted on %s but it is not %s mount", m.Source, info.Mountpoint, what)
 		}
 
-		if p == "shared" {
+		if mode == "shared" {
 			root = "shared"
 		} else if root == "" {
 			root = "rslave"

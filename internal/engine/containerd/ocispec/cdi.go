@@ -19,30 +19,30 @@ import (
 // gpuKind is what --gpus asks for without saying whose: NVIDIA's toolkit describes its devices under this name.
 const gpuKind = "nvidia.com/gpu"
 
-// cdiSpecDirs are where the vendors' descriptions of devices are by default.
-func cdiSpecDirs() []string { return []string{"/etc/cdi", "/var/run/cdi"} }
+// defaultCDISpecDirs are where the vendors' descriptions of devices are by default.
+func defaultCDISpecDirs() []string { return []string{"/etc/cdi", "/var/run/cdi"} }
 
-// requestDevices gives s the devices that the container asks for by a name of the Container Device Interface
+// injectCDIDevices gives s the devices that the container asks for by a name of the Container Device Interface
 // (--device VENDOR/CLASS=NAME), or by their number (--gpus). What belongs to one, nodes, libraries and variables, its
 // vendor's description on the host says.
-func (b *Builder) requestDevices(h *container.HostConfig, s *specs.Spec) error {
+func (b *Builder) injectCDIDevices(h *container.HostConfig, s *specs.Spec) error {
 	if len(h.DeviceRequests) == 0 {
 		return nil
 	}
 
 	dirs := b.CDISpecDirs
 	if dirs == nil {
-		dirs = cdiSpecDirs()
+		dirs = defaultCDISpecDirs()
 	}
 
-	known, err := cdi.NewCache(cdi.WithSpecDirs(dirs...), cdi.WithAutoRefresh(false))
+	cache, err := cdi.NewCache(cdi.WithSpecDirs(dirs...), cdi.WithAutoRefresh(false))
 	if err != nil {
 		return fmt.Errorf("CDI device injection failed: %w", err)
 	}
 
 	var names []string
 	for _, r := range h.DeviceRequests {
-		more, err := deviceNames(r, slices.ContainsFunc(known.ListDevices(), func(name string) bool { return strings.HasPrefix(name, gpuKind+"=") }))
+		more, err := deviceNames(r, slices.ContainsFunc(cache.ListDevices(), func(name string) bool { return strings.HasPrefix(name, gpuKind+"=") }))
 		if err != nil {
 			return err
 		}
@@ -50,11 +50,11 @@ func (b *Builder) requestDevices(h *container.HostConfig, s *specs.Spec) error {
 		names = append(names, more...)
 	}
 
-	if missing, err := known.InjectDevices(s, names...); err != nil {
+	if missing, err := cache.InjectDevices(s, names...); err != nil {
 		for _, name := range missing { // a description that is broken says more than that the device is not there
 			vendor, _, _ := strings.Cut(name, "/")
-			for _, d := range known.GetVendorSpecs(vendor) {
-				err = errors.Join(append([]error{err}, known.GetSpecErrors(d)...)...)
+			for _, d := range cache.GetVendorSpecs(vendor) {
+				err = errors.Join(append([]error{err}, cache.GetSpecErrors(d)...)...)
 			}
 		}
 
@@ -65,14 +65,14 @@ func (b *Builder) requestDevices(h *container.HostConfig, s *specs.Spec) error {
 }
 
 // deviceNames are the full names of the devices that a request means; gpus says whether the host describes any.
-func deviceNames(r container.DeviceRequest, gpus bool) ([]string, error) {
+func deviceNames(r container.DeviceRequest, hostHasGPUs bool) ([]string, error) {
 	if r.Driver == "cdi" {
 		return r.DeviceIDs, nil
 	}
 
 	wanted := slices.ContainsFunc(r.Capabilities, func(all []string) bool { return slices.Contains(all, "gpu") })
 	switch {
-	case !wanted || !gpus || r.Driver != "" && r.Driver != "nvidia":
+	case !wanted || !hostHasGPUs || r.Driver != "" && r.Driver != "nvidia":
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "could not select device driver %q with capabilities: %v", r.Driver, r.Capabilities)
 	case r.Count != 0 && len(r.DeviceIDs) > 0:
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot set both Count and DeviceIDs on device request")

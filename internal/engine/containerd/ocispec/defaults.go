@@ -8,50 +8,50 @@ import (
 
 // WithDefaults fills the settings that Docker fills, so that `inspect` shows what holds.
 func (host *Host) WithDefaults(h *container.HostConfig) *container.HostConfig {
-	n := *h
-	if n.NetworkMode == "" || n.NetworkMode == "default" {
-		n.NetworkMode = "bridge"
+	filled := *h
+	if filled.NetworkMode == "" || filled.NetworkMode == "default" {
+		filled.NetworkMode = "bridge"
 	}
 
-	if n.RestartPolicy.Name == "" {
-		n.RestartPolicy.Name = container.RestartPolicyDisabled
+	if filled.RestartPolicy.Name == "" {
+		filled.RestartPolicy.Name = container.RestartPolicyDisabled
 	}
 
-	if n.Memory > 0 && n.MemorySwap == 0 {
-		n.MemorySwap = doubled(n.Memory)
+	if filled.Memory > 0 && filled.MemorySwap == 0 {
+		filled.MemorySwap = defaultMemorySwap(filled.Memory)
 	}
 
-	if n.OomKillDisable == nil && host.limits.oomKillDisable {
-		n.OomKillDisable = new(bool)
+	if filled.OomKillDisable == nil && host.cgroups.oomKillDisable {
+		filled.OomKillDisable = new(bool)
 	}
 
-	if n.ShmSize == 0 {
-		n.ShmSize = defaultShmSize
+	if filled.ShmSize == 0 {
+		filled.ShmSize = defaultShmSize
 	}
 
-	if n.Runtime == "" {
-		n.Runtime = DefaultRuntime
+	if filled.Runtime == "" {
+		filled.Runtime = DefaultRuntime
 	}
 
-	if n.IpcMode == "" {
-		n.IpcMode = container.IPCModePrivate
+	if filled.IpcMode == "" {
+		filled.IpcMode = container.IPCModePrivate
 	}
 
-	if n.CgroupnsMode == "" {
-		if n.CgroupnsMode = container.CgroupnsModeHost; host.cgroup2 { // as in Docker, also for privileged ones
-			n.CgroupnsMode = container.CgroupnsModePrivate
+	if filled.CgroupnsMode == "" {
+		if filled.CgroupnsMode = container.CgroupnsModeHost; host.cgroup2 { // as in Docker, also for privileged ones
+			filled.CgroupnsMode = container.CgroupnsModePrivate
 		}
 	}
 
-	if n.MaskedPaths == nil && !n.Privileged {
-		n.MaskedPaths = maskedPaths()
+	if filled.MaskedPaths == nil && !filled.Privileged {
+		filled.MaskedPaths = maskedPaths()
 	}
 
-	if n.ReadonlyPaths == nil && !n.Privileged {
-		n.ReadonlyPaths = readonlyPaths()
+	if filled.ReadonlyPaths == nil && !filled.Privileged {
+		filled.ReadonlyPaths = readonlyPaths()
 	}
 
-	return &n
+	return &filled
 }
 
 // maskedPaths are Docker's. Those of one CPU are there or not as the host has them.

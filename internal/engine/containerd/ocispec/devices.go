@@ -22,8 +22,8 @@ var (
 	deviceAccess = regexp.MustCompile(`^[rwm]{1,3}$`)
 )
 
-// checkDevices refuses malformed --device and --device-cgroup-rule. Whether a device is there shows at the start.
-func checkDevices(h *container.HostConfig) error {
+// checkDeviceModes refuses malformed --device and --device-cgroup-rule. Whether a device is there shows at the start.
+func checkDeviceModes(h *container.HostConfig) error {
 	for _, d := range h.Devices {
 		if d.CgroupPermissions != "" && !deviceAccess.MatchString(d.CgroupPermissions) {
 			return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid device mode: %s", d.CgroupPermissions)
@@ -32,8 +32,8 @@ func checkDevices(h *container.HostConfig) error {
 	return nil
 }
 
-// deviceRules reads --device-cgroup-rule, as in "c 1:3 rwm".
-func deviceRules(rules []string) ([]specs.LinuxDeviceCgroup, error) {
+// parseDeviceRules reads --device-cgroup-rule, as in "c 1:3 rwm".
+func parseDeviceRules(rules []string) ([]specs.LinuxDeviceCgroup, error) {
 	var out []specs.LinuxDeviceCgroup
 	for _, r := range rules {
 		m := deviceRule.FindStringSubmatch(r)
@@ -70,20 +70,20 @@ func deviceRules(rules []string) ([]specs.LinuxDeviceCgroup, error) {
 // all devices and has those of the host under their own names already.
 func addDevices(h *container.HostConfig, rules []specs.LinuxDeviceCgroup, s *specs.Spec) error {
 	for _, d := range h.Devices {
-		inside, access := d.PathInContainer, d.CgroupPermissions
-		if inside == "" {
-			inside = d.PathOnHost
+		containerPath, access := d.PathInContainer, d.CgroupPermissions
+		if containerPath == "" {
+			containerPath = d.PathOnHost
 		}
 
 		if access == "" {
 			access = "rwm"
 		}
 
-		if h.Privileged && inside == d.PathOnHost {
+		if h.Privileged && containerPath == d.PathOnHost {
 			continue
 		}
 
-		found, err := devicesAt(d.PathOnHost, inside)
+		found, err := findDevices(d.PathOnHost, containerPath)
 		if err != nil {
 			return ledger.Errorf(errdefs.ErrInvalidArgument, "error gathering device information while adding custom device %q: %s", d.PathOnHost, err)
 		}
@@ -111,16 +111,16 @@ func addDevices(h *container.HostConfig, rules []specs.LinuxDeviceCgroup, s *spe
 	return nil
 }
 
-// devicesAt is the device of that path, or all below it if it is a folder. Links are followed at the top only.
-func devicesAt(onHost, inside string) ([]specs.LinuxDevice, error) {
-	real, err := filepath.EvalSymlinks(onHost)
+// findDevices is the device of that path, or all below it if it is a folder. Links are followed at the top only.
+func findDevices(hostPath, containerPath string) ([]specs.LinuxDevice, error) {
+	resolved, err := filepath.EvalSymlinks(hostPath)
 	if err != nil {
-		real = onHost // whose absence is told below
+		resolved = hostPath // whose absence is told below
 	}
 
-	one, err := oci.DeviceFromPath(real)
+	one, err := oci.DeviceFromPath(resolved)
 	if err == nil {
-		one.Path = inside
+		one.Path = containerPath
 		return []specs.LinuxDevice{*one}, nil
 	}
 
@@ -129,13 +129,13 @@ func devicesAt(onHost, inside string) ([]specs.LinuxDevice, error) {
 	}
 
 	var list []specs.LinuxDevice
-	_ = filepath.WalkDir(real, func(p string, _ fs.DirEntry, werr error) error {
+	_ = filepath.WalkDir(resolved, func(p string, _ fs.DirEntry, werr error) error {
 		if werr != nil {
 			return nil // gone meanwhile
 		}
 
 		if d, derr := oci.DeviceFromPath(p); derr == nil {
-			d.Path = path.Join(inside, strings.TrimPrefix(p, real))
+			d.Path = path.Join(containerPath, strings.TrimPrefix(p, resolved))
 			list = append(list, *d)
 		}
 

@@ -18,8 +18,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// maxAccounts is how much of a container's passwd and group files is read, in bytes.
-const maxAccounts = 4 << 20
+// maxUserDBSize is how much of a container's passwd and group files is read, in bytes.
+const maxUserDBSize = 4 << 20
 
 // ExecProcess turns p, the main process of the running container c, into the process of an exec. It modifies p.
 func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateRequest) (_ *specs.Process, err error) {
@@ -41,7 +41,7 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 	own.Config = &cfg
 	p.Env = environment(&own)
 	if r.User != "" {
-		if p.User, err = execUser(c.State.Pid, r.User, p.User); err != nil {
+		if p.User, err = lookupExecUser(c.State.Pid, r.User, p.User); err != nil {
 			return nil, err
 		}
 	}
@@ -61,35 +61,35 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 	return p, nil
 }
 
-// execUser looks a user up in the files of the running container.
-func execUser(pid int, name string, own specs.User) (specs.User, error) {
-	passwd, err := readInside(pid, "etc/passwd")
+// lookupExecUser looks a user up in the files of the running container.
+func lookupExecUser(pid int, name string, base specs.User) (specs.User, error) {
+	passwd, err := readContainerFile(pid, "etc/passwd")
 	if err != nil {
-		return own, err
+		return base, err
 	}
 
-	group, err := readInside(pid, "etc/group")
+	group, err := readContainerFile(pid, "etc/group")
 	if err != nil {
-		return own, err
+		return base, err
 	}
 
 	u, err := user.GetExecUser(name, &user.ExecUser{}, strings.NewReader(passwd), strings.NewReader(group))
 	if err != nil {
-		return own, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
+		return base, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
 	}
 
-	n := specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: own.Umask}
-	n.AdditionalGids = []uint32{n.GID} // as its container's
+	result := specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: base.Umask}
+	result.AdditionalGids = []uint32{result.GID} // as its container's
 	for _, g := range u.Sgids {
-		n.AdditionalGids = append(n.AdditionalGids, uint32(g))
+		result.AdditionalGids = append(result.AdditionalGids, uint32(g))
 	}
 
-	return n, nil
+	return result, nil
 }
 
-// readInside reads a file of a container through its first process. No link in the container leads out of it. A file
+// readContainerFile reads a file of a container through its first process. No link in the container leads out of it. A file
 // that is not there is empty.
-func readInside(pid int, name string) (string, error) {
+func readContainerFile(pid int, name string) (string, error) {
 	root, err := unix.Open("/proc/"+strconv.Itoa(pid)+"/root", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return "", fmt.Errorf("the container's file system: %w", err)
@@ -111,6 +111,6 @@ func readInside(pid int, name string) (string, error) {
 		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "/%s in the container is no file", name)
 	}
 
-	b, err := io.ReadAll(io.LimitReader(f, maxAccounts))
+	b, err := io.ReadAll(io.LimitReader(f, maxUserDBSize))
 	return string(b), err
 }

@@ -9,11 +9,11 @@ import (
 
 // Host describes what this machine supports, which does not change while the daemon runs.
 type Host struct {
-	cgroup2  bool
-	limits   limits
-	apparmor bool
-	seccomp  bool
-	files    uint64 // the daemon's hard limit on open files, which a container's cannot exceed
+	cgroup2      bool
+	cgroups      cgroupSupport
+	apparmor     bool
+	seccomp      bool
+	maxOpenFiles uint64 // the daemon's hard limit on open files, which a container's cannot exceed
 
 	// checkRecursiveReadOnly returns nil if read-only mounts can include their submounts. It probes on first use.
 	checkRecursiveReadOnly func() error
@@ -23,16 +23,16 @@ type Host struct {
 func ProbeHost(runtimePath string) *Host {
 	h := &Host{
 		cgroup2:                cgroups.Mode() == cgroups.Unified,
-		files:                  hardFiles,
+		maxOpenFiles:           hardNofile,
 		checkRecursiveReadOnly: sync.OnceValue(func() error { return probeRecursiveReadOnly(runtimePath) }),
 	}
 
 	var own unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &own); err == nil {
-		h.files = min(h.files, own.Max)
+		h.maxOpenFiles = min(h.maxOpenFiles, own.Max)
 	}
 
-	h.limits = probeLimits()
+	h.cgroups = probeCgroups()
 	h.probeSecurity()
 	return h
 }

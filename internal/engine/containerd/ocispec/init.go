@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// initInside is where a container finds its first process if it asked for one; Docker's.
-const initInside = "/sbin/docker-init"
+// containerInitPath is where a container finds its first process if it asked for one; Docker's.
+const containerInitPath = "/sbin/docker-init"
 
 // addInit puts a first process before the container's command if it is to have one. A container without a PID
 // namespace of its own has a first process already.
@@ -25,10 +25,10 @@ func (b *Builder) addInit(c *ledger.Container, s *specs.Spec) error {
 		return ledger.Errorf(errdefs.ErrInternal, "the init process %q, which --init needs, is not an executable file on this host: install shoal-init there or set \"init-path\"", b.InitPath)
 	}
 
-	s.Process.Args = slices.Concat([]string{initInside, "--"}, s.Process.Args)
+	s.Process.Args = slices.Concat([]string{containerInitPath, "--"}, s.Process.Args)
 	// After all others: a volume at /sbin must not hide it.
 	s.Mounts = append(s.Mounts, specs.Mount{
-		Destination: initInside,
+		Destination: containerInitPath,
 		Type:        "bind",
 		Source:      b.InitPath,
 		Options:     []string{"bind", "rprivate", "ro"},

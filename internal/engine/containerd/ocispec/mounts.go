@@ -17,9 +17,9 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// mounts are the mounts of a container: the kernel's file systems, Docker's three files, and what the user asked for,
+// buildMounts are the mounts of a container: the kernel's file systems, Docker's three files, and what the user asked for,
 // outer before inner. A user's mount replaces a default one at the same place.
-func (b *Builder) mounts(c *ledger.Container, paths Paths) ([]specs.Mount, error) {
+func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, error) {
 	h := c.HostConfig
 	list := []specs.Mount{
 		{
@@ -83,7 +83,7 @@ func (b *Builder) mounts(c *ledger.Container, paths Paths) ([]specs.Mount, error
 			Destination: "/etc/" + name,
 			Type:        "bind",
 			Source:      filepath.Join(paths.Etc, name),
-			Options:     []string{"rbind", "rprivate", writable(!h.ReadonlyRootfs)},
+			Options:     []string{"rbind", "rprivate", accessOption(!h.ReadonlyRootfs)},
 		})
 	}
 
@@ -96,19 +96,19 @@ func (b *Builder) mounts(c *ledger.Container, paths Paths) ([]specs.Mount, error
 		})
 	}
 
-	created := map[string]bool{}
+	sourceRequired := map[string]bool{}
 	for _, m := range h.Mounts {
 		if m.Type == mounttypes.TypeTmpfs {
 			put(specs.Mount{
 				Destination: path.Clean(m.Target),
 				Type:        "tmpfs",
 				Source:      "tmpfs",
-				Options:     tmpfsMount(m),
+				Options:     tmpfsMountOptions(m),
 			})
 		}
 
 		if m.BindOptions == nil || !m.BindOptions.CreateMountpoint {
-			created[path.Clean(m.Target)] = true // its source must exist
+			sourceRequired[path.Clean(m.Target)] = true // its source must exist
 		}
 	}
 
@@ -118,7 +118,7 @@ func (b *Builder) mounts(c *ledger.Container, paths Paths) ([]specs.Mount, error
 				Destination: m.Destination,
 				Type:        "bind",
 				Source:      paths.Volume(i),
-				Options:     []string{"rbind", "rprivate", writable(m.RW)},
+				Options:     []string{"rbind", "rprivate", accessOption(m.RW)},
 			})
 			continue
 		}
@@ -129,7 +129,7 @@ func (b *Builder) mounts(c *ledger.Container, paths Paths) ([]specs.Mount, error
 
 		source := paths.Bind(m.Source)
 		if _, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) {
-			if created[m.Destination] {
+			if sourceRequired[m.Destination] {
 				return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid mount config for type \"bind\": bind source path does not exist: %s", m.Source)
 			}
 
@@ -167,8 +167,8 @@ func (b *Builder) mounts(c *ledger.Container, paths Paths) ([]specs.Mount, error
 	return list, nil
 }
 
-func writable(yes bool) string {
-	if yes {
+func accessOption(writable bool) string {
+	if writable {
 		return "rw"
 	}
 	return "ro"
@@ -189,8 +189,8 @@ func tmpfsOptions(opts string) []string {
 	return list
 }
 
-func tmpfsMount(m mounttypes.Mount) []string {
-	list := []string{"noexec", "nosuid", "nodev", "rprivate", writable(!m.ReadOnly)}
+func tmpfsMountOptions(m mounttypes.Mount) []string {
+	list := []string{"noexec", "nosuid", "nodev", "rprivate", accessOption(!m.ReadOnly)}
 	if o := m.TmpfsOptions; o != nil {
 		if o.SizeBytes > 0 {
 			list = append(list, fmt.Sprintf("size=%d", o.SizeBytes))

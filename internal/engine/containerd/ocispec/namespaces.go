@@ -8,14 +8,16 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// namespaces are the container's own, those of others that it joins, and not those that it shares with the host.
-func (b *Builder) namespaces(c *ledger.Container) ([]specs.LinuxNamespace, error) {
+// buildNamespaces are the container's own, those of others that it joins, and not those that it shares with the host.
+func (b *Builder) buildNamespaces(c *ledger.Container) ([]specs.LinuxNamespace, error) {
 	h := c.HostConfig
 	list := []specs.LinuxNamespace{{Type: specs.MountNamespace}}
 	add := func(kind specs.LinuxNamespaceType, path string) {
 		list = append(list, specs.LinuxNamespace{Type: kind, Path: path})
 	}
-	of := func(d *ledger.Container, kind string) string { return fmt.Sprintf("/proc/%d/ns/%s", d.State.Pid, kind) }
+	nsPath := func(donor *ledger.Container, kind string) string {
+		return fmt.Sprintf("/proc/%d/ns/%s", donor.State.Pid, kind)
+	}
 	if !h.UTSMode.IsHost() {
 		add(specs.UTSNamespace, "")
 	}
@@ -23,12 +25,12 @@ func (b *Builder) namespaces(c *ledger.Container) ([]specs.LinuxNamespace, error
 	switch {
 	case h.IpcMode.IsHost():
 	case h.IpcMode.IsContainer():
-		d, err := b.Donors.IPCDonor(c)
+		donor, err := b.Donors.IPCDonor(c)
 		if err != nil {
 			return nil, err
 		}
 
-		add(specs.IPCNamespace, of(d, "ipc"))
+		add(specs.IPCNamespace, nsPath(donor, "ipc"))
 	default:
 		add(specs.IPCNamespace, "")
 	}
@@ -36,12 +38,12 @@ func (b *Builder) namespaces(c *ledger.Container) ([]specs.LinuxNamespace, error
 	switch {
 	case h.PidMode.IsHost():
 	case h.PidMode.IsContainer():
-		d, err := b.Donors.PIDDonor(c)
+		donor, err := b.Donors.PIDDonor(c)
 		if err != nil {
 			return nil, err
 		}
 
-		add(specs.PIDNamespace, of(d, "pid"))
+		add(specs.PIDNamespace, nsPath(donor, "pid"))
 	default:
 		add(specs.PIDNamespace, "")
 	}
@@ -49,12 +51,12 @@ func (b *Builder) namespaces(c *ledger.Container) ([]specs.LinuxNamespace, error
 	switch {
 	case h.NetworkMode.IsHost():
 	case h.NetworkMode.IsContainer():
-		d, err := b.Donors.NetworkDonor(c)
+		donor, err := b.Donors.NetworkDonor(c)
 		if err != nil {
 			return nil, err
 		}
 
-		add(specs.NetworkNamespace, of(d, "net"))
+		add(specs.NetworkNamespace, nsPath(donor, "net"))
 	default:
 		add(specs.NetworkNamespace, c.State.Sandbox.NetNS)
 	}

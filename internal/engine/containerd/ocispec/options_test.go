@@ -71,7 +71,7 @@ func FuzzDeviceRules(f *testing.F) {
 	f.Add("c 1:3 rwm")
 	f.Add("a *:* r")
 	f.Fuzz(func(t *testing.T, rule string) {
-		if got, err := deviceRules([]string{rule}); err == nil && (len(got) != 1 || got[0].Major == nil || got[0].Access == "") {
+		if got, err := parseDeviceRules([]string{rule}); err == nil && (len(got) != 1 || got[0].Major == nil || got[0].Access == "") {
 			t.Errorf("%q: %+v", rule, got)
 		}
 	})
@@ -80,7 +80,7 @@ func FuzzDeviceRules(f *testing.F) {
 func FuzzParseList(f *testing.F) {
 	f.Add("0-3,7")
 	f.Fuzz(func(t *testing.T, s string) {
-		list, err := parseList(s)
+		list, err := parseCPUSet(s)
 		for _, x := range list {
 			if err == nil && (x.first < 0 || x.last < x.first || x.last > 8191) {
 				t.Errorf("%q: %v", s, list)

@@ -19,11 +19,11 @@ const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbi
 
 // The limits of open files that Docker 29 gives containers, which are systemd's defaults. The daemon's own are higher.
 const (
-	softFiles = 1024
-	hardFiles = 524288
+	softNofile = 1024
+	hardNofile = 524288
 )
 
-func (b *Builder) process(c *ledger.Container, layers []string) (*specs.Process, error) {
+func (b *Builder) buildProcess(c *ledger.Container, layers []string) (*specs.Process, error) {
 	h := c.HostConfig
 	p := &specs.Process{
 		Terminal:    c.Config.Tty,
@@ -33,8 +33,8 @@ func (b *Builder) process(c *ledger.Container, layers []string) (*specs.Process,
 		OOMScoreAdj: &h.OomScoreAdj,
 		Rlimits: []specs.POSIXRlimit{{
 			Type: "RLIMIT_NOFILE",
-			Soft: min(softFiles, b.Host.files),
-			Hard: b.Host.files,
+			Soft: min(softNofile, b.Host.maxOpenFiles),
+			Hard: b.Host.maxOpenFiles,
 		}},
 	}
 	if p.Cwd == "" {
@@ -51,12 +51,12 @@ func (b *Builder) process(c *ledger.Container, layers []string) (*specs.Process,
 		p.Rlimits = append(p.Rlimits, specs.POSIXRlimit{Type: kind, Soft: uint64(u.Soft), Hard: uint64(u.Hard)})
 	}
 
-	passwd, err := readRootfs(layers, "etc/passwd")
+	passwd, err := readRootfsFile(layers, "etc/passwd")
 	if err != nil {
 		return nil, err
 	}
 
-	group, err := readRootfs(layers, "etc/group")
+	group, err := readRootfsFile(layers, "etc/group")
 	if err != nil {
 		return nil, err
 	}
@@ -66,14 +66,14 @@ func (b *Builder) process(c *ledger.Container, layers []string) (*specs.Process,
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
 	}
 
-	more, err := user.GetAdditionalGroups(h.GroupAdd, strings.NewReader(group))
+	extraGroups, err := user.GetAdditionalGroups(h.GroupAdd, strings.NewReader(group))
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find group …"
 	}
 
 	p.User = specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: h.Umask}
 	p.User.AdditionalGids = []uint32{p.User.GID} // Docker's: a group that a file shuts out cannot be left behind
-	for _, g := range append(u.Sgids, more...) {
+	for _, g := range append(u.Sgids, extraGroups...) {
 		if !slices.Contains(p.User.AdditionalGids, uint32(g)) {
 			p.User.AdditionalGids = append(p.User.AdditionalGids, uint32(g))
 		}
@@ -104,11 +104,11 @@ func environment(c *ledger.Container) []string {
 	return env
 }
 
-// readRootfs reads a file of a root file system that is not mounted, from the layers that it will be made of: no
+// readRootfsFile reads a file of a root file system that is not mounted, from the layers that it will be made of: no
 // mount, and no name in it leads out of its layer. "" if there is no such file.
-func readRootfs(layers []string, name string) (string, error) {
+func readRootfsFile(layers []string, name string) (string, error) {
 	for _, dir := range layers {
-		text, found, err := readLayer(dir, name)
+		text, found, err := readLayerFile(dir, name)
 		if err != nil || found {
 			return text, err
 		}
@@ -116,8 +116,8 @@ func readRootfs(layers []string, name string) (string, error) {
 	return "", nil
 }
 
-// readLayer reads a file of one layer. found is also true if the layer hides the file of those below.
-func readLayer(dir, name string) (text string, found bool, err error) {
+// readLayerFile reads a file of one layer. found is also true if the layer hides the file of those below.
+func readLayerFile(dir, name string) (text string, found bool, err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return "", false, err

@@ -30,8 +30,8 @@ const unconfined = "unconfined"
 // Docker's name, since both load the same.
 const defaultAppArmor = "docker-default"
 
-// largestProfile bounds a seccomp profile, in bytes; Docker's default has 16 KiB.
-const largestProfile = 1 << 20
+// maxSeccompProfileSize bounds a seccomp profile, in bytes; Docker's default has 16 KiB.
+const maxSeccompProfileSize = 1 << 20
 
 // defaultCaps are Docker's, without the prefix CAP_.
 func defaultCaps() []string {
@@ -39,18 +39,18 @@ func defaultCaps() []string {
 		"NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"}
 }
 
-// security is what --security-opt says.
-type security struct {
+// securityOptions is what --security-opt says.
+type securityOptions struct {
 	noNewPrivileges bool
 	seccomp         string // "", unconfined, "builtin" or a profile in JSON
 	apparmor        string // "", unconfined or the name of a loaded profile
 	writableCgroups *bool
 }
 
-// securityOptions reads --security-opt. What this host cannot give is refused rather than left out.
-func (host *Host) securityOptions(h *container.HostConfig) (security, error) {
-	var o security
-	bad := func(format string, args ...any) (security, error) {
+// parseSecurityOptions reads --security-opt. What this host cannot give is refused rather than left out.
+func (host *Host) parseSecurityOptions(h *container.HostConfig) (securityOptions, error) {
+	var o securityOptions
+	invalid := func(format string, args ...any) (securityOptions, error) {
 		return o, ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
 	for _, opt := range h.SecurityOpt {
@@ -73,14 +73,14 @@ func (host *Host) securityOptions(h *container.HostConfig) (security, error) {
 
 		key, value, ok := strings.Cut(opt, sep)
 		if !ok {
-			return bad("invalid --security-opt 1: %q", opt)
+			return invalid("invalid --security-opt 1: %q", opt)
 		}
 
 		switch key {
 		case "no-new-privileges", "writable-cgroups":
 			yes, err := strconv.ParseBool(value)
 			if err != nil {
-				return bad("invalid --security-opt 2: %q", opt)
+				return invalid("invalid --security-opt 2: %q", opt)
 			}
 
 			if key == "writable-cgroups" {
@@ -97,17 +97,17 @@ func (host *Host) securityOptions(h *container.HostConfig) (security, error) {
 				return o, ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: SELinux labels: %q", opt)
 			}
 		default:
-			return bad("invalid --security-opt 2: %q", opt)
+			return invalid("invalid --security-opt 2: %q", opt)
 		}
 	}
 
 	if o.apparmor != "" && o.apparmor != unconfined && !host.apparmor {
-		return bad("AppArmor is not enabled in your kernel, cannot use the AppArmor profile %q", o.apparmor)
+		return invalid("AppArmor is not enabled in your kernel, cannot use the AppArmor profile %q", o.apparmor)
 	}
 
-	if o.custom() {
+	if o.hasCustomSeccomp() {
 		if !host.seccomp {
-			return bad("seccomp is not enabled in your kernel, cannot run a custom seccomp profile")
+			return invalid("seccomp is not enabled in your kernel, cannot run a custom seccomp profile")
 		}
 		if _, err := loadSeccomp(o.seccomp, &specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{}}}); err != nil {
 			return o, err
@@ -117,16 +117,16 @@ func (host *Host) securityOptions(h *container.HostConfig) (security, error) {
 	return o, nil
 }
 
-// custom says whether the seccomp profile is the user's own.
-func (o *security) custom() bool {
+// hasCustomSeccomp says whether the seccomp profile is the user's own.
+func (o *securityOptions) hasCustomSeccomp() bool {
 	return o.seccomp != "" && o.seccomp != unconfined && o.seccomp != "builtin"
 }
 
 // loadSeccomp makes the filter for s of a profile in Docker's format, whose rules depend on the architecture, the
 // kernel and s's capabilities.
 func loadSeccomp(profile string, s *specs.Spec) (*specs.LinuxSeccomp, error) {
-	if len(profile) > largestProfile {
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Decoding seccomp profile failed: it is larger than %d bytes", largestProfile)
+	if len(profile) > maxSeccompProfileSize {
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Decoding seccomp profile failed: it is larger than %d bytes", maxSeccompProfileSize)
 	}
 
 	// The library trusts that no rule is null.
@@ -149,9 +149,9 @@ func loadSeccomp(profile string, s *specs.Spec) (*specs.LinuxSeccomp, error) {
 	return f, nil
 }
 
-// privileges sets capabilities, devices, and the filters of seccomp and AppArmor, in this order: seccomp's depends on
+// applyPrivileges sets capabilities, devices, and the filters of seccomp and AppArmor, in this order: seccomp's depends on
 // the capabilities.
-func (b *Builder) privileges(ctx context.Context, h *container.HostConfig, opts Options, s *specs.Spec) (err error) {
+func (b *Builder) applyPrivileges(ctx context.Context, h *container.HostConfig, opts Options, s *specs.Spec) (err error) {
 	caps := opts.capabilities
 	s.Process.Capabilities = &specs.LinuxCapabilities{Bounding: caps}
 	if s.Process.User.UID == 0 {
@@ -183,7 +183,7 @@ func (b *Builder) privileges(ctx context.Context, h *container.HostConfig, opts 
 	s.Process.NoNewPrivileges = o.noNewPrivileges
 	switch {
 	case o.seccomp == unconfined, !b.Host.seccomp:
-	case o.custom():
+	case o.hasCustomSeccomp():
 		s.Linux.Seccomp, err = loadSeccomp(o.seccomp, s)
 	case !h.Privileged:
 		s.Linux.Seccomp, err = seccomp.GetDefaultProfile(s)
@@ -222,7 +222,7 @@ func (host *Host) LoadDefaultAppArmor() (string, error) {
 // AppArmorProfile returns the profile of a container with these settings. It returns "" if the host has no AppArmor
 // or rejects the security options.
 func (host *Host) AppArmorProfile(h *container.HostConfig) string {
-	o, err := host.securityOptions(h)
+	o, err := host.parseSecurityOptions(h)
 	if err != nil {
 		return ""
 	}
@@ -231,7 +231,7 @@ func (host *Host) AppArmorProfile(h *container.HostConfig) string {
 }
 
 // selectAppArmorProfile is the profile of a container's processes, "" where the kernel has no AppArmor.
-func (host *Host) selectAppArmorProfile(h *container.HostConfig, o security) string {
+func (host *Host) selectAppArmorProfile(h *container.HostConfig, o securityOptions) string {
 	switch {
 	case !host.apparmor:
 		return ""
@@ -244,8 +244,8 @@ func (host *Host) selectAppArmorProfile(h *container.HostConfig, o security) str
 	return defaultAppArmor
 }
 
-// capabilities are those of the container's first process, with the prefix CAP_.
-func capabilities(h *container.HostConfig) ([]string, error) {
+// resolveCapabilities are those of the container's first process, with the prefix CAP_.
+func resolveCapabilities(h *container.HostConfig) ([]string, error) {
 	all := cap.Known()
 	if current, err := cap.Current(); err == nil {
 		all = current
@@ -256,17 +256,17 @@ func capabilities(h *container.HostConfig) ([]string, error) {
 		caps[i] = "CAP_" + caps[i]
 	}
 
-	add, addAll, err := normalCaps(all, h.CapAdd)
+	add, addAll, err := normalizeCaps(all, h.CapAdd)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid CapAdd: %s", err)
 	}
 
-	drop, dropAll, err := normalCaps(all, h.CapDrop)
+	drop, dropAll, err := normalizeCaps(all, h.CapDrop)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid CapDrop: %s", err)
 	}
 
-	dropped := func(k string) bool { return slices.Contains(drop, k) }
+	dropped := func(name string) bool { return slices.Contains(drop, name) }
 	switch {
 	case h.Privileged:
 		return slices.Clone(all), nil
@@ -281,41 +281,41 @@ func capabilities(h *container.HostConfig) ([]string, error) {
 	return slices.Compact(caps), nil
 }
 
-// normalCaps is a list of capabilities in the kernel's spelling, and whether ALL is among them.
-func normalCaps(available, list []string) (out []string, all bool, err error) {
-	for _, k := range list {
-		k = strings.ToUpper(k)
-		if k == "ALL" {
+// normalizeCaps is a list of capabilities in the kernel's spelling, and whether ALL is among them.
+func normalizeCaps(available, list []string) (out []string, all bool, err error) {
+	for _, name := range list {
+		name = strings.ToUpper(name)
+		if name == "ALL" {
 			all = true
 			continue
 		}
 
-		if !strings.HasPrefix(k, "CAP_") {
-			k = "CAP_" + k
+		if !strings.HasPrefix(name, "CAP_") {
+			name = "CAP_" + name
 		}
 
 		switch {
-		case !slices.Contains(cap.Known(), k):
-			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument, "unknown capability: %q", k)
-		case !slices.Contains(available, k):
-			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument, "capability not supported by your kernel or not available in the current environment: %q", k)
+		case !slices.Contains(cap.Known(), name):
+			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument, "unknown capability: %q", name)
+		case !slices.Contains(available, name):
+			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument, "capability not supported by your kernel or not available in the current environment: %q", name)
 		}
 
-		out = append(out, k)
+		out = append(out, name)
 	}
 
 	return out, all, nil
 }
 
 // probeSecurity asks the kernel for what confines containers.
-func (h *Host) probeSecurity() {
-	h.apparmor = ctrapparmor.HostSupports()
+func (host *Host) probeSecurity() {
+	host.apparmor = ctrapparmor.HostSupports()
 	_, err := os.Stat("/proc/sys/kernel/seccomp/actions_avail")
-	h.seccomp = err == nil
+	host.seccomp = err == nil
 }
 
 // SecurityFeatures are what confines containers on this host, as `info` names it. seccomp is the daemon's own profile, or "".
-func SecurityFeatures(seccomp string) []string {
+func SecurityFeatures(seccompProfile string) []string {
 	var h Host
 	h.probeSecurity()
 	var out []string
@@ -324,7 +324,7 @@ func SecurityFeatures(seccomp string) []string {
 	}
 
 	if h.seccomp {
-		out = append(out, "name=seccomp,profile="+cmp.Or(seccomp, "builtin"))
+		out = append(out, "name=seccomp,profile="+cmp.Or(seccompProfile, "builtin"))
 	}
 
 	if cgroups.Mode() == cgroups.Unified {

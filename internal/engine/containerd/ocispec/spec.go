@@ -48,20 +48,20 @@ type Paths struct {
 type Options struct {
 	capabilities []string
 	deviceRules  []specs.LinuxDeviceCgroup
-	security     security
+	security     securityOptions
 }
 
 // ParseOptions parses h. It rejects malformed values and security features that the host lacks.
 func (host *Host) ParseOptions(h *container.HostConfig) (Options, error) {
-	caps, err := capabilities(h)
+	caps, err := resolveCapabilities(h)
 	if err != nil {
 		return Options{}, err
 	}
-	if err := checkDevices(h); err != nil {
+	if err := checkDeviceModes(h); err != nil {
 		return Options{}, err
 	}
 
-	rules, err := deviceRules(h.DeviceCgroupRules)
+	rules, err := parseDeviceRules(h.DeviceCgroupRules)
 	if err != nil {
 		return Options{}, err
 	}
@@ -69,7 +69,7 @@ func (host *Host) ParseOptions(h *container.HostConfig) (Options, error) {
 		return Options{}, err
 	}
 
-	security, err := host.securityOptions(h)
+	security, err := host.parseSecurityOptions(h)
 	if err != nil {
 		return Options{}, err
 	}
@@ -80,7 +80,7 @@ func (host *Host) ParseOptions(h *container.HostConfig) (Options, error) {
 // Build returns the OCI spec of c, whose network and files must be ready. opts must come from c's HostConfig.
 func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, paths Paths) (*specs.Spec, error) {
 	h := c.HostConfig
-	namespaces, err := b.namespaces(c)
+	namespaces, err := b.buildNamespaces(c)
 	if err != nil {
 		return nil, err
 	}
@@ -109,10 +109,10 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 		s.Hostname, s.Domainname = "", ""
 	}
 
-	if s.Process, err = b.process(c, paths.Layers); err != nil {
+	if s.Process, err = b.buildProcess(c, paths.Layers); err != nil {
 		return nil, err
 	}
-	if s.Mounts, err = b.mounts(c, paths); err != nil {
+	if s.Mounts, err = b.buildMounts(c, paths); err != nil {
 		return nil, err
 	}
 	if s.Linux.RootfsPropagation, err = rootPropagation(c); err != nil {
@@ -135,10 +135,10 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 		}
 	}
 
-	if err := b.privileges(ctx, h, opts, s); err != nil {
+	if err := b.applyPrivileges(ctx, h, opts, s); err != nil {
 		return nil, err
 	}
-	if err := b.requestDevices(h, s); err != nil {
+	if err := b.injectCDIDevices(h, s); err != nil {
 		return nil, err
 	}
 

@@ -25,8 +25,8 @@ func IdentityOf(f *os.File) (Identity, error) {
 	return Identity(fmt.Sprintf("%d:%d:%d:%d.%d", st.Dev_major, st.Dev_minor, st.Ino, st.Btime.Sec, st.Btime.Nsec)), nil
 }
 
-// compress replaces a log file by its compressed form, whose header has its identity. Should it fail, the file stays.
-func compress(path string) (err error) {
+// compressFile replaces a log file by its compressed form, whose header has its identity. Should it fail, the file stays.
+func compressFile(path string) (err error) {
 	from, err := os.Open(path)
 	if err != nil {
 		return err

@@ -37,7 +37,7 @@ func appendEntry(b, line []byte, stream string, attrs json.RawMessage, at time.T
 func appendString(b, s []byte) []byte {
 	const hex = "0123456789abcdef"
 	b = append(b, '"')
-	done := 0 // of s
+	copied := 0 // of s
 	for i := 0; i < len(s); {
 		c := s[i]
 		if c >= ' ' && c != '"' && c != '\\' && c < utf8.RuneSelf {
@@ -54,7 +54,7 @@ func appendString(b, s []byte) []byte {
 			}
 		}
 
-		b = append(b, s[done:i]...)
+		b = append(b, s[copied:i]...)
 		switch {
 		case c >= utf8.RuneSelf:
 			b = append(b, `\ufffd`...)
@@ -71,8 +71,8 @@ func appendString(b, s []byte) []byte {
 		}
 
 		i += size
-		done = i
+		copied = i
 	}
 
-	return append(append(b, s[done:]...), '"')
+	return append(append(b, s[copied:]...), '"')
 }

@@ -18,7 +18,7 @@ const (
 	FrameHello  = 5 // to the daemon, first of all: the time, since when output is sent
 )
 
-const frameHead = 8
+const frameHeaderSize = 8
 
 // MaxFrame is how many bytes a frame holds at most.
 const MaxFrame = 64 << 10
@@ -32,7 +32,7 @@ func AppendFrame(to []byte, kind byte, data []byte) []byte {
 
 // ReadFrame reads one frame into buf, of [MaxFrame] bytes. The error is io.EOF if there is no more.
 func ReadFrame(r io.Reader, buf []byte) (kind byte, data []byte, err error) {
-	var head [frameHead]byte
+	var head [frameHeaderSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return 0, nil, err
 	}

@@ -25,8 +25,8 @@ type LogWriter struct {
 	size int64
 
 	compressing sync.WaitGroup // at most one: the newest of the files that are not written any more
-	ahead       *Queue         // what waits for the disk; nil: the container does
-	behind      chan struct{}  // closed when ahead has come to its end
+	pending     *Queue         // what waits for the disk; nil: the container does
+	flushed     chan struct{}  // closed when ahead has come to its end
 }
 
 // OpenLog opens t's log for appending and makes its folder if need be.
@@ -41,10 +41,10 @@ func OpenLog(t Target) (*LogWriter, error) {
 	}
 
 	if t.Buffer > 0 {
-		w.ahead, w.behind = NewQueue(), make(chan struct{})
+		w.pending, w.flushed = NewQueue(), make(chan struct{})
 		go func() {
-			defer close(w.behind)
-			for b, more := w.ahead.Pop(); more; b, more = w.ahead.Pop() {
+			defer close(w.flushed)
+			for b, more := w.pending.Pop(); more; b, more = w.pending.Pop() {
 				_ = w.write(b) // a line that the disk does not take is dropped, as one that came too early
 			}
 		}()
@@ -55,9 +55,9 @@ func OpenLog(t Target) (*LogWriter, error) {
 
 // Close writes what waits, and closes the file.
 func (w *LogWriter) Close() error {
-	if w.ahead != nil {
-		w.ahead.Finish()
-		<-w.behind
+	if w.pending != nil {
+		w.pending.Finish()
+		<-w.flushed
 	}
 
 	w.compressing.Wait()
@@ -76,11 +76,11 @@ func (w *LogWriter) Close() error {
 // would block on its own output. What could not be written is lost and the first error is returned at the end.
 func (w *LogWriter) Copy(stream string, r io.Reader) error {
 	var (
-		br    = bufio.NewReaderSize(r, maxChunk)
-		out   []byte
-		line  = make([]byte, 0, maxChunk)
-		batch = 4 * maxChunk
-		first error
+		br       = bufio.NewReaderSize(r, maxChunk)
+		out      []byte
+		line     = make([]byte, 0, maxChunk)
+		batch    = 4 * maxChunk
+		firstErr error
 	)
 	if s := w.target.MaxSize; s > 0 && s < int64(batch) {
 		batch = int(s)
@@ -91,10 +91,10 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 			return
 		}
 
-		if w.ahead != nil {
-			w.ahead.Offer(bytes.Clone(out), w.target.Buffer)
-		} else if err := w.write(out); err != nil && first == nil {
-			first = err
+		if w.pending != nil {
+			w.pending.Offer(bytes.Clone(out), w.target.Buffer)
+		} else if err := w.write(out); err != nil && firstErr == nil {
+			firstErr = err
 		}
 
 		out = out[:0]
@@ -122,7 +122,7 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 				err = nil
 			}
 
-			return errors.Join(first, err)
+			return errors.Join(firstErr, err)
 		}
 	}
 }
@@ -196,7 +196,7 @@ func (w *LogWriter) rotate() error {
 	// A file is on its way from its plain to its compressed form, and is not to be renamed in between.
 	w.compressing.Wait()
 	for i := last; i > 0; i-- {
-		if err := move(name(i-1), name(i)); err != nil {
+		if err := renameLog(name(i-1), name(i)); err != nil {
 			return err
 		}
 	}
@@ -208,14 +208,14 @@ func (w *LogWriter) rotate() error {
 	}
 
 	if w.target.Compress {
-		w.compressing.Go(func() { _ = compress(name(1)) }) // a file that cannot be compressed stays as it is
+		w.compressing.Go(func() { _ = compressFile(name(1)) }) // a file that cannot be compressed stays as it is
 	}
 
 	return old.Close()
 }
 
-// move renames a log file, which may be compressed or not be there, over another one.
-func move(from, to string) error {
+// renameLog renames a log file, which may be compressed or not be there, over another one.
+func renameLog(from, to string) error {
 	for _, form := range []struct{ own, other string }{{"", Compressed}, {Compressed, ""}} {
 		err := os.Rename(from+form.own, to+form.own)
 		if errors.Is(err, os.ErrNotExist) {

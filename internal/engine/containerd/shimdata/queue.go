@@ -2,19 +2,19 @@ package shimdata
 
 import "sync"
 
-// Ahead is how many bytes a container may have written that an attached client has not taken, on each side of the
+// maxQueuedBytes is how many bytes a container may have written that an attached client has not taken, on each side of the
 // socket, before it waits for the client. Docker's daemon lets it write as far ahead.
-const Ahead = 1 << 20
+const maxQueuedBytes = 1 << 20
 
 // Queue holds output for a client that is slower than the container. It is safe for concurrent use.
 type Queue struct {
-	mu       sync.Mutex
-	changed  sync.Cond
-	items    [][]byte
-	size     int
-	rushed   bool
-	finished bool
-	dropped  bool
+	mu        sync.Mutex
+	changed   sync.Cond
+	items     [][]byte
+	size      int
+	unbounded bool
+	finished  bool
+	dropped   bool
 }
 
 // NewQueue returns an empty one.
@@ -24,11 +24,11 @@ func NewQueue() *Queue {
 	return q
 }
 
-// Push appends b, which it keeps, and waits before that while [Ahead] bytes are held. It says whether b was taken.
+// Push appends b, which it keeps, and waits before that while [maxQueuedBytes] bytes are held. It says whether b was taken.
 func (q *Queue) Push(b []byte) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for q.size >= Ahead && !q.rushed && !q.finished && !q.dropped {
+	for q.size >= maxQueuedBytes && !q.unbounded && !q.finished && !q.dropped {
 		q.changed.Wait()
 	}
 
@@ -76,17 +76,17 @@ func (q *Queue) Pop() (b []byte, more bool) {
 }
 
 // Rush lets Push wait no more: the container has ended, so that what is still to come is little.
-func (q *Queue) Rush() { q.set(&q.rushed) }
+func (q *Queue) Rush() { q.setFlag(&q.unbounded) }
 
 // Finish says that nothing more is pushed. What is held can still be popped.
-func (q *Queue) Finish() { q.set(&q.finished) }
+func (q *Queue) Finish() { q.setFlag(&q.finished) }
 
 // Drop throws away what is held and ends Push and Pop.
-func (q *Queue) Drop() { q.set(&q.dropped) }
+func (q *Queue) Drop() { q.setFlag(&q.dropped) }
 
-func (q *Queue) set(what *bool) {
+func (q *Queue) setFlag(flag *bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	*what = true
+	*flag = true
 	q.changed.Broadcast()
 }

@@ -8,7 +8,7 @@ import (
 func TestQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := NewQueue()
-		half := make([]byte, Ahead/2)
+		half := make([]byte, maxQueuedBytes/2)
 		pushed := 0
 		go func() {
 			for q.Push(half) {

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// Scheme is the scheme of a stdout URL that our shim takes itself.
-const Scheme = "jsonlog"
+// urlScheme is the scheme of a stdout URL that our shim takes itself.
+const urlScheme = "jsonlog"
 
 // Target says where the shim of one container writes.
 type Target struct {
@@ -63,13 +63,13 @@ func (t Target) URL() string {
 		q.Set("attrs", string(t.Attrs))
 	}
 
-	return (&url.URL{Scheme: Scheme, Path: t.Log, RawQuery: q.Encode()}).String()
+	return (&url.URL{Scheme: urlScheme, Path: t.Log, RawQuery: q.Encode()}).String()
 }
 
 // ParseTarget reads a stdout URL. ok is false if it is not one of ours.
 func ParseTarget(s string) (t Target, ok bool, err error) {
 	u, err := url.Parse(s)
-	if err != nil || u.Scheme != Scheme {
+	if err != nil || u.Scheme != urlScheme {
 		return Target{}, false, nil
 	}
 

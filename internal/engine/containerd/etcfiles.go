@@ -16,14 +16,14 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// writeFiles makes the container's /etc/hostname, /etc/hosts and /etc/resolv.conf.
-func (e *Engine) writeFiles(c *ledger.Container) error {
-	resolv, err := hostResolver("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
+// writeEtcFiles makes the container's /etc/hostname, /etc/hosts and /etc/resolv.conf.
+func (e *Engine) writeEtcFiles(c *ledger.Container) error {
+	resolv, err := readHostResolvConf("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
 	if err != nil {
 		return err
 	}
 
-	hosts, err := hostsFile(c, e.ledger.LinkedHosts(c))
+	hosts, err := renderHosts(c, e.ledger.LinkedHosts(c))
 	if err != nil {
 		return err
 	}
@@ -31,7 +31,7 @@ func (e *Engine) writeFiles(c *ledger.Container) error {
 	for name, text := range map[string][]byte{
 		"hostname":    []byte(c.Config.Hostname + "\n"),
 		"hosts":       hosts,
-		"resolv.conf": resolvConf(c, resolv),
+		"resolv.conf": renderResolvConf(c, resolv),
 	} {
 		// Not by renaming: a running container's mount would keep the old file.
 		if err := os.WriteFile(filepath.Join(c.Dir, name), text, 0o644); err != nil {
@@ -42,9 +42,9 @@ func (e *Engine) writeFiles(c *ledger.Container) error {
 	return nil
 }
 
-// hostResolver reads the host's resolver configuration. Where that names systemd's resolver on the loopback alone, which
+// readHostResolvConf reads the host's resolver configuration. Where that names systemd's resolver on the loopback alone, which
 // containers do not reach, it is the other file, in which systemd names the servers behind it.
-func hostResolver(path, systemd string) ([]byte, error) {
+func readHostResolvConf(path, systemd string) ([]byte, error) {
 	text, err := os.ReadFile(path)
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
@@ -58,16 +58,16 @@ func hostResolver(path, systemd string) ([]byte, error) {
 	}
 
 	if slices.Equal(servers, []string{"127.0.0.53"}) {
-		if behind, err := os.ReadFile(systemd); err == nil {
-			return behind, nil
+		if upstream, err := os.ReadFile(systemd); err == nil {
+			return upstream, nil
 		}
 	}
 
 	return text, nil
 }
 
-// relink writes the address of a container that has started into /etc/hosts of those that have links to it.
-func (e *Engine) relink(ctx context.Context, id string) {
+// updateLinkedHosts writes the address of a container that has started into /etc/hosts of those that have links to it.
+func (e *Engine) updateLinkedHosts(ctx context.Context, id string) {
 	for _, c := range e.ledger.LinkedTo(id) {
 		c, unlock, err := e.ledger.Lock(ctx, c.ID)
 		if err != nil {
@@ -75,7 +75,7 @@ func (e *Engine) relink(ctx context.Context, id string) {
 		}
 
 		if c.Running() {
-			if err := e.writeFiles(c); err != nil {
+			if err := e.writeEtcFiles(c); err != nil {
 				e.cfg.Log.Warn("cannot tell a container the new address of one that it has a link to", "container", c.ID, "error", err)
 			}
 		}
@@ -84,8 +84,8 @@ func (e *Engine) relink(ctx context.Context, id string) {
 	}
 }
 
-// hostsFile is a container's /etc/hosts; linked are further names by their addresses.
-func hostsFile(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, error) {
+// renderHosts is a container's /etc/hosts; linked are further names by their addresses.
+func renderHosts(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, error) {
 	var b bytes.Buffer
 	if c.HostConfig.NetworkMode.IsHost() {
 		own, err := os.ReadFile("/etc/hosts")
@@ -136,20 +136,20 @@ func hostsFile(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, err
 	return b.Bytes(), nil
 }
 
-// nameServer is where the network answers containers' questions for names, see engine.Sandbox.Names.
-const nameServer = "127.0.0.11"
+// embeddedDNSAddr is where the network answers containers' questions for names, see engine.Sandbox.Names.
+const embeddedDNSAddr = "127.0.0.11"
 
-// resolvConf is the host's resolver configuration, with what the container's settings replace. Servers on the host's
+// renderResolvConf is the host's resolver configuration, with what the container's settings replace. Servers on the host's
 // loopback cannot be reached from a network namespace of its own and are left out there. Where the network answers, it
 // is the only server, and asks the others itself.
-func resolvConf(c *ledger.Container, host []byte) []byte {
-	h, served := c.HostConfig, c.State.Sandbox.Names
+func renderResolvConf(c *ledger.Container, host []byte) []byte {
+	h, embeddedDNS := c.HostConfig, c.State.Sandbox.Names
 	var b bytes.Buffer
-	if served {
-		b.WriteString("nameserver " + nameServer + "\n")
+	if embeddedDNS {
+		b.WriteString("nameserver " + embeddedDNSAddr + "\n")
 	}
 
-	dots := slices.ContainsFunc(h.DNSOptions, setsDots)
+	hasNdots := slices.ContainsFunc(h.DNSOptions, isNdots)
 	for line := range strings.Lines(string(host)) {
 		f := strings.Fields(line)
 		if len(f) < 2 {
@@ -159,7 +159,7 @@ func resolvConf(c *ledger.Container, host []byte) []byte {
 		switch f[0] {
 		case "nameserver":
 			ip, err := netip.ParseAddr(f[1])
-			if served || len(h.DNS) > 0 || err != nil || ip.IsLoopback() && !h.NetworkMode.IsHost() {
+			if embeddedDNS || len(h.DNS) > 0 || err != nil || ip.IsLoopback() && !h.NetworkMode.IsHost() {
 				continue
 			}
 		case "search", "domain":
@@ -171,7 +171,7 @@ func resolvConf(c *ledger.Container, host []byte) []byte {
 				continue
 			}
 
-			dots = dots || slices.ContainsFunc(f[1:], setsDots)
+			hasNdots = hasNdots || slices.ContainsFunc(f[1:], isNdots)
 		default:
 			continue
 		}
@@ -180,7 +180,7 @@ func resolvConf(c *ledger.Container, host []byte) []byte {
 	}
 
 	for _, ip := range h.DNS {
-		if !served {
+		if !embeddedDNS {
 			fmt.Fprintf(&b, "nameserver %s\n", ip)
 		}
 	}
@@ -193,11 +193,11 @@ func resolvConf(c *ledger.Container, host []byte) []byte {
 		fmt.Fprintf(&b, "options %s\n", strings.Join(h.DNSOptions, " "))
 	}
 
-	if served && !dots { // a container's name has none
+	if embeddedDNS && !hasNdots { // a container's name has none
 		b.WriteString("options ndots:0\n")
 	}
 
 	return b.Bytes()
 }
 
-func setsDots(option string) bool { return strings.HasPrefix(option, "ndots:") }
+func isNdots(option string) bool { return strings.HasPrefix(option, "ndots:") }

@@ -14,10 +14,10 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// TestRacingTheEnd: whatever is asked of a container in the moment in which it ends is done, or refused because it has ended.
-func TestRacingTheEnd(t *testing.T) {
-	l := real(t)
-	ctx, e := t.Context(), l.engine
+// TestCallsRacingWithExit: whatever is asked of a container in the moment in which it ends is done, or refused because it has ended.
+func TestCallsRacingWithExit(t *testing.T) {
+	fx := sharedFixture(t)
+	ctx, e := t.Context(), fx.engine
 	run := func(id string, command ...string) error {
 		x, err := e.CreateExec(ctx, id, container.ExecCreateRequest{Cmd: command})
 		if err != nil {
@@ -100,9 +100,9 @@ func TestRacingTheEnd(t *testing.T) {
 
 // TestCutOffStart: control groups that runc had made when a start was cut off go with the container.
 func TestCutOffStart(t *testing.T) {
-	l := real(t)
-	l.leaksNothing(t)
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
+	id, _, err := fx.engine.Create(t.Context(), engine.Spec{
 		Config:     &container.Config{Image: "busybox:test"},
 		HostConfig: &container.HostConfig{NetworkMode: "none"},
 	})
@@ -115,11 +115,11 @@ func TestCutOffStart(t *testing.T) {
 		root = "/sys/fs/cgroup"
 	}
 
-	if err := os.MkdirAll(filepath.Join(root, cgroupParent(l.dir), id), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(root, cgroupParent(fx.dir), id), 0o755); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := l.engine.Purge(t.Context(), id, true); err != nil {
+	if err := fx.engine.Purge(t.Context(), id, true); err != nil {
 		t.Fatal(err)
 	}
 }

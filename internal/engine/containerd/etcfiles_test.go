@@ -32,7 +32,7 @@ func TestHostResolver(t *testing.T) {
 		{write("no systemd", "nameserver 127.0.0.53\n"), nothing, "nameserver 127.0.0.53\n"},
 		{nothing, behind, ""},
 	} {
-		if got, err := hostResolver(test.path, test.systemd); err != nil || string(got) != test.want {
+		if got, err := readHostResolvConf(test.path, test.systemd); err != nil || string(got) != test.want {
 			t.Errorf("%s: %q, %v; want %q", test.path, got, err, test.want)
 		}
 	}
@@ -57,7 +57,7 @@ func TestResolvConf(t *testing.T) {
 		}, true, "nameserver 127.0.0.11\noptions ndots:3\n"},
 	} {
 		c := &ledger.Container{HostConfig: &test.h, State: ledger.State{Sandbox: engine.Sandbox{Names: test.names}}}
-		if got := string(resolvConf(c, []byte(host))); got != test.want {
+		if got := string(renderResolvConf(c, []byte(host))); got != test.want {
 			t.Errorf("%s: %q; want %q", test.name, got, test.want)
 		}
 	}
@@ -67,7 +67,7 @@ func FuzzResolvConf(f *testing.F) {
 	f.Add("nameserver 127.0.0.53\nnameserver 10.0.0.1\nsearch a b\noptions x\n# c\n")
 	f.Fuzz(func(t *testing.T, s string) {
 		c := &ledger.Container{HostConfig: &container.HostConfig{NetworkMode: "bridge"}}
-		if out := string(resolvConf(c, []byte(s))); strings.Contains(out, "nameserver 127.") {
+		if out := string(renderResolvConf(c, []byte(s))); strings.Contains(out, "nameserver 127.") {
 			t.Errorf("%q became %q", s, out)
 		}
 	})

@@ -19,20 +19,20 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// policed are containers by name, with their restart policies.
-func policed() map[string]string {
+// restartPolicies are containers by name, with their restart policies.
+func restartPolicies() map[string]string {
 	return map[string]string{"always": "always", "halted-always": "always", "unless": "unless-stopped",
 		"halted-unless": "unless-stopped", "failing": "on-failure", "plain": "no"}
 }
 
-// policySurvivor is a daemon with containers of every restart policy, two of which a user stopped.
-func policySurvivor(mode string) {
+// runPolicyDaemon is a daemon with containers of every restart policy, two of which a user stopped.
+func runPolicyDaemon(mode string) {
 	ctx := context.Background()
 	e := must(Open(ctx, testConfig(os.Getenv("SHOAL_ENGINE_TEST_DIR"))))
 	go func() { must(0, e.Run(ctx)) }()
 	if mode == "policy-first" {
 		must(e.Load(ctx, dockerArchive("busybox:test", must(busybox("survivor")))))
-		for name, policy := range policed() {
+		for name, policy := range restartPolicies() {
 			must(0, func() error {
 				id, _, err := e.Create(ctx, engine.Spec{
 					Name: name,
@@ -58,7 +58,7 @@ func policySurvivor(mode string) {
 
 	state := map[string]string{}
 	is := func() bool {
-		for name := range policed() {
+		for name := range restartPolicies() {
 			i := must(e.Inspect(ctx, name))
 			state[name] = string(i.State.Status)
 			if i.State.Running {
@@ -83,14 +83,14 @@ func policySurvivor(mode string) {
 // TestPolicies kills the daemon, lets containers die meanwhile, and then "reboots": nothing runs and nothing is left
 // of what a reboot takes.
 func TestPolicies(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	dir, err := os.MkdirTemp("/tmp", "shoalt-p-")
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	t.Cleanup(func() { cleanUp(dir) })
-	if err := os.Link(filepath.Join(l.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
+	if err := os.Link(filepath.Join(fx.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -154,7 +154,7 @@ func TestPolicies(t *testing.T) {
 	}
 
 	kill()
-	endAll(dir)
+	killAndUnmount(dir)
 	if err := os.RemoveAll(filepath.Join(dir, "st")); err != nil {
 		t.Fatal(err)
 	}

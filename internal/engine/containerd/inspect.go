@@ -34,7 +34,7 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 
 // List implements engine.Containers.
 func (e *Engine) List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error) {
-	ctx = e.scope(ctx)
+	ctx = e.withNamespace(ctx)
 	list, err := e.ledger.List(o, func(ref string) []string {
 		img, err := e.images.Find(ctx, ref, nil)
 		if err != nil {

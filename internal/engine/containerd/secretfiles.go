@@ -17,22 +17,22 @@ import (
 // The files that are given for a container (secrets, configs) are in a tmpfs of its own, STATE/f/ID, one a number. The
 // container has a mount of each. Nothing of them is in the container's record but their targets.
 
-func (e *Engine) filesRoot() string         { return filepath.Join(e.cfg.State, "f") }
-func (e *Engine) filesDir(id string) string { return filepath.Join(e.filesRoot(), id) }
-func (e *Engine) filePath(id string, i int) string {
-	return filepath.Join(e.filesDir(id), strconv.Itoa(i))
+func (e *Engine) secretsRoot() string         { return filepath.Join(e.cfg.State, "f") }
+func (e *Engine) secretsDir(id string) string { return filepath.Join(e.secretsRoot(), id) }
+func (e *Engine) secretPath(id string, i int) string {
+	return filepath.Join(e.secretsDir(id), strconv.Itoa(i))
 }
 
 // fileOverhead is what a tmpfs needs for a file beside its bytes, rounded up to pages: two.
 const fileOverhead = 8 << 10
 
-// placeFiles makes the container's tmpfs and writes the files into it.
-func (e *Engine) placeFiles(c *ledger.Container, files []engine.File) error {
+// writeSecrets makes the container's tmpfs and writes the files into it.
+func (e *Engine) writeSecrets(c *ledger.Container, files []engine.File) error {
 	if len(files) == 0 {
 		return nil
 	}
 
-	dir := e.filesDir(c.ID)
+	dir := e.secretsDir(c.ID)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (e *Engine) placeFiles(c *ledger.Container, files []engine.File) error {
 	}
 
 	for i, f := range files {
-		path := e.filePath(c.ID, i)
+		path := e.secretPath(c.ID, i)
 		err := os.WriteFile(path, f.Data, 0o600)
 		if err == nil {
 			err = os.Chown(path, f.UID, f.GID)
@@ -71,29 +71,29 @@ func (e *Engine) placeFiles(c *ledger.Container, files []engine.File) error {
 	return nil
 }
 
-// checkFiles refuses to start a container whose files are gone.
-func (e *Engine) checkFiles(c *ledger.Container) error {
+// checkSecrets refuses to start a container whose files are gone.
+func (e *Engine) checkSecrets(c *ledger.Container) error {
 	for i := range c.Files {
-		if _, err := os.Lstat(e.filePath(c.ID, i)); err != nil {
+		if _, err := os.Lstat(e.secretPath(c.ID, i)); err != nil {
 			return ledger.FilesGone(c)
 		}
 	}
 	return nil
 }
 
-// dropFiles removes the container's tmpfs. Its files are emptied before: what a mount that is kept elsewhere still holds
+// removeSecrets removes the container's tmpfs. Its files are emptied before: what a mount that is kept elsewhere still holds
 // is no secret any more.
-func (e *Engine) dropFiles(c *ledger.Container) {
+func (e *Engine) removeSecrets(c *ledger.Container) {
 	if len(c.Files) == 0 {
 		return
 	}
-	if err := e.dropFilesOf(c.ID); err != nil {
+	if err := e.wipeSecretsDir(c.ID); err != nil {
 		e.cfg.Log.Warn("cannot remove the files that were given for a container", "container", c.ID, "error", err)
 	}
 }
 
-func (e *Engine) dropFilesOf(id string) error {
-	dir := e.filesDir(id)
+func (e *Engine) wipeSecretsDir(id string) error {
+	dir := e.secretsDir(id)
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -111,16 +111,16 @@ func (e *Engine) dropFilesOf(id string) error {
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// sweepFiles removes the files of containers that are not there any more: a daemon died between the two.
-func (e *Engine) sweepFiles(known map[string]bool) error {
-	list, err := os.ReadDir(e.filesRoot())
+// removeOrphanedSecrets removes the files of containers that are not there any more: a daemon died between the two.
+func (e *Engine) removeOrphanedSecrets(known map[string]bool) error {
+	list, err := os.ReadDir(e.secretsRoot())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 
 	for _, d := range list {
 		if !known[d.Name()] {
-			err = errors.Join(err, e.dropFilesOf(d.Name()))
+			err = errors.Join(err, e.wipeSecretsDir(d.Name()))
 		}
 	}
 

@@ -5,28 +5,28 @@ import (
 	"time"
 )
 
-// collectDelay is how long garbage waits, so that one collection serves many removals.
-const collectDelay = 500 * time.Millisecond
+// gcDelay is how long garbage waits, so that one collection serves many removals.
+const gcDelay = 500 * time.Millisecond
 
-// litter says that there is something to collect soon.
-func (e *Engine) litter() {
+// scheduleGC says that there is something to collect soon.
+func (e *Engine) scheduleGC() {
 	select {
-	case e.garbage <- struct{}{}:
+	case e.gcDue <- struct{}{}:
 	default: // a collection is due already
 	}
 }
 
-// collectGarbage collects after removals, until ctx ends. containerd's own scheduler cannot be left to it: it drops
+// runGC collects after removals, until ctx ends. containerd's own scheduler cannot be left to it: it drops
 // what is removed while a collection deletes files, and then waits for the next removal of something else.
-func (e *Engine) collectGarbage(ctx context.Context) {
+func (e *Engine) runGC(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-e.garbage:
+		case <-e.gcDue:
 		}
 
-		wait := time.NewTimer(collectDelay)
+		wait := time.NewTimer(gcDelay)
 		select {
 		case <-ctx.Done():
 			wait.Stop()

@@ -25,7 +25,7 @@ func logConfig(driver string, opts ...string) container.HostConfig {
 
 // A container's log is turned over, and compressed, and a follower misses nothing that a turn took away.
 func TestLogRotation(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	for name, h := range map[string]container.HostConfig{
 		"json-file":  logConfig("json-file", "max-size=8k", "max-file=20"),
 		"compressed": logConfig("json-file", "max-size=8k", "max-file=20", "compress=true"),
@@ -33,17 +33,17 @@ func TestLogRotation(t *testing.T) {
 		"ahead":      logConfig("local", "max-size=8k", "max-file=20", "mode=non-blocking"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			id := l.made(t, engine.Spec{
+			id := fx.create(t, engine.Spec{
 				Config:     &container.Config{Cmd: []string{"sh", "-c", "i=0; while [ $i -lt 400 ]; do echo line $i; i=$((i+1)); done; echo -n unfinished"}},
 				HostConfig: &h,
 			})
-			if err := l.engine.Start(t.Context(), id); err != nil {
+			if err := fx.engine.Start(t.Context(), id); err != nil {
 				t.Fatal(err)
 			}
 
 			for _, follow := range []bool{true, false} {
 				n := 0
-				err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+				err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
 					Stdout: true,
 					Follow: follow,
 					Tail:   -1,
@@ -66,7 +66,7 @@ func TestLogRotation(t *testing.T) {
 			}
 
 			var tail []string
-			err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+			err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
 				Stdout: true,
 				Tail:   300,
 			}, func(line engine.LogLine) error {
@@ -77,7 +77,7 @@ func TestLogRotation(t *testing.T) {
 				t.Errorf("the tail has %d lines, %v", len(tail), err)
 			}
 
-			files, err := filepath.Glob(filepath.Join(l.dir, "root", "containers", id, "*log*"))
+			files, err := filepath.Glob(filepath.Join(fx.dir, "root", "containers", id, "*log*"))
 			if err != nil || len(files) < 3 {
 				t.Errorf("log files %q, %v; want several", files, err)
 			}
@@ -98,16 +98,16 @@ func TestLogRotation(t *testing.T) {
 // A line may be as long as a container likes, and what it writes need not be text, which json-file is: as with Docker, a byte
 // that is none is replaced.
 func TestLogOfAnyBytes(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	h := logConfig("json-file")
 	script := `head -c 65535 /dev/zero | tr '\000' x; echo; printf '\377a\000\376b\n'; echo end`
-	id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", script}}, HostConfig: &h})
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", script}}, HostConfig: &h})
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
 	var got strings.Builder
-	err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+	err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
 		Stdout: true,
 		Follow: true,
 		Tail:   -1,
@@ -122,20 +122,20 @@ func TestLogOfAnyBytes(t *testing.T) {
 
 // What the options of the log say about each line, and where there is no log.
 func TestLogOptions(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	c := &container.Config{
 		Cmd:    []string{"sh", "-c", "echo x"},
 		Labels: map[string]string{"colour": "red", "size": "big", "other": "1"},
 		Env:    []string{"FISH=cod", "SHIP=a b"},
 	}
 	h := logConfig("json-file", "labels=colour,absent", "labels-regex=^si", "env=FISH", "env-regex=^SH", "tag={{.Name}}/{{.ID}}/{{.ImageName}}")
-	id := l.made(t, engine.Spec{Name: "tagged", Config: c, HostConfig: &h})
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	id := fx.create(t, engine.Spec{Name: "tagged", Config: c, HostConfig: &h})
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
 	var got []map[string]string
-	err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+	err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
 		Stdout: true,
 		Follow: true,
 		Tail:   -1,
@@ -148,18 +148,18 @@ func TestLogOptions(t *testing.T) {
 		t.Errorf("%v (-want +got):\n%s", err, d)
 	}
 
-	for driver, path := range map[string]string{"json-file": filepath.Join(l.dir, "root", "containers", "ID", "ID-json.log"), "local": "", "none": ""} {
+	for driver, path := range map[string]string{"json-file": filepath.Join(fx.dir, "root", "containers", "ID", "ID-json.log"), "local": "", "none": ""} {
 		h := logConfig(driver)
-		id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo x"}}, HostConfig: &h})
-		if i, err := l.engine.Inspect(t.Context(), id); err != nil || i.LogPath != strings.ReplaceAll(path, "ID", id) {
+		id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo x"}}, HostConfig: &h})
+		if i, err := fx.engine.Inspect(t.Context(), id); err != nil || i.LogPath != strings.ReplaceAll(path, "ID", id) {
 			t.Errorf("%s: LogPath %q, %v; want %q", driver, i.LogPath, err, path)
 		}
 
-		if err := l.engine.Start(t.Context(), id); err != nil {
+		if err := fx.engine.Start(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
 
-		err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+		err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
 			Stdout: true,
 			Tail:   -1,
 		}, func(engine.LogLine) error { return nil })

@@ -20,8 +20,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// report is what a second daemon tells of what it found.
-type report struct {
+// containerReport is what a second daemon tells of what it found.
+type containerReport struct {
 	Name    string
 	Status  string
 	Code    int
@@ -34,8 +34,8 @@ type report struct {
 	Removed string // why it could not be removed
 }
 
-// survivor is the other side of TestSurvivesKill: a daemon in a process of its own, since that is what is killed.
-func survivor(mode string) {
+// runKillDaemon is the other side of TestSurvivesKill: a daemon in a process of its own, since that is what is killed.
+func runKillDaemon(mode string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	e := must(Open(ctx, testConfig(os.Getenv("SHOAL_ENGINE_TEST_DIR"))))
@@ -80,10 +80,10 @@ func survivor(mode string) {
 		<-ctx.Done()
 	}
 
-	var all []report
+	var all []containerReport
 	for _, name := range []string{"meanwhile", "later", "gone", "secret"} {
 		i := must(e.Inspect(ctx, name))
-		r := report{Name: name, Waited: i.State.Running}
+		r := containerReport{Name: name, Waited: i.State.Running}
 		if n := i.NetworkSettings.Networks["bridge"]; n != nil {
 			r.IP = n.IPAddress.String()
 		}
@@ -96,8 +96,8 @@ func survivor(mode string) {
 			Stdout: true,
 			Stderr: true,
 			Tail:   -1,
-		}, func(l engine.LogLine) error {
-			r.Lines = append(r.Lines, l.Stream+" "+strings.TrimSpace(string(l.Line)))
+		}, func(line engine.LogLine) error {
+			r.Lines = append(r.Lines, line.Stream+" "+strings.TrimSpace(string(line.Line)))
 			return nil
 		}))
 		if err := e.Remove(ctx, name, false); err != nil {
@@ -113,14 +113,14 @@ func survivor(mode string) {
 }
 
 func TestSurvivesKill(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	dir, err := os.MkdirTemp("/tmp", "shoalt-k-")
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	t.Cleanup(func() { cleanUp(dir) })
-	if err := os.Link(filepath.Join(l.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
+	if err := os.Link(filepath.Join(fx.dir, "shim"), filepath.Join(dir, "shim")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -171,7 +171,7 @@ func TestSurvivesKill(t *testing.T) {
 	}
 
 	_, out = daemon("second")
-	var got []report
+	var got []containerReport
 	if err := json.Unmarshal([]byte(line(out, "REPORT")), &got); err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestSurvivesKill(t *testing.T) {
 		got[i].At = time.Time{}
 	}
 
-	want := []report{
+	want := []containerReport{
 		{
 			Name:   "meanwhile",
 			Status: "exited",

@@ -20,15 +20,15 @@ import (
 // logServer is a syslog server at a socket. next gives the text of the next line, "" if none comes within the time.
 func logServer(t *testing.T, socket string) (next func(time.Duration) string) {
 	t.Helper()
-	l, err := net.Listen("unix", socket)
+	ln, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { l.Close() })
+	t.Cleanup(func() { ln.Close() })
 	lines := make(chan string, 10_000)
 	go func() {
-		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
 			go func() {
 				defer conn.Close()
 				for s := bufio.NewScanner(conn); s.Scan(); {
@@ -50,21 +50,21 @@ func logServer(t *testing.T, socket string) (next func(time.Duration) string) {
 
 // Lines go to a log server in order and once, whatever the server does, and whoever runs the container notices nothing.
 func TestLogServer(t *testing.T) {
-	l := real(t)
-	l.leaksNothing(t)
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
 	socket := filepath.Join(t.TempDir(), "log")
 	h := logConfig("syslog", "syslog-address=unix://"+socket, "cache-max-size=8k", "cache-max-file=100", "tag={{.Name}}")
 	count := func(from, to int) []string {
 		return []string{"sh", "-c", fmt.Sprintf("i=%d; while [ $i -lt %d ]; do echo line $i; i=$((i+1)); done", from, to)}
 	}
-	id := l.made(t, engine.Spec{Name: "away", Config: &container.Config{Cmd: count(0, 400)}, HostConfig: &h})
+	id := fx.create(t, engine.Spec{Name: "away", Config: &container.Config{Cmd: count(0, 400)}, HostConfig: &h})
 	run := func(id string) {
 		t.Helper()
-		if err := l.engine.Start(t.Context(), id); err != nil {
+		if err := fx.engine.Start(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
 
-		done, err := l.engine.Wait(t.Context(), id, container.WaitConditionNotRunning)
+		done, err := fx.engine.Wait(t.Context(), id, container.WaitConditionNotRunning)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +74,7 @@ func TestLogServer(t *testing.T) {
 		}
 	}
 	run(id) // with no server there
-	if got := strings.Count(l.log(t, id), "line "); got != 400 {
+	if got := strings.Count(fx.readLog(t, id), "line "); got != 400 {
 		t.Errorf("%d lines can be read here; want 400", got)
 	}
 
@@ -92,7 +92,7 @@ func TestLogServer(t *testing.T) {
 	// Flush returns before the deadline only if the shipment has finished by itself.
 	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second)
 	defer cancel()
-	l.engine.shipper.Flush(ctx, id)
+	fx.engine.shipper.Flush(ctx, id)
 	if ctx.Err() != nil {
 		t.Error("the sending of a container that has ended goes on")
 	}
@@ -100,15 +100,15 @@ func TestLogServer(t *testing.T) {
 	// Another run, and as another daemon would begin: nothing comes twice.
 	run(id)
 	expect(0, 400)
-	c, err := l.engine.ledger.Find(id)
+	c, err := fx.engine.ledger.Find(id)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	l.engine.shipper.Start(l.engine.life, c)
+	fx.engine.shipper.Start(fx.engine.runCtx, c)
 
 	// What a container writes last arrives although it is removed at its end.
-	short := l.made(t, engine.Spec{
+	short := fx.create(t, engine.Spec{
 		Name:   "short",
 		Config: &container.Config{Cmd: count(1000, 1100)},
 		HostConfig: &container.HostConfig{
@@ -116,12 +116,12 @@ func TestLogServer(t *testing.T) {
 			AutoRemove: true,
 		},
 	})
-	gone, err := l.engine.Wait(t.Context(), short, container.WaitConditionRemoved)
+	gone, err := fx.engine.Wait(t.Context(), short, container.WaitConditionRemoved)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if err := l.engine.Start(t.Context(), short); err != nil {
+	if err := fx.engine.Start(t.Context(), short); err != nil {
 		t.Fatal(err)
 	}
 
@@ -134,15 +134,15 @@ func TestLogServer(t *testing.T) {
 
 // A container whose log server is away for good can be removed, and one whose log is not to be read here is not.
 func TestLogServerAway(t *testing.T) {
-	l := real(t)
-	l.leaksNothing(t)
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
 	h := logConfig("syslog", "syslog-address=unix://"+filepath.Join(t.TempDir(), "nobody"), "cache-disabled=true")
-	id := l.made(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo x"}}, HostConfig: &h})
-	if err := l.engine.Start(t.Context(), id); err != nil {
+	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo x"}}, HostConfig: &h})
+	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 
-	err := l.engine.Logs(t.Context(), id, engine.LogOptions{
+	err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
 		Stdout: true,
 		Tail:   -1,
 	}, func(engine.LogLine) error { return nil })
@@ -152,18 +152,18 @@ func TestLogServerAway(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	if err := l.engine.Remove(ctx, id, true); err != nil {
+	if err := fx.engine.Remove(ctx, id, true); err != nil {
 		t.Error(err)
 	}
 
-	if _, err := os.Stat(l.engine.cfg.containerDir(id)); !os.IsNotExist(err) {
+	if _, err := os.Stat(fx.engine.cfg.containerDir(id)); !os.IsNotExist(err) {
 		t.Errorf("its folder is there: %v", err)
 	}
 
-	bad := logConfig("gelf")
-	_, _, err = l.engine.Create(t.Context(), engine.Spec{
+	invalid := logConfig("gelf")
+	_, _, err = fx.engine.Create(t.Context(), engine.Spec{
 		Config:     &container.Config{Image: "busybox:test"},
-		HostConfig: &bad,
+		HostConfig: &invalid,
 	})
 	if !errdefs.IsInvalidArgument(err) || err.Error() != "gelf-address is a required parameter" {
 		t.Errorf("create: %v", err)

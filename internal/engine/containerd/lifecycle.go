@@ -18,7 +18,7 @@ import (
 
 // Pause implements engine.Life.
 func (e *Engine) Pause(ctx context.Context, name string) error {
-	return e.freeze(ctx, name, "pause", ledger.Paused, func(ctx context.Context, id string) error {
+	return e.changePauseState(ctx, name, "pause", ledger.Paused, func(ctx context.Context, id string) error {
 		_, err := e.tasks.Pause(ctx, &tasks.PauseTaskRequest{ContainerID: id})
 		return err
 	})
@@ -26,67 +26,67 @@ func (e *Engine) Pause(ctx context.Context, name string) error {
 
 // Unpause implements engine.Life.
 func (e *Engine) Unpause(ctx context.Context, name string) error {
-	return e.freeze(ctx, name, "unpause", ledger.Unpaused, func(ctx context.Context, id string) error {
+	return e.changePauseState(ctx, name, "unpause", ledger.Unpaused, func(ctx context.Context, id string) error {
 		_, err := e.tasks.Resume(ctx, &tasks.ResumeTaskRequest{ContainerID: id})
 		return err
 	})
 }
 
-func (e *Engine) freeze(ctx context.Context, name, verb string, to func(*ledger.Container) (*ledger.Container, error), do func(context.Context, string) error) error {
+func (e *Engine) changePauseState(ctx context.Context, name, verb string, transition func(*ledger.Container) (*ledger.Container, error), apply func(context.Context, string) error) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	n, err := to(c)
+	updated, err := transition(c)
 	if err != nil {
 		return err
 	}
 
-	ctx = e.scope(ctx)
-	if err := errgrpc.ToNative(do(ctx, c.ID)); err != nil {
-		return e.orEnded(c, fmt.Errorf("cannot %s container %s: %w", verb, c.ID, err))
+	ctx = e.withNamespace(ctx)
+	if err := errgrpc.ToNative(apply(ctx, c.ID)); err != nil {
+		return e.conflictIfExited(c, fmt.Errorf("cannot %s container %s: %w", verb, c.ID, err))
 	}
 
-	if err := e.save(ctx, n, nil); err != nil {
+	if err := e.saveRecord(ctx, updated, nil); err != nil {
 		e.cfg.Log.Warn("cannot record that a container was paused or unpaused", "container", c.ID, "error", err)
 	}
 
-	e.ledger.Put(n, ledger.Action{Name: verb})
-	e.watchHealth(n)
+	e.ledger.Put(updated, ledger.Action{Name: verb})
+	e.watchHealth(updated)
 	return nil
 }
 
 // Rename implements engine.Life.
-func (e *Engine) Rename(ctx context.Context, name, to string) error {
+func (e *Engine) Rename(ctx context.Context, name, newName string) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 
-	err = e.ledger.Rename(c, to, func(n *ledger.Container) error { return e.save(e.scope(ctx), n, nil) })
+	err = e.ledger.Rename(c, newName, func(updated *ledger.Container) error { return e.saveRecord(e.withNamespace(ctx), updated, nil) })
 	if err != nil || !c.Running() || !e.usesSandbox(c) {
 		return err
 	}
 
-	n, err := e.ledger.Find(c.ID)
+	updated, err := e.ledger.Find(c.ID)
 	if err != nil {
 		return err
 	}
 
-	_, err = e.attach(ctx, n) // others find it by its new name
+	_, err = e.attachNetwork(ctx, updated) // others find it by its new name
 	return err
 }
 
 // Unlink implements engine.Life.
 func (e *Engine) Unlink(ctx context.Context, link string) error {
-	return e.ledger.Unlink(ctx, link, func(n *ledger.Container) error {
-		if err := e.save(e.scope(ctx), n, nil); err != nil || !n.Running() {
+	return e.ledger.Unlink(ctx, link, func(updated *ledger.Container) error {
+		if err := e.saveRecord(e.withNamespace(ctx), updated, nil); err != nil || !updated.Running() {
 			return err
 		}
-		return e.writeFiles(n)
+		return e.writeEtcFiles(updated)
 	})
 }
 
@@ -98,19 +98,19 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 	}
 	defer unlock()
 
-	n, err := ledger.Updated(c, u)
+	updated, err := ledger.Updated(c, u)
 	if err != nil {
 		return nil, err
 	}
 
-	warnings, err := e.host.FitResources(&n.HostConfig.Resources, true)
+	warnings, err := e.host.FitResources(&updated.HostConfig.Resources, true)
 	if err != nil {
 		return nil, err
 	}
 
-	ctx = e.scope(ctx)
+	ctx = e.withNamespace(ctx)
 	if c.Running() {
-		want, err := e.host.Resources(n.HostConfig)
+		want, err := e.host.Resources(updated.HostConfig)
 		if err != nil {
 			return nil, err
 		}
@@ -123,17 +123,17 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 
 		_, err = e.tasks.Update(ctx, &tasks.UpdateTaskRequest{ContainerID: c.ID,
 			Resources: &anypb.Any{TypeUrl: res.GetTypeUrl(), Value: res.GetValue()}})
-		if err = errgrpc.ToNative(err); err != nil && !e.hasEnded(c) { // it has them when it starts again
+		if err = errgrpc.ToNative(err); err != nil && !e.hasExited(c) { // it has them when it starts again
 			return nil, ledger.Errorf(errdefs.ErrInternal, "Cannot update container %s: %s", c.ID, err)
 		}
 	}
 
-	if err := e.save(ctx, n, nil); err != nil {
+	if err := e.saveRecord(ctx, updated, nil); err != nil {
 		return nil, err
 	}
 
-	e.ledger.Put(n, ledger.Action{Name: "update"})
-	return append(warnings, e.warnings(n.HostConfig)...), nil
+	e.ledger.Put(updated, ledger.Action{Name: "update"})
+	return append(warnings, e.portWarnings(updated.HostConfig)...), nil
 }
 
 // Prune implements engine.Life.
@@ -172,7 +172,7 @@ func (e *Engine) Size(ctx context.Context, name string) (rw, rootFS int64, err e
 		return 0, 0, err
 	}
 
-	ctx = e.scope(ctx)
+	ctx = e.withNamespace(ctx)
 	u, err := e.snapshots.Usage(ctx, c.ID)
 	if err != nil && !errdefs.IsNotFound(err) {
 		return 0, 0, fmt.Errorf("size of container %s: %w", c.ID, err)

@@ -19,24 +19,24 @@ func RedirectLogs(l *slog.Logger) {
 	logger.SetLevel(logrus.WarnLevel)
 	logger.SetOutput(io.Discard)
 	logger.ReplaceHooks(logrus.LevelHooks{})
-	logger.AddHook(toSlog{l.With("component", "containerd")})
+	logger.AddHook(slogHook{l.With("component", "containerd")})
 }
 
-// noise is what containerd warns of although all is well: with every removed container, at every start and stop; and BuildKit with
+// harmlessWarnings is what containerd warns of although all is well: with every removed container, at every start and stop; and BuildKit with
 // every build.
-func noise() []string {
+func harmlessWarnings() []string {
 	return []string{"copy shim log", "copy shim log after reload", "failed check for fsverity support", "garbage collection failed", "snapshot garbage collection failed",
 		"failed to finish collection context", "failed sending message on channel",
 		"failed to delete task", "warnings while cleaning up dead shim", "no trace recorder found, skipping",
 		"failed to read oom_kill event", "failed to import error to build record: database not open"}
 }
 
-// toSlog is a hook of logrus that passes entries on.
-type toSlog struct{ to *slog.Logger }
+// slogHook is a hook of logrus that passes entries on.
+type slogHook struct{ logger *slog.Logger }
 
-func (toSlog) Levels() []logrus.Level { return logrus.AllLevels }
+func (slogHook) Levels() []logrus.Level { return logrus.AllLevels }
 
-func (h toSlog) Fire(e *logrus.Entry) error {
+func (h slogHook) Fire(e *logrus.Entry) error {
 	level := slog.LevelError
 	switch e.Level {
 	case logrus.WarnLevel:
@@ -47,7 +47,7 @@ func (h toSlog) Fire(e *logrus.Entry) error {
 		level = slog.LevelDebug
 	}
 
-	if slices.Contains(noise(), e.Message) {
+	if slices.Contains(harmlessWarnings(), e.Message) {
 		level = slog.LevelDebug
 	}
 
@@ -65,6 +65,6 @@ func (h toSlog) Fire(e *logrus.Entry) error {
 		attrs = append(attrs, k, v)
 	}
 
-	h.to.Log(ctx, level, e.Message, attrs...)
+	h.logger.Log(ctx, level, e.Message, attrs...)
 	return nil
 }

@@ -14,38 +14,38 @@ import (
 	"shoal.dev/shoal/internal/engine/escape"
 )
 
-// drainQuiet is how long the output of a command that has ended may be silent before it counts as over although
+// drainIdleTimeout is how long the output of a command that has ended may be silent before it counts as over although
 // somebody, such as a process that it left behind, still holds it open. Docker waits as long.
-const drainQuiet = 2 * time.Second
+const drainIdleTimeout = 2 * time.Second
 
-// errStdinOver says that a client sends no more, which was passed on.
-var errStdinOver = errors.New("the client sends no more")
+// errStdinClosed says that a client sends no more, which was passed on.
+var errStdinClosed = errors.New("the client sends no more")
 
-// pipes are the FIFOs between a command's shim and this process. Output is always read, also when nobody wants it: the
+// execPipes are the FIFOs between a command's shim and this process. Output is always read, also when nobody wants it: the
 // command would block otherwise.
-type pipes struct {
-	dir     string
-	tty     bool
-	paths   map[string]string
-	stdin   *os.File   // nil: none
-	writers []*os.File // keep the readers from seeing an end until the shim has opened its ends
-	readers []*os.File
-	sinks   []*sink
-	copies  sync.WaitGroup
-	ended   atomic.Bool // the command has; readers give up when it is silent
-	once    sync.Once
+type execPipes struct {
+	dir       string
+	tty       bool
+	paths     map[string]string
+	stdin     *os.File   // nil: none
+	writers   []*os.File // keep the readers from seeing an end until the shim has opened its ends
+	readers   []*os.File
+	clients   []*clientWriter
+	copies    sync.WaitGroup
+	exited    atomic.Bool // the command has; readers give up when it is silent
+	closeOnce sync.Once
 }
 
-// sink writes to a client until that fails or the client has left.
-type sink struct {
-	w    io.Writer
-	gone atomic.Bool
+// clientWriter writes to a client until that fails or the client has left.
+type clientWriter struct {
+	w        io.Writer
+	detached atomic.Bool
 }
 
-func (s *sink) Write(b []byte) (int, error) {
-	if s.w != nil && !s.gone.Load() {
-		if _, err := s.w.Write(b); err != nil {
-			s.gone.Store(true)
+func (cw *clientWriter) Write(b []byte) (int, error) {
+	if cw.w != nil && !cw.detached.Load() {
+		if _, err := cw.w.Write(b); err != nil {
+			cw.detached.Store(true)
 		}
 	}
 	return len(b), nil
@@ -53,24 +53,24 @@ func (s *sink) Write(b []byte) (int, error) {
 
 // openPipes makes FIFOs in a new folder for the streams that are wanted and starts to copy output. A terminal has one
 // output.
-func openPipes(dir string, tty bool, s engine.Streams) (_ *pipes, err error) {
+func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 
-	p := &pipes{dir: dir, tty: tty, paths: map[string]string{}}
+	p := &execPipes{dir: dir, tty: tty, paths: map[string]string{}}
 	defer func() {
 		if err != nil {
 			p.close()
 		}
 	}()
-	make := func(name string) (string, error) {
+	mkfifo := func(name string) (string, error) {
 		path := filepath.Join(dir, name)
 		p.paths[name] = path
 		return path, syscall.Mkfifo(path, 0o600)
 	}
 	if s.Stdin != nil {
-		path, err := make("stdin")
+		path, err := mkfifo("stdin")
 		if err != nil {
 			return nil, err
 		}
@@ -89,7 +89,7 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *pipes, err error) {
 			continue
 		}
 
-		path, err := make(out.name)
+		path, err := mkfifo(out.name)
 		if err != nil {
 			return nil, err
 		}
@@ -106,19 +106,19 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *pipes, err error) {
 		}
 
 		p.writers = append(p.writers, w)
-		to := &sink{w: out.to}
-		p.sinks = append(p.sinks, to)
-		p.copies.Go(func() { p.copy(to, r) })
+		to := &clientWriter{w: out.to}
+		p.clients = append(p.clients, to)
+		p.copies.Go(func() { p.copyOutput(to, r) })
 	}
 
 	return p, nil
 }
 
-func (p *pipes) copy(to *sink, r *os.File) {
+func (p *execPipes) copyOutput(to *clientWriter, r *os.File) {
 	buf := make([]byte, 32<<10)
 	for {
-		if p.ended.Load() {
-			_ = r.SetReadDeadline(time.Now().Add(drainQuiet))
+		if p.exited.Load() {
+			_ = r.SetReadDeadline(time.Now().Add(drainIdleTimeout))
 		}
 
 		n, err := r.Read(buf)
@@ -129,17 +129,17 @@ func (p *pipes) copy(to *sink, r *os.File) {
 	}
 }
 
-// started is called when the shim has opened its ends.
-func (p *pipes) started() {
+// closeWriters is called when the shim has opened its ends.
+func (p *execPipes) closeWriters() {
 	for _, w := range p.writers {
 		w.Close()
 	}
 	p.writers = nil
 }
 
-// feed passes a client's input on. It returns nil after the detach keys of a terminal, errStdinOver if the input is
+// copyInput passes a client's input on. It returns nil after the detach keys of a terminal, errStdinOver if the input is
 // over and, as there is no terminal, was closed for the command, and another error if the client has gone.
-func (p *pipes) feed(r io.Reader, keys []byte, closeStdin func()) error {
+func (p *execPipes) copyInput(r io.Reader, keys []byte, closeStdin func()) error {
 	if p.tty {
 		_, err := io.Copy(p.stdin, escape.NewReader(r, keys))
 		if errors.Is(err, escape.ErrDetached) {
@@ -157,29 +157,29 @@ func (p *pipes) feed(r io.Reader, keys []byte, closeStdin func()) error {
 	_, _ = io.Copy(struct{ io.Writer }{p.stdin}, r) // the command reads no more: its end will be seen
 	p.stdin.Close()
 	closeStdin()
-	return errStdinOver
+	return errStdinClosed
 }
 
-// mute ends the client's part; the command goes on.
-func (p *pipes) mute() {
-	for _, s := range p.sinks {
-		s.gone.Store(true)
+// detachClient ends the client's part; the command goes on.
+func (p *execPipes) detachClient() {
+	for _, client := range p.clients {
+		client.detached.Store(true)
 	}
 }
 
 // drain waits for the output of a command that has ended.
-func (p *pipes) drain() {
-	p.ended.Store(true)
+func (p *execPipes) drain() {
+	p.exited.Store(true)
 	for _, r := range p.readers {
-		_ = r.SetReadDeadline(time.Now().Add(drainQuiet))
+		_ = r.SetReadDeadline(time.Now().Add(drainIdleTimeout))
 	}
 	p.copies.Wait()
 }
 
 // close lets go of everything.
-func (p *pipes) close() {
-	p.once.Do(func() {
-		p.started()
+func (p *execPipes) close() {
+	p.closeOnce.Do(func() {
+		p.closeWriters()
 		for _, r := range p.readers {
 			r.Close()
 		}

@@ -23,26 +23,26 @@ import (
 	"shoal.dev/shoal/internal/engine/rootfs"
 )
 
-// view is a container's files while somebody looks at them.
-type view struct {
+// fileView is a container's files while somebody looks at them.
+type fileView struct {
 	container *ledger.Container
 	root      *rootfs.Root
-	end       func()
+	close     func()
 }
 
 // openFiles opens what the container's processes see, or would see. A container that does not run stays locked until
 // the view's end: an overlay must not be mounted twice.
-func (e *Engine) openFiles(ctx context.Context, name string) (*view, error) {
-	return e.open(ctx, name, e.runningFiles, true)
+func (e *Engine) openFiles(ctx context.Context, name string) (*fileView, error) {
+	return e.openView(ctx, name, e.openRunningFiles, true)
 }
 
 // openRootfs opens the container's root file system without what is mounted into it.
-func (e *Engine) openRootfs(ctx context.Context, name string) (*view, error) {
-	return e.open(ctx, name, e.runningRootfs, false)
+func (e *Engine) openRootfs(ctx context.Context, name string) (*fileView, error) {
+	return e.openView(ctx, name, e.openRunningRootfs, false)
 }
 
-func (e *Engine) open(ctx context.Context, name string, running func(context.Context, *ledger.Container) (*os.File, error), volumes bool) (*view, error) {
-	ctx = e.scope(ctx)
+func (e *Engine) openView(ctx context.Context, name string, openRunning func(context.Context, *ledger.Container) (*os.File, error), volumes bool) (*fileView, error) {
+	ctx = e.withNamespace(ctx)
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
 		return nil, err
@@ -50,38 +50,38 @@ func (e *Engine) open(ctx context.Context, name string, running func(context.Con
 
 	if c.Running() {
 		defer unlock()
-		f, err := running(ctx, c)
+		f, err := openRunning(ctx, c)
 		if err != nil {
 			return nil, err
 		}
 
 		root := rootfs.New(f)
-		return &view{c, root, func() { _ = root.Close() }}, nil
+		return &fileView{c, root, func() { _ = root.Close() }}, nil
 	}
 
-	f, unmounted, err := e.stoppedFiles(ctx, c, volumes)
+	f, release, err := e.openStoppedFiles(ctx, c, volumes)
 	if err != nil {
 		unlock()
 		return nil, err
 	}
 
 	root := rootfs.New(f)
-	return &view{c, root, func() { _ = root.Close(); unmounted(); unlock() }}, nil
+	return &fileView{c, root, func() { _ = root.Close(); release(); unlock() }}, nil
 }
 
-// runningFiles opens the root of a running container's first process.
-func (e *Engine) runningFiles(ctx context.Context, c *ledger.Container) (*os.File, error) {
-	return e.processFile(ctx, c, "root", unix.O_PATH|unix.O_DIRECTORY)
+// openRunningFiles opens the root of a running container's first process.
+func (e *Engine) openRunningFiles(ctx context.Context, c *ledger.Container) (*os.File, error) {
+	return e.openProcFile(ctx, c, "root", unix.O_PATH|unix.O_DIRECTORY)
 }
 
-// processFile opens what /proc has of a running container's first process. A process's number may be another's a moment
+// openProcFile opens what /proc has of a running container's first process. A process's number may be another's a moment
 // later, so its folder in /proc is opened first: if the container's shim still has the process afterwards, the folder
 // is that process's, and answers for no other when it has ended.
-func (e *Engine) processFile(ctx context.Context, c *ledger.Container, name string, flags int) (*os.File, error) {
-	ended := ledger.Errorf(errdefs.ErrConflict, "container %s is not running", c.ID)
+func (e *Engine) openProcFile(ctx context.Context, c *ledger.Container, name string, flags int) (*os.File, error) {
+	errNotRunning := ledger.Errorf(errdefs.ErrConflict, "container %s is not running", c.ID)
 	proc, err := unix.Open("/proc/"+strconv.Itoa(c.State.Pid), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, ended
+		return nil, errNotRunning
 	}
 	defer unix.Close(proc)
 
@@ -92,20 +92,20 @@ func (e *Engine) processFile(ctx context.Context, c *ledger.Container, name stri
 
 	p := r.Process
 	if c.State.Pid == 0 || int(p.GetPid()) != c.State.Pid || p.GetStatus() != tasktypes.Status_RUNNING && p.GetStatus() != tasktypes.Status_PAUSED {
-		return nil, ended
+		return nil, errNotRunning
 	}
 
 	fd, err := unix.Openat(proc, name, flags|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, ended
+		return nil, errNotRunning
 	}
 
 	return os.NewFile(uintptr(fd), name+" of "+c.ID), nil
 }
 
-// runningRootfs opens a copy of the mount that a running container has as its root. The mount itself stays free to be
+// openRunningRootfs opens a copy of the mount that a running container has as its root. The mount itself stays free to be
 // unmounted when the container ends.
-func (e *Engine) runningRootfs(_ context.Context, c *ledger.Container) (*os.File, error) {
+func (e *Engine) openRunningRootfs(_ context.Context, c *ledger.Container) (*os.File, error) {
 	dir := filepath.Join(e.cfg.State, "containerd", "io.containerd.runtime.v2.task", e.cfg.Namespace, c.ID, "rootfs")
 	fd, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
@@ -121,21 +121,21 @@ func (e *Engine) runningRootfs(_ context.Context, c *ledger.Container) (*os.File
 	return os.NewFile(uintptr(fd), "root of "+c.ID), nil
 }
 
-// stoppedFiles mounts the root file system of a container that does not run and, with volumes, what the user wants
+// openStoppedFiles mounts the root file system of a container that does not run and, with volumes, what the user wants
 // mounted into it, and opens a copy of these mounts that is nowhere in the file system. They end with the descriptor,
 // whatever becomes of the daemon; what is mounted for a moment before is removed when the next daemon starts.
-func (e *Engine) stoppedFiles(ctx context.Context, c *ledger.Container, volumes bool) (f *os.File, unmounted func(), err error) {
-	layers, err := e.rootfs(ctx, c)
+func (e *Engine) openStoppedFiles(ctx context.Context, c *ledger.Container, volumes bool) (f *os.File, release func(), err error) {
+	layers, err := e.rootfsMounts(ctx, c)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	dir := filepath.Join(e.mountDir(), c.ID+"-files")
+	dir := filepath.Join(e.tempMountDir(), c.ID+"-files")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, nil, err
 	}
 
-	unmounted = func() {}
+	release = func() {}
 	defer func() {
 		uerr := mount.UnmountAll(dir, unix.MNT_DETACH)
 		if uerr == nil {
@@ -143,7 +143,7 @@ func (e *Engine) stoppedFiles(ctx context.Context, c *ledger.Container, volumes 
 		}
 
 		if err = errors.Join(err, uerr); err != nil {
-			unmounted()
+			release()
 			_ = f.Close() // nil is no file
 		}
 	}()
@@ -160,8 +160,8 @@ func (e *Engine) stoppedFiles(ctx context.Context, c *ledger.Container, volumes 
 			return nil, nil, err
 		}
 
-		unmounted = func() { e.unmountVolumes(c) }
-		err = e.mountInto(dir, c)
+		release = func() { e.unmountVolumes(c) }
+		err = e.mountVolumesInto(dir, c)
 		done(true) // the copies have what they need; unmounted lets go of the volumes
 		if err != nil {
 			return nil, nil, err
@@ -180,12 +180,12 @@ func (e *Engine) stoppedFiles(ctx context.Context, c *ledger.Container, volumes 
 		}
 	}
 
-	return os.NewFile(uintptr(fd), "root of "+c.ID), unmounted, nil
+	return os.NewFile(uintptr(fd), "root of "+c.ID), release, nil
 }
 
-// mountInto mounts a container's volumes and binds, outer before inner, below dir. The container's own links say where,
+// mountVolumesInto mounts a container's volumes and binds, outer before inner, below dir. The container's own links say where,
 // as far as they stay below dir.
-func (e *Engine) mountInto(dir string, c *ledger.Container) error {
+func (e *Engine) mountVolumesInto(dir string, c *ledger.Container) error {
 	top, err := os.Open(dir)
 	if err != nil {
 		return err
@@ -208,12 +208,12 @@ func (e *Engine) mountInto(dir string, c *ledger.Container) error {
 		case mounttypes.TypeVolume, mounttypes.TypeImage:
 			source = e.volumeSource(c, i)
 		case mounttypes.TypeBind:
-			source = e.onHost(source)
+			source = e.resolveBindSource(source)
 		default:
 			continue
 		}
 
-		if err := mountAt(root, source, m.Destination, m.RW); err != nil {
+		if err := bindInto(root, source, m.Destination, m.RW); err != nil {
 			return fmt.Errorf("mount %s at %s: %w", source, m.Destination, err)
 		}
 	}
@@ -221,7 +221,7 @@ func (e *Engine) mountInto(dir string, c *ledger.Container) error {
 	return nil
 }
 
-func mountAt(root *rootfs.Root, source, dest string, rw bool) error {
+func bindInto(root *rootfs.Root, source, dest string, rw bool) error {
 	fd, err := unix.OpenTree(unix.AT_FDCWD, source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
 	if err == unix.ENOENT {
 		return nil // a bind whose source the container's start will make, or miss
@@ -245,11 +245,11 @@ func mountAt(root *rootfs.Root, source, dest string, rw bool) error {
 		return err
 	}
 
-	at, err := root.Mountpoint(dest, st.Mode&unix.S_IFMT == unix.S_IFDIR)
+	mountpoint, err := root.Mountpoint(dest, st.Mode&unix.S_IFMT == unix.S_IFDIR)
 	if err != nil {
 		return err
 	}
-	defer at.Close()
+	defer mountpoint.Close()
 
-	return unix.MoveMount(fd, "", int(at.Fd()), "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH)
+	return unix.MoveMount(fd, "", int(mountpoint.Fd()), "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH)
 }

@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// onDisk lists the files below dir that hold the text. What is mounted there is not on the disk and is left out.
-func onDisk(t *testing.T, dir, text string) []string {
+// grepDisk lists the files below dir that hold the text. What is mounted there is not on the disk and is left out.
+func grepDisk(t *testing.T, dir, text string) []string {
 	t.Helper()
 	var st, here unix.Stat_t
 	if err := unix.Stat(dir, &st); err != nil {
@@ -54,11 +54,11 @@ func onDisk(t *testing.T, dir, text string) []string {
 }
 
 func TestFilesAreInMemoryOnly(t *testing.T) {
-	l := real(t)
+	fx := sharedFixture(t)
 	ctx := t.Context()
 	// The text is put together here, so that no file of this program's source or code holds it.
 	canary := strings.Join([]string{"canary", "8f21", "b"}, "-")
-	id, _, err := l.engine.Create(ctx, engine.Spec{
+	id, _, err := fx.engine.Create(ctx, engine.Spec{
 		Config: &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c",
 			"cat /run/secrets/pass /etc/deep/conf; ls -ln /run/secrets/pass /etc/deep/conf; grep /run/secrets/pass /proc/mounts; echo x 2>&1 >/run/secrets/pass; echo READY; sleep 600"}},
 		HostConfig: &container.HostConfig{
@@ -81,15 +81,15 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _ = l.engine.Purge(t.Context(), id, true) })
-	if err := l.engine.Start(ctx, id); err != nil {
+	t.Cleanup(func() { _ = fx.engine.Purge(t.Context(), id, true) })
+	if err := fx.engine.Start(ctx, id); err != nil {
 		t.Fatal(err)
 	}
 
 	var out strings.Builder
 	logs := func() string {
 		out.Reset()
-		if err := l.engine.Logs(ctx, id, engine.LogOptions{
+		if err := fx.engine.Logs(ctx, id, engine.LogOptions{
 			Stdout: true,
 			Stderr: true,
 			Tail:   -1,
@@ -114,35 +114,35 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 	}
 
 	var vfs unix.Statfs_t
-	if err := unix.Statfs(l.engine.filesDir(id), &vfs); err != nil || vfs.Type != unix.TMPFS_MAGIC {
+	if err := unix.Statfs(fx.engine.secretsDir(id), &vfs); err != nil || vfs.Type != unix.TMPFS_MAGIC {
 		t.Errorf("the files are on a file system of type %x, %v", vfs.Type, err)
 	}
 
 	// The container has printed the secret, so its log holds it, and nothing else may.
-	for _, path := range onDisk(t, l.dir, canary) {
-		if !strings.HasPrefix(path, l.engine.cfg.containerDir(id)) || !strings.Contains(filepath.Base(path), "json.log") {
+	for _, path := range grepDisk(t, fx.dir, canary) {
+		if !strings.HasPrefix(path, fx.engine.cfg.containerDir(id)) || !strings.Contains(filepath.Base(path), "json.log") {
 			t.Errorf("%s holds the secret", path)
 		}
 	}
 
-	if err := l.engine.Stop(ctx, id, engine.StopOptions{Timeout: new(time.Duration)}); err != nil {
+	if err := fx.engine.Stop(ctx, id, engine.StopOptions{Timeout: new(time.Duration)}); err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := os.Stat(l.engine.filesDir(id)); !os.IsNotExist(err) {
+	if _, err := os.Stat(fx.engine.secretsDir(id)); !os.IsNotExist(err) {
 		t.Errorf("the files of an ended container: %v", err)
 	}
 
 	b, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil || strings.Contains(string(b), l.engine.filesRoot()+"/"+id) {
+	if err != nil || strings.Contains(string(b), fx.engine.secretsRoot()+"/"+id) {
 		t.Errorf("still mounted: %v", err)
 	}
 }
 
 // TestFilesGoWithAStartThatFails: the container stays for its user to look at, and holds no secret.
 func TestFilesGoWithAStartThatFails(t *testing.T) {
-	l := real(t)
-	id, _, err := l.engine.Create(t.Context(), engine.Spec{
+	fx := sharedFixture(t)
+	id, _, err := fx.engine.Create(t.Context(), engine.Spec{
 		Config:     &container.Config{Image: "busybox:test", Cmd: []string{"/nothing"}},
 		HostConfig: &container.HostConfig{NetworkMode: "none"},
 		Files: []engine.File{{
@@ -154,28 +154,28 @@ func TestFilesGoWithAStartThatFails(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _ = l.engine.Purge(t.Context(), id, true) })
-	if _, err := os.Stat(l.engine.filePath(id, 0)); err != nil {
+	t.Cleanup(func() { _ = fx.engine.Purge(t.Context(), id, true) })
+	if _, err := os.Stat(fx.engine.secretPath(id, 0)); err != nil {
 		t.Fatal(err)
 	}
 
-	if err := l.engine.Start(t.Context(), id); err == nil {
+	if err := fx.engine.Start(t.Context(), id); err == nil {
 		t.Fatal("it started")
 	}
 
-	if _, err := os.Stat(l.engine.filesDir(id)); !os.IsNotExist(err) {
+	if _, err := os.Stat(fx.engine.secretsDir(id)); !os.IsNotExist(err) {
 		t.Errorf("the files are there still: %v", err)
 	}
 }
 
-// TestFilesOfNobodyAreRemoved leaves files of a container that was never finished, as a daemon that dies does.
-func TestFilesOfNobodyAreRemoved(t *testing.T) {
-	if unable() != "" || testing.Short() {
+// TestOrphanedSecretsAreRemoved leaves files of a container that was never finished, as a daemon that dies does.
+func TestOrphanedSecretsAreRemoved(t *testing.T) {
+	if skipReason() != "" || testing.Short() {
 		t.Skip("mounting needs root")
 	}
 
 	e := &Engine{cfg: Config{State: t.TempDir()}}
-	dir := e.filesDir("dead")
+	dir := e.secretsDir("dead")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestFilesOfNobodyAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := e.sweepFiles(map[string]bool{"alive": true}); err != nil {
+	if err := e.removeOrphanedSecrets(map[string]bool{"alive": true}); err != nil {
 		t.Error(err)
 	}
 

@@ -1,0 +1,291 @@
+package containerd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/containerd/containerd/api/services/tasks/v1"
+	"github.com/containerd/containerd/api/types"
+	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// startTimeout bounds one start; undoing one gets cleanTimeout more, whatever became of the caller.
+const (
+	startTimeout   = 2 * time.Minute
+	cleanupTimeout = 30 * time.Second
+)
+
+// Start implements engine.Containers.
+func (e *Engine) Start(ctx context.Context, name string) error {
+	c, unlock, err := e.ledger.Lock(ctx, name)
+	if err != nil {
+		return err
+	}
+
+	if c.State.Status == container.StatePaused {
+		unlock()
+		return ledger.Errorf(errdefs.ErrConflict, "cannot start a paused container, try unpause instead")
+	}
+
+	if c.Active() {
+		unlock()
+		return nil
+	}
+
+	err = e.startLocked(ctx, c, false)
+	unlock()
+	if err == nil {
+		e.updateLinkedHosts(ctx, c.ID)
+	}
+
+	if err != nil && c.HostConfig.AutoRemove {
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		defer cancel()
+		e.autoRemove(cleanupCtx, c.ID)
+	}
+
+	return err
+}
+
+// startLocked starts c, whose lock the caller holds. byPolicy is for a restart that no user asked for.
+func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy bool) error {
+	ctx, cancel := context.WithTimeout(e.withNamespace(ctx), startTimeout)
+	defer cancel()
+	started := *c
+	started.State = c.Started(time.Now().UTC(), byPolicy)
+	if err := e.startTask(ctx, &started); err != nil {
+		failed := *c
+		if failed.State.Status == container.StateRestarting { // a restart that fails is the last, as in Docker
+			failed.State.Status = container.StateExited
+		}
+
+		failed.State.Error, failed.State.ExitCode = err.Error(), startExitCode(err)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		defer cancel()
+		if e.usesSandbox(c) {
+			if derr := e.cfg.Sandboxes.Detach(cleanupCtx, c.ID); derr != nil {
+				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", derr)
+			}
+
+			e.ledger.ReportEndpoints(c.ID, started.State.Sandbox, engine.Sandbox{})
+		}
+
+		if serr := e.saveRecord(cleanupCtx, &failed, nil); serr != nil {
+			e.cfg.Log.Warn("cannot record why a container did not start", "container", c.ID, "error", serr)
+		}
+
+		e.ledger.Put(&failed)
+		e.dismissPending(c.ID)
+		if !errdefs.IsUnavailable(err) { // it is not tried again
+			e.removeSecrets(c)
+		}
+
+		return err
+	}
+
+	e.ledger.Put(&started, ledger.Action{Name: "start"})
+	e.watchHealth(&started)
+	e.shipper.Start(e.runCtx, &started)
+	e.connectPending(ctx, c.ID) // who came while it started
+	return nil
+}
+
+func (e *Engine) usesSandbox(c *ledger.Container) bool {
+	return e.cfg.Sandboxes != nil && c.UsesSandbox()
+}
+
+// attachNetwork gives the container its network.
+func (e *Engine) attachNetwork(ctx context.Context, c *ledger.Container) (engine.Sandbox, error) {
+	a, err := c.Attachment()
+	if err != nil {
+		return engine.Sandbox{}, err
+	}
+
+	s, err := e.cfg.Sandboxes.Attach(ctx, c.ID, a)
+	if errdefs.IsConflict(err) {
+		return s, fmt.Errorf("failed to set up container networking: driver failed programming external connectivity on endpoint %s (%s): %w", c.Name, c.ID, err)
+	}
+	if err != nil {
+		return s, fmt.Errorf("failed to set up container networking: %w", err)
+	}
+
+	return s, nil
+}
+
+// startTask runs n, whose state says that it runs, and completes that. What it leaves behind when it fails is undone, but
+// for the network.
+func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error) {
+	if err := e.ledger.CanJoin(c); err != nil {
+		return err
+	}
+	if _, err := e.cfg.runtimePath(c.HostConfig.Runtime); err != nil {
+		return err
+	}
+	if err := e.checkSecrets(c); err != nil {
+		return err
+	}
+
+	rootfs, err := e.rootfsMounts(ctx, c)
+	if err != nil {
+		return err
+	}
+
+	if e.usesSandbox(c) {
+		sandbox, err := e.attachNetwork(ctx, c)
+		if err != nil {
+			return err
+		}
+
+		*c = *c.Placed(sandbox)
+		e.ledger.ReportEndpoints(c.ID, engine.Sandbox{}, c.State.Sandbox)
+	}
+
+	if c.HostConfig.NetworkMode.IsContainer() {
+		err = e.inheritHostname(c)
+	} else {
+		err = e.writeEtcFiles(c)
+	}
+	if err != nil {
+		return err
+	}
+	if err := e.mountShm(c); err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			e.releaseShm(c)
+		}
+	}()
+
+	volumesReady, err := e.mountVolumes(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer func() { volumesReady(err == nil) }()
+
+	opts, err := e.loadOptions(c)
+	if err != nil {
+		return err
+	}
+
+	spec, err := e.buildSpec(ctx, c, opts.spec, rootfs)
+	if err != nil {
+		return err
+	}
+	if err := os.Remove(e.exitPath(c.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	// "Running" goes down before anything runs: should the daemon die in between, catchUp finds out how far it came.
+	if err := e.saveRecord(ctx, c, spec); err != nil {
+		return err
+	}
+
+	target, err := opts.log.Target(c)
+	if err != nil {
+		return err
+	}
+
+	target.Exit, target.Log, target.Attach, target.Stdin = e.exitPath(c.ID), c.LogPath(), e.cfg.attachPath(c.ID), c.Config.OpenStdin
+	req := &tasks.CreateTaskRequest{ContainerID: c.ID, Terminal: c.Config.Tty, Stdout: target.URL()}
+	for _, m := range rootfs {
+		req.Rootfs = append(req.Rootfs, &types.Mount{
+			Type:    m.Type,
+			Source:  m.Source,
+			Target:  m.Target,
+			Options: m.Options,
+		})
+	}
+
+	_, err = e.tasks.Create(ctx, req)
+	if err = errgrpc.ToNative(err); errdefs.IsAlreadyExists(err) {
+		// The last end could not be cleaned up; now it must.
+		if _, derr := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); derr != nil {
+			return startError(errgrpc.ToNative(derr))
+		}
+
+		_, err = e.tasks.Create(ctx, req)
+		err = errgrpc.ToNative(err)
+	}
+	if err != nil {
+		return startError(err)
+	}
+
+	e.connectPending(ctx, c.ID)
+	r, err := e.tasks.Start(ctx, &tasks.StartRequest{ContainerID: c.ID})
+	if err != nil {
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		defer cancel()
+		if _, derr := e.tasks.Delete(cleanupCtx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); derr != nil {
+			e.cfg.Log.Warn("cannot clean up after a container that did not start", "container", c.ID, "error", derr)
+		}
+
+		return startError(errgrpc.ToNative(err))
+	}
+
+	c.State.Pid = int(r.Pid)
+	return nil
+}
+
+// rootfsMounts returns the mounts of the container's root file system and makes its snapshot if a crash prevented that.
+func (e *Engine) rootfsMounts(ctx context.Context, c *ledger.Container) ([]mount.Mount, error) {
+	m, err := e.snapshots.Mounts(ctx, c.ID)
+	if !errdefs.IsNotFound(err) {
+		return m, err
+	}
+
+	img, err := e.images.FindByContainer(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	if err := e.images.PrepareSnapshot(ctx, c.ID, img); err != nil {
+		return nil, err
+	}
+
+	return e.snapshots.Mounts(ctx, c.ID)
+}
+
+// startError puts Docker's words before what runc said.
+func startError(err error) error {
+	text := strings.TrimSuffix(err.Error(), ": unknown")
+	class := error(errdefs.ErrInternal)
+	if code := exitCodeForError(text); code == 126 || code == 127 {
+		class = errdefs.ErrInvalidArgument
+	}
+	return ledger.Errorf(class, "failed to create task for container: %s", text)
+}
+
+func startExitCode(err error) int { return exitCodeForError(err.Error()) }
+
+// exitCodeForError is the exit code that a shell would give, as Docker does: 127 if the command is not there, 126 if it
+// cannot be executed, 128 for anything else.
+func exitCodeForError(text string) int {
+	if strings.Contains(text, "unable to retrieve OCI runtime error") { // it was the runtime that ended, and left no word
+		return 128
+	}
+
+	for _, s := range []string{"executable file not found", "no such file or directory", "no such file"} {
+		if strings.Contains(text, s) {
+			return 127
+		}
+	}
+
+	for _, s := range []string{"permission denied", "is a directory", "not a directory", "exec format error"} {
+		if strings.Contains(text, s) {
+			return 126
+		}
+	}
+
+	return 128
+}
