@@ -32,12 +32,17 @@ func (e *Engine) StatFile(ctx context.Context, name, file string) (container.Pat
 		return container.PathStat{}, err
 	}
 	defer v.close()
+
 	st, err := v.root.Stat(file)
 	return st, fileError(err, file, name)
 }
 
 // ReadFiles implements engine.Archives.
-func (e *Engine) ReadFiles(ctx context.Context, name, file string, open func(container.PathStat) (io.Writer, error)) error {
+func (e *Engine) ReadFiles(
+	ctx context.Context,
+	name, file string,
+	open func(container.PathStat) (io.Writer, error),
+) error {
 	v, err := e.openFiles(ctx, name)
 	if err != nil {
 		return err
@@ -81,7 +86,8 @@ func (e *Engine) WriteFiles(ctx context.Context, name, file string, archive io.R
 
 	opts := rootfs.UnpackOptions{KeepKinds: o.KeepKinds}
 	if o.OwnerUser && v.container.Config.User != "" {
-		if opts.Owner, err = lookupUser(v.root, v.container.Config.User); err != nil {
+		opts.Owner, err = lookupUser(v.root, v.container.Config.User)
+		if err != nil {
 			return err
 		}
 	}
@@ -115,6 +121,7 @@ func lookupUser(root *rootfs.Root, name string) (*rootfs.Owner, error) {
 
 		return string(b), err
 	}
+
 	passwd, err := read("/etc/passwd")
 	if err != nil {
 		return nil, err

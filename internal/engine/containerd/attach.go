@@ -41,6 +41,7 @@ type attachRegistry struct {
 func (r *attachRegistry) addActive(shim *shimConn, id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.active == nil {
 		r.active = map[*shimConn]string{}
 	}
@@ -57,6 +58,7 @@ func (r *attachRegistry) removeActive(shim *shimConn) {
 func (r *attachRegistry) unblockOutput(id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for shim, owner := range r.active {
 		if owner == id {
 			shim.queue.Rush()
@@ -68,6 +70,7 @@ func (r *attachRegistry) addPending(id string) chan *shimConn {
 	ch := make(chan *shimConn, 1)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.pending == nil {
 		r.pending = map[string]map[chan *shimConn]struct{}{}
 	}
@@ -101,6 +104,7 @@ func (r *attachRegistry) removePending(id string, ch chan *shimConn) {
 func (r *attachRegistry) takePending(id string) map[chan *shimConn]struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	list := r.pending[id]
 	delete(r.pending, id)
 	return list
@@ -131,6 +135,7 @@ func (c *Config) attachPath(id string) string { return filepath.Join(c.State, "a
 func (e *Engine) dialShim(ctx context.Context, id string) (*shimConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
+
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", e.cfg.attachPath(id))
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
 		return nil, nil
@@ -172,7 +177,8 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	case container.StatePaused:
 		return ledger.Errorf(errdefs.ErrConflict, "container %s is paused, unpause the container before attach", name)
 	case container.StateRestarting:
-		return ledger.Errorf(errdefs.ErrConflict, "container %s is restarting, wait until the container is running", name)
+		return ledger.Errorf(errdefs.ErrConflict,
+			"container %s is restarting, wait until the container is running", name)
 	}
 
 	keys, err := escape.Parse(o.DetachKeys)
@@ -196,6 +202,7 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	// state: nobody is missed.
 	ch := e.attachments.addPending(c.ID)
 	defer e.attachments.removePending(c.ID, ch)
+
 	var shim *shimConn
 	current, err := e.ledger.Find(c.ID)
 	if err != nil {
@@ -204,7 +211,8 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 
 	if current.Running() {
 		e.attachments.removePending(c.ID, ch)
-		if shim, err = e.dialShim(ctx, c.ID); err != nil {
+		shim, err = e.dialShim(ctx, c.ID)
+		if err != nil {
 			return fmt.Errorf("attach to container %s: %w", c.ID[:12], err)
 		}
 
@@ -250,7 +258,13 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 }
 
 // replayLog writes what the container's log holds, up to a time unless that is zero.
-func (e *Engine) replayLog(ctx context.Context, c *ledger.Container, o engine.AttachOptions, s engine.Streams, until time.Time) error {
+func (e *Engine) replayLog(
+	ctx context.Context,
+	c *ledger.Container,
+	o engine.AttachOptions,
+	s engine.Streams,
+	until time.Time,
+) error {
 	logOpts := engine.LogOptions{
 		Stdout: o.Stdout,
 		Stderr: o.Stderr,
@@ -277,15 +291,25 @@ func (e *Engine) replayLog(ctx context.Context, c *ledger.Container, o engine.At
 }
 
 // copyStreams passes streams both ways until one of them ends the attachment.
-func (e *Engine) copyStreams(ctx context.Context, c *ledger.Container, o engine.AttachOptions, s engine.Streams, shim *shimConn, keys []byte) error {
+func (e *Engine) copyStreams(
+	ctx context.Context,
+	c *ledger.Container,
+	o engine.AttachOptions,
+	s engine.Streams,
+	shim *shimConn,
+	keys []byte,
+) error {
 	stop := context.AfterFunc(ctx, func() { shim.conn.Close(); shim.queue.Drop() })
 	defer stop()
 	defer shim.queue.Drop()
+
 	e.attachments.addActive(shim, c.ID)
 	defer e.attachments.removeActive(shim)
+
 	outputDone := make(chan error, 1)
 	go shim.readFrames()
 	go func() { outputDone <- shim.copyOutput(o, s) }()
+
 	inputDone := make(chan error, 1)
 	if o.Stdin && s.Stdin != nil && c.Config.OpenStdin {
 		stdinOnce := c.Config.StdinOnce && !c.Config.Tty

@@ -35,40 +35,18 @@ func TestDeviceRequests(t *testing.T) {
 		refused string
 	}{
 		"by name": {
-			request: container.DeviceRequest{
-				Driver:    "cdi",
-				DeviceIDs: []string{"nvidia.com/gpu=1"},
-			},
-			want: "gpu-1 1\n1\n",
+			request: container.DeviceRequest{Driver: "cdi", DeviceIDs: []string{"nvidia.com/gpu=1"}},
+			want:    "gpu-1 1\n1\n",
 		},
 		"all GPUs": {request: container.DeviceRequest{Count: -1, Capabilities: gpu}, want: "gpu-all 1\n1\n"},
-		"two GPUs": {
-			request: container.DeviceRequest{
-				Count:        2,
-				Capabilities: gpu,
-			},
-			want: "gpu-0 gpu-1 2\n1\n1\n",
-		},
-		"a GPU": {
-			request: container.DeviceRequest{
-				DeviceIDs:    []string{"0"},
-				Capabilities: gpu,
-			},
-			want: "gpu-0 1\n1\n",
-		},
+		"two GPUs": {request: container.DeviceRequest{Count: 2, Capabilities: gpu}, want: "gpu-0 gpu-1 2\n1\n1\n"},
+		"a GPU":    {request: container.DeviceRequest{DeviceIDs: []string{"0"}, Capabilities: gpu}, want: "gpu-0 1\n1\n"},
 		"one not there": {
-			request: container.DeviceRequest{
-				Driver:    "cdi",
-				DeviceIDs: []string{"nvidia.com/gpu=7"},
-			},
+			request: container.DeviceRequest{Driver: "cdi", DeviceIDs: []string{"nvidia.com/gpu=7"}},
 			refused: "CDI device injection failed: unresolvable CDI devices nvidia.com/gpu=7",
 		},
 		"another driver": {
-			request: container.DeviceRequest{
-				Driver:       "fish",
-				Count:        1,
-				Capabilities: gpu,
-			},
+			request: container.DeviceRequest{Driver: "fish", Count: 1, Capabilities: gpu},
 			refused: `could not select device driver "fish" with capabilities: [[gpu]]`,
 		},
 	} {

@@ -31,7 +31,8 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 	if o.Pause && c.State.Status == container.StateRunning {
 		if err := e.Pause(ctx, c.ID); err == nil {
 			defer func() {
-				if err := e.Unpause(context.WithoutCancel(ctx), c.ID); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) {
+				err := e.Unpause(context.WithoutCancel(ctx), c.ID)
+				if err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) {
 					e.cfg.Log.Warn("cannot unpause a container after its commit", "container", c.ID, "error", err)
 				}
 			}()
@@ -91,7 +92,13 @@ func committedConfig(c *ledger.Container, o engine.CommitOptions) (*container.Co
 }
 
 // commitImage stores c's changes on top of parent and returns the ID of the new image.
-func (e *Engine) commitImage(ctx context.Context, c *ledger.Container, parent *images.Image, cfg *container.Config, o engine.CommitOptions) (string, error) {
+func (e *Engine) commitImage(
+	ctx context.Context,
+	c *ledger.Container,
+	parent *images.Image,
+	cfg *container.Config,
+	o engine.CommitOptions,
+) (string, error) {
 	layers, err := e.containerLayers(ctx, c)
 	if err != nil {
 		return "", err

@@ -166,10 +166,7 @@ func TestSettings(t *testing.T) {
 		{
 			name: "one capability",
 			sh:   caps,
-			host: container.HostConfig{
-				CapDrop: []string{"all"},
-				CapAdd:  []string{"CAP_CHOWN"},
-			},
+			host: container.HostConfig{CapDrop: []string{"all"}, CapAdd: []string{"CAP_CHOWN"}},
 			want: "CapEff:\t0000000000000001\n",
 		},
 		{name: "seccomp", sh: "grep Seccomp: /proc/self/status", want: "Seccomp:\t2\n"},
@@ -230,12 +227,9 @@ func TestSettings(t *testing.T) {
 			name: "tmpfs mount",
 			sh:   "grep ' /t ' /proc/mounts",
 			host: container.HostConfig{Mounts: []mounttypes.Mount{{
-				Type:   "tmpfs",
-				Target: "/t",
-				TmpfsOptions: &mounttypes.TmpfsOptions{
-					SizeBytes: 2 << 20,
-					Mode:      0o700,
-				},
+				Type:         "tmpfs",
+				Target:       "/t",
+				TmpfsOptions: &mounttypes.TmpfsOptions{SizeBytes: 2 << 20, Mode: 0o700},
 			}}},
 			want: "~size=2048k,mode=700",
 		},
@@ -295,10 +289,7 @@ func TestSettings(t *testing.T) {
 		{
 			name: "resolver",
 			sh:   "cat /etc/resolv.conf | grep -v options",
-			host: container.HostConfig{
-				DNS:       []netip.Addr{netip.MustParseAddr("10.9.9.9")},
-				DNSSearch: []string{"sea"},
-			},
+			host: container.HostConfig{DNS: []netip.Addr{netip.MustParseAddr("10.9.9.9")}, DNSSearch: []string{"sea"}},
 			want: "nameserver 10.9.9.9\nsearch sea\n",
 		},
 		{

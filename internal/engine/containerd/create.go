@@ -20,14 +20,16 @@ import (
 func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings []string, err error) {
 	ctx = e.withNamespace(ctx)
 	if s.Config == nil {
-		return "", nil, ledger.Errorf(errdefs.ErrInvalidArgument, "config cannot be empty in order to create a container")
+		return "", nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"config cannot be empty in order to create a container")
 	}
 
 	if s.HostConfig == nil {
 		s.HostConfig = &container.HostConfig{}
 	}
 
-	if s.HostConfig, err = e.ledger.WithDonors(s.HostConfig); err != nil { // a copy, which is ours to change
+	s.HostConfig, err = e.ledger.WithDonors(s.HostConfig)
+	if err != nil { // a copy, which is ours to change
 		return "", nil, err
 	}
 
@@ -42,7 +44,8 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	if warnings, err = e.host.FitResources(&s.HostConfig.Resources, false); err != nil {
+	warnings, err = e.host.FitResources(&s.HostConfig.Resources, false)
+	if err != nil {
 		return "", nil, err
 	}
 	if err := ledger.CheckFiles(s.Files); err != nil {
@@ -55,9 +58,11 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	}
 	defer release()
 
-	if host := platforms.DefaultSpec(); s.Platform == "" && img.Platform.OS != "" && !platforms.Default().Match(img.Platform) {
-		warnings = append(warnings, fmt.Sprintf("The requested image's platform (%s) does not match the detected host platform (%s) and no specific platform was requested",
-			platforms.FormatAll(img.Platform), platforms.FormatAll(host)))
+	if s.Platform == "" && img.Platform.OS != "" && !platforms.Default().Match(img.Platform) {
+		warnings = append(warnings, fmt.Sprintf(
+			"The requested image's platform (%s) does not match the detected host platform (%s) "+
+				"and no specific platform was requested",
+			platforms.FormatAll(img.Platform), platforms.FormatAll(platforms.DefaultSpec())))
 	}
 
 	cfg, err := ledger.Merged(s.Config, img.Config)
@@ -82,7 +87,8 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	}
 
 	if cfg.Hostname == "" {
-		if cfg.Hostname = id[:12]; s.HostConfig.NetworkMode.IsHost() || s.HostConfig.UTSMode.IsHost() {
+		cfg.Hostname = id[:12]
+		if s.HostConfig.NetworkMode.IsHost() || s.HostConfig.UTSMode.IsHost() {
 			cfg.Hostname = e.hostname
 		}
 	}
@@ -109,6 +115,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		Files:      engine.Targets(s.Files),
 		State:      ledger.State{Status: container.StateCreated},
 	}
+
 	undo := func() {
 		// The context may be what ended the creation; the traces must go all the same.
 		_ = e.containers.Delete(context.WithoutCancel(ctx), id)
@@ -117,6 +124,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		e.releaseVolumes(ctx, c, true)
 		e.ledger.Release(name, id)
 	}
+
 	if err := os.Mkdir(c.Dir, 0o710); err != nil {
 		undo()
 		return "", nil, err

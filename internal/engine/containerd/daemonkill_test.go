@@ -45,11 +45,8 @@ func runKillDaemon(mode string) {
 		must(e.Load(ctx, dockerArchive("busybox:test", must(busybox("survivor")))))
 		run := func(name, net string, steps ...string) {
 			id, _, err := e.Create(ctx, engine.Spec{
-				Name: name,
-				Config: &container.Config{
-					Image: "busybox:test",
-					Cmd:   script(steps...),
-				},
+				Name:       name,
+				Config:     &container.Config{Image: "busybox:test", Cmd: script(steps...)},
 				HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode(net)},
 			})
 			must(id, err)
@@ -60,17 +57,10 @@ func runKillDaemon(mode string) {
 		run("gone", "none", "sleep")
 		secret := must(func() (string, error) {
 			id, _, err := e.Create(ctx, engine.Spec{
-				Name: "secret",
-				Config: &container.Config{
-					Image: "busybox:test",
-					Cmd:   []string{"sh", "-c", "sleep 4; cat /run/secrets/pass"},
-				},
+				Name:       "secret",
+				Config:     &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c", "sleep 4; cat /run/secrets/pass"}},
 				HostConfig: &container.HostConfig{NetworkMode: "none"},
-				Files: []engine.File{{
-					Target: "/run/secrets/pass",
-					Mode:   0o400,
-					Data:   []byte("hunter2\n"),
-				}},
+				Files:      []engine.File{{Target: "/run/secrets/pass", Mode: 0o400, Data: []byte("hunter2\n")}},
 			})
 			return id, err
 		}())
@@ -92,11 +82,7 @@ func runKillDaemon(mode string) {
 		i = must(e.Inspect(ctx, name))
 		r.Status, r.Code, r.Error, r.OOM = string(i.State.Status), i.State.ExitCode, i.State.Error, i.State.OOMKilled
 		r.At = must(time.Parse(time.RFC3339Nano, i.State.FinishedAt))
-		must(0, e.Logs(ctx, name, engine.LogOptions{
-			Stdout: true,
-			Stderr: true,
-			Tail:   -1,
-		}, func(line engine.LogLine) error {
+		must(0, e.Logs(ctx, name, engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}, func(line engine.LogLine) error {
 			r.Lines = append(r.Lines, line.Stream+" "+strings.TrimSpace(string(line.Line)))
 			return nil
 		}))

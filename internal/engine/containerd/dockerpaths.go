@@ -58,7 +58,8 @@ func (e *Engine) remountAPISockets(ctx context.Context) {
 			}
 
 			if err := e.remountAPISocket(ctx, c, m.Destination, m.RW); err != nil {
-				e.cfg.Log.Warn("a container has the API's socket of the last daemon: restart it", "container", c.ID, "path", m.Destination, "error", err)
+				e.cfg.Log.Warn("a container has the API's socket of the last daemon: restart it",
+					"container", c.ID, "path", m.Destination, "error", err)
 			}
 		}
 	}

@@ -97,7 +97,8 @@ func (c *Config) Validate() error {
 	}
 
 	if len(c.State) > maxStatePathLen {
-		return fmt.Errorf("engine: State %q is longer than %d characters; sockets below it would have paths too long for the kernel",
+		return fmt.Errorf("engine: State %q is longer than %d characters; "+
+			"sockets below it would have paths too long for the kernel",
 			c.State, maxStatePathLen)
 	}
 	if st, err := os.Stat(c.ShimPath); err != nil || st.Mode()&0o111 == 0 {
@@ -107,7 +108,8 @@ func (c *Config) Validate() error {
 		return errors.New("engine: Namespace, Runtime and Log are needed")
 	}
 	if c.SystemdCgroup != strings.HasSuffix(c.CgroupParent, ".slice") {
-		return fmt.Errorf("engine: CgroupParent %q: a slice belongs to systemd's cgroup driver, a path to the other", c.CgroupParent)
+		return fmt.Errorf("engine: CgroupParent %q: a slice belongs to systemd's cgroup driver, a path to the other",
+			c.CgroupParent)
 	}
 	if err := c.checkRuntimes(); err != nil {
 		return err
@@ -126,6 +128,7 @@ func (c *Config) logConfig() container.LogConfig {
 func (c *Config) registryConfig() images.RegistryConfig {
 	return images.RegistryConfig{InsecureRegistries: c.InsecureRegistries, Mirrors: c.Mirrors, CertsDirs: c.CertsDirs}
 }
+
 func (c *Config) containerDir(id string) string {
 	return filepath.Join(c.Root, "containers", id)
 }
@@ -176,7 +179,8 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		return nil, err
 	}
 
-	for _, dir := range []string{filepath.Join(cfg.Root, "containers"), cfg.State, filepath.Join(cfg.State, "a"), cfg.probesDir()} {
+	dirs := []string{filepath.Join(cfg.Root, "containers"), cfg.State, filepath.Join(cfg.State, "a"), cfg.probesDir()}
+	for _, dir := range dirs {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
@@ -253,11 +257,13 @@ func (e *Engine) Run(ctx context.Context) error {
 	defer e.closeBuilder()
 	defer e.probes.Settle(probeShutdownTimeout)
 	defer e.cancelRun()
+
 	ctx = e.withNamespace(ctx)
 	g, gctx := errgroup.WithContext(ctx)
 	g.Go(func() error { e.killOrphanedProbes(gctx); return nil })
 	g.Go(func() error { return e.watchExits(gctx, g) })
 	g.Go(func() error { e.runGC(gctx); return nil })
+
 	for _, c := range e.ledger.All() {
 		e.shipper.Start(e.runCtx, c)
 	}

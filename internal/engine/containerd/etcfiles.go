@@ -76,7 +76,8 @@ func (e *Engine) updateLinkedHosts(ctx context.Context, id string) {
 
 		if c.Running() {
 			if err := e.writeEtcFiles(c); err != nil {
-				e.cfg.Log.Warn("cannot tell a container the new address of one that it has a link to", "container", c.ID, "error", err)
+				e.cfg.Log.Warn("cannot tell a container the new address of one that it has a link to",
+					"container", c.ID, "error", err)
 			}
 		}
 
@@ -143,7 +144,8 @@ const embeddedDNSAddr = "127.0.0.11"
 // loopback cannot be reached from a network namespace of its own and are left out there. Where the network answers, it
 // is the only server, and asks the others itself.
 func renderResolvConf(c *ledger.Container, host []byte) []byte {
-	h, embeddedDNS := c.HostConfig, c.State.Sandbox.Names
+	h := c.HostConfig
+	embeddedDNS := c.State.Sandbox.Names
 	var b bytes.Buffer
 	if embeddedDNS {
 		b.WriteString("nameserver " + embeddedDNSAddr + "\n")

@@ -123,6 +123,7 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 		defer close(exited)
 		e.watchExec(runCtx, ex, p)
 	}()
+
 	if o.Detach {
 		return nil
 	}
@@ -165,9 +166,15 @@ func (e *Engine) closeStdin(ctx context.Context, ex *ledger.Exec) {
 }
 
 // launchExec starts the command with its streams in FIFOs of this process.
-func (e *Engine) launchExec(ctx context.Context, ex *ledger.Exec, o engine.ExecStart, s engine.Streams) (_ *execPipes, err error) {
+func (e *Engine) launchExec(
+	ctx context.Context,
+	ex *ledger.Exec,
+	o engine.ExecStart,
+	s engine.Streams,
+) (_ *execPipes, err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	c := ex.Container
 	proc, err := e.execProcess(ctx, c, &ex.Request)
 	if err != nil {
@@ -211,10 +218,9 @@ func (e *Engine) launchExec(ctx context.Context, ex *ledger.Exec, o engine.ExecS
 	if err != nil {
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		_, _ = e.tasks.DeleteProcess(cleanupCtx, &tasks.DeleteProcessRequest{
-			ContainerID: c.ID,
-			ExecID:      ex.ID,
-		}) // it may not exist
+
+		// The process may not exist.
+		_, _ = e.tasks.DeleteProcess(cleanupCtx, &tasks.DeleteProcessRequest{ContainerID: c.ID, ExecID: ex.ID})
 		return nil, errgrpc.ToNative(err)
 	}
 
@@ -234,7 +240,7 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 		code = 137 // it went with its container
 	}
 
-	if ctx.Err() != nil { // the daemon ends; the command does not
+	if ctx.Err() != nil { // the daemon is stopping; the command keeps running
 		p.detachClient()
 		p.close()
 		return
@@ -243,18 +249,26 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	p.drain()
 	ex.End(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
 	p.close()
+
 	cleanupCtx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	go func() {
 		defer cancel()
-		_, err := e.tasks.DeleteProcess(cleanupCtx, &tasks.DeleteProcessRequest{ContainerID: ex.Container.ID, ExecID: ex.ID})
-		if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
-			e.cfg.Log.Debug("cannot clean up after a command", "container", ex.Container.ID, "exec", ex.ID, "error", err)
+		req := &tasks.DeleteProcessRequest{ContainerID: ex.Container.ID, ExecID: ex.ID}
+		_, err := e.tasks.DeleteProcess(cleanupCtx, req)
+		err = errgrpc.ToNative(err)
+		if err != nil && !errdefs.IsNotFound(err) {
+			e.cfg.Log.Debug("cannot clean up after a command",
+				"container", ex.Container.ID, "exec", ex.ID, "error", err)
 		}
 	}()
 }
 
 // execProcess is the process of a command: the container's own with what the request changes.
-func (e *Engine) execProcess(ctx context.Context, c *ledger.Container, r *container.ExecCreateRequest) (*specs.Process, error) {
+func (e *Engine) execProcess(
+	ctx context.Context,
+	c *ledger.Container,
+	r *container.ExecCreateRequest,
+) (*specs.Process, error) {
 	rec, err := e.containers.Get(ctx, c.ID)
 	if err != nil {
 		return nil, err

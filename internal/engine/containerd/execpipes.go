@@ -64,11 +64,13 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error)
 			p.close()
 		}
 	}()
+
 	mkfifo := func(name string) (string, error) {
 		path := filepath.Join(dir, name)
 		p.paths[name] = path
 		return path, syscall.Mkfifo(path, 0o600)
 	}
+
 	if s.Stdin != nil {
 		path, err := mkfifo("stdin")
 		if err != nil {
@@ -76,7 +78,8 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error)
 		}
 
 		// For reading, too: so it opens before the shim has its end, and a write never fails for want of a reader.
-		if p.stdin, err = os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0); err != nil {
+		p.stdin, err = os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -51,6 +51,7 @@ func (e *Engine) conflictIfExited(c *ledger.Container, err error) error {
 func (e *Engine) watchExits(ctx context.Context, g *errgroup.Group) error {
 	events, errs := e.client.EventService().Subscribe(ctx,
 		fmt.Sprintf(`topic=="/tasks/exit",namespace==%s`, strconv.Quote(e.cfg.Namespace)))
+
 	for _, c := range e.ledger.All() {
 		if c.Running() {
 			if exit, err := shimdata.ReadExit(e.exitPath(c.ID)); err == nil {
@@ -96,7 +97,8 @@ func (e *Engine) handleExit(ctx context.Context, id string, exit shimdata.Exit) 
 		return
 	}
 
-	if !c.Running() || exit.Pid != 0 && c.State.Pid != 0 && exit.Pid != c.State.Pid {
+	earlierRun := exit.Pid != 0 && c.State.Pid != 0 && exit.Pid != c.State.Pid
+	if !c.Running() || earlierRun {
 		unlock()
 		return
 	}
@@ -108,6 +110,7 @@ func (e *Engine) handleExit(ctx context.Context, id string, exit shimdata.Exit) 
 
 	e.recordExit(ctx, c, exit)
 	unlock()
+
 	if c.HostConfig.AutoRemove && !c.State.Keep {
 		e.autoRemove(ctx, id)
 		return
@@ -133,14 +136,17 @@ func (e *Engine) exitPath(id string) string {
 func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimdata.Exit) {
 	e.attachments.unblockOutput(c.ID)
 	e.probes.Stop(c.ID)
+
 	_, err := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: c.ID})
-	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
+	err = errgrpc.ToNative(err)
+	if err != nil && !errdefs.IsNotFound(err) {
 		// What remains of it would only hinder a next start, and that tries again.
 		e.cfg.Log.Warn("cannot clean up after a container", "container", c.ID, "error", err)
 	}
 
 	_ = os.Remove(e.cfg.attachPath(c.ID)) // a shim that was killed leaves it
 	e.removeSecrets(c)
+
 	exited := ledger.Ended(c, exit.Code, exit.At.UTC(), exit.OOMKilled)
 	if err := e.saveRecord(ctx, exited, nil); err != nil {
 		// A disk that is full does not bring it back to life; the next daemon finds out by itself that it has ended.

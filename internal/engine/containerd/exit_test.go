@@ -44,11 +44,7 @@ func TestCallsRacingWithExit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for range 2 {
 				id, _, err := e.Create(ctx, engine.Spec{
-					Config: &container.Config{
-						Image: "busybox:test",
-						Cmd:   script("sleep 100ms"),
-						Tty:   true,
-					},
+					Config:     &container.Config{Image: "busybox:test", Cmd: script("sleep 100ms"), Tty: true},
 					HostConfig: &container.HostConfig{NetworkMode: "none"},
 				})
 				if err != nil {

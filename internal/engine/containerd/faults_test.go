@@ -72,11 +72,8 @@ func TestKilledShim(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
 	id := fx.create(t, engine.Spec{
-		Config: &container.Config{Cmd: []string{"sleep", "1000"}},
-		HostConfig: &container.HostConfig{
-			NetworkMode: "bridge",
-			IpcMode:     "shareable",
-		},
+		Config:     &container.Config{Cmd: []string{"sleep", "1000"}},
+		HostConfig: &container.HostConfig{NetworkMode: "bridge", IpcMode: "shareable"},
 	})
 	for range 2 {
 		if err := fx.engine.Start(t.Context(), id); err != nil {

@@ -41,7 +41,12 @@ func (e *Engine) openRootfs(ctx context.Context, name string) (*fileView, error)
 	return e.openView(ctx, name, e.openRunningRootfs, false)
 }
 
-func (e *Engine) openView(ctx context.Context, name string, openRunning func(context.Context, *ledger.Container) (*os.File, error), volumes bool) (*fileView, error) {
+func (e *Engine) openView(
+	ctx context.Context,
+	name string,
+	openRunning func(context.Context, *ledger.Container) (*os.File, error),
+	volumes bool,
+) (*fileView, error) {
 	ctx = e.withNamespace(ctx)
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
@@ -91,7 +96,8 @@ func (e *Engine) openProcFile(ctx context.Context, c *ledger.Container, name str
 	}
 
 	p := r.Process
-	if c.State.Pid == 0 || int(p.GetPid()) != c.State.Pid || p.GetStatus() != tasktypes.Status_RUNNING && p.GetStatus() != tasktypes.Status_PAUSED {
+	alive := p.GetStatus() == tasktypes.Status_RUNNING || p.GetStatus() == tasktypes.Status_PAUSED
+	if !alive || c.State.Pid == 0 || int(p.GetPid()) != c.State.Pid {
 		return nil, errNotRunning
 	}
 
@@ -113,7 +119,8 @@ func (e *Engine) openRunningRootfs(_ context.Context, c *ledger.Container) (*os.
 	}
 
 	var st unix.Statx_t
-	if err := unix.Statx(unix.AT_FDCWD, dir, unix.AT_SYMLINK_NOFOLLOW, 0, &st); err != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 {
+	err = unix.Statx(unix.AT_FDCWD, dir, unix.AT_SYMLINK_NOFOLLOW, 0, &st)
+	if err != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 {
 		unix.Close(fd)
 		return nil, ledger.Errorf(errdefs.ErrConflict, "container %s is not running", c.ID)
 	}
@@ -124,7 +131,11 @@ func (e *Engine) openRunningRootfs(_ context.Context, c *ledger.Container) (*os.
 // openStoppedFiles mounts the root file system of a container that does not run and, with volumes, what the user wants
 // mounted into it, and opens a copy of these mounts that is nowhere in the file system. They end with the descriptor,
 // whatever becomes of the daemon; what is mounted for a moment before is removed when the next daemon starts.
-func (e *Engine) openStoppedFiles(ctx context.Context, c *ledger.Container, volumes bool) (f *os.File, release func(), err error) {
+func (e *Engine) openStoppedFiles(
+	ctx context.Context,
+	c *ledger.Container,
+	volumes bool,
+) (f *os.File, release func(), err error) {
 	layers, err := e.rootfsMounts(ctx, c)
 	if err != nil {
 		return nil, nil, err
@@ -142,11 +153,13 @@ func (e *Engine) openStoppedFiles(ctx context.Context, c *ledger.Container, volu
 			uerr = os.Remove(dir)
 		}
 
-		if err = errors.Join(err, uerr); err != nil {
+		err = errors.Join(err, uerr)
+		if err != nil {
 			release()
 			_ = f.Close() // nil is no file
 		}
 	}()
+
 	if err := mount.All(layers, dir); err != nil {
 		return nil, nil, err
 	}
@@ -174,7 +187,8 @@ func (e *Engine) openStoppedFiles(ctx context.Context, c *ledger.Container, volu
 	}
 
 	if c.HostConfig.ReadonlyRootfs {
-		if err := unix.MountSetattr(fd, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}); err != nil {
+		attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}
+		if err := unix.MountSetattr(fd, "", unix.AT_EMPTY_PATH, &attr); err != nil {
 			unix.Close(fd)
 			return nil, nil, err
 		}
@@ -193,6 +207,7 @@ func (e *Engine) mountVolumesInto(dir string, c *ledger.Container) error {
 
 	root := rootfs.New(top)
 	defer root.Close()
+
 	order := make([]int, len(c.Mounts))
 	for i := range order {
 		order[i] = i
@@ -201,6 +216,7 @@ func (e *Engine) mountVolumesInto(dir string, c *ledger.Container) error {
 	slices.SortStableFunc(order, func(a, b int) int {
 		return strings.Count(c.Mounts[a].Destination, "/") - strings.Count(c.Mounts[b].Destination, "/")
 	})
+
 	for _, i := range order {
 		m := c.Mounts[i]
 		source := m.Source

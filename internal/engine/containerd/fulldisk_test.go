@@ -36,11 +36,8 @@ func runFullDiskDaemon() {
 	must(e.Load(ctx, dockerArchive("busybox:test", must(busybox("full")))))
 	create := func(name string, cmd ...string) (string, error) {
 		id, _, err := e.Create(ctx, engine.Spec{
-			Name: name,
-			Config: &container.Config{
-				Image: "busybox:test",
-				Cmd:   cmd,
-			},
+			Name:       name,
+			Config:     &container.Config{Image: "busybox:test", Cmd: cmd},
 			HostConfig: &container.HostConfig{NetworkMode: "none"},
 		})
 		return id, err

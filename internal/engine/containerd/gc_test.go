@@ -106,10 +106,7 @@ func TestPullRemoveCreateAtOnce(t *testing.T) {
 		})
 		wg.Go(func() {
 			id, _, err := fx.engine.Create(ctx, engine.Spec{
-				Config: &container.Config{
-					Image: ref,
-					Cmd:   []string{"true"},
-				},
+				Config:     &container.Config{Image: ref, Cmd: []string{"true"}},
 				HostConfig: &container.HostConfig{NetworkMode: "none"},
 			})
 			if err == nil {

@@ -31,7 +31,11 @@ type healthProbes struct {
 func (c *Config) probesDir() string { return filepath.Join(c.State, "p") }
 
 // WaitHealth implements engine.Healths.
-func (e *Engine) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
+func (e *Engine) WaitHealth(
+	ctx context.Context,
+	name string,
+	known container.HealthStatus,
+) (container.HealthStatus, error) {
 	return e.ledger.WaitHealth(ctx, name, known)
 }
 
@@ -54,7 +58,9 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 	}
 
 	e.probes.Start(e.runCtx, c.ID, health.Watch{
-		Check: check, Started: c.State.StartedAt, Health: h,
+		Check:   check,
+		Started: c.State.StartedAt,
+		Health:  h,
 		Probe: func(ctx context.Context, out io.Writer, running func()) (int, error) {
 			return e.runProbe(ctx, c.ID, check, out, running)
 		},
@@ -86,7 +92,13 @@ func (e *Engine) publishHealth(ctx context.Context, id string, h *container.Heal
 }
 
 // runProbe runs a health check's command in a container; see health.Probe.
-func (e *Engine) runProbe(ctx context.Context, id string, check *health.Check, out io.Writer, running func()) (int, error) {
+func (e *Engine) runProbe(
+	ctx context.Context,
+	id string,
+	check *health.Check,
+	out io.Writer,
+	running func(),
+) (int, error) {
 	ex, err := e.execs.Add(e.ledger, id, container.ExecCreateRequest{
 		Cmd:          check.Command,
 		AttachStdout: true,
@@ -127,6 +139,7 @@ func (e *Engine) runProbe(ctx context.Context, id string, check *health.Check, o
 		defer close(exited)
 		e.watchExec(runCtx, ex, p)
 	}()
+
 	select {
 	case <-exited:
 	case <-ctx.Done():
@@ -147,6 +160,7 @@ func (e *Engine) runProbe(ctx context.Context, id string, check *health.Check, o
 func (e *Engine) killProbe(id, execID string, pid int) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(e.withNamespace(e.runCtx)), cleanupTimeout)
 	defer cancel()
+
 	const rounds = 3 // while it forks
 	for range rounds {
 		r, err := e.tasks.ListPids(ctx, &tasks.ListPidsRequest{ContainerID: id})

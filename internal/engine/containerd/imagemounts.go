@@ -60,7 +60,8 @@ func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (cl
 		return nil, fmt.Errorf("image %s: %w", c.Mounts[i].Source, err)
 	}
 
-	target, sub := e.volumeSource(c, i), c.Subpaths[c.Mounts[i].Destination]
+	target := e.volumeSource(c, i)
+	sub := c.Subpaths[c.Mounts[i].Destination]
 	imageDir := target
 	if sub != "" {
 		imageDir += "-image"

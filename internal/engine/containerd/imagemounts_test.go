@@ -71,11 +71,8 @@ func TestMountedImages(t *testing.T) {
 	}
 
 	_, _, err = fx.engine.Create(ctx, engine.Spec{
-		Config: &container.Config{Image: "busybox:test"},
-		HostConfig: &container.HostConfig{
-			NetworkMode: "none",
-			Mounts:      h.Mounts,
-		},
+		Config:     &container.Config{Image: "busybox:test"},
+		HostConfig: &container.HostConfig{NetworkMode: "none", Mounts: h.Mounts},
 	})
 	if !errdefs.IsNotFound(err) || !strings.Contains(err.Error(), "No such image: mounted:test") {
 		t.Errorf("an image that is not here: %v", err)

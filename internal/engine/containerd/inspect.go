@@ -22,7 +22,9 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 	r := e.ledger.Inspect(c)
 	r.Driver = images.Snapshotter
 	r.ExecIDs = e.execs.Of(c.ID)
-	r.Storage = &storage.Storage{RootFS: &storage.RootFSStorage{Snapshot: &storage.RootFSStorageSnapshot{Name: images.Snapshotter}}}
+	r.Storage = &storage.Storage{
+		RootFS: &storage.RootFSStorage{Snapshot: &storage.RootFSStorageSnapshot{Name: images.Snapshotter}},
+	}
 	r.AppArmorProfile = e.host.AppArmorProfile(c.HostConfig)
 
 	files := e.etcDir(c)

@@ -32,7 +32,12 @@ func (e *Engine) Unpause(ctx context.Context, name string) error {
 	})
 }
 
-func (e *Engine) changePauseState(ctx context.Context, name, verb string, transition func(*ledger.Container) (*ledger.Container, error), apply func(context.Context, string) error) error {
+func (e *Engine) changePauseState(
+	ctx context.Context,
+	name, verb string,
+	transition func(*ledger.Container) (*ledger.Container, error),
+	apply func(context.Context, string) error,
+) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
 		return err
@@ -66,7 +71,9 @@ func (e *Engine) Rename(ctx context.Context, name, newName string) error {
 	}
 	defer unlock()
 
-	err = e.ledger.Rename(c, newName, func(updated *ledger.Container) error { return e.saveRecord(e.withNamespace(ctx), updated, nil) })
+	err = e.ledger.Rename(c, newName, func(updated *ledger.Container) error {
+		return e.saveRecord(e.withNamespace(ctx), updated, nil)
+	})
 	if err != nil || !c.Running() || !e.usesSandbox(c) {
 		return err
 	}
@@ -121,9 +128,12 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 			return nil, err
 		}
 
-		_, err = e.tasks.Update(ctx, &tasks.UpdateTaskRequest{ContainerID: c.ID,
-			Resources: &anypb.Any{TypeUrl: res.GetTypeUrl(), Value: res.GetValue()}})
-		if err = errgrpc.ToNative(err); err != nil && !e.hasExited(c) { // it has them when it starts again
+		_, err = e.tasks.Update(ctx, &tasks.UpdateTaskRequest{
+			ContainerID: c.ID,
+			Resources:   &anypb.Any{TypeUrl: res.GetTypeUrl(), Value: res.GetValue()},
+		})
+		err = errgrpc.ToNative(err)
+		if err != nil && !e.hasExited(c) { // it has them when it starts again
 			return nil, ledger.Errorf(errdefs.ErrInternal, "Cannot update container %s: %s", c.ID, err)
 		}
 	}

@@ -25,10 +25,20 @@ func RedirectLogs(l *slog.Logger) {
 // harmlessWarnings is what containerd warns of although all is well: with every removed container, at every start and stop; and BuildKit with
 // every build.
 func harmlessWarnings() []string {
-	return []string{"copy shim log", "copy shim log after reload", "failed check for fsverity support", "garbage collection failed", "snapshot garbage collection failed",
-		"failed to finish collection context", "failed sending message on channel",
-		"failed to delete task", "warnings while cleaning up dead shim", "no trace recorder found, skipping",
-		"failed to read oom_kill event", "failed to import error to build record: database not open"}
+	return []string{
+		"copy shim log",
+		"copy shim log after reload",
+		"failed check for fsverity support",
+		"garbage collection failed",
+		"snapshot garbage collection failed",
+		"failed to finish collection context",
+		"failed sending message on channel",
+		"failed to delete task",
+		"warnings while cleaning up dead shim",
+		"no trace recorder found, skipping",
+		"failed to read oom_kill event",
+		"failed to import error to build record: database not open",
+	}
 }
 
 // slogHook is a hook of logrus that passes entries on.

@@ -66,10 +66,7 @@ func TestLogRotation(t *testing.T) {
 			}
 
 			var tail []string
-			err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
-				Stdout: true,
-				Tail:   300,
-			}, func(line engine.LogLine) error {
+			err := fx.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Tail: 300}, func(line engine.LogLine) error {
 				tail = append(tail, string(line.Line))
 				return nil
 			})

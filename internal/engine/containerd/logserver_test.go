@@ -142,10 +142,7 @@ func TestLogServerAway(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
-		Stdout: true,
-		Tail:   -1,
-	}, func(engine.LogLine) error { return nil })
+	err := fx.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Tail: -1}, func(engine.LogLine) error { return nil })
 	if !errdefs.IsNotImplemented(err) || err.Error() != "configured logging driver does not support reading" {
 		t.Errorf("logs: %v", err)
 	}

@@ -18,6 +18,7 @@ func (e *Engine) inheritHostname(c *ledger.Container) error {
 	if err != nil {
 		return err
 	}
+
 	cfg := *c.Config
 	cfg.Hostname, cfg.Domainname = donor.Config.Hostname, donor.Config.Domainname
 	c.Config = &cfg
@@ -82,7 +83,8 @@ func (e *Engine) mountShm(c *ledger.Container) error {
 // unmountShm lets go of a container's shared memory; those who joined it keep it until they end.
 func (e *Engine) unmountShm(id string) error {
 	dir := e.shmDir(id)
-	if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
+	err := unix.Unmount(dir, unix.MNT_DETACH)
+	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("unmount the shared memory of container %s: %w", id, err)
 	}
 	if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {

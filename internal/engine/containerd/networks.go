@@ -82,6 +82,7 @@ func (e *Engine) networkUpdater(ctx context.Context) func(c, updated *ledger.Con
 
 		return e.cfg.Sandboxes.Attach(ctx, c.ID, a)
 	}
+
 	return func(c, updated *ledger.Container) (*ledger.Container, error) {
 		if !c.Running() {
 			return updated, e.saveRecord(ctx, updated, nil)

@@ -166,12 +166,9 @@ func TestHostNetworks(t *testing.T) {
 	// Links, on the network without a name server.
 	start("store", "bridge", nil, serve)
 	app := fx.create(t, engine.Spec{
-		Name:   "app",
-		Config: &container.Config{Cmd: []string{"sleep", "1000"}},
-		HostConfig: &container.HostConfig{
-			NetworkMode: "bridge",
-			Links:       []string{"store:db"},
-		},
+		Name:       "app",
+		Config:     &container.Config{Cmd: []string{"sleep", "1000"}},
+		HostConfig: &container.HostConfig{NetworkMode: "bridge", Links: []string{"store:db"}},
 	})
 	if err := fx.engine.Start(ctx, app); err != nil {
 		t.Fatal(err)

@@ -101,6 +101,7 @@ func validateProcess(c *container.Config) error {
 	invalid := func(format string, args ...any) error {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
+
 	if c.WorkingDir != "" && c.WorkingDir[0] != '/' {
 		return invalid("the working directory '%s' is invalid, it needs to be an absolute path", c.WorkingDir)
 	}

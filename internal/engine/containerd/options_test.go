@@ -101,10 +101,7 @@ func TestOptions(t *testing.T) {
 		{
 			name: "shareable memory",
 			sh:   "grep ' /dev/shm ' /proc/mounts | grep -o size=[0-9]*k",
-			h: container.HostConfig{
-				IpcMode: "shareable",
-				ShmSize: 1 << 20,
-			},
+			h:    container.HostConfig{IpcMode: "shareable", ShmSize: 1 << 20},
 			want: "size=1024k",
 		},
 		{
@@ -155,29 +152,19 @@ func TestOptions(t *testing.T) {
 		{
 			name: "no kill for want of memory",
 			sh:   cgroup("memory/memory.oom_control") + " | head -n 1",
-			h: container.HostConfig{Resources: container.Resources{
-				OomKillDisable: &yes,
-				Memory:         8 << 20,
-			}},
+			h:    container.HostConfig{Resources: container.Resources{OomKillDisable: &yes, Memory: 8 << 20}},
 			want: "oom_kill_disable 1",
 		},
 		{
 			name: "CPUs",
 			sh:   cgroup("cpuset/cpuset.cpus"),
-			h: container.HostConfig{Resources: container.Resources{
-				CpusetCpus: "0",
-				CpusetMems: "0",
-			}},
+			h:    container.HostConfig{Resources: container.Resources{CpusetCpus: "0", CpusetMems: "0"}},
 			want: "0",
 		},
 		{
 			name: "shares and quota",
 			sh:   cgroup("cpu/cpu.shares") + " /sys/fs/cgroup/cpu/cpu.cfs_quota_us | tr '\\n' ' '",
-			h: container.HostConfig{Resources: container.Resources{
-				CPUShares: 77,
-				CPUQuota:  50000,
-				CPUPeriod: 100000,
-			}},
+			h:    container.HostConfig{Resources: container.Resources{CPUShares: 77, CPUQuota: 50000, CPUPeriod: 100000}},
 			want: "77 50000",
 		},
 		{
@@ -195,10 +182,7 @@ func TestOptions(t *testing.T) {
 		{
 			name: "seccomp profile that excludes",
 			sh:   "chmod 700 /tmp 2>&1 && echo done",
-			h: container.HostConfig{
-				SecurityOpt: []string{"seccomp=" + noChmod},
-				CapAdd:      []string{"SYS_TIME"},
-			},
+			h:    container.HostConfig{SecurityOpt: []string{"seccomp=" + noChmod}, CapAdd: []string{"SYS_TIME"}},
 			want: "done",
 		},
 		{
@@ -219,10 +203,7 @@ func TestOptions(t *testing.T) {
 		{
 			name: "all but one capability",
 			sh:   "grep CapEff /proc/self/status | cut -c20-",
-			h: container.HostConfig{
-				CapAdd:  []string{"ALL"},
-				CapDrop: []string{"CHOWN"},
-			},
+			h:    container.HostConfig{CapAdd: []string{"ALL"}, CapDrop: []string{"CHOWN"}},
 			want: "~",
 		},
 	}
@@ -230,22 +211,10 @@ func TestOptions(t *testing.T) {
 		file string
 		r    container.Resources
 	}{
-		{"read_bps", container.Resources{BlkioDeviceReadBps: []*blkiodev.ThrottleDevice{{
-			Path: "/dev/vda",
-			Rate: 1 << 20,
-		}}}},
-		{"write_bps", container.Resources{BlkioDeviceWriteBps: []*blkiodev.ThrottleDevice{{
-			Path: "/dev/vda",
-			Rate: 1 << 20,
-		}}}},
-		{"read_iops", container.Resources{BlkioDeviceReadIOps: []*blkiodev.ThrottleDevice{{
-			Path: "/dev/vda",
-			Rate: 1 << 20,
-		}}}},
-		{"write_iops", container.Resources{BlkioDeviceWriteIOps: []*blkiodev.ThrottleDevice{{
-			Path: "/dev/vda",
-			Rate: 1 << 20,
-		}}}},
+		{"read_bps", container.Resources{BlkioDeviceReadBps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}}}},
+		{"write_bps", container.Resources{BlkioDeviceWriteBps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}}}},
+		{"read_iops", container.Resources{BlkioDeviceReadIOps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}}}},
+		{"write_iops", container.Resources{BlkioDeviceWriteIOps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}}}},
 	} {
 		var disk unix.Stat_t
 		unsupported := must(fx.engine.host.FitResources(&x.r, false))
@@ -397,11 +366,8 @@ func TestJoin(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
 	donor := fx.create(t, engine.Spec{
-		Name: "donor",
-		Config: &container.Config{
-			Hostname: "giver",
-			Cmd:      []string{"sh", "-c", "echo given > /dev/shm/gift; exec sleep 1000"},
-		},
+		Name:       "donor",
+		Config:     &container.Config{Hostname: "giver", Cmd: []string{"sh", "-c", "echo given > /dev/shm/gift; exec sleep 1000"}},
 		HostConfig: &container.HostConfig{IpcMode: "shareable", NetworkMode: "bridge"},
 	})
 	if err := fx.engine.Start(t.Context(), donor); err != nil {

@@ -52,11 +52,8 @@ func (fx *fixture) pushIndex(t *testing.T, repo string) (ref string, index v1.Im
 		}
 
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{
-			Add: img,
-			Descriptor: v1.Descriptor{Platform: &v1.Platform{
-				OS:           "linux",
-				Architecture: arch,
-			}},
+			Add:        img,
+			Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
 		})
 	}
 
@@ -83,10 +80,7 @@ func TestPlatforms(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	host, other := &ocispec.Platform{
-		OS:           "linux",
-		Architecture: runtime.GOARCH,
-	}, &ocispec.Platform{
+	host, other := &ocispec.Platform{OS: "linux", Architecture: runtime.GOARCH}, &ocispec.Platform{
 		OS:           "linux",
 		Architecture: foreignArch,
 	}

@@ -76,9 +76,11 @@ func (e *Engine) saveRecord(ctx context.Context, c *ledger.Container, spec *spec
 		return err
 	}
 
-	rec, fields := containers.Container{ID: c.ID, Extensions: ext}, []string{"extensions." + recordExtension}
+	rec := containers.Container{ID: c.ID, Extensions: ext}
+	fields := []string{"extensions." + recordExtension}
 	if spec != nil {
-		if rec.Spec, err = typeurl.MarshalAny(spec); err != nil {
+		rec.Spec, err = typeurl.MarshalAny(spec)
+		if err != nil {
 			return err
 		}
 
@@ -164,13 +166,16 @@ func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task 
 		e.recordExit(ctx, c, exit)
 	case task != nil:
 		updated := *c
-		updated.State.Pid, updated.State.Status = int(task.Pid), container.StateRunning
+		updated.State.Pid = int(task.Pid)
+		updated.State.Status = container.StateRunning
 		if task.Status == tasktypes.Status_PAUSED {
 			updated.State.Status = container.StatePaused
 		}
 
-		if c.State.Sandbox.NetNS != "" && e.cfg.Sandboxes != nil { // the network may have forgotten it; the namespace has not
-			if updated.State.Sandbox, err = e.attachNetwork(ctx, c); err != nil {
+		// The netns outlives the daemon, but the network layer may have forgotten the container.
+		if c.State.Sandbox.NetNS != "" && e.cfg.Sandboxes != nil {
+			updated.State.Sandbox, err = e.attachNetwork(ctx, c)
+			if err != nil {
 				e.cfg.Log.Warn("cannot attach a running container to the network", "container", c.ID, "error", err)
 				updated.State.Sandbox = c.State.Sandbox
 			}

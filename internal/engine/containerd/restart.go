@@ -32,6 +32,7 @@ func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
 		case c.StartsWithDaemon():
 			g.Go(func() error {
 				defer close(started[c.ID])
+
 				for _, id := range ledger.Donors(c) { // first those whose namespaces it joins
 					if donorStarted := started[id]; donorStarted != nil && id != c.ID {
 						select {
@@ -44,6 +45,7 @@ func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
 
 				slots <- struct{}{}
 				defer func() { <-slots }()
+
 				if err := e.Start(ctx, c.ID); err != nil && ctx.Err() == nil && !errdefs.IsNotFound(err) {
 					e.cfg.Log.Warn("cannot start a container with the daemon", "container", c.ID, "error", err)
 				}

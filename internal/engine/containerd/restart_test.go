@@ -35,11 +35,8 @@ func runPolicyDaemon(mode string) {
 		for name, policy := range restartPolicies() {
 			must(0, func() error {
 				id, _, err := e.Create(ctx, engine.Spec{
-					Name: name,
-					Config: &container.Config{
-						Image: "busybox:test",
-						Cmd:   script("sleep"),
-					},
+					Name:   name,
+					Config: &container.Config{Image: "busybox:test", Cmd: script("sleep")},
 					HostConfig: &container.HostConfig{
 						NetworkMode:   "none",
 						RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyMode(policy)},

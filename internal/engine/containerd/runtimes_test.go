@@ -35,11 +35,7 @@ func TestDefaults(t *testing.T) {
 		ShmSize:     1 << 20,
 		DNS:         []netip.Addr{netip.MustParseAddr("192.0.2.7")},
 		SecurityOpt: []string{"no-new-privileges=true"},
-		Resources: container.Resources{Ulimits: []*container.Ulimit{{
-			Name: "nofile",
-			Soft: 77,
-			Hard: 88,
-		}, {
+		Resources: container.Resources{Ulimits: []*container.Ulimit{{Name: "nofile", Soft: 77, Hard: 88}, {
 			Name: "core",
 			Soft: 1,
 			Hard: 2,

@@ -50,7 +50,8 @@ func (e *Engine) writeSecrets(c *ledger.Container, files []engine.File) error {
 		err = unix.Mount("tmpfs", dir, "tmpfs", flags, options)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("mounting memory for the files of container %s: %w", c.ID[:12], err), os.Remove(dir))
+		err = fmt.Errorf("mount a tmpfs for the files of container %s: %w", c.ID[:12], err)
+		return errors.Join(err, os.Remove(dir))
 	}
 
 	for i, f := range files {

@@ -61,11 +61,7 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 	id, _, err := fx.engine.Create(ctx, engine.Spec{
 		Config: &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c",
 			"cat /run/secrets/pass /etc/deep/conf; ls -ln /run/secrets/pass /etc/deep/conf; grep /run/secrets/pass /proc/mounts; echo x 2>&1 >/run/secrets/pass; echo READY; sleep 600"}},
-		HostConfig: &container.HostConfig{
-			NetworkMode:    "none",
-			ReadonlyRootfs: true,
-			Tmpfs:          map[string]string{"/run": "size=1m"},
-		},
+		HostConfig: &container.HostConfig{NetworkMode: "none", ReadonlyRootfs: true, Tmpfs: map[string]string{"/run": "size=1m"}},
 		Files: []engine.File{
 			{
 				Target: "/run/secrets/pass",
@@ -145,10 +141,7 @@ func TestFilesGoWithAStartThatFails(t *testing.T) {
 	id, _, err := fx.engine.Create(t.Context(), engine.Spec{
 		Config:     &container.Config{Image: "busybox:test", Cmd: []string{"/nothing"}},
 		HostConfig: &container.HostConfig{NetworkMode: "none"},
-		Files: []engine.File{{
-			Target: "/run/secrets/a",
-			Data:   []byte("x"),
-		}},
+		Files:      []engine.File{{Target: "/run/secrets/a", Data: []byte("x")}},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,12 @@ import (
 )
 
 // buildSpec returns the OCI spec for the next run of c, whose network, volumes and files must be ready.
-func (e *Engine) buildSpec(ctx context.Context, c *ledger.Container, opts ocispec.Options, rootfs []mount.Mount) (*specs.Spec, error) {
+func (e *Engine) buildSpec(
+	ctx context.Context,
+	c *ledger.Container,
+	opts ocispec.Options,
+	rootfs []mount.Mount,
+) (*specs.Spec, error) {
 	shm, err := e.shmSource(c)
 	if err != nil {
 		return nil, err
@@ -43,6 +48,7 @@ func (e *Engine) cgroupPath(c *ledger.Container) string {
 	if c.HostConfig.CgroupParent != "" {
 		parent = c.HostConfig.CgroupParent
 	}
+
 	if e.cfg.SystemdCgroup {
 		return parent + ":shoal:" + c.ID
 	}

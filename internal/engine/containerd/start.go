@@ -62,6 +62,7 @@ func (e *Engine) Start(ctx context.Context, name string) error {
 func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy bool) error {
 	ctx, cancel := context.WithTimeout(e.withNamespace(ctx), startTimeout)
 	defer cancel()
+
 	started := *c
 	started.State = c.Started(time.Now().UTC(), byPolicy)
 	if err := e.startTask(ctx, &started); err != nil {
@@ -70,9 +71,12 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 			failed.State.Status = container.StateExited
 		}
 
-		failed.State.Error, failed.State.ExitCode = err.Error(), startExitCode(err)
+		failed.State.Error = err.Error()
+		failed.State.ExitCode = startExitCode(err)
+
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
+
 		if e.usesSandbox(c) {
 			if derr := e.cfg.Sandboxes.Detach(cleanupCtx, c.ID); derr != nil {
 				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", derr)
@@ -114,7 +118,9 @@ func (e *Engine) attachNetwork(ctx context.Context, c *ledger.Container) (engine
 
 	s, err := e.cfg.Sandboxes.Attach(ctx, c.ID, a)
 	if errdefs.IsConflict(err) {
-		return s, fmt.Errorf("failed to set up container networking: driver failed programming external connectivity on endpoint %s (%s): %w", c.Name, c.ID, err)
+		return s, fmt.Errorf("failed to set up container networking: "+
+			"driver failed programming external connectivity on endpoint %s (%s): %w",
+			c.Name, c.ID, err)
 	}
 	if err != nil {
 		return s, fmt.Errorf("failed to set up container networking: %w", err)
@@ -159,6 +165,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	if err != nil {
 		return err
 	}
+
 	if err := e.mountShm(c); err != nil {
 		return err
 	}
@@ -197,7 +204,11 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 		return err
 	}
 
-	target.Exit, target.Log, target.Attach, target.Stdin = e.exitPath(c.ID), c.LogPath(), e.cfg.attachPath(c.ID), c.Config.OpenStdin
+	target.Exit = e.exitPath(c.ID)
+	target.Log = c.LogPath()
+	target.Attach = e.cfg.attachPath(c.ID)
+	target.Stdin = c.Config.OpenStdin
+
 	req := &tasks.CreateTaskRequest{ContainerID: c.ID, Terminal: c.Config.Tty, Stdout: target.URL()}
 	for _, m := range rootfs {
 		req.Rootfs = append(req.Rootfs, &types.Mount{
@@ -209,7 +220,8 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	}
 
 	_, err = e.tasks.Create(ctx, req)
-	if err = errgrpc.ToNative(err); errdefs.IsAlreadyExists(err) {
+	err = errgrpc.ToNative(err)
+	if errdefs.IsAlreadyExists(err) {
 		// The last end could not be cleaned up; now it must.
 		if _, derr := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); derr != nil {
 			return startError(errgrpc.ToNative(derr))

@@ -56,7 +56,8 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 		}
 	}
 
-	s.Read, s.CPUStats.OnlineCPUs = time.Now().UTC(), uint32(runtime.NumCPU())
+	s.Read = time.Now().UTC()
+	s.CPUStats.OnlineCPUs = uint32(runtime.NumCPU())
 	return s, nil
 }
 
@@ -68,7 +69,8 @@ func readCgroups(root string, pid int, s *container.StatsResponse) error {
 	}
 
 	base := filepath.Join(root, "sys/fs/cgroup")
-	v1, readers := false, cgroupV1Readers()
+	readers := cgroupV1Readers()
+	v1 := false
 	for line := range strings.Lines(string(b)) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(f) < 3 {
@@ -99,7 +101,8 @@ func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) e
 	return map[string]func(dir string, s *container.StatsResponse) error{
 		"cpuacct": func(dir string, s *container.StatsResponse) (err error) {
 			u := &s.CPUStats.CPUUsage
-			if u.TotalUsage, err = readUint(dir, "cpuacct.usage"); err != nil {
+			u.TotalUsage, err = readUint(dir, "cpuacct.usage")
+			if err != nil {
 				return err
 			}
 
@@ -108,7 +111,9 @@ func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) e
 				return err
 			}
 
-			u.UsageInUsermode, u.UsageInKernelmode = split["user"]*uint64(clockTick), split["system"]*uint64(clockTick)
+			u.UsageInUsermode = split["user"]*uint64(clockTick)
+			u.UsageInKernelmode = split["system"]*uint64(clockTick)
+
 			b, err := os.ReadFile(filepath.Join(dir, "cpuacct.usage_percpu"))
 			for f := range strings.FieldsSeq(string(b)) {
 				n, _ := strconv.ParseUint(f, 10, 64)
@@ -128,13 +133,16 @@ func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) e
 		},
 		"memory": func(dir string, s *container.StatsResponse) (err error) {
 			m := &s.MemoryStats
-			for name, field := range map[string]*uint64{"usage": &m.Usage, "max_usage": &m.MaxUsage, "limit": &m.Limit} {
-				if *field, err = readUint(dir, "memory."+name+"_in_bytes"); err != nil {
+			fields := map[string]*uint64{"usage": &m.Usage, "max_usage": &m.MaxUsage, "limit": &m.Limit}
+			for name, field := range fields {
+				*field, err = readUint(dir, "memory."+name+"_in_bytes")
+				if err != nil {
 					return err
 				}
 			}
 
-			if m.Failcnt, err = readUint(dir, "memory.failcnt"); err != nil {
+			m.Failcnt, err = readUint(dir, "memory.failcnt")
+			if err != nil {
 				return err
 			}
 
@@ -148,7 +156,8 @@ func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) e
 				"blkio.throttle.io_service_bytes": &s.BlkioStats.IoServiceBytesRecursive,
 				"blkio.throttle.io_serviced":      &s.BlkioStats.IoServicedRecursive,
 			} {
-				if *field, err = readBlkioV1(filepath.Join(dir, file+"_recursive")); errors.Is(err, fs.ErrNotExist) {
+				*field, err = readBlkioV1(filepath.Join(dir, file+"_recursive"))
+				if errors.Is(err, fs.ErrNotExist) {
 					*field, err = readBlkioV1(filepath.Join(dir, file))
 				}
 
@@ -163,7 +172,8 @@ func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) e
 }
 
 func readPids(dir string, s *container.StatsResponse) (err error) {
-	if s.PidsStats.Current, err = readUint(dir, "pids.current"); err == nil {
+	s.PidsStats.Current, err = readUint(dir, "pids.current")
+	if err == nil {
 		s.PidsStats.Limit, err = readUint(dir, "pids.max")
 	}
 	return err
@@ -178,6 +188,7 @@ func readCgroupV2(dir string, s *container.StatsResponse) error {
 
 		return err
 	}
+
 	cpu, err := readKeyValues(dir, "cpu.stat")
 	if err != nil {
 		return err
@@ -194,14 +205,20 @@ func readCgroupV2(dir string, s *container.StatsResponse) error {
 		ThrottledPeriods: cpu["nr_throttled"],
 		ThrottledTime:    cpu["throttled_usec"] * usec,
 	}
+
 	m := &s.MemoryStats
-	if m.Usage, err = readUint(dir, "memory.current"); optional(err) != nil {
+	m.Usage, err = readUint(dir, "memory.current")
+	if optional(err) != nil {
 		return err
 	}
-	if m.Limit, err = readUint(dir, "memory.max"); optional(err) != nil {
+
+	m.Limit, err = readUint(dir, "memory.max")
+	if optional(err) != nil {
 		return err
 	}
-	if m.Stats, err = readKeyValues(dir, "memory.stat"); optional(err) != nil {
+
+	m.Stats, err = readKeyValues(dir, "memory.stat")
+	if optional(err) != nil {
 		return err
 	}
 
@@ -291,7 +308,8 @@ func readIOStatV2(path string) ([]container.BlkioStatEntry, error) {
 
 		for f := range strings.FieldsSeq(rest) {
 			key, value, _ := strings.Cut(f, "=")
-			if entry.Op = map[string]string{"rbytes": "read", "wbytes": "write"}[key]; entry.Op != "" {
+			entry.Op = map[string]string{"rbytes": "read", "wbytes": "write"}[key]
+			if entry.Op != "" {
 				entry.Value, _ = strconv.ParseUint(value, 10, 64)
 				list = append(list, entry)
 			}
@@ -341,7 +359,8 @@ func readNetDev(path string) (map[string]container.NetworkStats, error) {
 	for lines.Scan() {
 		name, rest, ok := strings.Cut(lines.Text(), ":")
 		v := strings.Fields(rest)
-		if name = strings.TrimSpace(name); !ok || name == "lo" || len(v) < 12 {
+		name = strings.TrimSpace(name)
+		if !ok || name == "lo" || len(v) < 12 {
 			continue
 		}
 

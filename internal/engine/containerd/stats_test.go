@@ -69,19 +69,11 @@ func TestCgroupStats(t *testing.T) {
 	}{
 		"v2": {v2, container.StatsResponse{
 			CPUStats: container.CPUStats{
-				CPUUsage: container.CPUUsage{
-					TotalUsage:        30000,
-					UsageInUsermode:   20000,
-					UsageInKernelmode: 10000,
-				},
+				CPUUsage:       container.CPUUsage{TotalUsage: 30000, UsageInUsermode: 20000, UsageInKernelmode: 10000},
 				ThrottlingData: throttled,
 			},
-			MemoryStats: container.MemoryStats{
-				Usage:   4096,
-				Failcnt: 5,
-				Stats:   map[string]uint64{"anon": 1, "inactive_file": 2},
-			},
-			PidsStats: container.PidsStats{Current: 6, Limit: 9},
+			MemoryStats: container.MemoryStats{Usage: 4096, Failcnt: 5, Stats: map[string]uint64{"anon": 1, "inactive_file": 2}},
+			PidsStats:   container.PidsStats{Current: 6, Limit: 9},
 			BlkioStats: container.BlkioStats{IoServiceBytesRecursive: []container.BlkioStatEntry{{
 				Major: 8,
 				Op:    "read",

@@ -41,11 +41,13 @@ func (e *Engine) Kill(ctx context.Context, name, signal string) error {
 func (e *Engine) sendSignal(ctx context.Context, c *ledger.Container, s unix.Signal) error {
 	e.ledger.Report(c, "kill", map[string]string{"signal": strconv.Itoa(int(s))})
 	_, err := e.tasks.Kill(e.withNamespace(ctx), &tasks.KillRequest{ContainerID: c.ID, Signal: uint32(s)})
-	if err = errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) && !e.hasExited(c) {
+	err = errgrpc.ToNative(err)
+	if err != nil && !errdefs.IsNotFound(err) && !e.hasExited(c) {
 		return fmt.Errorf("cannot kill container %s: %w", c.ID[:12], err)
 	}
 
-	if current, err := e.ledger.Find(c.ID); err == nil && current.State.Status == container.StatePaused && ledger.Ends(current, s) {
+	current, err := e.ledger.Find(c.ID)
+	if err == nil && current.State.Status == container.StatePaused && ledger.Ends(current, s) {
 		if err := e.Unpause(ctx, c.ID); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) { // the signal arrives when it goes on
 			return err
 		}
@@ -81,7 +83,8 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 			return err
 		}
 
-		if c, unlock, err = e.ledger.Lock(ctx, c.ID); err != nil {
+		c, unlock, err = e.ledger.Lock(ctx, c.ID)
+		if err != nil {
 			if errdefs.IsNotFound(err) {
 				return nil // it was to go at its end
 			}
@@ -97,6 +100,7 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 			return fmt.Errorf("detach container %s from the network: %w", c.ID[:12], err)
 		}
 	}
+
 	// With the record the snapshot loses what keeps it.
 	defer e.scheduleGC()
 

@@ -124,10 +124,7 @@ func TestExecSettings(t *testing.T) {
 			User: "shark",
 		}, engine.ExecStart{}, "unable to find user shark: no matching entries in passwd file\n", 126},
 		{"no capabilities without root", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}}, engine.ExecStart{}, strings.Replace(ordinary, "a80425fb", "00000000", 1), 0},
-		{"root's", container.ExecCreateRequest{
-			Cmd:  []string{"sh", "-c", caps},
-			User: "0",
-		}, engine.ExecStart{}, ordinary, 0},
+		{"root's", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}, User: "0"}, engine.ExecStart{}, ordinary, 0},
 		{"a terminal", container.ExecCreateRequest{
 			Cmd: []string{"sh", "-c", "test -t 0 && busybox stty size; echo $TERM"},
 			Tty: true,
@@ -390,11 +387,7 @@ func TestAttachSlowClient(t *testing.T) {
 		time.AfterFunc(7*time.Second, func() { close(s.gate) })
 	}()
 	open := func() (engine.Streams, error) { return engine.Streams{Stdout: s}, fx.engine.Start(t.Context(), id) }
-	if err := fx.engine.Attach(t.Context(), id, engine.AttachOptions{
-		Stream: true,
-		Stdout: true,
-		Open:   open,
-	}); err != nil {
+	if err := fx.engine.Attach(t.Context(), id, engine.AttachOptions{Stream: true, Stdout: true, Open: open}); err != nil {
 		t.Fatal(err)
 	}
 

@@ -50,11 +50,13 @@ func (e *Engine) Top(ctx context.Context, name string, args []string) (*containe
 	out, err := exec.CommandContext(ctx, "ps", args...).Output()
 	if err != nil {
 		if errors.Is(err, exec.ErrNotFound) {
-			return nil, ledger.Errorf(errdefs.ErrNotImplemented, "listing a container's processes needs the program ps on the host (package procps)")
+			return nil, ledger.Errorf(errdefs.ErrNotImplemented,
+				"listing a container's processes needs the program ps on the host (package procps)")
 		}
 
 		text := err.Error()
-		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+		var exit *exec.ExitError
+		if errors.As(err, &exit) {
 			text = string(bytes.TrimSpace(exit.Stderr))
 		}
 
@@ -70,7 +72,8 @@ var psAlias = regexp.MustCompile(`\s+([^\s]*)=\s*(pid[^\s]*)|pid=`)
 
 func checkPSArgs(args []string) error {
 	if m := psAlias.FindString(" " + strings.Join(args, " ")); m != "" {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "specifying %q is not allowed: the column PID is needed as it is", strings.TrimSpace(m))
+		return ledger.Errorf(errdefs.ErrInvalidArgument,
+			"specifying %q is not allowed: the column PID is needed as it is", strings.TrimSpace(m))
 	}
 	return nil
 }

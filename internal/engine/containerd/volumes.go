@@ -28,6 +28,7 @@ func (e *Engine) openVolumes() (err error) {
 	if err := clearMounts(e.tempMountDir()); err != nil {
 		return err
 	}
+
 	e.volumes, err = volume.Open(filepath.Join(e.cfg.Root, "volumes"), e.ledger.ReportVolume)
 	return err
 }
@@ -130,6 +131,7 @@ func (e *Engine) mountVolumes(ctx context.Context, c *ledger.Container) (done fu
 			e.unmountVolumes(c)
 		}
 	}
+
 	for i, m := range c.Mounts {
 		var cleanup func() error
 		switch sub := c.Subpaths[m.Destination]; {

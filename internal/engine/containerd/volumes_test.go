@@ -74,10 +74,7 @@ func (fx *fixture) runShell(t *testing.T, image, command string, h *container.Ho
 	ctx := t.Context()
 	h.NetworkMode = "none"
 	id, _, err := fx.engine.Create(ctx, engine.Spec{
-		Config: &container.Config{
-			Image: image,
-			Cmd:   []string{"sh", "-c", command},
-		},
+		Config:     &container.Config{Image: image, Cmd: []string{"sh", "-c", command}},
 		HostConfig: h,
 	})
 	if err != nil {
@@ -95,11 +92,7 @@ func (fx *fixture) runShell(t *testing.T, image, command string, h *container.Ho
 	}
 
 	code = (<-done).ExitCode
-	err = fx.engine.Logs(ctx, id, engine.LogOptions{
-		Stdout: true,
-		Stderr: true,
-		Tail:   -1,
-	}, func(line engine.LogLine) error {
+	err = fx.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}, func(line engine.LogLine) error {
 		out += string(line.Line)
 		return nil
 	})

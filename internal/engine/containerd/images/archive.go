@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/containerd/v2/core/content"
 	c8dimages "github.com/containerd/containerd/v2/core/images"
@@ -50,9 +51,10 @@ func (s *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 	}
 
 	// Content of other platforms may be missing; labels are set on what is there.
-	labelChildren := c8dimages.SetChildrenLabels(store, func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
+	listChildren := func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if d.Size > maxManifestSize && !c8dimages.IsLayerType(d.MediaType) {
-			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s of type %s has %d bytes", d.Digest, d.MediaType, d.Size)
+			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+				"invalid archive: %s of type %s has %d bytes", d.Digest, d.MediaType, d.Size)
 		}
 
 		children, err := c8dimages.Children(ctx, store, d)
@@ -61,8 +63,8 @@ func (s *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 		}
 
 		return children, err
-	})
-	if err := c8dimages.Walk(ctx, labelChildren, index); err != nil {
+	}
+	if err := c8dimages.Walk(ctx, c8dimages.SetChildrenLabels(store, listChildren), index); err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
 
@@ -94,10 +96,12 @@ func (s *Service) loadImage(ctx context.Context, d ocispec.Descriptor) (display 
 	s.cache.invalidate(target.Digest)
 	info, err := s.defaultVariant(ctx, target)
 	if err != nil {
-		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s is not complete: %s", target.Digest, err)
+		return "", ledger.Errorf(errdefs.ErrInvalidArgument,
+			"invalid archive: %s is not complete: %s", target.Digest, err)
 	}
 
-	name, id := archiveName(d.Annotations), target.Digest.String()
+	id := target.Digest.String()
+	name := archiveName(d.Annotations)
 	if name == "" {
 		name = ledger.Dangling + id
 	}
@@ -110,12 +114,14 @@ func (s *Service) loadImage(ctx context.Context, d ocispec.Descriptor) (display 
 
 	s.namesMu.Lock()
 	defer s.namesMu.Unlock()
+
 	if err := s.setName(ctx, name, target, ""); err != nil {
 		return "", err
 	}
 
 	s.ledger.ReportImage(id, id, "load", info.image.Config.Labels)
-	if display = ledger.FamiliarImage(name); display == "" {
+	display = ledger.FamiliarImage(name)
+	if display == "" {
 		display = id
 	}
 
@@ -127,7 +133,8 @@ func (s *Service) loadImage(ctx context.Context, d ocispec.Descriptor) (display 
 func archiveName(annotations map[string]string) string {
 	name := annotations[c8dimages.AnnotationImageName]
 	if name == "" {
-		if name = annotations[ocispec.AnnotationRefName]; !strings.ContainsAny(name, ":/") {
+		name = annotations[ocispec.AnnotationRefName]
+		if !strings.ContainsAny(name, ":/") {
 			return ""
 		}
 	}
@@ -148,7 +155,10 @@ func (s *Service) Save(ctx context.Context, refs []string, want []ocispec.Platfo
 	}
 	defer func() { _ = release(context.WithoutCancel(ctx)) }() // it expires by itself
 
-	opts := []archive.ExportOpt{archive.WithSkipNonDistributableBlobs(), archive.WithSkipMissing(s.client.ContentStore())}
+	opts := []archive.ExportOpt{
+		archive.WithSkipNonDistributableBlobs(),
+		archive.WithSkipMissing(s.client.ContentStore()),
+	}
 	matcher := availableFirst{platforms.Default(), map[string]bool{}}
 	var indexes [][]*variant
 	labelsByID := map[string]map[string]string{} // labels of what is saved
@@ -256,7 +266,11 @@ func (s *Service) findImagesToSave(ctx context.Context, ref string) ([]c8dimages
 
 // saveTarget is what of an image to save: all that is here, or its manifest for one platform, or its index if several
 // are wanted.
-func (s *Service) saveTarget(ctx context.Context, img c8dimages.Image, want []ocispec.Platform) (ocispec.Descriptor, error) {
+func (s *Service) saveTarget(
+	ctx context.Context,
+	img c8dimages.Image,
+	want []ocispec.Platform,
+) (ocispec.Descriptor, error) {
 	target := img.Target
 	for i := range want {
 		info, err := s.platformVariant(ctx, displayName(img, img.Target.Digest.String()), img.Target, &want[i])
@@ -295,8 +309,9 @@ func (m availableFirst) addMissing(all []*variant) {
 
 // coversAll says whether there is a platform to choose in each index. If there is not, manifest.json is left out.
 func (m availableFirst) coversAll(saved [][]*variant) bool {
+	usable := func(v *variant) bool { return v.attests == "" && !m.missing[platforms.FormatAll(v.platform)] }
 	for _, all := range saved {
-		if !slices.ContainsFunc(all, func(v *variant) bool { return v.attests == "" && !m.missing[platforms.FormatAll(v.platform)] }) {
+		if !slices.ContainsFunc(all, usable) {
 			return false
 		}
 	}
@@ -355,20 +370,20 @@ func (s *Service) Import(ctx context.Context, r io.Reader, o engine.ImportOption
 		return "", importError(ctx, err)
 	}
 
-	created := now()
+	created := time.Now().UTC()
 	target, err := s.createImage(ctx, imageSpec{
 		name:   name,
 		action: "tag",
 		layers: []ocispec.Descriptor{layer},
 		image: dockerspec.DockerOCIImage{
 			Image: ocispec.Image{
-				Created:  created,
+				Created:  &created,
 				Platform: platform,
 				RootFS: ocispec.RootFS{
 					Type:    "layers",
 					DiffIDs: []digest.Digest{diffID},
 				},
-				History: []ocispec.History{{Created: created, Comment: o.Message}},
+				History: []ocispec.History{{Created: &created, Comment: o.Message}},
 			},
 			Config: ledger.ImageConfig(config),
 		},
@@ -387,6 +402,7 @@ func importError(ctx context.Context, err error) error {
 	if cerr := ctx.Err(); cerr != nil {
 		return cerr
 	}
+
 	var class interface{ Unavailable() }
 	if errors.As(err, &class) || errdefs.IsResourceExhausted(err) || errors.Is(err, content.ErrReset) {
 		return err

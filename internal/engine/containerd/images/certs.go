@@ -50,7 +50,8 @@ func addCert(c *tls.Config, dir, name string) error {
 		}
 
 		if c.RootCAs == nil {
-			if c.RootCAs, err = x509.SystemCertPool(); err != nil {
+			c.RootCAs, err = x509.SystemCertPool()
+			if err != nil {
 				c.RootCAs = x509.NewCertPool()
 			}
 		}
@@ -61,7 +62,9 @@ func addCert(c *tls.Config, dir, name string) error {
 	case ".cert":
 		pair, err := tls.LoadX509KeyPair(filepath.Join(dir, name), filepath.Join(dir, base+".key"))
 		if errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("missing key %s.key for client certificate %s. CA certificates must use the extension .crt", base, name)
+			return fmt.Errorf("missing key %s.key for client certificate %s. "+
+				"CA certificates must use the extension .crt",
+				base, name)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", filepath.Join(dir, name), err)

@@ -31,7 +31,8 @@ func (t checkTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return resp, nil
 	}
 	if kind, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type")); kind == "text/html" {
-		return nil, errors.Join(fmt.Errorf("the registry %s sent a web page instead of a manifest", r.URL.Host), resp.Body.Close())
+		err := fmt.Errorf("the registry %s sent a web page instead of a manifest", r.URL.Host)
+		return nil, errors.Join(err, resp.Body.Close())
 	}
 	if resp.ContentLength > docker.MaxManifestSize {
 		return nil, errors.Join(manifestTooLarge(r), resp.Body.Close())
@@ -42,7 +43,8 @@ func (t checkTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func manifestTooLarge(r *http.Request) error {
-	return fmt.Errorf("the registry %s sent a manifest of more than %d bytes, which is the most that is read", r.URL.Host, docker.MaxManifestSize)
+	return fmt.Errorf("the registry %s sent a manifest of more than %d bytes, which is the most that is read",
+		r.URL.Host, docker.MaxManifestSize)
 }
 
 // manifestBody ends with an error where a manifest is too long: its length need not have been announced.
@@ -54,7 +56,8 @@ type manifestBody struct {
 
 func (b *manifestBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if b.remaining -= int64(n); b.remaining < 0 {
+	b.remaining -= int64(n)
+	if b.remaining < 0 {
 		return 0, manifestTooLarge(b.request)
 	}
 	return n, err
@@ -66,10 +69,11 @@ func (t checkTransport) addTLSHint(r *http.Request, err error) error {
 	var plain tls.RecordHeaderError
 	switch {
 	case errors.As(err, &unknown) && len(t.certsDirs) > 0:
-		return fmt.Errorf("%w (if the registry %s is to be trusted, put the certificate of its authority into %s)", err, r.URL.Host,
-			filepath.Join(t.certsDirs[len(t.certsDirs)-1], r.URL.Host, "ca.crt"))
+		return fmt.Errorf("%w (if the registry %s is to be trusted, put the certificate of its authority into %s)",
+			err, r.URL.Host, filepath.Join(t.certsDirs[len(t.certsDirs)-1], r.URL.Host, "ca.crt"))
 	case errors.As(err, &plain) && string(plain.RecordHeader[:]) == "HTTP/":
-		return fmt.Errorf("%w (if the registry %s is to be used without TLS, add it to insecure-registries)", http.ErrSchemeMismatch, r.URL.Host)
+		return fmt.Errorf("%w (if the registry %s is to be used without TLS, add it to insecure-registries)",
+			http.ErrSchemeMismatch, r.URL.Host)
 	}
 
 	return err

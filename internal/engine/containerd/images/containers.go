@@ -113,7 +113,8 @@ func (s *Service) PrepareSnapshot(ctx context.Context, key string, img *Image) e
 	ctx = s.withNamespace(ctx)
 	_, err := s.snapshots.Prepare(ctx, key, img.info.chainID)
 	if errdefs.IsNotFound(err) { // a pull was cut short, another platform's image, or the collector was there first
-		if err = s.unpack(ctx, img.record, img.info); err == nil {
+		err = s.unpack(ctx, img.record, img.info)
+		if err == nil {
 			_, err = s.snapshots.Prepare(ctx, key, img.info.chainID)
 		}
 

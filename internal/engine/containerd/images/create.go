@@ -32,7 +32,10 @@ type imageSpec struct {
 }
 
 // writeLayer stores the uncompressed tar stream that fill writes as a layer. ctx must have a lease, which keeps it from the collector.
-func (s *Service) writeLayer(ctx context.Context, fill func(io.Writer) error) (d ocispec.Descriptor, diffID digest.Digest, err error) {
+func (s *Service) writeLayer(
+	ctx context.Context,
+	fill func(io.Writer) error,
+) (d ocispec.Descriptor, diffID digest.Digest, err error) {
 	w, err := content.OpenWriter(ctx, s.client.ContentStore(), content.WithRef("shoal-layer-"+ledger.NewID()))
 	if err != nil {
 		return d, "", err
@@ -57,7 +60,8 @@ func (s *Service) writeLayer(ctx context.Context, fill func(io.Writer) error) (d
 	}
 
 	d = ocispec.Descriptor{MediaType: ocispec.MediaTypeImageLayerGzip, Digest: w.Digest(), Size: st.Offset}
-	err = w.Commit(ctx, d.Size, d.Digest, content.WithLabels(map[string]string{labels.LabelUncompressed: uncompressed.Digest().String()}))
+	blobLabels := map[string]string{labels.LabelUncompressed: uncompressed.Digest().String()}
+	err = w.Commit(ctx, d.Size, d.Digest, content.WithLabels(blobLabels))
 	if errdefs.IsAlreadyExists(err) {
 		err = nil
 	}
@@ -77,8 +81,13 @@ func (s *Service) createImage(ctx context.Context, spec imageSpec) (ocispec.Desc
 		refs[fmt.Sprintf("containerd.io/gc.ref.content.l.%d", i)] = l.Digest.String()
 	}
 
-	target, err := s.writeJSON(ctx, ocispec.MediaTypeImageManifest, ocispec.Manifest{Versioned: specs.Versioned{SchemaVersion: 2},
-		MediaType: ocispec.MediaTypeImageManifest, Config: config, Layers: spec.layers}, refs)
+	manifest := ocispec.Manifest{
+		Versioned: specs.Versioned{SchemaVersion: 2},
+		MediaType: ocispec.MediaTypeImageManifest,
+		Config:    config,
+		Layers:    spec.layers,
+	}
+	target, err := s.writeJSON(ctx, ocispec.MediaTypeImageManifest, manifest, refs)
 	if err != nil {
 		return target, err
 	}
@@ -102,19 +111,20 @@ func (s *Service) createImage(ctx context.Context, spec imageSpec) (ocispec.Desc
 	return target, s.setName(ctx, name, target, spec.action)
 }
 
-func (s *Service) writeJSON(ctx context.Context, mediaType string, v any, refs map[string]string) (ocispec.Descriptor, error) {
+func (s *Service) writeJSON(
+	ctx context.Context,
+	mediaType string,
+	v any,
+	refs map[string]string,
+) (ocispec.Descriptor, error) {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return ocispec.Descriptor{}, err
 	}
-	d := ocispec.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(b), Size: int64(len(b))}
-	return d, content.WriteBlob(ctx, s.client.ContentStore(), "shoal-"+d.Digest.String(), bytes.NewReader(b), d, content.WithLabels(refs))
-}
 
-// now is the time of an image that is made here; configurations hold no monotonic clock.
-func now() *time.Time {
-	t := time.Now().UTC()
-	return &t
+	d := ocispec.Descriptor{MediaType: mediaType, Digest: digest.FromBytes(b), Size: int64(len(b))}
+	ingest := "shoal-" + d.Digest.String()
+	return d, content.WriteBlob(ctx, s.client.ContentStore(), ingest, bytes.NewReader(b), d, content.WithLabels(refs))
 }
 
 // Change describes what a commit adds to a container's image.
@@ -152,7 +162,11 @@ func (s *Service) Commit(ctx context.Context, parent *Image, change Change, o en
 }
 
 // committedConfig returns the config of a committed image, without the diff ID of the new layer.
-func committedConfig(parent *dockerspec.DockerOCIImage, change Change, o engine.CommitOptions) dockerspec.DockerOCIImage {
+func committedConfig(
+	parent *dockerspec.DockerOCIImage,
+	change Change,
+	o engine.CommitOptions,
+) dockerspec.DockerOCIImage {
 	now := time.Now().UTC()
 	img := dockerspec.DockerOCIImage{
 		Image: ocispec.Image{

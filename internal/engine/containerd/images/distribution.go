@@ -15,7 +15,11 @@ import (
 )
 
 // Distribution implements engine.Registries.
-func (s *Service) Distribution(ctx context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error) {
+func (s *Service) Distribution(
+	ctx context.Context,
+	ref string,
+	auth *registry.AuthConfig,
+) (*registry.DistributionInspect, error) {
 	name, err := ledger.ParseImageName(ref)
 	if err != nil {
 		return nil, err
@@ -37,6 +41,7 @@ func (s *Service) Distribution(ctx context.Context, ref string, auth *registry.A
 		Digest:    target.Digest,
 		Size:      target.Size,
 	}}
+
 	read := func(d ocispec.Descriptor, v any) error {
 		// What is here by its digest need not be asked for again: registries are far, and some count what is fetched.
 		if s.readJSON(s.withNamespace(ctx), d, v) == nil {
@@ -45,6 +50,7 @@ func (s *Service) Distribution(ctx context.Context, ref string, auth *registry.A
 
 		return fetchJSON(ctx, fetcher, d, v)
 	}
+
 	var m struct {
 		Manifests []ocispec.Descriptor `json:"manifests"`
 		Config    ocispec.Descriptor   `json:"config"`
@@ -80,8 +86,7 @@ func fetchJSON(ctx context.Context, f remotes.Fetcher, d ocispec.Descriptor, v a
 	}
 	defer r.Close()
 
-	const limit = 8 << 20 // the largest manifest that registries accept is half of that
-	b, err := io.ReadAll(io.LimitReader(r, limit))
+	b, err := io.ReadAll(io.LimitReader(r, maxManifestSize))
 	if err != nil {
 		return err
 	}

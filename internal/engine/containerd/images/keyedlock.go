@@ -30,13 +30,16 @@ func (l *keyedLock) lock(key string, done <-chan struct{}) (release func(), ok b
 
 	entry.refs++
 	l.mu.Unlock()
+
 	unref := func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if entry.refs--; entry.refs == 0 {
+		entry.refs--
+		if entry.refs == 0 {
 			delete(l.held, key)
 		}
 	}
+
 	select {
 	case entry.sem <- struct{}{}:
 		return func() { <-entry.sem; unref() }, true

@@ -109,8 +109,14 @@ func (s *Service) Images(ctx context.Context, o engine.ImageListOptions) ([]imag
 			labels = map[string]string{}
 		}
 
-		summary := image.Summary{ID: id.String(), Created: createdAt(info, group.tagged).Unix(), Labels: labels,
-			SharedSize: -1, Containers: int64(len(users[id.String()])), Descriptor: &group.target}
+		summary := image.Summary{
+			ID:         id.String(),
+			Created:    createdAt(info, group.tagged).Unix(),
+			Labels:     labels,
+			SharedSize: -1,
+			Containers: int64(len(users[id.String()])),
+			Descriptor: &group.target,
+		}
 		summary.RepoTags, summary.RepoDigests = ledger.ImageTags(summary.ID, names)
 		summary.Manifests, summary.Size = summarizeManifests(variants, users[summary.ID])
 		variantsByID[summary.ID] = variants
@@ -173,9 +179,11 @@ func summarizeManifests(variants []*variant, users []*ledger.Container) (list []
 			Available:  v.available,
 			Kind:       image.ManifestKindImage,
 		}
-		m.Size.Content, m.Size.Total = v.size, v.size+v.unpackedSize
+		m.Size.Content = v.size
+		m.Size.Total = v.size+v.unpackedSize
 		if v.attests != "" {
-			m.Kind, m.AttestationData = image.ManifestKindAttestation, &image.AttestationProperties{For: v.attests}
+			m.Kind = image.ManifestKindAttestation
+			m.AttestationData = &image.AttestationProperties{For: v.attests}
 		} else {
 			m.ImageData = &image.ImageProperties{Platform: v.platform, Containers: []string{}}
 			m.ImageData.Size.Unpacked = v.unpackedSize
@@ -203,7 +211,11 @@ func (s *Service) containersByImage() map[string][]*ledger.Container {
 }
 
 // InspectImage implements engine.LocalImages.
-func (s *Service) InspectImage(ctx context.Context, ref string, platform *ocispec.Platform) (*image.InspectResponse, error) {
+func (s *Service) InspectImage(
+	ctx context.Context,
+	ref string,
+	platform *ocispec.Platform,
+) (*image.InspectResponse, error) {
 	ctx = s.withNamespace(ctx)
 	img, info, err := s.findVariant(ctx, ref, platform)
 	if err != nil {
@@ -222,11 +234,17 @@ func (s *Service) InspectImage(ctx context.Context, ref string, platform *ocispe
 
 	id := img.Target.Digest.String()
 	r := &image.InspectResponse{
-		ID: id, Created: createdAt(info, group.tagged).UTC().Format(time.RFC3339Nano), Author: info.image.Author,
-		Config: &info.image.Config, Architecture: info.image.Architecture, Variant: info.image.Variant,
-		Os: info.image.OS, OsVersion: info.image.OSVersion,
-		RootFS: image.RootFS{Type: info.image.RootFS.Type}, Metadata: image.Metadata{LastTagTime: group.tagged},
-		Descriptor: &group.target,
+		ID:           id,
+		Created:      createdAt(info, group.tagged).UTC().Format(time.RFC3339Nano),
+		Author:       info.image.Author,
+		Config:       &info.image.Config,
+		Architecture: info.image.Architecture,
+		Variant:      info.image.Variant,
+		Os:           info.image.OS,
+		OsVersion:    info.image.OSVersion,
+		RootFS:       image.RootFS{Type: info.image.RootFS.Type},
+		Metadata:     image.Metadata{LastTagTime: group.tagged},
+		Descriptor:   &group.target,
 	}
 	r.RepoTags, r.RepoDigests = ledger.ImageTags(id, group.names)
 	r.Manifests, r.Size = summarizeManifests(variants, s.containersByImage()[id])
@@ -258,7 +276,11 @@ func (s *Service) findGroup(ctx context.Context, img c8dimages.Image) (*imageGro
 }
 
 // ImageHistory implements engine.LocalImages.
-func (s *Service) ImageHistory(ctx context.Context, ref string, platform *ocispec.Platform) ([]image.HistoryResponseItem, error) {
+func (s *Service) ImageHistory(
+	ctx context.Context,
+	ref string,
+	platform *ocispec.Platform,
+) ([]image.HistoryResponseItem, error) {
 	ctx = s.withNamespace(ctx)
 	img, info, err := s.findVariant(ctx, ref, platform)
 	if err != nil {
@@ -279,7 +301,8 @@ func (s *Service) ImageHistory(ctx context.Context, ref string, platform *ocispe
 		}
 
 		if !h.EmptyLayer && len(layers) > 0 {
-			i.Size, layers = layers[0].size, layers[1:]
+			i.Size = layers[0].size
+			layers = layers[1:]
 		}
 
 		list = append(list, i)

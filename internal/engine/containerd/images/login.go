@@ -26,6 +26,7 @@ func (s *Service) Login(ctx context.Context, auth *registry.AuthConfig) (string,
 
 	ctx, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
+
 	token := ""
 	h, err := s.registries.originHost(host, auth, func(_ context.Context, t string, _ *http.Request) { token = t })
 	if err != nil {
@@ -58,7 +59,9 @@ func (s *Service) Login(ctx context.Context, auth *registry.AuthConfig) (string,
 			class = errdefs.ErrUnauthenticated
 		}
 
-		return "", ledger.Errorf(class, "login attempt to %s failed with status: %d %s", endpoint, resp.StatusCode, http.StatusText(resp.StatusCode))
+		return "", ledger.Errorf(class,
+			"login attempt to %s failed with status: %d %s",
+			endpoint, resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
 
 	return token, nil

@@ -131,10 +131,7 @@ func TestLogin(t *testing.T) {
 	defer notRegistry.Close()
 	closed := httptest.NewServer(http.NotFoundHandler())
 	closed.Close()
-	right, wrong := apiregistry.AuthConfig{
-		Username: username,
-		Password: password,
-	}, apiregistry.AuthConfig{
+	right, wrong := apiregistry.AuthConfig{Username: username, Password: password}, apiregistry.AuthConfig{
 		Username: username,
 		Password: "air",
 	}

@@ -16,11 +16,16 @@ import (
 var hexID = regexp.MustCompile(`^(sha256:)?[0-9a-f]{1,64}$`)
 
 // findVariant is findImage for a platform.
-func (s *Service) findVariant(ctx context.Context, ref string, want *ocispec.Platform) (c8dimages.Image, *variant, error) {
+func (s *Service) findVariant(
+	ctx context.Context,
+	ref string,
+	want *ocispec.Platform,
+) (c8dimages.Image, *variant, error) {
 	img, err := s.findRecord(ctx, ref)
 	if err != nil {
 		return img, nil, err
 	}
+
 	info, err := s.platformVariant(ctx, displayName(img, ref), img.Target, want)
 	return img, info, err
 }
@@ -58,7 +63,9 @@ func (s *Service) findRecord(ctx context.Context, ref string) (c8dimages.Image, 
 
 	if hexID.MatchString(ref) {
 		prefix := "sha256:" + strings.TrimPrefix(ref, "sha256:")
-		return s.findUnique(ctx, display, func(i c8dimages.Image) bool { return strings.HasPrefix(i.Target.Digest.String(), prefix) })
+		return s.findUnique(ctx, display, func(i c8dimages.Image) bool {
+			return strings.HasPrefix(i.Target.Digest.String(), prefix)
+		})
 	}
 
 	return c8dimages.Image{}, noSuchImage(display)
@@ -68,7 +75,11 @@ func noSuchImage(ref string) error {
 	return ledger.Errorf(errdefs.ErrNotFound, "No such image: %s", ref)
 }
 
-func (s *Service) findUnique(ctx context.Context, ref string, matches func(c8dimages.Image) bool) (c8dimages.Image, error) {
+func (s *Service) findUnique(
+	ctx context.Context,
+	ref string,
+	matches func(c8dimages.Image) bool,
+) (c8dimages.Image, error) {
 	list, err := s.records.List(ctx)
 	if err != nil {
 		return c8dimages.Image{}, err

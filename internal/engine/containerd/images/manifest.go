@@ -68,6 +68,7 @@ func (c *variantCache) get(d digest.Digest) ([]*variant, int) {
 func (c *variantCache) put(d digest.Digest, all []*variant, generation int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.generation != generation {
 		return
 	}
@@ -90,8 +91,11 @@ const (
 // readJSON reads a small blob of the content store into v.
 func (s *Service) readJSON(ctx context.Context, d ocispec.Descriptor, v any) error {
 	if d.Size > maxManifestSize {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s has %d bytes, more than the %d that a manifest or configuration may have", d.Digest, d.Size, maxManifestSize)
+		return ledger.Errorf(errdefs.ErrInvalidArgument,
+			"%s has %d bytes, more than the %d that a manifest or configuration may have",
+			d.Digest, d.Size, maxManifestSize)
 	}
+
 	b, err := content.ReadBlob(ctx, s.client.ContentStore(), d)
 	if err != nil {
 		return err
@@ -166,7 +170,8 @@ func (s *Service) readManifest(ctx context.Context, d ocispec.Descriptor) (*vari
 		return nil, fmt.Errorf("manifest %s: %w", d.Digest, err)
 	}
 
-	v.size, v.available = d.Size, true
+	v.size = d.Size
+	v.available = true
 	v.blobs = []ocispec.Descriptor{d}
 	for _, b := range append([]ocispec.Descriptor{m.Config}, m.Layers...) {
 		if _, err := s.client.ContentStore().Info(ctx, b.Digest); errdefs.IsNotFound(err) {
@@ -192,7 +197,8 @@ func (s *Service) readManifest(ctx context.Context, d ocispec.Descriptor) (*vari
 
 	v.config = containerDefaults(&v.image)
 	ids := v.image.RootFS.DiffIDs
-	v.chainID, v.unpacked = identity.ChainID(ids).String(), true
+	v.chainID = identity.ChainID(ids).String()
+	v.unpacked = true
 	for n := range ids {
 		l := layer{chainID: identity.ChainID(ids[:n+1]).String()}
 		if n < len(m.Layers) {
@@ -248,7 +254,12 @@ func (s *Service) defaultVariant(ctx context.Context, target ocispec.Descriptor)
 }
 
 // platformVariant reads what an image's content says for a platform. ref is for the error.
-func (s *Service) platformVariant(ctx context.Context, ref string, target ocispec.Descriptor, want *ocispec.Platform) (*variant, error) {
+func (s *Service) platformVariant(
+	ctx context.Context,
+	ref string,
+	target ocispec.Descriptor,
+	want *ocispec.Platform,
+) (*variant, error) {
 	all, err := s.variants(ctx, target)
 	if err != nil {
 		return nil, err
@@ -262,7 +273,8 @@ func (s *Service) platformVariant(ctx context.Context, ref string, target ocispe
 		what = "the specified platform (" + platforms.FormatAll(*want) + ")"
 	}
 
-	return nil, ledger.Errorf(errdefs.ErrNotFound, "image with reference %s was found but does not provide %s", ref, what)
+	return nil, ledger.Errorf(errdefs.ErrNotFound,
+		"image with reference %s was found but does not provide %s", ref, what)
 }
 
 func containerDefaults(img *dockerspec.DockerOCIImage) *container.Config {

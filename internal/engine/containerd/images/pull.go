@@ -63,7 +63,12 @@ func (s *Service) Pull(ctx context.Context, ref string, o engine.PullOptions, re
 	return nil
 }
 
-func (s *Service) pullImage(ctx context.Context, name reference.Named, o *engine.PullOptions, report func(jsonstream.Message)) error {
+func (s *Service) pullImage(
+	ctx context.Context,
+	name reference.Named,
+	o *engine.PullOptions,
+	report func(jsonstream.Message),
+) error {
 	familiar := reference.FamiliarString(name)
 	if d, ok := name.(reference.Digested); ok {
 		if img, err := s.findRecord(ctx, name.String()); err == nil && s.isComplete(ctx, img.Target, o.Platform) { // a digest means the same here and everywhere
@@ -137,7 +142,14 @@ const (
 )
 
 // fetchImage brings the image here and unpacks it, under its name. A transfer that is cut off goes on where it was.
-func (s *Service) fetchImage(ctx context.Context, name reference.Named, target ocispec.Descriptor, want *ocispec.Platform, resolver remotes.Resolver, report func(jsonstream.Message)) error {
+func (s *Service) fetchImage(
+	ctx context.Context,
+	name reference.Named,
+	target ocispec.Descriptor,
+	want *ocispec.Platform,
+	resolver remotes.Resolver,
+	report func(jsonstream.Message),
+) error {
 	// One lease for all attempts: what the first one brought is there for the second.
 	ctx, release, err := s.client.WithLease(ctx)
 	if err != nil {
@@ -149,6 +161,7 @@ func (s *Service) fetchImage(ctx context.Context, name reference.Named, target o
 		}
 	}()
 	defer s.cache.invalidate(target.Digest)
+
 	p := &pullProgress{store: s.client.ContentStore(), report: report, layers: map[digest.Digest]*layerDownload{}}
 	backoff := initialPullBackoff
 	for attempt := 1; ; attempt++ {
@@ -173,12 +186,20 @@ func (s *Service) fetchImage(ctx context.Context, name reference.Named, target o
 	}
 
 	p.finish()
+
 	s.namesMu.Lock()
 	defer s.namesMu.Unlock()
 	return s.setName(ctx, name.String(), target, "")
 }
 
-func (s *Service) fetchOnce(ctx context.Context, name reference.Named, target ocispec.Descriptor, want *ocispec.Platform, resolver remotes.Resolver, p *pullProgress) error {
+func (s *Service) fetchOnce(
+	ctx context.Context,
+	name reference.Named,
+	target ocispec.Descriptor,
+	want *ocispec.Platform,
+	resolver remotes.Resolver,
+	p *pullProgress,
+) error {
 	match := platforms.Default()
 	if want != nil {
 		match = platforms.Only(*want)
@@ -188,17 +209,23 @@ func (s *Service) fetchOnce(ctx context.Context, name reference.Named, target oc
 	watchDone := make(chan struct{})
 	go func() { defer close(watchDone); p.watch(watchCtx) }()
 	defer func() { stop(); <-watchDone }()
+
 	_, err := s.client.Pull(ctx, name.String(),
 		client.WithResolver(pinnedResolver{resolver, name.String(), target}),
 		client.WithPlatformMatcher(match),
-		client.WithPullUnpack, client.WithPullSnapshotter(Snapshotter),
+		client.WithPullUnpack,
+		client.WithPullSnapshotter(Snapshotter),
 		client.WithImageHandlerWrapper(p.trackLayers))
 	return err
 }
 
 // isInterrupted says whether a transfer failed in a way that another try may mend.
 func isInterrupted(err error) bool {
-	return !errors.Is(err, errStalled) && (errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE))
+	if errors.Is(err, errStalled) {
+		return false
+	}
+
+	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // abortCorruptIngest removes what was fetched and is not what its digest says. The next pull would go on behind it otherwise,
@@ -251,9 +278,11 @@ type pullProgress struct {
 }
 
 type layerDownload struct {
-	size, received  int64
-	cached, started bool
-	done            bool
+	size     int64
+	received int64
+	cached   bool // in the content store before the pull
+	started  bool
+	done     bool
 }
 
 func (p *pullProgress) reportLayer(d digest.Digest, status string, progress *jsonstream.Progress) {
@@ -264,13 +293,16 @@ func (p *pullProgress) reportLayer(d digest.Digest, status string, progress *jso
 func (p *pullProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
 	return c8dimages.HandlerFunc(func(ctx context.Context, desc ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if desc.Size > maxManifestSize && !c8dimages.IsLayerType(desc.MediaType) {
-			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s of type %s has %d bytes; more than %d are not read", desc.Digest, desc.MediaType, desc.Size, maxManifestSize)
+			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+				"%s of type %s has %d bytes; more than %d are not read",
+				desc.Digest, desc.MediaType, desc.Size, maxManifestSize)
 		}
 
 		children, err := h.Handle(ctx, desc)
 		if err == nil && c8dimages.IsManifestType(desc.MediaType) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
+
 			m, merr := c8dimages.Manifest(ctx, p.store, desc, platforms.All)
 			if merr != nil {
 				return children, err
@@ -302,6 +334,7 @@ func (p *pullProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
 func (p *pullProgress) watch(ctx context.Context) {
 	t := time.NewTicker(100 * time.Millisecond)
 	defer t.Stop()
+
 	for {
 		select {
 		case <-t.C:
@@ -323,7 +356,8 @@ func (p *pullProgress) watch(ctx context.Context) {
 
 			i := slices.IndexFunc(running, func(s content.Status) bool { return strings.Contains(s.Ref, d.String()) })
 			if i >= 0 && running[i].Offset != l.received {
-				l.started, l.received = true, running[i].Offset
+				l.started = true
+				l.received = running[i].Offset
 				p.reportLayer(d, "Downloading", &jsonstream.Progress{Current: l.received, Total: l.size})
 			} else if i < 0 {
 				if _, err := p.store.Info(ctx, d); err == nil {
@@ -347,6 +381,7 @@ func (p *pullProgress) markDownloaded(d digest.Digest, l *layerDownload) {
 func (p *pullProgress) finish() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for _, d := range p.order {
 		l := p.layers[d]
 		if l.cached {

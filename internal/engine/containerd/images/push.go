@@ -59,13 +59,19 @@ func (s *Service) Push(ctx context.Context, ref string, o engine.PushOptions, re
 	}
 
 	if !found {
-		return ledger.Errorf(errdefs.ErrNotFound, "An image does not exist locally with the tag: %s", reference.FamiliarName(name))
+		return ledger.Errorf(errdefs.ErrNotFound,
+			"An image does not exist locally with the tag: %s", reference.FamiliarName(name))
 	}
 
 	return nil
 }
 
-func (s *Service) pushImage(ctx context.Context, name reference.Named, o *engine.PushOptions, report func(jsonstream.Message)) error {
+func (s *Service) pushImage(
+	ctx context.Context,
+	name reference.Named,
+	o *engine.PushOptions,
+	report func(jsonstream.Message),
+) error {
 	ctx, release, err := s.client.WithLease(ctx)
 	if err != nil {
 		return err
@@ -104,6 +110,7 @@ func (s *Service) pushImage(ctx context.Context, name reference.Named, o *engine
 	watchCtx, stop := context.WithCancel(ctx)
 	watchDone := make(chan struct{})
 	go func() { defer close(watchDone); p.watch(watchCtx) }()
+
 	err = remotes.PushContent(ctx, pusher, target, s.client.ContentStore(), nil, platforms.All, p.trackLayers)
 	stop()
 	<-watchDone
@@ -121,12 +128,17 @@ func (s *Service) pushImage(ctx context.Context, name reference.Named, o *engine
 		report(jsonstream.Message{Status: fmt.Sprintf("%s: digest: %s size: %d", t.Tag(), target.Digest, target.Size)})
 	}
 
-	s.ledger.ReportImage(reference.FamiliarString(name), reference.FamiliarName(name), "push", s.imageLabels(ctx, img.Target))
+	labels := s.imageLabels(ctx, img.Target)
+	s.ledger.ReportImage(reference.FamiliarString(name), reference.FamiliarName(name), "push", labels)
 	return nil
 }
 
 // pushTarget chooses what of an image can leave: all of it if all is here, or else the manifest of a platform.
-func (s *Service) pushTarget(ctx context.Context, img c8dimages.Image, want *ocispec.Platform) (ocispec.Descriptor, error) {
+func (s *Service) pushTarget(
+	ctx context.Context,
+	img c8dimages.Image,
+	want *ocispec.Platform,
+) (ocispec.Descriptor, error) {
 	all, err := s.variants(ctx, img.Target)
 	if err != nil {
 		return ocispec.Descriptor{}, err
@@ -148,7 +160,8 @@ func (s *Service) pushTarget(ctx context.Context, img c8dimages.Image, want *oci
 	}
 
 	if want == nil && available > 1 && !platforms.Default().Match(info.platform) {
-		return ocispec.Descriptor{}, ledger.Errorf(errdefs.ErrConflict, "multiple matching manifests found but no specific platform requested")
+		return ocispec.Descriptor{}, ledger.Errorf(errdefs.ErrConflict,
+			"multiple matching manifests found but no specific platform requested")
 	}
 
 	return info.desc, nil
@@ -234,6 +247,7 @@ func (p *pushProgress) watch(ctx context.Context) {
 func (p *pushProgress) reportChanges(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for _, d := range p.order {
 		m := jsonstream.Message{ID: d.Digest.Encoded()[:12], Status: "Waiting"}
 		s, err := p.tracker.GetStatus(remotes.MakeRefKey(ctx, d))
@@ -249,7 +263,8 @@ func (p *pushProgress) reportChanges(ctx context.Context) {
 		case s.Committed && s.Offset >= s.Total:
 			m.Status = "Pushed"
 		default:
-			m.Status, m.Progress = "Pushing", &jsonstream.Progress{Current: s.Offset, Total: s.Total}
+			m.Status = "Pushing"
+			m.Progress = &jsonstream.Progress{Current: s.Offset, Total: s.Total}
 		}
 
 		key := m.Status

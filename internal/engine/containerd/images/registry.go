@@ -42,10 +42,11 @@ type registries struct {
 	insecureHosts    map[string]bool // insecure, HOST:PORT
 	insecureNetworks []netip.Prefix  // insecure
 	mirrors          []*url.URL      // of docker.io
-	certsDirs        []string        // folders of certificates, see hostTLS
-	stallTimeout     time.Duration   // how long a registry may be silent
-	verifying        *http.Transport
-	skipVerify       *http.Transport
+
+	certsDirs    []string      // folders of certificates, see hostTLS
+	stallTimeout time.Duration // how long a registry may be silent
+	verifying    *http.Transport
+	skipVerify   *http.Transport
 }
 
 func newRegistries(c *RegistryConfig) (*registries, error) {
@@ -57,6 +58,7 @@ func newRegistries(c *RegistryConfig) (*registries, error) {
 		verifying:     docker.DefaultHTTPTransport(nil),
 		skipVerify:    docker.DefaultHTTPTransport(&tls.Config{InsecureSkipVerify: true}),
 	}
+
 	for _, s := range append([]string{"127.0.0.0/8", "::1/128"}, c.InsecureRegistries...) {
 		if p, err := netip.ParsePrefix(s); err == nil {
 			r.insecureNetworks = append(r.insecureNetworks, p)
@@ -89,7 +91,10 @@ func (s *Service) SetRegistries(insecure, mirrors []string) error {
 	r := s.registries
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.insecureHosts, r.insecureNetworks, r.mirrors = parsed.insecureHosts, parsed.insecureNetworks, parsed.mirrors
+
+	r.insecureHosts = parsed.insecureHosts
+	r.insecureNetworks = parsed.insecureNetworks
+	r.mirrors = parsed.mirrors
 	return nil
 }
 
@@ -107,6 +112,7 @@ func (r *registries) currentMirrors() []*url.URL {
 func (r *registries) isInsecure(host string) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+
 	if r.insecureHosts[host] {
 		return true
 	}
@@ -171,7 +177,11 @@ const dockerIO = "docker.io"
 
 // originHost is a registry itself, rather than its mirrors. refreshed is told of a token that can be used instead of a password;
 // nil asks for none.
-func (r *registries) originHost(host string, auth *registry.AuthConfig, onToken docker.OnFetchRefreshToken) (docker.RegistryHost, error) {
+func (r *registries) originHost(
+	host string,
+	auth *registry.AuthConfig,
+	onToken docker.OnFetchRefreshToken,
+) (docker.RegistryHost, error) {
 	transport, err := r.transport(host)
 	if err != nil {
 		return docker.RegistryHost{}, err
@@ -192,10 +202,11 @@ func (r *registries) originHost(host string, auth *registry.AuthConfig, onToken 
 		h.Header = http.Header{"Authorization": {"Bearer " + auth.RegistryToken}}
 	}
 
-	opts := []docker.AuthorizerOpt{docker.WithAuthClient(h.Client), docker.WithAuthCreds(func(string) (string, string, error) {
+	creds := func(string) (string, string, error) {
 		user, secret := credentials(auth)
 		return user, secret, nil
-	})}
+	}
+	opts := []docker.AuthorizerOpt{docker.WithAuthClient(h.Client), docker.WithAuthCreds(creds)}
 	if onToken != nil {
 		opts = append(opts, docker.WithFetchRefreshToken(onToken))
 	}

@@ -156,10 +156,7 @@ func TestPullWithPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for what, auth := range map[string]*apiregistry.AuthConfig{"none": nil, "wrong": {
-		Username: "fish",
-		Password: "air",
-	}} {
+	for what, auth := range map[string]*apiregistry.AuthConfig{"none": nil, "wrong": {Username: "fish", Password: "air"}} {
 		err := fx.service.Pull(t.Context(), ref, engine.PullOptions{Auth: auth}, nil)
 		if err == nil || !strings.Contains(err.Error(), "pull access denied for "+strings.TrimSuffix(ref, ":1")) || !errdefs.IsNotFound(err) {
 			t.Errorf("password %s: %v; want access denied", what, err)

@@ -21,7 +21,8 @@ import (
 
 // pullError puts into Docker's words why an image did not come.
 func pullError(name reference.Named, want *ocispec.Platform, err error) error {
-	ref, text := reference.FamiliarString(name), err.Error()
+	ref := reference.FamiliarString(name)
+	text := err.Error()
 	switch {
 	case errors.Is(err, errStalled):
 		return ledger.Errorf(errdefs.ErrUnavailable, "cannot pull %s: %s", ref, text)
@@ -33,9 +34,11 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 			p = platforms.FormatAll(*want)
 		}
 
-		return ledger.Errorf(errdefs.ErrNotFound, "no matching manifest for %s in the manifest list entries: %s", p, text)
+		return ledger.Errorf(errdefs.ErrNotFound,
+			"no matching manifest for %s in the manifest list entries: %s", p, text)
 	case isAuthError(err):
-		return ledger.Errorf(errdefs.ErrNotFound, "pull access denied for %s, repository does not exist or may require 'docker login': %s",
+		return ledger.Errorf(errdefs.ErrNotFound,
+			"pull access denied for %s, repository does not exist or may require 'docker login': %s",
 			reference.FamiliarName(name), text)
 	}
 
@@ -75,10 +78,14 @@ func pushError(name reference.Named, err error) error {
 // isAuthError says whether a registry did not accept the credentials, or wants some.
 func isAuthError(err error) bool {
 	var status remoteerrors.ErrUnexpectedStatus
-	if errors.As(err, &status) && (status.StatusCode == http.StatusUnauthorized || status.StatusCode == http.StatusForbidden) {
+	if errors.As(err, &status) &&
+		(status.StatusCode == http.StatusUnauthorized || status.StatusCode == http.StatusForbidden) {
 		return true
 	}
-	return errors.Is(err, docker.ErrInvalidAuthorization) || errdefs.IsUnauthorized(err) || errdefs.IsPermissionDenied(err) ||
+
+	return errors.Is(err, docker.ErrInvalidAuthorization) ||
+		errdefs.IsUnauthorized(err) ||
+		errdefs.IsPermissionDenied(err) ||
 		strings.Contains(err.Error(), "401 Unauthorized")
 }
 

@@ -29,9 +29,14 @@ func (s *Service) RemoveImage(ctx context.Context, ref string, force bool) ([]im
 }
 
 // removeNames does all of a removal but freeing the bytes. last says whether there are any to be freed.
-func (s *Service) removeNames(ctx context.Context, ref string, force bool) (out []image.DeleteResponse, last bool, err error) {
+func (s *Service) removeNames(
+	ctx context.Context,
+	ref string,
+	force bool,
+) (out []image.DeleteResponse, last bool, err error) {
 	s.namesMu.Lock()
 	defer s.namesMu.Unlock()
+
 	img, err := s.findRecord(ctx, ref)
 	if err != nil {
 		return nil, false, err
@@ -43,13 +48,15 @@ func (s *Service) removeNames(ctx context.Context, ref string, force bool) (out 
 	}
 
 	id := img.Target.Digest
-	plan, err := ledger.PlanRemoval(ref, id.String(), !isID(id, ref), group.names, s.containersByImage()[id.String()], force)
+	users := s.containersByImage()[id.String()]
+	plan, err := ledger.PlanRemoval(ref, id.String(), !isID(id, ref), group.names, users, force)
 	if err != nil {
 		return nil, false, err
 	}
 	if plan.Last && s.acquired[id] > 0 {
 		return nil, false, ledger.Errorf(errdefs.ErrConflict,
-			"conflict: unable to delete %s (cannot be forced) - image is being used by a container that is being created", id.Encoded()[:12])
+			"conflict: unable to delete %s (cannot be forced) - "+
+				"image is being used by a container that is being created", id.Encoded()[:12])
 	}
 
 	ctx = context.WithoutCancel(ctx) // half of it would be neither
@@ -88,6 +95,7 @@ func (s *Service) untag(ctx context.Context, img c8dimages.Image, out *[]image.D
 	if err := s.deleteName(ctx, img.Name); err != nil {
 		return err
 	}
+
 	if display := ledger.FamiliarImage(img.Name); display != "" {
 		s.ledger.ReportImage(img.Target.Digest.String(), display, "untag", nil)
 		*out = append(*out, image.DeleteResponse{Untagged: display})
@@ -115,7 +123,9 @@ func (s *Service) PruneImages(ctx context.Context, filters map[string][]string) 
 	if err := s.CollectGarbage(ctx); err != nil {
 		return r, err
 	}
-	if r.SpaceReclaimed, err = s.freedBytes(ctx, before); err != nil {
+
+	r.SpaceReclaimed, err = s.freedBytes(ctx, before)
+	if err != nil {
 		return r, err
 	}
 
@@ -123,9 +133,16 @@ func (s *Service) PruneImages(ctx context.Context, filters map[string][]string) 
 	return r, nil
 }
 
-func (s *Service) pruneNames(ctx context.Context, danglingOnly bool, matches func(ledger.ImageFacts) bool, r *image.PruneReport, before storageSizes) error {
+func (s *Service) pruneNames(
+	ctx context.Context,
+	danglingOnly bool,
+	matches func(ledger.ImageFacts) bool,
+	r *image.PruneReport,
+	before storageSizes,
+) error {
 	s.namesMu.Lock()
 	defer s.namesMu.Unlock()
+
 	all, err := s.groupByID(ctx)
 	if err != nil {
 		return err
@@ -145,7 +162,10 @@ func (s *Service) pruneNames(ctx context.Context, danglingOnly bool, matches fun
 		}
 	}
 
-	drop := ledger.PlanPrune(names, s.containersByImage(), danglingOnly, func(n ledger.ImageName) bool { return prunable[n.ID] })
+	drop := ledger.PlanPrune(names, s.containersByImage(), danglingOnly, func(n ledger.ImageName) bool {
+		return prunable[n.ID]
+	})
+
 	namesLeft := map[digest.Digest]int{}
 	for id, n := range all {
 		namesLeft[id] = len(n.names)
@@ -167,7 +187,8 @@ func (s *Service) pruneNames(ctx context.Context, danglingOnly bool, matches fun
 			return err
 		}
 
-		if namesLeft[id]--; namesLeft[id] == 0 {
+		namesLeft[id]--
+		if namesLeft[id] == 0 {
 			s.cache.invalidate(id)
 			s.ledger.ReportImage(d.ID, d.ID, "delete", nil)
 			r.ImagesDeleted = append(r.ImagesDeleted, image.DeleteResponse{Deleted: d.ID})

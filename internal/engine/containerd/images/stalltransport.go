@@ -29,6 +29,7 @@ func (t stallTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		cancel: cancel,
 		timer:  time.AfterFunc(t.limit, func() { cancel(errStalled) }),
 	}
+
 	r = r.Clone(ctx)
 	if r.Body != nil && r.Body != http.NoBody {
 		r.Body = &requestBody{r.Body, w}

@@ -23,6 +23,7 @@ func (s *Service) TagImage(ctx context.Context, ref, name string) error {
 
 	s.namesMu.Lock()
 	defer s.namesMu.Unlock()
+
 	img, err := s.findRecord(ctx, ref)
 	if err != nil {
 		return err
@@ -81,6 +82,7 @@ func (s *Service) keepAsDangling(ctx context.Context, img c8dimages.Image) error
 		}
 		return err
 	}
+
 	return s.putImage(ctx, ledger.Dangling+img.Target.Digest.String(), img.Target)
 }
 
@@ -113,6 +115,7 @@ func (s *Service) TagBuilt(ctx context.Context, name string, target ocispec.Desc
 
 	target = ocispec.Descriptor{MediaType: target.MediaType, Digest: target.Digest, Size: target.Size}
 	s.cache.invalidate(target.Digest)
+
 	s.namesMu.Lock()
 	defer s.namesMu.Unlock()
 	return s.setName(s.withNamespace(ctx), name, target, "tag")

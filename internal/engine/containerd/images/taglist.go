@@ -27,7 +27,8 @@ func (r *registries) listTags(ctx context.Context, name reference.Named, auth *r
 
 	for _, h := range hosts {
 		var all []string
-		if all, err = r.listHostTags(ctx, h, name); err == nil || ctx.Err() != nil {
+		all, err = r.listHostTags(ctx, h, name)
+		if err == nil || ctx.Err() != nil {
 			return all, err
 		}
 	}
@@ -38,6 +39,7 @@ func (r *registries) listTags(ctx context.Context, name reference.Named, auth *r
 func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, name reference.Named) ([]string, error) {
 	repo := reference.Path(name)
 	ctx = docker.WithScope(ctx, "repository:"+repo+":pull")
+
 	var all []string
 	for path := "/" + repo + "/tags/list?n=1000"; path != ""; {
 		resp, err := r.get(ctx, h, path)
@@ -48,7 +50,8 @@ func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, na
 		var page struct{ Tags []string }
 		path = ""
 		if resp.StatusCode == http.StatusOK {
-			if err = json.NewDecoder(io.LimitReader(resp.Body, maxManifestSize)).Decode(&page); err == nil && len(page.Tags) > 0 {
+			err = json.NewDecoder(io.LimitReader(resp.Body, maxManifestSize)).Decode(&page)
+			if err == nil && len(page.Tags) > 0 {
 				path = nextPage(resp, h.Path)
 			}
 		} else {
@@ -62,8 +65,11 @@ func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, na
 		if err != nil {
 			return nil, err
 		}
-		if all = append(all, page.Tags...); len(all) > maxTags {
-			return nil, ledger.Errorf(errdefs.ErrResourceExhausted, "the repository %s has more than %d tags", name.Name(), maxTags)
+
+		all = append(all, page.Tags...)
+		if len(all) > maxTags {
+			return nil, ledger.Errorf(errdefs.ErrResourceExhausted,
+				"the repository %s has more than %d tags", name.Name(), maxTags)
 		}
 	}
 

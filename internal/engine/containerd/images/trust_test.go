@@ -80,10 +80,7 @@ func newCertificate(t *testing.T, parent *tls.Certificate, names ...string) (c t
 	}
 
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key},
-		pem.EncodeToMemory(&pem.Block{
-			Type:  "CERTIFICATE",
-			Bytes: der,
-		}), pem.EncodeToMemory(&pem.Block{
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{
 			Type:  "PRIVATE KEY",
 			Bytes: pkcs8,
 		})

@@ -75,6 +75,7 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 			},
 		})
 	})
+
 	handoff.mu.Lock()
 	defer handoff.mu.Unlock()
 
@@ -89,8 +90,12 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 			"io.containerd.shim.v1.manager": map[string]any{"socket_dir": filepath.Join(state, "s")},
 			// The engine says when to collect; by itself containerd looks once at its start, and then every few seconds
 			// whether something was deleted.
-			"io.containerd.gc.v1.scheduler": map[string]any{"deletion_threshold": 0, "schedule_delay": "0s",
-				"startup_delay": "2s", "pause_threshold": 0.001},
+			"io.containerd.gc.v1.scheduler": map[string]any{
+				"deletion_threshold": 0,
+				"schedule_delay":     "0s",
+				"startup_delay":      "2s",
+				"pause_threshold":    0.001,
+			},
 		},
 	}
 	if err := server.CreateTopLevelDirectories(cfg); err != nil {

@@ -69,14 +69,18 @@ func lineAttrs(c *ledger.Container, opts map[string]string) (map[string]string, 
 
 // logSubject is what the template of a tag may name; the methods and fields are Docker's.
 type logSubject struct {
-	Config                                          map[string]string
-	ContainerID, ContainerName, ContainerEntrypoint string
-	ContainerArgs                                   []string
-	ContainerImageID, ContainerImageName            string
-	ContainerCreated                                time.Time
-	ContainerEnv                                    []string
-	ContainerLabels                                 map[string]string
-	LogPath, DaemonName                             string
+	Config              map[string]string
+	ContainerID         string
+	ContainerName       string
+	ContainerEntrypoint string
+	ContainerArgs       []string
+	ContainerImageID    string
+	ContainerImageName  string
+	ContainerCreated    time.Time
+	ContainerEnv        []string
+	ContainerLabels     map[string]string
+	LogPath             string
+	DaemonName          string
 }
 
 func (s *logSubject) ID() string { return shortID(s.ContainerID) }
@@ -106,8 +110,11 @@ func shortID(id string) string {
 // end soon.
 func renderTag(c *ledger.Container, text string) (string, error) {
 	t, err := template.New("log-tag").Funcs(template.FuncMap{
-		"json":  func(v any) (string, error) { b, err := json.Marshal(v); return string(b), err },
-		"split": strings.Split, "join": strings.Join, "lower": strings.ToLower, "upper": strings.ToUpper,
+		"json":     func(v any) (string, error) { b, err := json.Marshal(v); return string(b), err },
+		"split":    strings.Split,
+		"join":     strings.Join,
+		"lower":    strings.ToLower,
+		"upper":    strings.ToUpper,
 		"truncate": func(s string, n int) string { return s[:max(0, min(len(s), n))] },
 		"pad": func(s string, before, after int) (string, error) {
 			if s == "" || before < 0 || after < 0 || before+after > maxTagSize {
@@ -141,7 +148,8 @@ func renderTag(c *ledger.Container, text string) (string, error) {
 		DaemonName:         "docker",
 	}
 	if len(argv) > 0 {
-		s.ContainerEntrypoint, s.ContainerArgs = argv[0], argv[1:]
+		s.ContainerEntrypoint = argv[0]
+		s.ContainerArgs = argv[1:]
 	}
 
 	var out tagBuffer

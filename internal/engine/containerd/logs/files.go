@@ -182,7 +182,9 @@ func openLog(path string) (*logFile, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	if f, err = os.Open(path + shimdata.Compressed); err != nil {
+
+	f, err = os.Open(path + shimdata.Compressed)
+	if err != nil {
 		return nil, err
 	}
 

@@ -122,7 +122,9 @@ func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target,
 		if mode != container.LogModeNonBlock {
 			return invalid("logger: max-buffer-size option is only supported with 'mode=%s'", container.LogModeNonBlock)
 		}
-		if t.Buffer, err = units.RAMInBytes(s); err != nil || t.Buffer <= 0 {
+
+		t.Buffer, err = units.RAMInBytes(s)
+		if err != nil || t.Buffer <= 0 {
 			return invalid("error parsing option max-buffer-size: invalid size: '%s'", s)
 		}
 	}
@@ -132,7 +134,9 @@ func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target,
 	case "", driverJSON:
 	case driverLocal:
 		unknownOpt = "unknown log opt '%s' for log driver local"
-		t.MaxSize, t.MaxFile, t.Compress = 20<<20, 5, true
+		t.MaxSize = 20<<20
+		t.MaxFile = 5
+		t.Compress = true
 	default:
 		return invalid("logger: no log driver named '%s' is registered", driver)
 	}
@@ -141,21 +145,24 @@ func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target,
 		v := opts[k]
 		switch k {
 		case "max-size":
-			if t.MaxSize, err = units.FromHumanSize(v); err != nil {
+			t.MaxSize, err = units.FromHumanSize(v)
+			if err != nil {
 				return invalid("invalid value for max-size: %s: %s", v, err)
 			}
 			if t.MaxSize <= 0 {
 				return invalid("max-size must be a positive number")
 			}
 		case "max-file":
-			if t.MaxFile, err = strconv.Atoi(v); err != nil {
+			t.MaxFile, err = strconv.Atoi(v)
+			if err != nil {
 				return invalid("invalid value for max-file: %s: %s", v, err)
 			}
 			if t.MaxFile < 1 || t.MaxFile > maxLogFiles {
 				return invalid("max-file cannot be less than 1 or more than %d", maxLogFiles)
 			}
 		case "compress":
-			if t.Compress, err = strconv.ParseBool(v); err != nil {
+			t.Compress, err = strconv.ParseBool(v)
+			if err != nil {
 				return invalid("invalid boolean value for compress: %s", err)
 			}
 		case "labels", "labels-regex", "env", "env-regex", "tag", "mode", "max-buffer-size":

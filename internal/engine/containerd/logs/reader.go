@@ -29,7 +29,13 @@ type Containers interface {
 
 // Read calls each for the lines of the named container's log that o selects. With o.Follow it continues until the
 // container exits.
-func Read(ctx context.Context, containers Containers, name string, o engine.LogOptions, each func(engine.LogLine) error) error {
+func Read(
+	ctx context.Context,
+	containers Containers,
+	name string,
+	o engine.LogOptions,
+	each func(engine.LogLine) error,
+) error {
 	if !o.Stdout && !o.Stderr {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "Bad parameters: you must choose at least one stream")
 	}
@@ -38,7 +44,10 @@ func Read(ctx context.Context, containers Containers, name string, o engine.LogO
 	if err != nil {
 		return err
 	}
-	if t := c.HostConfig.LogConfig; t.Type != driverJSON && t.Type != driverLocal && (!logship.Is(t.Type) || t.Config["cache-disabled"] == "true") {
+
+	cfg := c.HostConfig.LogConfig
+	cached := logship.Is(cfg.Type) && cfg.Config["cache-disabled"] != "true"
+	if cfg.Type != driverJSON && cfg.Type != driverLocal && !cached {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "configured logging driver does not support reading")
 	}
 
@@ -47,7 +56,8 @@ func Read(ctx context.Context, containers Containers, name string, o engine.LogO
 		// From here on an end is not missed; if it has come already, the wait says so at once.
 		wctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		if exited, err = containers.Wait(wctx, c.ID, container.WaitConditionNotRunning); err != nil {
+		exited, err = containers.Wait(wctx, c.ID, container.WaitConditionNotRunning)
+		if err != nil {
 			return err
 		}
 	}
@@ -84,7 +94,8 @@ func (r *reader) run(ctx context.Context, exited <-chan engine.WaitResult) error
 	var watch *dirWatch
 	if exited != nil {
 		var err error
-		if watch, err = newDirWatch(filepath.Dir(r.path)); err != nil {
+		watch, err = newDirWatch(filepath.Dir(r.path))
+		if err != nil {
 			return err
 		}
 		defer watch.close()
@@ -137,7 +148,8 @@ func (r *reader) seekTail(n int) error {
 
 		count, err := f.countEntries()
 		if err == nil && count >= n {
-			if err = f.rewind(); err == nil {
+			err = f.rewind()
+			if err == nil {
 				r.setFile(f)
 				r.skip = count - n
 				return nil
@@ -164,7 +176,10 @@ func ignorePastUntil(err error) error {
 
 func (r *reader) setFile(f *logFile) {
 	r.close()
-	r.file, r.br, r.partial, r.offset = f, bufio.NewReaderSize(f.text, 64<<10), nil, 0
+	r.file = f
+	r.br = bufio.NewReaderSize(f.text, 64<<10)
+	r.partial = nil
+	r.offset = 0
 	r.entryEnd = 0
 }
 
@@ -193,7 +208,9 @@ func (r *reader) readAvailable(ctx context.Context) error {
 		}
 
 		r.br.Reset(r.file)
-		r.partial, r.offset, r.entryEnd = nil, 0, 0
+		r.partial = nil
+		r.offset = 0
+		r.entryEnd = 0
 	}
 
 	for {
@@ -306,7 +323,8 @@ func (r *reader) seekTo(p position) (lost bool, err error) {
 	r.offset, err = io.CopyN(io.Discard, r.br, p.Offset)
 	r.entryEnd = r.offset
 	if errors.Is(err, io.EOF) { // emptied in place
-		if err = f.rewind(); err == nil {
+		err = f.rewind()
+		if err == nil {
 			r.br.Reset(f.text)
 			r.offset, r.entryEnd = 0, 0
 		}

@@ -22,54 +22,23 @@ func TestTailThroughRotations(t *testing.T) {
 		first           int // line of what must be there
 		compressed      bool
 	}{
-		{
-			tail:      0,
-			rotations: 0,
-			first:     30,
-		}, {
-			tail:      5,
-			rotations: 0,
-			first:     25,
-		}, {
-			tail:      15,
-			rotations: 0,
-			first:     15,
-		}, {
-			tail:      30,
-			rotations: 0,
-			first:     0,
-		}, {
-			tail:      99,
-			rotations: 0,
-			first:     0,
-		},
-		{
-			tail:      5,
-			rotations: 1,
-			first:     25,
-		}, {
-			tail:      15,
-			rotations: 1,
-			first:     15,
-		}, {
-			tail:      25,
-			rotations: 1,
-			first:     5,
-		}, {
-			tail:      15,
-			rotations: 2,
-			first:     15,
-		}, {
-			tail:      5,
-			rotations: 3,
-			first:     25,
-		},
+		{tail: 0, rotations: 0, first: 30},
+		{tail: 5, rotations: 0, first: 25},
+		{tail: 15, rotations: 0, first: 15},
+		{tail: 30, rotations: 0, first: 0},
+		{tail: 99, rotations: 0, first: 0},
+		{tail: 5, rotations: 1, first: 25},
+		{tail: 15, rotations: 1, first: 15},
+		{tail: 25, rotations: 1, first: 5},
+		{tail: 15, rotations: 2, first: 15},
+		{tail: 5, rotations: 3, first: 25},
 		{
 			tail:       15,
 			rotations:  1,
 			first:      15,
 			compressed: true,
-		}, {
+		},
+		{
 			tail:       25,
 			rotations:  0,
 			first:      5,
@@ -300,11 +269,8 @@ func TestPositionInAHalfWrittenLog(t *testing.T) {
 	read := func(from position) (got string, to position) {
 		t.Helper()
 		r := &reader{
-			path: path,
-			opts: engine.LogOptions{
-				Stdout: true,
-				Tail:   -1,
-			},
+			path:   path,
+			opts:   engine.LogOptions{Stdout: true, Tail: -1},
 			onLine: func(l engine.LogLine) error { got += string(l.Line); return nil },
 		}
 		defer r.close()
@@ -334,13 +300,7 @@ func FuzzLogEntry(f *testing.F) {
 	f.Add([]byte(`{"log":"x\n","stream":"stdout","time":"2026-01-02T03:04:05Z"}`))
 	f.Add([]byte(`{"log":`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r := reader{
-			opts: engine.LogOptions{
-				Stdout: true,
-				Stderr: true,
-			},
-			onLine: func(engine.LogLine) error { return nil },
-		}
+		r := reader{opts: engine.LogOptions{Stdout: true, Stderr: true}, onLine: func(engine.LogLine) error { return nil }}
 		if err := r.emitEntry(b); err != nil {
 			t.Errorf("%q: %v", b, err)
 		}

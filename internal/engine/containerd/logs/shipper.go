@@ -22,12 +22,16 @@ import (
 )
 
 const (
-	maxBatchLines      = 512              // lines at most that are sent at once
-	checkpointInterval = time.Second      // how often at most it is written down how far a container's lines were sent
-	initialBackoff     = time.Second      // the first pause after a server did not take lines; each is twice as long
-	maxBackoff         = 30 * time.Second // the longest
-	// A container that is removed waits for its last lines to be taken, but not for a server that is away.
-	flushTimeout, unreachableFlushTimeout = 10 * time.Second, time.Second
+	maxBatchLines      = 512
+	checkpointInterval = time.Second // minimum time between checkpoint writes while sending
+
+	// The delay after a failed send doubles from initialBackoff to maxBackoff.
+	initialBackoff = time.Second
+	maxBackoff     = 30 * time.Second
+
+	// Removing a container waits for its last lines to be sent, but only briefly if the server is unreachable.
+	flushTimeout            = 10 * time.Second
+	unreachableFlushTimeout = time.Second
 )
 
 // Shipper forwards containers' output to log servers. It is safe for concurrent use.
@@ -62,6 +66,7 @@ func (s *Shipper) Start(ctx context.Context, c *ledger.Container) {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if job := s.byID[c.ID]; job != nil {
 		job.restarted = true
 		return
@@ -70,6 +75,7 @@ func (s *Shipper) Start(ctx context.Context, c *ledger.Container) {
 	ctx, cancel := context.WithCancel(ctx)
 	job := &shipment{cancel: cancel, done: make(chan struct{})}
 	s.byID[c.ID] = job
+
 	go func() {
 		defer cancel()
 		for {
@@ -93,6 +99,7 @@ func (s *Shipper) Flush(ctx context.Context, id string) {
 	s.mu.Lock()
 	job := s.byID[id]
 	s.mu.Unlock()
+
 	if job == nil {
 		return
 	}
@@ -168,7 +175,13 @@ func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *ato
 }
 
 // shipFrom sends what follows w. taken is called when the server took something.
-func (s *Shipper) shipFrom(ctx context.Context, c *ledger.Container, sender logship.Sender, cp *checkpoint, onSent func()) error {
+func (s *Shipper) shipFrom(
+	ctx context.Context,
+	c *ledger.Container,
+	sender logship.Sender,
+	cp *checkpoint,
+	onSent func(),
+) error {
 	c, err := s.containers.Find(c.ID)
 	if err != nil {
 		return nil // removed
@@ -178,7 +191,8 @@ func (s *Shipper) shipFrom(ctx context.Context, c *ledger.Container, sender logs
 	if c.Running() {
 		wctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		if exited, err = s.containers.Wait(wctx, c.ID, container.WaitConditionNotRunning); err != nil {
+		exited, err = s.containers.Wait(wctx, c.ID, container.WaitConditionNotRunning)
+		if err != nil {
 			return nil
 		}
 	}
@@ -186,6 +200,7 @@ func (s *Shipper) shipFrom(ctx context.Context, c *ledger.Container, sender logs
 	var lines []engine.LogLine
 	r := &reader{path: c.LogPath(), opts: engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}}
 	defer r.close()
+
 	send := func() error {
 		if len(lines) == 0 {
 			return nil
@@ -199,14 +214,17 @@ func (s *Shipper) shipFrom(ctx context.Context, c *ledger.Container, sender logs
 		cp.set(r.position())
 		return nil
 	}
+
 	r.onLine = func(l engine.LogLine) error {
-		if lines = append(lines, l); len(lines) == maxBatchLines {
+		lines = append(lines, l)
+		if len(lines) == maxBatchLines {
 			return send()
 		}
 
 		return nil
 	}
 	r.onIdle = send
+
 	if lost, err := r.seekTo(cp.pos); err != nil {
 		return err
 	} else if lost {
@@ -237,7 +255,8 @@ func (cp *checkpoint) load() error {
 }
 
 func (cp *checkpoint) set(pos position) {
-	cp.pos, cp.dirty = pos, true
+	cp.pos = pos
+	cp.dirty = true
 	if time.Since(cp.saved) > checkpointInterval {
 		cp.save()
 	}
@@ -249,7 +268,8 @@ func (cp *checkpoint) save() {
 		return
 	}
 	if os.WriteFile(cp.path+".new", b, 0o600) == nil && os.Rename(cp.path+".new", cp.path) == nil {
-		cp.saved, cp.dirty = time.Now(), false
+		cp.saved = time.Now()
+		cp.dirty = false
 	}
 }
 
@@ -264,18 +284,21 @@ func openSender(c *ledger.Container) (logship.Sender, error) {
 		Created: c.Created,
 		Command: strings.Join(c.Argv(), " "),
 	}
+
 	tag := opts["tag"]
 	if tag == "" {
 		tag = "{{.ID}}"
 	}
 
 	var err error
-	if meta.Tag, err = renderTag(c, tag); err != nil {
+	meta.Tag, err = renderTag(c, tag)
+	if err != nil {
 		return nil, err
 	}
 
 	delete(opts, "tag")
-	if meta.Extra, err = lineAttrs(c, opts); err != nil {
+	meta.Extra, err = lineAttrs(c, opts)
+	if err != nil {
 		return nil, err
 	}
 

@@ -41,7 +41,8 @@ func (b *Builder) bindOptions(c *ledger.Container, m container.MountPoint) ([]st
 		return append(list, "rw"), nil
 	}
 	if o.ReadOnlyNonRecursive && o.ReadOnlyForceRecursive {
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "mount options conflict: ReadOnlyNonRecursive && ReadOnlyForceRecursive")
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"mount options conflict: ReadOnlyNonRecursive && ReadOnlyForceRecursive")
 	}
 	if o.ReadOnlyNonRecursive {
 		return append(list, "ro"), nil
@@ -74,7 +75,8 @@ func probeRecursiveReadOnly(runtimePath string) error {
 	}
 
 	if err != nil || !slices.Contains(features.MountOptions, "rro") {
-		return ledger.Errorf(errdefs.ErrNotImplemented, "the runtime %s does not support recursive read-only mounts", runtimePath)
+		return ledger.Errorf(errdefs.ErrNotImplemented,
+			"the runtime %s does not support recursive read-only mounts", runtimePath)
 	}
 
 	return nil
@@ -115,7 +117,8 @@ func rootPropagation(c *ledger.Container) (string, error) {
 		}
 		if !slices.ContainsFunc(strings.Fields(info.Optional), matches) {
 			what := map[string]string{"shared": "a shared", "slave": "a shared or slave"}[mode]
-			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "path %s is mounted on %s but it is not %s mount", m.Source, info.Mountpoint, what)
+			return "", ledger.Errorf(errdefs.ErrInvalidArgument,
+				"path %s is mounted on %s but it is not %s mount", m.Source, info.Mountpoint, what)
 		}
 
 		if mode == "shared" {

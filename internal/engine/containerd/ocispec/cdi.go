@@ -40,9 +40,13 @@ func (b *Builder) injectCDIDevices(h *container.HostConfig, s *specs.Spec) error
 		return fmt.Errorf("CDI device injection failed: %w", err)
 	}
 
+	hasGPUs := slices.ContainsFunc(cache.ListDevices(), func(name string) bool {
+		return strings.HasPrefix(name, gpuKind+"=")
+	})
+
 	var names []string
 	for _, r := range h.DeviceRequests {
-		more, err := deviceNames(r, slices.ContainsFunc(cache.ListDevices(), func(name string) bool { return strings.HasPrefix(name, gpuKind+"=") }))
+		more, err := deviceNames(r, hasGPUs)
 		if err != nil {
 			return err
 		}
@@ -73,7 +77,8 @@ func deviceNames(r container.DeviceRequest, hostHasGPUs bool) ([]string, error) 
 	wanted := slices.ContainsFunc(r.Capabilities, func(all []string) bool { return slices.Contains(all, "gpu") })
 	switch {
 	case !wanted || !hostHasGPUs || r.Driver != "" && r.Driver != "nvidia":
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "could not select device driver %q with capabilities: %v", r.Driver, r.Capabilities)
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"could not select device driver %q with capabilities: %v", r.Driver, r.Capabilities)
 	case r.Count != 0 && len(r.DeviceIDs) > 0:
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot set both Count and DeviceIDs on device request")
 	case r.Count < 0:
@@ -98,7 +103,8 @@ func checkDeviceRequests(h *container.HostConfig) error {
 	for _, r := range h.DeviceRequests {
 		for _, id := range r.DeviceIDs {
 			if r.Driver == "cdi" && !parser.IsQualifiedName(id) {
-				return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid CDI device name %q: give it as VENDOR/CLASS=NAME", id)
+				return ledger.Errorf(errdefs.ErrInvalidArgument,
+					"invalid CDI device name %q: give it as VENDOR/CLASS=NAME", id)
 			}
 		}
 	}

@@ -38,7 +38,8 @@ func (host *Host) WithDefaults(h *container.HostConfig) *container.HostConfig {
 	}
 
 	if filled.CgroupnsMode == "" {
-		if filled.CgroupnsMode = container.CgroupnsModeHost; host.cgroup2 { // as in Docker, also for privileged ones
+		filled.CgroupnsMode = container.CgroupnsModeHost
+		if host.cgroup2 { // as in Docker, also for privileged ones
 			filled.CgroupnsMode = container.CgroupnsModePrivate
 		}
 	}
@@ -56,9 +57,11 @@ func (host *Host) WithDefaults(h *container.HostConfig) *container.HostConfig {
 
 // maskedPaths are Docker's. Those of one CPU are there or not as the host has them.
 func maskedPaths() []string {
-	list := []string{"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
+	list := []string{
+		"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
 		"/proc/sched_debug", "/proc/scsi", "/proc/timer_list", "/proc/timer_stats", "/sys/devices/virtual/powercap",
-		"/sys/firmware"}
+		"/sys/firmware",
+	}
 	throttle, _ := filepath.Glob("/sys/devices/system/cpu/cpu[0-9]*/thermal_throttle") // the pattern is well-formed
 	return append(list, throttle...)
 }

@@ -49,8 +49,10 @@ func parseDeviceRules(rules []string) ([]specs.LinuxDeviceCgroup, error) {
 			}
 
 			var err error
-			if numbers[i], err = strconv.ParseInt(m[2+i], 10, 64); err != nil {
-				return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid %s value in device cgroup rule format: '%s'", what, r)
+			numbers[i], err = strconv.ParseInt(m[2+i], 10, 64)
+			if err != nil {
+				return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+					"invalid %s value in device cgroup rule format: '%s'", what, r)
 			}
 		}
 
@@ -85,7 +87,8 @@ func addDevices(h *container.HostConfig, rules []specs.LinuxDeviceCgroup, s *spe
 
 		found, err := findDevices(d.PathOnHost, containerPath)
 		if err != nil {
-			return ledger.Errorf(errdefs.ErrInvalidArgument, "error gathering device information while adding custom device %q: %s", d.PathOnHost, err)
+			return ledger.Errorf(errdefs.ErrInvalidArgument,
+				"error gathering device information while adding custom device %q: %s", d.PathOnHost, err)
 		}
 
 		for _, f := range found {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -27,7 +28,10 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 		return nil, fmt.Errorf("container %s has no record of how it was started", c.ID[:12])
 	}
 
-	p.Terminal, p.Args, p.ConsoleSize, p.CommandLine = r.Tty, r.Cmd, nil, ""
+	p.Terminal = r.Tty
+	p.Args = r.Cmd
+	p.ConsoleSize = nil
+	p.CommandLine = ""
 	if r.Tty && r.ConsoleSize != nil {
 		p.ConsoleSize = &specs.Box{Height: r.ConsoleSize[0], Width: r.ConsoleSize[1]}
 	}
@@ -36,19 +40,22 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 		p.Cwd = r.WorkingDir
 	}
 
-	cfg, own := *c.Config, *c
-	cfg.Tty, cfg.Env = r.Tty, append(append([]string{}, cfg.Env...), r.Env...)
-	own.Config = &cfg
-	p.Env = environment(&own)
+	cfg := *c.Config
+	cfg.Tty = r.Tty
+	cfg.Env = slices.Concat(cfg.Env, r.Env)
+	p.Env = environment(&cfg)
+
 	if r.User != "" {
-		if p.User, err = lookupExecUser(c.State.Pid, r.User, p.User); err != nil {
+		p.User, err = lookupExecUser(c.State.Pid, r.User, p.User)
+		if err != nil {
 			return nil, err
 		}
 	}
 
 	caps := p.Capabilities.Bounding
 	if r.Privileged {
-		if caps, err = cap.Current(); err != nil {
+		caps, err = cap.Current()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -96,8 +103,10 @@ func readContainerFile(pid int, name string) (string, error) {
 	}
 	defer unix.Close(root)
 
-	fd, err := unix.Openat2(root, name, &unix.OpenHow{Flags: unix.O_RDONLY | unix.O_CLOEXEC | unix.O_NONBLOCK | unix.O_NOCTTY,
-		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS})
+	fd, err := unix.Openat2(root, name, &unix.OpenHow{
+		Flags:   unix.O_RDONLY | unix.O_CLOEXEC | unix.O_NONBLOCK | unix.O_NOCTTY,
+		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
+	})
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		return "", nil
 	}
@@ -107,6 +116,7 @@ func readContainerFile(pid int, name string) (string, error) {
 
 	f := os.NewFile(uintptr(fd), name)
 	defer f.Close()
+
 	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
 		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "/%s in the container is no file", name)
 	}

@@ -18,14 +18,24 @@ const containerInitPath = "/sbin/docker-init"
 // namespace of its own has a first process already.
 func (b *Builder) addInit(c *ledger.Container, s *specs.Spec) error {
 	h := c.HostConfig
-	if want := h.Init; !h.PidMode.IsPrivate() || want == nil && !b.Init || want != nil && !*want {
+	wanted := b.Init
+	if h.Init != nil {
+		wanted = *h.Init
+	}
+	if !wanted || !h.PidMode.IsPrivate() {
 		return nil
 	}
-	if st, err := os.Stat(b.InitPath); !filepath.IsAbs(b.InitPath) || err != nil || !st.Mode().IsRegular() || st.Mode()&0o111 == 0 {
-		return ledger.Errorf(errdefs.ErrInternal, "the init process %q, which --init needs, is not an executable file on this host: install shoal-init there or set \"init-path\"", b.InitPath)
+
+	st, err := os.Stat(b.InitPath)
+	if !filepath.IsAbs(b.InitPath) || err != nil || !st.Mode().IsRegular() || st.Mode()&0o111 == 0 {
+		return ledger.Errorf(errdefs.ErrInternal,
+			"the init process %q, which --init needs, is not an executable file on this host: "+
+				"install shoal-init there or set \"init-path\"",
+			b.InitPath)
 	}
 
 	s.Process.Args = slices.Concat([]string{containerInitPath, "--"}, s.Process.Args)
+
 	// After all others: a volume at /sbin must not hide it.
 	s.Mounts = append(s.Mounts, specs.Mount{
 		Destination: containerInitPath,

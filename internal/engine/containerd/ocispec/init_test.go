@@ -30,14 +30,8 @@ func TestAddInit(t *testing.T) {
 		{"not asked for", Builder{InitPath: file}, container.HostConfig{}, false, ""},
 		{"asked for", Builder{InitPath: file}, container.HostConfig{Init: &yes}, true, ""},
 		{"the daemon's default", Builder{InitPath: file, Init: true}, container.HostConfig{}, true, ""},
-		{"not although it is the default", Builder{
-			InitPath: file,
-			Init:     true,
-		}, container.HostConfig{Init: &no}, false, ""},
-		{"in the host's PID namespace", Builder{InitPath: file}, container.HostConfig{
-			Init:    &yes,
-			PidMode: "host",
-		}, false, ""},
+		{"not although it is the default", Builder{InitPath: file, Init: true}, container.HostConfig{Init: &no}, false, ""},
+		{"in the host's PID namespace", Builder{InitPath: file}, container.HostConfig{Init: &yes, PidMode: "host"}, false, ""},
 		{"in another's PID namespace", Builder{InitPath: file}, container.HostConfig{
 			Init:    &yes,
 			PidMode: "container:x",

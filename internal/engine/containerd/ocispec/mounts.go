@@ -69,8 +69,12 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 			Options:     []string{"rbind", "rprivate", "rw"},
 		})
 	case !h.IpcMode.IsNone():
-		list = append(list, specs.Mount{Destination: "/dev/shm", Type: "tmpfs", Source: "shm",
-			Options: []string{"nosuid", "noexec", "nodev", "mode=1777", fmt.Sprintf("size=%d", h.ShmSize)}})
+		list = append(list, specs.Mount{
+			Destination: "/dev/shm",
+			Type:        "tmpfs",
+			Source:      "shm",
+			Options:     []string{"nosuid", "noexec", "nodev", "mode=1777", fmt.Sprintf("size=%d", h.ShmSize)},
+		})
 	}
 
 	put := func(m specs.Mount) {
@@ -130,7 +134,8 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 		source := paths.Bind(m.Source)
 		if _, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) {
 			if sourceRequired[m.Destination] {
-				return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid mount config for type \"bind\": bind source path does not exist: %s", m.Source)
+				return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+					"invalid mount config for type \"bind\": bind source path does not exist: %s", m.Source)
 			}
 
 			// --volume makes a missing source, --mount does not.

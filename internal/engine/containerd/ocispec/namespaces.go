@@ -18,6 +18,7 @@ func (b *Builder) buildNamespaces(c *ledger.Container) ([]specs.LinuxNamespace, 
 	nsPath := func(donor *ledger.Container, kind string) string {
 		return fmt.Sprintf("/proc/%d/ns/%s", donor.State.Pid, kind)
 	}
+
 	if !h.UTSMode.IsHost() {
 		add(specs.UTSNamespace, "")
 	}

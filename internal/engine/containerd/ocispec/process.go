@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/sys/user"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
@@ -29,7 +30,7 @@ func (b *Builder) buildProcess(c *ledger.Container, layers []string) (*specs.Pro
 		Terminal:    c.Config.Tty,
 		Args:        c.Argv(),
 		Cwd:         c.Config.WorkingDir,
-		Env:         environment(c),
+		Env:         environment(c.Config),
 		OOMScoreAdj: &h.OomScoreAdj,
 		Rlimits: []specs.POSIXRlimit{{
 			Type: "RLIMIT_NOFILE",
@@ -83,13 +84,13 @@ func (b *Builder) buildProcess(c *ledger.Container, layers []string) (*specs.Pro
 }
 
 // environment is what the container's settings say, with Docker's defaults before it. An entry without "=" unsets.
-func environment(c *ledger.Container) []string {
-	env := []string{defaultPath, "HOSTNAME=" + c.Config.Hostname}
-	if c.Config.Tty {
+func environment(cfg *container.Config) []string {
+	env := []string{defaultPath, "HOSTNAME=" + cfg.Hostname}
+	if cfg.Tty {
 		env = append(env, "TERM=xterm")
 	}
 
-	for _, kv := range c.Config.Env {
+	for _, kv := range cfg.Env {
 		key, _, has := strings.Cut(kv, "=")
 		same := func(s string) bool { k, _, _ := strings.Cut(s, "="); return k == key }
 		if i := slices.IndexFunc(env, same); !has {
@@ -141,7 +142,6 @@ func readLayerFile(dir, name string) (text string, found bool, err error) {
 	}
 	defer f.Close()
 
-	const limit = 4 << 20 // no sane user data base is larger
-	b, err := io.ReadAll(io.LimitReader(f, limit))
+	b, err := io.ReadAll(io.LimitReader(f, maxUserDBSize))
 	return string(b), true, err
 }

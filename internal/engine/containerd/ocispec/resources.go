@@ -22,13 +22,27 @@ import (
 
 // cgroupSupport says which limits this kernel can set. Docker leaves out those that it cannot, with a warning.
 type cgroupSupport struct {
-	memory, swap, reservation, swappiness, oomKillDisable bool
-	pids                                                  bool
-	shares, cfs, realtime                                 bool
-	cpuset                                                bool
-	cpus, mems                                            string // the lists of what there is, as "0-3,7"
-	weight, weightDevice                                  bool
-	readBps, writeBps, readIOps, writeIOps                bool
+	memory         bool
+	swap           bool
+	reservation    bool
+	swappiness     bool
+	oomKillDisable bool
+
+	pids bool
+
+	shares   bool
+	cfs      bool
+	realtime bool
+	cpuset   bool
+	cpus     string // available CPUs, such as "0-3,7"
+	mems     string // available memory nodes, in the same form
+
+	weight       bool
+	weightDevice bool
+	readBps      bool
+	writeBps     bool
+	readIOps     bool
+	writeIOps    bool
 }
 
 // probeCgroups looks for the files by which the limits are set, of cgroup v1 or v2.
@@ -38,6 +52,7 @@ func probeCgroups() cgroupSupport {
 		b, _ := os.ReadFile(filepath.Join("/sys/fs/cgroup", file))
 		return strings.TrimSpace(string(b))
 	}
+
 	if cgroups.Mode() == cgroups.Unified {
 		has := func(c string) bool { return slices.Contains(strings.Fields(read("cgroup.controllers")), c) }
 		mem, cpu, io := has("memory"), has("cpu"), has("io")
@@ -61,14 +76,24 @@ func probeCgroups() cgroupSupport {
 	}
 
 	return cgroupSupport{
-		memory: exists("memory/memory.limit_in_bytes"), swap: exists("memory/memory.memsw.limit_in_bytes"),
-		reservation: exists("memory/memory.soft_limit_in_bytes"), swappiness: exists("memory/memory.swappiness"),
-		oomKillDisable: exists("memory/memory.oom_control"), pids: exists("pids"),
-		shares: exists("cpu/cpu.shares"), cfs: exists("cpu/cpu.cfs_quota_us"), realtime: exists("cpu/cpu.rt_period_us"),
-		cpuset: exists("cpuset/cpuset.cpus"), cpus: read("cpuset/cpuset.cpus"), mems: read("cpuset/cpuset.mems"),
-		weight: exists("blkio/blkio.weight"), weightDevice: exists("blkio/blkio.weight_device"),
-		readBps: exists("blkio/blkio.throttle.read_bps_device"), writeBps: exists("blkio/blkio.throttle.write_bps_device"),
-		readIOps: exists("blkio/blkio.throttle.read_iops_device"), writeIOps: exists("blkio/blkio.throttle.write_iops_device"),
+		memory:         exists("memory/memory.limit_in_bytes"),
+		swap:           exists("memory/memory.memsw.limit_in_bytes"),
+		reservation:    exists("memory/memory.soft_limit_in_bytes"),
+		swappiness:     exists("memory/memory.swappiness"),
+		oomKillDisable: exists("memory/memory.oom_control"),
+		pids:           exists("pids"),
+		shares:         exists("cpu/cpu.shares"),
+		cfs:            exists("cpu/cpu.cfs_quota_us"),
+		realtime:       exists("cpu/cpu.rt_period_us"),
+		cpuset:         exists("cpuset/cpuset.cpus"),
+		cpus:           read("cpuset/cpuset.cpus"),
+		mems:           read("cpuset/cpuset.mems"),
+		weight:         exists("blkio/blkio.weight"),
+		weightDevice:   exists("blkio/blkio.weight_device"),
+		readBps:        exists("blkio/blkio.throttle.read_bps_device"),
+		writeBps:       exists("blkio/blkio.throttle.write_bps_device"),
+		readIOps:       exists("blkio/blkio.throttle.read_iops_device"),
+		writeIOps:      exists("blkio/blkio.throttle.write_iops_device"),
 	}
 }
 
@@ -80,50 +105,88 @@ func (host *Host) FitResources(r *container.Resources, update bool) (warnings []
 		r.MemorySwappiness = nil // the API's "leave it"
 	}
 
-	drop := func(missing bool, words string, clear func()) {
-		if missing {
-			warnings = append(warnings, words)
-			clear()
-		}
-	}
-	drop(r.Memory > 0 && !has.memory, "Your kernel does not support memory limit capabilities or the cgroup is not mounted. Limitation discarded.",
-		func() { r.Memory, r.MemorySwap = 0, -1 })
-	drop(r.Memory > 0 && r.MemorySwap != -1 && !has.swap,
-		"Your kernel does not support swap limit capabilities or the cgroup is not mounted. Memory limited without swap.", func() { r.MemorySwap = -1 })
-	drop(r.MemorySwappiness != nil && !has.swappiness,
-		"Your kernel does not support memory swappiness capabilities or the cgroup is not mounted. Memory swappiness discarded.", func() { r.MemorySwappiness = nil })
-	drop(r.MemoryReservation > 0 && !has.reservation,
-		"Your kernel does not support memory soft limit capabilities or the cgroup is not mounted. Limitation discarded.", func() { r.MemoryReservation = 0 })
-	if r.OomKillDisable != nil && !has.oomKillDisable {
-		drop(*r.OomKillDisable, "Your kernel does not support OomKillDisable. OomKillDisable discarded.", func() {})
-		r.OomKillDisable = nil
+	warn := func(warning string) { warnings = append(warnings, warning) }
+	unsupported := func(feature, result string) {
+		warn("Your kernel does not support " + feature + " or the cgroup is not mounted. " + result)
 	}
 
-	drop(r.OomKillDisable != nil && *r.OomKillDisable && r.Memory == 0,
-		"OOM killer is disabled for the container, but no memory limit is set, this can result in the system running out of resources.", func() {})
+	if r.Memory > 0 && !has.memory {
+		unsupported("memory limit capabilities", "Limitation discarded.")
+		r.Memory, r.MemorySwap = 0, -1
+	}
+	if r.Memory > 0 && r.MemorySwap != -1 && !has.swap {
+		unsupported("swap limit capabilities", "Memory limited without swap.")
+		r.MemorySwap = -1
+	}
+	if r.MemorySwappiness != nil && !has.swappiness {
+		unsupported("memory swappiness capabilities", "Memory swappiness discarded.")
+		r.MemorySwappiness = nil
+	}
+	if r.MemoryReservation > 0 && !has.reservation {
+		unsupported("memory soft limit capabilities", "Limitation discarded.")
+		r.MemoryReservation = 0
+	}
+
+	if r.OomKillDisable != nil && !has.oomKillDisable {
+		if *r.OomKillDisable {
+			warn("Your kernel does not support OomKillDisable. OomKillDisable discarded.")
+		}
+		r.OomKillDisable = nil
+	}
+	if r.OomKillDisable != nil && *r.OomKillDisable && r.Memory == 0 {
+		warn("OOM killer is disabled for the container, but no memory limit is set, " +
+			"this can result in the system running out of resources.")
+	}
+
 	if r.PidsLimit != nil && !has.pids {
-		drop(*r.PidsLimit > 0, "Your kernel does not support PIDs limit capabilities or the cgroup is not mounted. PIDs limit discarded.", func() {})
+		if *r.PidsLimit > 0 {
+			unsupported("PIDs limit capabilities", "PIDs limit discarded.")
+		}
 		r.PidsLimit = nil
 	}
 
-	drop(r.CPUShares > 0 && !has.shares, "Your kernel does not support CPU shares or the cgroup is not mounted. Shares discarded.", func() { r.CPUShares = 0 })
-	drop((r.CPUPeriod != 0 || r.CPUQuota != 0) && !has.cfs, "Your kernel does not support CPU CFS scheduler. CPU period/quota discarded.",
-		func() { r.CPUPeriod, r.CPUQuota = 0, 0 })
-	drop(r.CPUPercent > 0, "linux does not support CPU percent. Percent discarded.", func() { r.CPUPercent = 0 })
-	drop((r.CpusetCpus != "" || r.CpusetMems != "") && !has.cpuset, "Your kernel does not support cpuset or the cgroup is not mounted. Cpuset discarded.",
-		func() { r.CpusetCpus, r.CpusetMems = "", "" })
-	drop(r.BlkioWeight > 0 && !has.weight, "Your kernel does not support Block I/O weight or the cgroup is not mounted. Weight discarded.",
-		func() { r.BlkioWeight = 0 })
-	drop(len(r.BlkioWeightDevice) > 0 && !has.weightDevice,
-		"Your kernel does not support Block I/O weight_device or the cgroup is not mounted. Weight-device discarded.", func() { r.BlkioWeightDevice = nil })
-	drop(len(r.BlkioDeviceReadBps) > 0 && !has.readBps,
-		"Your kernel does not support BPS Block I/O read limit or the cgroup is not mounted. Block I/O BPS read limit discarded.", func() { r.BlkioDeviceReadBps = nil })
-	drop(len(r.BlkioDeviceWriteBps) > 0 && !has.writeBps,
-		"Your kernel does not support BPS Block I/O write limit or the cgroup is not mounted. Block I/O BPS write limit discarded.", func() { r.BlkioDeviceWriteBps = nil })
-	drop(len(r.BlkioDeviceReadIOps) > 0 && !has.readIOps,
-		"Your kernel does not support IOPS Block read limit or the cgroup is not mounted. Block I/O IOPS read limit discarded.", func() { r.BlkioDeviceReadIOps = nil })
-	drop(len(r.BlkioDeviceWriteIOps) > 0 && !has.writeIOps,
-		"Your kernel does not support IOPS Block write limit or the cgroup is not mounted. Block I/O IOPS write limit discarded.", func() { r.BlkioDeviceWriteIOps = nil })
+	if r.CPUShares > 0 && !has.shares {
+		unsupported("CPU shares", "Shares discarded.")
+		r.CPUShares = 0
+	}
+	if (r.CPUPeriod != 0 || r.CPUQuota != 0) && !has.cfs {
+		warn("Your kernel does not support CPU CFS scheduler. CPU period/quota discarded.")
+		r.CPUPeriod, r.CPUQuota = 0, 0
+	}
+	if r.CPUPercent > 0 {
+		warn("linux does not support CPU percent. Percent discarded.")
+		r.CPUPercent = 0
+	}
+	if (r.CpusetCpus != "" || r.CpusetMems != "") && !has.cpuset {
+		unsupported("cpuset", "Cpuset discarded.")
+		r.CpusetCpus, r.CpusetMems = "", ""
+	}
+
+	if r.BlkioWeight > 0 && !has.weight {
+		unsupported("Block I/O weight", "Weight discarded.")
+		r.BlkioWeight = 0
+	}
+	if len(r.BlkioWeightDevice) > 0 && !has.weightDevice {
+		unsupported("Block I/O weight_device", "Weight-device discarded.")
+		r.BlkioWeightDevice = nil
+	}
+	if len(r.BlkioDeviceReadBps) > 0 && !has.readBps {
+		unsupported("BPS Block I/O read limit", "Block I/O BPS read limit discarded.")
+		r.BlkioDeviceReadBps = nil
+	}
+	if len(r.BlkioDeviceWriteBps) > 0 && !has.writeBps {
+		unsupported("BPS Block I/O write limit", "Block I/O BPS write limit discarded.")
+		r.BlkioDeviceWriteBps = nil
+	}
+	if len(r.BlkioDeviceReadIOps) > 0 && !has.readIOps {
+		unsupported("IOPS Block read limit", "Block I/O IOPS read limit discarded.")
+		r.BlkioDeviceReadIOps = nil
+	}
+	if len(r.BlkioDeviceWriteIOps) > 0 && !has.writeIOps {
+		unsupported("IOPS Block write limit", "Block I/O IOPS write limit discarded.")
+		r.BlkioDeviceWriteIOps = nil
+	}
+
 	return warnings, has.validate(r, update)
 }
 
@@ -132,6 +195,7 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 	invalid := func(format string, args ...any) error {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
+
 	const minMemory = 6 << 20 // Docker's
 	switch {
 	case r.Memory != 0 && r.Memory < minMemory:
@@ -151,9 +215,11 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 	case r.NanoCPUs > 0 && r.CPUQuota > 0:
 		return invalid("Conflicting options: Nano CPUs and CPU Quota cannot both be set")
 	case r.NanoCPUs > 0 && !has.cfs:
-		return invalid("NanoCPUs can not be set, as your kernel does not support CPU CFS scheduler or the cgroup is not mounted")
+		return invalid(
+			"NanoCPUs can not be set, as your kernel does not support CPU CFS scheduler or the cgroup is not mounted")
 	case r.NanoCPUs < 0, r.NanoCPUs > int64(runtime.NumCPU())*1e9, r.NanoCPUs > 0 && r.NanoCPUs < 1e7:
-		return invalid("range of CPUs is from 0.01 to %d.00, as there are only %d CPUs available", runtime.NumCPU(), runtime.NumCPU())
+		return invalid("range of CPUs is from 0.01 to %d.00, as there are only %d CPUs available",
+			runtime.NumCPU(), runtime.NumCPU())
 	case r.CPUPeriod != 0 && (r.CPUPeriod < 1000 || r.CPUPeriod > 1000000):
 		return invalid("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
 	case r.CPUQuota > 0 && r.CPUQuota < 1000:
@@ -166,9 +232,12 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 		return invalid("Range of blkio weight is from 10 to 1000")
 	}
 
-	for _, set := range []struct{ what, requested, available, format string }{
-		{"cpuset cpus", r.CpusetCpus, has.cpus, "Requested CPUs are not available - requested %s, available: %s"},
-		{"cpuset mems", r.CpusetMems, has.mems, "Requested memory nodes are not available - requested %s, available: %s"},
+	for _, set := range []struct {
+		setting, noun        string
+		requested, available string
+	}{
+		{"cpuset cpus", "CPUs", r.CpusetCpus, has.cpus},
+		{"cpuset mems", "memory nodes", r.CpusetMems, has.mems},
 	} {
 		if set.requested == "" {
 			continue
@@ -176,7 +245,7 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 
 		requested, err := parseCPUSet(set.requested)
 		if err != nil {
-			return invalid("Invalid value %s for %s: %s", set.requested, set.what, err)
+			return invalid("Invalid value %s for %s: %s", set.requested, set.setting, err)
 		}
 
 		available, err := parseCPUSet(set.available)
@@ -186,7 +255,8 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 
 		for _, a := range requested {
 			if !isCovered(a, available) {
-				return invalid(set.format, set.requested, set.available)
+				return invalid("Requested %s are not available - requested %s, available: %s",
+					set.noun, set.requested, set.available)
 			}
 		}
 	}
@@ -249,8 +319,10 @@ func blockIO(r *container.Resources) (*specs.LinuxBlockIO, error) {
 		from []*blkiodev.ThrottleDevice
 		to   *[]specs.LinuxThrottleDevice
 	}{
-		{r.BlkioDeviceReadBps, &b.ThrottleReadBpsDevice}, {r.BlkioDeviceWriteBps, &b.ThrottleWriteBpsDevice},
-		{r.BlkioDeviceReadIOps, &b.ThrottleReadIOPSDevice}, {r.BlkioDeviceWriteIOps, &b.ThrottleWriteIOPSDevice},
+		{r.BlkioDeviceReadBps, &b.ThrottleReadBpsDevice},
+		{r.BlkioDeviceWriteBps, &b.ThrottleWriteBpsDevice},
+		{r.BlkioDeviceReadIOps, &b.ThrottleReadIOPSDevice},
+		{r.BlkioDeviceWriteIOps, &b.ThrottleWriteIOPSDevice},
 	} {
 		for _, d := range throttle.from {
 			major, minor, err := deviceNumber(d.Path)

@@ -53,6 +53,7 @@ func (host *Host) parseSecurityOptions(h *container.HostConfig) (securityOptions
 	invalid := func(format string, args ...any) (securityOptions, error) {
 		return o, ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
+
 	for _, opt := range h.SecurityOpt {
 		switch opt {
 		case "no-new-privileges":
@@ -109,7 +110,10 @@ func (host *Host) parseSecurityOptions(h *container.HostConfig) (securityOptions
 		if !host.seccomp {
 			return invalid("seccomp is not enabled in your kernel, cannot run a custom seccomp profile")
 		}
-		if _, err := loadSeccomp(o.seccomp, &specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{}}}); err != nil {
+
+		// Only a check: Build compiles the filter against the container's spec.
+		empty := &specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{}}}
+		if _, err := loadSeccomp(o.seccomp, empty); err != nil {
 			return o, err
 		}
 	}
@@ -126,7 +130,8 @@ func (o *securityOptions) hasCustomSeccomp() bool {
 // kernel and s's capabilities.
 func loadSeccomp(profile string, s *specs.Spec) (*specs.LinuxSeccomp, error) {
 	if len(profile) > maxSeccompProfileSize {
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Decoding seccomp profile failed: it is larger than %d bytes", maxSeccompProfileSize)
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"Decoding seccomp profile failed: it is larger than %d bytes", maxSeccompProfileSize)
 	}
 
 	// The library trusts that no rule is null.
@@ -136,7 +141,8 @@ func loadSeccomp(profile string, s *specs.Spec) (*specs.LinuxSeccomp, error) {
 	if json.Unmarshal([]byte(profile), &rules) == nil {
 		for i, r := range rules.Syscalls {
 			if bytes.Equal(r, []byte("null")) {
-				return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Decoding seccomp profile failed: rule %d of syscalls is null", i)
+				return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+					"Decoding seccomp profile failed: rule %d of syscalls is null", i)
 			}
 		}
 	}
@@ -151,7 +157,12 @@ func loadSeccomp(profile string, s *specs.Spec) (*specs.LinuxSeccomp, error) {
 
 // applyPrivileges sets capabilities, devices, and the filters of seccomp and AppArmor, in this order: seccomp's depends on
 // the capabilities.
-func (b *Builder) applyPrivileges(ctx context.Context, h *container.HostConfig, opts Options, s *specs.Spec) (err error) {
+func (b *Builder) applyPrivileges(
+	ctx context.Context,
+	h *container.HostConfig,
+	opts Options,
+	s *specs.Spec,
+) (err error) {
 	caps := opts.capabilities
 	s.Process.Capabilities = &specs.LinuxCapabilities{Bounding: caps}
 	if s.Process.User.UID == 0 {
@@ -159,7 +170,8 @@ func (b *Builder) applyPrivileges(ctx context.Context, h *container.HostConfig, 
 	}
 
 	if h.Privileged {
-		if err := oci.ApplyOpts(ctx, nil, nil, s, oci.WithHostDevices, oci.WithAllDevicesAllowed, oci.WithWriteableSysfs); err != nil {
+		err := oci.ApplyOpts(ctx, nil, nil, s, oci.WithHostDevices, oci.WithAllDevicesAllowed, oci.WithWriteableSysfs)
+		if err != nil {
 			return err
 		}
 	}
@@ -191,7 +203,9 @@ func (b *Builder) applyPrivileges(ctx context.Context, h *container.HostConfig, 
 	if err != nil {
 		return err
 	}
-	if s.Process.ApparmorProfile = b.Host.selectAppArmorProfile(h, o); s.Process.ApparmorProfile != defaultAppArmor {
+
+	s.Process.ApparmorProfile = b.Host.selectAppArmorProfile(h, o)
+	if s.Process.ApparmorProfile != defaultAppArmor {
 		return nil
 	}
 
@@ -205,7 +219,8 @@ func loadAppArmor() error {
 		err = apparmor.InstallDefault(defaultAppArmor)
 	}
 	if err != nil {
-		return ledger.Errorf(errdefs.ErrInternal, "AppArmor enabled on system but the %s profile could not be loaded: %s", defaultAppArmor, err)
+		return ledger.Errorf(errdefs.ErrInternal,
+			"AppArmor enabled on system but the %s profile could not be loaded: %s", defaultAppArmor, err)
 	}
 	return nil
 }
@@ -298,7 +313,8 @@ func normalizeCaps(available, list []string) (out []string, all bool, err error)
 		case !slices.Contains(cap.Known(), name):
 			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument, "unknown capability: %q", name)
 		case !slices.Contains(available, name):
-			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument, "capability not supported by your kernel or not available in the current environment: %q", name)
+			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument,
+				"capability not supported by your kernel or not available in the current environment: %q", name)
 		}
 
 		out = append(out, name)
@@ -318,6 +334,7 @@ func (host *Host) probeSecurity() {
 func SecurityFeatures(seccompProfile string) []string {
 	var h Host
 	h.probeSecurity()
+
 	var out []string
 	if h.apparmor {
 		out = append(out, "name=apparmor")

@@ -109,13 +109,18 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 		s.Hostname, s.Domainname = "", ""
 	}
 
-	if s.Process, err = b.buildProcess(c, paths.Layers); err != nil {
+	s.Process, err = b.buildProcess(c, paths.Layers)
+	if err != nil {
 		return nil, err
 	}
-	if s.Mounts, err = b.buildMounts(c, paths); err != nil {
+
+	s.Mounts, err = b.buildMounts(c, paths)
+	if err != nil {
 		return nil, err
 	}
-	if s.Linux.RootfsPropagation, err = rootPropagation(c); err != nil {
+
+	s.Linux.RootfsPropagation, err = rootPropagation(c)
+	if err != nil {
 		return nil, err
 	}
 	if err := b.addInit(c, s); err != nil {
@@ -128,7 +133,11 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 			s.Linux.Sysctl = map[string]string{}
 		}
 
-		for k, v := range map[string]string{"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647"} {
+		defaults := map[string]string{
+			"net.ipv4.ip_unprivileged_port_start": "0",
+			"net.ipv4.ping_group_range":           "0 2147483647",
+		}
+		for k, v := range defaults {
 			if _, set := s.Linux.Sysctl[k]; !set {
 				s.Linux.Sysctl[k] = v
 			}

@@ -47,7 +47,8 @@ func compressFile(path string) (err error) {
 	z := gzip.NewWriter(to)
 	z.Comment = string(id)
 	_, err = io.Copy(z, from)
-	if err = errors.Join(err, z.Close(), to.Close()); err == nil {
+	err = errors.Join(err, z.Close(), to.Close())
+	if err == nil {
 		err = os.Rename(tmp, path+Compressed)
 	}
 	if err != nil {

@@ -48,7 +48,8 @@ func appendString(b, s []byte) []byte {
 		size := 1
 		if c >= utf8.RuneSelf {
 			var r rune
-			if r, size = utf8.DecodeRune(s[i:]); r != utf8.RuneError || size > 1 {
+			r, size = utf8.DecodeRune(s[i:])
+			if r != utf8.RuneError || size > 1 {
 				i += size
 				continue
 			}

@@ -41,7 +41,8 @@ func OpenLog(t Target) (*LogWriter, error) {
 	}
 
 	if t.Buffer > 0 {
-		w.pending, w.flushed = NewQueue(), make(chan struct{})
+		w.pending = NewQueue()
+		w.flushed = make(chan struct{})
 		go func() {
 			defer close(w.flushed)
 			for b, more := w.pending.Pop(); more; b, more = w.pending.Pop() {
@@ -63,6 +64,7 @@ func (w *LogWriter) Close() error {
 	w.compressing.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.file == nil {
 		return nil
 	}
@@ -99,6 +101,7 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 
 		out = out[:0]
 	}
+
 	for {
 		part, err := br.ReadSlice('\n')
 		line = append(line, part...)
@@ -112,6 +115,7 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 		}
 
 		line = append(line[:0], rest...)
+
 		// Lines that came together are written together.
 		if br.Buffered() == 0 || len(out) >= batch || err != nil {
 			flush()
@@ -153,7 +157,8 @@ func (w *LogWriter) open() error {
 		return errors.Join(err, f.Close())
 	}
 
-	w.file, w.size = f, st.Size()
+	w.file = f
+	w.size = st.Size()
 	return nil
 }
 
@@ -162,6 +167,7 @@ func (w *LogWriter) open() error {
 func (w *LogWriter) write(b []byte) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.file == nil {
 		return os.ErrClosed
 	}
@@ -186,6 +192,7 @@ func (w *LogWriter) rotate() error {
 
 		return fmt.Sprintf("%s.%d", w.target.Log, i)
 	}
+
 	last := max(1, w.target.MaxFile) - 1
 	if last == 0 {
 		err := w.file.Truncate(0)

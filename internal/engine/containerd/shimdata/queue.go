@@ -28,6 +28,7 @@ func NewQueue() *Queue {
 func (q *Queue) Push(b []byte) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	for q.size >= maxQueuedBytes && !q.unbounded && !q.finished && !q.dropped {
 		q.changed.Wait()
 	}
@@ -46,6 +47,7 @@ func (q *Queue) Push(b []byte) bool {
 func (q *Queue) Offer(b []byte, limit int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if q.finished || q.dropped || q.size > 0 && int64(q.size+len(b)) > limit {
 		return false
 	}
@@ -60,6 +62,7 @@ func (q *Queue) Offer(b []byte, limit int64) bool {
 func (q *Queue) Pop() (b []byte, more bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	for len(q.items) == 0 && !q.finished && !q.dropped {
 		q.changed.Wait()
 	}

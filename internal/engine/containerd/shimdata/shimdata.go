@@ -82,26 +82,30 @@ func ParseTarget(s string) (t Target, ok bool, err error) {
 		MaxFile: 1,
 	}
 	if v := q.Get("max-size"); v != "" {
-		if t.MaxSize, err = strconv.ParseInt(v, 10, 64); err != nil || t.MaxSize < 0 {
+		t.MaxSize, err = strconv.ParseInt(v, 10, 64)
+		if err != nil || t.MaxSize < 0 {
 			return Target{}, true, fmt.Errorf("invalid max-size %q in %s", v, s)
 		}
 	}
 
 	if v := q.Get("max-file"); v != "" {
-		if t.MaxFile, err = strconv.Atoi(v); err != nil || t.MaxFile < 1 {
+		t.MaxFile, err = strconv.Atoi(v)
+		if err != nil || t.MaxFile < 1 {
 			return Target{}, true, fmt.Errorf("invalid max-file %q in %s", v, s)
 		}
 	}
 
 	t.Compress = q.Get("compress") == "1"
 	if v := q.Get("buffer"); v != "" {
-		if t.Buffer, err = strconv.ParseInt(v, 10, 64); err != nil || t.Buffer < 0 {
+		t.Buffer, err = strconv.ParseInt(v, 10, 64)
+		if err != nil || t.Buffer < 0 {
 			return Target{}, true, fmt.Errorf("invalid buffer %q in %s", v, s)
 		}
 	}
 
 	if v := q.Get("attrs"); v != "" {
-		if t.Attrs = json.RawMessage(v); !json.Valid(t.Attrs) {
+		t.Attrs = json.RawMessage(v)
+		if !json.Valid(t.Attrs) {
 			return Target{}, true, fmt.Errorf("invalid attrs %q in %s", v, s)
 		}
 	}
@@ -135,7 +139,8 @@ func WriteExit(path string, e Exit) error {
 	defer os.Remove(f.Name()) // fails once it has been renamed
 
 	_, err = f.Write(b)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err != nil {
 		return err
 	}
 
