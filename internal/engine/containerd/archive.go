@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/engine/rootfs"
 )
 
-// fileError puts what is wrong with a file into Docker's words. name is the container's, as the user wrote it.
+// fileError translates a missing file into Docker's error. name is the container's name as the user gave it.
 func fileError(err error, file, name string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return ledger.Errorf(errdefs.ErrNotFound, "Could not find the file %s in container %s", file, name)
@@ -100,7 +100,7 @@ func (e *Engine) WriteFiles(ctx context.Context, name, file string, archive io.R
 	return nil
 }
 
-// readOnlyError says what it is that cannot be written to: a mount of the user's, or the rest.
+// readOnlyError returns Docker's error for a write to a read-only path, in a mount or in the root filesystem.
 func readOnlyError(c *ledger.Container, path string) error {
 	for _, m := range c.Mounts {
 		if path == m.Destination || strings.HasPrefix(path, strings.TrimSuffix(m.Destination, "/")+"/") {
@@ -110,9 +110,9 @@ func readOnlyError(c *ledger.Container, path string) error {
 	return ledger.Errorf(errdefs.ErrInvalidArgument, "container rootfs is marked read-only")
 }
 
-// lookupUser finds a user in the container's own data base.
+// lookupUser resolves a user name against the container's /etc/passwd and /etc/group.
 func lookupUser(root *rootfs.Root, name string) (*rootfs.Owner, error) {
-	const limit = 4 << 20 // no sane user data base is larger
+	const limit = 4 << 20 // far above any real passwd or group file
 	read := func(p string) (string, error) {
 		b, err := root.ReadFile(p, limit)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -174,7 +174,8 @@ func (e *Engine) Changes(ctx context.Context, name string) ([]container.Filesyst
 	return layers.Changes(ctx)
 }
 
-// containerLayers says where a container's changes are, what they are changes of, and what only looks like one.
+// containerLayers returns the container's writable layer, the image layers below it and the paths to leave out of a
+// diff.
 func (e *Engine) containerLayers(ctx context.Context, c *ledger.Container) (rootfs.Layers, error) {
 	m, err := e.rootfsMounts(ctx, c)
 	if err != nil {
@@ -189,8 +190,8 @@ func (e *Engine) containerLayers(ctx context.Context, c *ledger.Container) (root
 	return rootfs.Layers{Upper: dirs[0], Lower: dirs[1:], Hidden: defaultMountpoints()}, nil
 }
 
-// defaultMountpoints are the places where every container has something mounted. Those of the user's own mounts count as
-// changes, as in Docker.
+// defaultMountpoints returns the paths at which every container has a mount. They do not count as changes, whereas
+// the mountpoints of user mounts do, as in Docker.
 func defaultMountpoints() []string {
 	return []string{"/proc", "/dev", "/sys", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf"}
 }

@@ -30,7 +30,7 @@ func singleFileArchive(t *testing.T, name, text string) io.Reader {
 	return &b
 }
 
-// readFile gives the text of the first file of what is at a path.
+// readFile returns the content of the first file in the archive of path p.
 func (fx *fixture) readFile(t *testing.T, id, p string) (string, error) {
 	t.Helper()
 	var b bytes.Buffer
@@ -47,7 +47,7 @@ func (fx *fixture) readFile(t *testing.T, id, p string) (string, error) {
 	return string(text), err
 }
 
-// startAndAwaitReady starts a container that does something and then says so and waits.
+// startAndAwaitReady starts a container and waits until it has run command. The container keeps running.
 func (fx *fixture) startAndAwaitReady(t *testing.T, command string, h *container.HostConfig) string {
 	t.Helper()
 	id := fx.create(t, engine.Spec{
@@ -78,7 +78,7 @@ func (fx *fixture) kill(t *testing.T, id string) {
 	<-gone
 }
 
-// TestFilesInMounts: files are where the container has them.
+// Copying sees a container's mounts, whether it is running or stopped.
 func TestFilesInMounts(t *testing.T) {
 	fx, bind, ro := sharedFixture(t), t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(ro, "f"), []byte("of the host"), 0o600); err != nil {
@@ -142,7 +142,7 @@ func TestFilesInMounts(t *testing.T) {
 	fx.checkNoVolumeMounts(t)
 }
 
-// TestFilesStayInside: a container's links lead nowhere, whoever asks and whatever it does meanwhile.
+// Copying never follows a container's symlinks to the host, even while the container changes them.
 func TestFilesStayInside(t *testing.T) {
 	fx, host := sharedFixture(t), t.TempDir()
 	if err := os.WriteFile(filepath.Join(host, "secret"), []byte("the host's"), 0o600); err != nil {
@@ -150,7 +150,7 @@ func TestFilesStayInside(t *testing.T) {
 	}
 
 	up := strings.Repeat("../", 12)
-	// The loop exchanges a folder and a link as fast as a shell can (CVE-2018-15664).
+	// The loop keeps swapping a directory and a symlink (CVE-2018-15664).
 	command := fmt.Sprintf(`ln -s %[1]s /abs; ln -s %[2]s%[1]s /rel; ln -s /proc/1/root /magic; mkdir /swap; echo inside >/swap/secret
 		(while :; do mv /swap /swap.dir; ln -s %[2]s%[1]s /swap; rm /swap; mv /swap.dir /swap; done) 2>/dev/null &`, host, up)
 	img, err := busybox("swaps")
@@ -215,7 +215,7 @@ func TestFilesOfUser(t *testing.T) {
 	}
 }
 
-// TestChangesOfContainer: what a container does shows as Docker shows it, and a commit has it.
+// Changes reports what Docker reports, and a commit contains those changes.
 func TestChangesOfContainer(t *testing.T) {
 	fx := sharedFixture(t)
 	id := fx.startAndAwaitReady(t, "b=/bin/busybox; $b rm /etc/mark; $b rm -r /home; $b mkdir /home; $b rm -r /tmp; echo x >/etc/passwd; $b mkdir /new; $b ln -s /etc /new/l; $b chmod 700 /bin; $b rm /bin/pwd", nil)

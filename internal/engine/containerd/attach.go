@@ -21,21 +21,24 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// helloTimeout is how long a shim, which is a process of this host, may take to answer.
+// helloTimeout bounds connecting to a shim and reading its hello frame.
 const helloTimeout = 10 * time.Second
 
-// shimConn is a connection to a container's shim, which has greeted.
+// shimConn is a connection to a shim's attach socket, after the hello frame.
 type shimConn struct {
 	conn  net.Conn
-	since time.Time // output from then on comes through it
+	since time.Time // the connection carries all output from this time on
 	queue *shimdata.Queue
 }
 
-// attachRegistry are attachments to containers that do not run yet, and those to containers that do. The zero value holds none.
+// attachRegistry tracks attached clients. A client is pending until its container starts, then active. The zero value
+// is ready to use.
 type attachRegistry struct {
-	mu      sync.Mutex
-	pending map[string]map[chan *shimConn]struct{} // each of size 1; nil is sent if the container will not run
-	active  map[*shimConn]string                   // those that talk, with their containers
+	mu sync.Mutex
+	// pending holds a channel of capacity 1 for each waiting client, by container ID. The channel receives the
+	// connection, or nil if the container will not start.
+	pending map[string]map[chan *shimConn]struct{}
+	active  map[*shimConn]string // values are container IDs
 }
 
 func (r *attachRegistry) addActive(shim *shimConn, id string) {
@@ -54,7 +57,8 @@ func (r *attachRegistry) removeActive(shim *shimConn) {
 	delete(r.active, shim)
 }
 
-// unblockOutput takes what the shim of a container that has ended still has for clients, however slow they are: the shim goes.
+// unblockOutput buffers an exited container's remaining output however slow its clients are, because the shim is
+// about to be deleted.
 func (r *attachRegistry) unblockOutput(id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,7 +87,7 @@ func (r *attachRegistry) addPending(id string) chan *shimConn {
 	return ch
 }
 
-// removePending takes an attachment out, and closes the connection that it may have got meanwhile.
+// removePending unregisters a waiting client and closes any connection it has not picked up.
 func (r *attachRegistry) removePending(id string, ch chan *shimConn) {
 	r.mu.Lock()
 	delete(r.pending[id], ch)
@@ -110,7 +114,7 @@ func (r *attachRegistry) takePending(id string) map[chan *shimConn]struct{} {
 	return list
 }
 
-// connectPending connects those who wait for a container to its shim, so that they hear its first byte.
+// connectPending connects waiting clients to the container's shim, so that they see the output from its first byte.
 func (e *Engine) connectPending(ctx context.Context, id string) {
 	for ch := range e.attachments.takePending(id) {
 		shim, err := e.dialShim(ctx, id)
@@ -121,17 +125,18 @@ func (e *Engine) connectPending(ctx context.Context, id string) {
 	}
 }
 
-// dismissPending tells those who wait for a container that it will not run.
+// dismissPending notifies waiting clients that the container will not start.
 func (e *Engine) dismissPending(id string) {
 	for ch := range e.attachments.takePending(id) {
 		ch <- nil
 	}
 }
 
-// attachPath is the socket of a container's shim for those who attach. It is as long as a shim's own.
+// attachPath returns the shim's attach socket. The path is as long as that of the shim's API socket; see
+// maxStatePathLen.
 func (c *Config) attachPath(id string) string { return filepath.Join(c.State, "a", id) }
 
-// dialShim connects to a container's shim. It returns nil without an error if there is none: the container has ended.
+// dialShim connects to a container's shim. It returns nil, nil if the shim is gone because the container has exited.
 func (e *Engine) dialShim(ctx context.Context, id string) (*shimConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
@@ -198,8 +203,8 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 		return e.replayLog(ctx, c, o, s, time.Time{})
 	}
 
-	// Those who wait are in the list before the state is looked at, and a start looks at the list after it has set the
-	// state: nobody is missed.
+	// Register before checking the state. A start sets the state before its last check of the registry, so no client
+	// is missed.
 	ch := e.attachments.addPending(c.ID)
 	defer e.attachments.removePending(c.ID, ch)
 
@@ -251,13 +256,13 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	}
 
 	if shim == nil {
-		return nil // it will not run, or has ended since it was looked at
+		return nil // the container will not start, or has just exited
 	}
 
 	return e.copyStreams(ctx, c, o, s, shim, keys)
 }
 
-// replayLog writes what the container's log holds, up to a time unless that is zero.
+// replayLog writes the container's log to s. A non-zero until excludes later lines.
 func (e *Engine) replayLog(
 	ctx context.Context,
 	c *ledger.Container,
@@ -290,7 +295,7 @@ func (e *Engine) replayLog(
 	})
 }
 
-// copyStreams passes streams both ways until one of them ends the attachment.
+// copyStreams copies between the client and the shim until the output ends or the client detaches.
 func (e *Engine) copyStreams(
 	ctx context.Context,
 	c *ledger.Container,
@@ -327,7 +332,7 @@ func (e *Engine) copyStreams(
 		case err := <-inputDone:
 			if errors.Is(err, errStdinClosed) {
 				inputDone = nil
-				continue // its output is still wanted
+				continue // keep copying output
 			}
 
 			if err == nil {
@@ -339,7 +344,8 @@ func (e *Engine) copyStreams(
 	}
 }
 
-// readFrames takes frames from the shim until it has no more, which is also so if it was killed: its container is, too.
+// readFrames queues frames, each prefixed by its kind, until the output ends. A broken connection also ends it, since
+// a container dies with its shim.
 func (shim *shimConn) readFrames() {
 	defer shim.queue.Finish()
 	buf := make([]byte, shimdata.MaxFrame)
@@ -351,7 +357,7 @@ func (shim *shimConn) readFrames() {
 	}
 }
 
-// copyOutput passes on what the container writes until it has ended or the client has gone.
+// copyOutput writes queued output to the client until the container exits or the client disconnects.
 func (shim *shimConn) copyOutput(o engine.AttachOptions, s engine.Streams) error {
 	for {
 		b, more := shim.queue.Pop()
@@ -371,13 +377,13 @@ func (shim *shimConn) copyOutput(o engine.AttachOptions, s engine.Streams) error
 			continue
 		}
 		if _, err := w.Write(b[1:]); err != nil {
-			return nil // the client has gone
+			return nil // the client has disconnected
 		}
 	}
 }
 
-// copyInput passes on what the client sends. It returns nil after the detach keys, errStdinOver if the container was told
-// that no more will come, and another error if the client has gone or sends no more.
+// copyInput forwards the client's input to the shim. It returns nil after the detach keys, errStdinClosed once the
+// container's stdin is closed, and otherwise the error from r, including io.EOF.
 func (shim *shimConn) copyInput(r io.Reader, tty, stdinOnce bool, keys []byte) error {
 	if tty {
 		r = escape.NewReader(r, keys)
@@ -390,7 +396,7 @@ func (shim *shimConn) copyInput(r io.Reader, tty, stdinOnce bool, keys []byte) e
 		if n > 0 {
 			frame = shimdata.AppendFrame(frame[:0], shimdata.FrameStdin, buf[:n])
 			if _, err := shim.conn.Write(frame); err != nil {
-				return errStdinClosed // the container has ended, which its output will say
+				return errStdinClosed // the container has exited; copyOutput will notice
 			}
 		}
 

@@ -8,8 +8,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// BenchmarkContainer makes, starts, kills and removes a container. To see what shims and runc cost too, run the test in
-// a cgroup of its own and read its CPU time.
+// BenchmarkContainer creates, starts, kills and removes a container. To include the cost of shims and runc, run it in
+// its own cgroup and read that cgroup's CPU time.
 func BenchmarkContainer(b *testing.B) {
 	fx := sharedFixture(b)
 	spec := engine.Spec{Config: &container.Config{Image: "busybox:test", Cmd: []string{"sleep", "1000"}},

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// How a folder of the host, with a mount in it, comes into a container, and what comes back.
+// TestBinds checks recursion, read-only modes and propagation for a host directory with a submount.
 func TestBinds(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)

@@ -6,10 +6,10 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/images"
 )
 
-// Builder gives what builds images for this engine. It ends with Run.
+// Builder returns the engine's image builder. It is closed when Run returns.
 func (e *Engine) Builder() engine.Builder { return e.builder }
 
-// builderConfig says what a builder with that folder works on.
+// builderConfig returns the configuration of a builder that keeps its data in root.
 func (e *Engine) builderConfig(root string) builder.Config {
 	return builder.Config{
 		Root:         root,

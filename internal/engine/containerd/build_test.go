@@ -1,6 +1,6 @@
 //go:build !race
 
-// BuildKit has races of its own, such as several writers of one constant.
+// BuildKit has its own data races, such as concurrent writes of the same value.
 
 package containerd
 
@@ -23,7 +23,7 @@ import (
 	"shoal.dev/shoal/internal/engine/builder"
 )
 
-// buildContext makes an archive of files by name; a name that begins with @ is a link to the content.
+// buildContext returns a tar archive of files. A name that starts with @ is a symlink, and its content the target.
 func buildContext(t *testing.T, files map[string]string) io.Reader {
 	t.Helper()
 	var b bytes.Buffer
@@ -68,13 +68,13 @@ func buildContext(t *testing.T, files map[string]string) io.Reader {
 	return &b
 }
 
-// build builds an image and removes it, and the cache, after the test.
+// build builds an image. The image and the build cache are removed after the test.
 func (fx *fixture) build(t *testing.T, o engine.BuildOptions, files map[string]string) (id, output string, err error) {
 	t.Helper()
 	t.Cleanup(func() {
 		ctx := context.Background()
 		for _, n := range o.Names {
-			_, _ = fx.engine.RemoveImage(ctx, n, true) // or it was not built
+			_, _ = fx.engine.RemoveImage(ctx, n, true) // the build may have failed
 		}
 
 		if _, err := fx.engine.PruneImages(ctx, map[string][]string{"dangling": {"true"}}); err != nil {
@@ -92,7 +92,7 @@ func (fx *fixture) build(t *testing.T, o engine.BuildOptions, files map[string]s
 	return id, out.String(), err
 }
 
-// TestBuild builds an image of stages on an image that is here, runs it, and builds it again.
+// TestBuild runs a multi-stage build on a local image, runs the result and rebuilds it.
 func TestBuild(t *testing.T) {
 	fx := sharedFixture(t)
 	files := map[string]string{"Dockerfile": `FROM busybox:test AS first
@@ -134,7 +134,7 @@ CMD cat /from/color /from/user /page; echo $PLACE
 		t.Fatalf("another page: %s, %v", next, err)
 	}
 
-	// Who has lost its name is still there.
+	// The previous image is kept as dangling.
 	if i, err := fx.engine.InspectImage(t.Context(), id, nil); err != nil || len(i.RepoTags) != 0 {
 		t.Errorf("the image before: %+v, %v", i, err)
 	}
@@ -145,7 +145,7 @@ CMD cat /from/color /from/user /page; echo $PLACE
 	}
 }
 
-// TestBuildFailures is builds that cannot be: each says why.
+// A failed build reports its cause.
 func TestBuildFailures(t *testing.T) {
 	fx := sharedFixture(t)
 	for name, c := range map[string]struct {
@@ -186,7 +186,7 @@ func TestBuildCannotEscape(t *testing.T) {
 		"by a link": {"Dockerfile": dockerfile, "@link": outside, "link/x": "x"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, _, err := fx.build(t, engine.BuildOptions{}, files) // refused, or kept inside
+			_, _, err := fx.build(t, engine.BuildOptions{}, files) // may fail or succeed
 			if left, rerr := os.ReadDir(outside); rerr != nil || len(left) > 0 {
 				t.Errorf("%v was written, %v; the build ended with %v", left, rerr, err)
 			}
@@ -194,7 +194,7 @@ func TestBuildCannotEscape(t *testing.T) {
 	}
 }
 
-// TestBuildIsCancelled ends a build whose step would go on for long.
+// Canceling a build kills its running step.
 func TestBuildIsCancelled(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -224,7 +224,7 @@ func TestBuildIsCancelled(t *testing.T) {
 	}
 }
 
-// TestBuildsCutOff leaves a step to run on, as a daemon does that is killed, and begins anew on what there is.
+// A new builder kills the steps that a crashed daemon left running.
 func TestBuildsCutOff(t *testing.T) {
 	fx := sharedFixture(t)
 	cfg := fx.engine.builderConfig(filepath.Join(t.TempDir(), "build"))
@@ -264,8 +264,8 @@ func TestBuildsCutOff(t *testing.T) {
 	}
 }
 
-// TestBuildKitCannotStart has a link to nowhere where a file should be. Once it is gone, BuildKit starts; it does not wait for what the try
-// before left open.
+// BuildKit fails to start while cache.db is a dangling symlink. A retry must not block on files that the first
+// attempt left open.
 func TestBuildKitCannotStart(t *testing.T) {
 	fx := sharedFixture(t)
 	root := filepath.Join(t.TempDir(), "build")

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Devices by the names that their vendors' descriptions give them; the device is one that every host has.
+// TestDeviceRequests injects CDI devices, with /dev/full standing in for a GPU.
 func TestDeviceRequests(t *testing.T) {
 	fx := sharedFixture(t)
 	dir := t.TempDir()
@@ -31,7 +31,7 @@ func TestDeviceRequests(t *testing.T) {
 	cmd := []string{"sh", "-c", "ls /dev | grep gpu | tr '\\n' ' '; env | grep -c GPU_; for d in /dev/gpu-*; do head -c 1 $d | wc -c; done"}
 	for name, test := range map[string]struct {
 		request container.DeviceRequest
-		want    string // what the container says
+		want    string // the container's output
 		refused string
 	}{
 		"by name": {

@@ -36,7 +36,7 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 					e.cfg.Log.Warn("cannot unpause a container after its commit", "container", c.ID, "error", err)
 				}
 			}()
-		} else if !errdefs.IsConflict(err) { // else it ended, or somebody paused it
+		} else if !errdefs.IsConflict(err) { // a conflict means it has exited or is already paused
 			return "", err
 		}
 	}
@@ -47,7 +47,7 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 	}
 
 	if c.Running() {
-		unlock() // its files stay where they are, and whoever stops it need not wait
+		unlock() // its files stay in place, so a stop need not wait for the commit
 	} else {
 		defer unlock()
 	}
@@ -57,7 +57,7 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 		return "", err
 	}
 
-	ctx, release, err := e.client.WithLease(ctx) // what nothing refers to yet is not collected
+	ctx, release, err := e.client.WithLease(ctx) // protects the new blobs from garbage collection
 	if err != nil {
 		return "", err
 	}
@@ -76,7 +76,7 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 	return id, nil
 }
 
-// committedConfig is the settings of an image of c.
+// committedConfig returns the container defaults for an image committed from c.
 func committedConfig(c *ledger.Container, o engine.CommitOptions) (*container.Config, error) {
 	from := o.Config
 	if from == nil {

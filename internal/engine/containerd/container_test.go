@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// create makes a container that goes with the test.
+// create creates a container that is removed after the test.
 func (fx *fixture) create(t *testing.T, s engine.Spec) string {
 	t.Helper()
 	if s.Config.Image == "" {
@@ -48,7 +48,7 @@ func (fx *fixture) create(t *testing.T, s engine.Spec) string {
 	return id
 }
 
-// runToExit runs a container to its end and returns its exit code and what it wrote.
+// runToExit runs a container and returns its exit code and output.
 func (fx *fixture) runToExit(t *testing.T, s engine.Spec) (int, string) {
 	t.Helper()
 	id := fx.create(t, s)
@@ -89,7 +89,7 @@ func (fx *fixture) readLog(t *testing.T, id string) string {
 	return b.String()
 }
 
-// What Docker's settings are inside a container.
+// TestSettings checks the effect of Docker's settings from inside a container.
 func TestSettings(t *testing.T) {
 	fx := sharedFixture(t)
 	bind := t.TempDir()
@@ -482,7 +482,6 @@ func TestNetwork(t *testing.T) {
 	}
 }
 
-// Nothing of a container is left when it is removed.
 func TestRemoveLeavesNothing(t *testing.T) {
 	fx := sharedFixture(t)
 	id := fx.create(t, engine.Spec{

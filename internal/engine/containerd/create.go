@@ -28,8 +28,9 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		s.HostConfig = &container.HostConfig{}
 	}
 
+	// WithDonors returns a copy, so the changes below do not reach the caller.
 	s.HostConfig, err = e.ledger.WithDonors(s.HostConfig)
-	if err != nil { // a copy, which is ours to change
+	if err != nil {
 		return "", nil, err
 	}
 
@@ -117,7 +118,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	}
 
 	undo := func() {
-		// The context may be what ended the creation; the traces must go all the same.
+		// Clean up even if ctx was canceled.
 		_ = e.containers.Delete(context.WithoutCancel(ctx), id)
 		_ = os.RemoveAll(c.Dir)
 		e.removeSecrets(c)
@@ -130,7 +131,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	// The record first: it is what keeps containerd's collector from the snapshot, and so spares a lease.
+	// Create the record first. It protects the snapshot from garbage collection, which saves a lease.
 	if err := e.createRecord(ctx, c, img.Name, opts.runtimePath); err != nil {
 		undo()
 		return "", nil, fmt.Errorf("create container: %w", err)
@@ -161,7 +162,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	return id, append(warnings, e.portWarnings(c.HostConfig)...), nil
 }
 
-// portWarnings says what of the settings this host cannot do, as Docker does.
+// portWarnings returns Docker's warning for ports published in host network mode. The result is never nil.
 func (e *Engine) portWarnings(h *container.HostConfig) []string {
 	list := []string{}
 	if h.NetworkMode.IsHost() && (len(h.PortBindings) > 0 || h.PublishAllPorts) {

@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// containerReport is what a second daemon tells of what it found.
+// containerReport is the second daemon's view of a container.
 type containerReport struct {
 	Name    string
 	Status  string
@@ -29,12 +29,12 @@ type containerReport struct {
 	Error   string
 	OOM     bool
 	Lines   []string
-	Waited  bool // the daemon saw it run and then end
+	Waited  bool // still running when the daemon started
 	IP      string
-	Removed string // why it could not be removed
+	Removed string // error from Remove, if any
 }
 
-// runKillDaemon is the other side of TestSurvivesKill: a daemon in a process of its own, since that is what is killed.
+// runKillDaemon is the daemon of TestSurvivesKill. It runs in a child process, so that it can be killed.
 func runKillDaemon(mode string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
@@ -146,11 +146,11 @@ func TestSurvivesKill(t *testing.T) {
 	_ = first.Process.Kill()
 	_ = first.Wait()
 	killed := time.Now()
-	if err := unix.Kill(pid, unix.SIGKILL); err != nil { // a program that ends by itself, badly
+	if err := unix.Kill(pid, unix.SIGKILL); err != nil { // simulates a crash of the container
 		t.Fatal(err)
 	}
 
-	// The first container ends while there is no daemon: its exit record appears.
+	// Two containers exit while no daemon runs. Wait for their exit files.
 	exits := filepath.Join(dir, "root", "containers", "*", "exit.json")
 	if !poll(30*time.Second, func() bool { found, _ := filepath.Glob(exits); return len(found) == 2 }) {
 		t.Fatal("no exit record appeared")

@@ -14,11 +14,11 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// dockerRoot is Docker's data directory, whose volumes and containers lie as ours do.
+// dockerRoot is Docker's data directory. Config.Root has the same layout for volumes and containers.
 const dockerRoot = "/var/lib/docker"
 
-// resolveBindSource is where the source of a bind lies. What people run beside a swarm (proxies, dashboards, collectors of logs)
-// binds Docker's socket and data directory by their paths: where the host has no such file, ours is meant.
+// resolveBindSource returns the host path to use for a bind mount. Proxies, dashboards and log collectors bind
+// Docker's socket and data directory; if those do not exist on this host, they get Shoal's instead.
 func (e *Engine) resolveBindSource(source string) string {
 	clean := filepath.Clean(source)
 	ours := ""
@@ -40,8 +40,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// remountAPISockets gives containers that run the socket of this daemon in the place of the last one's, which is a file that
-// nobody serves any more.
+// remountAPISockets replaces the previous daemon's dead API socket with the new one in all running containers.
 func (e *Engine) remountAPISockets(ctx context.Context) {
 	if e.cfg.Socket == "" {
 		return
@@ -74,7 +73,7 @@ func (e *Engine) isAPISocket(source string) bool {
 	return err == nil && os.SameFile(a, b)
 }
 
-// remountAPISocket puts the API's socket where a running container has another mount.
+// remountAPISocket replaces the mount at dest in a running container with the API socket.
 func (e *Engine) remountAPISocket(ctx context.Context, c *ledger.Container, dest string, rw bool) error {
 	ns, err := e.openProcFile(ctx, c, "ns/mnt", unix.O_RDONLY)
 	if err != nil {
@@ -99,7 +98,7 @@ func (e *Engine) remountAPISocket(ctx context.Context, c *ledger.Container, dest
 
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // and never unlocked: the thread ends with the function, in the namespace that it is in
+		runtime.LockOSThread() // never unlocked, so the thread is discarded after changing its namespace
 		done <- func() error {
 			if err := unix.Unshare(unix.CLONE_FS); err != nil {
 				return err

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// serveWord serves a socket where the engine has the API's: each connection gets a word.
+// serveWord listens on a Unix socket and writes word to each connection.
 func serveWord(t *testing.T, path, word string) (stop func()) {
 	t.Helper()
 	ln, err := net.Listen("unix", path)
@@ -36,8 +36,8 @@ func serveWord(t *testing.T, path, word string) (stop func()) {
 	return func() { ln.Close() }
 }
 
-// TestDockerPaths binds Docker's socket and data directory, as what people run beside a swarm does, on a host without
-// Docker: it gets ours, and the socket of the next daemon when there is one.
+// On a host without Docker, binds of Docker's socket and data directory get Shoal's. The socket is replaced after a
+// daemon restart.
 func TestDockerPaths(t *testing.T) {
 	fx := sharedFixture(t)
 	if exists("/var/run/docker.sock") || exists(dockerRoot) {
@@ -99,7 +99,7 @@ func TestDockerPaths(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if n := strings.Count(string(mounts), ".sock "); n != 2*2 { // the source and the place, of two
+	if n := strings.Count(string(mounts), ".sock "); n != 2*2 { // source and destination of two mounts
 		t.Errorf("sockets are named %d times among the container's mounts, want 4:\n%s", n, mounts)
 	}
 

@@ -1,16 +1,19 @@
-// Package containerd runs containers on containerd, in this process, and our shim, one small process a container.
+// Package containerd runs containers with an in-process containerd and one small shim process per container.
 //
-// It decides how Docker's container settings become an OCI bundle, where a container's files are, and what became of
-// containers while it was away. It owns a containerd namespace, everything under its two folders, and the cgroups
-// under its parent. It never decides which containers should run, and never touches the network but by Sandboxes.
+// It manages containers' lifecycle and files, and recovers their state after a daemon restart. It owns one containerd
+// namespace, the directories Config.Root and Config.State, and the cgroups below Config.CgroupParent. It never
+// decides which containers should run, and touches the network only through Config.Sandboxes. Images, OCI specs and
+// logs are handled by the subpackages images, ocispec and logs.
 //
-// # What is true of a container
+// # Container state
 //
-// The one durable record of a container is containerd's own: Docker's settings and the last known state are an
-// extension of it, so that a container and its record appear and disappear in one transaction. Opening reads them
-// all into a ledger in memory, which answers everything afterwards. What the record cannot know because the daemon
-// was away is in the container's folder, written by its shim: exit.json and the log. A record is written before the
-// first process of a container runs and after it ended; in between, that it runs is known from its shim.
+// A container's only persistent record is containerd's. Docker's settings and the last known state are stored in an
+// extension of it, so both are created and deleted in one transaction. [Open] loads all records into an in-memory
+// ledger, which serves reads from then on.
+//
+// The record is written before the main process starts and after it exits; in between, the shim is the source of
+// truth. The shim writes the log and exit.json to the container's directory, so neither is lost while the daemon is
+// down.
 package containerd
 
 import (
@@ -43,43 +46,40 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
-// Config says where an engine lives.
+// Config configures an [Engine].
 type Config struct {
-	Root  string // durable data: images, containers, logs
-	State string // what need not survive a reboot, sockets among it: at most maxState characters
-	// Namespace is containerd's, and part of no path that a user sees; several engines on one containerd root would
-	// have one each.
+	Root  string // persistent data: images, containers, logs
+	State string // sockets and other data that need not survive a reboot; at most maxStatePathLen characters
+	// Namespace is the containerd namespace. It appears in no user-visible path. Engines that share a containerd root
+	// would need one each.
 	Namespace string
 	ShimPath  string // absolute path of containerd-shim-shoal-v1
-	// InitPath is the absolute path of shoal-init, which containers with an init process get as theirs. It is looked
-	// for when one starts. Init is what a container gets that does not say.
+	// InitPath is the absolute path of shoal-init. It is checked when a container with --init starts.
 	InitPath string
-	Init     bool
+	Init     bool   // default for --init
 	Runtime  string // name or path of runc
-	// Socket is where this host's API is served, which containers get that bind Docker's; "" for nowhere.
+	// Socket is the path of this host's API socket, if any. Containers that bind Docker's socket get this one.
 	Socket string
-	// Runtimes are further OCI runtimes, each a program with its first arguments, by the names that containers call them
-	// by. DefaultRuntime is that of containers that name none; "" is runc.
+	// Runtimes maps the names of additional OCI runtimes to their executable and leading arguments.
 	Runtimes       map[string][]string
-	DefaultRuntime string
-	// Defaults is what containers get that do not say, if it is set: ShmSize, Ulimits, DNS, DNSSearch, DNSOptions,
-	// CgroupnsMode and SecurityOpt. Of the others nothing is read.
+	DefaultRuntime string // empty means runc
+	// Defaults, if set, supplies default values for ShmSize, Ulimits, DNS, DNSSearch, DNSOptions, CgroupnsMode and
+	// SecurityOpt. Its other fields are ignored.
 	Defaults *container.HostConfig
-	// CgroupParent is the cgroup under which containers get theirs; with SystemdCgroup a slice.
+	// CgroupParent is the parent of containers' cgroups. With SystemdCgroup it must be a slice.
 	CgroupParent  string
 	SystemdCgroup bool
-	Sandboxes     engine.Sandboxes // nil: only the networks host and none
-	// InsecureRegistries are hosts with port, or networks in CIDR form, that are spoken to without verified TLS.
-	// Loopback addresses always are.
+	Sandboxes     engine.Sandboxes // if nil, only the host and none networks work
+	// InsecureRegistries lists HOST[:PORT] names and CIDR networks that need no verified TLS. Loopback addresses are
+	// always included.
 	InsecureRegistries []string
-	Mirrors            []string // URLs that are asked before docker.io
-	// CertsDirs are folders with a folder HOST[:PORT] for each registry that has authorities or a client certificate of
-	// its own, in Docker's form.
+	Mirrors            []string // URLs tried before docker.io
+	// CertsDirs lists directories laid out like Docker's certs.d: a HOST[:PORT] subdirectory for each registry with
+	// its own CAs or client certificate.
 	CertsDirs []string
-	// CDISpecDirs are the folders with vendors' descriptions of devices, see the Container Device Interface; nil is
-	// /etc/cdi and /var/run/cdi.
+	// CDISpecDirs lists the directories of Container Device Interface specs. Nil means /etc/cdi and /var/run/cdi.
 	CDISpecDirs []string
-	// LogDriver and LogOpts are those of containers that name none; "" is json-file.
+	// LogDriver and LogOpts are containers' default log configuration. An empty driver means json-file.
 	LogDriver string
 	LogOpts   map[string]string
 	Log       *slog.Logger
@@ -88,7 +88,7 @@ type Config struct {
 // maxStatePathLen keeps the longest socket path, STATE/s/<64 hex>, under the kernel's 108 bytes.
 const maxStatePathLen = 40
 
-// Validate says what is wrong with c, naming the field.
+// Validate returns an error that names an invalid field of c.
 func (c *Config) Validate() error {
 	for name, path := range map[string]string{"Root": c.Root, "State": c.State, "ShimPath": c.ShimPath} {
 		if !filepath.IsAbs(path) {
@@ -172,8 +172,8 @@ type Engine struct {
 
 var _ engine.Engine = (*Engine)(nil)
 
-// Open starts containerd and finds what there is: containers that still run, and how those ended that do not. The
-// engine then answers, but learns of exits and lets go of containerd only in Run, which must follow.
+// Open starts containerd and recovers the state of existing containers. The engine serves requests at once, but the
+// caller must call [Engine.Run], which handles container exits and eventually stops containerd.
 func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -190,12 +190,12 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		return nil, err
 	}
 
-	// The streams of commands that another daemon began lead nowhere any more.
+	// Remove the exec FIFOs of the previous daemon, which have lost their reader.
 	if err := os.RemoveAll(filepath.Join(cfg.State, "e")); err != nil {
 		return nil, err
 	}
 
-	// containerd's parts live until Stop, whatever becomes of the context of Open.
+	// containerd runs until Stop, even if ctx is canceled.
 	srv, cl, err := inprocess.Start(context.WithoutCancel(ctx), cfg.Root, cfg.State, images.Snapshotter)
 	if err != nil {
 		return nil, err
@@ -251,7 +251,7 @@ func (e *Engine) restore(ctx context.Context) (err error) {
 	return e.resumeHealth()
 }
 
-// Run follows containers until ctx ends, then stops containerd; containers go on. It is to be called once.
+// Run monitors containers until ctx is done, then stops containerd. Containers keep running. Call it only once.
 func (e *Engine) Run(ctx context.Context) error {
 	defer e.server.Stop()
 	defer e.closeBuilder()
@@ -277,7 +277,7 @@ func (e *Engine) Run(ctx context.Context) error {
 	return err
 }
 
-// withNamespace puts a call into the engine's containerd namespace.
+// withNamespace returns ctx with the engine's containerd namespace.
 func (e *Engine) withNamespace(ctx context.Context) context.Context {
 	return namespaces.WithNamespace(ctx, e.cfg.Namespace)
 }

@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// writeEtcFiles makes the container's /etc/hostname, /etc/hosts and /etc/resolv.conf.
+// writeEtcFiles writes the container's /etc/hostname, /etc/hosts and /etc/resolv.conf.
 func (e *Engine) writeEtcFiles(c *ledger.Container) error {
 	resolv, err := readHostResolvConf("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
 	if err != nil {
@@ -33,7 +33,7 @@ func (e *Engine) writeEtcFiles(c *ledger.Container) error {
 		"hosts":       hosts,
 		"resolv.conf": renderResolvConf(c, resolv),
 	} {
-		// Not by renaming: a running container's mount would keep the old file.
+		// Write in place. After a rename, a running container's bind mount would still show the old file.
 		if err := os.WriteFile(filepath.Join(c.Dir, name), text, 0o644); err != nil {
 			return err
 		}
@@ -42,8 +42,8 @@ func (e *Engine) writeEtcFiles(c *ledger.Container) error {
 	return nil
 }
 
-// readHostResolvConf reads the host's resolver configuration. Where that names systemd's resolver on the loopback alone, which
-// containers do not reach, it is the other file, in which systemd names the servers behind it.
+// readHostResolvConf reads the host's resolv.conf at path. If that lists only the systemd-resolved stub, which
+// containers cannot reach, it returns the file at systemd instead, which lists the upstream servers.
 func readHostResolvConf(path, systemd string) ([]byte, error) {
 	text, err := os.ReadFile(path)
 	if err != nil && !os.IsNotExist(err) {
@@ -66,12 +66,12 @@ func readHostResolvConf(path, systemd string) ([]byte, error) {
 	return text, nil
 }
 
-// updateLinkedHosts writes the address of a container that has started into /etc/hosts of those that have links to it.
+// updateLinkedHosts rewrites /etc/hosts in the containers that have a --link to container id, which has just started.
 func (e *Engine) updateLinkedHosts(ctx context.Context, id string) {
 	for _, c := range e.ledger.LinkedTo(id) {
 		c, unlock, err := e.ledger.Lock(ctx, c.ID)
 		if err != nil {
-			continue // it is gone, and so is its file
+			continue // removed meanwhile
 		}
 
 		if c.Running() {
@@ -85,7 +85,7 @@ func (e *Engine) updateLinkedHosts(ctx context.Context, id string) {
 	}
 }
 
-// renderHosts is a container's /etc/hosts; linked are further names by their addresses.
+// renderHosts returns a container's /etc/hosts. linked holds the names of linked containers by address.
 func renderHosts(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, error) {
 	var b bytes.Buffer
 	if c.HostConfig.NetworkMode.IsHost() {
@@ -137,12 +137,12 @@ func renderHosts(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, e
 	return b.Bytes(), nil
 }
 
-// embeddedDNSAddr is where the network answers containers' questions for names, see engine.Sandbox.Names.
+// embeddedDNSAddr is the address of the DNS server inside a sandbox; see [engine.Sandbox.Names].
 const embeddedDNSAddr = "127.0.0.11"
 
-// renderResolvConf is the host's resolver configuration, with what the container's settings replace. Servers on the host's
-// loopback cannot be reached from a network namespace of its own and are left out there. Where the network answers, it
-// is the only server, and asks the others itself.
+// renderResolvConf returns the host's resolv.conf with the container's DNS settings applied. It drops loopback
+// servers unless the container uses the host's network. If there is an embedded DNS server, only that is listed; it
+// forwards to the others.
 func renderResolvConf(c *ledger.Container, host []byte) []byte {
 	h := c.HostConfig
 	embeddedDNS := c.State.Sandbox.Names
@@ -195,7 +195,7 @@ func renderResolvConf(c *ledger.Container, host []byte) []byte {
 		fmt.Fprintf(&b, "options %s\n", strings.Join(h.DNSOptions, " "))
 	}
 
-	if embeddedDNS && !hasNdots { // a container's name has none
+	if embeddedDNS && !hasNdots { // container names have no dots
 		b.WriteString("options ndots:0\n")
 	}
 

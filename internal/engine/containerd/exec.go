@@ -39,8 +39,8 @@ func (e *Engine) InspectExec(_ context.Context, id string) (*container.ExecInspe
 	return ex.Inspect(), nil
 }
 
-// resizeTimeout is how long a resize waits for its command to run: clients send one as soon as they have asked for the
-// start. Docker waits as long.
+// resizeTimeout is how long a resize waits for the exec to start, since clients send it right after the start
+// request. The value is Docker's.
 const resizeTimeout = 10 * time.Second
 
 // ResizeExec implements engine.Execs.
@@ -109,7 +109,7 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 		return err
 	}
 
-	// What runs is not the caller's to end: neither its context nor its connection stop it.
+	// The command keeps running if the caller cancels or disconnects.
 	runCtx := e.withNamespace(e.runCtx)
 	p, err := e.launchExec(runCtx, ex, o, streams)
 	if err != nil {
@@ -161,11 +161,11 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 }
 
 func (e *Engine) closeStdin(ctx context.Context, ex *ledger.Exec) {
-	// A command that has ended has closed it itself.
+	// This fails if the command has exited, and then stdin is closed anyway.
 	_, _ = e.tasks.CloseIO(ctx, &tasks.CloseIORequest{ContainerID: ex.Container.ID, ExecID: ex.ID, Stdin: true})
 }
 
-// launchExec starts the command with its streams in FIFOs of this process.
+// launchExec starts the command with its standard streams connected to FIFOs.
 func (e *Engine) launchExec(
 	ctx context.Context,
 	ex *ledger.Exec,
@@ -229,15 +229,15 @@ func (e *Engine) launchExec(
 	return p, nil
 }
 
-// watchExec waits for the command's end, then for its output, and only then lets go of it: containerd closes the
-// streams of a process that it deletes.
+// watchExec waits for the command to exit, drains its output and deletes the process. The order matters: containerd
+// closes the streams of a process when it deletes it.
 func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	code := exitUnknown
 	r, err := e.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: ex.Container.ID, ExecID: ex.ID})
 	if err == nil {
 		code = int(r.ExitStatus)
 	} else if c, ferr := e.ledger.Find(ex.Container.ID); ferr != nil || !c.Running() {
-		code = 137 // it went with its container
+		code = 137 // killed with its container
 	}
 
 	if ctx.Err() != nil { // the daemon is stopping; the command keeps running
@@ -263,7 +263,7 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	}()
 }
 
-// execProcess is the process of a command: the container's own with what the request changes.
+// execProcess returns the OCI process for an exec, based on the spec with which the container was started.
 func (e *Engine) execProcess(
 	ctx context.Context,
 	c *ledger.Container,
@@ -282,7 +282,7 @@ func (e *Engine) execProcess(
 	return ocispec.ExecProcess(spec.Process, c, r)
 }
 
-// execError gives a failed start Docker's words, which are runc's.
+// execError trims the error of a failed exec to runc's message, as Docker reports it.
 func execError(err error) error {
 	text := err.Error()
 	at := strings.Index(text, "OCI runtime exec failed")
@@ -299,7 +299,7 @@ func execError(err error) error {
 	return ledger.Errorf(class, "%s", text)
 }
 
-// execExitCode is the exit code of a command that did not start: as for a container, but 126 if the cause is unknown.
+// execExitCode returns the exit code of an exec that failed to start. It is 126 unless the error comes from runc.
 func execExitCode(err error) int {
 	if !strings.Contains(err.Error(), "OCI runtime exec failed") {
 		return 126

@@ -14,29 +14,29 @@ import (
 	"shoal.dev/shoal/internal/engine/escape"
 )
 
-// drainIdleTimeout is how long the output of a command that has ended may be silent before it counts as over although
-// somebody, such as a process that it left behind, still holds it open. Docker waits as long.
+// drainIdleTimeout is how long to wait for more output after a command exits, in case a leftover process holds the
+// stream open. The value is Docker's.
 const drainIdleTimeout = 2 * time.Second
 
-// errStdinClosed says that a client sends no more, which was passed on.
+// errStdinClosed means that the client's input has ended and the process's stdin is closed.
 var errStdinClosed = errors.New("the client sends no more")
 
-// execPipes are the FIFOs between a command's shim and this process. Output is always read, also when nobody wants it: the
-// command would block otherwise.
+// execPipes holds the FIFOs between the shim and the daemon for one exec. Output is read even without a client, or
+// the command would block.
 type execPipes struct {
 	dir       string
 	tty       bool
-	paths     map[string]string
-	stdin     *os.File   // nil: none
-	writers   []*os.File // keep the readers from seeing an end until the shim has opened its ends
+	paths     map[string]string // by stream name
+	stdin     *os.File          // nil if not attached
+	writers   []*os.File        // keep the readers from seeing EOF before the shim opens the FIFOs
 	readers   []*os.File
 	clients   []*clientWriter
 	copies    sync.WaitGroup
-	exited    atomic.Bool // the command has; readers give up when it is silent
+	exited    atomic.Bool // once set, reads time out after drainIdleTimeout
 	closeOnce sync.Once
 }
 
-// clientWriter writes to a client until that fails or the client has left.
+// clientWriter writes to a client, and discards the data once a write has failed or the client has detached.
 type clientWriter struct {
 	w        io.Writer
 	detached atomic.Bool
@@ -51,8 +51,7 @@ func (cw *clientWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// openPipes makes FIFOs in a new folder for the streams that are wanted and starts to copy output. A terminal has one
-// output.
+// openPipes creates dir with the FIFOs for an exec and starts copying output to s. A TTY has no separate stderr.
 func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -77,7 +76,7 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error)
 			return nil, err
 		}
 
-		// For reading, too: so it opens before the shim has its end, and a write never fails for want of a reader.
+		// With O_RDWR, neither the open nor a write fails while the FIFO has no other reader.
 		p.stdin, err = os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0)
 		if err != nil {
 			return nil, err
@@ -132,7 +131,7 @@ func (p *execPipes) copyOutput(to *clientWriter, r *os.File) {
 	}
 }
 
-// closeWriters is called when the shim has opened its ends.
+// closeWriters closes the placeholder writers. Call it once the shim has opened the FIFOs.
 func (p *execPipes) closeWriters() {
 	for _, w := range p.writers {
 		w.Close()
@@ -140,8 +139,8 @@ func (p *execPipes) closeWriters() {
 	p.writers = nil
 }
 
-// copyInput passes a client's input on. It returns nil after the detach keys of a terminal, errStdinOver if the input is
-// over and, as there is no terminal, was closed for the command, and another error if the client has gone.
+// copyInput forwards the client's input. With a TTY, it returns nil after the detach keys and an error when the
+// client disconnects. Without one, it closes stdin at the end of the input and returns errStdinClosed.
 func (p *execPipes) copyInput(r io.Reader, keys []byte, closeStdin func()) error {
 	if p.tty {
 		_, err := io.Copy(p.stdin, escape.NewReader(r, keys))
@@ -156,21 +155,21 @@ func (p *execPipes) copyInput(r io.Reader, keys []byte, closeStdin func()) error
 		return err
 	}
 
-	// Not by splice, which would need both ends to be files: the client's bytes may be buffered.
-	_, _ = io.Copy(struct{ io.Writer }{p.stdin}, r) // the command reads no more: its end will be seen
+	// Hide ReadFrom to avoid splice, which needs two files; the client's input may be buffered.
+	_, _ = io.Copy(struct{ io.Writer }{p.stdin}, r) // if the command has exited, watchExec will notice
 	p.stdin.Close()
 	closeStdin()
 	return errStdinClosed
 }
 
-// detachClient ends the client's part; the command goes on.
+// detachClient stops writing to the client. The command keeps running.
 func (p *execPipes) detachClient() {
 	for _, client := range p.clients {
 		client.detached.Store(true)
 	}
 }
 
-// drain waits for the output of a command that has ended.
+// drain waits for the remaining output of a command that has exited.
 func (p *execPipes) drain() {
 	p.exited.Store(true)
 	for _, r := range p.readers {
@@ -179,7 +178,7 @@ func (p *execPipes) drain() {
 	p.copies.Wait()
 }
 
-// close lets go of everything.
+// close closes and removes the FIFOs. It is idempotent.
 func (p *execPipes) close() {
 	p.closeOnce.Do(func() {
 		p.closeWriters()

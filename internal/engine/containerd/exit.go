@@ -21,8 +21,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// hasExited says whether a container's first process has ended, also in the moment before its end is recorded, in which the
-// shim refuses everything in words of its own.
+// hasExited reports whether the container's main process has exited, even if the ledger does not show it yet. In that
+// window the shim rejects requests with assorted errors.
 func (e *Engine) hasExited(c *ledger.Container) bool {
 	if _, err := shimdata.ReadExit(e.exitPath(c.ID)); err == nil {
 		return true
@@ -33,12 +33,12 @@ func (e *Engine) hasExited(c *ledger.Container) bool {
 		return true
 	}
 
-	// The state follows the program's name, which may hold anything, in parentheses (proc_pid_stat(5)).
+	// The state follows the parenthesized command name, which may contain any character; see proc_pid_stat(5).
 	state := stat[bytes.LastIndexByte(stat, ')')+1:]
 	return bytes.HasPrefix(state, []byte(" Z")) || bytes.HasPrefix(state, []byte(" X"))
 }
 
-// conflictIfExited is why something could not be done to a container that ran: err, or that it has ended.
+// conflictIfExited replaces a non-nil err with Docker's "not running" conflict if the container has exited.
 func (e *Engine) conflictIfExited(c *ledger.Container, err error) error {
 	if err == nil || !e.hasExited(c) {
 		return err
@@ -46,8 +46,8 @@ func (e *Engine) conflictIfExited(c *ledger.Container, err error) error {
 	return ledger.Errorf(errdefs.ErrConflict, "container %s is not running", c.ID)
 }
 
-// watchExits handles the ends of containers as their shims report them. Everything that ended before it listened is found
-// by looking once more.
+// watchExits handles the exit events of shims until ctx is done. After subscribing, it checks the exit files for
+// exits that it missed.
 func (e *Engine) watchExits(ctx context.Context, g *errgroup.Group) error {
 	events, errs := e.client.EventService().Subscribe(ctx,
 		fmt.Sprintf(`topic=="/tasks/exit",namespace==%s`, strconv.Quote(e.cfg.Namespace)))
@@ -90,9 +90,10 @@ func (e *Engine) watchExits(ctx context.Context, g *errgroup.Group) error {
 	}
 }
 
-// handleExit is told that a container's process ended. It may be told more than once, and late.
+// handleExit records a container's exit, then removes or restarts it as configured. It ignores duplicate and stale
+// events.
 func (e *Engine) handleExit(ctx context.Context, id string, exit shimdata.Exit) {
-	c, unlock, err := e.ledger.Lock(ctx, id) // a start that is under way finishes first
+	c, unlock, err := e.ledger.Lock(ctx, id) // waits for a start in progress
 	if err != nil {
 		return
 	}
@@ -103,7 +104,7 @@ func (e *Engine) handleExit(ctx context.Context, id string, exit shimdata.Exit) 
 		return
 	}
 
-	// The shim's record also says whether the memory ran out; without one the shim itself was killed.
+	// Prefer the exit file, which also reports an OOM kill. It is missing if the shim itself was killed.
 	if recorded, err := shimdata.ReadExit(e.exitPath(id)); err == nil {
 		exit = recorded
 	}
@@ -124,15 +125,15 @@ func (e *Engine) Wait(ctx context.Context, name string, on container.WaitConditi
 	return e.ledger.Wait(ctx, name, on)
 }
 
-// exitUnknown is the exit code of a container of which nobody saw the end, as after a reboot. Docker's is the same.
+// exitUnknown is Docker's exit code for an exit that was not observed, such as in a reboot.
 const exitUnknown = 255
 
 func (e *Engine) exitPath(id string) string {
 	return filepath.Join(e.cfg.containerDir(id), "exit.json")
 }
 
-// recordExit records that a container has ended, after what it left was cleaned up and its log is complete, and tells
-// everybody. The caller holds the container's lock, or nobody else knows of the container yet.
+// recordExit cleans up after an exited container, saves its state and notifies waiters. By then its log is complete.
+// The caller holds the container's lock, unless the engine is still opening.
 func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimdata.Exit) {
 	e.attachments.unblockOutput(c.ID)
 	e.probes.Stop(c.ID)
@@ -140,21 +141,21 @@ func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimd
 	_, err := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: c.ID})
 	err = errgrpc.ToNative(err)
 	if err != nil && !errdefs.IsNotFound(err) {
-		// What remains of it would only hinder a next start, and that tries again.
+		// A leftover task matters only to the next start, which retries the delete.
 		e.cfg.Log.Warn("cannot clean up after a container", "container", c.ID, "error", err)
 	}
 
-	_ = os.Remove(e.cfg.attachPath(c.ID)) // a shim that was killed leaves it
+	_ = os.Remove(e.cfg.attachPath(c.ID)) // left behind if the shim was killed
 	e.removeSecrets(c)
 
 	exited := ledger.Ended(c, exit.Code, exit.At.UTC(), exit.OOMKilled)
 	if err := e.saveRecord(ctx, exited, nil); err != nil {
-		// A disk that is full does not bring it back to life; the next daemon finds out by itself that it has ended.
+		// Carry on, for example on a full disk. The next daemon detects the exit by itself.
 		e.cfg.Log.Error("cannot record the end of a container", "container", c.ID, "error", err)
 	}
 
 	networked := c.State.Sandbox.NetNS != "" && e.cfg.Sandboxes != nil
-	if networked { // before anybody hears of the end: who takes its place may want its ports
+	if networked { // detach before publishing the exit: a replacement may need the ports
 		if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
 			e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", err)
 		}

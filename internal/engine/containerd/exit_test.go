@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// TestCallsRacingWithExit: whatever is asked of a container in the moment in which it ends is done, or refused because it has ended.
+// A call that races with the container's exit either succeeds or fails with Conflict or NotFound.
 func TestCallsRacingWithExit(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx, e := t.Context(), fx.engine
@@ -94,7 +94,7 @@ func TestCallsRacingWithExit(t *testing.T) {
 	}
 }
 
-// TestCutOffStart: control groups that runc had made when a start was cut off go with the container.
+// Removing a container also removes the cgroups of an interrupted start.
 func TestCutOffStart(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
@@ -106,7 +106,7 @@ func TestCutOffStart(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	root := "/sys/fs/cgroup/pids" // a hierarchy of v1
+	root := "/sys/fs/cgroup/pids" // cgroup v1
 	if _, err := os.Stat(root); err != nil {
 		root = "/sys/fs/cgroup"
 	}

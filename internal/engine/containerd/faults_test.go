@@ -26,7 +26,7 @@ func (fx *fixture) state(t *testing.T, id string) container.State {
 	return *i.State
 }
 
-// A container that forks endlessly stays within its limit, and goes when it is told to.
+// A fork bomb stays within its PID limit and can be killed.
 func TestForkBomb(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
@@ -51,7 +51,7 @@ func TestForkBomb(t *testing.T) {
 		t.Errorf("%d processes, %v; the limit is %d", strings.Count(string(b), "\n"), err, limit)
 	}
 
-	// Others are not held up.
+	// Other containers still run.
 	if code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo fine"}}}); code != 0 || out != "fine\n" {
 		t.Errorf("another container ended with %d: %s", code, out)
 	}
@@ -67,7 +67,7 @@ func TestForkBomb(t *testing.T) {
 	}
 }
 
-// The death of a shim is the death of its container, which is told as such and can run again.
+// Killing a shim kills its container. The exit is reported, and the container can start again.
 func TestKilledShim(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
@@ -116,12 +116,12 @@ func TestKilledShim(t *testing.T) {
 	}
 }
 
-// A runtime that is killed while it makes a container leaves an error and nothing else.
+// If runc is killed during create, Start fails and nothing leaks.
 func TestKilledRuntime(t *testing.T) {
 	fx := sharedFixture(t)
 	for name, script := range map[string]string{
 		"at once": "kill -9 $$",
-		// As soon as it has written something down.
+		// Kill runc as soon as its state directory exists.
 		"half way": `runc "$@" & until ls %s/st/runc/*/* >/dev/null 2>&1; do :; done; kill -9 $! $$`,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestKilledRuntime(t *testing.T) {
 				t.Errorf("state %+v", s)
 			}
 
-			// The next start is not hindered by what the first left.
+			// The failed start must not block the next one.
 			if err := fx.engine.Start(t.Context(), id); err != nil {
 				t.Errorf("the second start: %v", err)
 			}
@@ -169,7 +169,7 @@ func TestKilledRuntime(t *testing.T) {
 	}
 }
 
-// A container that writes more than any disk takes is bounded in what it keeps, and held up by nobody but itself.
+// A container that writes endlessly stays within its log limits and can still be read and killed.
 func TestLogFlood(t *testing.T) {
 	fx := sharedFixture(t)
 	for _, mode := range []string{"blocking", "non-blocking"} {
@@ -195,7 +195,7 @@ func TestLogFlood(t *testing.T) {
 					}
 				}
 
-				// One file that is written, one that is compressed and the form it gets, one more, and a batch.
+				// Allow for the current file, one being compressed in both forms, one more file and a batch.
 				if sum > 4<<20+256<<10 {
 					t.Errorf("%q have %d bytes", found, sum)
 				}
@@ -213,7 +213,7 @@ func TestLogFlood(t *testing.T) {
 				t.Errorf("the log was turned over %d times", rotations)
 			}
 
-			// How many lines are read while whole files of them go is nobody's to say; but reading ends.
+			// The number of lines is unpredictable during rotation, but the read must finish.
 			err := fx.engine.Logs(t.Context(), id, engine.LogOptions{
 				Stdout: true,
 				Tail:   3,

@@ -23,20 +23,20 @@ import (
 	"shoal.dev/shoal/internal/engine/rootfs"
 )
 
-// fileView is a container's files while somebody looks at them.
+// fileView is an open handle on a container's filesystem.
 type fileView struct {
 	container *ledger.Container
 	root      *rootfs.Root
 	close     func()
 }
 
-// openFiles opens what the container's processes see, or would see. A container that does not run stays locked until
-// the view's end: an overlay must not be mounted twice.
+// openFiles opens the filesystem as the container's processes see it, including mounts. A stopped container stays
+// locked until the view is closed, because its overlay must not be mounted twice.
 func (e *Engine) openFiles(ctx context.Context, name string) (*fileView, error) {
 	return e.openView(ctx, name, e.openRunningFiles, true)
 }
 
-// openRootfs opens the container's root file system without what is mounted into it.
+// openRootfs opens the container's root filesystem without its mounts.
 func (e *Engine) openRootfs(ctx context.Context, name string) (*fileView, error) {
 	return e.openView(ctx, name, e.openRunningRootfs, false)
 }
@@ -74,14 +74,14 @@ func (e *Engine) openView(
 	return &fileView{c, root, func() { _ = root.Close(); release(); unlock() }}, nil
 }
 
-// openRunningFiles opens the root of a running container's first process.
+// openRunningFiles opens the root directory of a running container's main process.
 func (e *Engine) openRunningFiles(ctx context.Context, c *ledger.Container) (*os.File, error) {
 	return e.openProcFile(ctx, c, "root", unix.O_PATH|unix.O_DIRECTORY)
 }
 
-// openProcFile opens what /proc has of a running container's first process. A process's number may be another's a moment
-// later, so its folder in /proc is opened first: if the container's shim still has the process afterwards, the folder
-// is that process's, and answers for no other when it has ended.
+// openProcFile opens /proc/PID/name of a running container's main process. To guard against PID reuse, it opens
+// /proc/PID first and then checks that the shim still has that process. The open directory never refers to another
+// process.
 func (e *Engine) openProcFile(ctx context.Context, c *ledger.Container, name string, flags int) (*os.File, error) {
 	errNotRunning := ledger.Errorf(errdefs.ErrConflict, "container %s is not running", c.ID)
 	proc, err := unix.Open("/proc/"+strconv.Itoa(c.State.Pid), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -109,8 +109,8 @@ func (e *Engine) openProcFile(ctx context.Context, c *ledger.Container, name str
 	return os.NewFile(uintptr(fd), name+" of "+c.ID), nil
 }
 
-// openRunningRootfs opens a copy of the mount that a running container has as its root. The mount itself stays free to be
-// unmounted when the container ends.
+// openRunningRootfs opens a clone of a running container's root mount, so that the original can be unmounted when the
+// container exits.
 func (e *Engine) openRunningRootfs(_ context.Context, c *ledger.Container) (*os.File, error) {
 	dir := filepath.Join(e.cfg.State, "containerd", "io.containerd.runtime.v2.task", e.cfg.Namespace, c.ID, "rootfs")
 	fd, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
@@ -128,9 +128,9 @@ func (e *Engine) openRunningRootfs(_ context.Context, c *ledger.Container) (*os.
 	return os.NewFile(uintptr(fd), "root of "+c.ID), nil
 }
 
-// openStoppedFiles mounts the root file system of a container that does not run and, with volumes, what the user wants
-// mounted into it, and opens a copy of these mounts that is nowhere in the file system. They end with the descriptor,
-// whatever becomes of the daemon; what is mounted for a moment before is removed when the next daemon starts.
+// openStoppedFiles mounts a stopped container's root filesystem, optionally with its volumes and binds, and opens a
+// detached clone of those mounts. The clone disappears with the descriptor even if the daemon crashes. The next
+// daemon removes any temporary mounts left by a crash.
 func (e *Engine) openStoppedFiles(
 	ctx context.Context,
 	c *ledger.Container,
@@ -156,7 +156,7 @@ func (e *Engine) openStoppedFiles(
 		err = errors.Join(err, uerr)
 		if err != nil {
 			release()
-			_ = f.Close() // nil is no file
+			_ = f.Close() // safe if f is nil
 		}
 	}()
 
@@ -175,7 +175,7 @@ func (e *Engine) openStoppedFiles(
 
 		release = func() { e.unmountVolumes(c) }
 		err = e.mountVolumesInto(dir, c)
-		done(true) // the copies have what they need; unmounted lets go of the volumes
+		done(true) // the binds hold their own references; release unmounts the volumes
 		if err != nil {
 			return nil, nil, err
 		}
@@ -197,8 +197,8 @@ func (e *Engine) openStoppedFiles(
 	return os.NewFile(uintptr(fd), "root of "+c.ID), release, nil
 }
 
-// mountVolumesInto mounts a container's volumes and binds, outer before inner, below dir. The container's own links say where,
-// as far as they stay below dir.
+// mountVolumesInto mounts a container's volumes and binds below dir, parents first. Symlinks in the container are
+// followed but cannot escape dir.
 func (e *Engine) mountVolumesInto(dir string, c *ledger.Container) error {
 	top, err := os.Open(dir)
 	if err != nil {
@@ -237,17 +237,18 @@ func (e *Engine) mountVolumesInto(dir string, c *ledger.Container) error {
 	return nil
 }
 
+// bindInto bind-mounts source at dest inside root.
 func bindInto(root *rootfs.Root, source, dest string, rw bool) error {
 	fd, err := unix.OpenTree(unix.AT_FDCWD, source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
 	if err == unix.ENOENT {
-		return nil // a bind whose source the container's start will make, or miss
+		return nil // Start creates a missing bind source, or fails
 	}
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
 
-	attr := unix.MountAttr{Propagation: unix.MS_PRIVATE} // or our unmounting would be the host's
+	attr := unix.MountAttr{Propagation: unix.MS_PRIVATE} // or the unmount would propagate to the host
 	if !rw {
 		attr.Attr_set = unix.MOUNT_ATTR_RDONLY
 	}

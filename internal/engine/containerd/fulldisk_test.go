@@ -19,13 +19,13 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// fullDiskReport is what an engine whose disk is full says of each step, and what it holds before and after.
+// fullDiskReport holds the outcome of each operation on a full disk.
 type fullDiskReport struct {
 	Fill, Create, Start, Load, Remove, Again string
-	Before, After                            []string // folders of containers and snapshots
+	Before, After                            []string // container and snapshot directories
 }
 
-// runFullDiskDaemon is an engine of its own, on a disk that its containers fill.
+// runFullDiskDaemon is the daemon of TestFullDisk. It runs in a child process.
 func runFullDiskDaemon() {
 	ctx, cancel := context.WithCancel(context.Background())
 	RedirectLogs(slog.New(slog.DiscardHandler))
@@ -78,11 +78,11 @@ func runFullDiskDaemon() {
 	r.Start = run(waiting)
 	_, err = e.Load(ctx, dockerArchive("busybox:more", must(busybox(strings.Repeat("more", 1<<20)))))
 	r.Load = text(err)
-	poll(40*time.Second, func() bool { return len(held()) <= len(r.Before) }) // the slower the disk, the later containerd collects
+	poll(40*time.Second, func() bool { return len(held()) <= len(r.Before) }) // garbage collection is late on a slow disk
 	r.After = held()
 	r.Remove = text(e.Remove(ctx, filler, false))
 	var id string
-	poll(30*time.Second, func() bool { id, err = create("again", "true"); return err == nil }) // containerd's collector takes the files
+	poll(30*time.Second, func() bool { id, err = create("again", "true"); return err == nil }) // waits for garbage collection
 	r.Again = text(err)
 	if err == nil {
 		r.Again = run(id)
@@ -93,7 +93,7 @@ func runFullDiskDaemon() {
 	fmt.Println("REPORT " + string(must(json.Marshal(r))))
 }
 
-// On a full disk every error names the cause, nothing is left half made, and what is removed makes room again.
+// On a full disk, errors name the cause, failed operations leave nothing behind, and a removal frees space.
 func TestFullDisk(t *testing.T) {
 	fx := sharedFixture(t)
 	dir, err := os.MkdirTemp("/tmp", "shoalt-f-")

@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// gcDelay is how long garbage waits, so that one collection serves many removals.
+// gcDelay batches removals into one garbage collection.
 const gcDelay = 500 * time.Millisecond
 
-// scheduleGC says that there is something to collect soon.
+// scheduleGC requests a garbage collection. It does not block.
 func (e *Engine) scheduleGC() {
 	select {
 	case e.gcDue <- struct{}{}:
-	default: // a collection is due already
+	default: // already scheduled
 	}
 }
 
-// runGC collects after removals, until ctx ends. containerd's own scheduler cannot be left to it: it drops
-// what is removed while a collection deletes files, and then waits for the next removal of something else.
+// runGC runs scheduled garbage collections until ctx is done. containerd's own scheduler is not enough: it misses
+// removals that happen during a collection, and leaves their garbage until the next removal.
 func (e *Engine) runGC(ctx context.Context) {
 	for {
 		select {

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// storedBytes counts the bytes of blobs and of snapshots on the disk.
+// storedBytes returns the disk usage of blobs and snapshots.
 func (fx *fixture) storedBytes(t *testing.T) (sum int64) {
 	t.Helper()
 	for _, plugin := range []string{"io.containerd.content.v1.content", "io.containerd.snapshotter.v1.overlayfs"} {
@@ -31,14 +31,14 @@ func (fx *fixture) storedBytes(t *testing.T) (sum int64) {
 	return sum
 }
 
-// What an image took is free on the disk when its removal, or a prune, returns.
+// An image's disk space is free by the time a removal or prune returns.
 func TestRemovalFreesTheDisk(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx := t.Context()
 	for name, remove := range map[string]func(ref string) error{
 		"rmi": func(ref string) error { _, err := fx.engine.RemoveImage(ctx, ref, false); return err },
 		"prune": func(ref string) error {
-			if err := fx.engine.TagImage(ctx, "busybox:test", ref); err != nil { // it loses its name
+			if err := fx.engine.TagImage(ctx, "busybox:test", ref); err != nil { // makes the pulled image dangling
 				return err
 			}
 			if _, err := fx.engine.RemoveImage(ctx, ref, false); err != nil {
@@ -80,8 +80,8 @@ func TestRemovalFreesTheDisk(t *testing.T) {
 	}
 }
 
-// Pulls, removals and creations of one image at once: each does its work or is refused, and a container that was made
-// has its files.
+// Concurrent pulls, removals and creates of one image each succeed or fail cleanly, and every created container can
+// start.
 func TestPullRemoveCreateAtOnce(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx := t.Context()

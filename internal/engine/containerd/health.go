@@ -18,16 +18,17 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// probeShutdownTimeout is how long the end of the daemon waits for the probes that it kills.
+// probeShutdownTimeout is how long shutdown waits for killed health probes.
 const probeShutdownTimeout = 5 * time.Second
 
-// healthProbes are the health checks of an engine's containers.
+// healthProbes tracks the health checks of all containers.
 type healthProbes struct {
 	health.Watches
-	orphaned []string // marks of those that another daemon began
+	orphaned []string // marker files left by the previous daemon
 }
 
-// probesDir holds a file CONTAINER.EXEC for each probe that runs, so that another daemon finds what a killed one left.
+// probesDir returns the directory with a marker file, CONTAINER.EXEC, for each running probe. The markers let the
+// next daemon find the probes after a crash.
 func (c *Config) probesDir() string { return filepath.Join(c.State, "p") }
 
 // WaitHealth implements engine.Healths.
@@ -39,8 +40,8 @@ func (e *Engine) WaitHealth(
 	return e.ledger.WaitHealth(ctx, name, known)
 }
 
-// watchHealth begins to probe c if it has a health check and runs, and ends that if not. The caller holds its lock, or
-// nobody else knows of it yet.
+// watchHealth starts c's health checks if it is running, and stops them otherwise. The caller holds c's lock, unless
+// the engine is still opening.
 func (e *Engine) watchHealth(c *ledger.Container) {
 	check := health.Of(c.Config)
 	if check == nil {
@@ -53,7 +54,7 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 	}
 
 	h := c.State.Health
-	if h == nil { // it was started before there were health checks
+	if h == nil { // started by a daemon version without health checks
 		h = check.Begin(nil)
 	}
 
@@ -68,8 +69,8 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 	})
 }
 
-// publishHealth takes down what a probe found. Only changes of the status become durable at once: the log alone is not
-// worth a write each time.
+// publishHealth records a probe's result. Only a status change is saved to disk at once; a new log entry is not worth
+// a write.
 func (e *Engine) publishHealth(ctx context.Context, id string, h *container.Health) {
 	c, unlock, err := e.ledger.Lock(ctx, id)
 	if err != nil {
@@ -77,7 +78,7 @@ func (e *Engine) publishHealth(ctx context.Context, id string, h *container.Heal
 	}
 	defer unlock()
 
-	if ctx.Err() != nil { // it was paused or has ended, which is done with the lock held
+	if ctx.Err() != nil { // pause and exit cancel ctx while holding the lock
 		return
 	}
 
@@ -91,7 +92,7 @@ func (e *Engine) publishHealth(ctx context.Context, id string, h *container.Heal
 	e.ledger.Put(updated, actions...)
 }
 
-// runProbe runs a health check's command in a container; see health.Probe.
+// runProbe runs a health check's command in a container; see [health.Probe].
 func (e *Engine) runProbe(
 	ctx context.Context,
 	id string,
@@ -124,7 +125,7 @@ func (e *Engine) runProbe(
 		}
 	}()
 
-	// A start that has begun is not cut off, or nobody would know what became of it.
+	// Do not cancel a launch halfway, which would leave the process in an unknown state.
 	runCtx := e.withNamespace(e.runCtx)
 	p, err := e.launchExec(runCtx, ex, engine.ExecStart{}, engine.Streams{Stdout: out, Stderr: out})
 	if err != nil {
@@ -155,13 +156,13 @@ func (e *Engine) runProbe(
 	return 0, fmt.Errorf("health check of container %s: nobody knows how it ended", id[:12])
 }
 
-// killProbe kills what a probe started. Its first process leads a session, which those that it made are in unless they
-// left it on purpose.
+// killProbe kills a probe and its descendants. The probe is a session leader, so this finds all that have not called
+// setsid.
 func (e *Engine) killProbe(id, execID string, pid int) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(e.withNamespace(e.runCtx)), cleanupTimeout)
 	defer cancel()
 
-	const rounds = 3 // while it forks
+	const rounds = 3 // the probe may still be forking
 	for range rounds {
 		r, err := e.tasks.ListPids(ctx, &tasks.ListPidsRequest{ContainerID: id})
 		if err != nil {
@@ -180,11 +181,12 @@ func (e *Engine) killProbe(id, execID string, pid int) {
 		}
 	}
 
-	// Once more for a container whose processes cannot be listed; a process that has ended is no error.
+	// This covers the case that the processes could not be listed. It fails harmlessly if the probe has exited.
 	_, _ = e.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, ExecID: execID, Signal: uint32(unix.SIGKILL)})
 }
 
-// resumeHealth goes on with the health checks of containers that ran when the daemon started.
+// resumeHealth restarts the health checks of running containers at startup and collects the markers of orphaned
+// probes.
 func (e *Engine) resumeHealth() error {
 	list, err := os.ReadDir(e.cfg.probesDir())
 	if err != nil {
@@ -202,7 +204,7 @@ func (e *Engine) resumeHealth() error {
 	return nil
 }
 
-// killOrphanedProbes kills the probes that another daemon began: nobody hears them any more, and their time-out is gone.
+// killOrphanedProbes kills the previous daemon's probes, which have lost both their reader and their timeout.
 func (e *Engine) killOrphanedProbes(ctx context.Context) {
 	for _, name := range e.probes.orphaned {
 		id, execID, ok := strings.Cut(name, ".")
@@ -222,13 +224,13 @@ func (e *Engine) killOrphanedProbes(ctx context.Context) {
 	}
 }
 
-// maxProbeLookups and oldProbeAgain bound how long a probe of another daemon is looked for: its shim may be busy.
+// The lookup of an orphaned probe is retried, because its shim may be busy.
 const (
 	maxProbeLookups     = 20
 	probeLookupInterval = 100 * time.Millisecond
 )
 
-// findProbe returns what the shim says of a probe, or nil if it knows none.
+// findProbe returns the state of a probe's process, or nil if the shim does not know it.
 func (e *Engine) findProbe(ctx context.Context, id, execID string) *tasks.GetResponse {
 	for range maxProbeLookups {
 		r, err := e.tasks.Get(ctx, &tasks.GetRequest{ContainerID: id, ExecID: execID})

@@ -31,7 +31,7 @@ func (fx *fixture) awaitHealth(t *testing.T, id string, want container.HealthSta
 	}
 }
 
-// commandLines are the command lines of the processes of a container.
+// commandLines returns the command lines of a container's processes.
 func commandLines(t *testing.T, id string) string {
 	t.Helper()
 	var all []string
@@ -76,7 +76,7 @@ func TestHealthFollowsTheContainer(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// As the container's user, in its folder, with its environment.
+	// The probe runs with the container's user, working directory and environment.
 	if r := i.State.Health.Log[len(i.State.Health.Log)-1]; r.Output != "b fish /tmp\n" {
 		t.Errorf("output %q", r.Output)
 	}
@@ -88,7 +88,7 @@ func TestHealthFollowsTheContainer(t *testing.T) {
 	}
 }
 
-// A probe that hangs is killed with all that it started, and neither the engine nor its container waits for it.
+// A hanging probe is killed with its children, and blocks neither the engine nor the container.
 func TestHealthProbeHangs(t *testing.T) {
 	fx := sharedFixture(t)
 	id := fx.startScript(t, engine.Spec{Config: &container.Config{Healthcheck: &container.HealthConfig{
@@ -117,7 +117,7 @@ func TestHealthProbeHangs(t *testing.T) {
 	}
 }
 
-// runHealthDaemon is a daemon with a container whose probe takes long once it was healthy.
+// runHealthDaemon is the daemon of TestHealthSurvivesKill. One probe hangs after the container has become healthy.
 func runHealthDaemon(mode string) {
 	ctx := context.Background()
 	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
@@ -158,8 +158,8 @@ func runHealthDaemon(mode string) {
 	<-ctx.Done()
 }
 
-// A daemon that is killed while it probes leaves no process to the next one, which goes on probing. The health stays
-// what it was.
+// After a daemon is killed during a probe, the next one kills that probe, keeps the health status and resumes
+// probing.
 func TestHealthSurvivesKill(t *testing.T) {
 	fx := sharedFixture(t)
 	dir, err := os.MkdirTemp("/tmp", "shoalt-h-")

@@ -16,11 +16,11 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
-// A container that mounts an image has files of its own on top of it, as it has on top of the one that it is made of: a
-// snapshot for each mount, by the mount's number.
+// imageSnapshotKey returns the snapshot key for mount i of a container. Like the root filesystem, each image mount
+// has its own writable snapshot.
 func imageSnapshotKey(id string, i int) string { return fmt.Sprintf("%s-%d", id, i) }
 
-// imageGCLabels keep the snapshots of mounted images as long as the container's record is there.
+// imageGCLabels returns the record labels that protect the snapshots of c's image mounts from garbage collection.
 func imageGCLabels(c *ledger.Container) map[string]string {
 	refs := map[string]string{}
 	for i, m := range c.Mounts {
@@ -31,7 +31,7 @@ func imageGCLabels(c *ledger.Container) map[string]string {
 	return refs
 }
 
-// prepareImageMounts makes the files of the images that a container mounts.
+// prepareImageMounts creates a snapshot for each image mount.
 func (e *Engine) prepareImageMounts(ctx context.Context, id string, mounts []container.MountPoint) error {
 	for i, m := range mounts {
 		if m.Type != mounttypes.TypeImage {
@@ -53,7 +53,7 @@ func (e *Engine) prepareImageMounts(ctx context.Context, id string, mounts []con
 	return nil
 }
 
-// mountImage mounts the files of mount number i, or the part of them that the container wants, at its volumeSource.
+// mountImage mounts the snapshot of c.Mounts[i], or its subpath, at volumeSource.
 func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (cleanup func() error, err error) {
 	layers, err := e.snapshots.Mounts(ctx, imageSnapshotKey(c.ID, i))
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// TestMountedImages: containers see an image's files, or a part of them, write to a copy of their own, and keep it over the
-// image's removal, a collection and a restart, until they go.
+// An image mount shows the image or a subpath of it. Its writable copy survives the image's removal, garbage
+// collection and a restart, and is deleted with the container.
 func TestMountedImages(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx := t.Context()

@@ -32,7 +32,7 @@ func TestInit(t *testing.T) {
 		cfg  *container.Config
 		edit func(*container.HostConfig)
 		code int
-		want string // a regular expression of all the output
+		want string // a regular expression for the whole output
 	}{
 		{"command line", sh(`cat /proc/1/cmdline | tr '\0' ' '; echo; exit 7`), nil, 7, `/sbin/docker-init -- sh -c cat .*\n`},
 		{"read-only", sh(`touch /sbin/docker-init 2>&1; grep -c "/sbin/docker-init .* ro," /proc/mounts`), nil, 0, `touch: .*(Read-only|read-only).*\n1\n`},
@@ -43,7 +43,8 @@ func TestInit(t *testing.T) {
 		}, nil, 0, `1000\nUid:\s+1000\s.*\n`},
 		{"little memory", sh("echo well"), func(h *container.HostConfig) { h.Memory = 6 << 20 }, 0, `well\n`},
 		{"few processes", sh("echo well; true | true"), func(h *container.HostConfig) { n := int64(20); h.PidsLimit = &n }, 0, `well\n`},
-		{"limits and signals as without", sh(`ulimit -n; grep -E "SigIgn|SigBlk" /proc/self/status`), nil, 0, `1024\nSigBlk:\s0+\nSigIgn:\s[08]+4\n`}, // SIGQUIT, by the shell; what is above is ignored by whoever runs the tests
+		// The shell ignores SIGQUIT. Higher ignored signals are inherited from the test runner.
+		{"limits and signals as without", sh(`ulimit -n; grep -E "SigIgn|SigBlk" /proc/self/status`), nil, 0, `1024\nSigBlk:\s0+\nSigIgn:\s[08]+4\n`},
 		{"ended by a signal", sh("kill -9 $$"), nil, 137, ``},
 		{"no such command", &container.Config{Cmd: []string{"nothing"}}, nil, 127, `\[FATAL docker-init\] exec nothing failed: no such file or directory\n`},
 		{"no such file", &container.Config{Cmd: []string{"/nothing"}}, nil, 127, `\[FATAL docker-init\] exec /nothing failed: no such file or directory\n`},
@@ -72,7 +73,7 @@ func TestInit(t *testing.T) {
 	}
 }
 
-// processStates are the states and names of a container's processes, as "S sleep".
+// processStates returns the state and name of each process in a container, such as "S sleep".
 func processStates(t *testing.T, id string) []string {
 	t.Helper()
 	var all []string
@@ -159,7 +160,7 @@ func TestInitPassesSignalsOn(t *testing.T) {
 		}
 	}
 	ended(t, id, 3)
-	// Without a handler of its own a command would, as the first process, not end by the signal.
+	// As PID 1, a command without a handler would ignore the signal.
 	id = run(t, "sleep", "1000")
 	if !poll(10*time.Second, func() bool { return slices.Contains(processStates(t, id), "S sleep") }) {
 		t.Fatalf("processes %q", processStates(t, id))
@@ -168,7 +169,7 @@ func TestInitPassesSignalsOn(t *testing.T) {
 	ended(t, id, 143)
 }
 
-// On a terminal the command has the foreground: what is typed reaches it, and Ctrl-C reaches it once.
+// On a terminal the command is in the foreground: it receives input, and Ctrl-C exactly once.
 func TestInitOnATerminal(t *testing.T) {
 	fx := sharedFixture(t)
 	spec := withInit(&container.Config{Tty: true, OpenStdin: true,

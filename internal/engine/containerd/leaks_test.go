@@ -15,8 +15,7 @@ import (
 	"github.com/containerd/containerd/v2/core/snapshots"
 )
 
-// checkLeaks compares what the engine holds of the host now with what it holds when the test has cleaned up. It is
-// for a test's beginning.
+// checkLeaks fails the test if the engine holds more host resources after its cleanup than now. Call it first.
 func (fx *fixture) checkLeaks(t *testing.T) {
 	t.Helper()
 	before := fx.countResources(t)
@@ -38,7 +37,7 @@ func (fx *fixture) checkLeaks(t *testing.T) {
 	})
 }
 
-// countResources counts what belongs to the lab's engine.
+// countResources counts the host resources of the fixture's engine.
 func (fx *fixture) countResources(t *testing.T) map[string]int {
 	t.Helper()
 	n := map[string]int{"containers": len(fx.engine.ledger.All()), "goroutines": runtime.NumGoroutine()}
@@ -61,7 +60,7 @@ func (fx *fixture) countResources(t *testing.T) map[string]int {
 
 	_ = filepath.WalkDir(filepath.Join(fx.dir, "st"), func(_ string, d fs.DirEntry, err error) error {
 		if err != nil {
-			return nil // gone meanwhile
+			return nil // removed meanwhile
 		}
 
 		switch d.Type() {
@@ -82,7 +81,7 @@ func (fx *fixture) countResources(t *testing.T) map[string]int {
 	return n
 }
 
-// processes are those of the lab's containers and shims whose command line has the word.
+// processes returns the fixture's container and shim processes whose command line contains word.
 func (fx *fixture) processes(word string) (pids []int) {
 	procs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, p := range procs {

@@ -32,6 +32,7 @@ func (e *Engine) Unpause(ctx context.Context, name string) error {
 	})
 }
 
+// changePauseState pauses or unpauses a container. transition computes the new record; apply changes the task.
 func (e *Engine) changePauseState(
 	ctx context.Context,
 	name, verb string,
@@ -83,7 +84,7 @@ func (e *Engine) Rename(ctx context.Context, name, newName string) error {
 		return err
 	}
 
-	_, err = e.attachNetwork(ctx, updated) // others find it by its new name
+	_, err = e.attachNetwork(ctx, updated) // updates its DNS name
 	return err
 }
 
@@ -122,7 +123,7 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 			return nil, err
 		}
 
-		want.Devices = nil // they are not changed
+		want.Devices = nil // leave device access unchanged
 		res, err := typeurl.MarshalAny(want)
 		if err != nil {
 			return nil, err
@@ -133,7 +134,7 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 			Resources:   &anypb.Any{TypeUrl: res.GetTypeUrl(), Value: res.GetValue()},
 		})
 		err = errgrpc.ToNative(err)
-		if err != nil && !e.hasExited(c) { // it has them when it starts again
+		if err != nil && !e.hasExited(c) { // an exited container gets the limits at its next start
 			return nil, ledger.Errorf(errdefs.ErrInternal, "Cannot update container %s: %s", c.ID, err)
 		}
 	}
@@ -166,7 +167,7 @@ func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (contai
 			r.SpaceReclaimed += uint64(rw)
 		case ctx.Err() != nil:
 			return r, context.Cause(ctx)
-		case !errdefs.IsNotFound(err) && !errdefs.IsConflict(err): // else it went, or was started, meanwhile
+		case !errdefs.IsNotFound(err) && !errdefs.IsConflict(err): // otherwise it was removed or started meanwhile
 			e.cfg.Log.Warn("cannot remove a container that is not used", "container", c.ID, "error", err)
 		}
 	}

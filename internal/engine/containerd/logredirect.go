@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/grpclog"
 )
 
-// RedirectLogs sends what containerd's own code logs, at warning level and above, to l, and silences gRPC. containerd
-// logs through a global of the process, so this is for a program's main to call once, before Open.
+// RedirectLogs sends containerd's warnings and errors to l and silences gRPC. Both use global loggers, so call it
+// once per process, before Open.
 func RedirectLogs(l *slog.Logger) {
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	logger := log.L.Logger
@@ -22,8 +22,8 @@ func RedirectLogs(l *slog.Logger) {
 	logger.AddHook(slogHook{l.With("component", "containerd")})
 }
 
-// harmlessWarnings is what containerd warns of although all is well: with every removed container, at every start and stop; and BuildKit with
-// every build.
+// harmlessWarnings returns messages that containerd and BuildKit log in normal operation: at startup and shutdown,
+// and for every removed container or build.
 func harmlessWarnings() []string {
 	return []string{
 		"copy shim log",
@@ -41,7 +41,7 @@ func harmlessWarnings() []string {
 	}
 }
 
-// slogHook is a hook of logrus that passes entries on.
+// slogHook is a logrus hook that forwards entries to slog.
 type slogHook struct{ logger *slog.Logger }
 
 func (slogHook) Levels() []logrus.Level { return logrus.AllLevels }

@@ -23,7 +23,7 @@ func logConfig(driver string, opts ...string) container.HostConfig {
 	return container.HostConfig{LogConfig: c}
 }
 
-// A container's log is turned over, and compressed, and a follower misses nothing that a turn took away.
+// A follower misses no line while the log is rotated and compressed.
 func TestLogRotation(t *testing.T) {
 	fx := sharedFixture(t)
 	for name, h := range map[string]container.HostConfig{
@@ -92,8 +92,7 @@ func TestLogRotation(t *testing.T) {
 	}
 }
 
-// A line may be as long as a container likes, and what it writes need not be text, which json-file is: as with Docker, a byte
-// that is none is replaced.
+// Lines may have any length. As in Docker, invalid UTF-8 is replaced.
 func TestLogOfAnyBytes(t *testing.T) {
 	fx := sharedFixture(t)
 	h := logConfig("json-file")
@@ -117,7 +116,7 @@ func TestLogOfAnyBytes(t *testing.T) {
 	}
 }
 
-// What the options of the log say about each line, and where there is no log.
+// TestLogOptions checks line attributes, and LogPath and reading for each driver.
 func TestLogOptions(t *testing.T) {
 	fx := sharedFixture(t)
 	c := &container.Config{

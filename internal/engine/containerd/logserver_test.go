@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// logServer is a syslog server at a socket. next gives the text of the next line, "" if none comes within the time.
+// logServer starts a syslog server on a Unix socket. next returns the next line's text, or "" on timeout.
 func logServer(t *testing.T, socket string) (next func(time.Duration) string) {
 	t.Helper()
 	ln, err := net.Listen("unix", socket)
@@ -48,7 +48,7 @@ func logServer(t *testing.T, socket string) (next func(time.Duration) string) {
 	}
 }
 
-// Lines go to a log server in order and once, whatever the server does, and whoever runs the container notices nothing.
+// Lines reach a log server in order and exactly once despite an outage, which the container does not notice.
 func TestLogServer(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
@@ -73,7 +73,7 @@ func TestLogServer(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 	}
-	run(id) // with no server there
+	run(id) // the server is still down
 	if got := strings.Count(fx.readLog(t, id), "line "); got != 400 {
 		t.Errorf("%d lines can be read here; want 400", got)
 	}
@@ -97,7 +97,7 @@ func TestLogServer(t *testing.T) {
 		t.Error("the sending of a container that has ended goes on")
 	}
 
-	// Another run, and as another daemon would begin: nothing comes twice.
+	// Neither a second run nor a daemon restart resends old lines.
 	run(id)
 	expect(0, 400)
 	c, err := fx.engine.ledger.Find(id)
@@ -107,7 +107,7 @@ func TestLogServer(t *testing.T) {
 
 	fx.engine.shipper.Start(fx.engine.runCtx, c)
 
-	// What a container writes last arrives although it is removed at its end.
+	// The last lines of an auto-removed container still arrive.
 	short := fx.create(t, engine.Spec{
 		Name:   "short",
 		Config: &container.Config{Cmd: count(1000, 1100)},
@@ -132,7 +132,7 @@ func TestLogServer(t *testing.T) {
 	}
 }
 
-// A container whose log server is away for good can be removed, and one whose log is not to be read here is not.
+// An unreachable log server does not block removal, and cache-disabled prevents reading the log.
 func TestLogServerAway(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)

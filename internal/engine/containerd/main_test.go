@@ -37,20 +37,20 @@ import (
 	netfake "shoal.dev/shoal/internal/network/fake"
 )
 
-// cgroupParent is where the containers of an engine in dir are; cleanUp removes it.
+// cgroupParent returns the parent cgroup for the engine in dir. cleanUp removes it.
 func cgroupParent(dir string) string { return "/" + filepath.Base(dir) }
 
-// fixture is what the tests of this package share: containerd's registry and configuration belong to the process, so there
-// is one engine in it.
+// fixture is the engine and registry that the tests share. There is one per process, because containerd's plugin
+// registry and configuration are global.
 type fixture struct {
 	dir        string
 	engine     *Engine
 	registry   string // host:port
 	once       sync.Once
-	skipReason string // why there is none
-	startErr   error  // likewise
+	skipReason string
+	startErr   error
 	stop       func()
-	hostNS     string // the namespace of the host's network, as a link
+	hostNS     string // target of /proc/self/ns/net at startup
 }
 
 var shared fixture
@@ -71,7 +71,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 
-	// Later the main thread, whose namespace that path shows, may be in one that a test makes.
+	// Read this now: a test may later move the main thread to another netns.
 	shared.hostNS, _ = os.Readlink("/proc/self/ns/net")
 	code := m.Run()
 	if shared.stop != nil {
@@ -81,7 +81,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// skipReason says why real containers cannot run here.
+// skipReason returns why real containers cannot run here, or "".
 func skipReason() string {
 	if os.Getuid() != 0 {
 		return "containers need root"
@@ -96,7 +96,7 @@ func skipReason() string {
 	return ""
 }
 
-// sharedFixture gives the lab, which the first test that asks for it starts.
+// sharedFixture returns the fixture and starts it on first use.
 func sharedFixture(t testing.TB) *fixture {
 	t.Helper()
 	if testing.Short() {
@@ -134,7 +134,8 @@ func testConfig(dir string) Config {
 	}
 }
 
-// start builds the shim, starts an engine and a registry, and gives both an image. stop undoes it all, also half of it.
+// start builds the shim and shoal-init, starts an engine and a registry, and loads busybox:test. stop is valid even
+// after an error.
 func (fx *fixture) start() (stop func(), err error) {
 	var undo []func()
 	stop = func() {
@@ -188,7 +189,7 @@ func (fx *fixture) start() (stop func(), err error) {
 	return stop, nil
 }
 
-// killAndUnmount ends every process and removes every mount that belongs to dir.
+// killAndUnmount kills all processes and removes all mounts of the engine in dir.
 func killAndUnmount(dir string) {
 	pids := func() (list []int) {
 		procs, _ := filepath.Glob("/proc/[0-9]*")
@@ -220,7 +221,7 @@ func killAndUnmount(dir string) {
 	}
 }
 
-// cleanUp ends every process and removes every mount, cgroup and file that belongs to dir.
+// cleanUp removes all processes, mounts, cgroups and files of the engine in dir.
 func cleanUp(dir string) {
 	killAndUnmount(dir)
 	for _, pattern := range []string{"/sys/fs/cgroup/*" + cgroupParent(dir), "/sys/fs/cgroup" + cgroupParent(dir)} {
@@ -238,7 +239,7 @@ func cleanUp(dir string) {
 	}
 }
 
-// poll asks until the answer is yes; false if it is still no at the end.
+// poll reports whether done returns true within limit.
 func poll(limit time.Duration, done func() bool) bool {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -255,7 +256,7 @@ func poll(limit time.Duration, done func() bool) bool {
 	return true
 }
 
-// testNet makes empty network namespaces and has everything else in memory; it stands for the network.
+// testNet is a fake network whose sandboxes have real but empty network namespaces.
 type testNet struct {
 	netfake.Network
 	dir   string
@@ -292,7 +293,7 @@ func (n *testNet) Attach(ctx context.Context, id string, a engine.Attachment) (e
 
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread, and its namespace, end with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread is discarded
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			done <- err
 			return
@@ -421,7 +422,7 @@ func dockerArchive(ref string, img v1.Image) io.Reader {
 	return r
 }
 
-// push puts an image into the lab's registry under a repository and tag and returns its familiar name.
+// push uploads an image to the fixture's registry and returns its reference.
 func (fx *fixture) push(t *testing.T, repo string, img v1.Image) string {
 	t.Helper()
 	ref, err := name.ParseReference(fx.registry+"/"+repo, name.Insecure)
@@ -436,11 +437,11 @@ func (fx *fixture) push(t *testing.T, repo string, img v1.Image) string {
 	return fx.registry + "/" + repo
 }
 
-// script is the shell's form of the suite's steps.
+// script translates the steps of package enginetest into a shell command.
 func script(steps ...string) []string {
 	var b strings.Builder
 	if slices.Contains(steps, "sleep") && !slices.Contains(steps, "stubborn") {
-		// The first process of a PID namespace has no default actions: it ends by a signal only if it says so.
+		// PID 1 ignores signals for which it has no handler.
 		b.WriteString("for s in 1:HUP 2:INT 10:USR1 15:TERM; do trap \"exit $((128 + ${s%:*}))\" ${s#*:}; done\n")
 	}
 

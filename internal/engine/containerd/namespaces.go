@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// inheritHostname gives a container the name, and the files about names, of the one whose network it joins.
+// inheritHostname gives c the host and domain name of its network donor, the container whose netns it joins.
 func (e *Engine) inheritHostname(c *ledger.Container) error {
 	donor, err := e.ledger.NetworkDonor(c)
 	if err != nil {
@@ -25,7 +25,8 @@ func (e *Engine) inheritHostname(c *ledger.Container) error {
 	return nil
 }
 
-// etcDir is where the container's /etc/hostname, /etc/hosts and /etc/resolv.conf are.
+// etcDir returns the directory with c's hostname, hosts and resolv.conf. A container that joins another's network
+// shares that one's files.
 func (e *Engine) etcDir(c *ledger.Container) string {
 	if m := c.HostConfig.NetworkMode; m.IsContainer() {
 		if donor, err := e.ledger.Find(m.ConnectedContainer()); err == nil {
@@ -35,10 +36,10 @@ func (e *Engine) etcDir(c *ledger.Container) string {
 	return c.Dir
 }
 
-// shmDir is where a container's shared memory is mounted on the host, if others may join it.
+// shmDir returns the host mountpoint of a shareable container's /dev/shm.
 func (e *Engine) shmDir(id string) string { return filepath.Join(e.cfg.State, "shm", id) }
 
-// shmSource is what a container's /dev/shm is a mount of; "" if it has one for itself.
+// shmSource returns the host directory to bind at c's /dev/shm, or "" if c shares none.
 func (e *Engine) shmSource(c *ledger.Container) (string, error) {
 	m := c.HostConfig.IpcMode
 	switch {
@@ -58,12 +59,12 @@ func (e *Engine) shmSource(c *ledger.Container) (string, error) {
 	return "", nil
 }
 
-// mountShm mounts the shared memory of a container that others may join.
+// mountShm mounts the /dev/shm of a container with --ipc shareable on the host.
 func (e *Engine) mountShm(c *ledger.Container) error {
 	if !c.HostConfig.IpcMode.IsShareable() {
 		return nil
 	}
-	if err := e.unmountShm(c.ID); err != nil { // a daemon that died left it
+	if err := e.unmountShm(c.ID); err != nil { // left over if the daemon crashed
 		return err
 	}
 
@@ -80,7 +81,7 @@ func (e *Engine) mountShm(c *ledger.Container) error {
 	return nil
 }
 
-// unmountShm lets go of a container's shared memory; those who joined it keep it until they end.
+// unmountShm unmounts a container's shmDir. Containers that joined it keep their mounts until they exit.
 func (e *Engine) unmountShm(id string) error {
 	dir := e.shmDir(id)
 	err := unix.Unmount(dir, unix.MNT_DETACH)
@@ -102,7 +103,7 @@ func (e *Engine) releaseShm(c *ledger.Container) {
 	}
 }
 
-// removeOrphanedShm unmounts the shared memory of containers that do not run.
+// removeOrphanedShm unmounts the shared memory of containers that are not running.
 func (e *Engine) removeOrphanedShm() error {
 	list, err := os.ReadDir(filepath.Join(e.cfg.State, "shm"))
 	if errors.Is(err, fs.ErrNotExist) {

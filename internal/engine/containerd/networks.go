@@ -71,7 +71,8 @@ func (e *Engine) Disconnect(ctx context.Context, ref, name string, force bool) e
 	return e.ledger.Disconnect(ctx, e.findNetwork, ref, name, force, e.networkUpdater(ctx))
 }
 
-// networkUpdater makes the same container with other networks; see ledger.Ledger.Connect. What fails half way is undone.
+// networkUpdater returns the callback with which [ledger.Ledger.Connect] and Disconnect apply a change of networks.
+// On failure it restores the old attachments.
 func (e *Engine) networkUpdater(ctx context.Context) func(c, updated *ledger.Container) (*ledger.Container, error) {
 	ctx = e.withNamespace(ctx)
 	attach := func(c *ledger.Container) (engine.Sandbox, error) {

@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/network/overlay"
 )
 
-// useRealNetwork gives the engine, for the time of the test, the network of a host: a real one, in a namespace of its own.
+// useRealNetwork gives the engine a real network, in a separate netns, for the rest of the test.
 func (fx *fixture) useRealNetwork(t *testing.T) {
 	t.Helper()
 	if _, err := exec.LookPath("nft"); err != nil {
@@ -58,7 +58,7 @@ func (fx *fixture) useRealNetwork(t *testing.T) {
 	})
 }
 
-// TestHostNetworks is containers that find and reach each other by name, with the real network beneath them.
+// On a real network, containers resolve and reach each other by name.
 func TestHostNetworks(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.useRealNetwork(t)
@@ -152,7 +152,7 @@ func TestHostNetworks(t *testing.T) {
 	eventually("after a restart", fetch("db")+" | wc -c", "0 13")
 	expect("one interface", execIn("client", "ls /sys/class/net"), "0 eth0\nlo")
 
-	// A name server of the container's own, and a fixed address.
+	// Fixed IP and MAC addresses.
 	fixed := netip.MustParseAddr("172.19.0.99")
 	if i, err := fx.engine.cfg.Sandboxes.FindNetwork("back"); err == nil {
 		fixed = netip.AddrFrom4([4]byte{172, i.IPAM.Config[0].Subnet.Addr().As4()[1], 0, 99})
@@ -163,7 +163,7 @@ func TestHostNetworks(t *testing.T) {
 		MacAddress: network.HardwareAddr(net.HardwareAddr{2, 0, 0, 0, 0, 7}),
 	}}, "exec sleep 1000")
 	expect("address", execIn("fixed", "ip -o addr show eth0 | grep -c '"+fixed.String()+"/16'; cat /sys/class/net/eth0/address"), "0 1\n02:00:00:00:00:07")
-	// Links, on the network without a name server.
+	// Links on the default bridge, which has no DNS server.
 	start("store", "bridge", nil, serve)
 	app := fx.create(t, engine.Spec{
 		Name:       "app",
@@ -184,7 +184,8 @@ func TestHostNetworks(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := os.WriteFile(filepath.Join(fx.engine.cfg.containerDir(app), "hosts"), []byte("192.0.2.1 db\n"), 0o644); err != nil { // as if its address had been another
+	// Pretend that store had another address.
+	if err := os.WriteFile(filepath.Join(fx.engine.cfg.containerDir(app), "hosts"), []byte("192.0.2.1 db\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 

@@ -63,8 +63,8 @@ func (e *Engine) loadOptions(c *ledger.Container) (*containerOptions, error) {
 	return opts, nil
 }
 
-// validateSettings refuses what Docker refuses and what is not there yet. Every setting that means something is looked at here
-// or made so in spec.go; limits have their own place.
+// validateSettings rejects settings that Docker rejects or Shoal does not implement. It covers the settings that are
+// used as they are; parseOptions and [ocispec.Host.FitResources] check the rest.
 func (e *Engine) validateSettings(c *container.Config, h *container.HostConfig) error {
 	if err := ledger.CheckOptions(c, h); err != nil {
 		return err
@@ -96,7 +96,7 @@ func notImplemented(what string) error {
 	return ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: %s", what)
 }
 
-// validateProcess refuses values that Docker refuses.
+// validateProcess checks the working directory, environment and stop signal as Docker does.
 func validateProcess(c *container.Config) error {
 	invalid := func(format string, args ...any) error {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)

@@ -19,13 +19,13 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// noChmod is a seccomp profile that allows all but changes of modes, the latter only of containers without CAP_SYS_TIME.
+// noChmod is a seccomp profile that denies only chmod, and only to containers without CAP_SYS_TIME.
 const noChmod = `{"defaultAction":"SCMP_ACT_ALLOW","archMap":[{"architecture":"SCMP_ARCH_X86_64","subArchitectures":["SCMP_ARCH_X86"]},
 {"architecture":"SCMP_ARCH_AARCH64","subArchitectures":["SCMP_ARCH_ARM"]}],
 "syscalls":[{"names":["chmod","fchmod","fchmodat"],"action":"SCMP_ACT_ERRNO","errnoRet":13,"excludes":{"caps":["CAP_SYS_TIME"]}},
 {"names":["sync"],"action":"SCMP_ACT_ERRNO","includes":{"arches":["amiga"]}}]}`
 
-// Options of docker run that are seen from inside.
+// TestOptions checks the effect of `docker run` options from inside the container.
 func TestOptions(t *testing.T) {
 	fx := sharedFixture(t)
 	run := func(t *testing.T, sh string, c container.Config, h container.HostConfig) string {
@@ -230,7 +230,7 @@ func TestOptions(t *testing.T) {
 
 	for _, x := range tests {
 		if strings.Contains(x.sh, "/sys/fs/cgroup/") && cgroups.Mode() == cgroups.Unified {
-			continue // other files
+			continue // the case reads cgroup v1 files
 		}
 
 		t.Run(x.name, func(t *testing.T) {
@@ -244,7 +244,7 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// What only this host refuses, at the creation or the start.
+// TestBadHostOptions checks the options that only the real engine rejects, at create or at start.
 func TestBadHostOptions(t *testing.T) {
 	fx := sharedFixture(t)
 	swappiness := int64(101)
@@ -361,7 +361,7 @@ func TestBadHostOptions(t *testing.T) {
 	}
 }
 
-// A container that joins others' namespaces is in them.
+// A container can join another's IPC, network and PID namespaces.
 func TestJoin(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)

@@ -30,7 +30,7 @@ import (
 // foreignArch is an architecture that this machine does not have.
 const foreignArch = "riscv64"
 
-// pushIndex puts an image for this machine and for a strange one into the lab's registry.
+// pushIndex uploads an index for the host's architecture and foreignArch to the fixture's registry.
 func (fx *fixture) pushIndex(t *testing.T, repo string) (ref string, index v1.ImageIndex) {
 	t.Helper()
 	index = mutate.IndexMediaType(empty.Index, ggcr.OCIImageIndex)
@@ -70,7 +70,7 @@ func (fx *fixture) pushIndex(t *testing.T, repo string) (ref string, index v1.Im
 	return ref, index
 }
 
-// What is said of an image of which only another architecture is here, and of both.
+// TestPlatforms uses a multi-platform image, first with only the foreign platform pulled and then with both.
 func TestPlatforms(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx := t.Context()
@@ -136,7 +136,7 @@ func TestPlatforms(t *testing.T) {
 		}
 	}
 
-	// Of an index that is not complete, the manifest goes.
+	// Pushing an incomplete index pushes only the available manifest.
 	copied := fx.registry + "/many/copies:1"
 	if err := fx.engine.TagImage(ctx, ref, copied); err != nil {
 		t.Fatal(err)
@@ -167,7 +167,7 @@ func TestPlatforms(t *testing.T) {
 		t.Errorf("save --platform: %v", err)
 	}
 
-	// Both are here: all of it goes.
+	// With both platforms available, the whole index is pushed.
 	if err := fx.engine.Pull(ctx, ref, engine.PullOptions{}, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -200,7 +200,7 @@ func TestPlatforms(t *testing.T) {
 	}
 }
 
-// What we save is an OCI layout and what `docker load` reads, and loading it gives back the names and the digests.
+// A saved archive is both an OCI layout and a Docker archive. Loading it restores names and digests.
 func TestSaveAndLoad(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx := t.Context()
@@ -262,7 +262,7 @@ func TestSaveAndLoad(t *testing.T) {
 		t.Errorf("oci-layout %s", files["oci-layout"])
 	}
 
-	for _, r := range refs { // as go-containerregistry reads manifest.json, by the tag
+	for _, r := range refs { // go-containerregistry looks the tag up in manifest.json
 		tag, err := name.NewTag(r, name.Insecure)
 		if err != nil {
 			t.Fatal(err)
@@ -289,7 +289,7 @@ func TestSaveAndLoad(t *testing.T) {
 		t.Errorf("loaded %q, %v; want %q", names, err, refs)
 	}
 
-	// Two indexes with no platform in common: each keeps what it has, and there is no one platform for manifest.json.
+	// Two indexes with no available platform in common are both saved, but without manifest.json.
 	here, _ := fx.pushIndex(t, "saved/here:3")
 	if err := fx.engine.Pull(ctx, here, engine.PullOptions{}, nil); err != nil {
 		t.Fatal(err)

@@ -24,7 +24,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// recordExtension is the key and the type of what we add to containerd's record of a container: a ledger.Container in JSON.
+// recordExtension is the key and type URL under which containerd's record holds a [ledger.Container] as JSON.
 const recordExtension = "dev.shoal.container.v1"
 
 func encodeRecord(c *ledger.Container) (map[string]typeurl.Any, error) {
@@ -35,7 +35,7 @@ func encodeRecord(c *ledger.Container) (map[string]typeurl.Any, error) {
 	return map[string]typeurl.Any{recordExtension: &anypb.Any{TypeUrl: recordExtension, Value: b}}, nil
 }
 
-// createRecord makes the durable record of a new container.
+// createRecord stores the record of a new container.
 func (e *Engine) createRecord(ctx context.Context, c *ledger.Container, image, runtimePath string) error {
 	ext, err := encodeRecord(c)
 	if err != nil {
@@ -51,7 +51,7 @@ func (e *Engine) createRecord(ctx context.Context, c *ledger.Container, image, r
 		return err
 	}
 
-	spec, err := typeurl.MarshalAny(&specs.Spec{}) // a record needs one; the real one is made at each start
+	spec, err := typeurl.MarshalAny(&specs.Spec{}) // containerd requires a spec; each start saves the real one
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (e *Engine) createRecord(ctx context.Context, c *ledger.Container, image, r
 	return err
 }
 
-// saveRecord writes what has changed of a container; spec may be nil. The runtime is that of this daemon's configuration.
+// saveRecord updates a container's record and, unless spec is nil, its OCI spec.
 func (e *Engine) saveRecord(ctx context.Context, c *ledger.Container, spec *specs.Spec) error {
 	ext, err := encodeRecord(c)
 	if err != nil {
@@ -91,7 +91,8 @@ func (e *Engine) saveRecord(ctx context.Context, c *ledger.Container, spec *spec
 	return err
 }
 
-// loadContainers reads all containers into the ledger, with what happened to them while no daemon looked.
+// loadContainers loads all records into the ledger, applies what happened while the daemon was down and removes
+// leftovers.
 func (e *Engine) loadContainers(ctx context.Context) error {
 	list, err := e.containers.List(ctx)
 	if err != nil {
@@ -119,7 +120,7 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 		known[c.ID] = true
 		e.ledger.Add(&c, "")
 		e.volumes.Hold(c.ID, c.Mounts, c.Running())
-		if !c.Running() && e.usesSandbox(&c) { // a crash may have come between its end and this
+		if !c.Running() && e.usesSandbox(&c) { // the daemon may have crashed between the exit and the detach
 			if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
 				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", err)
 			}
@@ -141,7 +142,7 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 	return errors.Join(e.removeOrphanedDirs(known), e.removeOrphanedSecrets(known))
 }
 
-// runningTasks returns the first processes of the containers that have a live shim and a process.
+// runningTasks returns the main processes of running and paused containers, by container ID.
 func (e *Engine) runningTasks(ctx context.Context) (map[string]*tasktypes.Process, error) {
 	r, err := e.tasks.List(ctx, &tasks.ListTasksRequest{})
 	if err != nil {
@@ -158,7 +159,8 @@ func (e *Engine) runningTasks(ctx context.Context) (map[string]*tasktypes.Proces
 	return found, nil
 }
 
-// reconcileRecord brings the record of a container that ran when it was written up to date.
+// reconcileRecord updates a container that is recorded as running to its actual state. task is nil if it has no live
+// process.
 func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task *tasktypes.Process) {
 	exit, err := shimdata.ReadExit(e.exitPath(c.ID))
 	switch {
@@ -182,12 +184,12 @@ func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task 
 		}
 
 		e.ledger.Put(&updated)
-	default: // the machine, or the shim, went down with it
+	default: // the host rebooted or the shim died
 		e.recordExit(ctx, c, shimdata.Exit{Code: exitUnknown, At: time.Now()})
 	}
 }
 
-// removeOrphanedDirs removes the folders of containers that were never finished or never finished being removed.
+// removeOrphanedDirs removes container directories left by an interrupted create or remove.
 func (e *Engine) removeOrphanedDirs(known map[string]bool) error {
 	dir := filepath.Join(e.cfg.Root, "containers")
 	list, err := os.ReadDir(dir)

@@ -11,14 +11,15 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// maxConcurrentResumes is how many containers start at the same time when the daemon does.
+// maxConcurrentResumes limits parallel container starts at daemon startup.
 const maxConcurrentResumes = 4
 
-// resumeContainers starts what the daemon is to start with, and removes what was to go when it ended while no daemon looked.
+// resumeContainers applies restart policies at daemon startup, and removes --rm containers that exited while the
+// daemon was down.
 func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
 	slots := make(chan struct{}, maxConcurrentResumes)
 	all := e.ledger.All()
-	started := map[string]chan struct{}{} // closed when a container has been started, or could not be
+	started := map[string]chan struct{}{} // closed after a container's start attempt
 	for _, c := range all {
 		if c.StartsWithDaemon() {
 			started[c.ID] = make(chan struct{})
@@ -33,7 +34,7 @@ func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
 			g.Go(func() error {
 				defer close(started[c.ID])
 
-				for _, id := range ledger.Donors(c) { // first those whose namespaces it joins
+				for _, id := range ledger.Donors(c) { // wait for the containers whose namespaces c joins
 					if donorStarted := started[id]; donorStarted != nil && id != c.ID {
 						select {
 						case <-donorStarted:
@@ -58,8 +59,8 @@ func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
 	}
 }
 
-// restartByPolicy starts a container that its policy restarts, after its delay, unless a user was quicker. For any other it
-// does nothing.
+// restartByPolicy restarts an exited container after its backoff, if its restart policy calls for that and no user
+// has started or stopped it meanwhile.
 func (e *Engine) restartByPolicy(ctx context.Context, id string) {
 	planned, err := e.ledger.Find(id)
 	if err != nil || !planned.Again(planned) {

@@ -19,13 +19,13 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// restartPolicies are containers by name, with their restart policies.
+// restartPolicies returns the restart policy of each test container, by name.
 func restartPolicies() map[string]string {
 	return map[string]string{"always": "always", "halted-always": "always", "unless": "unless-stopped",
 		"halted-unless": "unless-stopped", "failing": "on-failure", "plain": "no"}
 }
 
-// runPolicyDaemon is a daemon with containers of every restart policy, two of which a user stopped.
+// runPolicyDaemon is the daemon of TestPolicies. It creates the containers and stops the two "halted" ones.
 func runPolicyDaemon(mode string) {
 	ctx := context.Background()
 	e := must(Open(ctx, testConfig(os.Getenv("SHOAL_ENGINE_TEST_DIR"))))
@@ -77,8 +77,7 @@ func runPolicyDaemon(mode string) {
 	<-ctx.Done()
 }
 
-// TestPolicies kills the daemon, lets containers die meanwhile, and then "reboots": nothing runs and nothing is left
-// of what a reboot takes.
+// TestPolicies checks restart policies after the daemon and its containers are killed, and after a simulated reboot.
 func TestPolicies(t *testing.T) {
 	fx := sharedFixture(t)
 	dir, err := os.MkdirTemp("/tmp", "shoalt-p-")

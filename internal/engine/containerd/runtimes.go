@@ -15,7 +15,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// runtimePath is the path of the OCI runtime of that name, which is one of Docker's for runc or one of the configuration's.
+// runtimePath returns the executable of the named OCI runtime: an entry of c.Runtimes or one of Docker's names for
+// runc.
 func (c *Config) runtimePath(runtime string) (path string, err error) {
 	switch argv := c.Runtimes[runtime]; {
 	case len(argv) == 1:
@@ -29,10 +30,10 @@ func (c *Config) runtimePath(runtime string) (path string, err error) {
 	return "", ledger.Errorf(errdefs.ErrInvalidArgument, "unknown or invalid runtime name: %s", runtime)
 }
 
-// wrapperPath is the script of a runtime with arguments: the shim knows programs only.
+// wrapperPath returns the wrapper script of a runtime with arguments. The shim accepts only an executable.
 func (c *Config) wrapperPath(runtime string) string { return filepath.Join(c.State, "rt", runtime) }
 
-// checkRuntimes refuses a default that there is not, and names that are no file's.
+// checkRuntimes rejects runtimes without a path, names that are not valid file names, and an unknown default.
 func (c *Config) checkRuntimes() error {
 	for name, argv := range c.Runtimes {
 		if len(argv) == 0 || argv[0] == "" {
@@ -50,7 +51,7 @@ func (c *Config) checkRuntimes() error {
 	return nil
 }
 
-// writeWrappers makes the scripts anew.
+// writeWrappers recreates the wrapper scripts of all runtimes with arguments.
 func (c *Config) writeWrappers() error {
 	dir := filepath.Dir(c.wrapperPath("x"))
 	if err := os.RemoveAll(dir); err != nil {
@@ -78,7 +79,7 @@ func (c *Config) writeWrappers() error {
 	return nil
 }
 
-// applyDefaults fills in what the daemon's configuration gives containers that do not say. h is the caller's own.
+// applyDefaults fills the unset fields of h with the daemon's defaults.
 func (c *Config) applyDefaults(h *container.HostConfig) {
 	if h.Runtime == "" {
 		h.Runtime = c.DefaultRuntime
@@ -131,7 +132,7 @@ func (c *Config) applyDefaults(h *container.HostConfig) {
 	}
 }
 
-// securityOptName is the name of a security option, which may be followed by "=" or, of old, ":".
+// securityOptName returns the part of a security option before "=" or the legacy ":".
 func securityOptName(o string) string {
 	if i := strings.IndexAny(o, "=:"); i >= 0 {
 		return o[:i]

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// What the daemon's configuration says of runtimes and defaults holds for containers that say nothing else.
+// The daemon's default runtime and settings apply unless a container overrides them.
 func TestDefaults(t *testing.T) {
 	fx := sharedFixture(t)
 	own, err := exec.LookPath("runc")

@@ -30,7 +30,7 @@ func (fx *fixture) buildTestProgram(t *testing.T, name string) string {
 	return dir + ":/" + name + ":ro"
 }
 
-// probe runs testdata/probe in a container with these settings and returns what it says, by name.
+// probe runs testdata/probe in a container with these settings and returns its results by name.
 func (fx *fixture) probe(t *testing.T, h container.HostConfig) map[string]string {
 	t.Helper()
 	h.Binds = append(h.Binds, fx.buildTestProgram(t, "probe"))
@@ -49,7 +49,7 @@ func (fx *fixture) probe(t *testing.T, h container.HostConfig) map[string]string
 	return output
 }
 
-// What Docker's sandbox answers by default: seccomp's EPERM, the devices' EPERM, read-only and masked paths.
+// TestSandbox checks Docker's default confinement: seccomp, device access, and read-only and masked paths.
 func TestSandbox(t *testing.T) {
 	fx := sharedFixture(t)
 	const refused = "EPERM"
@@ -74,7 +74,7 @@ func TestSandbox(t *testing.T) {
 		case strings.HasPrefix(name, "sight of "):
 			want[name] = "nothing"
 		case name == "hard files":
-			want[name] = answer // the daemon's own, at most
+			want[name] = answer // depends on the daemon's limit
 		case name == "iopl":
 			want[name] = refused
 		}
@@ -84,7 +84,7 @@ func TestSandbox(t *testing.T) {
 		t.Errorf("by default (-want +got):\n%s", d)
 	}
 
-	// Without the filter the same calls get elsewhere, so it was the filter that answered.
+	// Without seccomp the same calls get further, which proves that the filter denied them.
 	open := fx.probe(t, container.HostConfig{SecurityOpt: []string{"seccomp=unconfined", "no-new-privileges=true"}})
 	for name, answer := range map[string]string{"clone of a user namespace": "done", "personality without random addresses": "done", "no new privileges": "1",
 		"open of that disk": refused, "open of that memory": refused} {
@@ -101,7 +101,7 @@ func TestSandbox(t *testing.T) {
 
 	// A privileged container is not confined.
 	all := fx.probe(t, container.HostConfig{Privileged: true})
-	for _, name := range []string{"open of that disk", "open of that memory", "open of that log"} { // there need be no such disk
+	for _, name := range []string{"open of that disk", "open of that memory", "open of that log"} { // the device may not exist
 		if all[name] == refused {
 			t.Errorf("privileged, %s: %s", name, all[name])
 		}
@@ -118,11 +118,11 @@ func TestSandbox(t *testing.T) {
 	}
 }
 
-// What a container sees of its own confinement: capabilities, mounts, devices, and nothing of the daemon's.
+// TestSandboxFromInside checks the capabilities, mounts and devices that a container sees.
 func TestSandboxFromInside(t *testing.T) {
 	fx := sharedFixture(t)
-	// The daemon's own score for the kernel's want of memory, -500 as installed, is not its containers'. (A negative one
-	// needs a privilege that the tests may lack.)
+	// Containers must not inherit the daemon's oom_score_adj, which is -500 as installed. The test uses a positive
+	// value, since a negative one needs a privilege it may lack.
 	const score = "/proc/self/oom_score_adj"
 	if err := os.WriteFile(score, []byte("300"), 0); err != nil {
 		t.Fatal(err)
@@ -140,7 +140,7 @@ func TestSandboxFromInside(t *testing.T) {
 	}
 	exists := func(path string) bool { _, err := os.Stat(path); return err == nil }
 	core := ""
-	if exists("/proc/kcore") { // a link to it, if the kernel has one
+	if exists("/proc/kcore") { // /dev/core links to it
 		core = "core\n"
 	}
 
@@ -185,7 +185,7 @@ func TestSandboxFromInside(t *testing.T) {
 		}
 	}
 
-	// Type and flags of every mount that Docker makes.
+	// Check the type and flags of each default mount.
 	got := map[string]string{}
 	for line := range strings.Lines(run("cat /proc/self/mounts", container.HostConfig{})) {
 		f := strings.Fields(line)
@@ -219,13 +219,13 @@ func TestSandboxFromInside(t *testing.T) {
 	for p, m := range maps.Clone(got) {
 		switch {
 		case slices.Contains(fx.engine.host.WithDefaults(&container.HostConfig{}).MaskedPaths, p):
-			if !strings.HasPrefix(m, "tmpfs ro,") && !strings.HasPrefix(m, "tmpfs rw,nosuid") { // a folder is masked by an empty one, a file by null
+			if !strings.HasPrefix(m, "tmpfs ro,") && !strings.HasPrefix(m, "tmpfs rw,nosuid") { // an empty tmpfs, or /dev/null for a file
 				t.Errorf("%s is masked by %s", p, m)
 			}
 
 			delete(got, p)
 		case p == "/sys/fs/cgroup":
-			// Of cgroup v1 this is a tmpfs of the container's own, which runc leaves writable; what is mounted in it is not.
+			// With cgroup v1 this is a private tmpfs that runc leaves writable. The mounts inside it are read-only.
 			if m != "tmpfs rw,nosuid,nodev,noexec,relatime,mode=755" && !strings.HasPrefix(m, "cgroup2 ro,nosuid,nodev,noexec") {
 				t.Errorf("%s: %s", p, m)
 			}

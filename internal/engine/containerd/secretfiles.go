@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// The files that are given for a container (secrets, configs) are in a tmpfs of its own, STATE/f/ID, one a number. The
-// container has a mount of each. Nothing of them is in the container's record but their targets.
+// A container's secrets and configs, both called secrets here, are numbered files in a tmpfs at STATE/f/ID. Each is
+// bind-mounted into the container. The container's record holds only their target paths.
 
 func (e *Engine) secretsRoot() string         { return filepath.Join(e.cfg.State, "f") }
 func (e *Engine) secretsDir(id string) string { return filepath.Join(e.secretsRoot(), id) }
@@ -23,10 +23,10 @@ func (e *Engine) secretPath(id string, i int) string {
 	return filepath.Join(e.secretsDir(id), strconv.Itoa(i))
 }
 
-// fileOverhead is what a tmpfs needs for a file beside its bytes, rounded up to pages: two.
+// fileOverhead is the tmpfs space reserved per file on top of its content: two pages.
 const fileOverhead = 8 << 10
 
-// writeSecrets makes the container's tmpfs and writes the files into it.
+// writeSecrets mounts the container's tmpfs and writes the files into it.
 func (e *Engine) writeSecrets(c *ledger.Container, files []engine.File) error {
 	if len(files) == 0 {
 		return nil
@@ -42,7 +42,7 @@ func (e *Engine) writeSecrets(c *ledger.Container, files []engine.File) error {
 		size += len(f.Data) + fileOverhead
 	}
 
-	// Memory that is swapped out is on a disk: kernels from 6.4 on can keep a tmpfs from it.
+	// noswap keeps secrets off the disk. Kernels before 6.4 reject it.
 	const flags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 	options := fmt.Sprintf("mode=0700,size=%d", size)
 	err := unix.Mount("tmpfs", dir, "tmpfs", flags, options+",noswap")
@@ -72,7 +72,7 @@ func (e *Engine) writeSecrets(c *ledger.Container, files []engine.File) error {
 	return nil
 }
 
-// checkSecrets refuses to start a container whose files are gone.
+// checkSecrets returns an error if any of c's secrets is gone.
 func (e *Engine) checkSecrets(c *ledger.Container) error {
 	for i := range c.Files {
 		if _, err := os.Lstat(e.secretPath(c.ID, i)); err != nil {
@@ -82,8 +82,8 @@ func (e *Engine) checkSecrets(c *ledger.Container) error {
 	return nil
 }
 
-// removeSecrets removes the container's tmpfs. Its files are emptied before: what a mount that is kept elsewhere still holds
-// is no secret any more.
+// removeSecrets removes the container's tmpfs. It truncates the files first, so that a lingering mount elsewhere
+// exposes nothing.
 func (e *Engine) removeSecrets(c *ledger.Container) {
 	if len(c.Files) == 0 {
 		return
@@ -104,7 +104,7 @@ func (e *Engine) wipeSecretsDir(id string) error {
 		err = errors.Join(err, os.Truncate(filepath.Join(dir, f.Name()), 0))
 	}
 
-	// EINVAL: nothing is mounted there.
+	// EINVAL means that nothing is mounted there.
 	if uerr := unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); uerr != nil && !errors.Is(uerr, unix.EINVAL) {
 		return errors.Join(err, fmt.Errorf("unmount %s: %w", dir, uerr))
 	}
@@ -112,7 +112,7 @@ func (e *Engine) wipeSecretsDir(id string) error {
 	return errors.Join(err, os.RemoveAll(dir))
 }
 
-// removeOrphanedSecrets removes the files of containers that are not there any more: a daemon died between the two.
+// removeOrphanedSecrets removes the secrets of unknown containers, which a daemon crash can leave behind.
 func (e *Engine) removeOrphanedSecrets(known map[string]bool) error {
 	list, err := os.ReadDir(e.secretsRoot())
 	if errors.Is(err, fs.ErrNotExist) {

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// grepDisk lists the files below dir that hold the text. What is mounted there is not on the disk and is left out.
+// grepDisk returns the files below dir that contain text. It skips mounted filesystems.
 func grepDisk(t *testing.T, dir, text string) []string {
 	t.Helper()
 	var st, here unix.Stat_t
@@ -25,7 +25,7 @@ func grepDisk(t *testing.T, dir, text string) []string {
 	var found []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
-			return nil // it went meanwhile
+			return nil // removed meanwhile
 		}
 
 		if d.IsDir() {
@@ -56,7 +56,7 @@ func grepDisk(t *testing.T, dir, text string) []string {
 func TestFilesAreInMemoryOnly(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx := t.Context()
-	// The text is put together here, so that no file of this program's source or code holds it.
+	// Build the canary at run time, so that no source file or binary contains it.
 	canary := strings.Join([]string{"canary", "8f21", "b"}, "-")
 	id, _, err := fx.engine.Create(ctx, engine.Spec{
 		Config: &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c",
@@ -114,7 +114,7 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 		t.Errorf("the files are on a file system of type %x, %v", vfs.Type, err)
 	}
 
-	// The container has printed the secret, so its log holds it, and nothing else may.
+	// The container has printed the secret, so only its log may contain it.
 	for _, path := range grepDisk(t, fx.dir, canary) {
 		if !strings.HasPrefix(path, fx.engine.cfg.containerDir(id)) || !strings.Contains(filepath.Base(path), "json.log") {
 			t.Errorf("%s holds the secret", path)
@@ -135,7 +135,7 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 	}
 }
 
-// TestFilesGoWithAStartThatFails: the container stays for its user to look at, and holds no secret.
+// A container that fails to start is kept for inspection, but its secrets are removed.
 func TestFilesGoWithAStartThatFails(t *testing.T) {
 	fx := sharedFixture(t)
 	id, _, err := fx.engine.Create(t.Context(), engine.Spec{
@@ -161,7 +161,7 @@ func TestFilesGoWithAStartThatFails(t *testing.T) {
 	}
 }
 
-// TestOrphanedSecretsAreRemoved leaves files of a container that was never finished, as a daemon that dies does.
+// A daemon crash during Create leaves secrets without a container.
 func TestOrphanedSecretsAreRemoved(t *testing.T) {
 	if skipReason() != "" || testing.Short() {
 		t.Skip("mounting needs root")

@@ -55,7 +55,7 @@ func (e *Engine) cgroupPath(c *ledger.Container) string {
 	return path.Join("/", parent, c.ID)
 }
 
-// layerDirs are the folders of a root file system, the topmost first.
+// layerDirs returns the layer directories of a root filesystem, topmost first.
 func layerDirs(rootfs []mount.Mount) []string {
 	var dirs []string
 	for _, m := range rootfs {

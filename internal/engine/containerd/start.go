@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// startTimeout bounds one start; undoing one gets cleanTimeout more, whatever became of the caller.
+// startTimeout bounds a start. Cleanup after a failure gets its own cleanupTimeout, even if the caller has canceled.
 const (
 	startTimeout   = 2 * time.Minute
 	cleanupTimeout = 30 * time.Second
@@ -58,7 +58,7 @@ func (e *Engine) Start(ctx context.Context, name string) error {
 	return err
 }
 
-// startLocked starts c, whose lock the caller holds. byPolicy is for a restart that no user asked for.
+// startLocked starts c and records the outcome. The caller holds c's lock. byPolicy is true for an automatic restart.
 func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy bool) error {
 	ctx, cancel := context.WithTimeout(e.withNamespace(ctx), startTimeout)
 	defer cancel()
@@ -67,7 +67,7 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 	started.State = c.Started(time.Now().UTC(), byPolicy)
 	if err := e.startTask(ctx, &started); err != nil {
 		failed := *c
-		if failed.State.Status == container.StateRestarting { // a restart that fails is the last, as in Docker
+		if failed.State.Status == container.StateRestarting { // as in Docker, a failed restart is not retried
 			failed.State.Status = container.StateExited
 		}
 
@@ -91,7 +91,7 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 
 		e.ledger.Put(&failed)
 		e.dismissPending(c.ID)
-		if !errdefs.IsUnavailable(err) { // it is not tried again
+		if !errdefs.IsUnavailable(err) { // only Unavailable is retried
 			e.removeSecrets(c)
 		}
 
@@ -101,7 +101,7 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 	e.ledger.Put(&started, ledger.Action{Name: "start"})
 	e.watchHealth(&started)
 	e.shipper.Start(e.runCtx, &started)
-	e.connectPending(ctx, c.ID) // who came while it started
+	e.connectPending(ctx, c.ID) // clients that attached during the start
 	return nil
 }
 
@@ -109,7 +109,7 @@ func (e *Engine) usesSandbox(c *ledger.Container) bool {
 	return e.cfg.Sandboxes != nil && c.UsesSandbox()
 }
 
-// attachNetwork gives the container its network.
+// attachNetwork creates or updates the container's network sandbox.
 func (e *Engine) attachNetwork(ctx context.Context, c *ledger.Container) (engine.Sandbox, error) {
 	a, err := c.Attachment()
 	if err != nil {
@@ -129,13 +129,13 @@ func (e *Engine) attachNetwork(ctx context.Context, c *ledger.Container) (engine
 	return s, nil
 }
 
-// startTask runs n, whose state says that it runs, and completes that. What it leaves behind when it fails is undone, but
-// for the network.
+// startTask creates and starts the containerd task for c, a private copy already marked as running, and fills in its
+// sandbox and PID. On failure it undoes everything except the network attachment.
 func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error) {
 	if err := e.ledger.CanJoin(c); err != nil {
 		return err
 	}
-	if _, err := e.cfg.runtimePath(c.HostConfig.Runtime); err != nil {
+	if _, err := e.cfg.runtimePath(c.HostConfig.Runtime); err != nil { // it may have been removed from the configuration
 		return err
 	}
 	if err := e.checkSecrets(c); err != nil {
@@ -194,7 +194,8 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 		return err
 	}
 
-	// "Running" goes down before anything runs: should the daemon die in between, catchUp finds out how far it came.
+	// Save the running state before anything runs. If the daemon crashes from here on, reconcileRecord finds out how
+	// far the start got.
 	if err := e.saveRecord(ctx, c, spec); err != nil {
 		return err
 	}
@@ -222,7 +223,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	_, err = e.tasks.Create(ctx, req)
 	err = errgrpc.ToNative(err)
 	if errdefs.IsAlreadyExists(err) {
-		// The last end could not be cleaned up; now it must.
+		// The cleanup after the last exit failed. Retry it.
 		if _, derr := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); derr != nil {
 			return startError(errgrpc.ToNative(derr))
 		}
@@ -250,7 +251,8 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	return nil
 }
 
-// rootfsMounts returns the mounts of the container's root file system and makes its snapshot if a crash prevented that.
+// rootfsMounts returns the mounts of the container's root filesystem. It creates the snapshot if a crash interrupted
+// Create.
 func (e *Engine) rootfsMounts(ctx context.Context, c *ledger.Container) ([]mount.Mount, error) {
 	m, err := e.snapshots.Mounts(ctx, c.ID)
 	if !errdefs.IsNotFound(err) {
@@ -268,7 +270,7 @@ func (e *Engine) rootfsMounts(ctx context.Context, c *ledger.Container) ([]mount
 	return e.snapshots.Mounts(ctx, c.ID)
 }
 
-// startError puts Docker's words before what runc said.
+// startError wraps runc's error as Docker does.
 func startError(err error) error {
 	text := strings.TrimSuffix(err.Error(), ": unknown")
 	class := error(errdefs.ErrInternal)
@@ -280,10 +282,10 @@ func startError(err error) error {
 
 func startExitCode(err error) int { return exitCodeForError(err.Error()) }
 
-// exitCodeForError is the exit code that a shell would give, as Docker does: 127 if the command is not there, 126 if it
-// cannot be executed, 128 for anything else.
+// exitCodeForError maps a start error to a shell's exit code, as Docker does: 127 if the command is not found, 126 if
+// it cannot be executed, otherwise 128.
 func exitCodeForError(text string) int {
-	if strings.Contains(text, "unable to retrieve OCI runtime error") { // it was the runtime that ended, and left no word
+	if strings.Contains(text, "unable to retrieve OCI runtime error") { // the runtime itself died
 		return 128
 	}
 

@@ -42,15 +42,15 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 		s.Networks, err = readNetDev(fmt.Sprintf("/proc/%d/net/dev", c.State.Pid))
 	}
 
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ESRCH) { // it ended meanwhile
-		return &container.StatsResponse{ID: c.ID, Name: "/" + c.Name, OSType: "linux"}, nil
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ESRCH) {
+		return &container.StatsResponse{ID: c.ID, Name: "/" + c.Name, OSType: "linux"}, nil // it has just exited
 	}
 	if err != nil {
 		return nil, fmt.Errorf("statistics of container %s: %w", c.ID, err)
 	}
 
 	var info unix.Sysinfo_t
-	if err := unix.Sysinfo(&info); err == nil { // "no limit" is the machine's memory, as in Docker
+	if err := unix.Sysinfo(&info); err == nil { // as in Docker, the limit is capped at the host's memory
 		if total := uint64(info.Totalram) * uint64(info.Unit); s.MemoryStats.Limit == 0 || s.MemoryStats.Limit > total {
 			s.MemoryStats.Limit = total
 		}
@@ -61,7 +61,7 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 	return s, nil
 }
 
-// readCgroups fills s from the cgroups of a process. root is where /proc and /sys are.
+// readCgroups fills s from the cgroups of a process. root is the directory that contains proc and sys.
 func readCgroups(root string, pid int, s *container.StatsResponse) error {
 	b, err := os.ReadFile(filepath.Join(root, "proc", strconv.Itoa(pid), "cgroup"))
 	if err != nil {
@@ -96,7 +96,7 @@ func readCgroups(root string, pid int, s *container.StatsResponse) error {
 	return nil
 }
 
-// cgroupV1Readers reads the cgroup of each controller.
+// cgroupV1Readers returns a stats reader for each cgroup v1 controller.
 func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) error {
 	return map[string]func(dir string, s *container.StatsResponse) error{
 		"cpuacct": func(dir string, s *container.StatsResponse) (err error) {
@@ -111,8 +111,8 @@ func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) e
 				return err
 			}
 
-			u.UsageInUsermode = split["user"]*uint64(clockTick)
-			u.UsageInKernelmode = split["system"]*uint64(clockTick)
+			u.UsageInUsermode = split["user"] * uint64(clockTick)
+			u.UsageInKernelmode = split["system"] * uint64(clockTick)
 
 			b, err := os.ReadFile(filepath.Join(dir, "cpuacct.usage_percpu"))
 			for f := range strings.FieldsSeq(string(b)) {
@@ -151,7 +151,7 @@ func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) e
 		},
 		"pids": readPids,
 		"blkio": func(dir string, s *container.StatsResponse) (err error) {
-			// The accounting by which the kernel throttles is there with every I/O scheduler; an older kernel has no recursive one.
+			// The throttle counters exist with every I/O scheduler. Older kernels lack the recursive ones.
 			for file, field := range map[string]*[]container.BlkioStatEntry{
 				"blkio.throttle.io_service_bytes": &s.BlkioStats.IoServiceBytesRecursive,
 				"blkio.throttle.io_serviced":      &s.BlkioStats.IoServicedRecursive,
@@ -236,7 +236,7 @@ func readCgroupV2(dir string, s *container.StatsResponse) error {
 	return optional(err)
 }
 
-// readUint reads a file of one number; "max" is 0.
+// readUint reads a file that holds one number. It returns 0 for "max".
 func readUint(dir, file string) (uint64, error) {
 	b, err := os.ReadFile(filepath.Join(dir, file))
 	if err != nil {
@@ -256,7 +256,7 @@ func readUint(dir, file string) (uint64, error) {
 	return n, nil
 }
 
-// readKeyValues reads a file of lines "name number".
+// readKeyValues reads a file of "name number" lines.
 func readKeyValues(dir, file string) (map[string]uint64, error) {
 	b, err := os.ReadFile(filepath.Join(dir, file))
 	if err != nil {
@@ -275,7 +275,7 @@ func readKeyValues(dir, file string) (map[string]uint64, error) {
 	return m, nil
 }
 
-// readBlkioV1 reads lines "8:0 Read 4096".
+// readBlkioV1 parses lines such as "8:0 Read 4096".
 func readBlkioV1(path string) ([]container.BlkioStatEntry, error) {
 	b, err := os.ReadFile(path)
 	list := []container.BlkioStatEntry{}
@@ -295,7 +295,7 @@ func readBlkioV1(path string) ([]container.BlkioStatEntry, error) {
 	return list, err
 }
 
-// readIOStatV2 reads lines "8:0 rbytes=4096 wbytes=0 rios=1 …".
+// readIOStatV2 parses lines such as "8:0 rbytes=4096 wbytes=0 rios=1 …".
 func readIOStatV2(path string) ([]container.BlkioStatEntry, error) {
 	b, err := os.ReadFile(path)
 	list := []container.BlkioStatEntry{}
@@ -319,8 +319,8 @@ func readIOStatV2(path string) ([]container.BlkioStatEntry, error) {
 	return list, err
 }
 
-// readSystemCPU is the time that all CPUs have spent, idle or not, in nanoseconds: the first line of /proc/stat without
-// the guests' time, which is in the user's.
+// readSystemCPU returns the total time of all CPUs in nanoseconds, including idle time, from /proc/stat. It skips
+// guest time, which user time already includes.
 func readSystemCPU(path string) (uint64, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -346,7 +346,7 @@ func readSystemCPU(path string) (uint64, error) {
 	return sum * uint64(clockTick), nil
 }
 
-// readNetDev reads the counters of a network namespace's interfaces, the loopback aside.
+// readNetDev reads the counters of all interfaces except loopback from a /proc/PID/net/dev file.
 func readNetDev(path string) (map[string]container.NetworkStats, error) {
 	f, err := os.Open(path)
 	if err != nil {

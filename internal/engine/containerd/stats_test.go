@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// writeTree writes files, "path: text" a line with "|" for newlines, and returns their root.
+// writeTree creates a file for each "path: text" line, with "|" standing for a newline, and returns their root.
 func writeTree(t *testing.T, files string) string {
 	t.Helper()
 	root := t.TempDir()
@@ -181,7 +181,7 @@ func TestParsePS(t *testing.T) {
 	}
 }
 
-// What a container has written counts, and its image beside it.
+// Size reports the writable layer alone and together with the image.
 func TestSize(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx := t.Context()

@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// stopHooks is what the ledger needs to end containers.
+// stopHooks returns the callbacks with which the ledger stops containers.
 func (e *Engine) stopHooks() ledger.Ending {
 	return ledger.Ending{
 		Save: func(ctx context.Context, c *ledger.Container) error {
@@ -37,7 +37,7 @@ func (e *Engine) Kill(ctx context.Context, name, signal string) error {
 	return e.ledger.Kill(ctx, name, signal, e.stopHooks())
 }
 
-// sendSignal sends a signal to the container's first process. That it has ended meanwhile is no error.
+// sendSignal signals the container's main process. It is not an error if the process has just exited.
 func (e *Engine) sendSignal(ctx context.Context, c *ledger.Container, s unix.Signal) error {
 	e.ledger.Report(c, "kill", map[string]string{"signal": strconv.Itoa(int(s))})
 	_, err := e.tasks.Kill(e.withNamespace(ctx), &tasks.KillRequest{ContainerID: c.ID, Signal: uint32(s)})
@@ -48,7 +48,8 @@ func (e *Engine) sendSignal(ctx context.Context, c *ledger.Container, s unix.Sig
 
 	current, err := e.ledger.Find(c.ID)
 	if err == nil && current.State.Status == container.StatePaused && ledger.Ends(current, s) {
-		if err := e.Unpause(ctx, c.ID); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) { // the signal arrives when it goes on
+		// A paused process receives the signal only when it resumes.
+		if err := e.Unpause(ctx, c.ID); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) {
 			return err
 		}
 	}
@@ -78,7 +79,7 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 	}
 
 	for c.Running() {
-		unlock() // its end takes the lock
+		unlock() // handleExit needs the lock
 		if err := e.Kill(ctx, c.ID, "SIGKILL"); err != nil && !errdefs.IsConflict(err) {
 			return err
 		}
@@ -86,7 +87,7 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 		c, unlock, err = e.ledger.Lock(ctx, c.ID)
 		if err != nil {
 			if errdefs.IsNotFound(err) {
-				return nil // it was to go at its end
+				return nil // auto-removed on exit
 			}
 
 			return err
@@ -101,7 +102,7 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 		}
 	}
 
-	// With the record the snapshot loses what keeps it.
+	// Deleting the record turns the snapshot into garbage.
 	defer e.scheduleGC()
 
 	if err := e.containers.Delete(ctx, c.ID); err != nil && !errdefs.IsNotFound(err) {
@@ -119,17 +120,17 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 	return os.RemoveAll(c.Dir)
 }
 
-// removeCgroups removes the control groups that are left of a container whose start was cut off by the end of the daemon: runc
-// knows of none before it has written down that there is a container. systemd removes its own.
+// removeCgroups removes cgroups left by a start that a daemon crash interrupted before runc had saved its state.
+// systemd cleans up its own.
 func (e *Engine) removeCgroups(c *ledger.Container) {
 	if e.cfg.SystemdCgroup {
 		return
 	}
 
 	for _, root := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/*"} { // cgroup v2, and each hierarchy of v1
-		dirs, _ := filepath.Glob(root + e.cgroupPath(c)) // the pattern is one
+		dirs, _ := filepath.Glob(root + e.cgroupPath(c)) // the pattern is well-formed
 		for _, dir := range dirs {
-			_ = os.Remove(dir) // one with processes or groups of others stays
+			_ = os.Remove(dir) // fails if the cgroup is in use
 		}
 	}
 }

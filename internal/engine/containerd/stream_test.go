@@ -49,7 +49,7 @@ func (fx *fixture) startScript(t *testing.T, spec engine.Spec, text string) stri
 	return id
 }
 
-// syncBuffer takes standard output and standard error, which are written at the same time.
+// syncBuffer is a buffer that stdout and stderr can write to concurrently.
 type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -67,7 +67,7 @@ func (b *syncBuffer) String() string {
 	return b.b.String()
 }
 
-// exec runs a command in a container to its end.
+// exec runs a command in a container and returns its output and exit code.
 func (fx *fixture) exec(t *testing.T, name string, r container.ExecCreateRequest, o engine.ExecStart, in io.Reader) (string, int) {
 	t.Helper()
 	r.AttachStdin, r.AttachStdout, r.AttachStderr = in != nil, true, true
@@ -162,7 +162,7 @@ func TestExecSettings(t *testing.T) {
 	}
 }
 
-// TestExecUserFromInside is a container whose root replaced the list of users by a link to the host's.
+// The user lookup of an exec neither follows /etc/passwd to the host nor blocks on a special file.
 func TestExecUserFromInside(t *testing.T) {
 	fx := sharedFixture(t)
 	secret := filepath.Join(t.TempDir(), "passwd")
@@ -193,7 +193,7 @@ func TestExecUserFromInside(t *testing.T) {
 	}
 }
 
-// TestExecLeavesAProcess is a command that ends while a process that it began still holds its output.
+// An exec returns even if a background process keeps its output open.
 func TestExecLeavesAProcess(t *testing.T) {
 	fx := sharedFixture(t)
 	id := fx.startScript(t, engine.Spec{}, "sleep 1000")
@@ -208,7 +208,7 @@ func TestExecLeavesAProcess(t *testing.T) {
 	}
 }
 
-// gatedWriter reads nothing until it is told to.
+// gatedWriter blocks writes until gate is closed.
 type gatedWriter struct {
 	gate chan struct{}
 	mu   sync.Mutex
@@ -222,7 +222,7 @@ func (s *gatedWriter) Write(b []byte) (int, error) {
 	return s.got.Write(b)
 }
 
-// TestExecSlowClient takes its time after the command has ended, and gets all.
+// A client that reads long after the command has exited still gets all output.
 func TestExecSlowClient(t *testing.T) {
 	fx := sharedFixture(t)
 	id := fx.startScript(t, engine.Spec{}, "sleep 1000")
@@ -247,7 +247,7 @@ func TestExecSlowClient(t *testing.T) {
 	}
 }
 
-// TestStuckClient reads nothing at all: the container waits for it, and is killed; its log is whole, and it ends.
+// A client that never reads blocks the container's output. The container can still be killed, and its log is intact.
 func TestStuckClient(t *testing.T) {
 	fx := sharedFixture(t)
 	id, _, err := fx.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
@@ -278,7 +278,7 @@ func TestStuckClient(t *testing.T) {
 	}
 
 	size := 0
-	poll(2*time.Second, func() bool { // it stands still when the client is a few MB behind
+	poll(2*time.Second, func() bool { // output stops once the client is a few MB behind
 		now := len(fx.readLog(t, id))
 		same := now > 0 && now == size
 		size = now
@@ -293,7 +293,7 @@ func TestStuckClient(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The runtime in the shim waits 10 s for output, and then throws it away.
+	// The shim waits 10 s for output and then discards it.
 	if took := time.Since(begin); took > 8*time.Second {
 		t.Errorf("it ended %s after it was killed: not all can be in the log", took)
 	}
@@ -322,7 +322,7 @@ func TestStuckClient(t *testing.T) {
 	}
 }
 
-// TestAttachWithoutLog is the log driver none.
+// Attach works with the log driver none.
 func TestAttachWithoutLog(t *testing.T) {
 	fx := sharedFixture(t)
 	id, _, err := fx.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
@@ -361,11 +361,10 @@ func TestAttachWithoutLog(t *testing.T) {
 	}
 }
 
-// TestAttachSlowClient is far behind when the container ends, and takes longer than anybody waits. It gets all, and the
-// end is known meanwhile.
+// A client that is far behind when the container exits still gets all output, and does not delay the exit.
 func TestAttachSlowClient(t *testing.T) {
 	fx := sharedFixture(t)
-	const lines = 300000 // 2 MB, more than one side holds
+	const lines = 300000 // 2 MB, more than one queue holds
 	id, _, err := fx.engine.Create(t.Context(), engine.Spec{Config: &container.Config{
 		Image: "busybox:test",
 		Cmd:   []string{"busybox", "seq", "1", fmt.Sprint(lines)},

@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// Top implements engine.Life with the host's ps, as Docker does: the container needs none.
+// Top implements engine.Life. Like Docker it runs the host's ps, so the image needs none.
 func (e *Engine) Top(ctx context.Context, name string, args []string) (*container.TopResponse, error) {
 	if len(args) == 0 {
 		args = []string{"-ef"}
@@ -66,8 +66,7 @@ func (e *Engine) Top(ctx context.Context, name string, args []string) (*containe
 	return parsePS(string(out), pids)
 }
 
-// psAlias is an output field that is given another heading, as in "-o pid=x", which hides the column that tells whose
-// a process is.
+// psAlias matches a renamed output column, as in "-o pid=x", that would hide the PID column parsePS needs.
 var psAlias = regexp.MustCompile(`\s+([^\s]*)=\s*(pid[^\s]*)|pid=`)
 
 func checkPSArgs(args []string) error {
@@ -78,7 +77,7 @@ func checkPSArgs(args []string) error {
 	return nil
 }
 
-// parsePS takes the lines of the processes from what ps printed. The last column may hold spaces.
+// parsePS returns the rows of ps output that belong to pids. The last column may contain spaces.
 func parsePS(out string, pids map[int]bool) (*container.TopResponse, error) {
 	lines := strings.Split(strings.TrimRight(out, "\n"), "\n")
 	titles := strings.Fields(lines[0])
@@ -95,7 +94,7 @@ func parsePS(out string, pids map[int]bool) (*container.TopResponse, error) {
 			continue
 		}
 
-		// The line of a thread belongs to the process above it, and has a dash for its PID.
+		// A thread has "-" as its PID and belongs to the process above it.
 		if f[col] != "-" {
 			pid, err := strconv.Atoi(f[col])
 			if err != nil {

@@ -19,11 +19,11 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
-// tempMountDir is where what is only mounted for a moment is mounted: images' files while they are copied, parts of
-// volumes until a container has them.
+// tempMountDir returns the directory for short-lived mounts: root filesystems while files are copied, and images and
+// volume subpaths until the container has bound them.
 func (e *Engine) tempMountDir() string { return filepath.Join(e.cfg.State, "m") }
 
-// openVolumes opens the volumes and removes what a daemon that died has left mounted for a moment.
+// openVolumes removes the temporary mounts of a crashed daemon and opens the volume store.
 func (e *Engine) openVolumes() (err error) {
 	if err := clearMounts(e.tempMountDir()); err != nil {
 		return err
@@ -33,7 +33,7 @@ func (e *Engine) openVolumes() (err error) {
 	return err
 }
 
-// clearMounts unmounts everything below dir before it removes dir, so that nothing in a mount is removed.
+// clearMounts removes dir. It first unmounts everything below it, so that no mounted data is deleted.
 func clearMounts(dir string) error {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -50,7 +50,7 @@ func clearMounts(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-// planMounts says which mounts a container gets.
+// planMounts validates and resolves the mounts of a new container.
 func (e *Engine) planMounts(cfg *container.Config, h *container.HostConfig) ([]volume.Mount, error) {
 	return volume.Plan(cfg, h, volume.Host{
 		Exists:    func(path string) bool { return exists(e.resolveBindSource(path)) },
@@ -87,7 +87,7 @@ func (e *Engine) populateVolumes(ctx context.Context, c *ledger.Container, mount
 	})
 }
 
-// readOnly adds "ro": an overlay with its own upper folder is mounted as it will be, and only looked at.
+// readOnly returns read-only copies of mounts. An overlay keeps its upper directory.
 func readOnly(mounts []mount.Mount) []mount.Mount {
 	var out []mount.Mount
 	for _, m := range mounts {
@@ -97,7 +97,7 @@ func readOnly(mounts []mount.Mount) []mount.Mount {
 	return out
 }
 
-// volumeSource is what a container's mount number i of type volume or image is a mount of.
+// volumeSource returns the host path to bind for c.Mounts[i], a volume or an image.
 func (e *Engine) volumeSource(c *ledger.Container, i int) string {
 	if c.Mounts[i].Type == mounttypes.TypeImage || c.Subpaths[c.Mounts[i].Destination] != "" {
 		return filepath.Join(e.tempMountDir(), c.ID, fmt.Sprint(i))
@@ -105,8 +105,8 @@ func (e *Engine) volumeSource(c *ledger.Container, i int) string {
 	return c.Mounts[i].Source
 }
 
-// mountVolumes readies the container's volumes and the images that it mounts. The function that it returns is to be called when the container has
-// its own mounts of them, or did not start.
+// mountVolumes mounts the container's volumes and images on the host. The caller must call done once the container
+// has bound them or has failed to start.
 func (e *Engine) mountVolumes(ctx context.Context, c *ledger.Container) (done func(started bool), err error) {
 	if err := e.volumes.Mount(ctx, c.ID, c.Mounts); err != nil {
 		return nil, err
@@ -159,8 +159,8 @@ func (e *Engine) unmountVolumes(c *ledger.Container) {
 	}
 }
 
-// releaseVolumes lets go of a removed container's volumes. That one of them cannot be removed does not bring the
-// container back: it stays and can be pruned.
+// releaseVolumes releases a removed container's volumes and optionally deletes the anonymous ones. A failure is only
+// logged; the volume stays and can be pruned.
 func (e *Engine) releaseVolumes(ctx context.Context, c *ledger.Container, anonymous bool) {
 	if err := e.volumes.Release(ctx, c.ID, c.Mounts, anonymous, volume.Named(c.HostConfig)...); err != nil {
 		e.cfg.Log.Warn("cannot let go of a container's volumes", "container", c.ID, "error", err)

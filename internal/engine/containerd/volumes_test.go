@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// volumeImage is an image that declares /data a volume and has files there, and an absolute link to it.
+// volumeImage returns an image with files in the volume /data and an absolute symlink to it.
 func volumeImage(t *testing.T) v1.Image {
 	t.Helper()
 	img, err := busybox("volumes")
@@ -67,8 +67,8 @@ func volumeImage(t *testing.T) v1.Image {
 	return img
 }
 
-// runShell runs a command in a container to its end and returns its output and exit code. The container stays until the
-// test ends, or goes with its volumes.
+// runShell runs a shell command in a new container. If the start fails, it returns the error as output with code -1.
+// The container and its volumes are removed after the test.
 func (fx *fixture) runShell(t *testing.T, image, command string, h *container.HostConfig) (id, out string, code int) {
 	t.Helper()
 	ctx := t.Context()
@@ -176,7 +176,7 @@ func TestVolumeContent(t *testing.T) {
 	fx.checkNoVolumeMounts(t)
 }
 
-// checkNoVolumeMounts says what of volumes is mounted while no container that uses one runs.
+// checkNoVolumeMounts fails the test if a volume or a temporary mount is still mounted.
 func (fx *fixture) checkNoVolumeMounts(t *testing.T) {
 	t.Helper()
 	b, err := os.ReadFile("/proc/self/mountinfo")
@@ -240,7 +240,7 @@ func TestVolumeSubpath(t *testing.T) {
 	fx.checkNoVolumeMounts(t)
 }
 
-// TestVolumeThatCannotBeMounted: the container says why it does not start, and leaves nothing.
+// If a volume cannot be mounted, Start reports the cause and leaves no mounts.
 func TestVolumeThatCannotBeMounted(t *testing.T) {
 	fx := sharedFixture(t)
 	_, err := fx.engine.CreateVolume(t.Context(), volume.CreateRequest{

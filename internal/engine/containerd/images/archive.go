@@ -32,7 +32,7 @@ func (s *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = release(context.WithoutCancel(ctx)) }() // it expires by itself
+	defer func() { _ = release(context.WithoutCancel(ctx)) }() // if this fails, the lease expires
 
 	tar, err := compression.DecompressStream(r)
 	if err != nil {
@@ -50,7 +50,7 @@ func (s *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
 
-	// Content of other platforms may be missing; labels are set on what is there.
+	// Set GC labels on the content that is present. Other platforms may be missing.
 	listChildren := func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if d.Size > maxManifestSize && !c8dimages.IsLayerType(d.MediaType) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
@@ -76,7 +76,7 @@ func (s *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 	names := []string{}
 	for _, m := range idx.Manifests {
 		if _, ok := m.Annotations[c8dimages.AnnotationManifestSubject]; ok {
-			continue // about another, not an image
+			continue // a referrer, such as a signature
 		}
 
 		display, err := s.loadImage(ctx, m)
@@ -90,7 +90,7 @@ func (s *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 	return names, nil
 }
 
-// loadImage names and unpacks one image of an archive, whose content is here if the archive has it.
+// loadImage unpacks and names one image of an imported archive. It returns the name or ID to show the user.
 func (s *Service) loadImage(ctx context.Context, d ocispec.Descriptor) (display string, err error) {
 	target := ocispec.Descriptor{MediaType: d.MediaType, Digest: d.Digest, Size: d.Size}
 	s.cache.invalidate(target.Digest)
@@ -128,8 +128,8 @@ func (s *Service) loadImage(ctx context.Context, d ocispec.Descriptor) (display 
 	return display, nil
 }
 
-// archiveName is the canonical name that an archive gives an image, "" for none. A bare tag, as OCI layouts have them,
-// names no repository, and a name with a digest would be a claim that nobody made.
+// archiveName returns the canonical name in an archive's annotations, or "". It ignores a bare tag, as found in OCI
+// layouts, which names no repository, and a digest reference, which no registry has confirmed.
 func archiveName(annotations map[string]string) string {
 	name := annotations[c8dimages.AnnotationImageName]
 	if name == "" {
@@ -153,7 +153,7 @@ func (s *Service) Save(ctx context.Context, refs []string, want []ocispec.Platfo
 	if err != nil {
 		return err
 	}
-	defer func() { _ = release(context.WithoutCancel(ctx)) }() // it expires by itself
+	defer func() { _ = release(context.WithoutCancel(ctx)) }() // if this fails, the lease expires
 
 	opts := []archive.ExportOpt{
 		archive.WithSkipNonDistributableBlobs(),
@@ -161,7 +161,7 @@ func (s *Service) Save(ctx context.Context, refs []string, want []ocispec.Platfo
 	}
 	matcher := availableFirst{platforms.Default(), map[string]bool{}}
 	var indexes [][]*variant
-	labelsByID := map[string]map[string]string{} // labels of what is saved
+	labelsByID := map[string]map[string]string{} // for the events
 	for _, ref := range refs {
 		found, err := s.findImagesToSave(ctx, ref)
 		if err != nil {
@@ -182,7 +182,7 @@ func (s *Service) Save(ctx context.Context, refs []string, want []ocispec.Platfo
 				return err
 			}
 
-			if c8dimages.IsIndexType(target.MediaType) { // there is something to choose
+			if c8dimages.IsIndexType(target.MediaType) { // manifest.json has to pick one platform
 				indexes = append(indexes, all)
 				matcher.addMissing(all)
 			}
@@ -223,8 +223,8 @@ func exportNames(name string) []string {
 	return []string{name}
 }
 
-// findImagesToSave finds the images that a reference means: all of a repository if it has no tag. One that is meant by its ID or a
-// digest has no name.
+// findImagesToSave returns the images that ref selects. A name without a tag selects all tags of the repository. An
+// image selected by ID or digest is returned without a name.
 func (s *Service) findImagesToSave(ctx context.Context, ref string) ([]c8dimages.Image, error) {
 	img, err := s.findRecord(ctx, ref)
 	named, nerr := reference.ParseNormalizedNamed(ref)
@@ -264,8 +264,8 @@ func (s *Service) findImagesToSave(ctx context.Context, ref string) ([]c8dimages
 	return []c8dimages.Image{img}, nil
 }
 
-// saveTarget is what of an image to save: all that is here, or its manifest for one platform, or its index if several
-// are wanted.
+// saveTarget returns the descriptor to export: a manifest if exactly one platform is wanted, otherwise the image's
+// own target. All wanted platforms must be available.
 func (s *Service) saveTarget(
 	ctx context.Context,
 	img c8dimages.Image,
@@ -283,7 +283,7 @@ func (s *Service) saveTarget(
 		}
 	}
 
-	if _, err := s.defaultVariant(ctx, img.Target); err != nil { // nothing of it is here
+	if _, err := s.defaultVariant(ctx, img.Target); err != nil { // no platform is available
 		return target, err
 	}
 
@@ -291,14 +291,15 @@ func (s *Service) saveTarget(
 	return target, nil
 }
 
-// availableFirst matches every platform. It prefers those of which all saved indexes have what they list, and then this host's:
-// manifest.json, which has one platform for each image, must not name what is not here.
+// availableFirst matches every platform. It prefers platforms whose content is missing from none of the saved
+// indexes, then the host's. That keeps manifest.json, which lists one platform per image, from naming missing
+// content.
 type availableFirst struct {
 	platforms.MatchComparer
 	missing map[string]bool
 }
 
-// addMissing notes what of an image is not here.
+// addMissing records the platforms of an image that are not available locally.
 func (m availableFirst) addMissing(all []*variant) {
 	for _, v := range all {
 		if !v.available {
@@ -307,7 +308,7 @@ func (m availableFirst) addMissing(all []*variant) {
 	}
 }
 
-// coversAll says whether there is a platform to choose in each index. If there is not, manifest.json is left out.
+// coversAll reports whether every index has a usable platform. If not, the archive gets no manifest.json.
 func (m availableFirst) coversAll(saved [][]*variant) bool {
 	usable := func(v *variant) bool { return v.attests == "" && !m.missing[platforms.FormatAll(v.platform)] }
 	for _, all := range saved {
@@ -357,7 +358,7 @@ func (s *Service) Import(ctx context.Context, r io.Reader, o engine.ImportOption
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = release(context.WithoutCancel(ctx)) }() // it expires by itself
+	defer func() { _ = release(context.WithoutCancel(ctx)) }() // if this fails, the lease expires
 
 	tar, err := compression.DecompressStream(r)
 	if err != nil {
@@ -397,7 +398,7 @@ func (s *Service) Import(ctx context.Context, r io.Reader, o engine.ImportOption
 	return id, nil
 }
 
-// importError tells what is wrong with an archive from what is wrong with the host.
+// importError blames err on the archive, unless it is a cancellation or a failure of the host.
 func importError(ctx context.Context, err error) error {
 	if cerr := ctx.Err(); cerr != nil {
 		return cerr

@@ -11,9 +11,10 @@ import (
 	"strings"
 )
 
-// loadTLSConfig is how far a registry is trusted and who we are to it: NAME.crt files are authorities beside the system's,
-// NAME.cert with NAME.key is a certificate of ours. dirs hold a folder HOST[:PORT] each, in Docker's form; later ones add
-// to earlier ones. It returns nil if there is none. They are read at every use, so that a new one counts at once.
+// loadTLSConfig returns the TLS configuration for a registry, or nil if it has no certificate files.
+//
+// It merges the HOST[:PORT] subdirectories of all dirs. As in Docker, NAME.crt is a CA in addition to the system's,
+// and NAME.cert with NAME.key is a client certificate. The files are read on every call, so changes apply at once.
 func loadTLSConfig(dirs []string, host string) (*tls.Config, error) {
 	var c *tls.Config
 	for _, dir := range dirs {

@@ -14,11 +14,11 @@ import (
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 )
 
-// checkTransport refuses what cannot be the manifest of an image before anything is made of it, and says of a registry that is
-// not trusted what to do about that. A mirror whose answer is refused counts as one that has not answered.
+// checkTransport rejects manifest responses that are HTML or too large, and adds hints to TLS errors. A mirror whose
+// response is rejected is treated as unreachable.
 type checkTransport struct {
 	next      http.RoundTripper
-	certsDirs []string // see hostTLS
+	certsDirs []string // see loadTLSConfig
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -47,7 +47,7 @@ func manifestTooLarge(r *http.Request) error {
 		r.URL.Host, docker.MaxManifestSize)
 }
 
-// manifestBody ends with an error where a manifest is too long: its length need not have been announced.
+// manifestBody enforces the size limit on a manifest, whose response may have no Content-Length.
 type manifestBody struct {
 	io.ReadCloser
 	request   *http.Request
@@ -63,7 +63,7 @@ func (b *manifestBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// addTLSHint adds the way out to what is wrong with a registry's certificate.
+// addTLSHint explains how to fix an unknown CA or a registry that speaks plain HTTP.
 func (t checkTransport) addTLSHint(r *http.Request, err error) error {
 	var unknown x509.UnknownAuthorityError
 	var plain tls.RecordHeaderError

@@ -81,7 +81,7 @@ func (s *Service) Acquire(ctx context.Context, ref, platform string) (img *Image
 	}, nil
 }
 
-// FindByContainer finds the image that a container was made of.
+// FindByContainer returns the image from which c was created, for c's platform if that is still available.
 func (s *Service) FindByContainer(ctx context.Context, c *ledger.Container) (*Image, error) {
 	ctx = s.withNamespace(ctx)
 	img, err := s.findRecord(ctx, c.ImageID)
@@ -108,11 +108,12 @@ func (s *Service) FindByContainer(ctx context.Context, c *ledger.Container) (*Im
 	return resolvedImage(img, info), nil
 }
 
-// PrepareSnapshot makes the root file system of container id, writable, on top of the image's layers.
+// PrepareSnapshot creates a writable snapshot on top of img's layers, unless it exists. key starts with the
+// container's ID.
 func (s *Service) PrepareSnapshot(ctx context.Context, key string, img *Image) error {
 	ctx = s.withNamespace(ctx)
 	_, err := s.snapshots.Prepare(ctx, key, img.info.chainID)
-	if errdefs.IsNotFound(err) { // a pull was cut short, another platform's image, or the collector was there first
+	if errdefs.IsNotFound(err) { // not unpacked: an interrupted pull, a foreign platform, or already collected
 		err = s.unpack(ctx, img.record, img.info)
 		if err == nil {
 			_, err = s.snapshots.Prepare(ctx, key, img.info.chainID)
@@ -130,7 +131,7 @@ func (s *Service) PrepareSnapshot(ctx context.Context, key string, img *Image) e
 	return nil
 }
 
-// unpack makes the snapshots of an image's layers.
+// unpack creates the snapshots of a variant's layers.
 func (s *Service) unpack(ctx context.Context, img c8dimages.Image, info *variant) error {
 	defer s.cache.invalidate(img.Target.Digest)
 	img.Target = info.desc

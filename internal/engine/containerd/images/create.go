@@ -23,15 +23,16 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// imageSpec is an image that is made here rather than pulled.
+// imageSpec describes an image to create by commit or import.
 type imageSpec struct {
-	image  dockerspec.DockerOCIImage // with the DiffIDs of layers
+	image  dockerspec.DockerOCIImage // its DiffIDs must match layers
 	layers []ocispec.Descriptor
-	name   string // canonical; "" for none
-	action string // the event of the naming; "" for none
+	name   string // canonical; empty for a dangling image
+	action string // event to publish when the name is set, if any
 }
 
-// writeLayer stores the uncompressed tar stream that fill writes as a layer. ctx must have a lease, which keeps it from the collector.
+// writeLayer compresses and stores the tar stream that fill writes. ctx must carry a lease, which protects the layer
+// from garbage collection.
 func (s *Service) writeLayer(
 	ctx context.Context,
 	fill func(io.Writer) error,
@@ -69,7 +70,7 @@ func (s *Service) writeLayer(
 	return d, uncompressed.Digest(), err
 }
 
-// createImage stores an image of layers that are here, unpacks it and gives it its name. ctx must have a lease.
+// createImage stores, unpacks and names an image whose layers are in the content store. ctx must carry a lease.
 func (s *Service) createImage(ctx context.Context, spec imageSpec) (ocispec.Descriptor, error) {
 	config, err := s.writeJSON(ctx, ocispec.MediaTypeImageConfig, spec.image, nil)
 	if err != nil {
@@ -111,6 +112,7 @@ func (s *Service) createImage(ctx context.Context, spec imageSpec) (ocispec.Desc
 	return target, s.setName(ctx, name, target, spec.action)
 }
 
+// writeJSON stores v as a blob, with refs as its GC labels.
 func (s *Service) writeJSON(
 	ctx context.Context,
 	mediaType string,

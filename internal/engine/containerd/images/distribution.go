@@ -43,7 +43,7 @@ func (s *Service) Distribution(
 	}}
 
 	read := func(d ocispec.Descriptor, v any) error {
-		// What is here by its digest need not be asked for again: registries are far, and some count what is fetched.
+		// Prefer the local copy: registries are slow, and some limit the number of fetches.
 		if s.readJSON(s.withNamespace(ctx), d, v) == nil {
 			return nil
 		}
@@ -78,7 +78,7 @@ func (s *Service) Distribution(
 	return out, nil
 }
 
-// fetchJSON reads a small blob of a registry into v and checks its digest.
+// fetchJSON downloads a small blob, verifies its digest and decodes it into v.
 func fetchJSON(ctx context.Context, f remotes.Fetcher, d ocispec.Descriptor, v any) error {
 	r, err := f.Fetch(ctx, d)
 	if err != nil {

@@ -26,8 +26,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// hostileRegistry is a registry that holds one image of layers that are like no other, and does to requests what spoil says:
-// true if it has answered. honest is the registry behind it.
+// hostileRegistry starts a registry with one random image. intercept sees each request first and returns true if it
+// has responded; honest is the real registry.
 func (fx *fixture) hostileRegistry(t *testing.T, intercept func(w http.ResponseWriter, r *http.Request, honest http.Handler) bool) (ref string, img v1.Image) {
 	t.Helper()
 	inner := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
@@ -40,7 +40,7 @@ func (fx *fixture) hostileRegistry(t *testing.T, intercept func(w http.ResponseW
 		inner.ServeHTTP(w, r)
 	}))
 	t.Cleanup(srv.Close)
-	t.Cleanup(srv.CloseClientConnections) // of handlers that hang
+	t.Cleanup(srv.CloseClientConnections) // unblocks hanging handlers
 	img, err := random.Image(300_000, 2)
 	if err != nil {
 		t.Fatal(err)
@@ -60,13 +60,13 @@ func (fx *fixture) hostileRegistry(t *testing.T, intercept func(w http.ResponseW
 	return ref, img
 }
 
-// setStallTimeout lets registries be silent for d only.
+// setStallTimeout overrides the stall timeout for the rest of the test.
 func (fx *fixture) setStallTimeout(t *testing.T, d time.Duration) {
 	t.Helper()
 	fx.changeRegistries(t, func(r *registries) { r.stallTimeout = d })
 }
 
-// resourceCounts is what a transfer may leave behind.
+// resourceCounts counts the resources that a transfer might leak.
 type resourceCounts struct{ Ingests, Leases, Goroutines int }
 
 func (fx *fixture) countResources(t *testing.T) resourceCounts {
@@ -95,7 +95,7 @@ func (fx *fixture) checkLeaks(t *testing.T) {
 		var after resourceCounts
 		if !poll(10*time.Second, func() bool {
 			fx.service.registries.skipVerify.CloseIdleConnections()
-			// By itself containerd collects after a thousand times as long as that takes: on a slow disk, longer than this waits.
+			// containerd spaces its own collections at 1000 times their duration, which is too long on a slow disk.
 			if err := fx.service.CollectGarbage(fx.service.withNamespace(context.Background())); err != nil {
 				return false
 			}
@@ -113,13 +113,13 @@ func isBlob(r *http.Request) bool {
 }
 func isManifest(r *http.Request) bool { return strings.Contains(r.URL.Path, "/manifests/") }
 
-// hang answers nothing until the client goes.
+// hang blocks until the client disconnects.
 func hang(r *http.Request) { <-r.Context().Done() }
 
 func TestHostileRegistry(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.setStallTimeout(t, 300*time.Millisecond)
-	const limit = 20 * time.Second // far above what any of these takes, far below for ever
+	const limit = 20 * time.Second // only reached if a pull hangs
 	silent := "has been silent for 300ms"
 	for _, test := range []struct {
 		name      string
@@ -270,7 +270,7 @@ func TestHostileRegistry(t *testing.T) {
 	}
 }
 
-// inOrder says whether s has all parts, one after the other.
+// inOrder reports whether s contains all parts in order.
 func inOrder(s string, parts []string) bool {
 	for _, p := range parts {
 		i := strings.Index(s, p)
@@ -282,7 +282,7 @@ func inOrder(s string, parts []string) bool {
 	return true
 }
 
-// sendPart answers as the honest registry does, but sends only a part of the body that its header announces.
+// sendPart announces the full response of honest but sends only the given fraction of its body.
 func sendPart(w http.ResponseWriter, r *http.Request, honest http.Handler, part float64) {
 	rec := httptest.NewRecorder()
 	honest.ServeHTTP(rec, r)
@@ -293,7 +293,7 @@ func sendPart(w http.ResponseWriter, r *http.Request, honest http.Handler, part 
 	_ = http.NewResponseController(w).Flush()
 }
 
-// A pull that somebody ends ends at once and leaves nothing, whatever the registry does.
+// A canceled pull returns at once and leaks nothing, even if the registry hangs.
 func TestPullEndsWithItsContext(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
@@ -322,7 +322,7 @@ func TestPullEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// A layer that is cut off goes on where it was, and what came is not asked for again.
+// An interrupted layer download resumes with a Range request.
 func TestPullResumes(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
@@ -350,7 +350,7 @@ func TestPullResumes(t *testing.T) {
 		panic(http.ErrAbortHandler)
 	})
 	err := fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)
-	// The layers are no archives, so that the image cannot be used; that all of it came shows in the words.
+	// Random layers may fail to unpack. Such an error still proves that the download finished.
 	if err != nil && !strings.Contains(err.Error(), "unpack") && !strings.Contains(err.Error(), "extract") && !strings.Contains(err.Error(), "tar") {
 		t.Errorf("pull: %v", err)
 	}
@@ -366,7 +366,7 @@ func TestPullResumes(t *testing.T) {
 	}
 }
 
-// A push to a registry that takes nothing ends.
+// A push to an unresponsive registry times out.
 func TestPushStalls(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.setStallTimeout(t, 300*time.Millisecond)
@@ -386,7 +386,7 @@ func TestPushStalls(t *testing.T) {
 	}
 }
 
-// A body may take as long as it likes while bytes move, and rest while nobody reads it.
+// Neither a slow body nor a slow reader counts as a stall.
 func TestStallTransport(t *testing.T) {
 	const limit = 200 * time.Millisecond
 	step := make(chan struct{})
@@ -416,7 +416,7 @@ func TestStallTransport(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	<-time.After(2 * limit) // nobody reads
+	<-time.After(2 * limit) // the reader pauses
 	for range 3 {
 		go func() { step <- struct{}{} }()
 		if n, err := resp.Body.Read(b); n != 1 {

@@ -4,18 +4,18 @@ import (
 	"sync"
 )
 
-// keyedLock lets one caller a key pass at a time. The zero value is ready.
+// keyedLock is a set of mutexes, one per key. The zero value is ready to use.
 type keyedLock struct {
 	mu   sync.Mutex
 	held map[string]*lockEntry
 }
 
 type lockEntry struct {
-	sem  chan struct{} // of size 1
-	refs int
+	sem  chan struct{} // capacity 1
+	refs int           // holder plus waiters
 }
 
-// lock waits for its turn, or for done. release must be called if ok.
+// lock acquires the mutex for key, unless done is closed first. If ok, the caller must call release.
 func (l *keyedLock) lock(key string, done <-chan struct{}) (release func(), ok bool) {
 	l.mu.Lock()
 	if l.held == nil {

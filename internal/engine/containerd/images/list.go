@@ -15,11 +15,11 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// imageGroup groups images by what they are: all names of one target.
+// imageGroup holds all names of one image. containerd keeps a separate record for each name.
 type imageGroup struct {
 	target ocispec.Descriptor
-	names  []string // containerd's, sorted
-	tagged time.Time
+	names  []string  // canonical, sorted
+	tagged time.Time // creation time of the newest record
 }
 
 func (s *Service) groupByID(ctx context.Context) (map[digest.Digest]*imageGroup, error) {
@@ -49,6 +49,7 @@ func (s *Service) groupByID(ctx context.Context) (map[digest.Digest]*imageGroup,
 	return all, nil
 }
 
+// facts returns the properties that image filters match against.
 func (group *imageGroup) facts(info *variant) ledger.ImageFacts {
 	return ledger.ImageFacts{
 		Names:   group.names,
@@ -58,7 +59,7 @@ func (group *imageGroup) facts(info *variant) ledger.ImageFacts {
 	}
 }
 
-// createdAt is when an image was built, or came here if it does not say.
+// createdAt returns the image's build time, or stored if its config has none.
 func createdAt(info *variant, stored time.Time) time.Time {
 	if t := info.image.Created; t != nil && !t.IsZero() {
 		return *t
@@ -139,7 +140,7 @@ func (s *Service) Images(ctx context.Context, o engine.ImageListOptions) ([]imag
 	return list, nil
 }
 
-// layerCount counts the images that have a layer, by the name of its snapshot.
+// layerCount counts the images that use each layer, by chain ID.
 type layerCount map[string]int
 
 // add counts the layers of one image, each once.
@@ -149,7 +150,7 @@ func (c layerCount) add(variants []*variant) {
 	}
 }
 
-// sharedSize is how many bytes of an image's unpacked layers belong to other images, too.
+// sharedSize returns how many bytes of an image's unpacked layers other images also use.
 func (c layerCount) sharedSize(variants []*variant) (sum int64) {
 	for chain, size := range snapshotSizes(variants) {
 		if c[chain] > 1 {
@@ -159,7 +160,7 @@ func (c layerCount) sharedSize(variants []*variant) (sum int64) {
 	return sum
 }
 
-// snapshotSizes are the sizes of an image's layers, unpacked, by the name of the snapshot.
+// snapshotSizes returns the unpacked sizes of an image's layers, by chain ID.
 func snapshotSizes(variants []*variant) map[string]int64 {
 	m := map[string]int64{}
 	for _, v := range variants {
@@ -170,7 +171,7 @@ func snapshotSizes(variants []*variant) map[string]int64 {
 	return m
 }
 
-// summarizeManifests shows what an image consists of, and how many bytes that is.
+// summarizeManifests returns the API's view of an image's variants and their total size in bytes.
 func summarizeManifests(variants []*variant, users []*ledger.Container) (list []image.ManifestSummary, size int64) {
 	for _, v := range variants {
 		m := image.ManifestSummary{
@@ -180,7 +181,7 @@ func summarizeManifests(variants []*variant, users []*ledger.Container) (list []
 			Kind:       image.ManifestKindImage,
 		}
 		m.Size.Content = v.size
-		m.Size.Total = v.size+v.unpackedSize
+		m.Size.Total = v.size + v.unpackedSize
 		if v.attests != "" {
 			m.Kind = image.ManifestKindAttestation
 			m.AttestationData = &image.AttestationProperties{For: v.attests}
@@ -201,7 +202,7 @@ func summarizeManifests(variants []*variant, users []*ledger.Container) (list []
 	return list, size
 }
 
-// containersByImage are the containers of each image, by its ID.
+// containersByImage returns all containers, by image ID.
 func (s *Service) containersByImage() map[string][]*ledger.Container {
 	m := map[string][]*ledger.Container{}
 	for _, c := range s.ledger.All() {
@@ -263,7 +264,7 @@ func (s *Service) InspectImage(
 	return r, nil
 }
 
-// findGroup gives all names of an image; NotFound if it has lost the last meanwhile.
+// findGroup returns all names of an image, or NotFound if the last one has been removed.
 func (s *Service) findGroup(ctx context.Context, img c8dimages.Image) (*imageGroup, error) {
 	all, err := s.groupByID(ctx)
 	if err != nil {
@@ -317,7 +318,7 @@ func (s *Service) ImageHistory(
 	return list, nil
 }
 
-// TotalSize is what images take together, what several have in common counted once.
+// TotalSize returns the disk usage of the listed images in bytes. Shared blobs and layers count once.
 func (s *Service) TotalSize(ctx context.Context, list []image.Summary) (sum int64, err error) {
 	ctx = s.withNamespace(ctx)
 	all := storageSizes{}

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// loginTimeout bounds a login, as Docker does.
+// loginTimeout bounds a login. The value is Docker's.
 const loginTimeout = 15 * time.Second
 
 // Login implements engine.Registries.
@@ -67,7 +67,7 @@ func (s *Service) Login(ctx context.Context, auth *registry.AuthConfig) (string,
 	return token, nil
 }
 
-// loginHost is the registry that a server address, as clients keep it, means.
+// loginHost returns the registry host for a server address as clients store it.
 func loginHost(address string) (string, error) {
 	if address == "" {
 		return dockerIO, nil

@@ -25,10 +25,10 @@ const (
 	identityToken      = "an identity token"
 )
 
-// authRegistry is a registry that wants credentials, and its token server.
+// authRegistry is a registry that requires credentials. It is also its own token server.
 type authRegistry struct {
 	bearer bool // rather than Basic
-	noPost bool // the token server knows only the older way to ask it
+	noPost bool // the token server supports only GET, not OAuth2
 	inner  http.Handler
 }
 
@@ -60,7 +60,7 @@ func writeUnauthorized(w http.ResponseWriter, message string) {
 	_, _ = fmt.Fprintf(w, `{"errors":[{"code":"UNAUTHORIZED","message":%q}]}`, message)
 }
 
-// serveToken gives a token for what is asked for to whoever is somebody. It is the list of scopes, for the test to see.
+// serveToken issues a token to an authenticated client. The token is the list of requested scopes.
 func (d *authRegistry) serveToken(w http.ResponseWriter, r *http.Request) {
 	_ = r.ParseForm()
 	known := false
@@ -89,7 +89,7 @@ func (d *authRegistry) serveToken(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(answer)
 }
 
-// tokenAllows says whether a token is good for a request: its scope names the repository and what is done with it.
+// tokenAllows reports whether a token's scopes cover the request's repository and action.
 func tokenAllows(token string, r *http.Request) bool {
 	scopes, ok := strings.CutPrefix(token, "for:")
 	repo, action, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v2/"), "/")
@@ -109,7 +109,7 @@ func tokenAllows(token string, r *http.Request) bool {
 	})
 }
 
-// serve starts the registry and returns where it is.
+// serve starts the registry and returns its address.
 func (d *authRegistry) serve(t *testing.T) (host string) {
 	t.Helper()
 	if d.inner == nil {
@@ -181,7 +181,7 @@ func TestLoginHost(t *testing.T) {
 	}
 }
 
-// What can be pulled and pushed with which credentials; those of one registry go to no other host.
+// TestCredentials pulls and pushes with each kind of credentials. They must not follow a redirect to another host.
 func TestCredentials(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
@@ -211,7 +211,7 @@ func TestCredentials(t *testing.T) {
 				plain.ServeHTTP(w, r)
 			})}).serve(t)
 			ref := host + "/deep/sea:1"
-			img, err := testImage(fmt.Sprint("behind a door ", bearer)) // so that its top layer goes with it
+			img, err := testImage(fmt.Sprint("behind a door ", bearer)) // a unique top layer, deleted with the image
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -255,7 +255,7 @@ func TestCredentials(t *testing.T) {
 			if bearer {
 				good = append(good, &apiregistry.AuthConfig{IdentityToken: identityToken}, &apiregistry.AuthConfig{RegistryToken: "for:repository:deep/sea:pull"})
 			} else {
-				good = append(good, &apiregistry.AuthConfig{Auth: "ZmlzaDp3YXRlcg=="}) // as configuration files have it
+				good = append(good, &apiregistry.AuthConfig{Auth: "ZmlzaDp3YXRlcg=="}) // the form in config.json
 			}
 
 			for _, auth := range good {

@@ -15,7 +15,7 @@ import (
 
 var hexID = regexp.MustCompile(`^(sha256:)?[0-9a-f]{1,64}$`)
 
-// findVariant is findImage for a platform.
+// findVariant returns the record that ref names and its variant for a platform; see selectVariant.
 func (s *Service) findVariant(
 	ctx context.Context,
 	ref string,
@@ -30,7 +30,7 @@ func (s *Service) findVariant(
 	return img, info, err
 }
 
-// displayName is the familiar name of an image, or ref if it has none.
+// displayName returns the familiar name of an image, or ref if it is dangling.
 func displayName(img c8dimages.Image, ref string) string {
 	if n, err := reference.ParseNormalizedNamed(img.Name); err == nil && !strings.HasPrefix(img.Name, ledger.Dangling) {
 		return reference.FamiliarString(n)
@@ -38,6 +38,7 @@ func displayName(img c8dimages.Image, ref string) string {
 	return ref
 }
 
+// findRecord returns the containerd record for a name, a digest reference, an ID or an ID prefix.
 func (s *Service) findRecord(ctx context.Context, ref string) (c8dimages.Image, error) {
 	if ref == "" {
 		return c8dimages.Image{}, ledger.Errorf(errdefs.ErrInvalidArgument, "no image specified")
@@ -51,7 +52,7 @@ func (s *Service) findRecord(ctx context.Context, ref string) (c8dimages.Image, 
 
 		display = reference.FamiliarString(named)
 		if d, ok := named.(reference.Digested); ok {
-			// Another name of the same repository may have brought the content.
+			// The content may have been pulled under another name of the same repository.
 			return s.findUnique(ctx, display, func(i c8dimages.Image) bool {
 				n, err := reference.ParseNormalizedNamed(i.Name)
 				return err == nil && n.Name() == named.Name() && i.Target.Digest == d.Digest()
@@ -75,6 +76,7 @@ func noSuchImage(ref string) error {
 	return ledger.Errorf(errdefs.ErrNotFound, "No such image: %s", ref)
 }
 
+// findUnique returns a matching record. All matches must belong to the same image. ref is used in errors.
 func (s *Service) findUnique(
 	ctx context.Context,
 	ref string,

@@ -116,7 +116,7 @@ func testImage(mark string) (v1.Image, error) {
 	return mutate.AppendLayers(img, base, top)
 }
 
-// poll asks until the answer is yes; false if it is still no at the end.
+// poll reports whether done returns true within limit.
 func poll(limit time.Duration, done func() bool) bool {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -170,7 +170,7 @@ func dockerArchive(ref string, img v1.Image) io.Reader {
 	return r
 }
 
-// push puts an image into the lab's registry under a repository and tag and returns its familiar name.
+// push uploads an image to the fixture's registry and returns its reference.
 func (fx *fixture) push(t *testing.T, repo string, img v1.Image) string {
 	t.Helper()
 	ref, err := name.ParseReference(fx.registry+"/"+repo, name.Insecure)

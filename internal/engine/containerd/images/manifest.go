@@ -20,38 +20,39 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// variant is one manifest of an image: what its content says, which never changes, and how much of it is here.
+// variant is one manifest of an image, usually one platform: its immutable content and how much of it is stored
+// locally.
 type variant struct {
 	desc      ocispec.Descriptor
 	platform  ocispec.Platform
-	attests   digest.Digest        // of the manifest that this one is an attestation of; "" for an image
-	available bool                 // all of its blobs are
-	size      int64                // bytes of its blobs that are here
-	blobs     []ocispec.Descriptor // that are here
-	// What follows is of a manifest that is here.
-	config       *container.Config // what containers inherit
+	attests   digest.Digest        // for an attestation, the manifest it describes; otherwise empty
+	available bool                 // all blobs are in the content store
+	size      int64                // total bytes of blobs
+	blobs     []ocispec.Descriptor // only the locally stored ones
+	// The remaining fields are set only for an available variant that is not an attestation.
+	config       *container.Config // defaults that containers inherit
 	image        dockerspec.DockerOCIImage
 	chainID      string  // name of the snapshot that containers start from
 	layers       []layer // lowest first
-	unpackedSize int64   // bytes of its layers, unpacked; 0 if they are not
+	unpackedSize int64   // bytes of the layers that are unpacked
 	unpacked     bool    // all layers are unpacked
 }
 
 // layer is one layer of an image.
 type layer struct {
 	ocispec.Descriptor
-	chainID string // the snapshot of this layer on those below it
-	size    int64  // bytes, unpacked; 0 if it is not
+	chainID string // names the snapshot of this layer and all below it
+	size    int64  // unpacked bytes; 0 if not unpacked
 }
 
-// variantCache keeps what images consist of by the digest of their target. The zero value is ready.
+// variantCache caches the variants of images by image ID. The zero value is ready to use.
 type variantCache struct {
 	mu         sync.Mutex
 	byID       map[digest.Digest][]*variant
-	generation int // counts what was forgotten, so that what was read before that is not kept after it
+	generation int // counts invalidations, so that put can discard data read before one
 }
 
-// invalidate is called when content of an image came or went.
+// invalidate drops an image from the cache. Call it whenever the image's content is added or removed.
 func (c *variantCache) invalidate(d digest.Digest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,15 +81,15 @@ func (c *variantCache) put(d digest.Digest, all []*variant, generation int) {
 	c.byID[d] = all
 }
 
-// Bounds of what an image may consist of, against images made to exhaust the daemon.
+// These limits protect the daemon from malicious images.
 const (
-	// maxManifestSize is how many bytes a manifest, an index or a configuration may have. Registries accept 4 MiB.
+	// maxManifestSize limits a manifest, index or config, in bytes. Registries accept 4 MiB.
 	maxManifestSize = 8 << 20
-	// maxIndexDepth is how deep indexes may nest. The specification allows one in another; more has no use.
+	// maxIndexDepth limits the nesting of indexes. The OCI spec allows nesting, but deep nesting has no use.
 	maxIndexDepth = 3
 )
 
-// readJSON reads a small blob of the content store into v.
+// readJSON decodes a small blob from the content store into v.
 func (s *Service) readJSON(ctx context.Context, d ocispec.Descriptor, v any) error {
 	if d.Size > maxManifestSize {
 		return ledger.Errorf(errdefs.ErrInvalidArgument,
@@ -103,7 +104,7 @@ func (s *Service) readJSON(ctx context.Context, d ocispec.Descriptor, v any) err
 	return json.Unmarshal(b, v)
 }
 
-// variants gives all manifests of an image, also those that are not here, in the order of its index.
+// variants returns all variants of an image in index order, including unavailable ones.
 func (s *Service) variants(ctx context.Context, target ocispec.Descriptor) ([]*variant, error) {
 	all, generation := s.cache.get(target.Digest)
 	if all != nil {
@@ -154,7 +155,7 @@ func (s *Service) readVariants(ctx context.Context, d ocispec.Descriptor, depth 
 	return all, nil
 }
 
-// attestationAnnotation is the annotation with which BuildKit marks a manifest that is no image.
+// attestationAnnotation marks BuildKit's attestation manifests, which are not runnable images.
 const attestationAnnotation = "vnd.docker.reference.digest"
 
 func (s *Service) readManifest(ctx context.Context, d ocispec.Descriptor) (*variant, error) {
@@ -218,8 +219,8 @@ func (s *Service) readManifest(ctx context.Context, d ocispec.Descriptor) (*vari
 	return v, nil
 }
 
-// selectVariant chooses the manifest for a platform, nil if none of that is here. Without a platform that is this host's, or else
-// the first that is here.
+// selectVariant returns the best available variant for a platform, or nil. A nil want prefers the host's platform and
+// falls back to the first available variant.
 func selectVariant(all []*variant, want *ocispec.Platform) *variant {
 	match := platforms.Default()
 	if want != nil {
@@ -248,12 +249,12 @@ func selectVariant(all []*variant, want *ocispec.Platform) *variant {
 	return best
 }
 
-// defaultVariant reads what an image's content says, for this host's platform if it has that.
+// defaultVariant returns the variant for the host's platform, or else the first available one.
 func (s *Service) defaultVariant(ctx context.Context, target ocispec.Descriptor) (*variant, error) {
 	return s.platformVariant(ctx, target.Digest.String(), target, nil)
 }
 
-// platformVariant reads what an image's content says for a platform. ref is for the error.
+// platformVariant returns the variant that selectVariant picks, or NotFound. ref is used in the error.
 func (s *Service) platformVariant(
 	ctx context.Context,
 	ref string,
@@ -277,6 +278,7 @@ func (s *Service) platformVariant(
 		"image with reference %s was found but does not provide %s", ref, what)
 }
 
+// containerDefaults returns the settings that containers inherit from img.
 func containerDefaults(img *dockerspec.DockerOCIImage) *container.Config {
 	c := img.Config
 	out := &container.Config{

@@ -71,14 +71,15 @@ func (s *Service) pullImage(
 ) error {
 	familiar := reference.FamiliarString(name)
 	if d, ok := name.(reference.Digested); ok {
-		if img, err := s.findRecord(ctx, name.String()); err == nil && s.isComplete(ctx, img.Target, o.Platform) { // a digest means the same here and everywhere
+		// A digest is immutable, so a complete local copy needs no registry.
+		if img, err := s.findRecord(ctx, name.String()); err == nil && s.isComplete(ctx, img.Target, o.Platform) {
 			report(jsonstream.Message{Status: "Digest: " + d.Digest().String()})
 			report(jsonstream.Message{Status: "Status: Image is up to date for " + familiar})
 			return nil
 		}
 	}
 
-	// Tasks of one service start together; the first one pulls.
+	// The tasks of a service start together. Let one download while the others wait.
 	release, ok := s.pulls.lock(name.String(), ctx.Done())
 	if !ok {
 		return context.Cause(ctx)
@@ -119,7 +120,7 @@ func (s *Service) pullImage(
 	return nil
 }
 
-// isComplete says whether all that a pull would bring is here and ready to be used.
+// isComplete reports whether the image is downloaded and unpacked for the platform.
 func (s *Service) isComplete(ctx context.Context, target ocispec.Descriptor, want *ocispec.Platform) bool {
 	all, err := s.variants(ctx, target)
 	if err != nil {
@@ -135,13 +136,13 @@ func (s *Service) isComplete(ctx context.Context, target ocispec.Descriptor, wan
 	return v != nil && v.unpacked
 }
 
-// Attempts of a transfer that was cut off, and the time before the second; it doubles. Docker tries five times.
+// An interrupted download is retried with exponential backoff. Docker makes five attempts.
 const (
 	maxPullAttempts    = 4
 	initialPullBackoff = 500 * time.Millisecond
 )
 
-// fetchImage brings the image here and unpacks it, under its name. A transfer that is cut off goes on where it was.
+// fetchImage downloads, unpacks and names an image. It resumes interrupted downloads.
 func (s *Service) fetchImage(
 	ctx context.Context,
 	name reference.Named,
@@ -150,7 +151,7 @@ func (s *Service) fetchImage(
 	resolver remotes.Resolver,
 	report func(jsonstream.Message),
 ) error {
-	// One lease for all attempts: what the first one brought is there for the second.
+	// One lease covers all attempts, so partial downloads survive between them.
 	ctx, release, err := s.client.WithLease(ctx)
 	if err != nil {
 		return err
@@ -219,7 +220,7 @@ func (s *Service) fetchOnce(
 	return err
 }
 
-// isInterrupted says whether a transfer failed in a way that another try may mend.
+// isInterrupted reports whether err is a broken connection, which is worth a retry.
 func isInterrupted(err error) bool {
 	if errors.Is(err, errStalled) {
 		return false
@@ -228,10 +229,10 @@ func isInterrupted(err error) bool {
 	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// abortCorruptIngest removes what was fetched and is not what its digest says. The next pull would go on behind it otherwise,
-// and never come to another end; what a pull that was merely cut off has fetched stays for it.
+// abortCorruptIngest discards a download that failed digest verification. Otherwise every later pull would resume it
+// and fail the same way. Downloads that were only interrupted are kept.
 func (s *Service) abortCorruptIngest(ctx context.Context, pullErr error) {
-	const prefix = "failed commit on ref " // containerd's, with the name of what was fetched in quotes
+	const prefix = "failed commit on ref " // containerd's message; the quoted ingest ref follows
 	_, rest, ok := strings.Cut(pullErr.Error(), prefix)
 	if !ok {
 		return
@@ -251,8 +252,8 @@ func (s *Service) abortCorruptIngest(ctx context.Context, pullErr error) {
 	}
 }
 
-// pinnedResolver resolves every name to what it was resolved to before: a tag that moves during a pull moves after it. The image
-// that the pull makes has no name, so that its own can be moved with care for what had it before.
+// pinnedResolver always resolves to target, so a tag that moves during a pull has no effect on it. It makes
+// containerd store the image as dangling; setName then moves the real name without losing the image that had it.
 type pinnedResolver struct {
 	remotes.Resolver
 	name   string
@@ -267,7 +268,7 @@ func (p pinnedResolver) Fetcher(ctx context.Context, _ string) (remotes.Fetcher,
 	return p.Resolver.Fetcher(ctx, p.name)
 }
 
-// pullProgress tells how far a pull has come, layer by layer.
+// pullProgress reports the progress of a pull, layer by layer.
 type pullProgress struct {
 	store  content.Store
 	report func(jsonstream.Message)
@@ -289,7 +290,7 @@ func (p *pullProgress) reportLayer(d digest.Digest, status string, progress *jso
 	p.report(jsonstream.Message{ID: d.Encoded()[:12], Status: status, Progress: progress})
 }
 
-// trackLayers learns the layers from the manifest that the pull reads.
+// trackLayers wraps h to register the layers of each fetched manifest. It also enforces maxManifestSize.
 func (p *pullProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
 	return c8dimages.HandlerFunc(func(ctx context.Context, desc ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if desc.Size > maxManifestSize && !c8dimages.IsLayerType(desc.MediaType) {
@@ -330,7 +331,7 @@ func (p *pullProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
 	})
 }
 
-// watch reports downloads until ctx ends.
+// watch polls and reports download progress until ctx is done.
 func (p *pullProgress) watch(ctx context.Context) {
 	t := time.NewTicker(100 * time.Millisecond)
 	defer t.Stop()
@@ -377,7 +378,7 @@ func (p *pullProgress) markDownloaded(d digest.Digest, l *layerDownload) {
 	p.reportLayer(d, "Download complete", nil)
 }
 
-// finish reports what the pull had done before watch saw it.
+// finish reports all downloaded layers as complete, including any that watch missed.
 func (p *pullProgress) finish() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

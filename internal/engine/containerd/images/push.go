@@ -76,7 +76,7 @@ func (s *Service) pushImage(
 	if err != nil {
 		return err
 	}
-	defer func() { _ = release(context.WithoutCancel(ctx)) }() // it expires by itself
+	defer func() { _ = release(context.WithoutCancel(ctx)) }() // if this fails, the lease expires
 
 	img, err := s.records.Get(ctx, name.String())
 	if errdefs.IsNotFound(err) {
@@ -96,7 +96,7 @@ func (s *Service) pushImage(
 
 	tracker := docker.NewInMemoryTracker()
 	resolver := s.registries.resolver(o.Auth, tracker)
-	pushRef := name.String() // with the digest, so that the tag is put on this manifest and on none below it
+	pushRef := name.String() // with a digest, the tag goes on this manifest only, not on its children
 	if _, ok := name.(reference.Digested); !ok {
 		pushRef += "@" + target.Digest.String()
 	}
@@ -133,7 +133,8 @@ func (s *Service) pushImage(
 	return nil
 }
 
-// pushTarget chooses what of an image can leave: all of it if all is here, or else the manifest of a platform.
+// pushTarget returns the descriptor to push: the whole image if it is complete and no platform is requested,
+// otherwise one platform's manifest.
 func (s *Service) pushTarget(
 	ctx context.Context,
 	img c8dimages.Image,
@@ -167,7 +168,7 @@ func (s *Service) pushTarget(
 	return info.desc, nil
 }
 
-// leaseContent keeps what a target refers to from the collector until the lease of ctx ends.
+// leaseContent adds target to the lease of ctx, which protects it and its children from garbage collection.
 func (s *Service) leaseContent(ctx context.Context, target ocispec.Descriptor) error {
 	id, ok := leases.FromContext(ctx)
 	if !ok {
@@ -179,7 +180,8 @@ func (s *Service) leaseContent(ctx context.Context, target ocispec.Descriptor) e
 	})
 }
 
-// recordSource notes that a registry has content, so that a push to another of its repositories need not send it again.
+// recordSource labels pushed blobs with their repository, so that a later push to the same registry can mount them
+// instead of uploading.
 func (s *Service) recordSource(ctx context.Context, name reference.Named, target ocispec.Descriptor) {
 	store := s.client.ContentStore()
 	note, err := docker.AppendDistributionSourceLabel(store, name.String())
@@ -191,6 +193,7 @@ func (s *Service) recordSource(ctx context.Context, name reference.Named, target
 	}
 }
 
+// manifestInsteadOfIndexNote returns Docker's aux message for a push of only one platform of an index.
 func manifestInsteadOfIndexNote(index, manifest ocispec.Descriptor) *json.RawMessage {
 	b, err := json.Marshal(struct {
 		Instead  bool               `json:"manifestPushedInsteadOfIndex"`
@@ -205,17 +208,17 @@ func manifestInsteadOfIndexNote(index, manifest ocispec.Descriptor) *json.RawMes
 	return &raw
 }
 
-// pushProgress tells how far a push has come, layer by layer.
+// pushProgress reports the progress of a push, layer by layer.
 type pushProgress struct {
 	tracker docker.StatusTracker
 	report  func(jsonstream.Message)
 
 	mu           sync.Mutex
 	order        []ocispec.Descriptor
-	lastReported map[string]string // the last thing, by layer
+	lastReported map[string]string // last status or offset, by layer ID
 }
 
-// trackLayers learns the layers that the push comes to.
+// trackLayers wraps h to register each layer that the push visits.
 func (p *pushProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
 	return c8dimages.HandlerFunc(func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if c8dimages.IsLayerType(d.MediaType) {
@@ -243,7 +246,7 @@ func (p *pushProgress) watch(ctx context.Context) {
 	}
 }
 
-// reportChanges reports what has changed.
+// reportChanges reports each layer whose status has changed since the last call.
 func (p *pushProgress) reportChanges(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -36,15 +36,15 @@ func (c RegistryConfig) Validate() error {
 	return err
 }
 
-// registries says how to reach registries: over which addresses, and how far they are trusted.
+// registries holds the mirrors, TLS settings and HTTP transports used to reach registries.
 type registries struct {
-	mu               *sync.RWMutex   // guards the next three
-	insecureHosts    map[string]bool // insecure, HOST:PORT
-	insecureNetworks []netip.Prefix  // insecure
-	mirrors          []*url.URL      // of docker.io
+	mu               *sync.RWMutex   // guards the next three fields
+	insecureHosts    map[string]bool // by HOST[:PORT]
+	insecureNetworks []netip.Prefix
+	mirrors          []*url.URL // of docker.io
 
-	certsDirs    []string      // folders of certificates, see hostTLS
-	stallTimeout time.Duration // how long a registry may be silent
+	certsDirs    []string      // see loadTLSConfig
+	stallTimeout time.Duration // see stallTransport
 	verifying    *http.Transport
 	skipVerify   *http.Transport
 }
@@ -81,7 +81,7 @@ func newRegistries(c *RegistryConfig) (*registries, error) {
 	return r, nil
 }
 
-// SetRegistries replaces the Config's InsecureRegistries and Mirrors for pulls from now on. An error changes nothing.
+// SetRegistries replaces the insecure registries and mirrors for future requests. On error it changes nothing.
 func (s *Service) SetRegistries(insecure, mirrors []string) error {
 	parsed, err := newRegistries(&RegistryConfig{InsecureRegistries: insecure, Mirrors: mirrors})
 	if err != nil {
@@ -136,7 +136,7 @@ func (r *registries) isInsecure(host string) bool {
 	return false
 }
 
-// resolver looks references up with the given credentials.
+// resolver returns a containerd resolver that uses the given credentials.
 func (r *registries) resolver(auth *registry.AuthConfig, tracker docker.StatusTracker) remotes.Resolver {
 	return docker.NewResolver(docker.ResolverOptions{
 		Tracker: tracker,
@@ -146,8 +146,8 @@ func (r *registries) resolver(auth *registry.AuthConfig, tracker docker.StatusTr
 	})
 }
 
-// pullHosts is where to ask for what a registry has, in this order: its mirrors, then itself. Only the latter gets to see
-// the credentials.
+// pullHosts returns the endpoints to try for a registry: its mirrors, then the registry itself. Mirrors never get the
+// credentials.
 func (r *registries) pullHosts(host string, auth *registry.AuthConfig) ([]docker.RegistryHost, error) {
 	var list []docker.RegistryHost
 	if host == dockerIO {
@@ -175,8 +175,8 @@ func (r *registries) pullHosts(host string, auth *registry.AuthConfig) ([]docker
 
 const dockerIO = "docker.io"
 
-// originHost is a registry itself, rather than its mirrors. refreshed is told of a token that can be used instead of a password;
-// nil asks for none.
+// originHost returns the endpoint of the registry itself. If onToken is not nil, a refresh token is requested and
+// passed to it.
 func (r *registries) originHost(
 	host string,
 	auth *registry.AuthConfig,
@@ -215,8 +215,8 @@ func (r *registries) originHost(
 	return h, nil
 }
 
-// serialAuthorizer lets requests ask for a token one after the other: containerd's authorizer looks at when a token expires while
-// another request still fetches it.
+// serialAuthorizer serializes calls to containerd's authorizer, which has a data race: it reads a token's expiry
+// while another request is still fetching the token.
 type serialAuthorizer struct {
 	mu sync.Mutex
 	docker.Authorizer
@@ -229,7 +229,7 @@ func (a *serialAuthorizer) Authorize(ctx context.Context, r *http.Request) error
 	return a.Authorizer.Authorize(ctx, r)
 }
 
-// transport is how requests to a host travel. One that is insecure may speak TLS that nobody vouches for, or none.
+// transport returns the transport for a host. An insecure host may use unverified TLS or plain HTTP.
 func (r *registries) transport(host string) (http.RoundTripper, error) {
 	if r.isInsecure(host) {
 		return checkTransport{docker.NewHTTPFallback(stallTransport{r.skipVerify, r.stallTimeout}), nil}, nil
@@ -246,7 +246,7 @@ func (r *registries) transport(host string) (http.RoundTripper, error) {
 	return checkTransport{stallTransport{docker.DefaultHTTPTransport(c), r.stallTimeout}, r.certsDirs}, nil
 }
 
-// get sends a request to a registry, with whatever credentials it asks for. The answer is not necessarily a success.
+// get sends a GET request to a registry and answers authentication challenges. The caller must check the status code.
 func (r *registries) get(ctx context.Context, h docker.RegistryHost, path string) (*http.Response, error) {
 	var responses []*http.Response
 	for {
@@ -269,19 +269,19 @@ func (r *registries) get(ctx context.Context, h docker.RegistryHost, path string
 		}
 
 		responses = append(responses, resp)
-		const maxRequests = 3 // requests: without credentials, with them, and with those that replace expired ones
+		const maxRequests = 3 // anonymous, with credentials, and with a renewed token
 		if resp.StatusCode != http.StatusUnauthorized || len(responses) == maxRequests || h.Header != nil {
 			return resp, nil
 		}
 
 		_ = resp.Body.Close()
 		if err := h.Authorizer.AddResponses(ctx, responses); err != nil {
-			return resp, nil // the refusal says more than what went wrong about it
+			return resp, nil // the 401 is more useful than this error
 		}
 	}
 }
 
-// credentials are a user's name and password, or an empty name and an identity token.
+// credentials returns a user name and password, or an empty name and an identity token.
 func credentials(auth *registry.AuthConfig) (user, secret string) {
 	switch {
 	case auth == nil:

@@ -45,7 +45,7 @@ func TestInsecure(t *testing.T) {
 	}
 }
 
-// A mirror is asked for images of docker.io, which is not asked when the mirror has them.
+// Images of docker.io come from a mirror that has them.
 func TestMirror(t *testing.T) {
 	fx := sharedFixture(t)
 	img, err := testImage("mirror")
@@ -97,7 +97,7 @@ func TestMirror(t *testing.T) {
 		t.Errorf("distribution %+v, %v", d, err)
 	}
 
-	// The manager pins the digest; the tag stays in the name that it gives.
+	// Managers pin images as NAME:TAG@DIGEST.
 	pinned := "mirrored:3@" + i.ID
 	if err := fx.service.Pull(t.Context(), pinned, engine.PullOptions{}, nil); err != nil {
 		t.Error(err)
@@ -111,7 +111,7 @@ func TestMirror(t *testing.T) {
 		t.Error(err)
 	}
 
-	// And a name that is pinned can be pulled when nothing of it is here.
+	// A pinned name can also be pulled from scratch.
 	if err := fx.service.Pull(t.Context(), pinned, engine.PullOptions{}, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func TestPullWithPassword(t *testing.T) {
 	}
 }
 
-// An image under two names: removing one leaves the other.
+// Removing one of an image's two names keeps the other.
 func TestTwoNames(t *testing.T) {
 	fx := sharedFixture(t)
 	img, err := testImage("twice")
@@ -209,7 +209,7 @@ func TestTwoNames(t *testing.T) {
 		t.Error(err)
 	}
 
-	// Pinned from two repositories, as by services: each digest is a name.
+	// Services may pin the same digest in two repositories. Each reference counts as a name.
 	for _, ref := range []string{a, b} {
 		if err := fx.service.Pull(t.Context(), strings.TrimSuffix(ref, ":1")+"@"+i.ID, engine.PullOptions{}, nil); err != nil {
 			t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// pullError puts into Docker's words why an image did not come.
+// pullError translates a pull failure into Docker's error.
 func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 	ref := reference.FamiliarString(name)
 	text := err.Error()
@@ -57,7 +57,7 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 	return ledger.Errorf(errdefs.ErrUnavailable, "cannot pull %s: %s", ref, text)
 }
 
-// pushError puts into Docker's words why an image did not go.
+// pushError translates a push failure into Docker's error.
 func pushError(name reference.Named, err error) error {
 	switch {
 	case errors.Is(err, errStalled):
@@ -75,7 +75,7 @@ func pushError(name reference.Named, err error) error {
 	return ledger.Errorf(errdefs.ErrUnavailable, "cannot push %s: %s", reference.FamiliarString(name), err)
 }
 
-// isAuthError says whether a registry did not accept the credentials, or wants some.
+// isAuthError reports whether a registry rejected the credentials or requires some.
 func isAuthError(err error) bool {
 	var status remoteerrors.ErrUnexpectedStatus
 	if errors.As(err, &status) &&
@@ -89,7 +89,7 @@ func isAuthError(err error) bool {
 		strings.Contains(err.Error(), "401 Unauthorized")
 }
 
-// registryError is the error that a registry gave in the form of the distribution specification; nil if it gave none.
+// registryError returns the distribution-spec error response contained in err, or nil if there is none.
 func registryError(err error) error {
 	text, class := parseRegistryError(err)
 	if text == "" {
@@ -98,7 +98,7 @@ func registryError(err error) error {
 	return ledger.Errorf(class, "error from registry: %s", text)
 }
 
-// parseRegistryError is what a registry, or its token server, said in that form.
+// parseRegistryError extracts the text and errdefs class of an error response from a registry or its token server.
 func parseRegistryError(err error) (text string, class error) {
 	var list docker.Errors
 	if !errors.As(err, &list) {
@@ -150,7 +150,7 @@ func parseRegistryError(err error) (text string, class error) {
 	return strings.Join(slices.Compact(messages), "\n"), class
 }
 
-// statusError is the error for an answer that is no success.
+// statusError returns the error for an unexpected HTTP status.
 func statusError(r *http.Response) error {
 	return fmt.Errorf("%w", remoteerrors.NewUnexpectedStatusErr(r))
 }

@@ -28,7 +28,8 @@ func (s *Service) RemoveImage(ctx context.Context, ref string, force bool) ([]im
 	return out, err
 }
 
-// removeNames does all of a removal but freeing the bytes. last says whether there are any to be freed.
+// removeNames deletes the names that ref selects. last reports whether the image itself is gone, leaving garbage to
+// collect.
 func (s *Service) removeNames(
 	ctx context.Context,
 	ref string,
@@ -59,7 +60,7 @@ func (s *Service) removeNames(
 				"image is being used by a container that is being created", id.Encoded()[:12])
 	}
 
-	ctx = context.WithoutCancel(ctx) // half of it would be neither
+	ctx = context.WithoutCancel(ctx) // do not stop halfway
 	if plan.Keep {
 		if err := s.putImage(ctx, ledger.Dangling+id.String(), group.target); err != nil {
 			return nil, false, err
@@ -85,12 +86,12 @@ func (s *Service) removeNames(
 	return append(out, image.DeleteResponse{Deleted: id.String()}), true, nil
 }
 
-// isID says whether ref is an image's ID or a prefix of it, rather than a name.
+// isID reports whether ref is the image's ID or a prefix of it, rather than a name.
 func isID(id digest.Digest, ref string) bool {
 	return hexID.MatchString(ref) && strings.HasPrefix(id.Encoded(), strings.TrimPrefix(ref, "sha256:"))
 }
 
-// untag removes one name and adds the line for it.
+// untag removes one name and, unless it is a dangling name, appends it to out.
 func (s *Service) untag(ctx context.Context, img c8dimages.Image, out *[]image.DeleteResponse) error {
 	if err := s.deleteName(ctx, img.Name); err != nil {
 		return err
@@ -133,6 +134,7 @@ func (s *Service) PruneImages(ctx context.Context, filters map[string][]string) 
 	return r, nil
 }
 
+// pruneNames deletes the names of prunable images. It lists them in r and adds their content to before.
 func (s *Service) pruneNames(
 	ctx context.Context,
 	danglingOnly bool,
@@ -198,7 +200,7 @@ func (s *Service) pruneNames(
 	return nil
 }
 
-// storageSizes are blobs and snapshots with their sizes in bytes, by digest and name.
+// storageSizes holds sizes in bytes. A blob's key is its digest; a snapshot's is "/" plus its chain ID.
 type storageSizes map[string]int64
 
 func (sizes storageSizes) add(target ocispec.Descriptor, variants []*variant) {
@@ -214,7 +216,7 @@ func (sizes storageSizes) add(target ocispec.Descriptor, variants []*variant) {
 	}
 }
 
-// freedBytes counts the bytes of what is not here any more.
+// freedBytes returns the total size of the entries of before that no longer exist.
 func (s *Service) freedBytes(ctx context.Context, before storageSizes) (sum uint64, err error) {
 	for key := range maps.Keys(before) {
 		var err error
@@ -234,7 +236,8 @@ func (s *Service) freedBytes(ctx context.Context, before storageSizes) (sum uint
 	return sum, nil
 }
 
-// CollectGarbage frees what nothing refers to any more, and returns when that is done.
+// CollectGarbage frees unreferenced blobs and snapshots, and waits until that is done. It triggers containerd's
+// collector by deleting an empty lease.
 func (s *Service) CollectGarbage(ctx context.Context) error {
 	ctx = s.withNamespace(ctx)
 	ls := s.client.LeasesService()

@@ -22,8 +22,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// TestLayersStayInside unpacks layers that mean to write to the host. Whether such an image is refused or made
-// harmless is the unpacker's choice; nothing of the host may change.
+// TestLayersStayInside unpacks layers that try to write to the host. The pull may fail or succeed, but the host must
+// not change.
 func TestLayersStayInside(t *testing.T) {
 	fx := sharedFixture(t)
 	header := func(typ byte, name, to string) *tar.Header {
@@ -140,7 +140,7 @@ func TestLayersStayInside(t *testing.T) {
 	}
 }
 
-// tamperingProxy is the lab's registry, but for the content of one blob or manifest.
+// tamperingProxy starts a proxy for the fixture's registry that alters one blob or manifest.
 func (fx *fixture) tamperingProxy(t *testing.T, digest string, tamper func([]byte) []byte) string {
 	t.Helper()
 	to, err := url.Parse("http://" + fx.registry)
@@ -169,7 +169,7 @@ func (fx *fixture) tamperingProxy(t *testing.T, digest string, tamper func([]byt
 	return s.Listener.Addr().String()
 }
 
-// TestWrongDigests: what a registry or an archive gives is what its digest says, or it is refused and not kept.
+// Content that does not match its digest is rejected and discarded.
 func TestWrongDigests(t *testing.T) {
 	fx := sharedFixture(t)
 	flip := func(b []byte) []byte {
@@ -220,10 +220,10 @@ func TestWrongDigests(t *testing.T) {
 			}
 
 			if name == "a layer cut short" {
-				return // the next pull goes on where it was cut, which the tests' registry does not know how to
+				return // the next pull would resume, which the test registry does not support
 			}
 
-			// What the liar sent must not stand in the way of the truth.
+			// The corrupt content must not break a later pull.
 			if err := fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil); err != nil {
 				t.Errorf("from an honest registry: %v", err)
 			}
@@ -268,7 +268,7 @@ func TestWrongDigests(t *testing.T) {
 	})
 }
 
-// reconfiguredImage is an image with another configuration.
+// reconfiguredImage is an image with a replaced config.
 type reconfiguredImage struct {
 	v1.Image
 	config []byte

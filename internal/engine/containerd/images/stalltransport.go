@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// stallTransport ends requests to which a server says nothing for limit, be it before its answer or in the middle of one, and
-// those of which it takes nothing. How long a request takes in all is not bounded as long as bytes move.
+// stallTransport cancels a request when no bytes have moved for limit, whether during the upload, before the response
+// or within its body. The total duration is not limited.
 type stallTransport struct {
 	next  http.RoundTripper
 	limit time.Duration
@@ -48,6 +48,7 @@ func (t stallTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
+// watchdog holds the stall timer of one request.
 type watchdog struct {
 	limit  time.Duration
 	host   string
@@ -58,7 +59,7 @@ type watchdog struct {
 	responded atomic.Bool
 }
 
-// translateError says that the server stalled, if that is why err happened.
+// translateError replaces err with a stallError if the watchdog canceled the request.
 func (w *watchdog) translateError(err error) error {
 	if err == nil || !errors.Is(context.Cause(w.ctx), errStalled) {
 		return err
@@ -66,7 +67,7 @@ func (w *watchdog) translateError(err error) error {
 	return &stallError{w.host, w.limit}
 }
 
-// stallError is errStalled with what a user wants to know.
+// stallError is errStalled with details for the user.
 type stallError struct {
 	host  string
 	limit time.Duration
@@ -78,20 +79,20 @@ func (e *stallError) Error() string {
 
 func (e *stallError) Is(target error) bool { return target == errStalled }
 
-// requestBody is the body of a request. Each byte that the server takes is a sign of life.
+// requestBody resets the stall timer whenever the upload makes progress.
 type requestBody struct {
 	io.ReadCloser
 	watchdog *watchdog
 }
 
 func (r *requestBody) Read(b []byte) (int, error) {
-	if !r.watchdog.responded.Load() { // an answer may come before all was sent
+	if !r.watchdog.responded.Load() { // the response may arrive before the upload ends
 		r.watchdog.timer.Reset(r.watchdog.limit)
 	}
 	return r.ReadCloser.Read(b)
 }
 
-// responseBody is the body of an answer. It may rest while nobody reads it.
+// responseBody runs the stall timer only during a Read, so a slow consumer does not count as a stall.
 type responseBody struct {
 	io.ReadCloser
 	watchdog *watchdog

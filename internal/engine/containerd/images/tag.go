@@ -32,8 +32,8 @@ func (s *Service) TagImage(ctx context.Context, ref, name string) error {
 	return s.setName(ctx, tag.String(), img.Target, "tag")
 }
 
-// setName gives a target a name, which may be that of one without a name, and reports it as an event if action is not
-// empty. What had that name before stays, without it. The caller holds namesMu.
+// setName points name, which may be a dangling name, at target. It publishes action as an event unless that is empty.
+// An image that loses its last name this way is kept as dangling. The caller holds namesMu.
 func (s *Service) setName(ctx context.Context, name string, target ocispec.Descriptor, action string) error {
 	old, err := s.records.Get(ctx, name)
 	if err != nil && !errdefs.IsNotFound(err) {
@@ -73,7 +73,7 @@ func (s *Service) putImage(ctx context.Context, name string, target ocispec.Desc
 	return err
 }
 
-// keepAsDangling names an image that is about to lose its last name by its ID.
+// keepAsDangling gives img a dangling name if it is about to lose its only name.
 func (s *Service) keepAsDangling(ctx context.Context, img c8dimages.Image) error {
 	group, err := s.findGroup(ctx, img)
 	if err != nil || len(group.names) > 1 || strings.HasPrefix(img.Name, ledger.Dangling) {
@@ -93,7 +93,7 @@ func (s *Service) deleteName(ctx context.Context, name string) error {
 	return nil
 }
 
-// imageLabels are those of an image's configuration, for events; none if it cannot be read.
+// imageLabels returns an image's labels for events, or nil if its config cannot be read.
 func (s *Service) imageLabels(ctx context.Context, target ocispec.Descriptor) map[string]string {
 	info, err := s.defaultVariant(ctx, target)
 	if err != nil {
@@ -102,7 +102,7 @@ func (s *Service) imageLabels(ctx context.Context, target ocispec.Descriptor) ma
 	return info.image.Config.Labels
 }
 
-// TagBuilt names an image that was built as a pull does.
+// TagBuilt names an image that the builder has stored. As with a pull, the image that had the name is kept.
 func (s *Service) TagBuilt(ctx context.Context, name string, target ocispec.Descriptor) error {
 	if !strings.HasPrefix(name, ledger.Dangling) {
 		ref, err := ledger.ParseImageTag(name)

@@ -15,10 +15,10 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// maxTags is how many tags of a repository are pulled at once; a registry that offers more is not believed.
+// maxTags limits a pull of all tags, in case a registry pages forever.
 const maxTags = 10000
 
-// listTags asks for all tags of a repository: the first mirror that knows, or else the registry.
+// listTags returns all tags of a repository, from the first mirror that has it or else from the registry.
 func (r *registries) listTags(ctx context.Context, name reference.Named, auth *registry.AuthConfig) ([]string, error) {
 	hosts, err := r.pullHosts(reference.Domain(name), auth)
 	if err != nil {
@@ -33,7 +33,7 @@ func (r *registries) listTags(ctx context.Context, name reference.Named, auth *r
 		}
 	}
 
-	return nil, err // of the registry itself, the last
+	return nil, err // from the last host, the registry itself
 }
 
 func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, name reference.Named) ([]string, error) {
@@ -76,7 +76,7 @@ func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, na
 	return all, nil
 }
 
-// nextPage is the path of the page after this one, "" if it was the last. Only the same registry is followed.
+// nextPage returns the path of the next page from the Link header, or "". It ignores links to other hosts.
 func nextPage(resp *http.Response, prefix string) string {
 	link, _, ok := strings.Cut(strings.TrimPrefix(resp.Header.Get("Link"), "<"), ">")
 	if !ok {

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// All tags of a repository, over the pages in which a registry gives them; a registry that gives no end of them is left.
+// Pulling all tags follows pagination, and gives up on a registry that pages forever.
 func TestPullAllTags(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)

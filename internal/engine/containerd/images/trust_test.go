@@ -30,7 +30,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// changeRegistries lets the engine reach registries as change says until the test ends.
+// changeRegistries modifies the registry settings for the rest of the test.
 func (fx *fixture) changeRegistries(t *testing.T, change func(*registries)) {
 	t.Helper()
 	saved := fx.service.registries
@@ -40,7 +40,7 @@ func (fx *fixture) changeRegistries(t *testing.T, change func(*registries)) {
 	t.Cleanup(func() { fx.service.registries = saved })
 }
 
-// newCertificate makes one for names that parent, or itself, vouches for, and returns it with its key, both also as PEM.
+// newCertificate returns a certificate for names, signed by parent. With a nil parent it is a self-signed CA.
 func newCertificate(t *testing.T, parent *tls.Certificate, names ...string) (c tls.Certificate, certPEM, keyPEM []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -86,7 +86,7 @@ func newCertificate(t *testing.T, parent *tls.Certificate, names ...string) (c t
 		})
 }
 
-// tlsRegistry is the lab's registry behind TLS.
+// tlsRegistry serves h over TLS and returns the address.
 func (fx *fixture) tlsRegistry(t *testing.T, h http.Handler, c *tls.Config) (host string) {
 	t.Helper()
 	srv := httptest.NewUnstartedServer(h)
@@ -106,9 +106,9 @@ func TestCertificates(t *testing.T) {
 	type files = map[string][]byte
 	for _, test := range []struct {
 		name            string
-		needsClientCert bool // a client certificate
+		needsClientCert bool
 		files           files
-		wantErr         string // "" for none; HOST and DIR stand for themselves
+		wantErr         string // HOST and DIR are placeholders
 		class           func(error) bool
 	}{
 		{"an authority that nobody knows", false, nil,
@@ -174,7 +174,7 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
-// A registry that is called insecure may have any certificate, or none; one that is not must have one.
+// Only a registry listed as insecure may use plain HTTP or an untrusted certificate.
 func TestInsecureRegistries(t *testing.T) {
 	fx := sharedFixture(t)
 	self, _, _ := newCertificate(t, nil, "somebody else")
@@ -211,7 +211,7 @@ func TestInsecureRegistries(t *testing.T) {
 	}
 }
 
-// Mirrors are asked in their order, and docker.io itself when none has the image; only that gets to see credentials.
+// Mirrors are tried in order, then docker.io. Only docker.io gets the credentials.
 func TestMirrorsFallBack(t *testing.T) {
 	fx := sharedFixture(t)
 	var mu sync.Mutex

@@ -15,7 +15,7 @@ import (
 	"github.com/containerd/plugin"
 	"github.com/containerd/plugin/registry"
 
-	// What containerd consists of here. Each registers itself in its init; there is no other way to link them.
+	// The plugins to link. Each registers itself in its init function.
 	_ "github.com/containerd/containerd/api/types/runc/options"
 	_ "github.com/containerd/containerd/v2/core/runtime/v2"
 	_ "github.com/containerd/containerd/v2/plugins/content/local/plugin"
@@ -48,12 +48,12 @@ import (
 	_ "github.com/containerd/containerd/v2/plugins/transfer"
 )
 
-// The one plugin of ours in containerd's registry, and so the one mutable global of this package. containerd hands its
-// services to plugins only, and finds plugins in a registry of the process; a client without it would go through a
-// socket, at 0.3 ms instead of 2 µs a call (FACTS: 500 calls, 156–206 ms against 1 ms).
+// handoff passes the client from our plugin to Start. It is global because containerd's plugin registry is, and only
+// a plugin can get at containerd's services. A client over a socket would take 0.3 ms per call instead of 2 µs (500
+// calls: 156–206 ms against 1 ms).
 var handoff struct {
 	once sync.Once
-	mu   sync.Mutex // held while a server starts: registry and configuration are the process's
+	mu   sync.Mutex // held while a server starts, since the registry and configuration are process-wide
 	got  *client.Client
 }
 
@@ -88,8 +88,8 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 		Plugins: map[string]any{
 			"io.containerd.server.v1.ttrpc": map[string]any{"address": filepath.Join(state, "ttrpc")},
 			"io.containerd.shim.v1.manager": map[string]any{"socket_dir": filepath.Join(state, "s")},
-			// The engine says when to collect; by itself containerd looks once at its start, and then every few seconds
-			// whether something was deleted.
+			// The engine triggers collections. On its own, containerd collects once at startup and then checks for
+			// deletions every few seconds.
 			"io.containerd.gc.v1.scheduler": map[string]any{
 				"deletion_threshold": 0,
 				"schedule_delay":     "0s",

@@ -14,7 +14,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// lineAttrs are what the options add to each line: chosen labels and variables of the container, and its tag.
+// lineAttrs returns the attributes that opts add to each line: selected labels and environment variables, and the
+// tag.
 func lineAttrs(c *ledger.Container, opts map[string]string) (map[string]string, error) {
 	attrs := map[string]string{}
 	env := map[string]string{}
@@ -67,7 +68,7 @@ func lineAttrs(c *ledger.Container, opts map[string]string) (map[string]string, 
 	return attrs, nil
 }
 
-// logSubject is what the template of a tag may name; the methods and fields are Docker's.
+// logSubject is the data of a tag template. Its fields and methods match Docker's.
 type logSubject struct {
 	Config              map[string]string
 	ContainerID         string
@@ -106,8 +107,8 @@ func shortID(id string) string {
 	return id[:min(len(id), 12)]
 }
 
-// renderTag fills in a tag's template. It may not repeat: a template comes from whoever creates the container, and must
-// end soon.
+// renderTag executes a tag template. Templates are user input and must finish quickly, so loops and recursion are
+// rejected.
 func renderTag(c *ledger.Container, text string) (string, error) {
 	t, err := template.New("log-tag").Funcs(template.FuncMap{
 		"json":     func(v any) (string, error) { b, err := json.Marshal(v); return string(b), err },
@@ -160,7 +161,7 @@ func renderTag(c *ledger.Container, text string) (string, error) {
 	return string(out), nil
 }
 
-// canLoop says whether a template contains what may run more than once.
+// canLoop reports whether a template contains a range or a template call.
 func canLoop(n parse.Node) bool {
 	switch n := n.(type) {
 	case *parse.ListNode:
@@ -176,10 +177,10 @@ func canLoop(n parse.Node) bool {
 	return false
 }
 
-// maxTagSize bounds a tag, which is in every line of the log, in bytes.
+// maxTagSize limits a tag, in bytes, because every log line repeats it.
 const maxTagSize = 4096
 
-// tagBuffer takes a tag's bytes and no more.
+// tagBuffer is a writer that fails beyond maxTagSize bytes.
 type tagBuffer []byte
 
 func (b *tagBuffer) Write(p []byte) (int, error) {

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
 
-// filePath is the log's i-th file: 0 is the one that is written, higher numbers are older.
+// filePath returns the path of log file i. File 0 is being written; higher numbers are older.
 func (r *reader) filePath(i int) string {
 	if i == 0 {
 		return r.path
@@ -22,21 +22,21 @@ func (r *reader) filePath(i int) string {
 	return fmt.Sprintf("%s.%d", r.path, i)
 }
 
-// maxRotationRetries is how often the reader looks again when the files were renamed while it looked; a writer that is quicker
-// than that loses it lines, as it loses them to the limit on the number of files.
+// maxRotationRetries limits the retries of an operation that races with rotations. A reader that cannot keep up loses
+// lines, as it would to max-file.
 const maxRotationRetries = 1000
 
-// fileRef is a file of a log and the number it had when it was seen.
+// fileRef identifies a log file and the number it had when it was listed.
 type fileRef struct {
 	id     shimdata.Identity
 	number int
 }
 
-// listFiles are the files that the log had at one moment, the newest first.
+// listFiles returns a consistent list of the log's files, newest first.
 //
-// A rotation renames from the oldest file on, each to the next higher number, and makes a new one last: a look from the
-// lowest number on meets all that were there when it began, some twice. Only if new ones came meanwhile their order is
-// not sure.
+// A rotation renames each file to the next higher number, oldest first, and then creates file 0. An upward scan
+// therefore sees every file, some twice. The order is uncertain only if a new file 0 appeared, and then the scan is
+// repeated.
 func (r *reader) listFiles() ([]fileRef, error) {
 	for range maxRotationRetries {
 		var (
@@ -77,11 +77,11 @@ func indexOfFile(files []fileRef, id shimdata.Identity) int {
 	return slices.IndexFunc(files, func(f fileRef) bool { return f.id == id })
 }
 
-// maxGap is how many numbers in a row have no file, so that there is none after them: a rotation leaves one number free at
-// a time, and one for good if its writer is killed in the middle.
+// maxGap is the number of consecutive missing files that ends a scan. A rotation leaves one gap at a time, which
+// stays if the shim is killed halfway.
 const maxGap = 4
 
-// identity is the i-th file's, "" if there is none.
+// identity returns the identity of file i, or "" if it does not exist.
 func (r *reader) identity(i int) (shimdata.Identity, error) {
 	f, err := openLog(r.filePath(i))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -93,7 +93,7 @@ func (r *reader) identity(i int) (shimdata.Identity, error) {
 	return f.id, f.Close()
 }
 
-// openFile opens a file of the log; it is nil if the limit on the number of files has taken it.
+// openFile opens a listed file, following it through rotations. It returns nil if rotation has deleted the file.
 func (r *reader) openFile(ref fileRef) (*logFile, error) {
 	for range maxRotationRetries {
 		f, err := openLog(r.filePath(ref.number))
@@ -125,8 +125,8 @@ func (r *reader) openFile(ref fileRef) (*logFile, error) {
 	return nil, fmt.Errorf("%s: its files are renamed faster than they can be opened", r.path)
 }
 
-// openNext opens the file after the open one, the oldest if none is open or the limit on the number of files has taken it;
-// ok is false if there is none.
+// openNext moves to the next newer file and reports whether there is one. If no file is open, or rotation has deleted
+// it, it moves to the oldest.
 func (r *reader) openNext() (ok bool, err error) {
 	for range maxRotationRetries {
 		files, err := r.listFiles()
@@ -159,15 +159,15 @@ func (r *reader) openNext() (ok bool, err error) {
 	return false, nil
 }
 
-// logFile is an open file of a log, compressed or not.
+// logFile is an open log file, compressed or not.
 type logFile struct {
 	*os.File
 	id         shimdata.Identity
-	text       io.Reader
-	compressed bool // compressed: nothing is added any more
+	text       io.Reader // uncompressed content
+	compressed bool      // a compressed file never grows
 }
 
-// openLog opens a file of a log in the form in which it is there.
+// openLog opens path or, if that does not exist, its compressed form.
 func openLog(path string) (*logFile, error) {
 	f, err := os.Open(path)
 	if err == nil {
@@ -189,7 +189,7 @@ func openLog(path string) (*logFile, error) {
 	}
 
 	z, err := gzip.NewReader(f)
-	if err != nil { // the machine went down before it was on the disk: nothing is in it
+	if err != nil { // lost in a power failure; treat it as empty
 		id, err := shimdata.IdentityOf(f)
 		if err != nil {
 			return nil, errors.Join(err, f.Close())
@@ -211,7 +211,7 @@ func openLog(path string) (*logFile, error) {
 	}, nil
 }
 
-// countEntries counts those up to the file's present end.
+// countEntries reads to the end of the file and returns the number of entries.
 func (f *logFile) countEntries() (n int, err error) {
 	buf := make([]byte, 64<<10)
 	for {
@@ -226,7 +226,7 @@ func (f *logFile) countEntries() (n int, err error) {
 	}
 }
 
-// rewind goes back to the file's beginning.
+// rewind seeks to the start of the file.
 func (f *logFile) rewind() error {
 	if _, err := f.Seek(0, io.SeekStart); err != nil || !f.compressed {
 		return err

@@ -16,15 +16,15 @@ import (
 	"shoal.dev/shoal/internal/engine/logship"
 )
 
-// The log drivers. "local" differs from "json-file" in its defaults: it keeps five files of 20 MB and compresses all
-// but the newest, as Docker's does.
+// Log drivers that need no server. "local" differs from "json-file" in its defaults: as in Docker, it keeps five
+// files of 20 MB and compresses all but the newest.
 const (
 	driverJSON  = "json-file"
 	driverLocal = "local"
 	driverNone  = "none"
 )
 
-// defaultBufferSize is how much of its output a container with mode=non-blocking may be ahead of the disk, in bytes; Docker's.
+// defaultBufferSize is Docker's default max-buffer-size for mode=non-blocking, in bytes.
 const defaultBufferSize = 1 << 20
 
 // WithDefaults returns c with the daemon's defaults filled in. The default options apply only to the default driver.
@@ -134,7 +134,7 @@ func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target,
 	case "", driverJSON:
 	case driverLocal:
 		unknownOpt = "unknown log opt '%s' for log driver local"
-		t.MaxSize = 20<<20
+		t.MaxSize = 20 << 20
 		t.MaxFile = 5
 		t.Compress = true
 	default:
@@ -196,5 +196,5 @@ func encodeAttrs(c *ledger.Container, opts map[string]string) (json.RawMessage, 
 	return json.Marshal(attrs)
 }
 
-// maxLogFiles bounds the work of one rotation, which renames them all.
+// maxLogFiles limits max-file, because a rotation renames every file.
 const maxLogFiles = 1000

@@ -90,7 +90,7 @@ func TestLogTargets(t *testing.T) {
 	}
 }
 
-// A tag's template comes from whoever makes a container.
+// Tag templates are user input.
 func FuzzLogTag(f *testing.F) {
 	f.Add("{{.Name}}/{{.ID}}")
 	f.Add(`{{truncate .FullID -1}}{{pad "x" 9 9}}{{split .Command " "}}`)

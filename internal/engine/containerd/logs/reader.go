@@ -53,7 +53,7 @@ func Read(
 
 	var exited <-chan engine.WaitResult
 	if o.Follow && c.Running() {
-		// From here on an end is not missed; if it has come already, the wait says so at once.
+		// Wait fires at once if the container has just exited, so the exit cannot be missed.
 		wctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		exited, err = containers.Wait(wctx, c.ID, container.WaitConditionNotRunning)
@@ -67,23 +67,24 @@ func Read(
 	return r.run(ctx, exited)
 }
 
-// reader reads a log that its shim writes, and may rotate, meanwhile.
+// reader reads a log while the shim writes and rotates it.
 type reader struct {
 	path   string
 	opts   engine.LogOptions
 	onLine func(engine.LogLine) error
-	onIdle func() error // unless nil, called when all that is there was read
+	onIdle func() error // optional; called whenever the reader has caught up
 
 	file     *logFile
 	br       *bufio.Reader
-	partial  []byte // of an entry whose end is not there yet
-	offset   int64  // bytes of file
-	entryEnd int64  // of them, those of whole entries
-	skip     int    // entries before the tail
+	partial  []byte // start of an incomplete entry
+	offset   int64  // bytes read from file
+	entryEnd int64  // offset after the last complete entry
+	skip     int    // entries to skip before the tail starts
 }
 
 var errPastUntil = errors.New("past the last line that was asked for")
 
+// run reads the log. If exited is not nil, it follows the log until that channel fires.
 func (r *reader) run(ctx context.Context, exited <-chan engine.WaitResult) error {
 	if r.opts.Tail >= 0 {
 		if err := r.seekTail(r.opts.Tail); err != nil {
@@ -117,7 +118,7 @@ func (r *reader) run(ctx context.Context, exited <-chan engine.WaitResult) error
 		}
 
 		select {
-		case <-exited: // the log was complete before the container counted as ended: one more look is enough
+		case <-exited: // the log is complete before an exit is published, so one more pass is enough
 			done = true
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
@@ -129,8 +130,8 @@ func (r *reader) run(ctx context.Context, exited <-chan engine.WaitResult) error
 	}
 }
 
-// seekTail opens the file in which the last n entries begin, if there are more than those. It is open from when its entries
-// were counted: that a rotation discards it, or ones before it, takes nothing from the tail.
+// seekTail positions the reader at the last n entries, if the log has that many. The file stays open after counting,
+// so a rotation that deletes it cannot shorten the tail.
 func (r *reader) seekTail(n int) error {
 	files, err := r.listFiles()
 	if err != nil {
@@ -189,7 +190,7 @@ func (r *reader) close() {
 	}
 }
 
-// readAvailable reads what came since, through the files that a rotation left in between.
+// readAvailable reads all new entries, across any rotations since the last call.
 func (r *reader) readAvailable(ctx context.Context) error {
 	if r.file == nil {
 		if ok, err := r.openNext(); err != nil || !ok {
@@ -202,7 +203,7 @@ func (r *reader) readAvailable(ctx context.Context) error {
 		return err
 	}
 
-	if !r.file.compressed && info.Size() < r.offset { // emptied in place
+	if !r.file.compressed && info.Size() < r.offset { // truncated, as with max-file=1
 		if _, err := r.file.Seek(0, io.SeekStart); err != nil {
 			return err
 		}
@@ -214,7 +215,7 @@ func (r *reader) readAvailable(ctx context.Context) error {
 	}
 
 	for {
-		// What is written to a file ends before it is renamed: whoever has seen it renamed reads it to its end.
+		// Check for a rotation before reading. A file is complete once it is renamed, so no entry is missed.
 		newest, err := r.identity(0)
 		if err != nil {
 			return err
@@ -233,7 +234,7 @@ func (r *reader) readAvailable(ctx context.Context) error {
 	}
 }
 
-// readToEOF reads the open file to its present end.
+// readToEOF emits the remaining complete entries of the open file.
 func (r *reader) readToEOF(ctx context.Context) error {
 	for {
 		b, err := r.br.ReadSlice('\n')
@@ -251,7 +252,7 @@ func (r *reader) readToEOF(ctx context.Context) error {
 				return context.Cause(ctx)
 			}
 		case errors.Is(err, bufio.ErrBufferFull):
-		case errors.Is(err, io.EOF), r.file.compressed: // a compressed file that is damaged ends where it is
+		case errors.Is(err, io.EOF), r.file.compressed: // treat corrupt compressed data as EOF
 			return nil
 		default:
 			return err
@@ -259,8 +260,8 @@ func (r *reader) readToEOF(ctx context.Context) error {
 	}
 }
 
-// emitEntry passes one line of the file on, if it was asked for. What is not an entry is skipped: a full disk or a power
-// cut may leave half of one.
+// emitEntry passes an entry to onLine if the options select it. It skips malformed entries, which a full disk or a
+// power failure can leave.
 func (r *reader) emitEntry(b []byte) error {
 	if r.skip > 0 {
 		r.skip--
@@ -289,16 +290,16 @@ func (r *reader) emitEntry(b []byte) error {
 	return r.onLine(line)
 }
 
-// position is a place in a log that stays the same when its files are renamed and compressed.
+// position is a place in a log that stays valid across rotation and compression. It is stored as JSON.
 type position struct {
 	File   shimdata.Identity
-	Offset int64 // in bytes of text
+	Offset int64 // uncompressed bytes
 }
 
-// position is after the entry that was read last.
+// position returns the position after the last entry read.
 func (r *reader) position() position { return position{r.file.id, r.entryEnd} }
 
-// seekTo goes to a position; lost says that it is not there any more, and that the log's beginning is taken instead.
+// seekTo moves to p. If p no longer exists, it reports lost and leaves the reader at the start of the log.
 func (r *reader) seekTo(p position) (lost bool, err error) {
 	if p.File == "" {
 		return false, nil
@@ -322,7 +323,7 @@ func (r *reader) seekTo(p position) (lost bool, err error) {
 	r.setFile(f)
 	r.offset, err = io.CopyN(io.Discard, r.br, p.Offset)
 	r.entryEnd = r.offset
-	if errors.Is(err, io.EOF) { // emptied in place
+	if errors.Is(err, io.EOF) { // truncated, as with max-file=1
 		err = f.rewind()
 		if err == nil {
 			r.br.Reset(f.text)

@@ -14,12 +14,11 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
 
-// A log of at most three files that is turned over, and so loses its oldest, between the look for the tail and its
-// reading still gives the tail, and what came since.
+// The tail stays intact if rotations delete old files between seeking and reading. The log keeps three files.
 func TestTailThroughRotations(t *testing.T) {
 	for _, test := range []struct {
 		tail, rotations int
-		first           int // line of what must be there
+		first           int // expected first line
 		compressed      bool
 	}{
 		{tail: 0, rotations: 0, first: 30},
@@ -110,10 +109,9 @@ func TestTailThroughRotations(t *testing.T) {
 	}
 }
 
-// A follower that looks while a rotation is under way, wherever it stands, passes no file over, and goes on when it is
-// done; a number without a file, which a writer that was killed leaves, does not keep it from what is before or after.
+// A follower skips no file when the numbering has a gap, as during a rotation or after the shim was killed in one.
 func TestFollowThroughAGap(t *testing.T) {
-	for _, gap := range []int{5, 4, 3, 2, 1, 0} { // of the files 0 to 5, of which 0 is the newest
+	for _, gap := range []int{5, 4, 3, 2, 1, 0} { // the missing file number
 		t.Run(fmt.Sprint(gap), func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "log")
 			var got []string
@@ -140,7 +138,7 @@ func TestFollowThroughAGap(t *testing.T) {
 			}
 			write(0, 0)
 			advance("0")
-			for i := 5; i >= 1; i-- { // of five files that came since, the rotation has renamed those up to the gap
+			for i := 5; i >= 1; i-- { // five newer files; the ones from the gap on are already renamed
 				at := 5 - i
 				if at >= gap {
 					at++
@@ -174,7 +172,7 @@ func TestFollowThroughAGap(t *testing.T) {
 	}
 }
 
-// A follower beside a writer that turns its log over with every line misses none and reads none twice.
+// A follower reads each line exactly once even if the log rotates after every line.
 func TestFollowRapidRotations(t *testing.T) {
 	const lines = 300
 	path := filepath.Join(t.TempDir(), "log")
@@ -254,7 +252,7 @@ func compress(t *testing.T, path string) {
 	}
 }
 
-// Whoever goes on where another stopped gets each line, also one that was half written when the other looked.
+// A reader that resumes at a saved position gets the line that was half written when the position was taken.
 func TestPositionInAHalfWrittenLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	entry := func(text string) string {

@@ -51,14 +51,16 @@ func NewShipper(containers Containers, log *slog.Logger) *Shipper {
 	return &Shipper{containers: containers, log: log, byID: map[string]*shipment{}}
 }
 
+// shipment is the state of the goroutine that sends one container's log.
 type shipment struct {
 	cancel      context.CancelFunc
-	restarted   bool // the container has started once more
-	unreachable atomic.Bool
+	restarted   bool        // Start was called again; guarded by Shipper.mu
+	unreachable atomic.Bool // the last send failed
 	done        chan struct{}
 }
 
-// Start sends what c writes, and has written and was not sent yet, if that goes to a server.
+// Start sends c's unsent and future output in the background, until c exits or ctx is done. It does nothing unless c
+// logs to a server. Call it after every start of c.
 func (s *Shipper) Start(ctx context.Context, c *ledger.Container) {
 	if !logship.Is(c.HostConfig.LogConfig.Type) {
 		return
@@ -94,7 +96,8 @@ func (s *Shipper) Start(ctx context.Context, c *ledger.Container) {
 	}()
 }
 
-// Flush ends the sending of a container that is to be removed.
+// Flush waits a limited time for an exited container's last lines to be sent, then stops sending. Call it before
+// deleting the log.
 func (s *Shipper) Flush(ctx context.Context, id string) {
 	s.mu.Lock()
 	job := s.byID[id]
@@ -123,7 +126,7 @@ func (s *Shipper) Flush(ctx context.Context, id string) {
 	<-job.done
 }
 
-// shipWithRetry sends a container's lines until it has ended and all are sent, or ctx ends.
+// shipWithRetry sends a container's lines until it has exited and all are sent, or ctx is done.
 func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *atomic.Bool) {
 	c, err := s.containers.Find(id)
 	if err != nil {
@@ -174,7 +177,7 @@ func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *ato
 	}
 }
 
-// shipFrom sends what follows w. taken is called when the server took something.
+// shipFrom sends the lines after cp and advances it. It calls onSent after each successful batch.
 func (s *Shipper) shipFrom(
 	ctx context.Context,
 	c *ledger.Container,
@@ -234,8 +237,8 @@ func (s *Shipper) shipFrom(
 	return r.run(ctx, exited)
 }
 
-// checkpoint says how far a container's lines were sent. It is written down now and then only: after a crash the last of
-// them may be sent twice.
+// checkpoint records how much of a log has been sent. It is saved only periodically, so the last lines may be sent
+// twice after a crash.
 type checkpoint struct {
 	path  string
 	pos   position
@@ -273,7 +276,7 @@ func (cp *checkpoint) save() {
 	}
 }
 
-// openSender is the way to c's log server.
+// openSender returns a sender for c's log server.
 func openSender(c *ledger.Container) (logship.Sender, error) {
 	opts := maps.Clone(c.HostConfig.LogConfig.Config)
 	meta := logship.Container{

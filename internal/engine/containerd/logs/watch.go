@@ -9,21 +9,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dirWatch tells of changes in a folder. Several may come as one.
+// dirWatch signals changes in a directory, coalescing them. As a fallback it also signals once a second.
 type dirWatch struct {
 	file    *os.File
-	changed chan struct{} // of size 1
+	changed chan struct{} // capacity 1
 }
 
 func newDirWatch(dir string) (*dirWatch, error) {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
-	if errors.Is(err, unix.EMFILE) { // a user gets 128 of them by default
+	if errors.Is(err, unix.EMFILE) { // the default limit is 128 inotify instances per user
 		fd, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 		if err != nil {
 			return nil, fmt.Errorf("watch %s: %w", dir, err)
 		}
 
-		return startWatch(fd), nil // never ready: the look now and then remains
+		return startWatch(fd), nil // never readable, which leaves polling
 	}
 	if err != nil {
 		return nil, fmt.Errorf("watch %s: %w", dir, err)
@@ -39,10 +39,10 @@ func newDirWatch(dir string) (*dirWatch, error) {
 
 func startWatch(fd int) *dirWatch {
 	w := &dirWatch{file: os.NewFile(uintptr(fd), "inotify"), changed: make(chan struct{}, 1)}
-	go func() { // ends when the file is closed
+	go func() { // exits when the file is closed
 		buf := make([]byte, 4096)
 		for {
-			_ = w.file.SetReadDeadline(time.Now().Add(time.Second)) // a look now and then costs little and misses nothing
+			_ = w.file.SetReadDeadline(time.Now().Add(time.Second))
 			if _, err := w.file.Read(buf); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 				return
 			}

@@ -18,8 +18,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// bindOptions are the options of a mount of a folder of the host. A read-only one is so with all that is mounted in
-// it, where the kernel and the runtime can do that, as in Docker.
+// bindOptions returns the options of a bind mount. As in Docker, read-only extends to submounts if the kernel and the
+// runtime support that.
 func (b *Builder) bindOptions(c *ledger.Container, m container.MountPoint) ([]string, error) {
 	var o mounttypes.BindOptions
 	for _, requested := range c.HostConfig.Mounts {
@@ -59,9 +59,9 @@ func (b *Builder) bindOptions(c *ledger.Container, m container.MountPoint) ([]st
 	return append(list, "rro"), nil
 }
 
-// recursiveReadOnly says why a mount cannot be made read-only with what is mounted in it; nil if it can.
+// probeRecursiveReadOnly returns an error if the kernel or the runtime lacks recursive read-only mounts.
 func probeRecursiveReadOnly(runtimePath string) error {
-	// Linux has it since 5.12. An impossible descriptor tells without doing anything.
+	// mount_setattr needs Linux 5.12. An invalid descriptor probes for it without side effects.
 	if err := unix.MountSetattr(-1, "x", 0, &unix.MountAttr{}); errors.Is(err, unix.ENOSYS) {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "recursive read-only mounts need Linux 5.12")
 	}
@@ -82,8 +82,8 @@ func probeRecursiveReadOnly(runtimePath string) error {
 	return nil
 }
 
-// rootPropagation is how the container's root must be joined to the host's mounts so that its binds can be; "" for the
-// runtime's own way. It refuses a bind of what the host itself does not share.
+// rootPropagation returns the rootfs propagation that c's binds require, or "" for the runtime's default. It rejects
+// a shared or slave bind whose host mount does not propagate.
 func rootPropagation(c *ledger.Container) (string, error) {
 	root := ""
 	for _, m := range c.Mounts {

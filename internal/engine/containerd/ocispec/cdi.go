@@ -16,15 +16,13 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// gpuKind is what --gpus asks for without saying whose: NVIDIA's toolkit describes its devices under this name.
+// gpuKind is the CDI kind that --gpus selects. NVIDIA's toolkit registers its devices under it.
 const gpuKind = "nvidia.com/gpu"
 
-// defaultCDISpecDirs are where the vendors' descriptions of devices are by default.
 func defaultCDISpecDirs() []string { return []string{"/etc/cdi", "/var/run/cdi"} }
 
-// injectCDIDevices gives s the devices that the container asks for by a name of the Container Device Interface
-// (--device VENDOR/CLASS=NAME), or by their number (--gpus). What belongs to one, nodes, libraries and variables, its
-// vendor's description on the host says.
+// injectCDIDevices adds the devices requested with --device VENDOR/CLASS=NAME or --gpus. The vendor's Container
+// Device Interface (CDI) spec on the host lists their device nodes, libraries and environment variables.
 func (b *Builder) injectCDIDevices(h *container.HostConfig, s *specs.Spec) error {
 	if len(h.DeviceRequests) == 0 {
 		return nil
@@ -55,7 +53,7 @@ func (b *Builder) injectCDIDevices(h *container.HostConfig, s *specs.Spec) error
 	}
 
 	if missing, err := cache.InjectDevices(s, names...); err != nil {
-		for _, name := range missing { // a description that is broken says more than that the device is not there
+		for _, name := range missing { // a broken vendor spec may explain why a device is missing
 			vendor, _, _ := strings.Cut(name, "/")
 			for _, d := range cache.GetVendorSpecs(vendor) {
 				err = errors.Join(append([]error{err}, cache.GetSpecErrors(d)...)...)
@@ -68,7 +66,7 @@ func (b *Builder) injectCDIDevices(h *container.HostConfig, s *specs.Spec) error
 	return nil
 }
 
-// deviceNames are the full names of the devices that a request means; gpus says whether the host describes any.
+// deviceNames returns the qualified CDI names of the devices that r requests.
 func deviceNames(r container.DeviceRequest, hostHasGPUs bool) ([]string, error) {
 	if r.Driver == "cdi" {
 		return r.DeviceIDs, nil
@@ -98,7 +96,7 @@ func deviceNames(r container.DeviceRequest, hostHasGPUs bool) ([]string, error) 
 	return names, nil
 }
 
-// checkDeviceRequests refuses what is no name of a device. Whether it is there shows at the start.
+// checkDeviceRequests rejects malformed CDI names. Whether the devices exist is checked at start.
 func checkDeviceRequests(h *container.HostConfig) error {
 	for _, r := range h.DeviceRequests {
 		for _, id := range r.DeviceIDs {

@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// WithDefaults fills the settings that Docker fills, so that `inspect` shows what holds.
+// WithDefaults returns a copy of h with Docker's defaults filled in, so that `inspect` shows the effective settings.
 func (host *Host) WithDefaults(h *container.HostConfig) *container.HostConfig {
 	filled := *h
 	if filled.NetworkMode == "" || filled.NetworkMode == "default" {
@@ -39,7 +39,7 @@ func (host *Host) WithDefaults(h *container.HostConfig) *container.HostConfig {
 
 	if filled.CgroupnsMode == "" {
 		filled.CgroupnsMode = container.CgroupnsModeHost
-		if host.cgroup2 { // as in Docker, also for privileged ones
+		if host.cgroup2 { // even for privileged containers, as in Docker
 			filled.CgroupnsMode = container.CgroupnsModePrivate
 		}
 	}
@@ -55,7 +55,7 @@ func (host *Host) WithDefaults(h *container.HostConfig) *container.HostConfig {
 	return &filled
 }
 
-// maskedPaths are Docker's. Those of one CPU are there or not as the host has them.
+// maskedPaths returns Docker's default masked paths, including the per-CPU ones that exist on this host.
 func maskedPaths() []string {
 	list := []string{
 		"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
@@ -70,8 +70,8 @@ func readonlyPaths() []string {
 	return []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 }
 
-// defaultShmSize is the size of /dev/shm in bytes; Docker's.
+// defaultShmSize is Docker's default size of /dev/shm, in bytes.
 const defaultShmSize = 64 << 20
 
-// DefaultRuntime is what the runtime of Config.Runtime is called.
+// DefaultRuntime is the name of the built-in OCI runtime.
 const DefaultRuntime = "runc"

@@ -22,7 +22,7 @@ var (
 	deviceAccess = regexp.MustCompile(`^[rwm]{1,3}$`)
 )
 
-// checkDeviceModes refuses malformed --device and --device-cgroup-rule. Whether a device is there shows at the start.
+// checkDeviceModes rejects malformed --device permissions. Whether the devices exist is checked at start.
 func checkDeviceModes(h *container.HostConfig) error {
 	for _, d := range h.Devices {
 		if d.CgroupPermissions != "" && !deviceAccess.MatchString(d.CgroupPermissions) {
@@ -32,7 +32,7 @@ func checkDeviceModes(h *container.HostConfig) error {
 	return nil
 }
 
-// parseDeviceRules reads --device-cgroup-rule, as in "c 1:3 rwm".
+// parseDeviceRules parses --device-cgroup-rule values such as "c 1:3 rwm".
 func parseDeviceRules(rules []string) ([]specs.LinuxDeviceCgroup, error) {
 	var out []specs.LinuxDeviceCgroup
 	for _, r := range rules {
@@ -68,8 +68,8 @@ func parseDeviceRules(rules []string) ([]specs.LinuxDeviceCgroup, error) {
 	return out, nil
 }
 
-// addDevices gives s the devices that the container asks for, and access to them. A privileged container has access to
-// all devices and has those of the host under their own names already.
+// addDevices adds the requested devices and their cgroup rules to s. A privileged container already has all host
+// devices under their own paths and needs no rules.
 func addDevices(h *container.HostConfig, rules []specs.LinuxDeviceCgroup, s *specs.Spec) error {
 	for _, d := range h.Devices {
 		containerPath, access := d.PathInContainer, d.CgroupPermissions
@@ -114,11 +114,12 @@ func addDevices(h *container.HostConfig, rules []specs.LinuxDeviceCgroup, s *spe
 	return nil
 }
 
-// findDevices is the device of that path, or all below it if it is a folder. Links are followed at the top only.
+// findDevices returns the device at hostPath or, for a directory, all devices below it. Only symlinks in hostPath
+// itself are followed.
 func findDevices(hostPath, containerPath string) ([]specs.LinuxDevice, error) {
 	resolved, err := filepath.EvalSymlinks(hostPath)
 	if err != nil {
-		resolved = hostPath // whose absence is told below
+		resolved = hostPath // DeviceFromPath reports the error
 	}
 
 	one, err := oci.DeviceFromPath(resolved)
@@ -134,7 +135,7 @@ func findDevices(hostPath, containerPath string) ([]specs.LinuxDevice, error) {
 	var list []specs.LinuxDevice
 	_ = filepath.WalkDir(resolved, func(p string, _ fs.DirEntry, werr error) error {
 		if werr != nil {
-			return nil // gone meanwhile
+			return nil // removed meanwhile
 		}
 
 		if d, derr := oci.DeviceFromPath(p); derr == nil {

@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// maxUserDBSize is how much of a container's passwd and group files is read, in bytes.
+// maxUserDBSize limits how many bytes of a container's passwd and group files are read.
 const maxUserDBSize = 4 << 20
 
 // ExecProcess turns p, the main process of the running container c, into the process of an exec. It modifies p.
@@ -68,7 +68,7 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 	return p, nil
 }
 
-// lookupExecUser looks a user up in the files of the running container.
+// lookupExecUser resolves a user name in the running container whose main process is pid. It keeps the umask of base.
 func lookupExecUser(pid int, name string, base specs.User) (specs.User, error) {
 	passwd, err := readContainerFile(pid, "etc/passwd")
 	if err != nil {
@@ -86,7 +86,7 @@ func lookupExecUser(pid int, name string, base specs.User) (specs.User, error) {
 	}
 
 	result := specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: base.Umask}
-	result.AdditionalGids = []uint32{result.GID} // as its container's
+	result.AdditionalGids = []uint32{result.GID} // see buildProcess
 	for _, g := range u.Sgids {
 		result.AdditionalGids = append(result.AdditionalGids, uint32(g))
 	}
@@ -94,8 +94,8 @@ func lookupExecUser(pid int, name string, base specs.User) (specs.User, error) {
 	return result, nil
 }
 
-// readContainerFile reads a file of a container through its first process. No link in the container leads out of it. A file
-// that is not there is empty.
+// readContainerFile reads a file below the root of process pid. Symlinks cannot escape that root. A missing file
+// reads as empty.
 func readContainerFile(pid int, name string) (string, error) {
 	root, err := unix.Open("/proc/"+strconv.Itoa(pid)+"/root", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -11,11 +11,11 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// containerInitPath is where a container finds its first process if it asked for one; Docker's.
+// containerInitPath is the path of the init process inside a container, as in Docker.
 const containerInitPath = "/sbin/docker-init"
 
-// addInit puts a first process before the container's command if it is to have one. A container without a PID
-// namespace of its own has a first process already.
+// addInit wraps the container's command in shoal-init if requested. A container that shares a PID namespace already
+// has a PID 1 and gets none.
 func (b *Builder) addInit(c *ledger.Container, s *specs.Spec) error {
 	h := c.HostConfig
 	wanted := b.Init
@@ -36,7 +36,7 @@ func (b *Builder) addInit(c *ledger.Container, s *specs.Spec) error {
 
 	s.Process.Args = slices.Concat([]string{containerInitPath, "--"}, s.Process.Args)
 
-	// After all others: a volume at /sbin must not hide it.
+	// Mount it last, so that a volume at /sbin cannot hide it.
 	s.Mounts = append(s.Mounts, specs.Mount{
 		Destination: containerInitPath,
 		Type:        "bind",

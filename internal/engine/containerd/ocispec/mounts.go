@@ -17,8 +17,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// buildMounts are the mounts of a container: the kernel's file systems, Docker's three files, and what the user asked for,
-// outer before inner. A user's mount replaces a default one at the same place.
+// buildMounts returns a container's mounts, parents first: kernel filesystems, the three /etc files and the user's
+// mounts. A user's mount replaces a default one with the same destination.
 func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, error) {
 	h := c.HostConfig
 	list := []specs.Mount{
@@ -112,7 +112,7 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 		}
 
 		if m.BindOptions == nil || !m.BindOptions.CreateMountpoint {
-			sourceRequired[path.Clean(m.Target)] = true // its source must exist
+			sourceRequired[path.Clean(m.Target)] = true
 		}
 	}
 
@@ -138,7 +138,7 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 					"invalid mount config for type \"bind\": bind source path does not exist: %s", m.Source)
 			}
 
-			// --volume makes a missing source, --mount does not.
+			// --volume creates a missing source; by default --mount does not.
 			if err := os.MkdirAll(m.Source, 0o755); err != nil {
 				return nil, err
 			}
@@ -179,7 +179,7 @@ func accessOption(writable bool) string {
 	return "ro"
 }
 
-// tmpfsOptions reads the options of --tmpfs; Docker's defaults come first.
+// tmpfsOptions merges the options of --tmpfs into Docker's defaults.
 func tmpfsOptions(opts string) []string {
 	list := []string{"noexec", "nosuid", "nodev"}
 	for o := range strings.SplitSeq(opts, ",") {
@@ -194,6 +194,7 @@ func tmpfsOptions(opts string) []string {
 	return list
 }
 
+// tmpfsMountOptions returns the options for --mount type=tmpfs.
 func tmpfsMountOptions(m mounttypes.Mount) []string {
 	list := []string{"noexec", "nosuid", "nodev", "rprivate", accessOption(!m.ReadOnly)}
 	if o := m.TmpfsOptions; o != nil {

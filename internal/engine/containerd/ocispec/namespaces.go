@@ -8,7 +8,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// buildNamespaces are the container's own, those of others that it joins, and not those that it shares with the host.
+// buildNamespaces returns the namespaces that the container creates or joins. It inherits the others from the host.
 func (b *Builder) buildNamespaces(c *ledger.Container) ([]specs.LinuxNamespace, error) {
 	h := c.HostConfig
 	list := []specs.LinuxNamespace{{Type: specs.MountNamespace}}

@@ -10,13 +10,13 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 )
 
-// noChmod is a seccomp profile that allows all but changes of modes, the latter only of containers without CAP_SYS_TIME.
+// noChmod is a seccomp profile that denies only chmod, and only to containers without CAP_SYS_TIME.
 const noChmod = `{"defaultAction":"SCMP_ACT_ALLOW","archMap":[{"architecture":"SCMP_ARCH_X86_64","subArchitectures":["SCMP_ARCH_X86"]},
 {"architecture":"SCMP_ARCH_AARCH64","subArchitectures":["SCMP_ARCH_ARM"]}],
 "syscalls":[{"names":["chmod","fchmod","fchmodat"],"action":"SCMP_ACT_ERRNO","errnoRet":13,"excludes":{"caps":["CAP_SYS_TIME"]}},
 {"names":["sync"],"action":"SCMP_ACT_ERRNO","includes":{"arches":["amiga"]}}]}`
 
-// What this kernel cannot limit is left out, and said.
+// Limits that the kernel cannot enforce are dropped with a warning.
 func TestLimitsLeftOut(t *testing.T) {
 	yes, seven := true, int64(7)
 	r := container.Resources{

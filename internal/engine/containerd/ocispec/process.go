@@ -18,7 +18,7 @@ import (
 
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// The limits of open files that Docker 29 gives containers, which are systemd's defaults. The daemon's own are higher.
+// Docker 29 gives containers systemd's default limits on open files, not the daemon's higher ones.
 const (
 	softNofile = 1024
 	hardNofile = 524288
@@ -73,7 +73,9 @@ func (b *Builder) buildProcess(c *ledger.Container, layers []string) (*specs.Pro
 	}
 
 	p.User = specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: h.Umask}
-	p.User.AdditionalGids = []uint32{p.User.GID} // Docker's: a group that a file shuts out cannot be left behind
+	// As in Docker, the primary group is also a supplementary one. Otherwise a setgid program could shed it and read
+	// files that deny access to that group.
+	p.User.AdditionalGids = []uint32{p.User.GID}
 	for _, g := range append(u.Sgids, extraGroups...) {
 		if !slices.Contains(p.User.AdditionalGids, uint32(g)) {
 			p.User.AdditionalGids = append(p.User.AdditionalGids, uint32(g))
@@ -83,7 +85,7 @@ func (b *Builder) buildProcess(c *ledger.Container, layers []string) (*specs.Pro
 	return p, nil
 }
 
-// environment is what the container's settings say, with Docker's defaults before it. An entry without "=" unsets.
+// environment merges cfg.Env into Docker's default environment. An entry without "=" unsets the variable.
 func environment(cfg *container.Config) []string {
 	env := []string{defaultPath, "HOSTNAME=" + cfg.Hostname}
 	if cfg.Tty {
@@ -105,8 +107,8 @@ func environment(cfg *container.Config) []string {
 	return env
 }
 
-// readRootfsFile reads a file of a root file system that is not mounted, from the layers that it will be made of: no
-// mount, and no name in it leads out of its layer. "" if there is no such file.
+// readRootfsFile reads a file from the layers of a root filesystem without mounting it. Symlinks cannot escape their
+// layer. A missing file reads as empty.
 func readRootfsFile(layers []string, name string) (string, error) {
 	for _, dir := range layers {
 		text, found, err := readLayerFile(dir, name)
@@ -117,7 +119,7 @@ func readRootfsFile(layers []string, name string) (string, error) {
 	return "", nil
 }
 
-// readLayerFile reads a file of one layer. found is also true if the layer hides the file of those below.
+// readLayerFile reads a file from one layer. found is also true if the layer hides the file of a lower layer.
 func readLayerFile(dir, name string) (text string, found bool, err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -127,7 +129,7 @@ func readLayerFile(dir, name string) (text string, found bool, err error) {
 
 	st, err := root.Stat(name)
 	if err != nil {
-		return "", false, nil // absent, or a link out of the layer, which no layer of ours should follow
+		return "", false, nil // missing, or a symlink that leaves the layer
 	}
 	if sys, ok := st.Sys().(*syscall.Stat_t); ok && st.Mode()&fs.ModeCharDevice != 0 && sys.Rdev == 0 {
 		return "", true, nil // a whiteout

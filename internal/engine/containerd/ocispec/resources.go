@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// cgroupSupport says which limits this kernel can set. Docker leaves out those that it cannot, with a warning.
+// cgroupSupport records which resource limits this kernel can enforce.
 type cgroupSupport struct {
 	memory         bool
 	swap           bool
@@ -45,7 +45,7 @@ type cgroupSupport struct {
 	writeIOps    bool
 }
 
-// probeCgroups looks for the files by which the limits are set, of cgroup v1 or v2.
+// probeCgroups detects the available controllers of cgroup v1 or v2.
 func probeCgroups() cgroupSupport {
 	exists := func(file string) bool { _, err := os.Stat(filepath.Join("/sys/fs/cgroup", file)); return err == nil }
 	read := func(file string) string {
@@ -97,12 +97,12 @@ func probeCgroups() cgroupSupport {
 	}
 }
 
-// FitResources refuses limits that Docker refuses, and takes those out of r that this kernel cannot set, with a warning for
-// each. update is for a container that is there already.
+// FitResources clears the limits in r that this kernel cannot enforce, with a warning for each, and validates the
+// rest. Both follow Docker. update is true for an existing container.
 func (host *Host) FitResources(r *container.Resources, update bool) (warnings []string, err error) {
 	has := &host.cgroups
 	if v := r.MemorySwappiness; v != nil && *v == -1 {
-		r.MemorySwappiness = nil // the API's "leave it"
+		r.MemorySwappiness = nil // -1 means unset in the API
 	}
 
 	warn := func(warning string) { warnings = append(warnings, warning) }
@@ -190,13 +190,13 @@ func (host *Host) FitResources(r *container.Resources, update bool) (warnings []
 	return warnings, has.validate(r, update)
 }
 
-// validate says which limit is wrong, in Docker's words.
+// validate returns Docker's error for the first invalid limit.
 func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 	invalid := func(format string, args ...any) error {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
 
-	const minMemory = 6 << 20 // Docker's
+	const minMemory = 6 << 20 // as in Docker
 	switch {
 	case r.Memory != 0 && r.Memory < minMemory:
 		return invalid("Minimum memory limit allowed is 6MB")
@@ -250,7 +250,7 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 
 		available, err := parseCPUSet(set.available)
 		if err != nil {
-			continue // the kernel will say
+			continue // leave the check to the kernel
 		}
 
 		for _, a := range requested {
@@ -264,15 +264,15 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 	return nil
 }
 
-// idRange is the numbers from first to last.
+// idRange is an inclusive range of CPU or memory node numbers.
 type idRange struct{ first, last int }
 
-// parseCPUSet reads the kernel's form of a set of numbers, as "0-3,7".
+// parseCPUSet parses the kernel's list format, such as "0-3,7".
 func parseCPUSet(s string) ([]idRange, error) {
 	var out []idRange
 	for part := range strings.SplitSeq(s, ",") {
 		a, b, ranged := strings.Cut(strings.TrimSpace(part), "-")
-		first, err := strconv.ParseUint(a, 10, 13) // 8192 CPUs are the kernel's own limit
+		first, err := strconv.ParseUint(a, 10, 13) // the kernel supports at most 8192 CPUs
 		last := first
 		if err == nil && ranged {
 			last, err = strconv.ParseUint(b, 10, 13)
@@ -288,6 +288,7 @@ func parseCPUSet(s string) ([]idRange, error) {
 	return out, nil
 }
 
+// isCovered reports whether every number in a is in one of the ranges of list.
 func isCovered(a idRange, list []idRange) bool {
 	for n := a.first; n <= a.last; n++ {
 		if !slices.ContainsFunc(list, func(s idRange) bool { return s.first <= n && n <= s.last }) {
@@ -297,7 +298,7 @@ func isCovered(a idRange, list []idRange) bool {
 	return true
 }
 
-// blockIO are the limits of block devices, which are named by their files.
+// blockIO converts block I/O limits, resolving device paths to device numbers.
 func blockIO(r *container.Resources) (*specs.LinuxBlockIO, error) {
 	var b specs.LinuxBlockIO
 	if r.BlkioWeight > 0 {
@@ -347,7 +348,7 @@ func deviceNumber(path string) (major, minor int64, err error) {
 	return int64(unix.Major(st.Rdev)), int64(unix.Minor(st.Rdev)), nil
 }
 
-// Resources are the limits for the kernel. Figures are the API's: bytes, billionths of a CPU.
+// Resources converts h's limits, given in bytes and billionths of a CPU, to their OCI form.
 func (host *Host) Resources(h *container.HostConfig) (*specs.LinuxResources, error) {
 	r := &specs.LinuxResources{
 		Devices: []specs.LinuxDeviceCgroup{{Allow: false, Access: "rwm"}}, // runc adds the usual devices itself
@@ -418,7 +419,7 @@ func (host *Host) Resources(h *container.HostConfig) (*specs.LinuxResources, err
 	return r, err
 }
 
-// defaultMemorySwap is Docker's default for memory and swap together: as much swap again.
+// defaultMemorySwap returns Docker's default limit for memory plus swap: twice the memory.
 func defaultMemorySwap(memory int64) int64 {
 	if memory > math.MaxInt64/2 {
 		return math.MaxInt64

@@ -23,23 +23,22 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// unconfined is the value of the security options that turns them off.
+// unconfined is the profile name that disables seccomp or AppArmor.
 const unconfined = "unconfined"
 
-// defaultAppArmor is the profile of containers that name none, where the kernel has AppArmor. It is Docker's, and has
-// Docker's name, since both load the same.
+// defaultAppArmor names the default AppArmor profile. The profile is identical to Docker's, so it shares the name.
 const defaultAppArmor = "docker-default"
 
-// maxSeccompProfileSize bounds a seccomp profile, in bytes; Docker's default has 16 KiB.
+// maxSeccompProfileSize limits a seccomp profile, in bytes. Docker's default profile is 16 KiB.
 const maxSeccompProfileSize = 1 << 20
 
-// defaultCaps are Docker's, without the prefix CAP_.
+// defaultCaps returns Docker's default capabilities, without the CAP_ prefix.
 func defaultCaps() []string {
 	return []string{"AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE",
 		"NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"}
 }
 
-// securityOptions is what --security-opt says.
+// securityOptions holds the parsed --security-opt values.
 type securityOptions struct {
 	noNewPrivileges bool
 	seccomp         string // "", unconfined, "builtin" or a profile in JSON
@@ -47,7 +46,7 @@ type securityOptions struct {
 	writableCgroups *bool
 }
 
-// parseSecurityOptions reads --security-opt. What this host cannot give is refused rather than left out.
+// parseSecurityOptions parses --security-opt. Options that the host cannot enforce are rejected, not ignored.
 func (host *Host) parseSecurityOptions(h *container.HostConfig) (securityOptions, error) {
 	var o securityOptions
 	invalid := func(format string, args ...any) (securityOptions, error) {
@@ -64,12 +63,12 @@ func (host *Host) parseSecurityOptions(h *container.HostConfig) (securityOptions
 			o.writableCgroups = &yes
 			continue
 		case "disable":
-			continue // SELinux, of which we set nothing
+			continue // disables SELinux labels, which Shoal never sets
 		}
 
 		sep := "="
 		if !strings.Contains(opt, sep) {
-			sep = ":" // Docker's old form
+			sep = ":" // Docker's legacy syntax
 		}
 
 		key, value, ok := strings.Cut(opt, sep)
@@ -121,20 +120,20 @@ func (host *Host) parseSecurityOptions(h *container.HostConfig) (securityOptions
 	return o, nil
 }
 
-// hasCustomSeccomp says whether the seccomp profile is the user's own.
+// hasCustomSeccomp reports whether the user supplied a seccomp profile.
 func (o *securityOptions) hasCustomSeccomp() bool {
 	return o.seccomp != "" && o.seccomp != unconfined && o.seccomp != "builtin"
 }
 
-// loadSeccomp makes the filter for s of a profile in Docker's format, whose rules depend on the architecture, the
-// kernel and s's capabilities.
+// loadSeccomp compiles a profile in Docker's format. The result depends on the architecture, the kernel and the
+// capabilities in s.
 func loadSeccomp(profile string, s *specs.Spec) (*specs.LinuxSeccomp, error) {
 	if len(profile) > maxSeccompProfileSize {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
 			"Decoding seccomp profile failed: it is larger than %d bytes", maxSeccompProfileSize)
 	}
 
-	// The library trusts that no rule is null.
+	// seccomp.LoadProfile does not check for null rules.
 	var rules struct {
 		Syscalls []json.RawMessage `json:"syscalls"`
 	}
@@ -155,8 +154,8 @@ func loadSeccomp(profile string, s *specs.Spec) (*specs.LinuxSeccomp, error) {
 	return f, nil
 }
 
-// applyPrivileges sets capabilities, devices, and the filters of seccomp and AppArmor, in this order: seccomp's depends on
-// the capabilities.
+// applyPrivileges sets capabilities, devices, seccomp and AppArmor. Capabilities come first, because the seccomp
+// filter depends on them.
 func (b *Builder) applyPrivileges(
 	ctx context.Context,
 	h *container.HostConfig,
@@ -212,7 +211,8 @@ func (b *Builder) applyPrivileges(
 	return loadAppArmor()
 }
 
-// loadAppArmor sees that the kernel has the default profile. It is asked every time: an upgrade of the host's own profiles may unload it.
+// loadAppArmor loads the default profile unless the kernel has it. It checks every time, because an upgrade of the
+// host's profiles may unload it.
 func loadAppArmor() error {
 	loaded, err := apparmor.IsLoaded(defaultAppArmor)
 	if err == nil && !loaded {
@@ -245,7 +245,7 @@ func (host *Host) AppArmorProfile(h *container.HostConfig) string {
 	return host.selectAppArmorProfile(h, o)
 }
 
-// selectAppArmorProfile is the profile of a container's processes, "" where the kernel has no AppArmor.
+// selectAppArmorProfile returns a container's profile, or "" if the host has no AppArmor.
 func (host *Host) selectAppArmorProfile(h *container.HostConfig, o securityOptions) string {
 	switch {
 	case !host.apparmor:
@@ -259,7 +259,7 @@ func (host *Host) selectAppArmorProfile(h *container.HostConfig, o securityOptio
 	return defaultAppArmor
 }
 
-// resolveCapabilities are those of the container's first process, with the prefix CAP_.
+// resolveCapabilities returns the capabilities of the container's main process, with the CAP_ prefix.
 func resolveCapabilities(h *container.HostConfig) ([]string, error) {
 	all := cap.Known()
 	if current, err := cap.Current(); err == nil {
@@ -296,7 +296,7 @@ func resolveCapabilities(h *container.HostConfig) ([]string, error) {
 	return slices.Compact(caps), nil
 }
 
-// normalizeCaps is a list of capabilities in the kernel's spelling, and whether ALL is among them.
+// normalizeCaps converts capability names to the kernel's spelling and reports whether ALL is among them.
 func normalizeCaps(available, list []string) (out []string, all bool, err error) {
 	for _, name := range list {
 		name = strings.ToUpper(name)
@@ -323,14 +323,15 @@ func normalizeCaps(available, list []string) (out []string, all bool, err error)
 	return out, all, nil
 }
 
-// probeSecurity asks the kernel for what confines containers.
+// probeSecurity detects AppArmor and seccomp support.
 func (host *Host) probeSecurity() {
 	host.apparmor = ctrapparmor.HostSupports()
 	_, err := os.Stat("/proc/sys/kernel/seccomp/actions_avail")
 	host.seccomp = err == nil
 }
 
-// SecurityFeatures are what confines containers on this host, as `info` names it. seccomp is the daemon's own profile, or "".
+// SecurityFeatures lists the host's security features as `docker info` shows them. An empty seccompProfile means the
+// built-in one.
 func SecurityFeatures(seccompProfile string) []string {
 	var h Host
 	h.probeSecurity()

@@ -128,7 +128,7 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 	}
 
 	if h.NetworkMode.IsPrivate() {
-		// Docker's: a service may bind port 80 and ping whatever its user.
+		// As in Docker, any user may bind low ports and ping.
 		if s.Linux.Sysctl == nil {
 			s.Linux.Sysctl = map[string]string{}
 		}

@@ -10,13 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Compressed is what the name of a compressed log file ends with.
+// Compressed is the file name suffix of a compressed log.
 const Compressed = ".gz"
 
-// Identity names a log file for as long as it is kept, through renaming and compression.
+// Identity identifies a log file across renames and compression.
 type Identity string
 
-// IdentityOf is an open file's, which is not compressed: the inode and when it was made, since numbers are used again.
+// IdentityOf returns the identity of an uncompressed file: its device, its inode and, because inodes are reused, its
+// birth time.
 func IdentityOf(f *os.File) (Identity, error) {
 	var st unix.Statx_t
 	if err := unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH, unix.STATX_INO|unix.STATX_BTIME, &st); err != nil {
@@ -25,7 +26,8 @@ func IdentityOf(f *os.File) (Identity, error) {
 	return Identity(fmt.Sprintf("%d:%d:%d:%d.%d", st.Dev_major, st.Dev_minor, st.Ino, st.Btime.Sec, st.Btime.Nsec)), nil
 }
 
-// compressFile replaces a log file by its compressed form, whose header has its identity. Should it fail, the file stays.
+// compressFile replaces a log file with a gzip file whose header comment holds its identity. On failure the original
+// stays.
 func compressFile(path string) (err error) {
 	from, err := os.Open(path)
 	if err != nil {

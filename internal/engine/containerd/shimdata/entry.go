@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// Entry is a line of Docker's json-file log format, one JSON object a line.
+// Entry is one line of Docker's json-file log format.
 type Entry struct {
 	Log    string          `json:"log"` // with its newline, unless it is part of a longer line
 	Stream string          `json:"stream"`
@@ -14,8 +14,8 @@ type Entry struct {
 	Time   time.Time       `json:"time"`
 }
 
-// appendEntry writes an [Entry] and a newline as package json does, in a quarter of the time: how fast a container may
-// write depends on it.
+// appendEntry appends an [Entry] and a newline to b. It is four times as fast as encoding/json, which matters because
+// it limits a container's output rate.
 func appendEntry(b, line []byte, stream string, attrs json.RawMessage, at time.Time) []byte {
 	b = append(b, `{"log":`...)
 	b = appendString(b, line)
@@ -33,11 +33,11 @@ func appendEntry(b, line []byte, stream string, attrs json.RawMessage, at time.T
 	return append(b, '"', '}', '\n')
 }
 
-// appendString writes s as a JSON string. What is no UTF-8 becomes U+FFFD.
+// appendString appends s as a JSON string. Invalid UTF-8 becomes U+FFFD.
 func appendString(b, s []byte) []byte {
 	const hex = "0123456789abcdef"
 	b = append(b, '"')
-	copied := 0 // of s
+	copied := 0 // bytes of s already in b
 	for i := 0; i < len(s); {
 		c := s[i]
 		if c >= ' ' && c != '"' && c != '\\' && c < utf8.RuneSelf {

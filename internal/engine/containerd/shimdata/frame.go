@@ -7,30 +7,30 @@ import (
 	"time"
 )
 
-// A shim and the daemon exchange frames over the socket of [Target].Attach: one byte that says what it is, three that
-// are zero, the length of the data as four bytes, big end first, and the data. Output has the form that Docker's
-// clients get (github.com/moby/moby/api/pkg/stdcopy).
+// Kinds of frames that the shim and the daemon exchange over the attach socket. A frame is the kind byte, three zero
+// bytes, a big-endian uint32 length and the data, as in Docker's multiplexed streams
+// (github.com/moby/moby/api/pkg/stdcopy).
 const (
 	FrameStdin  = 0 // to the shim: input for the container
 	FrameStdout = 1 // to the daemon: output of the container
 	FrameStderr = 2
-	FrameEnd    = 4 // to the shim: the container's input is over. To the daemon: so is the output.
-	FrameHello  = 5 // to the daemon, first of all: the time, since when output is sent
+	FrameEnd    = 4 // to the shim: end of input; to the daemon: end of output
+	FrameHello  = 5 // first frame to the daemon: the time from which output is sent
 )
 
 const frameHeaderSize = 8
 
-// MaxFrame is how many bytes a frame holds at most.
+// MaxFrame is the maximum size of a frame's data, in bytes.
 const MaxFrame = 64 << 10
 
-// AppendFrame appends a frame, of which data is at most [MaxFrame] bytes.
+// AppendFrame appends a frame. data must not exceed [MaxFrame] bytes.
 func AppendFrame(to []byte, kind byte, data []byte) []byte {
 	to = append(to, kind, 0, 0, 0)
 	to = binary.BigEndian.AppendUint32(to, uint32(len(data)))
 	return append(to, data...)
 }
 
-// ReadFrame reads one frame into buf, of [MaxFrame] bytes. The error is io.EOF if there is no more.
+// ReadFrame reads one frame into buf, which must hold [MaxFrame] bytes. It returns io.EOF at the end of the stream.
 func ReadFrame(r io.Reader, buf []byte) (kind byte, data []byte, err error) {
 	var head [frameHeaderSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -48,10 +48,10 @@ func ReadFrame(r io.Reader, buf []byte) (kind byte, data []byte, err error) {
 	return head[0], buf[:n], nil
 }
 
-// Hello is the data of FrameHello.
+// Hello encodes t as the data of a [FrameHello].
 func Hello(t time.Time) []byte { return binary.BigEndian.AppendUint64(nil, uint64(t.UnixNano())) }
 
-// HelloTime reads it.
+// HelloTime decodes the data of a [FrameHello].
 func HelloTime(b []byte) (time.Time, error) {
 	if len(b) != 8 {
 		return time.Time{}, fmt.Errorf("a greeting of %d bytes", len(b))

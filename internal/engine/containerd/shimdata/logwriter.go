@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 )
 
-// maxChunk is how much of a line goes into one entry; Docker cuts at the same length.
+// maxChunk is the length at which a line is split into several entries, as in Docker.
 const maxChunk = 16 << 10
 
 // LogWriter writes a container's streams into one json-file log. It is safe for concurrent use by several streams.
@@ -24,12 +24,12 @@ type LogWriter struct {
 	file *os.File
 	size int64
 
-	compressing sync.WaitGroup // at most one: the newest of the files that are not written any more
-	pending     *Queue         // what waits for the disk; nil: the container does
-	flushed     chan struct{}  // closed when ahead has come to its end
+	compressing sync.WaitGroup // at most one compression, of the last rotated file
+	pending     *Queue         // output not yet written; nil in blocking mode
+	flushed     chan struct{}  // closed when pending is finished and drained
 }
 
-// OpenLog opens t's log for appending and makes its folder if need be.
+// OpenLog opens t's log for appending, creating its directory if needed.
 func OpenLog(t Target) (*LogWriter, error) {
 	if err := os.MkdirAll(filepath.Dir(t.Log), 0o700); err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func OpenLog(t Target) (*LogWriter, error) {
 		go func() {
 			defer close(w.flushed)
 			for b, more := w.pending.Pop(); more; b, more = w.pending.Pop() {
-				_ = w.write(b) // a line that the disk does not take is dropped, as one that came too early
+				_ = w.write(b) // a failed write drops lines, just like a full buffer
 			}
 		}()
 	}
@@ -54,7 +54,7 @@ func OpenLog(t Target) (*LogWriter, error) {
 	return w, nil
 }
 
-// Close writes what waits, and closes the file.
+// Close flushes pending output and closes the file.
 func (w *LogWriter) Close() error {
 	if w.pending != nil {
 		w.pending.Finish()
@@ -74,8 +74,8 @@ func (w *LogWriter) Close() error {
 	return err
 }
 
-// Copy writes what r gives under the name of stream until r ends. A disk that is full does not stop it: the container
-// would block on its own output. What could not be written is lost and the first error is returned at the end.
+// Copy logs r as the named stream until EOF. It keeps reading after a write error, such as a full disk, so that the
+// container does not block. The affected lines are lost, and the first error is returned at the end.
 func (w *LogWriter) Copy(stream string, r io.Reader) error {
 	var (
 		br       = bufio.NewReaderSize(r, maxChunk)
@@ -116,7 +116,7 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 
 		line = append(line[:0], rest...)
 
-		// Lines that came together are written together.
+		// Batch the lines of one read into one write.
 		if br.Buffered() == 0 || len(out) >= batch || err != nil {
 			flush()
 		}
@@ -131,7 +131,7 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 	}
 }
 
-// cutRune splits b before a UTF-8 sequence that is not complete at its end, which the next chunk will complete.
+// cutRune splits off an incomplete UTF-8 sequence at the end of b, to be completed by the next chunk.
 func cutRune(b []byte) (whole, rest []byte) {
 	for i := 1; i < utf8.UTFMax && i <= len(b); i++ {
 		if c := b[len(b)-i]; utf8.RuneStart(c) {
@@ -162,8 +162,7 @@ func (w *LogWriter) open() error {
 	return nil
 }
 
-// write appends b, which is whole entries, and rotates before it if the file is full. A file may exceed the limit by
-// one batch.
+// write appends complete entries, rotating first if they do not fit. A file may exceed the limit by one batch.
 func (w *LogWriter) write(b []byte) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -200,7 +199,7 @@ func (w *LogWriter) rotate() error {
 		return err
 	}
 
-	// A file is on its way from its plain to its compressed form, and is not to be renamed in between.
+	// A file must not be renamed while it is being compressed.
 	w.compressing.Wait()
 	for i := last; i > 0; i-- {
 		if err := renameLog(name(i-1), name(i)); err != nil {
@@ -210,18 +209,19 @@ func (w *LogWriter) rotate() error {
 
 	old := w.file
 	if err := w.open(); err != nil {
-		w.file = old // go on in the old file rather than lose lines
+		w.file = old // keep writing to the old file rather than lose lines
 		return err
 	}
 
 	if w.target.Compress {
-		w.compressing.Go(func() { _ = compressFile(name(1)) }) // a file that cannot be compressed stays as it is
+		w.compressing.Go(func() { _ = compressFile(name(1)) }) // on failure the file stays uncompressed
 	}
 
 	return old.Close()
 }
 
-// renameLog renames a log file, which may be compressed or not be there, over another one.
+// renameLog renames a log file, compressed or not, and replaces either form of the destination. A missing source is
+// not an error.
 func renameLog(from, to string) error {
 	for _, form := range []struct{ own, other string }{{"", Compressed}, {Compressed, ""}} {
 		err := os.Rename(from+form.own, to+form.own)

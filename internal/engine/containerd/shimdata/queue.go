@@ -2,11 +2,11 @@ package shimdata
 
 import "sync"
 
-// maxQueuedBytes is how many bytes a container may have written that an attached client has not taken, on each side of the
-// socket, before it waits for the client. Docker's daemon lets it write as far ahead.
+// maxQueuedBytes is how much output each side of the attach socket buffers before a slow client blocks the container.
+// The value is Docker's.
 const maxQueuedBytes = 1 << 20
 
-// Queue holds output for a client that is slower than the container. It is safe for concurrent use.
+// Queue buffers output for a consumer that is slower than the container. It is safe for concurrent use.
 type Queue struct {
 	mu        sync.Mutex
 	changed   sync.Cond
@@ -17,14 +17,15 @@ type Queue struct {
 	dropped   bool
 }
 
-// NewQueue returns an empty one.
+// NewQueue returns an empty Queue.
 func NewQueue() *Queue {
 	q := &Queue{}
 	q.changed.L = &q.mu
 	return q
 }
 
-// Push appends b, which it keeps, and waits before that while [maxQueuedBytes] bytes are held. It says whether b was taken.
+// Push appends b, blocking while the queue is full, and takes ownership of it. It returns false if the queue is
+// finished or dropped.
 func (q *Queue) Push(b []byte) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -43,7 +44,8 @@ func (q *Queue) Push(b []byte) bool {
 	return true
 }
 
-// Offer appends b, which it keeps, unless more than limit bytes would then be held. It never waits.
+// Offer appends b without blocking and takes ownership of it. It returns false if the queue is finished or dropped,
+// or is not empty and would exceed limit bytes.
 func (q *Queue) Offer(b []byte, limit int64) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -58,7 +60,7 @@ func (q *Queue) Offer(b []byte, limit int64) bool {
 	return true
 }
 
-// Pop waits for the oldest. more is false when there will be none.
+// Pop waits for and removes the oldest item. more is false once the queue is dropped, or finished and empty.
 func (q *Queue) Pop() (b []byte, more bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -78,13 +80,14 @@ func (q *Queue) Pop() (b []byte, more bool) {
 	return b, true
 }
 
-// Rush lets Push wait no more: the container has ended, so that what is still to come is little.
+// Rush lifts the size limit, so that Push never blocks. Call it once the container has exited and little output
+// remains.
 func (q *Queue) Rush() { q.setFlag(&q.unbounded) }
 
-// Finish says that nothing more is pushed. What is held can still be popped.
+// Finish rejects further items. Queued items can still be popped.
 func (q *Queue) Finish() { q.setFlag(&q.finished) }
 
-// Drop throws away what is held and ends Push and Pop.
+// Drop discards the queued items and unblocks Push and Pop.
 func (q *Queue) Drop() { q.setFlag(&q.dropped) }
 
 func (q *Queue) setFlag(flag *bool) {

@@ -1,8 +1,8 @@
-// Package shimdata is what the daemon and a container's shim say to each other by way of files, because either may be
-// away when the other speaks: where the shim is to write (Target, carried in the task's stdout URL), how a container
-// ended (Exit) and what it wrote (the json-file log).
+// Package shimdata defines the formats that the daemon and a container's shim share: the shim's output settings
+// ([Target], passed in the task's stdout URL), the exit file ([Exit]), the json-file log and the frames of the attach
+// socket. Exits and logs go through files, because either process may be down when the other needs it.
 //
-// It owns the formats and nothing else: no process, no container. It is linked into the shim, so it imports little.
+// It manages no processes or containers. It is linked into the shim, so it keeps its imports small.
 package shimdata
 
 import (
@@ -16,25 +16,26 @@ import (
 	"time"
 )
 
-// urlScheme is the scheme of a stdout URL that our shim takes itself.
+// urlScheme marks a stdout URL that carries a Target.
 const urlScheme = "jsonlog"
 
-// Target says where the shim of one container writes.
+// Target configures the streams and output files of one container's shim.
 type Target struct {
-	Log     string // the json-file log; "" throws the output away
-	Exit    string // the exit record
-	Attach  string // the Unix socket on which the shim offers the container's streams; "" offers none
-	Stdin   bool   // the container has a standard input, which stays open until a client ends it
-	MaxSize int64  // bytes after which the log is rotated; 0 is never
-	MaxFile int    // log files kept in all, the one being written included; at least 1
-	// Compress compresses all log files but the one that is written.
+	Log     string // path of the json-file log; empty discards the output
+	Exit    string // path of the exit file
+	Attach  string // path of the attach socket; empty for none
+	Stdin   bool   // keep stdin open until a client closes it
+	MaxSize int64  // bytes after which the log is rotated; 0 means never
+	MaxFile int    // number of log files kept, including the current one; at least 1
+	// Compress enables compression of rotated files.
 	Compress bool
-	// Buffer is how many bytes may wait for the disk before lines are dropped; 0 lets the container wait instead.
+	// Buffer is how many bytes may be queued for the disk before lines are dropped. With 0, the container blocks
+	// instead.
 	Buffer int64
-	Attrs  json.RawMessage // an object that each entry gets as its attrs; nil for none
+	Attrs  json.RawMessage // JSON object added to each entry, or nil
 }
 
-// URL is the stdout URL that carries t to the shim.
+// URL encodes t as a task's stdout URL.
 func (t Target) URL() string {
 	q := url.Values{}
 	q.Set("exit", t.Exit)
@@ -66,7 +67,7 @@ func (t Target) URL() string {
 	return (&url.URL{Scheme: urlScheme, Path: t.Log, RawQuery: q.Encode()}).String()
 }
 
-// ParseTarget reads a stdout URL. ok is false if it is not one of ours.
+// ParseTarget decodes a stdout URL. ok is false if s does not carry a Target.
 func ParseTarget(s string) (t Target, ok bool, err error) {
 	u, err := url.Parse(s)
 	if err != nil || u.Scheme != urlScheme {
@@ -117,15 +118,15 @@ func ParseTarget(s string) (t Target, ok bool, err error) {
 	return t, true, nil
 }
 
-// Exit is how a container's first process ended.
+// Exit records how a container's main process exited.
 type Exit struct {
 	Pid       int       `json:"pid"`
-	Code      int       `json:"code"` // 128 + the signal, if one ended it
+	Code      int       `json:"code"` // 128 + the signal number if it was killed
 	At        time.Time `json:"at"`
-	OOMKilled bool      `json:"oomKilled,omitempty"` // the kernel killed a process of its cgroup for want of memory
+	OOMKilled bool      `json:"oomKilled,omitempty"` // any process in its cgroup was OOM-killed
 }
 
-// WriteExit writes e to path so that it is there whole or not at all, also after a power cut.
+// WriteExit writes e to path atomically, even across a power failure.
 func WriteExit(path string, e Exit) error {
 	b, err := json.Marshal(e)
 	if err != nil {
@@ -147,7 +148,7 @@ func WriteExit(path string, e Exit) error {
 	return os.Rename(f.Name(), path)
 }
 
-// ReadExit reads what WriteExit wrote; the error is os.ErrNotExist if nothing has ended yet.
+// ReadExit reads an exit file. The error matches os.ErrNotExist if the process has not exited yet.
 func ReadExit(path string) (Exit, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {

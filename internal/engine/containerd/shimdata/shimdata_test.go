@@ -136,7 +136,7 @@ func readLog(t *testing.T, path string) []Entry {
 }
 
 func TestCopy(t *testing.T) {
-	long := strings.Repeat("ä", maxChunk) // twice as many bytes, and cut in the middle of a letter
+	long := strings.Repeat("ä", maxChunk) // two bytes per rune, so a chunk ends inside one
 	for name, test := range map[string]struct {
 		in   string
 		want []string
@@ -214,7 +214,7 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-// Files that are full are compressed, keep their identity, and are renamed and dropped as the others are.
+// Rotated files are compressed, keep their identity, and keep rotating.
 func TestCompression(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "log")
@@ -286,7 +286,7 @@ func TestCompression(t *testing.T) {
 	}
 }
 
-// A disk that takes nothing holds up nobody who said so, and costs lines, not order.
+// In non-blocking mode, a stuck disk drops lines but neither blocks the container nor reorders them.
 func TestBuffer(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	w, err := OpenLog(Target{Log: path, Buffer: 4096})

@@ -1,5 +1,5 @@
-// Command probe tries, inside a container, what a sandbox should refuse, and prints one line for each: a name and what
-// the kernel answered.
+// Command probe runs in a container and attempts operations that the sandbox should deny. It prints one line for
+// each: a name and the kernel's response.
 package main
 
 import (
@@ -12,7 +12,7 @@ import (
 	"unsafe"
 )
 
-// Numbers of calls that package syscall does not name, of amd64 and arm64.
+// numbers holds syscall numbers by architecture. Package syscall lacks many of them.
 var numbers = map[string]map[string]uintptr{
 	"amd64": {"bpf": 321, "clone": 56, "clone3": 435, "fsopen": 430, "io_uring_setup": 425, "kexec_load": 246, "kexec_file_load": 320,
 		"keyctl": 250, "add_key": 248, "request_key": 249, "mount": 165, "umount2": 166, "move_mount": 429, "open_by_handle_at": 304,
@@ -41,7 +41,7 @@ func main() {
 	}
 	const newUser, newNS = 0x10000000, 0x20000
 	empty := uintptr(unsafe.Pointer(&[1]byte{}))
-	call("keyctl", "keyctl", 0, ^uintptr(3), 0) // the ID of the session's ring
+	call("keyctl", "keyctl", 0, ^uintptr(3), 0) // get the ID of the session keyring
 	call("add_key", "add_key", empty, empty)
 	call("request_key", "request_key", empty, empty)
 	call("bpf", "bpf", 0, 0, 0)
@@ -71,7 +71,7 @@ func main() {
 	call("socket of a virtual machine", "socket", 40, 1, 0)
 	call("unshare of a mount namespace", "unshare", newNS)
 	call("clone3", "clone3", 0, 0)
-	// A child in a user namespace of its own has all capabilities there. SIGCHLD, and no other flag: it is a fork.
+	// Fork into a new user namespace, where the child would have all capabilities.
 	if n := numbers[runtime.GOARCH]["clone"]; n != 0 {
 		pid, _, e := syscall.RawSyscall6(n, newUser|uintptr(syscall.SIGCHLD), 0, 0, 0, 0, 0)
 		if e == 0 && pid == 0 {
@@ -125,7 +125,7 @@ func main() {
 	fmt.Println("hard files", files.Max)
 }
 
-// sight is whether anything of a file or folder can be read.
+// sight reports what can be read from path: "bytes", "entries" or "nothing".
 func sight(path string) string {
 	st, err := os.Stat(path)
 	if err != nil {
