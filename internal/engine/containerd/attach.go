@@ -119,7 +119,7 @@ func (e *Engine) connectPending(ctx context.Context, id string) {
 	for ch := range e.attachments.takePending(id) {
 		shim, err := e.dialShim(ctx, id)
 		if err != nil {
-			e.cfg.Log.Warn("cannot attach to a container that starts", "container", id, "error", err)
+			e.cfg.Log.Warn("cannot attach to a starting container", "container", id, "error", err)
 		}
 		ch <- shim
 	}
@@ -158,7 +158,7 @@ func (e *Engine) dialShim(ctx context.Context, id string) (*shimConn, error) {
 			return nil, nil
 		}
 
-		return nil, fmt.Errorf("the shim of container %s greets with %d: %w", id[:12], kind, err)
+		return nil, fmt.Errorf("the shim of container %s sent frame kind %d instead of a hello: %w", id[:12], kind, err)
 	}
 
 	_ = conn.SetReadDeadline(time.Time{})

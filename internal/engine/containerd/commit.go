@@ -63,7 +63,7 @@ func (e *Engine) Commit(ctx context.Context, name string, o engine.CommitOptions
 	}
 	defer func() {
 		if err := release(context.WithoutCancel(ctx)); err != nil {
-			e.cfg.Log.Warn("cannot let go of a lease", "container", c.ID, "error", err)
+			e.cfg.Log.Warn("cannot release a lease", "container", c.ID, "error", err)
 		}
 	}()
 

@@ -57,7 +57,7 @@ func (e *Engine) remountAPISockets(ctx context.Context) {
 			}
 
 			if err := e.remountAPISocket(ctx, c, m.Destination, m.RW); err != nil {
-				e.cfg.Log.Warn("a container has the API's socket of the last daemon: restart it",
+				e.cfg.Log.Warn("a container still has the previous daemon's API socket: restart it",
 					"container", c.ID, "path", m.Destination, "error", err)
 			}
 		}

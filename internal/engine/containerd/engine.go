@@ -108,7 +108,7 @@ func (c *Config) Validate() error {
 		return errors.New("engine: Namespace, Runtime and Log are needed")
 	}
 	if c.SystemdCgroup != strings.HasSuffix(c.CgroupParent, ".slice") {
-		return fmt.Errorf("engine: CgroupParent %q: a slice belongs to systemd's cgroup driver, a path to the other",
+		return fmt.Errorf("engine: CgroupParent %q: the systemd cgroup driver needs a slice, cgroupfs a path",
 			c.CgroupParent)
 	}
 	if err := c.checkRuntimes(); err != nil {

@@ -76,7 +76,7 @@ func (e *Engine) updateLinkedHosts(ctx context.Context, id string) {
 
 		if c.Running() {
 			if err := e.writeEtcFiles(c); err != nil {
-				e.cfg.Log.Warn("cannot tell a container the new address of one that it has a link to",
+				e.cfg.Log.Warn("cannot update /etc/hosts with the new address of a linked container",
 					"container", c.ID, "error", err)
 			}
 		}

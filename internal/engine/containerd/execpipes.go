@@ -19,7 +19,7 @@ import (
 const drainIdleTimeout = 2 * time.Second
 
 // errStdinClosed means that the client's input has ended and the process's stdin is closed.
-var errStdinClosed = errors.New("the client sends no more")
+var errStdinClosed = errors.New("stdin closed")
 
 // execPipes holds the FIFOs between the shim and the daemon for one exec. Output is read even without a client, or
 // the command would block.

@@ -151,7 +151,7 @@ func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimd
 	exited := ledger.Ended(c, exit.Code, exit.At.UTC(), exit.OOMKilled)
 	if err := e.saveRecord(ctx, exited, nil); err != nil {
 		// Carry on, for example on a full disk. The next daemon detects the exit by itself.
-		e.cfg.Log.Error("cannot record the end of a container", "container", c.ID, "error", err)
+		e.cfg.Log.Error("cannot record the exit of a container", "container", c.ID, "error", err)
 	}
 
 	networked := c.State.Sandbox.NetNS != "" && e.cfg.Sandboxes != nil

@@ -35,7 +35,7 @@ func (e *Engine) runGC(ctx context.Context) {
 		}
 
 		if err := e.images.CollectGarbage(ctx); err != nil && ctx.Err() == nil {
-			e.cfg.Log.Warn("cannot free what removed containers held; the next removal tries again", "error", err)
+			e.cfg.Log.Warn("cannot free the disk space of removed containers; the next removal retries", "error", err)
 		}
 	}
 }

@@ -153,7 +153,7 @@ func (e *Engine) runProbe(
 		return *code, nil
 	}
 
-	return 0, fmt.Errorf("health check of container %s: nobody knows how it ended", id[:12])
+	return 0, fmt.Errorf("health check of container %s: exit code unknown", id[:12])
 }
 
 // killProbe kills a probe and its descendants. The probe is a session leader, so this finds all that have not called

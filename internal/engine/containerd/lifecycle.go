@@ -168,7 +168,7 @@ func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (contai
 		case ctx.Err() != nil:
 			return r, context.Cause(ctx)
 		case !errdefs.IsNotFound(err) && !errdefs.IsConflict(err): // otherwise it was removed or started meanwhile
-			e.cfg.Log.Warn("cannot remove a container that is not used", "container", c.ID, "error", err)
+			e.cfg.Log.Warn("cannot prune a container", "container", c.ID, "error", err)
 		}
 	}
 

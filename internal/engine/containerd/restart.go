@@ -96,7 +96,7 @@ func (e *Engine) restartByPolicy(ctx context.Context, id string) {
 
 func (e *Engine) autoRemove(ctx context.Context, id string) {
 	if err := e.Purge(ctx, id, true); err != nil && !errdefs.IsNotFound(err) {
-		e.cfg.Log.Warn("cannot remove a container that is to go at its end", "container", id, "error", err)
+		e.cfg.Log.Warn("cannot auto-remove a container", "container", id, "error", err)
 	}
 }
 

@@ -89,7 +89,7 @@ func (e *Engine) removeSecrets(c *ledger.Container) {
 		return
 	}
 	if err := e.wipeSecretsDir(c.ID); err != nil {
-		e.cfg.Log.Warn("cannot remove the files that were given for a container", "container", c.ID, "error", err)
+		e.cfg.Log.Warn("cannot remove a container's secrets and configs", "container", c.ID, "error", err)
 	}
 }
 

@@ -72,7 +72,7 @@ var psAlias = regexp.MustCompile(`\s+([^\s]*)=\s*(pid[^\s]*)|pid=`)
 func checkPSArgs(args []string) error {
 	if m := psAlias.FindString(" " + strings.Join(args, " ")); m != "" {
 		return ledger.Errorf(errdefs.ErrInvalidArgument,
-			"specifying %q is not allowed: the column PID is needed as it is", strings.TrimSpace(m))
+			"specifying %q is not allowed: the PID column must not be renamed", strings.TrimSpace(m))
 	}
 	return nil
 }

@@ -124,7 +124,7 @@ func (e *Engine) mountVolumes(ctx context.Context, c *ledger.Container) (done fu
 		}
 
 		if err := errors.Join(errs...); err != nil {
-			e.cfg.Log.Warn("cannot unmount an image or a part of a volume", "container", c.ID, "error", err)
+			e.cfg.Log.Warn("cannot unmount an image or a volume subpath", "container", c.ID, "error", err)
 		}
 
 		if !started {
@@ -163,7 +163,7 @@ func (e *Engine) unmountVolumes(c *ledger.Container) {
 // logged; the volume stays and can be pruned.
 func (e *Engine) releaseVolumes(ctx context.Context, c *ledger.Container, anonymous bool) {
 	if err := e.volumes.Release(ctx, c.ID, c.Mounts, anonymous, volume.Named(c.HostConfig)...); err != nil {
-		e.cfg.Log.Warn("cannot let go of a container's volumes", "container", c.ID, "error", err)
+		e.cfg.Log.Warn("cannot release a container's volumes", "container", c.ID, "error", err)
 	}
 }
 

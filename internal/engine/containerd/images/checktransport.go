@@ -43,7 +43,7 @@ func (t checkTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func manifestTooLarge(r *http.Request) error {
-	return fmt.Errorf("the registry %s sent a manifest of more than %d bytes, which is the most that is read",
+	return fmt.Errorf("the registry %s sent a manifest of more than %d bytes, which is the limit",
 		r.URL.Host, docker.MaxManifestSize)
 }
 
@@ -69,10 +69,10 @@ func (t checkTransport) addTLSHint(r *http.Request, err error) error {
 	var plain tls.RecordHeaderError
 	switch {
 	case errors.As(err, &unknown) && len(t.certsDirs) > 0:
-		return fmt.Errorf("%w (if the registry %s is to be trusted, put the certificate of its authority into %s)",
+		return fmt.Errorf("%w (to trust the registry %s, put its CA certificate in %s)",
 			err, r.URL.Host, filepath.Join(t.certsDirs[len(t.certsDirs)-1], r.URL.Host, "ca.crt"))
 	case errors.As(err, &plain) && string(plain.RecordHeader[:]) == "HTTP/":
-		return fmt.Errorf("%w (if the registry %s is to be used without TLS, add it to insecure-registries)",
+		return fmt.Errorf("%w (to use the registry %s without TLS, add it to insecure-registries)",
 			http.ErrSchemeMismatch, r.URL.Host)
 	}
 

@@ -197,7 +197,7 @@ func TestHostileRegistry(t *testing.T) {
 			}
 
 			return true
-		}, "cannot pull REF: .*the registry HOST sent a manifest of more than 4393216 bytes, which is the most that is read", errdefs.IsUnavailable},
+		}, "cannot pull REF: .*the registry HOST sent a manifest of more than 4393216 bytes, which is the limit", errdefs.IsUnavailable},
 		{"a manifest that does not end", func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 			if !isManifest(r) {
 				return false
@@ -213,7 +213,7 @@ func TestHostileRegistry(t *testing.T) {
 					return true
 				}
 			}
-		}, "cannot pull REF: .*the registry HOST sent a manifest of more than 4393216 bytes, which is the most that is read", errdefs.IsUnavailable},
+		}, "cannot pull REF: .*the registry HOST sent a manifest of more than 4393216 bytes, which is the limit", errdefs.IsUnavailable},
 		{"too many requests", func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 			w.WriteHeader(http.StatusTooManyRequests)
 			_, _ = io.WriteString(w, `{"errors":[{"code":"TOOMANYREQUESTS","message":"You have reached your pull rate limit."}]}`)

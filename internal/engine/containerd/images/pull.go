@@ -51,7 +51,7 @@ func (s *Service) Pull(ctx context.Context, ref string, o engine.PullOptions, re
 	for _, t := range tags {
 		tagged, err := reference.WithTag(reference.TrimNamed(name), t)
 		if err != nil {
-			s.log.Warn("a registry has a tag that is none", "repository", name.Name(), "tag", t)
+			s.log.Warn("skipping an invalid tag listed by a registry", "repository", name.Name(), "tag", t)
 			continue
 		}
 
@@ -158,7 +158,7 @@ func (s *Service) fetchImage(
 	}
 	defer func() {
 		if err := release(context.WithoutCancel(ctx)); err != nil {
-			s.log.Warn("cannot release what a pull held", "image", name.String(), "error", err)
+			s.log.Warn("cannot release the lease of a pull", "image", name.String(), "error", err)
 		}
 	}()
 	defer s.cache.invalidate(target.Digest)
@@ -176,7 +176,7 @@ func (s *Service) fetchImage(
 			return err
 		}
 
-		s.log.Info("a pull was cut off and goes on", "image", name.String(), "error", err)
+		s.log.Info("resuming an interrupted pull", "image", name.String(), "error", err)
 		select {
 		case <-time.After(backoff):
 		case <-ctx.Done():
@@ -248,7 +248,7 @@ func (s *Service) abortCorruptIngest(ctx context.Context, pullErr error) {
 	}
 
 	if err != nil && !errdefs.IsNotFound(err) {
-		s.log.Warn("cannot drop what a registry sent", "error", err)
+		s.log.Warn("cannot discard a corrupt download", "error", err)
 	}
 }
 
@@ -295,7 +295,7 @@ func (p *pullProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
 	return c8dimages.HandlerFunc(func(ctx context.Context, desc ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if desc.Size > maxManifestSize && !c8dimages.IsLayerType(desc.MediaType) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
-				"%s of type %s has %d bytes; more than %d are not read",
+				"%s of type %s has %d bytes; the limit is %d",
 				desc.Digest, desc.MediaType, desc.Size, maxManifestSize)
 		}
 

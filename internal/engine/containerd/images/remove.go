@@ -229,7 +229,7 @@ func (s *Service) freedBytes(ctx context.Context, before storageSizes) (sum uint
 		if errdefs.IsNotFound(err) {
 			sum += uint64(before[key])
 		} else if err != nil {
-			return sum, errors.Join(fmt.Errorf("disk space that was freed: %w", err))
+			return sum, errors.Join(fmt.Errorf("measure freed disk space: %w", err))
 		}
 	}
 

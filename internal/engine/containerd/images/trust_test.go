@@ -112,7 +112,7 @@ func TestCertificates(t *testing.T) {
 		class           func(error) bool
 	}{
 		{"an authority that nobody knows", false, nil,
-			"tls: failed to verify certificate: x509: certificate signed by unknown authority (if the registry HOST is to be trusted, put the certificate of its authority into DIR/HOST/ca.crt)", errdefs.IsUnavailable},
+			"tls: failed to verify certificate: x509: certificate signed by unknown authority (to trust the registry HOST, put its CA certificate in DIR/HOST/ca.crt)", errdefs.IsUnavailable},
 		{"an authority of one's own", false, files{"ca.crt": authorityPEM}, "", nil},
 		{"no client certificate", true, files{"ca.crt": authorityPEM}, "tls: certificate required", errdefs.IsUnavailable},
 		{"a client certificate", true, files{"ca.crt": authorityPEM, "client.cert": clientPEM, "client.key": clientKey}, "", nil},
@@ -199,7 +199,7 @@ func TestInsecureRegistries(t *testing.T) {
 			fx.changeRegistries(t, func(r *registries) { r.insecureHosts = nil })
 			wantErr := "certificate signed by unknown authority"
 			if what == "plain" {
-				wantErr = "http: server gave HTTP response to HTTPS client (if the registry " + host + " is to be used without TLS, add it to insecure-registries)"
+				wantErr = "http: server gave HTTP response to HTTPS client (to use the registry " + host + " without TLS, add it to insecure-registries)"
 			}
 
 			for what, err := range map[string]error{"push": fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil), "pull": fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)} {

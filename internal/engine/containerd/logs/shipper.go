@@ -121,7 +121,7 @@ func (s *Shipper) Flush(ctx context.Context, id string) {
 	case <-ctx.Done():
 	}
 
-	s.log.Warn("a container is removed before a log server took its last lines", "container", id)
+	s.log.Warn("removing a container before its last lines reached the log server", "container", id)
 	job.cancel()
 	<-job.done
 }
@@ -143,7 +143,7 @@ func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *ato
 
 	cp := &checkpoint{path: filepath.Join(c.Dir, "sent")}
 	if err := cp.load(); err != nil {
-		log.Warn("a container's lines are sent to its log server once more", "error", err)
+		log.Warn("cannot read the log checkpoint; resending the container's log", "error", err)
 	}
 	defer cp.save()
 
@@ -151,7 +151,7 @@ func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *ato
 		before := cp.pos
 		err := s.shipFrom(ctx, c, sender, cp, func() {
 			if unreachable.Swap(false) {
-				log.Info("a log server takes a container's lines again")
+				log.Info("the log server is reachable again")
 			}
 		})
 		if err == nil || ctx.Err() != nil {
@@ -163,7 +163,7 @@ func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *ato
 		}
 
 		if !unreachable.Swap(true) {
-			log.Warn("a log server does not take a container's lines; they are kept and sent again", "error", err)
+			log.Warn("cannot send to the log server; keeping the lines and retrying", "error", err)
 		}
 
 		cp.save()
@@ -231,7 +231,7 @@ func (s *Shipper) shipFrom(
 	if lost, err := r.seekTo(cp.pos); err != nil {
 		return err
 	} else if lost {
-		s.log.Warn("lines of a container were removed from its log before a log server took them", "container", c.ID)
+		s.log.Warn("log lines were rotated away before they reached the log server", "container", c.ID)
 	}
 
 	return r.run(ctx, exited)

@@ -118,7 +118,7 @@ func readContainerFile(pid int, name string) (string, error) {
 	defer f.Close()
 
 	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
-		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "/%s in the container is no file", name)
+		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "/%s in the container is not a regular file", name)
 	}
 
 	b, err := io.ReadAll(io.LimitReader(f, maxUserDBSize))

@@ -42,7 +42,7 @@ func ReadFrame(r io.Reader, buf []byte) (kind byte, data []byte, err error) {
 		return 0, nil, fmt.Errorf("not a frame: % x", head)
 	}
 	if _, err := io.ReadFull(r, buf[:n]); err != nil {
-		return 0, nil, fmt.Errorf("a frame that breaks off: %w", io.ErrUnexpectedEOF)
+		return 0, nil, fmt.Errorf("truncated frame: %w", io.ErrUnexpectedEOF)
 	}
 
 	return head[0], buf[:n], nil
@@ -54,7 +54,7 @@ func Hello(t time.Time) []byte { return binary.BigEndian.AppendUint64(nil, uint6
 // HelloTime decodes the data of a [FrameHello].
 func HelloTime(b []byte) (time.Time, error) {
 	if len(b) != 8 {
-		return time.Time{}, fmt.Errorf("a greeting of %d bytes", len(b))
+		return time.Time{}, fmt.Errorf("invalid hello frame of %d bytes", len(b))
 	}
 	return time.Unix(0, int64(binary.BigEndian.Uint64(b))), nil
 }
