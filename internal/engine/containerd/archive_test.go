@@ -54,6 +54,7 @@ func (fx *fixture) startAndAwaitReady(t *testing.T, command string, h *container
 		Config:     &container.Config{Cmd: []string{"sh", "-c", command + "; echo ready; exec sleep 1000"}},
 		HostConfig: h,
 	})
+
 	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +81,8 @@ func (fx *fixture) kill(t *testing.T, id string) {
 
 // Copying sees a container's mounts, whether it is running or stopped.
 func TestFilesInMounts(t *testing.T) {
-	fx, bind, ro := sharedFixture(t), t.TempDir(), t.TempDir()
+	fx := sharedFixture(t)
+	bind, ro := t.TempDir(), t.TempDir()
 	if err := os.WriteFile(filepath.Join(ro, "f"), []byte("of the host"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -90,9 +92,11 @@ func TestFilesInMounts(t *testing.T) {
 		Binds: []string{"files-vol:/vol", bind + ":/bind", ro + ":/ro:ro"},
 		Tmpfs: map[string]string{"/scratch": ""},
 	})
+
 	put := func(dir, text string) error {
 		return fx.engine.WriteFiles(t.Context(), id, dir, singleFileArchive(t, "new", text), engine.WriteOptions{})
 	}
+
 	for _, when := range []string{"running", "ended"} {
 		places := []string{"/vol", "/bind", "/tmp"}
 		if when == "running" {
@@ -122,7 +126,8 @@ func TestFilesInMounts(t *testing.T) {
 		}
 
 		var all bytes.Buffer
-		if err := fx.engine.Export(t.Context(), id, &all); err != nil || strings.Contains(all.String(), "of the host") || !strings.Contains(all.String(), "tmp/new") {
+		if err := fx.engine.Export(t.Context(), id, &all); err != nil ||
+			strings.Contains(all.String(), "of the host") || !strings.Contains(all.String(), "tmp/new") {
 			t.Errorf("%s: the export has what is mounted, or %v", when, err)
 		}
 
@@ -144,7 +149,8 @@ func TestFilesInMounts(t *testing.T) {
 
 // Copying never follows a container's symlinks to the host, even while the container changes them.
 func TestFilesStayInside(t *testing.T) {
-	fx, host := sharedFixture(t), t.TempDir()
+	fx := sharedFixture(t)
+	host := t.TempDir()
 	if err := os.WriteFile(filepath.Join(host, "secret"), []byte("the host's"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -162,10 +168,12 @@ func TestFilesStayInside(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	command = strings.NewReplacer("ln ", "/bin/busybox ln ", "mkdir ", "/bin/busybox mkdir ", "mv ", "/bin/busybox mv ", "rm ", "/bin/busybox rm ").Replace(command)
+	command = strings.NewReplacer("ln ", "/bin/busybox ln ", "mkdir ", "/bin/busybox mkdir ",
+		"mv ", "/bin/busybox mv ", "rm ", "/bin/busybox rm ").Replace(command)
 	id := fx.startAndAwaitReady(t, strings.TrimSuffix(strings.TrimSpace(command), "&")+"& true", nil)
 	for _, when := range []string{"running", "ended"} {
-		for _, p := range []string{"/abs/secret", "/rel/secret", "/magic" + host + "/secret", "/proc/1/root" + host + "/secret", "/proc/self/root" + host + "/secret", up + host + "/secret"} {
+		for _, p := range []string{"/abs/secret", "/rel/secret", "/magic" + host + "/secret",
+			"/proc/1/root" + host + "/secret", "/proc/self/root" + host + "/secret", up + host + "/secret"} {
 			if got, err := fx.readFile(t, id, p); err == nil {
 				t.Errorf("%s: %s: %q", when, p, got)
 			}
@@ -218,7 +226,8 @@ func TestFilesOfUser(t *testing.T) {
 // Changes reports what Docker reports, and a commit contains those changes.
 func TestChangesOfContainer(t *testing.T) {
 	fx := sharedFixture(t)
-	id := fx.startAndAwaitReady(t, "b=/bin/busybox; $b rm /etc/mark; $b rm -r /home; $b mkdir /home; $b rm -r /tmp; echo x >/etc/passwd; $b mkdir /new; $b ln -s /etc /new/l; $b chmod 700 /bin; $b rm /bin/pwd", nil)
+	id := fx.startAndAwaitReady(t, "b=/bin/busybox; $b rm /etc/mark; $b rm -r /home; $b mkdir /home; $b rm -r /tmp; "+
+		"echo x >/etc/passwd; $b mkdir /new; $b ln -s /etc /new/l; $b chmod 700 /bin; $b rm /bin/pwd", nil)
 	want := []string{"C /bin", "D /bin/pwd", "C /etc", "D /etc/mark", "C /etc/passwd", "A /new", "A /new/l", "D /tmp"}
 	for _, when := range []string{"running", "ended"} {
 		list, err := fx.engine.Changes(t.Context(), id)

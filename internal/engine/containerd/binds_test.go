@@ -42,6 +42,7 @@ func TestBinds(t *testing.T) {
 			_ = unix.Unmount(at, unix.MNT_DETACH)
 		}
 	})
+
 	private := filepath.Join(fx.dir, "private")
 	if err := os.MkdirAll(private, 0o700); err != nil {
 		t.Fatal(err)
@@ -97,7 +98,7 @@ func TestBinds(t *testing.T) {
 	}
 
 	if b, _ := os.ReadFile("/proc/self/mounts"); !strings.Contains(string(b), " "+filepath.Join(dir, "made")+" ") {
-		t.Error("what the container mounted in a shared folder is not there")
+		t.Error("what the container mounted in a shared directory is not there")
 	}
 
 	for p, wantErr := range map[mount.Propagation]string{"rshared": "it is not a shared mount", "slave": "it is not a shared or slave mount"} {

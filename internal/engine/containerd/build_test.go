@@ -85,6 +85,7 @@ func (fx *fixture) build(t *testing.T, o engine.BuildOptions, files map[string]s
 			t.Error(err)
 		}
 	})
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out bytes.Buffer
@@ -110,6 +111,7 @@ CMD cat /from/color /from/user /page; echo $PLACE
 		Args:   map[string]*string{"COLOR": &red},
 		Labels: map[string]string{"made": "here"},
 	}
+
 	id, output, err := fx.build(t, o, files)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, output)
@@ -157,10 +159,12 @@ func TestBuildFailures(t *testing.T) {
 			`process "/bin/sh -c exit 3" did not complete successfully: exit code: 3`},
 		"no Dockerfile":          {engine.BuildOptions{}, map[string]string{"x": "y"}, "failed to read dockerfile: open Dockerfile: no such file or directory"},
 		"an unknown instruction": {engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM busybox:test\nJUMP\n"}, "unknown instruction: JUMP"},
-		"a name that is none":    {engine.BuildOptions{Names: []string{"A B"}}, map[string]string{"Dockerfile": "FROM scratch"}, "invalid reference format"},
-		"a stage that is none":   {engine.BuildOptions{Target: "x"}, map[string]string{"Dockerfile": "FROM busybox:test\n"}, `target stage "x" could not be found`},
-		"a network of one's own": {engine.BuildOptions{Network: "mine"}, map[string]string{"Dockerfile": "FROM busybox:test\n"}, `network mode "mine" not supported by a build`},
-		"an image that is nowhere": {engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM " + fx.registry + "/nobody:1\n"},
+		"invalid name":           {engine.BuildOptions{Names: []string{"A B"}}, map[string]string{"Dockerfile": "FROM scratch"}, "invalid reference format"},
+		"unknown stage": {engine.BuildOptions{Target: "x"},
+			map[string]string{"Dockerfile": "FROM busybox:test\n"}, `target stage "x" could not be found`},
+		"custom network": {engine.BuildOptions{Network: "mine"},
+			map[string]string{"Dockerfile": "FROM busybox:test\n"}, `network mode "mine" not supported by a build`},
+		"missing image": {engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM " + fx.registry + "/nobody:1\n"},
 			fx.registry + "/nobody:1: not found"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -213,7 +217,8 @@ func TestBuildIsCancelled(t *testing.T) {
 			}
 		}
 	}()
-	_, err := fx.engine.Builder().Build(ctx, buildContext(t, map[string]string{"Dockerfile": "FROM busybox:test\nRUN echo it runs; sleep 1000\n"}), engine.BuildOptions{}, report)
+	_, err := fx.engine.Builder().Build(ctx, buildContext(t, map[string]string{"Dockerfile": "FROM busybox:test\nRUN echo it runs; sleep 1000\n"}),
+		engine.BuildOptions{}, report)
 	report.Close()
 	if ctx.Err() == nil || err == nil {
 		t.Fatalf("the build ended with %v before it was cancelled", err)

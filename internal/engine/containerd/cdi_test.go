@@ -17,8 +17,10 @@ func TestDeviceRequests(t *testing.T) {
 	fx := sharedFixture(t)
 	dir := t.TempDir()
 	device := func(name string) string {
-		return `{"name": "` + name + `", "containerEdits": {"deviceNodes": [{"path": "/dev/gpu-` + name + `", "hostPath": "/dev/full"}], "env": ["GPU_` + name + `=yes"]}}`
+		return `{"name": "` + name + `", "containerEdits": {"deviceNodes": [{"path": "/dev/gpu-` + name + `", "hostPath": "/dev/full"}], ` +
+			`"env": ["GPU_` + name + `=yes"]}}`
 	}
+
 	spec := `{"cdiVersion": "0.6.0", "kind": "nvidia.com/gpu", "devices": [` + device("0") + "," + device("1") + "," + device("all") + `]}`
 	if err := os.WriteFile(filepath.Join(dir, "nvidia.json"), []byte(spec), 0o644); err != nil {
 		t.Fatal(err)
@@ -78,6 +80,7 @@ func TestDeviceRequests(t *testing.T) {
 			Capabilities: gpu,
 		}}}},
 	})
+
 	if err := fx.engine.Start(t.Context(), id); err == nil || err.Error() != `could not select device driver "" with capabilities: [[gpu]]` {
 		t.Errorf("no GPUs: %v", err)
 	}
@@ -88,6 +91,6 @@ func TestDeviceRequests(t *testing.T) {
 			DeviceRequests: []container.DeviceRequest{{Driver: "cdi", DeviceIDs: []string{"gpu0"}}}}},
 	})
 	if !errdefs.IsInvalidArgument(err) {
-		t.Errorf("a name that is none: %v", err)
+		t.Errorf("invalid name: %v", err)
 	}
 }

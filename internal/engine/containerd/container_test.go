@@ -338,7 +338,8 @@ func TestStartErrors(t *testing.T) {
 				t.Fatalf("start: %v; want %q", err, test.wantErr)
 			}
 
-			if test.code != 128 && !strings.HasPrefix(err.Error(), "failed to create task for container: failed to create shim task: OCI runtime create failed: ") {
+			if test.code != 128 &&
+				!strings.HasPrefix(err.Error(), "failed to create task for container: failed to create shim task: OCI runtime create failed: ") {
 				t.Errorf("start: %v; it does not begin as Docker's", err)
 			}
 
@@ -460,7 +461,8 @@ func TestNetwork(t *testing.T) {
 	}
 
 	ep := i.NetworkSettings.Networks["bridge"]
-	if ep == nil || !netip.MustParsePrefix("172.18.0.0/16").Contains(ep.IPAddress) || ep.Gateway.String() != "172.18.0.1" || ep.IPPrefixLen != 16 || !strings.HasPrefix(ep.MacAddress.String(), "02:42:ac:12:00:") {
+	if ep == nil || !netip.MustParsePrefix("172.18.0.0/16").Contains(ep.IPAddress) || ep.Gateway.String() != "172.18.0.1" ||
+		ep.IPPrefixLen != 16 || !strings.HasPrefix(ep.MacAddress.String(), "02:42:ac:12:00:") {
 		t.Fatalf("endpoint %+v", ep)
 	}
 
@@ -488,6 +490,7 @@ func TestRemoveLeavesNothing(t *testing.T) {
 		Config:     &container.Config{Cmd: script("sleep")},
 		HostConfig: &container.HostConfig{NetworkMode: "bridge"},
 	})
+
 	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}

@@ -126,6 +126,7 @@ func TestSurvivesKill(t *testing.T) {
 		t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 		return cmd, bufio.NewScanner(out)
 	}
+
 	line := func(s *bufio.Scanner, prefix string) string {
 		t.Helper()
 		for s.Scan() {
@@ -137,6 +138,7 @@ func TestSurvivesKill(t *testing.T) {
 		t.Fatalf("the daemon ended without %s", prefix)
 		return ""
 	}
+
 	first, out := daemon("first")
 	var pid int
 	if _, err := fmt.Sscan(line(out, "READY"), &pid); err != nil {
@@ -197,6 +199,7 @@ func TestSurvivesKill(t *testing.T) {
 			Waited: true,
 		},
 	}
+
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("second daemon (-want +got):\n%s", d)
 	}

@@ -87,7 +87,7 @@ func TestDockerPaths(t *testing.T) {
 	}
 	expectOutput("first")
 	if !exists(filepath.Join(root, "logs", id)) {
-		t.Error("the containers' folders are not below /logs")
+		t.Error("the containers' directories are not below /logs")
 	}
 
 	stop()

@@ -50,6 +50,7 @@ import (
 type Config struct {
 	Root  string // persistent data: images, containers, logs
 	State string // sockets and other data that need not survive a reboot; at most maxStatePathLen characters
+
 	// Namespace is the containerd namespace. It appears in no user-visible path. Engines that share a containerd root
 	// would need one each.
 	Namespace string
@@ -60,9 +61,11 @@ type Config struct {
 	Runtime  string // name or path of runc
 	// Socket is the path of this host's API socket, if any. Containers that bind Docker's socket get this one.
 	Socket string
+
 	// Runtimes maps the names of additional OCI runtimes to their executable and leading arguments.
 	Runtimes       map[string][]string
 	DefaultRuntime string // empty means runc
+
 	// Defaults, if set, supplies default values for ShmSize, Ulimits, DNS, DNSSearch, DNSOptions, CgroupnsMode and
 	// SecurityOpt. Its other fields are ignored.
 	Defaults *container.HostConfig
@@ -70,6 +73,7 @@ type Config struct {
 	CgroupParent  string
 	SystemdCgroup bool
 	Sandboxes     engine.Sandboxes // if nil, only the host and none networks work
+
 	// InsecureRegistries lists HOST[:PORT] names and CIDR networks that need no verified TLS. Loopback addresses are
 	// always included.
 	InsecureRegistries []string
@@ -77,8 +81,10 @@ type Config struct {
 	// CertsDirs lists directories laid out like Docker's certs.d: a HOST[:PORT] subdirectory for each registry with
 	// its own CAs or client certificate.
 	CertsDirs []string
+
 	// CDISpecDirs lists the directories of Container Device Interface specs. Nil means /etc/cdi and /var/run/cdi.
 	CDISpecDirs []string
+
 	// LogDriver and LogOpts are containers' default log configuration. An empty driver means json-file.
 	LogDriver string
 	LogOpts   map[string]string

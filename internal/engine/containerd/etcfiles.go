@@ -89,12 +89,12 @@ func (e *Engine) updateLinkedHosts(ctx context.Context, id string) {
 func renderHosts(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, error) {
 	var b bytes.Buffer
 	if c.HostConfig.NetworkMode.IsHost() {
-		own, err := os.ReadFile("/etc/hosts")
+		hostFile, err := os.ReadFile("/etc/hosts")
 		if err != nil && !os.IsNotExist(err) {
 			return nil, err
 		}
 
-		b.Write(own)
+		b.Write(hostFile)
 	} else {
 		b.WriteString("127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::\tip6-localnet\n" +
 			"ff00::\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n")
@@ -117,13 +117,13 @@ func renderHosts(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, e
 		fmt.Fprintf(&b, "%s\t%s\n", strings.Trim(ip, "[]"), name)
 	}
 
-	for _, p := range c.State.Sandbox.Endpoints {
+	for _, endpoint := range c.State.Sandbox.Endpoints {
 		names := c.Config.Hostname
 		if c.Config.Domainname != "" {
 			names = c.Config.Hostname + "." + c.Config.Domainname + " " + names
 		}
 
-		for _, a := range []netip.Addr{p.Addr, p.Addr6} {
+		for _, a := range []netip.Addr{endpoint.Addr, endpoint.Addr6} {
 			if a.IsValid() {
 				fmt.Fprintf(&b, "%s\t%s\n", a, names)
 			}

@@ -23,6 +23,7 @@ func TestHostResolver(t *testing.T) {
 
 		return path
 	}
+
 	behind := write("behind", "nameserver 192.0.2.1\n")
 	nothing := filepath.Join(dir, "nothing")
 	for _, test := range []struct{ path, systemd, want string }{

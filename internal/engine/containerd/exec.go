@@ -236,7 +236,7 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	r, err := e.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: ex.Container.ID, ExecID: ex.ID})
 	if err == nil {
 		code = int(r.ExitStatus)
-	} else if c, ferr := e.ledger.Find(ex.Container.ID); ferr != nil || !c.Running() {
+	} else if c, findErr := e.ledger.Find(ex.Container.ID); findErr != nil || !c.Running() {
 		code = 137 // killed with its container
 	}
 

@@ -26,6 +26,7 @@ func TestCallsRacingWithExit(t *testing.T) {
 
 		return e.StartExec(ctx, x, engine.ExecStart{Detach: true})
 	}
+
 	grace := time.Duration(0)
 	for name, do := range map[string]func(id string) error{
 		"kill":   func(id string) error { return e.Kill(ctx, id, "WINCH") },

@@ -32,7 +32,8 @@ func TestForkBomb(t *testing.T) {
 	fx.checkLeaks(t)
 	const limit = 24
 	pids := int64(limit)
-	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "bomb() { bomb | bomb & while :; do sleep 100 & done; }; while :; do bomb; done & while :; do sleep 1; done"}},
+	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c",
+		"bomb() { bomb | bomb & while :; do sleep 100 & done; }; while :; do bomb; done & while :; do sleep 1; done"}},
 		HostConfig: &container.HostConfig{Resources: container.Resources{PidsLimit: &pids}}})
 	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
@@ -75,6 +76,7 @@ func TestKilledShim(t *testing.T) {
 		Config:     &container.Config{Cmd: []string{"sleep", "1000"}},
 		HostConfig: &container.HostConfig{NetworkMode: "bridge", IpcMode: "shareable"},
 	})
+
 	for range 2 {
 		if err := fx.engine.Start(t.Context(), id); err != nil {
 			t.Fatal(err)

@@ -148,12 +148,12 @@ func (e *Engine) openStoppedFiles(
 
 	release = func() {}
 	defer func() {
-		uerr := mount.UnmountAll(dir, unix.MNT_DETACH)
-		if uerr == nil {
-			uerr = os.Remove(dir)
+		cleanupErr := mount.UnmountAll(dir, unix.MNT_DETACH)
+		if cleanupErr == nil {
+			cleanupErr = os.Remove(dir)
 		}
 
-		err = errors.Join(err, uerr)
+		err = errors.Join(err, cleanupErr)
 		if err != nil {
 			release()
 			_ = f.Close() // safe if f is nil

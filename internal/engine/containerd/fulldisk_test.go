@@ -42,6 +42,7 @@ func runFullDiskDaemon() {
 		})
 		return id, err
 	}
+
 	run := func(id string) string {
 		if err := e.Start(ctx, id); err != nil {
 			return err.Error()
@@ -50,6 +51,7 @@ func runFullDiskDaemon() {
 		r := <-must(e.Wait(ctx, id, container.WaitConditionNotRunning))
 		return fmt.Sprint("exit ", r.ExitCode)
 	}
+
 	held := func() []string {
 		var list []string
 		for _, p := range []string{"root/containers/*", "root/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/*", "st/containerd/*/*/*"} {
@@ -61,6 +63,7 @@ func runFullDiskDaemon() {
 
 		return list
 	}
+
 	text := func(err error) string {
 		if err == nil {
 			return "done"
@@ -68,6 +71,7 @@ func runFullDiskDaemon() {
 
 		return err.Error()
 	}
+
 	waiting := must(create("waiting", "true"))
 	filler := must(create("filler", "sh", "-c", "dd if=/dev/zero of=/fill bs=64k; dd if=/dev/zero of=/rest bs=1; exit 7"))
 	var r fullDiskReport

@@ -214,9 +214,9 @@ func (e *Engine) killOrphanedProbes(ctx context.Context) {
 
 		if r := e.findProbe(ctx, id, execID); r != nil && r.Process.GetPid() != 0 {
 			e.killProbe(id, execID, int(r.Process.Pid))
-			dctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
-			_, _ = e.tasks.Wait(dctx, &tasks.WaitRequest{ContainerID: id, ExecID: execID})
-			_, _ = e.tasks.DeleteProcess(dctx, &tasks.DeleteProcessRequest{ContainerID: id, ExecID: execID})
+			cleanupCtx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+			_, _ = e.tasks.Wait(cleanupCtx, &tasks.WaitRequest{ContainerID: id, ExecID: execID})
+			_, _ = e.tasks.DeleteProcess(cleanupCtx, &tasks.DeleteProcessRequest{ContainerID: id, ExecID: execID})
 			cancel()
 		}
 

@@ -113,7 +113,7 @@ func TestHealthProbeHangs(t *testing.T) {
 	}
 
 	if left, _ := os.ReadDir(filepath.Join(fx.engine.cfg.State, "e")); len(left) != 0 {
-		t.Errorf("%d folders for streams are left", len(left))
+		t.Errorf("%d directories for streams are left", len(left))
 	}
 }
 
@@ -201,6 +201,7 @@ func TestHealthSurvivesKill(t *testing.T) {
 			return ""
 		}
 	}
+
 	kill, line := daemon("health-first")
 	id, _, _ := strings.Cut(line("STATE"), " ")
 	if !poll(20*time.Second, func() bool { return strings.Contains(commandLines(t, id), "sleep 4711") }) {

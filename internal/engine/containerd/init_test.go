@@ -51,7 +51,8 @@ func TestInit(t *testing.T) {
 		{"not executable", &container.Config{Cmd: []string{"/etc/passwd"}}, nil, 126, `\[FATAL docker-init\] exec /etc/passwd failed: permission denied\n`},
 		{"a terminal's", &container.Config{
 			Tty: true,
-			Cmd: []string{"sh", "-c", `cat /proc/$$/stat | (read a b c d pgrp s tty tp rest; [ $pgrp = $tp ] && echo foreground); grep -E "SigIgn|SigBlk" /proc/$$/status; ulimit -n; exit 5`},
+			Cmd: []string{"sh", "-c", `cat /proc/$$/stat | (read a b c d pgrp s tty tp rest; [ $pgrp = $tp ] && ` +
+				`echo foreground); grep -E "SigIgn|SigBlk" /proc/$$/status; ulimit -n; exit 5`},
 		}, nil, 5,
 			`foreground\r\nSigBlk:\s0+\r\nSigIgn:\s[08]+4\r\n1024\r\n`},
 		{"a terminal's command that is not there", &container.Config{
@@ -130,13 +131,16 @@ func TestInitPassesSignalsOn(t *testing.T) {
 
 		return id
 	}
+
 	expectOutput := func(t *testing.T, id, want string) {
 		t.Helper()
 		if !poll(10*time.Second, func() bool { return fx.readLog(t, id) == want }) {
 			t.Fatalf("it said %q, not %q", fx.readLog(t, id), want)
 		}
 	}
-	id := run(t, "sh", "-c", `for s in HUP INT QUIT USR1 USR2 WINCH CONT PIPE ALRM; do trap "echo $s" $s; done; trap "exit 3" TERM; echo ready; while :; do sleep 0.05; done`)
+
+	id := run(t, "sh", "-c", `for s in HUP INT QUIT USR1 USR2 WINCH CONT PIPE ALRM; do trap "echo $s" $s; `+
+		`done; trap "exit 3" TERM; echo ready; while :; do sleep 0.05; done`)
 	want := "ready\n"
 	expectOutput(t, id, want)
 	for _, s := range []string{"HUP", "INT", "QUIT", "USR1", "USR2", "WINCH", "CONT", "PIPE", "ALRM"} {

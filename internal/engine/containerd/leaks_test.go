@@ -72,9 +72,10 @@ func (fx *fixture) countResources(t *testing.T) map[string]int {
 
 		return nil
 	})
+
 	for _, dir := range []string{"root/containers", "st/runc/*", "st/shm", "st/m"} {
 		found, _ := filepath.Glob(filepath.Join(fx.dir, dir, "*"))
-		n["folders in "+dir] = len(found)
+		n["directories in "+dir] = len(found)
 	}
 
 	n["processes"] = len(fx.processes(""))

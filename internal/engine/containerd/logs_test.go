@@ -111,6 +111,7 @@ func TestLogOfAnyBytes(t *testing.T) {
 		got.Write(line.Line)
 		return nil
 	})
+
 	if want := strings.Repeat("x", 65535) + "\n\ufffda\x00\ufffdb\nend\n"; err != nil || got.String() != want {
 		t.Errorf("%d bytes, %v; want %d; the end is %q", got.Len(), err, len(want), got.String()[max(0, got.Len()-20):])
 	}
@@ -124,6 +125,7 @@ func TestLogOptions(t *testing.T) {
 		Labels: map[string]string{"colour": "red", "size": "big", "other": "1"},
 		Env:    []string{"FISH=cod", "SHIP=a b"},
 	}
+
 	h := logConfig("json-file", "labels=colour,absent", "labels-regex=^si", "env=FISH", "env-regex=^SH", "tag={{.Name}}/{{.ID}}/{{.ImageName}}")
 	id := fx.create(t, engine.Spec{Name: "tagged", Config: c, HostConfig: &h})
 	if err := fx.engine.Start(t.Context(), id); err != nil {
@@ -139,6 +141,7 @@ func TestLogOptions(t *testing.T) {
 		got = append(got, line.Attrs)
 		return nil
 	})
+
 	want := []map[string]string{{"colour": "red", "size": "big", "FISH": "cod", "SHIP": "a b", "tag": "tagged/" + id[:12] + "/busybox:test"}}
 	if d := cmp.Diff(want, got); d != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, d)
@@ -159,7 +162,8 @@ func TestLogOptions(t *testing.T) {
 			Stdout: true,
 			Tail:   -1,
 		}, func(engine.LogLine) error { return nil })
-		if driver == "none" && (!errdefs.IsNotImplemented(err) || err.Error() != "configured logging driver does not support reading") || driver != "none" && err != nil {
+		if driver == "none" && (!errdefs.IsNotImplemented(err) || err.Error() != "configured logging driver does not support reading") ||
+			driver != "none" && err != nil {
 			t.Errorf("%s: %v", driver, err)
 		}
 	}

@@ -57,6 +57,7 @@ func TestLogServer(t *testing.T) {
 	count := func(from, to int) []string {
 		return []string{"sh", "-c", fmt.Sprintf("i=%d; while [ $i -lt %d ]; do echo line $i; i=$((i+1)); done", from, to)}
 	}
+
 	id := fx.create(t, engine.Spec{Name: "away", Config: &container.Config{Cmd: count(0, 400)}, HostConfig: &h})
 	run := func(id string) {
 		t.Helper()
@@ -116,6 +117,7 @@ func TestLogServer(t *testing.T) {
 			AutoRemove: true,
 		},
 	})
+
 	gone, err := fx.engine.Wait(t.Context(), short, container.WaitConditionRemoved)
 	if err != nil {
 		t.Fatal(err)
@@ -154,7 +156,7 @@ func TestLogServerAway(t *testing.T) {
 	}
 
 	if _, err := os.Stat(fx.engine.cfg.containerDir(id)); !os.IsNotExist(err) {
-		t.Errorf("its folder is there: %v", err)
+		t.Errorf("its directory is there: %v", err)
 	}
 
 	invalid := logConfig("gelf")

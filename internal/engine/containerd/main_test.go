@@ -148,7 +148,8 @@ func (fx *fixture) start() (stop func(), err error) {
 	}
 
 	undo = append(undo, func() { cleanUp(fx.dir) })
-	if out, err := exec.Command("go", "build", "-o", filepath.Join(fx.dir, "shim"), "shoal.dev/shoal/cmd/containerd-shim-shoal-v1").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-o", filepath.Join(fx.dir, "shim"),
+		"shoal.dev/shoal/cmd/containerd-shim-shoal-v1").CombinedOutput(); err != nil {
 		return stop, fmt.Errorf("build the shim: %w\n%s", err, out)
 	}
 
@@ -173,6 +174,7 @@ func (fx *fixture) start() (stop func(), err error) {
 			fmt.Fprintln(os.Stderr, "engine:", err)
 		}
 	})
+
 	srv := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	undo = append(undo, srv.Close)
 	fx.registry = srv.Listener.Addr().String()
@@ -212,6 +214,7 @@ func killAndUnmount(dir string) {
 
 		return len(list) == 0
 	})
+
 	mounts, _ := os.ReadFile("/proc/self/mounts")
 	lines := strings.Split(string(mounts), "\n")
 	for i := len(lines) - 1; i >= 0; i-- {
@@ -284,9 +287,11 @@ func (n *testNet) Attach(ctx context.Context, id string, a engine.Attachment) (e
 	if _, err := os.Stat(path); err == nil {
 		return sb, nil
 	}
+
 	if err := os.MkdirAll(n.dir, 0o700); err != nil {
 		return sb, err
 	}
+
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		return sb, err
 	}

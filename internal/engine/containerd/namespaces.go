@@ -111,7 +111,7 @@ func (e *Engine) removeOrphanedShm() error {
 	}
 
 	for _, entry := range list {
-		if c, ferr := e.ledger.Find(entry.Name()); ferr != nil || !c.Running() {
+		if c, findErr := e.ledger.Find(entry.Name()); findErr != nil || !c.Running() {
 			err = errors.Join(err, e.unmountShm(entry.Name()))
 		}
 	}

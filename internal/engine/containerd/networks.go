@@ -95,8 +95,8 @@ func (e *Engine) networkUpdater(ctx context.Context) func(c, updated *ledger.Con
 			err = errors.Join(e.writeEtcFiles(updated), e.saveRecord(ctx, updated, nil))
 		}
 		if err != nil {
-			if _, uerr := attach(c); uerr != nil {
-				e.cfg.Log.Warn("cannot put a container back on its networks", "container", c.ID, "error", uerr)
+			if _, cleanupErr := attach(c); cleanupErr != nil {
+				e.cfg.Log.Warn("cannot put a container back on its networks", "container", c.ID, "error", cleanupErr)
 			}
 		}
 

@@ -91,6 +91,7 @@ func TestHostNetworks(t *testing.T) {
 		out, code := fx.exec(t, name, container.ExecCreateRequest{Cmd: []string{"sh", "-c", cmd}}, engine.ExecStart{}, nil)
 		return strings.TrimSpace(fmt.Sprintf("%d %s", code, out))
 	}
+
 	client := start("client", "front", nil, "exec sleep 1000")
 	expect := func(what, got, want string) {
 		t.Helper()
@@ -98,6 +99,7 @@ func TestHostNetworks(t *testing.T) {
 			t.Errorf("%s: %q; want %q", what, got, want)
 		}
 	}
+
 	eventually := func(what, cmd, want string) {
 		t.Helper()
 		got := ""
@@ -105,9 +107,11 @@ func TestHostNetworks(t *testing.T) {
 			t.Errorf("%s: %q; want %q", what, got, want)
 		}
 	}
+
 	fetch := func(name string) string { // Debian's static busybox has a wget that crashes
 		return fmt.Sprintf(`printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 2 %s 80 2>/dev/null | tail -n 1`, name)
 	}
+
 	for _, name := range []string{"web", "www", "WEB", "web.front", web[:12]} {
 		eventually("by "+name, fetch(name), "0 "+web[:12])
 	}
@@ -170,6 +174,7 @@ func TestHostNetworks(t *testing.T) {
 		Config:     &container.Config{Cmd: []string{"sleep", "1000"}},
 		HostConfig: &container.HostConfig{NetworkMode: "bridge", Links: []string{"store:db"}},
 	})
+
 	if err := fx.engine.Start(ctx, app); err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +203,8 @@ func TestHostNetworks(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	expect("linked to one that has started again", execIn("app", "grep -w db /etc/hosts | cut -f1"), "0 "+store.NetworkSettings.Networks["bridge"].IPAddress.String())
+	expect("linked to one that has started again", execIn("app", "grep -w db /etc/hosts | cut -f1"),
+		"0 "+store.NetworkSettings.Networks["bridge"].IPAddress.String())
 
 	expect("by its name", execIn("client", "ping -c 1 -W 2 fixed | grep -c "+fixed.String()+": || ping -c 1 -W 2 fixed"), "0 1")
 }

@@ -34,6 +34,7 @@ func TestOptions(t *testing.T) {
 		_, out := fx.runToExit(t, engine.Spec{Config: &c, HostConfig: &h})
 		return strings.TrimSpace(out)
 	}
+
 	host := func(ns string) string { s, _ := os.Readlink("/proc/self/ns/" + ns); return s }
 	null := container.DeviceMapping{PathOnHost: "/dev/null", PathInContainer: "/dev/nothing", CgroupPermissions: "r"}
 	swappiness, yes := int64(7), true
@@ -49,6 +50,7 @@ func TestOptions(t *testing.T) {
 		h        container.HostConfig
 		want     string
 	}
+
 	tests := []test{
 		{
 			name: "host's processes",
@@ -122,7 +124,7 @@ func TestOptions(t *testing.T) {
 			want: "3",
 		},
 		{
-			name: "devices of a folder",
+			name: "devices of a directory",
 			sh:   "ls /dev/in | grep -c tty",
 			h: container.HostConfig{Resources: container.Resources{Devices: []container.DeviceMapping{
 				{PathOnHost: "/dev", PathInContainer: "/dev/in", CgroupPermissions: "rwm"}}}},
@@ -150,7 +152,7 @@ func TestOptions(t *testing.T) {
 			want: "7",
 		},
 		{
-			name: "no kill for want of memory",
+			name: "OOM kill disabled",
 			sh:   cgroup("memory/memory.oom_control") + " | head -n 1",
 			h:    container.HostConfig{Resources: container.Resources{OomKillDisable: &yes, Memory: 8 << 20}},
 			want: "oom_kill_disable 1",
@@ -196,7 +198,8 @@ func TestOptions(t *testing.T) {
 		},
 		{
 			name: "privileged keeps all capabilities",
-			sh:   "test $(grep CapEff /proc/self/status | cut -f2) = $(grep CapBnd /proc/1/status | cut -f2) && grep CapEff /proc/self/status | grep -c a80425fb",
+			sh: "test $(grep CapEff /proc/self/status | cut -f2) = $(grep CapBnd /proc/1/status | cut -f2) && " +
+				"grep CapEff /proc/self/status | grep -c a80425fb",
 			h:    container.HostConfig{Privileged: true, CapDrop: []string{"ALL"}},
 			want: "0",
 		},
@@ -207,6 +210,7 @@ func TestOptions(t *testing.T) {
 			want: "~",
 		},
 	}
+
 	for _, x := range []struct {
 		file string
 		r    container.Resources
@@ -254,10 +258,11 @@ func TestBadHostOptions(t *testing.T) {
 		h       container.HostConfig
 		wantErr string
 	}{
-		"capability":    {container.HostConfig{CapAdd: []string{"FLY"}}, `invalid CapAdd: unknown capability: "CAP_FLY"`},
-		"dropped":       {container.HostConfig{CapDrop: []string{"FLY"}}, `invalid CapDrop: unknown capability: "CAP_FLY"`},
-		"device rule":   {r(container.Resources{DeviceCgroupRules: []string{"c 1:3"}}), "invalid device cgroup rule format: 'c 1:3'"},
-		"device number": {r(container.Resources{DeviceCgroupRules: []string{"c 99999999999999999999:3 r"}}), "invalid major value in device cgroup rule format"},
+		"capability":  {container.HostConfig{CapAdd: []string{"FLY"}}, `invalid CapAdd: unknown capability: "CAP_FLY"`},
+		"dropped":     {container.HostConfig{CapDrop: []string{"FLY"}}, `invalid CapDrop: unknown capability: "CAP_FLY"`},
+		"device rule": {r(container.Resources{DeviceCgroupRules: []string{"c 1:3"}}), "invalid device cgroup rule format: 'c 1:3'"},
+		"device number": {r(container.Resources{DeviceCgroupRules: []string{"c 99999999999999999999:3 r"}}),
+			"invalid major value in device cgroup rule format"},
 		"device mode": {r(container.Resources{Devices: []container.DeviceMapping{{
 			PathOnHost:        "/dev/null",
 			CgroupPermissions: "x",
@@ -292,7 +297,7 @@ func TestBadHostOptions(t *testing.T) {
 		"profile":         {sec("seccomp={"), "Decoding seccomp profile failed: unexpected end of JSON input"},
 		"null rule":       {sec(`seccomp={"defaultAction":"SCMP_ACT_ALLOW","syscalls":[null]}`), "Decoding seccomp profile failed: rule 0 of syscalls is null"},
 		"profile twice":   {sec(`seccomp={"defaultAction":"SCMP_ACT_ALLOW","architectures":["SCMP_ARCH_X86_64"],"archMap":[{"architecture":"SCMP_ARCH_X86"}]}`), "both 'architectures' and 'archMap' are specified in the seccomp profile"},
-		"cgroup's parent": {container.HostConfig{Runtime: "runsc"}, "unknown or invalid runtime name: runsc"},
+		"runtime":         {container.HostConfig{Runtime: "runsc"}, "unknown or invalid runtime name: runsc"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := len(must(fx.engine.List(t.Context(), engine.ListOptions{All: true})))
@@ -325,7 +330,8 @@ func TestBadHostOptions(t *testing.T) {
 			PathInContainer:   "/dev/x",
 			CgroupPermissions: "rwm",
 		}}}), `error gathering device information while adding custom device "/etc/passwd": not a device node`},
-		"the kernel's sysctl": {container.HostConfig{Sysctls: map[string]string{"vm.swappiness": "1"}}, `sysctl "vm.swappiness" is not in a separate kernel namespace`},
+		"the kernel's sysctl": {container.HostConfig{Sysctls: map[string]string{"vm.swappiness": "1"}},
+			`sysctl "vm.swappiness" is not in a separate kernel namespace`},
 		"host network's sysctl": {container.HostConfig{
 			NetworkMode: "host",
 			Sysctls:     map[string]string{"net.ipv4.ip_forward": "1"},
@@ -370,6 +376,7 @@ func TestJoin(t *testing.T) {
 		Config:     &container.Config{Hostname: "giver", Cmd: []string{"sh", "-c", "echo given > /dev/shm/gift; exec sleep 1000"}},
 		HostConfig: &container.HostConfig{IpcMode: "shareable", NetworkMode: "bridge"},
 	})
+
 	if err := fx.engine.Start(t.Context(), donor); err != nil {
 		t.Fatal(err)
 	}
@@ -390,7 +397,8 @@ func TestJoin(t *testing.T) {
 	}
 
 	_, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c",
-		"for n in ipc net pid; do readlink /proc/self/ns/$n; done; hostname; grep -c giver /etc/hosts; until cat /dev/shm/gift 2>/dev/null; do :; done; echo taken > /dev/shm/thanks"}},
+		"for n in ipc net pid; do readlink /proc/self/ns/$n; done; hostname; grep -c giver /etc/hosts; " +
+			"until cat /dev/shm/gift 2>/dev/null; do :; done; echo taken > /dev/shm/thanks"}},
 		HostConfig: &container.HostConfig{
 			IpcMode:     "container:donor",
 			NetworkMode: "container:donor",

@@ -84,6 +84,7 @@ func TestPlatforms(t *testing.T) {
 		OS:           "linux",
 		Architecture: foreignArch,
 	}
+
 	missing := &ocispec.Platform{OS: "linux", Architecture: "s390x"}
 	lacks := func(p *ocispec.Platform) string {
 		return fmt.Sprintf("image with reference %s was found but does not provide the specified platform (linux/%s)", ref, p.Architecture)
@@ -102,6 +103,7 @@ func TestPlatforms(t *testing.T) {
 			t.Error(err)
 		}
 	})
+
 	i, err := fx.engine.InspectImage(ctx, ref, nil)
 	if err != nil || i.Architecture != foreignArch || i.ID != digest.String() {
 		t.Fatalf("inspect: %+v, %v", i, err)
@@ -158,7 +160,8 @@ func TestPlatforms(t *testing.T) {
 		t.Errorf("what was pushed: %+v, %v", d, err)
 	}
 
-	if err := fx.engine.Push(ctx, copied, engine.PushOptions{Platform: host}, nil); !errdefs.IsNotFound(err) || !strings.HasSuffix(err.Error(), "does not provide the specified platform (linux/"+runtime.GOARCH+")") {
+	if err := fx.engine.Push(ctx, copied, engine.PushOptions{Platform: host}, nil); !errdefs.IsNotFound(err) ||
+		!strings.HasSuffix(err.Error(), "does not provide the specified platform (linux/"+runtime.GOARCH+")") {
 		t.Errorf("push --platform: %v", err)
 	}
 

@@ -130,8 +130,10 @@ func TestPolicies(t *testing.T) {
 		t.Fatalf("%s ended without a state", mode)
 		return nil, nil, nil
 	}
+
 	kill, pids, state := daemon("policy-first")
-	want := map[string]string{"always": "running", "halted-always": "exited", "unless": "running", "halted-unless": "exited", "failing": "running", "plain": "running"}
+	want := map[string]string{"always": "running", "halted-always": "exited", "unless": "running",
+		"halted-unless": "exited", "failing": "running", "plain": "running"}
 	if d := cmp.Diff(want, state); d != "" {
 		t.Errorf("at first (-want +got):\n%s", d)
 	}
@@ -144,7 +146,8 @@ func TestPolicies(t *testing.T) {
 	}
 
 	kill, _, state = daemon("policy-second")
-	want = map[string]string{"always": "running", "halted-always": "running", "unless": "running", "halted-unless": "exited", "failing": "running", "plain": "exited"}
+	want = map[string]string{"always": "running", "halted-always": "running", "unless": "running",
+		"halted-unless": "exited", "failing": "running", "plain": "exited"}
 	if d := cmp.Diff(want, state); d != "" {
 		t.Errorf("after the daemon was away (-want +got):\n%s", d)
 	}

@@ -41,6 +41,7 @@ func TestDefaults(t *testing.T) {
 			Hard: 2,
 		}}},
 	}
+
 	if err := c.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +50,8 @@ func TestDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	ask := []string{"sh", "-c", "ulimit -n; grep NoNewPrivs /proc/self/status; df -k /dev/shm | tail -n 1 | tr -s ' ' | cut -d' ' -f2; grep -c 192.0.2.7 /etc/resolv.conf"}
+	ask := []string{"sh", "-c",
+		"ulimit -n; grep NoNewPrivs /proc/self/status; df -k /dev/shm | tail -n 1 | tr -s ' ' | cut -d' ' -f2; grep -c 192.0.2.7 /etc/resolv.conf"}
 	if _, got := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: ask}}); got != "77\nNoNewPrivs:\t1\n1024\n1\n" {
 		t.Errorf("by default: %q", got)
 	}
@@ -69,6 +71,7 @@ func TestDefaults(t *testing.T) {
 		SecurityOpt: []string{"no-new-privileges=false"},
 		Resources:   container.Resources{Ulimits: []*container.Ulimit{{Name: "nofile", Soft: 66, Hard: 66}}},
 	}
+
 	if _, got := fx.runToExit(t, engine.Spec{
 		Config:     &container.Config{Cmd: ask},
 		HostConfig: h,

@@ -60,6 +60,7 @@ func TestSandbox(t *testing.T) {
 		"mknod of the kernel's log": "done", "open of that log": refused, "mknod of null": "done", "open of that null": "done",
 		"no new privileges": "0", "files": "done", "socket of a virtual machine": refused,
 	}
+
 	for _, call := range []string{"keyctl", "add_key", "request_key", "bpf", "perf_event_open", "userfaultfd", "io_uring_setup", "kexec_load",
 		"kexec_file_load", "init_module", "open_by_handle_at", "mount", "umount2", "fsopen", "open_tree", "move_mount", "pivot_root", "setns",
 		"quotactl", "reboot", "swapon", "acct", "syslog", "settimeofday"} {
@@ -133,11 +134,13 @@ func TestSandboxFromInside(t *testing.T) {
 			t.Error(err)
 		}
 	})
+
 	run := func(sh string, h container.HostConfig) string {
 		t.Helper()
 		_, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", sh}}, HostConfig: &h})
 		return out
 	}
+
 	exists := func(path string) bool { _, err := os.Stat(path); return err == nil }
 	core := ""
 	if exists("/proc/kcore") { // /dev/core links to it
@@ -208,6 +211,7 @@ func TestSandboxFromInside(t *testing.T) {
 		"/dev/shm":    "tmpfs rw,nosuid,nodev,noexec,relatime,size=65536k",
 		"/sys":        "sysfs ro,nosuid,nodev,noexec,relatime",
 	}
+
 	for _, p := range []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"} {
 		if !exists(p) {
 			continue

@@ -105,8 +105,8 @@ func (e *Engine) wipeSecretsDir(id string) error {
 	}
 
 	// EINVAL means that nothing is mounted there.
-	if uerr := unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); uerr != nil && !errors.Is(uerr, unix.EINVAL) {
-		return errors.Join(err, fmt.Errorf("unmount %s: %w", dir, uerr))
+	if cleanupErr := unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); cleanupErr != nil && !errors.Is(cleanupErr, unix.EINVAL) {
+		return errors.Join(err, fmt.Errorf("unmount %s: %w", dir, cleanupErr))
 	}
 
 	return errors.Join(err, os.RemoveAll(dir))

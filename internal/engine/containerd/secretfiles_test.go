@@ -60,7 +60,8 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 	canary := strings.Join([]string{"canary", "8f21", "b"}, "-")
 	id, _, err := fx.engine.Create(ctx, engine.Spec{
 		Config: &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c",
-			"cat /run/secrets/pass /etc/deep/conf; ls -ln /run/secrets/pass /etc/deep/conf; grep /run/secrets/pass /proc/mounts; echo x 2>&1 >/run/secrets/pass; echo READY; sleep 600"}},
+			"cat /run/secrets/pass /etc/deep/conf; ls -ln /run/secrets/pass /etc/deep/conf; " +
+				"grep /run/secrets/pass /proc/mounts; echo x 2>&1 >/run/secrets/pass; echo READY; sleep 600"}},
 		HostConfig: &container.HostConfig{NetworkMode: "none", ReadonlyRootfs: true, Tmpfs: map[string]string{"/run": "size=1m"}},
 		Files: []engine.File{
 			{

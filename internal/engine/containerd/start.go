@@ -78,15 +78,15 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 		defer cancel()
 
 		if e.usesSandbox(c) {
-			if derr := e.cfg.Sandboxes.Detach(cleanupCtx, c.ID); derr != nil {
-				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", derr)
+			if cleanupErr := e.cfg.Sandboxes.Detach(cleanupCtx, c.ID); cleanupErr != nil {
+				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", cleanupErr)
 			}
 
 			e.ledger.ReportEndpoints(c.ID, started.State.Sandbox, engine.Sandbox{})
 		}
 
-		if serr := e.saveRecord(cleanupCtx, &failed, nil); serr != nil {
-			e.cfg.Log.Warn("cannot record why a container did not start", "container", c.ID, "error", serr)
+		if saveErr := e.saveRecord(cleanupCtx, &failed, nil); saveErr != nil {
+			e.cfg.Log.Warn("cannot record why a container did not start", "container", c.ID, "error", saveErr)
 		}
 
 		e.ledger.Put(&failed)
@@ -135,7 +135,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	if err := e.ledger.CanJoin(c); err != nil {
 		return err
 	}
-	if _, err := e.cfg.runtimePath(c.HostConfig.Runtime); err != nil { // it may have been removed from the configuration
+	if _, err := e.cfg.runtimePath(c.HostConfig.Runtime); err != nil { // it may no longer be configured
 		return err
 	}
 	if err := e.checkSecrets(c); err != nil {
@@ -224,8 +224,8 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	err = errgrpc.ToNative(err)
 	if errdefs.IsAlreadyExists(err) {
 		// The cleanup after the last exit failed. Retry it.
-		if _, derr := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); derr != nil {
-			return startError(errgrpc.ToNative(derr))
+		if _, cleanupErr := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); cleanupErr != nil {
+			return startError(errgrpc.ToNative(cleanupErr))
 		}
 
 		_, err = e.tasks.Create(ctx, req)
@@ -240,8 +240,8 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	if err != nil {
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		if _, derr := e.tasks.Delete(cleanupCtx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); derr != nil {
-			e.cfg.Log.Warn("cannot clean up after a container that did not start", "container", c.ID, "error", derr)
+		if _, cleanupErr := e.tasks.Delete(cleanupCtx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); cleanupErr != nil {
+			e.cfg.Log.Warn("cannot clean up after a container that did not start", "container", c.ID, "error", cleanupErr)
 		}
 
 		return startError(errgrpc.ToNative(err))

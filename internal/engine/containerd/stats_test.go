@@ -132,7 +132,8 @@ func TestCgroupStats(t *testing.T) {
 }
 
 func TestNetDev(t *testing.T) {
-	root := writeTree(t, `dev: Inter-|   Receive  |  Transmit| face |bytes packets|    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0|  eth0: 100 2 3 4 0 0 0 0 500 6 7 8 0 0 0 0`)
+	root := writeTree(t, `dev: Inter-|   Receive  |  Transmit| face |bytes packets|    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0|`+
+		`  eth0: 100 2 3 4 0 0 0 0 500 6 7 8 0 0 0 0`)
 	got, err := readNetDev(filepath.Join(root, "dev"))
 	if err != nil {
 		t.Fatal(err)
@@ -164,6 +165,7 @@ func TestParsePS(t *testing.T) {
 		Titles:    []string{"UID", "PID", "PPID", "CMD"},
 		Processes: [][]string{{"root", "7", "1", "sh -c a b"}, {"-", "-", "-", "thread"}},
 	}
+
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}

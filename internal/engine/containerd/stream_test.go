@@ -42,6 +42,7 @@ func (fx *fixture) startScript(t *testing.T, spec engine.Spec, text string) stri
 			t.Error(err)
 		}
 	})
+
 	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +124,8 @@ func TestExecSettings(t *testing.T) {
 			Cmd:  []string{"id"},
 			User: "shark",
 		}, engine.ExecStart{}, "unable to find user shark: no matching entries in passwd file\n", 126},
-		{"no capabilities without root", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}}, engine.ExecStart{}, strings.Replace(ordinary, "a80425fb", "00000000", 1), 0},
+		{"no capabilities without root", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}},
+			engine.ExecStart{}, strings.Replace(ordinary, "a80425fb", "00000000", 1), 0},
 		{"root's", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}, User: "0"}, engine.ExecStart{}, ordinary, 0},
 		{"a terminal", container.ExecCreateRequest{
 			Cmd: []string{"sh", "-c", "test -t 0 && busybox stty size; echo $TERM"},
@@ -171,11 +173,11 @@ func TestExecUserFromInside(t *testing.T) {
 	}
 
 	for name, how := range map[string]string{
-		"a link":   "ln -sf " + secret + " /etc/passwd",
-		"dots":     "ln -sf ../../../../../../../.." + secret + " /etc/passwd",
-		"magic":    "ln -sf /proc/1/root" + secret + " /etc/passwd",
-		"a FIFO":   "busybox rm /etc/passwd; busybox mkfifo /etc/passwd",
-		"a folder": "busybox rm /etc/passwd; busybox mkdir /etc/passwd",
+		"a link":      "ln -sf " + secret + " /etc/passwd",
+		"dots":        "ln -sf ../../../../../../../.." + secret + " /etc/passwd",
+		"magic":       "ln -sf /proc/1/root" + secret + " /etc/passwd",
+		"a FIFO":      "busybox rm /etc/passwd; busybox mkfifo /etc/passwd",
+		"a directory": "busybox rm /etc/passwd; busybox mkdir /etc/passwd",
 	} {
 		t.Run(name, func(t *testing.T) {
 			id := fx.startScript(t, engine.Spec{}, "busybox "+how+"; echo ready; sleep 1000")
@@ -284,6 +286,7 @@ func TestStuckClient(t *testing.T) {
 		size = now
 		return same
 	})
+
 	if i, err := fx.engine.Inspect(t.Context(), id); err != nil || !i.State.Running {
 		t.Fatalf("it did not wait for the client: %+v, %v", i.State, err)
 	}
@@ -339,6 +342,7 @@ func TestAttachWithoutLog(t *testing.T) {
 	open := func() (engine.Streams, error) {
 		return engine.Streams{Stdout: &out}, fx.engine.Start(t.Context(), id)
 	}
+
 	if err := fx.engine.Attach(t.Context(), id, engine.AttachOptions{
 		Stream: true,
 		Logs:   true,

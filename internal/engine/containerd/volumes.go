@@ -71,8 +71,8 @@ func (e *Engine) populateVolumes(ctx context.Context, c *ledger.Container, mount
 			return err
 		}
 		defer func() {
-			if uerr := mount.UnmountAll(dir, unix.MNT_DETACH); uerr != nil {
-				err = errors.Join(err, uerr)
+			if cleanupErr := mount.UnmountAll(dir, unix.MNT_DETACH); cleanupErr != nil {
+				err = errors.Join(err, cleanupErr)
 				return
 			}
 

@@ -206,7 +206,9 @@ func TestVolumeSubpath(t *testing.T) {
 			VolumeOptions: &mount.VolumeOptions{Subpath: path},
 		}}}
 	}
-	id, out, code := fx.runShell(t, "busybox:test", "cd /v; mkdir -p a/b; echo hello >a/b/f; ln -s /etc e; ln -s ../../.. a/up", &container.HostConfig{Binds: []string{"vol-sub:/v"}})
+
+	id, out, code := fx.runShell(t, "busybox:test", "cd /v; mkdir -p a/b; echo hello >a/b/f; ln -s /etc e; ln -s ../../.. a/up",
+		&container.HostConfig{Binds: []string{"vol-sub:/v"}})
 	if code != 0 {
 		t.Fatal(out)
 	}

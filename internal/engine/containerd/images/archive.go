@@ -43,8 +43,8 @@ func (s *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 	store := s.client.ContentStore()
 	index, err := archive.ImportIndex(ctx, store, tar)
 	if err != nil {
-		if cerr := ctx.Err(); cerr != nil {
-			return nil, cerr
+		if ctxErr := ctx.Err(); ctxErr != nil {
+			return nil, ctxErr
 		}
 
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
@@ -202,8 +202,8 @@ func (s *Service) Save(ctx context.Context, refs []string, want []ocispec.Platfo
 	}
 
 	if err := s.client.Export(ctx, w, opts...); err != nil {
-		if cerr := ctx.Err(); cerr != nil {
-			return cerr
+		if ctxErr := ctx.Err(); ctxErr != nil {
+			return ctxErr
 		}
 
 		return fmt.Errorf("save %s: %w", strings.Join(refs, ", "), err)
@@ -227,23 +227,23 @@ func exportNames(name string) []string {
 // image selected by ID or digest is returned without a name.
 func (s *Service) findImagesToSave(ctx context.Context, ref string) ([]c8dimages.Image, error) {
 	img, err := s.findRecord(ctx, ref)
-	named, nerr := reference.ParseNormalizedNamed(ref)
+	named, parseErr := reference.ParseNormalizedNamed(ref)
 	byID := err == nil && isID(img.Target.Digest, ref)
-	if nerr == nil && reference.IsNameOnly(named) && !byID {
-		list, lerr := s.records.List(ctx)
-		if lerr != nil {
-			return nil, lerr
+	if parseErr == nil && reference.IsNameOnly(named) && !byID {
+		list, err := s.records.List(ctx)
+		if err != nil {
+			return nil, err
 		}
 
 		var found []c8dimages.Image
-		for _, i := range list {
-			n, perr := reference.ParseNormalizedNamed(i.Name)
-			if perr != nil || strings.HasPrefix(i.Name, ledger.Dangling) || n.Name() != named.Name() {
+		for _, record := range list {
+			n, err := reference.ParseNormalizedNamed(record.Name)
+			if err != nil || strings.HasPrefix(record.Name, ledger.Dangling) || n.Name() != named.Name() {
 				continue
 			}
 
 			if _, ok := n.(reference.Tagged); ok {
-				found = append(found, i)
+				found = append(found, record)
 			}
 		}
 
@@ -400,8 +400,8 @@ func (s *Service) Import(ctx context.Context, r io.Reader, o engine.ImportOption
 
 // importError blames err on the archive, unless it is a cancellation or a failure of the host.
 func importError(ctx context.Context, err error) error {
-	if cerr := ctx.Err(); cerr != nil {
-		return cerr
+	if ctxErr := ctx.Err(); ctxErr != nil {
+		return ctxErr
 	}
 
 	var class interface{ Unavailable() }

@@ -307,6 +307,7 @@ func TestPullEndsWithItsContext(t *testing.T) {
 		hang(r)
 		return true
 	})
+
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- fx.service.Pull(ctx, ref, engine.PullOptions{}, nil) }()
@@ -349,6 +350,7 @@ func TestPullResumes(t *testing.T) {
 		sendPart(w, r, honest, 0.5)
 		panic(http.ErrAbortHandler)
 	})
+
 	err := fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)
 	// Random layers may fail to unpack. Such an error still proves that the download finished.
 	if err != nil && !strings.Contains(err.Error(), "unpack") && !strings.Contains(err.Error(), "extract") && !strings.Contains(err.Error(), "tar") {

@@ -29,16 +29,16 @@ func (s *Service) groupByID(ctx context.Context) (map[digest.Digest]*imageGroup,
 	}
 
 	all := map[digest.Digest]*imageGroup{}
-	for _, i := range list {
-		group := all[i.Target.Digest]
+	for _, record := range list {
+		group := all[record.Target.Digest]
 		if group == nil {
-			group = &imageGroup{target: i.Target}
-			all[i.Target.Digest] = group
+			group = &imageGroup{target: record.Target}
+			all[record.Target.Digest] = group
 		}
 
-		group.names = append(group.names, i.Name)
-		if i.CreatedAt.After(group.tagged) {
-			group.tagged = i.CreatedAt
+		group.names = append(group.names, record.Name)
+		if record.CreatedAt.After(group.tagged) {
+			group.tagged = record.CreatedAt
 		}
 	}
 
@@ -296,17 +296,17 @@ func (s *Service) ImageHistory(
 	list := []image.HistoryResponseItem{}
 	layers := info.layers
 	for _, h := range info.image.History {
-		i := image.HistoryResponseItem{ID: "<missing>", Comment: h.Comment, CreatedBy: h.CreatedBy}
+		item := image.HistoryResponseItem{ID: "<missing>", Comment: h.Comment, CreatedBy: h.CreatedBy}
 		if h.Created != nil {
-			i.Created = h.Created.Unix()
+			item.Created = h.Created.Unix()
 		}
 
 		if !h.EmptyLayer && len(layers) > 0 {
-			i.Size = layers[0].size
+			item.Size = layers[0].size
 			layers = layers[1:]
 		}
 
-		list = append(list, i)
+		list = append(list, item)
 	}
 
 	slices.Reverse(list)
@@ -322,13 +322,13 @@ func (s *Service) ImageHistory(
 func (s *Service) TotalSize(ctx context.Context, list []image.Summary) (sum int64, err error) {
 	ctx = s.withNamespace(ctx)
 	all := storageSizes{}
-	for _, i := range list {
-		variants, err := s.variants(ctx, *i.Descriptor)
+	for _, summary := range list {
+		variants, err := s.variants(ctx, *summary.Descriptor)
 		if err != nil {
 			continue // removed meanwhile
 		}
 
-		all.add(*i.Descriptor, variants)
+		all.add(*summary.Descriptor, variants)
 	}
 
 	for _, size := range all {

@@ -115,6 +115,7 @@ func (d *authRegistry) serve(t *testing.T) (host string) {
 	if d.inner == nil {
 		d.inner = registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	}
+
 	srv := httptest.NewServer(d)
 	t.Cleanup(srv.Close)
 	return srv.Listener.Addr().String()
@@ -135,6 +136,7 @@ func TestLogin(t *testing.T) {
 		Username: username,
 		Password: "air",
 	}
+
 	for _, test := range []struct {
 		name, at string
 		auth     apiregistry.AuthConfig
@@ -151,10 +153,13 @@ func TestLogin(t *testing.T) {
 		{"an older token server", old, right, identityToken, "", nil},
 		{"no token for a wrong password", bearer, wrong, "", `Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
 		{"no token of an older server", old, wrong, "", `Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
-		{"no token for a wrong identity", bearer, apiregistry.AuthConfig{IdentityToken: "x"}, "", `Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
-		{"no registry", notRegistry.Listener.Addr().String(), right, "", "login attempt to https://HOST/v2/ failed with status: 404 Not Found", errdefs.IsUnavailable},
-		{"nothing there", closed.Listener.Addr().String(), right, "", `Get "https://HOST/v2/": dial tcp HOST: connect: connection refused`, errdefs.IsUnavailable},
-		{"an address that is none", "a b", right, "", `unable to parse server address: "https://a b"`, errdefs.IsInvalidArgument},
+		{"no token for a wrong identity", bearer, apiregistry.AuthConfig{IdentityToken: "x"}, "",
+			`Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
+		{"no registry", notRegistry.Listener.Addr().String(), right, "",
+			"login attempt to https://HOST/v2/ failed with status: 404 Not Found", errdefs.IsUnavailable},
+		{"nothing there", closed.Listener.Addr().String(), right, "",
+			`Get "https://HOST/v2/": dial tcp HOST: connect: connection refused`, errdefs.IsUnavailable},
+		{"invalid address", "a b", right, "", `unable to parse server address: "https://a b"`, errdefs.IsInvalidArgument},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.auth.ServerAddress = test.at
@@ -173,7 +178,8 @@ func TestLogin(t *testing.T) {
 }
 
 func TestLoginHost(t *testing.T) {
-	for address, want := range map[string]string{"": "docker.io", "https://index.docker.io/v1/": "docker.io", "registry-1.docker.io": "docker.io", "docker.io": "docker.io",
+	for address, want := range map[string]string{"": "docker.io", "https://index.docker.io/v1/": "docker.io",
+		"registry-1.docker.io": "docker.io", "docker.io": "docker.io",
 		"reg.test": "reg.test", "reg.test:5000": "reg.test:5000", "http://reg.test/v1/": "reg.test", "https://[::1]:5000": "[::1]:5000"} {
 		if got, err := loginHost(address); err != nil || got != want {
 			t.Errorf("%q is %q, %v; want %q", address, got, err, want)
@@ -227,7 +233,8 @@ func TestCredentials(t *testing.T) {
 			}, "wrong token": {RegistryToken: "x"}}
 			for what, auth := range bad {
 				err := fx.service.Push(t.Context(), ref, engine.PushOptions{Auth: auth}, nil)
-				if !errdefs.IsUnauthorized(err) || !strings.HasPrefix(err.Error(), "push access denied, repository does not exist or may require authorization: ") {
+				if !errdefs.IsUnauthorized(err) ||
+					!strings.HasPrefix(err.Error(), "push access denied, repository does not exist or may require authorization: ") {
 					t.Errorf("push, credentials %s: %v", what, err)
 				}
 			}
@@ -242,7 +249,8 @@ func TestCredentials(t *testing.T) {
 
 			for what, auth := range bad {
 				err := fx.service.Pull(t.Context(), ref, engine.PullOptions{Auth: auth}, nil)
-				if !errdefs.IsNotFound(err) || !strings.HasPrefix(err.Error(), "pull access denied for "+host+"/deep/sea, repository does not exist or may require 'docker login': ") {
+				if !errdefs.IsNotFound(err) ||
+					!strings.HasPrefix(err.Error(), "pull access denied for "+host+"/deep/sea, repository does not exist or may require 'docker login': ") {
 					t.Errorf("pull, credentials %s: %v", what, err)
 				}
 
@@ -253,7 +261,8 @@ func TestCredentials(t *testing.T) {
 
 			good := []*apiregistry.AuthConfig{right}
 			if bearer {
-				good = append(good, &apiregistry.AuthConfig{IdentityToken: identityToken}, &apiregistry.AuthConfig{RegistryToken: "for:repository:deep/sea:pull"})
+				good = append(good, &apiregistry.AuthConfig{IdentityToken: identityToken},
+					&apiregistry.AuthConfig{RegistryToken: "for:repository:deep/sea:pull"})
 			} else {
 				good = append(good, &apiregistry.AuthConfig{Auth: "ZmlzaDp3YXRlcg=="}) // the form in config.json
 			}

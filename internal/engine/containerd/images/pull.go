@@ -5,15 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
-	"github.com/containerd/containerd/v2/core/content"
 	c8dimages "github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/errdefs"
@@ -266,133 +263,4 @@ func (p pinnedResolver) Resolve(context.Context, string) (string, ocispec.Descri
 
 func (p pinnedResolver) Fetcher(ctx context.Context, _ string) (remotes.Fetcher, error) {
 	return p.Resolver.Fetcher(ctx, p.name)
-}
-
-// pullProgress reports the progress of a pull, layer by layer.
-type pullProgress struct {
-	store  content.Store
-	report func(jsonstream.Message)
-
-	mu     sync.Mutex
-	order  []digest.Digest
-	layers map[digest.Digest]*layerDownload
-}
-
-type layerDownload struct {
-	size     int64
-	received int64
-	cached   bool // in the content store before the pull
-	started  bool
-	done     bool
-}
-
-func (p *pullProgress) reportLayer(d digest.Digest, status string, progress *jsonstream.Progress) {
-	p.report(jsonstream.Message{ID: d.Encoded()[:12], Status: status, Progress: progress})
-}
-
-// trackLayers wraps h to register the layers of each fetched manifest. It also enforces maxManifestSize.
-func (p *pullProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
-	return c8dimages.HandlerFunc(func(ctx context.Context, desc ocispec.Descriptor) ([]ocispec.Descriptor, error) {
-		if desc.Size > maxManifestSize && !c8dimages.IsLayerType(desc.MediaType) {
-			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
-				"%s of type %s has %d bytes; the limit is %d",
-				desc.Digest, desc.MediaType, desc.Size, maxManifestSize)
-		}
-
-		children, err := h.Handle(ctx, desc)
-		if err == nil && c8dimages.IsManifestType(desc.MediaType) {
-			p.mu.Lock()
-			defer p.mu.Unlock()
-
-			m, merr := c8dimages.Manifest(ctx, p.store, desc, platforms.All)
-			if merr != nil {
-				return children, err
-			}
-
-			for _, c := range m.Layers {
-				if p.layers[c.Digest] != nil {
-					continue
-				}
-
-				l := &layerDownload{size: c.Size}
-				_, serr := p.store.Info(ctx, c.Digest)
-				l.cached = serr == nil
-				p.layers[c.Digest] = l
-				p.order = append(p.order, c.Digest)
-				if l.cached {
-					p.reportLayer(c.Digest, "Already exists", nil)
-				} else {
-					p.reportLayer(c.Digest, "Pulling fs layer", nil)
-				}
-			}
-		}
-
-		return children, err
-	})
-}
-
-// watch polls and reports download progress until ctx is done.
-func (p *pullProgress) watch(ctx context.Context) {
-	t := time.NewTicker(100 * time.Millisecond)
-	defer t.Stop()
-
-	for {
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return
-		}
-
-		running, err := p.store.ListStatuses(ctx)
-		if err != nil {
-			continue
-		}
-
-		p.mu.Lock()
-		for _, d := range p.order {
-			l := p.layers[d]
-			if l.cached || l.done {
-				continue
-			}
-
-			i := slices.IndexFunc(running, func(s content.Status) bool { return strings.Contains(s.Ref, d.String()) })
-			if i >= 0 && running[i].Offset != l.received {
-				l.started = true
-				l.received = running[i].Offset
-				p.reportLayer(d, "Downloading", &jsonstream.Progress{Current: l.received, Total: l.size})
-			} else if i < 0 {
-				if _, err := p.store.Info(ctx, d); err == nil {
-					p.markDownloaded(d, l)
-				}
-			}
-		}
-		p.mu.Unlock()
-	}
-}
-
-func (p *pullProgress) markDownloaded(d digest.Digest, l *layerDownload) {
-	l.done = true
-	if !l.started {
-		p.reportLayer(d, "Downloading", &jsonstream.Progress{Current: l.size, Total: l.size})
-	}
-	p.reportLayer(d, "Download complete", nil)
-}
-
-// finish reports all downloaded layers as complete, including any that watch missed.
-func (p *pullProgress) finish() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	for _, d := range p.order {
-		l := p.layers[d]
-		if l.cached {
-			continue
-		}
-
-		if !l.done {
-			p.markDownloaded(d, l)
-		}
-
-		p.reportLayer(d, "Pull complete", nil)
-	}
 }

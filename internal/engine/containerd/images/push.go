@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	c8dimages "github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/leases"
@@ -46,9 +44,9 @@ func (s *Service) Push(ctx context.Context, ref string, o engine.PushOptions, re
 	}
 
 	found := false
-	for _, i := range list {
-		n, err := reference.ParseNormalizedNamed(i.Name)
-		if err != nil || n.Name() != name.Name() || strings.HasPrefix(i.Name, ledger.Dangling) {
+	for _, record := range list {
+		n, err := reference.ParseNormalizedNamed(record.Name)
+		if err != nil || n.Name() != name.Name() || strings.HasPrefix(record.Name, ledger.Dangling) {
 			continue
 		}
 
@@ -206,82 +204,4 @@ func manifestInsteadOfIndexNote(index, manifest ocispec.Descriptor) *json.RawMes
 
 	raw := json.RawMessage(b)
 	return &raw
-}
-
-// pushProgress reports the progress of a push, layer by layer.
-type pushProgress struct {
-	tracker docker.StatusTracker
-	report  func(jsonstream.Message)
-
-	mu           sync.Mutex
-	order        []ocispec.Descriptor
-	lastReported map[string]string // last status or offset, by layer ID
-}
-
-// trackLayers wraps h to register each layer that the push visits.
-func (p *pushProgress) trackLayers(h c8dimages.Handler) c8dimages.Handler {
-	return c8dimages.HandlerFunc(func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
-		if c8dimages.IsLayerType(d.MediaType) {
-			p.mu.Lock()
-			if !slices.ContainsFunc(p.order, func(o ocispec.Descriptor) bool { return o.Digest == d.Digest }) {
-				p.order = append(p.order, d)
-			}
-			p.mu.Unlock()
-		}
-
-		return h.Handle(ctx, d)
-	})
-}
-
-func (p *pushProgress) watch(ctx context.Context) {
-	t := time.NewTicker(100 * time.Millisecond)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-			p.reportChanges(ctx)
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// reportChanges reports each layer whose status has changed since the last call.
-func (p *pushProgress) reportChanges(ctx context.Context) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	for _, d := range p.order {
-		m := jsonstream.Message{ID: d.Digest.Encoded()[:12], Status: "Waiting"}
-		s, err := p.tracker.GetStatus(remotes.MakeRefKey(ctx, d))
-		switch {
-		case err != nil || s.Total > 0 && s.Offset == 0 && !s.Committed:
-		case s.Committed && s.MountedFrom != "":
-			m.Status = "Mounted from " + s.MountedFrom
-			if n, err := reference.ParseNormalizedNamed(s.MountedFrom); err == nil {
-				m.Status = "Mounted from " + reference.Path(n)
-			}
-		case s.Committed && s.Exists:
-			m.Status = "Layer already exists"
-		case s.Committed && s.Offset >= s.Total:
-			m.Status = "Pushed"
-		default:
-			m.Status = "Pushing"
-			m.Progress = &jsonstream.Progress{Current: s.Offset, Total: s.Total}
-		}
-
-		key := m.Status
-		if m.Progress != nil {
-			key = fmt.Sprint(m.Progress.Current)
-		}
-
-		if p.lastReported == nil {
-			p.lastReported = map[string]string{}
-		}
-
-		if p.lastReported[m.ID] != key {
-			p.lastReported[m.ID] = key
-			p.report(m)
-		}
-	}
 }

@@ -38,7 +38,8 @@ func TestInsecure(t *testing.T) {
 		}
 	}
 
-	for _, c := range []RegistryConfig{{InsecureRegistries: []string{"http://x"}}, {InsecureRegistries: []string{""}}, {Mirrors: []string{"x:5000"}}, {Mirrors: []string{"ftp://x"}}} {
+	for _, c := range []RegistryConfig{{InsecureRegistries: []string{"http://x"}}, {InsecureRegistries: []string{""}},
+		{Mirrors: []string{"x:5000"}}, {Mirrors: []string{"ftp://x"}}} {
 		if _, err := newRegistries(&c); err == nil {
 			t.Errorf("%+v is accepted", c)
 		}

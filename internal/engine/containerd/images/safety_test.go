@@ -34,6 +34,7 @@ func TestLayersStayInside(t *testing.T) {
 			Mode:     0o777,
 		}
 	}
+
 	up := strings.Repeat("../", 30)
 	for name, layers := range map[string]func(host string) [][]*tar.Header{
 		"dots": func(host string) [][]*tar.Header {
@@ -62,7 +63,8 @@ func TestLayersStayInside(t *testing.T) {
 			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host), header(tar.TypeLink, "h", "l/secret"), header(tar.TypeReg, "h", "")}}
 		},
 		"a whiteout": func(host string) [][]*tar.Header {
-			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host)}, {header(tar.TypeReg, "l/.wh.secret", ""), header(tar.TypeReg, up+host[1:]+"/.wh.secret", "")}}
+			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host)},
+				{header(tar.TypeReg, "l/.wh.secret", ""), header(tar.TypeReg, up+host[1:]+"/.wh.secret", "")}}
 		},
 		"an opaque whiteout": func(host string) [][]*tar.Header {
 			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host), header(tar.TypeReg, "l/.wh..wh..opq", "")}}
@@ -133,7 +135,8 @@ func TestLayersStayInside(t *testing.T) {
 			list, err := os.ReadDir(host)
 			b, rerr := os.ReadFile(secret)
 			var st unix.Stat_t
-			if err := errors.Join(err, rerr, unix.Stat(secret, &st)); err != nil || len(list) != 1 || string(b) != "the host's" || st.Nlink != 1 || st.Mode&0o777 != 0o600 {
+			if err := errors.Join(err, rerr, unix.Stat(secret, &st)); err != nil || len(list) != 1 ||
+				string(b) != "the host's" || st.Nlink != 1 || st.Mode&0o777 != 0o600 {
 				t.Errorf("the host has %v, %q, %d links, %v", list, b, st.Nlink, err)
 			}
 		})
@@ -164,6 +167,7 @@ func (fx *fixture) tamperingProxy(t *testing.T, digest string, tamper func([]byt
 		r.Header.Del("Content-Length")
 		return nil
 	}
+
 	s := httptest.NewServer(proxy)
 	t.Cleanup(s.Close)
 	return s.Listener.Addr().String()
@@ -177,6 +181,7 @@ func TestWrongDigests(t *testing.T) {
 		b[len(b)/2] ^= 1
 		return b
 	}
+
 	layer := func(m *v1.Manifest, _ v1.Hash) string { return m.Layers[1].Digest.String() }
 	for name, test := range map[string]struct {
 		digest func(*v1.Manifest, v1.Hash) string
@@ -305,6 +310,7 @@ func (c *reconfiguredImage) Digest() (v1.Hash, error) {
 	if err != nil {
 		return v1.Hash{}, err
 	}
+
 	h, _, err := v1.SHA256(bytes.NewReader(b))
 	return h, err
 }

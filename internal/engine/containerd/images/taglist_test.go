@@ -34,6 +34,7 @@ func TestPullAllTags(t *testing.T) {
 		_, _ = fmt.Fprintf(w, `{"name":"sea","tags":[%q]}`, next)
 		return true
 	})
+
 	host, _, _ := strings.Cut(ref, "/")
 	for tag, mark := range map[string]string{"1": "one", "b": "two", "c": "two"} {
 		img, err := testImage("all " + mark)

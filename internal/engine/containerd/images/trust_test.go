@@ -60,6 +60,7 @@ func newCertificate(t *testing.T, parent *tls.Certificate, names ...string) (c t
 		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
+
 	signer, signerKey := template, any(key)
 	if parent != nil {
 		if signer, err = x509.ParseCertificate(parent.Certificate[0]); err != nil {
@@ -111,13 +112,15 @@ func TestCertificates(t *testing.T) {
 		wantErr         string // HOST and DIR are placeholders
 		class           func(error) bool
 	}{
-		{"an authority that nobody knows", false, nil,
+		{"unknown CA", false, nil,
 			"tls: failed to verify certificate: x509: certificate signed by unknown authority (to trust the registry HOST, put its CA certificate in DIR/HOST/ca.crt)", errdefs.IsUnavailable},
-		{"an authority of one's own", false, files{"ca.crt": authorityPEM}, "", nil},
+		{"custom CA", false, files{"ca.crt": authorityPEM}, "", nil},
 		{"no client certificate", true, files{"ca.crt": authorityPEM}, "tls: certificate required", errdefs.IsUnavailable},
 		{"a client certificate", true, files{"ca.crt": authorityPEM, "client.cert": clientPEM, "client.key": clientKey}, "", nil},
-		{"a client certificate for an unknown registry", true, files{"client.cert": clientPEM, "client.key": clientKey}, "unknown authority", errdefs.IsUnavailable},
-		{"an authority that is none", false, files{"ca.crt": []byte("x")}, "certificates of the registry HOST: DIR/HOST/ca.crt holds no certificate", errdefs.IsUnavailable},
+		{"a client certificate for an unknown registry", true, files{"client.cert": clientPEM, "client.key": clientKey},
+			"unknown authority", errdefs.IsUnavailable},
+		{"invalid CA", false, files{"ca.crt": []byte("x")},
+			"certificates of the registry HOST: DIR/HOST/ca.crt holds no certificate", errdefs.IsUnavailable},
 		{"a certificate without a key", false, files{"ca.crt": authorityPEM, "client.cert": clientPEM},
 			"certificates of the registry HOST: missing key client.key for client certificate client.cert", errdefs.IsUnavailable},
 		{"a key without a certificate", false, files{"ca.crt": authorityPEM, "client.key": clientKey},
@@ -202,7 +205,8 @@ func TestInsecureRegistries(t *testing.T) {
 				wantErr = "http: server gave HTTP response to HTTPS client (to use the registry " + host + " without TLS, add it to insecure-registries)"
 			}
 
-			for what, err := range map[string]error{"push": fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil), "pull": fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)} {
+			for what, err := range map[string]error{"push": fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil),
+				"pull": fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)} {
 				if err == nil || !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), wantErr) {
 					t.Errorf("%s from one that is not to be trusted: %v", what, err)
 				}
@@ -223,6 +227,7 @@ func TestMirrorsFallBack(t *testing.T) {
 		asked = nil
 		return all
 	}
+
 	counted := func(who string, h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			mu.Lock()
@@ -238,6 +243,7 @@ func TestMirrorsFallBack(t *testing.T) {
 			h.ServeHTTP(w, r)
 		})
 	}
+
 	quiet := registry.Logger(log.New(io.Discard, "", 0))
 	hubStore := registry.New(quiet)
 	authority, _, _ := newCertificate(t, nil, "authority")
@@ -312,6 +318,7 @@ func certPool(t *testing.T, c tls.Certificate) *x509.CertPool {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := x509.NewCertPool()
 	p.AddCert(leaf)
 	return p

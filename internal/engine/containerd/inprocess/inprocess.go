@@ -52,9 +52,9 @@ import (
 // a plugin can get at containerd's services. A client over a socket would take 0.3 ms per call instead of 2 µs (500
 // calls: 156–206 ms against 1 ms).
 var handoff struct {
-	once sync.Once
-	mu   sync.Mutex // held while a server starts, since the registry and configuration are process-wide
-	got  *client.Client
+	once   sync.Once
+	mu     sync.Mutex // held while a server starts, since the registry and configuration are process-wide
+	client *client.Client
 }
 
 const clientPlugin = "shoal-client"
@@ -70,8 +70,8 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 				plugins.TransferPlugin, plugins.MountManagerPlugin, plugins.ServicePlugin},
 			InitFn: func(ic *plugin.InitContext) (any, error) {
 				var err error
-				handoff.got, err = client.New("", client.WithInMemoryServices(ic))
-				return handoff.got, err
+				handoff.client, err = client.New("", client.WithInMemoryServices(ic))
+				return handoff.client, err
 			},
 		})
 	})
@@ -113,8 +113,8 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 	}
 
 	s.Wait()
-	cl := handoff.got
-	handoff.got = nil
+	cl := handoff.client
+	handoff.client = nil
 	if cl == nil {
 		s.Stop()
 		return nil, nil, errors.New("start containerd: its client plugin did not start")

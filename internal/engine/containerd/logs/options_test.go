@@ -54,7 +54,8 @@ func TestLogTargets(t *testing.T) {
 		}
 	}
 
-	for _, ok := range []container.HostConfig{logConfig("none", "what=ever"), logConfig("local", "compress=false", "max-file=1"), logConfig("json-file", "mode=blocking"), logConfig("")} {
+	for _, ok := range []container.HostConfig{logConfig("none", "what=ever"), logConfig("local", "compress=false", "max-file=1"),
+		logConfig("json-file", "mode=blocking"), logConfig("")} {
 		if _, err := ParseOptions(ok.LogConfig); err != nil {
 			t.Errorf("%v: %v", ok.LogConfig, err)
 		}

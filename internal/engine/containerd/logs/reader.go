@@ -54,9 +54,9 @@ func Read(
 	var exited <-chan engine.WaitResult
 	if o.Follow && c.Running() {
 		// Wait fires at once if the container has just exited, so the exit cannot be missed.
-		wctx, cancel := context.WithCancel(ctx)
+		waitCtx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		exited, err = containers.Wait(wctx, c.ID, container.WaitConditionNotRunning)
+		exited, err = containers.Wait(waitCtx, c.ID, container.WaitConditionNotRunning)
 		if err != nil {
 			return err
 		}

@@ -258,12 +258,14 @@ func TestPositionInAHalfWrittenLog(t *testing.T) {
 	entry := func(text string) string {
 		return `{"log":"` + text + `\n","stream":"stdout","time":"2026-03-04T05:06:07Z"}` + "\n"
 	}
+
 	write := func(text string) {
 		t.Helper()
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	read := func(from position) (got string, to position) {
 		t.Helper()
 		r := &reader{

@@ -192,9 +192,9 @@ func (s *Shipper) shipFrom(
 
 	var exited <-chan engine.WaitResult
 	if c.Running() {
-		wctx, cancel := context.WithCancel(ctx)
+		waitCtx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		exited, err = s.containers.Wait(wctx, c.ID, container.WaitConditionNotRunning)
+		exited, err = s.containers.Wait(waitCtx, c.ID, container.WaitConditionNotRunning)
 		if err != nil {
 			return nil
 		}

@@ -122,10 +122,10 @@ func findDevices(hostPath, containerPath string) ([]specs.LinuxDevice, error) {
 		resolved = hostPath // DeviceFromPath reports the error
 	}
 
-	one, err := oci.DeviceFromPath(resolved)
+	device, err := oci.DeviceFromPath(resolved)
 	if err == nil {
-		one.Path = containerPath
-		return []specs.LinuxDevice{*one}, nil
+		device.Path = containerPath
+		return []specs.LinuxDevice{*device}, nil
 	}
 
 	if !errors.Is(err, oci.ErrNotADevice) {

@@ -27,9 +27,9 @@ func ProbeHost(runtimePath string) *Host {
 		checkRecursiveReadOnly: sync.OnceValue(func() error { return probeRecursiveReadOnly(runtimePath) }),
 	}
 
-	var own unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &own); err == nil {
-		h.maxOpenFiles = min(h.maxOpenFiles, own.Max)
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err == nil {
+		h.maxOpenFiles = min(h.maxOpenFiles, limit.Max)
 	}
 
 	h.cgroups = probeCgroups()

@@ -37,7 +37,7 @@ func TestAddInit(t *testing.T) {
 			PidMode: "container:x",
 		}, false, ""},
 		{"not there", Builder{InitPath: file + "x"}, container.HostConfig{Init: &yes}, false, "install shoal-init"},
-		{"a folder", Builder{InitPath: filepath.Dir(file)}, container.HostConfig{Init: &yes}, false, "install shoal-init"},
+		{"a directory", Builder{InitPath: filepath.Dir(file)}, container.HostConfig{Init: &yes}, false, "install shoal-init"},
 		{"not there and not asked for", Builder{}, container.HostConfig{}, false, ""},
 	} {
 		s := &specs.Spec{Process: &specs.Process{Args: []string{"a", "b"}}}

@@ -166,8 +166,8 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 		})
 	}
 
-	slices.SortStableFunc(list, func(a, b specs.Mount) int {
-		return strings.Count(a.Destination, "/") - strings.Count(b.Destination, "/")
+	slices.SortStableFunc(list, func(x, y specs.Mount) int {
+		return strings.Count(x.Destination, "/") - strings.Count(y.Destination, "/")
 	})
 	return list, nil
 }

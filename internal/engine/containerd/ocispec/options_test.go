@@ -37,6 +37,7 @@ func TestLimitsLeftOut(t *testing.T) {
 		BlkioDeviceReadIOps:  []*blkiodev.ThrottleDevice{{}},
 		BlkioDeviceWriteIOps: []*blkiodev.ThrottleDevice{{}},
 	}
+
 	warnings, err := (&Host{}).FitResources(&r, false)
 	if err != nil || len(warnings) != 15 {
 		t.Errorf("%d warnings, %v: %q", len(warnings), err, warnings)

@@ -12,7 +12,8 @@ import (
 
 // FuzzEntry compares appendEntry with encoding/json.
 func FuzzEntry(f *testing.F) {
-	for _, s := range []string{"", "plain\n", "a \"quoted\" \\ line\r\n", "\x00\x1b[31mred\x1b[0m\t\x7f", "ε \u2028 \U0001F40B", "cut \xe2\x82", "\xff\xfeno text", "<&>", "\ufffd"} {
+	for _, s := range []string{"", "plain\n", "a \"quoted\" \\ line\r\n", "\x00\x1b[31mred\x1b[0m\t\x7f",
+		"ε \u2028 \U0001F40B", "cut \xe2\x82", "\xff\xfeno text", "<&>", "\ufffd"} {
 		f.Add([]byte(s))
 	}
 

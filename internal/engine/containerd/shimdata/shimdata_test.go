@@ -46,7 +46,8 @@ func TestTargetRoundTrip(t *testing.T) {
 		}
 	}
 
-	for _, s := range []string{"jsonlog:///x", "jsonlog:///x?exit=/e&max-size=-1", "jsonlog:///x?exit=/e&max-size=x", "jsonlog:///x?exit=/e&max-file=0", "jsonlog:///x?exit=/e&buffer=-1", "jsonlog:///x?exit=/e&attrs={"} {
+	for _, s := range []string{"jsonlog:///x", "jsonlog:///x?exit=/e&max-size=-1", "jsonlog:///x?exit=/e&max-size=x",
+		"jsonlog:///x?exit=/e&max-file=0", "jsonlog:///x?exit=/e&buffer=-1", "jsonlog:///x?exit=/e&attrs={"} {
 		if _, ours, err := ParseTarget(s); !ours || err == nil {
 			t.Errorf("%s: ours %v, %v; want an error", s, ours, err)
 		}
@@ -91,6 +92,7 @@ func TestExit(t *testing.T) {
 		At:        time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC),
 		OOMKilled: true,
 	}
+
 	for range 2 { // the second replaces the first
 		if err := WriteExit(path, want); err != nil {
 			t.Fatal(err)
@@ -265,6 +267,7 @@ func TestCompression(t *testing.T) {
 
 		return z, string(b)
 	}
+
 	z, text := zipped("log.1.gz")
 	if Identity(z.Comment) != id || !strings.Contains(text, `{"log":"one\n","stream":"stdout","attrs":{"tag":"x"},"time":"`) {
 		t.Errorf("log.1.gz is %q, %s; want %q", z.Comment, text, id)

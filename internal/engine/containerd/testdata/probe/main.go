@@ -14,16 +14,21 @@ import (
 
 // numbers holds syscall numbers by architecture. Package syscall lacks many of them.
 var numbers = map[string]map[string]uintptr{
-	"amd64": {"bpf": 321, "clone": 56, "clone3": 435, "fsopen": 430, "io_uring_setup": 425, "kexec_load": 246, "kexec_file_load": 320,
-		"keyctl": 250, "add_key": 248, "request_key": 249, "mount": 165, "umount2": 166, "move_mount": 429, "open_by_handle_at": 304,
-		"open_tree": 428, "perf_event_open": 298, "personality": 135, "pivot_root": 155, "ptrace": 101, "quotactl": 179, "reboot": 169,
-		"setns": 308, "socket": 41, "swapon": 167, "syslog": 103, "unshare": 272, "userfaultfd": 323, "init_module": 175, "acct": 163,
-		"settimeofday": 164, "iopl": 172},
-	"arm64": {"bpf": 280, "clone": 220, "clone3": 435, "fsopen": 430, "io_uring_setup": 425, "kexec_load": 104, "kexec_file_load": 294,
-		"keyctl": 219, "add_key": 217, "request_key": 218, "mount": 40, "umount2": 39, "move_mount": 429, "open_by_handle_at": 265,
-		"open_tree": 428, "perf_event_open": 241, "personality": 92, "pivot_root": 41, "ptrace": 117, "quotactl": 60, "reboot": 142,
-		"setns": 268, "socket": 198, "swapon": 224, "syslog": 116, "unshare": 97, "userfaultfd": 282, "init_module": 105, "acct": 89,
-		"settimeofday": 170},
+	"amd64": {
+		"bpf": 321, "clone": 56, "clone3": 435, "fsopen": 430, "io_uring_setup": 425, "kexec_load": 246,
+		"kexec_file_load": 320, "keyctl": 250, "add_key": 248, "request_key": 249, "mount": 165, "umount2": 166,
+		"move_mount": 429, "open_by_handle_at": 304, "open_tree": 428, "perf_event_open": 298,
+		"personality": 135, "pivot_root": 155, "ptrace": 101, "quotactl": 179, "reboot": 169, "setns": 308,
+		"socket": 41, "swapon": 167, "syslog": 103, "unshare": 272, "userfaultfd": 323, "init_module": 175,
+		"acct": 163, "settimeofday": 164, "iopl": 172,
+	},
+	"arm64": {
+		"bpf": 280, "clone": 220, "clone3": 435, "fsopen": 430, "io_uring_setup": 425, "kexec_load": 104,
+		"kexec_file_load": 294, "keyctl": 219, "add_key": 217, "request_key": 218, "mount": 40, "umount2": 39,
+		"move_mount": 429, "open_by_handle_at": 265, "open_tree": 428, "perf_event_open": 241, "personality": 92,
+		"pivot_root": 41, "ptrace": 117, "quotactl": 60, "reboot": 142, "setns": 268, "socket": 198, "swapon": 224,
+		"syslog": 116, "unshare": 97, "userfaultfd": 282, "init_module": 105, "acct": 89, "settimeofday": 170,
+	},
 }
 
 func main() {
@@ -105,15 +110,21 @@ func main() {
 	try("open of that log", opened("/tmp/kmsg", os.O_RDWR))
 	try("mknod of null", syscall.Mknod("/tmp/null", syscall.S_IFCHR|0o600, 1<<8|3))
 	try("open of that null", opened("/tmp/null", os.O_RDWR))
-	for _, path := range []string{"/proc/sys/kernel/hostname", "/proc/sys/vm/drop_caches", "/proc/sys/net/ipv4/ip_forward", "/proc/sysrq-trigger",
-		"/proc/irq/default_smp_affinity", "/sys/kernel/mm/transparent_hugepage/enabled"} {
+	for _, path := range []string{
+		"/proc/sys/kernel/hostname", "/proc/sys/vm/drop_caches", "/proc/sys/net/ipv4/ip_forward",
+		"/proc/sysrq-trigger", "/proc/irq/default_smp_affinity",
+		"/sys/kernel/mm/transparent_hugepage/enabled",
+	} {
 		if _, err := os.Stat(path); err == nil {
 			try("write to "+path, opened(path, os.O_WRONLY))
 		}
 	}
 
-	for _, path := range []string{"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
-		"/proc/sched_debug", "/proc/scsi", "/proc/timer_list", "/proc/timer_stats", "/sys/devices/virtual/powercap", "/sys/firmware"} {
+	for _, path := range []string{
+		"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys",
+		"/proc/latency_stats", "/proc/sched_debug", "/proc/scsi", "/proc/timer_list", "/proc/timer_stats",
+		"/sys/devices/virtual/powercap", "/sys/firmware",
+	} {
 		fmt.Println("sight of "+path, sight(path))
 	}
 

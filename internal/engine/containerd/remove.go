@@ -1,0 +1,90 @@
+package containerd
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// Remove implements engine.Containers.
+func (e *Engine) Remove(ctx context.Context, name string, force bool) error {
+	return e.removeContainer(ctx, name, force, false)
+}
+
+// Purge implements engine.Containers.
+func (e *Engine) Purge(ctx context.Context, name string, force bool) error {
+	return e.removeContainer(ctx, name, force, true)
+}
+
+func (e *Engine) removeContainer(ctx context.Context, name string, force, volumes bool) error {
+	c, unlock, err := e.ledger.Lock(ctx, name)
+	if err != nil {
+		return err
+	}
+
+	if c.Active() && !force {
+		unlock()
+		return ledger.Running(c)
+	}
+
+	for c.Running() {
+		unlock() // handleExit needs the lock
+		if err := e.Kill(ctx, c.ID, "SIGKILL"); err != nil && !errdefs.IsConflict(err) {
+			return err
+		}
+
+		c, unlock, err = e.ledger.Lock(ctx, c.ID)
+		if err != nil {
+			if errdefs.IsNotFound(err) {
+				return nil // auto-removed on exit
+			}
+
+			return err
+		}
+	}
+	defer unlock()
+
+	ctx = e.withNamespace(ctx)
+	if e.usesSandbox(c) {
+		if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
+			return fmt.Errorf("detach container %s from the network: %w", c.ID[:12], err)
+		}
+	}
+
+	// Deleting the record turns the snapshot into garbage.
+	defer e.scheduleGC()
+
+	if err := e.containers.Delete(ctx, c.ID); err != nil && !errdefs.IsNotFound(err) {
+		return fmt.Errorf("remove container %s: %w", c.ID[:12], err)
+	}
+
+	e.shipper.Flush(ctx, c.ID)
+	e.removeSecrets(c)
+	e.removeCgroups(c)
+	e.releaseVolumes(ctx, c, volumes)
+	e.ledger.Drop(c.ID)
+	e.options.Delete(c.ID)
+	e.execs.Drop(c.ID)
+	e.dismissPending(c.ID)
+	return os.RemoveAll(c.Dir)
+}
+
+// removeCgroups removes cgroups left by a start that a daemon crash interrupted before runc had saved its state.
+// systemd cleans up its own.
+func (e *Engine) removeCgroups(c *ledger.Container) {
+	if e.cfg.SystemdCgroup {
+		return
+	}
+
+	for _, root := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/*"} { // cgroup v2, and each hierarchy of v1
+		dirs, _ := filepath.Glob(root + e.cgroupPath(c)) // the pattern is well-formed
+		for _, dir := range dirs {
+			_ = os.Remove(dir) // fails if the cgroup is in use
+		}
+	}
+}
