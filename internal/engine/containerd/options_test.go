@@ -296,8 +296,9 @@ func TestBadHostOptions(t *testing.T) {
 		"privileges":      {sec("no-new-privileges=perhaps"), `invalid --security-opt 2: "no-new-privileges=perhaps"`},
 		"profile":         {sec("seccomp={"), "Decoding seccomp profile failed: unexpected end of JSON input"},
 		"null rule":       {sec(`seccomp={"defaultAction":"SCMP_ACT_ALLOW","syscalls":[null]}`), "Decoding seccomp profile failed: rule 0 of syscalls is null"},
-		"profile twice":   {sec(`seccomp={"defaultAction":"SCMP_ACT_ALLOW","architectures":["SCMP_ARCH_X86_64"],"archMap":[{"architecture":"SCMP_ARCH_X86"}]}`), "both 'architectures' and 'archMap' are specified in the seccomp profile"},
-		"runtime":         {container.HostConfig{Runtime: "runsc"}, "unknown or invalid runtime name: runsc"},
+		"profile twice": {sec(`seccomp={"defaultAction":"SCMP_ACT_ALLOW","architectures":["SCMP_ARCH_X86_64"],"archMap":[{"architecture":"SCMP_ARCH_X86"}]}`),
+			"both 'architectures' and 'archMap' are specified in the seccomp profile"},
+		"runtime": {container.HostConfig{Runtime: "runsc"}, "unknown or invalid runtime name: runsc"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := len(must(fx.engine.List(t.Context(), engine.ListOptions{All: true})))

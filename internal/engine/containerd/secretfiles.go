@@ -105,8 +105,9 @@ func (e *Engine) wipeSecretsDir(id string) error {
 	}
 
 	// EINVAL means that nothing is mounted there.
-	if cleanupErr := unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); cleanupErr != nil && !errors.Is(cleanupErr, unix.EINVAL) {
-		return errors.Join(err, fmt.Errorf("unmount %s: %w", dir, cleanupErr))
+	unmountErr := unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
+	if unmountErr != nil && !errors.Is(unmountErr, unix.EINVAL) {
+		return errors.Join(err, fmt.Errorf("unmount %s: %w", dir, unmountErr))
 	}
 
 	return errors.Join(err, os.RemoveAll(dir))

@@ -241,7 +241,8 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
 		if _, cleanupErr := e.tasks.Delete(cleanupCtx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); cleanupErr != nil {
-			e.cfg.Log.Warn("cannot clean up after a container that did not start", "container", c.ID, "error", cleanupErr)
+			e.cfg.Log.Warn("cannot clean up after a container that did not start",
+				"container", c.ID, "error", cleanupErr)
 		}
 
 		return startError(errgrpc.ToNative(err))

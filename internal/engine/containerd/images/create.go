@@ -140,7 +140,8 @@ type Change struct {
 // Commit stores parent plus change as a new image and returns its ID. ctx must carry a lease.
 func (s *Service) Commit(ctx context.Context, parent *Image, change Change, o engine.CommitOptions) (string, error) {
 	ctx = s.withNamespace(ctx)
-	spec := imageSpec{image: committedConfig(&parent.info.image, change, o)}
+
+	var spec imageSpec
 	if o.Ref != nil {
 		spec.name = o.Ref.String()
 	}
@@ -149,15 +150,19 @@ func (s *Service) Commit(ctx context.Context, parent *Image, change Change, o en
 		spec.layers = append(spec.layers, l.Descriptor)
 	}
 
+	var added []digest.Digest
 	if change.WriteLayer != nil {
 		layer, diffID, err := s.writeLayer(ctx, change.WriteLayer)
 		if err != nil {
 			return "", err
 		}
 
-		spec.image.RootFS.DiffIDs = append(spec.image.RootFS.DiffIDs, diffID)
+		added = append(added, diffID)
 		spec.layers = append(spec.layers, layer)
 	}
+
+	spec.image = committedConfig(&parent.info.image, change, o)
+	spec.image.RootFS.DiffIDs = append(spec.image.RootFS.DiffIDs, added...)
 
 	target, err := s.createImage(ctx, spec)
 	return target.Digest.String(), err

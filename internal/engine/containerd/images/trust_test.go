@@ -113,7 +113,8 @@ func TestCertificates(t *testing.T) {
 		class           func(error) bool
 	}{
 		{"unknown CA", false, nil,
-			"tls: failed to verify certificate: x509: certificate signed by unknown authority (to trust the registry HOST, put its CA certificate in DIR/HOST/ca.crt)", errdefs.IsUnavailable},
+			"tls: failed to verify certificate: x509: certificate signed by unknown authority " +
+				"(to trust the registry HOST, put its CA certificate in DIR/HOST/ca.crt)", errdefs.IsUnavailable},
 		{"custom CA", false, files{"ca.crt": authorityPEM}, "", nil},
 		{"no client certificate", true, files{"ca.crt": authorityPEM}, "tls: certificate required", errdefs.IsUnavailable},
 		{"a client certificate", true, files{"ca.crt": authorityPEM, "client.cert": clientPEM, "client.key": clientKey}, "", nil},
