@@ -6,18 +6,19 @@ DURATION ?= 1h
 FIRST   ?= 1000
 VERSION ?= 0.1.0-dev+$(shell git rev-parse --short HEAD 2>/dev/null || echo unknown)
 
-# The checkers are Go modules at fixed versions: whoever builds Shoal can build them.
+# The linters are pinned Go modules, so they need no separate installation.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
+REVIVE      = github.com/mgechev/revive@v1.17.1
 GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.9.0
 
-# What is needed beside Go: the command that tells whether it is there, and Debian's package that brings it.
+# Prerequisites besides Go, as COMMAND-OR-FILE:DEBIAN-PACKAGE.
 PREREQS = runc:runc nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
 LDFLAGS = -s -w -X main.version=$(VERSION)
 LAB     = bin/lab
 
-# Debian's tools for the network are where a user's PATH may not look.
+# Debian puts the network tools outside a normal user's PATH.
 export PATH := $(PATH):/usr/local/sbin:/usr/sbin:/sbin
 
 DESTDIR ?=
@@ -47,7 +48,7 @@ build: ## the five binaries and the lab's, into bin/
 	@mkdir -p bin
 	$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoal ./cmd/shoald ./cmd/containerd-shim-shoal-v1 ./cmd/shoal-init ./cmd/shoal-wireguard ./lab/cmd/lab
 
-# The lab alone, where nothing was built yet: make down must work even if the rest does not build.
+# Built on its own, so that make down works even if the rest does not compile.
 $(LAB):
 	@mkdir -p bin
 	$(GOBUILD) -o $@ ./lab/cmd/lab
@@ -64,7 +65,7 @@ bin/images/.made: $(wildcard lab/images/*.go lab/images/hello/*.go) /bin/busybox
 lab: prereqs build images ## hosts with a shoald each and no swarm: make lab NODES=5
 	@$(LAB) up -nodes $(NODES)
 
-lab-kill: $(LAB) ## take the power from a host: make lab-kill NODE=2
+lab-kill: $(LAB) ## power a host off: make lab-kill NODE=2
 	@$(LAB) kill -node $(NODE)
 
 lab-start: $(LAB) ## boot it again with its data
@@ -73,7 +74,7 @@ lab-start: $(LAB) ## boot it again with its data
 lab-cut: $(LAB) ## cut a host's link
 	@$(LAB) cut -node $(NODE)
 
-lab-heal: $(LAB) ## mend it
+lab-heal: $(LAB) ## restore the link
 	@$(LAB) heal -node $(NODE)
 
 lab-status: $(LAB) ## the hosts and their state
@@ -88,11 +89,12 @@ down: $(LAB) ## remove everything of the lab
 quickstart: prereqs build images ## the first session of the README, on a lab of three hosts
 	@$(LAB) quickstart
 
-lint: ## format, vet, staticcheck and known vulnerabilities
+lint: ## format, vet, staticcheck, revive and known vulnerabilities
 	@unformatted=$$(gofmt -l $$(git ls-files -co --exclude-standard '*.go')); \
 	[ -z "$$unformatted" ] || { echo "Not formatted by gofmt:"; echo "$$unformatted"; exit 1; }
 	go vet ./...
 	go run $(STATICCHECK) ./...
+	go run $(REVIVE) -config .ci/revive.toml ./...
 	@echo "govulncheck ./..."; \
 	out=$$(go run $(GOVULNCHECK) ./... 2>&1) || case "$$out" in \
 		*"no such host"*|*"fetching vulnerabilities"*|*"connection refused"*|*"i/o timeout"*) \
@@ -102,8 +104,8 @@ lint: ## format, vet, staticcheck and known vulnerabilities
 check: lint ## the same, layers and unit tests, without a lab
 	go run ./lab/cmd/testrun -short -skip ./lab
 
-# Other people's clients, at the versions that go.mod and compat/compose and compat/testdata/traefik name. docker/cli has no go.mod, so that
-# go takes it for older than it is. They take some minutes, the first time.
+# Versions are pinned in go.mod, compat/compose and compat/testdata/traefik. docker/cli has no go.mod, so its language
+# version is set by hand. The first build takes some minutes.
 clients: ## the stock docker client, buildx, Compose and Traefik's provider for Swarm, into bin/clients
 	@mkdir -p bin/clients
 	CGO_ENABLED=0 go build -trimpath -buildvcs=false -gcflags=github.com/docker/cli/cmd/docker=-lang=go1.26 -o bin/clients/docker github.com/docker/cli/cmd/docker
@@ -117,13 +119,13 @@ test: prereqs build images clients ## every test, the lab's among them (they nee
 
 SEED ?=
 
-chaos: prereqs build images ## trouble for a swarm under load: make chaos DURATION=1h, again with SEED=number
+chaos: prereqs build images ## random faults for a swarm under load: make chaos DURATION=1h, again with SEED=number
 	SHOAL_REQUIRE_LAB=1 SHOAL_CHAOS=$(DURATION) SHOAL_CHAOS_SEED=$(SEED) go test ./lab -run 'TestChaos$$' -count=1 -timeout 0
 
 updates: prereqs build images ## fifty rolling updates under load, of which no request may fail
 	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m
 
-networks: prereqs build images ## 200 networks with 500 services that are on two each, 1,000 places in all
+networks: prereqs build images ## 200 networks with 500 services, each on two of them
 	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m
 
 soak: ## more seeds of the simulated swarm than the tests run: make soak DURATION=1h FIRST=1000

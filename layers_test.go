@@ -1,5 +1,5 @@
-// Package shoal_test holds the rules of the repository that a compiler does not know: which package may import which,
-// and what every file keeps to. DESIGN and CONTRIBUTING say why.
+// Package shoal_test enforces the repository's rules that the compiler cannot: import directions and the conventions
+// of CONTRIBUTING.md.
 package shoal_test
 
 import (
@@ -21,8 +21,8 @@ import (
 
 const module = "shoal.dev/shoal"
 
-// layers says, for every package, which of our packages it may import. Imports point down. "x/*" is everything below
-// x. The first row that fits holds; a package that fits none is new and wants a row.
+// layers lists which of our packages each package may import. "x/*" matches everything below x. The first matching
+// row applies; a new package needs a row.
 var layers = []struct {
 	pkg  string
 	uses []string
@@ -45,18 +45,18 @@ var layers = []struct {
 	{"internal/engine", nil},
 	{"internal/engine/*", []string{"internal/engine", "internal/engine/*"}},
 	{"internal/network", []string{"internal/cluster", "internal/template"}},
-	// They look at a host, also for a client where no daemon runs.
+	// The client also uses these, to check a host without a daemon.
 	{"internal/network/firewall", nil},
 	{"internal/network/overhead", nil},
 	{"internal/network/sockets", nil},
 	{"internal/doctor", []string{"internal/network/firewall", "internal/network/overhead", "internal/network/sockets"}},
 	{"internal/network/*", []string{"internal/network", "internal/network/*", "internal/engine"}},
-	// The runner knows no planner, and no planner knows another, nor who asks or who listens.
+	// The runner knows no planner, and no planner knows another.
 	{"internal/reconcile", []string{"internal/cluster", "internal/store"}},
-	// Where tasks could go, the planner that places them says.
+	// Except rebalance, which asks placement where tasks could go.
 	{"internal/reconcile/rebalance", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
 	{"internal/reconcile/*", []string{"internal/cluster", "internal/store", "internal/reconcile"}},
-	// A manager and an agent share the words that they say to each other, and nothing else.
+	// A manager and an agent share only their protocol.
 	{"internal/dispatch/protocol", []string{"internal/cluster", "internal/network", "internal/store"}},
 	{"internal/dispatch/*", []string{"internal/link"}},
 	{"internal/dispatch", []string{"internal/cluster", "internal/dispatch/protocol", "internal/link", "internal/network", "internal/store"}},
@@ -78,12 +78,12 @@ var layers = []struct {
 	// Wiring: the one package that sees everything.
 	{"internal/node", []string{"internal/*"}},
 	{"internal/node/*", []string{"internal/*"}},
-	// The daemon's program is also the one that it has mount volumes of servers.
+	// shoald re-executes itself to mount network volumes.
 	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume"}},
 	// The client talks to the API and to nothing else.
 	{"cmd/shoal", []string{"cmd/shoal/*"}},
 	{"cmd/shoal/internal/daemon", nil},
-	// But for the doctor, which comes where no daemon runs, too.
+	// Except doctor, which also works without a daemon.
 	{"cmd/shoal/internal/doctor", []string{"cmd/shoal/internal/daemon", "internal/doctor"}},
 	{"cmd/shoal/internal/stack", []string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/rotate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
@@ -93,20 +93,20 @@ var layers = []struct {
 	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container that has it
 	{"cmd/shoal-wireguard", nil},
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/*"}},
-	// What looks at Shoal from outside, as a user does, uses nothing of its inside.
+	// Black-box tests and benchmarks import no internals.
 	{"lab/images", nil},
 	{"lab/images/*", nil},
 	{"lab", []string{"lab/images"}},
 	{"lab/cmd/*", []string{"lab", "lab/*"}},
 	{"bench", []string{"lab", "bench/*"}},
-	// What measures the control plane by itself is made of its parts.
+	// Except the benchmark of the control plane alone.
 	{"bench/scale", []string{"bench", "internal/*"}},
 	{"bench/*", []string{"lab", "bench", "bench/*"}},
 	{"compat", []string{"lab"}},
 	{"compat/*", []string{"lab", "compat", "compat/*"}},
 }
 
-// foreign says which packages may import a module of others that belongs to one part of the design.
+// foreign restricts third-party modules to the packages that wrap them.
 var foreign = []struct {
 	module string
 	users  []string
@@ -139,13 +139,13 @@ var (
 		"net.Dial", "net.DialTimeout", "net.Listen", "net.ListenPacket", "net.LookupHost", "net.LookupIP", "net.Interfaces", "net.InterfaceAddrs"}
 )
 
-// meaningless names a package for nothing that it decides.
+// meaningless lists package names that describe no job.
 var meaningless = []string{"util", "utils", "common", "types", "helper", "helpers", "misc"}
 
 // maxLines is the length from which a file is a design question.
 const maxLines = 600
 
-// ownMachine matches paths that exist only where somebody happened to write Shoal.
+// ownMachine matches paths that exist only on one developer's machine.
 var ownMachine = regexp.MustCompile(`/work/(main|shared|\.)|/root/(go|\.)|/home/[a-z]+/|/tmp/(bash_jobs|BRIEF)`)
 
 // source is a parsed Go file.
@@ -157,7 +157,7 @@ type source struct {
 	set  *token.FileSet
 }
 
-// files returns every file of the repository that somebody wrote.
+// files returns the repository's files, without build output and test data.
 func files(t *testing.T) []string {
 	t.Helper()
 	var all []string
@@ -222,7 +222,7 @@ func (s source) imports(t *testing.T) []string {
 	return paths
 }
 
-// hasTests says whether a file has tests itself.
+// hasTests reports whether a file has tests itself.
 func (s source) hasTests() bool {
 	return slices.ContainsFunc(s.file.Decls, func(d ast.Decl) bool {
 		fn, ok := d.(*ast.FuncDecl)
@@ -230,7 +230,7 @@ func (s source) hasTests() bool {
 	})
 }
 
-// fits says whether a package is meant by a pattern of the tables.
+// fits reports whether a package is meant by a pattern of the tables.
 func fits(pattern, pkg string) bool {
 	if below, ok := strings.CutSuffix(pattern, "/*"); ok {
 		return strings.HasPrefix(pkg, below+"/")
@@ -328,7 +328,7 @@ func TestFilesAreShort(t *testing.T) {
 	}
 }
 
-// TestNoSleep sees that tests wait for conditions, not for time to pass; only virtual time may be slept through: in a
+// TestNoSleep checks that tests wait for conditions, not for time to pass; only virtual time may be slept through: in a
 // file with bubbles, or in a fake of a package that tests in bubbles.
 func TestNoSleep(t *testing.T) {
 	all := sources(t)
@@ -357,7 +357,7 @@ func TestNoSleep(t *testing.T) {
 	}
 }
 
-// TestNoInit sees that nothing of ours runs before main, and that nobody registers himself somewhere.
+// TestNoInit checks that nothing of ours runs before main.
 func TestNoInit(t *testing.T) {
 	for _, s := range sources(t) {
 		if s.name == "cmd/containerd-shim-shoal-v1/reaper.go" {
