@@ -141,9 +141,9 @@ func (h *hollowNode) run(ctx context.Context) {
 
 func (h *hollowNode) runSession(ctx context.Context) error {
 	l, err := link.Dial(ctx, h.manager, link.DialConfig{
-		Identity:  h.identity,
-		Log:       slog.New(slog.DiscardHandler),
-		DeadAfter: time.Minute,
+		Identity:    h.identity,
+		Log:         slog.New(slog.DiscardHandler),
+		DeadTimeout: time.Minute,
 	})
 	if err != nil {
 		return err
@@ -172,7 +172,7 @@ func (h *hollowNode) runSession(ctx context.Context) error {
 	frames := bufio.NewReader(resp.Body)
 	h.tasks = map[string]swarm.TaskState{}
 	for {
-		f, err := protocol.Read(frames)
+		f, err := protocol.ReadFrame(frames)
 		if err != nil {
 			return err
 		}
@@ -190,12 +190,12 @@ func (h *hollowNode) runSession(ctx context.Context) error {
 
 func (h *hollowNode) sendHeartbeats(ctx context.Context, rt http.RoundTripper) {
 	for {
-		if _, err := protocol.Beat(ctx, rt, protocol.HeartbeatRequest{Applied: h.version.Load()}); err != nil {
+		if _, err := protocol.SendHeartbeat(ctx, rt, protocol.HeartbeatRequest{Applied: h.version.Load()}); err != nil {
 			return
 		}
 
 		select {
-		case <-time.After(protocol.DefaultHeartbeat * 9 / 10):
+		case <-time.After(protocol.DefaultHeartbeatPeriod * 9 / 10):
 		case <-ctx.Done():
 			return
 		}
@@ -211,7 +211,7 @@ func (h *hollowNode) reportTasks(ctx context.Context, rt http.RoundTripper, f *p
 			want = swarm.TaskStateShutdown
 		}
 
-		if t.Held() || t.Ended() || h.tasks[t.ID] == want || !cluster.Before(t.Status.State, want) {
+		if t.Draining() || t.Ended() || h.tasks[t.ID] == want || !cluster.StateBefore(t.Status.State, want) {
 			continue
 		}
 

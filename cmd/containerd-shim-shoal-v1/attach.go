@@ -89,10 +89,10 @@ func (srv *attachServer) acceptLoop() {
 		}
 
 		if srv.exited {
-			client.queue.Rush()
+			client.queue.LiftLimit()
 		}
 
-		client.queue.Push(shimdata.AppendFrame(nil, shimdata.FrameHello, shimdata.Hello(time.Now())))
+		client.queue.Push(shimdata.AppendFrame(nil, shimdata.FrameHello, shimdata.EncodeHello(time.Now())))
 		srv.clients[client] = struct{}{}
 		srv.writers.Go(func() { srv.writeLoop(client) })
 		srv.mu.Unlock()
@@ -131,7 +131,7 @@ func (srv *attachServer) readLoop(client *attachClient) {
 		client.conn.Close()
 	}()
 
-	buf := make([]byte, shimdata.MaxFrame)
+	buf := make([]byte, shimdata.MaxFrameSize)
 	for {
 		kind, data, err := shimdata.ReadFrame(client.conn, buf)
 		if err != nil {
@@ -191,7 +191,7 @@ func (srv *attachServer) disableBackpressure() {
 	defer srv.mu.Unlock()
 	srv.exited = true
 	for client := range srv.clients {
-		client.queue.Rush()
+		client.queue.LiftLimit()
 	}
 }
 

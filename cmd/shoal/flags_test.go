@@ -313,8 +313,8 @@ func (f *flagTest) observe(service string) *flagEffects {
 		}
 
 		effects.Tasks++
-		hasContainer := !cluster.Before(t.Status.State, swarm.TaskStateReady)
-		if t.Follows(effects.Service) && (hasContainer || !found) && (hasContainer != found || t.CreatedAt.After(effects.Task.CreatedAt)) {
+		hasContainer := !cluster.StateBefore(t.Status.State, swarm.TaskStateReady)
+		if t.MatchesService(effects.Service) && (hasContainer || !found) && (hasContainer != found || t.CreatedAt.After(effects.Task.CreatedAt)) {
 			effects.Task, found = t, hasContainer
 		}
 	}

@@ -98,21 +98,21 @@ func serveFakeAPI(e *testscript.Env, control httpapi.Control) (string, error) {
 	}}}
 
 	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: httpapi.New(httpapi.Config{
-		Containers: eng,
-		Images:     eng,
-		Disk:       eng,
-		Events:     eng,
-		Usage:      eng,
-		Host:       apitest.Host{},
-		Swarm:      sw,
-		Upkeep:     sw,
-		Scheduler:  sw,
-		Jobs:       jobs,
-		Control:    control,
-		TaskLogs:   sw,
-		Networks:   &apitest.Networks{},
-		Doctor:     failingDoctor,
-		Version:    "0.1.0",
+		Containers:  eng,
+		Images:      eng,
+		Disk:        eng,
+		Events:      eng,
+		Usage:       eng,
+		Host:        apitest.Host{},
+		Swarm:       sw,
+		Maintenance: sw,
+		Scheduler:   sw,
+		Jobs:        jobs,
+		Control:     control,
+		TaskLogs:    sw,
+		Networks:    &apitest.Networks{},
+		Doctor:      failingDoctor,
+		Version:     "0.1.0",
 	})}
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()

@@ -124,7 +124,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 		Store:       s,
 		ReadBarrier: func(context.Context) error { return nil },
 		Leader:      func() string { return "node1id" },
-		MayDemote:   func(string) error { return nil },
+		CheckDemote: func(string) error { return nil },
 	})
 	runner := reconcile.NewRunner(reconcile.Config{
 		Store:    s,
@@ -208,7 +208,7 @@ func runToyNodes(ctx context.Context, s *store.Store) {
 func nextToyState(t *cluster.Task) swarm.TaskState {
 	state := t.Status.State
 	switch {
-	case t.Ended() || cluster.Before(state, swarm.TaskStateAssigned):
+	case t.Ended() || cluster.StateBefore(state, swarm.TaskStateAssigned):
 		return state
 	case !t.WantsToRun():
 		return swarm.TaskStateShutdown

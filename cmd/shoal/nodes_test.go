@@ -139,7 +139,7 @@ func newAgentSwarm(t *testing.T) *agentSwarm {
 	run(srv.Run)
 	for _, name := range names {
 		eng := fake.New()
-		eng.AnyImage, eng.Door = true, authorizePull
+		eng.AnyImage, eng.Authorize = true, authorizePull
 		as.engines[name+"id"] = eng
 		dir := t.TempDir()
 		a := agent.New(agent.Config{
@@ -173,7 +173,7 @@ func newAgentSwarm(t *testing.T) *agentSwarm {
 		Store:       as.store,
 		ReadBarrier: func(context.Context) error { return nil },
 		Leader:      func() string { return "node1id" },
-		MayDemote:   func(string) error { return errors.New("no") },
+		CheckDemote: func(string) error { return errors.New("no") },
 	})
 	runner := reconcile.NewRunner(reconcile.Config{
 		Store:    as.store,

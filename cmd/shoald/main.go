@@ -29,8 +29,8 @@ func main() {
 
 func run(args []string) error {
 	// The daemon re-executes itself to mount volumes from network servers.
-	if len(args) == 1 && args[0] == volume.Mounter {
-		return volume.MountOrdered(os.Stdin)
+	if len(args) == 1 && args[0] == volume.MountHelperArg {
+		return volume.RunMountHelper(os.Stdin)
 	}
 
 	cmd, err := config.ParseCommandLine(args)

@@ -85,7 +85,7 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 		}
 
 		n.mu.Lock()
-		d := n.desired.Without(n.unreachable)
+		d := n.desired.WithoutNodes(n.unreachable)
 		dirty := n.dirty
 		n.dirty = false
 		n.mu.Unlock()

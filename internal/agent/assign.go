@@ -18,7 +18,7 @@ func (a *Agent) assignTasks(f *protocol.Frame, existing map[string]string) {
 
 	assigned := map[string]bool{}
 	for _, t := range f.Tasks {
-		if t.Attaches() {
+		if t.IsAttachment() {
 			continue // handled by updateAttachments
 		}
 

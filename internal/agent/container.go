@@ -150,7 +150,7 @@ func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig,
 		h.SecurityOpt = securityOptions(c.Privileges)
 	}
 
-	if cluster.On(&t.Spec, cluster.HostNetwork) {
+	if cluster.UsesNetwork(&t.Spec, cluster.HostNetwork) {
 		h.NetworkMode = "host"
 	}
 

@@ -23,7 +23,7 @@ func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 		eng := fake.New()
 		t.Cleanup(eng.Close)
 		eng.AnyImage = true
-		eng.Door = func(_ reference.Named, auth *registry.AuthConfig) error {
+		eng.Authorize = func(_ reference.Named, auth *registry.AuthConfig) error {
 			if auth == nil || auth.Username != "ada" {
 				return errdefs.ErrUnauthenticated.WithMessage("no basic auth credentials")
 			}

@@ -80,7 +80,7 @@ func (s *fileStore) pendingFiles(t *cluster.Task) (summary string, arrived <-cha
 	secrets, configs := 0, 0
 	if c := t.Spec.ContainerSpec; c != nil {
 		for _, ref := range c.Secrets {
-			if s.files[ref.SecretID].Pending || s.files[protocol.OwnFile(ref.SecretID, t.ID)].Pending {
+			if s.files[ref.SecretID].Pending || s.files[protocol.TaskFileID(ref.SecretID, t.ID)].Pending {
 				secrets++
 			}
 		}
@@ -148,7 +148,7 @@ func (s *fileStore) get(id string) (protocol.File, bool) {
 
 // getForTask returns a secret or config. It prefers a value specific to the task, as a secret driver provides.
 func (s *fileStore) getForTask(t *cluster.Task, id string) (protocol.File, bool) {
-	if f, ok := s.get(protocol.OwnFile(id, t.ID)); ok {
+	if f, ok := s.get(protocol.TaskFileID(id, t.ID)); ok {
 		return f, true
 	}
 	return s.get(id)
@@ -205,9 +205,9 @@ func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]e
 		}
 
 		var err error
-		f.UID, err = cluster.FileOwner(uid)
+		f.UID, err = cluster.ParseFileOwner(uid)
 		if err == nil {
-			f.GID, err = cluster.FileOwner(gid)
+			f.GID, err = cluster.ParseFileOwner(gid)
 		}
 
 		f.Data = file.Data

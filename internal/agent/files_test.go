@@ -76,7 +76,7 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 		f := newFixture(t)
 		eng := fake.New()
 		t.Cleanup(eng.Close)
-		if err := eng.Offer("hello:1"); err != nil {
+		if err := eng.AddRemoteImage("hello:1"); err != nil {
 			t.Fatal(err)
 		}
 

@@ -78,7 +78,7 @@ func newFixture(t *testing.T) *fixture {
 	f.srv = dispatch.New(dispatch.Config{
 		Store: f.store, NodeID: "m1", DataPathPort: 4789,
 		Leader: func() (http.RoundTripper, bool, error) { return nil, true, nil },
-		Secret: func(ctx context.Context, s *cluster.Secret, _ *cluster.Service, t *cluster.Task) ([]byte, error) {
+		FetchSecret: func(ctx context.Context, s *cluster.Secret, _ *cluster.Service, t *cluster.Task) ([]byte, error) {
 			return f.secretDriver(ctx, s, t)
 		},
 	})

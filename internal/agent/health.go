@@ -63,7 +63,7 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 			return
 		case container.Healthy:
 			// A task that is already running, perhaps since before a daemon restart, keeps its timestamp.
-			if cluster.Before(r.state(), swarm.TaskStateRunning) {
+			if cluster.StateBefore(r.state(), swarm.TaskStateRunning) {
 				r.report(swarm.TaskStateRunning, "started", "", nil)
 			}
 		case container.Unhealthy:

@@ -63,7 +63,7 @@ func hostAddresses(t *cluster.Task) ([]netip.Addr, error) {
 	var addrs []netip.Addr
 	for _, a := range local {
 		p, err := netip.ParsePrefix(a.String())
-		if err == nil && publishing.Answers(p.Addr()) && !slices.Contains(addrs, p.Addr()) {
+		if err == nil && publishing.ListensOn(p.Addr()) && !slices.Contains(addrs, p.Addr()) {
 			addrs = append(addrs, p.Addr())
 		}
 	}

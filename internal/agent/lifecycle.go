@@ -42,7 +42,7 @@ func (r *runner) execute(ctx, taskCtx context.Context) error {
 	}
 
 	taskState := r.state()
-	if r.containerID == "" && !cluster.Before(taskState, swarm.TaskStateStarting) {
+	if r.containerID == "" && !cluster.StateBefore(taskState, swarm.TaskStateStarting) {
 		// The task was started earlier and its container has disappeared. A task must never start twice.
 		id := taskName(r.currentTask())
 		if c := r.containerStatus(); c != nil && c.ContainerID != "" {
@@ -159,7 +159,7 @@ func (r *runner) reportStarted(info *container.InspectResponse) {
 	r.recordPorts(info)
 
 	awaitsHealth := info.State.Health != nil && info.State.Health.Status != container.Healthy
-	if awaitsHealth && cluster.Before(r.state(), swarm.TaskStateRunning) {
+	if awaitsHealth && cluster.StateBefore(r.state(), swarm.TaskStateRunning) {
 		// Repeating an unchanged status would reset its timestamp.
 		if r.state() != swarm.TaskStateStarting || !r.alreadyReported(info) {
 			r.report(swarm.TaskStateStarting, "starting", "", runningStatus(info))
@@ -285,7 +285,7 @@ func (r *runner) waitUntilDue(taskCtx context.Context) error {
 		var timer <-chan time.Time
 		delay := t.StartAt.Sub(r.agent.clock.now())
 		switch {
-		case cluster.Before(t.DesiredState, swarm.TaskStateRunning): // wait for an update
+		case cluster.StateBefore(t.DesiredState, swarm.TaskStateRunning): // wait for an update
 		case delay > 0:
 			timer = time.After(delay)
 		default:

@@ -16,7 +16,7 @@ import (
 // meshAddr returns the task's address on the routing mesh, or the zero address. The mesh is the only network that a
 // task is attached to without naming it in its spec.
 func meshAddr(t *cluster.Task) netip.Addr {
-	targets := cluster.Targets(&t.Spec)
+	targets := cluster.SwarmNetworkIDs(&t.Spec)
 	for _, a := range t.NetworksAttachments {
 		if len(a.Addresses) > 0 && !slices.Contains(targets, a.Network.ID) {
 			return a.Addresses[0].Addr()
@@ -28,9 +28,9 @@ func meshAddr(t *cluster.Task) netip.Addr {
 // addNetworks adds the task's networks to a container spec, with the addresses that the swarm allocated. The
 // container also stays on the host's default bridge for outbound traffic, unless all its networks are internal.
 func addNetworks(t *cluster.Task, spec *engine.Spec, overlays []*network.Overlay) {
-	allInternal := !spec.Ingress.IsValid() && !cluster.On(&t.Spec, cluster.BridgeNetwork)
+	allInternal := !spec.Ingress.IsValid() && !cluster.UsesNetwork(&t.Spec, cluster.BridgeNetwork)
 	first := ""
-	for _, id := range cluster.Targets(&t.Spec) {
+	for _, id := range cluster.SwarmNetworkIDs(&t.Spec) {
 		addr := t.Address(id)
 		if !addr.IsValid() {
 			continue
@@ -70,8 +70,8 @@ func (a *Agent) currentOverlays() []*network.Overlay {
 	return a.overlays
 }
 
-// Network returns the node's desired network state and the error, if any, from the last attempt to apply one.
-func (a *Agent) Network() (network.Desired, error) {
+// DesiredNetwork returns the node's desired network state and the error, if any, from the last attempt to apply one.
+func (a *Agent) DesiredNetwork() (network.Desired, error) {
 	a.applier.mu.Lock()
 	defer a.applier.mu.Unlock()
 	return a.applier.desired, a.applier.status.err

@@ -127,7 +127,7 @@ func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID stri
 			continue
 		case ctx.Err() != nil:
 			return
-		case protocol.Refused(err):
+		case protocol.IsRefused(err):
 			// Retrying would not help. The next session resends any status that the manager lacks.
 			log.Error("the manager rejected task statuses", "error", err, "tasks", len(sent))
 			o.acknowledge(sent)

@@ -36,7 +36,7 @@ func (a *Agent) trustLeader(period time.Duration) {
 // A node is probed at a port published by one of its tasks, over the same path that client traffic takes. A refused
 // connection counts as alive.
 func (a *Agent) watchPeers(ctx context.Context) error {
-	a.trustLeader(protocol.DefaultHeartbeat)
+	a.trustLeader(protocol.DefaultHeartbeatPeriod)
 
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
@@ -49,7 +49,7 @@ func (a *Agent) watchPeers(ctx context.Context) error {
 			return nil
 		}
 
-		targets := a.applier.desiredState().Signs()
+		targets := a.applier.desiredState().ProbeTargets()
 		if time.Now().Before(*a.leaderTrustedUntil.Load()) {
 			// There is a leader, but a new one needs a few heartbeats to detect dead nodes. Keep probing only the
 			// nodes already considered dead.

@@ -55,7 +55,7 @@ func TestNothingNewGoesToNodesThatDoNotAnswer(t *testing.T) {
 			synctest.Wait()
 			a.applier.mu.Lock()
 			defer a.applier.mu.Unlock()
-			if got := len(a.applier.desired.Without(a.applier.unreachable).Ingress.Ports[0].Backends); got != want {
+			if got := len(a.applier.desired.WithoutNodes(a.applier.unreachable).Ingress.Ports[0].Backends); got != want {
 				t.Errorf("%s: %d backends, not %d", what, got, want)
 			}
 		}

@@ -113,7 +113,7 @@ func TestAManagerThatIsBehindAnAgentThatBegins(t *testing.T) {
 			Store:  behind,
 			NodeID: "m2",
 			Leader: func() (http.RoundTripper, bool, error) { return nil, false, errors.New("none") },
-			Current: func(context.Context) error {
+			WaitCurrent: func(context.Context) error {
 				catchUp()
 				return nil
 			},
@@ -347,7 +347,7 @@ func oneFrameManager(f protocol.Frame) http.Handler {
 		}
 
 		f.Now = time.Now()
-		b, _ := protocol.Encode(&f)
+		b, _ := protocol.EncodeFrame(&f)
 		w.Write(b)
 		http.NewResponseController(w).Flush()
 		<-r.Context().Done()

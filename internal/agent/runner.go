@@ -88,7 +88,9 @@ func (r *runner) wakeLocked() {
 
 // shouldRunLocked reports whether the container should keep running. A task that is being shut down keeps running
 // while other nodes may still route connections to it.
-func (r *runner) shouldRunLocked() bool { return !r.deleted && (r.task.WantsToRun() || r.task.Held()) }
+func (r *runner) shouldRunLocked() bool {
+	return !r.deleted && (r.task.WantsToRun() || r.task.Draining())
+}
 
 // reassignedTask returns the task and its frame's version if it was assigned again after its deletion. Otherwise the
 // task is nil.
@@ -127,7 +129,7 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if cluster.Before(state, r.status.State) || r.deleted {
+	if cluster.StateBefore(state, r.status.State) || r.deleted {
 		return
 	}
 
@@ -231,7 +233,7 @@ func (r *runner) run(ctx context.Context) {
 // starting, and failed otherwise.
 func (r *runner) reportFailure(err error) {
 	state := swarm.TaskStateRejected
-	if !cluster.Before(r.state(), swarm.TaskStateStarting) {
+	if !cluster.StateBefore(r.state(), swarm.TaskStateStarting) {
 		state = swarm.TaskStateFailed
 	}
 

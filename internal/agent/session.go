@@ -119,7 +119,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 	period := time.Duration(0)
 	periodChanges := make(chan time.Duration, 1)
 	for first := true; ; first = false {
-		f, err := protocol.Read(frames)
+		f, err := protocol.ReadFrame(frames)
 		if err != nil {
 			return causeOr(ctx, err)
 		}
@@ -139,7 +139,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 		}
 
 		if period <= 0 {
-			period = protocol.DefaultHeartbeat
+			period = protocol.DefaultHeartbeatPeriod
 		}
 
 		watchdog.Stop() // time spent applying a frame does not count as silence
@@ -175,7 +175,7 @@ func postHeartbeat(
 ) (protocol.HeartbeatResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return protocol.Beat(ctx, rt, req)
+	return protocol.SendHeartbeat(ctx, rt, req)
 }
 
 // heartbeatInterval returns the time between heartbeats. It is 10% shorter than the period, so that three missed

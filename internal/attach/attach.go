@@ -47,11 +47,11 @@ const (
 	releaseInterval = 5 * time.Second
 )
 
-// ErrAway means that no manager is reachable and the request was not sent.
-var ErrAway = errors.New("there is no connection to a manager")
+// ErrNoManager means that no manager is reachable and the request was not sent.
+var ErrNoManager = errors.New("there is no connection to a manager")
 
 // Swarm sends requests to the managers. NotFound, PermissionDenied and InvalidArgument errors are permanent. Methods
-// return NotFound if the node is not in a swarm, and [ErrAway] if no manager is reachable.
+// return NotFound if the node is not in a swarm, and [ErrNoManager] if no manager is reachable.
 type Swarm interface {
 	Find(ctx context.Context, ref string) (*network.Inspect, error)
 	Attach(ctx context.Context, r cluster.AttachRequest) (*cluster.Attachment, error)
@@ -76,7 +76,7 @@ type Sandboxes struct {
 	idleSince   map[string]time.Time          // when each unused attachment was first seen unused
 }
 
-// New wraps host. Call [Sandboxes.Begin] to connect it to the swarm.
+// New wraps host. Call [Sandboxes.SetSwarm] to connect it to the swarm.
 func New(host engine.Sandboxes, log *slog.Logger) *Sandboxes {
 	return &Sandboxes{
 		Sandboxes:   host,
@@ -92,9 +92,9 @@ func New(host engine.Sandboxes, log *slog.Logger) *Sandboxes {
 	}
 }
 
-// Begin sets the connection to the swarm. Call it once, after the node has restored its membership; until then,
+// SetSwarm sets the connection to the swarm. Call it once, after the node has restored its membership; until then,
 // containers that need an attachment wait.
-func (s *Sandboxes) Begin(swarm Swarm) {
+func (s *Sandboxes) SetSwarm(swarm Swarm) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -102,8 +102,8 @@ func (s *Sandboxes) Begin(swarm Swarm) {
 	close(s.ready)
 }
 
-// Take records the node's attachments as listed by its manager.
-func (s *Sandboxes) Take(list []cluster.Attachment) {
+// SetAttachments records the node's attachments as listed by its manager.
+func (s *Sandboxes) SetAttachments(list []cluster.Attachment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -236,7 +236,7 @@ func (s *Sandboxes) releaseAttachments(ctx context.Context, ids []string) error 
 		case err == nil:
 			delete(s.known, id)
 			delete(s.unconfirmed, id)
-		case errors.Is(err, ErrAway):
+		case errors.Is(err, ErrNoManager):
 			delete(s.releasing, id)
 		}
 	}
@@ -311,7 +311,7 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 			att.Addr, att.Addr6 = endpoint.IPv4Address.Addr(), endpoint.IPv6Address.Addr()
 		}
 
-		if !att.Addr.IsValid() || !att.Fits(r.Addr, r.Addr6) { // not yet attached as requested
+		if !att.Addr.IsValid() || !att.MatchesAddrs(r.Addr, r.Addr6) { // not yet attached as requested
 			got, err := s.acquireAttachment(waitCtx, container, a.Name, att.NetworkID, r)
 			if err != nil {
 				return engine.Sandbox{}, err
@@ -421,7 +421,7 @@ func (s *Sandboxes) findReusable(container, networkID string, req *cluster.Attac
 		case a.ContainerID != container:
 		case s.releasing[a.TaskID]:
 			req.Anew = true
-		case a.NetworkID == networkID && a.Fits(req.Addr, req.Addr6):
+		case a.NetworkID == networkID && a.MatchesAddrs(req.Addr, req.Addr6):
 			return &a, true
 		}
 	}

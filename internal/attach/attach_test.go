@@ -129,12 +129,12 @@ func (s *fakeSwarm) notify(a *attach.Sandboxes) {
 	for _, h := range s.attachments() {
 		list = append(list, h)
 	}
-	a.Take(list)
+	a.SetAttachments(list)
 }
 
 func startSandboxes(t *testing.T, host *fake.Network, s *fakeSwarm) *attach.Sandboxes {
 	a := attach.New(host, slog.New(slog.DiscardHandler))
-	a.Begin(s)
+	a.SetSwarm(s)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- a.Run(ctx) }()
@@ -176,13 +176,13 @@ func TestAttachAndRelease(t *testing.T) {
 			t.Errorf("it is on %v", got)
 		}
 
-		if e := sandbox.On("team"); e.Addr != netip.MustParseAddr("10.9.0.10") {
+		if e := sandbox.EndpointOn("team"); e.Addr != netip.MustParseAddr("10.9.0.10") {
 			t.Errorf("its address is %s", e.Addr)
 		}
 
 		s.notify(a)
 		if again, err := a.Attach(t.Context(), "c1", onNetworks("team", "bridge")); err != nil ||
-			again.On("team").Addr != sandbox.On("team").Addr || s.requests != 1 {
+			again.EndpointOn("team").Addr != sandbox.EndpointOn("team").Addr || s.requests != 1 {
 			t.Errorf("%v %v, asked %d times", again, err, s.requests)
 		}
 
@@ -193,7 +193,7 @@ func TestAttachAndRelease(t *testing.T) {
 
 		r := onNetworks("team")
 		r.Networks[0].Addr = netip.MustParseAddr("10.9.0.99")
-		if sandbox, err = a.Attach(t.Context(), "c1", r); err != nil || sandbox.On("team").Addr != r.Networks[0].Addr {
+		if sandbox, err = a.Attach(t.Context(), "c1", r); err != nil || sandbox.EndpointOn("team").Addr != r.Networks[0].Addr {
 			t.Errorf("%v %v", sandbox, err)
 		}
 
@@ -230,7 +230,7 @@ func TestANameThatAnIDBeginsWith(t *testing.T) {
 			t.Errorf("%q is %v %v", own.ID[:12], n, err)
 		}
 
-		if sandbox, err := a.Attach(t.Context(), "c1", onNetworks(s.name)); err != nil || sandbox.On("teamid") == nil {
+		if sandbox, err := a.Attach(t.Context(), "c1", onNetworks(s.name)); err != nil || sandbox.EndpointOn("teamid") == nil {
 			t.Errorf("it is on %v: %v", endpointNames(sandbox), err)
 		}
 	})
@@ -322,14 +322,14 @@ func TestAPlaceIsKeptWhileNoManagerAnswers(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		s.setError(attach.ErrAway)
+		s.setError(attach.ErrNoManager)
 		if err := a.Detach(t.Context(), "c1"); err != nil {
 			t.Fatal(err)
 		}
 
 		time.Sleep(time.Minute)
 		again, err := a.Attach(t.Context(), "c1", onNetworks("team"))
-		if err != nil || again.On("team").Addr != first.On("team").Addr {
+		if err != nil || again.EndpointOn("team").Addr != first.EndpointOn("team").Addr {
 			t.Errorf("%v %v", again, err)
 		}
 	})

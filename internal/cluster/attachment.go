@@ -12,8 +12,8 @@ type Attachment struct {
 	Addr6       netip.Addr `json:",omitzero"` // set if the network has IPv6
 }
 
-// Fits reports whether the attachment has the given addresses. A zero address matches any.
-func (a Attachment) Fits(addr, addr6 netip.Addr) bool {
+// MatchesAddrs reports whether the attachment has the given addresses. A zero address matches any.
+func (a Attachment) MatchesAddrs(addr, addr6 netip.Addr) bool {
 	return (!addr.IsValid() || addr == a.Addr) && (!addr6.IsValid() || addr6 == a.Addr6)
 }
 
@@ -31,13 +31,13 @@ type AttachRequest struct {
 	Names []string
 }
 
-// Attaches reports whether the task represents an [Attachment] rather than a container to run.
-func (t *Task) Attaches() bool { return t.Spec.NetworkAttachmentSpec != nil }
+// IsAttachment reports whether the task represents an [Attachment] rather than a container to run.
+func (t *Task) IsAttachment() bool { return t.Spec.NetworkAttachmentSpec != nil }
 
 // Attachment returns the attachment that the task represents. ok is false for other tasks, and until an address is
 // allocated.
 func (t *Task) Attachment() (a Attachment, ok bool) {
-	if !t.Attaches() || len(t.NetworksAttachments) == 0 {
+	if !t.IsAttachment() || len(t.NetworksAttachments) == 0 {
 		return a, false
 	}
 

@@ -38,8 +38,8 @@ type NextRoot struct {
 	Began time.Time
 }
 
-// Finish completes a rotation. It promotes a.Next to the current root and updates the tokens and trust root in s.
-func (a *Authority) Finish(s *Swarm) {
+// FinishRotation completes a rotation. It promotes a.Next to the current root and updates the tokens and trust root in s.
+func (a *Authority) FinishRotation(s *Swarm) {
 	n := a.Next
 	a.Cert = n.Cert
 	a.PrivateKey = n.PrivateKey
@@ -51,8 +51,8 @@ func (a *Authority) Finish(s *Swarm) {
 	s.RootRotationInProgress = false
 }
 
-// HasIssuer reports whether the node is known to hold a certificate from the swarm's current issuer.
-func (n *Node) HasIssuer(s *Swarm) bool {
+// HasCurrentIssuer reports whether the node is known to hold a certificate from the swarm's current issuer.
+func (n *Node) HasCurrentIssuer(s *Swarm) bool {
 	have, want := n.Description.TLSInfo, s.TLSInfo
 	return bytes.Equal(have.CertIssuerPublicKey, want.CertIssuerPublicKey) &&
 		bytes.Equal(have.CertIssuerSubject, want.CertIssuerSubject)

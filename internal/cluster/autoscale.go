@@ -13,17 +13,17 @@ import (
 // Service labels that configure autoscaling. Meanings and defaults follow Kubernetes' HorizontalPodAutoscaler where
 // it has an equivalent.
 const (
-	LabelAutoscale      = "shoal.autoscale."
-	LabelScaleMin       = LabelAutoscale + "min"         // minimum replicas, at least 1; default 1
-	LabelScaleMax       = LabelAutoscale + "max"         // maximum replicas; enables autoscaling
-	LabelScaleCPU       = LabelAutoscale + "cpu"         // target in percent of the reservation, or else the limit
-	LabelScaleMem       = LabelAutoscale + "memory"      // target in percent of the reservation, or else the limit
-	LabelScaleConns     = LabelAutoscale + "connections" // target in new mesh connections per second per task
-	LabelScaleUp        = LabelAutoscale + "up-window"   // stabilization window for scaling up; default 0s
-	LabelScaleDown      = LabelAutoscale + "down-window" // stabilization window for scaling down; default 5m
-	LabelScaleUpStep    = LabelAutoscale + "up-step"     // most replicas added at once; default max(4, current)
-	LabelScaleDownStep  = LabelAutoscale + "down-step"   // most replicas removed at once; default unlimited
-	LabelScaleTolerance = LabelAutoscale + "tolerance"   // allowed deviation from the target; default 0.1
+	LabelAutoscale       = "shoal.autoscale."
+	LabelScaleMin        = LabelAutoscale + "min"         // minimum replicas, at least 1; default 1
+	LabelScaleMax        = LabelAutoscale + "max"         // maximum replicas; enables autoscaling
+	LabelScaleCPU        = LabelAutoscale + "cpu"         // target in percent of the reservation, or else the limit
+	LabelScaleMem        = LabelAutoscale + "memory"      // target in percent of the reservation, or else the limit
+	LabelScaleConns      = LabelAutoscale + "connections" // target in new mesh connections per second per task
+	LabelScaleUpWindow   = LabelAutoscale + "up-window"   // stabilization window for scaling up; default 0s
+	LabelScaleDownWindow = LabelAutoscale + "down-window" // stabilization window for scaling down; default 5m
+	LabelScaleUpStep     = LabelAutoscale + "up-step"     // most replicas added at once; default max(4, current)
+	LabelScaleDownStep   = LabelAutoscale + "down-step"   // most replicas removed at once; default unlimited
+	LabelScaleTolerance  = LabelAutoscale + "tolerance"   // allowed deviation from the target; default 0.1
 )
 
 const (
@@ -254,9 +254,9 @@ type ScaleDecision struct {
 	Reason string
 }
 
-// Want records that n replicas are wanted from now on and drops history older than window. It reports whether n
+// RecordWanted records that n replicas are wanted from now on and drops history older than window. It reports whether n
 // differs from the last recorded count; if not, it does nothing.
-func (s *ScaleStatus) Want(n uint64, now time.Time, window time.Duration) bool {
+func (s *ScaleStatus) RecordWanted(n uint64, now time.Time, window time.Duration) bool {
 	if l := len(s.Wanted); l > 0 && s.Wanted[l-1].Replicas == n {
 		return false
 	}
@@ -269,8 +269,8 @@ func (s *ScaleStatus) Want(n uint64, now time.Time, window time.Duration) bool {
 	return true
 }
 
-// Extremes returns the lowest and highest replica counts wanted since the given time.
-func (s *ScaleStatus) Extremes(since time.Time) (least, most uint64) {
+// WantedRange returns the lowest and highest replica counts wanted since the given time.
+func (s *ScaleStatus) WantedRange(since time.Time) (least, most uint64) {
 	least = math.MaxUint64
 	for i, p := range s.Wanted {
 		if i+1 < len(s.Wanted) && !s.Wanted[i+1].At.After(since) {
@@ -282,8 +282,8 @@ func (s *ScaleStatus) Extremes(since time.Time) (least, most uint64) {
 	return least, most
 }
 
-// Decide sets the replica count and records the decision.
-func (s *ScaleStatus) Decide(n uint64, now time.Time, reason string) {
+// SetReplicas sets the replica count and records the decision.
+func (s *ScaleStatus) SetReplicas(n uint64, now time.Time, reason string) {
 	s.Decisions = append(s.Decisions, ScaleDecision{
 		At:     now,
 		From:   s.Replicas,

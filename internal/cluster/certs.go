@@ -9,14 +9,14 @@ const (
 	certLeeway = 24 * time.Hour
 )
 
-// CertsOver returns the time by which every certificate issued before from has expired, given the swarm's current and
+// CertsExpiredAt returns the time by which every certificate issued before from has expired, given the swarm's current and
 // past settings.
-func (s *Swarm) CertsOver(from time.Time) time.Time {
+func (s *Swarm) CertsExpiredAt(from time.Time) time.Time {
 	return from.Add(max(s.LongestCert, s.Spec.CAConfig.NodeCertExpiry, defaultCertExpiry) + certLeeway)
 }
 
-// NoteCertLife updates LongestCert for a new certificate expiry. Call it before storing that expiry in s.Spec.
-func (s *Swarm) NoteCertLife(expiry time.Duration) {
+// RecordCertExpiry updates LongestCert for a new certificate expiry. Call it before storing that expiry in s.Spec.
+func (s *Swarm) RecordCertExpiry(expiry time.Duration) {
 	if old := s.Spec.CAConfig.NodeCertExpiry; expiry != old {
 		s.LongestCert = max(s.LongestCert, old, expiry)
 	}

@@ -17,17 +17,19 @@ func ClaimPort(protocol string, port uint32) string {
 // ClaimAddr returns the ID of the claim on an address in a network.
 func ClaimAddr(networkID string, a netip.Addr) string { return "addr/" + networkID + "/" + a.String() }
 
-// ClaimSlots returns the ID prefix of a service's slot claims.
-func ClaimSlots(serviceID string) string { return "slot/" + serviceID + "/" }
+// ClaimSlotPrefix returns the ID prefix of a service's slot claims.
+func ClaimSlotPrefix(serviceID string) string { return "slot/" + serviceID + "/" }
 
 // ClaimSlot returns the ID of a task's claim on a service slot. A replacement task takes the claim over by writing it
 // with the expected version.
 func ClaimSlot(serviceID string, slot int) string {
-	return ClaimSlots(serviceID) + strconv.Itoa(slot)
+	return ClaimSlotPrefix(serviceID) + strconv.Itoa(slot)
 }
 
 // ClaimSlotNode is like [ClaimSlot] for a global service or job, whose slots are nodes.
-func ClaimSlotNode(serviceID, nodeID string) string { return ClaimSlots(serviceID) + "node/" + nodeID }
+func ClaimSlotNode(serviceID, nodeID string) string {
+	return ClaimSlotPrefix(serviceID) + "node/" + nodeID
+}
 
 // ClaimNodeIndex returns the ID of the claim on a [Node.Index].
 func ClaimNodeIndex(i uint16) string { return "index/" + strconv.Itoa(int(i)) }

@@ -52,8 +52,8 @@ func (c Constraint) Match(n *Node) bool {
 	return ok && strings.EqualFold(have, c.Value) != c.Not
 }
 
-// Have returns the node's value for the constraint's key, or "" if it has none or the key is unknown.
-func (c Constraint) Have(n *Node) string {
+// NodeValue returns the node's value for the constraint's key, or "" if it has none or the key is unknown.
+func (c Constraint) NodeValue(n *Node) string {
 	if strings.EqualFold(c.Key, "node.ip") {
 		return n.Status.Addr
 	}

@@ -67,9 +67,9 @@ func copyInto(dst, src reflect.Value) {
 	}
 }
 
-// Fork returns a shallow copy of the record, at a fraction of the cost of [Object.Clone]. The caller may assign to
+// ShallowCopy returns a shallow copy of the record, at a fraction of the cost of [Object.Clone]. The caller may assign to
 // its fields but must not modify what they refer to.
-func Fork[T Object](o T) T {
+func ShallowCopy[T Object](o T) T {
 	v := reflect.ValueOf(o)
 	out := reflect.New(v.Type().Elem())
 	out.Elem().Set(v.Elem())

@@ -66,9 +66,9 @@ func validateDependencies(s *swarm.ServiceSpec) error {
 	return err
 }
 
-// Unmet returns the dependencies whose condition has never been met. An invalid label, which package control rejects,
+// UnmetDependencies returns the dependencies whose condition has never been met. An invalid label, which package control rejects,
 // yields nil.
-func (s *Service) Unmet() []Dependency {
+func (s *Service) UnmetDependencies() []Dependency {
 	if s.Spec.Labels[LabelDependsOn] == "" {
 		return nil
 	}
@@ -79,16 +79,16 @@ func (s *Service) Unmet() []Dependency {
 	return slices.DeleteFunc(all, func(d Dependency) bool { return slices.Contains(s.Met, d.String()) })
 }
 
-// Waits reports whether s has an unmet dependency on the named service.
-func (s *Service) Waits(name string) bool {
-	return slices.ContainsFunc(s.Unmet(), func(d Dependency) bool {
-		return slices.Contains(d.Names(s.Spec.Labels), name)
+// WaitsFor reports whether s has an unmet dependency on the named service.
+func (s *Service) WaitsFor(name string) bool {
+	return slices.ContainsFunc(s.UnmetDependencies(), func(d Dependency) bool {
+		return slices.Contains(d.CandidateNames(s.Spec.Labels), name)
 	})
 }
 
-// Names returns the service names that d may refer to, given the dependent service's labels. The first one that
+// CandidateNames returns the service names that d may refer to, given the dependent service's labels. The first one that
 // exists applies.
-func (d Dependency) Names(labels map[string]string) []string {
+func (d Dependency) CandidateNames(labels map[string]string) []string {
 	if stack := labels[LabelStack]; stack != "" {
 		return []string{stack + "_" + d.Service, d.Service}
 	}

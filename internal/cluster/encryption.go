@@ -17,11 +17,11 @@ type Encryption struct {
 	Failure string `json:",omitempty"`
 }
 
-// Can reports whether the node can run tasks on encrypted networks.
-func (e Encryption) Can() bool { return e.Key != "" && e.Failure == "" }
+// Available reports whether the node can run tasks on encrypted networks.
+func (e Encryption) Available() bool { return e.Key != "" && e.Failure == "" }
 
-// Refusal returns the reason why the node cannot run tasks on encrypted networks.
-func (e Encryption) Refusal() string {
+// UnavailableReason returns the reason why the node cannot run tasks on encrypted networks.
+func (e Encryption) UnavailableReason() string {
 	if e.Failure != "" {
 		return e.Failure
 	}

@@ -56,8 +56,8 @@ func (t *Task) NodePorts() []HostPort {
 	return fixed
 }
 
-// Follows reports whether the task is up to date with the service's task template, host-mode ports and [Access].
-func (t *Task) Follows(s *Service) bool {
+// MatchesService reports whether the task is up to date with the service's task template, host-mode ports and [Access].
+func (t *Task) MatchesService(s *Service) bool {
 	return t.SpecVersion == s.Version.Index ||
 		reflect.DeepEqual(t.Spec, s.Spec.TaskTemplate) && slices.Equal(t.HostPorts, HostPorts(s.Spec.EndpointSpec)) &&
 			reflect.DeepEqual(t.Access, AccessOf(s))

@@ -6,16 +6,16 @@ package cluster
 //
 // A feature's data must not be written before the swarm reaches its level: an older manager would drop an unknown
 // field when it rewrites the record, and could not decode an entry with an unknown kind. A manager below the swarm's
-// level does not participate; see [Swarm.Beyond].
+// level does not participate; see [Swarm.NeedsNewerVersion].
 
 // firstLevel is the level assumed for versions that report none.
 const firstLevel = 1
 
-// LevelOf returns the highest feature level that the node supports.
-func (n *Node) LevelOf() int { return max(n.Level, firstLevel) }
+// FeatureLevel returns the highest feature level that the node supports.
+func (n *Node) FeatureLevel() int { return max(n.Level, firstLevel) }
 
-// LevelOf returns the highest feature level that the swarm's records may use.
-func (s *Swarm) LevelOf() int { return max(s.Level, firstLevel) }
+// FeatureLevel returns the highest feature level that the swarm's records may use.
+func (s *Swarm) FeatureLevel() int { return max(s.Level, firstLevel) }
 
-// Beyond reports whether the swarm's records may use features that this version of Shoal does not support.
-func (s *Swarm) Beyond() bool { return s.LevelOf() > Level }
+// NeedsNewerVersion reports whether the swarm's records may use features that this version of Shoal does not support.
+func (s *Swarm) NeedsNewerVersion() bool { return s.FeatureLevel() > Level }

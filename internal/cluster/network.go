@@ -18,8 +18,8 @@ const (
 	BridgeNetwork = "bridge"
 )
 
-// OfNode reports whether a service's network target is local to each node.
-func OfNode(target string) bool { return target == HostNetwork || target == BridgeNetwork }
+// IsNodeLocalNetwork reports whether a service's network target is local to each node.
+func IsNodeLocalNetwork(target string) bool { return target == HostNetwork || target == BridgeNetwork }
 
 // Driver options of overlay networks. OptionVNI is a comma-separated list of decimal VXLAN network identifiers.
 const (
@@ -202,9 +202,9 @@ func validateIPAM(configs []network.IPAMConfig) error {
 	return invalidArgument("invalid network config:\n%s", errors.Join(errs...))
 }
 
-// UnsupportedNetwork returns a NotImplemented error for the first unsupported feature in a valid request for a swarm
+// CheckNetworkSupported returns a NotImplemented error for the first unsupported feature in a valid request for a swarm
 // network.
-func UnsupportedNetwork(r network.CreateRequest) error {
+func CheckNetworkSupported(r network.CreateRequest) error {
 	list := []unsupportedFeature{
 		{r.Driver != "" && r.Driver != "overlay", "swarm networks of drivers other than overlay", "Driver"},
 		{r.EnableIPv4 != nil && !*r.EnableIPv4, "overlay networks without IPv4", "EnableIPv4"},
@@ -240,18 +240,18 @@ func hasDuplicateFamily(configs []network.IPAMConfig) bool {
 	return count[32] > 1 || count[128] > 1
 }
 
-// Targets returns the IDs of the swarm networks in a task spec.
-func Targets(t *swarm.TaskSpec) []string {
+// SwarmNetworkIDs returns the IDs of the swarm networks in a task spec.
+func SwarmNetworkIDs(t *swarm.TaskSpec) []string {
 	var ids []string
 	for _, n := range t.Networks {
-		if !OfNode(n.Target) {
+		if !IsNodeLocalNetwork(n.Target) {
 			ids = append(ids, n.Target)
 		}
 	}
 	return ids
 }
 
-// On reports whether a task spec attaches to the target network.
-func On(t *swarm.TaskSpec, target string) bool {
+// UsesNetwork reports whether a task spec attaches to the target network.
+func UsesNetwork(t *swarm.TaskSpec, target string) bool {
 	return slices.ContainsFunc(t.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.Target == target })
 }

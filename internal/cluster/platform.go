@@ -6,9 +6,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// RunsOn reports whether the node's platform is among the image's. An image without platforms runs anywhere, and an
+// SupportsPlatform reports whether the node's platform is among the image's. An image without platforms runs anywhere, and an
 // empty OS or architecture matches any.
-func RunsOn(image []swarm.Platform, node swarm.Platform) bool {
+func SupportsPlatform(image []swarm.Platform, node swarm.Platform) bool {
 	if len(image) == 0 {
 		return true
 	}

@@ -48,8 +48,8 @@ func (p *Publishing) String() string {
 		LabelPublishAddress, p.At, LabelPublishMasquerade, p.Masquerade, LabelSticky, p.Sticky)
 }
 
-// Answers reports whether ports are published on the node address a.
-func (p *Publishing) Answers(a netip.Addr) bool {
+// ListensOn reports whether ports are published on the node address a.
+func (p *Publishing) ListensOn(a netip.Addr) bool {
 	return p == nil || len(p.At) == 0 || slices.ContainsFunc(p.At, func(at netip.Prefix) bool { return at.Contains(a) })
 }
 

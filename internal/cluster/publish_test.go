@@ -53,8 +53,8 @@ func TestPublishingOf(t *testing.T) {
 		})
 	}
 
-	if p := at("10.0.0.0/8"); !p.Answers(netip.MustParseAddr("10.9.9.9")) || p.Answers(netip.MustParseAddr("11.0.0.1")) ||
-		!(*Publishing)(nil).Answers(netip.MustParseAddr("11.0.0.1")) {
+	if p := at("10.0.0.0/8"); !p.ListensOn(netip.MustParseAddr("10.9.9.9")) || p.ListensOn(netip.MustParseAddr("11.0.0.1")) ||
+		!(*Publishing)(nil).ListensOn(netip.MustParseAddr("11.0.0.1")) {
 		t.Error("Answers")
 	}
 }

@@ -13,8 +13,8 @@ const (
 	rebalanceManual = "manual"
 )
 
-// Rebalances reports whether the service's tasks should move now if that improves their spread.
-func (s *Service) Rebalances() bool {
+// ShouldRebalance reports whether the service's tasks should move now if that improves their spread.
+func (s *Service) ShouldRebalance() bool {
 	return s.Spec.Mode.Replicated != nil && (s.Rebalancing || s.Spec.Labels[LabelRebalance] == RebalanceAuto)
 }
 

@@ -17,7 +17,7 @@ type Swarm struct {
 	// restore; see [NextEpoch]. Agents reject managers with a lower epoch.
 	Epoch uint64 `json:",omitempty"`
 	// LongestCert is the longest certificate expiry ever configured, or 0 if the setting never changed; see
-	// [Swarm.CertsOver].
+	// [Swarm.CertsExpiredAt].
 	LongestCert time.Duration `json:",omitempty"`
 	// Level is the highest feature level that records may use; 0 means 1. It never falls. See [Level].
 	Level int `json:",omitempty"`
@@ -55,7 +55,7 @@ type Service struct {
 	Rebalancing bool `json:",omitempty"`
 	// Scale is the autoscaler's state, or nil if there is none yet. See [Service.Replicas].
 	Scale *ScaleStatus `json:",omitempty"`
-	// Met lists the dependencies that have been met once and are never waited for again; see [Service.Unmet].
+	// Met lists the dependencies that have been met once and are never waited for again; see [Service.UnmetDependencies].
 	Met []string `json:",omitempty"`
 }
 
@@ -73,7 +73,7 @@ type Task struct {
 	SpecVersion uint64 `json:",omitempty"`
 	// StartAt is the earliest start, in swarm time. It implements the restart delay.
 	StartAt time.Time `json:"StartAt,omitzero"`
-	// Released is set once no node routes new connections to the task, so that it may be stopped; see [Task.Held]. It
+	// Released is set once no node routes new connections to the task, so that it may be stopped; see [Task.Draining]. It
 	// is never cleared.
 	Released bool `json:",omitempty"`
 	// Asked and Asked6 are the IPv4 and IPv6 addresses requested for an [Attachment]. Zero means any.
@@ -293,7 +293,7 @@ func (t *Task) Address6(networkID string) netip.Addr {
 // Name returns the task's display name without its ID: SERVICE.SLOT or, as in Docker, SERVICE.NODE for slot 0. An
 // attachment has its container's name.
 func (t *Task) Name() string {
-	if t.Attaches() {
+	if t.IsAttachment() {
 		return t.ServiceName
 	}
 	if t.Slot == 0 {

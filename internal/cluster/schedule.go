@@ -159,8 +159,8 @@ const (
 	RunSkipped  RunResult = "skipped"
 )
 
-// Last returns the latest run that was not skipped, or nil if there is none.
-func (s *ScheduleStatus) Last() *JobRun {
+// LastRun returns the latest run that was not skipped, or nil if there is none.
+func (s *ScheduleStatus) LastRun() *JobRun {
 	if s == nil {
 		return nil
 	}

@@ -203,7 +203,7 @@ func validateFileTarget(kind, name, target, given, uid, gid string, taken map[st
 
 	taken[target] = name
 	for _, id := range []string{uid, gid} {
-		if _, err := FileOwner(id); err != nil {
+		if _, err := ParseFileOwner(id); err != nil {
 			return invalidArgument("%s '%s': invalid owner %q of its file: a UID or GID must be a number",
 				kind, name, id)
 		}
@@ -212,8 +212,8 @@ func validateFileTarget(kind, name, target, given, uid, gid string, taken map[st
 	return nil
 }
 
-// FileOwner parses the UID or GID in a secret or config reference. "" means 0.
-func FileOwner(id string) (int, error) {
+// ParseFileOwner parses the UID or GID in a secret or config reference. "" means 0.
+func ParseFileOwner(id string) (int, error) {
 	if id == "" {
 		return 0, nil
 	}

@@ -30,25 +30,25 @@ func StateOrder(s swarm.TaskState) int {
 	return -1
 }
 
-// Before reports whether state a precedes b in a task's lifecycle.
-func Before(a, b swarm.TaskState) bool { return StateOrder(a) < StateOrder(b) }
+// StateBefore reports whether state a precedes b in a task's lifecycle.
+func StateBefore(a, b swarm.TaskState) bool { return StateOrder(a) < StateOrder(b) }
 
 // Terminal reports whether s is a final state, in which the task no longer runs.
-func Terminal(s swarm.TaskState) bool { return Before(swarm.TaskStateRunning, s) }
+func Terminal(s swarm.TaskState) bool { return StateBefore(swarm.TaskStateRunning, s) }
 
 // WantsToRun reports whether the task's desired state is ready, running or, for a job, complete.
-func (t *Task) WantsToRun() bool { return !Before(swarm.TaskStateComplete, t.DesiredState) }
+func (t *Task) WantsToRun() bool { return !StateBefore(swarm.TaskStateComplete, t.DesiredState) }
 
-// Held reports whether the task should stop but must keep running for now, because some node may still route new
+// Draining reports whether the task should stop but must keep running for now, because some node may still route new
 // connections to it.
-func (t *Task) Held() bool {
+func (t *Task) Draining() bool {
 	return !t.WantsToRun() && !t.Released && len(t.NetworksAttachments) > 0 && t.Status.State == swarm.TaskStateRunning
 }
 
-// TakesRoom reports whether the task occupies resources on its node: it is assigned, not terminal and not an
+// OccupiesNode reports whether the task occupies resources on its node: it is assigned, not terminal and not an
 // attachment.
-func (t *Task) TakesRoom() bool {
-	return t.NodeID != "" && !Before(t.Status.State, swarm.TaskStateAssigned) && !t.Ended() && !t.Attaches()
+func (t *Task) OccupiesNode() bool {
+	return t.NodeID != "" && !StateBefore(t.Status.State, swarm.TaskStateAssigned) && !t.Ended() && !t.IsAttachment()
 }
 
 // Ended reports whether the task is in a terminal state.

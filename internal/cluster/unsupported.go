@@ -10,9 +10,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Unsupported returns a NotImplemented error for the first unsupported feature in a valid spec, so that it is
+// CheckServiceSupported returns a NotImplemented error for the first unsupported feature in a valid spec, so that it is
 // rejected rather than silently ignored.
-func Unsupported(spec swarm.ServiceSpec) error {
+func CheckServiceSupported(spec swarm.ServiceSpec) error {
 	if err := firstUnsupported(unsupportedTaskFeatures(&spec.TaskTemplate)); err != nil {
 		return err
 	}

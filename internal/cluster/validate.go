@@ -31,7 +31,7 @@ func invalidArgument(format string, args ...any) error {
 }
 
 // ValidateServiceSpec checks a service spec. Errors are InvalidArgument, with Docker's messages where they exist. A
-// valid spec may still use unsupported features; see [Unsupported].
+// valid spec may still use unsupported features; see [CheckServiceSupported].
 func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 	for _, check := range []func(*swarm.ServiceSpec) error{
 		validateName, validateRuntime, validateResources, validateRestartPolicy, validatePlacement,

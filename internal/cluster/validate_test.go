@@ -231,7 +231,7 @@ func TestUnsupported(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			err := cluster.Unsupported(spec(tt.change))
+			err := cluster.CheckServiceSupported(spec(tt.change))
 			switch {
 			case tt.want == "" && err != nil:
 				t.Errorf("refused: %v", err)
@@ -307,7 +307,7 @@ func FuzzServiceSpec(f *testing.F) {
 			return
 		}
 
-		errV, errU := cluster.ValidateServiceSpec(s), cluster.Unsupported(s)
+		errV, errU := cluster.ValidateServiceSpec(s), cluster.CheckServiceSupported(s)
 		svc := &cluster.Service{}
 		svc.Spec = s
 		c := svc.Clone().(*cluster.Service)
@@ -325,7 +325,7 @@ func FuzzServiceSpec(f *testing.F) {
 			t.Errorf("judged %v and then %v", errV, e)
 		}
 
-		if e := cluster.Unsupported(c.Spec); (e == nil) != (errU == nil) {
+		if e := cluster.CheckServiceSupported(c.Spec); (e == nil) != (errU == nil) {
 			t.Errorf("judged %v and then %v", errU, e)
 		}
 	})

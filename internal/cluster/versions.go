@@ -27,23 +27,23 @@ type Versioned struct {
 	UnusedAt time.Time `json:"UnusedAt,omitzero"`
 }
 
-// NumberOf returns the version number, starting at 1.
-func (v Versioned) NumberOf() uint64 { return max(v.Number, 1) }
+// VersionNumber returns the version number, starting at 1.
+func (v Versioned) VersionNumber() uint64 { return max(v.Number, 1) }
 
-// Answers reports whether a reference to name can mean this version. References created before the version was
+// MatchesName reports whether a reference to name can mean this version. References created before the version was
 // superseded still carry its original name.
-func (v Versioned) Answers(name, currentName string) bool {
+func (v Versioned) MatchesName(name, currentName string) bool {
 	return name == currentName || v.VersionOf != "" && name == v.VersionOf
 }
 
-// NameOf returns the name of the latest version, given this version's current name.
-func (v Versioned) NameOf(currentName string) string { return cmp.Or(v.VersionOf, currentName) }
+// BaseName returns the name of the latest version, given this version's current name.
+func (v Versioned) BaseName(currentName string) string { return cmp.Or(v.VersionOf, currentName) }
 
-// OlderName returns the name that a version gets when it is superseded.
-func OlderName(name string, number uint64) string { return fmt.Sprintf("%s.v%d", name, number) }
+// VersionedName returns the name that a version gets when it is superseded.
+func VersionedName(name string, number uint64) string { return fmt.Sprintf("%s.v%d", name, number) }
 
-// FileIDs yields the IDs of the secrets and configs that a task spec uses.
-func FileIDs(t *swarm.TaskSpec) iter.Seq[string] {
+// SecretAndConfigIDs yields the IDs of the secrets and configs that a task spec uses.
+func SecretAndConfigIDs(t *swarm.TaskSpec) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		if t.ContainerSpec == nil {
 			return
@@ -63,8 +63,8 @@ func FileIDs(t *swarm.TaskSpec) iter.Seq[string] {
 	}
 }
 
-// Kept yields the IDs in the config's [LabelKeeps] label.
-func (c *Config) Kept() iter.Seq[string] {
+// KeptIDs yields the IDs in the config's [LabelKeeps] label.
+func (c *Config) KeptIDs() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for id := range strings.SplitSeq(c.Spec.Labels[LabelKeeps], ",") {
 			if id != "" && !yield(id) {

@@ -15,13 +15,13 @@ import (
 // fullDisk refuses entries while it is full.
 type fullDisk struct{ full atomic.Bool }
 
-func (d *fullDisk) BeforeWrite(w Write) error {
+func (d *fullDisk) BeforeWrite(w DiskWrite) error {
 	if d.full.Load() && len(w.Entries) > 0 {
 		return errors.New("no space left on device")
 	}
 	return nil
 }
-func (*fullDisk) AfterWrite(Write)                     {}
+func (*fullDisk) AfterWrite(DiskWrite)                 {}
 func (*fullDisk) Applied(*store.Store, uint64, []byte) {}
 func (*fullDisk) Restored(*store.Store)                {}
 

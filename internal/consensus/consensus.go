@@ -36,8 +36,8 @@ type Config struct {
 	Store *store.Store
 	// Key is the 32-byte key that seals the files. It must be the one they were written with.
 	Key []byte
-	// Begun means that the log is known to have had entries, so an empty log indicates data loss.
-	Begun bool
+	// ExpectLog means that the log is known to have had entries, so an empty log indicates data loss.
+	ExpectLog bool
 	// SnapshotInterval is the number of entries between two snapshots; 0 means 10,000, which is Swarm's default.
 	SnapshotInterval uint64
 	// Tuning overrides the default timeouts.
@@ -107,7 +107,7 @@ func Open(cfg Config) (_ *Consensus, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkHistory(logs, snaps, cfg.Begun); err != nil {
+	if err := checkHistory(logs, snaps, cfg.ExpectLog); err != nil {
 		return nil, historyError{err}
 	}
 
@@ -245,8 +245,8 @@ func (c *Consensus) Leader() (nodeID, addr string, ok bool) {
 	return string(id), string(a), id != ""
 }
 
-// Leaderless returns how long this manager has been without a known leader, or 0 if it has one.
-func (c *Consensus) Leaderless() time.Duration {
+// LeaderlessFor returns how long this manager has been without a known leader, or 0 if it has one.
+func (c *Consensus) LeaderlessFor() time.Duration {
 	since := c.leaderlessSince.Load()
 	if _, _, ok := c.Leader(); ok || since == nil {
 		return 0

@@ -276,7 +276,7 @@ func TestMembership(t *testing.T) {
 
 	mustWrite(t, ms[0], "a")
 
-	if err := ms[0].Transfer(t.Context()); err != nil {
+	if err := ms[0].TransferLeadership(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 

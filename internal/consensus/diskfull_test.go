@@ -118,7 +118,7 @@ func TestAFullDiskStopsOneManagerOnly(t *testing.T) {
 					for _, m := range ms {
 						if m.IsLeader() {
 							// A transfer to the manager with the full disk fails.
-							if err := m.Transfer(t.Context()); err != nil {
+							if err := m.TransferLeadership(t.Context()); err != nil {
 								t.Log(err)
 							}
 						}

@@ -50,9 +50,9 @@ func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.store.A
 // newer than this version of Shoal, since the snapshot would drop the fields that this version does not know.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	snap := f.store.Snapshot()
-	if s := snap.Swarm(); s != nil && s.Beyond() {
+	if s := snap.Swarm(); s != nil && s.NeedsNewerVersion() {
 		return nil, fmt.Errorf("the records are of feature level %d, this version of Shoal knows level %d",
-			s.LevelOf(), cluster.Level)
+			s.FeatureLevel(), cluster.Level)
 	}
 	return fsmSnapshot{snap}, nil
 }

@@ -92,7 +92,7 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 		tick := time.After(150 * time.Millisecond)
 		<-tick
 		attemptCtx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		_ = leader.Transfer(attemptCtx)
+		_ = leader.TransferLeadership(attemptCtx)
 		cancel()
 		closed := make(chan error, 1)
 		go func() { closed <- leader.Close() }()

@@ -55,9 +55,9 @@ func (c *Consensus) Reachable(id string) bool {
 	return ok && c.IsLeader() && time.Since(last.at) < 2*c.cfg.Tuning.Heartbeat
 }
 
-// Meet waits until [Consensus.Reachable] is reliable on a new leader: all members have responded, or
+// WaitForContact waits until [Consensus.Reachable] is reliable on a new leader: all members have responded, or
 // two heartbeat timeouts have passed since the election.
-func (c *Consensus) Meet() {
+func (c *Consensus) WaitForContact() {
 	for c.IsLeader() {
 		began := c.leadership.since.Load()
 		servers, err := c.Servers()
@@ -175,7 +175,7 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 	}
 	defer release()
 
-	c.Meet()
+	c.WaitForContact()
 	var member, voter bool
 	remaining, reachable := 0, 0
 	for _, s := range servers {
@@ -212,9 +212,9 @@ func (c *Consensus) Remove(ctx context.Context, id string) error {
 	return nil
 }
 
-// Transfer hands leadership to the most up-to-date voter and waits for it to take over. It fails if
+// TransferLeadership hands leadership to the most up-to-date voter and waits for it to take over. It fails if
 // there is no other voter.
-func (c *Consensus) Transfer(ctx context.Context) error {
+func (c *Consensus) TransferLeadership(ctx context.Context) error {
 	ctx, cancel, _ := withDeadline(ctx)
 	defer cancel()
 

@@ -13,17 +13,17 @@ import (
 type Probe interface {
 	// BeforeWrite is called before each disk write. An error simulates a disk failure. Only writes of entries may
 	// fail, because Raft cannot continue without storing its term and vote.
-	BeforeWrite(w Write) error
+	BeforeWrite(w DiskWrite) error
 	// AfterWrite is called once the write is durable.
-	AfterWrite(w Write)
+	AfterWrite(w DiskWrite)
 	// Applied is called after the store has applied an entry, in log order.
 	Applied(s *store.Store, index uint64, entry []byte)
 	// Restored is called after the store was restored from a snapshot.
 	Restored(s *store.Store)
 }
 
-// Write describes one disk write.
-type Write struct {
+// DiskWrite describes one disk write.
+type DiskWrite struct {
 	// Entries lists the indexes of the log entries written. It is empty for a write to the stable store.
 	Entries []uint64
 	// Key names the stable store value written, such as the term or the vote.
@@ -50,7 +50,7 @@ type probedDisk struct {
 	probe Probe
 }
 
-func (d *probedDisk) write(w Write, do func() error) error {
+func (d *probedDisk) write(w DiskWrite, do func() error) error {
 	if err := d.probe.BeforeWrite(w); err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (d *probedDisk) write(w Write, do func() error) error {
 func (d *probedDisk) StoreLog(l *raft.Log) error { return d.StoreLogs([]*raft.Log{l}) }
 
 func (d *probedDisk) StoreLogs(ls []*raft.Log) error {
-	var w Write
+	var w DiskWrite
 	for _, l := range ls {
 		w.Entries = append(w.Entries, l.Index)
 	}
@@ -73,11 +73,11 @@ func (d *probedDisk) StoreLogs(ls []*raft.Log) error {
 }
 
 func (d *probedDisk) Set(key, val []byte) error {
-	return d.write(Write{Key: string(key)}, func() error { return d.logStore.Set(key, val) })
+	return d.write(DiskWrite{Key: string(key)}, func() error { return d.logStore.Set(key, val) })
 }
 
 func (d *probedDisk) SetUint64(key []byte, val uint64) error {
-	return d.write(Write{Key: string(key)}, func() error { return d.logStore.SetUint64(key, val) })
+	return d.write(DiskWrite{Key: string(key)}, func() error { return d.logStore.SetUint64(key, val) })
 }
 
 type probedFSM struct {

@@ -9,13 +9,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Records loads the newest snapshot and all later entries into a new store, without starting Raft or changing the
+// LoadRecords loads the newest snapshot and all later entries into a new store, without starting Raft or changing the
 // log. Uncommitted entries are included, so the result may not be what the swarm agreed on. It uses the same fields
 // of c as [Recover].
-func Records(ctx context.Context, c Config) (*store.Store, error) {
+func LoadRecords(ctx context.Context, c Config) (*store.Store, error) {
 	f := &fsm{store.New()}
 	err := c.withOfflineStores(func(logs *logStore, snaps *snapshotStore, _ raft.Transport) error {
-		if err := checkHistory(logs, snaps, c.Begun); err != nil {
+		if err := checkHistory(logs, snaps, c.ExpectLog); err != nil {
 			return err
 		}
 

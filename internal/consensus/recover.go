@@ -12,8 +12,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Amend modifies the records during [Recover], before anything reads them. It may call s.Update once.
-type Amend func(ctx context.Context, s *store.Store) error
+// AmendFunc modifies the records during [Recover], before anything reads them. It may call s.Update once.
+type AmendFunc func(ctx context.Context, s *store.Store) error
 
 // keyCurrentTerm is Raft's stable store key for its term.
 var keyCurrentTerm = []byte("CurrentTerm")
@@ -21,13 +21,13 @@ var keyCurrentTerm = []byte("CurrentTerm")
 // Recover makes this manager the group's only member, keeping its whole log, uncommitted entries included. It is for
 // a group that has permanently lost its quorum. Other survivors are not informed, so the caller must fence them off.
 //
-// It needs only Dir, NodeID, Addr, Key, Begun and Log of c. No Consensus may have the directory open. Like Open, it
+// It needs only Dir, NodeID, Addr, Key, ExpectLog and Log of c. No Consensus may have the directory open. Like Open, it
 // rejects a damaged directory.
 //
 // Recover is atomic: after a crash or an error, the directory holds either the old group or the amended new one.
-func Recover(ctx context.Context, c Config, amend Amend) error {
+func Recover(ctx context.Context, c Config, amend AmendFunc) error {
 	return c.withOfflineStores(func(logs *logStore, snaps *snapshotStore, t raft.Transport) error {
-		if err := checkHistory(logs, snaps, c.Begun); err != nil {
+		if err := checkHistory(logs, snaps, c.ExpectLog); err != nil {
 			return err
 		}
 
@@ -107,7 +107,7 @@ func (c Config) soleVoterConfiguration() raft.Configuration {
 type amendingFSM struct {
 	fsm
 	ctx   context.Context
-	amend Amend
+	amend AmendFunc
 }
 
 func (a *amendingFSM) Snapshot() (raft.FSMSnapshot, error) {

@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// raiseEpoch is an [Amend] with an observable effect.
+// raiseEpoch is an [AmendFunc] with an observable effect.
 func raiseEpoch(ctx context.Context, s *store.Store) error {
 	_, err := s.Update(ctx, func(tx *store.Tx) error {
 		old := tx.Swarm()
@@ -154,7 +154,7 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 	broken := errors.New("no amendment")
 	for name, c := range map[string]struct {
 		tear  func(t *testing.T, m *member) // runs between Close and Recover
-		amend Amend
+		amend AmendFunc
 		want  string // "" succeeds
 	}{
 		"the amendment fails": {nil, func(context.Context, *store.Store) error { return broken }, broken.Error()},

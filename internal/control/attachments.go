@@ -64,19 +64,19 @@ func ensureAttachment(tx *store.Tx, nodeID string, r cluster.AttachRequest, now 
 	if !ok {
 		return "", notFound("node", nodeID)
 	}
-	if n.Encrypted() && !node.Encryption.Can() {
+	if n.Encrypted() && !node.Encryption.Available() {
 		return "", invalidArgument("network %s is encrypted, which is not possible on this node: %s",
-			n.Spec.Name, node.Encryption.Refusal())
+			n.Spec.Name, node.Encryption.UnavailableReason())
 	}
 
 	for t := range tx.TasksByNode(nodeID) {
-		sameContainer := t.Attaches() && t.Spec.NetworkAttachmentSpec.ContainerID == r.ContainerID
-		if !sameContainer || !slices.Contains(cluster.Targets(&t.Spec), n.ID) {
+		sameContainer := t.IsAttachment() && t.Spec.NetworkAttachmentSpec.ContainerID == r.ContainerID
+		if !sameContainer || !slices.Contains(cluster.SwarmNetworkIDs(&t.Spec), n.ID) {
 			continue
 		}
 
 		existing := cluster.Attachment{Addr: t.Address(n.ID), Addr6: t.Address6(n.ID)}
-		reusable := t.ID == r.TaskID || !r.Anew && existing.Fits(r.Addr, r.Addr6)
+		reusable := t.ID == r.TaskID || !r.Anew && existing.MatchesAddrs(r.Addr, r.Addr6)
 		if id != "" || !reusable {
 			tx.Write(store.Delete(t))
 			continue
@@ -140,7 +140,7 @@ func (c *Control) Detach(ctx context.Context, nodeID string, taskIDs []string) e
 
 	return m.Update(ctx, func(tx *store.Tx) error {
 		for _, id := range taskIDs {
-			if t, ok := store.Get[*cluster.Task](tx.Snapshot, id); ok && t.Attaches() && t.NodeID == nodeID {
+			if t, ok := store.Get[*cluster.Task](tx.Snapshot, id); ok && t.IsAttachment() && t.NodeID == nodeID {
 				tx.Write(store.Delete(t))
 			}
 		}
@@ -168,7 +168,7 @@ func (m *Manager) waitDetached(ctx context.Context, ref string) {
 
 func hasAttachments(snap *store.Snapshot, networkID string) bool {
 	for t := range snap.AttachedTasks() {
-		if t.Attaches() && t.Address(networkID).IsValid() {
+		if t.IsAttachment() && t.Address(networkID).IsValid() {
 			return true
 		}
 	}

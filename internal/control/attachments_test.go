@@ -34,7 +34,7 @@ func startFakeAllocator(t *testing.T, s *store.Store) {
 					continue
 				}
 
-				c := cluster.Fork(task)
+				c := cluster.ShallowCopy(task)
 				if addr := task.Asked; addr == netip.MustParseAddr("10.5.0.66") {
 					c.Status.Err = "Address already in use"
 				} else {

@@ -91,7 +91,7 @@ func TestScalingByHandAndByUsage(t *testing.T) {
 		s, _ := tx.ServiceByName("web")
 		n := s.Clone().(*cluster.Service)
 		n.Scale = &cluster.ScaleStatus{Replicas: 2}
-		n.Scale.Decide(5, st.Now(), "cpu 100% of 50%: 5 wanted")
+		n.Scale.SetReplicas(5, st.Now(), "cpu 100% of 50%: 5 wanted")
 		tx.Write(store.PutState(n))
 		return nil
 	}); err != nil {

@@ -36,13 +36,13 @@ type Manager struct {
 	ReadBarrier func(ctx context.Context) error
 	// Leader returns the leader's node ID, or "" if it is unknown.
 	Leader func() string
-	// MayDemote returns an error if the swarm cannot afford to lose the manager. It is called on the leader.
-	MayDemote func(nodeID string) error
-	// Retired waits until a demoted node has left the Raft group. It is called on the leader and may be nil.
-	Retired func(ctx context.Context, nodeID string) error
-	// Routed returns the prefixes covered by this host's addresses and routes, which automatic subnet allocation
+	// CheckDemote returns an error if the swarm cannot afford to lose the manager. It is called on the leader.
+	CheckDemote func(nodeID string) error
+	// WaitDemoted waits until a demoted node has left the Raft group. It is called on the leader and may be nil.
+	WaitDemoted func(ctx context.Context, nodeID string) error
+	// HostPrefixes returns the prefixes covered by this host's addresses and routes, which automatic subnet allocation
 	// avoids. It may be nil.
-	Routed func() ([]netip.Prefix, error)
+	HostPrefixes func() ([]netip.Prefix, error)
 
 	gate once.Gate
 }

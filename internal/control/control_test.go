@@ -57,7 +57,7 @@ func newControl(t *testing.T, reg control.Distribution) (*control.Control, *stor
 		Store:       s,
 		ReadBarrier: func(context.Context) error { return nil },
 		Leader:      func() string { return "node1id" },
-		MayDemote: func(string) error {
+		CheckDemote: func(string) error {
 			return errdefs.ErrFailedPrecondition.WithMessage("attempting to demote the last manager of the swarm")
 		},
 	})

@@ -17,11 +17,11 @@ func checkDependencies(snap *store.Snapshot, s *cluster.Service) error {
 	}
 
 	for _, d := range deps {
-		if slices.Contains(d.Names(s.Spec.Labels), s.Spec.Name) {
+		if slices.Contains(d.CandidateNames(s.Spec.Labels), s.Spec.Name) {
 			return errDependencyCycle([]string{s.Spec.Name, s.Spec.Name})
 		}
 
-		if target, ok := snap.DependedOn(s, d); ok {
+		if target, ok := snap.ResolveDependency(s, d); ok {
 			if path := dependencyPath(snap, target, s.Spec.Name, map[string]bool{}); path != nil {
 				return errDependencyCycle(append([]string{s.Spec.Name}, path...))
 			}
@@ -48,11 +48,11 @@ func dependencyPath(snap *store.Snapshot, from *cluster.Service, to string, seen
 	}
 
 	for _, d := range deps {
-		if slices.Contains(d.Names(from.Spec.Labels), to) {
+		if slices.Contains(d.CandidateNames(from.Spec.Labels), to) {
 			return []string{from.Spec.Name, to}
 		}
 
-		if target, ok := snap.DependedOn(from, d); ok {
+		if target, ok := snap.ResolveDependency(from, d); ok {
 			if path := dependencyPath(snap, target, to, seen); path != nil {
 				return append([]string{from.Spec.Name}, path...)
 			}

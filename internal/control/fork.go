@@ -16,7 +16,7 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 		Store:       m.Store.Fork(),
 		ReadBarrier: func(context.Context) error { return nil },
 		Leader:      m.Leader,
-		MayDemote:   m.MayDemote,
+		CheckDemote: m.CheckDemote,
 	})
 	return f, nil
 }

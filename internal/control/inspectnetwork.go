@@ -69,7 +69,7 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 // networkServiceInfo returns a service's VIP and ports on a network, or nil if it is not attached. The caller adds
 // the tasks.
 func networkServiceInfo(s *cluster.Service, networkID string) *apinetwork.ServiceInfo {
-	if !slices.Contains(cluster.Targets(&s.Spec.TaskTemplate), networkID) {
+	if !slices.Contains(cluster.SwarmNetworkIDs(&s.Spec.TaskTemplate), networkID) {
 		return nil
 	}
 

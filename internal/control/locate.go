@@ -17,8 +17,8 @@ import (
 // clients print. A shorter prefix, meant for a local container, must not match a remote one.
 const minIDPrefix = 12
 
-// Place identifies a task's container and its node.
-type Place struct {
+// TaskLocation identifies a task's container and its node.
+type TaskLocation struct {
 	NodeID      string
 	TaskID      string
 	ContainerID string
@@ -36,11 +36,11 @@ func (c *Control) LocateNode(ctx context.Context, ref string) (id, name string, 
 		return "", "", err
 	}
 
-	return n.ID, NameOfNode(snap, n.ID), nil
+	return n.ID, NodeDisplayName(snap, n.ID), nil
 }
 
-// NameOfNode returns a node's hostname, or its ID if the hostname is unknown.
-func NameOfNode(snap *store.Snapshot, id string) string {
+// NodeDisplayName returns a node's hostname, or its ID if the hostname is unknown.
+func NodeDisplayName(snap *store.Snapshot, id string) string {
 	if n, ok := store.Get[*cluster.Node](snap, id); ok && nodeName(n) != "" {
 		return nodeName(n)
 	}
@@ -54,15 +54,15 @@ func NameOfNode(snap *store.Snapshot, id string) string {
 //
 // The error is NotFound if no task matches, and Conflict if the task has no container yet. Without a leader it uses
 // the local replica.
-func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (Place, error) {
+func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (TaskLocation, error) {
 	_, snap, err := c.readSnapshot(AllowStale(ctx, new(atomic.Bool)))
 	if err != nil {
-		return Place{}, err
+		return TaskLocation{}, err
 	}
 
 	t, err := findContainer(snap, ref, byTask)
 	if err != nil {
-		return Place{}, err
+		return TaskLocation{}, err
 	}
 
 	if containerID(t) == "" {
@@ -71,10 +71,10 @@ func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (Plac
 			text += ": " + t.Status.Err
 		}
 
-		return Place{}, errdefs.ErrConflict.WithMessage(text)
+		return TaskLocation{}, errdefs.ErrConflict.WithMessage(text)
 	}
 
-	return Place{t.NodeID, t.ID, containerID(t)}, nil
+	return TaskLocation{t.NodeID, t.ID, containerID(t)}, nil
 }
 
 func containerID(t *cluster.Task) string {

@@ -124,7 +124,7 @@ func finalUpdateStatus(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateSt
 	count := 0
 	for _, t := range slots {
 		switch {
-		case !t.Follows(s):
+		case !t.MatchesService(s):
 			return nil
 		case t.WantsToRun() && t.Status.State == swarm.TaskStateRunning:
 			continue

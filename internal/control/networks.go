@@ -106,15 +106,15 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 	if err := cluster.ValidateNetwork(r); err != nil {
 		return "", err
 	}
-	if err := cluster.UnsupportedNetwork(r); err != nil {
+	if err := cluster.CheckNetworkSupported(r); err != nil {
 		return "", err
 	}
 
 	n := newNetwork(r)
 	n.ID = once.RecordID(ctx)
 	var hostPrefixes []netip.Prefix
-	if m.Routed != nil {
-		hostPrefixes, err = m.Routed()
+	if m.HostPrefixes != nil {
+		hostPrefixes, err = m.HostPrefixes()
 		if err != nil {
 			return "", err
 		}
@@ -245,7 +245,7 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 					"ingress network cannot be removed because service %s depends on it", s.Spec.Name))
 			}
 
-			if slices.Contains(cluster.Targets(&s.Spec.TaskTemplate), n.ID) {
+			if slices.Contains(cluster.SwarmNetworkIDs(&s.Spec.TaskTemplate), n.ID) {
 				users = append(users, s.Spec.Name)
 			}
 		}
@@ -314,7 +314,7 @@ func resolveNetworks(snap *store.Snapshot, spec *swarm.ServiceSpec) error {
 		if a.Target == cluster.HostNetwork && len(list) > 1 {
 			return invalidArgument("a service on the host's own network cannot be on others as well")
 		}
-		if cluster.OfNode(a.Target) {
+		if cluster.IsNodeLocalNetwork(a.Target) {
 			continue
 		}
 

@@ -155,7 +155,7 @@ func TestSubnetAvoidsHostRoutes(t *testing.T) {
 		NodeID:      "node1id",
 		Store:       s,
 		ReadBarrier: func(context.Context) error { return nil },
-		Routed: func() ([]netip.Prefix, error) {
+		HostPrefixes: func() ([]netip.Prefix, error) {
 			return []netip.Prefix{netip.MustParsePrefix("10.0.1.0/24"), netip.MustParsePrefix("10.0.2.0/23"), netip.MustParsePrefix("fe80::/64")}, nil
 		},
 	})

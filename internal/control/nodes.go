@@ -133,15 +133,15 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 		case spec.Role != swarm.NodeRoleManager && spec.Role != swarm.NodeRoleWorker:
 			return invalidArgument("invalid Role: %q", string(spec.Role))
 		case spec.Role == swarm.NodeRoleWorker && old.Spec.Role == swarm.NodeRoleManager:
-			if err := m.MayDemote(old.ID); err != nil {
+			if err := m.CheckDemote(old.ID); err != nil {
 				return err
 			}
 		case spec.Role == swarm.NodeRoleManager && old.Spec.Role == swarm.NodeRoleWorker:
-			if s := tx.Swarm(); s != nil && old.LevelOf() < s.LevelOf() {
+			if s := tx.Swarm(); s != nil && old.FeatureLevel() < s.FeatureLevel() {
 				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 					"node %s cannot become a manager: its version of Shoal knows feature level %d "+
 						"and the swarm's records are of level %d; install a newer version on it",
-					old.ID, old.LevelOf(), s.LevelOf()))
+					old.ID, old.FeatureLevel(), s.FeatureLevel()))
 			}
 		}
 
@@ -162,8 +162,8 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 	}
 
 	node, err := findRecord(m.Store.Snapshot(), "node", ref, nodeName)
-	if err == nil && node.Spec.Role != swarm.NodeRoleManager && m.Retired != nil {
-		if err := m.Retired(ctx, node.ID); err != nil {
+	if err == nil && node.Spec.Role != swarm.NodeRoleManager && m.WaitDemoted != nil {
+		if err := m.WaitDemoted(ctx, node.ID); err != nil {
 			return err
 		}
 	}

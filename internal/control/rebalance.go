@@ -27,7 +27,7 @@ func (c *Control) RebalanceService(ctx context.Context, ref string) error {
 			return nil
 		}
 
-		s = cluster.Fork(s)
+		s = cluster.ShallowCopy(s)
 		s.Rebalancing = true
 		tx.Write(store.PutState(s))
 		return nil

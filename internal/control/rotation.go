@@ -31,9 +31,9 @@ func rotateAuthority(tx *store.Tx, old, s *cluster.Swarm, now time.Time) error {
 	a := oldCA.Clone().(*cluster.Authority)
 	var err error
 	if cert == "" && key == "" {
-		a.Next, err = pki.NewNext(oldCA, time.Now())
+		a.Next, err = pki.NewNextRoot(oldCA, time.Now())
 	} else {
-		a.Next, err = pki.BringNext(oldCA, []byte(cert), []byte(key), time.Now())
+		a.Next, err = pki.ImportNextRoot(oldCA, []byte(cert), []byte(key), time.Now())
 	}
 	if err != nil {
 		return invalidArgument("%s", err)

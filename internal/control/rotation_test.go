@@ -110,7 +110,7 @@ func TestRotatingTheAuthority(t *testing.T) {
 	}
 
 	init := swarm.Spec{CAConfig: swarm.CAConfig{ForceRotate: 1}}
-	if err := control.CheckSwarmSpec(init); err == nil {
+	if err := control.CheckInitialSwarmSpec(init); err == nil {
 		t.Error("a swarm cannot begin with a rotation")
 	}
 }

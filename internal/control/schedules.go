@@ -64,7 +64,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 			return err
 		}
 
-		last := old.Schedule.Last()
+		last := old.Schedule.LastRun()
 		active := last != nil && last.Result == cluster.RunRunning
 		if active && sched != nil && !sched.Replace {
 			return errdefs.ErrConflict.WithMessage(fmt.Sprintf(

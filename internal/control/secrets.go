@@ -345,7 +345,7 @@ func checkFileReferences(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	var missing []string
 	for _, r := range c.Secrets {
 		s, ok := store.Get[*cluster.Secret](tx.Snapshot, r.SecretID)
-		if ok && s.Answers(r.SecretName, s.Spec.Name) {
+		if ok && s.MatchesName(r.SecretName, s.Spec.Name) {
 			secrets[s.ID] = s.Spec.Name
 		} else {
 			missing = append(missing, r.SecretName)
@@ -358,7 +358,7 @@ func checkFileReferences(tx *store.Tx, spec *swarm.ServiceSpec) error {
 
 	for _, r := range c.Configs {
 		cfg, ok := store.Get[*cluster.Config](tx.Snapshot, r.ConfigID)
-		if ok && cfg.Answers(r.ConfigName, cfg.Spec.Name) {
+		if ok && cfg.MatchesName(r.ConfigName, cfg.Spec.Name) {
 			configs[cfg.ID] = cfg.Spec.Name
 		} else {
 			missing = append(missing, r.ConfigName)

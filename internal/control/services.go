@@ -159,7 +159,7 @@ func checkServiceSpec(spec swarm.ServiceSpec, auth string) error {
 		}
 	}
 
-	return cluster.Unsupported(spec)
+	return cluster.CheckServiceSupported(spec)
 }
 
 // emptyAuth is the header of a client without credentials: {} in base64.

@@ -50,7 +50,7 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		}
 
 		s := old.Clone().(*cluster.Swarm)
-		s.NoteCertLife(spec.CAConfig.NodeCertExpiry)
+		s.RecordCertExpiry(spec.CAConfig.NodeCertExpiry)
 		s.Spec = spec
 		SetSwarmDefaults(&s.Spec)
 
@@ -87,8 +87,8 @@ func checkSwarmSettings(spec swarm.Spec) error {
 	return checkHeartbeat(spec.Dispatcher.HeartbeatPeriod)
 }
 
-// CheckSwarmSpec validates the settings of a new swarm.
-func CheckSwarmSpec(spec swarm.Spec) error {
+// CheckInitialSwarmSpec validates the settings of a new swarm.
+func CheckInitialSwarmSpec(spec swarm.Spec) error {
 	if err := checkInitialAuthority(spec.CAConfig); err != nil {
 		return err
 	}

@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// LogsOf selects the service or task whose logs to read, by ID, name or unique ID prefix. Exactly one field is set.
-type LogsOf struct {
+// LogTarget selects the service or task whose logs to read, by ID, name or unique ID prefix. Exactly one field is set.
+type LogTarget struct {
 	Service string
 	Task    string
 }
@@ -27,8 +27,8 @@ type TaskLine struct {
 	TaskID    string
 }
 
-// Feed watches the tasks of a service, or a single task. The caller must close it. It is not safe for concurrent use.
-type Feed struct {
+// TaskFeed watches the tasks of a service, or a single task. The caller must close it. It is not safe for concurrent use.
+type TaskFeed struct {
 	// TTY is true if the tasks' containers have a terminal.
 	TTY bool
 
@@ -41,13 +41,13 @@ type Feed struct {
 }
 
 // Feed starts watching the target service or task.
-func (c *Control) Feed(ctx context.Context, target LogsOf) (*Feed, error) {
+func (c *Control) Feed(ctx context.Context, target LogTarget) (*TaskFeed, error) {
 	m, _, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	f := &Feed{manager: m}
+	f := &TaskFeed{manager: m}
 	f.watch, f.snap = m.Store.Watch()
 
 	var spec *swarm.ContainerSpec
@@ -76,12 +76,12 @@ func (c *Control) Feed(ctx context.Context, target LogsOf) (*Feed, error) {
 }
 
 // Close stops watching.
-func (f *Feed) Close() { f.watch.Close() }
+func (f *TaskFeed) Close() { f.watch.Close() }
 
 // Next returns the current tasks, ordered by slot. The first call returns immediately; later calls block until
 // something changes. last is true if no more tasks will appear, because the service is gone or the single task is
 // gone or terminal.
-func (f *Feed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err error) {
+func (f *TaskFeed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err error) {
 	for changed := !f.started; !changed; {
 		events, _, err := f.watch.Next(ctx)
 		if err != nil {
@@ -120,7 +120,7 @@ func (f *Feed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err 
 	return tasks, !exists, nil
 }
 
-func (f *Feed) isRelevant(e store.Event) bool {
+func (f *TaskFeed) isRelevant(e store.Event) bool {
 	if e.Reset {
 		return true
 	}
@@ -140,7 +140,7 @@ func (f *Feed) isRelevant(e store.Event) bool {
 }
 
 // Node returns a node's name for error messages, whether it is down and whether it is still a member.
-func (f *Feed) Node(id string) (name string, down, member bool) {
+func (f *TaskFeed) Node(id string) (name string, down, member bool) {
 	n, ok := store.Get[*cluster.Node](f.manager.Store.Snapshot(), id)
 	if !ok {
 		return id, true, false

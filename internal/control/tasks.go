@@ -67,7 +67,7 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 
 // matchRuntime applies the runtime filter. Attachments match only if it names their runtime.
 func (f filters) matchRuntime(t *cluster.Task) bool {
-	if t.Attaches() {
+	if t.IsAttachment() {
 		return slices.Contains(f["runtime"], string(swarm.RuntimeNetworkAttachment))
 	}
 	return f.matchAny("runtime", func(v string) bool { return v == string(swarm.RuntimeContainer) })
@@ -96,7 +96,7 @@ func candidateTasks(snap *store.Snapshot, services, nodes map[string]bool) (task
 // isUpToDate reports whether a task matches its service's current spec.
 func isUpToDate(snap *store.Snapshot, t *cluster.Task) bool {
 	s, ok := store.Get[*cluster.Service](snap, t.ServiceID)
-	return ok && t.Follows(s)
+	return ok && t.MatchesService(s)
 }
 
 // resolveIDs returns the IDs of the records that refs name. A reference that does not resolve is kept as an ID.

@@ -49,7 +49,7 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 			return nil, errSuperseded("secret", old.Spec.Name, old.VersionOf)
 		}
 		if stored, ok := store.Get[*cluster.SecretData](tx.Snapshot, old.ID); ok && bytes.Equal(stored.Data, data) {
-			return &Rotation{ID: old.ID, Version: old.NumberOf()}, nil
+			return &Rotation{ID: old.ID, Version: old.VersionNumber()}, nil
 		}
 
 		spec := old.Clone().(*cluster.Secret).Spec
@@ -88,7 +88,7 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 			return nil, errSuperseded("config", old.Spec.Name, old.VersionOf)
 		}
 		if bytes.Equal(old.Spec.Data, data) {
-			return &Rotation{ID: old.ID, Version: old.NumberOf()}, nil
+			return &Rotation{ID: old.ID, Version: old.VersionNumber()}, nil
 		}
 
 		spec := old.Clone().(*cluster.Config).Spec
@@ -142,15 +142,15 @@ func (c *Control) runRotation(
 func reconstructRotation(snap *store.Snapshot, id string) *Rotation {
 	r := &Rotation{ID: id, Updated: true}
 	if s, ok := store.Get[*cluster.Secret](snap, id); ok {
-		r.Version = s.NumberOf()
+		r.Version = s.VersionNumber()
 	}
 
 	if c, ok := store.Get[*cluster.Config](snap, id); ok {
-		r.Version = c.NumberOf()
+		r.Version = c.VersionNumber()
 	}
 
 	for s := range store.List[*cluster.Service](snap) {
-		for file := range cluster.FileIDs(&s.Spec.TaskTemplate) {
+		for file := range cluster.SecretAndConfigIDs(&s.Spec.TaskTemplate) {
 			if file == id {
 				r.Services = append(r.Services, s.ID)
 				break
@@ -221,11 +221,11 @@ func createConfigVersion(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpe
 // supersededIdentity returns the version number and name for a version that is being superseded. It skips numbers
 // whose name is already taken.
 func supersededIdentity(v cluster.Versioned, name string, taken func(string) bool) (cluster.Versioned, string) {
-	n := v.NumberOf()
-	for taken(cluster.OlderName(name, n)) {
+	n := v.VersionNumber()
+	for taken(cluster.VersionedName(name, n)) {
 		n++
 	}
-	return cluster.Versioned{Number: n, VersionOf: name}, cluster.OlderName(name, n)
+	return cluster.Versioned{Number: n, VersionOf: name}, cluster.VersionedName(name, n)
 }
 
 // transferName moves the claim on name to newID and claims versionedName for oldID.
@@ -280,11 +280,11 @@ func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion
 
 	var out []FileVersion
 	for s := range store.List[*cluster.Secret](snap) {
-		if s.Answers(target.NameOf(target.Spec.Name), s.Spec.Name) {
+		if s.MatchesName(target.BaseName(target.Spec.Name), s.Spec.Name) {
 			out = append(out, FileVersion{
 				ID:      s.ID,
 				Name:    s.Spec.Name,
-				Version: s.NumberOf(),
+				Version: s.VersionNumber(),
 				Current: s.VersionOf == "",
 				Meta:    s.Meta,
 			})
@@ -308,11 +308,11 @@ func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]FileVersion
 
 	var out []FileVersion
 	for cfg := range store.List[*cluster.Config](snap) {
-		if cfg.Answers(target.NameOf(target.Spec.Name), cfg.Spec.Name) {
+		if cfg.MatchesName(target.BaseName(target.Spec.Name), cfg.Spec.Name) {
 			out = append(out, FileVersion{
 				ID:      cfg.ID,
 				Name:    cfg.Spec.Name,
-				Version: cfg.NumberOf(),
+				Version: cfg.VersionNumber(),
 				Current: cfg.VersionOf == "",
 				Meta:    cfg.Meta,
 			})
@@ -328,7 +328,7 @@ func annotateVersions(snap *store.Snapshot, list []FileVersion) []FileVersion {
 	for i := range list {
 		list[i].Services = []string{}
 		for s := range store.List[*cluster.Service](snap) {
-			for id := range cluster.FileIDs(&s.Spec.TaskTemplate) {
+			for id := range cluster.SecretAndConfigIDs(&s.Spec.TaskTemplate) {
 				if id == list[i].ID {
 					list[i].Services = append(list[i].Services, s.Spec.Name)
 					break

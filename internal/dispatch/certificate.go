@@ -38,7 +38,7 @@ func (s *Server) certificateStatus(snap *store.Snapshot, node *cluster.Node) *pr
 func (s *Server) managersRotated(snap *store.Snapshot, sw *cluster.Swarm) bool {
 	for _, p := range s.cfg.Managers() {
 		n, ok := store.Get[*cluster.Node](snap, p.NodeID)
-		if ok && n.Status.State == swarm.NodeStateReady && !n.HasIssuer(sw) {
+		if ok && n.Status.State == swarm.NodeStateReady && !n.HasCurrentIssuer(sw) {
 			return false
 		}
 	}

@@ -37,7 +37,7 @@ func TestHeartbeatsSayWhichCertificate(t *testing.T) {
 		srv := w.startLeader()
 		certificateOf := func(id string) protocol.Certificate {
 			t.Helper()
-			resp, err := protocol.Beat(t.Context(), w.dial(srv, id), protocol.HeartbeatRequest{})
+			resp, err := protocol.SendHeartbeat(t.Context(), w.dial(srv, id), protocol.HeartbeatRequest{})
 			if err != nil || resp.Certificate == nil {
 				t.Fatalf("%s: %+v, %v", id, resp, err)
 			}
@@ -45,21 +45,21 @@ func TestHeartbeatsSayWhichCertificate(t *testing.T) {
 			return *resp.Certificate
 		}
 
-		if c := certificateOf("m1"); !c.Wants(old) || c.Wants(next) || !c.Knows(old) || c.Spread <= 0 {
+		if c := certificateOf("m1"); !c.NeedsRenewal(old) || c.NeedsRenewal(next) || !c.IsRecorded(old) || c.Spread <= 0 {
 			t.Errorf("a manager: %+v", c)
 		}
 
-		if c := certificateOf("n1"); c.Wants(old) || !c.Knows(old) {
+		if c := certificateOf("n1"); c.NeedsRenewal(old) || !c.IsRecorded(old) {
 			t.Errorf("a worker before the managers are done: %+v", c)
 		}
 
 		setTLSInfo("m1", next)
-		if c := certificateOf("n1"); !c.Wants(old) || c.Wants(next) {
+		if c := certificateOf("n1"); !c.NeedsRenewal(old) || c.NeedsRenewal(next) {
 			t.Errorf("a worker after the managers are done: %+v", c)
 		}
 
 		setTLSInfo("n1", next)
-		if c := certificateOf("n1"); !c.Knows(next) || c.Knows(old) {
+		if c := certificateOf("n1"); !c.IsRecorded(next) || c.IsRecorded(old) {
 			t.Errorf("a worker that is done: %+v", c)
 		}
 	})

@@ -15,7 +15,7 @@ func TestClocksOfNodesAreCompared(t *testing.T) {
 		for _, tt := range []struct{ ahead, want time.Duration }{
 			{29 * time.Second, 0}, {10 * time.Minute, 10 * time.Minute}, {-10 * time.Minute, -10 * time.Minute}, {0, 0},
 		} {
-			resp, err := protocol.Beat(t.Context(), w.dial(srv, "n1"), protocol.HeartbeatRequest{Clock: time.Now().Add(tt.ahead)})
+			resp, err := protocol.SendHeartbeat(t.Context(), w.dial(srv, "n1"), protocol.HeartbeatRequest{Clock: time.Now().Add(tt.ahead)})
 			if err != nil || resp.Clock.IsZero() {
 				t.Fatalf("%+v, %v", resp, err)
 			}
@@ -25,8 +25,8 @@ func TestClocksOfNodesAreCompared(t *testing.T) {
 			}
 		}
 
-		forwarded := protocol.HeardRequest{Nodes: []protocol.Heard{{NodeID: "n1", ClockOffset: time.Hour}}}
-		if err := protocol.Post(t.Context(), w.dial(srv, "m1"), protocol.PathHeard, forwarded); err != nil {
+		forwarded := protocol.LivenessRequest{Nodes: []protocol.NodeContact{{NodeID: "n1", ClockOffset: time.Hour}}}
+		if err := protocol.Post(t.Context(), w.dial(srv, "m1"), protocol.PathLiveness, forwarded); err != nil {
 			t.Fatal(err)
 		}
 

@@ -31,9 +31,9 @@ type Config struct {
 	// Leader returns a transport to the leader, or self if this manager is the leader. It fails if no leader is
 	// known.
 	Leader func() (rt http.RoundTripper, self bool, err error)
-	// Current waits until the store has every write that any manager acknowledged before the call. It also succeeds
+	// WaitCurrent waits until the store has every write that any manager acknowledged before the call. It also succeeds
 	// if there is no leader to ask and this manager has been up to date before. It may be nil on a sole manager.
-	Current func(ctx context.Context) error
+	WaitCurrent func(ctx context.Context) error
 	// DataPathPort is the UDP port of the tunnels.
 	DataPathPort uint16
 	// Managers returns the managers that agents may currently connect to.
@@ -42,10 +42,10 @@ type Config struct {
 	// after two silent heartbeat periods, its session began or ended, or its kernel has applied a newer version. It
 	// must not block.
 	Notify func(nodeID string)
-	// Secret fetches a secret's value for one task from the secret's driver. svc is the task's service, or nil if
-	// that was removed. The error is shown to the user. If Secret is nil, secrets with a driver fail.
-	Secret func(ctx context.Context, s *cluster.Secret, svc *cluster.Service, t *cluster.Task) ([]byte, error)
-	Log    *slog.Logger
+	// FetchSecret fetches a secret's value for one task from the secret's driver. svc is the task's service, or nil if
+	// that was removed. The error is shown to the user. If FetchSecret is nil, secrets with a driver fail.
+	FetchSecret func(ctx context.Context, s *cluster.Secret, svc *cluster.Service, t *cluster.Task) ([]byte, error)
+	Log         *slog.Logger
 }
 
 // Server serves the agents that connect to this manager. Its methods are safe for concurrent use.
@@ -77,12 +77,12 @@ func New(cfg Config) *Server {
 		cfg.Notify = func(string) {}
 	}
 
-	if cfg.Current == nil {
-		cfg.Current = func(context.Context) error { return nil }
+	if cfg.WaitCurrent == nil {
+		cfg.WaitCurrent = func(context.Context) error { return nil }
 	}
 
-	if cfg.Secret == nil {
-		cfg.Secret = func(context.Context, *cluster.Secret, *cluster.Service, *cluster.Task) ([]byte, error) {
+	if cfg.FetchSecret == nil {
+		cfg.FetchSecret = func(context.Context, *cluster.Secret, *cluster.Service, *cluster.Task) ([]byte, error) {
 			return nil, errors.New("secret drivers are not available")
 		}
 	}
@@ -109,7 +109,7 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("POST "+protocol.PathSession, s.serveSession)
 	mux.HandleFunc("POST "+protocol.PathStatus, s.serveStatus)
 	mux.HandleFunc("POST "+protocol.PathHeartbeat, s.serveHeartbeat)
-	mux.HandleFunc("POST "+protocol.PathHeard, s.serveLiveness)
+	mux.HandleFunc("POST "+protocol.PathLiveness, s.serveLiveness)
 	mux.HandleFunc("POST "+protocol.PathUsage, s.serveUsage)
 	mux.HandleFunc("POST "+protocol.PathGoodbye, s.serveGoodbye)
 	return mux
@@ -132,5 +132,5 @@ func heartbeatPeriod(snap *store.Snapshot) time.Duration {
 	if sw := snap.Swarm(); sw != nil && sw.Spec.Dispatcher.HeartbeatPeriod > 0 {
 		return sw.Spec.Dispatcher.HeartbeatPeriod
 	}
-	return protocol.DefaultHeartbeat
+	return protocol.DefaultHeartbeatPeriod
 }

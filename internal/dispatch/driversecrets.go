@@ -53,8 +53,8 @@ func (d *driverSecrets) resolveIDs(snap *store.Snapshot, t *cluster.Task, ids []
 		switch {
 		case !ok || s.Spec.Driver == nil:
 			out = append(out, id)
-		case cluster.Before(t.Status.State, swarm.TaskStateReady):
-			fileID := protocol.OwnFile(id, t.ID)
+		case cluster.StateBefore(t.Status.State, swarm.TaskStateReady):
+			fileID := protocol.TaskFileID(id, t.ID)
 			if !slices.Contains(out, fileID) {
 				out = append(out, fileID)
 			}
@@ -126,7 +126,7 @@ func (d *driverSecrets) takePayload(id string) (f protocol.File, version uint64,
 	return f, version, ok
 }
 
-// fetchFromDriver implements [fetchFunc] with Config.Secret. Its errors name this manager.
+// fetchFromDriver implements [fetchFunc] with Config.FetchSecret. Its errors name this manager.
 func (s *Server) fetchFromDriver(
 	ctx context.Context,
 	snap *store.Snapshot,
@@ -134,7 +134,7 @@ func (s *Server) fetchFromDriver(
 	t *cluster.Task,
 ) protocol.File {
 	svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
-	data, err := s.cfg.Secret(ctx, secret, svc, t)
+	data, err := s.cfg.FetchSecret(ctx, secret, svc, t)
 	if err != nil {
 		name := s.cfg.NodeID
 		if n, ok := store.Get[*cluster.Node](snap, name); ok && n.Description.Hostname != "" {

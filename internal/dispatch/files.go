@@ -22,7 +22,7 @@ type fileTracker struct {
 // usesFiles reports whether a task may still need its files. A terminal task does not, nor does one that is being
 // stopped, since it will not create a container.
 func usesFiles(t *cluster.Task) bool {
-	return t.Spec.ContainerSpec != nil && !t.Ended() && (t.WantsToRun() || t.Held())
+	return t.Spec.ContainerSpec != nil && !t.Ended() && (t.WantsToRun() || t.Draining())
 }
 
 // updateTask records which files a task needs. t is nil if the task is no longer assigned to the node.
@@ -34,7 +34,7 @@ func (f *fileTracker) updateTask(snap *store.Snapshot, taskID string, t *cluster
 			f.markDirty(t.ServiceID)
 		}
 
-		ids = slices.AppendSeq(ids, cluster.FileIDs(&t.Spec))
+		ids = slices.AppendSeq(ids, cluster.SecretAndConfigIDs(&t.Spec))
 		ids = f.drivers.resolveIDs(snap, t, ids)
 	}
 
@@ -81,8 +81,8 @@ func (f *fileTracker) markDirty(id string) {
 	}
 }
 
-// maxFileBytesPerFrame keeps a frame well below [protocol.MaxFrame].
-const maxFileBytesPerFrame = protocol.MaxFrame / 4
+// maxFileBytesPerFrame keeps a frame well below [protocol.MaxFrameBytes].
+const maxFileBytesPerFrame = protocol.MaxFrameBytes / 4
 
 // takeChanges returns the files that the agent must receive and drop, and marks them as sent. If they do not fit in
 // one frame, more is true and the rest are sent as pending, so that their tasks wait. A file that has left the store

@@ -179,7 +179,7 @@ func openSession(t testing.TB, rt http.RoundTripper, req protocol.SessionRequest
 		defer resp.Body.Close()
 		r := bufio.NewReader(resp.Body)
 		for {
-			f, err := protocol.Read(r)
+			f, err := protocol.ReadFrame(r)
 			if err != nil {
 				return
 			}

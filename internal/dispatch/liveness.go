@@ -183,7 +183,7 @@ func (s *Server) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
 	}
 
 	var req protocol.HeartbeatRequest
-	if err := protocol.Decode(w, r, &req); err != nil {
+	if err := protocol.DecodeRequest(w, r, &req); err != nil {
 		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a heartbeat: %w", err))
 		return
 	}
@@ -247,8 +247,8 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	var req protocol.HeardRequest
-	if err := protocol.Decode(w, r, &req); err != nil {
+	var req protocol.LivenessRequest
+	if err := protocol.DecodeRequest(w, r, &req); err != nil {
 		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a liveness report: %w", err))
 		return
 	}
@@ -325,7 +325,7 @@ func (s *Server) reportLiveness(ctx context.Context) error {
 	for len(req.Nodes) > 0 {
 		part := req.Nodes[:min(len(req.Nodes), maxNodesPerReport)]
 		req.Nodes = req.Nodes[len(part):]
-		if err := protocol.Post(ctx, rt, protocol.PathHeard, protocol.HeardRequest{Nodes: part}); err != nil {
+		if err := protocol.Post(ctx, rt, protocol.PathLiveness, protocol.LivenessRequest{Nodes: part}); err != nil {
 			return err
 		}
 	}
@@ -337,18 +337,18 @@ func (s *Server) reportLiveness(ctx context.Context) error {
 const maxNodesPerReport = 20_000
 
 // buildReport lists the nodes in direct contact with this manager. It also forgets those past livenessRetention.
-func (l *livenessTracker) buildReport() protocol.HeardRequest {
+func (l *livenessTracker) buildReport() protocol.LivenessRequest {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	var req protocol.HeardRequest
+	var req protocol.LivenessRequest
 	for id, contact := range l.nodes {
 		age := time.Since(contact.at)
 		switch {
 		case age > livenessRetention:
 			delete(l.nodes, id)
 		case contact.local:
-			req.Nodes = append(req.Nodes, protocol.Heard{
+			req.Nodes = append(req.Nodes, protocol.NodeContact{
 				NodeID:      id,
 				Age:         age,
 				Applied:     contact.applied,

@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	_ reconcile.Observed = (*dispatch.Server)(nil)
-	_ reconcile.Goodbyes = (*dispatch.Server)(nil)
+	_ reconcile.Observed          = (*dispatch.Server)(nil)
+	_ reconcile.DepartureObserver = (*dispatch.Server)(nil)
 )
 
 func heartbeat(t testing.TB, rt http.RoundTripper, applied uint64) {
@@ -91,7 +91,7 @@ func TestAGoodbyeIsKnownAtOnce(t *testing.T) {
 			t.Errorf("gone %v, holds %d", leader.Gone("n1"), leader.Applied("n1"))
 		}
 
-		if err := protocol.Post(t.Context(), w.dial(leader, "n2"), protocol.PathGoodbye, struct{}{}); !protocol.Refused(err) {
+		if err := protocol.Post(t.Context(), w.dial(leader, "n2"), protocol.PathGoodbye, struct{}{}); !protocol.IsRefused(err) {
 			t.Errorf("the goodbye of a stranger: %v", err)
 		}
 

@@ -102,9 +102,9 @@ func (sess *session) addOverlayChanges(v *view, f *protocol.Frame) error {
 	return nil
 }
 
-// Network returns a node's desired network state according to this manager's replica, or nil before
+// DesiredNetwork returns a node's desired network state according to this manager's replica, or nil before
 // [Server.Run].
-func (s *Server) Network(node string) *network.Desired {
+func (s *Server) DesiredNetwork(node string) *network.Desired {
 	s.mu.Lock()
 	v := s.view
 	s.mu.Unlock()

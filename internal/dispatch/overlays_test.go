@@ -184,7 +184,7 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 						}
 					}
 
-					if got := s.Network(node).Overlays; !slices.EqualFunc(got, want, (*network.Overlay).Equal) {
+					if got := s.DesiredNetwork(node).Overlays; !slices.EqualFunc(got, want, (*network.Overlay).Equal) {
 						t.Fatalf("seed %d: %s has %+v, want %+v", seed, node, got, want)
 					}
 				}

@@ -99,7 +99,7 @@ func (s *Server) serveStatus(w http.ResponseWriter, r *http.Request) {
 	}
 
 	var req protocol.StatusRequest
-	if err := protocol.Decode(w, r, &req); err != nil {
+	if err := protocol.DecodeRequest(w, r, &req); err != nil {
 		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a status request: %w", err))
 		return
 	}
@@ -369,7 +369,7 @@ func hasFacts(n *cluster.Node, f *protocol.Facts) bool {
 func statusAdvances(t *cluster.Task, st *protocol.TaskStatus) bool {
 	stored, reported := t.Status, st.Status
 	switch {
-	case cluster.StateOrder(reported.State) < 0, cluster.Before(reported.State, stored.State):
+	case cluster.StateOrder(reported.State) < 0, cluster.StateBefore(reported.State, stored.State):
 		return false
 	case reported.State != stored.State:
 		return !cluster.Terminal(stored.State)

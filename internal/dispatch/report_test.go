@@ -118,7 +118,7 @@ func TestReportAuthorization(t *testing.T) {
 					t.Errorf("not taken: %v", err)
 				}
 
-				if tc.refusal != "" && (!protocol.Refused(err) || err.Error() != tc.refusal || took) {
+				if tc.refusal != "" && (!protocol.IsRefused(err) || err.Error() != tc.refusal || took) {
 					t.Errorf("error %q, taken %v; want %q", err, took, tc.refusal)
 				}
 			})
@@ -144,11 +144,11 @@ func TestADemotedManagerMayNotSpeakForOthers(t *testing.T) {
 				NodeID:   "n1",
 				Statuses: []protocol.TaskStatus{statusAt("a", swarm.TaskStateRunning, 1)},
 			}}})
-		if !protocol.Refused(err) {
+		if !protocol.IsRefused(err) {
 			t.Errorf("statuses: %v", err)
 		}
 
-		if err := protocol.Post(t.Context(), l, protocol.PathHeard, protocol.HeardRequest{}); !protocol.Refused(err) {
+		if err := protocol.Post(t.Context(), l, protocol.PathLiveness, protocol.LivenessRequest{}); !protocol.IsRefused(err) {
 			t.Errorf("whom it hears: %v", err)
 		}
 	})
@@ -208,7 +208,7 @@ func TestNothingIsPassedOnTwice(t *testing.T) {
 		a := w.startServer(http.RoundTripper(failingTransport{}))
 		b := w.startServer(w.dial(a, "m2"))
 		err := report(w.dial(b, "n1"), "n1", statusAt("a", swarm.TaskStateRunning, 1))
-		if err == nil || !strings.Contains(err.Error(), store.ErrNotLeader.Error()) || protocol.Refused(err) {
+		if err == nil || !strings.Contains(err.Error(), store.ErrNotLeader.Error()) || protocol.IsRefused(err) {
 			t.Errorf("error %v", err)
 		}
 	})

@@ -79,7 +79,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 	}
 
 	var req protocol.SessionRequest
-	if err := protocol.Decode(w, r, &req); err != nil {
+	if err := protocol.DecodeRequest(w, r, &req); err != nil {
 		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a session request: %w", err))
 		return
 	}
@@ -129,7 +129,7 @@ func (s *Server) admitSession(ctx context.Context, node string, req *protocol.Se
 	}
 
 	if req.Begins {
-		if err := s.cfg.Current(catchUpCtx); err != nil {
+		if err := s.cfg.WaitCurrent(catchUpCtx); err != nil {
 			return http.StatusServiceUnavailable, fmt.Errorf("this manager is behind the swarm: %w", err)
 		}
 	}
@@ -298,7 +298,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 
 // isAssigned reports whether a task has been handed to its node.
 func isAssigned(t *cluster.Task) bool {
-	return !cluster.Before(t.Status.State, swarm.TaskStateAssigned)
+	return !cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned)
 }
 
 // incrementalFrame builds a frame with the node's changes up to v, and reports whether there are any.
@@ -373,7 +373,7 @@ func (s *Server) encodeFrame(ctx context.Context, f *protocol.Frame) ([]byte, er
 		}
 	}
 
-	return protocol.Encode(f)
+	return protocol.EncodeFrame(f)
 }
 
 func (s *Server) sendFrame(ctx context.Context, w http.ResponseWriter, f *protocol.Frame) error {

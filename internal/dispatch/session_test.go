@@ -330,7 +330,7 @@ func TestWhoMayHaveASession(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
 		srv := w.startLeader()
 		_, err := openSession(t, w.dial(srv, "stranger"), protocol.SessionRequest{})
-		if !protocol.Refused(err) || !strings.Contains(err.Error(), "stranger is not part of the swarm") {
+		if !protocol.IsRefused(err) || !strings.Contains(err.Error(), "stranger is not part of the swarm") {
 			t.Errorf("a stranger: %v", err)
 		}
 

@@ -99,7 +99,7 @@ func (s *Server) serveUsage(w http.ResponseWriter, r *http.Request) {
 	}
 
 	var req protocol.UsageRequest
-	if err := protocol.Decode(w, r, &req); err != nil {
+	if err := protocol.DecodeRequest(w, r, &req); err != nil {
 		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a usage report: %w", err))
 		return
 	}

@@ -61,12 +61,12 @@ func TestUsageReachesTheLeader(t *testing.T) {
 				Tasks:  make([]protocol.TaskUsage, protocol.MaxStatuses+1),
 			}},
 		} {
-			if err := postUsage(bad.node, bad.req); err == nil || !protocol.Refused(err) {
+			if err := postUsage(bad.node, bad.req); err == nil || !protocol.IsRefused(err) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 
-		if err := postUsage("m1", protocol.UsageRequest{NodeID: "n1", Forwarded: true}); err == nil || protocol.Refused(err) {
+		if err := postUsage("m1", protocol.UsageRequest{NodeID: "n1", Forwarded: true}); err == nil || protocol.IsRefused(err) {
 			t.Errorf("it is passed on twice: %v", err)
 		}
 	})
@@ -83,7 +83,7 @@ func TestNodesAreToldWhatToMeasure(t *testing.T) {
 		toMeasure := func(node string) []string {
 			t.Helper()
 			time.Sleep(2 * time.Second)
-			r, err := protocol.Beat(t.Context(), w.dial(leader, node), protocol.HeartbeatRequest{})
+			r, err := protocol.SendHeartbeat(t.Context(), w.dial(leader, node), protocol.HeartbeatRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -19,14 +19,14 @@ func (h *Host) checkClock(_ context.Context, f *Facts) []Finding {
 
 	comparison := "no manager to compare with"
 	if worst != nil {
-		comparison = fmt.Sprintf("%s off that of %s", worst.Offset.Abs().Round(time.Millisecond), worst.Of)
+		comparison = fmt.Sprintf("%s off that of %s", worst.Offset.Abs().Round(time.Millisecond), worst.Host)
 		if worst.Offset.Abs() > f.MaxOffset {
 			return finding(check, Failure, remedy,
 				"%s, more than %s: certificates and the order of logs suffer", comparison, f.MaxOffset)
 		}
 	}
 
-	switch ok, err := h.Synced(); {
+	switch ok, err := h.ClockSynced(); {
 	case err != nil:
 		return finding(check, Warning, "timedatectl", "cannot tell whether it is synchronized: %s; %s", err, comparison)
 	case !ok:

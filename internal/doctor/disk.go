@@ -33,20 +33,20 @@ func (h *Host) checkDiskUsage(f *Facts, d Disk, where string) []Finding {
 	)
 
 	state := fmt.Sprintf("%s: %.1f of %.1f GB free, %d %% used",
-		where, float64(d.Free)/gb, float64(d.Blocks)/gb, d.Used)
+		where, float64(d.Free)/gb, float64(d.Size)/gb, d.Used)
 	switch {
-	case f.Full > 0 && d.Used > f.Full:
+	case f.FullPercent > 0 && d.Used > f.FullPercent:
 		return finding(check, Failure, prune,
 			"%s; above %d %% the node takes no new tasks, until it is at %d %%",
-			state, f.Full, f.Full-f.Relief)
+			state, f.FullPercent, f.FullPercent-f.FullHysteresis)
 	case d.UsedInodes > maxInodePercent:
 		return finding(check, Failure, prune,
 			"%s; %d %% of its inodes are used, and no file can be created once they run out", state, d.UsedInodes)
-	case f.Full > 0 && d.Used > f.Full-f.Relief:
-		return finding(check, Warning, prune, "%s; above %d %% the node takes no new tasks", state, f.Full)
-	case f.Cleanup > 0 && d.Used > f.Cleanup:
+	case f.FullPercent > 0 && d.Used > f.FullPercent-f.FullHysteresis:
+		return finding(check, Warning, prune, "%s; above %d %% the node takes no new tasks", state, f.FullPercent)
+	case f.CleanupPercent > 0 && d.Used > f.CleanupPercent:
 		return finding(check, Warning, prune,
-			"%s; above %d %% images that no container has used for a day are removed", state, f.Cleanup)
+			"%s; above %d %% images that no container has used for a day are removed", state, f.CleanupPercent)
 	}
 
 	return okFinding(check, "%s", state)

@@ -61,7 +61,7 @@ func (r *Report) Failed() bool {
 
 // Clock records how far another host's clock is ahead of this one's.
 type Clock struct {
-	Of     string // "manager node2"
+	Host   string // "manager node2"
 	Offset time.Duration
 }
 
@@ -73,34 +73,34 @@ type Facts struct {
 	Member bool
 	// Port is the swarm's TCP port.
 	Port uint16
-	// Tunnels is the UDP port for VXLAN.
-	Tunnels uint16
-	// Encrypted is the UDP port for encrypted networks.
-	Encrypted uint16
+	// TunnelPort is the UDP port for VXLAN.
+	TunnelPort uint16
+	// EncryptedPort is the UDP port for encrypted networks.
+	EncryptedPort uint16
 	// Unencrypted, if set, explains why the daemon cannot join encrypted networks.
-	Unencrypted string
-	// From is the local address of the tunnels to other nodes, or zero if there are none.
-	From netip.Addr
-	// Sealed means that the routing mesh is encrypted.
-	Sealed bool
+	EncryptionProblem string
+	// TunnelAddr is the local address of the tunnels to other nodes, or zero if there are none.
+	TunnelAddr netip.Addr
+	// MeshEncrypted means that the routing mesh is encrypted.
+	MeshEncrypted bool
 	// Runtime is the OCI runtime's executable.
 	Runtime string
 	// DataRoot is the daemon's data directory.
 	DataRoot string
-	// Cleanup is daemon.json's disk-cleanup, in percent of DataRoot's disk. 0 disables it.
-	Cleanup int
-	// Full is daemon.json's disk-full, in percent of DataRoot's disk. 0 disables it.
-	Full int
-	// Relief is how many percentage points below Full the usage must fall for the node to accept tasks again.
-	Relief int
+	// CleanupPercent is daemon.json's disk-cleanup, in percent of DataRoot's disk. 0 disables it.
+	CleanupPercent int
+	// FullPercent is daemon.json's disk-full, in percent of DataRoot's disk. 0 disables it.
+	FullPercent int
+	// FullHysteresis is how many percentage points below FullPercent the usage must fall for the node to accept tasks again.
+	FullHysteresis int
 	// Clocks holds the measured offsets of managers' clocks.
 	Clocks []Clock
 	// MaxOffset is the largest acceptable clock offset.
 	MaxOffset time.Duration
 	// Peers lists other nodes to probe, as host or host:port.
 	Peers []string
-	// Managed means that the daemon adds its own accept rules to other programs' firewall chains.
-	Managed bool
+	// FirewallManaged means that the daemon adds its own accept rules to other programs' firewall chains.
+	FirewallManaged bool
 	// IPv6 means that a network on the host has IPv6 enabled.
 	IPv6 bool
 }
@@ -108,15 +108,15 @@ type Facts struct {
 // DefaultFacts returns the facts of a host with the default configuration and no running daemon.
 func DefaultFacts() Facts {
 	return Facts{
-		Port:      2377,
-		Tunnels:   4789,
-		Encrypted: 7946,
-		Runtime:   "runc",
-		DataRoot:  "/var/lib/shoal",
-		Cleanup:   80,
-		Full:      90,
-		Relief:    5,
-		MaxOffset: 30 * time.Second,
+		Port:           2377,
+		TunnelPort:     4789,
+		EncryptedPort:  7946,
+		Runtime:        "runc",
+		DataRoot:       "/var/lib/shoal",
+		CleanupPercent: 80,
+		FullPercent:    90,
+		FullHysteresis: 5,
+		MaxOffset:      30 * time.Second,
 	}
 }
 
@@ -125,7 +125,7 @@ type Disk struct {
 	Used       int    // percent
 	UsedInodes int    // percent
 	Free       uint64 // bytes
-	Blocks     uint64 // total size in bytes
+	Size       uint64 // total size in bytes
 }
 
 // Host gives the checks access to a machine. [ThisHost] returns the real one; tests substitute its fields.
@@ -136,16 +136,16 @@ type Host struct {
 	Release string
 	// Run runs a program and returns its standard output.
 	Run func(ctx context.Context, input, name string, args ...string) ([]byte, error)
-	// Owner is [sockets.Owner].
-	Owner func(protocol string, ip netip.Addr, port uint16) (owner string, held bool)
-	// Disk is [DiskOf].
+	// PortOwner is [sockets.Owner].
+	PortOwner func(protocol string, ip netip.Addr, port uint16) (owner string, held bool)
+	// Disk is [DiskUsage].
 	Disk func(dir string) (Disk, error)
-	// Synced reports whether the clock is synchronized, for example by NTP.
-	Synced func() (bool, error)
+	// ClockSynced reports whether the clock is synchronized, for example by NTP.
+	ClockSynced func() (bool, error)
 	// MTU returns an interface's MTU in bytes.
 	MTU func(name string) (int, error)
-	// Holder returns the name of the interface with an address, or "" if there is none.
-	Holder func(netip.Addr) string
+	// InterfaceWithAddr returns the name of the interface with an address, or "" if there is none.
+	InterfaceWithAddr func(netip.Addr) string
 	// Dial is [net.Dialer.DialContext].
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Superuser means that the process runs as root.
@@ -160,16 +160,16 @@ func ThisHost() *Host {
 	var uts unix.Utsname
 	_ = unix.Uname(&uts) // cannot fail with a valid pointer
 	return &Host{
-		Root:      os.DirFS("/"),
-		Release:   unix.ByteSliceToString(uts.Release[:]),
-		Run:       runCommand,
-		Owner:     sockets.Owner,
-		Disk:      DiskOf,
-		Synced:    clockSynced,
-		MTU:       interfaceMTU,
-		Holder:    interfaceWithAddr,
-		Dial:      (&net.Dialer{Timeout: dialTimeout}).DialContext,
-		Superuser: os.Geteuid() == 0,
+		Root:              os.DirFS("/"),
+		Release:           unix.ByteSliceToString(uts.Release[:]),
+		Run:               runCommand,
+		PortOwner:         sockets.Owner,
+		Disk:              DiskUsage,
+		ClockSynced:       clockSynced,
+		MTU:               interfaceMTU,
+		InterfaceWithAddr: interfaceWithAddr,
+		Dial:              (&net.Dialer{Timeout: dialTimeout}).DialContext,
+		Superuser:         os.Geteuid() == 0,
 	}
 }
 
@@ -225,24 +225,24 @@ func runCommand(ctx context.Context, input, name string, args ...string) ([]byte
 	return out, err
 }
 
-// Nft runs nft on this host.
-func Nft(ctx context.Context, input string, args ...string) ([]byte, error) {
+// RunNft runs nft on this host.
+func RunNft(ctx context.Context, input string, args ...string) ([]byte, error) {
 	return runCommand(ctx, input, "nft", args...)
 }
 
-// Question returns the traffic that the host's firewall must let through.
-func (h *Host) Question(f *Facts) firewall.Question {
+// FirewallQuery returns the traffic that the host's firewall must let through.
+func (h *Host) FirewallQuery(f *Facts) firewall.Traffic {
 	bridged, _ := h.readFile("proc/sys/net/bridge/bridge-nf-call-iptables")
-	return firewall.Question{
+	return firewall.Traffic{
 		Uplink:  h.uplink(),
 		Bridged: bridged == "1",
 		IPv6:    f.IPv6,
-		Ports:   &firewall.Ports{Swarm: f.Port, Tunnels: f.Tunnels},
+		Ports:   &firewall.Ports{Swarm: f.Port, Tunnels: f.TunnelPort},
 	}
 }
 
-// DiskOf returns the usage of the file system that holds dir. Blocks reserved for root do not count as free.
-func DiskOf(dir string) (Disk, error) {
+// DiskUsage returns the usage of the file system that holds dir. Blocks reserved for root do not count as free.
+func DiskUsage(dir string) (Disk, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
 		return Disk{}, err
@@ -260,7 +260,7 @@ func DiskOf(dir string) (Disk, error) {
 		Used:       percent(s.Blocks-s.Bfree, s.Bavail),
 		UsedInodes: percent(s.Files-s.Ffree, s.Ffree),
 		Free:       s.Bavail * uint64(s.Bsize),
-		Blocks:     s.Blocks * uint64(s.Bsize),
+		Size:       s.Blocks * uint64(s.Bsize),
 	}, nil
 }
 

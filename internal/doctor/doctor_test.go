@@ -54,16 +54,16 @@ func healthyHost() *Host {
 
 			return nil, exec.ErrNotFound
 		},
-		Owner: func(string, netip.Addr, uint16) (string, bool) { return "", false },
+		PortOwner: func(string, netip.Addr, uint16) (string, bool) { return "", false },
 		Disk: func(string) (Disk, error) {
 			return Disk{
 				Used:       40,
 				UsedInodes: 3,
 				Free:       60e9,
-				Blocks:     100e9,
+				Size:       100e9,
 			}, nil
 		},
-		Synced: func() (bool, error) { return true, nil },
+		ClockSynced: func() (bool, error) { return true, nil },
 		MTU: func(name string) (int, error) {
 			if name == "eth0" {
 				return 1500, nil
@@ -202,33 +202,33 @@ func TestFindings(t *testing.T) {
 			want: Finding{"nft", Failure, "does not work: exit status 1", "apt-get install nftables"},
 		},
 		"another one's port": {host: func(h *Host) {
-			h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "process dockerd (7)", true }
+			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process dockerd (7)", true }
 		},
 			want: Finding{"port 2377/tcp", Failure, "held by process dockerd (7)", "ss -ltnp 'sport = :2377'"}},
 		"another one's tunnels": {host: func(h *Host) {
-			h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "process flannel (7)", true }
+			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process flannel (7)", true }
 		},
 			want: Finding{"port 4789/udp", Failure, "held by process flannel (7)", "ss -lunp 'sport = :4789'"}},
-		"a port of nobody who is seen": {host: func(h *Host) { h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "", true } },
+		"a port of nobody who is seen": {host: func(h *Host) { h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "", true } },
 			want: Finding{"port 2377/tcp", Failure, "held by a process that cannot be seen from here", "ss -ltnp"}},
 		"our port": {host: func(h *Host) {
-			h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "process shoald (7)", true }
+			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process shoald (7)", true }
 		}, want: Finding{"port 2377/tcp", OK, "held by shoald", ""}},
 		"our tunnels": {
-			host: func(h *Host) { h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "", true } },
+			host: func(h *Host) { h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "", true } },
 			want: Finding{"port 4789/udp", OK, "held by the kernel", ""},
 		},
 		"another one's port of encrypted networks": {host: func(h *Host) {
-			h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "process serf (7)", true }
+			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process serf (7)", true }
 		},
 			want: Finding{"encryption", Warning, "7946/udp is held by process serf (7): tasks on encrypted networks go to other nodes",
 				"ss -lunp 'sport = :7946'"}},
 		"no encryption": {
-			facts: func(f *Facts) { f.Unencrypted = "no /dev/net/tun" },
+			facts: func(f *Facts) { f.EncryptionProblem = "no /dev/net/tun" },
 			want:  Finding{"encryption", Warning, "go to other nodes: no /dev/net/tun", "modprobe wireguard"},
 		},
 		"encryption in user space": {host: func(h *Host) {
-			h.Owner = func(string, netip.Addr, uint16) (string, bool) { return "process shoal-wireguard (7)", true }
+			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process shoal-wireguard (7)", true }
 		}, want: Finding{"encryption", OK, "by WireGuard in user space", ""}},
 		"encryption in the kernel": {host: func(h *Host) {
 			h.putFile("lib/modules/"+release+"/modules.dep", "kernel/drivers/net/wireguard/wireguard.ko.xz:\n")
@@ -253,7 +253,7 @@ func TestFindings(t *testing.T) {
 			want: Finding{"firewall", Warning, "only root", "sudo shoal doctor"},
 		},
 		"a managed filter": {
-			facts: func(f *Facts) { f.Managed = true },
+			facts: func(f *Facts) { f.FirewallManaged = true },
 			want:  Finding{"firewall", OK, `"firewall" is "manage"`, ""},
 		},
 		"no forwarding yet": {
@@ -294,16 +294,16 @@ func TestFindings(t *testing.T) {
 			want: Finding{"MTU", Failure, "shoal-vx has 1500", "ip link set shoal-vx mtu 1450"},
 		},
 		"tunnels over IPv6": {
-			host:  func(h *Host) { h.Holder = func(netip.Addr) string { return "eth0" } },
-			facts: func(f *Facts) { f.From = netip.MustParseAddr("2001:db8::1") },
+			host:  func(h *Host) { h.InterfaceWithAddr = func(netip.Addr) string { return "eth0" } },
+			facts: func(f *Facts) { f.TunnelAddr = netip.MustParseAddr("2001:db8::1") },
 			want:  Finding{"MTU", OK, "leaves 1430 for overlay networks, and 1370 for encrypted ones", ""},
 		},
 		"too wide an encrypted tunnel": {
 			host: func(h *Host) {
 				h.MTU = func(name string) (int, error) { return map[string]int{"eth1": 1500, "shoal-vx": 1450}[name], nil }
-				h.Holder = func(netip.Addr) string { return "eth1" }
+				h.InterfaceWithAddr = func(netip.Addr) string { return "eth1" }
 			},
-			facts: func(f *Facts) { f.From, f.Sealed = netip.MustParseAddr("192.0.2.1"), true },
+			facts: func(f *Facts) { f.TunnelAddr, f.MeshEncrypted = netip.MustParseAddr("192.0.2.1"), true },
 			want:  Finding{"MTU", Failure, "leaves 1370 for tunnels, but shoal-vx has 1450", "ip link set shoal-vx mtu 1370"},
 		},
 		"a way out over IPv6 only": {host: func(h *Host) {
@@ -316,7 +316,7 @@ func TestFindings(t *testing.T) {
 			want: Finding{"MTU", OK, "no default route", ""},
 		},
 		"a clock nobody keeps": {
-			host: func(h *Host) { h.Synced = func() (bool, error) { return false, nil } },
+			host: func(h *Host) { h.ClockSynced = func() (bool, error) { return false, nil } },
 			want: Finding{"clock", Warning, "not synchronized", "timedatectl set-ntp true"},
 		},
 		"a clock that is off": {facts: func(f *Facts) { f.Clocks = []Clock{{"manager a", time.Second}, {"manager b", -time.Minute}} },
@@ -343,7 +343,7 @@ func TestFindings(t *testing.T) {
 		},
 		"limits that are off": {
 			host:  func(h *Host) { h.Disk = diskWithUsage(99, 1) },
-			facts: func(f *Facts) { f.Cleanup, f.Full = 0, 0 },
+			facts: func(f *Facts) { f.CleanupPercent, f.FullPercent = 0, 0 },
 			want:  Finding{"disk", OK, "99 % used", ""},
 		},
 		"no folder": {host: func(h *Host) {
@@ -403,7 +403,7 @@ func diskWithUsage(percent, inodes int) func(string) (Disk, error) {
 		return Disk{
 			Used:       percent,
 			UsedInodes: inodes,
-			Blocks:     100e9,
+			Size:       100e9,
 			Free:       uint64(100-percent) * 1e9,
 		}, nil
 	}
@@ -425,7 +425,7 @@ func TestPeersWithRealSockets(t *testing.T) {
 
 	h, f := ThisHost(), DefaultFacts()
 	f.Peers = []string{l.Addr().String()}
-	f.Tunnels = netip.MustParseAddrPort(udp.LocalAddr().String()).Port()
+	f.TunnelPort = netip.MustParseAddrPort(udp.LocalAddr().String()).Port()
 	if got := h.checkPeers(t.Context(), &f); len(got) != 1 || got[0].Level != OK || !strings.Contains(got[0].Found, "/udp: not refused") {
 		t.Errorf("a peer that is there: %+v", got)
 	}

@@ -29,7 +29,7 @@ const (
 func (h *Host) checkPorts(_ context.Context, f *Facts) []Finding {
 	var all []Finding
 	swarm := fmt.Sprintf("port %d/tcp", f.Port)
-	owner, held := h.Owner("tcp", netip.IPv4Unspecified(), f.Port)
+	owner, held := h.PortOwner("tcp", netip.IPv4Unspecified(), f.Port)
 	switch {
 	case !held && f.Member:
 		all = append(all, okFinding(swarm, "free: this node is a worker, which needs none")...)
@@ -43,8 +43,8 @@ func (h *Host) checkPorts(_ context.Context, f *Facts) []Finding {
 			cmp.Or(owner, "a process that cannot be seen from here"))...)
 	}
 
-	tunnels := fmt.Sprintf("port %d/udp", f.Tunnels)
-	owner, held = h.Owner("udp", netip.IPv4Unspecified(), f.Tunnels)
+	tunnels := fmt.Sprintf("port %d/udp", f.TunnelPort)
+	owner, held = h.PortOwner("udp", netip.IPv4Unspecified(), f.TunnelPort)
 	switch {
 	case !held:
 		all = append(all, okFinding(tunnels, "free")...)
@@ -52,7 +52,7 @@ func (h *Host) checkPorts(_ context.Context, f *Facts) []Finding {
 		// The kernel's VXLAN socket can be shared with other programs, whose tunnels have different VNIs.
 		all = append(all, okFinding(tunnels, "held by the kernel, for tunnels")...)
 	default:
-		all = append(all, finding(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Tunnels),
+		all = append(all, finding(tunnels, Failure, fmt.Sprintf("ss -lunp 'sport = :%d'", f.TunnelPort),
 			"held by %s: tunnels to other nodes need it; or choose another port with 'swarm init --data-path-port'",
 			owner)...)
 	}
@@ -65,21 +65,21 @@ func (h *Host) checkEncryption(_ context.Context, f *Facts) []Finding {
 	const check = "encryption"
 	options, _ := h.kernelConfig()
 	_, loaded := h.kernelModules()["wireguard"]
-	owner, held := h.Owner("udp", netip.IPv4Unspecified(), f.Encrypted)
+	owner, held := h.PortOwner("udp", netip.IPv4Unspecified(), f.EncryptedPort)
 	switch {
 	case held && owner != "" && !strings.HasPrefix(owner, "process shoal-wireguard "):
-		return finding(check, Warning, fmt.Sprintf("ss -lunp 'sport = :%d'", f.Encrypted),
+		return finding(check, Warning, fmt.Sprintf("ss -lunp 'sport = :%d'", f.EncryptedPort),
 			`%d/udp is held by %s: tasks on encrypted networks go to other nodes. `+
-				`Free it, or set "encrypted-port" in daemon.json`, f.Encrypted, owner)
-	case f.Unencrypted != "":
+				`Free it, or set "encrypted-port" in daemon.json`, f.EncryptedPort, owner)
+	case f.EncryptionProblem != "":
 		return finding(check, Warning, "modprobe wireguard",
-			"tasks on encrypted networks go to other nodes: %s", f.Unencrypted)
+			"tasks on encrypted networks go to other nodes: %s", f.EncryptionProblem)
 	case loaded || options["CONFIG_WIREGUARD"] == "y":
-		return okFinding(check, "of encrypted networks: by the kernel's WireGuard, port %d/udp", f.Encrypted)
+		return okFinding(check, "of encrypted networks: by the kernel's WireGuard, port %d/udp", f.EncryptedPort)
 	}
 
 	return okFinding(check, "of encrypted networks: by WireGuard in user space, port %d/udp, "+
-		"which is far slower than the kernel's; this kernel has none", f.Encrypted)
+		"which is far slower than the kernel's; this kernel has none", f.EncryptedPort)
 }
 
 func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
@@ -98,7 +98,7 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	}
 
 	var all []Finding
-	for _, o := range rules.Obstacles(h.Question(f)) {
+	for _, o := range rules.Obstacles(h.FirewallQuery(f)) {
 		level := Failure
 		if o.Possible {
 			level = Warning
@@ -115,7 +115,7 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	switch {
 	case len(all) > 0:
 		return all
-	case f.Managed:
+	case f.FirewallManaged:
 		return okFinding(check, `nobody drops what is forwarded; "firewall" is "manage"`)
 	}
 
@@ -221,10 +221,10 @@ func (h *Host) uplink6() string {
 // checkMTU checks the MTU of the interface that carries the tunnels or, without tunnels, of the default route.
 func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 	const check = "MTU"
-	from := f.From
+	from := f.TunnelAddr
 	name := ""
 	if from.IsValid() {
-		name = h.Holder(from) // "" behind NAT
+		name = h.InterfaceWithAddr(from) // "" behind NAT
 	}
 
 	if name == "" {
@@ -255,7 +255,7 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 	}
 
 	mesh := plain
-	if f.Sealed {
+	if f.MeshEncrypted {
 		mesh = encrypted
 	}
 
@@ -321,7 +321,7 @@ func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
 
 	took := time.Since(began).Round(100 * time.Microsecond)
 	_ = c.Close()
-	tunnels := strconv.Itoa(int(f.Tunnels))
+	tunnels := strconv.Itoa(int(f.TunnelPort))
 	if h.udpRefused(ctx, net.JoinHostPort(host, tunnels)) {
 		return finding(check, Warning, fmt.Sprintf("ssh %s shoal doctor", host),
 			"%s/tcp: connected within %s; %s/udp: refused: the node is in no swarm, or has no overlay network yet",

@@ -152,7 +152,7 @@ func countTaskChanges(before, after *store.Snapshot, id string) *httpapi.DryRunT
 		}
 
 		running++
-		if exists && !t.Follows(svc) {
+		if exists && !t.MatchesService(svc) {
 			replaced++
 		}
 	}

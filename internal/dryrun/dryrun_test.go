@@ -47,7 +47,7 @@ func newManager(t *testing.T) (*Runs, http.Handler, *store.Store) {
 		Store:       s,
 		ReadBarrier: func(context.Context) error { return nil },
 		Leader:      func() string { return "n1" },
-		MayDemote:   func(string) error { return nil },
+		CheckDemote: func(string) error { return nil },
 	})
 	r := New(Config{Control: ctl, Host: func() []network.Inspect { return nil }})
 	return r, r.Wrap(httpapi.New(httpapi.Config{Control: ctl, DryRuns: r})), s

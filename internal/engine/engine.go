@@ -26,11 +26,11 @@ type Engine interface {
 	Attachments
 	Archives
 	Committer
-	Healths
+	HealthChecks
 	Images
 	Volumes
 	Networks
-	Feed
+	EventFeed
 	Disk
 	// Usage counts containers and images, for `info`.
 	Usage(ctx context.Context) (Usage, error)
@@ -38,7 +38,7 @@ type Engine interface {
 
 // Containers manages containers. A name argument is a container's name, its ID, or a unique prefix of its ID.
 type Containers interface {
-	Life
+	Lifecycle
 	// Create creates a container without starting it. It never pulls: it returns NotFound if the image is missing. It
 	// returns Conflict if the name is taken.
 	Create(ctx context.Context, s Spec) (id string, warnings []string, err error)

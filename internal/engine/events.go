@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// KeptEvents is the number of past events kept for replay. It matches eventsLimit in moby's daemon/events.
-const KeptEvents = 256
+// MaxRetainedEvents is the number of past events kept for replay. It matches eventsLimit in moby's daemon/events.
+const MaxRetainedEvents = 256
 
-// MaxBehind is the number of events that may queue up for a subscriber before it is disconnected. Docker instead
+// MaxEventBacklog is the number of events that may queue up for a subscriber before it is disconnected. Docker instead
 // silently drops an event after 100 ms once 1024 are queued (bufferSize in moby's daemon/events).
-const MaxBehind = 8192
+const MaxEventBacklog = 8192
 
-// Feed is the host's ordered event stream. Events do not survive a daemon restart.
-type Feed interface {
+// EventFeed is the host's ordered event stream. Events do not survive a daemon restart.
+type EventFeed interface {
 	// Events delivers new events in order and without gaps. The channel is closed when ctx is done, or earlier if the
-	// subscriber falls more than [MaxBehind] events behind.
+	// subscriber falls more than [MaxEventBacklog] events behind.
 	Events(ctx context.Context) <-chan Event
 	// Recall is like Events but also returns the retained events since the given time, oldest first. There is no
-	// overlap or gap between past and live. The zero time returns all retained events, at most [KeptEvents].
+	// overlap or gap between past and live. The zero time returns all retained events, at most [MaxRetainedEvents].
 	Recall(ctx context.Context, since time.Time) (past []Event, live <-chan Event)
 	// Announce publishes an event from outside the engine, such as a swarm or daemon event. It sets the event's time.
 	Announce(Event)

@@ -19,8 +19,8 @@ func (f File) String() string { return fmt.Sprintf("%s (%d bytes)", f.Target, le
 // GoString hides the contents from %#v as well.
 func (f File) GoString() string { return f.String() }
 
-// Targets returns the target paths of files, in order.
-func Targets(files []File) []string {
+// FileTargets returns the target paths of files, in order.
+func FileTargets(files []File) []string {
 	var out []string
 	for _, f := range files {
 		out = append(out, f.Target)

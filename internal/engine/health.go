@@ -6,9 +6,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// Healths exposes the results of health checks. As in Docker, the engine runs the probes, Inspect and List show the
+// HealthChecks exposes the results of health checks. As in Docker, the engine runs the probes, Inspect and List show the
 // status, and each change produces a "health_status: STATUS" event.
-type Healths interface {
+type HealthChecks interface {
 	// WaitHealth waits until the container's health status differs from known, and returns it. If known is "", it
 	// returns immediately. The status is "none" without a health check, and an exited container keeps its last
 	// status. It returns NotFound if the container does not exist or is removed.

@@ -6,10 +6,10 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// Life holds the container operations beyond start, stop and remove. The engine applies restart policies itself, with
+// Lifecycle holds the container operations beyond start, stop and remove. The engine applies restart policies itself, with
 // Docker's backoff. During the backoff a container is in the "restarting" state, which the API also reports as
 // running.
-type Life interface {
+type Lifecycle interface {
 	// Restart stops a container, if it is running, and starts it again.
 	Restart(ctx context.Context, name string, o StopOptions) error
 	// Pause freezes a container's processes. It returns Conflict if the container is stopped or already paused.

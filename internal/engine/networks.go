@@ -79,8 +79,8 @@ type Endpoint struct {
 	Priority int
 }
 
-// On returns the endpoint on the network with the given ID or name, or nil.
-func (s *Sandbox) On(ref string) *Endpoint {
+// EndpointOn returns the endpoint on the network with the given ID or name, or nil.
+func (s *Sandbox) EndpointOn(ref string) *Endpoint {
 	for i := range s.Endpoints {
 		if e := &s.Endpoints[i]; e.NetworkID == ref || e.Network == ref {
 			return e

@@ -176,15 +176,15 @@ type TaskLogs interface {
 	// done or the service or task is gone. If each fails, it stops and returns that error.
 	TaskLogs(
 		ctx context.Context,
-		target LogsOf,
+		target LogTarget,
 		o engine.LogOptions,
 		open func(tty bool),
 		each func(TaskLine) error,
 	) error
 }
 
-// LogsOf selects the service or task whose logs to read.
-type LogsOf = control.LogsOf
+// LogTarget selects the service or task whose logs to read.
+type LogTarget = control.LogTarget
 
 // TaskLine is a log line from a task's container.
 type TaskLine = control.TaskLine

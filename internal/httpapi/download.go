@@ -92,5 +92,5 @@ func (c *call) openImportSource(src string) (io.ReadCloser, error) {
 	if src == "-" {
 		return io.NopCloser(c.Body), nil
 	}
-	return download(c.Context(), src, engine.StallTime)
+	return download(c.Context(), src, engine.StallTimeout)
 }

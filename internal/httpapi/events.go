@@ -79,7 +79,7 @@ func (a *api) streamEvents(c *call) error {
 
 				// Events were lost. The error makes [api.handleError] abort the connection, so that the client
 				// notices.
-				return fmt.Errorf("the reader is more than %d events behind and was cut off", engine.MaxBehind)
+				return fmt.Errorf("the reader is more than %d events behind and was cut off", engine.MaxEventBacklog)
 			}
 
 			if err := s.send(e); err != nil {

@@ -59,8 +59,8 @@ type NetworkCheck struct {
 	// Networks has an entry for each network and each node that it is on.
 	Networks []NetworkOnNode
 	// Silent lists the nodes that are not down but did not respond. Down lists the nodes that were skipped.
-	Silent []SilentNode
-	Down   []SilentNode
+	Silent []UncheckedNode
+	Down   []UncheckedNode
 }
 
 // NetworkOnNode is the result for one network on one node. Differences is empty if the records, the node's
@@ -73,8 +73,8 @@ type NetworkOnNode struct {
 	Differences []string
 }
 
-// SilentNode is a node that could not be checked, with the reason.
-type SilentNode struct {
+// UncheckedNode is a node that could not be checked, with the reason.
+type UncheckedNode struct {
 	NodeID   string
 	Hostname string
 	Why      string

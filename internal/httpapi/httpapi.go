@@ -38,25 +38,25 @@ const (
 
 // Config holds the backends of the API. The routes of a nil backend respond with 501.
 type Config struct {
-	Containers Containers
-	Images     Images
-	Volumes    Volumes
-	Disk       Disk
-	Events     Events
-	Usage      Usage
-	Builder    Builder
-	Host       Host
-	Swarm      Swarm
-	Control    Control
-	Upkeep     Upkeep
-	Jobs       Jobs
-	Scheduler  Scheduler
-	TaskLogs   TaskLogs
-	Networks   Networks
-	DryRuns    DryRuns
-	Doctor     Doctor
-	Log        *slog.Logger // nil discards
-	Version    string       // Shoal's version, such as "0.1.0"
+	Containers  Containers
+	Images      Images
+	Volumes     Volumes
+	Disk        Disk
+	Events      Events
+	Usage       Usage
+	Builder     Builder
+	Host        Host
+	Swarm       Swarm
+	Control     Control
+	Maintenance Maintenance
+	Jobs        Jobs
+	Scheduler   Scheduler
+	TaskLogs    TaskLogs
+	Networks    Networks
+	DryRuns     DryRuns
+	Doctor      Doctor
+	Log         *slog.Logger // nil discards
+	Version     string       // Shoal's version, such as "0.1.0"
 }
 
 // New returns the API handler. It is safe for concurrent use.

@@ -15,8 +15,8 @@ import (
 // maxBackupSize limits an uploaded backup, in bytes. A swarm with 100,000 tasks needs about 200 MB.
 const maxBackupSize = 2 << 30
 
-// Upkeep provides a swarm's health checks, backups and recovery.
-type Upkeep interface {
+// Maintenance provides a swarm's health checks, backups and recovery.
+type Maintenance interface {
 	// Health queries all managers, waiting at most a few seconds for each. It works without a leader or quorum. It
 	// returns Unavailable if this node is not a manager.
 	Health(ctx context.Context) (*SwarmHealth, error)
@@ -43,7 +43,7 @@ type RestoreRequest struct {
 }
 
 func (a *api) maintenanceRoutes() []route {
-	with := requireBackend(a.Upkeep != nil, "swarms")
+	with := requireBackend(a.Maintenance != nil, "swarms")
 	return []route{
 		get("/shoal/v1/swarm/health", with(a.swarmHealth)),
 		get("/shoal/v1/networks/check", with(a.checkNetworks)),
@@ -54,7 +54,7 @@ func (a *api) maintenanceRoutes() []route {
 }
 
 func (a *api) swarmHealth(c *call) error {
-	h, err := a.Upkeep.Health(c.Context())
+	h, err := a.Maintenance.Health(c.Context())
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (a *api) swarmHealth(c *call) error {
 }
 
 func (a *api) checkNetworks(c *call) error {
-	n, err := a.Upkeep.CheckNetworks(c.Context(), c.query.Get("network"))
+	n, err := a.Maintenance.CheckNetworks(c.Context(), c.query.Get("network"))
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (a *api) checkNetworks(c *call) error {
 }
 
 func (a *api) readdress(c *call) error {
-	return a.Upkeep.Readdress(c.Context(), c.query.Get("advertise"))
+	return a.Maintenance.Readdress(c.Context(), c.query.Get("advertise"))
 }
 
 const backupType = "application/vnd.shoal.backup"
@@ -78,7 +78,7 @@ const backupType = "application/vnd.shoal.backup"
 // backupSwarm streams a backup. A failure midway aborts the connection and leaves the client's copy truncated.
 func (a *api) backupSwarm(c *call) error {
 	c.w.Header().Set("Content-Type", backupType)
-	return a.Upkeep.Backup(c.Context(), c.w)
+	return a.Maintenance.Backup(c.Context(), c.w)
 }
 
 func (a *api) restoreSwarm(c *call) error {
@@ -88,7 +88,7 @@ func (a *api) restoreSwarm(c *call) error {
 
 	// The upload can be slow, and the server's read timeout is meant for requests without a body.
 	_ = http.NewResponseController(c.w).SetReadDeadline(time.Time{})
-	id, err := a.Upkeep.Restore(c.Context(), RestoreRequest{
+	id, err := a.Maintenance.Restore(c.Context(), RestoreRequest{
 		ListenAddr:    c.query.Get("listen"),
 		AdvertiseAddr: c.query.Get("advertise"),
 		DataPathAddr:  c.query.Get("datapath"),

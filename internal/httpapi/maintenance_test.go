@@ -123,7 +123,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 
 	// A backup that fails midway must abort the connection.
-	sw.ByName[apitest.Torn] = swarm.Service{}
+	sw.ByName[apitest.FaultyService] = swarm.Service{}
 	srv := httptest.NewServer(h)
 	defer srv.Close()
 	resp, err := http.Get(srv.URL + "/shoal/v1/swarm/backup")

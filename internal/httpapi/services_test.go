@@ -241,7 +241,7 @@ func TestServiceRefusals(t *testing.T) {
 		Store:       s,
 		ReadBarrier: func(context.Context) error { return nil },
 		Leader:      func() string { return "m1" },
-		MayDemote:   func(string) error { return errdefs.ErrUnavailable },
+		CheckDemote: func(string) error { return errdefs.ErrUnavailable },
 	})
 	eng := apitest.NewEngine()
 	h := httpapi.New(httpapi.Config{

@@ -4,13 +4,13 @@ import (
 	"net/url"
 )
 
-func (a *api) serviceLogs(c *call) error { return a.streamTaskLogs(c, LogsOf{Service: c.pathParam}) }
+func (a *api) serviceLogs(c *call) error { return a.streamTaskLogs(c, LogTarget{Service: c.pathParam}) }
 
-func (a *api) taskLogs(c *call) error { return a.streamTaskLogs(c, LogsOf{Task: c.pathParam}) }
+func (a *api) taskLogs(c *call) error { return a.streamTaskLogs(c, LogTarget{Task: c.pathParam}) }
 
 // streamTaskLogs streams the logs of tasks from all nodes. As in Docker, an error before the stream opens becomes an
 // HTTP error, and a later one is reported in the stream.
-func (a *api) streamTaskLogs(c *call, target LogsOf) error {
+func (a *api) streamTaskLogs(c *call, target LogTarget) error {
 	if err := checkBackend(a.TaskLogs != nil, "logs of services"); err != nil {
 		return err
 	}

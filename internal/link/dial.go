@@ -23,21 +23,21 @@ type DialConfig struct {
 	Identity *pki.Holder
 	// Handler serves requests from the manager. If nil, they get a 404.
 	Handler http.Handler
-	// DeadAfter is how long the manager may be silent before the link is closed; 0 means 5 s.
-	DeadAfter time.Duration
-	Dial      Dialer
-	Log       *slog.Logger
+	// DeadTimeout is how long the manager may be silent before the link is closed; 0 means 5 s.
+	DeadTimeout time.Duration
+	Dial        Dialer
+	Log         *slog.Logger
 }
 
 // Dial opens a link to addr (host:port) and verifies that the peer is a manager of this swarm. ctx applies only to
 // the handshake, which also has a 10 s timeout. If the manager rejects this node, the error is a [*RefusedError] with
 // the reason. Connection errors name the address.
 func Dial(ctx context.Context, addr string, c DialConfig) (*Link, error) {
-	if c.DeadAfter == 0 {
-		c.DeadAfter = defaultDeadTimeout
+	if c.DeadTimeout == 0 {
+		c.DeadTimeout = defaultDeadTimeout
 	}
 
-	conn, err := dialManager(ctx, c.Dial, addr, protoLink, c.Identity.Get(), c.DeadAfter)
+	conn, err := dialManager(ctx, c.Dial, addr, protoLink, c.Identity.Get(), c.DeadTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func Dial(ctx context.Context, addr string, c DialConfig) (*Link, error) {
 		expiresAt:   conn.expiresAt,
 		client:      true,
 		handler:     c.Handler,
-		deadTimeout: c.DeadAfter,
+		deadTimeout: c.DeadTimeout,
 		log:         c.Log,
 	}
 	l, err := newLink(conn.raw, conn.conn, lc)
@@ -139,7 +139,7 @@ func (j *JoinClient) verifyChain(certs []*x509.Certificate, t pki.Token) error {
 
 	roots := x509.NewCertPool()
 	roots.AddCert(root)
-	p, err := pki.PeerOf(certs[:len(certs)-1], roots, time.Now())
+	p, err := pki.VerifyPeer(certs[:len(certs)-1], roots, time.Now())
 	if err != nil {
 		return err
 	}

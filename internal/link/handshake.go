@@ -86,9 +86,9 @@ func verifyPeer(id *pki.Identity, certs []*x509.Certificate, now time.Time) (Pee
 		return Peer{}, errors.New("no certificate was presented")
 	}
 
-	p, err := pki.PeerOf(certs, id.Roots, now)
+	p, err := pki.VerifyPeer(certs, id.Roots, now)
 	switch {
-	case err != nil && id.Former(certs[0]):
+	case err != nil && id.IssuedByFormerRoot(certs[0]):
 		return Peer{}, formerRootError(certs[0])
 	case err != nil:
 		return Peer{}, err

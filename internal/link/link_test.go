@@ -262,15 +262,15 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	const dead = 400 * time.Millisecond
 	srv := startServer(t, ServerConfig{
-		Identity:  s.manager("m1"),
-		DeadAfter: dead,
+		Identity:    s.manager("m1"),
+		DeadTimeout: dead,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			<-r.Context().Done()
 		}),
 	})
 
 	p := newProxy(t, srv.Addr().String())
-	l := mustDial(t, p.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: dead})
+	l := mustDial(t, p.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadTimeout: dead})
 	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
 	serverLink, _ := srv.Link("w1")
 
@@ -323,8 +323,8 @@ func TestALongTransferIsNoSilenceAndStarvesNoOne(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	const size = 64 << 20
 	srv := startServer(t, ServerConfig{
-		Identity:  s.manager("m1"),
-		DeadAfter: time.Second,
+		Identity:    s.manager("m1"),
+		DeadTimeout: time.Second,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/big" {
 				io.CopyN(w, zeros{}, size)
@@ -332,7 +332,7 @@ func TestALongTransferIsNoSilenceAndStarvesNoOne(t *testing.T) {
 		}),
 	})
 
-	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadAfter: time.Second})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadTimeout: time.Second})
 	var wg sync.WaitGroup
 	for range 3 {
 		wg.Go(func() {

@@ -31,7 +31,7 @@ func (r *raftLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Co
 
 	cfg := &r.server.cfg
 	epoch := protoEpoch(r.server.epoch())
-	s, err := dialManager(ctx, cfg.Dial, string(addr), protoRaft, cfg.Identity.Get(), cfg.DeadAfter, epoch)
+	s, err := dialManager(ctx, cfg.Dial, string(addr), protoRaft, cfg.Identity.Get(), cfg.DeadTimeout, epoch)
 	var refused *RefusedError
 	if errors.As(err, &refused) && refused.Superseded && cfg.OnSuperseded != nil {
 		cfg.OnSuperseded(string(addr), refused.Reason)

@@ -16,7 +16,7 @@ import (
 func TestLinksDuringARotation(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	early := s.worker("early")
-	next, err := pki.NewNext(s.ca, time.Now())
+	next, err := pki.NewNextRoot(s.ca, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func TestLinksDuringARotation(t *testing.T) {
 	}
 
 	old := s.ca.Cert
-	s.ca.Finish(&cluster.Swarm{})
+	s.ca.FinishRotation(&cluster.Swarm{})
 	if err := join(s.ca.Cert); err != nil {
 		t.Errorf("joining right after it, through a manager that has not heard of the end: %v", err)
 	}

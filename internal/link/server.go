@@ -45,8 +45,8 @@ type ServerConfig struct {
 	Epoch func() uint64
 	// OnSuperseded, if set, is called when the manager at addr rejects this one for its epoch. It must not block.
 	OnSuperseded func(addr, reason string)
-	// DeadAfter is how long a peer may be silent before the link is closed; 0 means 5 s.
-	DeadAfter time.Duration
+	// DeadTimeout is how long a peer may be silent before the link is closed; 0 means 5 s.
+	DeadTimeout time.Duration
 	// Dial opens the connections of RaftLayer.
 	Dial Dialer
 	Log  *slog.Logger
@@ -70,8 +70,8 @@ type Server struct {
 
 // NewServer starts listening. Call Run to serve.
 func NewServer(c ServerConfig) (*Server, error) {
-	if c.DeadAfter == 0 {
-		c.DeadAfter = defaultDeadTimeout
+	if c.DeadTimeout == 0 {
+		c.DeadTimeout = defaultDeadTimeout
 	}
 
 	l := c.Listener
@@ -163,7 +163,7 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 
-	raw := newTrackedConn(c, s.cfg.DeadAfter)
+	raw := newTrackedConn(c, s.cfg.DeadTimeout)
 	var epoch uint64
 	conn := tls.Server(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -243,7 +243,7 @@ func (s *Server) acceptLink(raw *trackedConn, conn *tls.Conn, peer Peer, expires
 		peer:        peer,
 		expiresAt:   expiresAt,
 		handler:     s.cfg.Handler,
-		deadTimeout: s.cfg.DeadAfter,
+		deadTimeout: s.cfg.DeadTimeout,
 		log:         s.cfg.Log,
 	}
 	l, err := newLink(raw, conn, lc)

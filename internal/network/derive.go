@@ -63,7 +63,7 @@ func Derive(in Input) *Ingress {
 		}
 		if ing.Encrypted {
 			node.Seal = wireGuardPeerOf(n)
-			if node.Seal == (Seal{}) {
+			if node.Seal == (WireGuardIdentity{}) {
 				continue
 			}
 		}
@@ -75,7 +75,7 @@ func Derive(in Input) *Ingress {
 			}
 		}
 
-		reachable[n.ID] = n.Status.State != swarm.NodeStateDown && (!ing.Encrypted || n.Encryption.Can())
+		reachable[n.ID] = n.Status.State != swarm.NodeStateDown && (!ing.Encrypted || n.Encryption.Available())
 	}
 
 	slices.SortFunc(ing.Nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })

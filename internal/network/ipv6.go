@@ -8,7 +8,7 @@ import (
 )
 
 // IPv6 returns the IPv6 side of the routing mesh, or nil if it has none. It omits nodes without IPv6 and maps task
-// addresses with [Twin]. Node addresses are unchanged.
+// addresses with [MapToSubnet]. Node addresses are unchanged.
 func (i *Ingress) IPv6() *Ingress {
 	if i == nil || !i.Subnet6.IsValid() {
 		return nil
@@ -33,7 +33,7 @@ func (i *Ingress) IPv6() *Ingress {
 	mapped := make(map[netip.Addr]netip.Addr, len(i.Endpoints))
 	for _, e := range i.Endpoints {
 		if hasIPv6[e.NodeID] {
-			a := Twin(e.Addr, i.Subnet, i.Subnet6)
+			a := MapToSubnet(e.Addr, i.Subnet, i.Subnet6)
 			mapped[e.Addr] = a
 			out.Endpoints = append(out.Endpoints, Endpoint{Addr: a, NodeID: e.NodeID})
 		}
@@ -54,9 +54,9 @@ func (i *Ingress) IPv6() *Ingress {
 	return out
 }
 
-// Twin maps a to the address at the same offset in another subnet, using at most the low 32 bits. This gives each
+// MapToSubnet maps a to the address at the same offset in another subnet, using at most the low 32 bits. This gives each
 // task an IPv6 mesh address without a separate allocation.
-func Twin(a netip.Addr, from, to netip.Prefix) netip.Addr {
+func MapToSubnet(a netip.Addr, from, to netip.Prefix) netip.Addr {
 	out := to.Masked().Addr().As16()
 	in := a.As16()
 	hostMask := ^uint32(0)

@@ -60,11 +60,11 @@ func TestTwinRoundTrip(t *testing.T) {
 		subnet4 := netip.PrefixFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "subnet"))), bits).Masked()
 		prefix6 := netip.PrefixFrom(netip.AddrFrom16([16]byte(append([]byte{0xfd}, rapid.SliceOfN(rapid.Byte(), 15, 15).Draw(t, "subnet of IPv6")...))),
 			rapid.IntRange(16, 96+bits).Draw(t, "bits of IPv6")).Masked()
-		a := Twin(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "address"))),
+		a := MapToSubnet(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "address"))),
 			netip.PrefixFrom(subnet4.Addr(), bits), subnet4) // a random address in the subnet
-		b := Twin(a, subnet4, prefix6)
-		if !subnet4.Contains(a) || !prefix6.Contains(b) || Twin(b, prefix6, subnet4) != a {
-			t.Fatalf("%s of %s is %s of %s, and that %s", a, subnet4, b, prefix6, Twin(b, prefix6, subnet4))
+		b := MapToSubnet(a, subnet4, prefix6)
+		if !subnet4.Contains(a) || !prefix6.Contains(b) || MapToSubnet(b, prefix6, subnet4) != a {
+			t.Fatalf("%s of %s is %s of %s, and that %s", a, subnet4, b, prefix6, MapToSubnet(b, prefix6, subnet4))
 		}
 	})
 }

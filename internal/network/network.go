@@ -26,8 +26,8 @@ type Desired struct {
 	Overlays []*Overlay `json:",omitempty"`
 }
 
-// OnMesh returns the node's position in d.Ingress.Nodes, or -1 if it is not on a routing mesh.
-func (d Desired) OnMesh() int {
+// SelfIndex returns the node's position in d.Ingress.Nodes, or -1 if it is not on a routing mesh.
+func (d Desired) SelfIndex() int {
 	if d.Ingress == nil {
 		return -1
 	}
@@ -64,7 +64,7 @@ type Node struct {
 	Addr     netip.Addr // its address on the mesh
 	Six      bool       `json:",omitempty"` // whether the host has IPv6
 	// Seal is the node's WireGuard identity. It is zero unless the mesh is encrypted.
-	Seal Seal `json:"Seal,omitzero"`
+	Seal WireGuardIdentity `json:"Seal,omitzero"`
 }
 
 // Peer returns n as a tunnel peer.

@@ -163,14 +163,14 @@ func TestDeriveEncrypted(t *testing.T) {
 			Index:    1,
 			Underlay: addr("192.0.2.1"),
 			Addr:     addr("10.0.0.1"),
-			Seal:     Seal{1, "a", 7946},
+			Seal:     WireGuardIdentity{1, "a", 7946},
 		},
 		{
 			ID:       "n3",
 			Index:    3,
 			Underlay: addr("192.0.2.3"),
 			Addr:     addr("10.0.0.3"),
-			Seal:     Seal{3, "c", 7947},
+			Seal:     WireGuardIdentity{3, "c", 7947},
 		},
 	}
 	if d := cmp.Diff(want, got.Nodes, byValue); d != "" || !got.Encrypted {

@@ -48,11 +48,11 @@ type Peer struct {
 	NodeID   string
 	Underlay netip.Addr // destination of tunnels to the node
 	// Seal is the node's WireGuard identity. It is zero unless the network is encrypted.
-	Seal Seal `json:"Seal,omitzero"`
+	Seal WireGuardIdentity `json:"Seal,omitzero"`
 }
 
-// Seal identifies a node as a WireGuard peer.
-type Seal struct {
+// WireGuardIdentity identifies a node as a WireGuard peer.
+type WireGuardIdentity struct {
 	Index uint16 // see cluster.Node.Index
 	Key   string // public key; see cluster.Encryption
 	Port  uint16 // UDP listen port
@@ -195,17 +195,17 @@ type derivation struct {
 
 type peerState struct {
 	peer      Peer
-	wireGuard Seal // zero if the node cannot encrypt
+	wireGuard WireGuardIdentity // zero if the node cannot encrypt
 	reachable bool
 	record    *cluster.Node
 }
 
 // wireGuardPeerOf returns n's WireGuard identity, or zero if n has no key or index yet.
-func wireGuardPeerOf(n *cluster.Node) Seal {
+func wireGuardPeerOf(n *cluster.Node) WireGuardIdentity {
 	if n.Encryption.Key == "" || n.Index == 0 {
-		return Seal{}
+		return WireGuardIdentity{}
 	}
-	return Seal{Index: n.Index, Key: n.Encryption.Key, Port: n.Encryption.Port}
+	return WireGuardIdentity{Index: n.Index, Key: n.Encryption.Key, Port: n.Encryption.Port}
 }
 
 // peerFor returns the node as a peer of o. It returns false if o is encrypted and the node has no key, so that it is
@@ -215,7 +215,7 @@ func (s peerState) peerFor(o *Overlay) (Peer, bool) {
 		return s.peer, true
 	}
 	s.peer.Seal = s.wireGuard
-	return s.peer, s.wireGuard != Seal{}
+	return s.peer, s.wireGuard != WireGuardIdentity{}
 }
 
 // overlayBuilder collects the unsorted parts of an Overlay.
@@ -261,7 +261,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 			continue
 		}
 
-		if t.Attaches() {
+		if t.IsAttachment() {
 			for _, n := range t.Spec.Networks {
 				for i, name := range n.Aliases {
 					ob.addName(name, i > 0, addrs...)

@@ -180,7 +180,7 @@ func TestEncryptedOverlay(t *testing.T) {
 	if d := cmp.Diff([]Peer{{
 		NodeID:   "can",
 		Underlay: netip.MustParseAddr("192.0.2.1"),
-		Seal: Seal{
+		Seal: WireGuardIdentity{
 			Index: 1,
 			Key:   "key",
 			Port:  7946,

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Without returns a copy of d in which tasks on the given nodes are neither backends nor in DNS. Their addresses and
+// WithoutNodes returns a copy of d in which tasks on the given nodes are neither backends nor in DNS. Their addresses and
 // routes remain, so that traffic resumes as soon as the nodes are back. gone is keyed by node ID.
-func (d Desired) Without(gone map[string]bool) Desired {
+func (d Desired) WithoutNodes(gone map[string]bool) Desired {
 	if len(gone) == 0 {
 		return d
 	}
@@ -61,9 +61,9 @@ func endpointsOn(all []Endpoint, nodes map[string]bool) map[netip.Addr]bool {
 	return out
 }
 
-// Signs returns an address for probing each other node, by node ID: the TCP port of one of its mesh backends. Nodes
+// ProbeTargets returns an address for probing each other node, by node ID: the TCP port of one of its mesh backends. Nodes
 // without such a backend are missing.
-func (d Desired) Signs() map[string]netip.AddrPort {
+func (d Desired) ProbeTargets() map[string]netip.AddrPort {
 	out := map[string]netip.AddrPort{}
 	if d.Ingress == nil {
 		return out

@@ -24,7 +24,7 @@ func TestWithoutTheTasksOfANode(t *testing.T) {
 	complete := func() Desired { return desired([]Backend{{a, 80}, {b, 80}}, []netip.Addr{a, b}) }
 	equal := cmp.Options{cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}, netip.Prefix{})}
 	d := complete()
-	if diff := cmp.Diff(desired([]Backend{{a, 80}}, []netip.Addr{a}), d.Without(map[string]bool{"n2": true}), equal); diff != "" {
+	if diff := cmp.Diff(desired([]Backend{{a, 80}}, []netip.Addr{a}), d.WithoutNodes(map[string]bool{"n2": true}), equal); diff != "" {
 		t.Error(diff)
 	}
 
@@ -32,7 +32,7 @@ func TestWithoutTheTasksOfANode(t *testing.T) {
 		t.Errorf("what it was made of has changed: %s", diff)
 	}
 
-	if diff := cmp.Diff(map[string]netip.AddrPort{"n2": netip.AddrPortFrom(b, 80)}, d.Signs(), equal); diff != "" {
+	if diff := cmp.Diff(map[string]netip.AddrPort{"n2": netip.AddrPortFrom(b, 80)}, d.ProbeTargets(), equal); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -26,7 +26,7 @@ func (h agentHost) Describe(ctx context.Context) swarm.NodeDescription {
 
 func (h agentHost) DiskFull() int                  { return h.disk.diskFull() }
 func (h agentHost) Encryption() cluster.Encryption { return h.node.encryption() }
-func (h agentHost) FirewallWarning() string        { return h.node.firewall.Complaint() }
+func (h agentHost) FirewallWarning() string        { return h.node.firewall.Warning() }
 
 func (h agentHost) Connections() (map[netip.Addr]uint64, error) {
 	return h.node.kernel.Connections()
@@ -70,6 +70,6 @@ func (a agentMembership) OnClock(ahead time.Duration)          { a.member.clockA
 
 func (a agentMembership) OnAttachments(attachments []cluster.Attachment) {
 	if a.node.machine.Attach != nil {
-		a.node.machine.Attach.Take(attachments)
+		a.node.machine.Attach.SetAttachments(attachments)
 	}
 }

@@ -19,19 +19,19 @@ func (c attachClient) call(ctx context.Context, r rpc.AttachRequest) (out rpc.At
 	m := c.node.member.Load()
 	switch {
 	case m == nil && c.node.suspended.Load() != nil:
-		return out, fmt.Errorf("the swarm of this node is locked: %w", attach.ErrAway)
+		return out, fmt.Errorf("the swarm of this node is locked: %w", attach.ErrNoManager)
 	case m == nil:
 		return out, errdefs.ErrNotFound.WithMessage("this node is not part of a swarm")
 	}
 
 	l := m.link.Load()
 	if l == nil {
-		return out, attach.ErrAway
+		return out, attach.ErrNoManager
 	}
 
 	select {
 	case <-l.Done():
-		return out, attach.ErrAway
+		return out, attach.ErrNoManager
 	default:
 	}
 

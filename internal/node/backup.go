@@ -47,7 +47,7 @@ func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backu
 	}
 
 	records, err := store.ReadBackup(backup)
-	if errors.Is(err, store.ErrNoBackup) {
+	if errors.Is(err, store.ErrInvalidBackup) {
 		return "", errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	} else if err != nil {
 		return "", fmt.Errorf("reading the backup: %w", err)
@@ -82,10 +82,10 @@ func identityFromBackup(st *state, backup *store.Snapshot) (*pki.Identity, error
 		return nil, errdefs.ErrInvalidArgument.WithMessage(
 			"the backup has no swarm: its settings or its certificate authority are missing")
 	}
-	if s.Beyond() {
+	if s.NeedsNewerVersion() {
 		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
 			"the backup is of feature level %d and this version of shoald knows level %d: restore it with a newer one",
-			s.LevelOf(), cluster.Level))
+			s.FeatureLevel(), cluster.Level))
 	}
 
 	st.SwarmID = s.ID

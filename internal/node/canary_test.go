@@ -173,7 +173,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	eng := fake.New()
 	t.Cleanup(eng.Close)
 	eng.AnyImage = true
-	eng.Door = func(_ reference.Named, a *registry.AuthConfig) error {
+	eng.Authorize = func(_ reference.Named, a *registry.AuthConfig) error {
 		if a == nil || a.Password != canary {
 			return errors.New("who are you?")
 		}
@@ -195,7 +195,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		Usage:      eng,
 		Control:    c,
 		Log:        log,
-		TaskLogs: &tasklog.Reader{Tasks: c, Reach: func(context.Context, string) (http.RoundTripper, error) {
+		TaskLogs: &tasklog.Reader{Tasks: c, NodeTransport: func(context.Context, string) (http.RoundTripper, error) {
 			return memhttp.Dial(t, tasklog.Handler(eng), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager}), nil
 		}},
 	})

@@ -44,12 +44,12 @@ type certState struct {
 // swarm's record is stale. It runs on every heartbeat, which retries any failure.
 func (m *member) onCertificate(n *localNode, c protocol.Certificate) {
 	have := m.identity.Get().TLSInfo()
-	if c.Wants(have) {
+	if c.NeedsRenewal(have) {
 		m.scheduleRenewal(c.Spread)
 		return
 	}
 
-	if c.Knows(have) || !m.certs.reporting.CompareAndSwap(false, true) {
+	if c.IsRecorded(have) || !m.certs.reporting.CompareAndSwap(false, true) {
 		return
 	}
 

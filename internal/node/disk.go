@@ -59,7 +59,7 @@ func newDiskMonitor(n *localNode) *diskMonitor {
 // diskUsed returns the usage of dir's file system as df does: in percent of the space available to non-root users,
 // rounded up.
 func diskUsed(dir string) (int, error) {
-	d, err := doctor.DiskOf(dir)
+	d, err := doctor.DiskUsage(dir)
 	return d.Used, err
 }
 

@@ -17,13 +17,13 @@ import (
 )
 
 // newFirewallKeeper returns the watcher of other programs' packet filters.
-func (n *localNode) newFirewallKeeper() *firewall.Keeper {
-	return firewall.NewKeeper(firewall.Config{
-		Nft:        doctor.Nft,
+func (n *localNode) newFirewallKeeper() *firewall.Watcher {
+	return firewall.NewWatcher(firewall.Config{
+		Nft:        doctor.RunNft,
 		Generation: ruleset.Generation,
 		Log:        n.log,
-		Question: func() firewall.Question {
-			q := doctor.ThisHost().Question(&doctor.Facts{IPv6: n.hasIPv6()})
+		Traffic: func() firewall.Traffic {
+			q := doctor.ThisHost().FirewallQuery(&doctor.Facts{IPv6: n.hasIPv6()})
 			q.Ports = nil // only `doctor` checks ports; a closed one alone does not break a task
 			return q
 		},
@@ -33,7 +33,7 @@ func (n *localNode) newFirewallKeeper() *firewall.Keeper {
 // hasIPv6 reports whether a local network has IPv6, or both the host and the routing mesh have it.
 func (n *localNode) hasIPv6() bool {
 	if m := n.member.Load(); m != nil && m.agent.Load() != nil && n.machine.Addrs != nil {
-		desired, _ := m.agent.Load().Network()
+		desired, _ := m.agent.Load().DesiredNetwork()
 		meshHasIPv6 := desired.Ingress != nil && desired.Ingress.Subnet6.IsValid()
 		isIPv6 := func(a netip.Addr) bool { return a.Is6() && !a.IsLoopback() }
 		if meshHasIPv6 && slices.ContainsFunc(n.machine.Addrs(), isIPv6) {
@@ -52,19 +52,19 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 	facts.Running = true
 	facts.Runtime = n.cfg.Runtime
 	facts.DataRoot = n.cfg.DataRoot
-	facts.Cleanup = n.cfg.DiskCleanup
-	facts.Full = n.cfg.DiskFull
-	facts.Relief = diskHysteresis
+	facts.CleanupPercent = n.cfg.DiskCleanup
+	facts.FullPercent = n.cfg.DiskFull
+	facts.FullHysteresis = diskHysteresis
 	facts.MaxOffset = protocol.MaxClockOffset
-	facts.Managed = n.currentConfig().ManagesFirewall()
+	facts.FirewallManaged = n.currentConfig().ManagesFirewall()
 	facts.IPv6 = n.hasIPv6()
 	facts.Peers = peers
-	facts.Encrypted = uint16(n.cfg.EncryptedPort)
-	facts.Unencrypted = n.encryption().Failure
+	facts.EncryptedPort = uint16(n.cfg.EncryptedPort)
+	facts.EncryptionProblem = n.encryption().Failure
 
 	if m := n.member.Load(); m != nil {
 		facts.Member = true
-		facts.Tunnels = m.state.DataPathPort
+		facts.TunnelPort = m.state.DataPathPort
 		if at, err := netip.ParseAddrPort(m.state.ListenAddr); err == nil {
 			facts.Port = at.Port()
 		}
@@ -72,10 +72,10 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 		facts.Peers = append(facts.Peers, m.otherManagerAddrs()...)
 		facts.Clocks = n.clockOffsets(ctx, m)
 		if a := m.agent.Load(); a != nil {
-			desired, _ := a.Network()
-			if i := desired.OnMesh(); i >= 0 {
-				facts.From = desired.Ingress.Nodes[i].Underlay
-				facts.Sealed = desired.Ingress.Encrypted
+			desired, _ := a.DesiredNetwork()
+			if i := desired.SelfIndex(); i >= 0 {
+				facts.TunnelAddr = desired.Ingress.Nodes[i].Underlay
+				facts.MeshEncrypted = desired.Ingress.Encrypted
 			}
 		}
 	}
@@ -118,7 +118,7 @@ func (n *localNode) daemonFinding() doctor.Finding {
 func (n *localNode) clockOffsets(ctx context.Context, m *member) []doctor.Clock {
 	if m.manager == nil {
 		if ahead := m.clockAhead.Load(); ahead != nil {
-			return []doctor.Clock{{Of: "the manager that this node is connected to", Offset: -*ahead}}
+			return []doctor.Clock{{Host: "the manager that this node is connected to", Offset: -*ahead}}
 		}
 
 		return nil
@@ -132,7 +132,7 @@ func (n *localNode) clockOffsets(ctx context.Context, m *member) []doctor.Clock 
 	var all []doctor.Clock
 	for _, o := range h.Managers {
 		if o.Reachable && o.ID != m.state.NodeID {
-			all = append(all, doctor.Clock{Of: "manager " + o.Hostname, Offset: o.ClockOffset})
+			all = append(all, doctor.Clock{Host: "manager " + o.Hostname, Offset: o.ClockOffset})
 		}
 	}
 

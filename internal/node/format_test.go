@@ -146,7 +146,7 @@ func writeFormatDir(t *testing.T, dir string) {
 	if _, err := again.Store().Update(t.Context(), func(tx *store.Tx) error {
 		ca, _ := store.Get[*cluster.Authority](tx.Snapshot, cluster.SingletonID)
 		ca = ca.Clone().(*cluster.Authority)
-		ca.Next, err = pki.NewNext(ca, time.Now())
+		ca.Next, err = pki.NewNextRoot(ca, time.Now())
 		tx.Write(store.PutSpec(ca))
 		return err
 	}); err != nil {

@@ -104,7 +104,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	}
 
 	info.Plugins.Network = []string{"bridge", "host", "null", "overlay"}
-	info.Plugins.Log = slices.Sorted(slices.Values(append(logship.Names(), "json-file", "local", "none")))
+	info.Plugins.Log = slices.Sorted(slices.Values(append(logship.Drivers(), "json-file", "local", "none")))
 	info.Plugins.Volume = []string{"local"}
 	return info, nil
 }
@@ -167,7 +167,7 @@ func (n *localNode) describe(context.Context) swarm.NodeDescription {
 		{Type: "Log", Name: "json-file"}, {Type: "Network", Name: "bridge"}, {Type: "Network", Name: "host"},
 		{Type: "Network", Name: "null"}, {Type: "Network", Name: "overlay"}, {Type: "Volume", Name: "local"},
 	}
-	for _, name := range logship.Names() {
+	for _, name := range logship.Drivers() {
 		plugins = append(plugins, swarm.PluginDescription{Type: "Log", Name: name})
 	}
 

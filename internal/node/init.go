@@ -107,7 +107,7 @@ func (n *localNode) initState(r *swarm.InitRequest) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := control.CheckSwarmSpec(r.Spec); err != nil {
+	if err := control.CheckInitialSwarmSpec(r.Spec); err != nil {
 		return nil, err
 	}
 

@@ -93,8 +93,8 @@ type Kernel interface {
 	agent.Network
 	// Connections is described at [agent.Host].
 	Connections() (map[netip.Addr]uint64, error)
-	// Seal returns this host's public key and port for encrypted networks. RenewKey replaces the key.
-	Seal() (network.Seal, error)
+	// WireGuardIdentity returns this host's public key and port for encrypted networks. RenewKey replaces the key.
+	WireGuardIdentity() (network.WireGuardIdentity, error)
 	RenewKey() error
 	// Run repairs drift periodically until ctx is done.
 	Run(ctx context.Context) error

@@ -68,7 +68,7 @@ func (b networkBackend) Networks(ctx context.Context, filters map[string][]strin
 }
 
 func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose bool) (*network.Inspect, error) {
-	if scope == "swarm" && cluster.OfNode(ref) {
+	if scope == "swarm" && cluster.IsNodeLocalNetwork(ref) {
 		// Predefined networks exist on every node, so services can refer to them in swarm scope.
 		nw := &network.Inspect{}
 		nw.ID = ref
@@ -151,7 +151,7 @@ func (b networkBackend) PruneNetworks(ctx context.Context, filters map[string][]
 		return out, nil // a worker, or no swarm
 	}
 
-	list, err := ledger.Prunable(all, filters)
+	list, err := ledger.PrunableNetworks(all, filters)
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +201,7 @@ func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) 
 
 	var out rpc.NetworkReport
 	found, err := n.kernel.Check(r.Context())
-	desired, failed := m.agent.Load().Network()
+	desired, failed := m.agent.Load().DesiredNetwork()
 	out.Told = desired
 	out.Found = found
 	if err := cmp.Or(err, failed); err != nil {
@@ -211,7 +211,7 @@ func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) 
 	rpc.Respond(w, out, nil)
 }
 
-// CheckNetworks implements [httpapi.Upkeep].
+// CheckNetworks implements [httpapi.Maintenance].
 func (n *localNode) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkCheck, error) {
 	m := n.manager()
 	if m == nil {

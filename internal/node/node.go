@@ -51,7 +51,7 @@ type localNode struct {
 	// planners run while this node is the leader.
 	planners []reconcile.Planner
 	// firewall watches other programs' packet filters. It is nil on a simulated machine.
-	firewall *firewall.Keeper
+	firewall *firewall.Watcher
 
 	// spawn runs a function in the background until the daemon stops. If it returns an error, the daemon exits.
 	spawn func(func(context.Context) error)
@@ -132,7 +132,7 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	}
 
 	if a := n.machine.Attach; a != nil {
-		a.Begin(attachClient{n})
+		a.SetSwarm(attachClient{n})
 		n.spawn(a.Run)
 	}
 
@@ -210,7 +210,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Kernel:    kernel,
 		Attach:    sandboxes,
 		Listens:   sockets.Listens,
-		Routed:    kernel.Routed,
+		Routed:    kernel.HostPrefixes,
 		Addrs:     kernel.Addrs,
 		Reachable: probeTCP,
 	})
@@ -229,25 +229,25 @@ func (n *localNode) wireAPI(m Machine) {
 
 	n.dryRuns = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
 	n.api = httpapi.New(httpapi.Config{
-		Version:    n.version,
-		Containers: eng,
-		Images:     eng,
-		Volumes:    eng,
-		Disk:       eng,
-		Events:     eng,
-		Usage:      eng,
-		Builder:    m.Builder,
-		Host:       hostBackend{n},
-		Swarm:      n,
-		Upkeep:     n,
-		Scheduler:  n,
-		Jobs:       n.control,
-		Control:    n.control,
-		Networks:   networkBackend{n},
-		Doctor:     n,
-		TaskLogs:   &tasklog.Reader{Tasks: n.control, Reach: n.reachNode},
-		DryRuns:    n.dryRuns,
-		Log:        n.log,
+		Version:     n.version,
+		Containers:  eng,
+		Images:      eng,
+		Volumes:     eng,
+		Disk:        eng,
+		Events:      eng,
+		Usage:       eng,
+		Builder:     m.Builder,
+		Host:        hostBackend{n},
+		Swarm:       n,
+		Maintenance: n,
+		Scheduler:   n,
+		Jobs:        n.control,
+		Control:     n.control,
+		Networks:    networkBackend{n},
+		Doctor:      n,
+		TaskLogs:    &tasklog.Reader{Tasks: n.control, NodeTransport: n.reachNode},
+		DryRuns:     n.dryRuns,
+		Log:         n.log,
 	})
 }
 
@@ -259,7 +259,7 @@ func (n *localNode) close() {
 
 // encryption returns this node's key and port for encrypted networks, or the reason it has none.
 func (n *localNode) encryption() cluster.Encryption {
-	s, err := n.kernel.Seal()
+	s, err := n.kernel.WireGuardIdentity()
 	e := cluster.Encryption{Key: s.Key, Port: s.Port}
 	if err != nil {
 		e.Failure = err.Error()

@@ -50,7 +50,7 @@ func (n *localNode) runReloads(ctx context.Context, r Reloader) error {
 
 		live := n.cfg.Reloaded(&next)
 		n.liveCfg.Store(&live)
-		n.firewall.Manage(live.ManagesFirewall())
+		n.firewall.SetManaged(live.ManagesFirewall())
 		r.Level.Set(live.Level())
 		n.log.Info("configuration reloaded", "labels", live.Labels, "log-level", live.Level())
 

@@ -106,7 +106,7 @@ func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*desti
 		prefix, execID, nodeID, action := p[1], p[2], p[3], p[4]
 		return &destination{
 			nodeID:   nodeID,
-			nodeName: control.NameOfNode(m.Store().Snapshot(), nodeID),
+			nodeName: control.NodeDisplayName(m.Store().Snapshot(), nodeID),
 			path:     prefix + execID + action,
 			exec:     action == "/json",
 		}, nil
@@ -139,7 +139,7 @@ func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*desti
 
 	return &destination{
 		nodeID:   loc.NodeID,
-		nodeName: control.NameOfNode(m.Store().Snapshot(), loc.NodeID),
+		nodeName: control.NodeDisplayName(m.Store().Snapshot(), loc.NodeID),
 		path:     prefix + loc.ContainerID + action,
 		exec:     action == "/exec",
 	}, nil

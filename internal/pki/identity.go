@@ -63,7 +63,7 @@ func NewIdentity(keyPEM, certPEM, rootPEM []byte) (*Identity, error) {
 	}
 
 	// Verify at a time when the certificate is valid. Expiry is checked on each connection.
-	id.Peer, err = PeerOf(id.chain, id.Roots, cert.Leaf.NotBefore.Add(time.Second))
+	id.Peer, err = VerifyPeer(id.chain, id.Roots, cert.Leaf.NotBefore.Add(time.Second))
 	if err != nil {
 		return nil, err
 	}

@@ -181,9 +181,9 @@ func Sign(
 	return append(encodePEM(pemCertificate, der), chain...), nil
 }
 
-// PeerOf verifies chain against roots and returns the node that its first certificate identifies.
+// VerifyPeer verifies chain against roots and returns the node that its first certificate identifies.
 // The others serve as intermediates. It tolerates a clock skew of [Leeway].
-func PeerOf(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Peer, error) {
+func VerifyPeer(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) (Peer, error) {
 	if len(chain) == 0 || chain[0] == nil {
 		return Peer{}, errors.New("no certificate was presented")
 	}

@@ -193,7 +193,7 @@ func TestSignTakesOnlyTheKeyFromTheRequest(t *testing.T) {
 		t.Errorf("signed %s, names %v, CA %v, usage %v", c.Subject, c.DNSNames, c.IsCA, c.ExtKeyUsage)
 	}
 
-	p, err := PeerOf([]*x509.Certificate{c}, poolOf(t, a), testNow)
+	p, err := VerifyPeer([]*x509.Certificate{c}, poolOf(t, a), testNow)
 	if want := (Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker}); err != nil || p != want {
 		t.Errorf("%+v, %v", p, err)
 	}
@@ -330,7 +330,7 @@ func TestPeerOf(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			p, err := PeerOf([]*x509.Certificate{tt.cert}, tt.roots, tt.now)
+			p, err := VerifyPeer([]*x509.Certificate{tt.cert}, tt.roots, tt.now)
 			if len(tt.want) == 0 {
 				if want := (Peer{"sw", "n1", swarm.NodeRoleManager}); err != nil || p != want {
 					t.Errorf("%+v, %v", p, err)

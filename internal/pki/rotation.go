@@ -22,9 +22,9 @@ import (
 // controlapi.minRootExpiration).
 const minRootValidity = 365 * 24 * time.Hour
 
-// NewNext generates the root that will replace a's. It is self-signed, and cross-signed by a's current root even if
+// NewNextRoot generates the root that will replace a's. It is self-signed, and cross-signed by a's current root even if
 // another rotation is in progress, because that is the root that every node trusts.
-func NewNext(a *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
+func NewNextRoot(a *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
 	next, err := NewAuthority(now)
 	if err != nil {
 		return nil, err
@@ -32,9 +32,9 @@ func NewNext(a *cluster.Authority, now time.Time) (*cluster.NextRoot, error) {
 	return prepareRotation(a, next, now)
 }
 
-// BringNext prepares a user-supplied root as [NewNext] does a generated one. It takes a single CA
+// ImportNextRoot prepares a user-supplied root as [NewNextRoot] does a generated one. It takes a single CA
 // certificate and its unencrypted key, and returns nil, nil if that is already a's root.
-func BringNext(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cluster.NextRoot, error) {
+func ImportNextRoot(a *cluster.Authority, certPEM, keyPEM []byte, now time.Time) (*cluster.NextRoot, error) {
 	if len(keyPEM) > 0 && len(certPEM) == 0 {
 		return nil, errors.New("if a signing CA key is provided, the signing CA cert must also be provided")
 	}
@@ -265,9 +265,9 @@ func (id *Identity) readTLSInfo(root *x509.Certificate) swarm.TLSInfo {
 	return info
 }
 
-// Former reports whether cert names the swarm's previous root as its issuer. It does not verify the
+// IssuedByFormerRoot reports whether cert names the swarm's previous root as its issuer. It does not verify the
 // signature.
-func (id *Identity) Former(cert *x509.Certificate) bool {
+func (id *Identity) IssuedByFormerRoot(cert *x509.Certificate) bool {
 	for _, c := range id.chain[1:] {
 		if cert != nil && len(c.AuthorityKeyId) > 0 && bytes.Equal(c.AuthorityKeyId, cert.AuthorityKeyId) {
 			return true
@@ -308,7 +308,7 @@ func verificationTime(c *x509.Certificate, now time.Time) (at time.Time, ok bool
 
 // ValidAt returns an error if the identity's certificate is invalid at now, even allowing for [Leeway].
 func ValidAt(id *Identity, now time.Time) error {
-	_, err := PeerOf(id.chain, id.Roots, now)
+	_, err := VerifyPeer(id.chain, id.Roots, now)
 	return err
 }
 

@@ -38,7 +38,7 @@ func issueIdentity(t *testing.T, a *cluster.Authority, name string) *Identity {
 
 func beginRotation(t *testing.T, a *cluster.Authority) *cluster.Authority {
 	t.Helper()
-	next, err := NewNext(a, testNow)
+	next, err := NewNextRoot(a, testNow)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func beginRotation(t *testing.T, a *cluster.Authority) *cluster.Authority {
 
 func finishRotation(a *cluster.Authority) (*cluster.Authority, *cluster.Swarm) {
 	out, s := a.Clone().(*cluster.Authority), &cluster.Swarm{}
-	out.Finish(s)
+	out.FinishRotation(s)
 	return out, s
 }
 
@@ -75,19 +75,19 @@ func TestTrustBetweenRotationStages(t *testing.T) {
 	}
 	for from, a := range stages {
 		for to, b := range stages {
-			_, err := PeerOf(a.chain, b.Roots, testNow)
+			_, err := VerifyPeer(a.chain, b.Roots, testNow)
 			if rejected[[2]string{from, to}] != (err != nil) {
 				t.Errorf("the certificate of a node of %q at one of %q: %v", from, to, err)
 			}
 		}
 	}
 
-	if !stages["after"].Former(stages["before"].Cert.Leaf) {
+	if !stages["after"].IssuedByFormerRoot(stages["before"].Cert.Leaf) {
 		t.Error("a certificate of the root before is not known as such")
 	}
 
-	if stages["after"].Former(issueIdentity(t, mustAuthority(t), "stranger").Cert.Leaf) ||
-		stages["before"].Former(stages["before"].Cert.Leaf) {
+	if stages["after"].IssuedByFormerRoot(issueIdentity(t, mustAuthority(t), "stranger").Cert.Leaf) ||
+		stages["before"].IssuedByFormerRoot(stages["before"].Cert.Leaf) {
 		t.Error("a stranger's certificate counts as one of the root before")
 	}
 
@@ -129,7 +129,7 @@ func TestARotationAwayFromANewRoot(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		next, err := BringNext(a, externalRoot(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(from) }), key, testNow)
+		next, err := ImportNextRoot(a, externalRoot(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(from) }), key, testNow)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -137,7 +137,7 @@ func TestARotationAwayFromANewRoot(t *testing.T) {
 		during := a.Clone().(*cluster.Authority)
 		during.Next = next
 		id := issueIdentity(t, during, "n1")
-		if _, err := PeerOf(id.chain, issueIdentity(t, a, "n2").Roots, testNow.Add(-9*time.Minute)); err != nil { // a clock that is behind
+		if _, err := VerifyPeer(id.chain, issueIdentity(t, a, "n2").Roots, testNow.Add(-9*time.Minute)); err != nil { // a clock that is behind
 			t.Error(err)
 		}
 
@@ -229,7 +229,7 @@ func TestBringNext(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			next, err := BringNext(a, tt.cert, tt.key, testNow)
+			next, err := ImportNextRoot(a, tt.cert, tt.key, testNow)
 			if tt.want != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.want) {
 					t.Errorf("%v, want %q", err, tt.want)
@@ -246,14 +246,14 @@ func TestBringNext(t *testing.T) {
 			id := issueIdentity(t, during, "n1")
 			after, _ := finishRotation(during)
 			for _, other := range []*Identity{issueIdentity(t, a, "n2"), issueIdentity(t, after, "n3")} {
-				if _, err := PeerOf(id.chain, other.Roots, testNow); err != nil {
+				if _, err := VerifyPeer(id.chain, other.Roots, testNow); err != nil {
 					t.Error(err)
 				}
 			}
 		})
 	}
 
-	if next, err := BringNext(a, a.Cert, a.PrivateKey, testNow); err != nil || next != nil {
+	if next, err := ImportNextRoot(a, a.Cert, a.PrivateKey, testNow); err != nil || next != nil {
 		t.Errorf("the swarm's own root: %v, %v", next, err)
 	}
 }
@@ -264,7 +264,7 @@ func FuzzBringNext(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(a.Cert, a.PrivateKey)
-	f.Fuzz(func(_ *testing.T, cert, key []byte) { _, _ = BringNext(a, cert, key, testNow) })
+	f.Fuzz(func(_ *testing.T, cert, key []byte) { _, _ = ImportNextRoot(a, cert, key, testNow) })
 }
 
 // A clock skew of ten minutes is tolerated in either direction.
@@ -274,7 +274,7 @@ func TestClocks(t *testing.T) {
 		-70 * time.Minute: true, -71 * time.Minute: false, // issued ten minutes ahead, and backdated by an hour
 		70 * time.Minute: true, 71 * time.Minute: false,
 	} {
-		if _, err := PeerOf(id.chain, id.Roots, testNow.Add(at)); (err == nil) != ok {
+		if _, err := VerifyPeer(id.chain, id.Roots, testNow.Add(at)); (err == nil) != ok {
 			t.Errorf("at %s: %v", at, err)
 		}
 	}

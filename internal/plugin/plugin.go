@@ -42,17 +42,17 @@ type Plugins struct {
 	callSlots chan struct{}
 }
 
-// New returns a client that discovers plugins in the given directories. Docker's are [Sockets] and
-// [Specs].
+// New returns a client that discovers plugins in the given directories. Docker's are [DefaultSocketDir] and
+// [DefaultSpecDirs].
 func New(socketDir string, specDirs []string) *Plugins {
 	return &Plugins{socketDir: socketDir, specDirs: specDirs, callSlots: make(chan struct{}, maxConcurrentCalls)}
 }
 
-// Sockets is the directory that Docker searches for plugin sockets.
-const Sockets = "/run/docker/plugins"
+// DefaultSocketDir is the directory that Docker searches for plugin sockets.
+const DefaultSocketDir = "/run/docker/plugins"
 
-// Specs returns the directories that Docker searches for files with a plugin's address.
-func Specs() []string { return []string{"/etc/docker/plugins", "/usr/lib/docker/plugins"} }
+// DefaultSpecDirs returns the directories that Docker searches for files with a plugin's address.
+func DefaultSpecDirs() []string { return []string{"/etc/docker/plugins", "/usr/lib/docker/plugins"} }
 
 // endpoint is where a plugin listens: a URL whose scheme is unix, tcp, http or https.
 type endpoint struct {

@@ -96,7 +96,7 @@ func TestSecretRequestMatchesSwarm(t *testing.T) {
 	d := &fakeDriver{implements: "secretprovider", response: `{"Value":"aHVudGVyMg=="}`}
 	listen(t, d, filepath.Join(dir, "vault.sock"))
 	svc, task := sampleTask()
-	got, err := plugin.New(dir, nil).Secret(t.Context(), secretOf("vault"), svc, task)
+	got, err := plugin.New(dir, nil).FetchSecret(t.Context(), secretOf("vault"), svc, task)
 	if err != nil || string(got) != "hunter2" {
 		t.Errorf("the value is %q, %v", got, err)
 	}
@@ -148,7 +148,7 @@ func TestWhereAPluginIsFound(t *testing.T) {
 		"../x":      "invalid plugin name",
 	} {
 		svc, task := sampleTask()
-		_, err := p.Secret(t.Context(), secretOf(name), svc, task)
+		_, err := p.FetchSecret(t.Context(), secretOf(name), svc, task)
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("plugin %s: %v, want %q", name, err, want)
 		}
@@ -183,7 +183,7 @@ func TestBadResponses(t *testing.T) {
 			dir := t.TempDir()
 			listen(t, &tc.driver, filepath.Join(dir, "vault.sock"))
 			svc, task := sampleTask()
-			if _, err := plugin.New(dir, nil).Secret(t.Context(), secretOf("vault"), svc, task); err == nil || err.Error() != tc.want {
+			if _, err := plugin.New(dir, nil).FetchSecret(t.Context(), secretOf("vault"), svc, task); err == nil || err.Error() != tc.want {
 				t.Errorf("got %v, want %q", err, tc.want)
 			}
 		})
@@ -196,7 +196,7 @@ func TestADriverThatHangsIsGivenUp(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	svc, task := sampleTask()
-	if _, err := plugin.New(dir, nil).Secret(ctx, secretOf("vault"), svc, task); err == nil || err.Error() != "plugin vault: it did not answer in time" {
+	if _, err := plugin.New(dir, nil).FetchSecret(ctx, secretOf("vault"), svc, task); err == nil || err.Error() != "plugin vault: it did not answer in time" {
 		t.Error(err)
 	}
 }

@@ -39,16 +39,16 @@ type portConfig struct {
 	PublishMode   int32  `json:",omitempty"` // 0 ingress, 1 host
 }
 
-// Secret fetches a secret's value for one task from the secret's driver. svc is the task's service, or nil if that
+// FetchSecret fetches a secret's value for one task from the secret's driver. svc is the task's service, or nil if that
 // was removed.
-func (p *Plugins) Secret(
+func (p *Plugins) FetchSecret(
 	ctx context.Context,
 	s *cluster.Secret,
 	svc *cluster.Service,
 	t *cluster.Task,
 ) ([]byte, error) {
 	req := secretRequest{
-		SecretName:    s.NameOf(s.Spec.Name),
+		SecretName:    s.BaseName(s.Spec.Name),
 		SecretLabels:  s.Spec.Labels,
 		ServiceID:     t.ServiceID,
 		ServiceName:   t.ServiceName,

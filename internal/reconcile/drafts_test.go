@@ -82,7 +82,7 @@ func (*taskPlacer) AllKeys(*store.Snapshot) []reconcile.Key           { return n
 func (f *taskPlacer) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) (p reconcile.Plan) {
 	for task := range env.WaitingTasks(snap, swarm.TaskStatePending) {
 		f.saw = append(f.saw, task.ID)
-		c := cluster.Fork(task)
+		c := cluster.ShallowCopy(task)
 		c.NodeID = "n1"
 		p.Groups = append(p.Groups, store.Group{Changes: []store.Change{store.PutBoth(c), store.Create(&cluster.Claim{ID: "seat"})}})
 	}

@@ -67,8 +67,8 @@ type ClockObserver interface {
 	ClockOffset(nodeID string) time.Duration
 }
 
-// Goodbyes is an optional interface of an [Observed].
-type Goodbyes interface {
+// DepartureObserver is an optional interface of an [Observed].
+type DepartureObserver interface {
 	// Gone reports whether the node announced that it is leaving and has not been heard from since.
 	Gone(nodeID string) bool
 }
@@ -77,8 +77,8 @@ type Goodbyes interface {
 type Plan struct {
 	// Groups holds the changes. Each group commits or conflicts independently.
 	Groups []store.Group
-	// Again is when to replan the key even if nothing changes. Zero means never.
-	Again time.Time
+	// ReplanAt is when to replan the key even if nothing changes. Zero means never.
+	ReplanAt time.Time
 	// Reasons explains why desired changes could not be planned.
 	Reasons []string
 }

@@ -215,7 +215,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 		for _, key := range q.takeReady(now) {
 			env.drafts = commits.tasks
 			p := q.planner.Plan(snap, key, env)
-			q.setTimer(key, p.Again)
+			q.setTimer(key, p.ReplanAt)
 			r.setReasons(q.planner.Name(), key, p.Reasons)
 			o := &outcome{queue: q, key: key}
 			outcomes = append(outcomes, o)

@@ -116,9 +116,9 @@ func TestTimers(t *testing.T) {
 	f := &fakePlanner{plan: func(_ *store.Snapshot, _ reconcile.Key, n int) reconcile.Plan {
 		switch n {
 		case 1:
-			return reconcile.Plan{Again: at, Reasons: []string{"not yet"}}
+			return reconcile.Plan{ReplanAt: at, Reasons: []string{"not yet"}}
 		case 2:
-			return reconcile.Plan{Again: at.Add(time.Hour), Reasons: []string{"still not"}}
+			return reconcile.Plan{ReplanAt: at.Add(time.Hour), Reasons: []string{"still not"}}
 		}
 
 		return reconcile.Plan{}
@@ -284,7 +284,7 @@ func TestRun(t *testing.T) {
 		f := &fakePlanner{}
 		f.plan = func(_ *store.Snapshot, k reconcile.Key, _ int) reconcile.Plan {
 			if k == "late" && time.Now().Before(due) {
-				return reconcile.Plan{Again: due}
+				return reconcile.Plan{ReplanAt: due}
 			}
 
 			return reconcile.Plan{}

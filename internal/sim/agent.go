@@ -147,7 +147,7 @@ func (a *agent) fetchAssignments() {
 		}
 
 		task.desired = t.DesiredState
-		task.held = t.Held()
+		task.held = t.Draining()
 		for _, n := range t.NetworksAttachments {
 			task.addr = n.Addresses[0].Addr().String()
 		}
@@ -180,7 +180,7 @@ func (a *agent) advanceTask(task *localTask, now time.Time) {
 	switch {
 	case cluster.Terminal(task.state):
 	case task.held:
-	case cluster.Before(swarm.TaskStateComplete, task.desired):
+	case cluster.StateBefore(swarm.TaskStateComplete, task.desired):
 		if !w.faultChance(60) { // stopping may take several steps
 			task.state = swarm.TaskStateShutdown
 		}
@@ -253,7 +253,7 @@ func (a *agent) reportStatuses(now time.Time) {
 	ok := w.update("", func(tx *store.Tx) error {
 		for _, id := range slices.Sorted(maps.Keys(states)) {
 			t, found := store.Get[*cluster.Task](tx.Snapshot, id)
-			if !found || t.NodeID != a.id || !cluster.Before(t.Status.State, states[id]) || t.Ended() {
+			if !found || t.NodeID != a.id || !cluster.StateBefore(t.Status.State, states[id]) || t.Ended() {
 				continue
 			}
 

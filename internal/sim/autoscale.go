@@ -21,11 +21,11 @@ func (w *world) maybeAutoscale(s *cluster.Service) string {
 
 	minReplicas := 1 + w.rng.IntN(3)
 	s.Spec.Labels = map[string]string{
-		cluster.LabelScaleMin:  fmt.Sprint(minReplicas),
-		cluster.LabelScaleMax:  fmt.Sprint(minReplicas + w.rng.IntN(6)),
-		cluster.LabelScaleCPU:  "50",
-		cluster.LabelScaleDown: fmt.Sprintf("%ds", w.rng.IntN(40)),
-		cluster.LabelScaleUp:   fmt.Sprintf("%ds", w.rng.IntN(20)),
+		cluster.LabelScaleMin:        fmt.Sprint(minReplicas),
+		cluster.LabelScaleMax:        fmt.Sprint(minReplicas + w.rng.IntN(6)),
+		cluster.LabelScaleCPU:        "50",
+		cluster.LabelScaleDownWindow: fmt.Sprintf("%ds", w.rng.IntN(40)),
+		cluster.LabelScaleUpWindow:   fmt.Sprintf("%ds", w.rng.IntN(20)),
 	}
 	s.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{
 		Reservations: &swarm.Resources{NanoCPUs: reservedNanoCPUs},

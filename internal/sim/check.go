@@ -85,11 +85,11 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 		return
 	}
 
-	if cluster.Before(t.DesiredState, old.DesiredState) {
+	if cluster.StateBefore(t.DesiredState, old.DesiredState) {
 		w.failf("the desired state of task %s went back from %s to %s", t.ID, old.DesiredState, t.DesiredState)
 	}
 
-	if cluster.Before(t.Status.State, old.Status.State) {
+	if cluster.StateBefore(t.Status.State, old.Status.State) {
 		w.failf("the state of task %s went back from %s to %s", t.ID, old.Status.State, t.Status.State)
 	}
 
@@ -212,7 +212,7 @@ func (ck *checker) checkNodeEvent(e store.Event) {
 
 	ck.world.stats.Downs++
 	silent := time.Since(a.lastContact)
-	if silent < liveness.Silence(liveness.DefaultPeriod) && !ck.world.opts.Late {
+	if silent < liveness.HeartbeatTimeout(liveness.DefaultPeriod) && !ck.world.opts.Late {
 		ck.world.failf("node %s was declared down after %v", n.ID, silent)
 	}
 }

@@ -117,7 +117,7 @@ func (w *world) unsettledBalance(snap *store.Snapshot) string {
 func (w *world) findImbalance(snap *store.Snapshot, s *cluster.Service) string {
 	updateDone := s.UpdateStatus == nil ||
 		inUpdateState(s, swarm.UpdateStateCompleted, swarm.UpdateStateRollbackCompleted)
-	if !s.Rebalances() || !updateDone {
+	if !s.ShouldRebalance() || !updateDone {
 		return ""
 	}
 

@@ -91,7 +91,7 @@ func isBetweenRuns(s *cluster.Service) bool {
 		return s.JobStatus != nil
 	}
 
-	last := s.Schedule.Last()
+	last := s.Schedule.LastRun()
 	return last != nil && last.Run == s.JobStatus.JobIteration.Index && last.Result != cluster.RunRunning
 }
 
@@ -123,10 +123,10 @@ func (ck *checker) checkSchedule(before *store.Snapshot, old, s *cluster.Service
 		w.failf("service %s runs next at %s, before %s", s.ID, s.Schedule.Next, s.Schedule.Since)
 	}
 
-	last := s.Schedule.Last()
+	last := s.Schedule.LastRun()
 	var prev *cluster.JobRun
 	if old != nil {
-		prev = old.Schedule.Last()
+		prev = old.Schedule.LastRun()
 	}
 
 	if n := len(s.Schedule.Runs); n > 0 && s.Schedule.Runs[n-1].Result == cluster.RunSkipped {
@@ -144,7 +144,7 @@ func (ck *checker) checkSchedule(before *store.Snapshot, old, s *cluster.Service
 	}
 
 	replaces := s.Spec.Labels[cluster.LabelConcurrency] == cluster.ConcurrencyReplace
-	if replaces || ck.changedSinceRound(old) || old.Schedule.Last() == nil {
+	if replaces || ck.changedSinceRound(old) || old.Schedule.LastRun() == nil {
 		return
 	}
 

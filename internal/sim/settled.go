@@ -65,7 +65,7 @@ func (w *world) isDead(id string) bool {
 }
 
 func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
-	if t.Held() {
+	if t.Draining() {
 		return "it may not be stopped yet"
 	}
 	if !t.WantsToRun() && !t.Ended() && w.isDead(t.NodeID) {

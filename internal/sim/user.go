@@ -271,7 +271,7 @@ func (w *world) scaleService(id string, n uint64, mayRace bool) {
 				c.Scale = nil
 			default:
 				a, _ := cluster.AutoscaleOf(&c.Spec)
-				c.Scale.Decide(min(max(n, a.Min), a.Max), w.leader.store.Now(), "scaled by hand")
+				c.Scale.SetReplicas(min(max(n, a.Min), a.Max), w.leader.store.Now(), "scaled by hand")
 			}
 		case m.ReplicatedJob != nil:
 			m.ReplicatedJob.TotalCompletions = &n

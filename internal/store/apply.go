@@ -205,7 +205,7 @@ func applyChange(t *tables, index uint64, at time.Time, c Change, old cluster.Ob
 		meta.Version.Index = index
 		*o.GetStateVersion() = index
 	case c.Parts == PartState:
-		merged := cluster.Fork(old)
+		merged := cluster.ShallowCopy(old)
 		merged.MergeState(o)
 		*merged.GetStateVersion() = index
 		o = merged

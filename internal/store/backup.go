@@ -14,8 +14,8 @@ import (
 // swarm's keys and secrets but is not encrypted: it is needed when the manager that would hold the key is lost.
 const backupMagic = "SHOALBK1"
 
-// ErrNoBackup is wrapped by the error of [ReadBackup] when the input is not a complete, intact backup.
-var ErrNoBackup = errors.New("not a backup that can be used")
+// ErrInvalidBackup is wrapped by the error of [ReadBackup] when the input is not a complete, intact backup.
+var ErrInvalidBackup = errors.New("not a backup that can be used")
 
 // Backup writes the snapshot to w, for [ReadBackup]. It verifies its output by restoring it into a scratch store, and
 // appends the digest that completes the backup only if every record came back unchanged.
@@ -58,17 +58,17 @@ func (s *Snapshot) Backup(w io.Writer) error {
 	return err
 }
 
-// ReadBackup reads a backup into a new store without a proposer. It returns [ErrNoBackup] for
+// ReadBackup reads a backup into a new store without a proposer. It returns [ErrInvalidBackup] for
 // incomplete or corrupt input. Any other error comes from r.
 func ReadBackup(r io.Reader) (*Store, error) {
 	body := &digestReader{src: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 	magic := make([]byte, len(backupMagic))
 	if _, err := io.ReadFull(body, magic); err != nil || string(magic) != backupMagic {
-		if err != nil && body.err != nil && !errors.Is(body.err, ErrNoBackup) {
+		if err != nil && body.err != nil && !errors.Is(body.err, ErrInvalidBackup) {
 			return nil, body.err
 		}
 
-		return nil, fmt.Errorf("%w: it has no Shoal backup header", ErrNoBackup)
+		return nil, fmt.Errorf("%w: it has no Shoal backup header", ErrInvalidBackup)
 	}
 
 	s := New()
@@ -81,11 +81,11 @@ func ReadBackup(r io.Reader) (*Store, error) {
 	case body.err != nil:
 		return nil, body.err
 	case err != nil:
-		return nil, fmt.Errorf("%w: %w", ErrNoBackup, err)
+		return nil, fmt.Errorf("%w: %w", ErrInvalidBackup, err)
 	case !bytes.Equal(body.trailer, body.sum.Sum(nil)):
-		return nil, fmt.Errorf("%w: its digest does not match its content: it was modified", ErrNoBackup)
+		return nil, fmt.Errorf("%w: its digest does not match its content: it was modified", ErrInvalidBackup)
 	case s.Index() == 0:
-		return nil, fmt.Errorf("%w: it contains no swarm state", ErrNoBackup)
+		return nil, fmt.Errorf("%w: it contains no swarm state", ErrInvalidBackup)
 	}
 
 	return s, nil
@@ -115,7 +115,7 @@ func (d *digestReader) Read(p []byte) (int, error) {
 	}
 
 	if len(ahead) < sha256.Size {
-		d.err = fmt.Errorf("%w: it is cut off", ErrNoBackup)
+		d.err = fmt.Errorf("%w: it is cut off", ErrInvalidBackup)
 		return 0, d.err
 	}
 

@@ -75,18 +75,18 @@ func (f failingWriter) Write([]byte) (int, error) { return 0, f.err }
 func TestABackupThatWasChangedIsRefused(t *testing.T) {
 	_, b := newBackup(t)
 	for n := range b {
-		if _, err := store.ReadBackup(bytes.NewReader(b[:n])); !errors.Is(err, store.ErrNoBackup) {
+		if _, err := store.ReadBackup(bytes.NewReader(b[:n])); !errors.Is(err, store.ErrInvalidBackup) {
 			t.Fatalf("cut off after %d of %d bytes: %v", n, len(b), err)
 		}
 
 		changed := bytes.Clone(b)
 		changed[n] ^= 0x41
-		if _, err := store.ReadBackup(bytes.NewReader(changed)); !errors.Is(err, store.ErrNoBackup) {
+		if _, err := store.ReadBackup(bytes.NewReader(changed)); !errors.Is(err, store.ErrInvalidBackup) {
 			t.Fatalf("byte %d changed: %v", n, err)
 		}
 	}
 
-	if _, err := store.ReadBackup(bytes.NewReader(append(bytes.Clone(b), 0))); !errors.Is(err, store.ErrNoBackup) {
+	if _, err := store.ReadBackup(bytes.NewReader(append(bytes.Clone(b), 0))); !errors.Is(err, store.ErrInvalidBackup) {
 		t.Errorf("a byte too many: %v", err)
 	}
 }
@@ -97,7 +97,7 @@ func FuzzReadBackup(f *testing.F) {
 	f.Add(b[:len(b)/2])
 	f.Add([]byte("SHOALBK1"))
 	f.Fuzz(func(t *testing.T, in []byte) {
-		if _, err := store.ReadBackup(bytes.NewReader(in)); err != nil && !errors.Is(err, store.ErrNoBackup) {
+		if _, err := store.ReadBackup(bytes.NewReader(in)); err != nil && !errors.Is(err, store.ErrInvalidBackup) {
 			t.Error(err)
 		}
 

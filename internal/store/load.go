@@ -6,7 +6,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Load sums up the tasks that occupy a node; see [cluster.Task.TakesRoom]. The store maintains it so that placement
+// Load sums up the tasks that occupy a node; see [cluster.Task.OccupiesNode]. The store maintains it so that placement
 // need not scan the tasks. It is derived data and is not persisted.
 type Load struct {
 	NodeID                string
@@ -32,7 +32,7 @@ func (l loadDeltas) replace(old, updated cluster.Object) {
 
 func (l loadDeltas) add(o cluster.Object, sign int) {
 	t, ok := o.(*cluster.Task)
-	if !ok || !t.TakesRoom() {
+	if !ok || !t.OccupiesNode() {
 		return
 	}
 

@@ -231,7 +231,7 @@ func sameError(a, b error) bool { return fmt.Sprint(a) == fmt.Sprint(b) }
 func checkLoads(t *rapid.T, s *store.Store) {
 	want, got := map[string]store.Load{}, map[string]store.Load{}
 	for task := range store.List[*cluster.Task](s.Snapshot()) {
-		if task.TakesRoom() {
+		if task.OccupiesNode() {
 			r := cluster.Reservations(&task.Spec)
 			l := want[task.NodeID]
 			want[task.NodeID] = store.Load{

@@ -95,7 +95,7 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 					o = cluster.New(kind)
 					reflect.ValueOf(o).Elem().FieldByName("ID").SetString(id)
 				} else {
-					o = cluster.Fork(o)
+					o = cluster.ShallowCopy(o)
 				}
 
 				fill(o)

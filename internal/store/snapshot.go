@@ -37,10 +37,10 @@ func Get[T cluster.Object](s *Snapshot, id string) (T, bool) {
 }
 
 // List returns all records of a kind, ordered by ID.
-func List[T cluster.Object](s *Snapshot) iter.Seq[T] { return Prefix[T](s, "") }
+func List[T cluster.Object](s *Snapshot) iter.Seq[T] { return ListPrefix[T](s, "") }
 
-// Prefix returns the records of a kind whose IDs begin with prefix, ordered by ID.
-func Prefix[T cluster.Object](s *Snapshot, prefix string) iter.Seq[T] {
+// ListPrefix returns the records of a kind whose IDs begin with prefix, ordered by ID.
+func ListPrefix[T cluster.Object](s *Snapshot, prefix string) iter.Seq[T] {
 	var zero T
 	return castRecords[T](s.tables.list(zero.Kind(), "", prefix))
 }
@@ -72,9 +72,9 @@ func (s *Snapshot) WaitingServices() iter.Seq[*cluster.Service] {
 	return listByIndex[*cluster.Service](s, byWaiting, byWaiting)
 }
 
-// DependedOn resolves the dependency d of dependent to a service, if that exists.
-func (s *Snapshot) DependedOn(dependent *cluster.Service, d cluster.Dependency) (*cluster.Service, bool) {
-	for _, name := range d.Names(dependent.Spec.Labels) {
+// ResolveDependency resolves the dependency d of dependent to a service, if that exists.
+func (s *Snapshot) ResolveDependency(dependent *cluster.Service, d cluster.Dependency) (*cluster.Service, bool) {
+	for _, name := range d.CandidateNames(dependent.Spec.Labels) {
 		if service, ok := s.ServiceByName(name); ok {
 			return service, true
 		}

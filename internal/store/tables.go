@@ -67,7 +67,7 @@ func newSchema() (s tableSet) {
 				return ""
 			}},
 			{name: byHeld, value: func(o cluster.Object) string {
-				if o.(*cluster.Task).Held() {
+				if o.(*cluster.Task).Draining() {
 					return byHeld
 				}
 
@@ -77,7 +77,7 @@ func newSchema() (s tableSet) {
 		cluster.KindService: {
 			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Service).Spec.Name }},
 			{name: byWaiting, value: func(o cluster.Object) string {
-				if len(o.(*cluster.Service).Unmet()) > 0 {
+				if len(o.(*cluster.Service).UnmetDependencies()) > 0 {
 					return byWaiting
 				}
 
@@ -127,7 +127,7 @@ const (
 func waitingState(o cluster.Object) string {
 	t := o.(*cluster.Task)
 	unassigned := t.Status.State == swarm.TaskStateNew || t.Status.State == swarm.TaskStatePending
-	if unassigned && (t.NodeID == "" || t.Global || t.Attaches()) {
+	if unassigned && (t.NodeID == "" || t.Global || t.IsAttachment()) {
 		return string(t.Status.State)
 	}
 	return ""

@@ -79,13 +79,13 @@ func BenchmarkManyLines(b *testing.B) {
 	})
 
 	reader := &tasklog.Reader{
-		Tasks: c,
-		Reach: func(context.Context, string) (http.RoundTripper, error) { return to, nil },
+		Tasks:         c,
+		NodeTransport: func(context.Context, string) (http.RoundTripper, error) { return to, nil },
 	}
 	for b.Loop() {
 		got := 0
 		opts := engine.LogOptions{Stdout: true, Tail: -1}
-		err := reader.TaskLogs(b.Context(), control.LogsOf{Service: "web"}, opts, func(bool) {}, func(control.TaskLine) error {
+		err := reader.TaskLogs(b.Context(), control.LogTarget{Service: "web"}, opts, func(bool) {}, func(control.TaskLine) error {
 			got++
 			return nil
 		})

@@ -33,10 +33,10 @@ const (
 type Reader struct {
 	// Tasks resolves a service or task reference to a feed of tasks.
 	Tasks interface {
-		Feed(ctx context.Context, target control.LogsOf) (*control.Feed, error)
+		Feed(ctx context.Context, target control.LogTarget) (*control.TaskFeed, error)
 	}
-	// Reach returns a transport to a node's [Handler].
-	Reach func(ctx context.Context, nodeID string) (http.RoundTripper, error)
+	// NodeTransport returns a transport to a node's [Handler].
+	NodeTransport func(ctx context.Context, nodeID string) (http.RoundTripper, error)
 }
 
 func (r *Reader) now() time.Time { return time.Now().UTC() }
@@ -48,7 +48,7 @@ func (r *Reader) now() time.Time { return time.Now().UTC() }
 // logs are reported in a final error; when following, an unreachable node yields a warning line instead.
 func (r *Reader) TaskLogs(
 	ctx context.Context,
-	target control.LogsOf,
+	target control.LogTarget,
 	opts engine.LogOptions,
 	onOpen func(tty bool),
 	onLine func(control.TaskLine) error,
@@ -78,7 +78,7 @@ func (r *Reader) TaskLogs(
 // merger merges the lines of many sources in timestamp order.
 type merger struct {
 	reader *Reader
-	feed   *control.Feed
+	feed   *control.TaskFeed
 	opts   engine.LogOptions
 	onLine func(control.TaskLine) error
 	events chan sourceEvent
@@ -92,7 +92,7 @@ type merger struct {
 	failures []string             // reasons why logs are incomplete
 }
 
-// feedUpdate is one result of [control.Feed.Next].
+// feedUpdate is one result of [control.TaskFeed.Next].
 type feedUpdate struct {
 	tasks []*cluster.Task
 	last  bool
@@ -180,7 +180,7 @@ func (m *merger) startSources(ctx context.Context, tasks []*cluster.Task) {
 		if m.seen[t.ID] || t.NodeID == "" || c == nil || c.ContainerID == "" {
 			continue
 		}
-		if m.opts.Follow && cluster.Before(t.Status.State, swarm.TaskStateRunning) {
+		if m.opts.Follow && cluster.StateBefore(t.Status.State, swarm.TaskStateRunning) {
 			continue // the feed delivers it again once it runs
 		}
 

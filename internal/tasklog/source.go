@@ -268,7 +268,7 @@ func (s *source) openLog(ctx context.Context, o engine.LogOptions) (io.ReadClose
 func (s *source) nodeTransport(ctx context.Context) (http.RoundTripper, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	return s.reader.Reach(ctx, s.task.NodeID)
+	return s.reader.NodeTransport(ctx, s.task.NodeID)
 }
 
 // cancelOnClose is a response body that cancels its request when closed.

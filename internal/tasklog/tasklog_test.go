@@ -154,10 +154,10 @@ func (sw *testSwarm) runTask(task, node, command string) string {
 }
 
 // logs reads to the end.
-func (sw *testSwarm) logs(ctx context.Context, target control.LogsOf, o engine.LogOptions) ([]string, error) {
+func (sw *testSwarm) logs(ctx context.Context, target control.LogTarget, o engine.LogOptions) ([]string, error) {
 	var mu sync.Mutex
 	var out []string
-	r := &tasklog.Reader{Tasks: sw.control, Reach: sw.reach}
+	r := &tasklog.Reader{Tasks: sw.control, NodeTransport: sw.reach}
 	o.Stdout, o.Stderr = true, true
 	err := r.TaskLogs(ctx, target, o, func(bool) {}, func(t control.TaskLine) error {
 		mu.Lock()
@@ -178,10 +178,10 @@ type follower struct {
 	lines  []string
 }
 
-func (sw *testSwarm) follow(target control.LogsOf, o engine.LogOptions) *follower {
+func (sw *testSwarm) follow(target control.LogTarget, o engine.LogOptions) *follower {
 	ctx, cancel := context.WithCancel(context.Background())
 	f := &follower{swarm: sw, cancel: cancel, done: make(chan error, 1)}
-	r := &tasklog.Reader{Tasks: sw.control, Reach: sw.reach}
+	r := &tasklog.Reader{Tasks: sw.control, NodeTransport: sw.reach}
 	o.Stdout, o.Stderr, o.Follow = true, true, true
 	go func() {
 		f.done <- r.TaskLogs(ctx, target, o, func(bool) {}, func(t control.TaskLine) error {
@@ -219,22 +219,22 @@ func TestLinesOfTwoNodesAreInTheOrderOfTime(t *testing.T) {
 		time.Sleep(time.Second)
 		sw.runTask("b", "n2", "print 2; sleep 2s; print 4; sleep 2s; warn 6; sleep")
 		time.Sleep(time.Minute)
-		got, err := sw.logs(t.Context(), control.LogsOf{Service: "web"}, allLines)
+		got, err := sw.logs(t.Context(), control.LogTarget{Service: "web"}, allLines)
 		if d := cmp.Diff([]string{"a 1", "b 2", "a 3", "b 4", "a 5", "b 6"}, got); d != "" || err != nil {
 			t.Errorf("%v %s", err, d)
 		}
 
-		got, err = sw.logs(t.Context(), control.LogsOf{Service: "svc"}, engine.LogOptions{Tail: 1})
+		got, err = sw.logs(t.Context(), control.LogTarget{Service: "svc"}, engine.LogOptions{Tail: 1})
 		if !slices.Equal(got, []string{"a 5", "b 6"}) || err != nil {
 			t.Errorf("the last lines: %q, %v", got, err)
 		}
 
-		got, err = sw.logs(t.Context(), control.LogsOf{Task: "b"}, allLines)
+		got, err = sw.logs(t.Context(), control.LogTarget{Task: "b"}, allLines)
 		if !slices.Equal(got, []string{"b 2", "b 4", "b 6"}) || err != nil {
 			t.Errorf("one task: %q, %v", got, err)
 		}
 
-		for _, target := range []control.LogsOf{{Service: "none"}, {Task: "none"}} {
+		for _, target := range []control.LogTarget{{Service: "none"}, {Task: "none"}} {
 			if _, err := sw.logs(t.Context(), target, allLines); !errdefs.IsNotFound(err) {
 				t.Errorf("%+v: %v", target, err)
 			}
@@ -259,7 +259,7 @@ func TestManyLinesOfManyTasks(t *testing.T) {
 		}
 
 		time.Sleep(time.Minute)
-		got, err := sw.logs(t.Context(), control.LogsOf{Service: "web"}, allLines)
+		got, err := sw.logs(t.Context(), control.LogTarget{Service: "web"}, allLines)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -283,7 +283,7 @@ func TestFollow(t *testing.T) {
 		sw := newTestSwarm(t, "n1", "n2")
 		sw.runTask("a", "n1", "print old; sleep 25s; print last; exit 0")
 		time.Sleep(time.Second)
-		f := sw.follow(control.LogsOf{Service: "web"}, engine.LogOptions{Tail: 0})
+		f := sw.follow(control.LogTarget{Service: "web"}, engine.LogOptions{Tail: 0})
 		f.want("at first") // Tail 0 skips existing lines
 		sw.runTask("b", "n2", "print first; sleep 5s; print second; sleep")
 		f.want("of a task that came", "b first", "b second")
@@ -297,7 +297,7 @@ func TestFollow(t *testing.T) {
 
 		// Following a single task stops when the task does.
 		sw.runTask("d", "n2", "print x; sleep 5s; exit 1")
-		one := sw.follow(control.LogsOf{Task: "d"}, allLines)
+		one := sw.follow(control.LogTarget{Task: "d"}, allLines)
 		time.Sleep(10 * time.Second)
 		sw.write(func(tx *store.Tx) {
 			d, _ := store.Get[*cluster.Task](tx.Snapshot, "d")
@@ -315,7 +315,7 @@ func TestABrokenConnectionLosesAndDoublesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sw := newTestSwarm(t, "n1")
 		sw.runTask("a", "n1", "print 1; print 1; sleep 5s; print 2; sleep 5s; print 3; sleep 10s; print 4; sleep")
-		f := sw.follow(control.LogsOf{Service: "web"}, allLines)
+		f := sw.follow(control.LogTarget{Service: "web"}, allLines)
 		time.Sleep(2 * time.Second)
 		sw.disconnect("n1", false)
 		time.Sleep(5 * time.Second)
@@ -361,7 +361,7 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 
 		sw.runTask("e", "n2", "print there, too; sleep")
 		began := time.Now()
-		got, err := sw.logs(t.Context(), control.LogsOf{Service: "web"}, allLines)
+		got, err := sw.logs(t.Context(), control.LogTarget{Service: "web"}, allLines)
 		const wantErr = "warning: incomplete log stream. some logs could not be retrieved for the following reasons: " +
 			"node host-n2 (n2) is not available: no manager has a connection to it"
 		if !slices.Equal(got, []string{"a here"}) || err == nil || err.Error() != wantErr {
@@ -373,7 +373,7 @@ func TestANodeThatCannotBeReachedIsNamed(t *testing.T) {
 		}
 
 		// When following, there is one warning however many tasks the node has.
-		f := sw.follow(control.LogsOf{Service: "web"}, allLines)
+		f := sw.follow(control.LogTarget{Service: "web"}, allLines)
 		time.Sleep(20 * time.Second)
 		if got := f.received(); len(got) != 2 || got[0] != "a here" || !strings.Contains(got[1], "node host-n2 (n2) is not available") {
 			t.Errorf("followed: %q", got)
@@ -439,14 +439,14 @@ func TestAnyBytes(t *testing.T) {
 			})
 
 			r := &tasklog.Reader{
-				Tasks: sw.control,
-				Reach: func(context.Context, string) (http.RoundTripper, error) { return transport, nil },
+				Tasks:         sw.control,
+				NodeTransport: func(context.Context, string) (http.RoundTripper, error) { return transport, nil },
 			}
 			got := map[string][][]byte{}
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
 			opts := engine.LogOptions{Stdout: true, Follow: follow, Tail: -1}
-			err := r.TaskLogs(ctx, control.LogsOf{Service: "web"}, opts, func(bool) {}, func(line control.TaskLine) error {
+			err := r.TaskLogs(ctx, control.LogTarget{Service: "web"}, opts, func(bool) {}, func(line control.TaskLine) error {
 				got[line.TaskID] = append(got[line.TaskID], line.Line)
 				if follow && len(got["t1"]) == len(want) && len(got["t2"]) == len(want) {
 					cancel()

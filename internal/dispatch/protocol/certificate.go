@@ -29,10 +29,10 @@ func TLSDigest(t swarm.TLSInfo) []byte {
 	return h.Sum(nil)[:16]
 }
 
-// Wants reports whether a node whose certificate is described by t must renew it.
-func (c Certificate) Wants(t swarm.TLSInfo) bool {
+// NeedsRenewal reports whether a node whose certificate is described by t must renew it.
+func (c Certificate) NeedsRenewal(t swarm.TLSInfo) bool {
 	return len(c.Want) > 0 && !bytes.Equal(c.Want, TLSDigest(t))
 }
 
-// Knows reports whether the node's record already has t.
-func (c Certificate) Knows(t swarm.TLSInfo) bool { return bytes.Equal(c.Have, TLSDigest(t)) }
+// IsRecorded reports whether the node's record already has t.
+func (c Certificate) IsRecorded(t swarm.TLSInfo) bool { return bytes.Equal(c.Have, TLSDigest(t)) }

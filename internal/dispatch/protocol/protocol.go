@@ -30,17 +30,17 @@ const (
 	PathSession   = "/dispatch/v1/session"   // POST SessionRequest; responds with a stream of frames
 	PathStatus    = "/dispatch/v1/status"    // POST StatusRequest
 	PathHeartbeat = "/dispatch/v1/heartbeat" // POST HeartbeatRequest; responds with a HeartbeatResponse
-	PathHeard     = "/dispatch/v1/heard"     // POST HeardRequest, from managers only
+	PathLiveness  = "/dispatch/v1/heard"     // POST LivenessRequest, from managers only
 	PathUsage     = "/dispatch/v1/usage"     // POST UsageRequest
 	PathGoodbye   = "/dispatch/v1/goodbye"   // POST, from a leaving node that has stopped its tasks
 )
 
-// DefaultHeartbeat is the heartbeat period if the swarm's settings specify none.
-const DefaultHeartbeat = 2 * time.Second
+// DefaultHeartbeatPeriod is the heartbeat period if the swarm's settings specify none.
+const DefaultHeartbeatPeriod = 2 * time.Second
 
 const (
-	// MaxFrame is the largest frame in bytes: the mesh of a million tasks at 60 bytes an endpoint, doubled.
-	MaxFrame = 128 << 20
+	// MaxFrameBytes is the largest frame in bytes: the mesh of a million tasks at 60 bytes an endpoint, doubled.
+	MaxFrameBytes = 128 << 20
 	// maxRequestBytes is the largest request body in bytes. It is below the store's limit for one entry.
 	maxRequestBytes = 3 << 20
 	// MaxStatuses is how many task statuses safely fit in one request.
@@ -108,8 +108,8 @@ type File struct {
 	Err string `json:",omitempty"`
 }
 
-// OwnFile returns the file ID for a secret value that is specific to one task.
-func OwnFile(secretID, taskID string) string { return secretID + "." + taskID }
+// TaskFileID returns the file ID for a secret value that is specific to one task.
+func TaskFileID(secretID, taskID string) string { return secretID + "." + taskID }
 
 // String describes the file without revealing its payload.
 func (f File) String() string { return fmt.Sprintf("file %s (%d bytes)", f.ID, len(f.Data)) }
@@ -257,11 +257,11 @@ type TaskUsage struct {
 	Connections float64 `json:",omitempty"`
 }
 
-// HeardRequest reports to the leader which nodes are in contact with a follower.
-type HeardRequest struct{ Nodes []Heard }
+// LivenessRequest reports to the leader which nodes are in contact with a follower.
+type LivenessRequest struct{ Nodes []NodeContact }
 
-// Heard describes a manager's latest contact with a node.
-type Heard struct {
+// NodeContact describes a manager's latest contact with a node.
+type NodeContact struct {
 	NodeID string
 	// Age is the time since the contact, by the reporting manager's clock.
 	Age     time.Duration
@@ -272,14 +272,14 @@ type Heard struct {
 	Gone bool `json:",omitempty"`
 }
 
-// Encode encodes a frame for [Read], prefixed with its length as four big-endian bytes.
-func Encode(f *Frame) ([]byte, error) {
+// EncodeFrame encodes a frame for [ReadFrame], prefixed with its length as four big-endian bytes.
+func EncodeFrame(f *Frame) ([]byte, error) {
 	b, err := store.Marshal(f)
 	if err != nil {
 		return nil, fmt.Errorf("encoding a frame: %w", err)
 	}
-	if len(b) > MaxFrame {
-		return nil, fmt.Errorf("a frame of %d bytes is too large, at most %d", len(b), MaxFrame)
+	if len(b) > MaxFrameBytes {
+		return nil, fmt.Errorf("a frame of %d bytes is too large, at most %d", len(b), MaxFrameBytes)
 	}
 
 	out := make([]byte, 4+len(b))
@@ -288,16 +288,16 @@ func Encode(f *Frame) ([]byte, error) {
 	return out, nil
 }
 
-// Read reads one frame. At the end of the stream it returns io.EOF.
-func Read(r io.Reader) (*Frame, error) {
+// ReadFrame reads one frame. At the end of the stream it returns io.EOF.
+func ReadFrame(r io.Reader) (*Frame, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
 	}
 
 	n := binary.BigEndian.Uint32(head[:])
-	if n > MaxFrame {
-		return nil, fmt.Errorf("a frame of %d bytes is too large, at most %d", n, MaxFrame)
+	if n > MaxFrameBytes {
+		return nil, fmt.Errorf("a frame of %d bytes is too large, at most %d", n, MaxFrameBytes)
 	}
 
 	// Grow the buffer as data arrives, so that a bogus length allocates nothing.
@@ -332,8 +332,8 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return e.Text }
 
-// Refused reports whether err is a 4xx response, which is not worth retrying.
-func Refused(err error) bool {
+// IsRefused reports whether err is a 4xx response, which is not worth retrying.
+func IsRefused(err error) bool {
 	var e *StatusError
 	return errors.As(err, &e) && e.Code >= 400 && e.Code < 500
 }
@@ -379,8 +379,8 @@ func Post(ctx context.Context, rt http.RoundTripper, path string, msg any) error
 // maxHeartbeatResponseBytes fits the IDs of [MaxMeasured] services with room to spare.
 const maxHeartbeatResponseBytes = 64 << 10
 
-// Beat sends a heartbeat.
-func Beat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (HeartbeatResponse, error) {
+// SendHeartbeat sends a heartbeat.
+func SendHeartbeat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (HeartbeatResponse, error) {
 	var out HeartbeatResponse
 	resp, err := Open(ctx, rt, PathHeartbeat, req)
 	if err != nil {
@@ -396,8 +396,8 @@ func Beat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (Hear
 	return out, store.Unmarshal(b, &out)
 }
 
-// Decode decodes a request's body into msg, enforcing the size limit.
-func Decode(w http.ResponseWriter, r *http.Request, msg any) error {
+// DecodeRequest decodes a request's body into msg, enforcing the size limit.
+func DecodeRequest(w http.ResponseWriter, r *http.Request, msg any) error {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
 	if err != nil {
 		return err

@@ -59,7 +59,7 @@ var byValue = cmp.Options{
 }
 
 func writeFrame(w io.Writer, f *protocol.Frame) error {
-	b, err := protocol.Encode(f)
+	b, err := protocol.EncodeFrame(f)
 	if err == nil {
 		_, err = w.Write(b)
 	}
@@ -76,7 +76,7 @@ func TestFramesArriveAsTheyWere(t *testing.T) {
 	}
 
 	for _, want := range []*protocol.Frame{first, second} {
-		got, err := protocol.Read(&buf)
+		got, err := protocol.ReadFrame(&buf)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -86,7 +86,7 @@ func TestFramesArriveAsTheyWere(t *testing.T) {
 		}
 	}
 
-	if _, err := protocol.Read(&buf); err != io.EOF {
+	if _, err := protocol.ReadFrame(&buf); err != io.EOF {
 		t.Errorf("at the end: %v", err)
 	}
 }
@@ -100,7 +100,7 @@ func TestBadFrames(t *testing.T) {
 	}{
 		{"cut off in the length", []byte{0, 0}, "unexpected EOF"},
 		{"cut off", frame(10, []byte{1}), "unexpected EOF"},
-		{"too large", frame(protocol.MaxFrame+1, nil), "a frame of 134217729 bytes is too large, at most 134217728"},
+		{"too large", frame(protocol.MaxFrameBytes+1, nil), "a frame of 134217729 bytes is too large, at most 134217728"},
 		{"nonsense", frame(3, []byte("abc")), "reading a frame"},
 		{"a task without an ID", frame(8, []byte("\xa1eTasks\x81\xa0")), ""},
 	} {
@@ -114,7 +114,7 @@ func TestBadFrames(t *testing.T) {
 				tc.data, tc.want = buf.Bytes(), "a frame has a task without an ID"
 			}
 
-			_, err := protocol.Read(bytes.NewReader(tc.data))
+			_, err := protocol.ReadFrame(bytes.NewReader(tc.data))
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("error %v, want %q", err, tc.want)
 			}
@@ -124,10 +124,10 @@ func TestBadFrames(t *testing.T) {
 
 // A large length prefix must not make the reader allocate that much.
 func TestALengthAloneAllocatesNothing(t *testing.T) {
-	data := binary.BigEndian.AppendUint32(nil, protocol.MaxFrame)
+	data := binary.BigEndian.AppendUint32(nil, protocol.MaxFrameBytes)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	if _, err := protocol.Read(bytes.NewReader(data)); err == nil {
+	if _, err := protocol.ReadFrame(bytes.NewReader(data)); err == nil {
 		t.Error("a frame of nothing was read")
 	}
 
@@ -175,7 +175,7 @@ func TestMeshResolves(t *testing.T) {
 func TestRequests(t *testing.T) {
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var req protocol.StatusRequest
-		switch err := protocol.Decode(w, r, &req); {
+		switch err := protocol.DecodeRequest(w, r, &req); {
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		case len(req.Nodes) == 0:
@@ -190,12 +190,12 @@ func TestRequests(t *testing.T) {
 
 	var se *protocol.StatusError
 	err := protocol.Post(t.Context(), rt, "/x", protocol.StatusRequest{})
-	if !errors.As(err, &se) || se.Code != 503 || se.Text != "later" || protocol.Refused(err) {
+	if !errors.As(err, &se) || se.Code != 503 || se.Text != "later" || protocol.IsRefused(err) {
 		t.Errorf("an answer to try again: %v", err)
 	}
 
 	err = protocol.Post(t.Context(), rt, "/x", strings.Repeat("x", protocol.MaxRequestBytes+1))
-	if !protocol.Refused(err) || !strings.Contains(err.Error(), "too large") {
+	if !protocol.IsRefused(err) || !strings.Contains(err.Error(), "too large") {
 		t.Errorf("a large request: %v", err)
 	}
 }
@@ -216,7 +216,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(buf.Bytes())
 	f.Add([]byte{0, 0, 0, 1, 0xa0})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		fr, err := protocol.Read(bytes.NewReader(data))
+		fr, err := protocol.ReadFrame(bytes.NewReader(data))
 		if err != nil {
 			return
 		}
@@ -231,7 +231,7 @@ func FuzzRead(f *testing.F) {
 			t.Fatalf("what was read cannot be written: %v", err)
 		}
 
-		if _, err := protocol.Read(&out); err != nil {
+		if _, err := protocol.ReadFrame(&out); err != nil {
 			t.Fatalf("what was written cannot be read: %v", err)
 		}
 	})

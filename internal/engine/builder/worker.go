@@ -245,7 +245,7 @@ func (e engineExporter) Resolve(
 	all := map[string]string{
 		string(exptypes.OptKeyUnpack):            "true",
 		string(exptypes.OptKeyDanglingEmptyOnly): "true",
-		string(exptypes.OptKeyDanglingPrefix):    ledger.Dangling[:len(ledger.Dangling)-1], // BuildKit appends the @
+		string(exptypes.OptKeyDanglingPrefix):    ledger.DanglingPrefix[:len(ledger.DanglingPrefix)-1], // BuildKit appends the @
 	}
 	for k, v := range attrs {
 		all[k] = v

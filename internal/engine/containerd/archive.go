@@ -74,7 +74,7 @@ func (e *Engine) WriteFiles(ctx context.Context, name, file string, archive io.R
 	}
 	defer v.close()
 
-	dir, err := v.root.Folder(file)
+	dir, err := v.root.OpenDir(file)
 	if err != nil {
 		return fileError(err, file, name)
 	}

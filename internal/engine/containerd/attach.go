@@ -65,7 +65,7 @@ func (r *attachRegistry) unblockOutput(id string) {
 
 	for shim, owner := range r.active {
 		if owner == id {
-			shim.queue.Rush()
+			shim.queue.LiftLimit()
 		}
 	}
 }
@@ -151,7 +151,7 @@ func (e *Engine) dialShim(ctx context.Context, id string) (*shimConn, error) {
 
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetReadDeadline(deadline)
-	kind, data, err := shimdata.ReadFrame(conn, make([]byte, shimdata.MaxFrame))
+	kind, data, err := shimdata.ReadFrame(conn, make([]byte, shimdata.MaxFrameSize))
 	if err != nil || kind != shimdata.FrameHello {
 		conn.Close()
 		if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
@@ -162,7 +162,7 @@ func (e *Engine) dialShim(ctx context.Context, id string) (*shimConn, error) {
 	}
 
 	_ = conn.SetReadDeadline(time.Time{})
-	since, err := shimdata.HelloTime(data)
+	since, err := shimdata.DecodeHello(data)
 	if err != nil {
 		conn.Close()
 		return nil, err
@@ -348,7 +348,7 @@ func (e *Engine) copyStreams(
 // a container dies with its shim.
 func (shim *shimConn) readFrames() {
 	defer shim.queue.Finish()
-	buf := make([]byte, shimdata.MaxFrame)
+	buf := make([]byte, shimdata.MaxFrameSize)
 	for {
 		kind, data, err := shimdata.ReadFrame(shim.conn, buf)
 		if err != nil || kind == shimdata.FrameEnd || !shim.queue.Push(append([]byte{kind}, data...)) {

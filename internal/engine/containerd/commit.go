@@ -88,7 +88,7 @@ func committedConfig(c *ledger.Container, o engine.CommitOptions) (*container.Co
 		return nil, err
 	}
 
-	return ledger.Merged(cfg, c.Config)
+	return ledger.MergeConfig(cfg, c.Config)
 }
 
 // commitImage stores c's changes on top of parent and returns the ID of the new image.

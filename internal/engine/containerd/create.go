@@ -29,7 +29,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	}
 
 	// WithDonors returns a copy, so the changes below do not reach the caller.
-	s.HostConfig, err = e.ledger.WithDonors(s.HostConfig)
+	s.HostConfig, err = e.ledger.ResolveDonors(s.HostConfig)
 	if err != nil {
 		return "", nil, err
 	}
@@ -66,12 +66,12 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 			platforms.FormatAll(img.Platform), platforms.FormatAll(platforms.DefaultSpec())))
 	}
 
-	cfg, err := ledger.Merged(s.Config, img.Config)
+	cfg, err := ledger.MergeConfig(s.Config, img.Config)
 	if err != nil {
 		return "", nil, err
 	}
 
-	networks, err := ledger.Networks(s.HostConfig, s.Networks, e.findNetwork)
+	networks, err := ledger.ResolveNetworks(s.HostConfig, s.Networks, e.findNetwork)
 	if err != nil {
 		return "", nil, err
 	}
@@ -113,7 +113,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		Mounts:     points,
 		Subpaths:   volume.Subpaths(mounts),
 		Dir:        e.cfg.containerDir(id),
-		Files:      engine.Targets(s.Files),
+		Files:      engine.FileTargets(s.Files),
 		State:      ledger.State{Status: container.StateCreated},
 	}
 

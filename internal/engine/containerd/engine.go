@@ -261,7 +261,7 @@ func (e *Engine) restore(ctx context.Context) (err error) {
 func (e *Engine) Run(ctx context.Context) error {
 	defer e.server.Stop()
 	defer e.closeBuilder()
-	defer e.probes.Settle(probeShutdownTimeout)
+	defer e.probes.Wait(probeShutdownTimeout)
 	defer e.cancelRun()
 
 	ctx = e.withNamespace(ctx)
@@ -288,15 +288,15 @@ func (e *Engine) withNamespace(ctx context.Context) context.Context {
 	return namespaces.WithNamespace(ctx, e.cfg.Namespace)
 }
 
-// Events implements engine.Feed.
+// Events implements engine.EventFeed.
 func (e *Engine) Events(ctx context.Context) <-chan engine.Event { return e.ledger.Events(ctx) }
 
-// Recall implements engine.Feed.
+// Recall implements engine.EventFeed.
 func (e *Engine) Recall(ctx context.Context, since time.Time) ([]engine.Event, <-chan engine.Event) {
 	return e.ledger.Recall(ctx, since)
 }
 
-// Announce implements engine.Feed.
+// Announce implements engine.EventFeed.
 func (e *Engine) Announce(ev engine.Event) { e.ledger.Announce(ev) }
 
 // Usage implements engine.Engine.

@@ -60,7 +60,7 @@ func (e *Engine) ResizeExec(ctx context.Context, id string, height, width uint) 
 		return context.Cause(ctx)
 	}
 
-	if ex.Ended() {
+	if ex.Finished() {
 		return ledger.Errorf(errdefs.ErrConflict, "exec command %s is not running", id)
 	}
 
@@ -99,7 +99,7 @@ func (e *Engine) resizeTerminal(ctx context.Context, id, execID string, height, 
 
 // StartExec implements engine.Execs.
 func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) error {
-	ex, err := e.execs.Begin(e.ledger, id)
+	ex, err := e.execs.Claim(e.ledger, id)
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 	p, err := e.launchExec(runCtx, ex, o, streams)
 	if err != nil {
 		err = e.conflictIfExited(ex.Container, execError(err))
-		ex.Failed(execExitCode(err))
+		ex.MarkFailed(execExitCode(err))
 		return err
 	}
 
@@ -225,7 +225,7 @@ func (e *Engine) launchExec(
 	}
 
 	p.closeWriters()
-	ex.Started(int(r.Pid))
+	ex.MarkStarted(int(r.Pid))
 	return p, nil
 }
 
@@ -247,7 +247,7 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	}
 
 	p.drain()
-	ex.End(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
+	ex.MarkExited(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
 	p.close()
 
 	cleanupCtx, cancel := context.WithTimeout(ctx, cleanupTimeout)

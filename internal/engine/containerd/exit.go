@@ -148,7 +148,7 @@ func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimd
 	_ = os.Remove(e.cfg.attachPath(c.ID)) // left behind if the shim was killed
 	e.removeSecrets(c)
 
-	exited := ledger.Ended(c, exit.Code, exit.At.UTC(), exit.OOMKilled)
+	exited := ledger.MarkExited(c, exit.Code, exit.At.UTC(), exit.OOMKilled)
 	if err := e.saveRecord(ctx, exited, nil); err != nil {
 		// Carry on, for example on a full disk. The next daemon detects the exit by itself.
 		e.cfg.Log.Error("cannot record the exit of a container", "container", c.ID, "error", err)
@@ -161,7 +161,7 @@ func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimd
 		}
 	}
 
-	e.ledger.Put(exited, ledger.EndActions(exited)...)
+	e.ledger.Put(exited, ledger.ExitActions(exited)...)
 	e.unmountVolumes(c)
 	e.releaseShm(c)
 	if networked {

@@ -262,7 +262,7 @@ func bindInto(root *rootfs.Root, source, dest string, rw bool) error {
 		return err
 	}
 
-	mountpoint, err := root.Mountpoint(dest, st.Mode&unix.S_IFMT == unix.S_IFDIR)
+	mountpoint, err := root.OpenMountpoint(dest, st.Mode&unix.S_IFMT == unix.S_IFDIR)
 	if err != nil {
 		return err
 	}

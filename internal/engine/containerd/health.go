@@ -31,7 +31,7 @@ type healthProbes struct {
 // next daemon find the probes after a crash.
 func (c *Config) probesDir() string { return filepath.Join(c.State, "p") }
 
-// WaitHealth implements engine.Healths.
+// WaitHealth implements engine.HealthChecks.
 func (e *Engine) WaitHealth(
 	ctx context.Context,
 	name string,
@@ -43,7 +43,7 @@ func (e *Engine) WaitHealth(
 // watchHealth starts c's health checks if it is running, and stops them otherwise. The caller holds c's lock, unless
 // the engine is still opening.
 func (e *Engine) watchHealth(c *ledger.Container) {
-	check := health.Of(c.Config)
+	check := health.FromConfig(c.Config)
 	if check == nil {
 		return
 	}
@@ -55,7 +55,7 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 
 	h := c.State.Health
 	if h == nil { // started by a daemon version without health checks
-		h = check.Begin(nil)
+		h = check.InitialHealth(nil)
 	}
 
 	e.probes.Start(e.runCtx, c.ID, health.Watch{
@@ -82,7 +82,7 @@ func (e *Engine) publishHealth(ctx context.Context, id string, h *container.Heal
 		return
 	}
 
-	updated, actions := ledger.Probed(c, h)
+	updated, actions := ledger.WithHealth(c, h)
 	if len(actions) > 0 {
 		if err := e.saveRecord(e.withNamespace(ctx), updated, nil); err != nil && ctx.Err() == nil {
 			e.cfg.Log.Warn("cannot record the health of a container", "container", id, "error", err)
@@ -110,17 +110,17 @@ func (e *Engine) runProbe(
 	}
 	defer e.execs.Forget(ex.ID)
 
-	if _, err := e.execs.Begin(e.ledger, ex.ID); err != nil {
+	if _, err := e.execs.Claim(e.ledger, ex.ID); err != nil {
 		return 0, err
 	}
 
-	ex.Begun(e.ledger)
+	ex.ReportStart(e.ledger)
 	marker := filepath.Join(e.cfg.probesDir(), id+"."+ex.ID)
 	if err := os.WriteFile(marker, nil, 0o600); err != nil {
 		return 0, err
 	}
 	defer func() {
-		if ex.Ended() {
+		if ex.Finished() {
 			_ = os.Remove(marker)
 		}
 	}()
@@ -130,7 +130,7 @@ func (e *Engine) runProbe(
 	p, err := e.launchExec(runCtx, ex, engine.ExecStart{}, engine.Streams{Stdout: out, Stderr: out})
 	if err != nil {
 		err = execError(err)
-		ex.Failed(execExitCode(err))
+		ex.MarkFailed(execExitCode(err))
 		return 0, err
 	}
 

@@ -83,7 +83,7 @@ func TestHealthFollowsTheContainer(t *testing.T) {
 
 	sh("rm /tmp/ok")
 	fx.awaitHealth(t, id, container.Unhealthy)
-	if n := len(fx.engine.execs.Of(id)); n > 1 {
+	if n := len(fx.engine.execs.ActiveIDs(id)); n > 1 {
 		t.Errorf("%d probes are kept", n)
 	}
 }

@@ -79,7 +79,7 @@ func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (cl
 		return unmount, nil
 	}
 
-	unmountSubpath, err := volume.Source(imageDir, sub, target)
+	unmountSubpath, err := volume.BindSubpath(imageDir, sub, target)
 	if err != nil {
 		return nil, errors.Join(err, unmount())
 	}

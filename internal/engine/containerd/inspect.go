@@ -21,7 +21,7 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 
 	r := e.ledger.Inspect(c)
 	r.Driver = images.Snapshotter
-	r.ExecIDs = e.execs.Of(c.ID)
+	r.ExecIDs = e.execs.ActiveIDs(c.ID)
 	r.Storage = &storage.Storage{
 		RootFS: &storage.RootFSStorage{Snapshot: &storage.RootFSStorageSnapshot{Name: images.Snapshotter}},
 	}

@@ -16,17 +16,17 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// Pause implements engine.Life.
+// Pause implements engine.Lifecycle.
 func (e *Engine) Pause(ctx context.Context, name string) error {
-	return e.changePauseState(ctx, name, "pause", ledger.Paused, func(ctx context.Context, id string) error {
+	return e.changePauseState(ctx, name, "pause", ledger.MarkPaused, func(ctx context.Context, id string) error {
 		_, err := e.tasks.Pause(ctx, &tasks.PauseTaskRequest{ContainerID: id})
 		return err
 	})
 }
 
-// Unpause implements engine.Life.
+// Unpause implements engine.Lifecycle.
 func (e *Engine) Unpause(ctx context.Context, name string) error {
-	return e.changePauseState(ctx, name, "unpause", ledger.Unpaused, func(ctx context.Context, id string) error {
+	return e.changePauseState(ctx, name, "unpause", ledger.MarkUnpaused, func(ctx context.Context, id string) error {
 		_, err := e.tasks.Resume(ctx, &tasks.ResumeTaskRequest{ContainerID: id})
 		return err
 	})
@@ -64,7 +64,7 @@ func (e *Engine) changePauseState(
 	return nil
 }
 
-// Rename implements engine.Life.
+// Rename implements engine.Lifecycle.
 func (e *Engine) Rename(ctx context.Context, name, newName string) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
@@ -88,7 +88,7 @@ func (e *Engine) Rename(ctx context.Context, name, newName string) error {
 	return err
 }
 
-// Unlink implements engine.Life.
+// Unlink implements engine.Lifecycle.
 func (e *Engine) Unlink(ctx context.Context, link string) error {
 	return e.ledger.Unlink(ctx, link, func(updated *ledger.Container) error {
 		if err := e.saveRecord(e.withNamespace(ctx), updated, nil); err != nil || !updated.Running() {
@@ -98,7 +98,7 @@ func (e *Engine) Unlink(ctx context.Context, link string) error {
 	})
 }
 
-// Update implements engine.Life.
+// Update implements engine.Lifecycle.
 func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConfig) ([]string, error) {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
@@ -106,7 +106,7 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 	}
 	defer unlock()
 
-	updated, err := ledger.Updated(c, u)
+	updated, err := ledger.ApplyUpdate(c, u)
 	if err != nil {
 		return nil, err
 	}
@@ -147,10 +147,10 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 	return append(warnings, e.portWarnings(updated.HostConfig)...), nil
 }
 
-// Prune implements engine.Life.
+// Prune implements engine.Lifecycle.
 func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (container.PruneReport, error) {
 	r := container.PruneReport{ContainersDeleted: []string{}}
-	list, err := e.ledger.Prunable(filters, time.Now())
+	list, err := e.ledger.PrunableContainers(filters, time.Now())
 	if err != nil {
 		return r, err
 	}
@@ -176,7 +176,7 @@ func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (contai
 	return r, nil
 }
 
-// Size implements engine.Life.
+// Size implements engine.Lifecycle.
 func (e *Engine) Size(ctx context.Context, name string) (rw, rootFS int64, err error) {
 	c, err := e.ledger.Find(name)
 	if err != nil {

@@ -91,7 +91,7 @@ func (e *Engine) networkUpdater(ctx context.Context) func(c, updated *ledger.Con
 
 		sandbox, err := attach(updated)
 		if err == nil {
-			updated = updated.Placed(sandbox)
+			updated = updated.WithSandbox(sandbox)
 			err = errors.Join(e.writeEtcFiles(updated), e.saveRecord(ctx, updated, nil))
 		}
 		if err != nil {

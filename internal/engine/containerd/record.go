@@ -119,7 +119,7 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 
 		known[c.ID] = true
 		e.ledger.Add(&c, "")
-		e.volumes.Hold(c.ID, c.Mounts, c.Running())
+		e.volumes.RestoreRefs(c.ID, c.Mounts, c.Running())
 		if !c.Running() && e.usesSandbox(&c) { // the daemon may have crashed between the exit and the detach
 			if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
 				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", err)
@@ -131,7 +131,7 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 		}
 	}
 
-	if err := e.volumes.Settle(); err != nil {
+	if err := e.volumes.UnmountUnused(); err != nil {
 		e.cfg.Log.Warn("cannot unmount volumes that nothing uses", "error", err)
 	}
 

@@ -29,7 +29,7 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 
 	if c.Active() && !force {
 		unlock()
-		return ledger.Running(c)
+		return ledger.RemoveRunningError(c)
 	}
 
 	for c.Running() {

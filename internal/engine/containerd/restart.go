@@ -53,7 +53,7 @@ func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
 
 				return nil
 			})
-		case c.Again(c):
+		case c.AwaitsRestart(c):
 			g.Go(func() error { e.restartByPolicy(ctx, c.ID); return nil })
 		}
 	}
@@ -63,7 +63,7 @@ func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
 // has started or stopped it meanwhile.
 func (e *Engine) restartByPolicy(ctx context.Context, id string) {
 	planned, err := e.ledger.Find(id)
-	if err != nil || !planned.Again(planned) {
+	if err != nil || !planned.AwaitsRestart(planned) {
 		return
 	}
 
@@ -80,7 +80,7 @@ func (e *Engine) restartByPolicy(ctx context.Context, id string) {
 		return
 	}
 
-	if !c.Again(planned) {
+	if !c.AwaitsRestart(planned) {
 		unlock()
 		return
 	}
@@ -100,7 +100,7 @@ func (e *Engine) autoRemove(ctx context.Context, id string) {
 	}
 }
 
-// Restart implements engine.Life.
+// Restart implements engine.Lifecycle.
 func (e *Engine) Restart(ctx context.Context, name string, o engine.StopOptions) error {
 	return e.ledger.Restart(ctx, e, name, o)
 }

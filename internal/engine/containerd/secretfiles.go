@@ -76,7 +76,7 @@ func (e *Engine) writeSecrets(c *ledger.Container, files []engine.File) error {
 func (e *Engine) checkSecrets(c *ledger.Container) error {
 	for i := range c.Files {
 		if _, err := os.Lstat(e.secretPath(c.ID, i)); err != nil {
-			return ledger.FilesGone(c)
+			return ledger.FilesLostError(c)
 		}
 	}
 	return nil

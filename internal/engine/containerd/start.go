@@ -64,7 +64,7 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 	defer cancel()
 
 	started := *c
-	started.State = c.Started(time.Now().UTC(), byPolicy)
+	started.State = c.StartedState(time.Now().UTC(), byPolicy)
 	if err := e.startTask(ctx, &started); err != nil {
 		failed := *c
 		if failed.State.Status == container.StateRestarting { // as in Docker, a failed restart is not retried
@@ -132,7 +132,7 @@ func (e *Engine) attachNetwork(ctx context.Context, c *ledger.Container) (engine
 // startTask creates and starts the containerd task for c, a private copy already marked as running, and fills in its
 // sandbox and PID. On failure it undoes everything except the network attachment.
 func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error) {
-	if err := e.ledger.CanJoin(c); err != nil {
+	if err := e.ledger.CheckDonors(c); err != nil {
 		return err
 	}
 	if _, err := e.cfg.runtimePath(c.HostConfig.Runtime); err != nil { // it may no longer be configured
@@ -153,7 +153,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 			return err
 		}
 
-		*c = *c.Placed(sandbox)
+		*c = *c.WithSandbox(sandbox)
 		e.ledger.ReportEndpoints(c.ID, engine.Sandbox{}, c.State.Sandbox)
 	}
 

@@ -21,7 +21,7 @@ import (
 // Go runs on.
 const clockTick = time.Second / 100
 
-// Stats implements engine.Life.
+// Stats implements engine.Lifecycle.
 func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse, error) {
 	c, err := e.ledger.Find(name)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 )
 
 // stopHooks returns the callbacks with which the ledger stops containers.
-func (e *Engine) stopHooks() ledger.Ending {
-	return ledger.Ending{
+func (e *Engine) stopHooks() ledger.StopHooks {
+	return ledger.StopHooks{
 		Save: func(ctx context.Context, c *ledger.Container) error {
 			return e.saveRecord(e.withNamespace(ctx), c, nil)
 		},
@@ -45,7 +45,7 @@ func (e *Engine) sendSignal(ctx context.Context, c *ledger.Container, s unix.Sig
 	}
 
 	current, err := e.ledger.Find(c.ID)
-	if err == nil && current.State.Status == container.StatePaused && ledger.Ends(current, s) {
+	if err == nil && current.State.Status == container.StatePaused && ledger.IsStopSignal(current, s) {
 		// A paused process receives the signal only when it resumes.
 		if err := e.Unpause(ctx, c.ID); err != nil && !errdefs.IsConflict(err) && !errdefs.IsNotFound(err) {
 			return err

@@ -19,7 +19,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// Top implements engine.Life. Like Docker it runs the host's ps, so the image needs none.
+// Top implements engine.Lifecycle. Like Docker it runs the host's ps, so the image needs none.
 func (e *Engine) Top(ctx context.Context, name string, args []string) (*container.TopResponse, error) {
 	if len(args) == 0 {
 		args = []string{"-ef"}
@@ -33,7 +33,7 @@ func (e *Engine) Top(ctx context.Context, name string, args []string) (*containe
 	if err != nil {
 		return nil, err
 	}
-	if err := ledger.NotRunning(c); err != nil {
+	if err := ledger.CheckRunning(c); err != nil {
 		return nil, err
 	}
 

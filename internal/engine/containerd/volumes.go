@@ -52,7 +52,7 @@ func clearMounts(dir string) error {
 
 // planMounts validates and resolves the mounts of a new container.
 func (e *Engine) planMounts(cfg *container.Config, h *container.HostConfig) ([]volume.Mount, error) {
-	return volume.Plan(cfg, h, volume.Host{
+	return volume.PlanMounts(cfg, h, volume.Host{
 		Exists:    func(path string) bool { return exists(e.resolveBindSource(path)) },
 		Container: e.ledger.Find,
 	})
@@ -138,7 +138,7 @@ func (e *Engine) mountVolumes(ctx context.Context, c *ledger.Container) (done fu
 		case m.Type == mounttypes.TypeImage:
 			cleanup, err = e.mountImage(ctx, c, i)
 		case m.Type == mounttypes.TypeVolume && sub != "":
-			cleanup, err = volume.Source(m.Source, sub, e.volumeSource(c, i))
+			cleanup, err = volume.BindSubpath(m.Source, sub, e.volumeSource(c, i))
 		default:
 			continue
 		}
@@ -162,7 +162,7 @@ func (e *Engine) unmountVolumes(c *ledger.Container) {
 // releaseVolumes releases a removed container's volumes and optionally deletes the anonymous ones. A failure is only
 // logged; the volume stays and can be pruned.
 func (e *Engine) releaseVolumes(ctx context.Context, c *ledger.Container, anonymous bool) {
-	if err := e.volumes.Release(ctx, c.ID, c.Mounts, anonymous, volume.Named(c.HostConfig)...); err != nil {
+	if err := e.volumes.Release(ctx, c.ID, c.Mounts, anonymous, volume.NamedSources(c.HostConfig)...); err != nil {
 		e.cfg.Log.Warn("cannot release a container's volumes", "container", c.ID, "error", err)
 	}
 }

@@ -47,12 +47,12 @@ func testEventsRecalled(s *suite) {
 		s.Errorf("since the last event: %+v", since)
 	}
 
-	for i := range engine.KeptEvents {
+	for i := range engine.MaxRetainedEvents {
 		s.Engine.Announce(engine.Event{Type: "daemon", Action: "reload", ID: strconv.Itoa(i)})
 	}
 
 	all, _ = s.Engine.Recall(ctx, time.Time{})
-	s.equal("events that are kept", len(all), engine.KeptEvents)
+	s.equal("events that are kept", len(all), engine.MaxRetainedEvents)
 	s.equal("the oldest of them", all[0].ID, "0")
 	none, _ := s.Engine.Recall(ctx, time.Now().Add(time.Hour))
 	s.equal("events of the future", len(none), 0)
@@ -92,7 +92,7 @@ func testEventsTooSlow(s *suite) {
 	defer cancel()
 	slow, good := s.Engine.Events(ctx), s.Engine.Events(ctx)
 	// The batch that a subscriber's goroutine has already taken does not count, so send more than twice the limit.
-	const n = 2*engine.MaxBehind + 10
+	const n = 2*engine.MaxEventBacklog + 10
 	for i := range n {
 		s.Engine.Announce(engine.Event{Type: "daemon", Action: "reload", ID: strconv.Itoa(i)})
 		if e := <-good; e.ID != strconv.Itoa(i) {

@@ -37,7 +37,7 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 		return "", err
 	}
 
-	cfg, err = ledger.Merged(cfg, c.Config)
+	cfg, err = ledger.MergeConfig(cfg, c.Config)
 	if err != nil {
 		return "", err
 	}
@@ -60,7 +60,7 @@ func (e *Engine) Commit(_ context.Context, name string, o engine.CommitOptions) 
 	meta.config = *cfg
 	meta.created = time.Now()
 	meta.comment = o.Comment
-	image := ledger.Dangling + id
+	image := ledger.DanglingPrefix + id
 	if o.Ref != nil {
 		image = o.Ref.String()
 	}

@@ -42,12 +42,12 @@ import (
 // Set the exported fields before the first call and do not change them afterwards. Methods that inject faults, such
 // as [Engine.Crash], may be called at any time.
 type Engine struct {
-	// AnyImage lets every well-formed reference be pulled, without [Engine.Offer].
+	// AnyImage lets every well-formed reference be pulled, without [Engine.AddRemoteImage].
 	AnyImage bool
 	// PullTime and StartTime are how long a pull and a start take.
 	PullTime, StartTime time.Duration
 	// Door, if set, authorizes access to an image's registry. auth is nil for anonymous requests.
-	Door func(image reference.Named, auth *registry.AuthConfig) error
+	Authorize func(image reference.Named, auth *registry.AuthConfig) error
 	// Sandboxes, if set, provides container networking as in the real engine.
 	Sandboxes engine.Sandboxes
 
@@ -76,7 +76,7 @@ func New() *Engine {
 	l := ledger.New()
 	return &Engine{
 		ledger:    l,
-		volumes:   volume.Memory(l.ReportVolume),
+		volumes:   volume.NewInMemory(l.ReportVolume),
 		processes: map[string]*process{},
 		files:     map[string][]engine.File{},
 		local:     map[string]string{},
@@ -121,15 +121,15 @@ func (e *Engine) Crash(name string, code int) error {
 	return nil
 }
 
-// Events implements engine.Feed.
+// Events implements engine.EventFeed.
 func (e *Engine) Events(ctx context.Context) <-chan engine.Event { return e.ledger.Events(ctx) }
 
-// Recall implements engine.Feed.
+// Recall implements engine.EventFeed.
 func (e *Engine) Recall(ctx context.Context, since time.Time) ([]engine.Event, <-chan engine.Event) {
 	return e.ledger.Recall(ctx, since)
 }
 
-// Announce implements engine.Feed.
+// Announce implements engine.EventFeed.
 func (e *Engine) Announce(ev engine.Event) { e.ledger.Announce(ev) }
 
 // Usage implements engine.Engine.
@@ -163,7 +163,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 	}
 
 	var err error
-	s.HostConfig, err = e.ledger.WithDonors(s.HostConfig)
+	s.HostConfig, err = e.ledger.ResolveDonors(s.HostConfig)
 	if err != nil {
 		return "", nil, err
 	}
@@ -183,12 +183,12 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 		return "", nil, err
 	}
 
-	cfg, err := ledger.Merged(s.Config, e.imageConfig(image))
+	cfg, err := ledger.MergeConfig(s.Config, e.imageConfig(image))
 	if err != nil {
 		return "", nil, err
 	}
 
-	mounts, err := volume.Plan(cfg, s.HostConfig, volume.Host{Container: e.ledger.Find})
+	mounts, err := volume.PlanMounts(cfg, s.HostConfig, volume.Host{Container: e.ledger.Find})
 	if err != nil {
 		return "", nil, err
 	}
@@ -204,7 +204,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 		}
 	}
 
-	networks, err := ledger.Networks(s.HostConfig, s.Networks, e.findNetwork)
+	networks, err := ledger.ResolveNetworks(s.HostConfig, s.Networks, e.findNetwork)
 	if err != nil {
 		return "", nil, err
 	}
@@ -242,7 +242,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 		Networks:   networks,
 		Mounts:     points,
 		Subpaths:   volume.Subpaths(mounts),
-		Files:      engine.Targets(s.Files),
+		Files:      engine.FileTargets(s.Files),
 		State:      ledger.State{Status: container.StateCreated},
 	}, "create")
 	if len(s.Files) > 0 {
@@ -303,7 +303,7 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 		return nil, err
 	}
 	r := e.ledger.Inspect(c)
-	r.ExecIDs = e.execs.Of(c.ID)
+	r.ExecIDs = e.execs.ActiveIDs(c.ID)
 	return r, nil
 }
 

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// WaitHealth implements engine.Healths.
+// WaitHealth implements engine.HealthChecks.
 func (e *Engine) WaitHealth(
 	ctx context.Context,
 	name string,
@@ -23,7 +23,7 @@ func (e *Engine) WaitHealth(
 
 // watchHealth starts c's health check if c is running and stops it otherwise. The caller must hold c's lock.
 func (e *Engine) watchHealth(c *ledger.Container) {
-	healthCheck := health.Of(c.Config)
+	healthCheck := health.FromConfig(c.Config)
 	if healthCheck == nil {
 		return
 	}
@@ -51,7 +51,7 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 			defer e.mu.Unlock()
 			c, err = e.ledger.Find(c.ID)
 			if err == nil && ctx.Err() == nil {
-				n, actions := ledger.Probed(c, h)
+				n, actions := ledger.WithHealth(c, h)
 				e.ledger.Put(n, actions...)
 			}
 		},
@@ -70,14 +70,14 @@ func (e *Engine) runProbe(ctx context.Context, c *ledger.Container, out io.Write
 	}
 	defer e.execs.Forget(ex.ID)
 
-	if _, err := e.execs.Begin(e.ledger, ex.ID); err != nil {
+	if _, err := e.execs.Claim(e.ledger, ex.ID); err != nil {
 		return 0, err
 	}
 
-	ex.Begun(e.ledger)
-	ex.Started(1000)
+	ex.ReportStart(e.ledger)
+	ex.MarkStarted(1000)
 	running()
 	code, err := e.runExec(ctx, ex, engine.Streams{Stdout: out, Stderr: out})
-	ex.End(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
+	ex.MarkExited(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
 	return code, err
 }

@@ -21,8 +21,8 @@ import (
 // addImage adds a local image.
 func (e *Engine) addImage(ref string) error { return e.registerImage(e.local, ref) }
 
-// Offer makes an image available for pulling.
-func (e *Engine) Offer(ref string) error { return e.registerImage(e.remote, ref) }
+// AddRemoteImage makes an image available for pulling.
+func (e *Engine) AddRemoteImage(ref string) error { return e.registerImage(e.remote, ref) }
 
 // imageMeta holds an image's metadata. It is kept after the image is removed, since an ID always means the same
 // image.
@@ -128,11 +128,11 @@ func (e *Engine) imageNames(id string) []string {
 // setImageName points name at image id. An image that loses its last name becomes dangling. e.mu must be held.
 func (e *Engine) setImageName(name, id string) {
 	if old, ok := e.local[name]; ok && old != id && len(e.imageNames(old)) == 1 {
-		e.local[ledger.Dangling+old] = old
+		e.local[ledger.DanglingPrefix+old] = old
 	}
 	e.local[name] = id
-	if !strings.HasPrefix(name, ledger.Dangling) {
-		delete(e.local, ledger.Dangling+id)
+	if !strings.HasPrefix(name, ledger.DanglingPrefix) {
+		delete(e.local, ledger.DanglingPrefix+id)
 	}
 }
 
@@ -142,7 +142,7 @@ func (e *Engine) imageFacts(id string) ledger.ImageFacts {
 		Names:   e.imageNames(id),
 		Labels:  meta.config.Labels,
 		Created: meta.created,
-		Came:    meta.created,
+		Added:   meta.created,
 	}
 }
 
@@ -316,7 +316,7 @@ func (e *Engine) RemoveImage(_ context.Context, ref string, force bool) ([]image
 	}
 
 	if plan.Keep {
-		e.local[ledger.Dangling+id] = id
+		e.local[ledger.DanglingPrefix+id] = id
 	}
 
 	out := []image.DeleteResponse{}

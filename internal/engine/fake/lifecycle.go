@@ -33,17 +33,17 @@ func (e *Engine) updateContainer(
 	return err
 }
 
-// Pause implements engine.Life. The container's script keeps running.
+// Pause implements engine.Lifecycle. The container's script keeps running.
 func (e *Engine) Pause(ctx context.Context, name string) error {
-	return e.updateContainer(ctx, name, "pause", ledger.Paused)
+	return e.updateContainer(ctx, name, "pause", ledger.MarkPaused)
 }
 
-// Unpause implements engine.Life.
+// Unpause implements engine.Lifecycle.
 func (e *Engine) Unpause(ctx context.Context, name string) error {
-	return e.updateContainer(ctx, name, "unpause", ledger.Unpaused)
+	return e.updateContainer(ctx, name, "unpause", ledger.MarkUnpaused)
 }
 
-// Rename implements engine.Life.
+// Rename implements engine.Lifecycle.
 func (e *Engine) Rename(ctx context.Context, name, to string) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
@@ -69,16 +69,16 @@ func (e *Engine) Rename(ctx context.Context, name, to string) error {
 	return err
 }
 
-// Unlink implements engine.Life.
+// Unlink implements engine.Lifecycle.
 func (e *Engine) Unlink(ctx context.Context, link string) error {
 	return e.ledger.Unlink(ctx, link, func(*ledger.Container) error { return nil })
 }
 
-// Top implements engine.Life. Every container has one process.
+// Top implements engine.Lifecycle. Every container has one process.
 func (e *Engine) Top(_ context.Context, name string, _ []string) (*container.TopResponse, error) {
 	c, err := e.ledger.Find(name)
 	if err == nil {
-		err = ledger.NotRunning(c)
+		err = ledger.CheckRunning(c)
 	}
 	if err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func (e *Engine) Top(_ context.Context, name string, _ []string) (*container.Top
 	}, nil
 }
 
-// Stats implements engine.Life. Every container uses one full CPU and 1 MiB of memory.
+// Stats implements engine.Lifecycle. Every container uses one full CPU and 1 MiB of memory.
 func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse, error) {
 	c, err := e.ledger.Find(name)
 	if err != nil {
@@ -116,22 +116,22 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 	return s, nil
 }
 
-// Update implements engine.Life.
+// Update implements engine.Lifecycle.
 func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConfig) ([]string, error) {
 	const minMemory = 6 << 20 // as in Docker
 	err := e.updateContainer(ctx, name, "update", func(c *ledger.Container) (*ledger.Container, error) {
 		if u.Memory != 0 && u.Memory < minMemory {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Minimum memory limit allowed is 6MB")
 		}
-		return ledger.Updated(c, u)
+		return ledger.ApplyUpdate(c, u)
 	})
 	return []string{}, err
 }
 
-// Prune implements engine.Life.
+// Prune implements engine.Lifecycle.
 func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (container.PruneReport, error) {
 	r := container.PruneReport{ContainersDeleted: []string{}}
-	list, err := e.ledger.Prunable(filters, time.Now())
+	list, err := e.ledger.PrunableContainers(filters, time.Now())
 	if err != nil {
 		return r, err
 	}
@@ -148,7 +148,7 @@ func (e *Engine) Prune(ctx context.Context, filters map[string][]string) (contai
 	return r, nil
 }
 
-// Size implements engine.Life. Both sizes are always 0.
+// Size implements engine.Lifecycle. Both sizes are always 0.
 func (e *Engine) Size(_ context.Context, name string) (rw, rootFS int64, err error) {
 	_, err = e.ledger.Find(name)
 	return 0, 0, err

@@ -88,6 +88,6 @@ func (e *Engine) applyNetworks(ctx context.Context) func(c, n *ledger.Container)
 			return nil, err
 		}
 
-		return n.Placed(sandbox), nil
+		return n.WithSandbox(sandbox), nil
 	}
 }

@@ -54,12 +54,12 @@ func (e *Engine) startContainer(ctx context.Context, c *ledger.Container, byPoli
 	}
 
 	started := *c
-	started.State = c.Started(time.Now(), byPolicy)
+	started.State = c.StartedState(time.Now(), byPolicy)
 
 	e.mu.Lock()
 	err := e.startErr
 	if err == nil && len(c.Files) > 0 && e.files[c.ID] == nil {
-		err = ledger.FilesGone(c)
+		err = ledger.FilesLostError(c)
 	}
 
 	e.nextPid++
@@ -67,7 +67,7 @@ func (e *Engine) startContainer(ctx context.Context, c *ledger.Container, byPoli
 	e.mu.Unlock()
 
 	if err == nil {
-		err = e.ledger.CanJoin(c)
+		err = e.ledger.CheckDonors(c)
 	}
 
 	if err == nil && e.usesSandbox(c) {
@@ -80,7 +80,7 @@ func (e *Engine) startContainer(ctx context.Context, c *ledger.Container, byPoli
 		if err != nil {
 			err = fmt.Errorf("failed to set up container networking: %w", err)
 		} else {
-			started = *started.Placed(sandbox)
+			started = *started.WithSandbox(sandbox)
 		}
 
 		e.ledger.ReportEndpoints(c.ID, engine.Sandbox{}, started.State.Sandbox)
@@ -243,12 +243,12 @@ func (e *Engine) exitContainer(id string, code int, oom bool) {
 	}
 
 	e.watches.Stop(id)
-	exited := ledger.Ended(c, code, time.Now(), oom)
+	exited := ledger.MarkExited(c, code, time.Now(), oom)
 	delete(e.files, id)
-	e.ledger.Put(exited, ledger.EndActions(exited)...)
+	e.ledger.Put(exited, ledger.ExitActions(exited)...)
 	close(proc.changed)
 	proc.changed = make(chan struct{})
-	if exited.Again(exited) {
+	if exited.AwaitsRestart(exited) {
 		proc.timer = time.AfterFunc(exited.State.Backoff, func() { e.restartByPolicy(exited) })
 	}
 	e.mu.Unlock()
@@ -271,14 +271,14 @@ func (e *Engine) restartByPolicy(planned *ledger.Container) {
 		return
 	}
 	defer unlock()
-	if c.Again(planned) {
+	if c.AwaitsRestart(planned) {
 		_ = e.startContainer(context.Background(), c, true) // the error is stored in the container's state
 	}
 }
 
 func (e *Engine) dropContainer(c *ledger.Container, volumes bool) {
 	// An in-memory store cannot fail.
-	_ = e.volumes.Release(context.Background(), c.ID, c.Mounts, volumes, volume.Named(c.HostConfig)...)
+	_ = e.volumes.Release(context.Background(), c.ID, c.Mounts, volumes, volume.NamedSources(c.HostConfig)...)
 	e.ledger.Drop(c.ID)
 	e.execs.Drop(c.ID)
 
@@ -299,8 +299,8 @@ func (e *Engine) dropContainer(c *ledger.Container, volumes bool) {
 }
 
 // stopHooks returns the ledger's hooks for stopping containers. There is nothing to persist.
-func (e *Engine) stopHooks() ledger.Ending {
-	return ledger.Ending{Signal: func(_ context.Context, c *ledger.Container, s unix.Signal) error {
+func (e *Engine) stopHooks() ledger.StopHooks {
+	return ledger.StopHooks{Signal: func(_ context.Context, c *ledger.Container, s unix.Signal) error {
 		e.sendSignal(c, int(s))
 		return nil
 	}}
@@ -311,7 +311,7 @@ func (e *Engine) Stop(ctx context.Context, name string, o engine.StopOptions) er
 	return e.ledger.Stop(ctx, name, o, e.stopHooks())
 }
 
-// Restart implements engine.Life.
+// Restart implements engine.Lifecycle.
 func (e *Engine) Restart(ctx context.Context, name string, o engine.StopOptions) error {
 	return e.ledger.Restart(ctx, e, name, o)
 }
@@ -325,10 +325,10 @@ func (e *Engine) sendSignal(c *ledger.Container, n int) {
 	ignored := proc != nil && proc.ignoreSignals && n != 9
 	e.mu.Unlock()
 
-	if ledger.Ends(c, unix.Signal(n)) {
+	if ledger.IsStopSignal(c, unix.Signal(n)) {
 		// As in the real engine, unpause the container so that it can exit. The caller may hold its lock.
 		if cur, err := e.ledger.Find(c.ID); err == nil {
-			if n, err := ledger.Unpaused(cur); err == nil {
+			if n, err := ledger.MarkUnpaused(cur); err == nil {
 				e.ledger.Put(n, ledger.Action{Name: "unpause"})
 			}
 		}
@@ -362,11 +362,11 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 	defer unlock()
 
 	if c.Active() && !force {
-		return ledger.Running(c)
+		return ledger.RemoveRunningError(c)
 	}
 
 	if c.Running() {
-		h := ledger.Halted(c)
+		h := ledger.MarkStopped(c)
 		e.ledger.Put(h)
 		e.sendSignal(h, 9)
 	}

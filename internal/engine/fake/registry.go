@@ -25,8 +25,8 @@ import (
 
 // resolveRemote returns the ID of the image that pulling n with these credentials would fetch.
 func (e *Engine) resolveRemote(n reference.Named, auth *registry.AuthConfig) (string, error) {
-	if e.Door != nil {
-		if err := e.Door(n, auth); err != nil {
+	if e.Authorize != nil {
+		if err := e.Authorize(n, auth); err != nil {
 			return "", err
 		}
 	}
@@ -326,7 +326,7 @@ func (e *Engine) Import(_ context.Context, r io.Reader, o engine.ImportOptions) 
 
 	id := fmt.Sprintf("sha256:%x", sha256.Sum256(fmt.Append(b, o.Changes, o.Message)))
 	if name == "" {
-		name = ledger.Dangling + id
+		name = ledger.DanglingPrefix + id
 	}
 
 	e.mu.Lock()

@@ -171,7 +171,7 @@ func (e *Engine) ResizeExec(_ context.Context, id string, _, _ uint) error {
 // StartExec implements engine.Execs. The command is a script like a container's. One that starts with "missing" fails
 // as not found.
 func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) error {
-	ex, err := e.execs.Begin(e.ledger, id)
+	ex, err := e.execs.Claim(e.ledger, id)
 	if err != nil {
 		return err
 	}
@@ -182,17 +182,17 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 	}
 
 	if strings.HasPrefix(ex.Request.Cmd[0], "missing") {
-		ex.Failed(127)
+		ex.MarkFailed(127)
 		return ledger.Errorf(errdefs.ErrInvalidArgument,
 			"OCI runtime exec failed: exec failed: unable to start container process: "+
 				"exec: %q: executable file not found in $PATH: unknown", ex.Request.Cmd[0])
 	}
 
-	ex.Started(1000)
+	ex.MarkStarted(1000)
 	ended := make(chan error, 1)
 	go func() {
 		code, err := e.runExec(context.Background(), ex, s)
-		ex.End(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
+		ex.MarkExited(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
 		if errors.Is(err, escape.ErrDetached) {
 			e.ledger.Report(ex.Container, "exec_detach", map[string]string{"execID": ex.ID})
 		}

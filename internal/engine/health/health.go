@@ -37,8 +37,8 @@ type Check struct {
 	Retries       int           // failures in a row that make a container unhealthy
 }
 
-// Of returns the health check configured in c, or nil if there is none.
-func Of(c *container.Config) *Check {
+// FromConfig returns the health check configured in c, or nil if there is none.
+func FromConfig(c *container.Config) *Check {
 	h := c.Healthcheck
 	if h == nil || len(h.Test) < 2 {
 		return nil
@@ -114,8 +114,8 @@ func Validate(h *container.HealthConfig) error {
 	return nil
 }
 
-// Merged returns own with its unset fields filled in from image, as Docker does. It modifies neither.
-func Merged(own, image *container.HealthConfig) *container.HealthConfig {
+// MergeConfig returns own with its unset fields filled in from image, as Docker does. It modifies neither.
+func MergeConfig(own, image *container.HealthConfig) *container.HealthConfig {
 	if own == nil {
 		return image
 	}
@@ -136,9 +136,9 @@ func Merged(own, image *container.HealthConfig) *container.HealthConfig {
 	return &m
 }
 
-// Begin returns the health of a container that is starting. As in Docker, only the log carries over from the previous
+// InitialHealth returns the health of a container that is starting. As in Docker, only the log carries over from the previous
 // health, last, which may be nil.
-func (c *Check) Begin(last *container.Health) *container.Health {
+func (c *Check) InitialHealth(last *container.Health) *container.Health {
 	h := &container.Health{Status: container.Starting}
 	if last != nil {
 		h.Log = last.Log

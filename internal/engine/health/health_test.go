@@ -65,7 +65,7 @@ func TestOf(t *testing.T) {
 				Retries:       1,
 			}},
 	} {
-		if d := cmp.Diff(tc.want, Of(&tc.cfg)); d != "" {
+		if d := cmp.Diff(tc.want, FromConfig(&tc.cfg)); d != "" {
 			t.Errorf("%s (-want +got):\n%s", tc.name, d)
 		}
 	}
@@ -105,7 +105,7 @@ func TestMerged(t *testing.T) {
 			Retries:       9,
 		}},
 	} {
-		if d := cmp.Diff(tc.want, Merged(tc.own, tc.image)); d != "" {
+		if d := cmp.Diff(tc.want, MergeConfig(tc.own, tc.image)); d != "" {
 			t.Errorf("%s (-want +got):\n%s", tc.name, d)
 		}
 	}
@@ -173,7 +173,7 @@ func runWatch(t *testing.T, check *Check, p *probeScript, d time.Duration) []str
 	all.Start(ctx, "c", Watch{
 		Check:   check,
 		Started: time.Now(),
-		Health:  check.Begin(nil),
+		Health:  check.InitialHealth(nil),
 		Probe:   p.run,
 		Publish: func(_ context.Context, h *container.Health) {
 			r := h.Log[len(h.Log)-1]
@@ -184,7 +184,7 @@ func runWatch(t *testing.T, check *Check, p *probeScript, d time.Duration) []str
 		},
 	})
 	<-ctx.Done()
-	all.Settle(time.Hour)
+	all.Wait(time.Hour)
 	synctest.Wait()
 	return got
 }
@@ -297,7 +297,7 @@ func TestStop(t *testing.T) {
 		w.Stop("nobody")
 		w.Start(t.Context(), "b", newWatch("b", exitsWith(0)))
 		w.StopAll()
-		w.Settle(time.Minute)
+		w.Wait(time.Minute)
 		time.Sleep(time.Minute)
 		if d := cmp.Diff([]string{"again", "again"}, got); d != "" {
 			t.Error(d)

@@ -219,8 +219,8 @@ func (w *Watches) StopAll() {
 	}
 }
 
-// Settle waits, at most for timeout, until all watches have returned. The caller must cancel them first.
-func (w *Watches) Settle(timeout time.Duration) {
+// Wait waits, at most for timeout, until all watches have returned. The caller must cancel them first.
+func (w *Watches) Wait(timeout time.Duration) {
 	done := make(chan struct{})
 	go func() { w.running.Wait(); close(done) }()
 

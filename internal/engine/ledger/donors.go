@@ -5,9 +5,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// WithDonors returns a copy of h that refers to its donors (see [Donors]) by ID, so that renaming them is harmless.
+// ResolveDonors returns a copy of h that refers to its donors (see [Donors]) by ID, so that renaming them is harmless.
 // As in Docker, they must already exist, except for the network donor, which need only exist at start.
-func (l *Ledger) WithDonors(h *container.HostConfig) (*container.HostConfig, error) {
+func (l *Ledger) ResolveDonors(h *container.HostConfig) (*container.HostConfig, error) {
 	resolved := *h
 	if resolved.PidMode.IsContainer() {
 		c, err := l.Find(resolved.PidMode.Container())
@@ -66,8 +66,8 @@ func Donors(c *Container) []string {
 	return list
 }
 
-// CanJoin returns an error if c cannot currently join its donors' namespaces or set up its links.
-func (l *Ledger) CanJoin(c *Container) error {
+// CheckDonors returns an error if c cannot currently join its donors' namespaces or set up its links.
+func (l *Ledger) CheckDonors(c *Container) error {
 	for _, ns := range []struct {
 		joins bool
 		donor func(*Container) (*Container, error)
@@ -135,7 +135,7 @@ func (l *Ledger) findDonor(name, errPrefix string) (*Container, error) {
 	if err != nil {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "%s: %s", errPrefix, err)
 	}
-	if err := NotRunning(d); err != nil {
+	if err := CheckRunning(d); err != nil {
 		return nil, Errorf(errdefs.ErrConflict, "%s: %s", errPrefix, err)
 	}
 	return d, nil

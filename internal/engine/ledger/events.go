@@ -18,14 +18,14 @@ type subscriber struct {
 	wake       chan struct{} // capacity 1
 }
 
-// Events implements engine.Feed.
+// Events implements engine.EventFeed.
 func (l *Ledger) Events(ctx context.Context) <-chan engine.Event {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.subscribeLocked(ctx)
 }
 
-// Recall implements engine.Feed.
+// Recall implements engine.EventFeed.
 func (l *Ledger) Recall(ctx context.Context, since time.Time) ([]engine.Event, <-chan engine.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -37,7 +37,7 @@ func (l *Ledger) Recall(ctx context.Context, since time.Time) ([]engine.Event, <
 	return slices.Clone(l.past[first:]), l.subscribeLocked(ctx)
 }
 
-// Announce implements engine.Feed.
+// Announce implements engine.EventFeed.
 func (l *Ledger) Announce(e engine.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,14 +130,14 @@ func (l *Ledger) emit(e engine.Event) {
 	}
 
 	l.lastEventTime = e.Time
-	if len(l.past) == engine.KeptEvents {
+	if len(l.past) == engine.MaxRetainedEvents {
 		l.past = slices.Delete(l.past, 0, 1)
 	}
 
 	l.past = append(l.past, e)
 	for s := range l.subs {
 		s.mu.Lock()
-		s.overflowed = s.overflowed || len(s.queue) == engine.MaxBehind
+		s.overflowed = s.overflowed || len(s.queue) == engine.MaxEventBacklog
 		if !s.overflowed {
 			s.queue = append(s.queue, e)
 		}

@@ -122,14 +122,14 @@ func (x *Execs) Find(id string) (*Exec, error) {
 	return nil, Errorf(errdefs.ErrNotFound, "No such exec instance: %s", id)
 }
 
-// Of returns the IDs of a container's unfinished exec instances, or nil if there are none.
-func (x *Execs) Of(containerID string) []string {
+// ActiveIDs returns the IDs of a container's unfinished exec instances, or nil if there are none.
+func (x *Execs) ActiveIDs(containerID string) []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	var ids []string
 	for id, ex := range x.byID {
-		if ex.Container.ID == containerID && !ex.Ended() {
+		if ex.Container.ID == containerID && !ex.Finished() {
 			ids = append(ids, id)
 		}
 	}
@@ -149,8 +149,8 @@ func (x *Execs) Drop(containerID string) {
 	}
 }
 
-// Begin claims an exec instance, so that only the caller can start it.
-func (x *Execs) Begin(l *Ledger, id string) (*Exec, error) {
+// Claim claims an exec instance, so that only the caller can start it.
+func (x *Execs) Claim(l *Ledger, id string) (*Exec, error) {
 	ex, err := x.Find(id)
 	if err != nil {
 		return nil, err
@@ -209,33 +209,33 @@ func (ex *Exec) Open(l *Ledger, o engine.ExecStart) (s engine.Streams, err error
 		s.Stderr = nil
 	}
 
-	ex.Begun(l)
+	ex.ReportStart(l)
 	return s, nil
 }
 
-// Begun emits exec_start.
-func (ex *Exec) Begun(l *Ledger) {
+// ReportStart emits exec_start.
+func (ex *Exec) ReportStart(l *Ledger) {
 	l.Report(ex.Container, "exec_start: "+strings.Join(ex.Request.Cmd, " "), map[string]string{"execID": ex.ID})
 }
 
-// Started records that the command is running.
-func (ex *Exec) Started(pid int) {
+// MarkStarted records that the command is running.
+func (ex *Exec) MarkStarted(pid int) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	ex.running, ex.pid = true, pid
 	close(ex.started)
 }
 
-// Failed records that the command failed to start.
-func (ex *Exec) Failed(code int) {
+// MarkFailed records that the command failed to start.
+func (ex *Exec) MarkFailed(code int) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	ex.exitCode, ex.endedAt = &code, time.Now()
 	close(ex.started)
 }
 
-// End records the exit code and emits exec_die.
-func (ex *Exec) End(l *Ledger, code int, attrs map[string]string) {
+// MarkExited records the exit code and emits exec_die.
+func (ex *Exec) MarkExited(l *Ledger, code int, attrs map[string]string) {
 	ex.mu.Lock()
 	ex.running, ex.pid = false, 0
 	ex.exitCode, ex.endedAt = &code, time.Now()
@@ -245,8 +245,8 @@ func (ex *Exec) End(l *Ledger, code int, attrs map[string]string) {
 	l.Report(ex.Container, "exec_die", attrs)
 }
 
-// Ended reports whether the command has exited or failed to start.
-func (ex *Exec) Ended() bool {
+// Finished reports whether the command has exited or failed to start.
+func (ex *Exec) Finished() bool {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	return ex.exitCode != nil

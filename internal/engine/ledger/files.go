@@ -32,8 +32,8 @@ func CheckFiles(files []engine.File) error {
 	return nil
 }
 
-// FilesGone returns the error for starting a container whose injected files were lost to an exit or a reboot.
-func FilesGone(c *Container) error {
+// FilesLostError returns the error for starting a container whose injected files were lost to an exit or a reboot.
+func FilesLostError(c *Container) error {
 	return Errorf(errdefs.ErrFailedPrecondition,
 		"container %s cannot be started again: its secrets and configs were in memory only and are gone", c.Name)
 }

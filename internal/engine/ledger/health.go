@@ -14,8 +14,8 @@ func (c *Container) Health() container.HealthStatus {
 	return c.State.Health.Status
 }
 
-// Probed returns a copy of c with health h, and the events to emit for the change.
-func Probed(c *Container, h *container.Health) (*Container, []Action) {
+// WithHealth returns a copy of c with health h, and the events to emit for the change.
+func WithHealth(c *Container, h *container.Health) (*Container, []Action) {
 	updated := *c
 	updated.State.Health = h
 	if c.Health() == h.Status {
@@ -24,7 +24,7 @@ func Probed(c *Container, h *container.Health) (*Container, []Action) {
 	return &updated, []Action{{Name: "health_status: " + string(h.Status)}}
 }
 
-// WaitHealth implements engine.Healths.
+// WaitHealth implements engine.HealthChecks.
 func (l *Ledger) WaitHealth(
 	ctx context.Context,
 	name string,

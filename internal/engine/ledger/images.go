@@ -17,8 +17,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Dangling prefixes the ID of an untagged image to form the name it is stored under.
-const Dangling = "shoal-dangling@"
+// DanglingPrefix prefixes the ID of an untagged image to form the name it is stored under.
+const DanglingPrefix = "shoal-dangling@"
 
 // ImageName maps a name to a local image.
 type ImageName struct {
@@ -72,7 +72,7 @@ func ParsePlatform(s string) (*ocispec.Platform, error) {
 
 // FamiliarImage converts a canonical name to the short form that users type. It returns "" for a dangling name.
 func FamiliarImage(name string) string {
-	if strings.HasPrefix(name, Dangling) {
+	if strings.HasPrefix(name, DanglingPrefix) {
 		return ""
 	}
 	n, err := reference.ParseNormalizedNamed(name)
@@ -143,7 +143,7 @@ func sameReferences(named reference.Named, names []string) []string {
 	hasOtherTags := false
 	for _, name := range names {
 		n, err := reference.ParseNormalizedNamed(name)
-		if err != nil || strings.HasPrefix(name, Dangling) {
+		if err != nil || strings.HasPrefix(name, DanglingPrefix) {
 			same = append(same, name)
 			continue
 		}
@@ -186,7 +186,7 @@ func PlanPrune(
 	var drop []ImageName
 	for _, n := range all {
 		count[n.ID]++
-		if danglingOnly && !strings.HasPrefix(n.Name, Dangling) || !eligible(n) {
+		if danglingOnly && !strings.HasPrefix(n.Name, DanglingPrefix) || !eligible(n) {
 			continue
 		}
 		if slices.ContainsFunc(users[n.ID], func(c *Container) bool { return needsImageName(c, n) }) {
@@ -208,7 +208,7 @@ func PlanPrune(
 }
 
 func needsImageName(c *Container, n ImageName) bool {
-	if strings.HasPrefix(n.Name, Dangling) {
+	if strings.HasPrefix(n.Name, DanglingPrefix) {
 		return true
 	}
 
@@ -232,7 +232,7 @@ type ImageFacts struct {
 	Names   []string // canonical or dangling names
 	Labels  map[string]string
 	Created time.Time // when it was built
-	Came    time.Time // when it was added to this host
+	Added   time.Time // when it was added to this host
 }
 
 // The filter keys accepted when listing and pruning images.
@@ -291,7 +291,7 @@ func compileImageFilter(
 					return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter 'dangling=%s'", filters[key])
 				}
 
-				name = append(name, func(n string) bool { return strings.HasPrefix(n, Dangling) == want })
+				name = append(name, func(n string) bool { return strings.HasPrefix(n, DanglingPrefix) == want })
 			case "label", "label!":
 				want := key == "label"
 				imageChecks = append(imageChecks, func(i ImageFacts) bool { return MatchLabel(i.Labels, v) == want })
@@ -301,7 +301,7 @@ func compileImageFilter(
 					return nil, err
 				}
 
-				imageChecks = append(imageChecks, func(i ImageFacts) bool { return i.Came.Before(t) })
+				imageChecks = append(imageChecks, func(i ImageFacts) bool { return i.Added.Before(t) })
 			case "before", "since":
 				t, err := createdAt(v)
 				if err != nil {
@@ -352,7 +352,7 @@ func ImageTags(id string, names []string) (tags, digests []string) {
 	tags, digests = []string{}, []string{}
 	for _, name := range names {
 		n, err := reference.ParseNormalizedNamed(name)
-		if err != nil || strings.HasPrefix(name, Dangling) {
+		if err != nil || strings.HasPrefix(name, DanglingPrefix) {
 			continue
 		}
 

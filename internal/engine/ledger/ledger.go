@@ -78,7 +78,7 @@ type Ledger struct {
 	byID          map[string]*entry
 	names         map[string]string // name -> ID, including containers being created
 	subs          map[*subscriber]struct{}
-	past          []engine.Event // the latest engine.KeptEvents, oldest first
+	past          []engine.Event // the latest engine.MaxRetainedEvents, oldest first
 	lastEventTime time.Time      // keeps event times from decreasing
 }
 
@@ -364,9 +364,9 @@ func (l *Ledger) Usage() engine.Usage {
 	return u
 }
 
-// Merged returns a copy of c with unset fields filled in from the image's config, as Docker does. It fails if there
+// MergeConfig returns a copy of c with unset fields filled in from the image's config, as Docker does. It fails if there
 // is no command or the health check is invalid.
-func Merged(c *container.Config, img *container.Config) (*container.Config, error) {
+func MergeConfig(c *container.Config, img *container.Config) (*container.Config, error) {
 	m := *c
 	if img == nil {
 		img = &container.Config{}
@@ -388,7 +388,7 @@ func Merged(c *container.Config, img *container.Config) (*container.Config, erro
 		return nil, err
 	}
 
-	m.Healthcheck = health.Merged(c.Healthcheck, img.Healthcheck)
+	m.Healthcheck = health.MergeConfig(c.Healthcheck, img.Healthcheck)
 
 	// A new entrypoint drops the image's command; [""] means none at all.
 	if len(m.Entrypoint) == 0 {

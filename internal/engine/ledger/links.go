@@ -56,7 +56,7 @@ func (l *Ledger) resolveLinks(h *container.HostConfig) error {
 	return nil
 }
 
-// Unlink implements [engine.Life.Unlink]. It calls save, with the container's lock held, to persist the change and
+// Unlink implements [engine.Lifecycle.Unlink]. It calls save, with the container's lock held, to persist the change and
 // apply it to the container.
 func (l *Ledger) Unlink(ctx context.Context, name string, save func(*Container) error) error {
 	notFound := Errorf(errdefs.ErrNotFound, "No such container: %s", name)
@@ -122,7 +122,7 @@ func (l *Ledger) checkLinks(c *Container) error {
 			return Errorf(errdefs.ErrConflict,
 				"Cannot link to a non running container: /%s AS /%s/%s", target.Name, c.Name, alias)
 		}
-		if target.State.Sandbox.On(network.NetworkBridge) == nil {
+		if target.State.Sandbox.EndpointOn(network.NetworkBridge) == nil {
 			return Errorf(errdefs.ErrConflict,
 				"Cannot link to /%s, as it does not belong to the default network", target.Name)
 		}
@@ -135,7 +135,7 @@ func (l *Ledger) checkLinks(c *Container) error {
 func (l *Ledger) LinkedHosts(c *Container) map[netip.Addr][]string {
 	hosts := map[netip.Addr][]string{}
 	for alias, target := range l.linkTargets(c) {
-		p := target.State.Sandbox.On(network.NetworkBridge)
+		p := target.State.Sandbox.EndpointOn(network.NetworkBridge)
 		if !target.Running() || p == nil {
 			continue
 		}

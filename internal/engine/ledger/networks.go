@@ -22,15 +22,15 @@ import (
 // labelTask is the label in which the agent stores a container's swarm task ID.
 const labelTask = "com.docker.swarm.task.id"
 
-// Finder looks up a network on this host.
-type Finder func(ref string) (*network.Inspect, error)
+// NetworkFinder looks up a network on this host.
+type NetworkFinder func(ref string) (*network.Inspect, error)
 
-// Networks returns the endpoint settings of a new container, keyed by network name: the network of its mode and those
+// ResolveNetworks returns the endpoint settings of a new container, keyed by network name: the network of its mode and those
 // in want. A network that does not exist yet keeps the given name and must exist when the container starts.
-func Networks(
+func ResolveNetworks(
 	h *container.HostConfig,
 	want map[string]*network.EndpointSettings,
-	find Finder,
+	find NetworkFinder,
 ) (map[string]*network.EndpointSettings, error) {
 	mode := NetworkName(h.NetworkMode)
 	if h.NetworkMode.IsContainer() {
@@ -100,7 +100,7 @@ func errNoneNetwork() error {
 		"container cannot be connected to multiple networks with one of the networks in private (none) mode")
 }
 
-func findOrNil(find Finder, ref string) *network.Inspect {
+func findOrNil(find NetworkFinder, ref string) *network.Inspect {
 	if find == nil {
 		return nil
 	}
@@ -282,7 +282,7 @@ func (c *Container) dnsNames(name string, aliases []string) []string {
 // updated if the container is running, persist it, and return the final record.
 func (l *Ledger) Connect(
 	ctx context.Context,
-	find Finder,
+	find NetworkFinder,
 	ref, name string,
 	s *network.EndpointSettings,
 	apply func(old, updated *Container) (*Container, error),
@@ -294,7 +294,7 @@ func (l *Ledger) Connect(
 // Disconnect implements [engine.Networks.Disconnect]. See [Ledger.Connect] for apply.
 func (l *Ledger) Disconnect(
 	ctx context.Context,
-	find Finder,
+	find NetworkFinder,
 	ref, name string,
 	force bool,
 	apply func(old, updated *Container) (*Container, error),
@@ -306,7 +306,7 @@ func (l *Ledger) Disconnect(
 // changeNetworks connects or disconnects a container. If it is running, the network must exist unless force is set.
 func (l *Ledger) changeNetworks(
 	ctx context.Context,
-	find Finder,
+	find NetworkFinder,
 	ref, name string,
 	force bool,
 	change func(*Container, *network.Inspect) (*Container, error),
@@ -417,8 +417,8 @@ func withoutNetwork(c *Container, ref string, n *network.Inspect) (*Container, e
 	return &out, nil
 }
 
-// Placed returns a copy of c with sandbox s. It also stores the network IDs in Networks, where they outlast the run.
-func (c *Container) Placed(s engine.Sandbox) *Container {
+// WithSandbox returns a copy of c with sandbox s. It also stores the network IDs in Networks, where they outlast the run.
+func (c *Container) WithSandbox(s engine.Sandbox) *Container {
 	updated := *c
 	updated.State.Sandbox = s
 	updated.Networks = maps.Clone(c.Networks)
@@ -443,7 +443,7 @@ func endpointSettings(c *Container) map[string]*network.EndpointSettings {
 	out := make(map[string]*network.EndpointSettings, len(all))
 	for name, s := range all {
 		e := s.Copy()
-		if ep := c.State.Sandbox.On(name); ep != nil {
+		if ep := c.State.Sandbox.EndpointOn(name); ep != nil {
 			e.NetworkID, e.EndpointID = ep.NetworkID, ep.ID
 			e.IPAddress, e.IPPrefixLen, e.Gateway = ep.Addr, ep.Bits, ep.Gateway
 			if mac, err := net.ParseMAC(ep.MAC); err == nil {
@@ -469,7 +469,7 @@ func (l *Ledger) PruneNetworks(
 ) (*network.PruneReport, error) {
 	// Swarm networks are pruned by the managers.
 	all = slices.DeleteFunc(slices.Clone(all), func(n network.Inspect) bool { return n.Scope == "swarm" })
-	list, err := Prunable(all, filters)
+	list, err := PrunableNetworks(all, filters)
 	if err != nil {
 		return nil, err
 	}
@@ -490,8 +490,8 @@ func (l *Ledger) PruneNetworks(
 	return out, nil
 }
 
-// Prunable returns the unused networks that match the filters of POST /networks/prune.
-func Prunable(all []network.Inspect, filters map[string][]string) ([]network.Inspect, error) {
+// PrunableNetworks returns the unused networks that match the filters of POST /networks/prune.
+func PrunableNetworks(all []network.Inspect, filters map[string][]string) ([]network.Inspect, error) {
 	var until time.Time
 	for k, values := range filters {
 		switch k {
@@ -551,7 +551,7 @@ func (l *Ledger) ReportEndpoints(containerID string, old, current engine.Sandbox
 
 	report := func(action string, list []engine.Endpoint, others *engine.Sandbox) {
 		for _, ep := range list {
-			if o := others.On(ep.NetworkID); o != nil && o.ID == ep.ID {
+			if o := others.EndpointOn(ep.NetworkID); o != nil && o.ID == ep.ID {
 				continue
 			}
 

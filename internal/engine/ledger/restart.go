@@ -21,8 +21,8 @@ func (c *Container) Active() bool {
 	return c.Running() || c.State.Status == container.StateRestarting
 }
 
-// Started returns the state of c after a start at now. A start by a user resets the restart count and backoff.
-func (c *Container) Started(now time.Time, byPolicy bool) State {
+// StartedState returns the state of c after a start at now. A start by a user resets the restart count and backoff.
+func (c *Container) StartedState(now time.Time, byPolicy bool) State {
 	s := State{
 		Status:     container.StateRunning,
 		StartedAt:  now,
@@ -32,16 +32,16 @@ func (c *Container) Started(now time.Time, byPolicy bool) State {
 		s.Restarts, s.Backoff = c.State.Restarts, c.State.Backoff
 	}
 
-	if check := health.Of(c.Config); check != nil {
-		s.Health = check.Begin(c.State.Health)
+	if check := health.FromConfig(c.Config); check != nil {
+		s.Health = check.InitialHealth(c.State.Health)
 	}
 
 	return s
 }
 
-// Ended returns a copy of c after its process has exited. If the restart policy applies, the state is "restarting"
+// MarkExited returns a copy of c after its process has exited. If the restart policy applies, the state is "restarting"
 // and State.Backoff holds the delay.
-func Ended(c *Container, code int, at time.Time, oom bool) *Container {
+func MarkExited(c *Container, code int, at time.Time, oom bool) *Container {
 	updated := *c
 	updated.State.Status = container.StateExited
 	updated.State.Pid = 0
@@ -74,9 +74,9 @@ func (c *Container) shouldRestart(code int) bool {
 	return false
 }
 
-// Halted returns a copy of c marked as stopped by a user. That cancels a pending restart and prevents another after
+// MarkStopped returns a copy of c marked as stopped by a user. That cancels a pending restart and prevents another after
 // the current run.
-func Halted(c *Container) *Container {
+func MarkStopped(c *Container) *Container {
 	updated := *c
 	updated.State.Stopped = true
 	if updated.State.Status == container.StateRestarting {
@@ -95,7 +95,7 @@ func (c *Container) StartsWithDaemon() bool {
 	return p.IsAlways() || p.IsUnlessStopped() && !c.State.Stopped
 }
 
-// Again reports whether c is still waiting for the restart scheduled for planned, an earlier record of it.
-func (c *Container) Again(planned *Container) bool {
+// AwaitsRestart reports whether c is still waiting for the restart scheduled for planned, an earlier record of it.
+func (c *Container) AwaitsRestart(planned *Container) bool {
 	return c.State.Status == container.StateRestarting && c.State.FinishedAt.Equal(planned.State.FinishedAt)
 }

@@ -41,8 +41,8 @@ func stopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duratio
 	return s, grace, err
 }
 
-// Ends reports whether s counts as a request to stop c: it is SIGKILL or c's stop signal.
-func Ends(c *Container, s unix.Signal) bool {
+// IsStopSignal reports whether s counts as a request to stop c: it is SIGKILL or c's stop signal.
+func IsStopSignal(c *Container, s unix.Signal) bool {
 	stop, _, err := stopSettings(c, engine.StopOptions{})
 	return s == unix.SIGKILL || err == nil && s == stop
 }
@@ -76,8 +76,8 @@ func ParseSignal(s string) (unix.Signal, error) {
 	return 0, invalid
 }
 
-// EndActions returns the events to emit for a container that has exited.
-func EndActions(c *Container) []Action {
+// ExitActions returns the events to emit for a container that has exited.
+func ExitActions(c *Container) []Action {
 	var list []Action
 	if c.State.OOMKilled {
 		list = append(list, Action{Name: "oom"})
@@ -88,8 +88,8 @@ func EndActions(c *Container) []Action {
 	}})
 }
 
-// Running returns the error for removing an active container without force.
-func Running(c *Container) error {
+// RemoveRunningError returns the error for removing an active container without force.
+func RemoveRunningError(c *Container) error {
 	if c.State.Status == container.StatePaused {
 		return Errorf(errdefs.ErrConflict,
 			"cannot remove container %q: container is paused and must be unpaused first", "/"+c.Name)

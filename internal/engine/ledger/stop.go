@@ -14,8 +14,8 @@ import (
 // killTimeout is how long a container may take to exit after SIGKILL.
 const killTimeout = 30 * time.Second
 
-// Ending holds the engine-specific operations needed to stop a container.
-type Ending struct {
+// StopHooks holds the engine-specific operations needed to stop a container.
+type StopHooks struct {
 	// Save persists a container's record across daemon restarts. It may be nil.
 	Save func(context.Context, *Container) error
 	// Signal emits a kill event and signals the main process. It succeeds if the container has already exited.
@@ -23,7 +23,7 @@ type Ending struct {
 }
 
 // Stop implements [engine.Containers.Stop] using the engine's hooks.
-func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, hooks Ending) error {
+func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, hooks StopHooks) error {
 	c, err := l.Find(name)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, ho
 }
 
 // Kill implements [engine.Containers.Kill] using the engine's hooks.
-func (l *Ledger) Kill(ctx context.Context, name, signal string, hooks Ending) error {
+func (l *Ledger) Kill(ctx context.Context, name, signal string, hooks StopHooks) error {
 	if signal == "" {
 		signal = "SIGKILL"
 	}
@@ -103,7 +103,7 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, hooks Ending) er
 		return Errorf(errdefs.ErrConflict, "cannot kill container: %s: container %s is not running", name, c.ID)
 	}
 
-	if Ends(c, s) {
+	if IsStopSignal(c, s) {
 		c, err = l.recordUserStop(ctx, c, hooks)
 		if err != nil || !c.Running() {
 			return err
@@ -140,7 +140,7 @@ func awaitKilled(c *Container, done <-chan engine.WaitResult) error {
 
 // recordUserStop durably marks c as stopped by a user, so that its restart policy does not restart it. It returns the
 // updated container.
-func (l *Ledger) recordUserStop(ctx context.Context, c *Container, hooks Ending) (*Container, error) {
+func (l *Ledger) recordUserStop(ctx context.Context, c *Container, hooks StopHooks) (*Container, error) {
 	if !c.Active() || c.HostConfig.RestartPolicy.IsNone() {
 		return c, nil
 	}
@@ -155,7 +155,7 @@ func (l *Ledger) recordUserStop(ctx context.Context, c *Container, hooks Ending)
 		return c, nil
 	}
 
-	updated := Halted(c)
+	updated := MarkStopped(c)
 	if hooks.Save != nil {
 		if err := hooks.Save(ctx, updated); err != nil {
 			return nil, err
@@ -166,7 +166,7 @@ func (l *Ledger) recordUserStop(ctx context.Context, c *Container, hooks Ending)
 	return updated, nil
 }
 
-// Restart implements [engine.Life.Restart] with the Stop and Start methods of e.
+// Restart implements [engine.Lifecycle.Restart] with the Stop and Start methods of e.
 func (l *Ledger) Restart(ctx context.Context, e engine.Containers, name string, o engine.StopOptions) error {
 	c, unlock, err := l.Lock(ctx, name)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// NotRunning returns a Conflict error unless c has a process.
-func NotRunning(c *Container) error {
+// CheckRunning returns a Conflict error unless c has a process.
+func CheckRunning(c *Container) error {
 	switch {
 	case c.State.Status == container.StateRestarting:
 		return Errorf(errdefs.ErrConflict, "Container %s is restarting, wait until the container is running", c.ID)
@@ -19,12 +19,12 @@ func NotRunning(c *Container) error {
 	return nil
 }
 
-// Paused returns a copy of c in the paused state, or an error if c cannot be paused.
-func Paused(c *Container) (*Container, error) {
+// MarkPaused returns a copy of c in the paused state, or an error if c cannot be paused.
+func MarkPaused(c *Container) (*Container, error) {
 	if c.State.Status == container.StatePaused {
 		return nil, Errorf(errdefs.ErrConflict, "Container %s is already paused", c.ID)
 	}
-	if err := NotRunning(c); err != nil {
+	if err := CheckRunning(c); err != nil {
 		return nil, err
 	}
 
@@ -33,8 +33,8 @@ func Paused(c *Container) (*Container, error) {
 	return &updated, nil
 }
 
-// Unpaused returns a copy of c in the running state, or an error if c is not paused.
-func Unpaused(c *Container) (*Container, error) {
+// MarkUnpaused returns a copy of c in the running state, or an error if c is not paused.
+func MarkUnpaused(c *Container) (*Container, error) {
 	if c.State.Status != container.StatePaused {
 		return nil, Errorf(errdefs.ErrConflict, "Container %s is not paused", c.ID)
 	}
@@ -84,9 +84,9 @@ func (l *Ledger) Rename(c *Container, newName string, save func(*Container) erro
 	return err
 }
 
-// Updated returns a copy of c with the limits and restart policy in u applied. The engine must validate the resulting
+// ApplyUpdate returns a copy of c with the limits and restart policy in u applied. The engine must validate the resulting
 // limits.
-func Updated(c *Container, u container.UpdateConfig) (*Container, error) {
+func ApplyUpdate(c *Container, u container.UpdateConfig) (*Container, error) {
 	refuse := func(class error, format string, args ...any) error {
 		return Errorf(class, "Cannot update container %s: %s", c.ID, Errorf(class, format, args...))
 	}
@@ -143,8 +143,8 @@ func setIfNonZero[T comparable](field *T, v T) {
 	}
 }
 
-// Prunable returns the stopped containers that match the prune filters.
-func (l *Ledger) Prunable(filters map[string][]string, now time.Time) ([]*Container, error) {
+// PrunableContainers returns the stopped containers that match the prune filters.
+func (l *Ledger) PrunableContainers(filters map[string][]string, now time.Time) ([]*Container, error) {
 	until := now
 	for key, values := range filters {
 		switch key {

@@ -69,11 +69,11 @@ func drivers() map[string]driver {
 	}
 }
 
-// Is reports whether this package implements the named driver.
-func Is(name string) bool { return drivers()[name].open != nil }
+// IsDriver reports whether this package implements the named driver.
+func IsDriver(name string) bool { return drivers()[name].open != nil }
 
-// Names returns the drivers available on this host. It includes journald only if the journal is running.
-func Names() []string {
+// Drivers returns the drivers available on this host. It includes journald only if the journal is running.
+func Drivers() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(drivers())), func(name string) bool {
 		return name == "journald" && !hasJournal()
 	})

@@ -79,7 +79,7 @@ func (j *jail) checkIntact() {
 
 func (j *jail) unpack(to string, o UnpackOptions, headers ...*tar.Header) error {
 	j.Helper()
-	f, err := j.root.Folder(to)
+	f, err := j.root.OpenDir(to)
 	if err != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func TestReadEscapes(t *testing.T) {
 				t.Errorf("%s was looked at: %+v", asked, st)
 			}
 
-			if f, err := j.root.Folder(filepath.Dir(asked)); err == nil {
+			if f, err := j.root.OpenDir(filepath.Dir(asked)); err == nil {
 				if f.Path != "/" && f.Path != "/tmp" {
 					t.Errorf("%s is the directory %s", asked, f.Path)
 				}
@@ -207,7 +207,7 @@ func TestMagicLinks(t *testing.T) {
 			t.Errorf("%s was read", p)
 		}
 
-		if f, err := root.Folder(p); err == nil {
+		if f, err := root.OpenDir(p); err == nil {
 			f.Close()
 			t.Errorf("%s was opened to write to", p)
 		}
@@ -480,7 +480,7 @@ func FuzzUnpack(f *testing.F) {
 	f.Add([]byte("\x28\xb5\x2f\xfd\x00\x00\x00\x00\x00\x00"))
 	f.Fuzz(func(t *testing.T, archive []byte) {
 		j := newJail(t)
-		to, err := j.root.Folder("/tmp")
+		to, err := j.root.OpenDir("/tmp")
 		j.must(err)
 		defer to.Close()
 		_ = to.Unpack(t.Context(), bytes.NewReader(archive), UnpackOptions{})

@@ -255,8 +255,8 @@ func reopenForRead(fd int) (*os.File, error) {
 	return os.NewFile(uintptr(n), "file"), nil
 }
 
-// Mountpoint opens a mount target, creating it as a directory or a file if it is missing.
-func (r *Root) Mountpoint(p string, isDir bool) (*os.File, error) {
+// OpenMountpoint opens a mount target, creating it as a directory or a file if it is missing.
+func (r *Root) OpenMountpoint(p string, isDir bool) (*os.File, error) {
 	p = path.Join("/", p)
 	fd, err := openat2(r.fd(), p, unix.O_PATH, resolveInRoot)
 	if errors.Is(err, fs.ErrNotExist) {

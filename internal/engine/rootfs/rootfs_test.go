@@ -58,7 +58,7 @@ func TestRoundTrip(t *testing.T) {
 		t.Error(diff)
 	}
 
-	to, err := j.root.Folder("/etc")
+	to, err := j.root.OpenDir("/etc")
 	j.must(err)
 	defer to.Close()
 	j.must(to.Unpack(t.Context(), bytes.NewReader(archive), UnpackOptions{}))
@@ -113,15 +113,15 @@ func TestNames(t *testing.T) {
 func TestFolder(t *testing.T) {
 	j := newJail(t)
 	j.symlink("/etc", "tmp/l")
-	if f, err := j.root.Folder("tmp/l"); err != nil || f.Path != "/etc" || f.ReadOnly() {
+	if f, err := j.root.OpenDir("tmp/l"); err != nil || f.Path != "/etc" || f.ReadOnly() {
 		t.Errorf("%+v, %v", f, err)
 	}
 
-	if _, err := j.root.Folder("/etc/mark"); !errdefs.IsInvalidArgument(err) || err.Error() != "extraction point is not a directory" {
+	if _, err := j.root.OpenDir("/etc/mark"); !errdefs.IsInvalidArgument(err) || err.Error() != "extraction point is not a directory" {
 		t.Errorf("a file: %v", err)
 	}
 
-	if _, err := j.root.Folder("/none"); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := j.root.OpenDir("/none"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("nothing: %v", err)
 	}
 
@@ -151,7 +151,7 @@ func TestMountpoint(t *testing.T) {
 		isDir bool
 		made  string
 	}{{"/a/b/c", true, "a/b/c"}, {"/a/f", false, "a/f"}, {"/tmp/run/x", true, "run/x"}, {"/etc/mark", false, "etc/mark"}} {
-		f, err := j.root.Mountpoint(m.path, m.isDir)
+		f, err := j.root.OpenMountpoint(m.path, m.isDir)
 		if err != nil {
 			t.Errorf("%s: %v", m.path, err)
 			continue
@@ -164,7 +164,7 @@ func TestMountpoint(t *testing.T) {
 	}
 
 	for _, p := range []string{"/tmp/out/x", "/tmp/out"} {
-		if f, err := j.root.Mountpoint(p, true); err == nil {
+		if f, err := j.root.OpenMountpoint(p, true); err == nil {
 			f.Close()
 			t.Errorf("%s was made", p)
 		}
@@ -206,7 +206,7 @@ func TestCompressed(t *testing.T) {
 		}
 
 		j.must(err)
-		to, err := j.root.Folder("/tmp")
+		to, err := j.root.OpenDir("/tmp")
 		j.must(err)
 		if err := to.Unpack(t.Context(), bytes.NewReader(b), UnpackOptions{}); err != nil {
 			t.Errorf("%s: %v", name, err)

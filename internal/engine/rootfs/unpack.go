@@ -28,21 +28,21 @@ type UnpackOptions struct {
 	KeepKinds bool
 }
 
-// Folder is a container directory to extract archives into. No archive entry can escape it.
-type Folder struct {
+// Dir is a container directory to extract archives into. No archive entry can escape it.
+type Dir struct {
 	fd            int
 	Path          string // in the container, with symlinks resolved
 	requestedPath string
 }
 
-// Folder opens the directory at p, following symlinks. It returns InvalidArgument if p is not a directory.
-func (r *Root) Folder(p string) (*Folder, error) {
+// OpenDir opens the directory at p, following symlinks. It returns InvalidArgument if p is not a directory.
+func (r *Root) OpenDir(p string) (*Dir, error) {
 	fd, err := openat2(r.fd(), cleanPath(p), unix.O_PATH, resolveInRoot)
 	if err != nil {
 		return nil, err
 	}
 
-	f := &Folder{fd: fd, requestedPath: cleanPath(p)}
+	f := &Dir{fd: fd, requestedPath: cleanPath(p)}
 	var st unix.Stat_t
 	err = unix.Fstat(fd, &st)
 	switch {
@@ -63,23 +63,23 @@ func (r *Root) Folder(p string) (*Folder, error) {
 }
 
 // Close closes the directory.
-func (f *Folder) Close() { unix.Close(f.fd) }
+func (f *Dir) Close() { unix.Close(f.fd) }
 
 // ReadOnly reports whether the directory is on a read-only mount.
-func (f *Folder) ReadOnly() bool {
+func (f *Dir) ReadOnly() bool {
 	var st unix.Statfs_t
 	return unix.Fstatfs(f.fd, &st) == nil && st.Flags&unix.ST_RDONLY != 0
 }
 
 // Unpack extracts a tar archive, which may be compressed, into the directory.
-func (f *Folder) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions) error {
+func (f *Dir) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions) error {
 	r, done, err := decompress(archive)
 	if err != nil {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
 	defer done()
 
-	u := unpacker{Folder: f, options: o}
+	u := unpacker{Dir: f, options: o}
 	for t := tar.NewReader(r); ; {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
@@ -99,7 +99,7 @@ func (f *Folder) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions)
 }
 
 type unpacker struct {
-	*Folder
+	*Dir
 	options      UnpackOptions
 	pendingTimes []dirTime // set last, because writing into a directory changes its mtime
 }

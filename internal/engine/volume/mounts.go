@@ -58,9 +58,9 @@ func (s *Store) Claim(ctx context.Context, id string, mounts []Mount) ([]contain
 	return points, nil
 }
 
-// Hold restores the volume references of a container found at startup. It skips volumes that were deleted externally;
+// RestoreRefs restores the volume references of a container found at startup. It skips volumes that were deleted externally;
 // those cause an error when the container starts.
-func (s *Store) Hold(id string, points []container.MountPoint, running bool) {
+func (s *Store) RestoreRefs(id string, points []container.MountPoint, running bool) {
 	for _, p := range points {
 		e, err := s.find(p.Name)
 		if p.Type != mount.TypeVolume || err != nil {
@@ -79,8 +79,8 @@ func (s *Store) Hold(id string, points []container.MountPoint, running bool) {
 	}
 }
 
-// Settle unmounts the volumes that no running container uses, which a crashed daemon may have left mounted.
-func (s *Store) Settle() error {
+// UnmountUnused unmounts the volumes that no running container uses, which a crashed daemon may have left mounted.
+func (s *Store) UnmountUnused() error {
 	s.mu.Lock()
 	all := make([]*entry, 0, len(s.byName))
 	for _, e := range s.byName {
@@ -132,8 +132,8 @@ func (s *Store) Release(
 	return errors.Join(errs...)
 }
 
-// Named returns the mount sources in h, which include every volume that the container refers to by name.
-func Named(h *container.HostConfig) []string {
+// NamedSources returns the mount sources in h, which include every volume that the container refers to by name.
+func NamedSources(h *container.HostConfig) []string {
 	var names []string
 	for _, b := range h.Binds {
 		name, _, _ := strings.Cut(b, ":")
@@ -466,9 +466,9 @@ func isEmpty(dir string) (bool, error) {
 	return false, err
 }
 
-// Source bind mounts subpath of the volume at dir onto target, which it creates. Until cleanup is called, target
+// BindSubpath bind mounts subpath of the volume at dir onto target, which it creates. Until cleanup is called, target
 // refers to the same file no matter how containers change the volume.
-func Source(dir, subpath, target string) (cleanup func() error, err error) {
+func BindSubpath(dir, subpath, target string) (cleanup func() error, err error) {
 	base, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: dir, Err: err}

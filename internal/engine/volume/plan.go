@@ -22,7 +22,7 @@ type Mount struct {
 	nocopy  bool
 }
 
-// Host holds the lookups that [Plan] needs.
+// Host holds the lookups that [PlanMounts] needs.
 type Host struct {
 	// Exists reports whether a host path exists. If nil, all paths are assumed to.
 	Exists func(path string) bool
@@ -30,9 +30,9 @@ type Host struct {
 	Container func(name string) (*ledger.Container, error)
 }
 
-// Plan validates a container's mount settings and returns its mounts, applying Docker's order of precedence. cfg must
+// PlanMounts validates a container's mount settings and returns its mounts, applying Docker's order of precedence. cfg must
 // include the image's volumes. Anonymous volumes have no name yet.
-func Plan(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, error) {
+func PlanMounts(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, error) {
 	if h.VolumeDriver != "" && h.VolumeDriver != driverName {
 		return nil, ledger.Errorf(errdefs.ErrNotFound,
 			"error looking up volume plugin %s: plugin %q not found", h.VolumeDriver, h.VolumeDriver)

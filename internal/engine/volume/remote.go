@@ -15,9 +15,9 @@ import (
 	ctrmount "github.com/containerd/containerd/v2/core/mount"
 )
 
-// Mounter is the argument that makes the daemon's binary run [MountOrdered] and exit. Network file systems are
+// MountHelperArg is the argument that makes the daemon's binary run [RunMountHelper] and exit. Network file systems are
 // mounted in a helper process because, unlike a thread, it can be killed while the kernel waits for a dead server.
-const Mounter = "mount-volume"
+const MountHelperArg = "mount-volume"
 
 // remoteMountTimeout limits mounting a network file system. The kernel would wait for minutes, or forever.
 const remoteMountTimeout = 30 * time.Second
@@ -28,8 +28,8 @@ type mountRequest struct {
 	At    string
 }
 
-// MountOrdered runs in the mount helper process. It reads one request from in and performs the mount.
-func MountOrdered(in io.Reader) error {
+// RunMountHelper runs in the mount helper process. It reads one request from in and performs the mount.
+func RunMountHelper(in io.Reader) error {
 	var req mountRequest
 	if err := json.NewDecoder(in).Decode(&req); err != nil {
 		return err
@@ -60,7 +60,7 @@ func mountRemote(ctx context.Context, server string, m ctrmount.Mount, target st
 		return err
 	}
 
-	cmd := exec.CommandContext(ctx, "/proc/self/exe", Mounter)
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", MountHelperArg)
 	var stderr bytes.Buffer
 	cmd.Stdin = bytes.NewReader(in) // not in argv, which would expose a password
 	cmd.Stderr = &stderr

@@ -64,20 +64,20 @@ type entry struct {
 // Store holds the volumes of a host. Its methods are safe for concurrent use.
 type Store struct {
 	dir    string // "" for an in-memory store
-	report Report
+	report EventFunc
 
 	mu     sync.Mutex
 	byName map[string]*entry
 }
 
-// Report receives volume events: create, mount, unmount, destroy and prune.
-type Report func(name, action string, attributes map[string]string)
+// EventFunc receives volume events: create, mount, unmount, destroy and prune.
+type EventFunc func(name, action string, attributes map[string]string)
 
-// Memory returns a store that neither writes nor mounts anything, for tests.
-func Memory(r Report) *Store { return &Store{report: r, byName: map[string]*entry{}} }
+// NewInMemory returns a store that neither writes nor mounts anything, for tests.
+func NewInMemory(r EventFunc) *Store { return &Store{report: r, byName: map[string]*entry{}} }
 
 // Open loads the volumes in dir, creating dir if necessary.
-func Open(dir string, r Report) (*Store, error) {
+func Open(dir string, r EventFunc) (*Store, error) {
 	s := &Store{dir: dir, report: r, byName: map[string]*entry{}}
 	if err := os.MkdirAll(dir, 0o701); err != nil {
 		return nil, err

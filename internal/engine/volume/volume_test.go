@@ -61,7 +61,7 @@ func TestReopen(t *testing.T) {
 	}
 
 	points := []container.MountPoint{{Type: mount.TypeVolume, Name: "data"}}
-	s.Hold("c1", points, true)
+	s.RestoreRefs("c1", points, true)
 	if err := s.Remove(t.Context(), "data", true); !errdefs.IsConflict(err) || err.Error() != "remove data: volume is in use - [c1]" {
 		t.Error(err)
 	}
@@ -113,13 +113,13 @@ func TestSourceStaysInside(t *testing.T) {
 	}
 
 	for _, sub := range []string{"up", "abs", "deep", "missing", "../x", "/etc"} {
-		if cleanup, err := Source(dir, sub, at); err == nil {
+		if cleanup, err := BindSubpath(dir, sub, at); err == nil {
 			t.Errorf("%s was mounted: %v", sub, cleanup())
 		}
 	}
 
 	for _, sub := range []string{"sub", "sub/f"} {
-		cleanup, err := Source(dir, sub, at)
+		cleanup, err := BindSubpath(dir, sub, at)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -68,7 +68,7 @@ func NewEngine() *Engine {
 	return &Engine{
 		Files:   Files{Text: map[string]string{}},
 		paused:  map[string]bool{},
-		volumes: &volumes{volume.Memory(func(string, string, map[string]string) {})},
+		volumes: &volumes{volume.NewInMemory(func(string, string, map[string]string) {})},
 		ByName:  map[string]*Container{},
 		ByRef: map[string]image.Summary{"hello:1": {
 			ID:       "sha256:" + strings.Repeat("a", 64),

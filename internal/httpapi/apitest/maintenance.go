@@ -14,9 +14,9 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// Torn names a service whose presence injects faults: backups are truncated, a manager is unreachable and the network
+// FaultyService names a service whose presence injects faults: backups are truncated, a manager is unreachable and the network
 // check fails.
-const Torn = "torn"
+const FaultyService = "torn"
 
 // encodeBackup wraps records in a header and digest that the client accepts.
 func encodeBackup(records string) []byte {
@@ -25,14 +25,14 @@ func encodeBackup(records string) []byte {
 	return append(b, sum[:]...)
 }
 
-// Backup writes a dummy backup. It fails midway if the service [Torn] exists.
+// Backup writes a dummy backup. It fails midway if the service [FaultyService] exists.
 func (f *Swarm) Backup(_ context.Context, w io.Writer) error {
 	if err := f.checkManager(); err != nil {
 		return err
 	}
 
 	f.mu.Lock()
-	_, torn := f.ByName[Torn]
+	_, torn := f.ByName[FaultyService]
 	f.mu.Unlock()
 	b := encodeBackup("records")
 	if torn {
@@ -82,7 +82,7 @@ func (f *Swarm) Readdress(_ context.Context, advertise string) error {
 	return nil
 }
 
-// Health reports one healthy manager. The service [Torn] adds an unreachable one, and a service named "lonely" causes
+// Health reports one healthy manager. The service [FaultyService] adds an unreachable one, and a service named "lonely" causes
 // a loss of quorum.
 func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 	if err := f.checkManager(); err != nil {
@@ -126,7 +126,7 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 			})
 		}
 	}
-	if _, ok := f.ByName[Torn]; ok {
+	if _, ok := f.ByName[FaultyService]; ok {
 		lose(httpapi.StatusDegraded, 1, "manager lost0 at 198.51.100.9:2377 cannot be reached")
 	}
 
@@ -138,7 +138,7 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 	return h, nil
 }
 
-// CheckNetworks reports a network named "shop", which has differences only if the service [Torn] exists.
+// CheckNetworks reports a network named "shop", which has differences only if the service [FaultyService] exists.
 func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCheck, error) {
 	if err := f.checkManager(); err != nil {
 		return nil, err
@@ -158,9 +158,9 @@ func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCh
 		Differences: []string{},
 	}
 	out := &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{result}}
-	if _, ok := f.ByName[Torn]; ok {
+	if _, ok := f.ByName[FaultyService]; ok {
 		out.Networks[0].Differences = []string{"way to 10.0.1.3"}
-		out.Silent = []httpapi.SilentNode{{
+		out.Silent = []httpapi.UncheckedNode{{
 			NodeID:   "node2id",
 			Hostname: "node2",
 			Why:      "it has no connection to a manager",

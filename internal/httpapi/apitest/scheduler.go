@@ -98,7 +98,7 @@ func (f *Swarm) Autoscale(ctx context.Context, ref string) (*httpapi.ServiceScal
 	rec := &cluster.Service{Service: *s}
 	at := time.Unix(1700000000, 0).UTC()
 	rec.Scale = &cluster.ScaleStatus{Replicas: 1, Wanted: []cluster.ScalePoint{{At: at, Replicas: 3}}}
-	rec.Scale.Decide(3, at, "cpu 150% of 50%: 3 wanted")
+	rec.Scale.SetReplicas(3, at, "cpu 150% of 50%: 3 wanted")
 	out, err := control.ScaleOf(rec)
 	if err != nil {
 		return nil, err

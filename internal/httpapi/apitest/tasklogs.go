@@ -19,7 +19,7 @@ const brokenLogsService = "broken"
 // TaskLogs sends two lines per task, or three with Follow. Tail applies to all lines together.
 func (f *Swarm) TaskLogs(
 	ctx context.Context,
-	target httpapi.LogsOf,
+	target httpapi.LogTarget,
 	o engine.LogOptions,
 	open func(tty bool),
 	each func(httpapi.TaskLine) error,

@@ -36,7 +36,7 @@ func (t *Table) Connections() (map[netip.Addr]uint64, error) {
 
 		for _, e := range all {
 			if addr, ok := netip.AddrFromSlice(e.Key); ok && e.Counter != nil {
-				out[network.Twin(addr, m.Subnet, t.have.Mesh.Subnet)] += e.Counter.Packets
+				out[network.MapToSubnet(addr, m.Subnet, t.have.Mesh.Subnet)] += e.Counter.Packets
 			}
 		}
 	}

@@ -117,7 +117,7 @@ func (f staleFlowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	if !ours || !f.local[dst] && !dst.IsLoopback() {
 		return false
 	}
-	if !port.Publishing.Answers(dst) { // not published at this address, so the flow must not be translated
+	if !port.Publishing.ListensOn(dst) { // not published at this address, so the flow must not be translated
 		return src != dst
 	}
 

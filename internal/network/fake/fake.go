@@ -58,8 +58,10 @@ func (n *Network) Apply(ctx context.Context, d network.Desired) error {
 // Connections returns no counters, since a fake network carries no traffic.
 func (n *Network) Connections() (map[netip.Addr]uint64, error) { return nil, nil }
 
-// Seal returns a placeholder key, so that the host appears able to encrypt.
-func (n *Network) Seal() (network.Seal, error) { return network.Seal{Key: "fake", Port: 7946}, nil }
+// WireGuardIdentity returns a placeholder key, so that the host appears able to encrypt.
+func (n *Network) WireGuardIdentity() (network.WireGuardIdentity, error) {
+	return network.WireGuardIdentity{Key: "fake", Port: 7946}, nil
+}
 
 // RenewKey does nothing.
 func (n *Network) RenewKey() error { return nil }

@@ -4,7 +4,7 @@
 // cannot override the forward chain of dockerd, firewalld or ufw. This package traces a few sample packets through
 // the rules that nft lists, finds the chains that drop them, and suggests a command to open each.
 //
-// In managed mode, a [Keeper] inserts accept rules where those programs expect user rules. It owns the rules that
+// In managed mode, a [Watcher] inserts accept rules where those programs expect user rules. It owns the rules that
 // carry its comment and never touches any other. Shoal's own tables belong to package balance.
 package firewall
 
@@ -58,8 +58,8 @@ func (o *Obstacle) String() string {
 // Ports holds the ports on which a node listens: TCP for the swarm and UDP for the tunnels.
 type Ports struct{ Swarm, Tunnels uint16 }
 
-// Question describes the traffic that [Ruleset.Obstacles] checks.
-type Question struct {
+// Traffic describes the traffic that [Ruleset.Obstacles] checks.
+type Traffic struct {
 	// Uplink is the interface of the host's default route, or "" if unknown.
 	Uplink string
 	// Bridged means that frames within a bridge also pass through the host's rules (bridge-nf-call-iptables).
@@ -71,7 +71,7 @@ type Question struct {
 }
 
 // packets returns the sample packets to trace.
-func (q *Question) packets() []packet {
+func (q *Traffic) packets() []packet {
 	const bridge, tunnel = "shoal-gw", "shoal-vx"
 	all := []packet{
 		{
@@ -152,7 +152,7 @@ func (q *Question) packets() []packet {
 }
 
 // Obstacles returns the chains of other programs that drop Shoal's packets, in nft's order.
-func (r *Ruleset) Obstacles(q Question) []Obstacle {
+func (r *Ruleset) Obstacles(q Traffic) []Obstacle {
 	var all []Obstacle
 	for _, base := range r.baseChains {
 		var found *Obstacle

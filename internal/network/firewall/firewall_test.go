@@ -66,7 +66,7 @@ func (h *host) nft(ctx context.Context, input string, args ...string) ([]byte, e
 	return h.run(ctx, input, append([]string{"nft"}, args...)...)
 }
 
-func (h *host) obstacles(q Question) []Obstacle {
+func (h *host) obstacles(q Traffic) []Obstacle {
 	h.t.Helper()
 	r, err := Read(h.t.Context(), h.nft)
 	if err != nil {
@@ -164,7 +164,7 @@ func TestObstacles(t *testing.T) {
 	const forwarded = "what containers send and what is sent to published ports and what goes to tasks of other nodes and what comes from other nodes for tasks"
 	for name, c := range map[string]struct {
 		rules string
-		q     Question
+		q     Traffic
 		want  []string
 	}{
 		"nothing": {rules: "true"},
@@ -180,23 +180,23 @@ func TestObstacles(t *testing.T) {
 				"chain FORWARD of table ip filter (docker) drops what containers send, by its policy; " +
 					"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"},
 		},
-		"ufw": {rules: ufw, q: Question{Ports: &Ports{2377, 4789}}, want: []string{
+		"ufw": {rules: ufw, q: Traffic{Ports: &Ports{2377, 4789}}, want: []string{
 			"chain INPUT of table ip filter (ufw) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by its policy; run: ufw allow 2377/tcp && ufw allow 4789/udp",
 			"chain FORWARD of table ip filter (ufw) drops " + forwarded + ", by its policy; run: ufw route allow in on shoal+ && ufw route allow out on shoal+"}},
 		"ufw with ports": {rules: ufw + "iptables-nft -P FORWARD ACCEPT\niptables-nft -A ufw-user-input -p tcp --dport 2000:3000 -j ACCEPT\niptables-nft -A ufw-user-input -p udp --dport 4789 -j ACCEPT",
-			q: Question{Ports: &Ports{2377, 4789}}},
-		"firewalld": {rules: firewalld, q: Question{Ports: &Ports{2377, 4789}}, want: []string{
+			q: Traffic{Ports: &Ports{2377, 4789}}},
+		"firewalld": {rules: firewalld, q: Traffic{Ports: &Ports{2377, 4789}}, want: []string{
 			"chain filter_INPUT of table inet firewalld (firewalld) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by a rule of it; " +
 				"run: firewall-cmd --permanent --add-port=2377/tcp --add-port=4789/udp && firewall-cmd --reload",
 			"chain filter_FORWARD of table inet firewalld (firewalld) drops what containers send and what comes from other nodes for tasks, by a rule of it; " +
 				"run: firewall-cmd --permanent --zone=trusted --add-interface=shoal+ && firewall-cmd --reload"}},
-		"firewalld's filter of ways back": {rules: rpfilter, q: Question{IPv6: true}, want: []string{
+		"firewalld's filter of ways back": {rules: rpfilter, q: Traffic{IPv6: true}, want: []string{
 			"chain filter_PREROUTING of table inet firewalld (firewalld) drops what comes from other nodes for tasks over IPv6, by a rule of it; " +
 				"run: sed -i 's/^IPv6_rpfilter=.*/IPv6_rpfilter=no/' /etc/firewalld/firewalld.conf && firewall-cmd --reload"}},
 		"the same without IPv6": {rules: rpfilter},
 		"a loose one": {
 			rules: strings.ReplaceAll(rpfilter, ". mark . iif", ". mark"),
-			q:     Question{IPv6: true},
+			q:     Traffic{IPv6: true},
 		},
 		"a user's": {
 			rules: strings.ReplaceAll(strings.ReplaceAll(rpfilter, "firewalld", "own"), "meta nfproto ipv6", ""),
@@ -218,15 +218,15 @@ func TestObstacles(t *testing.T) {
 		},
 		"a set of interfaces": {
 			rules: customRules + `nft add rule inet filter forward iifname '{ "eth0", "shoal-gw", "shoal-vx" }' accept`,
-			q:     Question{Uplink: "eth0"},
+			q:     Traffic{Uplink: "eth0"},
 		},
 		"the way out is known": {
 			rules: customRules + `nft add rule inet filter forward iifname eth0 accept; nft add rule inet filter forward iifname '"shoal*"' accept`,
-			q:     Question{Uplink: "eth0"},
+			q:     Traffic{Uplink: "eth0"},
 		},
 		"bridged": {
 			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`,
-			q:     Question{Bridged: true},
+			q:     Traffic{Bridged: true},
 			want: []string{
 				"chain forward of table inet filter drops what containers send each other, by a rule of it; " +
 					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
@@ -235,21 +235,21 @@ func TestObstacles(t *testing.T) {
 		"IPv6 only":   {rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`},
 		"IPv6 only, with it": {
 			rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`,
-			q:     Question{IPv6: true},
+			q:     Traffic{IPv6: true},
 			want: []string{
 				"chain forward of table ip6 filter drops what containers send over IPv6 and what is sent to published ports over IPv6 and what goes to tasks of other nodes over IPv6 and what comes from other nodes for tasks over IPv6, by its policy; " +
 					`run: nft insert rule ip6 filter forward iifname '"shoal*"' accept && nft insert rule ip6 filter forward oifname '"shoal*"' accept`},
 		},
 		"dockerd's for IPv6": {
 			rules: `ip6tables-nft -P FORWARD DROP; ip6tables-nft -N DOCKER-USER; ip6tables-nft -A FORWARD -j DOCKER-USER`,
-			q:     Question{IPv6: true},
+			q:     Traffic{IPv6: true},
 			want: []string{
 				"chain FORWARD of table ip6 filter (docker) drops what containers send over IPv6 and what is sent to published ports over IPv6 and what goes to tasks of other nodes over IPv6 and what comes from other nodes for tasks over IPv6, by its policy; " +
 					"run: ip6tables -I DOCKER-USER -i shoal+ -j ACCEPT && ip6tables -I DOCKER-USER -o shoal+ -j ACCEPT"},
 		},
 		"both, of which one family may pass": {
 			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward meta nfproto ipv6 iifname shoal-gw drop`,
-			q:     Question{IPv6: true},
+			q:     Traffic{IPv6: true},
 			want: []string{
 				"chain forward of table inet filter drops what containers send over IPv6, by a rule of it; " +
 					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
@@ -282,21 +282,21 @@ func TestRemedies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			h := newHost(t, "iptables-nft")
 			h.sh(rules)
-			for _, o := range h.obstacles(Question{}) {
+			for _, o := range h.obstacles(Traffic{}) {
 				h.sh(strings.ReplaceAll(o.Remedy, "iptables ", "iptables-nft "))
 			}
 
-			if left := h.obstacles(Question{}); len(left) > 0 {
+			if left := h.obstacles(Traffic{}); len(left) > 0 {
 				t.Errorf("still in the way: %v", left)
 			}
 		})
 	}
 }
 
-func (h *host) keeper(manage bool) *Keeper {
-	return NewKeeper(Config{
-		Nft:      h.nft,
-		Question: func() Question { return Question{IPv6: true} },
+func (h *host) keeper(manage bool) *Watcher {
+	return NewWatcher(Config{
+		Nft:     h.nft,
+		Traffic: func() Traffic { return Traffic{IPv6: true} },
 		Generation: func() (uint32, error) {
 			// Report a change every time, since the real generation is in another namespace.
 			return uint32(hosts.Add(1)), nil
@@ -304,7 +304,7 @@ func (h *host) keeper(manage bool) *Keeper {
 	}, manage)
 }
 
-func (h *host) refresh(k *Keeper) {
+func (h *host) refresh(k *Watcher) {
 	h.t.Helper()
 	if err := k.refresh(h.t.Context()); err != nil {
 		h.t.Fatal(err)
@@ -325,13 +325,13 @@ func TestKeeperManages(t *testing.T) {
 			before := h.sh("nft -s list ruleset")
 			k := h.keeper(false)
 			h.refresh(k)
-			if k.Complaint() == "" || h.sh("nft -s list ruleset") != before {
-				t.Fatalf("it complains %q, and must change nothing unasked", k.Complaint())
+			if k.Warning() == "" || h.sh("nft -s list ruleset") != before {
+				t.Fatalf("it complains %q, and must change nothing unasked", k.Warning())
 			}
 
-			k.Manage(true)
+			k.SetManaged(true)
 			h.refresh(k)
-			if got := k.Complaint(); got != "" {
+			if got := k.Warning(); got != "" {
 				t.Errorf("still in the way: %s", got)
 			}
 
@@ -364,15 +364,15 @@ func TestKeeperManages(t *testing.T) {
 
 			h.sh(c.flush) // a reload
 			h.refresh(k)
-			if ours() != 2 || k.Complaint() != "" {
-				t.Errorf("%d rules of ours after a reload, and %q", ours(), k.Complaint())
+			if ours() != 2 || k.Warning() != "" {
+				t.Errorf("%d rules of ours after a reload, and %q", ours(), k.Warning())
 			}
 
 			// A daemon without managed mode removes the rules of its predecessor.
 			k = h.keeper(false)
 			h.refresh(k)
-			if ours() != 0 || k.Complaint() == "" {
-				t.Errorf("%d rules of ours are left, and %q", ours(), k.Complaint())
+			if ours() != 0 || k.Warning() == "" {
+				t.Errorf("%d rules of ours are left, and %q", ours(), k.Warning())
 			}
 		})
 	}
@@ -384,15 +384,15 @@ func TestComplaint(t *testing.T) {
 	h.sh(strings.Replace(firewalld, "table inet firewalld {", "table inet firewalld {\n"+rpfilterChain, 1))
 	k := h.keeper(false)
 	h.refresh(k)
-	if all, got := k.lastObstacles(), k.Complaint(); len(all) != 2 || !strings.HasPrefix(got, "chain filter_FORWARD ") {
+	if all, got := k.lastObstacles(), k.Warning(); len(all) != 2 || !strings.HasPrefix(got, "chain filter_FORWARD ") {
 		t.Errorf("of %v it is %q", all, got)
 	}
 }
 
 func TestKeeperLooksWhenSomethingChanged(t *testing.T) {
 	var lists, gen int
-	k := NewKeeper(Config{
-		Generation: func() (uint32, error) { return uint32(gen), nil }, Question: func() Question { return Question{} },
+	k := NewWatcher(Config{
+		Generation: func() (uint32, error) { return uint32(gen), nil }, Traffic: func() Traffic { return Traffic{} },
 		Nft: func(context.Context, string, ...string) ([]byte, error) {
 			lists++
 			return []byte(`{"nftables": []}`), nil
@@ -405,12 +405,12 @@ func TestKeeperLooksWhenSomethingChanged(t *testing.T) {
 		}
 	}
 
-	k.Manage(true)
+	k.SetManaged(true)
 	if err := k.refresh(t.Context()); err != nil || lists != 3 {
 		t.Errorf("after a change of mind: %d lists, %v", lists, err)
 	}
 
-	if (*Keeper)(nil).Complaint() != "" {
+	if (*Watcher)(nil).Warning() != "" {
 		t.Error("no keeper complains")
 	}
 }
@@ -433,7 +433,7 @@ func FuzzParse(f *testing.F) {
 		}
 
 		for _, manage := range []bool{false, true} {
-			_ = r.changeScript(r.Obstacles(Question{Uplink: "eth0", Bridged: true, Ports: &Ports{2377, 4789}}), manage)
+			_ = r.changeScript(r.Obstacles(Traffic{Uplink: "eth0", Bridged: true, Ports: &Ports{2377, 4789}}), manage)
 		}
 	})
 }

@@ -13,21 +13,21 @@ import (
 // ruleComment marks our rules in the chains of other programs.
 const ruleComment = "shoal: firewall=manage"
 
-// Config configures a [Keeper].
+// Config configures a [Watcher].
 type Config struct {
 	Nft Nft
 	// Generation returns a number that changes whenever the host's rules do; see package ruleset.
 	Generation func() (uint32, error)
-	// Question returns the traffic to check. It is called before each scan.
-	Question func() Question
+	// Traffic returns the traffic to check. It is called before each scan.
+	Traffic func() Traffic
 	// PollInterval is how often Generation is polled. It defaults to 5 s.
 	PollInterval time.Duration
 	Log          *slog.Logger
 }
 
-// Keeper watches the host's rules for obstacles and, in managed mode, opens them. It is safe for concurrent use. A
+// Watcher watches the host's rules for obstacles and, in managed mode, opens them. It is safe for concurrent use. A
 // nil receiver reports no obstacles.
-type Keeper struct {
+type Watcher struct {
 	cfg Config
 
 	mu        sync.Mutex
@@ -37,20 +37,20 @@ type Keeper struct {
 	obstacles []Obstacle
 }
 
-// NewKeeper returns a [Keeper] that does nothing until [Keeper.Run] is called.
-func NewKeeper(cfg Config, manage bool) *Keeper {
+// NewWatcher returns a [Watcher] that does nothing until [Watcher.Run] is called.
+func NewWatcher(cfg Config, manage bool) *Watcher {
 	if cfg.PollInterval == 0 {
 		cfg.PollInterval = 5 * time.Second
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Keeper{cfg: cfg, manage: manage}
+	return &Watcher{cfg: cfg, manage: manage}
 }
 
-// Manage turns managed mode on or off. In managed mode, the chains of dockerd, firewalld and ufw are opened. When it
+// SetManaged turns managed mode on or off. In managed mode, the chains of dockerd, firewalld and ufw are opened. When it
 // is turned off, our rules are removed within seconds.
-func (k *Keeper) Manage(on bool) {
+func (k *Watcher) SetManaged(on bool) {
 	if k == nil {
 		return
 	}
@@ -63,7 +63,7 @@ func (k *Keeper) Manage(on bool) {
 }
 
 // lastObstacles returns the result of the last scan.
-func (k *Keeper) lastObstacles() []Obstacle {
+func (k *Watcher) lastObstacles() []Obstacle {
 	if k == nil {
 		return nil
 	}
@@ -72,9 +72,9 @@ func (k *Keeper) lastObstacles() []Obstacle {
 	return slices.Clone(k.obstacles)
 }
 
-// Complaint describes the certain obstacle that drops the most kinds of traffic, with its remedy. It returns "" if
+// Warning describes the certain obstacle that drops the most kinds of traffic, with its remedy. It returns "" if
 // there is none.
-func (k *Keeper) Complaint() string {
+func (k *Watcher) Warning() string {
 	var worst Obstacle
 	for _, o := range k.lastObstacles() {
 		if !o.Possible && len(o.What) > len(worst.What) {
@@ -91,7 +91,7 @@ func (k *Keeper) Complaint() string {
 
 // Run scans the host's rules whenever they change, until ctx is done, and returns ctx.Err(). The rules that it has
 // inserted stay in place, because containers keep running.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Watcher) Run(ctx context.Context) error {
 	tick := time.NewTicker(k.cfg.PollInterval)
 	defer tick.Stop()
 
@@ -116,7 +116,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // refresh scans the rules and inserts or removes ours, if the rules or the mode have changed since the last call.
-func (k *Keeper) refresh(ctx context.Context) error {
+func (k *Watcher) refresh(ctx context.Context) error {
 	gen, err := k.cfg.Generation()
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (k *Keeper) refresh(ctx context.Context) error {
 		return nil
 	}
 
-	q := k.cfg.Question()
+	q := k.cfg.Traffic()
 	rules, err := Read(ctx, k.cfg.Nft)
 	if err != nil {
 		return err

@@ -40,7 +40,7 @@ func testFamilies(t *testing.T, n Network) {
 		t.Fatal(err)
 	}
 
-	e := a.On("both")
+	e := a.EndpointOn("both")
 	if e.Addr6 != addr("fd91::77") || e.Bits6 != 64 || e.Gateway6 != addr("fd91::1") ||
 		!e.Addr.Is4() || !e.Gateway.Is4() || a.Gateway() != e || a.Gateway6() != e {
 		t.Errorf("on both: %+v", a)
@@ -70,8 +70,8 @@ func testFamilies(t *testing.T, n Network) {
 	}
 
 	b, err := attachTo("b", nil, engine.EndpointRequest{Network: "six"}, engine.EndpointRequest{Network: "four"})
-	if err != nil || b.On("six").Addr.IsValid() || !b.On("six").Addr6.Is6() ||
-		b.Gateway6() != b.On("six") || b.Gateway() != b.On("four") {
+	if err != nil || b.EndpointOn("six").Addr.IsValid() || !b.EndpointOn("six").Addr6.Is6() ||
+		b.Gateway6() != b.EndpointOn("six") || b.Gateway() != b.EndpointOn("four") {
 		t.Errorf("a way out of each family: %+v %v", b, err)
 	}
 

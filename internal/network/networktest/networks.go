@@ -50,14 +50,14 @@ func testNetworks(t *testing.T, n Network) {
 	addr := netip.MustParseAddr
 	one := must(attachTo("a",
 		engine.EndpointRequest{Network: "front", Addr: addr("10.91.0.77"), MAC: "02:00:00:00:00:01"}))
-	if e := one.On(front); e == nil || e.Addr != addr("10.91.0.77") || e.MAC != "02:00:00:00:00:01" ||
+	if e := one.EndpointOn(front); e == nil || e.Addr != addr("10.91.0.77") || e.MAC != "02:00:00:00:00:01" ||
 		e.Gateway != addr("10.91.0.1") || e.Interface != "eth0" {
 		t.Errorf("on one network: %+v", one)
 	}
 
 	both := must(attachTo("a", engine.EndpointRequest{Network: back}, engine.EndpointRequest{Network: front[:12]}))
-	if e := both.On("back"); e == nil || e.Interface != "eth1" || e.Gateway.IsValid() || !e.Internal ||
-		both.On("front").ID != one.On("front").ID || both.Gateway().Network != "front" {
+	if e := both.EndpointOn("back"); e == nil || e.Interface != "eth1" || e.Gateway.IsValid() || !e.Internal ||
+		both.EndpointOn("front").ID != one.EndpointOn("front").ID || both.Gateway().Network != "front" {
 		t.Errorf("on two networks: %+v", both)
 	}
 
@@ -88,8 +88,8 @@ func testNetworks(t *testing.T, n Network) {
 		`error while removing network: network front has active endpoints (name:"name-a" id:"`,
 		errdefs.IsPermissionDenied, err)
 	left := must(attachTo("a", engine.EndpointRequest{Network: "back"}))
-	if e := left.On("back"); len(left.Endpoints) != 1 || e.Interface != "eth1" ||
-		e.ID != both.On("back").ID || left.Gateway() != nil {
+	if e := left.EndpointOn("back"); len(left.Endpoints) != 1 || e.Interface != "eth1" ||
+		e.ID != both.EndpointOn("back").ID || left.Gateway() != nil {
 		t.Errorf("after it left a network: %+v", left)
 	}
 

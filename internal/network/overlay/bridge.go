@@ -72,7 +72,7 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 		}
 
 		if !chosen.Subnet6.IsValid() {
-			used, err := k.Routed()
+			used, err := k.HostPrefixes()
 			if err != nil {
 				return nil, err
 			}
@@ -131,7 +131,7 @@ func (k *Kernel) findSubnet() (netip.Prefix, error) {
 		}
 	}
 
-	used, err := k.Routed()
+	used, err := k.HostPrefixes()
 	if err != nil {
 		return netip.Prefix{}, err
 	}
@@ -160,10 +160,10 @@ func (k *Kernel) findSubnet() (netip.Prefix, error) {
 		k.cfg.BridgeName, first, last)
 }
 
-// Routed returns the prefixes that automatic subnet allocation must avoid: the host's on-link subnets and its DNS
+// HostPrefixes returns the prefixes that automatic subnet allocation must avoid: the host's on-link subnets and its DNS
 // servers. Routes through a gateway do not count, because large private networks and VPNs route all of 10.0.0.0/8, or
 // both halves of the Internet, whether or not the addresses are in use.
-func (k *Kernel) Routed() ([]netip.Prefix, error) {
+func (k *Kernel) HostPrefixes() ([]netip.Prefix, error) {
 	var used []netip.Prefix
 	for _, s := range dns.HostServers(k.cfg.ResolvConf) {
 		if a := s.Addr().Unmap().WithZone(""); !a.IsLoopback() {

@@ -39,13 +39,13 @@ func TestBridgeSubnetCanBeChosen(t *testing.T) {
 func TestRoutedIgnoresGatewayRoutes(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
-	before, err := h.kernel.Routed()
+	before, err := h.kernel.HostPrefixes()
 	l.must(err)
 	for _, r := range []string{"0.0.0.0/1 via 198.18.77.250", "128.0.0.0/1 via 198.18.77.250", "10.0.0.0/8 via 198.18.77.250", "10.60.0.0/16 dev shoal-gw"} {
 		l.sh(h.Namespace, append([]string{"ip", "route", "add"}, strings.Fields(r)...)...)
 	}
 
-	after, err := h.kernel.Routed()
+	after, err := h.kernel.HostPrefixes()
 	l.must(err)
 	for _, p := range before {
 		i := slices.Index(after, p)

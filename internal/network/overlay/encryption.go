@@ -83,9 +83,9 @@ func (k *Kernel) initEncryption() (err error) {
 	return err
 }
 
-// Seal returns the host's WireGuard public key and port. An error means that the host cannot encrypt.
-func (k *Kernel) Seal() (network.Seal, error) {
-	self := network.Seal{Key: k.enc.keys.Public(), Port: k.cfg.EncryptedPort}
+// WireGuardIdentity returns the host's WireGuard public key and port. An error means that the host cannot encrypt.
+func (k *Kernel) WireGuardIdentity() (network.WireGuardIdentity, error) {
+	self := network.WireGuardIdentity{Key: k.enc.keys.Public(), Port: k.cfg.EncryptedPort}
 	switch status := k.enc.status.Load(); {
 	case status.err != nil && time.Since(status.failedAt) < encryptionBackoff:
 		return self, status.err
@@ -159,7 +159,7 @@ func (k *Kernel) waitUDPPortFree(ctx context.Context, port uint16) (err error) {
 // encryptedNetworks returns the peers, including this host, of each desired encrypted network, by network ID.
 func (k *Kernel) encryptedNetworks() map[string][]network.Peer {
 	all := map[string][]network.Peer{}
-	if k.want.OnMesh() >= 0 && k.want.Ingress.Encrypted {
+	if k.want.SelfIndex() >= 0 && k.want.Ingress.Encrypted {
 		for _, n := range k.want.Ingress.Nodes {
 			all[network.MeshNetwork] = append(all[network.MeshNetwork], n.Peer())
 		}

@@ -107,7 +107,7 @@ func TestEncryptedMesh(t *testing.T) {
 	l.must(h.kernel.Close())
 	wantAlive("without the daemon")
 	l.open(h)
-	if _, err := h.kernel.Seal(); err != nil {
+	if _, err := h.kernel.WireGuardIdentity(); err != nil {
 		t.Errorf("right after its restart the host says that it cannot encrypt: %v", err)
 	}
 

@@ -230,7 +230,7 @@ func TestCannotEncrypt(t *testing.T) {
 		taken, err = net.ListenPacket("udp", ":7946")
 		return err
 	}))
-	_, err := h.kernel.Seal()
+	_, err := h.kernel.WireGuardIdentity()
 	const message = "port 7946/udp is in use by process "
 	if err == nil || !strings.HasPrefix(err.Error(), message) {
 		t.Errorf("the port is taken: %v", err)
@@ -252,7 +252,7 @@ func TestCannotEncrypt(t *testing.T) {
 	l.runIn(h, "b", open, "10.1.2.11")
 	l.must(taken.Close())
 	l.must(h.kernel.repair(t.Context()))
-	if _, err := h.kernel.Seal(); err != nil {
+	if _, err := h.kernel.WireGuardIdentity(); err != nil {
 		t.Errorf("the port is free: %v", err)
 	}
 
@@ -267,7 +267,7 @@ func TestCannotEncrypt(t *testing.T) {
 		t.Skip("this kernel needs no program")
 	}
 
-	if _, err := h.kernel.Seal(); err == nil ||
+	if _, err := h.kernel.WireGuardIdentity(); err == nil ||
 		err.Error() != "the kernel has no WireGuard, and in user space it does not work: stat /nowhere/shoal-wireguard: no such file or directory" {
 		t.Errorf("the program is missing: %v", err)
 	}

@@ -52,7 +52,7 @@ func (set *sandboxSet) meshAddr6(ingress, current netip.Addr) netip.Addr {
 		return netip.Addr{}
 	}
 
-	return network.Twin(ingress, set.meshSubnets[0], set.meshSubnets[1])
+	return network.MapToSubnet(ingress, set.meshSubnets[0], set.meshSubnets[1])
 }
 
 // families returns the address families that the host supports.

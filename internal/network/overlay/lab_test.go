@@ -60,8 +60,8 @@ func (h *labHost) underlay() netip.Addr {
 }
 
 // wireGuardPeer returns the WireGuard identity of the host, which has index i in the lab.
-func (h *labHost) wireGuardPeer(i int) network.Seal {
-	s, _ := h.kernel.Seal() // the key is valid even if the host cannot encrypt
+func (h *labHost) wireGuardPeer(i int) network.WireGuardIdentity {
+	s, _ := h.kernel.WireGuardIdentity() // the key is valid even if the host cannot encrypt
 	s.Index = uint16(i + 1)
 	return s
 }

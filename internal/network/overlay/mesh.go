@@ -93,7 +93,7 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 	ing.Nodes, ing.Ports = nil, nil
 	hops := make(map[string]netip.Addr, len(d.Ingress.Nodes))
 
-	i := d.OnMesh()
+	i := d.SelfIndex()
 	if i < 0 { // this node is about to get its index and mesh address
 		return &mesh{}, nil
 	}
@@ -269,7 +269,7 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 
 	addrs := []netip.Prefix{netip.PrefixFrom(want.self.Addr, 32)}
 	if want.ingress6 != nil {
-		addr6 := network.Twin(want.self.Addr, want.ingress.Subnet, want.ingress6.Subnet)
+		addr6 := network.MapToSubnet(want.self.Addr, want.ingress.Subnet, want.ingress6.Subnet)
 		addrs = append(addrs, netip.PrefixFrom(addr6, 128))
 		if err := k.ensureIPv6Forwarding(); err != nil {
 			return false, err

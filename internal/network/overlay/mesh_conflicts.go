@@ -63,7 +63,7 @@ func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding 
 // subnetConflicts lists the host's subnets that overlap the mesh subnet. The first manager has none, since it chose
 // the subnet.
 func (k *Kernel) subnetConflicts(meshSubnet netip.Prefix) (found []network.Finding) {
-	used, err := k.Routed()
+	used, err := k.HostPrefixes()
 	if err != nil {
 		return nil // left to the next check
 	}

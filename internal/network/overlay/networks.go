@@ -45,7 +45,7 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 
 	var taken local.UsedSubnets
 	var err error
-	taken.Host, err = k.Routed()
+	taken.Host, err = k.HostPrefixes()
 	if err != nil {
 		return nil, err
 	}

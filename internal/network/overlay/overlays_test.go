@@ -359,7 +359,7 @@ func TestOverlaySurvivesTheDaemon(t *testing.T) {
 		Network: id,
 		Addr:    netip.MustParseAddr("10.1.1.11"),
 	}}})
-	if err != nil || sb.On(id) == nil || sb.On(id).Addr.String() != "10.1.1.11" {
+	if err != nil || sb.EndpointOn(id) == nil || sb.EndpointOn(id).Addr.String() != "10.1.1.11" {
 		t.Errorf("%+v %v", sb.Endpoints, err)
 	}
 }

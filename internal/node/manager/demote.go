@@ -28,7 +28,7 @@ const (
 // checkDemotion returns an error if the swarm would have no quorum without the given manager. Managers that are
 // already demoted do not count. It must run on the leader.
 func (m *Manager) checkDemotion(id string) error {
-	m.raft.Meet()
+	m.raft.WaitForContact()
 	servers, err := m.raft.Servers()
 	if err != nil {
 		return err
@@ -151,7 +151,7 @@ func (m *Manager) removeDemoted(ctx context.Context) (retry bool) {
 	for _, id := range m.demotedMembers() {
 		var err error
 		if id == m.cfg.NodeID {
-			err = m.raft.Transfer(ctx)
+			err = m.raft.TransferLeadership(ctx)
 		} else {
 			err = m.removeMember(ctx, id)
 		}

@@ -124,7 +124,7 @@ func assessHealth(
 	h := &httpapi.SwarmHealth{Reasons: []string{}, Managers: []httpapi.ManagerHealth{}}
 	if s := snap.Swarm(); s != nil {
 		h.Epoch = cluster.EpochNumber(s.Epoch)
-		h.Level = s.LevelOf()
+		h.Level = s.FeatureLevel()
 	}
 
 	var newest uint64

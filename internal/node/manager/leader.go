@@ -164,7 +164,7 @@ func (m *Manager) HandOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
 
-	if err := m.raft.Transfer(ctx); err != nil {
+	if err := m.raft.TransferLeadership(ctx); err != nil {
 		m.log.Warn("failed to transfer leadership before shutdown", "node", m.cfg.NodeID, "error", err)
 	}
 }
@@ -178,7 +178,7 @@ const minLeaderTimeout = 300 * time.Millisecond
 
 // leaderWaitTime returns how long to wait for a leader: as long as an election may still be in progress.
 func (m *Manager) leaderWaitTime() time.Duration {
-	return max(leaderTimeout-m.raft.Leaderless(), minLeaderTimeout)
+	return max(leaderTimeout-m.raft.LeaderlessFor(), minLeaderTimeout)
 }
 
 // WaitForLeader waits up to d for a leader and reports whether one is known.

@@ -95,7 +95,7 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 		failed <- err
 	}()
 	<-asked
-	if err := ms[0].raft.Transfer(t.Context()); err != nil {
+	if err := ms[0].raft.TransferLeadership(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 

@@ -17,10 +17,10 @@ func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 	defer w.Close()
 
 	for {
-		if s := snap.Swarm(); s != nil && s.Beyond() {
+		if s := snap.Swarm(); s != nil && s.NeedsNewerVersion() {
 			return fmt.Errorf(
 				"the swarm's records are of feature level %d and this version of shoald knows level %d: "+
-					"it is older than the swarm, install the newer one again", s.LevelOf(), cluster.Level)
+					"it is older than the swarm, install the newer one again", s.FeatureLevel(), cluster.Level)
 		}
 		if _, _, err := w.Next(ctx); err != nil {
 			return nil // shutting down
@@ -33,11 +33,11 @@ func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 // checkFeatureLevel rejects a joining manager whose version is too old for the swarm.
 func checkFeatureLevel(s *cluster.Swarm, role swarm.NodeRole, level int) error {
 	level = max(level, 1)
-	if role != swarm.NodeRoleManager || level >= s.LevelOf() {
+	if role != swarm.NodeRoleManager || level >= s.FeatureLevel() {
 		return nil
 	}
 
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
 		"this node's version of Shoal knows feature level %d and the swarm's records are of level %d: "+
-			"install a newer version to join as a manager", level, s.LevelOf()))
+			"install a newer version to join as a manager", level, s.FeatureLevel()))
 }

@@ -126,12 +126,12 @@ func Open(cfg Config) (*Manager, error) {
 	m.store.SetClock(cfg.Clock)
 
 	m.backend = &control.Manager{
-		NodeID:      cfg.NodeID,
-		Store:       m.store,
-		ReadBarrier: m.readBarrier,
-		MayDemote:   m.checkDemotion,
-		Retired:     m.waitDemoted,
-		Routed:      cfg.Routed,
+		NodeID:       cfg.NodeID,
+		Store:        m.store,
+		ReadBarrier:  m.readBarrier,
+		CheckDemote:  m.checkDemotion,
+		WaitDemoted:  m.waitDemoted,
+		HostPrefixes: cfg.Routed,
 		Leader: func() string {
 			id, _, _ := m.raft.Leader()
 			return id
@@ -145,8 +145,8 @@ func Open(cfg Config) (*Manager, error) {
 		DataPathPort: cfg.DataPathPort,
 		Managers:     m.Managers,
 		Notify:       m.replanForNode,
-		Current:      m.sessionBarrier,
-		Secret:       plugin.New(plugin.Sockets, plugin.Specs()).Secret,
+		WaitCurrent:  m.sessionBarrier,
+		FetchSecret:  plugin.New(plugin.DefaultSocketDir, plugin.DefaultSpecDirs()).FetchSecret,
 		Log:          cfg.Log,
 	})
 
@@ -172,7 +172,7 @@ func Open(cfg Config) (*Manager, error) {
 	raftCfg := cfg.raftConfig()
 	raftCfg.Layer = m.server.RaftLayer()
 	raftCfg.Store = m.store
-	raftCfg.Begun = cfg.HasLog
+	raftCfg.ExpectLog = cfg.HasLog
 	raftCfg.Probe = cfg.Probe
 	m.raft, err = consensus.Open(raftCfg)
 	if err != nil {

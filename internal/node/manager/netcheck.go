@@ -60,9 +60,9 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 		}
 	}
 
-	var up []httpapi.SilentNode
+	var up []httpapi.UncheckedNode
 	for node := range store.List[*cluster.Node](m.store.Snapshot()) {
-		entry := httpapi.SilentNode{NodeID: node.ID, Hostname: node.Description.Hostname}
+		entry := httpapi.UncheckedNode{NodeID: node.ID, Hostname: node.Description.Hostname}
 		if node.Status.State == swarm.NodeStateDown {
 			entry.Why = node.Status.Message
 			c.out.Down = append(c.out.Down, entry)
@@ -86,8 +86,8 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 	slices.SortFunc(c.out.Networks, func(a, b httpapi.NetworkOnNode) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Hostname, b.Hostname), cmp.Compare(a.NodeID, b.NodeID))
 	})
-	for _, list := range [][]httpapi.SilentNode{c.out.Silent, c.out.Down} {
-		slices.SortFunc(list, func(a, b httpapi.SilentNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
+	for _, list := range [][]httpapi.UncheckedNode{c.out.Silent, c.out.Down} {
+		slices.SortFunc(list, func(a, b httpapi.UncheckedNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
 	}
 
 	return c.out, nil
@@ -111,7 +111,7 @@ func (m *Manager) compareNetwork(
 			return nil, nil, err
 		}
 
-		want = m.dispatch.Network(nodeID)
+		want = m.dispatch.DesiredNetwork(nodeID)
 		if want == nil {
 			return nil, nil, errdefs.ErrUnavailable.WithMessage("this manager is starting")
 		}
@@ -163,7 +163,7 @@ func (m *Manager) fetchNetworkReport(ctx context.Context, nodeID string) (out rp
 		return out, fmt.Errorf("it answered %s", resp.Status)
 	}
 
-	return out, json.NewDecoder(io.LimitReader(resp.Body, protocol.MaxFrame)).Decode(&out)
+	return out, json.NewDecoder(io.LimitReader(resp.Body, protocol.MaxFrameBytes)).Decode(&out)
 }
 
 // checkCollector merges the results of concurrent node checks.
@@ -177,7 +177,7 @@ type checkCollector struct {
 	out *httpapi.NetworkCheck
 }
 
-func (c *checkCollector) add(node httpapi.SilentNode, found []network.Finding, want *network.Desired, err error) {
+func (c *checkCollector) add(node httpapi.UncheckedNode, found []network.Finding, want *network.Desired, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 

@@ -80,7 +80,7 @@ func (m *Manager) CheckQuorumLost() error {
 
 // ReadRecords returns the records in the Raft log of a manager that is not running.
 func ReadRecords(ctx context.Context, cfg Config) (*store.Store, error) {
-	return consensus.Records(ctx, cfg.raftConfig())
+	return consensus.LoadRecords(ctx, cfg.raftConfig())
 }
 
 // Recover rewrites the Raft log of a stopped manager for --force-new-cluster. It starts a new epoch in which this node

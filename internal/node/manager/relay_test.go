@@ -148,13 +148,13 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 	c := control.New(nil)
 	c.Activate(&control.Manager{NodeID: "m1", Store: s, ReadBarrier: func(context.Context) error { return nil }})
 	for _, asked := range []string{"m1", "m2"} {
-		r := &tasklog.Reader{Tasks: c, Reach: func(ctx context.Context, node string) (http.RoundTripper, error) {
+		r := &tasklog.Reader{Tasks: c, NodeTransport: func(ctx context.Context, node string) (http.RoundTripper, error) {
 			return managers[asked].reachVia(ctx, node, peers)
 		}}
 		var got []string
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		opts := engine.LogOptions{Stdout: true, Follow: true, Tail: -1}
-		err := r.TaskLogs(ctx, control.LogsOf{Task: "t1"}, opts, func(bool) {}, func(l control.TaskLine) error {
+		err := r.TaskLogs(ctx, control.LogTarget{Task: "t1"}, opts, func(bool) {}, func(l control.TaskLine) error {
 			got = append(got, l.NodeID+" "+string(l.Line))
 			return io.EOF // stop following
 		})

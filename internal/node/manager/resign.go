@@ -95,7 +95,7 @@ func (m *Manager) Resign(ctx context.Context) error {
 		if m.raft.IsLeader() {
 			err = m.checkDemotion(m.cfg.NodeID)
 			if err == nil {
-				err = m.raft.Transfer(ctx)
+				err = m.raft.TransferLeadership(ctx)
 			}
 		} else {
 			err = m.callOtherManagers(ctx, pathResign, resignRequest{})

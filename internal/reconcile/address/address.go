@@ -113,7 +113,7 @@ func taskKeys(e store.Event) []reconcile.Key {
 		keys = append(keys, keyTasks)
 	}
 
-	if t != nil && t.Held() && (old == nil || !old.Held()) {
+	if t != nil && t.Draining() && (old == nil || !old.Draining()) {
 		keys = append(keys, KeyHeld)
 	}
 
@@ -157,7 +157,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	}
 
 	for _, prefix := range []string{"addr/", "index/", "port/"} {
-		for c := range store.Prefix[*cluster.Claim](snap, prefix) {
+		for c := range store.ListPrefix[*cluster.Claim](snap, prefix) {
 			keys = append(keys, claimKeyPrefix+reconcile.Key(c.ID))
 		}
 	}

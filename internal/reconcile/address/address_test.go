@@ -314,7 +314,7 @@ func TestServices(t *testing.T) {
 
 	plantest.Change(s, "open", func(v *cluster.Service) { v.Spec.EndpointSpec = nil })
 	s.Settle(p)
-	for c := range store.Prefix[*cluster.Claim](s.Store.Snapshot(), "port/") {
+	for c := range store.ListPrefix[*cluster.Claim](s.Store.Snapshot(), "port/") {
 		if c.Owner == "open" {
 			t.Errorf("%s is still claimed", c.ID)
 		}
@@ -329,7 +329,7 @@ func TestServices(t *testing.T) {
 	}
 
 	s.Settle(p)
-	for c := range store.Prefix[*cluster.Claim](s.Store.Snapshot(), "port/") {
+	for c := range store.ListPrefix[*cluster.Claim](s.Store.Snapshot(), "port/") {
 		if c.Owner == "gone" {
 			t.Errorf("%s is still claimed", c.ID)
 		}

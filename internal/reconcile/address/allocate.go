@@ -51,9 +51,9 @@ type allocator struct {
 // allocateTask plans all of a task's addresses. If one is unavailable, it claims none and returns the problem.
 func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Group, problem string) {
 	a.freeSoon = false
-	c := cluster.Fork(t)
+	c := cluster.ShallowCopy(t)
 	pending := swarm.TaskStatus{State: swarm.TaskStatePending, Message: "pending task scheduling", Timestamp: env.Now}
-	if t.Attaches() { // a standalone container needs only the address
+	if t.IsAttachment() { // a standalone container needs only the address
 		pending.State, pending.Message = swarm.TaskStateRunning, "attached"
 	}
 
@@ -91,7 +91,7 @@ func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Gr
 			return store.Group{}, problem
 		}
 
-		c = cluster.Fork(t)
+		c = cluster.ShallowCopy(t)
 		c.Status.Err, c.Status.Timestamp = problem, env.Now
 		return store.Group{Why: problem, Changes: []store.Change{store.PutState(c)}}, problem
 	}
@@ -114,7 +114,7 @@ func (a *allocator) requiredNetworks(t *cluster.Task) (list []*cluster.Network, 
 		list = append(list, n)
 	}
 
-	for _, id := range cluster.Targets(&t.Spec) {
+	for _, id := range cluster.SwarmNetworkIDs(&t.Spec) {
 		n, ok := store.Get[*cluster.Network](a.snap, id)
 		if !ok {
 			return nil, "network " + id + " no longer exists: update the service to use another one"

@@ -115,7 +115,7 @@ func allocateVIPs(
 	}
 
 	a := &allocator{snap: snap, pools: map[string][]*pool{}}
-	for _, id := range cluster.Targets(&svc.Spec.TaskTemplate) {
+	for _, id := range cluster.SwarmNetworkIDs(&svc.Spec.TaskTemplate) {
 		n, ok := store.Get[*cluster.Network](snap, id)
 		if !ok {
 			continue // reported in the status of its tasks

@@ -23,7 +23,7 @@ func TestATaskIsStoppedOnlyWhenNobodySendsItConnections(t *testing.T) {
 		task := putTask(s, "web")
 		s.Settle(address.Planner{})
 		plantest.Change(s, task.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "a", swarm.TaskStateRunning })
-		if reload(s, task).Held() {
+		if reload(s, task).Draining() {
 			t.Fatal("a task that is to run is held")
 		}
 

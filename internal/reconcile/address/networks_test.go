@@ -95,7 +95,7 @@ func TestAllAddressesOrNone(t *testing.T) {
 	}
 
 	claims := 0
-	for range store.Prefix[*cluster.Claim](s.Store.Snapshot(), "addr/a/") {
+	for range store.ListPrefix[*cluster.Claim](s.Store.Snapshot(), "addr/a/") {
 		claims++
 	}
 

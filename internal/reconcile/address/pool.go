@@ -124,7 +124,7 @@ func (p *pool) loadClaims() {
 
 	prefix := cluster.ClaimAddr(p.network, netip.Addr{})
 	prefix = prefix[:len(prefix)-len(netip.Addr{}.String())]
-	for c := range store.Prefix[*cluster.Claim](p.snap, prefix) {
+	for c := range store.ListPrefix[*cluster.Claim](p.snap, prefix) {
 		if a, err := netip.ParseAddr(c.ID[len(prefix):]); err == nil {
 			p.markTaken(a)
 		}

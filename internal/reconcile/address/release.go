@@ -85,7 +85,7 @@ func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var applied uint64
 	computed := false
 	for _, prefix := range []string{"addr/", "index/"} {
-		for c := range store.Prefix[*cluster.Claim](snap, prefix) {
+		for c := range store.ListPrefix[*cluster.Claim](snap, prefix) {
 			if c.ReleasedAt == 0 {
 				if !inUse(snap, c) {
 					plan.Groups = append(plan.Groups, releaseClaim(snap, c))
@@ -105,7 +105,7 @@ func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 					Changes: []store.Change{store.Delete(c)},
 				})
 			} else {
-				plan.Again = env.Now.Add(releasePollInterval)
+				plan.ReplanAt = env.Now.Add(releasePollInterval)
 			}
 		}
 	}
@@ -153,14 +153,14 @@ func planHeld(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 		// The task left the mesh when its desired state changed, which set UpdatedAt and Version.
 		deadline := t.UpdatedAt.Add(maxHoldTime)
 		if applied < t.Version.Index && env.Now.Before(deadline) {
-			if plan.Again.IsZero() || deadline.Before(plan.Again) {
-				plan.Again = deadline
+			if plan.ReplanAt.IsZero() || deadline.Before(plan.ReplanAt) {
+				plan.ReplanAt = deadline
 			}
 
 			continue
 		}
 
-		n := cluster.Fork(t)
+		n := cluster.ShallowCopy(t)
 		n.Released = true
 		plan.Groups = append(plan.Groups, store.Group{
 			Why:     "no node sends it connections any more",

@@ -76,7 +76,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	abandoned := 0
 	for n := range store.List[*cluster.Node](snap) {
 		switch {
-		case n.HasIssuer(s): // already renewed
+		case n.HasCurrentIssuer(s): // already renewed
 		case n.Status.State == swarm.NodeStateReady || !timedOut:
 			name := n.Description.Hostname
 			if n.Status.State != swarm.NodeStateReady {
@@ -92,7 +92,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	if len(missing) > 0 {
 		p := reconcile.Plan{Reasons: []string{waitingReason(missing)}}
 		if !timedOut {
-			p.Again = a.Next.Began.Add(rotationTimeout)
+			p.ReplanAt = a.Next.Began.Add(rotationTimeout)
 		}
 
 		return p
@@ -100,7 +100,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 
 	next := a.Clone().(*cluster.Authority)
 	nextSwarm := s.Clone().(*cluster.Swarm)
-	next.Finish(nextSwarm)
+	next.FinishRotation(nextSwarm)
 	return reconcile.Plan{Groups: []store.Group{{
 		Why:     fmt.Sprintf("every member has a certificate of the new root (%d timed out)", abandoned),
 		Changes: []store.Change{store.PutSpec(next), store.PutBoth(nextSwarm)},

@@ -88,33 +88,33 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return plan
 	}
 
-	plan.Again = env.Now.Add(syncPeriod)
+	plan.ReplanAt = env.Now.Add(syncPeriod)
 	current := old.Replicas()
 	if s.Scale == nil {
 		s.Scale = &cluster.ScaleStatus{Replicas: current, ChangedAt: env.Now}
-		s.Scale.Want(current, env.Now, cfg.DownWindow)
+		s.Scale.RecordWanted(current, env.Now, cfg.DownWindow)
 	}
 
 	why := "its replicas are within its bounds"
 	if s.Scale.Replicas != current { // the bounds have changed
-		s.Scale.Decide(current, env.Now, fmt.Sprintf("the bounds are %d to %d", cfg.Min, cfg.Max))
+		s.Scale.SetReplicas(current, env.Now, fmt.Sprintf("the bounds are %d to %d", cfg.Min, cfg.Max))
 	}
 
 	switch want, text, ok := recommendReplicas(snap, old, cfg, env); {
 	case !ok:
 		plan.Reasons = []string{text}
-		plan.Again = env.Now.Add(noDataInterval)
+		plan.ReplanAt = env.Now.Add(noDataInterval)
 	default:
-		s.Scale.Want(want, env.Now, max(cfg.UpWindow, cfg.DownWindow))
+		s.Scale.RecordWanted(want, env.Now, max(cfg.UpWindow, cfg.DownWindow))
 		next, limitNote := stabilize(s.Scale, cfg, current, want, env.Now)
 		plan.Reasons = []string{text + limitNote}
 		if env.Now.Before(s.Scale.ChangedAt.Add(syncPeriod)) {
-			plan.Again = s.Scale.ChangedAt.Add(syncPeriod)
+			plan.ReplanAt = s.Scale.ChangedAt.Add(syncPeriod)
 			break
 		}
 
 		if next != current {
-			s.Scale.Decide(next, env.Now, text+limitNote)
+			s.Scale.SetReplicas(next, env.Now, text+limitNote)
 			why = text
 		}
 	}
@@ -134,8 +134,8 @@ func stabilize(
 	current, want uint64,
 	at time.Time,
 ) (next uint64, limitNote string) {
-	least, _ := st.Extremes(at.Add(-cfg.UpWindow))
-	_, most := st.Extremes(at.Add(-cfg.DownWindow))
+	least, _ := st.WantedRange(at.Add(-cfg.UpWindow))
+	_, most := st.WantedRange(at.Add(-cfg.DownWindow))
 	next = current
 
 	switch {

@@ -28,7 +28,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	var keys []reconcile.Key
 	addDependents := func(name string) {
 		for s := range snap.WaitingServices() {
-			if s.Waits(name) {
+			if s.WaitsFor(name) {
 				keys = append(keys, reconcile.Key(s.ID))
 			}
 		}
@@ -37,7 +37,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindService:
 		if s, _ := e.New.(*cluster.Service); s != nil {
-			if len(s.Unmet()) > 0 {
+			if len(s.UnmetDependencies()) > 0 {
 				keys = append(keys, reconcile.Key(s.ID))
 			}
 
@@ -71,8 +71,8 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) re
 	}
 
 	met := slices.Clone(s.Met)
-	for _, d := range s.Unmet() {
-		if target, ok := snap.DependedOn(s, d); ok && serviceSatisfies(snap, target, d.Condition) {
+	for _, d := range s.UnmetDependencies() {
+		if target, ok := snap.ResolveDependency(s, d); ok && serviceSatisfies(snap, target, d.Condition) {
 			met = append(met, d.String())
 		}
 	}
@@ -81,7 +81,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) re
 		return reconcile.Plan{}
 	}
 
-	c := cluster.Fork(s)
+	c := cluster.ShallowCopy(s)
 	c.Met = met
 	return reconcile.Plan{Groups: []store.Group{{
 		Why:     "a dependency is met",

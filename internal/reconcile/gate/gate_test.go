@@ -100,7 +100,7 @@ func TestConditions(t *testing.T) {
 			}
 
 			s.Settle(gate.Planner{})
-			if met := len(plantest.Get[*cluster.Service](s, "web").Unmet()) == 0; met != c.met {
+			if met := len(plantest.Get[*cluster.Service](s, "web").UnmetDependencies()) == 0; met != c.met {
 				t.Fatalf("met is %t", met)
 			}
 
@@ -113,13 +113,13 @@ func TestConditions(t *testing.T) {
 				plantest.Change(s, k.ID, func(x *cluster.Task) { x.Status.State = "failed" })
 			}
 
-			if s.Settle(gate.Planner{}); len(plantest.Get[*cluster.Service](s, "web").Unmet()) > 0 {
+			if s.Settle(gate.Planner{}); len(plantest.Get[*cluster.Service](s, "web").UnmetDependencies()) > 0 {
 				t.Error("it waits again")
 			}
 
 			// A new dependency is evaluated separately.
 			plantest.Change(s, "web", func(v *cluster.Service) { v.Spec.Labels[cluster.LabelDependsOn] += ",cache" })
-			if u := plantest.Get[*cluster.Service](s, "web").Unmet(); len(u) != 1 || u[0].String() != "cache (started)" {
+			if u := plantest.Get[*cluster.Service](s, "web").UnmetDependencies(); len(u) != 1 || u[0].String() != "cache (started)" {
 				t.Errorf("waits for %v", u)
 			}
 		})

@@ -63,22 +63,22 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, _ reconcile.Env) reco
 			continue
 		}
 
-		if l := n.LevelOf(); lowest == 0 || l < lowest {
+		if l := n.FeatureLevel(); lowest == 0 || l < lowest {
 			lowest, oldestManager = l, n.Description.Hostname
 		}
 
-		highest = max(highest, n.LevelOf())
+		highest = max(highest, n.FeatureLevel())
 	}
 
 	var p reconcile.Plan
 	if lowest < highest {
 		p.Reasons = []string{fmt.Sprintf(
 			"the swarm stays at feature level %d until manager %s has a newer version; others know level %d",
-			max(lowest, s.LevelOf()), oldestManager, highest)}
+			max(lowest, s.FeatureLevel()), oldestManager, highest)}
 	}
 
 	switch next := cluster.Adopt(s); {
-	case lowest > s.LevelOf():
+	case lowest > s.FeatureLevel():
 		c := s.Clone().(*cluster.Swarm)
 		c.Level = lowest
 		p.Groups = []store.Group{{

@@ -71,9 +71,11 @@ func heartbeatPeriod(s *cluster.Swarm) time.Duration {
 	return DefaultPeriod
 }
 
-// Silence returns how long a node may be silent before it is down. Agents send heartbeats 10% faster than the period,
+// HeartbeatTimeout returns how long a node may be silent before it is down. Agents send heartbeats 10% faster than the period,
 // which leaves time to detect maxMissedHeartbeats misses within as many periods.
-func Silence(period time.Duration) time.Duration { return maxMissedHeartbeats * period * 9 / 10 }
+func HeartbeatTimeout(period time.Duration) time.Duration {
+	return maxMissedHeartbeats * period * 9 / 10
+}
 
 // Plan updates a node's status from its last heartbeat.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
@@ -87,7 +89,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	if !heard {
 		since = env.Observed.LeaderSince()
 		if since.IsZero() { // not tracking heartbeats yet, so silence means nothing
-			return reconcile.Plan{Again: env.Now.Add(pollInterval)}
+			return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
 		}
 
 		if n.CreatedAt.After(since) {
@@ -95,26 +97,26 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		}
 	}
 
-	deadline := since.Add(Silence(heartbeatPeriod(snap.Swarm())))
-	departures, _ := env.Observed.(reconcile.Goodbyes)
+	deadline := since.Add(HeartbeatTimeout(heartbeatPeriod(snap.Swarm())))
+	departures, _ := env.Observed.(reconcile.DepartureObserver)
 	switch {
 	case heard && departures != nil && departures.Gone(n.ID):
 		plan := planStatus(n, swarm.NodeStateDown, "the node left the swarm", "it announced its departure")
-		plan.Again = env.Now.Add(pollInterval)
+		plan.ReplanAt = env.Now.Add(pollInterval)
 		return plan
 	case !env.Now.Before(deadline):
 		plan := planStatus(n, swarm.NodeStateDown, "heartbeat failure", "not heard in time")
-		plan.Again = env.Now.Add(pollInterval)
+		plan.ReplanAt = env.Now.Add(pollInterval)
 		return plan
 	case heard:
 		plan := planStatus(n, swarm.NodeStateReady, clockSkewMessage(n, env.Observed), "heard")
-		plan.Again = deadline
+		plan.ReplanAt = deadline
 		return plan
 	case n.Status.State == swarm.NodeStateReady:
-		return reconcile.Plan{Again: deadline}
+		return reconcile.Plan{ReplanAt: deadline}
 	}
 
-	return reconcile.Plan{Again: env.Now.Add(pollInterval)}
+	return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
 }
 
 // planStatus returns a plan that sets the node's state, or an empty one if it is up to date.

@@ -22,8 +22,8 @@ func (c *dependencyCache) waitReason(t *cluster.Task) string {
 
 	if s, exists := store.Get[*cluster.Service](c.snap, t.ServiceID); exists {
 		var parts []string
-		for _, d := range s.Unmet() {
-			target, ok := c.snap.DependedOn(s, d)
+		for _, d := range s.UnmetDependencies() {
+			target, ok := c.snap.ResolveDependency(s, d)
 			if !ok {
 				parts = append(parts, d.Service+" (there is no such service)")
 				continue
@@ -50,5 +50,5 @@ func (c *dependencyCache) waitReason(t *cluster.Task) string {
 func dependenciesChanged(e store.Event) bool {
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)
-	return old != nil && s != nil && len(old.Unmet()) != len(s.Unmet())
+	return old != nil && s != nil && len(old.UnmetDependencies()) != len(s.UnmetDependencies())
 }

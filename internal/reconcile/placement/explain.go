@@ -148,7 +148,7 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 
 		return "missing plugin: " + strings.Join(missing, ", ")
 	case filterEncryption:
-		return "encrypted networks are not possible there: " + cand.Encryption.Refusal()
+		return "encrypted networks are not possible there: " + cand.Encryption.UnavailableReason()
 	case filterConstraints:
 		for _, e := range pl.task.Spec.Placement.Constraints {
 			c, err := cluster.ParseConstraint(e)
@@ -156,7 +156,7 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 				return fmt.Sprintf("constraint %q: %s", e, err)
 			}
 			if !c.Match(cand.Node) {
-				return fmt.Sprintf("constraint %s: the node has %q", e, c.Have(cand.Node))
+				return fmt.Sprintf("constraint %s: the node has %q", e, c.NodeValue(cand.Node))
 			}
 		}
 	case filterPlatform:

@@ -95,7 +95,7 @@ func (set *nodeSet) loadDetails(info *nodeInfo) *nodeDetails {
 			ports:   map[cluster.HostPort]bool{},
 		}
 		for t := range set.snap.TasksByNode(info.ID) {
-			if t.TakesRoom() {
+			if t.OccupiesNode() {
 				info.details.reservePorts(t)
 				info.details.generic.subtract(t.GenericResources)
 			}

@@ -80,7 +80,7 @@ func isPending(t *cluster.Task) bool {
 
 // isPlaced reports whether the task has been assigned to a node.
 func isPlaced(t *cluster.Task) bool {
-	return t.NodeID != "" && !cluster.Before(t.Status.State, swarm.TaskStateAssigned)
+	return t.NodeID != "" && !cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned)
 }
 
 // Plan places every pending task for which there is room, the oldest first.
@@ -135,7 +135,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 			continue
 		}
 
-		c := cluster.Fork(t)
+		c := cluster.ShallowCopy(t)
 		c.NodeID, c.GenericResources = n.ID, generic
 		c.Status = swarm.TaskStatus{
 			State:     swarm.TaskStateAssigned,
@@ -162,7 +162,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 
 		plan.Reasons = append(plan.Reasons, "task "+t.ID+": "+problem)
 		if t.Status.Err != problem {
-			c := cluster.Fork(t)
+			c := cluster.ShallowCopy(t)
 			c.Status.Err, c.Status.Timestamp = problem, env.Now
 			plan.Groups = append(plan.Groups, store.Group{Why: problem, Changes: []store.Change{store.PutState(c)}})
 		}

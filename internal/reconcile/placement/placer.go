@@ -104,7 +104,7 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	pl.ports = cluster.FixedHostPorts(t.HostPorts)
 	pl.plugins = requiredPlugins(&t.Spec)
 
-	networks := cluster.Targets(&t.Spec)
+	networks := cluster.SwarmNetworkIDs(&t.Spec)
 	for _, a := range t.NetworksAttachments { // includes the routing mesh
 		networks = append(networks, a.Network.ID)
 	}
@@ -163,11 +163,11 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 			cand.blocked = filterAccess
 		case len(missingPlugins(pl.plugins, info.Node)) > 0:
 			cand.blocked = filterPlugins
-		case pl.encrypted && !info.Encryption.Can():
+		case pl.encrypted && !info.Encryption.Available():
 			cand.blocked = filterEncryption
 		case !valid || slices.ContainsFunc(constraints, func(c cluster.Constraint) bool { return !c.Match(info.Node) }):
 			cand.blocked = filterConstraints
-		case !cluster.RunsOn(platforms, info.Description.Platform):
+		case !cluster.SupportsPlatform(platforms, info.Description.Platform):
 			cand.blocked = filterPlatform
 		}
 

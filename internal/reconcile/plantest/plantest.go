@@ -159,8 +159,8 @@ func (s *Swarm) Plan(p reconcile.Planner) (why, reasons []string, again time.Tim
 	for _, k := range p.AllKeys(snap) {
 		plan := p.Plan(s.Store.Snapshot(), k, s.Env())
 		reasons = append(reasons, plan.Reasons...)
-		if !plan.Again.IsZero() && (again.IsZero() || plan.Again.Before(again)) {
-			again = plan.Again
+		if !plan.ReplanAt.IsZero() && (again.IsZero() || plan.ReplanAt.Before(again)) {
+			again = plan.ReplanAt
 		}
 
 		if len(plan.Groups) == 0 {

@@ -49,7 +49,7 @@ func (p Planner) taskAndClaimKeys(snap *store.Snapshot, e store.Event) []reconci
 		switch {
 		case t == nil:
 			return []reconcile.Key{taskKey(old)}
-		case t.Attaches() && old == nil: // its node may have been deleted concurrently
+		case t.IsAttachment() && old == nil: // its node may have been deleted concurrently
 		case t.WantsToRun():
 			return nil
 		case old != nil && old.DesiredState == t.DesiredState && old.Ended() == t.Ended() && old.NodeID == t.NodeID:
@@ -114,12 +114,12 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 		add(string(taskKey(t)))
 	}
 
-	for c := range store.Prefix[*cluster.Claim](snap, slotPrefix("")) {
+	for c := range store.ListPrefix[*cluster.Claim](snap, slotPrefix("")) {
 		id, _, _ := strings.Cut(strings.TrimPrefix(c.ID, slotPrefix("")), "/")
 		add(id)
 	}
 
-	for c := range store.Prefix[*cluster.Claim](snap, removedPrefix) {
+	for c := range store.ListPrefix[*cluster.Claim](snap, removedPrefix) {
 		add(c.ID)
 	}
 
@@ -131,7 +131,7 @@ const nodePrefix = "node/"
 
 // taskKey returns the key under which a task is planned.
 func taskKey(t *cluster.Task) reconcile.Key {
-	if t.Attaches() {
+	if t.IsAttachment() {
 		return reconcile.Key(nodePrefix + t.NodeID)
 	}
 	return reconcile.Key(t.ServiceID)
@@ -147,8 +147,8 @@ func planTombstone(snap *store.Snapshot, id string, env reconcile.Env) reconcile
 	if !ok || s == nil {
 		return reconcile.Plan{}
 	}
-	if expiry := s.CertsOver(c.CreatedAt); env.Now.Before(expiry) {
-		return reconcile.Plan{Again: expiry}
+	if expiry := s.CertsExpiredAt(c.CreatedAt); env.Now.Before(expiry) {
+		return reconcile.Plan{ReplanAt: expiry}
 	}
 
 	return reconcile.Plan{Groups: []store.Group{{
@@ -217,7 +217,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		r.reapSlot(slots[s], c)
 	}
 
-	for c := range store.Prefix[*cluster.Claim](snap, slotPrefix(id)) {
+	for c := range store.ListPrefix[*cluster.Claim](snap, slotPrefix(id)) {
 		if slots[c.ID] == nil {
 			r.addGroup("the slot has no task", store.Delete(c))
 		}
@@ -291,7 +291,7 @@ func (r *reaper) reapAttachments(node string) {
 	}
 
 	for t := range r.snap.TasksByNode(node) {
-		if t.Attaches() {
+		if t.IsAttachment() {
 			r.addGroup("the container's node is gone", store.Delete(t))
 		}
 	}
@@ -345,7 +345,7 @@ func (r *reaper) excessHistory(history []*cluster.Task) []*cluster.Task {
 
 // neverAssigned reports whether the task has not reached any node. A global task has a NodeID even before that.
 func neverAssigned(t *cluster.Task) bool {
-	return t.NodeID == "" || cluster.Before(t.Status.State, swarm.TaskStateAssigned)
+	return t.NodeID == "" || cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned)
 }
 
 func (r *reaper) isNodeDeleted(id string) bool {
@@ -361,7 +361,7 @@ func (r *reaper) isNodeDeleted(id string) bool {
 // setFinalStatus terminates a task that no agent will report on. It writes both spec and state, so that it conflicts
 // with a concurrent placement.
 func (r *reaper) setFinalStatus(t *cluster.Task) {
-	c := cluster.Fork(t)
+	c := cluster.ShallowCopy(t)
 	c.Status.Timestamp, c.Status.Err = r.env.Now, ""
 	c.Status.State, c.Status.Message = swarm.TaskStateShutdown, "shutdown"
 	why := "the task never had a node"

@@ -30,7 +30,7 @@ func TestAMarkStaysAsLongAsACertificateOfTheRemovedNodeMayBeValid(t *testing.T) 
 			w := &cluster.Swarm{}
 			w.Spec.CAConfig.NodeCertExpiry = c.before
 			if c.before != 0 {
-				w.NoteCertLife(c.expiry)
+				w.RecordCertExpiry(c.expiry)
 			}
 
 			w.Spec.CAConfig.NodeCertExpiry = c.expiry

@@ -28,12 +28,12 @@ func affectedVersionKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		}
 	case *cluster.Task:
 		if t, _ := e.New.(*cluster.Task); t == nil || !old.Ended() && t.Ended() {
-			for id := range cluster.FileIDs(&old.Spec) {
+			for id := range cluster.SecretAndConfigIDs(&old.Spec) {
 				add(id)
 			}
 		}
 	case *cluster.Config:
-		for id := range old.Kept() {
+		for id := range old.KeptIDs() {
 			add(id)
 		}
 
@@ -59,12 +59,12 @@ func getSuperseded(snap *store.Snapshot, id string) (o cluster.Object, name stri
 // referencedFiles returns the IDs of the secrets and configs in a service's current and previous spec.
 func referencedFiles(s *cluster.Service) map[string]bool {
 	ids := map[string]bool{}
-	for id := range cluster.FileIDs(&s.Spec.TaskTemplate) {
+	for id := range cluster.SecretAndConfigIDs(&s.Spec.TaskTemplate) {
 		ids[id] = true
 	}
 
 	if s.PreviousSpec != nil {
-		for id := range cluster.FileIDs(&s.PreviousSpec.TaskTemplate) {
+		for id := range cluster.SecretAndConfigIDs(&s.PreviousSpec.TaskTemplate) {
 			ids[id] = true
 		}
 	}
@@ -88,7 +88,7 @@ func planVersion(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 	markIsCurrent := isReferenced(snap, id) == unusedAt.IsZero()
 	if markIsCurrent {
 		if unusedAt.IsZero() || env.Now.Before(unusedAt.Add(unusedRetention)) {
-			return reconcile.Plan{Again: deletionTime(unusedAt)}
+			return reconcile.Plan{ReplanAt: deletionTime(unusedAt)}
 		}
 
 		return reconcile.Plan{Groups: []store.Group{{
@@ -108,8 +108,8 @@ func planVersion(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 	}
 
 	return reconcile.Plan{
-		Groups: []store.Group{{Why: why, Changes: []store.Change{store.PutSpec(o)}}},
-		Again:  deletionTime(v.UnusedAt),
+		Groups:   []store.Group{{Why: why, Changes: []store.Change{store.PutSpec(o)}}},
+		ReplanAt: deletionTime(v.UnusedAt),
 	}
 }
 
@@ -149,7 +149,7 @@ func isReferenced(snap *store.Snapshot, id string) bool {
 	}
 
 	for c := range store.List[*cluster.Config](snap) {
-		for kept := range c.Kept() {
+		for kept := range c.KeptIDs() {
 			if kept == id {
 				return true
 			}
@@ -161,7 +161,7 @@ func isReferenced(snap *store.Snapshot, id string) bool {
 			continue
 		}
 
-		for file := range cluster.FileIDs(&t.Spec) {
+		for file := range cluster.SecretAndConfigIDs(&t.Spec) {
 			if file == id {
 				return true
 			}

@@ -36,7 +36,7 @@ func (Planner) Name() string { return "rebalance" }
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindService:
-		if s, _ := e.New.(*cluster.Service); s != nil && s.Rebalances() {
+		if s, _ := e.New.(*cluster.Service); s != nil && s.ShouldRebalance() {
 			return []reconcile.Key{reconcile.Key(e.ID)}
 		}
 	case cluster.KindTask:
@@ -51,7 +51,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			t = old
 		}
 
-		if s, ok := store.Get[*cluster.Service](snap, t.ServiceID); ok && s.Rebalances() {
+		if s, ok := store.Get[*cluster.Service](snap, t.ServiceID); ok && s.ShouldRebalance() {
 			return []reconcile.Key{reconcile.Key(s.ID)}
 		}
 	case cluster.KindNode:
@@ -74,7 +74,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for s := range store.List[*cluster.Service](snap) {
-		if s.Rebalances() {
+		if s.ShouldRebalance() {
 			keys = append(keys, reconcile.Key(s.ID))
 		}
 	}
@@ -84,7 +84,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 // Plan marks the tasks that should move now.
 func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	svc, ok := store.Get[*cluster.Service](snap, string(key))
-	if !ok || !svc.Rebalances() {
+	if !ok || !svc.ShouldRebalance() {
 		return reconcile.Plan{}
 	}
 
@@ -106,7 +106,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 
 	moves := placement.SuggestMoves(snap, running, limit, env.Now)
 	for _, m := range moves {
-		t := cluster.Fork(m.Task)
+		t := cluster.ShallowCopy(m.Task)
 		t.Moving = true
 		plan.Groups = append(plan.Groups, store.Group{
 			Why:     fmt.Sprintf("task %s moves to node %s, which has fewer of the service's tasks", t.ID, m.To.ID),
@@ -116,11 +116,11 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 
 	auto := svc.Spec.Labels[cluster.LabelRebalance] == cluster.RebalanceAuto
 	if len(moves) == 0 && auto && mayBeUneven(snap, svc, running) {
-		plan.Again = env.Now.Add(recheckInterval)
+		plan.ReplanAt = env.Now.Add(recheckInterval)
 	}
 
 	if len(moves) == 0 && busy == 0 && svc.Rebalancing {
-		s := cluster.Fork(svc)
+		s := cluster.ShallowCopy(svc)
 		s.Rebalancing = false
 		plan.Groups = append(plan.Groups, store.Group{
 			Why:     "the service is balanced",
@@ -177,9 +177,9 @@ func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster
 
 		c, ok := store.Get[*cluster.Claim](snap, t.SlotClaim())
 		switch ownsSlot := ok && c.Owner == t.ID; {
-		case !t.Follows(svc):
+		case !t.MatchesService(svc):
 			return nil, 0, "it is about to be updated"
-		case t.NodeID == "" || cluster.Before(t.Status.State, swarm.TaskStateAssigned):
+		case t.NodeID == "" || cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned):
 			return nil, 0, "task " + t.ID + " waits for a node"
 		case ownsSlot && t.Moving:
 			return nil, 0, "task " + t.ID + " is about to move"

@@ -134,8 +134,8 @@ func (b *planBuilder) applySchedule(s *cluster.Schedule) {
 		b.status.Runs = b.status.Runs[n:]
 	}
 
-	if next := b.status.Next; !next.IsZero() && (b.out.Again.IsZero() || next.Before(b.out.Again)) {
-		b.out.Again = next
+	if next := b.status.Next; !next.IsZero() && (b.out.ReplanAt.IsZero() || next.Before(b.out.ReplanAt)) {
+		b.out.ReplanAt = next
 	}
 }
 
@@ -151,7 +151,7 @@ func (b *planBuilder) advanceTo(s *cluster.Schedule, at time.Time) {
 // recordManualRun adds a run that a user started to the history.
 func (b *planBuilder) recordManualRun() {
 	job := b.svc.JobStatus
-	if last := b.status.Last(); job.LastExecution.IsZero() || last != nil && last.Run >= job.JobIteration.Index {
+	if last := b.status.LastRun(); job.LastExecution.IsZero() || last != nil && last.Run >= job.JobIteration.Index {
 		return
 	}
 
@@ -167,7 +167,7 @@ func (b *planBuilder) recordManualRun() {
 
 // markReplaced records that the active run, if any, is being replaced by a new one.
 func (b *planBuilder) markReplaced() {
-	if last := b.status.Last(); last != nil && last.Result == cluster.RunRunning {
+	if last := b.status.LastRun(); last != nil && last.Result == cluster.RunRunning {
 		last.Result = cluster.RunReplaced
 		last.EndedAt = b.now
 		last.Reason = "another run began"
@@ -178,7 +178,7 @@ func (b *planBuilder) appendRun(r cluster.JobRun) { b.status.Runs = append(b.sta
 
 // recordResult records the result of the active run if it has finished.
 func (b *planBuilder) recordResult() {
-	last := b.status.Last()
+	last := b.status.LastRun()
 	if last == nil || last.Result != cluster.RunRunning {
 		return
 	}
@@ -188,7 +188,7 @@ func (b *planBuilder) recordResult() {
 	case active > 0 || done+failed < total:
 		return
 	case total == 0 && b.now.Before(last.StartedAt.Add(emptyRunTimeout)):
-		b.out.Again = last.StartedAt.Add(emptyRunTimeout)
+		b.out.ReplanAt = last.StartedAt.Add(emptyRunTimeout)
 		return
 	}
 
@@ -221,7 +221,7 @@ func (b *planBuilder) startDueRun(s *cluster.Schedule) {
 	}
 
 	b.advanceTo(s, at)
-	last := b.status.Last()
+	last := b.status.LastRun()
 	if last != nil && last.Result == cluster.RunRunning && !s.Replace {
 		b.recordSkip(at, fmt.Sprintf("run %d is still at work", last.Run))
 		return

@@ -35,8 +35,8 @@ func (b *planBuilder) addGroup(reason string, changes ...store.Change) {
 
 // replanAt asks for the service to be planned again no later than at.
 func (b *planBuilder) replanAt(at time.Time) {
-	if b.plan.Again.IsZero() || at.Before(b.plan.Again) {
-		b.plan.Again = at
+	if b.plan.ReplanAt.IsZero() || at.Before(b.plan.ReplanAt) {
+		b.plan.ReplanAt = at
 	}
 }
 
@@ -49,7 +49,7 @@ func (b *planBuilder) removeTask(t *cluster.Task, reason string) {
 
 // desiredStateChange returns the change that sets a task's desired state.
 func desiredStateChange(t *cluster.Task, s swarm.TaskState) store.Change {
-	c := cluster.Fork(t)
+	c := cluster.ShallowCopy(t)
 	c.DesiredState = s
 	return store.PutSpec(c)
 }
@@ -74,7 +74,7 @@ func (b *planBuilder) newTask(id slotID) *cluster.Task {
 	}
 
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: b.env.Now}
-	if !b.usesMesh && len(cluster.Targets(&t.Spec)) == 0 { // no address to allocate: go straight to placement
+	if !b.usesMesh && len(cluster.SwarmNetworkIDs(&t.Spec)) == 0 { // no address to allocate: go straight to placement
 		t.Status.State, t.Status.Message = swarm.TaskStatePending, "pending task scheduling"
 	}
 

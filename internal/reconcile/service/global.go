@@ -73,7 +73,7 @@ func (b *planBuilder) ineligibleReason(n *cluster.Node) string {
 		return "its node is drained"
 	case !b.meetsConstraints(p, n):
 		return "its node does not meet the constraints"
-	case p != nil && !cluster.RunsOn(p.Platforms, n.Description.Platform):
+	case p != nil && !cluster.SupportsPlatform(p.Platforms, n.Description.Platform):
 		return "its node has a different platform"
 	}
 

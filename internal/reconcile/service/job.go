@@ -63,7 +63,7 @@ func (b *planBuilder) isIdleJob() bool {
 		return false
 	}
 
-	last := b.svc.Schedule.Last()
+	last := b.svc.Schedule.LastRun()
 	finished := last != nil && last.Run == job.JobIteration.Index && last.Result != cluster.RunRunning
 	return job.LastExecution.IsZero() || finished
 }

@@ -68,7 +68,7 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 
 	if standIn != nil && standIn.Moving && !s.current.WantsToRun() && !b.isOutdated(standIn) {
 		// The replacement could not run on the new node. Cancel the relocation.
-		t := cluster.Fork(standIn)
+		t := cluster.ShallowCopy(standIn)
 		t.Moving = false
 		b.addGroup(s.String()+" keeps its running task", b.claimChange(s, standIn), store.PutSpec(t))
 		return true
@@ -199,7 +199,7 @@ func (b *planBuilder) restartTask(s *slot) {
 	}
 
 	t := b.newTask(s.slotID)
-	if cur.Follows(b.svc) {
+	if cur.MatchesService(b.svc) {
 		t.Attempt = cur.Attempt + 1
 	}
 
@@ -237,7 +237,7 @@ func (b *planBuilder) evictTask(s *slot, reason string) {
 	}
 
 	t := b.newTask(s.slotID)
-	if cur.Follows(b.svc) {
+	if cur.MatchesService(b.svc) {
 		t.Attempt = cur.Attempt
 	}
 
@@ -297,7 +297,7 @@ func (b *planBuilder) promoteTask(s *slot) {
 // mayBeRunning reports whether it is worth waiting for the task to stop: it has not terminated, and is assigned to a
 // node that is not down.
 func (b *planBuilder) mayBeRunning(t *cluster.Task) bool {
-	if t.Ended() || t.NodeID == "" || cluster.Before(t.Status.State, swarm.TaskStateAssigned) {
+	if t.Ended() || t.NodeID == "" || cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned) {
 		return false
 	}
 

@@ -134,7 +134,7 @@ func awaitsRunningTasks(snap *store.Snapshot, t *cluster.Task) bool {
 	if !ok {
 		return false
 	}
-	if svc.Rebalances() {
+	if svc.ShouldRebalance() {
 		return true
 	}
 

@@ -281,7 +281,7 @@ func TestTaskEventsThatReplan(t *testing.T) {
 		"a move":    {func(t *cluster.Task) { t.Moving = true }, true},
 		"a stop":    {func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown }, true},
 	} {
-		c := cluster.Fork(old)
+		c := cluster.ShallowCopy(old)
 		test.change(c)
 		c.Version.Index++
 		keys := service.Planner{}.Keys(s.Store.Snapshot(), store.Event{

@@ -54,7 +54,7 @@ func compareSlots(a, b *slot) int {
 // returned in removing; the others in active, sorted.
 func (b *planBuilder) loadSlots() (active []*slot, removing map[slotID]*slot) {
 	b.claims = map[string]*cluster.Claim{}
-	for c := range store.Prefix[*cluster.Claim](b.snap, cluster.ClaimSlots(b.svc.ID)) {
+	for c := range store.ListPrefix[*cluster.Claim](b.snap, cluster.ClaimSlotPrefix(b.svc.ID)) {
 		b.claims[c.ID] = c
 	}
 

@@ -75,7 +75,7 @@ func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 		return true
 	}
 
-	return !t.Follows(b.svc)
+	return !t.MatchesService(b.svc)
 }
 
 // checkRollout starts a rollout if one is needed, and checks a running one for failures. rolling reports whether

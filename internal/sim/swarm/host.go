@@ -426,7 +426,7 @@ type logProbe struct{ proc *process }
 
 var _ consensus.Probe = logProbe{}
 
-func (p logProbe) BeforeWrite(w consensus.Write) error {
+func (p logProbe) BeforeWrite(w consensus.DiskWrite) error {
 	h := p.proc.host
 	lag := h.diskLag.Load()
 	if len(w.Entries) > 0 {
@@ -445,7 +445,7 @@ func (p logProbe) BeforeWrite(w consensus.Write) error {
 	return nil
 }
 
-func (p logProbe) AfterWrite(consensus.Write) { p.countWrite() }
+func (p logProbe) AfterWrite(consensus.DiskWrite) { p.countWrite() }
 
 // countWrite counts down host.crashAt and crashes the daemon at 0.
 func (p logProbe) countWrite() {

@@ -18,7 +18,7 @@ import (
 // countServicesUsing returns the number of services that use a secret or config.
 func (w *world) countServicesUsing(file string) (n int) {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
-		for id := range cluster.FileIDs(&s.Spec.TaskTemplate) {
+		for id := range cluster.SecretAndConfigIDs(&s.Spec.TaskTemplate) {
 			if id == file {
 				n++
 			}

@@ -103,7 +103,7 @@ func (s *Service) loadImage(ctx context.Context, d ocispec.Descriptor) (display 
 	id := target.Digest.String()
 	name := archiveName(d.Annotations)
 	if name == "" {
-		name = ledger.Dangling + id
+		name = ledger.DanglingPrefix + id
 	}
 
 	if !info.unpacked && (info.platform.OS == "" || platforms.Default().Match(info.platform)) {
@@ -217,7 +217,7 @@ func (s *Service) Save(ctx context.Context, refs []string, want []ocispec.Platfo
 }
 
 func exportNames(name string) []string {
-	if name == "" || strings.HasPrefix(name, ledger.Dangling) {
+	if name == "" || strings.HasPrefix(name, ledger.DanglingPrefix) {
 		return nil
 	}
 	return []string{name}
@@ -238,7 +238,7 @@ func (s *Service) findImagesToSave(ctx context.Context, ref string) ([]c8dimages
 		var found []c8dimages.Image
 		for _, record := range list {
 			n, err := reference.ParseNormalizedNamed(record.Name)
-			if err != nil || strings.HasPrefix(record.Name, ledger.Dangling) || n.Name() != named.Name() {
+			if err != nil || strings.HasPrefix(record.Name, ledger.DanglingPrefix) || n.Name() != named.Name() {
 				continue
 			}
 

@@ -100,7 +100,7 @@ func (s *Service) createImage(ctx context.Context, spec imageSpec) (ocispec.Desc
 
 	name := spec.name
 	if name == "" {
-		name = ledger.Dangling + target.Digest.String()
+		name = ledger.DanglingPrefix + target.Digest.String()
 	}
 
 	if err := s.unpack(ctx, c8dimages.Image{Name: name, Target: target}, info); err != nil {

@@ -55,7 +55,7 @@ func (group *imageGroup) facts(info *variant) ledger.ImageFacts {
 		Names:   group.names,
 		Labels:  info.image.Config.Labels,
 		Created: createdAt(info, group.tagged),
-		Came:    group.tagged,
+		Added:   group.tagged,
 	}
 }
 

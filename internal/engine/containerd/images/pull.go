@@ -258,7 +258,7 @@ type pinnedResolver struct {
 }
 
 func (p pinnedResolver) Resolve(context.Context, string) (string, ocispec.Descriptor, error) {
-	return ledger.Dangling + p.target.Digest.String(), p.target, nil
+	return ledger.DanglingPrefix + p.target.Digest.String(), p.target, nil
 }
 
 func (p pinnedResolver) Fetcher(ctx context.Context, _ string) (remotes.Fetcher, error) {

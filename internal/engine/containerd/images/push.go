@@ -46,7 +46,7 @@ func (s *Service) Push(ctx context.Context, ref string, o engine.PushOptions, re
 	found := false
 	for _, record := range list {
 		n, err := reference.ParseNormalizedNamed(record.Name)
-		if err != nil || n.Name() != name.Name() || strings.HasPrefix(record.Name, ledger.Dangling) {
+		if err != nil || n.Name() != name.Name() || strings.HasPrefix(record.Name, ledger.DanglingPrefix) {
 			continue
 		}
 

@@ -54,7 +54,7 @@ func newRegistries(c *RegistryConfig) (*registries, error) {
 		mu:            new(sync.RWMutex),
 		insecureHosts: map[string]bool{},
 		certsDirs:     c.CertsDirs,
-		stallTimeout:  engine.StallTime,
+		stallTimeout:  engine.StallTimeout,
 		verifying:     docker.DefaultHTTPTransport(nil),
 		skipVerify:    docker.DefaultHTTPTransport(&tls.Config{InsecureSkipVerify: true}),
 	}

@@ -62,14 +62,14 @@ func (s *Service) removeNames(
 
 	ctx = context.WithoutCancel(ctx) // do not stop halfway
 	if plan.Keep {
-		if err := s.putImage(ctx, ledger.Dangling+id.String(), group.target); err != nil {
+		if err := s.putImage(ctx, ledger.DanglingPrefix+id.String(), group.target); err != nil {
 			return nil, false, err
 		}
 	}
 
 	out = []image.DeleteResponse{}
 	for _, name := range plan.Drop {
-		if plan.Keep && strings.HasPrefix(name, ledger.Dangling) {
+		if plan.Keep && strings.HasPrefix(name, ledger.DanglingPrefix) {
 			continue
 		}
 		if err := s.untag(ctx, c8dimages.Image{Name: name, Target: img.Target}, &out); err != nil {

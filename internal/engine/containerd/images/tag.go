@@ -52,7 +52,7 @@ func (s *Service) setName(ctx context.Context, name string, target ocispec.Descr
 		}
 	}
 
-	if strings.HasPrefix(name, ledger.Dangling) {
+	if strings.HasPrefix(name, ledger.DanglingPrefix) {
 		return nil
 	}
 
@@ -61,7 +61,7 @@ func (s *Service) setName(ctx context.Context, name string, target ocispec.Descr
 		s.ledger.ReportImage(id, ledger.FamiliarImage(name), action, s.imageLabels(ctx, target))
 	}
 
-	return s.deleteName(ctx, ledger.Dangling+id)
+	return s.deleteName(ctx, ledger.DanglingPrefix+id)
 }
 
 func (s *Service) putImage(ctx context.Context, name string, target ocispec.Descriptor) error {
@@ -76,14 +76,14 @@ func (s *Service) putImage(ctx context.Context, name string, target ocispec.Desc
 // keepAsDangling gives img a dangling name if it is about to lose its only name.
 func (s *Service) keepAsDangling(ctx context.Context, img c8dimages.Image) error {
 	group, err := s.findGroup(ctx, img)
-	if err != nil || len(group.names) > 1 || strings.HasPrefix(img.Name, ledger.Dangling) {
+	if err != nil || len(group.names) > 1 || strings.HasPrefix(img.Name, ledger.DanglingPrefix) {
 		if errdefs.IsNotFound(err) {
 			return nil
 		}
 		return err
 	}
 
-	return s.putImage(ctx, ledger.Dangling+img.Target.Digest.String(), img.Target)
+	return s.putImage(ctx, ledger.DanglingPrefix+img.Target.Digest.String(), img.Target)
 }
 
 func (s *Service) deleteName(ctx context.Context, name string) error {
@@ -104,7 +104,7 @@ func (s *Service) imageLabels(ctx context.Context, target ocispec.Descriptor) ma
 
 // TagBuilt names an image that the builder has stored. As with a pull, the image that had the name is kept.
 func (s *Service) TagBuilt(ctx context.Context, name string, target ocispec.Descriptor) error {
-	if !strings.HasPrefix(name, ledger.Dangling) {
+	if !strings.HasPrefix(name, ledger.DanglingPrefix) {
 		ref, err := ledger.ParseImageTag(name)
 		if err != nil {
 			return err

@@ -183,7 +183,7 @@ func openLog(path string) (*logFile, error) {
 		return nil, err
 	}
 
-	f, err = os.Open(path + shimdata.Compressed)
+	f, err = os.Open(path + shimdata.CompressedSuffix)
 	if err != nil {
 		return nil, err
 	}

@@ -61,7 +61,7 @@ func ParseOptions(cfg container.LogConfig) (Options, error) {
 	empty := &ledger.Container{Config: &container.Config{}, HostConfig: &container.HostConfig{LogConfig: cfg}}
 
 	driver, opts := cfg.Type, cfg.Config
-	remote := logship.Is(driver)
+	remote := logship.IsDriver(driver)
 	if remote {
 		if err := checkSender(empty); err != nil {
 			return Options{}, err

@@ -46,7 +46,7 @@ func Read(
 	}
 
 	cfg := c.HostConfig.LogConfig
-	cached := logship.Is(cfg.Type) && cfg.Config["cache-disabled"] != "true"
+	cached := logship.IsDriver(cfg.Type) && cfg.Config["cache-disabled"] != "true"
 	if cfg.Type != driverJSON && cfg.Type != driverLocal && !cached {
 		return ledger.Errorf(errdefs.ErrNotImplemented, "configured logging driver does not support reading")
 	}

@@ -62,7 +62,7 @@ func TestTailThroughRotations(t *testing.T) {
 			rotate := func() {
 				for i := 1; i >= 0; i-- {
 					from := (&reader{path: path}).filePath(i)
-					for _, form := range []string{"", shimdata.Compressed} {
+					for _, form := range []string{"", shimdata.CompressedSuffix} {
 						if err := os.Rename(from+form, fmt.Sprintf("%s.%d%s", path, i+1, form)); err != nil && !os.IsNotExist(err) {
 							t.Fatal(err)
 						}
@@ -231,7 +231,7 @@ func compress(t *testing.T, path string) {
 		t.Fatal(err)
 	}
 
-	f, err := os.Create(path + shimdata.Compressed)
+	f, err := os.Create(path + shimdata.CompressedSuffix)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -62,7 +62,7 @@ type shipment struct {
 // Start sends c's unsent and future output in the background, until c exits or ctx is done. It does nothing unless c
 // logs to a server. Call it after every start of c.
 func (s *Shipper) Start(ctx context.Context, c *ledger.Container) {
-	if !logship.Is(c.HostConfig.LogConfig.Type) {
+	if !logship.IsDriver(c.HostConfig.LogConfig.Type) {
 		return
 	}
 

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Compressed is the file name suffix of a compressed log.
-const Compressed = ".gz"
+// CompressedSuffix is the file name suffix of a compressed log.
+const CompressedSuffix = ".gz"
 
 // Identity identifies a log file across renames and compression.
 type Identity string
@@ -40,7 +40,7 @@ func compressFile(path string) (err error) {
 		return err
 	}
 
-	tmp := path + Compressed + ".tmp"
+	tmp := path + CompressedSuffix + ".tmp"
 	to, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o640)
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func compressFile(path string) (err error) {
 	_, err = io.Copy(z, from)
 	err = errors.Join(err, z.Close(), to.Close())
 	if err == nil {
-		err = os.Rename(tmp, path+Compressed)
+		err = os.Rename(tmp, path+CompressedSuffix)
 	}
 	if err != nil {
 		return errors.Join(err, os.Remove(tmp))

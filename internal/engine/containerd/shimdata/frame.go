@@ -20,17 +20,17 @@ const (
 
 const frameHeaderSize = 8
 
-// MaxFrame is the maximum size of a frame's data, in bytes.
-const MaxFrame = 64 << 10
+// MaxFrameSize is the maximum size of a frame's data, in bytes.
+const MaxFrameSize = 64 << 10
 
-// AppendFrame appends a frame. data must not exceed [MaxFrame] bytes.
+// AppendFrame appends a frame. data must not exceed [MaxFrameSize] bytes.
 func AppendFrame(to []byte, kind byte, data []byte) []byte {
 	to = append(to, kind, 0, 0, 0)
 	to = binary.BigEndian.AppendUint32(to, uint32(len(data)))
 	return append(to, data...)
 }
 
-// ReadFrame reads one frame into buf, which must hold [MaxFrame] bytes. It returns io.EOF at the end of the stream.
+// ReadFrame reads one frame into buf, which must hold [MaxFrameSize] bytes. It returns io.EOF at the end of the stream.
 func ReadFrame(r io.Reader, buf []byte) (kind byte, data []byte, err error) {
 	var head [frameHeaderSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -38,7 +38,7 @@ func ReadFrame(r io.Reader, buf []byte) (kind byte, data []byte, err error) {
 	}
 
 	n := binary.BigEndian.Uint32(head[4:])
-	if n > MaxFrame || head[1]|head[2]|head[3] != 0 {
+	if n > MaxFrameSize || head[1]|head[2]|head[3] != 0 {
 		return 0, nil, fmt.Errorf("not a frame: % x", head)
 	}
 	if _, err := io.ReadFull(r, buf[:n]); err != nil {
@@ -48,11 +48,11 @@ func ReadFrame(r io.Reader, buf []byte) (kind byte, data []byte, err error) {
 	return head[0], buf[:n], nil
 }
 
-// Hello encodes t as the data of a [FrameHello].
-func Hello(t time.Time) []byte { return binary.BigEndian.AppendUint64(nil, uint64(t.UnixNano())) }
+// EncodeHello encodes t as the data of a [FrameHello].
+func EncodeHello(t time.Time) []byte { return binary.BigEndian.AppendUint64(nil, uint64(t.UnixNano())) }
 
-// HelloTime decodes the data of a [FrameHello].
-func HelloTime(b []byte) (time.Time, error) {
+// DecodeHello decodes the data of a [FrameHello].
+func DecodeHello(b []byte) (time.Time, error) {
 	if len(b) != 8 {
 		return time.Time{}, fmt.Errorf("invalid hello frame of %d bytes", len(b))
 	}

@@ -10,12 +10,12 @@ import (
 
 func TestFrames(t *testing.T) {
 	now := time.Unix(7, 9)
-	b := AppendFrame(nil, FrameHello, Hello(now))
+	b := AppendFrame(nil, FrameHello, EncodeHello(now))
 	b = AppendFrame(b, FrameStdout, []byte("out"))
 	b = AppendFrame(b, FrameEnd, nil)
-	r, buf := bytes.NewReader(b), make([]byte, MaxFrame)
+	r, buf := bytes.NewReader(b), make([]byte, MaxFrameSize)
 	kind, data, err := ReadFrame(r, buf)
-	if at, herr := HelloTime(data); err != nil || herr != nil || kind != FrameHello || !at.Equal(now) {
+	if at, herr := DecodeHello(data); err != nil || herr != nil || kind != FrameHello || !at.Equal(now) {
 		t.Errorf("hello: %d %v %v %v", kind, at, err, herr)
 	}
 
@@ -47,7 +47,7 @@ func TestFrames(t *testing.T) {
 func FuzzReadFrame(f *testing.F) {
 	f.Add(AppendFrame(nil, FrameStderr, []byte("x")))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, buf := bytes.NewReader(b), make([]byte, MaxFrame)
+		r, buf := bytes.NewReader(b), make([]byte, MaxFrameSize)
 		for {
 			kind, data, err := ReadFrame(r, buf)
 			if err != nil {

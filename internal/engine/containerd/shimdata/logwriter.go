@@ -223,7 +223,7 @@ func (w *LogWriter) rotate() error {
 // renameLog renames a log file, compressed or not, and replaces either form of the destination. A missing source is
 // not an error.
 func renameLog(from, to string) error {
-	for _, form := range []struct{ own, other string }{{"", Compressed}, {Compressed, ""}} {
+	for _, form := range []struct{ own, other string }{{"", CompressedSuffix}, {CompressedSuffix, ""}} {
 		err := os.Rename(from+form.own, to+form.own)
 		if errors.Is(err, os.ErrNotExist) {
 			continue

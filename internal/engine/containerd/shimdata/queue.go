@@ -80,9 +80,9 @@ func (q *Queue) Pop() (b []byte, more bool) {
 	return b, true
 }
 
-// Rush lifts the size limit, so that Push never blocks. Call it once the container has exited and little output
+// LiftLimit lifts the size limit, so that Push never blocks. Call it once the container has exited and little output
 // remains.
-func (q *Queue) Rush() { q.setFlag(&q.unbounded) }
+func (q *Queue) LiftLimit() { q.setFlag(&q.unbounded) }
 
 // Finish rejects further items. Queued items can still be popped.
 func (q *Queue) Finish() { q.setFlag(&q.finished) }

@@ -42,7 +42,7 @@ func TestQueue(t *testing.T) {
 		}
 
 		q = NewQueue()
-		q.Rush()
+		q.LiftLimit()
 		for range 5 {
 			if !q.Push(half) {
 				t.Error("a rushed queue takes no more")
