@@ -70,7 +70,7 @@ func TestBesideDockerd(t *testing.T) {
 		status   = "shoal service ps --no-trunc --format '{{.CurrentState}}: {{.Error}}' web"
 		filter   = "nft -s list table ip filter"
 		ours     = `"shoal*" counter accept comment "shoal: firewall=manage"`
-		allsWell = "nobody drops what is forwarded"
+		allsWell = "no rule drops forwarded packets"
 	)
 
 	sh("shoal swarm init --advertise-addr eth0")

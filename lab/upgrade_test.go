@@ -162,7 +162,7 @@ func TestUpgrade(t *testing.T) {
 
 	// The old version may join as a worker. It cannot become a manager by joining, promotion or downgrade.
 	first := tl.Host(order[0]).Addr + ":2377"
-	tl.wantRefusal(4, []string{"knows feature level 1", "level 2", "install a newer version"},
+	tl.wantRefusal(4, []string{"supports feature level 1", "level 2", "install a newer version"},
 		"swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "manager"), first)
 	tl.shoal(4, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "worker"), first)
 	tl.waitNodeStatus(1, 4, "Ready", 20*time.Second)

@@ -49,7 +49,7 @@ func ParseDependencies(labels map[string]string) ([]Dependency, error) {
 		case name == "":
 			return nil, invalidArgument("invalid label %s=%s: a service has no name", LabelDependsOn, text)
 		case condition != ServiceStarted && condition != ServiceHealthy && condition != ServiceCompleted:
-			return nil, invalidArgument("invalid label %s=%s: the condition %q of service %s is none of %s, %s, %s",
+			return nil, invalidArgument("invalid label %s=%s: the condition %q of service %s is not one of %s, %s, %s",
 				LabelDependsOn, text, condition, name, ServiceStarted, ServiceHealthy, ServiceCompleted)
 		case slices.ContainsFunc(out, func(d Dependency) bool { return d.Service == name }):
 			return nil, invalidArgument("invalid label %s=%s: service %s is named twice", LabelDependsOn, text, name)

@@ -28,7 +28,7 @@ func TestDependencyCycles(t *testing.T) {
 		{"c", "a", "dependency cycle: shop_c -> shop_a -> shop_b -> shop_c"},
 		{"d", "d", "dependency cycle: shop_d -> shop_d"},
 		{"e", "a:happy",
-			`invalid label shoal.depends-on=a:happy: the condition "happy" of service a is none of service_started, service_healthy, service_completed_successfully`},
+			`invalid label shoal.depends-on=a:happy: the condition "happy" of service a is not one of service_started, service_healthy, service_completed_successfully`},
 	} {
 		if err := create(tc.name, tc.on); !errdefs.IsInvalidArgument(err) || err.Error() != tc.want {
 			t.Errorf("%s on %s: %v", tc.name, tc.on, err)

@@ -158,7 +158,7 @@ func finalUpdateStatus(snap *store.Snapshot, s *cluster.Service) *swarm.UpdateSt
 			State:       swarm.UpdateStateCompleted,
 			StartedAt:   &startedAt,
 			CompletedAt: &done,
-			Message:     "the tasks have done their work, and are not started again",
+			Message:     "the tasks have completed and will not be restarted",
 		}
 	}
 

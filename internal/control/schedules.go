@@ -68,7 +68,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 		active := last != nil && last.Result == cluster.RunRunning
 		if active && sched != nil && !sched.Replace {
 			return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
-				"run %d of service %s is still at work, and its schedule forbids concurrent runs: "+
+				"run %d of service %s is still active, and its schedule forbids concurrent runs: "+
 					"wait for it to finish, or replace it with service update --force",
 				last.Run, old.Spec.Name))
 		}

@@ -30,7 +30,7 @@ func TestSchedulesAreChecked(t *testing.T) {
 		want string
 	}{
 		{"fields", scheduledSpec("x", "=0 3 * *"), `label shoal.schedule: "0 3 * *": expected exactly 5 fields, found 4: [0 3 * *]`},
-		{"never", scheduledSpec("x", "=0 3 31 2 *"), `label shoal.schedule: "0 3 31 2 *": it never comes`},
+		{"never", scheduledSpec("x", "=0 3 31 2 *"), `label shoal.schedule: "0 3 31 2 *": it never fires`},
 		{"zone", scheduledSpec("x", "=@daily", ".timezone=Mars/Olympus"), `label shoal.schedule.timezone: "Mars/Olympus": unknown time zone Mars/Olympus`},
 		{"concurrency", scheduledSpec("x", "=@daily", ".concurrency=allow"),
 			`label shoal.schedule.concurrency: "allow": must be forbid or replace; runs of one service never overlap`},
@@ -108,7 +108,7 @@ func TestAScheduledJobWaits(t *testing.T) {
 	}
 
 	_, err := c.RunService(t.Context(), "nightly")
-	if !errdefs.IsConflict(err) || !strings.HasPrefix(err.Error(), "run 3 of service nightly is still at work") {
+	if !errdefs.IsConflict(err) || !strings.HasPrefix(err.Error(), "run 3 of service nightly is still active") {
 		t.Error(err)
 	}
 

@@ -82,7 +82,7 @@ func Parse(text, zone string) (*Schedule, error) {
 		}
 
 		if spec.Next(time.Date(2001, 1, 1, 0, 0, 0, 0, time.UTC)).IsZero() {
-			return nil, errors.New("it never comes")
+			return nil, errors.New("it never fires")
 		}
 	default:
 		return nil, errors.New("it is not a schedule")

@@ -89,7 +89,7 @@ func TestParseRefuses(t *testing.T) {
 		{"* * * *", "", "expected exactly 5 fields, found 4"},
 		{"0 0 0 * * *", "", "expected exactly 5 fields, found 6"},
 		{"60 * * * *", "", "above maximum (59)"},
-		{"0 0 31 2 *", "", "it never comes"},
+		{"0 0 31 2 *", "", "it never fires"},
 		{"@yesterday", "", "unrecognized descriptor"},
 		{"@every 10ms", "", "too often"},
 		{"TZ=UTC", "", "a field of its own"},

@@ -116,10 +116,10 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	case len(all) > 0:
 		return all
 	case f.FirewallManaged:
-		return okFinding(check, `nobody drops what is forwarded; "firewall" is "manage"`)
+		return okFinding(check, `no rule drops forwarded packets; "firewall" is "manage"`)
 	}
 
-	return okFinding(check, "nobody drops what is forwarded")
+	return okFinding(check, "no rule drops forwarded packets")
 }
 
 func (h *Host) checkForwarding(_ context.Context, f *Facts) []Finding {

@@ -15,7 +15,7 @@ import (
 const backupMagic = "SHOALBK1"
 
 // ErrInvalidBackup is wrapped by the error of [ReadBackup] when the input is not a complete, intact backup.
-var ErrInvalidBackup = errors.New("not a backup that can be used")
+var ErrInvalidBackup = errors.New("not a usable backup")
 
 // Backup writes the snapshot to w, for [ReadBackup]. It verifies its output by restoring it into a scratch store, and
 // appends the digest that completes the backup only if every record came back unchanged.

@@ -20,7 +20,7 @@ for how in reload complete-reload; do
 	firewall-cmd -q --$how
 	answers "after firewalld's $how"
 done
-check "the commands help" "nobody drops what is forwarded" shoal doctor
+check "the commands help" "no rule drops forwarded packets" shoal doctor
 systemctl stop firewalld
 
 ufw --force enable >/dev/null

@@ -63,7 +63,7 @@ func (f *Swarm) Restore(_ context.Context, r httpapi.RestoreRequest, body io.Rea
 		return "", err
 	}
 	if string(b) != string(encodeBackup("records")) {
-		return "", errdefs.ErrInvalidArgument.WithMessage("not a backup that can be used")
+		return "", errdefs.ErrInvalidArgument.WithMessage("not a usable backup")
 	}
 
 	f.Active = true

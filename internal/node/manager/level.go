@@ -38,6 +38,6 @@ func checkFeatureLevel(s *cluster.Swarm, role swarm.NodeRole, level int) error {
 	}
 
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
-		"this node's version of Shoal knows feature level %d and the swarm's records are of level %d: "+
+		"this node's version of Shoal supports feature level %d and the swarm's records are of level %d: "+
 			"install a newer version to join as a manager", level, s.FeatureLevel()))
 }

@@ -21,7 +21,7 @@ func TestRunEvents(t *testing.T) {
 	run := func(n uint64, result cluster.RunResult) cluster.JobRun {
 		return cluster.JobRun{Run: n, Scheduled: at, Result: result}
 	}
-	skip := cluster.JobRun{Scheduled: at.Add(time.Hour), Result: cluster.RunSkipped, Reason: "run 1 is still at work"}
+	skip := cluster.JobRun{Scheduled: at.Add(time.Hour), Result: cluster.RunSkipped, Reason: "run 1 is still active"}
 	hand := cluster.JobRun{Run: 2, Result: cluster.RunRunning, Reason: "by hand"}
 	event := func(action string, attrs ...string) engine.Event {
 		e := engine.Event{
@@ -49,7 +49,7 @@ func TestRunEvents(t *testing.T) {
 		"it is short": {nil, job(run(1, "complete")),
 			[]engine.Event{event("run_start", "run", "1", "scheduled", three), event("run_end", "run", "1", "scheduled", three, "result", "complete")}},
 		"a time is skipped": {job(run(1, "running")), job(run(1, "running"), skip),
-			[]engine.Event{event("run_skip", "scheduled", four, "reason", "run 1 is still at work")}},
+			[]engine.Event{event("run_skip", "scheduled", four, "reason", "run 1 is still active")}},
 		"by hand": {job(run(1, "running")), job(run(1, "replaced"), hand),
 			[]engine.Event{event("run_end", "run", "1", "scheduled", three, "result", "replaced"), event("run_start", "run", "2", "reason", "by hand")}},
 	} {

@@ -130,7 +130,7 @@ func TestParse(t *testing.T) {
 	for text, want := range map[string]string{
 		"db": "db (started)", "db:service_healthy, m:service_completed_successfully": "db (healthy) m (completed successfully)",
 		":service_started":      "a service has no name",
-		"db:ready":              `the condition "ready" of service db is none of`,
+		"db:ready":              `the condition "ready" of service db is not one of`,
 		"db,db:service_healthy": "service db is named twice",
 	} {
 		deps, err := cluster.ParseDependencies(map[string]string{cluster.LabelDependsOn: text})

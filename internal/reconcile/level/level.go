@@ -82,7 +82,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, _ reconcile.Env) reco
 		c := s.Clone().(*cluster.Swarm)
 		c.Level = lowest
 		p.Groups = []store.Group{{
-			Why:     fmt.Sprintf("every manager knows feature level %d", lowest),
+			Why:     fmt.Sprintf("every manager supports feature level %d", lowest),
 			Changes: []store.Change{store.PutState(c)},
 		}}
 	case next != nil:

@@ -223,7 +223,7 @@ func (b *planBuilder) startDueRun(s *cluster.Schedule) {
 	b.advanceTo(s, at)
 	last := b.status.LastRun()
 	if last != nil && last.Result == cluster.RunRunning && !s.Replace {
-		b.recordSkip(at, fmt.Sprintf("run %d is still at work", last.Run))
+		b.recordSkip(at, fmt.Sprintf("run %d is still active", last.Run))
 		return
 	}
 

@@ -188,7 +188,7 @@ func warnPrivilegedServices(c *cobra.Command, cli command.Cli) error {
 	for _, s := range list.Items {
 		if on, _ := strconv.ParseBool(s.Spec.Labels[labelPrivileged]); on || s.Spec.Labels[labelDevices] != "" {
 			fmt.Fprintf(cli.Err(), "WARNING: service %s has devices or privileges: "+
-				"tasks of it that run keep them, and new ones wait\n", s.Spec.Name)
+				"its running tasks keep them, and new tasks stay pending\n", s.Spec.Name)
 		}
 	}
 

@@ -213,7 +213,7 @@ func (a *adapter) readDependencies(name string) {
 				}
 
 				if !slices.Contains(conditions, dep.condition) {
-					msg := fmt.Sprintf("services.%s.depends_on.%s.condition %q is none of %s",
+					msg := fmt.Sprintf("services.%s.depends_on.%s.condition %q is not one of %s",
 						name, target, dep.condition, strings.Join(conditions, ", "))
 					a.refuse(msg, name, "depends_on", target, "condition")
 				}

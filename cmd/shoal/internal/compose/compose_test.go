@@ -91,7 +91,7 @@ func TestValidate(t *testing.T) {
 		},
 		"a bad condition": {
 			text: "services:\n  a:\n    image: x\n    depends_on:\n      b:\n        condition: ready\n  b: {image: x}\n",
-			want: []string{`:6: error: services.a.depends_on.b.condition "ready" is none of service_started`},
+			want: []string{`:6: error: services.a.depends_on.b.condition "ready" is not one of service_started`},
 		},
 		"a bad restart": {
 			text: "services:\n  a:\n    image: x\n    restart: on-failure:many\n  b:\n    image: x\n    restart: often\n",

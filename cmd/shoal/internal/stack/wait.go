@@ -82,7 +82,7 @@ func addDeployWait(deploy *cobra.Command, cli *dryrun.Cli) {
 
 		pending, _ := pendingServices(reportCtx, cli.Client(), args[0]) // the last poll may have been cut short
 		explainPending(reportCtx, cli.Err(), cli.Client(), pending)
-		return fmt.Errorf("stack %s does not run as it was deployed: %w", args[0], err)
+		return fmt.Errorf("stack %s did not converge: %w", args[0], err)
 	}
 }
 

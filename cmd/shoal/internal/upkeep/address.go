@@ -43,6 +43,6 @@ func setAdvertiseAddr(ctx context.Context, dockerCLI command.Cli, addr string) e
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(dockerCLI.Out(), "The swarm finds this manager at its new address.")
+	fmt.Fprintln(dockerCLI.Out(), "This manager now advertises its new address.")
 	return resp.Body.Close()
 }
