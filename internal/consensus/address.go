@@ -35,12 +35,12 @@ func (c *Consensus) SetAddress(ctx context.Context, id, addr string) error {
 		return nil
 	}
 
-	change := c.raft.AddNonvoter // for an existing member, both calls only update the address
+	setAddress := c.raft.AddNonvoter // for an existing member, both calls only update the address
 	if member.Voter {
-		change = c.raft.AddVoter
+		setAddress = c.raft.AddVoter
 	}
 
-	if err := c.waitFuture(ctx, change(raft.ServerID(id), raft.ServerAddress(addr), 0, timeout)); err != nil {
+	if err := c.waitFuture(ctx, setAddress(raft.ServerID(id), raft.ServerAddress(addr), 0, timeout)); err != nil {
 		return memberError("changing the address of", id, err)
 	}
 

@@ -82,7 +82,7 @@ func newPageReader(r io.ReaderAt) (*pageReader, error) {
 	}
 
 	if best == nil {
-		return nil, errors.New("it has no valid first page")
+		return nil, errors.New("it has no valid meta page")
 	}
 
 	return &pageReader{

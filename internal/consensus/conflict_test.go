@@ -72,24 +72,24 @@ func TestEntriesAreReplacedOnceThereIsRoom(t *testing.T) {
 	}
 
 	if !send(1, 0, 0, 9) {
-		t.Fatal("the first entries were not taken")
+		t.Fatal("the first entries were rejected")
 	}
 
 	d.full.Store(true)
 	if send(2, 5, 1, 6) {
-		t.Fatal("an entry was taken without room for it")
+		t.Fatal("an entry was accepted on a full disk")
 	}
 
 	if last, _ := c.logs.LastIndex(); last != c.raft.LastIndex() {
-		t.Errorf("the log ends with entry %d, and raft goes on from %d", last, c.raft.LastIndex())
+		t.Errorf("the log's last index is %d, but Raft's is %d", last, c.raft.LastIndex())
 	}
 
 	d.full.Store(false)
 	if !send(2, 5, 1, 6) {
-		t.Error("with room again the entry is not taken")
+		t.Error("the entry was rejected after space was freed")
 	}
 
 	if last, _ := c.logs.LastIndex(); last != 6 || c.raft.LastIndex() != 6 {
-		t.Errorf("the log ends with entry %d, and raft goes on from %d", last, c.raft.LastIndex())
+		t.Errorf("the log's last index is %d, but Raft's is %d", last, c.raft.LastIndex())
 	}
 }

@@ -36,7 +36,7 @@ type Config struct {
 	Store *store.Store
 	// Key is the 32-byte key that seals the files. It must be the one they were written with.
 	Key []byte
-	// ExpectLog means that the log is known to have had entries, so an empty log indicates data loss.
+	// ExpectLog means that the Raft log is known to have had entries, so an empty one indicates data loss.
 	ExpectLog bool
 	// SnapshotInterval is the number of entries between two snapshots; 0 means 10,000, which is Swarm's default.
 	SnapshotInterval uint64
@@ -44,7 +44,8 @@ type Config struct {
 	Tuning Tuning
 	// Probe, if set, lets the simulator observe and intercept writes.
 	Probe Probe
-	Log   *slog.Logger
+	// Log receives this package's and Raft's log messages. It is required.
+	Log *slog.Logger
 }
 
 // Consensus is this manager's member of the Raft group. All methods are safe for concurrent use.
@@ -79,7 +80,7 @@ type Consensus struct {
 func Open(cfg Config) (_ *Consensus, err error) {
 	hasTransport := cfg.Layer != nil || cfg.Transport != nil
 	if cfg.NodeID == "" || cfg.Addr == "" || cfg.Store == nil || cfg.Log == nil || !hasTransport {
-		return nil, errors.New("consensus: node ID, address, store, log and layer are needed")
+		return nil, errors.New("consensus: node ID, address, store, logger and stream layer are required")
 	}
 	if len(cfg.Key) != keySize {
 		return nil, fmt.Errorf("consensus: the key has %d bytes, it must have %d", len(cfg.Key), keySize)
@@ -152,8 +153,9 @@ func Open(cfg Config) (_ *Consensus, err error) {
 	return c, nil
 }
 
-// checkHistory verifies that the log and the snapshots together cover every entry. Raft panics on a gap.
-func checkHistory(logs *logStore, snaps *snapshotStore, begun bool) error {
+// checkHistory verifies that the log and the snapshots together cover every entry, because Raft panics on a gap. For
+// expectLog, see [Config].
+func checkHistory(logs *logStore, snaps *snapshotStore, expectLog bool) error {
 	first, err := logs.FirstIndex()
 	if err != nil {
 		return err
@@ -171,7 +173,7 @@ func checkHistory(logs *logStore, snaps *snapshotStore, begun bool) error {
 	case term == 0 && len(metas) > 0: // a snapshot implies a stored term
 		return fmt.Errorf("the swarm's log %s is empty and there are snapshots in %s: it was lost or emptied",
 			logs.path, snaps.dir)
-	case term == 0 && begun:
+	case term == 0 && expectLog:
 		return fmt.Errorf("the swarm's log %s is empty and had entries before: it was lost or emptied", logs.path)
 	}
 
@@ -196,7 +198,7 @@ func checkHistory(logs *logStore, snaps *snapshotStore, begun bool) error {
 		return damage
 	case first > 1:
 		return fmt.Errorf(
-			"the swarm's log in %s begins with entry %d and there is no snapshot in %s that has those before it",
+			"the swarm's log in %s begins with entry %d and there is no snapshot in %s with the earlier entries",
 			logs.path, first, snaps.dir)
 	}
 

@@ -33,7 +33,7 @@ func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 	}
 
 	if got := <-m.LeadershipCh(); !got {
-		t.Error("the first notice is a loss")
+		t.Error("the first leadership notification is false, want true")
 	}
 
 	if err := m.Bootstrap(); err == nil || !strings.Contains(err.Error(), "already contains a swarm's log") {
@@ -58,7 +58,7 @@ func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 	m = m.restart(t)
 	eventually(t, "it has t1 again", func() bool { return hasTask(m, "t1") })
 	if d := time.Since(began); d > time.Second {
-		t.Errorf("the return took %s", d)
+		t.Errorf("the restart took %s", d)
 	}
 
 	eventually(t, "it leads again", m.IsLeader)
@@ -89,7 +89,7 @@ func TestAClosedManagerKeepsNobodyWaiting(t *testing.T) {
 	}
 
 	if d := time.Since(began); d > operationTimeout/2 {
-		t.Errorf("they waited for %s", d)
+		t.Errorf("calls on a closed manager blocked for %s", d)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestALeadersDeathIsHealedAndItReturnsWithItsState(t *testing.T) {
 	ms[0] = ms[0].restart(t)
 	eventually(t, "the returned one has all", func() bool { return hasTask(ms[0], "b") && hasTask(ms[0], "a19") })
 	if id, _, ok := ms[0].Leader(); !ok || id != leader.id {
-		t.Errorf("the returned one sees leader %q, not %q", id, leader.id)
+		t.Errorf("the restarted manager sees leader %q, want %q", id, leader.id)
 	}
 
 	if _, err := writeTask(t.Context(), ms[0], "c"); !errors.Is(err, store.ErrNotLeader) {
@@ -267,11 +267,11 @@ func TestMembership(t *testing.T) {
 	defer cancel()
 	err := ms[0].AddVoter(ctx, "ghost", "127.0.0.1:1")
 	if err == nil || !strings.Contains(err.Error(), "127.0.0.1:1") || !strings.Contains(err.Error(), "does not answer") {
-		t.Errorf("adding a ghost: %v", err)
+		t.Errorf("adding an unreachable member: %v", err)
 	}
 
 	if s, _ := ms[0].Servers(); !cmp.Equal(s, want) {
-		t.Errorf("members after the ghost: %v", s)
+		t.Errorf("members after the failed addition: %v", s)
 	}
 
 	mustWrite(t, ms[0], "a")

@@ -149,7 +149,7 @@ func TestLogStore(t *testing.T) {
 	}
 
 	if _, err := s.GetUint64([]byte("b")); err == nil || !strings.Contains(err.Error(), `"b"`) {
-		t.Errorf("a number of one byte: %v", err)
+		t.Errorf("GetUint64 of a one-byte value: %v", err)
 	}
 
 	if _, err := openLogStore(s.path, testKey()); err == nil || !strings.Contains(err.Error(), s.path+" is in use by another process") {
@@ -231,11 +231,11 @@ func TestADamagedLogIsNamed(t *testing.T) {
 			s, err := openLogStore(path, testKey())
 			if err == nil {
 				s.Close()
-				t.Fatal("it was opened")
+				t.Fatal("opening succeeded, want an error")
 			}
 
 			if !strings.Contains(err.Error(), tt.want) || !strings.Contains(err.Error(), path) {
-				t.Errorf("%q does not say %q and %q", err, tt.want, path)
+				t.Errorf("%q does not contain %q and %q", err, tt.want, path)
 			}
 
 			if strings.Contains(err.Error(), canary) {
@@ -251,7 +251,7 @@ func TestADamagedLogIsNamed(t *testing.T) {
 		}
 	})
 
-	t.Run("an empty file of a crash", func(t *testing.T) {
+	t.Run("empty file after a crash", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "log.db")
 		if err := os.WriteFile(path, nil, 0o600); err != nil {
 			t.Fatal(err)
@@ -396,7 +396,7 @@ func TestASealedStreamShowsEveryChange(t *testing.T) {
 
 		got, err := io.ReadAll(r)
 		if !bytes.HasPrefix(content, got) {
-			t.Error("what came out was not checked")
+			t.Error("the reader returned unauthenticated data")
 		}
 
 		return err
@@ -476,7 +476,7 @@ func TestADamagedSnapshot(t *testing.T) {
 	})
 	if err == nil {
 		c.Close()
-		t.Fatal("it was opened: entries are lost in silence")
+		t.Fatal("Open succeeded despite missing entries")
 	}
 
 	if !strings.Contains(err.Error(), "is damaged") || !strings.Contains(err.Error(), m.dir) {

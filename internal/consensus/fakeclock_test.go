@@ -84,7 +84,7 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 		}
 
 		if !<-ms[0].LeadershipCh() {
-			t.Fatal("the first notice is a loss")
+			t.Fatal("the first leadership notification is false, want true")
 		}
 
 		if d := time.Since(began); d > 10*time.Millisecond {
@@ -144,15 +144,15 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 
 		mustWrite(t, leader, "during")
 		if err := <-lost; err == nil || errors.Is(err, store.ErrNotLeader) {
-			t.Errorf("a write on the wrong side: %v", err)
+			t.Errorf("a write in the minority partition: %v", err)
 		}
 
 		if <-ms[0].LeadershipCh() {
-			t.Error("the old leader does not say that it lost")
+			t.Error("the old leader did not report losing leadership")
 		}
 
 		if err := <-read; !errors.Is(err, store.ErrNotLeader) {
-			t.Errorf("a read on the wrong side: %v", err)
+			t.Errorf("a read in the minority partition: %v", err)
 		}
 
 		reconnect(transports, 0)
@@ -167,14 +167,14 @@ func TestAPartitionUnderAFakeClock(t *testing.T) {
 			}
 
 			if !hasTask(m, "before") || !hasTask(m, "during") || !hasTask(m, "after") || hasTask(m, "lost") {
-				t.Errorf("%s has another history", m.id)
+				t.Errorf("%s has diverged", m.id)
 			}
 		}
 
 		// The returning member does not depose the new leader.
 		time.Sleep(time.Minute)
 		if !leader.IsLeader() {
-			t.Error("the return of the old leader cost the new one its office")
+			t.Error("the old leader's return deposed the new leader")
 		}
 	})
 }
@@ -264,7 +264,7 @@ func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 
 	// One heartbeat timeout plus an occasional split vote averages 1.2 s, give or take 0.1 s over this many runs.
 	if mean := sum / runs; mean > 1600*time.Millisecond || worst > 4*time.Second {
-		t.Errorf("a leader's death is healed after %s on average, %s at worst", mean, worst)
+		t.Errorf("failover took %s on average, %s at worst", mean, worst)
 	}
 }
 
@@ -302,7 +302,7 @@ func TestAMemberThatComesBackIsSentWhatItMissedUnderAFakeClock(t *testing.T) {
 			}
 
 			if d := time.Since(began); d > time.Second {
-				t.Errorf("away for %s, it is behind for another %s", away, d)
+				t.Errorf("after an outage of %s, catching up took %s", away, d)
 			}
 		}
 	})

@@ -51,7 +51,7 @@ func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.store.A
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	snap := f.store.Snapshot()
 	if s := snap.Swarm(); s != nil && s.NeedsNewerVersion() {
-		return nil, fmt.Errorf("the records are of feature level %d, this version of Shoal knows level %d",
+		return nil, fmt.Errorf("the records need feature level %d, but this version of Shoal supports level %d",
 			s.FeatureLevel(), cluster.Level)
 	}
 	return fsmSnapshot{snap}, nil

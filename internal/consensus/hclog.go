@@ -55,7 +55,8 @@ func (h hclogger) Log(level hclog.Level, msg string, args ...any) {
 		}
 	}
 
-	h.log.Log(ctx, l, "raft: "+strings.ToLower(msg[:min(1, len(msg))])+msg[min(1, len(msg)):], args...)
+	n := min(1, len(msg)) // lowercase the first letter, if any
+	h.log.Log(ctx, l, "raft: "+strings.ToLower(msg[:n])+msg[n:], args...)
 }
 
 func (h hclogger) Trace(msg string, args ...any) { h.Log(hclog.Trace, msg, args...) }
@@ -67,6 +68,7 @@ func (h hclogger) Error(msg string, args ...any) { h.Log(hclog.Error, msg, args.
 func (h hclogger) enabled(l hclog.Level) bool {
 	return h.log.Enabled(context.Background(), slogLevel(l))
 }
+
 func (h hclogger) IsTrace() bool { return h.enabled(hclog.Trace) }
 func (h hclogger) IsDebug() bool { return h.enabled(hclog.Debug) }
 func (h hclogger) IsInfo() bool  { return h.enabled(hclog.Info) }
@@ -78,10 +80,13 @@ func (h hclogger) ImpliedArgs() []any { return h.args }
 func (h hclogger) With(args ...any) hclog.Logger {
 	return hclogger{h.log.With(args...), h.name, append(slices.Clone(h.args), args...)}
 }
+
 func (h hclogger) Name() string { return h.name }
+
 func (h hclogger) Named(name string) hclog.Logger {
 	return hclogger{h.log, h.name + "." + name, h.args}
 }
+
 func (h hclogger) ResetNamed(name string) hclog.Logger { return hclogger{h.log, name, h.args} }
 
 // SetLevel does nothing; the slog handler controls the level.

@@ -33,6 +33,7 @@ func (f *futureTracker) begin() bool {
 	return true
 }
 
+// end unregisters a future that has resolved.
 func (f *futureTracker) end() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 
 // leadershipQueue forwards Raft's leadership notifications in order, without ever blocking Raft.
 type leadershipQueue struct {
-	notify chan bool
-	out    chan bool
+	notify chan bool // from Raft
+	out    chan bool // to the reader of LeadershipCh
 	stop   chan struct{}
 	once   sync.Once
 	done   chan struct{}

@@ -42,7 +42,8 @@ func (c *Consensus) watchLeader() {
 			c.leaderlessSince.Store(&now)
 		}
 
-		if timer.advance(c.raft.State() == raft.Follower && leader != "", c.raft.LastContact(), now.Sub(last)) {
+		following := c.raft.State() == raft.Follower && leader != ""
+		if timer.advance(following, c.raft.LastContact(), now.Sub(last)) {
 			c.checkHeartbeatNow()
 		}
 
@@ -56,21 +57,21 @@ type silenceTimer struct {
 	maxStep time.Duration // the most that one call of advance adds
 
 	lastContact time.Time
-	sum         time.Duration
+	silence     time.Duration
 }
 
 // advance accounts for the time elapsed since the previous check. It returns true once per silence, when the timeout
 // is crossed.
 func (s *silenceTimer) advance(following bool, lastContact time.Time, elapsed time.Duration) bool {
 	if !following || !lastContact.Equal(s.lastContact) {
-		s.lastContact, s.sum = lastContact, 0
+		s.lastContact, s.silence = lastContact, 0
 		return false
 	}
 
-	before := s.sum
-	s.sum += min(elapsed, s.maxStep)
+	before := s.silence
+	s.silence += min(elapsed, s.maxStep)
 
 	// Raft checks the last contact against the real clock. Wait half an interval extra so that it is sure to agree.
 	limit := s.timeout + s.maxStep/maxIntervalsPerCheck/2
-	return before < limit && s.sum >= limit
+	return before < limit && s.silence >= limit
 }

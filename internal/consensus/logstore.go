@@ -34,9 +34,11 @@ var (
 )
 
 const (
+	// The purposes for [deriveAEAD]. They are part of the file format.
 	purposeLog   = "shoal log 1"
 	purposeCheck = "shoal log check 1"
 
+	// The sizes of an entry's plain prefix and sealed header, as laid out above.
 	sealPrefixSize  = 4 + 8
 	entryHeaderSize = 1 + 8 + 8 + 4 + 4
 
@@ -46,6 +48,7 @@ const (
 	maxRecentEntries = 512
 	maxRecentBytes   = 4 << 20
 
+	// lockTimeout limits the wait for bbolt's file lock.
 	lockTimeout = 2 * time.Second
 )
 

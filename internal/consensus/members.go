@@ -61,8 +61,9 @@ func (c *Consensus) WaitForContact() {
 	for c.IsLeader() {
 		began := c.leadership.since.Load()
 		servers, err := c.Servers()
-		if err != nil || began != nil && time.Since(*began) >= 2*c.cfg.Tuning.Heartbeat ||
-			!slices.ContainsFunc(servers, func(s Server) bool { return !c.Reachable(s.ID) }) {
+		timedOut := began != nil && time.Since(*began) >= 2*c.cfg.Tuning.Heartbeat
+		unreachable := func(s Server) bool { return !c.Reachable(s.ID) }
+		if err != nil || timedOut || !slices.ContainsFunc(servers, unreachable) {
 			return
 		}
 
@@ -237,7 +238,7 @@ func (c *Consensus) lockMembership(
 	select {
 	case c.membershipLock <- struct{}{}:
 	case <-bounded.Done():
-		err = fmt.Errorf("waiting for another change of the managers: %w", context.Cause(bounded))
+		err = fmt.Errorf("waiting for another membership change to finish: %w", context.Cause(bounded))
 		cancel()
 		return nil, 0, nil, nil, err
 	}

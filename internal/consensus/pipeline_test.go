@@ -51,6 +51,6 @@ func TestAPipelineThatNobodyReadsHoldsUpNobody(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Error("a message waits for a reader that does not come")
+		t.Error("the pipeline blocks on unread responses")
 	}
 }

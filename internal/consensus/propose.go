@@ -44,7 +44,7 @@ func (c *Consensus) Propose(ctx context.Context, entry []byte) (*store.Result, e
 
 	r, ok := f.Response().(*store.Result)
 	if !ok {
-		return nil, fmt.Errorf("the swarm's log gave a %T for a change", f.Response())
+		return nil, fmt.Errorf("applying the change returned an unexpected %T", f.Response())
 	}
 
 	return r, nil

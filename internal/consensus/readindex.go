@@ -46,7 +46,7 @@ func (c *Consensus) ReadIndex(ctx context.Context) (uint64, error) {
 	case <-round.done:
 		return round.index, round.err
 	case <-ctx.Done():
-		return 0, fmt.Errorf("asking the other managers whether this one still leads: %w", context.Cause(ctx))
+		return 0, fmt.Errorf("confirming leadership with the other managers: %w", context.Cause(ctx))
 	}
 }
 
@@ -117,5 +117,5 @@ func readError(err error) error {
 	if isNotLeader(err) || errors.Is(err, raft.ErrLeadershipLost) {
 		return store.ErrNotLeader
 	}
-	return fmt.Errorf("asking the other managers whether this one still leads: %w", err)
+	return fmt.Errorf("confirming leadership with the other managers: %w", err)
 }

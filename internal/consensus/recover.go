@@ -71,7 +71,7 @@ func Seed(c Config, s *store.Store) error {
 // withOfflineStores opens the log and the snapshots, without starting Raft, and passes them to do.
 func (c Config) withOfflineStores(do func(*logStore, *snapshotStore, raft.Transport) error) (err error) {
 	if c.NodeID == "" || c.Addr == "" || c.Dir == "" || c.Log == nil || len(c.Key) != keySize {
-		return errors.New("consensus: directory, node ID, address, key and log are needed")
+		return errors.New("consensus: directory, node ID, address, key and logger are required")
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return fmt.Errorf("creating the directory for the swarm's log: %w", err)
@@ -112,7 +112,7 @@ type amendingFSM struct {
 
 func (a *amendingFSM) Snapshot() (raft.FSMSnapshot, error) {
 	before := a.store.Index()
-	store.NewLocal(a.store)
+	store.NewLocal(a.store) // lets amend write without Raft
 	if err := a.amend(a.ctx, a.store); err != nil {
 		return nil, err
 	}

@@ -35,7 +35,7 @@ const (
 // and their addresses (meta.json) are not sealed.
 type snapshotStore struct {
 	inner  atomic.Pointer[raft.FileSnapshotStore]
-	parent string // of dir
+	parent string // the Raft directory, which contains dir
 	dir    string
 	key    []byte
 	log    hclog.Logger
@@ -133,6 +133,7 @@ func (s *snapshotStore) verify(id string) error {
 	return errors.Join(err, rc.Close())
 }
 
+// snapshotBinding returns a snapshot's associated data.
 func snapshotBinding(index, term uint64) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, index), term)
 }
@@ -144,6 +145,7 @@ func plainSize(sealed int64) int64 {
 	return max(0, n-chunks*tagSize)
 }
 
+// sealedSink seals a snapshot as it is written.
 type sealedSink struct {
 	raft.SnapshotSink
 	sealer *sealWriter
@@ -158,6 +160,7 @@ func (s *sealedSink) Close() error {
 	return s.SnapshotSink.Close()
 }
 
+// sealedSource reads a snapshot's plaintext and closes the underlying file.
 type sealedSource struct {
 	io.Reader
 	io.Closer
@@ -219,7 +222,7 @@ func (s *sealWriter) Write(p []byte) (n int, err error) {
 
 		k := min(len(p), chunkSize-len(s.buf))
 		s.buf = append(s.buf, p[:k]...)
-		n = n + k
+		n += k
 		p = p[k:]
 	}
 

@@ -155,9 +155,9 @@ func (t *transport) recordHeartbeatSent(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	b := t.heartbeats[id]
-	b.sent = time.Now()
-	t.heartbeats[id] = b
+	state := t.heartbeats[id]
+	state.sent = time.Now()
+	t.heartbeats[id] = state
 }
 
 func (t *transport) recordResponse(id raft.ServerID, lastLog uint64, heartbeat bool) {
@@ -165,10 +165,10 @@ func (t *transport) recordResponse(id raft.ServerID, lastLog uint64, heartbeat b
 	defer t.mu.Unlock()
 
 	t.peers[id] = contact{time.Now(), lastLog}
-	if b := t.heartbeats[id]; heartbeat && b.acked != nil {
-		close(b.acked)
-		b.acked = nil
-		t.heartbeats[id] = b
+	if state := t.heartbeats[id]; heartbeat && state.acked != nil {
+		close(state.acked)
+		state.acked = nil
+		t.heartbeats[id] = state
 	}
 }
 
@@ -176,10 +176,10 @@ func (t *transport) recordResponse(id raft.ServerID, lastLog uint64, heartbeat b
 // backoff to ten seconds, which it does not cut short when the member returns, delaying replication by as much.
 func (t *transport) waitReachable(id raft.ServerID) {
 	t.mu.Lock()
-	b := t.heartbeats[id]
-	if b.acked == nil {
-		b.acked = make(chan struct{})
-		t.heartbeats[id] = b
+	state := t.heartbeats[id]
+	if state.acked == nil {
+		state.acked = make(chan struct{})
+		t.heartbeats[id] = state
 	}
 	t.mu.Unlock()
 
@@ -188,7 +188,7 @@ func (t *transport) waitReachable(id raft.ServerID) {
 
 	for {
 		select {
-		case <-b.acked:
+		case <-state.acked:
 			return
 		case <-t.closed:
 			return

@@ -17,10 +17,12 @@ const (
 	// defaultElectionTimeout is how long a candidate waits for votes, randomized up to double. Raft requires at least
 	// the heartbeat timeout.
 	defaultElectionTimeout = time.Second
-	// defaultLeaseTimeout is how long a leader stays in office without hearing from a quorum. Stalls of its own host
-	// count too, so this is Raft's maximum, five times the longest gap between heartbeats. Reads do not rely on it.
-	// It cannot be changed at run time, and the 100 ms that would suit a sole manager's first election would depose
-	// every leader of a larger group; checkHeartbeatNow speeds up that election instead.
+	// defaultLeaseTimeout is how long a leader may go without hearing from a quorum before it steps down. Stalls of
+	// its own host count too, so this is Raft's maximum, five times the longest gap between heartbeats. Reads do not
+	// rely on it.
+	//
+	// Timeouts of 100 ms would speed up a sole manager's first election. But the lease cannot be raised at run time,
+	// and one that short would depose every leader of a larger group. See checkHeartbeatNow instead.
 	defaultLeaseTimeout = time.Second
 	// defaultCommitTimeout is how long an idle leader waits before it tells followers the commit index, randomized up
 	// to double. Agents and readers on followers see a change that much later. It costs about 27 small messages a
@@ -48,8 +50,8 @@ type Tuning struct {
 	Heartbeat time.Duration
 	// Election is how long a candidate waits for votes (1 s). It must be at least Heartbeat.
 	Election time.Duration
-	// Lease is how long a leader stays in office without a quorum (1 s). It must not exceed Heartbeat, and should
-	// span several gaps between heartbeats, each up to Heartbeat/5.
+	// Lease is how long a leader may go without a quorum before it steps down (1 s). It must not exceed Heartbeat,
+	// and should span several gaps between heartbeats, each up to Heartbeat/5.
 	Lease time.Duration
 	// Commit is how long an idle leader waits before it announces the commit index (25 ms).
 	Commit time.Duration

@@ -35,8 +35,8 @@ func (s *logStore) verify() (err error) {
 		err = s.verifyPages(p)
 	}
 
-	var named *damageError
-	if err != nil && !errors.As(err, &named) {
+	var damage *damageError
+	if err != nil && !errors.As(err, &damage) {
 		err = &damageError{fmt.Sprintf("the swarm's log %s", s.path), err}
 	}
 
@@ -66,11 +66,12 @@ func (d *damageError) Unwrap() error { return d.err }
 // Is makes the error match [ErrDamaged].
 func (d *damageError) Is(target error) bool { return target == ErrDamaged }
 
+// verifyPages checks the structure of every bucket and decrypts every sealed value.
 func (s *logStore) verifyPages(p *pageReader) error {
 	buckets := map[string][]byte{}
 	err := p.walk(p.root, func(e leafElement) error {
 		if !e.bucket {
-			return fmt.Errorf("it has %q beside its buckets", e.key)
+			return fmt.Errorf("its top-level key %q is not a bucket", e.key)
 		}
 
 		buckets[string(e.key)] = bytes.Clone(e.value)
@@ -80,6 +81,7 @@ func (s *logStore) verifyPages(p *pageReader) error {
 		return err
 	}
 
+	// read walks one bucket and sets err. It does nothing after the first error.
 	read := func(name []byte, fn func(k, v []byte) error) {
 		if err == nil {
 			err = p.walkBucket(buckets[string(name)], func(e leafElement) error {

@@ -23,7 +23,7 @@ func (s *Server) compareClock(node string, clock time.Time) {
 		s.log.Warn("a node's clock differs from this manager's: set both by NTP",
 			"node", node, "ahead", offset.Round(time.Second))
 	} else {
-		s.log.Info("a node's clock is right again", "node", node)
+		s.log.Info("a node's clock is in sync again", "node", node)
 	}
 }
 

@@ -31,11 +31,11 @@ func TestClocksOfNodesAreCompared(t *testing.T) {
 		}
 
 		if got := srv.ClockOffset("n1"); got != time.Hour {
-			t.Errorf("what another manager heard: %s", got)
+			t.Errorf("offset reported by another manager: %s", got)
 		}
 
 		if got := srv.ClockOffset("n9"); got != 0 {
-			t.Errorf("a node that nobody heard: %s", got)
+			t.Errorf("offset of an unknown node: %s", got)
 		}
 	})
 }

@@ -52,7 +52,7 @@ func FuzzRequests(f *testing.F) {
 		b, _ := store.Get[*cluster.Task](snap, "b")
 		n2, _ := store.Get[*cluster.Node](snap, "n2")
 		if b.Status.State != swarm.TaskStateAssigned || n2.Status.Addr != "" {
-			t.Fatalf("n1 changed what is n2's: %+v %+v", b.Status, n2.Status)
+			t.Fatalf("n1 modified n2's records: %+v %+v", b.Status, n2.Status)
 		}
 	})
 }

@@ -35,7 +35,7 @@ func TestTheLeaderKnowsWhomAnyManagerHears(t *testing.T) {
 		toLeader, toFollower := w.dial(leader, "n1"), w.dial(follower, "n2")
 		time.Sleep(10 * time.Second)
 		if _, ok := leader.LastHeard("n2"); ok {
-			t.Error("a node that said nothing was heard")
+			t.Error("LastHeard reports contact with a silent node")
 		}
 
 		mustOpen(t, toFollower)
@@ -49,13 +49,13 @@ func TestTheLeaderKnowsWhomAnyManagerHears(t *testing.T) {
 		heartbeat(t, toFollower, 8)
 		synctest.Wait()
 		if leader.Applied("n1") != 7 {
-			t.Errorf("n1 holds %d", leader.Applied("n1"))
+			t.Errorf("n1 has applied version %d", leader.Applied("n1"))
 		}
 
 		time.Sleep(1500 * time.Millisecond)
 		synctest.Wait()
 		if leader.Applied("n2") != 8 {
-			t.Errorf("n2 holds %d", leader.Applied("n2"))
+			t.Errorf("n2 has applied version %d", leader.Applied("n2"))
 		}
 
 		for _, n := range []string{"n1", "n2"} {
@@ -88,11 +88,11 @@ func TestAGoodbyeIsKnownAtOnce(t *testing.T) {
 		time.Sleep(10 * time.Millisecond) // livenessBatchDelay
 		synctest.Wait()
 		if !leader.Gone("n1") || leader.Applied("n1") != 7 {
-			t.Errorf("gone %v, holds %d", leader.Gone("n1"), leader.Applied("n1"))
+			t.Errorf("Gone = %v, Applied = %d", leader.Gone("n1"), leader.Applied("n1"))
 		}
 
 		if err := protocol.Post(t.Context(), w.dial(leader, "n2"), protocol.PathGoodbye, struct{}{}); !protocol.IsRefused(err) {
-			t.Errorf("the goodbye of a stranger: %v", err)
+			t.Errorf("goodbye from an unknown node: %v", err)
 		}
 
 		// A new session cancels the goodbye.
@@ -115,7 +115,7 @@ func TestAStatusIsASignOfLife(t *testing.T) {
 		}
 
 		if _, ok := s.LastHeard("n1"); !ok {
-			t.Error("it was not heard")
+			t.Error("no contact was recorded")
 		}
 	})
 }
@@ -129,7 +129,7 @@ func TestNewLeaderIgnoresEarlierContact(t *testing.T) {
 		time.Sleep(time.Second)
 		s.BecomeLeader()
 		if _, ok := s.LastHeard("n1"); ok {
-			t.Error("what was heard before the term counts")
+			t.Error("a contact from before the term was counted")
 		}
 
 		time.Sleep(time.Second)
@@ -139,7 +139,7 @@ func TestNewLeaderIgnoresEarlierContact(t *testing.T) {
 
 		heartbeat(t, l, 3)
 		if _, ok := s.LastHeard("n1"); !ok {
-			t.Error("what is heard in the term does not count")
+			t.Error("a contact during the term was not counted")
 		}
 	})
 }

@@ -21,7 +21,7 @@ const (
 	maxQueuedReports = 20_000
 	// maxCommitAttempts limits how often a batch is proposed when it conflicts with other writers.
 	maxCommitAttempts = 5
-	// factsRetryInterval is the delay before a node's facts are reported again after a failure.
+	// factsRetryInterval is the delay before a node's [protocol.Facts] are reported again after a failure.
 	factsRetryInterval = time.Second
 )
 

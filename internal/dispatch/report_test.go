@@ -149,7 +149,7 @@ func TestADemotedManagerMayNotSpeakForOthers(t *testing.T) {
 		}
 
 		if err := protocol.Post(t.Context(), l, protocol.PathLiveness, protocol.LivenessRequest{}); !protocol.IsRefused(err) {
-			t.Errorf("whom it hears: %v", err)
+			t.Errorf("liveness report: %v", err)
 		}
 	})
 }

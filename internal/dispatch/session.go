@@ -307,14 +307,15 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	for id := range dirty {
 		t, ok := store.Get[*cluster.Task](v.snap, id)
 		sentVersion, sent := sess.sent[id]
-		if ok && t.NodeID == sess.node && isAssigned(t) {
+		assigned := ok && t.NodeID == sess.node && isAssigned(t)
+		if assigned {
 			sess.files.updateTask(v.snap, id, t)
 		} else {
 			sess.files.updateTask(v.snap, id, nil)
 		}
 
 		switch {
-		case ok && t.NodeID == sess.node && isAssigned(t):
+		case assigned:
 			if !sent || sentVersion != t.Version.Index {
 				f.Tasks = append(f.Tasks, t)
 				sess.sent[id] = t.Version.Index

@@ -208,7 +208,7 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 						}
 
 						if d := network.Diff(have, want); d != nil || want == nil {
-							t.Fatalf("step %d: the node is not where the records are: %s", i, d)
+							t.Fatalf("step %d: the node's state differs from the store: %s", i, d)
 						}
 					}
 				}
@@ -310,7 +310,7 @@ func TestNewestSessionWins(t *testing.T) {
 		first, other := mustOpen(t, w.dial(srv, "n1")), mustOpen(t, w.dial(srv, "n2"))
 		second := mustOpen(t, w.dial(srv, "n1"))
 		if !first.endsWithin(time.Second) {
-			t.Error("the older session goes on")
+			t.Error("the older session is still open")
 		}
 
 		w.create(newTask("a", "n1", 0))
@@ -348,7 +348,7 @@ func TestWhoMayHaveASession(t *testing.T) {
 		n, _ := store.Get[*cluster.Node](w.store.Snapshot(), "n1")
 		w.remove(n)
 		if !sess.endsWithin(time.Second) {
-			t.Error("the session of a removed node goes on")
+			t.Error("the session of a removed node is still open")
 		}
 	})
 }
@@ -368,7 +368,7 @@ func TestARestoredStoreBeginsSessionsAnew(t *testing.T) {
 		}
 
 		if !sess.endsWithin(time.Second) {
-			t.Error("the session goes on with a view of what is gone")
+			t.Error("the session is still open with a stale view")
 		}
 	})
 }
@@ -378,11 +378,11 @@ func TestASilentAgentIsGivenUp(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
 		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
 		if sess.endsWithin(19 * time.Second) {
-			t.Error("given up too early")
+			t.Error("the session was closed too early")
 		}
 
 		if !sess.endsWithin(3 * time.Second) {
-			t.Error("never given up")
+			t.Error("the session was never closed")
 		}
 	})
 }

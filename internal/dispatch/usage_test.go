@@ -46,7 +46,7 @@ func TestUsageReachesTheLeader(t *testing.T) {
 		}
 
 		if _, ok := follower.Usage("a"); ok {
-			t.Error("a follower keeps it")
+			t.Error("a follower stored the usage report")
 		}
 
 		for name, bad := range map[string]struct {
@@ -67,7 +67,7 @@ func TestUsageReachesTheLeader(t *testing.T) {
 		}
 
 		if err := postUsage("m1", protocol.UsageRequest{NodeID: "n1", Forwarded: true}); err == nil || protocol.IsRefused(err) {
-			t.Errorf("it is passed on twice: %v", err)
+			t.Errorf("the report was forwarded twice: %v", err)
 		}
 	})
 }

@@ -158,16 +158,16 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 	return v, err
 }
 
-// nextMesh returns the view of the mesh in, or old if the mesh is unchanged.
-func nextMesh(old meshView, in *network.Ingress) (meshView, error) {
-	if old.serial != 0 && old.ingress == nil && in == nil {
+// nextMesh returns the view of ingress, or old if the mesh is unchanged.
+func nextMesh(old meshView, ingress *network.Ingress) (meshView, error) {
+	if old.serial != 0 && old.ingress == nil && ingress == nil {
 		return old, nil
 	}
 
-	m := meshView{serial: old.serial + 1, ingress: in}
+	m := meshView{serial: old.serial + 1, ingress: ingress}
 	var err error
-	if old.ingress != nil && in != nil {
-		d := network.Diff(old.ingress, in)
+	if old.ingress != nil && ingress != nil {
+		d := network.Diff(old.ingress, ingress)
 		if d == nil {
 			return old, nil
 		}
@@ -178,8 +178,8 @@ func nextMesh(old meshView, in *network.Ingress) (meshView, error) {
 		}
 	}
 
-	if in != nil {
-		m.encoded = sync.OnceValues(func() ([]byte, error) { return store.Marshal(in) })
+	if ingress != nil {
+		m.encoded = sync.OnceValues(func() ([]byte, error) { return store.Marshal(ingress) })
 	}
 
 	return m, nil

@@ -57,7 +57,7 @@ func (c *trackedConn) Read(p []byte) (int, error) {
 func (c *trackedConn) closeReason() error {
 	switch err := c.readErr.Load(); {
 	case err == nil:
-		return errors.New("the other end broke the protocol, or what was sent to it was lost")
+		return errors.New("the other end broke the protocol, or data sent to it was lost")
 	case errors.Is(*err, io.EOF):
 		return errors.New("the other end closed it")
 	default:

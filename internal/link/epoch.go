@@ -9,7 +9,8 @@ import (
 )
 
 // epochPrefix starts a pseudo-protocol in the ALPN list, by which a manager that dials a Raft connection announces
-// the swarm's epoch. Raft's own messages have no room for it.
+// the swarm's epoch. The epoch increases each time the swarm is recovered, as by --force-new-cluster. Raft's own
+// messages have no room for it.
 const epochPrefix = "shoal-epoch/"
 
 func protoEpoch(epoch uint64) string { return epochPrefix + strconv.FormatUint(epoch, 10) }

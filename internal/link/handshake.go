@@ -132,30 +132,30 @@ func dialManager(
 		return nil, errors.New("this node has no certificate for a swarm")
 	}
 
-	s := &managerConn{}
+	manager := &managerConn{}
 	c := baseTLS(proto)
 	c.NextProtos = append(c.NextProtos, extraProtos...)
 	c.Certificates = []tls.Certificate{id.Cert}
 	c.InsecureSkipVerify = true // certificates name nodes, not hosts; VerifyConnection checks them
 	c.VerifyConnection = func(cs tls.ConnectionState) (err error) {
-		s.peer, err = verifyPeer(id, cs.PeerCertificates, time.Now())
-		if err == nil && s.peer.Role != swarm.NodeRoleManager {
-			err = fmt.Errorf("node %s is not a manager", s.peer.NodeID)
+		manager.peer, err = verifyPeer(id, cs.PeerCertificates, time.Now())
+		if err == nil && manager.peer.Role != swarm.NodeRoleManager {
+			err = fmt.Errorf("node %s is not a manager", manager.peer.NodeID)
 		}
 
 		if err == nil {
-			s.expiresAt = connExpiry(cs.PeerCertificates[0])
+			manager.expiresAt = connExpiry(cs.PeerCertificates[0])
 		}
 
 		return err
 	}
 	var err error
-	s.raw, s.conn, err = dialTLS(ctx, dial, addr, c, deadTimeout)
+	manager.raw, manager.conn, err = dialTLS(ctx, dial, addr, c, deadTimeout)
 	if err != nil {
 		return nil, err
 	}
 
-	err = withDeadline(ctx, s.conn, func() error { return readWelcome(s.conn) })
+	err = withDeadline(ctx, manager.conn, func() error { return readWelcome(manager.conn) })
 	if err != nil {
 		var refused *RefusedError
 		if errors.As(err, &refused) {
@@ -164,10 +164,10 @@ func dialManager(
 			err = fmt.Errorf("the manager at %s did not accept this node: %w", addr, err)
 		}
 
-		return nil, errors.Join(err, s.raw.Close())
+		return nil, errors.Join(err, manager.raw.Close())
 	}
 
-	return s, nil
+	return manager, nil
 }
 
 // Dialer opens a connection to addr (host:port) and returns errors like those of package net. A nil Dialer uses TCP.
@@ -199,10 +199,10 @@ func dialTLS(
 		return nil, nil, unreachableError(addr, began, err)
 	}
 
-	w := newTrackedConn(raw, deadTimeout)
-	conn := tls.Client(w, c)
+	tracked := newTrackedConn(raw, deadTimeout)
+	conn := tls.Client(tracked, c)
 	if err := conn.HandshakeContext(ctx); err != nil {
-		_ = w.Close()
+		_ = tracked.Close()
 		var ne net.Error
 		if errors.As(err, &ne) && ne.Timeout() || errors.Is(err, context.DeadlineExceeded) {
 			return nil, nil, unreachableError(addr, began, err)
@@ -211,7 +211,7 @@ func dialTLS(
 		return nil, nil, fmt.Errorf("connecting to the manager at %s: %w", addr, err)
 	}
 
-	return w, conn, nil
+	return tracked, conn, nil
 }
 
 func unreachableError(addr string, began time.Time, err error) error {

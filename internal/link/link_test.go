@@ -43,7 +43,7 @@ func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {
 	second := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Handler: echoPeer})
 	eventually(t, "both are known", func() bool { return len(srv.Links()) == 2 })
 	if newest, _ := srv.Link("w1"); newest == serverLink {
-		t.Error("the older link counts")
+		t.Error("Link did not return the newest link")
 	}
 
 	second.Close()
@@ -101,12 +101,12 @@ func TestWhoIsRefused(t *testing.T) {
 			l, err := Dial(t.Context(), tt.addr, DialConfig{Identity: tt.id, Log: discardLog})
 			if err == nil {
 				l.Close()
-				t.Fatal("it was let in")
+				t.Fatal("the connection was accepted")
 			}
 
 			for _, w := range tt.want {
 				if !strings.Contains(err.Error(), w) {
-					t.Errorf("%q does not say %q", err, w)
+					t.Errorf("%q does not contain %q", err, w)
 				}
 			}
 		})
@@ -174,7 +174,7 @@ func TestJoining(t *testing.T) {
 		Handler:  echoPeer,
 		Join: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if _, ok := PeerFrom(r.Context()); ok {
-				t.Error("a stranger has a peer")
+				t.Error("an unauthenticated request carries a peer")
 			}
 
 			b, err := io.ReadAll(r.Body)

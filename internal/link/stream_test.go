@@ -194,7 +194,7 @@ func TestACancelledRequestEndsAtTheOtherEnd(t *testing.T) {
 	select {
 	case <-ended:
 	case <-time.After(10 * time.Second):
-		t.Fatal("the handler goes on")
+		t.Fatal("the handler is still running")
 	}
 }
 

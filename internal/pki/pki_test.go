@@ -345,7 +345,7 @@ func TestPeerOf(t *testing.T) {
 
 			for _, w := range tt.want {
 				if !strings.Contains(err.Error(), w) {
-					t.Errorf("%q does not say %q", err, w)
+					t.Errorf("%q does not contain %q", err, w)
 				}
 			}
 		})
@@ -403,7 +403,7 @@ func TestIdentityOnTheDisk(t *testing.T) {
 	}
 
 	if i, _ := os.Stat(dir); i.Mode().Perm() != 0o700 {
-		t.Errorf("the folder has mode %v", i.Mode())
+		t.Errorf("the directory has mode %v", i.Mode())
 	}
 
 	path := filepath.Join(dir, nodeFile)

@@ -83,12 +83,12 @@ func TestTrustBetweenRotationStages(t *testing.T) {
 	}
 
 	if !stages["after"].IssuedByFormerRoot(stages["before"].Cert.Leaf) {
-		t.Error("a certificate of the root before is not known as such")
+		t.Error("IssuedByFormerRoot = false for a certificate from the former root")
 	}
 
 	if stages["after"].IssuedByFormerRoot(issueIdentity(t, mustAuthority(t), "stranger").Cert.Leaf) ||
 		stages["before"].IssuedByFormerRoot(stages["before"].Cert.Leaf) {
-		t.Error("a stranger's certificate counts as one of the root before")
+		t.Error("IssuedByFormerRoot = true for an unrelated certificate")
 	}
 
 	for name, want := range map[string]*cluster.Authority{"before": a0, "during": a1, "after": a2} {
@@ -100,7 +100,7 @@ func TestTrustBetweenRotationStages(t *testing.T) {
 		got := stages[name].TLSInfo()
 		if got.TrustRoot != info.TrustRoot || string(got.CertIssuerPublicKey) != string(info.CertIssuerPublicKey) ||
 			string(got.CertIssuerSubject) != string(info.CertIssuerSubject) {
-			t.Errorf("%s: the node shows another authority than the swarm", name)
+			t.Errorf("%s: the node's TLSInfo differs from the swarm's", name)
 		}
 	}
 

@@ -154,7 +154,7 @@ func TestWhereAPluginIsFound(t *testing.T) {
 		}
 
 		if name == "gone" && !errdefs.IsNotFound(err) {
-			t.Errorf("%v is no NotFound", err)
+			t.Errorf("got %v, want NotFound", err)
 		}
 	}
 }

@@ -38,7 +38,7 @@ type localTask struct {
 	badImage bool   // its pull fails while faults are enabled
 	state    swarm.TaskState
 	desired  swarm.TaskState
-	held     bool // see cluster.Task.Held
+	draining bool // see cluster.Task.Draining
 	reported swarm.TaskState
 	exitAt   time.Time // zero: never
 }
@@ -147,7 +147,7 @@ func (a *agent) fetchAssignments() {
 		}
 
 		task.desired = t.DesiredState
-		task.held = t.Draining()
+		task.draining = t.Draining()
 		for _, n := range t.NetworksAttachments {
 			task.addr = n.Addresses[0].Addr().String()
 		}
@@ -179,7 +179,7 @@ func (a *agent) advanceTask(task *localTask, now time.Time) {
 	w := a.world
 	switch {
 	case cluster.Terminal(task.state):
-	case task.held:
+	case task.draining:
 	case cluster.StateBefore(swarm.TaskStateComplete, task.desired):
 		if !w.faultChance(60) { // stopping may take several steps
 			task.state = swarm.TaskStateShutdown

@@ -63,7 +63,7 @@ func TestSimulator(t *testing.T) {
 		sum.Runs, sum.Completed, sum.Scheduled, sum.Skipped, sum.Moved, sum.Scaled,
 	}
 	if *seeds >= 200 && (slices.Contains(counts, 0) || sum.Leaders < int(*seeds)*2) {
-		t.Error("the runs are too tame to show anything")
+		t.Error("the runs exercised too little to be meaningful")
 	}
 }
 

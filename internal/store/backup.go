@@ -96,7 +96,7 @@ type digestReader struct {
 	src     *bufio.Reader
 	sum     hash.Hash
 	trailer []byte
-	err     error // a read error, or ErrNoBackup if the stream is truncated
+	err     error // a read error, or ErrInvalidBackup if the stream is truncated
 }
 
 func (d *digestReader) Read(p []byte) (int, error) {

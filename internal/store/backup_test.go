@@ -54,7 +54,7 @@ func TestABackupComesBackWhole(t *testing.T) {
 
 		var again bytes.Buffer
 		if err := got.Snapshot().Backup(&again); err != nil || !bytes.Equal(again.Bytes(), b) || got.Index() != s.Index() {
-			t.Errorf("%s: the records are others (%v)", name, err)
+			t.Errorf("%s: the records differ (%v)", name, err)
 		}
 	}
 

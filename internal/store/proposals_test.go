@@ -119,7 +119,7 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 			}
 
 			if !bytes.Equal(persisted(rt, p.leader), persisted(rt, p.follower)) {
-				rt.Fatal("the leader has other records than the others")
+				rt.Fatal("the leader's records differ from the followers'")
 			}
 
 			stored = map[cluster.Kind]map[string]cluster.Object{cluster.KindTask: {}, cluster.KindClaim: {}, cluster.KindService: {}}

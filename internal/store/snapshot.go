@@ -87,9 +87,9 @@ func (s *Snapshot) AttachedTasks() iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byAttached, byAttached)
 }
 
-// HeldTasks returns the tasks that will be stopped once no node sends them new connections.
-func (s *Snapshot) HeldTasks() iter.Seq[*cluster.Task] {
-	return listByIndex[*cluster.Task](s, byHeld, byHeld)
+// DrainingTasks returns the tasks that will be stopped once no node sends them new connections.
+func (s *Snapshot) DrainingTasks() iter.Seq[*cluster.Task] {
+	return listByIndex[*cluster.Task](s, byDraining, byDraining)
 }
 
 // ServiceByName returns the service with the name.

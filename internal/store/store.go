@@ -86,8 +86,9 @@ func (s *Store) Index() uint64 {
 // clock. A lead of ten minutes is gone after a hundred, and timers run only slightly long.
 const slewDivisor = 10
 
-// Now returns swarm time. It never goes backward on one manager, and a new leader continues from its predecessor's
-// last entry even if its own clock is behind. Swarm time then runs slow until the wall clock catches up.
+// Now returns swarm time, the clock that stamps log entries. It normally equals the wall clock, but never goes
+// backward on one manager, and a new leader continues from its predecessor's last entry even if its own clock is
+// behind. Swarm time then runs slow until the wall clock catches up.
 func (s *Store) Now() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -127,7 +127,7 @@ func TestStatusesDoNotDisturbPlans(t *testing.T) {
 	_, errs, err := s.Propose(ctx, []store.Group{{Changes: []store.Change{store.PutState(status)}}})
 	var conflict *store.ConflictError
 	if err != nil || !errors.As(errs[0], &conflict) {
-		t.Errorf("a stale status was taken: %v %v", err, errs)
+		t.Errorf("a stale status was accepted: %v %v", err, errs)
 	}
 }
 
@@ -197,7 +197,7 @@ func TestRestoreRefusesDamage(t *testing.T) {
 
 	for n := range buf.Len() {
 		if err := s.Restore(bytes.NewReader(buf.Bytes()[:n])); err == nil {
-			t.Fatalf("a snapshot cut at %d of %d bytes was taken", n, buf.Len())
+			t.Fatalf("a snapshot truncated at %d of %d bytes was accepted", n, buf.Len())
 		}
 	}
 

@@ -66,9 +66,9 @@ func newSchema() (s tableSet) {
 
 				return ""
 			}},
-			{name: byHeld, value: func(o cluster.Object) string {
+			{name: byDraining, value: func(o cluster.Object) string {
 				if o.(*cluster.Task).Draining() {
-					return byHeld
+					return byDraining
 				}
 
 				return ""
@@ -120,7 +120,7 @@ const (
 	byNode     = "node"
 	byWaiting  = "waiting"
 	byAttached = "attached"
-	byHeld     = "held"
+	byDraining = "draining"
 )
 
 // waitingState returns the task's value in the byWaiting index.

@@ -292,7 +292,7 @@ func TestFollow(t *testing.T) {
 		f.want("after the end of a task", "b first", "b second", "a last", "c third")
 		f.cancel()
 		if err := <-f.done; !errors.Is(err, context.Canceled) {
-			t.Errorf("a client that went: %v", err)
+			t.Errorf("after the client disconnected: %v", err)
 		}
 
 		// Following a single task stops when the task does.
@@ -460,7 +460,7 @@ func TestAnyBytes(t *testing.T) {
 
 			for _, task := range []string{"t1", "t2"} {
 				if !slices.EqualFunc(got[task], want, slices.Equal) {
-					t.Errorf("%s: %d lines of %d, or others", task, len(got[task]), len(want))
+					t.Errorf("%s: lines differ: got %d, want %d", task, len(got[task]), len(want))
 				}
 			}
 		})

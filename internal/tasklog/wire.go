@@ -114,7 +114,7 @@ func decodeRequest(w http.ResponseWriter, r *http.Request) (request, error) {
 	var req request
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes)).Decode(&req)
 	if err == nil && (req.ContainerID == "" || req.TaskID == "") {
-		err = errors.New("no container is named")
+		err = errors.New("a task ID and a container ID are required")
 	}
 	return req, err
 }

@@ -128,7 +128,7 @@ func TestALengthAloneAllocatesNothing(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	if _, err := protocol.ReadFrame(bytes.NewReader(data)); err == nil {
-		t.Error("a frame of nothing was read")
+		t.Error("an invalid frame was accepted")
 	}
 
 	runtime.ReadMemStats(&after)
@@ -162,12 +162,12 @@ func TestMeshResolves(t *testing.T) {
 	}
 
 	if _, err := (&protocol.Mesh{Delta: b}).Resolve(nil); err == nil {
-		t.Error("a change of nothing was taken")
+		t.Error("a delta without a mesh was accepted")
 	}
 
 	for _, m := range []protocol.Mesh{{Ingress: []byte("x")}, {Delta: []byte("x")}} {
 		if _, err := m.Resolve(in); err == nil {
-			t.Errorf("nonsense was taken: %+v", m)
+			t.Errorf("malformed input was accepted: %+v", m)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func TestRequests(t *testing.T) {
 	var se *protocol.StatusError
 	err := protocol.Post(t.Context(), rt, "/x", protocol.StatusRequest{})
 	if !errors.As(err, &se) || se.Code != 503 || se.Text != "later" || protocol.IsRefused(err) {
-		t.Errorf("an answer to try again: %v", err)
+		t.Errorf("a retryable response: %v", err)
 	}
 
 	err = protocol.Post(t.Context(), rt, "/x", strings.Repeat("x", protocol.MaxRequestBytes+1))

@@ -144,7 +144,7 @@ func planHeld(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	var applied uint64
 	computed := false
-	for t := range snap.HeldTasks() {
+	for t := range snap.DrainingTasks() {
 		if !computed {
 			computed = true
 			applied = minAppliedVersion(snap, env, false)

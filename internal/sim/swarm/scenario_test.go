@@ -141,7 +141,7 @@ func TestTheLeaderIsDemoted(t *testing.T) {
 			}
 
 			if d := w.createService(t, "after-"+leader.name, 0); d > 6*time.Second {
-				t.Errorf("%v until a change was taken", d)
+				t.Errorf("%v until a write was accepted", d)
 			}
 
 			w.mustSettle(t)
@@ -193,7 +193,7 @@ func TestAllManagersAreRebooted(t *testing.T) {
 		for _, power := range []bool{true, false} {
 			w.downFor(2*time.Second, power, w.hosts[:3]...)
 			if d := w.createService(t, fmt.Sprint("after", power), 1); d > 10*time.Second {
-				t.Errorf("%v until a change was taken", d)
+				t.Errorf("%v until a write was accepted", d)
 			}
 
 			w.mustSettle(t)

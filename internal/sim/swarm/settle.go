@@ -63,7 +63,7 @@ func (w *world) settle() {
 				break
 			}
 
-			reason = "it goes on writing"
+			reason = "the swarm keeps writing entries"
 		}
 
 		time.Sleep(pollInterval)
@@ -141,7 +141,7 @@ func (w *world) repairMembership() string {
 			resp, err := w.call(m, requestTimeout, http.MethodDelete, "/nodes/"+n.ID+"?force=1", nil)
 			return err == nil && resp.status == http.StatusOK
 		})
-		return "node " + n.ID + " is no host's"
+		return "node " + n.ID + " belongs to no host"
 	}
 
 	return ""
@@ -202,7 +202,7 @@ func (w *world) unsettledHost(snap *store.Snapshot, h *host, managers int) strin
 		return err.Error()
 	}
 	if info.Swarm.ControlAvailable != (n.Spec.Role == swarm.NodeRoleManager) {
-		return fmt.Sprintf("is to be a %s and says that it is a manager: %v", n.Spec.Role, info.Swarm.ControlAvailable)
+		return fmt.Sprintf("should be a %s but reports ControlAvailable=%v", n.Spec.Role, info.Swarm.ControlAvailable)
 	}
 	if !info.Swarm.ControlAvailable {
 		return ""
@@ -260,7 +260,7 @@ func (w *world) unsettledTasks(snap *store.Snapshot) string {
 
 	for task, h := range hostByTask {
 		if !wanted[task] {
-			return fmt.Sprintf("task %s runs on %s and is not to", task, h.name)
+			return fmt.Sprintf("task %s runs on %s but should not", task, h.name)
 		}
 	}
 
@@ -285,7 +285,7 @@ func (w *world) compareReplicas() {
 		err := w.audit.Compare(s.Snapshot())
 		w.mu.Unlock()
 		if err != nil {
-			w.failf("manager %s has other records than were committed: %v", h.name, err)
+			w.failf("manager %s differs from the committed records: %v", h.name, err)
 		}
 	}
 }

@@ -79,7 +79,7 @@ func (w *world) onApplied(proc *process, index uint64, entry []byte) {
 	sum := sha256.Sum256(entry)
 	if have, ok := w.log[index]; ok {
 		if have != sum {
-			w.failLocked(fmt.Sprintf("%s applied another entry %d than the managers before it", proc.host.name, index))
+			w.failLocked(fmt.Sprintf("%s disagrees with other managers about entry %d", proc.host.name, index))
 		}
 
 		return
