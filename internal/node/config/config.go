@@ -129,7 +129,8 @@ func (c *Config) addFlags(fs *flag.FlagSet) {
 		"parent `cgroup` or systemd slice of containers (default shoal.slice with systemd, else /shoal)")
 	fs.StringVar(&c.Runtime, "runtime", c.Runtime, "OCI runtime `program`")
 	fs.StringVar(&c.LogDriver, "log-driver", c.LogDriver,
-		"default log `driver` of containers: json-file, local or none (default json-file)")
+		"default log `driver` of containers: json-file, local, none, syslog, journald, gelf or fluentd "+
+			"(default json-file)")
 	fs.Func("log-opt", "`KEY=VALUE` option of the default log driver (repeatable)", c.addLogOpt)
 
 	fs.StringVar(&c.BIP, "bip", c.BIP,

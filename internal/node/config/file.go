@@ -68,7 +68,7 @@ func ignoredKeyReasons() map[string]string {
 		"containerd":               "containerd is built into shoald",
 		"containerd-namespace":     "containerd is built into shoald",
 		"mtu":                      "the MTU is derived from the host's interfaces",
-		"builder":                  "images are built elsewhere",
+		"builder":                  "the built-in BuildKit is not configurable",
 		"max-concurrent-downloads": "pull concurrency is not configurable",
 		"max-concurrent-uploads":   "push concurrency is not configurable",
 		"max-download-attempts":    "a pull continues as long as the registry responds",
