@@ -11,6 +11,9 @@
 //     task statuses.
 //   - A frame carries the node's assignments: tasks, networks, secrets and configs. The first frame of a session is
 //     complete; later ones hold only changes.
+//   - A file is the payload of a secret or config, or a service's registry credentials. It is pending if the manager
+//     has announced it but not sent it yet.
+//   - Facts are the properties that a node reports about itself, such as its addresses and whether its disk is full.
 //   - A record is an object in the managers' store. A finished task's container is kept until the task's record is
 //     deleted.
 //   - The version is the position in the Raft log that a frame reflects. Versions are comparable only within an
@@ -87,7 +90,7 @@ type Config struct {
 	Network    Network
 	Host       Host
 	Membership Membership
-	// StateDir is the directory in which the agent persists the highest epoch and version it has seen.
+	// StateDir is the directory in which the agent persists its watermark.
 	StateDir string
 	// Parallel limits how many containers are created, started or removed concurrently. Zero means twice the number
 	// of CPUs, but at least 4.
@@ -115,8 +118,8 @@ type Agent struct {
 
 	mu          sync.Mutex // guards the fields below
 	watermark   watermark
-	synced      bool // a frame has been applied since Run was called
-	ingress     *network.Ingress
+	synced      bool             // a frame has been applied since Run was called
+	ingress     *network.Ingress // the routing mesh
 	overlays    []*network.Overlay
 	runners     map[string]*runner            // by task ID
 	attachments map[string]cluster.Attachment // by task ID

@@ -63,7 +63,7 @@ func TestATaskRunsAndEnds(t *testing.T) {
 
 				settle(time.Minute)
 				if f.eng.get(containerName("a")) == nil {
-					t.Error("the container of an ended task went before its record")
+					t.Error("a finished task's container was removed before its record")
 				}
 
 				if n := f.eng.count("Start"); n != 1 {
@@ -163,7 +163,7 @@ func TestATaskWaitsForItsTime(t *testing.T) {
 		f.setDesired("a", swarm.TaskStateRunning)
 		settle(9 * time.Second)
 		if s := f.status("a"); s.State != swarm.TaskStateReady || f.eng.count("Start") != 0 {
-			t.Errorf("started before its time: %+v", s)
+			t.Errorf("started before StartAt: %+v", s)
 		}
 
 		settle(2 * time.Second)
@@ -177,7 +177,7 @@ func TestATaskWaitsForItsTime(t *testing.T) {
 		f.createTasks(ready)
 		settle(time.Minute)
 		if s := f.status("b"); s.State != swarm.TaskStateReady {
-			t.Errorf("started although nobody wants it to run: %+v", s)
+			t.Errorf("started although its desired state is not running: %+v", s)
 		}
 	})
 }
@@ -236,7 +236,7 @@ func TestATaskThatIsNotWantedAnyMoreIsNotStarted(t *testing.T) {
 		f.waitForState("a", swarm.TaskStateShutdown)
 		settle(2 * time.Minute)
 		if n := f.eng.count("Create"); n != 0 {
-			t.Errorf("%d containers were made", n)
+			t.Errorf("%d containers were created", n)
 		}
 	})
 }
@@ -309,7 +309,7 @@ func TestFaultsOfTheEngine(t *testing.T) {
 		})
 	}
 
-	t.Run("a creation whose answer was lost", func(t *testing.T) {
+	t.Run("create response is lost", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
 			f.startAgent()
@@ -332,7 +332,7 @@ func TestFaultsOfTheEngine(t *testing.T) {
 			}
 		})
 	})
-	t.Run("a stop and a removal that fail at first", func(t *testing.T) {
+	t.Run("stop and remove are retried", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
 			f.startAgent()
@@ -431,7 +431,7 @@ func TestANetworkThatFails(t *testing.T) {
 		}
 
 		if got := f.srv.Applied("n1"); got != before {
-			t.Errorf("the node says that it holds version %d", got)
+			t.Errorf("the node reports applied version %d", got)
 		}
 
 		f.setDesired("old", swarm.TaskStateShutdown)

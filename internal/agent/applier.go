@@ -23,13 +23,13 @@ type networkApplier struct {
 	net  Network
 	wake chan struct{} // capacity 1
 
-	mu          sync.Mutex
-	desired     network.Desired
-	unreachable map[string]bool // nodes whose tasks get no new connections; see watchPeers
-	dirty       bool            // there are changes to apply
-	status      networkStatus
-	changed     chan struct{} // closed and replaced when status changes
-	updated     chan struct{} // triggers an early heartbeat after the kernel was updated; capacity 1
+	mu            sync.Mutex
+	desired       network.Desired
+	unreachable   map[string]bool // nodes whose tasks get no new connections; see watchPeers
+	dirty         bool            // there are changes to apply
+	status        networkStatus
+	statusChanged chan struct{} // closed and replaced when status changes
+	kernelUpdated chan struct{} // triggers an early heartbeat; capacity 1
 }
 
 // networkStatus describes the progress of a networkApplier.
@@ -40,10 +40,10 @@ type networkStatus struct {
 
 func newNetworkApplier(n Network) networkApplier {
 	return networkApplier{
-		net:     n,
-		wake:    make(chan struct{}, 1),
-		changed: make(chan struct{}),
-		updated: make(chan struct{}, 1),
+		net:           n,
+		wake:          make(chan struct{}, 1),
+		statusChanged: make(chan struct{}),
+		kernelUpdated: make(chan struct{}, 1),
 	}
 }
 
@@ -69,7 +69,7 @@ func (n *networkApplier) setDesired(d network.Desired, changed, newEpoch bool) {
 func (n *networkApplier) watchStatus() (networkStatus, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.status, n.changed
+	return n.status, n.statusChanged
 }
 
 // run applies desired states until ctx is done, retrying failures with backoff.
@@ -110,15 +110,15 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 		}
 
 		if n.status.applied != before.applied || err != nil || before.err != nil {
-			close(n.changed)
-			n.changed = make(chan struct{})
+			close(n.statusChanged)
+			n.statusChanged = make(chan struct{})
 		}
 		n.mu.Unlock()
 
 		if err == nil {
 			if dirty {
 				select {
-				case n.updated <- struct{}{}:
+				case n.kernelUpdated <- struct{}{}:
 				default:
 				}
 			}

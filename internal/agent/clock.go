@@ -17,14 +17,17 @@ func (a *Agent) checkClockSkew(sent, received, managerTime time.Time) {
 	ahead := sent.Add(received.Sub(sent) / 2).Sub(managerTime)
 	a.cfg.Membership.OnClock(ahead)
 
-	offset := protocol.ClockOffset(ahead)
-	if skewed := offset != 0; a.clockSkewed.CompareAndSwap(!skewed, skewed) {
-		if skewed {
-			a.log.Warn("the clock of this node differs from the manager's: set both by NTP",
-				"ahead", offset.Round(time.Second))
-		} else {
-			a.log.Info("the clock of this node is in sync again")
-		}
+	offset := protocol.ClockOffset(ahead) // zero if within tolerance
+	skewed := offset != 0
+	if !a.clockSkewed.CompareAndSwap(!skewed, skewed) {
+		return // no change to log
+	}
+
+	if skewed {
+		a.log.Warn("the clock of this node differs from the manager's: set both by NTP",
+			"ahead", offset.Round(time.Second))
+	} else {
+		a.log.Info("the clock of this node is in sync again")
 	}
 }
 
@@ -48,6 +51,7 @@ func (c *swarmClock) observe(at time.Time) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if d := at.Sub(c.nowLocked()); c.swarmTime.IsZero() || d > 0 || d < -maxFrameDelay {
 		c.swarmTime, c.receivedAt = at, time.Now()
 	}

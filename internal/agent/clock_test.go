@@ -23,7 +23,7 @@ func TestClockSkew(t *testing.T) {
 
 	if got := log.String(); strings.Count(got, "level=WARN") != 2 || strings.Count(got, "level=INFO") != 1 ||
 		!strings.Contains(got, "ahead=1m0s") || !strings.Contains(got, "ahead=-1m0s") {
-		t.Errorf("said:\n%s", got)
+		t.Errorf("log:\n%s", got)
 	}
 
 	if want := []time.Duration{0, time.Minute, time.Minute, 0, -time.Minute}; !slices.Equal(ahead, want) {

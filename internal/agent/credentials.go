@@ -8,14 +8,14 @@ import (
 )
 
 // registryAuth returns the current credentials for the task's image, or nil if there are none. It also returns their
-// encoded form, which can serve as a key.
+// encoded form, which identifies the pulls that can be shared.
 func (s *fileStore) registryAuth(t *cluster.Task) (auth *registry.AuthConfig, encoded string) {
 	f, ok := s.get(t.ServiceID)
 	if !ok || t.Spec.ContainerSpec == nil {
 		return nil, ""
 	}
 
-	// Treat malformed credentials as missing. The registry will report it if it needs them.
+	// Treat malformed credentials as missing. The pull then fails only if the registry requires them.
 	byRepository, err := f.Credentials()
 	if err != nil {
 		return nil, ""

@@ -18,7 +18,7 @@ func TestAFullDiskIsReported(t *testing.T) {
 			settle(10 * time.Second)
 			n, _ := store.Get[*cluster.Node](f.store.Snapshot(), "n1")
 			if n.DiskFull != want || n.Description.Hostname != "host1" {
-				t.Errorf("the node says %d and is %q, want %d", n.DiskFull, n.Description.Hostname, want)
+				t.Errorf("the node reports %d and is %q, want %d", n.DiskFull, n.Description.Hostname, want)
 			}
 
 			return n.StateVersion

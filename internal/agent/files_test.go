@@ -135,7 +135,7 @@ func TestATaskGetsItsSecretsAndConfigs(t *testing.T) {
 		f.setDesired("a", swarm.TaskStateShutdown)
 		f.waitForState("a", swarm.TaskStateShutdown)
 		if left := eng.Files(st.ContainerStatus.ContainerID); left != nil {
-			t.Errorf("an ended container has still %v", left)
+			t.Errorf("an exited container still has %v", left)
 		}
 	})
 }
@@ -172,7 +172,7 @@ func TestABadTemplateShowsNoSecret(t *testing.T) {
 		f.createTasks(taskWithFiles("a"))
 		st := f.waitForState("a", swarm.TaskStateRejected)
 		if strings.Contains(st.Err, "canary") || !strings.HasPrefix(st.Err, "secret pass: the template is not valid") {
-			t.Errorf("the task says %q", st.Err)
+			t.Errorf("the task reports %q", st.Err)
 		}
 	})
 }

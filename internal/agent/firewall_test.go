@@ -36,7 +36,7 @@ func TestFirewallWarningIsReported(t *testing.T) {
 			}
 
 			if st := f.status("alone"); st.State != swarm.TaskStateRunning || st.Err != "" {
-				t.Errorf("a task that nobody sends to: %+v", st)
+				t.Errorf("task without networks or ports: %+v, want running without a warning", st)
 			}
 		}
 		f.waitForState("reached", swarm.TaskStateRunning)

@@ -11,9 +11,9 @@ import (
 
 // genericResourceEnv returns the environment variables that list a container's generic resources. As in Docker,
 // DOCKER_RESOURCE_<KIND> is set to a count or to comma-separated names.
-func genericResourceEnv(given []swarm.GenericResource) []string {
+func genericResourceEnv(resources []swarm.GenericResource) []string {
 	values := map[string][]string{}
-	for _, r := range given {
+	for _, r := range resources {
 		if d := r.DiscreteResourceSpec; d != nil {
 			values[d.Kind] = append(values[d.Kind], strconv.FormatInt(d.Value, 10))
 		}

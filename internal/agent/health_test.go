@@ -216,7 +216,7 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 				var first time.Time
 				f.listens = func(pid int) (bool, error) {
 					if pid != f.eng.get(containerName("a")).state.Pid {
-						t.Errorf("process %d was looked at", pid)
+						t.Errorf("process %d was probed", pid)
 					}
 
 					if first.IsZero() {
@@ -241,7 +241,7 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 
 				synctest.Wait()
 				if asked := !first.IsZero(); asked != tc.asked {
-					t.Errorf("its sockets were looked at: %v", asked)
+					t.Errorf("the container's sockets were probed: %v", asked)
 				}
 			})
 		})

@@ -17,9 +17,9 @@ import (
 type Host interface {
 	// Describe returns the node's description, which is sent at the start of each session.
 	Describe(ctx context.Context) swarm.NodeDescription
-	// DiskFull returns the disk usage, in percent, at which the node stopped taking tasks, or 0 if it takes them.
+	// DiskFull returns the disk usage, in percent, at which the node stopped accepting tasks, or 0 if it has room.
 	DiskFull() int
-	// Encryption returns the key and port by which encrypted networks reach the node.
+	// Encryption returns the node's WireGuard public key and port, which encrypted networks use.
 	Encryption() cluster.Encryption
 	// Addrs returns the host's own addresses; see [cluster.Node].
 	Addrs() []netip.Addr
@@ -34,8 +34,8 @@ type Host interface {
 	Reachable(ctx context.Context, addr netip.AddrPort) bool
 }
 
-// Membership connects the agent to the swarm's managers and receives what they tell the node besides its tasks. The On
-// methods may be called concurrently. They must neither block nor modify their arguments.
+// Membership connects the agent to the swarm's managers and receives their updates other than tasks. The On methods
+// may be called concurrently. They must neither block nor modify their arguments.
 type Membership interface {
 	// Connect opens a session, if possible with a different manager than last time. ctx bounds only the dial.
 	Connect(ctx context.Context) (Session, error)

@@ -236,7 +236,7 @@ func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec,
 			pullErr = err
 		}
 
-		return &causeError{text, pullErr}
+		return &dockerError{text, pullErr}
 	}
 
 	return err
@@ -394,7 +394,7 @@ func (r *runner) inspectByName(ctx context.Context, name string) (*container.Ins
 
 	info, err := r.agent.cfg.Engine.Inspect(ctx, name)
 	if err == nil && (info.State == nil || info.Config == nil) {
-		return nil, errors.New("the engine describes container " + name + " without a state")
+		return nil, errors.New("the engine returned no state or config for container " + name)
 	}
 
 	return info, err

@@ -41,7 +41,7 @@ func TestPriorityLimiter(t *testing.T) {
 		}
 
 		if s.free != 1 {
-			t.Errorf("%d slots are free at the end", s.free)
+			t.Errorf("%d permits are free at the end", s.free)
 		}
 	})
 }

@@ -23,8 +23,8 @@ const (
 	maxConcurrentProbes = 64
 )
 
-// trustLeader records that the leader can be relied on to detect dead nodes for the next three heartbeat periods. It
-// is called after every accepted heartbeat.
+// trustLeader records that the leader can be relied on to detect dead nodes for the next maxSilentPeriods heartbeat
+// periods. It is called at startup and after every accepted heartbeat.
 func (a *Agent) trustLeader(period time.Duration) {
 	until := time.Now().Add(maxSilentPeriods * period)
 	a.leaderTrustedUntil.Store(&until)

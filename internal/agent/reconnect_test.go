@@ -41,7 +41,7 @@ func TestALostSession(t *testing.T) {
 		}
 
 		if s := f.status("a").State; s != swarm.TaskStateRunning {
-			t.Fatalf("the swarm knows already: %s", s)
+			t.Fatalf("the status reached the store too early: %s", s)
 		}
 
 		f.createTasks(newTask("c", 0))
@@ -224,7 +224,7 @@ func TestStatusesAreSentUntilTheyAreTaken(t *testing.T) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if len(l.seen) != n {
-			t.Errorf("sent again although it was taken: %+v", l.seen[n:])
+			t.Errorf("an acknowledged status was resent: %+v", l.seen[n:])
 		}
 	})
 }
@@ -392,7 +392,7 @@ func TestStaleManagerIsRejected(t *testing.T) {
 
 				settle(10 * time.Second)
 				if stopped := f.eng.running() == 0; stopped != tc.believed {
-					t.Errorf("%s, restart %v: believed %v, want %v", tc.name, restart, stopped, tc.believed)
+					t.Errorf("%s, restart %v: accepted %v, want %v", tc.name, restart, stopped, tc.believed)
 				}
 			})
 		}
@@ -430,7 +430,7 @@ func TestATaskThatComesBack(t *testing.T) {
 		f.setDown(false)
 		f.waitForState("a", swarm.TaskStateRunning)
 		if n := f.eng.count("Create"); n != 2 || f.eng.running() != 1 {
-			t.Errorf("%d containers were made, %d run", n, f.eng.running())
+			t.Errorf("%d containers were created, %d are running", n, f.eng.running())
 		}
 	})
 }

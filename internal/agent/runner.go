@@ -123,8 +123,8 @@ func (r *runner) resendStatus(known swarm.TaskStatus) {
 	}
 }
 
-// report updates the task's status and queues it for the manager. A nil c keeps the previous container status. It
-// does nothing if the state would move backwards or the task was deleted.
+// report updates the task's status and queues it for the manager. If c is nil, the container status is kept. It does
+// nothing if the state would move backwards or the task was deleted.
 func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm.ContainerStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -243,7 +243,7 @@ func (r *runner) reportFailure(err error) {
 		c = &swarm.ContainerStatus{ContainerID: r.containerID, ExitCode: exit.code}
 	}
 
-	var cause *causeError
+	var cause *dockerError
 	message := r.message()
 	if errors.As(err, &cause) {
 		message += ": " + cause.cause.Error()
@@ -278,11 +278,11 @@ func (e *exitError) Error() string {
 	return s
 }
 
-// causeError presents Docker's error text while wrapping the underlying cause.
-type causeError struct {
+// dockerError presents Docker's error text while wrapping the underlying cause.
+type dockerError struct {
 	text  string
 	cause error
 }
 
-func (e *causeError) Error() string { return e.text }
-func (e *causeError) Unwrap() error { return e.cause }
+func (e *dockerError) Error() string { return e.text }
+func (e *dockerError) Unwrap() error { return e.cause }

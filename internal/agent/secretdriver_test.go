@@ -57,7 +57,7 @@ func TestADriverGivesEachTaskItsSecret(t *testing.T) {
 			f.waitUntil("the task says what it waits for", func() bool { return f.status(id).Err == "waiting for 1 secret from the manager" })
 			st := f.waitForState(id, swarm.TaskStateRunning)
 			if st.Err != "" {
-				t.Errorf("a task that runs says %q", st.Err)
+				t.Errorf("a running task reports %q", st.Err)
 			}
 
 			want := []engine.File{
@@ -94,7 +94,7 @@ func TestATaskSaysWhyItsDriverGaveNothing(t *testing.T) {
 		f.startAgent()
 		f.createTasks(taskWithFiles("a"))
 		if st := f.waitForState("a", swarm.TaskStateRejected); st.Err != "secret pass: manager m1: plugin vault: sealed" {
-			t.Errorf("the task says %q", st.Err)
+			t.Errorf("the task reports %q", st.Err)
 		}
 
 		// A hanging driver times out, and does not delay a task's shutdown.
@@ -112,7 +112,7 @@ func TestATaskSaysWhyItsDriverGaveNothing(t *testing.T) {
 		}
 
 		if st := f.waitForState("b", swarm.TaskStateRejected); !strings.Contains(st.Err, "deadline exceeded") {
-			t.Errorf("the task says %q", st.Err)
+			t.Errorf("the task reports %q", st.Err)
 		}
 	})
 }

@@ -123,7 +123,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 		if err != nil {
 			return causeOr(ctx, err)
 		}
-		if first != f.Complete {
+		if first != f.Complete { // the first frame must be complete, and no other
 			return errors.New("the manager sent a complete frame out of order")
 		}
 
@@ -149,7 +149,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 
 		watchdog.Reset(maxSilentPeriods * period)
 		if first {
-			a.log.Info("session with a manager", "version", f.Version, "tasks", len(f.Tasks))
+			a.log.Info("opened a session with a manager", "version", f.Version, "tasks", len(f.Tasks))
 			senders.Go(func() { a.outbox.sendLoop(ctx, s.RoundTripper, a.cfg.NodeID, a.log) })
 			senders.Go(func() { a.reportUsage(ctx, s.RoundTripper) })
 			senders.Go(func() { a.sendHeartbeats(ctx, s.RoundTripper, period, periodChanges, endSession) })
@@ -196,11 +196,11 @@ func (a *Agent) sendHeartbeats(
 	defer timer.Stop()
 
 	for {
-		changed := false
+		networkChanged := false
 		select {
 		case <-timer.C:
-		case <-a.applier.updated:
-			changed = true
+		case <-a.applier.kernelUpdated:
+			networkChanged = true
 		case period = <-periodChanges:
 			timer.Reset(rand.N(period))
 			continue
@@ -213,7 +213,7 @@ func (a *Agent) sendHeartbeats(
 		sent := time.Now()
 		resp, err := postHeartbeat(ctx, rt, period, protocol.HeartbeatRequest{
 			Applied: st.applied,
-			Changed: changed,
+			Changed: networkChanged,
 			Clock:   sent,
 		})
 		switch {

@@ -54,7 +54,7 @@ func (m *usageMeter) addSample(
 	now time.Time,
 ) (u protocol.TaskUsage, ok bool) {
 	prev, known := m.previous[taskID]
-	sample := usageSample{now, stats.CPUStats.CPUUsage.TotalUsage, connections}
+	sample := usageSample{at: now, cpu: stats.CPUStats.CPUUsage.TotalUsage, connections: connections}
 	m.previous[taskID] = sample
 
 	elapsed := sample.at.Sub(prev.at)

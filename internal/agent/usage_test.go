@@ -29,7 +29,7 @@ func TestTasksAreMeasured(t *testing.T) {
 		f.waitForState("b", swarm.TaskStateRunning)
 		settle(time.Minute)
 		if u, ok := f.srv.Usage("a"); ok {
-			t.Errorf("nobody wants to know: %+v", u)
+			t.Errorf("usage was reported without being requested: %+v", u)
 		}
 
 		svc := &cluster.Service{}
@@ -42,7 +42,7 @@ func TestTasksAreMeasured(t *testing.T) {
 		}
 
 		if u, ok := f.srv.Usage("b"); ok {
-			t.Errorf("of a service that is scaled by hand: %+v", u)
+			t.Errorf("usage was reported for a service without autoscaling: %+v", u)
 		}
 	})
 }

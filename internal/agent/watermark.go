@@ -37,8 +37,8 @@ func loadWatermark(dir string) (watermark, error) {
 	return mark, nil
 }
 
-// saveWatermark atomically replaces the watermark in dir. It syncs the file only if durable is set, which is worth
-// the cost for a new epoch.
+// saveWatermark atomically replaces the watermark in dir. It calls fsync only if durable is set: only a new epoch is
+// worth that cost.
 func saveWatermark(dir string, mark watermark, durable bool) error {
 	b, err := json.Marshal(mark)
 	if err != nil {

@@ -173,7 +173,7 @@ func (s *Sandboxes) findUnused(now time.Time) (ids []string, inGrace bool) {
 	idle := map[string]time.Time{}
 	for id, a := range s.known {
 		p, used := endpoints[a.NetworkID][a.ContainerID]
-		if s.busy[a.ContainerID] || used && p.IPv4Address.Addr() == a.Addr {
+		if s.busy[a.ContainerID] || (used && p.IPv4Address.Addr() == a.Addr) {
 			continue
 		}
 
@@ -296,7 +296,7 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 	addrs := map[string]netip.Addr{} // IPv4 address by network ID
 	for i, r := range requests {
 		n, err := s.Sandboxes.FindNetwork(r.Network)
-		if err == nil && !matchesExactly(n, r.Network) || errdefs.IsInvalidArgument(err) {
+		if (err == nil && !matchesExactly(n, r.Network)) || errdefs.IsInvalidArgument(err) {
 			n, err = s.FindNetwork(r.Network)
 		}
 

@@ -69,7 +69,7 @@ func (n *localNode) leaveNetworks(ctx context.Context) {
 		}
 
 		for id := range nw.Containers {
-			if c, err := n.engine.Inspect(ctx, id); err != nil || c.Config.Labels[labelTask] != "" {
+			if c, err := n.engine.Inspect(ctx, id); err != nil || c.Config.Labels[labelTaskID] != "" {
 				continue
 			}
 

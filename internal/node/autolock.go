@@ -53,7 +53,7 @@ func (s *state) onDisk() *state {
 	return &d
 }
 
-// raftKeyPurpose binds the sealed key to its node.
+// raftKeyPurpose returns the purpose string for [pki.Seal], which binds the sealed key to this swarm and node.
 func (s *state) raftKeyPurpose() string {
 	return purposeRaftKey + " " + s.SwarmID + " " + s.NodeID
 }
@@ -218,8 +218,9 @@ func (m *member) watchUnlockKey(ctx context.Context, n *localNode) error {
 	}
 }
 
-// suspendLocked keeps a manager out of the swarm until it is unlocked. Its tasks keep running. n.mu must be held.
-func (n *localNode) suspendLocked(st *state) {
+// suspendUntilUnlock keeps a manager out of the swarm until it is unlocked. Its tasks keep running. n.mu must be
+// held.
+func (n *localNode) suspendUntilUnlock(st *state) {
 	n.suspended.Store(st)
 	n.control.Deactivate(control.Locked)
 	n.log.Warn("this manager is locked: its tasks keep running, and it rejoins the swarm once unlocked",

@@ -35,7 +35,7 @@ func reopenFromDisk(t *testing.T, dir string, key []byte) (*state, *pki.Identity
 
 	if st.isLocked() {
 		if len(st.RaftKey) > 0 {
-			t.Error("the state has the key of the log in the clear beside the sealed one")
+			t.Error("the state has both the plaintext and the sealed Raft key")
 		}
 
 		st, err = st.unlock(key)
@@ -107,7 +107,7 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 					next.UnlockKey, next.LockVersion = c.to, 8
 					steps := next.saveSteps(m.dir, m.id)
 					if len(steps) != 2 {
-						t.Fatalf("%d steps: this test wants to cut all of them", len(steps))
+						t.Fatalf("%d steps: this test must simulate a crash at each", len(steps))
 					}
 
 					for _, step := range steps[:cut] {
@@ -135,7 +135,7 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 					}
 
 					if _, err := pki.LoadIdentity(m.dir, nil); err == nil && onDisk.isLocked() {
-						t.Error("the disk counts as locked and the private key lies there in the clear: nobody would seal it any more")
+						t.Error("the state is locked but the private key is in plaintext, and would never be sealed")
 					}
 
 					got, id, err := reopenFromDisk(t, m.dir, key)
@@ -158,7 +158,7 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 					}
 
 					if _, err := os.Stat(filepath.Join(m.dir, ".node.pem.123")); !errors.Is(err, fs.ErrNotExist) {
-						t.Errorf("what the crash left is still there: %v", err)
+						t.Errorf("the crash's leftover file still exists: %v", err)
 					}
 
 					if len(c.to) > 0 {
@@ -261,7 +261,7 @@ func TestALockedDiskHasNoKey(t *testing.T) {
 	set(func(k *cluster.UnlockKey) { k.Bytes = pki.NewUnlockKey() })
 	for me.manager.Store().Snapshot().Index() <= newer+5 {
 		if sealed, err := me.applyUnlockKey(); sealed || err != nil || !bytes.Equal(me.state.UnlockKey, key) {
-			t.Fatalf("an old key was taken up: %v, %v", sealed, err)
+			t.Fatalf("an old key was applied: %v, %v", sealed, err)
 		}
 
 		set(func(k *cluster.UnlockKey) {})
@@ -345,7 +345,7 @@ func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	n.suspendLocked(locked)
+	n.suspendUntilUnlock(locked)
 	const words = `Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.`
 	_, swarmErr := n.control.Swarm(t.Context())
 	_, keyErr := n.control.UnlockKey(t.Context())

@@ -65,7 +65,7 @@ func waitUntil(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !cond(); {
 		if time.Now().After(deadline) {
-			t.Fatalf("never: %s", what)
+			t.Fatalf("timed out waiting until: %s", what)
 		}
 		<-time.After(10 * time.Millisecond)
 	}
@@ -343,6 +343,6 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	}
 
 	if files < 3 {
-		t.Errorf("only %d files were looked at", files)
+		t.Errorf("only %d files were checked", files)
 	}
 }

@@ -57,7 +57,7 @@ func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 	// The CA is an hour old; this certificate expired 30 minutes ago.
 	old := identityIssuedAgo(t, ca, "m1", swarm.NodeRoleManager, 90*time.Minute)
 	if pki.ValidAt(old, time.Now()) == nil {
-		t.Fatal("the certificate is good")
+		t.Fatal("the certificate is valid, want expired")
 	}
 
 	if err := pki.SaveIdentity(m.dir, old, nil); err != nil {
@@ -101,6 +101,6 @@ func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 	h := pki.NewHolder(worker)
 	(&localNode{log: slog.New(slog.DiscardHandler)}).ensureValidCertificate(m.dir, &st, h)
 	if h.Get() != worker {
-		t.Error("a worker made itself a manager's certificate")
+		t.Error("a worker signed its own manager certificate")
 	}
 }

@@ -81,7 +81,7 @@ func (m *diskMonitor) run(ctx context.Context) error {
 	}
 }
 
-// diskFull returns the usage, in percent, at which the node stopped taking tasks, or 0 if it takes them.
+// diskFull returns the disk usage, in percent, at which the node stopped accepting tasks, or 0 if it has room.
 func (m *diskMonitor) diskFull() int { return int(m.fullAt.Load()) }
 
 func (m *diskMonitor) check(ctx context.Context) error {

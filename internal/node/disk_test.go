@@ -127,6 +127,6 @@ func TestDiskUsed(t *testing.T) {
 		t.Errorf("%d%%, %v", used, err)
 	}
 	if _, err := diskUsed("/does/not/exist"); err == nil {
-		t.Error("a folder that is not there has a disk")
+		t.Error("no error for a missing directory")
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// newFirewallKeeper returns the watcher of other programs' packet filters.
-func (n *localNode) newFirewallKeeper() *firewall.Watcher {
+// newFirewallWatcher returns the watcher of other programs' packet filters.
+func (n *localNode) newFirewallWatcher() *firewall.Watcher {
 	return firewall.NewWatcher(firewall.Config{
 		Nft:        doctor.RunNft,
 		Generation: ruleset.Generation,

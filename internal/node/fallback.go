@@ -68,10 +68,10 @@ func (m *member) persistNodeAddrs(ctx context.Context, n *localNode) error {
 	}
 }
 
-// isFullSample reports whether kept is a subset of all of the largest allowed size.
-func isFullSample(kept, all []string) bool {
-	gone := func(addr string) bool { return !slices.Contains(all, addr) }
-	return len(kept) == min(len(all), maxFallbackAddrs) && !slices.ContainsFunc(kept, gone)
+// isFullSample reports whether every saved address is still current, and as many are saved as the limit allows.
+func isFullSample(saved, current []string) bool {
+	gone := func(addr string) bool { return !slices.Contains(current, addr) }
+	return len(saved) == min(len(current), maxFallbackAddrs) && !slices.ContainsFunc(saved, gone)
 }
 
 // nextFallbackAddrs returns the next batch of addresses at which an unknown manager might be: those given to `swarm

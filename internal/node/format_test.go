@@ -271,7 +271,7 @@ func TestEveryFormatLoads(t *testing.T) {
 
 	folders, err := filepath.Glob("testdata/format-*")
 	if err != nil || len(folders) == 0 {
-		t.Fatalf("%d folders, %v", len(folders), err)
+		t.Fatalf("%d directories, %v", len(folders), err)
 	}
 
 	for _, from := range folders {
@@ -347,7 +347,7 @@ func testDamagedFiles(t *testing.T, from string) {
 				})
 				if err == nil {
 					m.stop()
-					t.Fatal("it was taken up")
+					t.Fatal("started despite the damage")
 				}
 
 				if !strings.Contains(err.Error(), dir) {

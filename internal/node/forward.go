@@ -45,7 +45,7 @@ type staleWriter struct {
 
 func (w *staleWriter) addHeader() {
 	if !w.started && w.stale.Load() {
-		w.Header().Set(StaleHeader, "the swarm has no leader: this manager's own knowledge, which may be old")
+		w.Header().Set(StaleHeader, "the swarm has no leader: served from this manager's replica, which may be stale")
 	}
 	w.started = true
 }

@@ -178,4 +178,4 @@ func (n *localNode) killTasks(ctx context.Context) error {
 }
 
 // taskContainers selects all containers that belong to tasks.
-var taskContainers = engine.ListOptions{All: true, Filters: map[string][]string{"label": {labelTask}}}
+var taskContainers = engine.ListOptions{All: true, Filters: map[string][]string{"label": {labelTaskID}}}

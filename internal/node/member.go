@@ -23,8 +23,8 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
-// labelTask is the label of task containers; see package agent.
-const labelTask = "com.docker.swarm.task.id"
+// labelTaskID is the label of task containers; see package agent.
+const labelTaskID = "com.docker.swarm.task.id"
 
 // member runs the node's membership in a swarm. A change of role or address stops it and starts a new one.
 type member struct {
@@ -99,7 +99,7 @@ func (n *localNode) resumeMembership(context.Context) error {
 	defer n.mu.Unlock()
 
 	if st.isLocked() {
-		n.suspendLocked(st)
+		n.suspendUntilUnlock(st)
 		return nil
 	}
 

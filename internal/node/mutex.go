@@ -4,8 +4,8 @@ import (
 	"sync"
 )
 
-// yieldingMutex is a mutex that may be held while waiting for other nodes. Unlike with sync.Mutex, a goroutine
-// blocked on it lets time advance in a synctest bubble. The zero value is unlocked.
+// yieldingMutex is a mutex that may be held while waiting for other nodes. A goroutine blocked on it, unlike one
+// blocked on a sync.Mutex, lets the fake clock of testing/synctest advance. The zero value is unlocked.
 type yieldingMutex struct {
 	once sync.Once
 	held chan struct{}

@@ -3,6 +3,15 @@
 // It manages this host's swarm membership: it creates, joins and leaves swarms, and runs the parts that the node's
 // role needs. It owns the API's sockets and DataRoot/swarm. It makes no decisions about containers, services or
 // networks.
+//
+// # Terms
+//
+//   - The swarm port is the TCP port on which managers listen for other nodes, 2377 by default.
+//   - A link is a mutually authenticated connection to that port. Either end can send HTTP requests over it.
+//   - Records are the objects in the swarm's store. Each manager has a replica of them.
+//   - Planners run on the leader and compute the writes that move the records towards the desired state.
+//   - An epoch begins with each restore or --force-new-cluster. Managers left in an older one are superseded.
+//   - A manager is suspended while it is locked or its Raft log is damaged.
 package node
 
 import (
@@ -94,7 +103,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		id:      id,
 	}
 	n.liveCfg.Store(&cfg)
-	n.firewall = n.newFirewallKeeper()
+	n.firewall = n.newFirewallWatcher()
 	n.versions = detectVersions(ctx, cfg.Runtime)
 	for _, w := range append(cfg.SecurityWarnings(), cfg.IgnoredKeyWarnings()...) {
 		log.Warn(w)

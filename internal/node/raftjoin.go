@@ -20,9 +20,9 @@ func (m *member) resumeJoinRaft(n *localNode) {
 	})
 }
 
-// rejoinRaft requests a vote for a manager that knows no leader although the swarm refuses to make it a worker. It
-// may have been demoted, removed from the Raft group and promoted again while unreachable, in which case no leader
-// will ever contact it. For a voter the request is harmless.
+// rejoinRaft asks to become a voter again if this manager knows no leader although the swarm refuses to make it a
+// worker. It may have been demoted, removed from the Raft group and promoted again while unreachable, in which case
+// no leader will ever contact it. For a voter the request is harmless.
 func (m *member) rejoinRaft(ctx context.Context, n *localNode, roleErr error) {
 	if m.manager == nil || !errors.Is(roleErr, errRoleNotGranted) {
 		return
@@ -53,7 +53,7 @@ func (m *member) retryJoinRaft(ctx context.Context, n *localNode) {
 			return
 		}
 
-		n.log.Warn("joining the swarm's managers", "node", m.state.NodeID, "error", err, "again", roleRetryInterval)
+		n.log.Warn("failed to join the Raft group", "node", m.state.NodeID, "error", err, "again", roleRetryInterval)
 		select {
 		case <-time.After(roleRetryInterval):
 		case <-m.done:

@@ -168,6 +168,6 @@ func TestARestoredSwarmHasEveryRecordAndANewManager(t *testing.T) {
 
 	empty := store.New()
 	if _, err := identityFromBackup(st, empty.Snapshot()); err == nil || !strings.Contains(err.Error(), "the backup has no swarm") {
-		t.Errorf("a backup of nothing: %v", err)
+		t.Errorf("empty backup: %v", err)
 	}
 }

@@ -99,17 +99,17 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 			}
 
 			if got := strings.Count(log.String(), "level=ERROR"); tt.err == refused && got != 1 {
-				t.Errorf("said %d times:\n%s", got, log.String())
+				t.Errorf("logged %d times:\n%s", got, log.String())
 			}
 
 			if err := n.Join(t.Context(), swarm.JoinRequest{}); err == nil || !strings.Contains(err.Error(), "already part of a swarm") ||
 				!strings.Contains(err.Error(), remedy[0]) {
-				t.Errorf("a join says %v", err)
+				t.Errorf("join error: %v", err)
 			}
 
 			m.recordContact(n, nil)
 			if tt.id == good && m.refusalMessage() != "" {
-				t.Error("it is not over when a manager takes the node")
+				t.Error("the refusal persists after a manager accepted the node")
 			}
 		})
 	}

@@ -44,7 +44,7 @@ func (n *localNode) runReloads(ctx context.Context, r Reloader) error {
 		}
 
 		if keys := config.KeysNeedingRestart(&n.cfg, &next); len(keys) > 0 {
-			n.log.Warn("configuration that takes effect only when shoald is restarted",
+			n.log.Warn("some changed settings take effect only when shoald is restarted",
 				"keys", strings.Join(keys, ", "))
 		}
 

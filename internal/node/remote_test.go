@@ -348,7 +348,7 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 		}
 
 		if status, out := m1.request("GET", "/exec/00.gone/json", nil, ""); status != 503 || !strings.Contains(out, "node gone is not available") {
-			t.Errorf("an exec of no node: %d %s", status, out)
+			t.Errorf("exec on an unknown node: %d %s", status, out)
 		}
 	})
 
@@ -383,11 +383,11 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			return m1.request(method, path, body, node, dryrun.Header, tried.ID)
 		}
 		if status, out := dry("POST", "/configs/create", `{"Name":"tried","Data":"eA=="}`, m2.id); status != 201 {
-			t.Errorf("a change that is tried on another manager: %d %s", status, out)
+			t.Errorf("dry run on another manager: %d %s", status, out)
 		}
 
 		if out := m1.mustRequest("GET", "/configs", nil); strings.Contains(out, "tried") {
-			t.Error("what was tried was done")
+			t.Error("the dry run took effect")
 		}
 
 		for _, node := range []string{"", w.id} {
@@ -401,7 +401,7 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 		}
 	})
 
-	t.Run("workers may not", func(t *testing.T) {
+	t.Run("workers are denied", func(t *testing.T) {
 		if status, out := w.request("GET", "/containers/json", nil, m1.id); status != 503 || !strings.Contains(out, "This node is not a swarm manager.") {
 			t.Errorf("a worker asks for a manager's containers: %d %s", status, out)
 		}
@@ -462,7 +462,7 @@ func TestAStreamFromANodeThatDiesEndsWithTheReason(t *testing.T) {
 	}
 
 	if _, err := io.ReadAll(resp.Body); err == nil {
-		t.Error("the log that is followed ends as if it were whole")
+		t.Error("the interrupted log stream ended without an error")
 	}
 }
 

@@ -11,8 +11,9 @@ import (
 // gateRetention is how long a gate remembers a retried request. An attempt delayed for longer has lost its connection.
 const gateRetention = time.Minute
 
-// Gate orders the attempts of a request that reach one manager. One writes at a time, and none after a later attempt,
-// whose refusal the client may have seen. The zero value is ready, and safe for concurrent use.
+// Gate orders the attempts of a request that reach one manager. Only one attempt writes at a time, and never after a
+// later attempt has arrived, because the client may already have seen that one fail. The zero value is ready and safe
+// for concurrent use.
 type Gate struct {
 	mu       sync.Mutex
 	requests map[string]*attemptQueue // by request ID
@@ -49,8 +50,8 @@ func (g *Gate) Write(ctx context.Context, r Request, write func(context.Context)
 	return write(context.WithValue(ctx, writerKey{}, r.ID))
 }
 
-// WriterID returns the request ID for a log entry that is written with ctx. It is empty outside [Gate.Write], so other
-// writes made on a request's way do not mark the request as applied.
+// WriterID returns the request ID for a log entry that is written with ctx. It is empty outside [Gate.Write], so
+// incidental writes made while handling a request do not mark it as applied.
 func WriterID(ctx context.Context) string {
 	id, _ := ctx.Value(writerKey{}).(string)
 	return id
@@ -84,7 +85,7 @@ func (g *Gate) dequeue(id string, queue *attemptQueue) {
 		return
 	}
 
-	if queue.latest == 0 { // no earlier attempt can be on its way
+	if queue.latest == 0 { // no earlier attempt can be in flight
 		delete(g.requests, id)
 		return
 	}

@@ -39,7 +39,8 @@ func (h *History) Record(index uint64, id string) {
 	h.order = append(h.order, appliedRequest{id, index})
 }
 
-// Applied reports whether an attempt of r was applied. It fails if r is a retry that began before the history does.
+// Applied reports whether an attempt of r was applied. It fails if r is a retry and the history does not reach back
+// to its first attempt.
 func (h *History) Applied(r Request) (bool, error) {
 	if _, ok := h.ids[r.ID]; ok {
 		return true, nil

@@ -57,7 +57,8 @@ func RecordID(ctx context.Context) string {
 	return cluster.NewID()
 }
 
-// SetHeader copies the request of out's context into its header. It removes a header that a client made up.
+// SetHeader copies the [Request] in out's context into its header. Without one it deletes the header, which a client
+// may have forged.
 func SetHeader(out *http.Request) {
 	r, ok := FromContext(out.Context())
 	if !ok {

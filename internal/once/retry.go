@@ -63,7 +63,7 @@ func Do(ctx context.Context, since uint64, change func(context.Context) error) e
 func Serve(w http.ResponseWriter, r *http.Request, since uint64, change http.HandlerFunc) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, maxBodyBytes+1))
 	if err != nil || len(body) > maxBodyBytes {
-		// The handler runs into the same problem and reports it in the API's words.
+		// The handler hits the same problem and reports it as an API error.
 		r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
 		change(w, r)
 		return

@@ -49,7 +49,7 @@ type attemptChecker struct {
 func (c *attemptChecker) next(ctx context.Context, replies []reply) reply {
 	got, ok := FromContext(ctx)
 	if !ok || c.id != "" && got.ID != c.id || got.Since != 7 || got.Attempt != c.attempts {
-		c.t.Errorf("try %d has the identity %+v", c.attempts, got)
+		c.t.Errorf("attempt %d has the request %+v", c.attempts, got)
 	}
 	c.id = got.ID
 	c.attempts++

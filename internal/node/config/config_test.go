@@ -142,7 +142,7 @@ func TestWhatNeedsARestart(t *testing.T) {
 	b.Firewall = manageFirewall
 	b.Labels, b.Debug, b.LogLevel, b.RegistryMirrors, b.InsecureRegistries = []string{"a=b"}, true, "warn", []string{"http://m"}, []string{"r"}
 	if got := KeysNeedingRestart(&a, &b); len(got) != 0 {
-		t.Errorf("live keys are said to need a restart: %v", got)
+		t.Errorf("reloadable keys are reported as needing a restart: %v", got)
 	}
 
 	b.DataRoot, b.Hosts, b.TLS = "/other", []string{"unix:///other"}, new(bool)

@@ -191,7 +191,7 @@ func (m *Manager) openPort(c link.ServerConfig) (*link.Server, error) {
 	if !errors.Is(err, unix.EADDRNOTAVAIL) {
 		return s, err
 	}
-	if _, noLog := os.Stat(filepath.Join(m.cfg.Dir, "raft", "log.db")); noLog != nil {
+	if _, statErr := os.Stat(filepath.Join(m.cfg.Dir, "raft", "log.db")); statErr != nil {
 		return nil, err // a new manager has no fallback
 	}
 

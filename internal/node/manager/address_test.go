@@ -84,7 +84,7 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 	}
 
 	if err := m1.raft.SetAddress(t.Context(), "m9", "127.0.0.1:1"); !errdefs.IsNotFound(err) {
-		t.Errorf("a manager that there is not: %v", err)
+		t.Errorf("unknown manager: %v", err)
 	}
 
 	move("m3") // a follower

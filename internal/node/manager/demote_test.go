@@ -50,7 +50,7 @@ func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
 
 		role(id, swarm.NodeRoleWorker)
 		if !leader.IsManager(link.Peer{NodeID: id, Role: swarm.NodeRoleManager}) {
-			t.Errorf("%s may pass nothing on any more, and is in the consensus", id)
+			t.Errorf("%s is still in the Raft group but may no longer forward requests", id)
 		}
 	}
 
@@ -59,14 +59,14 @@ func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
 	}
 
 	if leader.removeDemoted(t.Context()) {
-		t.Error("not all were dismissed")
+		t.Error("not all demoted managers were removed")
 	}
 
 	if left := leader.Managers(); len(left) != 1 || left[0].NodeID != "m1" {
-		t.Errorf("left are %v", left)
+		t.Errorf("remaining: %v", left)
 	}
 
 	if leader.IsManager(link.Peer{NodeID: "m2", Role: swarm.NodeRoleManager}) {
-		t.Error("m2 is out of the consensus and still acts as a manager")
+		t.Error("m2 left the Raft group but still acts as a manager")
 	}
 }

@@ -101,7 +101,7 @@ func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 
 	r.URL.Path = strings.TrimPrefix(r.URL.Path, apiPrefix)
 	if !NeedsLeader(r) {
-		http.Error(w, "only changes of the swarm are forwarded", http.StatusForbidden)
+		http.Error(w, "only swarm writes may be forwarded", http.StatusForbidden)
 		return
 	}
 

@@ -202,8 +202,8 @@ func (m *Manager) WaitForLeader(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// runOnLeader calls local if this manager is the leader, and otherwise posts in to path on the leader. It retries as
-// [once.Do] does.
+// runOnLeader calls local if this manager is the leader. Otherwise it sends the request in to the leader's endpoint
+// at path and decodes the response into out. It retries as [once.Do] does.
 func (m *Manager) runOnLeader(ctx context.Context, local func(context.Context) error, path string, in, out any) error {
 	return once.Do(ctx, m.store.Index(), func(ctx context.Context) error {
 		if !m.WaitForLeader(ctx, m.leaderWaitTime()) {

@@ -42,13 +42,13 @@ func TestSessionBarrierWithoutLeader(t *testing.T) {
 	ms[1].stop()
 	waitUntil(t, "nobody leads", func() bool { _, _, ok := m.raft.Leader(); return !ok })
 	if err := m.sessionBarrier(t.Context()); err != nil {
-		t.Errorf("one that knew everything: %v", err)
+		t.Errorf("manager that had caught up: %v", err)
 	}
 
 	m.stop()
 	m = startManager(t, m.cfg)
 	if err := m.sessionBarrier(t.Context()); !errors.Is(err, control.ErrStale) {
-		t.Errorf("one that has begun anew: %v", err)
+		t.Errorf("restarted manager: %v, want ErrStale", err)
 	}
 }
 

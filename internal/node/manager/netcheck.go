@@ -160,7 +160,7 @@ func (m *Manager) fetchNetworkReport(ctx context.Context, nodeID string) (out rp
 	defer resp.Body.Close()
 
 	if resp.StatusCode != http.StatusOK {
-		return out, fmt.Errorf("it answered %s", resp.Status)
+		return out, fmt.Errorf("the node responded with %s", resp.Status)
 	}
 
 	return out, json.NewDecoder(io.LimitReader(resp.Body, protocol.MaxFrameBytes)).Decode(&out)

@@ -35,7 +35,7 @@ func (m *Manager) watchLeadership(ctx context.Context) error {
 				return nil
 			}
 
-			m.log.Info("leadership of the swarm", "node", m.cfg.NodeID, "leading", leading)
+			m.log.Info("swarm leadership changed", "node", m.cfg.NodeID, "leading", leading)
 			if leading && m.successor.Load() == nil {
 				stop = m.startPlanning(ctx)
 			}

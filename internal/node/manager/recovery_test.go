@@ -43,17 +43,17 @@ func TestSupersededManagersRejectWrites(t *testing.T) {
 	for _, m := range past {
 		if s := m.successor.Load(); s != nil {
 			if s.addr != alone.AdvertiseAddr || !strings.Contains(s.reason, "is of epoch 1 of the swarm, which goes on in epoch 2-") {
-				t.Errorf("it was told %+v", s)
+				t.Errorf("got %+v", s)
 			}
 
 			if err := m.CheckWritable(); err == nil || !strings.Contains(err.Error(), "goes on at "+alone.AdvertiseAddr) {
-				t.Errorf("it takes changes: %v", err)
+				t.Errorf("the superseded manager accepts writes: %v", err)
 			}
 		}
 	}
 
 	if err := survivor.CheckWritable(); err != nil {
-		t.Errorf("the survivor takes none: %v", err)
+		t.Errorf("the survivor rejects writes: %v", err)
 	}
 
 	// The survivor renews them as workers.

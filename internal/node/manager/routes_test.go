@@ -90,7 +90,7 @@ func TestNewNode(t *testing.T) {
 	}
 
 	if _, err := newNodeRecord("id", swarm.NodeRoleWorker, &rpc.JoinRequest{AdvertiseAddr: "example:2377"}); !errdefs.IsInvalidArgument(err) {
-		t.Errorf("a name is no address: %v", err)
+		t.Errorf("host name instead of an IP address: %v", err)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestANodeJoinsOnce(t *testing.T) {
 		}
 
 		if out.NodeID != joins.ID || out.Role != swarm.NodeRoleWorker || len(out.Cert) == 0 {
-			t.Errorf("it is told %+v", out)
+			t.Errorf("got %+v", out)
 		}
 	}
 
