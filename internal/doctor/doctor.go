@@ -77,7 +77,7 @@ type Facts struct {
 	TunnelPort uint16
 	// EncryptedPort is the UDP port for encrypted networks.
 	EncryptedPort uint16
-	// Unencrypted, if set, explains why the daemon cannot join encrypted networks.
+	// EncryptionProblem, if set, explains why the daemon cannot join encrypted networks.
 	EncryptionProblem string
 	// TunnelAddr is the local address of the tunnels to other nodes, or zero if there are none.
 	TunnelAddr netip.Addr
@@ -91,7 +91,8 @@ type Facts struct {
 	CleanupPercent int
 	// FullPercent is daemon.json's disk-full, in percent of DataRoot's disk. 0 disables it.
 	FullPercent int
-	// FullHysteresis is how many percentage points below FullPercent the usage must fall for the node to accept tasks again.
+	// FullHysteresis is how many percentage points below FullPercent the usage must fall for the node to accept tasks
+	// again.
 	FullHysteresis int
 	// Clocks holds the measured offsets of managers' clocks.
 	Clocks []Clock

@@ -115,7 +115,7 @@ func TestAllIsWell(t *testing.T) {
 		"firewall", "ip_forward", "bridge-nf-call", "conntrack", "MTU", "clock", "disk",
 	}
 	if !slices.Equal(checks, want) || r.Failed() {
-		t.Errorf("looked at %q, failed: %v", checks, r.Failed())
+		t.Errorf("ran checks %q, failed: %v", checks, r.Failed())
 	}
 }
 
@@ -315,7 +315,7 @@ func TestFindings(t *testing.T) {
 			host: func(h *Host) { delete(h.Root.(fstest.MapFS), "proc/net/route") },
 			want: Finding{"MTU", OK, "no default route", ""},
 		},
-		"a clock nobody keeps": {
+		"an unsynchronized clock": {
 			host: func(h *Host) { h.ClockSynced = func() (bool, error) { return false, nil } },
 			want: Finding{"clock", Warning, "not synchronized", "timedatectl set-ntp true"},
 		},
@@ -427,7 +427,7 @@ func TestPeersWithRealSockets(t *testing.T) {
 	f.Peers = []string{l.Addr().String()}
 	f.TunnelPort = netip.MustParseAddrPort(udp.LocalAddr().String()).Port()
 	if got := h.checkPeers(t.Context(), &f); len(got) != 1 || got[0].Level != OK || !strings.Contains(got[0].Found, "/udp: not refused") {
-		t.Errorf("a peer that is there: %+v", got)
+		t.Errorf("reachable peer: %+v", got)
 	}
 
 	if err := udp.Close(); err != nil {

@@ -202,7 +202,8 @@ func (h *Host) uplink() string {
 	return ""
 }
 
-// uplink6 does the same for IPv6. For the file's format, see rt6_info_route in Linux's net/ipv6/route.c.
+// uplink6 returns the interface of the IPv6 default route, or "". For the file's format, see rt6_info_route in
+// Linux's net/ipv6/route.c.
 func (h *Host) uplink6() string {
 	text, ok := h.readFile("proc/thread-self/net/ipv6_route")
 	if !ok {

@@ -39,7 +39,7 @@ func Differences(want, have Desired) []Finding {
 		return "of the tunnels"
 	}))
 	report(MeshNetwork, describeDiff("node", a.Nodes, b.Nodes, func(n Node) string { return n.ID }))
-	report(MeshNetwork, describeDiff("client", a.Own, b.Own, netip.Addr.String))
+	report(MeshNetwork, describeDiff("client", a.HostAddrs, b.HostAddrs, netip.Addr.String))
 	report(MeshNetwork, compareEndpoints(a.Endpoints, b.Endpoints))
 	report(MeshNetwork, describeDiff("port", a.Ports, b.Ports, func(p Port) string {
 		return fmt.Sprintf("%d/%s", p.Published, p.Protocol)

@@ -60,7 +60,7 @@ func TestDifferences(t *testing.T) {
 		},
 	}
 	if got := network.Differences(want, want); len(got) > 0 {
-		t.Errorf("of a state and itself: %v", got)
+		t.Errorf("differences between equal states: %v", got)
 	}
 
 	bare := want
@@ -71,7 +71,7 @@ func TestDifferences(t *testing.T) {
 		Endpoints: want.Overlays[0].Endpoints,
 	}, want.Overlays[1]}
 	if got := network.Differences(want, bare); len(got) > 0 {
-		t.Errorf("where nothing is told and nothing is there: %v", got)
+		t.Errorf("differences between empty states: %v", got)
 	}
 
 	var got []string

@@ -20,8 +20,8 @@ type Delta struct {
 
 	DropNodes     []string     `json:",omitempty"`
 	PutNodes      []Node       `json:",omitempty"`
-	DropOwn       []netip.Addr `json:",omitempty"`
-	PutOwn        []netip.Addr `json:",omitempty"`
+	DropHostAddrs []netip.Addr `json:"DropOwn,omitempty"`
+	PutHostAddrs  []netip.Addr `json:"PutOwn,omitempty"`
 	DropEndpoints []netip.Addr `json:",omitempty"`
 	PutEndpoints  []Endpoint   `json:",omitempty"`
 	Ports         []PortDelta  `json:",omitempty"`
@@ -68,12 +68,12 @@ func Diff(old, next *Ingress) *Delta {
 	}
 
 	d.DropNodes, d.PutNodes = diffByKey(old.Nodes, next.Nodes, func(n Node) string { return n.ID })
-	d.DropOwn, d.PutOwn = diffByKey(old.Own, next.Own, identity)
+	d.DropHostAddrs, d.PutHostAddrs = diffByKey(old.HostAddrs, next.HostAddrs, identity)
 	endpointAddr := func(e Endpoint) netip.Addr { return e.Addr }
 	d.DropEndpoints, d.PutEndpoints = diffByKey(old.Endpoints, next.Endpoints, endpointAddr)
 	d.Ports = diffPorts(old.Ports, next.Ports)
 
-	changes := len(d.DropNodes) + len(d.PutNodes) + len(d.DropOwn) + len(d.PutOwn) +
+	changes := len(d.DropNodes) + len(d.PutNodes) + len(d.DropHostAddrs) + len(d.PutHostAddrs) +
 		len(d.DropEndpoints) + len(d.PutEndpoints) + len(d.Ports)
 	if d.Head == nil && changes == 0 {
 		return nil
@@ -106,7 +106,7 @@ func (d *Delta) Apply(old *Ingress) *Ingress {
 	}
 
 	out.Nodes = patchByKey(out.Nodes, d.DropNodes, d.PutNodes, func(n Node) string { return n.ID }, cmp.Compare)
-	out.Own = patchByKey(out.Own, d.DropOwn, d.PutOwn, identity, netip.Addr.Compare)
+	out.HostAddrs = patchByKey(out.HostAddrs, d.DropHostAddrs, d.PutHostAddrs, identity, netip.Addr.Compare)
 	out.Endpoints = patchByKey(out.Endpoints, d.DropEndpoints, d.PutEndpoints,
 		func(e Endpoint) netip.Addr { return e.Addr }, netip.Addr.Compare)
 	out.Ports = patchPorts(out.Ports, d.Ports)
@@ -139,7 +139,7 @@ func (i *Ingress) Equal(o *Ingress) bool {
 	}
 	return *i.head() == *o.head() &&
 		slices.Equal(i.Nodes, o.Nodes) &&
-		slices.Equal(i.Own, o.Own) &&
+		slices.Equal(i.HostAddrs, o.HostAddrs) &&
 		slices.Equal(i.Endpoints, o.Endpoints) &&
 		slices.EqualFunc(i.Ports, o.Ports, Port.Equal)
 }

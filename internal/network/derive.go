@@ -59,11 +59,11 @@ func Derive(in Input) *Ingress {
 			Index:    n.Index,
 			Underlay: underlay,
 			Addr:     n.IngressAddr,
-			Six:      slices.ContainsFunc(n.Addrs, netip.Addr.Is6),
+			HasIPv6:  slices.ContainsFunc(n.Addrs, netip.Addr.Is6),
 		}
 		if ing.Encrypted {
-			node.Seal = wireGuardPeerOf(n)
-			if node.Seal == (WireGuardIdentity{}) {
+			node.WireGuard = wireGuardIdentityOf(n)
+			if node.WireGuard == (WireGuardIdentity{}) {
 				continue
 			}
 		}
@@ -71,7 +71,7 @@ func Derive(in Input) *Ingress {
 		ing.Nodes = append(ing.Nodes, node)
 		for _, a := range n.Addrs {
 			if !a.IsLoopback() && a != underlay {
-				ing.Own = append(ing.Own, a)
+				ing.HostAddrs = append(ing.HostAddrs, a)
 			}
 		}
 
@@ -79,8 +79,8 @@ func Derive(in Input) *Ingress {
 	}
 
 	slices.SortFunc(ing.Nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
-	slices.SortFunc(ing.Own, netip.Addr.Compare)
-	ing.Own = slices.Compact(ing.Own)
+	slices.SortFunc(ing.HostAddrs, netip.Addr.Compare)
+	ing.HostAddrs = slices.Compact(ing.HostAddrs)
 
 	tasks := slices.SortedFunc(slices.Values(in.Tasks), compareTasks)
 	byService := make(map[string][]netip.Addr)

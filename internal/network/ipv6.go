@@ -19,12 +19,12 @@ func (i *Ingress) IPv6() *Ingress {
 		VNI:       i.VNI,
 		Port:      i.Port,
 		Encrypted: i.Encrypted,
-		Own:       i.Own,
+		HostAddrs: i.HostAddrs,
 	}
 
 	hasIPv6 := make(map[string]bool, len(i.Nodes))
 	for _, n := range i.Nodes {
-		if n.Six {
+		if n.HasIPv6 {
 			hasIPv6[n.ID] = true
 			out.Nodes = append(out.Nodes, n)
 		}
@@ -54,8 +54,8 @@ func (i *Ingress) IPv6() *Ingress {
 	return out
 }
 
-// MapToSubnet maps a to the address at the same offset in another subnet, using at most the low 32 bits. This gives each
-// task an IPv6 mesh address without a separate allocation.
+// MapToSubnet maps a to the address at the same offset in another subnet, using at most the low 32 bits. This gives
+// each task an IPv6 mesh address without a separate allocation.
 func MapToSubnet(a netip.Addr, from, to netip.Prefix) netip.Addr {
 	out := to.Masked().Addr().As16()
 	in := a.As16()

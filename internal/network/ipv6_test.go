@@ -21,14 +21,14 @@ func TestIngressIPv6(t *testing.T) {
 			Index:    1,
 			Underlay: addr("192.0.2.1"),
 			Addr:     addr("10.255.0.2"),
-			Six:      true,
+			HasIPv6:  true,
 		}, {
 			ID:       "lacks",
 			Index:    2,
 			Underlay: addr("192.0.2.2"),
 			Addr:     addr("10.255.0.3"),
 		}},
-		Own:       addrs("2001:db8::1"),
+		HostAddrs: addrs("2001:db8::1"),
 		Endpoints: []Endpoint{{Addr: addr("10.255.1.4"), NodeID: "has"}, {Addr: addr("10.255.1.5"), NodeID: "lacks"}},
 		Ports: []Port{
 			{"tcp", 8080, []Backend{{addr("10.255.1.4"), 80}, {addr("10.255.1.5"), 80}}, nil},
@@ -40,7 +40,7 @@ func TestIngressIPv6(t *testing.T) {
 		VNI:       4096,
 		Port:      4789,
 		Nodes:     i.Nodes[:1],
-		Own:       i.Own,
+		HostAddrs: i.HostAddrs,
 		Endpoints: []Endpoint{{Addr: addr("fd07::104"), NodeID: "has"}},
 		Ports:     []Port{{"tcp", 8080, []Backend{{addr("fd07::104"), 80}}, nil}, {"tcp", 8081, nil, nil}},
 	}
@@ -64,7 +64,7 @@ func TestTwinRoundTrip(t *testing.T) {
 			netip.PrefixFrom(subnet4.Addr(), bits), subnet4) // a random address in the subnet
 		b := MapToSubnet(a, subnet4, prefix6)
 		if !subnet4.Contains(a) || !prefix6.Contains(b) || MapToSubnet(b, prefix6, subnet4) != a {
-			t.Fatalf("%s of %s is %s of %s, and that %s", a, subnet4, b, prefix6, MapToSubnet(b, prefix6, subnet4))
+			t.Fatalf("%s in %s maps to %s in %s, and back to %s", a, subnet4, b, prefix6, MapToSubnet(b, prefix6, subnet4))
 		}
 	})
 }

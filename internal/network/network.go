@@ -48,8 +48,8 @@ type Ingress struct {
 	Encrypted bool `json:",omitempty"`
 	// Nodes are all nodes on the mesh, including the local one, sorted by ID.
 	Nodes []Node
-	// Own lists, sorted, the nodes' host addresses other than Underlay. A node may connect from any of them.
-	Own []netip.Addr `json:",omitempty"`
+	// HostAddrs lists, sorted, the nodes' host addresses other than Underlay. A node may connect from any of them.
+	HostAddrs []netip.Addr `json:"Own,omitempty"`
 	// Endpoints are the addresses of all assigned tasks that have not exited, sorted by address.
 	Endpoints []Endpoint
 	// Ports are the published ports, sorted by protocol and number.
@@ -62,13 +62,13 @@ type Node struct {
 	Index    uint16     // its conntrack zone and mark, see cluster.Node.Index
 	Underlay netip.Addr // destination of tunnels to the node
 	Addr     netip.Addr // its address on the mesh
-	Six      bool       `json:",omitempty"` // whether the host has IPv6
-	// Seal is the node's WireGuard identity. It is zero unless the mesh is encrypted.
-	Seal WireGuardIdentity `json:"Seal,omitzero"`
+	HasIPv6  bool       `json:"Six,omitempty"`
+	// WireGuard is the node's WireGuard identity. It is zero unless the mesh is encrypted.
+	WireGuard WireGuardIdentity `json:"Seal,omitzero"`
 }
 
 // Peer returns n as a tunnel peer.
-func (n Node) Peer() Peer { return Peer{n.ID, n.Underlay, n.Seal} }
+func (n Node) Peer() Peer { return Peer{n.ID, n.Underlay, n.WireGuard} }
 
 // Endpoint is a task's address on the routing mesh or on an overlay network.
 type Endpoint struct {

@@ -108,13 +108,13 @@ func TestDerive(t *testing.T) {
 				Index:    1,
 				Underlay: addr("192.0.2.1"),
 				Addr:     addr("10.0.0.1"),
-				Six:      true,
+				HasIPv6:  true,
 			}, {
 				ID:       "n2",
 				Index:    2,
 				Underlay: addr("192.0.2.2"),
 				Addr:     addr("10.0.0.2"),
-				Six:      true,
+				HasIPv6:  true,
 			},
 			{
 				ID:       "n3",
@@ -123,7 +123,7 @@ func TestDerive(t *testing.T) {
 				Addr:     addr("10.0.0.3"),
 			},
 		},
-		Own: addrs("203.0.113.9", "2001:db8::1"),
+		HostAddrs: addrs("203.0.113.9", "2001:db8::1"),
 		Endpoints: []Endpoint{
 			{Addr: addr("10.0.0.10"), NodeID: "n3"},
 			{Addr: addr("10.0.0.11"), NodeID: "n1"},
@@ -159,18 +159,18 @@ func TestDeriveEncrypted(t *testing.T) {
 	got, addr := Derive(in), netip.MustParseAddr
 	want := []Node{
 		{
-			ID:       "n1",
-			Index:    1,
-			Underlay: addr("192.0.2.1"),
-			Addr:     addr("10.0.0.1"),
-			Seal:     WireGuardIdentity{1, "a", 7946},
+			ID:        "n1",
+			Index:     1,
+			Underlay:  addr("192.0.2.1"),
+			Addr:      addr("10.0.0.1"),
+			WireGuard: WireGuardIdentity{1, "a", 7946},
 		},
 		{
-			ID:       "n3",
-			Index:    3,
-			Underlay: addr("192.0.2.3"),
-			Addr:     addr("10.0.0.3"),
-			Seal:     WireGuardIdentity{3, "c", 7947},
+			ID:        "n3",
+			Index:     3,
+			Underlay:  addr("192.0.2.3"),
+			Addr:      addr("10.0.0.3"),
+			WireGuard: WireGuardIdentity{3, "c", 7947},
 		},
 	}
 	if d := cmp.Diff(want, got.Nodes, byValue); d != "" || !got.Encrypted {
@@ -309,6 +309,6 @@ func TestDeltaIsSmall(t *testing.T) {
 	d := Diff(mesh(100), mesh(99))
 	wire, err := store.Marshal(d)
 	if err != nil || len(wire) > 120 || !strings.Contains(d.String(), "endpoints +0 -1, ports 1") {
-		t.Errorf("one task less is %d bytes: %v, %v", len(wire), d, err)
+		t.Errorf("the delta for one removed task has %d bytes: %v, %v", len(wire), d, err)
 	}
 }

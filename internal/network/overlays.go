@@ -47,8 +47,8 @@ type Subnet struct {
 type Peer struct {
 	NodeID   string
 	Underlay netip.Addr // destination of tunnels to the node
-	// Seal is the node's WireGuard identity. It is zero unless the network is encrypted.
-	Seal WireGuardIdentity `json:"Seal,omitzero"`
+	// WireGuard is the node's WireGuard identity. It is zero unless the network is encrypted.
+	WireGuard WireGuardIdentity `json:"Seal,omitzero"`
 }
 
 // WireGuardIdentity identifies a node as a WireGuard peer.
@@ -157,7 +157,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 		if u := underlayAddr(n); u.IsValid() {
 			d.nodes[n.ID] = peerState{
 				peer:      Peer{NodeID: n.ID, Underlay: u},
-				wireGuard: wireGuardPeerOf(n),
+				wireGuard: wireGuardIdentityOf(n),
 				reachable: n.Status.State != swarm.NodeStateDown,
 				record:    n,
 			}
@@ -200,8 +200,8 @@ type peerState struct {
 	record    *cluster.Node
 }
 
-// wireGuardPeerOf returns n's WireGuard identity, or zero if n has no key or index yet.
-func wireGuardPeerOf(n *cluster.Node) WireGuardIdentity {
+// wireGuardIdentityOf returns n's WireGuard identity, or zero if n has no key or index yet.
+func wireGuardIdentityOf(n *cluster.Node) WireGuardIdentity {
 	if n.Encryption.Key == "" || n.Index == 0 {
 		return WireGuardIdentity{}
 	}
@@ -214,7 +214,7 @@ func (s peerState) peerFor(o *Overlay) (Peer, bool) {
 	if !o.Encrypted {
 		return s.peer, true
 	}
-	s.peer.Seal = s.wireGuard
+	s.peer.WireGuard = s.wireGuard
 	return s.peer, s.wireGuard != WireGuardIdentity{}
 }
 

@@ -120,7 +120,7 @@ func TestDeriveOverlays(t *testing.T) {
 
 	in.Tasks[0].DesiredState = shut
 	if DeriveOverlays(in, []*cluster.Network{overlayNetwork("a", "10.1.0.0/24", "4097")})[0].Equal(got[0]) {
-		t.Error("a task that is to stop changed nothing")
+		t.Error("stopping a task changed nothing")
 	}
 }
 
@@ -180,7 +180,7 @@ func TestEncryptedOverlay(t *testing.T) {
 	if d := cmp.Diff([]Peer{{
 		NodeID:   "can",
 		Underlay: netip.MustParseAddr("192.0.2.1"),
-		Seal: WireGuardIdentity{
+		WireGuard: WireGuardIdentity{
 			Index: 1,
 			Key:   "key",
 			Port:  7946,

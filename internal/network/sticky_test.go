@@ -36,7 +36,7 @@ func TestSticky(t *testing.T) {
 		}
 
 		if moved > StickySlots/10 {
-			t.Errorf("%d backends: one less moves %d of others' %d slots", n, moved, StickySlots)
+			t.Errorf("%d backends: removing one moves %d of the others' %d slots", n, moved, StickySlots)
 		}
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// WithoutNodes returns a copy of d in which tasks on the given nodes are neither backends nor in DNS. Their addresses and
-// routes remain, so that traffic resumes as soon as the nodes are back. gone is keyed by node ID.
+// WithoutNodes returns a copy of d in which tasks on the given nodes are neither backends nor in DNS. Their addresses
+// and routes remain, so that traffic resumes as soon as the nodes are back. gone is keyed by node ID.
 func (d Desired) WithoutNodes(gone map[string]bool) Desired {
 	if len(gone) == 0 {
 		return d
@@ -61,8 +61,8 @@ func endpointsOn(all []Endpoint, nodes map[string]bool) map[netip.Addr]bool {
 	return out
 }
 
-// ProbeTargets returns an address for probing each other node, by node ID: the TCP port of one of its mesh backends. Nodes
-// without such a backend are missing.
+// ProbeTargets returns an address for probing each other node, by node ID: the TCP port of one of its mesh backends.
+// Nodes without such a backend are missing.
 func (d Desired) ProbeTargets() map[string]netip.AddrPort {
 	out := map[string]netip.AddrPort{}
 	if d.Ingress == nil {

@@ -29,7 +29,7 @@ func TestWithoutTheTasksOfANode(t *testing.T) {
 	}
 
 	if diff := cmp.Diff(complete(), d, equal); diff != "" {
-		t.Errorf("what it was made of has changed: %s", diff)
+		t.Errorf("the original state was modified: %s", diff)
 	}
 
 	if diff := cmp.Diff(map[string]netip.AddrPort{"n2": netip.AddrPortFrom(b, 80)}, d.ProbeTargets(), equal); diff != "" {

@@ -63,12 +63,13 @@ type elements struct {
 	byFamily map[network.Family]familyElements
 }
 
-// familyElements holds the elements of one family's table.
+// familyElements holds the elements of one family's table. Most fields are named after their set in base.nft or
+// mesh.nft.
 type familyElements struct {
 	zones map[hwAddr]uint16 // a node's MAC address to its conntrack zone
 	marks map[uint16]uint32 // conntrack zone to reply mark
 	nodes map[netip.Addr]struct{}
-	open  map[portKey]network.Port
+	open  map[portKey]network.Port // published ports with backends; the map "ports"
 	// closed holds the published ports without backends. It omits ports that are published on specific addresses,
 	// since a host process may use them on the others.
 	closed map[portKey]struct{}
@@ -166,7 +167,7 @@ func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 		}
 	}
 
-	for _, a := range m.Own {
+	for _, a := range m.HostAddrs {
 		if network.FamilyOf(a) == f {
 			e.nodes[a] = struct{}{}
 		}
@@ -220,7 +221,7 @@ func sameElements(a, b State) bool {
 			continue
 		}
 
-		sameNodes := slices.Equal(m.Nodes, n.Nodes) && slices.Equal(m.Own, n.Own)
+		sameNodes := slices.Equal(m.Nodes, n.Nodes) && slices.Equal(m.HostAddrs, n.HostAddrs)
 		if !sameNodes || !slices.EqualFunc(m.Ports, n.Ports, network.Port.Equal) {
 			return false
 		}
@@ -253,7 +254,8 @@ func render(s State, ipv6 bool) string {
 
 // writeMesh adds the routing mesh of a family.
 func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
-	subnet, table := s.mesh(f.Family).Subnet.Masked().String(), f.ip+" "+tableName
+	subnet := s.mesh(f.Family).Subnet.Masked().String()
+	table := f.ip + " " + tableName
 	placeholders := strings.NewReplacer("$MESH", subnet, "$MSS", strconv.Itoa(s.MTU-f.tcpOverhead))
 	b.WriteString(placeholders.Replace(f.expand(meshText)))
 

@@ -138,7 +138,7 @@ func TestAnswers(t *testing.T) {
 	}
 
 	if r := newSession(viewOf()).respond(t.Context(), &dns.Msg{MsgHdr: dns.MsgHdr{Response: true}}, false); r != nil {
-		t.Errorf("an answer is answered: %v", r)
+		t.Errorf("the server replied to a response: %v", r)
 	}
 }
 

@@ -71,20 +71,20 @@ type Traffic struct {
 }
 
 // packets returns the sample packets to trace.
-func (q *Traffic) packets() []packet {
+func (traffic *Traffic) packets() []packet {
 	const bridge, tunnel = "shoal-gw", "shoal-vx"
 	all := []packet{
 		{
 			desc:  "what containers send",
 			hook:  "forward",
 			in:    bridge,
-			out:   q.Uplink,
+			out:   traffic.Uplink,
 			proto: "tcp",
 		},
 		{
 			desc:  "what is sent to published ports",
 			hook:  "forward",
-			in:    q.Uplink,
+			in:    traffic.Uplink,
 			out:   bridge,
 			proto: "tcp",
 			dnat:  true,
@@ -92,7 +92,7 @@ func (q *Traffic) packets() []packet {
 		{
 			desc:  "what goes to tasks of other nodes",
 			hook:  "forward",
-			in:    q.Uplink,
+			in:    traffic.Uplink,
 			out:   tunnel,
 			proto: "tcp",
 			dnat:  true,
@@ -112,7 +112,7 @@ func (q *Traffic) packets() []packet {
 			asymmetric: true,
 		},
 	}
-	if q.Bridged {
+	if traffic.Bridged {
 		all = append(all, packet{
 			desc:  "what containers send each other",
 			hook:  "forward",
@@ -122,28 +122,28 @@ func (q *Traffic) packets() []packet {
 		})
 	}
 
-	if q.IPv6 {
+	if traffic.IPv6 {
 		for _, p := range slices.Clone(all) {
 			p.desc, p.ipv6 = p.desc+" over IPv6", true
 			all = append(all, p)
 		}
 	}
 
-	if q.Ports != nil {
+	if traffic.Ports != nil {
 		all = append(all,
 			packet{
-				desc:  fmt.Sprintf("the swarm's port %d/tcp", q.Ports.Swarm),
+				desc:  fmt.Sprintf("the swarm's port %d/tcp", traffic.Ports.Swarm),
 				hook:  "input",
-				in:    q.Uplink,
+				in:    traffic.Uplink,
 				proto: "tcp",
-				port:  q.Ports.Swarm,
+				port:  traffic.Ports.Swarm,
 			},
 			packet{
-				desc:  fmt.Sprintf("tunnels, port %d/udp", q.Ports.Tunnels),
+				desc:  fmt.Sprintf("tunnels, port %d/udp", traffic.Ports.Tunnels),
 				hook:  "input",
-				in:    q.Uplink,
+				in:    traffic.Uplink,
 				proto: "udp",
-				port:  q.Ports.Tunnels,
+				port:  traffic.Ports.Tunnels,
 			},
 		)
 	}
@@ -152,11 +152,11 @@ func (q *Traffic) packets() []packet {
 }
 
 // Obstacles returns the chains of other programs that drop Shoal's packets, in nft's order.
-func (r *Ruleset) Obstacles(q Traffic) []Obstacle {
+func (r *Ruleset) Obstacles(traffic Traffic) []Obstacle {
 	var all []Obstacle
 	for _, base := range r.baseChains {
 		var found *Obstacle
-		for _, p := range q.packets() {
+		for _, p := range traffic.packets() {
 			if p.hook != base.hook || base.family == "ip" && p.ipv6 || base.family == "ip6" && !p.ipv6 {
 				continue
 			}
@@ -183,7 +183,7 @@ func (r *Ruleset) Obstacles(q Traffic) []Obstacle {
 		}
 
 		if found != nil {
-			found.Remedy = remedy(found, base.hook, q.Ports)
+			found.Remedy = remedy(found, base.hook, traffic.Ports)
 			all = append(all, *found)
 		}
 	}

@@ -326,7 +326,7 @@ func TestKeeperManages(t *testing.T) {
 			k := h.keeper(false)
 			h.refresh(k)
 			if k.Warning() == "" || h.sh("nft -s list ruleset") != before {
-				t.Fatalf("it complains %q, and must change nothing unasked", k.Warning())
+				t.Fatalf("warning is %q; an unmanaged watcher must not change rules", k.Warning())
 			}
 
 			k.SetManaged(true)
@@ -359,7 +359,7 @@ func TestKeeperManages(t *testing.T) {
 
 			h.refresh(k)
 			if ours() != 2 {
-				t.Errorf("%d rules of ours after a second look", ours())
+				t.Errorf("%d rules of ours after a second scan", ours())
 			}
 
 			h.sh(c.flush) // a reload
@@ -407,7 +407,7 @@ func TestKeeperLooksWhenSomethingChanged(t *testing.T) {
 
 	k.SetManaged(true)
 	if err := k.refresh(t.Context()); err != nil || lists != 3 {
-		t.Errorf("after a change of mind: %d lists, %v", lists, err)
+		t.Errorf("after a mode change: %d scans, %v", lists, err)
 	}
 
 	if (*Watcher)(nil).Warning() != "" {

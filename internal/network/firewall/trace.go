@@ -88,30 +88,30 @@ func (t *tracer) traceChain(c *chain, depth int) outcome {
 
 // traceRule returns the outcome of a rule and whether it terminates the chain.
 func (t *tracer) traceRule(c *chain, exprs []map[string]any, depth int) (outcome, bool) {
-	holds := yes
+	matched := yes
 	for _, e := range exprs {
 		for kind, v := range e {
 			switch kind {
 			case "match":
-				holds = min(holds, t.match(v))
+				matched = min(matched, t.match(v))
 			case "xt":
-				holds = min(holds, t.matchXtables(v))
-				if stringField(v, "type") == "target" && stringField(v, "name") == "REJECT" && holds == yes {
+				matched = min(matched, t.matchXtables(v))
+				if stringField(v, "type") == "target" && stringField(v, "name") == "REJECT" && matched == yes {
 					return t.recordDrop(c), true
 				}
 			case "limit":
-				holds = min(holds, maybe)
+				matched = min(matched, maybe)
 			case "vmap":
-				if f, final := t.traceVerdictMap(c, v, holds, depth); final {
+				if f, final := t.traceVerdictMap(c, v, matched, depth); final {
 					return f, true
 				}
 			case "accept", "drop", "reject", "return", "jump", "goto":
-				if f, final := t.traceVerdict(c, kind, v, holds, depth); final {
+				if f, final := t.traceVerdict(c, kind, v, matched, depth); final {
 					return f, true
 				}
 			}
 
-			if holds == no {
+			if matched == no {
 				return continues, false
 			}
 		}
@@ -120,14 +120,15 @@ func (t *tracer) traceRule(c *chain, exprs []map[string]any, depth int) (outcome
 	return continues, false
 }
 
-// traceVerdict returns the outcome of a verdict whose condition is holds, and whether it terminates the chain.
-func (t *tracer) traceVerdict(c *chain, kind string, v any, holds tristate, depth int) (outcome, bool) {
-	taken := holds == yes || holds == maybe && t.optimistic
+// traceVerdict returns the outcome of a verdict, and whether it terminates the chain. matched is the result of the
+// rule's conditions.
+func (t *tracer) traceVerdict(c *chain, kind string, v any, matched tristate, depth int) (outcome, bool) {
+	taken := matched == yes || matched == maybe && t.optimistic
 	switch kind {
 	case "accept":
 		return accepts, taken
 	case "drop", "reject":
-		if holds != yes {
+		if matched != yes {
 			return continues, false
 		}
 
@@ -137,20 +138,20 @@ func (t *tracer) traceVerdict(c *chain, kind string, v any, holds tristate, dept
 	}
 
 	to := t.rules.chains[chainKey{c.family, c.table, stringField(v, "target")}]
-	if to == nil || holds == no {
+	if to == nil || matched == no {
 		return continues, false
 	}
 
 	culprit := t.culprit
 	got := t.traceChain(to, depth+1)
 	switch {
-	case got == accepts && taken, got == drops && holds == yes:
+	case got == accepts && taken, got == drops && matched == yes:
 		return got, true
 	case got == drops:
 		t.culprit = culprit
 	}
 
-	return continues, kind == "goto" && holds == yes
+	return continues, kind == "goto" && matched == yes
 }
 
 func (t *tracer) recordDrop(c *chain) outcome {
@@ -162,7 +163,7 @@ func (t *tracer) recordDrop(c *chain) outcome {
 }
 
 // traceVerdictMap looks the packet up in a verdict map and follows the verdict.
-func (t *tracer) traceVerdictMap(c *chain, v any, holds tristate, depth int) (outcome, bool) {
+func (t *tracer) traceVerdictMap(c *chain, v any, matched tristate, depth int) (outcome, bool) {
 	m, _ := v.(map[string]any)
 	for _, e := range setElements(m["data"]) {
 		pair, _ := e.([]any)
@@ -171,7 +172,7 @@ func (t *tracer) traceVerdictMap(c *chain, v any, holds tristate, depth int) (ou
 		}
 
 		verdict, _ := pair[1].(map[string]any)
-		hit := min(holds, t.compare(m["key"], pair[0]))
+		hit := min(matched, t.compare(m["key"], pair[0]))
 		for kind, to := range verdict {
 			if f, final := t.traceVerdict(c, kind, to, hit, depth); final && hit != no {
 				return f, true
@@ -256,9 +257,9 @@ func (t *tracer) compare(left, value any) tristate {
 	case stringField(l["meta"], "key") == "oifname":
 		return matchInterface(t.packet.out, value)
 	case stringField(l["meta"], "key") == "nfproto":
-		return tristateOf(value == "ipv6" == t.packet.ipv6)
+		return tristateOf((value == "ipv6") == t.packet.ipv6)
 	case stringField(l["meta"], "key") == "protocol":
-		return tristateOf(value == "ip6" == t.packet.ipv6)
+		return tristateOf((value == "ip6") == t.packet.ipv6)
 	case stringField(l["meta"], "key") == "l4proto",
 		stringField(l["payload"], "protocol") == "ip" && stringField(l["payload"], "field") == "protocol",
 		stringField(l["payload"], "field") == "nexthdr":

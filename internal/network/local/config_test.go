@@ -26,7 +26,7 @@ func TestConfig(t *testing.T) {
 	}
 
 	if _, err := reg.Join(cfg.ID, Endpoint{ID: "e"}, mac); !errdefs.IsPermissionDenied(err) {
-		t.Errorf("a container on a configuration: %v", err)
+		t.Errorf("joining a config-only network: %v", err)
 	}
 
 	n, err := reg.Create(id(2), network.CreateRequest{

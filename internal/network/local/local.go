@@ -87,7 +87,8 @@ func NewRegistry(host, bridgeName string, now time.Time, bridge ...netip.Prefix)
 			}
 
 			n.EnableIPv6 = n.HasFamily(shoalnet.IPv6)
-			n.Options[optionBridge], n.Options["com.docker.network.bridge.default_bridge"] = bridgeName, "true"
+			n.Options[optionBridge] = bridgeName
+			n.Options["com.docker.network.bridge.default_bridge"] = "true"
 		}
 
 		reg.insert(n)

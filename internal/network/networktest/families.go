@@ -66,13 +66,13 @@ func testFamilies(t *testing.T, n Network) {
 
 	_, err = attachTo("b", nil, engine.EndpointRequest{Network: "four", Addr6: addr("fd91::78")})
 	if !errdefs.IsInvalidArgument(err) {
-		t.Errorf("an address of IPv6 on a network without it: %v", err)
+		t.Errorf("IPv6 address on an IPv4-only network: %v", err)
 	}
 
 	b, err := attachTo("b", nil, engine.EndpointRequest{Network: "six"}, engine.EndpointRequest{Network: "four"})
 	if err != nil || b.EndpointOn("six").Addr.IsValid() || !b.EndpointOn("six").Addr6.Is6() ||
 		b.Gateway6() != b.EndpointOn("six") || b.Gateway() != b.EndpointOn("four") {
-		t.Errorf("a way out of each family: %+v %v", b, err)
+		t.Errorf("one gateway per family: %+v %v", b, err)
 	}
 
 	// Host ports are allocated per family, and only in families in which the container has an address.
@@ -101,6 +101,6 @@ func testFamilies(t *testing.T, n Network) {
 	const message = "cannot publish port 80/tcp at ::, because the container has no IPv6 address: " +
 		"put it on a network with IPv6"
 	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), message) {
-		t.Errorf("a port of IPv6 for a container without: %v", err)
+		t.Errorf("IPv6 port for an IPv4-only container: %v", err)
 	}
 }

@@ -63,7 +63,7 @@ func testNetworks(t *testing.T, n Network) {
 
 	none := must(attachTo("b", []engine.EndpointRequest{}...))
 	if none.NetNS == "" {
-		t.Errorf("nil is the bridge: %+v", none)
+		t.Errorf("no namespace for a container without networks: %+v", none)
 	}
 
 	_, err := attachTo("c", engine.EndpointRequest{Network: "front"}, engine.EndpointRequest{Network: "nowhere"})
@@ -80,7 +80,7 @@ func testNetworks(t *testing.T, n Network) {
 	wantErr("twice", "already exists in network front", errdefs.IsPermissionDenied, err)
 	if i, err := n.FindNetwork("front"); err != nil || len(i.Containers) != 1 || i.Containers["a"].Name != "name-a" ||
 		i.Containers["a"].IPv4Address != netip.MustParsePrefix("10.91.0.77/24") {
-		t.Errorf("what a refusal leaves: %+v, %v", i, err)
+		t.Errorf("network after the failed attaches: %+v, %v", i, err)
 	}
 
 	_, err = n.RemoveNetwork(t.Context(), "front")

@@ -71,7 +71,7 @@ func testPublishedPorts(t *testing.T, n Network) {
 		First:  28081,
 		Last:   28081,
 	})
-	wantPorts("a port that a refused one gave back", b, err, engine.PublishedPort{
+	wantPorts("a port released by a failed attach", b, err, engine.PublishedPort{
 		Port:     web,
 		HostIP:   localhost,
 		HostPort: 28081,
@@ -85,12 +85,12 @@ func testPublishedPorts(t *testing.T, n Network) {
 	wantPorts("a range", c, err, engine.PublishedPort{Port: web, HostIP: anywhere, HostPort: 28082})
 	any1, err := publish("d", engine.PortRequest{Port: web}, engine.PortRequest{Port: dns})
 	if err != nil || len(any1.Ports) != 2 || any1.Ports[0].HostPort < 32768 || any1.Ports[1].HostPort > 60999 {
-		t.Errorf("any ports: %+v, %v", any1.Ports, err)
+		t.Errorf("ephemeral ports: %+v, %v", any1.Ports, err)
 	}
 
 	any2, err := publish("e", engine.PortRequest{Port: web})
 	if err != nil || len(any2.Ports) != 1 || any2.Ports[0].HostPort == any1.Ports[0].HostPort {
-		t.Errorf("any ports of another: %+v, %v", any2.Ports, err)
+		t.Errorf("ephemeral port of a second container: %+v, %v", any2.Ports, err)
 	}
 
 	detach("a")
@@ -101,7 +101,7 @@ func testPublishedPorts(t *testing.T, n Network) {
 		HostPort: 28080,
 	})
 	f, err := publish("f", hostPort(28081))
-	wantPorts("a port that was let go", f, err, engine.PublishedPort{Port: web, HostIP: anywhere, HostPort: 28081})
+	wantPorts("a released port", f, err, engine.PublishedPort{Port: web, HostIP: anywhere, HostPort: 28081})
 
 	self := network.Node{
 		ID:       "n1",

@@ -71,7 +71,7 @@ func (seg *segment) restrictSource(ep *endpoint) error {
 	seg.antiSpoofMu.Lock()
 	defer seg.antiSpoofMu.Unlock()
 
-	if seg.sources[ep.Outside] == s {
+	if seg.sources[ep.BridgePort] == s {
 		return nil
 	}
 
@@ -79,7 +79,7 @@ func (seg *segment) restrictSource(ep *endpoint) error {
 		seg.sources = map[string]allowedSource{}
 	}
 
-	seg.sources[ep.Outside] = s
+	seg.sources[ep.BridgePort] = s
 	return seg.writeAntiSpoofRules()
 }
 

@@ -54,12 +54,12 @@ func TestForeignTunnel(t *testing.T) {
 		return victim.datagram.Load() > before+1
 	}
 	if arrives() {
-		t.Error("what a host sends that is no node arrives")
+		t.Error("a packet from a non-member host was delivered")
 	}
 
 	l.change(id, func(o *network.Overlay) { o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2")}} })
 	if arrives() {
-		t.Error("after a change of the network, what a host sends that is no node arrives")
+		t.Error("after a network change, a packet from a non-member host was delivered")
 	}
 
 	// Control: the packets arrive once the client is a peer.
@@ -71,7 +71,7 @@ func TestForeignTunnel(t *testing.T) {
 	l.eventually("what a node sends arrives", arrives)
 	l.must(l.hosts[0].kernel.Apply(t.Context(), l.desiredOn(l.hosts[0])))
 	if arrives() {
-		t.Error("what a host sends that is no node any more arrives")
+		t.Error("a packet from a removed node was delivered")
 	}
 }
 
@@ -129,7 +129,7 @@ func TestSpoof(t *testing.T) {
 	for _, source := range []string{"10.1.1.12", "10.9.9.9"} {
 		for addr, to := range map[string]*labContainer{"10.1.1.14": near, "10.1.1.13": containers[2]} {
 			if arrives(source, to, addr) {
-				t.Errorf("what c1 sends as %s arrives at %s", source, to.id)
+				t.Errorf("c1's packet with spoofed source %s reached %s", source, to.id)
 			}
 		}
 	}
@@ -146,6 +146,6 @@ func TestSpoof(t *testing.T) {
 	l.eventually("without the rules IPv6 arrives", sixArrives)
 	l.must(l.hosts[0].kernel.repair(t.Context()))
 	if arrives("10.9.9.9", near, "10.1.1.14") {
-		t.Error("after the repair what c1 sends as 10.9.9.9 arrives")
+		t.Error("after the repair, c1's packet with spoofed source 10.9.9.9 was delivered")
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // Attach implements engine.Sandboxes. A container keeps its address on a network, even across restarts, until it
-// leaves the network or is detached. A different ingress address replaces the previous one.
+// leaves the network or is detached. req.Ingress, its address on the routing mesh, replaces any previous one.
 func (k *Kernel) Attach(ctx context.Context, id string, req engine.Attachment) (engine.Sandbox, error) {
 	if !validID.MatchString(id) {
 		return engine.Sandbox{}, fmt.Errorf("invalid container ID %q: %w", id, errdefs.ErrInvalidArgument)
@@ -25,7 +25,7 @@ func (k *Kernel) Attach(ctx context.Context, id string, req engine.Attachment) (
 		return engine.Sandbox{}, err
 	}
 
-	sb, err := k.setUpSandbox(id, req, k.swarmPorts())
+	sb, err := k.setUpSandbox(id, req, k.meshPorts())
 	if err != nil || len(sb.Ports) == 0 {
 		return sb, err
 	}
@@ -33,8 +33,9 @@ func (k *Kernel) Attach(ctx context.Context, id string, req engine.Attachment) (
 	return sb, k.syncRules(ctx)
 }
 
-// setUpSandbox allocates a container's endpoints and host ports, and creates its namespace.
-func (k *Kernel) setUpSandbox(id string, req engine.Attachment, swarm []network.Port) (engine.Sandbox, error) {
+// setUpSandbox allocates a container's endpoints and host ports, and creates its namespace. meshPorts are the host
+// ports that the routing mesh occupies.
+func (k *Kernel) setUpSandbox(id string, req engine.Attachment, meshPorts []network.Port) (engine.Sandbox, error) {
 	for _, r := range req.Networks {
 		if n, err := k.FindNetwork(r.Network); err == nil {
 			if err := k.segments.checkUsable(n.ID); err != nil {
@@ -43,13 +44,13 @@ func (k *Kernel) setUpSandbox(id string, req engine.Attachment, swarm []network.
 		}
 	}
 
-	sb, err := k.sandboxes.reserve(id, req)
+	sb, err := k.sandboxes.reserveAndLock(id, req)
 	if err != nil {
 		return engine.Sandbox{}, err
 	}
 	defer sb.mu.Unlock()
 
-	if err := k.sandboxes.allocatePorts(sb, req.Ports, swarm, k.probeHostPort); err != nil {
+	if err := k.sandboxes.allocatePorts(sb, req.Ports, meshPorts, k.probeHostPort); err != nil {
 		return engine.Sandbox{}, err
 	}
 	if err := k.sandboxes.ensureSandbox(sb); err != nil {

@@ -230,7 +230,7 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 		}
 	}
 
-	first := cmp.Or(n.Gateway(network.IPv4), n.Gateway(network.IPv6))
+	gateway := cmp.Or(n.Gateway(network.IPv4), n.Gateway(network.IPv6))
 	if n.HasFamily(network.IPv6) {
 		if err := k.ensureIPv6Forwarding(); err != nil {
 			return err
@@ -247,10 +247,10 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 		LinkAttrs: netlink.LinkAttrs{
 			Name:         n.BridgeName(),
 			MTU:          bridgeMTU(n),
-			HardwareAddr: network.MAC(first),
+			HardwareAddr: network.MAC(gateway),
 			TxQLen:       -1,
 		},
-		MulticastSnooping: new(bool),
+		MulticastSnooping: new(bool), // off
 	})
 	if err != nil {
 		return err

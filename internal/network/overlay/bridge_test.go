@@ -57,7 +57,7 @@ func TestRoutedIgnoresGatewayRoutes(t *testing.T) {
 	}
 
 	if len(after) != 1 || after[0].String() != "10.60.0.0/16" {
-		t.Errorf("the host is in %v by its new routes", after)
+		t.Errorf("host prefixes from the new routes: %v", after)
 	}
 }
 

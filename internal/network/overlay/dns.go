@@ -28,7 +28,8 @@ func (sb *sandbox) needsDNS() bool {
 	return slices.ContainsFunc(sb.Endpoints, func(ep *endpoint) bool { return ep.net.HasDNS() })
 }
 
-// dnsView returns the networks, links and upstream servers for sb's queries. The default gateway's network is first.
+// dnsView returns the networks, --link aliases and upstream servers for sb's queries. The default gateway's network
+// is first.
 func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 	view := &dns.View{Links: map[string]string{}}
 	gateway := cmp.Or(sb.gatewayEndpoint(network.IPv4), sb.gatewayEndpoint(network.IPv6))

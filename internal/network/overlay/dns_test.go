@@ -145,16 +145,16 @@ func TestNames(t *testing.T) {
 		b := web.addr.As4()
 		reverse := fmt.Sprintf("%d.%d.%d.%d.in-addr.arpa", b[3], b[2], b[1], b[0])
 		if got := resolve(two.Namespace, "udp", reverse, mdns.TypePTR); got != "NOERROR web.front." {
-			t.Errorf("%s: the name of an address: %q", when, got)
+			t.Errorf("%s: reverse lookup: %q", when, got)
 		}
 
 		if got := resolve(two.Namespace, "udp", "www", mdns.TypeA); !strings.Contains(got, web.addr.String()) || !strings.Contains(got, two.addr.String()) {
-			t.Errorf("%s: an alias of two: %q", when, got)
+			t.Errorf("%s: alias shared by two containers: %q", when, got)
 		}
 	}
 	check("at first")
 	if got := resolve(plain.Namespace, "udp", "web", mdns.TypeA); !strings.Contains(got, "refused") {
-		t.Errorf("the network bridge has names: %q", got)
+		t.Errorf("the default bridge resolves names: %q", got)
 	}
 
 	// A container's own server on 0.0.0.0:53 gets its own queries, but not the ones to 127.0.0.11.
@@ -174,7 +174,7 @@ func TestNames(t *testing.T) {
 
 	l.must(h.kernel.Close())
 	if got := resolve(two.Namespace, "udp", "web", mdns.TypeA); strings.HasPrefix(got, "NOERROR") {
-		t.Errorf("somebody answers while the daemon is away: %q", got)
+		t.Errorf("got a DNS response while the daemon is down: %q", got)
 	}
 
 	l.open(h)
@@ -199,7 +199,7 @@ func TestNames(t *testing.T) {
 
 	_, err = h.kernel.Attach(t.Context(), "short", withNames("front", "short"))
 	l.must(err)
-	outside := h.kernel.sandboxes.byID["short"].Endpoints[0].Outside
+	outside := h.kernel.sandboxes.byID["short"].Endpoints[0].BridgePort
 	l.must(h.kernel.Detach(t.Context(), "short"))
 	l.eventually("nothing of ours keeps a namespace", func() bool { return !strings.Contains(l.sh(h.Namespace, "ip", "link"), outside) })
 

@@ -16,7 +16,9 @@
 //   - The underlay is the network between the nodes. A transport carries VXLAN over it, directly or inside WireGuard.
 //   - An FDB (forwarding database) maps a MAC address to a bridge port or, in a VXLAN device, to a node.
 //   - A link is a network interface, as in netlink. A neighbor entry maps an IP address to a MAC address (ARP, NDP).
-//   - The Seal field of a peer holds its WireGuard public key, port and node index.
+//   - A peer is a node on the same network. Its node index is a small number that is unique in the swarm.
+//   - The registry, a [local.Registry], lists the host's networks and allocates their addresses.
+//   - A baseline, a [ruleset.Baseline], records our nftables tables as last written, to detect drift.
 //
 // # Topology
 //

@@ -93,7 +93,7 @@ func TestDrift(t *testing.T) {
 	}
 	l.must(h.kernel.repair(t.Context()))
 	works("at first")
-	out := endpointOf(h, "c1", id).Outside
+	out := endpointOf(h, "c1", id).BridgePort
 	mac := "02:42:0a:01:01:0d"
 	for _, c := range []struct {
 		where, damage string
@@ -146,7 +146,7 @@ func TestDrift(t *testing.T) {
 			before[where] = dump(where)
 		}
 
-		damage := strings.ReplaceAll(c.damage, "$SUBNET", h.kernel.subnet.String())
+		damage := strings.ReplaceAll(c.damage, "$SUBNET", h.kernel.bridgeSubnet.String())
 		l.sh(namespaces[c.where], strings.Fields(damage)...)
 		if dump(c.where) == before[c.where] {
 			t.Fatalf("%s in %s changes nothing", damage, c.where)

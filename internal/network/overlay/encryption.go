@@ -118,7 +118,7 @@ func (k *Kernel) checkWireGuardSupport() error {
 		return nil
 	}
 
-	return fmt.Errorf("the kernel has no WireGuard, and in user space it does not work: %w",
+	return fmt.Errorf("the kernel has no WireGuard, and the userspace fallback is unavailable: %w",
 		cmp.Or(programErr, deviceErr))
 }
 
@@ -131,7 +131,7 @@ func checkUDPPortFree(port uint16) error {
 
 	owner, _ := sockets.Owner("udp", netip.IPv4Unspecified(), port)
 	return fmt.Errorf(
-		"port %d/udp is in use by %s: free it, or choose another one by \"encrypted-port\" in daemon.json",
+		"port %d/udp is in use by %s: free it, or choose another one with \"encrypted-port\" in daemon.json",
 		port, cmp.Or(owner, "the kernel or a container"))
 }
 
@@ -232,9 +232,9 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 
 	self := peers[i]
 	enc := &k.enc
-	want := wireguard.Settings{Port: self.Seal.Port}
+	want := wireguard.Settings{Port: self.WireGuard.Port}
 	var known bool
-	want.Private, known = enc.keys.Private(self.Seal.Key)
+	want.Private, known = enc.keys.Private(self.WireGuard.Key)
 	if !known {
 		return errors.New("the swarm has an outdated key for this host: the new key is being announced")
 	}
@@ -242,8 +242,8 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 	for _, p := range peers {
 		if p.NodeID != self.NodeID {
 			want.Peers = append(want.Peers, wireguard.Peer{
-				Public:   p.Seal.Key,
-				Endpoint: netip.AddrPortFrom(p.Underlay, p.Seal.Port),
+				Public:   p.WireGuard.Key,
+				Endpoint: netip.AddrPortFrom(p.Underlay, p.WireGuard.Port),
 				Addr:     wireGuardAddr(p),
 			})
 		}
@@ -372,7 +372,7 @@ func (k *Kernel) ensureWireGuardAddr(l netlink.Link, addr netip.Prefix) error {
 // wireGuardAddr returns a node's address in wireGuardSubnet, derived from its node index.
 func wireGuardAddr(p network.Peer) netip.Addr {
 	a := wireGuardSubnet.Addr().As4()
-	a[2], a[3] = byte(p.Seal.Index>>8), byte(p.Seal.Index)
+	a[2], a[3] = byte(p.WireGuard.Index>>8), byte(p.WireGuard.Index)
 	return netip.AddrFrom4(a)
 }
 
@@ -444,7 +444,7 @@ func (k *Kernel) ensureWireGuardLink(ctx context.Context, port uint16) (netlink.
 		}
 	case errors.Is(err, unix.EOPNOTSUPP):
 		if err := k.host.Do(func() error { return enc.link.Start(ctx, k.cfg.Encrypter, enc.path) }); err != nil {
-			return nil, fmt.Errorf("the kernel has no WireGuard, and in user space it does not start: %w", err)
+			return nil, fmt.Errorf("the kernel has no WireGuard, and the userspace fallback failed to start: %w", err)
 		}
 	default:
 		return nil, fmt.Errorf("create WireGuard interface %s: %w", enc.link.Name, err)
@@ -519,12 +519,12 @@ func (k *Kernel) encryptionFindings(ctx context.Context) (out []network.Finding)
 
 	for _, id := range networks {
 		for _, p := range all[id] {
-			if slices.Contains(unresponsive, p.Seal.Key) {
+			if slices.Contains(unresponsive, p.WireGuard.Key) {
 				out = append(out, network.Finding{
 					Network: id,
 					Node:    p.NodeID,
 					What: fmt.Sprintf("node %s at %s does not answer: is %d/udp open between the nodes?",
-						p.NodeID, p.Underlay, p.Seal.Port),
+						p.NodeID, p.Underlay, p.WireGuard.Port),
 				})
 			}
 		}
@@ -534,7 +534,7 @@ func (k *Kernel) encryptionFindings(ctx context.Context) (out []network.Finding)
 }
 
 // checkUsable returns an error if containers must not join an overlay network because the host cannot encrypt it.
-func (s *segments) checkUsable(id string) error {
+func (s *segmentSet) checkUsable(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -545,7 +545,7 @@ func (s *segments) checkUsable(id string) error {
 	return nil
 }
 
-func (s *segments) setEncryptErr(id string, err error) {
+func (s *segmentSet) setEncryptErr(id string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -95,7 +95,7 @@ func TestEncryptedMesh(t *testing.T) {
 		l.applyMeshPorts()
 		wantAlive("with new keys")
 		for i, n := range l.desired(l.hosts[0]).Ingress.Nodes {
-			if got, want := n.Seal.Key != before[i].Seal.Key, slices.Contains(hosts, l.hosts[i]); got != want {
+			if got, want := n.WireGuard.Key != before[i].WireGuard.Key, slices.Contains(hosts, l.hosts[i]); got != want {
 				t.Errorf("%s has another key: %v", n.ID, got)
 			}
 		}
@@ -143,7 +143,7 @@ func TestEncryptedMesh(t *testing.T) {
 		return l.send(l.client, through, "said in secret") == nil
 	})
 	if n := wire.count("said in secret"); n > 0 {
-		t.Errorf("%d packets between nodes carry what was said on the encrypted mesh", n)
+		t.Errorf("%d packets of the encrypted mesh carry plaintext", n)
 	}
 
 	l.recreateMesh(false)
@@ -211,7 +211,7 @@ func TestKeysAreRenewedAtOnce(t *testing.T) {
 			d := l.desired(h)
 			for i, n := range d.Ingress.Nodes {
 				if n.ID != h.id {
-					d.Ingress.Nodes[i].Seal.Port = slow
+					d.Ingress.Nodes[i].WireGuard.Port = slow
 				}
 			}
 

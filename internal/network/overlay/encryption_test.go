@@ -149,7 +149,7 @@ func TestEncrypted(t *testing.T) {
 	l.must(h.kernel.Close())
 	for range 3 {
 		if got, _, err := longLived.query(); got != "b" {
-			t.Errorf("while the daemon is away: %q %v", got, err)
+			t.Errorf("while the daemon is down: %q %v", got, err)
 		}
 	}
 
@@ -172,7 +172,7 @@ func TestEncrypted(t *testing.T) {
 		l.change(secret, func(*network.Overlay) {})
 		changed := 0
 		for i, p := range l.nets[secret].Peers {
-			if p.Seal.Key != before[i].Seal.Key {
+			if p.WireGuard.Key != before[i].WireGuard.Key {
 				changed++
 			}
 		}
@@ -209,14 +209,14 @@ func TestEncrypted(t *testing.T) {
 		return l.send(a.Namespace, "10.1.1.12:80", "said in secret") == nil
 	})
 	if n := wire.count("said in secret"); n > 0 {
-		t.Errorf("%d packets carry what was said on the encrypted network", n)
+		t.Errorf("%d packets of the encrypted network carry plaintext", n)
 	}
 
 	// WireGuard is removed with the last container on an encrypted network.
 	l.must(h.kernel.Detach(t.Context(), "a"))
 	l.change(secret, func(o *network.Overlay) { o.Endpoints = o.Endpoints[1:] })
 	if h.kernel.enc.link.Running() || netns.Exists(h.kernel.enc.path) {
-		t.Error("the host goes on encrypting for nobody")
+		t.Error("WireGuard is still up without an encrypted network")
 	}
 }
 
@@ -268,7 +268,7 @@ func TestCannotEncrypt(t *testing.T) {
 	}
 
 	if _, err := h.kernel.WireGuardIdentity(); err == nil ||
-		err.Error() != "the kernel has no WireGuard, and in user space it does not work: stat /nowhere/shoal-wireguard: no such file or directory" {
+		err.Error() != "the kernel has no WireGuard, and the userspace fallback is unavailable: stat /nowhere/shoal-wireguard: no such file or directory" {
 		t.Errorf("the program is missing: %v", err)
 	}
 }

@@ -19,18 +19,18 @@ import (
 
 // endpoint is a sandbox's attachment to one network. sandboxSet.mu guards its mutable fields.
 type endpoint struct {
-	ID        string
-	NetworkID string
-	Addr      netip.Addr
-	Addr6     netip.Addr `json:",omitzero"`
-	MAC       apinetwork.HardwareAddr
-	Outside   string            // name of the veth end on the bridge
-	Inside    string            // interface name in the container, such as eth0
-	Names     []string          `json:",omitempty"` // DNS names
-	Links     map[string]string `json:",omitempty"` // legacy container links: alias to name
-	Priority  int               `json:",omitempty"` // for the choice of the default gateway
-	Sysctls   map[string]string `json:",omitempty"`
-	LinkLocal []netip.Addr      `json:",omitempty"`
+	ID         string
+	NetworkID  string
+	Addr       netip.Addr
+	Addr6      netip.Addr `json:",omitzero"`
+	MAC        apinetwork.HardwareAddr
+	BridgePort string            `json:"Outside"`    // name of the veth end on the bridge
+	Interface  string            `json:"Inside"`     // interface name in the container, such as eth0
+	Names      []string          `json:",omitempty"` // DNS names
+	Links      map[string]string `json:",omitempty"` // legacy container links: alias to name
+	Priority   int               `json:",omitempty"` // the highest provides the default gateway
+	Sysctls    map[string]string `json:",omitempty"`
+	LinkLocal  []netip.Addr      `json:",omitempty"`
 
 	net local.Network
 }
@@ -43,7 +43,7 @@ func (ep *endpoint) applySysctls(ns *netns.Namespace) error {
 
 	return ns.Do(func() error {
 		for path, value := range ep.Sysctls {
-			path = strings.Replace(path, engine.IFNAME, ep.Inside, 1)
+			path = strings.Replace(path, engine.IFNAME, ep.Interface, 1)
 			if _, err := setSysctl(path, value); err != nil {
 				return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
 					"sysctl %s=%s: %s", strings.ReplaceAll(path, "/", "."), value, err))
@@ -99,7 +99,7 @@ func (ep *endpoint) toEngine() engine.Endpoint {
 		NetworkID: ep.NetworkID,
 		Network:   ep.net.Name,
 		Driver:    ep.net.Driver,
-		Interface: ep.Inside,
+		Interface: ep.Interface,
 		Addr:      ep.Addr,
 		Bits:      max(0, ep.net.WithPrefixLen(ep.Addr).Bits()),
 		Addr6:     ep.Addr6,
@@ -129,8 +129,8 @@ func (ep *endpoint) otherSubnets(a netip.Addr) (out []netip.Prefix) {
 
 // veth describes the endpoint's veth pair, with the inside end in ns.
 func (ep *endpoint) veth(ns *netns.Namespace, mtu int) *netlink.Veth {
-	v := netlink.NewVeth(netlink.LinkAttrs{Name: ep.Outside, MTU: mtu, TxQLen: -1})
-	v.PeerName = ep.Inside
+	v := netlink.NewVeth(netlink.LinkAttrs{Name: ep.BridgePort, MTU: mtu, TxQLen: -1})
+	v.PeerName = ep.Interface
 	v.PeerHardwareAddr = net.HardwareAddr(ep.MAC)
 	v.PeerNamespace = netlink.NsFd(ns.FD())
 	v.PeerMTU = uint32(mtu)
@@ -141,12 +141,12 @@ func (ep *endpoint) veth(ns *netns.Namespace, mtu int) *netlink.Veth {
 // rest get the network's interface prefix and the lowest free number, such as eth0.
 func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 	has := func(name string) bool {
-		return slices.ContainsFunc(all, func(ep *endpoint) bool { return ep.Inside == name })
+		return slices.ContainsFunc(all, func(ep *endpoint) bool { return ep.Interface == name })
 	}
 
 	for i, ep := range all {
 		name := want[i].Interface
-		if ep.Inside != "" || name == "" {
+		if ep.Interface != "" || name == "" {
 			continue
 		}
 		if has(name) {
@@ -154,13 +154,13 @@ func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 				"network %s: the container already has an interface %s", ep.net.Name, name))
 		}
 
-		ep.Inside = name
+		ep.Interface = name
 	}
 
 	for _, ep := range all {
-		for i := 0; ep.Inside == ""; i++ {
+		for i := 0; ep.Interface == ""; i++ {
 			if name := fmt.Sprintf("%s%d", ep.net.InterfacePrefix(), i); !has(name) {
-				ep.Inside = name
+				ep.Interface = name
 			}
 		}
 	}

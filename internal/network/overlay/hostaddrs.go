@@ -15,8 +15,8 @@ const maxHostAddrs = 32
 // dockerBridgeName matches Docker's bridges. Their addresses repeat across hosts, and other nodes never see them.
 var dockerBridgeName = regexp.MustCompile(`^(docker0|docker_gwbridge|br-[0-9a-f]{12})$`)
 
-// Addrs returns the sorted addresses from which other nodes may see this host connect, plus ::1 if it has IPv6. It
-// returns nil if they cannot be read.
+// Addrs returns the sorted addresses from which other nodes may see this host connect. It includes ::1 as a sign that
+// the host has IPv6. It returns nil if the addresses cannot be read.
 func (k *Kernel) Addrs() []netip.Addr {
 	all, err := k.nl.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil {
@@ -56,5 +56,6 @@ func (k *Kernel) Addrs() []netip.Addr {
 		firstIPv6 = len(out)
 	}
 
-	return slices.Concat(out[:min(firstIPv6, maxHostAddrs)], out[firstIPv6:min(len(out), firstIPv6+maxHostAddrs)])
+	ipv4, ipv6 := out[:firstIPv6], out[firstIPv6:]
+	return slices.Concat(ipv4[:min(len(ipv4), maxHostAddrs)], ipv6[:min(len(ipv6), maxHostAddrs)])
 }

@@ -103,7 +103,7 @@ func TestOverlayTwoFamilies(t *testing.T) {
 	}
 
 	if containers[1].datagram.Load() != before+1 {
-		t.Error("what c1 sends as fd01::99 arrives")
+		t.Error("c1's packet with spoofed source fd01::99 was delivered")
 	}
 
 	l.sh(containers[0].Namespace, "ip", "addr", "del", "fd01::99/128", "dev", "eth1")
@@ -170,7 +170,7 @@ func TestEncryptedIPv6(t *testing.T) {
 	l.reaches(plain[0], "[fd02::12]", "bare2", "fd02::11")
 	l.eventually("what is not encrypted is seen", func() bool { return w.count("bare2") > 0 })
 	if n := w.count("veiled2"); n > 0 {
-		t.Errorf("%d packets can be read", n)
+		t.Errorf("%d packets carry plaintext", n)
 	}
 }
 
@@ -230,6 +230,6 @@ func TestTunnelsOverIPv6(t *testing.T) {
 
 	l.must(l.hosts[0].kernel.repair(t.Context()))
 	if changes := l.hosts[0].kernel.changes; len(changes) > 0 {
-		t.Errorf("a repair of what is right does %v", changes)
+		t.Errorf("a reconcile without drift changed %v", changes)
 	}
 }

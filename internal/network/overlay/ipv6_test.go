@@ -182,7 +182,7 @@ func TestTwoFamilies(t *testing.T) {
 	whole := l.dumpHost(h)
 	l.must(h.kernel.repair(t.Context()))
 	if again := l.dumpHost(h); again != whole {
-		t.Errorf("a repair of what is right changes it:\n%s\n%s", whole, again)
+		t.Errorf("a reconcile without drift changed the state:\n%s\n%s", whole, again)
 	}
 
 	l.must(h.kernel.Close())
@@ -196,7 +196,7 @@ func TestTwoFamilies(t *testing.T) {
 	run("late", []engine.PortRequest{portRequest("80/tcp", "", 8084)}, "dual")
 	check("after a restart in a swarm", false)
 	if server, _, err := query(l.client, "tcp", "", "[fd77::1]:8084"); server != "late" {
-		t.Errorf("a port from before the first state: %q %v", server, err)
+		t.Errorf("port published before the first Apply: %q %v", server, err)
 	}
 }
 
@@ -264,6 +264,6 @@ func TestHostWithoutIPv6(t *testing.T) {
 
 	l.must(h.kernel.repair(t.Context()))
 	if len(h.kernel.changes) > 0 {
-		t.Errorf("a repair of what is right does %v", h.kernel.changes)
+		t.Errorf("a reconcile without drift changed %v", h.kernel.changes)
 	}
 }

@@ -63,17 +63,17 @@ type Kernel struct {
 	rules     *balance.Table
 	sandboxes *sandboxSet
 
-	segments segments
+	segments segmentSet
 	enc      encryption
 
 	mu             yieldingMutex            // guards the fields below
-	subnet         netip.Prefix             // IPv4 subnet of the default bridge; zero after Down
+	bridgeSubnet   netip.Prefix             // IPv4 subnet of the default bridge; zero after Down
 	want           *network.Desired         // nil until the first Apply
-	have           *mesh                    // as last applied; nil forces a full reconcile
+	appliedMesh    *mesh                    // as last applied; nil forces a full reconcile
 	meshErr        error                    // why part of the desired mesh cannot be applied
 	encryptErr     error                    // why encrypted networks do not work
 	changes        []network.Finding        // kernel changes since the last full reconcile began
-	transports     map[netip.Addr]transport // cache of inspectUnderlay, reset on each pass
+	transports     map[netip.Addr]transport // by underlay address; a cache that applyEncryption resets
 	currentNetwork string                   // network ID for recordChange; "" means the host itself
 }
 
@@ -119,7 +119,7 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 		return nil, err
 	}
 
-	k.subnet = bridge[0]
+	k.bridgeSubnet = bridge[0]
 	if err := k.initEncryption(); err != nil {
 		return nil, err
 	}
@@ -180,7 +180,7 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	k.want = &d
 	k.logMeshConflicts(old)
 
-	if k.have == nil {
+	if k.appliedMesh == nil {
 		return k.reconcile(ctx)
 	}
 	if err := k.applyEncryption(ctx, false); err != nil {
@@ -189,8 +189,8 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 
 	// The mesh is unchanged, but the host's rules also list the peers of overlay networks.
 	if old != nil && old.Self == d.Self && old.Ingress.Equal(d.Ingress) {
-		if err := k.rules.Apply(ctx, k.desiredRules(k.have)); err != nil {
-			k.have = nil
+		if err := k.rules.Apply(ctx, k.desiredRules(k.appliedMesh)); err != nil {
+			k.appliedMesh = nil
 			return err
 		}
 
@@ -198,8 +198,8 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	}
 
 	want, meshErr := desiredMesh(d, k.ipv6, k.encryptErr)
-	if err := k.applyMesh(ctx, want, k.have); err != nil {
-		k.have = nil
+	if err := k.applyMesh(ctx, want, k.appliedMesh); err != nil {
+		k.appliedMesh = nil
 		return err
 	}
 
@@ -242,7 +242,8 @@ func (k *Kernel) Run(ctx context.Context) error {
 		var repairs []network.Finding
 		var err error
 		// A pass yields to other callers, but never twice in a row, so drift is repaired within two intervals.
-		yielded, err = k.mu.runYielding(ctx, yielded, func(ctx context.Context) error {
+		mustFinish := yielded
+		yielded, err = k.mu.runYielding(ctx, mustFinish, func(ctx context.Context) error {
 			defer func() { repairs = k.changes }()
 			return k.reconcile(ctx)
 		})
@@ -299,7 +300,7 @@ func (k *Kernel) Down(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	k.want, k.have = nil, nil
+	k.want, k.appliedMesh = nil, nil
 	errs := []error{
 		k.rules.Remove(ctx),
 		k.removeMesh(),
@@ -315,26 +316,26 @@ func (k *Kernel) Down(ctx context.Context) error {
 		errs = append(errs, os.RemoveAll(path))
 	}
 
-	k.subnet = netip.Prefix{}
+	k.bridgeSubnet = netip.Prefix{}
 	return errors.Join(errs...)
 }
 
 // reconcile reads the whole state from the kernel and corrects every difference. The caller must hold k.mu.
 func (k *Kernel) reconcile(ctx context.Context) error {
 	k.changes = nil
-	if !k.subnet.IsValid() {
+	if !k.bridgeSubnet.IsValid() {
 		return errDown()
 	}
 
-	previous := k.have
-	k.have = nil
+	previous := k.appliedMesh
+	k.appliedMesh = nil
 	if err := k.ensureHost(); err != nil {
 		return err
 	}
 
 	if err := k.sandboxes.repairAll(ctx, k.recordChange); err != nil {
 		if ctx.Err() != nil && len(k.changes) == 0 { // interrupted before it found any drift
-			k.have = previous
+			k.appliedMesh = previous
 		}
 
 		return err
@@ -359,7 +360,7 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 
 	if err := k.applyEncryption(ctx, true); err != nil {
 		if len(k.changes) == 0 { // interrupted before it found any drift
-			k.have = previous
+			k.appliedMesh = previous
 		}
 
 		return err
@@ -401,7 +402,7 @@ func (k *Kernel) applyMesh(ctx context.Context, want, have *mesh) error {
 			}
 		}
 
-		k.have = want
+		k.appliedMesh = want
 		return nil
 	}
 
@@ -435,7 +436,7 @@ func (k *Kernel) applyMesh(ctx context.Context, want, have *mesh) error {
 		return err
 	}
 
-	k.have = want
+	k.appliedMesh = want
 	return nil
 }
 

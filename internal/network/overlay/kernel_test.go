@@ -142,14 +142,14 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 
 	l.must(h.kernel.repair(t.Context()))
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" || len(h.kernel.changes) > 0 {
-		t.Errorf("Repair of what is right: %v %s", h.kernel.changes, d)
+		t.Errorf("reconcile without drift: %v %s", h.kernel.changes, d)
 	}
 
 	// A change to an unrelated table triggers a check of ours, but no rewrite.
 	l.sh(h.Namespace, "nft", "add table ip other")
 	l.must(h.kernel.repair(t.Context()))
 	if len(h.kernel.changes) > 0 {
-		t.Errorf("Repair after a change of others: %v", h.kernel.changes)
+		t.Errorf("reconcile after another program's change: %v", h.kernel.changes)
 	}
 
 	if _, err := h.kernel.Attach(t.Context(), "c1", engine.Attachment{Ingress: l.containers[0].ingress}); err != nil {
@@ -158,7 +158,7 @@ func TestApplyAgainChangesNothing(t *testing.T) {
 
 	l.sh(h.Namespace, "nft", "delete table ip other")
 	if d := cmp.Diff(before, l.dumpHost(h)); d != "" {
-		t.Errorf("Attach of what is attached: %s", d)
+		t.Errorf("repeated Attach: %s", d)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestDriftIsRepaired(t *testing.T) {
 		return err
 	}
 	l.must(works())
-	outside := h.kernel.sandboxes.byID["c1"].Endpoints[0].Outside
+	outside := h.kernel.sandboxes.byID["c1"].Endpoints[0].BridgePort
 	l.eventually("no other host has the addresses of IPv6", func() bool { return !strings.Contains(l.dumpHost(h), "tentative") })
 	for _, damage := range []string{
 		"ip route del 10.77.0.11", "ip route del 10.77.0.12", "ip route flush table 200", "ip rule del pref 200",
@@ -258,7 +258,7 @@ func TestIncrementalMatchesFullRewrite(t *testing.T) {
 					Index:    uint16(i + r.IntN(2)*10),
 					Underlay: netip.AddrFrom4([4]byte{198, 18, 77, byte(i + r.IntN(2)*10)}),
 					Addr:     netip.AddrFrom4([4]byte{10, 77, 0, byte(i + r.IntN(2)*100)}),
-					Six:      r.IntN(4) > 0,
+					HasIPv6:  r.IntN(4) > 0,
 				})
 			}
 		}
@@ -444,7 +444,7 @@ func TestSubnetAvoidsTheHosts(t *testing.T) {
 	l.sh(h.Namespace, "ip", "addr", "del", "172.19.0.1/30", "dev", "eth0")
 	l.must(h.kernel.Close())
 	l.open(h)
-	if got := h.kernel.subnet.String(); got != "172.20.0.0/16" {
+	if got := h.kernel.bridgeSubnet.String(); got != "172.20.0.0/16" {
 		t.Errorf("after a restart the subnet is %s", got)
 	}
 }
@@ -477,7 +477,7 @@ func TestAttachAndDetach(t *testing.T) {
 	k := l.hosts[0].kernel
 	for _, id := range []string{"", "../x", "a/b", ".hidden", strings.Repeat("x", 200)} {
 		if _, err := k.Attach(t.Context(), id, engine.Attachment{}); err == nil {
-			t.Errorf("container ID %q is taken", id)
+			t.Errorf("invalid container ID %q was accepted", id)
 		}
 	}
 

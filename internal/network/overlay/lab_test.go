@@ -294,14 +294,14 @@ func (l *lab) desired(h *labHost, meshPorts ...meshPort) network.Desired {
 			Index:    uint16(i + 1),
 			Underlay: h.underlay(),
 			Addr:     netip.AddrFrom4([4]byte{10, 77, 0, byte(i + 1)}),
-			Six:      true,
+			HasIPv6:  true,
 		}
 		if l.encrypted {
-			n.Seal = h.wireGuardPeer(i)
+			n.WireGuard = h.wireGuardPeer(i)
 		}
 
 		ing.Nodes = append(ing.Nodes, n)
-		ing.Own = append(ing.Own, slices.DeleteFunc(h.kernel.Addrs(), netip.Addr.IsLoopback)...)
+		ing.HostAddrs = append(ing.HostAddrs, slices.DeleteFunc(h.kernel.Addrs(), netip.Addr.IsLoopback)...)
 	}
 
 	for _, ctr := range l.containers {

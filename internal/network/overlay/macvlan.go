@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// createdByShoal is the alias of the parent interfaces that we create for macvlan and ipvlan networks. They are
-// removed with their last network.
+// createdByShoal is the interface alias (ifalias) that marks the parent interfaces that we create for macvlan and
+// ipvlan networks. They are removed with their last network.
 const createdByShoal = "shoal"
 
 // maxVLAN is the highest VLAN ID (IEEE 802.1Q).
@@ -104,7 +104,7 @@ func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl 
 	}
 
 	attrs := netlink.LinkAttrs{
-		Name:         ep.Outside,
+		Name:         ep.BridgePort,
 		ParentIndex:  parent.Attrs().Index,
 		HardwareAddr: net.HardwareAddr(ep.MAC),
 		MTU:          ep.net.MTU(),
@@ -124,10 +124,10 @@ func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl 
 		return fmt.Errorf("create %s interface on %s: %w", l.Type(), ep.net.Parent(), err)
 	}
 
-	l, err = nl.LinkByName(ep.Outside)
+	l, err = nl.LinkByName(ep.BridgePort)
 	if err != nil {
 		return err
 	}
 
-	return nl.LinkSetName(l, ep.Inside)
+	return nl.LinkSetName(l, ep.Interface)
 }

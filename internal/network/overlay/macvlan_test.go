@@ -40,7 +40,7 @@ func TestMacvlan(t *testing.T) {
 	published := onNetworks("lan")
 	published.Ports = []engine.PortRequest{portRequest("80/tcp", "", 8080)}
 	if sb, err := h.kernel.Attach(t.Context(), "a", published); err != nil || len(sb.Ports) > 0 {
-		t.Errorf("a port that nobody can reach is published: %+v, %v", sb.Ports, err)
+		t.Errorf("an unreachable port was published: %+v, %v", sb.Ports, err)
 	}
 
 	check := func(when string) {
@@ -144,7 +144,7 @@ func TestParentsThatAreMade(t *testing.T) {
 
 				if !test.out {
 					if way := l.sh(a.Namespace, "ip", "route", "show", "default"); way != "" {
-						t.Errorf("%s: a way out to nowhere: %s", when, way)
+						t.Errorf("%s: unexpected default route: %s", when, way)
 					}
 
 					return

@@ -99,12 +99,12 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 	}
 
 	for _, n := range d.Ingress.Nodes {
-		local := d.Ingress.Nodes[i].Underlay
-		if !n.Addr.Is4() || n.Underlay.BitLen() != local.BitLen() {
+		selfUnderlay := d.Ingress.Nodes[i].Underlay
+		if !n.Addr.Is4() || n.Underlay.BitLen() != selfUnderlay.BitLen() {
 			msg := fmt.Sprintf(
 				"cannot tunnel from %s to %s, the address of node %s: "+
 					"give both nodes addresses of the same family with --data-path-addr",
-				local, n.Underlay, n.ID)
+				selfUnderlay, n.Underlay, n.ID)
 			meshErr = errors.Join(meshErr, errdefs.ErrFailedPrecondition.WithMessage(msg))
 			continue
 		}
@@ -128,7 +128,10 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 	for _, p := range d.Ingress.Ports {
 		reachable := make([]network.Backend, 0, len(p.Backends))
 		for _, b := range p.Backends {
-			if hop, ok := m.routes[b.Addr]; ok && (!hop.IsValid() || !ing.Encrypted || encryptErr == nil) {
+			hop, routed := m.routes[b.Addr]
+			onThisNode := !hop.IsValid()
+			tunnelWorks := !ing.Encrypted || encryptErr == nil
+			if routed && (onThisNode || tunnelWorks) {
 				reachable = append(reachable, b)
 			}
 		}

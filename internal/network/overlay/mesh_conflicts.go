@@ -60,8 +60,8 @@ func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding 
 	return found
 }
 
-// subnetConflicts lists the host's subnets that overlap the mesh subnet. The first manager has none, since it chose
-// the subnet.
+// subnetConflicts lists the host's subnets that overlap the mesh subnet. The swarm's first manager chose that subnet
+// to avoid its own networks, but could not know those of later nodes.
 func (k *Kernel) subnetConflicts(meshSubnet netip.Prefix) (found []network.Finding) {
 	used, err := k.HostPrefixes()
 	if err != nil {

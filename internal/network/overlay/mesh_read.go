@@ -98,7 +98,7 @@ func (k *Kernel) classifyRoute(m *mesh, r netlink.Route, links meshLinks) {
 	}
 }
 
-// readMeshPeers reads the tunnel's peers from the kernel. An IPv4 peer that lacks one of its two entries maps to the
+// readMeshPeers reads the tunnel's peers from the kernel. An IPv4 peer that lacks its ARP or FDB entry maps to the
 // zero address, so that it differs from the desired peer and is rewritten.
 func (k *Kernel) readMeshPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 	var neighbors []netlink.Neigh
@@ -111,7 +111,7 @@ func (k *Kernel) readMeshPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 		neighbors = append(neighbors, list...)
 	}
 
-	forwards, err := k.nl.NeighList(tunnel, unix.AF_BRIDGE)
+	fdb, err := k.nl.NeighList(tunnel, unix.AF_BRIDGE)
 	if err != nil {
 		return nil, fmt.Errorf("list forwarding entries: %w", err)
 	}
@@ -133,7 +133,7 @@ func (k *Kernel) readMeshPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 		peers[a] = netip.Addr{}
 	}
 
-	for _, f := range forwards {
+	for _, f := range fdb {
 		if len(f.HardwareAddr) != 6 {
 			continue
 		}

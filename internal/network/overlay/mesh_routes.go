@@ -192,7 +192,7 @@ func peerEntries(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
 		return []*netlink.Neigh{entry}
 	}
 
-	forward := &netlink.Neigh{
+	fdbEntry := &netlink.Neigh{
 		LinkIndex:    tunnel,
 		Family:       unix.AF_BRIDGE,
 		State:        netlink.NUD_PERMANENT,
@@ -200,10 +200,10 @@ func peerEntries(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
 		HardwareAddr: mac,
 	}
 	if underlay.IsValid() {
-		forward.IP = underlay.AsSlice()
+		fdbEntry.IP = underlay.AsSlice()
 	}
 
-	return []*netlink.Neigh{forward, entry}
+	return []*netlink.Neigh{fdbEntry, entry}
 }
 
 // taskRoute returns the host route to task address a: through the tunnel via hop, or over the bridge if hop is zero.

@@ -46,7 +46,7 @@ func (m *yieldingMutex) runYielding(
 
 	m.cancelHolder.Store(&cancel)
 	defer m.cancelHolder.Store(nil)
-	if m.waiters.Load() > 0 { // they called Lock before cancelHolder was set
+	if m.waiters.Load() > 0 { // a waiter called Lock before cancelHolder was set
 		cancel()
 	}
 

@@ -37,6 +37,6 @@ func TestYieldingMutex(t *testing.T) {
 	mu.waiters.Add(1) // a waiter that arrived before the work started
 	yielded, _ = mu.runYielding(t.Context(), false, context.Context.Err)
 	if !yielded {
-		t.Error("who waited already is not let in")
+		t.Error("did not yield to an earlier waiter")
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// neighbor locates an address of a task on another node. For IPv6 addresses tunnelAddr is zero, because the task's
-// IPv4 neighbor already maps the same MAC address to its node.
+// neighbor holds the MAC address of a remote task and the tunnel address of its node. For IPv6 addresses tunnelAddr
+// is zero, because the task's IPv4 neighbor already maps the same MAC address to its node.
 type neighbor struct {
 	mac        [6]byte
 	tunnelAddr netip.Addr
@@ -80,7 +80,7 @@ func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
 		return []*netlink.Neigh{proxy}
 	}
 
-	forward := &netlink.Neigh{
+	fdbEntry := &netlink.Neigh{
 		LinkIndex:    tunnel,
 		Family:       unix.AF_BRIDGE,
 		State:        netlink.NUD_PERMANENT,
@@ -88,11 +88,11 @@ func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
 		HardwareAddr: mac,
 	}
 	if nb.tunnelAddr.IsValid() {
-		forward.IP = nb.tunnelAddr.AsSlice()
+		fdbEntry.IP = nb.tunnelAddr.AsSlice()
 	}
 
 	return []*netlink.Neigh{
-		forward,
+		fdbEntry,
 		{
 			LinkIndex:    tunnel,
 			Family:       unix.AF_BRIDGE,
@@ -108,7 +108,7 @@ func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
 // gets a zero tunnelAddr, so that it differs from the desired neighbor and is rewritten.
 func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 	out := map[netip.Addr]neighbor{}
-	parts := map[netip.Addr]int{} // entries found per IPv4 address
+	entryCount := map[netip.Addr]int{} // entries found per IPv4 address
 	for _, f := range network.Families {
 		entries, err := seg.nl.NeighList(tunnel, int(f))
 		if err != nil {
@@ -128,19 +128,19 @@ func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 					continue
 				}
 
-				parts[a]++
+				entryCount[a]++
 			}
 
 			out[a] = neighbor{mac: mac}
 		}
 	}
 
-	forwards, err := seg.nl.NeighList(tunnel, unix.AF_BRIDGE)
+	fdb, err := seg.nl.NeighList(tunnel, unix.AF_BRIDGE)
 	if err != nil {
 		return nil, fmt.Errorf("list forwarding entries: %w", err)
 	}
 
-	for _, f := range forwards {
+	for _, f := range fdb {
 		deviceOwn := f.Flags&netlink.NTF_MASTER != 0 && f.State&netlink.NUD_PERMANENT != 0
 		if len(f.HardwareAddr) != 6 || f.LinkIndex != tunnel || deviceOwn {
 			continue // the device's own MAC address is random and may look like a task's
@@ -151,7 +151,7 @@ func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 			continue
 		}
 
-		parts[a]++
+		entryCount[a]++
 		if remote := addrOf(f.IP); remote.IsValid() {
 			out[a] = neighbor{macArray(a), remote}
 		} else if _, ok := out[a]; !ok {
@@ -159,7 +159,7 @@ func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 		}
 	}
 
-	for a, n := range parts {
+	for a, n := range entryCount {
 		if n < 3 {
 			out[a] = neighbor{mac: macArray(a)}
 		}
@@ -175,7 +175,7 @@ func (seg *segment) addNeighbors(tunnel int, have, want map[netip.Addr]neighbor,
 			continue
 		}
 
-		record("way to %s", a)
+		record("neighbor entry for %s", a)
 		for _, n := range neighborEntries(tunnel, a, nb) {
 			if err := seg.nl.NeighSet(n); err != nil {
 				return fmt.Errorf("address %s at %s: %w", a, nb.tunnelAddr, err)
@@ -193,10 +193,10 @@ func (seg *segment) pruneNeighbors(tunnel int, have, want map[netip.Addr]neighbo
 			continue
 		}
 
-		record("way to %s", a)
+		record("neighbor entry for %s", a)
 		for _, n := range neighborEntries(tunnel, a, nb) {
 			if err := seg.nl.NeighDel(n); err != nil && !isGone(err) {
-				return fmt.Errorf("forget address %s: %w", a, err)
+				return fmt.Errorf("remove neighbor entry for %s: %w", a, err)
 			}
 		}
 	}

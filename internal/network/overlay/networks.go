@@ -39,7 +39,7 @@ func (k *Kernel) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) 
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	if !k.subnet.IsValid() {
+	if !k.bridgeSubnet.IsValid() {
 		return nil, errDown()
 	}
 
@@ -186,13 +186,13 @@ func (set *sandboxSet) loadNetworks() error {
 
 		var n local.Network
 		if err := json.Unmarshal(data, &n); err != nil || n.ID != f.Name() {
-			return fmt.Errorf("the record of a network in %s cannot be read: restore or remove it", path)
+			return fmt.Errorf("cannot parse network file %s: restore or remove it", path)
 		}
 
 		if n.IsOverlay() {
 			set.networks.PutOverlay(n)
 		} else if err := set.networks.Add(n); err != nil {
-			return fmt.Errorf("the record of a network in %s: %w", path, err)
+			return fmt.Errorf("load network file %s: %w", path, err)
 		}
 	}
 

@@ -119,7 +119,7 @@ func TestNetworks(t *testing.T) {
 		for _, from := range []string{"f1", "b1", "both", "a2"} { // these have a default route
 			out := l.sh(containers[from].Namespace, "ip", "route", "get", clientAddr)
 			if !strings.Contains(out, "via") {
-				t.Errorf("%s: %s has no way out: %s", when, from, out)
+				t.Errorf("%s: %s has no outbound access: %s", when, from, out)
 			}
 		}
 	}
@@ -166,7 +166,7 @@ func TestNetworks(t *testing.T) {
 	}
 
 	if _, _, err := query(containers["f1"].Namespace, "tcp", "", "10.77.0.11:80"); err == nil {
-		t.Error("a container reaches a task past its port")
+		t.Error("a container reaches a task without using its published port")
 	}
 
 	l.must(h.kernel.Close())
@@ -179,7 +179,7 @@ func TestNetworks(t *testing.T) {
 	}
 
 	if _, _, err := query(containers["l1"].Namespace, "tcp", "", containers["f2"].addr.String()+":80"); err == nil {
-		t.Error("a new network is not apart")
+		t.Error("a new network is not isolated")
 	}
 
 	for id := range containers {
@@ -219,7 +219,7 @@ func TestConnect(t *testing.T) {
 		sb, err := h.kernel.Attach(t.Context(), "c", req)
 		l.must(err)
 		if got := defaultRoute(); want == "" && got != "" || !strings.Contains(got, want) {
-			t.Errorf("%s: the way out is %q; want %q", what, got, want)
+			t.Errorf("%s: the default route is %q; want %q", what, got, want)
 		}
 
 		if id, _, err := query(l.client, "tcp", "", h.addr+":8080"); (want != "") != (err == nil) || err == nil && id != "c" {

@@ -75,7 +75,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 
 	i := slices.IndexFunc(o.Peers, func(p network.Peer) bool { return p.NodeID == k.want.Self })
 	if i < 0 {
-		return errdefs.ErrUnavailable.WithMessage("the swarm knows no address for tunnels to this node yet")
+		return errdefs.ErrUnavailable.WithMessage("the swarm does not know this node's data path address yet")
 	}
 	if err := k.sandboxes.registerOverlay(o); err != nil {
 		return err
@@ -298,6 +298,7 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record re
 // maxParallelUpdates limits how many sandboxes are updated at once. Each mostly waits about 15 ms for the kernel.
 const maxParallelUpdates = 32
 
+// updateSandbox does the work of updateAttached for one sandbox.
 func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMap, record recordFunc) error {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
@@ -326,9 +327,9 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 		mtu = seg.currentMTU() // no Apply since the daemon started
 	}
 
-	iface, err := nl.LinkByName(ep.Inside)
+	iface, err := nl.LinkByName(ep.Interface)
 	if isLinkNotFound(err) {
-		if old, err := seg.nl.LinkByName(ep.Outside); err == nil {
+		if old, err := seg.nl.LinkByName(ep.BridgePort); err == nil {
 			if err := seg.nl.LinkDel(old); err != nil {
 				return err
 			}
@@ -336,7 +337,7 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 
 		err = seg.nl.LinkAdd(ep.veth(ns, mtu))
 		if err == nil {
-			iface, err = nl.LinkByName(ep.Inside)
+			iface, err = nl.LinkByName(ep.Interface)
 		}
 	}
 	if err != nil {
@@ -348,7 +349,7 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 		return fmt.Errorf("bridge: %w", err)
 	}
 
-	port, err := seg.nl.LinkByName(ep.Outside)
+	port, err := seg.nl.LinkByName(ep.BridgePort)
 	if isLinkNotFound(err) { // the segment was recreated, so the veth must be too
 		if err := nl.LinkDel(iface); err != nil {
 			return err

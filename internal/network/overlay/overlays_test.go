@@ -61,7 +61,7 @@ func (l *overlayLab) change(id string, fn func(*network.Overlay)) {
 		if slices.ContainsFunc(o.Endpoints, func(e network.Endpoint) bool { return e.NodeID == h.id }) {
 			p := network.Peer{NodeID: h.id, Underlay: h.underlay()}
 			if o.Encrypted {
-				p.Seal = h.wireGuardPeer(i)
+				p.WireGuard = h.wireGuardPeer(i)
 			}
 
 			o.Peers = append(o.Peers, p)
@@ -270,7 +270,7 @@ func TestOverlayNames(t *testing.T) {
 		}
 
 		if got := resolve(ctr.Namespace, "tcp", "11.1.1.10.in-addr.arpa", mdns.TypePTR); got != "NOERROR web.1.t.net1." {
-			t.Errorf("%s asks whose address it is: %q", ctr.id, got)
+			t.Errorf("reverse lookup from %s: %q", ctr.id, got)
 		}
 	}
 
@@ -300,7 +300,7 @@ func TestOverlayIsRepaired(t *testing.T) {
 	}
 	l.must(k.repair(t.Context()))
 	if len(k.changes) > 0 {
-		t.Fatalf("what was right was repaired: %v", k.changes)
+		t.Fatalf("repairs without drift: %v", k.changes)
 	}
 
 	for name, damage := range map[string]func() error{
@@ -328,7 +328,7 @@ func TestOverlayIsRepaired(t *testing.T) {
 
 	l.must(k.repair(t.Context()))
 	if len(k.changes) > 0 {
-		t.Errorf("what was repaired is repaired again: %v", k.changes)
+		t.Errorf("a second reconcile made repairs: %v", k.changes)
 	}
 }
 
@@ -372,7 +372,7 @@ func TestOverlayGoesWithItsLastContainer(t *testing.T) {
 	}
 	l.change(id, gone) // the task has exited, but its container is still attached
 	if !netns.Exists(h.kernel.segmentPath(id)) {
-		t.Fatal("the network went before its container")
+		t.Fatal("the network was removed while a container was attached")
 	}
 
 	l.must(h.kernel.Detach(t.Context(), "c1"))

@@ -23,14 +23,15 @@ import (
 func (set *sandboxSet) allocatePorts(
 	sb *sandbox,
 	want []engine.PortRequest,
-	swarm []network.Port,
+	meshPorts []network.Port,
 	probe ports.Probe,
 ) error {
 	want = sb.withHostBinding(want)
+	// A port in routed mode has no host port, so a change of gateway mode requires a new allocation.
 	modeChanged := func(p engine.PublishedPort) bool {
 		return (p.HostPort == 0) != sb.isRouted(network.FamilyOf(p.HostIP))
 	}
-	if slices.Equal(sb.Asked, want) && !slices.ContainsFunc(sb.Ports, modeChanged) {
+	if slices.Equal(sb.RequestedPorts, want) && !slices.ContainsFunc(sb.Ports, modeChanged) {
 		return nil
 	}
 
@@ -41,12 +42,12 @@ func (set *sandboxSet) allocatePorts(
 	wildcards := slices.DeleteFunc(ports.Wildcards(sb.toEngine()), func(a netip.Addr) bool {
 		return sb.isRouted(network.FamilyOf(a))
 	})
-	got, err := set.ports.Allocate(ports.Holder{ID: sb.ID, Name: sb.Name, Wildcards: wildcards}, onHost, swarm, probe)
+	got, err := set.ports.Allocate(ports.Holder{ID: sb.ID, Name: sb.Name, Wildcards: wildcards}, onHost, meshPorts, probe)
 	if err != nil {
 		want, routed = nil, nil
 	}
 
-	sb.Asked = slices.Clone(want)
+	sb.RequestedPorts = slices.Clone(want)
 	sb.Ports = append(got, routed...)
 	set.mu.Unlock()
 
@@ -159,8 +160,8 @@ func (set *sandboxSet) publishedPorts() []balance.PublishedPort {
 	return list
 }
 
-// swarmPorts returns the ports that services publish on the routing mesh.
-func (k *Kernel) swarmPorts() []network.Port {
+// meshPorts returns the ports that services publish on the routing mesh.
+func (k *Kernel) meshPorts() []network.Port {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
@@ -180,10 +181,10 @@ func (k *Kernel) syncRules(ctx context.Context) error {
 // syncRulesLocked does the work of syncRules. The caller must hold k.mu.
 func (k *Kernel) syncRulesLocked(ctx context.Context) error {
 	switch {
-	case !k.subnet.IsValid(): // Down was called
+	case !k.bridgeSubnet.IsValid(): // Down was called
 		return nil
-	case k.have != nil:
-		return k.rules.Apply(ctx, k.desiredRules(k.have))
+	case k.appliedMesh != nil:
+		return k.rules.Apply(ctx, k.desiredRules(k.appliedMesh))
 	case k.want != nil:
 		return k.reconcile(ctx)
 	}

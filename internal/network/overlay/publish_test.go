@@ -34,7 +34,7 @@ func TestPublish(t *testing.T) {
 		portRequest("80/tcp", h.addr, 8082),
 	}
 	c := l.run(h, "c", "", ports...)
-	client, own, gw := netip.MustParseAddr(clientAddr), netip.MustParseAddr(h.addr), firstAddr(h.kernel.subnet)
+	client, own, gw := netip.MustParseAddr(clientAddr), netip.MustParseAddr(h.addr), firstAddr(h.kernel.bridgeSubnet)
 	check := func(when string) {
 		t.Helper()
 		for _, test := range []struct {
@@ -105,7 +105,7 @@ func TestPublish(t *testing.T) {
 	l.must(h.kernel.Detach(t.Context(), "c"))
 	for _, proto := range []string{"tcp", "udp"} {
 		if id, _, err := query(l.client, proto, "", h.addr+":8080"); err == nil {
-			t.Errorf("%s: %s answers at a port that was given back", proto, id)
+			t.Errorf("%s: %s responds on a released port", proto, id)
 		}
 	}
 }

@@ -37,14 +37,14 @@ var validID = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$`)
 type sandbox struct {
 	mu sync.Mutex // held while the sandbox's kernel state changes
 
-	ID        string
-	Name      string `json:",omitempty"`
-	Endpoints []*endpoint
-	Ingress   netip.Addr             `json:"Ingress,omitzero"`  // address on the routing mesh, if any
-	Ingress6  netip.Addr             `json:"Ingress6,omitzero"` // see sandboxSet.meshAddr6
-	Asked     []engine.PortRequest   `json:",omitempty"`        // requested host ports
-	Ports     []engine.PublishedPort `json:",omitempty"`        // ports allocated for Asked
-	Resolvers []netip.Addr           `json:",omitempty"`        // the container's own DNS servers
+	ID             string
+	Name           string `json:",omitempty"`
+	Endpoints      []*endpoint
+	Ingress        netip.Addr             `json:"Ingress,omitzero"`  // address on the routing mesh, if any
+	Ingress6       netip.Addr             `json:"Ingress6,omitzero"` // see sandboxSet.meshAddr6
+	RequestedPorts []engine.PortRequest   `json:"Asked,omitempty"`
+	Ports          []engine.PublishedPort `json:",omitempty"` // allocated for RequestedPorts
+	Resolvers      []netip.Addr           `json:",omitempty"` // the container's own DNS servers
 
 	addrsChanged      bool     // the namespace still has outdated addresses
 	staleHostLinks    []string // interfaces to delete on the host, after leaving a bridge network
@@ -58,14 +58,14 @@ type sandbox struct {
 	rulesBaseline ruleset.Baseline // detects foreign changes to our tables in the namespace
 }
 
-// sandboxSet holds all sandboxes of the host, and allocates their addresses and host ports.
+// sandboxSet holds all sandboxes of the host and the registry of its networks. It allocates addresses and host ports.
 type sandboxSet struct {
 	cfg      Config
 	host     *netns.Namespace
 	ipv6     bool // whether the host has IPv6
 	nl       *netlink.Handle
 	dns      *dns.Server
-	segments *segments
+	segments *segmentSet
 
 	mu          sync.Mutex // guards the fields below
 	networks    *local.Registry
@@ -82,7 +82,7 @@ func loadSandboxes(
 	host *netns.Namespace,
 	ipv6 bool,
 	nl *netlink.Handle,
-	segs *segments,
+	segs *segmentSet,
 ) (*sandboxSet, error) {
 	set := &sandboxSet{
 		cfg:      cfg,
@@ -238,9 +238,9 @@ func (sb *sandbox) bridgeEndpoint() *endpoint {
 	return nil
 }
 
-// reserve finds or creates a container's sandbox, assigns the requested endpoints, saves it, and returns it locked.
+// reserveAndLock finds or creates a container's sandbox, assigns the requested endpoints, saves it, and returns it locked.
 // If an endpoint cannot be assigned, the sandbox keeps its previous endpoints.
-func (set *sandboxSet) reserve(id string, req engine.Attachment) (*sandbox, error) {
+func (set *sandboxSet) reserveAndLock(id string, req engine.Attachment) (*sandbox, error) {
 	for {
 		sb, err := set.getOrCreate(id)
 		if err != nil {
@@ -341,9 +341,9 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 		if !slices.Contains(endpoints, ep) {
 			set.networks.Leave(ep.NetworkID, ep.ID)
 			if !ep.net.IsBridge() {
-				sb.staleSandboxLinks = append(sb.staleSandboxLinks, ep.Inside)
+				sb.staleSandboxLinks = append(sb.staleSandboxLinks, ep.Interface)
 			} else {
-				sb.staleHostLinks = append(sb.staleHostLinks, ep.Outside)
+				sb.staleHostLinks = append(sb.staleHostLinks, ep.BridgePort)
 			}
 		}
 	}
@@ -402,13 +402,13 @@ func (set *sandboxSet) allocateEndpoint(
 	var random [4]byte
 	_, _ = rand.Read(random[:]) // never fails on Linux
 	return &endpoint{
-		ID:        lease.ID,
-		NetworkID: n.ID,
-		Addr:      lease.Addr,
-		Addr6:     lease.Addr6,
-		MAC:       lease.MAC,
-		Outside:   "shoal-" + hex.EncodeToString(random[:]),
-		net:       n,
+		ID:         lease.ID,
+		NetworkID:  n.ID,
+		Addr:       lease.Addr,
+		Addr6:      lease.Addr6,
+		MAC:        lease.MAC,
+		BridgePort: "shoal-" + hex.EncodeToString(random[:]),
+		net:        n,
 	}, nil
 }
 

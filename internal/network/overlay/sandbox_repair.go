@@ -24,9 +24,9 @@ func sandboxTables() []ruleset.Table {
 	return append(virtual.Tables(), ruleset.Table{Family: byte(nftables.TableFamilyIPv4), Name: dnsTable})
 }
 
-// writeRules calls rules inside the sandbox and records the result as the new baseline. If the rules had drifted
+// writeRules calls write inside the sandbox and records the result as the new baseline. If the rules had drifted
 // before, the baseline stays invalid, so that the next repair rewrites them all. The caller must hold sb.mu.
-func (sb *sandbox) writeRules(ns *netns.Namespace, rules func() error) error {
+func (sb *sandbox) writeRules(ns *netns.Namespace, write func() error) error {
 	return ns.Do(func() error {
 		ok, err := sb.rulesBaseline.Intact(sandboxTables())
 		if err != nil {
@@ -34,7 +34,7 @@ func (sb *sandbox) writeRules(ns *netns.Namespace, rules func() error) error {
 		}
 
 		sb.rulesBaseline.Invalidate()
-		if err := rules(); err != nil || !ok {
+		if err := write(); err != nil || !ok {
 			return err
 		}
 
@@ -150,7 +150,7 @@ func (sb *sandbox) linksIntact() (bool, error) {
 
 	for _, ep := range sb.Endpoints {
 		for _, prefix := range ep.prefixes() {
-			index := up[ep.Inside]
+			index := up[ep.Interface]
 			if index == 0 || !hasAddr[linkPrefix{index, prefix}] {
 				return false, nil
 			}
@@ -165,7 +165,7 @@ func (sb *sandbox) linksIntact() (bool, error) {
 
 	for _, ep := range sb.Endpoints {
 		for _, prefix := range ep.linkLocalPrefixes() {
-			if !hasAddr[linkPrefix{up[ep.Inside], prefix}] {
+			if !hasAddr[linkPrefix{up[ep.Interface], prefix}] {
 				return false, nil
 			}
 		}
@@ -173,7 +173,7 @@ func (sb *sandbox) linksIntact() (bool, error) {
 
 	for _, a := range sb.meshAddrs() {
 		bridgeEP := sb.bridgeEndpoint()
-		index := up[bridgeEP.Inside]
+		index := up[bridgeEP.Interface]
 		via, gw := sb.defaultRoute(network.FamilyOf(a))
 		if !hasAddr[linkPrefix{index, prefixOf(singleIPNet(a))}] {
 			return false, nil
@@ -230,7 +230,7 @@ func (set *sandboxSet) readHostLinks() (links hostLinks, err error) {
 func (links hostLinks) isAttached(sb *sandbox) bool {
 	for _, ep := range sb.Endpoints {
 		// applyOverlay checks overlay endpoints. Macvlan and ipvlan endpoints have nothing on the host.
-		if ep.net.IsBridge() && links.master[ep.Outside] != links.index[ep.net.BridgeName()] {
+		if ep.net.IsBridge() && links.master[ep.BridgePort] != links.index[ep.net.BridgeName()] {
 			return false
 		}
 	}
@@ -293,7 +293,8 @@ func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record recor
 		}
 	}
 
-	if sb.addrsChanged || sb.needsDNS() && sb.dnsSession == nil || !links.isAttached(sb) {
+	dnsMissing := sb.needsDNS() && sb.dnsSession == nil
+	if sb.addrsChanged || dnsMissing || !links.isAttached(sb) {
 		record("network of container %s", sb.ID)
 		return set.ensureSandbox(sb)
 	}

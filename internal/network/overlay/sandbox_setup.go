@@ -87,7 +87,7 @@ func (set *sandboxSet) ensureEndpoint(sb *sandbox, ep *endpoint, ns *netns.Names
 		return set.ensureOverlayEndpoint(sb, ep, ns, nl)
 	}
 
-	iface, err := nl.LinkByName(ep.Inside)
+	iface, err := nl.LinkByName(ep.Interface)
 	if isLinkNotFound(err) {
 		if ep.net.IsBridge() {
 			err = set.createVeth(ep, ns)
@@ -96,7 +96,7 @@ func (set *sandboxSet) ensureEndpoint(sb *sandbox, ep *endpoint, ns *netns.Names
 		}
 
 		if err == nil {
-			iface, err = nl.LinkByName(ep.Inside)
+			iface, err = nl.LinkByName(ep.Interface)
 		}
 	}
 	if err != nil {
@@ -135,7 +135,7 @@ func initSandboxNamespace() error {
 
 // createVeth creates the veth pair between a sandbox and the host.
 func (set *sandboxSet) createVeth(ep *endpoint, ns *netns.Namespace) error {
-	if old, err := set.nl.LinkByName(ep.Outside); err == nil { // its peer is no longer in the sandbox
+	if old, err := set.nl.LinkByName(ep.BridgePort); err == nil { // its peer is no longer in the sandbox
 		if err := set.nl.LinkDel(old); err != nil {
 			return err
 		}
@@ -175,14 +175,14 @@ func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 		return fmt.Errorf("bridge %s: %w", ep.net.BridgeName(), err)
 	}
 
-	port, err := set.nl.LinkByName(ep.Outside)
+	port, err := set.nl.LinkByName(ep.BridgePort)
 	if err != nil {
-		return fmt.Errorf("interface %s: %w", ep.Outside, err)
+		return fmt.Errorf("interface %s: %w", ep.BridgePort, err)
 	}
 
 	if port.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := set.nl.LinkSetIP6AddrGenMode(port, 1); err != nil { // IN6_ADDR_GEN_MODE_NONE: ports need no address
-			set.cfg.Log.Debug("cannot disable IPv6 address generation", "interface", ep.Outside, "error", err)
+			set.cfg.Log.Debug("cannot disable IPv6 address generation", "interface", ep.BridgePort, "error", err)
 		}
 
 		if err := set.nl.LinkSetMaster(port, bridge); err != nil {
@@ -192,12 +192,12 @@ func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 		// With net.bridge.bridge-nf-call-iptables, which is often on, a packet that is load-balanced back to its
 		// sender must leave by the port where it arrived.
 		if err := set.nl.LinkSetHairpin(port, true); err != nil {
-			return fmt.Errorf("hairpin mode of %s: %w", ep.Outside, err)
+			return fmt.Errorf("hairpin mode of %s: %w", ep.BridgePort, err)
 		}
 
 		if !ep.net.ICC() {
 			if err := set.nl.LinkSetIsolated(port, true); err != nil {
-				return fmt.Errorf("isolation of %s: %w", ep.Outside, err)
+				return fmt.Errorf("isolation of %s: %w", ep.BridgePort, err)
 			}
 		}
 	}
@@ -270,15 +270,15 @@ func (set *sandboxSet) configureInterface(
 ) error {
 	switch {
 	case ep.hasIPv6():
-		if err := setIPv6Sysctls(ns, ep.Inside, ipv6Sysctls); err != nil {
+		if err := setIPv6Sysctls(ns, ep.Interface, ipv6Sysctls); err != nil {
 			return err
 		}
 	case sb.Ingress6.IsValid() && ep == sb.bridgeEndpoint():
-		if err := setIPv6Sysctls(ns, ep.Inside, meshIPv6Sysctls); err != nil {
+		if err := setIPv6Sysctls(ns, ep.Interface, meshIPv6Sysctls); err != nil {
 			return err
 		}
 	case sb.addrsChanged:
-		err := setIPv6Sysctls(ns, ep.Inside, [][2]string{{"ipv6/%s/disable_ipv6", "1"}})
+		err := setIPv6Sysctls(ns, ep.Interface, [][2]string{{"ipv6/%s/disable_ipv6", "1"}})
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -362,7 +362,7 @@ func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *net
 		return nil
 	}
 
-	iface, err := nl.LinkByName(ep.Inside)
+	iface, err := nl.LinkByName(ep.Interface)
 	if err != nil {
 		return err
 	}
@@ -375,13 +375,13 @@ func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *net
 	if i >= 0 && ep == sb.bridgeEndpoint() {
 		route.Src = meshAddrs[i].AsSlice()
 		if gw != linkLocalGateway.Addr() { // the host never sends requests from that address
-			bridge := &netlink.Route{
+			toGateway := &netlink.Route{
 				LinkIndex: iface.Attrs().Index,
 				Dst:       singleIPNet(gw),
 				Scope:     netlink.SCOPE_LINK,
 				Src:       route.Src,
 			}
-			if err := nl.RouteReplace(bridge); err != nil {
+			if err := nl.RouteReplace(toGateway); err != nil {
 				return fmt.Errorf("route to %s: %w", gw, err)
 			}
 		}
@@ -435,7 +435,7 @@ func (set *sandboxSet) removeAll() error {
 	for _, sb := range set.all() {
 		sb.mu.Lock()
 		for _, ep := range sb.Endpoints {
-			if l, err := set.nl.LinkByName(ep.Outside); err == nil {
+			if l, err := set.nl.LinkByName(ep.BridgePort); err == nil {
 				errs = append(errs, set.nl.LinkDel(l))
 			}
 		}

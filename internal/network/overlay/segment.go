@@ -48,20 +48,20 @@ type segment struct {
 	rulesBaseline ruleset.Baseline         // detects foreign changes to antiSpoofTable
 }
 
-// segments holds the host's segments by network ID.
-type segments struct {
+// segmentSet holds the host's segments by network ID.
+type segmentSet struct {
 	mu          sync.Mutex
 	byID        map[string]*segment
 	encryptErrs map[string]error // why an encrypted network is unusable; nil if it works
 }
 
-func (s *segments) get(id string) *segment {
+func (s *segmentSet) get(id string) *segment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.byID[id]
 }
 
-func (s *segments) all() []*segment {
+func (s *segmentSet) all() []*segment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -73,7 +73,7 @@ func (s *segments) all() []*segment {
 }
 
 // dnsNames returns the DNS tables of all segments.
-func (s *segments) dnsNames() (out []*dns.Names) {
+func (s *segmentSet) dnsNames() (out []*dns.Names) {
 	for _, seg := range s.all() {
 		seg.mu.Lock()
 		if seg.names != nil {
@@ -192,7 +192,7 @@ func (seg *segment) readLinks(all bool) (linkMap, error) {
 
 // isAttached reports whether ep's veth is up and on the segment's bridge.
 func (l linkMap) isAttached(ep *endpoint) bool {
-	bridge, port := l[segmentBridge], l[ep.Outside]
+	bridge, port := l[segmentBridge], l[ep.BridgePort]
 	return bridge != nil && port != nil &&
 		port.Attrs().MasterIndex == bridge.Attrs().Index && port.Attrs().Flags&net.FlagUp != 0
 }
@@ -225,7 +225,7 @@ func (k *Kernel) ensureSegmentLinks(
 				HardwareAddr: network.MAC(o.Subnets[0].Gateway),
 				TxQLen:       -1,
 			},
-			MulticastSnooping: new(bool),
+			MulticastSnooping: new(bool), // off
 		}
 
 		err = seg.nl.LinkAdd(bridge)
@@ -270,7 +270,7 @@ func (k *Kernel) ensureSegmentLinks(
 			Port:    int(o.Port),
 			SrcAddr: tr.source,
 			UDPCSum: true,
-			Proxy:   true,
+			Proxy:   true, // answer ARP and NDP from the static neighbors
 		}, seg.nl, seg.ns, segmentTunnel)
 	}
 	if err != nil {

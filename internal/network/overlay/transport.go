@@ -70,16 +70,16 @@ func hasSourceAddr(v *netlink.Vxlan, source net.IP) bool {
 	return v.SrcAddr.Equal(source) || v.SrcAddr == nil && source.IsUnspecified()
 }
 
-// inspectUnderlay returns the underlay MTU and the source address for tunnels from a. Behind NAT the host does not
-// own a; the MTU is then the default, and the kernel chooses the source.
-func (k *Kernel) inspectUnderlay(a netip.Addr) (mtu int, source net.IP, err error) {
-	addrs, err := k.nl.AddrList(nil, int(network.FamilyOf(a)))
+// inspectUnderlay returns the underlay MTU and the source address for tunnels from addr. Behind NAT the host does not
+// own addr; the MTU is then the default, and the kernel chooses the source.
+func (k *Kernel) inspectUnderlay(addr netip.Addr) (mtu int, source net.IP, err error) {
+	addrs, err := k.nl.AddrList(nil, int(network.FamilyOf(addr)))
 	if err != nil {
 		return 0, nil, fmt.Errorf("list addresses: %w", err)
 	}
 
 	for _, hostAddr := range addrs {
-		if prefixOf(hostAddr.IPNet).Addr() != a {
+		if prefixOf(hostAddr.IPNet).Addr() != addr {
 			continue
 		}
 
@@ -88,21 +88,21 @@ func (k *Kernel) inspectUnderlay(a netip.Addr) (mtu int, source net.IP, err erro
 			return 0, nil, err
 		}
 
-		return min(l.Attrs().MTU, 65535), a.AsSlice(), nil
+		return min(l.Attrs().MTU, 65535), addr.AsSlice(), nil
 	}
 
-	if a.Is6() { // the device must at least know the family
+	if addr.Is6() { // the device must at least know the family
 		source = net.IPv6unspecified
 	}
 
 	return maxMTU, source, nil
 }
 
-// createTunnel creates dev in the transport's namespace, where its UDP socket stays. It then moves the device to ns,
-// whose netlink handle is to, and renames it.
+// createTunnel creates dev in the transport's namespace, where its UDP socket stays. It then moves the device to ns
+// and renames it. nl is a netlink handle in ns.
 func (tr transport) createTunnel(
 	dev *netlink.Vxlan,
-	to *netlink.Handle,
+	nl *netlink.Handle,
 	ns *netns.Namespace,
 	name string,
 ) (netlink.Link, error) {
@@ -131,13 +131,13 @@ func (tr transport) createTunnel(
 		return nil, errors.Join(err, tr.nl.LinkDel(created))
 	}
 
-	moved, err := to.LinkByName(dev.Name)
+	moved, err := nl.LinkByName(dev.Name)
 	if err != nil {
 		return nil, err
 	}
-	if err := to.LinkSetName(moved, name); err != nil {
+	if err := nl.LinkSetName(moved, name); err != nil {
 		return nil, err
 	}
 
-	return to.LinkByName(name)
+	return nl.LinkByName(name)
 }

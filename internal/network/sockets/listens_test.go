@@ -55,7 +55,7 @@ func TestListens(t *testing.T) {
 	}
 
 	if _, err := Listens(1 << 30); err == nil {
-		t.Error("a process that is not there has a network")
+		t.Error("no error for a nonexistent process")
 	}
 }
 

@@ -331,11 +331,13 @@ func (w *writer) updateService(old, next network.VIP) (stale bool) {
 
 		key := binaryutil.NativeEndian.PutUint32(uint32(i))
 		if i < len(a) {
-			del, removed = append(del, nftables.SetElement{Key: key, Val: a[i].AsSlice()}), append(removed, a[i])
+			del = append(del, nftables.SetElement{Key: key, Val: a[i].AsSlice()})
+			removed = append(removed, a[i])
 		}
 
 		if i < len(b) {
-			add, added = append(add, nftables.SetElement{Key: key, Val: b[i].AsSlice()}), append(added, b[i])
+			add = append(add, nftables.SetElement{Key: key, Val: b[i].AsSlice()})
+			added = append(added, b[i])
 		}
 	}
 

@@ -462,7 +462,7 @@ func TestChange(t *testing.T) {
 				}
 			} else if c, err := sb.dial("tcp4", v.Addr); err == nil {
 				c.Close()
-				t.Errorf("step %d: somebody answers for %s", i, v.Addr)
+				t.Errorf("step %d: unexpected response from %s", i, v.Addr)
 			}
 		}
 

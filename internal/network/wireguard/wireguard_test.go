@@ -97,7 +97,7 @@ func TestDifference(t *testing.T) {
 
 	want.Peers[0].Public = "nonsense"
 	if _, _, err := diffConfig(&wgtypes.Device{}, want, nil, now); err == nil {
-		t.Error("a key that is none was taken")
+		t.Error("an invalid key was accepted")
 	}
 }
 
@@ -138,7 +138,7 @@ func TestKeys(t *testing.T) {
 		t.Helper()
 		private, ok := k.Private(public)
 		if ok != want || ok && private.PublicKey().String() != public {
-			t.Errorf("of %s there is a private key: %v, want %v", public, ok, want)
+			t.Errorf("private key for %s found: %v, want %v", public, ok, want)
 		}
 	}
 	k := load()
@@ -153,7 +153,7 @@ func TestKeys(t *testing.T) {
 
 	second := k.Public()
 	if err := k.Renew(); err != nil || k.Public() != second || second == first {
-		t.Errorf("a key that nobody uses yet was replaced: %v", err)
+		t.Errorf("a pending key was replaced: %v", err)
 	}
 
 	k = load()

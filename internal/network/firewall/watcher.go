@@ -25,8 +25,8 @@ type Config struct {
 	Log          *slog.Logger
 }
 
-// Watcher watches the host's rules for obstacles and, in managed mode, opens them. It is safe for concurrent use. A
-// nil receiver reports no obstacles.
+// Watcher watches the host's rules for obstacles and, in managed mode, inserts accept rules to clear them. It is safe
+// for concurrent use. A nil receiver reports no obstacles.
 type Watcher struct {
 	cfg Config
 
@@ -48,35 +48,35 @@ func NewWatcher(cfg Config, manage bool) *Watcher {
 	return &Watcher{cfg: cfg, manage: manage}
 }
 
-// SetManaged turns managed mode on or off. In managed mode, the chains of dockerd, firewalld and ufw are opened. When it
-// is turned off, our rules are removed within seconds.
-func (k *Watcher) SetManaged(on bool) {
-	if k == nil {
+// SetManaged turns managed mode on or off. In managed mode, the Watcher inserts accept rules into the chains of
+// dockerd, firewalld and ufw. When it is turned off, those rules are removed within seconds.
+func (w *Watcher) SetManaged(on bool) {
+	if w == nil {
 		return
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
-	if k.manage != on {
-		k.manage, k.upToDate = on, false
+	if w.manage != on {
+		w.manage, w.upToDate = on, false
 	}
 }
 
 // lastObstacles returns the result of the last scan.
-func (k *Watcher) lastObstacles() []Obstacle {
-	if k == nil {
+func (w *Watcher) lastObstacles() []Obstacle {
+	if w == nil {
 		return nil
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return slices.Clone(k.obstacles)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.obstacles)
 }
 
-// Warning describes the certain obstacle that drops the most kinds of traffic, with its remedy. It returns "" if
-// there is none.
-func (k *Watcher) Warning() string {
+// Warning describes the obstacle that drops the most kinds of traffic, with its remedy. It ignores obstacles that are
+// only [Obstacle.Possible], and returns "" if there is no other.
+func (w *Watcher) Warning() string {
 	var worst Obstacle
-	for _, o := range k.lastObstacles() {
+	for _, o := range w.lastObstacles() {
 		if !o.Possible && len(o.What) > len(worst.What) {
 			worst = o
 		}
@@ -91,19 +91,19 @@ func (k *Watcher) Warning() string {
 
 // Run scans the host's rules whenever they change, until ctx is done, and returns ctx.Err(). The rules that it has
 // inserted stay in place, because containers keep running.
-func (k *Watcher) Run(ctx context.Context) error {
-	tick := time.NewTicker(k.cfg.PollInterval)
+func (w *Watcher) Run(ctx context.Context) error {
+	tick := time.NewTicker(w.cfg.PollInterval)
 	defer tick.Stop()
 
 	lastErr := ""
 	for {
-		err := k.refresh(ctx)
+		err := w.refresh(ctx)
 		switch {
 		case err == nil:
 			lastErr = ""
 		case ctx.Err() == nil && err.Error() != lastErr:
 			lastErr = err.Error()
-			k.cfg.Log.Warn("cannot see whether other programs' packet filters let containers' packets through",
+			w.cfg.Log.Warn("cannot see whether other programs' packet filters let containers' packets through",
 				"error", err)
 		}
 
@@ -116,53 +116,54 @@ func (k *Watcher) Run(ctx context.Context) error {
 }
 
 // refresh scans the rules and inserts or removes ours, if the rules or the mode have changed since the last call.
-func (k *Watcher) refresh(ctx context.Context) error {
-	gen, err := k.cfg.Generation()
+func (w *Watcher) refresh(ctx context.Context) error {
+	gen, err := w.cfg.Generation()
 	if err != nil {
 		return err
 	}
 
-	k.mu.Lock()
-	manage, known := k.manage, k.upToDate && k.gen == gen
-	k.mu.Unlock()
+	w.mu.Lock()
+	manage := w.manage
+	known := w.upToDate && w.gen == gen
+	w.mu.Unlock()
 	if known {
 		return nil
 	}
 
-	q := k.cfg.Traffic()
-	rules, err := Read(ctx, k.cfg.Nft)
+	traffic := w.cfg.Traffic()
+	rules, err := Read(ctx, w.cfg.Nft)
 	if err != nil {
 		return err
 	}
 
-	found := rules.Obstacles(q)
+	found := rules.Obstacles(traffic)
 	if script := rules.changeScript(found, manage); script != "" {
-		if _, err := k.cfg.Nft(ctx, script, "-f", "-"); err != nil {
+		if _, err := w.cfg.Nft(ctx, script, "-f", "-"); err != nil {
 			return fmt.Errorf("change the chains of other programs: %w", err)
 		}
 
-		k.cfg.Log.Info("changed the chains of other programs", "manage", manage, "rules", strings.TrimSpace(script))
-		rules, err = Read(ctx, k.cfg.Nft)
+		w.cfg.Log.Info("changed the chains of other programs", "manage", manage, "rules", strings.TrimSpace(script))
+		rules, err = Read(ctx, w.cfg.Nft)
 		if err != nil {
 			return err
 		}
 
-		found = rules.Obstacles(q)
+		found = rules.Obstacles(traffic)
 	}
 
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
 
 	for _, o := range found {
-		if !slices.ContainsFunc(k.obstacles, func(old Obstacle) bool { return old.String() == o.String() }) {
-			k.cfg.Log.Warn("another program's packet filter is in the way", "chain", o.String(), "remedy", o.Remedy)
+		if !slices.ContainsFunc(w.obstacles, func(old Obstacle) bool { return old.String() == o.String() }) {
+			w.cfg.Log.Warn("another program's packet filter is in the way", "chain", o.String(), "remedy", o.Remedy)
 		}
 	}
 
 	// If the rules have changed meanwhile, even through us, gen is stale and the next call scans again.
-	k.gen = gen
-	k.upToDate = k.manage == manage
-	k.obstacles = found
+	w.gen = gen
+	w.upToDate = w.manage == manage
+	w.obstacles = found
 	return nil
 }
 
