@@ -60,7 +60,7 @@ func (fx *fixture) startAndAwaitReady(t *testing.T, command string, h *container
 	}
 
 	if !poll(20*time.Second, func() bool { return strings.Contains(fx.readLog(t, id), "ready") }) {
-		t.Fatalf("the container says %q", fx.readLog(t, id))
+		t.Fatalf("container output: %q", fx.readLog(t, id))
 	}
 
 	return id
@@ -128,7 +128,7 @@ func TestFilesInMounts(t *testing.T) {
 		var all bytes.Buffer
 		if err := fx.engine.Export(t.Context(), id, &all); err != nil ||
 			strings.Contains(all.String(), "of the host") || !strings.Contains(all.String(), "tmp/new") {
-			t.Errorf("%s: the export has what is mounted, or %v", when, err)
+			t.Errorf("%s: the export includes mounted files or lacks tmp/new (error: %v)", when, err)
 		}
 
 		if when == "running" {
@@ -186,7 +186,7 @@ func TestFilesStayInside(t *testing.T) {
 
 		for range 100 {
 			if got, _ := fx.readFile(t, id, "/swap/secret"); strings.Contains(got, "host") {
-				t.Fatalf("%s: the race was lost", when)
+				t.Fatalf("%s: read a host file through a swapped symlink", when)
 			}
 
 			_ = fx.engine.WriteFiles(t.Context(), id, "/swap", singleFileArchive(t, "secret", "x"), engine.WriteOptions{})
@@ -261,7 +261,7 @@ func TestChangesOfContainer(t *testing.T) {
 	}})
 	for _, absent := range []string{"/etc/mark\n", "/tmp\n", "/bin/pwd\n"} {
 		if slices.Contains(strings.Split(out, "\n"), strings.TrimSpace(absent)) {
-			t.Errorf("%s is there again: %d %s", absent, code, out)
+			t.Errorf("deleted path %s reappeared: exit code %d, output %s", absent, code, out)
 		}
 	}
 

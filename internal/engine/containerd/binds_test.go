@@ -98,7 +98,7 @@ func TestBinds(t *testing.T) {
 	}
 
 	if b, _ := os.ReadFile("/proc/self/mounts"); !strings.Contains(string(b), " "+filepath.Join(dir, "made")+" ") {
-		t.Error("what the container mounted in a shared directory is not there")
+		t.Error("the container's mount in a shared directory did not propagate")
 	}
 
 	for p, wantErr := range map[mount.Propagation]string{"rshared": "it is not a shared mount", "slave": "it is not a shared or slave mount"} {

@@ -123,7 +123,7 @@ CMD cat /from/color /from/user /page; echo $PLACE
 	}
 
 	if code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Image: "built"}}); code != 0 || out != "red\n0\na page\nhere\n" {
-		t.Errorf("it prints %q and ends with %d", out, code)
+		t.Errorf("output %q, exit code %d", out, code)
 	}
 
 	if _, output, err = fx.build(t, o, files); err != nil || strings.Count(output, " CACHED") < 3 {
@@ -133,12 +133,12 @@ CMD cat /from/color /from/user /page; echo $PLACE
 	files["page"] = "another\n"
 	next, _, err := fx.build(t, o, files)
 	if err != nil || next == id {
-		t.Fatalf("another page: %s, %v", next, err)
+		t.Fatalf("rebuild with a changed file: %s, %v; want a new image", next, err)
 	}
 
 	// The previous image is kept as dangling.
 	if i, err := fx.engine.InspectImage(t.Context(), id, nil); err != nil || len(i.RepoTags) != 0 {
-		t.Errorf("the image before: %+v, %v", i, err)
+		t.Errorf("previous image: %+v, %v", i, err)
 	}
 
 	cache, err := fx.engine.Builder().BuildCache(t.Context())
@@ -225,7 +225,7 @@ func TestBuildIsCancelled(t *testing.T) {
 	}
 
 	if !poll(20*time.Second, func() bool { return len(fx.processes("sleep\x001000")) == 0 }) {
-		t.Error("the step goes on")
+		t.Error("the build step is still running after cancellation")
 	}
 }
 
@@ -243,12 +243,12 @@ func TestBuildsCutOff(t *testing.T) {
 	}()
 	runs := func() bool { return len(fx.processes("sleep\x004321")) > 0 }
 	if !poll(20*time.Second, runs) {
-		t.Fatal("the step does not begin")
+		t.Fatal("the build step did not start")
 	}
 
 	builder.New(t.Context(), cfg)
 	if !poll(20*time.Second, func() bool { return !runs() }) {
-		t.Error("the step runs on")
+		t.Error("the orphaned build step is still running")
 		cancel()
 	}
 
@@ -281,7 +281,7 @@ func TestBuildKitCannotStart(t *testing.T) {
 
 	b := builder.New(t.Context(), fx.engine.builderConfig(root))
 	if _, err := b.BuildCache(t.Context()); err == nil || !strings.Contains(err.Error(), root+", can be removed") {
-		t.Errorf("it starts with %v", err)
+		t.Errorf("BuildCache: %v; want an error that names the cache directory", err)
 	}
 
 	if err := os.Remove(invalid); err != nil {
@@ -299,6 +299,6 @@ func TestBuildKitCannotStart(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Error("it waits for itself")
+		t.Error("the second start of BuildKit deadlocked")
 	}
 }

@@ -340,7 +340,7 @@ func TestStartErrors(t *testing.T) {
 
 			if test.code != 128 &&
 				!strings.HasPrefix(err.Error(), "failed to create task for container: failed to create shim task: OCI runtime create failed: ") {
-				t.Errorf("start: %v; it does not begin as Docker's", err)
+				t.Errorf("start: %v; want Docker's error prefix", err)
 			}
 
 			i, ierr := fx.engine.Inspect(t.Context(), id)
@@ -476,7 +476,7 @@ func TestNetwork(t *testing.T) {
 	}
 
 	if !poll(10*time.Second, func() bool { net.mu.Lock(); defer net.mu.Unlock(); return slices.Contains(net.calls, "detach "+id) }) {
-		t.Error("not detached at its end")
+		t.Error("the sandbox was not detached on exit")
 	}
 
 	if want := fmt.Sprintf("attach %s %s", id, ingress); !slices.Contains(net.calls, want) {

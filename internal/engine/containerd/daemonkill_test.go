@@ -170,7 +170,7 @@ func TestSurvivesKill(t *testing.T) {
 		}
 
 		if got[i].Name != "later" && got[i].Name != "secret" && got[i].At.After(killed.Add(3*time.Second)) {
-			t.Errorf("%s is said to have ended at %s, which is when it was looked for", got[i].Name, got[i].At)
+			t.Errorf("%s has exit time %s; want the time of the exit, not of its discovery", got[i].Name, got[i].At)
 		}
 
 		got[i].At = time.Time{}

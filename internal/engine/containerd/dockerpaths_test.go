@@ -41,7 +41,7 @@ func serveWord(t *testing.T, path, word string) (stop func()) {
 func TestDockerPaths(t *testing.T) {
 	fx := sharedFixture(t)
 	if exists("/var/run/docker.sock") || exists(dockerRoot) {
-		t.Skip("this host has a Docker, whose files would be meant")
+		t.Skip("Docker's socket or data directory exists on this host")
 	}
 
 	stop := serveWord(t, fx.engine.cfg.Socket, "first")

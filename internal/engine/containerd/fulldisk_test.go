@@ -152,7 +152,7 @@ func TestFullDisk(t *testing.T) {
 	}
 
 	if len(r.After) > len(r.Before) {
-		t.Errorf("held before %q and after %q", r.Before, r.After)
+		t.Errorf("leaked resources: before %q, after %q", r.Before, r.After)
 	}
 
 	if r.Remove != "done" || r.Again != "exit 0" {

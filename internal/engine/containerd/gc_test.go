@@ -74,7 +74,7 @@ func TestRemovalFreesTheDisk(t *testing.T) {
 			}
 
 			if got := fx.storedBytes(t); got > before {
-				t.Errorf("%d bytes are still taken", got-before)
+				t.Errorf("%d bytes were not freed", got-before)
 			}
 		})
 	}

@@ -109,7 +109,7 @@ func TestHealthProbeHangs(t *testing.T) {
 	}
 
 	if !poll(10*time.Second, func() bool { left, _ := os.ReadDir(fx.engine.cfg.probesDir()); return len(left) == 0 }) {
-		t.Error("a mark of the probe is left")
+		t.Error("the probe's marker file was not removed")
 	}
 
 	if left, _ := os.ReadDir(filepath.Join(fx.engine.cfg.State, "e")); len(left) != 0 {
@@ -216,6 +216,6 @@ func TestHealthSurvivesKill(t *testing.T) {
 
 	line("PROBED")
 	if !poll(20*time.Second, func() bool { return !strings.Contains(commandLines(t, id), "sleep 4711") }) {
-		t.Errorf("the first daemon's probe runs on:\n%s", commandLines(t, id))
+		t.Errorf("the first daemon's probe is still running:\n%s", commandLines(t, id))
 	}
 }

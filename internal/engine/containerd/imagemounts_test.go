@@ -47,7 +47,7 @@ func TestMountedImages(t *testing.T) {
 	}
 
 	if st, err := fx.engine.StatFile(ctx, id, "/img/new"); err != nil || st.Size != 1 {
-		t.Errorf("what it wrote, while it does not run: %+v, %v", st, err)
+		t.Errorf("stat of a file written to the image mount, after the exit: %+v, %v", st, err)
 	}
 
 	done, err := fx.engine.Wait(ctx, id, container.WaitConditionNextExit)
@@ -77,6 +77,6 @@ func TestMountedImages(t *testing.T) {
 		HostConfig: &container.HostConfig{NetworkMode: "none", Mounts: h.Mounts},
 	})
 	if !errdefs.IsNotFound(err) || !strings.Contains(err.Error(), "No such image: mounted:test") {
-		t.Errorf("an image that is not here: %v", err)
+		t.Errorf("missing image: %v", err)
 	}
 }

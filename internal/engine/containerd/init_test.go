@@ -68,7 +68,7 @@ func TestInit(t *testing.T) {
 
 			code, out := fx.runToExit(t, spec)
 			if code != tc.code || !regexp.MustCompile("^"+tc.want+"$").MatchString(out) {
-				t.Errorf("ended with %d after %q", code, out)
+				t.Errorf("exit code %d, output %q", code, out)
 			}
 		})
 	}
@@ -135,7 +135,7 @@ func TestInitPassesSignalsOn(t *testing.T) {
 	expectOutput := func(t *testing.T, id, want string) {
 		t.Helper()
 		if !poll(10*time.Second, func() bool { return fx.readLog(t, id) == want }) {
-			t.Fatalf("it said %q, not %q", fx.readLog(t, id), want)
+			t.Fatalf("output %q; want %q", fx.readLog(t, id), want)
 		}
 	}
 
@@ -160,7 +160,7 @@ func TestInitPassesSignalsOn(t *testing.T) {
 
 		i, err := fx.engine.Inspect(t.Context(), id)
 		if err != nil || i.State.ExitCode != code {
-			t.Errorf("ended with %d, %v; want %d", i.State.ExitCode, err, code)
+			t.Errorf("exit code %d, %v; want %d", i.State.ExitCode, err, code)
 		}
 	}
 	ended(t, id, 3)
@@ -204,7 +204,7 @@ func TestInitOnATerminal(t *testing.T) {
 	await := func(text string) {
 		t.Helper()
 		if !poll(10*time.Second, func() bool { return strings.Contains(out.String(), text) }) {
-			t.Fatalf("%q was not said: %q; processes %q", text, out.String(), processStates(t, id))
+			t.Fatalf("output lacks %q: %q; processes %q", text, out.String(), processStates(t, id))
 		}
 	}
 	await("ready")
@@ -252,6 +252,6 @@ func TestInitIsMissing(t *testing.T) {
 	}
 
 	if err := fx.engine.Start(t.Context(), id); err != nil {
-		t.Errorf("when it is back: %v", err)
+		t.Errorf("start after restoring the init binary: %v", err)
 	}
 }

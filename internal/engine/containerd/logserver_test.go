@@ -95,7 +95,7 @@ func TestLogServer(t *testing.T) {
 	defer cancel()
 	fx.engine.shipper.Flush(ctx, id)
 	if ctx.Err() != nil {
-		t.Error("the sending of a container that has ended goes on")
+		t.Error("still shipping the log of an exited container")
 	}
 
 	// Neither a second run nor a daemon restart resends old lines.
@@ -156,7 +156,7 @@ func TestLogServerAway(t *testing.T) {
 	}
 
 	if _, err := os.Stat(fx.engine.cfg.containerDir(id)); !os.IsNotExist(err) {
-		t.Errorf("its directory is there: %v", err)
+		t.Errorf("the container's directory still exists: %v", err)
 	}
 
 	invalid := logConfig("gelf")

@@ -100,7 +100,7 @@ func skipReason() string {
 func sharedFixture(t testing.TB) *fixture {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("real containers take their time")
+		t.Skip("real containers are slow")
 	}
 
 	shared.once.Do(func() {

@@ -312,7 +312,7 @@ func TestBadHostOptions(t *testing.T) {
 			}
 
 			if after := len(must(fx.engine.List(t.Context(), engine.ListOptions{All: true}))); after != before {
-				t.Errorf("%d containers became %d", before, after)
+				t.Errorf("container count changed from %d to %d", before, after)
 			}
 		})
 	}

@@ -152,7 +152,7 @@ func TestPlatforms(t *testing.T) {
 	if !slices.ContainsFunc(output, func(m jsonstream.Message) bool {
 		return m.Aux != nil && strings.Contains(string(*m.Aux), `"manifestPushedInsteadOfIndex":true`)
 	}) {
-		t.Errorf("the push did not say that it left something out: %+v", output)
+		t.Errorf("the push did not report the omitted platforms: %+v", output)
 	}
 
 	d, err := fx.engine.Distribution(ctx, copied, nil)
@@ -304,7 +304,7 @@ func TestSaveAndLoad(t *testing.T) {
 	}
 
 	if bytes.Contains(b.Bytes(), []byte("manifest.json")) {
-		t.Error("manifest.json names what is not here")
+		t.Error("manifest.json refers to missing content")
 	}
 
 	if names, err := fx.engine.Load(ctx, &b); err != nil || !slices.Equal(names, []string{ref, here}) {

@@ -149,7 +149,7 @@ func TestPolicies(t *testing.T) {
 	want = map[string]string{"always": "running", "halted-always": "running", "unless": "running",
 		"halted-unless": "exited", "failing": "running", "plain": "exited"}
 	if d := cmp.Diff(want, state); d != "" {
-		t.Errorf("after the daemon was away (-want +got):\n%s", d)
+		t.Errorf("after a daemon restart (-want +got):\n%s", d)
 	}
 
 	kill()

@@ -100,13 +100,13 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 		return out.String()
 	}
 	if !poll(20*time.Second, func() bool { return strings.Contains(logs(), "READY") }) {
-		t.Fatalf("the container says %q", logs())
+		t.Fatalf("container output: %q", logs())
 	}
 
 	text := strings.Join(strings.Fields(logs()), " ")
 	for _, want := range []string{canary + " a config", "-r-------- 1 7 8", "-r--r--r-- 1 0 0", "tmpfs /run/secrets/pass tmpfs ro", "Read-only file system"} {
 		if !strings.Contains(text, want) {
-			t.Errorf("the container does not say %q: %s", want, text)
+			t.Errorf("the container's output lacks %q: %s", want, text)
 		}
 	}
 
@@ -158,7 +158,7 @@ func TestFilesGoWithAStartThatFails(t *testing.T) {
 	}
 
 	if _, err := os.Stat(fx.engine.secretsDir(id)); !os.IsNotExist(err) {
-		t.Errorf("the files are there still: %v", err)
+		t.Errorf("the files still exist: %v", err)
 	}
 }
 

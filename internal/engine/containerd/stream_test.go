@@ -298,7 +298,7 @@ func TestStuckClient(t *testing.T) {
 
 	// The shim waits 10 s for output and then discards it.
 	if took := time.Since(begin); took > 8*time.Second {
-		t.Errorf("it ended %s after it was killed: not all can be in the log", took)
+		t.Errorf("the exit took %s after the kill; the shim may have discarded output", took)
 	}
 
 	log := fx.readLog(t, id)

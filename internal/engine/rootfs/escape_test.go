@@ -144,7 +144,7 @@ func TestReadEscapes(t *testing.T) {
 			}
 
 			if st, err := j.root.Stat(asked); err == nil && st.Mode.IsRegular() {
-				t.Errorf("%s was looked at: %+v", asked, st)
+				t.Errorf("stat of %s succeeded: %+v", asked, st)
 			}
 
 			if f, err := j.root.OpenDir(filepath.Dir(asked)); err == nil {
@@ -200,7 +200,7 @@ func TestMagicLinks(t *testing.T) {
 		"/proc/version", "/proc", "/proc/self", "/sys/kernel", "/proc/thread-self/root/",
 	} {
 		if st, err := root.Stat(p); err == nil {
-			t.Errorf("%s was looked at: %+v", p, st)
+			t.Errorf("stat of %s succeeded: %+v", p, st)
 		}
 
 		if _, err := root.ReadFile(p, 1<<30); err == nil {
@@ -209,7 +209,7 @@ func TestMagicLinks(t *testing.T) {
 
 		if f, err := root.OpenDir(p); err == nil {
 			f.Close()
-			t.Errorf("%s was opened to write to", p)
+			t.Errorf("%s was opened for writing", p)
 		}
 	}
 }
@@ -385,7 +385,7 @@ func TestReadRace(t *testing.T) {
 	}
 
 	if inside == 0 {
-		t.Error("the race was never won by the directory: nothing was tried")
+		t.Error("the path was never a directory during the race, so the test checked nothing")
 	}
 }
 
@@ -428,7 +428,7 @@ func TestWriteRace(t *testing.T) {
 
 	j.checkIntact()
 	if good == 0 {
-		t.Error("the race was never won by the directory: nothing was tried")
+		t.Error("the path was never a directory during the race, so the test checked nothing")
 	}
 }
 

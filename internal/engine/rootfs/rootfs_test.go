@@ -136,7 +136,7 @@ func TestFolder(t *testing.T) {
 	}
 
 	if err := j.unpack("/etc", keep, regular("mark"), &tar.Header{Typeflag: tar.TypeDir, Name: "new/"}, regular("new/deep/er")); err != nil {
-		t.Errorf("what keeps the kinds: %v", err)
+		t.Errorf("KeepKinds rejected an archive that changes no file type: %v", err)
 	}
 }
 

@@ -264,7 +264,7 @@ func TestHostileRegistry(t *testing.T) {
 			}
 
 			if _, err := fx.service.InspectImage(t.Context(), ref, nil); !errdefs.IsNotFound(err) {
-				t.Errorf("something of the image is here: %v", err)
+				t.Errorf("the image was partly stored: %v", err)
 			}
 		})
 	}
@@ -319,7 +319,7 @@ func TestPullEndsWithItsContext(t *testing.T) {
 			t.Errorf("error %v", err)
 		}
 	case <-time.After(5 * time.Second):
-		t.Fatal("the pull goes on")
+		t.Fatal("the pull is still running")
 	}
 }
 
@@ -358,7 +358,7 @@ func TestPullResumes(t *testing.T) {
 	}
 
 	if cuts.Load() < 1 || ranges.Load() == 0 {
-		t.Errorf("%d cuts, %d requests for the rest", cuts.Load(), ranges.Load())
+		t.Errorf("%d dropped connections, %d range requests; want at least one of each", cuts.Load(), ranges.Load())
 	}
 
 	if err == nil {
@@ -430,7 +430,7 @@ func TestStallTransport(t *testing.T) {
 	defer srv2.Close()
 	defer srv2.CloseClientConnections()
 	if _, err := c.Get(srv2.URL); !errors.Is(err, errStalled) {
-		t.Errorf("a server that is silent: %v", err)
+		t.Errorf("stalled server: %v", err)
 	}
 
 	http.DefaultClient.CloseIdleConnections()

@@ -72,7 +72,7 @@ func TestMirror(t *testing.T) {
 	}
 
 	if d, err := fx.service.Distribution(t.Context(), "mirrored:3", nil); err != nil || len(d.Platforms) != 1 {
-		t.Errorf("distribution of what is not here: %+v, %v", d, err)
+		t.Errorf("Distribution of an image that is not stored locally: %+v, %v", d, err)
 	}
 
 	if err := fx.service.Pull(t.Context(), "mirrored:3", engine.PullOptions{}, nil); err != nil {
@@ -91,7 +91,7 @@ func TestMirror(t *testing.T) {
 	fetched.Store(0)
 	d, err := fx.service.Distribution(t.Context(), "mirrored:3", nil)
 	if n := fetched.Load(); n > 0 {
-		t.Errorf("%d times something was fetched that is here", n)
+		t.Errorf("%d fetches of content that is stored locally; want 0", n)
 	}
 
 	if err != nil || d.Descriptor.Digest.String() != i.ID || len(d.Platforms) != 1 || d.Platforms[0].OS != "linux" {
@@ -235,6 +235,6 @@ func TestTwoNames(t *testing.T) {
 func TestLoadRefuses(t *testing.T) {
 	fx := sharedFixture(t)
 	if _, err := fx.service.Load(t.Context(), strings.NewReader("this is no archive")); !errdefs.IsInvalidArgument(err) {
-		t.Errorf("load of nonsense: %v", err)
+		t.Errorf("load of an invalid archive: %v", err)
 	}
 }

@@ -235,7 +235,7 @@ func TestWrongDigests(t *testing.T) {
 		})
 	}
 
-	t.Run("another layer than the configuration says", func(t *testing.T) {
+	t.Run("layer does not match the config", func(t *testing.T) {
 		img, err := testImage("other layer")
 		if err != nil {
 			t.Fatal(err)
@@ -260,7 +260,7 @@ func TestWrongDigests(t *testing.T) {
 		}
 
 		if _, err := fx.service.InspectImage(t.Context(), pulled, nil); err == nil {
-			t.Error("the pulled image is here")
+			t.Error("the pulled image was stored")
 		}
 
 		if _, err := fx.service.Load(t.Context(), dockerArchive("diffid:1", bad)); err == nil || !strings.Contains(err.Error(), "diff id") {
@@ -268,7 +268,7 @@ func TestWrongDigests(t *testing.T) {
 		}
 
 		if _, err := fx.service.InspectImage(t.Context(), "diffid:1", nil); err == nil {
-			t.Error("the loaded image is here")
+			t.Error("the loaded image was stored")
 		}
 	})
 }

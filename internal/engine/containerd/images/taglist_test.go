@@ -82,7 +82,7 @@ func TestPullAllTags(t *testing.T) {
 	}
 
 	if err := fx.service.Pull(t.Context(), fx.registry+"/no/such", engine.PullOptions{AllTags: true}, nil); !errdefs.IsNotFound(err) {
-		t.Errorf("all tags of nothing: %v", err)
+		t.Errorf("pull of all tags of a missing repository: %v; want NotFound", err)
 	}
 
 	endless := 0

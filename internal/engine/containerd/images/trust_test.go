@@ -209,7 +209,7 @@ func TestInsecureRegistries(t *testing.T) {
 			for what, err := range map[string]error{"push": fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil),
 				"pull": fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)} {
 				if err == nil || !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), wantErr) {
-					t.Errorf("%s from one that is not to be trusted: %v", what, err)
+					t.Errorf("%s with an untrusted registry: %v", what, err)
 				}
 			}
 		})
@@ -288,7 +288,7 @@ func TestMirrorsFallBack(t *testing.T) {
 	}
 
 	if got := whoWasAsked(); got != "hub" {
-		t.Errorf("a push asked %q", got)
+		t.Errorf("push requests: %q", got)
 	}
 
 	if _, err := fx.service.RemoveImage(t.Context(), "school/hub:1", false); err != nil {
@@ -300,7 +300,7 @@ func TestMirrorsFallBack(t *testing.T) {
 	}
 
 	if got := whoWasAsked(); !strings.HasPrefix(got, "empty portal hub") {
-		t.Errorf("a pull asked %q", got)
+		t.Errorf("pull requests: %q", got)
 	}
 
 	if _, err := fx.service.RemoveImage(t.Context(), "school/hub:1", false); err != nil {
@@ -309,7 +309,7 @@ func TestMirrorsFallBack(t *testing.T) {
 
 	err = fx.service.Pull(t.Context(), "school/none:1", engine.PullOptions{Auth: auth}, nil)
 	if !errdefs.IsNotFound(err) || err.Error() != "manifest for school/none:1 not found: manifest unknown" {
-		t.Errorf("what nobody has: %v", err)
+		t.Errorf("missing image: %v", err)
 	}
 }
 

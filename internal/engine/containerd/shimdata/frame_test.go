@@ -32,7 +32,7 @@ func TestFrames(t *testing.T) {
 	}
 
 	if _, _, err := ReadFrame(bytes.NewReader(b[:len(b)-10]), buf); err != nil {
-		t.Errorf("the first of a stream that breaks off: %v", err)
+		t.Errorf("first frame of a truncated stream: %v", err)
 	}
 
 	if _, _, err := ReadFrame(bytes.NewReader(AppendFrame(nil, FrameStdout, []byte("out"))[:9]), buf); !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -40,7 +40,7 @@ func TestFrames(t *testing.T) {
 	}
 
 	if _, _, err := ReadFrame(bytes.NewReader([]byte{1, 0, 0, 0, 0xff, 0, 0, 0}), buf); err == nil {
-		t.Error("a frame of 4 GB was taken")
+		t.Error("a frame of 4 GB was accepted")
 	}
 }
 

@@ -17,7 +17,7 @@ func TestQueue(t *testing.T) {
 		}()
 		synctest.Wait()
 		if pushed != 2 {
-			t.Errorf("%d halves went in", pushed)
+			t.Errorf("%d pushes completed; want 2", pushed)
 		}
 
 		if b, more := q.Pop(); !more || len(b) != len(half) {
@@ -26,32 +26,32 @@ func TestQueue(t *testing.T) {
 
 		synctest.Wait()
 		if pushed != 3 {
-			t.Errorf("%d halves went in after one came out", pushed)
+			t.Errorf("%d pushes completed after one Pop", pushed)
 		}
 
 		q.Finish()
 		synctest.Wait()
 		for range 2 {
 			if _, more := q.Pop(); !more {
-				t.Error("what was held is lost at the end")
+				t.Error("Finish discarded queued items")
 			}
 		}
 
 		if _, more := q.Pop(); more || pushed != 3 {
-			t.Errorf("more after the end; %d went in", pushed)
+			t.Errorf("the finished queue is not empty, or %d pushes completed instead of 3", pushed)
 		}
 
 		q = NewQueue()
 		q.LiftLimit()
 		for range 5 {
 			if !q.Push(half) {
-				t.Error("a rushed queue takes no more")
+				t.Error("Push failed after LiftLimit")
 			}
 		}
 
 		q.Drop()
 		if _, more := q.Pop(); more || q.Push(half) {
-			t.Error("a dropped queue lives")
+			t.Error("Push or Pop succeeded after Drop")
 		}
 
 		q = NewQueue()
@@ -61,7 +61,7 @@ func TestQueue(t *testing.T) {
 		q.Drop()
 		synctest.Wait()
 		if !ended {
-			t.Error("Pop outlives the queue")
+			t.Error("Drop did not unblock Pop")
 		}
 	})
 }

@@ -75,7 +75,7 @@ func FuzzParseTarget(f *testing.F) {
 		}
 
 		if again, _, err := ParseTarget(got.URL()); err != nil || again.Exit != got.Exit || again.Log != got.Log || again.MaxSize != got.MaxSize {
-			t.Errorf("%q is %+v, and that is %+v (%v)", s, got, again, err)
+			t.Errorf("ParseTarget(%q) = %+v, but %+v after a round trip (%v)", s, got, again, err)
 		}
 	})
 }
@@ -113,7 +113,7 @@ func TestExit(t *testing.T) {
 	}
 
 	if _, err := ReadExit(path); err == nil {
-		t.Error("half a record was read")
+		t.Error("a truncated exit file was accepted")
 	}
 }
 
