@@ -6,8 +6,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// HealthChecks exposes the results of health checks. As in Docker, the engine runs the probes, Inspect and List show the
-// status, and each change produces a "health_status: STATUS" event.
+// HealthChecks exposes the results of health checks. As in Docker, the engine runs the probes, Inspect and List show
+// the status, and each change produces a "health_status: STATUS" event.
 type HealthChecks interface {
 	// WaitHealth waits until the container's health status differs from known, and returns it. If known is "", it
 	// returns immediately. The status is "none" without a health check, and an exited container keeps its last

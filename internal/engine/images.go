@@ -55,8 +55,8 @@ type ImageArchives interface {
 
 // Registries transfers images to and from registries. Credentials are sent only to the reference's own registry.
 //
-// A transfer that stalls for [StallTimeout] fails with Unavailable. Every error names the registry or the reference, and
-// a retry reuses the data already transferred.
+// A transfer that stalls for [StallTimeout] fails with Unavailable. Every error names the registry or the reference,
+// and a retry reuses the data already transferred.
 type Registries interface {
 	// Pull fetches ref, skipping content that is already stored. It passes Docker's progress messages to report,
 	// which may be nil. If another image had that name, it is untagged but not deleted.
@@ -110,6 +110,6 @@ type DiskUsageOptions struct {
 	Containers, Images, Volumes bool
 }
 
-// StallTimeout is how long a registry transfer may make no progress, in either direction, before it fails. Docker has no
-// such timeout; one minute is a common limit in proxies.
+// StallTimeout is how long a registry transfer may make no progress, in either direction, before it fails. Docker has
+// no such timeout; one minute is a common limit in proxies.
 const StallTimeout = time.Minute

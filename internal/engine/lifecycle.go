@@ -6,8 +6,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// Lifecycle holds the container operations beyond start, stop and remove. The engine applies restart policies itself, with
-// Docker's backoff. During the backoff a container is in the "restarting" state, which the API also reports as
+// Lifecycle holds the container operations beyond start, stop and remove. The engine applies restart policies itself,
+// with Docker's backoff. During the backoff a container is in the "restarting" state, which the API also reports as
 // running.
 type Lifecycle interface {
 	// Restart stops a container, if it is running, and starts it again.

@@ -95,7 +95,7 @@ func (s *Sandbox) Gateway() *Endpoint {
 	return s.selectGateway(func(e *Endpoint) netip.Addr { return e.Gateway })
 }
 
-// Gateway6 is like [Sandbox.Gateway] for IPv6.
+// Gateway6 returns the IPv6 counterpart of [Sandbox.Gateway].
 func (s *Sandbox) Gateway6() *Endpoint {
 	return s.selectGateway(func(e *Endpoint) netip.Addr { return e.Gateway6 })
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"strings"
 
 	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/containerd/v2/pkg/gc"
@@ -245,7 +246,7 @@ func (e engineExporter) Resolve(
 	all := map[string]string{
 		string(exptypes.OptKeyUnpack):            "true",
 		string(exptypes.OptKeyDanglingEmptyOnly): "true",
-		string(exptypes.OptKeyDanglingPrefix):    ledger.DanglingPrefix[:len(ledger.DanglingPrefix)-1], // BuildKit appends the @
+		string(exptypes.OptKeyDanglingPrefix):    strings.TrimSuffix(ledger.DanglingPrefix, "@"), // BuildKit appends it
 	}
 	for k, v := range attrs {
 		all[k] = v

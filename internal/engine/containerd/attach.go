@@ -132,9 +132,11 @@ func (e *Engine) dismissPending(id string) {
 	}
 }
 
-// attachPath returns the shim's attach socket. The path is as long as that of the shim's API socket; see
-// maxStatePathLen.
-func (c *Config) attachPath(id string) string { return filepath.Join(c.State, "a", id) }
+// attachDir returns the directory of the shims' attach sockets. Its name is short because of maxStatePathLen.
+func (c *Config) attachDir() string { return filepath.Join(c.State, "a") }
+
+// attachPath returns the attach socket of a container's shim.
+func (c *Config) attachPath(id string) string { return filepath.Join(c.attachDir(), id) }
 
 // dialShim connects to a container's shim. It returns nil, nil if the shim is gone because the container has exited.
 func (e *Engine) dialShim(ctx context.Context, id string) (*shimConn, error) {
@@ -203,8 +205,8 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 		return e.replayLog(ctx, c, o, s, time.Time{})
 	}
 
-	// Register before checking the state. A start sets the state before its last check of the registry, so no client
-	// is missed.
+	// Register before checking the state. startLocked publishes the running state before its last call of
+	// connectPending, so no client is missed.
 	ch := e.attachments.addPending(c.ID)
 	defer e.attachments.removePending(c.ID, ch)
 

@@ -28,7 +28,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		s.HostConfig = &container.HostConfig{}
 	}
 
-	// WithDonors returns a copy, so the changes below do not reach the caller.
+	// ResolveDonors returns a copy, so the changes below do not reach the caller.
 	s.HostConfig, err = e.ledger.ResolveDonors(s.HostConfig)
 	if err != nil {
 		return "", nil, err
@@ -94,7 +94,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		}
 	}
 
-	points, err := e.volumes.Claim(ctx, id, mounts)
+	mountPoints, err := e.volumes.Claim(ctx, id, mounts)
 	if err != nil {
 		e.ledger.Release(name, id)
 		return "", nil, err
@@ -110,7 +110,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		Manifest:   img.Manifest,
 		Ingress:    s.Ingress,
 		Networks:   networks,
-		Mounts:     points,
+		Mounts:     mountPoints,
 		Subpaths:   volume.Subpaths(mounts),
 		Dir:        e.cfg.containerDir(id),
 		Files:      engine.FileTargets(s.Files),
@@ -131,7 +131,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	// Create the record first. It protects the snapshot from garbage collection, which saves a lease.
+	// Create the record first. It protects the snapshot from garbage collection, so no lease is needed.
 	if err := e.createRecord(ctx, c, img.Name, opts.runtimePath); err != nil {
 		undo()
 		return "", nil, fmt.Errorf("create container: %w", err)

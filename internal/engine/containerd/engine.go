@@ -9,11 +9,14 @@
 //
 // A container's only persistent record is containerd's. Docker's settings and the last known state are stored in an
 // extension of it, so both are created and deleted in one transaction. [Open] loads all records into an in-memory
-// ledger, which serves reads from then on.
+// [ledger.Ledger], which serves reads from then on, holds each container's lock and publishes events.
 //
 // The record is written before the main process starts and after it exits; in between, the shim is the source of
 // truth. The shim writes the log and exit.json to the container's directory, so neither is lost while the daemon is
 // down.
+//
+// In this package, "task" is containerd's term for the processes of one run of a container, not a swarm task. A
+// "sandbox" is a container's network namespace; see [engine.Sandbox].
 package containerd
 
 import (
@@ -111,7 +114,7 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("engine: the shim %s is not an executable file", c.ShimPath)
 	}
 	if c.Namespace == "" || c.Runtime == "" || c.Log == nil {
-		return errors.New("engine: Namespace, Runtime and Log are needed")
+		return errors.New("engine: Namespace, Runtime and Log are required")
 	}
 	if c.SystemdCgroup != strings.HasSuffix(c.CgroupParent, ".slice") {
 		return fmt.Errorf("engine: CgroupParent %q: the systemd cgroup driver needs a slice, cgroupfs a path",
@@ -185,7 +188,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		return nil, err
 	}
 
-	dirs := []string{filepath.Join(cfg.Root, "containers"), cfg.State, filepath.Join(cfg.State, "a"), cfg.probesDir()}
+	dirs := []string{filepath.Join(cfg.Root, "containers"), cfg.State, cfg.attachDir(), cfg.probesDir()}
 	for _, dir := range dirs {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
@@ -197,7 +200,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	}
 
 	// Remove the exec FIFOs of the previous daemon, which have lost their reader.
-	if err := os.RemoveAll(filepath.Join(cfg.State, "e")); err != nil {
+	if err := os.RemoveAll(cfg.execsDir()); err != nil {
 		return nil, err
 	}
 

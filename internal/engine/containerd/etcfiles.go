@@ -43,8 +43,8 @@ func (e *Engine) writeEtcFiles(c *ledger.Container) error {
 }
 
 // readHostResolvConf reads the host's resolv.conf at path. If that lists only the systemd-resolved stub, which
-// containers cannot reach, it returns the file at systemd instead, which lists the upstream servers.
-func readHostResolvConf(path, systemd string) ([]byte, error) {
+// containers cannot reach, it returns the file at systemdPath instead, which lists the upstream servers.
+func readHostResolvConf(path, systemdPath string) ([]byte, error) {
 	text, err := os.ReadFile(path)
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
@@ -58,7 +58,7 @@ func readHostResolvConf(path, systemd string) ([]byte, error) {
 	}
 
 	if slices.Equal(servers, []string{"127.0.0.53"}) {
-		if upstream, err := os.ReadFile(systemd); err == nil {
+		if upstream, err := os.ReadFile(systemdPath); err == nil {
 			return upstream, nil
 		}
 	}

@@ -190,7 +190,7 @@ func (e *Engine) launchExec(
 		return nil, err
 	}
 
-	dir := filepath.Join(e.cfg.State, "e", ex.ID)
+	dir := filepath.Join(e.cfg.execsDir(), ex.ID)
 	p, err := openPipes(dir, ex.Request.Tty, s)
 	if err != nil {
 		return nil, fmt.Errorf("streams of exec %s: %w", ex.ID, err)
@@ -237,7 +237,7 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	if err == nil {
 		code = int(r.ExitStatus)
 	} else if c, findErr := e.ledger.Find(ex.Container.ID); findErr != nil || !c.Running() {
-		code = 137 // killed with its container
+		code = 137 // 128 + SIGKILL: killed with its container
 	}
 
 	if ctx.Err() != nil { // the daemon is stopping; the command keeps running

@@ -21,6 +21,9 @@ const drainIdleTimeout = 2 * time.Second
 // errStdinClosed means that the client's input has ended and the process's stdin is closed.
 var errStdinClosed = errors.New("stdin closed")
 
+// execsDir returns the directory with a subdirectory of FIFOs for each running exec.
+func (c *Config) execsDir() string { return filepath.Join(c.State, "e") }
+
 // execPipes holds the FIFOs between the shim and the daemon for one exec. Output is read even without a client, or
 // the command would block.
 type execPipes struct {

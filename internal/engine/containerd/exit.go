@@ -83,7 +83,7 @@ func (e *Engine) watchExits(ctx context.Context, g *errgroup.Group) error {
 				return nil
 			}
 
-			return fmt.Errorf("containerd's events ended: %w", err)
+			return fmt.Errorf("containerd's event stream closed: %w", err)
 		case <-ctx.Done():
 			return nil
 		}

@@ -41,11 +41,13 @@ func (e *Engine) openRootfs(ctx context.Context, name string) (*fileView, error)
 	return e.openView(ctx, name, e.openRunningRootfs, false)
 }
 
+// openView opens a running container's files with openRunning, or mounts those of a stopped one. withVolumes applies
+// only to the latter.
 func (e *Engine) openView(
 	ctx context.Context,
 	name string,
 	openRunning func(context.Context, *ledger.Container) (*os.File, error),
-	volumes bool,
+	withVolumes bool,
 ) (*fileView, error) {
 	ctx = e.withNamespace(ctx)
 	c, unlock, err := e.ledger.Lock(ctx, name)
@@ -64,7 +66,7 @@ func (e *Engine) openView(
 		return &fileView{c, root, func() { _ = root.Close() }}, nil
 	}
 
-	f, release, err := e.openStoppedFiles(ctx, c, volumes)
+	f, release, err := e.openStoppedFiles(ctx, c, withVolumes)
 	if err != nil {
 		unlock()
 		return nil, err
@@ -134,7 +136,7 @@ func (e *Engine) openRunningRootfs(_ context.Context, c *ledger.Container) (*os.
 func (e *Engine) openStoppedFiles(
 	ctx context.Context,
 	c *ledger.Container,
-	volumes bool,
+	withVolumes bool,
 ) (f *os.File, release func(), err error) {
 	layers, err := e.rootfsMounts(ctx, c)
 	if err != nil {
@@ -167,7 +169,7 @@ func (e *Engine) openStoppedFiles(
 		return nil, nil, err
 	}
 
-	if volumes {
+	if withVolumes {
 		done, err := e.mountVolumes(ctx, c)
 		if err != nil {
 			return nil, nil, err

@@ -98,7 +98,7 @@ func (e *Engine) runProbe(
 	id string,
 	check *health.Check,
 	out io.Writer,
-	running func(),
+	onStarted func(),
 ) (int, error) {
 	ex, err := e.execs.Add(e.ledger, id, container.ExecCreateRequest{
 		Cmd:          check.Command,
@@ -134,7 +134,7 @@ func (e *Engine) runProbe(
 		return 0, err
 	}
 
-	running()
+	onStarted()
 	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
@@ -172,7 +172,9 @@ func (e *Engine) killProbe(id, execID string, pid int) {
 		found := false
 		for _, p := range r.Processes {
 			if sid, err := unix.Getsid(int(p.Pid)); err == nil && sid == pid {
-				found = unix.Kill(int(p.Pid), unix.SIGKILL) == nil || found
+				if err := unix.Kill(int(p.Pid), unix.SIGKILL); err == nil {
+					found = true
+				}
 			}
 		}
 
@@ -181,7 +183,7 @@ func (e *Engine) killProbe(id, execID string, pid int) {
 		}
 	}
 
-	// This covers the case that the processes could not be listed. It fails harmlessly if the probe has exited.
+	// Kill the probe itself in case ListPids failed. This fails harmlessly if the probe has exited.
 	_, _ = e.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, ExecID: execID, Signal: uint32(unix.SIGKILL)})
 }
 

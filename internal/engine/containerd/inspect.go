@@ -27,10 +27,10 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 	}
 	r.AppArmorProfile = e.host.AppArmorProfile(c.HostConfig)
 
-	files := e.etcDir(c)
-	r.HostnamePath = filepath.Join(files, "hostname")
-	r.HostsPath = filepath.Join(files, "hosts")
-	r.ResolvConfPath = filepath.Join(files, "resolv.conf")
+	etcDir := e.etcDir(c)
+	r.HostnamePath = filepath.Join(etcDir, "hostname")
+	r.HostsPath = filepath.Join(etcDir, "hosts")
+	r.ResolvConfPath = filepath.Join(etcDir, "resolv.conf")
 	return r, nil
 }
 

@@ -94,6 +94,7 @@ func (e *Engine) unmountShm(id string) error {
 	return nil
 }
 
+// releaseShm undoes mountShm. A failure is only logged.
 func (e *Engine) releaseShm(c *ledger.Container) {
 	if !c.HostConfig.IpcMode.IsShareable() {
 		return

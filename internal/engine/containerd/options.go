@@ -63,8 +63,8 @@ func (e *Engine) loadOptions(c *ledger.Container) (*containerOptions, error) {
 	return opts, nil
 }
 
-// validateSettings rejects settings that Docker rejects or Shoal does not implement. It covers the settings that are
-// used as they are; parseOptions and [ocispec.Host.FitResources] check the rest.
+// validateSettings rejects settings that Docker rejects or Shoal does not implement. It covers the settings that need
+// no parsing; parseOptions and [ocispec.Host.FitResources] check the rest.
 func (e *Engine) validateSettings(c *container.Config, h *container.HostConfig) error {
 	if err := ledger.CheckOptions(c, h); err != nil {
 		return err

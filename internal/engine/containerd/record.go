@@ -108,7 +108,7 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 	for _, rec := range list {
 		ext := rec.Extensions[recordExtension]
 		if ext == nil {
-			e.cfg.Log.Warn("containerd holds a container that is not ours", "container", rec.ID)
+			e.cfg.Log.Warn("ignoring a containerd container that Shoal did not create", "container", rec.ID)
 			continue
 		}
 
@@ -132,11 +132,11 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 	}
 
 	if err := e.volumes.UnmountUnused(); err != nil {
-		e.cfg.Log.Warn("cannot unmount volumes that nothing uses", "error", err)
+		e.cfg.Log.Warn("cannot unmount unused volumes", "error", err)
 	}
 
 	if err := e.removeOrphanedShm(); err != nil {
-		e.cfg.Log.Warn("cannot unmount shared memory that nothing uses", "error", err)
+		e.cfg.Log.Warn("cannot unmount unused shared memory", "error", err)
 	}
 
 	return errors.Join(e.removeOrphanedDirs(known), e.removeOrphanedSecrets(known))

@@ -21,7 +21,7 @@ func (e *Engine) Purge(ctx context.Context, name string, force bool) error {
 	return e.removeContainer(ctx, name, force, true)
 }
 
-func (e *Engine) removeContainer(ctx context.Context, name string, force, volumes bool) error {
+func (e *Engine) removeContainer(ctx context.Context, name string, force, removeVolumes bool) error {
 	c, unlock, err := e.ledger.Lock(ctx, name)
 	if err != nil {
 		return err
@@ -66,7 +66,7 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 	e.shipper.Flush(ctx, c.ID)
 	e.removeSecrets(c)
 	e.removeCgroups(c)
-	e.releaseVolumes(ctx, c, volumes)
+	e.releaseVolumes(ctx, c, removeVolumes)
 	e.ledger.Drop(c.ID)
 	e.options.Delete(c.ID)
 	e.execs.Drop(c.ID)

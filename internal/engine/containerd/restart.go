@@ -34,7 +34,7 @@ func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
 			g.Go(func() error {
 				defer close(started[c.ID])
 
-				for _, id := range ledger.Donors(c) { // wait for the containers whose namespaces c joins
+				for _, id := range ledger.Donors(c) { // wait for the containers that c joins or links to
 					if donorStarted := started[id]; donorStarted != nil && id != c.ID {
 						select {
 						case <-donorStarted:
@@ -53,7 +53,7 @@ func (e *Engine) resumeContainers(ctx context.Context, g *errgroup.Group) {
 
 				return nil
 			})
-		case c.AwaitsRestart(c):
+		case c.AwaitsRestart(c): // c was in its restart backoff when the daemon stopped
 			g.Go(func() error { e.restartByPolicy(ctx, c.ID); return nil })
 		}
 	}

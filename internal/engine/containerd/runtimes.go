@@ -31,7 +31,9 @@ func (c *Config) runtimePath(runtime string) (path string, err error) {
 }
 
 // wrapperPath returns the wrapper script of a runtime with arguments. The shim accepts only an executable.
-func (c *Config) wrapperPath(runtime string) string { return filepath.Join(c.State, "rt", runtime) }
+func (c *Config) wrapperPath(runtime string) string { return filepath.Join(c.wrappersDir(), runtime) }
+
+func (c *Config) wrappersDir() string { return filepath.Join(c.State, "rt") }
 
 // checkRuntimes rejects runtimes without a path, names that are not valid file names, and an unknown default.
 func (c *Config) checkRuntimes() error {
@@ -53,7 +55,7 @@ func (c *Config) checkRuntimes() error {
 
 // writeWrappers recreates the wrapper scripts of all runtimes with arguments.
 func (c *Config) writeWrappers() error {
-	dir := filepath.Dir(c.wrapperPath("x"))
+	dir := c.wrappersDir()
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func (e *Engine) writeSecrets(c *ledger.Container, files []engine.File) error {
 			err = os.Chmod(path, f.Mode.Perm())
 		}
 		if err != nil {
-			return fmt.Errorf("placing %s in container %s: %w", f.Target, c.ID[:12], err)
+			return fmt.Errorf("write %s for container %s: %w", f.Target, c.ID[:12], err)
 		}
 	}
 

@@ -91,7 +91,7 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 
 		e.ledger.Put(&failed)
 		e.dismissPending(c.ID)
-		if !errdefs.IsUnavailable(err) { // only Unavailable is retried
+		if !errdefs.IsUnavailable(err) { // after Unavailable, the caller may retry and needs the secrets
 			e.removeSecrets(c)
 		}
 
@@ -175,11 +175,11 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 		}
 	}()
 
-	volumesReady, err := e.mountVolumes(ctx, c)
+	finishMounts, err := e.mountVolumes(ctx, c)
 	if err != nil {
 		return err
 	}
-	defer func() { volumesReady(err == nil) }()
+	defer func() { finishMounts(err == nil) }()
 
 	opts, err := e.loadOptions(c)
 	if err != nil {

@@ -51,7 +51,8 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err == nil { // as in Docker, the limit is capped at the host's memory
-		if total := uint64(info.Totalram) * uint64(info.Unit); s.MemoryStats.Limit == 0 || s.MemoryStats.Limit > total {
+		total := uint64(info.Totalram) * uint64(info.Unit)
+		if s.MemoryStats.Limit == 0 || s.MemoryStats.Limit > total {
 			s.MemoryStats.Limit = total
 		}
 	}
@@ -181,7 +182,7 @@ func readPids(dir string, s *container.StatsResponse) (err error) {
 
 // readCgroupV2 reads a cgroup of the unified hierarchy. A controller that is not enabled has no files.
 func readCgroupV2(dir string, s *container.StatsResponse) error {
-	optional := func(err error) error {
+	ignoreNotExist := func(err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
@@ -208,32 +209,32 @@ func readCgroupV2(dir string, s *container.StatsResponse) error {
 
 	m := &s.MemoryStats
 	m.Usage, err = readUint(dir, "memory.current")
-	if optional(err) != nil {
+	if ignoreNotExist(err) != nil {
 		return err
 	}
 
 	m.Limit, err = readUint(dir, "memory.max")
-	if optional(err) != nil {
+	if ignoreNotExist(err) != nil {
 		return err
 	}
 
 	m.Stats, err = readKeyValues(dir, "memory.stat")
-	if optional(err) != nil {
+	if ignoreNotExist(err) != nil {
 		return err
 	}
 
 	events, err := readKeyValues(dir, "memory.events")
-	if optional(err) != nil {
+	if ignoreNotExist(err) != nil {
 		return err
 	}
 
 	m.Failcnt = events["oom"]
-	if err := optional(readPids(dir, s)); err != nil {
+	if err := ignoreNotExist(readPids(dir, s)); err != nil {
 		return err
 	}
 
 	s.BlkioStats.IoServiceBytesRecursive, err = readIOStatV2(filepath.Join(dir, "io.stat"))
-	return optional(err)
+	return ignoreNotExist(err)
 }
 
 // readUint reads a file that holds one number. It returns 0 for "max".

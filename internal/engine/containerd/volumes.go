@@ -44,7 +44,7 @@ func clearMounts(dir string) error {
 		return err
 	}
 	if err := mount.UnmountRecursive(resolved, unix.MNT_DETACH); err != nil {
-		return fmt.Errorf("unmount what is below %s: %w", dir, err)
+		return fmt.Errorf("unmount everything below %s: %w", dir, err)
 	}
 
 	return os.RemoveAll(dir)
@@ -161,8 +161,9 @@ func (e *Engine) unmountVolumes(c *ledger.Container) {
 
 // releaseVolumes releases a removed container's volumes and optionally deletes the anonymous ones. A failure is only
 // logged; the volume stays and can be pruned.
-func (e *Engine) releaseVolumes(ctx context.Context, c *ledger.Container, anonymous bool) {
-	if err := e.volumes.Release(ctx, c.ID, c.Mounts, anonymous, volume.NamedSources(c.HostConfig)...); err != nil {
+func (e *Engine) releaseVolumes(ctx context.Context, c *ledger.Container, removeAnonymous bool) {
+	named := volume.NamedSources(c.HostConfig)
+	if err := e.volumes.Release(ctx, c.ID, c.Mounts, removeAnonymous, named...); err != nil {
 		e.cfg.Log.Warn("cannot release a container's volumes", "container", c.ID, "error", err)
 	}
 }

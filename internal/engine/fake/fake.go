@@ -46,7 +46,7 @@ type Engine struct {
 	AnyImage bool
 	// PullTime and StartTime are how long a pull and a start take.
 	PullTime, StartTime time.Duration
-	// Door, if set, authorizes access to an image's registry. auth is nil for anonymous requests.
+	// Authorize, if set, checks access to an image's registry. auth is nil for anonymous requests.
 	Authorize func(image reference.Named, auth *registry.AuthConfig) error
 	// Sandboxes, if set, provides container networking as in the real engine.
 	Sandboxes engine.Sandboxes
@@ -261,7 +261,8 @@ func (e *Engine) Files(id string) []engine.File {
 	return e.files[id]
 }
 
-// newID is like ledger.NewID but avoids crypto/rand, which would dominate the cost of a fake container.
+// newID returns a random ID. Unlike ledger.NewID it avoids crypto/rand, which would dominate the cost of a fake
+// container.
 func newID() string {
 	var b [32]byte
 	for i := 0; i < len(b); i += 8 {

@@ -102,7 +102,7 @@ func (e *Engine) findImageLocked(ref string) (string, error) {
 	return "", ledger.Errorf(errdefs.ErrNotFound, "No such image: %s", familiar)
 }
 
-// findImageForPlatform is like findImageLocked but also checks the platform. e.mu must be held.
+// findImageForPlatform returns the ID of a local image if it has the wanted platform. e.mu must be held.
 func (e *Engine) findImageForPlatform(ref string, want *ocispec.Platform) (string, error) {
 	id, err := e.findImageLocked(ref)
 	if err == nil && want != nil && (want.OS != imagePlatform.OS || want.Architecture != imagePlatform.Architecture) {

@@ -72,22 +72,22 @@ func (e *Engine) Disconnect(ctx context.Context, ref, name string, force bool) e
 }
 
 // applyNetworks returns the apply callback for [ledger.Ledger.Connect] and Disconnect.
-func (e *Engine) applyNetworks(ctx context.Context) func(c, n *ledger.Container) (*ledger.Container, error) {
-	return func(c, n *ledger.Container) (*ledger.Container, error) {
+func (e *Engine) applyNetworks(ctx context.Context) func(c, updated *ledger.Container) (*ledger.Container, error) {
+	return func(c, updated *ledger.Container) (*ledger.Container, error) {
 		if !c.Running() || !e.usesSandbox(c) {
-			return n, nil
+			return updated, nil
 		}
 
-		a, err := n.Attachment()
+		attachment, err := updated.Attachment()
 		if err != nil {
 			return nil, err
 		}
 
-		sandbox, err := e.Sandboxes.Attach(ctx, n.ID, a)
+		sandbox, err := e.Sandboxes.Attach(ctx, updated.ID, attachment)
 		if err != nil {
 			return nil, err
 		}
 
-		return n.WithSandbox(sandbox), nil
+		return updated.WithSandbox(sandbox), nil
 	}
 }

@@ -366,9 +366,9 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, volume
 	}
 
 	if c.Running() {
-		h := ledger.MarkStopped(c)
-		e.ledger.Put(h)
-		e.sendSignal(h, 9)
+		stopped := ledger.MarkStopped(c)
+		e.ledger.Put(stopped)
+		e.sendSignal(stopped, 9)
 	}
 
 	if e.usesSandbox(c) {

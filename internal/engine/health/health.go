@@ -136,8 +136,8 @@ func MergeConfig(own, image *container.HealthConfig) *container.HealthConfig {
 	return &m
 }
 
-// InitialHealth returns the health of a container that is starting. As in Docker, only the log carries over from the previous
-// health, last, which may be nil.
+// InitialHealth returns the health of a container that is starting. As in Docker, only the log carries over from the
+// previous health, last, which may be nil.
 func (c *Check) InitialHealth(last *container.Health) *container.Health {
 	h := &container.Health{Status: container.Starting}
 	if last != nil {

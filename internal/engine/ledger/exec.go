@@ -149,7 +149,7 @@ func (x *Execs) Drop(containerID string) {
 	}
 }
 
-// Claim claims an exec instance, so that only the caller can start it.
+// Claim reserves an exec instance, so that only the caller can start it.
 func (x *Execs) Claim(l *Ledger, id string) (*Exec, error) {
 	ex, err := x.Find(id)
 	if err != nil {

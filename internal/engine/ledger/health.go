@@ -45,7 +45,6 @@ func (l *Ledger) WaitHealth(
 		}
 
 		healthChanged := e.healthChanged
-
 		l.mu.Unlock()
 
 		if status != known {

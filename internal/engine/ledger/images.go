@@ -277,7 +277,7 @@ func compileImageFilter(
 	createdAt func(string) (time.Time, error),
 ) (func(ImageFacts) []string, error) {
 	var imageChecks []func(ImageFacts) bool
-	var name []func(string) bool
+	var nameChecks []func(string) bool
 	for _, key := range slices.Sorted(maps.Keys(filters)) {
 		if !slices.Contains(known, key) {
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter '%s'", key)
@@ -291,7 +291,9 @@ func compileImageFilter(
 					return nil, Errorf(errdefs.ErrInvalidArgument, "invalid filter 'dangling=%s'", filters[key])
 				}
 
-				name = append(name, func(n string) bool { return strings.HasPrefix(n, DanglingPrefix) == want })
+				nameChecks = append(nameChecks, func(n string) bool {
+					return strings.HasPrefix(n, DanglingPrefix) == want
+				})
 			case "label", "label!":
 				want := key == "label"
 				imageChecks = append(imageChecks, func(i ImageFacts) bool { return MatchLabel(i.Labels, v) == want })
@@ -322,7 +324,7 @@ func compileImageFilter(
 			}
 		}
 
-		name = append(name, func(n string) bool {
+		nameChecks = append(nameChecks, func(n string) bool {
 			ref, err := reference.ParseNormalizedNamed(n)
 			return err == nil && slices.ContainsFunc(patterns, func(p string) bool {
 				ok, err := reference.FamiliarMatch(p, ref)
@@ -339,7 +341,7 @@ func compileImageFilter(
 		}
 
 		return slices.DeleteFunc(slices.Clone(i.Names), func(n string) bool {
-			return slices.ContainsFunc(name, func(f func(string) bool) bool { return !f(n) })
+			return slices.ContainsFunc(nameChecks, func(f func(string) bool) bool { return !f(n) })
 		})
 	}, nil
 }

@@ -294,7 +294,6 @@ func (l *Ledger) Wait(
 ) (<-chan engine.WaitResult, error) {
 	switch condition {
 	case "":
-
 		condition = container.WaitConditionNotRunning
 	case container.WaitConditionNotRunning, container.WaitConditionNextExit, container.WaitConditionRemoved:
 	default:
@@ -330,8 +329,8 @@ func (l *Ledger) Wait(
 // All returns every container, newest first.
 func (l *Ledger) All() []*Container {
 	l.mu.Lock()
-
 	defer l.mu.Unlock()
+
 	all := make([]*Container, 0, len(l.byID))
 	for _, e := range l.byID {
 		all = append(all, e.record)
@@ -364,8 +363,8 @@ func (l *Ledger) Usage() engine.Usage {
 	return u
 }
 
-// MergeConfig returns a copy of c with unset fields filled in from the image's config, as Docker does. It fails if there
-// is no command or the health check is invalid.
+// MergeConfig returns a copy of c with unset fields filled in from the image's config, as Docker does. It fails if
+// there is no command or the health check is invalid.
 func MergeConfig(c *container.Config, img *container.Config) (*container.Config, error) {
 	m := *c
 	if img == nil {

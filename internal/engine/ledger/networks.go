@@ -25,8 +25,8 @@ const labelTask = "com.docker.swarm.task.id"
 // NetworkFinder looks up a network on this host.
 type NetworkFinder func(ref string) (*network.Inspect, error)
 
-// ResolveNetworks returns the endpoint settings of a new container, keyed by network name: the network of its mode and those
-// in want. A network that does not exist yet keeps the given name and must exist when the container starts.
+// ResolveNetworks returns the endpoint settings of a new container, keyed by network name: the network of its mode
+// and those in want. A network that does not exist yet keeps the given name and must exist when the container starts.
 func ResolveNetworks(
 	h *container.HostConfig,
 	want map[string]*network.EndpointSettings,
@@ -417,7 +417,8 @@ func withoutNetwork(c *Container, ref string, n *network.Inspect) (*Container, e
 	return &out, nil
 }
 
-// WithSandbox returns a copy of c with sandbox s. It also stores the network IDs in Networks, where they outlast the run.
+// WithSandbox returns a copy of c with sandbox s. It also stores the network IDs in Networks, where they outlast the
+// run.
 func (c *Container) WithSandbox(s engine.Sandbox) *Container {
 	updated := *c
 	updated.State.Sandbox = s

@@ -74,8 +74,8 @@ func (c *Container) shouldRestart(code int) bool {
 	return false
 }
 
-// MarkStopped returns a copy of c marked as stopped by a user. That cancels a pending restart and prevents another after
-// the current run.
+// MarkStopped returns a copy of c marked as stopped by a user. That cancels a pending restart and prevents another
+// after the current run.
 func MarkStopped(c *Container) *Container {
 	updated := *c
 	updated.State.Stopped = true
@@ -96,6 +96,7 @@ func (c *Container) StartsWithDaemon() bool {
 }
 
 // AwaitsRestart reports whether c is still waiting for the restart scheduled for planned, an earlier record of it.
+// With c itself as planned, it reports whether any restart is pending.
 func (c *Container) AwaitsRestart(planned *Container) bool {
 	return c.State.Status == container.StateRestarting && c.State.FinishedAt.Equal(planned.State.FinishedAt)
 }

@@ -84,8 +84,8 @@ func (l *Ledger) Rename(c *Container, newName string, save func(*Container) erro
 	return err
 }
 
-// ApplyUpdate returns a copy of c with the limits and restart policy in u applied. The engine must validate the resulting
-// limits.
+// ApplyUpdate returns a copy of c with the limits and restart policy in u applied. The engine must validate the
+// resulting limits.
 func ApplyUpdate(c *Container, u container.UpdateConfig) (*Container, error) {
 	refuse := func(class error, format string, args ...any) error {
 		return Errorf(class, "Cannot update container %s: %s", c.ID, Errorf(class, format, args...))

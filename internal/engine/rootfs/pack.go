@@ -135,7 +135,7 @@ func forEachName(fd int, each func(string) error) error {
 		return &fs.PathError{Op: "open", Path: procPath(fd), Err: err}
 	}
 
-	d := os.NewFile(uintptr(n), "folder")
+	d := os.NewFile(uintptr(n), "directory")
 	defer d.Close()
 
 	const batchSize = 1 << 16

@@ -42,7 +42,7 @@ func (r *Root) OpenDir(p string) (*Dir, error) {
 		return nil, err
 	}
 
-	f := &Dir{fd: fd, requestedPath: cleanPath(p)}
+	d := &Dir{fd: fd, requestedPath: cleanPath(p)}
 	var st unix.Stat_t
 	err = unix.Fstat(fd, &st)
 	switch {
@@ -52,34 +52,34 @@ func (r *Root) OpenDir(p string) (*Dir, error) {
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
 		err = ledger.Errorf(errdefs.ErrInvalidArgument, "extraction point is not a directory")
 	default:
-		f.Path, err = r.pathOf(fd)
+		d.Path, err = r.pathOf(fd)
 	}
 	if err != nil {
-		f.Close()
+		d.Close()
 		return nil, err
 	}
 
-	return f, nil
+	return d, nil
 }
 
 // Close closes the directory.
-func (f *Dir) Close() { unix.Close(f.fd) }
+func (d *Dir) Close() { unix.Close(d.fd) }
 
 // ReadOnly reports whether the directory is on a read-only mount.
-func (f *Dir) ReadOnly() bool {
+func (d *Dir) ReadOnly() bool {
 	var st unix.Statfs_t
-	return unix.Fstatfs(f.fd, &st) == nil && st.Flags&unix.ST_RDONLY != 0
+	return unix.Fstatfs(d.fd, &st) == nil && st.Flags&unix.ST_RDONLY != 0
 }
 
 // Unpack extracts a tar archive, which may be compressed, into the directory.
-func (f *Dir) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions) error {
+func (d *Dir) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions) error {
 	r, done, err := decompress(archive)
 	if err != nil {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
 	defer done()
 
-	u := unpacker{Dir: f, options: o}
+	u := unpacker{Dir: d, options: o}
 	for t := tar.NewReader(r); ; {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {

@@ -58,8 +58,8 @@ func (s *Store) Claim(ctx context.Context, id string, mounts []Mount) ([]contain
 	return points, nil
 }
 
-// RestoreRefs restores the volume references of a container found at startup. It skips volumes that were deleted externally;
-// those cause an error when the container starts.
+// RestoreRefs restores the volume references of a container found at startup. It skips volumes that were deleted
+// externally; those cause an error when the container starts.
 func (s *Store) RestoreRefs(id string, points []container.MountPoint, running bool) {
 	for _, p := range points {
 		e, err := s.find(p.Name)

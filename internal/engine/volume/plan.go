@@ -30,8 +30,8 @@ type Host struct {
 	Container func(name string) (*ledger.Container, error)
 }
 
-// PlanMounts validates a container's mount settings and returns its mounts, applying Docker's order of precedence. cfg must
-// include the image's volumes. Anonymous volumes have no name yet.
+// PlanMounts validates a container's mount settings and returns its mounts, applying Docker's order of precedence.
+// cfg must include the image's volumes. Anonymous volumes have no name yet.
 func PlanMounts(cfg *container.Config, h *container.HostConfig, host Host) ([]Mount, error) {
 	if h.VolumeDriver != "" && h.VolumeDriver != driverName {
 		return nil, ledger.Errorf(errdefs.ErrNotFound,

@@ -1,5 +1,5 @@
 // Package children reaps child processes for the two programs that are parents of a container's processes: the shim and
-// shoal-init. It imports only syscall, because it is in memory with every container.
+// shoal-init. It imports only syscall, because every container pays for its memory.
 package children
 
 import "syscall"

@@ -59,12 +59,12 @@ func (group *imageGroup) facts(info *variant) ledger.ImageFacts {
 	}
 }
 
-// createdAt returns the image's build time, or stored if its config has none.
-func createdAt(info *variant, stored time.Time) time.Time {
+// createdAt returns the image's build time, or fallback if its config has none.
+func createdAt(info *variant, fallback time.Time) time.Time {
 	if t := info.image.Created; t != nil && !t.IsZero() {
 		return *t
 	}
-	return stored
+	return fallback
 }
 
 // Images implements engine.LocalImages.

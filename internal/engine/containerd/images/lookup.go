@@ -32,7 +32,8 @@ func (s *Service) findVariant(
 
 // displayName returns the familiar name of an image, or ref if it is dangling.
 func displayName(img c8dimages.Image, ref string) string {
-	if n, err := reference.ParseNormalizedNamed(img.Name); err == nil && !strings.HasPrefix(img.Name, ledger.DanglingPrefix) {
+	n, err := reference.ParseNormalizedNamed(img.Name)
+	if err == nil && !strings.HasPrefix(img.Name, ledger.DanglingPrefix) {
 		return reference.FamiliarString(n)
 	}
 	return ref

@@ -94,7 +94,8 @@ func (s *Service) pushImage(
 
 	tracker := docker.NewInMemoryTracker()
 	resolver := s.registries.resolver(o.Auth, tracker)
-	pushRef := name.String() // with a digest, the tag goes on this manifest only, not on its children
+	// Add the digest, so that the tag goes on this manifest only, not on its children.
+	pushRef := name.String()
 	if _, ok := name.(reference.Digested); !ok {
 		pushRef += "@" + target.Digest.String()
 	}
@@ -182,12 +183,12 @@ func (s *Service) leaseContent(ctx context.Context, target ocispec.Descriptor) e
 // instead of uploading.
 func (s *Service) recordSource(ctx context.Context, name reference.Named, target ocispec.Descriptor) {
 	store := s.client.ContentStore()
-	note, err := docker.AppendDistributionSourceLabel(store, name.String())
+	addLabel, err := docker.AppendDistributionSourceLabel(store, name.String())
 	if err == nil {
-		err = c8dimages.Dispatch(ctx, c8dimages.Handlers(note, c8dimages.ChildrenHandler(store)), nil, target)
+		err = c8dimages.Dispatch(ctx, c8dimages.Handlers(addLabel, c8dimages.ChildrenHandler(store)), nil, target)
 	}
 	if err != nil {
-		s.log.Debug("cannot note where an image was pushed", "image", name.String(), "error", err)
+		s.log.Debug("cannot record where an image was pushed", "image", name.String(), "error", err)
 	}
 }
 

@@ -3,6 +3,9 @@
 //
 // It owns image names, blobs, unpacked layers and all traffic with registries. It never changes a container, and
 // knows only which images containers use; see [Ledger].
+//
+// containerd keeps one record per image name. An untagged image is stored under a "dangling name", which is
+// [ledger.DanglingPrefix] followed by its ID.
 package images
 
 import (

@@ -76,11 +76,14 @@ func (s *Service) putImage(ctx context.Context, name string, target ocispec.Desc
 // keepAsDangling gives img a dangling name if it is about to lose its only name.
 func (s *Service) keepAsDangling(ctx context.Context, img c8dimages.Image) error {
 	group, err := s.findGroup(ctx, img)
-	if err != nil || len(group.names) > 1 || strings.HasPrefix(img.Name, ledger.DanglingPrefix) {
-		if errdefs.IsNotFound(err) {
-			return nil
-		}
+	if errdefs.IsNotFound(err) {
+		return nil
+	}
+	if err != nil {
 		return err
+	}
+	if len(group.names) > 1 || strings.HasPrefix(img.Name, ledger.DanglingPrefix) {
+		return nil
 	}
 
 	return s.putImage(ctx, ledger.DanglingPrefix+img.Target.Digest.String(), img.Target)

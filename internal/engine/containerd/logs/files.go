@@ -189,7 +189,7 @@ func openLog(path string) (*logFile, error) {
 	}
 
 	z, err := gzip.NewReader(f)
-	if err != nil { // lost in a power failure; treat it as empty
+	if err != nil { // corrupted by a power failure; treat it as empty
 		id, err := shimdata.IdentityOf(f)
 		if err != nil {
 			return nil, errors.Join(err, f.Close())

@@ -109,7 +109,7 @@ func rootPropagation(c *ledger.Container) (string, error) {
 
 		info, err := mount.Lookup(resolved)
 		if err != nil {
-			return "", fmt.Errorf("look for the mount of %s: %w", m.Source, err)
+			return "", fmt.Errorf("find the mount of %s: %w", m.Source, err)
 		}
 
 		matches := func(o string) bool {

@@ -191,7 +191,7 @@ func (host *Host) FitResources(r *container.Resources, update bool) (warnings []
 }
 
 // validate returns Docker's error for the first invalid limit.
-func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
+func (support *cgroupSupport) validate(r *container.Resources, update bool) error {
 	invalid := func(format string, args ...any) error {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
 	}
@@ -214,7 +214,7 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 		return invalid("Conflicting options: Nano CPUs and CPU Period cannot both be set")
 	case r.NanoCPUs > 0 && r.CPUQuota > 0:
 		return invalid("Conflicting options: Nano CPUs and CPU Quota cannot both be set")
-	case r.NanoCPUs > 0 && !has.cfs:
+	case r.NanoCPUs > 0 && !support.cfs:
 		return invalid(
 			"NanoCPUs can not be set, as your kernel does not support CPU CFS scheduler or the cgroup is not mounted")
 	case r.NanoCPUs < 0, r.NanoCPUs > int64(runtime.NumCPU())*1e9, r.NanoCPUs > 0 && r.NanoCPUs < 1e7:
@@ -224,7 +224,7 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 		return invalid("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
 	case r.CPUQuota > 0 && r.CPUQuota < 1000:
 		return invalid("CPU cfs quota can not be less than 1ms (i.e. 1000)")
-	case (r.CPURealtimePeriod != 0 || r.CPURealtimeRuntime != 0) && !has.realtime:
+	case (r.CPURealtimePeriod != 0 || r.CPURealtimeRuntime != 0) && !support.realtime:
 		return invalid("kernel does not support CPU real-time scheduler")
 	case r.CPURealtimePeriod != 0 && r.CPURealtimeRuntime > r.CPURealtimePeriod:
 		return invalid("cpu real-time runtime cannot be higher than cpu real-time period")
@@ -236,8 +236,8 @@ func (has *cgroupSupport) validate(r *container.Resources, update bool) error {
 		setting, noun        string
 		requested, available string
 	}{
-		{"cpuset cpus", "CPUs", r.CpusetCpus, has.cpus},
-		{"cpuset mems", "memory nodes", r.CpusetMems, has.mems},
+		{"cpuset cpus", "CPUs", r.CpusetCpus, support.cpus},
+		{"cpuset mems", "memory nodes", r.CpusetMems, support.mems},
 	} {
 		if set.requested == "" {
 			continue

@@ -80,7 +80,7 @@ func (q *Queue) Pop() (b []byte, more bool) {
 	return b, true
 }
 
-// LiftLimit lifts the size limit, so that Push never blocks. Call it once the container has exited and little output
+// LiftLimit removes the size limit, so that Push never blocks. Call it once the container has exited and little output
 // remains.
 func (q *Queue) LiftLimit() { q.setFlag(&q.unbounded) }
 
