@@ -2,7 +2,7 @@
 // second, how long recovery takes, and what a daemon costs.
 //
 // Each measurement documents the interval it times. All observe from outside, through the Engine API and the kernel's
-// process statistics. A peer with the same API is measured in the same lab with the same client, in alternating runs.
+// process statistics. The peer, Docker, is measured in the same lab with the same client, in alternating runs.
 package bench
 
 import (
@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// Figure holds the values of one metric for one side.
+// Figure holds the values of one metric for one [Side].
 type Figure struct {
 	Name   string    `json:"name"`
 	Of     string    `json:"of"` // name of the side

@@ -220,7 +220,7 @@ func measureLogs(ctx context.Context, tb *testbed, r *Report, _ int) (err error)
 	select {
 	case res := <-ended.Result:
 		if res.StatusCode != 0 {
-			return fmt.Errorf("the writer ended with %d", res.StatusCode)
+			return fmt.Errorf("the log writer exited with code %d", res.StatusCode)
 		}
 	case err := <-ended.Error:
 		return err

@@ -157,7 +157,7 @@ func (tb *testbed) waitRunning(ctx context.Context, via int, service string, cou
 	return tb.waitRunningFiltered(ctx, via, client.Filters{}.Add("service", service), count, lost)
 }
 
-// waitRunningFiltered is like waitRunning for the tasks that match f.
+// waitRunningFiltered polls host via until count tasks that match f run on nodes that are not in lost.
 func (tb *testbed) waitRunningFiltered(
 	ctx context.Context,
 	via int,

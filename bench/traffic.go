@@ -333,7 +333,7 @@ func timeRequests(ctx context.Context, rt *route, workers, perWorker int) ([]tim
 }
 
 // portsPerRoute is the size of each route's source port range. Routes to one server must not share ports: the server
-// would take a connection for one from the last minute, and delay it by a second.
+// would mistake a new connection for one closed in the last minute, and delay it by a second.
 const portsPerRoute = 13000
 
 // portRange hands out a route's source ports in sequence.
@@ -414,7 +414,7 @@ func timeDownload(ctx context.Context, rt *route) (took time.Duration, err error
 		}
 
 		if n < trafficBytes {
-			return fmt.Errorf("%d bytes came of %d", n, trafficBytes)
+			return fmt.Errorf("received %d of %d bytes", n, trafficBytes)
 		}
 
 		took = time.Since(begin)

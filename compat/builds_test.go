@@ -71,18 +71,18 @@ CMD cat /files/key /files/nets
 	}
 
 	if got := run(docker, "build", "-t", "made:2", "--secret", "id=key,src="+filepath.Join(dir, "key"), dir); strings.Count(got, "CACHED") < 4 {
-		t.Errorf("the second build did it all again:\n%s", got)
+		t.Errorf("the second build did not use the cache:\n%s", got)
 	}
 
 	out := filepath.Join(dir, "out")
 	run(docker, "buildx", "build", "--target", "files", "--secret", "id=key,src="+filepath.Join(dir, "key"), "-o", out, dir)
 	if data, err := os.ReadFile(filepath.Join(out, "key")); string(data) != "sesame" {
-		t.Errorf("what was built has %q, %v", data, err)
+		t.Errorf("build output = %q, %v", data, err)
 	}
 
 	run(compose, "-p", "app", "-f", filepath.Join(dir, "compose.yml"), "build")
 	if got := run(docker, "run", "--rm", "app-app"); got != "sesamelo\n" {
-		t.Errorf("what Compose built prints %q", got)
+		t.Errorf("the image built by Compose prints %q", got)
 	}
 
 	if got := run(docker, "builder", "prune", "-af"); !strings.Contains(got, "Total") {

@@ -131,7 +131,7 @@ func TestTLS(t *testing.T) {
 		return s.Start(t.Context())
 	}
 	if err := restart(map[string]any{"hosts": hosts}); err == nil || !strings.Contains(err.Error(), "whoever reaches the API is root on this machine") {
-		t.Fatalf("plain TCP that nobody asked for: %v", err)
+		t.Fatalf("plain TCP without opting in: %v", err)
 	}
 
 	secure := map[string]any{"hosts": hosts, "tlsverify": true, "tlscacert": file("ca"), "tlscert": file("server"), "tlskey": file("server-key")}
@@ -179,7 +179,7 @@ func TestTLS(t *testing.T) {
 
 	out, err := runDocker(t, s, "-H", "tcp://127.0.0.1:2376", "info")
 	if err != nil || !strings.Contains(out, "WARNING: API is accessible on http://127.0.0.1:2376 without encryption") {
-		t.Errorf("open by request: %v\n%s", err, out)
+		t.Errorf("plain TCP after opting in: %v\n%s", err, out)
 	}
 
 	if log, err := os.ReadFile(s.Log); err != nil ||
@@ -234,7 +234,7 @@ func TestReload(t *testing.T) {
 		return nil
 	})
 	if out, err := runDocker(t, s, "-H", "unix://"+s.Socket, "pull", "hello:1"); err == nil {
-		t.Errorf("a mirror that is gone was asked: %s", out)
+		t.Errorf("a removed mirror was used: %s", out)
 	}
 
 	const eventFormat = "{{.Type}} {{.Actor.Attributes.name}} {{.Actor.Attributes.labels}}"

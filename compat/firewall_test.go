@@ -89,7 +89,7 @@ func TestBesideDockerd(t *testing.T) {
 	}
 
 	if got := sh("nft -s list table ip filter; nft list table ip kube-proxy"); got != before {
-		t.Errorf("others' tables were changed unasked:\n%s\nbefore\n%s", got, before)
+		t.Errorf("other programs' tables were changed without opting in:\n%s\nbefore\n%s", got, before)
 	}
 
 	manage := func(settings map[string]any) {
@@ -117,7 +117,7 @@ func TestBesideDockerd(t *testing.T) {
 	manage(nil)
 	waitForOutput(doctor, chain)
 	if out := sh(filter); strings.Contains(out, "shoal") {
-		t.Errorf("rules of ours are left:\n%s", out)
+		t.Errorf("Shoal's rules were not removed:\n%s", out)
 	}
 
 	sh("nft flush ruleset")

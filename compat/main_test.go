@@ -156,6 +156,6 @@ func compareTranscripts(t *testing.T, ours, stock string) {
 		return transcript.Normalize(strings.ReplaceAll(string(data), filepath.Dir(file), ""))
 	}
 	if d := cmp.Diff(strings.Split(read(stock), "\n"), strings.Split(read(ours), "\n")); d != "" {
-		t.Errorf("shoal (+) is not what docker (-) is:\n%s", d)
+		t.Errorf("transcripts differ (-docker +shoal):\n%s", d)
 	}
 }

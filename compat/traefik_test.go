@@ -39,6 +39,6 @@ func TestTraefik(t *testing.T) {
 	mustDocker(t, s, "service", "scale", "web=3")
 	eventually(t, "Traefik finds the third through the next daemon", routed(3))
 	if got := strings.Fields(mustDocker(t, s, "service", "ps", "--quiet", "traefik")); len(got) != 1 {
-		t.Errorf("the service has had the tasks %q, want one: it was to go on", got)
+		t.Errorf("tasks = %q, want only the original one", got)
 	}
 }

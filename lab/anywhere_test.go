@@ -123,7 +123,7 @@ func anywhereByNode(tl *testLab) {
 
 	tl.shoal(1, "--node", "node4", "run", "-d", "--name", "alone", "busybox", "sleep", "1000")
 	if got := tl.shoal(4, "exec", "alone", "echo", "here"); got != "here" {
-		tl.t.Errorf("what was run from elsewhere says %q", got)
+		tl.t.Errorf("the remotely started container printed %q", got)
 	}
 
 	tl.shoal(3, "--node", "node4", "rm", "-f", "alone")

@@ -61,7 +61,7 @@ func TestAutolock(t *testing.T) {
 		"node", "ls")
 	key := strings.TrimSpace(tl.shoal(1, "swarm", "unlock-key", "--rotate", "-q"))
 	if out, err := tl.unlock(3, key); err == nil {
-		t.Errorf("the new key opens a disk that has not heard of it: %s", out)
+		t.Errorf("the new key unlocked a manager that missed the rotation: %s", out)
 	}
 
 	if out, err := tl.unlock(3, old); err != nil {
@@ -112,7 +112,7 @@ func TestAutolock(t *testing.T) {
 	// Disable autolock while node2 is locked.
 	tl.shoal(1, "swarm", "update", "--autolock=false")
 	if out, err := tl.unlock(2, key); err != nil {
-		t.Fatalf("the key of before: %v: %s", err, out)
+		t.Fatalf("the previous key: %v: %s", err, out)
 	}
 
 	active(2)

@@ -196,7 +196,7 @@ func (c *chaos) audit() {
 		return nil
 	})
 	if violations := c.load.audit(configs, services); len(violations) > 0 {
-		c.t.Errorf("%d things are wrong, the first of them:\n%s", len(violations), strings.Join(violations[:min(len(violations), 20)], "\n"))
+		c.t.Errorf("%d problems, starting with:\n%s", len(violations), strings.Join(violations[:min(len(violations), 20)], "\n"))
 	}
 }
 

@@ -48,7 +48,7 @@ func (l *Lab) signalAndWait(ctx context.Context, n int, s syscall.Signal) error 
 
 	err = Wait(ctx, fmt.Sprintf("the daemon of host %d ends", n), func(context.Context) error {
 		if isAlive(pid) {
-			return fmt.Errorf("process %d is there", pid)
+			return fmt.Errorf("process %d is still running", pid)
 		}
 
 		return nil
@@ -140,7 +140,7 @@ func (l *Lab) MountSmallDisk(n int, bytes int) error {
 		return err
 	}
 	if err := syscall.Mount("none", h.diskDir(), "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", bytes)); err != nil {
-		return fmt.Errorf("a disk for %s: %w", h.Name, err)
+		return fmt.Errorf("mount a disk for %s: %w", h.Name, err)
 	}
 
 	swarm := filepath.Join(h.Data, "swarm")

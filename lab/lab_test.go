@@ -187,7 +187,7 @@ func TestLab(t *testing.T) {
 			}
 
 			if !strings.HasSuffix(string(out), "\n0\n") {
-				t.Errorf("it forwards before its daemon says so:\n%s", out)
+				t.Errorf("IP forwarding is on before the daemon enables it:\n%s", out)
 			}
 
 			pid, err := l.DaemonPID(h.N)
@@ -240,7 +240,7 @@ func TestLab(t *testing.T) {
 		}
 
 		if !isRunning(pid) {
-			t.Error("the cut has ended the container")
+			t.Error("cutting the link stopped the container")
 		}
 
 		if s := hostState(t, l, 2); s != "cut" {
@@ -315,7 +315,7 @@ func TestLab(t *testing.T) {
 		}
 
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("the peer heard of the loss: %v", err)
+			t.Errorf("the peer was notified of the power loss: %v", err)
 		}
 
 		if mounts, err := os.ReadFile("/proc/self/mountinfo"); err != nil || strings.Contains(string(mounts), two.Run) {
@@ -347,11 +347,11 @@ func TestLab(t *testing.T) {
 		}
 
 		if containerPID(t, two) == container {
-			t.Error("what a reboot clears is still there")
+			t.Error("runtime state survived the reboot")
 		}
 	})
 
-	t.Run("hosts that there are not", func(t *testing.T) {
+	t.Run("nonexistent hosts", func(t *testing.T) {
 		for _, n := range []int{0, 3, -1} {
 			if err := l.Kill(ctx, n); err == nil || !strings.Contains(err.Error(), "hosts 1 to 2") {
 				t.Errorf("kill %d: %v", n, err)
@@ -410,7 +410,7 @@ func TestDeepClone(t *testing.T) {
 
 	l := newDummyLab(t, deep, 1)
 	if isRunning(pid) {
-		t.Error("the daemon of the lab before still runs")
+		t.Error("the previous lab's daemon is still running")
 	}
 
 	if _, err := os.Stat(first.Dir()); !os.IsNotExist(err) {
@@ -469,7 +469,7 @@ func TestFailedStart(t *testing.T) {
 	l.Images = filepath.Join(clone, "bin", "images")
 	err = l.Up(t.Context(), lab.Options{Nodes: 1})
 	if err == nil {
-		t.Fatal("a lab whose daemon ends is up")
+		t.Fatal("Up succeeded although the daemon exited")
 	}
 
 	for _, w := range []string{"exit status 3", "no room on the moon", "shoald.log"} {

@@ -74,7 +74,7 @@ func TestEncryptedMesh(t *testing.T) {
 
 	tl.checkNetworks()
 	if n := wire.count(marker); n > 0 {
-		t.Errorf("%d packets show answers on the encrypted mesh", n)
+		t.Errorf("%d packets contain plaintext on the encrypted mesh", n)
 	}
 
 	tl.shoal(1, "service", "rm", "hello")

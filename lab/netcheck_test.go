@@ -83,7 +83,7 @@ func TestNetworkCheck(t *testing.T) {
 	}
 
 	if out := tl.shoal(1, "network", "check", "shop"); strings.Contains(out, "ingress") {
-		t.Errorf("the check of one network has another: %s", out)
+		t.Errorf("checking one network also reported another: %s", out)
 	}
 
 	tl.wantRefusal(1, []string{"network gone not found"}, "network", "check", "gone")
@@ -118,7 +118,7 @@ func TestNetworkCheck(t *testing.T) {
 	}
 
 	if joined := strings.Join(strings.Fields(out), " "); !strings.Contains(joined, "node2 does not answer:") && !strings.Contains(joined, "node2 is down") {
-		t.Errorf("of a frozen daemon: %v %s", err, out)
+		t.Errorf("check with a frozen daemon: %v %s", err, out)
 	}
 
 	tl.waitNodeStatus(1, 2, "Ready", 30*time.Second)

@@ -126,7 +126,7 @@ func TestNetworks(t *testing.T) {
 	load := startRequests(2)
 	tl.shoal(1, "service", "scale", "--detach", "web=1")
 	if err := <-load; err != nil {
-		t.Errorf("requests while tasks go: %v", err)
+		t.Errorf("requests while tasks stop: %v", err)
 	}
 
 	tl.waitRunning(1, "web", 1, 20*time.Second)
@@ -173,7 +173,7 @@ func TestNetworks(t *testing.T) {
 
 	send("safe", "safe", "said-in-secret")
 	if n := wire.count("said-in-secret"); n > 0 {
-		t.Errorf("%d packets show what was said on the encrypted network", n)
+		t.Errorf("%d packets contain plaintext on the encrypted network", n)
 	}
 
 	tl.wantRefusal(follower, []string{"is in use by service"}, "network", "rm", "shop")

@@ -44,7 +44,7 @@ func TestRebalance(t *testing.T) {
 	before := placement()
 	tl.shoal(1, "service", "rebalance", "hello")
 	if after := placement(); !slices.Equal(before, after) {
-		t.Errorf("what was balanced was moved: %v, then %v", before, after)
+		t.Errorf("tasks of a balanced service were moved: %v, then %v", before, after)
 	}
 
 	tl.shoal(1, "service", "update", "--quiet", "--label-add", "shoal.rebalance=auto", "hello")

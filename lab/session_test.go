@@ -62,7 +62,7 @@ func sessionSwarm(tl *testLab) {
 	begin := time.Now()
 	tl.wantRefusal(3, []string{"198.18.0.99:2377"}, "swarm", "join", "--token", token, "198.18.0.99:2377")
 	if took := time.Since(begin); took > 40*time.Second {
-		tl.t.Errorf("a join to an address where nobody is took %s to give up", took)
+		tl.t.Errorf("a join to an unused address took %s to give up", took)
 	}
 
 	// A token ends with the digest of the root certificate and the secret.
@@ -241,7 +241,7 @@ func sessionStockClient(tl *testLab) {
 		}
 
 		if d := cmp.Diff(tl.shoal(1, args...), theirs); d != "" {
-			tl.t.Errorf("%s: docker (+) shows another thing than shoal (-):\n%s", strings.Join(args, " "), d)
+			tl.t.Errorf("%s: output differs (-shoal +docker):\n%s", strings.Join(args, " "), d)
 		}
 	}
 
@@ -276,7 +276,7 @@ func sessionScale(tl *testLab) {
 	}
 
 	if asked.Load() < 20 {
-		tl.t.Errorf("only %d were asked while tasks were removed", asked.Load())
+		tl.t.Errorf("only %d requests were sent while tasks were removed", asked.Load())
 	}
 
 	tl.shoal(1, "service", "scale", "-d", "hello=0")

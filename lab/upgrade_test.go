@@ -124,7 +124,7 @@ func TestUpgrade(t *testing.T) {
 	}
 
 	if err := tl.replaceDaemon(order[1], current); err != nil {
-		t.Fatalf("going back while the level is the old one: %v", err)
+		t.Fatalf("downgrade at the old feature level: %v", err)
 	}
 
 	// Upgrade the leader and the downgraded follower.

@@ -210,7 +210,7 @@ func TestWrapped(t *testing.T) {
 	}
 	root, _, rewriter := newRoot(dc)
 	if missing := brand.NewCli(dc, rewriter).Wrap(root); len(missing) > 0 {
-		t.Errorf("there are no commands %q any more", missing)
+		t.Errorf("commands %q no longer exist", missing)
 	}
 }
 

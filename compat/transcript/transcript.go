@@ -43,7 +43,7 @@ func cmdStatus(ts *testscript.TestScript, _ bool, args []string) {
 	err := ts.Exec(args[1], args[2:]...)
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || strconv.Itoa(exit.ExitCode()) != args[0] {
-		ts.Fatalf("%v ends with %v, want exit code %s", args[1:], err, args[0])
+		ts.Fatalf("%v exited with %v, want exit code %s", args[1:], err, args[0])
 	}
 }
 
@@ -66,7 +66,7 @@ func cmdEventually(ts *testscript.TestScript, _ bool, args []string) {
 		}
 
 		if time.Now().After(deadline) {
-			ts.Fatalf("%v: not after %s: %v", args, eventuallyTimeout, err)
+			ts.Fatalf("%v: timed out after %s: %v", args, eventuallyTimeout, err)
 		}
 	}
 }

@@ -181,7 +181,7 @@ func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, 
 		next.ServeHTTP(w, req) // for example the daemon's version or a registry lookup
 	default:
 		writeError(w, http.StatusNotImplemented, fmt.Errorf(
-			"%s %s cannot be tried: a dry run covers only the swarm's services, nodes, networks, secrets, "+
+			"%s %s cannot be previewed: a dry run covers only the swarm's services, nodes, networks, secrets, "+
 				"configs and settings",
 			req.Method, path))
 	}

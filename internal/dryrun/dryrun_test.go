@@ -87,12 +87,12 @@ func TestCopies(t *testing.T) {
 	}
 
 	if code, out := request(t, h, a, "GET", "/v1.52/services", ""); code != http.StatusOK || !strings.Contains(out, `"web"`) {
-		t.Errorf("the copy does not have it: %d %s", code, out)
+		t.Errorf("the change is missing from the dry run: %d %s", code, out)
 	}
 
 	for _, other := range []string{b, ""} {
 		if code, out := request(t, h, other, "GET", "/services", ""); code != http.StatusOK || strings.TrimSpace(out) != "[]" {
-			t.Errorf("another has it: %d %s", code, out)
+			t.Errorf("the change is visible outside its dry run: %d %s", code, out)
 		}
 	}
 
@@ -107,7 +107,7 @@ func TestCopies(t *testing.T) {
 
 	r.End(a)
 	if code, out := request(t, h, a, "GET", "/services", ""); code != http.StatusNotFound {
-		t.Errorf("one that has ended answers %d %s", code, out)
+		t.Errorf("a discarded dry run responds with %d %s", code, out)
 	}
 }
 
@@ -126,10 +126,10 @@ func TestRefusals(t *testing.T) {
 	}{
 		{"POST", "/services/create", webSpec, http.StatusConflict, "name conflicts with an existing object"},
 		{"DELETE", "/services/nothing", "", http.StatusNotFound, "service nothing not found"},
-		{"POST", "/containers/create", "{}", http.StatusNotImplemented, "POST /containers/create cannot be tried"},
-		{"POST", "/swarm/leave", "", http.StatusNotImplemented, "cannot be tried"},
-		{"POST", "/v1.50/networks/prune", "", http.StatusNotImplemented, "cannot be tried"},
-		{"POST", "/networks/create", `{"Name":"x","Driver":"bridge"}`, http.StatusNotImplemented, "changes of a host's own networks cannot be tried"},
+		{"POST", "/containers/create", "{}", http.StatusNotImplemented, "POST /containers/create cannot be previewed"},
+		{"POST", "/swarm/leave", "", http.StatusNotImplemented, "cannot be previewed"},
+		{"POST", "/v1.50/networks/prune", "", http.StatusNotImplemented, "cannot be previewed"},
+		{"POST", "/networks/create", `{"Name":"x","Driver":"bridge"}`, http.StatusNotImplemented, "changes to a host's own networks cannot be previewed"},
 		{"GET", "/_ping", "", http.StatusOK, "OK"},
 	} {
 		if code, out := request(t, h, id, c.method, c.path, c.body); code != c.code || !strings.Contains(out, c.want) {
@@ -161,7 +161,7 @@ func TestBounds(t *testing.T) {
 		}
 
 		if _, err := r.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "16 dry runs are under way") {
-			t.Errorf("one too many: %v", err)
+			t.Errorf("opening a dry run beyond the limit: %v", err)
 		}
 
 		time.Sleep(idleTimeout)
@@ -172,7 +172,7 @@ func TestBounds(t *testing.T) {
 		time.Sleep(time.Second)
 		openRun(t, r)
 		if len(r.runs) != 2 {
-			t.Errorf("%d are kept, want the one that was asked for and the new one", len(r.runs))
+			t.Errorf("%d dry runs are kept, want the recently used one and the new one", len(r.runs))
 		}
 	})
 }

@@ -94,5 +94,5 @@ func (networkBackend) Disconnect(context.Context, string, string, bool) error {
 
 func errHostNetwork() error {
 	return errdefs.ErrNotImplemented.WithMessage(
-		"changes of a host's own networks cannot be tried: a dry run covers only the swarm")
+		"changes to a host's own networks cannot be previewed: a dry run covers only the swarm")
 }

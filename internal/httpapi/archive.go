@@ -100,8 +100,8 @@ func acceptsGzip(h http.Header) bool {
 			continue
 		}
 
-		q, has := strings.CutPrefix(strings.ReplaceAll(params, " ", ""), "q=")
-		if weight, err := strconv.ParseFloat(q, 64); !has || err == nil && weight > 0 {
+		q, hasWeight := strings.CutPrefix(strings.ReplaceAll(params, " ", ""), "q=")
+		if weight, err := strconv.ParseFloat(q, 64); !hasWeight || (err == nil && weight > 0) {
 			return true
 		}
 	}

@@ -74,8 +74,8 @@ func TestClientFiles(t *testing.T) {
 		if want := (engine.WriteOptions{
 			OwnerUser: o.CopyUIDGID,
 			KeepKinds: !o.AllowOverwriteDirWithFile,
-		}); e.Files.Wrote != want {
-			t.Errorf("the engine got %+v, want %+v", e.Files.Wrote, want)
+		}); e.Files.LastOptions != want {
+			t.Errorf("the engine got %+v, want %+v", e.Files.LastOptions, want)
 		}
 	}
 
@@ -110,12 +110,12 @@ func TestClientFiles(t *testing.T) {
 	}
 
 	if _, err := c.ContainerStatPath(ctx, "a", client.ContainerStatPathOptions{Path: "/no"}); !errdefs.IsNotFound(err) {
-		t.Errorf("stat of nothing: %v", err)
+		t.Errorf("stat of a missing file: %v", err)
 	}
 
 	_, err = c.CopyFromContainer(ctx, "a", client.CopyFromContainerOptions{SourcePath: "/no"})
 	if !errdefs.IsNotFound(err) || !strings.Contains(err.Error(), "Could not find the file /no in container a") {
-		t.Errorf("copy of nothing: %v", err)
+		t.Errorf("copy of a missing file: %v", err)
 	}
 }
 

@@ -85,7 +85,7 @@ type Swarm interface {
 	Info(ctx context.Context) swarm.Info
 }
 
-// Control reads and changes the swarm's records on a manager. Its methods return:
+// Control reads and changes the swarm's records (nodes, services, tasks...) on a manager. Its methods return:
 //   - Unavailable if this node is not a manager or the swarm has no leader
 //   - NotFound for a missing object
 //   - InvalidArgument for an invalid spec or a port that is taken
@@ -171,15 +171,15 @@ type FileVersion = control.FileVersion
 
 // TaskLogs serves the logs of services and tasks.
 type TaskLogs interface {
-	// TaskLogs streams the logs of the target's tasks from all nodes. It first calls open once, reporting whether the
-	// containers have a terminal, and then each for every line in time order. With Follow it continues until ctx is
-	// done or the service or task is gone. If each fails, it stops and returns that error.
+	// TaskLogs streams the logs of the target's tasks from all nodes. It calls open once, reporting whether the
+	// containers have a terminal, and then emit for every line in time order. With Follow it continues until ctx is
+	// done or the service or task is gone. If emit fails, it stops and returns that error.
 	TaskLogs(
 		ctx context.Context,
 		target LogTarget,
 		o engine.LogOptions,
 		open func(tty bool),
-		each func(TaskLine) error,
+		emit func(TaskLine) error,
 	) error
 }
 

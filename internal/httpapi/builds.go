@@ -162,7 +162,7 @@ func parseBuildOptions(c *call) (*engine.BuildOptions, error) {
 	}
 	if v := q.Get("version"); v == string(build.BuilderBuildKit) {
 		return nil, notImplemented(
-			"builds by session over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
+			"BuildKit builds over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
 	}
 
 	for _, t := range q["t"] {

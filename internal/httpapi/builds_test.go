@@ -99,11 +99,11 @@ func TestBuild(t *testing.T) {
 		Ulimits:    []*container.Ulimit{{Name: "nofile", Soft: 1, Hard: 2}},
 		Platform:   &ocispec.Platform{OS: "linux", Architecture: "amd64"},
 		Auth:       map[string]registry.AuthConfig{"r.test": {Username: "u", Password: "p"}},
-	}, b.Asked); d != "" {
+	}, b.LastOptions); d != "" {
 		t.Error(d)
 	}
 
-	b.Fails = "exit code: 3"
+	b.FailWith = "exit code: 3"
 	w := request(t, newBuildHandler(b), "POST", "/build?t=a", "application/x-tar", "x")
 	if got := w.Body.String(); w.Code != 200 || !strings.Contains(got, `{"errorDetail":{"message":"exit code: 3"},"error":"exit code: 3"}`) {
 		t.Errorf("a build that fails: %d %s", w.Code, got)
@@ -119,7 +119,7 @@ func TestBuild(t *testing.T) {
 func TestBuildQuery(t *testing.T) {
 	for query, want := range map[string]string{
 		"squash=1":           "squashing an image is not supported",
-		"version=2":          "builds by session over POST /build are not supported",
+		"version=2":          "BuildKit builds over POST /build are not supported",
 		"t=UPPER":            "invalid reference format",
 		"buildargs=7":        "error reading build args: buildargs",
 		"shmsize=x":          `invalid shmsize "x"`,
@@ -134,7 +134,7 @@ func TestBuildQuery(t *testing.T) {
 
 // TestCancelBuild cancels a build by its client-chosen ID.
 func TestCancelBuild(t *testing.T) {
-	c, ctx := newClient(t, newBuildHandler(&apitest.Builder{Waits: true}))
+	c, ctx := newClient(t, newBuildHandler(&apitest.Builder{Blocks: true}))
 	res, err := c.ImageBuild(ctx, strings.NewReader("x"), client.ImageBuildOptions{BuildID: "mine"})
 	if err != nil {
 		t.Fatal(err)
@@ -206,7 +206,7 @@ func TestBuildConnections(t *testing.T) {
 	}
 
 	if got := http.Header(b.Session).Get("X-Docker-Expose-Session-Uuid"); got != "me" {
-		t.Errorf("the session is that of %q", got)
+		t.Errorf("session header = %q", got)
 	}
 
 	if w := request(t, newBuildHandler(b), "POST", "/grpc", "", ""); w.Code != 400 {

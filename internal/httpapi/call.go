@@ -130,7 +130,7 @@ func parseTime(name, s string) (time.Time, error) {
 	sec, err := strconv.ParseInt(whole, 10, 64)
 	if err != nil || len(frac) > 9 || strings.Trim(frac, "0123456789") != "" {
 		return time.Time{}, invalidArgument(
-			"invalid value for %q: %q is not a time in Unix seconds, of RFC 3339 or a duration", name, s)
+			"invalid value for %q: %q is not a Unix timestamp, an RFC 3339 time or a duration", name, s)
 	}
 
 	nano, err := strconv.ParseInt("0"+frac+strings.Repeat("0", 9-len(frac)), 10, 64)

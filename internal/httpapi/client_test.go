@@ -94,7 +94,7 @@ func TestClientRun(t *testing.T) {
 	config := client.ContainerCreateOptions{Name: "a", Config: &container.Config{Image: "other:1"}}
 	_, err := c.ContainerCreate(ctx, config)
 	if !errdefs.IsNotFound(err) {
-		t.Fatalf("an image that is not there: %v", err)
+		t.Fatalf("missing image: %v", err)
 	}
 
 	pull, err := c.ImagePull(ctx, "other:1", client.ImagePullOptions{})
@@ -322,7 +322,7 @@ func TestClientSwarm(t *testing.T) {
 		t.Errorf("the client did not pin the image: %s", image)
 	}
 
-	if s.Query {
+	if s.QueryRegistry {
 		t.Error("the server was asked to pin what the client has pinned")
 	}
 
@@ -381,6 +381,6 @@ func TestClientOld(t *testing.T) {
 		t.Errorf("%+v, %v", i, err)
 	}
 	if c.ClientVersion() != "1.44" {
-		t.Errorf("the client speaks %s", c.ClientVersion())
+		t.Errorf("client API version = %s", c.ClientVersion())
 	}
 }

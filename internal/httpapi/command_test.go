@@ -45,7 +45,7 @@ func TestCreateForms(t *testing.T) {
 	h := newHandler(e, apitest.NewSwarm())
 	if w := request(t, h, "POST", "/v1.43/containers/create?name=a", jsonType,
 		`{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"bridge":{"MacAddress":"02:00:00:00:00:08"}}}}`); w.Code != 400 {
-		t.Error("two link addresses:", w.Code, w.Body)
+		t.Error("conflicting MAC addresses:", w.Code, w.Body)
 	}
 
 	request(t, h, "POST", "/containers/create?name=b", jsonType, `{"Image":"hello:1"}`)

@@ -50,11 +50,11 @@ func (a *api) createConfig(c *call) error {
 }
 
 func (a *api) inspectConfig(c *call) error {
-	o, err := a.Control.Config(c.Context(), c.pathParam)
+	config, err := a.Control.Config(c.Context(), c.pathParam)
 	if err != nil {
 		return err
 	}
-	return c.writeJSON(http.StatusOK, o)
+	return c.writeJSON(http.StatusOK, config)
 }
 
 func (a *api) removeConfig(c *call) error {

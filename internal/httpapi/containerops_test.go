@@ -65,7 +65,7 @@ func TestClientLifecycle(t *testing.T) {
 	}
 
 	if i, err := c.ContainerInspect(ctx, "new", client.ContainerInspectOptions{}); err != nil || i.Container.SizeRw != nil {
-		t.Errorf("size without asking: %v, %v", i.Container.SizeRw, err)
+		t.Errorf("size reported without being requested: %v, %v", i.Container.SizeRw, err)
 	}
 
 	if r, err := c.ContainerPrune(ctx, client.ContainerPruneOptions{}); err != nil || len(r.Report.ContainersDeleted) != 0 {
@@ -132,7 +132,7 @@ func TestClientStats(t *testing.T) {
 	}
 
 	if s := read(client.ContainerStatsOptions{IncludePreviousSample: true}, 1)[0]; total(s) != 3 || pre(s) != 2 {
-		t.Errorf("one with the one before: %+v", s)
+		t.Errorf("single sample with its predecessor: %+v", s)
 	}
 
 	if l := read(client.ContainerStatsOptions{Stream: true}, 2); total(l[0]) != 4 || pre(l[0]) != 0 || total(l[1]) != 5 || pre(l[1]) != 4 {

@@ -199,7 +199,8 @@ func (a *api) inspectContainer(c *call) error {
 }
 
 func (a *api) startContainer(c *call) error {
-	// Clients send an empty body or "{}". Configuration belongs in the create request.
+	// Configuration belongs in the create request. Like Docker, allow only a body as short as "{}" or "null". A
+	// length of -1 means unknown.
 	if c.ContentLength > 7 || c.ContentLength == -1 {
 		return invalidArgument(
 			"starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24")

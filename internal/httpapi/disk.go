@@ -76,8 +76,9 @@ func (a *api) diskUsage(c *call) error {
 	return c.writeJSON(http.StatusOK, newDiskUsageResponse(*u, cache, builds, verbose, legacy, c.versionAtLeast(52)))
 }
 
-// newDiskUsageResponse converts u to the response format. legacy adds the top-level lists, and totals adds the
-// summaries of API 1.52.
+// newDiskUsageResponse converts u to the response format. builds includes the build cache. legacy adds the top-level
+// lists of older versions. totals adds the summaries of API 1.52, which list their items only if verbose is set and
+// legacy is not.
 func newDiskUsageResponse(
 	u system.DiskUsage,
 	cache []build.CacheRecord,

@@ -36,7 +36,7 @@ func (a *api) examineHost(c *call) error {
 	for _, p := range peers {
 		host, port, err := net.SplitHostPort(p)
 		if err != nil {
-			host, port = p, "1"
+			host, port = p, "1" // no port given: validate only the host
 		}
 
 		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" {

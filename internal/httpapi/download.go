@@ -23,7 +23,7 @@ func download(ctx context.Context, src string, stallTimeout time.Duration) (io.R
 
 	u, err := url.Parse(src)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return nil, invalidArgument("cannot import from %q: it is neither - nor an http or https address", src)
+		return nil, invalidArgument("cannot import from %q: the source must be '-' or an http or https URL", src)
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -37,8 +37,8 @@ func TestDownload(t *testing.T) {
 		{s.URL + "/gone", "", "failed to GET " + s.URL + "/gone with status 404 Not Found", time.Minute},
 		{s.URL + "/stuck", "half", host + " has been silent for 50ms", 50 * time.Millisecond},
 		{s.URL + "/silent", "", host + " has been silent for 50ms", 50 * time.Millisecond},
-		{"file:///etc/passwd", "", "neither - nor an http or https address", time.Minute},
-		{"", "", "neither - nor an http or https address", time.Minute},
+		{"file:///etc/passwd", "", "must be '-' or an http or https URL", time.Minute},
+		{"", "", "must be '-' or an http or https URL", time.Minute},
 	} {
 		t.Run(c.src, func(t *testing.T) {
 			var got []byte

@@ -103,7 +103,10 @@ type eventStream struct {
 // send writes e if it matches the filters. Write errors are ignored, because a disconnect cancels the request's
 // context.
 func (s eventStream) send(e engine.Event) error {
-	if !eventMatches(e, s.filters) || e.Type == "image" && e.Action == "create" && !s.call.versionAtLeast(46) {
+	if !eventMatches(e, s.filters) {
+		return nil
+	}
+	if e.Type == "image" && e.Action == "create" && !s.call.versionAtLeast(46) { // added in API 1.46
 		return nil
 	}
 

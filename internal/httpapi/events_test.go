@@ -151,5 +151,5 @@ func TestEventsOfASlowReader(t *testing.T) {
 		}
 	}()
 	newHandler(e, apitest.NewSwarm()).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "GET", "/events", http.NoBody))
-	t.Error("the stream ended as if it were whole")
+	t.Error("the truncated stream ended without an error")
 }

@@ -11,9 +11,9 @@ type SwarmHealth struct {
 	Reasons []string
 	// Leader is the leader's node ID, or "" if there is none.
 	Leader string
-	// Epoch advances with every forced new cluster or restore.
+	// Epoch advances with every `swarm init --force-new-cluster` and every restore from a backup.
 	Epoch uint64
-	// Level is the feature level that all managers support.
+	// Level is the feature level that all managers support; see cluster.Level.
 	Level int
 
 	Voters    int // managers with a vote in Raft
@@ -63,8 +63,8 @@ type NetworkCheck struct {
 	Down   []UncheckedNode
 }
 
-// NetworkOnNode is the result for one network on one node. Differences is empty if the records, the node's
-// assignments and its kernel agree. ID and Name are "" for node state outside any swarm network.
+// NetworkOnNode is the result for one network on one node. Differences is empty if the records, the configuration
+// sent to the node and its kernel agree. ID and Name are "" for node state outside any swarm network.
 type NetworkOnNode struct {
 	ID          string
 	Name        string

@@ -18,14 +18,14 @@ import (
 // lingerTimeout is how long to wait for a client to close a hijacked connection after the last output.
 const lingerTimeout = 5 * time.Second
 
-// closeWriter is a connection that supports half-close: a TCP or Unix socket, or a stream of a link.
+// closeWriter is a connection that supports half-close: a TCP or Unix socket, or a stream between two nodes.
 type closeWriter interface{ CloseWrite() error }
 
 // hijackedConn is a connection taken over from HTTP to carry a container's streams in both directions.
 type hijackedConn struct {
 	conn  net.Conn
-	in    io.Reader // bytes that the server read ahead, then conn
-	muxed bool
+	in    io.Reader  // bytes that the server read ahead, then conn
+	muxed bool       // stdout and stderr are sent in frames; false with a terminal
 	mu    sync.Mutex // serializes frames and guards buf
 	buf   []byte
 }

@@ -74,6 +74,7 @@ func New(c Config) http.Handler {
 	return a
 }
 
+// api is the handler that [New] returns. Its methods serve the routes.
 type api struct {
 	Config
 	router    *router

@@ -61,7 +61,7 @@ func errorMessage(t *testing.T, w *httptest.ResponseRecorder) string {
 	t.Helper()
 	var m struct{ Message string }
 	if err := json.Unmarshal(w.Body.Bytes(), &m); err != nil {
-		t.Fatalf("the body is no JSON: %q", w.Body)
+		t.Fatalf("the body is not JSON: %q", w.Body)
 	}
 	return m.Message
 }
@@ -136,7 +136,7 @@ func TestBadInput(t *testing.T) {
 			"invalid value for filter 'type': must be 'builtin' or 'custom'"},
 		{"a filter of pruned networks", "POST", "/networks/prune?filters={%22x%22:[%22y%22]}", "", "", 400, "invalid filter 'x'"},
 		{"connect to no network", "POST", "/networks/nothing/connect", jsonType, `{"Container":"a"}`, 404, "network nothing not found"},
-		{"connect nobody", "POST", "/networks/bridge/connect", jsonType, `{}`, 400, "invalid container: no container is named"},
+		{"connect without a container", "POST", "/networks/bridge/connect", jsonType, `{}`, 400, "invalid container: no name or ID given"},
 		{"connect with a bad address", "POST", "/networks/bridge/connect", jsonType, `{"Container":"a","EndpointConfig":{"IPAMConfig":{"IPv4Address":"x"}}}`,
 			400,
 			"invalid JSON"},
@@ -149,7 +149,7 @@ func TestBadInput(t *testing.T) {
 		{"stop within no number", "POST", "/containers/a/stop?t=x", "", "", 400, "invalid value for t: x"},
 		{"logs of no stream", "GET", "/containers/a/logs", "", "", 400, "Bad parameters: you must choose at least one stream"},
 		{"logs since no time", "GET", "/containers/a/logs?stdout=1&since=yesterday", "", "", 400,
-			`invalid value for "since": "yesterday" is not a time in Unix seconds, of RFC 3339 or a duration`},
+			`invalid value for "since": "yesterday" is not a Unix timestamp, an RFC 3339 time or a duration`},
 		{"logs of an unknown container", "GET", "/containers/a/logs?stdout=1", "", "", 404, "No such container: a"},
 		{"a bad image name", "POST", "/images/create?fromImage=UPPER", "", "", 400,
 			"invalid reference format: repository name (library/UPPER) must be lowercase"},
@@ -158,7 +158,7 @@ func TestBadInput(t *testing.T) {
 		{"an image that no registry has", "POST", "/images/create?fromImage=absent", "", "", 404, "pull access denied for absent"},
 		{"an import of nothing", "POST", "/images/create?fromSrc=-", "", "", 400, "cannot import: unexpected EOF"},
 		{"an import from elsewhere", "POST", "/images/create?fromSrc=ftp://a.test/x", "", "", 400,
-			`cannot import from "ftp://a.test/x": it is neither - nor an http or https address`},
+			`cannot import from "ftp://a.test/x": the source must be '-' or an http or https URL`},
 		{"an import to a bad name", "POST", "/images/create?fromSrc=-&repo=UPPER", "", "x", 400,
 			"invalid reference format: repository name (library/UPPER) must be lowercase"},
 		{"an import to a digest", "POST", "/images/create?fromSrc=-&repo=a@sha256:" + strings.Repeat("a", 64), "", "x", 400, "cannot import digest reference"},

@@ -157,16 +157,16 @@ func (a *api) listImages(c *call) error {
 	}
 
 	for i := range images {
-		m := &images[i]
-		if !c.versionAtLeast(43) && len(m.RepoTags) == 0 && len(m.RepoDigests) == 0 {
-			m.RepoTags = []string{"<none>:<none>"}
-			m.RepoDigests = []string{"<none>@<none>"}
+		img := &images[i]
+		if !c.versionAtLeast(43) && len(img.RepoTags) == 0 && len(img.RepoDigests) == 0 {
+			img.RepoTags = []string{"<none>:<none>"}
+			img.RepoDigests = []string{"<none>@<none>"}
 		}
 
-		m.RepoTags = nonNil(m.RepoTags)
-		m.RepoDigests = nonNil(m.RepoDigests)
+		img.RepoTags = nonNil(img.RepoTags)
+		img.RepoDigests = nonNil(img.RepoDigests)
 		if !c.versionAtLeast(47) || !c.queryBool("manifests") {
-			m.Manifests = nil
+			img.Manifests = nil
 		}
 	}
 
@@ -184,12 +184,12 @@ func (a *api) inspectImage(c *call) error {
 		return invalidArgument("conflicting options: manifests and platform options cannot both be set")
 	}
 
-	m, err := a.Images.InspectImage(c.Context(), c.pathParam, platform)
+	img, err := a.Images.InspectImage(c.Context(), c.pathParam, platform)
 	if err != nil {
 		return err
 	}
 
-	r := *m
+	r := *img
 	if !manifests {
 		r.Manifests = nil
 	}
@@ -212,7 +212,7 @@ func (a *api) removeImage(c *call) error {
 		if !isHostPlatform(v.OS + "/" + v.Architecture) {
 			return notImplemented(
 				"removing an image's platform %s/%s is not supported: "+
-					"other platforms than this host's are not implemented by Shoal yet",
+					"platforms other than this host's are not implemented by Shoal yet",
 				v.OS, v.Architecture)
 		}
 	}

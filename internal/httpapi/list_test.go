@@ -50,7 +50,7 @@ func TestLongList(t *testing.T) {
 		}
 
 		if whole.Header().Get("Content-Length") != "" || whole.Header().Get("Content-Type") != "application/json" {
-			t.Errorf("%s: the head of a long list is %v", version, whole.Header())
+			t.Errorf("%s: headers of a long list = %v", version, whole.Header())
 		}
 
 		for _, c := range list {
@@ -66,7 +66,7 @@ func TestLongList(t *testing.T) {
 			}
 
 			if d := cmp.Diff(alone[0], c); d != "" {
-				t.Errorf("%s: alone and in the list (+): %s", version, d)
+				t.Errorf("%s: encoding differs (-alone +in list): %s", version, d)
 			}
 
 			if _, known := c["Health"]; known == differ {
@@ -76,7 +76,7 @@ func TestLongList(t *testing.T) {
 	}
 
 	if none := request(t, h, "GET", "/containers/json", "", ""); none.Body.String() != "[]\n" {
-		t.Errorf("no container is shown as %q", none.Body)
+		t.Errorf("the empty list is encoded as %q", none.Body)
 	}
 }
 

@@ -118,7 +118,7 @@ type logWriter struct {
 	closed         bool
 }
 
-// writeLine writes a log line. If the client requested details, they precede the line along with its attributes.
+// writeLine writes a log line. If the client requested details, the text is prefixed with details and ll.Attrs.
 func (l *logWriter) writeLine(ll engine.LogLine, details string) error {
 	b := make([]byte, 0, len(ll.Line)+len(timestampFormat)+len(details)+2)
 	if l.timestamps {

@@ -30,8 +30,8 @@ type Maintenance interface {
 	// address is invalid or the leader cannot reach it. It returns Unavailable if the swarm could not be notified
 	// yet.
 	Readdress(ctx context.Context, advertise string) error
-	// CheckNetworks compares the network records with each node's assignments and kernel state, waiting at most a few
-	// seconds per node. If ref is set, it checks only that network, or returns NotFound.
+	// CheckNetworks compares the network records with each node's received configuration and kernel state, waiting at
+	// most a few seconds per node. If ref is set, it checks only that network, or returns NotFound.
 	CheckNetworks(ctx context.Context, ref string) (*NetworkCheck, error)
 }
 

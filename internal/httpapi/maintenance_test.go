@@ -89,7 +89,7 @@ func TestBackupAndRestore(t *testing.T) {
 	sw := apitest.NewSwarm()
 	h := newHandler(apitest.NewEngine(), sw)
 	if w := request(t, h, "GET", "/shoal/v1/swarm/backup", "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
-		t.Errorf("a backup of no swarm: %d %s", w.Code, w.Body)
+		t.Errorf("backup outside a swarm: %d %s", w.Code, w.Body)
 	}
 
 	sw.Active = true
@@ -133,6 +133,6 @@ func TestBackupAndRestore(t *testing.T) {
 	defer resp.Body.Close()
 
 	if _, err := io.ReadAll(resp.Body); err == nil {
-		t.Error("a backup that failed ended well")
+		t.Error("a failed backup ended without an error")
 	}
 }

@@ -102,7 +102,7 @@ func (a *api) connectNetwork(c *call) error {
 		return err
 	}
 	if r.Container == "" {
-		return invalidArgument("invalid container: no container is named")
+		return invalidArgument("invalid container: no name or ID given")
 	}
 	if err := a.Networks.Connect(c.Context(), c.pathParam, r.Container, r.EndpointConfig); err != nil {
 		return err
@@ -118,7 +118,7 @@ func (a *api) disconnectNetwork(c *call) error {
 		return err
 	}
 	if r.Container == "" {
-		return invalidArgument("invalid container: no container is named")
+		return invalidArgument("invalid container: no name or ID given")
 	}
 	if err := a.Networks.Disconnect(c.Context(), c.pathParam, r.Container, r.Force); err != nil {
 		return err

@@ -57,7 +57,7 @@ func TestNetworks(t *testing.T) {
 		t.Error(err)
 	}
 
-	if d := cmp.Diff([]string{"connect mine box", "disconnect mine box true"}, nets.Noted); d != "" {
+	if d := cmp.Diff([]string{"connect mine box", "disconnect mine box true"}, nets.Calls); d != "" {
 		t.Error(d)
 	}
 

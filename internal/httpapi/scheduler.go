@@ -8,7 +8,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 )
 
-// Scheduler exposes the planners' decisions about services. Errors are as for [Control].
+// Scheduler exposes the placement and scaling decisions for services. Errors are as for [Control].
 type Scheduler interface {
 	// Explain reports where the service's next task would go and why, and why its tasks are pending or failed.
 	Explain(ctx context.Context, service string) (*cluster.Explanation, error)

@@ -292,7 +292,7 @@ func TestServiceRefusals(t *testing.T) {
 		}
 
 		if now := s.Index(); now != before {
-			t.Errorf("%s: the refusal wrote something", name)
+			t.Errorf("%s: the rejected request changed state", name)
 			before = now
 		}
 	}

@@ -180,11 +180,11 @@ func TestClientExecMissing(t *testing.T) {
 
 	_, err = c.ExecCreate(ctx, "b", client.ExecCreateOptions{Cmd: []string{"x"}})
 	if !errdefs.IsNotFound(err) {
-		t.Errorf("exec in no container: %v", err)
+		t.Errorf("exec in a missing container: %v", err)
 	}
 
 	if _, err := c.ExecAttach(ctx, "nothing", client.ExecAttachOptions{}); err == nil || !strings.Contains(err.Error(), "404") {
-		t.Errorf("start of nothing: %v", err)
+		t.Errorf("start of a missing exec: %v", err)
 	}
 }
 
@@ -270,7 +270,7 @@ func TestWebsocket(t *testing.T) {
 	}
 
 	if _, err := websocket.Dial(baseURL+"/containers/b/attach/ws?stream=1", "", srv.URL); err == nil {
-		t.Error("attached to no container")
+		t.Error("attach to a missing container succeeded")
 	}
 
 	w := request(t, newHandler(e, apitest.NewSwarm()), "GET", "/containers/b/attach/ws?stream=1", "", "")

@@ -82,14 +82,14 @@ func (a *api) systemVersion(c *call) error {
 	}
 
 	kernel := host.KernelVersion
-	var parts []system.ComponentVersion
+	var components []system.ComponentVersion
 	for _, p := range []struct{ name, version string }{
 		{"containerd", host.ContainerdCommit.ID},
 		{host.DefaultRuntime, host.RuncCommit.ID},
 		{host.InitBinary, host.InitCommit.ID},
 	} {
 		if p.name != "" && p.version != "" {
-			parts = append(parts, system.ComponentVersion{Name: path.Base(p.name), Version: p.version})
+			components = append(components, system.ComponentVersion{Name: path.Base(p.name), Version: p.version})
 		}
 	}
 
@@ -114,7 +114,7 @@ func (a *api) systemVersion(c *call) error {
 				"KernelVersion": kernel,
 				"Experimental":  "false",
 			},
-		}}, parts...),
+		}}, components...),
 	})
 }
 

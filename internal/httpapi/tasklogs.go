@@ -11,7 +11,7 @@ func (a *api) taskLogs(c *call) error { return a.streamTaskLogs(c, LogTarget{Tas
 // streamTaskLogs streams the logs of tasks from all nodes. As in Docker, an error before the stream opens becomes an
 // HTTP error, and a later one is reported in the stream.
 func (a *api) streamTaskLogs(c *call, target LogTarget) error {
-	if err := checkBackend(a.TaskLogs != nil, "logs of services"); err != nil {
+	if err := checkBackend(a.TaskLogs != nil, "service logs"); err != nil {
 		return err
 	}
 

@@ -36,7 +36,7 @@ func TestUnsupportedIsDocumented(t *testing.T) {
 	}
 
 	if len(absent) == 0 {
-		t.Fatal("the table of absent routes is not read")
+		t.Fatal("the table of unsupported routes was not parsed")
 	}
 
 	for _, r := range absent {

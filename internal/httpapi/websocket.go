@@ -62,7 +62,7 @@ func (c *call) acceptWebSocket(done <-chan struct{}) (*websocket.Conn, error) {
 	case conn := <-conns:
 		return conn, nil
 	case <-serverDone:
-		return nil, fmt.Errorf("no websocket was opened")
+		return nil, fmt.Errorf("websocket handshake failed")
 	}
 }
 

@@ -65,7 +65,7 @@ func Hello(version, program string) (Image, error) {
 func Busybox(program string) (Image, error) {
 	bin, err := os.ReadFile(program)
 	if err != nil {
-		return Image{}, fmt.Errorf("%w (the package busybox-static brings it)", err)
+		return Image{}, fmt.Errorf("%w (install the package busybox-static)", err)
 	}
 
 	applets, err := exec.Command(program, "--list").Output()
@@ -216,7 +216,7 @@ func Read(dir string) ([]Image, error) {
 		return nil, err
 	}
 	if len(indexes) == 0 {
-		return nil, fmt.Errorf("no images in %s: make images makes them", dir)
+		return nil, fmt.Errorf("no images in %s: run make images", dir)
 	}
 
 	var images []Image

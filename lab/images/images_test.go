@@ -65,7 +65,7 @@ func TestReproducible(t *testing.T) {
 			}
 
 			if digest(t, a) == digest(t, c) {
-				t.Error("another program made the same digest")
+				t.Error("different binaries produced the same digest")
 			}
 		})
 	}
@@ -128,6 +128,6 @@ func TestLayout(t *testing.T) {
 	}
 
 	if _, err := Read(t.TempDir()); err == nil {
-		t.Error("an empty folder has images")
+		t.Error("no error for an empty directory")
 	}
 }

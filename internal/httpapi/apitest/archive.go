@@ -20,8 +20,8 @@ import (
 // Files is a file system shared by all containers of an Engine. Its directories are "/", "/tmp" and the parents of
 // its files.
 type Files struct {
-	Text  map[string]string   // contents by path
-	Wrote engine.WriteOptions // from the last WriteFiles
+	Text        map[string]string   // contents by path
+	LastOptions engine.WriteOptions // from the last WriteFiles
 }
 
 func (f *Engine) stat(name, p string) (container.PathStat, error) {
@@ -118,7 +118,7 @@ func (f *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	f.Files.Wrote = o
+	f.Files.LastOptions = o
 	for a := tar.NewReader(archive); ; {
 		h, err := a.Next()
 		if errors.Is(err, io.EOF) {

@@ -14,14 +14,14 @@ import (
 
 // Builder is a fake builder that records its requests.
 type Builder struct {
-	mu      sync.Mutex
-	Asked   engine.BuildOptions // from the last build
-	Context string
-	Pruned  engine.PruneBuildOptions
-	Fails   string // if set, every build fails with this message after its first line
-	Waits   bool   // builds block until canceled
-	Session map[string][]string
-	Cache   []build.CacheRecord
+	mu          sync.Mutex
+	LastOptions engine.BuildOptions // from the last build
+	Context     string
+	Pruned      engine.PruneBuildOptions
+	FailWith    string // if set, every build fails with this message after its first line
+	Blocks      bool   // builds block until canceled
+	Session     map[string][]string
+	Cache       []build.CacheRecord
 }
 
 // BuiltID is the image ID that every build returns.
@@ -43,7 +43,7 @@ func (b *Builder) Build(
 		return "", err
 	}
 
-	if b.Waits {
+	if b.Blocks {
 		<-ctx.Done()
 		return "", context.Cause(ctx)
 	}
@@ -51,10 +51,10 @@ func (b *Builder) Build(
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	b.Asked = o
+	b.LastOptions = o
 	b.Context = string(data)
-	if b.Fails != "" {
-		return "", errors.New(b.Fails)
+	if b.FailWith != "" {
+		return "", errors.New(b.FailWith)
 	}
 
 	return BuiltID, nil

@@ -39,8 +39,8 @@ type Engine struct {
 	Pushed   engine.PushOptions   // from the last push
 	Imported engine.ImportOptions // from the last import
 	Lines    []engine.LogLine
-	Past     []engine.Event
-	Feed     chan engine.Event
+	Past     []engine.Event    // events that Recall replays
+	Feed     chan engine.Event // live events
 	Execs    map[string]*Exec
 	Slow     bool     // List blocks until its context is done
 	Panics   bool     // List panics

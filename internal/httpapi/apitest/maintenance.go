@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// FaultyService names a service whose presence injects faults: backups are truncated, a manager is unreachable and the network
-// check fails.
+// FaultyService names a service whose presence injects faults: backups are truncated, a manager is unreachable and
+// the network check fails.
 const FaultyService = "torn"
 
 // encodeBackup wraps records in a header and digest that the client accepts.
@@ -82,8 +82,8 @@ func (f *Swarm) Readdress(_ context.Context, advertise string) error {
 	return nil
 }
 
-// Health reports one healthy manager. The service [FaultyService] adds an unreachable one, and a service named "lonely" causes
-// a loss of quorum.
+// Health reports one healthy manager. The service [FaultyService] adds an unreachable one, and a service named
+// "lonely" causes a loss of quorum.
 func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 	if err := f.checkManager(); err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCh
 	}
 	out := &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{result}}
 	if _, ok := f.ByName[FaultyService]; ok {
-		out.Networks[0].Differences = []string{"way to 10.0.1.3"}
+		out.Networks[0].Differences = []string{"route to 10.0.1.3"}
 		out.Silent = []httpapi.UncheckedNode{{
 			NodeID:   "node2id",
 			Hostname: "node2",

@@ -14,8 +14,8 @@ import (
 // Networks manages local networks in memory, with the real validation. It only records connects and disconnects.
 type Networks struct {
 	localNetworks
-	Noted []string // "connect NETWORK CONTAINER" and "disconnect NETWORK CONTAINER FORCE"
-	Last  *network.EndpointSettings
+	Calls []string                  // "connect NETWORK CONTAINER" and "disconnect NETWORK CONTAINER FORCE"
+	Last  *network.EndpointSettings // from the last Connect
 }
 
 // localNetworks implements the network methods shared by Engine and Networks.
@@ -88,12 +88,12 @@ func (n *Networks) CreateNetwork(ctx context.Context, r network.CreateRequest) (
 }
 
 func (n *Networks) Connect(ctx context.Context, ref, container string, s *network.EndpointSettings) error {
-	n.Noted = append(n.Noted, fmt.Sprintf("connect %s %s", ref, container))
+	n.Calls = append(n.Calls, fmt.Sprintf("connect %s %s", ref, container))
 	n.Last = s
 	return n.localNetworks.Connect(ctx, ref, container, s)
 }
 
 func (n *Networks) Disconnect(ctx context.Context, ref, container string, force bool) error {
-	n.Noted = append(n.Noted, fmt.Sprintf("disconnect %s %s %t", ref, container, force))
+	n.Calls = append(n.Calls, fmt.Sprintf("disconnect %s %s %t", ref, container, force))
 	return n.localNetworks.Disconnect(ctx, ref, container, force)
 }

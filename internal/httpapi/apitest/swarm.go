@@ -34,13 +34,13 @@ type Swarm struct {
 	Active bool
 	Worker bool
 	// Autolock is the swarm's setting. Locked is true while this manager waits for its key.
-	Autolock bool
-	Locked   bool
-	ByName   map[string]swarm.Service
-	Rotate   httpapi.RotateFlags
-	Options  httpapi.UpdateOptions
-	Query    bool
-	backend  lazyControl
+	Autolock      bool
+	Locked        bool
+	ByName        map[string]swarm.Service
+	Rotate        httpapi.RotateFlags
+	Options       httpapi.UpdateOptions
+	QueryRegistry bool // from the last CreateService
+	backend       lazyControl
 	// Rebalances holds a service's name once for each further Explain call that will report it as rebalancing.
 	Rebalances []string
 }
@@ -213,7 +213,7 @@ func (f *Swarm) CreateService(
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	f.Query = query
+	f.QueryRegistry = query
 	if _, ok := f.ByName[spec.Name]; ok {
 		return nil, errdefs.ErrAlreadyExists.WithMessage(
 			"name conflicts with an existing object: service " + spec.Name + " already exists")

@@ -195,7 +195,7 @@ func (c *counter) listSkipped() {
 	}
 }
 
-// listSlowest prints up to maxSlowTests tests that took at least slowThreshold.
+// Limits of listSlowest: how many tests it prints, and how long they must have taken.
 const (
 	maxSlowTests  = 15
 	slowThreshold = 5 * time.Second

@@ -48,7 +48,7 @@ func TestEventsAreInTheOrderOfTime(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(errors.New("lost"))
 		if err := w.mergeEvents(ctx, nil, nil); err == nil || err.Error() != "lost" {
-			t.Errorf("the end of the connection is %v", err)
+			t.Errorf("connection closed with %v", err)
 		}
 	})
 }

@@ -51,7 +51,7 @@ func New(root *cobra.Command) *Rewriter {
 }
 
 func (rw *Rewriter) rewrite(s string) string {
-	if !strings.Contains(s, "ocker") {
+	if !strings.Contains(s, "ocker") { // "Docker" or "docker"
 		return s
 	}
 

@@ -178,8 +178,8 @@ func (a *adapter) applyProfiles() {
 func (a *adapter) refuseBuild(name string) {
 	for s := range a.definitions(name) {
 		if _, ok := s["build"]; ok {
-			msg := fmt.Sprintf("services.%s.build: a swarm builds no images: "+
-				"build it, push it to a registry that every node reaches, and name it by `image`", name)
+			msg := fmt.Sprintf("services.%s.build: a swarm does not build images: "+
+				"build it, push it to a registry that every node can reach, and set `image`", name)
 			a.refuse(msg, name, "build")
 			return
 		}

@@ -59,7 +59,7 @@ func TestValidate(t *testing.T) {
 		"ignored keys": {
 			text: "services:\n  a:\n    image: x\n    build: .\n    links: [b]\n    container_name: n\n",
 			want: []string{
-				":4: error: services.a.build: a swarm builds no images: build it, push it",
+				":4: error: services.a.build: a swarm does not build images: build it, push it",
 				":5: warning: services.a.links is ignored",
 				":6: warning: services.a.container_name is ignored",
 			},
@@ -174,7 +174,7 @@ func TestValidateMerged(t *testing.T) {
 	}
 
 	if _, err := validate([]string{filepath.Join(dir, "3.yaml")}, nil, []string{"on"}, nil); err == nil {
-		t.Error("a file that is not there has no findings")
+		t.Error("no error for a missing file")
 	}
 }
 

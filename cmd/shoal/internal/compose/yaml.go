@@ -21,15 +21,15 @@ func ParseYAML(text []byte) (map[string]any, error) {
 
 	lines := bytes.SplitAfter(text, []byte("\n"))
 	// A prefix of the file fails with the same error if and only if it contains the mistake.
-	stops := sort.Search(len(lines), func(i int) bool {
-		part := yaml.Unmarshal(bytes.Join(lines[:i+1], nil), &yaml.Node{})
-		return part != nil && part.Error() == err.Error()
+	badLine := sort.Search(len(lines), func(i int) bool {
+		prefixErr := yaml.Unmarshal(bytes.Join(lines[:i+1], nil), &yaml.Node{})
+		return prefixErr != nil && prefixErr.Error() == err.Error()
 	})
-	if stops == len(lines) {
+	if badLine == len(lines) {
 		return nil, err
 	}
 
-	return nil, errors.New(syntaxLine.ReplaceAllString(err.Error(), "yaml: line "+strconv.Itoa(stops+1)+": "))
+	return nil, errors.New(syntaxLine.ReplaceAllString(err.Error(), "yaml: line "+strconv.Itoa(badLine+1)+": "))
 }
 
 // syntaxLine matches the prefix of the parser's syntax errors.

@@ -36,7 +36,7 @@ func DoJSON(
 		err = json.Unmarshal(body, out)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("reading the daemon's answer: %w", err)
+		return nil, fmt.Errorf("reading the daemon's response: %w", err)
 	}
 
 	return body, nil

@@ -121,7 +121,7 @@ func requestRotation(ctx context.Context, dockerCLI command.Cli, kind, ref strin
 
 	var r rotation
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponseSize)).Decode(&r); err != nil {
-		return nil, fmt.Errorf("reading the daemon's answer: %w", err)
+		return nil, fmt.Errorf("reading the daemon's response: %w", err)
 	}
 
 	return &r, nil

@@ -105,7 +105,7 @@ func (e *explanation) print(w io.Writer, now time.Time) {
 		}
 
 		if n.Score.Avoided {
-			why = strings.TrimPrefix(why+"; taken last: "+fmt.Sprint(n.Score.Failures)+" failures in 5 minutes", "; ")
+			why = strings.TrimPrefix(why+"; last resort: "+fmt.Sprint(n.Score.Failures)+" failures in 5 minutes", "; ")
 		}
 
 		var spread []string

@@ -238,7 +238,7 @@ func (l *lineWriter) Write(b []byte) (int, error) {
 		line, rest, found := bytes.Cut(l.buf, []byte("\n"))
 		if !found {
 			if len(l.buf) > maxLineSize {
-				return 0, fmt.Errorf("a line of more than %d bytes", maxLineSize)
+				return 0, fmt.Errorf("log line exceeds %d bytes", maxLineSize)
 			}
 
 			return len(b), nil

@@ -188,7 +188,8 @@ func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pend
 			text := cmp.Or(t.Status.Err, t.Status.Message)
 			expected := t.Status.State == swarm.TaskStateRunning || t.Status.State == swarm.TaskStateComplete ||
 				t.DesiredState == swarm.TaskStateShutdown
-			if t.Status.Err == "" && (expected || failed) || seen[text] {
+			uninformative := t.Status.Err == "" && (expected || failed)
+			if uninformative || seen[text] {
 				continue
 			}
 

@@ -205,7 +205,7 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, file string, o resto
 
 	var id string
 	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&id); err != nil {
-		return fmt.Errorf("reading the daemon's answer: %w", err)
+		return fmt.Errorf("reading the daemon's response: %w", err)
 	}
 
 	fmt.Fprintf(dockerCLI.Out(), "Swarm restored: current node (%s) is now its only manager.\n\n"+

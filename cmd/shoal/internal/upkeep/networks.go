@@ -99,7 +99,7 @@ func (n *networkCheck) print(w io.Writer) {
 	for _, result := range n.Networks {
 		name := result.Name
 		if name == "" {
-			name = "(of the node)"
+			name = "(node-wide)"
 		}
 
 		if len(result.Differences) == 0 {
@@ -116,7 +116,7 @@ func (n *networkCheck) print(w io.Writer) {
 	}
 
 	for _, s := range n.Down {
-		fmt.Fprintf(t, "\t%s\tis down and was not asked\n", s.Hostname)
+		fmt.Fprintf(t, "\t%s\tis down and was skipped\n", s.Hostname)
 	}
 
 	_ = t.Flush() // w is a buffer
