@@ -21,7 +21,7 @@ func (a Attachment) MatchesAddrs(addr, addr6 netip.Addr) bool {
 // requested addresses, that one is reused.
 type AttachRequest struct {
 	TaskID string // the ID for a new attachment, chosen by the node; see [NewID]
-	// Anew forbids reusing the container's other attachments, because they may be released at any time.
+	// If set, the container's other attachments are not reused, because they may be released at any time.
 	Anew        bool `json:",omitempty"`
 	ContainerID string
 	Network     string     // name or ID

@@ -38,7 +38,7 @@ type NextRoot struct {
 	Began time.Time
 }
 
-// FinishRotation completes a rotation. It promotes a.Next to the current root and updates the tokens and trust root in s.
+// FinishRotation promotes a.Next to the current root, and updates the join tokens and trust root in s.
 func (a *Authority) FinishRotation(s *Swarm) {
 	n := a.Next
 	a.Cert = n.Cert

@@ -9,8 +9,8 @@ const (
 	certLeeway = 24 * time.Hour
 )
 
-// CertsExpiredAt returns the time by which every certificate issued before from has expired, given the swarm's current and
-// past settings.
+// CertsExpiredAt returns the time by which every certificate issued before from has expired, given the swarm's
+// current and past settings.
 func (s *Swarm) CertsExpiredAt(from time.Time) time.Time {
 	return from.Add(max(s.LongestCert, s.Spec.CAConfig.NodeCertExpiry, defaultCertExpiry) + certLeeway)
 }

@@ -26,7 +26,7 @@ func ClaimSlot(serviceID string, slot int) string {
 	return ClaimSlotPrefix(serviceID) + strconv.Itoa(slot)
 }
 
-// ClaimSlotNode is like [ClaimSlot] for a global service or job, whose slots are nodes.
+// ClaimSlotNode returns the ID of a slot claim for a global service or job, whose slots are nodes. See [ClaimSlot].
 func ClaimSlotNode(serviceID, nodeID string) string {
 	return ClaimSlotPrefix(serviceID) + "node/" + nodeID
 }

@@ -67,8 +67,8 @@ func copyInto(dst, src reflect.Value) {
 	}
 }
 
-// ShallowCopy returns a shallow copy of the record, at a fraction of the cost of [Object.Clone]. The caller may assign to
-// its fields but must not modify what they refer to.
+// ShallowCopy copies the record's top level, at a fraction of the cost of [Object.Clone]. The caller may assign to
+// the copy's fields but must not modify what they refer to.
 func ShallowCopy[T Object](o T) T {
 	v := reflect.ValueOf(o)
 	out := reflect.New(v.Type().Elem())

@@ -66,8 +66,8 @@ func validateDependencies(s *swarm.ServiceSpec) error {
 	return err
 }
 
-// UnmetDependencies returns the dependencies whose condition has never been met. An invalid label, which package control rejects,
-// yields nil.
+// UnmetDependencies returns the dependencies whose condition has never been met. An invalid label, which package
+// control rejects, yields nil.
 func (s *Service) UnmetDependencies() []Dependency {
 	if s.Spec.Labels[LabelDependsOn] == "" {
 		return nil
@@ -86,8 +86,8 @@ func (s *Service) WaitsFor(name string) bool {
 	})
 }
 
-// CandidateNames returns the service names that d may refer to, given the dependent service's labels. The first one that
-// exists applies.
+// CandidateNames returns the service names that d may refer to, given the dependent service's labels. The first one
+// that exists applies.
 func (d Dependency) CandidateNames(labels map[string]string) []string {
 	if stack := labels[LabelStack]; stack != "" {
 		return []string{stack + "_" + d.Service, d.Service}

@@ -8,7 +8,7 @@ const nonceBits = 32
 // NextEpoch returns the epoch that follows old. The high half is a counter and the low half is a random nonce.
 //
 // After a loss of quorum, two survivors may each force a new cluster from the same history. Their record versions are
-// then not comparable, and the nonce tells them apart. As always, the higher epoch wins.
+// then not comparable, and the nonce tells them apart. The higher epoch wins.
 func NextEpoch(old uint64, nonce uint32) uint64 {
 	return (EpochNumber(old)+1)<<nonceBits | uint64(nonce)
 }

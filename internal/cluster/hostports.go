@@ -58,9 +58,13 @@ func (t *Task) NodePorts() []HostPort {
 
 // MatchesService reports whether the task is up to date with the service's task template, host-mode ports and [Access].
 func (t *Task) MatchesService(s *Service) bool {
-	return t.SpecVersion == s.Version.Index ||
-		reflect.DeepEqual(t.Spec, s.Spec.TaskTemplate) && slices.Equal(t.HostPorts, HostPorts(s.Spec.EndpointSpec)) &&
-			reflect.DeepEqual(t.Access, AccessOf(s))
+	if t.SpecVersion == s.Version.Index {
+		return true
+	}
+
+	return reflect.DeepEqual(t.Spec, s.Spec.TaskTemplate) &&
+		slices.Equal(t.HostPorts, HostPorts(s.Spec.EndpointSpec)) &&
+		reflect.DeepEqual(t.Access, AccessOf(s))
 }
 
 // protocolOf returns the port's protocol in lower case. The default is TCP.

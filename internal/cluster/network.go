@@ -126,7 +126,7 @@ func ValidateNetwork(r network.CreateRequest) error {
 	}
 
 	if mtu, err := strconv.Atoi(r.Options[OptionMTU]); err == nil && mtu < minMTU6 && WantsIPv6(r) {
-		return invalidArgument("invalid value %d for option %s: IPv6 needs %d at least", mtu, OptionMTU, minMTU6)
+		return invalidArgument("invalid value %d for option %s: IPv6 needs at least %d", mtu, OptionMTU, minMTU6)
 	}
 	if err := validateEncryption(r); err != nil {
 		return err

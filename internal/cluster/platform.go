@@ -6,8 +6,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// SupportsPlatform reports whether the node's platform is among the image's. An image without platforms runs anywhere, and an
-// empty OS or architecture matches any.
+// SupportsPlatform reports whether the node's platform is among the image's. An image without platforms runs
+// anywhere, and an empty OS or architecture matches any.
 func SupportsPlatform(image []swarm.Platform, node swarm.Platform) bool {
 	if len(image) == 0 {
 		return true

@@ -55,7 +55,8 @@ type Service struct {
 	Rebalancing bool `json:",omitempty"`
 	// Scale is the autoscaler's state, or nil if there is none yet. See [Service.Replicas].
 	Scale *ScaleStatus `json:",omitempty"`
-	// Met lists the dependencies that have been met once and are never waited for again; see [Service.UnmetDependencies].
+	// Met lists the dependencies that have been met once and are never waited for again; see
+	// [Service.UnmetDependencies].
 	Met []string `json:",omitempty"`
 }
 
@@ -73,8 +74,8 @@ type Task struct {
 	SpecVersion uint64 `json:",omitempty"`
 	// StartAt is the earliest start, in swarm time. It implements the restart delay.
 	StartAt time.Time `json:"StartAt,omitzero"`
-	// Released is set once no node routes new connections to the task, so that it may be stopped; see [Task.Draining]. It
-	// is never cleared.
+	// Released is set once no node routes new connections to the task, so that it may be stopped; see
+	// [Task.Draining]. It is never cleared.
 	Released bool `json:",omitempty"`
 	// Asked and Asked6 are the IPv4 and IPv6 addresses requested for an [Attachment]. Zero means any.
 	Asked  netip.Addr `json:"Asked,omitzero"`
@@ -85,7 +86,7 @@ type Task struct {
 	HostPorts []swarm.PortConfig `json:",omitempty"`
 	// Access holds the service's host access as of the task's creation.
 	Access *Access `json:",omitempty"`
-	// Attempt counts the tasks in this slot since the service spec last changed.
+	// Attempt counts the restarts in this slot since its last update. It is 0 for the first task.
 	Attempt uint64 `json:",omitempty"`
 	// RunningAt and EndedAt are when the task was first reported running and terminal, in swarm time, or zero until
 	// then. Status.Timestamp, by contrast, uses the node's clock and covers only the latest state.

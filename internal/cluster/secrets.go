@@ -106,7 +106,7 @@ func ValidateSecretSpec(s swarm.SecretSpec) error {
 	return validateTemplating(s.Templating)
 }
 
-// ValidateConfigSpec is like [ValidateSecretSpec] for a config.
+// ValidateConfigSpec checks the spec of a new config. Errors are InvalidArgument, with Docker's messages.
 func ValidateConfigSpec(c swarm.ConfigSpec) error {
 	if err := validateSecretOrConfigName(c.Name); err != nil {
 		return err
@@ -196,6 +196,8 @@ func validateFileReferences(s *swarm.ServiceSpec) error {
 	return nil
 }
 
+// validateFileTarget checks a file's owner and that no other file has its path, which it adds to taken. given is the
+// path as the user wrote it, and target its absolute form.
 func validateFileTarget(kind, name, target, given, uid, gid string, taken map[string]string) error {
 	if other, ok := taken[target]; ok {
 		return invalidArgument("%s references '%s' and '%s' have a conflicting target: '%s'", kind, other, name, given)

@@ -322,11 +322,11 @@ func FuzzServiceSpec(f *testing.F) {
 		}
 
 		if e := cluster.ValidateServiceSpec(c.Spec); (e == nil) != (errV == nil) {
-			t.Errorf("judged %v and then %v", errV, e)
+			t.Errorf("the original returned %v, its copy %v", errV, e)
 		}
 
 		if e := cluster.CheckServiceSupported(c.Spec); (e == nil) != (errU == nil) {
-			t.Errorf("judged %v and then %v", errU, e)
+			t.Errorf("the original returned %v, its copy %v", errU, e)
 		}
 	})
 }

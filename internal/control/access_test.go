@@ -68,7 +68,7 @@ func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 	}
 
 	if s.Index() != before {
-		t.Error("a refusal wrote something")
+		t.Error("a rejected request changed the store")
 	}
 
 	allow("true")

@@ -119,7 +119,7 @@ func TestAttachments(t *testing.T) {
 	}
 
 	if tasks := slices.Collect(s.Snapshot().TasksByNode("node1id")); len(tasks) != 0 {
-		t.Errorf("one that was refused left %d tasks", len(tasks))
+		t.Errorf("a rejected attachment left %d tasks", len(tasks))
 	}
 
 	if _, err := c.Attach(t.Context(), "node1id", request("t11")); err != nil {
@@ -137,7 +137,7 @@ func TestAttachments(t *testing.T) {
 	}
 
 	if _, ok := store.Get[*cluster.Task](s.Snapshot(), "t11"); !ok {
-		t.Error("another node gave it back")
+		t.Error("another node was able to release the attachment")
 	}
 
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)

@@ -44,7 +44,7 @@ func applyManualScale(s, old *cluster.Service, now time.Time) (warning string) {
 	s.Scale.RecordWanted(n, now, max(a.UpWindow, a.DownWindow))
 	s.Scale.SetReplicas(n, now, "scaled by hand")
 	if n != requested {
-		return fmt.Sprintf("replicas %d is not from %d (label %s) to %d (label %s): the service has %d",
+		return fmt.Sprintf("replicas %d is outside the range %d (label %s) to %d (label %s): the service has %d",
 			requested, a.Min, cluster.LabelScaleMin, a.Max, cluster.LabelScaleMax, n)
 	}
 

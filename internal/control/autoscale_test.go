@@ -104,7 +104,7 @@ func TestScalingByHandAndByUsage(t *testing.T) {
 	update(scaleTo(7))
 	wantReplicas("scaled by hand", 7)
 	if w := update(scaleTo(20)); len(w) != 1 ||
-		w[0] != "replicas 20 is not from 2 (label shoal.autoscale.min) to 8 (label shoal.autoscale.max): the service has 8" {
+		w[0] != "replicas 20 is outside the range 2 (label shoal.autoscale.min) to 8 (label shoal.autoscale.max): the service has 8" {
 		t.Errorf("warnings %q", w)
 	}
 

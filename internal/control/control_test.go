@@ -124,7 +124,7 @@ func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
 		"stale version": {update(svc.Version.Index-1, func(*swarm.ServiceSpec) {}), errdefs.ErrUnknown, "update out of sequence"},
 		"rename": {update(svc.Version.Index, func(s *swarm.ServiceSpec) { s.Name = "other" }), errdefs.ErrNotImplemented,
 			"renaming services is not supported"},
-		"no way back": {func() error {
+		"rollback without a previous spec": {func() error {
 			_, err := c.UpdateService(t.Context(), "web", svc.Version.Index, spec("web", 1), control.UpdateOptions{Rollback: "previous"})
 			return err
 		}(), errdefs.ErrFailedPrecondition, "service " + id + " does not have a previous spec"},
@@ -177,7 +177,7 @@ func TestAPortIsFreeAgainAfterItsService(t *testing.T) {
 
 	mustCreate(t, c, spec("two", 0, port(8080, 80)))
 	if _, err := c.CreateService(t.Context(), spec("three", 0, port(8081, 80)), "", false); err == nil {
-		t.Error("port 8081 was given twice")
+		t.Error("port 8081 was allocated twice")
 	}
 
 	for _, name := range []string{"web", "two"} {
@@ -237,7 +237,7 @@ func TestNoOpUpdateKeepsPreviousSpec(t *testing.T) {
 
 	svc, err := c.Service(t.Context(), "web", false)
 	if err != nil || svc.PreviousSpec.TaskTemplate.ContainerSpec.Image != "hello:1" {
-		t.Errorf("the way back is %+v, %v", svc.PreviousSpec, err)
+		t.Errorf("PreviousSpec = %+v, %v", svc.PreviousSpec, err)
 	}
 }
 
@@ -355,7 +355,7 @@ func TestUpdateAndRollback(t *testing.T) {
 	svc.Spec.TaskTemplate.ForceUpdate++
 	must(update(svc.Spec, control.UpdateOptions{}))
 	if get().Spec.TaskTemplate.ForceUpdate != 1 {
-		t.Error("not forced")
+		t.Error("ForceUpdate was not stored")
 	}
 }
 
@@ -387,6 +387,6 @@ func TestTasksThatAreUpToDate(t *testing.T) {
 	}
 
 	if _, err := c.Tasks(t.Context(), map[string][]string{"_up-to-date": {"maybe"}}); err == nil {
-		t.Error("maybe is neither")
+		t.Error("the filter _up-to-date=maybe was accepted")
 	}
 }

@@ -62,13 +62,13 @@ func TestCredentialsOfAService(t *testing.T) {
 	update("b.example/y:1", control.UpdateOptions{})
 	check("another registry gets none", map[string]string{"a.example/y": encodedAuth("two")})
 	update("b.example/y:2", control.UpdateOptions{EncodedAuth: encodedAuth("three")})
-	check("what nothing uses is forgotten", map[string]string{"b.example/y": encodedAuth("three")})
+	check("unused credentials are dropped", map[string]string{"b.example/y": encodedAuth("three")})
 	update("a.example/x:1", control.UpdateOptions{EncodedAuth: encodedAuth("four")})
 	check("each registry has its own", map[string]string{"a.example/x": encodedAuth("four"), "b.example/y": encodedAuth("three")})
 	update("", control.UpdateOptions{Rollback: "previous"})
-	check("the way back", map[string]string{"a.example/x": encodedAuth("four"), "b.example/y": encodedAuth("three")})
+	check("rollback", map[string]string{"a.example/x": encodedAuth("four"), "b.example/y": encodedAuth("three")})
 	update("b.example/y:2", control.UpdateOptions{EncodedAuth: "e30="})
-	check("taken away, but for the way back", map[string]string{"a.example/x": encodedAuth("four")})
+	check("cleared, except for the previous image", map[string]string{"a.example/x": encodedAuth("four")})
 
 	// Malformed credentials are rejected and nothing is written.
 	before := s.Index()
@@ -85,11 +85,11 @@ func TestCredentialsOfAService(t *testing.T) {
 	_, err = c.UpdateService(t.Context(), other, svc.Version.Index, spec("other", 2),
 		control.UpdateOptions{RegistryAuthFrom: swarm.RegistryAuthFromPreviousSpec})
 	if !errdefs.IsInvalidArgument(err) || err.Error() != "service does not have a previous spec" {
-		t.Errorf("credentials of a specification that is not there: %v", err)
+		t.Errorf("credentials from a missing spec: %v", err)
 	}
 
 	if got := s.Index(); got != before+1 {
-		t.Errorf("refusals wrote: %d", got-before)
+		t.Errorf("rejected requests changed the store: %d", got-before)
 	}
 
 	update("a.example/x:9", control.UpdateOptions{EncodedAuth: encodedAuth("five")})

@@ -44,7 +44,7 @@ func TestDependencyCycles(t *testing.T) {
 	}
 
 	if s.Index() != before {
-		t.Error("what is refused changed the store")
+		t.Error("a rejected request changed the store")
 	}
 
 	if err := create("c", "x"); err != nil {

@@ -116,7 +116,7 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 		switch id := containerID(t); {
 		case id == ref || byTask && t.ID == ref:
 			return t, nil
-		case !strings.HasPrefix(id, ref) && !(byTask && strings.HasPrefix(t.ID, ref)):
+		case !strings.HasPrefix(id, ref) && !(byTask && strings.HasPrefix(t.ID, ref)): // no match
 		case found != nil:
 			return nil, invalidArgument("Multiple IDs found with provided prefix: %s", ref)
 		default:

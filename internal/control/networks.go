@@ -280,6 +280,7 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 			}
 		}
 
+		// Bump the claim's version, so that a concurrent subnet allocation retries.
 		if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimPools); ok {
 			tx.Write(store.PutSpec(cl))
 		}

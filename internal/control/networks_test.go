@@ -213,7 +213,7 @@ func TestRefusedNetworks(t *testing.T) {
 			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("fd01::/64")})
 		})), errdefs.IsNotImplemented, "a routing mesh with several subnets"},
 		"MTU of IPv6": {create(overlayRequest("x", withSubnet("fd00::/64"), withOption(cluster.OptionMTU, "1000"))), errdefs.IsInvalidArgument,
-			"IPv6 needs 1280 at least"},
+			"IPv6 needs at least 1280"},
 		"overlaps itself": {create(overlayRequest("x", withSubnet("10.1.0.0/16"), func(r *apinetwork.CreateRequest) {
 			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.2.0/24")})
 		})), errdefs.IsInvalidArgument, "invalid subnet 10.1.2.0/24: it overlaps with 10.1.0.0/16"},
@@ -238,7 +238,7 @@ func TestRefusedNetworks(t *testing.T) {
 	}
 
 	if s.Index() != before {
-		t.Errorf("a refusal changed something")
+		t.Errorf("a rejected request changed the store")
 	}
 
 	// The tasks of a removed service do not block the network's removal, even before the planners stop them. An

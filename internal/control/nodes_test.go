@@ -67,7 +67,7 @@ func TestFiltersOfNodes(t *testing.T) {
 			if err != nil {
 				got = err.Error()
 				if !errdefs.IsInvalidArgument(err) {
-					t.Errorf("the class of %v", err)
+					t.Errorf("got %v, want InvalidArgument", err)
 				}
 			}
 

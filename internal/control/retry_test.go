@@ -40,7 +40,7 @@ func TestRetriedCreateAppliesOnce(t *testing.T) {
 
 	index := s.Index()
 	if err := create(retry); err != nil || s.Index() != index {
-		t.Errorf("what is there: %v, %d entries", err, s.Index()-index)
+		t.Errorf("retry of an applied create: %v, %d new entries", err, s.Index()-index)
 	}
 
 	if err := create(once.Request{ID: cluster.NewID()}); !errdefs.IsAlreadyExists(err) {
@@ -61,7 +61,7 @@ func TestRetriedCreateAppliesOnce(t *testing.T) {
 	}
 
 	for range store.List[*cluster.Service](s.Snapshot()) {
-		t.Error("the service is back")
+		t.Error("the removed service was recreated")
 	}
 
 	// A retried update is also applied once, and does not fail as out of sequence.
@@ -177,7 +177,7 @@ func TestLateAttemptIsRejected(t *testing.T) {
 		}
 
 		for range store.List[*cluster.Service](s.Snapshot()) {
-			t.Error("what was refused was made")
+			t.Error("a rejected request was applied")
 		}
 	})
 }

@@ -60,7 +60,7 @@ func TestRotatingTheAuthority(t *testing.T) {
 		}
 
 		if sw.Spec.CAConfig.SigningCACert != "" || s.Snapshot().Swarm().Spec.CAConfig.SigningCAKey != "" {
-			t.Error("the order stayed in the settings")
+			t.Error("the signing certificate or key was stored in the spec")
 		}
 
 		return a.Next
@@ -88,7 +88,7 @@ func TestRotatingTheAuthority(t *testing.T) {
 
 	// As in Docker, rotating to the current root cancels the rotation.
 	if err := update(func(c *swarm.CAConfig) { c.SigningCACert, c.SigningCAKey = string(ca.Cert), string(ca.PrivateKey) }); err != nil || next() != nil {
-		t.Errorf("the rotation was not taken back: %v", err)
+		t.Errorf("the rotation was not canceled: %v", err)
 	}
 
 	other, err := pki.NewAuthority(time.Now())
@@ -99,7 +99,7 @@ func TestRotatingTheAuthority(t *testing.T) {
 	if err := update(func(c *swarm.CAConfig) {
 		c.SigningCACert, c.SigningCAKey = string(other.Cert), string(other.PrivateKey)
 	}); err != nil || string(next().Cert) != string(other.Cert) {
-		t.Errorf("a root that was brought is not the next: %v", err)
+		t.Errorf("the imported root is not the next root: %v", err)
 	}
 
 	before := s.Index()
@@ -111,6 +111,6 @@ func TestRotatingTheAuthority(t *testing.T) {
 
 	init := swarm.Spec{CAConfig: swarm.CAConfig{ForceRotate: 1}}
 	if err := control.CheckInitialSwarmSpec(init); err == nil {
-		t.Error("a swarm cannot begin with a rotation")
+		t.Error("a rotation was accepted for a new swarm")
 	}
 }

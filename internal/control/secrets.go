@@ -215,7 +215,7 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 	})
 }
 
-// UpdateConfig is like [Control.UpdateSecret] for a config.
+// UpdateConfig replaces a config's labels if version is current. It treats new data as [Control.UpdateSecret] does.
 func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, spec swarm.ConfigSpec) error {
 	m, err := c.activeManager()
 	if err != nil {

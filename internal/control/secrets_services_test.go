@@ -168,7 +168,7 @@ func TestSecretsAndConfigsInUse(t *testing.T) {
 		return
 	}
 
-	t.Error("the new secret has no bytes")
+	t.Error("the new secret has no payload")
 }
 
 // A service is created after the removal of its secret has checked for users, but before the removal is written.

@@ -22,16 +22,16 @@ func TestSecretPayloadIsStoredSeparately(t *testing.T) {
 	rec, _ := store.Get[*cluster.Secret](s.Snapshot(), id)
 	b, err := store.Marshal(rec)
 	if err != nil || bytes.Contains(b, canary) {
-		t.Errorf("the record shows the bytes: %q, %v", b, err)
+		t.Errorf("the record reveals the payload: %q, %v", b, err)
 	}
 
 	data, ok := store.Get[*cluster.SecretData](s.Snapshot(), id)
 	if !ok || !bytes.Equal(data.Data, canary) {
-		t.Fatal("the bytes are not kept")
+		t.Fatal("the payload was not stored")
 	}
 
 	got, err := c.Secret(t.Context(), "pass")
 	if err != nil || got.Spec.Data != nil {
-		t.Errorf("inspect has bytes: %v", err)
+		t.Errorf("inspect reveals the payload: %v", err)
 	}
 }

@@ -419,7 +419,7 @@ func hasDigest(image string) bool {
 	return err == nil && ok
 }
 
-// sameTemplate is like [sameSpec] for task templates.
+// sameTemplate reports whether two task templates are equal once defaults are filled in.
 func sameTemplate(a, b swarm.TaskSpec) bool {
 	return sameSpec(swarm.ServiceSpec{TaskTemplate: a}, swarm.ServiceSpec{TaskTemplate: b})
 }

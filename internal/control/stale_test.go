@@ -44,7 +44,7 @@ func TestARefusalIsNotMadeFromAnOldReplica(t *testing.T) {
 		},
 	})
 	if err := c.RemoveService(t.Context(), "late"); err != nil {
-		t.Errorf("removing what was there all along: %v", err)
+		t.Errorf("removing an existing record: %v", err)
 	}
 
 	if err := c.RemoveService(t.Context(), "late"); !errdefs.IsNotFound(err) {

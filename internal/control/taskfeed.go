@@ -27,7 +27,8 @@ type TaskLine struct {
 	TaskID    string
 }
 
-// TaskFeed watches the tasks of a service, or a single task. The caller must close it. It is not safe for concurrent use.
+// TaskFeed watches the tasks of a service, or a single task. The caller must close it. It is not safe for concurrent
+// use.
 type TaskFeed struct {
 	// TTY is true if the tasks' containers have a terminal.
 	TTY bool

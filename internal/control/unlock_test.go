@@ -35,7 +35,7 @@ func TestTheUnlockKeyFollowsTheSwarmsSetting(t *testing.T) {
 	}
 
 	if key := update(false, true); key != "" {
-		t.Errorf("rotating the key of what is not locked made %q", key)
+		t.Errorf("rotating without autolock created the key %q", key)
 	}
 
 	first := update(true, false)

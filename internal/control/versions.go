@@ -77,7 +77,7 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 	})
 }
 
-// RotateConfig is like [Control.RotateSecret] for a config.
+// RotateConfig creates a new version of a config and updates its services, as [Control.RotateSecret] does.
 func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*Rotation, error) {
 	return c.runRotation(ctx, func(tx *store.Tx, id string) (*Rotation, error) {
 		old, err := findRecord(tx.Snapshot, "config", ref, configName)
@@ -294,7 +294,7 @@ func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion
 	return annotateVersions(snap, out), nil
 }
 
-// ConfigVersions is like [Control.SecretVersions] for a config.
+// ConfigVersions lists the existing versions of a config, newest first.
 func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]FileVersion, error) {
 	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {

@@ -58,7 +58,7 @@ func TestRotate(t *testing.T) {
 	web, _ := s.Snapshot().ServiceByName("web")
 	apart, _ := s.Snapshot().ServiceByName("apart")
 	if secretOf(&web.Spec) != r.ID || secretOf(web.PreviousSpec) != first || apart.PreviousSpec != nil {
-		t.Errorf("web has %s after %s; apart had %v", secretOf(&web.Spec), secretOf(web.PreviousSpec), apart.PreviousSpec)
+		t.Errorf("web uses %s, previously %s; PreviousSpec of the unrelated service = %v", secretOf(&web.Spec), secretOf(web.PreviousSpec), apart.PreviousSpec)
 	}
 
 	vs, err := c.SecretVersions(t.Context(), first) // any version's ID lists them all

@@ -48,9 +48,9 @@ func Parse(text, zone string) (*Schedule, error) {
 	fields := strings.Fields(text)
 	switch {
 	case len(text) > maxLength:
-		return nil, fmt.Errorf("%d bytes are too many, at most %d", len(text), maxLength)
+		return nil, fmt.Errorf("it is too long: %d bytes, the limit is %d", len(text), maxLength)
 	case strings.Contains(text, "TZ="):
-		return nil, errors.New("the time zone has a field of its own")
+		return nil, errors.New("the time zone must be set separately")
 	case len(fields) == 0:
 		return nil, errors.New("it is empty")
 	}
@@ -65,7 +65,7 @@ func Parse(text, zone string) (*Schedule, error) {
 	case robfig.ConstantDelaySchedule:
 		s.every = spec.Delay // whole seconds, at least one
 		if interval, err := time.ParseDuration(fields[len(fields)-1]); err != nil || interval < time.Second {
-			return nil, fmt.Errorf("%s is too often, at least 1s", interval)
+			return nil, fmt.Errorf("the interval %s is too short: the minimum is 1s", interval)
 		}
 	case *robfig.SpecSchedule:
 		hours := "*"

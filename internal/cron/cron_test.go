@@ -51,7 +51,7 @@ func TestNext(t *testing.T) {
 			after := parseTime(t, c.after)
 			for _, w := range c.want {
 				if got := s.Next(since, after); !got.Equal(parseTime(t, w)) {
-					t.Fatalf("after %s comes %s, not %s", after, got, w)
+					t.Fatalf("Next(%s) = %s, want %s", after, got, w)
 				}
 
 				after = parseTime(t, w)
@@ -91,13 +91,13 @@ func TestParseRefuses(t *testing.T) {
 		{"60 * * * *", "", "above maximum (59)"},
 		{"0 0 31 2 *", "", "it never fires"},
 		{"@yesterday", "", "unrecognized descriptor"},
-		{"@every 10ms", "", "too often"},
-		{"TZ=UTC", "", "a field of its own"},
-		{"CRON_TZ=UTC 0 3 * * *", "", "a field of its own"},
+		{"@every 10ms", "", "too short"},
+		{"TZ=UTC", "", "set separately"},
+		{"CRON_TZ=UTC 0 3 * * *", "", "set separately"},
 		{"0 3 * * *", "Europe/Atlantis", "unknown time zone Europe/Atlantis"},
 		{"0 3 * * *", "Local", "unknown time zone Local"},
 		{"0 3 * * *", "../passwd", "time: invalid location name"},
-		{strings.Repeat("1,", 600) + "1 * * * *", "", "are too many"},
+		{strings.Repeat("1,", 600) + "1 * * * *", "", "too long"},
 	} {
 		if _, err := cron.Parse(c.text, c.zone); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%q in %q: %v, want %s", c.text, c.zone, err, c.want)

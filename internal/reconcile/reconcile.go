@@ -51,8 +51,7 @@ type Observed interface {
 	// LastHeard returns when any manager last heard from the node. ok is false if none has since this manager became
 	// the leader.
 	LastHeard(nodeID string) (at time.Time, ok bool)
-	// LeaderSince returns when this manager became the leader. A node's silence means nothing until a full period
-	// later.
+	// LeaderSince returns when this manager became the leader. A node's silence counts only from then.
 	LeaderSince() time.Time
 	// Applied returns the store version of the network state in the node's kernel, or 0 if it is unknown.
 	Applied(nodeID string) uint64

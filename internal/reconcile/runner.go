@@ -100,7 +100,7 @@ func (r *Runner) Begin(ctx context.Context) (wait time.Duration, err error) {
 	defer cancel()
 
 	if _, _, err := r.cfg.Store.Propose(ctx, nil); err != nil {
-		return maxConflictBackoff / 10, fmt.Errorf("beginning to plan: %w", err)
+		return maxConflictBackoff / 10, fmt.Errorf("committing the barrier entry: %w", err)
 	}
 
 	r.startWatch()

@@ -194,7 +194,7 @@ func TestConflictsAreRetriedWithBackoff(t *testing.T) {
 	before := f.count()
 	step(t, r, now.Add(-time.Millisecond)) // still in backoff
 	if f.count() != before {
-		t.Error("planned while it rests")
+		t.Error("planned during the backoff")
 	}
 }
 
@@ -238,7 +238,7 @@ func TestErrors(t *testing.T) {
 	p.err = nil
 	step(t, r, s.Now)
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), "done"); !ok {
-		t.Error("not done when the line was back")
+		t.Error("the plan was not committed after proposals recovered")
 	}
 
 	p.err = store.ErrNotLeader

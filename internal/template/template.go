@@ -213,7 +213,7 @@ func hasTemplate(texts ...string) bool {
 }
 
 // errRedacted replaces an error whose text might contain secret data.
-var errRedacted = errors.New("the template is not valid, or refers to what the task does not have " +
+var errRedacted = errors.New("the template is not valid, or refers to something that the task lacks " +
 	"(the reason is not shown, because it may hold a part of a secret)")
 
 // Secret expands the payload of a secret that the task uses.

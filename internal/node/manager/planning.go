@@ -99,7 +99,7 @@ func (m *Manager) PlannerReasons() []reconcile.Reason {
 func (m *Manager) replanForNode(nodeID string) {
 	if r := m.runner.Load(); r != nil {
 		r.Poke(liveness.Planner{}.Name(), reconcile.Key(nodeID))
-		r.Poke(address.Planner{}.Name(), address.KeyHeld)
+		r.Poke(address.Planner{}.Name(), address.KeyDraining)
 	}
 }
 

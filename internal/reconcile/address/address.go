@@ -3,8 +3,8 @@
 //
 // Each allocation is stored as a claim, a record whose creation fails if the value is taken. Addresses and node
 // indexes are freed in two steps: the claim is marked as released, and deleted once every ready node has applied a
-// network state without it. Likewise, a stopping task is held, that is, kept running, until no node routes
-// connections to it.
+// network state without it. Likewise, a task that should stop is first drained: it keeps running until no node routes
+// new connections to it; see [cluster.Task.Draining].
 //
 // The planner writes those claims and the endpoints of services, and moves tasks that need an address from new to
 // pending. It never programs the kernel or chooses nodes.
@@ -25,9 +25,9 @@ const (
 	keyTasks    reconcile.Key = "tasks"    // all new tasks
 	keyNodes    reconcile.Key = "nodes"    // all nodes without an index or a mesh address
 	keyReleased reconcile.Key = "released" // all released claims
-	// KeyHeld covers all held tasks. It must be poked whenever a node applies a newer network version, because that
-	// causes no store event.
-	KeyHeld reconcile.Key = "held"
+	// KeyDraining covers all draining tasks. Pass it to [reconcile.Runner.Poke] whenever a node applies a newer
+	// network version, because that causes no store event.
+	KeyDraining reconcile.Key = "held"
 
 	serviceKeyPrefix reconcile.Key = "service/" // followed by a service ID: plans its endpoint
 	claimKeyPrefix   reconcile.Key = "claim/"   // followed by a claim ID: releases the claim if it is unused
@@ -114,7 +114,7 @@ func taskKeys(e store.Event) []reconcile.Key {
 	}
 
 	if t != nil && t.Draining() && (old == nil || !old.Draining()) {
-		keys = append(keys, KeyHeld)
+		keys = append(keys, KeyDraining)
 	}
 
 	if old != nil && (t == nil || t.Ended() && !old.Ended()) {
@@ -151,7 +151,7 @@ func needsDeferredRelease(id string) bool {
 
 // AllKeys returns the shared keys and one for each service and claim.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
-	keys := []reconcile.Key{keyNodes, keyTasks, keyReleased, KeyHeld}
+	keys := []reconcile.Key{keyNodes, keyTasks, keyReleased, KeyDraining}
 	for s := range store.List[*cluster.Service](snap) {
 		keys = append(keys, serviceKeyPrefix+reconcile.Key(s.ID))
 	}
@@ -174,8 +174,8 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return planNodes(snap)
 	case keyReleased:
 		return planReleased(snap, env)
-	case KeyHeld:
-		return planHeld(snap, env)
+	case KeyDraining:
+		return planDraining(snap, env)
 	}
 
 	if id, ok := strings.CutPrefix(string(key), string(serviceKeyPrefix)); ok {

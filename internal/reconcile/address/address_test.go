@@ -77,7 +77,7 @@ func TestTasks(t *testing.T) {
 	}
 
 	if x := reload(s, stopped); x.Status.State != swarm.TaskStateNew {
-		t.Errorf("a task that is to go: %+v", x.Status)
+		t.Errorf("a task that should stop: %+v", x.Status)
 	}
 }
 
@@ -187,7 +187,7 @@ func TestWhatTasksWaitFor(t *testing.T) {
 				t.Error(task.Status.Err)
 			}
 		} else if task.Status.Err != "" {
-			t.Errorf("an old problem stays: %s", task.Status.Err)
+			t.Errorf("a stale error was not cleared: %s", task.Status.Err)
 		}
 	}
 
@@ -224,7 +224,7 @@ func TestAnAddressIsReusedOnlyWhenNobodyRoutesToIt(t *testing.T) {
 	s.Settle(p)
 	plantest.Get[*cluster.Claim](s, id) // node b may still route to it
 	if _, _, again := s.Plan(p); again.IsZero() {
-		t.Error("nobody looks again")
+		t.Error("no replan was scheduled")
 	}
 
 	s.AppliedVersions["b"] = ended

@@ -155,7 +155,7 @@ func (a *allocator) allocateAddrs(
 	}
 
 	for i, requested := range families {
-		bits := []int{32, 128}[i]
+		bits := []int{32, 128}[i] // the family's address length
 		var familyPools []*pool
 		for _, p := range pools {
 			if p.prefix.Addr().BitLen() == bits {

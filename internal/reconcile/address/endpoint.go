@@ -78,7 +78,9 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	vips, vipClaims, problems := allocateVIPs(snap, svc, spec.Mode)
 	claims = append(claims, vipClaims...)
 	plan.Reasons = append(plan.Reasons, problems...)
-	if len(plan.Reasons) > 0 || samePorts(svc.Endpoint, spec, ports) && slices.Equal(svc.Endpoint.VirtualIPs, vips) {
+
+	unchanged := samePorts(svc.Endpoint, spec, ports) && slices.Equal(svc.Endpoint.VirtualIPs, vips)
+	if len(plan.Reasons) > 0 || unchanged {
 		return plan
 	}
 

@@ -121,7 +121,7 @@ func TestVirtualAddresses(t *testing.T) {
 	}
 
 	if v := plantest.Get[*cluster.Service](s, "rr").Endpoint.VirtualIPs; v != nil {
-		t.Errorf("a service that is found by its tasks has %+v", v)
+		t.Errorf("a dnsrr service has %+v", v)
 	}
 
 	// Leaving a network keeps the other VIP. The dropped VIP is freed once the nodes have caught up.
@@ -139,7 +139,7 @@ func TestVirtualAddresses(t *testing.T) {
 	s.AppliedVersions["n"] = s.Store.Index()
 	s.Settle(p)
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), freed); ok {
-		t.Error("the address is never free again")
+		t.Error("the address was not freed")
 	}
 
 	v := plantest.Get[*cluster.Service](s, "web")
@@ -183,7 +183,7 @@ func TestFamiliesAndSubnets(t *testing.T) {
 		for _, a := range got {
 			if seen[a.Addr()] || a.Addr() == netip.MustParseAddr("fd01::1") ||
 				plantest.Get[*cluster.Claim](s, cluster.ClaimAddr("both", a.Addr())).Owner != last.ID {
-				t.Errorf("%s is somebody else's", a)
+				t.Errorf("%s has the wrong owner", a)
 			}
 
 			seen[a.Addr()] = true

@@ -122,6 +122,7 @@ func (p *pool) loadClaims() {
 		p.markTaken(a)
 	}
 
+	// Strip the address from a claim ID to get the prefix of the network's address claims.
 	prefix := cluster.ClaimAddr(p.network, netip.Addr{})
 	prefix = prefix[:len(prefix)-len(netip.Addr{}.String())]
 	for c := range store.ListPrefix[*cluster.Claim](p.snap, prefix) {

@@ -53,7 +53,7 @@ func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 		network, text, _ := strings.Cut(rest, "/")
 		addr, err := netip.ParseAddr(text)
 		if err != nil {
-			return true // not ours
+			return true // leave an unrecognized claim alone
 		}
 		if _, ok := store.Get[*cluster.Network](snap, network); !ok {
 			return false
@@ -135,12 +135,12 @@ func minAppliedVersion(snap *store.Snapshot, env reconcile.Env, includeRejoining
 	return lowest
 }
 
-// maxHoldTime limits how long a stopping task keeps running for connections that nodes may still send to it. A
+// drainTimeout limits how long a stopping task keeps running for connections that nodes may still send to it. A
 // lagging node must not keep a service from stopping.
-const maxHoldTime = 3 * time.Second
+const drainTimeout = 3 * time.Second
 
-// planHeld lets held tasks stop once no ready node routes connections to them.
-func planHeld(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
+// planDraining lets draining tasks stop once no ready node routes connections to them.
+func planDraining(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	var applied uint64
 	computed := false
@@ -151,7 +151,7 @@ func planHeld(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 		}
 
 		// The task left the mesh when its desired state changed, which set UpdatedAt and Version.
-		deadline := t.UpdatedAt.Add(maxHoldTime)
+		deadline := t.UpdatedAt.Add(drainTimeout)
 		if applied < t.Version.Index && env.Now.Before(deadline) {
 			if plan.ReplanAt.IsZero() || deadline.Before(plan.ReplanAt) {
 				plan.ReplanAt = deadline

@@ -110,7 +110,7 @@ func TestPlan(t *testing.T) {
 			}
 
 			if want := began.Add(authority.RotationTimeout); again.IsZero() == tt.again || tt.again && !again.Equal(want) {
-				t.Errorf("looks again at %v", again)
+				t.Errorf("ReplanAt = %v", again)
 			}
 
 			s.Settle(authority.Planner{})

@@ -142,7 +142,7 @@ func stabilize(
 	case want > current:
 		next = max(current, min(want, least))
 		if next < want {
-			limitNote = fmt.Sprintf("; not %d before that was wanted for %s", want, cfg.UpWindow)
+			limitNote = fmt.Sprintf("; scaling to %d waits for the %s stabilization window", want, cfg.UpWindow)
 		}
 
 		step := max(minDefaultUpStep, current)
@@ -157,7 +157,7 @@ func stabilize(
 	case want < current:
 		next = min(current, max(want, most))
 		if next > want {
-			limitNote = fmt.Sprintf("; not %d before that was wanted for %s", want, cfg.DownWindow)
+			limitNote = fmt.Sprintf("; scaling to %d waits for the %s stabilization window", want, cfg.DownWindow)
 		}
 
 		if cfg.DownStep > 0 && next+cfg.DownStep < current {

@@ -168,7 +168,7 @@ func TestPlan(t *testing.T) {
 			}
 
 			if n := *svc.Spec.Mode.Replicated.Replicas; n != c.replicas && n != 0 {
-				t.Errorf("the specification says %d, said %d", n, c.replicas)
+				t.Errorf("replicas in the spec = %d, was %d", n, c.replicas)
 			}
 		})
 	}
@@ -202,7 +202,7 @@ func TestAConstantLoadSettles(t *testing.T) {
 
 		for i := 1; i+1 < len(was); i++ {
 			if (was[i] > was[i-1]) && (was[i+1] < was[i]) || (was[i] < was[i-1]) && (was[i+1] > was[i]) {
-				rt.Fatalf("it goes up and down: %v", was)
+				rt.Fatalf("the replica count oscillates: %v", was)
 			}
 		}
 	})
@@ -229,7 +229,7 @@ func TestTheWindowIsKept(t *testing.T) {
 			}
 
 			if len(st.Wanted) > 12 || len(st.Decisions) > 10 {
-				rt.Fatalf("%d wishes and %d decisions are kept", len(st.Wanted), len(st.Decisions))
+				rt.Fatalf("%d recommendations and %d decisions are kept", len(st.Wanted), len(st.Decisions))
 			}
 
 			before = n

@@ -54,7 +54,7 @@ func TestConditions(t *testing.T) {
 				v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelDependsOn: "db:" + c.condition}
 			})
 			if s.Settle(gate.Planner{}); len(plantest.Get[*cluster.Service](s, "web").Met) > 0 {
-				t.Fatal("met by a service that is not there")
+				t.Fatal("a dependency on a missing service was met")
 			}
 
 			s.Service("db", 1, func(v *cluster.Service) {

@@ -73,7 +73,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, _ reconcile.Env) reco
 	var p reconcile.Plan
 	if lowest < highest {
 		p.Reasons = []string{fmt.Sprintf(
-			"the swarm stays at feature level %d until manager %s has a newer version; others know level %d",
+			"the swarm stays at feature level %d until manager %s has a newer version; others support level %d",
 			max(lowest, s.FeatureLevel()), oldestManager, highest)}
 	}
 

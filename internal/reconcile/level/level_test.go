@@ -31,7 +31,7 @@ func TestPlan(t *testing.T) {
 	}{
 		{"from before levels", 0, []func(*cluster.Node){manager(0), manager(0)}, 0, ""},
 		{"one is newer", 0, []func(*cluster.Node){manager(0), manager(5)}, 0,
-			"stays at feature level 1 until manager host-a has a newer version; others know level 5"},
+			"stays at feature level 1 until manager host-a has a newer version; others support level 5"},
 		{"all are newer", 0, []func(*cluster.Node){manager(6), manager(5)}, 5, "until manager host-b"},
 		{"workers do not count", 0, []func(*cluster.Node){manager(5), worker(0)}, 5, ""},
 		{"one that is being demoted counts", 0, []func(*cluster.Node){manager(5), demoted(0)}, 0, "host-b"},

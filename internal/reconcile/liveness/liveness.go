@@ -71,8 +71,8 @@ func heartbeatPeriod(s *cluster.Swarm) time.Duration {
 	return DefaultPeriod
 }
 
-// HeartbeatTimeout returns how long a node may be silent before it is down. Agents send heartbeats 10% faster than the period,
-// which leaves time to detect maxMissedHeartbeats misses within as many periods.
+// HeartbeatTimeout returns how long a node may be silent before it is down. Agents send heartbeats 10% faster than
+// the period, which leaves time to detect maxMissedHeartbeats misses within as many periods.
 func HeartbeatTimeout(period time.Duration) time.Duration {
 	return maxMissedHeartbeats * period * 9 / 10
 }

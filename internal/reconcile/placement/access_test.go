@@ -48,7 +48,7 @@ func TestWhatTheSwarmDoesNotAllowWaits(t *testing.T) {
 		return len(placement.Planner{}.Keys(nil, store.Event{Kind: cluster.KindSwarm, Old: old, New: now}))
 	}
 	if keys(allow("false"), allow("true")) != 1 || keys(allow("true"), allow("true")) != 0 {
-		t.Error("a change of the setting does not plan, or anything else does")
+		t.Error("want a replan only when the setting changes")
 	}
 
 	plantest.Change(s, cluster.SingletonID, func(sw *cluster.Swarm) { sw.Spec.Labels[cluster.LabelAllowPrivileged] = "true" })

@@ -178,7 +178,7 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 
 		return "host-mode port already in use: " + strings.Join(taken, ", ")
 	case filterMaxReplicas:
-		return fmt.Sprintf("max replicas per node: %d allowed, %d there",
+		return fmt.Sprintf("max replicas per node: %d allowed, %d assigned",
 			pl.maxReplicas, pl.counts.active[cand.ID]+pl.counts.leaving[cand.ID])
 	}
 

@@ -120,7 +120,7 @@ func TestExplain(t *testing.T) {
 		"down: ready: the node is down: heartbeat failure",
 		"drained: ready: the node is drained",
 		"full: resources: cpu: 2 asked, 1 free; memory: 4GiB asked, 2GiB free",
-		"many: max replicas: max replicas per node: 1 allowed, 1 there",
+		"many: max replicas: max replicas per node: 1 allowed, 1 assigned",
 		"paused: ready: the node is paused",
 		"plain: plugins: missing plugin: volume driver nfs",
 		"taken: ports: host-mode port already in use: 8080/tcp",

@@ -402,7 +402,7 @@ func TestATaskStartsWhenTheDiskHasRoom(t *testing.T) {
 	defer w.Close()
 	plantest.Change(s, "a", func(n *cluster.Node) { n.DiskFull = 0 })
 	if events, _ := w.Take(); len(events) != 1 || len(p.Keys(s.Store.Snapshot(), events[0])) == 0 {
-		t.Error("room on a disk does not ask for a plan")
+		t.Error("freed disk space did not trigger a plan")
 	}
 
 	s.Settle(p)
@@ -427,7 +427,7 @@ func TestATaskStartsWhenRoomAppears(t *testing.T) {
 	plantest.Change(s, full.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateFailed })
 	events, _ := w.Take()
 	if len(events) != 1 || len(p.Keys(s.Store.Snapshot(), events[0])) == 0 {
-		t.Error("the end of a task does not ask for a plan")
+		t.Error("a task's exit did not trigger a plan")
 	}
 
 	s.Settle(p)

@@ -194,7 +194,7 @@ func TestAttachmentsGoWithTheirNode(t *testing.T) {
 	}
 	s.Settle(reap.Planner{})
 	if got := left(); len(got) != 2 {
-		t.Errorf("left are %v", got)
+		t.Errorf("remaining: %v", got)
 	}
 
 	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error {
@@ -206,6 +206,6 @@ func TestAttachmentsGoWithTheirNode(t *testing.T) {
 
 	s.Settle(reap.Planner{})
 	if got := left(); !slices.Equal(got, []string{"on-stays"}) {
-		t.Errorf("left are %v", got)
+		t.Errorf("remaining: %v", got)
 	}
 }

@@ -39,7 +39,7 @@ func TestAMarkStaysAsLongAsACertificateOfTheRemovedNodeMayBeValid(t *testing.T) 
 			s.Now = s.Now.Add(c.after)
 			s.Settle(reap.Planner{})
 			if _, stays := store.Get[*cluster.Claim](s.Store.Snapshot(), cluster.ClaimRemoved("n1")); stays != c.stays {
-				t.Errorf("it stays: %v", stays)
+				t.Errorf("the tombstone was not deleted: %v", stays)
 			}
 		})
 	}

@@ -85,7 +85,7 @@ func planVersion(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 	}
 
 	unusedAt := versioned(o).UnusedAt
-	markIsCurrent := isReferenced(snap, id) == unusedAt.IsZero()
+	markIsCurrent := isReferenced(snap, id) == unusedAt.IsZero() // UnusedAt should be zero exactly while it is in use
 	if markIsCurrent {
 		if unusedAt.IsZero() || env.Now.Before(unusedAt.Add(unusedRetention)) {
 			return reconcile.Plan{ReplanAt: deletionTime(unusedAt)}

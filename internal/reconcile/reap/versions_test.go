@@ -70,7 +70,7 @@ func TestOlderVersions(t *testing.T) {
 		Old:  web,
 		New:  plantest.Get[*cluster.Service](s, "web"),
 	}) {
-		t.Fatal("it is gone while a task has it")
+		t.Fatal("the version was deleted while a task uses it")
 	}
 
 	was := plantest.Get[*cluster.Task](s, "t")
@@ -81,7 +81,7 @@ func TestOlderVersions(t *testing.T) {
 		Old:  was,
 		New:  plantest.Get[*cluster.Task](s, "t"),
 	}) {
-		t.Fatal("it is gone while a config keeps it")
+		t.Fatal("the version was deleted while a config pins it")
 	}
 
 	rev := plantest.Get[*cluster.Config](s, "rev")
@@ -94,7 +94,7 @@ func TestOlderVersions(t *testing.T) {
 			Old:  rev,
 			New:  rev2,
 		}) {
-			t.Fatal("it is gone at once")
+			t.Fatal("the version was deleted before its retention ended")
 		}
 	}
 
@@ -115,15 +115,15 @@ func TestOlderVersions(t *testing.T) {
 		Old:  rev,
 		New:  plantest.Get[*cluster.Config](s, "rev"),
 	}) {
-		t.Fatal("it is there although nothing uses it")
+		t.Fatal("the unused version was not deleted")
 	}
 
 	if _, ok := store.Get[*cluster.SecretData](s.Store.Snapshot(), "old"); ok {
-		t.Error("its bytes are there")
+		t.Error("the version's payload was not deleted")
 	}
 
 	if _, ok := store.Get[*cluster.Claim](s.Store.Snapshot(), cluster.ClaimName(cluster.KindSecret, "pass.v1")); ok {
-		t.Error("its name is taken")
+		t.Error("the version's name is still claimed")
 	}
 
 	s.Settle(reap.Planner{})

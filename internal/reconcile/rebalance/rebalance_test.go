@@ -208,7 +208,7 @@ func TestRebalance(t *testing.T) {
 			w.Node("b")
 			w.Service("web", 6, tt.service)
 			if !w.settle() {
-				t.Fatal("it does not come to rest at the beginning")
+				t.Fatal("the initial placement does not converge")
 			}
 
 			w.minRunning = 1 << 30
@@ -245,7 +245,7 @@ func TestRebalance(t *testing.T) {
 			}
 
 			if plantest.Get[*cluster.Service](w.Swarm, "web").Rebalancing {
-				t.Error("it is still asked to rebalance")
+				t.Error("Rebalancing was not cleared")
 			}
 		})
 	}
@@ -312,7 +312,7 @@ func TestComesToRest(t *testing.T) {
 		w.count()
 		had := w.minRunning
 		if !w.settle() {
-			rt.Fatalf("it does not come to rest: %v", w.spread())
+			rt.Fatalf("rebalancing does not converge: %v", w.spread())
 		}
 
 		if w.maxPerSlot > 2 || w.moved > 3*int(replicas) {

@@ -298,7 +298,7 @@ func TestRuns(t *testing.T) {
 				if forbid && !r.Scheduled.IsZero() && !known && seen[r.Run-1].Result == cluster.RunRunning && svc.Schedule.Runs[0].Run != r.Run {
 					for _, o := range svc.Schedule.Runs {
 						if o.Run == r.Run-1 && o.Result == cluster.RunReplaced {
-							rt.Fatalf("run %d replaced one that was at work", r.Run)
+							rt.Fatalf("run %d replaced an active run", r.Run)
 						}
 					}
 				}
@@ -307,7 +307,7 @@ func TestRuns(t *testing.T) {
 			}
 
 			if working > 1 {
-				rt.Fatalf("%d runs are at work: %v", working, s.runs())
+				rt.Fatalf("%d runs are active: %v", working, s.runs())
 			}
 
 			if len(svc.Schedule.Runs) > 5 {

@@ -24,7 +24,7 @@ func TestNewDevicesAreAnUpdate(t *testing.T) {
 	}
 	label(map[string]string{"a": "b"})
 	if d := cmp.Diff(len(before), len(r.Tasks("web"))); d != "" {
-		t.Errorf("a label that means nothing made tasks: %s", d)
+		t.Errorf("an unrelated label created tasks: %s", d)
 	}
 
 	label(map[string]string{cluster.LabelDevices: "/dev/fuse"})

@@ -19,8 +19,8 @@ type planBuilder struct {
 	plan reconcile.Plan
 	// usesMesh is set if the service's tasks need an address on the routing mesh.
 	usesMesh bool
-	// retiring holds the slots in which a task from an earlier run of the job may still be running, and the deadline
-	// for it to stop.
+	// retiring maps each slot in which a task from an earlier run of the job may still be running to the deadline for
+	// that task to stop.
 	retiring map[slotID]time.Time
 	// claims holds the claims of the service's slots, by claim ID.
 	claims map[string]*cluster.Claim

@@ -12,7 +12,8 @@ import (
 func (b *planBuilder) reconcileGlobal() {
 	active, removing := b.loadSlots()
 	hasSlot := map[string]bool{}
-	var eligible, vacant []*slot
+	var eligible []*slot // slots on nodes that may run the service
+	var vacant []*slot   // slots that need a new task
 
 	for _, s := range active {
 		hasSlot[s.node] = true
@@ -22,7 +23,7 @@ func (b *planBuilder) reconcileGlobal() {
 			for _, t := range s.tasks {
 				b.removeTask(t, "its node is gone")
 			}
-		case b.settleIfComplete(s): // the job is done on this node
+		case b.finishSlotIfComplete(s): // the job is done on this node
 		case b.ineligibleReason(n) != "":
 			b.shutDownSlot(s, b.ineligibleReason(n))
 		case n.Spec.Availability == swarm.NodeAvailabilityPause:
@@ -105,7 +106,8 @@ func (b *planBuilder) shutDownSlot(s *slot, reason string) {
 func (b *planBuilder) reconcilePausedSlot(s *slot) {
 	cur := s.current
 	switch {
-	case b.resolveOverlap(s), !cur.WantsToRun(): // nothing more to do
+	case b.resolveOverlap(s): // the rest waits for the next plan
+	case !cur.WantsToRun(): // already shut down
 	case cur.Ended():
 		b.addGroup(s.String()+": the task has ended and its node is paused",
 			desiredStateChange(cur, swarm.TaskStateShutdown))

@@ -101,7 +101,7 @@ func TestPlanGlobal(t *testing.T) {
 			s.Plan(p)
 			available(s, "n2", swarm.NodeAvailabilityActive)
 		}, []string{"0 pending/ready n2", "0 running/running n1", "0 running/shutdown n2"}},
-		{"and then the new one starts", func(s *plantest.Swarm) {
+		{"drained and active again: the new task starts afterwards", func(s *plantest.Swarm) {
 			deploy(s)
 			available(s, "n2", swarm.NodeAvailabilityDrain)
 			s.Plan(p)
@@ -120,12 +120,12 @@ func TestPlanGlobal(t *testing.T) {
 		}, []string{"0 running/remove n2", "0 running/running n1"}},
 		{"a paused node keeps its task", func(s *plantest.Swarm) { deploy(s); available(s, "n2", swarm.NodeAvailabilityPause) },
 			[]string{"0 running/running n1", "0 running/running n2"}},
-		{"and does not replace it", func(s *plantest.Swarm) {
+		{"a paused node does not replace its task", func(s *plantest.Swarm) {
 			deploy(s)
 			available(s, "n2", swarm.NodeAvailabilityPause)
 			setStateOnNode(s, "n2", swarm.TaskStateFailed)
 		}, []string{"0 failed/shutdown n2", "0 running/running n1"}},
-		{"until it is active", func(s *plantest.Swarm) {
+		{"a reactivated node replaces its task", func(s *plantest.Swarm) {
 			deploy(s)
 			available(s, "n2", swarm.NodeAvailabilityPause)
 			setStateOnNode(s, "n2", swarm.TaskStateFailed)
@@ -209,7 +209,7 @@ func TestNodeEventsReplanGlobalServices(t *testing.T) {
 		}
 
 		if got != c.want {
-			t.Errorf("%s asks for %d services, not %d", c.name, got, c.want)
+			t.Errorf("%s: got %d keys, want %d", c.name, got, c.want)
 		}
 	}
 }

@@ -23,13 +23,14 @@ func (b *planBuilder) reconcileReplicatedJob(j *swarm.ReplicatedJob) {
 		total = *j.TotalCompletions
 	}
 
-	inProgress := b.retireEarlierRuns(func(t *cluster.Task) bool { return uint64(t.Slot) >= total })
+	isSurplus := func(t *cluster.Task) bool { return uint64(t.Slot) >= total }
+	inProgress := b.retireEarlierRuns(isSurplus)
 
 	active, removing := b.loadSlots()
 	taken := map[int]bool{}
 	for _, s := range active {
 		taken[s.number] = true
-		if b.settleIfComplete(s) {
+		if b.finishSlotIfComplete(s) {
 			continue
 		}
 
@@ -83,8 +84,9 @@ func (b *planBuilder) isFromEarlierRun(t *cluster.Task) bool {
 	return job != nil && (t.JobIteration == nil || t.JobIteration.Index != job.JobIteration.Index)
 }
 
-// retireEarlierRuns shuts down the tasks of a job's earlier runs, or removes them if isSurplus, which may be nil,
-// returns true. It returns how many may still be running and records their slots in b.retiring.
+// retireEarlierRuns shuts down the tasks of a job's earlier runs. Tasks for which the optional isSurplus returns true
+// are removed instead. It returns how many may still be running, and records their slots in b.retiring. It does
+// nothing if the service is not a job.
 func (b *planBuilder) retireEarlierRuns(isSurplus func(*cluster.Task) bool) (inProgress uint64) {
 	if b.svc.JobStatus == nil {
 		return 0
@@ -121,13 +123,14 @@ func (b *planBuilder) retireEarlierRuns(isSurplus func(*cluster.Task) bool) (inP
 	return inProgress
 }
 
-// settleIfComplete reports whether any task in a job's slot has completed, even one on a node that was presumed down.
-// If so, it gives that task the slot's claim and shuts down the others.
-func (b *planBuilder) settleIfComplete(s *slot) bool {
+// finishSlotIfComplete reports whether any task in a job's slot has completed, even one on a node that was presumed
+// down. If so, it gives that task the slot's claim and shuts down the others.
+func (b *planBuilder) finishSlotIfComplete(s *slot) bool {
 	if b.svc.JobStatus == nil {
 		return false
 	}
 
+	// Find a completed task, preferring the current one.
 	done := s.current
 	for _, t := range s.tasks {
 		if done.Status.State != swarm.TaskStateComplete {

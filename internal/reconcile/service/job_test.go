@@ -60,12 +60,12 @@ func TestPlanJob(t *testing.T) {
 		do   func(s *plantest.Swarm)
 		want []string
 	}{
-		{"as many at a time as may be", func(s *plantest.Swarm) { s.Service("web", 0, job(5, 2)) },
+		{"starts MaxConcurrent tasks", func(s *plantest.Swarm) { s.Service("web", 0, job(5, 2)) },
 			[]string{"0 pending/complete", "1 pending/complete"}},
-		{"no more than are wanted", func(s *plantest.Swarm) { s.Service("web", 0, job(2, 5)) },
+		{"starts at most TotalCompletions tasks", func(s *plantest.Swarm) { s.Service("web", 0, job(2, 5)) },
 			[]string{"0 pending/complete", "1 pending/complete"}},
 		{"nothing at all", func(s *plantest.Swarm) { s.Service("web", 0, job(0, 5)) }, nil},
-		{"none at a time", func(s *plantest.Swarm) { s.Service("web", 0, job(5, 0)) }, nil},
+		{"zero concurrency", func(s *plantest.Swarm) { s.Service("web", 0, job(5, 0)) }, nil},
 		{"the next begins when one is complete", func(s *plantest.Swarm) {
 			begin(s, job(3, 2))
 			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
@@ -79,7 +79,7 @@ func TestPlanJob(t *testing.T) {
 			begin(s, job(3, 1), onFailure)
 			setStateInSlot(s, "web", 0, swarm.TaskStateFailed)
 		}, []string{"0 failed/shutdown n1", "0 pending/ready attempt 1"}},
-		{"and then started", func(s *plantest.Swarm) {
+		{"the retry starts after the delay", func(s *plantest.Swarm) {
 			begin(s, job(3, 1), onFailure)
 			setStateInSlot(s, "web", 0, swarm.TaskStateFailed)
 			s.Plan(p)
@@ -108,7 +108,7 @@ func TestPlanJob(t *testing.T) {
 			begin(s, job(1, 1), onFailure)
 			plantest.Change(s, "n1", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 		}, []string{"0 pending/complete", "0 running/shutdown n1"}},
-		{"and its task was complete after all", func(s *plantest.Swarm) {
+		{"a task on a lost node turns out to be complete", func(s *plantest.Swarm) {
 			begin(s, job(1, 1), onFailure)
 			plantest.Change(s, "n1", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 			s.Plan(p)
@@ -124,14 +124,14 @@ func TestPlanJob(t *testing.T) {
 			s.Plan(p)
 			rerun(s)
 		}, []string{"0 complete/shutdown n1", "0 pending/complete", "1 running/shutdown n2"}},
-		{"with all at work when the old run has ended", func(s *plantest.Swarm) {
+		{"the new run starts all tasks once the old one has stopped", func(s *plantest.Swarm) {
 			begin(s, job(2, 2))
 			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
 			rerun(s)
 			s.Settle(p)
 			finishShutdowns(s)
 		}, []string{"0 complete/shutdown n1", "0 pending/complete", "1 pending/complete", "1 shutdown/shutdown n2"}},
-		{"or does not end", func(s *plantest.Swarm) {
+		{"the old run does not stop", func(s *plantest.Swarm) {
 			begin(s, job(2, 2))
 			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
 			rerun(s)
@@ -206,7 +206,7 @@ func TestAJobEnds(t *testing.T) {
 			working, complete := uint64(0), map[int]int{}
 			for _, t := range s.Tasks("web") {
 				if t.JobIteration == nil {
-					rt.Fatalf("task %s is of no run", t.ID)
+					rt.Fatalf("task %s belongs to no run", t.ID)
 				}
 
 				if t.WantsToRun() && !t.Ended() {
@@ -219,7 +219,7 @@ func TestAJobEnds(t *testing.T) {
 			}
 
 			if working > concurrent || uint64(len(complete)) > total {
-				rt.Fatalf("%d at work, %d complete:\n%s", working, len(complete), strings.Join(describeTasks(s, "web"), "\n"))
+				rt.Fatalf("%d active, %d complete:\n%s", working, len(complete), strings.Join(describeTasks(s, "web"), "\n"))
 			}
 		}
 		step := func(task *cluster.Task, st swarm.TaskState) {

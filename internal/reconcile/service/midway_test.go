@@ -58,17 +58,17 @@ func TestANewUpdateInTheMiddleOfOne(t *testing.T) {
 		}
 
 		if got := r.runningImages(); got == "4 hello:2" {
-			t.Fatalf("the first update is not in the middle: %s", got)
+			t.Fatalf("the first update is not in progress: %s", got)
 		}
 
 		r.setImage("hello:3")
 		r.runUntil(swarm.UpdateStateCompleted, 3, "")
 		if got := r.runningImages(); got != "4 hello:3" {
-			t.Errorf("%s run", got)
+			t.Errorf("running images: %s", got)
 		}
 
 		if v := plantest.Get[*cluster.Service](r.Swarm, "web"); v.PreviousSpec.TaskTemplate.ContainerSpec.Image != "hello:2" {
-			t.Errorf("the way back leads to %s", v.PreviousSpec.TaskTemplate.ContainerSpec.Image)
+			t.Errorf("previous image = %s, want hello:2", v.PreviousSpec.TaskTemplate.ContainerSpec.Image)
 		}
 	})
 }
@@ -95,7 +95,7 @@ func TestAPausedUpdateGoesOnWithTheNextOne(t *testing.T) {
 
 		r.runUntil(swarm.UpdateStateCompleted, 2, "")
 		if got := r.runningImages(); got != "3 hello:2" {
-			t.Errorf("%s run", got)
+			t.Errorf("running images: %s", got)
 		}
 	})
 }
@@ -136,7 +136,7 @@ func TestAnUpdateWhileANodeDies(t *testing.T) {
 
 		r.runAgents("")
 		if got := r.runningImages(); got != "6 hello:2" {
-			t.Errorf("%s run", got)
+			t.Errorf("running images: %s", got)
 		}
 
 		for _, task := range r.Tasks("web") {

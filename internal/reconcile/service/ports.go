@@ -9,11 +9,12 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// canRunBeside reports whether the host ports of t allow it to start while old is running. If the two share a port
-// and no suitable node has it free, old must stop first regardless of the update order.
-func (b *planBuilder) canRunBeside(t, old *cluster.Task) bool {
-	ports, held := cluster.FixedHostPorts(t.HostPorts), old.NodePorts()
-	if !slices.ContainsFunc(ports, func(p cluster.HostPort) bool { return slices.Contains(held, p) }) {
+// hostPortsAllowOverlap reports whether t can start while old is running. If the two share a host port and no
+// suitable node has it free, old must stop first regardless of the update order.
+func (b *planBuilder) hostPortsAllowOverlap(t, old *cluster.Task) bool {
+	ports := cluster.FixedHostPorts(t.HostPorts)
+	inUse := old.NodePorts()
+	if !slices.ContainsFunc(ports, func(p cluster.HostPort) bool { return slices.Contains(inUse, p) }) {
 		return true
 	}
 	if t.Global {
@@ -21,8 +22,8 @@ func (b *planBuilder) canRunBeside(t, old *cluster.Task) bool {
 	}
 
 	for n := range store.List[*cluster.Node](b.snap) {
-		if n.Status.State == swarm.NodeStateReady && n.Spec.Availability == swarm.NodeAvailabilityActive &&
-			b.meetsConstraints(t.Spec.Placement, n) && b.hostPortsFree(n.ID, ports) {
+		available := n.Status.State == swarm.NodeStateReady && n.Spec.Availability == swarm.NodeAvailabilityActive
+		if available && b.meetsConstraints(t.Spec.Placement, n) && b.hostPortsFree(n.ID, ports) {
 			return true
 		}
 	}

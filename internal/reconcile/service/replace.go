@@ -19,9 +19,10 @@ const (
 	stopTimeout = time.Minute
 )
 
-// reconcileSlot plans the next step towards one running task in the slot, as far as the restart policy allows. During
-// a rollout, it replaces an outdated task immediately if it is not serving, since that costs no availability. Serving
-// tasks are left to advanceRollout.
+// reconcileSlot plans the next step towards one running task in the slot, as far as the restart policy allows.
+//
+// rolling is true during a rollout. An outdated task that is not serving is then replaced immediately, since that
+// costs no availability. Serving tasks are left to advanceRollout.
 func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 	if b.resolveOverlap(s) {
 		return
@@ -88,7 +89,7 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 	changed := false
 	for _, t := range s.tasks {
 		if t != s.current && t != standIn && t.WantsToRun() {
-			b.addGroup(s.String()+" has another task", desiredStateChange(t, swarm.TaskStateShutdown))
+			b.addGroup(s.String()+" has a superseded task", desiredStateChange(t, swarm.TaskStateShutdown))
 			changed = true
 		}
 	}
@@ -104,7 +105,7 @@ func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 	st := b.svc.UpdateStatus
 	paused := st != nil && (st.State == swarm.UpdateStatePaused || st.State == swarm.UpdateStateRollbackPaused)
 
-	// A slot that its restart policy has ended for good needs no stand-in.
+	// No stand-in is needed once the current task runs, or if the restart policy has given up on the slot.
 	finished := !cur.WantsToRun() && !b.isOutdated(cur) && !paused && !isRelocating(s)
 	if cur.Status.State == swarm.TaskStateRunning || finished {
 		return nil

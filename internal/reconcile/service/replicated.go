@@ -73,6 +73,8 @@ func sortForScaleDown(slots []*slot) []*slot {
 	order := func(a, b ranked) int {
 		return cmp.Or(-compareBool(a.running, b.running), cmp.Compare(a.nth, b.nth), cmp.Compare(a.number, b.number))
 	}
+
+	// Sort twice: first so that running tasks get the lowest nth on their node, then to take nth into account.
 	slices.SortFunc(ranking, order)
 
 	onNode := map[string]int{}

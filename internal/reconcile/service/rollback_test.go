@@ -45,7 +45,7 @@ func TestARollbackHasItsOwnConfiguration(t *testing.T) {
 		r.runAgents("")
 		r.settle()
 		if got := r.runningImages(); got != "4 hello:1" {
-			t.Errorf("after one turn %s run", got)
+			t.Errorf("running images after one round: %s", got)
 		}
 
 		r.runUntil(swarm.UpdateStateRollbackCompleted, 4, "")
@@ -85,7 +85,7 @@ func TestARollbackThatFailsPauses(t *testing.T) {
 				}
 
 				if state, message := r.status(); state != tt.state || r.runningImages() != tt.shown {
-					t.Errorf("%s: %s, %s run", state, message, r.runningImages())
+					t.Errorf("%s: %s; running images: %s", state, message, r.runningImages())
 				}
 			})
 		})
@@ -113,7 +113,7 @@ func TestARollbackInTheMiddleOfAnUpdate(t *testing.T) {
 		r.rollBack()
 		r.runUntil(swarm.UpdateStateRollbackCompleted, 2, "")
 		if got := r.runningImages(); got != "4 hello:1" {
-			t.Errorf("%s run", got)
+			t.Errorf("running images: %s", got)
 		}
 
 		for _, task := range r.Tasks("web") {

@@ -20,7 +20,10 @@
 //     replaces outdated tasks.
 //   - A stand-in is an old task that keeps serving until its replacement runs, as in a start-first update.
 //   - A replacement that must wait is created with the desired state ready, and later promoted to running.
-//   - A task is meant to run until its desired state becomes shutdown or remove.
+//   - A task is meant to run ([cluster.Task.WantsToRun]) until its desired state becomes shutdown or remove. It is
+//     serving if it is also running and may stay on its node.
+//   - An eviction replaces a task whose node can no longer host it. A relocation replaces a healthy task to even out
+//     the spread across nodes.
 //   - A run is one execution of a job (Docker's JobIteration).
 //
 // # Reading order

@@ -91,7 +91,7 @@ func TestPlan(t *testing.T) {
 			runOnNodes(s, "web", "n1")
 			replicas(s, 3)
 		}, []string{"1 running/running n1", "2 pending/running", "3 pending/running"}},
-		{"scale down takes what does not run", func(s *plantest.Swarm) {
+		{"scale down prefers tasks that are not running", func(s *plantest.Swarm) {
 			s.Service("web", 3)
 			s.Plan(p)
 			runOnNodes(s, "web", "n1", "n2", "n2")
@@ -129,14 +129,14 @@ func TestPlan(t *testing.T) {
 			runOnNodes(s, "web", "n1")
 			setStateInSlot(s, "web", 1, swarm.TaskStateFailed)
 		}, []string{"1 failed/shutdown n1", "1 pending/ready attempt 1"}},
-		{"and started then", func(s *plantest.Swarm) {
+		{"the replacement starts after the delay", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)
 			runOnNodes(s, "web", "n1")
 			setStateInSlot(s, "web", 1, swarm.TaskStateComplete)
 			_, _, again := s.Plan(p)
 			if want := s.Now.Add(5 * time.Second); !again.Equal(want) {
-				s.Errorf("looks again at %v, not %v", again, want)
+				s.Errorf("ReplanAt = %v, want %v", again, want)
 			}
 
 			s.Now = again
@@ -149,7 +149,7 @@ func TestPlan(t *testing.T) {
 			_, _, starts := s.Plan(p)
 			setStateInSlot(s, "web", 1, swarm.TaskStateRejected) // as it was being prepared
 			if _, _, again := s.Plan(p); !again.Equal(starts) {
-				s.Errorf("looks again at %v, not %v", again, starts)
+				s.Errorf("ReplanAt = %v, want %v", again, starts)
 			}
 
 			if n := len(s.Tasks("web")); n != 2 {
@@ -291,7 +291,7 @@ func TestTaskEventsThatReplan(t *testing.T) {
 			New:  c,
 		})
 		if asks := len(keys) > 0; asks != test.asks {
-			t.Errorf("%s: asks for a plan: %v", name, asks)
+			t.Errorf("%s: triggers a plan: %v", name, asks)
 		}
 	}
 }

@@ -152,7 +152,8 @@ func (b *planBuilder) claimChange(s *slot, t *cluster.Task) store.Change {
 	return store.PutSpec(c)
 }
 
-// vacantSlot returns the slot in which to create a task. It reuses a slot whose tasks are still being removed.
+// vacantSlot returns the slot with the given ID for a new task: the existing one if its old tasks are still being
+// removed, or else an empty one.
 func (b *planBuilder) vacantSlot(id slotID, removing map[slotID]*slot) *slot {
 	if s := removing[id]; s != nil {
 		return s

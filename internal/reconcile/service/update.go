@@ -66,9 +66,9 @@ func publishesOnMesh(svc *cluster.Service) bool {
 	return false
 }
 
-// isOutdated reports whether the task must be replaced to match the service's spec. That is so if its template, host
-// ports or device access differ, or if it predates the service's first published port and so has no address on the
-// routing mesh. Changing only the replica count or ordinary labels outdates no task.
+// isOutdated reports whether the task must be replaced to match the service's spec: its template, host ports or
+// [cluster.Access] differ, or it predates the service's first published port and so has no address on the routing
+// mesh. Changes to the replica count or to other labels do not make a task outdated.
 func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 	lacksMeshAddr := b.usesMesh && t.Status.State != swarm.TaskStateNew && len(t.NetworksAttachments) == 0
 	if lacksMeshAddr && t.WantsToRun() && !t.Ended() {
@@ -99,12 +99,12 @@ func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 	}
 
 	failed := 0
-	var first *cluster.Task
+	var earliestFailure *cluster.Task
 	for _, s := range active {
 		if t := b.firstFailure(s); t != nil {
 			failed++
-			if first == nil || t.EndedAt.Before(first.EndedAt) {
-				first = t
+			if earliestFailure == nil || t.EndedAt.Before(earliestFailure.EndedAt) {
+				earliestFailure = t
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 		return true, true
 	}
 
-	b.failRollout(cfg, first)
+	b.failRollout(cfg, earliestFailure)
 	return false, false
 }
 
@@ -173,7 +173,7 @@ func (b *planBuilder) needsRollout(active []*slot) bool {
 	return false
 }
 
-// isFromRollout reports whether the task was created during the current rollout.
+// isFromRollout reports whether the task is up to date and was created during the current rollout.
 func (b *planBuilder) isFromRollout(t *cluster.Task) bool {
 	status := b.svc.UpdateStatus
 	return !b.isOutdated(t) && (status.StartedAt == nil || !t.CreatedAt.Before(*status.StartedAt))
@@ -204,20 +204,20 @@ func (b *planBuilder) firstFailure(s *slot) *cluster.Task {
 // has yet to run. After that, until is the end of the update delay, or zero once that has passed.
 func (b *planBuilder) busyUntil(s *slot, delay time.Duration) (until time.Time, starting bool) {
 	for _, t := range s.tasks {
-		if !b.isFromRollout(t) || t.Attempt > 0 {
+		if !b.isFromRollout(t) || t.Attempt > 0 { // restarts do not hold up the rollout
 			continue
 		}
 
-		from := t.EndedAt
+		delayStart := t.EndedAt
 		switch {
-		case t.Ended():
+		case t.Ended(): // the delay runs from its exit
 		case t.Status.State == swarm.TaskStateRunning:
-			from = t.RunningAt
+			delayStart = t.RunningAt
 		case t.WantsToRun():
 			return time.Time{}, true
 		}
 
-		if at := from.Add(delay); at.After(until) {
+		if at := delayStart.Add(delay); at.After(until) {
 			until = at
 		}
 	}
@@ -319,8 +319,8 @@ func (b *planBuilder) completeRollout() {
 func (b *planBuilder) updateSlot(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)
-	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst && b.canRunBeside(t, cur) {
-		b.addGroup(s.String()+" is updated (start-first)", store.Create(t), b.claimChange(s, t))
+	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst && b.hostPortsAllowOverlap(t, cur) {
+		b.addGroup(s.String()+" is being updated (start-first)", store.Create(t), b.claimChange(s, t))
 		return
 	}
 
@@ -328,5 +328,5 @@ func (b *planBuilder) updateSlot(s *slot) {
 		b.deferStart(t)
 	}
 
-	b.replaceTask(s, t, "it is updated")
+	b.replaceTask(s, t, "the task is outdated")
 }

@@ -158,7 +158,7 @@ func TestRollout(t *testing.T) {
 		{"with a delay", c(func(c *swarm.UpdateConfig) { c.Order, c.Delay = swarm.UpdateOrderStartFirst, 3*time.Second }), false,
 			[]string{"3 hello:1", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "1 hello:1, 2 hello:2"},
 			swarm.UpdateStateUpdating, "update in progress"},
-		{"watched before it ends", c(func(c *swarm.UpdateConfig) {
+		{"completes after the monitor period", c(func(c *swarm.UpdateConfig) {
 			c.Parallelism = 0
 			c.Order = swarm.UpdateOrderStartFirst
 			c.Monitor = 3 * time.Second
@@ -167,14 +167,14 @@ func TestRollout(t *testing.T) {
 		{"fails and pauses", c(func(*swarm.UpdateConfig) {}), true,
 			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "2 hello:1"},
 			swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
-		{"fails and goes on", c(func(c *swarm.UpdateConfig) { c.FailureAction = swarm.UpdateFailureActionContinue }), true,
+		{"fails and continues", c(func(c *swarm.UpdateConfig) { c.FailureAction = swarm.UpdateFailureActionContinue }), true,
 			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "", "", "", ""}, swarm.UpdateStateCompleted, "update completed"},
 		{"one of three may fail", c(func(c *swarm.UpdateConfig) { c.MaxFailureRatio = 0.4 }), true,
 			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "1 hello:1"},
 			swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
-		{"fails and goes back", c(func(c *swarm.UpdateConfig) { c.FailureAction = swarm.UpdateFailureActionRollback }), true,
+		{"fails and rolls back", c(func(c *swarm.UpdateConfig) { c.FailureAction = swarm.UpdateFailureActionRollback }), true,
 			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "3 hello:1", "3 hello:1"}, swarm.UpdateStateRollbackCompleted, "rollback completed"},
-		{"fails and goes back, start first", c(func(c *swarm.UpdateConfig) {
+		{"fails and rolls back, start first", c(func(c *swarm.UpdateConfig) {
 			c.FailureAction = swarm.UpdateFailureActionRollback
 			c.Order = swarm.UpdateOrderStartFirst
 			c.Parallelism = 0
@@ -223,7 +223,7 @@ func TestGoesBackToTheTaskThatRuns(t *testing.T) {
 	for range 4 {
 		r.step("hello:2")
 		if got := r.runningImages(); got != "3 hello:1" {
-			t.Errorf("%s run", got)
+			t.Errorf("running images: %s", got)
 		}
 	}
 
@@ -257,8 +257,8 @@ func TestStartFirstWithHostPorts(t *testing.T) {
 		change   func(*rollout)
 		want     []string
 	}{
-		{"a node each", 3, func(r *rollout) { r.setImage("hello:2") }, []string{"2 hello:1", "2 hello:1", "1 hello:1, 1 hello:2"}},
-		{"a node more", 2, func(r *rollout) { r.setImage("hello:2") }, []string{"2 hello:1", "1 hello:1, 1 hello:2"}},
+		{"one node per task", 3, func(r *rollout) { r.setImage("hello:2") }, []string{"2 hello:1", "2 hello:1", "1 hello:1, 1 hello:2"}},
+		{"a spare node", 2, func(r *rollout) { r.setImage("hello:2") }, []string{"2 hello:1", "1 hello:1, 1 hello:2"}},
 		{"another port", 3, func(r *rollout) { plantest.Change(r.Swarm, "web", port(9090)); r.settle() }, []string{"3 hello:1", "3 hello:1"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -24,33 +24,33 @@ func TestATaskIsStoppedOnlyWhenNobodySendsItConnections(t *testing.T) {
 		s.Settle(address.Planner{})
 		plantest.Change(s, task.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "a", swarm.TaskStateRunning })
 		if reload(s, task).Draining() {
-			t.Fatal("a task that is to run is held")
+			t.Fatal("a task that should run is draining")
 		}
 
 		plantest.Change(s, task.ID, func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown })
 		return s, task, s.Store.Index()
 	}
-	t.Run("both nodes let go", func(t *testing.T) {
+	t.Run("both nodes stop routing to it", func(t *testing.T) {
 		s, task, stopped := begin(t)
 		s.AppliedVersions["a"], s.AppliedVersions["b"] = stopped, stopped-1
 		_, _, again := s.Plan(address.Planner{})
 		if reload(s, task).Released || again.IsZero() {
-			t.Fatalf("node b still sends it connections; to be looked at again: %v", again)
+			t.Fatalf("want the task to drain while node b routes to it; replan at %v", again)
 		}
 
 		s.AppliedVersions["b"] = stopped
 		s.Settle(address.Planner{})
 		if !reload(s, task).Released {
-			t.Error("still held")
+			t.Error("the task is still draining")
 		}
 	})
-	t.Run("a node does not come along", func(t *testing.T) {
+	t.Run("a node lags behind", func(t *testing.T) {
 		s, task, stopped := begin(t)
 		s.AppliedVersions["a"] = stopped
 		s.Now = reload(s, task).UpdatedAt.Add(4 * time.Second)
 		s.Settle(address.Planner{})
 		if !reload(s, task).Released {
-			t.Error("still held after the time-out")
+			t.Error("the task is still draining after the timeout")
 		}
 	})
 }
