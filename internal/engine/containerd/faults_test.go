@@ -32,8 +32,10 @@ func TestForkBomb(t *testing.T) {
 	fx.checkLeaks(t)
 	const limit = 24
 	pids := int64(limit)
+
+	// The first process must not fork again: a shell exits when it cannot.
 	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c",
-		"bomb() { bomb | bomb & while :; do sleep 100 & done; }; while :; do bomb; done & while :; do sleep 1; done"}},
+		"bomb() { bomb | bomb & while :; do sleep 100 & done; }; while :; do bomb; done & exec sleep 1000"}},
 		HostConfig: &container.HostConfig{Resources: container.Resources{PidsLimit: &pids}}})
 	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
