@@ -62,8 +62,8 @@ func writeStackFiles(dir string) error {
 		"fifty.yaml":      []byte(fifty.String()),
 		"secret.fits":     bytes.Repeat([]byte{0xff}, cluster.MaxSecretSize-1),
 		"secret.too-long": bytes.Repeat([]byte{0xff}, cluster.MaxSecretSize),
-		"config.fits":     bytes.Repeat([]byte{0}, cluster.MaxConfigSize-1),
-		"config.too-long": bytes.Repeat([]byte{0}, cluster.MaxConfigSize),
+		"config.fits":     bytes.Repeat([]byte{0}, 1000*1024-1),
+		"config.too-long": bytes.Repeat([]byte{0}, 1000*1024),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o644); err != nil {
 			return err

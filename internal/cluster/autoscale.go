@@ -13,17 +13,17 @@ import (
 // Service labels that configure autoscaling. Meanings and defaults follow Kubernetes' HorizontalPodAutoscaler where
 // it has an equivalent.
 const (
-	LabelAutoscale       = "shoal.autoscale."
-	LabelScaleMin        = LabelAutoscale + "min"         // minimum replicas, at least 1; default 1
-	LabelScaleMax        = LabelAutoscale + "max"         // maximum replicas; enables autoscaling
-	LabelScaleCPU        = LabelAutoscale + "cpu"         // target in percent of the reservation, or else the limit
-	LabelScaleMem        = LabelAutoscale + "memory"      // target in percent of the reservation, or else the limit
-	LabelScaleConns      = LabelAutoscale + "connections" // target in new mesh connections per second per task
-	LabelScaleUpWindow   = LabelAutoscale + "up-window"   // stabilization window for scaling up; default 0s
-	LabelScaleDownWindow = LabelAutoscale + "down-window" // stabilization window for scaling down; default 5m
-	LabelScaleUpStep     = LabelAutoscale + "up-step"     // most replicas added at once; default max(4, current)
-	LabelScaleDownStep   = LabelAutoscale + "down-step"   // most replicas removed at once; default unlimited
-	LabelScaleTolerance  = LabelAutoscale + "tolerance"   // allowed deviation from the target; default 0.1
+	labelAutoscale       = "shoal.autoscale."
+	LabelScaleMin        = labelAutoscale + "min"         // minimum replicas, at least 1; default 1
+	LabelScaleMax        = labelAutoscale + "max"         // maximum replicas; enables autoscaling
+	LabelScaleCPU        = labelAutoscale + "cpu"         // target in percent of the reservation, or else the limit
+	labelScaleMem        = labelAutoscale + "memory"      // target in percent of the reservation, or else the limit
+	labelScaleConns      = labelAutoscale + "connections" // target in new mesh connections per second per task
+	LabelScaleUpWindow   = labelAutoscale + "up-window"   // stabilization window for scaling up; default 0s
+	LabelScaleDownWindow = labelAutoscale + "down-window" // stabilization window for scaling down; default 5m
+	labelScaleUpStep     = labelAutoscale + "up-step"     // most replicas added at once; default max(4, current)
+	labelScaleDownStep   = labelAutoscale + "down-step"   // most replicas removed at once; default unlimited
+	labelScaleTolerance  = labelAutoscale + "tolerance"   // allowed deviation from the target; default 0.1
 )
 
 const (
@@ -52,7 +52,7 @@ type Autoscale struct {
 func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	if !Autoscales(spec) {
 		for l := range spec.Labels {
-			if strings.HasPrefix(l, LabelAutoscale) {
+			if strings.HasPrefix(l, labelAutoscale) {
 				return nil, invalidArgument("label %s: the service has no label %s", l, LabelScaleMax)
 			}
 		}
@@ -66,11 +66,10 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 
 	a := &Autoscale{Min: 1, DownWindow: defaultDownWindow, Tolerance: defaultTolerance}
 	for l, v := range spec.Labels {
-		name, ok := strings.CutPrefix(l, LabelAutoscale)
-		if !ok {
+		if !strings.HasPrefix(l, labelAutoscale) {
 			continue
 		}
-		if err := a.parseLabel(l, name, v); err != nil {
+		if err := a.parseLabel(l, v); err != nil {
 			return nil, err
 		}
 	}
@@ -81,12 +80,12 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 	}
 	if a.CPU == 0 && a.Memory == 0 && a.Connections == 0 {
 		return nil, invalidArgument("label %s: there is no target: set %s, %s or %s",
-			LabelScaleMax, LabelScaleCPU, LabelScaleMem, LabelScaleConns)
+			LabelScaleMax, LabelScaleCPU, labelScaleMem, labelScaleConns)
 	}
 	if a.Connections > 0 && !publishesOnMesh(spec) {
 		return nil, invalidArgument(
 			"label %s: the service publishes no port on the routing mesh, where connections are counted",
-			LabelScaleConns)
+			labelScaleConns)
 	}
 
 	if r := spec.TaskTemplate.Resources; r != nil {
@@ -108,14 +107,14 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 		return nil, invalidArgument("label %s: a percentage needs a CPU reservation or limit", LabelScaleCPU)
 	}
 	if a.Memory > 0 && a.PerMemory == 0 {
-		return nil, invalidArgument("label %s: a percentage needs a memory reservation or limit", LabelScaleMem)
+		return nil, invalidArgument("label %s: a percentage needs a memory reservation or limit", labelScaleMem)
 	}
 
 	return a, nil
 }
 
-// parseLabel parses one label into a. name is the label without the [LabelAutoscale] prefix.
-func (a *Autoscale) parseLabel(label, name, value string) error {
+// parseLabel parses one label into a.
+func (a *Autoscale) parseLabel(label, value string) error {
 	parseCount := func(dst *uint64) error {
 		n, err := strconv.ParseUint(value, 10, 64)
 		if err != nil || n < 1 || n > maxReplicas {
@@ -146,16 +145,16 @@ func (a *Autoscale) parseLabel(label, name, value string) error {
 		return nil
 	}
 
-	switch name {
-	case "min":
+	switch label {
+	case LabelScaleMin:
 		return parseCount(&a.Min)
-	case "max":
+	case LabelScaleMax:
 		return parseCount(&a.Max)
-	case "cpu":
+	case LabelScaleCPU:
 		return parsePercent(&a.CPU)
-	case "memory":
+	case labelScaleMem:
 		return parsePercent(&a.Memory)
-	case "connections":
+	case labelScaleConns:
 		n, err := strconv.ParseFloat(value, 64)
 		if err != nil || !(n > 0 && n <= maxConnections) {
 			return invalidArgument("label %s: %q: must be connections per second, more than 0 and at most %d",
@@ -164,15 +163,15 @@ func (a *Autoscale) parseLabel(label, name, value string) error {
 
 		a.Connections = n
 		return nil
-	case "up-window":
+	case LabelScaleUpWindow:
 		return parseWindow(&a.UpWindow)
-	case "down-window":
+	case LabelScaleDownWindow:
 		return parseWindow(&a.DownWindow)
-	case "up-step":
+	case labelScaleUpStep:
 		return parseCount(&a.UpStep)
-	case "down-step":
+	case labelScaleDownStep:
 		return parseCount(&a.DownStep)
-	case "tolerance":
+	case labelScaleTolerance:
 		t, err := strconv.ParseFloat(value, 64)
 		if err != nil || !(t >= 0 && t < 1) {
 			return invalidArgument("label %s: %q: must be a number from 0 to less than 1", label, value)

@@ -7,15 +7,15 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// LabelDependsOn is the service label that lists dependencies as SERVICE[:CONDITION], separated by commas. Services
+// labelDependsOn is the service label that lists dependencies as SERVICE[:CONDITION], separated by commas. Services
 // in the same stack go by their names in the stack file. The conditions are those of Compose; the default is
 // service_started.
-const LabelDependsOn = "shoal.depends-on"
+const labelDependsOn = "shoal.depends-on"
 
 // The conditions of a dependency.
 const (
 	ServiceStarted   = "service_started"                // its tasks have been started
-	ServiceHealthy   = "service_healthy"                // its tasks are running, which implies passing any health check
+	serviceHealthy   = "service_healthy"                // its tasks are running, which implies passing any health check
 	ServiceCompleted = "service_completed_successfully" // its tasks have exited with code 0
 )
 
@@ -31,10 +31,10 @@ func (d Dependency) String() string {
 	return d.Service + " (" + c + ")"
 }
 
-// ParseDependencies parses [LabelDependsOn]. It returns nil if the label is unset. Errors are InvalidArgument.
+// ParseDependencies parses [labelDependsOn]. It returns nil if the label is unset. Errors are InvalidArgument.
 func ParseDependencies(labels map[string]string) ([]Dependency, error) {
 	var out []Dependency
-	text := labels[LabelDependsOn]
+	text := labels[labelDependsOn]
 	if text == "" {
 		return nil, nil
 	}
@@ -47,12 +47,12 @@ func ParseDependencies(labels map[string]string) ([]Dependency, error) {
 
 		switch {
 		case name == "":
-			return nil, invalidArgument("invalid label %s=%s: a service has no name", LabelDependsOn, text)
-		case condition != ServiceStarted && condition != ServiceHealthy && condition != ServiceCompleted:
+			return nil, invalidArgument("invalid label %s=%s: a service has no name", labelDependsOn, text)
+		case condition != ServiceStarted && condition != serviceHealthy && condition != ServiceCompleted:
 			return nil, invalidArgument("invalid label %s=%s: the condition %q of service %s is not one of %s, %s, %s",
-				LabelDependsOn, text, condition, name, ServiceStarted, ServiceHealthy, ServiceCompleted)
+				labelDependsOn, text, condition, name, ServiceStarted, serviceHealthy, ServiceCompleted)
 		case slices.ContainsFunc(out, func(d Dependency) bool { return d.Service == name }):
-			return nil, invalidArgument("invalid label %s=%s: service %s is named twice", LabelDependsOn, text, name)
+			return nil, invalidArgument("invalid label %s=%s: service %s is named twice", labelDependsOn, text, name)
 		}
 
 		out = append(out, Dependency{name, condition})
@@ -69,7 +69,7 @@ func validateDependencies(s *swarm.ServiceSpec) error {
 // UnmetDependencies returns the dependencies whose condition has never been met. An invalid label, which package
 // control rejects, yields nil.
 func (s *Service) UnmetDependencies() []Dependency {
-	if s.Spec.Labels[LabelDependsOn] == "" {
+	if s.Spec.Labels[labelDependsOn] == "" {
 		return nil
 	}
 	all, err := ParseDependencies(s.Spec.Labels)

@@ -33,17 +33,17 @@ func (n *Network) Encrypted() bool { return hasEncryptedOption(n.DriverState.Opt
 
 // hasEncryptedOption reports whether options enable encryption. As in Docker, an empty value means true.
 func hasEncryptedOption(options map[string]string) bool {
-	v, ok := options[OptionEncrypted]
+	v, ok := options[optionEncrypted]
 	on, err := strconv.ParseBool(v)
 	return ok && (on || err != nil)
 }
 
 // validateEncryption checks the encrypted option of a new network.
 func validateEncryption(r network.CreateRequest) error {
-	v := r.Options[OptionEncrypted]
+	v := r.Options[optionEncrypted]
 	if _, err := strconv.ParseBool(v); v != "" && err != nil {
 		return invalidArgument("invalid value %q for option %s: must be true, false, or empty for true",
-			v, OptionEncrypted)
+			v, optionEncrypted)
 	}
 	return nil
 }

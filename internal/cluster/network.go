@@ -24,8 +24,8 @@ func IsNodeLocalNetwork(target string) bool { return target == HostNetwork || ta
 // Driver options of overlay networks. OptionVNI is a comma-separated list of decimal VXLAN network identifiers.
 const (
 	OptionVNI       = "com.docker.network.driver.overlay.vxlanid_list"
-	OptionMTU       = "com.docker.network.driver.mtu"
-	OptionEncrypted = "encrypted"
+	optionMTU       = "com.docker.network.driver.mtu"
+	optionEncrypted = "encrypted"
 )
 
 // MaxVNI is the largest VXLAN network identifier (RFC 7348).
@@ -103,7 +103,7 @@ func (n *Network) VNI() uint32 {
 
 // MTU returns the configured MTU of the network's interfaces, or 0 to let each node choose.
 func (n *Network) MTU() int {
-	mtu, err := strconv.Atoi(n.DriverState.Options[OptionMTU])
+	mtu, err := strconv.Atoi(n.DriverState.Options[optionMTU])
 	if err != nil {
 		return 0
 	}
@@ -125,17 +125,17 @@ func ValidateNetwork(r network.CreateRequest) error {
 		}
 	}
 
-	if mtu, err := strconv.Atoi(r.Options[OptionMTU]); err == nil && mtu < minMTU6 && WantsIPv6(r) {
-		return invalidArgument("invalid value %d for option %s: IPv6 needs at least %d", mtu, OptionMTU, minMTU6)
+	if mtu, err := strconv.Atoi(r.Options[optionMTU]); err == nil && mtu < minMTU6 && WantsIPv6(r) {
+		return invalidArgument("invalid value %d for option %s: IPv6 needs at least %d", mtu, optionMTU, minMTU6)
 	}
 	if err := validateEncryption(r); err != nil {
 		return err
 	}
 
-	if v, ok := r.Options[OptionMTU]; ok {
+	if v, ok := r.Options[optionMTU]; ok {
 		if mtu, err := strconv.Atoi(v); err != nil || mtu < minMTU || mtu > maxMTU {
 			return invalidArgument("invalid value %q for option %s: must be a number of bytes from %d to %d",
-				v, OptionMTU, minMTU, maxMTU)
+				v, optionMTU, minMTU, maxMTU)
 		}
 	}
 

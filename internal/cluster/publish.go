@@ -17,10 +17,10 @@ const (
 	LabelPublishAddress = "shoal.publish.address"
 	// LabelPublishMasquerade, if true, makes tasks see the address of the node that received a connection instead of
 	// the client's. It is for tasks whose replies would not find their way back otherwise.
-	LabelPublishMasquerade = "shoal.publish.masquerade"
+	labelPublishMasquerade = "shoal.publish.masquerade"
 	// LabelSticky, if true, sends new connections from one client address to the same task, both through published
 	// ports and through VIPs.
-	LabelSticky = "shoal.sticky"
+	labelSticky = "shoal.sticky"
 )
 
 // Publishing holds a service's parsed routing labels. A service without them has a nil *Publishing.
@@ -45,7 +45,7 @@ func (p *Publishing) String() string {
 		return "no labels"
 	}
 	return fmt.Sprintf("%s=%v %s=%v %s=%v",
-		LabelPublishAddress, p.At, LabelPublishMasquerade, p.Masquerade, LabelSticky, p.Sticky)
+		LabelPublishAddress, p.At, labelPublishMasquerade, p.Masquerade, labelSticky, p.Sticky)
 }
 
 // ListensOn reports whether ports are published on the node address a.
@@ -64,7 +64,7 @@ func PublishingOf(labels map[string]string) (*Publishing, error) {
 		}
 	}
 
-	for label, dst := range map[string]*bool{LabelPublishMasquerade: &p.Masquerade, LabelSticky: &p.Sticky} {
+	for label, dst := range map[string]*bool{labelPublishMasquerade: &p.Masquerade, labelSticky: &p.Sticky} {
 		if v, ok := labels[label]; ok {
 			*dst, err = strconv.ParseBool(v)
 			if err != nil {

@@ -13,7 +13,7 @@ import (
 // Compose file (deploy.labels) can set one.
 const (
 	LabelSchedule    = "shoal.schedule"             // cron's five fields, or @daily, @every 1h …; see package cron
-	LabelTimezone    = "shoal.schedule.timezone"    // an IANA time zone; default UTC
+	labelTimezone    = "shoal.schedule.timezone"    // an IANA time zone; default UTC
 	LabelConcurrency = "shoal.schedule.concurrency" // ConcurrencyForbid (default) or ConcurrencyReplace
 	LabelDeadline    = "shoal.schedule.deadline"    // how late a run may start, as a Go duration; default 1h
 	LabelSuspend     = "shoal.schedule.suspend"     // true pauses scheduled runs; default false
@@ -46,7 +46,7 @@ type Schedule struct {
 // ScheduleOf parses the schedule labels of spec. It returns nil, nil if there is no schedule.
 func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	if !Scheduled(spec) {
-		for _, l := range []string{LabelTimezone, LabelConcurrency, LabelDeadline, LabelSuspend} {
+		for _, l := range []string{labelTimezone, LabelConcurrency, LabelDeadline, LabelSuspend} {
 			if _, ok := spec.Labels[l]; ok {
 				return nil, invalidArgument("label %s: the service has no label %s", l, LabelSchedule)
 			}
@@ -60,9 +60,9 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 			"label %s: only jobs can have a schedule: use the mode replicated-job or global-job", LabelSchedule)
 	}
 
-	s := &Schedule{Text: spec.Labels[LabelSchedule], Timezone: spec.Labels[LabelTimezone], Deadline: defaultDeadline}
+	s := &Schedule{Text: spec.Labels[LabelSchedule], Timezone: spec.Labels[labelTimezone], Deadline: defaultDeadline}
 	if _, err := cron.Parse("@daily", s.Timezone); err != nil {
-		return nil, invalidArgument("label %s: %q: %s", LabelTimezone, s.Timezone, err)
+		return nil, invalidArgument("label %s: %q: %s", labelTimezone, s.Timezone, err)
 	}
 
 	var err error

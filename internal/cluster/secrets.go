@@ -13,7 +13,7 @@ import (
 // Exclusive size limits in bytes, from Swarm's control API.
 const (
 	MaxSecretSize = 500 * 1024
-	MaxConfigSize = 1000 * 1024
+	maxConfigSize = 1000 * 1024
 )
 
 // templateDriver is the only templating driver, Go's text/template.
@@ -111,8 +111,8 @@ func ValidateConfigSpec(c swarm.ConfigSpec) error {
 	if err := validateSecretOrConfigName(c.Name); err != nil {
 		return err
 	}
-	if len(c.Data) < 1 || len(c.Data) >= MaxConfigSize {
-		return invalidArgument("config data must be larger than 0 and less than %d bytes", MaxConfigSize)
+	if len(c.Data) < 1 || len(c.Data) >= maxConfigSize {
+		return invalidArgument("config data must be larger than 0 and less than %d bytes", maxConfigSize)
 	}
 	return validateTemplating(c.Templating)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// LabelKeeps is a config label with the comma-separated IDs of secrets and configs to retain even after newer
+// labelKeeps is a config label with the comma-separated IDs of secrets and configs to retain even after newer
 // versions have replaced them. A stack revision uses it to keep the versions needed for a rollback.
-const LabelKeeps = "shoal.keeps"
+const labelKeeps = "shoal.keeps"
 
 // LabelStack is the label in which Docker stores the stack name on every object of a stack.
 const LabelStack = "com.docker.stack.namespace"
@@ -63,10 +63,10 @@ func SecretAndConfigIDs(t *swarm.TaskSpec) iter.Seq[string] {
 	}
 }
 
-// KeptIDs yields the IDs in the config's [LabelKeeps] label.
+// KeptIDs yields the IDs in the config's [labelKeeps] label.
 func (c *Config) KeptIDs() iter.Seq[string] {
 	return func(yield func(string) bool) {
-		for id := range strings.SplitSeq(c.Spec.Labels[LabelKeeps], ",") {
+		for id := range strings.SplitSeq(c.Spec.Labels[labelKeeps], ",") {
 			if id != "" && !yield(id) {
 				return
 			}

@@ -13,7 +13,7 @@ func TestDependencyCycles(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	create := func(name, on string) error {
 		sp := spec("shop_"+name, 1)
-		sp.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelDependsOn: on}
+		sp.Labels = map[string]string{cluster.LabelStack: "shop", "shoal.depends-on": on}
 		_, err := c.CreateService(t.Context(), sp, "", false)
 		return err
 	}
@@ -37,7 +37,7 @@ func TestDependencyCycles(t *testing.T) {
 
 	b, _ := s.Snapshot().ServiceByName("shop_b")
 	sp := b.Clone().(*cluster.Service).Spec
-	sp.Labels[cluster.LabelDependsOn] = "a"
+	sp.Labels["shoal.depends-on"] = "a"
 	_, err := c.UpdateService(t.Context(), b.ID, b.Version.Index, sp, control.UpdateOptions{})
 	if err == nil || err.Error() != "dependency cycle: shop_b -> shop_a -> shop_b" {
 		t.Errorf("an update: %v", err)

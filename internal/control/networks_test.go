@@ -212,7 +212,7 @@ func TestRefusedNetworks(t *testing.T) {
 			r.Ingress = true
 			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("fd01::/64")})
 		})), errdefs.IsNotImplemented, "a routing mesh with several subnets"},
-		"MTU of IPv6": {create(overlayRequest("x", withSubnet("fd00::/64"), withOption(cluster.OptionMTU, "1000"))), errdefs.IsInvalidArgument,
+		"MTU of IPv6": {create(overlayRequest("x", withSubnet("fd00::/64"), withOption("com.docker.network.driver.mtu", "1000"))), errdefs.IsInvalidArgument,
 			"IPv6 needs at least 1280"},
 		"overlaps itself": {create(overlayRequest("x", withSubnet("10.1.0.0/16"), func(r *apinetwork.CreateRequest) {
 			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.2.0/24")})
@@ -221,8 +221,8 @@ func TestRefusedNetworks(t *testing.T) {
 			r.IPAM.Config[0].Gateway = netip.MustParseAddr("10.2.0.1")
 		})),
 			errdefs.IsInvalidArgument, "invalid gateway 10.2.0.1: parent subnet 10.1.0.0/24 doesn't contain this address"},
-		"encrypted":          {create(overlayRequest("x", withOption(cluster.OptionEncrypted, "maybe"))), errdefs.IsInvalidArgument, `"maybe"`},
-		"MTU":                {create(overlayRequest("x", withOption(cluster.OptionMTU, "12"))), errdefs.IsInvalidArgument, `"12"`},
+		"encrypted":          {create(overlayRequest("x", withOption("encrypted", "maybe"))), errdefs.IsInvalidArgument, `"maybe"`},
+		"MTU":                {create(overlayRequest("x", withOption("com.docker.network.driver.mtu", "12"))), errdefs.IsInvalidArgument, `"12"`},
 		"identifier":         {create(overlayRequest("x", withOption(cluster.OptionVNI, "16777216"))), errdefs.IsInvalidArgument, "16777216"},
 		"taken identifier":   {create(overlayRequest("x", withOption(cluster.OptionVNI, "4097"))), errdefs.IsInvalidArgument, "in use by network a"},
 		"in use":             {c.RemoveNetwork(t.Context(), "a", false), errdefs.IsFailedPrecondition, "network a is in use by service web"},

@@ -80,7 +80,7 @@ func (a *api) updateConfig(c *call) error {
 }
 
 func (a *api) rotateConfig(c *call) error {
-	var r RotateRequest
+	var r rotateRequest
 	if err := c.readJSON(&r); err != nil {
 		return err
 	}

@@ -21,8 +21,8 @@ func (a *api) secretRoutes() []route {
 // minTemplatingVersion is the minor API version that added templating to secrets and configs.
 const minTemplatingVersion = 37
 
-// RotateRequest is the body of POST /shoal/v1/{secrets,configs}/{id}/rotate. Data is base64 in JSON.
-type RotateRequest struct{ Data []byte }
+// rotateRequest is the body of POST /shoal/v1/{secrets,configs}/{id}/rotate. Data is base64 in JSON.
+type rotateRequest struct{ Data []byte }
 
 func (a *api) listSecrets(c *call) error {
 	filters, err := c.filters()
@@ -86,7 +86,7 @@ func (a *api) updateSecret(c *call) error {
 }
 
 func (a *api) rotateSecret(c *call) error {
-	var r RotateRequest
+	var r rotateRequest
 	if err := c.readJSON(&r); err != nil {
 		return err
 	}

@@ -148,7 +148,7 @@ func TestDeriveEncrypted(t *testing.T) {
 		Port:     4789,
 		Services: []*cluster.Service{service("web", published("tcp", 80, 8080))},
 	}
-	in.Network.DriverState.Options[cluster.OptionEncrypted] = ""
+	in.Network.DriverState.Options["encrypted"] = ""
 	for i, e := range []cluster.Encryption{{Key: "a", Port: 7946}, {}, {Key: "c", Port: 7947, Failure: "no /dev/net/tun"}} {
 		n := node(fmt.Sprintf("n%d", i+1), uint16(i+1), swarm.NodeStateReady)
 		n.Encryption = e
@@ -199,7 +199,7 @@ func inputs(t *rapid.T) Input {
 	in := Input{Network: ingressNetwork(), Port: 4789}
 	pick := func(label string, limit int) int { return rapid.IntRange(0, limit).Draw(t, label) }
 	if pick("encrypted", 2) == 0 {
-		in.Network.DriverState.Options[cluster.OptionEncrypted] = ""
+		in.Network.DriverState.Options["encrypted"] = ""
 	}
 
 	for i := range pick("nodes", 4) {
@@ -211,7 +211,7 @@ func inputs(t *rapid.T) Input {
 
 	for i := range pick("services", 3) {
 		s := service(fmt.Sprintf("s%d", i))
-		s.Spec.Labels = []map[string]string{nil, nil, {cluster.LabelSticky: "true"}, {cluster.LabelPublishAddress: "192.0.2.0/30"}}[pick("labels", 3)]
+		s.Spec.Labels = []map[string]string{nil, nil, {"shoal.sticky": "true"}, {cluster.LabelPublishAddress: "192.0.2.0/30"}}[pick("labels", 3)]
 		for range pick("ports", 3) {
 			s.Endpoint.Ports = append(s.Endpoint.Ports,
 				published([]string{"tcp", "udp", ""}[pick("proto", 2)], uint32(80+pick("target", 1)), uint32(8080+pick("port", 3))))

@@ -13,7 +13,7 @@ import (
 func overlayNetwork(id, subnet, vni string) *cluster.Network {
 	n := &cluster.Network{}
 	n.ID, n.Spec.Name = id, "name-of-"+id
-	n.DriverState.Options = map[string]string{cluster.OptionVNI: vni, cluster.OptionMTU: "1400"}
+	n.DriverState.Options = map[string]string{cluster.OptionVNI: vni, "com.docker.network.driver.mtu": "1400"}
 	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: netip.MustParsePrefix(subnet)}}}
 	return n
 }
@@ -175,7 +175,7 @@ func TestEncryptedOverlay(t *testing.T) {
 		withAddr(task("t1", "web", "can", "", run, run), "a", "10.1.0.11", 1), withAddr(task("t2", "web", "cannot", "", run, run), "a", "10.1.0.12", 2),
 	}}
 	n := overlayNetwork("a", "10.1.0.0/24", "4097")
-	n.DriverState.Options[cluster.OptionEncrypted] = ""
+	n.DriverState.Options["encrypted"] = ""
 	got := DeriveOverlays(in, []*cluster.Network{n})[0]
 	if d := cmp.Diff([]Peer{{
 		NodeID:   "can",

@@ -32,7 +32,7 @@ func newHarness(t testing.TB, replicas uint64, labels map[string]string) harness
 		}
 
 		for k, l := range labels {
-			v.Spec.Labels[cluster.LabelAutoscale+k] = l
+			v.Spec.Labels["shoal.autoscale."+k] = l
 		}
 
 		v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{

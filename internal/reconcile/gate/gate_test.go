@@ -33,11 +33,11 @@ func TestConditions(t *testing.T) {
 		{"nothing there yet", cluster.ServiceStarted, replicated, nil, false},
 		{"one of two", cluster.ServiceStarted, replicated, []state{{1, "running", "running"}, {2, "preparing", "running"}}, false},
 		{"started, not healthy yet", cluster.ServiceStarted, replicated, []state{{1, "running", "running"}, {2, "starting", "running"}}, true},
-		{"not healthy yet", cluster.ServiceHealthy, replicated, []state{{1, "running", "running"}, {2, "starting", "running"}}, false},
-		{"healthy", cluster.ServiceHealthy, replicated, []state{{1, "running", "running"}, {2, "running", "running"}}, true},
-		{"one slot twice", cluster.ServiceHealthy, replicated, []state{{1, "running", "running"}, {1, "running", "running"}}, false},
-		{"one that is to stop", cluster.ServiceHealthy, replicated, []state{{1, "running", "running"}, {2, "running", "shutdown"}}, false},
-		{"scaled to nothing", cluster.ServiceHealthy, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &none}}, nil, true},
+		{"not healthy yet", "service_healthy", replicated, []state{{1, "running", "running"}, {2, "starting", "running"}}, false},
+		{"healthy", "service_healthy", replicated, []state{{1, "running", "running"}, {2, "running", "running"}}, true},
+		{"one slot twice", "service_healthy", replicated, []state{{1, "running", "running"}, {1, "running", "running"}}, false},
+		{"one that is to stop", "service_healthy", replicated, []state{{1, "running", "running"}, {2, "running", "shutdown"}}, false},
+		{"scaled to nothing", "service_healthy", swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &none}}, nil, true},
 		{"running is not completed", cluster.ServiceCompleted, replicated, []state{{1, "complete", "shutdown"}, {2, "running", "running"}}, false},
 		{"failed is not completed", cluster.ServiceCompleted, replicated, []state{{1, "complete", "shutdown"}, {2, "failed", "shutdown"}}, false},
 		{"completed", cluster.ServiceCompleted, replicated, []state{{1, "complete", "shutdown"}, {2, "complete", "shutdown"}}, true},
@@ -45,13 +45,13 @@ func TestConditions(t *testing.T) {
 		{"a job", cluster.ServiceCompleted, job, []state{{1, "complete", "complete"}, {2, "complete", "complete"}}, true},
 		{"a job that has begun", cluster.ServiceStarted, job, []state{{1, "running", "complete"}}, true},
 		{"a global service without a node", cluster.ServiceStarted, swarm.ServiceMode{Global: &swarm.GlobalService{}}, nil, false},
-		{"a global service", cluster.ServiceHealthy, swarm.ServiceMode{Global: &swarm.GlobalService{}}, []state{{1, "running", "running"}}, true},
+		{"a global service", "service_healthy", swarm.ServiceMode{Global: &swarm.GlobalService{}}, []state{{1, "running", "running"}}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := plantest.New(t)
 			s.Service("web", 1, func(v *cluster.Service) {
 				v.Spec.Name = "shop_web"
-				v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelDependsOn: "db:" + c.condition}
+				v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", "shoal.depends-on": "db:" + c.condition}
 			})
 			if s.Settle(gate.Planner{}); len(plantest.Get[*cluster.Service](s, "web").Met) > 0 {
 				t.Fatal("a dependency on a missing service was met")
@@ -118,7 +118,7 @@ func TestConditions(t *testing.T) {
 			}
 
 			// A new dependency is evaluated separately.
-			plantest.Change(s, "web", func(v *cluster.Service) { v.Spec.Labels[cluster.LabelDependsOn] += ",cache" })
+			plantest.Change(s, "web", func(v *cluster.Service) { v.Spec.Labels["shoal.depends-on"] += ",cache" })
 			if u := plantest.Get[*cluster.Service](s, "web").UnmetDependencies(); len(u) != 1 || u[0].String() != "cache (started)" {
 				t.Errorf("waits for %v", u)
 			}
@@ -133,7 +133,7 @@ func TestParse(t *testing.T) {
 		"db:ready":              `the condition "ready" of service db is not one of`,
 		"db,db:service_healthy": "service db is named twice",
 	} {
-		deps, err := cluster.ParseDependencies(map[string]string{cluster.LabelDependsOn: text})
+		deps, err := cluster.ParseDependencies(map[string]string{"shoal.depends-on": text})
 		var got []string
 		for _, d := range deps {
 			got = append(got, d.String())

@@ -17,7 +17,7 @@ func TestATaskWaits(t *testing.T) {
 	s.Node("n1")
 	s.Service("db", 1, func(v *cluster.Service) { v.Spec.Name = "shop_db" })
 	s.Service("web", 1, func(v *cluster.Service) {
-		v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelDependsOn: "db:service_healthy,mq"}
+		v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", "shoal.depends-on": "db:service_healthy,mq"}
 	})
 	task := &cluster.Task{}
 	task.ID = "t"

@@ -79,7 +79,7 @@ func TestFilters(t *testing.T) {
 	}
 	secret := func(s *plantest.Swarm) {
 		n := &cluster.Network{}
-		n.ID, n.DriverState.Options = "secret", map[string]string{cluster.OptionEncrypted: ""}
+		n.ID, n.DriverState.Options = "secret", map[string]string{"encrypted": ""}
 		s.Put(n)
 		s.Node("a", func(n *cluster.Node) { n.Encryption.Failure = "no /dev/net/tun" })
 		s.Node("b") // runs an older version

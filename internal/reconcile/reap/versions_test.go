@@ -37,7 +37,7 @@ func TestOlderVersions(t *testing.T) {
 	keeps := &cluster.Config{}
 	keeps.ID = "rev"
 	keeps.Spec.Name = "shop.revision.1"
-	keeps.Spec.Labels = map[string]string{cluster.LabelKeeps: "other,old"}
+	keeps.Spec.Labels = map[string]string{"shoal.keeps": "other,old"}
 	task := &cluster.Task{}
 	task.ID = "t"
 	task.ServiceID = "web"
