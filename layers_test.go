@@ -182,7 +182,19 @@ func files(t *testing.T) []string {
 	return all
 }
 
+// parsedSources caches the tree for all tests, which run one after another.
+var parsedSources []source
+
 func sources(t *testing.T) []source {
+	t.Helper()
+	if parsedSources == nil {
+		parsedSources = parseSources(t)
+	}
+
+	return slices.Clone(parsedSources)
+}
+
+func parseSources(t *testing.T) []source {
 	t.Helper()
 	var all []source
 	for _, name := range files(t) {
