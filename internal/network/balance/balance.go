@@ -19,7 +19,6 @@ import (
 	"sync"
 
 	"github.com/google/nftables"
-	"github.com/vishvananda/netlink"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
@@ -109,7 +108,7 @@ type Config struct {
 	// NetNS is the namespace that holds the tables. The caller keeps ownership of it.
 	NetNS *netns.Namespace
 	// Netlink is a handle in NetNS. The caller keeps ownership of it.
-	Netlink *netlink.Handle
+	Netlink *netns.Handle
 	Log     *slog.Logger
 }
 

@@ -40,7 +40,7 @@ func (t *Table) flushFamilyFlows(family network.Family, old *State, want State) 
 		f.local[addrOf(a.IP)] = true
 	}
 
-	n, err := t.cfg.Netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(family), f)
+	n, err := t.cfg.Netlink.DeleteFlows(int(family), f)
 	if err != nil {
 		return fmt.Errorf("move UDP flows: %w", err)
 	}

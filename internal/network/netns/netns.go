@@ -12,7 +12,6 @@ import (
 	"os"
 	"runtime"
 
-	"github.com/vishvananda/netlink"
 	vnetns "github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 )
@@ -42,12 +41,6 @@ func (ns *Namespace) Close() error { return ns.handle.Close() }
 
 // FD returns the namespace's file descriptor, which is valid until Close.
 func (ns *Namespace) FD() int { return int(ns.handle) }
-
-// Netlink opens netlink sockets of the given families inside the namespace. The handle works from any thread. The
-// caller must close it.
-func (ns *Namespace) Netlink(families ...int) (*netlink.Handle, error) {
-	return netlink.NewHandleAt(ns.handle, families...)
-}
 
 // Do runs fn inside the namespace and returns its error. Goroutines that fn starts run outside the namespace.
 func (ns *Namespace) Do(fn func() error) error {

@@ -122,7 +122,15 @@ func (seg *segment) writeAntiSpoofRules() error {
 		exists[l.Attrs().Name] = true
 	}
 
-	maps.DeleteFunc(seg.sources, func(name string, _ allowedSource) bool { return !exists[name] })
+	maps.DeleteFunc(seg.sources, func(name string, _ allowedSource) bool {
+		if exists[name] {
+			return false
+		}
+
+		// The list may be incomplete, and a port without rules could send anything.
+		_, err := seg.nl.LinkByName(name)
+		return isLinkNotFound(err)
+	})
 
 	conn, err := nftables.New(nftables.WithNetNSFd(seg.ns.FD()), nftables.WithSockOptions(ruleset.LargeBuffers))
 	if err != nil {

@@ -177,7 +177,7 @@ func (k *Kernel) HostPrefixes() ([]netip.Prefix, error) {
 			return nil, fmt.Errorf("list addresses: %w", err)
 		}
 
-		routes, err := k.nl.RouteList(nil, int(f))
+		routes, err := k.nl.RouteList(int(f))
 		if err != nil {
 			return nil, fmt.Errorf("list routes: %w", err)
 		}

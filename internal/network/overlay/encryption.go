@@ -43,7 +43,7 @@ type encryption struct {
 
 	// Kernel.mu guards the fields below.
 	ns    *netns.Namespace // nil while the namespace is not open
-	nl    *netlink.Handle
+	nl    *netns.Handle
 	peers []network.Peer // as last applied
 }
 

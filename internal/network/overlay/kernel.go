@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vishvananda/netlink"
-
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/balance"
 	"shoal.dev/shoal/internal/network/local"
@@ -59,7 +57,7 @@ type Kernel struct {
 	cfg       Config
 	host      *netns.Namespace
 	ipv6      bool // whether the host has IPv6
-	nl        *netlink.Handle
+	nl        *netns.Handle
 	rules     *balance.Table
 	sandboxes *sandboxSet
 

@@ -173,7 +173,7 @@ func (l *lab) newNamespace(name string) *netns.Namespace {
 	return ns
 }
 
-func (l *lab) handle(ns *netns.Namespace) *netlink.Handle {
+func (l *lab) handle(ns *netns.Namespace) *netns.Handle {
 	l.t.Helper()
 	h, err := ns.Netlink(netlinkFamilies...)
 	l.must(err)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // netlinkFamilies are the sockets of the host's netlink handle: one for links and routes, one for conntrack.
@@ -163,7 +164,7 @@ func addrOf(ip net.IP) netip.Addr {
 }
 
 // permanentNeighbors returns the MAC addresses of an interface's static neighbors.
-func permanentNeighbors(nl *netlink.Handle, link int, families []network.Family) (map[netip.Addr]string, error) {
+func permanentNeighbors(nl *netns.Handle, link int, families []network.Family) (map[netip.Addr]string, error) {
 	out := map[netip.Addr]string{}
 	for _, f := range families {
 		known, err := nl.NeighList(link, int(f))
@@ -187,7 +188,7 @@ func isDefaultRoute(r *netlink.Route) bool { return r.Dst == nil || prefixOf(r.D
 const addrconfMetric = 256
 
 // addConnectedRoute adds the route to addr's subnet. The kernel adds it only once, when the address is assigned.
-func addConnectedRoute(nl *netlink.Handle, l netlink.Link, addr netip.Prefix) error {
+func addConnectedRoute(nl *netns.Handle, l netlink.Link, addr netip.Prefix) error {
 	if addr.IsSingleIP() {
 		return nil
 	}
@@ -195,7 +196,7 @@ func addConnectedRoute(nl *netlink.Handle, l netlink.Link, addr netip.Prefix) er
 }
 
 // addOnLinkRoute adds a route to subnet over l, without a gateway. from is an address of l.
-func addOnLinkRoute(nl *netlink.Handle, l netlink.Link, from netip.Addr, subnet netip.Prefix) error {
+func addOnLinkRoute(nl *netns.Handle, l netlink.Link, from netip.Addr, subnet netip.Prefix) error {
 	r := &netlink.Route{
 		LinkIndex: l.Attrs().Index,
 		Dst:       ipNet(subnet),

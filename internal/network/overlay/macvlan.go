@@ -22,7 +22,7 @@ const maxVLAN = 4094
 
 // ensureParent returns the parent interface of a macvlan or ipvlan network. It creates a VLAN or dummy parent that is
 // missing, for example after a reboot.
-func ensureParent(nl *netlink.Handle, n *local.Network) (netlink.Link, error) {
+func ensureParent(nl *netns.Handle, n *local.Network) (netlink.Link, error) {
 	l, err := nl.LinkByName(n.Parent())
 	if !isLinkNotFound(err) {
 		return l, err
@@ -97,7 +97,7 @@ var (
 
 // createSubinterface creates ep's macvlan or ipvlan interface in the sandbox. It uses a temporary name first, because
 // older kernels such as Linux 6.1 reject a name that exists on the host, like eth0, even for another namespace.
-func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl *netlink.Handle) error {
+func (set *sandboxSet) createSubinterface(ep *endpoint, ns *netns.Namespace, nl *netns.Handle) error {
 	parent, err := ensureParent(set.nl, &ep.net)
 	if err != nil {
 		return err

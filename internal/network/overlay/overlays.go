@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/containerd/errdefs"
-	"github.com/vishvananda/netlink"
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/network"
@@ -316,7 +315,7 @@ func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMa
 }
 
 // ensureOverlayEndpoint creates or repairs the veth between a sandbox and a segment. The caller must hold sb.mu.
-func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netlink.Handle) error {
+func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netns.Handle) error {
 	seg := set.segments.get(ep.NetworkID)
 	if seg == nil {
 		return errdefs.ErrUnavailable.WithMessage("it is not on this node yet")

@@ -18,7 +18,6 @@ import (
 
 	"github.com/containerd/errdefs"
 	apinetwork "github.com/moby/moby/api/types/network"
-	"github.com/vishvananda/netlink"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
@@ -63,7 +62,7 @@ type sandboxSet struct {
 	cfg      Config
 	host     *netns.Namespace
 	ipv6     bool // whether the host has IPv6
-	nl       *netlink.Handle
+	nl       *netns.Handle
 	dns      *dns.Server
 	segments *segmentSet
 
@@ -81,7 +80,7 @@ func loadSandboxes(
 	subnets []netip.Prefix,
 	host *netns.Namespace,
 	ipv6 bool,
-	nl *netlink.Handle,
+	nl *netns.Handle,
 	segs *segmentSet,
 ) (*sandboxSet, error) {
 	set := &sandboxSet{

@@ -95,7 +95,7 @@ func (set *sandboxSet) repairNamespace(sb *sandbox, record recordFunc) error {
 
 // linksIntact reports whether the calling thread's namespace has all of sb's interfaces, addresses and routes.
 func (sb *sandbox) linksIntact() (bool, error) {
-	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	h, err := netns.Netlink(unix.NETLINK_ROUTE)
 	if err != nil {
 		return false, err
 	}

@@ -82,7 +82,7 @@ func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 }
 
 // ensureEndpoint creates or repairs the interface of one endpoint. ns and nl refer to the sandbox's namespace.
-func (set *sandboxSet) ensureEndpoint(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netlink.Handle) error {
+func (set *sandboxSet) ensureEndpoint(sb *sandbox, ep *endpoint, ns *netns.Namespace, nl *netns.Handle) error {
 	if ep.net.IsOverlay() {
 		return set.ensureOverlayEndpoint(sb, ep, ns, nl)
 	}
@@ -119,7 +119,7 @@ func initSandboxNamespace() error {
 		return err
 	}
 
-	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	h, err := netns.Netlink(unix.NETLINK_ROUTE)
 	if err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (set *sandboxSet) createVeth(ep *endpoint, ns *netns.Namespace) error {
 
 // defaultMTU returns the MTU of the host's default route, capped at maxMTU.
 func (set *sandboxSet) defaultMTU() int {
-	routes, err := set.nl.RouteList(nil, netlink.FAMILY_V4)
+	routes, err := set.nl.RouteList(netlink.FAMILY_V4)
 	if err != nil {
 		return maxMTU
 	}
@@ -265,7 +265,7 @@ func (set *sandboxSet) configureInterface(
 	sb *sandbox,
 	ep *endpoint,
 	ns *netns.Namespace,
-	nl *netlink.Handle,
+	nl *netns.Handle,
 	iface netlink.Link,
 ) error {
 	switch {
@@ -334,7 +334,7 @@ func (set *sandboxSet) configureInterface(
 }
 
 // ensureDefaultRoutes sets the sandbox's default route in each family, or deletes it if there is no gateway.
-func (set *sandboxSet) ensureDefaultRoutes(sb *sandbox, nl *netlink.Handle) error {
+func (set *sandboxSet) ensureDefaultRoutes(sb *sandbox, nl *netns.Handle) error {
 	for _, f := range network.Families {
 		if err := set.ensureDefaultRoute(f, sb, nl); err != nil {
 			return err
@@ -343,7 +343,7 @@ func (set *sandboxSet) ensureDefaultRoutes(sb *sandbox, nl *netlink.Handle) erro
 	return nil
 }
 
-func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *netlink.Handle) error {
+func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *netns.Handle) error {
 	ep, gw := sb.defaultRoute(f)
 	if ep == nil {
 		all, err := nl.RouteListFiltered(int(f), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)

@@ -34,7 +34,7 @@ type segment struct {
 	id   string
 	path string
 	ns   *netns.Namespace
-	nl   *netlink.Handle
+	nl   *netns.Handle
 
 	mu        sync.Mutex       // guards the fields below
 	overlay   *network.Overlay // nil until the first Apply
@@ -175,10 +175,9 @@ func (seg *segment) readLinks(all bool) (linkMap, error) {
 		for _, l := range list {
 			out[l.Attrs().Name] = l
 		}
-
-		return out, nil
 	}
 
+	// The list may be incomplete, and these two would be created again if they were missing.
 	for _, name := range []string{segmentBridge, segmentTunnel} {
 		if l, err := seg.nl.LinkByName(name); err == nil {
 			out[name] = l

@@ -16,9 +16,9 @@ import (
 
 // transport describes how VXLAN packets reach other nodes: directly over the underlay, or through WireGuard.
 type transport struct {
-	nl     *netlink.Handle // for the namespace that sends the packets
-	mtu    int             // MTU left for containers
-	source net.IP          // outer source address; nil lets the kernel choose
+	nl     *netns.Handle // for the namespace that sends the packets
+	mtu    int           // MTU left for containers
+	source net.IP        // outer source address; nil lets the kernel choose
 }
 
 // transportFor returns this node's transport for encrypted or unencrypted networks.
@@ -102,7 +102,7 @@ func (k *Kernel) inspectUnderlay(addr netip.Addr) (mtu int, source net.IP, err e
 // and renames it. nl is a netlink handle in ns.
 func (tr transport) createTunnel(
 	dev *netlink.Vxlan,
-	nl *netlink.Handle,
+	nl *netns.Handle,
 	ns *netns.Namespace,
 	name string,
 ) (netlink.Link, error) {

@@ -15,6 +15,8 @@ import (
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // Table names a table to check for drift.
@@ -192,6 +194,15 @@ func (t Table) isDynamicSet(msg []byte) bool {
 
 func (t Table) attr() *nl.RtAttr { return nl.NewRtAttr(attrTable, nl.ZeroTerminated(t.Name)) }
 
+// executeDump returns the responses to a dump request. A missing table or set counts as empty.
+func executeDump(req *nl.NetlinkRequest) ([][]byte, error) {
+	msgs, err := netns.RetryDump(func() ([][]byte, error) { return req.Execute(unix.NETLINK_NETFILTER, 0) })
+	if errors.Is(err, unix.ENOENT) {
+		return nil, nil
+	}
+	return msgs, err
+}
+
 // dump returns the raw messages, without headers, for the table's objects of one kind.
 func (t Table) dump(kind int) ([][]byte, error) {
 	var attrs []*nl.RtAttr
@@ -200,10 +211,7 @@ func (t Table) dump(kind int) ([][]byte, error) {
 	}
 
 	req := newRequest(kind, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family, attrs...)
-	msgs, err := req.Execute(unix.NETLINK_NETFILTER, 0)
-	if errors.Is(err, unix.ENOENT) {
-		return nil, nil
-	}
+	msgs, err := executeDump(req)
 	if err != nil {
 		return nil, err
 	}
@@ -227,10 +235,7 @@ func (t Table) dump(kind int) ([][]byte, error) {
 func (t Table) elements(name string) ([][]byte, error) {
 	req := newRequest(unix.NFT_MSG_GETSETELEM, unix.NLM_F_REQUEST|unix.NLM_F_DUMP, t.Family,
 		t.attr(), nl.NewRtAttr(attrSetName, nl.ZeroTerminated(name)))
-	msgs, err := req.Execute(unix.NETLINK_NETFILTER, 0)
-	if errors.Is(err, unix.ENOENT) {
-		return nil, nil
-	}
+	msgs, err := executeDump(req)
 	if err != nil {
 		return nil, err
 	}

@@ -81,7 +81,7 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 		f.backends[v.Addr] = v.Backends
 	}
 
-	if _, err := h.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(w.Family), f); err != nil {
+	if _, err := h.DeleteFlows(int(w.Family), f); err != nil {
 		return fmt.Errorf("move UDP flows: %w", err)
 	}
 	if !newTable || len(f.active) == 0 {
