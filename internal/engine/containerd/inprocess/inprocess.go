@@ -8,16 +8,12 @@ import (
 	"path/filepath"
 	"sync"
 
+	_ "github.com/containerd/containerd/api/types/runc/options"
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/cmd/containerd/server"
 	srvconfig "github.com/containerd/containerd/v2/cmd/containerd/server/config"
-	"github.com/containerd/containerd/v2/plugins"
-	"github.com/containerd/plugin"
-	"github.com/containerd/plugin/registry"
-
-	// The plugins to link. Each registers itself in its init function.
-	_ "github.com/containerd/containerd/api/types/runc/options"
 	_ "github.com/containerd/containerd/v2/core/runtime/v2"
+	"github.com/containerd/containerd/v2/plugins"
 	_ "github.com/containerd/containerd/v2/plugins/content/local/plugin"
 	_ "github.com/containerd/containerd/v2/plugins/diff/walking/plugin"
 	_ "github.com/containerd/containerd/v2/plugins/events"
@@ -46,6 +42,8 @@ import (
 	_ "github.com/containerd/containerd/v2/plugins/snapshots/overlay/plugin"
 	_ "github.com/containerd/containerd/v2/plugins/streaming"
 	_ "github.com/containerd/containerd/v2/plugins/transfer"
+	"github.com/containerd/plugin"
+	"github.com/containerd/plugin/registry"
 )
 
 // handoff passes the client from our plugin to Start. It is global because containerd's plugin registry is, and only
@@ -88,6 +86,9 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 		Plugins: map[string]any{
 			"io.containerd.server.v1.ttrpc": map[string]any{"address": filepath.Join(state, "ttrpc")},
 			"io.containerd.shim.v1.manager": map[string]any{"socket_dir": filepath.Join(state, "s")},
+			// Sync each layer before it is recorded as unpacked. Otherwise a power cut leaves it with empty files, and
+			// no pull replaces it.
+			"io.containerd.service.v1.diff-service": map[string]any{"sync_fs": true},
 			// The engine triggers collections. On its own, containerd collects once at startup and then checks for
 			// deletions every few seconds.
 			"io.containerd.gc.v1.scheduler": map[string]any{
