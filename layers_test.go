@@ -28,12 +28,14 @@ var layers = []struct {
 	uses []string
 }{
 	{"internal/cron", nil},
+	{"internal/durable", nil},
+	{"internal/durable/durabletest", []string{"internal/durable"}},
 	{"internal/cluster", []string{"internal/cron"}},
 	{"internal/once", []string{"internal/cluster"}},
 	{"internal/once/oncetest", []string{"internal/once"}},
 	{"internal/store", []string{"internal/cluster", "internal/once"}},
-	{"internal/consensus", []string{"internal/cluster", "internal/once", "internal/store"}},
-	{"internal/pki", []string{"internal/cluster"}},
+	{"internal/consensus", []string{"internal/durable", "internal/cluster", "internal/once", "internal/store"}},
+	{"internal/pki", []string{"internal/durable", "internal/cluster"}},
 	{"internal/link", []string{"internal/cluster", "internal/pki"}},
 	{"internal/template", []string{"internal/cluster"}},
 	{"internal/plugin", []string{"internal/cluster"}},
@@ -43,14 +45,14 @@ var layers = []struct {
 	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
 	{"internal/engine", nil},
-	{"internal/engine/*", []string{"internal/engine", "internal/engine/*"}},
+	{"internal/engine/*", []string{"internal/durable", "internal/engine", "internal/engine/*"}},
 	{"internal/network", []string{"internal/cluster", "internal/template"}},
 	// The client also uses these, to check a host without a daemon.
 	{"internal/network/firewall", nil},
 	{"internal/network/overhead", nil},
 	{"internal/network/sockets", nil},
 	{"internal/doctor", []string{"internal/network/firewall", "internal/network/overhead", "internal/network/sockets"}},
-	{"internal/network/*", []string{"internal/network", "internal/network/*", "internal/engine"}},
+	{"internal/network/*", []string{"internal/durable", "internal/network", "internal/network/*", "internal/engine"}},
 	// The runner knows no planner, and no planner knows another.
 	{"internal/reconcile", []string{"internal/cluster", "internal/store"}},
 	// Except rebalance, which asks placement where tasks could go.
@@ -60,7 +62,7 @@ var layers = []struct {
 	{"internal/dispatch/protocol", []string{"internal/cluster", "internal/network", "internal/store"}},
 	{"internal/dispatch/*", []string{"internal/link"}},
 	{"internal/dispatch", []string{"internal/cluster", "internal/dispatch/protocol", "internal/link", "internal/network", "internal/store"}},
-	{"internal/agent", []string{"internal/cluster", "internal/dispatch/protocol", "internal/engine", "internal/network", "internal/template"}},
+	{"internal/agent", []string{"internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine", "internal/network", "internal/template"}},
 	{"internal/agent/agenttest", []string{"internal/agent", "internal/cluster", "internal/dispatch/protocol", "internal/network"}},
 	{"internal/attach", []string{"internal/cluster", "internal/engine", "internal/network/local", "internal/network", "internal/network/fake"}},
 	// The API declares what it needs of others and holds no policy.

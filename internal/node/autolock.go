@@ -16,6 +16,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/store"
 )
@@ -105,14 +106,15 @@ func (s *state) saveWithIdentity(dir string, id *pki.Identity) error {
 		}
 	}
 
-	// A crash during an earlier write may have left a plaintext key in a temporary file.
+	// A crash during an earlier write may have left a plaintext key in a temporary file. The steps above have replaced
+	// those of this version; older versions used other names.
 	leftovers, err := filepath.Glob(filepath.Join(dir, ".node.pem.*"))
 	if err != nil {
 		return err
 	}
 
-	for _, f := range leftovers {
-		if err := os.Remove(f); err != nil {
+	for _, f := range append(leftovers, statePath(dir)+".new") {
+		if err := durable.Remove(f); err != nil {
 			return err
 		}
 	}
@@ -227,24 +229,31 @@ func (n *localNode) suspendUntilUnlock(st *state) {
 		"node", st.NodeID)
 }
 
-// suspendDamaged keeps a manager with an unusable Raft log out of the swarm. Its tasks keep running, and standalone
-// containers still work. n.mu must be held.
+// suspendDamaged keeps a node with an unusable state, identity or Raft log out of the swarm. Its tasks keep running,
+// and standalone containers still work. n.mu must be held.
 func (n *localNode) suspendDamaged(st *state, cause error) {
-	st.logDamage = fmt.Sprintf("This manager takes no part in the swarm: %s. "+
-		`If others are left: "docker swarm leave --force" here, "docker node demote %s" and "docker node rm %s" `+
-		"there, and join again. If not, leave and restore a backup (shoal swarm restore).",
-		cause, st.NodeID, st.NodeID)
+	switch st.Role {
+	case swarm.NodeRoleManager:
+		st.damage = fmt.Sprintf("This manager takes no part in the swarm: %s. "+
+			`If others are left: "docker swarm leave --force" here, "docker node demote %s" and "docker node rm %s" `+
+			"there, and join again. If not, leave and restore a backup (shoal swarm restore).",
+			cause, st.NodeID, st.NodeID)
+	default: // a worker, or the role was lost with state.json
+		st.damage = fmt.Sprintf("This node takes no part in the swarm: %s. "+
+			`Run "docker swarm leave --force" here, remove the node on a manager, and join again. `+
+			"If no manager is left, leave and restore a backup (shoal swarm restore).", cause)
+	}
 
 	n.suspended.Store(st)
-	n.control.Deactivate(st.logDamage)
-	n.log.Error("this manager's Raft log is unusable: its tasks keep running, but it takes no part in the swarm",
+	n.control.Deactivate(st.damage)
+	n.log.Error("this node's swarm files are unusable: its tasks keep running, but it takes no part in the swarm",
 		"node", st.NodeID, "error", cause)
 }
 
 // suspensionReason returns the error text for swarm requests to a suspended manager.
 func (s *state) suspensionReason() string {
-	if s.logDamage != "" {
-		return s.logDamage
+	if s.damage != "" {
+		return s.damage
 	}
 
 	return control.Locked
@@ -256,7 +265,7 @@ func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	defer n.mu.Unlock()
 
 	st := n.suspended.Load()
-	if st == nil || st.logDamage != "" {
+	if st == nil || st.damage != "" {
 		switch m := n.member.Load(); {
 		case st != nil: // damaged, not locked
 		case m == nil:
@@ -295,8 +304,8 @@ func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 
 // leaveSuspended removes a locked or damaged manager's swarm state, if forced. n.mu must be held.
 func (n *localNode) leaveSuspended(ctx context.Context, st *state, force bool) error {
-	if !force && st.logDamage != "" {
-		return errdefs.ErrUnavailable.WithMessage(st.logDamage)
+	if !force && st.damage != "" {
+		return errdefs.ErrUnavailable.WithMessage(st.damage)
 	}
 	if !force {
 		return errdefs.ErrUnavailable.WithMessage(
@@ -311,7 +320,7 @@ func (n *localNode) leaveSuspended(ctx context.Context, st *state, force bool) e
 // checkNotInSwarm returns an error if the node is in a swarm, even if suspended. n.mu must be held.
 func (n *localNode) checkNotInSwarm() error {
 	if st := n.suspended.Load(); st != nil {
-		return errdefs.ErrUnavailable.WithMessage(strings.TrimSpace(msgAlreadyInSwarm + " " + st.logDamage))
+		return errdefs.ErrUnavailable.WithMessage(strings.TrimSpace(msgAlreadyInSwarm + " " + st.damage))
 	}
 	if m := n.member.Load(); m != nil {
 		return errdefs.ErrUnavailable.WithMessage(strings.TrimSpace(msgAlreadyInSwarm + " " + m.refusalMessage()))
@@ -324,7 +333,7 @@ func (n *localNode) checkNotInSwarm() error {
 func suspendedInfo(st *state) swarm.Info {
 	host, _, _ := net.SplitHostPort(st.AdvertiseAddr)
 	nodeState := swarm.LocalNodeStateLocked
-	if st.logDamage != "" {
+	if st.damage != "" {
 		nodeState = swarm.LocalNodeStateError
 	}
 

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -11,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/doctor"
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/network/firewall"
 	"shoal.dev/shoal/internal/network/ruleset"
@@ -81,8 +83,29 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 	}
 
 	report := doctor.ThisHost().Examine(ctx, facts)
-	report.Findings = append([]doctor.Finding{n.daemonFinding()}, report.Findings...)
+	report.Findings = slices.Concat([]doctor.Finding{n.daemonFinding()}, n.damageFindings(), report.Findings)
 	return report
+}
+
+// recordDamage logs a record that was unusable at startup, and keeps it for `shoal doctor`.
+func (n *localNode) recordDamage(d durable.Damage) {
+	n.log.Error("a stored record is unusable", "error", d.Cause, "effect", d.Effect)
+	n.damaged = append(n.damaged, d)
+}
+
+// damageFindings returns a warning for each record that was unusable at startup.
+func (n *localNode) damageFindings() []doctor.Finding {
+	var findings []doctor.Finding
+	for _, d := range n.damaged {
+		findings = append(findings, doctor.Finding{
+			Check:  "records",
+			Level:  doctor.Warning,
+			Found:  fmt.Sprintf("at startup: %s; %s", d.Cause, d.Effect),
+			Remedy: d.Remedy,
+		})
+	}
+
+	return findings
 }
 
 // daemonFinding reports the daemon's version and swarm status.
@@ -90,9 +113,9 @@ func (n *localNode) daemonFinding() doctor.Finding {
 	finding := doctor.Finding{Check: "daemon", Level: doctor.OK, Found: "shoald " + n.version + " runs"}
 
 	switch m := n.member.Load(); {
-	case n.suspended.Load() != nil && n.suspended.Load().logDamage != "":
+	case n.suspended.Load() != nil && n.suspended.Load().damage != "":
 		finding.Level = doctor.Failure
-		finding.Found += ". " + n.suspended.Load().logDamage
+		finding.Found += ". " + n.suspended.Load().damage
 		finding.Remedy = "shoal swarm leave --force"
 	case n.suspended.Load() != nil:
 		finding.Level = doctor.Failure

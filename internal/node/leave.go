@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
@@ -64,7 +65,7 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 
 // removeSwarmState removes the task containers, the swarm's networks and the swarm directory's contents.
 func (n *localNode) removeSwarmState(ctx context.Context) error {
-	return errors.Join(n.removeTasks(ctx), n.kernel.Apply(ctx, network.Desired{}), clearDir(n.swarmDir()))
+	return errors.Join(n.removeTasks(ctx), n.kernel.Apply(ctx, network.Desired{}), clearSwarmDir(n.swarmDir()))
 }
 
 // leaveWarning returns the error text for a manager that leaves without --force.
@@ -104,7 +105,13 @@ func (n *localNode) removeTasks(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func clearDir(dir string) error {
+// clearSwarmDir empties the swarm directory. state.json goes first: without it the node is in no swarm, whatever else
+// a crash leaves.
+func clearSwarmDir(dir string) error {
+	if err := durable.Remove(statePath(dir)); err != nil {
+		return err
+	}
+
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err

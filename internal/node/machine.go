@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/attach"
 	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
@@ -129,7 +129,7 @@ func (m *Machine) listen(addr string) (net.Listener, error) {
 // RunOn runs a daemon on a simulated machine until ctx is done. cfg needs only DataRoot. ready is called once with
 // the Engine API, after any saved membership has been resumed.
 func RunOn(ctx context.Context, m Machine, cfg config.Config, log *slog.Logger, ready func(http.Handler)) error {
-	if err := os.MkdirAll(filepath.Join(cfg.DataRoot, "swarm"), 0o700); err != nil {
+	if err := durable.MkdirAll(filepath.Join(cfg.DataRoot, "swarm"), 0o700); err != nil {
 		return err
 	}
 

@@ -90,13 +90,17 @@ func (n *localNode) manager() *manager.Manager {
 
 // resumeMembership starts the membership saved by the daemon's previous run, if any.
 func (n *localNode) resumeMembership(context.Context) error {
-	st, err := loadState(n.swarmDir())
-	if err != nil || st == nil {
-		return err
-	}
-
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
+	st, err := loadState(n.swarmDir())
+	if err != nil {
+		n.suspendDamaged(&state{}, err)
+		return nil
+	}
+	if st == nil {
+		return nil
+	}
 
 	if st.isLocked() {
 		n.suspendUntilUnlock(st)
@@ -105,7 +109,8 @@ func (n *localNode) resumeMembership(context.Context) error {
 
 	id, err := pki.LoadIdentity(n.swarmDir(), st.RaftKey)
 	if err != nil {
-		return err
+		n.suspendDamaged(st, err)
+		return nil
 	}
 
 	m, err := n.startMembership(st, id)
@@ -239,7 +244,7 @@ func (m *member) saveManagers(n *localNode, managers []swarm.Peer) {
 // createMembership saves a new membership and starts it. seed, if not nil, writes the initial Raft log. The directory
 // is cleared first, in case an earlier attempt crashed, and again on failure.
 func (n *localNode) createMembership(st *state, id *pki.Identity, seed func() error) (*member, error) {
-	err := clearDir(n.swarmDir())
+	err := clearSwarmDir(n.swarmDir())
 	if err == nil && seed != nil {
 		err = seed()
 	}
@@ -256,7 +261,7 @@ func (n *localNode) createMembership(st *state, id *pki.Identity, seed func() er
 		}
 	}
 
-	return nil, errors.Join(err, clearDir(n.swarmDir()))
+	return nil, errors.Join(err, clearSwarmDir(n.swarmDir()))
 }
 
 // abortMembership undoes createMembership.
@@ -264,5 +269,5 @@ func (n *localNode) abortMembership(m *member) error {
 	n.control.Deactivate(control.NotInSwarm)
 	m.stop()
 	n.member.Store(nil)
-	return clearDir(n.swarmDir())
+	return clearSwarmDir(n.swarmDir())
 }

@@ -11,7 +11,7 @@
 //   - Records are the objects in the swarm's store. Each manager has a replica of them.
 //   - Planners run on the leader and compute the writes that move the records towards the desired state.
 //   - An epoch begins with each restore or --force-new-cluster. Managers left in an older one are superseded.
-//   - A manager is suspended while it is locked or its Raft log is damaged.
+//   - A node is suspended while it is locked or its files in DataRoot/swarm are damaged.
 package node
 
 import (
@@ -32,6 +32,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/network/firewall"
@@ -61,13 +62,15 @@ type localNode struct {
 	planners []reconcile.Planner
 	// firewall watches other programs' packet filters. It is nil on a simulated machine.
 	firewall *firewall.Watcher
+	// damaged lists the records that were unusable at startup. It does not change once the API is served.
+	damaged []durable.Damage
 
 	// spawn runs a function in the background until the daemon stops. If it returns an error, the daemon exits.
 	spawn func(func(context.Context) error)
 
 	mu        yieldingMutex          // held while the membership changes
 	member    atomic.Pointer[member] // nil outside a swarm and while suspended
-	suspended atomic.Pointer[state]  // set while a manager is locked or its log is damaged
+	suspended atomic.Pointer[state]  // set while the node is locked or its swarm files are damaged
 }
 
 // Run runs a daemon until ctx is done. cfg must have been validated. Containers keep running after it returns.
@@ -78,7 +81,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		filepath.Join(cfg.DataRoot, "swarm"): 0o700,
 	}
 	for dir, mode := range dirs {
-		if err := os.MkdirAll(dir, mode); err != nil {
+		if err := durable.MkdirAll(dir, mode); err != nil {
 			return err
 		}
 	}
@@ -170,6 +173,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Subnet:        n.cfg.BridgeSubnet(),
 		IPv6:          n.cfg.IPv6,
 		Subnet6:       n.cfg.BridgeSubnet6(),
+		OnDamage:      n.recordDamage,
 	})
 	if err != nil {
 		return fmt.Errorf("opening the network: %w", err)
@@ -198,6 +202,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		CgroupParent:       n.cfg.CgroupParent,
 		SystemdCgroup:      n.cfg.UsesSystemdCgroups(),
 		Sandboxes:          sandboxes,
+		OnDamage:           n.recordDamage,
 		InsecureRegistries: n.cfg.InsecureRegistries,
 		Mirrors:            n.cfg.RegistryMirrors,
 		CertsDirs:          certsDirs(),
@@ -289,7 +294,7 @@ func loadOrCreateEngineID(root string) (string, error) {
 	}
 
 	id := cluster.NewID()
-	return id, writeFileAtomic(path, []byte(id+"\n"))
+	return id, durable.WriteFile(path, []byte(id+"\n"))
 }
 
 // certsDirs returns the directories of registry certificates. Docker's is included so that existing ones keep

@@ -2,7 +2,6 @@ package node
 
 import (
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -10,6 +9,8 @@ import (
 	"path/filepath"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/durable"
 )
 
 // state is a node's persistent membership, stored in DataRoot/swarm/state.json next to its certificate.
@@ -33,8 +34,8 @@ type state struct {
 	Lock
 	// HasLog is true once the Raft log has had an entry; see recordHasLog.
 	HasLog bool `json:",omitempty"`
-	// logDamage explains why the Raft log is unusable and what to do; see suspendDamaged.
-	logDamage string
+	// damage explains which of the swarm's files is unusable and what to do; see suspendDamaged.
+	damage string
 	// Bootstrap is true if this node created the swarm.
 	Bootstrap bool `json:",omitempty"`
 }
@@ -45,56 +46,24 @@ func newRaftKey() []byte {
 	return k
 }
 
+const stateFormat = durable.Format(1)
+
 func statePath(dir string) string { return filepath.Join(dir, "state.json") }
 
 // loadState reads state.json. It returns nil if the node is not in a swarm.
 func loadState(dir string) (*state, error) {
-	data, err := os.ReadFile(statePath(dir))
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-
 	var s state
-	if err := json.Unmarshal(data, &s); err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w", statePath(dir), err)
+	switch err := stateFormat.Read(statePath(dir), &s); {
+	case errors.Is(err, os.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case s.NodeID == "":
+		return nil, fmt.Errorf("%s is damaged: it has no node ID", statePath(dir))
 	}
 
 	return &s, nil
 }
 
 // save writes state.json. With autolock, RaftKey is stored encrypted.
-func (s *state) save(dir string) error {
-	data, err := json.MarshalIndent(s.onDisk(), "", "\t")
-	if err != nil {
-		return err
-	}
-
-	return writeFileAtomic(statePath(dir), data)
-}
-
-// writeFileAtomic durably replaces a file. After a crash it has either the old or the new content.
-func writeFileAtomic(path string, data []byte) error {
-	tmp := path + ".new"
-	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-
-	_, err = f.Write(data)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp, path); err != nil {
-		return err
-	}
-
-	d, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-
-	return errors.Join(d.Sync(), d.Close())
-}
+func (s *state) save(dir string) error { return stateFormat.Write(statePath(dir), s.onDisk()) }

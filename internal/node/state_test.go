@@ -9,6 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/durable"
 )
 
 func TestStateIsKeptAndDamageIsNamed(t *testing.T) {
@@ -42,7 +44,7 @@ func TestStateIsKeptAndDamageIsNamed(t *testing.T) {
 		t.Error(d)
 	}
 
-	if err := writeFileAtomic(statePath(dir), []byte(`{"SwarmID": "s`)); err != nil {
+	if err := durable.WriteFile(statePath(dir), []byte(`{"SwarmID": "s`)); err != nil {
 		t.Fatal(err)
 	}
 

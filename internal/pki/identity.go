@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,6 +13,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/durable"
 )
 
 // Peer is the node that a certificate identifies.
@@ -91,13 +92,13 @@ const (
 // SaveIdentity writes the identity to files with mode 0600 in dir, creating it with mode 0700 if needed. A crash
 // leaves the old identity or the new one. The private key is encrypted with sealKey, unless that is nil.
 func SaveIdentity(dir string, id *Identity, sealKey []byte) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("saving the node's identity: %w", err)
 	}
 
 	// Write the root first, since the node file is useless without it. That is safe when the root changes, too: by
 	// then the new root has already issued the old certificate.
-	if err := writeFileAtomic(filepath.Join(dir, rootFile), id.RootPEM); err != nil {
+	if err := durable.WriteFile(filepath.Join(dir, rootFile), id.RootPEM); err != nil {
 		return err
 	}
 
@@ -107,7 +108,7 @@ func SaveIdentity(dir string, id *Identity, sealKey []byte) error {
 	}
 
 	certAndKey := append(bytes.Clone(id.certPEM), key...)
-	return writeFileAtomic(filepath.Join(dir, nodeFile), certAndKey)
+	return durable.WriteFile(filepath.Join(dir, nodeFile), certAndKey)
 }
 
 // LoadIdentity reverses [SaveIdentity], using sealKey if the private key is encrypted. If the files are missing, the
@@ -146,37 +147,6 @@ func LoadIdentity(dir string, sealKey []byte) (*Identity, error) {
 	}
 
 	return id, nil
-}
-
-// writeFileAtomic durably replaces a file. A crash leaves the old content or the new.
-func writeFileAtomic(path string, data []byte) (err error) {
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("writing %s: %w", path, err)
-		}
-	}()
-
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // 0600
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) // a no-op after the rename
-
-	_, err = f.Write(data)
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err != nil {
-		return err
-	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-
-	d, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // Holder holds the node's current identity. Each new connection reads it from here, so a renewed certificate takes

@@ -39,6 +39,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sync/errgroup"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/builder"
 	"shoal.dev/shoal/internal/engine/containerd/images"
@@ -92,6 +93,8 @@ type Config struct {
 	LogDriver string
 	LogOpts   map[string]string
 	Log       *slog.Logger
+	// OnDamage, if set, receives the records of containers and volumes that Open cannot use.
+	OnDamage durable.DamageFunc
 }
 
 // maxStatePathLen keeps the longest socket path, STATE/s/<64 hex>, under the kernel's 108 bytes.
@@ -190,7 +193,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 
 	dirs := []string{filepath.Join(cfg.Root, "containers"), cfg.State, cfg.attachDir(), cfg.probesDir()}
 	for _, dir := range dirs {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
+		if err := durable.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
 	}

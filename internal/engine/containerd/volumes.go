@@ -29,7 +29,7 @@ func (e *Engine) openVolumes() (err error) {
 		return err
 	}
 
-	e.volumes, err = volume.Open(filepath.Join(e.cfg.Root, "volumes"), e.ledger.ReportVolume)
+	e.volumes, err = volume.Open(filepath.Join(e.cfg.Root, "volumes"), e.ledger.ReportVolume, e.cfg.OnDamage)
 	return err
 }
 

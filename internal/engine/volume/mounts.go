@@ -21,6 +21,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -172,6 +173,10 @@ func (s *Store) mountOne(ctx context.Context, id string, p container.MountPoint)
 
 	if e.removed {
 		return ledger.Errorf(errdefs.ErrNotFound, "get %s: no such volume", p.Name)
+	}
+
+	if e.damage != nil {
+		return e.damage
 	}
 
 	if len(e.mountedBy) == 0 {
@@ -328,9 +333,12 @@ func mountFromOptions(
 	return m, nil
 }
 
+// mayHaveBacking reports whether another file system may be mounted on the volume.
+func (e *entry) mayHaveBacking() bool { return len(e.Options) > 0 || e.damage != nil }
+
 // unmountBacking undoes mountBacking. e.mu must be held.
 func (s *Store) unmountBacking(e *entry) error {
-	if s.dir == "" || len(e.Options) == 0 {
+	if s.dir == "" || !e.mayHaveBacking() {
 		return nil
 	}
 	if ok, err := isMounted(s.dataDir(e.Name)); err != nil || !ok {
@@ -429,7 +437,7 @@ func (s *Store) seed(e *entry, src string) error {
 		return err
 	}
 	if len(e.Options) > 0 { // cannot rename across file systems
-		return fs.CopyDir(data, src)
+		return copyTree(data, src)
 	}
 
 	tmp, err := os.MkdirTemp(s.dir, ".copy-")
@@ -439,16 +447,28 @@ func (s *Store) seed(e *entry, src string) error {
 	defer os.RemoveAll(tmp)
 
 	staged := filepath.Join(tmp, dataDirName)
-	if err := fs.CopyDir(staged, src); err != nil {
+	if err := copyTree(staged, src); err != nil {
 		return err
 	}
 
-	// os.Rename refuses to replace a directory.
-	if err := unix.Rename(staged, data); err != nil && !errors.Is(err, unix.ENOTEMPTY) && !errors.Is(err, unix.EEXIST) {
+	err = durable.Rename(staged, data)
+	if errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EEXIST) {
+		return nil // filled meanwhile
+	}
+
+	return err
+}
+
+// copyTree copies the directory src to dst and waits until its files are on the disk.
+func copyTree(dst, src string) error {
+	if err := fs.CopyDir(dst, src); err != nil {
+		return err
+	}
+	if empty, err := isEmpty(dst); err != nil || empty { // the usual case, and not worth a sync
 		return err
 	}
 
-	return nil
+	return durable.SyncTree(dst)
 }
 
 func isEmpty(dir string) (bool, error) {

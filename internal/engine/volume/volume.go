@@ -13,7 +13,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,11 +23,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -39,6 +40,7 @@ const (
 
 	dataDirName    = "_data"
 	recordFileName = "volume.json"
+	recordFormat   = durable.Format(1)
 	maxNameLen     = 255 // NAME_MAX, in bytes
 )
 
@@ -54,7 +56,8 @@ type record struct {
 // while the volume's files or mount change.
 type entry struct {
 	record
-	users map[string]bool // containers that refer to the volume
+	damage error           // why the record is unusable; such a volume can only be listed and removed
+	users  map[string]bool // containers that refer to the volume
 
 	mu        sync.Mutex
 	removed   bool
@@ -77,9 +80,9 @@ type EventFunc func(name, action string, attributes map[string]string)
 func NewInMemory(r EventFunc) *Store { return &Store{report: r, byName: map[string]*entry{}} }
 
 // Open loads the volumes in dir, creating dir if necessary.
-func Open(dir string, r EventFunc) (*Store, error) {
+func Open(dir string, r EventFunc, onDamage durable.DamageFunc) (*Store, error) {
 	s := &Store{dir: dir, report: r, byName: map[string]*entry{}}
-	if err := os.MkdirAll(dir, 0o701); err != nil {
+	if err := durable.MkdirAll(dir, 0o701); err != nil {
 		return nil, err
 	}
 
@@ -90,31 +93,42 @@ func Open(dir string, r EventFunc) (*Store, error) {
 
 	for _, d := range list {
 		if strings.HasPrefix(d.Name(), ".") {
-			if err := os.RemoveAll(filepath.Join(dir, d.Name())); err != nil {
-				return nil, err
+			if err := os.RemoveAll(s.volumeDir(d.Name())); err != nil {
+				onDamage.Report(err, "a leftover of a volume still takes up space", "rm -r "+s.volumeDir(d.Name()))
 			}
 
 			continue
 		}
 
-		b, err := os.ReadFile(filepath.Join(dir, d.Name(), recordFileName))
-		if errors.Is(err, fs.ErrNotExist) {
-			continue // not ours
-		}
-		if err != nil {
-			return nil, err
-		}
-
-		var rec record
-		if err := json.Unmarshal(b, &rec); err != nil || rec.Name != d.Name() {
-			return nil, fmt.Errorf("the record of the volume %s in %s cannot be read: restore or remove it",
-				d.Name(), dir)
-		}
-
-		s.byName[rec.Name] = newEntry(rec)
+		s.loadVolume(d.Name(), onDamage)
 	}
 
 	return s, nil
+}
+
+// loadVolume adds the volume in the directory of that name, if it holds one.
+func (s *Store) loadVolume(name string, onDamage durable.DamageFunc) {
+	var rec record
+	path := filepath.Join(s.volumeDir(name), recordFileName)
+	err := recordFormat.Read(path, &rec)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR):
+		return // not ours
+	case err == nil && rec.Name == name:
+		s.byName[name] = newEntry(rec)
+		return
+	case err == nil:
+		err = fmt.Errorf("%s is damaged: it names the volume %q", path, rec.Name)
+	}
+
+	// Its options are unknown, so a container might get the wrong file system.
+	effect := fmt.Sprintf("volume %s cannot be used: restore the file and restart the daemon, "+
+		"or copy the data out of %s and remove the volume", name, s.dataDir(name))
+	onDamage.Report(err, effect, "")
+
+	e := newEntry(record{Name: name})
+	e.damage = ledger.Errorf(errdefs.ErrConflict, "%s; %s", err, effect)
+	s.byName[name] = e
 }
 
 func newEntry(rec record) *entry {
@@ -205,7 +219,7 @@ func (s *Store) getOrCreate(ctx context.Context, r volume.CreateRequest, user st
 		s.mu.Lock()
 		e := s.byName[r.Name]
 		if e != nil {
-			if user != "" {
+			if user != "" && e.damage == nil {
 				e.users[user] = true
 			}
 			s.mu.Unlock()
@@ -217,7 +231,7 @@ func (s *Store) getOrCreate(ctx context.Context, r volume.CreateRequest, user st
 				continue
 			}
 
-			return e, nil
+			return e, e.damage
 		}
 
 		e = newEntry(record{
@@ -263,11 +277,6 @@ func (s *Store) createDir(rec *record) (err error) {
 		return nil
 	}
 
-	b, err := json.Marshal(rec)
-	if err != nil {
-		return err
-	}
-
 	tmp, err := os.MkdirTemp(s.dir, ".new-")
 	if err != nil {
 		return err
@@ -288,29 +297,11 @@ func (s *Store) createDir(rec *record) (err error) {
 		return err
 	}
 
-	f, err := os.OpenFile(filepath.Join(tmp, recordFileName), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
+	if err := recordFormat.Write(filepath.Join(tmp, recordFileName), rec); err != nil {
 		return err
 	}
 
-	_, err = f.Write(b)
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err != nil {
-		return err
-	}
-	if err := os.Rename(tmp, s.volumeDir(rec.Name)); err != nil {
-		return err
-	}
-
-	return syncDir(s.dir)
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return durable.Rename(tmp, s.volumeDir(rec.Name))
 }
 
 func (s *Store) volumeDir(name string) string { return filepath.Join(s.dir, name) }
@@ -374,18 +365,15 @@ func (s *Store) removeIfUnused(e *entry) error {
 			"remove %s: volume is in use - [%s]", e.Name, strings.Join(users, ", "))
 	}
 
-	// A claim that has already found e waits for e.mu, then retries and creates a new volume.
-	delete(s.byName, e.Name)
 	s.mu.Unlock()
 
+	// The name stays taken until the directory is gone. A claim meanwhile waits for e.mu, then creates a new volume.
 	if err := s.deleteDir(e); err != nil {
-		s.mu.Lock()
-		s.byName[e.Name] = e
-		s.mu.Unlock()
 		return fmt.Errorf("remove %s: %w", e.Name, err)
 	}
 
 	e.removed = true
+	s.dropEntry(e)
 	s.report(e.Name, "destroy", map[string]string{"driver": driverName})
 	return nil
 }
@@ -403,7 +391,8 @@ func (s *Store) deleteDir(e *entry) error {
 		return err
 	}
 
-	if err := os.Rename(s.volumeDir(e.Name), filepath.Join(tmp, "v")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	err = durable.Rename(s.volumeDir(e.Name), filepath.Join(tmp, "v"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		_ = os.Remove(tmp)
 		return err
 	}
@@ -504,7 +493,7 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 	for _, name := range slices.Sorted(maps.Keys(s.byName)) {
 		e := s.byName[name]
 		_, unnamed := e.Labels[labelAnonymous]
-		if len(e.users) > 0 || !all && !unnamed ||
+		if len(e.users) > 0 || e.damage != nil || !all && !unnamed ||
 			slices.ContainsFunc(f["label"], func(v string) bool { return !ledger.MatchLabel(e.Labels, v) }) ||
 			slices.ContainsFunc(f["label!"], func(v string) bool { return ledger.MatchLabel(e.Labels, v) }) {
 			continue
@@ -539,7 +528,7 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 
 // diskSize returns the number of bytes that removing the volume frees: 0 if another file system backs it.
 func (s *Store) diskSize(e *entry) (sum uint64) {
-	if s.dir == "" || len(e.Options) > 0 {
+	if s.dir == "" || e.mayHaveBacking() {
 		return 0
 	}
 

@@ -20,7 +20,7 @@ import (
 
 func openTestStore(t *testing.T, dir string) *Store {
 	t.Helper()
-	s, err := Open(dir, func(string, string, map[string]string) {})
+	s, err := Open(dir, func(string, string, map[string]string) {}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +86,7 @@ func TestReopen(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := Open(dir, nil); err == nil || !strings.Contains(err.Error(), "torn") {
+	if _, err := openTestStore(t, dir).Create(t.Context(), volume.CreateRequest{Name: "torn"}); err == nil || !strings.Contains(err.Error(), "torn") {
 		t.Errorf("a record that cannot be read: %v", err)
 	}
 }

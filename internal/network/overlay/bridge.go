@@ -2,17 +2,16 @@ package overlay
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/vishvananda/netlink"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
 	"shoal.dev/shoal/internal/network/local"
@@ -20,6 +19,8 @@ import (
 
 // maxMTU is the default MTU of container interfaces, in bytes. A smaller MTU on the host's uplink lowers it.
 const maxMTU = 1500
+
+const subnetFormat = durable.Format(1)
 
 func (k *Kernel) subnetFile() string { return filepath.Join(k.cfg.StateDir, "bridge.json") }
 
@@ -33,15 +34,14 @@ type bridgeSubnets struct {
 // the configuration names another one and no container is on the bridge.
 func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 	var saved bridgeSubnets
-	data, err := os.ReadFile(k.subnetFile())
-	switch {
-	case err == nil:
-		if err := json.Unmarshal(data, &saved); err != nil || !saved.Subnet.Addr().Is4() {
-			k.cfg.Log.Warn("rewriting unreadable file", "file", k.subnetFile())
-			saved = bridgeSubnets{}
-		}
-	case !errors.Is(err, fs.ErrNotExist):
-		return nil, err
+	err := subnetFormat.Read(k.subnetFile(), &saved)
+	if err == nil && !saved.Subnet.Addr().Is4() {
+		err = fmt.Errorf("%s is damaged: it has no IPv4 subnet", k.subnetFile())
+	}
+
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		k.cfg.OnDamage.Report(err, "the subnet of the default bridge was chosen again", "")
+		saved = bridgeSubnets{}
 	}
 
 	chosen := bridgeSubnets{Subnet: saved.Subnet.Masked()}
@@ -95,7 +95,7 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 		return out, nil
 	}
 
-	return out, writeJSON(k.subnetFile(), chosen)
+	return out, subnetFormat.Write(k.subnetFile(), chosen)
 }
 
 // removeIdleBridge removes the default bridge unless containers are attached. It reports whether the bridge is gone.
@@ -276,18 +276,3 @@ func (k *Kernel) ensureBridge(n local.Network) error {
 
 // bridgeMTU returns the MTU of n's bridge. Container interfaces may have a smaller one.
 func bridgeMTU(n local.Network) int { return cmp.Or(n.MTU(), maxMTU) }
-
-// writeJSON replaces the file atomically, so that a crash leaves either the old or the new content.
-func writeJSON(path string, v any) error {
-	data, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-
-	tmp := path + ".tmp"
-	if err := os.WriteFile(tmp, data, 0o600); err != nil {
-		return err
-	}
-
-	return os.Rename(tmp, path)
-}

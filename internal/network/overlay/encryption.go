@@ -79,7 +79,7 @@ func (k *Kernel) initEncryption() (err error) {
 	k.enc.path = filepath.Join(k.cfg.NetnsDir, "encrypted")
 	k.enc.link.Name = fmt.Sprintf("shoal-%08x", h.Sum32()) // unique, because tests run several hosts on one machine
 
-	k.enc.keys, err = wireguard.LoadKeys(k.keysFile())
+	k.enc.keys, err = wireguard.LoadKeys(k.keysFile(), k.cfg.OnDamage)
 	return err
 }
 

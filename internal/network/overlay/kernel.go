@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/balance"
 	"shoal.dev/shoal/internal/network/local"
@@ -43,6 +44,8 @@ type Config struct {
 	Encrypter string
 	// EncryptedPort is WireGuard's UDP port. It defaults to [DefaultEncryptedPort].
 	EncryptedPort uint16
+	// OnDamage, if set, receives the saved files that Open cannot use.
+	OnDamage durable.DamageFunc
 	// RepairInterval is how often Run reconciles the kernel with the desired state. It defaults to 5 s.
 	RepairInterval time.Duration
 	Log            *slog.Logger
@@ -80,7 +83,7 @@ type Kernel struct {
 func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	setDefaults(&cfg)
 	for _, dir := range []string{cfg.StateDir, cfg.NetnsDir} {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
+		if err := durable.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
 	}

@@ -4,10 +4,8 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +15,7 @@ import (
 	"github.com/containerd/errdefs"
 	apinetwork "github.com/moby/moby/api/types/network"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/balance"
 	"shoal.dev/shoal/internal/network/local"
@@ -120,11 +119,7 @@ func (k *Kernel) tearDownNetwork(ctx context.Context, n local.Network) error {
 		}
 	}
 
-	if err := os.Remove(k.sandboxes.networkFile(n.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-
-	return nil
+	return durable.Remove(k.sandboxes.networkFile(n.ID))
 }
 
 // LocalNetworks implements engine.LocalNetworks.
@@ -158,12 +153,15 @@ func errDown() error {
 	return fmt.Errorf("the network of this host was taken down: %w", errdefs.ErrUnavailable)
 }
 
+// networkFormat 1 is a network as the Engine API shows it.
+const networkFormat = durable.Format(1)
+
 func (set *sandboxSet) networksDir() string          { return filepath.Join(set.cfg.StateDir, "networks") }
 func (set *sandboxSet) networkFile(id string) string { return filepath.Join(set.networksDir(), id) }
 
-// loadNetworks reads the saved networks into the registry.
+// loadNetworks reads the saved networks into the registry. It reports unusable files and leaves them in place.
 func (set *sandboxSet) loadNetworks() error {
-	if err := os.MkdirAll(set.networksDir(), 0o700); err != nil {
+	if err := durable.MkdirAll(set.networksDir(), 0o700); err != nil {
 		return err
 	}
 
@@ -174,26 +172,32 @@ func (set *sandboxSet) loadNetworks() error {
 
 	for _, f := range files {
 		path := filepath.Join(set.networksDir(), f.Name())
-		if strings.HasSuffix(f.Name(), ".tmp") {
+		if strings.HasSuffix(f.Name(), durable.TempSuffix) {
 			_ = os.Remove(path)
 			continue
 		}
 
-		data, err := os.ReadFile(path)
-		if err != nil {
-			return err
+		if err := set.loadNetwork(path); err != nil {
+			set.cfg.OnDamage.Report(err, "its network is missing until it is created again", "rm "+path)
 		}
+	}
 
-		var n local.Network
-		if err := json.Unmarshal(data, &n); err != nil || n.ID != f.Name() {
-			return fmt.Errorf("cannot parse network file %s: restore or remove it", path)
-		}
+	return nil
+}
 
-		if n.IsOverlay() {
-			set.networks.PutOverlay(n)
-		} else if err := set.networks.Add(n); err != nil {
-			return fmt.Errorf("load network file %s: %w", path, err)
-		}
+func (set *sandboxSet) loadNetwork(path string) error {
+	var n local.Network
+	if err := networkFormat.Read(path, &n); err != nil {
+		return err
+	}
+	if n.ID != filepath.Base(path) || n.IsBridge() && len(n.Subnets()) == 0 {
+		return fmt.Errorf("%s is damaged: it lacks the network's ID or subnet", path)
+	}
+
+	if n.IsOverlay() {
+		set.networks.PutOverlay(n)
+	} else if err := set.networks.Add(n); err != nil {
+		return fmt.Errorf("load network file %s: %w", path, err)
 	}
 
 	return nil
@@ -215,7 +219,7 @@ func (set *sandboxSet) createNetwork(
 
 	err = check(n)
 	if err == nil {
-		err = writeJSON(set.networkFile(n.ID), n)
+		err = networkFormat.Write(set.networkFile(n.ID), n)
 	}
 	if err != nil {
 		_, _ = set.networks.Remove(n.ID) // cannot fail: it has no endpoints yet

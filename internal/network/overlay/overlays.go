@@ -12,6 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/local"
 	"shoal.dev/shoal/internal/network/netns"
@@ -221,8 +222,9 @@ func (set *sandboxSet) registerOverlay(o *network.Overlay) error {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 
-	if _, err := os.Stat(set.networkFile(n.ID)); errors.Is(err, fs.ErrNotExist) {
-		if err := writeJSON(set.networkFile(n.ID), n); err != nil {
+	_, notLoaded := set.networks.Find(n.ID) // a file of such a network is damaged
+	if _, err := os.Stat(set.networkFile(n.ID)); notLoaded != nil || errors.Is(err, fs.ErrNotExist) {
+		if err := networkFormat.Write(set.networkFile(n.ID), n); err != nil {
 			return err
 		}
 	}
@@ -239,7 +241,7 @@ func (set *sandboxSet) unregisterOverlay(id string) (bool, error) {
 	if !set.networks.RemoveOverlay(id) {
 		return false, nil
 	}
-	if err := os.Remove(set.networkFile(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.Remove(set.networkFile(id)); err != nil {
 		return false, err
 	}
 

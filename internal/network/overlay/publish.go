@@ -51,7 +51,7 @@ func (set *sandboxSet) allocatePorts(
 	sb.Ports = append(got, routed...)
 	set.mu.Unlock()
 
-	return errors.Join(err, writeJSON(set.file(sb.ID), sb))
+	return errors.Join(err, sandboxFormat.Write(set.file(sb.ID), sb))
 }
 
 // isRouted reports whether sb's gateway for family f is in routed mode. Its ports are then reached at the container's

@@ -1,10 +1,8 @@
 package overlay
 
 import (
-	"bytes"
 	"crypto/rand"
 	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"net"
 	"net/netip"
@@ -19,6 +17,7 @@ import (
 	"github.com/containerd/errdefs"
 	apinetwork "github.com/moby/moby/api/types/network"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
@@ -30,6 +29,8 @@ import (
 
 // validID matches the container IDs that are safe to use as file names.
 var validID = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$`)
+
+const sandboxFormat = durable.Format(1)
 
 // sandbox holds a container's network state. Its exported fields are saved as JSON before the kernel is changed, and
 // the file is deleted after the namespace. So the next Attach or Detach can finish whatever a crash interrupted.
@@ -98,7 +99,7 @@ func loadSandboxes(
 	if err := set.loadNetworks(); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(set.dir(), 0o700); err != nil {
+	if err := durable.MkdirAll(set.dir(), 0o700); err != nil {
 		return nil, err
 	}
 
@@ -109,29 +110,22 @@ func loadSandboxes(
 
 	for _, f := range files {
 		path := filepath.Join(set.dir(), f.Name())
-		if strings.HasSuffix(f.Name(), ".tmp") {
+		if strings.HasSuffix(f.Name(), durable.TempSuffix) {
 			_ = os.Remove(path)
 			continue
 		}
 
-		data, err := os.ReadFile(path)
+		sb, err := set.loadSandbox(path)
 		if err != nil {
-			return nil, err
-		}
-
-		sb := &sandbox{}
-		if err := json.Unmarshal(data, sb); err != nil || sb.ID != f.Name() || !set.restoreEndpoints(sb) {
-			cfg.Log.Warn("a container's network cannot be read; it gets a new one when it starts again", "file", path)
+			cfg.OnDamage.Report(err, "its container gets new addresses", "")
 			_ = os.Remove(path)
 			continue
 		}
 
-		if updated, err := json.Marshal(sb); err != nil || !bytes.Equal(updated, data) { // it got new addresses
-			if err := writeJSON(path, sb); err != nil {
+		if sb.addrsChanged {
+			if err := sandboxFormat.Write(path, sb); err != nil {
 				return nil, err
 			}
-
-			sb.addrsChanged = true
 		}
 
 		set.byID[sb.ID] = sb
@@ -144,9 +138,26 @@ func loadSandboxes(
 	return set, nil
 }
 
-// restoreEndpoints reserves the saved addresses of sb, all or none, and reports whether it succeeded.
-func (set *sandboxSet) restoreEndpoints(sb *sandbox) bool {
+// loadSandbox reads a saved sandbox and reserves its addresses.
+func (set *sandboxSet) loadSandbox(path string) (*sandbox, error) {
+	sb := &sandbox{}
+	if err := sandboxFormat.Read(path, sb); err != nil {
+		return nil, err
+	}
+	if sb.ID != filepath.Base(path) || slices.Contains(sb.Endpoints, nil) {
+		return nil, fmt.Errorf("%s is damaged: it lacks the container's ID or an endpoint", path)
+	}
+	if err := set.restoreEndpoints(sb); err != nil {
+		return nil, fmt.Errorf("%s is out of date: %w", path, err)
+	}
+
+	return sb, nil
+}
+
+// restoreEndpoints reserves the saved addresses of sb, all or none. It sets sb.addrsChanged if it replaces one.
+func (set *sandboxSet) restoreEndpoints(sb *sandbox) error {
 	for i, ep := range sb.Endpoints {
+		saved6 := ep.Addr6
 		n, err := set.networks.Find(ep.NetworkID)
 		if !n.WithPrefixLen(ep.Addr6).IsValid() { // the bridge's IPv6 subnet has changed or is gone
 			ep.Addr6 = netip.Addr{}
@@ -169,13 +180,14 @@ func (set *sandboxSet) restoreEndpoints(sb *sandbox) bool {
 				set.networks.Leave(ep.NetworkID, ep.ID)
 			}
 
-			return false
+			return err
 		}
 
 		ep.net = n
+		sb.addrsChanged = sb.addrsChanged || ep.Addr6 != saved6
 	}
 
-	return true
+	return nil
 }
 
 func macOf(a netip.Addr) apinetwork.HardwareAddr { return apinetwork.HardwareAddr(network.MAC(a)) }
@@ -260,7 +272,7 @@ func (set *sandboxSet) reserveAndLock(id string, req engine.Attachment) (*sandbo
 			return nil, err
 		}
 
-		if err := writeJSON(set.file(id), sb); err != nil {
+		if err := sandboxFormat.Write(set.file(id), sb); err != nil {
 			sb.mu.Unlock()
 			return nil, err
 		}

@@ -275,7 +275,7 @@ func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record recor
 
 		sb.Ingress6 = addr6
 		sb.addrsChanged = true
-		if err := writeJSON(set.file(sb.ID), sb); err != nil {
+		if err := sandboxFormat.Write(set.file(sb.ID), sb); err != nil {
 			set.mu.Unlock()
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
 )
@@ -408,7 +409,7 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	if err := netns.Remove(set.netnsPath(sb)); err != nil {
 		return err
 	}
-	if err := os.Remove(set.file(sb.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.Remove(set.file(sb.ID)); err != nil {
 		return err
 	}
 

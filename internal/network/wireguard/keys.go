@@ -1,7 +1,6 @@
 package wireguard
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -9,6 +8,8 @@ import (
 	"sync"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"shoal.dev/shoal/internal/durable"
 )
 
 // Keys holds a node's key pairs, saved in a file that only root can read. During a rotation there are two. Keys is
@@ -20,36 +21,41 @@ type Keys struct {
 	all []wgtypes.Key // private keys, newest first; never empty
 }
 
-// LoadKeys reads the file at path, or creates it with a new key pair.
-func LoadKeys(path string) (*Keys, error) {
-	k := &Keys{path: path}
-	data, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return k, k.Renew()
-	}
-	if err != nil {
-		return nil, err
-	}
+// keysFormat 1 is an array of private keys in base64.
+const keysFormat = durable.Format(1)
 
-	var texts []string
-	if err := json.Unmarshal(data, &texts); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+// LoadKeys reads the file at path. If it is missing or unusable, LoadKeys writes it with a new key pair.
+func LoadKeys(path string, onDamage durable.DamageFunc) (*Keys, error) {
+	all, err := readKeys(path)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		onDamage.Report(err, "the host has a new key for encrypted networks", "")
 	}
 
-	for _, t := range texts {
-		key, err := wgtypes.ParseKey(t)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", path, err)
-		}
-
-		k.all = append(k.all, key)
-	}
-
-	if len(k.all) == 0 {
+	k := &Keys{path: path, all: all}
+	if len(all) == 0 {
 		return k, k.Renew()
 	}
 
 	return k, nil
+}
+
+func readKeys(path string) ([]wgtypes.Key, error) {
+	var texts []string
+	if err := keysFormat.Read(path, &texts); err != nil {
+		return nil, err
+	}
+
+	var all []wgtypes.Key
+	for _, t := range texts {
+		key, err := wgtypes.ParseKey(t)
+		if err != nil {
+			return nil, fmt.Errorf("%s is damaged: %w", path, err)
+		}
+
+		all = append(all, key)
+	}
+
+	return all, nil
 }
 
 // Public returns the newest public key in base64, for announcing to the swarm.
@@ -104,19 +110,10 @@ func (k *Keys) save(all []wgtypes.Key) error {
 		texts[i] = key.String()
 	}
 
-	data, err := json.Marshal(texts)
-	if err != nil {
+	if err := durable.MkdirAll(filepath.Dir(k.path), 0o700); err != nil {
 		return err
 	}
-
-	tmp := k.path + ".tmp"
-	if err := os.MkdirAll(filepath.Dir(k.path), 0o700); err != nil {
-		return err
-	}
-	if err := os.WriteFile(tmp, data, 0o600); err != nil {
-		return err
-	}
-	if err := os.Rename(tmp, k.path); err != nil {
+	if err := keysFormat.Write(k.path, texts); err != nil {
 		return err
 	}
 

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"shoal.dev/shoal/internal/durable"
 )
 
 func newKey(t *testing.T) wgtypes.Key {
@@ -127,7 +129,7 @@ func TestKeys(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state", "keys.json")
 	load := func() *Keys {
 		t.Helper()
-		k, err := LoadKeys(path)
+		k, err := LoadKeys(path, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -169,7 +171,11 @@ func TestKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := LoadKeys(path); err == nil {
-		t.Error("a broken file was read")
+	reports := 0
+	replaced, err := LoadKeys(path, func(durable.Damage) { reports++ })
+	if err != nil || reports != 1 {
+		t.Fatalf("a broken file: %d reports, error %v", reports, err)
 	}
+
+	has(load(), replaced.Public(), true)
 }

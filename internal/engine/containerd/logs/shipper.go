@@ -2,7 +2,6 @@ package logs
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/logship"
@@ -246,13 +246,12 @@ type checkpoint struct {
 	dirty bool
 }
 
+const checkpointFormat = durable.Format(1)
+
 func (cp *checkpoint) load() error {
-	b, err := os.ReadFile(cp.path)
+	err := checkpointFormat.Read(cp.path, &cp.pos)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
-	}
-	if err == nil {
-		err = json.Unmarshal(b, &cp.pos)
 	}
 	return err
 }
@@ -266,11 +265,7 @@ func (cp *checkpoint) set(pos position) {
 }
 
 func (cp *checkpoint) save() {
-	b, err := json.Marshal(cp.pos)
-	if err != nil || !cp.dirty {
-		return
-	}
-	if os.WriteFile(cp.path+".new", b, 0o600) == nil && os.Rename(cp.path+".new", cp.path) == nil {
+	if cp.dirty && checkpointFormat.Write(cp.path, cp.pos) == nil {
 		cp.saved = time.Now()
 		cp.dirty = false
 	}

@@ -8,6 +8,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/durable"
 )
 
 // CompressedSuffix is the file name suffix of a compressed log.
@@ -28,7 +30,7 @@ func IdentityOf(f *os.File) (Identity, error) {
 
 // compressFile replaces a log file with a gzip file whose header comment holds its identity. On failure the original
 // stays.
-func compressFile(path string) (err error) {
+func compressFile(path string) error {
 	from, err := os.Open(path)
 	if err != nil {
 		return err
@@ -40,21 +42,14 @@ func compressFile(path string) (err error) {
 		return err
 	}
 
-	tmp := path + CompressedSuffix + ".tmp"
-	to, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o640)
+	err = durable.Write(path+CompressedSuffix, 0o640, func(to io.Writer) error {
+		z := gzip.NewWriter(to)
+		z.Comment = string(id)
+		_, err := io.Copy(z, from)
+		return errors.Join(err, z.Close())
+	})
 	if err != nil {
 		return err
-	}
-
-	z := gzip.NewWriter(to)
-	z.Comment = string(id)
-	_, err = io.Copy(z, from)
-	err = errors.Join(err, z.Close(), to.Close())
-	if err == nil {
-		err = os.Rename(tmp, path+CompressedSuffix)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(tmp))
 	}
 
 	return os.Remove(path)

@@ -7,13 +7,12 @@ package shimdata
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/url"
-	"os"
-	"path/filepath"
 	"strconv"
 	"time"
+
+	"shoal.dev/shoal/internal/durable"
 )
 
 // urlScheme marks a stdout URL that carries a Target.
@@ -126,38 +125,16 @@ type Exit struct {
 	OOMKilled bool      `json:"oomKilled,omitempty"` // any process in its cgroup was OOM-killed
 }
 
+const exitFormat = durable.Format(1)
+
 // WriteExit writes e to path atomically, even across a power failure.
-func WriteExit(path string, e Exit) error {
-	b, err := json.Marshal(e)
-	if err != nil {
-		return err
-	}
-
-	f, err := os.CreateTemp(filepath.Dir(path), ".exit-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) // fails once it has been renamed
-
-	_, err = f.Write(b)
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err != nil {
-		return err
-	}
-
-	return os.Rename(f.Name(), path)
-}
+func WriteExit(path string, e Exit) error { return exitFormat.Write(path, e) }
 
 // ReadExit reads an exit file. The error matches os.ErrNotExist if the process has not exited yet.
 func ReadExit(path string) (Exit, error) {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return Exit{}, err
-	}
-
 	var e Exit
-	if err := json.Unmarshal(b, &e); err != nil {
-		return Exit{}, fmt.Errorf("exit record %s: %w", path, err)
+	if err := exitFormat.Read(path, &e); err != nil {
+		return Exit{}, err
 	}
 
 	return e, nil
