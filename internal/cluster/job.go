@@ -43,15 +43,24 @@ func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, active, tot
 
 	total = len(slots)
 	if j := svc.Spec.Mode.ReplicatedJob; j != nil {
-		total = 1
-		if j.MaxConcurrent != nil {
-			total = int(*j.MaxConcurrent)
-		}
-
-		if j.TotalCompletions != nil {
-			total = int(*j.TotalCompletions)
-		}
+		_, completions := JobCounts(j)
+		total = int(completions)
 	}
 
 	return done, failed, active, total
+}
+
+// JobCounts returns a job's MaxConcurrent and TotalCompletions, with Docker's defaults.
+func JobCounts(j *swarm.ReplicatedJob) (concurrent, total uint64) {
+	concurrent = 1
+	if j.MaxConcurrent != nil {
+		concurrent = *j.MaxConcurrent
+	}
+
+	total = concurrent
+	if j.TotalCompletions != nil {
+		total = *j.TotalCompletions
+	}
+
+	return concurrent, total
 }

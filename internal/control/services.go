@@ -118,6 +118,9 @@ func (c *Control) CreateService(
 			return errdefs.ErrAlreadyExists.WithMessage(
 				"name conflicts with an existing object: service " + have.Spec.Name + " already exists")
 		}
+		if err := checkTaskLimit(tx.Snapshot, s, nil); err != nil {
+			return err
+		}
 		if err := checkAccess(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
@@ -353,6 +356,9 @@ func (c *Control) UpdateService(
 		}
 		if modeName(s.Spec.Mode) != modeName(old.Spec.Mode) {
 			return errdefs.ErrNotImplemented.WithMessage("service mode change is not allowed")
+		}
+		if err := checkTaskLimit(tx.Snapshot, s, old); err != nil {
+			return err
 		}
 		if err := checkAccess(tx.Snapshot, s, old); err != nil {
 			return err

@@ -84,6 +84,10 @@ func checkSwarmSettings(spec swarm.Spec) error {
 		return invalidArgument("minimum certificate expiry time is: %s", pki.MinValidity)
 	}
 
+	if _, err := cluster.ParseTaskLimit(spec.Labels); err != nil {
+		return err
+	}
+
 	return checkHeartbeat(spec.Dispatcher.HeartbeatPeriod)
 }
 

@@ -45,6 +45,8 @@ type Runner struct {
 	pokesMu sync.Mutex
 	pokes   []poke
 
+	progress progress
+
 	outcomesMu sync.Mutex // guards the outcomes of a round while it commits
 
 	reasonsMu sync.Mutex
@@ -202,6 +204,9 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 	snap := r.cfg.Store.Snapshot()
 	r.collectDirty(snap, events)
 
+	r.progress.setStarted(time.Now())
+	defer r.progress.setStarted(time.Time{})
+
 	env := Env{Now: now, NewID: r.cfg.NewID, Observed: r.cfg.Observed}
 	commits := newCommitter(ctx, r)
 	var outcomes []*outcome
@@ -213,6 +218,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 		}
 
 		for _, key := range q.takeReady(now) {
+			r.progress.setPlanner(q.planner.Name(), key)
 			env.drafts = commits.tasks
 			p := q.planner.Plan(snap, key, env)
 			q.setTimer(key, p.ReplanAt)
@@ -223,6 +229,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 		}
 	}
 
+	r.progress.setPlanner("", "")
 	if err := commits.flush(); err != nil {
 		return time.Time{}, err
 	}

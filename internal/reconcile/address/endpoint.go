@@ -36,7 +36,7 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	previous := slices.Clone(svc.Endpoint.Ports)
 	var ports []swarm.PortConfig
 	var claims []store.Change
-	var reserved map[string]bool // claim IDs to avoid; loaded on first use
+	var reserved map[cluster.HostPort]bool // ports to avoid; loaded on first use
 	for _, p := range spec.Ports {
 		p = withDefaults(p)
 		if p.PublishedPort != 0 || p.PublishMode == swarm.PortConfigPublishModeHost {
@@ -48,8 +48,12 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 		i := slices.IndexFunc(previous, func(prev swarm.PortConfig) bool {
 			unassigned := prev
 			unassigned.PublishedPort = 0
+			if unassigned != p {
+				return false
+			}
+
 			c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(string(prev.Protocol), prev.PublishedPort))
-			return unassigned == p && ok && c.Owner == svc.ID
+			return ok && c.Owner == svc.ID
 		})
 		if i >= 0 {
 			ports = append(ports, previous[i])
@@ -58,19 +62,19 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 		}
 
 		if reserved == nil {
-			reserved = hostPortClaimIDs(snap)
+			reserved = hostModePorts(snap)
 		}
 
 		port, ok := findFreePort(snap, svc.ID, p, reserved)
 		if !ok {
 			plan.Reasons = append(plan.Reasons, fmt.Sprintf("service %s: no %s port between %d and %d is free",
 				svc.Spec.Name, p.Protocol, firstPort, lastPort))
-			continue
+			break
 		}
 
 		p.PublishedPort = port
 		id := cluster.ClaimPort(string(p.Protocol), port)
-		reserved[id] = true
+		reserved[portKey(p)] = true
 		claims = append(claims, store.Create(&cluster.Claim{ID: id, Owner: svc.ID, OwnerName: svc.Spec.Name}))
 		ports = append(ports, p)
 	}
@@ -91,12 +95,10 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	changes := append(claims, store.PutState(c))
 
 	// Free the ports that the service no longer publishes.
+	published := portSet(ports)
 	for _, prev := range svc.Endpoint.Ports {
-		stillPublished := slices.ContainsFunc(ports, func(p swarm.PortConfig) bool {
-			return p.Protocol == prev.Protocol && p.PublishedPort == prev.PublishedPort
-		})
 		old, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(string(prev.Protocol), prev.PublishedPort))
-		if !stillPublished && ok && old.Owner == svc.ID {
+		if !published[portKey(prev)] && ok && old.Owner == svc.ID {
 			changes = append(changes, store.Delete(old))
 		}
 	}
@@ -169,13 +171,25 @@ func samePorts(e swarm.Endpoint, spec swarm.EndpointSpec, ports []swarm.PortConf
 	return e.Spec.Mode == spec.Mode && slices.Equal(e.Spec.Ports, spec.Ports) && slices.Equal(e.Ports, ports)
 }
 
-// hostPortClaimIDs returns the claim IDs that correspond to all fixed host-mode ports. Such ports are not claimed,
-// but the routing mesh must avoid them.
-func hostPortClaimIDs(snap *store.Snapshot) map[string]bool {
-	taken := map[string]bool{}
+// portKey returns the protocol and number under which p is published.
+func portKey(p swarm.PortConfig) cluster.HostPort {
+	return cluster.HostPort{Protocol: string(withDefaults(p).Protocol), Port: p.PublishedPort}
+}
+
+func portSet(ports []swarm.PortConfig) map[cluster.HostPort]bool {
+	set := map[cluster.HostPort]bool{}
+	for _, p := range ports {
+		set[portKey(p)] = true
+	}
+	return set
+}
+
+// hostModePorts returns all fixed host-mode ports. They are not claimed, but the routing mesh must avoid them.
+func hostModePorts(snap *store.Snapshot) map[cluster.HostPort]bool {
+	taken := map[cluster.HostPort]bool{}
 	for s := range store.List[*cluster.Service](snap) {
 		for _, p := range cluster.FixedHostPorts(cluster.HostPorts(s.Spec.EndpointSpec)) {
-			taken[cluster.ClaimPort(p.Protocol, p.Port)] = true
+			taken[p] = true
 		}
 	}
 	return taken
@@ -183,7 +197,12 @@ func hostPortClaimIDs(snap *store.Snapshot) map[string]bool {
 
 // findFreePort finds an unused dynamic port. The search starts at a hash of the service and target port, so that
 // services planned in the same round rarely collide.
-func findFreePort(snap *store.Snapshot, serviceID string, p swarm.PortConfig, reserved map[string]bool) (uint32, bool) {
+func findFreePort(
+	snap *store.Snapshot,
+	serviceID string,
+	p swarm.PortConfig,
+	reserved map[cluster.HostPort]bool,
+) (uint32, bool) {
 	h := fnv.New32a()
 	fmt.Fprintf(h, "%s/%s/%d", serviceID, p.Protocol, p.TargetPort)
 
@@ -191,11 +210,10 @@ func findFreePort(snap *store.Snapshot, serviceID string, p swarm.PortConfig, re
 	start := h.Sum32() % n
 	for i := range uint32(n) {
 		port := firstPort + (start+i)%n
-		id := cluster.ClaimPort(string(p.Protocol), port)
-		if reserved[id] {
+		if reserved[cluster.HostPort{Protocol: string(p.Protocol), Port: port}] {
 			continue
 		}
-		if _, ok := store.Get[*cluster.Claim](snap, id); !ok {
+		if _, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(string(p.Protocol), port)); !ok {
 			return port, true
 		}
 	}

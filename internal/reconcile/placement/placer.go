@@ -127,7 +127,7 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 			constraints = append(constraints, c)
 		}
 
-		for _, pref := range p.Preferences {
+		for _, pref := range p.Preferences[:min(len(p.Preferences), cluster.MaxPreferences)] {
 			if pref.Spread != nil {
 				pl.spread = append(pl.spread, pref.Spread.SpreadDescriptor)
 			}

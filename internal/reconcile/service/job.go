@@ -13,16 +13,7 @@ import (
 // are numbered from 0, as in Swarm. A slot that exhausts its restart policy is not replaced, so the job then finishes
 // with fewer completions.
 func (b *planBuilder) reconcileReplicatedJob(j *swarm.ReplicatedJob) {
-	concurrent := uint64(1)
-	if j.MaxConcurrent != nil {
-		concurrent = *j.MaxConcurrent
-	}
-
-	total := concurrent
-	if j.TotalCompletions != nil {
-		total = *j.TotalCompletions
-	}
-
+	concurrent, total := cluster.JobCounts(j)
 	isSurplus := func(t *cluster.Task) bool { return uint64(t.Slot) >= total }
 	inProgress := b.retireEarlierRuns(isSurplus)
 
@@ -48,10 +39,11 @@ func (b *planBuilder) reconcileReplicatedJob(j *swarm.ReplicatedJob) {
 		}
 	}
 
-	for n := 0; uint64(n) < total && inProgress < concurrent; n++ {
+	missing := b.allowedNewSlots(concurrent - min(inProgress, concurrent))
+	for n := 0; uint64(n) < total && missing > 0; n++ {
 		if !taken[n] {
 			b.fillSlot(b.vacantSlot(slotID{number: n}, removing))
-			inProgress++
+			missing--
 		}
 	}
 }

@@ -39,13 +39,14 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 		b.reconcileSlot(s, rolling)
 	}
 
+	missing := b.allowedNewSlots(replicas - uint64(len(active)))
 	if rolling {
-		b.advanceRollout(active, replicas-uint64(len(active)))
+		b.advanceRollout(active, missing)
 	}
 
 	// Scale up into the lowest unused slot numbers.
 	n := 0
-	for missing := replicas - uint64(len(active)); missing > 0; missing-- {
+	for range missing {
 		n++
 		for taken[n] {
 			n++

@@ -1,6 +1,6 @@
 // Package access adds flags for host access that Docker denies to services: --privileged and --device on `service
 // create` and `service update`. It also adds `swarm update --allow-privileged`, without which the daemon refuses
-// both.
+// both, and `swarm update --max-replicas`, which limits the size of a service.
 //
 // The flags only set labels on the service or the swarm, which any client can do; see docs/adr/0004. The daemon
 // enforces the policy.
@@ -8,6 +8,7 @@ package access
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,17 +21,19 @@ import (
 
 // These labels must match those in internal/cluster.
 const (
-	labelPrivileged = "shoal.privileged"
-	labelDevices    = "shoal.devices"
-	labelAllow      = "shoal.allow-privileged"
+	labelPrivileged  = "shoal.privileged"
+	labelDevices     = "shoal.devices"
+	labelMaxReplicas = "shoal.max-replicas"
+	labelAllow       = "shoal.allow-privileged"
 )
 
 const (
-	flagPrivileged = "privileged"
-	flagDevice     = "device"
-	flagDeviceAdd  = "device-add"
-	flagDeviceRm   = "device-rm"
-	flagAllow      = "allow-privileged"
+	flagPrivileged  = "privileged"
+	flagDevice      = "device"
+	flagDeviceAdd   = "device-add"
+	flagDeviceRm    = "device-rm"
+	flagMaxReplicas = "max-replicas"
+	flagAllow       = "allow-privileged"
 )
 
 // AddFlags adds the package's flags to the commands under root.
@@ -38,7 +41,7 @@ func AddFlags(root *cobra.Command, cli command.Cli) {
 	for path, add := range map[string]func(*cobra.Command, command.Cli){
 		"service create": addCreateFlags,
 		"service update": addUpdateFlags,
-		"swarm update":   addAllowFlag,
+		"swarm update":   addSwarmFlags,
 	} {
 		if c, _, err := root.Find(strings.Fields(path)); err == nil && c != root && c.RunE != nil {
 			add(c, cli)
@@ -132,13 +135,24 @@ func setLabel(flags *pflag.FlagSet, label, value string) error {
 	return flags.Set("label-add", label+"="+value)
 }
 
-func addAllowFlag(c *cobra.Command, cli command.Cli) {
+func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 	allowed := c.Flags().Bool(flagAllow, false, "Allow services with --privileged and --device; "+
 		"anyone who can create services then has root on every node (true|false)")
+	maxReplicas := c.Flags().Uint64(flagMaxReplicas, 0,
+		"Maximum number of tasks of one service (0 for the default: 10000, or 500 per node if that is more)")
 
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if !c.Flags().Changed(flagAllow) {
+		labels := map[string]string{}
+		if c.Flags().Changed(flagAllow) {
+			labels[labelAllow] = strconv.FormatBool(*allowed)
+		}
+
+		if c.Flags().Changed(flagMaxReplicas) {
+			labels[labelMaxReplicas] = strconv.FormatUint(*maxReplicas, 10)
+		}
+
+		if len(labels) == 0 {
 			return run(c, args)
 		}
 
@@ -152,7 +166,7 @@ func addAllowFlag(c *cobra.Command, cli command.Cli) {
 			sw.Swarm.Spec.Labels = map[string]string{}
 		}
 
-		sw.Swarm.Spec.Labels[labelAllow] = strconv.FormatBool(*allowed)
+		maps.Copy(sw.Swarm.Spec.Labels, labels)
 		if _, err := api.SwarmUpdate(c.Context(), client.SwarmUpdateOptions{
 			Version: sw.Swarm.Version,
 			Spec:    sw.Swarm.Spec,
@@ -160,15 +174,13 @@ func addAllowFlag(c *cobra.Command, cli command.Cli) {
 			return err
 		}
 
-		if !*allowed {
+		if labels[labelAllow] == "false" {
 			if err := warnPrivilegedServices(c, cli); err != nil {
 				return err
 			}
 		}
 
-		otherFlags := false
-		c.Flags().Visit(func(f *pflag.Flag) { otherFlags = otherFlags || f.Name != flagAllow })
-		if otherFlags {
+		if c.Flags().NFlag() > len(labels) { // Docker's own flags were given too
 			return run(c, args)
 		}
 

@@ -1,0 +1,107 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"iter"
+	"strconv"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// LabelMaxReplicas is the swarm's label that sets how many tasks one service may have. 0 selects the default.
+const LabelMaxReplicas = "shoal.max-replicas"
+
+const (
+	// By default a service may have defaultTaskLimit tasks, or tasksPerNode for each node if that is more.
+	defaultTaskLimit = 10_000
+	tasksPerNode     = 500
+	// maxTaskLimit is the highest limit. That many tasks take gigabytes of every manager's memory.
+	maxTaskLimit = 1_000_000
+	// bytesPerTask is the spec size above which the limit falls in proportion. In the Raft log and in snapshots, each
+	// task carries a copy of its spec.
+	bytesPerTask = 16 << 10
+)
+
+// MaxPreferences limits a service's placement preferences. The cost of ranking nodes grows with their square.
+const MaxPreferences = 64
+
+// ParseTaskLimit returns the value of [LabelMaxReplicas] among a swarm's labels, or 0 if it is not set.
+func ParseTaskLimit(labels map[string]string) (uint64, error) {
+	text, ok := labels[LabelMaxReplicas]
+	if !ok {
+		return 0, nil
+	}
+
+	n, err := strconv.ParseUint(text, 10, 64)
+	if err != nil || n > maxTaskLimit {
+		return 0, invalidArgument("label %s: %q: must be a number from 1 to %d, or 0 for the default",
+			LabelMaxReplicas, text, maxTaskLimit)
+	}
+
+	return n, nil
+}
+
+// CheckTaskLimit returns an InvalidArgument error if the swarm cannot hold that many tasks of one service. sw may be
+// nil.
+func CheckTaskLimit(sw *Swarm, nodes iter.Seq[*Node], spec *swarm.ServiceSpec, tasks uint64) error {
+	if tasks <= 1 {
+		return nil
+	}
+
+	var limit uint64
+	if sw != nil {
+		limit, _ = ParseTaskLimit(sw.Spec.Labels) // an invalid label counts as unset
+	}
+
+	size := taskSpecSize(spec)
+	if limit == 0 {
+		if tasks <= limitForSize(defaultTaskLimit, size) {
+			return nil // no need to count the nodes
+		}
+
+		for range nodes {
+			limit += tasksPerNode
+		}
+
+		limit = min(max(limit, defaultTaskLimit), maxTaskLimit)
+	}
+
+	allowed := limitForSize(limit, size)
+	if tasks <= allowed {
+		return nil
+	}
+
+	subject := "one service"
+	if allowed < limit {
+		subject = fmt.Sprintf("a service with a spec of %d KiB", size>>10)
+	}
+
+	return invalidArgument("service %s asks for %d tasks, but this swarm holds at most %d of %s: "+
+		"ask for fewer, or raise the limit of %d with \"shoal swarm update --max-replicas N\"",
+		spec.Name, tasks, allowed, subject, limit)
+}
+
+// limitForSize lowers a task limit for a large spec.
+func limitForSize(limit, size uint64) uint64 {
+	return min(limit, max(limit, defaultTaskLimit)*bytesPerTask/max(size, 1))
+}
+
+// taskSpecSize estimates how many bytes each task copies from its service's spec.
+func taskSpecSize(spec *swarm.ServiceSpec) uint64 {
+	data, _ := json.Marshal([]any{&spec.TaskTemplate, spec.Labels, HostPorts(spec.EndpointSpec)}) // plain data
+	return uint64(len(data))
+}
+
+// ConcurrentTasks returns how many tasks a replicated service or job wants at a time, and 0 for a global one.
+func (s *Service) ConcurrentTasks() uint64 {
+	switch m := s.Spec.Mode; {
+	case m.Global != nil, m.GlobalJob != nil:
+		return 0
+	case m.ReplicatedJob != nil:
+		concurrent, total := JobCounts(m.ReplicatedJob)
+		return min(concurrent, total)
+	}
+
+	return s.Replicas()
+}
