@@ -271,3 +271,19 @@ func TestChangesOfContainer(t *testing.T) {
 		}
 	}
 }
+
+// A stopped container whose mounts fail stays usable after a copy.
+func TestFilesBehindAFailingMount(t *testing.T) {
+	fx := sharedFixture(t)
+	id := fx.create(t, engine.Spec{
+		Config:     &container.Config{Cmd: []string{"true"}},
+		HostConfig: &container.HostConfig{Binds: []string{t.TempDir() + ":/bin/busybox/below"}},
+	})
+
+	if _, err := fx.readFile(t, id, "/bin/busybox"); err == nil || !strings.Contains(err.Error(), "/bin/busybox/below") {
+		t.Errorf("copy: %v; want an error that names the mount", err)
+	}
+	if err := fx.engine.Remove(t.Context(), id, false); err != nil {
+		t.Error(err)
+	}
+}

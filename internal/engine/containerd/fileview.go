@@ -137,7 +137,7 @@ func (e *Engine) openStoppedFiles(
 	ctx context.Context,
 	c *ledger.Container,
 	withVolumes bool,
-) (f *os.File, release func(), err error) {
+) (f *os.File, _ func(), err error) {
 	layers, err := e.rootfsMounts(ctx, c)
 	if err != nil {
 		return nil, nil, err
@@ -148,7 +148,7 @@ func (e *Engine) openStoppedFiles(
 		return nil, nil, err
 	}
 
-	release = func() {}
+	release := func() {}
 	defer func() {
 		cleanupErr := mount.UnmountAll(dir, unix.MNT_DETACH)
 		if cleanupErr == nil {
