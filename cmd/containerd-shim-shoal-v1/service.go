@@ -42,8 +42,10 @@ type containerState struct {
 	drain  sync.WaitGroup
 	log    *shimdata.LogWriter // nil if output is not logged
 	attach *attachServer
-	pidfd  int       // of the main process, or -1
-	oom    *oomWatch // nil until the container is created
+
+	// taskService.mu guards these while the container is registered.
+	pidfd int       // of the main process, or -1
+	oom   *oomWatch // nil until the container is created
 }
 
 // RegisterTTRPC makes shim.RunShim serve this service rather than the embedded one.
@@ -88,10 +90,11 @@ func (svc *taskService) Create(ctx context.Context, r *taskapi.CreateTaskRequest
 		return nil, err
 	}
 
+	svc.mu.Lock()
+	defer svc.mu.Unlock()
+
 	if fd, err := unix.PidfdOpen(int(resp.Pid), 0); err == nil {
-		svc.mu.Lock()
 		c.pidfd = fd
-		svc.mu.Unlock()
 	}
 
 	c.oom = watchOOM(oomCounterPath(int(resp.Pid)))
@@ -101,25 +104,27 @@ func (svc *taskService) Create(ctx context.Context, r *taskapi.CreateTaskRequest
 // Kill signals the main process through its pidfd, which is immune to PID reuse and saves running runc.
 func (svc *taskService) Kill(ctx context.Context, r *taskapi.KillRequest) (*types.Empty, error) {
 	if r.ExecID == "" && !r.All {
-		svc.mu.Lock()
-		c := svc.containers[r.ID]
-		fd := -1
-		if c != nil {
-			fd = c.pidfd
-		}
-		svc.mu.Unlock()
-
-		if fd >= 0 {
-			switch err := unix.PidfdSendSignal(fd, unix.Signal(r.Signal), nil, 0); {
-			case err == nil:
-				return &types.Empty{}, nil
-			case errors.Is(err, unix.ESRCH):
-				return nil, errgrpc.ToGRPCf(errdefs.ErrNotFound, "process already finished")
-			}
+		switch err := svc.signalMain(r.ID, unix.Signal(r.Signal)); {
+		case err == nil:
+			return &types.Empty{}, nil
+		case errors.Is(err, unix.ESRCH):
+			return nil, errgrpc.ToGRPCf(errdefs.ErrNotFound, "process already finished")
 		}
 	}
 
 	return svc.TTRPCTaskService.Kill(ctx, r)
+}
+
+// signalMain signals a container's pidfd. It holds the lock, so that the descriptor cannot be closed meanwhile.
+func (svc *taskService) signalMain(id string, sig unix.Signal) error {
+	svc.mu.Lock()
+	defer svc.mu.Unlock()
+
+	c := svc.containers[id]
+	if c == nil || c.pidfd < 0 {
+		return unix.EBADF
+	}
+	return unix.PidfdSendSignal(c.pidfd, sig, nil, 0)
 }
 
 // Delete deletes the task and waits until all its output is in the log.
@@ -245,13 +250,18 @@ func (r exitRecorder) Publish(ctx context.Context, topic string, e events.Event)
 	if exit, ok := e.(*apievents.TaskExit); ok && exit.ID == exit.ContainerID {
 		r.service.mu.Lock()
 		c := r.service.containers[exit.ContainerID]
+		var oom *oomWatch
+		if c != nil {
+			oom = c.oom
+		}
 		r.service.mu.Unlock()
+
 		if c != nil {
 			err := shimdata.WriteExit(c.target.Exit, shimdata.Exit{
 				Pid:       int(exit.Pid),
 				Code:      int(exit.ExitStatus),
 				At:        exit.ExitedAt.AsTime(),
-				OOMKilled: c.oom.oomKilled(int(exit.ExitStatus)),
+				OOMKilled: oom.oomKilled(int(exit.ExitStatus)),
 			})
 			if err != nil {
 				log.G(ctx).WithError(err).Errorf("exit record of container %s", exit.ContainerID)
