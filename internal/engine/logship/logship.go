@@ -172,8 +172,9 @@ func (lc *lazyConn) withConn(ctx context.Context, f func(net.Conn) error) error 
 	deadline, _ := ctx.Deadline() // set above
 	err := lc.conn.SetDeadline(deadline)
 	if err == nil {
-		stop := context.AfterFunc(ctx, func() { _ = lc.conn.SetDeadline(time.Now()) })
-		err = f(lc.conn)
+		conn := lc.conn // the callback may still run after Close
+		stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })
+		err = f(conn)
 		stop()
 	}
 	if err != nil {

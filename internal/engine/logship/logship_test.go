@@ -4,8 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"compress/gzip"
+	"context"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -14,6 +16,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -380,4 +383,20 @@ func TestBadOptions(t *testing.T) {
 			t.Errorf("%s %s=%s: %v; want %q", test.driver, test.option, test.value, err, test.message)
 		}
 	}
+}
+
+// Canceling a send that fails at the same moment must not touch the closed connection.
+func TestCancelDuringAFailingSend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn, _ := net.Pipe()
+		lc := lazyConn{conn: conn}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		err := lc.withConn(ctx, func(net.Conn) error { cancel(); return io.ErrClosedPipe })
+		synctest.Wait()
+		if !errors.Is(err, io.ErrClosedPipe) {
+			t.Errorf("error %v", err)
+		}
+	})
 }
