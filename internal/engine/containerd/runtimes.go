@@ -116,7 +116,7 @@ func (c *Config) applyDefaults(h *container.HostConfig) {
 
 	h.Ulimits = slices.Clone(h.Ulimits)
 	for _, u := range d.Ulimits {
-		if !slices.ContainsFunc(h.Ulimits, func(own *container.Ulimit) bool { return own.Name == u.Name }) {
+		if !slices.ContainsFunc(h.Ulimits, func(own *container.Ulimit) bool { return own != nil && own.Name == u.Name }) {
 			h.Ulimits = append(h.Ulimits, u)
 		}
 	}

@@ -36,7 +36,14 @@ func (l *Ledger) resolveLinks(h *container.HostConfig) error {
 		}
 
 		c, err := l.Find(target)
+		seen := map[string]bool{}
 		for err == nil && c.HostConfig.NetworkMode.IsContainer() {
+			if seen[c.ID] {
+				return Errorf(errdefs.ErrInvalidArgument,
+					"cannot link to %s: its --network container: setting leads back to itself", c.Name)
+			}
+
+			seen[c.ID] = true
 			target = c.HostConfig.NetworkMode.ConnectedContainer()
 			c, err = l.Find(target)
 		}

@@ -3,6 +3,7 @@ package ledger
 import (
 	"net/netip"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -17,6 +18,10 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	}
 
 	if err := checkJoinedNetwork(c, h); err != nil {
+		return err
+	}
+
+	if err := checkNoNullLimits(&h.Resources); err != nil {
 		return err
 	}
 
@@ -117,5 +122,22 @@ func checkExtraHost(e string) error {
 		return Errorf(errdefs.ErrInvalidArgument, "invalid IP address in add-host: %q", ip)
 	}
 
+	return nil
+}
+
+// checkNoNullLimits rejects a JSON null in the lists of limits.
+func checkNoNullLimits(r *container.Resources) error {
+	for name, hasNull := range map[string]bool{
+		"Ulimits":              slices.Contains(r.Ulimits, nil),
+		"BlkioWeightDevice":    slices.Contains(r.BlkioWeightDevice, nil),
+		"BlkioDeviceReadBps":   slices.Contains(r.BlkioDeviceReadBps, nil),
+		"BlkioDeviceWriteBps":  slices.Contains(r.BlkioDeviceWriteBps, nil),
+		"BlkioDeviceReadIOps":  slices.Contains(r.BlkioDeviceReadIOps, nil),
+		"BlkioDeviceWriteIOps": slices.Contains(r.BlkioDeviceWriteIOps, nil),
+	} {
+		if hasNull {
+			return Errorf(errdefs.ErrInvalidArgument, "invalid %s: an entry is null; remove it", name)
+		}
+	}
 	return nil
 }

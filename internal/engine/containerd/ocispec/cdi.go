@@ -19,6 +19,9 @@ import (
 // gpuKind is the CDI kind that --gpus selects. NVIDIA's toolkit registers its devices under it.
 const gpuKind = "nvidia.com/gpu"
 
+// maxGPUs limits the count of a device request, which is expanded into names.
+const maxGPUs = 1024
+
 func defaultCDISpecDirs() []string { return []string{"/etc/cdi", "/var/run/cdi"} }
 
 // injectCDIDevices adds the devices requested with --device VENDOR/CLASS=NAME or --gpus. The vendor's Container
@@ -79,6 +82,9 @@ func deviceNames(r container.DeviceRequest, hostHasGPUs bool) ([]string, error) 
 			"could not select device driver %q with capabilities: %v", r.Driver, r.Capabilities)
 	case r.Count != 0 && len(r.DeviceIDs) > 0:
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "cannot set both Count and DeviceIDs on device request")
+	case r.Count > maxGPUs:
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"cannot request %d GPUs: request at most %d, or all", r.Count, maxGPUs)
 	case r.Count < 0:
 		return []string{gpuKind + "=all"}, nil
 	}

@@ -89,3 +89,10 @@ func FuzzParseList(f *testing.F) {
 		}
 	})
 }
+
+func TestGPUCountIsBounded(t *testing.T) {
+	r := container.DeviceRequest{Count: maxGPUs + 1, Capabilities: [][]string{{"gpu"}}}
+	if names, err := deviceNames(r, true); err == nil {
+		t.Errorf("%d names; want an error", len(names))
+	}
+}
