@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -61,15 +62,22 @@ func ParseSignal(s string) (unix.Signal, error) {
 	name := strings.TrimPrefix(strings.ToUpper(s), "SIG")
 
 	const realtimeMin, realtimeMax = 34, 64 // glibc's values, as in Docker
-	if off, ok := strings.CutPrefix(name, "RTMIN"); ok {
-		if n, err := strconv.Atoi("0" + strings.TrimPrefix(off, "+")); err == nil && realtimeMin+n <= realtimeMax {
-			return unix.Signal(realtimeMin + n), nil
+	for prefix, base := range map[string]int{"RTMIN": realtimeMin, "RTMAX": realtimeMax} {
+		offset, ok := strings.CutPrefix(name, prefix)
+		if !ok {
+			continue
 		}
 
-		return 0, invalid
+		n, err := strconv.Atoi(cmp.Or(offset, "0"))
+		if err != nil || base+n < realtimeMin || base+n > realtimeMax {
+			return 0, invalid
+		}
+
+		return unix.Signal(base + n), nil
 	}
 
-	if n := unix.SignalNum("SIG" + name); n != 0 {
+	aliases := map[string]string{"CLD": "CHLD", "IOT": "ABRT", "POLL": "IO"}
+	if n := unix.SignalNum("SIG" + cmp.Or(aliases[name], name)); n != 0 {
 		return n, nil
 	}
 
