@@ -19,6 +19,7 @@ func TestMalformedSettings(t *testing.T) {
 
 	for want, h := range map[string]container.HostConfig{
 		"leads back to itself": {NetworkMode: "bridge", Links: []string{"hen:h"}},
+		"invalid size":         logConfig("fluentd", "fluentd-buffer-limit=nonsense"),
 		"Ulimits":              {Resources: container.Resources{Ulimits: []*container.Ulimit{nil}}},
 		"BlkioDeviceReadBps":   {Resources: container.Resources{BlkioDeviceReadBps: []*blkiodev.ThrottleDevice{nil}}},
 	} {

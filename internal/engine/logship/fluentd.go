@@ -9,10 +9,13 @@ import (
 	"encoding/binary"
 	"fmt"
 	"maps"
+	"math"
 	"net"
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/docker/go-units"
 
 	"shoal.dev/shoal/internal/engine"
 )
@@ -71,6 +74,38 @@ func openFluentd(opts map[string]string, c Container) (Sender, error) {
 	}
 
 	return f, nil
+}
+
+// CheckTuning validates fluentd's buffer, retry and timeout options as Docker does. They have no effect, because the
+// caller buffers and retries. [Open] does not check them, so they never keep an existing container from starting.
+func CheckTuning(opts map[string]string) error {
+	for _, k := range slices.Sorted(maps.Keys(opts)) {
+		v := opts[k]
+		if v == "" {
+			continue
+		}
+
+		switch k {
+		case "fluentd-buffer-limit":
+			if _, err := units.RAMInBytes(v); err != nil {
+				return invalidf("invalid value for %s: invalid size: '%s'", k, v)
+			}
+		case "fluentd-max-retries":
+			if _, err := strconv.ParseUint(v, 10, 31); err != nil {
+				return invalidf("invalid value for %s: %q must be a number from 0 to %d", k, v, math.MaxInt32)
+			}
+		case "fluentd-retry-wait", "fluentd-read-timeout", "fluentd-write-timeout":
+			if d, err := time.ParseDuration(v); err != nil || d < 0 {
+				return invalidf("invalid value for %s: %q must be a non-negative duration, such as 1s", k, v)
+			}
+		case "fluentd-async-reconnect-interval":
+			if d, err := time.ParseDuration(v); err != nil || d != 0 && d < time.Second/10 || d > 10*time.Second {
+				return invalidf("invalid value for %s: %q must be between 100ms and 10s", k, v)
+			}
+		}
+	}
+
+	return nil
 }
 
 // Send implements Sender.

@@ -400,3 +400,20 @@ func TestCancelDuringAFailingSend(t *testing.T) {
 		}
 	})
 }
+
+func TestCheckTuning(t *testing.T) {
+	for option, values := range map[string]struct{ good, bad string }{
+		"fluentd-buffer-limit":             {"8m", "much"},
+		"fluentd-max-retries":              {"3", "2147483648"},
+		"fluentd-retry-wait":               {"1s", "5"},
+		"fluentd-write-timeout":            {"", "-1s"},
+		"fluentd-async-reconnect-interval": {"0", "1ms"},
+	} {
+		if err := CheckTuning(map[string]string{option: values.good}); err != nil {
+			t.Error(err)
+		}
+		if err := CheckTuning(map[string]string{option: values.bad}); !errdefs.IsInvalidArgument(err) {
+			t.Errorf("%s=%s: %v", option, values.bad, err)
+		}
+	}
+}
