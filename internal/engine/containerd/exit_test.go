@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -118,5 +119,29 @@ func TestCutOffStart(t *testing.T) {
 
 	if err := fx.engine.Purge(t.Context(), id, true); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestRemovalIsAnnouncedLast(t *testing.T) {
+	fx := sharedFixture(t)
+	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"true"}}})
+	dir := fx.engine.cfg.containerDir(id)
+	if err := os.MkdirAll(dir+strings.Repeat("/slow", 100), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	announced := must(fx.engine.Wait(t.Context(), id, container.WaitConditionRemoved))
+	statErr := make(chan error, 1)
+	go func() {
+		<-announced
+		_, err := os.Stat(dir)
+		statErr <- err
+	}()
+
+	if err := fx.engine.Remove(t.Context(), id, false); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-statErr; !os.IsNotExist(err) {
+		t.Errorf("the directory outlived the announcement: %v", err)
 	}
 }

@@ -67,11 +67,14 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, remove
 	e.removeSecrets(c)
 	e.removeCgroups(c)
 	e.releaseVolumes(ctx, c, removeVolumes)
+
+	// The destroy event comes after all slow work: clients take it as the end of the removal, and may cancel it then.
+	err = os.RemoveAll(c.Dir)
 	e.ledger.Drop(c.ID)
 	e.options.Delete(c.ID)
 	e.execs.Drop(c.ID)
 	e.dismissPending(c.ID)
-	return os.RemoveAll(c.Dir)
+	return err
 }
 
 // removeCgroups removes cgroups left by a start that a daemon crash interrupted before runc had saved its state.
