@@ -306,3 +306,20 @@ func TestChanges(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestMalformedArchives(t *testing.T) {
+	j := newJail(t)
+	to, err := j.root.OpenDir("/tmp")
+	j.must(err)
+	defer to.Close()
+
+	for name, archive := range map[string][]byte{
+		"short":     []byte("garbage"),
+		"long":      bytes.Repeat([]byte("garbage"), 1000),
+		"truncated": buildTar(regular("f"))[:512],
+	} {
+		if err := to.Unpack(t.Context(), bytes.NewReader(archive), UnpackOptions{}); !errdefs.IsInvalidArgument(err) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

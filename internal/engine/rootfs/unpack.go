@@ -86,16 +86,33 @@ func (d *Dir) Unpack(ctx context.Context, archive io.Reader, o UnpackOptions) er
 			return u.flushDirTimes()
 		}
 
-		if err == nil && ctx.Err() != nil {
+		if ctx.Err() != nil {
 			err = context.Cause(ctx)
+		} else if err != nil {
+			err = invalidArchive(err)
 		}
 		if err != nil {
 			return errors.Join(err, u.flushDirTimes())
 		}
-		if err := u.extractEntry(h, t); err != nil {
+		if err := u.extractEntry(h, entryReader{t}); err != nil {
 			return err
 		}
 	}
+}
+
+func invalidArchive(err error) error {
+	return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot read the tar archive: %s", err)
+}
+
+// entryReader reads an entry's content. It blames errors on the archive, to tell them from errors of the disk.
+type entryReader struct{ archive *tar.Reader }
+
+func (r entryReader) Read(b []byte) (int, error) {
+	n, err := r.archive.Read(b)
+	if err != nil && !errors.Is(err, io.EOF) {
+		err = invalidArchive(err)
+	}
+	return n, err
 }
 
 type unpacker struct {
