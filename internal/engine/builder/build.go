@@ -44,7 +44,7 @@ func (b *Builder) Build(
 		names = append(names, ref.String())
 	}
 
-	attrs, err := frontendAttrs(&o)
+	attrs, err := frontendAttrs(&o, ledger.HostGateway(b.cfg.Sandboxes))
 	if err != nil {
 		return "", err
 	}
@@ -118,7 +118,7 @@ func buildError(err error) error {
 }
 
 // frontendAttrs translates build options to the attributes of BuildKit's frontend/dockerfile.
-func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
+func frontendAttrs(o *engine.BuildOptions, hostGateway string) (map[string]string, error) {
 	attrs := map[string]string{"image-resolve-mode": "local"}
 	if o.Pull {
 		attrs["image-resolve-mode"] = "pull"
@@ -168,10 +168,18 @@ func frontendAttrs(o *engine.BuildOptions) (map[string]string, error) {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "bad format for add-host: %q", h)
 		}
 
+		if addr == ledger.HostGatewayName && hostGateway != "" {
+			addr = hostGateway
+		}
+
 		hosts = append(hosts, name+"="+strings.Trim(addr, "[]"))
 	}
 
 	for _, u := range o.Ulimits {
+		if u == nil {
+			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid ulimits: an entry is null; remove it")
+		}
+
 		limits = append(limits, fmt.Sprintf("%s=%d:%d", u.Name, u.Soft, u.Hard))
 	}
 

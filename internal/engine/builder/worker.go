@@ -48,6 +48,9 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
+// labelHostGateway is the worker label from which buildx resolves --add-host NAME:host-gateway.
+const labelHostGateway = "org.mobyproject.buildkit.worker.moby.host-gateway-ip"
+
 // newController assembles BuildKit. Closing the controller and canceling ctx release its resources. On error it
 // closes the databases itself, or a retry would block forever on their file locks.
 func (b *Builder) newController(ctx context.Context, sessions *session.Manager) (_ *control.Controller, err error) {
@@ -187,7 +190,12 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	lm := leaseutil.WithNamespace(c.LeasesService(), b.cfg.Namespace)
 	content := snapshot.NewContentStore(c.ContentStore(), b.cfg.Namespace)
 	snapshots := c.SnapshotService(b.cfg.Snapshotter)
-	labels := map[string]string{label.Executor: "oci", label.Snapshotter: b.cfg.Snapshotter, label.Hostname: host}
+	labels := map[string]string{
+		label.Executor:    "oci",
+		label.Snapshotter: b.cfg.Snapshotter,
+		label.Hostname:    host,
+		labelHostGateway:  ledger.HostGateway(b.cfg.Sandboxes),
+	}
 	differ := &namespacedDiffer{c.DiffService(), b.cfg.Namespace}
 
 	return base.WorkerOpt{

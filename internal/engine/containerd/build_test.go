@@ -302,3 +302,23 @@ func TestBuildKitCannotStart(t *testing.T) {
 		t.Error("the second start of BuildKit deadlocked")
 	}
 }
+
+// host-gateway resolves in builds, and in containers without a gateway of their own.
+func TestHostGateway(t *testing.T) {
+	fx := sharedFixture(t)
+	hosts := []string{"me:host-gateway"}
+	want := must(fx.engine.cfg.Sandboxes.FindNetwork("bridge")).IPAM.Config[0].Gateway.String() + "\tme"
+
+	_, out, err := fx.build(t, engine.BuildOptions{Hosts: hosts}, map[string]string{"Dockerfile": "FROM busybox:test\nRUN cat /etc/hosts"})
+	if err != nil || !strings.Contains(out, want) {
+		t.Errorf("build: %v; want %q in\n%s", err, want, out)
+	}
+
+	_, out = fx.runToExit(t, engine.Spec{
+		Config:     &container.Config{Cmd: []string{"cat", "/etc/hosts"}},
+		HostConfig: &container.HostConfig{NetworkMode: "none", ExtraHosts: hosts},
+	})
+	if !strings.Contains(out, want) {
+		t.Errorf("container: want %q in\n%s", want, out)
+	}
+}

@@ -23,7 +23,7 @@ func (e *Engine) writeEtcFiles(c *ledger.Container) error {
 		return err
 	}
 
-	hosts, err := renderHosts(c, e.ledger.LinkedHosts(c))
+	hosts, err := e.renderHosts(c, e.ledger.LinkedHosts(c))
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (e *Engine) updateLinkedHosts(ctx context.Context, id string) {
 }
 
 // renderHosts returns a container's /etc/hosts. linked holds the names of linked containers by address.
-func renderHosts(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, error) {
+func (e *Engine) renderHosts(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, error) {
 	var b bytes.Buffer
 	if c.HostConfig.NetworkMode.IsHost() {
 		hostFile, err := os.ReadFile("/etc/hosts")
@@ -102,11 +102,13 @@ func renderHosts(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, e
 
 	for _, h := range c.HostConfig.ExtraHosts {
 		name, ip, ok := strings.Cut(h, ":")
-		if ok && ip == "host-gateway" {
+		if ok && ip == ledger.HostGatewayName {
 			if gw := c.State.Sandbox.Gateway(); gw != nil {
 				ip = gw.Gateway.String()
 			} else if gw := c.State.Sandbox.Gateway6(); gw != nil {
 				ip = gw.Gateway6.String()
+			} else if addr := ledger.HostGateway(e.cfg.Sandboxes); addr != "" {
+				ip = addr
 			}
 		}
 

@@ -8,6 +8,9 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
+
+	"shoal.dev/shoal/internal/engine"
 )
 
 // CheckOptions rejects malformed or conflicting settings, as Docker does. The checks are independent of the host. c
@@ -104,13 +107,36 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 	return nil
 }
 
+// HostGatewayName stands for the host's address in an --add-host value.
+const HostGatewayName = "host-gateway"
+
+// HostGateway returns the host's IPv4 address on the default bridge network, or "" if it has none. networks may be nil.
+func HostGateway(networks engine.LocalNetworks) string {
+	if networks == nil {
+		return ""
+	}
+
+	bridge, err := networks.FindNetwork(network.NetworkBridge)
+	if err != nil {
+		return ""
+	}
+
+	for _, subnet := range bridge.IPAM.Config {
+		if subnet.Gateway.Is4() {
+			return subnet.Gateway.String()
+		}
+	}
+
+	return ""
+}
+
 // checkExtraHost validates an --add-host value of the form NAME:ADDRESS.
 func checkExtraHost(e string) error {
 	name, ip, ok := strings.Cut(e, ":")
 	if !ok || name == "" {
 		return Errorf(errdefs.ErrInvalidArgument, "bad format for add-host: %q", e)
 	}
-	if ip == "host-gateway" {
+	if ip == HostGatewayName {
 		return nil
 	}
 
