@@ -118,7 +118,8 @@ type logWriter struct {
 	closed         bool
 }
 
-// writeLine writes a log line. If the client requested details, the text is prefixed with details and ll.Attrs.
+// writeLine writes a log line. If the client requested details, the text is prefixed with details or ll.Attrs;
+// only one of them may be set.
 func (l *logWriter) writeLine(ll engine.LogLine, details string) error {
 	b := make([]byte, 0, len(ll.Line)+len(timestampFormat)+len(details)+2)
 	if l.timestamps {
@@ -127,10 +128,6 @@ func (l *logWriter) writeLine(ll engine.LogLine, details string) error {
 
 	if l.details {
 		b = append(b, details...)
-		if details != "" && len(ll.Attrs) > 0 {
-			b = append(b, ',')
-		}
-
 		b = append(appendAttrs(b, ll.Attrs), ' ')
 	}
 

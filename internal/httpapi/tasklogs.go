@@ -1,7 +1,15 @@
 package httpapi
 
 import (
+	"maps"
 	"net/url"
+)
+
+// The attributes that identify a line's task. They override log attributes of the same name.
+const (
+	attrNodeID    = "com.docker.swarm.node.id"
+	attrServiceID = "com.docker.swarm.service.id"
+	attrTaskID    = "com.docker.swarm.task.id"
 )
 
 func (a *api) serviceLogs(c *call) error { return a.streamTaskLogs(c, LogTarget{Service: c.pathParam}) }
@@ -22,7 +30,18 @@ func (a *api) streamTaskLogs(c *call, target LogTarget) error {
 
 	var out *logWriter
 	open := func(tty bool) { out = c.startLogStream(tty) }
-	writeLine := func(l TaskLine) error { return out.writeLine(l.LogLine, taskLogDetails(l)) }
+	writeLine := func(l TaskLine) error {
+		if len(l.Attrs) == 0 { // the common case needs no sorting
+			return out.writeLine(l.LogLine, taskLogDetails(l))
+		}
+
+		l.Attrs = maps.Clone(l.Attrs)
+		l.Attrs[attrNodeID] = l.NodeID
+		l.Attrs[attrServiceID] = l.ServiceID
+		l.Attrs[attrTaskID] = l.TaskID
+		return out.writeLine(l.LogLine, "")
+	}
+
 	err = a.TaskLogs.TaskLogs(c.Context(), target, o, open, writeLine)
 	if out == nil {
 		return err
@@ -39,7 +58,7 @@ func (a *api) streamTaskLogs(c *call, target LogTarget) error {
 
 // taskLogDetails returns the attributes by which Docker's client tells tasks apart, sorted by name.
 func taskLogDetails(l TaskLine) string {
-	return "com.docker.swarm.node.id=" + url.QueryEscape(l.NodeID) +
-		",com.docker.swarm.service.id=" + url.QueryEscape(l.ServiceID) +
-		",com.docker.swarm.task.id=" + url.QueryEscape(l.TaskID)
+	return attrNodeID + "=" + url.QueryEscape(l.NodeID) +
+		"," + attrServiceID + "=" + url.QueryEscape(l.ServiceID) +
+		"," + attrTaskID + "=" + url.QueryEscape(l.TaskID)
 }

@@ -3,6 +3,8 @@ package tasklog
 import (
 	"bufio"
 	"context"
+	"encoding/json"
+	"maps"
 	"net/http"
 	"sync"
 	"time"
@@ -61,25 +63,34 @@ func Handler(c Containers) http.Handler {
 			return
 		}
 
-		streamRecords(w, func(each func(engine.LogLine) error) error {
+		streamRecords(w, req.Attrs, func(each func(engine.LogLine) error) error {
 			return c.Logs(r.Context(), info.ID, req.Options, each)
 		})
 	})
 }
 
 // streamRecords sends each line from read as a record, followed by an end or error record.
-func streamRecords(w http.ResponseWriter, read func(each func(engine.LogLine) error) error) {
+func streamRecords(w http.ResponseWriter, withAttrs bool, read func(each func(engine.LogLine) error) error) {
 	out := &flushWriter{buf: bufio.NewWriterSize(w, 32<<10), controller: http.NewResponseController(w)}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	out.flush() // send the headers now: the manager is waiting for them
+
 	var buf []byte
+	var attrs map[string]string // the last ones sent
 	err := read(func(l engine.LogLine) error {
 		kind := byte(recordStdout)
 		if l.Stream == "stderr" {
 			kind = recordStderr
 		}
 
-		buf = appendRecord(buf[:0], kind, l.Time, l.Line)
+		buf = buf[:0]
+		if withAttrs && !maps.Equal(attrs, l.Attrs) {
+			attrs = l.Attrs
+			text, _ := json.Marshal(attrs) // strings always marshal
+			buf = appendRecord(buf, recordAttrs, l.Time, text)
+		}
+
+		buf = appendRecord(buf, kind, l.Time, l.Line)
 		return out.write(buf)
 	})
 	if err != nil {

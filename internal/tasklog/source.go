@@ -166,11 +166,19 @@ func (s *source) readOnce(ctx context.Context) error {
 
 	br := bufio.NewReaderSize(body, 32<<10)
 	var batch []control.TaskLine
+	var attrs map[string]string
 	size := 0
 	pending := false // the merger still holds the previous batch
 	for {
 		l, err := readRecord(br)
+		if err == nil && l.Stream == "" {
+			attrs = l.Attrs
+			size += len(l.Line)
+			continue
+		}
+
 		if err == nil {
+			l.Attrs = attrs
 			if skip > 0 && l.Time.Equal(o.Since) {
 				skip--
 				continue
@@ -227,6 +235,7 @@ func (s *source) openLog(ctx context.Context, o engine.LogOptions) (io.ReadClose
 		TaskID:      s.task.ID,
 		ContainerID: s.task.Status.ContainerStatus.ContainerID,
 		Options:     o,
+		Attrs:       true,
 	})
 	if err != nil {
 		return nil, err

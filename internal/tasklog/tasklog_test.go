@@ -482,3 +482,35 @@ func (w cannedContainers) Logs(_ context.Context, _ string, _ engine.LogOptions,
 
 	return nil
 }
+
+// attrEngine gives every line but "none" its own text as an attribute.
+type attrEngine struct{ *fake.Engine }
+
+func (e attrEngine) Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error {
+	return e.Engine.Logs(ctx, name, o, func(l engine.LogLine) error {
+		if text := strings.TrimSpace(string(l.Line)); text != "none" {
+			l.Attrs = map[string]string{"shop": text}
+		}
+		return each(l)
+	})
+}
+
+func TestLinesKeepTheirAttributes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sw := newTestSwarm(t, "n1")
+		sw.links["n1"] = memhttp.Dial(t, tasklog.Handler(attrEngine{sw.engines["n1"]}), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager})
+		sw.runTask("a", "n1", "print a; print a; print none; print b; sleep")
+		synctest.Wait()
+
+		var got []string
+		r := &tasklog.Reader{Tasks: sw.control, NodeTransport: sw.reach}
+		o := engine.LogOptions{Stdout: true, Tail: -1}
+		err := r.TaskLogs(t.Context(), control.LogTarget{Service: "web"}, o, func(bool) {}, func(l control.TaskLine) error {
+			got = append(got, l.Attrs["shop"])
+			return nil
+		})
+		if err != nil || !slices.Equal(got, []string{"a", "a", "", "b"}) {
+			t.Errorf("%q, %v", got, err)
+		}
+	})
+}

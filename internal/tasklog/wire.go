@@ -27,6 +27,8 @@ const Path = "/tasklog/v1/read"
 type request struct {
 	TaskID, ContainerID string
 	Options             engine.LogOptions
+	// Attrs asks for recordAttrs, which older managers cannot read. Older nodes ignore it.
+	Attrs bool
 }
 
 const (
@@ -45,6 +47,7 @@ const (
 	recordStdout = 1
 	recordStderr = 2
 	recordError  = 3 // the payload is an error message
+	recordAttrs  = 4 // the payload is a JSON object with the attributes of all following lines
 )
 
 func appendRecord(b []byte, kind byte, at time.Time, text []byte) []byte {
@@ -62,7 +65,8 @@ type remoteError string
 
 func (e remoteError) Error() string { return string(e) }
 
-// readRecord reads one line. At the end of the log it returns io.EOF.
+// readRecord reads one line. For recordAttrs, the result has Attrs and no Stream. At the end of the log it returns
+// io.EOF.
 func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 	var head [headerSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -93,6 +97,13 @@ func readRecord(r *bufio.Reader) (engine.LogLine, error) {
 		l.Stream = "stdout"
 	case recordStderr:
 		l.Stream = "stderr"
+	case recordAttrs:
+		var attrs map[string]string
+		if err := json.Unmarshal(l.Line, &attrs); err != nil {
+			return l, remoteError("malformed log attributes: " + err.Error())
+		}
+
+		l.Attrs = attrs
 	case recordEnd:
 		return l, io.EOF
 	case recordError:
