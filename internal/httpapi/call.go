@@ -245,7 +245,7 @@ func (c *call) encodeJSON(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
-	if err := e.Encode(v); err != nil {
+	if err := e.Encode(fillEmpty(v)); err != nil {
 		return nil, err
 	}
 	return compat.Response(c.route.key(), c.version, b.Bytes())
@@ -290,7 +290,7 @@ func (c *call) writeJSONList(values iter.Seq[any]) error {
 			continue
 		}
 
-		if err := e.Encode(v); err != nil {
+		if err := e.Encode(fillEmpty(v)); err != nil {
 			return err
 		}
 

@@ -90,6 +90,7 @@ func newDiskUsageResponse(
 		sum := *usage
 		for n := range sum.Items {
 			sum.Items[n].Manifests = nil
+			fillImage(&sum.Items[n])
 		}
 
 		if legacy {

@@ -64,15 +64,16 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		info.CgroupDriver = "systemd"
 	}
 
+	mirrors := append([]string{}, n.currentConfig().RegistryMirrors...) // never null
 	info.RegistryConfig = &registry.ServiceConfig{
 		InsecureRegistryCIDRs: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
 		IndexConfigs: map[string]*registry.IndexInfo{"docker.io": {
 			Name:     "docker.io",
-			Mirrors:  n.currentConfig().RegistryMirrors,
+			Mirrors:  mirrors,
 			Secure:   true,
 			Official: true,
 		}},
-		Mirrors: n.currentConfig().RegistryMirrors,
+		Mirrors: mirrors,
 	}
 	for _, r := range n.currentConfig().InsecureRegistries {
 		if p, err := netip.ParsePrefix(r); err == nil {
