@@ -15,7 +15,9 @@ GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.9.0
 PREREQS = runc:runc nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
-LDFLAGS = -s -w -X main.version=$(VERSION)
+LDFLAGS = -s -w -X main.version=$(VERSION) \
+	-X shoal.dev/shoal/internal/httpapi.gitCommit=$(shell git rev-parse --short HEAD 2>/dev/null) \
+	-X shoal.dev/shoal/internal/httpapi.buildTime=$(shell git log -1 --format=%cI 2>/dev/null)
 LAB     = bin/lab
 
 # Debian puts the network tools outside a normal user's PATH.

@@ -15,6 +15,9 @@ import (
 	"shoal.dev/shoal/internal/httpapi/compat"
 )
 
+// The linker sets these. buildTime is the time of the commit, in RFC 3339, so that builds are reproducible.
+var gitCommit, buildTime string
+
 func (a *api) systemRoutes() []route {
 	head := get("/_ping", a.ping)
 	head.method = http.MethodHead
@@ -101,6 +104,8 @@ func (a *api) systemVersion(c *call) error {
 		Os:            runtime.GOOS,
 		Arch:          runtime.GOARCH,
 		GoVersion:     runtime.Version(),
+		GitCommit:     gitCommit,
+		BuildTime:     buildTime,
 		KernelVersion: kernel,
 		Components: append([]system.ComponentVersion{{
 			Name:    "Engine",
@@ -111,6 +116,8 @@ func (a *api) systemVersion(c *call) error {
 				"Os":            runtime.GOOS,
 				"Arch":          runtime.GOARCH,
 				"GoVersion":     runtime.Version(),
+				"GitCommit":     gitCommit,
+				"BuildTime":     buildTime,
 				"KernelVersion": kernel,
 				"Experimental":  "false",
 			},

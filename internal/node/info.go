@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -22,6 +23,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
+// containerdNamespace holds the engine's containers and images.
+const containerdNamespace = "shoal"
+
 // hostInfo returns the host's part of `docker info`.
 func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	var uts unix.Utsname
@@ -38,7 +42,8 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		CgroupDriver:       "cgroupfs",
 		CgroupVersion:      cgroupVersion(),
 		KernelVersion:      unix.ByteSliceToString(uts.Release[:]),
-		OperatingSystem:    osName(),
+		OperatingSystem:    cmp.Or(osRelease("PRETTY_NAME"), "Linux"),
+		OSVersion:          osRelease("VERSION_ID"),
 		OSType:             runtime.GOOS,
 		Architecture:       architecture(uts),
 		NCPU:               cpus,
@@ -47,15 +52,8 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		DefaultRuntime:     n.cfg.Runtime,
 		InitBinary:         filepath.Base(n.cfg.InitPath),
 		Labels:             n.currentConfig().Labels,
-		MemoryLimit:        true,
-		SwapLimit:          true,
-		CPUShares:          true,
-		CPUSet:             true,
-		CPUCfsPeriod:       true,
-		CPUCfsQuota:        true,
-		PidsLimit:          true,
-		OomKillDisable:     true,
-		IPv4Forwarding:     true,
+		IPv4Forwarding:     forwardsIPv4(),
+		FirewallBackend:    &system.FirewallInfo{Driver: "nftables"},
 		LiveRestoreEnabled: true,
 		IndexServerAddress: "https://index.docker.io/v1/",
 		SecurityOptions:    containerd.SecurityOptions(n.cfg.SeccompProfile),
@@ -94,7 +92,14 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		info.Warnings = append(info.Warnings, "WARNING: "+w) // clients print warnings verbatim
 	}
 
+	info.GenericResources, _ = cluster.ParseGenericResources(n.cfg.GenericResources) // already validated
+	for _, p := range n.cfg.AddressPools {
+		info.DefaultAddressPools = append(info.DefaultAddressPools, system.NetworkAddressPool(p))
+	}
+
 	info.CDISpecDirs = n.cfg.CDISpecDirs
+	containerd.DescribeHost(&info, containerdNamespace)
+
 	info.Runtimes = map[string]system.RuntimeWithStatus{n.cfg.Runtime: {Runtime: system.Runtime{Path: n.cfg.Runtime}}}
 	for name, r := range n.cfg.Runtimes {
 		info.Runtimes[name] = system.RuntimeWithStatus{Runtime: r}
@@ -139,8 +144,13 @@ func cgroupVersion() string {
 	return "1"
 }
 
-// osName returns PRETTY_NAME from os-release(5).
-func osName() string {
+func forwardsIPv4() bool {
+	value, err := os.ReadFile("/proc/sys/net/ipv4/ip_forward")
+	return err == nil && strings.TrimSpace(string(value)) == "1"
+}
+
+// osRelease returns a value from os-release(5), or "".
+func osRelease(key string) string {
 	for _, p := range []string{"/etc/os-release", "/usr/lib/os-release"} {
 		data, err := os.ReadFile(p)
 		if err != nil {
@@ -148,13 +158,13 @@ func osName() string {
 		}
 
 		for line := range strings.Lines(string(data)) {
-			if v, ok := strings.CutPrefix(strings.TrimSpace(line), "PRETTY_NAME="); ok {
+			if v, ok := strings.CutPrefix(strings.TrimSpace(line), key+"="); ok {
 				return strings.Trim(v, `"'`)
 			}
 		}
 	}
 
-	return "Linux"
+	return ""
 }
 
 // describe returns the node description, without its TLS info.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/moby/moby/api/types/system"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal.dev/shoal/internal/engine/containerd/ocispec"
@@ -78,3 +79,13 @@ func layerDirs(rootfs []mount.Mount) []string {
 // SecurityOptions lists the host's security features as `docker info` shows them. seccompProfile names the daemon's
 // own profile, or is empty.
 func SecurityOptions(seccompProfile string) []string { return ocispec.SecurityFeatures(seccompProfile) }
+
+// DescribeHost adds the image store, the supported limits and the devices in info.CDISpecDirs to info. namespace is
+// that of [Config].
+func DescribeHost(info *system.Info, namespace string) {
+	info.DriverStatus = [][2]string{{"driver-type", "io.containerd.snapshotter.v1"}}
+	// containerd runs in this process, so it has no address.
+	info.Containerd = &system.ContainerdInfo{Namespaces: system.ContainerdNamespaces{Containers: namespace}}
+	info.DiscoveredDevices = ocispec.ListCDIDevices(info.CDISpecDirs)
+	ocispec.DescribeLimits(info)
+}

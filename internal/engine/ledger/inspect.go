@@ -81,6 +81,7 @@ func buildSummary(c *Container) container.Summary {
 		Mounts:          c.Mounts,
 		Health:          healthSummary(c),
 	}
+	s.ImageManifestDescriptor = c.Manifest
 	s.HostConfig.NetworkMode = string(c.HostConfig.NetworkMode)
 	s.HostConfig.Annotations = c.HostConfig.Annotations
 	if s.Labels == nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/system"
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"tags.cncf.io/container-device-interface/pkg/cdi"
 	"tags.cncf.io/container-device-interface/pkg/parser"
@@ -113,4 +114,19 @@ func checkDeviceRequests(h *container.HostConfig) error {
 		}
 	}
 	return nil
+}
+
+// ListCDIDevices returns the devices that the specs in dirs describe. It skips broken specs.
+func ListCDIDevices(dirs []string) []system.DeviceInfo {
+	cache, err := cdi.NewCache(cdi.WithSpecDirs(dirs...), cdi.WithAutoRefresh(false))
+	if err != nil {
+		return nil
+	}
+
+	var devices []system.DeviceInfo
+	for _, name := range cache.ListDevices() {
+		devices = append(devices, system.DeviceInfo{Source: "cdi", ID: name})
+	}
+
+	return devices
 }

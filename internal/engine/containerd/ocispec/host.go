@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/containerd/cgroups/v3"
+	"github.com/moby/moby/api/types/system"
 	"golang.org/x/sys/unix"
 )
 
@@ -35,4 +36,17 @@ func ProbeHost(runtimePath string) *Host {
 	h.cgroups = probeCgroups()
 	h.probeSecurity()
 	return h
+}
+
+// DescribeLimits records in info which resource limits this kernel can enforce.
+func DescribeLimits(info *system.Info) {
+	has := probeCgroups()
+	info.MemoryLimit = has.memory
+	info.SwapLimit = has.swap
+	info.OomKillDisable = has.oomKillDisable
+	info.PidsLimit = has.pids
+	info.CPUShares = has.shares
+	info.CPUCfsPeriod = has.cfs
+	info.CPUCfsQuota = has.cfs
+	info.CPUSet = has.cpuset
 }

@@ -58,7 +58,7 @@ func probeCgroups() cgroupSupport {
 		mem, cpu, io := has("memory"), has("cpu"), has("io")
 		return cgroupSupport{
 			memory:       mem,
-			swap:         mem,
+			swap:         mem && accountsSwap("/sys/fs/cgroup"),
 			reservation:  mem,
 			pids:         has("pids"),
 			shares:       cpu,
@@ -95,6 +95,14 @@ func probeCgroups() cgroupSupport {
 		readIOps:       exists("blkio/blkio.throttle.read_iops_device"),
 		writeIOps:      exists("blkio/blkio.throttle.write_iops_device"),
 	}
+}
+
+// accountsSwap reports whether cgroup v2 at root can limit swap. Only child cgroups have the files that tell; without
+// any, it assumes the kernel's default.
+func accountsSwap(root string) bool {
+	memory, _ := filepath.Glob(root + "/*/memory.max") // the patterns are well-formed
+	swap, _ := filepath.Glob(root + "/*/memory.swap.max")
+	return len(swap) > 0 || len(memory) == 0
 }
 
 // FitResources clears the limits in r that this kernel cannot enforce, with a warning for each, and validates the
