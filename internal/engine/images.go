@@ -36,6 +36,9 @@ type LocalImages interface {
 	// Conflict if a container uses the image. As in Docker, force overrides stopped containers and, when ref is an
 	// ID, multiple names.
 	RemoveImage(ctx context.Context, ref string, force bool) ([]image.DeleteResponse, error)
+	// RemovePlatforms deletes the given platforms from an image, and from others that share their manifests. If no
+	// platform would remain, it acts like a forced RemoveImage. It returns Conflict if a running container uses one.
+	RemovePlatforms(ctx context.Context, ref string, platforms []ocispec.Platform) ([]image.DeleteResponse, error)
 	// PruneImages removes dangling images or, with the filter dangling=false, all unused images. It also accepts the
 	// filters label, label! and until.
 	PruneImages(ctx context.Context, filters map[string][]string) (*image.PruneReport, error)

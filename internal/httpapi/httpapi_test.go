@@ -153,6 +153,8 @@ func TestBadInput(t *testing.T) {
 		{"logs of an unknown container", "GET", "/containers/a/logs?stdout=1", "", "", 404, "No such container: a"},
 		{"a bad image name", "POST", "/images/create?fromImage=UPPER", "", "", 400,
 			"invalid reference format: repository name (library/UPPER) must be lowercase"},
+		{"removing a platform without force", "DELETE", `/images/a?platforms={"os":"linux","architecture":"amd64"}`, "", "", 400,
+			"Content will be removed from all images referencing this variant"},
 		{"a bad tag", "POST", "/images/create?fromImage=a&tag=:x", "", "", 400, "invalid tag format"},
 		{"a reserved image name", "POST", "/images/create?fromImage=scratch", "", "", 403, "'scratch' is a reserved name"},
 		{"an image that no registry has", "POST", "/images/create?fromImage=absent", "", "", 404, "pull access denied for absent"},

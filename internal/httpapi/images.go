@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -9,6 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/image"
 	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/opencontainers/go-digest"
 
@@ -204,20 +204,21 @@ func (a *api) removeImage(c *call) error {
 		return invalidArgument("image name cannot be blank")
 	}
 
-	for _, p := range c.query["platforms"] {
-		var v struct{ OS, Architecture string }
-		if err := json.Unmarshal([]byte(p), &v); err != nil {
-			return invalidArgument("failed to parse platform: %v", err)
-		}
-		if !isHostPlatform(v.OS + "/" + v.Architecture) {
-			return notImplemented(
-				"removing an image's platform %s/%s is not supported: "+
-					"platforms other than this host's are not implemented by Shoal yet",
-				v.OS, v.Architecture)
-		}
+	want, err := decodePlatforms(c.query["platforms"])
+	if err != nil {
+		return err
 	}
 
-	removed, err := a.Images.RemoveImage(c.Context(), c.pathParam, c.queryBool("force"))
+	var removed []image.DeleteResponse
+	switch force := c.queryBool("force"); {
+	case len(want) == 0:
+		removed, err = a.Images.RemoveImage(c.Context(), c.pathParam, force)
+	case force:
+		removed, err = a.Images.RemovePlatforms(c.Context(), c.pathParam, want)
+	default:
+		err = invalidArgument(
+			"Content will be removed from all images referencing this variant. Use --force to force delete.")
+	}
 	if err != nil {
 		return err
 	}

@@ -2,8 +2,6 @@ package httpapi
 
 import (
 	"encoding/json"
-	"runtime"
-	"strings"
 
 	"github.com/containerd/platforms"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -64,19 +62,4 @@ func (c *call) queryPlatforms() ([]ocispec.Platform, error) {
 			"multiple platform parameters are not supported in this API version; use API version 1.52 or later")
 	}
 	return decodePlatforms(c.query["platform"])
-}
-
-// isHostPlatform reports whether p, such as "linux/amd64" or just "linux", matches this host. It accepts Docker's
-// aliases for architectures.
-func isHostPlatform(p string) bool {
-	os, arch, _ := strings.Cut(strings.ToLower(p), "/")
-	arch, _, _ = strings.Cut(arch, "/")
-	switch arch {
-	case "x86_64", "x86-64":
-		arch = "amd64"
-	case "aarch64":
-		arch = "arm64"
-	}
-
-	return os == runtime.GOOS && (arch == "" || arch == runtime.GOARCH)
 }

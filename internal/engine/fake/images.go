@@ -331,6 +331,21 @@ func (e *Engine) RemoveImage(_ context.Context, ref string, force bool) ([]image
 	return append(out, e.reportDeleted(id)), nil
 }
 
+// RemovePlatforms implements engine.LocalImages.
+func (e *Engine) RemovePlatforms(
+	ctx context.Context,
+	ref string,
+	want []ocispec.Platform,
+) ([]image.DeleteResponse, error) {
+	for i := range want {
+		if _, err := e.InspectImage(ctx, ref, &want[i]); err != nil {
+			return nil, err
+		}
+	}
+
+	return e.RemoveImage(ctx, ref, true) // every image has only one platform
+}
+
 // dropName removes a name and appends its "Untagged" entry to out. e.mu must be held.
 func (e *Engine) dropName(name, id string, out *[]image.DeleteResponse) {
 	if familiar := ledger.FamiliarImage(name); familiar != "" {

@@ -195,3 +195,21 @@ func (f *Engine) DiskUsage(ctx context.Context, o engine.DiskUsageOptions) (*sys
 
 	return u, nil
 }
+
+// RemovePlatforms reports each platform of an existing image as deleted, by its architecture.
+func (f *Engine) RemovePlatforms(
+	ctx context.Context,
+	ref string,
+	want []ocispec.Platform,
+) ([]image.DeleteResponse, error) {
+	var out []image.DeleteResponse
+	for i := range want {
+		if _, err := f.InspectImage(ctx, ref, &want[i]); err != nil {
+			return nil, err
+		}
+
+		out = append(out, image.DeleteResponse{Deleted: want[i].Architecture})
+	}
+
+	return out, nil
+}

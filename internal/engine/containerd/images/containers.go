@@ -81,7 +81,7 @@ func (s *Service) Acquire(ctx context.Context, ref, platform string) (img *Image
 	}, nil
 }
 
-// FindByContainer returns the image from which c was created, for c's platform if that is still available.
+// FindByContainer returns the image from which c was created, for c's platform.
 func (s *Service) FindByContainer(ctx context.Context, c *ledger.Container) (*Image, error) {
 	ctx = s.withNamespace(ctx)
 	img, err := s.findRecord(ctx, c.ImageID)
@@ -95,9 +95,14 @@ func (s *Service) FindByContainer(ctx context.Context, c *ledger.Container) (*Im
 	}
 
 	for _, v := range all {
-		if c.Manifest != nil && v.available && v.desc.Digest == c.Manifest.Digest {
-			return resolvedImage(img, v), nil
+		if c.Manifest == nil || v.desc.Digest != c.Manifest.Digest {
+			continue
 		}
+		if !v.available {
+			return nil, noSuchImage(c.ImageID)
+		}
+
+		return resolvedImage(img, v), nil
 	}
 
 	info, err := s.platformVariant(ctx, c.ImageID, img.Target, nil)

@@ -60,6 +60,13 @@ func (c *variantCache) invalidate(d digest.Digest) {
 	c.generation++
 }
 
+func (c *variantCache) invalidateAll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.byID)
+	c.generation++
+}
+
 func (c *variantCache) get(d digest.Digest) ([]*variant, int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

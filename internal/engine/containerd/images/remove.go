@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -55,9 +56,7 @@ func (s *Service) removeNames(
 		return nil, false, err
 	}
 	if plan.Last && s.acquired[id] > 0 {
-		return nil, false, ledger.Errorf(errdefs.ErrConflict,
-			"conflict: unable to delete %s (cannot be forced) - "+
-				"image is being used by a container that is being created", id.Encoded()[:12])
+		return nil, false, inUseError(id, "a container that is being created")
 	}
 
 	ctx = context.WithoutCancel(ctx) // do not stop halfway
@@ -84,6 +83,95 @@ func (s *Service) removeNames(
 	s.cache.invalidate(id)
 	s.ledger.ReportImage(id.String(), id.String(), "delete", nil)
 	return append(out, image.DeleteResponse{Deleted: id.String()}), true, nil
+}
+
+// RemovePlatforms implements engine.LocalImages.
+func (s *Service) RemovePlatforms(
+	ctx context.Context,
+	ref string,
+	want []ocispec.Platform,
+) ([]image.DeleteResponse, error) {
+	ctx = s.withNamespace(ctx)
+	out, whole, err := s.removeManifests(ctx, ref, want)
+	if err != nil {
+		return out, err
+	}
+	if whole {
+		return s.RemoveImage(ctx, ref, true)
+	}
+
+	return out, s.CollectGarbage(ctx)
+}
+
+// removeManifests deletes the manifests of the wanted platforms. It leaves their layers, which other images may
+// share, to the garbage collector. If no platform would remain, it deletes nothing and reports whole.
+func (s *Service) removeManifests(
+	ctx context.Context,
+	ref string,
+	want []ocispec.Platform,
+) (out []image.DeleteResponse, whole bool, err error) {
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
+
+	img, err := s.findRecord(ctx, ref)
+	if err != nil {
+		return nil, false, err
+	}
+
+	selected := map[digest.Digest]bool{}
+	for i := range want {
+		v, err := s.platformVariant(ctx, displayName(img, ref), img.Target, &want[i])
+		if err != nil {
+			return nil, false, err
+		}
+
+		selected[v.desc.Digest] = true
+	}
+
+	all, err := s.variants(ctx, img.Target)
+	if err != nil {
+		return nil, false, err
+	}
+
+	remains := func(v *variant) bool { return v.available && v.attests == "" && !selected[v.desc.Digest] }
+	if !slices.ContainsFunc(all, remains) {
+		return nil, true, nil
+	}
+	if err := s.checkManifestsUnused(img.Target.Digest, selected); err != nil {
+		return nil, false, err
+	}
+
+	defer s.cache.invalidateAll() // other indexes may list the same manifests
+	for _, d := range slices.Sorted(maps.Keys(selected)) {
+		if err := s.client.ContentStore().Delete(ctx, d); err != nil {
+			return out, false, err
+		}
+
+		out = append(out, image.DeleteResponse{Deleted: d.String()})
+	}
+
+	return out, false, nil
+}
+
+// checkManifestsUnused returns Conflict if a container runs one of an image's manifests or may be about to. The caller
+// holds namesMu.
+func (s *Service) checkManifestsUnused(id digest.Digest, manifests map[digest.Digest]bool) error {
+	if s.acquired[id] > 0 {
+		return inUseError(id, "a container that is being created")
+	}
+
+	for _, c := range s.ledger.All() {
+		if c.Running() && c.Manifest != nil && manifests[c.Manifest.Digest] {
+			return inUseError(id, "running container "+c.ID[:12])
+		}
+	}
+
+	return nil
+}
+
+func inUseError(id digest.Digest, user string) error {
+	return ledger.Errorf(errdefs.ErrConflict,
+		"conflict: unable to delete %s (cannot be forced) - image is being used by %s", id.Encoded()[:12], user)
 }
 
 // isID reports whether ref is the image's ID or a prefix of it, rather than a name.
