@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	imagetypes "github.com/moby/moby/api/types/image"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal.dev/shoal/internal/doctor"
 	"shoal.dev/shoal/internal/engine"
@@ -18,7 +19,7 @@ import (
 
 const (
 	diskCheckInterval = time.Minute
-	// minImageIdleTime is how long an image must be unused before it may be removed.
+	// minImageIdleTime is how long an image must be unused before it is removed from a disk that is not full.
 	minImageIdleTime = 24 * time.Hour
 	// diskHysteresis is how many percentage points below the limit usage must fall before a full node takes tasks
 	// again. It prevents flapping.
@@ -26,8 +27,8 @@ const (
 )
 
 // diskMonitor watches a swarm member's disk usage. Above cleanupPercent it removes the images that it has seen unused
-// for [minImageIdleTime], longest unused first. Above fullPercent the node takes no new tasks. Running tasks are not
-// affected.
+// for [minImageIdleTime], longest unused first. Above fullPercent it removes the other unused images too, and if that
+// is not enough the node takes no new tasks. Running tasks and images that no registry has are not affected.
 type diskMonitor struct {
 	cleanupPercent int // 0 disables cleanup
 	fullPercent    int // 0 disables the limit
@@ -35,6 +36,7 @@ type diskMonitor struct {
 	engine interface {
 		List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error)
 		Images(ctx context.Context, o engine.ImageListOptions) ([]imagetypes.Summary, error)
+		InspectImage(ctx context.Context, ref string, p *ocispec.Platform) (*imagetypes.InspectResponse, error)
 		RemoveImage(ctx context.Context, ref string, force bool) ([]imagetypes.DeleteResponse, error)
 	}
 	used func() (percent int, err error)
@@ -97,10 +99,10 @@ func (m *diskMonitor) check(ctx context.Context) error {
 
 	fullAt := m.diskFull()
 	switch {
-	case m.fullPercent > 0 && used > m.fullPercent && fullAt == 0:
+	case m.isFull(used) && fullAt == 0:
 		m.fullAt.Store(int64(used))
 		m.log.Warn("the disk is nearly full: the node takes no new tasks", "used", used, "limit", m.fullPercent)
-	case fullAt > 0 && (m.fullPercent == 0 || used <= m.fullPercent-diskHysteresis):
+	case !m.isFull(used) && fullAt > 0:
 		m.fullAt.Store(0)
 		m.log.Info("the disk has room: the node takes tasks again", "used", used)
 	}
@@ -108,7 +110,17 @@ func (m *diskMonitor) check(ctx context.Context) error {
 	return err
 }
 
-// pruneImages updates idleSince and removes idle images while usage is above cleanupPercent.
+// isFull reports whether the node must refuse tasks at the given usage.
+func (m *diskMonitor) isFull(used int) bool {
+	limit := m.fullPercent
+	if m.diskFull() > 0 {
+		limit -= diskHysteresis
+	}
+
+	return m.fullPercent > 0 && used > limit
+}
+
+// pruneImages updates idleSince and removes unused images until there is room.
 func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 	containers, err := m.engine.List(ctx, engine.ListOptions{All: true})
 	if err != nil {
@@ -126,7 +138,7 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 	}
 
 	idle := map[string]time.Time{}
-	var old []imagetypes.Summary
+	var unused []imagetypes.Summary
 	for _, img := range images {
 		if inUse[img.ID] {
 			continue
@@ -138,9 +150,7 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 		}
 
 		idle[img.ID] = since
-		if m.now().Sub(since) >= minImageIdleTime {
-			old = append(old, img)
-		}
+		unused = append(unused, img)
 	}
 
 	m.idleSince = idle
@@ -148,13 +158,17 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 		return nil
 	}
 
-	slices.SortFunc(old, func(a, b imagetypes.Summary) int {
+	slices.SortFunc(unused, func(a, b imagetypes.Summary) int {
 		return cmp.Or(idle[a.ID].Compare(idle[b.ID]), cmp.Compare(a.ID, b.ID))
 	})
 
-	for _, img := range old {
-		if used <= m.cleanupPercent {
+	for _, img := range unused {
+		due := used > m.cleanupPercent && m.now().Sub(idle[img.ID]) >= minImageIdleTime
+		if !due && !m.isFull(used) {
 			return nil
+		}
+		if !m.isInRegistry(ctx, img.ID) {
+			continue
 		}
 
 		if err := m.removeImage(ctx, img); err != nil {
@@ -172,6 +186,12 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 	}
 
 	return nil
+}
+
+// isInRegistry reports whether an image is known to have been pulled or pushed. Any other may be the only copy.
+func (m *diskMonitor) isInRegistry(ctx context.Context, id string) bool {
+	img, err := m.engine.InspectImage(ctx, id, nil)
+	return err == nil && img.Identity != nil && len(img.Identity.Pull) > 0
 }
 
 // removeImage removes all references to an image. Images pinned by services often have only digests, possibly from

@@ -12,6 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	imagetypes "github.com/moby/moby/api/types/image"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal.dev/shoal/internal/engine"
 )
@@ -40,6 +41,14 @@ func (d *fakeDisk) List(_ context.Context, o engine.ListOptions) ([]container.Su
 
 func (d *fakeDisk) Images(context.Context, engine.ImageListOptions) ([]imagetypes.Summary, error) {
 	return slices.Clone(d.images), nil
+}
+
+// InspectImage reports every image except "built" as pulled.
+func (d *fakeDisk) InspectImage(_ context.Context, id string, _ *ocispec.Platform) (*imagetypes.InspectResponse, error) {
+	if id == "built" {
+		return &imagetypes.InspectResponse{}, nil
+	}
+	return &imagetypes.InspectResponse{Identity: &imagetypes.Identity{Pull: []imagetypes.PullIdentity{{Repository: id}}}}, nil
 }
 
 // RemoveImage mimics the engine: a repository's last tag also removes its digest, and the last reference removes the
@@ -118,6 +127,12 @@ func TestDiskMonitor(t *testing.T) {
 	d.using = append(used, "a")
 	step(time.Hour, 70, d.using, 0)
 	step(25*time.Hour, 85, d.using, 0, "mirror/pinned@1", "pinned@1")
+
+	d.images = []imagetypes.Summary{{ID: "built"}, {ID: "new1"}, {ID: "new2"}}
+	step(time.Hour, 88, nil, 0, "new1")     // recent images go before tasks are refused
+	step(25*time.Hour, 95, nil, 96, "new2") // the only copy of an image stays
+
+	d.images = append(d.images, imagetypes.Summary{ID: "used"})
 	r.cleanupPercent, r.fullPercent = 0, 0
 	step(25*time.Hour, 97, used, 0) // both thresholds are disabled
 }

@@ -2,11 +2,13 @@ package images
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	c8dimages "github.com/containerd/containerd/v2/core/images"
+	c8dlabels "github.com/containerd/containerd/v2/pkg/labels"
 	"github.com/moby/moby/api/types/image"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -246,6 +248,7 @@ func (s *Service) InspectImage(
 		RootFS:       image.RootFS{Type: info.image.RootFS.Type},
 		Metadata:     image.Metadata{LastTagTime: group.tagged},
 		Descriptor:   &group.target,
+		Identity:     s.pullIdentity(ctx, img.Target.Digest),
 	}
 	r.RepoTags, r.RepoDigests = ledger.ImageTags(id, group.names)
 	r.Manifests, r.Size = summarizeManifests(variants, s.containersByImage()[id])
@@ -262,6 +265,30 @@ func (s *Service) InspectImage(
 	}
 
 	return r, nil
+}
+
+// pullIdentity returns the repositories that an image was pulled from or pushed to, or nil if none is known.
+// containerd records them without the registry's port.
+func (s *Service) pullIdentity(ctx context.Context, id digest.Digest) *image.Identity {
+	info, err := s.client.ContentStore().Info(ctx, id)
+	if err != nil {
+		return nil
+	}
+
+	var sources []image.PullIdentity
+	for _, key := range slices.Sorted(maps.Keys(info.Labels)) {
+		if host, ok := strings.CutPrefix(key, c8dlabels.LabelDistributionSource+"."); ok {
+			for repo := range strings.SplitSeq(info.Labels[key], ",") {
+				sources = append(sources, image.PullIdentity{Repository: host + "/" + repo})
+			}
+		}
+	}
+
+	if sources == nil {
+		return nil
+	}
+
+	return &image.Identity{Pull: sources}
 }
 
 // findGroup returns all names of an image, or NotFound if the last one has been removed.

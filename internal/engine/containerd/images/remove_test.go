@@ -75,3 +75,28 @@ func TestRemovePlatforms(t *testing.T) {
 		t.Errorf("an image without platforms: %v", err)
 	}
 }
+
+// Disk cleanup relies on the identity to tell which images exist nowhere else.
+func TestPullIdentity(t *testing.T) {
+	fx := sharedFixture(t)
+	ctx, s := t.Context(), fx.service
+	img, err := testImage("identity")
+	noError(t, err)
+
+	ref := fx.registry + "/identity:1"
+	_, err = s.Load(ctx, dockerArchive(ref, img))
+	noError(t, err)
+	if i, err := s.InspectImage(ctx, ref, nil); err != nil || i.Identity != nil {
+		t.Errorf("loaded image: %+v, %v", i, err)
+	}
+
+	_, err = s.RemoveImage(ctx, ref, false)
+	noError(t, err)
+	noError(t, s.Pull(ctx, fx.push(t, "identity:1", img), engine.PullOptions{}, nil))
+	if i, err := s.InspectImage(ctx, ref, nil); err != nil || i.Identity == nil || i.Identity.Pull[0].Repository != "127.0.0.1/identity" {
+		t.Errorf("pulled image: %+v, %v", i, err)
+	}
+
+	_, err = s.RemoveImage(ctx, ref, false)
+	noError(t, err)
+}
