@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/go-units"
@@ -27,7 +28,8 @@ const (
 // defaultBufferSize is Docker's default max-buffer-size for mode=non-blocking, in bytes.
 const defaultBufferSize = 1 << 20
 
-// WithDefaults returns c with the daemon's defaults filled in. The default options apply only to the default driver.
+// WithDefaults returns c with the daemon's defaults filled in. The default options apply only to the default driver,
+// except that cache options apply to every log server.
 func WithDefaults(c, defaults container.LogConfig) container.LogConfig {
 	def := cmp.Or(defaults.Type, driverJSON)
 	if c.Type == "" {
@@ -35,8 +37,10 @@ func WithDefaults(c, defaults container.LogConfig) container.LogConfig {
 	}
 
 	merged := map[string]string{}
-	if c.Type == def {
-		maps.Copy(merged, defaults.Config)
+	for k, v := range defaults.Config {
+		if c.Type == def || logship.IsDriver(c.Type) && strings.HasPrefix(k, "cache-") {
+			merged[k] = v
+		}
 	}
 
 	maps.Copy(merged, c.Config)
@@ -165,6 +169,11 @@ func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target,
 			if err != nil {
 				return invalid("invalid boolean value for compress: %s", err)
 			}
+		case "cache-disabled":
+			if _, err := strconv.ParseBool(v); err != nil && v != "" {
+				return invalid("invalid value for option cache-disabled: %s", v)
+			}
+		case "cache-max-size", "cache-max-file", "cache-compress": // only log servers have a cache
 		case "labels", "labels-regex", "env", "env-regex", "tag", "mode", "max-buffer-size":
 		default:
 			return invalid(unknownOpt, k)

@@ -22,6 +22,20 @@ func logConfig(driver string, opts ...string) container.HostConfig {
 	return container.HostConfig{LogConfig: c}
 }
 
+func TestCacheOptionsSuitEveryDriver(t *testing.T) {
+	opts := []string{"cache-disabled=false", "cache-max-size=20m", "cache-max-file=7", "cache-compress=true"}
+	for _, driver := range []string{"", "json-file", "local", "none", "syslog"} {
+		if _, err := ParseOptions(logConfig(driver, opts...).LogConfig); err != nil {
+			t.Errorf("driver %q: %v", driver, err)
+		}
+	}
+
+	o, err := ParseOptions(WithDefaults(logConfig("syslog").LogConfig, logConfig("", opts...).LogConfig))
+	if err != nil || o.target.MaxFile != 7 {
+		t.Errorf("the daemon's cache options with another driver: %+v, %v", o, err)
+	}
+}
+
 func TestLogTargets(t *testing.T) {
 	for _, test := range []struct {
 		c       container.HostConfig
@@ -31,6 +45,7 @@ func TestLogTargets(t *testing.T) {
 		{logConfig("syslog", "max-size=1k"), "unknown log opt 'max-size' for syslog log driver"},
 		{logConfig("syslog", "cache-max-size=much"), "invalid value for max-size: much"},
 		{logConfig("json-file", "colour=red"), "unknown log opt 'colour' for json-file log driver"},
+		{logConfig("local", "cache-disabled=perhaps"), "invalid value for option cache-disabled: perhaps"},
 		{logConfig("local", "colour=red"), "unknown log opt 'colour' for log driver local"},
 		{logConfig("json-file", "max-size=much"), "invalid value for max-size: much"},
 		{logConfig("json-file", "max-size=-1"), "max-size"},
