@@ -22,7 +22,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync/atomic"
 
@@ -75,6 +74,8 @@ type localNode struct {
 
 // Run runs a daemon until ctx is done. cfg must have been validated. Containers keep running after it returns.
 func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) error {
+	notifySocket := takeNotifySocket()
+
 	dirs := map[string]os.FileMode{
 		cfg.DataRoot:                         0o700,
 		cfg.ExecRoot:                         0o711,
@@ -89,13 +90,6 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	id, err := loadOrCreateEngineID(cfg.DataRoot)
 	if err != nil {
 		return err
-	}
-
-	if cfg.Pidfile != "" {
-		if err := os.WriteFile(cfg.Pidfile, []byte(strconv.Itoa(os.Getpid())+"\n"), 0o644); err != nil {
-			return fmt.Errorf("writing the pidfile: %w", err)
-		}
-		defer os.Remove(cfg.Pidfile)
 	}
 
 	containerd.RedirectLogs(log)
@@ -116,6 +110,13 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	if err != nil {
 		return err
 	}
+
+	removePidfile, err := writePidfile(cfg.Pidfile)
+	if err != nil {
+		return fmt.Errorf("writing the pidfile: %w", err)
+	}
+	defer removePidfile()
+
 	if err := n.openMachine(ctx); err != nil {
 		return err
 	}
@@ -129,6 +130,9 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		}
 
 		log.Info("shoald is ready", "version", version, "hosts", cfg.Hosts)
+		if err := notifyReady(notifySocket); err != nil {
+			log.Warn("cannot notify systemd that the daemon is ready", "error", err)
+		}
 	})
 }
 

@@ -1,0 +1,80 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// notifyTimeout bounds a message to systemd.
+const notifyTimeout = 5 * time.Second
+
+// writePidfile writes the process ID to path, unless path is empty. The file stays locked until remove is called or
+// the process exits, which tells a running daemon's file from a stale one.
+func writePidfile(path string) (remove func(), err error) {
+	if path == "" {
+		return func() {}, nil
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return nil, err
+	}
+
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
+	if err != nil {
+		return nil, err
+	}
+
+	// Only a write lock counts: any user who can read the file can take a read lock.
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	if unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &lock) != nil &&
+		unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type == unix.F_WRLCK {
+		f.Close()
+		return nil, fmt.Errorf(`another daemon is using %s: stop it, or set "pidfile" to another path`, path)
+	}
+
+	err = f.Truncate(0)
+	if err == nil {
+		_, err = fmt.Fprintln(f, os.Getpid())
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+
+	return func() {
+		os.Remove(path)
+		f.Close()
+	}, nil
+}
+
+// takeNotifySocket returns the address of systemd's notification socket, or "". It removes it from the environment,
+// because runc would pass the socket on to containers and wait for them to report.
+func takeNotifySocket() string {
+	addr := os.Getenv("NOTIFY_SOCKET")
+	os.Unsetenv("NOTIFY_SOCKET")
+	return addr
+}
+
+// notifyReady tells systemd that the API is being served; see sd_notify(3). It does nothing if addr is empty.
+func notifyReady(addr string) error {
+	if addr == "" {
+		return nil
+	}
+
+	conn, err := net.DialTimeout("unixgram", addr, notifyTimeout)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+
+	if err := conn.SetDeadline(time.Now().Add(notifyTimeout)); err != nil {
+		return err
+	}
+
+	_, err = conn.Write([]byte("READY=1"))
+	return err
+}

@@ -1,0 +1,54 @@
+package node
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestPidfileSurvivesASecondDaemon(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "pid")
+	if err := os.WriteFile(path, []byte("left by a crashed daemon"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+
+	remove, err := writePidfile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := writePidfile(path); err == nil {
+		t.Error("a second daemon took the pidfile")
+	}
+	if got, err := os.ReadFile(path); string(got) != fmt.Sprintln(os.Getpid()) {
+		t.Errorf("pidfile: %q, %v", got, err)
+	}
+
+	remove()
+	if _, err := os.Stat(path); !os.IsNotExist(err) {
+		t.Errorf("after removal: %v", err)
+	}
+}
+
+func TestNotifyReady(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "notify")
+	systemd, err := net.ListenPacket("unixgram", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer systemd.Close()
+
+	t.Setenv("NOTIFY_SOCKET", path)
+	if err := notifyReady(takeNotifySocket()); err != nil {
+		t.Fatal(err)
+	}
+
+	buf := make([]byte, 64)
+	if n, _, err := systemd.ReadFrom(buf); err != nil || string(buf[:n]) != "READY=1" {
+		t.Errorf("received %q, %v", buf, err)
+	}
+	if os.Getenv("NOTIFY_SOCKET") != "" {
+		t.Error("child processes inherit the socket")
+	}
+}
