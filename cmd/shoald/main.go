@@ -46,7 +46,8 @@ func run(args []string) error {
 		return nil
 	}
 
-	cfg, err := cmd.Load()
+	load := func() (config.Config, error) { return node.LoadConfig(cmd) }
+	cfg, err := load()
 	if err != nil {
 		return err
 	}
@@ -66,5 +67,5 @@ func run(args []string) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 
-	return node.Run(ctx, cfg, version, log, node.Reloader{Signals: hup, Load: cmd.Load, Level: &level})
+	return node.Run(ctx, cfg, version, log, node.Reloader{Signals: hup, Load: load, Level: &level})
 }

@@ -166,6 +166,11 @@ func (n *localNode) localAPI() http.Handler { return n.dryRuns.Wrap(n.forwardWri
 
 // openMachine opens the real host's network and container engine, and wires the API to them.
 func (n *localNode) openMachine(ctx context.Context) error {
+	engineCfg, err := engineConfig(&n.cfg, n.log)
+	if err != nil {
+		return err
+	}
+
 	kernel, err := overlay.Open(ctx, overlay.Config{
 		StateDir:      filepath.Join(n.cfg.DataRoot, "network"),
 		NetnsDir:      filepath.Join(n.cfg.ExecRoot, "netns"),
@@ -184,40 +189,9 @@ func (n *localNode) openMachine(ctx context.Context) error {
 	}
 
 	sandboxes := attach.New(kernel, n.log)
-	runtimes, err := n.cfg.RuntimeCommands()
-	if err != nil {
-		return err
-	}
-
-	defaults, err := n.cfg.HostConfig()
-	if err != nil {
-		return err
-	}
-
-	eng, err := containerd.Open(ctx, containerd.Config{
-		Root:               filepath.Join(n.cfg.DataRoot, "engine"),
-		State:              filepath.Join(n.cfg.ExecRoot, "c"),
-		Namespace:          "shoal",
-		ShimPath:           n.cfg.Shim,
-		Init:               n.cfg.Init,
-		InitPath:           n.cfg.InitPath,
-		Runtime:            n.cfg.Runtime,
-		Socket:             n.cfg.SocketPath(),
-		CgroupParent:       n.cfg.CgroupParent,
-		SystemdCgroup:      n.cfg.UsesSystemdCgroups(),
-		Sandboxes:          sandboxes,
-		OnDamage:           n.recordDamage,
-		InsecureRegistries: n.cfg.InsecureRegistries,
-		Mirrors:            n.cfg.RegistryMirrors,
-		CertsDirs:          certsDirs(),
-		Runtimes:           runtimes,
-		DefaultRuntime:     n.cfg.DefaultRuntime,
-		Defaults:           defaults,
-		CDISpecDirs:        n.cfg.CDISpecDirs,
-		LogDriver:          n.cfg.LogDriver,
-		LogOpts:            n.cfg.LogOpts,
-		Log:                n.log,
-	})
+	engineCfg.Sandboxes = sandboxes
+	engineCfg.OnDamage = n.recordDamage
+	eng, err := containerd.Open(ctx, engineCfg)
 	if err != nil {
 		return fmt.Errorf("opening the engine: %w", err)
 	}

@@ -94,9 +94,10 @@ type Config struct {
 
 // addFlags defines the flags that set c's fields, in the order of the fields. The current values are the defaults.
 func (c *Config) addFlags(fs *flag.FlagSet) {
-	fs.Var(&listFlag{values: &c.Hosts}, "host",
+	hosts := &listFlag{values: &c.Hosts}
+	fs.Var(hosts, "host",
 		"`address` to serve the Engine API on, unix://PATH or tcp://ADDRESS:PORT (repeatable)")
-	fs.Var(&listFlag{values: &c.Hosts}, "H", "short for -host")
+	fs.Var(hosts, "H", "short for -host")
 
 	fs.BoolFunc("tls", "use TLS on TCP; implied by -tlsverify; -tls=false opens the API to anyone", c.setTLS)
 	fs.BoolVar(&c.TLSVerify, "tlsverify", c.TLSVerify, "on TCP, require a client certificate signed by -tlscacert")

@@ -9,10 +9,15 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 
 	"shoal.dev/shoal/internal/cluster"
 )
+
+// maxSocketPathLen is the kernel's limit for the path of a Unix socket.
+const maxSocketPathLen = 107
 
 // Validate returns an error for the first invalid setting. It also makes the root directories absolute and fills in
 // the defaults that depend on the host.
@@ -21,13 +26,19 @@ func (c *Config) Validate() error {
 		return errors.New(`no hosts to listen on: set "hosts", for example to ["unix:///run/shoal.sock"]`)
 	}
 
-	for _, h := range c.Hosts {
+	for i, h := range c.Hosts {
+		if slices.Contains(c.Hosts[:i], h) {
+			return fmt.Errorf("host %q is listed twice", h)
+		}
+
 		if strings.HasPrefix(h, "tcp://") {
 			if _, err := c.TCPAddr(h); err != nil {
 				return err
 			}
 		} else if path, ok := strings.CutPrefix(h, "unix://"); !ok || path == "" {
 			return fmt.Errorf("host %q: give it as unix://PATH or tcp://ADDRESS:PORT", h)
+		} else if len(path) > maxSocketPathLen {
+			return fmt.Errorf("host %q: give a path of at most %d bytes", h, maxSocketPathLen)
 		}
 	}
 
@@ -44,8 +55,15 @@ func (c *Config) Validate() error {
 		if err != nil {
 			return err
 		}
+		if _, err := os.Stat(abs + "/"); errors.Is(err, syscall.ENOTDIR) {
+			return fmt.Errorf("data-root and exec-root must be directories: %w", err)
+		}
 
 		*p = abs
+	}
+
+	if st, err := os.Stat(c.Pidfile); err == nil && st.IsDir() {
+		return fmt.Errorf("pidfile: %q is a directory: give the path of a file", c.Pidfile)
 	}
 
 	for _, l := range c.Labels {
