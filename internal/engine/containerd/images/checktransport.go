@@ -14,8 +14,11 @@ import (
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 )
 
-// checkTransport rejects manifest responses that are HTML or too large, and adds hints to TLS errors. A mirror whose
-// response is rejected is treated as unreachable.
+var errSchema1 = errors.New("the Docker image manifest version 2, schema 1 is not supported: " +
+	"rebuild the image, or push it again with a current client")
+
+// checkTransport rejects manifest responses that are HTML, obsolete or too large, and adds hints to TLS errors. A
+// mirror whose response is rejected is treated as unreachable.
 type checkTransport struct {
 	next      http.RoundTripper
 	certsDirs []string // see loadTLSConfig
@@ -30,7 +33,12 @@ func (t checkTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if resp.StatusCode != http.StatusOK || !strings.Contains(r.URL.Path, "/manifests/") {
 		return resp, nil
 	}
-	if kind, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type")); kind == "text/html" {
+
+	kind, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
+	if strings.HasPrefix(kind, "application/vnd.docker.distribution.manifest.v1+") {
+		return nil, errors.Join(errSchema1, resp.Body.Close())
+	}
+	if kind == "text/html" {
 		err := fmt.Errorf("the registry %s sent a web page instead of a manifest", r.URL.Host)
 		return nil, errors.Join(err, resp.Body.Close())
 	}

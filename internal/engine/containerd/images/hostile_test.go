@@ -241,6 +241,10 @@ func TestHostileRegistry(t *testing.T) {
 			_, _ = io.WriteString(w, "<html>welcome to the hotel</html>")
 			return true
 		}, "cannot pull REF: .*the registry HOST sent a web page instead of a manifest", errdefs.IsUnavailable},
+		{"schema 1", func(w http.ResponseWriter, _ *http.Request, _ http.Handler) bool {
+			w.Header().Set("Content-Type", "application/vnd.docker.distribution.manifest.v1+prettyjws")
+			return true
+		}, "cannot pull REF: .*schema 1 is not supported", errdefs.IsInvalidArgument},
 		{"something else", func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 			w.Header().Set("Content-Type", "application/json")
 			_, _ = io.WriteString(w, "{}")

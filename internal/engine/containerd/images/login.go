@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/containerd/v2/core/remotes/docker"
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/registry"
 
@@ -27,11 +28,14 @@ func (s *Service) Login(ctx context.Context, auth *registry.AuthConfig) (string,
 	ctx, cancel := context.WithTimeout(ctx, loginTimeout)
 	defer cancel()
 
-	token := ""
-	h, err := s.registries.originHost(host, auth, func(_ context.Context, t string, _ *http.Request) { token = t })
+	h, err := s.registries.originHost(host)
 	if err != nil {
 		return "", err
 	}
+
+	token := ""
+	keepToken := func(_ context.Context, t string, _ *http.Request) { token = t }
+	setAuthorizer(&h, auth, docker.WithFetchRefreshToken(keepToken))
 
 	endpoint := h.Scheme + "://" + h.Host + h.Path + "/"
 	resp, err := s.registries.get(ctx, h, "/")
@@ -82,10 +86,5 @@ func loginHost(address string) (string, error) {
 		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "unable to parse server address: %q", address)
 	}
 
-	switch u.Host {
-	case "index.docker.io", "registry-1.docker.io", dockerIO:
-		return dockerIO, nil
-	}
-
-	return u.Host, nil
+	return canonicalHost(u.Host), nil
 }

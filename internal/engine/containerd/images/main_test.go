@@ -90,6 +90,8 @@ func (fx *fixture) start() error {
 		return err
 	}
 
+	fx.service.registries.backoff = time.Millisecond
+
 	img, err := testImage("local")
 	if err != nil {
 		return err

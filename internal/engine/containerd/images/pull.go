@@ -13,6 +13,7 @@ import (
 	"github.com/containerd/containerd/v2/client"
 	c8dimages "github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
+	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
@@ -161,7 +162,7 @@ func (s *Service) fetchImage(
 	defer s.cache.invalidate(target.Digest)
 
 	p := &pullProgress{store: s.client.ContentStore(), report: report, layers: map[digest.Digest]*layerDownload{}}
-	backoff := initialPullBackoff
+	backoff := s.registries.backoff
 	for attempt := 1; ; attempt++ {
 		err := s.fetchOnce(ctx, name, target, want, resolver, p)
 		if err == nil {
@@ -217,10 +218,15 @@ func (s *Service) fetchOnce(
 	return err
 }
 
-// isInterrupted reports whether err is a broken connection, which is worth a retry.
+// isInterrupted reports whether err is a broken connection or an overloaded mirror, which is worth a retry.
 func isInterrupted(err error) bool {
-	if errors.Is(err, errStalled) {
+	if errors.Is(err, errStalled) || errors.Is(err, errGaveUp) {
 		return false
+	}
+
+	var status remoteerrors.ErrUnexpectedStatus
+	if errors.As(err, &status) {
+		return isTransientStatus(status.StatusCode)
 	}
 
 	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -36,15 +37,23 @@ func (c RegistryConfig) Validate() error {
 	return err
 }
 
+// loopbackNetworks never need verified TLS.
+var loopbackNetworks = []string{"127.0.0.0/8", "::1/128"}
+
+// lookupTimeout bounds resolving a registry's name to compare it with the insecure networks.
+const lookupTimeout = 5 * time.Second
+
 // registries holds the mirrors, TLS settings and HTTP transports used to reach registries.
 type registries struct {
 	mu               *sync.RWMutex   // guards the next three fields
 	insecureHosts    map[string]bool // by HOST[:PORT]
-	insecureNetworks []netip.Prefix
-	mirrors          []*url.URL // of docker.io
+	insecureNetworks []netip.Prefix  // loopbackNetworks, then the configured ones
+	mirrors          []*url.URL      // of docker.io
 
 	certsDirs    []string      // see loadTLSConfig
 	stallTimeout time.Duration // see stallTransport
+	backoff      time.Duration // before the first retry
+	lookupIP     func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	verifying    *http.Transport
 	skipVerify   *http.Transport
 }
@@ -55,11 +64,13 @@ func newRegistries(c *RegistryConfig) (*registries, error) {
 		insecureHosts: map[string]bool{},
 		certsDirs:     c.CertsDirs,
 		stallTimeout:  engine.StallTimeout,
+		backoff:       initialPullBackoff,
+		lookupIP:      net.DefaultResolver.LookupNetIP,
 		verifying:     docker.DefaultHTTPTransport(nil),
 		skipVerify:    docker.DefaultHTTPTransport(&tls.Config{InsecureSkipVerify: true}),
 	}
 
-	for _, s := range append([]string{"127.0.0.0/8", "::1/128"}, c.InsecureRegistries...) {
+	for _, s := range slices.Concat(loopbackNetworks, c.InsecureRegistries) {
 		if p, err := netip.ParsePrefix(s); err == nil {
 			r.insecureNetworks = append(r.insecureNetworks, p)
 		} else if strings.ContainsAny(s, "/ ") || s == "" {
@@ -103,37 +114,34 @@ func (s *Service) RegistryHosts(host string) ([]docker.RegistryHost, error) {
 	return s.registries.pullHosts(host, nil)
 }
 
-func (r *registries) currentMirrors() []*url.URL {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return r.mirrors
-}
-
+// isInsecure reports whether host may be used without verified TLS. Names are resolved only if the operator has listed
+// a network, and Docker Hub's never is.
 func (r *registries) isInsecure(host string) bool {
 	r.mu.RLock()
-	defer r.mu.RUnlock()
+	listed := r.insecureHosts[host]
+	networks := r.insecureNetworks
+	r.mu.RUnlock()
 
-	if r.insecureHosts[host] {
+	name := (&url.URL{Host: host}).Hostname()
+	if listed || name == "localhost" {
 		return true
 	}
 
-	name, _, err := net.SplitHostPort(host)
-	if err != nil {
-		name = host
+	inNetworks := func(ip netip.Addr) bool {
+		return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(ip.Unmap()) })
+	}
+	if ip, err := netip.ParseAddr(name); err == nil {
+		return inNetworks(ip)
+	}
+	if host == dockerIO || len(networks) <= len(loopbackNetworks) {
+		return false
 	}
 
-	if name == "localhost" {
-		return true
-	}
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+	defer cancel()
 
-	ip, err := netip.ParseAddr(strings.Trim(name, "[]"))
-	for _, p := range r.insecureNetworks {
-		if err == nil && p.Contains(ip.Unmap()) {
-			return true
-		}
-	}
-
-	return false
+	addrs, err := r.lookupIP(ctx, "ip", name)
+	return err == nil && slices.ContainsFunc(addrs, inNetworks)
 }
 
 // resolver returns a containerd resolver that uses the given credentials.
@@ -144,75 +152,6 @@ func (r *registries) resolver(auth *registry.AuthConfig, tracker docker.StatusTr
 			return r.pullHosts(host, auth)
 		},
 	})
-}
-
-// pullHosts returns the endpoints to try for a registry: its mirrors, then the registry itself. Mirrors never get the
-// credentials.
-func (r *registries) pullHosts(host string, auth *registry.AuthConfig) ([]docker.RegistryHost, error) {
-	var list []docker.RegistryHost
-	if host == dockerIO {
-		for _, m := range r.currentMirrors() {
-			transport, err := r.transport(m.Host)
-			if err != nil {
-				return nil, err
-			}
-
-			client := &http.Client{Transport: transport}
-			list = append(list, docker.RegistryHost{
-				Client:       client,
-				Host:         m.Host,
-				Scheme:       m.Scheme,
-				Capabilities: docker.HostCapabilityPull | docker.HostCapabilityResolve,
-				Path:         strings.TrimSuffix(m.Path, "/") + "/v2",
-				Authorizer:   &serialAuthorizer{Authorizer: docker.NewDockerAuthorizer(docker.WithAuthClient(client))},
-			})
-		}
-	}
-
-	origin, err := r.originHost(host, auth, nil)
-	return append(list, origin), err
-}
-
-const dockerIO = "docker.io"
-
-// originHost returns the endpoint of the registry itself. If onToken is not nil, a refresh token is requested and
-// passed to it.
-func (r *registries) originHost(
-	host string,
-	auth *registry.AuthConfig,
-	onToken docker.OnFetchRefreshToken,
-) (docker.RegistryHost, error) {
-	transport, err := r.transport(host)
-	if err != nil {
-		return docker.RegistryHost{}, err
-	}
-
-	h := docker.RegistryHost{
-		Host:         host,
-		Scheme:       "https",
-		Path:         "/v2",
-		Client:       &http.Client{Transport: transport},
-		Capabilities: docker.HostCapabilityPull | docker.HostCapabilityResolve | docker.HostCapabilityPush,
-	}
-	if host == dockerIO {
-		h.Host = "registry-1.docker.io"
-	}
-
-	if auth != nil && auth.RegistryToken != "" {
-		h.Header = http.Header{"Authorization": {"Bearer " + auth.RegistryToken}}
-	}
-
-	creds := func(string) (string, string, error) {
-		user, secret := credentials(auth)
-		return user, secret, nil
-	}
-	opts := []docker.AuthorizerOpt{docker.WithAuthClient(h.Client), docker.WithAuthCreds(creds)}
-	if onToken != nil {
-		opts = append(opts, docker.WithFetchRefreshToken(onToken))
-	}
-
-	h.Authorizer = &serialAuthorizer{Authorizer: docker.NewDockerAuthorizer(opts...)}
-	return h, nil
 }
 
 // serialAuthorizer serializes calls to containerd's authorizer, which has a data race: it reads a token's expiry
@@ -231,11 +170,17 @@ func (a *serialAuthorizer) Authorize(ctx context.Context, r *http.Request) error
 
 // transport returns the transport for a host. An insecure host may use unverified TLS or plain HTTP.
 func (r *registries) transport(host string) (http.RoundTripper, error) {
+	c, err := loadTLSConfig(r.certsDirs, host)
 	if r.isInsecure(host) {
-		return checkTransport{docker.NewHTTPFallback(stallTransport{r.skipVerify, r.stallTimeout}), nil}, nil
+		base := r.skipVerify
+		if err == nil && c != nil && len(c.Certificates) > 0 { // it may still require a client certificate
+			c.InsecureSkipVerify = true
+			base = docker.DefaultHTTPTransport(c)
+		}
+
+		return checkTransport{docker.NewHTTPFallback(stallTransport{base, r.stallTimeout}), nil}, nil
 	}
 
-	c, err := loadTLSConfig(r.certsDirs, host)
 	if err != nil {
 		return nil, ledger.Errorf(errdefs.ErrUnavailable, "certificates of the registry %s: %s", host, err)
 	}
@@ -270,7 +215,8 @@ func (r *registries) get(ctx context.Context, h docker.RegistryHost, path string
 
 		responses = append(responses, resp)
 		const maxRequests = 3 // anonymous, with credentials, and with a renewed token
-		if resp.StatusCode != http.StatusUnauthorized || len(responses) == maxRequests || h.Header != nil {
+		hasToken := h.Header.Get("Authorization") != ""
+		if resp.StatusCode != http.StatusUnauthorized || len(responses) == maxRequests || hasToken {
 			return resp, nil
 		}
 

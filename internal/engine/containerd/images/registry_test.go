@@ -1,11 +1,13 @@
 package images
 
 import (
+	"context"
 	"io"
 	"log"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -28,7 +30,15 @@ func TestInsecure(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	r.lookupIP = func(_ context.Context, _, host string) ([]netip.Addr, error) {
+		if host == "reg.test" {
+			return []netip.Addr{netip.MustParseAddr("192.0.2.1")}, nil
+		}
+		return []netip.Addr{netip.MustParseAddr("10.0.0.1")}, nil
+	}
+
 	for host, want := range map[string]bool{
+		"inside.test:5000":  true,
 		"198.18.0.251:5000": true, "198.18.0.251": false, "198.18.0.251:5001": false, "reg.test": true, "reg.test:5000": false,
 		"10.1.2.3:80": true, "10.1.2.3": true, "11.1.2.3": false, "localhost:5000": true, "127.0.0.1:1": true, "[::1]:5000": true,
 		"docker.io": false,

@@ -24,6 +24,8 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 	ref := reference.FamiliarString(name)
 	text := err.Error()
 	switch {
+	case errors.Is(err, errSchema1):
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot pull %s: %s", ref, errSchema1)
 	case errors.Is(err, errStalled):
 		return ledger.Errorf(errdefs.ErrUnavailable, "cannot pull %s: %s", ref, text)
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):

@@ -3,8 +3,11 @@ package images
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
+	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
@@ -15,8 +18,11 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// maxTags limits a pull of all tags, in case a registry pages forever.
-const maxTags = 10000
+// These limit a pull of all tags, in case a registry pages forever.
+const (
+	maxTags     = 10000
+	maxTagPages = 1000
+)
 
 // listTags returns all tags of a repository, from the first mirror that has it or else from the registry.
 func (r *registries) listTags(ctx context.Context, name reference.Named, auth *registry.AuthConfig) ([]string, error) {
@@ -25,7 +31,12 @@ func (r *registries) listTags(ctx context.Context, name reference.Named, auth *r
 		return nil, err
 	}
 
+	err = fmt.Errorf("no host in the hosts.toml of %s has the capability resolve", reference.Domain(name))
 	for _, h := range hosts {
+		if !h.Capabilities.Has(docker.HostCapabilityResolve) {
+			continue
+		}
+
 		var all []string
 		all, err = r.listHostTags(ctx, h, name)
 		if err == nil || ctx.Err() != nil {
@@ -41,18 +52,28 @@ func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, na
 	ctx = docker.WithScope(ctx, "repository:"+repo+":pull")
 
 	var all []string
-	for path := "/" + repo + "/tags/list?n=1000"; path != ""; {
+	seen := map[string]bool{}
+	for query := (url.Values{"n": {"1000"}}); query != nil; {
+		if domain := reference.Domain(name); !isSameHost(domain, h.Host) {
+			query.Set("ns", domain) // a mirror may serve several registries
+		}
+
+		path := "/" + repo + "/tags/list?" + query.Encode()
+		if seen[path] || len(seen) == maxTagPages {
+			return nil, fmt.Errorf("the tag list of %s does not end", name.Name())
+		}
+
+		seen[path] = true
 		resp, err := r.get(ctx, h, path)
 		if err != nil {
 			return nil, err
 		}
 
 		var page struct{ Tags []string }
-		path = ""
 		if resp.StatusCode == http.StatusOK {
 			err = json.NewDecoder(io.LimitReader(resp.Body, maxManifestSize)).Decode(&page)
-			if err == nil && len(page.Tags) > 0 {
-				path = nextPage(resp, h.Path)
+			if err == nil {
+				query, err = nextPageQuery(resp)
 			}
 		} else {
 			err = statusError(resp)
@@ -76,22 +97,24 @@ func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, na
 	return all, nil
 }
 
-// nextPage returns the path of the next page from the Link header, or "". It ignores links to other hosts.
-func nextPage(resp *http.Response, prefix string) string {
-	link, _, ok := strings.Cut(strings.TrimPrefix(resp.Header.Get("Link"), "<"), ">")
-	if !ok {
-		return ""
+// linkPattern matches the URL and the parameters of one entry in a Link header.
+var linkPattern = regexp.MustCompile(`<([^>]*)>([^<]*)`)
+
+// nextPageQuery returns the query of the next page's URL, or nil on the last page. The rest of the URL is ignored: a
+// registry behind a proxy may give its internal name, and other hosts must not get the credentials.
+func nextPageQuery(resp *http.Response) (url.Values, error) {
+	header := strings.Join(resp.Header.Values("Link"), ",")
+	links := linkPattern.FindAllStringSubmatch(header, -1)
+	if header != "" && links == nil {
+		return nil, fmt.Errorf("the registry sent an invalid link to more tags: %q", header)
 	}
 
-	u, err := resp.Request.URL.Parse(link)
-	if err != nil || u.Host != resp.Request.URL.Host {
-		return ""
+	for _, link := range links {
+		if params := strings.ToLower(link[2]); !strings.Contains(params, "rel=") || strings.Contains(params, "next") {
+			_, query, _ := strings.Cut(link[1], "?")
+			return url.ParseQuery(query)
+		}
 	}
 
-	rest, ok := strings.CutPrefix(u.RequestURI(), prefix)
-	if !ok {
-		return ""
-	}
-
-	return rest
+	return nil, nil
 }

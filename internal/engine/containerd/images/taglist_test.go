@@ -28,7 +28,7 @@ func TestPullAllTags(t *testing.T) {
 		pages = append(pages, last)
 		next := map[string]string{"": "1", "1": "b", "b": "c"}[last]
 		if next != "c" {
-			w.Header().Set("Link", fmt.Sprintf(`</v2/sea/tags/list?last=%s&n=1>; rel="next"`, next))
+			w.Header().Set("Link", fmt.Sprintf(`</?first>; rel="prev", <http://backend.invalid/v2/sea/tags/list?last=%s&n=1>; rel="next"`, next))
 		}
 
 		_, _ = fmt.Fprintf(w, `{"name":"sea","tags":[%q]}`, next)

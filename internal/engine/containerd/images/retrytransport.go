@@ -1,0 +1,87 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// maxRetryWait limits the total time that one request waits for an overloaded registry.
+const maxRetryWait = 2 * time.Minute
+
+// errGaveUp marks a failure that retryTransport has found not worth another attempt.
+var errGaveUp = errors.New("giving up")
+
+// retryTransport repeats requests without a body that an overloaded registry has refused. It waits as Retry-After
+// asks, or else with exponential backoff. It gives up with an error rather than the response, which containerd would
+// retry without waiting.
+type retryTransport struct {
+	next     http.RoundTripper
+	backoff  time.Duration
+	isMirror bool // without Retry-After, move on to the next endpoint instead of waiting
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t retryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Body != nil && r.Body != http.NoBody {
+		return t.next.RoundTrip(r)
+	}
+
+	deadline := time.Now().Add(maxRetryWait)
+	if d, ok := r.Context().Deadline(); ok && d.Before(deadline) {
+		deadline = d
+	}
+
+	for attempt := 1; ; attempt++ {
+		resp, err := t.next.RoundTrip(r)
+		if err != nil || !isTransientStatus(resp.StatusCode) {
+			return resp, err
+		}
+
+		refusal := statusError(resp)
+		_ = resp.Body.Close()
+
+		asked := retryAfter(resp)
+		wait := max(asked, t.backoff<<(attempt-1))
+		switch {
+		case t.isMirror && asked <= 0:
+			return nil, refusal
+		case attempt == maxPullAttempts:
+			return nil, fmt.Errorf("%w (%w after %d attempts)", refusal, errGaveUp, attempt)
+		case wait > time.Until(deadline):
+			return nil, fmt.Errorf("%w (%w: try again in %s)", refusal, errGaveUp, wait.Round(time.Second))
+		}
+
+		select {
+		case <-time.After(wait):
+		case <-r.Context().Done():
+			return nil, context.Cause(r.Context())
+		}
+	}
+}
+
+func isTransientStatus(code int) bool {
+	switch code {
+	case http.StatusTooManyRequests, http.StatusInternalServerError, http.StatusBadGateway,
+		http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return true
+	}
+
+	return false
+}
+
+// retryAfter returns the delay in a response's Retry-After header, which holds seconds or a date, or 0.
+func retryAfter(resp *http.Response) time.Duration {
+	value := resp.Header.Get("Retry-After")
+	if seconds, err := strconv.ParseUint(value, 10, 32); err == nil {
+		return time.Duration(seconds) * time.Second
+	}
+	if date, err := http.ParseTime(value); err == nil {
+		return time.Until(date)
+	}
+
+	return 0
+}
