@@ -102,7 +102,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	n.liveCfg.Store(&cfg)
 	n.firewall = n.newFirewallWatcher()
 	n.versions = detectVersions(ctx, cfg.Runtime)
-	for _, w := range append(cfg.SecurityWarnings(), cfg.IgnoredKeyWarnings()...) {
+	for _, w := range append(cfg.SecurityWarnings(), cfg.Warnings()...) {
 		log.Warn(w)
 	}
 

@@ -48,6 +48,10 @@ func (n *localNode) runReloads(ctx context.Context, r Reloader) error {
 				"keys", strings.Join(keys, ", "))
 		}
 
+		for _, w := range next.Warnings() {
+			n.log.Warn(w)
+		}
+
 		live := n.cfg.Reloaded(&next)
 		n.liveCfg.Store(&live)
 		n.firewall.SetManaged(live.ManagesFirewall())

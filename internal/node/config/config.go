@@ -90,6 +90,8 @@ type Config struct {
 
 	// ignoredKeys lists the keys in the file that only dockerd needs.
 	ignoredKeys []string
+	// warnings describes the values that Validate has corrected.
+	warnings []string
 }
 
 // addFlags defines the flags that set c's fields, in the order of the fields. The current values are the defaults.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -54,7 +55,8 @@ func TestConfigIsRefusedByName(t *testing.T) {
 		"IPv6":              {func(c *Config) { c.FixedCIDRv6 = "10.0.0.0/8" }, `fixed-cidr-v6: "10.0.0.0/8": give an IPv6 subnet, such as fd00:1::/64`},
 		"firewall":          {func(c *Config) { c.Firewall = "off" }, `firewall: "off": give "manage", or nothing`},
 		"mirror":            {func(c *Config) { c.RegistryMirrors = []string{"mirror:5000"} }, `invalid mirror: "mirror:5000"`},
-		"insecure registry": {func(c *Config) { c.InsecureRegistries = []string{"http://r:5000"} }, `insecure registry "http://r:5000"`},
+		"insecure registry": {func(c *Config) { c.InsecureRegistries = []string{"ftp://r:5000"} }, `insecure registry "ftp://r:5000"`},
+		"mirror password":   {func(c *Config) { c.RegistryMirrors = []string{"https://u:pw@m"} }, `not allowed in URI "https://u:xxxxx@m"`},
 		"runtime type": {func(c *Config) {
 			c.Runtimes = map[string]system.Runtime{"runsc": {Type: "io.containerd.runsc.v1"}}
 		}, "runtime runsc: containerd's runtimes"},
@@ -101,10 +103,18 @@ func TestDaemonJSON(t *testing.T) {
 
 	for text, want := range map[string]string{
 		`{"data-rot": "/x", "data-root": "/x", "also": 1}`: "the following directives don't match any configuration option: also, data-rot",
-		`{"data-root": 7}`:       "cannot unmarshal number",
-		`{"data-root": "/x"} {}`: "after top-level value",
-		`{"data-root": `:         "unexpected end of JSON input",
-		`[]`:                     "cannot unmarshal array",
+		`{"data-root": 7}`:       `line 1, column 15: "data-root" needs a string`,
+		`{"disk-full": "7"}`:     `"disk-full" needs a whole number without quotes`,
+		`{"dns": [1]}`:           `"dns" needs a string`,
+		`{"dns": ["x"]}`:         `line 1, column 9: "dns": `,
+		`{"data-root": "/x"} {}`: "column 21: text after the end",
+		`{"data-root": `:         "the file ends too early",
+		`[]`:                     "the configuration needs an object",
+		"{\n\"debug\": true,\n}": "line 2, column 14: one comma too many",
+		"{\r\n // why\r\n}":      "line 2, column 2: JSON does not allow comments",
+		`{"init": true "a": 1}`:  "expected a comma",
+		`{“debug”: true}`:        "unexpected '“'",
+		`{"icc": false}`:         `"icc": only Docker's default, true, is supported`,
 	} {
 		write(text)
 		if err := c.loadFile(file); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), file) || c.DataRoot != "/data" {
@@ -127,7 +137,7 @@ func TestDaemonJSON(t *testing.T) {
 	}
 
 	if d := cmp.Diff([]string{`"live-restore" in the configuration is not needed: containers always outlive the daemon`,
-		`"storage-driver" in the configuration is not needed: overlayfs is the only driver`}, old.IgnoredKeyWarnings()); d != "" {
+		`"storage-driver" in the configuration is not needed: overlayfs is the only driver`}, old.Warnings()); d != "" {
 		t.Error(d)
 	}
 
@@ -183,5 +193,35 @@ func TestTCP(t *testing.T) {
 		if w := strings.Join(c.SecurityWarnings(), "\n"); (w == "") != (tc.warns == "") || !strings.Contains(w, tc.warns) {
 			t.Errorf("%s warns %q, want %q", tc.host, w, tc.warns)
 		}
+	}
+}
+
+// loadText returns the validated configuration for a daemon.json.
+func loadText(t *testing.T, text string) Config {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "daemon.json")
+	c := validConfig(t)
+	if err := errors.Join(os.WriteFile(file, []byte(text), 0o600), c.loadFile(file), c.Validate()); err != nil {
+		t.Fatalf("%q: %v", text, err)
+	}
+
+	return c
+}
+
+func TestEncodings(t *testing.T) {
+	const text = `{"debug": true}`
+	wide := strings.Join(strings.Split(text, ""), "\x00")
+	for _, encoded := range []string{"\ufeff" + text, "\xff\xfe" + wide + "\x00", "\xfe\xff\x00" + wide, wide + "\x00"} {
+		if !loadText(t, encoded).Debug {
+			t.Errorf("%q was not read", encoded)
+		}
+	}
+}
+
+func TestValuesThatDockerAccepts(t *testing.T) {
+	c := loadText(t, `{"iptables": true, "ip6tables": true, "ip-forward": true, "ip-masq": true, "icc": true, "log-format": "text",
+		"storage-opts": [ ], "default-ipc-mode": "private", "selinux-enabled": false, "log-level": "", "insecure-registries": ["http://r:5000"]}`)
+	if c.LogLevel != "info" || c.InsecureRegistries[0] != "r:5000" || len(c.Warnings()) != 1 {
+		t.Errorf("%+v", c)
 	}
 }

@@ -19,13 +19,14 @@ func (c *Config) loadFile(path string) error {
 	}
 
 	fail := func(err error) error { return fmt.Errorf("unable to configure shoald with file %s: %w", path, err) }
+	data = toUTF8(data)
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil
 	}
 
 	unknown := map[string]json.RawMessage{}
 	if err := json.Unmarshal(data, &unknown); err != nil {
-		return fail(err)
+		return fail(explainJSONError(data, err))
 	}
 
 	forEachKey(c, func(key string, _ any) { delete(unknown, key) })
@@ -34,6 +35,12 @@ func (c *Config) loadFile(path string) error {
 	for _, key := range slices.Sorted(maps.Keys(unknown)) {
 		if ignoredKeyReasons()[key] != "" {
 			ignored = append(ignored, key)
+			delete(unknown, key)
+		} else if want, ok := fixedValues()[key]; ok {
+			if !isDefaultValue(unknown[key], want) {
+				return fail(fmt.Errorf("%q: only Docker's default, %s, is supported: remove the key", key, want))
+			}
+
 			delete(unknown, key)
 		}
 	}
@@ -45,12 +52,47 @@ func (c *Config) loadFile(path string) error {
 
 	next := *c
 	if err := json.Unmarshal(data, &next); err != nil {
-		return fail(err)
+		return fail(explainJSONError(data, err))
 	}
 
 	*c = next
 	c.ignoredKeys = ignored
 	return nil
+}
+
+// fixedValues maps the dockerd keys that Shoal cannot change to Docker's default, as JSON. Any other value is an error,
+// since ignoring it could leave the host more open than the operator intends.
+func fixedValues() map[string]string {
+	return map[string]string{
+		"allow-direct-routing":         "false",
+		"authorization-plugins":        "[]",
+		"bridge":                       `""`,
+		"default-gateway":              `""`,
+		"default-gateway-v6":           `""`,
+		"default-ipc-mode":             `"private"`,
+		"default-network-opts":         "{}",
+		"fixed-cidr":                   `""`,
+		"icc":                          "true",
+		"ip":                           `"0.0.0.0"`,
+		"ip-forward":                   "true",
+		"ip-forward-no-drop":           "false",
+		"ip-masq":                      "true",
+		"ip6tables":                    "true",
+		"iptables":                     "true",
+		"log-format":                   `"text"`,
+		"metrics-addr":                 `""`,
+		"raw-logs":                     "false",
+		"selinux-enabled":              "false",
+		"storage-opts":                 "[]",
+		"swarm-default-advertise-addr": `""`,
+		"userns-remap":                 `""`,
+	}
+}
+
+// isDefaultValue reports whether value equals want or is unset.
+func isDefaultValue(value json.RawMessage, want string) bool {
+	var compact bytes.Buffer
+	return json.Compact(&compact, value) == nil && slices.Contains([]string{want, "null", `""`}, compact.String())
 }
 
 // ignoredKeyReasons maps the dockerd keys that have no effect in Shoal to the reason. They are logged rather than
@@ -75,9 +117,9 @@ func ignoredKeyReasons() map[string]string {
 	}
 }
 
-// IgnoredKeyWarnings returns a warning for each key of the file that was ignored.
-func (c *Config) IgnoredKeyWarnings() []string {
-	var list []string
+// Warnings returns a warning for each setting that was ignored or corrected.
+func (c *Config) Warnings() []string {
+	list := slices.Clone(c.warnings)
 	for _, key := range c.ignoredKeys {
 		list = append(list, fmt.Sprintf("%q in the configuration is not needed: %s", key, ignoredKeyReasons()[key]))
 	}

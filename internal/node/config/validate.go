@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -105,16 +106,8 @@ func (c *Config) Validate() error {
 		}
 	}
 
-	for _, m := range c.RegistryMirrors {
-		if u, err := url.Parse(m); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-			return fmt.Errorf("invalid mirror: %q is not an http or https URL", m)
-		}
-	}
-
-	for _, r := range c.InsecureRegistries {
-		if host, _, err := net.SplitHostPort(r); strings.Contains(r, "://") || err == nil && host == "" {
-			return fmt.Errorf("insecure registry %q: give it as HOST or HOST:PORT", r)
-		}
+	if err := c.validateRegistries(); err != nil {
+		return err
 	}
 
 	for _, p := range c.AddressPools {
@@ -129,11 +122,45 @@ func (c *Config) Validate() error {
 	if _, err := c.HostConfig(); err != nil {
 		return err
 	}
+
+	// dockerd accepts these levels too.
+	aliases := map[string]string{"": "info", "trace": "debug", "warning": "warn", "fatal": "error", "panic": "error"}
+	c.LogLevel = cmp.Or(aliases[c.LogLevel], c.LogLevel)
 	if err := new(slog.Level).UnmarshalText([]byte(c.LogLevel)); err != nil {
 		return fmt.Errorf("log level %q: choose debug, info, warn or error", c.LogLevel)
 	}
 
 	return c.setHostDefaults()
+}
+
+// validateRegistries checks the mirrors and insecure registries, and strips the scheme from the latter.
+func (c *Config) validateRegistries() error {
+	for _, m := range c.RegistryMirrors {
+		u, err := url.Parse(m)
+		switch {
+		case err == nil && u.User != nil:
+			return fmt.Errorf("invalid mirror: username/password not allowed in URI %q", u.Redacted())
+		case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
+			return fmt.Errorf("invalid mirror: %q is not an http or https URL", m)
+		case u.RawQuery != "" || u.Fragment != "":
+			return fmt.Errorf("invalid mirror: query or fragment at end of the URI %q", m)
+		}
+	}
+
+	for i, r := range c.InsecureRegistries {
+		scheme, rest, ok := strings.Cut(r, "://")
+		if ok && (strings.EqualFold(scheme, "http") || strings.EqualFold(scheme, "https")) {
+			c.warnings = append(c.warnings, fmt.Sprintf("insecure registry %s should not contain '%s://'", r, scheme))
+			r = strings.TrimSuffix(rest, "/")
+			c.InsecureRegistries[i] = r
+		}
+
+		if host, _, err := net.SplitHostPort(r); strings.Contains(r, "://") || err == nil && host == "" {
+			return fmt.Errorf("insecure registry %q: give it as HOST or HOST:PORT", r)
+		}
+	}
+
+	return nil
 }
 
 // setHostDefaults fills in the cgroup parent and the paths of helper binaries, and checks that the shim exists.
