@@ -6,9 +6,6 @@ import (
 	"strings"
 )
 
-// loopback6 is ::1 as the kernel prints it in /proc/net/tcp6.
-const loopback6 = "00000000000000000000000001000000"
-
 // Listens reports whether the network namespace of process pid has a listening TCP or unconnected UDP socket on a
 // non-loopback address. An error means that the process has exited or is exiting.
 func Listens(pid int) (bool, error) {
@@ -21,8 +18,7 @@ func Listens(pid int) (bool, error) {
 
 			for line := range strings.Lines(string(data)) {
 				s, ok := parseSocket(line)
-				loopback := s.addr == loopback6 || len(s.addr) == 8 && strings.HasSuffix(s.addr, "7F")
-				if ok && s.state == open && !loopback {
+				if ok && s.state == open && !s.addr.IsLoopback() {
 					return true, nil
 				}
 			}

@@ -2,10 +2,13 @@
 package sockets
 
 import (
+	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -18,7 +21,7 @@ const (
 
 // Owner reports whether a port is bound in the calling thread's namespace, and names its owner as "process NAME
 // (PID)". The owner is "" if unknown, as for the kernel or a process in another PID namespace. An unspecified ip
-// matches any address.
+// matches any address of its family.
 func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool) {
 	var inodes []string
 	for _, file := range []string{protocol, protocol + "6"} {
@@ -87,18 +90,18 @@ func matchSocket(line, protocol string, ip netip.Addr, port uint16) (inode strin
 	if !ok || s.port != port || protocol == "tcp" && s.state != tcpListen {
 		return "", false
 	}
-	if strings.Trim(s.addr, "0") == "" || len(s.addr) == 8 && ip.IsUnspecified() {
-		return s.inode, true
+
+	sameFamily := s.addr.Is4() == ip.Is4()
+	if s.addr.IsUnspecified() {
+		return s.inode, sameFamily || s.addr.Is6() // a socket on :: usually takes IPv4 too
 	}
 
-	// The kernel prints the address in host byte order, which is little-endian on all supported platforms.
-	b := ip.As4()
-	return s.inode, s.addr == fmt.Sprintf("%02X%02X%02X%02X", b[3], b[2], b[1], b[0])
+	return s.inode, s.addr == ip.WithZone("") || sameFamily && ip.IsUnspecified()
 }
 
-// socket is a line of /proc/net/{tcp,udp}{,6}. addr is the local address in the kernel's hex format.
+// socket is a line of /proc/net/{tcp,udp}{,6}. addr is the local address.
 type socket struct {
-	addr  string
+	addr  netip.Addr
 	port  uint16
 	state string
 	inode string
@@ -113,9 +116,25 @@ func parseSocket(line string) (s socket, ok bool) {
 	addr, num, _ := strings.Cut(f[1], ":")
 	n, err := strconv.ParseUint(num, 16, 16)
 	return socket{
-		addr:  addr,
+		addr:  parseAddr(addr),
 		port:  uint16(n),
 		state: f[3],
 		inode: f[9],
 	}, err == nil
+}
+
+// parseAddr parses an address that the kernel has printed as 32-bit words in host byte order. It returns the zero
+// address for other input.
+func parseAddr(text string) netip.Addr {
+	b, err := hex.DecodeString(text)
+	if err != nil || len(b)%4 != 0 {
+		return netip.Addr{}
+	}
+
+	for word := range slices.Chunk(b, 4) {
+		binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
+	}
+
+	a, _ := netip.AddrFromSlice(b)
+	return a.Unmap()
 }
