@@ -56,6 +56,9 @@ func endpointsOn(all []Endpoint, nodes map[string]bool) map[netip.Addr]bool {
 	for _, e := range all {
 		if nodes[e.NodeID] {
 			out[e.Addr] = true
+			if e.Addr6.IsValid() {
+				out[e.Addr6] = true
+			}
 		}
 	}
 	return out

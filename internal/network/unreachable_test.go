@@ -36,3 +36,17 @@ func TestWithoutTheTasksOfANode(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestWithoutNodesDropsIPv6Addresses(t *testing.T) {
+	lost := Endpoint{Addr: netip.MustParseAddr("10.0.0.2"), Addr6: netip.MustParseAddr("fd00::2"), NodeID: "n2"}
+	d := Desired{Overlays: []*Overlay{{
+		Endpoints: []Endpoint{lost},
+		VIPs:      []VIP{{Backends: []netip.Addr{lost.Addr6}}},
+		Names:     []Name{{Addrs: []netip.Addr{lost.Addr, lost.Addr6}}},
+	}}}
+
+	o := d.WithoutNodes(map[string]bool{"n2": true}).Overlays[0]
+	if len(o.VIPs[0].Backends) > 0 || len(o.Names[0].Addrs) > 0 {
+		t.Errorf("backends %v, names %v", o.VIPs, o.Names)
+	}
+}
