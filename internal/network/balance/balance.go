@@ -144,15 +144,15 @@ func Open(cfg Config) (*Table, error) {
 func (t *Table) Close() error { return t.conn.CloseLasting() }
 
 // HasMesh reports whether the kernel has our ruleset with a routing mesh, for example from before a restart.
-func (t *Table) HasMesh() (bool, error) { return t.familyHasMesh(ip4) }
+func (t *Table) HasMesh() (bool, error) { return t.hasChain(ip4, "mesh-in") }
 
-func (t *Table) familyHasMesh(f family) (bool, error) {
+func (t *Table) hasChain(f family, name string) (bool, error) {
 	chains, err := t.conn.ListChainsOfTableFamily(f.nft)
 	if err != nil {
 		return false, fmt.Errorf("list nftables: %w", err)
 	}
 	return slices.ContainsFunc(chains, func(c *nftables.Chain) bool {
-		return c.Table.Name == tableName && c.Name == "mesh-in"
+		return c.Table.Name == tableName && c.Name == name
 	}), nil
 }
 
@@ -166,7 +166,7 @@ func (t *Table) ApplyHostRules(ctx context.Context, s State) error {
 	ipv6 := false
 	if t.ipv6 {
 		var err error
-		ipv6, err = t.familyHasMesh(ip6)
+		ipv6, err = t.hasChain(ip6, "networks-in")
 		if err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,7 +39,8 @@ func (t *Table) runNft(ctx context.Context, text string) error {
 
 // tables lists our tables, and the sets whose elements are checked for drift.
 func (t *Table) tables() []ruleset.Table {
-	sets := []string{"zones", "marks", "nodes", "ports", "closed", "bound", "published", "direct", "vnis", "senders"}
+	sets := slices.Concat(hostSets, hostMaps,
+		[]string{"zones", "marks", "nodes", "ports", "closed", "masked", "vnis", "senders"})
 	list := []ruleset.Table{
 		{
 			Family:      byte(nftables.TableFamilyIPv4),

@@ -362,6 +362,14 @@ func writeBridges(b *strings.Builder, f family, bridges []Bridge) {
 	}
 }
 
+// The sets and maps of base.nft that describe bridges and containers' published ports.
+var (
+	hostSets = []string{
+		"bridges", "subnets", "together", "internal", "masqueraded", "routed", "open", "trusted", "direct",
+	}
+	hostMaps = []string{"published", "bound", "sources"}
+)
+
 // newSets declares the sets that an older daemon's ruleset may lack. No rule uses them until the next full rewrite.
 const newSets = `table $IP shoal {
 	map sources { type $ADDR : $ADDR; flags interval; }
@@ -373,7 +381,7 @@ const newSets = `table $IP shoal {
 `
 
 // renderHostUpdate returns an nft script that replaces the bridges and published ports but keeps the routing mesh.
-// ipv6 is whether that mesh has IPv6; if not, the ip6 table is rewritten as a whole.
+// ipv6 is whether the ip6 table exists; if not, it is created when needed.
 func renderHostUpdate(s State, ipv6 bool) string {
 	var b strings.Builder
 	writeDefines(&b, s)
@@ -384,14 +392,11 @@ func renderHostUpdate(s State, ipv6 bool) string {
 		switch {
 		case f.Family == network.IPv4 || ipv6:
 			b.WriteString(f.expand(newSets))
-			sets := []string{
-				"bridges", "subnets", "together", "internal", "masqueraded", "routed", "open", "trusted", "direct",
-			}
-			for _, set := range sets {
+			for _, set := range hostSets {
 				fmt.Fprintf(&b, "flush set %s %s %s\n", f.ip, tableName, set)
 			}
 
-			for _, name := range []string{"published", "bound", "sources"} {
+			for _, name := range hostMaps {
 				fmt.Fprintf(&b, "flush map %s %s %s\n", f.ip, tableName, name)
 			}
 		case len(s.families()) == 1:

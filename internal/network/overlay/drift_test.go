@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	mdns "github.com/miekg/dns"
+	apinetwork "github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
@@ -227,5 +228,53 @@ func TestRepairWithStaleSnapshot(t *testing.T) {
 	l.run(h, "late", "10.77.0.11")
 	for _, sb := range h.kernel.sandboxes.all() {
 		l.must(h.kernel.sandboxes.repairSandbox(sb, &before, func(what string, args ...any) { t.Errorf("repaired: "+what, args...) }))
+	}
+}
+
+func TestBridgeSetsAreRepaired(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	l.apply()
+
+	for _, set := range []string{"bridges", "together", "masqueraded"} {
+		want := l.sh(h.Namespace, "nft", "list set ip shoal", set)
+		l.sh(h.Namespace, "nft", "flush set ip shoal", set)
+		l.must(h.kernel.repair(t.Context()))
+		if got := l.sh(h.Namespace, "nft", "list set ip shoal", set); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestIPv6SendersSurviveAChangeBeforeTheFirstApply(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	h.ipv6 = true
+	d := l.desired(h)
+	d.Ingress.Subnet6 = netip.Prefix{}
+	l.must(h.kernel.Apply(t.Context(), d))
+	l.must(h.kernel.Close())
+	l.open(h)
+
+	l.createNetwork(h, apinetwork.CreateRequest{Name: "dual", EnableIPv6: new(true)})
+	if got := l.sh(h.Namespace, "nft", "list set ip6 shoal senders"); !strings.Contains(got, h.addr6()) {
+		t.Errorf("the tunnel's senders are gone: %s", got)
+	}
+}
+
+func TestLeavingTheLastOverlayRemovesItsVIPs(t *testing.T) {
+	l := newOverlayLab(t, 1)
+	h, id := l.hosts[0], l.addOverlay(1)
+	ctr := l.runIn(h, "a", id, "10.1.1.10")
+	l.change(id, func(o *network.Overlay) { o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2")}} })
+	hasVIP := func() bool { return strings.Contains(l.sh(ctr.Namespace, "nft", "list ruleset"), "10.1.1.2") }
+	if !hasVIP() {
+		t.Fatal("the VIP was not programmed")
+	}
+
+	_, err := h.kernel.Attach(t.Context(), "a", onNetworks("bridge"))
+	l.must(err)
+	if hasVIP() {
+		t.Error("the VIP remains")
 	}
 }

@@ -381,7 +381,9 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 // applyVIPs programs the VIPs of sb's overlay networks into its namespace. The caller must hold sb.mu.
 func (set *sandboxSet) applyVIPs(sb *sandbox) error {
 	var vips []network.VIP
-	known := false
+	// Without an overlay network there are no VIPs, so any that remain must go.
+	onOverlay := slices.ContainsFunc(sb.Endpoints, func(ep *endpoint) bool { return ep.net.IsOverlay() })
+	known := !onOverlay && len(sb.vips) > 0
 	for _, ep := range sb.Endpoints {
 		if !ep.net.IsOverlay() {
 			continue
