@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 
@@ -11,7 +12,7 @@ import (
 )
 
 // Join adds an endpoint to a network and returns it with an address in each of the network's families: the requested
-// one, or else the next free one. An empty MAC address is derived from the first address by calling mac, except on
+// one, or else the lowest free one. An empty MAC address is derived from the first address by mac, except on
 // ipvlan, where containers share the parent's. The caller chooses the ID; a duplicate is a Conflict.
 func (reg *Registry) Join(networkID string, ep Endpoint, mac func(netip.Addr) network.HardwareAddr) (Endpoint, error) {
 	e := reg.nets[networkID]
@@ -35,22 +36,26 @@ func (reg *Registry) Join(networkID string, ep Endpoint, mac func(netip.Addr) ne
 		return ep, invalid("ipvlan interfaces do not support custom mac address assignment")
 	}
 
+	macWith := func(a netip.Addr) network.HardwareAddr {
+		if len(ep.MAC) > 0 || sharesMAC {
+			return ep.MAC
+		}
+		return mac(cmp.Or(ep.Addr, a))
+	}
+
 	var err error
-	ep.Addr, err = e.allocate(shoalnet.IPv4, ep.Addr)
+	ep.Addr, err = e.allocate(shoalnet.IPv4, ep.Addr, macWith)
 	if err != nil {
 		return ep, err
 	}
 
-	ep.Addr6, err = e.allocate(shoalnet.IPv6, ep.Addr6)
+	ep.Addr6, err = e.allocate(shoalnet.IPv6, ep.Addr6, macWith)
 	if err != nil {
-		e.release(ep.Addr)
+		e.release(ep.Addr, nil)
 		return ep, err
 	}
 
-	if len(ep.MAC) == 0 && !sharesMAC {
-		ep.MAC = mac(ep.Addrs()[0])
-	}
-
+	ep.MAC = macWith(ep.Addrs()[0])
 	e.endpoints[ep.ID] = ep
 	return ep, nil
 }
@@ -65,7 +70,7 @@ func (reg *Registry) Leave(networkID, endpointID string) {
 	if ep, ok := e.endpoints[endpointID]; ok {
 		delete(e.endpoints, endpointID)
 		for _, a := range ep.Addrs() {
-			e.release(a)
+			e.release(a, ep.MAC)
 		}
 	}
 }

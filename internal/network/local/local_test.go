@@ -466,7 +466,7 @@ func TestFamilies(t *testing.T) {
 	}
 }
 
-func TestAddressIsNotReusedAtOnce(t *testing.T) {
+func TestAddressIsReusedWithTheSameMAC(t *testing.T) {
 	reg := newTestRegistry()
 	n, err := reg.Create(id(1), network.CreateRequest{Name: "n"}, UsedSubnets{}, now)
 	if err != nil {
@@ -474,8 +474,9 @@ func TestAddressIsNotReusedAtOnce(t *testing.T) {
 	}
 
 	var got []netip.Addr
-	for range 3 {
-		ep, err := reg.Join(n.ID, Endpoint{ID: "e"}, mac)
+	custom := network.HardwareAddr{2, 0, 0, 0, 0, 7}
+	for _, requested := range []network.HardwareAddr{nil, custom, nil, custom} {
+		ep, err := reg.Join(n.ID, Endpoint{ID: "e", MAC: requested}, mac)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -484,7 +485,7 @@ func TestAddressIsNotReusedAtOnce(t *testing.T) {
 		reg.Leave(n.ID, "e")
 	}
 
-	if want := []netip.Addr{addr("172.19.0.2"), addr("172.19.0.3"), addr("172.19.0.4")}; !slices.Equal(got, want) {
+	if want := []netip.Addr{addr("172.19.0.2"), addr("172.19.0.3"), addr("172.19.0.2"), addr("172.19.0.3")}; !slices.Equal(got, want) {
 		t.Errorf("%v; want %v", got, want)
 	}
 }

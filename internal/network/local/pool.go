@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -12,17 +13,22 @@ import (
 	shoalnet "shoal.dev/shoal/internal/network"
 )
 
+// maxRememberedMACs limits the size of pool.lastMAC.
+const maxRememberedMACs = 4096
+
+// macFunc returns the MAC address that an endpoint would have with the given IP address.
+type macFunc = func(netip.Addr) network.HardwareAddr
+
 // pool allocates the addresses of one subnet.
 type pool struct {
 	network.IPAMConfig
-	used   map[netip.Addr]bool
-	cursor netip.Addr // last allocated address; round-robin allocation delays reuse
+	used map[netip.Addr]bool
+	// lastMAC holds the MAC address that each released address had. Neighbors may still have it cached.
+	lastMAC map[netip.Addr]string
 }
 
 func newPool(c network.IPAMConfig) *pool {
-	p := &pool{IPAMConfig: c, used: map[netip.Addr]bool{}}
-	first, _ := p.dynamicRange()
-	p.cursor = first.Prev()
+	p := &pool{IPAMConfig: c, used: map[netip.Addr]bool{}, lastMAC: map[netip.Addr]string{}}
 	if c.Gateway.IsValid() {
 		p.used[c.Gateway] = true
 	}
@@ -102,23 +108,23 @@ func errOutsideSubnets(a netip.Addr) error {
 	return invalid("no configured subnet contains IP address %s", a)
 }
 
-// allocateNext allocates the first free address after the cursor.
-func (p *pool) allocateNext() (netip.Addr, bool) {
-	first, last := p.dynamicRange()
-	a := p.cursor
-	for range len(p.used) + 2 { // enough to pass every used address and wrap around
-		a = a.Next()
-		if a.Less(first) || last.Less(a) {
-			a = first
+// lowestFree returns the lowest free address, so that a container that restarts alone keeps its own, as in Docker. An
+// address that last had another MAC address is the last resort, because it is unreachable until neighbors' caches
+// expire. The result is zero if the pool is full.
+func (p *pool) lowestFree(mac macFunc) netip.Addr {
+	var fallback netip.Addr
+	for a, last := p.dynamicRange(); a.IsValid() && !last.Less(a); a = a.Next() {
+		if p.used[a] {
+			continue
+		}
+		if previous, ok := p.lastMAC[a]; !ok || previous == string(mac(a)) {
+			return a
 		}
 
-		if !p.used[a] && !last.Less(a) {
-			p.used[a], p.cursor = true, a
-			return a, true
-		}
+		fallback = cmp.Or(fallback, a)
 	}
 
-	return netip.Addr{}, false
+	return fallback
 }
 
 // status returns the address counts that inspect shows since API 1.52.
@@ -174,7 +180,7 @@ func (e *entry) poolsOf(f shoalnet.Family) []*pool {
 
 // allocate reserves the requested address or, if it is zero, any address in family f. The result is zero if the
 // network lacks that family.
-func (e *entry) allocate(f shoalnet.Family, requested netip.Addr) (netip.Addr, error) {
+func (e *entry) allocate(f shoalnet.Family, requested netip.Addr, mac macFunc) (netip.Addr, error) {
 	pools := e.poolsOf(f)
 	if requested.IsValid() {
 		for _, p := range pools {
@@ -187,7 +193,8 @@ func (e *entry) allocate(f shoalnet.Family, requested netip.Addr) (netip.Addr, e
 	}
 
 	for _, p := range pools {
-		if a, ok := p.allocateNext(); ok {
+		if a := p.lowestFree(mac); a.IsValid() {
+			p.used[a] = true
 			return a, nil
 		}
 	}
@@ -208,10 +215,20 @@ func subnetsText(pools []*pool) string {
 	return text
 }
 
-func (e *entry) release(a netip.Addr) {
+// release frees an address. mac is its MAC address, or nil if it had none of its own.
+func (e *entry) release(a netip.Addr, mac network.HardwareAddr) {
 	for _, p := range e.pools {
-		if p.Subnet.Contains(a) {
-			delete(p.used, a)
+		if !p.Subnet.Contains(a) {
+			continue
+		}
+
+		delete(p.used, a)
+		if len(p.lastMAC) >= maxRememberedMACs {
+			clear(p.lastMAC)
+		}
+
+		if len(mac) > 0 {
+			p.lastMAC[a] = string(mac)
 		}
 	}
 }

@@ -65,7 +65,7 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 		all.Wait()
 	})
 
-	t.Run("detach frees, and an address is not reused at once", func(t *testing.T) {
+	t.Run("a container that restarts alone keeps its address", func(t *testing.T) {
 		n := open(t)
 		if err := n.Detach(t.Context(), "never attached"); err != nil {
 			t.Error(err)
@@ -78,8 +78,8 @@ func Run(t *testing.T, open func(t *testing.T) Network) {
 			}
 		}
 
-		if s := attach(t, n, "c", none); s.Endpoints[0].Addr == first.Endpoints[0].Addr {
-			t.Errorf("%s is used again at once", s.Endpoints[0].Addr)
+		if s := attach(t, n, "c", none); s.Endpoints[0].Addr != first.Endpoints[0].Addr {
+			t.Errorf("%s became %s", first.Endpoints[0].Addr, s.Endpoints[0].Addr)
 		}
 	})
 

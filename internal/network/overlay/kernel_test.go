@@ -482,18 +482,6 @@ func TestAttachAndDetach(t *testing.T) {
 	}
 
 	l.must(k.Detach(t.Context(), "never attached"))
-	seen := map[netip.Addr]bool{}
-	for i := range 20 { // a released address is not reused at once
-		sb, err := k.Attach(t.Context(), "c", engine.Attachment{})
-		l.must(err)
-		if seen[sb.Endpoints[0].Addr] {
-			t.Errorf("round %d: %s again", i, sb.Endpoints[0].Addr)
-		}
-
-		seen[sb.Endpoints[0].Addr] = true
-		l.must(k.Detach(t.Context(), "c"))
-		l.must(k.Detach(t.Context(), "c"))
-	}
 
 	var wg sync.WaitGroup
 	var mu sync.Mutex

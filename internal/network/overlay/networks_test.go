@@ -260,3 +260,23 @@ func TestConnect(t *testing.T) {
 		t.Error(out)
 	}
 }
+
+// TestReusedAddressLeadsToTheNewContainer keeps the old namespace alive, as an unfinished connection would.
+func TestReusedAddressLeadsToTheNewContainer(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	for driver, options := range map[string]map[string]string{"bridge": nil, "macvlan": {"parent": "eth0"}} {
+		name := "on-" + driver
+		l.createNetwork(h, apinetwork.CreateRequest{Name: name, Driver: driver, Options: options})
+		peer := l.runOn(h, "peer-"+driver, onNetworks(name))
+		old := l.runOn(h, "old-"+driver, onNetworks(name))
+		_, _, err := query(peer.Namespace, "tcp", "", old.addr.String()+":80")
+		l.must(err)
+
+		l.must(h.kernel.Detach(t.Context(), old.id))
+		next := l.runOn(h, "new-"+driver, onNetworks(name))
+		if id, _, err := query(peer.Namespace, "tcp", "", old.addr.String()+":80"); err != nil || id != next.id {
+			t.Errorf("%s: response from %q: %v", driver, id, err)
+		}
+	}
+}

@@ -404,6 +404,12 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 		return nil
 	}
 
+	for _, ep := range sb.Endpoints {
+		if err := set.unplug(sb, ep); err != nil && !isLinkNotFound(err) && !isGone(err) {
+			set.cfg.Log.Warn("cannot disconnect a stopped container", "container", sb.ID, "error", err)
+		}
+	}
+
 	set.removeMeshNeighbors(sb)
 	sb.stopDNS() // its sockets would keep the namespace alive
 	if err := netns.Remove(set.netnsPath(sb)); err != nil {
@@ -424,6 +430,42 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	set.ports.Release(sb.ID)
 	set.rebuildDNSLocked()
 	return nil
+}
+
+// unplug cuts an endpoint off its local network. Its addresses are reused at once, while open sockets or another
+// container may keep the old namespace alive.
+func (set *sandboxSet) unplug(sb *sandbox, ep *endpoint) error {
+	if ep.net.IsOverlay() || !netns.Exists(set.netnsPath(sb)) {
+		return nil
+	}
+
+	if ep.net.IsBridge() {
+		port, err := set.nl.LinkByName(ep.BridgePort)
+		if err != nil {
+			return err
+		}
+
+		return set.nl.LinkSetDown(port) // much faster than deleting it
+	}
+
+	ns, err := netns.Open(set.netnsPath(sb))
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+
+	nl, err := ns.Netlink(unix.NETLINK_ROUTE)
+	if err != nil {
+		return err
+	}
+	defer nl.Close()
+
+	iface, err := nl.LinkByName(ep.Interface)
+	if err != nil {
+		return err
+	}
+
+	return nl.LinkDel(iface)
 }
 
 // removeAll removes all sandboxes with their interfaces, and rejects new ones.
