@@ -270,6 +270,8 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 		return false, err
 	}
 
+	k.sandboxes.ensureLoopbackFilter(l)
+
 	addrs := []netip.Prefix{netip.PrefixFrom(want.self.Addr, 32)}
 	if want.ingress6 != nil {
 		addr6 := network.MapToSubnet(want.self.Addr, want.ingress.Subnet, want.ingress6.Subnet)

@@ -308,6 +308,17 @@ func TestLoopbackServicesAreNotOpenToContainers(t *testing.T) {
 	if _, err := dial(ctr.Namespace, "tcp", ctr.addr.String()+":0", "127.0.0.1:9000"); !isTimeout(err) {
 		t.Errorf("container to the host's loopback: %v", err)
 	}
+
+	l.sh(h.Namespace, "nft", "flush ruleset")
+	if _, err := dial(ctr.Namespace, "tcp", ctr.addr.String()+":0", "127.0.0.1:9000"); !isTimeout(err) {
+		t.Errorf("container to the host's loopback without a ruleset: %v", err)
+	}
+
+	tunnel, err := h.kernel.nl.LinkByName("shoal-vx")
+	l.must(err)
+	if filters, err := h.kernel.nl.FilterList(tunnel, netlink.HANDLE_MIN_INGRESS); err != nil || len(filters) != 1 {
+		t.Errorf("filters of the tunnel: %v, %v", filters, err)
+	}
 }
 
 func TestTunnelsAreTakenFromNodesOnly(t *testing.T) {

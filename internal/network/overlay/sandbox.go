@@ -67,6 +67,8 @@ type sandboxSet struct {
 	dns      *dns.Server
 	segments *segmentSet
 
+	filterWarning sync.Once // see ensureLoopbackFilter
+
 	mu          sync.Mutex // guards the fields below
 	networks    *local.Registry
 	byID        map[string]*sandbox

@@ -181,6 +181,8 @@ func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 		return fmt.Errorf("interface %s: %w", ep.BridgePort, err)
 	}
 
+	set.ensureLoopbackFilter(port)
+
 	if port.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := set.nl.LinkSetIP6AddrGenMode(port, 1); err != nil { // IN6_ADDR_GEN_MODE_NONE: ports need no address
 			set.cfg.Log.Debug("cannot disable IPv6 address generation", "interface", ep.BridgePort, "error", err)
