@@ -178,7 +178,7 @@ func (c *Cli) addPlanFlag(deploy *cobra.Command) {
 	run := deploy.RunE
 	ask := deploy.Flags().Bool("plan", false, "Show what would change and ask for confirmation")
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
-		if !*ask {
+		if !*ask || c.InDryRun() { // with --dry-run there is nothing to confirm
 			return run(cmd, args)
 		}
 		if files, err := cmd.Flags().GetStringSlice("compose-file"); err != nil || slices.Contains(files, "-") {
@@ -355,9 +355,10 @@ func (c *Cli) runOnCopy(
 		}()
 	}
 
+	outer := *c // a nested dry run must return to the outer copy, not to the real swarm
 	c.api, c.out, c.id = api, streams.NewOut(io.Discard), id
 	defer func() {
-		c.api, c.out, c.id = nil, nil, ""
+		c.api, c.out, c.id = outer.api, outer.out, outer.id
 		c.rewindStdin()
 	}()
 	return run(cmd, args)
