@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -142,11 +143,15 @@ func hasConverged(ctx context.Context, api client.APIClient, s *swarm.Service) (
 	// Under this restart policy a completed task is not replaced, so it fills its slot too.
 	filters := make(client.Filters).Add("service", s.ID).Add("_up-to-date", "true")
 	list, err := api.TaskList(ctx, client.TaskListOptions{Filters: filters})
-	filledSlots := map[int]bool{}
+	filledSlots := map[string]bool{}
 	for _, t := range list.Items {
 		running := t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning
-		if running || t.Status.State == swarm.TaskStateComplete {
-			filledSlots[t.Slot] = true
+		switch {
+		case !running && t.Status.State != swarm.TaskStateComplete:
+		case s.Spec.Mode.Global == nil:
+			filledSlots[strconv.Itoa(t.Slot)] = true
+		case t.DesiredState == swarm.TaskStateRunning: // DesiredTasks counts only these
+			filledSlots[t.NodeID] = true
 		}
 	}
 

@@ -105,3 +105,18 @@ func TestFindLeftover(t *testing.T) {
 		}
 	}
 }
+
+// The tasks of a global service all have slot 0.
+func TestCompletedGlobalServiceHasConverged(t *testing.T) {
+	s := swarm.Service{ServiceStatus: &swarm.ServiceStatus{DesiredTasks: 2}}
+	s.Spec.Mode.Global = &swarm.GlobalService{}
+	s.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+
+	var api leftoverClient
+	for _, node := range []string{"a", "a", "b"} {
+		api.tasks = append(api.tasks, swarm.Task{NodeID: node, DesiredState: swarm.TaskStateRunning, Status: swarm.TaskStatus{State: swarm.TaskStateComplete}})
+		if done, err := hasConverged(t.Context(), api, &s); err != nil || done != (node == "b") {
+			t.Errorf("with %d tasks: converged %t, %v", len(api.tasks), done, err)
+		}
+	}
+}
