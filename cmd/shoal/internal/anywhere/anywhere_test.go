@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 )
 
@@ -170,5 +171,37 @@ func TestTaskIDPattern(t *testing.T) {
 		if got := taskIDPattern.MatchString(id); got != want {
 			t.Errorf("%s: %v", id, got)
 		}
+	}
+}
+
+// nodeEventClient sends one node event to a subscriber of such events, and counts the requests for the node list.
+type nodeEventClient struct {
+	client.APIClient
+	lists int
+}
+
+func (c *nodeEventClient) NodeList(context.Context, client.NodeListOptions) (client.NodeListResult, error) {
+	c.lists++
+	return client.NodeListResult{Items: []swarm.Node{}}, nil
+}
+
+func (*nodeEventClient) Events(_ context.Context, o client.EventsListOptions) client.EventsResult {
+	messages, errs := make(chan events.Message), make(chan error)
+	go func() {
+		defer close(errs)
+		if o.Filters["type"]["node"] {
+			messages <- events.Message{Type: events.NodeEventType}
+		}
+	}()
+	return client.EventsResult{Messages: messages, Err: errs}
+}
+
+func TestFilterDoesNotHideNewNodes(t *testing.T) {
+	api := &nodeEventClient{}
+	w := &eventWatcher{api: api, opts: client.EventsListOptions{Filters: make(client.Filters).Add("type", "container")}}
+	err := w.followNodes(t.Context())
+	w.wg.Wait()
+	if err != nil || api.lists != 2 {
+		t.Errorf("listed the nodes %d times, want 2; error %v", api.lists, err)
 	}
 }

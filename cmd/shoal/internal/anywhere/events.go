@@ -80,7 +80,7 @@ func showEvents(c *cobra.Command, dockerCLI command.Cli) error {
 		incoming:  make(chan events.Message),
 		following: map[string]context.CancelFunc{},
 	}
-	if err := w.refreshNodes(ctx, true); err != nil {
+	if err := w.followNodes(ctx); err != nil {
 		return err
 	}
 
@@ -102,10 +102,34 @@ type eventWatcher struct {
 	selfID   string // ID of the manager that the client is connected to
 	fail     context.CancelCauseFunc
 	incoming chan events.Message
-	wg       sync.WaitGroup // counts followNode goroutines
+	wg       sync.WaitGroup // counts the goroutines that read events
 
 	mu        sync.Mutex
 	following map[string]context.CancelFunc // by node ID
+}
+
+// followNodes starts following the current nodes and those that join later. It has its own subscription to node
+// events, because the user's filters may exclude them.
+func (w *eventWatcher) followNodes(ctx context.Context) error {
+	filters := make(client.Filters).Add("type", string(events.NodeEventType))
+	changes := w.api.Events(ctx, client.EventsListOptions{Until: w.opts.Until, Filters: filters})
+	if err := w.refreshNodes(ctx, true); err != nil {
+		return err
+	}
+
+	w.wg.Go(func() {
+		for {
+			select {
+			case <-changes.Messages:
+				if err := w.refreshNodes(ctx, false); err != nil && ctx.Err() == nil {
+					fmt.Fprintf(w.stderr, "WARNING: cannot refresh the list of nodes: %v\n", err)
+				}
+			case <-changes.Err:
+				return // followNode reports the loss of the manager
+			}
+		}
+	})
+	return nil
 }
 
 // refreshNodes starts following new nodes and stops following removed ones.
@@ -248,12 +272,6 @@ func (w *eventWatcher) mergeEvents(ctx context.Context, done <-chan struct{}, em
 		select {
 		case e := <-w.incoming:
 			queue = append(queue, queuedEvent{e, time.Now()})
-			if e.Type == events.NodeEventType {
-				if err := w.refreshNodes(ctx, false); err != nil && ctx.Err() == nil {
-					fmt.Fprintf(w.stderr, "WARNING: cannot refresh the list of nodes: %v\n", err)
-				}
-			}
-
 			continue
 		case <-tick.C:
 		case <-done:
