@@ -273,7 +273,7 @@ func TestExitCode(t *testing.T) {
 		"SIGTERM":  {signalError{15}, 143},
 		"canceled": {context.Canceled, 1},
 	} {
-		if got := exitCode(t.Context(), c.err); got != c.want {
+		if got := exitCode(c.err); got != c.want {
 			t.Errorf("%s: %d, want %d", name, got, c.want)
 		}
 	}
