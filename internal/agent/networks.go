@@ -58,8 +58,14 @@ func addNetworks(t *cluster.Task, spec *engine.Spec, overlays []*network.Overlay
 		}
 	}
 
-	if first != "" && allInternal {
+	if first == "" {
+		return
+	}
+
+	if allInternal {
 		spec.HostConfig.NetworkMode = container.NetworkMode(first)
+	} else {
+		spec.Networks[cluster.BridgeNetwork] = &apinetwork.EndpointSettings{}
 	}
 }
 

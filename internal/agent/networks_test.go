@@ -69,6 +69,11 @@ func TestWhichNetworksAContainerIsOn(t *testing.T) {
 				t.Errorf("network mode %q, want %q", s.HostConfig.NetworkMode, tc.mode)
 			}
 
+			if want := len(tc.on) > 0 && tc.mode == ""; (s.Networks["bridge"] != nil) != want {
+				t.Errorf("on %v; want the default bridge: %t", s.Networks, want)
+			}
+
+			delete(s.Networks, "bridge")
 			if len(s.Networks) != len(tc.on) {
 				t.Fatalf("on %v, want %v", s.Networks, tc.on)
 			}

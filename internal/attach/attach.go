@@ -276,6 +276,13 @@ func matchesExactly(n *network.Inspect, ref string) bool { return n.Name == ref 
 
 // Attach implements engine.Sandboxes.
 func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attachment) (engine.Sandbox, error) {
+	a.Networks = slices.Clone(a.Networks)
+	for i, r := range a.Networks {
+		if s.joinsByID(r, a.Task != "") {
+			a.Networks[i].Network = r.NetworkID
+		}
+	}
+
 	if a.Task != "" || a.Networks == nil {
 		return s.Sandboxes.Attach(ctx, container, a)
 	}
@@ -291,10 +298,8 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 	waitCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	requests := a.Networks
-	a.Networks = slices.Clone(requests)
 	addrs := map[string]netip.Addr{} // IPv4 address by network ID
-	for i, r := range requests {
+	for i, r := range a.Networks {
 		n, err := s.Sandboxes.FindNetwork(r.Network)
 		if (err == nil && !matchesExactly(n, r.Network)) || errdefs.IsInvalidArgument(err) {
 			n, err = s.FindNetwork(r.Network)
@@ -335,6 +340,25 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 	}
 
 	return sandbox, nil
+}
+
+// joinsByID reports whether r must refer to its network by ID. A task always does. Other containers go by name, so that
+// they find a network that was created anew, unless a local network has the name of their swarm network.
+func (s *Sandboxes) joinsByID(r engine.EndpointRequest, isTask bool) bool {
+	if r.NetworkID == "" {
+		return false
+	}
+	if isTask {
+		return true
+	}
+
+	named, err := s.Sandboxes.FindNetwork(r.Network)
+	if err != nil || named.Scope == "swarm" || named.ID == r.NetworkID {
+		return false
+	}
+
+	_, err = s.FindNetwork(r.NetworkID)
+	return err == nil
 }
 
 func (s *Sandboxes) setBusy(id string, busy bool) {

@@ -334,3 +334,24 @@ func TestAPlaceIsKeptWhileNoManagerAnswers(t *testing.T) {
 		}
 	})
 }
+
+func TestLocalNetworkWithTheSameName(t *testing.T) {
+	host := &fake.Network{}
+	a := startSandboxes(t, host, newFakeSwarm(host))
+	own, err := host.CreateNetwork(t.Context(), apinetwork.CreateRequest{Name: "team"})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, tt := range []struct{ container, task, id, want string }{
+		{"by-id", "", "teamid", "teamid"},
+		{"task", "t1", "teamid", "teamid"},
+		{"by-name", "", "", own.ID},
+		{"recreated", "", "goneid", own.ID},
+	} {
+		req := engine.Attachment{Task: tt.task, Networks: []engine.EndpointRequest{{Network: "team", NetworkID: tt.id}}}
+		if s, err := a.Attach(t.Context(), tt.container, req); err != nil || s.Endpoints[0].NetworkID != tt.want {
+			t.Errorf("%s: %+v, %v", tt.container, s.Endpoints, err)
+		}
+	}
+}

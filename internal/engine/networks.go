@@ -42,6 +42,8 @@ type EndpointRequest struct {
 	Addr    netip.Addr `json:",omitzero"`  // IPv4 address; allocated if zero
 	Addr6   netip.Addr `json:",omitzero"`  // IPv6 address; allocated if zero
 	MAC     string     `json:",omitempty"` // derived from the IP address if empty
+	// NetworkID is the ID that Network last referred to, if known. It tells networks of the same name apart.
+	NetworkID string `json:",omitempty"`
 	// LinkLocal holds extra addresses in 169.254.0.0/16 or fe80::/64. They are not tracked by IPAM.
 	LinkLocal []netip.Addr `json:",omitempty"`
 	// Names are the container's DNS names on the network. Reverse lookups return the first.

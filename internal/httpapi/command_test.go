@@ -21,6 +21,8 @@ func TestCreateForms(t *testing.T) {
 			"[] [] front  02:00:00:00:00:07"},
 		"link address, newer": {"1.52", `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","HostConfig":{"NetworkMode":"front"}}`,
 			"[] [] front  02:00:00:00:00:07"},
+		"link address, no mode": {"1.43", `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"front":{}}}}`,
+			"[] [] bridge  02:00:00:00:00:07"},
 		"IPC that can be joined": {"1.39", `{"Image":"hello:1","MacAddress":null}`, "[] [] bridge shareable "},
 	} {
 		t.Run(name, func(t *testing.T) {

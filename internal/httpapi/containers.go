@@ -142,7 +142,8 @@ func (a *api) createContainer(c *call) error {
 	return c.writeJSON(http.StatusCreated, container.CreateResponse{ID: id, Warnings: nonNil(warnings)})
 }
 
-// withMAC returns a copy of networks with the MAC address set on the named one.
+// withMAC returns a copy of networks with the MAC address set on the named one or, if networks replace the default
+// bridge, on the first of them.
 func withMAC(
 	networks map[string]*network.EndpointSettings,
 	name string,
@@ -151,6 +152,10 @@ func withMAC(
 	out := maps.Clone(networks)
 	if out == nil {
 		out = map[string]*network.EndpointSettings{}
+	}
+
+	if _, listed := out[name]; name == network.NetworkBridge && !listed && len(out) > 0 {
+		name = slices.Min(slices.Collect(maps.Keys(out)))
 	}
 
 	s := &network.EndpointSettings{}

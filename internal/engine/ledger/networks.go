@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -25,8 +24,9 @@ const labelTask = "com.docker.swarm.task.id"
 // NetworkFinder looks up a network on this host.
 type NetworkFinder func(ref string) (*network.Inspect, error)
 
-// ResolveNetworks returns the endpoint settings of a new container, keyed by network name: the network of its mode
-// and those in want. A network that does not exist yet keeps the given name and must exist when the container starts.
+// ResolveNetworks returns the endpoint settings of a new container, keyed by network name: those in want and the
+// network of its mode. As in Docker, want replaces the default bridge. A network that does not exist yet keeps the
+// given name and must exist when the container starts.
 func ResolveNetworks(
 	h *container.HostConfig,
 	want map[string]*network.EndpointSettings,
@@ -60,16 +60,19 @@ func ResolveNetworks(
 			return nil, Errorf(errdefs.ErrInvalidArgument, "invalid config for network %s: %s", ref, err)
 		}
 
+		s.NetworkID = initialNetworkID(n)
 		out[name] = s
 	}
 
 	name := mode
-	if n := findOrNil(find, mode); n != nil {
+	n := findOrNil(find, mode)
+	if n != nil {
 		name = n.Name
 	}
 
-	if out[name] == nil {
-		out[name] = &network.EndpointSettings{}
+	bridgeReplaced := mode == network.NetworkBridge && len(out) > 0 && out[network.NetworkHost] == nil
+	if out[name] == nil && !bridgeReplaced {
+		out[name] = &network.EndpointSettings{NetworkID: initialNetworkID(n)}
 	}
 
 	if len(out) > 1 {
@@ -81,13 +84,16 @@ func ResolveNetworks(
 		}
 	}
 
-	for name, s := range out {
-		if n := findOrNil(find, name); n != nil && !container.NetworkMode(name).IsUserDefined() {
-			s.NetworkID = n.ID // the ID of a predefined network is stable
-		}
-	}
-
 	return out, nil
+}
+
+// initialNetworkID returns the network ID that an endpoint has before the first start, if any. The ID of a predefined
+// network is stable, and a swarm network may share its name with a local one. n may be nil.
+func initialNetworkID(n *network.Inspect) string {
+	if n != nil && (n.Scope == "swarm" || !container.NetworkMode(n.Name).IsUserDefined()) {
+		return n.ID
+	}
+	return ""
 }
 
 func errSharedNamespace() error {
@@ -226,6 +232,10 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 	for _, name := range names {
 		s := c.Networks[name]
 		r := engine.EndpointRequest{Network: name, Priority: s.GwPriority, Names: c.dnsNames(name, s.Aliases)}
+		if container.NetworkMode(name).IsUserDefined() {
+			r.NetworkID = s.NetworkID
+		}
+
 		if s.IPAMConfig != nil {
 			r.Addr, r.Addr6 = s.IPAMConfig.IPv4Address, s.IPAMConfig.IPv6Address
 			r.LinkLocal = s.IPAMConfig.LinkLocalIPs
@@ -278,144 +288,9 @@ func (c *Container) dnsNames(name string, aliases []string) []string {
 	return out
 }
 
-// Connect implements [engine.Networks.Connect]. It calls apply with the container's lock held. apply must attach
-// updated if the container is running, persist it, and return the final record.
-func (l *Ledger) Connect(
-	ctx context.Context,
-	find NetworkFinder,
-	ref, name string,
-	s *network.EndpointSettings,
-	apply func(old, updated *Container) (*Container, error),
-) error {
-	connect := func(c *Container, n *network.Inspect) (*Container, error) { return withNetwork(c, ref, n, s) }
-	return l.changeNetworks(ctx, find, ref, name, false, connect, apply)
-}
-
-// Disconnect implements [engine.Networks.Disconnect]. See [Ledger.Connect] for apply.
-func (l *Ledger) Disconnect(
-	ctx context.Context,
-	find NetworkFinder,
-	ref, name string,
-	force bool,
-	apply func(old, updated *Container) (*Container, error),
-) error {
-	disconnect := func(c *Container, n *network.Inspect) (*Container, error) { return withoutNetwork(c, ref, n) }
-	return l.changeNetworks(ctx, find, ref, name, force, disconnect, apply)
-}
-
-// changeNetworks connects or disconnects a container. If it is running, the network must exist unless force is set.
-func (l *Ledger) changeNetworks(
-	ctx context.Context,
-	find NetworkFinder,
-	ref, name string,
-	force bool,
-	change func(*Container, *network.Inspect) (*Container, error),
-	apply func(old, updated *Container) (*Container, error),
-) error {
-	c, unlock, err := l.Lock(ctx, name)
-	if err != nil {
-		return err
-	}
-	defer unlock()
-
-	found, err := find(ref)
-	if err != nil && (c.Running() && !force || !errdefs.IsNotFound(err)) {
-		return err
-	}
-
-	updated, err := change(c, found)
-	if err != nil {
-		return err
-	}
-
-	updated, err = apply(c, updated)
-	if err != nil {
-		return err
-	}
-
-	l.Put(updated)
-	l.ReportEndpoints(updated.ID, c.State.Sandbox, updated.State.Sandbox)
-	return nil
-}
-
 // UsesSandbox reports whether the container has its own network namespace. That includes the "none" network, which a
 // running container can leave for another.
 func (c *Container) UsesSandbox() bool { return c.HostConfig.NetworkMode.IsPrivate() }
-
-// withNetwork returns a copy of c connected to n. If the network does not exist yet, n is nil and ref is its name.
-func withNetwork(c *Container, ref string, n *network.Inspect, s *network.EndpointSettings) (*Container, error) {
-	name := ref
-	if n != nil {
-		name = n.Name
-	}
-
-	mode := c.HostConfig.NetworkMode
-	switch {
-	case name == network.NetworkHost && !mode.IsHost():
-		return nil, Errorf(errdefs.ErrInvalidArgument,
-			"cannot connect container to host network - container must be created in host network mode")
-	case mode.IsContainer(), mode.IsHost() && name != network.NetworkHost:
-		return nil, errSharedNamespace()
-	case len(c.Networks) > 0 && (name == network.NetworkNone) != (c.Networks[network.NetworkNone] != nil):
-		return nil, errNoneNetwork()
-	}
-
-	settings, err := sanitizeEndpoint(name, n, s)
-	if err != nil {
-		return nil, Errorf(errdefs.ErrInvalidArgument, "%s", err)
-	}
-
-	if c.Networks[name] != nil {
-		if c.Running() {
-			return nil, Errorf(errdefs.ErrPermissionDenied,
-				"endpoint with name %s already exists in network %s", c.Name, name)
-		}
-
-		return c, nil
-	}
-
-	out := *c
-	out.Networks = maps.Clone(c.Networks)
-	if out.Networks == nil {
-		out.Networks = map[string]*network.EndpointSettings{NetworkName(mode): {}}
-	}
-
-	if n != nil && !container.NetworkMode(name).IsUserDefined() {
-		settings.NetworkID = n.ID // the ID of a predefined network is stable
-	}
-
-	out.Networks[name] = settings
-	return &out, nil
-}
-
-// withoutNetwork returns a copy of c disconnected from n, or from ref if n is nil.
-func withoutNetwork(c *Container, ref string, n *network.Inspect) (*Container, error) {
-	name := ref
-	if n != nil {
-		name = n.Name
-	}
-
-	switch {
-	case c.HostConfig.NetworkMode.IsHost() && name == network.NetworkHost:
-		return nil, Errorf(errdefs.ErrInvalidArgument,
-			"cannot disconnect container from host network - container was created in host network mode")
-	case c.Networks[name] == nil && (c.Networks != nil || name != network.NetworkBridge):
-		if c.Running() {
-			return nil, Errorf(errdefs.ErrInternal, "container %s is not connected to network %s", c.ID, name)
-		}
-
-		return nil, Errorf(errdefs.ErrInternal, "container %s is not connected to the network %s", c.ID, name)
-	}
-
-	out := *c
-	out.Networks = maps.Clone(c.Networks)
-	if out.Networks == nil {
-		out.Networks = map[string]*network.EndpointSettings{}
-	}
-
-	delete(out.Networks, name)
-	return &out, nil
-}
 
 // WithSandbox returns a copy of c with sandbox s. It also stores the network IDs in Networks, where they outlast the
 // run.
@@ -498,6 +373,9 @@ func PrunableNetworks(all []network.Inspect, filters map[string][]string) ([]net
 		switch k {
 		case "label", "label!":
 		case "until":
+			if len(values) == 0 {
+				continue
+			}
 			if len(values) > 1 {
 				return nil, Errorf(errdefs.ErrInvalidArgument,
 					"invalid filter: 'until' cannot be specified more than once")

@@ -118,7 +118,7 @@ func (reg *Registry) insert(n Network) *entry {
 	return e
 }
 
-// Add registers a previously created network.
+// Add registers a previously created local network. An overlay network may have got the same name since.
 func (reg *Registry) Add(n Network) error {
 	incomplete := func(c network.IPAMConfig) bool { return !c.Subnet.IsValid() || !c.Gateway.IsValid() }
 	missingSubnet := !n.ConfigOnly && (len(n.IPAM.Config) == 0 || slices.ContainsFunc(n.IPAM.Config, incomplete))
@@ -126,7 +126,7 @@ func (reg *Registry) Add(n Network) error {
 		return fmt.Errorf("network %q (%s) has no name, subnet or gateway: %w",
 			n.Name, n.ID, errdefs.ErrInvalidArgument)
 	}
-	if reg.nets[n.ID] != nil || reg.byName(n.Name) != nil {
+	if other := reg.byName(n.Name); reg.nets[n.ID] != nil || other != nil && !other.IsOverlay() {
 		return conflict("network with name %s already exists", n.Name)
 	}
 
@@ -134,13 +134,14 @@ func (reg *Registry) Add(n Network) error {
 	return nil
 }
 
-func (reg *Registry) byName(name string) *entry {
+// byName returns the network with this name, or nil. A local network wins over an overlay network.
+func (reg *Registry) byName(name string) (found *entry) {
 	for _, e := range reg.nets {
-		if e.Name == name {
-			return e
+		if e.Name == name && (found == nil || found.IsOverlay()) {
+			found = e
 		}
 	}
-	return nil
+	return found
 }
 
 // Find returns the network with the given ID, name or unique ID prefix.

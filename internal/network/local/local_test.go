@@ -550,3 +550,16 @@ func (reg *Registry) inUse(id string) bool {
 	e := reg.nets[id]
 	return e != nil && len(e.endpoints) > 0
 }
+
+func TestSavedNetworkLoadsAfterAnOverlayOfItsName(t *testing.T) {
+	n, err := newTestRegistry().Create(id(1), network.CreateRequest{Name: "n"}, UsedSubnets{}, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	reg := newTestRegistry()
+	reg.PutOverlay(Network{network.Network{ID: id(2), Name: "n", Driver: "overlay"}})
+	if err := reg.Add(n); err != nil {
+		t.Error(err)
+	}
+}
