@@ -62,6 +62,10 @@ func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateReque
 	if r.Driver != "overlay" && r.Scope != "swarm" && !r.Ingress {
 		return nil, errHostNetwork()
 	}
+	if err := local.CheckSwarmName(b.host(), r.Name); err != nil {
+		return nil, err
+	}
+
 	id, err := b.control.CreateNetwork(ctx, r)
 	if err != nil {
 		return nil, err

@@ -94,6 +94,13 @@ func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose 
 // CreateNetwork creates overlay networks in the swarm and all others locally.
 func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
 	if r.Driver == "overlay" || r.Scope == "swarm" || r.Ingress {
+		// Other nodes respond that they are not managers.
+		if b.node.manager() != nil {
+			if err := local.CheckSwarmName(b.withGwbridge(b.node.engine.LocalNetworks()), r.Name); err != nil {
+				return nil, err
+			}
+		}
+
 		id, err := b.node.changeSwarmNetwork(ctx, manager.NetworkChange{Create: &r})
 		if err != nil {
 			return nil, err

@@ -1,6 +1,7 @@
 package local
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -561,5 +562,17 @@ func TestSavedNetworkLoadsAfterAnOverlayOfItsName(t *testing.T) {
 	reg.PutOverlay(Network{network.Network{ID: id(2), Name: "n", Driver: "overlay"}})
 	if err := reg.Add(n); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestCheckSwarmName(t *testing.T) {
+	all := []network.Inspect{
+		{Network: network.Network{Name: "own", Scope: "local"}},
+		{Network: network.Network{Name: "lingering", Scope: "swarm"}},
+	}
+	for name, want := range map[string]error{"own": errdefs.ErrConflict, "host": errdefs.ErrPermissionDenied, "lingering": nil} {
+		if err := CheckSwarmName(all, name); !errors.Is(err, want) {
+			t.Errorf("%s: %v, want %v", name, err, want)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package local
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -39,4 +40,16 @@ func Pick(all []network.Inspect, ref, scope string) (*network.Inspect, error) {
 
 	return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
 		"network %s is ambiguous (%d matches found based on %s)", ref, len(matches), by))
+}
+
+// CheckSwarmName returns an error if a new swarm network would share its name with a local network in all.
+func CheckSwarmName(all []network.Inspect, name string) error {
+	if isPredefined(name) {
+		return forbidden("%s is a pre-defined network and cannot be created", name)
+	}
+	if slices.ContainsFunc(all, func(n network.Inspect) bool { return n.Name == name && n.Scope != "swarm" }) {
+		return conflict("network with name %s already exists", name)
+	}
+
+	return nil
 }
