@@ -1,9 +1,8 @@
 package cluster
 
 import (
+	"maps"
 	"strconv"
-
-	"github.com/moby/moby/api/types/network"
 )
 
 // Encryption holds a node's WireGuard parameters for encrypted networks. The zero value means that the node has not
@@ -31,19 +30,22 @@ func (e Encryption) UnavailableReason() string {
 // Encrypted reports whether the network's traffic is encrypted between nodes.
 func (n *Network) Encrypted() bool { return hasEncryptedOption(n.DriverState.Options) }
 
-// hasEncryptedOption reports whether options enable encryption. As in Docker, an empty value means true.
+// hasEncryptedOption reports whether a stored network's options enable encryption. Older versions stored false values
+// for unencrypted networks; see [EffectiveOptions].
 func hasEncryptedOption(options map[string]string) bool {
 	v, ok := options[optionEncrypted]
 	on, err := strconv.ParseBool(v)
 	return ok && (on || err != nil)
 }
 
-// validateEncryption checks the encrypted option of a new network.
-func validateEncryption(r network.CreateRequest) error {
-	v := r.Options[optionEncrypted]
-	if _, err := strconv.ParseBool(v); v != "" && err != nil {
-		return invalidArgument("invalid value %q for option %s: must be true, false, or empty for true",
-			v, optionEncrypted)
+// EffectiveOptions returns the driver options to store for a new network. As in Docker, any value of the encrypted
+// option enables encryption, so a false one becomes true.
+func EffectiveOptions(requested map[string]string) map[string]string {
+	options := map[string]string{}
+	maps.Copy(options, requested)
+	if _, ok := options[optionEncrypted]; ok && !hasEncryptedOption(options) {
+		options[optionEncrypted] = "true"
 	}
-	return nil
+
+	return options
 }

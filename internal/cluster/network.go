@@ -2,12 +2,14 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -128,9 +130,6 @@ func ValidateNetwork(r network.CreateRequest) error {
 	if mtu, err := strconv.Atoi(r.Options[optionMTU]); err == nil && mtu < minMTU6 && WantsIPv6(r) {
 		return invalidArgument("invalid value %d for option %s: IPv6 needs at least %d", mtu, optionMTU, minMTU6)
 	}
-	if err := validateEncryption(r); err != nil {
-		return err
-	}
 
 	if v, ok := r.Options[optionMTU]; ok {
 		if mtu, err := strconv.Atoi(v); err != nil || mtu < minMTU || mtu > maxMTU {
@@ -205,8 +204,15 @@ func validateIPAM(configs []network.IPAMConfig) error {
 // CheckNetworkSupported returns a NotImplemented error for the first unsupported feature in a valid request for a swarm
 // network.
 func CheckNetworkSupported(r network.CreateRequest) error {
+	if r.Driver != "" && r.Driver != "overlay" {
+		return errdefs.ErrNotImplemented.WithMessage(fmt.Sprintf(
+			"network %s: swarm networks of the driver %s (Driver) are not implemented by Shoal yet: "+
+				"create it without --scope swarm on each host and run standalone containers on it, "+
+				"or give the service an overlay network with published ports, or --network host",
+			r.Name, r.Driver))
+	}
+
 	list := []unsupportedFeature{
-		{r.Driver != "" && r.Driver != "overlay", "swarm networks of drivers other than overlay", "Driver"},
 		{r.EnableIPv4 != nil && !*r.EnableIPv4, "overlay networks without IPv4", "EnableIPv4"},
 		{r.ConfigOnly || r.ConfigFrom != nil, "config-only networks", "ConfigOnly, ConfigFrom"},
 	}
@@ -223,7 +229,7 @@ func CheckNetworkSupported(r network.CreateRequest) error {
 			bad6 := c.Subnet.Addr().Is6() && (bits > 120 || bits < 16)
 			bad4 := c.Subnet.IsValid() && c.Subnet.Addr().Is4() && (bits > 29 || bits < 8)
 			list = append(list,
-				unsupportedFeature{bad6, "overlay networks with fewer than 256 IPv6 addresses", field},
+				unsupportedFeature{bad6, "overlay networks with an IPv6 prefix length outside 16 to 120", field},
 				unsupportedFeature{bad4, "overlay networks with fewer than 8 or more than 16777216 addresses", field})
 		}
 	}

@@ -82,6 +82,7 @@ func inspectNetwork(n *cluster.Network) apinetwork.Inspect {
 	out.Labels = maps.Clone(n.Spec.Labels)
 	out.IPAM.Driver = "default"
 	if n.IPAMOptions != nil {
+		out.IPAM.Options = maps.Clone(n.IPAMOptions.Driver.Options)
 		for _, c := range n.IPAMOptions.Configs {
 			aux := maps.Clone(n.Reserved)
 			maps.DeleteFunc(aux, func(_ string, a netip.Addr) bool { return !c.Subnet.Contains(a) })
@@ -173,6 +174,7 @@ func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 	n.Spec.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}}
 	n.Spec.IPv6Enabled = cluster.WantsIPv6(r)
 	if r.IPAM != nil {
+		n.Spec.IPAMOptions.Driver.Options = maps.Clone(r.IPAM.Options)
 		for _, c := range r.IPAM.Config {
 			// As in Docker, IPv6 subnets are ignored if IPv6 is off.
 			if !c.Subnet.IsValid() || c.Subnet.Addr().Is6() && !n.Spec.IPv6Enabled {

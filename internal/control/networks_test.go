@@ -202,7 +202,7 @@ func TestRefusedNetworks(t *testing.T) {
 		"bad name":   {create(overlayRequest("a b")), errdefs.IsInvalidArgument, `"a b"`},
 		"taken name": {create(overlayRequest("a")), errdefs.IsAlreadyExists, "network with name a already exists"},
 		"ingress":    {create(overlayRequest("ingress")), errdefs.IsAlreadyExists, "network with name ingress already exists"},
-		"driver":     {create(apinetwork.CreateRequest{Name: "x", Driver: "macvlan"}), errdefs.IsNotImplemented, "Driver"},
+		"driver":     {create(apinetwork.CreateRequest{Name: "x", Driver: "macvlan"}), errdefs.IsNotImplemented, "without --scope swarm"},
 		"unmasked subnet": {create(overlayRequest("x", withSubnet("10.1.0.1/24"))), errdefs.IsInvalidArgument,
 			"invalid subnet 10.1.0.1/24: it should be 10.1.0.0/24"},
 		"overlap": {create(overlayRequest("x", withSubnet("10.0.0.0/16"))), errdefs.IsPermissionDenied,
@@ -221,7 +221,6 @@ func TestRefusedNetworks(t *testing.T) {
 			r.IPAM.Config[0].Gateway = netip.MustParseAddr("10.2.0.1")
 		})),
 			errdefs.IsInvalidArgument, "invalid gateway 10.2.0.1: parent subnet 10.1.0.0/24 doesn't contain this address"},
-		"encrypted":          {create(overlayRequest("x", withOption("encrypted", "maybe"))), errdefs.IsInvalidArgument, `"maybe"`},
 		"MTU":                {create(overlayRequest("x", withOption("com.docker.network.driver.mtu", "12"))), errdefs.IsInvalidArgument, `"12"`},
 		"identifier":         {create(overlayRequest("x", withOption(cluster.OptionVNI, "16777216"))), errdefs.IsInvalidArgument, "16777216"},
 		"taken identifier":   {create(overlayRequest("x", withOption(cluster.OptionVNI, "4097"))), errdefs.IsInvalidArgument, "in use by network a"},
@@ -492,5 +491,38 @@ func TestNetworkFamilies(t *testing.T) {
 	if !strings.HasPrefix(one, "true 10.0.") || !strings.Contains(one, " fd") || one == two ||
 		one[strings.Index(one, " fd"):] == two[strings.Index(two, " fd"):] {
 		t.Errorf("of the pools: %s, then %s", one, two)
+	}
+}
+
+func TestAnyValueEncrypts(t *testing.T) {
+	c, s := newControl(t, fakeRegistry{})
+	for _, value := range []string{"", "yes", "on", "true", "false", "0"} {
+		if _, err := c.CreateNetwork(t.Context(), overlayRequest("n"+value, withOption("encrypted", value))); err != nil {
+			t.Fatal(err)
+		}
+
+		if !mustGetNetwork(t, s, "n"+value).Encrypted() {
+			t.Errorf("%q does not encrypt", value)
+		}
+	}
+
+	var stored cluster.Network
+	stored.DriverState.Options = map[string]string{"encrypted": "false"}
+	if stored.Encrypted() {
+		t.Error("a network that an older version stored as unencrypted is now encrypted")
+	}
+}
+
+func TestIPAMOptionsAreKept(t *testing.T) {
+	c, _ := newControl(t, fakeRegistry{})
+	r := overlayRequest("a")
+	r.IPAM = &apinetwork.IPAM{Options: map[string]string{"foo": "bar"}}
+	id, err := c.CreateNetwork(t.Context(), r)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if n, err := c.Network(t.Context(), id, false); err != nil || n.IPAM.Options["foo"] != "bar" {
+		t.Errorf("%+v, %v", n, err)
 	}
 }

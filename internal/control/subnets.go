@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -27,11 +26,7 @@ func allocateNetwork(tx *store.Tx, n *cluster.Network, hostPrefixes []netip.Pref
 
 	pools = pools.Clone().(*cluster.Claim)
 
-	options := maps.Clone(n.Spec.DriverConfiguration.Options)
-	if options == nil {
-		options = map[string]string{}
-	}
-
+	options := cluster.EffectiveOptions(n.Spec.DriverConfiguration.Options)
 	if requested := options[cluster.OptionVNI]; requested == "" {
 		last, _ := strconv.ParseUint(pools.Owner, 10, 32)
 		vni, err := nextFreeVNI(tx.Snapshot, uint32(last))
@@ -110,7 +105,7 @@ func allocateSubnets(
 		}
 	}
 
-	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}, Configs: configs}
+	n.IPAMOptions = &swarm.IPAMOptions{Driver: n.Spec.IPAMOptions.Driver, Configs: configs}
 
 	mesh, _, _ := n.Subnet()
 	for _, c := range configs {
