@@ -64,7 +64,7 @@ func TestBesideDockerd(t *testing.T) {
 		})
 	}
 	const (
-		chain    = "chain FORWARD of table ip filter (docker) drops what containers send and what is sent to published ports"
+		chain    = "chain FORWARD of table ip filter (docker) drops traffic from containers and traffic to published ports"
 		remedy   = "; run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"
 		doctor   = "shoal doctor"
 		status   = "shoal service ps --no-trunc --format '{{.CurrentState}}: {{.Error}}' web"

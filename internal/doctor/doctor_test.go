@@ -239,7 +239,7 @@ func TestFindings(t *testing.T) {
 			want:  Finding{"port 2377/tcp", OK, "worker, which needs none", ""},
 		},
 		"a filter in the way": {host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", dropping, nil) },
-			want: Finding{"firewall", Failure, "chain FORWARD of table ip filter drops what containers send", "iptables -I FORWARD -i shoal+ -j ACCEPT"}},
+			want: Finding{"firewall", Failure, "chain FORWARD of table ip filter drops traffic from containers", "iptables -I FORWARD -i shoal+ -j ACCEPT"}},
 		"a filter that cannot be read": {
 			host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", "", errors.New("boom")) },
 			want: Finding{"firewall", Warning, "boom", "nft list ruleset"},

@@ -75,14 +75,14 @@ func (traffic *Traffic) packets() []packet {
 	const bridge, tunnel = "shoal-gw", "shoal-vx"
 	all := []packet{
 		{
-			desc:  "what containers send",
+			desc:  "traffic from containers",
 			hook:  "forward",
 			in:    bridge,
 			out:   traffic.Uplink,
 			proto: "tcp",
 		},
 		{
-			desc:  "what is sent to published ports",
+			desc:  "traffic to published ports",
 			hook:  "forward",
 			in:    traffic.Uplink,
 			out:   bridge,
@@ -90,7 +90,7 @@ func (traffic *Traffic) packets() []packet {
 			dnat:  true,
 		},
 		{
-			desc:  "what goes to tasks of other nodes",
+			desc:  "traffic to tasks on other nodes",
 			hook:  "forward",
 			in:    traffic.Uplink,
 			out:   tunnel,
@@ -98,14 +98,14 @@ func (traffic *Traffic) packets() []packet {
 			dnat:  true,
 		},
 		{
-			desc:  "what comes from other nodes for tasks",
+			desc:  "traffic from other nodes to tasks",
 			hook:  "forward",
 			in:    tunnel,
 			out:   bridge,
 			proto: "tcp",
 		},
 		{
-			desc:       "what comes from other nodes for tasks",
+			desc:       "traffic from other nodes to tasks",
 			hook:       "prerouting",
 			in:         tunnel,
 			proto:      "tcp",
@@ -114,7 +114,7 @@ func (traffic *Traffic) packets() []packet {
 	}
 	if traffic.Bridged {
 		all = append(all, packet{
-			desc:  "what containers send each other",
+			desc:  "traffic between containers",
 			hook:  "forward",
 			in:    bridge,
 			out:   bridge,

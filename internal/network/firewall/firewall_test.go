@@ -161,7 +161,7 @@ iptables-nft -A KUBE-FORWARD -m mark --mark 0x4000/0x4000 -j ACCEPT
 )
 
 func TestObstacles(t *testing.T) {
-	const forwarded = "what containers send and what is sent to published ports and what goes to tasks of other nodes and what comes from other nodes for tasks"
+	const forwarded = "traffic from containers and traffic to published ports and traffic to tasks on other nodes and traffic from other nodes to tasks"
 	for name, c := range map[string]struct {
 		rules string
 		q     Traffic
@@ -177,7 +177,7 @@ func TestObstacles(t *testing.T) {
 		"dockerd with half of that": {
 			rules: dockerd + "iptables-nft -I DOCKER-USER -o shoal+ -j ACCEPT",
 			want: []string{
-				"chain FORWARD of table ip filter (docker) drops what containers send, by its policy; " +
+				"chain FORWARD of table ip filter (docker) drops traffic from containers, by its policy; " +
 					"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"},
 		},
 		"ufw": {rules: ufw, q: Traffic{Ports: &Ports{2377, 4789}}, want: []string{
@@ -186,12 +186,12 @@ func TestObstacles(t *testing.T) {
 		"ufw with ports": {rules: ufw + "iptables-nft -P FORWARD ACCEPT\niptables-nft -A ufw-user-input -p tcp --dport 2000:3000 -j ACCEPT\niptables-nft -A ufw-user-input -p udp --dport 4789 -j ACCEPT",
 			q: Traffic{Ports: &Ports{2377, 4789}}},
 		"firewalld": {rules: firewalld, q: Traffic{Ports: &Ports{2377, 4789}}, want: []string{
-			"chain filter_INPUT of table inet firewalld (firewalld) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by a rule of it; " +
+			"chain filter_INPUT of table inet firewalld (firewalld) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by one of its rules; " +
 				"run: firewall-cmd --permanent --add-port=2377/tcp --add-port=4789/udp && firewall-cmd --reload",
-			"chain filter_FORWARD of table inet firewalld (firewalld) drops what containers send and what comes from other nodes for tasks, by a rule of it; " +
+			"chain filter_FORWARD of table inet firewalld (firewalld) drops traffic from containers and traffic from other nodes to tasks, by one of its rules; " +
 				"run: firewall-cmd --permanent --zone=trusted --add-interface=shoal+ && firewall-cmd --reload"}},
 		"firewalld's filter of ways back": {rules: rpfilter, q: Traffic{IPv6: true}, want: []string{
-			"chain filter_PREROUTING of table inet firewalld (firewalld) drops what comes from other nodes for tasks over IPv6, by a rule of it; " +
+			"chain filter_PREROUTING of table inet firewalld (firewalld) drops traffic from other nodes to tasks over IPv6, by one of its rules; " +
 				"run: sed -i 's/^IPv6_rpfilter=.*/IPv6_rpfilter=no/' /etc/firewalld/firewalld.conf && firewall-cmd --reload"}},
 		"the same without IPv6": {rules: rpfilter},
 		"a loose one": {
@@ -201,7 +201,7 @@ func TestObstacles(t *testing.T) {
 		"a user's": {
 			rules: strings.ReplaceAll(strings.ReplaceAll(rpfilter, "firewalld", "own"), "meta nfproto ipv6", ""),
 			want: []string{
-				"chain filter_PREROUTING of table inet own drops what comes from other nodes for tasks, by a rule of it; " +
+				"chain filter_PREROUTING of table inet own drops traffic from other nodes to tasks, by one of its rules; " +
 					`run: nft insert rule inet own filter_PREROUTING iifname '"shoal*"' accept`},
 		},
 		"kube-proxy": {rules: kubeProxy},
@@ -228,7 +228,7 @@ func TestObstacles(t *testing.T) {
 			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`,
 			q:     Traffic{Bridged: true},
 			want: []string{
-				"chain forward of table inet filter drops what containers send each other, by a rule of it; " +
+				"chain forward of table inet filter drops traffic between containers, by one of its rules; " +
 					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
 		},
 		"not bridged": {rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`},
@@ -237,21 +237,21 @@ func TestObstacles(t *testing.T) {
 			rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`,
 			q:     Traffic{IPv6: true},
 			want: []string{
-				"chain forward of table ip6 filter drops what containers send over IPv6 and what is sent to published ports over IPv6 and what goes to tasks of other nodes over IPv6 and what comes from other nodes for tasks over IPv6, by its policy; " +
+				"chain forward of table ip6 filter drops traffic from containers over IPv6 and traffic to published ports over IPv6 and traffic to tasks on other nodes over IPv6 and traffic from other nodes to tasks over IPv6, by its policy; " +
 					`run: nft insert rule ip6 filter forward iifname '"shoal*"' accept && nft insert rule ip6 filter forward oifname '"shoal*"' accept`},
 		},
 		"dockerd's for IPv6": {
 			rules: `ip6tables-nft -P FORWARD DROP; ip6tables-nft -N DOCKER-USER; ip6tables-nft -A FORWARD -j DOCKER-USER`,
 			q:     Traffic{IPv6: true},
 			want: []string{
-				"chain FORWARD of table ip6 filter (docker) drops what containers send over IPv6 and what is sent to published ports over IPv6 and what goes to tasks of other nodes over IPv6 and what comes from other nodes for tasks over IPv6, by its policy; " +
+				"chain FORWARD of table ip6 filter (docker) drops traffic from containers over IPv6 and traffic to published ports over IPv6 and traffic to tasks on other nodes over IPv6 and traffic from other nodes to tasks over IPv6, by its policy; " +
 					"run: ip6tables -I DOCKER-USER -i shoal+ -j ACCEPT && ip6tables -I DOCKER-USER -o shoal+ -j ACCEPT"},
 		},
 		"both, of which one family may pass": {
 			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward meta nfproto ipv6 iifname shoal-gw drop`,
 			q:     Traffic{IPv6: true},
 			want: []string{
-				"chain forward of table inet filter drops what containers send over IPv6, by a rule of it; " +
+				"chain forward of table inet filter drops traffic from containers over IPv6, by one of its rules; " +
 					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
 		},
 		"a table of ours": {rules: `nft 'table ip shoal { chain forward { type filter hook forward priority -1; policy drop; }; }'`},

@@ -155,7 +155,7 @@ func (t *tracer) traceVerdict(c *chain, kind string, v any, matched tristate, de
 }
 
 func (t *tracer) recordDrop(c *chain) outcome {
-	t.culprit = "a rule of it"
+	t.culprit = "one of its rules"
 	if c.hook == "" {
 		t.culprit = "a rule of chain " + c.name
 	}
