@@ -149,17 +149,17 @@ func expandEnv(f *facts, env []string) ([]string, error) {
 func expandMounts(f *facts, mounts []mount.Mount) ([]mount.Mount, error) {
 	out := make([]mount.Mount, 0, len(mounts))
 	for _, m := range mounts {
-		var err error
-		m.Source, err = expand(f, m.Source, nil)
+		source, err := expand(f, m.Source, nil)
 		if err != nil {
 			return nil, fmt.Errorf("expanding mount source %q: %w", m.Source, err)
 		}
 
-		m.Target, err = expand(f, m.Target, nil)
+		target, err := expand(f, m.Target, nil)
 		if err != nil {
 			return nil, fmt.Errorf("expanding mount target %q: %w", m.Target, err)
 		}
 
+		m.Source, m.Target = source, target
 		if m.VolumeOptions != nil {
 			v := *m.VolumeOptions
 			v.Labels, err = expandMap(f, v.Labels)

@@ -196,3 +196,13 @@ func FuzzPayload(f *testing.F) {
 		}
 	})
 }
+
+func TestMountErrorQuotesTheTemplate(t *testing.T) {
+	for _, m := range []mount.Mount{{Source: "{{.Nope}}"}, {Target: "{{.Nope}}"}} {
+		task := newTask()
+		task.Spec.ContainerSpec.Mounts = []mount.Mount{m}
+		if _, err := template.Container(task, node); err == nil || !strings.Contains(err.Error(), `"{{.Nope}}"`) {
+			t.Errorf("%+v: %v", m, err)
+		}
+	}
+}
