@@ -235,6 +235,10 @@ func testPrune(s *suite) {
 	s.wait(gone)
 	s.start(running)
 
+	waitingTask := labels("yes")
+	waitingTask.Config.Labels["com.docker.swarm.task.id"] = "t1"
+	s.create(waitingTask, "sleep") // never pruned
+
 	pruneOurs := func(more map[string][]string) container.PruneReport {
 		s.Helper()
 		more["label"] = append(more["label"], "prune")

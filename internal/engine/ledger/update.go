@@ -143,7 +143,8 @@ func setIfNonZero[T comparable](field *T, v T) {
 	}
 }
 
-// PrunableContainers returns the stopped containers that match the prune filters.
+// PrunableContainers returns the stopped containers that match the prune filters. It leaves out the containers of
+// swarm tasks that are waiting to start.
 func (l *Ledger) PrunableContainers(filters map[string][]string, now time.Time) ([]*Container, error) {
 	until := now
 	for key, values := range filters {
@@ -168,7 +169,8 @@ func (l *Ledger) PrunableContainers(filters map[string][]string, now time.Time) 
 	var list []*Container
 next:
 	for _, c := range l.All() {
-		if c.Active() || c.Created.After(until) {
+		awaitsStart := c.Config.Labels[labelTask] != "" && c.State.Status == container.StateCreated
+		if c.Active() || awaitsStart || c.Created.After(until) {
 			continue
 		}
 
