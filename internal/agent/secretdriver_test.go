@@ -116,3 +116,23 @@ func TestATaskSaysWhyItsDriverGaveNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestCredentialsArriveDuringADriverCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		respond := make(chan struct{})
+		f.secretDriver = func(context.Context, *cluster.Secret, *cluster.Task) ([]byte, error) {
+			<-respond
+			return []byte("value"), nil
+		}
+		f.createDriverSecret(nil)
+		f.startAgent()
+		f.createTasks(taskWithFiles("a"))
+		f.waitForState("a", swarm.TaskStatePreparing)
+
+		f.update(func(tx *store.Tx) { tx.Write(store.Create(&cluster.Credentials{ID: "svc"})) })
+		settle(time.Second)
+		close(respond)
+		f.waitForState("a", swarm.TaskStateRunning)
+	})
+}

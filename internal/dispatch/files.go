@@ -53,7 +53,7 @@ func (f *fileTracker) updateTask(snap *store.Snapshot, taskID string, t *cluster
 	for _, file := range oldIDs {
 		f.dirty[file] = struct{}{}
 		delete(f.users[file], taskID)
-		if len(f.users[file]) == 0 {
+		if len(f.users[file]) == 0 && !slices.Contains(ids, file) {
 			delete(f.users, file)
 			f.drivers.forget(file)
 		}
