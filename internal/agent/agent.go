@@ -45,7 +45,6 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/singleflight"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
@@ -63,6 +62,7 @@ type Engine interface {
 	WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error)
 	Inspect(ctx context.Context, name string) (*container.InspectResponse, error)
 	List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error)
+	Events(ctx context.Context) <-chan engine.Event
 	Pull(ctx context.Context, ref string, o engine.PullOptions, report func(jsonstream.Message)) error
 	InspectImage(ctx context.Context, ref string, platform *ocispec.Platform) (*image.InspectResponse, error)
 }
@@ -104,8 +104,7 @@ type Agent struct {
 	log    *slog.Logger
 	runCtx context.Context // Run's context; runners and pulls use it to outlive a session
 
-	limiter *priorityLimiter   // bounds concurrent container creations, starts and removals
-	pulls   singleflight.Group // merges concurrent pulls of one image
+	limiter *priorityLimiter // bounds concurrent container creations, starts and removals
 	clock   swarmClock
 	outbox  outbox
 	applier networkApplier
@@ -123,6 +122,7 @@ type Agent struct {
 	overlays    []*network.Overlay
 	runners     map[string]*runner            // by task ID
 	attachments map[string]cluster.Attachment // by task ID
+	pulls       map[string]*imagePull         // in progress, by image and credentials
 	runnerGroup sync.WaitGroup                // counts the runners' goroutines
 }
 
@@ -144,6 +144,7 @@ func New(cfg Config) *Agent {
 		outbox:  newOutbox(),
 		applier: newNetworkApplier(cfg.Network),
 		runners: map[string]*runner{},
+		pulls:   map[string]*imagePull{},
 	}
 }
 
@@ -165,6 +166,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.persistWatermark(ctx) })
 	g.Go(func() error { return a.watchFirewall(ctx) })
 	g.Go(func() error { return a.watchPeers(ctx) })
+	g.Go(func() error { return a.watchContainerStarts(ctx) })
 
 	err = g.Wait()
 	a.runnerGroup.Wait()

@@ -86,10 +86,11 @@ func TestImages(t *testing.T) {
 		err, message  string
 	}{
 		{"a tag is always looked up", "hello:1", true, true, 1, swarm.TaskStateRunning, "", "started"},
-		{"a tag whose registry is away", "hello:1", true, false, 1, swarm.TaskStateRunning, "", "started"},
+		{"a tag whose registry is away", "hello:1", true, false, 1, swarm.TaskStateRunning, "",
+			"started from the node's copy of the image, because the pull failed: manifest unknown"},
 		{"a digest that is here", pinnedImage, true, false, 0, swarm.TaskStateRunning, "", "started"},
 		{"a digest that is not here", pinnedImage, false, true, 1, swarm.TaskStateRunning, "", "started"},
-		{"nowhere", "gone:1", false, false, 1, swarm.TaskStateRejected, "No such image: gone:1", "preparing: manifest unknown"},
+		{"nowhere", "gone:1", false, false, 1, swarm.TaskStateRejected, "No such image: gone:1: manifest unknown", "preparing: manifest unknown"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -288,6 +289,10 @@ func TestFaultsOfTheEngine(t *testing.T) {
 		{"away at a start", once("Start", unavailable), swarm.TaskStateRunning, ""},
 		{"away at a list", once("List", unavailable), swarm.TaskStateRunning, ""},
 		{"away while waiting", once("Wait", unavailable), swarm.TaskStateRunning, ""},
+		{"a creation that fails once", once("Create", broken), swarm.TaskStateRunning, ""},
+		{"a start that fails once", once("Start", broken), swarm.TaskStateRunning, ""},
+		{"an invalid start", once("Start", errdefs.ErrInvalidArgument), swarm.TaskStateFailed, "invalid argument"},
+		{"a missing network", once("Create", errdefs.ErrNotFound.WithMessage("no network")), swarm.TaskStateRejected, "no network"},
 		{"a creation that fails", always("Create", broken), swarm.TaskStateRejected, "no such file or directory"},
 		{"a start that fails", always("Start", broken), swarm.TaskStateFailed, "no such file or directory"},
 	} {

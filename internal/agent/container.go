@@ -5,7 +5,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -25,20 +24,9 @@ const (
 	labelNodeID      = "com.docker.swarm.node.id"
 )
 
-// defaultGracePeriod is Docker's default delay between the stop signal and SIGKILL.
-const defaultGracePeriod = 10 * time.Second
-
 // taskName returns Docker's name for a task: service.slot.id, or service.node.id in a global service.
 func taskName(t *cluster.Task) string {
 	return t.Name() + "." + t.ID
-}
-
-// gracePeriod returns how long the task's container may take to stop before it is killed.
-func gracePeriod(t *cluster.Task) time.Duration {
-	if c := t.Spec.ContainerSpec; c != nil && c.StopGracePeriod != nil {
-		return *c.StopGracePeriod
-	}
-	return defaultGracePeriod
 }
 
 // containerSpec translates a task into a container spec. Errors are shown to the user in the task's status.

@@ -35,6 +35,7 @@ type fakeEngine struct {
 
 	pullTime, startTime time.Duration
 	fail                func(method, name string) error // may be nil
+	registrySilent      bool                            // Pull reports no progress
 	starting, maxStart  int
 	onStart             func(name string)
 	stopCode            int // exit code of a stopped container
@@ -287,11 +288,15 @@ func (e *fakeEngine) List(ctx context.Context, o engine.ListOptions) ([]containe
 	return out, nil
 }
 
-func (e *fakeEngine) Pull(ctx context.Context, ref string, _ engine.PullOptions, _ func(jsonstream.Message)) error {
+func (e *fakeEngine) Pull(ctx context.Context, ref string, _ engine.PullOptions, report func(jsonstream.Message)) error {
 	err := e.beginCall("Pull", ref)
 	e.mu.Unlock()
 	if err != nil {
 		return err
+	}
+
+	if !e.registrySilent {
+		report(jsonstream.Message{Status: "Pulling"})
 	}
 
 	select {
@@ -350,6 +355,13 @@ func (e *fakeEngine) WaitHealth(ctx context.Context, name string, known containe
 			return "", ctx.Err()
 		}
 	}
+}
+
+// Events delivers no events.
+func (e *fakeEngine) Events(ctx context.Context) <-chan engine.Event {
+	events := make(chan engine.Event)
+	context.AfterFunc(ctx, func() { close(events) })
+	return events
 }
 
 // setFaults installs a function that decides which calls fail. If it is nil, none do.

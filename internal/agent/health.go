@@ -64,7 +64,7 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 		case container.Healthy:
 			// A task that is already running, perhaps since before a daemon restart, keeps its timestamp.
 			if cluster.StateBefore(r.state(), swarm.TaskStateRunning) {
-				r.report(swarm.TaskStateRunning, "started", "", nil)
+				r.report(swarm.TaskStateRunning, r.startedMessage(), "", nil)
 			}
 		case container.Unhealthy:
 			// As in Docker, the task fails only after its container has exited, so that the replacement finds the

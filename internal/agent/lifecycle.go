@@ -3,8 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -21,13 +19,13 @@ const (
 	// engineCallTimeout bounds one create, start or remove call, not counting the wait for the limiter. A loaded
 	// machine needs several seconds.
 	engineCallTimeout = 2 * time.Minute
-	// pullTimeout bounds the pull of one image.
-	pullTimeout = time.Hour
 	// killTimeout is how long the engine gets to kill a container after its grace period.
 	killTimeout = time.Minute
 	// minEngineBackoff and maxEngineBackoff bound the delay between retries of an engine call.
 	minEngineBackoff = 200 * time.Millisecond
 	maxEngineBackoff = 10 * time.Second
+	// maxStartAttempts is how often a container is created and started before its task fails.
+	maxStartAttempts = 3
 )
 
 // execute starts or adopts the task's container and waits for it to exit. It returns nil if the task completed,
@@ -101,30 +99,74 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	r.report(swarm.TaskStateAccepted, "accepted", "", nil)
 	r.report(swarm.TaskStatePreparing, "preparing", "", nil)
 
-	if r.containerID == "" {
-		reportWaiting := func(reason string) { r.report(swarm.TaskStatePreparing, "preparing", reason, nil) }
-		if err := r.agent.files.waitForFiles(taskCtx, t, reportWaiting); err != nil {
+	if r.containerID != "" {
+		return r.startWhenDue(ctx, taskCtx)
+	}
+
+	reportWaiting := func(reason string) { r.report(swarm.TaskStatePreparing, "preparing", reason, nil) }
+	if err := r.agent.files.waitForFiles(taskCtx, t, reportWaiting); err != nil {
+		return err
+	}
+
+	spec, err := r.agent.files.expandedSpec(t, r.agent.cfg.NodeID)
+	if err != nil {
+		return err
+	}
+
+	addNetworks(t, &spec, r.agent.currentOverlays())
+
+	if err := r.ensureImage(taskCtx, t); err != nil {
+		return err
+	}
+
+	return r.createAndStart(ctx, taskCtx, spec)
+}
+
+// createAndStart creates the container and starts it when the task is due. After an error that may be transient, it
+// tries again with a new container, because a failed start discards the container's secrets.
+func (r *runner) createAndStart(ctx, taskCtx context.Context, spec engine.Spec) error {
+	for attempt := 1; ; attempt++ {
+		err := r.createContainer(ctx, taskCtx, spec)
+		if err == nil {
+			err = r.startWhenDue(ctx, taskCtx)
+		}
+
+		if err == nil || taskCtx.Err() != nil || attempt == maxStartAttempts || isPermanent(err) || r.mayHaveRun(ctx) {
 			return err
 		}
 
-		spec, err := r.agent.files.expandedSpec(t, r.agent.cfg.NodeID)
-		if err != nil {
-			return err
-		}
-
-		addNetworks(t, &spec, r.agent.currentOverlays())
-
-		pullErr := r.agent.pullImage(taskCtx, r.log, t)
-		if err := context.Cause(taskCtx); err != nil {
-			return err
-		}
-		if err := r.createContainer(ctx, taskCtx, spec, pullErr); err != nil {
+		r.log.Warn("cannot start the task; trying again", "error", err)
+		r.removeContainer(ctx)
+		r.containerID = ""
+		if err := sleepContext(taskCtx, time.Duration(attempt)*minEngineBackoff); err != nil {
 			return err
 		}
 	}
+}
 
+// isPermanent reports whether the engine blames the request, so that repeating it cannot help.
+func isPermanent(err error) bool {
+	return errdefs.IsInvalidArgument(err) || errdefs.IsNotFound(err) ||
+		errdefs.IsNotImplemented(err) || errdefs.IsPermissionDenied(err)
+}
+
+// mayHaveRun reports whether the container may have been started.
+func (r *runner) mayHaveRun(ctx context.Context) bool {
+	if r.containerID == "" {
+		return false
+	}
+
+	info, err := r.inspectContainer(ctx)
+	return err != nil || info.State.Status != container.StateCreated
+}
+
+// startWhenDue starts the container once the task is due and its predecessors have exited.
+func (r *runner) startWhenDue(ctx, taskCtx context.Context) error {
 	r.report(swarm.TaskStateReady, "prepared", "", &swarm.ContainerStatus{ContainerID: r.containerID})
 	if err := r.waitUntilDue(taskCtx); err != nil {
+		return err
+	}
+	if err := r.waitForPredecessors(taskCtx); err != nil {
 		return err
 	}
 
@@ -145,7 +187,7 @@ func (r *runner) startContainer(ctx, taskCtx context.Context) (*container.Inspec
 	}
 	defer r.agent.limiter.release()
 
-	r.report(swarm.TaskStateStarting, "starting", "", nil)
+	r.report(swarm.TaskStateStarting, "starting", "", &swarm.ContainerStatus{ContainerID: r.containerID})
 	start := func(ctx context.Context) error { return r.agent.cfg.Engine.Start(ctx, r.containerID) }
 	if err := r.retryWhileUnavailable(ctx, taskCtx, start); err != nil {
 		return nil, err
@@ -167,45 +209,11 @@ func (r *runner) reportStarted(info *container.InspectResponse) {
 		return
 	}
 
-	r.report(swarm.TaskStateRunning, "started", r.firewallWarning(), runningStatus(info))
+	r.report(swarm.TaskStateRunning, r.startedMessage(), r.firewallWarning(), runningStatus(info))
 }
 
-// pullImage pulls the task's image, unless it is pinned by digest and already present. Concurrent tasks share one
-// pull. As in Docker, an error matters only if there is no local copy of the image.
-func (a *Agent) pullImage(taskCtx context.Context, log *slog.Logger, t *cluster.Task) error {
-	ref := t.Spec.ContainerSpec.Image
-	if strings.Contains(ref, "@sha256:") {
-		inspectCtx, cancel := context.WithTimeout(taskCtx, inspectTimeout)
-		_, err := a.cfg.Engine.InspectImage(inspectCtx, ref, nil)
-		cancel()
-		if err == nil {
-			return nil
-		}
-	}
-
-	// Only tasks with the same credentials share a pull, since different credentials may grant different access.
-	auth, authKey := a.files.registryAuth(t)
-	done := a.pulls.DoChan(ref+" "+authKey, func() (any, error) {
-		ctx, cancel := context.WithTimeout(a.runCtx, pullTimeout)
-		defer cancel()
-		return nil, a.cfg.Engine.Pull(ctx, ref, engine.PullOptions{Auth: auth}, nil)
-	})
-
-	select {
-	case res := <-done:
-		if res.Err != nil {
-			log.Warn("cannot pull the image", "image", ref, "error", res.Err)
-		}
-
-		return res.Err
-	case <-taskCtx.Done():
-		return context.Cause(taskCtx)
-	}
-}
-
-// createContainer creates the container and sets r.containerID. If the image is missing, pullErr is given as the
-// cause.
-func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec, pullErr error) error {
+// createContainer creates the container and sets r.containerID.
+func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec) error {
 	if err := r.agent.limiter.acquire(taskCtx, priorityNormal); err != nil {
 		return err
 	}
@@ -230,13 +238,6 @@ func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec,
 			r.containerID = info.ID
 			return nil
 		}
-	case errdefs.IsNotFound(err):
-		text := "No such image: " + spec.Config.Image
-		if pullErr == nil {
-			pullErr = err
-		}
-
-		return &dockerError{text, pullErr}
 	}
 
 	return err
@@ -304,10 +305,14 @@ func (r *runner) waitUntilDue(taskCtx context.Context) error {
 // waitForNetwork blocks until the network state from the frame that assigned the task has been applied. If applying
 // fails, only tasks on the routing mesh keep waiting.
 func (r *runner) waitForNetwork(taskCtx context.Context, onMesh bool) error {
+	r.mu.Lock()
+	version := r.version
+	r.mu.Unlock()
+
 	reported := ""
 	for {
 		st, changed := r.agent.applier.watchStatus()
-		if st.applied >= r.version || (st.err != nil && !onMesh) {
+		if st.applied >= version || (st.err != nil && !onMesh) {
 			return nil
 		}
 
@@ -430,14 +435,24 @@ func (r *runner) shutDown(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// stopContainer stops the container with the task's grace period. It returns false if ctx is done first.
-func (r *runner) stopContainer(ctx context.Context) bool {
-	opts := engine.StopOptions{}
-	grace := defaultGracePeriod
-	if t := r.currentTask(); t.Spec.ContainerSpec != nil {
-		grace = gracePeriod(t)
-		opts.Timeout = &grace
+// gracePeriod returns the timeout for stopping the container. It is nil if only the container knows it, because the
+// task's record is gone.
+func (r *runner) gracePeriod() *time.Duration {
+	t := r.currentTask()
+	switch {
+	case t.Spec.ContainerSpec == nil:
+		return nil
+	case cluster.Terminal(r.state()):
+		return new(time.Duration(0)) // the task's successor may be running already
 	}
+
+	return new(t.StopGracePeriod())
+}
+
+// stopContainer stops the container within its grace period. It returns false if ctx is done first.
+func (r *runner) stopContainer(ctx context.Context) bool {
+	opts := engine.StopOptions{Timeout: r.gracePeriod()}
+	grace := r.currentTask().StopGracePeriod()
 
 	return r.retryUntilDone(ctx, "stop", func() error {
 		ctx, cancel := context.WithTimeout(ctx, grace+killTimeout)

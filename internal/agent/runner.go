@@ -34,6 +34,10 @@ type runner struct {
 	status     swarm.TaskStatus        // the latest status
 
 	containerID string // empty if there is no container; written only by the goroutine of run
+	pullErr     error  // why the image could not be pulled; written before the container is created
+
+	stopped chan struct{} // closed once the task has ended and its container has exited
+	started chan struct{} // signals that the container may have been started; capacity 1
 }
 
 func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *runner {
@@ -46,6 +50,8 @@ func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *r
 		status:      t.Status,
 		containerID: containerID,
 		changed:     make(chan struct{}),
+		stopped:     make(chan struct{}),
+		started:     make(chan struct{}, 1),
 	}
 }
 
@@ -211,6 +217,8 @@ func (r *runner) run(ctx context.Context) {
 		return
 	}
 
+	close(r.stopped)
+
 	// Keep the container, and with it the logs, for as long as the task's record exists.
 	for {
 		_, deleted, changed := r.watchTask()
@@ -220,6 +228,8 @@ func (r *runner) run(ctx context.Context) {
 
 		select {
 		case <-changed:
+		case <-r.started:
+			r.killRestartedContainer(ctx)
 		case <-ctx.Done():
 			return
 		}

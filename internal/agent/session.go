@@ -152,7 +152,8 @@ func (a *Agent) runSession(ctx context.Context) error {
 			a.log.Info("opened a session with a manager", "version", f.Version, "tasks", len(f.Tasks))
 			senders.Go(func() { a.outbox.sendLoop(ctx, s.RoundTripper, a.cfg.NodeID, a.log) })
 			senders.Go(func() { a.reportUsage(ctx, s.RoundTripper) })
-			senders.Go(func() { a.sendHeartbeats(ctx, s.RoundTripper, period, periodChanges, endSession) })
+			firstPeriod := period // later frames write period
+			senders.Go(func() { a.sendHeartbeats(ctx, s.RoundTripper, firstPeriod, periodChanges, endSession) })
 			senders.Go(func() { a.reportFacts(ctx, s.RoundTripper, facts) })
 		}
 	}

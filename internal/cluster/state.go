@@ -1,6 +1,10 @@
 package cluster
 
-import "github.com/moby/moby/api/types/swarm"
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
 
 // stateOrder ranks the states in a task's lifecycle, with Swarm's numbers. swarm.TaskState is a string, so comparing
 // with < compiles but is wrong; use [StateOrder].
@@ -53,3 +57,16 @@ func (t *Task) OccupiesNode() bool {
 
 // Ended reports whether the task is in a terminal state.
 func (t *Task) Ended() bool { return Terminal(t.Status.State) }
+
+// StopGracePeriod returns how long the task's container may take to stop before it is killed.
+func (t *Task) StopGracePeriod() time.Duration {
+	const (
+		dockerDefault = 10 * time.Second
+		longest       = 100 * 365 * 24 * time.Hour // callers add timeouts to the result, which must not overflow
+	)
+
+	if c := t.Spec.ContainerSpec; c != nil && c.StopGracePeriod != nil {
+		return min(*c.StopGracePeriod, longest)
+	}
+	return dockerDefault
+}

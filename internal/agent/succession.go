@@ -1,0 +1,138 @@
+package agent
+
+import (
+	"context"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// waitForPredecessors blocks until the containers that the task succeeds on this node have exited. The managers
+// cannot guarantee that: they do not wait for a node that is down, nor for the tasks of another service.
+func (r *runner) waitForPredecessors(taskCtx context.Context) error {
+	for {
+		old := r.findPredecessor()
+		if old == nil {
+			return nil
+		}
+
+		r.report(swarm.TaskStateReady, "waiting for task "+taskName(old.currentTask())+" to stop", "", nil)
+		select {
+		case <-old.stopped:
+		case <-taskCtx.Done():
+			return context.Cause(taskCtx)
+		}
+	}
+}
+
+// findPredecessor returns a runner that must stop before r starts, or nil. Holding the agent's lock ensures that it
+// sees all tasks of a frame.
+func (r *runner) findPredecessor() *runner {
+	r.agent.mu.Lock()
+	defer r.agent.mu.Unlock()
+
+	t := r.currentTask()
+	for _, other := range r.agent.runners {
+		if other != r && other.precedes(t) {
+			return other
+		}
+	}
+
+	return nil
+}
+
+// precedes reports whether r's task is still stopping, and either has t's slot or is being removed and leaves its
+// storage to t. Tasks that are meant to run, such as other replicas, never precede one another.
+func (r *runner) precedes(t *cluster.Task) bool {
+	select {
+	case <-r.stopped:
+		return false
+	default:
+	}
+
+	old, deleted, _ := r.watchTask()
+	if old.WantsToRun() && !deleted {
+		return false
+	}
+
+	removed := deleted || old.DesiredState == swarm.TaskStateRemove
+	return old.SlotClaim() == t.SlotClaim() || removed && sharesStorage(old, t)
+}
+
+// sharesStorage reports whether both tasks write to one volume or bind mount. Unrelated services often bind the same
+// path, such as a socket, so bind mounts count only between services of the same name.
+func sharesStorage(a, b *cluster.Task) bool {
+	if a.Spec.ContainerSpec == nil || b.Spec.ContainerSpec == nil {
+		return false
+	}
+
+	for _, m := range a.Spec.ContainerSpec.Mounts {
+		if m.ReadOnly || m.Source == "" || m.Type != mount.TypeVolume && a.ServiceName != b.ServiceName {
+			continue
+		}
+
+		writesToo := func(other mount.Mount) bool { return other.Source == m.Source && !other.ReadOnly }
+		if slices.ContainsFunc(b.Spec.ContainerSpec.Mounts, writesToo) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// watchContainerStarts notifies runners when their containers start, until ctx is done.
+func (a *Agent) watchContainerStarts(ctx context.Context) error {
+	for {
+		events := a.cfg.Engine.Events(ctx)
+
+		// Any container may have started while there was no subscription.
+		a.mu.Lock()
+		for _, r := range a.runners {
+			r.notifyStarted()
+		}
+		a.mu.Unlock()
+
+		for e := range events {
+			if e.Type != "container" || e.Action != "start" {
+				continue
+			}
+
+			a.mu.Lock()
+			if r := a.runners[e.Attributes[labelTaskID]]; r != nil {
+				r.notifyStarted()
+			}
+			a.mu.Unlock()
+		}
+
+		if sleepContext(ctx, minEngineBackoff) != nil {
+			return nil
+		}
+	}
+}
+
+func (r *runner) notifyStarted() {
+	select {
+	case r.started <- struct{}{}:
+	default:
+	}
+}
+
+// killRestartedContainer kills the container of a task that has ended if it is running again, as after `docker
+// restart`. The slot belongs to the task's successor.
+func (r *runner) killRestartedContainer(ctx context.Context) {
+	if r.containerID == "" {
+		return
+	}
+
+	info, err := r.inspectContainer(ctx)
+	if errdefs.IsNotFound(err) || err == nil && !info.State.Running {
+		return
+	}
+
+	r.log.Warn("killing the restarted container of a task that has ended", "container", r.containerID)
+	r.stopContainer(ctx)
+}

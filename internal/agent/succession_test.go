@@ -1,0 +1,56 @@
+package agent_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+func TestSuccessorWaitsForPredecessor(t *testing.T) {
+	for _, tc := range []struct {
+		name            string
+		oldDesired      swarm.TaskState
+		service, volume string
+		slot            int
+		want            swarm.TaskState
+	}{
+		{"the same slot", swarm.TaskStateShutdown, "svc", "data", 1, swarm.TaskStateReady},
+		{"a removed service's volume", swarm.TaskStateRemove, "new", "data", 1, swarm.TaskStateReady},
+		{"another volume", swarm.TaskStateRemove, "new", "other", 1, swarm.TaskStateRunning},
+		{"another replica", swarm.TaskStateShutdown, "svc", "data", 2, swarm.TaskStateRunning},
+		{"start-first", swarm.TaskStateRunning, "svc", "data", 1, swarm.TaskStateRunning},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				f.startAgent()
+				old := newTask("a", 0)
+				old.Spec.ContainerSpec.StopGracePeriod = new(100 * time.Second)
+				old.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/v"}}
+				f.createTasks(old)
+				f.waitForState("a", swarm.TaskStateRunning)
+
+				f.eng.mu.Lock()
+				c, _ := f.eng.find(containerName("a"))
+				c.ignoresSignal = true
+				f.eng.mu.Unlock()
+
+				next := newTask("b", 0)
+				next.ServiceID, next.Slot = tc.service, tc.slot
+				next.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: tc.volume, Target: "/v"}}
+				f.setDesired("a", tc.oldDesired)
+				f.createTasks(next)
+
+				settle(99 * time.Second)
+				if st := f.status("b"); st.State != tc.want {
+					t.Errorf("while the old container runs: %+v", st)
+				}
+
+				f.waitForState("b", swarm.TaskStateRunning)
+			})
+		})
+	}
+}
