@@ -57,6 +57,8 @@ var layers = []struct {
 	{"internal/reconcile", []string{"internal/cluster", "internal/store"}},
 	// Except rebalance, which asks placement where tasks could go.
 	{"internal/reconcile/rebalance", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
+	{"internal/reconcile/service", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
+	{"internal/reconcile/liveness", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/service"}},
 	{"internal/reconcile/*", []string{"internal/cluster", "internal/store", "internal/reconcile"}},
 	// A manager and an agent share only their protocol.
 	{"internal/dispatch/protocol", []string{"internal/cluster", "internal/network", "internal/store"}},

@@ -72,10 +72,11 @@ type Task struct {
 	Global bool `json:",omitempty"`
 	// SpecVersion is the version of the service spec that the task was created from.
 	SpecVersion uint64 `json:",omitempty"`
-	// StartAt is the earliest start, in swarm time. It implements the restart delay.
+	// StartAt is the earliest start, in swarm time. It implements the restart delay. For a task that was taken back
+	// after its node had been down, it is the time of that.
 	StartAt time.Time `json:"StartAt,omitzero"`
 	// Released is set once no node routes new connections to the task, so that it may be stopped; see
-	// [Task.Draining]. It is never cleared.
+	// [Task.Draining]. It is cleared only if the task is taken back.
 	Released bool `json:",omitempty"`
 	// Asked and Asked6 are the IPv4 and IPv6 addresses requested for an [Attachment]. Zero means any.
 	Asked  netip.Addr `json:"Asked,omitzero"`

@@ -282,6 +282,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 			continue
 		}
 
+		t = withoutProvisionalStop(v.snap, t)
 		f.Tasks = append(f.Tasks, t)
 		sess.sent[t.ID] = t.Version.Index
 		sess.files.updateTask(v.snap, t.ID, t)
@@ -294,6 +295,19 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 	}
 
 	return f, sess.addOverlayChanges(v, f)
+}
+
+// withoutProvisionalStop returns the task as its node should see it. A node that returns must not stop a stranded
+// task before the leader has decided whether to take it back, which it does when it marks the node ready.
+func withoutProvisionalStop(snap *store.Snapshot, t *cluster.Task) *cluster.Task {
+	if !snap.IsStranded(t) {
+		return t
+	}
+
+	t = cluster.ShallowCopy(t)
+	t.DesiredState = swarm.TaskStateRunning
+	t.Version.Index = 0 // differs from the record's, so that the record is sent later
+	return t
 }
 
 // isAssigned reports whether a task has been handed to its node.
@@ -309,6 +323,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 		sentVersion, sent := sess.sent[id]
 		assigned := ok && t.NodeID == sess.node && isAssigned(t)
 		if assigned {
+			t = withoutProvisionalStop(v.snap, t)
 			sess.files.updateTask(v.snap, id, t)
 		} else {
 			sess.files.updateTask(v.snap, id, nil)

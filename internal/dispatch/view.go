@@ -259,6 +259,12 @@ func (s *Server) publishView(v *view, events []store.Event) {
 			if sess := s.sessions[e.ID]; sess != nil && e.New == nil {
 				removed = append(removed, sess)
 			}
+
+			if sess := s.sessions[e.ID]; sess != nil && e.New != nil {
+				for t := range v.snap.TasksByNode(e.ID) {
+					sess.markDirtyLocked(t.ID) // see withoutProvisionalStop
+				}
+			}
 		}
 	}
 

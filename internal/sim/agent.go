@@ -38,7 +38,7 @@ type localTask struct {
 	badImage bool   // its pull fails while faults are enabled
 	state    swarm.TaskState
 	desired  swarm.TaskState
-	draining bool // see cluster.Task.Draining
+	draining bool // it keeps running although it should stop
 	reported swarm.TaskState
 	exitAt   time.Time // zero: never
 }
@@ -147,7 +147,7 @@ func (a *agent) fetchAssignments() {
 		}
 
 		task.desired = t.DesiredState
-		task.draining = t.Draining()
+		task.draining = t.Draining() || snap.IsStranded(t)
 		for _, n := range t.NetworksAttachments {
 			task.addr = n.Addresses[0].Addr().String()
 		}

@@ -85,7 +85,11 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 		return
 	}
 
-	if cluster.StateBefore(t.DesiredState, old.DesiredState) {
+	// A late entry may take a task back although its node has become ready.
+	n, exists := store.Get[*cluster.Node](before, t.NodeID)
+	wasDown := exists && n.Status.State == swarm.NodeStateDown || w.opts.Late
+	takenBack := wasDown && old.DesiredState == swarm.TaskStateShutdown && t.DesiredState == swarm.TaskStateRunning
+	if cluster.StateBefore(t.DesiredState, old.DesiredState) && !takenBack {
 		w.failf("the desired state of task %s went back from %s to %s", t.ID, old.DesiredState, t.DesiredState)
 	}
 
@@ -182,6 +186,12 @@ func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 
 		if uint64(len(slots)) > svc.Replicas() && t.DesiredState == swarm.TaskStateRemove {
 			return
+		}
+	}
+
+	if c, ok := store.Get[*cluster.Claim](after, t.SlotClaim()); ok && !isPlaced(t) {
+		if owner := taskOf(snap, c.Owner); owner != nil && snap.IsStranded(owner) {
+			return // its predecessor was taken back
 		}
 	}
 

@@ -4,7 +4,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
 )
 
 // hostPort returns the nth host-mode port. Callers use only a few, so that services collide. None overlaps with the
@@ -39,32 +38,4 @@ func samePorts(s *cluster.Service, t *cluster.Task) bool {
 // placement.
 func sharePort(a, b *cluster.Task) bool {
 	return len(a.HostPorts) > 0 && len(b.HostPorts) > 0 && a.HostPorts[0].PublishedPort == b.HostPorts[0].PublishedPort
-}
-
-// blocksSuccessorPort reports whether t must stop before its successor can start, because their host port is taken on
-// every eligible node.
-func blocksSuccessorPort(snap *store.Snapshot, s *cluster.Service, t *cluster.Task) bool {
-	if len(t.HostPorts) == 0 || !samePorts(s, t) {
-		return false
-	}
-	if t.Global {
-		return true
-	}
-
-	for n := range store.List[*cluster.Node](snap) {
-		if !nodeSchedulable(n) || !satisfiesConstraints(n, s.Spec.TaskTemplate.Placement) {
-			continue
-		}
-
-		free := true
-		for o := range snap.TasksByNode(n.ID) {
-			free = free && (o.Ended() || !sharePort(o, t))
-		}
-
-		if free {
-			return false
-		}
-	}
-
-	return true
 }

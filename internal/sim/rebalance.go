@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -14,7 +15,9 @@ import (
 // maybeAutoRebalance enables automatic rebalancing for half of the replicated services.
 func (w *world) maybeAutoRebalance(s *cluster.Service) {
 	if s.Spec.Mode.Replicated != nil && w.rng.IntN(2) == 0 {
-		s.Spec.Labels = map[string]string{cluster.LabelRebalance: cluster.RebalanceAuto}
+		labels := map[string]string{cluster.LabelRebalance: cluster.RebalanceAuto}
+		maps.Copy(labels, s.Spec.Labels)
+		s.Spec.Labels = labels
 	}
 }
 

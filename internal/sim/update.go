@@ -137,9 +137,9 @@ func (ck *checker) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.S
 		o := taskOf(after, c.Owner)
 		if oldClaim, ok := store.Get[*cluster.Claim](before, c.ID); ok && oldClaim.Owner != t.ID {
 			// The task was covering for its successor. That must be running or finished, unless the order has
-			// changed.
+			// changed or there is no room for both.
 			return o == nil || !o.WantsToRun() || o.Status.State == swarm.TaskStateRunning ||
-				updateRules(svc).Order != swarm.UpdateOrderStartFirst
+				updateRules(svc).Order != swarm.UpdateOrderStartFirst || ck.lacksRoom(before, svc, o)
 		}
 
 		successor = o != nil && o.WantsToRun()
@@ -156,11 +156,22 @@ func (ck *checker) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.S
 	}
 
 	rules := updateRules(svc)
-	if rules.Order == swarm.UpdateOrderStartFirst && !blocksSuccessorPort(before, svc, old) {
+	if rules.Order == swarm.UpdateOrderStartFirst {
 		ck.world.failf("task %s of %s.%s was stopped before its successor runs", t.ID, t.ServiceID, slotName(t))
 	}
 
 	return true
+}
+
+// lacksRoom reports whether the task fitted on no node that the latest planning round saw.
+func (ck *checker) lacksRoom(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) bool {
+	for n := range store.List[*cluster.Node](snap) {
+		if (!t.Global || n.ID == t.NodeID) && !ck.changedSinceRound(n) && fitsOnNode(snap, svc, t, n) {
+			return false
+		}
+	}
+
+	return !isPlaced(t)
 }
 
 // checkParallelism checks that an update stays within its parallelism. A slot is busy until the first attempt of its

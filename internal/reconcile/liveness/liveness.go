@@ -1,7 +1,7 @@
 // Package liveness is the planner that marks nodes as ready or down, based on their heartbeats.
 //
-// It writes the state and message of a node's status. It neither contacts nodes nor changes tasks; package service
-// evicts the tasks of a node that is down.
+// It writes the state and message of a node's status. It does not contact nodes. Package service evicts the tasks of a
+// node that is down, and chooses those to take back when it returns.
 package liveness
 
 import (
@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/reconcile"
+	"shoal.dev/shoal/internal/reconcile/service"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -110,6 +111,10 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return plan
 	case heard:
 		plan := planStatus(n, swarm.NodeStateReady, clockSkewMessage(n, env.Observed), "heard")
+		if n.Status.State == swarm.NodeStateDown {
+			plan.Groups = append(service.TakeBackTasks(snap, n, env), plan.Groups...)
+		}
+
 		plan.ReplanAt = deadline
 		return plan
 	case n.Status.State == swarm.NodeStateReady:

@@ -126,7 +126,9 @@ func (b *planBuilder) shouldResume(s *slot) bool {
 
 	switch cur.Status.State {
 	case swarm.TaskStateComplete, swarm.TaskStateFailed, swarm.TaskStateRejected:
-		return b.mayRestart(s)
+		// A stranded task's node reports an exit like any other, even if a reboot caused it.
+		endedAfterShutdown := cur.JobIteration == nil && cur.EndedAt.After(cur.UpdatedAt)
+		return endedAfterShutdown || b.mayRestart(s)
 	}
 
 	return true

@@ -91,10 +91,10 @@ func (b *planBuilder) retireEarlierRuns(isSurplus func(*cluster.Task) bool) (inP
 			continue
 		}
 
-		deadline := t.UpdatedAt.Add(stopTimeout) // UpdatedAt is when its desired state changed
+		deadline := stopDeadline(t, t.UpdatedAt) // UpdatedAt is when its desired state changed
 		mayRun := b.mayBeRunning(t) && b.env.Now.Before(deadline)
 		if t.WantsToRun() && !t.Ended() { // it keeps running until the change below commits
-			deadline = b.env.Now.Add(stopTimeout)
+			deadline = stopDeadline(t, b.env.Now)
 			mayRun = true
 		}
 

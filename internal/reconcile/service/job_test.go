@@ -136,7 +136,7 @@ func TestPlanJob(t *testing.T) {
 			setStateInSlot(s, "web", 0, swarm.TaskStateComplete)
 			rerun(s)
 			s.Settle(p)
-			s.Now = s.Now.Add(61 * time.Second)
+			s.Now = s.Now.Add(71 * time.Second)
 		}, []string{"0 complete/shutdown n1", "0 pending/complete", "1 pending/complete", "1 running/shutdown n2"}},
 		{"run again with fewer", func(s *plantest.Swarm) {
 			begin(s, job(2, 2))

@@ -15,7 +15,8 @@ import (
 const (
 	// defaultRestartDelay is Swarm's default for RestartPolicy.Delay.
 	defaultRestartDelay = 5 * time.Second
-	// stopTimeout is how long a replacement waits for its predecessor to stop before it starts anyway, as in Swarm.
+	// stopTimeout is how long a replacement waits beyond its predecessor's grace period. It then starts anyway,
+	// unless the two share a node, whose agent keeps waiting.
 	stopTimeout = time.Minute
 )
 
@@ -194,6 +195,11 @@ func (b *planBuilder) meetsConstraints(p *swarm.Placement, n *cluster.Node) bool
 // replacement, it only shuts the task down.
 func (b *planBuilder) restartTask(s *slot) {
 	cur := s.current
+	if endedWhileStranded(cur) {
+		b.evictTask(s, "the task ended while its node was down")
+		return
+	}
+
 	if !b.mayRestart(s) {
 		b.addGroup(s.String()+" has finished", desiredStateChange(cur, swarm.TaskStateShutdown))
 		return
@@ -219,7 +225,7 @@ func (b *planBuilder) restartTask(s *slot) {
 		return
 	}
 
-	if delay > 0 {
+	if delay > 0 || b.hasStoppingTask(s) {
 		t.DesiredState = swarm.TaskStateReady
 		t.StartAt = b.env.Now.Add(delay)
 		b.replanAt(t.StartAt)
@@ -242,7 +248,7 @@ func (b *planBuilder) evictTask(s *slot, reason string) {
 		t.Attempt = cur.Attempt
 	}
 
-	if b.mayBeRunning(cur) {
+	if b.mayBeRunning(cur) || b.hasStoppingTask(s) {
 		b.deferStart(t)
 	}
 
@@ -256,11 +262,16 @@ func (b *planBuilder) deferStart(t *cluster.Task) {
 	b.replanAt(b.env.Now.Add(stopTimeout))
 }
 
-// hasStoppingTask reports whether a task of the slot was shut down but may still be running.
+// stopDeadline returns until when to wait for a task that was told to stop at the given time.
+func stopDeadline(t *cluster.Task, since time.Time) time.Time {
+	return since.Add(t.StopGracePeriod() + stopTimeout)
+}
+
+// hasStoppingTask reports whether a task of the slot was told to stop but may still be running.
 func (b *planBuilder) hasStoppingTask(s *slot) bool {
 	_, retiring := b.retiring[s.slotID]
 	return retiring || slices.ContainsFunc(s.tasks, func(t *cluster.Task) bool {
-		return t.DesiredState == swarm.TaskStateShutdown && b.mayBeRunning(t)
+		return !t.WantsToRun() && b.mayBeRunning(t)
 	})
 }
 
@@ -280,8 +291,8 @@ func (b *planBuilder) promoteTask(s *slot) {
 	}
 
 	for _, t := range s.tasks {
-		deadline := cur.CreatedAt.Add(stopTimeout)
-		if t.DesiredState == swarm.TaskStateShutdown && b.mayBeRunning(t) && b.env.Now.Before(deadline) {
+		deadline := stopDeadline(t, cur.CreatedAt)
+		if !t.WantsToRun() && b.mayBeRunning(t) && b.env.Now.Before(deadline) {
 			b.replanAt(deadline)
 			return
 		}

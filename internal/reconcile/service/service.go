@@ -30,7 +30,7 @@
 //
 // [Planner.Plan] creates a planBuilder (builder.go), and branches by service mode into replicated.go, global.go or
 // job.go. Each groups the tasks into slots (slot.go), decides which slots should exist, and calls reconcileSlot
-// (replace.go) on them. update.go paces rollouts; relocate.go and ports.go cover two special cases.
+// (replace.go) on them. update.go paces rollouts; relocate.go, room.go and takeback.go cover special cases.
 package service
 
 import (
@@ -115,10 +115,11 @@ func serviceChanged(old, svc *cluster.Service) bool {
 
 // taskChanged reports whether a task changed in a way that affects its service's plan.
 func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
+	refused := t.Status.State == swarm.TaskStatePending && old.Status.Err != t.Status.Err // see makeRoom
 	return old.DesiredState != t.DesiredState ||
 		old.Moving != t.Moving ||
 		old.Ended() != t.Ended() ||
-		(old.RunningAt != t.RunningAt && awaitsRunningTasks(snap, t))
+		((old.RunningAt != t.RunningAt || refused) && awaitsRunningTasks(snap, t))
 }
 
 // nodeChanged reports whether a node changed in a way that affects which services may run on it.

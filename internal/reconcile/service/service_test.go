@@ -111,7 +111,7 @@ func TestPlan(t *testing.T) {
 			replicas(s, 0)
 			s.Plan(p)
 			replicas(s, 1)
-		}, []string{"1 pending/running", "1 running/remove n1"}},
+		}, []string{"1 pending/ready", "1 running/remove n1"}},
 		{"service gone", func(s *plantest.Swarm) {
 			v := s.Service("web", 2)
 			s.Plan(p)
@@ -228,8 +228,27 @@ func TestPlan(t *testing.T) {
 			runOnNodes(s, "web", "n1")
 			plantest.Change(s, "n1", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
 			s.Plan(p)
-			s.Now = s.Now.Add(61 * time.Second)
+			s.Now = s.Now.Add(71 * time.Second)
 		}, []string{"1 pending/running", "1 running/shutdown n1"}},
+		{"the old one gets its whole grace period", func(s *plantest.Swarm) {
+			s.Service("web", 1, func(v *cluster.Service) { v.Spec.TaskTemplate.ContainerSpec.StopGracePeriod = new(time.Hour) })
+			s.Plan(p)
+			runOnNodes(s, "web", "n1")
+			plantest.Change(s, "web", func(v *cluster.Service) { v.Spec.TaskTemplate.ContainerSpec.StopGracePeriod = nil })
+			s.Settle(p)
+			s.Now = s.Now.Add(time.Hour)
+		}, []string{"1 pending/ready", "1 running/shutdown n1"}},
+		{"a task on an overlay network is replaced for the first published port", func(s *plantest.Swarm) {
+			s.Service("web", 1, func(v *cluster.Service) {
+				v.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}}
+			})
+			s.Plan(p)
+			runOnNodes(s, "web", "n1")
+			plantest.Change(s, s.Tasks("web")[0].ID, func(t *cluster.Task) { t.NetworksAttachments = make([]swarm.NetworkAttachment, 1) })
+			plantest.Change(s, "web", func(v *cluster.Service) {
+				v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}}}
+			})
+		}, []string{"1 new/ready", "1 running/shutdown n1"}},
 		{"node paused: nothing", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)

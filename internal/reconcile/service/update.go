@@ -70,7 +70,8 @@ func publishesOnMesh(svc *cluster.Service) bool {
 // [cluster.Access] differ, or it predates the service's first published port and so has no address on the routing
 // mesh. Changes to the replica count or to other labels do not make a task outdated.
 func (b *planBuilder) isOutdated(t *cluster.Task) bool {
-	lacksMeshAddr := b.usesMesh && t.Status.State != swarm.TaskStateNew && len(t.NetworksAttachments) == 0
+	lacksMeshAddr := b.usesMesh && t.Status.State != swarm.TaskStateNew &&
+		len(t.NetworksAttachments) <= len(cluster.SwarmNetworkIDs(&t.Spec))
 	if lacksMeshAddr && t.WantsToRun() && !t.Ended() {
 		return true
 	}
@@ -232,6 +233,8 @@ func (b *planBuilder) busyUntil(s *slot, delay time.Duration) (until time.Time, 
 // advanceRollout replaces as many serving, outdated tasks as the parallelism allows. It completes the rollout when
 // none are left and the new tasks have outlived the monitor period. missing is the number of slots without a task.
 func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
+	b.makeRoom(active)
+
 	cfg := b.rolloutConfig()
 	var candidates []*slot
 	inProgress := missing // slots that count against the parallelism
@@ -319,7 +322,7 @@ func (b *planBuilder) completeRollout() {
 func (b *planBuilder) updateSlot(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)
-	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst && b.hostPortsAllowOverlap(t, cur) {
+	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst {
 		b.addGroup(s.String()+" is being updated (start-first)", store.Create(t), b.claimChange(s, t))
 		return
 	}

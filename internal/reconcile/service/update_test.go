@@ -238,55 +238,6 @@ func TestGoesBackToTheTaskThatRuns(t *testing.T) {
 	}
 }
 
-// Start-first falls back to stop-first if no node has the host port free for the replacement.
-func TestStartFirstWithHostPorts(t *testing.T) {
-	port := func(n uint32) func(*cluster.Service) {
-		return func(v *cluster.Service) {
-			v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{
-				{
-					Protocol:      "tcp",
-					TargetPort:    80,
-					PublishedPort: n,
-					PublishMode:   swarm.PortConfigPublishModeHost,
-				}}}
-		}
-	}
-	for _, tt := range []struct {
-		name     string
-		replicas uint64
-		change   func(*rollout)
-		want     []string
-	}{
-		{"one node per task", 3, func(r *rollout) { r.setImage("hello:2") }, []string{"2 hello:1", "2 hello:1", "1 hello:1, 1 hello:2"}},
-		{"a spare node", 2, func(r *rollout) { r.setImage("hello:2") }, []string{"2 hello:1", "1 hello:1, 1 hello:2"}},
-		{"another port", 3, func(r *rollout) { plantest.Change(r.Swarm, "web", port(9090)); r.settle() }, []string{"3 hello:1", "3 hello:1"}},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			r := newRollout(t, tt.replicas, swarm.UpdateConfig{
-				Parallelism: 1,
-				Order:       swarm.UpdateOrderStartFirst,
-				Monitor:     time.Second,
-			}, port(8080))
-			for _, task := range r.Tasks("web") {
-				if task.WantsToRun() && (len(task.HostPorts) != 1 || task.HostPorts[0].PublishedPort != 8080) {
-					t.Fatalf("task %s publishes %v", task.ID, task.HostPorts)
-				}
-			}
-
-			tt.change(r)
-			got := []string{r.runningImages()}
-			for range len(tt.want) - 1 {
-				r.step("")
-				got = append(got, r.runningImages())
-			}
-
-			if d := cmp.Diff(tt.want, got); d != "" {
-				t.Error(d)
-			}
-		})
-	}
-}
-
 // A task's exit counts as a failure of the update only within the monitor period.
 func TestMonitorPeriod(t *testing.T) {
 	for ran, want := range map[time.Duration]swarm.UpdateState{

@@ -290,8 +290,8 @@ func (w *world) compareReplicas() {
 	}
 }
 
-// watchAddresses checks, until ctx is done, that no two running containers share an address.
-func (w *world) watchAddresses(ctx context.Context) {
+// watchContainers checks, until ctx is done, that no two running containers share an address, or a slot on one host.
+func (w *world) watchContainers(ctx context.Context) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 
@@ -304,6 +304,7 @@ func (w *world) watchAddresses(ctx context.Context) {
 
 		owners := map[string]string{}
 		for _, h := range w.hosts {
+			w.checkSlots(h)
 			for task, c := range h.runningTasks() {
 				h.mu.Lock()
 				a, ok := h.kernel.Ingress(c.ID)
@@ -320,5 +321,19 @@ func (w *world) watchAddresses(ctx context.Context) {
 				owners[a.String()] = owner
 			}
 		}
+	}
+}
+
+// checkSlots checks that the host runs at most one container in each slot. No simulated service is start-first.
+func (w *world) checkSlots(h *host) {
+	owners := map[string]string{}
+	for task, c := range h.runningTasks() {
+		name := strings.TrimSuffix(c.Labels["com.docker.swarm.task.name"], "."+task)
+		slot := c.Labels["com.docker.swarm.service.id"] + "/" + name
+		if other := owners[slot]; other != "" {
+			w.failf("tasks %s and %s both run as %s on %s", other, task, name, h.name)
+		}
+
+		owners[slot] = task
 	}
 }

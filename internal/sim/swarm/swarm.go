@@ -115,7 +115,7 @@ func newWorld(seed uint64, hosts int, o runOptions) *world {
 		h.start()
 	}
 
-	helpers.Go(func() { w.watchAddresses(ctx) })
+	helpers.Go(func() { w.watchContainers(ctx) })
 	w.close = func() {
 		w.closed.Store(true)
 		for _, h := range w.hosts {

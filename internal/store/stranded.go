@@ -1,0 +1,26 @@
+package store
+
+import (
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// IsStranded reports whether a service's task was shut down on a node that is down, was last seen running, and has no
+// successor on any node. Such a task may be taken back when its node returns. Tasks of jobs never are.
+func (s *Snapshot) IsStranded(t *cluster.Task) bool {
+	if t.DesiredState != swarm.TaskStateShutdown || t.Status.State != swarm.TaskStateRunning || t.JobIteration != nil {
+		return false
+	}
+	if n, ok := Get[*cluster.Node](s, t.NodeID); !ok || n.Status.State != swarm.NodeStateDown {
+		return false
+	}
+
+	claim, ok := Get[*cluster.Claim](s, t.SlotClaim())
+	if !ok {
+		return false
+	}
+
+	owner, ok := Get[*cluster.Task](s, claim.Owner)
+	return ok && (owner.ID == t.ID || owner.NodeID == "" && owner.WantsToRun())
+}
