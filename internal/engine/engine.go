@@ -130,10 +130,19 @@ type LogOptions struct {
 
 // LogLine is a line that a container wrote, with its newline if it had one.
 type LogLine struct {
-	Stream string // "stdout" or "stderr"
-	Time   time.Time
-	Line   []byte
-	Attrs  map[string]string // labels, environment variables and tag selected by the log options
+	Stream  string // "stdout" or "stderr"
+	Time    time.Time
+	Line    []byte
+	Attrs   map[string]string // labels, environment variables and tag selected by the log options
+	Partial PartialLine
+}
+
+// PartialLine identifies a piece of a long or unterminated line, so that a log server can reassemble it. It is zero
+// for a whole line, and in logs that do not record it, such as json-file's.
+type PartialLine struct {
+	ID      string // shared by the pieces of one line
+	Ordinal int    // counts from 1
+	Last    bool
 }
 
 // Usage counts an engine's containers by state, and its images.

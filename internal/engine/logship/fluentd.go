@@ -123,8 +123,14 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 		m.writeTime(l.Time, f.subSecond)
 		record := map[string]string{"source": l.Stream, "log": lineText(l)}
 		maps.Copy(record, f.metadata)
-		if isPartial(l) {
+		if isPartial(l) || l.Partial.Last {
 			record["partial_message"] = "true"
+		}
+
+		if p := l.Partial; p.ID != "" {
+			record["partial_id"] = p.ID
+			record["partial_ordinal"] = strconv.Itoa(p.Ordinal)
+			record["partial_last"] = strconv.FormatBool(p.Last)
 		}
 
 		m.writeMap(record)

@@ -77,6 +77,12 @@ func (j *journald) Send(ctx context.Context, lines []engine.LogLine) error {
 				fields["CONTAINER_PARTIAL_MESSAGE"] = "true"
 			}
 
+			if p := l.Partial; p.ID != "" {
+				fields["CONTAINER_PARTIAL_ID"] = p.ID
+				fields["CONTAINER_PARTIAL_ORDINAL"] = strconv.Itoa(p.Ordinal)
+				fields["CONTAINER_PARTIAL_LAST"] = strconv.FormatBool(p.Last)
+			}
+
 			if _, err := conn.Write(encodeJournalEntry(fields)); err != nil {
 				return err
 			}

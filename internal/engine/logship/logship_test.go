@@ -170,8 +170,8 @@ func TestSyslog(t *testing.T) {
 	// A local socket.
 	socket := filepath.Join(t.TempDir(), "log")
 	_, next := listenPackets(t, "unixgram", socket)
-	send(t, "syslog", map[string]string{"syslog-address": "unix://" + socket}, lines("one\n")...)
-	if got := next(); !bytes.HasSuffix(got, []byte(": one")) {
+	send(t, "syslog", map[string]string{"syslog-address": "unix://" + socket}, lines("\n", "caf\xe9\n")...) // an empty line is no message
+	if got := next(); !bytes.HasSuffix(got, []byte(": caf\xe9")) {
 		t.Errorf("%q", got)
 	}
 }
@@ -415,5 +415,29 @@ func TestCheckTuning(t *testing.T) {
 		if err := CheckTuning(map[string]string{option: values.bad}); !errdefs.IsInvalidArgument(err) {
 			t.Errorf("%s=%s: %v", option, values.bad, err)
 		}
+	}
+}
+
+func TestLastPieceOfALine(t *testing.T) {
+	piece := lines("caf\xe9\n")
+	piece[0].Partial = engine.PartialLine{ID: "p", Ordinal: 2, Last: true}
+
+	addr, conns := listenStreams(t, "tcp", "127.0.0.1:0")
+	send(t, "fluentd", map[string]string{"fluentd-address": addr}, piece...)
+	got := fmt.Sprint(decodeMsgpack(t, bufio.NewReader(conns())))
+	if !strings.Contains(got, "log:caf\xe9 partial_id:p partial_last:true partial_message:true partial_ordinal:2") {
+		t.Errorf("fluentd got %q", got)
+	}
+
+	socket := filepath.Join(t.TempDir(), "journal")
+	_, next := listenPackets(t, "unixgram", socket)
+	j := newJournald(socket, testContainer())
+	defer j.Close()
+	if err := j.Send(t.Context(), piece); err != nil {
+		t.Fatal(err)
+	}
+
+	if got := string(next()); !strings.Contains(got, "CONTAINER_PARTIAL_ID=p\nCONTAINER_PARTIAL_LAST=true\nCONTAINER_PARTIAL_ORDINAL=2\n") {
+		t.Errorf("journald got %q", got)
 	}
 }

@@ -178,6 +178,10 @@ func (s *syslog) Send(ctx context.Context, lines []engine.LogLine) error {
 		stream := s.stream || conn.RemoteAddr().Network() == "unix"
 		var b bytes.Buffer
 		for _, l := range lines {
+			if lineText(l) == "" {
+				continue // as in Docker
+			}
+
 			m := s.format(s.priority|severity(l), s.host, s.tag, l)
 			switch {
 			case s.octetCounting:

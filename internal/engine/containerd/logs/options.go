@@ -141,6 +141,7 @@ func parseFileOptions(driver string, opts map[string]string) (t shimdata.Target,
 		t.MaxSize = 20 << 20
 		t.MaxFile = 5
 		t.Compress = true
+		t.Extended = true
 	default:
 		return invalid("logger: no log driver named '%s' is registered", driver)
 	}

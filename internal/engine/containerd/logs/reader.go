@@ -282,7 +282,12 @@ func (r *reader) emitEntry(b []byte) error {
 		return nil
 	}
 
-	line := engine.LogLine{Stream: e.Stream, Time: e.Time, Line: []byte(e.Log)}
+	line := engine.LogLine{
+		Stream:  e.Stream,
+		Time:    e.Time,
+		Line:    e.Line(),
+		Partial: engine.PartialLine(e.Partial),
+	}
 	if len(e.Attrs) > 0 && json.Unmarshal(e.Attrs, &line.Attrs) != nil {
 		line.Attrs = nil
 	}

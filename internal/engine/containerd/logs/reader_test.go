@@ -7,8 +7,11 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
@@ -305,4 +308,42 @@ func FuzzLogEntry(f *testing.F) {
 			t.Errorf("%q: %v", b, err)
 		}
 	})
+}
+
+// The logs of "local" and of log servers keep every byte, and mark the pieces of split lines.
+func TestExactOutput(t *testing.T) {
+	text := "caf\xe9\n" + strings.Repeat("\xe9", 40_000) + "\n\nunfinished"
+	for _, driver := range []string{"local", "fluentd"} {
+		o, err := ParseOptions(container.LogConfig{Type: driver})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		o.target.Log = filepath.Join(t.TempDir(), "log")
+		w, err := shimdata.OpenLog(o.target)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(w.Copy("stdout", strings.NewReader(text)), w.Close()); err != nil {
+			t.Fatal(err)
+		}
+
+		var got string
+		var pieces []engine.PartialLine
+		r := &reader{path: o.target.Log, opts: engine.LogOptions{Stdout: true, Tail: -1}, onLine: func(l engine.LogLine) error {
+			got += string(l.Line)
+			pieces = append(pieces, l.Partial)
+			return nil
+		}}
+		t.Cleanup(r.close)
+		if err := r.run(t.Context(), nil); err != nil || got != text || len(pieces) != 6 {
+			t.Fatalf("%s: %.20q in %d pieces, %v", driver, got, len(pieces), err)
+		}
+
+		a, b := pieces[1].ID, pieces[5].ID
+		want := []engine.PartialLine{{}, {ID: a, Ordinal: 1}, {ID: a, Ordinal: 2}, {ID: a, Ordinal: 3, Last: true}, {}, {ID: b, Ordinal: 1}}
+		if !slices.Equal(pieces, want) || a == b {
+			t.Errorf("%s: pieces %v", driver, pieces)
+		}
+	}
 }

@@ -1,7 +1,11 @@
 package shimdata
 
 import (
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"time"
 	"unicode/utf8"
 )
@@ -12,6 +16,56 @@ type Entry struct {
 	Stream string          `json:"stream"`
 	Attrs  json.RawMessage `json:"attrs,omitempty"`
 	Time   time.Time       `json:"time"`
+
+	// Only extended logs have these fields; see [Target].
+	Raw     []byte  `json:"raw,omitempty"` // the exact bytes of Log, if they are not UTF-8
+	Partial Partial `json:"partial,omitzero"`
+}
+
+// Partial identifies a piece of a line that was split. It is zero for a whole line.
+type Partial struct {
+	ID      string `json:"id"`      // shared by the pieces of one line
+	Ordinal int    `json:"ordinal"` // counts from 1
+	Last    bool   `json:"last"`
+}
+
+// next returns the Partial of line, given that p belongs to the previous entry of the same stream.
+func (p Partial) next(line []byte) Partial {
+	complete := line[len(line)-1] == '\n'
+	if p.ID != "" && !p.Last {
+		return Partial{ID: p.ID, Ordinal: p.Ordinal + 1, Last: complete}
+	}
+	if complete {
+		return Partial{}
+	}
+
+	var id [32]byte
+	rand.Read(id[:]) // never fails
+	return Partial{ID: hex.EncodeToString(id[:]), Ordinal: 1}
+}
+
+// Line returns the bytes that the container wrote.
+func (e *Entry) Line() []byte {
+	if e.Raw != nil {
+		return e.Raw
+	}
+	return []byte(e.Log)
+}
+
+// extendEntry adds Raw and Partial, if line needs them, to the entry at the end of b.
+func extendEntry(b, line []byte, p Partial) []byte {
+	const end = "}\n"
+	b = b[:len(b)-len(end)]
+	if !utf8.Valid(line) {
+		b = append(b, `,"raw":"`...)
+		b = append(base64.StdEncoding.AppendEncode(b, line), '"')
+	}
+
+	if p.ID != "" {
+		b = fmt.Appendf(b, `,"partial":{"id":%q,"ordinal":%d,"last":%t}`, p.ID, p.Ordinal, p.Last)
+	}
+
+	return append(b, end...)
 }
 
 // appendEntry appends an [Entry] and a newline to b. It is four times as fast as encoding/json, which matters because
@@ -35,7 +89,7 @@ func appendEntry(b, line []byte, stream string, attrs json.RawMessage, at time.T
 
 // appendString appends s as a JSON string. Invalid UTF-8 becomes U+FFFD.
 func appendString(b, s []byte) []byte {
-	const hex = "0123456789abcdef"
+	const digits = "0123456789abcdef"
 	b = append(b, '"')
 	copied := 0 // bytes of s already in b
 	for i := 0; i < len(s); {
@@ -68,7 +122,7 @@ func appendString(b, s []byte) []byte {
 		case c == '\t':
 			b = append(b, '\\', 't')
 		default:
-			b = append(b, '\\', 'u', '0', '0', hex[c>>4], hex[c&15])
+			b = append(b, '\\', 'u', '0', '0', digits[c>>4], digits[c&15])
 		}
 
 		i += size

@@ -82,6 +82,7 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 		out      []byte
 		line     = make([]byte, 0, maxChunk)
 		batch    = 4 * maxChunk
+		partial  Partial
 		firstErr error
 	)
 	if s := w.target.MaxSize; s > 0 && s < int64(batch) {
@@ -112,6 +113,10 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 
 		if len(line) > 0 {
 			out = appendEntry(out, line, stream, w.target.Attrs, time.Now().UTC())
+			if w.target.Extended {
+				partial = partial.next(line)
+				out = extendEntry(out, line, partial)
+			}
 		}
 
 		line = append(line[:0], rest...)

@@ -32,6 +32,8 @@ type Target struct {
 	// instead.
 	Buffer int64
 	Attrs  json.RawMessage // JSON object added to each entry, or nil
+	// Extended adds Raw and Partial to entries. It is off for json-file, whose files other programs read.
+	Extended bool
 }
 
 // URL encodes t as a task's stdout URL.
@@ -53,6 +55,10 @@ func (t Target) URL() string {
 
 	if t.Compress {
 		q.Set("compress", "1")
+	}
+
+	if t.Extended {
+		q.Set("extended", "1")
 	}
 
 	if t.Buffer > 0 {
@@ -95,6 +101,7 @@ func ParseTarget(s string) (t Target, ok bool, err error) {
 		}
 	}
 
+	t.Extended = q.Get("extended") == "1"
 	t.Compress = q.Get("compress") == "1"
 	if v := q.Get("buffer"); v != "" {
 		t.Buffer, err = strconv.ParseInt(v, 10, 64)
