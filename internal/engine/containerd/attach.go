@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 	"shoal.dev/shoal/internal/engine/escape"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -192,8 +193,8 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 	if err != nil {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "Invalid detach keys (%s) provided", o.DetachKeys)
 	}
-	if o.Logs && c.HostConfig.LogConfig.Type != "json-file" {
-		return ledger.Errorf(errdefs.ErrNotImplemented, "configured logging driver does not support reading")
+	if err := logs.CheckReadable(c.HostConfig.LogConfig); o.Logs && err != nil {
+		return err
 	}
 
 	if !o.Stream {

@@ -168,3 +168,16 @@ func TestLogOptions(t *testing.T) {
 		}
 	}
 }
+
+func TestAttachReplaysALocalLog(t *testing.T) {
+	fx := sharedFixture(t)
+	h := logConfig("local")
+	id := fx.startAndAwaitReady(t, `printf 'caf\351\n'`, &h)
+
+	var out strings.Builder
+	open := func() (engine.Streams, error) { return engine.Streams{Stdout: &out}, nil }
+	err := fx.engine.Attach(t.Context(), id, engine.AttachOptions{Stdout: true, Logs: true, Open: open})
+	if err != nil || out.String() != "caf\xe9\nready\n" {
+		t.Errorf("%q, %v", out.String(), err)
+	}
+}

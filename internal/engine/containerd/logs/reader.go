@@ -11,6 +11,7 @@ import (
 	"errors"
 	"io"
 	"path/filepath"
+	"strconv"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -25,6 +26,15 @@ import (
 type Containers interface {
 	Find(name string) (*ledger.Container, error)
 	Wait(ctx context.Context, name string, on container.WaitCondition) (<-chan engine.WaitResult, error)
+}
+
+// CheckReadable returns NotImplemented if a log with this configuration cannot be read.
+func CheckReadable(cfg container.LogConfig) error {
+	disabled, _ := strconv.ParseBool(cfg.Config["cache-disabled"]) // false if unset
+	if cfg.Type == driverJSON || cfg.Type == driverLocal || logship.IsDriver(cfg.Type) && !disabled {
+		return nil
+	}
+	return ledger.Errorf(errdefs.ErrNotImplemented, "configured logging driver does not support reading")
 }
 
 // Read calls each for the lines of the named container's log that o selects. With o.Follow it continues until the
@@ -45,10 +55,8 @@ func Read(
 		return err
 	}
 
-	cfg := c.HostConfig.LogConfig
-	cached := logship.IsDriver(cfg.Type) && cfg.Config["cache-disabled"] != "true"
-	if cfg.Type != driverJSON && cfg.Type != driverLocal && !cached {
-		return ledger.Errorf(errdefs.ErrNotImplemented, "configured logging driver does not support reading")
+	if err := CheckReadable(c.HostConfig.LogConfig); err != nil {
+		return err
 	}
 
 	var exited <-chan engine.WaitResult
