@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/build"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/api/types/registry"
 
@@ -156,13 +157,8 @@ func parseBuildOptions(c *call) (*engine.BuildOptions, error) {
 		NoCache:    c.queryBool("nocache"),
 		Pull:       c.queryBool("pull"),
 	}
-	if c.queryBool("squash") {
-		return nil, notImplemented(
-			"squashing an image is not supported: build it in several stages and copy the result into the last")
-	}
-	if v := q.Get("version"); v == string(build.BuilderBuildKit) {
-		return nil, notImplemented(
-			"BuildKit builds over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
+	if err := checkUnusedBuildOptions(c); err != nil {
+		return nil, err
 	}
 
 	for _, t := range q["t"] {
@@ -215,10 +211,46 @@ func parseBuildOptions(c *call) (*engine.BuildOptions, error) {
 	return o, nil
 }
 
+// checkUnusedBuildOptions validates the options of POST /build that never reach the builder.
+func checkUnusedBuildOptions(c *call) error {
+	version := build.BuilderVersion(c.query.Get("version"))
+	isolation := container.Isolation(c.query.Get("isolation"))
+	switch {
+	case c.queryBool("squash"):
+		return notImplemented(
+			"squashing an image is not supported: build it in several stages and copy the result into the last")
+	case version == build.BuilderBuildKit:
+		return notImplemented(
+			"BuildKit builds over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
+	case version != "" && version != build.BuilderV1:
+		return invalidArgument("invalid version %q", version)
+	case c.query.Has("securityopt"):
+		return invalidArgument("security options are not supported on linux")
+	case !isolation.IsValid():
+		return invalidArgument("unsupported isolation: %q", isolation)
+	}
+
+	if v := c.query.Get("outputs"); v != "" && c.versionAtLeast(40) {
+		var outputs []struct {
+			Type  string
+			Attrs map[string]string
+		}
+		if err := json.Unmarshal([]byte(v), &outputs); err != nil {
+			return invalidArgument("invalid outputs specified: %s", err)
+		}
+	}
+
+	return nil
+}
+
 func (a *api) pruneBuilds(c *call) error {
 	filters, err := c.filters()
 	if err != nil {
 		return err
+	}
+
+	if c.query.Get("reserved-space") != "" {
+		c.query.Del("keep-storage") // its former name
 	}
 
 	o := engine.PruneBuildOptions{All: c.queryBool("all")}

@@ -120,6 +120,10 @@ func TestBuildQuery(t *testing.T) {
 	for query, want := range map[string]string{
 		"squash=1":           "squashing an image is not supported",
 		"version=2":          "BuildKit builds over POST /build are not supported",
+		"version=x":          `invalid version "x"`,
+		"outputs=x":          "invalid outputs specified",
+		"securityopt=x":      "security options are not supported",
+		"isolation=x":        `unsupported isolation: "x"`,
 		"t=UPPER":            "invalid reference format",
 		"buildargs=7":        "error reading build args: buildargs",
 		"shmsize=x":          `invalid shmsize "x"`,

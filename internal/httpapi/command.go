@@ -19,7 +19,7 @@ func (c *command) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*[]string)(c))
 }
 
-// createRequest extends container.CreateRequest with string commands and a field from older API versions.
+// createRequest extends container.CreateRequest with string commands and fields from older API versions.
 type createRequest struct {
 	container.CreateRequest
 	Cmd        *command
@@ -27,6 +27,13 @@ type createRequest struct {
 	// MacAddress applies to the network named by NetworkMode. API 1.44 moved it to the endpoint settings, and Docker
 	// ignores it here since 1.52, but docker-py still sends it regardless of version.
 	MacAddress network.HardwareAddr
+	HostConfig *hostConfig
+}
+
+// hostConfig extends container.HostConfig with a field that only API 1.40 had.
+type hostConfig struct {
+	container.HostConfig
+	Capabilities []string
 }
 
 func (r *createRequest) normalize() container.CreateRequest {
@@ -40,6 +47,10 @@ func (r *createRequest) normalize() container.CreateRequest {
 
 	if r.Entrypoint != nil {
 		r.Config.Entrypoint = *r.Entrypoint
+	}
+
+	if r.HostConfig != nil {
+		r.CreateRequest.HostConfig = &r.HostConfig.HostConfig
 	}
 
 	return r.CreateRequest

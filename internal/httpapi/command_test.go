@@ -3,6 +3,7 @@ package httpapi_test
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/container"
@@ -56,5 +57,29 @@ func TestCreateForms(t *testing.T) {
 	if w := request(t, h, "POST", "/containers/b/exec", jsonType, `{"Cmd":"ls"}`); json.Unmarshal(w.Body.Bytes(), &x) != nil ||
 		len(e.Execs[x.ID].Request.Cmd) != 1 {
 		t.Error("a command that is a string:", w.Body)
+	}
+}
+
+func TestRarelyUsedFields(t *testing.T) {
+	const capabilities = `{"Image":"hello:1","HostConfig":{"Capabilities":["CAP_KILL"]}}`
+	for _, c := range []struct {
+		method, path, body string
+		status             int
+		want               string
+	}{
+		{"POST", "/v1.40/containers/create", capabilities, 400, "CapAdd"},
+		{"POST", "/v1.41/containers/create", capabilities, 201, "Id"},
+		{"POST", "/exec/none/start", `{"ConsoleSize":[1,2]}`, 404, "none"},
+		{"GET", "/images/json?identity=1", "", 400, "requires manifests=1"},
+		{"GET", "/images/json?identity=1&manifests=1", "", 200, "hello:1"},
+		{"GET", "/plugins?filters=nonsense", "", 400, "invalid filter"},
+		{"GET", `/plugins?filters={"x":["y"]}`, "", 400, "invalid filter 'x'"},
+		{"GET", `/plugins?filters={"enabled":["y"]}`, "", 400, "invalid filter 'enabled=y'"},
+		{"GET", `/plugins?filters={"enabled":["true"]}`, "", 200, "[]"},
+	} {
+		w := request(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()), c.method, c.path, jsonType, c.body)
+		if w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
+			t.Errorf("%s: %d %s; want %d and %q", c.path, w.Code, w.Body, c.status, c.want)
+		}
 	}
 }

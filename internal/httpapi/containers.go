@@ -88,6 +88,10 @@ func (a *api) createContainer(c *call) error {
 		return err
 	}
 
+	if h := body.HostConfig; h != nil && len(h.Capabilities) > 0 && c.version.Minor == 40 {
+		return invalidArgument("HostConfig.Capabilities is not supported: use CapAdd and CapDrop instead")
+	}
+
 	r := body.normalize()
 	if r.Config == nil {
 		return invalidArgument("config cannot be empty in order to create a container")

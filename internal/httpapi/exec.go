@@ -51,11 +51,8 @@ func (a *api) startExec(c *call) error {
 	if err := c.readJSON(&r); err != nil {
 		return err
 	}
-	if r.ConsoleSize != nil && !r.Tty && c.versionAtLeast(42) {
-		return invalidArgument("console size cannot be set without a terminal")
-	}
 
-	if !c.versionAtLeast(42) {
+	if !c.versionAtLeast(42) || !r.Tty {
 		r.ConsoleSize = nil
 	}
 

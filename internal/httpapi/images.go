@@ -147,6 +147,10 @@ func (a *api) listImages(c *call) error {
 		filters["reference"] = []string{v}
 	}
 
+	if c.versionAtLeast(54) && c.queryBool("identity") && !c.queryBool("manifests") {
+		return invalidArgument("conflicting options: identity requires manifests=1")
+	}
+
 	images, err := a.Images.Images(c.Context(), engine.ImageListOptions{
 		All:        c.queryBool("all"),
 		SharedSize: c.versionAtLeast(42) && c.queryBool("shared-size"),
@@ -163,8 +167,6 @@ func (a *api) listImages(c *call) error {
 			img.RepoDigests = []string{"<none>@<none>"}
 		}
 
-		img.RepoTags = nonNil(img.RepoTags)
-		img.RepoDigests = nonNil(img.RepoDigests)
 		if !c.versionAtLeast(47) || !c.queryBool("manifests") {
 			img.Manifests = nil
 		}

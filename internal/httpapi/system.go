@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"path"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/build"
@@ -33,7 +34,26 @@ func (a *api) systemRoutes() []route {
 }
 
 // listPlugins returns an empty list rather than 501, because clients call it before offering drivers to their users.
-func (a *api) listPlugins(c *call) error { return c.writeJSON(http.StatusOK, []plugin.Plugin{}) }
+func (a *api) listPlugins(c *call) error {
+	filters, err := c.filters()
+	if err != nil {
+		return err
+	}
+
+	for name := range filters {
+		if name != "enabled" && name != "capability" {
+			return invalidArgument("invalid filter '%s'", name)
+		}
+	}
+
+	for _, v := range filters["enabled"] {
+		if !slices.Contains([]string{"true", "1", "false", "0"}, v) {
+			return invalidArgument("invalid filter 'enabled=%s'", v)
+		}
+	}
+
+	return c.writeJSON(http.StatusOK, []plugin.Plugin{})
+}
 
 func (a *api) ping(c *call) error {
 	h := c.w.Header()
