@@ -53,12 +53,27 @@ func (a *api) updateContainer(c *call) error {
 		u.PidsLimit = nil // added in API 1.40
 	}
 
+	if !c.versionAtLeast(55) { // older clients do not expect an empty list to clear the limits
+		u.BlkioWeightDevice = nilIfEmpty(u.BlkioWeightDevice)
+		u.BlkioDeviceReadBps = nilIfEmpty(u.BlkioDeviceReadBps)
+		u.BlkioDeviceWriteBps = nilIfEmpty(u.BlkioDeviceWriteBps)
+		u.BlkioDeviceReadIOps = nilIfEmpty(u.BlkioDeviceReadIOps)
+		u.BlkioDeviceWriteIOps = nilIfEmpty(u.BlkioDeviceWriteIOps)
+	}
+
 	warnings, err := a.Containers.Update(c.Context(), c.pathParam, u)
 	if err != nil {
 		return err
 	}
 
 	return c.writeJSON(http.StatusOK, container.UpdateResponse{Warnings: nonNil(warnings)})
+}
+
+func nilIfEmpty[T any](s []T) []T {
+	if len(s) == 0 {
+		return nil
+	}
+	return s
 }
 
 func (a *api) pruneContainers(c *call) error {

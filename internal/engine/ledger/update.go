@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -95,6 +96,10 @@ func ApplyUpdate(c *Container, u container.UpdateConfig) (*Container, error) {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "%s", err)
 	}
 
+	if err := checkNoNullLimits(&u.Resources); err != nil {
+		return nil, err
+	}
+
 	h := *c.HostConfig
 	if u.RestartPolicy.Name != "" {
 		if h.AutoRemove && !u.RestartPolicy.IsNone() {
@@ -123,6 +128,8 @@ func ApplyUpdate(c *Container, u container.UpdateConfig) (*Container, error) {
 	setIfNonZero(&h.NanoCPUs, u.NanoCPUs)
 	setIfNonZero(&h.CPUPeriod, u.CPUPeriod)
 	setIfNonZero(&h.CPUQuota, u.CPUQuota)
+	setIfNonZero(&h.CPURealtimePeriod, u.CPURealtimePeriod)
+	setIfNonZero(&h.CPURealtimeRuntime, u.CPURealtimeRuntime)
 	setIfNonZero(&h.CpusetCpus, u.CpusetCpus)
 	setIfNonZero(&h.CpusetMems, u.CpusetMems)
 	setIfNonZero(&h.Memory, u.Memory)
@@ -131,9 +138,35 @@ func ApplyUpdate(c *Container, u container.UpdateConfig) (*Container, error) {
 	setIfNonZero(&h.BlkioWeight, u.BlkioWeight)
 	setIfNonZero(&h.PidsLimit, u.PidsLimit)
 
+	for _, limit := range []struct {
+		name    string
+		changed bool
+	}{
+		{"BlkioWeightDevice", replaceLimits(&h.BlkioWeightDevice, u.BlkioWeightDevice)},
+		{"BlkioDeviceReadBps", replaceLimits(&h.BlkioDeviceReadBps, u.BlkioDeviceReadBps)},
+		{"BlkioDeviceWriteBps", replaceLimits(&h.BlkioDeviceWriteBps, u.BlkioDeviceWriteBps)},
+		{"BlkioDeviceReadIOps", replaceLimits(&h.BlkioDeviceReadIOps, u.BlkioDeviceReadIOps)},
+		{"BlkioDeviceWriteIOps", replaceLimits(&h.BlkioDeviceWriteIOps, u.BlkioDeviceWriteIOps)},
+	} {
+		if limit.changed && c.Running() { // `runc update` would ignore it
+			return nil, refuse(errdefs.ErrConflict,
+				"%s cannot be updated while the container is running: stop it first", limit.name)
+		}
+	}
+
 	updated := *c
 	updated.HostConfig = &h
 	return &updated, nil
+}
+
+// replaceLimits sets a list of per-device limits, unless limits is nil, and reports whether that changed it.
+func replaceLimits[T comparable](field *[]*T, limits []*T) bool {
+	if limits == nil || slices.EqualFunc(*field, limits, func(a, b *T) bool { return a != nil && *a == *b }) {
+		return false
+	}
+
+	*field = limits
+	return true
 }
 
 func setIfNonZero[T comparable](field *T, v T) {
