@@ -116,7 +116,8 @@ func (c *Config) applyDefaults(h *container.HostConfig) {
 
 	h.Ulimits = slices.Clone(h.Ulimits)
 	for _, u := range d.Ulimits {
-		if !slices.ContainsFunc(h.Ulimits, func(own *container.Ulimit) bool { return own != nil && own.Name == u.Name }) {
+		sameName := func(own *container.Ulimit) bool { return own != nil && own.Name == u.Name }
+		if !slices.ContainsFunc(h.Ulimits, sameName) {
 			h.Ulimits = append(h.Ulimits, u)
 		}
 	}
