@@ -39,7 +39,7 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 	return containerd.Config{
 		Root:               filepath.Join(cfg.DataRoot, "engine"),
 		State:              filepath.Join(cfg.ExecRoot, "c"),
-		Namespace:          "shoal",
+		Namespace:          containerdNamespace,
 		ShimPath:           cfg.Shim,
 		Init:               cfg.Init,
 		InitPath:           cfg.InitPath,
