@@ -102,7 +102,7 @@ func (c *serviceClient) ServiceUpdate(
 }
 
 // checkRemovals makes --secret-rm and --config-rm accept IDs and reject what the service does not use. docker/cli
-// compares only names, and ignores those that match nothing.
+// compares only names, and ignores unknown ones.
 func (c *Cli) checkRemovals(update *cobra.Command) {
 	run := update.RunE
 	update.RunE = func(cmd *cobra.Command, args []string) error {

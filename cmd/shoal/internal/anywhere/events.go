@@ -108,7 +108,7 @@ type eventWatcher struct {
 	following map[string]context.CancelFunc // by node ID
 }
 
-// followNodes starts following the current nodes and those that join later. It has its own subscription to node
+// followNodes starts following the current nodes and any that join later. It has its own subscription to node
 // events, because the user's filters may exclude them.
 func (w *eventWatcher) followNodes(ctx context.Context) error {
 	filters := make(client.Filters).Add("type", string(events.NodeEventType))

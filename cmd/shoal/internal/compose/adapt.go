@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/docker/cli/cli/compose/template"
+	"github.com/docker/cli/cli/compose/types"
 )
 
 // These service labels carry Compose settings that docker/cli ignores; see internal/cluster.
@@ -21,31 +21,24 @@ const (
 // conditions lists the valid conditions of depends_on. The first is the default.
 var conditions = []string{"service_started", "service_healthy", "service_completed_successfully"}
 
-// problem is an error that prevents a deploy.
-type problem struct {
-	path []string // path of the offending key
-	text string
-}
-
-// Options holds the context in which Compose files are interpreted.
-type Options struct {
-	Profiles []string          // active profiles, in addition to COMPOSE_PROFILES
-	Env      map[string]string // variables for interpolation
-	Dir      string            // base directory of relative paths
-	// WriteContent stores the content of a secret or config that is given inline or by a variable. It returns the
-	// path of a file that must exist until the deploy is done.
-	WriteContent func(content string) (file string, err error)
-}
-
-// adapter holds the state of one call to [Adapt].
+// adapter holds a set of Compose files while they are rewritten for docker/cli's loader.
 type adapter struct {
 	Options
-	files          []map[string]any
-	activeProfiles []string
-	problems       []problem
-	changed        bool
-	disabled       map[string][]string     // profiles of each service that has no active profile
-	deps           map[string][]dependency // by dependent service
+	dir     string            // base directory of relative paths
+	dotEnv  map[string]string // variables of the .env file
+	sources []sourceFile
+	files   []map[string]any // the content of sources, if all are well-formed
+
+	findings []finding
+	probes   int // counts towards maxProbes
+
+	disabled map[string][]string     // profiles of each service that has no active profile
+	deps     map[string][]dependency // by dependent service
+
+	// These settings bypass the loader.
+	extras map[string]*extras       // by service
+	ipv6   map[string]bool          // by network
+	inline map[string]inlineContent // by "secret/NAME" or "config/NAME"
 }
 
 // dependency is one entry of depends_on.
@@ -54,50 +47,66 @@ type dependency struct {
 	required           bool
 }
 
-// Adapt rewrites parsed Compose files, given in merge order, into a form that docker/cli can deploy. It converts
-// depends_on, devices, privileged, restart, profiles and the newer syntax of the Compose specification, and rejects
-// build.
-//
-// Adapt modifies files in place and reports whether it changed anything. An error lists every problem found and
-// leaves the files unusable.
-func Adapt(files []map[string]any, opts Options) (changed bool, err error) {
-	a := runAdapter(files, opts)
-	var errs []error
-	for _, p := range a.problems {
-		errs = append(errs, errors.New(p.text))
+func newAdapter(opts Options, dir string) *adapter {
+	return &adapter{
+		Options:  opts,
+		dir:      dir,
+		disabled: map[string][]string{},
+		deps:     map[string][]dependency{},
+		extras:   map[string]*extras{},
+		ipv6:     map[string]bool{},
+		inline:   map[string]inlineContent{},
 	}
-	return a.changed, errors.Join(errs...)
 }
 
-func runAdapter(files []map[string]any, opts Options) *adapter {
-	a := &adapter{
-		Options:        opts,
-		files:          files,
-		activeProfiles: slices.Clone(opts.Profiles),
-		disabled:       map[string][]string{},
-		deps:           map[string][]dependency{},
+// adapt rewrites the sources in place. It converts the keys that docker/cli ignores or rejects but a swarm supports.
+func (a *adapter) adapt() {
+	for _, s := range a.sources {
+		a.files = append(a.files, s.dict)
 	}
-	for p := range strings.SplitSeq(opts.Env["COMPOSE_PROFILES"], ",") {
-		a.activeProfiles = append(a.activeProfiles, strings.TrimSpace(p))
+
+	a.readDotEnv()
+	a.applyProfiles()
+	if !a.SkipInterpolation {
+		for _, s := range a.sources {
+			a.warnUnset(s, s.dict)
+		}
 	}
 
 	a.convertComposeSpec()
-	a.applyProfiles()
 	for _, name := range a.serviceNames() {
-		a.refuseBuild(name)
+		a.dropBuild(name)
 		a.readDependencies(name)
 		a.convertHostAccess(name)
 		a.convertRestart(name)
+		a.convertNetworkMode(name)
+		a.convertPorts(name)
+		a.takeExtras(name)
+		a.checkKeys(name)
 	}
 
 	a.refuseCycles()
 	a.labelDependencies()
-	return a
 }
 
-// refuse records a problem with the key at path, which is relative to "services".
-func (a *adapter) refuse(text string, path ...string) {
-	a.problems = append(a.problems, problem{append([]string{"services"}, path...), text})
+// checkKeys reports the remaining keys of a service that a deploy rejects or ignores.
+func (a *adapter) checkKeys(name string) {
+	for s := range a.definitions(name) {
+		for key := range s {
+			path := "services." + name + "." + key
+			switch {
+			case types.ForbiddenProperties[key] != "":
+				a.refuse(path+" is refused: "+types.ForbiddenProperties[key], name, key)
+				delete(s, key)
+			case slices.Contains(types.UnsupportedProperties, key), slices.Contains(composeOnlyKeys, key):
+				a.warn(path+" is ignored: a service has no such setting", name, key)
+			case types.DeprecatedProperties[key] != "":
+				a.warn(path+" is ignored: "+types.DeprecatedProperties[key], name, key)
+			}
+		}
+
+		dropKeys(s, composeOnlyKeys...)
+	}
 }
 
 // definitions yields the service's definition from each file that has one.
@@ -130,16 +139,45 @@ func (a *adapter) takeKey(name, key string) (values []any) {
 		if v, ok := s[key]; ok {
 			values = append(values, v)
 			delete(s, key)
-			a.changed = true
 		}
 	}
 	return values
 }
 
+// takeList removes a service's key from all files and returns the elements of its lists.
+func (a *adapter) takeList(name, key string) (elements []any) {
+	for _, v := range a.takeKey(name, key) {
+		list, ok := v.([]any)
+		if !ok && v != nil {
+			a.refuse(fmt.Sprintf("services.%s.%s must be a list", name, key), name, key)
+		}
+
+		elements = append(elements, list...)
+	}
+
+	return elements
+}
+
+// hasKey reports whether any file sets the service's key.
+func (a *adapter) hasKey(name, key string) bool {
+	return slices.ContainsFunc(a.files, func(f map[string]any) bool {
+		return mappingAt(f, "services", name)[key] != nil
+	})
+}
+
+// parseBool returns the boolean v, which is at path.
+func (a *adapter) parseBool(v any, path ...string) bool {
+	on, err := strconv.ParseBool(a.interpolate(v))
+	if err != nil {
+		a.record(finding{text: strings.Join(path, ".") + " must be true or false", fatal: true}, a.sources, path...)
+	}
+	return on
+}
+
 // interpolate formats a scalar and substitutes its variables.
 func (a *adapter) interpolate(v any) string {
 	s := fmt.Sprint(v)
-	out, err := template.Substitute(s, func(k string) (string, bool) { v, ok := a.Env[k]; return v, ok })
+	out, err := template.Substitute(s, a.lookup)
 	if err != nil {
 		return s // the error surfaces when the value is validated
 	}
@@ -148,20 +186,19 @@ func (a *adapter) interpolate(v any) string {
 
 // applyProfiles removes the services whose profiles are all inactive.
 func (a *adapter) applyProfiles() {
+	active := slices.Clone(a.Profiles)
+	fromEnv, _ := a.lookup("COMPOSE_PROFILES")
+	for p := range strings.SplitSeq(fromEnv, ",") {
+		active = append(active, strings.TrimSpace(p))
+	}
+
 	for _, name := range a.serviceNames() {
 		var profiles []string
-		for _, v := range a.takeKey(name, "profiles") {
-			list, ok := v.([]any)
-			if !ok {
-				a.refuse(fmt.Sprintf("services.%s.profiles must be a list", name), name)
-			}
-
-			for _, p := range list {
-				profiles = append(profiles, a.interpolate(p))
-			}
+		for _, p := range a.takeList(name, "profiles") {
+			profiles = append(profiles, a.interpolate(p))
 		}
 
-		isActive := func(profile string) bool { return slices.Contains(a.activeProfiles, profile) }
+		isActive := func(profile string) bool { return slices.Contains(active, profile) }
 		if len(profiles) == 0 || isActive("*") || slices.ContainsFunc(profiles, isActive) {
 			continue
 		}
@@ -175,14 +212,22 @@ func (a *adapter) applyProfiles() {
 	}
 }
 
-func (a *adapter) refuseBuild(name string) {
+// dropBuild removes build, which is an error only if the service has no image.
+func (a *adapter) dropBuild(name string) {
+	if len(a.takeKey(name, "build")) == 0 {
+		return
+	}
+
+	if a.hasKey(name, "image") {
+		a.warn(fmt.Sprintf("services.%s.build is ignored: `image` is deployed as it is", name), name, "build")
+		return
+	}
+
+	msg := fmt.Sprintf("services.%s.build: a swarm does not build images: "+
+		"build it, push it to a registry that every node can reach, and set `image`", name)
+	a.refuse(msg, name, "build")
 	for s := range a.definitions(name) {
-		if _, ok := s["build"]; ok {
-			msg := fmt.Sprintf("services.%s.build: a swarm does not build images: "+
-				"build it, push it to a registry that every node can reach, and set `image`", name)
-			a.refuse(msg, name, "build")
-			return
-		}
+		s["image"] = "unbuilt" // avoids a second error
 	}
 }
 
@@ -216,6 +261,7 @@ func (a *adapter) readDependencies(name string) {
 					msg := fmt.Sprintf("services.%s.depends_on.%s.condition %q is not one of %s",
 						name, target, dep.condition, strings.Join(conditions, ", "))
 					a.refuse(msg, name, "depends_on", target, "condition")
+					continue
 				}
 
 				all = append(all, dep)
@@ -277,32 +323,22 @@ func (a *adapter) findCycle(name string, path []string, visited map[string]bool)
 // convertHostAccess turns devices and privileged into labels. A manager rejects them unless the swarm allows them.
 func (a *adapter) convertHostAccess(name string) {
 	var devices []string
-	for _, v := range a.takeKey(name, "devices") {
-		list, _ := v.([]any)
-		for _, d := range list {
-			text, ok := d.(string)
-			if !ok {
-				msg := fmt.Sprintf("services.%s.devices: %v is not HOST[:CONTAINER[:PERMISSIONS]]", name, d)
-				a.refuse(msg, name, "devices")
-			}
-
+	for _, d := range a.takeList(name, "devices") {
+		if text, ok := d.(string); ok {
 			devices = append(devices, text)
+			continue
 		}
+
+		a.refuse(fmt.Sprintf("services.%s.devices: %v is not HOST[:CONTAINER[:PERMISSIONS]]", name, d), name, "devices")
 	}
 
 	if len(devices) > 0 {
 		a.setLabel(name, labelDevices, strings.Join(devices, ","))
 	}
 
-	for _, v := range a.takeKey(name, "privileged") {
-		on, err := strconv.ParseBool(a.interpolate(v))
-		if err != nil {
-			a.refuse(fmt.Sprintf("services.%s.privileged must be true or false", name), name, "privileged")
-		}
-
-		if on {
-			a.setLabel(name, labelPrivileged, "true")
-		}
+	values := a.takeKey(name, "privileged")
+	if len(values) > 0 && a.parseBool(values[len(values)-1], "services", name, "privileged") {
+		a.setLabel(name, labelPrivileged, "true")
 	}
 }
 
@@ -343,6 +379,7 @@ func (a *adapter) convertRestart(name string) {
 		}
 	default:
 		a.refuse(fmt.Sprintf("services.%s.restart: invalid restart policy %q", name, text), name, "restart")
+		return
 	}
 
 	if hasPolicy || job && policy["condition"] == "any" {
@@ -382,17 +419,30 @@ func (a *adapter) setLabel(name, label, value string) {
 		last = s
 	}
 
-	deploy := ensureDeploy(last)
-	if deploy == nil {
-		return
+	if deploy := ensureDeploy(last); deploy != nil {
+		setEntry(deploy, "labels", label, value)
 	}
+}
 
-	switch labels := deploy["labels"].(type) {
+// setEntry adds an entry to parent[section], which is a mapping, a list of KEY=VALUE, or missing.
+func setEntry(parent map[string]any, section, key string, value any) {
+	switch entries := parent[section].(type) {
 	case []any:
-		deploy["labels"] = append(labels, label+"="+value)
+		parent[section] = append(entries, fmt.Sprintf("%s=%v", key, value))
 	case map[string]any:
-		labels[label] = value
+		entries[key] = value
 	case nil:
-		deploy["labels"] = map[string]any{label: value}
+		parent[section] = map[string]any{key: value}
 	}
+}
+
+// hasEntry reports whether a mapping or a list of KEY[=VALUE] has the key.
+func hasEntry(entries any, key string) bool {
+	if m, ok := entries.(map[string]any); ok {
+		_, found := m[key]
+		return found
+	}
+	return slices.ContainsFunc(asList(entries), func(e any) bool {
+		return strings.HasPrefix(fmt.Sprint(e)+"=", key+"=")
+	})
 }

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"io"
 	"testing"
 
 	"github.com/docker/cli/cli/compose/loader"
@@ -10,27 +11,23 @@ import (
 func TestAdapt(t *testing.T) {
 	env := map[string]string{"RESTART": "on-failure:3", "COMPOSE_PROFILES": "extra,more"}
 	for name, c := range map[string]struct {
-		files   []string
-		want    []string
-		changed bool
+		files []string
+		want  []string
 	}{
 		"nothing to do": {
-			files:   []string{"services: {a: {image: x, deploy: {replicas: 2}}}"},
-			want:    []string{"services: {a: {image: x, deploy: {replicas: 2}}}"},
-			changed: false,
+			files: []string{"services: {a: {image: x, deploy: {replicas: 2}}}"},
+			want:  []string{"services: {a: {image: x, deploy: {replicas: 2}}}"},
 		},
 		"short": {
-			files:   []string{"services: {a: {depends_on: [b, c]}, b: {}, c: {}}"},
-			want:    []string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_started,c:service_started'}}}, b: {}, c: {}}"},
-			changed: true,
+			files: []string{"services: {a: {depends_on: [b, c]}, b: {}, c: {}}"},
+			want:  []string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_started,c:service_started'}}}, b: {}, c: {}}"},
 		},
 		"long": {
 			files: []string{
 				"services: {a: {depends_on: {b: {condition: service_healthy}, c: {condition: service_started, required: false}, " +
 					"d: {condition: service_completed_successfully, restart: true}}}, b: {}, d: {}}",
 			},
-			want:    []string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,d:service_completed_successfully'}}}, b: {}, d: {}}"},
-			changed: true,
+			want: []string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,d:service_completed_successfully'}}}, b: {}, d: {}}"},
 		},
 		"in two files": {
 			files: []string{"services: {a: {depends_on: [b]}, b: {}, c: {}}", "services: {a: {depends_on: {b: {condition: service_healthy}, c: {}}}}"},
@@ -38,12 +35,14 @@ func TestAdapt(t *testing.T) {
 				"services: {a: {}, b: {}, c: {}}",
 				"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,c:service_started'}}}}",
 			},
-			changed: true,
 		},
 		"access": {
-			files:   []string{"services: {a: {privileged: true, devices: ['/dev/a:/dev/b:r', /dev/c], deploy: {labels: [x=y]}}, b: {privileged: 'false'}}"},
-			want:    []string{"services: {a: {deploy: {labels: [x=y, 'shoal.devices=/dev/a:/dev/b:r,/dev/c', shoal.privileged=true]}}, b: {}}"},
-			changed: true,
+			files: []string{"services: {a: {privileged: true, devices: ['/dev/a:/dev/b:r', /dev/c], deploy: {labels: [x=y]}}, b: {privileged: 'false'}}"},
+			want:  []string{"services: {a: {deploy: {labels: [x=y, 'shoal.devices=/dev/a:/dev/b:r,/dev/c', shoal.privileged=true]}}, b: {}}"},
+		},
+		"access withdrawn": {
+			files: []string{"services: {a: {privileged: true}}", "services: {a: {privileged: false}}"},
+			want:  []string{"services: {a: {}}", "services: {a: {}}"},
 		},
 		"restart": {
 			files: []string{
@@ -55,48 +54,33 @@ func TestAdapt(t *testing.T) {
 					"b: {deploy: {restart_policy: {condition: none}}}, c: {deploy: {restart_policy: {condition: any}}}, " +
 					"d: {deploy: {restart_policy: {condition: none}}}, e: {deploy: {mode: replicated-job}}}",
 			},
-			changed: true,
 		},
 		"profiles": {
-			files:   []string{"services: {a: {}, b: {profiles: [debug]}, c: {profiles: [debug, more]}, d: {profiles: [given]}}"},
-			want:    []string{"services: {a: {}, c: {}, d: {}}"},
-			changed: true,
+			files: []string{"services: {a: {}, b: {profiles: [debug]}, c: {profiles: [debug, more]}, d: {profiles: [given]}}"},
+			want:  []string{"services: {a: {}, c: {}, d: {}}"},
 		},
 		"versions that differ": {
-			files:   []string{"{version: '3.8', services: {a: {}}}", "services: {a: {}}"},
-			want:    []string{"services: {a: {}}", "services: {a: {}}"},
-			changed: true,
-		},
-		"a version that lacks a key": {
-			files:   []string{"{version: '3.8', services: {a: {deploy: {resources: {limits: {pids: 9}}}}}}"},
-			want:    []string{"services: {a: {deploy: {resources: {limits: {pids: 9}}}}}"},
-			changed: true,
-		},
-		"a version that has all": {
-			files:   []string{"{version: '3.8', services: {a: {}}}"},
-			want:    []string{"{version: '3.8', services: {a: {}}}"},
-			changed: false,
+			files: []string{"{version: '3.8', services: {a: {}}}", "services: {a: {}}"},
+			want:  []string{"services: {a: {}}", "services: {a: {}}"},
 		},
 		"contents": {
 			files: []string{"{services: {}, secrets: {s: {environment: RESTART}}, configs: {c: {content: '${RESTART}!'}, d: {external: true}}}"},
 			want: []string{
-				"{services: {}, secrets: {s: {file: '/kept/on-failure:3'}}, configs: {c: {file: '/kept/on-failure:3!'}, d: {external: true}}}",
+				"{services: {}, secrets: {s: {file: /dev/null}}, configs: {c: {file: /dev/null}, d: {external: true}}}",
 			},
-			changed: true,
 		},
 		"what Compose's config prints": {
 			files: []string{
 				"{name: shop, services: {a: {command: null, ports: [{mode: ingress, target: 80, published: '8080', name: x}], " +
 					"secrets: [{source: s, mode: '0440'}], volumes: [{type: tmpfs, target: /t, tmpfs: {size: '67108864'}}], " +
-					"env_file: [{path: a.env}, {path: b.env, required: false}], deploy: {resources: {limits: {cpus: 0.5}}}}}, " +
+					"env_file: [{path: b.env, required: false}], deploy: {resources: {limits: {cpus: 0.5}}}}}, " +
 					"networks: {default: {name: shop_default}, out: {name: proxy, external: true}}}",
 			},
 			want: []string{
 				"{networks: {default: {}, out: {name: proxy, external: true}}, " +
 					"services: {a: {ports: [{mode: ingress, target: 80, published: 8080}], secrets: [{source: s, mode: 288}], " +
-					"volumes: [{type: tmpfs, target: /t, tmpfs: {size: 67108864}}], env_file: [a.env], deploy: {resources: {limits: {cpus: '0.5'}}}}}}",
+					"volumes: [{type: tmpfs, target: /t, tmpfs: {size: 67108864}}], deploy: {resources: {limits: {cpus: '0.5'}}}}}}",
 			},
-			changed: true,
 		},
 		"files in memory": {
 			files: []string{
@@ -106,7 +90,6 @@ func TestAdapt(t *testing.T) {
 				"services: {a: {volumes: [{type: tmpfs, target: /run}, {type: tmpfs, target: /dev/shm, tmpfs: {size: 67108864}}]}, " +
 					"b: {volumes: ['d:/d', {type: tmpfs, target: /tmp, tmpfs: {size: 1024}}, {type: tmpfs, target: /c}]}}",
 			},
-			changed: true,
 		},
 		"of version 2": {
 			files: []string{
@@ -117,29 +100,25 @@ func TestAdapt(t *testing.T) {
 				"services: {a: {deploy: {replicas: 2, resources: {limits: {memory: 50m, cpus: '0.5', pids: 9}}}}, " +
 					"b: {deploy: {replicas: 1, resources: {limits: {memory: 2g}}}}}",
 			},
-			changed: true,
 		},
 	} {
-		var files, want []map[string]any
-		for i := range c.files {
-			for to, text := range map[*[]map[string]any]string{&files: c.files[i], &want: c.want[i]} {
-				f, err := loader.ParseYAML([]byte(text))
-				if err != nil {
-					t.Fatal(err)
-				}
-
-				*to = append(*to, f)
-			}
+		a, err := readFiles(Options{Files: writeFiles(t, nil, c.files...), Profiles: []string{"given"}, Env: env})
+		if err != nil {
+			t.Fatal(err)
 		}
 
-		changed, err := Adapt(files, Options{
-			Profiles:     []string{"given"},
-			Env:          env,
-			Dir:          t.TempDir(),
-			WriteContent: func(content string) (string, error) { return "/kept/" + content, nil },
-		})
-		if d := cmp.Diff(want, files); err != nil || d != "" || changed != c.changed {
-			t.Errorf("%s: changed %t, %v\n%s", name, changed, err, d)
+		var want []map[string]any
+		for _, text := range c.want {
+			f, err := loader.ParseYAML([]byte(text))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			want = append(want, f)
+		}
+
+		if d, err := cmp.Diff(want, a.files), report(a.findings, io.Discard); err != nil || d != "" {
+			t.Errorf("%s: %v\n%s", name, err, d)
 		}
 	}
 }

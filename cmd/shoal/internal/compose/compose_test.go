@@ -18,19 +18,19 @@ func TestValidate(t *testing.T) {
 		},
 		"no YAML": {
 			text: "services:\n  a: {image: x\n  b: 1\n",
-			want: []string{":2: error: line 2: did not find"},
+			want: []string{":2: error: did not find"},
 		},
 		"a wrong indent": {
 			text: "services:\n  a:\n    image: x\n   command: y\n  b: {image: x}\n",
-			want: []string{":4: error: line 4: did not find expected key"},
+			want: []string{":4: error: did not find expected key"},
 		},
 		"a tab": {
 			text: "services:\n\ta: 1\n",
-			want: []string{":2: error: line 2: found character that cannot start any token"},
+			want: []string{":2:1: error: a tab: YAML wants spaces"},
 		},
 		"a list": {
 			text: "- a\n",
-			want: []string{": error: top-level object must be a mapping"},
+			want: []string{":1: error: top-level object must be a mapping"},
 		},
 		"an unknown key": {
 			text: "services:\n  a:\n    image: x\n    colour: red\n",
@@ -59,7 +59,7 @@ func TestValidate(t *testing.T) {
 		"ignored keys": {
 			text: "services:\n  a:\n    image: x\n    build: .\n    links: [b]\n    container_name: n\n",
 			want: []string{
-				":4: error: services.a.build: a swarm does not build images: build it, push it",
+				":4: warning: services.a.build is ignored",
 				":5: warning: services.a.links is ignored",
 				":6: warning: services.a.container_name is ignored",
 			},
@@ -115,19 +115,77 @@ func TestValidate(t *testing.T) {
 		"unknown reference": {
 			text: "services:\n  a:\n    image: x\n    networks: [n]\n    secrets: [s]\n    configs: [c]\n    volumes: ['data:/v']\n",
 			want: []string{
-				`:4: error: undefined network "n"`,
-				`:5: error: undefined secret "s"`,
-				`:6: error: undefined config "c"`,
-				`:7: error: undefined volume "data"`,
+				`:4: error: service a: undefined network "n"`,
+				`:5: error: service a: undefined secret "s"`,
+				`:6: error: service a: undefined config "c"`,
+				`:7: error: service a: undefined volume "data"`,
 			},
 		},
 		"an unset secret": {
 			text: "services:\n  a: {image: x}\nsecrets:\n  s:\n    environment: NOT_SET\n",
 			want: []string{`:5: error: environment variable "NOT_SET" required by secret "s" is not set`},
 		},
+		"a tab after a value": {
+			text: "services:\n  a:\n    image: x\n\tuser: b\n",
+			want: []string{":4:1: error: a tab"},
+		},
+		"no-break spaces that parse": {
+			text: "services:\n\u00a0\u00a0a: {image: x}\n",
+			want: []string{":2:1: error: a no-break space"},
+		},
+		"a no-break space": {
+			text: "services:\n  a:\n    image: x\n  \u00a0 user: b\n    tty: true\n",
+			want: []string{":4:3: error: a no-break space"},
+		},
+		"a fence": {
+			text: "```yaml\nservices:\n  a:\n    image: x\n```\n",
+			want: []string{":1:1: error: a Markdown code fence"},
+		},
+		"an empty file": {
+			text: "# nothing\n",
+			want: []string{":1: error: the file is empty"},
+		},
+		"a repeated key": {
+			text: "services:\n  a:\n    image: x\n    image: y\n",
+			want: []string{":4: error: mapping key \"image\" already"},
+		},
+		"an unknown section": {
+			text: "services:\n  a:\n    image: x\nnetwrks: {a: {}}\n",
+			want: []string{":4: error: (root): additional"},
+		},
+		"what a manager refuses": {
+			text: "services:\n  a:\n    image: x\n" +
+				"    deploy:\n      mode: globl\n      placement:\n        constraints:\n          - node.role=manager\n          - node.id==a\n",
+			want: []string{":5: error: service a: unknown mode", ":8: error: service a: "},
+		},
+		"other objects": {
+			text: "services:\n  a:\n    image: x\nsecrets:\n  s:\n    file: nope\nnetworks:\n  default:\n    driver: weave\n",
+			want: []string{":6: error: secret s: open ", ":9: error: network default: "},
+		},
+		"bad values": {
+			text: "services:\n  a:\n    image: x\n    command: a 'b\n    devices: /dev/a\n    env_file: nope\n    platform: a b\n",
+			want: []string{":4: error: ", ":5: error: services.a.devices must be a list", ":6: error: ", ":7: error: "},
+		},
+		"a port published twice": {
+			text: "services:\n  a:\n    image: x\n    ports: ['80:80']\n  b:\n    image: x\n    ports: ['80:81']\n",
+			want: []string{":7: error: service b: port '80' is already in use"},
+		},
+		"unset variables": {
+			text: "services:\n  a:\n    image: x\n    command:\n      - $$A ${B:-b} ${C-}\n      - ${TAG}\n",
+			want: []string{":6: warning: variable TAG is not set"},
+		},
+		"a decimal mode": {
+			text: "services:\n  a:\n    image: x\n" +
+				"    secrets:\n      - {source: s, mode: 400}\n      - {source: s, target: b, mode: 0620}\nsecrets: {s: {external: true}}\n",
+			want: []string{":5: warning: services.a.secrets: mode 400 is decimal, so the file gets 0620 (-rw--w----): write 0400"},
+		},
+		"an address for some ports": {
+			text: "services:\n  a:\n    image: x\n    ports: ['127.0.0.1:80:80', '81:81']\n",
+			want: []string{":4: warning: services.a.ports: a service's ports share"},
+		},
 		"a variable": {
 			text: "services:\n  a:\n    image: ${IMAGE:?is wanted}\n",
-			want: []string{": error: "},
+			want: []string{":3: error: "},
 		},
 	} {
 		file := filepath.Join(t.TempDir(), "f.yaml")
@@ -135,7 +193,7 @@ func TestValidate(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		found, err := validate([]string{file}, nil, []string{"on"}, nil)
+		_, found, err := validate("s", Options{Files: []string{file}, Profiles: []string{"on"}})
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
@@ -168,12 +226,12 @@ func TestValidateMerged(t *testing.T) {
 		}
 	}
 
-	found, err := validate([]string{filepath.Join(dir, "1.yaml"), filepath.Join(dir, "2.yaml")}, nil, []string{"on"}, nil)
-	if err != nil || len(found) != 1 || filepath.Base(found[0].file) != "2.yaml" || found[0].line != 3 {
+	_, found, err := validate("s", Options{Files: []string{filepath.Join(dir, "1.yaml"), filepath.Join(dir, "2.yaml")}, Profiles: []string{"on"}})
+	if err != nil || len(found) != 1 || filepath.Base(found[0].file) != "2.yaml" || found[0].line != 4 {
 		t.Errorf("%v, %v", found, err)
 	}
 
-	if _, err := validate([]string{filepath.Join(dir, "3.yaml")}, nil, []string{"on"}, nil); err == nil {
+	if _, _, err := validate("s", Options{Files: []string{filepath.Join(dir, "3.yaml")}, Profiles: []string{"on"}}); err == nil {
 		t.Error("no error for a missing file")
 	}
 }
@@ -187,7 +245,7 @@ func FuzzValidate(f *testing.F) {
 			t.Fatal(err)
 		}
 
-		if _, err := validate([]string{file}, nil, []string{"on"}, nil); err != nil {
+		if _, _, err := validate("s", Options{Files: []string{file}, Profiles: []string{"on"}}); err != nil {
 			t.Error(err)
 		}
 	})

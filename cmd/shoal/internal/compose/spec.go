@@ -1,17 +1,11 @@
 package compose
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
-
-	"github.com/docker/cli/cli/compose/schema"
 )
 
 // v2Limits maps the limits of Compose file version 2, which Compose still accepts, to their path under
@@ -29,46 +23,22 @@ var composeOnlyKeys = []string{"attach", "develop", "pull_policy"}
 // convertComposeSpec translates newer syntax of the Compose specification into docker/cli's schema, so that files
 // written for Compose, and the output of `docker compose config`, can be deployed.
 func (a *adapter) convertComposeSpec() {
-	for _, name := range a.serviceNames() {
-		for s := range a.definitions(name) {
-			a.convertTmpfs(name, s)
-		}
-	}
-
-	a.dropOutdatedVersions()
 	for _, f := range a.files {
-		a.dropProjectName(f)
-		for _, kind := range []string{"secret", "config"} {
-			a.writeInlineContents(f, kind)
-		}
+		delete(f, "version") // Compose ignores it too; the loader's newest schema is a superset
+		dropProjectName(f)
+		a.takeIPv6(f)
+		a.takeInlineContents(f, "secret")
+		a.takeInlineContents(f, "config")
+		convertSections(f)
 	}
 
 	for _, name := range a.serviceNames() {
 		for s := range a.definitions(name) {
-			for key, v := range s {
-				if v == nil || slices.Contains(composeOnlyKeys, key) {
-					delete(s, key)
-					a.changed = true
-				}
-			}
-
-			a.convertEnvFiles(s)
-			for _, p := range mappings(s["ports"]) {
-				a.dropKeys(p, "name", "app_protocol")
-				a.convertToInt(p, "published", 10)
-			}
-
-			for _, v := range mappings(s["volumes"]) {
-				if tmpfs, ok := v["tmpfs"].(map[string]any); ok {
-					a.convertToInt(tmpfs, "size", 10)
-				}
-			}
-
-			for _, key := range []string{"secrets", "configs"} {
-				for _, r := range mappings(s[key]) {
-					a.convertToInt(r, "mode", 8)
-				}
-			}
+			maps.DeleteFunc(s, func(_ string, v any) bool { return v == nil })
+			a.convertTmpfs(name, s)
+			a.convertEnvFiles(name, s)
+			a.convertFileModes(name, s, "secrets")
+			a.convertFileModes(name, s, "configs")
 		}
 
 		a.convertScale(name)
@@ -76,114 +46,73 @@ func (a *adapter) convertComposeSpec() {
 	}
 }
 
-// dropOutdatedVersions removes the version key if the files disagree on it or use features that their version lacks.
-// The loader then uses the newest schema, which is a superset. Compose ignores the key too.
-func (a *adapter) dropOutdatedVersions() {
-	all := map[string]bool{}
-	outdated := false
-	for _, f := range a.files {
-		v := schema.Version(f)
-		if !strings.HasPrefix(v, "3.") {
-			return
+// objectSections lists the top-level sections that define what services refer to.
+var objectSections = []string{"networks", "volumes", "secrets", "configs"}
+
+// convertSections drops empty sections and replaces external.name, which the newest schema deprecates.
+func convertSections(f map[string]any) {
+	for _, section := range objectSections {
+		if f[section] == nil {
+			delete(f, section)
 		}
 
-		all[v] = true
-		outdated = outdated || f["version"] != nil && schema.Validate(f, v) != nil
-	}
-
-	if len(all) < 2 && !outdated {
-		return
-	}
-
-	for _, f := range a.files {
-		a.dropKeys(f, "version")
+		for key := range mappingAt(f, section) {
+			o := mappingAt(f, section, key)
+			if name := mappingAt(o, "external")["name"]; name != nil && o["name"] == nil {
+				o["name"], o["external"] = name, true
+			}
+		}
 	}
 }
 
 // dropProjectName removes the Compose project name and the object names derived from it. A stack gets its name at
 // deploy time, and its objects are named after that.
-func (a *adapter) dropProjectName(f map[string]any) {
+func dropProjectName(f map[string]any) {
 	project, ok := f["name"]
 	if !ok {
 		return
 	}
 
-	a.dropKeys(f, "name")
-	for _, kind := range []string{"networks", "volumes", "secrets", "configs"} {
+	dropKeys(f, "name")
+	for _, kind := range objectSections {
 		all, _ := f[kind].(map[string]any)
 		for key, v := range all {
 			if o, _ := v.(map[string]any); o["name"] == fmt.Sprintf("%v_%s", project, key) {
-				a.dropKeys(o, "name")
+				dropKeys(o, "name")
 			}
 		}
 	}
 }
 
-// writeInlineContents converts secrets or configs given by `environment` or `content` into file-based ones.
-func (a *adapter) writeInlineContents(f map[string]any, kind string) {
-	all, _ := f[kind+"s"].(map[string]any)
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		o, _ := all[name].(map[string]any)
-		text, found := "", false
+// inlineContent is the content of a secret or config that has no file.
+type inlineContent struct {
+	key, value string // the entry that defines it
+	data       string
+}
+
+// takeInlineContents moves secrets or configs given by `environment` or `content` into a.inline. Their file becomes
+// [os.DevNull].
+func (a *adapter) takeInlineContents(f map[string]any, kind string) {
+	for name := range mappingAt(f, kind+"s") {
+		o := mappingAt(f, kind+"s", name)
 		if v, ok := o["environment"]; ok {
-			text, found = a.Env[a.interpolate(v)]
+			variable := a.interpolate(v)
+			data, found := a.lookup(variable)
 			if !found {
-				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", a.interpolate(v), kind, name)
-				a.problems = append(a.problems, problem{[]string{kind + "s", name, "environment"}, msg})
-				a.dropKeys(o, "environment")
-				o["external"] = true // avoids a second error about the missing source
-				continue
+				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", variable, kind, name)
+				a.record(finding{text: msg, fatal: true}, a.sources, kind+"s", name, "environment")
+				o["external"] = true // avoids a second error about the missing content
 			}
+
+			a.inline[kind+"/"+name] = inlineContent{"environment", variable, data}
 		} else if v, ok := o["content"]; ok && kind == "config" {
-			text, found = a.interpolate(v), true
-		}
-
-		if !found {
+			a.inline[kind+"/"+name] = inlineContent{"content", fmt.Sprint(v), a.interpolate(v)}
+		} else {
 			continue
 		}
 
-		file, err := a.WriteContent(text)
-		if err != nil {
-			msg := fmt.Sprintf("%s %q: %s", kind, name, err)
-			a.problems = append(a.problems, problem{[]string{kind + "s", name}, msg})
-			continue
-		}
-
-		a.dropKeys(o, "environment", "content")
-		o["file"] = file
-	}
-}
-
-// convertEnvFiles turns the long form of env_file into the short form, dropping optional files that do not exist.
-func (a *adapter) convertEnvFiles(s map[string]any) {
-	list, _ := s["env_file"].([]any)
-	var out []any
-	long := false
-	for _, v := range list {
-		m, ok := v.(map[string]any)
-		if !ok {
-			out = append(out, v)
-			continue
-		}
-
-		long = true
-		if required, given := m["required"].(bool); given && !required {
-			path := a.interpolate(m["path"])
-			if !filepath.IsAbs(path) {
-				path = filepath.Join(a.Dir, path)
-			}
-
-			if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-				continue
-			}
-		}
-
-		out = append(out, m["path"])
-	}
-
-	if long {
-		s["env_file"] = out
-		a.changed = true
+		dropKeys(o, "environment", "content")
+		o["file"] = os.DevNull
 	}
 }
 
@@ -206,7 +135,6 @@ func (a *adapter) convertLimits(name string) {
 			if m, ok := part.(map[string]any); ok && m["cpus"] != nil {
 				if _, text := m["cpus"].(string); !text {
 					m["cpus"] = fmt.Sprint(m["cpus"])
-					a.changed = true
 				}
 			}
 		}
@@ -254,32 +182,27 @@ func (a *adapter) setDeployDefault(name string, v any, path ...string) {
 	}
 }
 
-func (a *adapter) dropKeys(from map[string]any, keys ...string) {
+func dropKeys(from map[string]any, keys ...string) {
 	for _, key := range keys {
-		if _, ok := from[key]; ok {
-			delete(from, key)
-			a.changed = true
-		}
+		delete(from, key)
 	}
 }
 
-// convertToInt replaces in[key] with an int if it is a string that holds a number in the given base.
-func (a *adapter) convertToInt(in map[string]any, key string, base int) {
+// convertToInt replaces in[key] with an int if it is a string that holds a number.
+func (a *adapter) convertToInt(in map[string]any, key string) {
 	if text, ok := in[key].(string); ok {
-		if n, err := strconv.ParseUint(a.interpolate(text), base, 63); err == nil {
+		if n, err := strconv.ParseUint(a.interpolate(text), 10, 63); err == nil {
 			in[key] = int(n)
-			a.changed = true
 		}
 	}
 }
 
-// mappings returns the elements of the list v that are mappings.
-func mappings(v any) (out []map[string]any) {
+// mappings returns the elements of the list v as mappings, with nil for any other element.
+func mappings(v any) []map[string]any {
 	list, _ := v.([]any)
-	for _, e := range list {
-		if m, ok := e.(map[string]any); ok {
-			out = append(out, m)
-		}
+	out := make([]map[string]any, len(list))
+	for i, e := range list {
+		out[i], _ = e.(map[string]any)
 	}
 	return out
 }

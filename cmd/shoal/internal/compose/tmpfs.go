@@ -1,46 +1,74 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/docker/go-units"
 )
 
+// defaultTmpfsOptions lists the options that every tmpfs mount has anyway.
+var defaultTmpfsOptions = []string{"", "rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777"}
+
 // convertTmpfs turns tmpfs and shm_size, which docker/cli silently ignores, into volumes of type tmpfs. As with any
 // volume, a later file's mount at the same target wins.
 func (a *adapter) convertTmpfs(name string, s map[string]any) {
-	mount := func(key, target, size string) {
-		v := map[string]any{"type": "tmpfs", "target": target}
-		if size != "" {
-			n, err := units.RAMInBytes(size)
-			if err != nil {
-				a.refuse(fmt.Sprintf("services.%s.%s: %s", name, key, err), name, key)
-				return
-			}
+	for i, volume := range mappings(s["volumes"]) {
+		a.convertTmpfsOptions(volume, name, "volumes", strconv.Itoa(i), "tmpfs")
+	}
 
-			v["tmpfs"] = map[string]any{"size": int(n)}
+	mount := func(entry string, path ...string) {
+		volume, unsupported := parseTmpfs(entry)
+		if len(unsupported) > 0 {
+			a.warn(fmt.Sprintf("services.%s.tmpfs: %s is ignored: a service's tmpfs supports only size, mode and ro",
+				name, strings.Join(unsupported, ",")), path...)
 		}
 
+		a.convertTmpfsOptions(volume, path...)
 		if list, ok := s["volumes"].([]any); ok || s["volumes"] == nil { // the loader rejects anything else
-			s["volumes"] = append(list, v)
+			s["volumes"] = append(list, volume)
 		}
 	}
 
 	if v := s["tmpfs"]; v != nil {
-		for _, entry := range asList(v) {
-			target, size, _ := parseTmpfs(a.interpolate(entry))
-			mount("tmpfs", target, size)
+		for i, entry := range asList(v) {
+			mount(a.interpolate(entry), name, "tmpfs", strconv.Itoa(i))
 		}
-
-		a.dropKeys(s, "tmpfs")
 	}
 
 	if v := s["shm_size"]; v != nil {
-		mount("shm_size", "/dev/shm", a.interpolate(v))
-		a.dropKeys(s, "shm_size")
+		mount("/dev/shm:size="+a.interpolate(v), name, "shm_size")
 	}
+
+	dropKeys(s, "tmpfs", "shm_size")
+}
+
+// convertTmpfsOptions turns the size of a volume's tmpfs into a number and moves its mode into the service's extras.
+// path starts with the service's name.
+func (a *adapter) convertTmpfsOptions(volume map[string]any, path ...string) {
+	options := mappingAt(volume, "tmpfs")
+	where := "services." + strings.Join(path, ".")
+	if text, ok := options["size"].(string); ok {
+		size, err := units.RAMInBytes(a.interpolate(text))
+		if err != nil {
+			a.refuse(where+": "+err.Error(), path...)
+		}
+
+		options["size"] = int(max(size, 0))
+	}
+
+	mode := cmp.Or[any](options["mode"], 0)
+	path = append(path, "mode")
+	if lacksLeadingZero(mode) { // Docker ignores the key, so files with `mode: 1777` work there
+		a.warn(fmt.Sprintf("%s: mode %d is read as octal: write 0%[2]d", where, mode), path...)
+		mode = fmt.Sprint(mode)
+	}
+
+	a.extrasOf(path[0]).tmpfsModes[a.interpolate(volume["target"])] = a.parseMode(mode, path...)
+	delete(options, "mode")
 }
 
 // asList returns v if it is a list, and otherwise a list of just v.
@@ -51,19 +79,22 @@ func asList(v any) []any {
 	return []any{v}
 }
 
-// defaultTmpfsOptions lists the options that every tmpfs mount has anyway.
-var defaultTmpfsOptions = []string{"", "rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777"}
-
-// parseTmpfs parses TARGET[:OPTION[,OPTION...]]. It also returns the options that a service's mount cannot express.
-func parseTmpfs(entry string) (target, size string, unsupported []string) {
+// parseTmpfs turns TARGET[:OPTION[,OPTION...]] into a volume in long form. It also returns the options that this
+// cannot express.
+func parseTmpfs(entry string) (volume map[string]any, unsupported []string) {
 	target, options, _ := strings.Cut(entry, ":")
+	volume = map[string]any{"type": "tmpfs", "target": target}
 	for o := range strings.SplitSeq(options, ",") {
-		if n, ok := strings.CutPrefix(o, "size="); ok {
-			size = n
-		} else if !slices.Contains(defaultTmpfsOptions, o) {
+		switch key, value, _ := strings.Cut(o, "="); {
+		case slices.Contains(defaultTmpfsOptions, o), o == "size=":
+		case o == "ro":
+			volume["read_only"] = true
+		case key == "size", key == "mode":
+			setEntry(volume, "tmpfs", key, value)
+		default:
 			unsupported = append(unsupported, o)
 		}
 	}
 
-	return target, size, unsupported
+	return volume, unsupported
 }

@@ -1,36 +1,178 @@
 package compose
 
 import (
-	"bytes"
-	"errors"
+	"cmp"
+	"fmt"
 	"regexp"
 	"sort"
 	"strconv"
+	"strings"
+	"unicode/utf8"
 
-	"github.com/docker/cli/cli/compose/loader"
 	"go.yaml.in/yaml/v3"
 )
 
-// ParseYAML parses a Compose file as Docker's loader does, but reports a syntax error at the line where parsing
-// fails. The parser itself reports the start of the enclosing mapping, often line 1.
-func ParseYAML(text []byte) (map[string]any, error) {
-	dict, err := loader.ParseYAML(text)
-	if err == nil || !syntaxLine.MatchString(err.Error()) {
-		return dict, err
-	}
-
-	lines := bytes.SplitAfter(text, []byte("\n"))
-	// A prefix of the file fails with the same error if and only if it contains the mistake.
-	badLine := sort.Search(len(lines), func(i int) bool {
-		prefixErr := yaml.Unmarshal(bytes.Join(lines[:i+1], nil), &yaml.Node{})
-		return prefixErr != nil && prefixErr.Error() == err.Error()
-	})
-	if badLine == len(lines) {
-		return nil, err
-	}
-
-	return nil, errors.New(syntaxLine.ReplaceAllString(err.Error(), "yaml: line "+strconv.Itoa(badLine+1)+": "))
+// sourceFile is a parsed Compose file.
+type sourceFile struct {
+	name string
+	root *yaml.Node     // syntax tree, for line numbers
+	dict map[string]any // decoded content, for the loader
 }
 
-// syntaxLine matches the prefix of the parser's syntax errors.
-var syntaxLine = regexp.MustCompile(`^yaml: line \d+: `)
+var (
+	lineEnds     = strings.NewReplacer("\r\n", "\n", "\r", "\n")
+	errorPrefix  = regexp.MustCompile(`^yaml: (unmarshal errors:\s+)?(line (\d+): )?`)
+	falseSpace   = regexp.MustCompile(`^( *)([\x{a0}\x{2000}-\x{200b}\x{202f}\x{3000}])`)
+	leadingTab   = regexp.MustCompile(`^[ -]*\t`)
+	markdownLine = regexp.MustCompile("^\ufeff? *(```|~~~)")
+)
+
+// parseFile parses a Compose file. If it is not a YAML mapping, the finding has the place and the cause.
+func parseFile(name string, text []byte) (sourceFile, *finding) {
+	s := sourceFile{name: name, root: &yaml.Node{}}
+	lines := strings.SplitAfter(lineEnds.Replace(string(text)), "\n")
+	fail := func(line int, msg string) (sourceFile, *finding) {
+		f := explainSyntax(lines, line, msg)
+		f.file, f.fatal = name, true
+		return s, &f
+	}
+
+	if err := yaml.Unmarshal(text, s.root); err != nil {
+		return fail(findBadLine(lines, err), errorPrefix.ReplaceAllString(err.Error(), ""))
+	}
+
+	// To YAML, a no-break space is a letter, so a file indented with it may well parse.
+	nodes := allNodes(nil, s.root)
+	for _, n := range nodes {
+		plain := n.Kind == yaml.ScalarNode && n.Style == 0 && n.Line <= len(lines)
+		if plain && falseSpace.MatchString(n.Value) && falseSpace.MatchString(lines[n.Line-1]) {
+			return fail(n.Line, "")
+		}
+	}
+
+	switch top := resolveNode(s.root); {
+	case top.IsZero() || top.Tag == "!!null":
+		return fail(1, "the file is empty: a Compose file needs a `services` section")
+	case top.Kind != yaml.MappingNode:
+		return fail(top.Line, "top-level object must be a mapping")
+	}
+
+	if err := s.decode(nodes); err != nil {
+		return fail(reportedLine(err), errorPrefix.ReplaceAllString(err.Error(), ""))
+	}
+
+	return s, nil
+}
+
+// reportedLine returns the line number in a parser error, or 0.
+func reportedLine(err error) int {
+	m := errorPrefix.FindStringSubmatch(err.Error())
+	if m == nil {
+		return 0
+	}
+	line, _ := strconv.Atoi(m[3])
+	return line
+}
+
+// findBadLine returns the line where parsing fails. The parser reports the start of the enclosing mapping instead.
+func findBadLine(lines []string, err error) int {
+	// A prefix of the file fails with the same error if and only if it contains the mistake.
+	i := sort.Search(len(lines), func(i int) bool {
+		prefixErr := yaml.Unmarshal([]byte(strings.Join(lines[:i+1], "")), &yaml.Node{})
+		return prefixErr != nil && prefixErr.Error() == err.Error()
+	})
+	if i == len(lines) {
+		return reportedLine(err)
+	}
+	return i + 1
+}
+
+// explainSyntax looks for the marks of copying and pasting up to the bad line. Without any, it returns msg.
+func explainSyntax(lines []string, bad int, msg string) finding {
+	for i, line := range lines[:min(bad, len(lines))] {
+		space, tab := falseSpace.FindStringSubmatch(line), leadingTab.FindString(line)
+		switch {
+		case space != nil:
+			r, _ := utf8.DecodeRuneInString(space[2])
+			kind := cmp.Or(map[rune]string{'\u00a0': "no-break"}[r], "Unicode")
+			text := fmt.Sprintf("a %s space (%U): YAML wants plain spaces", kind, r)
+			return finding{line: i + 1, column: len(space[1]) + 1, text: text}
+		case tab != "" && i+1 == bad: // an earlier tab is part of a value
+			return finding{line: i + 1, column: len(tab), text: "a tab: YAML wants spaces"}
+		case markdownLine.MatchString(line) && (line[0] != ' ' || i+1 == bad):
+			return finding{line: i + 1, column: 1, text: "a Markdown code fence: keep only the lines inside it"}
+		}
+	}
+
+	return finding{line: bad, text: msg}
+}
+
+// allNodes appends n and its descendants to list, without following aliases.
+func allNodes(list []*yaml.Node, n *yaml.Node) []*yaml.Node {
+	list = append(list, n)
+	for _, c := range n.Content {
+		list = allNodes(list, c)
+	}
+	return list
+}
+
+// decode fills s.dict from the nodes of s.root. Keys, dates and the values at [textPath] keep their spelling.
+func (s *sourceFile) decode(nodes []*yaml.Node) error {
+	for _, n := range nodes {
+		for i, c := range n.Content {
+			isKey := n.Kind == yaml.MappingNode && i%2 == 0 && c.Kind == yaml.ScalarNode && c.Tag != "!!merge"
+			if isKey || c.Tag == "!!timestamp" {
+				c.Tag = "!!str"
+			}
+		}
+	}
+	if err := s.root.Decode(&s.dict); err != nil {
+		return err
+	}
+
+	// Through an alias, one node can be a number in one place and text in another. So decode it both ways.
+	for _, n := range nodes {
+		if n.Tag == "!!int" || n.Tag == "!!float" || n.Tag == "!!bool" {
+			n.Tag = "!!str"
+		}
+	}
+
+	var spelled map[string]any
+	if err := s.root.Decode(&spelled); err != nil {
+		return err
+	}
+
+	restoreText(s.dict, spelled, "")
+	return nil
+}
+
+var (
+	// textPath matches the values that are text even if they look like a number or a boolean, such as 1.10 or 022.
+	textPath = regexp.MustCompile(`^/[^/]+/[^/]+/(` +
+		`(environment|labels|deploy/labels|driver_opts|logging/options|command|entrypoint|healthcheck/test)/.*|` +
+		`user|hostname|content|(secrets|configs)/\d+/[ug]id)$`)
+	octalNumber = regexp.MustCompile(`^0o?[0-7]+$`)
+)
+
+// restoreText returns typed, in which text values and octal file modes are replaced by those of spelled.
+func restoreText(typed, spelled any, path string) any {
+	switch typed := typed.(type) {
+	case map[string]any:
+		entries, _ := spelled.(map[string]any)
+		for key, v := range typed {
+			typed[key] = restoreText(v, entries[key], path+"/"+key)
+		}
+	case []any:
+		elements, _ := spelled.([]any)
+		for i, e := range elements {
+			typed[i] = restoreText(typed[i], e, path+"/"+strconv.Itoa(i))
+		}
+	default:
+		text, ok := spelled.(string)
+		if ok && (textPath.MatchString(path) || strings.HasSuffix(path, "/mode") && octalNumber.MatchString(text)) {
+			return text
+		}
+	}
+
+	return typed
+}

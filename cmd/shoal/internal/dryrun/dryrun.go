@@ -6,7 +6,6 @@ package dryrun
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -59,10 +58,8 @@ type Cli struct {
 	api client.APIClient
 	out *streams.Out
 	err *streams.Out
-	in  *streams.In
 
-	stdinData []byte // the content of in, kept for rewinding
-	id        string // ID of the copy during a dry run
+	id string // ID of the copy during a dry run
 }
 
 // NewCli wraps c.
@@ -102,29 +99,6 @@ func (c *Cli) Err() *streams.Out {
 		return c.err
 	}
 	return c.Cli.Err()
-}
-
-// In returns the standard input stream, or its replacement from [Cli.SetStdin].
-func (c *Cli) In() *streams.In {
-	if c.in != nil {
-		return c.in
-	}
-	return c.Cli.In()
-}
-
-// SetStdin replaces standard input with text until restore is called. The input is rewound after each dry run, so the
-// real run can read it again.
-func (c *Cli) SetStdin(text []byte) (restore func()) {
-	in, data := c.in, c.stdinData
-	c.stdinData = text
-	c.rewindStdin()
-	return func() { c.in, c.stdinData = in, data }
-}
-
-func (c *Cli) rewindStdin() {
-	if c.stdinData != nil {
-		c.in = streams.NewIn(io.NopCloser(bytes.NewReader(c.stdinData)))
-	}
 }
 
 // AddCommands adds --dry-run, `stack deploy --plan` and `stack plan` under root.
@@ -359,7 +333,6 @@ func (c *Cli) runOnCopy(
 	c.api, c.out, c.id = api, streams.NewOut(io.Discard), id
 	defer func() {
 		c.api, c.out, c.id = outer.api, outer.out, outer.id
-		c.rewindStdin()
 	}()
 	return run(cmd, args)
 }

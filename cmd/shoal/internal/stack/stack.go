@@ -1,8 +1,8 @@
-// Package stack adds history, rollback, diff and logs to `stack`, and --wait to `stack deploy` and `stack rm`.
+// Package stack implements `stack deploy`, adds history, rollback, diff and logs, and --wait for deploy and rm.
 //
 // It defines stack revisions and when a stack has converged. A revision is stored as an ordinary config, so it is
 // replicated to every manager and removed by any client's `stack rm`. Converting a Compose file to services is left
-// to docker/cli, and rolling out changes to the daemon.
+// to package compose, and rolling out changes to the daemon.
 package stack
 
 import (
@@ -32,10 +32,9 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 		for _, sub := range c.Commands() {
 			switch sub.Name() {
 			case "config":
-				adaptFiles(sub, cli)
+				replaceConfig(sub, cli)
 			case "deploy":
-				addPreflight(sub, cli)
-				adaptFiles(sub, cli)
+				replaceDeploy(sub, cli)
 				recordDeploys(sub, cli)
 				addDeployWait(sub, cli)
 			case "rm":
@@ -44,21 +43,6 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 		}
 
 		c.AddCommand(newHistoryCommand(cli), newRollbackCommand(cli), newDiffCommand(cli), newLogsCommand(cli))
-	}
-}
-
-// addPreflight makes a deploy do a dry run first, so that a refused deploy changes nothing. Docker leaves such a
-// deploy half applied.
-func addPreflight(deploy *cobra.Command, cli *dryrun.Cli) {
-	run := deploy.RunE
-	deploy.RunE = func(cmd *cobra.Command, args []string) error {
-		if !cli.InDryRun() {
-			if err := cli.Preflight(cmd, args, run); err != nil {
-				return err
-			}
-		}
-
-		return run(cmd, args)
 	}
 }
 

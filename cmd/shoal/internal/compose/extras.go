@@ -1,0 +1,121 @@
+package compose
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/containerd/platforms"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// extras holds the settings of a service for which docker/cli's loader has no field.
+type extras struct {
+	groups     []string
+	platform   *swarm.Platform
+	tmpfsModes map[string]int // by target; 0 is the default
+}
+
+func (a *adapter) extrasOf(name string) *extras {
+	if a.extras[name] == nil {
+		a.extras[name] = &extras{tmpfsModes: map[string]int{}}
+	}
+	return a.extras[name]
+}
+
+func (e *extras) apply(task *swarm.TaskSpec) {
+	task.ContainerSpec.Groups = e.groups
+	if e.platform != nil {
+		p := *e.platform
+		if p.Architecture == "arm" {
+			p.Architecture = "" // as in Docker: such nodes report names like armv7l
+		}
+
+		task.Placement.Platforms = []swarm.Platform{p}
+	}
+
+	for _, m := range task.ContainerSpec.Mounts {
+		if m.TmpfsOptions != nil {
+			m.TmpfsOptions.Mode = os.FileMode(e.tmpfsModes[m.Target])
+		}
+	}
+}
+
+// takeExtras moves group_add and platform into the service's extras.
+func (a *adapter) takeExtras(name string) {
+	e := a.extrasOf(name)
+	for _, v := range a.takeList(name, "group_add") {
+		if group := a.interpolate(v); group != "" && !slices.Contains(e.groups, group) {
+			e.groups = append(e.groups, group)
+		}
+	}
+
+	for _, v := range a.takeKey(name, "platform") {
+		e.platform = nil
+		text := a.interpolate(v)
+		if text == "" {
+			continue
+		}
+
+		p, err := platforms.Parse(text)
+		if err != nil {
+			msg := fmt.Sprintf("services.%s.platform: %q is not OS/ARCH, such as linux/amd64", name, text)
+			a.refuse(msg, name, "platform")
+		}
+
+		if text == p.OS {
+			p.Architecture = "" // Parse fills in the client's
+		}
+
+		e.platform = &swarm.Platform{OS: p.OS, Architecture: p.Architecture}
+	}
+}
+
+// usualMode matches the digits of the file modes that people use.
+var usualMode = regexp.MustCompile(`^[12]?[4-7][014-7]{2}$`)
+
+// lacksLeadingZero reports whether a mode given as a decimal number was probably meant as octal. Tools do print modes
+// in decimal, so the few numbers that make sense both ways do not count.
+func lacksLeadingZero(mode any) bool {
+	n, ok := mode.(int)
+	return ok && usualMode.MatchString(strconv.Itoa(n)) && !slices.Contains([]int{0o640, 0o710, 0o711, 0o770, 0o777}, n)
+}
+
+// parseMode returns a file mode given as a number or as octal text. path is relative to "services".
+func (a *adapter) parseMode(mode any, path ...string) int {
+	if n, ok := mode.(int); ok && n >= 0 {
+		return n
+	}
+
+	text := a.interpolate(mode)
+	n, err := strconv.ParseUint(strings.TrimPrefix(text, "0o"), 8, 31)
+	if err != nil {
+		n, err = strconv.ParseUint(text, 0, 31) // Docker reads a variable such as 288 as decimal
+	}
+	if err != nil {
+		a.refuse(fmt.Sprintf("services.%s: %q is not a file mode such as 0440", strings.Join(path, "."), text), path...)
+	}
+
+	return int(n)
+}
+
+// convertFileModes turns the modes of a service's secrets or configs into numbers.
+func (a *adapter) convertFileModes(name string, s map[string]any, key string) {
+	for i, ref := range mappings(s[key]) {
+		if ref["mode"] == nil {
+			continue
+		}
+
+		path := []string{name, key, strconv.Itoa(i), "mode"}
+		mode := a.parseMode(ref["mode"], path...)
+		if lacksLeadingZero(ref["mode"]) {
+			a.warn(fmt.Sprintf("services.%s.%s: mode %d is decimal, so the file gets %#[3]o (%s): write 0%[3]d",
+				name, key, mode, os.FileMode(mode)), path...)
+		}
+
+		ref["mode"] = mode
+	}
+}

@@ -1,0 +1,268 @@
+package compose
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/docker/cli/cli/compose/types"
+)
+
+// These limit the work spent on invalid files. Each failure and each probe loads the files again.
+const (
+	maxFailures = 20
+	maxProbes   = 300
+)
+
+// finding is an error or warning about a Compose file.
+type finding struct {
+	file         string
+	line, column int // 0 if unknown
+	text         string
+	fatal        bool
+}
+
+func (f finding) String() string {
+	where, severity := f.file, "warning"
+	for _, n := range []int{f.line, f.column} {
+		if n > 0 {
+			where += ":" + strconv.Itoa(n)
+		}
+	}
+	if f.fatal {
+		severity = "error"
+	}
+	return where + ": " + severity + ": " + f.text
+}
+
+// report writes the warnings to w and returns the errors.
+func report(found []finding, w io.Writer) error {
+	var errs []error
+	for _, f := range found {
+		if f.fatal {
+			errs = append(errs, errors.New(f.String()))
+		} else {
+			fmt.Fprintln(w, f)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// sortedFindings returns the findings by file and line, without repetitions.
+func (a *adapter) sortedFindings() []finding {
+	slices.SortFunc(a.findings, func(x, y finding) int {
+		byFile := cmp.Compare(slices.Index(a.Files, x.file), slices.Index(a.Files, y.file))
+		return cmp.Or(byFile, cmp.Compare(x.line, y.line), cmp.Compare(x.text, y.text))
+	})
+	return slices.Compact(a.findings)
+}
+
+// refuse records an error about the key at path, which is relative to "services".
+func (a *adapter) refuse(text string, path ...string) {
+	a.record(finding{text: text, fatal: true}, a.sources, append([]string{"services"}, path...)...)
+}
+
+// warn records a warning about the key at path, which is relative to "services".
+func (a *adapter) warn(text string, path ...string) {
+	a.record(finding{text: text}, a.sources, append([]string{"services"}, path...)...)
+}
+
+// record adds f at the longest prefix of path that exists in one of the files. On a tie, the later file wins.
+func (a *adapter) record(f finding, files []sourceFile, path ...string) {
+	f.file = files[0].name
+	depth := 0
+	for _, s := range files {
+		node := s.root
+		for i, key := range path {
+			k, v := findEntry(node, key)
+			if v == nil {
+				break
+			}
+
+			node = v
+			if i >= depth {
+				f.file, f.line, depth = s.name, k.Line, i
+			}
+		}
+	}
+
+	a.findings = append(a.findings, f)
+}
+
+// failure is an error of docker/cli or of the swarm's validation, neither of which knows about lines.
+type failure struct {
+	err           error
+	section, name string       // the object at fault; name is empty if it is the whole section
+	files         []sourceFile // where to look for it
+	retry         func() error // repeats the failed step on the files as they are now; may be nil
+}
+
+// collectFailures loads the adapted files and calls check with the result. Both stop at their first failure, so it
+// records that, removes its cause from the files and starts over.
+func (a *adapter) collectFailures(check func(*types.Config) *failure) {
+	if len(a.files) == 0 {
+		return // malformed YAML
+	}
+
+	for range maxFailures {
+		var f *failure
+		if cfg, err := a.loadConfig(); err != nil {
+			f = a.isolateFailure(err)
+		} else {
+			f = check(cfg)
+		}
+		if f == nil {
+			return
+		}
+
+		files, path := a.findCause(f)
+		text := strings.Join(strings.Fields(decodePrefix.ReplaceAllString(f.err.Error(), "")), " ")
+		a.record(finding{text: text, fatal: true}, files, append([]string{f.section, f.name}, path...)...)
+		if f.name == "" {
+			return
+		}
+
+		a.removeCause(f, path)
+	}
+}
+
+// isolateFailure finds the object behind a loader error by loading each one alone.
+func (a *adapter) isolateFailure(err error) *failure {
+	for i, file := range a.files {
+		try := func(section, name string, content any) *failure {
+			f := &failure{section: section, name: name, files: a.sources[i : i+1]}
+			f.retry = func() error {
+				_, err := a.runLoader(map[string]any{section: content})
+				return err
+			}
+			f.err = f.retry()
+			return f
+		}
+
+		for _, section := range slices.Sorted(maps.Keys(file)) {
+			whole := try(section, "", file[section])
+			if whole.err == nil {
+				continue
+			}
+			if section != "services" && !slices.Contains(objectSections, section) {
+				return whole
+			}
+
+			objects := mappingAt(file, section)
+			for _, name := range slices.Sorted(maps.Keys(objects)) {
+				if f := try(section, name, map[string]any{name: objects[name]}); f.err != nil {
+					return f
+				}
+			}
+
+			return whole
+		}
+	}
+
+	return &failure{err: err, files: a.sources}
+}
+
+var (
+	extraKey     = regexp.MustCompile(`additional propert\w+ '([^']+)'`)
+	decodePrefix = regexp.MustCompile(`decoding failed due to the following error\(s\):`)
+)
+
+// findCause returns the path, within the failed object, of the value that causes the failure, and its files.
+func (a *adapter) findCause(f *failure) ([]sourceFile, []string) {
+	text := f.err.Error()
+	inText := regexp.MustCompile(regexp.QuoteMeta(f.section+"."+strings.ToValidUTF8(f.name, "")) + `(\.[^ :\[]+)?:`)
+	if m := inText.FindStringSubmatch(text); m != nil {
+		path := strings.Split(m[1], ".")[1:]
+		if extra := extraKey.FindStringSubmatch(text); extra != nil {
+			path = append(path, extra[1])
+		}
+
+		return f.files, path
+	}
+
+	switch {
+	case errors.Is(f.err, errImage):
+		return f.files, []string{"image"}
+	case errors.Is(f.err, errPortInUse):
+		return f.files, []string{"ports"}
+	case f.retry == nil: // a secret or config
+		return f.files, []string{"file"}
+	}
+
+	cured := func() bool {
+		a.probes++
+		if a.probes > maxProbes {
+			return false
+		}
+
+		err := f.retry()
+		return err == nil || err.Error() != text && !errors.Is(err, errImage)
+	}
+	for i, s := range slices.Backward(f.files) {
+		if path := probe(mappingAt(s.dict, f.section, f.name), cured); path != nil {
+			return f.files[i : i+1], path
+		}
+	}
+
+	return f.files, nil
+}
+
+// probe returns the path of the innermost entry of m without which cured reports true, or nil. It restores m.
+func probe(m map[string]any, cured func() bool) []string {
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		value := m[key]
+		delete(m, key)
+		found := cured()
+		m[key] = value
+		if !found {
+			continue
+		}
+
+		list, _ := value.([]any)
+		for i := range slices.Backward(list) {
+			m[key] = list[:i]
+			found := cured()
+			m[key] = value
+			if found {
+				return []string{key, strconv.Itoa(i)}
+			}
+		}
+
+		return append([]string{key}, probe(mappingAt(m, key), cured)...)
+	}
+
+	return nil
+}
+
+// removeCause takes the cause of a failure out of the files, in a way that causes no further error.
+func (a *adapter) removeCause(f *failure, path []string) {
+	for _, file := range a.files {
+		objects := mappingAt(file, f.section)
+		_, defined := objects[f.name]
+		switch {
+		case !defined:
+		case f.section != "services":
+			objects[f.name] = map[string]any{"external": true}
+		case len(path) == 0 || path[0] == "image":
+			delete(objects, f.name)
+		case len(path) > 1 && path[0] == "deploy":
+			delete(mappingAt(objects, f.name, "deploy"), path[1])
+		default:
+			delete(mappingAt(objects, f.name), path[0])
+		}
+	}
+}
+
+// mappingAt returns the mapping at path under m, or nil if there is none.
+func mappingAt(m map[string]any, path ...string) map[string]any {
+	for _, key := range path {
+		m, _ = m[key].(map[string]any)
+	}
+	return m
+}

@@ -1,0 +1,110 @@
+package compose
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+
+	"github.com/docker/cli/cli/compose/types"
+	"go.yaml.in/yaml/v3"
+)
+
+// PrintConfig merges Compose files and writes the result to out. It need not be a complete stack.
+func PrintConfig(opts Options, out, warnings io.Writer) error {
+	a, err := readFiles(opts)
+	if err != nil {
+		return err
+	}
+
+	var cfg *types.Config
+	a.collectFailures(func(loaded *types.Config) *failure {
+		cfg = loaded
+		return nil
+	})
+	if err := report(a.sortedFindings(), warnings); err != nil {
+		return err
+	}
+
+	a.restoreExtras(cfg)
+	var buf bytes.Buffer
+	enc := yaml.NewEncoder(&buf)
+	enc.SetIndent(2)
+	if err := cmp.Or(enc.Encode(cfg), enc.Close()); err != nil {
+		return err
+	}
+
+	text := buf.Bytes()
+	if yaml.Unmarshal(text, &yaml.Node{}) != nil {
+		text = tabBlock.ReplaceAll(text, []byte("${1}2${2}"))
+	}
+
+	_, err = out.Write(text)
+	return err
+}
+
+// tabBlock matches a block scalar that starts with a tab. The encoder omits the indentation indicator it needs.
+var tabBlock = regexp.MustCompile(`([-:] \|)([-+]?\n +\t)`)
+
+// restoreExtras puts the settings that bypass the loader back into cfg, so that its text deploys the same stack.
+func (a *adapter) restoreExtras(cfg *types.Config) {
+	for i := range cfg.Services {
+		s := &cfg.Services[i]
+		extra := a.extrasOf(s.Name)
+		if len(extra.groups) > 0 {
+			s.Extras = withEntry(s.Extras, "group_add", extra.groups)
+		}
+		if p := extra.platform; p != nil {
+			s.Extras = withEntry(s.Extras, "platform", path.Join(p.OS, p.Architecture))
+		}
+
+		// Only the short form of a tmpfs can be printed with its mode.
+		s.Volumes = slices.DeleteFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool {
+			mode := extra.tmpfsModes[v.Target]
+			if v.Tmpfs == nil || mode == 0 {
+				return false
+			}
+
+			entry := fmt.Sprintf("%s:mode=%o,size=%d", v.Target, mode, v.Tmpfs.Size)
+			if v.ReadOnly {
+				entry += ",ro"
+			}
+
+			s.Tmpfs = append(s.Tmpfs, entry)
+			return true
+		})
+	}
+
+	for name, on := range a.ipv6 {
+		n := cfg.Networks[name]
+		n.Extras = withEntry(n.Extras, "enable_ipv6", on)
+		cfg.Networks[name] = n
+	}
+
+	for name, o := range cfg.Secrets {
+		cfg.Secrets[name] = types.SecretConfig(a.restoreInline("secret/"+name, types.FileObjectConfig(o)))
+	}
+	for name, o := range cfg.Configs {
+		cfg.Configs[name] = types.ConfigObjConfig(a.restoreInline("config/"+name, types.FileObjectConfig(o)))
+	}
+}
+
+func (a *adapter) restoreInline(id string, o types.FileObjectConfig) types.FileObjectConfig {
+	if content, ok := a.inline[id]; ok && o.File == os.DevNull {
+		o.File = ""
+		o.Extras = withEntry(o.Extras, content.key, content.value)
+	}
+	return o
+}
+
+// withEntry returns a copy of m, which may be nil, with one more entry.
+func withEntry(m map[string]any, key string, value any) map[string]any {
+	out := map[string]any{key: value}
+	maps.Copy(out, m)
+	return out
+}

@@ -1,0 +1,269 @@
+package compose
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/distribution/reference"
+	"github.com/docker/cli/cli/compose/convert"
+	"github.com/docker/cli/cli/compose/types"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/template"
+)
+
+// Stack holds the swarm objects that Compose files describe, under their full names.
+type Stack struct {
+	Name             string
+	Networks         map[string]client.NetworkCreateOptions
+	ExternalNetworks []string
+	Secrets          []swarm.SecretSpec
+	Configs          []swarm.ConfigSpec
+	// Services has placeholders for the IDs of secrets and configs; see [Stack.ResolveServices].
+	Services []swarm.ServiceSpec
+
+	adapter   *adapter
+	config    *types.Config
+	namespace convert.Namespace
+	ports     map[string]string // service by claim
+}
+
+var (
+	errImage     = errors.New("invalid image reference")
+	errPortInUse = errors.New("is already in use")
+)
+
+func (a *adapter) newStack(name string, cfg *types.Config) *Stack {
+	return &Stack{
+		Name:      name,
+		Networks:  map[string]client.NetworkCreateOptions{},
+		adapter:   a,
+		config:    cfg,
+		namespace: convert.NewNamespace(name),
+		ports:     map[string]string{},
+	}
+}
+
+// convertObjects fills s from its config. It checks each object with the functions that a manager uses.
+func (s *Stack) convertObjects() *failure {
+	var services []string
+	networks := map[string]*types.ServiceNetworkConfig{}
+	for _, svc := range s.config.Services {
+		services = append(services, svc.Name)
+		maps.Copy(networks, svc.Networks)
+		if len(svc.Networks) == 0 {
+			networks["default"] = nil
+		}
+	}
+
+	for _, kind := range []struct {
+		section   string
+		names     []string
+		add       func(*Stack, string) error
+		readsFile bool
+	}{
+		{"services", services, (*Stack).addService, false},
+		{"networks", slices.Sorted(maps.Keys(networks)), (*Stack).addNetwork, false},
+		{"secrets", slices.Sorted(maps.Keys(s.config.Secrets)), (*Stack).addSecret, true},
+		{"configs", slices.Sorted(maps.Keys(s.config.Configs)), (*Stack).addConfig, true},
+	} {
+		for _, name := range kind.names {
+			f := &failure{section: kind.section, name: name, files: s.adapter.sources}
+			f.err = kind.add(s, name)
+			if f.err == nil {
+				continue
+			}
+
+			if !kind.readsFile {
+				f.retry = func() error {
+					cfg, err := s.adapter.loadConfig()
+					if err != nil {
+						return err
+					}
+					return kind.add(s.adapter.newStack(s.Name, cfg), name)
+				}
+			}
+
+			return f
+		}
+	}
+
+	return nil
+}
+
+// objectError prefixes err, unless it is nil, with the object it is about.
+func objectError(kind, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s %s: %w", kind, name, err)
+}
+
+func (s *Stack) addNetwork(name string) error {
+	networks, external := convert.Networks(s.namespace, s.config.Networks, map[string]struct{}{name: {}})
+	s.ExternalNetworks = append(s.ExternalNetworks, external...)
+	for fullName, o := range networks {
+		o.Driver = cmp.Or(o.Driver, "overlay")
+		if on, ok := s.adapter.ipv6[name]; ok {
+			o.EnableIPv6 = &on
+		}
+
+		r := network.CreateRequest{
+			Name:       fullName,
+			Driver:     o.Driver,
+			EnableIPv6: o.EnableIPv6,
+			IPAM:       o.IPAM,
+			Options:    o.Options,
+		}
+		if err := cmp.Or(cluster.ValidateNetwork(r), cluster.CheckNetworkSupported(r)); err != nil {
+			return objectError("network", name, err)
+		}
+
+		s.Networks[fullName] = o
+	}
+
+	return nil
+}
+
+func (s *Stack) addSecret(name string) error {
+	secret := s.config.Secrets[name]
+	specs, err := convert.Secrets(s.namespace, map[string]types.SecretConfig{name: secret})
+	if len(specs) == 0 {
+		return objectError("secret", name, err)
+	}
+
+	if secret.File == os.DevNull {
+		specs[0].Data = []byte(s.adapter.inline["secret/"+name].data)
+	}
+
+	s.Secrets = append(s.Secrets, specs[0])
+	return objectError("secret", name, cluster.ValidateSecretSpec(specs[0]))
+}
+
+func (s *Stack) addConfig(name string) error {
+	config := s.config.Configs[name]
+	specs, err := convert.Configs(s.namespace, map[string]types.ConfigObjConfig{name: config})
+	if len(specs) == 0 {
+		return objectError("config", name, err)
+	}
+
+	if config.File == os.DevNull {
+		specs[0].Data = []byte(s.adapter.inline["config/"+name].data)
+	}
+
+	s.Configs = append(s.Configs, specs[0])
+	return objectError("config", name, cluster.ValidateConfigSpec(specs[0]))
+}
+
+func (s *Stack) addService(name string) error {
+	i := slices.IndexFunc(s.config.Services, func(svc types.ServiceConfig) bool { return svc.Name == name })
+	svc := s.config.Services[i]
+	if svc.Image == "" {
+		return fmt.Errorf("%w for service %s: no image specified", errImage, name)
+	}
+	if _, err := reference.ParseAnyReference(svc.Image); err != nil {
+		return fmt.Errorf("%w for service %s: %w", errImage, name, err)
+	}
+
+	spec, err := s.convertService(context.Background(), offlineClient{}, svc)
+	if err != nil {
+		return err
+	}
+
+	portErr := s.claimPorts(name, spec.EndpointSpec.Ports)
+	s.Services = append(s.Services, spec)
+	err = cmp.Or(cluster.ValidateServiceSpec(spec), template.Check(&spec), cluster.CheckServiceSupported(spec))
+	_, accessErr := cluster.ParseAccess(spec.Labels)
+	return objectError("service", name, cmp.Or(err, accessErr, portErr))
+}
+
+// claimPorts returns errPortInUse if an earlier service publishes one of the ports in the routing mesh too.
+func (s *Stack) claimPorts(service string, ports []swarm.PortConfig) error {
+	for _, p := range ports {
+		if p.PublishedPort == 0 || p.PublishMode == swarm.PortConfigPublishModeHost {
+			continue
+		}
+
+		claim := cluster.ClaimPort(string(cmp.Or(p.Protocol, network.TCP)), p.PublishedPort)
+		if owner, taken := s.ports[claim]; taken {
+			return fmt.Errorf("port '%d' %w by service '%s' as an ingress port", p.PublishedPort, errPortInUse, owner)
+		}
+
+		s.ports[claim] = service
+	}
+
+	return nil
+}
+
+// ResolveServices returns new specs of the services, with the IDs of their secrets and configs, which must exist.
+func (s *Stack) ResolveServices(ctx context.Context, api client.APIClient) ([]swarm.ServiceSpec, error) {
+	var specs []swarm.ServiceSpec
+	for _, svc := range s.config.Services {
+		spec, err := s.convertService(ctx, api, svc)
+		if err != nil {
+			return nil, err
+		}
+
+		specs = append(specs, spec)
+	}
+
+	return specs, nil
+}
+
+func (s *Stack) convertService(
+	ctx context.Context,
+	api client.APIClient,
+	svc types.ServiceConfig,
+) (swarm.ServiceSpec, error) {
+	alone := *s.config
+	alone.Services = types.Services{svc}
+	specs, err := convert.Services(ctx, s.namespace, &alone, api)
+	if err != nil {
+		return swarm.ServiceSpec{}, err
+	}
+
+	spec := specs[svc.Name]
+	s.adapter.extrasOf(svc.Name).apply(&spec.TaskTemplate)
+
+	// docker/cli orders the targets of one source at random, which would replace the tasks at every deploy.
+	c := spec.TaskTemplate.ContainerSpec
+	slices.SortFunc(c.Secrets, func(a, b *swarm.SecretReference) int {
+		return cmp.Or(cmp.Compare(a.SecretName, b.SecretName), cmp.Compare(a.File.Name, b.File.Name))
+	})
+	slices.SortFunc(c.Configs, func(a, b *swarm.ConfigReference) int {
+		return cmp.Or(cmp.Compare(a.ConfigName, b.ConfigName), cmp.Compare(fmt.Sprint(a.File), fmt.Sprint(b.File)))
+	})
+	return spec, nil
+}
+
+// offlineClient lets docker/cli convert a service without a daemon: every secret and config exists, and has its name
+// as its ID.
+type offlineClient struct{ client.APIClient }
+
+func (offlineClient) SecretList(_ context.Context, o client.SecretListOptions) (client.SecretListResult, error) {
+	var list client.SecretListResult
+	for name := range o.Filters["name"] {
+		secret := swarm.Secret{ID: name}
+		secret.Spec.Name = name
+		list.Items = append(list.Items, secret)
+	}
+	return list, nil
+}
+
+func (offlineClient) ConfigList(_ context.Context, o client.ConfigListOptions) (client.ConfigListResult, error) {
+	var list client.ConfigListResult
+	for name := range o.Filters["name"] {
+		config := swarm.Config{ID: name}
+		config.Spec.Name = name
+		list.Items = append(list.Items, config)
+	}
+	return list, nil
+}
