@@ -193,7 +193,7 @@ func TestBadInput(t *testing.T) {
 		{"an image that is not there", "GET", "/images/registry.example/a/b:1/json", "", "", 404, "No such image: registry.example/a/b:1"},
 		{"since after until", "GET", "/events?since=9999999999&until=9999999998", "", "", 400,
 			"`since` time (9999999999) cannot be after `until` time (9999999998)"},
-		{"events until no time", "GET", "/events?until=1.0123456789", "", "", 400, `invalid value for "until": "1.0123456789" is not a time`},
+		{"events until no time", "GET", "/events?until=1.0123456789", "", "", 400, `invalid value for "until": "1.0123456789" is not a Unix timestamp`},
 		{"a second init", "POST", "/swarm/init", jsonType, `{}`, 503, "This node is already part of a swarm."},
 		{"a join that times out", "POST", "/swarm/join", jsonType, `{"RemoteAddrs":["198.51.100.9:2377"]}`, 503,
 			"Timeout was reached before node joined 198.51.100.9:2377"},
