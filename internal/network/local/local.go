@@ -9,11 +9,11 @@ package local
 import (
 	"cmp"
 	"crypto/sha256"
-	"encoding/binary"
 	"encoding/hex"
 	"fmt"
 	"iter"
 	"maps"
+	"math/big"
 	"net/netip"
 	"slices"
 	"strings"
@@ -49,7 +49,7 @@ func (ep *Endpoint) Addrs() []netip.Addr {
 
 // Registry holds a host's networks and their allocated addresses. It is not safe for concurrent use.
 type Registry struct {
-	// Pools provide the IPv4 subnets of networks that request none. If empty, the defaults apply; see [Subnets].
+	// Pools provide the subnets of networks that request none. If empty, the defaults apply; see [Subnets].
 	Pools  []Pool
 	nets   map[string]*entry // by ID
 	hostID string
@@ -295,7 +295,7 @@ func (reg *Registry) candidateSubnets(ipv4 bool) iter.Seq[netip.Prefix] {
 	if ipv4 {
 		return Subnets(reg.Pools)
 	}
-	return Subnets6(reg.hostID)
+	return Subnets6(reg.Pools, reg.hostID)
 }
 
 // firstFreeSubnet returns the first subnet in pools that overlaps nothing in used.
@@ -316,50 +316,59 @@ type Pool struct {
 
 // Check validates the pool, with Docker's error messages.
 func (p Pool) Check() error {
-	if !p.Base.IsValid() || !p.Base.Addr().Is4() || p.Base != p.Base.Masked() {
-		return invalid("invalid base pool %q: use an IPv4 subnet, such as 10.10.0.0/16", p.Base)
+	if !p.Base.IsValid() || p.Base.Addr().Is4In6() || p.Base != p.Base.Masked() {
+		return invalid("invalid base pool %q: use a subnet, such as 10.10.0.0/16 or fd00:1::/48", p.Base)
 	}
-	if p.Size < p.Base.Bits() || p.Size > 30 {
-		return invalid("invalid pools size: %d: give a prefix length from that of %s to 30", p.Size, p.Base)
+	if longest := p.Base.Addr().BitLen() - 2; p.Size < p.Base.Bits() || p.Size > longest {
+		return invalid("invalid pools size: %d: give a prefix length from that of %s to %d", p.Size, p.Base, longest)
 	}
 	return nil
 }
 
-// Subnets iterates over the subnets of pools, which must be valid. Without pools it yields Docker's defaults.
-func Subnets(pools []Pool) iter.Seq[netip.Prefix] {
-	if len(pools) == 0 {
-		return defaultSubnets
-	}
+// maxPoolBits limits a pool to its first 2^20 subnets. An IPv6 pool can have too many to search.
+const maxPoolBits = 20
 
+// splitPools iterates over the subnets of pools, which must be valid.
+func splitPools(pools ...Pool) iter.Seq[netip.Prefix] {
 	return func(yield func(netip.Prefix) bool) {
 		for _, p := range pools {
-			base := p.Base.Addr().As4()
-			first := uint64(binary.BigEndian.Uint32(base[:]))
-			for n := range uint64(1) << (p.Size - p.Base.Bits()) {
-				var a [4]byte
-				binary.BigEndian.PutUint32(a[:], uint32(first+n<<(32-p.Size)))
-				if !yield(netip.PrefixFrom(netip.AddrFrom4(a), p.Size)) {
+			raw := p.Base.Addr().AsSlice()
+			next := new(big.Int).SetBytes(raw)
+			step := new(big.Int).Lsh(big.NewInt(1), uint(p.Base.Addr().BitLen()-p.Size))
+			for range 1 << min(p.Size-p.Base.Bits(), maxPoolBits) {
+				addr, _ := netip.AddrFromSlice(next.FillBytes(raw))
+				if !yield(netip.PrefixFrom(addr, p.Size)) {
 					return
 				}
+
+				next.Add(next, step)
 			}
 		}
 	}
 }
 
-// Subnets6 iterates over the /64 subnets of a unique local prefix (RFC 4193). As in Docker, the prefix derives from
-// host, so that two hosts rarely collide.
-func Subnets6(host string) iter.Seq[netip.Prefix] {
+// Subnets iterates over the IPv4 subnets of pools, which must be valid. If there are none, it yields Docker's defaults.
+func Subnets(pools []Pool) iter.Seq[netip.Prefix] {
+	pools = slices.DeleteFunc(slices.Clone(pools), func(p Pool) bool { return p.Base.Addr().Is6() })
+	if len(pools) == 0 {
+		return defaultSubnets
+	}
+
+	return splitPools(pools...)
+}
+
+// Subnets6 iterates over the IPv6 subnets of pools. If there are none, it yields the /64 subnets of a unique local
+// prefix (RFC 4193). As in Docker, the prefix derives from host, so that two hosts rarely collide.
+func Subnets6(pools []Pool, host string) iter.Seq[netip.Prefix] {
+	pools = slices.DeleteFunc(slices.Clone(pools), func(p Pool) bool { return p.Base.Addr().Is4() })
+	if len(pools) > 0 {
+		return splitPools(pools...)
+	}
+
 	sum := sha256.Sum256([]byte(host))
 	a := [16]byte{0: 0xfd}
 	copy(a[1:6], sum[3:8])
-	return func(yield func(netip.Prefix) bool) {
-		for n := range 1 << 16 {
-			binary.BigEndian.PutUint16(a[6:], uint16(n))
-			if !yield(netip.PrefixFrom(netip.AddrFrom16(a), 64)) {
-				return
-			}
-		}
-	}
+	return splitPools(Pool{Base: netip.PrefixFrom(netip.AddrFrom16(a), 48), Size: 64})
 }
 
 // defaultSubnets iterates over Docker's default subnets, except the one of docker0.

@@ -285,6 +285,25 @@ func TestOwnPools(t *testing.T) {
 	}
 }
 
+func TestIPv6Pools(t *testing.T) {
+	reg := newTestRegistry()
+	reg.Pools = []Pool{{prefix("2001:db8::/32"), 112}, {prefix("10.10.0.0/16"), 24}}
+	if err := reg.Pools[0].Check(); err != nil {
+		t.Fatal(err)
+	}
+
+	for i, want := range []string{"[10.10.0.0/24 2001:db8::/112]", "[10.10.1.0/24 2001:db8::1:0/112]"} {
+		n, err := reg.Create(id(i), network.CreateRequest{Name: fmt.Sprint("n", i), EnableIPv6: new(true)}, UsedSubnets{}, now)
+		if err != nil || fmt.Sprint(n.Subnets()) != want {
+			t.Errorf("%v, %v; want %s", n.Subnets(), err, want)
+		}
+	}
+
+	if p, err := firstFreeSubnet(reg.candidateSubnets(false), []netip.Prefix{reg.Pools[0].Base}); err == nil {
+		t.Errorf("got %s from a pool that is in use", p)
+	}
+}
+
 func TestFind(t *testing.T) {
 	reg := newTestRegistry()
 	for _, n := range reg.All() {

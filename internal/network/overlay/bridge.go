@@ -77,7 +77,7 @@ func (k *Kernel) chooseSubnets() ([]netip.Prefix, error) {
 				return nil, err
 			}
 
-			for p := range local.Subnets6(k.cfg.HostID) {
+			for p := range local.Subnets6(k.cfg.Pools, k.cfg.HostID) {
 				chosen.Subnet6 = p
 				if !slices.ContainsFunc(used, p.Overlaps) {
 					break
