@@ -137,6 +137,10 @@ func TestValidate(t *testing.T) {
 			text: "services:\n  a:\n    image: x\n  \u00a0 user: b\n    tty: true\n",
 			want: []string{":4:3: error: a no-break space"},
 		},
+		"a no-break space after a key": {
+			text: "version:\u00a03\nservices: {}\n",
+			want: []string{":1:9: error: a no-break space"},
+		},
 		"a fence": {
 			text: "```yaml\nservices:\n  a:\n    image: x\n```\n",
 			want: []string{":1:1: error: a Markdown code fence"},

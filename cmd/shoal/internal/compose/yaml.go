@@ -22,7 +22,7 @@ type sourceFile struct {
 var (
 	lineEnds     = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 	errorPrefix  = regexp.MustCompile(`^yaml: (unmarshal errors:\s+)?(line (\d+): )?`)
-	falseSpace   = regexp.MustCompile(`^( *)([\x{a0}\x{2000}-\x{200b}\x{202f}\x{3000}])`)
+	falseSpace   = regexp.MustCompile(`^([ -]*(?:[\w.-]+:)?)([\x{a0}\x{2000}-\x{200b}\x{202f}\x{3000}])`)
 	leadingTab   = regexp.MustCompile(`^[ -]*\t`)
 	markdownLine = regexp.MustCompile("^\ufeff? *(```|~~~)")
 )
