@@ -47,7 +47,8 @@ func (a *api) maintenanceRoutes() []route {
 	return []route{
 		get("/shoal/v1/swarm/health", with(a.swarmHealth)),
 		get("/shoal/v1/networks/check", with(a.checkNetworks)),
-		get("/shoal/v1/swarm/backup", with(a.backupSwarm)).noTimeout(),
+		post(BackupPath, with(a.backupSwarm)).noTimeout(),
+		get(BackupPath, refuseBackupByGet),
 		post("/shoal/v1/swarm/address", with(a.readdress)).withTimeout(membershipTimeout),
 		post("/shoal/v1/swarm/restore", with(a.restoreSwarm)).withTimeout(membershipTimeout),
 	}
@@ -74,6 +75,19 @@ func (a *api) readdress(c *call) error {
 }
 
 const backupType = "application/vnd.shoal.backup"
+
+// BackupPath is the route of backups. It changes nothing but takes a POST, because proxies that offer a read-only view
+// of the socket let every GET pass.
+const BackupPath = "/shoal/v1/swarm/backup"
+
+func refuseBackupByGet(c *call) error {
+	c.w.Header().Set("Allow", http.MethodPost)
+	return &statusError{
+		http.StatusMethodNotAllowed,
+		"a backup holds the swarm's keys and secrets and is not served by GET: " +
+			"use POST " + BackupPath + ", or upgrade the shoal client",
+	}
+}
 
 // backupSwarm streams a backup. A failure midway aborts the connection and leaves the client's copy truncated.
 func (a *api) backupSwarm(c *call) error {

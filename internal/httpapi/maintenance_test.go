@@ -88,12 +88,16 @@ func TestReaddress(t *testing.T) {
 func TestBackupAndRestore(t *testing.T) {
 	sw := apitest.NewSwarm()
 	h := newHandler(apitest.NewEngine(), sw)
-	if w := request(t, h, "GET", "/shoal/v1/swarm/backup", "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
+	if w := request(t, h, "POST", "/shoal/v1/swarm/backup", "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
 		t.Errorf("backup outside a swarm: %d %s", w.Code, w.Body)
 	}
 
 	sw.Active = true
-	got := request(t, h, "GET", "/shoal/v1/swarm/backup", "", "")
+	if w := request(t, h, "GET", "/v1.50/shoal/v1/swarm/backup", "", ""); w.Code != 405 || !strings.Contains(errorMessage(t, w), "use POST") {
+		t.Errorf("a backup by GET: %d %s", w.Code, w.Body)
+	}
+
+	got := request(t, h, "POST", "/shoal/v1/swarm/backup", "", "")
 	if got.Code != 200 || got.Header().Get("Content-Type") != backupType {
 		t.Fatalf("a backup: %d %v", got.Code, got.Header())
 	}
@@ -118,7 +122,7 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 	}
 
-	if w := request(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/swarm/backup", "", ""); w.Code != 501 {
+	if w := request(t, httpapi.New(httpapi.Config{}), "POST", "/shoal/v1/swarm/backup", "", ""); w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
 
@@ -126,7 +130,7 @@ func TestBackupAndRestore(t *testing.T) {
 	sw.ByName[apitest.FaultyService] = swarm.Service{}
 	srv := httptest.NewServer(h)
 	defer srv.Close()
-	resp, err := http.Get(srv.URL + "/shoal/v1/swarm/backup")
+	resp, err := http.Post(srv.URL+"/shoal/v1/swarm/backup", "", nil)
 	if err != nil {
 		return // aborted before the headers, which is fine too
 	}

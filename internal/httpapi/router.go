@@ -42,6 +42,18 @@ func (r route) withTimeout(d time.Duration) route {
 // noTimeout returns r without a timeout, for streams and other long-running requests.
 func (r route) noTimeout() route { return r.withTimeout(0) }
 
+// Patterns returns the path patterns of all routes with this method, for checks that must cover the whole API.
+func Patterns(method string) []string {
+	var patterns []string
+	for _, r := range new(api).routes() {
+		if r.method == method {
+			patterns = append(patterns, r.pattern)
+		}
+	}
+
+	return patterns
+}
+
 // router matches paths to routes. Static routes win; the others are tried in the order given.
 type router struct {
 	static  map[string]*route

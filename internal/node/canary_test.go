@@ -13,6 +13,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -187,14 +188,19 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		ReadBarrier: func(context.Context) error { return nil },
 		Leader:      func() string { return "m1" },
 	})
+	daemon := &localNode{control: c}
 	api := httpapi.New(httpapi.Config{
-		Containers: eng,
-		Images:     eng,
-		Volumes:    eng,
-		Events:     eng,
-		Usage:      eng,
-		Control:    c,
-		Log:        log,
+		Maintenance: daemon,
+		Scheduler:   daemon,
+		Jobs:        c,
+		Disk:        eng,
+		Containers:  eng,
+		Images:      eng,
+		Volumes:     eng,
+		Events:      eng,
+		Usage:       eng,
+		Control:     c,
+		Log:         log,
 		TaskLogs: &tasklog.Reader{Tasks: c, NodeTransport: func(context.Context, string) (http.RoundTripper, error) {
 			return memhttp.Dial(t, tasklog.Handler(eng), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager}), nil
 		}},
@@ -291,14 +297,22 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		t.Fatalf("the task has not got its secret: %v", got)
 	}
 
-	for _, path := range []string{
-		"/services/" + svc.ID, "/secrets", "/secrets/pass", "/secrets/" + sec.ID, "/configs",
-		"/services", "/services/web?insertDefaults=true", "/tasks", "/tasks/task1", "/swarm",
-		"/nodes", "/nodes/n1", "/services/web/logs?stdout=1&stderr=1&details=1", "/tasks/task1/logs?stdout=1",
-		"/containers/json?all=1", "/containers/" + container + "/json",
-		"/containers/" + container + "/logs?stdout=1&stderr=1", "/events?since=1&until=" + fmt.Sprint(time.Now().Unix()), "/info", "/volumes", "/images/json",
-	} {
-		call("GET", path, "")
+	// Call every GET route with every object.
+	variable := regexp.MustCompile(`\{.*\}`)
+	query := "?all=1&stdout=1&stderr=1&details=1&insertDefaults=true&stream=0&one-shot=1&since=1"
+	for _, pattern := range httpapi.Patterns(http.MethodGet) {
+		if strings.HasSuffix(pattern, "/attach/ws") {
+			continue // needs a real connection, and shows what the logs show
+		}
+
+		if pattern == "/events" {
+			call("GET", fmt.Sprint(pattern, query, "&until=", time.Now().Unix()), "")
+			continue
+		}
+
+		for _, ref := range []string{svc.ID, "web", sec.ID, "pass", "task1", "n1", container, "hello:1"} {
+			call("GET", variable.ReplaceAllString(pattern, ref)+query, "")
+		}
 	}
 
 	call("DELETE", "/secrets/pass", "")

@@ -2,9 +2,11 @@ package node
 
 import (
 	"net/http"
+	"strings"
 	"sync/atomic"
 
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/node/manager"
 )
 
@@ -26,7 +28,8 @@ const StaleHeader = "Shoal-Stale"
 
 // allowStaleReads serves a request, letting reads fall back to the local replica while there is no leader.
 func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) {
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+	isBackup := strings.HasSuffix(r.URL.Path, httpapi.BackupPath)
+	if r.Method != http.MethodGet && r.Method != http.MethodHead && !isBackup {
 		next.ServeHTTP(w, r)
 		return
 	}

@@ -116,7 +116,7 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 		s.Spec.EncryptionConfig.AutoLockManagers = true
 		must(old, http.MethodPost, fmt.Sprintf("/swarm/update?version=%d", s.Version.Index), s.Spec)
 		want := key(old)
-		backup := must(old, http.MethodGet, "/shoal/v1/swarm/backup", nil).body
+		backup := must(old, http.MethodPost, "/shoal/v1/swarm/backup", nil).body
 
 		must(h, http.MethodPost, "/swarm/leave?force=1", nil)
 		w.mu.Lock()

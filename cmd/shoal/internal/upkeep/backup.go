@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -52,7 +53,11 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string) error {
 		return errors.New("cowardly refusing to save to a terminal. Name a file or redirect")
 	}
 
-	resp, err := daemon.Do(ctx, dockerCLI, http.MethodGet, "/shoal/v1/swarm/backup", "", nil)
+	const path = "/shoal/v1/swarm/backup"
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "", nil)
+	if err != nil && strings.HasSuffix(err.Error(), "page not found") { // an older daemon serves it by GET
+		resp, err = daemon.Do(ctx, dockerCLI, http.MethodGet, path, "", nil)
+	}
 	if err != nil {
 		return err
 	}
