@@ -3,7 +3,10 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
+
+	"github.com/moby/moby/api/types/swarm"
 )
 
 // resumeJoinRaft restarts a Raft join that a daemon restart interrupted. By then the leader has removed the member
@@ -35,7 +38,12 @@ func (m *member) rejoinRaft(ctx context.Context, n *localNode, roleErr error) {
 	defer cancel()
 
 	st := m.copyState()
-	if err := m.manager.JoinRaft(ctx, st.Managers); err != nil {
+	candidates := slices.Clone(st.Managers)
+	for _, addr := range m.nextFallbackAddrs() { // the managers may have changed meanwhile
+		candidates = append(candidates, swarm.Peer{Addr: addr})
+	}
+
+	if err := m.manager.JoinRaft(ctx, candidates); err != nil {
 		n.log.Debug("failed to rejoin the Raft group", "node", st.NodeID, "error", err)
 		return
 	}

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/once"
@@ -81,7 +83,7 @@ func TestARequestDoesNotWaitForALeaderThatLeadsNoMore(t *testing.T) {
 	defer l.Close()
 
 	_, addr, _ := ms[1].raft.Leader()
-	ms[1].peers.byAddr[addr] = &pooledLink{link: l, busy: make(chan struct{}, 1)}
+	ms[1].peers.byAddr[addr] = &pooledLink{link: l, role: swarm.NodeRoleManager, busy: make(chan struct{}, 1)}
 
 	failed := make(chan error, 1)
 	go func() {

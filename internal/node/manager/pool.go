@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/pki"
@@ -39,8 +41,9 @@ type linkPool struct {
 }
 
 type pooledLink struct {
-	busy chan struct{} // semaphore of capacity 1 that guards link
+	busy chan struct{} // semaphore of capacity 1 that guards link and role
 	link *link.Link
+	role swarm.NodeRole // in the certificate that this node presented
 }
 
 func newLinkPool(id *pki.Holder, handler http.Handler, dial link.Dialer, log *slog.Logger) *linkPool {
@@ -82,12 +85,14 @@ func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 		return nil, errPoolClosed
 	}
 
+	// The peer judges a link by the certificate that opened it, so a new role needs a new link.
+	role := p.identity.Get().Role
 	if pl.link != nil {
-		select {
-		case <-pl.link.Done():
-		default:
+		if pl.link.Err() == nil && pl.role == role {
 			return pl.link, nil
 		}
+
+		pl.link.Close()
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
@@ -104,6 +109,7 @@ func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 	}
 
 	pl.link = l
+	pl.role = role
 	return l, nil
 }
 

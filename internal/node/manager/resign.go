@@ -123,7 +123,7 @@ func (m *Manager) Resign(ctx context.Context) error {
 func (m *Manager) callOtherManagers(ctx context.Context, path string, in any) error {
 	others := m.otherManagers()
 	if len(others) == 0 {
-		return errdefs.ErrUnavailable.WithMessage("no other manager is known")
+		return errNoOtherManager
 	}
 
 	var errs []error

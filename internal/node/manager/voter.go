@@ -25,6 +25,8 @@ type voterRequest struct {
 	Within time.Duration `json:",omitempty"`
 }
 
+var errNoOtherManager = errdefs.ErrUnavailable.WithMessage("no other manager is known")
+
 // JoinRaft asks the given managers in turn to make this one a voter, then waits for its replica to catch up. After an
 // error that is not [rpc.IsPermanent], it may or may not be a voter.
 func (m *Manager) JoinRaft(ctx context.Context, managers []swarm.Peer) error {
@@ -35,15 +37,25 @@ func (m *Manager) JoinRaft(ctx context.Context, managers []swarm.Peer) error {
 
 	var errs []error
 	for _, peer := range managers {
+		if peer.NodeID == m.cfg.NodeID {
+			continue // its own replica may still show it as demoted
+		}
+
 		err := m.Call(ctx, peer.Addr, pathVoter, req, nil)
 		if err == nil {
 			return m.readBarrier(ctx)
 		}
-		if rpc.IsPermanent(err) {
+
+		// A manager that lags may not have seen the promotion, so its denial is not final.
+		if rpc.IsPermanent(err) && !errdefs.IsPermissionDenied(err) {
 			return err
 		}
 
 		errs = append(errs, fmt.Errorf("%s: %w", peer.Addr, err))
+	}
+
+	if len(errs) == 0 {
+		return errNoOtherManager
 	}
 
 	return errors.Join(errs...)

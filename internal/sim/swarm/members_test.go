@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -273,6 +274,48 @@ func TestAManagerOfTwoIsRemovedAtOnce(t *testing.T) {
 			if d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("web", "web", 1), h); d > 5*time.Second {
 				t.Errorf("leader %t: the other takes changes after %v", leads, d)
 			}
+		})
+	}
+}
+
+// A manager that was killed returns by itself, in whatever order it is demoted, started and promoted.
+func TestAKilledManagerIsDemotedAndPromoted(t *testing.T) {
+	for _, steps := range []string{
+		"demote start 3s promote",
+		"demote 3s start 1s promote",
+		"demote 3s promote start",
+		"demote 3s start 12s promote",
+		"demote start 3s kill promote start",
+	} {
+		t.Run(steps, func(t *testing.T) {
+			runScenario(t, 3, 0, func(t *testing.T, w *world) {
+				leader := w.waitForLeader(t)
+				h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h != leader })]
+				roles := map[string]swarm.NodeRole{"demote": swarm.NodeRoleWorker, "promote": swarm.NodeRoleManager}
+				for step := range strings.FieldsSeq("kill " + steps) {
+					switch step {
+					case "kill":
+						h.crash(false)
+					case "start":
+						h.start()
+					case "demote", "promote":
+						if !w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = roles[step] }) {
+							t.Fatalf("cannot %s it", step)
+						}
+					default:
+						pause, _ := time.ParseDuration(step)
+						advanceTime(pause)
+					}
+				}
+
+				advanceTime(25 * time.Second)
+				var health httpapi.SwarmHealth
+				if err := leader.get(t.Context(), "/shoal/v1/swarm/health", &health); err != nil || health.Reachable != 3 {
+					t.Errorf("%+v, %v", health, err)
+				}
+
+				w.mustSettle(t)
+			})
 		})
 	}
 }
