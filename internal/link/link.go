@@ -32,13 +32,16 @@ const (
 	// handshakeTimeout limits the setup before the first request.
 	handshakeTimeout = 10 * time.Second
 	// maxStreams is how many requests a peer may have open at once; further ones wait.
-	maxStreams = 512
+	maxStreams = 1024
+	// maxLongLived is how many of them may be [LongLived]. The rest stay free for writes and heartbeats.
+	maxLongLived = 768
 	// streamWindow is how many bytes of a stream may be in flight. It allows 20 MB/s at a round trip of 50 ms.
 	streamWindow = 1 << 20
 	// maxWriteSize limits a single write, so that streams take turns.
 	maxWriteSize = 64 << 10
 
 	headerTimeout  = 10 * time.Second
+	bodyTimeout    = time.Minute // not for LongLived requests
 	idleTimeout    = 2 * time.Minute
 	maxHeaderBytes = 64 << 10
 )

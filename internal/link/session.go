@@ -120,11 +120,12 @@ func (l *Link) serve(c linkConfig) {
 	srv := &http.Server{
 		Handler:           h,
 		ReadHeaderTimeout: headerTimeout,
+		ReadTimeout:       bodyTimeout, // net/http lifts it at the end of the body
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(c.log.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context {
-			return WithPeer(l.ctx, l.peer)
+			return withLongLivedSlots(WithPeer(l.ctx, l.peer))
 		},
 	}
 	err := srv.Serve(&streamListener{l, make(chan struct{}, maxStreams)})

@@ -19,7 +19,7 @@ func (n *localNode) linkHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", tasklog.Handler(n.engine))
 	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return link.LongLived(func(w http.ResponseWriter, r *http.Request) {
 		if path, ok := strings.CutPrefix(r.URL.Path, enginePrefix+"/"); ok {
 			n.serveEngine(w, r, "/"+path)
 			return

@@ -38,16 +38,18 @@ func (m *Manager) addRelayRoutes(mux *http.ServeMux) {
 		rpc.Respond(w, linkedResponse{ok}, nil)
 	}))
 
-	mux.Handle(relayPrefix, m.managersOnly(func(w http.ResponseWriter, r *http.Request) {
-		id, path, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, relayPrefix), "/")
-		l, ok := m.server.Link(id)
-		if !ok {
-			rpc.RespondUnavailable(w, "node "+id+" has no connection to this manager")
-			return
-		}
+	mux.Handle(relayPrefix, m.managersOnly(link.LongLived(m.handleRelay)))
+}
 
-		rpc.NewProxy(l, "/"+path).ServeHTTP(w, r)
-	}))
+func (m *Manager) handleRelay(w http.ResponseWriter, r *http.Request) {
+	id, path, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, relayPrefix), "/")
+	l, ok := m.server.Link(id)
+	if !ok {
+		rpc.RespondUnavailable(w, "node "+id+" has no connection to this manager")
+		return
+	}
+
+	rpc.NewProxy(l, "/"+path).ServeHTTP(w, r)
 }
 
 // relayTransport sends requests to a node through another manager.
