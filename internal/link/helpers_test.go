@@ -217,3 +217,8 @@ func (p *proxy) blackhole() {
 	defer p.mu.Unlock()
 	p.dropping = true
 }
+
+// disconnect closes every connection from the node.
+func (s *Server) disconnect(nodeID string) {
+	s.closeIf(func(p Peer, _ string) bool { return p.NodeID == nodeID })
+}

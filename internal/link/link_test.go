@@ -48,7 +48,7 @@ func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {
 
 	second.Close()
 	eventually(t, "the older one counts again", func() bool { x, _ := srv.Link("w1"); return x == serverLink })
-	srv.Disconnect("w1")
+	srv.disconnect("w1")
 	<-l.Done()
 	if err := l.Err(); err == nil || !strings.Contains(err.Error(), "the link to node m1 ended") {
 		t.Errorf("Err: %v", err)
@@ -425,7 +425,7 @@ func TestRaftLayer(t *testing.T) {
 		t.Errorf("a worker: %v", err)
 	}
 
-	a.Disconnect("m2")
+	a.disconnect("m2")
 	if _, err := c.Read(got); err == nil {
 		t.Error("Disconnect left the connection open")
 	}

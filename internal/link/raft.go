@@ -125,6 +125,11 @@ func (s *Server) acceptRaft(ctx context.Context, c *raftConn) error {
 	s.raftConns[c] = struct{}{}
 	s.mu.Unlock()
 
+	// A call of Recheck during the handshake has missed this connection.
+	if err := s.admit(c.peer, protoRaft); err != nil {
+		return errors.Join(err, c.Close())
+	}
+
 	if layer != nil {
 		select {
 		case layer.accepted <- c:

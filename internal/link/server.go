@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"slices"
@@ -39,6 +40,8 @@ type ServerConfig struct {
 	// Admit, if set, vets each new link and Raft connection that has a valid certificate. An error rejects the peer,
 	// which receives the error's text. It must not block.
 	Admit func(Peer) error
+	// AdmitRaft, if set, is like Admit and vets Raft connections in addition.
+	AdmitRaft func(Peer) error
 	// Epoch returns the swarm's epoch as this manager knows it, which it announces on each Raft connection it dials.
 	// Managers with a lower epoch are rejected, because they would revive a superseded history. 0 counts as 1, since
 	// a manager without records announces 0. A nil Epoch means 0. It must not block.
@@ -192,8 +195,8 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 		err = s.checkEpoch(peer, epoch)
 	}
 
-	if err == nil && s.cfg.Admit != nil {
-		err = s.cfg.Admit(peer)
+	if err == nil {
+		err = s.admit(peer, proto)
 	}
 
 	writeErr := withDeadline(ctx, conn, func() error { return writeWelcome(conn, err) })
@@ -209,6 +212,21 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 	}
 
 	return s.acceptLink(raw, conn, peer, connExpiry(state.PeerCertificates[0]))
+}
+
+// admit returns an error if the peer may not use the protocol now.
+func (s *Server) admit(peer Peer, proto string) error {
+	if s.cfg.Admit != nil {
+		if err := s.cfg.Admit(peer); err != nil {
+			return err
+		}
+	}
+
+	if proto == protoRaft && s.cfg.AdmitRaft != nil {
+		return s.cfg.AdmitRaft(peer)
+	}
+
+	return nil
 }
 
 // serverTLS returns the TLS configuration for the protocol that the client requests.
@@ -261,6 +279,12 @@ func (s *Server) acceptLink(raw *trackedConn, conn *tls.Conn, peer Peer, expires
 	s.mu.Unlock()
 
 	context.AfterFunc(l.ctx, func() { s.dropLink(l) })
+
+	// A call of Recheck during the handshake has missed this link.
+	if err := s.admit(peer, protoLink); err != nil {
+		return errors.Join(err, l.Close())
+	}
+
 	l.start(lc) // after registration, so that handlers can look the link up
 	return nil
 }
@@ -304,47 +328,36 @@ func (s *Server) Links() []*Link {
 	return out
 }
 
-// Disconnect closes every connection from the node. It is meant for a removed node whose certificate is still valid;
-// Admit must keep it from reconnecting.
-func (s *Server) Disconnect(nodeID string) {
-	s.mu.Lock()
-	links := slices.Clone(s.links[nodeID])
-	var raftConns []*raftConn
-	for p := range s.raftConns {
-		if p.peer.NodeID == nodeID {
-			raftConns = append(raftConns, p)
+// Recheck closes every accepted connection that Admit or AdmitRaft would now reject.
+func (s *Server) Recheck() {
+	s.closeIf(func(peer Peer, proto string) bool { return s.admit(peer, proto) != nil })
+}
+
+func (s *Server) closeIf(match func(peer Peer, proto string) bool) {
+	for _, l := range s.Links() {
+		if match(l.peer, protoLink) {
+			_ = l.Close()
 		}
 	}
+
+	s.mu.Lock()
+	raftConns := slices.Collect(maps.Keys(s.raftConns))
 	s.mu.Unlock()
 
-	for _, l := range links {
-		_ = l.Close()
-	}
-
-	for _, p := range raftConns {
-		_ = p.Close()
+	for _, c := range raftConns {
+		if match(c.peer, protoRaft) {
+			_ = c.Close()
+		}
 	}
 }
 
 func (s *Server) closeAll() {
 	s.mu.Lock()
 	s.closed = true
-	var nodes []string
-	for id := range s.links {
-		nodes = append(nodes, id)
-	}
-
-	for p := range s.raftConns {
-		nodes = append(nodes, p.peer.NodeID)
-	}
-
 	layer := s.raft
 	s.mu.Unlock()
 
-	for _, id := range nodes {
-		s.Disconnect(id)
-	}
-
+	s.closeIf(func(Peer, string) bool { return true })
 	if layer != nil {
 		_ = layer.Close()
 	}

@@ -207,7 +207,7 @@ func TestABrokenLinkIsNotTheOrderlyEndOfAStream(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	srv.Disconnect("w1")
+	srv.disconnect("w1")
 	if _, err := io.ReadAll(resp.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("got %v", err)
 	}

@@ -62,7 +62,11 @@ func (a agentMembership) Connect(ctx context.Context) (agent.Session, error) {
 	return a.member.connect(ctx, a.node)
 }
 
-func (a agentMembership) OnManagers(managers []swarm.Peer)     { a.member.saveManagers(a.node, managers) }
+func (a agentMembership) OnManagers(managers []swarm.Peer) {
+	a.member.saveManagers(a.node, managers)
+	a.member.dropFormerManager(managers)
+}
+
 func (a agentMembership) OnNodes(mesh *network.Ingress)        { a.member.onNodes(mesh) }
 func (a agentMembership) OnRole(desired swarm.NodeRole)        { a.member.onRole(a.node, desired) }
 func (a agentMembership) OnCertificate(c protocol.Certificate) { a.member.onCertificate(a.node, c) }

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -17,7 +18,7 @@ import (
 // and network reports.
 func (n *localNode) linkHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/", tasklog.Handler(n.engine))
+	mux.HandleFunc("/", n.serveTaskLog)
 	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
 	return link.LongLived(func(w http.ResponseWriter, r *http.Request) {
 		if path, ok := strings.CutPrefix(r.URL.Path, enginePrefix+"/"); ok {
@@ -29,13 +30,41 @@ func (n *localNode) linkHandler() http.Handler {
 	})
 }
 
-// isManagerPeer reports whether the peer is a manager. A worker can check only the certificate.
-func (n *localNode) isManagerPeer(p link.Peer) bool {
-	if m := n.manager(); m != nil {
-		return m.IsManager(p)
+// serveTaskLog serves a task's log to a current manager. Its refusal invites a retry, because this node may be about to
+// learn of a new manager.
+func (n *localNode) serveTaskLog(w http.ResponseWriter, r *http.Request) {
+	if p, _ := link.PeerFrom(r.Context()); p.Role == swarm.NodeRoleManager && !n.isManagerPeer(p) {
+		http.Error(w, "this node does not know "+p.NodeID+" as a manager", http.StatusServiceUnavailable)
+		return
 	}
 
-	return p.Role == swarm.NodeRoleManager
+	tasklog.Handler(n.engine).ServeHTTP(w, r)
+}
+
+// isManagerPeer reports whether the peer is a manager now. A certificate outlives a demotion, so a manager also checks
+// its records, and a worker the list of managers that it last received.
+func (n *localNode) isManagerPeer(p link.Peer) bool {
+	m := n.member.Load()
+	switch {
+	case m == nil:
+		return false
+	case m.manager != nil:
+		return m.manager.IsManager(p)
+	}
+
+	return p.Role == swarm.NodeRoleManager && listsNode(m.copyState().Managers, p.NodeID)
+}
+
+// dropFormerManager closes a worker's link, and every stream on it, if its peer is not among the managers.
+func (m *member) dropFormerManager(managers []swarm.Peer) {
+	l := m.link.Load()
+	if m.manager == nil && l != nil && len(managers) > 0 && !listsNode(managers, l.Peer().NodeID) {
+		l.Close()
+	}
+}
+
+func listsNode(peers []swarm.Peer, nodeID string) bool {
+	return slices.ContainsFunc(peers, func(p swarm.Peer) bool { return p.NodeID == nodeID })
 }
 
 // reachNode calls [manager.Manager.Reach] on the currently running manager.

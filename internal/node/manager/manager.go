@@ -161,6 +161,7 @@ func Open(cfg Config) (*Manager, error) {
 		Handler:       m.routes(),
 		Join:          m.joinRoutes(),
 		Admit:         m.admitPeer,
+		AdmitRaft:     m.admitManager,
 		Epoch:         m.epoch,
 		OnSuperseded:  m.onSuperseded,
 		Log:           cfg.Log,
@@ -201,7 +202,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.raft.Run(ctx) })
 	group.Go(func() error { return m.dispatch.Run(ctx) })
 	group.Go(func() error { return m.watchLeadership(ctx) })
-	group.Go(func() error { return m.disconnectRemoved(ctx) })
+	group.Go(func() error { return m.enforceAccess(ctx) })
 	group.Go(func() error { return m.watchFeatureLevel(ctx) })
 	group.Go(func() error { return m.syncRetention(ctx) })
 	group.Go(func() error { return m.syncAddress(ctx) })
@@ -246,35 +247,4 @@ func (m *Manager) Managers() []swarm.Peer {
 	}
 
 	return out
-}
-
-// admitPeer rejects connections from removed nodes. It admits nodes that this replica does not know: they may have
-// just joined, and a manager that was offline needs the log from managers that joined meanwhile. Each route does its
-// own authorization.
-func (m *Manager) admitPeer(p link.Peer) error {
-	snap := m.store.Snapshot()
-	if _, removed := store.Get[*cluster.Claim](snap, cluster.ClaimRemoved(p.NodeID)); removed {
-		return fmt.Errorf("node %s was removed from the swarm", p.NodeID)
-	}
-
-	return nil
-}
-
-// disconnectRemoved closes a node's connections when its record is deleted.
-func (m *Manager) disconnectRemoved(ctx context.Context) error {
-	w, _ := m.store.Watch()
-	defer w.Close()
-
-	for {
-		events, _, err := w.Next(ctx)
-		if err != nil {
-			return nil // shutting down
-		}
-
-		for _, e := range events {
-			if e.Kind == cluster.KindNode && e.New == nil {
-				m.server.Disconnect(e.ID)
-			}
-		}
-	}
 }

@@ -116,6 +116,14 @@ func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 // closeFromLostAddrs closes the links whose source address the host no longer has. They are dead, but would take
 // seconds to time out.
 func (p *linkPool) closeFromLostAddrs(onHost func(netip.Addr) bool) {
+	p.closeIf(func(l *link.Link) bool {
+		a, err := netip.ParseAddrPort(l.LocalAddr().String())
+		return err == nil && !onHost(a.Addr().Unmap())
+	})
+}
+
+// closeIf closes the links that match. It does not wait for pending dials.
+func (p *linkPool) closeIf(match func(*link.Link) bool) {
 	p.mu.Lock()
 	all := slices.Collect(maps.Values(p.byAddr))
 	p.mu.Unlock()
@@ -127,10 +135,8 @@ func (p *linkPool) closeFromLostAddrs(onHost func(netip.Addr) bool) {
 			continue // being redialed
 		}
 
-		if pl.link != nil {
-			if a, err := netip.ParseAddrPort(pl.link.LocalAddr().String()); err == nil && !onHost(a.Addr().Unmap()) {
-				pl.link.Close()
-			}
+		if pl.link != nil && match(pl.link) {
+			pl.link.Close()
 		}
 
 		<-pl.busy

@@ -49,7 +49,10 @@ func (m *Manager) handleRelay(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	rpc.NewProxy(l, "/"+path).ServeHTTP(w, r)
+	ctx, cancel := m.whileManager(r.Context())
+	defer cancel()
+
+	rpc.NewProxy(l, "/"+path).ServeHTTP(w, r.WithContext(ctx))
 }
 
 // relayTransport sends requests to a node through another manager.

@@ -1,0 +1,99 @@
+package manager
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/store"
+)
+
+// accessCheckInterval is how often open connections are vetted again. Access also depends on Raft's members and
+// leader, whose changes the store does not announce.
+const accessCheckInterval = time.Second
+
+// admitPeer rejects connections from removed nodes. It admits nodes that this replica does not know: they may have
+// just joined, and a manager that was offline needs the log from managers that joined meanwhile. Each route does its
+// own authorization.
+func (m *Manager) admitPeer(p link.Peer) error {
+	snap := m.store.Snapshot()
+	if _, removed := store.Get[*cluster.Claim](snap, cluster.ClaimRemoved(p.NodeID)); removed {
+		return fmt.Errorf("node %s was removed from the swarm", p.NodeID)
+	}
+
+	return nil
+}
+
+// admitManager rejects a former manager whose certificate is still valid. A replica that lags may show a promoted node
+// as a worker, and may need that very node to catch up. So the records count only while another manager leads.
+func (m *Manager) admitManager(p link.Peer) error {
+	if m.IsManager(p) {
+		return nil
+	}
+	if leader, _, ok := m.raft.Leader(); !ok || leader == p.NodeID {
+		return nil
+	}
+
+	return fmt.Errorf("node %s is no longer a manager", p.NodeID)
+}
+
+// enforceAccess closes the connections of removed nodes, and the manager connections of demoted ones. The links that
+// a demoted node opened stay, because it needs them to get a worker's certificate.
+func (m *Manager) enforceAccess(ctx context.Context) error {
+	w, _ := m.store.Watch()
+	defer w.Close()
+
+	tick := time.NewTicker(accessCheckInterval)
+	defer tick.Stop()
+
+	for {
+		select {
+		case <-w.Ready():
+			if events, _ := w.Take(); !slices.ContainsFunc(events, mayRevokeAccess) {
+				continue
+			}
+		case <-tick.C:
+		case <-ctx.Done():
+			return nil
+		}
+
+		m.server.Recheck()
+		m.peers.closeIf(func(l *link.Link) bool {
+			p := l.Peer()
+			return p.NodeID != m.cfg.NodeID && (m.admitPeer(p) != nil || m.admitManager(p) != nil)
+		})
+	}
+}
+
+// mayRevokeAccess reports whether a change removes a node, completes a demotion or replaces all records.
+func mayRevokeAccess(e store.Event) bool {
+	old, ok := e.Old.(*cluster.Node)
+	if !ok {
+		return e.Reset
+	}
+
+	node, exists := e.New.(*cluster.Node)
+	return !exists || old.ManagerStatus != nil && node.ManagerStatus == nil
+}
+
+// whileManager returns a context that ends when the peer that sent the request with ctx ceases to be a manager.
+func (m *Manager) whileManager(ctx context.Context) (context.Context, context.CancelFunc) {
+	peer, _ := link.PeerFrom(ctx)
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+
+		for m.IsManager(peer) {
+			select {
+			case <-time.After(accessCheckInterval):
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+
+	return ctx, cancel
+}

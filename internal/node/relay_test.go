@@ -1,0 +1,31 @@
+package node
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/tasklog"
+)
+
+func TestAWorkerDoesNotServeAFormerManager(t *testing.T) {
+	n := &localNode{}
+	n.member.Store(&member{state: state{Managers: []swarm.Peer{{NodeID: "m1"}}}})
+	ctx := link.WithPeer(t.Context(), link.Peer{NodeID: "m2", Role: swarm.NodeRoleManager})
+
+	for path, want := range map[string]int{
+		enginePrefix + "/containers/create": http.StatusForbidden,
+		rpc.PathNetworkReport:               http.StatusForbidden,
+		tasklog.Path:                        http.StatusServiceUnavailable,
+	} {
+		w := httptest.NewRecorder()
+		n.linkHandler().ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, path, nil))
+		if w.Code != want {
+			t.Errorf("%s: %d %s", path, w.Code, w.Body)
+		}
+	}
+}
