@@ -6,11 +6,14 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/store"
 )
 
 // NetworkChange creates or removes a swarm network. Followers send it to the leader as JSON.
@@ -96,8 +99,44 @@ func (m *Manager) applyAttach(ctx context.Context, r rpc.AttachRequest) (out rpc
 	case len(r.Detach) > 0:
 		err = m.cfg.Control.Detach(ctx, r.NodeID, r.Detach)
 	default:
-		out.Network, err = m.cfg.Control.Network(ctx, r.Find, false)
+		out.Network, err = m.findNetworkFor(ctx, r.NodeID, r.Find)
 	}
 
 	return out, err
+}
+
+// findNetworkFor returns as much of a network as a node needs to connect a container. If the node may not use the
+// network, it must know the exact name or ID, and learns only enough to tell its user that it is not attachable.
+func (m *Manager) findNetworkFor(ctx context.Context, nodeID, ref string) (*network.Inspect, error) {
+	nw, err := m.cfg.Control.Network(ctx, ref, false)
+	if err != nil {
+		return nil, err
+	}
+
+	nw.Peers = nil
+	if nw.Attachable || maySeeNetwork(m.store.Snapshot(), nodeID, nw.ID) {
+		return nw, nil
+	}
+	if ref != nw.Name && ref != nw.ID {
+		return nil, errdefs.ErrNotFound.WithMessage("network " + ref + " not found")
+	}
+
+	return &network.Inspect{Network: network.Network{
+		ID:     nw.ID,
+		Name:   nw.Name,
+		Scope:  nw.Scope,
+		Driver: nw.Driver,
+	}}, nil
+}
+
+// maySeeNetwork reports whether the node is a manager or has a task on the network.
+func maySeeNetwork(snap *store.Snapshot, nodeID, networkID string) bool {
+	for t := range snap.TasksByNode(nodeID) {
+		if t.Address(networkID).IsValid() {
+			return true
+		}
+	}
+
+	node, ok := store.Get[*cluster.Node](snap, nodeID)
+	return ok && node.Spec.Role == swarm.NodeRoleManager
 }
