@@ -2,8 +2,10 @@ package link
 
 import (
 	"errors"
+	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 )
 
 func TestANodeIsRemovedWhileItConnects(t *testing.T) {
@@ -22,4 +24,32 @@ func TestANodeIsRemovedWhileItConnects(t *testing.T) {
 		resp.Body.Close()
 		t.Error("the removed node was served")
 	}
+}
+
+func TestConnectionsWithoutACertificateAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := newJoinServer(nil, discardLog)
+		go j.run(t.Context())
+
+		var clients []net.Conn
+		connect := func() error {
+			client, server := net.Pipe()
+			clients = append(clients, client)
+			return j.serveConn(t.Context(), server)
+		}
+
+		for i := range maxHostConns + 1 {
+			if err := connect(); (err == nil) != (i < maxHostConns) {
+				t.Fatalf("connection %d: %v", i, err)
+			}
+		}
+
+		clients[0].Close()
+		synctest.Wait()
+		if err := connect(); err != nil {
+			t.Errorf("after one was closed: %v", err)
+		}
+
+		synctest.Wait()
+	})
 }

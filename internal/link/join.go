@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -16,6 +17,7 @@ import (
 // once.
 const (
 	joinTimeout        = 15 * time.Second
+	maxJoinConnAge     = time.Minute
 	maxJoinHeaderBytes = 8 << 10
 	maxJoinBodyBytes   = 64 << 10
 
@@ -27,14 +29,15 @@ const (
 	// maxHosts is how many client addresses the rate limiter tracks.
 	maxHosts = 10_000
 
-	// The limits on concurrent handshakes, in total and from one address.
-	maxHandshakes     = 1024
-	maxHostHandshakes = 128
+	// The limits of a connLimiter, in total and for one address.
+	maxConns     = 1024
+	maxHostConns = 128
 )
 
 // joinServer serves nodes that have no certificate yet.
 type joinServer struct {
 	conns chan net.Conn
+	open  *connLimiter
 	srv   *http.Server
 	log   *slog.Logger
 }
@@ -46,6 +49,7 @@ func newJoinServer(h http.Handler, log *slog.Logger) *joinServer {
 
 	return &joinServer{
 		conns: make(chan net.Conn),
+		open:  newConnLimiter(),
 		log:   log,
 		srv: &http.Server{
 			Handler:        newJoinLimiter(http.MaxBytesHandler(h, maxJoinBodyBytes)),
@@ -67,16 +71,37 @@ func (j *joinServer) run(ctx context.Context) {
 
 // serveConn hands a connection to the HTTP server.
 func (j *joinServer) serveConn(ctx context.Context, c net.Conn) error {
-	// Hide the *tls.Conn, or net/http would drop it for its unknown ALPN protocol.
+	host := hostOf(c.RemoteAddr())
+	if !j.open.acquire(host) {
+		return errors.New("too many connections without a certificate")
+	}
+
+	conn := &joinConn{
+		Conn:    c,
+		expiry:  time.AfterFunc(maxJoinConnAge, func() { _ = c.Close() }),
+		release: sync.OnceFunc(func() { j.open.release(host) }),
+	}
 	select {
-	case j.conns <- plainConn{c}:
+	case j.conns <- conn:
 		return nil
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return errors.Join(context.Cause(ctx), conn.Close())
 	}
 }
 
-type plainConn struct{ net.Conn }
+// joinConn holds a slot of the limiter until it is closed. It also hides the *tls.Conn, which net/http would drop for
+// its unknown ALPN protocol.
+type joinConn struct {
+	net.Conn
+	expiry  *time.Timer
+	release func()
+}
+
+func (c *joinConn) Close() error {
+	c.expiry.Stop()
+	c.release()
+	return c.Conn.Close()
+}
 
 // connListener is a net.Listener fed by a channel.
 type connListener struct {
@@ -163,20 +188,21 @@ func (l *joinLimiter) evictLocked(now time.Time) {
 	}
 }
 
-// handshakeLimiter limits concurrent handshakes.
-type handshakeLimiter struct {
+// connLimiter limits unauthenticated connections. Handshakes and join connections have one each, so that the latter
+// cannot keep members out.
+type connLimiter struct {
 	mu    sync.Mutex
 	total int
 	hosts map[string]int
 }
 
-func newHandshakeLimiter() *handshakeLimiter { return &handshakeLimiter{hosts: map[string]int{}} }
+func newConnLimiter() *connLimiter { return &connLimiter{hosts: map[string]int{}} }
 
-func (l *handshakeLimiter) acquire(host string) bool {
+func (l *connLimiter) acquire(host string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.total >= maxHandshakes || l.hosts[host] >= maxHostHandshakes {
+	if l.total >= maxConns || l.hosts[host] >= maxHostConns {
 		return false
 	}
 
@@ -185,7 +211,7 @@ func (l *handshakeLimiter) acquire(host string) bool {
 	return true
 }
 
-func (l *handshakeLimiter) release(host string) {
+func (l *connLimiter) release(host string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 

@@ -60,7 +60,7 @@ type Server struct {
 	cfg        ServerConfig
 	listener   net.Listener
 	join       *joinServer
-	handshakes *handshakeLimiter
+	handshakes *connLimiter
 	conns      sync.WaitGroup
 
 	mu    sync.Mutex
@@ -94,7 +94,7 @@ func NewServer(c ServerConfig) (*Server, error) {
 		cfg:        c,
 		listener:   l,
 		join:       newJoinServer(c.Join, c.Log),
-		handshakes: newHandshakeLimiter(),
+		handshakes: newConnLimiter(),
 		links:      map[string][]*Link{},
 		raftConns:  map[*raftConn]struct{}{},
 	}, nil
