@@ -69,11 +69,10 @@ func httpStatus(err error) int {
 // context without the route's timeout.
 func (a *api) handleError(ctx context.Context, c *call, err error) {
 	if ctx.Err() != nil {
-		// Either the client is gone or the daemon is shutting down. In the latter case, writing nothing would send
-		// 200.
+		// The client is gone, its body timed out, or the daemon is shutting down. Writing nothing would send 200.
 		if c.w.status == 0 {
-			writeError(c.w, c.Request, http.StatusServiceUnavailable,
-				"the daemon stopped before or during this request: "+err.Error())
+			status, message := explainCancel(ctx, err)
+			writeError(c.w, c.Request, status, message)
 		}
 
 		return

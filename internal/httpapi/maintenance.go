@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"time"
 )
 
 // Routes under /shoal are Shoal's extensions to the Engine API. The version in their path is the only one that
@@ -100,8 +99,6 @@ func (a *api) restoreSwarm(c *call) error {
 		return invalidArgument("unsupported Content-Type header (%s): must be '%s'", ct, backupType)
 	}
 
-	// The upload can be slow, and the server's read timeout is meant for requests without a body.
-	_ = http.NewResponseController(c.w).SetReadDeadline(time.Time{})
 	id, err := a.Maintenance.Restore(c.Context(), RestoreRequest{
 		ListenAddr:    c.query.Get("listen"),
 		AdvertiseAddr: c.query.Get("advertise"),

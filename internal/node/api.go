@@ -14,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"shoal.dev/shoal/internal/httpapi"
 )
 
 // headerTimeout bounds how long a client may take to send its request headers.
@@ -96,7 +98,7 @@ func listenUnix(path, group string) (net.Listener, error) {
 // serveAPI serves h until ctx is done, then gives open requests a second to finish.
 func serveAPI(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
 	s := &http.Server{
-		Handler:           h,
+		Handler:           httpapi.LimitBodyTime(h),
 		ReadHeaderTimeout: headerTimeout,
 		MaxHeaderBytes:    1 << 20,
 		BaseContext:       func(net.Listener) context.Context { return ctx },

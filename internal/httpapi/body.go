@@ -1,0 +1,95 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"sync/atomic"
+	"time"
+)
+
+// uploadStallTimeout is how long an upload may pause. It is generous because the client may be reading from a pipe.
+const uploadStallTimeout = 15 * time.Minute
+
+// LimitBodyTime ends requests whose body does not arrive. A body gets its route's timeout, and at least a minute. An
+// upload may take any time as long as it makes progress. LimitBodyTime belongs around all other handlers, since those
+// that forward a request read its body too.
+func LimitBodyTime(next http.Handler) http.Handler {
+	routes := newRouter(new(api).routes())
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ContentLength == 0 {
+			next.ServeHTTP(w, r)
+			return
+		}
+
+		body := &timedBody{ReadCloser: r.Body, controller: http.NewResponseController(w), timeout: requestTimeout}
+		_, path := splitVersion(r.URL.Path)
+		switch rt, _ := routes.match(r.Method, path); {
+		case rt == nil:
+		case isUpload(rt):
+			body.timeout = uploadStallTimeout
+			body.uploading.Store(true)
+			defer body.uploading.Store(false)
+		default:
+			body.timeout = max(rt.timeout, requestTimeout)
+		}
+
+		body.setDeadline()
+		r = r.WithContext(context.WithValue(r.Context(), timedBodyKey{}, body))
+		r.Body = body
+		next.ServeHTTP(w, r)
+	})
+}
+
+// isUpload reports whether the route takes an archive of any size.
+func isUpload(rt *route) bool {
+	switch rt.key() {
+	case "POST /build", "POST /images/load", "POST /images/create", "PUT /containers/{name*}/archive":
+		return true
+	}
+
+	return false
+}
+
+type timedBodyKey struct{}
+
+// timedBody is a request body with a read deadline. net/http lifts the deadline at the end of the body and on a hijack,
+// so it does not limit the response.
+type timedBody struct {
+	io.ReadCloser
+	controller *http.ResponseController
+	timeout    time.Duration
+	uploading  atomic.Bool // each read renews the deadline
+	expired    atomic.Bool
+}
+
+func (b *timedBody) setDeadline() {
+	_ = b.controller.SetReadDeadline(time.Now().Add(b.timeout)) // fails only if the client is gone
+}
+
+func (b *timedBody) Read(p []byte) (int, error) {
+	if b.uploading.Load() {
+		b.setDeadline()
+	}
+
+	n, err := b.ReadCloser.Read(p)
+	if err != nil {
+		b.uploading.Store(false)
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		b.expired.Store(true)
+	}
+
+	return n, err
+}
+
+// explainCancel returns the status and message for a request that failed with err after ctx was canceled.
+func explainCancel(ctx context.Context, err error) (status int, message string) {
+	if b, ok := ctx.Value(timedBodyKey{}).(*timedBody); ok && b.expired.Load() {
+		return http.StatusRequestTimeout, "the rest of the request body did not arrive within " + b.timeout.String()
+	}
+
+	return http.StatusServiceUnavailable, "the daemon stopped before or during this request: " + err.Error()
+}
