@@ -33,6 +33,9 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 	if err := n.checkNotInSwarm(); err != nil {
 		return "", err
 	}
+	if r.ListenAddr == "" {
+		return "", errEmptyListenAddr
+	}
 
 	st, err := n.initState(&r)
 	if err != nil {

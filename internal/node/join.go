@@ -25,12 +25,19 @@ const (
 	joinTimeout = 20 * time.Second
 	// joinDialTimeout bounds the wait for one remote address.
 	joinDialTimeout = 8 * time.Second
+	// joinRetryInterval is the delay between attempts to reach a manager that may still be starting. None begins after
+	// joinRetryWindow, which makes at most five, as in Docker.
+	joinRetryInterval = 2 * time.Second
+	joinRetryWindow   = 9 * time.Second
 	// initTimeout bounds creating a swarm, which involves no other node.
 	initTimeout = 20 * time.Second
 )
 
 const msgAlreadyInSwarm = `This node is already part of a swarm. ` +
 	`Use "docker swarm leave" to leave this swarm and join another one.`
+
+var errEmptyListenAddr = errdefs.ErrInvalidArgument.WithMessage(
+	`invalid ListenAddr "": invalid empty address: use "0.0.0.0:2377" to listen on all addresses`)
 
 // Join joins a swarm through the first remote address that accepts the request.
 func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
@@ -44,12 +51,22 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 		return err
 	}
 
+	remotes, err := parseRemoteAddrs(r.RemoteAddrs)
+	if err != nil {
+		return err
+	}
+
+	if r.JoinToken == "" {
+		return errdefs.ErrInvalidArgument.WithMessage("A valid join token is necessary to join this cluster: " +
+			"give one with --token; see 'swarm join-token' on a manager")
+	}
+
 	token, err := pki.ParseToken(r.JoinToken)
 	if err != nil {
 		return errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
-	if len(r.RemoteAddrs) == 0 {
-		return errdefs.ErrInvalidArgument.WithMessage("at least 1 RemoteAddr is required to join")
+	if r.ListenAddr == "" {
+		return errEmptyListenAddr
 	}
 
 	req, listen, err := n.newJoinRequest(r)
@@ -64,23 +81,74 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 
 	req.CSR = csr
 
-	var refused []string
-	for _, remote := range r.RemoteAddrs {
-		host, port := hostaddr.SplitPort(remote)
-		resp, root, err := n.sendJoinRequest(ctx, net.JoinHostPort(host, port), token, req)
-		if err == nil {
-			return n.becomeMember(ctx, key, root, listen, r.RemoteAddrs, req, resp)
-		}
-
-		// Every other manager would reject the request too.
-		if errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err) {
-			return err
-		}
-
-		refused = append(refused, err.Error())
+	resp, root, err := n.requestMembership(ctx, remotes, token, req)
+	if err != nil {
+		return err
 	}
 
-	return errdefs.ErrUnavailable.WithMessage(strings.Join(refused, "; "))
+	return n.becomeMember(ctx, key, root, listen, remotes, req, resp)
+}
+
+// parseRemoteAddrs returns the managers' addresses as HOST:PORT.
+func parseRemoteAddrs(addrs []string) ([]string, error) {
+	if len(addrs) == 0 {
+		return nil, errdefs.ErrInvalidArgument.WithMessage("at least 1 RemoteAddr is required to join")
+	}
+
+	var remotes []string
+	for _, addr := range addrs {
+		remote, err := hostaddr.ParseRemote(addr)
+		if err != nil {
+			return nil, err
+		}
+
+		remotes = append(remotes, remote)
+	}
+
+	return remotes, nil
+}
+
+// requestMembership calls sendJoinRequest for each manager in turn, and starts over while one may still be starting.
+func (n *localNode) requestMembership(
+	ctx context.Context,
+	remotes []string,
+	token pki.Token,
+	req *rpc.JoinRequest,
+) (*rpc.JoinResponse, []byte, error) {
+	began := time.Now()
+	for {
+		var failures []string
+		retry := false
+		for _, remote := range remotes {
+			resp, root, err := n.sendJoinRequest(ctx, remote, token, req)
+
+			// Every other manager would reject the request too.
+			if err == nil || errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err) {
+				return resp, root, err
+			}
+
+			failures = append(failures, err.Error())
+			retry = retry || mayBeStarting(err)
+		}
+
+		err := errdefs.ErrUnavailable.WithMessage(strings.Join(failures, "; "))
+		if !retry || time.Since(began)+joinRetryInterval > joinRetryWindow {
+			return nil, nil, err
+		}
+
+		select {
+		case <-time.After(joinRetryInterval):
+		case <-ctx.Done():
+			return nil, nil, err
+		}
+	}
+}
+
+// mayBeStarting reports whether a join failed because the manager was unreachable or had no leader. It has then created
+// no record of the node, so a retry is safe.
+func mayBeStarting(err error) bool {
+	var netErr *net.OpError
+	return errors.As(err, &netErr) && netErr.Op == "dial" || strings.HasPrefix(err.Error(), control.NoLeader)
 }
 
 // newJoinRequest validates the user's options. It returns the request, without a CSR, and the listen address.
@@ -166,12 +234,8 @@ func (n *localNode) becomeMember(
 		DataPathAddr:  req.DataPathAddr,
 		DataPathPort:  resp.DataPathPort,
 		Managers:      resp.Managers,
+		JoinedBy:      remoteAddrs,
 	}
-	for _, remote := range remoteAddrs {
-		host, port := hostaddr.SplitPort(remote)
-		st.JoinedBy = append(st.JoinedBy, net.JoinHostPort(host, port))
-	}
-
 	if st.Role == swarm.NodeRoleManager {
 		st.RaftKey = newRaftKey()
 		st.UnlockKey = resp.UnlockKey

@@ -3,6 +3,7 @@
 package hostaddr
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -68,11 +69,7 @@ func ResolveAdvertise(s, listen string) (string, error) {
 		return net.JoinHostPort(a.String(), listenPort), nil
 	}
 
-	host, port := s, listenPort
-	if h, p, err := net.SplitHostPort(s); err == nil {
-		host, port = h, p
-	}
-
+	host, port := splitAddr(s, listenPort)
 	a, err := resolveHost(host, msgInvalidAdvertise)
 	if err != nil {
 		return "", err
@@ -99,13 +96,30 @@ func ResolveDataPath(s string) (netip.Addr, error) {
 	return a, err
 }
 
-// SplitPort splits HOST[:PORT], defaulting to [DefaultPort].
-func SplitPort(s string) (host, port string) {
-	if h, p, err := net.SplitHostPort(s); err == nil {
-		return h, p
+// ParseRemote converts the address of a manager, whose host may be a DNS name, to HOST:PORT.
+func ParseRemote(s string) (string, error) {
+	host, port := SplitPort(s)
+	_, ipErr := netip.ParseAddr(host)
+	if strings.TrimSpace(s) == "" || !validPort(port) || ipErr != nil && strings.ContainsAny(host, ":/[] ") {
+		return "", errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+			"invalid remoteAddr %q: give a manager's address as HOST or HOST:PORT", s))
 	}
 
-	return s, DefaultPort
+	return net.JoinHostPort(host, port), nil
+}
+
+// SplitPort splits [tcp://]HOST[:PORT], defaulting to [DefaultPort]. It removes the brackets of an IPv6 address.
+func SplitPort(s string) (host, port string) { return splitAddr(s, DefaultPort) }
+
+func splitAddr(s, defaultPort string) (host, port string) {
+	s = strings.TrimPrefix(strings.TrimSpace(s), "tcp://")
+	for _, addr := range []string{s, s + ":"} {
+		if host, port, err := net.SplitHostPort(addr); err == nil {
+			return host, cmp.Or(port, defaultPort)
+		}
+	}
+
+	return s, defaultPort // such as an IPv6 address without brackets
 }
 
 func validPort(s string) bool {

@@ -62,3 +62,20 @@ func TestAddresses(t *testing.T) {
 		t.Errorf("the listen address is not advertised: %q, %v", got, err)
 	}
 }
+
+func TestParseRemote(t *testing.T) {
+	for in, want := range map[string]string{
+		"[fd00::1]":            "[fd00::1]:2377",
+		"fd00::1":              "[fd00::1]:2377",
+		"tcp://[fd00::1]:4000": "[fd00::1]:4000",
+		"tcp://10.0.0.1":       "10.0.0.1:2377",
+		"manager:":             "manager:2377",
+		"":                     "",
+		"udp://10.0.0.1:2377":  "",
+		"10.0.0.1:70000":       "",
+	} {
+		if got, err := ParseRemote(in); got != want || errdefs.IsInvalidArgument(err) != (want == "") {
+			t.Errorf("%q: %q, %v; want %q", in, got, err, want)
+		}
+	}
+}

@@ -319,3 +319,19 @@ func TestAKilledManagerIsDemotedAndPromoted(t *testing.T) {
 		})
 	}
 }
+
+func TestAJoinWaitsForAManagerThatIsStarting(t *testing.T) {
+	runScenario(t, 1, 1, func(t *testing.T, w *world) {
+		manager, h := w.hosts[0], w.hosts[1]
+		w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave", nil)
+		manager.stop()
+
+		joined := make(chan error)
+		go func() { joined <- w.join(h, false, manager) }()
+		advanceTime(5 * time.Second)
+		manager.start()
+		if err := <-joined; err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -1,0 +1,22 @@
+package node
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+func TestIncompleteMembershipRequests(t *testing.T) {
+	n := &localNode{}
+	if _, err := n.Init(t.Context(), swarm.InitRequest{}); !errors.Is(err, errEmptyListenAddr) {
+		t.Errorf("init without a listen address: %v", err)
+	}
+
+	err := n.Join(t.Context(), swarm.JoinRequest{ListenAddr: "127.0.0.1", RemoteAddrs: []string{"127.0.0.1"}})
+	if !errdefs.IsInvalidArgument(err) || !strings.HasPrefix(err.Error(), "A valid join token is necessary") {
+		t.Errorf("join without a token: %v", err)
+	}
+}
