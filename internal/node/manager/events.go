@@ -28,7 +28,7 @@ func (m *Manager) publishEvents(ctx context.Context, report func(engine.Event)) 
 		}
 	}
 
-	w, _ := m.store.Watch()
+	w := m.watchForEvents()
 	defer w.Close()
 
 	for {
@@ -47,6 +47,30 @@ func (m *Manager) publishEvents(ctx context.Context, report func(engine.Event)) 
 			}
 		}
 	}
+}
+
+// watchForEvents returns the watcher of publishEvents, starting it on the first call. Call it as soon as the replica is
+// known to have caught up: only later changes become events.
+func (m *Manager) watchForEvents() *store.Watcher {
+	m.eventsOnce.Do(func() {
+		w, _ := m.store.Watch()
+		m.events.Store(w)
+	})
+
+	return m.events.Load()
+}
+
+// ensureEvents makes a manager that has just started watch for events before it accepts a write. If it cannot catch up
+// in time, the write goes ahead without an event here.
+func (m *Manager) ensureEvents(ctx context.Context) {
+	if m.events.Load() != nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, quorumProbeTimeout)
+	defer cancel()
+
+	_ = m.readBarrier(ctx) // starts the watcher if it succeeds
 }
 
 // swarmEvent returns the Docker event for a change, or false if Docker has none.

@@ -1,7 +1,12 @@
 package manager
 
 import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/swarm"
@@ -95,5 +100,23 @@ func TestSwarmEvents(t *testing.T) {
 				t.Errorf("%v %s", ok, d)
 			}
 		})
+	}
+}
+
+func TestAWriteRightAfterTheStartIsAnEvent(t *testing.T) {
+	m := newTestSwarm(t)
+	write := http.HandlerFunc(func(http.ResponseWriter, *http.Request) { m.setRole(t, "w1", swarm.NodeRoleManager) })
+	m.ServeWrite(write, httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/nodes/w1/update", nil))
+
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+
+	var got []string
+	_ = m.publishEvents(ctx, func(e engine.Event) {
+		got = append(got, e.Action+" "+e.ID)
+		cancel()
+	})
+	if !slices.Equal(got, []string{"update w1"}) {
+		t.Errorf("events: %q", got)
 	}
 }

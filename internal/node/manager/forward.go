@@ -60,6 +60,7 @@ func (m *Manager) serveWriteAttempt(local http.Handler, w http.ResponseWriter, r
 		return
 	}
 
+	m.ensureEvents(r.Context())
 	if m.raft.IsLeader() {
 		local.ServeHTTP(w, r)
 		return
@@ -110,5 +111,6 @@ func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	m.ensureEvents(r.Context())
 	m.cfg.API.ServeHTTP(w, once.AdoptHeader(r))
 }

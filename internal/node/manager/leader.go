@@ -209,6 +209,8 @@ func (m *Manager) runOnLeader(ctx context.Context, local func(context.Context) e
 		if !m.WaitForLeader(ctx, m.leaderWaitTime()) {
 			return errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 		}
+
+		m.ensureEvents(ctx)
 		if m.raft.IsLeader() {
 			return local(ctx)
 		}

@@ -23,6 +23,7 @@ import (
 	"net/http"
 	"net/netip"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -108,6 +109,9 @@ type Manager struct {
 
 	runner atomic.Pointer[reconcile.Runner] // nil unless this manager leads
 	synced atomic.Bool                      // a read barrier has succeeded since Open
+
+	events     atomic.Pointer[store.Watcher] // nil until watchForEvents is called
+	eventsOnce sync.Once
 
 	successor  atomic.Pointer[successor] // set at most once
 	superseded chan struct{}             // closed after successor is set

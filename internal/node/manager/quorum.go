@@ -69,6 +69,7 @@ func (m *Manager) readBarrier(ctx context.Context) error {
 		index, err := m.readIndex(ctx)
 		if err == nil {
 			if m.store.WaitIndex(ctx, index) == nil {
+				m.watchForEvents()
 				m.synced.Store(true)
 				return nil
 			}
