@@ -30,7 +30,7 @@ func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.Init
 	}
 
 	old := m.copyState()
-	if err := m.manager.CheckQuorumLost(); err != nil {
+	if err := m.manager.CheckQuorumLost(ctx); err != nil {
 		return "", err
 	}
 

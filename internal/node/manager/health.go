@@ -205,7 +205,8 @@ func assessHealth(
 	case h.Reachable < h.Quorum:
 		h.Status = httpapi.StatusNoQuorum
 		h.Reasons = slices.Insert(h.Reasons, 0, fmt.Sprintf(
-			"%d of %d managers can be reached and %d are needed: changes are refused", h.Reachable, h.Voters, h.Quorum))
+			"%d of %d managers can be reached and %d are needed: changes are refused. %s",
+			h.Reachable, h.Voters, h.Quorum, lostQuorumAdvice))
 	case h.Leader == "":
 		h.Status = httpapi.StatusNoQuorum
 		h.Reasons = slices.Insert(h.Reasons, 0, "no manager is the leader for a majority: an election may be under way")

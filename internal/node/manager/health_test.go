@@ -71,7 +71,7 @@ func TestAssessHealth(t *testing.T) {
 		"one that catches up": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func([]*healthReport) {},
 			httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
 		"its vote counts none": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func(r []*healthReport) { r[0], r[2] = nil, nil },
-			httpapi.StatusNoQuorum, 0, []string{"1 of 3", "host-c", "host-b", "manager d"}},
+			httpapi.StatusNoQuorum, 0, []string{"--force-new-cluster", "host-c", "host-b", "manager d"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reports []*healthReport

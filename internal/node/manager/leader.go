@@ -207,7 +207,7 @@ func (m *Manager) WaitForLeader(ctx context.Context, d time.Duration) bool {
 func (m *Manager) runOnLeader(ctx context.Context, local func(context.Context) error, path string, in, out any) error {
 	return once.Do(ctx, m.store.Index(), func(ctx context.Context) error {
 		if !m.WaitForLeader(ctx, m.leaderWaitTime()) {
-			return errdefs.ErrUnavailable.WithMessage(control.NoLeader)
+			return errdefs.ErrUnavailable.WithMessage(m.noLeaderMessage(ctx))
 		}
 
 		m.ensureEvents(ctx)

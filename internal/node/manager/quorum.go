@@ -18,6 +18,11 @@ import (
 // quorumProbeTimeout is how long noLeaderMessage waits before it counts a manager as unreachable.
 const quorumProbeTimeout = time.Second
 
+// lostQuorumAdvice follows every message that reports too few reachable managers.
+const lostQuorumAdvice = "Bring the other managers back. If they are lost for good, " +
+	`run "shoal swarm init --force-new-cluster" on one remaining manager; ` +
+	"do not if they are only cut off from here, which would split the swarm in two"
+
 // noLeaderMessage returns the no-leader error text, with the number of managers reachable from here.
 func (m *Manager) noLeaderMessage(ctx context.Context) string {
 	servers, err := m.raft.Servers()
@@ -40,15 +45,27 @@ func (m *Manager) noLeaderMessage(ctx context.Context) string {
 		wg.Go(func() {
 			if s.ID == m.cfg.NodeID {
 				reachable.Add(1)
-			} else if l, err := m.peers.get(ctx, s.Addr); err == nil && l.Err() == nil {
+			} else if m.responds(ctx, s.Addr) {
 				reachable.Add(1)
 			}
 		})
 	}
 
 	wg.Wait()
-	return fmt.Sprintf("%s (%d of %d managers can be reached from here; %d are needed)",
-		control.NoLeader, reachable.Load(), voters, voters/2+1)
+	quorum := voters/2 + 1
+	message := fmt.Sprintf("%s (%d of %d managers can be reached from here; %d are needed)",
+		control.NoLeader, reachable.Load(), voters, quorum)
+	if int(reachable.Load()) < quorum {
+		message += ". " + lostQuorumAdvice
+	}
+
+	return message
+}
+
+// responds reports whether the manager at addr answers a request. A link to a dead one stays open for seconds.
+func (m *Manager) responds(ctx context.Context, addr string) bool {
+	err := m.Call(ctx, addr, pathHealth, struct{}{}, nil)
+	return err == nil || errdefs.IsPermissionDenied(err)
 }
 
 // staleError matches [control.ErrStale]. Its text is computed lazily, so that a read that tolerates stale data does

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/store"
 )
@@ -60,22 +61,26 @@ func (m *Manager) CheckWritable() error {
 }
 
 // CheckQuorumLost returns an error if the swarm has several managers and a leader. --force-new-cluster would then
-// split it in two.
-func (m *Manager) CheckQuorumLost() error {
+// split it in two. A known leader is no proof, since it may just have lost its majority, so it has to confirm that.
+func (m *Manager) CheckQuorumLost(ctx context.Context) error {
 	servers, err := m.raft.Servers()
-	if err != nil {
+	if err != nil || len(servers) < 2 {
 		return err
 	}
 
-	leader, _, ok := m.raft.Leader()
-	if ok && len(servers) > 1 {
-		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-			"the swarm has a leader, %s, and a majority of its %d managers: "+
-				`--force-new-cluster is for one that has lost it. To have fewer managers, use "docker node demote"`,
-			leader, len(servers)))
+	err = m.readBarrier(ctx)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if errors.Is(err, control.ErrStale) {
+		return nil
 	}
 
-	return nil
+	leader, _, _ := m.raft.Leader()
+	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+		"the swarm has a leader, %s, and a majority of its %d managers: "+
+			`--force-new-cluster is for one that has lost it. To have fewer managers, use "docker node demote"`,
+		leader, len(servers)))
 }
 
 // ReadRecords returns the records in the Raft log of a manager that is not running.

@@ -67,7 +67,7 @@ func TestSupersededManagersRejectWrites(t *testing.T) {
 
 func TestForceNewClusterNeedsLostQuorum(t *testing.T) {
 	m := newTestSwarm(t)
-	if err := m.CheckQuorumLost(); err != nil {
+	if err := m.CheckQuorumLost(t.Context()); err != nil {
 		t.Errorf("a swarm of one manager: %v", err)
 	}
 
@@ -78,10 +78,16 @@ func TestForceNewClusterNeedsLostQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := m.CheckQuorumLost(); err == nil || !strings.Contains(err.Error(), "--force-new-cluster is for one that has lost it") {
+	if err := m.CheckQuorumLost(t.Context()); err == nil || !strings.Contains(err.Error(), "--force-new-cluster is for one that has lost it") {
 		t.Errorf("a swarm with a majority: %v", err)
 	}
 
 	other.stop()
-	waitUntil(t, "without a majority it may", func() bool { return m.CheckQuorumLost() == nil })
+	if err := m.CheckQuorumLost(t.Context()); err != nil {
+		t.Errorf("right after the majority was lost: %v", err)
+	}
+
+	if got := m.noLeaderMessage(t.Context()); !strings.Contains(got, "swarm init --force-new-cluster") {
+		t.Errorf("the refusal of writes names no way out: %s", got)
+	}
 }
