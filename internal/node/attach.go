@@ -35,7 +35,8 @@ func (c attachClient) call(ctx context.Context, r rpc.AttachRequest) (out rpc.At
 	default:
 	}
 
-	return out, rpc.Post(ctx, l.Client(), rpc.PathAttach, &r, &out)
+	err = rpc.Post(ctx, l.Client(), rpc.PathAttach, &r, &out)
+	return out, err
 }
 
 func (c attachClient) Find(ctx context.Context, ref string) (*network.Inspect, error) {

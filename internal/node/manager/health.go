@@ -45,6 +45,8 @@ type healthReport struct {
 	DiskFree    uint64
 	DiskTotal   uint64
 	Now         time.Time
+
+	receivedAt time.Time // by the clock of the manager that asked
 }
 
 func (m *Manager) localHealth() healthReport {
@@ -83,6 +85,7 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	}
 
 	self := m.localHealth()
+	self.receivedAt = self.Now
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 
@@ -98,6 +101,7 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 			var r healthReport
 			err := m.Call(ctx, s.Addr, pathHealth, struct{}{}, &r)
 			if err == nil {
+				r.receivedAt = time.Now()
 				reports[i] = &r
 			}
 		})
@@ -167,7 +171,7 @@ func assessHealth(
 			m.CertificateLate = renewalOverdue(r, now)
 			m.DiskFree = r.DiskFree
 			m.DiskTotal = r.DiskTotal
-			m.ClockOffset = r.Now.Sub(now)
+			m.ClockOffset = r.Now.Sub(r.receivedAt)
 		}
 
 		h.Managers = append(h.Managers, m)

@@ -32,13 +32,14 @@ func TestAssessHealth(t *testing.T) {
 	now := time.Now()
 	good := func() *healthReport {
 		return &healthReport{
-			LastIndex: 10_000,
-			Leader:    "a",
-			NotBefore: now.Add(-time.Hour),
-			NotAfter:  now.Add(time.Hour),
-			DiskFree:  50,
-			DiskTotal: 100,
-			Now:       now,
+			LastIndex:  10_000,
+			Leader:     "a",
+			NotBefore:  now.Add(-time.Hour),
+			NotAfter:   now.Add(time.Hour),
+			DiskFree:   50,
+			DiskTotal:  100,
+			Now:        now.Add(-time.Minute), // waiting for other managers must not count as clock skew
+			receivedAt: now.Add(-time.Minute),
 		}
 	}
 	three := []consensus.Server{{ID: "c", Addr: "3:1", Voter: true}, {ID: "a", Addr: "1:1", Voter: true}, {ID: "b", Addr: "2:1", Voter: true}}
@@ -66,7 +67,7 @@ func TestAssessHealth(t *testing.T) {
 			httpapi.StatusDegraded, 1, []string{"manager host-a has not renewed its certificate"}},
 		"a full disk": {three, func(r []*healthReport) { r[1].DiskFree = 9 },
 			httpapi.StatusDegraded, 1, []string{"manager host-a has 9 % of its disk free"}},
-		"a clock that is off": {three, func(r []*healthReport) { r[2].Now = now.Add(-10 * time.Minute) },
+		"a clock that is off": {three, func(r []*healthReport) { r[2].Now = r[2].Now.Add(-10 * time.Minute) },
 			httpapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
 		"one that catches up": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func([]*healthReport) {},
 			httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},

@@ -105,6 +105,7 @@ func (m *Manager) compareNetwork(
 	tick := time.NewTicker(networkCheckInterval)
 	defer tick.Stop()
 
+	var diffs []network.Finding // from the last poll that the node answered
 	for {
 		report, err := m.fetchNetworkReport(ctx, nodeID)
 		if err != nil && ctx.Err() == nil {
@@ -116,7 +117,6 @@ func (m *Manager) compareNetwork(
 			return nil, nil, errdefs.ErrUnavailable.WithMessage("this manager is starting")
 		}
 
-		var diffs []network.Finding
 		if err == nil {
 			found = append(found, report.Found...)
 			diffs = network.Differences(*want, report.Told)
@@ -133,7 +133,7 @@ func (m *Manager) compareNetwork(
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			if err != nil {
+			if len(diffs) == 0 {
 				return nil, nil, err
 			}
 
@@ -163,7 +163,8 @@ func (m *Manager) fetchNetworkReport(ctx context.Context, nodeID string) (out rp
 		return out, fmt.Errorf("the node responded with %s", resp.Status)
 	}
 
-	return out, json.NewDecoder(io.LimitReader(resp.Body, protocol.MaxFrameBytes)).Decode(&out)
+	err = json.NewDecoder(io.LimitReader(resp.Body, protocol.MaxFrameBytes)).Decode(&out)
+	return out, err
 }
 
 // checkCollector merges the results of concurrent node checks.
