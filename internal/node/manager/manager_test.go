@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -54,7 +55,11 @@ func startManager(t *testing.T, cfg Config) *testManager {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		go func() { _ = m.server.Run(ctx) }()
+
+		var server sync.WaitGroup
+		defer server.Wait()
+
+		server.Go(func() { _ = m.server.Run(ctx) })
 		_ = m.raft.Run(ctx)
 		m.peers.close()
 	}()
