@@ -1,7 +1,9 @@
 package node
 
 import (
+	"context"
 	"errors"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -19,4 +21,17 @@ func TestIncompleteMembershipRequests(t *testing.T) {
 	if !errdefs.IsInvalidArgument(err) || !strings.HasPrefix(err.Error(), "A valid join token is necessary") {
 		t.Errorf("join without a token: %v", err)
 	}
+}
+
+func TestALeaveOutlivesItsRequest(t *testing.T) {
+	d := newTestDaemon(t)
+	t.Cleanup(d.stop)
+	create := swarm.InitRequest{ListenAddr: d.addr, AdvertiseAddr: d.addr}
+	d.mustRequest("POST", "/swarm/init", create)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	d.api.Config.Handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "POST", "/swarm/leave?force=1", nil))
+
+	d.mustRequest("POST", "/swarm/init", create) // refused while the node is in a swarm
 }

@@ -21,6 +21,9 @@ import (
 	"shoal.dev/shoal/internal/node/manager"
 )
 
+// leaveTimeout bounds leaving the swarm, including the removal of all tasks.
+const leaveTimeout = 3 * time.Minute
+
 // Leave leaves the swarm. It stops the node's tasks and deletes its swarm state.
 func (n *localNode) Leave(ctx context.Context, force bool) error {
 	n.mu.Lock()
@@ -37,6 +40,10 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 		return errdefs.ErrUnavailable.WithMessage(leaveWarning(m.manager))
 	}
 
+	// Finish even if the client disconnects: a node that stopped halfway would be neither in the swarm nor out.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
+	defer cancel()
+
 	if m.manager != nil {
 		if err := m.manager.Resign(ctx); err != nil {
 			n.log.Warn("failed to leave the Raft group: this manager still counts towards the quorum",
@@ -51,7 +58,7 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 	case <-m.done:
 	case <-ctx.Done():
 		return errdefs.ErrUnavailable.WithMessage(
-			"leaving the swarm did not finish before the request ended: it continues")
+			"leaving the swarm did not finish within " + leaveTimeout.String() + ": run the command again")
 	}
 
 	n.member.Store(nil)
