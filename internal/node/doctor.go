@@ -112,12 +112,13 @@ func (n *localNode) damageFindings() []doctor.Finding {
 func (n *localNode) daemonFinding() doctor.Finding {
 	finding := doctor.Finding{Check: "daemon", Level: doctor.OK, Found: "shoald " + n.version + " runs"}
 
+	suspended := n.suspended.Load()
 	switch m := n.member.Load(); {
-	case n.suspended.Load() != nil && n.suspended.Load().damage != "":
+	case suspended != nil && suspended.damage != "":
 		finding.Level = doctor.Failure
-		finding.Found += ". " + n.suspended.Load().damage
+		finding.Found += ". " + suspended.damage
 		finding.Remedy = "shoal swarm leave --force"
-	case n.suspended.Load() != nil:
+	case suspended != nil:
 		finding.Level = doctor.Failure
 		finding.Found += ", and is locked: swarm commands are unavailable"
 		finding.Remedy = "shoal swarm unlock"
@@ -165,9 +166,10 @@ func (n *localNode) clockOffsets(ctx context.Context, m *member) []doctor.Clock 
 // Health reports the state of the swarm's managers. This node must be one of them.
 func (n *localNode) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	m := n.member.Load()
+	suspended := n.suspended.Load()
 	switch {
-	case n.suspended.Load() != nil:
-		return nil, errdefs.ErrUnavailable.WithMessage(n.suspended.Load().suspensionReason())
+	case suspended != nil:
+		return nil, errdefs.ErrUnavailable.WithMessage(suspended.suspensionReason())
 	case m == nil:
 		return nil, errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
 	case m.manager == nil:
