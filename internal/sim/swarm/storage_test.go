@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/httpapi"
 )
 
 // A manager that has lost its log must not start afresh: it has forgotten its votes and acknowledged entries.
@@ -151,6 +153,16 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 		must(h, http.MethodPost, "/swarm/unlock", swarm.UnlockRequest(want))
 		if got := state(); got != swarm.LocalNodeStateActive {
 			t.Errorf("unlocked it is %s", got)
+		}
+	})
+}
+
+func TestABackupNeedsNoMajority(t *testing.T) {
+	runScenario(t, 2, 0, func(t *testing.T, w *world) {
+		w.hosts[1].crash(true)
+		resp, err := w.call(w.hosts[0], membershipTimeout, http.MethodPost, httpapi.BackupPath, nil)
+		if err != nil || resp.status != http.StatusOK {
+			t.Errorf("%d %s, %v", resp.status, resp.message(), err)
 		}
 	})
 }
