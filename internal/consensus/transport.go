@@ -83,8 +83,8 @@ func (t *transport) AppendEntries(
 	}
 
 	truncateEntries(args)
+	sent := *args // Raft reuses args, and the send may outlive this call
 	err := t.sendInterruptibly(resp, func(resp *raft.AppendEntriesResponse) error {
-		sent := *args // Raft reuses args
 		return t.Transport.AppendEntries(id, target, &sent, resp)
 	})
 
