@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -59,7 +59,9 @@ type Consensus struct {
 	leadership *leadershipQueue
 	reads      readBatcher
 	inflight   *futureTracker
-	reloadMu   sync.Mutex // serializes updates of Raft's reloadable configuration
+
+	reloadMu  sync.Mutex // serializes updates of Raft's reloadable configuration, and guards retention
+	retention Retention
 
 	// membershipLock is a semaphore that allows one membership change at a time.
 	membershipLock  chan struct{}
@@ -87,7 +89,7 @@ func Open(cfg Config) (_ *Consensus, err error) {
 	}
 
 	cfg = cfg.withDefaults()
-	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+	if err := durable.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("creating the directory for the swarm's log: %w", err)
 	}
 
@@ -111,6 +113,9 @@ func Open(cfg Config) (_ *Consensus, err error) {
 	if err := checkHistory(logs, snaps, cfg.ExpectLog); err != nil {
 		return nil, historyError{err}
 	}
+	if err := logs.shrink(); err != nil {
+		return nil, fmt.Errorf("shrinking the swarm's log %s: %w", logs.path, err)
+	}
 
 	inner := cfg.Transport
 	if inner == nil {
@@ -128,6 +133,7 @@ func Open(cfg Config) (_ *Consensus, err error) {
 		transport:      newTransport(inner),
 		logs:           logs,
 		snaps:          snaps,
+		retention:      Retention{Interval: cfg.SnapshotInterval},
 		leadership:     newLeadershipQueue(),
 		inflight:       newFutureTracker(),
 		membershipLock: make(chan struct{}, 1),
@@ -149,6 +155,7 @@ func Open(cfg Config) (_ *Consensus, err error) {
 	began := time.Now()
 	c.leaderlessSince.Store(&began)
 	c.watcher.Go(c.watchLeader)
+	c.watcher.Go(c.watchLogSize)
 	cfg.Store.SetProposer(c)
 	return c, nil
 }
@@ -292,10 +299,16 @@ func (c *Consensus) Stats() Stats {
 	return s
 }
 
-// Run waits until ctx is done and then calls Close.
+// Run waits until ctx is done and then calls Close. If the store cannot read an entry, it stops early with an
+// [ErrDamaged].
 func (c *Consensus) Run(ctx context.Context) error {
-	<-ctx.Done()
-	return c.Close()
+	select {
+	case <-ctx.Done():
+		return c.Close()
+	case <-c.cfg.Store.Halted():
+		err := fmt.Errorf("%w (if a newer version of Shoal wrote it, install that here)", c.cfg.Store.Err())
+		return errors.Join(historyError{err}, c.Close())
+	}
 }
 
 // Close stops Raft, without transferring leadership, and closes the files. The store keeps its records but rejects

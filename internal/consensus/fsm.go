@@ -49,6 +49,10 @@ func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.store.A
 // Snapshot captures the records, which is cheap because they are immutable. It fails if the swarm's feature level is
 // newer than this version of Shoal, since the snapshot would drop the fields that this version does not know.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
+	if err := f.store.Err(); err != nil { // Raft would discard the entries that were not applied
+		return nil, err
+	}
+
 	snap := f.store.Snapshot()
 	if s := snap.Swarm(); s != nil && s.NeedsNewerVersion() {
 		return nil, fmt.Errorf("the records need feature level %d, but this version of Shoal supports level %d",

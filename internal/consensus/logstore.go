@@ -94,12 +94,7 @@ func openLogStore(path string, key []byte) (*logStore, error) {
 	}
 
 	var err error
-	s.db, err = bbolt.Open(path, 0o600, &bbolt.Options{
-		Timeout:         lockTimeout,
-		NoFreelistSync:  true,
-		FreelistType:    bbolt.FreelistMapType,
-		InitialMmapSize: 32 << 20,
-	})
+	s.db, err = openBolt(path)
 	if err != nil {
 		return nil, s.openError(err)
 	}
@@ -108,6 +103,15 @@ func openLogStore(path string, key []byte) (*logStore, error) {
 	}
 
 	return s, nil
+}
+
+func openBolt(path string) (*bbolt.DB, error) {
+	return bbolt.Open(path, 0o600, &bbolt.Options{
+		Timeout:         lockTimeout,
+		NoFreelistSync:  true,
+		FreelistType:    bbolt.FreelistMapType,
+		InitialMmapSize: 32 << 20,
+	})
 }
 
 func (s *logStore) openError(err error) error {

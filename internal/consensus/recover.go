@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
 	"github.com/hashicorp/raft"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -73,7 +73,7 @@ func (c Config) withOfflineStores(do func(*logStore, *snapshotStore, raft.Transp
 	if c.NodeID == "" || c.Addr == "" || c.Dir == "" || c.Log == nil || len(c.Key) != keySize {
 		return errors.New("consensus: directory, node ID, address, key and logger are required")
 	}
-	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
+	if err := durable.MkdirAll(c.Dir, 0o700); err != nil {
 		return fmt.Errorf("creating the directory for the swarm's log: %w", err)
 	}
 

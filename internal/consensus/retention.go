@@ -2,11 +2,13 @@ package consensus
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
 
 // Retention controls how often snapshots are taken and how much history is kept. It can be changed at run time.
+// Interval and Trailing are lowered while that many entries exceed [Tuning.LogBytes].
 type Retention struct {
 	// Interval is the number of entries between two snapshots; 0 means 10,000.
 	Interval uint64
@@ -29,10 +31,43 @@ func (c *Consensus) SetRetention(r Retention) error {
 	}
 
 	c.reloadMu.Lock()
+	c.retention = r
+	c.reloadMu.Unlock()
+
+	return c.applyRetention()
+}
+
+// watchLogSize adapts the retention to the size of the entries until Close.
+func (c *Consensus) watchLogSize() {
+	tick := time.NewTicker(c.cfg.Tuning.SnapshotCheck)
+	defer tick.Stop()
+
+	for {
+		select {
+		case <-tick.C:
+		case <-c.stopWatcher:
+			return
+		}
+
+		if err := c.applyRetention(); err != nil {
+			c.log.Warn("cannot limit the size of the swarm's log", "error", err)
+		}
+	}
+}
+
+// applyRetention passes the retention to Raft, which counts only entries.
+func (c *Consensus) applyRetention() error {
+	fitting, err := c.logs.countWithin(c.cfg.Tuning.LogBytes)
+	if err != nil {
+		return fmt.Errorf("measuring the swarm's log: %w", err)
+	}
+
+	c.reloadMu.Lock()
 	defer c.reloadMu.Unlock()
 
 	rc := c.raft.ReloadableConfig()
-	rc.SnapshotThreshold, rc.TrailingLogs = r.Interval, max(r.Trailing, r.Interval)
+	rc.SnapshotThreshold = min(c.retention.Interval, fitting)
+	rc.TrailingLogs = min(max(c.retention.Trailing, c.retention.Interval), fitting)
 	if c.cfg.Tuning.TrailingLogs != 0 {
 		rc.TrailingLogs = c.cfg.Tuning.TrailingLogs
 	}

@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"shoal.dev/shoal/internal/durable"
 )
 
 // A sealed snapshot consists of a magic string, a salt, and chunks of chunkSize bytes, each sealed with its number as
@@ -47,6 +49,11 @@ type snapshotStore struct {
 var _ raft.SnapshotStore = (*snapshotStore)(nil)
 
 func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshotStore, error) {
+	// This also syncs the directory entry of a new log file, which bbolt does not.
+	if err := durable.MkdirAll(filepath.Join(dir, "snapshots"), 0o700); err != nil {
+		return nil, fmt.Errorf("opening the snapshot directory: %w", err)
+	}
+
 	inner, err := raft.NewFileSnapshotStoreWithLogger(dir, minRetained, log)
 	if err != nil {
 		return nil, fmt.Errorf("opening the snapshot directory: %w", err)

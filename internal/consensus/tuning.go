@@ -33,6 +33,8 @@ const (
 	// defaultSnapshotCheckInterval is how often Raft checks whether a snapshot is due, randomized up to double. At
 	// 10,000 entries a second, that already lets 200,000 entries pile up.
 	defaultSnapshotCheckInterval = 10 * time.Second
+	// defaultLogBytes holds 10,000 ordinary entries, but only 15 of the largest.
+	defaultLogBytes = 64 << 20
 
 	// rpcTimeout limits one request between managers. It leaves time for a slow disk to store the entries.
 	rpcTimeout = 10 * time.Second
@@ -60,6 +62,8 @@ type Tuning struct {
 	// TrailingLogs is how many entries before a snapshot stay in the log for lagging followers. It defaults to the
 	// snapshot interval.
 	TrailingLogs uint64
+	// LogBytes limits the size of the entries between two snapshots, and of those kept before one (64 MiB each).
+	LogBytes int64
 }
 
 func (t Tuning) withDefaults() Tuning {
@@ -74,6 +78,10 @@ func (t Tuning) withDefaults() Tuning {
 	setDefault(&t.Lease, min(defaultLeaseTimeout, t.Heartbeat))
 	setDefault(&t.Commit, defaultCommitTimeout)
 	setDefault(&t.SnapshotCheck, defaultSnapshotCheckInterval)
+	if t.LogBytes == 0 {
+		t.LogBytes = defaultLogBytes
+	}
+
 	return t
 }
 

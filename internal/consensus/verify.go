@@ -46,7 +46,7 @@ func (s *logStore) verify() (err error) {
 // ErrDamaged matches the error of [Open] when the log or the snapshots are unusable. That error names the damage.
 var ErrDamaged = errors.New("the swarm's log is damaged")
 
-// historyError makes an error of checkHistory match [ErrDamaged].
+// historyError makes an error about missing or unreadable entries match [ErrDamaged].
 type historyError struct{ error }
 
 func (historyError) Is(target error) bool { return target == ErrDamaged }

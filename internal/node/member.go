@@ -173,6 +173,10 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 		case <-m.done:
 		}
 
+		if errors.Is(m.err, consensus.ErrDamaged) { // a restart would fail at the same entry
+			n.suspendFailed(m)
+			return nil
+		}
 		if m.err != nil && ctx.Err() == nil {
 			return fmt.Errorf("the membership in the swarm failed: %w", m.err)
 		}
@@ -181,6 +185,18 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 	})
 
 	return m, nil
+}
+
+// suspendFailed suspends the node after m has exited with a damaged log, unless m has been replaced meanwhile.
+func (n *localNode) suspendFailed(m *member) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	if n.member.Load() == m {
+		st := m.copyState()
+		n.suspendDamaged(&st, m.err)
+		n.member.Store(nil)
+	}
 }
 
 // run runs the agent, the manager if there is one, and their helpers until ctx is done.

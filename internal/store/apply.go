@@ -17,7 +17,7 @@ type Result struct {
 	Index uint64
 	// Groups holds each group's outcome: nil or a [*ConflictError].
 	Groups []error
-	// Err is set if the entry could not be decoded, in which case none of it was applied.
+	// Err is set if this entry or an earlier one could not be decoded. None of it was applied then; see [Store.Err].
 	Err error
 }
 
@@ -62,7 +62,13 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 
 	events := make([]Event, 0, changes)
 	for i, e := range decoded {
-		if e == nil {
+		if e == nil && s.haltErr == nil {
+			s.haltErr = results[i].Err
+			close(s.halted)
+		}
+
+		if s.haltErr != nil {
+			results[i].Err = s.haltErr
 			continue
 		}
 
@@ -106,6 +112,17 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 	return results
 }
 
+// Err returns the error of the first entry that could not be decoded, or nil. The store applies nothing from that
+// entry on, because its records would differ from those of the managers that could read it.
+func (s *Store) Err() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.haltErr
+}
+
+// Halted returns a channel that is closed once [Store.Err] is not nil.
+func (s *Store) Halted() <-chan struct{} { return s.halted }
+
 // decodeEntries decodes entries in parallel. An undecodable entry is left nil, with the error in its result.
 func (s *Store) decodeEntries(entries []Entry) ([]*decodedEntry, []*Result) {
 	decoded := make([]*decodedEntry, len(entries))
@@ -145,7 +162,7 @@ func (s *Store) Advance(index uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if index > s.index {
+	if index > s.index && s.haltErr == nil {
 		s.advanceLocked(index, s.entryTime)
 	}
 }

@@ -126,11 +126,17 @@ func encodeEntry(e *decodedEntry, in *interner) (data []byte, decoded *decodedEn
 	}
 
 	data, err = encMode.Marshal(w)
-	if err == nil && !validUTF8Strings(data) {
-		err = errors.New("the change contains a string that is not valid UTF-8")
+	if err != nil {
+		return nil, nil, err
+	}
+	if !validUTF8Strings(data) {
+		return nil, nil, errors.New("the change contains a string that is not valid UTF-8")
+	}
+	if err := decMode.Wellformed(data); err != nil { // only the decoder limits lengths and nesting
+		return nil, nil, fmt.Errorf("%w: %w", ErrTooLarge, err)
 	}
 
-	return data, decoded, err
+	return data, decoded, nil
 }
 
 // decodeEntry reverses encodeEntry. It rejects entries that Apply could not apply.

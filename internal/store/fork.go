@@ -11,6 +11,7 @@ import (
 func (s *Store) Fork() *Store {
 	f := &Store{
 		changed:   make(chan struct{}),
+		halted:    make(chan struct{}),
 		watchers:  map[*Watcher]struct{}{},
 		interner:  s.interner,
 		proposals: newProposalCache(),

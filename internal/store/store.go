@@ -48,6 +48,8 @@ type Store struct {
 	appliedAt time.Time        // when entryTime was set, with a monotonic reading
 	wallClock func() time.Time // nil means time.Now
 	changed   chan struct{}    // closed and replaced when index changes
+	haltErr   error            // see Err
+	halted    chan struct{}    // closed when haltErr is set
 	watchers  map[*Watcher]struct{}
 	requests  once.History
 	interner  *interner      // has its own lock
@@ -62,6 +64,7 @@ func New() *Store {
 	return &Store{
 		tables:    newTables(),
 		changed:   make(chan struct{}),
+		halted:    make(chan struct{}),
 		watchers:  map[*Watcher]struct{}{},
 		interner:  newInterner(maxInterned),
 		proposals: newProposalCache(),
