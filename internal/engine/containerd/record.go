@@ -35,6 +35,45 @@ func encodeRecord(c *ledger.Container) (map[string]typeurl.Any, error) {
 	return map[string]typeurl.Any{recordExtension: &anypb.Any{TypeUrl: recordExtension, Value: b}}, nil
 }
 
+// decodeRecord decodes the record of the container id.
+func decodeRecord(id string, data []byte) (ledger.Container, error) {
+	var c ledger.Container
+	if err := json.Unmarshal(data, &c); err != nil {
+		return c, fmt.Errorf("the record of container %s is damaged: %w", id, err)
+	}
+	if c.ID != id || c.Config == nil || c.HostConfig == nil {
+		return c, fmt.Errorf("the record of container %s is damaged: it lacks the ID or the settings", id)
+	}
+
+	return c, nil
+}
+
+// loadRecord returns the container that rec holds. If that is damaged, it returns a placeholder, so that users can
+// see, stop and remove the container.
+func (e *Engine) loadRecord(rec containers.Container, running bool) ledger.Container {
+	c, err := decodeRecord(rec.ID, rec.Extensions[recordExtension].GetValue())
+	if err == nil {
+		return c
+	}
+
+	e.cfg.OnDamage.Report(err, "the container can only be stopped and removed", "shoal rm --force "+rec.ID)
+	c = ledger.Container{
+		ID:         rec.ID,
+		Name:       fmt.Sprintf("damaged-%.12s", rec.ID),
+		Created:    rec.CreatedAt,
+		Config:     &container.Config{Image: rec.Image},
+		HostConfig: &container.HostConfig{},
+		Dir:        e.cfg.containerDir(rec.ID),
+		State:      ledger.State{Status: container.StateDead},
+		Damaged:    true,
+	}
+	if running {
+		c.State.Status = container.StateRunning
+	}
+
+	return c
+}
+
 // createRecord stores the record of a new container.
 func (e *Engine) createRecord(ctx context.Context, c *ledger.Container, image, runtimePath string) error {
 	ext, err := encodeRecord(c)
@@ -71,6 +110,10 @@ func (e *Engine) createRecord(ctx context.Context, c *ledger.Container, image, r
 
 // saveRecord updates a container's record and, unless spec is nil, its OCI spec.
 func (e *Engine) saveRecord(ctx context.Context, c *ledger.Container, spec *specs.Spec) error {
+	if c.Damaged { // keep the original, which another version may be able to read
+		return nil
+	}
+
 	ext, err := encodeRecord(c)
 	if err != nil {
 		return err
@@ -106,17 +149,12 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 
 	known := map[string]bool{}
 	for _, rec := range list {
-		ext := rec.Extensions[recordExtension]
-		if ext == nil {
+		if rec.Extensions[recordExtension] == nil {
 			e.cfg.Log.Warn("ignoring a containerd container that Shoal did not create", "container", rec.ID)
 			continue
 		}
 
-		var c ledger.Container
-		if err := json.Unmarshal(ext.GetValue(), &c); err != nil {
-			return fmt.Errorf("record of container %s: %w", rec.ID, err)
-		}
-
+		c := e.loadRecord(rec, running[rec.ID] != nil)
 		known[c.ID] = true
 		e.ledger.Add(&c, "")
 		e.volumes.RestoreRefs(c.ID, c.Mounts, c.Running())

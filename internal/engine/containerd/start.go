@@ -60,6 +60,11 @@ func (e *Engine) Start(ctx context.Context, name string) error {
 
 // startLocked starts c and records the outcome. The caller holds c's lock. byPolicy is true for an automatic restart.
 func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy bool) error {
+	if c.Damaged {
+		return ledger.Errorf(errdefs.ErrConflict,
+			"cannot start container %.12s: its record is damaged; remove it and create it again", c.ID)
+	}
+
 	ctx, cancel := context.WithTimeout(e.withNamespace(ctx), startTimeout)
 	defer cancel()
 

@@ -47,6 +47,9 @@ type Container struct {
 	Files    []string          `json:",omitempty"` // targets of the injected files, in order; see engine.File
 	Dir      string            // the container's data directory; may be empty
 	State    State
+
+	// Damaged marks a placeholder for a container whose record is unreadable. It cannot start.
+	Damaged bool `json:"-"`
 }
 
 // State holds a container's runtime state.
