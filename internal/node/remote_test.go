@@ -19,6 +19,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/fake"
@@ -80,7 +81,10 @@ func (d *testDaemon) closeLinks() {
 	}
 }
 
-func newTestDaemon(t *testing.T) *testDaemon {
+func newTestDaemon(t *testing.T) *testDaemon { return newTestDaemonIn(t, t.TempDir(), nil) }
+
+// newTestDaemonIn starts a daemon on the data in root. probe may be nil.
+func newTestDaemonIn(t *testing.T, root string, probe consensus.Probe) *testDaemon {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -100,11 +104,19 @@ func newTestDaemon(t *testing.T) *testDaemon {
 			Engine: d.eng,
 			Kernel: fakeKernel{kernel},
 			Dial:   d.dial,
-		}, config.Config{DataRoot: t.TempDir()}, slog.New(slog.DiscardHandler), func(h http.Handler) { ready <- h }); err != nil && ctx.Err() == nil {
+			Probe:  probe,
+		}, config.Config{DataRoot: root}, slog.New(slog.DiscardHandler), func(h http.Handler) { ready <- h }); err != nil && ctx.Err() == nil {
 			t.Error(err)
 		}
 	}()
-	d.api = httptest.NewServer(<-ready)
+	select {
+	case api := <-ready:
+		d.api = httptest.NewServer(api)
+	case <-done:
+		cancel()
+		t.Fatal("the daemon did not start")
+	}
+
 	d.stop = func() {
 		d.api.CloseClientConnections()
 		d.api.Close()

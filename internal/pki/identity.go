@@ -124,6 +124,10 @@ func LoadIdentity(dir string, sealKey []byte) (*Identity, error) {
 		return nil, fmt.Errorf("reading the swarm's root certificate: %w", err)
 	}
 
+	if _, err := parseRoot(root); err != nil {
+		return nil, fmt.Errorf("%s is damaged: %w", filepath.Join(dir, rootFile), err)
+	}
+
 	var certPEM, keyPEM []byte
 	for block, rest := pem.Decode(certAndKey); block != nil; block, rest = pem.Decode(rest) {
 		switch block.Type {

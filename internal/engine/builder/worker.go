@@ -28,6 +28,7 @@ import (
 	dockerfile "github.com/moby/buildkit/frontend/dockerfile/builder"
 	"github.com/moby/buildkit/frontend/gateway"
 	"github.com/moby/buildkit/frontend/gateway/forwarder"
+	"github.com/moby/buildkit/identity"
 	"github.com/moby/buildkit/session"
 	snapshot "github.com/moby/buildkit/snapshot/containerd"
 	"github.com/moby/buildkit/solver"
@@ -45,6 +46,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/semaphore"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -145,10 +147,22 @@ func setBuildKitVersion() {
 	}
 }
 
+// loadWorkerID returns the ID to which the cache's records refer, creating it if necessary. Unlike [base.ID], it syncs
+// the file.
+func loadWorkerID(root string) (string, error) {
+	path := filepath.Join(root, "workerid")
+	if data, err := os.ReadFile(path); err == nil && len(data) > 0 {
+		return string(data), nil
+	}
+
+	id := identity.NewID()
+	return id, durable.WriteFile(path, []byte(id))
+}
+
 // workerOpt configures a worker that uses the engine's images, content and snapshots.
 func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	c, root := b.cfg.Containerd, b.cfg.Root
-	id, err := base.ID(root)
+	id, err := loadWorkerID(root)
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}

@@ -1,0 +1,66 @@
+package containerd
+
+import (
+	"os"
+	"testing"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/engine"
+)
+
+func TestRecordFormat1(t *testing.T) {
+	for path, id := range map[string]string{
+		"testdata/format-1/web.json":  "e1a1b443cdfcb0ea198a4bc02cc77bc61cf1b417c6eb871a84cb42ed1f9d7584",
+		"testdata/format-1/done.json": "70c860d393016cde4ad54a7b5c06fa49f8ca5ef34044211285c5e3f6108504cf",
+	} {
+		c, err := decodeRecord(id, must(os.ReadFile(path)))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		durabletest.CheckSpecimen(t, path, c)
+	}
+
+	for _, bad := range durabletest.BadRecords() {
+		if _, err := decodeRecord("c1", []byte(bad)); err == nil {
+			t.Errorf("accepted %q", bad)
+		}
+	}
+}
+
+func TestDamagedRecordCostsItsContainer(t *testing.T) {
+	fx := sharedFixture(t)
+	e := fx.engine
+	ctx := e.withNamespace(t.Context())
+	id := fx.create(t, engine.Spec{Config: &container.Config{Image: "busybox:test", Cmd: []string{"sleep", "600"}}})
+	if err := e.Start(ctx, id); err != nil {
+		t.Fatal(err)
+	}
+
+	rec := must(e.containers.Get(ctx, id))
+	rec.Extensions[recordExtension] = rec.Spec // JSON, but not a record
+	e.ledger.Drop(id)
+	c := e.loadRecord(rec, true)
+	e.ledger.Add(&c, "")
+	e.reconcileRecord(ctx, &c, must(e.runningTasks(ctx))[id])
+
+	if got := must(e.Inspect(ctx, "damaged-"+id[:12])); !got.State.Running {
+		t.Errorf("state %+v", got.State)
+	}
+
+	must(e.List(ctx, engine.ListOptions{All: true}))
+	if err := e.Kill(ctx, id, "SIGKILL"); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := e.Start(ctx, id); !errdefs.IsConflict(err) {
+		t.Errorf("start: %v", err)
+	}
+
+	if err := e.Purge(ctx, id, true); err != nil {
+		t.Fatal(err)
+	}
+}

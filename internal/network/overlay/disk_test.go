@@ -1,0 +1,111 @@
+package overlay
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	apinetwork "github.com/moby/moby/api/types/network"
+
+	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/durable/durabletest"
+)
+
+// reopenOn restarts h on the files in dir and returns the damage that it reports.
+func (l *lab) reopenOn(h *labHost, dir string) []durable.Damage {
+	l.t.Helper()
+	l.must(h.kernel.Close())
+
+	var found []durable.Damage
+	h.cfg.StateDir = dir
+	h.cfg.OnDamage = func(d durable.Damage) { found = append(found, d) }
+	l.open(h)
+	return found
+}
+
+const specimenDir = "testdata/format-1"
+
+// newSpecimenHost returns a host with the ID of the one that wrote the specimens.
+func newSpecimenHost(t *testing.T) (*lab, *labHost) {
+	l := newLab(t, 1)
+	l.hosts[0].cfg.HostID = "g6gw5hogpdb0dmn7bmu1k2edp"
+	return l, l.hosts[0]
+}
+
+func TestFormat1(t *testing.T) {
+	l, h := newSpecimenHost(t)
+	dir := durabletest.Copy(t, specimenDir)
+	if found := l.reopenOn(h, dir); len(found) > 0 || len(h.kernel.sandboxes.all()) != 2 {
+		t.Fatalf("%d sandboxes, damage %v", len(h.kernel.sandboxes.all()), found)
+	}
+
+	for _, sb := range h.kernel.sandboxes.all() {
+		durabletest.CheckSpecimen(t, specimenDir+"/containers/"+sb.ID, sb)
+	}
+
+	for _, name := range []string{"front", "back"} {
+		n, err := h.kernel.sandboxes.networks.Find(name)
+		l.must(err)
+		durabletest.CheckSpecimen(t, specimenDir+"/networks/"+n.ID, n)
+	}
+
+	key, _ := h.kernel.enc.keys.Private(h.kernel.enc.keys.Public())
+	durabletest.CheckSpecimen(t, specimenDir+"/wireguard.json", []string{key.String()})
+	durabletest.CheckSpecimen(t, specimenDir+"/bridge.json", bridgeSubnets{Subnet: h.kernel.bridgeSubnet})
+}
+
+func TestDamagedFilesAreReported(t *testing.T) {
+	l, h := newSpecimenHost(t)
+	files := []string{"bridge.json", "wireguard.json", "networks/torn", "containers/torn"}
+	for _, bad := range durabletest.BadRecords() {
+		dir := durabletest.Copy(t, specimenDir)
+		for _, name := range files {
+			l.must(os.WriteFile(filepath.Join(dir, name), []byte(bad), 0o600))
+		}
+
+		found := fmt.Sprint(l.reopenOn(h, dir))
+		for _, name := range files {
+			if !strings.Contains(found, name) {
+				t.Errorf("%q in %s is not in %s", bad, name, found)
+			}
+		}
+
+		_, err := h.kernel.FindNetwork("front")
+		l.must(err)
+	}
+}
+
+func TestPowerCutAtEveryWrite(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	root := t.TempDir()
+	disk := durabletest.Watch(t, root)
+	l.reopenOn(h, root)
+
+	l.createNetwork(h, apinetwork.CreateRequest{Name: "front"})
+	_, err := h.kernel.Attach(t.Context(), "web", onNetworks("front"))
+	l.must(err)
+	l.must(h.kernel.RenewKey())
+	key := h.kernel.enc.keys.Public()
+	created := disk.Cut()
+
+	l.must(h.kernel.Detach(t.Context(), "web"))
+	_, err = h.kernel.RemoveNetwork(t.Context(), "front")
+	l.must(err)
+	removed := disk.Cut()
+
+	for _, dir := range disk.AllCuts() {
+		if found := l.reopenOn(h, dir); len(found) > 0 {
+			t.Errorf("a cut left %v", found)
+		}
+	}
+
+	for dir, want := range map[string]bool{created: true, removed: false} {
+		l.reopenOn(h, dir)
+		if _, err := h.kernel.FindNetwork("front"); (err == nil) != want || h.kernel.enc.keys.Public() != key {
+			t.Errorf("want the same key, and the network: %t; got %v", want, err)
+		}
+	}
+}
