@@ -76,6 +76,7 @@ func TestRarelyUsedFields(t *testing.T) {
 		{"GET", `/plugins?filters={"x":["y"]}`, "", 400, "invalid filter 'x'"},
 		{"GET", `/plugins?filters={"enabled":["y"]}`, "", 400, "invalid filter 'enabled=y'"},
 		{"GET", `/plugins?filters={"enabled":["true"]}`, "", 200, "[]"},
+		{"GET", "/v1.43/system/df", "", 200, "VirtualSize"},
 	} {
 		w := request(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()), c.method, c.path, jsonType, c.body)
 		if w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {

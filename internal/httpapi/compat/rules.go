@@ -1,6 +1,8 @@
 package compat
 
-import "slices"
+import (
+	"slices"
+)
 
 const inspectContainer = "GET /containers/{name*}/json"
 
@@ -52,6 +54,8 @@ var responseRules = []rule{
 	defaultBefore(52, "GET /images/{name*}/json", "DockerVersion", ""),
 	defaultBefore(52, "GET /images/{name*}/json", "Author", ""),
 	dropBefore(53, "GET /images/{name*}/json", "Identity"),
+
+	copyBefore(44, "GET /system/df", "Images.*.VirtualSize", "Size"),
 
 	dropBefore(52, "GET /networks/{id}", "Status"),
 
