@@ -50,7 +50,7 @@ type driver struct {
 	open    func(opts map[string]string, c Container) (Sender, error)
 }
 
-func drivers() map[string]driver {
+func driverTable() map[string]driver {
 	return map[string]driver{
 		"syslog": {open: openSyslog, options: []string{
 			"syslog-address", "syslog-facility", "syslog-format",
@@ -70,11 +70,11 @@ func drivers() map[string]driver {
 }
 
 // IsDriver reports whether this package implements the named driver.
-func IsDriver(name string) bool { return drivers()[name].open != nil }
+func IsDriver(name string) bool { return driverTable()[name].open != nil }
 
 // Drivers returns the drivers available on this host. It includes journald only if the journal is running.
 func Drivers() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(drivers())), func(name string) bool {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(driverTable())), func(name string) bool {
 		return name == "journald" && !hasJournal()
 	})
 }
@@ -88,7 +88,7 @@ var commonOptions = []string{
 // Open returns a Sender for the named driver, which connects on the first Send. For invalid options it returns
 // InvalidArgument with Docker's message.
 func Open(name string, opts map[string]string, c Container) (Sender, error) {
-	d, ok := drivers()[name]
+	d, ok := driverTable()[name]
 	if !ok {
 		return nil, invalidf("logger: no log driver named '%s' is registered", name)
 	}
