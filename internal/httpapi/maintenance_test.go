@@ -111,7 +111,7 @@ func TestBackupAndRestore(t *testing.T) {
 		{"on a node in a swarm", "", backupType, got.Body.String(), true, 503, "This node is already part of a swarm."},
 		{"no content type", "", "", got.Body.String(), false, 400, "unsupported Content-Type header ()"},
 		{"JSON", "", jsonType, "{}", false, 400, "unsupported Content-Type header (application/json): must be 'application/vnd.shoal.backup'"},
-		{"no backup", "", backupType, "x", false, 400, "not a backup"},
+		{"no backup", "", backupType, "x", false, 400, "not a usable backup"},
 		{"a bad address", "?advertise=a/b", backupType, got.Body.String(), false, 400, "advertise address must be"},
 		{"a backup", "?advertise=198.51.100.1", backupType, got.Body.String(), false, 200, ""},
 	} {
