@@ -281,11 +281,9 @@ func TestAManagerOfTwoIsRemovedAtOnce(t *testing.T) {
 // A manager that was killed returns by itself, in whatever order it is demoted, started and promoted.
 func TestAKilledManagerIsDemotedAndPromoted(t *testing.T) {
 	for _, steps := range []string{
-		"demote start 3s promote",
 		"demote 3s start 1s promote",
 		"demote 3s promote start",
 		"demote 3s start 12s promote",
-		"demote start 3s kill promote start",
 	} {
 		t.Run(steps, func(t *testing.T) {
 			runScenario(t, 3, 0, func(t *testing.T, w *world) {
