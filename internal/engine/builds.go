@@ -59,3 +59,9 @@ type PruneBuildOptions struct {
 	// free disk space to aim for.
 	Reserved, MaxUsed, MinFree int64
 }
+
+// BuildCachePolicy controls how the build cache is trimmed after builds. The zero value selects the defaults.
+type BuildCachePolicy struct {
+	Limits PruneBuildOptions   // sizes for the default rules; its other fields must be zero
+	Rules  []PruneBuildOptions // replace the default rules unless nil; if empty, nothing is trimmed
+}

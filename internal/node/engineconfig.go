@@ -36,6 +36,11 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		return containerd.Config{}, err
 	}
 
+	buildCache, err := cfg.BuildCachePolicy()
+	if err != nil {
+		return containerd.Config{}, err
+	}
+
 	return containerd.Config{
 		Root:               filepath.Join(cfg.DataRoot, "engine"),
 		State:              filepath.Join(cfg.ExecRoot, "c"),
@@ -50,6 +55,7 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		InsecureRegistries: cfg.InsecureRegistries,
 		Mirrors:            cfg.RegistryMirrors,
 		CertsDirs:          certsDirs(),
+		BuildCache:         buildCache,
 		Runtimes:           runtimes,
 		DefaultRuntime:     cfg.DefaultRuntime,
 		Defaults:           defaults,

@@ -75,6 +75,9 @@ type localNode struct {
 // Run runs a daemon until ctx is done. cfg must have been validated. Containers keep running after it returns.
 func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) error {
 	notifySocket := takeNotifySocket()
+	if err := setProxyEnv(&cfg); err != nil {
+		return err
+	}
 
 	dirs := map[string]os.FileMode{
 		cfg.DataRoot:                         0o700,

@@ -6,9 +6,12 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/node/config"
 )
 
 // notifyTimeout bounds a message to systemd.
@@ -77,4 +80,20 @@ func notifyReady(addr string) error {
 
 	_, err = conn.Write([]byte("READY=1"))
 	return err
+}
+
+// setProxyEnv puts the configured proxies into the environment. It must run before the first HTTP request, because
+// net/http reads the variables only once.
+func setProxyEnv(cfg *config.Config) error {
+	p := cfg.Proxies
+	for name, value := range map[string]string{"HTTP_PROXY": p.HTTP, "HTTPS_PROXY": p.HTTPS, "NO_PROXY": p.NoProxy} {
+		if value == "" {
+			continue
+		}
+		if err := errors.Join(os.Setenv(name, value), os.Setenv(strings.ToLower(name), value)); err != nil {
+			return fmt.Errorf("setting %s: %w", name, err)
+		}
+	}
+
+	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"shoal.dev/shoal/internal/node/config"
 )
 
 func TestPidfileSurvivesASecondDaemon(t *testing.T) {
@@ -50,5 +52,20 @@ func TestNotifyReady(t *testing.T) {
 	}
 	if os.Getenv("NOTIFY_SOCKET") != "" {
 		t.Error("child processes inherit the socket")
+	}
+}
+
+func TestProxiesOverrideTheEnvironment(t *testing.T) {
+	for _, name := range []string{"HTTP_PROXY", "HTTPS_PROXY", "https_proxy"} {
+		t.Setenv(name, "http://old.test")
+	}
+
+	var cfg config.Config
+	cfg.Proxies.HTTPS = "http://new.test"
+	if err := setProxyEnv(&cfg); err != nil {
+		t.Fatal(err)
+	}
+	if plain, secure, _ := proxySettings(); plain != "http://old.test" || secure != "http://new.test" {
+		t.Errorf("proxies %s and %s", plain, secure)
 	}
 }

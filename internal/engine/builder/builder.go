@@ -30,7 +30,8 @@ import (
 
 // Config holds the builder's settings and dependencies.
 type Config struct {
-	Root string // persistent directory for the build cache
+	Root  string // persistent directory for the build cache
+	Cache engine.BuildCachePolicy
 	// Containerd stores the images and snapshots, in Namespace.
 	Containerd  *client.Client
 	Namespace   string

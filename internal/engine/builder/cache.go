@@ -19,17 +19,41 @@ const (
 )
 
 // gcPolicy returns the rules for trimming the cache after builds, in order of precedence.
-func gcPolicy() []buildkit.PruneInfo {
-	return []buildkit.PruneInfo{
-		{
-			Filter:       []string{"type==source.local,type==exec.cachemount,type==source.git.checkout"},
-			KeepDuration: maxSourceAge,
-			MaxUsedSpace: maxSourceSize,
-		},
-		{KeepDuration: maxCacheAge, MaxUsedSpace: maxCacheSize},
-		{MaxUsedSpace: maxCacheSize},
-		{All: true, MaxUsedSpace: maxCacheSize},
+func gcPolicy(p engine.BuildCachePolicy) []buildkit.PruneInfo {
+	if p.Rules == nil {
+		p.Rules = defaultGCRules(p.Limits)
 	}
+
+	var policy []buildkit.PruneInfo
+	for _, r := range p.Rules {
+		policy = append(policy, buildkit.PruneInfo{
+			All:           r.All,
+			Filter:        r.Filters,
+			KeepDuration:  r.Unused,
+			ReservedSpace: r.Reserved,
+			MaxUsedSpace:  r.MaxUsed,
+			MinFreeSpace:  r.MinFree,
+		})
+	}
+
+	return policy
+}
+
+func defaultGCRules(limits engine.PruneBuildOptions) []engine.PruneBuildOptions {
+	if limits.Reserved == 0 && limits.MaxUsed == 0 && limits.MinFree == 0 {
+		limits.MaxUsed = maxCacheSize
+	}
+
+	sources := engine.PruneBuildOptions{
+		Filters: []string{"type==source.local,type==exec.cachemount,type==source.git.checkout"},
+		Unused:  maxSourceAge,
+		MaxUsed: maxSourceSize,
+	}
+	old, all := limits, limits
+	old.Unused = maxCacheAge
+	all.All = true
+
+	return []engine.PruneBuildOptions{sources, old, limits, all}
 }
 
 // neverUsed reports whether nothing has ever been built, so that cache requests need not start BuildKit.

@@ -217,7 +217,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 		Root:             root,
 		Labels:           labels,
 		Platforms:        []ocispec.Platform{platforms.Normalize(platforms.DefaultSpec())},
-		GCPolicy:         gcPolicy(),
+		GCPolicy:         gcPolicy(b.cfg.Cache),
 		NetworkProviders: networks,
 		Executor:         executor,
 		ParallelismSem:   semaphore.NewWeighted(maxSteps),

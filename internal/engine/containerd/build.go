@@ -13,6 +13,7 @@ func (e *Engine) Builder() engine.Builder { return e.builder }
 func (e *Engine) builderConfig(root string) builder.Config {
 	return builder.Config{
 		Root:         root,
+		Cache:        e.cfg.BuildCache,
 		Containerd:   e.client,
 		Namespace:    e.cfg.Namespace,
 		Snapshotter:  images.Snapshotter,

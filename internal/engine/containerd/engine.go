@@ -87,6 +87,8 @@ type Config struct {
 	// its own CAs or client certificate.
 	CertsDirs []string
 
+	BuildCache engine.BuildCachePolicy
+
 	// CDISpecDirs lists the directories of Container Device Interface specs. Nil means /etc/cdi and /var/run/cdi.
 	CDISpecDirs []string
 

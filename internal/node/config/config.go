@@ -53,6 +53,15 @@ type Config struct {
 	InsecureRegistries []string `json:"insecure-registries"`
 	// RegistryMirrors lists URLs to try before docker.io.
 	RegistryMirrors []string `json:"registry-mirrors"`
+	// Proxies override the daemon's environment. They do not apply to containers.
+	Proxies struct {
+		HTTP    string `json:"http-proxy"`
+		HTTPS   string `json:"https-proxy"`
+		NoProxy string `json:"no-proxy"`
+	} `json:"proxies"`
+
+	// Builder limits the build cache; see [Config.BuildCachePolicy].
+	Builder builderConfig `json:"builder"`
 
 	// CgroupParent is the parent of containers' cgroups: a path, managed by runc, or a slice, managed by systemd. The
 	// default is shoal.slice under systemd and /shoal otherwise.
@@ -127,6 +136,9 @@ func (c *Config) addFlags(fs *flag.FlagSet) {
 	fs.Var(&listFlag{values: &c.InsecureRegistries}, "insecure-registry",
 		"`HOST[:PORT]` of a registry without TLS (repeatable)")
 	fs.Var(&listFlag{values: &c.RegistryMirrors}, "registry-mirror", "`URL` of a mirror of docker.io (repeatable)")
+	fs.StringVar(&c.Proxies.HTTP, "http-proxy", c.Proxies.HTTP, "proxy `URL` for outgoing HTTP requests")
+	fs.StringVar(&c.Proxies.HTTPS, "https-proxy", c.Proxies.HTTPS, "proxy `URL` for outgoing HTTPS requests")
+	fs.StringVar(&c.Proxies.NoProxy, "no-proxy", c.Proxies.NoProxy, "comma-separated `hosts` to reach without a proxy")
 
 	fs.StringVar(&c.CgroupParent, "cgroup-parent", c.CgroupParent,
 		"parent `cgroup` or systemd slice of containers (default shoal.slice with systemd, else /shoal)")

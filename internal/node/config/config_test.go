@@ -7,11 +7,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/system"
 
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network/local"
 )
 
@@ -223,5 +225,28 @@ func TestValuesThatDockerAccepts(t *testing.T) {
 		"storage-opts": [ ], "default-ipc-mode": "private", "selinux-enabled": false, "log-level": "", "insecure-registries": ["http://r:5000"]}`)
 	if c.LogLevel != "info" || c.InsecureRegistries[0] != "r:5000" || len(c.Warnings()) != 1 {
 		t.Errorf("%+v", c)
+	}
+}
+
+func TestBuildCachePolicy(t *testing.T) {
+	type rules = []engine.PruneBuildOptions
+	for gc, want := range map[string]engine.BuildCachePolicy{
+		`{}`:                             {},
+		`{"enabled": false}`:             {Rules: rules{}},
+		`{"defaultKeepStorage": "20GB"}`: {Limits: engine.PruneBuildOptions{Reserved: 20 << 30}},
+		`{"policy": [{"maxUsedSpace": "1k", "filter": ["unused-for=1h", "type=regular"]}, {"all": true}]}`: {
+			Rules: rules{{MaxUsed: 1024, Unused: time.Hour, Filters: []string{`type=="regular"`}}, {All: true}},
+		},
+	} {
+		c := loadText(t, `{"builder": {"gc": `+gc+`}}`)
+		if got, err := c.BuildCachePolicy(); err != nil || !cmp.Equal(got, want) {
+			t.Errorf("%s: %+v, %v", gc, got, err)
+		}
+	}
+
+	for _, r := range []gcRule{{MinFreeSpace: "much"}, {Filter: []string{"until=soon"}}, {Filter: []string{"colour=red"}}} {
+		if _, err := r.parse(); err == nil {
+			t.Errorf("%+v is accepted", r)
+		}
 	}
 }

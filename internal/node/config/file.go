@@ -110,7 +110,6 @@ func ignoredKeyReasons() map[string]string {
 		"containerd":               "containerd is built into shoald",
 		"containerd-namespace":     "containerd is built into shoald",
 		"mtu":                      "the MTU is derived from the host's interfaces",
-		"builder":                  "the built-in BuildKit is not configurable",
 		"max-concurrent-downloads": "pull concurrency is not configurable",
 		"max-concurrent-uploads":   "push concurrency is not configurable",
 		"max-download-attempts":    "a pull continues as long as the registry responds",
@@ -120,6 +119,10 @@ func ignoredKeyReasons() map[string]string {
 // Warnings returns a warning for each setting that was ignored or corrected.
 func (c *Config) Warnings() []string {
 	list := slices.Clone(c.warnings)
+	if len(c.Builder.Entitlements)+len(c.Builder.History) > 0 {
+		list = append(list, `"builder.entitlements" and "builder.history" in the configuration have no effect`)
+	}
+
 	for _, key := range c.ignoredKeys {
 		list = append(list, fmt.Sprintf("%q in the configuration is not needed: %s", key, ignoredKeyReasons()[key]))
 	}

@@ -1,0 +1,108 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/docker/go-units"
+
+	"shoal.dev/shoal/internal/engine"
+)
+
+// builderConfig is the "builder" object of daemon.json. KeepStorage is Docker's older name for ReservedSpace.
+type builderConfig struct {
+	GC struct {
+		Enabled       *bool    `json:"enabled"`
+		Policy        []gcRule `json:"policy"`
+		KeepStorage   string   `json:"defaultKeepStorage"`
+		ReservedSpace string   `json:"defaultReservedSpace"`
+		MaxUsedSpace  string   `json:"defaultMaxUsedSpace"`
+		MinFreeSpace  string   `json:"defaultMinFreeSpace"`
+	} `json:"gc"`
+
+	// These are read only to warn that they have no effect.
+	Entitlements map[string]any `json:"entitlements"`
+	History      map[string]any `json:"history"`
+}
+
+// gcRule is one rule for trimming the build cache.
+type gcRule struct {
+	All           bool     `json:"all"`
+	Filter        []string `json:"filter"`
+	KeepStorage   string   `json:"keepStorage"`
+	ReservedSpace string   `json:"reservedSpace"`
+	MaxUsedSpace  string   `json:"maxUsedSpace"`
+	MinFreeSpace  string   `json:"minFreeSpace"`
+}
+
+// BuildCachePolicy parses the limits of the build cache.
+func (c *Config) BuildCachePolicy() (engine.BuildCachePolicy, error) {
+	gc := c.Builder.GC
+	if gc.Enabled != nil && !*gc.Enabled {
+		return engine.BuildCachePolicy{Rules: []engine.PruneBuildOptions{}}, nil
+	}
+
+	limits, err := gcRule{
+		ReservedSpace: cmp.Or(gc.ReservedSpace, gc.KeepStorage),
+		MaxUsedSpace:  gc.MaxUsedSpace,
+		MinFreeSpace:  gc.MinFreeSpace,
+	}.parse()
+	if err != nil {
+		return engine.BuildCachePolicy{}, fmt.Errorf("builder.gc: %w", err)
+	}
+
+	policy := engine.BuildCachePolicy{Limits: limits}
+	for i, r := range gc.Policy {
+		rule, err := r.parse()
+		if err != nil {
+			return engine.BuildCachePolicy{}, fmt.Errorf("builder.gc.policy[%d]: %w", i, err)
+		}
+
+		policy.Rules = append(policy.Rules, rule)
+	}
+
+	return policy, nil
+}
+
+func (r gcRule) parse() (o engine.PruneBuildOptions, err error) {
+	o.All = r.All
+	for field, size := range map[*int64]string{
+		&o.Reserved: cmp.Or(r.ReservedSpace, r.KeepStorage),
+		&o.MaxUsed:  r.MaxUsedSpace,
+		&o.MinFree:  r.MinFreeSpace,
+	} {
+		*field, err = units.RAMInBytes(cmp.Or(size, "0"))
+		if err != nil || *field < 0 {
+			return o, fmt.Errorf(`%q: give a size, such as "20GB"`, size)
+		}
+	}
+
+	var conditions []string
+	for filter := range strings.SplitSeq(strings.Join(r.Filter, ","), ",") {
+		name, value, _ := strings.Cut(strings.TrimSpace(filter), "=")
+		value = strings.TrimPrefix(value, "=")
+		switch name {
+		case "":
+		case "until", "unused-for":
+			o.Unused, err = time.ParseDuration(value)
+			if err != nil {
+				return o, fmt.Errorf("filter %q: give a duration, such as 48h", filter)
+			}
+		case "inuse", "shared", "private":
+			conditions = append(conditions, name)
+		case "id", "parent", "type", "description":
+			conditions = append(conditions, fmt.Sprintf("%s==%q", name, value))
+		default:
+			return o, fmt.Errorf("filter %q: use unused-for, id, parent, type, description, inuse, shared or private",
+				filter)
+		}
+	}
+
+	if conditions != nil {
+		o.Filters = []string{strings.Join(conditions, ",")} // all must match
+	}
+
+	return o, nil
+}
