@@ -343,7 +343,7 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 }
 
 // joinsByID reports whether r must refer to its network by ID. A task always does. Other containers go by name, so that
-// they find a network that was created anew, unless a local network has the name of their swarm network.
+// they find a network that was recreated, unless a local network has the name of their swarm network.
 func (s *Sandboxes) joinsByID(r engine.EndpointRequest, isTask bool) bool {
 	if r.NetworkID == "" {
 		return false

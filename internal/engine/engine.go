@@ -91,7 +91,7 @@ type Spec struct {
 	// Ingress is the container's address on the routing mesh; zero for none.
 	Ingress netip.Addr
 	// Networks holds endpoint settings, keyed by network name or ID. The container joins these networks in addition
-	// to HostConfig.NetworkMode.
+	// to HostConfig.NetworkMode, but instead of the default bridge.
 	Networks map[string]*network.EndpointSettings
 	// Files are mounted read-only from memory and never touch the host's disks. Their targets must be distinct. They
 	// survive a daemon restart, but are discarded when the container exits or a start fails with any error other than

@@ -9,6 +9,8 @@ type SwarmHealth struct {
 	// Status is StatusOK, StatusDegraded or StatusNoQuorum. Reasons explains any status other than StatusOK.
 	Status  string
 	Reasons []string
+	// Warnings lists settings that are probably wrong but may be intended.
+	Warnings []string `json:",omitempty"`
 	// Leader is the leader's node ID, or "" if there is none.
 	Leader string
 	// Epoch advances with every `swarm init --force-new-cluster` and every restore from a backup.
@@ -61,6 +63,8 @@ type NetworkCheck struct {
 	// Silent lists the nodes that are not down but did not respond. Down lists the nodes that were skipped.
 	Silent []UncheckedNode
 	Down   []UncheckedNode
+	// Warnings lists settings that are probably wrong but may be intended.
+	Warnings []string `json:",omitempty"`
 }
 
 // NetworkOnNode is the result for one network on one node. Differences is empty if the records, the configuration

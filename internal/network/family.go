@@ -1,6 +1,8 @@
 package network
 
-import "net/netip"
+import (
+	"net/netip"
+)
 
 // Family is an address family. Its values are the kernel's AF_INET and AF_INET6.
 type Family int
@@ -37,3 +39,6 @@ func (f Family) Unspecified() netip.Addr {
 	}
 	return netip.IPv6Unspecified()
 }
+
+// MaxHostAddrs limits how many addresses per family a host reports to the swarm.
+const MaxHostAddrs = 32

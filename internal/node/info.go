@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/logship"
+	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -88,7 +89,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	info.HTTPProxy, info.HTTPSProxy, info.NoProxy = proxySettings()
 	info.NFd = countOpenFiles()
 	info.Debug = n.currentConfig().Debug
-	for _, w := range n.cfg.SecurityWarnings() {
+	for _, w := range append(n.cfg.SecurityWarnings(), n.addressWarnings()...) {
 		info.Warnings = append(info.Warnings, "WARNING: "+w) // clients print warnings verbatim
 	}
 
@@ -113,6 +114,17 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	info.Plugins.Log = slices.Sorted(slices.Values(append(logship.Drivers(), "json-file", "local", "none")))
 	info.Plugins.Volume = []string{"local"}
 	return info, nil
+}
+
+// addressWarnings returns a warning for each address that this node advertises but does not have.
+func (n *localNode) addressWarnings() []string {
+	m := n.member.Load()
+	if m == nil || n.machine.Addrs == nil {
+		return nil
+	}
+
+	st := m.copyState()
+	return hostaddr.UnassignedWarnings(hostname(), n.machine.Addrs(), st.AdvertiseAddr, st.DataPathAddr.String())
 }
 
 func hostname() string {

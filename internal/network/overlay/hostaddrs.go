@@ -7,10 +7,9 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
-)
 
-// maxHostAddrs limits how many addresses per family a host reports to the swarm.
-const maxHostAddrs = 32
+	"shoal.dev/shoal/internal/network"
+)
 
 // dockerBridgeName matches Docker's bridges. Their addresses repeat across hosts, and other nodes never see them.
 var dockerBridgeName = regexp.MustCompile(`^(docker0|docker_gwbridge|br-[0-9a-f]{12})$`)
@@ -57,5 +56,5 @@ func (k *Kernel) Addrs() []netip.Addr {
 	}
 
 	ipv4, ipv6 := out[:firstIPv6], out[firstIPv6:]
-	return slices.Concat(ipv4[:min(len(ipv4), maxHostAddrs)], ipv6[:min(len(ipv6), maxHostAddrs)])
+	return slices.Concat(ipv4[:min(len(ipv4), network.MaxHostAddrs)], ipv6[:min(len(ipv6), network.MaxHostAddrs)])
 }

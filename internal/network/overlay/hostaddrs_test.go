@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"shoal.dev/shoal/internal/network"
 )
 
 // TestOwnAddresses checks that Addrs omits container bridges, whose addresses repeat across hosts.
@@ -21,11 +23,11 @@ func TestOwnAddresses(t *testing.T) {
 		t.Errorf("%s, want %s", got, want)
 	}
 
-	for i := range 2 * maxHostAddrs {
+	for i := range 2 * network.MaxHostAddrs {
 		h.runCommands(l, fmt.Sprintf("ip addr add 10.9.0.%d/32 dev lo", i+1))
 	}
 
-	if got := h.kernel.Addrs(); len(got) != maxHostAddrs+2 || !slices.Contains(got, netip.MustParseAddr("fd77::1")) {
+	if got := h.kernel.Addrs(); len(got) != network.MaxHostAddrs+2 || !slices.Contains(got, netip.MustParseAddr("fd77::1")) {
 		t.Errorf("of many: %v", got)
 	}
 }

@@ -275,3 +275,27 @@ func IsAssigned(a netip.Addr) bool {
 		return err == nil && p.Addr().Unmap() == a.Unmap()
 	})
 }
+
+// UnassignedWarnings returns a warning for each address, IP[:PORT], that a node advertises but that is not among those
+// it reported. That is no error, because it is right behind NAT. A missing or truncated report yields no warning.
+func UnassignedWarnings(node string, reported []netip.Addr, advertised ...string) (out []string) {
+	if len(reported) == 0 || len(reported) >= network.MaxHostAddrs {
+		return nil
+	}
+
+	for _, s := range advertised {
+		host, _ := SplitPort(s)
+		a, err := netip.ParseAddr(host)
+		if err != nil || a.IsLoopback() || a.IsLinkLocalUnicast() || slices.Contains(reported, a) {
+			continue
+		}
+
+		// The client recognizes the warning by its first two words.
+		out = append(out, fmt.Sprintf(
+			"advertised address %s is on no interface of node %s: other nodes reach it there only through NAT. "+
+				`If that is not intended, run "shoal swarm update --advertise-addr" on it if it is a manager, `+
+				"or rejoin with the right --advertise-addr and --data-path-addr", a, node))
+	}
+
+	return slices.Compact(out)
+}

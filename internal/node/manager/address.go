@@ -213,3 +213,17 @@ func (m *Manager) LocalAddr() string {
 
 	return listen
 }
+
+// AddressWarnings returns a warning for each address that a node advertises but does not have.
+func AddressWarnings(snap *store.Snapshot) (out []string) {
+	for n := range store.List[*cluster.Node](snap) {
+		advertised := []string{n.DataPathAddr.String()}
+		if n.ManagerStatus != nil {
+			advertised = append(advertised, n.ManagerStatus.Addr)
+		}
+
+		out = append(out, hostaddr.UnassignedWarnings(n.Description.Hostname, n.Addrs, advertised...)...)
+	}
+
+	return out
+}

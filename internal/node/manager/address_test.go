@@ -3,6 +3,7 @@ package manager
 import (
 	"context"
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -130,5 +131,35 @@ func TestAManagerWhoseListenAddressIsGoneComesUp(t *testing.T) {
 	cancel()
 	if err := again.syncAddress(ctx); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestAddressWarnings(t *testing.T) {
+	own := []netip.Addr{netip.MustParseAddr("192.0.2.1")}
+	for _, tt := range []struct {
+		reported            []netip.Addr
+		advertise, dataPath string
+		want                int
+	}{
+		{own, "192.0.2.1:2377", "192.0.2.1", 0},
+		{own, "127.0.0.1:2377", "127.0.0.1", 0},
+		{own, "192.0.2.9:2377", "192.0.2.9", 1},
+		{own, "192.0.2.9:2377", "192.0.2.1", 1},
+		{own, "[2001:db8::9]:2377", "2001:db8::8", 2},
+		{nil, "192.0.2.9:2377", "192.0.2.9", 0},
+	} {
+		n := &cluster.Node{Addrs: tt.reported, DataPathAddr: netip.MustParseAddr(tt.dataPath)}
+		n.ID = "a"
+		n.ManagerStatus = &swarm.ManagerStatus{Addr: tt.advertise}
+
+		s := store.New()
+		store.NewLocal(s)
+		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(n)); return nil }); err != nil {
+			t.Fatal(err)
+		}
+
+		if got := AddressWarnings(s.Snapshot()); len(got) != tt.want {
+			t.Errorf("%+v: %q", tt, got)
+		}
 	}
 }

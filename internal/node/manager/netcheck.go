@@ -90,6 +90,7 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 		slices.SortFunc(list, func(a, b httpapi.UncheckedNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
 	}
 
+	c.out.Warnings = AddressWarnings(m.store.Snapshot())
 	return c.out, nil
 }
 

@@ -31,6 +31,7 @@ const maxHealthSize = 1 << 20
 type health struct {
 	Status    string
 	Reasons   []string
+	Warnings  []string
 	Leader    string
 	Epoch     uint64
 	Voters    int
@@ -130,6 +131,7 @@ func (h *health) print(w io.Writer, now time.Time) {
 	}
 
 	_ = t.Flush() // w is a buffer
+	printWarnings(w, h.Warnings)
 }
 
 func (m *managerHealth) status() string {

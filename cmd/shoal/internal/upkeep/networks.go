@@ -25,6 +25,7 @@ const maxCheckSize = 256 << 20
 type networkCheck struct {
 	Networks     []networkOnNode
 	Silent, Down []uncheckedNode
+	Warnings     []string
 }
 
 type networkOnNode struct {
@@ -120,4 +121,5 @@ func (n *networkCheck) print(w io.Writer) {
 	}
 
 	_ = t.Flush() // w is a buffer
+	printWarnings(w, n.Warnings)
 }

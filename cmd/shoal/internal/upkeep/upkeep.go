@@ -19,8 +19,12 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 		if c.Name() == "swarm" {
 			c.AddCommand(newBackupCommand(cli), newRestoreCommand(cli), newHealthCommand(cli))
 			for _, u := range c.Commands() {
-				if u.Name() == "update" {
+				switch u.Name() {
+				case "update":
 					addAdvertiseFlag(u, cli)
+					addAddressWarning(u, cli)
+				case "init", "join", "restore":
+					addAddressWarning(u, cli)
 				}
 			}
 		}
