@@ -64,7 +64,7 @@ func (e *Engine) loadRecord(rec containers.Container, running bool) ledger.Conta
 		Config:     &container.Config{Image: rec.Image},
 		HostConfig: &container.HostConfig{},
 		Dir:        e.cfg.containerDir(rec.ID),
-		State:      ledger.State{Status: container.StateDead},
+		State:      ledger.State{Status: container.StateDead, StartedAt: rec.UpdatedAt},
 		Damaged:    true,
 	}
 	if running {
