@@ -317,6 +317,11 @@ func (s *Sandboxes) Attach(ctx context.Context, container string, a engine.Attac
 		}
 
 		if !att.Addr.IsValid() || !att.MatchesAddrs(r.Addr, r.Addr6) { // not yet attached as requested
+			if a.Restoring { // waiting would hold up the daemon, which connects to the swarm only afterwards
+				return engine.Sandbox{}, errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
+					"the container's endpoint on network %s was lost: restart the container", r.Network))
+			}
+
 			got, err := s.acquireAttachment(waitCtx, container, a.Name, att.NetworkID, r)
 			if err != nil {
 				return engine.Sandbox{}, err

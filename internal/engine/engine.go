@@ -178,6 +178,8 @@ type Attachment struct {
 	// Resolvers are the upstream DNS servers for external names, as addressed from inside the container. If empty,
 	// the host's are used.
 	Resolvers []netip.Addr
+	// Restoring is set for a container that a starting daemon finds running. No manager can be asked then.
+	Restoring bool
 }
 
 // PortRequest is a request to publish a container port on the host.

@@ -19,6 +19,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -214,7 +215,7 @@ func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task 
 
 		// The netns outlives the daemon, but the network layer may have forgotten the container.
 		if c.State.Sandbox.NetNS != "" && e.cfg.Sandboxes != nil {
-			updated.State.Sandbox, err = e.attachNetwork(ctx, c)
+			updated.State.Sandbox, err = e.restoreNetwork(ctx, c)
 			if err != nil {
 				e.cfg.Log.Warn("cannot attach a running container to the network", "container", c.ID, "error", err)
 				updated.State.Sandbox = c.State.Sandbox
@@ -225,6 +226,17 @@ func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task 
 	default: // the host rebooted or the shim died
 		e.recordExit(ctx, c, shimdata.Exit{Code: exitUnknown, At: time.Now()})
 	}
+}
+
+// restoreNetwork attaches a container that kept running while the daemon was down.
+func (e *Engine) restoreNetwork(ctx context.Context, c *ledger.Container) (engine.Sandbox, error) {
+	a, err := c.Attachment()
+	if err != nil {
+		return engine.Sandbox{}, err
+	}
+
+	a.Restoring = true
+	return e.cfg.Sandboxes.Attach(ctx, c.ID, a)
 }
 
 // removeOrphanedDirs removes container directories left by an interrupted create or remove.
