@@ -45,6 +45,7 @@ type healthReport struct {
 	DiskFree    uint64
 	DiskTotal   uint64
 	Now         time.Time
+	Stall       string // what holds up the leader's planners, if anything
 
 	receivedAt time.Time // by the clock of the manager that asked
 }
@@ -62,6 +63,10 @@ func (m *Manager) localHealth() healthReport {
 	r.Leader, _, _ = m.raft.Leader()
 	if !stats.LastContact.IsZero() {
 		r.LastContact = max(0, time.Since(stats.LastContact))
+	}
+
+	if runner := m.runner.Load(); runner != nil {
+		r.Stall = runner.DescribeStall()
 	}
 
 	var fs unix.Statfs_t
@@ -192,6 +197,7 @@ func assessHealth(
 	}
 
 	h.Reasons = append(h.Reasons, pendingPromotions(snap, servers)...)
+	h.Reasons = append(h.Reasons, planningProblems(snap, reports)...)
 	slices.SortFunc(h.Managers, func(a, b httpapi.ManagerHealth) int {
 		if a.Hostname != b.Hostname {
 			return strings.Compare(a.Hostname, b.Hostname)
@@ -227,6 +233,24 @@ func pendingPromotions(snap *store.Snapshot, servers []consensus.Server) (out []
 			out = append(out, fmt.Sprintf(
 				"node %s was promoted but is not a manager yet: \"shoal --node %s info\" shows why",
 				n.Description.Hostname, n.Description.Hostname))
+		}
+	}
+
+	return out
+}
+
+// planningProblems returns a message for a stalled planner, and for each service that is over the task limit.
+func planningProblems(snap *store.Snapshot, reports []*healthReport) (out []string) {
+	for _, r := range reports {
+		if r != nil && r.Stall != "" {
+			out = append(out, r.Stall)
+		}
+	}
+
+	nodes := store.List[*cluster.Node](snap)
+	for s := range store.List[*cluster.Service](snap) {
+		if err := cluster.CheckTaskLimit(snap.Swarm(), nodes, &s.Spec, s.ConcurrentTasks()); err != nil {
+			out = append(out, err.Error())
 		}
 	}
 
