@@ -33,7 +33,13 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	}
 
 	var plan reconcile.Plan
-	previous := slices.Clone(svc.Endpoint.Ports)
+
+	// A port that the spec names is not available to an entry that leaves the choice to the swarm.
+	named := portSet(spec.Ports)
+	previous := slices.DeleteFunc(slices.Clone(svc.Endpoint.Ports), func(p swarm.PortConfig) bool {
+		return named[portKey(p)]
+	})
+
 	var ports []swarm.PortConfig
 	var claims []store.Change
 	var reserved map[cluster.HostPort]bool // ports to avoid; loaded on first use
