@@ -364,6 +364,11 @@ func TestAddressesAreUnique(t *testing.T) {
 			s.Settle(p)
 			seen := map[netip.Addr]string{plantest.Get[*cluster.Node](s, "n").IngressAddr: "n"}
 			live, waiting := 0, 0
+			for _, vip := range plantest.Get[*cluster.Service](s, "web").Endpoint.VirtualIPs {
+				seen[vip.Addr.Addr()] = "web"
+				live++
+			}
+
 			for _, task := range ts {
 				task = reload(s, task)
 				a := task.Address("ing")

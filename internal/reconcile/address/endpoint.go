@@ -115,6 +115,9 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 
 // allocateVIPs returns one VIP per network and address family, keeping existing ones, and the claims for the new
 // ones. A service in DNS round-robin mode has none.
+//
+// Docker's clients expect a VIP on the ingress network too. The mesh does not use it, so a service does without if
+// that network is full.
 func allocateVIPs(
 	snap *store.Snapshot,
 	svc *cluster.Service,
@@ -124,8 +127,13 @@ func allocateVIPs(
 		return nil, nil, nil
 	}
 
+	networks := cluster.SwarmNetworkIDs(&svc.Spec.TaskTemplate)
+	if ingress, ok := snap.IngressNetwork(); ok && len(ingressPorts(svc.Spec.EndpointSpec)) > 0 {
+		networks = append([]string{ingress.ID}, networks...)
+	}
+
 	a := &allocator{snap: snap, pools: map[string][]*pool{}}
-	for _, id := range cluster.SwarmNetworkIDs(&svc.Spec.TaskTemplate) {
+	for _, id := range networks {
 		n, ok := store.Get[*cluster.Network](snap, id)
 		if !ok {
 			continue // reported in the status of its tasks
@@ -144,7 +152,7 @@ func allocateVIPs(
 		}
 
 		addrs, problem := a.allocateAddrs(n, svc.ID, netip.Addr{}, netip.Addr{})
-		if problem != "" {
+		if problem != "" && !n.Spec.Ingress {
 			problems = append(problems, fmt.Sprintf("service %s: %s", svc.Spec.Name, problem))
 			continue
 		}

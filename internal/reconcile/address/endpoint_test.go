@@ -27,3 +27,26 @@ func TestOpenPortsGetTheirOwnNumbers(t *testing.T) {
 		t.Errorf("ports %+v", p)
 	}
 }
+
+func TestIngressVIP(t *testing.T) {
+	s := plantest.New(t)
+	putIngress(s, "10.0.0.0/30") // one address besides the gateway
+	endpoint := func(id string) swarm.Endpoint { return plantest.Get[*cluster.Service](s, id).Endpoint }
+	for _, id := range []string{"a", "late"} {
+		s.Service(id, 1, publish(0))
+		s.Settle(address.Planner{})
+	}
+
+	if v := endpoint("a").VirtualIPs; len(v) != 1 || v[0].NetworkID != "ing" || v[0].Addr.Masked().String() != "10.0.0.0/30" {
+		t.Errorf("VIPs %v", v)
+	}
+	if e := endpoint("late"); len(e.Ports) != 1 || len(e.VirtualIPs) != 0 {
+		t.Errorf("on a full network: %+v", e)
+	}
+
+	plantest.Change(s, "a", func(v *cluster.Service) { v.Spec.EndpointSpec = nil })
+	s.Settle(address.Planner{})
+	if len(endpoint("a").VirtualIPs) != 0 || len(endpoint("late").VirtualIPs) != 1 {
+		t.Errorf("the VIP was not released: %+v, %+v", endpoint("a"), endpoint("late"))
+	}
+}
