@@ -39,7 +39,9 @@ var layers = []struct {
 	{"internal/link", []string{"internal/cluster", "internal/pki"}},
 	{"internal/template", []string{"internal/cluster"}},
 	{"internal/plugin", []string{"internal/cluster"}},
-	{"internal/control", []string{"internal/cluster", "internal/engine", "internal/once", "internal/store", "internal/pki", "internal/template"}},
+	// Control refuses a service by the same rules by which the engine would refuse its containers.
+	{"internal/control", []string{"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/engine/volume",
+		"internal/once", "internal/store", "internal/pki", "internal/template"}},
 	{"internal/tasklog", []string{"internal/cluster", "internal/control", "internal/engine", "internal/link"}},
 	// A dry run is the API over a copy of the records.
 	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},

@@ -121,6 +121,9 @@ func (c *Control) CreateService(
 		if err := checkTaskLimit(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
+		if err := checkRunnable(s, nil); err != nil {
+			return err
+		}
 		if err := checkAccess(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
@@ -358,6 +361,9 @@ func (c *Control) UpdateService(
 			return errdefs.ErrNotImplemented.WithMessage("service mode change is not allowed")
 		}
 		if err := checkTaskLimit(tx.Snapshot, s, old); err != nil {
+			return err
+		}
+		if err := checkRunnable(s, old); err != nil {
 			return err
 		}
 		if err := checkAccess(tx.Snapshot, s, old); err != nil {

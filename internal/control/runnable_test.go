@@ -1,0 +1,81 @@
+package control_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/control"
+)
+
+func TestSettingsThatWorkOnNoNode(t *testing.T) {
+	type S = swarm.ServiceSpec
+	mounts := func(m ...mount.Mount) func(*S) { return func(s *S) { s.TaskTemplate.ContainerSpec.Mounts = m } }
+	volume := func(name string, o *mount.VolumeOptions) func(*S) {
+		return mounts(mount.Mount{
+			Type:          "volume",
+			Source:        name,
+			Target:        "/v",
+			VolumeOptions: o,
+		})
+	}
+	driver := func(name, option string) *mount.VolumeOptions {
+		return &mount.VolumeOptions{DriverConfig: &mount.Driver{Name: name, Options: map[string]string{option: "x"}}}
+	}
+	onHost := func(mode swarm.PortConfigPublishMode, published uint32) func(*S) {
+		return func(s *S) {
+			s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}}
+			s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{PublishMode: mode, PublishedPort: published, TargetPort: 80}}}
+		}
+	}
+
+	for _, tc := range []struct {
+		change func(*S)
+		want   string // "" if accepted
+	}{
+		{volume("v", nil), "volume name is too short"},
+		{volume("./data", nil), "includes invalid characters"},
+		{volume(strings.Repeat("v", 300), nil), "volume name is too long"},
+		{volume("data", &mount.VolumeOptions{Subpath: "../x"}), "subpath must be a relative path"},
+		{volume("data", driver("local", "type")), `missing required option: "device"`},
+		{volume("a/b", driver("plugin", "any")), ""},
+		{volume("data-{{.Task.Slot}}", nil), ""},
+		{volume("", nil), ""},
+		{mounts(mount.Mount{Type: "bind", Source: "/only/on/a/worker", Target: "/v"}), ""},
+		{mounts(mount.Mount{Type: "tmpfs", Target: "/v", BindOptions: &mount.BindOptions{}}), "BindOptions must not be specified"},
+		{mounts(mount.Mount{Type: "tmpfs", Target: "/v", TmpfsOptions: &mount.TmpfsOptions{SizeBytes: -1}}), "invalid tmpfs size -1"},
+		{mounts(mount.Mount{Type: "tmpfs", Target: "/v"}, mount.Mount{Type: "tmpfs", Target: "/v/"}), "duplicate mount point: /v"},
+		{onHost("ingress", 8079), "port 80 cannot be published from the host network"},
+		{onHost("host", 8079), "port 80 cannot be published from the host network"},
+		{onHost("host", 80), ""},
+		{func(s *S) { s.TaskTemplate.ContainerSpec.Hostname = strings.Repeat("h", 65) }, "is too long"},
+		{func(s *S) { s.TaskTemplate.ContainerSpec.OomScoreAdj = 1001 }, "range for oom score adj"},
+		{func(s *S) {
+			s.TaskTemplate.Placement = &swarm.Placement{Preferences: make([]swarm.PlacementPreference, 65)}
+		}, "the maximum is 64"},
+	} {
+		c, s := newControl(t, fakeRegistry{})
+		changed := func(name string, replicas uint64) S {
+			sp := spec(name, replicas)
+			tc.change(&sp)
+			return sp
+		}
+		if tc.want == "" {
+			mustCreate(t, c, changed("web", 1))
+			continue
+		}
+
+		_, err := c.CreateService(t.Context(), changed("web", 1), "", false)
+		wantInvalid(t, err, tc.want)
+
+		mustCreate(t, c, spec("web", 1))
+		wantInvalid(t, replaceSpec(t, c, changed("web", 1), control.UpdateOptions{}), tc.want)
+
+		storeUnchecked(t, s, changed("stored", 1))
+		if err := replaceSpec(t, c, changed("stored", 0), control.UpdateOptions{}); err != nil {
+			t.Errorf("scaling a service that has the setting already: %v", err)
+		}
+	}
+}
