@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/once"
 	"shoal.dev/shoal/internal/store"
 	"shoal.dev/shoal/internal/template"
@@ -78,7 +79,7 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 	return &out, nil
 }
 
-// CreateService creates a service. The planners create its tasks.
+// CreateService creates a service, under a random name if the spec has none. The planners create its tasks.
 func (c *Control) CreateService(
 	ctx context.Context,
 	spec swarm.ServiceSpec,
@@ -88,6 +89,11 @@ func (c *Control) CreateService(
 	m, err := c.activeManager()
 	if err != nil {
 		return nil, err
+	}
+
+	unnamed := spec.Name == ""
+	if unnamed {
+		spec.Name = ledger.RandomName()
 	}
 
 	spec = withStoredDefaults(spec)
@@ -114,6 +120,11 @@ func (c *Control) CreateService(
 	}
 
 	return out, m.Update(ctx, func(tx *store.Tx) error {
+		if _, taken := tx.ServiceByName(spec.Name); taken && unnamed {
+			spec.Name += "_" + s.ID[len(s.ID)-6:]
+			s.Spec.Name = spec.Name
+		}
+
 		if have, ok := tx.ServiceByName(spec.Name); ok {
 			return errdefs.ErrAlreadyExists.WithMessage(
 				"name conflicts with an existing object: service " + have.Spec.Name + " already exists")

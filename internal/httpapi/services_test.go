@@ -307,7 +307,7 @@ func TestServiceRefusals(t *testing.T) {
 	// Errors specific to either create or update.
 	plain := func(*S) {}
 	for name, want := range map[string]string{
-		"": "meta: name must be provided", "a b": "name must be valid as a DNS name component", "-a": "name must be valid as a DNS name component",
+		"a b": "name must be valid as a DNS name component", "-a": "name must be valid as a DNS name component",
 		"a.b": "name must be valid as a DNS name component", strings.Repeat("a", 64): "name must be 63 characters or fewer",
 	} {
 		refused("the name "+name, "/services/create", spec(name, plain), 400, want)

@@ -119,9 +119,9 @@ func (l *Ledger) Reserve(name, id string) (string, error) {
 	defer l.mu.Unlock()
 
 	if name == "" {
-		name = randomName()
+		name = RandomName()
 		for l.names[name] != "" {
-			name = randomName() + "_" + id[:4]
+			name = RandomName() + "_" + id[:4]
 		}
 	} else if !validName.MatchString(name) {
 		return "", Errorf(errdefs.ErrInvalidArgument,

@@ -2,8 +2,8 @@ package ledger
 
 import "math/rand/v2"
 
-// randomName generates a two-word container name in Docker's style.
-func randomName() string {
+// RandomName generates a two-word name for a container or service in Docker's style.
+func RandomName() string {
 	adjectives := []string{
 		"amber", "bold", "brisk", "calm", "clever", "coral", "deep", "eager", "early", "fleet", "gentle", "glad",
 		"golden", "keen", "kind", "lively", "lucky", "merry", "nimble", "patient", "placid", "proud", "quick",
