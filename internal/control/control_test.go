@@ -319,8 +319,8 @@ func TestUpdateAndRollback(t *testing.T) {
 	two.TaskTemplate.ContainerSpec.Image = "hello:2"
 	must(update(two, control.UpdateOptions{QueryRegistry: true}))
 	v := get()
-	if want := "hello:2@" + testDigest.String(); v.Spec.TaskTemplate.ContainerSpec.Image != want || v.UpdateStatus != nil {
-		t.Errorf("image %s, want %s; status %+v, want none", v.Spec.TaskTemplate.ContainerSpec.Image, want, v.UpdateStatus)
+	if want := "hello:2@" + testDigest.String(); v.Spec.TaskTemplate.ContainerSpec.Image != want || v.UpdateStatus.State != swarm.UpdateStateUpdating {
+		t.Errorf("image %s, want %s; status %+v, want updating", v.Spec.TaskTemplate.ContainerSpec.Image, want, v.UpdateStatus)
 	}
 
 	other := mustCreate(t, c, spec("other", 1, port(8080, 80)))

@@ -349,7 +349,7 @@ func (c *Control) UpdateService(
 			}
 		} else {
 			s.Spec = spec
-			s.UpdateStatus = nil // the planner starts an update if one is needed
+			s.UpdateStatus = initialUpdateStatus(prev, spec, m.Store.Now())
 		}
 
 		if old.JobStatus != nil {
@@ -406,6 +406,17 @@ func (c *Control) UpdateService(
 		storeCredentials(tx, s, old, opts.EncodedAuth)
 		return claimPorts(tx, s, old)
 	})
+}
+
+// initialUpdateStatus returns the status with which an update is stored. It is usually nil, and the planner starts a
+// rollout if tasks are outdated. A changed endpoint may outdate none, but in Docker it does, so scripts wait for the
+// status "completed". The planner sets that as soon as it finds nothing to replace.
+func initialUpdateStatus(from, to swarm.ServiceSpec, now time.Time) *swarm.UpdateStatus {
+	if sameSpec(swarm.ServiceSpec{EndpointSpec: from.EndpointSpec}, swarm.ServiceSpec{EndpointSpec: to.EndpointSpec}) {
+		return nil
+	}
+
+	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: "update in progress", StartedAt: &now}
 }
 
 // pinChangedImage pins the image of an update that changes it, if the client requests that or the service would

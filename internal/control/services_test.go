@@ -3,7 +3,12 @@ package control_test
 import (
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/reconcile/plantest"
+	"shoal.dev/shoal/internal/reconcile/service"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -18,5 +23,29 @@ func TestServicesWithoutAName(t *testing.T) {
 		}
 
 		names[svc.Spec.Name] = true
+	}
+}
+
+func TestChangeOfPortsCompletes(t *testing.T) {
+	c, s := newControl(t, fakeRegistry{})
+	sw := plantest.New(t)
+	sw.Store = s
+	id := mustCreate(t, c, spec("web", 2, port(8080, 80)))
+	sw.Settle(service.Planner{})
+
+	update := func() *swarm.UpdateStatus {
+		if err := replaceSpec(t, c, spec("web", 2, port(8080, 80), port(9090, 80)), control.UpdateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+
+		sw.Settle(service.Planner{})
+		return plantest.Get[*cluster.Service](sw, id).UpdateStatus
+	}
+
+	if st := update(); st == nil || st.State != swarm.UpdateStateCompleted || len(sw.Tasks(id)) != 2 {
+		t.Errorf("status %+v, %d tasks", st, len(sw.Tasks(id)))
+	}
+	if st := update(); st != nil {
+		t.Errorf("with the same ports: %+v", st)
 	}
 }
