@@ -98,7 +98,7 @@ func validateResources(s *swarm.ServiceSpec) error {
 	}
 
 	if r.SwapBytes != nil && limit.MemoryBytes == 0 && *r.SwapBytes != 0 {
-		return invalidArgument("You should always set the Memory limit when using Memoryswap limit, see usage")
+		return invalidArgument("memory swap provided, but no memory-limit was set")
 	}
 	if w := r.MemorySwappiness; w != nil && (*w < -1 || *w > 100) {
 		return invalidArgument("Invalid value: %d, valid memory swappiness range is 0-100", *w)

@@ -96,7 +96,7 @@ func TestServiceRefusals(t *testing.T) {
 		{"swap without a limit", func(s *S) {
 			n := int64(1 << 20)
 			s.TaskTemplate.Resources = &swarm.ResourceRequirements{SwapBytes: &n}
-		}, 400, "You should always set the Memory limit when using Memoryswap limit, see usage"},
+		}, 400, "memory swap provided, but no memory-limit was set"},
 		{"swappiness", func(s *S) {
 			n := int64(101)
 			s.TaskTemplate.Resources = &swarm.ResourceRequirements{MemorySwappiness: &n}
