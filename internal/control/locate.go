@@ -84,6 +84,18 @@ func containerID(t *cluster.Task) string {
 	return ""
 }
 
+// findTask looks up a task as Docker does, and then by the names that [Control.LocateTask] accepts.
+func findTask(snap *store.Snapshot, ref string) (*cluster.Task, error) {
+	t, err := findRecord(snap, "task", ref, taskName)
+	if errdefs.IsNotFound(err) {
+		if found, err := findContainer(snap, ref, false); err == nil {
+			return found, nil
+		}
+	}
+
+	return t, err
+}
+
 func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task, error) {
 	errNotFound := errdefs.ErrNotFound.WithMessage("No such container: " + ref)
 	if dot := strings.LastIndexByte(ref, '.'); dot >= 0 {

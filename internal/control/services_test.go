@@ -49,3 +49,28 @@ func TestChangeOfPortsCompletes(t *testing.T) {
 		t.Errorf("with the same ports: %+v", st)
 	}
 }
+
+func TestTaskBySlot(t *testing.T) {
+	c, s := newControl(t, fakeRegistry{})
+	sw := plantest.New(t)
+	sw.Store = s
+	mustCreate(t, c, spec("web", 2))
+	sw.Settle(service.Planner{})
+
+	if task, err := c.Task(t.Context(), "web.2"); err != nil || task.Slot != 2 {
+		t.Errorf("web.2: %+v, %v", task, err)
+	}
+	if _, err := c.Task(t.Context(), "web.3"); err == nil || err.Error() != "task web.3 not found" {
+		t.Errorf("web.3: %v", err)
+	}
+
+	feed, err := c.Feed(t.Context(), control.LogTarget{Task: "web.2"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer feed.Close()
+
+	if tasks, _, err := feed.Next(t.Context()); err != nil || len(tasks) != 1 || tasks[0].Slot != 2 {
+		t.Errorf("logs of web.2: %v, %v", tasks, err)
+	}
+}

@@ -54,7 +54,7 @@ func (c *Control) Feed(ctx context.Context, target LogTarget) (*TaskFeed, error)
 	var spec *swarm.ContainerSpec
 	if target.Task != "" {
 		var t *cluster.Task
-		t, err = findRecord(f.snap, "task", target.Task, taskName)
+		t, err = findTask(f.snap, target.Task)
 		if err == nil {
 			f.taskID = t.ID
 			spec = t.Spec.ContainerSpec

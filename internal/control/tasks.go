@@ -137,7 +137,7 @@ func (c *Control) Task(ctx context.Context, ref string) (*swarm.Task, error) {
 		return nil, err
 	}
 
-	t, err := findRecord(snap, "task", ref, taskName)
+	t, err := findTask(snap, ref)
 	if err != nil {
 		return nil, err
 	}
