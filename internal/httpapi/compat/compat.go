@@ -54,7 +54,7 @@ type rule struct {
 	op    operation
 	// path is a dot-separated field path. "*" matches every element of an array or value of an object.
 	path  string
-	from  string // for opCopy: the source path, relative to the object that holds the field
+	other string // for opCopy and opMove: the other field's path, relative to the object that holds the field
 	value any    // for opDefault and opSet
 }
 
@@ -67,6 +67,7 @@ const (
 	opDefault                  // the field was always there: add it if it is missing or null
 	opSet                      // the field always had this value
 	opCopy                     // the field had this other field's value
+	opMove                     // the list is now at this other field, which wins unless it is empty
 )
 
 // Response converts a response body from the newest version to v. body must be valid JSON.
@@ -75,7 +76,7 @@ func Response(route string, v Version, body []byte) ([]byte, error) {
 }
 
 // Request removes the fields that did not exist in v from a request body, since a server of that version would have
-// ignored them.
+// ignored them. It also moves fields to their current place.
 func Request(route string, v Version, body []byte) ([]byte, error) {
 	if err := json.Unmarshal(body, new(json.RawMessage)); err != nil {
 		return nil, fmt.Errorf("reading the body of %s for API version %s: %w", route, v, err)
@@ -158,9 +159,11 @@ func applyRule(n *node, path []string, r *rule, value []byte) {
 		if n.get(name) == nil {
 			n.set(name, &node{text: value})
 		}
+	case opMove:
+		moveList(n, name, r.other)
 	case opCopy:
 		from := n
-		for _, p := range strings.Split(r.from, ".") {
+		for _, p := range strings.Split(r.other, ".") {
 			from = from.get(p)
 			if from == nil {
 				return
@@ -171,4 +174,23 @@ func applyRule(n *node, path []string, r *rule, value []byte) {
 			n.set(name, from)
 		}
 	}
+}
+
+// moveList moves n's field to dest, a path of the form PARENT.FIELD, unless dest has elements of its own.
+func moveList(n *node, name, dest string) {
+	parentName, field, _ := strings.Cut(dest, ".")
+	list, parent := n.get(name), n.get(parentName)
+	n.drop(name)
+	if list == nil || parent == nil || !parent.isObject() {
+		return
+	}
+
+	if existing := parent.get(field); existing != nil {
+		existing.expand()
+		if len(existing.members) > 0 {
+			return
+		}
+	}
+
+	parent.set(field, list)
 }

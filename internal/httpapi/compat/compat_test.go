@@ -108,6 +108,23 @@ func TestRequest(t *testing.T) {
 	}
 }
 
+func TestNetworksAtTheTopOfAServiceSpec(t *testing.T) {
+	for _, tc := range []struct{ version, body, want string }{
+		{"1.28", `{"Networks":[1],"TaskTemplate":{}}`, `{"TaskTemplate":{"Networks":[1]}}`},
+		{"1.43", `{"Networks":[1],"TaskTemplate":{"Networks":[ ]}}`, `{"TaskTemplate":{"Networks":[1]}}`},
+		{"1.43", `{"Networks":[1],"TaskTemplate":{"Networks":[2]}}`, `{"TaskTemplate":{"Networks":[2]}}`},
+		{"1.43", `{"Networks":[1],"TaskTemplate":3}`, `{"TaskTemplate":3}`},
+		{"1.44", `{"Networks":[1],"TaskTemplate":{}}`, `{"Networks":[1],"TaskTemplate":{}}`},
+	} {
+		for _, route := range []string{"POST /services/create", "POST /services/{id}/update"} {
+			got, err := Request(route, Parse(tc.version), []byte(tc.body))
+			if err != nil || sortKeys(t, got) != tc.want {
+				t.Errorf("%s at %s with %s: %s, %v", route, tc.version, tc.body, got, err)
+			}
+		}
+	}
+}
+
 // TestAnyJSON checks that the rules handle documents of any shape and are idempotent.
 func TestAnyJSON(t *testing.T) {
 	values := rapid.SampledFrom([]any{

@@ -78,9 +78,10 @@ var requestRules = slices.Concat(
 	serviceSpecRules("POST /services/{id}/update"),
 )
 
-// serviceSpecRules returns rules that drop each service spec field in versions before the one that added it.
+// serviceSpecRules returns rules that drop each service spec field in versions before the one that added it, and
+// that move the networks from their old place.
 func serviceSpecRules(route string) []rule {
-	var rules []rule
+	rules := []rule{moveBefore(44, route, "Networks", "TaskTemplate.Networks")}
 	for minor, paths := range map[int][]string{
 		40: {"TaskTemplate.ContainerSpec.Sysctls", "TaskTemplate.Placement.MaxReplicas"},
 		41: {
@@ -123,7 +124,14 @@ func setBefore(minor int, route, path string, value any) rule {
 // copyBefore returns a rule that fills in a missing field from another one in versions before 1.minor.
 func copyBefore(minor int, route, path, from string) rule {
 	r := newRule(minor, route, opCopy, path)
-	r.from = from
+	r.other = from
+	return r
+}
+
+// moveBefore returns a rule that moves a list to its current place in versions before 1.minor.
+func moveBefore(minor int, route, path, to string) rule {
+	r := newRule(minor, route, opMove, path)
+	r.other = to
 	return r
 }
 
