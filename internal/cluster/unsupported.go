@@ -38,19 +38,22 @@ type unsupportedFeature struct {
 }
 
 func unsupportedTaskFeatures(t *swarm.TaskSpec) []unsupportedFeature {
-	out := []unsupportedFeature{
+	return []unsupportedFeature{
 		{t.Runtime == swarm.RuntimePlugin || t.PluginSpec != nil, "plugin services", "TaskTemplate.PluginSpec"},
 		{t.NetworkAttachmentSpec != nil, "network attachments", "TaskTemplate.NetworkAttachmentSpec"},
+		unsupportedLogDriver(t.LogDriver, "TaskTemplate.LogDriver"),
 	}
-	if d := t.LogDriver; d != nil {
-		drivers := []string{"fluentd", "gelf", "journald", "json-file", "local", "none", "syslog"}
-		out = append(out, unsupportedFeature{
-			d.Name != "" && !slices.Contains(drivers, d.Name),
-			"log drivers other than " + strings.Join(drivers, ", "), "TaskTemplate.LogDriver",
-		})
-	}
+}
 
-	return out
+// CheckTaskDefaultsSupported returns a NotImplemented error if a swarm's task defaults name an unsupported log driver.
+func CheckTaskDefaultsSupported(d swarm.TaskDefaults) error {
+	return firstUnsupported([]unsupportedFeature{unsupportedLogDriver(d.LogDriver, "TaskDefaults.LogDriver")})
+}
+
+func unsupportedLogDriver(d *swarm.Driver, field string) unsupportedFeature {
+	drivers := []string{"fluentd", "gelf", "journald", "json-file", "local", "none", "syslog"}
+	requested := d != nil && d.Name != "" && !slices.Contains(drivers, d.Name)
+	return unsupportedFeature{requested, "log drivers other than " + strings.Join(drivers, ", "), field}
 }
 
 func unsupportedContainerFeatures(c *swarm.ContainerSpec) []unsupportedFeature {

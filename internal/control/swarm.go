@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"reflect"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -47,6 +48,12 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		old := tx.Swarm()
 		if old == nil || old.Version.Index != version {
 			return errOutOfSequence()
+		}
+
+		if !reflect.DeepEqual(spec.TaskDefaults, old.Spec.TaskDefaults) { // stored defaults must not block an update
+			if err := cluster.CheckTaskDefaultsSupported(spec.TaskDefaults); err != nil {
+				return err
+			}
 		}
 
 		s := old.Clone().(*cluster.Swarm)
@@ -96,5 +103,9 @@ func CheckInitialSwarmSpec(spec swarm.Spec) error {
 	if err := checkInitialAuthority(spec.CAConfig); err != nil {
 		return err
 	}
+	if err := cluster.CheckTaskDefaultsSupported(spec.TaskDefaults); err != nil {
+		return err
+	}
+
 	return checkSwarmSettings(spec)
 }

@@ -283,7 +283,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 		}
 
 		t = withoutProvisionalStop(v.snap, t)
-		f.Tasks = append(f.Tasks, t)
+		f.Tasks = append(f.Tasks, v.withTaskDefaults(t))
 		sess.sent[t.ID] = t.Version.Index
 		sess.files.updateTask(v.snap, t.ID, t)
 	}
@@ -332,7 +332,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 		switch {
 		case assigned:
 			if !sent || sentVersion != t.Version.Index {
-				f.Tasks = append(f.Tasks, t)
+				f.Tasks = append(f.Tasks, v.withTaskDefaults(t))
 				sess.sent[id] = t.Version.Index
 			}
 		case sent:

@@ -386,3 +386,42 @@ func TestASilentAgentIsGivenUp(t *testing.T) {
 		}
 	})
 }
+
+func TestDefaultLogDriver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "m1", "n1")
+		setDefault := func(name string) {
+			w.update(func(tx *store.Tx) {
+				sw := cluster.ShallowCopy(tx.Swarm())
+				sw.Spec.TaskDefaults.LogDriver = &swarm.Driver{Name: name}
+				tx.Write(store.PutSpec(sw))
+			})
+		}
+		setDefault("local")
+		w.create(newTask("first", "n1", 0))
+
+		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
+		wantDriver := func(want *swarm.Driver) {
+			t.Helper()
+			if d := cmp.Diff(want, sess.next().Tasks[0].Spec.LogDriver); d != "" {
+				t.Error(d)
+			}
+		}
+		wantDriver(&swarm.Driver{Name: "local"})
+
+		w.create(newTask("later", "n1", 0))
+		wantDriver(&swarm.Driver{Name: "local"})
+		if w.task("later").Spec.LogDriver != nil {
+			t.Error("the stored task has changed")
+		}
+
+		own := newTask("own", "n1", 0)
+		own.Spec.LogDriver = &swarm.Driver{Name: "none"}
+		w.create(own)
+		wantDriver(&swarm.Driver{Name: "none"})
+
+		setDefault("awslogs") // an older version stored any name
+		w.create(newTask("last", "n1", 0))
+		wantDriver(nil)
+	})
+}

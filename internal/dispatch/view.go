@@ -34,7 +34,8 @@ type view struct {
 	managers      []swarm.Peer
 	mesh          meshView
 	overlays      overlaySet
-	overlaySerial uint64 // changes with the overlays
+	overlaySerial uint64        // changes with the overlays
+	logDriver     *swarm.Driver // the swarm's default, or nil
 }
 
 // meshView is the routing mesh in a view. Its serial changes whenever the mesh does.
@@ -119,6 +120,9 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 	}
 	if sw := snap.Swarm(); sw != nil {
 		v.epoch = sw.Epoch
+		if d := sw.Spec.TaskDefaults; cluster.CheckTaskDefaultsSupported(d) == nil {
+			v.logDriver = d.LogDriver
+		}
 	}
 
 	slices.SortFunc(v.managers, func(a, b swarm.Peer) int {
@@ -156,6 +160,18 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 	}
 
 	return v, err
+}
+
+// withTaskDefaults returns the task as its node should run it. The defaults are not stored in the task, where they
+// would make it differ from its service.
+func (v *view) withTaskDefaults(t *cluster.Task) *cluster.Task {
+	if v.logDriver == nil || t.Spec.LogDriver != nil {
+		return t
+	}
+
+	t = cluster.ShallowCopy(t)
+	t.Spec.LogDriver = v.logDriver
+	return t
 }
 
 // nextMesh returns the view of ingress, or old if the mesh is unchanged.
