@@ -79,3 +79,19 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 		}
 	}
 }
+
+func TestSwarmSettingsWithoutEffect(t *testing.T) {
+	c, s := newControl(t, fakeRegistry{})
+	for want, sp := range map[string]swarm.Spec{
+		"Raft.ElectionTick cannot be set to 20":        {Raft: swarm.RaftConfig{ElectionTick: 20}},
+		"Raft.HeartbeatTick cannot be set to 2":        {Raft: swarm.RaftConfig{ElectionTick: 10, HeartbeatTick: 2}},
+		"(TaskDefaults.LogDriver) are not implemented": {TaskDefaults: swarm.TaskDefaults{LogDriver: &swarm.Driver{Name: "awslogs"}}},
+	} {
+		updateErr := c.UpdateSwarm(t.Context(), s.Snapshot().Swarm().Version.Index, sp, control.RotateFlags{})
+		for _, err := range []error{control.CheckInitialSwarmSpec(sp), updateErr} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+	}
+}

@@ -20,6 +20,10 @@ const (
 	// minHeartbeatPeriod is the shortest period that a manager with thousands of nodes can handle.
 	minHeartbeatPeriod = 100 * time.Millisecond
 
+	// The ticks are for display only; package consensus has its own timeouts.
+	electionTick  = 10
+	heartbeatTick = 1
+
 	// maxSubnetSize is the longest subnet prefix that Docker accepts. It leaves 8 addresses.
 	maxSubnetSize = 29
 )
@@ -55,9 +59,8 @@ func SetSwarmDefaults(s *swarm.Spec) {
 		r.LogEntriesForSlowFollowers = defaultSlowFollowerEntries
 	}
 
-	// The ticks are for display only; package consensus has its own timeouts.
-	r.ElectionTick = 10
-	r.HeartbeatTick = 1
+	r.ElectionTick = electionTick
+	r.HeartbeatTick = heartbeatTick
 
 	if s.Dispatcher.HeartbeatPeriod == 0 {
 		s.Dispatcher.HeartbeatPeriod = defaultHeartbeatPeriod
@@ -157,6 +160,19 @@ func DataPathPort(requested uint32) (uint16, error) {
 		return 0, invalidArgument("Datapath port number is not in valid range (1024-49151) : %d", requested)
 	}
 	return uint16(requested), nil
+}
+
+// checkRaftTicks rejects ticks other than the defaults, since they would have no effect.
+func checkRaftTicks(r swarm.RaftConfig) error {
+	const format = "Raft.%s cannot be set to %d: Shoal's Raft timeouts are fixed; leave it out, or at %d"
+	switch {
+	case r.ElectionTick != 0 && r.ElectionTick != electionTick:
+		return invalidArgument(format, "ElectionTick", r.ElectionTick, electionTick)
+	case r.HeartbeatTick != 0 && r.HeartbeatTick != heartbeatTick:
+		return invalidArgument(format, "HeartbeatTick", r.HeartbeatTick, heartbeatTick)
+	}
+
+	return nil
 }
 
 func checkHeartbeat(d time.Duration) error {
