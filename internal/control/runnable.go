@@ -85,6 +85,10 @@ func checkContainerOptions(c *swarm.ContainerSpec) error {
 		config.Hostname = c.Hostname
 	}
 
+	if err := ledger.CheckProcess(config); err != nil {
+		return err
+	}
+
 	return ledger.CheckOptions(config, &container.HostConfig{OomScoreAdj: int(c.OomScoreAdj)})
 }
 

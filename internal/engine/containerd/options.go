@@ -93,34 +93,9 @@ func (e *Engine) validateSettings(c *container.Config, h *container.HostConfig) 
 		return notImplemented("networks on a host without Shoal's network")
 	}
 
-	return validateProcess(c)
+	return ledger.CheckProcess(c)
 }
 
 func notImplemented(what string) error {
 	return ledger.Errorf(errdefs.ErrNotImplemented, "not implemented yet: %s", what)
-}
-
-// validateProcess checks the working directory, environment and stop signal as Docker does.
-func validateProcess(c *container.Config) error {
-	invalid := func(format string, args ...any) error {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, format, args...)
-	}
-
-	if c.WorkingDir != "" && c.WorkingDir[0] != '/' {
-		return invalid("the working directory '%s' is invalid, it needs to be an absolute path", c.WorkingDir)
-	}
-
-	for _, kv := range c.Env {
-		if kv == "" || kv[0] == '=' {
-			return invalid("invalid environment variable: %s", kv)
-		}
-	}
-
-	if c.StopSignal != "" {
-		if _, err := ledger.ParseSignal(c.StopSignal); err != nil {
-			return err
-		}
-	}
-
-	return nil
 }

@@ -167,3 +167,28 @@ func checkNoNullLimits(r *container.Resources) error {
 	}
 	return nil
 }
+
+// CheckProcess checks the working directory, environment and stop signal as Docker does.
+func CheckProcess(c *container.Config) error {
+	invalid := func(format string, args ...any) error {
+		return Errorf(errdefs.ErrInvalidArgument, format, args...)
+	}
+
+	if c.WorkingDir != "" && c.WorkingDir[0] != '/' {
+		return invalid("the working directory '%s' is invalid, it needs to be an absolute path", c.WorkingDir)
+	}
+
+	for _, kv := range c.Env {
+		if kv == "" || kv[0] == '=' {
+			return invalid("invalid environment variable: %s", kv)
+		}
+	}
+
+	if c.StopSignal != "" {
+		if _, err := ParseSignal(c.StopSignal); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
