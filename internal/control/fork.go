@@ -12,11 +12,12 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 
 	f := New(c.images)
 	f.Activate(&Manager{
-		NodeID:      m.NodeID,
-		Store:       m.Store.Fork(),
-		ReadBarrier: func(context.Context) error { return nil },
-		Leader:      m.Leader,
-		CheckDemote: m.CheckDemote,
+		NodeID:       m.NodeID,
+		Store:        m.Store.Fork(),
+		ReadBarrier:  func(context.Context) error { return nil },
+		Leader:       m.Leader,
+		CheckDemote:  m.CheckDemote,
+		HostPrefixes: m.HostPrefixes,
 	})
 	return f, nil
 }

@@ -166,6 +166,17 @@ func TestSubnetAvoidsHostRoutes(t *testing.T) {
 	if p, _, _ := mustGetNetwork(t, s, "a").Subnet(); p.String() != "10.0.4.0/24" {
 		t.Errorf("subnet %s", p)
 	}
+
+	fork, err := c.Fork(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := fork.CreateNetwork(t.Context(), overlayRequest("b")); err != nil {
+		t.Fatal(err)
+	}
+	if n, err := fork.Network(t.Context(), "b", false); err != nil || n.IPAM.Config[0].Subnet.String() != "10.0.5.0/24" {
+		t.Errorf("in a dry run: %+v, %v", n, err)
+	}
 }
 
 func TestRefusedNetworks(t *testing.T) {
