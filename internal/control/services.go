@@ -303,6 +303,12 @@ func (c *Control) UpdateService(
 	}
 
 	rollback := opts.Rollback == "previous"
+	if rollback && opts.EncodedAuth != "" {
+		if err := checkAuth(opts.EncodedAuth); err != nil {
+			return nil, err
+		}
+	}
+
 	out := &swarm.ServiceUpdateResponse{Warnings: []string{}}
 	if !rollback {
 		spec = withStoredDefaults(spec)

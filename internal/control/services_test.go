@@ -74,3 +74,10 @@ func TestTaskBySlot(t *testing.T) {
 		t.Errorf("logs of web.2: %v, %v", tasks, err)
 	}
 }
+
+func TestRollbackChecksCredentials(t *testing.T) {
+	c, _ := newControl(t, fakeRegistry{})
+	mustCreate(t, c, spec("web", 1))
+	err := replaceSpec(t, c, spec("web", 1), control.UpdateOptions{Rollback: "previous", EncodedAuth: "!"})
+	wantInvalid(t, err, "invalid X-Registry-Auth header")
+}
