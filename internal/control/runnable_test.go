@@ -97,3 +97,17 @@ func TestSwarmSettingsWithoutEffect(t *testing.T) {
 		}
 	}
 }
+
+func TestRollbackToSettingsThatAreNowRefused(t *testing.T) {
+	c, s := newControl(t, fakeRegistry{})
+	stored := spec("web", 1)
+	stored.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}}
+	stored.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{PublishMode: "host", TargetPort: 80}}}
+	storeUnchecked(t, s, stored)
+
+	for _, opts := range []control.UpdateOptions{{}, {Rollback: "previous"}} {
+		if err := replaceSpec(t, c, spec("web", 1), opts); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

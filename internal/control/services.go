@@ -380,7 +380,7 @@ func (c *Control) UpdateService(
 		if err := checkTaskLimit(tx.Snapshot, s, old); err != nil {
 			return err
 		}
-		if err := checkRunnable(s, old); err != nil {
+		if err := checkRunnable(s, old); err != nil && !rollback { // the previous spec may predate the check
 			return err
 		}
 		if err := checkAccess(tx.Snapshot, s, old); err != nil {
