@@ -4,9 +4,10 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/jsonstream"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -24,7 +25,8 @@ var errRegistrySilent = fmt.Errorf("the registry did not respond within %s", reg
 
 // imagePull is a pull that concurrent tasks share. It continues when they stop waiting for it.
 type imagePull struct {
-	responded chan struct{} // closed once the registry has resolved the image's name
+	ref       string
+	responded atomic.Bool   // set once the registry has resolved the image's name
 	done      chan struct{} // closed once err is set
 	err       error
 }
@@ -33,26 +35,28 @@ type imagePull struct {
 // is an error only if the node has no copy of the image.
 func (r *runner) ensureImage(taskCtx context.Context, t *cluster.Task) error {
 	ref := t.Spec.ContainerSpec.Image
-	if strings.Contains(ref, "@sha256:") && r.agent.hasImage(taskCtx, ref) {
+	if strings.Contains(ref, "@sha256:") && r.agent.checkImage(taskCtx, ref) == nil {
 		return nil
 	}
 
-	pull := r.agent.startPull(t)
-	r.pullErr = pull.wait(taskCtx, func() bool { return r.agent.hasImage(taskCtx, ref) })
-	usable := r.pullErr == nil || r.agent.hasImage(taskCtx, ref)
-	if err := context.Cause(taskCtx); err != nil || usable {
+	r.pullErr = r.agent.waitForPull(taskCtx, r.agent.startPull(t))
+
+	// An engine that fails to respond may still have a copy. Creating the container will show.
+	missing := r.pullErr != nil && errdefs.IsNotFound(r.agent.checkImage(taskCtx, ref))
+	if err := context.Cause(taskCtx); err != nil || !missing {
 		return err
 	}
 
 	return &dockerError{fmt.Sprintf("No such image: %s: %s", ref, r.pullErr), r.pullErr}
 }
 
-func (a *Agent) hasImage(ctx context.Context, ref string) bool {
+// checkImage returns nil if the node has the image.
+func (a *Agent) checkImage(ctx context.Context, ref string) error {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 
 	_, err := a.cfg.Engine.InspectImage(ctx, ref, nil)
-	return err == nil
+	return err
 }
 
 // startPull starts pulling the task's image, or returns the pull in progress. Only tasks with the same credentials
@@ -69,14 +73,14 @@ func (a *Agent) startPull(t *cluster.Task) *imagePull {
 		return pull
 	}
 
-	pull := &imagePull{responded: make(chan struct{}), done: make(chan struct{})}
+	pull := &imagePull{ref: ref, done: make(chan struct{})}
 	a.pulls[key] = pull
 	go func() {
 		ctx, cancel := context.WithTimeout(a.runCtx, pullTimeout)
 		defer cancel()
 
-		responded := sync.OnceFunc(func() { close(pull.responded) })
-		pull.err = a.cfg.Engine.Pull(ctx, ref, engine.PullOptions{Auth: auth}, func(jsonstream.Message) { responded() })
+		onProgress := func(jsonstream.Message) { pull.responded.Store(true) }
+		pull.err = a.cfg.Engine.Pull(ctx, ref, engine.PullOptions{Auth: auth}, onProgress)
 		if pull.err != nil && a.runCtx.Err() == nil {
 			a.log.Warn("cannot pull the image", "image", ref, "error", pull.err)
 		}
@@ -90,15 +94,29 @@ func (a *Agent) startPull(t *cluster.Task) *imagePull {
 	return pull
 }
 
-// wait returns the pull's result. It gives up early on a silent registry if hasCopy returns true. The download of a
-// newer image is always waited for.
-func (p *imagePull) wait(ctx context.Context, hasCopy func() bool) error {
+// isDownloading reports whether the registry has responded to any pull of the image that is in progress. The engine
+// runs them one at a time, so the others are silent meanwhile.
+func (a *Agent) isDownloading(ref string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	for _, pull := range a.pulls {
+		if pull.ref == ref && pull.responded.Load() {
+			return true
+		}
+	}
+
+	return false
+}
+
+// waitForPull returns the pull's result. It gives up early on a silent registry if the node has a copy of the image.
+// The download of a newer image is always waited for.
+func (a *Agent) waitForPull(ctx context.Context, p *imagePull) error {
 	select {
 	case <-time.After(registryTimeout):
-		if hasCopy() {
+		if !a.isDownloading(p.ref) && a.checkImage(ctx, p.ref) == nil {
 			return errRegistrySilent
 		}
-	case <-p.responded:
 	case <-p.done:
 	case <-ctx.Done():
 	}

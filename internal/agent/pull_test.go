@@ -1,12 +1,17 @@
 package agent_test
 
 import (
+	"encoding/base64"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/store"
 )
 
 func TestSlowPull(t *testing.T) {
@@ -40,4 +45,41 @@ func TestSlowPull(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestUnavailableEngineIsNotAMissingImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.startAgent()
+		settle(time.Second)
+
+		f.eng.setFaults(func(_, _ string) error { return errdefs.ErrUnavailable })
+		f.createTasks(newTask("a", 0))
+		settle(5 * time.Second)
+
+		f.eng.setFaults(nil)
+		f.waitForState("a", swarm.TaskStateRunning)
+	})
+}
+
+// The engine runs one pull of an image at a time, so a pull with other credentials is silent while it waits.
+func TestQueuedPullIsNotASilentRegistry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.eng.pullTime = 50 * time.Second
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		settle(time.Second)
+
+		f.eng.registrySilent = true
+		auth := base64.URLEncoding.EncodeToString([]byte(`{"username":"ada"}`))
+		f.update(func(tx *store.Tx) {
+			tx.Write(store.Create(&cluster.Credentials{ID: "svc", Auth: map[string]string{cluster.Repository("hello:1"): auth}}))
+		})
+		f.createTasks(newTask("b", 0))
+
+		if st := f.waitForState("b", swarm.TaskStateRunning); st.Message != "started" || f.eng.count("Pull") != 2 {
+			t.Errorf("after %d pulls: %s", f.eng.count("Pull"), st.Message)
+		}
+	})
 }
