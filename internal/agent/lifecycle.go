@@ -439,11 +439,14 @@ func (r *runner) shutDown(ctx context.Context) bool {
 // task's record is gone.
 func (r *runner) gracePeriod() *time.Duration {
 	t := r.currentTask()
+	status := r.containerStatus()
+	lastSeenRunning := status != nil && status.PID != 0
+
 	switch {
 	case t.Spec.ContainerSpec == nil:
 		return nil
-	case cluster.Terminal(r.state()):
-		return new(time.Duration(0)) // the task's successor may be running already
+	case cluster.Terminal(r.state()) && !lastSeenRunning:
+		return new(time.Duration(0)) // it was restarted, and the task's successor may be running already
 	}
 
 	return new(t.StopGracePeriod())

@@ -1,6 +1,7 @@
 package agent_test
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -53,4 +54,28 @@ func TestSuccessorWaitsForPredecessor(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Only a container that was restarted after its task's exit is killed at once.
+func TestFailedAdoptionKeepsGracePeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		stop := f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
+		stop()
+
+		f.eng.setFaults(func(method, _ string) error {
+			if method == "Inspect" {
+				return context.DeadlineExceeded
+			}
+			return nil
+		})
+		f.startAgent()
+		f.waitForState("a", swarm.TaskStateFailed)
+
+		if got := *f.eng.get(containerName("a")).timeout; got != 10*time.Second {
+			t.Errorf("stopped with a grace period of %s", got)
+		}
+	})
 }
