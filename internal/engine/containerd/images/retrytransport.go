@@ -9,8 +9,12 @@ import (
 	"time"
 )
 
-// maxRetryWait limits the total time that one request waits for an overloaded registry.
-const maxRetryWait = 2 * time.Minute
+// These limit the total time that one request waits for an overloaded endpoint. A mirror gets less, because the
+// registry can serve the request instead.
+const (
+	maxRetryWait       = 2 * time.Minute
+	maxMirrorRetryWait = 5 * time.Second
+)
 
 // errGaveUp marks a failure that retryTransport has found not worth another attempt.
 var errGaveUp = errors.New("giving up")
@@ -31,6 +35,10 @@ func (t retryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	deadline := time.Now().Add(maxRetryWait)
+	if t.isMirror {
+		deadline = time.Now().Add(maxMirrorRetryWait)
+	}
+
 	if d, ok := r.Context().Deadline(); ok && d.Before(deadline) {
 		deadline = d
 	}

@@ -51,3 +51,16 @@ func TestRetryTransport(t *testing.T) {
 		})
 	}
 }
+
+func TestOverloadedMirrorYieldsToTheRegistry(t *testing.T) {
+	for retryAfter, want := range map[string]time.Duration{"": 0, "2": 4 * time.Second, "30": 0} {
+		synctest.Test(t, func(t *testing.T) {
+			mirror := retryTransport{next: &overloadedRegistry{99, 429, retryAfter}, backoff: time.Second, isMirror: true}
+			start := time.Now()
+			_, err := mirror.RoundTrip(httptest.NewRequest("GET", "/", nil))
+			if waited := time.Since(start); err == nil || waited != want {
+				t.Errorf("Retry-After %q: %v after %s; want an error after %s", retryAfter, err, waited, want)
+			}
+		})
+	}
+}
