@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/logship"
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
@@ -32,6 +33,14 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	s.HostConfig, err = e.ledger.ResolveDonors(s.HostConfig)
 	if err != nil {
 		return "", nil, err
+	}
+
+	// Tuning options have no effect, so a mistake in a stored service or in the daemon's defaults must not keep
+	// containers from running.
+	if !ledger.IsTask(s.Config) {
+		if err := logship.CheckTuning(s.HostConfig.LogConfig.Config); err != nil {
+			return "", nil, err
+		}
 	}
 
 	s.HostConfig.LogConfig = logs.WithDefaults(s.HostConfig.LogConfig, e.cfg.logConfig())

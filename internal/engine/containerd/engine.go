@@ -47,7 +47,6 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/engine/logship"
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
@@ -130,9 +129,6 @@ func (c *Config) Validate() error {
 		return err
 	}
 	if _, err := logs.ParseOptions(c.logConfig()); err != nil {
-		return fmt.Errorf("failed to set log opts: %w", err)
-	}
-	if err := logship.CheckTuning(c.LogOpts); err != nil {
 		return fmt.Errorf("failed to set log opts: %w", err)
 	}
 

@@ -10,7 +10,6 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/engine/logship"
 )
 
 // containerOptions is the parsed form of a container's HostConfig. It is immutable and kept in memory only. It leaves
@@ -68,9 +67,6 @@ func (e *Engine) loadOptions(c *ledger.Container) (*containerOptions, error) {
 // no parsing; parseOptions and [ocispec.Host.FitResources] check the rest.
 func (e *Engine) validateSettings(c *container.Config, h *container.HostConfig) error {
 	if err := ledger.CheckOptions(c, h); err != nil {
-		return err
-	}
-	if err := logship.CheckTuning(h.LogConfig.Config); err != nil {
 		return err
 	}
 	if err := container.ValidateRestartPolicy(h.RestartPolicy); err != nil {

@@ -21,6 +21,9 @@ import (
 // labelTask is the label in which the agent stores a container's swarm task ID.
 const labelTask = "com.docker.swarm.task.id"
 
+// IsTask reports whether c configures the container of a swarm task.
+func IsTask(c *container.Config) bool { return c.Labels[labelTask] != "" }
+
 // NetworkFinder looks up a network on this host.
 type NetworkFinder func(ref string) (*network.Inspect, error)
 
