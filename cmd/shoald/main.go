@@ -53,6 +53,10 @@ func run(args []string) error {
 	}
 
 	if cmd.ValidateOnly {
+		for _, w := range cfg.Warnings() {
+			fmt.Fprintln(os.Stderr, "WARNING:", w)
+		}
+
 		fmt.Println("configuration OK")
 		return nil
 	}

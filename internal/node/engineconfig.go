@@ -36,10 +36,7 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		return containerd.Config{}, err
 	}
 
-	buildCache, err := cfg.BuildCachePolicy()
-	if err != nil {
-		return containerd.Config{}, err
-	}
+	buildCache, _ := cfg.BuildCachePolicy() // Run logs the warnings
 
 	return containerd.Config{
 		Root:               filepath.Join(cfg.DataRoot, "engine"),

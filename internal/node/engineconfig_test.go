@@ -37,3 +37,29 @@ func TestLoadConfigRefusesWhatAStartRefuses(t *testing.T) {
 		}
 	}
 }
+
+// Earlier versions ignored these values, so an upgrade must not stop at them.
+func TestLoadConfigToleratesHarmlessMistakes(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "daemon.json")
+	for setting, warning := range map[string]string{
+		`"builder": true`: "default limits",
+		`"builder": {"gc": {"defaultKeepStorage": 20}}`:                        "default limits",
+		`"builder": {"gc": {"defaultKeepStorage": "10%"}}`:                     `"10%"`,
+		`"builder": {"gc": {"policy": [{"filter": {"until": {"1h": true}}}]}}`: "default limits",
+		`"builder": {"history": {"maxEntries": 5}}`:                            "no effect",
+		`"registry-mirrors": ["https://mirror.test/?a=b"]`:                     "query",
+		`"log-driver": "fluentd", "log-opts": {"fluentd-max-retries": "-1"}`:   "",
+	} {
+		if err := os.WriteFile(file, fmt.Appendf(nil, `{"shim": %q, %s}`, file, setting), 0o700); err != nil {
+			t.Fatal(err)
+		}
+
+		cmd, err := config.ParseCommandLine([]string{"-config-file", file})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if cfg, err := LoadConfig(cmd); err != nil || !strings.Contains(fmt.Sprint(cfg.Warnings()), warning) {
+			t.Errorf("%s: error %v, warnings %q; want %q", setting, err, cfg.Warnings(), warning)
+		}
+	}
+}

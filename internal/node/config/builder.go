@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
@@ -37,9 +38,32 @@ type gcRule struct {
 	MinFreeSpace  string   `json:"minFreeSpace"`
 }
 
-// BuildCachePolicy parses the limits of the build cache.
-func (c *Config) BuildCachePolicy() (engine.BuildCachePolicy, error) {
-	gc := c.Builder.GC
+// BuildCachePolicy returns the limits of the build cache. If they are invalid, it returns the defaults and a warning:
+// a node must not stay down for the sake of its cache.
+func (c *Config) BuildCachePolicy() (policy engine.BuildCachePolicy, warnings []string) {
+	if c.Builder == nil {
+		return policy, nil
+	}
+
+	var b builderConfig
+	err := json.Unmarshal(c.Builder, &b)
+	if err == nil {
+		policy, err = b.cachePolicy()
+	}
+	if err != nil {
+		warnings = append(warnings, fmt.Sprintf(
+			`"builder" in the configuration is invalid, so the build cache has its default limits: %s`, err))
+	}
+
+	if len(b.Entitlements)+len(b.History) > 0 {
+		warnings = append(warnings, `"builder.entitlements" and "builder.history" in the configuration have no effect`)
+	}
+
+	return policy, warnings
+}
+
+func (b *builderConfig) cachePolicy() (engine.BuildCachePolicy, error) {
+	gc := b.GC
 	if gc.Enabled != nil && !*gc.Enabled {
 		return engine.BuildCachePolicy{Rules: []engine.PruneBuildOptions{}}, nil
 	}

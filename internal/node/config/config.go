@@ -5,6 +5,7 @@
 package config
 
 import (
+	"encoding/json"
 	"flag"
 	"log/slog"
 	"net/netip"
@@ -61,7 +62,7 @@ type Config struct {
 	} `json:"proxies"`
 
 	// Builder limits the build cache; see [Config.BuildCachePolicy].
-	Builder builderConfig `json:"builder"`
+	Builder json.RawMessage `json:"builder"`
 
 	// CgroupParent is the parent of containers' cgroups: a path, managed by runc, or a slice, managed by systemd. The
 	// default is shoal.slice under systemd and /shoal otherwise.

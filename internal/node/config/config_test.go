@@ -239,8 +239,8 @@ func TestBuildCachePolicy(t *testing.T) {
 		},
 	} {
 		c := loadText(t, `{"builder": {"gc": `+gc+`}}`)
-		if got, err := c.BuildCachePolicy(); err != nil || !cmp.Equal(got, want) {
-			t.Errorf("%s: %+v, %v", gc, got, err)
+		if got, warnings := c.BuildCachePolicy(); warnings != nil || !cmp.Equal(got, want) {
+			t.Errorf("%s: %+v, %q", gc, got, warnings)
 		}
 	}
 

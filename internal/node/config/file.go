@@ -118,11 +118,8 @@ func ignoredKeyReasons() map[string]string {
 
 // Warnings returns a warning for each setting that was ignored or corrected.
 func (c *Config) Warnings() []string {
-	list := slices.Clone(c.warnings)
-	if len(c.Builder.Entitlements)+len(c.Builder.History) > 0 {
-		list = append(list, `"builder.entitlements" and "builder.history" in the configuration have no effect`)
-	}
-
+	_, list := c.BuildCachePolicy()
+	list = append(list, c.warnings...)
 	for _, key := range c.ignoredKeys {
 		list = append(list, fmt.Sprintf("%q in the configuration is not needed: %s", key, ignoredKeyReasons()[key]))
 	}

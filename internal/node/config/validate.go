@@ -143,7 +143,7 @@ func (c *Config) validateRegistries() error {
 		case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
 			return fmt.Errorf("invalid mirror: %q is not an http or https URL", m)
 		case u.RawQuery != "" || u.Fragment != "":
-			return fmt.Errorf("invalid mirror: query or fragment at end of the URI %q", m)
+			c.warnings = append(c.warnings, fmt.Sprintf("mirror %q: its query or fragment is ignored", m))
 		}
 	}
 
