@@ -16,6 +16,9 @@ import (
 	"shoal.dev/shoal/internal/pki"
 )
 
+var errEmptyListenAddr = errdefs.ErrInvalidArgument.WithMessage(
+	`invalid ListenAddr "": invalid empty address: use "0.0.0.0:2377" to listen on all addresses`)
+
 // Init creates a swarm with this node as its only manager and returns the node ID.
 func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
 	n.mu.Lock()

@@ -36,9 +36,6 @@ const (
 const msgAlreadyInSwarm = `This node is already part of a swarm. ` +
 	`Use "docker swarm leave" to leave this swarm and join another one.`
 
-var errEmptyListenAddr = errdefs.ErrInvalidArgument.WithMessage(
-	`invalid ListenAddr "": invalid empty address: use "0.0.0.0:2377" to listen on all addresses`)
-
 // Join joins a swarm through the first remote address that accepts the request.
 func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
@@ -64,9 +61,6 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 	token, err := pki.ParseToken(r.JoinToken)
 	if err != nil {
 		return errdefs.ErrInvalidArgument.WithMessage(err.Error())
-	}
-	if r.ListenAddr == "" {
-		return errEmptyListenAddr
 	}
 
 	req, listen, err := n.newJoinRequest(r)

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http/httptest"
 	"strings"
@@ -34,4 +35,22 @@ func TestALeaveOutlivesItsRequest(t *testing.T) {
 	d.api.Config.Handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "POST", "/swarm/leave?force=1", nil))
 
 	d.mustRequest("POST", "/swarm/init", create) // refused while the node is in a swarm
+}
+
+func TestJoinNeedsNoListenAddr(t *testing.T) {
+	leader, worker := newTestDaemon(t), newTestDaemon(t)
+	t.Cleanup(leader.stop)
+	t.Cleanup(worker.stop)
+	leader.mustRequest("POST", "/swarm/init", swarm.InitRequest{ListenAddr: leader.addr, AdvertiseAddr: leader.addr})
+
+	var sw swarm.Swarm
+	if err := json.Unmarshal([]byte(leader.mustRequest("GET", "/swarm", nil)), &sw); err != nil {
+		t.Fatal(err)
+	}
+
+	worker.mustRequest("POST", "/swarm/join", swarm.JoinRequest{
+		AdvertiseAddr: worker.addr,
+		RemoteAddrs:   []string{leader.addr},
+		JoinToken:     sw.JoinTokens.Worker,
+	})
 }
