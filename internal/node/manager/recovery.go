@@ -72,11 +72,13 @@ func (m *Manager) CheckQuorumLost(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if errors.Is(err, control.ErrStale) {
+
+	// A leader without a majority has stepped down by now. One that is still heard has it, even if calls to it fail.
+	leader, _, heard := m.raft.Leader()
+	if errors.Is(err, control.ErrStale) && !heard {
 		return nil
 	}
 
-	leader, _, _ := m.raft.Leader()
 	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 		"the swarm has a leader, %s, and a majority of its %d managers: "+
 			`--force-new-cluster is for one that has lost it. To have fewer managers, use "docker node demote"`,

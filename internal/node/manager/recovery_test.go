@@ -91,3 +91,13 @@ func TestForceNewClusterNeedsLostQuorum(t *testing.T) {
 		t.Errorf("the refusal of writes names no way out: %s", got)
 	}
 }
+
+func TestForceNewClusterIsRefusedWhileTheLeaderIsHeard(t *testing.T) {
+	t.Parallel()
+	follower := newThreeManagers(t)[1]
+	follower.peers.close() // it cannot call the leader, whose heartbeats still arrive
+
+	if err := follower.CheckQuorumLost(t.Context()); err == nil {
+		t.Error("a swarm with a majority may be split")
+	}
+}
