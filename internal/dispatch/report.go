@@ -172,6 +172,9 @@ func authorizeReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequ
 			if cluster.StateOrder(st.Status.State) < 0 {
 				return fmt.Errorf("task %s has the unknown state %q", st.TaskID, st.Status.State)
 			}
+			if _, err := st.Status.Timestamp.MarshalText(); err != nil { // the store would reject the whole batch
+				return fmt.Errorf("task %s has the invalid time %s", st.TaskID, st.Status.Timestamp)
+			}
 		}
 	}
 

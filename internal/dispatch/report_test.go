@@ -371,3 +371,19 @@ func TestWithoutALeaderStatusesAreToBeSentAgain(t *testing.T) {
 		}
 	})
 }
+
+// CBOR also has times in seconds, which reach beyond the years that a record can hold.
+func TestATimeThatCannotBeStoredIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "m1", "n1")
+		w.create(newTask("a", "n1", 0))
+
+		type object = map[string]any
+		status := object{"TaskID": "a", "Status": object{"State": "running", "Timestamp": int64(1) << 39}}
+		req := object{"Nodes": []object{{"NodeID": "n1", "Statuses": []object{status}}}}
+		err := protocol.Post(t.Context(), w.dial(w.startLeader(), "n1"), protocol.PathStatus, req)
+		if !protocol.IsRefused(err) || !strings.Contains(err.Error(), "task a has the invalid time") {
+			t.Errorf("got %v", err)
+		}
+	})
+}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"encoding/binary"
+	"fmt"
 	"sync"
 	"unicode/utf8"
 
@@ -51,6 +52,11 @@ func (cache specCache) prepareChange(c Change, in *interner) (decoded Change, va
 
 	switch o := c.Value.(type) {
 	case *cluster.Task:
+		// The time comes from a node. The encoder would write one that RFC 3339 cannot express, halting every reader.
+		if _, err := o.Status.Timestamp.MarshalText(); err != nil {
+			return c, nil, fmt.Errorf("the status of task %s: %w", o.ID, err)
+		}
+
 		clone := *o
 		c.Value = &clone
 		if c.Parts == PartState {

@@ -140,8 +140,13 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 }
 
 func TestUndecodableEntryIsNotProposed(t *testing.T) {
+	late := &cluster.Task{}
+	late.ID = "a"
+	late.Status.Timestamp = time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC)
+
 	s := newStore(t)
 	for name, c := range map[string]store.Change{
+		"a year of five digits":    store.Create(late),
 		"a text that is not UTF-8": store.Create(&cluster.Claim{ID: "a", Owner: "\xff"}),
 		"a long one": store.Create(&cluster.Claim{
 			ID:    "a",
