@@ -51,6 +51,10 @@ func TestDamagedRecordCostsItsContainer(t *testing.T) {
 		t.Errorf("state %+v", got.State)
 	}
 
+	if _, err := e.PruneVolumes(ctx, nil); !errdefs.IsConflict(err) {
+		t.Errorf("pruning volumes that it may use: %v", err)
+	}
+
 	must(e.List(ctx, engine.ListOptions{All: true}))
 	if err := e.Kill(ctx, id, "SIGKILL"); err != nil {
 		t.Fatal(err)

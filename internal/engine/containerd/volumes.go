@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	mounttypes "github.com/moby/moby/api/types/mount"
 	volumetypes "github.com/moby/moby/api/types/volume"
@@ -190,5 +191,12 @@ func (e *Engine) RemoveVolume(ctx context.Context, name string, force bool) erro
 
 // PruneVolumes implements engine.Volumes.
 func (e *Engine) PruneVolumes(ctx context.Context, filters map[string][]string) (*volumetypes.PruneReport, error) {
+	for _, c := range e.ledger.All() {
+		if c.Damaged {
+			return nil, ledger.Errorf(errdefs.ErrConflict, "cannot tell which volumes container %s uses, because its "+
+				"record is damaged: remove the container first, or remove volumes by name", c.Name)
+		}
+	}
+
 	return e.volumes.Prune(ctx, filters)
 }
