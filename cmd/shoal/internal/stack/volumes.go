@@ -65,6 +65,14 @@ func driverChanges(old, next mount.Driver) string {
 // checkVolumes refuses to change the driver or options of a deployed volume. Nodes would keep the volume they have.
 func checkVolumes(current map[string]swarm.Service, specs []swarm.ServiceSpec) error {
 	wanted := stackVolumes(specs...)
+	for _, service := range current {
+		for name, driver := range stackVolumes(service.Spec) {
+			if driverChanges(driver, wanted[name]) == "" {
+				delete(wanted, name) // already deployed, even if a leftover service disagrees
+			}
+		}
+	}
+
 	var errs []error
 	for _, service := range slices.Sorted(maps.Keys(current)) {
 		deployed := stackVolumes(current[service].Spec)
