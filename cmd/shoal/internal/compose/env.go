@@ -16,6 +16,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/docker/cli/pkg/kvfile"
+	"github.com/sirupsen/logrus"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
@@ -43,7 +44,12 @@ func (a *adapter) lookup(name string) (string, bool) {
 // only a warning.
 func (a *adapter) readDotEnv() {
 	vars := map[string]string{}
-	switch err := a.readEnvFile(".env", false, vars); {
+	text, err := a.readEnvFile(".env")
+	if err == nil {
+		err = a.parseEnv(".env", text, vars)
+	}
+
+	switch {
 	case err == nil:
 		a.dotEnv = vars
 	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.EISDIR):
@@ -51,34 +57,81 @@ func (a *adapter) readDotEnv() {
 	}
 }
 
-// readEnvFile adds the variables of a file to vars. It uses Compose's syntax or, if raw, takes values literally.
-func (a *adapter) readEnvFile(path string, raw bool, vars map[string]string) error {
+// readEnvFile returns the text of an environment file.
+func (a *adapter) readEnvFile(path string) (string, error) {
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(a.dir, path)
 	}
 
 	data, err := readFile(path, nil)
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data) // PowerShell writes UTF-16
-	if err != nil {
-		return objectError("file", path, err)
-	}
+	return string(data), objectError("file", path, err)
+}
 
-	text := strings.NewReader(lineEnds.Replace(string(data)) + "\n")
-	if !raw {
-		return dotenv.ParseWithFormat(text, path, vars, a.lookup, "")
-	}
+// parseEnv adds the variables in text to vars, using Compose's syntax.
+func (a *adapter) parseEnv(path, text string, vars map[string]string) error {
+	return dotenv.ParseWithFormat(strings.NewReader(lineEnds.Replace(text)+"\n"), path, vars, a.lookup, "")
+}
 
-	lines, err := kvfile.ParseFromReader(text, a.lookup)
+// parseRawEnv adds the variables in text to vars literally, as the Docker CLI does.
+func (a *adapter) parseRawEnv(path, text string, vars map[string]string) error {
+	lines, err := kvfile.ParseFromReader(strings.NewReader(text), func(name string) (string, bool) {
+		value, ok := a.Env[name]
+		return value, ok
+	})
 	for _, line := range lines {
 		name, value, _ := strings.Cut(line, "=")
 		vars[name] = value
 	}
 
 	return objectError("file", path, err)
+}
+
+// loadEnvFile adds the variables of an env_file to vars. The file may have been written for the Docker CLI, so it
+// returns a warning if Compose's syntax changes a value that the service's environment does not override. Values
+// may be passwords, so the warning shows none.
+func (a *adapter) loadEnvFile(path string, raw bool, environment any, vars map[string]string) (string, error) {
+	text, err := a.readEnvFile(path)
+	if err != nil {
+		return "", err
+	}
+	if raw {
+		return "", a.parseRawEnv(path, text, vars)
+	}
+
+	literal := maps.Clone(vars)
+	if a.parseRawEnv(path, text, literal) != nil {
+		return "", a.parseEnv(path, text, vars)
+	}
+
+	// The parser logs the names of unset variables, and so the end of a password such as pa$word.
+	defer logrus.SetLevel(logrus.GetLevel())
+	logrus.SetLevel(logrus.ErrorLevel)
+
+	advice := fmt.Sprintf("to keep the values as written, use `env_file: [{path: %q, format: raw}]`", path)
+	if a.parseEnv(path, text, vars) != nil {
+		clear(vars)
+		maps.Copy(vars, literal)
+		return path + " is not valid in Compose's syntax and is read literally: " +
+			"check its names, quotes and ${...}, or, " + advice, nil
+	}
+
+	var changed []string
+	for _, name := range slices.Sorted(maps.Keys(literal)) {
+		if value, ok := vars[name]; (!ok || value != literal[name]) && !hasEntry(environment, name) {
+			changed = append(changed, name)
+		}
+	}
+	if len(changed) == 0 {
+		return "", nil
+	}
+
+	names := strings.Join(changed, ", ")
+	return fmt.Sprintf("%s: Compose's syntax ($, #, quotes, spaces) changes %s: %s", path, names, advice), nil
 }
 
 // convertEnvFiles moves the variables of env_file, in short or long form, into environment, unless they are there.
@@ -94,7 +147,11 @@ func (a *adapter) convertEnvFiles(name string, s map[string]any) {
 			entry = long["path"]
 		}
 
-		err := a.readEnvFile(a.interpolate(entry), long["format"] == "raw", vars)
+		warning, err := a.loadEnvFile(a.interpolate(entry), long["format"] == "raw", s["environment"], vars)
+		if warning != "" {
+			a.warn(fmt.Sprintf("services.%s.env_file: %s", name, warning), name, "env_file", strconv.Itoa(i))
+		}
+
 		optional := a.interpolate(long["required"]) == "false"
 		if err != nil && (!optional || !errors.Is(err, fs.ErrNotExist)) {
 			a.refuse(fmt.Sprintf("services.%s.env_file: %s", name, err), name, "env_file", strconv.Itoa(i))

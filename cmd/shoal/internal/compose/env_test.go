@@ -1,0 +1,52 @@
+package compose
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/sirupsen/logrus"
+)
+
+// A value either reaches the service as the Docker CLI passes it, or a warning names it without showing it.
+func TestEnvFileWarnings(t *testing.T) {
+	const (
+		changed = "app.env: Compose's syntax ($, #, quotes, spaces) changes "
+		literal = "app.env is not valid in Compose's syntax"
+	)
+	for _, c := range []struct{ name, service, file, env, warning string }{
+		{"plain", "env_file: app.env", "P=a#secret$\r\n", "P=a#secret$", ""},
+		{"dollar", "env_file: app.env", "A=1\nP=a$secret", "A=1 P=a", changed + "P:"},
+		{"comment and quotes", "env_file: app.env", "P=a #secret\nQ='secret'", "P=a Q=secret", changed + "P, Q:"},
+		{"colon in a name", "env_file: app.env", "A:B=", "A=B=", changed + "A:B:"},
+		{"carriage return", "env_file: app.env", "P=a\rsecret", "P=a", changed + "P:"},
+		{"open quote", "env_file: app.env", "A=$$\nP='secret", "A=$$ P='secret", literal},
+		{"open brace", "env_file: app.env", "P=${secret", "P=${secret", literal},
+		{"only Compose reads it", "env_file: app.env", "export P='a'", "P=a", ""},
+		{"overridden", "env_file: app.env, environment: [P=b]", "P=a$secret", "P=b", ""},
+		{"raw", "env_file: [{path: app.env, format: raw}]", "P='a$b #c\rd ", "P='a$b #c\rd ", ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var out strings.Builder
+			defer logrus.SetOutput(logrus.StandardLogger().Out)
+			logrus.SetOutput(&out)
+
+			files := writeFiles(t, map[string]string{"app.env": c.file}, "services: {a: {image: x, "+c.service+"}}")
+			stack, err := Load("s", Options{Files: files}, &out)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if env := strings.Join(stack.Services[0].TaskTemplate.ContainerSpec.Env, " "); env != c.env {
+				t.Errorf("environment %q, want %q", env, c.env)
+			}
+
+			got := out.String()
+			ok := got == ""
+			if c.warning != "" {
+				ok = strings.Contains(got, c.warning) && strings.Contains(got, `{path: "app.env", format: raw}`)
+			}
+			if !ok || strings.Contains(got, "secret") {
+				t.Errorf("warnings %q, want %q and no value", got, c.warning)
+			}
+		})
+	}
+}
