@@ -63,6 +63,7 @@ func newAdapter(opts Options, dir string) *adapter {
 func (a *adapter) adapt() {
 	for _, s := range a.sources {
 		a.files = append(a.files, s.dict)
+		a.warnRespelled(s)
 	}
 
 	a.readDotEnv()

@@ -28,6 +28,10 @@ func TestValidate(t *testing.T) {
 			text: "services:\n\ta: 1\n",
 			want: []string{":2:1: error: a tab: YAML wants spaces"},
 		},
+		"a number that Docker respells": {
+			text: "services:\n  a:\n    image: x\n    environment:\n      PIN: 0123\n      B: 1.5\n      C: '01'\n      D: True\n",
+			want: []string{":5: warning: services.a.environment.PIN is passed as written, but the Docker CLI passes 83"},
+		},
 		"a list": {
 			text: "- a\n",
 			want: []string{":1: error: top-level object must be a mapping"},

@@ -17,6 +17,9 @@ type sourceFile struct {
 	name string
 	root *yaml.Node     // syntax tree, for line numbers
 	dict map[string]any // decoded content, for the loader
+
+	// respelled holds what the Docker CLI makes of numbers such as 1.10 or 022, by their path joined with slashes.
+	respelled map[string]string
 }
 
 var (
@@ -29,7 +32,7 @@ var (
 
 // parseFile parses a Compose file. If it is not a YAML mapping, the finding has the place and the cause.
 func parseFile(name string, text []byte) (sourceFile, *finding) {
-	s := sourceFile{name: name, root: &yaml.Node{}}
+	s := sourceFile{name: name, root: &yaml.Node{}, respelled: map[string]string{}}
 	lines := strings.SplitAfter(lineEnds.Replace(string(text)), "\n")
 	fail := func(line int, msg string) (sourceFile, *finding) {
 		f := explainSyntax(lines, line, msg)
@@ -142,7 +145,7 @@ func (s *sourceFile) decode(nodes []*yaml.Node) error {
 		return err
 	}
 
-	restoreText(s.dict, spelled, "")
+	s.restoreText(s.dict, spelled, "")
 	return nil
 }
 
@@ -155,24 +158,37 @@ var (
 )
 
 // restoreText returns typed, in which text values and octal file modes are replaced by those of spelled.
-func restoreText(typed, spelled any, path string) any {
+func (s *sourceFile) restoreText(typed, spelled any, path string) any {
 	switch typed := typed.(type) {
 	case map[string]any:
 		entries, _ := spelled.(map[string]any)
 		for key, v := range typed {
-			typed[key] = restoreText(v, entries[key], path+"/"+key)
+			typed[key] = s.restoreText(v, entries[key], path+"/"+key)
 		}
 	case []any:
 		elements, _ := spelled.([]any)
 		for i, e := range elements {
-			typed[i] = restoreText(typed[i], e, path+"/"+strconv.Itoa(i))
+			typed[i] = s.restoreText(typed[i], e, path+"/"+strconv.Itoa(i))
 		}
 	default:
 		text, ok := spelled.(string)
+		if plain := fmt.Sprint(typed); ok && !strings.EqualFold(plain, text) && textPath.MatchString(path) {
+			s.respelled[path[1:]] = plain
+		}
 		if ok && (textPath.MatchString(path) || strings.HasSuffix(path, "/mode") && octalNumber.MatchString(text)) {
 			return text
 		}
 	}
 
 	return typed
+}
+
+// warnRespelled warns about the numbers in file to which the Docker CLI gives another value.
+func (a *adapter) warnRespelled(file sourceFile) {
+	for joined, plain := range file.respelled {
+		path := strings.Split(joined, "/")
+		msg := fmt.Sprintf("%s is passed as written, but the Docker CLI passes %s: put the value you mean in quotes",
+			strings.Join(path, "."), plain)
+		a.record(finding{text: msg}, []sourceFile{file}, path...)
+	}
 }
