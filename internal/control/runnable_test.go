@@ -82,19 +82,24 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 	}
 }
 
-func TestSwarmSettingsWithoutEffect(t *testing.T) {
+func TestUnsupportedDefaultLogDriver(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
-	for want, sp := range map[string]swarm.Spec{
-		"Raft.ElectionTick cannot be set to 20":        {Raft: swarm.RaftConfig{ElectionTick: 20}},
-		"Raft.HeartbeatTick cannot be set to 2":        {Raft: swarm.RaftConfig{ElectionTick: 10, HeartbeatTick: 2}},
-		"(TaskDefaults.LogDriver) are not implemented": {TaskDefaults: swarm.TaskDefaults{LogDriver: &swarm.Driver{Name: "awslogs"}}},
-	} {
-		updateErr := c.UpdateSwarm(t.Context(), s.Snapshot().Swarm().Version.Index, sp, control.RotateFlags{})
-		for _, err := range []error{control.CheckInitialSwarmSpec(sp), updateErr} {
-			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want %q", err, want)
-			}
+	sp := swarm.Spec{TaskDefaults: swarm.TaskDefaults{LogDriver: &swarm.Driver{Name: "awslogs"}}}
+	updateErr := c.UpdateSwarm(t.Context(), s.Snapshot().Swarm().Version.Index, sp, control.RotateFlags{})
+
+	const want = "(TaskDefaults.LogDriver) are not implemented"
+	for _, err := range []error{control.CheckInitialSwarmSpec(sp), updateErr} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+// Provisioning tools send their own ticks, which must not keep them from creating a swarm.
+func TestRaftTicksAreAccepted(t *testing.T) {
+	sp := swarm.Spec{Raft: swarm.RaftConfig{ElectionTick: 3, HeartbeatTick: 2}}
+	if err := control.CheckInitialSwarmSpec(sp); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -91,9 +91,6 @@ func checkSwarmSettings(spec swarm.Spec) error {
 		return invalidArgument("minimum certificate expiry time is: %s", pki.MinValidity)
 	}
 
-	if err := checkRaftTicks(spec.Raft); err != nil {
-		return err
-	}
 	if _, err := cluster.ParseTaskLimit(spec.Labels); err != nil {
 		return err
 	}

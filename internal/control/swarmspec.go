@@ -162,19 +162,6 @@ func DataPathPort(requested uint32) (uint16, error) {
 	return uint16(requested), nil
 }
 
-// checkRaftTicks rejects ticks other than the defaults, since they would have no effect.
-func checkRaftTicks(r swarm.RaftConfig) error {
-	const format = "Raft.%s cannot be set to %d: Shoal's Raft timeouts are fixed; leave it out, or at %d"
-	switch {
-	case r.ElectionTick != 0 && r.ElectionTick != electionTick:
-		return invalidArgument(format, "ElectionTick", r.ElectionTick, electionTick)
-	case r.HeartbeatTick != 0 && r.HeartbeatTick != heartbeatTick:
-		return invalidArgument(format, "HeartbeatTick", r.HeartbeatTick, heartbeatTick)
-	}
-
-	return nil
-}
-
 func checkHeartbeat(d time.Duration) error {
 	switch {
 	case d < 0:
