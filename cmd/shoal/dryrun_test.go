@@ -16,7 +16,6 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/compat/transcript"
 	"shoal.dev/shoal/internal/control"
 	serverdryrun "shoal.dev/shoal/internal/dryrun"
@@ -118,7 +117,12 @@ func TestDryRunCommands(t *testing.T) {
 	}
 
 	root, _, _ := newRoot(dc)
-	for _, name := range dryrun.Commands {
+	for _, name := range []string{
+		"service create", "service update", "service scale", "service rollback", "service rm",
+		"stack deploy", "stack rm", "stack rollback", "network create", "network rm",
+		"secret create", "secret rotate", "secret rm", "config create", "config rotate", "config rm",
+		"node update", "node promote", "node demote", "node rm", "swarm update", "swarm import",
+	} {
 		cmd := root
 		for word := range strings.FieldsSeq(name) {
 			if cmd != nil {

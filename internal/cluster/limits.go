@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// LabelMaxReplicas is the swarm's label that sets how many tasks one service may have. 0 selects the default.
-const LabelMaxReplicas = "shoal.max-replicas"
+// labelMaxReplicas is the swarm's label that sets how many tasks one service may have. 0 selects the default.
+const labelMaxReplicas = "shoal.max-replicas"
 
 const (
 	// By default a service may have defaultTaskLimit tasks, or tasksPerNode for each node if that is more.
@@ -26,9 +26,9 @@ const (
 // MaxPreferences limits a service's placement preferences. The cost of ranking nodes grows with their square.
 const MaxPreferences = 64
 
-// ParseTaskLimit returns the value of [LabelMaxReplicas] among a swarm's labels, or 0 if it is not set.
+// ParseTaskLimit returns the value of [labelMaxReplicas] among a swarm's labels, or 0 if it is not set.
 func ParseTaskLimit(labels map[string]string) (uint64, error) {
-	text, ok := labels[LabelMaxReplicas]
+	text, ok := labels[labelMaxReplicas]
 	if !ok {
 		return 0, nil
 	}
@@ -36,7 +36,7 @@ func ParseTaskLimit(labels map[string]string) (uint64, error) {
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || n > maxTaskLimit {
 		return 0, invalidArgument("label %s: %q: must be a number from 1 to %d, or 0 for the default",
-			LabelMaxReplicas, text, maxTaskLimit)
+			labelMaxReplicas, text, maxTaskLimit)
 	}
 
 	return n, nil

@@ -50,7 +50,7 @@ func TestTaskLimit(t *testing.T) {
 		return err
 	}
 	setLimit := func(value string) error {
-		sp := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{cluster.LabelMaxReplicas: value}}}
+		sp := swarm.Spec{Annotations: swarm.Annotations{Labels: map[string]string{"shoal.max-replicas": value}}}
 		return c.UpdateSwarm(t.Context(), s.Snapshot().Swarm().Version.Index, sp, control.RotateFlags{})
 	}
 

@@ -9,7 +9,6 @@ import (
 
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/tasklog"
 )
 
 func TestAWorkerDoesNotServeAFormerManager(t *testing.T) {
@@ -20,7 +19,7 @@ func TestAWorkerDoesNotServeAFormerManager(t *testing.T) {
 	for path, want := range map[string]int{
 		enginePrefix + "/containers/create": http.StatusForbidden,
 		rpc.PathNetworkReport:               http.StatusForbidden,
-		tasklog.Path:                        http.StatusServiceUnavailable,
+		"/tasklog/v1/read":                  http.StatusServiceUnavailable,
 	} {
 		w := httptest.NewRecorder()
 		n.linkHandler().ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, path, nil))

@@ -114,7 +114,7 @@ func TestServiceOverTheLimitKeepsItsTasks(t *testing.T) {
 
 	// With a higher limit it grows, by a part in each round.
 	sw := &cluster.Swarm{}
-	sw.Spec.Labels = map[string]string{cluster.LabelMaxReplicas: "1000000"}
+	sw.Spec.Labels = map[string]string{"shoal.max-replicas": "1000000"}
 	s.Put(sw)
 	plan = service.Planner{}.Plan(s.Store.Snapshot(), "web", s.Env())
 	if len(plan.Groups) != 50_000 {

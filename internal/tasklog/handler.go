@@ -37,7 +37,7 @@ func Handler(c Containers) http.Handler {
 			return
 		}
 
-		if r.Method != http.MethodPost || r.URL.Path != Path {
+		if r.Method != http.MethodPost || r.URL.Path != readPath {
 			http.NotFound(w, r)
 			return
 		}

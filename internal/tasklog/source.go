@@ -243,7 +243,7 @@ func (s *source) openLog(ctx context.Context, o engine.LogOptions) (io.ReadClose
 
 	ctx, cancel := context.WithCancel(ctx)
 	timeout := time.AfterFunc(openTimeout, cancel)
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+Path, bytes.NewReader(b))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+readPath, bytes.NewReader(b))
 	if err != nil {
 		cancel()
 		return nil, err

@@ -390,13 +390,13 @@ func TestOnlyManagersReadLogs(t *testing.T) {
 			path, body string
 			status     int
 		}{
-			"a worker":          {link.Peer{NodeID: "n2", Role: swarm.NodeRoleWorker}, tasklog.Path, `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
-			"nobody":            {link.Peer{}, tasklog.Path, `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
-			"another task":      {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{"TaskID":"b","ContainerID":"` + id + `"}`, 404},
-			"no task":           {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{"ContainerID":"` + id + `"}`, 400},
-			"nonsense":          {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{`, 400},
-			"too much":          {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{"TaskID":"` + strings.Repeat("a", 5000) + `"}`, 400},
-			"unknown container": {link.Peer{Role: swarm.NodeRoleManager}, tasklog.Path, `{"TaskID":"a","ContainerID":"none"}`, 404},
+			"a worker":          {link.Peer{NodeID: "n2", Role: swarm.NodeRoleWorker}, "/tasklog/v1/read", `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
+			"nobody":            {link.Peer{}, "/tasklog/v1/read", `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
+			"another task":      {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{"TaskID":"b","ContainerID":"` + id + `"}`, 404},
+			"no task":           {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{"ContainerID":"` + id + `"}`, 400},
+			"nonsense":          {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{`, 400},
+			"too much":          {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{"TaskID":"` + strings.Repeat("a", 5000) + `"}`, 400},
+			"unknown container": {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{"TaskID":"a","ContainerID":"none"}`, 404},
 			"another route":     {link.Peer{Role: swarm.NodeRoleManager}, "/containers/json", `{}`, 404},
 		} {
 			rt := memhttp.Dial(t, tasklog.Handler(sw.engines["n1"]), c.peer)

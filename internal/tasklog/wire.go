@@ -20,8 +20,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// Path is the node's route. A POST to it returns a stream of records.
-const Path = "/tasklog/v1/read"
+// readPath is the node's route. A POST to it returns a stream of records.
+const readPath = "/tasklog/v1/read"
 
 // request asks a node for the log of a task's container.
 type request struct {

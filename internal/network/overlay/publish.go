@@ -42,7 +42,8 @@ func (set *sandboxSet) allocatePorts(
 	wildcards := slices.DeleteFunc(ports.Wildcards(sb.toEngine()), func(a netip.Addr) bool {
 		return sb.isRouted(network.FamilyOf(a))
 	})
-	got, err := set.ports.Allocate(ports.Holder{ID: sb.ID, Name: sb.Name, Wildcards: wildcards}, onHost, meshPorts, probe)
+	holder := ports.Holder{ID: sb.ID, Name: sb.Name, Wildcards: wildcards}
+	got, err := set.ports.Allocate(holder, onHost, meshPorts, probe)
 	if err != nil {
 		want, routed = nil, nil
 	}

@@ -251,7 +251,8 @@ func (sb *sandbox) bridgeEndpoint() *endpoint {
 	return nil
 }
 
-// reserveAndLock finds or creates a container's sandbox, assigns the requested endpoints, saves it, and returns it locked.
+// reserveAndLock finds or creates a container's sandbox, assigns the requested endpoints, saves it, and returns it
+// locked.
 // If an endpoint cannot be assigned, the sandbox keeps its previous endpoints.
 func (set *sandboxSet) reserveAndLock(id string, req engine.Attachment) (*sandbox, error) {
 	for {

@@ -174,7 +174,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 	}
 
 	// Workers cannot use the relay, and managers reach only the routes that the node serves.
-	for _, path := range []string{relayPrefix + "w1" + tasklog.Path, pathLinked} {
+	for _, path := range []string{relayPrefix + "w1/tasklog/v1/read", pathLinked} {
 		resp, err := l.Client().Post("http://manager"+path, "application/json", strings.NewReader(`{"NodeID":"w1"}`))
 		if err != nil || resp.StatusCode != http.StatusForbidden {
 			t.Errorf("a worker asks %s: %+v, %v", path, resp, err)

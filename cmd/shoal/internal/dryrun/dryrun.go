@@ -40,8 +40,8 @@ const (
 	discardTimeout = 5 * time.Second
 )
 
-// Commands lists the commands that get --dry-run. It is exported so that a test can check it against the full tree.
-var Commands = []string{
+// mutatingCommands lists the commands that get --dry-run.
+var mutatingCommands = []string{
 	"service create", "service update", "service scale", "service rollback", "service rm",
 	"stack deploy", "stack rm", "stack rollback",
 	"network create", "network rm",
@@ -103,7 +103,7 @@ func (c *Cli) Err() *streams.Out {
 
 // AddCommands adds --dry-run, `stack deploy --plan` and `stack plan` under root.
 func (c *Cli) AddCommands(root *cobra.Command) {
-	for _, name := range Commands {
+	for _, name := range mutatingCommands {
 		cmd := findCommand(root, name)
 		if cmd == nil || cmd.RunE == nil {
 			continue
