@@ -25,6 +25,9 @@ global: {scrape_interval: 1s, scrape_timeout: 1s}
 scrape_configs:
 - {job_name: nodes, dockerswarm_sd_configs: [{host: "unix://SOCKET", role: nodes, refresh_interval: 1s}]}
 - {job_name: services, dockerswarm_sd_configs: [{host: "unix://SOCKET", role: services, refresh_interval: 1s}]}
+- job_name: back
+  dockerswarm_sd_configs: [{host: "unix://SOCKET", role: services, refresh_interval: 1s}]
+  relabel_configs: [{source_labels: [__meta_dockerswarm_network_name], regex: back, action: keep}]
 - job_name: tasks
   dockerswarm_sd_configs: [{host: "unix://SOCKET", role: tasks, refresh_interval: 1s, filters: [{name: service, values: [web]}]}]
 `
@@ -67,7 +70,9 @@ func TestPrometheus(t *testing.T) {
 		"__meta_dockerswarm_node_hostname="+s.Name, "__meta_dockerswarm_node_role=manager",
 		"__meta_dockerswarm_node_manager_leader=true", "__meta_dockerswarm_node_label_zone=a",
 		"__meta_dockerswarm_node_availability=active", "__meta_dockerswarm_node_status=ready"))
-	eventually(t, "the service is discovered", found("services", 1,
+	// A service yields one target per virtual IP: on its own network and on ingress.
+	eventually(t, "the service is discovered", found("services", 2, "__meta_dockerswarm_service_name=web"))
+	eventually(t, "the service is discovered on its network", found("back", 1,
 		"__meta_dockerswarm_service_name=web", "__meta_dockerswarm_service_mode=replicated", "__meta_dockerswarm_service_label_tier=front",
 		"__meta_dockerswarm_service_endpoint_port_publish_mode=ingress", "__meta_dockerswarm_network_name=back"))
 	// A task yields one target per network.
