@@ -139,5 +139,5 @@ func (s *Server) acceptRaft(ctx context.Context, c *raftConn) error {
 		}
 	}
 
-	return errors.Join(errors.New("Raft is not running on this manager"), c.Close())
+	return errors.Join(errors.New("this manager is not running Raft"), c.Close())
 }

@@ -89,8 +89,3 @@ func findEntry(n *yaml.Node, key string) (k, v *yaml.Node) {
 
 	return nil, nil
 }
-
-func child(n *yaml.Node, key string) *yaml.Node {
-	_, v := findEntry(n, key)
-	return v
-}
