@@ -1,12 +1,12 @@
 package containerd
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	apievents "github.com/containerd/containerd/api/events"
 	"github.com/containerd/containerd/api/services/tasks/v1"
@@ -33,9 +33,25 @@ func (e *Engine) hasExited(c *ledger.Container) bool {
 		return true
 	}
 
-	// The state follows the parenthesized command name, which may contain any character; see proc_pid_stat(5).
-	state := stat[bytes.LastIndexByte(stat, ')')+1:]
-	return bytes.HasPrefix(state, []byte(" Z")) || bytes.HasPrefix(state, []byte(" X"))
+	return isExiting(string(stat))
+}
+
+// isExiting reports whether the process with this /proc/PID/stat has begun to exit. Its state does not tell: the init
+// of a PID namespace sleeps until the other processes in it are gone, and only then becomes a zombie.
+func isExiting(stat string) bool {
+	const (
+		flagsField  = 6   // counted from the state; see proc_pid_stat(5)
+		exitingFlag = 0x4 // PF_EXITING
+	)
+
+	// The state follows the parenthesized command name, which may contain any character.
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
+	if len(fields) <= flagsField {
+		return false
+	}
+
+	flags, err := strconv.ParseUint(fields[flagsField], 10, 64)
+	return err == nil && flags&exitingFlag != 0
 }
 
 // conflictIfExited replaces a non-nil err with Docker's "not running" conflict if the container has exited.
