@@ -88,7 +88,7 @@ shell: $(LAB) ## a shell on a host, or with NODE=0 on the client outside
 down: $(LAB) ## remove everything of the lab
 	@$(LAB) down
 
-quickstart: prereqs build images ## the first session of the README, on a lab of three hosts
+quickstart: prereqs build images ## a first session, on a lab of three hosts
 	@$(LAB) quickstart
 
 lint: ## format, vet, staticcheck, revive and known vulnerabilities
