@@ -20,7 +20,7 @@ type session struct {
 	start time.Time
 }
 
-// Quickstart creates a lab of three hosts and runs the README's first session: it creates a swarm and a service,
+// Quickstart creates a lab of three hosts and runs a first session: it creates a swarm and a service,
 // checks that every host serves it and preserves the client's address, and kills a host. It leaves the lab running.
 func (l *Lab) Quickstart(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)

@@ -100,7 +100,7 @@ func commands() []command {
 		{"shell", "open a shell on a host; 0 is the outside client", shellCmd},
 		{"status", "list the hosts and their state", statusCmd},
 		{"env", "print shell commands that point shoal and docker at a host", envCmd},
-		{"quickstart", "run the README's first session on a new lab", quickstartCmd},
+		{"quickstart", "run a first session on a new lab", quickstartCmd},
 		{"images", "build the registry's images as OCI layouts", imagesCmd},
 		{"registry", "serve the images over HTTP (started by up)", registryCmd},
 	}
