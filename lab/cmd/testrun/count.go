@@ -31,6 +31,7 @@ type counter struct {
 	mu                      sync.Mutex // guards the other fields while passes run
 	out                     io.Writer
 	passed, failed, skipped int
+	failures                []string // one line each
 	skipReasons             []string
 	output                  map[testKey]*strings.Builder
 	parents                 map[testKey]bool // tests with subtests
@@ -143,11 +144,11 @@ func (c *counter) endTest(e event, k testKey) {
 	case "pass":
 		c.passed++
 	case "fail":
-		c.failed++
+		c.addFailure(k)
 		c.markAncestors(e, k)
 	case "skip":
 		c.skipped++
-		reason := skipReason(c.buffer(k).String())
+		reason := oneLine(c.buffer(k).String())
 		c.skipReasons = append(c.skipReasons, fmt.Sprintf("%s %s: %s", e.Package, e.Test, reason))
 	}
 }
@@ -170,7 +171,7 @@ func (c *counter) endPackage(e event) {
 	if e.Action == "fail" {
 		word = "FAIL"
 		if !c.hasFailedChild[k] { // it failed to build, or crashed
-			c.failed++
+			c.addFailure(k)
 		}
 
 		io.WriteString(c.out, indent(c.buffer(k).String()))
@@ -186,6 +187,23 @@ func (c *counter) endPackage(e event) {
 	// The same package may run again in a later pass.
 	delete(c.hasFailedChild, k)
 	delete(c.tests, e.Package)
+}
+
+// maxFailureText limits the output that listFailed repeats for one failure.
+const maxFailureText = 400
+
+func (c *counter) addFailure(k testKey) {
+	c.failed++
+
+	text := oneLine(c.buffer(k).String())
+	c.failures = append(c.failures, fmt.Sprintf("%s %s: %.*s", k.pkg, k.test, maxFailureText, text))
+}
+
+// listFailed repeats the failures, so that the end of a long log names them all.
+func (c *counter) listFailed() {
+	for _, f := range c.failures {
+		fmt.Fprintln(c.out, "FAIL ", f)
+	}
 }
 
 // listSkipped prints why tests were skipped.
@@ -211,8 +229,8 @@ func (c *counter) listSlowest() {
 	}
 }
 
-// skipReason extracts the message from a skipped test's output.
-func skipReason(output string) string {
+// oneLine joins the messages in a test's output.
+func oneLine(output string) string {
 	var lines []string
 	for line := range strings.Lines(output) {
 		line = strings.TrimSpace(line)

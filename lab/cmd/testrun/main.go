@@ -62,6 +62,7 @@ func main() {
 
 	c.listSlowest()
 	c.listSkipped()
+	c.listFailed()
 	line := c.String()
 	fmt.Println(line)
 	if !*short {

@@ -28,7 +28,7 @@ func TestCount(t *testing.T) {
 			`{"Action":"output","Package":"p","Test":"TestC","Output":"    c_test.go:1: needs root\n"}`,
 			`{"Action":"skip","Package":"p","Test":"TestC"}`,
 			`{"Action":"fail","Package":"p"}`,
-		}, "1 passed, 1 failed, 1 skipped", []string{"FAIL  p TestB", "broken", "SKIP  p TestC: c_test.go:1: needs root"}},
+		}, "1 passed, 1 failed, 1 skipped", []string{"FAIL  p TestB\n", "FAIL  p TestB: b_test.go:1: broken", "SKIP  p TestC: c_test.go:1: needs root"}},
 		{"subtests count, not what holds them", []string{
 			`{"Action":"run","Package":"p","Test":"T"}`,
 			`{"Action":"run","Package":"p","Test":"T/a"}`,
@@ -84,6 +84,7 @@ func TestCount(t *testing.T) {
 
 			c.listSlowest()
 			c.listSkipped()
+			c.listFailed()
 			if c.String() != tt.want {
 				t.Errorf("%s, want %s", c, tt.want)
 			}
