@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
-	"syscall"
 	"time"
 
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
@@ -21,7 +20,7 @@ import (
 // clients, output never blocks.
 type attachServer struct {
 	listener   *net.UnixListener // nil if attaching is disabled
-	stdin      *os.File          // nil if the container has no input
+	stdin      *shimdata.Stdin   // nil if the container has no input
 	closeStdin func()            // closes the runtime's own end
 
 	mu      sync.Mutex
@@ -43,29 +42,26 @@ func (c *containerState) startAttachServer(r *taskapi.CreateTaskRequest, closeSt
 	srv := &attachServer{closeStdin: closeStdin, clients: map[*attachClient]struct{}{}}
 	if c.target.Stdin {
 		path := filepath.Join(r.Bundle, "stdin.fifo")
-		if err := syscall.Mkfifo(path, 0o600); err != nil && !errors.Is(err, os.ErrExist) {
-			return nil, err
-		}
-
-		// O_RDWR lets the open succeed before the runtime has opened the read end.
-		f, err := os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0)
+		stdin, err := shimdata.CreateStdin(path)
 		if err != nil {
 			return nil, err
 		}
 
-		srv.stdin, r.Stdin = f, path
+		srv.stdin, r.Stdin = stdin, path
 	}
 
 	if c.target.Attach == "" {
 		return srv, nil
 	}
 	if err := os.Remove(c.target.Attach); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, errors.Join(err, srv.closeInput())
+		srv.closeInput()
+		return nil, err
 	}
 
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: c.target.Attach, Net: "unix"})
 	if err != nil {
-		return nil, errors.Join(err, srv.closeInput())
+		srv.closeInput()
+		return nil, err
 	}
 
 	srv.listener = l
@@ -150,7 +146,7 @@ func (srv *attachServer) readLoop(client *attachClient) {
 		case shimdata.FrameEnd:
 			if srv.stdin != nil {
 				srv.stdinMu.Lock()
-				_ = srv.closeInput()
+				srv.stdin.CloseWrite()
 				srv.stdinMu.Unlock()
 				srv.closeStdin()
 			}
@@ -158,11 +154,10 @@ func (srv *attachServer) readLoop(client *attachClient) {
 	}
 }
 
-func (srv *attachServer) closeInput() error {
-	if srv.stdin == nil {
-		return nil
+func (srv *attachServer) closeInput() {
+	if srv.stdin != nil {
+		srv.stdin.Close()
 	}
-	return srv.stdin.Close() // a second close fails harmlessly
 }
 
 // broadcast queues output for all clients. It blocks on clients that are far behind.
@@ -210,7 +205,7 @@ func (srv *attachServer) shutdown(timeout time.Duration) {
 	srv.mu.Unlock()
 
 	srv.writers.Wait()
-	_ = srv.closeInput()
+	srv.closeInput()
 }
 
 // broadcastReader broadcasts everything that is read through it.

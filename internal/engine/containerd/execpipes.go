@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 	"shoal.dev/shoal/internal/engine/escape"
 )
 
@@ -30,7 +31,7 @@ type execPipes struct {
 	dir       string
 	tty       bool
 	paths     map[string]string // by stream name
-	stdin     *os.File          // nil if not attached
+	stdin     *shimdata.Stdin   // nil if not attached
 	writers   []*os.File        // keep the readers from seeing EOF before the shim opens the FIFOs
 	readers   []*os.File
 	clients   []*clientWriter
@@ -67,20 +68,9 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error)
 		}
 	}()
 
-	mkfifo := func(name string) (string, error) {
-		path := filepath.Join(dir, name)
-		p.paths[name] = path
-		return path, syscall.Mkfifo(path, 0o600)
-	}
-
 	if s.Stdin != nil {
-		path, err := mkfifo("stdin")
-		if err != nil {
-			return nil, err
-		}
-
-		// With O_RDWR, neither the open nor a write fails while the FIFO has no other reader.
-		p.stdin, err = os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0)
+		p.paths["stdin"] = filepath.Join(dir, "stdin")
+		p.stdin, err = shimdata.CreateStdin(p.paths["stdin"])
 		if err != nil {
 			return nil, err
 		}
@@ -94,8 +84,9 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error)
 			continue
 		}
 
-		path, err := mkfifo(out.name)
-		if err != nil {
+		path := filepath.Join(dir, out.name)
+		p.paths[out.name] = path
+		if err := syscall.Mkfifo(path, 0o600); err != nil {
 			return nil, err
 		}
 
@@ -158,9 +149,8 @@ func (p *execPipes) copyInput(r io.Reader, keys []byte, closeStdin func()) error
 		return err
 	}
 
-	// Hide ReadFrom to avoid splice, which needs two files; the client's input may be buffered.
-	_, _ = io.Copy(struct{ io.Writer }{p.stdin}, r) // if the command has exited, watchExec will notice
-	p.stdin.Close()
+	_, _ = io.Copy(p.stdin, r) // if the command has exited, watchExec will notice
+	p.stdin.CloseWrite()
 	closeStdin()
 	return errStdinClosed
 }
