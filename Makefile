@@ -4,7 +4,10 @@ NODES   ?= 3
 NODE    ?= 1
 DURATION ?= 1h
 FIRST   ?= 1000
-VERSION ?= 0.1.0-dev+$(shell git rev-parse --short HEAD 2>/dev/null || echo unknown)
+VERSION ?= $(shell sh dist/version.sh)
+
+# Every directory of cmd/ is a program that is built, installed and packaged.
+PROGRAMS = $(notdir $(wildcard cmd/*))
 
 # The linters are pinned Go modules, so they need no separate installation.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -15,9 +18,9 @@ GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.9.0
 PREREQS = runc:runc nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
-LDFLAGS = -s -w -X main.version=$(VERSION) \
-	-X shoal.dev/shoal/internal/httpapi.gitCommit=$(shell git rev-parse --short HEAD 2>/dev/null) \
-	-X shoal.dev/shoal/internal/httpapi.buildTime=$(shell git log -1 --format=%cI 2>/dev/null)
+LDFLAGS = -s -w -X shoal.dev/shoal/internal/release.version=$(VERSION) \
+	-X shoal.dev/shoal/internal/release.commit=$(shell git rev-parse --short HEAD 2>/dev/null) \
+	-X shoal.dev/shoal/internal/release.commitTime=$(shell git log -1 --format=%cI 2>/dev/null)
 LAB     = bin/lab
 
 # Debian puts the network tools outside a normal user's PATH.
@@ -46,9 +49,9 @@ prereqs: ## install what is missing of runc, nft, ip, busybox, curl and the test
 	install="env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends"; \
 	$$install $$missing >/dev/null 2>&1 || { apt-get update -qq && $$install $$missing >/dev/null; }
 
-build: ## the five binaries and the lab's, into bin/
+build: ## the programs and the lab's, into bin/
 	@mkdir -p bin
-	$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoal ./cmd/shoald ./cmd/containerd-shim-shoal-v1 ./cmd/shoal-init ./cmd/shoal-wireguard ./lab/cmd/lab
+	$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab
 
 # Built on its own, so that make down works even if the rest does not compile.
 $(LAB):
@@ -142,7 +145,7 @@ debian: prereqs build images ## what only a whole Debian shows: systemd, cgroup 
 
 install: ## binaries, systemd unit and a first configuration onto this machine
 	@[ -x bin/shoald ] || { echo "Nothing to install yet: run make build first (as yourself, not as root)." >&2; exit 1; }
-	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin bin/shoal bin/shoald bin/containerd-shim-shoal-v1 bin/shoal-init bin/shoal-wireguard
+	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin $(PROGRAMS:%=bin/%)
 	sed 's|@PREFIX@|$(PREFIX)|g' dist/shoal.service | install -D -m 0644 /dev/stdin $(DESTDIR)/etc/systemd/system/shoal.service
 	[ -e $(DESTDIR)/etc/shoal/daemon.json ] || install -D -m 0644 dist/daemon.json $(DESTDIR)/etc/shoal/daemon.json
 	[ -n "$(DESTDIR)" ] || getent group shoal >/dev/null || groupadd --system shoal

@@ -28,6 +28,7 @@ var layers = []struct {
 	uses []string
 }{
 	{"internal/cron", nil},
+	{"internal/release", nil},
 	{"internal/durable", nil},
 	{"internal/durable/durabletest", []string{"internal/durable"}},
 	{"internal/cluster", []string{"internal/cron"}},
@@ -73,7 +74,7 @@ var layers = []struct {
 	{"internal/httpapi/apitest", []string{"internal/httpapi", "internal/httpapi/*", "internal/doctor", "internal/engine", "internal/engine/volume", "internal/control", "internal/store", "internal/cluster",
 		"internal/network/fake", "internal/network/local"}},
 	{"internal/httpapi/*", nil},
-	{"internal/httpapi", []string{"internal/httpapi/*", "internal/control", "internal/cluster", "internal/doctor", "internal/engine"}},
+	{"internal/httpapi", []string{"internal/httpapi/*", "internal/control", "internal/cluster", "internal/doctor", "internal/engine", "internal/release"}},
 	// The simulator has no kernel, no container and no wiring.
 	{"internal/sim", []string{"internal/agent", "internal/cluster", "internal/consensus", "internal/control", "internal/dispatch",
 		"internal/dispatch/protocol", "internal/engine", "internal/engine/fake", "internal/network", "internal/network/fake",
@@ -85,9 +86,9 @@ var layers = []struct {
 	{"internal/node", []string{"internal/*"}},
 	{"internal/node/*", []string{"internal/*"}},
 	// shoald re-executes itself to mount network volumes.
-	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume"}},
+	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume", "internal/release"}},
 	// The client talks to the API and to nothing else.
-	{"cmd/shoal", []string{"cmd/shoal/*"}},
+	{"cmd/shoal", []string{"cmd/shoal/*", "internal/release"}},
 	{"cmd/shoal/internal/daemon", nil},
 	// Except doctor, which also works without a daemon.
 	{"cmd/shoal/internal/doctor", []string{"cmd/shoal/internal/daemon", "internal/doctor"}},

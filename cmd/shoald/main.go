@@ -15,10 +15,8 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/internal/release"
 )
-
-// version is set by the linker.
-var version = "0.0.0-dev"
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
@@ -42,7 +40,7 @@ func run(args []string) error {
 	}
 
 	if cmd.ShowVersion {
-		fmt.Println("shoald version", version)
+		fmt.Println("shoald version", release.Version())
 		return nil
 	}
 
@@ -71,5 +69,5 @@ func run(args []string) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 
-	return node.Run(ctx, cfg, version, log, node.Reloader{Signals: hup, Load: load, Level: &level})
+	return node.Run(ctx, cfg, release.Version(), log, node.Reloader{Signals: hup, Load: load, Level: &level})
 }

@@ -14,10 +14,8 @@ import (
 	"github.com/moby/moby/api/types/system"
 
 	"shoal.dev/shoal/internal/httpapi/compat"
+	"shoal.dev/shoal/internal/release"
 )
-
-// The linker sets these. buildTime is the time of the commit, in RFC 3339, so that builds are reproducible.
-var gitCommit, buildTime string
 
 func (a *api) systemRoutes() []route {
 	head := get("/_ping", a.ping)
@@ -124,8 +122,8 @@ func (a *api) systemVersion(c *call) error {
 		Os:            runtime.GOOS,
 		Arch:          runtime.GOARCH,
 		GoVersion:     runtime.Version(),
-		GitCommit:     gitCommit,
-		BuildTime:     buildTime,
+		GitCommit:     release.Commit(),
+		BuildTime:     release.CommitTime(),
 		KernelVersion: kernel,
 		Components: append([]system.ComponentVersion{{
 			Name:    "Engine",
@@ -136,8 +134,8 @@ func (a *api) systemVersion(c *call) error {
 				"Os":            runtime.GOOS,
 				"Arch":          runtime.GOARCH,
 				"GoVersion":     runtime.Version(),
-				"GitCommit":     gitCommit,
-				"BuildTime":     buildTime,
+				"GitCommit":     release.Commit(),
+				"BuildTime":     release.CommitTime(),
 				"KernelVersion": kernel,
 				"Experimental":  "false",
 			},
