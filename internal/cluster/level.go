@@ -1,21 +1,24 @@
 package cluster
 
-// Feature levels let managers of different versions share a swarm. Every new record kind, record field and message
+// Feature levels let nodes of different versions share a swarm. Every new record kind, record field and message
 // between nodes belongs to a level, and [Level] is the highest that this version supports. Nodes report their level.
-// Swarm.Level rises to the lowest level among the managers and never falls.
 //
-// A feature's data must not be written before the swarm reaches its level: an older manager would drop an unknown
-// field when it rewrites the record, and could not decode an entry with an unknown kind. A manager below the swarm's
-// level does not participate; see [Swarm.NeedsNewerVersion].
-
-// firstLevel is the level assumed for versions that report none.
-const firstLevel = 1
+// An older manager would drop an unknown field when it rewrites a record, and could not decode an entry with an
+// unknown kind. The first write of such data therefore raises Swarm.Level, which every manager must support and which
+// never falls. Until then an upgrade can be undone. A manager below the swarm's level does not participate; see
+// [Swarm.NeedsNewerVersion]. Messages do not raise the level: senders check the receiver's, or tolerate a refusal.
+const (
+	// Level1 is the level of a new swarm, and of versions that report none.
+	Level1 = 1
+	// Level2 adds the records of the edge, and the messages of metrics history and log search.
+	Level2 = 2
+)
 
 // FeatureLevel returns the highest feature level that the node supports.
-func (n *Node) FeatureLevel() int { return max(n.Level, firstLevel) }
+func (n *Node) FeatureLevel() int { return max(n.Level, Level1) }
 
 // FeatureLevel returns the highest feature level that the swarm's records may use.
-func (s *Swarm) FeatureLevel() int { return max(s.Level, firstLevel) }
+func (s *Swarm) FeatureLevel() int { return max(s.Level, Level1) }
 
 // NeedsNewerVersion reports whether the swarm's records may use features that this version of Shoal does not support.
 func (s *Swarm) NeedsNewerVersion() bool { return s.FeatureLevel() > Level }

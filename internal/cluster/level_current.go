@@ -3,11 +3,10 @@
 package cluster
 
 // Level is the highest feature level that this version supports.
-const Level = firstLevel
+const Level = Level2
 
 // next is a placeholder for the fields that the next version adds to the Swarm record; see level_next.go.
 type next struct{}
 
-// Adopt returns the Swarm record migrated to [Level] once the swarm has reached it, or nil if there is nothing to
-// write.
+// Adopt returns the Swarm record migrated to [Level], or nil if this version migrates nothing.
 func Adopt(*Swarm) *Swarm { return nil }

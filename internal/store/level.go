@@ -1,0 +1,49 @@
+package store
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// CheckLevel returns an error that names the managers whose version is too old for a feature of the given level, if
+// there are any. Managers that are down or being demoted count, since they may read the records again.
+func (s *Snapshot) CheckLevel(level int, feature string) error {
+	var old []string
+	for n := range List[*cluster.Node](s) {
+		isManager := n.Spec.Role == swarm.NodeRoleManager || n.ManagerStatus != nil
+		if isManager && n.FeatureLevel() < level {
+			old = append(old, n.Description.Hostname)
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+
+	slices.Sort(old)
+	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+		"%s needs a newer version of Shoal on every manager: upgrade or demote %s", feature, strings.Join(old, ", ")))
+}
+
+// RequireLevel must precede a write of a feature's records or fields. It raises the swarm's feature level in the same
+// transaction, which bars older managers for good, or fails like [Snapshot.CheckLevel]. The transaction must not
+// write the Swarm record otherwise.
+func (tx *Tx) RequireLevel(level int, feature string) error {
+	old := tx.Swarm()
+	if old == nil || old.FeatureLevel() >= level {
+		return nil
+	}
+	if err := tx.CheckLevel(level, feature); err != nil {
+		return err
+	}
+
+	raised := old.Clone().(*cluster.Swarm)
+	raised.Level = level
+	tx.Write(PutState(raised))
+	return nil
+}
