@@ -28,6 +28,7 @@ var layers = []struct {
 	uses []string
 }{
 	{"internal/cron", nil},
+	{"internal/timespec", nil},
 	{"internal/release", nil},
 	{"internal/durable", nil},
 	{"internal/durable/durabletest", []string{"internal/durable"}},
@@ -88,7 +89,7 @@ var layers = []struct {
 	// shoald re-executes itself to mount network volumes.
 	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume", "internal/release"}},
 	// The client talks to the API and to nothing else.
-	{"cmd/shoal", []string{"cmd/shoal/*", "internal/release"}},
+	{"cmd/shoal", []string{"cmd/shoal/*", "internal/timespec", "internal/release"}},
 	{"cmd/shoal/internal/daemon", nil},
 	// Except doctor, which also works without a daemon.
 	{"cmd/shoal/internal/doctor", []string{"cmd/shoal/internal/daemon", "internal/doctor"}},
