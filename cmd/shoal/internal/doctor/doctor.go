@@ -79,7 +79,7 @@ func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.H
 	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxReportSize, &report)
 	if err != nil {
 		socket := dockerCLI.DockerEndpoint().Host
-		if !client.IsErrConnectionFailed(err) || !strings.HasPrefix(socket, "unix://") {
+		if !client.IsErrConnectionFailed(err) || !strings.HasPrefix(socket, "unix://") || host() == nil {
 			return err
 		}
 
