@@ -9,10 +9,14 @@ VERSION ?= $(shell sh dist/version.sh)
 # Every directory of cmd/ is a program that is built, installed and packaged.
 PROGRAMS = $(notdir $(wildcard cmd/*))
 
-# The linters are pinned Go modules, so they need no separate installation.
+# What make packages builds.
+TARGETS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
+
+# The tools are pinned Go modules, so they need no separate installation.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 REVIVE      = github.com/mgechev/revive@v1.17.1
 GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.9.0
+NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 
 # Prerequisites besides Go, as COMMAND-OR-FILE:DEBIAN-PACKAGE.
 PREREQS = runc:runc nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables
@@ -31,7 +35,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates networks bench debian install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates networks bench debian packages install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -51,7 +55,7 @@ prereqs: ## install what is missing of runc, nft, ip, busybox, curl and the test
 
 build: ## the programs and the lab's, into bin/
 	@mkdir -p bin
-	$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab
+	$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab ./dist/pack
 
 # Built on its own, so that make down works even if the rest does not compile.
 $(LAB):
@@ -143,13 +147,31 @@ debian: prereqs build images ## what only a whole Debian shows: systemd, cgroup 
 	@command -v qemu-system-x86_64 >/dev/null && command -v debootstrap >/dev/null || apt-get install -qq --no-install-recommends qemu-system-x86 debootstrap >/dev/null
 	@sh lab/debian/run.sh
 
-install: ## binaries, systemd unit and a first configuration onto this machine
+bin/nfpm:
+	CGO_ENABLED=0 GOBIN=$(CURDIR)/bin go install -trimpath -ldflags '-s -w' $(NFPM)
+
+packages: build bin/nfpm ## .deb, .rpm, archives and clients, into dist/out; for fewer: TARGETS=linux/amd64
+	@set -e; for target in $(filter-out $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH),$(TARGETS)); do \
+		echo "Building $$target"; \
+		export GOOS=$${target%/*} GOARCH=$${target#*/}; \
+		if [ $$GOOS = linux ]; then programs='$(PROGRAMS:%=./cmd/%)'; else programs=./cmd/shoal; fi; \
+		$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/$${GOOS}_$$GOARCH/ $$programs; \
+	done
+	rm -rf dist/out
+	bin/pack $(TARGETS)
+	@ls -1sh dist/out
+
+install: ## programs, man pages, completion, systemd unit and a first configuration onto this machine
 	@[ -x bin/shoald ] || { echo "Nothing to install yet: run make build first (as yourself, not as root)." >&2; exit 1; }
+	@[ ! -e $(DESTDIR)/usr/lib/systemd/system/shoal.service ] || { echo "Shoal is installed as a package. Upgrade that (make packages), or remove it" >&2; \
+		echo "first (apt remove shoal, dnf remove shoal), which keeps containers and data." >&2; exit 1; }
 	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin $(PROGRAMS:%=bin/%)
+	umask 022 && bin/shoal manuals $(DESTDIR)$(PREFIX)/share
+	rm -rf $(DESTDIR)$(PREFIX)/lib/shoal $(DESTDIR)$(PREFIX)/share/doc/shoal # left by shoal up
 	sed 's|@PREFIX@|$(PREFIX)|g' dist/shoal.service | install -D -m 0644 /dev/stdin $(DESTDIR)/etc/systemd/system/shoal.service
 	[ -e $(DESTDIR)/etc/shoal/daemon.json ] || install -D -m 0644 dist/daemon.json $(DESTDIR)/etc/shoal/daemon.json
 	[ -n "$(DESTDIR)" ] || getent group shoal >/dev/null || groupadd --system shoal
-	@echo "Now: systemctl daemon-reload && systemctl enable --now shoal"
+	@echo "Now: systemctl daemon-reload && systemctl enable shoal && systemctl restart shoal"
 
 clean: ## remove what was built
 	rm -rf bin dist/out

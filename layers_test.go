@@ -103,6 +103,7 @@ var layers = []struct {
 	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container that has it
 	{"cmd/shoal-wireguard", nil},
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/shimdata"}},
+	{"dist/pack", []string{"internal/release"}},
 	// Black-box tests and benchmarks import no internals.
 	{"lab/images", nil},
 	{"lab/images/*", nil},

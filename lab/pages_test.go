@@ -157,8 +157,9 @@ func newPageDir(t *testing.T, root string) string {
 		}
 	}
 
+	link("LICENSE")
 	link("Makefile")
-	for _, sub := range []string{"bin", "dist"} {
+	for _, sub := range []string{"bin", "cmd", "dist"} {
 		if err := os.Mkdir(filepath.Join(dir, sub), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -171,6 +172,8 @@ func newPageDir(t *testing.T, root string) string {
 		for _, e := range entries {
 			if !e.IsDir() {
 				link(filepath.Join(sub, e.Name()))
+			} else if err := os.Mkdir(filepath.Join(dir, sub, e.Name()), 0o755); err != nil {
+				t.Fatal(err)
 			}
 		}
 	}

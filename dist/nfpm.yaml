@@ -1,0 +1,23 @@
+# The .deb and the .rpm. dist/pack appends the architecture, the version and the list of files.
+name: shoal
+description: |-
+  container orchestrator with the commands and API of Docker Swarm
+  Shoal runs containers on one machine or on a swarm of them. This package has
+  the daemon and the client. It needs no Docker Engine.
+section: admin
+maintainer: The Shoal authors
+license: Apache-2.0
+
+depends: [runc, nftables]
+recommends: [crun, ca-certificates]
+
+# dpkg passes these scripts an action, and rpm the number of versions that will be installed.
+scripts:
+  preinstall: dist/scripts/preinstall.sh
+  postinstall: dist/scripts/postinstall.sh
+  preremove: dist/scripts/preremove.sh
+  postremove: dist/scripts/postremove.sh
+
+rpm:
+  compression: zstd
+  buildhost: localhost # for reproducible builds

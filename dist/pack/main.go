@@ -1,0 +1,95 @@
+// Command pack puts compiled programs into the files of a release. It runs in the root of the repository, normally
+// through `make packages`, and compiles nothing.
+//
+//	pack [flags] OS/ARCH...
+//
+// A Linux target gets an archive, a .deb and an .rpm for machines. Every target gets a bundle of the client with all
+// of those files. The same programs always give the same bytes.
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/semver"
+
+	"shoal.dev/shoal/internal/release"
+)
+
+// clientFormat stands for the client's bundle in -formats.
+const clientFormat release.Format = "client"
+
+var (
+	machineFormats = []release.Format{release.Archive, release.Deb, release.RPM}
+	systems        = []string{"linux", "darwin", "windows"}
+	architectures  = []string{"amd64", "arm64"}
+)
+
+// target is a GOOS and a GOARCH.
+type target struct{ os, arch string }
+
+func main() {
+	p, err := parseCommandLine(os.Args[1:])
+	if err == nil {
+		err = p.run()
+	}
+
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "pack:", err)
+		os.Exit(1)
+	}
+}
+
+func parseCommandLine(args []string) (*packer, error) {
+	p := &packer{modTime: commitTime()}
+	flags := flag.NewFlagSet("pack", flag.ExitOnError)
+	flags.StringVar(&p.binDir, "bin", "bin", "`directory` with nfpm, this machine's programs, and others' in OS_ARCH")
+	flags.StringVar(&p.outDir, "out", "dist/out", "`directory` to write to")
+	flags.StringVar(&p.version, "version", release.Version(), "version of the programs")
+	flags.BoolVar(&p.fast, "fast", false, "compress less, for tests")
+	formats := flags.String("formats", "tar.zst,deb,rpm,client", "kinds of file to write")
+	if err := flags.Parse(args); err != nil {
+		return nil, err
+	}
+
+	if v := "v" + p.version; semver.Canonical(v)+semver.Build(v) != v {
+		return nil, fmt.Errorf("version %q is not of the form 1.2.3 or 1.2.3-rc.1", p.version)
+	}
+
+	for name := range strings.SplitSeq(*formats, ",") {
+		format := release.Format(name)
+		if format != clientFormat && !slices.Contains(machineFormats, format) {
+			return nil, fmt.Errorf("unknown format %q: choose from %s", name, flags.Lookup("formats").DefValue)
+		}
+
+		p.formats = append(p.formats, format)
+	}
+
+	for _, arg := range slices.Compact(slices.Sorted(slices.Values(flags.Args()))) {
+		system, arch, _ := strings.Cut(arg, "/")
+		if !slices.Contains(systems, system) || !slices.Contains(architectures, arch) {
+			return nil, fmt.Errorf("unknown target %q: write OS/ARCH, from %v and %v", arg, systems, architectures)
+		}
+
+		p.targets = append(p.targets, target{system, arch})
+	}
+
+	if len(p.targets) == 0 {
+		return nil, errors.New("name a target, such as linux/amd64")
+	}
+
+	return p, nil
+}
+
+// commitTime returns the time of the commit or, outside a checkout, the earliest time that a zip file can hold.
+func commitTime() time.Time {
+	if t, err := time.Parse(time.RFC3339, release.CommitTime()); err == nil {
+		return t.UTC()
+	}
+	return time.Date(1980, time.January, 1, 0, 0, 0, 0, time.UTC)
+}

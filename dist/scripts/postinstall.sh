@@ -1,0 +1,33 @@
+#!/bin/sh
+# Starts the daemon after an installation and restarts it after an upgrade. Containers run on.
+set -e
+
+case $1 in
+configure | [1-9]) ;;
+*) exit 0 ;;
+esac
+
+getent group shoal >/dev/null || groupadd --system shoal
+
+# The package does not own this file, so that an upgrade never asks about the administrator's changes.
+[ -e /etc/shoal/daemon.json ] || install -D -m 0644 /usr/share/shoal/daemon.json /etc/shoal/daemon.json
+
+action=try-restart
+if [ -e /run/shoal.installing ]; then
+	action=restart
+	if command -v systemctl >/dev/null; then
+		systemctl enable shoal.service || true # the unit may be masked
+	fi
+	rm /run/shoal.installing
+fi
+
+if [ ! -d /run/systemd/system ]; then
+	echo "systemd is not running, so start or restart shoald yourself."
+	exit 0
+fi
+
+systemctl daemon-reload
+
+# Debian's wrapper obeys policy-rc.d.
+invoke=$(command -v deb-systemd-invoke || echo systemctl)
+$invoke $action shoal.service || echo "Shoal is installed, but shoald did not start. See: journalctl -u shoal" >&2
