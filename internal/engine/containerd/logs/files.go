@@ -73,6 +73,30 @@ func (r *reader) listFiles() ([]fileRef, error) {
 	return nil, fmt.Errorf("%s: its files are renamed faster than they can be listed", r.path)
 }
 
+// OpenFiles opens the files of the log at path, newest first, even while it is rotated. The name of a compressed file
+// ends in [shimdata.CompressedSuffix]. The caller must close them, also after an error.
+func OpenFiles(path string) ([]*os.File, error) {
+	r := &reader{path: path}
+	refs, err := r.listFiles()
+	if err != nil {
+		return nil, err
+	}
+
+	var files []*os.File
+	for _, ref := range refs {
+		f, err := r.openFile(ref)
+		if err != nil {
+			return files, err
+		}
+
+		if f != nil {
+			files = append(files, f.File)
+		}
+	}
+
+	return files, nil
+}
+
 func indexOfFile(files []fileRef, id shimdata.Identity) int {
 	return slices.IndexFunc(files, func(f fileRef) bool { return f.id == id })
 }

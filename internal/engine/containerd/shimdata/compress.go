@@ -1,6 +1,7 @@
 package shimdata
 
 import (
+	"bytes"
 	"compress/gzip"
 	"errors"
 	"fmt"
@@ -28,8 +29,8 @@ func IdentityOf(f *os.File) (Identity, error) {
 	return Identity(fmt.Sprintf("%d:%d:%d:%d.%d", st.Dev_major, st.Dev_minor, st.Ino, st.Btime.Sec, st.Btime.Nsec)), nil
 }
 
-// compressFile replaces a log file with a gzip file whose header comment holds its identity. On failure the original
-// stays.
+// compressFile replaces a log file with a gzip file whose header comment holds its identity. Each block is a gzip
+// member, so a search can start at any of them. On failure the original stays.
 func compressFile(path string) error {
 	from, err := os.Open(path)
 	if err != nil {
@@ -44,13 +45,51 @@ func compressFile(path string) error {
 
 	err = durable.Write(path+CompressedSuffix, 0o640, func(to io.Writer) error {
 		z := gzip.NewWriter(to)
-		z.Comment = string(id)
-		_, err := io.Copy(z, from)
-		return errors.Join(err, z.Close())
+		return ReadBlocks(from, make([]byte, BlockSize), func(block []byte) error {
+			z.Reset(to)
+			z.Comment = string(id)
+			_, err := z.Write(block)
+			return errors.Join(err, z.Close())
+		})
 	})
 	if err != nil {
 		return err
 	}
 
 	return os.Remove(path)
+}
+
+// BlockSize is the most text that one member of a compressed log holds.
+const BlockSize = 256 << 10
+
+// ReadBlocks reads r to its end through buf, and passes everything to each. A block ends with a complete entry, unless
+// it is the last one or has no newline at all.
+func ReadBlocks(r io.Reader, buf []byte, each func(block []byte) error) error {
+	for filled := 0; ; {
+		n, readErr := r.Read(buf[filled:])
+		filled += n
+		if readErr == nil && filled < len(buf) {
+			continue
+		}
+
+		end := bytes.LastIndexByte(buf[:filled], '\n') + 1
+		if end == 0 || readErr != nil {
+			end = filled
+		}
+
+		if end > 0 {
+			if err := each(buf[:end]); err != nil {
+				return err
+			}
+		}
+
+		if errors.Is(readErr, io.EOF) {
+			return nil
+		}
+		if readErr != nil {
+			return readErr
+		}
+
+		filled = copy(buf, buf[end:filled])
+	}
 }

@@ -20,9 +20,10 @@ const maxChunk = 16 << 10
 type LogWriter struct {
 	target Target
 
-	mu   sync.Mutex
-	file *os.File
-	size int64
+	mu      sync.Mutex
+	file    *os.File
+	size    int64
+	spooled int64 // number of the last file moved to the spool
 
 	compressing sync.WaitGroup // at most one compression, of the last rotated file
 	pending     *Queue         // output not yet written; nil in blocking mode
@@ -35,7 +36,7 @@ func OpenLog(t Target) (*LogWriter, error) {
 		return nil, err
 	}
 
-	w := &LogWriter{target: t}
+	w := &LogWriter{target: t, spooled: time.Now().UnixNano()} // above the numbers of an earlier run
 	if err := w.open(); err != nil {
 		return nil, err
 	}
@@ -197,15 +198,17 @@ func (w *LogWriter) rotate() error {
 		return fmt.Sprintf("%s.%d", w.target.Log, i)
 	}
 
+	// A file must not be renamed while it is being compressed.
+	w.compressing.Wait()
+
 	last := max(1, w.target.MaxFile) - 1
-	if last == 0 {
+	kept := w.target.Keep && w.spool(name(last)) == nil // on a full disk, rotation must still free space
+	if last == 0 && !kept {
 		err := w.file.Truncate(0)
 		w.size = 0
 		return err
 	}
 
-	// A file must not be renamed while it is being compressed.
-	w.compressing.Wait()
 	for i := last; i > 0; i-- {
 		if err := renameLog(name(i-1), name(i)); err != nil {
 			return err

@@ -34,6 +34,8 @@ type Target struct {
 	Attrs  json.RawMessage // JSON object added to each entry, or nil
 	// Extended adds Raw and Partial to entries. It is off for json-file, whose files other programs read.
 	Extended bool
+	// Keep moves the files that rotation would delete to [SpoolDir].
+	Keep bool
 }
 
 // URL encodes t as a task's stdout URL.
@@ -59,6 +61,10 @@ func (t Target) URL() string {
 
 	if t.Extended {
 		q.Set("extended", "1")
+	}
+
+	if t.Keep {
+		q.Set("keep", "1")
 	}
 
 	if t.Buffer > 0 {
@@ -102,6 +108,7 @@ func ParseTarget(s string) (t Target, ok bool, err error) {
 	}
 
 	t.Extended = q.Get("extended") == "1"
+	t.Keep = q.Get("keep") == "1"
 	t.Compress = q.Get("compress") == "1"
 	if v := q.Get("buffer"); v != "" {
 		t.Buffer, err = strconv.ParseInt(v, 10, 64)
