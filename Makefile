@@ -35,7 +35,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates networks bench debian packages install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates networks bench cost debian packages install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -142,6 +142,13 @@ soak: ## more seeds of the simulated swarm than the tests run: make soak DURATIO
 
 bench: prereqs build images clients ## the figures of bench/README.md, on the lab
 	go run ./bench/cmd/bench
+
+ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack
+RUNS     ?= 2
+RUNTIMES ?= crun,runc
+
+cost: prereqs build images clients ## what containers and tasks cost, beside another build: make cost BASE=../old/bin
+	go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
 debian: prereqs build images ## what only a whole Debian shows: systemd, cgroup v2, AppArmor, WireGuard, SCTP, a reboot; in an emulator
 	@command -v qemu-system-x86_64 >/dev/null && command -v debootstrap >/dev/null || apt-get install -qq --no-install-recommends qemu-system-x86 debootstrap >/dev/null

@@ -53,6 +53,8 @@ type Report struct {
 	Machine Machine   `json:"machine"`
 	Figures []Figure  `json:"figures"`
 	Failed  []string  `json:"failed,omitempty"` // failed measurements, with their errors
+	// Subjects names the sides that are compared with all later ones. A figure's first side always is.
+	Subjects []string `json:"subjects,omitempty"`
 
 	side string // the side that record adds values for
 }
@@ -86,7 +88,7 @@ func (r *Report) Print(w io.Writer) error {
 	for _, f := range r.groupedByName() {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\t  %s: %s\n", formatNumber(f.median()),
 			formatNumber(slices.Min(f.Values)), formatNumber(slices.Max(f.Values)),
-			len(f.Values), f.Unit, r.formatRatio(f), f.Name, f.Of)
+			len(f.Values), f.Unit, r.formatRatios(f), f.Name, f.Of)
 	}
 
 	if err := t.Flush(); err != nil {
@@ -124,30 +126,38 @@ func (r *Report) groupedByName() []Figure {
 	return out
 }
 
-// formatRatio returns the median of the per-run ratios between the first side and f, or "" for the first side itself.
-// Because the sides alternate, this cancels out drift in the machine's speed. If a run is missing, it returns the
-// ratio of the medians.
-func (r *Report) formatRatio(f Figure) string {
-	for _, first := range r.Figures {
-		if first.Name == f.Name && first.Of != f.Of && !slices.Contains(f.Values, 0) {
-			if len(first.Values) != len(f.Values) {
-				return formatNumber(first.median() / f.median())
-			}
-
-			var runs Figure
-			for i, v := range f.Values {
-				runs.Values = append(runs.Values, first.Values[i]/v)
-			}
-
-			return formatNumber(runs.median())
+// formatRatios returns the ratio of each subject before f to f, separated by slashes.
+func (r *Report) formatRatios(f Figure) string {
+	var ratios []string
+	for _, subject := range r.Figures {
+		if subject.Name != f.Name {
+			continue
+		}
+		if subject.Of == f.Of || slices.Contains(f.Values, 0) {
+			break
 		}
 
-		if first.Name == f.Name {
-			break
+		if len(ratios) == 0 || slices.Contains(r.Subjects, subject.Of) {
+			ratios = append(ratios, formatNumber(subject.ratioTo(f)))
 		}
 	}
 
-	return ""
+	return strings.Join(ratios, " / ")
+}
+
+// ratioTo returns the median of the per-run ratios of f to other. Because the sides alternate, this cancels out drift
+// in the machine's speed. If a run is missing, it returns the ratio of the medians.
+func (f Figure) ratioTo(other Figure) float64 {
+	if len(f.Values) != len(other.Values) {
+		return f.median() / other.median()
+	}
+
+	var runs Figure
+	for i, v := range other.Values {
+		runs.Values = append(runs.Values, f.Values[i]/v)
+	}
+
+	return runs.median()
 }
 
 // formatNumber formats v with about three significant digits.

@@ -85,6 +85,19 @@ func TestReport(t *testing.T) {
 	}
 }
 
+func TestRatioOfEachSubject(t *testing.T) {
+	r := &Report{Subjects: []string{"crun", "runc"}}
+	for i, side := range []string{"crun", "runc", "base", "Docker"} {
+		r.Add(side, "start", "s", float64(i+1))
+	}
+
+	for i, want := range []string{"", "0.50", "0.33 / 0.67", "0.25 / 0.50"} {
+		if got := r.formatRatios(r.Figures[i]); got != want {
+			t.Errorf("ratios to %s: %q, want %q", r.Figures[i].Of, got, want)
+		}
+	}
+}
+
 func TestPollReturnsLastError(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
@@ -97,6 +110,10 @@ func TestPollReturnsLastError(t *testing.T) {
 func TestKernelFigures(t *testing.T) {
 	if mb, err := PSS(os.Getpid()); err != nil || mb <= 0 {
 		t.Errorf("memory %v MB, %v", mb, err)
+	}
+
+	if d, err := CPUTime(os.Getpid()); err != nil || d <= 0 {
+		t.Errorf("CPU of the process %v, %v", d, err)
 	}
 
 	if d, err := machineCPU(); err != nil || d <= 0 {

@@ -59,49 +59,28 @@ func measureContainers(ctx context.Context, tb *testbed, r *Report, _ int) error
 		perWorker int
 		warmUps   int // per worker
 	}{{"alone", 1, 20, 2}, {"8 at a time", 8, 5, 1}} {
-		if _, err := cycleContainers(ctx, tb, load.workers, load.warmUps); err != nil {
+		if err := cycleContainers(ctx, tb, load.workers, load.warmUps); err != nil {
 			return err
 		}
 
-		daemons, err := tb.daemonCPU()
+		spent, err := tb.measureCost(func() error { return cycleContainers(ctx, tb, load.workers, load.perWorker) })
 		if err != nil {
 			return err
 		}
 
-		machine, err := machineCPU()
-		if err != nil {
-			return err
-		}
-
-		took, err := cycleContainers(ctx, tb, load.workers, load.perWorker)
-		if err != nil {
-			return err
-		}
-
-		daemonsAfter, err := tb.daemonCPU()
-		if err != nil {
-			return err
-		}
-
-		machineAfter, err := machineCPU()
-		if err != nil {
-			return err
-		}
-
-		n := float64(load.workers * load.perWorker)
-		r.record("container create, start, rm -f, "+load.name, "ms", ms(took)/n)
-		r.record("CPU of the machine for that, "+load.name, "ms", ms(machineAfter-machine)/n)
-		r.record("CPU of the daemons for that, "+load.name, "ms", ms(daemonsAfter-daemons)/n)
+		name := "container create, start, rm -f, " + load.name
+		n := load.workers * load.perWorker
+		r.record(name, "ms", ms(spent.wall)/float64(n))
+		r.recordCPU(name, spent, n)
 	}
 
 	return nil
 }
 
-// cycleContainers has each worker create, start and remove perWorker containers, and returns the total time.
-func cycleContainers(ctx context.Context, tb *testbed, workers, perWorker int) (time.Duration, error) {
+// cycleContainers has each worker create, start and remove perWorker containers.
+func cycleContainers(ctx context.Context, tb *testbed, workers, perWorker int) error {
 	c := tb.clients[0]
 	errs := make([]error, workers)
-	begin := time.Now()
 	var wg sync.WaitGroup
 	for i := range workers {
 		wg.Go(func() {
@@ -119,7 +98,7 @@ func cycleContainers(ctx context.Context, tb *testbed, workers, perWorker int) (
 	}
 
 	wg.Wait()
-	return time.Since(begin), errors.Join(errs...)
+	return errors.Join(errs...)
 }
 
 // idleContainers is the number of containers that memory use is averaged over.
@@ -409,24 +388,13 @@ func pushBigImage(ctx context.Context, _ *testbed, _ *Report) error {
 // measurePull measures pulling an image that the host does not have.
 func measurePull(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	c := tb.clients[0]
-	machine, err := machineCPU()
+	spent, err := tb.measureCost(func() error { return pullImage(ctx, c, bigImageName) })
 	if err != nil {
 		return err
 	}
 
-	begin := time.Now()
-	if err := pullImage(ctx, c, bigImageName); err != nil {
-		return err
-	}
-
-	took := time.Since(begin)
-	machineAfter, err := machineCPU()
-	if err != nil {
-		return err
-	}
-
-	r.record(fmt.Sprintf("pull of %d layers of %d MB", bigLayers, bigLayerSize>>20), "s", took.Seconds())
-	r.record("CPU of the machine for that", "s", (machineAfter - machine).Seconds())
+	r.record(fmt.Sprintf("pull of %d layers of %d MB", bigLayers, bigLayerSize>>20), "s", spent.wall.Seconds())
+	r.recordCPU("pull", spent, 1)
 	_, err = c.ImageRemove(ctx, bigImageName, client.ImageRemoveOptions{})
 	return err
 }

@@ -79,7 +79,7 @@ func measureRemoteExec(ctx context.Context, tb *testbed, r *Report, run int) err
 		}
 	}
 
-	return tb.removeService(ctx, created.ID)
+	return tb.removeService(ctx, created.ID, 1)
 }
 
 // timeFirstByte execs echo and returns the time until its first byte arrives.

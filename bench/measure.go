@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,14 +21,15 @@ import (
 type Options struct {
 	Runs  int            // per measurement
 	Only  *regexp.Regexp // selects measurements by name; nil for all
-	Sides []Side         // daemons to compare; defaults to Shoal alone
+	Sides []Side         // daemons to compare; at least one
 	Out   io.Writer      // for progress
 }
 
 // Side is one of the daemons being compared.
 type Side struct {
-	Name   string // as shown in the table, with the version
-	Daemon string // absolute path; defaults to shoald
+	Name    string // as shown in the table, with the version
+	Daemon  string // absolute path; defaults to shoald
+	Runtime string // shoald's OCI runtime; empty for its default
 }
 
 // Images in the lab's registry.
@@ -49,6 +51,8 @@ type measurement struct {
 func measurements() []measurement {
 	return []measurement{
 		{"containers", 1, 0, nil, measureContainers},
+		{"phases", 1, 0, warmUp, measurePhases},
+		{"probe", 1, 0, nil, measureProbe},
 		{"memory", 1, 0, nil, measureMemory},
 		{"logs", 1, 0, nil, measureLogs},
 		{"ps", 1, 0, preparePS, measurePS},
@@ -70,8 +74,35 @@ func measurements() []measurement {
 	}
 }
 
-// firstSideOnly reports whether m skips the peers. Docker's routing mesh needs IPVS, which some kernels lack.
-func (m measurement) firstSideOnly() bool { return m.name == "traffic" }
+// Names returns the names of all measurements, in order.
+func Names() []string {
+	var names []string
+	for _, m := range measurements() {
+		names = append(names, m.name)
+	}
+	return names
+}
+
+// selectSides returns the sides that m compares.
+func (m measurement) selectSides(all []Side) []Side {
+	switch m.name {
+	case "traffic": // Docker's routing mesh needs IPVS, which some kernels lack
+		return all[:1]
+	case "containers", "phases", "probe", "start 1", "start 10", "start 100", "update", "anywhere":
+		return all
+	}
+
+	// One runtime is enough for the rest. A second side of the same binary would also share its pages and lower PSS.
+	return slices.CompactFunc(slices.Clone(all), func(a, b Side) bool { return a.Daemon == b.Daemon })
+}
+
+// countRuns returns how often m runs. The shortest measurements are the noisiest, and cheap to repeat.
+func (m measurement) countRuns(requested int) int {
+	if m.name == "start 1" || m.name == "pull" {
+		return 3 * requested
+	}
+	return requested
+}
 
 // idlePeriod is how long an idle swarm is observed.
 const idlePeriod = 10 * time.Second
@@ -104,15 +135,7 @@ func Run(ctx context.Context, l *lab.Lab, o Options, r *Report) error {
 }
 
 func (m measurement) runAll(ctx context.Context, l *lab.Lab, o Options, r *Report) (err error) {
-	sides := o.Sides
-	if len(sides) == 0 {
-		sides = []Side{{Name: "Shoal"}}
-	}
-
-	if m.firstSideOnly() {
-		sides = sides[:1]
-	}
-
+	sides := m.selectSides(o.Sides)
 	setupCtx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 
@@ -134,7 +157,7 @@ func (m measurement) runAll(ctx context.Context, l *lab.Lab, o Options, r *Repor
 		}
 	}
 
-	for i := range o.Runs {
+	for i := range m.countRuns(o.Runs) {
 		fmt.Fprintf(o.Out, " %d", i+1)
 		// Alternate the sides, so that background load affects them equally.
 		for j, tb := range testbeds {
@@ -190,50 +213,33 @@ func measureIdle(ctx context.Context, tb *testbed, r *Report, _ int) error {
 // containers are gone. The image is already pulled.
 func measureStart(tasks int) func(context.Context, *testbed, *Report, int) error {
 	return func(ctx context.Context, tb *testbed, r *Report, run int) error {
-		daemons, err := tb.daemonCPU()
+		var id string
+		start, err := tb.measureCost(func() (err error) {
+			id, err = tb.createService(ctx, 1, fmt.Sprintf("start-%d", run), uint64(tasks))
+			if err != nil {
+				return err
+			}
+
+			return tb.waitRunning(ctx, 1, id, tasks, nil)
+		})
 		if err != nil {
 			return err
 		}
 
-		machine, err := machineCPU()
+		end, err := tb.measureCost(func() error { return tb.removeService(ctx, id, tasks) })
 		if err != nil {
 			return err
 		}
 
-		begin := time.Now()
-		id, err := tb.createService(ctx, 1, fmt.Sprintf("start-%d", run), uint64(tasks))
-		if err != nil {
-			return err
-		}
-		if err := tb.waitRunning(ctx, 1, id, tasks, nil); err != nil {
-			return err
+		r.record(fmt.Sprintf("service create until %d run", tasks), "s", start.wall.Seconds())
+		r.record(fmt.Sprintf("service rm until %d are gone", tasks), "s", end.wall.Seconds())
+		if tasks == 1 { // answering the polls costs the daemons more than the task
+			return nil
 		}
 
-		took := time.Since(begin)
-		daemonsAfter, err := tb.daemonCPU()
-		if err != nil {
-			return err
-		}
-
-		machineAfter, err := machineCPU()
-		if err != nil {
-			return err
-		}
-
-		r.record(fmt.Sprintf("service create until %d run", tasks), "s", took.Seconds())
-		if tasks > 1 { // the kernel counts in hundredths of a second
-			r.record(fmt.Sprintf("CPU of all daemons a task started, of %d", tasks),
-				"ms", ms(daemonsAfter-daemons)/float64(tasks))
-			r.record(fmt.Sprintf("CPU of the machine a task started, of %d", tasks),
-				"ms", ms(machineAfter-machine)/float64(tasks))
-		}
-
-		begin = time.Now()
-		if err := tb.removeService(ctx, id); err != nil {
-			return err
-		}
-
-		r.record(fmt.Sprintf("service rm until %d are gone", tasks), "s", time.Since(begin).Seconds())
+		r.recordCPU(fmt.Sprintf("task's start, of %d", tasks), start, tasks)
+		r.recordCPU(fmt.Sprintf("task's end, of %d", tasks), end, tasks)
+		r.recordCPU(fmt.Sprintf("task's start and end, of %d", tasks), start.plus(end), tasks)
 		return nil
 	}
 }

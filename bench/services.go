@@ -141,7 +141,7 @@ func measureStack(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	if err := docker("stack", "rm", "bench"); err != nil {
 		return err
 	}
-	if err := tb.waitNoContainers(ctx, "com.docker.stack.namespace=bench"); err != nil {
+	if err := tb.waitNoContainers(ctx, "com.docker.stack.namespace=bench", tasks); err != nil {
 		return err
 	}
 

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/lab"
 )
@@ -21,14 +23,21 @@ type testbed struct {
 	lab     *lab.Lab
 	base    int              // number of lab hosts before this side's first
 	clients []*client.Client // clients[0] is for host 1
+	others  []*testbed       // the other sides in the same lab
 }
 
 // newTestbeds brings up a lab with m.nodes hosts per side and sets up each side.
 func newTestbeds(ctx context.Context, l *lab.Lab, sides []Side, m measurement) ([]*testbed, error) {
-	o := lab.Options{Nodes: m.nodes * len(sides), LogLevel: "warn", Daemons: map[int]string{}}
+	o := lab.Options{
+		Nodes:    m.nodes * len(sides),
+		LogLevel: "warn",
+		Daemons:  map[int]string{},
+		Runtimes: map[int]string{},
+	}
 	for i, s := range sides {
 		for n := 1; n <= m.nodes; n++ {
 			o.Daemons[i*m.nodes+n] = s.Daemon
+			o.Runtimes[i*m.nodes+n] = s.Runtime
 		}
 	}
 
@@ -43,6 +52,10 @@ func newTestbeds(ctx context.Context, l *lab.Lab, sides []Side, m measurement) (
 		if err := tb.setUp(ctx, m); err != nil {
 			return testbeds, fmt.Errorf("%s: %w", s.Name, err)
 		}
+	}
+
+	for i, tb := range testbeds {
+		tb.others = slices.Concat(testbeds[:i], testbeds[i+1:])
 	}
 
 	return testbeds, nil
@@ -106,7 +119,7 @@ func (tb *testbed) setUp(ctx context.Context, m measurement) error {
 		return err
 	}
 
-	return tb.removeService(ctx, id)
+	return tb.removeService(ctx, id, 2*m.nodes)
 }
 
 func (tb *testbed) host(n int) lab.Host { return tb.lab.Host(tb.base + n) }
@@ -186,18 +199,18 @@ func (tb *testbed) waitRunningFiltered(
 	})
 }
 
-// removeService removes a service and waits until all its containers are gone.
-func (tb *testbed) removeService(ctx context.Context, service string) error {
+// removeService removes a service of that many tasks and waits until all its containers are gone.
+func (tb *testbed) removeService(ctx context.Context, service string, tasks int) error {
 	if _, err := tb.clients[0].ServiceRemove(ctx, service, client.ServiceRemoveOptions{}); err != nil {
 		return err
 	}
-	return tb.waitNoContainers(ctx, "com.docker.swarm.service.id="+service)
+	return tb.waitNoContainers(ctx, "com.docker.swarm.service.id="+service, tasks)
 }
 
-// waitNoContainers waits until no host has a container with the label.
-func (tb *testbed) waitNoContainers(ctx context.Context, label string) error {
+// waitNoContainers waits until no host has any of the count containers with the label.
+func (tb *testbed) waitNoContainers(ctx context.Context, label string, count int) error {
 	for i, c := range tb.clients {
-		err := poll(ctx, 20*time.Millisecond, func() error {
+		err := poll(ctx, pollInterval(count), func() error {
 			res, err := c.ContainerList(ctx, client.ContainerListOptions{
 				All:     true,
 				Filters: client.Filters{}.Add("label", label),
@@ -291,9 +304,6 @@ func poll(ctx context.Context, interval time.Duration, cond func() error) error 
 	}
 }
 
-// clockTick is the unit of CPU time in /proc on all Linux architectures (proc_pid_stat(5)).
-const clockTick = 10 * time.Millisecond
-
 // daemonPIDs returns the PIDs of host n's daemon and of any containerd that it started.
 func (tb *testbed) daemonPIDs(n int) ([]int, error) {
 	pid, err := tb.lab.DaemonPID(tb.base + n)
@@ -364,25 +374,15 @@ func (tb *testbed) daemonCPU() (time.Duration, error) {
 	return sum, nil
 }
 
-// CPUTime returns the CPU time of a process, with a resolution of 10 ms.
-func CPUTime(pid int) (sum time.Duration, err error) {
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
+// CPUTime returns the CPU time of a process, without that of its children.
+func CPUTime(pid int) (time.Duration, error) {
+	clock := int32(^pid<<3 | 2) // what clock_getcpuclockid(3) returns on Linux
+	var used unix.Timespec
+	if err := unix.ClockGettime(clock, &used); err != nil {
+		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
 
-	_, after, _ := strings.Cut(string(data), ") ")
-	f := strings.Fields(after)
-	for _, i := range []int{11, 12} { // utime, stime
-		ticks, err := strconv.Atoi(f[i])
-		if err != nil {
-			return 0, err
-		}
-
-		sum += time.Duration(ticks) * clockTick
-	}
-
-	return sum, nil
+	return time.Duration(used.Nano()), nil
 }
 
 // daemonPSS returns the memory use of host n's daemons, in MB.

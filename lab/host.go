@@ -35,10 +35,11 @@ type daemonConfig struct {
 	CgroupParent       string   `json:"cgroup-parent"`
 	LogLevel           string   `json:"log-level"`
 	Labels             []string `json:"labels"`
+	Runtime            string   `json:"default-runtime,omitempty"`
 }
 
 // writeConfig creates a host's directories and writes its daemon.json.
-func writeConfig(h Host, logLevel string) error {
+func writeConfig(h Host, o Options) error {
 	for _, d := range []string{h.Dir, h.Data, h.Run} {
 		if err := os.MkdirAll(d, 0o711); err != nil {
 			return err
@@ -59,7 +60,8 @@ func writeConfig(h Host, logLevel string) error {
 		InsecureRegistries: []string{Registry},
 		RegistryMirrors:    []string{"http://" + Registry},
 		CgroupParent:       h.cgroup(),
-		LogLevel:           logLevel,
+		LogLevel:           o.LogLevel,
+		Runtime:            o.Runtimes[h.N],
 		Labels:             []string{"lab.host=" + h.Name},
 	}
 

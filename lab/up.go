@@ -20,6 +20,8 @@ type Options struct {
 	// Daemons maps host numbers to the absolute path of a daemon to run instead of shoald, for comparisons. It is
 	// started with --config-file and a file that dockerd accepts.
 	Daemons map[int]string
+	// Runtimes maps host numbers to the OCI runtime that shoald uses instead of its default.
+	Runtimes map[int]string
 	// Off leaves the hosts powered off, to be started with [Lab.Boot].
 	Off bool
 }
@@ -63,7 +65,7 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 	hosts := make([]Host, o.Nodes)
 	for i := range hosts {
 		hosts[i] = l.Host(i + 1)
-		if err := writeConfig(hosts[i], o.LogLevel); err != nil {
+		if err := writeConfig(hosts[i], o); err != nil {
 			return err
 		}
 

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
@@ -30,8 +31,9 @@ func main() {
 func run(ctx context.Context) (err error) {
 	runs := flag.Int("runs", 5, "number of runs per measurement")
 	only := flag.String("only", "", "run only the measurements that match this `expression`: "+
-		"containers, memory, logs, ps, pull, idle, start, update, stack, service logs, "+
-		"creations, leader, failover, membership, worker, traffic")
+		strings.Join(bench.Names(), ", "))
+	runtimes := flag.String("runtimes", "", "measure Shoal once with each of these comma-separated OCI `runtimes`")
+	bases := flag.String("base", "", "also measure the builds of Shoal in these comma-separated `directories`")
 	peer := flag.Bool("peer", true, "also measure Debian's Docker, downloaded to bin/peer")
 	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report")
 	keep := flag.Bool("keep", false, "leave the last lab up")
@@ -43,6 +45,11 @@ func run(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
+	}
+
+	o.Sides, err = shoalSides(splitList(*runtimes), splitList(*bases))
+	if err != nil {
+		return err
 	}
 
 	root, err := lab.FindRoot()
@@ -64,7 +71,7 @@ func run(ctx context.Context) (err error) {
 			return fmt.Errorf("%w (with -peer=false Shoal is measured alone)", err)
 		}
 
-		o.Sides = []bench.Side{{Name: "Shoal"}, docker}
+		o.Sides = append(o.Sides, docker)
 	}
 
 	if !*keep {
@@ -81,6 +88,12 @@ func run(ctx context.Context) (err error) {
 		When:    time.Now(),
 		Machine: bench.ThisMachine(),
 	}
+	for _, side := range o.Sides {
+		if side.Daemon == "" {
+			r.Subjects = append(r.Subjects, side.Name)
+		}
+	}
+
 	interrupted := bench.Run(ctx, l, o, r)
 	if err := r.Print(os.Stdout); err != nil {
 		return err
@@ -100,4 +113,38 @@ func run(ctx context.Context) (err error) {
 	}
 
 	return nil
+}
+
+// shoalSides returns a side for this build with each runtime, and one for each directory with another build.
+func shoalSides(runtimes, bases []string) ([]bench.Side, error) {
+	var sides []bench.Side
+	for _, runtime := range runtimes {
+		if _, err := exec.LookPath(runtime); err != nil {
+			return nil, fmt.Errorf("-runtimes: %w; install it or leave it out", err)
+		}
+
+		sides = append(sides, bench.Side{Name: "Shoal, " + runtime, Runtime: runtime})
+	}
+
+	if len(sides) == 0 {
+		sides = []bench.Side{{Name: "Shoal"}}
+	}
+
+	for _, dir := range bases {
+		daemon, err := filepath.Abs(filepath.Join(dir, "shoald"))
+		if err != nil {
+			return nil, err
+		}
+		if _, err := os.Stat(daemon); err != nil {
+			return nil, fmt.Errorf("-base: %w; name the bin directory of a clone after make build", err)
+		}
+
+		sides = append(sides, bench.Side{Name: dir, Daemon: daemon})
+	}
+
+	return sides, nil
+}
+
+func splitList(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 }
