@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 
 	"github.com/docker/cli/cli"
@@ -88,8 +89,8 @@ func writeBackup(file string, from io.Reader) (size int64, err error) {
 		return 0, err
 	}
 	defer func() {
-		err = errors.Join(err, f.Close())
 		if err != nil {
+			f.Close()
 			os.Remove(f.Name())
 		}
 	}()
@@ -107,8 +108,15 @@ func writeBackup(file string, from io.Reader) (size int64, err error) {
 	if err := checkBackup(f); err != nil {
 		return 0, err
 	}
+	if err := f.Close(); err != nil { // Windows cannot rename an open file
+		return 0, err
+	}
 	if err := os.Rename(f.Name(), file); err != nil {
 		return 0, err
+	}
+
+	if runtime.GOOS == "windows" { // which cannot sync a directory
+		return size, nil
 	}
 
 	dir, err := os.Open(filepath.Dir(file))
