@@ -35,7 +35,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates networks bench cost debian packages install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates networks bench cost debian packages from-source install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -123,7 +123,7 @@ clients: ## the stock docker client, buildx, Compose and Traefik's provider for 
 		-ldflags "-X github.com/docker/buildx/version.Version=$$(go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
 	CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
 
-test: prereqs build images clients ## every test, the lab's among them (they need root)
+test: prereqs build bin/nfpm images clients ## every test, the lab's among them (they need root)
 	go run ./lab/cmd/testrun -race
 
 SEED ?=
@@ -150,7 +150,7 @@ RUNTIMES ?= crun,runc
 cost: prereqs build images clients ## what containers and tasks cost, beside another build: make cost BASE=../old/bin
 	go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
-debian: prereqs build images ## what only a whole Debian shows: systemd, cgroup v2, AppArmor, WireGuard, SCTP, a reboot; in an emulator
+debian: prereqs build bin/nfpm images ## what only a whole Debian shows: systemd, cgroup v2, AppArmor, WireGuard, SCTP, a reboot; in an emulator
 	@command -v qemu-system-x86_64 >/dev/null && command -v debootstrap >/dev/null || apt-get install -qq --no-install-recommends qemu-system-x86 debootstrap >/dev/null
 	@sh lab/debian/run.sh
 
@@ -168,13 +168,15 @@ packages: build bin/nfpm ## .deb, .rpm, archives and clients, into dist/out; for
 	bin/pack $(TARGETS)
 	@ls -1sh dist/out
 
+from-source: ## check that go install ...@VERSION and go build in a plain clone give a client of the tagged version
+	SHOAL_FROM_SOURCE=1 go test ./dist/pack -run TestInstallFromSource -count=1 -timeout 30m
+
 install: ## programs, man pages, completion, systemd unit and a first configuration onto this machine
 	@[ -x bin/shoald ] || { echo "Nothing to install yet: run make build first (as yourself, not as root)." >&2; exit 1; }
 	@[ ! -e $(DESTDIR)/usr/lib/systemd/system/shoal.service ] || { echo "Shoal is installed as a package. Upgrade that (make packages), or remove it" >&2; \
 		echo "first (apt remove shoal, dnf remove shoal), which keeps containers and data." >&2; exit 1; }
 	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin $(PROGRAMS:%=bin/%)
 	umask 022 && bin/shoal manuals $(DESTDIR)$(PREFIX)/share
-	rm -rf $(DESTDIR)$(PREFIX)/lib/shoal $(DESTDIR)$(PREFIX)/share/doc/shoal # left by shoal up
 	sed 's|@PREFIX@|$(PREFIX)|g' dist/shoal.service | install -D -m 0644 /dev/stdin $(DESTDIR)/etc/systemd/system/shoal.service
 	[ -e $(DESTDIR)/etc/shoal/daemon.json ] || install -D -m 0644 dist/daemon.json $(DESTDIR)/etc/shoal/daemon.json
 	[ -n "$(DESTDIR)" ] || getent group shoal >/dev/null || groupadd --system shoal

@@ -12,7 +12,9 @@ if ! hash=$(git rev-parse --short HEAD 2>/dev/null); then
 	exit
 fi
 
-if ! tag=$(git describe --tags --abbrev=0 --match 'v[0-9]*.[0-9]*.[0-9]*' 2>/dev/null); then
+# The highest tag, not the nearest: a candidate and its release may name the same commit.
+tag=$(git -c versionsort.suffix=- tag --merged HEAD --sort=v:refname --list 'v[0-9]*.[0-9]*.[0-9]*' | tail -n 1)
+if [ -z "$tag" ]; then
 	echo "0.1.0-dev.$(git rev-list --count HEAD)+$hash"
 	exit
 fi

@@ -14,7 +14,7 @@ if [ -e /usr/local/bin/shoald ] || grep -qs '^ExecStart=/usr/local/' $unit; then
 		commands as root and install it again. Containers and data are kept.
 		    systemctl disable --now shoal
 		    rm -f $unit /usr/local/bin/*shoal*
-		    rm -rf /usr/local/lib/shoal /usr/local/share/man/man1/shoal*
+		    rm -rf /usr/local/share/shoal /usr/local/share/man/man1/shoal*
 	EOF
 	exit 1
 fi

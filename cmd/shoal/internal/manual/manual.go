@@ -7,7 +7,6 @@ import (
 	"compress/gzip"
 	"errors"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -68,7 +67,7 @@ func writePages(c *cobra.Command, dir string) error {
 	return nil
 }
 
-// writeFile replaces name with generated content. It does not follow a link that an earlier installation left there.
+// writeFile writes generated content to name, and creates its directory.
 func writeFile(name string, generate func(io.Writer) error) error {
 	var content bytes.Buffer
 	if err := generate(&content); err != nil {
@@ -76,9 +75,6 @@ func writeFile(name string, generate func(io.Writer) error) error {
 	}
 
 	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
-		return err
-	}
-	if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
