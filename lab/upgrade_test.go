@@ -25,7 +25,8 @@ func buildNext(t *testing.T) string {
 		t.Fatal(err)
 	}
 
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-tags", "shoal_next", "-o", path, "../cmd/shoald")
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-buildvcs=false", "-tags", "shoal_next",
+		"-ldflags", "-s -w", "-o", path, "../cmd/shoald")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -62,11 +63,30 @@ func (tl *testLab) replaceDaemon(n int, daemon string) error {
 // featureLevel returns the swarm's feature level as seen by host n.
 func (tl *testLab) featureLevel(n int) (int, error) {
 	out, err := tl.tryShoal(n, "swarm", "health", "--format", "json")
-	if err != nil {
+	if out == "" { // with a report, the error only means that the swarm is degraded
 		return 0, err
 	}
+
 	var h struct{ Level int }
-	return h.Level, json.Unmarshal([]byte(out), &h)
+	err = json.Unmarshal([]byte(out), &h)
+	return h.Level, err
+}
+
+// waitVersionReported waits until the record of host n has the version that it now runs. Its status does not tell:
+// it stays Ready through a quick restart.
+func (tl *testLab) waitVersionReported(n int) {
+	tl.t.Helper()
+	want := tl.shoal(n, "info", "--format", "{{.ServerVersion}}") + " ready"
+
+	tl.waitFor(30*time.Second, fmt.Sprintf("node%d has reported its version", n), func(context.Context) error {
+		const format = "{{.Description.Engine.EngineVersion}} {{.Status.State}}"
+		got, err := tl.tryShoal(n, "node", "inspect", "--format", format, tl.Host(n).Name)
+		if err == nil && got != want {
+			err = fmt.Errorf("got %q, want %q", got, want)
+		}
+
+		return err
+	})
 }
 
 // hasNextVersionMarker reports whether the swarm's records contain nextVersionMarker.
@@ -114,7 +134,7 @@ func TestUpgrade(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		tl.waitNodeStatus(order[0], n, "Ready", 20*time.Second)
+		tl.waitVersionReported(n)
 		tl.shoal(n, "service", "create", "--quiet", "--detach", "--replicas", "0", "--name", fmt.Sprintf("mixed%d", i), "hello:1")
 	}
 
@@ -127,6 +147,8 @@ func TestUpgrade(t *testing.T) {
 		t.Fatalf("downgrade at the old feature level: %v", err)
 	}
 
+	tl.waitVersionReported(order[1])
+
 	// Upgrade the leader and the downgraded follower.
 	for _, n := range order[:2] {
 		if l, err := tl.featureLevel(order[2]); err != nil || l != 1 {
@@ -137,7 +159,7 @@ func TestUpgrade(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		tl.waitNodeStatus(order[2], n, "Ready", 20*time.Second)
+		tl.waitVersionReported(n)
 	}
 
 	tl.waitFor(20*time.Second, "the swarm has the next level", func(context.Context) error {
@@ -152,9 +174,10 @@ func TestUpgrade(t *testing.T) {
 		t.Errorf("the containers were\n%s\nand are\n%s", before, now)
 	}
 
-	if got := tl.shoal(2, "swarm", "health", "--format", "{{.Status}}"); strings.TrimSpace(got) != "ok" {
-		t.Errorf("the swarm is %s", got)
-	}
+	tl.waitFor(20*time.Second, "the swarm is healthy", func(context.Context) error {
+		_, err := tl.tryShoal(2, "swarm", "health")
+		return err
+	})
 
 	if got := tl.shoal(3, "service", "ls", "-q"); len(strings.Fields(got)) != 3 {
 		t.Errorf("services %q", got)
