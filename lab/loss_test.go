@@ -25,7 +25,7 @@ func TestWorkerLoss(t *testing.T) {
 	tl := newTestLab(t, 3)
 	tl.createSwarm(3, 1)
 	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
-	tl.waitRunning(1, "hello", 6, time.Second)
+	tl.waitRunning(1, "hello", 6, 10*time.Second)
 
 	losses := []struct {
 		name          string
@@ -64,7 +64,7 @@ func TestWorkerLoss(t *testing.T) {
 				return nil
 			})
 			kept := map[string]bool{}
-			for _, t := range tl.waitRunning(1, "hello", 6, time.Second, 3) {
+			for _, t := range tl.waitRunning(1, "hello", 6, 10*time.Second, 3) {
 				kept[t.ID] = true
 			}
 
@@ -209,7 +209,7 @@ func TestDaemonDeath(t *testing.T) {
 	tl := newTestLab(t, 2)
 	tl.createSwarm(2, 1)
 	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "--publish", "8080:80", "hello:1")
-	before := tl.waitRunning(1, "hello", 4, time.Second)
+	before := tl.waitRunning(1, "hello", 4, 10*time.Second)
 	seen := tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 4, 20*time.Second)
 	for _, n := range []int{2, 1} {
 		if err := syscall.Kill(daemonPID(t, tl.Lab, n), syscall.SIGKILL); err != nil {

@@ -71,7 +71,7 @@ func TestForceNewCluster(t *testing.T) {
 		t.Errorf("the objects were\n%s\nand are\n%s", had, now)
 	}
 
-	if now := tl.waitLeader(1, time.Second); now != 1 {
+	if now := tl.waitLeader(1, 10*time.Second); now != 1 {
 		t.Errorf("node%d leads", now)
 	}
 

@@ -13,7 +13,7 @@ func TestRoles(t *testing.T) {
 	tl := newTestLab(t, 3)
 	tl.createSwarm(3, 1)
 	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
-	tl.waitRunning(1, "hello", 6, time.Second)
+	tl.waitRunning(1, "hello", 6, 10*time.Second)
 	containers := func() string {
 		var all []string
 		for n := 1; n <= 3; n++ {

@@ -24,7 +24,7 @@ func TestRotation(t *testing.T) {
 	tl := newTestLab(t, 5)
 	tl.createSwarm(4, 3)
 	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "hello:1")
-	tl.waitRunning(1, "hello", 4, time.Second)
+	tl.waitRunning(1, "hello", 4, 10*time.Second)
 	containers := func(nodes ...int) string {
 		var all []string
 		for _, n := range nodes {

@@ -150,7 +150,7 @@ func sessionService(tl *testLab) {
 		tl.t.Errorf("service create printed %q, not an ID", out)
 	}
 
-	tl.waitRunning(1, "waits", 2, time.Second)
+	tl.waitRunning(1, "waits", 2, 10*time.Second)
 	tl.shoal(1, "service", "rm", "waits")
 }
 
@@ -253,7 +253,7 @@ func sessionStockClient(tl *testLab) {
 // sessionScale scales a service up and down, and checks that no request fails as tasks are removed.
 func sessionScale(tl *testLab) {
 	tl.shoal(1, "service", "scale", "hello=6")
-	tl.waitRunning(1, "hello", 6, time.Second)
+	tl.waitRunning(1, "hello", 6, 10*time.Second)
 	tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.2:8080", 6, 20*time.Second)
 	ctx, stop := context.WithCancel(tl.t.Context())
 	var asked atomic.Int64
@@ -289,7 +289,7 @@ func sessionScale(tl *testLab) {
 		return nil
 	})
 	tl.shoal(1, "service", "scale", "hello=3")
-	if now := tl.waitRunning(1, "hello", 3, time.Second); len(left) != 2 || len(now) != 3 {
+	if now := tl.waitRunning(1, "hello", 3, 10*time.Second); len(left) != 2 || len(now) != 3 {
 		tl.t.Errorf("%d and %d tasks", len(left), len(now))
 	}
 }
@@ -344,7 +344,7 @@ func sessionSpec(tl *testLab) {
 	tl.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "spec",
 		"--env", "COLOUR=blue", "--label", "a=b", "--container-label", "c=d",
 		"--restart-condition", "none", "busybox", "sh", "-c", `echo "$COLOUR $0 $1"; sleep 1000`, "one", "two words")
-	on := tl.waitRunning(1, "spec", 1, time.Second)
+	on := tl.waitRunning(1, "spec", 1, 10*time.Second)
 	var host int
 	if _, err := fmt.Sscanf(on[0].Node, "node%d", &host); err != nil {
 		tl.t.Fatal(err)

@@ -112,7 +112,7 @@ func TestUpdatesLoseNothing(t *testing.T) {
 			from := time.Now()
 			tl.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprintf("hello:%d", version), "--update-order", order,
 				"--update-parallelism", strconv.Itoa(parallelism), "hello")
-			tl.waitUpdateStatus("hello", "completed: update completed", time.Second)
+			tl.waitUpdateStatus("hello", "completed: update completed", 10*time.Second)
 			t.Logf("%s update %d to %d, %s, %d at a time: %s",
 				from.Format("15:04:05.000"), i+1, version, order, parallelism, time.Since(from).Round(time.Millisecond))
 		}

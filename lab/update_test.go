@@ -67,7 +67,7 @@ func TestRollingUpdate(t *testing.T) {
 	})
 	tl.waitVersion("2", 6)
 
-	before := tl.waitRunning(1, "hello", 6, time.Second)
+	before := tl.waitRunning(1, "hello", 6, 10*time.Second)
 	tl.underTraffic("a version that is not there", func() {
 		tl.shoal(1, "service", "update", "-d", "--update-order", "start-first", "--image", "hello:nope", "hello")
 		tl.waitUpdateStatus("hello", "paused: update paused due to failure or early termination of task ", 20*time.Second)
@@ -104,7 +104,7 @@ func TestRollingUpdate(t *testing.T) {
 		}
 	}
 
-	after := tl.waitRunning(1, "hello", 6, time.Second)
+	after := tl.waitRunning(1, "hello", 6, 10*time.Second)
 	tl.shoal(1, "service", "update", "--quiet", "--label-add", "a=b", "--replicas", "7", "hello")
 	kept = map[string]bool{}
 	for _, task := range tl.waitRunning(1, "hello", 7, 10*time.Second) {

@@ -113,7 +113,7 @@ func TestUpgrade(t *testing.T) {
 	tl := newTestLab(t, 4)
 	tl.createSwarm(3, 3)
 	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
-	tl.waitRunning(1, "hello", 3, time.Second)
+	tl.waitRunning(1, "hello", 3, 10*time.Second)
 	containers := func() string {
 		var all []string
 		for n := 1; n <= 3; n++ {

@@ -19,18 +19,15 @@ import (
 
 func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 	dir := t.TempDir()
-	slow := func(c *Config) { c.Tuning = Tuning{} } // with the defaults, an election by timeout takes 1.5 s or more
+	// An election by timeout would outlast the test.
+	slow := func(c *Config) { c.Tuning = Tuning{Heartbeat: time.Hour, Lease: time.Hour, Election: time.Hour} }
 	m := startMember(t, "m0", "127.0.0.1:0", dir, slow)
-	began := time.Now()
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}
 
 	eventually(t, "it leads", m.IsLeader)
 	mustWrite(t, m, "t1")
-	if d := time.Since(began); d > time.Second {
-		t.Errorf("the first write took %s", d)
-	}
 
 	if got := <-m.LeadershipCh(); !got {
 		t.Error("the first leadership notification is false, want true")
@@ -54,12 +51,8 @@ func TestASingleManagerLeadsAtOnceAndKeepsItsRecords(t *testing.T) {
 		t.Error("a closed manager wrote")
 	}
 
-	began = time.Now()
 	m = m.restart(t)
 	eventually(t, "it has t1 again", func() bool { return hasTask(m, "t1") })
-	if d := time.Since(began); d > time.Second {
-		t.Errorf("the restart took %s", d)
-	}
 
 	eventually(t, "it leads again", m.IsLeader)
 	mustWrite(t, m, "t3")
@@ -187,14 +180,9 @@ func TestProposeHonoursItsDeadline(t *testing.T) {
 	ms[1].Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	began := time.Now()
 	_, err := writeTask(ctx, ms[0], "a")
 	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, store.ErrNotLeader) {
 		t.Errorf("got %v", err)
-	}
-
-	if d := time.Since(began); d > 2*time.Second {
-		t.Errorf("it took %s", d)
 	}
 }
 

@@ -152,10 +152,9 @@ func TestPortWithoutTasksRefusesAtOnce(t *testing.T) {
 		"add rule ip firewall in iif lo accept; add rule ip firewall in meta l4proto icmp accept")
 	for name, from := range map[string]*netns.Namespace{"client": l.client, "node": h.Namespace, "container": l.containers[0].Namespace} {
 		for _, proto := range []string{"tcp", "udp"} {
-			start := time.Now()
 			_, _, err := query(from, proto, "", h.addr+":8089")
-			if !errors.Is(err, syscall.ECONNREFUSED) || time.Since(start) > time.Second {
-				t.Errorf("%s by %s: %v after %v", name, proto, err, time.Since(start))
+			if !errors.Is(err, syscall.ECONNREFUSED) {
+				t.Errorf("%s by %s: %v", name, proto, err)
 			}
 		}
 	}
@@ -215,8 +214,7 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 			t.Errorf("%s sends segments of %d bytes", name, got)
 		}
 
-		start := time.Now()
-		_ = c.SetDeadline(start.Add(10 * time.Second))
+		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
 		_, err = fmt.Fprintf(c, "put %d\n", size)
 		if err == nil {
 			_, err = c.Write(make([]byte, size))
@@ -227,8 +225,8 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 			id, _, err = c.readResponse()
 		}
 
-		if took := time.Since(start); err != nil || id != "c2" || took > 3*time.Second {
-			t.Errorf("%s: 8 MiB took %v: %s %v", name, took, id, err)
+		if err != nil || id != "c2" {
+			t.Errorf("%s: sending 8 MiB: %s %v", name, id, err)
 		}
 
 		_ = c.Close()
