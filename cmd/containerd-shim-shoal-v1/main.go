@@ -1,15 +1,16 @@
-// Command containerd-shim-shoal-v1 supervises one container. It is runc's parent, writes the container's log and exit
-// status to files, and reports to containerd. It is a separate process so that it outlives shoald, and it is small
-// because every container start pays for it.
+// Command containerd-shim-shoal-v1 supervises a few containers. It is their parent, writes their logs and exit statuses
+// to files, and reports exits to the daemon. It is a separate process so that it outlives shoald.
 //
-// It is containerd's runc shim with two additions: a built-in log writer, which saves a logging process per
-// container, and an exit record that reaches the disk before the exit is published. It contains no policy.
+// It is containerd's runc shim with three additions: a built-in log writer, which saves a logging process per
+// container, an exit record that reaches the disk before the exit is published, and shortcuts around runc. It contains
+// no policy. Nothing that one container does may block the others, or stay allocated after it is deleted.
 package main
 
 import (
 	"context"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"syscall"
 
 	"github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/manager"
@@ -17,8 +18,17 @@ import (
 	"github.com/containerd/containerd/v2/pkg/shim"
 	"github.com/containerd/containerd/v2/pkg/shutdown"
 	"github.com/containerd/containerd/v2/plugins"
+	"github.com/containerd/go-runc"
 	"github.com/containerd/plugin"
 	"github.com/containerd/plugin/registry"
+
+	"shoal.dev/shoal/internal/engine/containerd/shimdata"
+)
+
+const (
+	listenerFD = 3 // inherited from the process that starts the shim
+	// gcPercent replaces containerd's 40, with which a heap this small is collected several times in each start.
+	gcPercent = 100
 )
 
 func main() {
@@ -28,7 +38,7 @@ func main() {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		shims := fastStopManager{manager.NewShimManager("io.containerd.runc.v2")}
+		shims := manager.NewShimManager("io.containerd.runc.v2")
 		shim.RunShim(context.Background(), shims, func(c *shim.Config) { c.NoReaper = true })
 	}()
 
@@ -62,11 +72,24 @@ func registerTaskService(sigchld chan<- os.Signal) {
 				return nil, err
 			}
 
+			debug.SetGCPercent(gcPercent)
+			syscall.CloseOnExec(listenerFD) // in a child, it would make a dead shim look alive
 			signal.Notify(sigchld, syscall.SIGCHLD)
+
 			svc := &taskService{containers: map[string]*containerState{}}
 			publisher := exitRecorder{pub.(shim.Publisher), svc}
-			svc.TTRPCTaskService, err = task.NewTaskService(ic.Context, publisher, stop.(shutdown.Service))
-			return svc, err
+			ctx := context.WithoutCancel(ic.Context) // containerd's OOM watcher spins once that one is done
+			svc.TTRPCTaskService, err = task.NewTaskService(ctx, publisher, stop.(shutdown.Service))
+			if err != nil {
+				return nil, err
+			}
+
+			runc.Monitor = runtimeMonitor{runc.Monitor}
+			if os.Getenv(shimdata.LeaseVariable) != "" {
+				go svc.shutdownAtEOF(ctx, os.Stdin)
+			}
+
+			return svc, nil
 		},
 	})
 }

@@ -54,6 +54,13 @@ func watchOOM(path string) *oomWatch {
 	return w
 }
 
+// close ends the watch. The kernel sends no event when a cgroup is removed.
+func (w *oomWatch) close() {
+	if w != nil && w.events != nil {
+		w.events.Close()
+	}
+}
+
 // drainEvents processes pending inotify events and reports whether the counter file is gone.
 func (w *oomWatch) drainEvents(fd uintptr) (gone bool) {
 	w.mu.Lock()

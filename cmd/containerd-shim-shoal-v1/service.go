@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"sync"
@@ -34,6 +35,8 @@ type taskService struct {
 
 	mu         sync.Mutex
 	containers map[string]*containerState // by container ID
+	unreleased int                        // containers that hold resources, including those that are no longer registered
+	exiting    bool
 }
 
 // containerState holds the shim's resources for one container.
@@ -43,9 +46,14 @@ type containerState struct {
 	log    *shimdata.LogWriter // nil if output is not logged
 	attach *attachServer
 
-	// taskService.mu guards these while the container is registered.
-	pidfd int       // of the main process, or -1
-	oom   *oomWatch // nil until the container is created
+	cancelCreate context.CancelFunc
+	created      chan struct{}  // closed when Create returns; the other fields are constant from then on
+	exited       chan struct{}  // capacity 1; signaled when containerd has handled the exit
+	recording    sync.WaitGroup // the write of the exit file
+
+	pid   int // of the main process, or 0 if the creation has failed
+	pidfd int // or -1; guarded by taskService.mu while the container is registered
+	oom   *oomWatch
 }
 
 // RegisterTTRPC makes shim.RunShim serve this service rather than the embedded one.
@@ -64,40 +72,79 @@ func (svc *taskService) Create(ctx context.Context, r *taskapi.CreateTaskRequest
 		return svc.TTRPCTaskService.Create(ctx, r)
 	}
 
-	c := &containerState{target: target, pidfd: -1}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	// Register the container first, so that an immediate exit can be recorded.
+	c := &containerState{
+		target:       target,
+		cancelCreate: cancel,
+		created:      make(chan struct{}),
+		exited:       make(chan struct{}, 1),
+		pidfd:        -1,
+	}
+	if err := svc.addContainer(r.ID, c); err != nil {
+		return nil, err
+	}
+
+	resp, err := svc.createTask(ctx, c, r)
+	if err != nil {
+		svc.removeContainer(r.ID)
+	}
+
+	close(c.created)
+	return resp, err
+}
+
+func (svc *taskService) addContainer(id string, c *containerState) error {
+	svc.mu.Lock()
+	defer svc.mu.Unlock()
+
+	if svc.exiting {
+		return errgrpc.ToGRPCf(errdefs.ErrUnavailable, "the shim is exiting")
+	}
+	if svc.containers[id] != nil {
+		return errgrpc.ToGRPCf(errdefs.ErrAlreadyExists, "container %s", id)
+	}
+
+	svc.containers[id] = c
+	svc.unreleased++
+	return nil
+}
+
+// createTask opens the streams of c and creates its process. After an error, the caller must release c.
+func (svc *taskService) createTask(
+	ctx context.Context,
+	c *containerState,
+	r *taskapi.CreateTaskRequest,
+) (_ *taskapi.CreateTaskResponse, err error) {
 	c.attach, err = c.startAttachServer(r, func() { svc.closeStdin(r.ID) })
 	if err != nil {
 		return nil, errgrpc.ToGRPC(fmt.Errorf("streams of container %s: %w", r.ID, err))
 	}
 
 	writers, err := c.openOutput(ctx, r)
+	for _, w := range writers {
+		defer w.Close() // by then the runtime holds its own ends, or never will
+	}
 	if err != nil {
-		c.attach.shutdown(0)
 		return nil, errgrpc.ToGRPC(fmt.Errorf("log of container %s: %w", r.ID, err))
 	}
 
-	// Register the container first, so that an immediate exit can be recorded.
-	svc.mu.Lock()
-	svc.containers[r.ID] = c
-	svc.mu.Unlock()
-
 	resp, err := svc.TTRPCTaskService.Create(ctx, r)
-	for _, w := range writers { // the runtime holds its own ends now, or never will
-		w.Close()
-	}
 	if err != nil {
-		svc.removeContainer(r.ID)
 		return nil, err
 	}
+
+	c.pid = int(resp.Pid)
+	c.oom = watchOOM(oomCounterPath(c.pid))
 
 	svc.mu.Lock()
 	defer svc.mu.Unlock()
 
-	if fd, err := unix.PidfdOpen(int(resp.Pid), 0); err == nil {
+	if fd, err := unix.PidfdOpen(c.pid, 0); err == nil {
 		c.pidfd = fd
 	}
-
-	c.oom = watchOOM(oomCounterPath(int(resp.Pid)))
 	return resp, nil
 }
 
@@ -127,23 +174,58 @@ func (svc *taskService) signalMain(id string, sig unix.Signal) error {
 	return unix.PidfdSendSignal(c.pidfd, sig, nil, 0)
 }
 
-// Delete deletes the task and waits until all its output is in the log.
+// Delete deletes an exec, or a task in any state. For a task, it waits until its output and its exit are written.
 func (svc *taskService) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*taskapi.DeleteResponse, error) {
-	if r.ExecID == "" {
-		// The runtime discards output that is not read in time, so slow clients must not hold up reading.
-		svc.mu.Lock()
-		if c := svc.containers[r.ID]; c != nil {
-			c.attach.disableBackpressure()
-		}
-		svc.mu.Unlock()
+	svc.mu.Lock()
+	c := svc.containers[r.ID]
+	svc.mu.Unlock()
+	if c == nil || r.ExecID != "" {
+		return svc.TTRPCTaskService.Delete(ctx, r)
+	}
+
+	c.cancelCreate()
+	<-c.created
+	if c.pid == 0 {
+		return nil, errgrpc.ToGRPCf(errdefs.ErrNotFound, "container not created")
+	}
+
+	// The runtime discards output that is not read in time, so slow clients must not hold up reading.
+	c.attach.disableBackpressure()
+
+	// The process is still alive after an abandoned start. If it survives this, the deletion fails.
+	_ = svc.signalMain(r.ID, unix.SIGKILL)
+	select {
+	case <-c.exited:
+	case <-time.After(drainTimeout):
 	}
 
 	resp, err := svc.TTRPCTaskService.Delete(ctx, r)
-	if err == nil && r.ExecID == "" {
+	if err == nil {
 		svc.removeContainer(r.ID)
+		c.recording.Wait() // a late exit file would pass for that of the next run
 	}
 
 	return resp, err
+}
+
+// Shutdown makes the shim exit if it has no containers. Unlike containerd, it counts those that are being created or
+// whose logs are being flushed.
+func (svc *taskService) Shutdown(ctx context.Context, r *taskapi.ShutdownRequest) (*types.Empty, error) {
+	svc.mu.Lock()
+	defer svc.mu.Unlock()
+
+	if svc.unreleased > 0 {
+		return &types.Empty{}, nil
+	}
+
+	svc.exiting = true
+	return svc.TTRPCTaskService.Shutdown(ctx, r)
+}
+
+// shutdownAtEOF calls Shutdown when the daemon closes the lease or dies.
+func (svc *taskService) shutdownAtEOF(ctx context.Context, lease io.Reader) {
+	_, _ = io.Copy(io.Discard, lease)
+	_, _ = svc.Shutdown(ctx, &taskapi.ShutdownRequest{}) // never fails
 }
 
 // removeContainer waits for a container's output to drain and releases its resources.
@@ -165,21 +247,30 @@ func (svc *taskService) removeContainer(id string) {
 	}
 
 	c.release()
+
+	svc.mu.Lock()
+	defer svc.mu.Unlock()
+	svc.unreleased--
 }
 
-// release closes the log, flushes and disconnects attached clients, and closes the pidfd.
+// release closes the log, flushes and disconnects attached clients, and closes the descriptors.
 func (c *containerState) release() {
 	if c.log != nil {
 		c.log.Close()
 	}
-	c.attach.shutdown(drainTimeout / 2)
+	if c.attach != nil {
+		c.attach.shutdown(drainTimeout / 2)
+	}
+
+	c.oom.close()
 	if c.pidfd >= 0 {
 		unix.Close(c.pidfd)
 	}
 }
 
 // openOutput creates a FIFO for each output stream, stores its path in r and starts reading it. The caller must keep
-// the returned write ends open until the runtime has opened its own, or the readers would see EOF.
+// the returned write ends open until the runtime has opened its own, or the readers would see EOF. They are also
+// returned with an error.
 func (c *containerState) openOutput(ctx context.Context, r *taskapi.CreateTaskRequest) (_ []*os.File, err error) {
 	if c.target.Log != "" {
 		c.log, err = shimdata.OpenLog(c.target)
@@ -192,18 +283,6 @@ func (c *containerState) openOutput(ctx context.Context, r *taskapi.CreateTaskRe
 	}
 
 	var writers []*os.File
-	defer func() {
-		if err != nil {
-			for _, w := range writers {
-				w.Close()
-			}
-
-			if c.log != nil {
-				c.log.Close()
-			}
-		}
-	}()
-
 	streams := map[string]*string{"stdout": &r.Stdout, "stderr": &r.Stderr}
 	if r.Terminal {
 		delete(streams, "stderr") // a terminal has one stream
@@ -246,28 +325,51 @@ type exitRecorder struct {
 	service *taskService
 }
 
+// Publish handles the exits of containers and drops all other events, which the daemon does not use. It does not
+// block: all containers share one queue of events, and the disk may be slow or the daemon down.
 func (r exitRecorder) Publish(ctx context.Context, topic string, e events.Event) error {
-	if exit, ok := e.(*apievents.TaskExit); ok && exit.ID == exit.ContainerID {
-		r.service.mu.Lock()
-		c := r.service.containers[exit.ContainerID]
-		var oom *oomWatch
-		if c != nil {
-			oom = c.oom
-		}
-		r.service.mu.Unlock()
-
-		if c != nil {
-			err := shimdata.WriteExit(c.target.Exit, shimdata.Exit{
-				Pid:       int(exit.Pid),
-				Code:      int(exit.ExitStatus),
-				At:        exit.ExitedAt.AsTime(),
-				OOMKilled: oom.oomKilled(int(exit.ExitStatus)),
-			})
-			if err != nil {
-				log.G(ctx).WithError(err).Errorf("exit record of container %s", exit.ContainerID)
-			}
-		}
+	exit, ok := e.(*apievents.TaskExit)
+	if !ok || exit.ID != exit.ContainerID {
+		return nil
 	}
 
-	return r.Publisher.Publish(ctx, topic, e)
+	r.service.mu.Lock()
+	defer r.service.mu.Unlock()
+
+	c := r.service.containers[exit.ContainerID]
+	if c == nil { // the daemon has deleted it
+		return nil
+	}
+
+	c.recording.Add(1)
+	go func() {
+		if err := c.recordExit(exit); err != nil {
+			log.G(ctx).WithError(err).Errorf("exit record of container %s", exit.ContainerID)
+		}
+		c.recording.Done()
+
+		_ = r.Publisher.Publish(ctx, topic, e) // retries by itself; a new daemon reads the exit file
+	}()
+
+	return nil
+}
+
+// recordExit writes the exit file, unless the exit is that of an earlier run.
+func (c *containerState) recordExit(exit *apievents.TaskExit) error {
+	<-c.created
+	if int(exit.Pid) != c.pid {
+		return nil
+	}
+
+	select {
+	case c.exited <- struct{}{}:
+	default:
+	}
+
+	return shimdata.WriteExit(c.target.Exit, shimdata.Exit{
+		Pid:       c.pid,
+		Code:      int(exit.ExitStatus),
+		At:        exit.ExitedAt.AsTime(),
+		OOMKilled: c.oom.oomKilled(int(exit.ExitStatus)),
+	})
 }

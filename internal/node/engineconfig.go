@@ -43,6 +43,7 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		State:              filepath.Join(cfg.ExecRoot, "c"),
 		Namespace:          containerdNamespace,
 		ShimPath:           cfg.Shim,
+		ContainersPerShim:  cfg.ContainersPerShim,
 		Init:               cfg.Init,
 		InitPath:           cfg.InitPath,
 		Runtime:            cfg.Runtime,

@@ -501,17 +501,12 @@ func TestRemoveLeavesNothing(t *testing.T) {
 
 	left := func() []string {
 		var list []string
-		for _, p := range []string{"root/containers/" + id, "netns/" + id, "st/runc/*/" + id, "st/containerd/*/*/" + id, "root/containerd/*/*/" + id} {
+		for _, p := range []string{"root/containers/" + id, "netns/" + id, "st/s/" + id, "st/runc/*/" + id, "st/containerd/*/*/" + id, "root/containerd/*/*/" + id} {
 			found, _ := filepath.Glob(filepath.Join(fx.dir, p))
 			list = append(list, found...)
 		}
 
 		cgroups, _ := filepath.Glob("/sys/fs/cgroup/*" + cgroupParent(fx.dir) + "/" + id)
-		sockets, _ := os.ReadDir(filepath.Join(fx.dir, "st", "s"))
-		for _, s := range sockets {
-			list = append(list, s.Name())
-		}
-
 		mounts, _ := os.ReadFile("/proc/self/mounts")
 		if strings.Contains(string(mounts), id) {
 			list = append(list, "a mount")

@@ -1,9 +1,9 @@
-// Package containerd runs containers with an in-process containerd and one small shim process per container.
+// Package containerd runs containers with an in-process containerd and shim processes that outlive the daemon.
 //
 // It manages containers' lifecycle and files, and recovers their state after a daemon restart. It owns one containerd
 // namespace, the directories Config.Root and Config.State, and the cgroups below Config.CgroupParent. It never
-// decides which containers should run, and touches the network only through Config.Sandboxes. Images, OCI specs and
-// logs are handled by the subpackages images, ocispec and logs.
+// decides which containers should run, and touches the network only through Config.Sandboxes. Images, OCI specs, shims
+// and logs are handled by the subpackages images, ocispec, shims and logs.
 //
 // # Container state
 //
@@ -30,7 +30,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/cmd/containerd/server"
 	"github.com/containerd/containerd/v2/core/containers"
@@ -46,6 +45,7 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/inprocess"
 	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/containerd/ocispec"
+	"shoal.dev/shoal/internal/engine/containerd/shims"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/volume"
 )
@@ -59,6 +59,8 @@ type Config struct {
 	// would need one each.
 	Namespace string
 	ShimPath  string // absolute path of containerd-shim-shoal-v1
+	// ContainersPerShim is the most containers that share a shim, and die if it does. It is at least 1.
+	ContainersPerShim int
 	// InitPath is the absolute path of shoal-init. It is checked when a container with --init starts.
 	InitPath string
 	Init     bool   // default for --init
@@ -102,6 +104,9 @@ type Config struct {
 // maxStatePathLen keeps the longest socket path, STATE/s/<64 hex>, under the kernel's 108 bytes.
 const maxStatePathLen = 40
 
+// maxContainersPerShim bounds the damage of a shim's death. More would save little.
+const maxContainersPerShim = 10
+
 // Validate returns an error that names an invalid field of c.
 func (c *Config) Validate() error {
 	for name, path := range map[string]string{"Root": c.Root, "State": c.State, "ShimPath": c.ShimPath} {
@@ -125,6 +130,10 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("engine: CgroupParent %q: the systemd cgroup driver needs a slice, cgroupfs a path",
 			c.CgroupParent)
 	}
+	if c.ContainersPerShim < 1 || c.ContainersPerShim > maxContainersPerShim {
+		return fmt.Errorf("containers-per-shim: %d: give a number from 1 to %d",
+			c.ContainersPerShim, maxContainersPerShim)
+	}
 	if err := c.checkRuntimes(); err != nil {
 		return err
 	}
@@ -141,6 +150,17 @@ func (c *Config) logConfig() container.LogConfig {
 
 func (c *Config) registryConfig() images.RegistryConfig {
 	return images.RegistryConfig{InsecureRegistries: c.InsecureRegistries, Mirrors: c.Mirrors, CertsDirs: c.CertsDirs}
+}
+
+func (c *Config) shimConfig() shims.Config {
+	return shims.Config{
+		Program:   c.ShimPath,
+		State:     c.State,
+		Namespace: c.Namespace,
+		Events:    inprocess.EventSocket(c.State),
+		Capacity:  c.ContainersPerShim,
+		Log:       c.Log,
+	}
 }
 
 func (c *Config) containerDir(id string) string {
@@ -164,7 +184,7 @@ type Engine struct {
 	server     *server.Server
 	client     *client.Client
 	containers containers.Store
-	tasks      tasks.TasksClient
+	tasks      *shims.Manager
 	snapshots  snapshots.Snapshotter
 
 	ledger  *ledger.Ledger
@@ -215,12 +235,18 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		return nil, err
 	}
 
+	tasks, err := shims.Open(ctx, cfg.shimConfig())
+	if err != nil {
+		srv.Stop()
+		return nil, err
+	}
+
 	e := &Engine{
 		cfg:        cfg,
 		server:     srv,
 		client:     cl,
 		containers: cl.ContainerService(),
-		tasks:      cl.TaskService(),
+		tasks:      tasks,
 		snapshots:  cl.SnapshotService(images.Snapshotter),
 		ledger:     ledger.New(),
 		host:       ocispec.ProbeHost(cfg.Runtime),
@@ -232,6 +258,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 
 	if err := e.restore(ctx); err != nil {
 		e.cancelRun()
+		tasks.Close()
 		srv.Stop()
 		return nil, err
 	}
@@ -268,6 +295,7 @@ func (e *Engine) restore(ctx context.Context) (err error) {
 // Run monitors containers until ctx is done, then stops containerd. Containers keep running. Call it only once.
 func (e *Engine) Run(ctx context.Context) error {
 	defer e.server.Stop()
+	defer e.tasks.Close()
 	defer e.closeBuilder()
 	defer e.probes.Wait(probeShutdownTimeout)
 	defer e.cancelRun()

@@ -9,9 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
+	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/typeurl/v2"
 	"github.com/moby/moby/api/types/container"
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -84,14 +83,8 @@ func (e *Engine) resizeTerminal(ctx context.Context, id, execID string, height, 
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "invalid terminal size: %d rows and %d columns", height, width)
 	}
 
-	_, err := e.tasks.ResizePty(e.withNamespace(ctx), &tasks.ResizePtyRequest{
-		ContainerID: id,
-		ExecID:      execID,
-		Width:       uint32(width),
-		Height:      uint32(height),
-	})
-	if err != nil {
-		return fmt.Errorf("resize the terminal of container %s: %w", id[:12], errgrpc.ToNative(err))
+	if err := e.tasks.Resize(e.withNamespace(ctx), id, execID, height, width); err != nil {
+		return fmt.Errorf("resize the terminal of container %s: %w", id[:12], err)
 	}
 
 	return nil
@@ -162,7 +155,7 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 
 func (e *Engine) closeStdin(ctx context.Context, ex *ledger.Exec) {
 	// This fails if the command has exited, and then stdin is closed anyway.
-	_, _ = e.tasks.CloseIO(ctx, &tasks.CloseIORequest{ContainerID: ex.Container.ID, ExecID: ex.ID, Stdin: true})
+	_ = e.tasks.CloseStdin(ctx, ex.Container.ID, ex.ID)
 }
 
 // launchExec starts the command with its standard streams connected to FIFOs.
@@ -201,31 +194,31 @@ func (e *Engine) launchExec(
 		}
 	}()
 
-	req := &tasks.ExecProcessRequest{
-		ContainerID: c.ID,
-		ExecID:      ex.ID,
-		Terminal:    ex.Request.Tty,
-		Spec:        spec,
-		Stdin:       p.paths["stdin"],
-		Stdout:      p.paths["stdout"],
-		Stderr:      p.paths["stderr"],
+	req := &taskapi.ExecProcessRequest{
+		ID:       c.ID,
+		ExecID:   ex.ID,
+		Terminal: ex.Request.Tty,
+		Spec:     spec,
+		Stdin:    p.paths["stdin"],
+		Stdout:   p.paths["stdout"],
+		Stderr:   p.paths["stderr"],
 	}
-	if _, err := e.tasks.Exec(ctx, req); err != nil {
-		return nil, errgrpc.ToNative(err)
+	if err := e.tasks.CreateExec(ctx, req); err != nil {
+		return nil, err
 	}
 
-	r, err := e.tasks.Start(ctx, &tasks.StartRequest{ContainerID: c.ID, ExecID: ex.ID})
+	pid, err := e.tasks.Start(ctx, c.ID, ex.ID)
 	if err != nil {
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
 
 		// The process may not exist.
-		_, _ = e.tasks.DeleteProcess(cleanupCtx, &tasks.DeleteProcessRequest{ContainerID: c.ID, ExecID: ex.ID})
-		return nil, errgrpc.ToNative(err)
+		_ = e.tasks.DeleteExec(cleanupCtx, c.ID, ex.ID)
+		return nil, err
 	}
 
 	p.closeWriters()
-	ex.MarkStarted(int(r.Pid))
+	ex.MarkStarted(pid)
 	return p, nil
 }
 
@@ -233,9 +226,9 @@ func (e *Engine) launchExec(
 // closes the streams of a process when it deletes it.
 func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	code := exitUnknown
-	r, err := e.tasks.Wait(ctx, &tasks.WaitRequest{ContainerID: ex.Container.ID, ExecID: ex.ID})
+	status, err := e.tasks.Wait(ctx, ex.Container.ID, ex.ID)
 	if err == nil {
-		code = int(r.ExitStatus)
+		code = status
 	} else if c, findErr := e.ledger.Find(ex.Container.ID); findErr != nil || !c.Running() {
 		code = 137 // 128 + SIGKILL: killed with its container
 	}
@@ -253,9 +246,7 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	cleanupCtx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	go func() {
 		defer cancel()
-		req := &tasks.DeleteProcessRequest{ContainerID: ex.Container.ID, ExecID: ex.ID}
-		_, err := e.tasks.DeleteProcess(cleanupCtx, req)
-		err = errgrpc.ToNative(err)
+		err := e.tasks.DeleteExec(cleanupCtx, ex.Container.ID, ex.ID)
 		if err != nil && !errdefs.IsNotFound(err) {
 			e.cfg.Log.Debug("cannot clean up after a command",
 				"container", ex.Container.ID, "exec", ex.ID, "error", err)

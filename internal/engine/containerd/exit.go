@@ -9,9 +9,7 @@ import (
 	"strings"
 
 	apievents "github.com/containerd/containerd/api/events"
-	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/typeurl/v2"
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sync/errgroup"
@@ -94,6 +92,8 @@ func (e *Engine) watchExits(ctx context.Context, g *errgroup.Group) error {
 					return nil
 				})
 			}
+		case loss := <-e.tasks.Losses():
+			g.Go(func() error { e.handleExit(ctx, loss.ID, loss.Exit); return nil })
 		case err := <-errs:
 			if ctx.Err() != nil {
 				return nil
@@ -154,13 +154,7 @@ func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimd
 	e.attachments.unblockOutput(c.ID)
 	e.probes.Stop(c.ID)
 
-	_, err := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: c.ID})
-	err = errgrpc.ToNative(err)
-	if err != nil && !errdefs.IsNotFound(err) {
-		// A leftover task matters only to the next start, which retries the delete.
-		e.cfg.Log.Warn("cannot clean up after a container", "container", c.ID, "error", err)
-	}
-
+	e.deleteTask(ctx, c.ID)
 	_ = os.Remove(e.cfg.attachPath(c.ID)) // left behind if the shim was killed
 	e.removeSecrets(c)
 
@@ -182,5 +176,12 @@ func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimd
 	e.releaseShm(c)
 	if networked {
 		e.ledger.ReportEndpoints(c.ID, c.State.Sandbox, engine.Sandbox{})
+	}
+}
+
+// deleteTask deletes a container's task, if it has one. After a failure, the next start or removal tries again.
+func (e *Engine) deleteTask(ctx context.Context, id string) {
+	if err := e.tasks.Delete(ctx, id); err != nil {
+		e.cfg.Log.Warn("cannot clean up after a container", "container", id, "error", err)
 	}
 }

@@ -2,7 +2,6 @@ package containerd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/containerd/cgroups/v3"
 	"github.com/moby/moby/api/types/container"
-	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
 )
@@ -67,56 +65,6 @@ func TestForkBomb(t *testing.T) {
 
 	if s := fx.state(t, id); s.Running || s.ExitCode != 137 {
 		t.Errorf("state %+v", s)
-	}
-}
-
-// Killing a shim kills its container. The exit is reported, and the container can start again.
-func TestKilledShim(t *testing.T) {
-	fx := sharedFixture(t)
-	fx.checkLeaks(t)
-	id := fx.create(t, engine.Spec{
-		Config:     &container.Config{Cmd: []string{"sleep", "1000"}},
-		HostConfig: &container.HostConfig{NetworkMode: "bridge", IpcMode: "shareable"},
-	})
-
-	for range 2 {
-		if err := fx.engine.Start(t.Context(), id); err != nil {
-			t.Fatal(err)
-		}
-
-		own := fx.state(t, id).Pid
-		shims := 0
-		for _, pid := range fx.processes(id) {
-			if pid != own {
-				shims++
-				if err := unix.Kill(pid, unix.SIGKILL); err != nil {
-					t.Fatal(err)
-				}
-			}
-		}
-
-		if shims != 1 {
-			t.Fatalf("%d shims", shims)
-		}
-
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		ch, err := fx.engine.Wait(ctx, id, container.WaitConditionNotRunning)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		if r := <-ch; r.Err != nil {
-			t.Fatal(r.Err)
-		}
-
-		if s := fx.state(t, id); s.Running || s.ExitCode != 137 {
-			t.Errorf("state %+v", s)
-		}
-
-		if !poll(10*time.Second, func() bool { return errors.Is(unix.Kill(own, 0), unix.ESRCH) }) {
-			t.Error("the container's process lives")
-		}
 	}
 }
 

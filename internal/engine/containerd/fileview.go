@@ -11,11 +11,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
 	tasktypes "github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/errdefs/pkg/errgrpc"
 	mounttypes "github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
 
@@ -92,12 +90,11 @@ func (e *Engine) openProcFile(ctx context.Context, c *ledger.Container, name str
 	}
 	defer unix.Close(proc)
 
-	r, err := e.tasks.Get(ctx, &tasks.GetRequest{ContainerID: c.ID})
+	p, err := e.tasks.State(ctx, c.ID, "")
 	if err != nil {
-		return nil, fmt.Errorf("files of container %s: %w", c.ID, errgrpc.ToNative(err))
+		return nil, fmt.Errorf("files of container %s: %w", c.ID, err)
 	}
 
-	p := r.Process
 	alive := p.GetStatus() == tasktypes.Status_RUNNING || p.GetStatus() == tasktypes.Status_PAUSED
 	if !alive || c.State.Pid == 0 || int(p.GetPid()) != c.State.Pid {
 		return nil, errNotRunning
@@ -114,7 +111,7 @@ func (e *Engine) openProcFile(ctx context.Context, c *ledger.Container, name str
 // openRunningRootfs opens a clone of a running container's root mount, so that the original can be unmounted when the
 // container exits.
 func (e *Engine) openRunningRootfs(_ context.Context, c *ledger.Container) (*os.File, error) {
-	dir := filepath.Join(e.cfg.State, "containerd", "io.containerd.runtime.v2.task", e.cfg.Namespace, c.ID, "rootfs")
+	dir := e.tasks.Rootfs(c.ID)
 	fd, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sys/unix"
 
@@ -164,15 +163,15 @@ func (e *Engine) killProbe(id, execID string, pid int) {
 
 	const rounds = 3 // the probe may still be forking
 	for range rounds {
-		r, err := e.tasks.ListPids(ctx, &tasks.ListPidsRequest{ContainerID: id})
+		members, err := e.tasks.Pids(ctx, id)
 		if err != nil {
 			break
 		}
 
 		found := false
-		for _, p := range r.Processes {
-			if sid, err := unix.Getsid(int(p.Pid)); err == nil && sid == pid {
-				if err := unix.Kill(int(p.Pid), unix.SIGKILL); err == nil {
+		for _, member := range members {
+			if sid, err := unix.Getsid(member); err == nil && sid == pid {
+				if err := unix.Kill(member, unix.SIGKILL); err == nil {
 					found = true
 				}
 			}
@@ -184,7 +183,7 @@ func (e *Engine) killProbe(id, execID string, pid int) {
 	}
 
 	// Kill the probe itself in case ListPids failed. This fails harmlessly if the probe has exited.
-	_, _ = e.tasks.Kill(ctx, &tasks.KillRequest{ContainerID: id, ExecID: execID, Signal: uint32(unix.SIGKILL)})
+	_ = e.tasks.Kill(ctx, id, execID, unix.SIGKILL)
 }
 
 // resumeHealth restarts the health checks of running containers at startup and collects the markers of orphaned
@@ -214,11 +213,11 @@ func (e *Engine) killOrphanedProbes(ctx context.Context) {
 			continue
 		}
 
-		if r := e.findProbe(ctx, id, execID); r != nil && r.Process.GetPid() != 0 {
-			e.killProbe(id, execID, int(r.Process.Pid))
+		if pid := e.findProbe(ctx, id, execID); pid != 0 {
+			e.killProbe(id, execID, pid)
 			cleanupCtx, cancel := context.WithTimeout(ctx, cleanupTimeout)
-			_, _ = e.tasks.Wait(cleanupCtx, &tasks.WaitRequest{ContainerID: id, ExecID: execID})
-			_, _ = e.tasks.DeleteProcess(cleanupCtx, &tasks.DeleteProcessRequest{ContainerID: id, ExecID: execID})
+			_, _ = e.tasks.Wait(cleanupCtx, id, execID)
+			_ = e.tasks.DeleteExec(cleanupCtx, id, execID)
 			cancel()
 		}
 
@@ -232,20 +231,20 @@ const (
 	probeLookupInterval = 100 * time.Millisecond
 )
 
-// findProbe returns the state of a probe's process, or nil if the shim does not know it.
-func (e *Engine) findProbe(ctx context.Context, id, execID string) *tasks.GetResponse {
+// findProbe returns the PID of a probe, or 0 if the shim does not know it.
+func (e *Engine) findProbe(ctx context.Context, id, execID string) int {
 	for range maxProbeLookups {
-		r, err := e.tasks.Get(ctx, &tasks.GetRequest{ContainerID: id, ExecID: execID})
+		state, err := e.tasks.State(ctx, id, execID)
 		if err == nil {
-			return r
+			return int(state.Pid)
 		}
 
 		select {
 		case <-ctx.Done():
-			return nil
+			return 0
 		case <-time.After(probeLookupInterval):
 		}
 	}
 
-	return nil
+	return 0
 }

@@ -40,14 +40,15 @@ func (fx *fixture) checkLeaks(t *testing.T) {
 // countResources counts the host resources of the fixture's engine.
 func (fx *fixture) countResources(t *testing.T) map[string]int {
 	t.Helper()
-	n := map[string]int{"containers": len(fx.engine.ledger.All()), "goroutines": runtime.NumGoroutine()}
+	n := map[string]int{"containers": len(fx.engine.ledger.All()), "goroutines": countGoroutines()}
 	mounts, _ := os.ReadFile("/proc/self/mounts")
 	n["mounts"] = strings.Count(string(mounts), " "+fx.dir+"/")
 	namespaces, _ := os.ReadDir(filepath.Join(fx.dir, "netns"))
 	n["network namespaces"] = len(namespaces)
-	for _, pattern := range []string{"/sys/fs/cgroup/*" + cgroupParent(fx.dir) + "/*/", "/sys/fs/cgroup" + cgroupParent(fx.dir) + "/*/"} {
-		found, _ := filepath.Glob(pattern)
-		n["cgroups"] += len(found)
+	for _, cgroup := range listCgroups(fx.dir) {
+		if !strings.HasSuffix(cgroup, cgroupParent(fx.dir)) {
+			n["cgroups"]++
+		}
 	}
 
 	err := fx.engine.snapshots.Walk(fx.engine.withNamespace(context.Background()), func(context.Context, snapshots.Info) error {
@@ -67,18 +68,44 @@ func (fx *fixture) countResources(t *testing.T) map[string]int {
 		case fs.ModeNamedPipe:
 			n["FIFOs"]++
 		case fs.ModeSocket:
-			n["sockets"]++
+			if !strings.HasPrefix(d.Name(), "shim-") {
+				n["sockets"]++
+			}
 		}
 
 		return nil
 	})
 
-	for _, dir := range []string{"root/containers", "st/runc/*", "st/shm", "st/m"} {
+	for _, dir := range []string{"root/containers", "st/runc/*", "st/containerd/*.task/*", "st/shm", "st/m"} {
 		found, _ := filepath.Glob(filepath.Join(fx.dir, dir, "*"))
 		n["directories in "+dir] = len(found)
 	}
 
-	n["processes"] = len(fx.processes(""))
+	for _, pid := range fx.processes("") {
+		if !fx.isPooledShim(pid) {
+			n["processes"]++
+		}
+	}
+
+	return n
+}
+
+// isPooledShim reports whether pid is a shim that waits for more containers. Its last argument then names a socket.
+func (fx *fixture) isPooledShim(pid int) bool {
+	line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+	_, name, _ := strings.Cut(strings.TrimRight(string(line), "\x00"), "\x00shim-")
+	_, err := os.Stat(filepath.Join(fx.dir, "st/s", "shim-"+name))
+	return err == nil
+}
+
+// countGoroutines counts all goroutines but those that wait for a shim's exit or events.
+func countGoroutines() (n int) {
+	buf := make([]byte, 4<<20)
+	for stack := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
+		if !strings.Contains(stack, "shims.reapProcess") && !strings.Contains(stack, "ttrpc.(*serverConn).run") {
+			n++
+		}
+	}
 	return n
 }
 

@@ -6,30 +6,20 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/errdefs/pkg/errgrpc"
-	"github.com/containerd/typeurl/v2"
 	"github.com/moby/moby/api/types/container"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
 // Pause implements engine.Lifecycle.
 func (e *Engine) Pause(ctx context.Context, name string) error {
-	return e.changePauseState(ctx, name, "pause", ledger.MarkPaused, func(ctx context.Context, id string) error {
-		_, err := e.tasks.Pause(ctx, &tasks.PauseTaskRequest{ContainerID: id})
-		return err
-	})
+	return e.changePauseState(ctx, name, "pause", ledger.MarkPaused, e.tasks.Pause)
 }
 
 // Unpause implements engine.Lifecycle.
 func (e *Engine) Unpause(ctx context.Context, name string) error {
-	return e.changePauseState(ctx, name, "unpause", ledger.MarkUnpaused, func(ctx context.Context, id string) error {
-		_, err := e.tasks.Resume(ctx, &tasks.ResumeTaskRequest{ContainerID: id})
-		return err
-	})
+	return e.changePauseState(ctx, name, "unpause", ledger.MarkUnpaused, e.tasks.Resume)
 }
 
 // changePauseState pauses or unpauses a container. transition computes the new record; apply changes the task.
@@ -51,7 +41,7 @@ func (e *Engine) changePauseState(
 	}
 
 	ctx = e.withNamespace(ctx)
-	if err := errgrpc.ToNative(apply(ctx, c.ID)); err != nil {
+	if err := apply(ctx, c.ID); err != nil {
 		return e.conflictIfExited(c, fmt.Errorf("cannot %s container %s: %w", verb, c.ID, err))
 	}
 
@@ -124,16 +114,7 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 		}
 
 		want.Devices = nil // leave device access unchanged
-		res, err := typeurl.MarshalAny(want)
-		if err != nil {
-			return nil, err
-		}
-
-		_, err = e.tasks.Update(ctx, &tasks.UpdateTaskRequest{
-			ContainerID: c.ID,
-			Resources:   &anypb.Any{TypeUrl: res.GetTypeUrl(), Value: res.GetValue()},
-		})
-		err = errgrpc.ToNative(err)
+		err = e.tasks.Update(ctx, c.ID, want)
 		if err != nil && !e.hasExited(c) { // an exited container gets the limits at its next start
 			return nil, ledger.Errorf(errdefs.ErrInternal, "Cannot update container %s: %s", c.ID, err)
 		}

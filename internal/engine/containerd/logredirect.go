@@ -26,15 +26,12 @@ func RedirectLogs(l *slog.Logger) {
 // and for every removed container or build.
 func harmlessWarnings() []string {
 	return []string{
-		"copy shim log",
-		"copy shim log after reload",
 		"failed check for fsverity support",
 		"garbage collection failed",
 		"snapshot garbage collection failed",
 		"failed to finish collection context",
 		"failed sending message on channel",
-		"failed to delete task",
-		"warnings while cleaning up dead shim",
+		"ttrpc: received message on inactive stream",
 		"no trace recorder found, skipping",
 		"failed to read oom_kill event",
 		"failed to import error to build record: database not open",

@@ -121,16 +121,17 @@ func sharedFixture(t testing.TB) *fixture {
 
 func testConfig(dir string) Config {
 	return Config{
-		Root:         filepath.Join(dir, "root"),
-		State:        filepath.Join(dir, "st"),
-		Namespace:    "shoalt-engine",
-		ShimPath:     filepath.Join(dir, "shim"),
-		InitPath:     filepath.Join(dir, "init"),
-		Runtime:      "runc",
-		CgroupParent: cgroupParent(dir),
-		Socket:       filepath.Join(dir, "api.sock"),
-		Sandboxes:    &testNet{dir: filepath.Join(dir, "netns")},
-		Log:          slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
+		Root:              filepath.Join(dir, "root"),
+		State:             filepath.Join(dir, "st"),
+		Namespace:         "shoalt-engine",
+		ShimPath:          filepath.Join(dir, "shim"),
+		InitPath:          filepath.Join(dir, "init"),
+		ContainersPerShim: maxContainersPerShim,
+		Runtime:           "runc",
+		CgroupParent:      cgroupParent(dir),
+		Socket:            filepath.Join(dir, "api.sock"),
+		Sandboxes:         &testNet{dir: filepath.Join(dir, "netns")},
+		Log:               slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	}
 }
 
@@ -227,19 +228,36 @@ func killAndUnmount(dir string) {
 // cleanUp removes all processes, mounts, cgroups and files of the engine in dir.
 func cleanUp(dir string) {
 	killAndUnmount(dir)
-	for _, pattern := range []string{"/sys/fs/cgroup/*" + cgroupParent(dir), "/sys/fs/cgroup" + cgroupParent(dir)} {
-		found, _ := filepath.Glob(pattern)
-		for _, cg := range found {
-			kids, _ := filepath.Glob(cg + "/*/")
-			for _, k := range append(kids, cg) {
-				_ = os.Remove(k)
-			}
+	removed := poll(10*time.Second, func() bool { // a killed process takes a moment to leave its cgroup
+		left := listCgroups(dir)
+		for _, cgroup := range slices.Backward(left) {
+			_ = os.Remove(cgroup)
 		}
+
+		return len(left) == 0
+	})
+	if !removed {
+		fmt.Fprintln(os.Stderr, "clean up: cannot remove", listCgroups(dir))
 	}
 
 	if err := os.RemoveAll(dir); err != nil {
 		fmt.Fprintln(os.Stderr, "clean up:", err)
 	}
+}
+
+// listCgroups returns the cgroups of the engine in dir, parents first.
+func listCgroups(dir string) (list []string) {
+	roots, _ := filepath.Glob("/sys/fs/cgroup/*" + cgroupParent(dir)) // cgroup v1
+	for _, root := range append(roots, "/sys/fs/cgroup"+cgroupParent(dir)) {
+		_ = filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
+			if err == nil && d.IsDir() {
+				list = append(list, path)
+			}
+			return nil
+		})
+	}
+
+	return list
 }
 
 // poll reports whether done returns true within limit.

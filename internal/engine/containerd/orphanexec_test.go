@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
+	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
 	"github.com/containerd/typeurl/v2"
 	"github.com/moby/moby/api/types/container"
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -31,12 +31,12 @@ func TestExecWithoutDaemonKeepsItsPID(t *testing.T) {
 	}
 
 	ctx := fx.engine.withNamespace(t.Context())
-	_, err := fx.engine.tasks.Exec(ctx, &tasks.ExecProcessRequest{
-		ContainerID: id,
-		ExecID:      "orphan",
-		Stdout:      fifo,
-		Stderr:      fifo,
-		Spec:        must(typeurl.MarshalAnyToProto(&specs.Process{Cwd: "/", Args: []string{"/bin/sleep", "4711"}})),
+	err := fx.engine.tasks.CreateExec(ctx, &taskapi.ExecProcessRequest{
+		ID:     id,
+		ExecID: "orphan",
+		Stdout: fifo,
+		Stderr: fifo,
+		Spec:   must(typeurl.MarshalAnyToProto(&specs.Process{Cwd: "/", Args: []string{"/bin/sleep", "4711"}})),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -44,15 +44,15 @@ func TestExecWithoutDaemonKeepsItsPID(t *testing.T) {
 
 	startCtx, abandon := context.WithCancel(ctx)
 	defer abandon()
-	go func() { _, _ = fx.engine.tasks.Start(startCtx, &tasks.StartRequest{ContainerID: id, ExecID: "orphan"}) }()
+	go func() { _, _ = fx.engine.tasks.Start(startCtx, id, "orphan") }()
 
 	if !poll(time.Minute, func() bool { return strings.Contains(commandLines(t, id), "sleep 4711") }) {
 		t.Fatal("the command did not start")
 	}
 	abandon()
 
-	state, err := fx.engine.tasks.Get(ctx, &tasks.GetRequest{ContainerID: id, ExecID: "orphan"})
-	if err != nil || state.Process.Pid == 0 {
+	state, err := fx.engine.tasks.State(ctx, id, "orphan")
+	if err != nil || state.Pid == 0 {
 		t.Errorf("state = %v, %v; want a PID", state, err)
 	}
 }

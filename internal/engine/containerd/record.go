@@ -9,11 +9,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
-	"github.com/containerd/containerd/api/types/runc/options"
+	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
 	tasktypes "github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/containerd/v2/core/containers"
-	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/typeurl/v2"
 	"github.com/moby/moby/api/types/container"
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -82,11 +80,7 @@ func (e *Engine) createRecord(ctx context.Context, c *ledger.Container, image, r
 		return err
 	}
 
-	runtime, err := typeurl.MarshalAny(&options.Options{
-		BinaryName:    runtimePath,
-		Root:          filepath.Join(e.cfg.State, "runc"),
-		SystemdCgroup: e.cfg.SystemdCgroup,
-	})
+	runtime, err := typeurl.MarshalAny(e.cfg.runtimeOptions(runtimePath))
 	if err != nil {
 		return err
 	}
@@ -143,9 +137,9 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 		return fmt.Errorf("list containers: %w", err)
 	}
 
-	running, err := e.runningTasks(ctx)
+	tasks, err := e.tasks.Adopt(ctx)
 	if err != nil {
-		return fmt.Errorf("list tasks: %w", err)
+		return fmt.Errorf("take over running containers: %w", err)
 	}
 
 	known := map[string]bool{}
@@ -155,7 +149,7 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 			continue
 		}
 
-		c := e.loadRecord(rec, running[rec.ID] != nil)
+		c := e.loadRecord(rec, isAlive(tasks[rec.ID]))
 		known[c.ID] = true
 		e.ledger.Add(&c, "")
 		e.volumes.RestoreRefs(c.ID, c.Mounts, c.Running())
@@ -166,7 +160,13 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 		}
 
 		if c.Running() {
-			e.reconcileRecord(ctx, &c, running[c.ID])
+			e.reconcileRecord(ctx, &c, tasks[c.ID])
+		}
+	}
+
+	for id, task := range tasks {
+		if !isAlive(task) { // the previous daemon may have failed to delete it
+			e.deleteTask(ctx, id)
 		}
 	}
 
@@ -181,35 +181,24 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 	return errors.Join(e.removeOrphanedDirs(known), e.removeOrphanedSecrets(known))
 }
 
-// runningTasks returns the main processes of running and paused containers, by container ID.
-func (e *Engine) runningTasks(ctx context.Context) (map[string]*tasktypes.Process, error) {
-	r, err := e.tasks.List(ctx, &tasks.ListTasksRequest{})
-	if err != nil {
-		return nil, errgrpc.ToNative(err)
-	}
-
-	found := map[string]*tasktypes.Process{}
-	for _, t := range r.Tasks {
-		if t.Status == tasktypes.Status_RUNNING || t.Status == tasktypes.Status_PAUSED {
-			found[t.ID] = t
-		}
-	}
-
-	return found, nil
+// isAlive reports whether an adopted task, which may be nil, has a main process.
+func isAlive(task *taskapi.StateResponse) bool {
+	return task != nil && task.Status != tasktypes.Status_STOPPED
 }
 
-// reconcileRecord updates a container that is recorded as running to its actual state. task is nil if it has no live
-// process.
-func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task *tasktypes.Process) {
+// reconcileRecord updates a container that is recorded as running to its actual state. task is nil if it has none.
+func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task *taskapi.StateResponse) {
 	exit, err := shimdata.ReadExit(e.exitPath(c.ID))
 	switch {
 	case err == nil:
 		e.recordExit(ctx, c, exit)
-	case task != nil:
+	case isAlive(task):
 		updated := *c
 		updated.State.Pid = int(task.Pid)
-		updated.State.Status = container.StateRunning
-		if task.Status == tasktypes.Status_PAUSED {
+		switch task.Status {
+		case tasktypes.Status_RUNNING:
+			updated.State.Status = container.StateRunning
+		case tasktypes.Status_PAUSED, tasktypes.Status_PAUSING:
 			updated.State.Status = container.StatePaused
 		}
 
@@ -223,6 +212,8 @@ func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task 
 		}
 
 		e.ledger.Put(&updated)
+	case task != nil: // it has just exited, or the disk is full
+		e.recordExit(ctx, c, shimdata.Exit{Code: int(task.ExitStatus), At: task.ExitedAt.AsTime()})
 	default: // the host rebooted or the shim died
 		e.recordExit(ctx, c, shimdata.Exit{Code: exitUnknown, At: time.Now()})
 	}

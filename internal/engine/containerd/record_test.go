@@ -45,7 +45,7 @@ func TestDamagedRecordCostsItsContainer(t *testing.T) {
 	e.ledger.Drop(id)
 	c := e.loadRecord(rec, true)
 	e.ledger.Add(&c, "")
-	e.reconcileRecord(ctx, &c, must(e.runningTasks(ctx))[id])
+	e.reconcileRecord(ctx, &c, must(e.tasks.State(ctx, id, "")))
 
 	if got := must(e.Inspect(ctx, "damaged-"+id[:12])); !got.State.Running {
 		t.Errorf("state %+v", got.State)

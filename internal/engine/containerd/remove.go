@@ -50,6 +50,7 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, remove
 	defer unlock()
 
 	ctx = e.withNamespace(ctx)
+	e.deleteTask(ctx, c.ID)
 	if e.usesSandbox(c) {
 		if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
 			return fmt.Errorf("detach container %s from the network: %w", c.ID[:12], err)

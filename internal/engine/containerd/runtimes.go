@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/containerd/cgroups/v3"
+	"github.com/containerd/containerd/api/types/runc/options"
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
@@ -28,6 +29,11 @@ func (c *Config) runtimePath(runtime string) (path string, err error) {
 	}
 
 	return "", ledger.Errorf(errdefs.ErrInvalidArgument, "unknown or invalid runtime name: %s", runtime)
+}
+
+// runtimeOptions tells a shim how to run the OCI runtime at path.
+func (c *Config) runtimeOptions(path string) *options.Options {
+	return &options.Options{BinaryName: path, Root: filepath.Join(c.State, "runc"), SystemdCgroup: c.SystemdCgroup}
 }
 
 // wrapperPath returns the wrapper script of a runtime with arguments. The shim accepts only an executable.

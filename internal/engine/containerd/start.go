@@ -9,14 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
-	"github.com/containerd/containerd/api/types"
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/shims"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -25,6 +23,8 @@ const (
 	startTimeout   = 2 * time.Minute
 	cleanupTimeout = 30 * time.Second
 )
+
+const labelServiceID = "com.docker.swarm.service.id"
 
 // Start implements engine.Containers.
 func (e *Engine) Start(ctx context.Context, name string) error {
@@ -195,6 +195,11 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	if err != nil {
 		return err
 	}
+
+	// If the last run's task is left, it could still write an exit file.
+	if err := e.tasks.Delete(ctx, c.ID); err != nil {
+		return startError(err)
+	}
 	if err := os.Remove(e.exitPath(c.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -215,46 +220,34 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	target.Attach = e.cfg.attachPath(c.ID)
 	target.Stdin = c.Config.OpenStdin
 
-	req := &tasks.CreateTaskRequest{ContainerID: c.ID, Terminal: c.Config.Tty, Stdout: target.URL()}
-	for _, m := range rootfs {
-		req.Rootfs = append(req.Rootfs, &types.Mount{
-			Type:    m.Type,
-			Source:  m.Source,
-			Target:  m.Target,
-			Options: m.Options,
-		})
+	c.State.Pid, err = e.launchTask(ctx, shims.Request{
+		ID:      c.ID,
+		Spec:    spec,
+		Rootfs:  rootfs,
+		Runtime: e.cfg.runtimeOptions(opts.runtimePath),
+		Output:  target,
+		Service: c.Config.Labels[labelServiceID],
+	})
+	return err
+}
+
+// launchTask creates and starts a task and returns its PID. On failure, no task is left.
+func (e *Engine) launchTask(ctx context.Context, req shims.Request) (int, error) {
+	if err := e.tasks.Create(ctx, req); err != nil {
+		return 0, startError(err)
 	}
 
-	_, err = e.tasks.Create(ctx, req)
-	err = errgrpc.ToNative(err)
-	if errdefs.IsAlreadyExists(err) {
-		// The cleanup after the last exit failed. Retry it.
-		if _, cleanupErr := e.tasks.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); cleanupErr != nil {
-			return startError(errgrpc.ToNative(cleanupErr))
-		}
-
-		_, err = e.tasks.Create(ctx, req)
-		err = errgrpc.ToNative(err)
-	}
-	if err != nil {
-		return startError(err)
-	}
-
-	e.connectPending(ctx, c.ID)
-	r, err := e.tasks.Start(ctx, &tasks.StartRequest{ContainerID: c.ID})
+	e.connectPending(ctx, req.ID)
+	pid, err := e.tasks.Start(ctx, req.ID, "")
 	if err != nil {
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		if _, cleanupErr := e.tasks.Delete(cleanupCtx, &tasks.DeleteTaskRequest{ContainerID: c.ID}); cleanupErr != nil {
-			e.cfg.Log.Warn("cannot clean up after a container that did not start",
-				"container", c.ID, "error", cleanupErr)
-		}
 
-		return startError(errgrpc.ToNative(err))
+		e.deleteTask(cleanupCtx, req.ID)
+		return 0, startError(err)
 	}
 
-	c.State.Pid = int(r.Pid)
-	return nil
+	return pid, nil
 }
 
 // rootfsMounts returns the mounts of the container's root filesystem. It creates the snapshot if a crash interrupted

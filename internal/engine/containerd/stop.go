@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sys/unix"
 
@@ -38,8 +36,7 @@ func (e *Engine) Kill(ctx context.Context, name, signal string) error {
 // sendSignal signals the container's main process. It is not an error if the process has just exited.
 func (e *Engine) sendSignal(ctx context.Context, c *ledger.Container, s unix.Signal) error {
 	e.ledger.Report(c, "kill", map[string]string{"signal": strconv.Itoa(int(s))})
-	_, err := e.tasks.Kill(e.withNamespace(ctx), &tasks.KillRequest{ContainerID: c.ID, Signal: uint32(s)})
-	err = errgrpc.ToNative(err)
+	err := e.tasks.Kill(e.withNamespace(ctx), c.ID, "", s)
 	if err != nil && !errdefs.IsNotFound(err) && !e.hasExited(c) {
 		return fmt.Errorf("cannot kill container %s: %w", c.ID[:12], err)
 	}

@@ -11,9 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -37,14 +35,14 @@ func (e *Engine) Top(ctx context.Context, name string, args []string) (*containe
 		return nil, err
 	}
 
-	r, err := e.tasks.ListPids(e.withNamespace(ctx), &tasks.ListPidsRequest{ContainerID: c.ID})
+	list, err := e.tasks.Pids(e.withNamespace(ctx), c.ID)
 	if err != nil {
-		return nil, e.conflictIfExited(c, fmt.Errorf("processes of container %s: %w", c.ID, errgrpc.ToNative(err)))
+		return nil, e.conflictIfExited(c, fmt.Errorf("processes of container %s: %w", c.ID, err))
 	}
 
 	pids := map[int]bool{}
-	for _, p := range r.Processes {
-		pids[int(p.Pid)] = true
+	for _, pid := range list {
+		pids[pid] = true
 	}
 
 	out, err := exec.CommandContext(ctx, "ps", args...).Output()

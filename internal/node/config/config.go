@@ -71,6 +71,8 @@ type Config struct {
 	Runtime string `json:"runtime"`
 	// Shim is the path of containerd-shim-shoal-v1, by default next to shoald.
 	Shim string `json:"shim"`
+	// ContainersPerShim is the most containers that share a shim process.
+	ContainersPerShim int `json:"containers-per-shim"`
 
 	// LogDriver and LogOpts apply to containers that specify no log driver. The default is json-file.
 	LogDriver string            `json:"log-driver"`
@@ -170,6 +172,7 @@ func Default() Config {
 		Pidfile:           "/run/shoal.pid",
 		LogLevel:          "info",
 		Runtime:           "runc",
+		ContainersPerShim: 10,
 		SocketGroup:       "shoal",
 		DiskCleanup:       80,
 		DiskFull:          90,

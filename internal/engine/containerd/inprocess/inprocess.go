@@ -12,7 +12,6 @@ import (
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/cmd/containerd/server"
 	srvconfig "github.com/containerd/containerd/v2/cmd/containerd/server/config"
-	_ "github.com/containerd/containerd/v2/core/runtime/v2"
 	"github.com/containerd/containerd/v2/plugins"
 	_ "github.com/containerd/containerd/v2/plugins/content/local/plugin"
 	_ "github.com/containerd/containerd/v2/plugins/diff/walking/plugin"
@@ -21,8 +20,8 @@ import (
 	_ "github.com/containerd/containerd/v2/plugins/leases"
 	_ "github.com/containerd/containerd/v2/plugins/metadata"
 	_ "github.com/containerd/containerd/v2/plugins/mount"
-	_ "github.com/containerd/containerd/v2/plugins/sandbox"
 	_ "github.com/containerd/containerd/v2/plugins/server/ttrpc"
+	"github.com/containerd/containerd/v2/plugins/services"
 	_ "github.com/containerd/containerd/v2/plugins/services/containers"
 	_ "github.com/containerd/containerd/v2/plugins/services/content"
 	_ "github.com/containerd/containerd/v2/plugins/services/diff"
@@ -32,16 +31,10 @@ import (
 	_ "github.com/containerd/containerd/v2/plugins/services/leases"
 	_ "github.com/containerd/containerd/v2/plugins/services/mounts"
 	_ "github.com/containerd/containerd/v2/plugins/services/namespaces"
-	_ "github.com/containerd/containerd/v2/plugins/services/sandbox"
 	_ "github.com/containerd/containerd/v2/plugins/services/snapshots"
-	_ "github.com/containerd/containerd/v2/plugins/services/streaming"
-	_ "github.com/containerd/containerd/v2/plugins/services/tasks"
-	_ "github.com/containerd/containerd/v2/plugins/services/transfer"
 	_ "github.com/containerd/containerd/v2/plugins/services/version"
 	_ "github.com/containerd/containerd/v2/plugins/services/warning"
 	_ "github.com/containerd/containerd/v2/plugins/snapshots/overlay/plugin"
-	_ "github.com/containerd/containerd/v2/plugins/streaming"
-	_ "github.com/containerd/containerd/v2/plugins/transfer"
 	"github.com/containerd/plugin"
 	"github.com/containerd/plugin/registry"
 )
@@ -62,13 +55,12 @@ const clientPlugin = "shoal-client"
 func Start(ctx context.Context, root, state, snapshotter string) (*server.Server, *client.Client, error) {
 	handoff.once.Do(func() {
 		registry.Register(&plugin.Registration{
-			Type: plugins.InternalPlugin,
-			ID:   clientPlugin,
-			Requires: []plugin.Type{plugins.EventPlugin, plugins.LeasePlugin, plugins.SandboxStorePlugin,
-				plugins.TransferPlugin, plugins.MountManagerPlugin, plugins.ServicePlugin},
+			Type:     plugins.InternalPlugin,
+			ID:       clientPlugin,
+			Requires: []plugin.Type{plugins.EventPlugin, plugins.LeasePlugin, plugins.ServicePlugin},
 			InitFn: func(ic *plugin.InitContext) (any, error) {
 				var err error
-				handoff.client, err = client.New("", client.WithInMemoryServices(ic))
+				handoff.client, err = newClient(ic)
 				return handoff.client, err
 			},
 		})
@@ -81,11 +73,12 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 		Version: 4,
 		Root:    filepath.Join(root, "containerd"),
 		State:   filepath.Join(state, "containerd"),
-		RequiredPlugins: []string{"io.containerd.snapshotter.v1." + snapshotter, "io.containerd.runtime.v2.task",
+		RequiredPlugins: []string{"io.containerd.snapshotter.v1." + snapshotter,
 			"io.containerd.internal.v1." + clientPlugin, "io.containerd.server.v1.ttrpc"},
+		// Package shims owns the bundles. This plugin would adopt them if any import registered it.
+		DisabledPlugins: []string{"io.containerd.runtime.v2.task"},
 		Plugins: map[string]any{
-			"io.containerd.server.v1.ttrpc": map[string]any{"address": filepath.Join(state, "ttrpc")},
-			"io.containerd.shim.v1.manager": map[string]any{"socket_dir": filepath.Join(state, "s")},
+			"io.containerd.server.v1.ttrpc": map[string]any{"address": EventSocket(state)},
 			// Sync each layer before it is recorded as unpacked. Otherwise a power cut leaves it with empty files, and
 			// no pull replaces it.
 			"io.containerd.service.v1.diff-service": map[string]any{"sync_fs": true},
@@ -122,4 +115,49 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 	}
 
 	return s, cl, nil
+}
+
+// EventSocket returns the path at which containerd accepts the events of shims.
+func EventSocket(state string) string { return filepath.Join(state, "ttrpc") }
+
+// newClient returns a client of the running plugins. client.WithInMemoryServices would insist on a task service.
+func newClient(ic *plugin.InitContext) (*client.Client, error) {
+	var (
+		opts    []client.ServicesOpt
+		service = plugins.ServicePlugin
+	)
+
+	err := errors.Join(
+		addService(&opts, ic, plugins.EventPlugin, "exchange", client.WithEventService),
+		addService(&opts, ic, plugins.LeasePlugin, "manager", client.WithLeasesService),
+		addService(&opts, ic, service, services.ContentService, client.WithContentStore),
+		addService(&opts, ic, service, services.ImagesService, client.WithImageClient),
+		addService(&opts, ic, service, services.SnapshotsService, client.WithSnapshotters),
+		addService(&opts, ic, service, services.ContainersService, client.WithContainerClient),
+		addService(&opts, ic, service, services.DiffService, client.WithDiffClient),
+		addService(&opts, ic, service, services.NamespacesService, client.WithNamespaceClient),
+		addService(&opts, ic, service, services.IntrospectionService, client.WithIntrospectionService),
+	)
+	if err != nil {
+		return nil, err
+	}
+
+	return client.New("", client.WithServices(opts...))
+}
+
+// addService appends the option that makes a client use a plugin.
+func addService[T any](
+	opts *[]client.ServicesOpt,
+	ic *plugin.InitContext,
+	kind plugin.Type,
+	id string,
+	option func(T) client.ServicesOpt,
+) error {
+	instance, err := ic.GetByID(kind, id)
+	if err != nil {
+		return fmt.Errorf("plugin %s.%s: %w", kind, id, err)
+	}
+
+	*opts = append(*opts, option(instance.(T)))
+	return nil
 }

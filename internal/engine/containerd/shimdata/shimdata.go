@@ -15,6 +15,10 @@ import (
 	"shoal.dev/shoal/internal/durable"
 )
 
+// LeaseVariable is set in the environment of a shim whose stdin is a pipe from the daemon. When that closes, a shim
+// without containers exits, because no other daemon would find it.
+const LeaseVariable = "SHOAL_SHIM_LEASE"
+
 // urlScheme marks a stdout URL that carries a Target.
 const urlScheme = "jsonlog"
 
