@@ -56,6 +56,7 @@ var layers = []struct {
 	{"internal/network/overhead", nil},
 	{"internal/network/sockets", nil},
 	{"internal/doctor", []string{"internal/network/firewall", "internal/network/overhead", "internal/network/sockets"}},
+	{"internal/setup", []string{"internal/doctor", "internal/durable", "internal/release"}},
 	{"internal/network/*", []string{"internal/durable", "internal/network", "internal/network/*", "internal/engine"}},
 	// The runner knows no planner, and no planner knows another.
 	{"internal/reconcile", []string{"internal/cluster", "internal/store"}},
@@ -93,6 +94,8 @@ var layers = []struct {
 	{"cmd/shoal/internal/daemon", nil},
 	// Except doctor, which also works without a daemon.
 	{"cmd/shoal/internal/doctor", []string{"cmd/shoal/internal/daemon", "internal/doctor"}},
+	// And machines, which installs the daemon.
+	{"cmd/shoal/internal/machines", []string{"cmd/shoal/internal/daemon", "internal/doctor", "internal/release", "internal/setup"}},
 	// And compose, which checks files as a manager would.
 	{"cmd/shoal/internal/compose", []string{"internal/cluster", "internal/template"}},
 	{"cmd/shoal/internal/stack", []string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
@@ -125,7 +128,7 @@ var foreign = []struct {
 	// link hands Raft its streams, as Raft's own interface.
 	{"github.com/hashicorp/raft", []string{"internal/consensus", "internal/link", "internal/sim", "bench/scale"}},
 	{"github.com/tidwall/btree", []string{"internal/store"}},
-	{"github.com/hashicorp/yamux", []string{"internal/link"}},
+	{"github.com/hashicorp/yamux", []string{"internal/link", "internal/setup"}},
 	{"go.etcd.io/bbolt", []string{"internal/consensus", "internal/agent", "internal/engine/*"}},
 	{"github.com/containerd/containerd/v2", []string{"internal/engine/*", "cmd/containerd-shim-shoal-v1"}},
 	{"github.com/google/nftables", []string{"internal/network/*"}},
