@@ -1,0 +1,218 @@
+package machines
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/internal/doctor"
+	"shoal.dev/shoal/internal/setup"
+)
+
+// machine is a target of `up`, with its connection and what is known about it.
+type machine struct {
+	target
+
+	shell    *shell
+	arch     string
+	hostname string
+	sshAddr  netip.Addr // where sshd accepted the connection, if known
+
+	setup      *setup.Client
+	api        *client.Client
+	facts      setup.Facts
+	membership swarm.Info
+
+	joinsAs swarm.NodeRole // empty if it was in the swarm already
+}
+
+func (m *machine) isBare() bool { return m.facts.NodeID == "" }
+
+func (m *machine) close() {
+	if m.setup != nil {
+		m.setup.Close()
+	}
+	if m.shell != nil {
+		m.shell.close()
+	}
+}
+
+// logIn opens a session, identifies the system and becomes root.
+func (m *machine) logIn(ctx context.Context, prompts *prompter) error {
+	var err error
+	m.shell, err = startSSH(ctx, m.target, os.Stderr)
+	if err != nil {
+		return fmt.Errorf("%w; install an OpenSSH client", err)
+	}
+
+	uid, err := m.shell.readReply()
+	if err != nil {
+		return fmt.Errorf("cannot log in; make this work first: ssh %s", strings.Join(m.sshArgs(), " "))
+	}
+
+	reply, err := m.shell.expand("$(uname -snm) $SSH_CONNECTION")
+	if err != nil {
+		return err
+	}
+
+	var system, arch, ignored, addr string
+	_, _ = fmt.Sscan(reply, &system, &m.hostname, &arch, &ignored, &ignored, &addr) // some servers set no variable
+	if system != "Linux" {
+		return fmt.Errorf("its system is %q, and a node needs Linux", system)
+	}
+
+	m.arch = goArch(arch)
+	m.sshAddr, _ = netip.ParseAddr(addr)
+	if uid == "0" {
+		return nil
+	}
+
+	return m.shell.becomeRoot(ctx, m.target, prompts)
+}
+
+func (m *machine) startSetup(src *source) error {
+	var err error
+	m.setup, err = m.shell.startSetup(src, m.arch)
+	if err != nil {
+		return err
+	}
+
+	m.api, err = client.New(client.WithHost("tcp://"+m.name()), client.WithHTTPClient(&http.Client{
+		Transport: &http.Transport{DialContext: m.setup.DialContext},
+	}))
+	return err
+}
+
+func (m *machine) inspect(ctx context.Context) error {
+	var err error
+	m.facts, err = m.setup.Inspect(ctx, m.port)
+	if err != nil || m.facts.Version == "" {
+		return err
+	}
+
+	return m.refreshMembership(ctx)
+}
+
+func (m *machine) refreshMembership(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	result, err := m.api.Info(ctx, client.InfoOptions{})
+	if err != nil {
+		return err
+	}
+
+	m.membership = result.Info.Swarm
+	m.facts.NodeID = m.membership.NodeID
+	switch m.membership.LocalNodeState {
+	case swarm.LocalNodeStateLocked:
+		return errors.New("it is a locked manager; run there: shoal swarm unlock")
+	case swarm.LocalNodeStateError:
+		return errors.New(m.membership.Error)
+	}
+
+	return nil
+}
+
+// problems returns the findings that matter in the machine's role.
+func (m *machine) problems() []doctor.Finding {
+	problems := slices.Clone(m.facts.Problems)
+	i := slices.IndexFunc(problems, func(f doctor.Finding) bool { return f.Check == portCheck(m.port) })
+	if i < 0 {
+		return problems
+	}
+	if m.joinsAs != swarm.NodeRoleManager {
+		return slices.Delete(problems, i, i+1)
+	}
+
+	holder, _, _ := strings.Cut(problems[i].Found, ": ")
+	problems[i].Found = holder + "\na manager needs it; free it, or add ,role=worker or ,addr=IP:PORT"
+	return problems
+}
+
+// portCheck returns the name of doctor's check of a manager's port.
+func portCheck(port uint16) string { return fmt.Sprintf("port %d/tcp", port) }
+
+// needsInstall reports whether `up` installs version here. It leaves members to `upgrade`, which takes one at a time.
+func (m *machine) needsInstall(version string) bool { return m.isBare() && m.facts.Version != version }
+
+func (m *machine) install(ctx context.Context, src *source) error {
+	r := setup.Request{Labels: zoneLabels(m.zone), Timeout: defaultStartTimeout}
+	if !m.needsInstall(src.version) {
+		return m.setup.Install(ctx, r, http.NoBody)
+	}
+
+	file, err := src.open(m.arch, m.facts.Format)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	r.Version = src.version
+	if err := m.setup.Install(ctx, r, file); err != nil {
+		return err
+	}
+
+	m.facts.Version = src.version
+	return nil
+}
+
+func (m *machine) listenAddr() string { return net.JoinHostPort("0.0.0.0", strconv.Itoa(int(m.port))) }
+
+// createSwarm makes the machine the first manager. By default it advertises the address at which ssh reached it.
+func (m *machine) createSwarm(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	addr := m.addr
+	if m.sshAddr.IsGlobalUnicast() {
+		addr = cmp.Or(addr, m.sshAddr.String())
+	}
+
+	_, err := m.api.SwarmInit(ctx, client.SwarmInitOptions{ListenAddr: m.listenAddr(), AdvertiseAddr: addr})
+	if err != nil {
+		return fmt.Errorf("%w\nto choose the machine's address, add ,addr=IP to it", err)
+	}
+
+	return m.refreshMembership(ctx)
+}
+
+// join adds the machine to s. By default it advertises the address from which it reaches the managers.
+func (m *machine) join(ctx context.Context, s *swarmView) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	inspected, err := s.api.SwarmInspect(ctx, client.SwarmInspectOptions{})
+	if err != nil {
+		return fmt.Errorf("fetching the join token: %w", err)
+	}
+
+	tokens := inspected.Swarm.JoinTokens
+	options := client.SwarmJoinOptions{ListenAddr: m.listenAddr(), AdvertiseAddr: m.addr, JoinToken: tokens.Worker}
+	if m.joinsAs == swarm.NodeRoleManager {
+		options.JoinToken = tokens.Manager
+	}
+
+	for _, n := range s.nodes {
+		if isReachable(n) {
+			options.RemoteAddrs = append(options.RemoteAddrs, n.ManagerStatus.Addr)
+		}
+	}
+
+	if _, err := m.api.SwarmJoin(ctx, options); err != nil {
+		return fmt.Errorf("joining through %s: %w", strings.Join(options.RemoteAddrs, ", "), err)
+	}
+
+	return m.refreshMembership(ctx)
+}

@@ -1,0 +1,141 @@
+// Package machines adds the commands that look after a swarm's machines: `up`, `setup`, `upgrade` and `node retire`.
+//
+// It decides which machine does what, and when; internal/setup does the work on each. The commands keep no state: every
+// step checks before it acts, so running an interrupted command again resumes it.
+package machines
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/internal/doctor"
+)
+
+const (
+	// defaultStartTimeout is how long a daemon may take to come up.
+	defaultStartTimeout = time.Minute
+	// requestTimeout limits a step that consists of a few API requests.
+	requestTimeout = time.Minute
+	// defaultPort is the managers' TCP port.
+	defaultPort = 2377
+
+	fromUsage  = `Directory or archive of a release (default: "machines" beside this program)`
+	forceUsage = "Install even if checks of the machine fail"
+
+	// A failed command ends with one of these.
+	nothingChanged = "Nothing was changed. Resolve this, then run the command again."
+	runAgain       = "Run the same command again to continue."
+)
+
+// AddCommands adds `up`, `setup`, `upgrade` and `node retire` under root.
+func AddCommands(root *cobra.Command, cli command.Cli) {
+	root.AddCommand(newUpCommand(cli), newSetupCommand(cli), newUpgradeCommand(cli))
+	for _, c := range root.Commands() {
+		if c.Name() == "node" {
+			c.AddCommand(newRetireCommand(cli))
+		}
+	}
+}
+
+// progress records the steps of a command, so that a failure can report what is done and what is not.
+type progress struct {
+	done    []string
+	pending []string
+}
+
+// advance marks the first pending step as done.
+func (p *progress) advance() {
+	p.done, p.pending = append(p.done, p.pending[0]), p.pending[1:]
+}
+
+// explain returns err followed by the state of the steps and by next, which tells the user how to go on. The result
+// does not wrap err, because the client prints nothing for a cancellation.
+func (p *progress) explain(ctx context.Context, err error, next string) error {
+	text := err.Error()
+	if ctx.Err() != nil {
+		text = "interrupted"
+	}
+
+	text += "\n\n"
+	if len(p.done) > 0 {
+		text += "Done:     " + strings.Join(p.done, ", ") + "\n"
+	}
+	if len(p.pending) > 0 {
+		text += "Not done: " + strings.Join(p.pending, ", ") + "\n"
+	}
+
+	return errors.New(printable(text + next))
+}
+
+// errorOn prefixes err with a machine's name and indents its other lines. It returns nil for nil.
+func errorOn(name string, err error) error {
+	if err == nil {
+		return nil
+	}
+
+	return fmt.Errorf("%s: %s", name, strings.ReplaceAll(err.Error(), "\n", "\n    "))
+}
+
+// printable removes the control characters from text that comes from another machine.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			return -1
+		}
+
+		return r
+	}, text)
+}
+
+// splitProblems returns the texts of the warnings, and the failures as an error. With force, all are warnings.
+func splitProblems(problems []doctor.Finding, force bool) (warnings []string, err error) {
+	var failures []error
+	for _, p := range problems {
+		text := p.Check + ": " + p.Found
+		if p.Remedy != "" {
+			text += "\nrun there: " + p.Remedy
+		}
+
+		if p.Level == doctor.Failure && !force {
+			failures = append(failures, errors.New(text))
+		} else {
+			warnings = append(warnings, printable(strings.ReplaceAll(text, "\n", "\n    ")))
+		}
+	}
+
+	return warnings, errors.Join(failures...)
+}
+
+func checkTimeout(timeout time.Duration) error {
+	if timeout <= 0 {
+		return fmt.Errorf("invalid --timeout %s: give a positive duration, such as 2m", timeout)
+	}
+
+	return nil
+}
+
+// countOf returns "1 noun" or "n nouns".
+func countOf(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+
+	return fmt.Sprintf("%d %s", n, noun)
+}
+
+// stream joins the two directions of a connection.
+type stream struct {
+	io.Reader
+	io.Writer
+	close func() error
+}
+
+func (s stream) Close() error { return s.close() }

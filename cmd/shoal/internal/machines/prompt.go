@@ -1,0 +1,108 @@
+package machines
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	"golang.org/x/term"
+)
+
+const (
+	maxPasswordAttempts = 3
+	// maxAnswerSize limits a line of input, in bytes.
+	maxAnswerSize = 4096
+)
+
+// prompter asks the user for passwords and confirmations.
+type prompter struct {
+	streams       command.Streams
+	passwordStdin bool
+	password      string // the last one given
+}
+
+// sudoPassword returns the password for an attempt on a machine, counted from 0. The first attempt reuses the password
+// of the previous machine.
+func (p *prompter) sudoPassword(ctx context.Context, name string, attempt int) (string, error) {
+	var err error
+	switch {
+	case attempt == 0 && p.password != "":
+	case attempt == maxPasswordAttempts, attempt > 0 && p.passwordStdin:
+		err = errors.New("sudo refused: the password is wrong, or the user may not run commands as root")
+	case p.streams.In().IsTerminal():
+		if attempt > 0 {
+			fmt.Fprintf(p.streams.Err(), "sudo on %s refused that password.\n", name)
+		}
+
+		fmt.Fprintf(p.streams.Err(), "Password for sudo on %s: ", name)
+		p.password, err = p.readHidden(ctx)
+		fmt.Fprintln(p.streams.Err())
+	case p.passwordStdin:
+		p.password, err = p.readLine(ctx)
+	default:
+		err = errors.New("sudo needs a password; use a terminal or --sudo-password-stdin")
+	}
+
+	return p.password, err
+}
+
+// confirm returns nil if the user answers yes.
+func (p *prompter) confirm(ctx context.Context, question string) error {
+	fmt.Fprint(p.streams.Out(), printable(question), " [y/N] ")
+	answer, err := p.readLine(ctx)
+	if !p.streams.In().IsTerminal() {
+		fmt.Fprintln(p.streams.Out())
+	}
+
+	if answer := strings.ToLower(strings.TrimSpace(answer)); err != nil || answer == "y" || answer == "yes" {
+		return err
+	}
+
+	return errors.New("not confirmed: --yes joins that swarm, and --new creates another")
+}
+
+// readLine returns a line of input, or "" if there is none.
+func (p *prompter) readLine(ctx context.Context) (string, error) {
+	return awaitInput(ctx, func() (string, error) {
+		lines := bufio.NewScanner(io.LimitReader(p.streams.In(), maxAnswerSize))
+		lines.Scan()
+		return strings.TrimPrefix(lines.Text(), "\ufeff"), lines.Err()
+	})
+}
+
+func (p *prompter) readHidden(ctx context.Context) (string, error) {
+	fd := int(p.streams.In().FD())
+	state, err := term.GetState(fd)
+	if err != nil {
+		return "", err
+	}
+	defer term.Restore(fd, state) // ReadPassword does not return on Ctrl-C
+
+	return awaitInput(ctx, func() (string, error) {
+		password, err := term.ReadPassword(fd)
+		return string(password), err
+	})
+}
+
+// awaitInput returns the result of read. If ctx ends first, read is abandoned: standard input cannot be interrupted,
+// and the process is about to exit.
+func awaitInput(ctx context.Context, read func() (string, error)) (string, error) {
+	var text string
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		text, err = read()
+		done <- err
+	}()
+
+	select {
+	case err := <-done:
+		return text, err
+	case <-ctx.Done():
+		return "", ctx.Err()
+	}
+}

@@ -1,0 +1,49 @@
+package machines
+
+import (
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+)
+
+type setupOptions struct {
+	from        string
+	zone        string
+	timeout     time.Duration
+	downgrade   bool
+	force       bool
+	serve       bool
+	inContainer bool
+}
+
+func newSetupCommand(dockerCLI command.Cli) *cobra.Command {
+	var o setupOptions
+	cmd := &cobra.Command{
+		Use:   "setup [OPTIONS]",
+		Short: "Install or upgrade Shoal on this machine",
+		Long: `Check this machine, install Shoal and what it needs, and start it, as 'shoal up'
+does over SSH. Run it as root; the user who calls sudo gets access to the
+daemon. If a new version does not come up, the previous one is restored.`,
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return runSetup(cmd.Context(), dockerCLI, o)
+		},
+		DisableFlagsInUseLine: true,
+	}
+
+	f := cmd.Flags()
+	f.StringVar(&o.from, "from", "", fromUsage)
+	f.StringVar(&o.zone, "zone", "", `Value of the engine label "zone"`)
+	f.DurationVar(&o.timeout, "timeout", defaultStartTimeout, "Time for the daemon to come up")
+	f.BoolVar(&o.force, "force", false, forceUsage)
+	f.BoolVar(&o.downgrade, "downgrade", false, "Allow a version older than the running one")
+
+	// `up` and `upgrade` use these.
+	f.BoolVar(&o.serve, "serve", false, "Serve a client on standard input and output")
+	f.BoolVar(&o.inContainer, "in-container", false, "With --serve, work on the container's host")
+	f.Lookup("serve").Hidden = true
+	f.Lookup("in-container").Hidden = true
+	return cmd
+}

@@ -1,0 +1,142 @@
+package machines
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/signal"
+	"runtime"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/doctor"
+	"shoal.dev/shoal/internal/setup"
+)
+
+func runSetup(ctx context.Context, dockerCLI command.Cli, o setupOptions) error {
+	if err := checkTimeout(o.timeout); err != nil {
+		return err
+	}
+	if err := checkZone(o.zone); err != nil && o.zone != "" {
+		return err
+	}
+	if os.Geteuid() != 0 {
+		return errors.New("shoal setup needs root: run it with sudo")
+	}
+
+	// Install files that every user can read, and outlive a lost connection.
+	unix.Umask(0o022)
+	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGPIPE)
+
+	switch {
+	case !o.serve:
+		return setUpLocally(ctx, dockerCLI, o)
+	case o.inContainer:
+		return serveInContainer(ctx)
+	case serveStdio(ctx) != nil:
+		return cli.StatusError{StatusCode: 1} // the client has printed it
+	}
+
+	return nil
+}
+
+func serveStdio(ctx context.Context) error {
+	confirmed := make(chan os.Signal, 1)
+	signal.Notify(confirmed, unix.SignalNum(setup.ConfirmSignal))
+
+	// Closing standard input would not interrupt a read. Closing a pipe does.
+	r, w := io.Pipe()
+	go func() {
+		_, err := io.Copy(w, os.Stdin)
+		w.CloseWithError(err)
+	}()
+
+	return setup.ThisMachine(confirmed).Serve(ctx, stream{r, os.Stdout, r.Close})
+}
+
+func serveInContainer(ctx context.Context) error {
+	if err := os.Chdir(setup.HostMount); err != nil {
+		return err
+	}
+
+	errorFile, err := os.Create(setup.ErrorFile)
+	if err != nil {
+		return err
+	}
+	defer errorFile.Close()
+
+	if err := unix.Chroot("."); err != nil {
+		return err
+	}
+	if err := serveStdio(ctx); err != nil {
+		fmt.Fprint(errorFile, err)
+		return cli.StatusError{StatusCode: 1}
+	}
+
+	return nil
+}
+
+func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) error {
+	src, err := openSource(o.from)
+	if err != nil {
+		return err
+	}
+
+	m := setup.ThisMachine(nil)
+	if err := m.Lock(ctx, rand.Text()); err != nil {
+		return err
+	}
+
+	facts, err := m.Inspect(ctx, defaultPort)
+	if err != nil {
+		return err
+	}
+
+	// The machine may become a worker, and setup is the way to repair a node whose daemon does not start.
+	for i, p := range facts.Problems {
+		if p.Check == portCheck(defaultPort) || p.Check == setup.CheckDaemon {
+			facts.Problems[i].Level = doctor.Warning
+		}
+	}
+
+	warnings, err := splitProblems(facts.Problems, o.force)
+	for _, text := range warnings {
+		fmt.Fprintln(streams.Err(), "WARNING:", text)
+	}
+	if err != nil {
+		return new(progress).explain(ctx, err, nothingChanged)
+	}
+	if isDowngrade(facts.Version, src.version) && !o.downgrade {
+		return downgradeError("this machine", facts.Version, src.version)
+	}
+
+	r := setup.Request{Labels: zoneLabels(o.zone), Timeout: o.timeout}
+	var file io.ReadCloser = http.NoBody
+	if facts.Version != src.version {
+		file, err = src.open(runtime.GOARCH, facts.Format)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+
+		r.Version = src.version
+		fmt.Fprintln(streams.Out(), "Installing Shoal", src.version)
+	}
+
+	if err := m.Install(ctx, r, file); err != nil {
+		return err
+	}
+
+	fmt.Fprintf(streams.Out(), "Shoal %s is running.\n", src.version)
+	if facts.NodeID == "" {
+		fmt.Fprintln(streams.Out(), "To start a swarm, run: sudo shoal swarm init")
+	}
+
+	return nil
+}

@@ -1,0 +1,377 @@
+package machines
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/internal/setup"
+)
+
+const (
+	// maxParallel limits the machines that share the client's uplink at a time.
+	maxParallel = 8
+	// lockNoticeDelay is how long `up` waits for a machine's lock before it prints a notice.
+	lockNoticeDelay = 5 * time.Second
+)
+
+// upRun holds the options and state of one `shoal up`.
+type upRun struct {
+	cli     command.Cli
+	from    string
+	name    string
+	isNew   bool
+	yes     bool
+	force   bool
+	prompts prompter
+
+	source   *source
+	machines []*machine
+	swarm    *swarmView // nil until one is found or created
+}
+
+func newUpCommand(dockerCLI command.Cli) *cobra.Command {
+	u := &upRun{cli: dockerCLI, prompts: prompter{streams: dockerCLI}}
+	cmd := &cobra.Command{
+		Use:   "up [OPTIONS] [USER@]HOST[:PORT][,KEY=VALUE...]...",
+		Short: "Create or grow a swarm on machines that you reach by SSH",
+		Long: `Install Shoal on machines over SSH, make a swarm of them, and point the current
+context at it. If that context has a swarm already, the machines join it.
+Running the command again does only what is left to do.
+
+A machine needs Linux with systemd, and root or sudo. Settings follow its name:
+  role=manager|worker       By default, a swarm gets three managers if it can
+  zone=NAME                 The engine label "zone"
+  addr=IP|INTERFACE[:PORT]  Where the other nodes reach it`,
+		Example:               "  shoal up root@198.51.100.1 root@198.51.100.2 admin@db1,zone=b",
+		Args:                  cli.RequiresMinArgs(1),
+		RunE:                  func(cmd *cobra.Command, args []string) error { return u.run(cmd.Context(), args) },
+		DisableFlagsInUseLine: true,
+	}
+
+	f := cmd.Flags()
+	f.StringVar(&u.from, "from", "", fromUsage)
+	f.StringVar(&u.name, "name", "", "Name of the context (default: the first manager's host)")
+	f.BoolVar(&u.isNew, "new", false, "Create a swarm even if the current context has one")
+	f.BoolVarP(&u.yes, "yes", "y", false, "Join an existing swarm without confirmation")
+	f.BoolVar(&u.force, "force", false, forceUsage)
+	f.BoolVar(&u.prompts.passwordStdin, "sudo-password-stdin", false, "Read sudo's password from standard input")
+	return cmd
+}
+
+func (u *upRun) run(ctx context.Context, args []string) error {
+	if err := u.parse(args); err != nil {
+		return err
+	}
+	defer u.forEach(func(m *machine) error { m.close(); return nil })
+
+	for _, step := range []func(context.Context) error{u.connect, u.lock, u.plan} {
+		if err := step(ctx); err != nil {
+			return new(progress).explain(ctx, err, nothingChanged)
+		}
+	}
+
+	for _, step := range []func(context.Context) error{u.install, u.formSwarm, u.finish} {
+		if err := step(ctx); err != nil {
+			return u.progress().explain(ctx, err, runAgain)
+		}
+	}
+
+	return nil
+}
+
+func (u *upRun) parse(args []string) error {
+	for _, arg := range args {
+		t, err := parseTarget(arg)
+		if err != nil {
+			return fmt.Errorf("invalid machine %q: %w", arg, err)
+		}
+		if slices.ContainsFunc(u.machines, func(m *machine) bool { return strings.EqualFold(m.name(), t.name()) }) {
+			return fmt.Errorf("machine %s is in the list twice", t.name())
+		}
+
+		u.machines = append(u.machines, &machine{target: t})
+	}
+
+	if err := u.checkContextName(); err != nil {
+		return err
+	}
+
+	var err error
+	u.source, err = openSource(u.from)
+	return err
+}
+
+// forEach calls do for all machines concurrently and returns all their errors.
+func (u *upRun) forEach(do func(*machine) error) error {
+	errs := make([]error, len(u.machines))
+	var g errgroup.Group
+	g.SetLimit(maxParallel)
+	for i, m := range u.machines {
+		g.Go(func() error {
+			errs[i] = errorOn(m.name(), do(m))
+			return nil
+		})
+	}
+
+	_ = g.Wait()
+	return errors.Join(errs...)
+}
+
+// report prints a line about a machine.
+func (u *upRun) report(m *machine, format string, args ...any) {
+	width := 0
+	for _, other := range u.machines {
+		width = max(width, len(other.name()))
+	}
+
+	fmt.Fprintf(u.cli.Out(), "%-*s  %s\n", width, m.name(), printable(fmt.Sprintf(format, args...)))
+}
+
+// connect logs in to one machine at a time, because ssh and sudo may have questions.
+func (u *upRun) connect(ctx context.Context) error {
+	fmt.Fprintf(u.cli.Out(), "Checking %s\n", countOf(len(u.machines), "machine"))
+	for _, m := range u.machines {
+		if err := m.logIn(ctx, &u.prompts); err != nil {
+			return errorOn(m.name(), err)
+		}
+	}
+
+	return u.forEach(func(m *machine) error { return m.startSetup(u.source) })
+}
+
+// lock takes the machines' locks in an order that all clients share, so that two runs never wait for each other.
+func (u *upRun) lock(ctx context.Context) error {
+	ordered := slices.SortedFunc(slices.Values(u.machines), func(a, b *machine) int {
+		return cmp.Or(cmp.Compare(a.hostname, b.hostname), a.sshAddr.Compare(b.sshAddr))
+	})
+
+	owner := rand.Text()
+	for _, m := range ordered {
+		notice := time.AfterFunc(lockNoticeDelay, func() { u.report(m, "waiting for another installation to end") })
+		err := m.setup.Lock(ctx, owner)
+		notice.Stop()
+		if err != nil {
+			return errorOn(m.name(), err)
+		}
+	}
+
+	return nil
+}
+
+// plan inspects the machines, chooses the swarm and the roles, and asks for any confirmation.
+func (u *upRun) plan(ctx context.Context) error {
+	if err := u.forEach(func(m *machine) error { return m.inspect(ctx) }); err != nil {
+		return err
+	}
+
+	named, current, err := u.findSwarms(ctx)
+	if err != nil {
+		return err
+	}
+
+	p, err := choosePlan(u.machines, named, current, u.isNew)
+	if err != nil {
+		return err
+	}
+
+	u.swarm = p.swarm
+	managers := 0
+	if u.swarm != nil {
+		managers = len(u.swarm.managers())
+	}
+
+	if err := assignRoles(u.machines, managers); err != nil {
+		return err
+	}
+
+	var errs []error
+	for _, m := range u.machines {
+		errs = append(errs, errorOn(m.name(), u.review(m)))
+	}
+
+	u.printWarnings()
+	if err := errors.Join(errs...); err != nil || !p.needsConfirmation || u.yes {
+		return err
+	}
+
+	return u.prompts.confirm(ctx, fmt.Sprintf("Join %s?", u.swarm))
+}
+
+// findSwarms returns the arguments of choosePlan. It contacts the current context only if that can matter.
+func (u *upRun) findSwarms(ctx context.Context) (named, current *swarmView, err error) {
+	if m := u.firstManager(); m != nil {
+		named = &swarmView{api: m.api}
+		if err := named.refresh(ctx); err != nil {
+			return nil, nil, errorOn(m.name(), err)
+		}
+	}
+
+	if u.isNew || named != nil && !slices.ContainsFunc(u.machines, (*machine).isBare) {
+		return named, nil, nil
+	}
+
+	current, err = currentSwarm(ctx, u.cli)
+	return named, current, err
+}
+
+// firstManager returns the first machine that is a manager now, or nil.
+func (u *upRun) firstManager() *machine {
+	if i := slices.IndexFunc(u.machines, func(m *machine) bool { return m.membership.ControlAvailable }); i >= 0 {
+		return u.machines[i]
+	}
+
+	return nil
+}
+
+// review prints what is planned for a machine and returns what stands in the way.
+func (u *upRun) review(m *machine) error {
+	if !m.isBare() {
+		n := *u.swarm.node(m.facts.NodeID)
+		u.report(m, "%s, already a %s", nodeName(n), n.Spec.Role)
+		if m.role != "" && m.role != n.Spec.Role {
+			return fmt.Errorf("up changes no node's role; run: shoal node update --role %s %s", m.role, nodeName(n))
+		}
+
+		return nil
+	}
+
+	u.report(m, "%s, %s, %s: new %s", m.hostname, m.facts.System, m.arch, m.joinsAs)
+	if _, err := splitProblems(m.problems(), u.force); err != nil || !m.needsInstall(u.source.version) {
+		return err
+	}
+	if isDowngrade(m.facts.Version, u.source.version) {
+		return fmt.Errorf("it runs %s, which is newer than %s; use a newer client", m.facts.Version, u.source.version)
+	}
+
+	_, err := u.source.locate(m.arch, m.facts.Format)
+	return err
+}
+
+// printWarnings prints each warning once, since machines from one image tend to share them.
+func (u *upRun) printWarnings() {
+	names := map[string][]string{}
+	for _, m := range u.machines {
+		warnings, _ := splitProblems(m.problems(), u.force)
+		for _, text := range warnings {
+			names[text] = append(names[text], m.name())
+		}
+	}
+
+	for _, text := range slices.Sorted(maps.Keys(names)) {
+		fmt.Fprintf(u.cli.Err(), "WARNING for %s:\n    %s\n", strings.Join(names[text], ", "), text)
+	}
+}
+
+func (u *upRun) install(ctx context.Context) error {
+	if slices.ContainsFunc(u.machines, func(m *machine) bool { return m.needsInstall(u.source.version) }) {
+		fmt.Fprintln(u.cli.Out(), "Installing Shoal", u.source.version)
+	}
+
+	return u.forEach(func(m *machine) error { return m.install(ctx, u.source) })
+}
+
+// formSwarm adds one machine at a time, since Raft changes its members that way.
+func (u *upRun) formSwarm(ctx context.Context) error {
+	if u.swarm == nil {
+		m := founder(u.machines)
+		if err := m.createSwarm(ctx); err != nil {
+			return errorOn(m.name(), err)
+		}
+
+		u.swarm = &swarmView{api: m.api}
+		if err := u.waitReady(ctx, m); err != nil {
+			return err
+		}
+
+		u.report(m, "created the swarm at %s", m.membership.NodeAddr)
+	}
+
+	for _, m := range u.machines {
+		if m.isBare() {
+			if err := m.join(ctx, u.swarm); err != nil {
+				return errorOn(m.name(), err)
+			}
+
+			u.report(m, "joined as a %s", m.joinsAs)
+		}
+
+		if err := u.waitReady(ctx, m); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (u *upRun) waitReady(ctx context.Context, m *machine) error {
+	err := setup.Poll(ctx, defaultStartTimeout, func(ctx context.Context) error {
+		return u.swarm.checkReady(ctx, m.facts.NodeID)
+	})
+	if err != nil {
+		return errorOn(m.name(), fmt.Errorf("%w\nrun there: shoal doctor", err))
+	}
+
+	return nil
+}
+
+// finish describes the swarm and makes it the current context's.
+func (u *upRun) finish(context.Context) error {
+	out := u.cli.Out()
+	managers := len(u.swarm.managers())
+	fmt.Fprintf(out, "The swarm has %s and %s. %s\n",
+		countOf(managers, "manager"), countOf(len(u.swarm.nodes)-managers, "worker"), describeTolerance(managers))
+
+	isOlder := func(n swarm.Node) bool { return isDowngrade(u.source.version, nodeVersion(n)) }
+	if slices.ContainsFunc(u.swarm.nodes, isOlder) {
+		fmt.Fprintf(out, "Some nodes are older than %s. Run: shoal upgrade\n", u.source.version)
+	}
+
+	if u.swarm.context != "" {
+		if u.name != "" && u.name != u.swarm.context {
+			fmt.Fprintf(u.cli.Err(), "WARNING: --name is unused: the swarm has the context %q\n", u.swarm.context)
+		}
+
+		return nil
+	}
+
+	return u.switchContext(u.firstManager().target)
+}
+
+func describeTolerance(managers int) string {
+	if managers < wantedManagers {
+		return "It cannot spare a manager."
+	}
+
+	return fmt.Sprintf("It can lose %s.", countOf((managers-1)/2, "manager"))
+}
+
+// progress returns how far each machine is known to have come.
+func (u *upRun) progress() *progress {
+	var p progress
+	for _, m := range u.machines {
+		switch {
+		case !m.isBare():
+			p.done = append(p.done, "join "+m.name())
+		case m.needsInstall(u.source.version):
+			p.pending = append(p.pending, "install and join "+m.name())
+		default:
+			p.done = append(p.done, "install "+m.name())
+			p.pending = append(p.pending, "join "+m.name())
+		}
+	}
+
+	return &p
+}

@@ -1,0 +1,240 @@
+package machines
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+	"golang.org/x/mod/semver"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/release"
+	"shoal.dev/shoal/internal/setup"
+)
+
+// settleTimeout lets an election end before an upgrade is refused for the swarm's health.
+const settleTimeout = 10 * time.Second
+
+// upgradeRun holds the options and state of one `shoal upgrade`.
+type upgradeRun struct {
+	cli       command.Cli
+	from      string
+	timeout   time.Duration
+	downgrade bool
+	dryRun    bool
+
+	source    *source
+	swarm     *swarmView
+	unlockKey string
+}
+
+func newUpgradeCommand(dockerCLI command.Cli) *cobra.Command {
+	u := &upgradeRun{cli: dockerCLI}
+	cmd := &cobra.Command{
+		Use:   "upgrade [OPTIONS] [NODE...]",
+		Short: "Bring the swarm's nodes to this client's version",
+		Long: `Bring all nodes, or the named ones, to this client's version or to that in
+--from: one at a time, workers first and the leader last. Containers keep
+running. The files travel through the manager, so nodes need no SSH access.
+
+A node that does not come up returns to its previous version, and the upgrade
+stops there. Running the command again continues it.`,
+		RunE:                  func(cmd *cobra.Command, args []string) error { return u.run(cmd.Context(), args) },
+		Annotations:           daemon.ManagerAnnotations(),
+		DisableFlagsInUseLine: true,
+	}
+
+	f := cmd.Flags()
+	f.StringVar(&u.from, "from", "", fromUsage)
+	f.DurationVar(&u.timeout, "timeout", defaultStartTimeout, "Time for each node to come up")
+	f.BoolVar(&u.downgrade, "downgrade", false, "Allow a version older than a node's")
+	f.BoolVar(&u.dryRun, "dry-run", false, "List the nodes in their order without changing them")
+	return cmd
+}
+
+func (u *upgradeRun) run(ctx context.Context, names []string) error {
+	if err := checkTimeout(u.timeout); err != nil {
+		return err
+	}
+
+	nodes, err := u.plan(ctx, names)
+	if err != nil {
+		return new(progress).explain(ctx, err, nothingChanged)
+	}
+
+	out := u.cli.Out()
+	if len(nodes) == 0 {
+		fmt.Fprintf(out, "Nothing to upgrade: already at %s.\n", u.source.version)
+		return nil
+	}
+
+	p := progress{pending: nodeNames(nodes)}
+	for i, n := range nodes {
+		fmt.Fprintf(out, "[%d/%d] %s, %s: %s -> %s\n",
+			i+1, len(nodes), nodeName(n), n.Spec.Role, nodeVersion(n), u.source.version)
+		if u.dryRun {
+			continue
+		}
+		if err := u.upgradeNode(ctx, n); err != nil {
+			return p.explain(ctx, errorOn(nodeName(n), err), "Resolve this, then run the same command to continue.")
+		}
+
+		p.advance()
+		if err := setup.Poll(ctx, u.timeout, u.checkHealth); err != nil {
+			return p.explain(ctx, err, runAgain)
+		}
+	}
+
+	if !u.dryRun {
+		fmt.Fprintf(out, "Upgraded %s to %s.\n", countOf(len(nodes), "node"), u.source.version)
+	}
+
+	return nil
+}
+
+// plan returns the nodes to upgrade, in order, after the checks that need no change to any.
+func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	var err error
+	u.source, err = openSource(u.from)
+	if err != nil {
+		return nil, err
+	}
+
+	u.swarm = &swarmView{api: u.cli.Client()}
+	nodes, err := u.selectNodes(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+
+	nodes = upgradeOrder(nodes, u.source.version)
+	for _, n := range nodes {
+		if err := u.checkNode(n); err != nil {
+			return nil, err
+		}
+	}
+
+	if err := setup.Poll(ctx, settleTimeout, u.checkHealth); err != nil || u.dryRun {
+		return nodes, err
+	}
+	if err := removeOldInstallers(ctx, u.swarm); err != nil {
+		return nil, err
+	}
+
+	key, err := u.swarm.api.SwarmGetUnlockKey(ctx)
+	u.unlockKey = key.Key
+	return nodes, err
+}
+
+// selectNodes returns the named nodes, or all without names.
+func (u *upgradeRun) selectNodes(ctx context.Context, names []string) ([]swarm.Node, error) {
+	if err := u.swarm.refresh(ctx); err != nil || len(names) == 0 {
+		return u.swarm.nodes, err
+	}
+
+	selected := map[string]bool{}
+	for _, name := range names {
+		result, err := u.swarm.api.NodeInspect(ctx, name, client.NodeInspectOptions{})
+		if err != nil {
+			return nil, err
+		}
+
+		selected[result.Node.ID] = true
+	}
+
+	return slices.DeleteFunc(slices.Clone(u.swarm.nodes), func(n swarm.Node) bool { return !selected[n.ID] }), nil
+}
+
+// upgradeOrder returns the nodes that lack version: workers, where a bad version costs least, then followers, and the
+// leader last, so that there is one election.
+func upgradeOrder(nodes []swarm.Node, version string) []swarm.Node {
+	rank := func(n swarm.Node) int {
+		switch {
+		case n.ManagerStatus == nil:
+			return 0
+		case !n.ManagerStatus.Leader:
+			return 1
+		}
+
+		return 2
+	}
+
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n swarm.Node) bool { return nodeVersion(n) == version })
+	slices.SortStableFunc(nodes, func(a, b swarm.Node) int { return cmp.Compare(rank(a), rank(b)) })
+	return nodes
+}
+
+func (u *upgradeRun) checkNode(n swarm.Node) error {
+	if !isReady(n) {
+		return fmt.Errorf("node %s is %s: start it, name only other nodes, or run: shoal node retire %[1]s",
+			nodeName(n), n.Status.State)
+	}
+	if isDowngrade(nodeVersion(n), u.source.version) && !u.downgrade {
+		return downgradeError(nodeName(n), nodeVersion(n), u.source.version)
+	}
+
+	_, err := u.source.locate(goArch(n.Description.Platform.Architecture), release.Archive)
+	return errorOn(nodeName(n), err)
+}
+
+func isDowngrade(from, to string) bool { return semver.Compare("v"+to, "v"+from) < 0 }
+
+func downgradeError(name, from, to string) error {
+	return fmt.Errorf("%s runs %s, which is newer than %s; use a newer client, or --downgrade", name, from, to)
+}
+
+// checkHealth returns nil if `swarm health` is ok.
+func (u *upgradeRun) checkHealth(ctx context.Context) error {
+	resp, err := daemon.Do(ctx, u.cli, http.MethodGet, "/shoal/v1/swarm/health", "", nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+
+	var health struct {
+		Status  string
+		Reasons []string
+	}
+	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&health); err != nil {
+		return err
+	}
+	if health.Status != "ok" {
+		return fmt.Errorf("the swarm is not healthy: %s; see: shoal swarm health", strings.Join(health.Reasons, "; "))
+	}
+
+	return nil
+}
+
+func (u *upgradeRun) upgradeNode(ctx context.Context, n swarm.Node) error {
+	ctx, cancel := context.WithTimeout(ctx, setup.InstallTimeout+2*u.timeout)
+	defer cancel()
+
+	in, err := newInstaller(u.swarm, n)
+	if err != nil {
+		return err
+	}
+	defer in.close(ctx)
+
+	r := setup.Request{Version: u.source.version, Timeout: u.timeout, AwaitConfirmation: !isManager(n)}
+	if isManager(n) {
+		r.UnlockKey = u.unlockKey
+	}
+
+	if err := in.install(ctx, u.source, r); err != nil {
+		return err
+	}
+
+	return setup.Poll(ctx, u.timeout, func(ctx context.Context) error { return in.checkNode(ctx, r.Version) })
+}
