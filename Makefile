@@ -19,7 +19,7 @@ GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.9.0
 NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 
 # Prerequisites besides Go, as COMMAND-OR-FILE:DEBIAN-PACKAGE.
-PREREQS = runc:runc nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables
+PREREQS = runc:runc nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables ssh:openssh-client
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/release.version=$(VERSION) \
@@ -35,7 +35,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates networks bench cost debian packages from-source install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates upgrades picture networks bench cost debian packages from-source install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -70,6 +70,13 @@ bin/images/.made: $(wildcard lab/images/*.go lab/images/hello/*.go) /bin/busybox
 	$(GOBUILD) -ldflags '-s -w -X main.version=2' -o bin/hello-2 ./lab/images/hello
 	go run -buildvcs=false ./lab/cmd/lab images
 	@touch $@
+
+# Unpacked rather than installed, because only the lab's machines may run them.
+bin/sshd:
+	rm -rf $@.tmp && mkdir -p $@.tmp
+	cd $@.tmp && fetch='apt-get -qq download openssh-server libwrap0 sudo' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
+	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm -r *.deb usr/share && chmod u-s usr/bin/sudo
+	mv $@.tmp $@
 
 lab: prereqs build images ## hosts with a shoald each and no swarm: make lab NODES=5
 	@$(LAB) up -nodes $(NODES)
@@ -123,7 +130,7 @@ clients: ## the stock docker client, buildx, Compose and Traefik's provider for 
 		-ldflags "-X github.com/docker/buildx/version.Version=$$(go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
 	CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
 
-test: prereqs build bin/nfpm images clients ## every test, the lab's among them (they need root)
+test: prereqs bin/sshd build bin/nfpm images clients ## every test, the lab's among them (they need root)
 	go run ./lab/cmd/testrun -race
 
 SEED ?=
@@ -133,6 +140,12 @@ chaos: prereqs build images ## random faults for a swarm under load: make chaos 
 
 updates: prereqs build images ## fifty rolling updates under load, of which no request may fail
 	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m
+
+upgrades: prereqs bin/sshd build images ## five nodes under load, from a built clone of a release: make upgrades OLD=../shoal-0.1
+	SHOAL_REQUIRE_LAB=1 SHOAL_OLD=$(abspath $(or $(OLD),$(error name the clone with OLD=DIRECTORY))) go test ./lab -run 'TestUpgradeFromRelease$$' -count=1 -v
+
+picture: prereqs bin/sshd build images ## record the README's picture on the lab, and time its commands
+	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURE=$(CURDIR)/docs/up.svg go test ./lab -run 'TestPicture$$' -count=1 -v
 
 networks: prereqs build images ## 200 networks with 500 services, each on two of them
 	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m

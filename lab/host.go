@@ -75,6 +75,11 @@ func writeConfig(h Host, o Options) error {
 
 // startDaemon starts a host's daemon and waits until it responds. The host's namespace must exist.
 func (l *Lab) startDaemon(ctx context.Context, h Host) error {
+	return l.startProgram(ctx, h, func(ctx context.Context) error { return ping(ctx, h.Socket) })
+}
+
+// startProgram starts a host's daemon, or what stands in for it, and waits until ready returns nil.
+func (l *Lab) startProgram(ctx context.Context, h Host, ready func(context.Context) error) error {
 	daemon, err := l.daemonPath(h)
 	if err != nil {
 		return err
@@ -96,7 +101,7 @@ func (l *Lab) startDaemon(ctx context.Context, h Host) error {
 		case err := <-exited:
 			return GiveUp(fmt.Errorf("process exited: %v", err))
 		default:
-			return ping(ctx, h.Socket)
+			return ready(ctx)
 		}
 	})
 	if err != nil {
@@ -321,8 +326,8 @@ func (l *Lab) Start(ctx context.Context, n int) error {
 }
 
 // Boot replaces host n, which must be off, with a new machine with an empty disk. It runs program in place of shoald
-// and waits until the host's socket responds.
-func (l *Lab) Boot(ctx context.Context, n int, program string) error {
+// and waits until ready returns nil.
+func (l *Lab) Boot(ctx context.Context, n int, program string, ready func(context.Context) error) error {
 	h, err := l.lookupHost(n)
 	if err != nil {
 		return err
@@ -339,8 +344,11 @@ func (l *Lab) Boot(ctx context.Context, n int, program string) error {
 	if err := os.WriteFile(h.daemonFile(), []byte(program), 0o644); err != nil {
 		return err
 	}
+	if err := h.boot(ctx); err != nil {
+		return err
+	}
 
-	return l.Start(ctx, n)
+	return l.startProgram(ctx, h, ready)
 }
 
 // boot recreates the host's network and runtime directory and marks the host as on.

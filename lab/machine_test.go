@@ -98,6 +98,11 @@ func bootMachine(ctx context.Context, l *lab.Lab, n int, zone, userData string) 
 		return err
 	}
 
+	return bootWithScript(ctx, l, n, script)
+}
+
+// bootWithScript boots host n as a machine and waits until a shell script has run on it.
+func bootWithScript(ctx context.Context, l *lab.Lab, n int, script string) error {
 	h := l.Host(n)
 	if err := os.RemoveAll(h.Socket); err != nil {
 		return err
@@ -112,11 +117,8 @@ func bootMachine(ctx context.Context, l *lab.Lab, n int, zone, userData string) 
 	if err := os.WriteFile(machineScriptPath(h), []byte(text), 0o755); err != nil {
 		return err
 	}
-	if err := l.Boot(ctx, n, machineScriptPath(h)); err != nil {
-		return err
-	}
 
-	return lab.Wait(ctx, "the user data of "+h.Name+" has been run", func(context.Context) error {
+	return l.Boot(ctx, n, machineScriptPath(h), func(context.Context) error {
 		_, err := os.Stat(filepath.Join(h.Dir, "booted"))
 		return err
 	})

@@ -27,7 +27,8 @@ import (
 //   - Read-only commands (ls, ps, inspect, logs, curl and so on) are retried until they match. Others run once.
 //
 // A page with the comment "machines: N" starts with N powered-off machines and a fake cloud with the commands "boot
-// ZONES FILE" and "terminate NAME". With ", each a swarm" they are booted first. See machine_test.go.
+// ZONES FILE" and "terminate NAME". With ", each a swarm" they are booted first. With ", M with SSH" the first M run
+// sshd and no Shoal. See machine_test.go and ssh_test.go.
 type command struct {
 	line int
 	host int // 0 is the client
@@ -38,7 +39,7 @@ type command struct {
 var (
 	prompt          = regexp.MustCompile(`^(node([0-9]+)|client)?\$ (.*)$`)
 	assignment      = regexp.MustCompile(`^([A-Z][A-Z0-9_]*)=(.*)$`)
-	machines        = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?`)
+	machines        = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?(?:, ([0-9]+) with SSH)?`)
 	readOnlyCommand = regexp.MustCompile(`\b(ls|ps|inspect|explain|logs|info|curl|service schedule|service autoscale)\b`)
 )
 
@@ -184,7 +185,7 @@ func newPageDir(t *testing.T, root string) string {
 // runPage runs the commands of a page on a lab. All hosts share one temporary working directory.
 func runPage(t *testing.T, l *lab.Lab, all []command) error {
 	dir := newPageDir(t, l.Root)
-	path := filepath.Join(l.Root, "bin") + ":" + filepath.Join(l.Root, "bin", "clients") + ":" + os.Getenv("PATH")
+	path := laptopDir(l) + ":" + filepath.Join(l.Root, "bin") + ":" + filepath.Join(l.Root, "bin", "clients") + ":" + os.Getenv("PATH")
 	env := append(os.Environ(), "PATH="+path, "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"))
 
 	runOnce := func(ctx context.Context, c command) (string, error) {
@@ -255,7 +256,7 @@ func enterMachine(l *lab.Lab, host int, dir string, args ...string) []string {
 		return args
 	}
 
-	path := filepath.Join(l.Host(host).Dir, "disk", "bin") + ":" + os.Getenv("PATH")
+	path := os.Getenv("PATH")
 	enter := []string{"nsenter", fmt.Sprintf("--target=%d", pid), "--mount", "--wd=" + dir, "env", "PATH=" + path, "DOCKER_HOST=unix:///run/shoal.sock"}
 	return append(enter, args...)
 }
@@ -319,6 +320,9 @@ func TestPages(t *testing.T) {
 			tl := newTestLabWith(t, o)
 			if m := machines.FindSubmatch(text); m != nil && len(m[2]) > 0 {
 				tl.bootAll()
+			} else if m != nil && len(m[3]) > 0 {
+				count, _ := strconv.Atoi(string(m[3]))
+				tl.bootBare(count)
 			}
 
 			if err := runPage(t, tl.Lab, all); err != nil {

@@ -6,41 +6,69 @@ set -e
 # Writes go to overlays in the machine's own directory and disappear with it.
 disk=@DIR@/disk
 rm -rf $disk @DIR@/booted
-for d in /etc /usr/local /var/lib; do
+mkdir -m 700 $disk
+for d in /etc /usr /var/lib /var/log /var/cache; do
 	mkdir -p $disk$d $disk/work$d
 	mount -t overlay -o lowerdir=$d,upperdir=$disk$d,workdir=$disk/work$d overlay $d
 done
 mkdir -p /var/lib/shoal
 mount --bind @DATA@ /var/lib/shoal
 mount --bind @RUN@ /run
-# Start without Shoal installed.
-rm -rf /etc/shoal /usr/local/bin/shoal* /usr/local/bin/containerd-shim-shoal-v1
+# Start without Shoal installed, and without a source of packages.
+rm -rf /etc/shoal /usr/local/bin/*shoal* /usr/bin/*shoal* /etc/systemd/system/shoal.service /usr/lib/systemd/system/shoal.service
+rm -rf /etc/apt/sources.list* /var/lib/apt/lists/* /usr/sbin/policy-rc.d
 
-mkdir -p $disk/bin
-cat >$disk/bin/systemctl <<'EOF'
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+unset DOCKER_HOST DOCKER_CONFIG
+
+# As with systemd, the daemon is a child of init, whoever asks for it. The extra flags fit it into the lab.
+mkdir -p /run/systemd/system
+mkfifo /run/systemd/start /run/systemd/started
+while read -r command; do
+	setsid env -i PATH="$PATH" SHOAL_LAB_HOST=@NAME@ $command --pidfile @PIDFILE@ --cgroup-parent /shoal-lab/@NAME@ --log-level debug \
+		--registry-mirror http://@REGISTRY@ --insecure-registry @REGISTRY@ </dev/null >>@LOG@ 2>&1 &
+	echo $! >/run/systemd/started
+done <>/run/systemd/start &
+
+cat >/usr/bin/systemctl <<'EOF'
 #!/bin/sh
-# A minimal systemctl for Shoal's unit. The extra flags fit the daemon into the lab.
+# A minimal systemctl for Shoal's unit.
+pid=$(cat /run/systemd/pid 2>/dev/null)
+running() { grep -qs '^State:.[^Z]' /proc/${pid:-none}/task/*/status; }
+
+stop() {
+	! running || kill $pid
+	while running; do sleep 0.05; done
+}
+
+start() {
+	if ! running; then
+		grep -hs ^ExecStart= /etc/systemd/system/shoal.service /usr/lib/systemd/system/shoal.service | sed 's/^ExecStart=//;q' >/run/systemd/start
+		pid=$(tee /run/systemd/pid </run/systemd/started)
+	fi
+	until [ -S /run/shoal.sock ] && curl -fso /dev/null --unix-socket /run/shoal.sock http://localhost/_ping; do
+		running || { echo "Job for shoal.service failed." >&2; exit 1; }
+		sleep 0.05
+	done
+}
+
 case "$*" in
-daemon-reload) exit ;;
-"enable --now shoal") ;;
-"restart shoal")
-	pid=$(cat @PIDFILE@)
-	kill $pid
-	while kill -0 $pid 2>/dev/null; do sleep 0.05; done
-	;;
+"start shoal"* | "enable --now shoal") start ;;
+"stop shoal"*) stop ;;
+*"try-restart shoal"*) ! running || { stop; start; } ;;
+*"restart shoal"*) stop; start ;;
+"reload shoal") kill -HUP $pid ;;
+*is-enabled*) echo enabled ;;
+*is-active*) running ;;
+daemon-reload | "enable shoal"* | "reset-failed shoal") ;;
 *)
 	echo "systemctl $*: the lab has no systemd" >&2
 	exit 1
 	;;
 esac
-start=$(sed -n 's/^ExecStart=//p' /etc/systemd/system/shoal.service)
-setsid env -i PATH="$PATH" SHOAL_LAB_HOST=@NAME@ $start --pidfile @PIDFILE@ --cgroup-parent /shoal-lab/@NAME@ --log-level debug \
-	--registry-mirror http://@REGISTRY@ --insecure-registry @REGISTRY@ </dev/null >>@LOG@ 2>&1 &
 EOF
-chmod 755 $disk/bin/systemctl
+chmod 755 /usr/bin/systemctl
 
-export PATH=$disk/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
-unset DOCKER_HOST DOCKER_CONFIG
 echo @USERDATA@ | base64 -d >$disk/user-data
 sh $disk/user-data
 touch @DIR@/booted

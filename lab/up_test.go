@@ -1,0 +1,200 @@
+package lab_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+const (
+	// upThree logs in as a user with sudo, as one whom sudo asks for a password, and through a jump host.
+	upThree = "echo 'se cret' | shoal up --sudo-password-stdin admin@198.18.0.1,zone=a asked@198.18.0.2 root@behind"
+
+	nothingChanged = "Nothing was changed."
+)
+
+// TestMachines follows four machines from nothing to retirement, over real sshd and sudo.
+func TestMachines(t *testing.T) {
+	lt := newTestLabWith(t, lab.Options{Nodes: 4, Off: true}).bootBare(4)
+	steps := []struct {
+		name string
+		run  func(laptop)
+	}{
+		{"refusals", laptop.testRefusals},
+		{"resume", laptop.testResume},
+		{"grow", laptop.testGrow},
+		{"upgrade", laptop.testUpgrade},
+		{"retire", laptop.testRetire},
+	}
+	for _, step := range steps {
+		if !t.Run(step.name, func(t *testing.T) { step.run(laptop{lt.forSubtest(t)}) }) {
+			return
+		}
+	}
+}
+
+func (lt laptop) testRefusals() {
+	lt.expect(1, "shoal up root@198.18.0.2 root@stranger", "Host key verification failed", "ssh root@stranger", nothingChanged)
+	lt.expect(1, "shoal up asked@198.18.0.2", "--sudo-password-stdin", nothingChanged)
+	lt.expect(1, "echo wrong | shoal up --sudo-password-stdin asked@198.18.0.2", "sudo refused", nothingChanged)
+
+	lt.onMachine(1, "mount -t tmpfs -o size=1m tmpfs /usr/local")
+	lt.expect(1, "shoal up root@198.18.0.1", "No space left", nothingChanged)
+
+	lt.onMachine(1, "mount -o remount,size=100m /usr/local; /usr/sbin/sshd -f /dev/null -h "+laptopDir(lt.Lab)+"/key -p 2377 -o PidFile=/run/2377\n"+
+		"until [ -s /run/2377 ]; do sleep 0.02; done")
+	lt.expect(1, "shoal up root@198.18.0.1", "Shoal needs 200", "port 2377/tcp: held by process sshd", nothingChanged)
+	lt.onMachine(1, `test -z "$(ls -A /usr/local)"; test ! -e /etc/shoal; umount -l /usr/local; kill $(cat /run/2377)`)
+}
+
+func (lt laptop) testResume() {
+	lt.killAfter(upThree, "Installing")
+	lt.killAfter(upThree, "created the swarm")
+
+	// Two users finish the job at once.
+	lt.run(fmt.Sprintf("(HOME=$PWD/colleague; %s) & %[1]s && wait $!", upThree), "3 managers and 0 workers", `context "198.18.0.1"`)
+	lt.run("shoal node ls --format '{{.Hostname}} {{.Status}}' | xargs", "node1 Ready node2 Ready node3 Ready")
+	lt.run("HOME=$PWD/colleague shoal node inspect node1 -f '{{.Description.Engine.Labels}}'", "zone:a")
+
+	const state = "cat $ROOT/.lab/node?/shoald.pid; shoal context ls -q"
+	before := lt.run(state)
+	lt.run(upThree, "node3, already a manager")
+	if after := lt.run(state); after != before {
+		lt.t.Errorf("daemons and contexts were %q and are %q", before, after)
+	}
+
+	lt.expect(1, "shoal up root@198.18.0.3 root@behind", "under two names", nothingChanged)
+}
+
+// killAfter runs a script and kills it with its connections as soon as it has printed text.
+func (lt laptop) killAfter(script, text string) {
+	lt.t.Helper()
+	ctx, cancel := context.WithTimeout(lt.t.Context(), laptopTimeout)
+	defer cancel()
+
+	cmd := lt.command(ctx, "exec 2>&1; "+script)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		lt.t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		lt.t.Fatal(err)
+	}
+	defer cmd.Wait()
+	defer cancel()
+
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		lt.t.Log(lines.Text())
+		if strings.Contains(lines.Text(), text) {
+			return
+		}
+	}
+
+	lt.t.Fatalf("%s did not print %q", script, text)
+}
+
+func (lt laptop) testGrow() {
+	lt.onMachine(4, `for p in /usr/*bin/runc /usr/local/*bin/runc; do [ ! -e $p ] || mv $p /etc/runc; done`)
+	lt.expect(1, "shoal up -y root@198.18.0.4", "cannot install runc", "Not done: install and join 198.18.0.4")
+
+	lt.onMachine(4, "mv /etc/runc /usr/sbin; "+laptopDir(lt.Lab)+"/shoal setup --zone d; shoal swarm init --advertise-addr eth0", "is running")
+	lt.expect(1, "shoal up root@198.18.0.1 root@198.18.0.4", "managed by 198.18.0.4:2377", nothingChanged)
+
+	lt.onMachine(4, "shoal swarm leave --force")
+	lt.expect(1, "shoal up root@198.18.0.4", `context "198.18.0.1" (managed by node1, node2, node3)?`, nothingChanged)
+	lt.run("echo y | shoal up root@198.18.0.4", "3 managers and 1 worker")
+}
+
+func (lt laptop) testUpgrade() {
+	lt.packNewer("broken", "#!/bin/sh\n[ \"$1\" = --validate ]\n")
+	lt.waitHealthy()
+	lt.expect(1, "shoal upgrade --from broken", "node4: version 9", "did not come up", lt.version()+" is running again", "Not done: node4, ")
+	lt.waitNodeStatus(1, 4, "Ready", time.Minute)
+
+	newer := lt.packNewer("newer", "")
+	lt.run("shoal swarm update --autolock >/dev/null")
+	lt.upgradeUnderLoad(4, "shoal upgrade --from newer", newer)
+	lt.expect(1, "shoal upgrade", "--downgrade", nothingChanged)
+}
+
+func (lt laptop) waitHealthy() {
+	lt.t.Helper()
+	lt.waitFor(time.Minute, "the swarm is healthy", func(ctx context.Context) error {
+		_, err := lt.Shoal(ctx, 1, "swarm", "health")
+		return err
+	})
+}
+
+// upgradeUnderLoad starts a service, and checks that an upgrade loses no request and leaves nothing behind.
+func (lt laptop) upgradeUnderLoad(nodes int, upgrade, version string) {
+	lt.t.Helper()
+	lt.run(fmt.Sprintf("shoal service create -q --update-monitor 100ms --name web --replicas %d -p 8080:80 hello:1", nodes))
+	lt.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", nodes, time.Minute)
+	lt.waitHealthy()
+
+	traffic := lt.startTraffic(1)
+	lt.run(upgrade, fmt.Sprintf("Upgraded %d nodes", nodes))
+	traffic.stop()
+	lt.t.Logf("%d requests answered, %d failed", traffic.responses, len(traffic.failed))
+	if len(traffic.failed) > 0 || traffic.responses == 0 {
+		lt.t.Errorf("failed requests: %q", traffic.failed[:min(10, len(traffic.failed))])
+	}
+
+	for n := 1; n <= nodes; n++ {
+		if got := lt.shoal(n, "version", "--format", "{{.Server.Version}}"); got != version {
+			lt.t.Errorf("node%d runs %s, want %s", n, got, version)
+		}
+		if left := lt.shoal(n, "ps", "--all") + lt.shoal(n, "images"); strings.Contains(left, "shoal-upgrade") {
+			lt.t.Errorf("node%d keeps the installer:\n%s", n, left)
+		}
+	}
+
+	lt.run(upgrade, "Nothing to upgrade")
+}
+
+func (lt laptop) testRetire() {
+	lt.expect(1, "shoal node retire node1", "cannot retire itself")
+
+	lt.run("shoal service create -q --update-monitor 100ms --name pinned --constraint engine.labels.zone==d hello:1")
+	lt.expect(1, "shoal node retire --timeout 1s node4", "Done:     drain\nNot done: move tasks, leave, remove")
+	lt.run("shoal node retire --force node4 && shoal node retire node3", "Retired node4", "2 managers")
+
+	if got := lt.run("shoal node ls --format {{.Hostname}}"); got != "node1\nnode2" {
+		lt.t.Errorf("the nodes are %q", got)
+	}
+
+	lt.waitRunning(1, "web", 4, time.Minute, 3, 4)
+	lt.onMachine(3, "shoal info -f {{.Swarm.LocalNodeState}}", "inactive")
+}
+
+// TestUpgradeFromRelease adopts and upgrades a swarm that `make install` of another clone has installed.
+func TestUpgradeFromRelease(t *testing.T) {
+	old := os.Getenv("SHOAL_OLD")
+	if old == "" {
+		t.Skip("make upgrades runs this")
+	}
+
+	const nodes = 5
+	lt := newTestLabWith(t, lab.Options{Nodes: nodes, Off: true}).bootBare(nodes)
+	for n := 1; n <= nodes; n++ {
+		lt.onMachine(n, fmt.Sprintf("make -s -C %q install; systemctl start shoal", old))
+	}
+
+	lt.createSwarm(nodes, 3)
+	lt.run("shoal up admin@198.18.0.1", "Run: shoal upgrade")
+	lt.upgradeUnderLoad(nodes, "shoal upgrade", lt.version())
+	if tasks := lt.run("shoal service ps -q web"); len(strings.Fields(tasks)) != nodes {
+		t.Error("the upgrade replaced tasks")
+	}
+
+	lt.run("shoal service update -q --update-monitor 100ms --image hello:2 web")
+}
