@@ -21,7 +21,7 @@ func resolveTimes(flags *pflag.FlagSet, now time.Time) error {
 	}
 
 	for name, t := range map[string]time.Time{"since": from, "until": to} {
-		if t.IsZero() {
+		if t.IsZero() || t.Unix() == 0 { // the API takes "0" as no limit
 			continue
 		}
 		if err := flags.Set(name, t.UTC().Format(time.RFC3339Nano)); err != nil {
