@@ -33,6 +33,10 @@ var layers = []struct {
 	{"internal/durable", nil},
 	{"internal/durable/durabletest", []string{"internal/durable"}},
 	{"internal/cluster", []string{"internal/cron"}},
+	{"internal/usage", nil},
+	{"internal/usage/host", []string{"internal/usage"}},
+	{"internal/history", []string{"internal/durable", "internal/usage"}},
+	{"internal/exposition", []string{"internal/cluster", "internal/usage"}},
 	{"internal/once", []string{"internal/cluster"}},
 	{"internal/once/oncetest", []string{"internal/once"}},
 	{"internal/store", []string{"internal/cluster", "internal/once"}},
@@ -48,8 +52,8 @@ var layers = []struct {
 	// A dry run is the API over a copy of the records.
 	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
-	{"internal/engine", nil},
-	{"internal/engine/*", []string{"internal/durable", "internal/engine", "internal/engine/*"}},
+	{"internal/engine", []string{"internal/usage"}},
+	{"internal/engine/*", []string{"internal/usage", "internal/durable", "internal/engine", "internal/engine/*"}},
 	{"internal/network", []string{"internal/cluster", "internal/template"}},
 	// The client also uses these, to check a host without a daemon.
 	{"internal/network/firewall", nil},
@@ -69,14 +73,14 @@ var layers = []struct {
 	{"internal/dispatch/protocol", []string{"internal/cluster", "internal/network", "internal/store"}},
 	{"internal/dispatch/*", []string{"internal/link"}},
 	{"internal/dispatch", []string{"internal/cluster", "internal/dispatch/protocol", "internal/link", "internal/network", "internal/store"}},
-	{"internal/agent", []string{"internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine", "internal/network", "internal/template"}},
+	{"internal/agent", []string{"internal/usage", "internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine", "internal/network", "internal/template"}},
 	{"internal/agent/agenttest", []string{"internal/agent", "internal/cluster", "internal/dispatch/protocol", "internal/network"}},
 	{"internal/attach", []string{"internal/cluster", "internal/engine", "internal/network/local", "internal/network", "internal/network/fake"}},
 	// The API declares what it needs of others and holds no policy.
-	{"internal/httpapi/apitest", []string{"internal/httpapi", "internal/httpapi/*", "internal/doctor", "internal/engine", "internal/engine/volume", "internal/control", "internal/store", "internal/cluster",
+	{"internal/httpapi/apitest", []string{"internal/usage", "internal/httpapi", "internal/httpapi/*", "internal/doctor", "internal/engine", "internal/engine/volume", "internal/control", "internal/store", "internal/cluster",
 		"internal/network/fake", "internal/network/local"}},
 	{"internal/httpapi/*", nil},
-	{"internal/httpapi", []string{"internal/httpapi/*", "internal/control", "internal/cluster", "internal/doctor", "internal/engine", "internal/release"}},
+	{"internal/httpapi", []string{"internal/usage", "internal/httpapi/*", "internal/control", "internal/cluster", "internal/doctor", "internal/engine", "internal/release"}},
 	// The simulator has no kernel, no container and no wiring.
 	{"internal/sim", []string{"internal/agent", "internal/cluster", "internal/consensus", "internal/control", "internal/dispatch",
 		"internal/dispatch/protocol", "internal/engine", "internal/engine/fake", "internal/network", "internal/network/fake",
@@ -101,6 +105,7 @@ var layers = []struct {
 	{"cmd/shoal/internal/stack", []string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/rotate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/migrate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
+	{"cmd/shoal/internal/history", []string{"cmd/shoal/internal/daemon", "internal/timespec", "internal/usage"}},
 	{"cmd/shoal/internal/*", []string{"cmd/shoal/internal/daemon"}},
 	{"cmd/shoal/*", nil},
 	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container that has it
@@ -127,6 +132,7 @@ var foreign = []struct {
 }{
 	// link hands Raft its streams, as Raft's own interface.
 	{"github.com/hashicorp/raft", []string{"internal/consensus", "internal/link", "internal/sim", "bench/scale"}},
+	{"github.com/prometheus/client_golang", []string{"internal/exposition"}},
 	{"github.com/tidwall/btree", []string{"internal/store"}},
 	{"github.com/hashicorp/yamux", []string{"internal/link", "internal/setup"}},
 	{"go.etcd.io/bbolt", []string{"internal/consensus", "internal/agent", "internal/engine/*"}},
@@ -145,7 +151,7 @@ var foreign = []struct {
 
 // pure lists the packages whose answers depend on their arguments alone: they read no clock and no randomness, and
 // touch neither files nor the network.
-var pure = []string{"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron"}
+var pure = []string{"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron", "internal/timespec", "internal/usage"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}
