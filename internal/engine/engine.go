@@ -16,6 +16,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/volume"
+
+	"shoal.dev/shoal/internal/usage"
 )
 
 // Engine is a complete container engine. Containers, logs and exit codes survive a crash or restart of the daemon: a
@@ -34,6 +36,8 @@ type Engine interface {
 	Disk
 	// Usage counts containers and images, for `info`.
 	Usage(ctx context.Context) (Usage, error)
+	// Measure returns a running container's counters. It is cheaper than Stats, and marks what was not measured.
+	Measure(ctx context.Context, name string) (usage.Counters, error)
 }
 
 // Containers manages containers. A name argument is a container's name, its ID, or a unique prefix of its ID.

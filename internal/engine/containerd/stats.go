@@ -1,12 +1,10 @@
 package containerd
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"runtime"
 	"strconv"
@@ -62,16 +60,16 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 	return s, nil
 }
 
-// readCgroups fills s from the cgroups of a process. root is the directory that contains proc and sys.
-func readCgroups(root string, pid int, s *container.StatsResponse) error {
-	b, err := os.ReadFile(filepath.Join(root, "proc", strconv.Itoa(pid), "cgroup"))
+// findCgroups returns a process's cgroup v1 directories by controller, and its cgroup v2 directory. root is the
+// directory that contains proc and sys.
+func findCgroups(root string, pid int) (v1 map[string]string, v2 string, err error) {
+	b, err := readKernelFile(filepath.Join(root, "proc", strconv.Itoa(pid), "cgroup"))
 	if err != nil {
-		return err
+		return nil, "", err
 	}
 
 	base := filepath.Join(root, "sys/fs/cgroup")
-	readers := cgroupV1Readers()
-	v1 := false
+	v1 = map[string]string{}
 	for line := range strings.Lines(string(b)) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(f) < 3 {
@@ -79,22 +77,64 @@ func readCgroups(root string, pid int, s *container.StatsResponse) error {
 		}
 
 		for controller := range strings.SplitSeq(f[1], ",") {
-			if read := readers[controller]; read != nil {
-				v1 = true
-				if err := read(filepath.Join(base, controller, f[2]), s); err != nil {
-					return err
+			switch controller {
+			case "":
+				v2 = filepath.Join(base, f[2])
+			case "cpu", "cpuacct", "memory", "pids", "blkio":
+				if f[2] == "/" { // cgroup v1 shows an exiting process in the root, which counts the whole machine
+					continue
 				}
+				v1[controller] = filepath.Join(base, controller, f[2])
 			}
 		}
 	}
 
-	for line := range strings.Lines(string(b)) {
-		if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok && !v1 {
-			return readCgroupV2(filepath.Join(base, path), s)
+	return v1, v2, nil
+}
+
+// readCgroups fills s from the cgroups of a process.
+func readCgroups(root string, pid int, s *container.StatsResponse) error {
+	v1, v2, err := findCgroups(root, pid)
+	if err != nil {
+		return err
+	}
+	if len(v1) == 0 && v2 != "" {
+		return readCgroupV2(v2, s)
+	}
+
+	readers := cgroupV1Readers()
+	for controller, dir := range v1 {
+		if err := readers[controller](dir, s); err != nil {
+			return err
 		}
 	}
 
 	return nil
+}
+
+// readKernelFile is like os.ReadFile with half the system calls: it neither asks for the file's size nor adds it to
+// the poller. Every task has several such files read every few seconds.
+func readKernelFile(path string) ([]byte, error) {
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
+	}
+	defer unix.Close(fd)
+
+	var data []byte
+	var buf [4096]byte
+	for {
+		n, err := unix.Read(fd, buf[:])
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case err != nil:
+			return nil, &fs.PathError{Op: "read", Path: path, Err: err}
+		case n == 0:
+			return data, nil
+		default:
+			data = append(data, buf[:n]...)
+		}
+	}
 }
 
 // cgroupV1Readers returns a stats reader for each cgroup v1 controller.
@@ -115,7 +155,7 @@ func cgroupV1Readers() map[string]func(dir string, s *container.StatsResponse) e
 			u.UsageInUsermode = split["user"] * uint64(clockTick)
 			u.UsageInKernelmode = split["system"] * uint64(clockTick)
 
-			b, err := os.ReadFile(filepath.Join(dir, "cpuacct.usage_percpu"))
+			b, err := readKernelFile(filepath.Join(dir, "cpuacct.usage_percpu"))
 			for f := range strings.FieldsSeq(string(b)) {
 				n, _ := strconv.ParseUint(f, 10, 64)
 				u.PercpuUsage = append(u.PercpuUsage, n)
@@ -239,7 +279,7 @@ func readCgroupV2(dir string, s *container.StatsResponse) error {
 
 // readUint reads a file that holds one number. It returns 0 for "max".
 func readUint(dir, file string) (uint64, error) {
-	b, err := os.ReadFile(filepath.Join(dir, file))
+	b, err := readKernelFile(filepath.Join(dir, file))
 	if err != nil {
 		return 0, err
 	}
@@ -259,17 +299,16 @@ func readUint(dir, file string) (uint64, error) {
 
 // readKeyValues reads a file of "name number" lines.
 func readKeyValues(dir, file string) (map[string]uint64, error) {
-	b, err := os.ReadFile(filepath.Join(dir, file))
+	b, err := readKernelFile(filepath.Join(dir, file))
 	if err != nil {
 		return nil, err
 	}
 
 	m := map[string]uint64{}
 	for line := range strings.Lines(string(b)) {
-		if f := strings.Fields(line); len(f) == 2 {
-			if n, err := strconv.ParseUint(f[1], 10, 64); err == nil {
-				m[f[0]] = n
-			}
+		key, value, _ := strings.Cut(line, " ")
+		if n, err := strconv.ParseUint(strings.TrimSpace(value), 10, 64); err == nil {
+			m[key] = n
 		}
 	}
 
@@ -278,7 +317,7 @@ func readKeyValues(dir, file string) (map[string]uint64, error) {
 
 // readBlkioV1 parses lines such as "8:0 Read 4096".
 func readBlkioV1(path string) ([]container.BlkioStatEntry, error) {
-	b, err := os.ReadFile(path)
+	b, err := readKernelFile(path)
 	list := []container.BlkioStatEntry{}
 	for line := range strings.Lines(string(b)) {
 		f := strings.Fields(line)
@@ -298,7 +337,7 @@ func readBlkioV1(path string) ([]container.BlkioStatEntry, error) {
 
 // readIOStatV2 parses lines such as "8:0 rbytes=4096 wbytes=0 rios=1 …".
 func readIOStatV2(path string) ([]container.BlkioStatEntry, error) {
-	b, err := os.ReadFile(path)
+	b, err := readKernelFile(path)
 	list := []container.BlkioStatEntry{}
 	for line := range strings.Lines(string(b)) {
 		dev, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
@@ -323,7 +362,7 @@ func readIOStatV2(path string) ([]container.BlkioStatEntry, error) {
 // readSystemCPU returns the total time of all CPUs in nanoseconds, including idle time, from /proc/stat. It skips
 // guest time, which user time already includes.
 func readSystemCPU(path string) (uint64, error) {
-	b, err := os.ReadFile(path)
+	b, err := readKernelFile(path)
 	if err != nil {
 		return 0, err
 	}
@@ -349,16 +388,14 @@ func readSystemCPU(path string) (uint64, error) {
 
 // readNetDev reads the counters of all interfaces except loopback from a /proc/PID/net/dev file.
 func readNetDev(path string) (map[string]container.NetworkStats, error) {
-	f, err := os.Open(path)
+	b, err := readKernelFile(path)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
 
 	m := map[string]container.NetworkStats{}
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		name, rest, ok := strings.Cut(lines.Text(), ":")
+	for line := range strings.Lines(string(b)) {
+		name, rest, ok := strings.Cut(line, ":")
 		v := strings.Fields(rest)
 		name = strings.TrimSpace(name)
 		if !ok || name == "lo" || len(v) < 12 {
@@ -378,5 +415,5 @@ func readNetDev(path string) (map[string]container.NetworkStats, error) {
 		}
 	}
 
-	return m, lines.Err()
+	return m, nil
 }

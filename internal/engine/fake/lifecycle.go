@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/usage"
 )
 
 // updateContainer replaces a container's record under its lock and emits action.
@@ -114,6 +115,23 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 	}
 
 	return s, nil
+}
+
+// Measure implements engine.Engine, with the values of [Engine.Stats].
+func (e *Engine) Measure(ctx context.Context, name string) (usage.Counters, error) {
+	c := usage.EmptyCounters()
+	s, err := e.Stats(ctx, name)
+	if err != nil {
+		return c, err
+	}
+	if s.Read.IsZero() {
+		return c, ledger.Errorf(errdefs.ErrConflict, "container %s is not running", s.ID)
+	}
+
+	c[usage.CPUSeconds] = time.Duration(s.CPUStats.CPUUsage.TotalUsage).Seconds()
+	c.Add(usage.MemoryBytes, s.MemoryStats.Usage)
+	c.Add(usage.ProcessCount, s.PidsStats.Current)
+	return c, nil
 }
 
 // Update implements engine.Lifecycle.

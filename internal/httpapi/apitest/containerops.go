@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/usage"
 )
 
 func (f *Engine) Restart(ctx context.Context, name string, o engine.StopOptions) error {
@@ -145,4 +146,9 @@ func (f *Engine) Prune(_ context.Context, filters map[string][]string) (containe
 func (f *Engine) Size(_ context.Context, name string) (rw, rootFS int64, err error) {
 	_, err = f.findContainer(name)
 	return 3, 1 << 33, err
+}
+
+// Measure implements [engine.Engine]. The API never calls it.
+func (f *Engine) Measure(context.Context, string) (usage.Counters, error) {
+	return usage.EmptyCounters(), nil
 }
