@@ -47,8 +47,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/usage"
 )
 
 // Engine is the subset of [engine.Engine] that the agent uses.
@@ -58,7 +60,7 @@ type Engine interface {
 	Stop(ctx context.Context, name string, o engine.StopOptions) error
 	Purge(ctx context.Context, name string, force bool) error
 	Wait(ctx context.Context, name string, c container.WaitCondition) (<-chan engine.WaitResult, error)
-	Stats(ctx context.Context, name string) (*container.StatsResponse, error)
+	Measure(ctx context.Context, name string) (usage.Counters, error)
 	WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error)
 	Inspect(ctx context.Context, name string) (*container.InspectResponse, error)
 	List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error)
@@ -90,6 +92,8 @@ type Config struct {
 	Network    Network
 	Host       Host
 	Membership Membership
+	// OnUsage receives each round of measurements, and must return when ctx is done. It may be nil.
+	OnUsage func(ctx context.Context, r usage.Round)
 	// StateDir is the directory in which the agent persists its watermark.
 	StateDir string
 	// Parallel limits how many containers are created, started or removed concurrently. Zero means twice the number
@@ -143,6 +147,7 @@ func New(cfg Config) *Agent {
 		limiter: newPriorityLimiter(cfg.Parallel),
 		outbox:  newOutbox(),
 		applier: newNetworkApplier(cfg.Network),
+		meter:   usageMeter{forAutoscale: make(chan []protocol.TaskUsage)},
 		runners: map[string]*runner{},
 		pulls:   map[string]*imagePull{},
 	}
@@ -166,6 +171,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.persistWatermark(ctx) })
 	g.Go(func() error { return a.watchFirewall(ctx) })
 	g.Go(func() error { return a.watchPeers(ctx) })
+	g.Go(func() error { return a.measureTasks(ctx) })
 	g.Go(func() error { return a.watchContainerStarts(ctx) })
 
 	err = g.Wait()

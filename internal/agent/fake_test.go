@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/usage"
 )
 
 var (
@@ -243,12 +244,12 @@ func (e *fakeEngine) Wait(ctx context.Context, name string, _ container.WaitCond
 	return out, nil
 }
 
-// Stats reports half a CPU and 64 MiB of memory, of which 16 MiB are reclaimable.
-func (e *fakeEngine) Stats(_ context.Context, name string) (*container.StatsResponse, error) {
-	s := &container.StatsResponse{ID: name, Read: time.Now()}
-	s.CPUStats.CPUUsage.TotalUsage = uint64(time.Now().UnixNano() / 2)
-	s.MemoryStats.Usage, s.MemoryStats.Stats = 64<<20, map[string]uint64{"inactive_file": 16 << 20}
-	return s, nil
+// Measure reports half a CPU and 48 MiB of memory.
+func (e *fakeEngine) Measure(context.Context, string) (usage.Counters, error) {
+	c := usage.EmptyCounters()
+	c[usage.CPUSeconds] = float64(time.Now().UnixMilli()) / 2000
+	c[usage.MemoryBytes] = 48 << 20
+	return c, nil
 }
 
 func (e *fakeEngine) Inspect(ctx context.Context, name string) (*container.InspectResponse, error) {

@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/usage"
 )
 
 const (
@@ -380,6 +381,7 @@ func (r *runner) handleExit(ctx context.Context, code int, unhealthy bool) error
 		switch {
 		case info.State.OOMKilled:
 			e.reason = "OOM killed"
+			r.agent.meter.addKill(usage.Kill{Subject: taskSubject(r.currentTask()), At: r.agent.clock.now()})
 		case info.State.Error != "":
 			e.reason = info.State.Error
 		}

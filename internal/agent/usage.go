@@ -2,165 +2,177 @@ package agent
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/usage"
 )
 
-const (
-	// usageInterval is how often resource usage is sampled.
-	usageInterval = 10 * time.Second
-	// usageTimeout bounds sampling all tasks and sending the result.
-	usageTimeout = 5 * time.Second
-)
+// usageTimeout bounds sampling all tasks, and sending the result.
+const usageTimeout = 5 * time.Second
 
-// usageMeter measures the resource usage of tasks for autoscaling. Reports are best effort: nothing waits for them,
-// and lost ones are not resent.
+// usageMeter holds the state of measuring tasks. Reports are best effort: nothing waits for them, and lost ones are
+// not resent.
 type usageMeter struct {
-	mu       sync.Mutex
-	services []string // IDs of the services that the manager wants measured
+	mu         sync.Mutex
+	autoscaled []string     // IDs of the services of whose tasks the manager wants single values
+	kills      []usage.Kill // oldest first
 
-	previous map[string]usageSample // by task ID; used only by the goroutine of reportUsage
-}
-
-// usageSample holds a task's cumulative counters at one time.
-type usageSample struct {
-	at  time.Time
-	cpu uint64 // nanoseconds since the container started
-	// connections counts the connections opened to the task since an arbitrary point.
-	connections uint64
+	previous     map[string]usage.Sample   // by task ID; used only by the goroutine of measureTasks
+	forAutoscale chan []protocol.TaskUsage // unbuffered, so that no session sends stale values
 }
 
 func (m *usageMeter) setServices(services []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.services = services
+	m.autoscaled = services
 }
 
-// addSample records a sample and returns the task's usage since the previous one. ok is false if there is no
-// comparable previous sample.
-func (m *usageMeter) addSample(
-	taskID string,
-	stats *container.StatsResponse,
-	connections uint64,
-	now time.Time,
-) (u protocol.TaskUsage, ok bool) {
-	prev, known := m.previous[taskID]
-	sample := usageSample{at: now, cpu: stats.CPUStats.CPUUsage.TotalUsage, connections: connections}
-	m.previous[taskID] = sample
-
-	elapsed := sample.at.Sub(prev.at)
-	if !known || elapsed <= 0 || sample.cpu < prev.cpu { // a lower CPU counter means a different container
-		return u, false
-	}
-
-	// Like docker stats, exclude inactive page cache. The kernel can reclaim it, so it is no reason to scale up.
-	memory := stats.MemoryStats.Usage
-	for _, k := range []string{"total_inactive_file", "inactive_file"} {
-		if v, found := stats.MemoryStats.Stats[k]; found && v <= memory {
-			memory -= v
-			break
-		}
-	}
-
-	cpu := float64(sample.cpu-prev.cpu) / elapsed.Seconds()
-	if connections >= prev.connections { // otherwise the counter was reset
-		connections -= prev.connections
-	}
-
-	return protocol.TaskUsage{
-		TaskID:      taskID,
-		NanoCPUs:    int64(cpu),
-		MemoryBytes: int64(memory),
-		Connections: float64(connections) / elapsed.Seconds(),
-	}, true
+func (m *usageMeter) addKill(k usage.Kill) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.kills = append(m.kills[max(0, len(m.kills)+1-usage.MaxKills):], k)
 }
 
-// reportUsage periodically sends the tasks' resource usage over a session until ctx is done.
-func (a *Agent) reportUsage(ctx context.Context, rt http.RoundTripper) {
-	m := &a.meter
-	m.previous = map[string]usageSample{}
-
-	tick := time.NewTicker(usageInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
+// finishRound turns the samples taken at end into the values since the previous round.
+func (m *usageMeter) finishRound(end time.Time, samples []usage.TaskSample) usage.Round {
+	round := usage.Round{Start: end.Add(-usage.Interval)}
+	next := make(map[string]usage.Sample, len(samples))
+	for _, s := range samples {
+		prev := m.previous[s.ID]
+		next[s.ID] = s.Sample
+		round.Tasks = append(round.Tasks, usage.Measurement{Subject: s.Subject, Row: s.RowSince(&prev)})
+		if s.Growth(&prev, usage.OOMKills) > 0 {
+			m.addKill(usage.Kill{Subject: s.Subject, At: end, Survived: true})
 		}
+	}
+	m.previous = next
 
-		m.mu.Lock()
-		services := m.services
-		m.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-		if len(services) == 0 {
-			clear(m.previous)
+	m.kills = slices.DeleteFunc(m.kills, func(k usage.Kill) bool { return end.Sub(k.At) > usage.KillRepeat })
+	round.Kills = slices.Clone(m.kills)
+	return round
+}
+
+// selectAutoscaled returns the usage of the tasks that the manager asks for.
+func (m *usageMeter) selectAutoscaled(tasks []usage.Measurement) (out []protocol.TaskUsage) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for _, t := range tasks {
+		if !t.Row[usage.CPU].Known() || !slices.Contains(m.autoscaled, t.ServiceID) {
 			continue
 		}
 
-		roundCtx, cancel := context.WithTimeout(ctx, usageTimeout)
-		for batch := range slices.Chunk(a.collectUsage(roundCtx, services), protocol.MaxStatuses) {
-			req := protocol.UsageRequest{NodeID: a.cfg.NodeID, Tasks: batch}
-			if err := protocol.Post(roundCtx, rt, protocol.PathUsage, req); err != nil && ctx.Err() == nil {
-				a.log.Debug("cannot send resource usage", "error", err)
-			}
+		u := protocol.TaskUsage{TaskID: t.ID, NanoCPUs: int64(t.Row[usage.CPU] * 1e9)}
+		if v := t.Row[usage.Memory]; v.Known() {
+			u.MemoryBytes = int64(v)
+		}
+		if v := t.Row[usage.Connections]; v.Known() {
+			u.Connections = float64(v)
 		}
 
+		out = append(out, u)
+	}
+
+	return out
+}
+
+// measureTasks measures the running tasks in every interval until ctx is done, with or without a session.
+func (a *Agent) measureTasks(ctx context.Context) error {
+	for {
+		now := a.clock.now()
+		end := usage.NextRound(now)
+		if sleepContext(ctx, end.Sub(now)) != nil {
+			return nil
+		}
+
+		roundCtx, cancel := context.WithTimeout(ctx, usageTimeout)
+		round := a.meter.finishRound(end, a.SampleTasks(roundCtx))
+		select {
+		case a.meter.forAutoscale <- a.meter.selectAutoscaled(round.Tasks):
+		default:
+		}
+
+		if a.cfg.OnUsage != nil {
+			a.cfg.OnUsage(roundCtx, round)
+		}
 		cancel()
 	}
 }
 
-// collectUsage samples the running tasks of the given services and returns their usage since the last call.
-func (a *Agent) collectUsage(ctx context.Context, services []string) []protocol.TaskUsage {
-	a.mu.Lock()
-	var runners []*runner
-	for _, r := range a.runners {
-		runners = append(runners, r)
+// reportUsage sends the usage of autoscaled tasks over a session until ctx is done.
+func (a *Agent) reportUsage(ctx context.Context, rt http.RoundTripper) {
+	for {
+		var tasks []protocol.TaskUsage
+		select {
+		case tasks = <-a.meter.forAutoscale:
+		case <-ctx.Done():
+			return
+		}
+
+		for batch := range slices.Chunk(tasks, protocol.MaxStatuses) {
+			req := protocol.UsageRequest{NodeID: a.cfg.NodeID, Tasks: batch}
+			if err := postWithTimeout(ctx, rt, usageTimeout, protocol.PathUsage, req); err != nil && ctx.Err() == nil {
+				a.log.Debug("cannot send resource usage", "error", err)
+			}
+		}
 	}
+}
+
+// SampleTasks reads the counters of all running tasks.
+func (a *Agent) SampleTasks(ctx context.Context) []usage.TaskSample {
+	a.mu.Lock()
+	runners := slices.Collect(maps.Values(a.runners))
 	a.mu.Unlock()
 
-	counters, err := a.cfg.Host.Connections()
-	if err != nil {
-		a.log.Debug("cannot count connections", "error", err)
-	}
-
-	var out []protocol.TaskUsage
-	seen := map[string]bool{}
+	readConnections := sync.OnceValues(a.cfg.Host.Connections)
+	var out []usage.TaskSample
 	for _, r := range runners {
-		t := r.currentTask()
 		id := r.runningContainerID()
-		if id == "" || !slices.Contains(services, t.ServiceID) {
+		if id == "" {
 			continue
 		}
 
-		stats, err := a.cfg.Engine.Stats(ctx, id)
-		if err != nil || stats.Read.IsZero() {
+		counters, err := a.cfg.Engine.Measure(ctx, id)
+		if err != nil {
 			continue // the container has probably exited
 		}
 
-		seen[t.ID] = true
-		if u, ok := a.meter.addSample(t.ID, stats, connectionCount(t, counters), time.Now()); ok {
-			out = append(out, u)
+		t := r.currentTask()
+		if connections, err := readConnections(); err == nil {
+			counters.Add(usage.OpenedConnections, connectionCount(t, connections))
 		}
-	}
 
-	for id := range a.meter.previous {
-		if !seen[id] {
-			delete(a.meter.previous, id)
-		}
+		sample := usage.Sample{At: time.Now(), Counters: counters}
+		out = append(out, usage.TaskSample{Subject: taskSubject(t), Sample: sample})
 	}
 
 	return out
+}
+
+func taskSubject(t *cluster.Task) usage.Subject {
+	s := usage.Subject{
+		ID:        t.ID,
+		Name:      t.Name(),
+		Service:   t.ServiceName,
+		ServiceID: t.ServiceID,
+		Slot:      t.Slot,
+	}
+	if c := t.Spec.ContainerSpec; c != nil {
+		s.Stack = c.Labels[cluster.LabelStack]
+	}
+	return s
 }
 
 // connectionCount sums the connection counters of the task's addresses.

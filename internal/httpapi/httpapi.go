@@ -50,6 +50,7 @@ type Config struct {
 	Control     Control
 	Maintenance Maintenance
 	Jobs        Jobs
+	Metrics     Metrics
 	Scheduler   Scheduler
 	TaskLogs    TaskLogs
 	Networks    Networks
@@ -100,6 +101,7 @@ func (a *api) routes() []route {
 	all = append(all, a.nodeRoutes()...)
 	all = append(all, a.serviceRoutes()...)
 	all = append(all, a.jobRoutes()...)
+	all = append(all, a.metricsRoutes()...)
 	all = append(all, a.schedulerRoutes()...)
 	all = append(all, a.taskRoutes()...)
 	all = append(all, a.networkRoutes()...)

@@ -72,7 +72,12 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 
 // removeSwarmState removes the task containers, the swarm's networks and the swarm directory's contents.
 func (n *localNode) removeSwarmState(ctx context.Context) error {
-	return errors.Join(n.removeTasks(ctx), n.kernel.Apply(ctx, network.Desired{}), clearSwarmDir(n.swarmDir()))
+	return errors.Join(
+		n.removeTasks(ctx),
+		n.kernel.Apply(ctx, network.Desired{}),
+		clearSwarmDir(n.swarmDir()),
+		os.RemoveAll(n.historyDir()),
+	)
 }
 
 // leaveWarning returns the error text for a manager that leaves without --force.

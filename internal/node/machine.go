@@ -22,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/internal/usage"
 )
 
 // Machine holds the host facilities that a daemon uses. [Run] uses the real host; the simulator supplies fakes. Only
@@ -38,6 +39,8 @@ type Machine struct {
 	Addrs func() []netip.Addr
 	// Reachable reports whether an address on the routing mesh responds. A refused connection is a response.
 	Reachable func(context.Context, netip.AddrPort) bool
+	// Measure reads the counters of the whole machine.
+	Measure func() usage.Counters
 	// Attach connects standalone containers to swarm networks. It must be the one that Engine uses.
 	Attach *attach.Sandboxes
 	// Dial and Listen replace TCP between nodes.
@@ -55,6 +58,14 @@ func (m *Machine) now() time.Time {
 	}
 
 	return time.Now()
+}
+
+func (m *Machine) measure() usage.Counters {
+	if m.Measure == nil {
+		return usage.EmptyCounters()
+	}
+
+	return m.Measure()
 }
 
 // clockPollInterval is how often sleepUntil checks whether the clock has jumped.

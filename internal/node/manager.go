@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"shoal.dev/shoal/internal/history"
 	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/reconcile"
@@ -20,7 +21,7 @@ import (
 )
 
 // openManager opens the manager whose state is in dir, replacing its certificate first if that is no longer valid.
-func (n *localNode) openManager(dir string, st *state, id *pki.Holder) (*manager.Manager, error) {
+func (n *localNode) openManager(dir string, st *state, id *pki.Holder, h *history.Store) (*manager.Manager, error) {
 	n.ensureValidCertificate(dir, st, id)
 
 	listener, err := n.machine.listen(st.ListenAddr)
@@ -31,6 +32,7 @@ func (n *localNode) openManager(dir string, st *state, id *pki.Holder) (*manager
 	cfg := n.managerConfig(dir, st, id)
 	cfg.Listener = listener
 	cfg.NodeHandler = n.linkHandler()
+	cfg.History = h
 	cfg.OnEvent = n.engine.Announce
 
 	return manager.Open(cfg)

@@ -37,7 +37,7 @@ func startTestManager(t *testing.T, dir string, st *state, id *pki.Identity) (*t
 
 	n := &localNode{log: slog.New(slog.DiscardHandler), control: control.New(nil), engine: fakeEngine{Engine: eng}}
 	holder := pki.NewHolder(id)
-	m, err := n.openManager(dir, st, holder)
+	m, err := n.openManager(dir, st, holder, nil)
 	if err != nil {
 		return nil, err
 	}

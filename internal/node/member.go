@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/history"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/pki"
@@ -32,6 +33,7 @@ type member struct {
 	identity *pki.Holder
 	manager  *manager.Manager // nil on a worker
 	agent    atomic.Pointer[agent.Agent]
+	history  *history.Store
 
 	mu    sync.Mutex // guards state's Managers, Nodes, Lock and HasLog; its other fields never change
 	state state
@@ -131,13 +133,14 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 		state:        *st,
 		dir:          n.swarmDir(),
 		identity:     pki.NewHolder(id),
+		history:      history.New(n.historyDir(), n.cfg.HistoryBytes(), n.log),
 		renewNow:     make(chan struct{}, 1),
 		nodesChanged: make(chan struct{}, 1),
 		done:         make(chan struct{}),
 	}
 	if st.Role == swarm.NodeRoleManager {
 		var err error
-		m.manager, err = n.openManager(m.dir, st, m.identity)
+		m.manager, err = n.openManager(m.dir, st, m.identity, m.history)
 		if err != nil {
 			return nil, err
 		}
@@ -155,6 +158,7 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 
 	go func() {
 		defer close(m.done)
+		defer m.history.Close()
 
 		m.err = m.run(ctx, n)
 	}()
@@ -220,6 +224,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		Network:    n.kernel,
 		Host:       agentHost{node: n, member: m, disk: disk},
 		Membership: agentMembership{node: n, member: m},
+		OnUsage:    (&usageRecorder{node: n, member: m}).record,
 		StateDir:   m.dir,
 		Log:        n.log,
 	})

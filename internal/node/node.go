@@ -40,6 +40,8 @@ import (
 	"shoal.dev/shoal/internal/node/config"
 	"shoal.dev/shoal/internal/reconcile"
 	"shoal.dev/shoal/internal/tasklog"
+	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/usage/host"
 )
 
 // localNode is the running daemon.
@@ -114,6 +116,11 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		return err
 	}
 
+	serveMetrics, err := n.listenMetrics()
+	if err != nil {
+		return err
+	}
+
 	removePidfile, err := writePidfile(cfg.Pidfile)
 	if err != nil {
 		return fmt.Errorf("writing the pidfile: %w", err)
@@ -127,6 +134,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 
 	return n.run(ctx, func(api http.Handler) {
 		n.spawn(n.firewall.Run)
+		n.spawn(serveMetrics)
 		n.spawn(func(ctx context.Context) error { return n.runReloads(ctx, reload) })
 		for _, l := range listeners {
 			n.spawn(func(ctx context.Context) error { return serveAPI(ctx, l, api, log) })
@@ -208,6 +216,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Routed:    kernel.HostPrefixes,
 		Addrs:     kernel.Addrs,
 		Reachable: probeTCP,
+		Measure:   func() usage.Counters { return host.Measure("/", n.cfg.DataRoot) },
 	})
 
 	return nil
@@ -235,6 +244,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Host:        hostBackend{n},
 		Swarm:       n,
 		Maintenance: n,
+		Metrics:     n,
 		Scheduler:   n,
 		Jobs:        n.control,
 		Control:     n.control,

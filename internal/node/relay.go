@@ -20,6 +20,7 @@ func (n *localNode) linkHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", n.serveTaskLog)
 	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
+	mux.HandleFunc("POST "+rpc.PathTaskHistory, n.handleTaskHistory)
 	return link.LongLived(func(w http.ResponseWriter, r *http.Request) {
 		if path, ok := strings.CutPrefix(r.URL.Path, enginePrefix+"/"); ok {
 			n.serveEngine(w, r, "/"+path)

@@ -50,6 +50,12 @@ type Config struct {
 	DiskCleanup int `json:"disk-cleanup"`
 	DiskFull    int `json:"disk-full"`
 
+	// HistorySize limits the disk space of the metrics history; "0" keeps none.
+	HistorySize string `json:"history-size"`
+	// MetricsAddr, if set, serves /metrics for Prometheus. Beyond loopback it needs a bearer token in MetricsTokenFile.
+	MetricsAddr      string `json:"metrics-addr"`
+	MetricsTokenFile string `json:"metrics-token-file"`
+
 	// InsecureRegistries lists the registries without TLS, as HOST[:PORT].
 	InsecureRegistries []string `json:"insecure-registries"`
 	// RegistryMirrors lists URLs to try before docker.io.
@@ -136,6 +142,11 @@ func (c *Config) addFlags(fs *flag.FlagSet) {
 	fs.IntVar(&c.DiskFull, "disk-full", c.DiskFull,
 		"disk usage in `percent` above which the node takes no new tasks; 0 disables")
 
+	fs.StringVar(&c.HistorySize, "history-size", c.HistorySize, "largest `size` of the metrics history; 0 keeps none")
+	fs.StringVar(&c.MetricsAddr, "metrics-addr", c.MetricsAddr, "`ADDRESS:PORT` to serve Prometheus metrics on")
+	fs.StringVar(&c.MetricsTokenFile, "metrics-token-file", c.MetricsTokenFile,
+		"`file` with the bearer token for -metrics-addr; required beyond loopback")
+
 	fs.Var(&listFlag{values: &c.InsecureRegistries}, "insecure-registry",
 		"`HOST[:PORT]` of a registry without TLS (repeatable)")
 	fs.Var(&listFlag{values: &c.RegistryMirrors}, "registry-mirror", "`URL` of a mirror of docker.io (repeatable)")
@@ -174,6 +185,7 @@ func Default() Config {
 		Runtime:           "runc",
 		ContainersPerShim: 10,
 		SocketGroup:       "shoal",
+		HistorySize:       "1GB",
 		DiskCleanup:       80,
 		DiskFull:          90,
 		EncryptedPort:     overlay.DefaultEncryptedPort,

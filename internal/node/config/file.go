@@ -80,7 +80,6 @@ func fixedValues() map[string]string {
 		"ip6tables":                    "true",
 		"iptables":                     "true",
 		"log-format":                   `"text"`,
-		"metrics-addr":                 `""`,
 		"raw-logs":                     "false",
 		"selinux-enabled":              "false",
 		"storage-opts":                 "[]",

@@ -47,6 +47,10 @@ func (c *Config) Validate() error {
 		return err
 	}
 
+	if err := c.validateMetrics(); err != nil {
+		return err
+	}
+
 	for _, p := range []*string{&c.DataRoot, &c.ExecRoot} {
 		if *p == "" {
 			return errors.New("data-root and exec-root must not be empty")

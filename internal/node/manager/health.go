@@ -115,6 +115,11 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	wg.Wait()
 
 	h := assessHealth(m.store.Snapshot(), servers, reports, time.Now())
+	h.Reasons = append(h.Reasons, m.historyProblems()...)
+	if h.Status == httpapi.StatusOK && len(h.Reasons) > 0 {
+		h.Status = httpapi.StatusDegraded
+	}
+
 	if err := m.CheckWritable(); err != nil {
 		h.Status = httpapi.StatusNoQuorum
 		h.Reasons = slices.Insert(h.Reasons, 0, err.Error())

@@ -35,6 +35,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/history"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/plugin"
@@ -71,6 +72,8 @@ type Config struct {
 	API http.Handler
 	// NodeHandler serves the requests that other managers send back over the links that this one opens.
 	NodeHandler http.Handler
+	// History keeps the resource usage of services and nodes. If nil, none is kept.
+	History *history.Store
 	// OnEvent receives a Docker event for each change of the swarm's records.
 	OnEvent func(engine.Event)
 	Log     *slog.Logger
@@ -106,6 +109,7 @@ type Manager struct {
 	dispatch *dispatch.Server
 	backend  *control.Manager
 	peers    *linkPool
+	usage    usageBoard
 
 	runner atomic.Pointer[reconcile.Runner] // nil unless this manager leads
 	synced atomic.Bool                      // a read barrier has succeeded since Open
@@ -120,6 +124,10 @@ type Manager struct {
 // Open opens the swarm port and the Raft log. The caller must call [Manager.Run], which serves and finally closes them.
 // If the log is unusable, the error wraps [consensus.ErrDamaged].
 func Open(cfg Config) (*Manager, error) {
+	if cfg.History == nil {
+		cfg.History = history.New("", 0, cfg.Log)
+	}
+
 	m := &Manager{
 		cfg:        cfg,
 		log:        cfg.Log,
@@ -210,6 +218,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.watchFeatureLevel(ctx) })
 	group.Go(func() error { return m.syncRetention(ctx) })
 	group.Go(func() error { return m.syncAddress(ctx) })
+	group.Go(func() error { return m.collectUsage(ctx) })
 	group.Go(func() error { return m.publishEvents(ctx, m.cfg.OnEvent) })
 	group.Go(func() error {
 		<-ctx.Done()

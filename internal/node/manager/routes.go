@@ -25,6 +25,7 @@ func (m *Manager) routes() http.Handler {
 	mux.Handle("/dispatch/", m.dispatch.Handler())
 	mux.HandleFunc("POST "+rpc.PathRenew, m.handleRenew)
 	mux.HandleFunc("POST "+rpc.PathAttach, m.handleAttach)
+	mux.HandleFunc("POST "+rpc.PathUsage, m.handleUsage)
 
 	mux.Handle("POST "+pathReadIndex, m.managersOnly(m.handleReadIndex))
 	mux.Handle("POST "+rpc.PathIssue, m.managersOnly(m.handleIssue))
@@ -34,6 +35,8 @@ func (m *Manager) routes() http.Handler {
 	mux.Handle("POST "+pathResign, m.managersOnly(m.handleResign))
 	mux.Handle("POST "+pathNetwork, m.managersOnly(m.handleNetwork))
 	mux.Handle("POST "+pathHealth, m.managersOnly(m.handleHealth))
+	mux.Handle("POST "+pathReports, m.managersOnly(m.handleReports))
+	mux.Handle("POST "+pathExport, m.managersOnly(link.LongLived(m.handleExport)))
 	mux.HandleFunc(apiPrefix+"/", m.handleForwarded)
 	m.addRelayRoutes(mux)
 

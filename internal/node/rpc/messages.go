@@ -20,6 +20,14 @@ const (
 	PathAttach  = "/manager/v1/attach"  // AttachRequest
 )
 
+// The endpoints of the metrics history take a POST, and belong to feature level 2.
+const (
+	// PathUsage is served by managers. It takes a node's usage.Report.
+	PathUsage = "/manager/v1/usage"
+	// PathTaskHistory is served by every node, to managers only. It takes a usage.Query and returns []usage.Series.
+	PathTaskHistory = "/shoal/v1/history"
+)
+
 // PathNetworkReport is served by every node, to managers only. A POST returns a [NetworkReport].
 const PathNetworkReport = "/shoal/v1/network"
 

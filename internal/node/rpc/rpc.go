@@ -36,7 +36,12 @@ type errorBody struct {
 
 // ReadRequest decodes a JSON request body. On failure it sends an error response and returns false.
 func ReadRequest(w http.ResponseWriter, r *http.Request, into any) bool {
-	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(into)
+	return ReadLargeRequest(w, r, into, maxBody)
+}
+
+// ReadLargeRequest is like [ReadRequest] for a body of up to limit bytes.
+func ReadLargeRequest(w http.ResponseWriter, r *http.Request, into any, limit int64) bool {
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit)).Decode(into)
 	if err != nil {
 		Respond(w, nil, errdefs.ErrInvalidArgument.WithMessage("the request cannot be read: "+err.Error()))
 	}
@@ -87,14 +92,35 @@ func Respond(w http.ResponseWriter, v any, err error) {
 // Post sends in as JSON and decodes the response into out, unless out is nil. A remote error is returned with its
 // original class and text.
 func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
-	body, err := json.Marshal(in)
+	return PostLarge(ctx, c, path, in, out, maxBody)
+}
+
+// PostLarge is like [Post] for a response of up to limit bytes.
+func PostLarge(ctx context.Context, c *http.Client, path string, in, out any, limit int64) error {
+	body, err := PostStream(ctx, c, path, in)
 	if err != nil {
 		return err
+	}
+	defer body.Close()
+
+	data, err := io.ReadAll(io.LimitReader(body, limit))
+	if err != nil || out == nil {
+		return err
+	}
+
+	return json.Unmarshal(data, out)
+}
+
+// PostStream is like [Post], but returns the response's body, which the caller must close.
+func PostStream(ctx context.Context, c *http.Client, path string, in any) (io.ReadCloser, error) {
+	body, err := json.Marshal(in)
+	if err != nil {
+		return nil, err
 	}
 
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://manager"+path, bytes.NewReader(body))
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	req.Header.Set("Content-Type", "application/json")
@@ -104,38 +130,39 @@ func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
 	if err != nil {
 		var urlErr *url.Error
 		if errors.As(err, &urlErr) {
-			return urlErr.Err // the URL is a placeholder; the link determines the peer
+			return nil, urlErr.Err // the URL is a placeholder; the link determines the peer
 		}
 
-		return err
+		return nil, err
 	}
-	defer resp.Body.Close()
 
+	if resp.StatusCode != http.StatusOK {
+		defer resp.Body.Close()
+		return nil, readError(resp)
+	}
+
+	return resp.Body, nil
+}
+
+// readError returns the error that [Respond] has sent.
+func readError(resp *http.Response) error {
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
 	if err != nil {
 		return err
 	}
 
-	if resp.StatusCode != http.StatusOK {
-		var e errorBody
-		if json.Unmarshal(data, &e) != nil || e.Message == "" {
-			e.Message = fmt.Sprintf("the manager answered %s", resp.Status)
-		}
-
-		for _, c := range errorClasses {
-			if c.status == resp.StatusCode {
-				return c.class.WithMessage(e.Message)
-			}
-		}
-
-		return errors.New(e.Message)
+	var e errorBody
+	if json.Unmarshal(data, &e) != nil || e.Message == "" {
+		e.Message = fmt.Sprintf("the manager answered %s", resp.Status)
 	}
 
-	if out == nil {
-		return nil
+	for _, c := range errorClasses {
+		if c.status == resp.StatusCode {
+			return c.class.WithMessage(e.Message)
+		}
 	}
 
-	return json.Unmarshal(data, out)
+	return errors.New(e.Message)
 }
 
 // RespondUnavailable sends a 503 response in the Engine API's error format.

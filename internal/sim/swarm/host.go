@@ -149,7 +149,8 @@ func (h *host) start() {
 	go func() {
 		defer close(proc.done)
 
-		proc.err = node.RunOn(ctx, machine, config.Config{DataRoot: disk}, h.world.logger(h), func(api http.Handler) {
+		cfg := config.Config{DataRoot: disk, HistorySize: h.world.opts.HistorySize}
+		proc.err = node.RunOn(ctx, machine, cfg, h.world.logger(h), func(api http.Handler) {
 			proc.api = api
 			close(proc.ready)
 		})

@@ -35,6 +35,8 @@ type runOptions struct {
 	Length time.Duration
 	// CertValidity is the lifetime of node certificates, or 0 for the swarm's default.
 	CertValidity time.Duration
+	// HistorySize is the daemons' history-size. By default they report their usage but keep none.
+	HistorySize string
 	// Log receives the daemons' logs. It may be nil.
 	Log *slog.Logger
 }

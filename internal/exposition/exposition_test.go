@@ -1,0 +1,54 @@
+package exposition
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/usage"
+)
+
+type oneTask struct{}
+
+func (oneTask) Node() usage.Counters                                  { return usage.EmptyCounters() }
+func (oneTask) Swarm(context.Context) ([]swarm.Service, []swarm.Node) { return nil, nil }
+
+func (oneTask) Tasks(context.Context) []usage.TaskSample {
+	t := usage.TaskSample{Subject: usage.Subject{ID: "t", Service: "web", Stack: "a\"\n\xff"}}
+	t.Counters = usage.EmptyCounters()
+	t.Counters[usage.CPUSeconds] = 1.5
+	return []usage.TaskSample{t}
+}
+
+func scrape(token, authorization string) *httptest.ResponseRecorder {
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil)
+	r.Header.Set("Authorization", authorization)
+	Handler(oneTask{}, "1.0", token).ServeHTTP(w, r)
+	return w
+}
+
+func TestOnlyMeasuredValuesAreServed(t *testing.T) {
+	want := `# HELP shoal_build_info Always 1, with the daemon's version.
+# TYPE shoal_build_info gauge
+shoal_build_info{version="1.0"} 1
+# HELP shoal_task_cpu_seconds_total CPU time used.
+# TYPE shoal_task_cpu_seconds_total counter
+shoal_task_cpu_seconds_total{service="web",slot="0",stack="a\"\n�",task_id="t"} 1.5
+`
+	if got := scrape("", "").Body.String(); got != want {
+		t.Errorf("got\n%s", got)
+	}
+}
+
+func TestToken(t *testing.T) {
+	for header, ok := range map[string]bool{"Bearer key": true, "bearer key": true, "": false, "Bearer ke": false, "Basic key": false} {
+		w := scrape("key", header)
+		if (w.Code == http.StatusOK) != ok || strings.Contains(w.Body.String(), "shoal_") != ok {
+			t.Errorf("%q: %d %s", header, w.Code, w.Body)
+		}
+	}
+}

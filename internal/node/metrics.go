@@ -1,0 +1,125 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"path/filepath"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/exposition"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/usage"
+)
+
+func (n *localNode) historyDir() string { return filepath.Join(n.cfg.DataRoot, "history") }
+
+// usageRecorder keeps the agent's measurements and reports their sums to the node's manager.
+type usageRecorder struct {
+	node     *localNode
+	member   *member
+	previous usage.Sample // of the machine
+}
+
+func (u *usageRecorder) record(ctx context.Context, round usage.Round) {
+	sums := usage.Sums{}
+	for _, t := range round.Tasks {
+		sums.AddTask(t)
+	}
+
+	sample := usage.Sample{At: time.Now(), Counters: u.node.machine.measure()}
+	report := usage.Report{
+		Node:        sample.RowSince(&u.previous),
+		Services:    sums.Rows(),
+		Kills:       round.Kills,
+		HistoryFull: u.member.history.Full(),
+	}
+	report.Node[usage.TaskCount] = usage.Value(len(round.Tasks))
+	u.previous = sample
+
+	if l := u.member.link.Load(); l != nil {
+		// A manager of feature level 1 responds with 404.
+		if err := rpc.Post(ctx, l.Client(), rpc.PathUsage, report, nil); err != nil {
+			u.node.log.Debug("cannot report the node's resource usage", "error", err)
+		}
+	}
+
+	u.member.history.Add(usage.Tasks, round.Start, round.Tasks)
+}
+
+// Metrics implements [httpapi.Metrics].
+func (n *localNode) Metrics(ctx context.Context, q usage.Query) (*usage.Result, error) {
+	m := n.manager()
+	if m == nil {
+		if _, err := n.control.Swarm(ctx); err != nil { // explains why the node is no manager
+			return nil, err
+		}
+		return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
+	}
+
+	return m.Metrics(ctx, q)
+}
+
+func (n *localNode) handleTaskHistory(w http.ResponseWriter, r *http.Request) {
+	m := n.member.Load()
+	if p, ok := link.PeerFrom(r.Context()); !ok || m == nil || !n.isManagerPeer(p) {
+		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
+		return
+	}
+
+	var q usage.Query
+	if rpc.ReadRequest(w, r, &q) {
+		series, err := m.history.Query(r.Context(), q)
+		rpc.Respond(w, series, err)
+	}
+}
+
+// listenMetrics opens the port for Prometheus, if one is configured, and returns the function that serves it.
+func (n *localNode) listenMetrics() (serve func(context.Context) error, err error) {
+	if n.cfg.MetricsAddr == "" {
+		return func(context.Context) error { return nil }, nil
+	}
+
+	token, tlsConfig, err := n.cfg.MetricsAccess()
+	if err != nil {
+		return nil, err
+	}
+
+	l, err := net.Listen("tcp", n.cfg.MetricsAddr)
+	if err != nil {
+		return nil, fmt.Errorf("opening metrics-addr: %w", err)
+	}
+
+	h := exposition.Handler(metricsSource{n}, n.version, token)
+	return func(ctx context.Context) error { return exposition.Serve(ctx, l, tlsConfig, h, n.log) }, nil
+}
+
+// metricsSource implements [exposition.Source].
+type metricsSource struct{ node *localNode }
+
+func (s metricsSource) Node() usage.Counters { return s.node.machine.measure() }
+
+func (s metricsSource) Tasks(ctx context.Context) []usage.TaskSample {
+	m := s.node.member.Load()
+	if m == nil || m.agent.Load() == nil {
+		return nil
+	}
+	return m.agent.Load().SampleTasks(ctx)
+}
+
+func (s metricsSource) Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node) {
+	if m := s.node.manager(); m == nil || m.Backend().Leader() != m.NodeID() {
+		return nil, nil
+	}
+
+	// These fail if the manager has just lost the lead. Its successor reports then.
+	services, _ := s.node.control.Services(ctx, nil, true)
+	nodes, _ := s.node.control.Nodes(ctx, nil)
+	return services, nodes
+}
