@@ -40,7 +40,7 @@ var (
 	prompt          = regexp.MustCompile(`^(node([0-9]+)|client)?\$ (.*)$`)
 	assignment      = regexp.MustCompile(`^([A-Z][A-Z0-9_]*)=(.*)$`)
 	machines        = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?(?:, ([0-9]+) with SSH)?`)
-	readOnlyCommand = regexp.MustCompile(`\b(ls|ps|inspect|explain|logs|info|curl|service schedule|service autoscale)\b`)
+	readOnlyCommand = regexp.MustCompile(`\b(ls|ps|inspect|explain|logs|info|curl|top --since|service schedule|service autoscale)\b`)
 )
 
 // retryTimeout is how long a read-only command is retried.
