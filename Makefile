@@ -35,7 +35,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates upgrades picture networks bench cost debian packages from-source install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates upgrades picture networks bench cost debian packages cross from-source install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -180,6 +180,9 @@ packages: build bin/nfpm ## .deb, .rpm, archives and clients, into dist/out; for
 	rm -rf dist/out
 	bin/pack $(TARGETS)
 	@ls -1sh dist/out
+
+cross: ## build and vet the client for macOS and Windows
+	@sh dist/cross.sh darwin/arm64 windows/amd64
 
 from-source: ## check that go install ...@VERSION and go build in a plain clone give a client of the tagged version
 	SHOAL_FROM_SOURCE=1 go test ./dist/pack -run TestInstallFromSource -count=1 -timeout 30m
