@@ -2,20 +2,7 @@
 set -u
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
-# check NAME WANT COMMAND...: the command must print a line containing WANT within a minute.
-check() {
-	name=$1 want=$2
-	shift 2
-	end=$(($(date +%s) + 60))
-	while [ "$(date +%s)" -lt $end ]; do
-		got=$("$@" 2>&1)
-		case "$got" in *"$want"*) echo "ok: $name: $want"; return ;; esac
-		sleep 1
-	done
-	echo "FAILED: $name: want $want, got: $got"
-	journalctl -u shoal --no-pager | tail -n 20
-	exit 1
-}
+. /share/check.sh
 
 cgroup() { cat "/sys/fs/cgroup$(cut -d: -f3 "/proc/$(shoal inspect "$1" --format '{{.State.Pid}}')/cgroup")/$2"; }
 waste='x=$(head -c 100000000 /dev/zero | tr "\0" x)' # exceeds the memory limit
@@ -25,12 +12,16 @@ if [ -e /root/been-here ]; then
 	check "one that a user stopped is not" exited shoal inspect stopped --format '{{.State.Status}}'
 	check "a swarm of one is back" "Ready Leader" shoal node ls --format '{{.Status}} {{.ManagerStatus}}'
 	check "its service too" 1/1 shoal service ls --format '{{.Replicas}}'
+
+	cd /root/shoal || exit 1
+	packages=/share/packages
+	. /share/package.sh
 	exit 0
 fi
 touch /root/been-here
 
 cp -r /share/shoal /root/shoal && cd /root/shoal || exit 1
-install -t /usr/local/bin bin/shoal bin/shoald bin/containerd-shim-shoal-v1 bin/shoal-init bin/shoal-wireguard
+install -t /usr/local/bin bin/*shoal*
 sed 's|@PREFIX@|/usr/local|g' dist/shoal.service >/etc/systemd/system/shoal.service
 install -D -m 0644 dist/daemon.json /etc/shoal/daemon.json
 groupadd --system shoal

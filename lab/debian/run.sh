@@ -43,7 +43,10 @@ CGO_ENABLED=0 go test -c -o $dir/share/overlay.test ./internal/network/overlay
 mkdir $dir/share/shoal
 cp -r Makefile go.mod dist $dir/share/shoal/
 mkdir $dir/share/shoal/bin
-cp -r bin/images bin/lab bin/shoal bin/shoald bin/containerd-shim-shoal-v1 bin/shoal-init bin/shoal-wireguard $dir/share/shoal/bin/
+cp -r bin/images bin/lab $(ls cmd | sed 's|^|bin/|') $dir/share/shoal/bin/
+for version in 1.0.0-rc.1 1.0.0; do
+	bin/pack -fast -formats deb -version $version -out $dir/share/packages linux/amd64
+done
 
 accel=tcg,thread=multi
 grep -qwE 'vmx|svm' /proc/cpuinfo && [ -w /dev/kvm ] && accel=kvm # many times as fast

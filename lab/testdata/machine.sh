@@ -33,6 +33,7 @@ done <>/run/systemd/start &
 cat >/usr/bin/systemctl <<'EOF'
 #!/bin/sh
 # A minimal systemctl for Shoal's unit.
+wanted=/run/systemd/enabled
 pid=$(cat /run/systemd/pid 2>/dev/null)
 running() { grep -qs '^State:.[^Z]' /proc/${pid:-none}/task/*/status; }
 
@@ -53,14 +54,19 @@ start() {
 }
 
 case "$*" in
-"start shoal"* | "enable --now shoal") start ;;
+"enable shoal"*) touch $wanted ;;
+"enable --now shoal") touch $wanted; start ;;
+"disable shoal"*) rm -f $wanted ;;
+"disable --now shoal") rm -f $wanted; stop ;;
+"start shoal"*) start ;;
 "stop shoal"*) stop ;;
 *"try-restart shoal"*) ! running || { stop; start; } ;;
 *"restart shoal"*) stop; start ;;
 "reload shoal") kill -HUP $pid ;;
-*is-enabled*) echo enabled ;;
+*is-enabled*) [ -e $wanted ] && echo enabled ;;
+"show --property=MainPID --value shoal") echo $pid ;;
 *is-active*) running ;;
-daemon-reload | "enable shoal"* | "reset-failed shoal") ;;
+daemon-reload | "reset-failed shoal") ;;
 *)
 	echo "systemctl $*: the lab has no systemd" >&2
 	exit 1

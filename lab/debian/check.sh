@@ -1,0 +1,16 @@
+# Sourced by checks.sh, and by lab/package_test.go.
+
+# check NAME WANT COMMAND...: the command must print a line containing WANT within a minute.
+check() {
+	name=$1 want=$2
+	shift 2
+	end=$(($(date +%s) + 60))
+	while [ "$(date +%s)" -lt $end ]; do
+		got=$("$@" 2>&1)
+		case "$got" in *"$want"*) echo "ok: $name: $want"; return ;; esac
+		sleep 1
+	done
+	echo "FAILED: $name: want $want, got: $got"
+	journalctl -u shoal --no-pager | tail -n 20
+	exit 1
+}

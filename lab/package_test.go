@@ -1,0 +1,53 @@
+package lab_test
+
+import (
+	"context"
+	"os/exec"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+// TestPackage installs, upgrades, removes and purges the .deb with apt. The steps are in debian/package.sh.
+func TestPackage(t *testing.T) {
+	if exec.Command("dpkg", "--status", "runc", "nftables").Run() != nil {
+		t.Skip("runc and nftables are not installed as Debian packages")
+	}
+
+	tl := newTestLabWith(t, lab.Options{Nodes: 1, Off: true})
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+
+	packages := t.TempDir()
+	for _, version := range []string{"1.0.0-rc.1", "1.0.0"} {
+		pack := tl.Command(ctx, 0, "bin/pack", "-fast", "-formats", "deb", "-version", version, "-out", packages, "linux/"+runtime.GOARCH)
+		if out, err := pack.CombinedOutput(); err != nil {
+			t.Fatalf("%v (run make build bin/nfpm)\n%s", err, out)
+		}
+	}
+
+	tl.bootAll()
+	run := func(args ...string) (string, error) {
+		inside := enterMachine(tl.Lab, 1, tl.Root, args...)
+		if len(inside) == len(args) {
+			t.Fatal("the machine is down, and the command must not run outside it")
+		}
+
+		out, err := tl.Command(ctx, 1, inside...).CombinedOutput()
+		return string(out), err
+	}
+
+	out, err := run("env", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "DOCKER_CONFIG="+t.TempDir(), "packages="+packages,
+		"sh", "-uc", ". lab/debian/check.sh; . lab/debian/package.sh")
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+
+	out, err = run("make", "install")
+	if err == nil || !strings.Contains(out, "installed as a package") {
+		t.Errorf("make install beside the package: %v\n%s", err, out)
+	}
+}
