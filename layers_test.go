@@ -31,6 +31,7 @@ var layers = []struct {
 	{"internal/timespec", nil},
 	{"internal/release", nil},
 	{"internal/durable", nil},
+	{"internal/logquery", nil},
 	{"internal/durable/durabletest", []string{"internal/durable"}},
 	{"internal/cluster", []string{"internal/cron"}},
 	{"internal/usage", nil},
@@ -48,11 +49,12 @@ var layers = []struct {
 	// Control refuses a service by the same rules by which the engine would refuse its containers.
 	{"internal/control", []string{"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/engine/volume",
 		"internal/once", "internal/store", "internal/pki", "internal/template"}},
-	{"internal/tasklog", []string{"internal/cluster", "internal/control", "internal/engine", "internal/link"}},
+	{"internal/tasklog", []string{"internal/cluster", "internal/control", "internal/engine", "internal/link", "internal/logquery"}},
 	// A dry run is the API over a copy of the records.
 	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
 	{"internal/engine", []string{"internal/usage"}},
+	{"internal/engine/containerd/logstore", []string{"internal/durable", "internal/engine/*", "internal/logquery"}},
 	{"internal/engine/*", []string{"internal/usage", "internal/durable", "internal/engine", "internal/engine/*"}},
 	{"internal/network", []string{"internal/cluster", "internal/template"}},
 	// The client also uses these, to check a host without a daemon.
@@ -80,7 +82,7 @@ var layers = []struct {
 	{"internal/httpapi/apitest", []string{"internal/usage", "internal/httpapi", "internal/httpapi/*", "internal/doctor", "internal/engine", "internal/engine/volume", "internal/control", "internal/store", "internal/cluster",
 		"internal/network/fake", "internal/network/local"}},
 	{"internal/httpapi/*", nil},
-	{"internal/httpapi", []string{"internal/usage", "internal/httpapi/*", "internal/control", "internal/cluster", "internal/doctor", "internal/engine", "internal/release"}},
+	{"internal/httpapi", []string{"internal/logquery", "internal/usage", "internal/httpapi/*", "internal/control", "internal/cluster", "internal/doctor", "internal/engine", "internal/release"}},
 	// The simulator has no kernel, no container and no wiring.
 	{"internal/sim", []string{"internal/agent", "internal/cluster", "internal/consensus", "internal/control", "internal/dispatch",
 		"internal/dispatch/protocol", "internal/engine", "internal/engine/fake", "internal/network", "internal/network/fake",
@@ -103,6 +105,7 @@ var layers = []struct {
 	// And compose, which checks files as a manager would.
 	{"cmd/shoal/internal/compose", []string{"internal/cluster", "internal/template"}},
 	{"cmd/shoal/internal/stack", []string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
+	{"cmd/shoal/internal/logsearch", []string{"cmd/shoal/internal/daemon", "internal/logquery", "internal/timespec"}},
 	{"cmd/shoal/internal/rotate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/migrate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/history", []string{"cmd/shoal/internal/daemon", "internal/timespec", "internal/usage"}},
@@ -151,7 +154,7 @@ var foreign = []struct {
 
 // pure lists the packages whose answers depend on their arguments alone: they read no clock and no randomness, and
 // touch neither files nor the network.
-var pure = []string{"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron", "internal/timespec", "internal/usage"}
+var pure = []string{"internal/logquery", "internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron", "internal/timespec", "internal/usage"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}
