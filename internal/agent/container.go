@@ -79,6 +79,10 @@ func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map
 		out[k] = v
 	}
 
+	if keep, ok := t.Labels[cluster.LabelKeepLogs]; ok {
+		out[cluster.LabelKeepLogs] = keep // the engine sees only the container
+	}
+
 	out[labelTask] = ""
 	out[labelTaskID] = t.ID
 	out[labelTaskName] = taskName(t)

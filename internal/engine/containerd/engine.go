@@ -3,7 +3,7 @@
 // It manages containers' lifecycle and files, and recovers their state after a daemon restart. It owns one containerd
 // namespace, the directories Config.Root and Config.State, and the cgroups below Config.CgroupParent. It never
 // decides which containers should run, and touches the network only through Config.Sandboxes. Images, OCI specs, shims
-// and logs are handled by the subpackages images, ocispec, shims and logs.
+// and logs are handled by the subpackages images, ocispec, shims, logs and logstore.
 //
 // # Container state
 //
@@ -44,6 +44,7 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/containerd/inprocess"
 	"shoal.dev/shoal/internal/engine/containerd/logs"
+	"shoal.dev/shoal/internal/engine/containerd/logstore"
 	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/containerd/shims"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -96,7 +97,10 @@ type Config struct {
 	// LogDriver and LogOpts are containers' default log configuration. An empty driver means json-file.
 	LogDriver string
 	LogOpts   map[string]string
-	Log       *slog.Logger
+	// KeptLogs bounds the logs of swarm tasks that outlive rotation and removal.
+	KeptLogs logstore.Limits
+
+	Log *slog.Logger
 	// OnDamage, if set, receives the records of containers and volumes that Open cannot use.
 	OnDamage durable.DamageFunc
 }
@@ -192,6 +196,7 @@ type Engine struct {
 	volumes *volume.Store
 	builder *builder.Builder
 	shipper *logs.Shipper
+	kept    *logstore.Store
 
 	options     sync.Map // container ID to *containerOptions
 	execs       ledger.Execs
@@ -255,6 +260,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	e.hostname, _ = os.Hostname()
 	e.runCtx, e.cancelRun = context.WithCancel(context.WithoutCancel(ctx))
 	e.shipper = logs.NewShipper(e.ledger, cfg.Log)
+	e.kept = logstore.New(filepath.Join(cfg.Root, "logs"), cfg.KeptLogs, e.ledger.All, cfg.Log)
 
 	if err := e.restore(ctx); err != nil {
 		e.cancelRun()
@@ -305,6 +311,7 @@ func (e *Engine) Run(ctx context.Context) error {
 	g.Go(func() error { e.killOrphanedProbes(gctx); return nil })
 	g.Go(func() error { return e.watchExits(gctx, g) })
 	g.Go(func() error { e.runGC(gctx); return nil })
+	g.Go(func() error { e.kept.Run(gctx); return nil })
 
 	for _, c := range e.ledger.All() {
 		e.shipper.Start(e.runCtx, c)
@@ -323,6 +330,9 @@ func (e *Engine) Run(ctx context.Context) error {
 func (e *Engine) withNamespace(ctx context.Context) context.Context {
 	return namespaces.WithNamespace(ctx, e.cfg.Namespace)
 }
+
+// LogStore returns the store that keeps and searches the logs of swarm tasks.
+func (e *Engine) LogStore() *logstore.Store { return e.kept }
 
 // Events implements engine.EventFeed.
 func (e *Engine) Events(ctx context.Context) <-chan engine.Event { return e.ledger.Events(ctx) }

@@ -65,6 +65,7 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, remove
 	}
 
 	e.shipper.Flush(ctx, c.ID)
+	e.kept.Keep(c)
 	e.removeSecrets(c)
 	e.removeCgroups(c)
 	e.releaseVolumes(ctx, c, removeVolumes)

@@ -217,6 +217,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 
 	target.Exit = e.exitPath(c.ID)
 	target.Log = c.LogPath()
+	target.Keep = e.kept.Keeps(c)
 	target.Attach = e.cfg.attachPath(c.ID)
 	target.Stdin = c.Config.OpenStdin
 
