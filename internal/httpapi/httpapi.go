@@ -53,6 +53,7 @@ type Config struct {
 	Metrics     Metrics
 	Scheduler   Scheduler
 	TaskLogs    TaskLogs
+	LogSearch   LogSearch
 	Networks    Networks
 	DryRuns     DryRuns
 	Doctor      Doctor
@@ -102,6 +103,7 @@ func (a *api) routes() []route {
 	all = append(all, a.serviceRoutes()...)
 	all = append(all, a.jobRoutes()...)
 	all = append(all, a.metricsRoutes()...)
+	all = append(all, a.logSearchRoutes()...)
 	all = append(all, a.schedulerRoutes()...)
 	all = append(all, a.taskRoutes()...)
 	all = append(all, a.networkRoutes()...)

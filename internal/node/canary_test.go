@@ -202,7 +202,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		Control:     c,
 		Log:         log,
 		TaskLogs: &tasklog.Reader{Tasks: c, NodeTransport: func(context.Context, string) (http.RoundTripper, error) {
-			return memhttp.Dial(t, tasklog.Handler(eng), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager}), nil
+			return memhttp.Dial(t, tasklog.Handler(eng, nil), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager}), nil
 		}},
 	})
 	call := func(method, path, body string) string {

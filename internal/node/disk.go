@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -29,6 +30,7 @@ const (
 // diskMonitor watches a swarm member's disk usage. Above cleanupPercent it removes the images that it has seen unused
 // for [minImageIdleTime], longest unused first. Above fullPercent it removes the other unused images too, and if that
 // is not enough the node takes no new tasks. Running tasks and images that no registry has are not affected.
+// Kept logs go after the images.
 type diskMonitor struct {
 	cleanupPercent int // 0 disables cleanup
 	fullPercent    int // 0 disables the limit
@@ -39,6 +41,7 @@ type diskMonitor struct {
 		InspectImage(ctx context.Context, ref string, p *ocispec.Platform) (*imagetypes.InspectResponse, error)
 		RemoveImage(ctx context.Context, ref string, force bool) ([]imagetypes.DeleteResponse, error)
 	}
+	logs LogStore // may be nil
 	used func() (percent int, err error)
 	now  func() time.Time
 	log  *slog.Logger
@@ -52,6 +55,7 @@ func newDiskMonitor(n *localNode) *diskMonitor {
 		cleanupPercent: n.cfg.DiskCleanup,
 		fullPercent:    n.cfg.DiskFull,
 		engine:         n.engine,
+		logs:           n.machine.Logs,
 		used:           func() (int, error) { return diskUsed(n.cfg.DataRoot) },
 		now:            time.Now,
 		log:            n.log,
@@ -92,7 +96,7 @@ func (m *diskMonitor) check(ctx context.Context) error {
 		return err
 	}
 
-	err = m.pruneImages(ctx, used)
+	err = errors.Join(m.pruneImages(ctx, used), m.shrinkLogs())
 	if afterPrune, err := m.used(); err == nil {
 		used = afterPrune
 	}
@@ -108,6 +112,18 @@ func (m *diskMonitor) check(ctx context.Context) error {
 	}
 
 	return err
+}
+
+// shrinkLogs deletes kept logs while the usage is above cleanupPercent.
+func (m *diskMonitor) shrinkLogs() error {
+	if m.logs == nil || m.cleanupPercent == 0 {
+		return nil
+	}
+
+	return m.logs.Shrink(func() bool {
+		used, err := m.used()
+		return err != nil || used <= m.cleanupPercent
+	})
 }
 
 // isFull reports whether the node must refuse tasks at the given usage.

@@ -145,3 +145,31 @@ func TestDiskUsed(t *testing.T) {
 		t.Error("no error for a missing directory")
 	}
 }
+
+// fakeLogs are kept logs that make up a fakeDisk's other data.
+type fakeLogs struct {
+	LogStore
+	disk *fakeDisk
+}
+
+func (l fakeLogs) Shrink(enough func() bool) error {
+	for !enough() {
+		l.disk.other--
+	}
+
+	return nil
+}
+
+func TestKeptLogsMakeRoom(t *testing.T) {
+	disk := &fakeDisk{other: 95}
+	m := &diskMonitor{
+		cleanupPercent: 80,
+		fullPercent:    90,
+		engine:         disk,
+		logs:           fakeLogs{disk: disk},
+		used:           disk.used,
+	}
+	if err := m.check(t.Context()); err != nil || disk.other != 80 || m.diskFull() != 0 {
+		t.Errorf("%d%% used, full at %d, %v", disk.other, m.diskFull(), err)
+	}
+}

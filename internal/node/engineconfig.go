@@ -1,10 +1,15 @@
 package node
 
 import (
+	"fmt"
 	"log/slog"
 	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/containerd"
+	"shoal.dev/shoal/internal/engine/containerd/logstore"
 	"shoal.dev/shoal/internal/node/config"
 )
 
@@ -24,7 +29,7 @@ func LoadConfig(cmd config.CommandLine) (config.Config, error) {
 	return cfg, engineCfg.Validate()
 }
 
-// engineConfig returns the engine's part of cfg. The caller fills in Sandboxes and OnDamage.
+// engineConfig returns the engine's part of cfg. The caller fills in KeptLogs, Sandboxes and OnDamage.
 func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, error) {
 	runtimes, err := cfg.RuntimeCommands()
 	if err != nil {
@@ -61,5 +66,18 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		LogDriver:          cfg.LogDriver,
 		LogOpts:            cfg.LogOpts,
 		Log:                log,
+	}, nil
+}
+
+// keptLogLimits returns the limits of kept logs. DataRoot must exist.
+func keptLogLimits(cfg *config.Config) (logstore.Limits, error) {
+	var disk unix.Statfs_t
+	if err := unix.Statfs(cfg.DataRoot, &disk); err != nil {
+		return logstore.Limits{}, fmt.Errorf("measuring the disk of %s: %w", cfg.DataRoot, err)
+	}
+
+	return logstore.Limits{
+		Bytes: cfg.LogKeepBytes(int64(disk.Blocks) * int64(disk.Bsize)),
+		Age:   time.Duration(cfg.LogKeepDays) * 24 * time.Hour,
 	}, nil
 }

@@ -22,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/internal/tasklog"
 	"shoal.dev/shoal/internal/usage"
 )
 
@@ -31,6 +32,7 @@ type Machine struct {
 	Builder engine.Builder
 	Engine  Engine
 	Kernel  Kernel
+	Logs    LogStore
 	// Listens reports whether the container of process pid accepts connections from outside.
 	Listens func(pid int) (bool, error)
 	// Routed returns the prefixes covered by the host's addresses and routes.
@@ -97,6 +99,13 @@ type Engine interface {
 	Run(ctx context.Context) error
 	LocalNetworks() []apinetwork.Inspect
 	SetRegistries(insecure, mirrors []string) error
+}
+
+// LogStore keeps and searches the logs of the host's tasks.
+type LogStore interface {
+	tasklog.Store
+	// Shrink deletes kept logs until enough reports true, or few are left.
+	Shrink(enough func() bool) error
 }
 
 // Kernel manages the host's network state.

@@ -182,6 +182,11 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		return err
 	}
 
+	engineCfg.KeptLogs, err = keptLogLimits(&n.cfg)
+	if err != nil {
+		return err
+	}
+
 	kernel, err := overlay.Open(ctx, overlay.Config{
 		StateDir:      filepath.Join(n.cfg.DataRoot, "network"),
 		NetnsDir:      filepath.Join(n.cfg.ExecRoot, "netns"),
@@ -210,6 +215,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 	n.wireAPI(Machine{
 		Engine:    eng,
 		Builder:   eng.Builder(),
+		Logs:      eng.LogStore(),
 		Kernel:    kernel,
 		Attach:    sandboxes,
 		Listens:   sockets.Listens,
@@ -251,6 +257,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Networks:    networkBackend{n},
 		Doctor:      n,
 		TaskLogs:    &tasklog.Reader{Tasks: n.control, NodeTransport: n.reachNode},
+		LogSearch:   &tasklog.Searcher{Nodes: n.control.Nodes, NodeTransport: n.reachNode},
 		DryRuns:     n.dryRuns,
 		Log:         n.log,
 	})

@@ -39,7 +39,7 @@ func (n *localNode) serveTaskLog(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	tasklog.Handler(n.engine).ServeHTTP(w, r)
+	tasklog.Handler(n.engine, n.machine.Logs).ServeHTTP(w, r)
 }
 
 // isManagerPeer reports whether the peer is a manager now. A certificate outlives a demotion, so a manager also checks

@@ -68,7 +68,7 @@ func BenchmarkManyLines(b *testing.B) {
 
 	c := control.New(nil)
 	c.Activate(&control.Manager{NodeID: "m1", Store: s, ReadBarrier: func(context.Context) error { return nil }})
-	h := tasklog.Handler(chattyContainers(lines))
+	h := tasklog.Handler(chattyContainers(lines), nil)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(link.WithPeer(r.Context(), link.Peer{Role: swarm.NodeRoleManager})))
 	}))

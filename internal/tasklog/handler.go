@@ -29,11 +29,18 @@ type Containers interface {
 	Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error
 }
 
-// Handler serves a node's container logs. It serves only managers, and only the containers of tasks.
-func Handler(c Containers) http.Handler {
+// Handler serves a node's container logs. It serves only managers, and only the containers of tasks. If store is
+// nil, it serves no searches.
+func Handler(c Containers, store Store) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p, ok := link.PeerFrom(r.Context()); !ok || p.Role != swarm.NodeRoleManager {
 			http.Error(w, "only managers may read the logs of tasks", http.StatusForbidden)
+			return
+		}
+
+		isSearch := r.URL.Path == searchPath || r.URL.Path == followPath || r.URL.Path == forgetPath
+		if r.Method == http.MethodPost && isSearch && store != nil {
+			serveSearch(store, w, r)
 			return
 		}
 

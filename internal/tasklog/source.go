@@ -231,27 +231,16 @@ func (s *source) openLog(ctx context.Context, o engine.LogOptions) (io.ReadClose
 		return nil, err
 	}
 
-	b, err := json.Marshal(request{
+	ctx, cancel := context.WithCancel(ctx)
+	timeout := time.AfterFunc(openTimeout, cancel)
+	body, err := postJSON(ctx, rt, readPath, request{
 		TaskID:      s.task.ID,
 		ContainerID: s.task.Status.ContainerStatus.ContainerID,
 		Options:     o,
 		Attrs:       true,
 	})
-	if err != nil {
-		return nil, err
-	}
-
-	ctx, cancel := context.WithCancel(ctx)
-	timeout := time.AfterFunc(openTimeout, cancel)
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+readPath, bytes.NewReader(b))
-	if err != nil {
-		cancel()
-		return nil, err
-	}
-
-	resp, err := rt.RoundTrip(req)
 	if !timeout.Stop() && err == nil {
-		resp.Body.Close()
+		body.Close()
 		err = fmt.Errorf("it did not answer within %s", openTimeout)
 	}
 	if err != nil {
@@ -259,10 +248,28 @@ func (s *source) openLog(ctx context.Context, o engine.LogOptions) (io.ReadClose
 		return nil, err
 	}
 
-	if resp.StatusCode == http.StatusOK {
-		return &cancelOnClose{resp.Body, cancel}, nil
+	return &cancelOnClose{body, cancel}, nil
+}
+
+// postJSON sends a request to a node and returns the body of a successful response. The caller must close it.
+func postJSON(ctx context.Context, rt http.RoundTripper, path string, body any) (io.ReadCloser, error) {
+	b, err := json.Marshal(body)
+	if err != nil {
+		return nil, err
 	}
-	defer cancel()
+
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+path, bytes.NewReader(b))
+	if err != nil {
+		return nil, err
+	}
+
+	resp, err := rt.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode == http.StatusOK {
+		return resp.Body, nil
+	}
 	defer resp.Body.Close()
 
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096)) // best effort

@@ -33,6 +33,7 @@ type testSwarm struct {
 	store   *store.Store
 	control *control.Control
 	engines map[string]*fake.Engine
+	stores  map[string]tasklog.Store
 
 	mu    sync.Mutex
 	links map[string]*memhttp.Link
@@ -45,6 +46,7 @@ func newTestSwarm(t *testing.T, nodes ...string) *testSwarm {
 		store:   store.New(),
 		control: control.New(nil),
 		engines: map[string]*fake.Engine{},
+		stores:  map[string]tasklog.Store{},
 		links:   map[string]*memhttp.Link{},
 		down:    map[string]bool{},
 	}
@@ -87,7 +89,7 @@ func (sw *testSwarm) connect(node string) {
 	sw.mu.Lock()
 	defer sw.mu.Unlock()
 	sw.down[node] = false
-	sw.links[node] = memhttp.Dial(sw, tasklog.Handler(sw.engines[node]), link.Peer{
+	sw.links[node] = memhttp.Dial(sw, tasklog.Handler(sw.engines[node], sw.stores[node]), link.Peer{
 		NodeID: "m1",
 		Role:   swarm.NodeRoleManager,
 	})
@@ -399,7 +401,7 @@ func TestOnlyManagersReadLogs(t *testing.T) {
 			"unknown container": {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{"TaskID":"a","ContainerID":"none"}`, 404},
 			"another route":     {link.Peer{Role: swarm.NodeRoleManager}, "/containers/json", `{}`, 404},
 		} {
-			rt := memhttp.Dial(t, tasklog.Handler(sw.engines["n1"]), c.peer)
+			rt := memhttp.Dial(t, tasklog.Handler(sw.engines["n1"], nil), c.peer)
 			req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://node"+c.path, strings.NewReader(c.body))
 			resp, err := rt.RoundTrip(req)
 			if err != nil || resp.StatusCode != c.status {
@@ -433,7 +435,7 @@ func TestAnyBytes(t *testing.T) {
 			sw := newTestSwarm(t, "n1")
 			sw.runTask("t1", "n1", "sleep")
 			sw.runTask("t2", "n1", "sleep")
-			transport := memhttp.Dial(t, tasklog.Handler(cannedContainers{sw.engines["n1"], want}), link.Peer{
+			transport := memhttp.Dial(t, tasklog.Handler(cannedContainers{sw.engines["n1"], want}, nil), link.Peer{
 				NodeID: "m1",
 				Role:   swarm.NodeRoleManager,
 			})
@@ -498,7 +500,7 @@ func (e attrEngine) Logs(ctx context.Context, name string, o engine.LogOptions, 
 func TestLinesKeepTheirAttributes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sw := newTestSwarm(t, "n1")
-		sw.links["n1"] = memhttp.Dial(t, tasklog.Handler(attrEngine{sw.engines["n1"]}), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager})
+		sw.links["n1"] = memhttp.Dial(t, tasklog.Handler(attrEngine{sw.engines["n1"]}, nil), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager})
 		sw.runTask("a", "n1", "print a; print a; print none; print b; sleep")
 		synctest.Wait()
 

@@ -1,5 +1,5 @@
 // Package tasklog collects the logs of tasks from across the swarm. Each node serves its own containers' logs, and a
-// manager merges them by timestamp.
+// manager merges them by timestamp: [Reader] for one service or task, [Searcher] for a query.
 //
 // The package orders lines, resumes after broken connections and reports unreachable nodes. It owns no connections
 // and stores no lines. Package control selects the tasks.

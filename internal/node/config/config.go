@@ -83,6 +83,9 @@ type Config struct {
 	// LogDriver and LogOpts apply to containers that specify no log driver. The default is json-file.
 	LogDriver string            `json:"log-driver"`
 	LogOpts   map[string]string `json:"log-opts"`
+	// LogKeepSize and LogKeepDays bound the kept logs of tasks; see [Config.LogKeepBytes].
+	LogKeepSize string `json:"log-keep-size"`
+	LogKeepDays int    `json:"log-keep-days"`
 	// Init is the default for --init. InitPath is the init binary, by default shoal-init next to shoald.
 	Init     bool   `json:"init"`
 	InitPath string `json:"init-path"`
@@ -161,6 +164,9 @@ func (c *Config) addFlags(fs *flag.FlagSet) {
 		"default log `driver` of containers: json-file, local, none, syslog, journald, gelf or fluentd "+
 			"(default json-file)")
 	fs.Func("log-opt", "`KEY=VALUE` option of the default log driver (repeatable)", c.addLogOpt)
+	fs.StringVar(&c.LogKeepSize, "log-keep-size", c.LogKeepSize,
+		"`size` of the rotated and removed task logs to keep (default: 5% of the disk, at most 10GB)")
+	fs.IntVar(&c.LogKeepDays, "log-keep-days", c.LogKeepDays, "`days` to keep rotated and removed task logs")
 
 	fs.StringVar(&c.BIP, "bip", c.BIP,
 		"the host's `address` on the default bridge, with prefix length (default: one in a free subnet)")
@@ -186,6 +192,7 @@ func Default() Config {
 		ContainersPerShim: 10,
 		SocketGroup:       "shoal",
 		HistorySize:       "1GB",
+		LogKeepDays:       14,
 		DiskCleanup:       80,
 		DiskFull:          90,
 		EncryptedPort:     overlay.DefaultEncryptedPort,

@@ -51,6 +51,8 @@ func TestConfigIsRefusedByName(t *testing.T) {
 		}, "/nowhere/"},
 		"empty socket":      {func(c *Config) { c.Hosts = []string{"unix://"} }, `host "unix://"`},
 		"no data":           {func(c *Config) { c.DataRoot = "" }, "data-root"},
+		"no unit":           {func(c *Config) { c.LogKeepSize = "10" }, `log-keep-size: "10": give a size`},
+		"negative days":     {func(c *Config) { c.LogKeepDays = -1 }, "log-keep-days: -1"},
 		"a full disk":       {func(c *Config) { c.DiskFull = 101 }, "disk-full: 101: give a percentage of the disk"},
 		"generic resource":  {func(c *Config) { c.GenericResources = []string{"gpu"} }, "could not parse GenericResource: incorrect term gpu"},
 		"label":             {func(c *Config) { c.Labels = []string{"zone"} }, "bad attribute format: zone"},

@@ -87,6 +87,10 @@ func (c *Config) Validate() error {
 		}
 	}
 
+	if err := c.validateLogKeeping(); err != nil {
+		return err
+	}
+
 	if c.EncryptedPort < 1 || c.EncryptedPort > 65535 {
 		return fmt.Errorf("encrypted-port: %d: give a UDP port from 1 to 65535", c.EncryptedPort)
 	}

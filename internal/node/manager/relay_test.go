@@ -128,7 +128,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 	worker := identity("w1", swarm.NodeRoleWorker)
 	l, err := link.Dial(t.Context(), peers[1].Addr, link.DialConfig{
 		Identity: worker,
-		Handler:  tasklog.Handler(eng),
+		Handler:  tasklog.Handler(eng, nil),
 		Log:      log,
 	})
 	if err != nil {
