@@ -1,0 +1,204 @@
+// Package logsearch implements `logs --swarm`. It turns arguments into a query, fetches pages from a manager and prints
+// them. The nodes decide which lines match.
+package logsearch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/timespec"
+)
+
+const route = "/shoal/v1/logs?"
+
+// The exit codes are grep's.
+const (
+	exitNoMatch = 1
+	exitTrouble = 2
+)
+
+const help = `Fetch the logs of a container
+
+With --swarm, search the logs of all tasks on all nodes, including removed
+ones, and show the newest 100 lines that match all of the arguments:
+
+  7f3a9c            a whole word, in any case
+  "timed out"       exact text; '"time"' also matches within words
+  '/5\d\d [0-9]+/'  a regular expression
+  status=502        a field of a JSON line, or this text
+  service:shop_*    also stack:, task:, node: and stream:stderr
+  -- -health        lines without the term
+
+The exit code is 0 if lines were found, 1 if there are none, and 2 if the
+search failed, or found none while a node was missing.`
+
+type options struct {
+	swarm  bool
+	forget bool
+	format string
+}
+
+// AddCommands adds --swarm to docker/cli's `logs` commands under root.
+func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
+	for _, path := range []string{"logs", "container logs"} {
+		if c, _, err := root.Find(strings.Fields(path)); err == nil && c != root {
+			extendLogs(c, dockerCLI)
+		}
+	}
+}
+
+func extendLogs(c *cobra.Command, dockerCLI command.Cli) {
+	var o options
+	c.Long = help
+	c.Flags().BoolVar(&o.swarm, "swarm", false, "Search the logs of all tasks of the swarm")
+	c.Flags().BoolVar(&o.forget, "forget", false, "With --swarm, delete the kept logs of a service, stack or task")
+	c.Flags().StringVar(&o.format, "format", "", "With --swarm, format each line: 'json' or a Go template")
+
+	checkArgs, run := c.Args, c.RunE
+	c.Args = func(c *cobra.Command, args []string) error {
+		switch {
+		case o.swarm:
+			return nil
+		case o.forget || o.format != "":
+			return errors.New("--forget and --format need --swarm")
+		}
+
+		return checkArgs(c, args)
+	}
+
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if !o.swarm {
+			return run(c, args)
+		}
+
+		err := o.run(c, dockerCLI, args)
+		if err == nil || c.Context().Err() != nil || errors.As(err, new(cli.StatusError)) {
+			return err
+		}
+
+		return cli.StatusError{Status: err.Error(), StatusCode: exitTrouble}
+	}
+}
+
+func (o options) run(c *cobra.Command, dockerCLI command.Cli, args []string) error {
+	flag := func(name string) string { return c.Flag(name).Value.String() }
+	query, err := buildQuery(args, flag("since"), flag("until"), time.Now())
+	if err != nil {
+		return err
+	}
+
+	follow, hasTail := flag("follow") == "true", c.Flag("tail").Changed
+	switch {
+	case flag("details") == "true":
+		return errors.New("--details does not work with --swarm: use --format json")
+	case o.forget && (follow || hasTail || o.format != ""):
+		return errors.New("--forget deletes whole logs, and takes no --follow, --tail or --format")
+	case o.forget:
+		return forget(c.Context(), dockerCLI, query)
+	}
+
+	s := &search{query: query, tail: logquery.DefaultLimit, follow: follow}
+	s.hintAtMore = !hasTail && !follow
+	s.out, s.err = dockerCLI.Out(), dockerCLI.Err()
+	s.get = func(params url.Values) (*http.Response, error) {
+		return daemon.Do(c.Context(), dockerCLI, http.MethodGet, route+params.Encode(), "", nil)
+	}
+
+	if hasTail {
+		s.tail, err = parseTail(flag("tail"))
+		if err != nil {
+			return err
+		}
+	}
+
+	s.format, err = newFormatter(o.format)
+	if err != nil {
+		return err
+	}
+
+	return s.run()
+}
+
+func parseTail(s string) (int, error) {
+	n, err := strconv.Atoi(s)
+	switch {
+	case strings.EqualFold(s, "all"), err == nil && n < 0:
+		return math.MaxInt, nil
+	case err != nil:
+		return 0, fmt.Errorf(`invalid --tail %q: give a number of lines, or "all"`, s)
+	}
+
+	return n, nil
+}
+
+// buildQuery returns the terms for the arguments and flags. It resolves times, which are in the client's zone and must
+// not move between pages.
+func buildQuery(args []string, since, until string, now time.Time) ([]string, error) {
+	var query []string
+	times := map[string]*string{"since": &since, "until": &until}
+	for _, arg := range args {
+		for _, term := range logquery.TermsOfArgument(arg) {
+			key, value, _ := strings.Cut(term, ":")
+			bound := times[strings.ToLower(key)]
+			switch {
+			case bound == nil || value == "":
+				query = append(query, term)
+			case *bound != "":
+				return nil, fmt.Errorf("invalid term '%s': %s is given twice", term, key)
+			default:
+				*bound = value
+			}
+		}
+	}
+
+	from, to, err := timespec.Range(since, until, now)
+	if err != nil {
+		return nil, err
+	}
+
+	if !from.IsZero() {
+		query = append(query, "since:"+from.Format(time.RFC3339Nano))
+	}
+
+	if !to.IsZero() {
+		query = append(query, "until:"+to.Format(time.RFC3339Nano))
+	}
+
+	_, err = logquery.Parse(query...)
+	return query, err
+}
+
+func forget(ctx context.Context, dockerCLI command.Cli, query []string) error {
+	var result logquery.Forgotten
+	path := route + url.Values{"query": query}.Encode()
+	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodDelete, path, 1<<20, &result); err != nil {
+		return err
+	}
+
+	fmt.Fprintln(dockerCLI.Out(), "Total reclaimed space:", units.HumanSize(float64(result.Bytes)))
+	if result.Containers > 0 {
+		fmt.Fprintf(dockerCLI.Err(),
+			"WARNING: existing containers (%d) keep their logs: repeat this once they are gone\n", result.Containers)
+	}
+
+	var errs []error
+	for _, m := range result.Missing {
+		errs = append(errs, fmt.Errorf("%s still has its logs: %s", printable(m.Node), printable(m.Why)))
+	}
+
+	return errors.Join(errs...)
+}

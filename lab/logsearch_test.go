@@ -1,0 +1,179 @@
+package lab_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// runScript creates a service whose one task runs a shell script on node2, and then sleeps.
+func (tl *testLab) runScript(name, script string, options ...string) {
+	tl.shoal(1, slices.Concat(
+		[]string{"service", "create", "--detach", "--name", name, "--constraint", "node.hostname==node2", "--stop-signal", "KILL"},
+		options, []string{"busybox:latest", "sh", "-c", script + "; exec sleep 1000"})...)
+}
+
+// waitFound waits until a search finds this many lines.
+func (tl *testLab) waitFound(count int, terms ...string) {
+	tl.t.Helper()
+	tl.waitFor(time.Minute, fmt.Sprint(terms, " is found"), func(context.Context) error {
+		out, err := tl.tryShoal(1, append([]string{"logs", "--swarm", "--tail", "all", "--format", "x"}, terms...)...)
+		if got := strings.Count(out, "x"); got != count {
+			return fmt.Errorf("%d lines, want %d (%v)", got, count, err)
+		}
+
+		return nil
+	})
+}
+
+// removeScripts removes services, and waits until node2 has no container left.
+func (tl *testLab) removeScripts(names ...string) {
+	tl.shoal(1, append([]string{"service", "rm"}, names...)...)
+	tl.waitFor(time.Minute, "the containers are removed", func(context.Context) error {
+		if ids := tl.shoal(2, "ps", "-aq"); ids != "" {
+			return fmt.Errorf("left: %s", ids)
+		}
+
+		return nil
+	})
+}
+
+func TestLogSearch(t *testing.T) {
+	tl := newTestLab(t, 2)
+	tl.createSwarm(2, 1)
+	tl.wantRefusal(1, []string{"shoal.logs.keep", "true or false"},
+		"service", "create", "--detach", "--label", "shoal.logs.keep=7d", "busybox:latest")
+
+	tl.runScript("rotated", "seq 6000", "--log-opt", "max-size=40k")
+	tl.runScript("private", "echo secret", "--label", "shoal.logs.keep=false")
+	tl.waitFound(6001)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	follow := tl.Command(ctx, 1, filepath.Join(tl.Root, "bin", "shoal"), "-H", "unix://"+filepath.Base(tl.Host(1).Socket),
+		"logs", "--swarm", "--follow", "--format", "{{.Text}}", "/^(6000|later)$/")
+	follow.Dir = filepath.Dir(tl.Host(1).Socket) // the whole path may be too long for a socket
+	defer follow.Wait()
+	defer cancel()
+
+	pipe, err := follow.StdoutPipe()
+	if err == nil {
+		err = follow.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	lines := bufio.NewScanner(pipe)
+	wantFollowed := func(want string) {
+		if lines.Scan(); lines.Text() != want {
+			t.Fatalf("followed %q, want %q", lines.Text(), want)
+		}
+	}
+	wantFollowed("6000")
+
+	tl.removeScripts("rotated", "private")
+	if err := tl.KillDaemon(ctx, 2); err != nil {
+		t.Fatal(err)
+	}
+
+	tl.wantRefusal(1, []string{"logs of node2 are missing"}, "logs", "--swarm", "6000")
+	if err := tl.Start(ctx, 2); err != nil {
+		t.Fatal(err)
+	}
+
+	tl.waitFound(6000)
+	tl.runScript("later", "echo later")
+	wantFollowed("later")
+}
+
+// TestLogFlood checks that a task which logs up to 100 MB/s pushes out no other service's logs, and reports how long
+// tasks take to start beside it.
+func TestLogFlood(t *testing.T) {
+	if os.Getenv("SHOAL_FLOOD") == "" {
+		t.Skip("make flood runs this")
+	}
+
+	const keepMB = 200
+	tl := newTestLab(t, 2)
+	tl.restartWith(2, "log-keep-size", fmt.Sprint(keepMB, "MB"))
+	tl.createSwarm(2, 1)
+	tl.runScript("quiet", "seq 1000")
+	tl.waitFound(1000, "service:quiet")
+	tl.removeScripts("quiet")
+	calm := tl.timeStarts("calm")
+
+	// Each round logs 10 MB, counting the JSON around its lines, and takes at least 0.1 s.
+	const rounds = 300
+	began := time.Now()
+	tl.runScript("flood", fmt.Sprintf(`od -v -x -w48 /dev/urandom | head -50000 >/lines; `+
+		`for i in $(seq %d); do sleep 0.1 & cat /lines; wait; done; echo finished`, rounds), "--log-opt", "max-size=20m")
+	tl.waitFound(5, "--tail", "5", "service:flood")
+	flooded := tl.timeStarts("flooded")
+
+	tl.waitFor(10*time.Minute, "the flood ends", func(context.Context) error {
+		if last := tl.shoal(1, "logs", "--swarm", "--tail", "1", "service:flood"); !strings.HasSuffix(last, "finished") {
+			return fmt.Errorf("the last line is %s", last)
+		}
+
+		return nil
+	})
+	t.Logf("%.0f MB/s; tasks started after %v, and during the flood after %v", 10*rounds/time.Since(began).Seconds(), calm, flooded)
+
+	tl.waitFor(time.Minute, "the kept logs are within their limit", func(ctx context.Context) error {
+		out, err := tl.Command(ctx, 2, "du", "-sm", filepath.Join(tl.Host(2).Data, "engine/logs/v1")).Output()
+		size, _, _ := strings.Cut(string(out), "\t")
+		if n, _ := strconv.Atoi(size); n > keepMB {
+			return fmt.Errorf("%d MB", n)
+		}
+
+		return err
+	})
+	tl.waitFound(1000, "service:quiet")
+}
+
+// timeStarts returns, sorted, how long each of nine services took from its creation to its first line.
+func (tl *testLab) timeStarts(prefix string) []time.Duration {
+	var all []time.Duration
+	for i := range 9 {
+		name := fmt.Sprint(prefix, i)
+		tl.runScript(name, "echo started")
+		tl.waitFound(1, "service:"+name)
+
+		var created, started time.Time
+		err := errors.Join(
+			created.UnmarshalJSON([]byte(tl.shoal(1, "service", "inspect", "--format", "{{json .CreatedAt}}", name))),
+			started.UnmarshalJSON([]byte(tl.shoal(1, "logs", "--swarm", "--format", "{{json .Time}}", "service:"+name))))
+		if err != nil {
+			tl.t.Fatal(err)
+		}
+
+		all = append(all, started.Sub(created).Round(time.Millisecond))
+	}
+
+	slices.Sort(all)
+	return all
+}
+
+// restartWith restarts the daemon of host n with a further setting in its daemon.json.
+func (tl *testLab) restartWith(n int, key string, value any) {
+	settings := map[string]any{key: value}
+	data, err := os.ReadFile(tl.Host(n).Config)
+	if err := errors.Join(err, json.Unmarshal(data, &settings)); err != nil {
+		tl.t.Fatal(err)
+	}
+
+	data, err = json.Marshal(settings)
+	ctx := tl.t.Context()
+	if err := errors.Join(err, os.WriteFile(tl.Host(n).Config, data, 0o644), tl.StopDaemon(ctx, n), tl.Start(ctx, n)); err != nil {
+		tl.t.Fatal(err)
+	}
+}
