@@ -147,6 +147,9 @@ upgrades: prereqs bin/sshd build images ## five nodes under load, from a built c
 picture: prereqs bin/sshd build images ## record the README's picture on the lab, and time its commands
 	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURE=$(CURDIR)/docs/up.svg go test ./lab -run 'TestPicture$$' -count=1 -v
 
+flood: prereqs build images ## a task logs 3 GB at up to 100 MB/s, and must push out no other logs
+	SHOAL_REQUIRE_LAB=1 SHOAL_FLOOD=1 go test ./lab -run 'TestLogFlood$$' -count=1 -v -timeout 20m
+
 networks: prereqs build images ## 200 networks with 500 services, each on two of them
 	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m
 
