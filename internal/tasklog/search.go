@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
@@ -25,6 +24,8 @@ import (
 
 // maxParallelNodes limits the pages that are on their way to a manager for one search.
 const maxParallelNodes = 64
+
+var errNodeDown = errors.New("it is down")
 
 // Searcher runs on a manager and searches the logs of all nodes. It is safe for concurrent use.
 type Searcher struct {
@@ -42,7 +43,7 @@ func (s *Searcher) SearchLogs(ctx context.Context, req logquery.Request, emit fu
 		return err
 	}
 	if req.Follow && (q.Until != math.MaxInt64 || !req.Before.IsZero()) {
-		return errdefs.ErrInvalidArgument.WithMessage("a search that has an end cannot be followed: omit one of them")
+		return errdefs.ErrInvalidArgument.WithMessage("follow does not work together with until or before")
 	}
 
 	var page logquery.Page
@@ -123,8 +124,8 @@ func (s *Searcher) askAll(
 	missing := []logquery.Missing{}
 	for _, node := range nodes {
 		group.Go(func() error {
-			err := checkUp(node)
-			if err == nil {
+			err := errNodeDown
+			if node.Status.State != swarm.NodeStateDown {
 				err = s.ask(ctx, node, path, searchRequest{Request: req}, func(resp searchResponse) {
 					mu.Lock()
 					defer mu.Unlock()
@@ -145,15 +146,6 @@ func (s *Searcher) askAll(
 	err = group.Wait()
 	slices.SortFunc(missing, func(a, b logquery.Missing) int { return cmp.Compare(a.Node, b.Node) })
 	return missing, err
-}
-
-// checkUp returns an error for a node that is down. Its record last changed then, or later.
-func checkUp(n swarm.Node) error {
-	if n.Status.State != swarm.NodeStateDown {
-		return nil
-	}
-
-	return fmt.Errorf("it has been down for %s", strings.ToLower(units.HumanDuration(time.Since(n.UpdatedAt))))
 }
 
 // ask sends a request to a node and passes its responses to each. It gives up if the node is silent for openTimeout.

@@ -169,10 +169,9 @@ func TestSearchNamesMissingNodes(t *testing.T) {
 		damaged := sw.addSearchNode("bad", swarm.NodeStateReady)
 		damaged.err = errors.New("a file is damaged")
 		damaged.add("found")
-		time.Sleep(4 * time.Minute)
 
 		got, _ := sw.search(t.Context(), logquery.Request{Limit: 5})
-		sw.wantTexts(got, "host-bad found", "host-bad: a file is damaged", "host-down: it has been down for 4 minutes",
+		sw.wantTexts(got, "host-bad found", "host-bad: a file is damaged", "host-down: it is down",
 			"host-hung: it did not answer within 10s", "host-old: its version of Shoal is too old")
 
 		forgotten, err := sw.searcher().ForgetLogs(t.Context(), []string{"service:web -node:old"})
