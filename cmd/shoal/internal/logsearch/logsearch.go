@@ -50,6 +50,7 @@ type options struct {
 	swarm  bool
 	forget bool
 	format string
+	query  []string
 }
 
 // AddCommands adds --swarm to docker/cli's `logs` commands under root.
@@ -72,7 +73,9 @@ func extendLogs(c *cobra.Command, dockerCLI command.Cli) {
 	c.Args = func(c *cobra.Command, args []string) error {
 		switch {
 		case o.swarm:
-			return nil
+			var err error
+			o.query, err = buildQuery(args, flagValue(c, "since"), flagValue(c, "until"), time.Now())
+			return withExitCode(c, err)
 		case o.forget || o.format != "":
 			return errors.New("--forget and --format need --swarm")
 		}
@@ -85,33 +88,42 @@ func extendLogs(c *cobra.Command, dockerCLI command.Cli) {
 			return run(c, args)
 		}
 
-		err := o.run(c, dockerCLI, args)
-		if err == nil || c.Context().Err() != nil || errors.As(err, new(cli.StatusError)) {
-			return err
+		return withExitCode(c, o.run(c, dockerCLI))
+	}
+
+	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
+		if o.swarm && strings.HasPrefix(err.Error(), "unknown shorthand flag") {
+			err = fmt.Errorf("%w: to exclude a term, put -- before it", err)
 		}
 
-		return cli.StatusError{Status: err.Error(), StatusCode: exitTrouble}
-	}
+		return c.Parent().FlagErrorFunc()(c, err)
+	})
 }
 
-func (o options) run(c *cobra.Command, dockerCLI command.Cli, args []string) error {
-	flag := func(name string) string { return c.Flag(name).Value.String() }
-	query, err := buildQuery(args, flag("since"), flag("until"), time.Now())
-	if err != nil {
+func flagValue(c *cobra.Command, name string) string { return c.Flag(name).Value.String() }
+
+// withExitCode keeps a failure from exiting like a search without matches.
+func withExitCode(c *cobra.Command, err error) error {
+	if err == nil || c.Context().Err() != nil || errors.As(err, new(cli.StatusError)) {
 		return err
 	}
 
-	follow, hasTail := flag("follow") == "true", c.Flag("tail").Changed
+	return cli.StatusError{Status: err.Error(), StatusCode: exitTrouble}
+}
+
+func (o options) run(c *cobra.Command, dockerCLI command.Cli) (err error) {
+	follow := flagValue(c, "follow") == "true"
+	hasTail := c.Flag("tail").Changed
 	switch {
-	case flag("details") == "true":
+	case flagValue(c, "details") == "true":
 		return errors.New("--details does not work with --swarm: use --format json")
 	case o.forget && (follow || hasTail || o.format != ""):
 		return errors.New("--forget deletes whole logs, and takes no --follow, --tail or --format")
 	case o.forget:
-		return forget(c.Context(), dockerCLI, query)
+		return forget(c.Context(), dockerCLI, o.query)
 	}
 
-	s := &search{query: query, tail: logquery.DefaultLimit, follow: follow}
+	s := &search{query: o.query, tail: logquery.DefaultLimit, follow: follow}
 	s.hintAtMore = !hasTail && !follow
 	s.out, s.err = dockerCLI.Out(), dockerCLI.Err()
 	s.get = func(params url.Values) (*http.Response, error) {
@@ -119,7 +131,7 @@ func (o options) run(c *cobra.Command, dockerCLI command.Cli, args []string) err
 	}
 
 	if hasTail {
-		s.tail, err = parseTail(flag("tail"))
+		s.tail, err = parseTail(flagValue(c, "tail"))
 		if err != nil {
 			return err
 		}
