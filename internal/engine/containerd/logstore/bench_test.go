@@ -62,6 +62,29 @@ func BenchmarkGigabyte(b *testing.B) {
 	measure("packed/zgrep", 1, grep("zgrep", n.glob("v1/*/*.gz")...))
 }
 
+// BenchmarkManyTasks measures a store at its limit of files. Run it with -benchtime 1x.
+func BenchmarkManyTasks(b *testing.B) {
+	n := newTestNode(b)
+	n.searchTime = searchTime
+	measure := func(work func()) float64 {
+		start := cpuTime()
+		work()
+		return (cpuTime() - start).Seconds() * 1000
+	}
+
+	var keeping float64
+	for range maxFiles {
+		c := n.addTask("job")
+		n.must(os.WriteFile(c.LogPath(), entries(time.Now(), "started", "done"), 0o600))
+		keeping += measure(func() { n.Keep(c) })
+		n.removeTask(c)
+	}
+
+	b.ReportMetric(keeping/maxFiles, "cpu-ms/keep")
+	b.ReportMetric(measure(n.settle), "cpu-ms/sweep")
+	b.ReportMetric(measure(func() { n.wantLines(rareWord) }), "cpu-ms/search")
+}
+
 // writeAccessLog writes lines with a random request ID and address each, and the rare word in the middle.
 func (n *testNode) writeAccessLog(path string, size int) {
 	file, err := os.Create(path)

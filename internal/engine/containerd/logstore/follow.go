@@ -59,6 +59,7 @@ type follower struct {
 	states   map[string]logState  // by the live log's path
 	progress map[string]*progress // by the file's ID
 	batch    []logquery.Line
+	flushed  time.Time
 }
 
 // progress is how much of an original file has been read.
@@ -73,6 +74,7 @@ func (s *Store) newFollower(q *logquery.Query, emit func([]logquery.Line, time.T
 		emit:     emit,
 		since:    q.Since,
 		arrivals: -1,
+		flushed:  time.Now(),
 		progress: map[string]*progress{},
 	}
 }
@@ -178,6 +180,9 @@ func (w *follower) readNew(ctx context.Context, f *logFile) error {
 		}
 
 		p.offset = max(p.offset, end)
+		if time.Since(w.flushed) > time.Second { // a long pass must not look like a dead node
+			w.flush(time.Time{})
+		}
 	}
 
 	p.finished[f.indexName()] = isKept || f.compressed
@@ -212,4 +217,5 @@ func (w *follower) flush(through time.Time) {
 	slices.SortStableFunc(w.batch, func(a, b logquery.Line) int { return a.Time.Compare(b.Time) })
 	w.emit(w.batch, through)
 	w.batch = nil
+	w.flushed = time.Now()
 }

@@ -3,6 +3,7 @@ package logstore
 import (
 	"bytes"
 	"compress/gzip"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -269,6 +271,31 @@ func TestPowerCutWhilePacking(t *testing.T) {
 			t.Errorf("still unpacked: %v", plain)
 		}
 	}
+}
+
+func TestFullDisk(t *testing.T) {
+	disk := t.TempDir()
+	if err := syscall.Mount("none", disk, "tmpfs", 0, "size=1m"); err != nil {
+		t.Skip("cannot mount a small disk:", err)
+	}
+	defer syscall.Unmount(disk, syscall.MNT_DETACH)
+
+	n := openTestNode(t, filepath.Join(disk, "logs"))
+	c, lines := n.addTask("web"), numbered("a", 60)
+	c.Dir = filepath.Join(disk, "container")
+	n.write(c, shimdata.Target{}, lines)
+
+	ballast := filepath.Join(disk, "ballast")
+	_ = os.WriteFile(ballast, make([]byte, 1<<20), 0o600) // as much as fits
+	n.removeTask(c)
+	if _, err := n.newUpkeep().round(); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("packing: %v", err)
+	}
+
+	n.wantLines("", lines...)
+	n.must(os.Remove(ballast))
+	n.settle()
+	n.wantLines("", lines...)
 }
 
 func TestFormat1(t *testing.T) {

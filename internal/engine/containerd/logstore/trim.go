@@ -59,9 +59,16 @@ func (s *Store) Shrink(enough func() bool) error {
 	s.upkeepMu.Lock()
 	defer s.upkeepMu.Unlock()
 
-	for tenths := int64(9); tenths > 0 && !enough(); tenths-- {
-		if _, err := s.trim(s.limits.Bytes / 10 * tenths); err != nil {
+	tenth := s.limits.Bytes / 10
+	for size := s.limits.Bytes; size > tenth && !enough(); {
+		rest, err := s.trim(max(size-tenth, tenth))
+		if err != nil {
 			return err
+		}
+
+		size = 0
+		for _, f := range rest {
+			size += f.diskBytes
 		}
 	}
 

@@ -95,12 +95,16 @@ func (u *upkeep) round() (busy bool, err error) {
 	}
 
 	// Each live log and each service has one job. A random choice lets none starve the others.
-	for start := time.Now(); len(jobs) > 0 && time.Since(start) < workTime; {
+	for start := time.Now(); len(jobs) > 0; {
 		i := rand.IntN(len(jobs))
 		more, jobErr := jobs[i]()
 		err = cmp.Or(err, jobErr)
 		if !more || jobErr != nil {
 			jobs = slices.Delete(jobs, i, i+1)
+		}
+
+		if time.Since(start) >= workTime {
+			break
 		}
 	}
 
