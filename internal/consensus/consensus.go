@@ -127,10 +127,13 @@ func Open(cfg Config) (_ *Consensus, err error) {
 		})
 	}
 
+	pacer := newPacer(cfg.Tuning.Heartbeat)
+	logs.onAppend = pacer.recordAppend
+
 	c := &Consensus{
 		cfg:            cfg,
 		log:            log,
-		transport:      newTransport(inner),
+		transport:      newTransport(inner, pacer),
 		logs:           logs,
 		snaps:          snaps,
 		retention:      Retention{Interval: cfg.SnapshotInterval},

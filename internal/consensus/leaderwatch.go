@@ -7,10 +7,11 @@ import (
 )
 
 const (
-	// checksPerTimeout is how many times per heartbeat timeout a follower checks for contact with the leader.
+	// checksPerTimeout is how many times per heartbeat timeout a follower checks for contact with a leader that has
+	// been silent for half the timeout.
 	checksPerTimeout = 20
-	// maxIntervalsPerCheck caps the silence that one late check can add. The excess counts as a local stall.
-	maxIntervalsPerCheck = 3
+	// maxLateIntervals caps the silence that a check adds by being late. The excess counts as a local stall.
+	maxLateIntervals = 2
 )
 
 // watchLeader makes a follower start an election as soon as the leader has been silent for the heartbeat timeout.
@@ -19,13 +20,10 @@ const (
 // checks the last contact. Each follower would notice a dead leader after one to three timeouts, and failover waits
 // for the slowest of a quorum. With watchLeader, all notice at about the same time.
 func (c *Consensus) watchLeader() {
-	timeout := c.cfg.Tuning.Heartbeat
-	interval := timeout / checksPerTimeout
-	tick := time.NewTicker(interval)
+	timer := silenceTimer{timeout: c.cfg.Tuning.Heartbeat}
+	tick := time.NewTimer(timer.interval())
 	defer tick.Stop()
 
-	timer := silenceTimer{timeout: timeout, maxStep: maxIntervalsPerCheck * interval}
-	last := time.Now()
 	for {
 		select {
 		case <-tick.C:
@@ -43,35 +41,52 @@ func (c *Consensus) watchLeader() {
 		}
 
 		following := c.raft.State() == raft.Follower && leader != ""
-		if timer.advance(following, c.raft.LastContact(), now.Sub(last)) {
+		if timer.advance(following, c.raft.LastContact(), now) {
 			c.checkHeartbeatNow()
 		}
 
-		last = now
+		if leader == "" {
+			tick.Reset(timer.interval())
+		} else {
+			tick.Reset(timer.untilNextCheck())
+		}
 	}
 }
 
 // silenceTimer measures how long the leader has been silent.
 type silenceTimer struct {
 	timeout time.Duration
-	maxStep time.Duration // the most that one call of advance adds
 
 	lastContact time.Time
+	lastCheck   time.Time
 	silence     time.Duration
 }
 
-// advance accounts for the time elapsed since the previous check. It returns true once per silence, when the timeout
-// is crossed.
-func (s *silenceTimer) advance(following bool, lastContact time.Time, elapsed time.Duration) bool {
-	if !following || !lastContact.Equal(s.lastContact) {
-		s.lastContact, s.silence = lastContact, 0
-		return false
+func (s *silenceTimer) interval() time.Duration { return s.timeout / checksPerTimeout }
+
+// untilNextCheck returns how long to sleep. Checks are rare while the leader is heard, to keep an idle manager idle.
+func (s *silenceTimer) untilNextCheck() time.Duration {
+	return max(s.timeout/2-s.silence, s.interval())
+}
+
+// advance accounts for the time since the previous check. It returns true once per silence, when the timeout is
+// crossed.
+func (s *silenceTimer) advance(following bool, lastContact, now time.Time) bool {
+	elapsed := min(now.Sub(s.lastCheck), s.untilNextCheck()+maxLateIntervals*s.interval())
+	before := s.silence
+	switch {
+	case !following:
+		s.silence = 0
+	case !lastContact.Equal(s.lastContact):
+		s.silence = min(now.Sub(lastContact), elapsed)
+	default:
+		s.silence += elapsed
 	}
 
-	before := s.silence
-	s.silence += min(elapsed, s.maxStep)
+	s.lastContact = lastContact
+	s.lastCheck = now
 
 	// Raft checks the last contact against the real clock. Wait half an interval extra so that it is sure to agree.
-	limit := s.timeout + s.maxStep/maxIntervalsPerCheck/2
+	limit := s.timeout + s.interval()/2
 	return before < limit && s.silence >= limit
 }

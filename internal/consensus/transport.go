@@ -22,6 +22,7 @@ const peerGoneTimeout = 2 * rpcTimeout
 // size of requests, and detects when an unreachable member returns.
 type transport struct {
 	raft.Transport
+	pacer *pacer
 
 	mu          sync.Mutex
 	peers       map[raft.ServerID]contact
@@ -45,9 +46,10 @@ type heartbeatState struct {
 
 var _ raft.WithPreVote = (*transport)(nil)
 
-func newTransport(inner raft.Transport) *transport {
+func newTransport(inner raft.Transport, pacer *pacer) *transport {
 	return &transport{
 		Transport:   inner,
+		pacer:       pacer,
 		peers:       map[raft.ServerID]contact{},
 		heartbeats:  map[raft.ServerID]heartbeatState{},
 		addrChanged: make(chan struct{}),
@@ -76,15 +78,17 @@ func (t *transport) AppendEntries(
 	target raft.ServerAddress,
 	args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
-) error {
+) (err error) {
 	heartbeat := isHeartbeat(args)
 	if heartbeat {
 		t.recordHeartbeatSent(id)
+		done := t.pacer.watchHeartbeat()
+		defer func() { done(err) }()
 	}
 
 	truncateEntries(args)
 	sent := *args // Raft reuses args, and the send may outlive this call
-	err := t.sendInterruptibly(resp, func(resp *raft.AppendEntriesResponse) error {
+	err = t.sendInterruptibly(resp, func(resp *raft.AppendEntriesResponse) error {
 		return t.Transport.AppendEntries(id, target, &sent, resp)
 	})
 
@@ -214,7 +218,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	return newPipeline(p, t.addrChanged), nil
+	return newPipeline(p, t.pacer, t.addrChanged), nil
 }
 
 // RequestPreVote forwards to the inner transport. Both of Raft's transports support it.
@@ -234,6 +238,7 @@ func (t *transport) RequestPreVote(
 // Close closes the inner transport.
 func (t *transport) Close() error {
 	t.once.Do(func() { close(t.closed) })
+	t.pacer.stop()
 	if c, ok := t.Transport.(raft.WithClose); ok {
 		return c.Close()
 	}
@@ -249,14 +254,16 @@ const pipelineBufferSize = 64
 // moment, the member would receive nothing until the leader changes, and the leader could not shut down.
 type pipeline struct {
 	raft.AppendPipeline
+	repeats   repeatFilter
 	responses chan raft.AppendFuture
 	closed    chan struct{}
 	once      sync.Once
 }
 
-func newPipeline(inner raft.AppendPipeline, addrChanged <-chan struct{}) *pipeline {
+func newPipeline(inner raft.AppendPipeline, pacer *pacer, addrChanged <-chan struct{}) *pipeline {
 	p := &pipeline{
 		AppendPipeline: inner,
+		repeats:        repeatFilter{pacer: pacer},
 		responses:      make(chan raft.AppendFuture, pipelineBufferSize),
 		closed:         make(chan struct{}),
 	}
@@ -289,6 +296,10 @@ func (p *pipeline) AppendEntries(
 	resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
 	truncateEntries(args)
+	if !p.repeats.admit(args, p.closed) {
+		return nil, nil // Raft takes futures only from Consumer
+	}
+
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
