@@ -3,6 +3,7 @@ package overlay
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -71,7 +72,8 @@ func (seg *segment) restrictSource(ep *endpoint) error {
 	seg.antiSpoofMu.Lock()
 	defer seg.antiSpoofMu.Unlock()
 
-	if seg.sources[ep.BridgePort] == s {
+	previous, known := seg.sources[ep.BridgePort]
+	if previous == s {
 		return nil
 	}
 
@@ -80,7 +82,30 @@ func (seg *segment) restrictSource(ep *endpoint) error {
 	}
 
 	seg.sources[ep.BridgePort] = s
+	if !known && len(seg.sources) <= seg.pruneAbove && seg.appendAntiSpoofRules(ep.BridgePort) == nil {
+		return nil
+	}
+
 	return seg.writeAntiSpoofRules()
+}
+
+// appendAntiSpoofRules adds the rules of a new port, at a cost that does not grow with the number of ports. It fails
+// if the table has drifted. The caller must hold seg.antiSpoofMu.
+func (seg *segment) appendAntiSpoofRules(port string) error {
+	err := seg.ns.Do(func() error {
+		intact, err := seg.rulesBaseline.Intact(antiSpoofTables())
+		if err == nil && !intact {
+			return errors.New("another program has changed the rules")
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	return seg.changeAntiSpoofRules(func(conn *nftables.Conn, in *nftables.Chain) {
+		addPortRules(conn, in, port, seg.sources[port])
+	})
 }
 
 // repairAntiSpoofRules rewrites the rules if another program has changed them.
@@ -132,32 +157,33 @@ func (seg *segment) writeAntiSpoofRules() error {
 		return isLinkNotFound(err)
 	})
 
+	seg.pruneAbove = 2 * len(seg.sources)
+	return seg.changeAntiSpoofRules(func(conn *nftables.Conn, in *nftables.Chain) {
+		conn.AddTable(in.Table) // deleting a missing table would fail
+		conn.DelTable(in.Table)
+		conn.AddTable(in.Table)
+		conn.AddChain(in)
+
+		for _, port := range slices.Sorted(maps.Keys(seg.sources)) {
+			addPortRules(conn, in, port, seg.sources[port])
+		}
+	})
+}
+
+// changeAntiSpoofRules commits the messages of queue and records the result as the baseline. in is the base chain.
+func (seg *segment) changeAntiSpoofRules(queue func(conn *nftables.Conn, in *nftables.Chain)) error {
 	conn, err := nftables.New(nftables.WithNetNSFd(seg.ns.FD()), nftables.WithSockOptions(ruleset.LargeBuffers))
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
 
-	t := &nftables.Table{Family: nftables.TableFamilyBridge, Name: antiSpoofTable}
-	conn.AddTable(t) // deleting a missing table would fail
-	conn.DelTable(t)
-	conn.AddTable(t)
-
-	in := conn.AddChain(&nftables.Chain{
-		Table:    t,
+	queue(conn, &nftables.Chain{
+		Table:    &nftables.Table{Family: nftables.TableFamilyBridge, Name: antiSpoofTable},
 		Name:     "in",
 		Type:     nftables.ChainTypeFilter,
 		Hooknum:  nftables.ChainHookPrerouting,
 		Priority: nftables.ChainPriorityFilter,
 	})
-
-	for i, name := range slices.Sorted(maps.Keys(seg.sources)) {
-		port := conn.AddChain(&nftables.Chain{Table: t, Name: fmt.Sprintf("port-%d", i)})
-		paddedName := append([]byte(name), make([]byte, unix.IFNAMSIZ-len(name))...)
-		toPort := &expr.Verdict{Kind: expr.VerdictGoto, Chain: port.Name}
-		exprs := append(matchMeta(expr.MetaKeyIIFNAME, paddedName), toPort)
-		conn.AddRule(&nftables.Rule{Table: t, Chain: in, Exprs: exprs})
-		addSourceRules(conn, port, seg.sources[name])
-	}
 
 	seg.rulesBaseline.Invalidate()
 	if err := conn.Flush(); err != nil {
@@ -165,6 +191,15 @@ func (seg *segment) writeAntiSpoofRules() error {
 	}
 
 	return seg.ns.Do(seg.rulesBaseline.Record)
+}
+
+// addPortRules queues a bridge port's chain, and the rule that leads to it from the base chain in.
+func addPortRules(conn *nftables.Conn, in *nftables.Chain, port string, src allowedSource) {
+	chain := conn.AddChain(&nftables.Chain{Table: in.Table, Name: port})
+	paddedName := append([]byte(port), make([]byte, unix.IFNAMSIZ-len(port))...)
+	exprs := append(matchMeta(expr.MetaKeyIIFNAME, paddedName), &expr.Verdict{Kind: expr.VerdictGoto, Chain: port})
+	conn.AddRule(&nftables.Rule{Table: in.Table, Chain: in, Exprs: exprs})
+	addSourceRules(conn, chain, src)
 }
 
 // addSourceRules queues the rules of one bridge port's chain: accept frames from src and drop all others.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -147,5 +149,27 @@ func TestSpoof(t *testing.T) {
 	l.must(l.hosts[0].kernel.repair(t.Context()))
 	if arrives("10.9.9.9", near, "10.1.1.14") {
 		t.Error("after the repair, c1's packet with spoofed source 10.9.9.9 was delivered")
+	}
+}
+
+func TestAppendedAntiSpoofRulesMatchARewrite(t *testing.T) {
+	l := newOverlayLab(t, 1)
+	id := l.addOverlay(1)
+	for i := range 5 {
+		l.runIn(l.hosts[0], fmt.Sprintf("c%d", i), id, fmt.Sprintf("10.1.1.1%d", i))
+	}
+
+	seg := l.hosts[0].kernel.segments.get(id)
+	if seg.pruneAbove != 6 {
+		t.Errorf("the last rewrite had %d ports, want 3", seg.pruneAbove/2)
+	}
+
+	rules := func() []string {
+		return slices.Sorted(strings.Lines(l.sh(seg.ns, "nft", "list", "table", "bridge", antiSpoofTable)))
+	}
+	appended := rules()
+	l.must(seg.writeAntiSpoofRules())
+	if rewritten := rules(); !slices.Equal(appended, rewritten) {
+		t.Errorf("appended:\n%s\nrewritten:\n%s", appended, rewritten)
 	}
 }

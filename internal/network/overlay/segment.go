@@ -45,6 +45,7 @@ type segment struct {
 
 	antiSpoofMu   sync.Mutex               // guards the fields below; held while the rules are written
 	sources       map[string]allowedSource // by the name of the bridge port
+	pruneAbove    int                      // with more sources, the rules are rewritten without the ports that are gone
 	rulesBaseline ruleset.Baseline         // detects foreign changes to antiSpoofTable
 }
 
