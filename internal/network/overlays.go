@@ -98,6 +98,24 @@ func (o *Overlay) Equal(p *Overlay) bool {
 		reflect.DeepEqual(a, b)
 }
 
+// KeepsBackendsOf reports whether o has all of old's VIPs, with the same options and at least the same backends.
+func (o *Overlay) KeepsBackendsOf(old *Overlay) bool {
+	for _, was := range old.VIPs {
+		i, found := slices.BinarySearchFunc(o.VIPs, was, func(a, b VIP) int { return a.Addr.Compare(b.Addr) })
+		if !found || o.VIPs[i].Sticky != was.Sticky {
+			return false
+		}
+
+		for _, backend := range was.Backends {
+			if _, found := slices.BinarySearchFunc(o.VIPs[i].Backends, backend, netip.Addr.Compare); !found {
+				return false
+			}
+		}
+	}
+
+	return true
+}
+
 // Equal reports whether n and m are equal.
 func (n Name) Equal(m Name) bool {
 	return n.Name == m.Name && n.Alias == m.Alias && slices.Equal(n.Addrs, m.Addrs)

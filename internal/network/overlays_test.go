@@ -243,3 +243,33 @@ func TestFamilies(t *testing.T) {
 		t.Error(d)
 	}
 }
+
+func TestKeepsBackendsOf(t *testing.T) {
+	addr := func(n byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, n}) }
+	vip := func(n byte, backends ...byte) VIP {
+		v := VIP{Addr: addr(n)}
+		for _, b := range backends {
+			v.Backends = append(v.Backends, addr(b))
+		}
+		return v
+	}
+	sticky := vip(2, 11, 13)
+	sticky.Sticky = true
+
+	old := &Overlay{VIPs: []VIP{vip(2, 11, 13)}}
+	for name, tc := range map[string]struct {
+		vips []VIP
+		want bool
+	}{
+		"same":             {old.VIPs, true},
+		"new backend":      {[]VIP{vip(2, 11, 12, 13)}, true},
+		"new service":      {[]VIP{vip(1), vip(2, 11, 13)}, true},
+		"replaced backend": {[]VIP{vip(2, 11, 12)}, false},
+		"replaced service": {[]VIP{vip(1, 11, 13)}, false},
+		"now sticky":       {[]VIP{sticky}, false},
+	} {
+		if got := (&Overlay{VIPs: tc.vips}).KeepsBackendsOf(old); got != tc.want {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}

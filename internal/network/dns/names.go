@@ -96,6 +96,8 @@ type View struct {
 	Links map[string]string
 	// Upstreams resolve all other names.
 	Upstreams Upstreams
+	// BeforeAnswer, if set, is called before a response from the table is sent. Calls may overlap.
+	BeforeAnswer func()
 }
 
 // lookup returns the addresses of name in view, and whether the name exists. It also accepts NAME.NETWORK.

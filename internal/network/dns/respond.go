@@ -63,6 +63,10 @@ func (s *Session) resolve(ctx context.Context, q *dns.Msg, overTCP bool) *dns.Ms
 	question := q.Question[0]
 	if question.Qclass == dns.ClassINET || question.Qclass == dns.ClassANY {
 		if r := resolveLocal(names, view, q); r != nil {
+			if view.BeforeAnswer != nil {
+				view.BeforeAnswer()
+			}
+
 			return r
 		}
 	}

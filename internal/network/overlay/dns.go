@@ -31,7 +31,7 @@ func (sb *sandbox) needsDNS() bool {
 // dnsView returns the networks, --link aliases and upstream servers for sb's queries. The default gateway's network
 // is first.
 func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
-	view := &dns.View{Links: map[string]string{}}
+	view := &dns.View{Links: map[string]string{}, BeforeAnswer: func() { set.catchUpVIPs(sb) }}
 	gateway := cmp.Or(sb.gatewayEndpoint(network.IPv4), sb.gatewayEndpoint(network.IPv6))
 	list := slices.Clone(sb.Endpoints)
 	slices.SortStableFunc(list, func(a, b *endpoint) int {

@@ -170,7 +170,8 @@ func (k *Kernel) Connections() (map[netip.Addr]uint64, error) { return k.rules.C
 
 // Apply programs the kernel with the desired state d, which the caller must not modify afterwards. It is idempotent,
 // and any state may follow any other. The first call reconciles everything; later calls write only the difference.
-// After an error, the next call starts over, as does Run within seconds.
+// After an error, the next call starts over, as does Run within seconds. While Run is active, new backends of VIPs
+// may reach existing containers a moment later; see [vipBatcher].
 //
 // d.Ingress is nil on a host outside a swarm, or in a swarm without a routing mesh.
 func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
@@ -227,6 +228,7 @@ func (k *Kernel) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { k.retryHandshakes(ctx) })
+	wg.Go(func() { k.sandboxes.runVIPBatches(ctx) })
 
 	tick := time.NewTicker(k.cfg.RepairInterval)
 	defer tick.Stop()

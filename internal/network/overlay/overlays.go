@@ -134,6 +134,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	seg.mu.Lock()
 	same := seg.overlay == o
 	seg.mtu = mtu
+	postponed := !reread && !reset && o.KeepsBackendsOf(seg.overlay) && k.sandboxes.batcher.postpone()
 	if !same {
 		seg.overlay = o
 		seg.vips = virtual.Arrange(seg.vips, o.VIPs)
@@ -145,8 +146,10 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 		k.sandboxes.rebuildDNS()
 	}
 
-	if err := k.sandboxes.updateAttached(o.ID, links, k.recordChange); err != nil {
-		return err
+	if !postponed {
+		if err := k.sandboxes.updateAttached(o.ID, links, k.recordChange); err != nil {
+			return err
+		}
 	}
 
 	if full {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -52,6 +53,7 @@ type sandbox struct {
 
 	vips          []network.VIP    // VIPs programmed into the namespace
 	vipsApplied   bool             // whether vips is accurate
+	vipGeneration atomic.Uint64    // the vipBatcher generation that vips includes
 	dnsSession    *dns.Session     // nil while the container has no embedded DNS server
 	dnsPorts      [2]uint16        // UDP and TCP port of dnsSession
 	dnsRedirected bool             // whether port 53 is redirected to dnsPorts
@@ -66,6 +68,7 @@ type sandboxSet struct {
 	nl       *netns.Handle
 	dns      *dns.Server
 	segments *segmentSet
+	batcher  vipBatcher
 
 	filterWarning sync.Once // see ensureLoopbackFilter
 
@@ -93,6 +96,7 @@ func loadSandboxes(
 		nl:       nl,
 		dns:      dns.New(dns.Config{Log: cfg.Log}),
 		segments: segs,
+		batcher:  vipBatcher{due: make(chan struct{}, 1)},
 		byID:     map[string]*sandbox{},
 		networks: local.NewRegistry(cfg.HostID, cfg.BridgeName, time.Now(), subnets...),
 	}
