@@ -81,8 +81,10 @@ const (
 	// listenTimeout is how long a container without a health check gets to start listening. Most need milliseconds.
 	// The limit is short because some never listen, and Docker does not wait at all.
 	listenTimeout = time.Second
-	// listenPollInterval is how often the container's sockets are checked.
-	listenPollInterval = 5 * time.Millisecond
+	// The pause between two checks of the container's sockets grows by half each time, within these bounds. A check
+	// walks the kernel's socket tables, so a steady pace would cost a slow server more than its start.
+	minListenBackoff = 5 * time.Millisecond
+	maxListenBackoff = 100 * time.Millisecond
 )
 
 // waitUntilListening waits briefly for the container to accept connections. The routing mesh sends a task traffic as
@@ -97,12 +99,12 @@ func (r *runner) waitUntilListening(taskCtx context.Context, info *container.Ins
 	ctx, cancel := context.WithTimeout(taskCtx, listenTimeout)
 	defer cancel()
 
-	for {
+	for backoff := minListenBackoff; ; backoff = min(backoff*3/2, maxListenBackoff) {
 		// Give up on an error: the container may have exited.
 		if ok, err := r.agent.cfg.Host.Listens(info.State.Pid); ok || err != nil {
 			return
 		}
-		if sleepContext(ctx, listenPollInterval) != nil {
+		if sleepContext(ctx, backoff) != nil {
 			return
 		}
 	}

@@ -200,7 +200,7 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 		runs    time.Duration // at most
 		asked   bool
 	}{
-		{"soon", newTask("a", 3), 50 * time.Millisecond, nil, 60 * time.Millisecond, true},
+		{"soon", newTask("a", 3), 50 * time.Millisecond, nil, 75 * time.Millisecond, true},
 		{"late", newTask("a", 3), time.Minute, nil, 1100 * time.Millisecond, true},
 		{"it cannot be told", newTask("a", 3), time.Minute, errors.New("no such process"), 10 * time.Millisecond, true},
 		{"on no mesh", newTask("a", 0), time.Minute, nil, 10 * time.Millisecond, false},
@@ -214,9 +214,15 @@ func TestATaskOnTheMeshRunsOnceItListens(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFixture(t)
 				var first time.Time
+				probes := 0
 				f.listens = func(pid int) (bool, error) {
 					if pid != f.eng.get(containerName("a")).state.Pid {
 						t.Errorf("process %d was probed", pid)
+					}
+
+					probes++
+					if probes == 20 {
+						t.Error("the sockets were probed 20 times")
 					}
 
 					if first.IsZero() {
