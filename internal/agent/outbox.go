@@ -18,6 +18,9 @@ const (
 	// minStatusBackoff and maxStatusBackoff bound the delay before a failed request is retried.
 	minStatusBackoff = 100 * time.Millisecond
 	maxStatusBackoff = 2 * time.Second
+	// preparationDelay holds back the statuses before "ready". No planner waits for them, and unless an image is
+	// pulled, a later one replaces them in time. That saves every manager a write to its disk.
+	preparationDelay = 100 * time.Millisecond
 )
 
 // outbox holds the latest status of each task until a manager has acknowledged it.
@@ -45,6 +48,11 @@ func (o *outbox) put(taskID string, s swarm.TaskStatus) {
 
 	o.serial++
 	o.pending[taskID] = pendingStatus{s, o.serial}
+	if s.State == swarm.TaskStateAccepted || s.State == swarm.TaskStatePreparing {
+		time.AfterFunc(preparationDelay, o.wakeSender)
+		return
+	}
+
 	o.wakeSender()
 }
 
