@@ -122,7 +122,7 @@ func (lt laptop) testUpgrade() {
 
 	newer := lt.packNewer("newer", "")
 	lt.run("shoal swarm update --autolock >/dev/null")
-	lt.upgradeUnderLoad(4, "shoal upgrade --from newer", newer)
+	lt.upgradeUnderLoad(4, 1, "shoal upgrade --from newer", newer)
 	lt.expect(1, "shoal upgrade", "--downgrade", nothingChanged)
 }
 
@@ -134,14 +134,15 @@ func (lt laptop) waitHealthy() {
 	})
 }
 
-// upgradeUnderLoad starts a service, and checks that an upgrade loses no request and leaves nothing behind.
-func (lt laptop) upgradeUnderLoad(nodes int, upgrade, version string) {
+// upgradeUnderLoad starts a service, and checks that an upgrade loses no request and leaves nothing behind. The
+// requests go to hosts 1 to entries.
+func (lt laptop) upgradeUnderLoad(nodes, entries int, upgrade, version string) {
 	lt.t.Helper()
 	lt.run(fmt.Sprintf("shoal service create -q --update-monitor 100ms --name web --replicas %d -p 8080:80 hello:1", nodes))
 	lt.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", nodes, time.Minute)
 	lt.waitHealthy()
 
-	traffic := lt.startTraffic(1)
+	traffic := lt.startTraffic(entries)
 	lt.run(upgrade, fmt.Sprintf("Upgraded %d nodes", nodes))
 	traffic.stop()
 	lt.t.Logf("%d requests answered, %d failed", traffic.responses, len(traffic.failed))
@@ -191,7 +192,7 @@ func TestUpgradeFromRelease(t *testing.T) {
 
 	lt.createSwarm(nodes, 3)
 	lt.run("shoal up admin@198.18.0.1", "Run: shoal upgrade")
-	lt.upgradeUnderLoad(nodes, "shoal upgrade", lt.version())
+	lt.upgradeUnderLoad(nodes, 3, "shoal upgrade", lt.version())
 	if tasks := lt.run("shoal service ps -q web"); len(strings.Fields(tasks)) != nodes {
 		t.Error("the upgrade replaced tasks")
 	}
