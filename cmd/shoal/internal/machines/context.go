@@ -13,6 +13,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/context/docker"
 	"github.com/docker/cli/cli/context/store"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 )
 
@@ -31,7 +32,7 @@ func currentSwarm(ctx context.Context, cli command.Cli) (*swarmView, error) {
 
 	s := &swarmView{api: cli.Client(), context: name}
 	result, err := s.api.Info(ctx, client.InfoOptions{})
-	if err == nil && result.Info.Swarm.LocalNodeState == "inactive" {
+	if err == nil && result.Info.Swarm.LocalNodeState == swarm.LocalNodeStateInactive {
 		return nil, nil
 	}
 	if err == nil {

@@ -31,8 +31,8 @@ const (
 	forceUsage = "Install even if checks of the machine fail"
 
 	// A failed command ends with one of these.
-	nothingChanged = "Nothing was changed. Resolve this, then run the command again."
-	runAgain       = "Run the same command again to continue."
+	nothingChanged = "Nothing was changed. When ready, run the same command again."
+	runAgain       = "When ready, run the same command again to continue."
 )
 
 // AddCommands adds `up`, `setup`, `upgrade` and `node retire` under root.

@@ -63,7 +63,7 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 	if isManager(r.node) {
 		steps = append(steps, step{"demote", r.demote})
 	}
-	if isReady(r.node) {
+	if !isDown(r.node) {
 		steps = append(steps, step{"leave", r.leave})
 	}
 	steps = append(steps, step{"remove", r.remove})
@@ -197,7 +197,7 @@ func holdsUp(t swarm.Task, n swarm.Node, slots map[slot]bool) bool {
 	}
 
 	if t.NodeID == n.ID {
-		return t.ServiceID != "" && isReady(n) // a node that is down reports nothing
+		return t.ServiceID != "" && !isDown(n) // a node that is down reports nothing
 	}
 
 	isWanted := t.DesiredState != swarm.TaskStateShutdown && t.DesiredState != swarm.TaskStateRemove
@@ -230,7 +230,7 @@ func (r *retirement) leave(ctx context.Context) error {
 
 	return setup.Poll(ctx, requestTimeout, func(ctx context.Context) error {
 		result, err := r.swarm.api.NodeInspect(ctx, r.node.ID, client.NodeInspectOptions{})
-		if err != nil || result.Node.Status.State == swarm.NodeStateDown {
+		if err != nil || isDown(result.Node) {
 			return err
 		}
 

@@ -20,7 +20,7 @@ import (
 // begins as a shell, becomes root's, and ends as `shoal setup --serve`.
 const (
 	// commandLoop runs the input lines that start with "shoal:", and so never a password that sudo did not ask for. It
-	// reads no further than the line, which leaves what follows to the command. Any login shell can parse it.
+	// reads no further than the line, which leaves what follows to the command. Its quoting suits csh and fish, too.
 	commandLoop = `sh -c 'echo; echo "shoal: $(id -u)"; ` +
 		`while read -r tag line; do [ "$tag" = shoal: ] && eval "$line"; done'`
 

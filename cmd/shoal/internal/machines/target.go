@@ -70,7 +70,7 @@ func (t *target) setLogin(login string) error {
 
 	host, port, err := splitAddress(login)
 	if err != nil {
-		return fmt.Errorf("%w: write [USER@]HOST[:PORT][,KEY=VALUE...]", err)
+		return fmt.Errorf("%w\nWrite [USER@]HOST[:PORT][,KEY=VALUE...], without spaces", err)
 	}
 
 	t.host = host

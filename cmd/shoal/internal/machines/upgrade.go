@@ -86,7 +86,7 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 			continue
 		}
 		if err := u.upgradeNode(ctx, n); err != nil {
-			return p.explain(ctx, errorOn(nodeName(n), err), "Resolve this, then run the same command to continue.")
+			return p.explain(ctx, errorOn(nodeName(n), err), runAgain)
 		}
 
 		p.advance()
@@ -177,12 +177,12 @@ func upgradeOrder(nodes []swarm.Node, version string) []swarm.Node {
 }
 
 func (u *upgradeRun) checkNode(n swarm.Node) error {
-	if !isReady(n) {
-		return fmt.Errorf("node %s is %s: start it, name only other nodes, or run: shoal node retire %[1]s",
-			nodeName(n), n.Status.State)
-	}
 	if isDowngrade(nodeVersion(n), u.source.version) && !u.downgrade {
 		return downgradeError(nodeName(n), nodeVersion(n), u.source.version)
+	}
+	if !isReady(n) {
+		return fmt.Errorf("node %s is %s\nStart it, name only other nodes, or run: shoal node retire %[1]s",
+			nodeName(n), n.Status.State)
 	}
 
 	_, err := u.source.locate(goArch(n.Description.Platform.Architecture), release.Archive)
@@ -192,7 +192,7 @@ func (u *upgradeRun) checkNode(n swarm.Node) error {
 func isDowngrade(from, to string) bool { return semver.Compare("v"+to, "v"+from) < 0 }
 
 func downgradeError(name, from, to string) error {
-	return fmt.Errorf("%s runs %s, which is newer than %s; use a newer client, or --downgrade", name, from, to)
+	return fmt.Errorf("%s runs %s, which is newer than %s\nUse a newer client, or --downgrade", name, from, to)
 }
 
 // checkHealth returns nil if `swarm health` is ok.
