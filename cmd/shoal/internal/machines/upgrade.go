@@ -68,6 +68,9 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 	}
 
 	nodes, err := u.plan(ctx, names)
+	if client.IsErrConnectionFailed(err) {
+		return err // the client has its own advice for this
+	}
 	if err != nil {
 		return new(progress).explain(ctx, err, nothingChanged)
 	}
