@@ -63,6 +63,7 @@ func measurements() []measurement {
 		{"start 100", 3, 3, nil, measureStart(100)},
 		{"update", 3, 3, prepareUpdate, measureUpdate},
 		{"stack", 3, 3, nil, measureStack},
+		{"empty stack", 3, 3, nil, measureEmptyStack},
 		{"service logs", 3, 3, prepareServiceLogs, measureServiceLogs},
 		{"creations", 3, 3, nil, measureCreations},
 		{"leader", 3, 3, createSurvivor, measureLeaderLoss},

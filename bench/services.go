@@ -96,6 +96,15 @@ func measureUpdate(ctx context.Context, tb *testbed, r *Report, run int) error {
 
 // measureStack measures the time from starting `docker stack deploy` until all tasks run. It then removes the stack.
 func measureStack(ctx context.Context, tb *testbed, r *Report, _ int) error {
+	return tb.measureDeploy(ctx, r, stackReplicas)
+}
+
+// measureEmptyStack deploys services without tasks, whose starts would compete with the client for the CPU.
+func measureEmptyStack(ctx context.Context, tb *testbed, r *Report, _ int) error {
+	return tb.measureDeploy(ctx, r, 0)
+}
+
+func (tb *testbed) measureDeploy(ctx context.Context, r *Report, replicas int) error {
 	dir, err := os.MkdirTemp("", "bench-stack-")
 	if err != nil {
 		return err
@@ -105,7 +114,7 @@ func measureStack(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	var file strings.Builder
 	file.WriteString("services:\n")
 	for i := range stackServices {
-		fmt.Fprintf(&file, "  s%02d:\n    image: %s\n    deploy: {replicas: %d}\n", i, helloImage, stackReplicas)
+		fmt.Fprintf(&file, "  s%02d:\n    image: %s\n    deploy: {replicas: %d}\n", i, helloImage, replicas)
 	}
 
 	compose := filepath.Join(dir, "stack.yaml")
@@ -123,21 +132,28 @@ func measureStack(ctx context.Context, tb *testbed, r *Report, _ int) error {
 		return nil
 	}
 
-	begin := time.Now()
-	if err := docker("stack", "deploy", "--detach", "--compose-file", compose, "bench"); err != nil {
+	deploy, err := tb.measureCost(func() error {
+		return docker("stack", "deploy", "--detach", "--compose-file", compose, "bench")
+	})
+	if err != nil {
 		return err
 	}
 
-	deployed := time.Since(begin)
-	tasks := stackServices * stackReplicas
+	tasks := stackServices * replicas
 	inStack := client.Filters{}.Add("label", "com.docker.stack.namespace=bench")
-	if err := tb.waitRunningFiltered(ctx, 1, inStack, tasks, nil); err != nil {
+	rest, err := tb.measureCost(func() error { return tb.waitRunningFiltered(ctx, 1, inStack, tasks, nil) })
+	if err != nil {
 		return err
 	}
 
-	r.record(fmt.Sprintf("stack deploy of %d services until %d tasks run", stackServices, tasks),
-		"s", time.Since(begin).Seconds())
-	r.record("its client's part of that", "s", deployed.Seconds())
+	name := fmt.Sprintf("stack deploy of %d services with %d tasks", stackServices, tasks)
+	r.record(name+", the client's part", "s", deploy.wall.Seconds())
+	if tasks > 0 {
+		whole := deploy.plus(rest)
+		r.record(name+", until all run", "s", whole.wall.Seconds())
+		r.recordCPU("task's start in a stack", whole, tasks)
+	}
+
 	if err := docker("stack", "rm", "bench"); err != nil {
 		return err
 	}
