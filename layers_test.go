@@ -32,6 +32,7 @@ var layers = []struct {
 	{"internal/release", nil},
 	{"internal/durable", nil},
 	{"internal/logquery", nil},
+	{"internal/durable/boltcheck", nil},
 	{"internal/durable/durabletest", []string{"internal/durable"}},
 	{"internal/cluster", []string{"internal/cron"}},
 	{"internal/usage", nil},
@@ -41,7 +42,7 @@ var layers = []struct {
 	{"internal/once", []string{"internal/cluster"}},
 	{"internal/once/oncetest", []string{"internal/once"}},
 	{"internal/store", []string{"internal/cluster", "internal/once"}},
-	{"internal/consensus", []string{"internal/durable", "internal/cluster", "internal/once", "internal/store"}},
+	{"internal/consensus", []string{"internal/durable", "internal/durable/boltcheck", "internal/cluster", "internal/once", "internal/store"}},
 	{"internal/pki", []string{"internal/durable", "internal/cluster"}},
 	{"internal/link", []string{"internal/cluster", "internal/pki"}},
 	{"internal/template", []string{"internal/cluster"}},
@@ -55,7 +56,7 @@ var layers = []struct {
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
 	{"internal/engine", []string{"internal/usage"}},
 	{"internal/engine/containerd/logstore", []string{"internal/durable", "internal/engine/*", "internal/logquery"}},
-	{"internal/engine/*", []string{"internal/usage", "internal/durable", "internal/engine", "internal/engine/*"}},
+	{"internal/engine/*", []string{"internal/usage", "internal/durable", "internal/durable/boltcheck", "internal/engine", "internal/engine/*"}},
 	{"internal/network", []string{"internal/cluster", "internal/template"}},
 	// The client also uses these, to check a host without a daemon.
 	{"internal/network/firewall", nil},

@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 	berrors "go.etcd.io/bbolt/errors"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/durable/boltcheck"
 )
 
 // verify checks an existing file completely before bbolt opens it.
@@ -30,7 +32,7 @@ func (s *logStore) verify() (err error) {
 		return s.openError(berrors.ErrTimeout)
 	}
 
-	p, err := newPageReader(f)
+	p, err := boltcheck.NewReader(f)
 	if err == nil {
 		err = s.verifyPages(p)
 	}
@@ -67,14 +69,14 @@ func (d *damageError) Unwrap() error { return d.err }
 func (d *damageError) Is(target error) bool { return target == ErrDamaged }
 
 // verifyPages checks the structure of every bucket and decrypts every sealed value.
-func (s *logStore) verifyPages(p *pageReader) error {
+func (s *logStore) verifyPages(p *boltcheck.Reader) error {
 	buckets := map[string][]byte{}
-	err := p.walk(p.root, func(e leafElement) error {
-		if !e.bucket {
-			return fmt.Errorf("its top-level key %q is not a bucket", e.key)
+	err := p.Walk(func(e boltcheck.Element) error {
+		if !e.Bucket {
+			return fmt.Errorf("its top-level key %q is not a bucket", e.Key)
 		}
 
-		buckets[string(e.key)] = bytes.Clone(e.value)
+		buckets[string(e.Key)] = bytes.Clone(e.Value)
 		return nil
 	})
 	if err != nil || len(buckets) == 0 { // no buckets after a crash between bbolt's first write and ours
@@ -84,12 +86,12 @@ func (s *logStore) verifyPages(p *pageReader) error {
 	// read walks one bucket and sets err. It does nothing after the first error.
 	read := func(name []byte, fn func(k, v []byte) error) {
 		if err == nil {
-			err = p.walkBucket(buckets[string(name)], func(e leafElement) error {
-				if e.bucket {
-					return fmt.Errorf("it has a bucket %q in %q", e.key, name)
+			err = p.WalkBucket(buckets[string(name)], func(e boltcheck.Element) error {
+				if e.Bucket {
+					return fmt.Errorf("it has a bucket %q in %q", e.Key, name)
 				}
 
-				return fn(e.key, e.value)
+				return fn(e.Key, e.Value)
 			})
 		}
 	}
@@ -128,7 +130,7 @@ func (s *logStore) verifyPages(p *pageReader) error {
 		return err
 	}
 
-	return p.checkFreeList()
+	return p.CheckFreeList()
 }
 
 // verifyKey checks that the file was written with s.key.

@@ -218,6 +218,10 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		return nil, err
 	}
 
+	if err := cfg.setAsideDamage(); err != nil {
+		return nil, err
+	}
+
 	dirs := []string{filepath.Join(cfg.Root, "containers"), cfg.State, cfg.attachDir(), cfg.probesDir()}
 	for _, dir := range dirs {
 		if err := durable.MkdirAll(dir, 0o700); err != nil {

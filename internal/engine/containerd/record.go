@@ -55,7 +55,10 @@ func (e *Engine) loadRecord(rec containers.Container, running bool) ledger.Conta
 		return c
 	}
 
-	e.cfg.OnDamage.Report(err, "the container can only be stopped and removed", "shoal rm --force "+rec.ID)
+	e.cfg.OnDamage.Report(err, "the container can only be stopped and removed, and counts as a user of every volume",
+		"shoal rm --force "+rec.ID)
+	e.volumes.SetUserOfAll(rec.ID, true)
+
 	c = ledger.Container{
 		ID:         rec.ID,
 		Name:       fmt.Sprintf("damaged-%.12s", rec.ID),
@@ -141,6 +144,8 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("take over running containers: %w", err)
 	}
+
+	e.stopLostContainers(ctx)
 
 	known := map[string]bool{}
 	for _, rec := range list {

@@ -1,11 +1,13 @@
 package containerd
 
 import (
+	"errors"
 	"os"
 	"testing"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/volume"
 
 	"shoal.dev/shoal/internal/durable/durabletest"
 	"shoal.dev/shoal/internal/engine"
@@ -36,6 +38,7 @@ func TestDamagedRecordCostsItsContainer(t *testing.T) {
 	e := fx.engine
 	ctx := e.withNamespace(t.Context())
 	id := fx.create(t, engine.Spec{Config: &container.Config{Image: "busybox:test", Cmd: []string{"sleep", "600"}}})
+	name := must(e.CreateVolume(ctx, volume.CreateRequest{})).Name
 	if err := e.Start(ctx, id); err != nil {
 		t.Fatal(err)
 	}
@@ -55,6 +58,10 @@ func TestDamagedRecordCostsItsContainer(t *testing.T) {
 		t.Errorf("pruning volumes that it may use: %v", err)
 	}
 
+	if err := e.RemoveVolume(ctx, name, true); !errdefs.IsConflict(err) {
+		t.Errorf("removing a volume that it may use: %v", err)
+	}
+
 	must(e.List(ctx, engine.ListOptions{All: true}))
 	if err := e.Kill(ctx, id, "SIGKILL"); err != nil {
 		t.Fatal(err)
@@ -64,7 +71,7 @@ func TestDamagedRecordCostsItsContainer(t *testing.T) {
 		t.Errorf("start: %v", err)
 	}
 
-	if err := e.Purge(ctx, id, true); err != nil {
+	if err := errors.Join(e.Purge(ctx, id, true), e.RemoveVolume(ctx, name, false)); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -163,6 +163,10 @@ func (e *Engine) unmountVolumes(c *ledger.Container) {
 // releaseVolumes releases a removed container's volumes and optionally deletes the anonymous ones. A failure is only
 // logged; the volume stays and can be pruned.
 func (e *Engine) releaseVolumes(ctx context.Context, c *ledger.Container, removeAnonymous bool) {
+	if c.Damaged {
+		e.volumes.SetUserOfAll(c.ID, false)
+	}
+
 	named := volume.NamedSources(c.HostConfig)
 	if err := e.volumes.Release(ctx, c.ID, c.Mounts, removeAnonymous, named...); err != nil {
 		e.cfg.Log.Warn("cannot release a container's volumes", "container", c.ID, "error", err)
@@ -194,8 +198,13 @@ func (e *Engine) PruneVolumes(ctx context.Context, filters map[string][]string) 
 	for _, c := range e.ledger.All() {
 		if c.Damaged {
 			return nil, ledger.Errorf(errdefs.ErrConflict, "cannot tell which volumes container %s uses, because its "+
-				"record is damaged: remove the container first, or remove volumes by name", c.Name)
+				"record is damaged: remove the container first", c.Name)
 		}
+	}
+
+	if len(e.cfg.lostContainers()) > 0 {
+		return nil, ledger.Errorf(errdefs.ErrConflict, "volumes may look unused because a damaged database lost their "+
+			"containers: create those again and delete %s, or remove volumes by name", e.cfg.damagedDir())
 	}
 
 	return e.volumes.Prune(ctx, filters)

@@ -80,6 +80,20 @@ func (s *Store) RestoreRefs(id string, points []container.MountPoint, running bo
 	}
 }
 
+// SetUserOfAll adds or drops a reference to every existing volume, for a container whose mounts are unknown.
+func (s *Store) SetUserOfAll(id string, uses bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, e := range s.byName {
+		if uses {
+			e.users[id] = true
+		} else {
+			delete(e.users, id)
+		}
+	}
+}
+
 // UnmountUnused unmounts the volumes that no running container uses, which a crashed daemon may have left mounted.
 func (s *Store) UnmountUnused() error {
 	s.mu.Lock()

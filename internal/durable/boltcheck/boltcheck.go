@@ -1,4 +1,6 @@
-package consensus
+// Package boltcheck verifies the structure of a bbolt file without using bbolt, which trusts its pages: one flipped bit
+// can make it fault, loop, or panic in its own goroutines.
+package boltcheck
 
 import (
 	"bytes"
@@ -9,9 +11,7 @@ import (
 	"io"
 )
 
-// This file verifies the structure of a bbolt file without using bbolt, which trusts its pages: one flipped bit can
-// make it fault, loop, or panic in its own goroutines. The format is version 2 (go.etcd.io/bbolt/internal/common), in
-// host byte order, with sizes in bytes:
+// The format is version 2 (go.etcd.io/bbolt/internal/common), in host byte order, with sizes in bytes:
 //
 //	page:           id (8), flags (2), count (2), overflow (4), elements, keys and values; overflow pages follow
 //	meta:           page header, magic (4), version (4), page size (4), flags (4), root bucket (8+8), free list (8),
@@ -44,8 +44,30 @@ const (
 
 var byteOrder = binary.NativeEndian
 
-// pageReader reads a bbolt file.
-type pageReader struct {
+// Verify checks every bucket of a file that nobody is writing. bbolt has no checksums, so a changed value passes.
+func Verify(file io.ReaderAt) error {
+	p, err := NewReader(file)
+	if err != nil {
+		return err
+	}
+
+	var visit func(Element) error
+	visit = func(e Element) error {
+		if !e.Bucket {
+			return nil
+		}
+
+		return p.WalkBucket(e.Value, visit)
+	}
+	if err := p.Walk(visit); err != nil {
+		return err
+	}
+
+	return p.CheckFreeList()
+}
+
+// Reader reads a bbolt file.
+type Reader struct {
 	file      io.ReaderAt
 	pageSize  int
 	pageCount uint64 // pages in use
@@ -54,14 +76,14 @@ type pageReader struct {
 	seen      map[uint64]bool
 }
 
-// leafElement is a key and value in a leaf page. It is valid only during the callback that receives it.
-type leafElement struct {
-	bucket     bool
-	key, value []byte
+// Element is a key and value in a leaf page. It is valid only during the callback that receives it.
+type Element struct {
+	Bucket     bool
+	Key, Value []byte
 }
 
-// newPageReader returns a reader based on the newest valid meta page.
-func newPageReader(r io.ReaderAt) (*pageReader, error) {
+// NewReader returns a reader based on the newest valid meta page.
+func NewReader(r io.ReaderAt) (*Reader, error) {
 	var best []byte
 	for size := minPageSize; size <= maxPageSize; size <<= 1 {
 		for i := range int64(2) {
@@ -85,7 +107,7 @@ func newPageReader(r io.ReaderAt) (*pageReader, error) {
 		return nil, errors.New("it has no valid meta page")
 	}
 
-	return &pageReader{
+	return &Reader{
 		file:      r,
 		pageSize:  int(byteOrder.Uint32(best[8:])),
 		root:      byteOrder.Uint64(best[16:]),
@@ -104,7 +126,7 @@ func validMeta(m []byte) bool {
 }
 
 // readPage reads a page and its overflow pages.
-func (p *pageReader) readPage(id uint64) ([]byte, error) {
+func (p *Reader) readPage(id uint64) ([]byte, error) {
 	if id < 2 || id >= p.pageCount {
 		return nil, fmt.Errorf("page %d is out of range (%d pages)", id, p.pageCount)
 	}
@@ -135,24 +157,24 @@ func (p *pageReader) readPage(id uint64) ([]byte, error) {
 	return b, nil
 }
 
-// walk calls fn, in key order, for each element of the bucket with the given root page.
-func (p *pageReader) walk(root uint64, fn func(leafElement) error) error {
-	return p.walkTree(root, nil, nil, 0, fn)
+// Walk calls fn, in key order, for each top-level element.
+func (p *Reader) Walk(fn func(Element) error) error {
+	return p.walkTree(p.root, nil, nil, 0, fn)
 }
 
-// walkBucket walks a nested bucket, given its value in the parent.
-func (p *pageReader) walkBucket(value []byte, fn func(leafElement) error) error {
+// WalkBucket walks a nested bucket, given its value in the parent.
+func (p *Reader) WalkBucket(value []byte, fn func(Element) error) error {
 	if len(value) < bucketSize {
 		return errors.New("a bucket is truncated")
 	}
 	if root := byteOrder.Uint64(value); root != 0 {
-		return p.walk(root, fn)
+		return p.walkTree(root, nil, nil, 0, fn)
 	}
 	return p.walkLeaf(value[bucketSize:], 0, nil, nil, fn)
 }
 
 // walkTree walks the subtree at page id. Its keys must be in [low, high), where nil means unbounded.
-func (p *pageReader) walkTree(id uint64, low, high []byte, depth int, fn func(leafElement) error) error {
+func (p *Reader) walkTree(id uint64, low, high []byte, depth int, fn func(Element) error) error {
 	b, err := p.readPage(id)
 	if err != nil {
 		return err
@@ -209,7 +231,7 @@ func (p *pageReader) walkTree(id uint64, low, high []byte, depth int, fn func(le
 }
 
 // walkLeaf walks the elements of the leaf page b. id is used only in errors.
-func (p *pageReader) walkLeaf(b []byte, id uint64, low, high []byte, fn func(leafElement) error) error {
+func (p *Reader) walkLeaf(b []byte, id uint64, low, high []byte, fn func(Element) error) error {
 	if len(b) < pageHeaderSize || byteOrder.Uint16(b[8:]) != flagLeaf {
 		return fmt.Errorf("page %d is not a leaf", id)
 	}
@@ -232,7 +254,7 @@ func (p *pageReader) walkLeaf(b []byte, id uint64, low, high []byte, fn func(lea
 		}
 
 		last = k
-		if err := fn(leafElement{flags == flagBucket, k, v}); err != nil {
+		if err := fn(Element{flags == flagBucket, k, v}); err != nil {
 			return err
 		}
 	}
@@ -253,8 +275,8 @@ func keyAndValue(e []byte, pos, ksize, vsize uint32) (k, v []byte, err error) {
 	return e[pos : pos+ksize], e[pos+ksize : end], nil
 }
 
-// checkFreeList verifies the list of free pages, which only a new file has.
-func (p *pageReader) checkFreeList() error {
+// CheckFreeList verifies the list of free pages, if the file has one. Call it after all walks.
+func (p *Reader) CheckFreeList() error {
 	if p.freeList == noFreeList {
 		return nil
 	}
@@ -264,13 +286,18 @@ func (p *pageReader) checkFreeList() error {
 		return err
 	}
 
-	n := int(byteOrder.Uint16(b[10:]))
-	if byteOrder.Uint16(b[8:]) != flagFree || n == 0xffff || pageHeaderSize+8*n > len(b) {
+	n := uint64(byteOrder.Uint16(b[10:]))
+	ids := b[pageHeaderSize:]
+	if n == 0xffff { // the real count comes first
+		n, ids = byteOrder.Uint64(ids), ids[8:]
+	}
+
+	if byteOrder.Uint16(b[8:]) != flagFree || n > uint64(len(ids)/8) {
 		return fmt.Errorf("page %d is not a free list", p.freeList)
 	}
 
 	for i := range n {
-		if id := byteOrder.Uint64(b[pageHeaderSize+8*i:]); id < 2 || id >= p.pageCount || p.seen[id] {
+		if id := byteOrder.Uint64(ids[8*i:]); id < 2 || id >= p.pageCount || p.seen[id] {
 			return fmt.Errorf("page %d is free and in use", id)
 		}
 	}

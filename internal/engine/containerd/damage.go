@@ -1,0 +1,153 @@
+package containerd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/durable/boltcheck"
+	"shoal.dev/shoal/internal/engine/containerd/images"
+)
+
+// lostStopTimeout is how long a container whose record is lost gets to exit after each signal.
+const lostStopTimeout = 10 * time.Second
+
+var errDamaged = errors.New("is damaged")
+
+// damagedDir returns the directory that keeps what the engine has set aside, until the user removes it.
+func (c *Config) damagedDir() string { return filepath.Join(c.Root, "damaged") }
+
+// setAsideDamage checks the databases before bbolt opens them, and moves a damaged one out of the way together with
+// the files that it describes. Otherwise containerd would crash, or collect those files as garbage.
+func (c *Config) setAsideDamage() error {
+	containers, _ := os.ReadDir(filepath.Join(c.Root, "containers")) // missing at the first start
+	err := c.verifyDatabases(len(containers) > 0,
+		"containerd/io.containerd.metadata.v1.bolt/meta.db",
+		"containerd/io.containerd.snapshotter.v1."+images.Snapshotter+"/metadata.db")
+	if errors.Is(err, errDamaged) {
+		c.OnDamage.Report(err, "this host's containers and images are lost, but not its volumes; their files are in "+
+			c.damagedDir(), "")
+		return c.setAside("build", "containers", "containerd") // the cause goes last, in case of a crash
+	}
+	if err != nil {
+		return err
+	}
+
+	err = c.verifyDatabases(false, "build/cache.db", "build/metadata.db", "build/history.db")
+	if errors.Is(err, errDamaged) {
+		c.OnDamage.Report(err, "the build cache is lost", "")
+		return c.setAside("build")
+	}
+
+	return err
+}
+
+// verifyDatabases returns the first error of [verifyDatabase] for paths below Root.
+func (c *Config) verifyDatabases(required bool, paths ...string) error {
+	for _, path := range paths {
+		if err := verifyDatabase(filepath.Join(c.Root, path), required); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// verifyDatabase returns errDamaged if the file is corrupt, or if it is required and missing or empty.
+func verifyDatabase(path string, required bool) error {
+	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
+		if required {
+			return fmt.Errorf("%s %w: it is missing or empty", path, errDamaged)
+		}
+
+		return nil
+	}
+
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close() // also releases the lock
+
+	if unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) != nil {
+		return nil // it is open elsewhere and may change under the check; bbolt waits for the lock
+	}
+
+	err = boltcheck.Verify(f)
+	if _, unreadable := errors.AsType[*fs.PathError](err); err == nil || unreadable {
+		return err // a read error may pass, and says nothing about the content
+	}
+
+	return fmt.Errorf("%s %w: %w", path, errDamaged, err)
+}
+
+// setAside moves directories of Root into a new directory below damagedDir.
+func (c *Config) setAside(names ...string) error {
+	dir := filepath.Join(c.damagedDir(), time.Now().UTC().Format("20060102-150405.000"))
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+
+	for _, name := range names {
+		err := durable.Rename(filepath.Join(c.Root, name), filepath.Join(dir, name))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// lostContainers returns the IDs of the containers that have been set aside and not put back.
+func (c *Config) lostContainers() (ids []string) {
+	dirs, _ := fs.Glob(os.DirFS(c.damagedDir()), "*/containers/*") // the pattern is valid
+	for _, dir := range dirs {
+		if id := filepath.Base(dir); !exists(c.containerDir(id)) {
+			ids = append(ids, id)
+		}
+	}
+
+	return ids
+}
+
+// stopLostContainers stops the containers that have been set aside. Nobody could see or stop them later, and their
+// successors need their volumes, addresses and ports.
+func (e *Engine) stopLostContainers(ctx context.Context) {
+	var group errgroup.Group
+	for _, id := range e.cfg.lostContainers() {
+		group.Go(func() error { return e.stopLostContainer(ctx, id) })
+	}
+
+	if err := group.Wait(); err != nil {
+		e.cfg.Log.Error("cannot stop a container whose record is lost: reboot the host", "error", err)
+	}
+}
+
+// stopLostContainer stops a container and frees its addresses.
+func (e *Engine) stopLostContainer(ctx context.Context, id string) error {
+	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
+		// These calls fail if the task is gone. Delete reports one that is still running.
+		ctx, cancel := context.WithTimeout(ctx, lostStopTimeout)
+		_ = e.tasks.Resume(ctx, id)
+		_ = e.tasks.Kill(ctx, id, "", signal)
+		_, _ = e.tasks.Wait(ctx, id, "")
+		cancel()
+	}
+
+	if err := e.tasks.Delete(ctx, id); err != nil {
+		return fmt.Errorf("container %s: %w", id, err)
+	}
+	if e.cfg.Sandboxes == nil {
+		return nil
+	}
+
+	return e.cfg.Sandboxes.Detach(ctx, id)
+}
