@@ -86,6 +86,26 @@ type taskIn struct {
 	Labels rawView
 }
 
+// decodeUndated decodes a task without the time of its status. A leader of feature level 1 stores any time that a node
+// reports, even one after the year 9999, which cannot be read back.
+func (w *taskIn) decodeUndated(data []byte) error {
+	var undated struct {
+		*cluster.Task
+		Spec, Labels rawView
+		Status       struct {
+			swarm.TaskStatus
+			Ignored rawView `json:"Timestamp"`
+		}
+	}
+	undated.Task = w.Task
+	err := decMode.Unmarshal(data, &undated)
+
+	w.Spec = undated.Spec
+	w.Labels = undated.Labels
+	w.Status = undated.Status.TaskStatus
+	return err
+}
+
 // interner deduplicates the values that tasks share, keyed by their encoding. It is safe for concurrent use.
 type interner struct {
 	mu      sync.Mutex
@@ -116,7 +136,7 @@ func (in *interner) decode(k cluster.Kind, data []byte) (cluster.Object, error) 
 
 	t := &cluster.Task{}
 	w := taskIn{Task: t}
-	if err := decMode.Unmarshal(data, &w); err != nil {
+	if err := decMode.Unmarshal(data, &w); err != nil && w.decodeUndated(data) != nil {
 		return nil, err
 	}
 

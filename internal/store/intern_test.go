@@ -118,3 +118,20 @@ func TestStateChangeOmitsTheSpec(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 }
+
+func TestStatusAfterTheYear9999IsReadable(t *testing.T) {
+	task := taskWithSpec("a", swarm.TaskSpec{ForceUpdate: 7})
+	task.Status.State = swarm.TaskStateRunning
+	want, _ := Marshal(task)
+
+	task.Status.Timestamp = time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC)
+	stored, _ := Marshal(task)
+	decoded, err := newInterner(1).decode(cluster.KindTask, stored)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if got, _ := Marshal(decoded); !bytes.Equal(got, want) {
+		t.Errorf("more than the time has changed: %+v", decoded)
+	}
+}
