@@ -51,6 +51,7 @@ func TestFormat1(t *testing.T) {
 		durabletest.CheckSpecimen(t, specimenDir+"/networks/"+n.ID, n)
 	}
 
+	l.reopenOn(h, dir) // the first start has moved the key to another file
 	key, _ := h.kernel.enc.keys.Private(h.kernel.enc.keys.Public())
 	durabletest.CheckSpecimen(t, specimenDir+"/wireguard.json", []string{key.String()})
 	durabletest.CheckSpecimen(t, specimenDir+"/bridge.json", bridgeSubnets{Subnet: h.kernel.bridgeSubnet})

@@ -64,8 +64,6 @@ const encryptionBackoff = time.Minute
 // handshakeRetryInterval is long enough for many round trips, yet barely delays a waiting connection.
 const handshakeRetryInterval = 250 * time.Millisecond
 
-func (k *Kernel) keysFile() string { return filepath.Join(k.cfg.StateDir, "wireguard.json") }
-
 // initEncryption loads or generates the host's WireGuard keys. It does not change the kernel.
 func (k *Kernel) initEncryption() (err error) {
 	k.enc.status.Store(&encryptionStatus{})
@@ -79,7 +77,7 @@ func (k *Kernel) initEncryption() (err error) {
 	k.enc.path = filepath.Join(k.cfg.NetnsDir, "encrypted")
 	k.enc.link.Name = fmt.Sprintf("shoal-%08x", h.Sum32()) // unique, because tests run several hosts on one machine
 
-	k.enc.keys, err = wireguard.LoadKeys(k.keysFile(), k.cfg.OnDamage)
+	k.enc.keys, err = wireguard.LoadKeys(k.cfg.StateDir, k.cfg.OnDamage)
 	return err
 }
 

@@ -315,7 +315,7 @@ func (k *Kernel) Down(ctx context.Context) error {
 		errs = append(errs, k.removeNetworkLink(n))
 	}
 
-	for _, path := range []string{k.sandboxes.networksDir(), k.subnetFile(), k.keysFile()} {
+	for _, path := range []string{k.sandboxes.networksDir(), k.subnetFile(), k.enc.keys.Path()} {
 		errs = append(errs, os.RemoveAll(path))
 	}
 

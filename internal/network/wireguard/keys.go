@@ -21,32 +21,64 @@ type Keys struct {
 	all []wgtypes.Key // private keys, newest first; never empty
 }
 
-// keysFormat 1 is an array of private keys in base64.
-const keysFormat = durable.Format(1)
+const (
+	keysFormat = durable.Format(1)
+	keysFile   = "keys.json"
+	// legacyFile holds a bare array of keys. The version that wrote it does not start if it finds anything else there.
+	legacyFile = "wireguard.json"
+)
 
-// LoadKeys reads the file at path. If it is missing or unusable, LoadKeys writes it with a new key pair.
-func LoadKeys(path string, onDamage durable.DamageFunc) (*Keys, error) {
-	all, err := readKeys(path)
+// keysRecord is the content of keysFile.
+type keysRecord struct {
+	Private []string // in base64, newest first
+}
+
+// LoadKeys reads the keys in dir. If they are missing or unusable, it saves a new key pair.
+func LoadKeys(dir string, onDamage durable.DamageFunc) (*Keys, error) {
+	k := &Keys{path: filepath.Join(dir, keysFile)}
+	legacy := filepath.Join(dir, legacyFile)
+
+	// If both files exist, the legacy one is the same or, after a downgrade, newer.
+	all, err := readKeys(legacy)
+	if errors.Is(err, os.ErrNotExist) {
+		k.all, err = readKeys(k.path)
+		if err == nil {
+			return k, nil
+		}
+	}
+
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		onDamage.Report(err, "the host has a new key for encrypted networks", "")
 	}
 
-	k := &Keys{path: path, all: all}
-	if len(all) == 0 {
-		return k, k.Renew()
+	if err == nil {
+		err = k.save(all)
+	} else {
+		err = k.Renew()
 	}
-
-	return k, nil
-}
-
-func readKeys(path string) ([]wgtypes.Key, error) {
-	var texts []string
-	if err := keysFormat.Read(path, &texts); err != nil {
+	if err != nil {
 		return nil, err
 	}
 
+	return k, durable.Remove(legacy)
+}
+
+func readKeys(path string) ([]wgtypes.Key, error) {
+	var record keysRecord
+	var content any = &record
+	if filepath.Base(path) == legacyFile {
+		content = &record.Private
+	}
+
+	if err := keysFormat.Read(path, content); err != nil {
+		return nil, err
+	}
+	if len(record.Private) == 0 {
+		return nil, fmt.Errorf("%s is damaged: it has no key", path)
+	}
+
 	var all []wgtypes.Key
-	for _, t := range texts {
+	for _, t := range record.Private {
 		key, err := wgtypes.ParseKey(t)
 		if err != nil {
 			return nil, fmt.Errorf("%s is damaged: %w", path, err)
@@ -57,6 +89,9 @@ func readKeys(path string) ([]wgtypes.Key, error) {
 
 	return all, nil
 }
+
+// Path returns the file that holds the keys.
+func (k *Keys) Path() string { return k.path }
 
 // Public returns the newest public key in base64, for announcing to the swarm.
 func (k *Keys) Public() string {
@@ -113,7 +148,7 @@ func (k *Keys) save(all []wgtypes.Key) error {
 	if err := durable.MkdirAll(filepath.Dir(k.path), 0o700); err != nil {
 		return err
 	}
-	if err := keysFormat.Write(k.path, texts); err != nil {
+	if err := keysFormat.Write(k.path, keysRecord{Private: texts}); err != nil {
 		return err
 	}
 

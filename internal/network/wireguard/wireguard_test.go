@@ -12,6 +12,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/durable/durabletest"
 )
 
 func newKey(t *testing.T) wgtypes.Key {
@@ -129,7 +130,7 @@ func TestKeys(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state", "keys.json")
 	load := func() *Keys {
 		t.Helper()
-		k, err := LoadKeys(path, nil)
+		k, err := LoadKeys(filepath.Dir(path), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,10 +173,19 @@ func TestKeys(t *testing.T) {
 	}
 
 	reports := 0
-	replaced, err := LoadKeys(path, func(durable.Damage) { reports++ })
+	replaced, err := LoadKeys(filepath.Dir(path), func(durable.Damage) { reports++ })
 	if err != nil || reports != 1 {
 		t.Fatalf("a broken file: %d reports, error %v", reports, err)
 	}
 
 	has(load(), replaced.Public(), true)
+}
+
+func TestKeysFormat1(t *testing.T) {
+	k, err := LoadKeys(durabletest.Copy(t, "testdata/format-1"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	durabletest.CheckSpecimen(t, "testdata/format-1/keys.json", map[string]any{"Format": keysFormat, "Private": []string{k.all[0].String()}})
 }
