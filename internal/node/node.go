@@ -240,7 +240,7 @@ func (n *localNode) wireAPI(m Machine) {
 	n.dryRuns = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
 	n.api = httpapi.New(httpapi.Config{
 		Version:     n.version,
-		Containers:  eng,
+		Containers:  taskGuard{eng},
 		Images:      eng,
 		Volumes:     eng,
 		Disk:        eng,
