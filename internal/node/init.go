@@ -75,6 +75,7 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 		return "", err
 	}
 
+	st.Creating = true
 	m, err := n.createMembership(st, id, nil)
 	if err != nil {
 		return "", err
@@ -87,11 +88,24 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 		UnlockKey:     st.UnlockKey,
 		Description:   n.describe(ctx),
 	}
-	if err := m.manager.Bootstrap(ctx, seed); err != nil {
+	err = m.manager.Bootstrap(ctx, seed)
+	if err == nil {
+		err = m.commitInit()
+	}
+	if err != nil {
 		return "", errors.Join(err, n.abortMembership(m))
 	}
 
 	return st.NodeID, nil
+}
+
+// commitInit records that the swarm exists.
+func (m *member) commitInit() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.state.Creating = false
+	return m.state.save(m.dir)
 }
 
 // initPools fills in the request's address pools and returns the routing mesh's subnet.

@@ -35,7 +35,7 @@ type member struct {
 	agent    atomic.Pointer[agent.Agent]
 	history  *history.Store
 
-	mu    sync.Mutex // guards state's Managers, Nodes, Lock and HasLog; its other fields never change
+	mu    sync.Mutex // guards state's Managers, Nodes, Lock, HasLog and Creating; its other fields never change
 	state state
 
 	// The agent's connection to a manager.
@@ -102,6 +102,11 @@ func (n *localNode) resumeMembership(context.Context) error {
 	}
 	if st == nil {
 		return nil
+	}
+
+	if st.Creating {
+		n.log.Warn(`"swarm init" was interrupted and is undone: run it again`)
+		return clearSwarmDir(n.swarmDir())
 	}
 
 	if st.isLocked() {

@@ -24,7 +24,7 @@ func (d *testDaemon) localSwarmInfo() swarm.Info {
 	return info.Swarm
 }
 
-func TestPowerCutAtEveryWrite(t *testing.T) {
+func TestPowerCutDuringJoinAndLeave(t *testing.T) {
 	leader := newTestDaemon(t)
 	defer leader.stop()
 

@@ -34,6 +34,8 @@ type state struct {
 	Lock
 	// HasLog is true once the Raft log has had an entry; see recordHasLog.
 	HasLog bool `json:",omitempty"`
+	// Creating is true until `swarm init` has written the first records. A restart undoes such a membership.
+	Creating bool `json:",omitempty"`
 	// damage explains which of the swarm's files is unusable and what to do; see suspendDamaged.
 	damage string
 	// Bootstrap is true if this node created the swarm.

@@ -3,6 +3,7 @@
 package durabletest
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"maps"
@@ -20,12 +21,18 @@ import (
 // inode holds what was last synced of a file or directory.
 type inode struct {
 	isDir   bool
-	content string
+	content content
 	entries map[string]*inode
 }
 
 // image maps the paths that a power cut leaves to their content. Those of directories end in a slash.
-type image map[string]string
+type image map[string]content
+
+// content is a file without its trailing zeros, of which a database has megabytes.
+type content struct {
+	head string
+	size int64
+}
 
 // Disk tracks what a power cut would leave of a directory. A file that was never synced is left empty. Changes to a
 // directory since its last sync are either all lost or all kept.
@@ -54,6 +61,9 @@ func (d *Disk) Cut() string {
 	defer d.mu.Unlock()
 	return d.writeImage(d.capture(false))
 }
+
+// Synced records a sync of path that bypassed package durable, such as a database's commit.
+func (d *Disk) Synced(path string) { d.onSync(path, false) }
 
 // AllCuts stops tracking. It returns a new directory for each state that a cut before or after any sync could leave.
 func (d *Disk) AllCuts() []string {
@@ -141,7 +151,7 @@ func (d *Disk) markSynced(path string, tree bool) {
 			d.t.Error(err)
 		}
 
-		n.content = string(data)
+		n.content = content{string(bytes.TrimRight(data, "\x00")), int64(len(data))}
 	}
 }
 
@@ -155,7 +165,7 @@ func (d *Disk) capture(keepEntries bool) image {
 			return
 		}
 
-		img[path+"/"] = ""
+		img[path+"/"] = content{}
 		entries := n.entries
 		if keepEntries {
 			entries = d.readEntries(d.root + path)
@@ -172,10 +182,10 @@ func (d *Disk) capture(keepEntries bool) image {
 
 func (d *Disk) writeImage(img image) string {
 	dir := d.t.TempDir()
-	for path, content := range img {
+	for path, c := range img {
 		err := os.MkdirAll(filepath.Dir(dir+path), 0o700)
 		if err == nil && !strings.HasSuffix(path, "/") {
-			err = os.WriteFile(dir+path, []byte(content), 0o600)
+			err = errors.Join(os.WriteFile(dir+path, []byte(c.head), 0o600), os.Truncate(dir+path, c.size))
 		}
 		if err != nil {
 			d.t.Fatal(err)

@@ -446,7 +446,13 @@ func (p logProbe) BeforeWrite(w consensus.DiskWrite) error {
 	return nil
 }
 
-func (p logProbe) AfterWrite(consensus.DiskWrite) { p.countWrite() }
+func (p logProbe) AfterWrite(consensus.DiskWrite) {
+	if h := p.proc.host; h.world.opts.OnLogWrite != nil {
+		h.world.opts.OnLogWrite(h)
+	}
+
+	p.countWrite()
+}
 
 // countWrite counts down host.crashAt and crashes the daemon at 0.
 func (p logProbe) countWrite() {

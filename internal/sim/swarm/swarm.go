@@ -39,6 +39,8 @@ type runOptions struct {
 	HistorySize string
 	// Log receives the daemons' logs. It may be nil.
 	Log *slog.Logger
+	// OnLogWrite, if set, is called after each write to a host's Raft log.
+	OnLogWrite func(*host)
 }
 
 // runStats counts events, to show that a run exercised the swarm.
