@@ -42,7 +42,7 @@ func (s *testSwarm) nodeAt(nodeID string, role swarm.NodeRole, validity time.Dur
 		s.t.Fatal(err)
 	}
 
-	cert, err := pki.Sign(s.ca, csr, s.id, nodeID, role, validity, at)
+	cert, err := pki.Sign(s.ca, csr, pki.Peer{SwarmID: s.id, NodeID: nodeID, Role: role}, validity, at)
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -104,7 +104,13 @@ func identityFromBackup(st *state, backup *store.Snapshot) (*pki.Identity, error
 		return nil, err
 	}
 
-	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, st.Role, manager.CertValidity(s), time.Now())
+	subject := pki.Peer{
+		SwarmID:  st.SwarmID,
+		NodeID:   st.NodeID,
+		Role:     st.Role,
+		SignedAt: 1,
+	}
+	cert, err := pki.Sign(ca, csr, subject, manager.CertValidity(s), time.Now())
 	if err != nil {
 		return nil, fmt.Errorf("the backup's certificate authority: %w", err)
 	}

@@ -108,7 +108,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cert, err := pki.Sign(ca, csr, "sw", "m1", swarm.NodeRoleManager, time.Hour, time.Now())
+	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "sw", NodeID: "m1", Role: swarm.NodeRoleManager}, time.Hour, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

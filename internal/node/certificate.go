@@ -81,10 +81,7 @@ func (m *member) scheduleRenewal(spread time.Duration) {
 		m.certs.notBefore = time.Now().Add(minRenewalInterval)
 		m.certs.mu.Unlock()
 
-		select {
-		case m.renewNow <- struct{}{}:
-		default: // already triggered
-		}
+		m.requestRenewal()
 	})
 }
 
@@ -111,6 +108,14 @@ func (m *member) reportFacts(ctx context.Context, n *localNode) error {
 func renewalTime(id *pki.Identity) time.Time {
 	life := id.NotAfter().Sub(id.NotBefore())
 	return id.NotBefore().Add(life/2 + rand.N(3*life/10+1))
+}
+
+// requestRenewal makes runRenewals renew the certificate now.
+func (m *member) requestRenewal() {
+	select {
+	case m.renewNow <- struct{}{}:
+	default: // already triggered
+	}
 }
 
 // runRenewals keeps renewing the node's certificate, and its key for encrypted networks, until ctx is done.
@@ -259,6 +264,12 @@ func signOwnCertificate(snap *store.Snapshot, st *state) (key []byte, resp *rpc.
 		return nil, nil, err
 	}
 
-	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, swarm.NodeRoleManager, manager.CertValidity(s), time.Now())
+	subject := pki.Peer{
+		SwarmID:  st.SwarmID,
+		NodeID:   st.NodeID,
+		Role:     swarm.NodeRoleManager,
+		SignedAt: snap.Index(),
+	}
+	cert, err := pki.Sign(ca, csr, subject, manager.CertValidity(s), time.Now())
 	return key, &rpc.RenewResponse{Cert: cert, Role: swarm.NodeRoleManager, Root: ca.Cert}, err
 }

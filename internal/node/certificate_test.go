@@ -23,7 +23,7 @@ func TestCertificatesAreRenewedInTime(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cert, err := pki.Sign(ca, csr, "s", "n", swarm.NodeRoleWorker, 90*24*time.Hour, time.Now())
+	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "s", NodeID: "n", Role: swarm.NodeRoleWorker}, 90*24*time.Hour, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

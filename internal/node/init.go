@@ -65,7 +65,13 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 		validity = pki.DefaultValidity
 	}
 
-	cert, err := pki.Sign(ca, csr, st.SwarmID, st.NodeID, st.Role, validity, time.Now())
+	subject := pki.Peer{
+		SwarmID:  st.SwarmID,
+		NodeID:   st.NodeID,
+		Role:     st.Role,
+		SignedAt: 1,
+	}
+	cert, err := pki.Sign(ca, csr, subject, validity, time.Now())
 	if err != nil {
 		return "", err
 	}

@@ -19,6 +19,7 @@ func (m *member) resumeJoinRaft(n *localNode) {
 	n.log.Info("resuming an interrupted join of the Raft group", "node", m.state.NodeID)
 	n.spawn(func(ctx context.Context) error {
 		m.retryJoinRaft(ctx, n)
+		m.requestRenewal() // the certificate may predate a demotion; see [pki.Peer]
 		return nil
 	})
 }
@@ -48,6 +49,7 @@ func (m *member) rejoinRaft(ctx context.Context, n *localNode, roleErr error) {
 		return
 	}
 
+	m.requestRenewal() // as in resumeJoinRaft
 	n.log.Info("this manager rejoined the Raft group", "node", st.NodeID)
 }
 

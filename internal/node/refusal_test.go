@@ -24,7 +24,7 @@ func identityIssuedAgo(t *testing.T, ca *cluster.Authority, nodeID string, role 
 		t.Fatal(err)
 	}
 
-	cert, err := pki.Sign(ca, csr, "sw", nodeID, role, time.Hour, time.Now().Add(-ago))
+	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "sw", NodeID: nodeID, Role: role}, time.Hour, time.Now().Add(-ago))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,6 +22,9 @@ type Peer struct {
 	SwarmID string
 	NodeID  string
 	Role    swarm.NodeRole
+	// SignedAt is the log index of the records that granted the role, or 0 if unknown. Records at that index or a later
+	// one overrule the certificate.
+	SignedAt uint64
 }
 
 // Identity is a node's key and certificate, with the swarm's root. It is immutable.

@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"strconv"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -110,21 +111,14 @@ func NewRequest() (keyPEM, csrPEM []byte, err error) {
 //
 // The certificate is valid from an hour before now until now plus validity, but never outside the validity of the
 // root, or of either root during a rotation.
-func Sign(
-	a *cluster.Authority,
-	csrPEM []byte,
-	swarmID, nodeID string,
-	role swarm.NodeRole,
-	validity time.Duration,
-	now time.Time,
-) ([]byte, error) {
-	ou, err := ouForRole(role)
+func Sign(a *cluster.Authority, csrPEM []byte, node Peer, validity time.Duration, now time.Time) ([]byte, error) {
+	ou, err := ouForRole(node.Role)
 	if err != nil {
 		return nil, err
 	}
-	if swarmID == "" || nodeID == "" || validity <= 0 {
+	if node.SwarmID == "" || node.NodeID == "" || validity <= 0 {
 		return nil, fmt.Errorf("a certificate for node %q of swarm %q that is valid for %s cannot be signed",
-			nodeID, swarmID, validity)
+			node.NodeID, node.SwarmID, validity)
 	}
 
 	csr, err := parseRequest(csrPEM)
@@ -162,11 +156,12 @@ func Sign(
 	tmpl := &x509.Certificate{
 		SerialNumber: serial,
 		Subject: pkix.Name{
-			CommonName:         nodeID,
+			CommonName:         node.NodeID,
 			OrganizationalUnit: []string{ou},
-			Organization:       []string{swarmID},
+			Organization:       []string{node.SwarmID},
+			SerialNumber:       strconv.FormatUint(node.SignedAt, 10),
 		},
-		DNSNames:              []string{ou, nodeID},
+		DNSNames:              []string{ou, node.NodeID},
 		NotBefore:             notBefore,
 		NotAfter:              notAfter,
 		BasicConstraintsValid: true,
@@ -175,7 +170,7 @@ func Sign(
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, root, csr.PublicKey, key)
 	if err != nil {
-		return nil, fmt.Errorf("signing the certificate of node %s: %w", nodeID, err)
+		return nil, fmt.Errorf("signing the certificate of node %s: %w", node.NodeID, err)
 	}
 
 	return append(encodePEM(pemCertificate, der), chain...), nil
@@ -219,6 +214,7 @@ func VerifyPeer(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) 
 	}
 
 	p := Peer{NodeID: name}
+	p.SignedAt, _ = strconv.ParseUint(cert.Subject.SerialNumber, 10, 64) // earlier versions left it empty
 	if len(cert.Subject.Organization) == 1 {
 		p.SwarmID = cert.Subject.Organization[0]
 	}

@@ -182,7 +182,7 @@ func TestSignTakesOnlyTheKeyFromTheRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	certPEM, err := Sign(a, encodePEM("CERTIFICATE REQUEST", der), "sw", "n1", swarm.NodeRoleWorker, 24*time.Hour, testNow)
+	certPEM, err := Sign(a, encodePEM("CERTIFICATE REQUEST", der), Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker}, 24*time.Hour, testNow)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -254,7 +254,7 @@ func TestSignRefuses(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			_, err := Sign(tt.a, tt.csr, tt.swarm, tt.node, tt.role, tt.validity, tt.now)
+			_, err := Sign(tt.a, tt.csr, Peer{SwarmID: tt.swarm, NodeID: tt.node, Role: tt.role}, tt.validity, tt.now)
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want %q", err, tt.want)
 			}
@@ -266,7 +266,7 @@ func TestPeerOf(t *testing.T) {
 	a, other := mustAuthority(t), mustAuthority(t)
 	_, csr := mustRequest(t)
 	sign := func(now time.Time, validity time.Duration) *x509.Certificate {
-		c, err := Sign(a, csr, "sw", "n1", swarm.NodeRoleManager, validity, now)
+		c, err := Sign(a, csr, Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleManager}, validity, now)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -332,7 +332,7 @@ func TestPeerOf(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			p, err := VerifyPeer([]*x509.Certificate{tt.cert}, tt.roots, tt.now)
 			if len(tt.want) == 0 {
-				if want := (Peer{"sw", "n1", swarm.NodeRoleManager}); err != nil || p != want {
+				if want := (Peer{"sw", "n1", swarm.NodeRoleManager, 0}); err != nil || p != want {
 					t.Errorf("%+v, %v", p, err)
 				}
 
@@ -355,7 +355,7 @@ func TestPeerOf(t *testing.T) {
 func mustIdentity(t testing.TB, a *cluster.Authority) *Identity {
 	t.Helper()
 	key, csr := mustRequest(t)
-	cert, err := Sign(a, csr, "sw", "n1", swarm.NodeRoleManager, time.Hour, testNow)
+	cert, err := Sign(a, csr, Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleManager}, time.Hour, testNow)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -421,7 +421,7 @@ func TestNewIdentityRefusesWhatDoesNotBelongTogether(t *testing.T) {
 	a, other := mustAuthority(t), mustAuthority(t)
 	key, csr := mustRequest(t)
 	foreign, _ := mustRequest(t)
-	cert, err := Sign(a, csr, "sw", "n1", swarm.NodeRoleWorker, time.Hour, testNow)
+	cert, err := Sign(a, csr, Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker}, time.Hour, testNow)
 	if err != nil {
 		t.Fatal(err)
 	}

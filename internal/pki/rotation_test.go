@@ -23,7 +23,7 @@ import (
 func issueIdentity(t *testing.T, a *cluster.Authority, name string) *Identity {
 	t.Helper()
 	key, csr := mustRequest(t)
-	cert, err := Sign(a, csr, "sw", name, swarm.NodeRoleManager, time.Hour, testNow)
+	cert, err := Sign(a, csr, Peer{SwarmID: "sw", NodeID: name, Role: swarm.NodeRoleManager}, time.Hour, testNow)
 	if err != nil {
 		t.Fatal(err)
 	}

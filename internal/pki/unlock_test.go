@@ -84,7 +84,7 @@ func TestASealedIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cert, err := Sign(ca, csr, "sw", "n1", swarm.NodeRoleManager, time.Hour, time.Now())
+	cert, err := Sign(ca, csr, Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleManager}, time.Hour, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,12 +28,16 @@ func (m *Manager) admitPeer(p link.Peer) error {
 }
 
 // admitManager rejects a former manager whose certificate is still valid. A replica that lags may show a promoted node
-// as a worker, and may need that very node to catch up. So the records count only while another manager leads.
+// as a worker, and may need that very node to catch up. So without a leader, the records count only if they are at
+// least as new as the certificate.
 func (m *Manager) admitManager(p link.Peer) error {
+	mayLag := p.SignedAt == 0 || p.SignedAt > m.store.Snapshot().Index()
 	if m.IsManager(p) {
 		return nil
 	}
-	if leader, _, ok := m.raft.Leader(); !ok || leader == p.NodeID {
+
+	leader, _, hasLeader := m.raft.Leader()
+	if leader == p.NodeID || !hasLeader && mayLag {
 		return nil
 	}
 

@@ -34,6 +34,10 @@ func TestADemotedOrRemovedManagerIsOut(t *testing.T) {
 	}
 	defer raftConn.Close()
 
+	if p := outgoing.Peer(); p.SignedAt != 1 {
+		t.Errorf("the certificate lost its log index: %+v", p)
+	}
+
 	relayed, cancel := m.whileManager(link.WithPeer(t.Context(), outgoing.Peer()))
 	defer cancel()
 
@@ -62,4 +66,26 @@ func TestADemotedOrRemovedManagerIsOut(t *testing.T) {
 	}
 
 	waitUntil(t, "its own link is closed", func() bool { return incoming.Err() != nil })
+}
+
+func TestALeaderlessManagerRefusesADemotedOne(t *testing.T) {
+	m := newTestSwarm(t)
+	m.setRole(t, "m2", swarm.NodeRoleWorker)
+	m.stop()
+	if m.HasLeader() {
+		t.Fatal("a stopped manager has a leader")
+	}
+
+	now := m.store.Snapshot().Index()
+	for signedAt, want := range map[uint64]bool{
+		now - 1: false,
+		now:     false,
+		now + 1: true, // a promotion that this manager has missed
+		0:       true, // signed by an earlier version
+	} {
+		err := m.admitManager(link.Peer{NodeID: "m2", Role: swarm.NodeRoleManager, SignedAt: signedAt})
+		if (err == nil) != want {
+			t.Errorf("signed at %d, records at %d: %v", signedAt, now, err)
+		}
+	}
 }

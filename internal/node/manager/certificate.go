@@ -67,7 +67,13 @@ func (m *Manager) signRenewal(req rpc.RenewRequest) (rpc.RenewResponse, error) {
 		role = swarm.NodeRoleManager
 	}
 
-	cert, err := pki.Sign(ca, req.CSR, s.ID, node.ID, role, CertValidity(s), time.Now())
+	subject := pki.Peer{
+		SwarmID:  s.ID,
+		NodeID:   node.ID,
+		Role:     role,
+		SignedAt: snap.Index(),
+	}
+	cert, err := pki.Sign(ca, req.CSR, subject, CertValidity(s), time.Now())
 	if err != nil {
 		return rpc.RenewResponse{}, errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}

@@ -130,7 +130,13 @@ func (m *Manager) newJoinResponse(
 		return nil, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
 	}
 
-	cert, err := pki.Sign(ca, req.CSR, s.ID, node.ID, node.Spec.Role, CertValidity(s), now)
+	subject := pki.Peer{
+		SwarmID:  s.ID,
+		NodeID:   node.ID,
+		Role:     node.Spec.Role,
+		SignedAt: snap.Index(),
+	}
+	cert, err := pki.Sign(ca, req.CSR, subject, CertValidity(s), now)
 	if err != nil {
 		return nil, errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}

@@ -120,7 +120,13 @@ func newManagerIdentity(t *testing.T, ca *cluster.Authority, swarmID, nodeID str
 		t.Fatal(err)
 	}
 
-	cert, err := pki.Sign(ca, csr, swarmID, nodeID, swarm.NodeRoleManager, time.Hour, time.Now())
+	subject := pki.Peer{
+		SwarmID:  swarmID,
+		NodeID:   nodeID,
+		Role:     swarm.NodeRoleManager,
+		SignedAt: 1,
+	}
+	cert, err := pki.Sign(ca, csr, subject, time.Hour, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		cert, err := pki.Sign(ca, csr, "sw", id, role, time.Hour, time.Now())
+		cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "sw", NodeID: id, Role: role}, time.Hour, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
