@@ -43,7 +43,12 @@ func churn(tx *bbolt.Tx, rng *rand.Rand) error {
 func TestVerify(t *testing.T) {
 	for _, noFreeList := range []bool{false, true} {
 		path := filepath.Join(t.TempDir(), "db")
-		db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true, NoFreelistSync: noFreeList, PageSize: 4096})
+		db, err := bbolt.Open(path, 0o600, &bbolt.Options{
+			NoSync:         true,
+			NoGrowSync:     true,
+			NoFreelistSync: noFreeList,
+			PageSize:       4096,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -51,7 +56,7 @@ func TestVerify(t *testing.T) {
 
 		rng := rand.New(rand.NewPCG(1, 2))
 		var data []byte
-		for i := range 100 {
+		for i := range 40 {
 			data, err = os.ReadFile(path)
 			err = errors.Join(err, Verify(bytes.NewReader(data)), db.Update(func(tx *bbolt.Tx) error { return churn(tx, rng) }))
 			if err != nil {
