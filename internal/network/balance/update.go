@@ -125,11 +125,11 @@ func changeSet[K, V comparable](w *writer, s *nftables.Set, old, want map[K]V, k
 
 	w.changed = w.changed || len(del)+len(add) > 0
 	if len(del) > 0 {
-		w.keepErr(w.conn.SetDeleteElements(s, del))
+		w.keepErr(ruleset.DeleteElements(w.conn, s, del))
 	}
 
 	if len(add) > 0 {
-		w.keepErr(w.conn.SetAddElements(s, add))
+		w.keepErr(ruleset.AddElements(w.conn, s, add))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/internal/network/ruleset"
 )
 
 // datagramsSet records the VIPs to which the container has sent UDP, so that most changes can skip the conntrack
@@ -93,7 +94,8 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 		active = append(active, nftables.SetElement{Key: a.AsSlice()})
 	}
 
-	w.keepErr(w.conn.SetAddElements(&nftables.Set{Table: w.table, Name: datagramsSet, KeyType: w.addrType}, active))
+	set := &nftables.Set{Table: w.table, Name: datagramsSet, KeyType: w.addrType}
+	w.keepErr(ruleset.AddElements(w.conn, set, active))
 	return w.flush()
 }
 
