@@ -44,9 +44,13 @@ func (a *adapter) lookup(name string) (string, bool) {
 // only a warning.
 func (a *adapter) readDotEnv() {
 	vars := map[string]string{}
+	warning := ""
 	text, err := a.readEnvFile(".env")
 	if err == nil {
-		err = a.parseEnv(".env", text, vars)
+		warning, err = a.parseEnv(".env", text, vars)
+	}
+	if warning != "" {
+		a.findings = append(a.findings, finding{file: ".env", text: warning})
 	}
 
 	switch {
@@ -72,23 +76,77 @@ func (a *adapter) readEnvFile(path string) (string, error) {
 	return string(data), objectError("file", path, err)
 }
 
-// parseEnv adds the variables in text to vars, using Compose's syntax.
-func (a *adapter) parseEnv(path, text string, vars map[string]string) error {
-	return dotenv.ParseWithFormat(strings.NewReader(lineEnds.Replace(text)+"\n"), path, vars, a.lookup, "")
+// maxSubstituted limits the bytes that one file copies from its own variables, which can double with each line.
+const maxSubstituted = 16 << 20
+
+// parseEnv adds the variables in text to vars, using Compose's syntax. It returns a warning if a value refers to an
+// unset variable. The parser's own messages quote values, or the end of a password such as pa$word, so none is shown.
+func (a *adapter) parseEnv(path, text string, vars map[string]string) (warning string, err error) {
+	var logged strings.Builder
+	defer logrus.SetOutput(logrus.StandardLogger().Out)
+	logrus.SetOutput(&logged)
+
+	substituted := 0
+	lookup := func(name string) (string, bool) {
+		substituted += len(vars[name])
+		if substituted > maxSubstituted {
+			return "", true
+		}
+
+		return a.lookup(name)
+	}
+	parse := func(text string) error {
+		return dotenv.ParseWithFormat(strings.NewReader(text+"\n"), path, vars, lookup, "")
+	}
+
+	text = lineEnds.Replace(text)
+	switch {
+	case parse(text) != nil:
+		return "", locateEnvError(path, text, parse)
+	case substituted > maxSubstituted:
+		return "", fmt.Errorf("file %s: its variables expand to more than %d MiB", path, maxSubstituted>>20)
+	case logged.Len() > 0:
+		return "a value refers to an unset variable, which becomes empty: for a plain $, use 'single quotes'", nil
+	}
+
+	return "", nil
+}
+
+// maxValueLines is the longest quoted value that locateEnvError sees as one entry. A private key has about 50 lines.
+const maxValueLines = 200
+
+// locateEnvError returns an error with the line of the first entry that parse rejects, and none of its text.
+func locateEnvError(path, text string, parse func(string) error) error {
+	lines := strings.Split(text, "\n")
+	start := 0
+	for end := 1; end <= min(len(lines), start+maxValueLines); end++ {
+		if parse(strings.Join(lines[start:end], "\n")) == nil {
+			start = end
+		}
+	}
+
+	return fmt.Errorf("file %s: line %d is not a valid NAME=value: check its name, quotes and ${...}", path, start+1)
 }
 
 // parseRawEnv adds the variables in text to vars literally, as the Docker CLI does.
 func (a *adapter) parseRawEnv(path, text string, vars map[string]string) error {
-	lines, err := kvfile.ParseFromReader(strings.NewReader(text), func(name string) (string, bool) {
-		value, ok := a.Env[name]
-		return value, ok
-	})
-	for _, line := range lines {
-		name, value, _ := strings.Cut(line, "=")
-		vars[name] = value
+	parse := func(text string) error {
+		lines, err := kvfile.ParseFromReader(strings.NewReader(text), func(name string) (string, bool) {
+			value, ok := a.Env[name]
+			return value, ok
+		})
+		for _, line := range lines {
+			name, value, _ := strings.Cut(line, "=")
+			vars[name] = value
+		}
+
+		return err
+	}
+	if parse(text) != nil {
+		return locateEnvError(path, text, parse)
 	}
 
-	return objectError("file", path, err)
+	return nil
 }
 
 // loadEnvFile adds the variables of an env_file to vars. The file may have been written for the Docker CLI, so it
@@ -105,15 +163,11 @@ func (a *adapter) loadEnvFile(path string, raw bool, environment any, vars map[s
 
 	literal := maps.Clone(vars)
 	if a.parseRawEnv(path, text, literal) != nil {
-		return "", a.parseEnv(path, text, vars)
+		return a.parseEnv(path, text, vars)
 	}
 
-	// The parser logs the names of unset variables, and so the end of a password such as pa$word.
-	defer logrus.SetLevel(logrus.GetLevel())
-	logrus.SetLevel(logrus.ErrorLevel)
-
 	advice := fmt.Sprintf("to keep the values as written, use `env_file: [{path: %q, format: raw}]`", path)
-	if a.parseEnv(path, text, vars) != nil {
+	if _, err := a.parseEnv(path, text, vars); err != nil {
 		clear(vars)
 		maps.Copy(vars, literal)
 		return path + " is not valid in Compose's syntax and is read literally: " +

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -48,5 +49,23 @@ func TestEnvFileWarnings(t *testing.T) {
 				t.Errorf("warnings %q, want %q and no value", got, c.warning)
 			}
 		})
+	}
+}
+
+func TestEnvErrorsShowNoValue(t *testing.T) {
+	for text, want := range map[string]string{
+		"export A='1\n2'\nP='secret\nB=1":                    "line 3 is not",
+		"export A=1\nP!=secret":                              "line 2 is not",
+		"export P=${secret":                                  "line 1 is not",
+		"export P=pa$secret":                                 "an unset variable",
+		"export A=secret\n" + strings.Repeat("A=$A$A\n", 60): "more than 16 MiB",
+	} {
+		for name, service := range map[string]string{".env": "", "app.env": ", env_file: app.env"} {
+			var out strings.Builder
+			_, err := Load("s", Options{Files: writeFiles(t, map[string]string{name: text}, "services: {a: {image: x"+service+"}}")}, &out)
+			if got := fmt.Sprint(out.String(), err); !strings.Contains(got, want) || strings.Contains(got, "secret") {
+				t.Errorf("%.30q in %s: %s", text, name, got)
+			}
+		}
 	}
 }
