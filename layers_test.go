@@ -48,7 +48,8 @@ var layers = []struct {
 	{"internal/template", []string{"internal/cluster"}},
 	{"internal/plugin", []string{"internal/cluster"}},
 	// Control refuses a service by the same rules by which the engine would refuse its containers.
-	{"internal/control", []string{"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/engine/volume",
+	{"internal/runnable", []string{"internal/cluster", "internal/engine/ledger", "internal/engine/volume"}},
+	{"internal/control", []string{"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/runnable",
 		"internal/once", "internal/store", "internal/pki", "internal/template"}},
 	{"internal/tasklog", []string{"internal/cluster", "internal/control", "internal/engine", "internal/link", "internal/logquery"}},
 	// A dry run is the API over a copy of the records.
@@ -104,7 +105,7 @@ var layers = []struct {
 	// And machines, which installs the daemon.
 	{"cmd/shoal/internal/machines", []string{"cmd/shoal/internal/daemon", "internal/doctor", "internal/release", "internal/setup"}},
 	// And compose, which checks files as a manager would.
-	{"cmd/shoal/internal/compose", []string{"internal/cluster", "internal/template"}},
+	{"cmd/shoal/internal/compose", []string{"internal/cluster", "internal/runnable", "internal/template"}},
 	{"cmd/shoal/internal/stack", []string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/logsearch", []string{"cmd/shoal/internal/daemon", "internal/logquery", "internal/timespec"}},
 	{"cmd/shoal/internal/rotate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},

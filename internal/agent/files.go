@@ -195,6 +195,7 @@ func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]e
 	}
 	refs := template.Files{Secret: payload, Config: payload}
 
+	size := 0
 	add := func(kind, name, id string, f engine.File, uid, gid string, expand expandFunc) error {
 		file, ok := s.getForTask(t, id)
 		switch {
@@ -219,7 +220,8 @@ func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]e
 		}
 
 		out = append(out, f)
-		return nil
+		size += len(f.Data)
+		return cluster.CheckFileBytes(size) // managers cannot know what templates and drivers yield
 	}
 
 	for _, ref := range c.Secrets {

@@ -91,18 +91,16 @@ func portStatus(t *cluster.Task, info *container.InspectResponse) swarm.PortStat
 				continue
 			}
 
-			p := swarm.PortConfig{
+			st.Ports = append(st.Ports, swarm.PortConfig{
 				Protocol:      port.Proto(),
 				TargetPort:    uint32(port.Num()),
 				PublishedPort: uint32(n),
 				PublishMode:   swarm.PortConfigPublishModeHost,
-			}
-			if !slices.Contains(st.Ports, p) {
-				st.Ports = append(st.Ports, p)
-			}
+			})
 		}
 	}
 
 	slices.SortFunc(st.Ports, swarm.PortConfig.Compare)
+	st.Ports = slices.Compact(st.Ports) // one binding for each address
 	return st
 }

@@ -46,14 +46,9 @@ func FixedHostPorts(ports []swarm.PortConfig) []HostPort {
 }
 
 // NodePorts returns the ports that the task is known to occupy on its node, whether requested or picked by the node.
+// A port may be listed twice.
 func (t *Task) NodePorts() []HostPort {
-	fixed := FixedHostPorts(t.HostPorts)
-	for _, p := range FixedHostPorts(t.Status.PortStatus.Ports) {
-		if !slices.Contains(fixed, p) {
-			fixed = append(fixed, p)
-		}
-	}
-	return fixed
+	return append(FixedHostPorts(t.HostPorts), FixedHostPorts(t.Status.PortStatus.Ports)...)
 }
 
 // MatchesService reports whether the task is up to date with the service's task template, host-mode ports and [Access].

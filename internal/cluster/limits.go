@@ -6,6 +6,7 @@ import (
 	"iter"
 	"strconv"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 )
 
@@ -25,6 +26,47 @@ const (
 
 // MaxPreferences limits a service's placement preferences. The cost of ranking nodes grows with their square.
 const MaxPreferences = 64
+
+// maxFileBytes limits the secrets and configs of one task, which its node keeps in memory.
+const maxFileBytes = 64 << 20
+
+// CheckFileBytes returns an InvalidArgument error if a task may not have that many bytes of secrets and configs.
+func CheckFileBytes(size int) error {
+	if size <= maxFileBytes {
+		return nil
+	}
+
+	return invalidArgument("secrets and configs of %d bytes are too large: a task may have %d MiB; "+
+		"put large files into the image or a volume", size, maxFileBytes>>20)
+}
+
+// Each subnet and reserved address of a network is compared with the others, and with those of other networks.
+const (
+	maxSubnets      = 256
+	maxAuxAddresses = 4096
+)
+
+// CheckIPAMSize returns an InvalidArgument error if a network of any driver has too many subnets or auxiliary
+// addresses. ipam may be nil.
+func CheckIPAMSize(ipam *network.IPAM) error {
+	if ipam == nil {
+		return nil
+	}
+	if n := len(ipam.Config); n > maxSubnets {
+		return invalidArgument("%d subnets are too many: the maximum is %d; use larger ones", n, maxSubnets)
+	}
+
+	aux := 0
+	for _, c := range ipam.Config {
+		aux += len(c.AuxAddress)
+	}
+	if aux > maxAuxAddresses {
+		return invalidArgument("%d auxiliary addresses are too many: the maximum is %d; use an ip-range",
+			aux, maxAuxAddresses)
+	}
+
+	return nil
+}
 
 // ParseTaskLimit returns the value of [labelMaxReplicas] among a swarm's labels, or 0 if it is not set.
 func ParseTaskLimit(labels map[string]string) (uint64, error) {

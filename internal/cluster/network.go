@@ -121,6 +121,10 @@ func ValidateNetwork(r network.CreateRequest) error {
 		return invalidArgument("invalid network name: %q: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed", r.Name)
 	}
 
+	if err := CheckIPAMSize(r.IPAM); err != nil {
+		return err
+	}
+
 	if r.IPAM != nil {
 		if err := validateIPAM(r.IPAM.Config); err != nil {
 			return err

@@ -194,6 +194,8 @@ func (m *Manager) transact(ctx context.Context, fn func(*store.Tx) error) error 
 	}
 
 	switch {
+	case errors.Is(err, store.ErrTooLarge):
+		return invalidArgument("%s", err)
 	case errors.Is(err, store.ErrNotLeader):
 		return errdefs.ErrUnavailable.WithMessage(NoLeader)
 	case errors.Is(err, context.DeadlineExceeded):

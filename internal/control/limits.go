@@ -33,3 +33,36 @@ func peakTasks(s *cluster.Service) uint64 {
 
 	return s.ConcurrentTasks()
 }
+
+// checkFileBytes rejects a service whose secrets and configs grow beyond what a task may have. old is nil for a new
+// service.
+func checkFileBytes(snap *store.Snapshot, s, old *cluster.Service) error {
+	size := fileBytes(snap, s)
+	if err := cluster.CheckFileBytes(size); err != nil && (old == nil || size > fileBytes(snap, old)) {
+		return invalidArgument("service %s: %s", s.Spec.Name, err)
+	}
+
+	return nil
+}
+
+// fileBytes returns the size of a task's secrets and configs, before templates and secret drivers.
+func fileBytes(snap *store.Snapshot, s *cluster.Service) (size int) {
+	c := s.Spec.TaskTemplate.ContainerSpec
+	if c == nil {
+		return 0
+	}
+
+	for _, r := range c.Secrets {
+		if secret, ok := store.Get[*cluster.SecretData](snap, r.SecretID); ok {
+			size += len(secret.Data)
+		}
+	}
+
+	for _, r := range c.Configs {
+		if config, ok := store.Get[*cluster.Config](snap, r.ConfigID); ok {
+			size += len(config.Spec.Data)
+		}
+	}
+
+	return size
+}

@@ -1,19 +1,15 @@
 package control
 
 import (
-	"errors"
-	"fmt"
-	"path"
+	"cmp"
+	"maps"
 	"slices"
-	"strings"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/runnable"
 )
 
 // checkRunnable rejects settings that can work on no node. A service may keep the ones it already has, so that it
@@ -21,12 +17,12 @@ import (
 func checkRunnable(s, old *cluster.Service) error {
 	known := map[string]bool{}
 	if old != nil {
-		for _, err := range findProblems(&old.Spec) {
+		for _, err := range runnable.Problems(&old.Spec) {
 			known[err.Error()] = true
 		}
 	}
 
-	for _, err := range findProblems(&s.Spec) {
+	for _, err := range runnable.Problems(&s.Spec) {
 		if !known[err.Error()] {
 			return invalidArgument("service %s: %s", s.Spec.Name, err)
 		}
@@ -35,77 +31,28 @@ func checkRunnable(s, old *cluster.Service) error {
 	return nil
 }
 
-// findProblems returns an error for each setting that can work on no node.
-func findProblems(spec *swarm.ServiceSpec) []error {
-	errs := findUnreachablePorts(spec)
-	if p := spec.TaskTemplate.Placement; p != nil && len(p.Preferences) > cluster.MaxPreferences {
-		errs = append(errs, fmt.Errorf("%d placement preferences are too many: the maximum is %d",
-			len(p.Preferences), cluster.MaxPreferences))
-	}
-
-	if c := spec.TaskTemplate.ContainerSpec; c != nil {
-		errs = append(errs, checkContainerOptions(c))
-		targets := map[string]bool{}
-		for _, m := range c.Mounts {
-			errs = append(errs, checkMount(m))
-
-			target := path.Clean(m.Target)
-			if targets[target] {
-				errs = append(errs, errors.New("duplicate mount point: "+target))
-			}
-
-			targets[target] = true
+// warnChangedVolumes returns a warning for each named volume whose driver options an update changes.
+func warnChangedVolumes(old, next *swarm.ServiceSpec) (warnings []string) {
+	before, after := volumeOptions(old), volumeOptions(next)
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		if options, ok := before[name]; ok && len(after[name]) > 0 && !maps.Equal(options, after[name]) {
+			warnings = append(warnings, "volume "+name+" keeps its old options on the nodes that have it: "+
+				"a volume's options cannot change in place, so give it a new name")
 		}
 	}
 
-	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	return warnings
 }
 
-// findUnreachablePorts returns an error for each port that is published from the host's network, where nothing
-// forwards it. A host-mode port that maps to itself needs no forwarding.
-func findUnreachablePorts(spec *swarm.ServiceSpec) (errs []error) {
-	if !cluster.UsesNetwork(&spec.TaskTemplate, cluster.HostNetwork) {
-		return nil
-	}
-
-	for _, p := range endpointSpec(*spec).Ports {
-		if p.PublishMode != swarm.PortConfigPublishModeHost || p.PublishedPort != p.TargetPort {
-			errs = append(errs, fmt.Errorf("port %d cannot be published from the host network, where tasks listen "+
-				"directly on their node's ports: remove the published port, or use another network", p.TargetPort))
+// volumeOptions returns the driver options of the service's named volumes.
+func volumeOptions(spec *swarm.ServiceSpec) map[string]map[string]string {
+	options := map[string]map[string]string{}
+	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+		if m.Type == mount.TypeVolume && m.Source != "" {
+			driver := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).DriverConfig
+			options[m.Source] = cmp.Or(driver, &mount.Driver{}).Options
 		}
 	}
 
-	return errs
+	return options
 }
-
-// checkContainerOptions applies those of the engine's checks that do not depend on the node.
-func checkContainerOptions(c *swarm.ContainerSpec) error {
-	config := &container.Config{WorkingDir: c.Dir, Env: c.Env, StopSignal: c.StopSignal}
-	if !isTemplate(c.Hostname) {
-		config.Hostname = c.Hostname
-	}
-
-	if err := ledger.CheckProcess(config); err != nil {
-		return err
-	}
-
-	return ledger.CheckOptions(config, &container.HostConfig{OomScoreAdj: int(c.OomScoreAdj)})
-}
-
-func checkMount(m mount.Mount) error {
-	if o := m.TmpfsOptions; o != nil && o.SizeBytes < 0 {
-		return fmt.Errorf("mount at %s: invalid tmpfs size %d: must not be negative", m.Target, o.SizeBytes)
-	}
-
-	if m.Type == mount.TypeVolume && isTemplate(m.Source) {
-		m.Source = "template" // only the node knows the name
-	}
-
-	if err := volume.CheckMount(m); err != nil {
-		return fmt.Errorf("mount at %s: %w", m.Target, err)
-	}
-
-	return nil
-}
-
-func isTemplate(text string) bool { return strings.Contains(text, "{{") }

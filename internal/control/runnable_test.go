@@ -42,6 +42,8 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 		{volume("data", driver("local", "type")), `missing required option: "device"`},
 		{volume("a/b", driver("plugin", "any")), ""},
 		{volume("data-{{.Task.Slot}}", nil), ""},
+		{volume("a/{{.Task.Slot}}", nil), "includes invalid characters"},
+		{func(s *S) { s.TaskTemplate.ContainerSpec.CapabilityAdd = []string{"all", "nope"} }, `unknown capability: "CAP_NOPE"`},
 		{volume("", nil), ""},
 		{mounts(mount.Mount{Type: "bind", Source: "/only/on/a/worker", Target: "/v"}), ""},
 		{mounts(mount.Mount{Type: "tmpfs", Target: "/v", BindOptions: &mount.BindOptions{}}), "BindOptions must not be specified"},
@@ -113,6 +115,26 @@ func TestRollbackToSettingsThatAreNowRefused(t *testing.T) {
 	for _, opts := range []control.UpdateOptions{{}, {Rollback: "previous"}} {
 		if err := replaceSpec(t, c, spec("web", 1), opts); err != nil {
 			t.Fatal(err)
+		}
+	}
+}
+
+func TestChangedVolumeOptionsAreNamed(t *testing.T) {
+	c, s := newControl(t, fakeRegistry{})
+	withDevice := func(device string) swarm.ServiceSpec {
+		m := mount.Mount{Type: "volume", Source: "data", Target: "/v"}
+		m.VolumeOptions = &mount.VolumeOptions{DriverConfig: &mount.Driver{Options: map[string]string{"type": "ext4", "device": device}}}
+		sp := spec("web", 1)
+		sp.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{m}
+		return sp
+	}
+	mustCreate(t, c, withDevice("/dev/a"))
+
+	for want, device := range []string{"/dev/a", "/dev/b"} {
+		old, _ := s.Snapshot().ServiceByName("web")
+		resp, err := c.UpdateService(t.Context(), "web", old.Version.Index, withDevice(device), control.UpdateOptions{})
+		if err != nil || len(resp.Warnings) != want {
+			t.Errorf("%s: %+v, %v", device, resp, err)
 		}
 	}
 }

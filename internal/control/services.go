@@ -135,6 +135,9 @@ func (c *Control) CreateService(
 		if err := checkRunnable(s, nil); err != nil {
 			return err
 		}
+		if err := checkFileBytes(tx.Snapshot, s, nil); err != nil {
+			return err
+		}
 		if err := checkAccess(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
@@ -383,6 +386,9 @@ func (c *Control) UpdateService(
 		if err := checkRunnable(s, old); err != nil && !rollback { // the previous spec may predate the check
 			return err
 		}
+		if err := checkFileBytes(tx.Snapshot, s, old); err != nil {
+			return err
+		}
 		if err := checkAccess(tx.Snapshot, s, old); err != nil {
 			return err
 		}
@@ -399,6 +405,7 @@ func (c *Control) UpdateService(
 			return err
 		}
 
+		warnings = append(warnings, warnChangedVolumes(&old.Spec, &s.Spec)...)
 		if sameTemplate(s.Spec.TaskTemplate, old.Spec.TaskTemplate) {
 			s.Spec.TaskTemplate = old.Spec.TaskTemplate // an equivalent template must not restart tasks
 		}

@@ -26,6 +26,8 @@ const (
 
 	// maxSubnetSize is the longest subnet prefix that Docker accepts. It leaves 8 addresses.
 	maxSubnetSize = 29
+	// maxPools limits the default address pools, which are compared pairwise.
+	maxPools = 1024
 )
 
 // defaultPool returns Swarm's default address pool.
@@ -101,6 +103,11 @@ func AddressPools(
 
 	if size > maxSubnetSize {
 		return nil, 0, netip.Prefix{}, invalidArgument("subnet size is out of range: %d", size)
+	}
+
+	if len(requested) > maxPools {
+		return nil, 0, netip.Prefix{}, invalidArgument("%d address pools are too many: the maximum is %d",
+			len(requested), maxPools)
 	}
 
 	for _, p := range requested {

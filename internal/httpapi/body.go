@@ -1,8 +1,10 @@
 package httpapi
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -51,6 +53,26 @@ func isUpload(rt *route) bool {
 	}
 
 	return false
+}
+
+// maxJSONObjects bounds the memory of a decoded body, where the two bytes {} become a struct of hundreds. A container
+// that publishes every port needs 131,070.
+const maxJSONObjects = 150_000
+
+// objectLimiter fails after maxJSONObjects opening braces. It counts those in strings too.
+type objectLimiter struct {
+	io.Reader
+	count int
+}
+
+func (l *objectLimiter) Read(p []byte) (int, error) {
+	n, err := l.Reader.Read(p)
+	l.count += bytes.Count(p[:n], []byte("{"))
+	if l.count > maxJSONObjects {
+		return 0, fmt.Errorf("too many objects: the maximum is %d", maxJSONObjects)
+	}
+
+	return n, err
 }
 
 type timedBodyKey struct{}

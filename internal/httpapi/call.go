@@ -189,7 +189,7 @@ func (c *call) decodeBody(v any) error {
 		return errTooLarge
 	}
 
-	var body io.Reader = http.MaxBytesReader(c.w, c.Body, maxJSONSize)
+	var body io.Reader = &objectLimiter{Reader: http.MaxBytesReader(c.w, c.Body, maxJSONSize)}
 	if compat.HasRequestRules(c.route.key(), c.version) {
 		var raw json.RawMessage
 		if err := decodeOne(body, &raw); err != nil {

@@ -93,6 +93,10 @@ func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose 
 
 // CreateNetwork creates overlay networks in the swarm and all others locally.
 func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.CreateResponse, error) {
+	if err := cluster.CheckIPAMSize(r.IPAM); err != nil {
+		return nil, err
+	}
+
 	if r.Driver == "overlay" || r.Scope == "swarm" || r.Ingress {
 		// Other nodes respond that they are not managers.
 		if b.node.manager() != nil {

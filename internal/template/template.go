@@ -44,10 +44,13 @@ type facts struct {
 		Platform     struct{ Architecture, OS string }
 	}
 	Task struct{ ID, Name, Slot string }
+
+	// budget is shared by all templates of a spec, which may have thousands.
+	budget budget
 }
 
 func factsOf(t *cluster.Task, n Node) *facts {
-	f := &facts{}
+	f := &facts{budget: budget{left: maxSteps}}
 	f.Service.ID = t.ServiceID
 	f.Service.Name = t.ServiceName
 	f.Service.Labels = t.Labels
@@ -286,7 +289,7 @@ func expand(f *facts, text string, extraFuncs template.FuncMap) (string, error) 
 		return text, nil
 	}
 
-	b := &budget{left: maxSteps}
+	b := &f.budget
 	tmpl, err := template.New("expansion").Option("missingkey=error").Funcs(b.functions()).Funcs(extraFuncs).Parse(text)
 	if err != nil {
 		return "", err
@@ -298,6 +301,7 @@ func expand(f *facts, text string, extraFuncs template.FuncMap) (string, error) 
 		return "", err
 	}
 
+	b.left -= out.buf.Len() / 64 // leaves less for the next template
 	return out.buf.String(), nil
 }
 

@@ -282,8 +282,10 @@ func (c *Container) dnsNames(name string, aliases []string) []string {
 	}
 
 	var out []string
+	seen := map[string]bool{"": true}
 	for _, n := range slices.Concat([]string{c.Name}, aliases, []string{c.ID[:12], c.Config.Hostname}) {
-		if n != "" && !slices.Contains(out, n) {
+		if !seen[n] {
+			seen[n] = true
 			out = append(out, n)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/containerd/containerd/v2/pkg/cap"
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
@@ -25,6 +26,10 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	}
 
 	if err := checkNoNullLimits(&h.Resources); err != nil {
+		return err
+	}
+
+	if err := checkListSizes(c, h); err != nil {
 		return err
 	}
 
@@ -76,6 +81,40 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	}
 
 	return nil
+}
+
+// checkListSizes limits the lists whose entries are compared pairwise when a container is created or started.
+func checkListSizes(c *container.Config, h *container.HostConfig) error {
+	for _, list := range []struct {
+		what         string
+		count, limit int
+	}{
+		{"environment variables", len(c.Env), 10_000},
+		{"mounts", len(h.Mounts) + len(h.Binds) + len(h.Tmpfs) + len(c.Volumes), 2000},
+		{"groups", len(h.GroupAdd), 10_000},
+	} {
+		if list.count > list.limit {
+			return Errorf(errdefs.ErrInvalidArgument, "%d %s are too many: the maximum is %d",
+				list.count, list.what, list.limit)
+		}
+	}
+
+	return nil
+}
+
+// ParseCapability returns "ALL" or the kernel's spelling of a capability's name.
+func ParseCapability(name string) (string, error) {
+	name = strings.ToUpper(name)
+	if name == "ALL" {
+		return name, nil
+	}
+
+	name = "CAP_" + strings.TrimPrefix(name, "CAP_")
+	if !slices.Contains(cap.Known(), name) {
+		return "", Errorf(errdefs.ErrInvalidArgument, "unknown capability: %q", name)
+	}
+
+	return name, nil
 }
 
 // checkJoinedNetwork rejects options that conflict with joining another container's network namespace.

@@ -81,3 +81,16 @@ func TestLoad(t *testing.T) {
 		})
 	}
 }
+
+func TestLoadRefusesWhatCannotWork(t *testing.T) {
+	for text, want := range map[string]string{
+		"services:\n  a:\n    image: x\n    stop_signal: NOPE":                                      ":4: error: service a: invalid signal",
+		"services: {a: {image: x}}\nnetworks: {default: {ipam: {config: [{subnet: 10.1.1.0/33}]}}}": ":2: error: network default: invalid subnet",
+	} {
+		var out strings.Builder
+		_, err := Load("s", Options{Files: writeFiles(t, nil, text)}, &out)
+		if err == nil || !strings.Contains(out.String()+err.Error(), want) {
+			t.Errorf("got %s%v, want %q", &out, err, want)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"os"
 	"slices"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/runnable"
 	"shoal.dev/shoal/internal/template"
 )
 
@@ -108,6 +110,12 @@ func objectError(kind, name string, err error) error {
 }
 
 func (s *Stack) addNetwork(name string) error {
+	for _, pool := range s.config.Networks[name].Ipam.Config {
+		if _, err := netip.ParsePrefix(pool.Subnet); err != nil && pool.Subnet != "" { // docker/cli would drop it
+			return fmt.Errorf("network %s: invalid subnet %q: write it like 10.1.0.0/24", name, pool.Subnet)
+		}
+	}
+
 	networks, external := convert.Networks(s.namespace, s.config.Networks, map[string]struct{}{name: {}})
 	s.ExternalNetworks = append(s.ExternalNetworks, external...)
 	for fullName, o := range networks {
@@ -182,7 +190,7 @@ func (s *Stack) addService(name string) error {
 	s.Services = append(s.Services, spec)
 	err = cmp.Or(cluster.ValidateServiceSpec(spec), template.Check(&spec), cluster.CheckServiceSupported(spec))
 	_, accessErr := cluster.ParseAccess(spec.Labels)
-	return objectError("service", name, cmp.Or(err, accessErr, portErr))
+	return objectError("service", name, cmp.Or(err, accessErr, portErr, cmp.Or(runnable.Problems(&spec)...)))
 }
 
 // claimPorts returns errPortInUse if an earlier service publishes one of the ports in the routing mesh too.

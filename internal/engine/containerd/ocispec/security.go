@@ -299,19 +299,13 @@ func resolveCapabilities(h *container.HostConfig) ([]string, error) {
 // normalizeCaps converts capability names to the kernel's spelling and reports whether ALL is among them.
 func normalizeCaps(available, list []string) (out []string, all bool, err error) {
 	for _, name := range list {
-		name = strings.ToUpper(name)
-		if name == "ALL" {
+		name, err := ledger.ParseCapability(name)
+		switch {
+		case err != nil:
+			return nil, false, err
+		case name == "ALL":
 			all = true
 			continue
-		}
-
-		if !strings.HasPrefix(name, "CAP_") {
-			name = "CAP_" + name
-		}
-
-		switch {
-		case !slices.Contains(cap.Known(), name):
-			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument, "unknown capability: %q", name)
 		case !slices.Contains(available, name):
 			return nil, false, ledger.Errorf(errdefs.ErrInvalidArgument,
 				"capability not supported by your kernel or not available in the current environment: %q", name)

@@ -1,0 +1,97 @@
+// Package runnable finds the settings of a valid service spec that can work on no node, or that would hold up the other
+// services. Managers and the client's check of Compose files share it.
+package runnable
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	// maxMeshPorts limits a service's ports on the routing mesh. The kernel loads them in quadratic time, during which no
+	// task starts on any node.
+	maxMeshPorts = 2048
+	// maxHostPorts leaves room for the 10,000 ports of a media server, in two protocols.
+	maxHostPorts = 20_480
+	// maxEntries limits the lists whose entries cost work for each task or node.
+	maxEntries = 1000
+)
+
+// Problems returns an error for each such setting.
+func Problems(spec *swarm.ServiceSpec) []error {
+	errs := append(findLongLists(spec), findUnreachablePorts(spec)...)
+	if c := spec.TaskTemplate.ContainerSpec; c != nil {
+		errs = append(errs, checkContainerOptions(c))
+		targets := map[string]bool{}
+		for _, m := range c.Mounts {
+			errs = append(errs, checkMount(m))
+
+			target := path.Clean(m.Target)
+			if targets[target] {
+				errs = append(errs, errors.New("duplicate mount point: "+target))
+			}
+
+			targets[target] = true
+		}
+	}
+
+	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+}
+
+// findUnreachablePorts returns an error for each port that is published from the host's network, where nothing
+// forwards it. A host-mode port that maps to itself needs no forwarding.
+func findUnreachablePorts(spec *swarm.ServiceSpec) (errs []error) {
+	if spec.EndpointSpec == nil || !cluster.UsesNetwork(&spec.TaskTemplate, cluster.HostNetwork) {
+		return nil
+	}
+
+	for _, p := range spec.EndpointSpec.Ports {
+		if p.PublishMode != swarm.PortConfigPublishModeHost || p.PublishedPort != p.TargetPort {
+			errs = append(errs, fmt.Errorf("port %d cannot be published from the host network, where tasks listen "+
+				"directly on their node's ports: remove the published port, or use another network", p.TargetPort))
+		}
+	}
+
+	return errs
+}
+
+// findLongLists returns an error for each list that is over its limit.
+func findLongLists(spec *swarm.ServiceSpec) (errs []error) {
+	check := func(what string, count, limit int, advice string) {
+		if count > limit {
+			errs = append(errs, fmt.Errorf("%d %s are too many: the maximum is %d%s", count, what, limit, advice))
+		}
+	}
+
+	if e := spec.EndpointSpec; e != nil {
+		onHost := len(cluster.HostPorts(e))
+		check("ports on the routing mesh", len(e.Ports)-onHost, maxMeshPorts, "; use mode=host or the host's network")
+		check("host-mode ports", onHost, maxHostPorts, "; use the host's network")
+	}
+
+	task := &spec.TaskTemplate
+	if p := task.Placement; p != nil {
+		check("placement preferences", len(p.Preferences), cluster.MaxPreferences, "")
+		check("constraints", len(p.Constraints), maxEntries, "")
+		check("platforms", len(p.Platforms), maxEntries, "")
+	}
+	if r := task.Resources; r != nil && r.Reservations != nil {
+		check("generic resources", len(r.Reservations.GenericResources), maxEntries, "")
+	}
+	if c := task.ContainerSpec; c != nil {
+		check("secrets and configs", len(c.Secrets)+len(c.Configs), maxEntries, "")
+	}
+
+	check("networks", len(task.Networks), maxEntries, "")
+	for _, n := range task.Networks {
+		check("aliases on a network", len(n.Aliases), maxEntries, "")
+	}
+
+	return errs
+}
