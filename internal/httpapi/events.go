@@ -48,7 +48,7 @@ func (a *api) streamEvents(c *call) error {
 	}
 
 	past, live := a.Events.Recall(c.Context(), since)
-	if since.IsZero() && until.IsZero() {
+	if c.query.Get("since") == "" && until.IsZero() {
 		past = nil
 	}
 

@@ -1,6 +1,7 @@
 package httpapi_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -138,6 +139,21 @@ func TestEventsOfThePast(t *testing.T) {
 				t.Errorf("status %d: %s", w.Code, d)
 			}
 		})
+	}
+}
+
+func TestEventsSinceZero(t *testing.T) {
+	for query, want := range map[string]int{"": 0, "since=0": len(pastEvents())} {
+		e := apitest.NewEngine()
+		e.Past = pastEvents()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // ends the stream after the past
+
+		w := httptest.NewRecorder()
+		newHandler(e, apitest.NewSwarm()).ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "/events?"+query, http.NoBody))
+		if got := strings.Count(w.Body.String(), "timeNano"); got != want {
+			t.Errorf("%q: %d events, want %d", query, got, want)
+		}
 	}
 }
 
