@@ -7,9 +7,9 @@ import (
 )
 
 // IsStranded reports whether a service's task was shut down on a node that is down, was last seen running, and has no
-// successor on any node. Such a task may be taken back when its node returns. Tasks of jobs never are.
+// successor on any node. Such a task may be taken back when its node returns.
 func (s *Snapshot) IsStranded(t *cluster.Task) bool {
-	if t.DesiredState != swarm.TaskStateShutdown || t.Status.State != swarm.TaskStateRunning || t.JobIteration != nil {
+	if t.DesiredState != swarm.TaskStateShutdown || t.Status.State != swarm.TaskStateRunning {
 		return false
 	}
 	if n, ok := Get[*cluster.Node](s, t.NodeID); !ok || n.Status.State != swarm.NodeStateDown {

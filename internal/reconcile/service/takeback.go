@@ -53,13 +53,17 @@ func (b *planBuilder) takeBackSlot(s *slot, n *cluster.Node) {
 		return // a stand-in is serving
 	}
 
+	if b.isIdleJob() || b.svc.Spec.Mode.ReplicatedJob != nil && !s.current.WantsToRun() {
+		return // the run, or the slot, already counts as over
+	}
+
 	for _, old := range s.tasks {
 		if old.NodeID != n.ID || !b.snap.IsStranded(old) {
 			continue
 		}
 
 		t := cluster.ShallowCopy(old)
-		t.DesiredState = swarm.TaskStateRunning
+		t.DesiredState = b.targetState()
 		t.Released = false
 		t.Moving = false
 		t.StartAt = b.env.Now // see endedWhileStranded

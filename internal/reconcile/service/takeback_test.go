@@ -44,3 +44,26 @@ func TestTakeBackTasks(t *testing.T) {
 		})
 	}
 }
+
+func TestTakeBackTasksOfJobs(t *testing.T) {
+	for again, want := range map[bool]swarm.TaskState{false: swarm.TaskStateComplete, true: swarm.TaskStateShutdown} {
+		s := plantest.New(t)
+		s.Node("n1", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
+		s.Service("web", 0, job(2, 1))
+		s.Plan(service.Planner{})
+		runOnNodes(s, "web", "n1")
+		id := s.Tasks("web")[0].ID
+		s.Settle(service.Planner{})
+
+		if again {
+			rerun(s)
+		}
+
+		s.Heard["n1"] = s.Now
+		s.Plan(liveness.Planner{})
+		s.Settle(service.Planner{})
+		if got := plantest.Get[*cluster.Task](s, id).DesiredState; got != want {
+			t.Errorf("run again: %v: desired state %s, want %s", again, got, want)
+		}
+	}
+}
