@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// maxMeshPorts limits a service's ports on the routing mesh. The kernel loads them in quadratic time, during which no
-	// task starts on any node.
+	// maxMeshPorts limits a service's ports on the routing mesh. The kernel loads them in quadratic time, during which
+	// no task starts on any node.
 	maxMeshPorts = 2048
 	// maxHostPorts leaves room for the 10,000 ports of a media server, in two protocols.
 	maxHostPorts = 20_480

@@ -44,7 +44,7 @@ const (
 
 var byteOrder = binary.NativeEndian
 
-// Verify checks every bucket of a file that nobody is writing. bbolt has no checksums, so a changed value passes.
+// Verify checks every bucket of a file that is not in use. bbolt has no checksums, so a changed value passes.
 func Verify(file io.ReaderAt) error {
 	p, err := NewReader(file)
 	if err != nil {

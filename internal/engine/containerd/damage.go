@@ -118,7 +118,7 @@ func (c *Config) lostContainers() (ids []string) {
 	return ids
 }
 
-// stopLostContainers stops the containers that have been set aside. Nobody could see or stop them later, and their
+// stopLostContainers stops the containers that have been set aside. Users could not see or stop them, and their
 // successors need their volumes, addresses and ports.
 func (e *Engine) stopLostContainers(ctx context.Context) {
 	var group errgroup.Group
