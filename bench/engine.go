@@ -68,10 +68,10 @@ func measureContainers(ctx context.Context, tb *testbed, r *Report, _ int) error
 			return err
 		}
 
-		name := "container create, start, rm -f, " + load.name
+		figure := "container create, start, rm -f, " + load.name
 		n := load.workers * load.perWorker
-		r.record(name, "ms", ms(spent.wall)/float64(n))
-		r.recordCPU(name, spent, n)
+		r.record(figure, "ms", ms(spent.wall)/float64(n))
+		r.recordCPU(figure, spent, n)
 	}
 
 	return nil
