@@ -2,6 +2,8 @@ package exposition
 
 import (
 	"context"
+	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -50,5 +52,31 @@ func TestToken(t *testing.T) {
 		if (w.Code == http.StatusOK) != ok || strings.Contains(w.Body.String(), "shoal_") != ok {
 			t.Errorf("%q: %d %s", header, w.Code, w.Body)
 		}
+	}
+}
+
+func TestServeTLS(t *testing.T) {
+	certs := httptest.NewTLSServer(nil) // only for its certificate and a client that trusts it
+	defer certs.Close()
+
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	done := make(chan error, 1)
+	go func() { done <- Serve(ctx, l, certs.TLS, Handler(oneTask{}, "1.0", ""), slog.New(slog.DiscardHandler)) }()
+
+	resp, err := certs.Client().Get("https://" + l.Addr().String() + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+
+	stop()
+	if err := <-done; err != nil || resp.StatusCode != http.StatusOK {
+		t.Errorf("%s, then %v", resp.Status, err)
 	}
 }

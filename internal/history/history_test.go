@@ -3,6 +3,7 @@ package history
 import (
 	"bytes"
 	"compress/gzip"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -258,6 +260,25 @@ func TestImportFillsGaps(t *testing.T) {
 			t.Errorf("%d kills", n)
 		}
 	}
+}
+
+// A manager measures, answers queries and copies at the same time.
+func TestConcurrentUse(t *testing.T) {
+	st := open(t, t.TempDir(), 1<<30)
+	var wg sync.WaitGroup
+	wg.Go(func() { fill(st, usage.Services, 0, 600, measured(1, "a")) })
+	for range 8 {
+		wg.Go(func() {
+			var export bytes.Buffer
+			_, err := st.Query(t.Context(), usage.Query{Of: usage.Services, Now: at(600)})
+			if err := errors.Join(err, st.Export(&export, at(0), at(600)), st.Import(&export)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+
+	wg.Wait()
+	wantMemory(t, st, 600, "a["+strings.Repeat("1 ", 59)+"1]")
 }
 
 func TestCrashLoopKeepsOtherKills(t *testing.T) {

@@ -140,14 +140,17 @@ func (st *Store) Add(kind usage.Kind, start time.Time, all []usage.Measurement) 
 		// Subjects that have a file come first, so that a new one cannot evict them after a restart.
 		var added []*usage.Measurement
 		for i := range all {
-			if st.series[seriesKey{kind, all[i].ID}] == nil {
+			switch s := st.series[seriesKey{kind, all[i].ID}]; {
+			case s == nil:
 				added = append(added, &all[i])
-			} else {
-				st.addOne(kind, at, &all[i])
+			case s.active:
+				st.addTo(s, at, &all[i])
+			default:
+				st.addTo(st.activate(kind, all[i].Subject), at, &all[i])
 			}
 		}
 		for _, m := range added {
-			st.addOne(kind, at, m)
+			st.addTo(st.activate(kind, m.Subject), at, m)
 		}
 
 		if distance(at, st.sweptAt) >= minute {
@@ -159,8 +162,8 @@ func (st *Store) Add(kind usage.Kind, start time.Time, all []usage.Measurement) 
 // distance returns the time between a and b, whichever is first: clocks can be set back.
 func distance(a, b int64) int64 { return max(a-b, b-a) }
 
-func (st *Store) addOne(kind usage.Kind, at int64, m *usage.Measurement) {
-	s := st.activate(kind, m.Subject)
+// addTo adds a measurement to an active series, unless s is nil.
+func (st *Store) addTo(s *series, at int64, m *usage.Measurement) {
 	if s == nil {
 		return
 	}
