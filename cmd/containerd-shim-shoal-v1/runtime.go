@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/containerd/go-runc"
@@ -30,6 +31,12 @@ func (m runtimeMonitor) StartLocked(cmd *exec.Cmd) (chan runc.Exit, error) {
 
 	cmd.Env = append(cmd.Env, "GOMAXPROCS=1") // runc mostly waits for the kernel
 
+	// crun leaves an exec in crun's process group. If that were the shim's, "kill 0" in the exec would end the shim.
+	cmd.SysProcAttr.Setsid = true
+	if err := setExecOOMScore(cmd); err != nil {
+		return nil, err
+	}
+
 	// The runtime is killed when the thread that started it exits. Mounting another container's many layers discards
 	// a thread, so keep this one until Wait.
 	runtime.LockOSThread()
@@ -48,6 +55,30 @@ func (m runtimeMonitor) Wait(cmd *exec.Cmd, exits chan runc.Exit) (int, error) {
 
 	defer runtime.UnlockOSThread()
 	return m.ProcessMonitor.Wait(cmd, exits)
+}
+
+// setExecOOMScore makes `crun exec` run with the OOM score of the process that it starts. crun 1.8 does not set it, and
+// the process would inherit the shim's protection.
+func setExecOOMScore(cmd *exec.Cmd) error {
+	flag := slices.Index(cmd.Args, "--process")
+	if flag < 0 || filepath.Base(cmd.Args[0]) != "crun" {
+		return nil
+	}
+
+	data, err := os.ReadFile(cmd.Args[flag+1])
+	if err != nil {
+		return err
+	}
+
+	var process struct{ OOMScoreAdj int }
+	if err := json.Unmarshal(data, &process); err != nil {
+		return err
+	}
+
+	const script = `echo "$0" >/proc/self/oom_score_adj && exec "$@"`
+	cmd.Args = append([]string{"sh", "-c", script, strconv.Itoa(process.OOMScoreAdj), cmd.Path}, cmd.Args[1:]...)
+	cmd.Path = "/bin/sh"
+	return nil
 }
 
 // emulateRunc carries out `runc --root ROOT ... start|delete ID` and reports whether that has succeeded.

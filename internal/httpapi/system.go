@@ -106,7 +106,7 @@ func (a *api) systemVersion(c *call) error {
 	var components []system.ComponentVersion
 	for _, p := range []struct{ name, version string }{
 		{"containerd", host.ContainerdCommit.ID},
-		{host.DefaultRuntime, host.RuncCommit.ID},
+		{"runc", host.RuncCommit.ID},
 		{host.InitBinary, host.InitCommit.ID},
 	} {
 		if p.name != "" && p.version != "" {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -102,6 +103,10 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	containerd.DescribeHost(&info, containerdNamespace)
 
 	info.Runtimes = map[string]system.RuntimeWithStatus{n.cfg.Runtime: {Runtime: system.Runtime{Path: n.cfg.Runtime}}}
+	if path, err := exec.LookPath("crun"); err == nil {
+		info.Runtimes["crun"] = system.RuntimeWithStatus{Runtime: system.Runtime{Path: path}}
+	}
+
 	for name, r := range n.cfg.Runtimes {
 		info.Runtimes[name] = system.RuntimeWithStatus{Runtime: r}
 	}

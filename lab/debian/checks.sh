@@ -61,6 +61,7 @@ check "a container outlives the daemon's restart" "$pid" shoal inspect keep --fo
 shoal run -d --name stopped --restart unless-stopped busybox:latest sleep 100000 >/dev/null
 shoal stop -t 0 stopped >/dev/null
 
+. /share/runtimes.sh
 . /share/volumes.sh
 
 # Networks on host interfaces, which a developer's kernel may not support. Tests skipped there must run here.

@@ -10,7 +10,7 @@ mkdir -p $dir/share
 if [ ! -e $dir/disk.img ]; then
 	rm -rf $dir/root
 	debootstrap --variant=minbase \
-		--include=systemd,systemd-sysv,dbus,udev,kmod,linux-image-amd64,runc,nftables,iptables,iproute2,apparmor,procps,curl,busybox-static,ca-certificates,python3-minimal,nfs-kernel-server,nfs-common,firewalld,ufw,libpam-systemd \
+		--include=systemd,systemd-sysv,dbus,udev,kmod,linux-image-amd64,runc,crun,nftables,iptables,iproute2,apparmor,procps,curl,busybox-static,ca-certificates,python3-minimal,nfs-kernel-server,nfs-common,firewalld,ufw,libpam-systemd \
 		bookworm $dir/root >$dir/debootstrap.log 2>&1 || { tail $dir/debootstrap.log >&2; exit 1; }
 	cp $dir/root/boot/vmlinuz-* $dir/vmlinuz
 	cp $dir/root/boot/initrd.img-* $dir/initrd

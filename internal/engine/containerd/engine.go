@@ -41,6 +41,7 @@ import (
 	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/builder"
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/containerd/inprocess"
 	"shoal.dev/shoal/internal/engine/containerd/logs"
@@ -71,7 +72,7 @@ type Config struct {
 
 	// Runtimes maps the names of additional OCI runtimes to their executable and leading arguments.
 	Runtimes       map[string][]string
-	DefaultRuntime string // empty means runc
+	DefaultRuntime string // one of those, crun or runc; empty means runc
 
 	// Defaults, if set, supplies default values for ShmSize, Ulimits, DNS, DNSSearch, DNSOptions, CgroupnsMode and
 	// SecurityOpt. Its other fields are ignored.
@@ -199,6 +200,7 @@ type Engine struct {
 	kept    *logstore.Store
 
 	options     sync.Map // container ID to *containerOptions
+	filters     crun.Filters
 	execs       ledger.Execs
 	attachments attachRegistry
 	probes      healthProbes

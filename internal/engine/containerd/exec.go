@@ -16,6 +16,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
@@ -106,7 +107,7 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 	runCtx := e.withNamespace(e.runCtx)
 	p, err := e.launchExec(runCtx, ex, o, streams)
 	if err != nil {
-		err = e.conflictIfExited(ex.Container, execError(err))
+		err = e.conflictIfExited(ex.Container, execError(ex, err))
 		ex.MarkFailed(execExitCode(err))
 		return err
 	}
@@ -274,8 +275,8 @@ func (e *Engine) execProcess(
 }
 
 // execError trims the error of a failed exec to runc's message, as Docker reports it.
-func execError(err error) error {
-	text := err.Error()
+func execError(ex *ledger.Exec, err error) error {
+	text := crun.RewordExecError(err.Error(), ex.Request.Cmd[0])
 	at := strings.Index(text, "OCI runtime exec failed")
 	if at < 0 {
 		return err

@@ -92,7 +92,7 @@ func TestKilledRuntime(t *testing.T) {
 			fx.engine.cfg.Runtime = path
 			id := fx.create(t, engine.Spec{
 				Config:     &container.Config{Cmd: []string{"true"}},
-				HostConfig: &container.HostConfig{NetworkMode: "bridge"},
+				HostConfig: &container.HostConfig{NetworkMode: "bridge", Runtime: "runc"},
 			})
 			fx.engine.cfg.Runtime = "runc"
 			err := fx.engine.Start(t.Context(), id)

@@ -128,7 +128,7 @@ func (e *Engine) runProbe(
 	runCtx := e.withNamespace(e.runCtx)
 	p, err := e.launchExec(runCtx, ex, engine.ExecStart{}, engine.Streams{Stdout: out, Stderr: out})
 	if err != nil {
-		err = execError(err)
+		err = execError(ex, err)
 		ex.MarkFailed(execExitCode(err))
 		return 0, err
 	}
@@ -155,11 +155,16 @@ func (e *Engine) runProbe(
 	return 0, fmt.Errorf("health check of container %s: exit code unknown", id[:12])
 }
 
-// killProbe kills a probe and its descendants. The probe is a session leader, so this finds all that have not called
-// setsid.
+// killProbe kills a probe and its descendants. The probe has a session of its own, so this finds all that have not
+// called setsid.
 func (e *Engine) killProbe(id, execID string, pid int) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(e.withNamespace(e.runCtx)), cleanupTimeout)
 	defer cancel()
+
+	session, err := unix.Getsid(pid) // with crun, the probe is not its leader
+	if err != nil {
+		session = pid
+	}
 
 	const rounds = 3 // the probe may still be forking
 	for range rounds {
@@ -170,7 +175,7 @@ func (e *Engine) killProbe(id, execID string, pid int) {
 
 		found := false
 		for _, member := range members {
-			if sid, err := unix.Getsid(member); err == nil && sid == pid {
+			if sid, err := unix.Getsid(member); err == nil && sid == session {
 				if err := unix.Kill(member, unix.SIGKILL); err == nil {
 					found = true
 				}
@@ -182,7 +187,7 @@ func (e *Engine) killProbe(id, execID string, pid int) {
 		}
 	}
 
-	// Kill the probe itself in case ListPids failed. This fails harmlessly if the probe has exited.
+	// Kill the probe itself in case Pids failed. This fails harmlessly if the probe has exited.
 	_ = e.tasks.Kill(ctx, id, execID, unix.SIGKILL)
 }
 

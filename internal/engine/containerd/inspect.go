@@ -20,6 +20,8 @@ func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResp
 	}
 
 	r := e.ledger.Inspect(c)
+	r.HostConfig = new(*r.HostConfig)
+	r.HostConfig.Runtime = e.cfg.runtimeName(c)
 	r.Driver = images.Snapshotter
 	r.ExecIDs = e.execs.ActiveIDs(c.ID)
 	r.Storage = &storage.Storage{

@@ -76,8 +76,8 @@ func (fx *fixture) countResources(t *testing.T) map[string]int {
 		return nil
 	})
 
-	for _, dir := range []string{"root/containers", "st/runc/*", "st/containerd/*.task/*", "st/shm", "st/m"} {
-		found, _ := filepath.Glob(filepath.Join(fx.dir, dir, "*"))
+	for _, dir := range []string{"root/containers", "st/runc/*", "st/crun/*", "st/containerd/*.task/*", "st/shm", "st/m"} {
+		found, _ := filepath.Glob(filepath.Join(fx.dir, dir, "[^.]*"))
 		n["directories in "+dir] = len(found)
 	}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -114,6 +115,10 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 		}
 
 		want.Devices = nil // leave device access unchanged
+		if c.State.Runtime == crun.Name {
+			crun.AdaptUpdate(want)
+		}
+
 		err = e.tasks.Update(ctx, c.ID, want)
 		if err != nil && !e.hasExited(c) { // an exited container gets the limits at its next start
 			return nil, ledger.Errorf(errdefs.ErrInternal, "Cannot update container %s: %s", c.ID, err)

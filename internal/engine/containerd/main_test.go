@@ -128,6 +128,7 @@ func testConfig(dir string) Config {
 		InitPath:          filepath.Join(dir, "init"),
 		ContainersPerShim: maxContainersPerShim,
 		Runtime:           "runc",
+		DefaultRuntime:    os.Getenv("SHOAL_TEST_RUNTIME"),
 		CgroupParent:      cgroupParent(dir),
 		Socket:            filepath.Join(dir, "api.sock"),
 		Sandboxes:         &testNet{dir: filepath.Join(dir, "netns")},

@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -74,6 +75,12 @@ func (e *Engine) validateSettings(c *container.Config, h *container.HostConfig) 
 	}
 	if h.AutoRemove && !h.RestartPolicy.IsNone() {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "can't create 'AutoRemove' container with restart policy")
+	}
+
+	if e.cfg.prefersCrun(h.Runtime) && !e.cfg.prefersCrun("") { // the default was checked at startup
+		if err := crun.Check(); err != nil {
+			return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
+		}
 	}
 
 	if h.Cgroup != "" {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine/ledger"
 )
@@ -82,7 +83,8 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, remove
 // removeCgroups removes cgroups left by a start that a daemon crash interrupted before runc had saved its state.
 // systemd cleans up its own.
 func (e *Engine) removeCgroups(c *ledger.Container) {
-	if e.cfg.SystemdCgroup {
+	ranToExit := c.State.Status == container.StateExited && c.State.Error == "" && c.State.ExitCode != exitUnknown
+	if e.cfg.SystemdCgroup || ranToExit {
 		return
 	}
 

@@ -1,6 +1,7 @@
 package containerd
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,23 +13,38 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
 // runtimePath returns the executable of the named OCI runtime: an entry of c.Runtimes or one of Docker's names for
-// runc.
+// runc. For crun it returns runc, the fallback.
 func (c *Config) runtimePath(runtime string) (path string, err error) {
 	switch argv := c.Runtimes[runtime]; {
 	case len(argv) == 1:
 		return argv[0], nil
 	case len(argv) > 1:
 		return c.wrapperPath(runtime), nil
-	case runtime == "" || runtime == ocispec.DefaultRuntime || runtime == "io.containerd.runc.v2":
+	case runtime == "", runtime == ocispec.DefaultRuntime, runtime == "io.containerd.runc.v2", runtime == crun.Name:
 		return c.Runtime, nil
 	}
 
 	return "", ledger.Errorf(errdefs.ErrInvalidArgument, "unknown or invalid runtime name: %s", runtime)
+}
+
+// prefersCrun reports whether containers with this runtime setting run with crun where they can. An entry "crun" in
+// c.Runtimes is a runtime like any other.
+func (c *Config) prefersCrun(runtime string) bool {
+	return cmp.Or(runtime, c.DefaultRuntime) == crun.Name && c.Runtimes[crun.Name] == nil
+}
+
+// runtimeName returns the runtime of a container's latest run, or else that of its first.
+func (c *Config) runtimeName(ctr *ledger.Container) string {
+	if ctr.State.StartedAt.IsZero() && c.prefersCrun(ctr.HostConfig.Runtime) {
+		return crun.Name
+	}
+	return cmp.Or(ctr.State.Runtime, ctr.HostConfig.Runtime, ocispec.DefaultRuntime)
 }
 
 // runtimeOptions tells a shim how to run the OCI runtime at path.
@@ -54,6 +70,11 @@ func (c *Config) checkRuntimes() error {
 
 	if _, err := c.runtimePath(c.DefaultRuntime); err != nil {
 		return fmt.Errorf("specified default runtime '%s' does not exist", c.DefaultRuntime)
+	}
+	if c.prefersCrun("") {
+		if err := crun.Check(); err != nil {
+			return fmt.Errorf("default-runtime: %w", err)
+		}
 	}
 
 	return nil
@@ -89,8 +110,9 @@ func (c *Config) writeWrappers() error {
 
 // applyDefaults fills the unset fields of h with the daemon's defaults.
 func (c *Config) applyDefaults(h *container.HostConfig) {
-	if h.Runtime == "" {
-		h.Runtime = c.DefaultRuntime
+	// crun is not written down as a default, so that the container still starts without it.
+	if h.Runtime == "" && !c.prefersCrun("") {
+		h.Runtime = cmp.Or(c.DefaultRuntime, ocispec.DefaultRuntime)
 	}
 
 	d := c.Defaults

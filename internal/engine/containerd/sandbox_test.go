@@ -27,7 +27,7 @@ func (fx *fixture) buildTestProgram(t *testing.T, name string) string {
 		}
 	}
 
-	return dir + ":/" + name + ":ro"
+	return dir + ":/" + name // writable, or crun would leave the container to runc
 }
 
 // probe runs testdata/probe in a container with these settings and returns its results by name.
@@ -54,7 +54,8 @@ func TestSandbox(t *testing.T) {
 	fx := sharedFixture(t)
 	const refused = "EPERM"
 	want := map[string]string{
-		"clone3": "ENOSYS", "clone of a user namespace": refused, "unshare of a mount namespace": refused,
+		"a future call": "ENOSYS",
+		"clone3":        "ENOSYS", "clone of a user namespace": refused, "unshare of a mount namespace": refused,
 		"personality of linux": "done", "personality without random addresses": refused, "ptrace": "done",
 		"mknod of a disk": "done", "open of that disk": refused, "mknod of memory": "done", "open of that memory": refused,
 		"mknod of the kernel's log": "done", "open of that log": refused, "mknod of null": "done", "open of that null": "done",
@@ -124,6 +125,7 @@ func TestSandboxFromInside(t *testing.T) {
 	fx := sharedFixture(t)
 	// Containers must not inherit the daemon's oom_score_adj, which is -500 as installed. The test uses a positive
 	// value, since a negative one needs a privilege it may lack.
+	fx.killIdleShims(t) // they have the old score
 	const score = "/proc/self/oom_score_adj"
 	if err := os.WriteFile(score, []byte("300"), 0); err != nil {
 		t.Fatal(err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -291,5 +292,19 @@ func TestCgroupsOfAContainerAreRemoved(t *testing.T) {
 	id := fx.startScript(t, engine.Spec{HostConfig: &container.HostConfig{Privileged: true}}, command)
 	if state := fx.awaitExit(t, id); state.ExitCode != 0 {
 		t.Errorf("exit code %d: %s", state.ExitCode, fx.readLog(t, id))
+	}
+}
+
+// No daemon would find an empty shim, so it must not outlive the one that started it.
+func TestEmptyShimExitsWithItsDaemon(t *testing.T) {
+	fx := sharedFixture(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	cmd := exec.CommandContext(ctx, fx.engine.cfg.ShimPath, "-namespace", "test", "-socket", filepath.Join(fx.dir, "empty.sock"))
+	cmd.Dir = filepath.Join(fx.dir, "st/s")
+	cmd.Env = []string{shimdata.LeaseVariable + "=1"} // its stdin is at EOF
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, out)
 	}
 }

@@ -2,10 +2,7 @@ package containerd
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"strings"
 	"time"
 
@@ -196,20 +193,6 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 		return err
 	}
 
-	// If the last run's task is left, it could still write an exit file.
-	if err := e.tasks.Delete(ctx, c.ID); err != nil {
-		return startError(err)
-	}
-	if err := os.Remove(e.exitPath(c.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-
-	// Save the running state before anything runs. If the daemon crashes from here on, reconcileRecord finds out how
-	// far the start got.
-	if err := e.saveRecord(ctx, c, spec); err != nil {
-		return err
-	}
-
 	target, err := opts.log.Target(c)
 	if err != nil {
 		return err
@@ -221,7 +204,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	target.Attach = e.cfg.attachPath(c.ID)
 	target.Stdin = c.Config.OpenStdin
 
-	c.State.Pid, err = e.launchTask(ctx, shims.Request{
+	return e.launchTask(ctx, c, shims.Request{
 		ID:      c.ID,
 		Spec:    spec,
 		Rootfs:  rootfs,
@@ -229,26 +212,6 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 		Output:  target,
 		Service: c.Config.Labels[labelServiceID],
 	})
-	return err
-}
-
-// launchTask creates and starts a task and returns its PID. On failure, no task is left.
-func (e *Engine) launchTask(ctx context.Context, req shims.Request) (int, error) {
-	if err := e.tasks.Create(ctx, req); err != nil {
-		return 0, startError(err)
-	}
-
-	e.connectPending(ctx, req.ID)
-	pid, err := e.tasks.Start(ctx, req.ID, "")
-	if err != nil {
-		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-		defer cancel()
-
-		e.deleteTask(cleanupCtx, req.ID)
-		return 0, startError(err)
-	}
-
-	return pid, nil
 }
 
 // rootfsMounts returns the mounts of the container's root filesystem. It creates the snapshot if a crash interrupted

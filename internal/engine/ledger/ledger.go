@@ -66,6 +66,8 @@ type State struct {
 	Restarts   int           // restarts by policy since a user last started it
 	Backoff    time.Duration // delay before the latest such restart
 	Keep       bool          // a user is restarting it, so AutoRemove does not apply to this exit
+	// Runtime is the OCI runtime of this run, if the engine had a choice.
+	Runtime string `json:",omitempty"`
 	// Health holds the probe results and is immutable. It is nil before the first start or without a health check.
 	Health *container.Health `json:",omitempty"`
 }

@@ -29,10 +29,6 @@ func (host *Host) WithDefaults(h *container.HostConfig) *container.HostConfig {
 		filled.ShmSize = defaultShmSize
 	}
 
-	if filled.Runtime == "" {
-		filled.Runtime = DefaultRuntime
-	}
-
 	if filled.IpcMode == "" {
 		filled.IpcMode = container.IPCModePrivate
 	}

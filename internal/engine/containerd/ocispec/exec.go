@@ -43,6 +43,9 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 	cfg := *c.Config
 	cfg.Tty = r.Tty
 	cfg.Env = slices.Concat(cfg.Env, r.Env)
+	if r.User == "" && slices.Contains(p.Env, FallbackHome) {
+		cfg.Env = slices.Insert(cfg.Env, 0, FallbackHome)
+	}
 	p.Env = environment(&cfg)
 
 	if r.User != "" {

@@ -85,6 +85,20 @@ func (b *Builder) buildProcess(c *ledger.Container, layers []string) (*specs.Pro
 	return p, nil
 }
 
+// FallbackHome is what runc, but not crun, sets for a user without a home directory.
+const FallbackHome = "HOME=/"
+
+// HasHome reports whether p's environment or the /etc/passwd in layers gives p a home directory.
+func HasHome(p *specs.Process, layers []string) bool {
+	if slices.ContainsFunc(p.Env, func(kv string) bool { return strings.HasPrefix(kv, "HOME=") }) {
+		return true
+	}
+
+	passwd, _ := readRootfsFile(layers, "etc/passwd")
+	users, _ := user.ParsePasswd(strings.NewReader(passwd))
+	return slices.ContainsFunc(users, func(u user.User) bool { return u.Uid == int(p.User.UID) })
+}
+
 // environment merges cfg.Env into Docker's default environment. An entry without "=" unsets the variable.
 func environment(cfg *container.Config) []string {
 	env := []string{defaultPath, "HOSTNAME=" + cfg.Hostname}

@@ -20,7 +20,7 @@ var numbers = map[string]map[string]uintptr{
 		"move_mount": 429, "open_by_handle_at": 304, "open_tree": 428, "perf_event_open": 298,
 		"personality": 135, "pivot_root": 155, "ptrace": 101, "quotactl": 179, "reboot": 169, "setns": 308,
 		"socket": 41, "swapon": 167, "syslog": 103, "unshare": 272, "userfaultfd": 323, "init_module": 175,
-		"acct": 163, "settimeofday": 164, "iopl": 172,
+		"acct": 163, "settimeofday": 164, "iopl": 172, "future": 510,
 	},
 	"arm64": {
 		"bpf": 280, "clone": 220, "clone3": 435, "fsopen": 430, "io_uring_setup": 425, "kexec_load": 104,
@@ -28,6 +28,7 @@ var numbers = map[string]map[string]uintptr{
 		"move_mount": 429, "open_by_handle_at": 265, "open_tree": 428, "perf_event_open": 241, "personality": 92,
 		"pivot_root": 41, "ptrace": 117, "quotactl": 60, "reboot": 142, "setns": 268, "socket": 198, "swapon": 224,
 		"syslog": 116, "unshare": 97, "userfaultfd": 282, "init_module": 105, "acct": 89, "settimeofday": 170,
+		"future": 510,
 	},
 }
 
@@ -75,6 +76,7 @@ func main() {
 	call("personality without random addresses", "personality", 0x0040000)
 	call("socket of a virtual machine", "socket", 40, 1, 0)
 	call("unshare of a mount namespace", "unshare", newNS)
+	call("a future call", "future")
 	call("clone3", "clone3", 0, 0)
 	// Fork into a new user namespace, where the child would have all capabilities.
 	if n := numbers[runtime.GOARCH]["clone"]; n != 0 {

@@ -1,0 +1,150 @@
+// Package crun prepares containers for crun, an OCI runtime that costs a fraction of runc's CPU time.
+//
+// Docker's behavior is runc's. So crun gets only the containers whose settings it honors as runc does, and the caller
+// runs all others with runc.
+package crun
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/runtime-spec/specs-go"
+)
+
+// Name is the name of the runtime and of its program.
+const Name = "crun"
+
+const (
+	versionTimeout = 30 * time.Second
+	// maxPids is the kernel's own limit. It stands in for "no limit", which crun 1.8 cannot write.
+	maxPids int64 = 1 << 22
+)
+
+// Check returns an error unless crun 1.8 or later is installed.
+func Check() error {
+	ctx, cancel := context.WithTimeout(context.Background(), versionTimeout)
+	defer cancel()
+
+	out, err := exec.CommandContext(ctx, Name, "--version").Output()
+	if err != nil {
+		return fmt.Errorf("cannot run crun: %w; install it or choose the runtime runc", err)
+	}
+	return checkVersion(string(out))
+}
+
+func checkVersion(text string) error {
+	var major, minor int
+	_, err := fmt.Sscanf(text, "crun version %d.%d", &major, &minor)
+	if err != nil || slices.Compare([]int{major, minor}, []int{1, 8}) < 0 || !strings.Contains(text, "+SECCOMP") {
+		line, _, _ := strings.Cut(text, "\n")
+		return fmt.Errorf("%q is not crun 1.8 or later with seccomp; update it or choose the runtime runc", line)
+	}
+	return nil
+}
+
+// Adapt returns a copy of spec that crun accepts, or nil if the container needs runc. systemd is the cgroup driver.
+func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
+	adapted := cloneSpec(spec)
+	adapted.Version = "1.0.2" // crun 1.8 refuses later ones
+
+	limits := *spec.Linux.Resources
+	if isUnlimited(limits.Pids) {
+		limits.Pids = nil // a new cgroup has no limit, but a new unit has
+		if systemd {
+			adapted.Annotations = map[string]string{"org.systemd.property.TasksMax": fmt.Sprint("uint64 ", maxPids)}
+		}
+	}
+	adapted.Linux.Resources = &limits
+
+	// Under systemd, crun sets limits on the unit and on a cgroup below it, and 1.8 updates only the latter.
+	if !isOrdinary(spec) || systemd && hasLimits(&limits) {
+		return nil
+	}
+	return adapted
+}
+
+// AdaptUpdate changes the new limits of a running container into ones that crun accepts.
+func AdaptUpdate(limits *specs.LinuxResources) {
+	if isUnlimited(limits.Pids) {
+		limits.Pids = &specs.LinuxPids{Limit: new(maxPids)}
+	}
+}
+
+func isUnlimited(pids *specs.LinuxPids) bool { return pids != nil && *pids.Limit < 0 }
+
+// isOrdinary reports whether spec avoids the features in which crun differs from runc.
+func isOrdinary(spec *specs.Spec) bool {
+	switch {
+	case len(spec.Annotations) > 0: // crun obeys many; one replaces the seccomp profile
+	case spec.Hooks != nil, len(spec.Linux.Devices) > 0: // drivers and nested engines are made for runc
+	case !slices.Contains(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.PIDNamespace}):
+	case spec.Linux.RootfsPropagation != "", slices.ContainsFunc(spec.Mounts, needsRunc):
+	case spec.Linux.Seccomp != nil && !isAllowList(spec.Linux.Seccomp):
+	default:
+		return true
+	}
+
+	return false
+}
+
+// needsRunc reports whether crun would mount m differently.
+func needsRunc(m specs.Mount) bool {
+	switch {
+	case m.Type == "cgroup":
+		return !slices.Contains(m.Options, "ro")
+	case m.Type == "tmpfs": // runc keeps the mode of the directory below it
+		return m.Destination != "/dev" && m.Destination != "/dev/shm"
+	case slices.Contains(m.Options, "bind"): // crun includes submounts anyway
+		info, err := os.Stat(m.Source)
+		return err != nil || info.IsDir()
+	}
+
+	return slices.Contains(m.Options, "rro")
+}
+
+func hasLimits(r *specs.LinuxResources) bool {
+	memory := r.Memory != nil && (r.Memory.Limit != nil || r.Memory.Reservation != nil)
+	cpu := r.CPU != nil && *r.CPU != specs.LinuxCPU{}
+	disk := r.BlockIO != nil && !reflect.ValueOf(*r.BlockIO).IsZero()
+	return memory || cpu || disk || r.Pids != nil
+}
+
+// cloneSpec copies spec and its Linux section, but not what they point to.
+func cloneSpec(spec *specs.Spec) *specs.Spec {
+	clone := *spec
+	clone.Linux = new(*spec.Linux)
+	return &clone
+}
+
+var commandError = regexp.MustCompile("executable file `.*` not found|open executable: (.*)")
+
+// RewordExecError rewrites crun's message about a command that cannot be executed in runc's words, which scripts know
+// and which decide the exit code. It returns other messages unchanged.
+func RewordExecError(text, command string) string {
+	match := commandError.FindStringSubmatch(text)
+	if match == nil {
+		return text
+	}
+
+	var cause string
+	switch {
+	case strings.HasPrefix(match[1], "Operation not permitted"): // not a regular file
+		cause = "permission denied"
+	case match[1] != "":
+		cause = strings.ToLower(match[1])
+	case strings.Contains(command, "/"):
+		cause = "stat " + command + ": no such file or directory"
+	default:
+		cause = "executable file not found in $PATH"
+	}
+
+	return fmt.Sprintf("OCI runtime exec failed: exec failed: unable to start container process: exec: %q: %s",
+		command, cause)
+}

@@ -1,0 +1,114 @@
+package crun
+
+import (
+	"encoding/binary"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/opencontainers/runtime-spec/specs-go"
+	"golang.org/x/sys/unix"
+)
+
+func plainSpec() *specs.Spec {
+	return &specs.Spec{Linux: &specs.Linux{
+		Namespaces: []specs.LinuxNamespace{{Type: specs.PIDNamespace}},
+		Resources:  &specs.LinuxResources{Memory: &specs.LinuxMemory{}, Pids: &specs.LinuxPids{Limit: new(int64(-1))}},
+		Seccomp:    &specs.LinuxSeccomp{DefaultAction: specs.ActErrno},
+	}}
+}
+
+func TestAdapt(t *testing.T) {
+	mount := func(kind, source, option string) func(*specs.Spec) {
+		return func(s *specs.Spec) { s.Mounts = []specs.Mount{{Type: kind, Source: source, Options: []string{option}}} }
+	}
+
+	for name, test := range map[string]struct {
+		change            func(*specs.Spec)
+		cgroupfs, systemd bool
+	}{
+		"plain":            {func(*specs.Spec) {}, true, true},
+		"secret":           {mount("bind", os.Args[0], "bind"), true, true},
+		"memory limit":     {func(s *specs.Spec) { s.Linux.Resources.Memory.Limit = new(int64(1)) }, true, false},
+		"flat bind":        {change: mount("bind", "/", "bind")},
+		"read-only bind":   {change: mount("bind", "/", "rro")},
+		"tmpfs":            {change: mount("tmpfs", "tmpfs", "rw")},
+		"writable cgroups": {change: mount("cgroup", "cgroup", "rw")},
+		"host's PIDs":      {change: func(s *specs.Spec) { s.Linux.Namespaces = nil }},
+		"deny list":        {change: func(s *specs.Spec) { s.Linux.Seccomp.DefaultAction = specs.ActAllow }},
+	} {
+		spec := plainSpec()
+		test.change(spec)
+		if a, b := Adapt(spec, false) != nil, Adapt(spec, true) != nil; a != test.cgroupfs || b != test.systemd {
+			t.Errorf("%s: accepted: %t, with systemd: %t", name, a, b)
+		}
+		if spec.Version != "" || spec.Linux.Resources.Pids == nil {
+			t.Errorf("%s: the spec for runc has changed", name)
+		}
+	}
+}
+
+func TestCheckVersion(t *testing.T) {
+	for text, want := range map[string]bool{
+		"crun version 1.8.1\n+SECCOMP": true,
+		"crun version 1.21\n+SECCOMP":  true,
+		"crun version 0.17\n+SECCOMP":  false,
+		"crun version 1.21\n":          false,
+		"":                             false,
+	} {
+		if err := checkVersion(text); (err == nil) != want {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+func smallFilter() []byte {
+	data, _ := binary.Append(nil, binary.NativeEndian, []unix.SockFilter{
+		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: 450, Jt: 1},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EPERM)},
+		{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW},
+	})
+	return data
+}
+
+func TestFilterServesOnlyItsProfile(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "seccomp.bpf"), smallFilter(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	var filters Filters
+	if err := filters.Learn(plainSpec(), dir); err != nil || filters.Apply(plainSpec()) == nil {
+		t.Fatalf("the filter was not kept: %v", err)
+	}
+
+	other := plainSpec()
+	other.Linux.Seccomp.Syscalls = []specs.LinuxSyscall{{Names: []string{"read"}, Action: specs.ActAllow}}
+	if filters.Apply(other) != nil {
+		t.Error("another profile got the filter")
+	}
+}
+
+// Only refusals change, and only into jumps to the appended refusals.
+func FuzzAddENOSYS(f *testing.F) {
+	f.Add(smallFilter())
+	f.Add([]byte{6})
+	f.Fuzz(func(t *testing.T, compiled []byte) {
+		patched, err := addENOSYS(compiled)
+		if err != nil {
+			return
+		}
+
+		before := make([]unix.SockFilter, len(compiled)/unix.SizeofSockFilter)
+		after := make([]unix.SockFilter, len(before))
+		_, _ = binary.Decode(compiled, binary.NativeEndian, before)
+		_, _ = binary.Decode(patched, binary.NativeEndian, after)
+
+		for i, op := range after {
+			refused := before[i].K&unix.SECCOMP_RET_ACTION_FULL == unix.SECCOMP_RET_ERRNO
+			if op != before[i] && (!refused || i+1+int(op.K) != len(before)) {
+				t.Errorf("instruction %d: %+v became %+v", i, before[i], op)
+			}
+		}
+	})
+}

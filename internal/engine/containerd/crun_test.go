@@ -1,0 +1,121 @@
+package containerd
+
+import (
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/crun"
+)
+
+func crunFixture(t *testing.T) *fixture {
+	t.Helper()
+	if err := crun.Check(); err != nil {
+		t.Skip(err)
+	}
+	return sharedFixture(t)
+}
+
+func (fx *fixture) runtimeOf(t *testing.T, id string) string {
+	t.Helper()
+	return must(fx.engine.Inspect(t.Context(), id)).HostConfig.Runtime
+}
+
+// A container and its execs see the same confinement under both runtimes.
+func TestCrunConfinesLikeRunc(t *testing.T) {
+	fx := crunFixture(t)
+	fx.checkLeaks(t)
+	probe := fx.buildTestProgram(t, "probe")
+
+	const survey = `exec 2>&1; /probe/probe; env | sort; umask; ls /proc/self/fd; cat /proc/self/oom_score_adj
+		grep -E '^(Cap|Seccomp|NoNew|Uid|Gid|Groups|SigBlk|SigIgn)' /proc/self/status
+		stat -c '%n %a %u' /dev/shm /work; cut -d' ' -f5 /proc/self/mountinfo | sort -u; hostname >/dev/stdout`
+
+	// A user's write to /sys is refused for two reasons, and the kernel names either.
+	sameRefusal := cmp.Comparer(func(a, b string) bool {
+		return strings.Replace(a, "EROFS", "EACCES", 1) == strings.Replace(b, "EROFS", "EACCES", 1)
+	})
+
+	for _, user := range []string{"root", "fish", "4711"} {
+		seen := map[string][]string{}
+		for _, runtime := range []string{"runc", "crun"} {
+			id := fx.startScript(t, engine.Spec{
+				Config: &container.Config{User: user, Hostname: "box", WorkingDir: "/work"},
+				HostConfig: &container.HostConfig{
+					Runtime:     runtime,
+					Binds:       []string{probe},
+					OomScoreAdj: 123,
+				},
+			}, survey+"; echo finished; sleep 1000")
+			if got := fx.runtimeOf(t, id); got != runtime {
+				t.Fatalf("it runs with %s, want %s", got, runtime)
+			}
+			if !poll(startTimeout, func() bool { return strings.Contains(fx.readLog(t, id), "finished") }) {
+				t.Fatal(fx.readLog(t, id))
+			}
+
+			lines := strings.Split(fx.readLog(t, id), "\n")
+			for _, cmd := range [][]string{{"sh", "-c", survey}, {"missing"}, {"/missing"}, {"/etc/passwd"}, {"/etc"}} {
+				out, code := fx.exec(t, id, container.ExecCreateRequest{Cmd: cmd}, engine.ExecStart{}, nil)
+				lines = append(lines, strings.Split(out+strconv.Itoa(code), "\n")...)
+			}
+
+			// Scripts end their children this way. It must not reach the shim.
+			fx.exec(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "kill -9 0"}}, engine.ExecStart{}, nil)
+			if _, err := fx.engine.tasks.State(t.Context(), id, ""); err != nil {
+				t.Fatal(err)
+			}
+
+			seen[runtime] = lines
+		}
+
+		if diff := cmp.Diff(seen["runc"], seen["crun"], sameRefusal); diff != "" {
+			t.Errorf("as %s (-runc +crun):\n%s", user, diff)
+		}
+	}
+}
+
+// With crun as the default, a record names no runtime, so that a daemon without crun can start the container.
+func TestCrunAsDefault(t *testing.T) {
+	fx := crunFixture(t)
+	fx.checkLeaks(t)
+	defer func(saved string) { fx.engine.cfg.DefaultRuntime = saved }(fx.engine.cfg.DefaultRuntime)
+	fx.engine.cfg.DefaultRuntime = "crun"
+
+	annotated := &container.HostConfig{Annotations: map[string]string{"run.oci.seccomp_bpf_data": "BgAAAAAA/38="}}
+	if got := fx.runtimeOf(t, fx.startScript(t, engine.Spec{HostConfig: annotated}, "true")); got != "runc" {
+		t.Errorf("a user's annotation reached %s", got)
+	}
+
+	missing := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"missing"}}})
+	if err := fx.engine.Start(t.Context(), missing); err == nil || !strings.Contains(err.Error(), `"missing": executable file not found`) {
+		t.Errorf("start: %v; want runc's words", err)
+	}
+
+	id := fx.startScript(t, engine.Spec{}, "sleep 1000")
+	if got, stored := fx.runtimeOf(t, id), must(fx.engine.ledger.Find(id)).HostConfig.Runtime; got != "crun" || stored != "" {
+		t.Errorf("it runs with %s; its record says %q", got, stored)
+	}
+
+	for _, limit := range []int64{20, -1} {
+		update := container.UpdateConfig{Resources: container.Resources{PidsLimit: &limit}}
+		if _, err := fx.engine.Update(t.Context(), id, update); err != nil {
+			t.Errorf("limit of %d processes: %v", limit, err)
+		}
+	}
+
+	pid := fx.state(t, id).Pid
+	must(0, syscall.Kill(parentPid(pid), syscall.SIGKILL))
+	fx.awaitExit(t, id)
+	awaitGone(t, pid)
+
+	fx.engine.cfg.DefaultRuntime = "runc"
+	if err := fx.engine.Start(t.Context(), id); err != nil || fx.runtimeOf(t, id) != "runc" {
+		t.Errorf("after the default has changed: %s, %v", fx.runtimeOf(t, id), err)
+	}
+}
