@@ -35,7 +35,7 @@ type taskService struct {
 
 	mu         sync.Mutex
 	containers map[string]*containerState // by container ID
-	unreleased int                        // containers that hold resources, including those that are no longer registered
+	unreleased int                        // containers that hold resources, registered or not
 	exiting    bool
 }
 
@@ -208,7 +208,7 @@ func (svc *taskService) Delete(ctx context.Context, r *taskapi.DeleteRequest) (*
 	return resp, err
 }
 
-// Shutdown makes the shim exit if it has no containers. Unlike containerd, it counts those that are being created or
+// Shutdown makes the shim exit if it has no containers. Unlike containerd, it counts ones that are being created or
 // whose logs are being flushed.
 func (svc *taskService) Shutdown(ctx context.Context, r *taskapi.ShutdownRequest) (*types.Empty, error) {
 	svc.mu.Lock()

@@ -501,7 +501,8 @@ func TestRemoveLeavesNothing(t *testing.T) {
 
 	left := func() []string {
 		var list []string
-		for _, p := range []string{"root/containers/" + id, "netns/" + id, "st/s/" + id, "st/runc/*/" + id, "st/containerd/*/*/" + id, "root/containerd/*/*/" + id} {
+		for _, p := range []string{"root/containers/" + id, "netns/" + id, "st/s/" + id,
+			"st/runc/*/" + id, "st/containerd/*/*/" + id, "root/containerd/*/*/" + id} {
 			found, _ := filepath.Glob(filepath.Join(fx.dir, p))
 			list = append(list, found...)
 		}

@@ -98,7 +98,7 @@ func (fx *fixture) isPooledShim(pid int) bool {
 	return err == nil
 }
 
-// countGoroutines counts all goroutines but those that wait for a shim's exit or events.
+// countGoroutines counts goroutines, except the ones waiting for a shim's exit or events.
 func countGoroutines() (n int) {
 	buf := make([]byte, 4<<20)
 	for stack := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {

@@ -140,7 +140,8 @@ func TestNeighborsInAShim(t *testing.T) {
 		t.Errorf("killed by a user: %+v", state)
 	}
 
-	if !poll(time.Minute, func() bool { return len(descriptors()) <= len(before) }) {
+	// containerd leaves some to the garbage collector, which runs at least every 30 s.
+	if !poll(3*time.Minute, func() bool { return len(descriptors()) <= len(before) }) {
 		t.Errorf("the shim has descriptors %q, had %q", descriptors(), before)
 	}
 	if log := fx.readLog(t, bystander); log != "ready\n" {

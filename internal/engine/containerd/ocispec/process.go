@@ -85,7 +85,7 @@ func (b *Builder) buildProcess(c *ledger.Container, layers []string) (*specs.Pro
 	return p, nil
 }
 
-// FallbackHome is what runc, but not crun, sets for a user without a home directory.
+// FallbackHome is the variable that runc, but not crun, sets for a user without a home directory.
 const FallbackHome = "HOME=/"
 
 // HasHome reports whether p's environment or the /etc/passwd in layers gives p a home directory.

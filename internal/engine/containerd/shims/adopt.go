@@ -19,7 +19,7 @@ import (
 // maxAdoptions is how many tasks are adopted at once. Each may run the OCI runtime.
 const maxAdoptions = 32
 
-// Adopt takes over the tasks of the previous daemon and returns their states by container ID. It deletes those that
+// Adopt takes over the tasks of the previous daemon and returns their states by container ID. It deletes tasks that
 // have lost their shim or never started. A task whose shim does not respond is kept, with the status UNKNOWN.
 //
 // Adopted shims get no new tasks, because they may be of another version.

@@ -37,7 +37,7 @@ func (c *Config) bundlesDir() string {
 	return filepath.Join(c.State, "containerd", "io.containerd.runtime.v2.task", c.Namespace)
 }
 
-// socketsDir is also the working directory of all shims.
+// socketsDir returns the directory of the sockets, in which all shims run.
 func (c *Config) socketsDir() string { return filepath.Join(c.State, "s") }
 
 func (c *Config) logPath() string { return filepath.Join(c.socketsDir(), logFile) }

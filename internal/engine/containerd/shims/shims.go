@@ -99,7 +99,7 @@ func Open(ctx context.Context, cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-// Close disconnects from all shims. Those that have tasks keep running.
+// Close disconnects from all shims. Shims with tasks keep running.
 func (m *Manager) Close() {
 	m.cancel()
 	for _, t := range m.tasks.Range {
