@@ -54,7 +54,9 @@ func (m runtimeMonitor) Wait(cmd *exec.Cmd, exits chan runc.Exit) (int, error) {
 	}
 
 	defer runtime.UnlockOSThread()
-	return m.ProcessMonitor.Wait(cmd, exits)
+	code, err := m.ProcessMonitor.Wait(cmd, exits)
+	_ = cmd.Process.Release() // the reaper has waited for it, so package os still holds its pidfd
+	return code, err
 }
 
 // setExecOOMScore makes `crun exec` run with the OOM score of the process that it starts. crun 1.8 does not set it, and

@@ -140,8 +140,7 @@ func TestNeighborsInAShim(t *testing.T) {
 		t.Errorf("killed by a user: %+v", state)
 	}
 
-	// containerd leaves some to the garbage collector, which runs at least every 30 s.
-	if !poll(3*time.Minute, func() bool { return len(descriptors()) <= len(before) }) {
+	if !poll(time.Minute, func() bool { return len(descriptors()) <= len(before) }) {
 		t.Errorf("the shim has descriptors %q, had %q", descriptors(), before)
 	}
 	if log := fx.readLog(t, bystander); log != "ready\n" {
