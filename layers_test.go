@@ -34,7 +34,7 @@ var layers = []struct {
 	{"internal/logquery", nil},
 	{"internal/durable/boltcheck", nil},
 	{"internal/durable/durabletest", []string{"internal/durable"}},
-	{"internal/cluster", []string{"internal/cron"}},
+	{"internal/cluster", []string{"internal/edge", "internal/edge/labels", "internal/cron"}},
 	{"internal/usage", nil},
 	{"internal/usage/host", []string{"internal/usage"}},
 	{"internal/history", []string{"internal/durable", "internal/usage"}},
@@ -49,16 +49,22 @@ var layers = []struct {
 	{"internal/plugin", []string{"internal/cluster"}},
 	// Control refuses a service by the same rules by which the engine would refuse its containers.
 	{"internal/runnable", []string{"internal/cluster", "internal/engine/ledger", "internal/engine/volume"}},
-	{"internal/control", []string{"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/runnable",
+	{"internal/control", []string{"internal/edge/labels", "internal/edge/routes",
+		"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/runnable",
 		"internal/once", "internal/store", "internal/pki", "internal/template"}},
 	{"internal/tasklog", []string{"internal/cluster", "internal/control", "internal/engine", "internal/link", "internal/logquery"}},
+	// The edge's process knows nothing of records.
+	{"internal/edge", nil},
+	{"internal/edge/routes", []string{"internal/cluster", "internal/edge", "internal/edge/labels", "internal/store"}},
+	{"internal/edge/*", []string{"internal/edge"}},
+	{"internal/acme", []string{"internal/cluster", "internal/edge", "internal/edge/routes", "internal/store"}},
 	// A dry run is the API over a copy of the records.
 	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
 	{"internal/engine", []string{"internal/usage"}},
 	{"internal/engine/containerd/logstore", []string{"internal/durable", "internal/engine/*", "internal/logquery"}},
 	{"internal/engine/*", []string{"internal/usage", "internal/durable", "internal/durable/boltcheck", "internal/engine", "internal/engine/*"}},
-	{"internal/network", []string{"internal/cluster", "internal/template"}},
+	{"internal/network", []string{"internal/edge", "internal/cluster", "internal/template"}},
 	// The client also uses these, to check a host without a daemon.
 	{"internal/network/firewall", nil},
 	{"internal/network/overhead", nil},
@@ -74,10 +80,12 @@ var layers = []struct {
 	{"internal/reconcile/liveness", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/service"}},
 	{"internal/reconcile/*", []string{"internal/cluster", "internal/store", "internal/reconcile"}},
 	// A manager and an agent share only their protocol.
-	{"internal/dispatch/protocol", []string{"internal/cluster", "internal/network", "internal/store"}},
+	{"internal/dispatch/protocol", []string{"internal/edge", "internal/cluster", "internal/network", "internal/store"}},
 	{"internal/dispatch/*", []string{"internal/link"}},
-	{"internal/dispatch", []string{"internal/cluster", "internal/dispatch/protocol", "internal/link", "internal/network", "internal/store"}},
-	{"internal/agent", []string{"internal/usage", "internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine", "internal/network", "internal/template"}},
+	{"internal/dispatch", []string{"internal/edge", "internal/edge/routes",
+		"internal/cluster", "internal/dispatch/protocol", "internal/link", "internal/network", "internal/store"}},
+	{"internal/agent", []string{"internal/usage", "internal/edge",
+		"internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine", "internal/network", "internal/template"}},
 	{"internal/agent/agenttest", []string{"internal/agent", "internal/cluster", "internal/dispatch/protocol", "internal/network"}},
 	{"internal/attach", []string{"internal/cluster", "internal/engine", "internal/network/local", "internal/network", "internal/network/fake"}},
 	// The API declares what it needs of others and holds no policy.
@@ -105,15 +113,17 @@ var layers = []struct {
 	// And machines, which installs the daemon.
 	{"cmd/shoal/internal/machines", []string{"cmd/shoal/internal/daemon", "internal/doctor", "internal/release", "internal/setup"}},
 	// And compose, which checks files as a manager would.
-	{"cmd/shoal/internal/compose", []string{"internal/cluster", "internal/runnable", "internal/template"}},
+	{"cmd/shoal/internal/compose", []string{"cmd/shoal/internal/edge", "internal/cluster", "internal/runnable", "internal/template"}},
 	{"cmd/shoal/internal/stack", []string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/logsearch", []string{"cmd/shoal/internal/daemon", "internal/logquery", "internal/timespec"}},
+	{"cmd/shoal/internal/edge", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/edge"}},
 	{"cmd/shoal/internal/rotate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/migrate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/history", []string{"cmd/shoal/internal/daemon", "internal/timespec", "internal/usage"}},
 	{"cmd/shoal/internal/*", []string{"cmd/shoal/internal/daemon"}},
 	{"cmd/shoal/*", nil},
 	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container that has it
+	{"cmd/shoal-edge", []string{"internal/edge/process", "internal/edge/proxy"}},
 	{"cmd/shoal-wireguard", nil},
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/shimdata"}},
 	{"dist/pack", []string{"internal/release"}},
@@ -145,7 +155,10 @@ var foreign = []struct {
 	{"github.com/google/nftables", []string{"internal/network/*"}},
 	{"github.com/vishvananda/netlink", []string{"internal/network/*"}},
 	{"golang.zx2c4.com/wireguard", []string{"internal/network/wireguard", "cmd/shoal-wireguard"}},
-	{"github.com/miekg/dns", []string{"internal/network/dns"}},
+	{"github.com/miekg/dns", []string{"lab/authority", "internal/network/dns"}},
+	{"github.com/mholt/acmez/v3", []string{"internal/acme"}},
+	{"github.com/quic-go/quic-go", []string{"internal/edge/proxy"}},
+	{"github.com/letsencrypt/pebble/v2", []string{"lab/authority"}},
 	{"github.com/robfig/cron/v3", []string{"internal/cron"}},
 	// BuildKit asks for credentials in docker/cli's form.
 	{"github.com/docker/cli", []string{"cmd/shoal", "cmd/shoal/*", "internal/engine/builder"}},
@@ -156,7 +169,8 @@ var foreign = []struct {
 
 // pure lists the packages whose answers depend on their arguments alone: they read no clock and no randomness, and
 // touch neither files nor the network.
-var pure = []string{"internal/logquery", "internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron", "internal/timespec", "internal/usage"}
+var pure = []string{"internal/logquery", "internal/edge", "internal/edge/labels", "internal/edge/routes",
+	"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron", "internal/timespec", "internal/usage"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}

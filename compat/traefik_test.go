@@ -26,7 +26,7 @@ func TestTraefik(t *testing.T) {
 		return func() error {
 			lines := strings.Split(strings.TrimSpace(mustDocker(t, s, "service", "logs", "--raw", "--tail", "1", "traefik")), "\n")
 			last := lines[len(lines)-1]
-			if !strings.Contains(last, "Host(`web.test`)") || strings.Count(last, `"url":"http://10.`) != servers {
+			if !strings.Contains(last, "Host(`web.test`)") || strings.Count(last, "://10.") != servers {
 				return fmt.Errorf("not a router with %d servers: %s", servers, last)
 			}
 
@@ -41,4 +41,14 @@ func TestTraefik(t *testing.T) {
 	if got := strings.Fields(mustDocker(t, s, "service", "ps", "--quiet", "traefik")); len(got) != 1 {
 		t.Errorf("tasks = %q, want only the original one", got)
 	}
+
+	forms := readLabelForms(t)
+	args := []string{"service", "update", "--detach", "--label-add", "traefik.http.routers.web.service=web"}
+	for key, value := range forms {
+		args = append(args, "--label-add", key+"="+value)
+	}
+	mustDocker(t, s, append(args, "web")...)
+
+	eventually(t, "Traefik finds three load balancers", routed(9))
+	compareLabelReading(t, forms, mustDocker(t, s, "service", "logs", "--raw", "--tail", "1", "traefik"))
 }

@@ -1,0 +1,224 @@
+// Package labels reads the routes that one service's labels define: shoal.http and a subset of Traefik's. It is pure.
+//
+// It refuses every Traefik label that the edge does not implement, because a login that is silently missing is worse
+// than no route. References to other services' definitions are left to package routes.
+package labels
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"shoal.dev/shoal/internal/edge"
+)
+
+const (
+	// HTTP is the label that lists a service's sites, each as HOST[/PATH][=PORT].
+	HTTP = "shoal.http"
+	// Edge is the label that overrides whether the edge reads a service's labels and reaches its tasks.
+	Edge = "shoal.edge"
+
+	// NoService is Traefik's name for the service of a router that only redirects.
+	NoService = "noop@internal"
+
+	traefikPrefix = "traefik."
+	httpPrefix    = "traefik.http."
+	enableLabel   = "traefik.enable"
+)
+
+// ignored lists the labels that only help Traefik to find tasks, which the edge reaches over the routing mesh.
+var ignored = []string{
+	"traefik.docker.network", "traefik.swarm.network", "traefik.docker.lbswarm", "traefik.swarm.lbswarm",
+	"traefik.constraint-label", "traefik.constraint-label-stack", "traefik.tags",
+}
+
+// Definitions holds what a service's labels define, by name. Its fields mirror the labels below traefik.http.
+type Definitions struct {
+	Routers     map[string]*Router
+	Services    map[string]*Service
+	Middlewares map[string]*edge.Middleware
+}
+
+// Router holds the labels below traefik.http.routers.NAME.
+type Router struct {
+	Rule        string
+	EntryPoints []string
+	Middlewares []string
+	Service     string // "" means the labeled service's default port
+	Priority    int
+	TLS         *struct {
+		CertResolver string // any name means the edge's authority
+		Domains      []struct {
+			Main string
+			SANs []string
+		}
+	}
+
+	// The remaining fields are derived.
+	HTTP      bool     `label:"-"`
+	HTTPS     bool     `label:"-"`
+	Hosts     []string `label:"-"` // those in Rule and TLS.Domains, sorted
+	Paths     []string `label:"-"`
+	OnlyHosts bool     `label:"-"`
+}
+
+// Service holds the labels below traefik.http.services.NAME.
+type Service struct {
+	LoadBalancer struct {
+		Server struct {
+			Port   uint16
+			Scheme string
+		}
+		Sticky         *struct{ Cookie *edge.Cookie }
+		PassHostHeader *bool
+	}
+}
+
+// WantEdge reports whether the labels put a service behind the edge. It does not validate them.
+func WantEdge(labels map[string]string) bool {
+	if value, ok := labels[Edge]; ok {
+		return !isFalse(value)
+	}
+
+	_, ok := labels[HTTP]
+	return ok || wantTraefik(labels)
+}
+
+func wantTraefik(labels map[string]string) bool {
+	found := false
+	for key, value := range labels {
+		if strings.EqualFold(key, enableLabel) {
+			return !isFalse(value)
+		}
+		found = found || hasPrefixFold(key, traefikPrefix) && !slices.Contains(ignored, strings.ToLower(key))
+	}
+	return found
+}
+
+func isFalse(value string) bool {
+	on, err := parseBool(value)
+	return err == nil && !on
+}
+
+func hasPrefixFold(s, prefix string) bool {
+	return len(s) >= len(prefix) && strings.EqualFold(s[:len(prefix)], prefix)
+}
+
+// Parse reads and validates a service's labels. The error names each label that it refuses.
+func Parse(labels map[string]string) (*Definitions, error) {
+	d := &Definitions{Routers: map[string]*Router{}, Services: map[string]*Service{}}
+	if !WantEdge(labels) {
+		return d, nil
+	}
+
+	var errs []error
+	traefik := wantTraefik(labels)
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if key != Edge && !(traefik && hasPrefixFold(key, traefikPrefix)) {
+			continue
+		}
+		if err := d.setLabel(key, strings.TrimSpace(labels[key])); err != nil {
+			errs = append(errs, fmt.Errorf("label %q: %w", key, err))
+		}
+	}
+	if len(errs) > 0 {
+		return nil, errors.Join(errs...)
+	}
+
+	err := errors.Join(
+		checkEach("routers", d.Routers, d.completeRouter),
+		checkEach("services", d.Services, checkService),
+		checkEach("middlewares", d.Middlewares, checkMiddleware),
+	)
+	if err != nil {
+		return nil, err
+	}
+
+	if sites, ok := labels[HTTP]; ok {
+		for site := range strings.SplitSeq(sites, ",") {
+			if err := d.addSite(strings.TrimSpace(site)); err != nil {
+				return nil, fmt.Errorf("invalid value %q of label %s (--http HOST[/PATH][=PORT]): %w", site, HTTP, err)
+			}
+		}
+	}
+
+	return d, nil
+}
+
+func (d *Definitions) setLabel(key, value string) error {
+	switch lower := strings.ToLower(key); {
+	case lower == enableLabel, key == Edge:
+		_, err := parseBool(value)
+		return err
+	case slices.Contains(ignored, lower):
+		return nil
+	case hasPrefixFold(key, httpPrefix):
+		return decode(reflect.ValueOf(d), strings.Split(key[len(httpPrefix):], "."), value)
+	case strings.HasPrefix(lower, "traefik.tcp."), strings.HasPrefix(lower, "traefik.udp."):
+		return errors.New("the edge routes only HTTP: publish the port instead")
+	}
+	return errors.New("the edge supports only the labels of Traefik 2 and 3 below traefik.http")
+}
+
+func checkEach[T any](section string, all map[string]*T, check func(*T) error) error {
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if err := check(all[name]); err != nil {
+			errs = append(errs, fmt.Errorf("labels %q: %w", httpPrefix+section+"."+name+".*", err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// addSite adds the router for one element of the label shoal.http. A site is served over HTTPS unless it starts with
+// http://.
+func (d *Definitions) addSite(site string) error {
+	name := "http." + site // names in Traefik's labels have no dot
+	router := &Router{Service: name, EntryPoints: []string{"https"}}
+	if scheme, rest, ok := strings.Cut(site, "://"); ok {
+		if !strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https") {
+			return fmt.Errorf("scheme %q must be http or https", scheme)
+		}
+
+		router.EntryPoints[0] = scheme
+		site = rest
+	}
+
+	service := &Service{}
+	site, port, ok := strings.Cut(site, "=")
+	if ok {
+		if err := decode(reflect.ValueOf(&service.LoadBalancer.Server.Port), nil, port); err != nil {
+			return err
+		}
+	}
+
+	host, path, _ := strings.Cut(strings.TrimRight(site, "/"), "/")
+	if _, err := strconv.Atoi(host); err == nil {
+		return fmt.Errorf("the host name is missing, as in www.example.org=%s", host)
+	}
+	if strings.ContainsAny(path, "*?#") {
+		return fmt.Errorf("path %q must be a plain prefix such as /api", "/"+path)
+	}
+
+	host, err := edge.ParseHost(host)
+	if err != nil {
+		return err
+	}
+
+	router.Rule = "Host(`" + host + "`)"
+	if path != "" {
+		router.Rule += fmt.Sprintf(" && (Path(%q) || PathPrefix(%q))", "/"+path, "/"+path+"/")
+		// Rank it like the usual Traefik rule for this path, so that a longer path wins in either syntax.
+		router.Priority = len("Host(`" + host + "`) && PathPrefix(`/" + path + "`)")
+	}
+
+	d.Routers[name] = router
+	d.Services[name] = service
+	err = d.completeRouter(router)
+	router.Paths = router.Paths[:min(1, len(router.Paths))]
+	return err
+}

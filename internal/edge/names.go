@@ -1,0 +1,52 @@
+package edge
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/idna"
+)
+
+// ParseHost returns a host name or IP address as clients send it: in lower-case ASCII, without a final dot.
+func ParseHost(text string) (string, error) {
+	if strings.Contains(text, "*") {
+		return "", fmt.Errorf("%q is a wildcard, whose certificate needs a DNS-01 challenge, "+
+			"which the edge does not support: list each host name", text)
+	}
+	if addr, err := netip.ParseAddr(text); err == nil && addr.Zone() == "" {
+		return addr.String(), nil
+	}
+
+	profile := idna.New(idna.MapForLookup(), idna.StrictDomainName(false), idna.CheckHyphens(false),
+		idna.VerifyDNSLength(true))
+	host, err := profile.ToASCII(strings.TrimSuffix(text, "."))
+	if err != nil || strings.HasSuffix(host, ".") || strings.Trim(host, hostCharacters) != "" {
+		return "", fmt.Errorf("%q is not a host name such as www.example.org", text)
+	}
+
+	return host, nil
+}
+
+const hostCharacters = "abcdefghijklmnopqrstuvwxyz0123456789-_."
+
+// ParseSubnet parses a subnet or a single address.
+func ParseSubnet(text string) (netip.Prefix, error) {
+	if addr, err := netip.ParseAddr(text); err == nil {
+		return addr.Unmap().Prefix(addr.Unmap().BitLen())
+	}
+
+	subnet, err := netip.ParsePrefix(text)
+	if err != nil {
+		return subnet, fmt.Errorf("%q is not an address or subnet such as 192.0.2.7 or 10.0.0.0/8", text)
+	}
+
+	return subnet.Masked(), nil
+}
+
+// InSubnets reports whether one of the subnets contains addr.
+func InSubnets(subnets []netip.Prefix, addr netip.Addr) bool {
+	addr = addr.Unmap().WithZone("")
+	return slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return p.Contains(addr) })
+}
