@@ -1,0 +1,45 @@
+// Command shoal-edge is the swarm's HTTP proxy. shoald starts it on the nodes that serve the edge and sends it routes
+// and certificates. It outlives the daemon, and hands its sockets to its next version.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"shoal.dev/shoal/internal/edge/process"
+	"shoal.dev/shoal/internal/edge/proxy"
+)
+
+func main() {
+	var o process.Options
+	flag.StringVar(&o.Control, "control", "", "`path` of the control socket")
+	flag.StringVar(&o.HTTPAddr, "http", ":80", "`address` for HTTP")
+	flag.StringVar(&o.HTTPSAddr, "https", ":443", "`address` for HTTPS and HTTP/3")
+	flag.Parse()
+
+	if o.Control == "" {
+		fmt.Fprintln(os.Stderr, "shoald starts this program: see 'shoal edge enable --help'")
+		os.Exit(2)
+	}
+
+	signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP) // stdout and stderr may end with the daemon
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+
+	err := process.Run(ctx, proxy.New(log), o)
+	stop()
+	if err == nil {
+		return
+	}
+
+	if !errors.Is(err, process.ErrStart) {
+		log.Error("the edge failed", "error", err)
+	}
+	os.Exit(1)
+}

@@ -1,0 +1,179 @@
+package process
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quic-go/quic-go/http3"
+
+	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/edge/proxy"
+)
+
+// addrEnv makes the test binary stand in for shoal-edge, with HTTP on this address and HTTPS on a free port.
+const addrEnv = "SHOAL_TEST_EDGE"
+
+var quiet = slog.New(slog.DiscardHandler)
+
+func TestMain(m *testing.M) {
+	addr := os.Getenv(addrEnv)
+	if addr == "" {
+		os.Exit(m.Run())
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute) // in case the test crashes
+	defer cancel()
+
+	_ = Run(ctx, proxy.New(quiet), Options{Control: os.Args[2], HTTPAddr: addr, HTTPSAddr: "127.0.0.1:0"})
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func newSupervisor(t *testing.T, addr string) *Supervisor {
+	t.Setenv(addrEnv, addr)
+	s := NewSupervisor(must(os.Executable()), filepath.Join(t.TempDir(), "s"), quiet)
+	t.Cleanup(func() {
+		if err := s.stopEdge(); err != nil {
+			t.Error(err)
+		}
+	})
+	return s
+}
+
+// edgeURLs asks the running edge for its sockets, like a successor that then gives up.
+func edgeURLs(s *Supervisor) (plain, quic string) {
+	conn := must(dialControl(s.control))
+	defer conn.Close()
+
+	all := must(requestSockets(conn))
+	for _, socket := range []io.Closer{all.control, all.plain, all.secure, all.quic} {
+		socket.Close()
+	}
+
+	return "http://" + all.plain.Addr().String(), "https://" + all.quic.LocalAddr().String()
+}
+
+// newClient returns a client for HTTP/1.1 or, with an https URL, HTTP/3.
+func newClient(url string) *http.Client {
+	if strings.HasPrefix(url, "https:") {
+		return &http.Client{Transport: &http3.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+	}
+	return &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+}
+
+func waitForToken(t *testing.T, url, want string) {
+	t.Helper()
+	deadline := time.Now().Add(2 * time.Minute)
+	for range time.Tick(20 * time.Millisecond) {
+		var got []byte
+		client := newClient(url)
+		resp, err := client.Get(url + edge.ProbePath)
+		if err == nil {
+			got, err = io.ReadAll(resp.Body)
+			resp.Body.Close()
+		}
+		client.CloseIdleConnections()
+
+		if string(got) == want {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("%s: %q, %v, want %q", url, got, err, want)
+		}
+	}
+}
+
+func TestHandoverKeepsStreams(t *testing.T) {
+	streaming, finish := context.WithCancel(t.Context())
+	task := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintln(w, "first")
+		w.(http.Flusher).Flush()
+		<-streaming.Done()
+		fmt.Fprint(w, "last")
+	}))
+	defer task.Close()
+	defer finish()
+
+	addr := netip.MustParseAddrPort(task.Listener.Addr().String())
+	upstream := edge.Upstream{Services: []string{"web"}, Port: addr.Port(), Scheme: "http"}
+	s := newSupervisor(t, "127.0.0.1:0")
+	s.Apply(&edge.Config{
+		Routes:   []edge.Route{{Rule: "Path(`/`)", HTTP: true, HTTPS: true, Upstream: upstream}},
+		Backends: map[string][]netip.Addr{"web": {addr.Addr()}},
+	})
+
+	plain, quic := edgeURLs(s)
+	var streams []*bufio.Reader
+	for _, url := range []string{plain, quic} {
+		stream := bufio.NewReader(must(newClient(url).Get(url)).Body)
+		must(stream.ReadString('\n'))
+		streams = append(streams, stream)
+	}
+
+	for _, token := range []string{"second", "third"} {
+		if err := s.startEdge(&edge.Config{Token: token}); err != nil {
+			t.Fatal(err)
+		}
+		waitForToken(t, plain, token)
+	}
+
+	finish()
+	for i, stream := range streams {
+		if rest, err := io.ReadAll(stream); string(rest) != "last" || err != nil {
+			t.Errorf("stream %d: %q, %v", i, rest, err)
+		}
+	}
+
+	waitForToken(t, quic, "third")
+}
+
+func TestBrokenUpgrade(t *testing.T) {
+	s := newSupervisor(t, "127.0.0.1:0")
+	s.Apply(&edge.Config{Token: "first"})
+
+	next := NewSupervisor("/bin/false", s.control, quiet)
+	plain, _ := edgeURLs(s)
+	for _, token := range []string{"second", "third"} {
+		next.Apply(&edge.Config{Token: token})
+		waitForToken(t, plain, token)
+	}
+
+	if problem := next.Health().Problem; !strings.Contains(problem, "the former version keeps serving") {
+		t.Error(problem)
+	}
+}
+
+func TestPortInUse(t *testing.T) {
+	other := must(net.Listen("tcp", "127.0.0.1:0"))
+	defer other.Close()
+
+	s := newSupervisor(t, other.Addr().String())
+	s.Apply(&edge.Config{})
+	if problem := s.Health().Problem; !strings.Contains(problem, "address already in use: stop the program") {
+		t.Error(problem)
+	}
+
+	t.Setenv(addrEnv, "127.0.0.1:0")
+	s.sync()
+	if problem := s.Health().Problem; problem != "" {
+		t.Error(problem)
+	}
+}

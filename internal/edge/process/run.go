@@ -1,0 +1,220 @@
+package process
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/internal/edge"
+)
+
+const (
+	// unprivilegedID is the user and group of the edge. Distributions assign it to no other program.
+	unprivilegedID = 65533
+	// stopTimeout is how long an edge without a successor waits for requests in flight.
+	stopTimeout = 5 * time.Second
+	// acceptRetryInterval is the pause after a failed accept, such as for lack of descriptors.
+	acceptRetryInterval = 100 * time.Millisecond
+)
+
+// Proxy is the server that [Run] runs. Its methods are called concurrently. The Serve methods stop accepting when ctx
+// is done, and return once their connections have ended.
+type Proxy interface {
+	Configure(*edge.Config) error
+	Health() edge.Health
+	ServeTCP(ctx context.Context, plain, secure net.Listener) error
+	ServeQUIC(ctx context.Context, conn net.PacketConn) error
+}
+
+// Options holds the addresses of an edge.
+type Options struct {
+	Control   string // path of the control socket
+	HTTPAddr  string
+	HTTPSAddr string // TCP and UDP
+}
+
+// instance is a running edge.
+type instance struct {
+	proxy       Proxy
+	program     string
+	sockets     *sockets
+	predecessor *net.UnixConn // nil for the first edge
+}
+
+// Run runs an edge in this process. It reads its configuration from stdin, reports its start on stdout, and
+// serves until it is replaced or stopped, or ctx is done. The process must exit when Run returns.
+func Run(ctx context.Context, proxy Proxy, o Options) error {
+	in := &instance{proxy: proxy}
+	err := in.start(o)
+	_ = writeMessage(os.Stdout, in.newResponse(err)) // serve even if shoald has died
+	if err != nil {
+		return ErrStart
+	}
+
+	group, serveCtx := errgroup.WithContext(ctx)
+	serveCtx, stopServing := context.WithCancel(serveCtx)
+	defer stopServing()
+	context.AfterFunc(serveCtx, func() { in.sockets.control.Close() })
+
+	quicDone := make(chan struct{})
+	group.Go(func() error { return proxy.ServeTCP(serveCtx, in.sockets.plain, in.sockets.secure) })
+	group.Go(func() error {
+		defer close(quicDone)
+		return in.serveQUIC(serveCtx)
+	})
+
+	successor := in.serveControl()
+	stopServing()
+
+	drained := make(chan error, 1)
+	go func() { drained <- group.Wait() }()
+
+	if successor != nil {
+		go func() {
+			<-quicDone
+			successor.Close()
+		}()
+
+		select {
+		case err := <-drained:
+			return err
+		case <-ctx.Done():
+		}
+	}
+
+	select {
+	case err := <-drained:
+		return err
+	case <-time.After(stopTimeout):
+		return nil
+	}
+}
+
+// ErrStart is returned by [Run] for a failure whose cause it has reported on stdout.
+var ErrStart = errors.New("the edge did not start")
+
+// start prepares everything that can fail before it retires the running edge, if there is one.
+func (in *instance) start(o Options) (err error) {
+	in.program, err = identifyProgram("/proc/self/exe")
+	if err != nil {
+		return err
+	}
+
+	var config edge.Config
+	if err := readMessage(os.Stdin, &config); err != nil {
+		return fmt.Errorf("reading the configuration: %w", err)
+	}
+	if err := in.proxy.Configure(&config); err != nil {
+		return err
+	}
+
+	in.predecessor, err = dialControl(o.Control)
+	if errors.Is(err, errNotRunning) {
+		in.sockets, err = openSockets(o)
+	} else if err == nil {
+		in.sockets, err = requestSockets(in.predecessor)
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := dropPrivileges(); err != nil {
+		return fmt.Errorf("switching to user %d: %w", unprivilegedID, err)
+	}
+
+	if in.predecessor != nil {
+		_, err = call(in.predecessor, request{Op: opRetire})
+	}
+
+	return err
+}
+
+func dropPrivileges() error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+
+	// Clients drive this process's memory, so it must not inherit the daemon's protection from the OOM killer.
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("0"), 0)
+	return cmp.Or(syscall.Setgroups(nil), syscall.Setgid(unprivilegedID), syscall.Setuid(unprivilegedID))
+}
+
+func (in *instance) serveQUIC(ctx context.Context) error {
+	defer in.sockets.quic.Close()
+
+	if in.predecessor != nil {
+		// Any outcome means that the predecessor is done. Its drain has a timeout.
+		_ = in.predecessor.SetDeadline(time.Time{})
+		_, _ = io.Copy(io.Discard, in.predecessor)
+		in.predecessor.Close()
+	}
+
+	return in.proxy.ServeQUIC(ctx, in.sockets.quic)
+}
+
+// serveControl serves one connection at a time until the control socket is closed. It returns the connection to the
+// successor, or nil if there is none.
+func (in *instance) serveControl() net.Conn {
+	for {
+		conn, err := in.sockets.control.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return nil
+		}
+		if err != nil {
+			time.Sleep(acceptRetryInterval)
+			continue
+		}
+
+		if in.serveRequests(conn.(*net.UnixConn)) {
+			return conn
+		}
+		conn.Close()
+	}
+}
+
+// serveRequests serves a control connection, and reports whether its peer has taken over.
+func (in *instance) serveRequests(conn *net.UnixConn) (retired bool) {
+	_ = conn.SetDeadline(time.Now().Add(callTimeout)) // fails only on a closed connection
+	for {
+		var req request
+		err := readMessage(conn, &req)
+		if err != nil {
+			return false
+		}
+
+		switch req.Op {
+		case opSockets:
+			if in.sockets.send(conn) != nil {
+				return false
+			}
+			continue
+		case opSync:
+			if req.Config != nil {
+				err = in.proxy.Configure(req.Config)
+			}
+		case opStop:
+			in.sockets.control.Close()
+		case opRetire:
+		default:
+			err = fmt.Errorf("unknown operation %q", req.Op)
+		}
+
+		return writeMessage(conn, in.newResponse(err)) == nil && req.Op == opRetire
+	}
+}
+
+func (in *instance) newResponse(err error) response {
+	resp := response{Program: in.program, Health: in.proxy.Health()}
+	if err != nil {
+		resp.Error = err.Error()
+	}
+	return resp
+}

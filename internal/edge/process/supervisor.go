@@ -1,0 +1,225 @@
+package process
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"time"
+
+	"shoal.dev/shoal/internal/edge"
+)
+
+// checkInterval is how often the supervisor checks that the edge runs and that its program is unchanged.
+const checkInterval = time.Second
+
+// Supervisor keeps a node's edge running with the desired configuration. Until the first [Supervisor.Apply] it leaves
+// the edge of an earlier daemon alone. It is safe for concurrent use.
+type Supervisor struct {
+	program string
+	control string
+	log     *slog.Logger
+	wake    chan struct{} // capacity 1
+
+	mu      sync.Mutex
+	known   bool         // Apply has been called
+	desired *edge.Config // nil means no edge
+	failing bool         // no edge accepted the last configuration
+	synced  bool         // health describes an edge that should run
+	health  edge.Health
+
+	syncMu  sync.Mutex   // held during sync
+	applied *edge.Config // guarded by syncMu
+}
+
+// NewSupervisor returns a supervisor for the program shoal-edge, with its control socket at the given path.
+func NewSupervisor(program, control string, log *slog.Logger) *Supervisor {
+	return &Supervisor{
+		program: program,
+		control: control,
+		log:     log,
+		wake:    make(chan struct{}, 1),
+	}
+}
+
+// Apply starts or reconfigures the edge, or stops it if c is nil. A healthy edge uses c when Apply returns. A failing
+// one is left to [Supervisor.Run], so that it does not hold up the node's tasks.
+func (s *Supervisor) Apply(c *edge.Config) {
+	s.mu.Lock()
+	unchanged := s.known && c == s.desired
+	failing := s.failing
+	s.known = true
+	s.desired = c
+	s.mu.Unlock()
+
+	if unchanged {
+		return
+	}
+	if !failing {
+		s.sync()
+	}
+
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Health returns the result of the latest check.
+func (s *Supervisor) Health() edge.Health {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if !s.synced {
+		return edge.Health{Problem: edge.Starting}
+	}
+	return s.health
+}
+
+// Run restarts the edge if it exits and replaces it if its program changes, until ctx is done. The edge keeps running.
+// On a node without an edge, Run only waits.
+func (s *Supervisor) Run(ctx context.Context) error {
+	var check <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.wake:
+		case <-check:
+			check = nil
+			s.sync()
+		}
+
+		s.mu.Lock()
+		if check == nil && (s.desired != nil || s.failing) {
+			check = time.After(checkInterval)
+		}
+		s.mu.Unlock()
+	}
+}
+
+// sync brings the edge to the desired state and records its health.
+func (s *Supervisor) sync() {
+	s.syncMu.Lock()
+	defer s.syncMu.Unlock()
+
+	s.mu.Lock()
+	desired := s.desired
+	s.mu.Unlock()
+
+	var health edge.Health
+	var err error
+	if desired == nil {
+		err = s.stopEdge()
+	} else {
+		health, err = s.ensureEdge(desired)
+	}
+
+	s.applied = desired
+	if err != nil {
+		s.applied = nil
+		health.Problem = err.Error()
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if health.Problem != "" && health.Problem != s.health.Problem {
+		s.log.Error("the edge is failing", "error", health.Problem)
+	}
+
+	s.failing = err != nil
+	s.health = health
+	s.synced = desired != nil
+}
+
+func (s *Supervisor) stopEdge() error {
+	if _, err := os.Stat(s.control); errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if _, err := s.call(request{Op: opStop}); err != nil && !errors.Is(err, errNotRunning) {
+		return err
+	}
+	return os.Remove(s.control)
+}
+
+func (s *Supervisor) ensureEdge(c *edge.Config) (edge.Health, error) {
+	req := request{Op: opSync}
+	if c != s.applied {
+		req.Config = c
+	}
+
+	resp, err := s.call(req)
+	if errors.Is(err, errNotRunning) {
+		return edge.Health{}, s.startEdge(c)
+	}
+
+	installed, statErr := identifyProgram(s.program)
+	if resp.Program == "" || statErr != nil || resp.Program == installed {
+		return resp.Health, err
+	}
+
+	if startErr := s.startEdge(c); startErr != nil {
+		resp.Health.Problem = "the former version keeps serving: " + startErr.Error()
+		return resp.Health, err
+	}
+
+	return edge.Health{}, nil
+}
+
+func (s *Supervisor) call(req request) (response, error) {
+	conn, err := dialControl(s.control)
+	if err != nil {
+		return response{}, err
+	}
+	defer conn.Close()
+
+	return call(conn, req)
+}
+
+// startEdge starts an edge, which replaces any running one, and waits until it has the sockets.
+func (s *Supervisor) startEdge(c *edge.Config) error {
+	config, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+
+	cmd := exec.Command(s.program, "-control", s.control)
+	cmd.Stdin = bytes.NewReader(config)
+	cmd.Stderr = os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("%w: install shoal-edge beside shoald", err)
+	}
+
+	kill := func() { _ = cmd.Process.Kill() } // it may have exited already
+	timeout := time.AfterFunc(startTimeout, kill)
+	defer timeout.Stop()
+
+	var resp response
+	if err := readMessage(stdout, &resp); err != nil || resp.Error != "" {
+		kill()
+		return fmt.Errorf("shoal-edge did not start: %w", cmp.Or(resp.err(), cmd.Wait(), err))
+	}
+
+	s.log.Info("started the edge", "pid", cmd.Process.Pid)
+	go func() {
+		if err := cmd.Wait(); err != nil {
+			s.log.Error("the edge exited", "pid", cmd.Process.Pid, "error", err)
+		}
+	}()
+
+	return nil
+}

@@ -1,0 +1,169 @@
+package proxy
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"shoal.dev/shoal/internal/edge"
+)
+
+const (
+	// stallTimeout is how long a client may neither send the body it announced nor read the response. A transfer that
+	// makes progress may take any time.
+	stallTimeout = time.Minute
+	// bufferedBytes is how much of a response the servers buffer without waiting for the client.
+	bufferedBytes = 2 << 10
+)
+
+// exchange holds the state of one request and is its [http.ResponseWriter].
+type exchange struct {
+	http.ResponseWriter
+	proxy   *Proxy
+	request edge.Request
+	url     url.URL // before any middleware
+	secure  bool    // the client uses HTTPS, perhaps to a trusted proxy
+	// editors change the response's headers, the last one first.
+	editors []func(http.Header)
+
+	version   int // major version of HTTP
+	hasTLS    bool
+	chunked   bool
+	body      *timedBody // nil if there is none
+	responded bool
+	written   int
+}
+
+type exchangeKey struct{}
+
+func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKey{}).(*exchange) }
+
+// newExchange returns an exchange and a copy of r that carries it. The caller must call finish.
+func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, *http.Request) {
+	x := &exchange{
+		ResponseWriter: w,
+		proxy:          p,
+		version:        r.ProtoMajor,
+		hasTLS:         r.TLS != nil,
+		chunked:        len(r.TransferEncoding) > 0,
+	}
+
+	r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
+	if x.version == 3 && r.ContentLength < 0 && isSafe(r.Method) {
+		r.ContentLength = 0 // HTTP/3 does not announce that there is no body
+	}
+
+	if r.ContentLength != 0 {
+		x.body = &timedBody{ReadCloser: r.Body, control: http.NewResponseController(w), multiplexed: x.version > 1}
+		x.body.setDeadline(time.Now().Add(stallTimeout)) // the server drains an unread body
+		r.Body = x.body
+	}
+
+	return x, r
+}
+
+func (x *exchange) finish() {
+	if x.body != nil {
+		x.body.detach()
+	}
+}
+
+// allowIdleBody lifts the stall timeout of the request's body, for a stream.
+func (x *exchange) allowIdleBody() {
+	if x.body != nil && x.body.multiplexed {
+		x.body.setDeadline(time.Time{})
+		x.body.detach()
+	}
+}
+
+func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+
+func (x *exchange) WriteHeader(status int) {
+	if status >= http.StatusOK && !x.responded {
+		x.responded = true
+		x.completeHeader(x.Header())
+	}
+	x.ResponseWriter.WriteHeader(status)
+}
+
+func (x *exchange) completeHeader(h http.Header) {
+	if h["Content-Type"] == nil {
+		h["Content-Type"] = nil // keeps the server from guessing one
+	}
+	if x.hasTLS && x.proxy.hasQUIC.Load() {
+		h["Alt-Svc"] = []string{`h3=":443"; ma=3600`}
+	}
+
+	for _, edit := range slices.Backward(x.editors) {
+		edit(h)
+	}
+
+	// A chunked request may also have had a Content-Length, by which a proxy in front may have framed it (RFC 9112,
+	// section 6.1). In HTTP/2, the header becomes a GOAWAY frame.
+	if x.chunked || x.version < 3 && x.proxy.retiring.Load() {
+		h.Set("Connection", "close")
+	}
+}
+
+func (x *exchange) Write(p []byte) (int, error) {
+	if !x.responded {
+		x.WriteHeader(http.StatusOK)
+	}
+
+	x.written += len(p)
+	if x.written > bufferedBytes {
+		x.setWriteDeadline(time.Now().Add(stallTimeout))
+		defer x.setWriteDeadline(time.Time{})
+	}
+
+	return x.ResponseWriter.Write(p)
+}
+
+func (x *exchange) Flush() {
+	x.setWriteDeadline(time.Now().Add(stallTimeout))
+	defer x.setWriteDeadline(time.Time{})
+
+	_ = http.NewResponseController(x.ResponseWriter).Flush() // the next write fails too
+}
+
+func (x *exchange) setWriteDeadline(t time.Time) {
+	_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(t) // fails only on a closed connection
+}
+
+// timedBody is a request body whose reads fail after stallTimeout.
+type timedBody struct {
+	io.ReadCloser
+	multiplexed bool // a deadline resets the stream even between reads
+
+	mu      sync.Mutex
+	control *http.ResponseController // nil once detached; a transport may read after the handler has returned
+}
+
+func (b *timedBody) Read(p []byte) (int, error) {
+	b.setDeadline(time.Now().Add(stallTimeout))
+	n, err := b.ReadCloser.Read(p)
+	if b.multiplexed || err == io.EOF {
+		b.setDeadline(time.Time{})
+	}
+	return n, err
+}
+
+func (b *timedBody) setDeadline(t time.Time) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if b.control != nil {
+		_ = b.control.SetReadDeadline(t) // fails only on a closed connection
+	}
+}
+
+func (b *timedBody) detach() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.control = nil
+}

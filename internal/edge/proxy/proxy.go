@@ -1,0 +1,257 @@
+// Package proxy serves an [edge.Config] over HTTP/1.1, HTTP/2 and HTTP/3. It runs in the program shoal-edge.
+//
+// It owns the connections to clients and tasks, and stores nothing. A request passes server.go (sockets and TLS),
+// request.go (what the client may claim), proxy.go (routing), the middlewares, upstream.go (which task) and backend.go
+// (connections to it).
+package proxy
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"shoal.dev/shoal/internal/edge"
+)
+
+// Proxy routes requests to tasks. It is safe for concurrent use.
+type Proxy struct {
+	log      *slog.Logger
+	table    atomic.Pointer[table]
+	retiring atomic.Bool // responses ask clients to reconnect
+	hasQUIC  atomic.Bool // responses advertise HTTP/3
+
+	configureMu sync.Mutex
+}
+
+// table is an immutable, compiled Config.
+type table struct {
+	config   *edge.Config
+	routes   []*route
+	byHost   map[string][]int // indexes of the routes that match only certain hosts, ascending
+	anyHost  []int            // indexes of the others
+	backends map[backendKey]*backend
+	keyPairs map[edge.KeyPair]keyPairLoader
+}
+
+// route is a compiled Route. It is reused while its spec is unchanged, so that rate limits keep their counts.
+type route struct {
+	spec      edge.Route
+	rule      edge.Rule
+	handler   http.Handler
+	upstreams []*upstream // the route's own, then those of its middlewares
+}
+
+// New returns a proxy without routes.
+func New(log *slog.Logger) *Proxy {
+	p := &Proxy{log: log}
+	p.table.Store(&table{config: &edge.Config{}})
+	return p
+}
+
+// Configure makes new requests use c. Requests in flight continue. After an error, the old configuration stays.
+func (p *Proxy) Configure(c *edge.Config) error {
+	p.configureMu.Lock()
+	defer p.configureMu.Unlock()
+
+	old := p.table.Load()
+	reusable := map[string]*route{}
+	for _, r := range old.routes {
+		reusable[r.spec.Name] = r
+	}
+
+	t := &table{config: c, byHost: map[string][]int{}, keyPairs: keyPairLoaders(c, old.keyPairs)}
+	for _, spec := range c.Routes {
+		r := reusable[spec.Name]
+		if r == nil || !reflect.DeepEqual(r.spec, spec) {
+			r = &route{spec: spec}
+			if err := r.compile(p.log); err != nil {
+				return fmt.Errorf("route %q: %w", spec.Name, err)
+			}
+		}
+
+		t.addRoute(r)
+	}
+
+	t.assignBackends(old.backends)
+	p.table.Store(t)
+
+	for key, b := range old.backends {
+		if t.backends[key] == nil {
+			b.close()
+		}
+	}
+
+	return nil
+}
+
+func (r *route) compile(log *slog.Logger) (err error) {
+	r.rule, err = edge.ParseRule(r.spec.Rule)
+	if err != nil {
+		return err
+	}
+
+	if r.spec.Blocked {
+		r.handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			respond(w, http.StatusServiceUnavailable)
+		})
+		return nil
+	}
+
+	onError := newErrorHandler(log.With("route", r.spec.Name))
+	r.handler = r.addUpstream(r.spec.Upstream).handler(onError)
+	for _, m := range slices.Backward(r.spec.Middlewares) {
+		r.handler, err = r.wrap(m, r.handler, onError)
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (r *route) addUpstream(spec edge.Upstream) *upstream {
+	u := &upstream{spec: spec}
+	r.upstreams = append(r.upstreams, u)
+	return u
+}
+
+// wrap returns a handler that applies m before next.
+func (r *route) wrap(m edge.Middleware, next http.Handler, onError errorHandler) (http.Handler, error) {
+	switch {
+	case m.AddPrefix != nil:
+		return addPrefix(m.AddPrefix, next), nil
+	case m.BasicAuth != nil:
+		return basicAuth(m.BasicAuth, next), nil
+	case m.Compress != nil:
+		return compress(m.Compress, next)
+	case m.ForwardAuth != nil:
+		return r.forwardAuth(m.ForwardAuth, next, onError)
+	case m.Headers != nil:
+		return setHeaders(m.Headers, next), nil
+	case m.IPAllowList != nil:
+		return allowClients(m.IPAllowList, next), nil
+	case m.RateLimit != nil:
+		return limitRate(m.RateLimit, next), nil
+	case m.RedirectRegex != nil:
+		return redirectRegex(m.RedirectRegex, next)
+	case m.RedirectScheme != nil:
+		return redirectScheme(m.RedirectScheme, next), nil
+	case m.StripPrefix != nil:
+		return stripPrefix(m.StripPrefix, next), nil
+	}
+	return nil, errors.New("unknown middleware: upgrade shoal-edge")
+}
+
+func (t *table) addRoute(r *route) {
+	i := len(t.routes)
+	t.routes = append(t.routes, r)
+	if !r.rule.OnlyHosts {
+		t.anyHost = append(t.anyHost, i)
+		return
+	}
+
+	for _, host := range r.rule.Hosts {
+		t.byHost[host] = append(t.byHost[host], i)
+	}
+}
+
+// assignBackends gives each upstream its current tasks. Those in old keep their connections.
+func (t *table) assignBackends(old map[backendKey]*backend) {
+	t.backends = map[backendKey]*backend{}
+	for _, r := range t.routes {
+		for _, u := range r.upstreams {
+			var list []*backend
+			for _, key := range u.backendKeys(t.config) {
+				b := cmp.Or(t.backends[key], old[key])
+				if b == nil {
+					b = newBackend(key)
+				}
+
+				t.backends[key] = b
+				list = append(list, b)
+			}
+
+			u.backends.Store(&list)
+		}
+	}
+}
+
+// Health lists the routes whose tasks accept no connections.
+func (p *Proxy) Health() edge.Health {
+	var h edge.Health
+	for _, r := range p.table.Load().routes {
+		if len(r.upstreams) > 0 && r.upstreams[0].unreachable() {
+			h.Unreachable = append(h.Unreachable, r.spec.Name)
+		}
+	}
+	return h
+}
+
+// ServeHTTP implements [http.Handler].
+func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	t := p.table.Load()
+	x, r := p.newExchange(w, r)
+	defer x.finish()
+
+	if !x.sanitize(r, t.config.TrustedProxies) {
+		respond(x, http.StatusBadRequest)
+		return
+	}
+
+	if text, ok := t.wellKnown(&x.request); ok {
+		_, _ = io.WriteString(x, text)
+		return
+	}
+
+	route := t.match(&x.request, x.secure)
+	if route == nil && x.secure && r.TLS == nil { // a trusted proxy ended TLS
+		route = t.match(&x.request, false)
+	}
+
+	switch {
+	case route != nil:
+		route.handler.ServeHTTP(x, r)
+	case !x.secure && t.match(&x.request, true) != nil:
+		redirect(x, r, x.urlWithScheme("https", 0), true)
+	default:
+		respond(x, http.StatusNotFound)
+	}
+}
+
+// wellKnown returns the response to a probe or challenge. Other challenges pass, since a task may have ordered them.
+func (t *table) wellKnown(r *edge.Request) (string, bool) {
+	if token, ok := strings.CutPrefix(r.Path, edge.ChallengePath); ok {
+		challenge := t.config.Challenges[r.Host]
+		return challenge.Response, token != "" && token == challenge.Token
+	}
+	return t.config.Token, r.Path == edge.ProbePath
+}
+
+// match returns the first route that matches, or nil.
+func (t *table) match(r *edge.Request, secure bool) *route {
+	var found *route
+	limit := len(t.routes)
+	for _, candidates := range [][]int{t.byHost[r.Host], t.anyHost} {
+		for _, i := range candidates {
+			route := t.routes[i]
+			if i < limit && (secure && route.spec.HTTPS || !secure && route.spec.HTTP) && route.rule.Match(r) {
+				found, limit = route, i
+				break
+			}
+		}
+	}
+	return found
+}
+
+// respond sends an error. It gives no cause, because the client may be anyone.
+func respond(w http.ResponseWriter, status int) {
+	http.Error(w, fmt.Sprint(status, " ", http.StatusText(status)), status)
+}

@@ -1,0 +1,186 @@
+package proxy
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/pires/go-proxyproto"
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/http3"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
+
+	"shoal.dev/shoal/internal/edge"
+)
+
+const (
+	// headerTimeout and maxHeaderBytes limit a handshake and a request's headers.
+	headerTimeout  = 10 * time.Second
+	maxHeaderBytes = 64 << 10
+	// idleTimeout exceeds that of common load balancers, so that they close an idle connection first.
+	idleTimeout = 3 * time.Minute
+	// maxConns limits the clients' connections over TCP, and again over QUIC. Further ones are refused.
+	maxConns = 32 << 10
+	// maxStreams limits the concurrent requests on one connection.
+	maxStreams = 128
+	// maxUnverifiedHandshakes is how many QUIC clients a second are served without first proving their address.
+	maxUnverifiedHandshakes = 100
+
+	// reconnectPeriod is how long a retiring proxy asks clients to reconnect before it closes idle connections. Closing
+	// a busy client's connection between two requests would race with the second.
+	reconnectPeriod = 3 * time.Second
+	// drainTimeout is how long it then waits for transfers and WebSockets.
+	drainTimeout = time.Hour
+	// quicDrainTimeout is shorter, because the successor serves only TCP in the meantime.
+	quicDrainTimeout = time.Minute
+)
+
+// ServeTCP serves HTTP and HTTPS until ctx is done. It then closes the listeners and waits for open connections.
+func (p *Proxy) ServeTCP(ctx context.Context, plain, secure net.Listener) error {
+	server := &http.Server{
+		Handler:           p,
+		ReadHeaderTimeout: headerTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeaderBytes,
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 16 << 10},
+		ErrorLog:          quietLog,
+	}
+	defer server.Close()
+
+	slots := semaphore.NewWeighted(maxConns)
+	group, ctx := errgroup.WithContext(ctx)
+	for _, l := range []net.Listener{
+		&clientListener{plain, p, slots},
+		tls.NewListener(&clientListener{secure, p, slots}, p.tlsConfig()),
+	} {
+		context.AfterFunc(ctx, func() {
+			p.retiring.Store(true)
+			l.Close()
+		})
+		group.Go(func() error {
+			if err := server.Serve(l); ctx.Err() == nil {
+				return err
+			}
+			return nil
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+
+	drainCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
+	defer cancel()
+
+	shutdown := time.AfterFunc(reconnectPeriod, func() { _ = server.Shutdown(drainCtx) })
+	defer shutdown.Stop()
+
+	// Unlike Shutdown, this also waits for WebSockets.
+	if slots.Acquire(drainCtx, maxConns) != nil {
+		p.log.Warn("the former edge is closing its remaining connections", "after", drainTimeout)
+	}
+
+	return nil
+}
+
+// ServeQUIC serves HTTP/3 until ctx is done and the requests in flight have finished. It does not close conn.
+func (p *Proxy) ServeQUIC(ctx context.Context, conn net.PacketConn) error {
+	slots := semaphore.NewWeighted(maxConns)
+	unverified := rate.NewLimiter(maxUnverifiedHandshakes, maxUnverifiedHandshakes)
+	transport := &quic.Transport{
+		Conn:                conn,
+		VerifySourceAddress: func(net.Addr) bool { return !unverified.Allow() },
+		ConnContext: func(ctx context.Context, _ *quic.ClientInfo) (context.Context, error) {
+			if !slots.TryAcquire(1) {
+				return nil, errors.New("too many connections")
+			}
+
+			context.AfterFunc(ctx, func() { slots.Release(1) })
+			return ctx, nil
+		},
+	}
+	defer transport.Close()
+
+	// 0-RTT stays off, because such requests can be replayed.
+	// Keep-alives let a response take longer than QUIC's idle timeout.
+	config := &quic.Config{MaxIncomingStreams: maxStreams, KeepAlivePeriod: 15 * time.Second}
+	listener, err := transport.Listen(http3.ConfigureTLSConfig(p.tlsConfig()), config)
+	if err != nil {
+		return err
+	}
+
+	server := &http3.Server{Handler: p, MaxHeaderBytes: maxHeaderBytes, IdleTimeout: idleTimeout}
+	failed := make(chan error, 1)
+	go func() { failed <- server.ServeListener(listener) }()
+
+	p.hasQUIC.Store(true)
+	select {
+	case err = <-failed:
+	case <-ctx.Done():
+	}
+	p.hasQUIC.Store(false)
+
+	drainCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), quicDrainTimeout)
+	defer cancel()
+
+	listener.Close()
+	_ = server.Shutdown(drainCtx) // closes the remaining connections at the deadline
+	return err
+}
+
+// clientListener counts connections and accepts the PROXY protocol from trusted proxies.
+type clientListener struct {
+	net.Listener
+	proxy *Proxy
+	slots *semaphore.Weighted
+}
+
+func (l *clientListener) Accept() (net.Conn, error) {
+	for {
+		conn, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		if !l.slots.TryAcquire(1) {
+			conn.Close()
+			continue
+		}
+
+		setAckTimeout(conn, idleTimeout)
+		client := &clientConn{Conn: conn, socket: conn, release: sync.OnceFunc(func() { l.slots.Release(1) })}
+
+		peer, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
+		if edge.InSubnets(l.proxy.table.Load().config.TrustedProxies, peer.Addr()) {
+			optional := proxyproto.WithPolicy(proxyproto.USE)
+			client.Conn = proxyproto.NewConn(conn, optional, proxyproto.SetReadHeaderTimeout(headerTimeout))
+		}
+
+		return client, nil
+	}
+}
+
+// clientConn is a connection that holds one of a listener's slots.
+type clientConn struct {
+	net.Conn
+	socket  net.Conn // Conn without the PROXY protocol
+	release func()
+}
+
+func (c *clientConn) Close() error {
+	defer c.release()
+	return c.Conn.Close()
+}
+
+// CloseWrite lets net/http deliver an error to a client that is still sending.
+func (c *clientConn) CloseWrite() error {
+	if tcp, ok := c.socket.(*net.TCPConn); ok {
+		return tcp.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}

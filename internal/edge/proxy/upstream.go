@@ -1,0 +1,206 @@
+package proxy
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"log"
+	"log/slog"
+	"net/http"
+	"net/http/httputil"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"shoal.dev/shoal/internal/edge"
+)
+
+const (
+	// maxAttempts limits how many tasks one request is tried on.
+	maxAttempts = 4
+	// errorLogInterval is how often a route logs a failed request at most.
+	errorLogInterval = 10 * time.Second
+	copyBufferBytes  = 32 << 10
+)
+
+var errNoTasks = errors.New("the service has no running task")
+
+// quietLog discards what net/http logs about misbehaving clients, with which anyone could fill the disk.
+var quietLog = log.New(io.Discard, "", 0)
+
+// upstream is an [http.RoundTripper] that balances requests over tasks.
+type upstream struct {
+	spec     edge.Upstream
+	backends atomic.Pointer[[]*backend]
+	turn     atomic.Uint64
+}
+
+func (u *upstream) backendKeys(c *edge.Config) []backendKey {
+	var keys []backendKey
+	for _, service := range u.spec.Services {
+		for _, addr := range c.Backends[service] {
+			keys = append(keys, backendKey{service, netip.AddrPortFrom(addr, u.spec.Port), u.spec.Scheme})
+		}
+	}
+	return keys
+}
+
+func (u *upstream) handler(onError errorHandler) http.Handler {
+	if len(u.spec.Services) == 0 {
+		return http.NotFoundHandler()
+	}
+
+	return &httputil.ReverseProxy{
+		Rewrite:      u.rewrite,
+		Transport:    u,
+		BufferPool:   &copyBuffers,
+		ErrorHandler: onError,
+		ErrorLog:     quietLog,
+	}
+}
+
+// rewrite restores what ReverseProxy removes as untrusted. The headers are the edge's own by now.
+func (u *upstream) rewrite(r *httputil.ProxyRequest) {
+	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
+		if values := r.In.Header[name]; values != nil {
+			r.Out.Header[name] = values
+		}
+	}
+
+	r.Out.URL.RawQuery = r.In.URL.RawQuery
+	if u.spec.ReplaceHost {
+		r.Out.Host = ""
+	}
+	if u.spec.Scheme != "http" {
+		exchangeOf(r.In).allowIdleBody() // it may be a gRPC stream
+	}
+}
+
+// RoundTrip sends r to a task. It tries another if the first cannot have acted on it: because no connection was
+// established, or because the request is safe and got no response.
+func (u *upstream) RoundTrip(r *http.Request) (*http.Response, error) {
+	preferred := ""
+	if u.spec.Sticky != nil {
+		if cookie, err := r.Cookie(u.spec.Sticky.Name); err == nil {
+			preferred = cookie.Value
+		}
+	}
+
+	tried := make([]*backend, 0, maxAttempts)
+	lastErr := errNoTasks
+	for len(tried) < maxAttempts {
+		b := u.pick(preferred, tried)
+		if b == nil {
+			break
+		}
+
+		resp, err := b.roundTrip(r)
+		if err == nil {
+			if u.spec.Sticky != nil && b.id != preferred {
+				resp.Header.Add("Set-Cookie", stickyCookie(u.spec.Sticky, b.id))
+			}
+			return resp, nil
+		}
+
+		if r.Context().Err() != nil || !errors.Is(err, errNotConnected) && !isRepeatable(r) {
+			return nil, err
+		}
+
+		tried = append(tried, b)
+		lastErr = err
+	}
+
+	return nil, lastErr
+}
+
+func isSafe(method string) bool { return method == http.MethodGet || method == http.MethodHead }
+
+func isRepeatable(r *http.Request) bool { return r.Body == nil && isSafe(r.Method) }
+
+// pick returns the preferred backend or the next in turn. Backends that failed recently come last. It returns nil if
+// all were tried.
+func (u *upstream) pick(preferred string, tried []*backend) *backend {
+	all := *u.backends.Load()
+	if preferred != "" && len(tried) == 0 {
+		for _, b := range all {
+			if b.id == preferred && !b.suspect() {
+				return b
+			}
+		}
+	}
+
+	var fallback *backend
+	turn := u.turn.Add(1)
+	for i := range uint64(len(all)) {
+		b := all[(turn+i)%uint64(len(all))]
+		if slices.Contains(tried, b) {
+			continue
+		}
+		if !b.suspect() {
+			return b
+		}
+
+		fallback = b
+	}
+
+	return fallback
+}
+
+// unreachable reports whether some tasks have refused their last connection, and none has accepted it.
+func (u *upstream) unreachable() bool {
+	all := *u.backends.Load()
+	failed := func(b *backend) bool { return b.failedAt.Load() != nil }
+	works := func(b *backend) bool { return b.connected.Load() && !failed(b) }
+	return slices.ContainsFunc(all, failed) && !slices.ContainsFunc(all, works)
+}
+
+var sameSiteModes = map[string]http.SameSite{
+	"none":   http.SameSiteNoneMode,
+	"lax":    http.SameSiteLaxMode,
+	"strict": http.SameSiteStrictMode,
+}
+
+func stickyCookie(spec *edge.Cookie, value string) string {
+	cookie := http.Cookie{
+		Name:     spec.Name,
+		Value:    value,
+		Path:     cmp.Or(spec.Path, "/"),
+		Domain:   spec.Domain,
+		MaxAge:   spec.MaxAge,
+		Secure:   spec.Secure,
+		HttpOnly: spec.HTTPOnly,
+		SameSite: sameSiteModes[spec.SameSite],
+	}
+	return cookie.String()
+}
+
+// errorHandler responds to a request that got no response from its task.
+type errorHandler func(http.ResponseWriter, *http.Request, error)
+
+func newErrorHandler(log *slog.Logger) errorHandler {
+	sometimes := &rate.Sometimes{Interval: errorLogInterval}
+	return func(w http.ResponseWriter, r *http.Request, err error) {
+		if r.Context().Err() == nil {
+			sometimes.Do(func() { log.Warn("the edge cannot forward a request", "error", err) })
+		}
+
+		if errors.Is(err, errNoTasks) {
+			respond(w, http.StatusServiceUnavailable)
+			return
+		}
+
+		respond(w, http.StatusBadGateway)
+	}
+}
+
+// bufferPool implements [httputil.BufferPool].
+type bufferPool struct{ pool sync.Pool }
+
+var copyBuffers = bufferPool{sync.Pool{New: func() any { return new([copyBufferBytes]byte) }}}
+
+func (p *bufferPool) Get() []byte  { return p.pool.Get().(*[copyBufferBytes]byte)[:] }
+func (p *bufferPool) Put(b []byte) { p.pool.Put((*[copyBufferBytes]byte)(b)) }
