@@ -37,6 +37,9 @@ const (
 	registryAddr = "198.18.0.251"
 	// Registry is the registry's host and port, as used in image names.
 	Registry = registryAddr + ":5000"
+	// Authority and DNSServer are an ACME server and its name server, beside the registry.
+	Authority = registryAddr + ":14000"
+	DNSServer = registryAddr + ":8053"
 	// maxNodes limits the number of hosts. A host's number is the last byte of its address.
 	maxNodes = 240
 )

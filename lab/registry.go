@@ -96,7 +96,7 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 
 	logFile := filepath.Join(l.Dir(), "registry.log")
 	exited, err := l.spawn(RegistryNamespace, logFile, program, "registry", "-listen", Registry, "-images", dir,
-		"-pidfile", filepath.Join(l.Dir(), "registry.pid"))
+		"-authority", "-pidfile", filepath.Join(l.Dir(), "registry.pid"))
 	if err != nil {
 		return fmt.Errorf("start the registry: %w", err)
 	}

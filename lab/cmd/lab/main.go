@@ -259,9 +259,16 @@ func registryCmd(fs *flag.FlagSet) action {
 	addr := fs.String("listen", lab.Registry, "`address` to listen on")
 	dir := fs.String("images", filepath.Join("bin", "images"), "directory of the OCI layouts")
 	pidfile := fs.String("pidfile", "", "write the process ID to this file")
-	return func(ctx context.Context, _ *lab.Lab) error {
+	withAuthority := fs.Bool("authority", false, "also serve ACME and DNS, for the edge")
+	return func(ctx context.Context, l *lab.Lab) error {
 		if *pidfile != "" {
 			if err := lab.WritePIDFile(*pidfile); err != nil {
+				return err
+			}
+		}
+
+		if *withAuthority {
+			if err := startAuthority(ctx, l); err != nil {
 				return err
 			}
 		}
