@@ -48,6 +48,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/edge"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/usage"
@@ -124,6 +125,7 @@ type Agent struct {
 	synced      bool             // a frame has been applied since Run was called
 	ingress     *network.Ingress // the routing mesh
 	overlays    []*network.Overlay
+	edge        *edge.Config
 	runners     map[string]*runner            // by task ID
 	attachments map[string]cluster.Attachment // by task ID
 	pulls       map[string]*imagePull         // in progress, by image and credentials

@@ -297,14 +297,20 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 	a.watermark = watermark{Epoch: f.Epoch, Version: f.Version}
 	a.synced = true
 
+	edgeChanged := f.Edge != nil || f.EdgeGone
+	if f.Complete || edgeChanged {
+		a.edge = f.Edge
+	}
+
 	// A complete frame reapplies the network even if nothing changed, to repair any drift.
-	networkChanged := f.Complete || f.Mesh != nil || len(f.Overlays)+len(f.OverlaysGone) > 0
+	networkChanged := f.Complete || f.Mesh != nil || edgeChanged || len(f.Overlays)+len(f.OverlaysGone) > 0
 	newEpoch := f.Epoch != seen.Epoch
 	a.applier.setDesired(network.Desired{
 		Version:  f.Version,
 		Self:     a.cfg.NodeID,
 		Ingress:  a.ingress,
 		Overlays: overlays,
+		Edge:     a.edge,
 	}, networkChanged, newEpoch)
 
 	a.files.add(f)

@@ -2,7 +2,7 @@
 // to agents and, secrets aside, served by the Engine API; there is no conversion layer.
 //
 // The package also defines the order of task states and which specs are valid. It has no storage or clock, and no
-// randomness except [NewID]. Of Shoal's packages it imports only cron.
+// randomness except [NewID]. Of Shoal's packages it imports only pure ones.
 //
 // # Spec and state
 //
@@ -41,6 +41,10 @@ const (
 	KindUnlockKey Kind = "unlock-key"
 	// KindCredentials is a service's registry credentials. The API never serves them.
 	KindCredentials Kind = "credentials"
+	// KindEdge is the settings of the HTTP proxy, of which there is at most one. It needs [Level2].
+	KindEdge Kind = "edge"
+	// KindCertificate is a host name's certificate. Its key is sent only to nodes with the edge. It needs [Level2].
+	KindCertificate Kind = "certificate"
 )
 
 // Object is a record. Values in the store are immutable; call [Object.Clone] before modifying one.
@@ -60,7 +64,7 @@ type Object interface {
 	MergeState(from Object)
 }
 
-// SingletonID is the ID of the only record of KindSwarm, KindAuthority and KindUnlockKey.
+// SingletonID is the ID of the only record of KindSwarm, KindAuthority, KindUnlockKey and KindEdge.
 const SingletonID = "swarm"
 
 // Swarm's IDs have 25 base-36 digits, or about 128 bits.

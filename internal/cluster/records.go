@@ -251,6 +251,10 @@ func New(k Kind) Object {
 		return &UnlockKey{}
 	case KindCredentials:
 		return &Credentials{}
+	case KindEdge:
+		return &Edge{}
+	case KindCertificate:
+		return &Certificate{}
 	}
 
 	return nil
@@ -261,6 +265,7 @@ func Kinds() []Kind {
 	return []Kind{
 		KindSwarm, KindNode, KindService, KindTask, KindNetwork, KindClaim,
 		KindAuthority, KindSecret, KindSecretData, KindConfig, KindCredentials, KindUnlockKey,
+		KindEdge, KindCertificate,
 	}
 }
 

@@ -199,14 +199,6 @@ func newNetwork(r apinetwork.CreateRequest) *cluster.Network {
 	return n
 }
 
-// publishesOnMesh reports whether the service publishes a port on the routing mesh.
-func publishesOnMesh(s *cluster.Service) bool {
-	e := s.Spec.EndpointSpec
-	return e != nil && slices.ContainsFunc(e.Ports, func(p swarm.PortConfig) bool {
-		return p.PublishMode != swarm.PortConfigPublishModeHost
-	})
-}
-
 // describeTask names a task, or an attachment's container, for an error message.
 func describeTask(snap *store.Snapshot, t *cluster.Task) string {
 	spec := t.Spec.NetworkAttachmentSpec
@@ -242,7 +234,7 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 
 		var users []string
 		for s := range store.List[*cluster.Service](tx.Snapshot) {
-			if n.Spec.Ingress && publishesOnMesh(s) {
+			if n.Spec.Ingress && tx.NeedsMesh(s) {
 				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 					"ingress network cannot be removed because service %s depends on it", s.Spec.Name))
 			}
@@ -296,7 +288,7 @@ func networkName(n *cluster.Network) string { return n.Spec.Name }
 // checkIngressExists rejects a service that starts to publish ports on the routing mesh while there is no ingress
 // network. Its old tasks would be stopped for new ones that cannot start. old is nil for a new service.
 func checkIngressExists(snap *store.Snapshot, s, old *cluster.Service) error {
-	if _, ok := snap.IngressNetwork(); ok || !publishesOnMesh(s) || old != nil && publishesOnMesh(old) {
+	if _, ok := snap.IngressNetwork(); ok || !snap.NeedsMesh(s) || old != nil && snap.NeedsMesh(old) {
 		return nil
 	}
 	return errdefs.ErrFailedPrecondition.WithMessage(

@@ -119,7 +119,7 @@ func (c *Control) CreateService(
 		}
 	}
 
-	return out, m.Update(ctx, func(tx *store.Tx) error {
+	err = m.Update(ctx, func(tx *store.Tx) error {
 		if _, taken := tx.ServiceByName(spec.Name); taken && unnamed {
 			spec.Name += "_" + s.ID[len(s.ID)-6:]
 			s.Spec.Name = spec.Name
@@ -150,6 +150,9 @@ func (c *Control) CreateService(
 		if err := resolveNetworks(tx.Snapshot, &s.Spec); err != nil {
 			return err
 		}
+		if err := checkEdge(tx.Snapshot, s); err != nil {
+			return err
+		}
 		if err := checkIngressExists(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
@@ -163,6 +166,12 @@ func (c *Control) CreateService(
 		storeCredentials(tx, s, nil, auth)
 		return claimPorts(tx, s, nil)
 	})
+	if err != nil {
+		return out, err
+	}
+
+	out.Warnings = append(out.Warnings, edgeWarnings(m.Store.Snapshot(), s)...)
+	return out, nil
 }
 
 func checkServiceSpec(spec swarm.ServiceSpec, auth string) error {
@@ -401,6 +410,9 @@ func (c *Control) UpdateService(
 		if err := resolveNetworks(tx.Snapshot, &s.Spec); err != nil {
 			return err
 		}
+		if err := checkEdge(tx.Snapshot, s); err != nil {
+			return err
+		}
 		if err := checkIngressExists(tx.Snapshot, s, old); err != nil {
 			return err
 		}
@@ -417,6 +429,7 @@ func (c *Control) UpdateService(
 
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, opts.EncodedAuth)
+		warnings = append(warnings, edgeWarnings(tx.Snapshot, s)...)
 		return claimPorts(tx, s, old)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge/routes"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -13,6 +14,8 @@ import (
 type dirtyNetworks struct {
 	all      bool
 	networks map[string]bool // by ID
+	routes   bool            // the edge's routing table
+	edge     bool            // its certificates or nodes
 }
 
 func networksDirtiedBy(events []store.Event) dirtyNetworks {
@@ -39,6 +42,9 @@ func (d *dirtyNetworks) filter(networks iter.Seq[*cluster.Network]) iter.Seq[*cl
 }
 
 func (d *dirtyNetworks) addEvent(e store.Event) {
+	d.routes = d.routes || routes.Outdates(e)
+	d.edge = d.edge || e.Kind == cluster.KindCertificate || e.Kind == cluster.KindNode
+
 	switch e.Kind {
 	case cluster.KindNetwork:
 		d.networks[e.ID] = true

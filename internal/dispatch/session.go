@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/edge"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/store"
 )
@@ -49,6 +50,7 @@ type session struct {
 	files    fileTracker
 	mesh     meshView
 	overlays map[string]uint64 // serial of each network as it was sent
+	edge     *edge.Config
 	managers []swarm.Peer
 	period   time.Duration
 }
@@ -294,6 +296,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 		sess.notify()
 	}
 
+	sess.addEdgeChange(v, f)
 	return f, sess.addOverlayChanges(v, f)
 }
 
@@ -357,6 +360,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	}
 
 	sess.mesh = v.mesh
+	sess.addEdgeChange(v, f)
 	if err := sess.addOverlayChanges(v, f); err != nil {
 		return nil, false, err
 	}
@@ -374,6 +378,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	changed := len(f.Tasks)+len(f.Removed) > 0 ||
 		len(f.Overlays)+len(f.OverlaysGone) > 0 ||
 		len(f.Files)+len(f.DroppedFiles) > 0 ||
+		f.Edge != nil || f.EdgeGone ||
 		f.Mesh != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
 	return f, changed, nil
 }

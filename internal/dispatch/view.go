@@ -33,6 +33,7 @@ type view struct {
 	period        time.Duration
 	managers      []swarm.Peer
 	mesh          meshView
+	edge          edgeView
 	overlays      overlaySet
 	overlaySerial uint64        // changes with the overlays
 	logDriver     *swarm.Driver // the swarm's default, or nil
@@ -135,11 +136,13 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 
 	if old != nil {
 		v.mesh = old.mesh
+		v.edge = old.edge
 		v.overlays = old.overlays
 		v.overlaySerial = old.overlaySerial
 	}
 
-	if changed.empty() {
+	edgeChanged := (changed.routes || changed.edge) && (v.edge.config != nil || snap.Edge() != nil)
+	if changed.empty() && !edgeChanged {
 		return v, nil
 	}
 
@@ -150,6 +153,8 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 		Port:     s.cfg.DataPathPort,
 	}
 	in.Network, _ = snap.IngressNetwork()
+	v.edge = nextEdge(v.edge, snap, in, changed.all || changed.routes)
+
 	next, err := nextMesh(v.mesh, network.Derive(in))
 	v.mesh = next
 
@@ -290,6 +295,8 @@ func (s *Server) publishView(v *view, events []store.Event) {
 		for _, sess := range s.sessions {
 			sess.notify()
 		}
+	} else {
+		s.notifyEdgesLocked(old.edge, v.edge)
 	}
 	s.mu.Unlock()
 

@@ -57,6 +57,7 @@ type Config struct {
 	Networks    Networks
 	DryRuns     DryRuns
 	Doctor      Doctor
+	Edge        Edge
 	Log         *slog.Logger // nil discards
 	Version     string       // Shoal's version, such as "0.1.0"
 }
@@ -105,6 +106,7 @@ func (a *api) routes() []route {
 	all = append(all, a.metricsRoutes()...)
 	all = append(all, a.logSearchRoutes()...)
 	all = append(all, a.schedulerRoutes()...)
+	all = append(all, a.edgeRoutes()...)
 	all = append(all, a.taskRoutes()...)
 	all = append(all, a.networkRoutes()...)
 	all = append(all, a.secretRoutes()...)

@@ -34,9 +34,20 @@ type Input struct {
 // Claims keep two records from holding the same address or port. Should it happen anyway, the lower ID wins, so that
 // the result is deterministic.
 func Derive(in Input) *Ingress {
+	mesh, _ := deriveMesh(in)
+	return mesh
+}
+
+// DeriveBackends returns the mesh addresses of the tasks that [Derive] counts as backends, by service ID.
+func DeriveBackends(in Input) map[string][]netip.Addr {
+	_, backends := deriveMesh(in)
+	return backends
+}
+
+func deriveMesh(in Input) (*Ingress, map[string][]netip.Addr) {
 	subnet, vni, ok := subnetAndVNI(in.Network)
 	if !ok {
-		return nil
+		return nil, nil
 	}
 
 	ing := &Ingress{
@@ -100,7 +111,7 @@ func Derive(in Input) *Ingress {
 
 	slices.SortFunc(ing.Endpoints, func(a, b Endpoint) int { return a.Addr.Compare(b.Addr) })
 	ing.Ports = derivePorts(in.Services, byService)
-	return ing
+	return ing, byService
 }
 
 func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) []Port {

@@ -23,6 +23,7 @@ func (d Desired) WithoutNodes(gone map[string]bool) Desired {
 		}
 
 		d.Ingress = &in
+		d.Edge = d.Edge.WithoutBackends(lost)
 	}
 
 	d.Overlays = slices.Clone(d.Overlays)
@@ -76,6 +77,12 @@ func (d Desired) ProbeTargets() map[string]netip.AddrPort {
 	for _, e := range d.Ingress.Endpoints {
 		if e.NodeID != d.Self {
 			nodeOf[e.Addr] = e.NodeID
+		}
+	}
+
+	for _, b := range d.Edge.Targets() {
+		if node := nodeOf[b.Addr()]; node != "" {
+			out[node] = b
 		}
 	}
 

@@ -92,6 +92,7 @@ func sampleRecords() []cluster.Object {
 		Data: []byte("of no use to anybody\x00\xff"),
 	}, config,
 		&cluster.Credentials{ID: "service1", Auth: map[string]string{"docker.io/library/hello": "e30="}},
+		&cluster.Edge{ID: cluster.SingletonID, Token: "token"}, &cluster.Certificate{ID: "www.example.test", Failures: 1},
 		&cluster.UnlockKey{ID: cluster.SingletonID}}
 }
 

@@ -74,7 +74,7 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 func (n *localNode) removeSwarmState(ctx context.Context) error {
 	return errors.Join(
 		n.removeTasks(ctx),
-		n.kernel.Apply(ctx, network.Desired{}),
+		hostNetwork{n}.Apply(ctx, network.Desired{}),
 		clearSwarmDir(n.swarmDir()),
 		os.RemoveAll(n.historyDir()),
 	)

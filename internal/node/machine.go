@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/attach"
 	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
@@ -45,6 +46,8 @@ type Machine struct {
 	Measure func() usage.Counters
 	// Attach connects standalone containers to swarm networks. It must be the one that Engine uses.
 	Attach *attach.Sandboxes
+	// Edge runs the HTTP proxy.
+	Edge *process.Supervisor
 	// Dial and Listen replace TCP between nodes.
 	Dial   link.Dialer
 	Listen func(addr string) (net.Listener, error)

@@ -226,7 +226,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		NodeID:     m.state.NodeID,
 		Addr:       host,
 		Engine:     n.engine,
-		Network:    n.kernel,
+		Network:    hostNetwork{n},
 		Host:       agentHost{node: n, member: m, disk: disk},
 		Membership: agentMembership{node: n, member: m},
 		OnUsage:    (&usageRecorder{node: n, member: m}).record,

@@ -32,6 +32,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/network/firewall"
@@ -153,6 +154,9 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	n.spawn = func(f func(context.Context) error) { group.Go(func() error { return f(ctx) }) }
 	n.spawn(n.engine.Run)
 	n.spawn(n.kernel.Run)
+	if e := n.machine.Edge; e != nil {
+		n.spawn(e.Run)
+	}
 
 	if err := n.resumeMembership(ctx); err != nil {
 		return fmt.Errorf("resuming the swarm membership: %w", err)
@@ -223,6 +227,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Addrs:     kernel.Addrs,
 		Reachable: probeTCP,
 		Measure:   func() usage.Counters { return host.Measure("/", n.cfg.DataRoot) },
+		Edge:      process.NewSupervisor(n.cfg.EdgePath, filepath.Join(n.cfg.ExecRoot, "edge.sock"), n.log),
 	})
 
 	return nil
@@ -255,6 +260,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Jobs:        n.control,
 		Control:     n.control,
 		Networks:    networkBackend{n},
+		Edge:        edgeBackend{n.control, n},
 		Doctor:      n,
 		TaskLogs:    &tasklog.Reader{Tasks: n.control, NodeTransport: n.reachNode},
 		LogSearch:   &tasklog.Searcher{Nodes: n.control.Nodes, NodeTransport: n.reachNode},

@@ -21,6 +21,7 @@ func (n *localNode) linkHandler() http.Handler {
 	mux.HandleFunc("/", n.serveTaskLog)
 	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
 	mux.HandleFunc("POST "+rpc.PathTaskHistory, n.handleTaskHistory)
+	mux.HandleFunc("POST "+rpc.PathEdgeHealth, n.handleEdgeHealth)
 	return link.LongLived(func(w http.ResponseWriter, r *http.Request) {
 		if path, ok := strings.CutPrefix(r.URL.Path, enginePrefix+"/"); ok {
 			n.serveEngine(w, r, "/"+path)

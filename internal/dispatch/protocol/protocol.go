@@ -21,6 +21,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/store"
 )
@@ -93,6 +94,10 @@ type Frame struct {
 	Overlays [][]byte `json:",omitempty"`
 	// OverlaysGone lists the IDs of networks on which the node no longer has a task.
 	OverlaysGone []string `json:",omitempty"`
+
+	// Edge replaces the configuration of the node's edge. EdgeGone stops it, as does a complete frame without Edge.
+	Edge     *edge.Config `json:",omitempty"`
+	EdgeGone bool         `json:",omitempty"`
 }
 
 // File is the payload of a secret or config, or a service's credentials (see [CredentialsFile]). It has the ID of the

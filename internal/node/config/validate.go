@@ -184,6 +184,7 @@ func (c *Config) setHostDefaults() error {
 		&c.Shim:      "containerd-shim-shoal-v1",
 		&c.InitPath:  "shoal-init",
 		&c.Encrypter: "shoal-wireguard",
+		&c.EdgePath:  "shoal-edge",
 	}
 	for path, name := range binaries {
 		if *path != "" {

@@ -31,6 +31,9 @@ const (
 // PathNetworkReport is served by every node, to managers only. A POST returns a [NetworkReport].
 const PathNetworkReport = "/shoal/v1/network"
 
+// PathEdgeHealth is served by nodes from feature level 2 on, to managers only. A POST returns an edge.Health.
+const PathEdgeHealth = "/shoal/v1/edge-health"
+
 // JoinRequest asks to join the swarm. The token authorizes the request and determines the role.
 type JoinRequest struct {
 	Token        string

@@ -21,7 +21,7 @@ func needsAllocation(t *cluster.Task) bool {
 // planTasks allocates the addresses of all new tasks and moves them to pending.
 func planTasks(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
-	a := &allocator{snap: snap, publishes: map[string]bool{}, pools: map[string][]*pool{}}
+	a := &allocator{snap: snap, onMesh: map[string]bool{}, pools: map[string][]*pool{}}
 	for t := range env.WaitingTasks(snap, swarm.TaskStateNew) {
 		if !needsAllocation(t) {
 			continue
@@ -42,10 +42,10 @@ func planTasks(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 
 // allocator allocates addresses during one plan.
 type allocator struct {
-	snap      *store.Snapshot
-	publishes map[string]bool    // by service ID
-	pools     map[string][]*pool // by network ID
-	freeSoon  bool               // the last requested address is taken, but about to be freed
+	snap     *store.Snapshot
+	onMesh   map[string]bool    // by service ID
+	pools    map[string][]*pool // by network ID
+	freeSoon bool               // the last requested address is taken, but about to be freed
 }
 
 // allocateTask plans all of a task's addresses. If one is unavailable, it claims none and returns the problem.
@@ -105,7 +105,7 @@ func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Gr
 
 // requiredNetworks returns the networks on which the task needs an address, the routing mesh first.
 func (a *allocator) requiredNetworks(t *cluster.Task) (list []*cluster.Network, problem string) {
-	if a.publishesOnMesh(t.ServiceID) {
+	if a.needsMesh(t.ServiceID) {
 		n, ok := a.snap.IngressNetwork()
 		if !ok {
 			return nil, "service needs ingress network, but no ingress network is present"
@@ -126,12 +126,12 @@ func (a *allocator) requiredNetworks(t *cluster.Task) (list []*cluster.Network, 
 	return list, ""
 }
 
-func (a *allocator) publishesOnMesh(serviceID string) bool {
-	v, ok := a.publishes[serviceID]
+func (a *allocator) needsMesh(serviceID string) bool {
+	v, ok := a.onMesh[serviceID]
 	if !ok {
 		svc, found := store.Get[*cluster.Service](a.snap, serviceID)
-		v = found && len(ingressPorts(svc.Spec.EndpointSpec)) > 0
-		a.publishes[serviceID] = v
+		v = found && a.snap.NeedsMesh(svc)
+		a.onMesh[serviceID] = v
 	}
 	return v
 }

@@ -76,6 +76,8 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		}
 
 		return []reconcile.Key{reconcile.Key(t.ServiceID)}
+	case cluster.KindEdge:
+		return Planner{}.AllKeys(snap) // tasks behind the edge need mesh addresses
 	case cluster.KindNode:
 		old, _ := e.Old.(*cluster.Node)
 		n, _ := e.New.(*cluster.Node)
@@ -183,7 +185,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	b.svc = svc
-	b.usesMesh = publishesOnMesh(svc)
+	b.usesMesh = snap.NeedsMesh(svc)
 
 	switch m := svc.Spec.Mode; {
 	case b.isIdleJob():

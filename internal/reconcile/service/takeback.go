@@ -34,7 +34,7 @@ func TakeBackTasks(snap *store.Snapshot, n *cluster.Node, env reconcile.Env) []s
 			snap:     snap,
 			env:      env,
 			svc:      svc,
-			usesMesh: publishesOnMesh(svc),
+			usesMesh: snap.NeedsMesh(svc),
 		}
 		active, _ := b.loadSlots()
 		for _, s := range active {

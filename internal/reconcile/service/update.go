@@ -51,24 +51,9 @@ func (b *planBuilder) isRollback() bool {
 	return false
 }
 
-// publishesOnMesh reports whether the service publishes ports on the routing mesh.
-func publishesOnMesh(svc *cluster.Service) bool {
-	if svc.Spec.EndpointSpec == nil {
-		return false
-	}
-
-	for _, p := range svc.Spec.EndpointSpec.Ports {
-		if p.PublishMode != swarm.PortConfigPublishModeHost {
-			return true
-		}
-	}
-
-	return false
-}
-
 // isOutdated reports whether the task must be replaced to match the service's spec: its template, host ports or
-// [cluster.Access] differ, or it predates the service's first published port and so has no address on the routing
-// mesh. Changes to the replica count or to other labels do not make a task outdated.
+// [cluster.Access] differ, or it predates the service's first published port or route and so has no address on the
+// routing mesh. Changes to the replica count or to other labels do not make a task outdated.
 func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 	lacksMeshAddr := b.usesMesh && t.Status.State != swarm.TaskStateNew &&
 		len(t.NetworksAttachments) <= len(cluster.SwarmNetworkIDs(&t.Spec))

@@ -1,0 +1,82 @@
+package acme
+
+import (
+	"context"
+	"encoding/pem"
+	"time"
+
+	"github.com/mholt/acmez/v3"
+	"github.com/mholt/acmez/v3/acme"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/store"
+)
+
+const (
+	// propagationTimeout limits the wait for the edges. One that lags must not keep certificates from being renewed.
+	propagationTimeout      = 15 * time.Second
+	propagationPollInterval = 20 * time.Millisecond
+)
+
+// solver implements [acmez.Solver] for one host by storing the challenge, which dispatch sends to every edge.
+type solver struct {
+	issuer *issuer
+	host   string
+}
+
+func (s solver) Present(ctx context.Context, c acme.Challenge) error {
+	response, err := responseTo(c)
+	if err != nil {
+		return err
+	}
+
+	version, err := s.issuer.editRecord(ctx, s.host, func(cert *cluster.Certificate) {
+		cert.Challenge = response
+		cert.Problem = ""
+	})
+	if err != nil {
+		return err
+	}
+
+	s.issuer.waitForEdges(ctx, version)
+	return nil
+}
+
+// CleanUp does nothing: the write that records the order's outcome removes the challenge.
+func (solver) CleanUp(context.Context, acme.Challenge) error { return nil }
+
+func responseTo(c acme.Challenge) (edge.Challenge, error) {
+	if c.Type == acme.ChallengeTypeHTTP01 {
+		return edge.Challenge{Token: c.Token, Response: c.KeyAuthorization}, nil
+	}
+
+	cert, err := acmez.TLSALPN01ChallengeCert(c)
+	if err != nil {
+		return edge.Challenge{}, err
+	}
+
+	chain := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]})
+	pair, err := encodePair(chain, cert.PrivateKey)
+	return edge.Challenge{ALPN: pair}, err
+}
+
+// waitForEdges waits until the edge of every ready node serves a store version, since the authority may ask any.
+func (is *issuer) waitForEdges(ctx context.Context, version uint64) {
+	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
+	defer cancel()
+
+	for ctx.Err() == nil && is.anyEdgeLags(version) {
+		sleep(ctx, propagationPollInterval)
+	}
+}
+
+func (is *issuer) anyEdgeLags(version uint64) bool {
+	for n := range store.List[*cluster.Node](is.Store.Snapshot()) {
+		if n.Status.State == swarm.NodeStateReady && is.settings.Spec.RunsOn(n) && is.Applied(n.ID) < version {
+			return true
+		}
+	}
+	return false
+}

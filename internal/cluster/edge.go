@@ -1,0 +1,203 @@
+package cluster
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/mail"
+	"net/netip"
+	"net/url"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/edge/labels"
+)
+
+// EdgeOwner is the Owner of the claims on [EdgePorts].
+const EdgeOwner = "edge"
+
+// EdgePorts returns the ports that the edge claims while it is enabled.
+func EdgePorts() []HostPort { return []HostPort{{"tcp", 80}, {"tcp", 443}, {"udp", 443}} }
+
+// EdgeSpec holds the user's settings of the edge.
+type EdgeSpec struct {
+	// Email is the contact of the ACME account.
+	Email string
+	// CA is the URL of the authority's ACME directory. CACert, in PEM, replaces the host's roots for reaching it.
+	CA     string
+	CACert string `json:",omitempty"`
+	// Constraints select the nodes that serve. None means the managers.
+	Constraints    []string       `json:",omitempty"`
+	TrustedProxies []netip.Prefix `json:",omitempty"`
+	// Before an order, the leader checks that the name leads to the edge. DNSServer replaces the host's resolver.
+	SkipDNSCheck bool           `json:",omitempty"`
+	DNSServer    netip.AddrPort `json:"DNSServer,omitzero"`
+}
+
+// Edge holds the settings of the swarm's HTTP proxy. There is at most one. It is kept when the edge is disabled, so
+// that the ACME account survives. AccountKey is its state part.
+type Edge struct {
+	ID string
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	Enabled bool `json:",omitempty"`
+	Spec    EdgeSpec
+	// Token identifies this swarm's edges; see [edge.ProbePath]. It is public.
+	Token string
+	// AccountKey is the private key of the ACME account, in SEC 1 DER. It is empty until the first order.
+	AccountKey []byte `json:",omitempty"`
+}
+
+// Certificate holds the certificate of one host name, which is its ID, and the progress of the next order. It has no
+// state part.
+type Certificate struct {
+	ID string
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	// Pair was issued by CA. These fields are zero until the first order succeeds.
+	Pair     edge.KeyPair `json:"Pair,omitzero"`
+	CA       string       `json:",omitempty"`
+	NotAfter time.Time    `json:"NotAfter,omitzero"`
+	RenewAt  time.Time    `json:"RenewAt,omitzero"`
+
+	// Challenge is set while the authority validates an order.
+	Challenge edge.Challenge `json:"Challenge,omitzero"`
+	// Problem is why the last attempt failed, and what the user can do.
+	Problem string `json:",omitempty"`
+	// Failures counts consecutive failed orders. There is no further order before RetryAt.
+	Failures int       `json:",omitempty"`
+	RetryAt  time.Time `json:"RetryAt,omitzero"`
+}
+
+func (*Edge) Kind() Kind                 { return KindEdge }
+func (*Edge) Key() string                { return SingletonID }
+func (e *Edge) GetMeta() *swarm.Meta     { return &e.Meta }
+func (e *Edge) GetStateVersion() *uint64 { return &e.StateVersion }
+func (e *Edge) Clone() Object            { return deepCopy(e) }
+
+func (*Certificate) Kind() Kind                 { return KindCertificate }
+func (c *Certificate) Key() string              { return c.ID }
+func (c *Certificate) GetMeta() *swarm.Meta     { return &c.Meta }
+func (c *Certificate) GetStateVersion() *uint64 { return &c.StateVersion }
+func (c *Certificate) Clone() Object            { return deepCopy(c) }
+
+// MergeState implements [Object].
+func (e *Edge) MergeState(from Object) { e.AccountKey = from.(*Edge).AccountKey }
+
+// MergeState does nothing, because the record has no state part.
+func (*Certificate) MergeState(Object) {}
+
+// String describes the record without revealing the key.
+func (e *Edge) String() string { return fmt.Sprintf("edge (enabled: %v)", e.Enabled) }
+
+// GoString keeps the key out of %#v.
+func (e *Edge) GoString() string { return e.String() }
+
+// Issued reports whether there is a certificate, valid or not.
+func (c *Certificate) Issued() bool { return c.Pair.Chain != "" }
+
+// Selects reports whether the node should serve the edge.
+func (s *EdgeSpec) Selects(n *Node) bool {
+	for _, expr := range s.Constraints {
+		if c, err := ParseConstraint(expr); err != nil || !c.Match(n) {
+			return false
+		}
+	}
+	return len(s.Constraints) > 0 || n.Spec.Role == swarm.NodeRoleManager
+}
+
+// RunsOn reports whether the node is selected and its version has an edge.
+func (s *EdgeSpec) RunsOn(n *Node) bool { return n.FeatureLevel() >= Level2 && s.Selects(n) }
+
+// Validate checks the settings. Errors are InvalidArgument.
+func (s *EdgeSpec) Validate() error {
+	if a, err := mail.ParseAddress(s.Email); err != nil || a.Address != s.Email {
+		return invalidArgument("invalid email %q: give an address such as ops@example.org", s.Email)
+	}
+	if u, err := url.Parse(s.CA); err != nil || u.Scheme != "https" || u.Hostname() == "" {
+		return invalidArgument("invalid CA %q: give the https:// URL of its ACME directory", s.CA)
+	}
+	if s.CACert != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.CACert)) {
+		return invalidArgument("invalid CA certificate: give a PEM file with a line -----BEGIN CERTIFICATE-----")
+	}
+
+	for _, expr := range s.Constraints {
+		if _, err := ParseConstraint(expr); err != nil {
+			return invalidArgument("invalid constraint %q: %s", expr, err)
+		}
+	}
+
+	return nil
+}
+
+// WantsEdge reports whether the service is behind the edge whenever that is enabled.
+func (s *Service) WantsEdge() bool { return labels.WantEdge(s.Spec.Labels) }
+
+// PublishesOnMesh reports whether the service publishes a port on the routing mesh.
+func (s *Service) PublishesOnMesh() bool { return publishesOnMesh(&s.Spec) }
+
+// CheckEdgeLabels returns an error if an enabled edge cannot serve the service as its labels ask.
+func CheckEdgeLabels(spec *swarm.ServiceSpec) error {
+	if labels.WantEdge(spec.Labels) && UsesNetwork(&spec.TaskTemplate, HostNetwork) {
+		return errors.New("the edge cannot reach tasks on the host's network: use another network")
+	}
+
+	_, err := labels.Parse(spec.Labels)
+	return err
+}
+
+// validateSites checks the label shoal.http. Traefik's labels are mere text until the edge is enabled.
+func validateSites(s *swarm.ServiceSpec) error {
+	sites, ok := s.Labels[labels.HTTP]
+	if !ok {
+		return nil
+	}
+	if _, err := labels.Parse(map[string]string{labels.HTTP: sites}); err != nil {
+		return invalidArgument("%s", err)
+	}
+	return nil
+}
+
+// EdgeStatus is the API's description of the edge.
+type EdgeStatus struct {
+	Enabled bool
+	Spec    EdgeSpec
+	Nodes   []EdgeNode
+	Routes  []EdgeRoute
+}
+
+// EdgeNode describes a node that should serve the edge.
+type EdgeNode struct {
+	ID       string
+	Hostname string
+	Problem  string `json:",omitempty"`
+}
+
+// EdgeRoute describes one host name of a route.
+type EdgeRoute struct {
+	Name     string
+	Rule     string
+	Host     string // "*" if the rule names none
+	Path     string
+	Service  string
+	Port     uint16 // 0 if the route has no tasks behind it
+	Running  uint64
+	Desired  uint64
+	Problems []string `json:",omitempty"`
+	// Certificate is one of the constants below.
+	Certificate string
+	NotAfter    time.Time `json:",omitzero"`
+}
+
+// The states of a route's certificate.
+const (
+	CertificateNone       = "none" // the route serves only HTTP
+	CertificateSelfSigned = "self-signed"
+	CertificateWaiting    = "waiting"
+	CertificateValid      = "valid"
+	CertificateExpired    = "expired"
+)

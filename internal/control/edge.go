@@ -1,0 +1,176 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge/labels"
+	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/store"
+)
+
+// EnableEdge enables the edge or replaces its settings. Failed orders are retried at once.
+func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+	if err := spec.Validate(); err != nil {
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		if err := tx.RequireLevel(cluster.Level2, "the edge"); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(slices.Collect(store.List[*cluster.Node](tx.Snapshot)), spec.Selects) {
+			return invalidArgument("no node meets the constraints %q: label one with 'node update --label-add' first",
+				spec.Constraints)
+		}
+
+		if tx.Edge() == nil {
+			if err := checkEdgeCanStart(tx.Snapshot); err != nil {
+				return err
+			}
+			for _, p := range cluster.EdgePorts() {
+				id := cluster.ClaimPort(p.Protocol, p.Port)
+				tx.Write(store.Create(&cluster.Claim{ID: id, Owner: cluster.EdgeOwner}))
+			}
+		}
+
+		putEdge(tx, spec)
+		for cert := range store.List[*cluster.Certificate](tx.Snapshot) {
+			if !cert.RetryAt.IsZero() {
+				cert = new(*cert)
+				cert.RetryAt = time.Time{}
+				tx.Write(store.PutSpec(cert))
+			}
+		}
+
+		return nil
+	})
+}
+
+func putEdge(tx *store.Tx, spec cluster.EdgeSpec) {
+	e := cluster.Edge{ID: cluster.SingletonID, Token: cluster.NewID()}
+	write := store.Create
+	if old, ok := store.Get[*cluster.Edge](tx.Snapshot, cluster.SingletonID); ok {
+		e = *old
+		write = store.PutSpec
+	}
+
+	e.Enabled = true
+	e.Spec = spec
+	tx.Write(write(&e))
+}
+
+// checkEdgeCanStart returns an error that lists everything in the edge's way.
+func checkEdgeCanStart(snap *store.Snapshot) error {
+	var obstacles []string
+	if _, ok := snap.IngressNetwork(); !ok {
+		obstacles = append(obstacles, "there is no ingress network: run 'network create --driver overlay --ingress'")
+	}
+
+	for s := range store.List[*cluster.Service](snap) {
+		if port, ok := findEdgePort(s); ok {
+			obstacles = append(obstacles, fmt.Sprintf(
+				"service %s publishes port %d/%s: remove the service or the port",
+				s.Spec.Name, port.Port, port.Protocol))
+		} else if err := cluster.CheckEdgeLabels(&s.Spec); err != nil {
+			obstacles = append(obstacles, describeLabelError(s, err))
+		}
+	}
+
+	if len(obstacles) > 0 {
+		return errdefs.ErrFailedPrecondition.WithMessage("cannot enable the edge:\n" + strings.Join(obstacles, "\n"))
+	}
+	return nil
+}
+
+// findEdgePort returns a port of the edge that s publishes, in either mode.
+func findEdgePort(s *cluster.Service) (cluster.HostPort, bool) {
+	for _, p := range endpointSpec(s.Spec).Ports {
+		port := cluster.HostPort{Protocol: portProtocol(p), Port: p.PublishedPort}
+		if slices.Contains(cluster.EdgePorts(), port) {
+			return port, true
+		}
+	}
+	return cluster.HostPort{}, false
+}
+
+func describeLabelError(s *cluster.Service, err error) string {
+	return fmt.Sprintf("service %s: %s\n(with the label %s=false, the edge ignores the service)",
+		s.Spec.Name, err, labels.Edge)
+}
+
+// DisableEdge stops the edge and frees its ports. It keeps the settings and certificates.
+func (c *Control) DisableEdge(ctx context.Context) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+	if err := m.ReadBarrier(ctx); err != nil { // a new leader may not have applied the enabling yet
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		if tx.Edge() == nil {
+			return nil
+		}
+
+		e := *tx.Edge()
+		e.Enabled = false
+		tx.Write(store.PutSpec(&e))
+
+		for claim := range store.ListPrefix[*cluster.Claim](tx.Snapshot, "port/") {
+			if claim.Owner == cluster.EdgeOwner {
+				tx.Write(store.Delete(claim))
+			}
+		}
+
+		return nil
+	})
+}
+
+// checkEdge rejects a service that takes a port of the enabled edge or has labels that it does not support.
+func checkEdge(snap *store.Snapshot, s *cluster.Service) error {
+	if snap.Edge() == nil {
+		return nil
+	}
+	if port, ok := findEdgePort(s); ok {
+		return invalidArgument("port '%d' is already in use by the edge: "+
+			"give the service a host name with --http, or run 'shoal edge disable'", port.Port)
+	}
+	if err := cluster.CheckEdgeLabels(&s.Spec); err != nil {
+		return invalidArgument("%s", describeLabelError(s, err))
+	}
+	return nil
+}
+
+// edgeWarnings explains why routes of the stored service s do not serve. These are no errors, since the services of a
+// stack are deployed one at a time.
+func edgeWarnings(snap *store.Snapshot, s *cluster.Service) (warnings []string) {
+	if snap.Edge() == nil {
+		if sites, ok := s.Spec.Labels[labels.HTTP]; ok {
+			return []string{fmt.Sprintf("%q is not served until you run 'shoal edge enable'", sites)}
+		}
+		return nil
+	}
+	if !s.WantsEdge() {
+		return nil
+	}
+
+	for _, e := range routes.Build(snap) {
+		if e.Service == s.Spec.Name && e.Problem != "" {
+			warnings = append(warnings, fmt.Sprintf("route %q: %s", e.Route.Rule, e.Problem))
+		}
+	}
+
+	return warnings
+}

@@ -1,0 +1,142 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/store"
+)
+
+// anyHost stands for the hosts that a rule matches without naming them.
+const anyHost = "*"
+
+// Edge describes the edge as far as the records show it.
+func (c *Control) Edge(ctx context.Context) (*cluster.EdgeStatus, error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	out := &cluster.EdgeStatus{Nodes: []cluster.EdgeNode{}, Routes: []cluster.EdgeRoute{}}
+	if e, ok := store.Get[*cluster.Edge](snap, cluster.SingletonID); ok {
+		out.Enabled = e.Enabled
+		out.Spec = e.Spec
+	}
+	if !out.Enabled {
+		return out, nil
+	}
+
+	for n := range store.List[*cluster.Node](snap) {
+		if out.Spec.Selects(n) {
+			out.Nodes = append(out.Nodes, describeEdgeNode(n))
+		}
+	}
+	for _, e := range routes.Build(snap) {
+		out.Routes = append(out.Routes, describeRoute(snap, e, m.Store.Now())...)
+	}
+
+	slices.SortFunc(out.Nodes, func(a, b cluster.EdgeNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
+	slices.SortStableFunc(out.Routes, func(a, b cluster.EdgeRoute) int {
+		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Path, b.Path))
+	})
+	return out, nil
+}
+
+func describeEdgeNode(n *cluster.Node) cluster.EdgeNode {
+	out := cluster.EdgeNode{ID: n.ID, Hostname: n.Description.Hostname}
+	switch {
+	case n.Status.State == swarm.NodeStateDown:
+		out.Problem = "the node is down"
+	case n.FeatureLevel() < cluster.Level2:
+		out.Problem = "its version of Shoal has no edge: upgrade it"
+	}
+	return out
+}
+
+// describeRoute returns one row for each host of a route.
+func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows []cluster.EdgeRoute) {
+	base := cluster.EdgeRoute{
+		Name:        e.Route.Name,
+		Rule:        e.Route.Rule,
+		Path:        cmp.Or(strings.Join(e.Router.Paths, ","), "/"),
+		Service:     cmp.Or(strings.Join(e.Route.Upstream.Services, ","), e.Service),
+		Port:        e.Route.Upstream.Port,
+		Certificate: cluster.CertificateNone,
+	}
+	for _, name := range e.Route.Upstream.Services {
+		if svc, ok := snap.ServiceByName(name); ok {
+			base.Running += countReachableTasks(snap, svc)
+			base.Desired += serviceStatus(snap, svc).DesiredTasks
+		}
+	}
+
+	hosts := e.Router.Hosts
+	if !e.Router.OnlyHosts {
+		hosts = append([]string{anyHost}, hosts...)
+	}
+
+	for _, host := range hosts {
+		row := base
+		row.Host = host
+		if e.Problem != "" {
+			row.Problems = []string{e.Problem}
+		}
+		if e.Route.HTTPS {
+			describeCertificate(snap, &row, now)
+		}
+
+		rows = append(rows, row)
+	}
+
+	return rows
+}
+
+// countReachableTasks leaves out the tasks from before the service's first route, which have no mesh address.
+func countReachableTasks(snap *store.Snapshot, svc *cluster.Service) (count uint64) {
+	mesh, ok := snap.IngressNetwork()
+	for t := range snap.TasksByService(svc.ID) {
+		if ok && t.Status.State == swarm.TaskStateRunning && t.WantsToRun() && t.Address(mesh.ID).IsValid() {
+			count++
+		}
+	}
+	return count
+}
+
+func describeCertificate(snap *store.Snapshot, row *cluster.EdgeRoute, now time.Time) {
+	if _, err := netip.ParseAddr(row.Host); err == nil || row.Host == anyHost {
+		row.Certificate = cluster.CertificateSelfSigned
+		row.Problems = append(row.Problems, "only host names in Host() or tls.domains get a certificate")
+		return
+	}
+
+	row.Certificate = cluster.CertificateWaiting
+	cert, ok := store.Get[*cluster.Certificate](snap, row.Host)
+	if !ok {
+		return
+	}
+
+	problem := cert.Problem
+	if cert.Issued() {
+		problem = "cannot renew: " + problem
+		row.NotAfter = cert.NotAfter
+		row.Certificate = cluster.CertificateValid
+		if now.After(cert.NotAfter) {
+			row.Certificate = cluster.CertificateExpired
+		}
+	}
+
+	if wait := cert.RetryAt.Sub(now); wait > 0 {
+		problem += "; next order in " + wait.Round(time.Second).String() + ", or now with 'shoal edge enable'"
+	}
+	if cert.Problem != "" {
+		row.Problems = append(row.Problems, problem)
+	}
+}

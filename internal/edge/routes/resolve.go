@@ -1,0 +1,198 @@
+package routes
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/edge/labels"
+	"shoal.dev/shoal/internal/store"
+)
+
+// maxMiddlewares limits the middlewares of a route, counting chains. It also ends a chain that contains itself.
+const maxMiddlewares = 64
+
+// source is a service with what its labels define.
+type source struct {
+	service *cluster.Service
+	defs    *labels.Definitions
+}
+
+// resolver resolves the names in labels.
+type resolver struct {
+	snap    *store.Snapshot
+	sources []source
+}
+
+func (r *resolver) resolveRouter(src source, name string) *Entry {
+	router := src.defs.Routers[name]
+	e := &Entry{Router: *router, Service: src.service.Spec.Name}
+	e.Route = edge.Route{
+		Name:  e.Service + "/" + name,
+		Rule:  router.Rule,
+		HTTP:  router.HTTP,
+		HTTPS: router.HTTPS,
+	}
+
+	err := cmp.Or(r.setUpstream(&e.Route, src, router.Service), r.addMiddlewares(&e.Route, src, router.Middlewares))
+	e.Route.Middlewares = slices.DeleteFunc(e.Route.Middlewares, func(m edge.Middleware) bool { return m.Chain != nil })
+	if err != nil {
+		e.Route.Blocked = true
+		e.Problem = "responds with 503: " + err.Error()
+	}
+
+	return e
+}
+
+// findDefinition returns the services that define a name: from if it does, or else all others, which must agree.
+func findDefinition[T any](r *resolver, from source, what string, get func(*labels.Definitions) *T) ([]source, error) {
+	if get(from.defs) != nil {
+		return []source{from}, nil
+	}
+
+	var found []source
+	for _, src := range r.sources {
+		if get(src.defs) == nil {
+			continue
+		}
+		if len(found) > 0 && !reflect.DeepEqual(get(found[0].defs), get(src.defs)) {
+			return nil, fmt.Errorf("services %s and %s define %s differently: rename one",
+				found[0].service.Spec.Name, src.service.Spec.Name, what)
+		}
+
+		found = append(found, src)
+	}
+	if len(found) == 0 {
+		return nil, fmt.Errorf("%s is not defined: add its labels to any service", what)
+	}
+
+	return found, nil
+}
+
+func (r *resolver) setUpstream(route *edge.Route, from source, name string) error {
+	if name == labels.NoService {
+		return nil
+	}
+
+	get := func(d *labels.Definitions) *labels.Service {
+		if name == "" {
+			return &labels.Service{}
+		}
+		return d.Services[name]
+	}
+	owners, err := findDefinition(r, from, fmt.Sprintf("load balancer %q", name), get)
+	if err != nil {
+		return err
+	}
+
+	balancer := get(owners[0].defs).LoadBalancer
+	route.Upstream = edge.Upstream{
+		Port:        cmp.Or(balancer.Server.Port, defaultPort(owners[0].service)),
+		Scheme:      cmp.Or(balancer.Server.Scheme, "http"),
+		ReplaceHost: balancer.PassHostHeader != nil && !*balancer.PassHostHeader,
+	}
+	for _, owner := range owners {
+		route.Upstream.Services = append(route.Upstream.Services, owner.service.Spec.Name)
+	}
+
+	if balancer.Sticky != nil {
+		cookie := *cmp.Or(balancer.Sticky.Cookie, &edge.Cookie{})
+		cookie.Name = cmp.Or(cookie.Name, fmt.Sprintf("_%08x", crc32.ChecksumIEEE([]byte(name))))
+		route.Upstream.Sticky = &cookie
+	}
+
+	return nil
+}
+
+// defaultPort returns the target of the service's only published TCP port, or else 80.
+func defaultPort(svc *cluster.Service) uint16 {
+	if e := svc.Spec.EndpointSpec; e != nil && len(e.Ports) == 1 && cmp.Or(e.Ports[0].Protocol, "tcp") == "tcp" {
+		return uint16(e.Ports[0].TargetPort)
+	}
+	return 80
+}
+
+// addMiddlewares appends the named middlewares to route, each chain followed by its members.
+func (r *resolver) addMiddlewares(route *edge.Route, from source, names []string) error {
+	for _, name := range names {
+		if len(route.Middlewares) == maxMiddlewares {
+			return fmt.Errorf("more than %d middlewares at %q: check that no chain contains itself",
+				maxMiddlewares, name)
+		}
+
+		get := func(d *labels.Definitions) *edge.Middleware { return d.Middlewares[name] }
+		owners, err := findDefinition(r, from, fmt.Sprintf("middleware %q", name), get)
+		if err != nil {
+			return err
+		}
+
+		m := *get(owners[0].defs)
+		if m.ForwardAuth != nil {
+			m.ForwardAuth = new(*m.ForwardAuth)
+			m.ForwardAuth.Service, err = r.findAuthService(owners[0].service, m.ForwardAuth.Address)
+		}
+
+		route.Middlewares = append(route.Middlewares, m)
+		if m.Chain != nil {
+			err = r.addMiddlewares(route, owners[0], m.Chain.Middlewares)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findAuthService returns the name of the service that a forwardauth address refers to, or "" for a server outside the
+// swarm. The edge is on no overlay network, so it cannot ask the swarm's DNS.
+func (r *resolver) findAuthService(from *cluster.Service, address string) (string, error) {
+	u, err := url.Parse(address)
+	if err != nil {
+		return "", err
+	}
+
+	name := strings.TrimPrefix(u.Hostname(), "tasks.")
+	if strings.ContainsAny(name, ".:") {
+		return "", nil
+	}
+
+	svc, ok := r.snap.ResolveDependency(from, cluster.Dependency{Service: name})
+	if !ok {
+		svc, ok = r.findByAlias(from, name)
+	}
+	if !ok {
+		return "", fmt.Errorf("forwardauth names service %q, which does not exist: deploy it or use its full name",
+			name)
+	}
+	if !labels.WantEdge(svc.Spec.Labels) {
+		return "", fmt.Errorf("forwardauth cannot reach service %s: give it the label %s=true",
+			svc.Spec.Name, labels.Edge)
+	}
+
+	return svc.Spec.Name, nil
+}
+
+// findByAlias returns the only service that has the alias on one of from's networks.
+func (r *resolver) findByAlias(from *cluster.Service, alias string) (*cluster.Service, bool) {
+	networks := cluster.SwarmNetworkIDs(&from.Spec.TaskTemplate)
+	hasAlias := func(n swarm.NetworkAttachmentConfig) bool {
+		return slices.Contains(networks, n.Target) && slices.Contains(n.Aliases, alias)
+	}
+
+	var found []*cluster.Service
+	for svc := range store.List[*cluster.Service](r.snap) {
+		if slices.ContainsFunc(svc.Spec.TaskTemplate.Networks, hasAlias) {
+			found = append(found, svc)
+		}
+	}
+
+	return cmp.Or(found...), len(found) == 1
+}

@@ -1,0 +1,164 @@
+// Package routes combines the labels of all services into the edge's routing table, and derives the [edge.Config] from
+// it and the records. It is pure.
+//
+// It decides what a name in a label refers to, which of two routes wins, and which host names need a certificate.
+package routes
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/edge/labels"
+	"shoal.dev/shoal/internal/store"
+)
+
+// Table lists the routes of a swarm in order of precedence. It depends only on the services' specs.
+type Table []*Entry
+
+// Entry is a route with its origin. For a service with unreadable labels, only Service and Problem are set.
+type Entry struct {
+	Route   edge.Route
+	Router  labels.Router
+	Service string // the name of the service with the labels
+	// Problem explains why the route does not serve, or is "".
+	Problem string
+}
+
+// Build returns the routing table for the services in snap.
+func Build(snap *store.Snapshot) Table {
+	var table Table
+	r := &resolver{snap: snap}
+	for svc := range store.List[*cluster.Service](snap) {
+		if !labels.WantEdge(svc.Spec.Labels) {
+			continue
+		}
+
+		defs, err := labels.Parse(svc.Spec.Labels)
+		if err != nil { // an automatic rollback may restore a spec from before the edge
+			table = append(table, &Entry{Service: svc.Spec.Name, Problem: err.Error()})
+			continue
+		}
+
+		r.sources = append(r.sources, source{svc, defs})
+	}
+
+	// Of two equal rules, the older service keeps its own.
+	slices.SortStableFunc(r.sources, func(a, b source) int { return a.service.CreatedAt.Compare(b.service.CreatedAt) })
+
+	byRule := map[string]Table{}
+	for _, src := range r.sources {
+		for _, name := range slices.Sorted(maps.Keys(src.defs.Routers)) {
+			e := r.resolveRouter(src, name)
+			if !byRule[e.Route.Rule].merge(e) {
+				e.Problem = cmp.Or(e.Problem, byRule[e.Route.Rule].findConflict(e))
+				byRule[e.Route.Rule] = append(byRule[e.Route.Rule], e)
+				table = append(table, e)
+			}
+		}
+	}
+
+	slices.SortStableFunc(table, func(a, b *Entry) int { return cmp.Compare(b.Router.Priority, a.Router.Priority) })
+	return table
+}
+
+// merge adds e's tasks to an entry that is otherwise the same, and reports whether there is one. As in Traefik,
+// services with identical labels share the requests.
+func (t Table) merge(e *Entry) bool {
+	for _, other := range t {
+		route := e.Route
+		route.Name = other.Route.Name
+		route.Upstream.Services = other.Route.Upstream.Services
+		if e.Problem == "" && reflect.DeepEqual(e.Router, other.Router) && reflect.DeepEqual(route, other.Route) {
+			services := slices.Concat(route.Upstream.Services, e.Route.Upstream.Services)
+			slices.Sort(services)
+			other.Route.Upstream.Services = slices.Compact(services)
+			return true
+		}
+	}
+	return false
+}
+
+// findConflict describes the entry that hides e, if any. All entries of t must have e's rule.
+func (t Table) findConflict(e *Entry) string {
+	for _, other := range t {
+		covered := (other.Route.HTTP || !e.Route.HTTP) && (other.Route.HTTPS || !e.Route.HTTPS)
+		if covered && other.Router.Priority == e.Router.Priority {
+			return fmt.Sprintf("service %s has the same rule and gets the requests: remove one of them", other.Service)
+		}
+	}
+	return ""
+}
+
+// CertificateHosts returns the set of host names that need a certificate.
+func (t Table) CertificateHosts() map[string]bool {
+	hosts := map[string]bool{}
+	for _, e := range t {
+		for _, host := range e.Router.Hosts {
+			if _, err := netip.ParseAddr(host); err != nil && e.Route.HTTPS {
+				hosts[host] = true
+			}
+		}
+	}
+	return hosts
+}
+
+// Config returns the configuration of all edges. The edge must be enabled in snap. backends holds the addresses of the
+// tasks that take new connections, by service ID.
+func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *edge.Config {
+	c := &edge.Config{
+		Backends:       map[string][]netip.Addr{},
+		Certificates:   map[string]edge.KeyPair{},
+		Challenges:     map[string]edge.Challenge{},
+		TrustedProxies: snap.Edge().Spec.TrustedProxies,
+		Token:          snap.Edge().Token,
+	}
+
+	addBackends := func(names ...string) {
+		for _, name := range names {
+			if svc, ok := snap.ServiceByName(name); ok {
+				c.Backends[name] = backends[svc.ID]
+			}
+		}
+	}
+
+	for _, e := range t {
+		if e.Route.Rule == "" {
+			continue
+		}
+
+		c.Routes = append(c.Routes, e.Route)
+		addBackends(e.Route.Upstream.Services...)
+		for _, m := range e.Route.Middlewares {
+			if m.ForwardAuth != nil {
+				addBackends(m.ForwardAuth.Service)
+			}
+		}
+	}
+
+	for host := range t.CertificateHosts() {
+		cert, ok := store.Get[*cluster.Certificate](snap, host)
+		if ok && cert.Issued() {
+			c.Certificates[host] = cert.Pair
+		}
+		if ok && cert.Challenge != (edge.Challenge{}) {
+			c.Challenges[host] = cert.Challenge
+		}
+	}
+
+	return c
+}
+
+// Outdates reports whether a table must be built again after the event. Enabling the edge counts, because no table
+// is kept while it is disabled.
+func Outdates(e store.Event) bool {
+	if e.Kind == cluster.KindService {
+		return e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version
+	}
+	return e.Reset || e.Kind == cluster.KindEdge
+}

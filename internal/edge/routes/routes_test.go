@@ -1,0 +1,95 @@
+package routes
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/store"
+)
+
+// build returns the table for services given as "NAME LABEL...". A leading dot stands for traefik.http.
+func build(t *testing.T, services []string) Table {
+	s := store.New()
+	s.SetProposer(store.NewLocal(s))
+	for _, text := range services {
+		fields := strings.Fields(strings.ReplaceAll(text, " .", " traefik.http."))
+		svc := &cluster.Service{}
+		svc.ID, svc.Spec.Name, svc.Spec.Labels = fields[0], fields[0], map[string]string{}
+		for _, label := range fields[1:] {
+			key, value, _ := strings.Cut(label, "=")
+			svc.Spec.Labels[key] = value
+		}
+
+		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(svc)); return nil }); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	return Build(s.Snapshot())
+}
+
+func describe(e *Entry) string {
+	text := fmt.Sprintf("%v:%d", e.Route.Upstream.Services, e.Route.Upstream.Port)
+	for _, m := range e.Route.Middlewares {
+		if m.ForwardAuth != nil {
+			text += " auth=" + m.ForwardAuth.Service
+		} else {
+			text += " " + m.AddPrefix.Prefix
+		}
+	}
+
+	if e.Route.Blocked {
+		text = "blocked"
+	}
+	return text + "; " + strings.TrimPrefix(e.Problem, "responds with 503: ")
+}
+
+func TestBuild(t *testing.T) {
+	const (
+		router = "a .routers.r.rule=Host(`a.test`)"
+		usesM  = router + " .routers.r.middlewares=m@docker"
+		prefix = " .middlewares.m.addprefix.prefix="
+		auth   = usesM + " com.docker.stack.namespace=s .middlewares.m.forwardauth.address="
+	)
+
+	for name, tt := range map[string]struct{ services, want []string }{
+		"no labels": {[]string{"a"}, nil},
+		"longer path first": {
+			[]string{"a shoal.http=a.test", "b shoal.http=a.test/api", "c .routers.r.rule=Host(`a.test`)&&PathPrefix(`/api/v2`)"},
+			[]string{"[c]", "[b]", "[a]"},
+		},
+		"identical routes share": {[]string{"a shoal.http=a.test", "b shoal.http=a.test"}, []string{"[a b]:80;"}},
+		"older wins":             {[]string{"a shoal.http=a.test", "b shoal.http=a.test=81"}, []string{"[a]:80;", "[b]:81; service a has the same rule"}},
+		"another's tasks":        {[]string{router + " .routers.r.service=s", "b .services.s.loadbalancer.server.port=81"}, []string{"[b]:81;"}},
+		"another's middleware":   {[]string{usesM, "b" + prefix + "/b", "c" + prefix + "/b"}, []string{"[a]:80 /b;"}},
+		"own middleware first":   {[]string{usesM + prefix + "/a", "b" + prefix + "/b"}, []string{"[a]:80 /a;"}},
+		"ambiguous":              {[]string{usesM, "b" + prefix + "/b", "c" + prefix + "/c"}, []string{"blocked; services b and c define"}},
+		"missing":                {[]string{usesM}, []string{`blocked; middleware "m" is not defined`}},
+		"chain":                  {[]string{usesM + " .middlewares.m.chain.middlewares=n,n .middlewares.n.addprefix.prefix=/n"}, []string{"[a]:80 /n /n;"}},
+		"chain of itself":        {[]string{usesM + " .middlewares.m.chain.middlewares=m,m"}, []string{"blocked; more than 64"}},
+		"auth in the stack":      {[]string{auth + "http://sso:1", "s_sso shoal.edge=true"}, []string{"[a]:80 auth=s_sso;"}},
+		"auth outside":           {[]string{auth + "https://sso.test"}, []string{"[a]:80 auth=;"}},
+		"auth off the mesh":      {[]string{auth + "http://sso", "sso"}, []string{"blocked; forwardauth cannot reach"}},
+		"auth missing":           {[]string{auth + "http://sso"}, []string{"blocked; forwardauth names"}},
+		"unreadable":             {[]string{"a traefik.port=1"}, []string{`[]:0; label "traefik.port"`}},
+	} {
+		var got []string
+		for _, e := range build(t, tt.services) {
+			got = append(got, describe(e))
+		}
+
+		if !slices.EqualFunc(got, tt.want, strings.HasPrefix) {
+			t.Errorf("%s: %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
+func TestOnlyNamesWithHTTPSNeedCertificates(t *testing.T) {
+	hosts := build(t, []string{"a shoal.http=a.test,a.test/b,http://b.test,192.0.2.7"}).CertificateHosts()
+	if len(hosts) != 1 || !hosts["a.test"] {
+		t.Error(hosts)
+	}
+}

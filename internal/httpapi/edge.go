@@ -1,0 +1,51 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Edge manages the swarm's HTTP proxy. Errors are as for [Control].
+type Edge interface {
+	// Edge describes the settings, routes and certificates. CheckEdge also asks the nodes that serve them.
+	Edge(ctx context.Context) (*cluster.EdgeStatus, error)
+	CheckEdge(ctx context.Context) (*cluster.EdgeStatus, error)
+	// EnableEdge enables the edge or replaces its settings. It returns FailedPrecondition if a service is in the way.
+	EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error
+	DisableEdge(ctx context.Context) error
+}
+
+func (a *api) edgeRoutes() []route {
+	with := requireBackend(a.Edge != nil, "edge routes")
+	return []route{
+		get("/shoal/v1/edge", with(a.inspectEdge)),
+		post("/shoal/v1/edge/enable", with(a.enableEdge)),
+		post("/shoal/v1/edge/disable", with(a.disableEdge)),
+	}
+}
+
+func (a *api) inspectEdge(c *call) error {
+	describe := a.Edge.Edge
+	if c.queryBool("check") {
+		describe = a.Edge.CheckEdge
+	}
+
+	status, err := describe(c.Context())
+	if err != nil {
+		return err
+	}
+
+	return c.writeJSON(http.StatusOK, status)
+}
+
+func (a *api) enableEdge(c *call) error {
+	var spec cluster.EdgeSpec
+	if err := c.readJSON(&spec); err != nil {
+		return err
+	}
+	return a.Edge.EnableEdge(c.Context(), spec)
+}
+
+func (a *api) disableEdge(c *call) error { return a.Edge.DisableEdge(c.Context()) }

@@ -1,0 +1,59 @@
+package node
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/node/rpc"
+)
+
+// hostNetwork implements [agent.Network] with the kernel and the edge.
+type hostNetwork struct{ node *localNode }
+
+// Apply programs the kernel first, so that the edge can reach the tasks it learns of. The edge is updated even if that
+// fails, because it must stop using the tasks that are gone.
+func (h hostNetwork) Apply(ctx context.Context, d network.Desired) error {
+	err := h.node.kernel.Apply(ctx, d)
+	if e := h.node.machine.Edge; e != nil {
+		e.Apply(d.Edge)
+	}
+	return err
+}
+
+// edgeBackend implements [httpapi.Edge].
+type edgeBackend struct {
+	*control.Control
+	node *localNode
+}
+
+func (b edgeBackend) CheckEdge(ctx context.Context) (*cluster.EdgeStatus, error) {
+	status, err := b.Edge(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	m := b.node.manager()
+	if m == nil {
+		return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
+	}
+
+	m.AddEdgeHealth(ctx, status)
+	return status, nil
+}
+
+func (n *localNode) handleEdgeHealth(w http.ResponseWriter, r *http.Request) {
+	switch p, ok := link.PeerFrom(r.Context()); {
+	case !ok || !n.isManagerPeer(p):
+		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
+	case n.machine.Edge == nil:
+		rpc.Respond(w, nil, errdefs.ErrNotImplemented.WithMessage("this machine has no edge"))
+	default:
+		rpc.Respond(w, n.machine.Edge.Health(), nil)
+	}
+}

@@ -1,0 +1,64 @@
+package manager
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/node/rpc"
+)
+
+// edgeHealthTimeout bounds the request for one node's report.
+const edgeHealthTimeout = 3 * time.Second
+
+// AddEdgeHealth asks the nodes in status about their edges, and adds the problems that they report.
+func (m *Manager) AddEdgeHealth(ctx context.Context, status *cluster.EdgeStatus) {
+	reports := make([]edge.Health, len(status.Nodes))
+	var wg sync.WaitGroup
+	for i, n := range status.Nodes {
+		if n.Problem == "" {
+			wg.Go(func() {
+				reports[i] = m.fetchEdgeHealth(ctx, n.ID)
+				status.Nodes[i].Problem = reports[i].Problem
+			})
+		}
+	}
+	wg.Wait()
+
+	for i, route := range status.Routes {
+		var nodes []string
+		for j, report := range reports {
+			if slices.Contains(report.Unreachable, route.Name) {
+				nodes = append(nodes, status.Nodes[j].Hostname)
+			}
+		}
+
+		if len(nodes) > 0 {
+			status.Routes[i].Problems = append(route.Problems, fmt.Sprintf(
+				"%s could not connect to port %d of %s: if it listens on another, use --http HOST=PORT or the label "+
+					"loadbalancer.server.port", strings.Join(nodes, ", "), route.Port, route.Service))
+		}
+	}
+}
+
+func (m *Manager) fetchEdgeHealth(ctx context.Context, nodeID string) edge.Health {
+	ctx, cancel := context.WithTimeout(ctx, edgeHealthTimeout)
+	defer cancel()
+
+	var health edge.Health
+	transport, err := m.Reach(ctx, nodeID)
+	if err == nil {
+		err = rpc.Post(ctx, &http.Client{Transport: transport}, rpc.PathEdgeHealth, struct{}{}, &health)
+	}
+	if err != nil {
+		health.Problem = "its daemon does not respond: " + err.Error()
+	}
+
+	return health
+}

@@ -1,0 +1,16 @@
+package store
+
+import "shoal.dev/shoal/internal/cluster"
+
+// Edge returns the settings of the edge, or nil unless it is enabled.
+func (s *Snapshot) Edge() *cluster.Edge {
+	if e, ok := Get[*cluster.Edge](s, cluster.SingletonID); ok && e.Enabled {
+		return e
+	}
+	return nil
+}
+
+// NeedsMesh reports whether a service's tasks need addresses on the routing mesh: for a published port or the edge.
+func (s *Snapshot) NeedsMesh(svc *cluster.Service) bool {
+	return svc.PublishesOnMesh() || s.Edge() != nil && svc.WantsEdge()
+}
