@@ -52,14 +52,14 @@ stream { server { listen PORT reuseport; proxy_pass SERVER; } }
 `, []string{"usr/sbin/nginx", "-e", "stderr", "-c"}},
 }
 
-// fetchProxies unpacks the proxies into dir, if necessary. Nothing is installed.
-func fetchProxies(ctx context.Context, dir string) (root string, err error) {
+// fetchProxies unpacks the proxies and any extra packages into dir, if necessary. Nothing is installed.
+func fetchProxies(ctx context.Context, dir string, extra ...string) (root string, err error) {
 	root = filepath.Join(dir, "root")
 	stamp := filepath.Join(dir, "done")
 	if _, err := os.Stat(stamp); err == nil {
 		return root, nil
 	}
-	if _, err := unpackDebs(ctx, dir, root, proxyPackages); err != nil {
+	if _, err := unpackDebs(ctx, dir, root, append(extra, proxyPackages...)); err != nil {
 		return "", fmt.Errorf("fetch the proxies: %w", err)
 	}
 
