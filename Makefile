@@ -35,7 +35,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates flood upgrades picture networks bench cost debian packages cross from-source install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates flood upgrades picture edge networks bench cost debian packages cross from-source install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -149,6 +149,9 @@ picture: prereqs bin/sshd build images ## record the README's picture on the lab
 
 flood: prereqs build images ## a task logs 3 GB at up to 100 MB/s, and must push out no other logs
 	SHOAL_REQUIRE_LAB=1 SHOAL_FLOOD=1 go test ./lab -run 'TestLogFlood$$' -count=1 -v -timeout 20m
+
+edge: prereqs build images ## fifty rolling updates, twenty upgrades of the edge and 10 GB, of which no request may fail
+	SHOAL_REQUIRE_LAB=1 SHOAL_EDGE_FULL=1 go test ./internal/edge/proxy ./lab -p 1 -run 'TestEdge$$|TestLargeUpload|TestIdleConnections' -count=1 -v -timeout 30m
 
 networks: prereqs build images ## 200 networks with 500 services, each on two of them
 	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m

@@ -7,10 +7,13 @@ package compose
 
 import (
 	"fmt"
+	"sync"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/edge"
 )
 
 // anyStack stands in for the name of the stack. It is short, so that it makes no object's name too long.
@@ -37,12 +40,13 @@ The exit code is 1 if a deploy of the files would be refused. Ignored keys are
 only warnings.`,
 		Args:                  cli.RequiresMinArgs(1),
 		DisableFlagsInUseLine: true,
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			_, found, err := validate(anyStack, Options{
-				Files:    args,
-				Stdin:    dockerCLI.In(),
-				Profiles: profiles,
-				Env:      Environment(),
+				Files:       args,
+				Stdin:       dockerCLI.In(),
+				Profiles:    profiles,
+				Env:         Environment(),
+				EdgeEnabled: sync.OnceValue(func() bool { return edge.IsEnabled(cmd.Context(), dockerCLI) }),
 			})
 			if err != nil {
 				return err

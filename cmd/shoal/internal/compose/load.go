@@ -24,6 +24,8 @@ type Options struct {
 	Profiles          []string          // active profiles, in addition to COMPOSE_PROFILES
 	Env               map[string]string // variables, which override those of the .env file
 	SkipInterpolation bool
+	// EdgeEnabled, if set, is called to decide whether labels that the edge does not support are errors.
+	EdgeEnabled func() bool
 }
 
 // Load reads Compose files as the named stack and writes warnings to w. The error lists every problem that can be

@@ -190,7 +190,19 @@ func (s *Stack) addService(name string) error {
 	s.Services = append(s.Services, spec)
 	err = cmp.Or(cluster.ValidateServiceSpec(spec), template.Check(&spec), cluster.CheckServiceSupported(spec))
 	_, accessErr := cluster.ParseAccess(spec.Labels)
-	return objectError("service", name, cmp.Or(err, accessErr, portErr, cmp.Or(runnable.Problems(&spec)...)))
+	runErr := cmp.Or(runnable.Problems(&spec)...)
+	return objectError("service", name, cmp.Or(err, accessErr, portErr, runErr, s.checkEdgeLabels(&spec)))
+}
+
+// checkEdgeLabels asks whether the edge is enabled only if it would refuse the service.
+func (s *Stack) checkEdgeLabels(spec *swarm.ServiceSpec) error {
+	if s.adapter.EdgeEnabled == nil {
+		return nil
+	}
+	if err := cluster.CheckEdgeLabels(spec); err != nil && s.adapter.EdgeEnabled() {
+		return err
+	}
+	return nil
 }
 
 // claimPorts returns errPortInUse if an earlier service publishes one of the ports in the routing mesh too.

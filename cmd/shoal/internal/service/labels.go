@@ -28,6 +28,8 @@ var labelFlags = []struct {
 	{"schedule-suspend", labelSchedule + ".suspend", "bool",
 		"Suspend the schedule"},
 
+	{"http", labelHTTP, "list",
+		`Serve at HOST[/PATH][=PORT] through the edge ("www.example.org=8080")`},
 	{"publish-address", labelPublish + "address", "list",
 		`Publish ports only on these node addresses ("10.0.0.0/8,192.0.2.7")`},
 	{"publish-masquerade", labelPublish + "masquerade", "bool",
@@ -64,6 +66,7 @@ const (
 	labelAutoscale = "shoal.autoscale."
 	labelRebalance = "shoal.rebalance"
 	labelPublish   = "shoal.publish."
+	labelHTTP      = "shoal.http"
 	labelSticky    = "shoal.sticky"
 )
 
@@ -100,9 +103,18 @@ func addLabelFlags(cli command.Cli, c *cobra.Command) {
 // rawValue is a flag value that accepts any string and leaves parsing to the daemon.
 type rawValue struct{ value, kind string }
 
-func (v *rawValue) String() string         { return v.value }
-func (v *rawValue) Set(value string) error { v.value = value; return nil }
-func (v *rawValue) Type() string           { return v.kind }
+func (v *rawValue) String() string { return v.value }
+func (v *rawValue) Type() string   { return v.kind }
+
+// Set replaces the value, or appends to it if the flag is a list.
+func (v *rawValue) Set(value string) error {
+	if v.kind == "list" && v.value != "" && value != "" {
+		value = v.value + "," + value
+	}
+
+	v.value = value
+	return nil
+}
 
 // writeLabels translates the label flags on the command line into --label, --label-add or --label-rm.
 func writeLabels(cmd *cobra.Command, create bool) error {

@@ -1,0 +1,211 @@
+package edge
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge"
+)
+
+const (
+	// letsEncrypt is the default authority. Only the client has a default, so a daemon contacts none unasked.
+	letsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
+
+	// startTimeout is how long `enable` waits for the nodes to serve, and problemTimeout for one that reports a
+	// failure or has not connected yet.
+	startTimeout      = 15 * time.Second
+	problemTimeout    = 5 * time.Second
+	startPollInterval = 100 * time.Millisecond
+)
+
+func newEnableCommand(dockerCLI command.Cli) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "enable [OPTIONS]",
+		Short: "Start the edge, or change its settings",
+		Long: `Serve ports 80 and 443 on the managers, for services with --http or Traefik's
+labels. Existing ones that publish no port get a rolling update.
+
+Certificates are ordered and renewed automatically. By enabling the edge you
+accept the terms of the certificate authority.
+
+Run it again to change settings, or to retry failed orders at once. Omitted
+options keep their values, and "" resets one.`,
+		RunE: func(cmd *cobra.Command, _ []string) error { return runEnable(cmd.Context(), dockerCLI, cmd.Flags()) },
+	}
+
+	flags := cmd.Flags()
+	flags.String("email", "", "Contact address for the certificate authority")
+	flags.String("ca", "", "`URL` of an ACME directory (default Let's Encrypt)")
+	flags.String("ca-cert", "", "PEM `file` with the root of a private authority's server")
+	flags.StringArray("constraint", nil, "Serve on the nodes that meet this `rule` instead of the managers")
+	flags.StringSlice("trusted-proxy", nil, "Accept X-Forwarded-* and the PROXY protocol from these `subnets`")
+	flags.String("dns-server", "", "Check names with the DNS server at this `address`")
+	flags.Bool("skip-dns-check", false, "Order without checking that a name leads to the edge")
+	return cmd
+}
+
+func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet) error {
+	status, _, err := fetchStatus(ctx, dockerCLI, edgePath)
+	if err != nil {
+		return err
+	}
+
+	spec, err := applyFlags(status.Spec, flags)
+	if err != nil {
+		return err
+	}
+
+	body, err := json.Marshal(spec)
+	if err != nil {
+		return err
+	}
+
+	const path = edgePath + "/enable"
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	resp.Body.Close()
+
+	return reportStart(ctx, dockerCLI)
+}
+
+// applyFlags returns spec with the options that the user gave.
+func applyFlags(spec cluster.EdgeSpec, flags *pflag.FlagSet) (cluster.EdgeSpec, error) {
+	var errs []error
+	flags.Visit(func(f *pflag.Flag) {
+		if err := applyFlag(&spec, f); err != nil {
+			errs = append(errs, fmt.Errorf("--%s: %w", f.Name, err))
+		}
+	})
+
+	if spec.Email == "" {
+		errs = append(errs, errors.New("the certificate authority needs a contact: add --email ADDRESS"))
+	}
+
+	spec.CA = cmp.Or(spec.CA, letsEncrypt)
+	return spec, errors.Join(errs...)
+}
+
+func applyFlag(spec *cluster.EdgeSpec, f *pflag.Flag) (err error) {
+	switch value := strings.TrimSpace(f.Value.String()); f.Name {
+	case "email":
+		spec.Email = value
+	case "ca":
+		spec.CA = value
+	case "ca-cert":
+		spec.CACert, err = readCertificates(value)
+	case "constraint":
+		spec.Constraints = listOf(f)
+	case "trusted-proxy":
+		spec.TrustedProxies, err = parseSubnets(listOf(f))
+	case "dns-server":
+		spec.DNSServer, err = parseDNSServer(value)
+	case "skip-dns-check":
+		spec.SkipDNSCheck = value == "true"
+	}
+	return err
+}
+
+func listOf(f *pflag.Flag) []string {
+	return slices.DeleteFunc(f.Value.(pflag.SliceValue).GetSlice(), func(s string) bool { return s == "" })
+}
+
+func readCertificates(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+
+	data, err := os.ReadFile(path)
+	if err == nil && (len(data) == 0 || bytes.Contains(data, []byte("PRIVATE KEY"))) {
+		return "", fmt.Errorf("%s must hold a certificate and no private key", path)
+	}
+
+	return strings.TrimPrefix(string(data), "\uFEFF"), err
+}
+
+func parseSubnets(list []string) (subnets []netip.Prefix, err error) {
+	for _, text := range list {
+		subnet, err := edge.ParseSubnet(strings.TrimSpace(text))
+		if err != nil {
+			return nil, err
+		}
+		subnets = append(subnets, subnet)
+	}
+	return subnets, nil
+}
+
+func parseDNSServer(text string) (netip.AddrPort, error) {
+	if addr, err := netip.ParseAddr(text); err == nil {
+		return netip.AddrPortFrom(addr, 53), nil
+	}
+
+	server, err := netip.ParseAddrPort(text)
+	if err != nil && text != "" {
+		return server, fmt.Errorf("%q is not an address such as 192.0.2.53 or 192.0.2.53:5353", text)
+	}
+
+	return server, nil
+}
+
+// reportStart waits for the nodes, and prints which of them serve. It fails if any does not.
+func reportStart(ctx context.Context, dockerCLI command.Cli) error {
+	status, err := waitForNodes(ctx, dockerCLI)
+	if err != nil {
+		return fmt.Errorf("the edge is enabled, but its state is unknown: %w", err)
+	}
+
+	var serving []string
+	for _, n := range status.Nodes {
+		if n.Problem == "" {
+			serving = append(serving, printable(n.Hostname))
+		}
+	}
+
+	if len(serving) > 0 {
+		fmt.Fprintf(dockerCLI.Out(), "Serving ports 80 and 443 on %s.\nCertificates come from %s.\n",
+			strings.Join(serving, ", "), strings.Replace(status.Spec.CA, letsEncrypt, "Let's Encrypt", 1))
+	}
+	if problems := nodeProblems(status); len(problems) > 0 {
+		return errors.New("the edge is enabled, and keeps trying where it fails:\n" + strings.Join(problems, "\n"))
+	}
+
+	return nil
+}
+
+func waitForNodes(ctx context.Context, dockerCLI command.Cli) (*cluster.EdgeStatus, error) {
+	began := time.Now()
+	starting := func(n cluster.EdgeNode) bool {
+		waited := time.Since(began)
+		return n.Problem == edge.Starting && waited < startTimeout || n.Problem != "" && waited < problemTimeout
+	}
+
+	for {
+		status, _, err := fetchStatus(ctx, dockerCLI, checkPath)
+		if err != nil || !slices.ContainsFunc(status.Nodes, starting) {
+			return status, err
+		}
+
+		select {
+		case <-time.After(startPollInterval):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package edge
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+	"unicode"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func newListCommand(dockerCLI command.Cli) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:     "ls [OPTIONS]",
+		Aliases: []string{"list"},
+		Short:   "List host names with their services, certificates and problems",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			status, body, err := fetchStatus(cmd.Context(), dockerCLI, checkPath)
+			if err != nil {
+				return err
+			}
+			if !status.Enabled && format != "json" {
+				return errors.New("the edge is disabled: run 'shoal edge enable --email ADDRESS'")
+			}
+
+			var rows []any
+			for _, r := range status.Routes {
+				rows = append(rows, r)
+			}
+
+			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printStatus(w, status) }, rows...)
+		},
+	}
+
+	daemon.AddFormatFlag(cmd, &format)
+	return cmd
+}
+
+// printStatus prints a table of the routes. Problems follow below it, where they have room.
+func printStatus(w io.Writer, status *cluster.EdgeStatus) {
+	problems := nodeProblems(status)
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "HOST\tPATH\tSERVICE\tTASKS\tCERTIFICATE")
+
+	for _, r := range status.Routes {
+		service, tasks := r.Service, "-"
+		if r.Port != 0 {
+			service = fmt.Sprintf("%s:%d", r.Service, r.Port)
+			tasks = fmt.Sprintf("%d/%d", r.Running, r.Desired)
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", r.Host, printable(r.Path), service, tasks, describeCertificate(r))
+
+		for _, problem := range r.Problems {
+			if line := printable(r.Host + " (" + r.Service + "): " + problem); !slices.Contains(problems, line) {
+				problems = append(problems, line)
+			}
+		}
+	}
+	table.Flush()
+
+	if len(problems) > 0 {
+		fmt.Fprintf(w, "\n%s\n", strings.Join(problems, "\n"))
+	}
+}
+
+func describeCertificate(r cluster.EdgeRoute) string {
+	switch r.Certificate {
+	case cluster.CertificateValid:
+		return "valid until " + r.NotAfter.Format(time.DateOnly)
+	case cluster.CertificateExpired:
+		return "expired on " + r.NotAfter.Format(time.DateOnly)
+	case cluster.CertificateNone:
+		return "none (HTTP)"
+	}
+	return r.Certificate
+}
+
+func nodeProblems(status *cluster.EdgeStatus) (problems []string) {
+	if len(status.Nodes) == 0 {
+		return []string{fmt.Sprintf("no node meets the constraints %q: change them with 'shoal edge enable'",
+			status.Spec.Constraints)}
+	}
+
+	for _, n := range status.Nodes {
+		if n.Problem != "" {
+			problems = append(problems, printable("node "+n.Hostname+": "+n.Problem))
+		}
+	}
+
+	return problems
+}
+
+// printable replaces control characters, since labels, nodes and the authority supply the text.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return ' '
+		}
+		return r
+	}, text)
+}
