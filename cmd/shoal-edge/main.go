@@ -10,13 +10,20 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"runtime"
 	"syscall"
 
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/edge/proxy"
 )
 
+// heapFloorBytes is the size of an allocation that is never touched, and so takes no memory. It keeps a small heap from
+// being collected every few hundred requests. Unlike a higher GOGC, it does not let a large heap grow further.
+const heapFloorBytes = 6 << 20
+
 func main() {
+	defer runtime.KeepAlive(make([]byte, heapFloorBytes))
+
 	var o process.Options
 	flag.StringVar(&o.Control, "control", "", "`path` of the control socket")
 	flag.StringVar(&o.HTTPAddr, "http", ":80", "`address` for HTTP")
