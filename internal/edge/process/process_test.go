@@ -47,7 +47,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func newSupervisor(t *testing.T, addr string) *Supervisor {
+func superviseAt(t *testing.T, addr string) *Supervisor {
 	t.Setenv(addrEnv, addr)
 	s := NewSupervisor(must(os.Executable()), filepath.Join(t.TempDir(), "s"), quiet)
 	t.Cleanup(func() {
@@ -114,7 +114,7 @@ func TestHandoverKeepsStreams(t *testing.T) {
 
 	addr := netip.MustParseAddrPort(task.Listener.Addr().String())
 	upstream := edge.Upstream{Services: []string{"web"}, Port: addr.Port(), Scheme: "http"}
-	s := newSupervisor(t, "127.0.0.1:0")
+	s := superviseAt(t, "127.0.0.1:0")
 	s.Apply(&edge.Config{
 		Routes:   []edge.Route{{Rule: "Path(`/`)", HTTP: true, HTTPS: true, Upstream: upstream}},
 		Backends: map[string][]netip.Addr{"web": {addr.Addr()}},
@@ -146,7 +146,7 @@ func TestHandoverKeepsStreams(t *testing.T) {
 }
 
 func TestBrokenUpgrade(t *testing.T) {
-	s := newSupervisor(t, "127.0.0.1:0")
+	s := superviseAt(t, "127.0.0.1:0")
 	s.Apply(&edge.Config{Token: "first"})
 
 	next := NewSupervisor("/bin/false", s.control, quiet)
@@ -165,7 +165,7 @@ func TestPortInUse(t *testing.T) {
 	other := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer other.Close()
 
-	s := newSupervisor(t, other.Addr().String())
+	s := superviseAt(t, other.Addr().String())
 	s.Apply(&edge.Config{})
 	if problem := s.Health().Problem; !strings.Contains(problem, "address already in use: stop the program") {
 		t.Error(problem)

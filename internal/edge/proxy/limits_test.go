@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"runtime"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -107,7 +108,11 @@ func TestIdleConnections(t *testing.T) {
 	const maxBytesEach = 64 << 10 // with the client's end and the race detector's larger stacks
 	count := int64(300)
 	if fullSize() {
-		count = 10000
+		var files syscall.Rlimit
+		if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
+			t.Fatal(err)
+		}
+		count = int64(min(10000, files.Cur/2-50)) // this process holds both ends
 	}
 
 	used := func() int64 {

@@ -181,11 +181,11 @@ func stickyCookie(spec *edge.Cookie, value string) string {
 // errorHandler responds to a request that got no response from its task.
 type errorHandler func(http.ResponseWriter, *http.Request, error)
 
-func newErrorHandler(log *slog.Logger) errorHandler {
+func newErrorHandler(logger *slog.Logger) errorHandler {
 	sometimes := &rate.Sometimes{Interval: errorLogInterval}
 	return func(w http.ResponseWriter, r *http.Request, err error) {
 		if r.Context().Err() == nil {
-			sometimes.Do(func() { log.Warn("the edge cannot forward a request", "error", err) })
+			sometimes.Do(func() { logger.Warn("the edge cannot forward a request", "error", err) })
 		}
 
 		if errors.Is(err, errNoTasks) {

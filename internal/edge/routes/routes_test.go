@@ -10,8 +10,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// build returns the table for services given as "NAME LABEL...". A leading dot stands for traefik.http.
-func build(t *testing.T, services []string) Table {
+// tableFor returns the table for services given as "NAME LABEL...". A leading dot stands for traefik.http.
+func tableFor(t *testing.T, services []string) Table {
 	s := store.New()
 	s.SetProposer(store.NewLocal(s))
 	for _, text := range services {
@@ -77,7 +77,7 @@ func TestBuild(t *testing.T) {
 		"unreadable":             {[]string{"a traefik.port=1"}, []string{`[]:0; label "traefik.port"`}},
 	} {
 		var got []string
-		for _, e := range build(t, tt.services) {
+		for _, e := range tableFor(t, tt.services) {
 			got = append(got, describe(e))
 		}
 
@@ -88,7 +88,7 @@ func TestBuild(t *testing.T) {
 }
 
 func TestOnlyNamesWithHTTPSNeedCertificates(t *testing.T) {
-	hosts := build(t, []string{"a shoal.http=a.test,a.test/b,http://b.test,192.0.2.7"}).CertificateHosts()
+	hosts := tableFor(t, []string{"a shoal.http=a.test,a.test/b,http://b.test,192.0.2.7"}).CertificateHosts()
 	if len(hosts) != 1 || !hosts["a.test"] {
 		t.Error(hosts)
 	}
