@@ -24,7 +24,7 @@ func TestAddressChangeInterruptsPendingRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := silentTransport{closed: make(chan struct{})}
 		defer close(inner.closed)
-		tr := newTransport(inner, newPacer(time.Second))
+		tr := newTransport(inner)
 		time.AfterFunc(time.Second, tr.notifyAddrChanged)
 		began := time.Now()
 		err := tr.AppendEntries("m1", "old", &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})

@@ -127,13 +127,10 @@ func Open(cfg Config) (_ *Consensus, err error) {
 		})
 	}
 
-	pacer := newPacer(cfg.Tuning.Heartbeat)
-	logs.onAppend = pacer.recordAppend
-
 	c := &Consensus{
 		cfg:            cfg,
 		log:            log,
-		transport:      newTransport(inner, pacer),
+		transport:      newTransport(inner),
 		logs:           logs,
 		snaps:          snaps,
 		retention:      Retention{Interval: cfg.SnapshotInterval},

@@ -7,11 +7,10 @@ import (
 )
 
 const (
-	// checksPerTimeout is how many times per heartbeat timeout a follower checks for contact with a leader that has
-	// been silent for half the timeout.
+	// checksPerTimeout is how many times per heartbeat timeout a follower checks for contact with the leader.
 	checksPerTimeout = 20
-	// maxLateIntervals caps the silence that a check adds by being late. The excess counts as a local stall.
-	maxLateIntervals = 2
+	// maxIntervalsPerCheck caps the silence that one late check can add. The excess counts as a local stall.
+	maxIntervalsPerCheck = 3
 )
 
 // watchLeader makes a follower start an election as soon as the leader has been silent for the heartbeat timeout.
@@ -20,10 +19,13 @@ const (
 // checks the last contact. Each follower would notice a dead leader after one to three timeouts, and failover waits
 // for the slowest of a quorum. With watchLeader, all notice at about the same time.
 func (c *Consensus) watchLeader() {
-	timer := silenceTimer{timeout: c.cfg.Tuning.Heartbeat}
-	tick := time.NewTimer(timer.interval())
+	timeout := c.cfg.Tuning.Heartbeat
+	interval := timeout / checksPerTimeout
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 
+	timer := silenceTimer{timeout: timeout, maxStep: maxIntervalsPerCheck * interval}
+	last := time.Now()
 	for {
 		select {
 		case <-tick.C:
@@ -41,52 +43,35 @@ func (c *Consensus) watchLeader() {
 		}
 
 		following := c.raft.State() == raft.Follower && leader != ""
-		if timer.advance(following, c.raft.LastContact(), now) {
+		if timer.advance(following, c.raft.LastContact(), now.Sub(last)) {
 			c.checkHeartbeatNow()
 		}
 
-		if leader == "" {
-			tick.Reset(timer.interval())
-		} else {
-			tick.Reset(timer.untilNextCheck())
-		}
+		last = now
 	}
 }
 
 // silenceTimer measures how long the leader has been silent.
 type silenceTimer struct {
 	timeout time.Duration
+	maxStep time.Duration // the most that one call of advance adds
 
 	lastContact time.Time
-	lastCheck   time.Time
 	silence     time.Duration
 }
 
-func (s *silenceTimer) interval() time.Duration { return s.timeout / checksPerTimeout }
-
-// untilNextCheck returns how long to sleep. Checks are rare while the leader is heard, to keep an idle manager idle.
-func (s *silenceTimer) untilNextCheck() time.Duration {
-	return max(s.timeout/2-s.silence, s.interval())
-}
-
-// advance accounts for the time since the previous check. It returns true once per silence, when the timeout is
-// crossed.
-func (s *silenceTimer) advance(following bool, lastContact, now time.Time) bool {
-	elapsed := min(now.Sub(s.lastCheck), s.untilNextCheck()+maxLateIntervals*s.interval())
-	before := s.silence
-	switch {
-	case !following:
-		s.silence = 0
-	case !lastContact.Equal(s.lastContact):
-		s.silence = min(now.Sub(lastContact), elapsed)
-	default:
-		s.silence += elapsed
+// advance accounts for the time elapsed since the previous check. It returns true once per silence, when the timeout
+// is crossed.
+func (s *silenceTimer) advance(following bool, lastContact time.Time, elapsed time.Duration) bool {
+	if !following || !lastContact.Equal(s.lastContact) {
+		s.lastContact, s.silence = lastContact, 0
+		return false
 	}
 
-	s.lastContact = lastContact
-	s.lastCheck = now
+	before := s.silence
+	s.silence += min(elapsed, s.maxStep)
 
 	// Raft checks the last contact against the real clock. Wait half an interval extra so that it is sure to agree.
-	limit := s.timeout + s.interval()/2
+	limit := s.timeout + s.maxStep/maxIntervalsPerCheck/2
 	return before < limit && s.silence >= limit
 }

@@ -8,34 +8,38 @@ import (
 
 func TestSilence(t *testing.T) {
 	const ms = time.Millisecond
-	for _, tc := range []struct {
-		name        string
-		leading     bool
-		silentFrom  time.Duration // until then, the leader is heard every 150 ms
-		firstIsLate time.Duration
-		expiries    []time.Duration
-		maxChecks   int // in ten seconds
-	}{
-		{name: "live leader", silentFrom: time.Hour, maxChecks: 25},
-		{name: "silence expires once", expiries: []time.Duration{1050 * ms}, maxChecks: 200},
-		{name: "contact resets the timer", silentFrom: 3000 * ms, expiries: []time.Duration{4050 * ms}, maxChecks: 200},
-		{name: "a local stall counts in part", firstIsLate: 5000 * ms, expiries: []time.Duration{5950 * ms}, maxChecks: 200},
-		{name: "leader or candidate", leading: true, maxChecks: 20},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			start := time.Unix(0, 0)
-			s := silenceTimer{timeout: time.Second}
-			var expiries []time.Duration
-			checks := 0
-			for now := s.untilNextCheck() + tc.firstIsLate; now < 10*time.Second; now += s.untilNextCheck() {
-				checks++
-				if s.advance(!tc.leading, start.Add(min(now, tc.silentFrom).Truncate(150*ms)), start.Add(now)) {
-					expiries = append(expiries, now)
-				}
-			}
+	at := func(i int) time.Time { return time.Unix(int64(i), 0) }
+	type check struct {
+		following   bool
+		lastContact int
+		elapsed     time.Duration
+		expired     bool
+	}
+	repeat := func(n int, c check) []check { return slices.Repeat([]check{c}, n) }
 
-			if !slices.Equal(expiries, tc.expiries) || checks > tc.maxChecks {
-				t.Errorf("expired at %v in %d checks, want %v in at most %d", expiries, checks, tc.expiries, tc.maxChecks)
+	cases := map[string][]check{
+		"live leader": {{true, 1, 50 * ms, false}, {true, 2, 2 * time.Second, false}, {true, 3, 50 * ms, false}},
+		"silence expires once": slices.Concat(
+			repeat(21, check{true, 1, 50 * ms, false}),
+			repeat(1, check{true, 1, 50 * ms, true}),
+			repeat(50, check{true, 1, 50 * ms, false}),
+		),
+		"contact resets the timer": slices.Concat(
+			repeat(20, check{true, 1, 50 * ms, false}),
+			repeat(21, check{true, 2, 50 * ms, false}),
+			repeat(1, check{true, 2, 50 * ms, true}),
+		),
+		"local stall":               {{true, 1, 50 * ms, false}, {true, 1, time.Minute, false}, {true, 2, 50 * ms, false}},
+		"late checks count in part": append(repeat(7, check{true, 1, 150 * ms, false}), check{true, 1, 300 * ms, true}),
+		"leader or candidate":       repeat(60, check{false, 1, 50 * ms, false}),
+	}
+	for name, checks := range cases {
+		t.Run(name, func(t *testing.T) {
+			s := silenceTimer{timeout: time.Second, maxStep: maxIntervalsPerCheck * 50 * ms}
+			for i, c := range checks {
+				if got := s.advance(c.following, at(c.lastContact), c.elapsed); got != c.expired {
+					t.Fatalf("check %d, %+v: %v", i, c, got)
+				}
 			}
 		})
 	}

@@ -63,8 +63,6 @@ type logStore struct {
 	log       *slog.Logger
 	// closing is closed to abort writes that are waiting for disk space.
 	closing chan struct{}
-	// onAppend, if set, receives the last index after each write of entries. It must not call the logStore.
-	onAppend func(lastIndex uint64)
 
 	mu          sync.RWMutex
 	first, last uint64
@@ -286,10 +284,6 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	}
 
 	s.last = logs[len(logs)-1].Index
-	if s.onAppend != nil {
-		s.onAppend(s.last)
-	}
-
 	s.cacheRecentLocked(logs)
 	return nil
 }

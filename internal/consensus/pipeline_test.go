@@ -25,7 +25,7 @@ func TestAPipelineThatNobodyReadsHoldsUpNobody(t *testing.T) {
 		}
 	}()
 
-	leader := newTransport(raft.NewNetworkTransport(listen(t, "127.0.0.1:0"), 1, time.Second, nil), newPacer(time.Millisecond))
+	leader := newTransport(raft.NewNetworkTransport(listen(t, "127.0.0.1:0"), 1, time.Second, nil))
 	defer leader.Close()
 	p, err := leader.AppendEntriesPipeline("there", follower.LocalAddr())
 	if err != nil {

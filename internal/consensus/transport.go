@@ -22,7 +22,6 @@ const peerGoneTimeout = 2 * rpcTimeout
 // size of requests, and detects when an unreachable member returns.
 type transport struct {
 	raft.Transport
-	pacer *pacer
 
 	mu          sync.Mutex
 	peers       map[raft.ServerID]contact
@@ -46,10 +45,9 @@ type heartbeatState struct {
 
 var _ raft.WithPreVote = (*transport)(nil)
 
-func newTransport(inner raft.Transport, pacer *pacer) *transport {
+func newTransport(inner raft.Transport) *transport {
 	return &transport{
 		Transport:   inner,
-		pacer:       pacer,
 		peers:       map[raft.ServerID]contact{},
 		heartbeats:  map[raft.ServerID]heartbeatState{},
 		addrChanged: make(chan struct{}),
@@ -78,17 +76,15 @@ func (t *transport) AppendEntries(
 	target raft.ServerAddress,
 	args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
-) (err error) {
+) error {
 	heartbeat := isHeartbeat(args)
 	if heartbeat {
 		t.recordHeartbeatSent(id)
-		done := t.pacer.watchHeartbeat()
-		defer func() { done(err) }()
 	}
 
 	truncateEntries(args)
 	sent := *args // Raft reuses args, and the send may outlive this call
-	err = t.sendInterruptibly(resp, func(resp *raft.AppendEntriesResponse) error {
+	err := t.sendInterruptibly(resp, func(resp *raft.AppendEntriesResponse) error {
 		return t.Transport.AppendEntries(id, target, &sent, resp)
 	})
 
@@ -218,7 +214,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	return newPipeline(p, t.pacer, t.addrChanged), nil
+	return newPipeline(p, t.addrChanged), nil
 }
 
 // RequestPreVote forwards to the inner transport. Both of Raft's transports support it.
@@ -238,7 +234,6 @@ func (t *transport) RequestPreVote(
 // Close closes the inner transport.
 func (t *transport) Close() error {
 	t.once.Do(func() { close(t.closed) })
-	t.pacer.stop()
 	if c, ok := t.Transport.(raft.WithClose); ok {
 		return c.Close()
 	}
@@ -254,16 +249,14 @@ const pipelineBufferSize = 64
 // moment, the member would receive nothing until the leader changes, and the leader could not shut down.
 type pipeline struct {
 	raft.AppendPipeline
-	repeats   repeatFilter
 	responses chan raft.AppendFuture
 	closed    chan struct{}
 	once      sync.Once
 }
 
-func newPipeline(inner raft.AppendPipeline, pacer *pacer, addrChanged <-chan struct{}) *pipeline {
+func newPipeline(inner raft.AppendPipeline, addrChanged <-chan struct{}) *pipeline {
 	p := &pipeline{
 		AppendPipeline: inner,
-		repeats:        repeatFilter{pacer: pacer},
 		responses:      make(chan raft.AppendFuture, pipelineBufferSize),
 		closed:         make(chan struct{}),
 	}
@@ -296,10 +289,6 @@ func (p *pipeline) AppendEntries(
 	resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
 	truncateEntries(args)
-	if !p.repeats.admit(args, p.closed) {
-		return nil, nil // Raft takes futures only from Consumer
-	}
-
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
