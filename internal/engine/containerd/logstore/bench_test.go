@@ -65,7 +65,7 @@ func BenchmarkGigabyte(b *testing.B) {
 // BenchmarkManyTasks measures a store at its limit of files. Run it with -benchtime 1x.
 func BenchmarkManyTasks(b *testing.B) {
 	n := newTestNode(b)
-	n.searchTime = searchTime
+	n.searchTime = time.Hour
 	measure := func(work func()) float64 {
 		start := cpuTime()
 		work()

@@ -38,6 +38,10 @@ type indexEnd struct {
 
 // readIndex calls each for the indexed blocks of f. The filter is valid during the call. buf holds at least one record.
 func (s *Store) readIndex(f *logFile, buf *bufio.Reader, each func(block, wordFilter)) indexEnd {
+	if f.isIndexed(indexEnd{}) { // too small to have an index
+		return indexEnd{}
+	}
+
 	index, err := os.Open(s.indexPath(f))
 	if err != nil {
 		return indexEnd{}

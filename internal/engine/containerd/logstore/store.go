@@ -58,7 +58,7 @@ type Store struct {
 	searchTime time.Duration
 
 	searches chan struct{} // semaphore
-	arrivals atomic.Int64  // counts the files that were kept
+	arrivals atomic.Int64  // bytes that have been kept since the start
 
 	// dirMu keeps a service's directory from being removed just before a file arrives.
 	dirMu sync.Mutex
@@ -155,7 +155,7 @@ func (s *Store) keepFiles(files []*logFile) error {
 			return err
 		}
 
-		s.arrivals.Add(1)
+		s.arrivals.Add(max(f.size, diskBlock))
 	}
 
 	return nil

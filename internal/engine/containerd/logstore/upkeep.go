@@ -19,7 +19,7 @@ const (
 	busyInterval = time.Second
 	// workTime is how long a round starts to index or pack further pieces, which bounds what a flood costs.
 	workTime = 100 * time.Millisecond
-	// sweepInterval is how often the kept files are checked when none arrives.
+	// sweepInterval is how often the kept files are checked when little arrives.
 	sweepInterval = 10 * time.Minute
 )
 
@@ -81,7 +81,10 @@ func (u *upkeep) round() (busy bool, err error) {
 	defer u.upkeepMu.Unlock()
 
 	jobs, err := u.checkLive()
-	if arrivals := u.arrivals.Load(); arrivals != u.sweptArrivals || time.Since(u.sweptAt) >= sweepInterval {
+
+	// A sweep visits every file, which is too much for each short log of a task that keeps failing.
+	arrivals := u.arrivals.Load()
+	if arrivals-u.sweptArrivals >= u.pieceSize/64 || time.Since(u.sweptAt) >= sweepInterval {
 		keptJobs, sweepErr := u.sweep()
 		jobs = append(jobs, keptJobs...)
 		err = cmp.Or(err, sweepErr)
