@@ -115,17 +115,14 @@ func TestLogFlood(t *testing.T) {
 	const rounds = 300
 	began := time.Now()
 	tl.runScript("flood", fmt.Sprintf(`od -v -x -w48 /dev/urandom | head -50000 >/lines; `+
-		`for i in $(seq %d); do sleep 0.1 & cat /lines; wait; done; echo finished`, rounds), "--log-opt", "max-size=20m")
+		`for i in $(seq %d); do sleep 0.1 & cat /lines; wait; done; echo finished; rm /lines`, rounds), "--log-opt", "max-size=20m")
 	tl.waitFound(5, "--tail", "5", "service:flood")
 	flooded := tl.timeStarts("flooded")
 
-	tl.waitFor(10*time.Minute, "the flood ends", func(context.Context) error {
-		if last := tl.shoal(1, "logs", "--swarm", "--tail", "1", "service:flood"); !strings.HasSuffix(last, "finished") {
-			return fmt.Errorf("the last line is %s", last)
-		}
+	if _, err := tl.Shoal(t.Context(), 1, "exec", "flood.1", "sh", "-c", "while [ -e /lines ]; do sleep 0.2; done"); err != nil {
+		t.Fatal(err)
+	}
 
-		return nil
-	})
 	t.Logf("%.0f MB/s; tasks started after %v, and during the flood after %v", 10*rounds/time.Since(began).Seconds(), calm, flooded)
 
 	tl.waitFor(time.Minute, "the kept logs are within their limit", func(ctx context.Context) error {
@@ -137,6 +134,7 @@ func TestLogFlood(t *testing.T) {
 
 		return err
 	})
+	tl.waitFound(1, "finished")
 	tl.waitFound(1000, "service:quiet")
 }
 
