@@ -18,9 +18,9 @@ import (
 func TestServiceSurvivesAShim(t *testing.T) {
 	tl := newTestLab(t, 1)
 	tl.createSwarm(1, 1)
-	tl.shoal(1, "service", "create", "--quiet", "--detach", "--name", "hello", "--replicas", "4",
+	tl.shoal(1, "service", "create", "--quiet", "--detach", "--name", "hello", "--replicas", "6",
 		"--restart-delay", "1ms", "--publish", "8080:80", "hello:1")
-	before := tl.waitRunning(1, "hello", 4, time.Minute)
+	before := tl.waitRunning(1, "hello", 6, time.Minute)
 
 	pid := tl.shoal(1, "inspect", "--format", "{{.State.Pid}}", strings.Fields(tl.shoal(1, "ps", "-q"))[0])
 	parent, _ := exec.Command("ps", "-o", "ppid=", "-p", strings.TrimSpace(pid)).Output()
@@ -41,10 +41,10 @@ func TestServiceSurvivesAShim(t *testing.T) {
 			}
 		}
 
-		if err == nil && (len(now) != 4 || kept != 2) {
+		if err == nil && (len(now) != 6 || kept != 4) {
 			return fmt.Errorf("%d run, %d of them from before", len(now), kept)
 		}
 		return err
 	})
-	tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 4, time.Minute)
+	tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 6, time.Minute)
 }

@@ -72,7 +72,8 @@ func (p *pool) acquire(id, service string, alone bool) (s *shim, fresh bool, err
 }
 
 // choose returns the shim with room that has the fewest replicas of service, or nil. A shim's death must not take a
-// service down, so none gets more than half of the replicas, rounded up.
+// service down, so a shim that has half of the replicas gets no more. The third replica thus stays apart too: in a
+// start-first update, it replaces either of the two.
 func (p *pool) choose(service string) *shim {
 	var best *shim
 	fewest, total := 0, 0
@@ -86,7 +87,7 @@ func (p *pool) choose(service string) *shim {
 		}
 	}
 
-	if 2*fewest > total {
+	if fewest > 0 && 2*fewest >= total {
 		return nil
 	}
 	return best

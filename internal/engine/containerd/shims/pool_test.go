@@ -32,7 +32,7 @@ func TestPlacement(t *testing.T) {
 		{"", 10, 11, 2},
 		{"", 1, 3, 3},
 		{"web", 10, 2, 2},
-		{"web", 10, 20, 2},
+		{"web", 10, 30, 3},
 		{"web", 10, 100, 10},
 	} {
 		p := newTestPool(test.capacity)
@@ -83,5 +83,22 @@ func TestShimIsReplacedAfterManyTasks(t *testing.T) {
 	p.close()
 	if len(seen) != 2 || p.running.Load() != 0 {
 		t.Errorf("%d shims, of which %d outlive the pool", len(seen), p.running.Load())
+	}
+}
+
+func TestTwoReplicasStayApartInAStartFirstUpdate(t *testing.T) {
+	p := newTestPool(10)
+	shimOf := map[string]*shim{}
+	start := func(id string) { shimOf[id], _, _ = p.acquire(id, "web", false) }
+
+	start("old1")
+	start("old2")
+	for _, slot := range []string{"1", "2"} {
+		start("new" + slot)
+		p.release(shimOf["old"+slot], "old"+slot)
+	}
+
+	if shimOf["new1"] == shimOf["new2"] {
+		t.Error("both replicas are in one shim")
 	}
 }
