@@ -33,7 +33,7 @@ func (m runtimeMonitor) StartLocked(cmd *exec.Cmd) (chan runc.Exit, error) {
 
 	// crun leaves an exec in crun's process group. If that were the shim's, "kill 0" in the exec would end the shim.
 	cmd.SysProcAttr.Setsid = true
-	if err := setExecOOMScore(cmd); err != nil {
+	if err := setCrunOOMScore(cmd); err != nil {
 		return nil, err
 	}
 
@@ -59,22 +59,24 @@ func (m runtimeMonitor) Wait(cmd *exec.Cmd, exits chan runc.Exit) (int, error) {
 	return code, err
 }
 
-// setExecOOMScore makes `crun exec` run with the OOM score of the process that it starts. crun 1.8 does not set it, and
-// the process would inherit the shim's protection.
-func setExecOOMScore(cmd *exec.Cmd) error {
-	flag := slices.Index(cmd.Args, "--process")
-	if flag < 0 || filepath.Base(cmd.Args[0]) != "crun" {
+// setCrunOOMScore keeps the processes that crun starts from inheriting the shim's protection against the OOM killer.
+// crun 1.8 ignores the score of an exec, and that of a container if it is 0. So crun itself runs with that score.
+func setCrunOOMScore(cmd *exec.Cmd) error {
+	if filepath.Base(cmd.Args[0]) != "crun" {
 		return nil
 	}
 
-	data, err := os.ReadFile(cmd.Args[flag+1])
-	if err != nil {
-		return err
-	}
-
 	var process struct{ OOMScoreAdj int }
-	if err := json.Unmarshal(data, &process); err != nil {
-		return err
+	if flag := slices.Index(cmd.Args, "--process"); flag >= 0 {
+		data, err := os.ReadFile(cmd.Args[flag+1])
+		if err != nil {
+			return err
+		}
+		if err := json.Unmarshal(data, &process); err != nil {
+			return err
+		}
+	} else if !slices.Contains(cmd.Args, "create") {
+		return nil
 	}
 
 	const script = `echo "$0" >/proc/self/oom_score_adj && exec "$@"`

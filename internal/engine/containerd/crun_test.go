@@ -80,6 +80,19 @@ func TestCrunConfinesLikeRunc(t *testing.T) {
 	}
 }
 
+func TestCrunDoesNotPassOnTheDaemonsOOMScore(t *testing.T) {
+	fx := crunFixture(t)
+	fx.checkLeaks(t)
+	fx.changeDaemonOOMScore(t)
+
+	id := fx.startScript(t, engine.Spec{HostConfig: &container.HostConfig{Runtime: "crun"}}, "sleep 1000")
+	read := container.ExecCreateRequest{Cmd: []string{"cat", "/proc/1/oom_score_adj", "/proc/self/oom_score_adj"}}
+	scores, _ := fx.exec(t, id, read, engine.ExecStart{}, nil)
+	if runtime := fx.runtimeOf(t, id); runtime != "crun" || scores != "0\n0\n" {
+		t.Errorf("with %s, the container and an exec have the scores %q; want 0", runtime, scores)
+	}
+}
+
 // With crun as the default, a record names no runtime, so that a daemon without crun can start the container.
 func TestCrunAsDefault(t *testing.T) {
 	fx := crunFixture(t)

@@ -120,11 +120,10 @@ func TestSandbox(t *testing.T) {
 	}
 }
 
-// TestSandboxFromInside checks the capabilities, mounts and devices that a container sees.
-func TestSandboxFromInside(t *testing.T) {
-	fx := sharedFixture(t)
-	// Containers must not inherit the daemon's oom_score_adj, which is -500 as installed. The test uses a positive
-	// value, since a negative one needs a privilege it may lack.
+// changeDaemonOOMScore gives the daemon an oom_score_adj that containers must not inherit. It is -500 as installed.
+// Tests use a positive value, since a negative one needs a privilege they may lack.
+func (fx *fixture) changeDaemonOOMScore(t *testing.T) {
+	t.Helper()
 	fx.killIdleShims(t) // they have the old score
 	const score = "/proc/self/oom_score_adj"
 	if err := os.WriteFile(score, []byte("300"), 0); err != nil {
@@ -136,6 +135,12 @@ func TestSandboxFromInside(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// TestSandboxFromInside checks the capabilities, mounts and devices that a container sees.
+func TestSandboxFromInside(t *testing.T) {
+	fx := sharedFixture(t)
+	fx.changeDaemonOOMScore(t)
 
 	run := func(sh string, h container.HostConfig) string {
 		t.Helper()
