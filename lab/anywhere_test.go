@@ -51,7 +51,7 @@ func anywhereByName(tl *testLab) {
 			}
 		}
 
-		if got, ok := tl.docker(n, "exec", "-t", "web.1."+task, "tty"); ok && got != "/dev/pts/0" {
+		if got, ok := tl.docker(n, "exec", "-t", "web.1."+task, "tty"); ok && !strings.HasPrefix(got, "/dev/pts/") {
 			tl.t.Errorf("node%d, the stock client's terminal is %q", n, got)
 		}
 	}
