@@ -32,3 +32,26 @@ func TestExplainMissingDaemon(t *testing.T) {
 		}
 	}
 }
+
+// windowsPipes imitates pipes to a program whose output cannot be closed until its input is.
+type windowsPipes struct {
+	halfCloser
+	inputClosed, closed bool
+}
+
+func (p *windowsPipes) CloseWrite() error {
+	p.inputClosed = true
+	return nil
+}
+
+func (p *windowsPipes) Close() error {
+	p.closed = p.inputClosed
+	return nil
+}
+
+func TestSSHConnClosesInputFirst(t *testing.T) {
+	var pipes windowsPipes
+	if err := (sshConn{&pipes}).Close(); err != nil || !pipes.closed {
+		t.Errorf("Close would hang on Windows: %+v, %v", pipes, err)
+	}
+}

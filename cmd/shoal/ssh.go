@@ -1,7 +1,10 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"os"
 	"strings"
@@ -47,8 +50,30 @@ func configureSSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
 		return err
 	}
 
-	return command.WithAPIClientOptions(client.WithDialContext(helper.Dialer))(dc)
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := helper.Dialer(ctx, network, addr)
+		if pipes, ok := conn.(halfCloser); ok {
+			conn = sshConn{pipes}
+		}
+		return conn, err
+	}
+
+	return command.WithAPIClientOptions(client.WithDialContext(dial))(dc)
 }
+
+// halfCloser is a connection whose directions can be closed separately.
+type halfCloser interface {
+	net.Conn
+	CloseRead() error
+	CloseWrite() error
+}
+
+// sshConn is a connection over the standard input and output of ssh.
+type sshConn struct{ halfCloser }
+
+// Close closes the input first, which makes ssh exit. docker/cli begins with the output, and on Windows that waits
+// forever for a read that has just started.
+func (c sshConn) Close() error { return errors.Join(c.CloseWrite(), c.halfCloser.Close()) }
 
 // daemonHost returns the address of the daemon that the client will connect to.
 func daemonHost(dc *command.DockerCli, opts *cliflags.ClientOptions) (string, error) {

@@ -132,7 +132,7 @@ func connectAndRead(ctx context.Context, name string, services client.Filters, s
 	}
 
 	api := other.Client()
-	defer api.Close()
+	defer func() { go api.Close() }() // on Windows, closing docker/cli's ssh connection can block
 
 	info, err := api.Info(ctx, client.InfoOptions{})
 	if err != nil {
