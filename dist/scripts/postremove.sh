@@ -50,10 +50,14 @@ delete_tree() {
 	rmdir "$dir" 2>/dev/null || true # it may be a mount point itself
 }
 
-# delete_rules deletes Shoal's nftables tables, which would go on capturing the published ports.
-delete_rules() {
+# release_ports deletes Shoal's nftables tables and tunnels, which would hold the published ports and that of VXLAN.
+release_ports() {
 	nft list tables 2>/dev/null | while read -r _ family name; do
 		case $name in shoal | shoal_*) nft delete table "$family" "$name" ;; esac
+	done
+
+	for name in $(ip -brief link show type vxlan 2>/dev/null | grep -o '^shoal-[^ @]*'); do
+		ip link delete "$name"
 	done
 }
 
@@ -69,7 +73,7 @@ if [ -e /usr/local/bin/shoald ] || command -v shoald >/dev/null; then
 fi
 
 kill_programs
-delete_rules
+release_ports
 delete_tree /run/shoal
 delete_tree /var/lib/shoal
 

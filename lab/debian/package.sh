@@ -24,6 +24,8 @@ rm -f /var/lib/man-db/auto-update # indexing all man pages at each step is slow
 mkdir -p /var/lib/precious && echo kept >/var/lib/precious/file
 must shoal volume create -o type=none -o o=bind -o device=/var/lib/precious precious
 must shoal run -d --name early --init -v precious:/data busybox:latest sleep 100000
+must shoal service create --quiet --detach --name mesh -p 8001:80 hello:1
+check "the mesh has a tunnel" shoal-vx ip link show type vxlan
 must shoal create --name late --init busybox:latest echo started
 container=$(pid_of early)
 
@@ -42,6 +44,7 @@ must offline_apt purge shoal
 check "a purge ends the containers" no holds alive "$container"
 check "deletes the data" yes holds test -z "$(ls -A /var/lib/shoal /run/shoal /etc/shoal/daemon.json 2>/dev/null | grep -v :)"
 check "and the rules" no holds sh -c 'nft list tables | grep -q shoal'
+check "and the tunnel" no holds sh -c 'ip link show type vxlan | grep -q shoal'
 check "but not what a volume had mounted" kept cat /var/lib/precious/file
 
 must offline_apt install "$old"
