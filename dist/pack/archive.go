@@ -50,7 +50,7 @@ func (p *packer) zstdLevel() zstd.EncoderLevel {
 	return zstd.SpeedBetterCompression
 }
 
-// writeTar writes no directories, so unpacking into a prefix leaves the modes of those that exist alone.
+// writeTar writes no directories, so unpacking into a prefix changes the mode of none.
 func (p *packer) writeTar(w io.Writer, entries []entry) error {
 	archive := tar.NewWriter(w)
 	for _, e := range entries {

@@ -4,7 +4,7 @@
 //	pack [flags] OS/ARCH...
 //
 // A Linux target gets an archive, a .deb and an .rpm for machines. Every target gets a bundle of the client with all
-// of those files. The same programs always give the same bytes.
+// of those files. Times and modes are fixed, for reproducible builds.
 package main
 
 import (
