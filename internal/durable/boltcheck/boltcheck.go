@@ -88,8 +88,12 @@ func NewReader(r io.ReaderAt) (*Reader, error) {
 	for size := minPageSize; size <= maxPageSize; size <<= 1 {
 		for i := range int64(2) {
 			b := make([]byte, pageHeaderSize+metaSize)
-			if _, err := r.ReadAt(b, i*int64(size)); err != nil {
+			_, err := r.ReadAt(b, i*int64(size))
+			if errors.Is(err, io.EOF) {
 				continue
+			}
+			if err != nil {
+				return nil, err
 			}
 
 			m := b[pageHeaderSize:]

@@ -28,7 +28,7 @@ func (c *Config) damagedDir() string { return filepath.Join(c.Root, "damaged") }
 // setAsideDamage checks the databases before bbolt opens them, and moves a damaged one out of the way together with
 // the files that it describes. Otherwise containerd would crash, or collect those files as garbage.
 func (c *Config) setAsideDamage() error {
-	containers, _ := os.ReadDir(filepath.Join(c.Root, "containers")) // missing at the first start
+	containers, _ := fs.Glob(os.DirFS(c.Root), "containers/[0-9a-f]*") // the pattern is valid
 	err := c.verifyDatabases(len(containers) > 0,
 		"containerd/io.containerd.metadata.v1.bolt/meta.db",
 		"containerd/io.containerd.snapshotter.v1."+images.Snapshotter+"/metadata.db")
@@ -47,7 +47,7 @@ func (c *Config) setAsideDamage() error {
 		return c.setAside("build")
 	}
 
-	return err
+	return nil // only builds need these files, and report it if they are unreadable
 }
 
 // verifyDatabases returns the first error of [verifyDatabase] for paths below Root.
@@ -61,13 +61,18 @@ func (c *Config) verifyDatabases(required bool, paths ...string) error {
 	return nil
 }
 
-// verifyDatabase returns errDamaged if the file is corrupt, or if it is required and missing or empty.
+// verifyDatabase returns errDamaged if the file is corrupt, or if it is required and empty. A missing file is not
+// damaged: it may be intact on a disk that is not mounted.
 func verifyDatabase(path string, required bool) error {
-	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
-		if required {
-			return fmt.Errorf("%s %w: it is missing or empty", path, errDamaged)
-		}
-
+	info, err := os.Stat(path)
+	missing, empty := errors.Is(err, fs.ErrNotExist), err == nil && info.Size() == 0
+	switch {
+	case missing && required:
+		return fmt.Errorf("%s is missing: mount or restore it, or create it as an empty file to give up this host's "+
+			"containers and images", path)
+	case empty && required:
+		return fmt.Errorf("%s %w: it is empty", path, errDamaged)
+	case missing, empty:
 		return nil
 	}
 
