@@ -16,7 +16,6 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/network/firewall"
 	"shoal.dev/shoal/internal/network/ruleset"
-	"shoal.dev/shoal/internal/node/manager"
 )
 
 // newFirewallWatcher returns the watcher of other programs' packet filters.
@@ -177,11 +176,5 @@ func (n *localNode) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 		return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
 	}
 
-	h, err := m.manager.Health(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	h.Warnings = manager.AddressWarnings(m.manager.Store().Snapshot())
-	return h, nil
+	return m.manager.Health(ctx)
 }

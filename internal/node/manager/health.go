@@ -115,10 +115,7 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	wg.Wait()
 
 	h := assessHealth(m.store.Snapshot(), servers, reports, time.Now())
-	h.Reasons = append(h.Reasons, m.historyProblems()...)
-	if h.Status == httpapi.StatusOK && len(h.Reasons) > 0 {
-		h.Status = httpapi.StatusDegraded
-	}
+	h.Warnings = append(AddressWarnings(m.store.Snapshot()), m.historyWarnings()...)
 
 	if err := m.CheckWritable(); err != nil {
 		h.Status = httpapi.StatusNoQuorum

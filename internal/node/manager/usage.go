@@ -240,8 +240,8 @@ func (m *Manager) recordUsage(start time.Time, reports map[string]*nodeReport) {
 	m.cfg.History.AddKills(kills)
 }
 
-// historyProblems returns a message for each node whose history has run out of space.
-func (m *Manager) historyProblems() (out []string) {
+// historyWarnings returns a message for each node whose history has run out of space.
+func (m *Manager) historyWarnings() (out []string) {
 	reports := m.usage.currentReports()
 	for n := range store.List[*cluster.Node](m.store.Snapshot()) {
 		if r := reports[n.ID]; r != nil && r.HistoryFull {

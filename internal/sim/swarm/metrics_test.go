@@ -80,14 +80,16 @@ func TestMetricsWithoutQuorum(t *testing.T) {
 	})
 }
 
-func TestFullHistoryShowsInHealth(t *testing.T) {
+// A reason would make the swarm degraded, which stops an upgrade.
+func TestFullHistoryIsOnlyAWarning(t *testing.T) {
 	runScenarioWith(t, runOptions{HistorySize: "1MB"}, 1, 0, func(t *testing.T, w *world) {
 		w.createService(t, "web", 4)
 		advanceTime(time.Minute)
 
-		var health struct{ Reasons []string }
+		var health struct{ Reasons, Warnings []string }
 		err := w.hosts[0].get(t.Context(), "/shoal/v1/swarm/health", &health)
-		if err != nil || !strings.Contains(fmt.Sprint(health), `raise "history-size"`) {
+		mentions := func(s string) bool { return strings.Contains(s, `raise "history-size"`) }
+		if err != nil || !slices.ContainsFunc(health.Warnings, mentions) || slices.ContainsFunc(health.Reasons, mentions) {
 			t.Errorf("%v, %v", health, err)
 		}
 	})
