@@ -195,7 +195,10 @@ func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]e
 	}
 	refs := template.Files{Secret: payload, Config: payload}
 
-	size := 0
+	// Managers limit the stored bytes, but let an older service keep more. So the node limits only what templates and
+	// repeated mounts add to the payloads that it holds anyway.
+	added := 0
+	mounted := map[string]bool{}
 	add := func(kind, name, id string, f engine.File, uid, gid string, expand expandFunc) error {
 		file, ok := s.getForTask(t, id)
 		switch {
@@ -220,8 +223,13 @@ func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]e
 		}
 
 		out = append(out, f)
-		size += len(f.Data)
-		return cluster.CheckFileBytes(size) // managers cannot know what templates and drivers yield
+		added += len(f.Data)
+		if !mounted[id] {
+			mounted[id] = true
+			added -= len(file.Data)
+		}
+
+		return cluster.CheckFileBytes(added)
 	}
 
 	for _, ref := range c.Secrets {

@@ -395,7 +395,7 @@ func (c *Control) UpdateService(
 		if err := checkRunnable(s, old); err != nil && !rollback { // the previous spec may predate the check
 			return err
 		}
-		if err := checkFileBytes(tx.Snapshot, s, old); err != nil {
+		if err := checkFileBytes(tx.Snapshot, s, old); err != nil && !rollback {
 			return err
 		}
 		if err := checkAccess(tx.Snapshot, s, old); err != nil {

@@ -26,6 +26,8 @@ type Options struct {
 	SkipInterpolation bool
 	// EdgeEnabled, if set, is called to decide whether labels that the edge does not support are errors.
 	EdgeEnabled func() bool
+	// IsDeployed, if set, is called for a service with settings that only an existing one may keep.
+	IsDeployed func(service string) bool
 }
 
 // Load reads Compose files as the named stack and writes warnings to w. The error lists every problem that can be

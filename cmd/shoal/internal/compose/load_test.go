@@ -94,3 +94,15 @@ func TestLoadRefusesWhatCannotWork(t *testing.T) {
 		}
 	}
 }
+
+func TestLoadLeavesDeployedServicesToTheManager(t *testing.T) {
+	opts := Options{
+		Files:      writeFiles(t, nil, "services: {a: {image: x, stop_signal: NOPE}}"),
+		IsDeployed: func(service string) bool { return service == "old_a" },
+	}
+	for stack, accepted := range map[string]bool{"old": true, "new": false} {
+		if _, err := Load(stack, opts, io.Discard); (err == nil) != accepted {
+			t.Errorf("stack %s: %v", stack, err)
+		}
+	}
+}

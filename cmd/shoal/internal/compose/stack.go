@@ -190,8 +190,17 @@ func (s *Stack) addService(name string) error {
 	s.Services = append(s.Services, spec)
 	err = cmp.Or(cluster.ValidateServiceSpec(spec), template.Check(&spec), cluster.CheckServiceSupported(spec))
 	_, accessErr := cluster.ParseAccess(spec.Labels)
-	runErr := cmp.Or(runnable.Problems(&spec)...)
-	return objectError("service", name, cmp.Or(err, accessErr, portErr, runErr, s.checkEdgeLabels(&spec)))
+	return objectError("service", name, cmp.Or(err, accessErr, portErr, s.checkRunnable(&spec), s.checkEdgeLabels(&spec)))
+}
+
+// checkRunnable leaves an existing service to the manager, which lets it keep settings that predate their check.
+func (s *Stack) checkRunnable(spec *swarm.ServiceSpec) error {
+	err := cmp.Or(runnable.Problems(spec)...)
+	if err != nil && s.adapter.IsDeployed != nil && s.adapter.IsDeployed(spec.Name) {
+		return nil
+	}
+
+	return err
 }
 
 // checkEdgeLabels asks whether the edge is enabled only if it would refuse the service.

@@ -35,6 +35,10 @@ func addFileOptions(cmd *cobra.Command, cli command.Cli) func() compose.Options 
 			Profiles:          *profiles,
 			Env:               compose.Environment(),
 			SkipInterpolation: isSet(cmd.Flags(), "skip-interpolation"),
+			IsDeployed: func(service string) bool {
+				_, err := cli.Client().ServiceInspect(cmd.Context(), service, client.ServiceInspectOptions{})
+				return err == nil
+			},
 		}
 	}
 }
