@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// A shim's death costs a service half of its tasks on that node. They are replaced, and the others keep running.
+// A shim's death costs a service some of its tasks on that node. They are replaced, and the others keep running.
 func TestServiceSurvivesAShim(t *testing.T) {
 	tl := newTestLab(t, 1)
 	tl.createSwarm(1, 1)

@@ -26,7 +26,7 @@ const (
 	defaultLeaseTimeout = time.Second
 	// defaultCommitTimeout is how long an idle leader waits before it tells followers the commit index, randomized up
 	// to double. Agents and readers on followers see a change that much later. It costs about 27 small messages a
-	// second per follower.
+	// second per follower. They also count as contact: with heartbeats alone, a stall of 0.8 s could depose a leader.
 	defaultCommitTimeout = 25 * time.Millisecond
 	// defaultSnapshotInterval is Swarm's default, in entries.
 	defaultSnapshotInterval = 10_000
