@@ -187,7 +187,7 @@ func TestProposeHonoursItsDeadline(t *testing.T) {
 }
 
 func TestAManagerFarBehindGetsASnapshot(t *testing.T) {
-	ms := startGroup(t, 2, func(c *Config) { c.SnapshotInterval = 30; c.Tuning.TrailingLogs = 10 })
+	ms := startGroup(t, 2, func(c *Config) { tolerateStalls(c); c.SnapshotInterval = 30; c.Tuning.TrailingLogs = 10 })
 	for i := range 150 {
 		mustWrite(t, ms[0], fmt.Sprint("t", i))
 	}

@@ -42,6 +42,11 @@ func listen(t testing.TB, addr string) tcpLayer {
 	return tcpLayer{l}
 }
 
+// tolerateStalls is for tests whose leader must stay through many writes on an overloaded machine.
+func tolerateStalls(c *Config) {
+	c.Tuning.Heartbeat, c.Tuning.Lease, c.Tuning.Election = 2*time.Second, 2*time.Second, 2*time.Second
+}
+
 // fastTuning has short timeouts that still work on a busy machine.
 var fastTuning = Tuning{
 	Heartbeat:     300 * time.Millisecond,

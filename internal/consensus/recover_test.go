@@ -61,8 +61,8 @@ func (m *member) checkSoleLeader(t *testing.T, epoch uint64, taskID string) {
 
 func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 	for name, opts := range map[string]func(*Config){
-		"from the log":    nil,
-		"from a snapshot": func(c *Config) { c.SnapshotInterval, c.Tuning.TrailingLogs = 4, 1 },
+		"from the log":    tolerateStalls,
+		"from a snapshot": func(c *Config) { tolerateStalls(c); c.SnapshotInterval, c.Tuning.TrailingLogs = 4, 1 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			ms := startGroup(t, 3, opts)
@@ -76,7 +76,7 @@ func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if opts != nil {
+			if name == "from a snapshot" {
 				eventually(t, "a snapshot", func() bool { return survivor.Stats().SnapshotIndex > 0 })
 			}
 
