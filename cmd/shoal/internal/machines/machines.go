@@ -24,6 +24,8 @@ const (
 	defaultStartTimeout = time.Minute
 	// requestTimeout limits a step that consists of a few API requests.
 	requestTimeout = time.Minute
+	// settleTimeout lets an election end before a command is refused.
+	settleTimeout = 10 * time.Second
 	// defaultPort is the managers' TCP port.
 	defaultPort = 2377
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/docker/cli/cli"
@@ -120,14 +121,33 @@ func (r *retirement) findNode(ctx context.Context, ref string) error {
 	}
 
 	switch err := r.refreshNode(ctx); {
-	case err != nil || r.node.ID != self.Info.Swarm.NodeID:
+	case err != nil:
 		return err
+	case r.node.ID != self.Info.Swarm.NodeID:
+		return setup.Poll(ctx, settleTimeout, r.checkQuorum)
 	case len(r.swarm.managers()) == 1:
 		return fmt.Errorf("%s is the only manager; first run: shoal node promote OTHER-NODE", nodeName(r.node))
 	}
 
 	return fmt.Errorf("your commands go through %s, so it cannot retire itself\n"+
 		"Run this on another manager, or switch to one with: shoal up USER@MANAGER", nodeName(r.node))
+}
+
+// checkQuorum foresees that the managers would refuse the demotion, so that the node is not drained in vain.
+func (r *retirement) checkQuorum(ctx context.Context) error {
+	if err := r.swarm.refresh(ctx); err != nil || !isManager(r.node) {
+		return err
+	}
+
+	others := slices.DeleteFunc(r.swarm.managers(), func(n swarm.Node) bool {
+		return n.ID == r.node.ID || n.ManagerStatus == nil // promoted, but without a vote
+	})
+	if missing := slices.DeleteFunc(slices.Clone(others), isReachable); 2*len(missing) >= len(others) {
+		return fmt.Errorf("the managers still need %s for a majority\nFirst start or retire: %s",
+			nodeName(r.node), strings.Join(nodeNames(missing), ", "))
+	}
+
+	return nil
 }
 
 func (r *retirement) refreshNode(ctx context.Context) error {
@@ -139,15 +159,18 @@ func (r *retirement) refreshNode(ctx context.Context) error {
 	return err
 }
 
+// updateSpec tries again if it fails, since the node's own reports also change the version of its record.
 func (r *retirement) updateSpec(ctx context.Context, change func(*swarm.NodeSpec)) error {
-	if err := r.refreshNode(ctx); err != nil {
-		return err
-	}
+	return setup.Poll(ctx, settleTimeout, func(context.Context) error {
+		if err := r.refreshNode(ctx); err != nil {
+			return err
+		}
 
-	options := client.NodeUpdateOptions{Version: r.node.Version, Spec: r.node.Spec}
-	change(&options.Spec)
-	_, err := r.swarm.api.NodeUpdate(ctx, r.node.ID, options)
-	return err
+		options := client.NodeUpdateOptions{Version: r.node.Version, Spec: r.node.Spec}
+		change(&options.Spec)
+		_, err := r.swarm.api.NodeUpdate(ctx, r.node.ID, options)
+		return err
+	})
 }
 
 func (r *retirement) drain(ctx context.Context) error {

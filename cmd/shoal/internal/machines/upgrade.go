@@ -22,9 +22,6 @@ import (
 	"shoal.dev/shoal/internal/setup"
 )
 
-// settleTimeout lets an election end before an upgrade is refused for the swarm's health.
-const settleTimeout = 10 * time.Second
-
 // upgradeRun holds the options and state of one `shoal upgrade`.
 type upgradeRun struct {
 	cli       command.Cli
