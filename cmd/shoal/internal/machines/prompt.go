@@ -14,7 +14,7 @@ import (
 
 const (
 	maxPasswordAttempts = 3
-	// maxAnswerSize limits a line of input, in bytes.
+	// maxAnswerSize limits the input, in bytes.
 	maxAnswerSize = 4096
 )
 
@@ -22,7 +22,8 @@ const (
 type prompter struct {
 	streams       command.Streams
 	passwordStdin bool
-	password      string // the last one given
+	password      string         // the last one given
+	lines         *bufio.Scanner // kept, because it reads ahead
 }
 
 // sudoPassword returns the password for an attempt on a machine, counted from 0. The first attempt reuses the password
@@ -67,10 +68,13 @@ func (p *prompter) confirm(ctx context.Context, question string) error {
 
 // readLine returns a line of input, or "" if there is none.
 func (p *prompter) readLine(ctx context.Context) (string, error) {
+	if p.lines == nil {
+		p.lines = bufio.NewScanner(io.LimitReader(p.streams.In(), maxAnswerSize))
+	}
+
 	return awaitInput(ctx, func() (string, error) {
-		lines := bufio.NewScanner(io.LimitReader(p.streams.In(), maxAnswerSize))
-		lines.Scan()
-		return strings.TrimPrefix(lines.Text(), "\ufeff"), lines.Err()
+		p.lines.Scan()
+		return strings.TrimPrefix(p.lines.Text(), "\ufeff"), p.lines.Err()
 	})
 }
 
