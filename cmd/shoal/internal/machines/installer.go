@@ -78,10 +78,10 @@ func removeOldInstallers(ctx context.Context, s *swarmView) error {
 	return g.Wait()
 }
 
-// remove deletes a container that has exited, if there is one, and its image.
+// remove deletes a container that has exited and its image, whichever exist.
 func (in *installer) remove(ctx context.Context, ref string) error {
 	_, err := in.api.ContainerRemove(ctx, ref, client.ContainerRemoveOptions{})
-	if err == nil {
+	if err == nil || errdefs.IsNotFound(err) {
 		_, err = in.api.ImageRemove(ctx, installerName, client.ImageRemoveOptions{PruneChildren: true})
 	}
 
