@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/client"
 
@@ -169,6 +170,12 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 	}
 
 	return facts, nil
+}
+
+// IsLocked reports whether the daemon is a manager that waits for its unlock key.
+func (m *Machine) IsLocked(ctx context.Context) bool {
+	info, err := m.daemonInfo(ctx)
+	return err == nil && info.Swarm.LocalNodeState == swarm.LocalNodeStateLocked
 }
 
 // format returns the kind of file that replaces the machine's installation.

@@ -134,7 +134,10 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 	}
 
 	fmt.Fprintf(streams.Out(), "Shoal %s is running.\n", src.version)
-	if facts.NodeID == "" {
+	switch {
+	case m.IsLocked(ctx):
+		fmt.Fprintln(streams.Out(), "This manager is locked and has no vote. Run: sudo shoal swarm unlock")
+	case facts.NodeID == "":
 		fmt.Fprintln(streams.Out(), "To start a swarm, run: sudo shoal swarm init")
 	}
 
