@@ -65,7 +65,7 @@ func TestEncryptedMesh(t *testing.T) {
 	remake("--opt", "encrypted", "sealed")
 	wire.reset()
 	serve("encrypted")
-	a := tl.startTraffic(1)
+	a := tl.startTraffic(1, requestInterval)
 	tl.shoal(1, "swarm", "ca", "--rotate", "--quiet") // a new certificate also rotates a node's key
 	a.stop()
 	if len(a.failed) > 0 || a.responses < 20 {

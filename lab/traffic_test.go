@@ -29,7 +29,7 @@ type traffic struct {
 
 // startTraffic sends requests to port 8080 of hosts 1 to nodes, alternating IPv4 and IPv6. The result's stop function
 // ends the traffic and waits for requests in flight.
-func (tl *testLab) startTraffic(nodes int) *traffic {
+func (tl *testLab) startTraffic(nodes int, interval time.Duration) *traffic {
 	ctx, cancel := context.WithCancel(tl.t.Context())
 	tr := &traffic{versions: map[string]int{}}
 	var wg sync.WaitGroup
@@ -37,7 +37,7 @@ func (tl *testLab) startTraffic(nodes int) *traffic {
 	for n := 1; n <= nodes; n++ {
 		urls := []string{fmt.Sprintf("http://%s:8080", tl.Host(n).Addr), fmt.Sprintf("http://[%s]:8080", tl.Host(n).Addr6)}
 		wg.Go(func() {
-			tick := time.NewTicker(requestInterval)
+			tick := time.NewTicker(interval)
 			defer tick.Stop()
 			for i := 0; ctx.Err() == nil; i++ {
 				begin := time.Now()
@@ -70,7 +70,7 @@ func (tr *traffic) record(begin time.Time, got helloResponse, err error) {
 // underTraffic calls do under load and fails the test if any request fails.
 func (tl *testLab) underTraffic(what string, do func()) *traffic {
 	tl.t.Helper()
-	tr := tl.startTraffic(3)
+	tr := tl.startTraffic(3, requestInterval)
 	do()
 	tr.stop()
 	if len(tr.failed) > 0 {

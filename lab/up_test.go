@@ -111,7 +111,7 @@ func (lt laptop) testGrow() {
 
 	lt.onMachine(4, "shoal swarm leave --force")
 	lt.expect(1, "shoal up root@198.18.0.4", `context "198.18.0.1" (managed by node1, node2, node3)?`, nothingChanged)
-	lt.run("echo y | shoal up root@198.18.0.4", "3 managers and 1 worker")
+	lt.run(`printf 'se cret\ny\n' | shoal up --sudo-password-stdin asked@198.18.0.4`, "3 managers and 1 worker")
 }
 
 func (lt laptop) testUpgrade() {
@@ -122,7 +122,7 @@ func (lt laptop) testUpgrade() {
 
 	newer := lt.packNewer("newer", "")
 	lt.run("shoal swarm update --autolock >/dev/null")
-	lt.upgradeUnderLoad(4, 1, "shoal upgrade --from newer", newer)
+	lt.upgradeUnderLoad(4, 1, 10*requestInterval, "shoal upgrade --from newer", newer)
 	lt.expect(1, "shoal upgrade", "--downgrade", nothingChanged)
 }
 
@@ -136,19 +136,25 @@ func (lt laptop) waitHealthy() {
 
 // upgradeUnderLoad starts a service, and checks that an upgrade loses no request and leaves nothing behind. The
 // requests go to hosts 1 to entries.
-func (lt laptop) upgradeUnderLoad(nodes, entries int, upgrade, version string) {
+func (lt laptop) upgradeUnderLoad(nodes, entries int, interval time.Duration, upgrade, version string) {
 	lt.t.Helper()
 	lt.run(fmt.Sprintf("shoal service create -q --update-monitor 100ms --name web --replicas %d -p 8080:80 hello:1", nodes))
 	lt.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", nodes, time.Minute)
 	lt.waitHealthy()
 
-	traffic := lt.startTraffic(entries)
+	traffic := lt.startTraffic(entries, interval)
 	lt.run(upgrade, fmt.Sprintf("Upgraded %d nodes", nodes))
 	traffic.stop()
 	lt.t.Logf("%d requests answered, %d failed", traffic.responses, len(traffic.failed))
 	if len(traffic.failed) > 0 || traffic.responses == 0 {
 		lt.t.Errorf("failed requests: %q", traffic.failed[:min(10, len(traffic.failed))])
 	}
+
+	// An upgrade that was interrupted after its upload leaves an image.
+	lt.shoal(1, "pull", "hello:1")
+	lt.shoal(1, "tag", "hello:1", "shoal-upgrade")
+	lt.waitHealthy()
+	lt.run(upgrade, "Nothing to upgrade")
 
 	for n := 1; n <= nodes; n++ {
 		if got := lt.shoal(n, "version", "--format", "{{.Server.Version}}"); got != version {
@@ -158,8 +164,6 @@ func (lt laptop) upgradeUnderLoad(nodes, entries int, upgrade, version string) {
 			lt.t.Errorf("node%d keeps the installer:\n%s", n, left)
 		}
 	}
-
-	lt.run(upgrade, "Nothing to upgrade")
 }
 
 func (lt laptop) testRetire() {
@@ -175,6 +179,8 @@ func (lt laptop) testRetire() {
 
 	lt.waitRunning(1, "web", 4, time.Minute, 3, 4)
 	lt.onMachine(3, "shoal info -f {{.Swarm.LocalNodeState}}", "inactive")
+
+	lt.onMachine(2, fmt.Sprintf("systemctl restart shoal; shoal setup --from %s/newer", laptopDir(lt.Lab)), "swarm unlock")
 }
 
 // TestUpgradeFromRelease adopts and upgrades a swarm that `make install` of another clone has installed.
@@ -192,7 +198,7 @@ func TestUpgradeFromRelease(t *testing.T) {
 
 	lt.createSwarm(nodes, 3)
 	lt.run("shoal up admin@198.18.0.1", "Run: shoal upgrade")
-	lt.upgradeUnderLoad(nodes, 3, "shoal upgrade", lt.version())
+	lt.upgradeUnderLoad(nodes, 3, requestInterval, "shoal upgrade", lt.version())
 	if tasks := lt.run("shoal service ps -q web"); len(strings.Fields(tasks)) != nodes {
 		t.Error("the upgrade replaced tasks")
 	}
