@@ -11,6 +11,21 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
+// purgeBesideOthers fails if a purge takes an administrator's program, table or files for Shoal's.
+const purgeBesideOthers = `
+cp /usr/bin/sleep /usr/local/bin/shoal-backup
+/usr/local/bin/shoal-backup 1000 >/dev/null 2>&1 &
+nft add table inet shoal_firewall
+dpkg --remove shoal
+umount --lazy /var/lib/shoal
+rm -rf /var/lib/shoal
+ln -s precious /var/lib/shoal
+dpkg --purge shoal
+grep '^State:.[^ZT]' /proc/$!/status
+kill $!
+nft list table inet shoal_firewall
+test -e /var/lib/precious/file`
+
 // TestPackage installs, upgrades, removes and purges the .deb with apt. The steps are in debian/package.sh.
 func TestPackage(t *testing.T) {
 	if exec.Command("dpkg", "--status", "runc", "nftables").Run() != nil {
@@ -49,5 +64,9 @@ func TestPackage(t *testing.T) {
 	out, err = run("make", "install")
 	if err == nil || !strings.Contains(out, "installed as a package") {
 		t.Errorf("make install beside the package: %v\n%s", err, out)
+	}
+
+	if out, err := run("env", "PATH=/usr/sbin:/usr/bin", "sh", "-exc", purgeBesideOthers); err != nil {
+		t.Errorf("%v\n%s", err, out)
 	}
 }

@@ -15,8 +15,8 @@ kill_tree() {
 # namespace belongs to another installation.
 kill_programs() {
 	namespace=$(readlink /proc/self/ns/mnt)
-	for pid in $(find /proc/[0-9]*/exe -lname '/usr/*bin/shoal[d-]*' -o -lname '/usr/*bin/containerd-shim-shoal-*' \
-		2>/dev/null | cut -d/ -f3); do
+	ours=' /usr(/local)?/bin/(shoald|shoal-edge|shoal-wireguard|containerd-shim-shoal-v1)([ .]|$)'
+	for pid in $(find /proc/[0-9]*/exe -printf '%p %l\n' 2>/dev/null | grep -E "$ours" | cut -d/ -f3); do
 		if [ "$(readlink "/proc/$pid/ns/mnt")" = "$namespace" ]; then
 			kill_tree "$pid"
 		fi
@@ -33,6 +33,10 @@ mounts_below() {
 # delete_tree DIR deletes a directory, but nothing that is mounted in it, such as a volume on an NFS server.
 delete_tree() {
 	[ -d "$1" ] || return 0
+	if [ -L "$1" ]; then # its target may hold other files, too
+		echo "$1 is a link, so $(readlink "$1") is kept. Delete it yourself, after a reboot."
+		return
+	fi
 	dir=$(readlink -f "$1")
 
 	mounts_below "$dir" | while read -r escaped; do
@@ -53,7 +57,7 @@ delete_tree() {
 # release_ports deletes Shoal's nftables tables and tunnels, which would hold the published ports and that of VXLAN.
 release_ports() {
 	nft list tables 2>/dev/null | while read -r _ family name; do
-		case $name in shoal | shoal_*) nft delete table "$family" "$name" ;; esac
+		case $name in shoal | shoal_vip) nft delete table "$family" "$name" ;; esac
 	done
 
 	for name in $(ip -brief link show type vxlan 2>/dev/null | grep -o '^shoal-[^ @]*'); do

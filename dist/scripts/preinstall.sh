@@ -13,7 +13,10 @@ if [ -e /usr/local/bin/shoald ] || grep -qs '^ExecStart=/usr/local/' $unit; then
 		Shoal is already installed in /usr/local. To switch to the package, run these
 		commands as root and install it again. Containers and data are kept.
 		    systemctl disable --now shoal
-		    rm -f $unit /usr/local/bin/*shoal*
+		    rm -f $unit /usr/local/bin/shoal
+		    rm -f /usr/local/bin/shoald /usr/local/bin/containerd-shim-shoal-v1
+		    rm -f /usr/local/bin/shoal-edge /usr/local/bin/shoal-init
+		    rm -f /usr/local/bin/shoal-wireguard
 		    rm -rf /usr/local/share/shoal /usr/local/share/man/man1/shoal*
 	EOF
 	exit 1
