@@ -2,6 +2,7 @@ package acme
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -142,6 +143,30 @@ func TestOrderWaitsForDNS(t *testing.T) {
 	cert := w.waitFor((*cluster.Certificate).Issued)
 	if left := cert.NotAfter.Sub(cert.RenewAt).Hours() / 24; cert.Problem != "" || cert.Challenge != (edge.Challenge{}) || left < 28 || left > 32 {
 		t.Errorf("%+v", cert)
+	}
+}
+
+// lossyProposer fails the first write of a certificate, and keeps that entry.
+type lossyProposer struct {
+	store.Proposer
+	lost atomic.Pointer[string]
+}
+
+func (p *lossyProposer) Propose(ctx context.Context, entry []byte) (*store.Result, error) {
+	if text := string(entry); strings.Contains(text, "BEGIN PRIVATE KEY") && p.lost.CompareAndSwap(nil, &text) {
+		return nil, errors.New("the disk is full")
+	}
+	return p.Proposer.Propose(ctx, entry)
+}
+
+func TestAFailedWriteCostsNoOrder(t *testing.T) {
+	w := newWorld(t, true)
+	proposer := &lossyProposer{Proposer: store.NewLocal(w.Store)}
+	w.Store.SetProposer(proposer)
+	w.lead()
+
+	if cert := w.waitFor((*cluster.Certificate).Issued); !strings.Contains(*proposer.lost.Load(), cert.Pair.Key) {
+		t.Error("a second certificate was ordered")
 	}
 }
 

@@ -90,18 +90,30 @@ func (is *issuer) obtain(ctx context.Context, old *cluster.Certificate) error {
 		}
 
 		is.Log.Warn("cannot obtain a certificate", "host", host, "error", orderErr)
-		_, err := is.editRecord(ctx, host, func(c *cluster.Certificate) {
+		return is.saveOutcome(ctx, host, func(c *cluster.Certificate) {
 			recordFailure(c, explainOrderError(orderErr), is.Store.Now())
 		})
-		return err
 	}
 
 	is.Log.Info("obtained a certificate", "host", host, "expires", issued.NotAfter)
-	_, err := is.editRecord(context.WithoutCancel(ctx), host, func(c *cluster.Certificate) {
+	return is.saveOutcome(ctx, host, func(c *cluster.Certificate) {
 		issued.Meta = c.Meta
 		*c = *issued
 	})
-	return err
+}
+
+// saveOutcome records the outcome of an order. It tries until ctx is done, because a lost outcome means another order,
+// and Let's Encrypt issues a name's certificate only five times a week.
+func (is *issuer) saveOutcome(ctx context.Context, host string, edit func(*cluster.Certificate)) error {
+	for delay := minProbeDelay; ; delay = min(2*delay, maxProbeDelay) {
+		_, err := is.editRecord(context.WithoutCancel(ctx), host, edit)
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+
+		is.Log.Warn("cannot record the outcome of an order", "host", host, "error", err, "again", delay)
+		sleep(ctx, delay)
+	}
 }
 
 // followAdvice moves the renewal into the window that the authority suggests. Without advice, the date stands.
