@@ -218,8 +218,12 @@ func TestEdge(t *testing.T) {
 	}
 	checkOrderedOnce(all)
 
-	if status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", el.edgePID(1))); !strings.Contains(string(status), "CapPrm:\t0000000000000000") {
+	if status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", el.edgePID(1))); !regexp.MustCompile(`(?s)CapPrm:\t0{16}.*NoNewPrivs:\t1`).Match(status) {
 		t.Errorf("the edge keeps privileges: %v\n%s", err, status)
+	}
+
+	if env, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", el.edgePID(1))); strings.Contains(string(env), "PATH=") {
+		t.Error("the edge has the daemon's environment")
 	}
 
 	if full {

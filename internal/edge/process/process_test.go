@@ -31,6 +31,7 @@ var quiet = slog.New(slog.DiscardHandler)
 func TestMain(m *testing.M) {
 	addr := os.Getenv(addrEnv)
 	if addr == "" {
+		inheritedEnv = append(inheritedEnv, addrEnv, "GORACE")
 		os.Exit(m.Run())
 	}
 

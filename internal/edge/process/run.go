@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/edge"
 )
@@ -144,6 +145,13 @@ func dropPrivileges() error {
 
 	// Clients drive this process's memory, so it must not inherit the daemon's protection from the OOM killer.
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("0"), 0)
+
+	// Keep setuid programs from restoring privileges. A build with cgo, as for the race detector, cannot.
+	_, _, errno := syscall.AllThreadsSyscall6(syscall.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0, 0)
+	if errno != 0 && errno != syscall.ENOTSUP {
+		return errno
+	}
+
 	return cmp.Or(syscall.Setgroups(nil), syscall.Setgid(unprivilegedID), syscall.Setuid(unprivilegedID))
 }
 

@@ -10,6 +10,8 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -19,6 +21,9 @@ import (
 
 // checkInterval is how often the supervisor checks that the edge runs and that its program is unchanged.
 const checkInterval = time.Second
+
+// inheritedEnv lists the daemon's variables that the edge gets. Others, such as HTTPS_PROXY, may hold passwords.
+var inheritedEnv = []string{"GODEBUG", "GOMAXPROCS", "SSL_CERT_DIR", "SSL_CERT_FILE", "TZ"}
 
 // Supervisor keeps a node's edge running with the desired configuration. Until the first [Supervisor.Apply] it leaves
 // the edge of an earlier daemon alone. It is safe for concurrent use.
@@ -192,6 +197,10 @@ func (s *Supervisor) startEdge(c *edge.Config) error {
 	}
 
 	cmd := exec.Command(s.program, "-control", s.control)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		return !slices.Contains(inheritedEnv, name)
+	})
 	cmd.Stdin = bytes.NewReader(config)
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
