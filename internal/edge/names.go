@@ -22,14 +22,21 @@ func ParseHost(text string) (string, error) {
 	profile := idna.New(idna.MapForLookup(), idna.StrictDomainName(false), idna.CheckHyphens(false),
 		idna.VerifyDNSLength(true))
 	host, err := profile.ToASCII(strings.TrimSuffix(text, "."))
-	if err != nil || strings.HasSuffix(host, ".") || strings.Trim(host, hostCharacters) != "" {
+	if err != nil || !IsHost(host) {
 		return "", fmt.Errorf("%q is not a host name such as www.example.org", text)
 	}
 
 	return host, nil
 }
 
-const hostCharacters = "abcdefghijklmnopqrstuvwxyz0123456789-_."
+// IsHost reports whether text has the form that [ParseHost] returns.
+func IsHost(text string) bool {
+	if strings.Contains(text, ":") {
+		addr, err := netip.ParseAddr(text)
+		return err == nil && addr.Zone() == ""
+	}
+	return !strings.HasSuffix(text, ".") && strings.Trim(text, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
+}
 
 // ParseSubnet parses a subnet or a single address.
 func ParseSubnet(text string) (netip.Prefix, error) {

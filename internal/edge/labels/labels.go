@@ -149,6 +149,36 @@ func Parse(labels map[string]string) (*Definitions, error) {
 	return d, nil
 }
 
+// ParseRules returns the routers with a readable rule among labels that [Parse] refuses, so that their requests can be
+// refused too. They have no middlewares and must not be served.
+func ParseRules(labels map[string]string) *Definitions {
+	// Parse reports the errors that are dropped here.
+	d := &Definitions{Routers: map[string]*Router{}, Services: map[string]*Service{}}
+	if wantTraefik(labels) {
+		for _, key := range slices.Sorted(maps.Keys(labels)) {
+			_ = d.setLabel(key, strings.TrimSpace(labels[key]))
+		}
+	}
+	for site := range strings.SplitSeq(labels[HTTP], ",") {
+		_ = d.addSite(strings.TrimSpace(site))
+	}
+
+	out := &Definitions{Routers: map[string]*Router{}}
+	for name, r := range d.Routers {
+		bare := &Router{Rule: r.Rule, Priority: r.Priority, EntryPoints: []string{"http", "https"}}
+		if r.setSchemes() == nil {
+			bare.EntryPoints = r.EntryPoints
+			bare.TLS = r.TLS
+		}
+		if _, err := edge.ParseRule(r.Rule); err == nil {
+			_ = out.completeRouter(bare)
+			out.Routers[name] = bare
+		}
+	}
+
+	return out
+}
+
 func (d *Definitions) setLabel(key, value string) error {
 	switch lower := strings.ToLower(key); {
 	case lower == enableLabel, key == Edge:

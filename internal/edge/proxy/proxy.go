@@ -211,19 +211,50 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	route := t.match(&x.request, x.secure)
-	if route == nil && x.secure && r.TLS == nil { // a trusted proxy ended TLS
-		route = t.match(&x.request, false)
+	route := t.choose(x, &x.request)
+	leadsElsewhere := func(path string) bool {
+		other := x.request
+		other.Path = path
+		return t.choose(x, &other) != route
 	}
 
 	switch {
-	case route != nil:
-		route.handler.ServeHTTP(x, r)
-	case !x.secure && t.match(&x.request, true) != nil:
+	case route == nil:
+		respond(x, http.StatusNotFound)
+	case slices.ContainsFunc(otherReadings(r.URL), leadsElsewhere):
+		respond(x, http.StatusBadRequest)
+	case !x.secure && !route.spec.HTTP:
 		redirect(x, r, x.urlWithScheme("https", 0), true)
 	default:
-		respond(x, http.StatusNotFound)
+		route.handler.ServeHTTP(x, r)
 	}
+}
+
+// choose returns the route for r, or nil. It may be one for the scheme that the client did not use.
+func (t *table) choose(x *exchange, r *edge.Request) *route {
+	own, ownRank := t.match(r, x.secure)
+	other, otherRank := t.match(r, !x.secure)
+	switch {
+	case own == nil && !x.hasTLS: // the client is redirected, or a trusted proxy ended TLS
+		return other
+	case own != nil && otherRank < ownRank && other.protects(own):
+		return other
+	}
+	return own
+}
+
+// protects reports whether r restricts a part of what broad serves to anyone. Such a route applies to both schemes,
+// since a login for /admin over one is void if the route for / serves /admin over the other.
+func (r *route) protects(broad *route) bool {
+	shared := func(service string) bool { return slices.Contains(broad.spec.Upstream.Services, service) }
+	return r.restricted() && !broad.restricted() && r.spec.Rule != broad.spec.Rule &&
+		slices.ContainsFunc(r.spec.Upstream.Services, shared)
+}
+
+func (r *route) restricted() bool {
+	return r.spec.Blocked || slices.ContainsFunc(r.spec.Middlewares, func(m edge.Middleware) bool {
+		return m.BasicAuth != nil || m.ForwardAuth != nil || m.IPAllowList != nil
+	})
 }
 
 // wellKnown returns the response to a probe or challenge. Other challenges pass, since a task may have ordered them.
@@ -235,8 +266,8 @@ func (t *table) wellKnown(r *edge.Request) (string, bool) {
 	return t.config.Token, r.Path == edge.ProbePath
 }
 
-// match returns the first route that matches, or nil.
-func (t *table) match(r *edge.Request, secure bool) *route {
+// match returns the first route that matches and its index, or nil and the number of routes.
+func (t *table) match(r *edge.Request, secure bool) (*route, int) {
 	var found *route
 	limit := len(t.routes)
 	for _, candidates := range [][]int{t.byHost[r.Host], t.anyHost} {
@@ -248,7 +279,7 @@ func (t *table) match(r *edge.Request, secure bool) *route {
 			}
 		}
 	}
-	return found
+	return found, limit
 }
 
 // respond sends an error. It gives no cause, because the client may be anyone.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -36,12 +37,55 @@ func TestRouting(t *testing.T) {
 	e.expect("GET "+edge.ChallengePath+"other", "> GET")
 	e.expect("CONNECT a.test:80", "400 Bad")
 
-	for _, path := range []string{"/admin", "//admin", "/x/../admin", "/%61dmin", "/%2Fadmin"} {
+	for _, path := range []string{"/admin", "//admin", "/x/../admin", "/%61dmin"} {
 		e.expect("GET "+path, "503 Service")
 	}
 	for _, path := range []string{"/x/%2e%2e/admin", "/x%2F..%2Fadmin", "/x/..;/admin", "/x/..%5Cadmin"} {
 		e.expect("GET "+path, "400 Bad")
 	}
+}
+
+func TestRequestsThatATaskMayReadAsAnotherRouteAreRefused(t *testing.T) {
+	e := startEdge(t, echo)
+	web := e.config.Routes[0]
+	e.config.Routes = []edge.Route{
+		{Name: "open", Rule: "PathPrefix(`/admin/open/`)", HTTP: true, Upstream: web.Upstream},
+		{Name: "admin", Rule: "Host(`a.test`) && PathPrefix(`/admin/`)", HTTP: true, Blocked: true},
+		web,
+	}
+	e.apply()
+
+	for _, path := range []string{"/admin;x/", "/;x/admin/", `/admin\x`, "/%5Cadmin/", "/%2Fadmin/", "/admin/open%2fx"} {
+		e.expect("GET "+path, "400 Bad")
+	}
+	for _, path := range []string{"/x;session=1", "/admin/open/a%2Fb", "/a%5Cb"} {
+		e.expect("GET "+path, "> GET "+path+"\n")
+	}
+	for host, want := range map[string]string{"a.test:x": "400", "a.test:1:2": "400", "a.test,b": "400", "a.test..": "400", "[::1]:80": "200"} {
+		checkText(t, host, e.sendRaw("GET /admin/ HTTP/1.0\nHost: "+host+"\n\n"), "HTTP/1.0 "+want)
+	}
+}
+
+func TestTheOtherSchemeDoesNotAvoidALogin(t *testing.T) {
+	e := startEdge(t, echo)
+	web, login := e.config.Routes[0], []edge.Middleware{{BasicAuth: &edge.BasicAuth{}}}
+	e.config.Routes = []edge.Route{
+		{Name: "plain", Rule: "Path(`/plain`)", HTTP: true, Middlewares: login, Upstream: web.Upstream},
+		{Name: "secure", Rule: "Path(`/secure`)", HTTPS: true, Middlewares: login, Upstream: web.Upstream},
+		{Name: "other service", Rule: "Path(`/other`)", HTTPS: true, Middlewares: login},
+		{Name: "same rule", Rule: web.Rule, HTTPS: true, Middlewares: login, Upstream: web.Upstream},
+		web,
+	}
+	e.apply()
+	e.expect("GET /secure", "Location: https://a.test/secure\n")
+	e.expect("GET /other", "200 OK")
+	e.expect("GET /", "200 OK")
+
+	e.config.Routes = []edge.Route{e.config.Routes[0], web}
+	e.apply()
+	w := httptest.NewRecorder()
+	e.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "https://a.test/plain", nil))
+	checkText(t, "HTTPS", w.Body.String(), "401 Un")
 }
 
 func TestClientAddress(t *testing.T) {
@@ -56,6 +100,7 @@ func TestClientAddress(t *testing.T) {
 	e.config.TrustedProxies = []netip.Prefix{netip.PrefixFrom(loopback, 32)}
 	e.apply()
 	e.expect(claims, "!192.0.2.9", "X-Real-Ip: 192.0.2.2\n", "192.0.2.2, 127.0.0.1\n", "Proto: https\n", "Port: 443\n")
+	e.expect(claims+"\nConnection: x-forwarded-for", "X-Real-Ip: 192.0.2.2\n")
 	checkText(t, "trusted PROXY", e.sendRaw(proxied), "!192.0.2.9", `for="[2001:db8::7]"`)
 }
 

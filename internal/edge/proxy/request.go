@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"net/url"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,14 +27,35 @@ func (x *exchange) sanitize(r *http.Request, trusted []netip.Prefix) bool {
 	x.url = *r.URL
 	x.request = edge.Request{
 		Host:   strings.TrimSuffix(strings.ToLower(authority.Hostname()), "."),
-		Path:   collapsePath(r.URL.Path), // a task may read /%2Fadmin as /admin
+		Path:   collapsePath(r.URL.Path),
 		Method: r.Method,
 		Header: r.Header,
 	}
 
 	dropConnectionHeaders(r.Header)
 	x.setForwarded(r, authority.Port(), trusted)
-	return true
+	return edge.IsHost(x.request.Host) // a task may read a.org:x as a.org
+}
+
+var (
+	keepEncodedSlashes = strings.NewReplacer("%2F", "%252F", "%2f", "%252f")
+	pathParameters     = regexp.MustCompile(`;[^/]*`)
+)
+
+// otherReadings returns the paths that a task may take u's for. Some servers do not decode %2F, some drop parameters
+// such as ;v=1, and some treat a backslash as a slash.
+func otherReadings(u *url.URL) []string {
+	if !strings.ContainsAny(u.RawPath, "%;") {
+		return nil
+	}
+
+	var paths []string
+	strict, _ := url.PathUnescape(keepEncodedSlashes.Replace(u.RawPath)) // setPath has checked it
+	for _, p := range []string{strict, u.Path, strings.ReplaceAll(u.Path, `\`, "/")} {
+		paths = append(paths, p, collapsePath(p), collapsePath(pathParameters.ReplaceAllString(p, "")))
+	}
+
+	return slices.Compact(paths)
 }
 
 // cleanPath resolves dot segments and repeated slashes. It reports false if encoded dot segments remain.
@@ -81,10 +103,14 @@ func dropConnectionHeaders(h http.Header) {
 	delete(h, "Connection")
 	for _, value := range values {
 		for name := range strings.SplitSeq(value, ",") {
-			name = strings.TrimSpace(name)
-			if strings.EqualFold(name, "Upgrade") && !httpguts.HeaderValuesContainsToken(h["Upgrade"], "h2c") {
+			name = http.CanonicalHeaderKey(strings.TrimSpace(name))
+			if strings.HasPrefix(name, "X-Forwarded-") {
+				continue // or a client could pass for the trusted proxy that set it
+			}
+
+			if name == "Upgrade" && !httpguts.HeaderValuesContainsToken(h["Upgrade"], "h2c") {
 				h.Set("Connection", "Upgrade")
-			} else if !strings.EqualFold(name, "TE") { // ReverseProxy passes on only "trailers"
+			} else if name != "Te" { // ReverseProxy passes on only "trailers"
 				h.Del(name)
 			}
 		}

@@ -24,6 +24,7 @@ const maxMiddlewares = 64
 type source struct {
 	service *cluster.Service
 	defs    *labels.Definitions
+	err     error // why the labels are refused, which blocks their routes
 }
 
 // resolver resolves the names in labels.
@@ -42,7 +43,8 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 		HTTPS: router.HTTPS,
 	}
 
-	err := cmp.Or(r.setUpstream(&e.Route, src, router.Service), r.addMiddlewares(&e.Route, src, router.Middlewares))
+	err := cmp.Or(src.err,
+		r.setUpstream(&e.Route, src, router.Service), r.addMiddlewares(&e.Route, src, router.Middlewares))
 	e.Route.Middlewares = slices.DeleteFunc(e.Route.Middlewares, func(m edge.Middleware) bool { return m.Chain != nil })
 	if err != nil {
 		e.Route.Blocked = true

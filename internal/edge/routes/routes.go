@@ -21,7 +21,7 @@ import (
 // Table lists the routes of a swarm in order of precedence. It depends only on the services' specs.
 type Table []*Entry
 
-// Entry is a route with its origin. For a service with unreadable labels, only Service and Problem are set.
+// Entry is a route with its origin. For a service without a readable rule, only Service and Problem are set.
 type Entry struct {
 	Route   edge.Route
 	Router  labels.Router
@@ -41,11 +41,13 @@ func Build(snap *store.Snapshot) Table {
 
 		defs, err := labels.Parse(svc.Spec.Labels)
 		if err != nil { // an automatic rollback may restore a spec from before the edge
-			table = append(table, &Entry{Service: svc.Spec.Name, Problem: err.Error()})
-			continue
+			defs = labels.ParseRules(svc.Spec.Labels)
+			if len(defs.Routers) == 0 {
+				table = append(table, &Entry{Service: svc.Spec.Name, Problem: err.Error()})
+			}
 		}
 
-		r.sources = append(r.sources, source{svc, defs})
+		r.sources = append(r.sources, source{svc, defs, err})
 	}
 
 	// Of two equal rules, the older service keeps its own.
@@ -53,7 +55,7 @@ func Build(snap *store.Snapshot) Table {
 
 	byRule := map[string]Table{}
 	for _, src := range r.sources {
-		for _, name := range slices.Sorted(maps.Keys(src.defs.Routers)) {
+		for _, name := range routerNames(src.defs.Routers) {
 			e := r.resolveRouter(src, name)
 			if !byRule[e.Route.Rule].merge(e) {
 				e.Problem = cmp.Or(e.Problem, byRule[e.Route.Rule].findConflict(e))
@@ -65,6 +67,13 @@ func Build(snap *store.Snapshot) Table {
 
 	slices.SortStableFunc(table, func(a, b *Entry) int { return cmp.Compare(b.Router.Priority, a.Router.Priority) })
 	return table
+}
+
+// routerNames puts routers with more middlewares first, so that --http does not hide a login with the same rule.
+func routerNames(routers map[string]*labels.Router) []string {
+	return slices.SortedFunc(maps.Keys(routers), func(a, b string) int {
+		return cmp.Or(cmp.Compare(len(routers[b].Middlewares), len(routers[a].Middlewares)), cmp.Compare(a, b))
+	})
 }
 
 // merge adds e's tasks to an entry that is otherwise the same, and reports whether there is one. As in Traefik,

@@ -61,6 +61,14 @@ func TestBuild(t *testing.T) {
 			[]string{"a shoal.http=a.test", "b shoal.http=a.test/api", "c .routers.r.rule=Host(`a.test`)&&PathPrefix(`/api/v2`)"},
 			[]string{"[c]", "[b]", "[a]"},
 		},
+		"unreadable keeps its paths": {
+			[]string{"a shoal.http=a.test", "b .routers.r.rule=Host(`a.test`)&&Path(`/b`) .middlewares.m.plugin.x=1 shoal.http=a.test/c"},
+			[]string{"blocked; label", "blocked; label", "[a]"},
+		},
+		"middlewares win a tie": {
+			[]string{usesM + prefix + "/a shoal.http=http://a.test"},
+			[]string{"[a]:80 /a;", "[a]:80; service a has the same rule"},
+		},
 		"identical routes share": {[]string{"a shoal.http=a.test", "b shoal.http=a.test"}, []string{"[a b]:80;"}},
 		"older wins":             {[]string{"a shoal.http=a.test", "b shoal.http=a.test=81"}, []string{"[a]:80;", "[b]:81; service a has the same rule"}},
 		"another's tasks":        {[]string{router + " .routers.r.service=s", "b .services.s.loadbalancer.server.port=81"}, []string{"[b]:81;"}},
