@@ -104,3 +104,22 @@ func portStatus(t *cluster.Task, info *container.InspectResponse) swarm.PortStat
 	st.Ports = slices.Compact(st.Ports) // one binding for each address
 	return st
 }
+
+// exposedPort returns a container's only exposed TCP port, or 0. Of several, any might be meant for administration.
+func exposedPort(c *container.Config) uint16 {
+	if c == nil {
+		return 0
+	}
+
+	var ports []uint16
+	for p := range c.ExposedPorts {
+		if p.Proto() == network.TCP {
+			ports = append(ports, p.Num())
+		}
+	}
+	if len(ports) != 1 {
+		return 0
+	}
+
+	return ports[0]
+}

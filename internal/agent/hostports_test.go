@@ -106,3 +106,16 @@ func TestAccess(t *testing.T) {
 		t.Error(d)
 	}
 }
+
+func TestExposedPort(t *testing.T) {
+	for ports, want := range map[string]uint16{"": 0, "3000/tcp 53/udp": 3000, "3000/tcp 9000/tcp": 0} {
+		c := &container.Config{ExposedPorts: network.PortSet{}}
+		for p := range strings.FieldsSeq(ports) {
+			c.ExposedPorts[network.MustParsePort(p)] = struct{}{}
+		}
+
+		if got := exposedPort(c); got != want {
+			t.Errorf("%q: %d, want %d", ports, got, want)
+		}
+	}
+}

@@ -33,7 +33,7 @@ type outbox struct {
 }
 
 type pendingStatus struct {
-	status swarm.TaskStatus
+	status protocol.TaskStatus
 	serial uint64 // distinguishes this status from a later one of the same task
 }
 
@@ -42,13 +42,13 @@ func newOutbox() outbox {
 }
 
 // put queues a status, replacing any pending one of the same task.
-func (o *outbox) put(taskID string, s swarm.TaskStatus) {
+func (o *outbox) put(s protocol.TaskStatus) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
 	o.serial++
-	o.pending[taskID] = pendingStatus{s, o.serial}
-	if s.State == swarm.TaskStateAccepted || s.State == swarm.TaskStatePreparing {
+	o.pending[s.TaskID] = pendingStatus{s, o.serial}
+	if s.Status.State == swarm.TaskStateAccepted || s.Status.State == swarm.TaskStatePreparing {
 		time.AfterFunc(preparationDelay, o.wakeSender)
 		return
 	}
@@ -122,8 +122,8 @@ func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID stri
 		}
 
 		report := protocol.NodeReport{NodeID: nodeID, Statuses: make([]protocol.TaskStatus, 0, len(sent))}
-		for id, p := range sent {
-			report.Statuses = append(report.Statuses, protocol.TaskStatus{TaskID: id, Status: p.status})
+		for _, p := range sent {
+			report.Statuses = append(report.Statuses, p.status)
 		}
 
 		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}

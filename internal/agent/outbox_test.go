@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
 func TestOnlyPreparationIsReportedLate(t *testing.T) {
@@ -19,7 +21,7 @@ func TestOnlyPreparationIsReportedLate(t *testing.T) {
 		} {
 			box := newOutbox()
 			began := time.Now()
-			box.put("a", swarm.TaskStatus{State: state})
+			box.put(protocol.TaskStatus{TaskID: "a", Status: swarm.TaskStatus{State: state}})
 			<-box.wake
 			if got := time.Since(began); got != want {
 				t.Errorf("%s is sent after %s, want %s", state, got, want)

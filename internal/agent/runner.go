@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
 // errStopRequested is the cause with which a task's context is canceled when the task should stop.
@@ -31,6 +32,7 @@ type runner struct {
 	reassigned *cluster.Task           // set if the task was assigned again after that
 	cancelTask context.CancelCauseFunc // interrupts execute; nil outside of it
 	changed    chan struct{}           // closed and replaced when task or deleted changes
+	exposed    uint16                  // see [cluster.Task.ExposedPort]
 	status     swarm.TaskStatus        // the latest status
 
 	containerID string // empty if there is no container; written only by the goroutine of run
@@ -125,7 +127,7 @@ func (r *runner) resendStatus(known swarm.TaskStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.status.State != known.State || !r.status.Timestamp.Equal(known.Timestamp) {
-		r.agent.outbox.put(r.id, r.status)
+		r.agent.outbox.put(protocol.TaskStatus{TaskID: r.id, Status: r.status, ExposedPort: r.exposed})
 	}
 }
 
@@ -162,7 +164,7 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 		ContainerStatus: c,
 		PortStatus:      ports,
 	}
-	r.agent.outbox.put(r.id, r.status)
+	r.agent.outbox.put(protocol.TaskStatus{TaskID: r.id, Status: r.status, ExposedPort: r.exposed})
 	r.log.Debug("task state", "state", state, "error", errText)
 }
 
@@ -178,11 +180,12 @@ func oneLine(text string) string {
 	return strings.Join(lines, "; ")
 }
 
-// recordPorts saves the container's host ports for the next report.
+// recordPorts saves the container's ports for the next report.
 func (r *runner) recordPorts(info *container.InspectResponse) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.status.PortStatus = portStatus(r.task, info)
+	r.exposed = exposedPort(info.Config)
 }
 
 // run executes the task, stops its container, and removes the container once the task's record is deleted. If ctx is

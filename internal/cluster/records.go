@@ -93,6 +93,8 @@ type Task struct {
 	// then. Status.Timestamp, by contrast, uses the node's clock and covers only the latest state.
 	RunningAt time.Time `json:"RunningAt,omitzero"`
 	EndedAt   time.Time `json:"EndedAt,omitzero"`
+	// ExposedPort is the container's only exposed TCP port, or 0. It needs [Level2].
+	ExposedPort uint16 `json:",omitempty"`
 }
 
 // Network is a swarm-wide network. Its VNI is in DriverState, its subnets in IPAMOptions; both are state.
@@ -198,6 +200,7 @@ func (t *Task) MergeState(from Object) {
 	t.Status = f.Status
 	t.RunningAt = f.RunningAt
 	t.EndedAt = f.EndedAt
+	t.ExposedPort = f.ExposedPort
 }
 
 // SetStatus records a status that was reported at the given swarm time.

@@ -73,7 +73,10 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 	}
 	for _, name := range e.Route.Upstream.Services {
 		if svc, ok := snap.ServiceByName(name); ok {
-			base.Running += countReachableTasks(snap, svc)
+			for _, t := range reachableTasks(snap, svc) {
+				base.Running++
+				base.Port = e.Route.Upstream.PortFor(t.ExposedPort)
+			}
 			base.Desired += serviceStatus(snap, svc).DesiredTasks
 		}
 	}
@@ -99,15 +102,15 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 	return rows
 }
 
-// countReachableTasks leaves out the tasks from before the service's first route, which have no mesh address.
-func countReachableTasks(snap *store.Snapshot, svc *cluster.Service) (count uint64) {
+// reachableTasks leaves out the tasks from before the service's first route, which have no mesh address.
+func reachableTasks(snap *store.Snapshot, svc *cluster.Service) (tasks []*cluster.Task) {
 	mesh, ok := snap.IngressNetwork()
 	for t := range snap.TasksByService(svc.ID) {
 		if ok && t.Status.State == swarm.TaskStateRunning && t.WantsToRun() && t.Address(mesh.ID).IsValid() {
-			count++
+			tasks = append(tasks, t)
 		}
 	}
-	return count
+	return tasks
 }
 
 func describeCertificate(snap *store.Snapshot, row *cluster.EdgeRoute, now time.Time) {

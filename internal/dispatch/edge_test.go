@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/edge"
@@ -49,4 +51,22 @@ func TestOnlyNodesWithTheEdgeGetKeys(t *testing.T) {
 			t.Errorf("a worker that is no longer selected got %+v", f)
 		}
 	})
+}
+
+func TestTheExposedPortIsRecordedOnlyWithAnEdge(t *testing.T) {
+	for enabled, want := range map[bool]uint16{false: 0, true: 3000} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, "m1", "n1")
+			w.create(newTask("a", "n1", 0), &cluster.Edge{Enabled: enabled})
+			conn := w.dial(w.startLeader(), "n1")
+
+			first := statusAt("a", swarm.TaskStateStarting, 1)
+			first.ExposedPort = 3000
+			for _, st := range []protocol.TaskStatus{first, statusAt("a", swarm.TaskStateRunning, 2)} {
+				if err := report(conn, "n1", st); err != nil || w.task("a").ExposedPort != want {
+					t.Errorf("%s: port %d, %v, want %d", st.Status.State, w.task("a").ExposedPort, err, want)
+				}
+			}
+		})
+	}
 }

@@ -317,12 +317,16 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 				// Only the state part is written, so the rest need not travel through the log.
 				n := &cluster.Task{StateVersion: t.StateVersion, RunningAt: t.RunningAt, EndedAt: t.EndedAt}
 				n.ID, n.NodeID, n.Meta = t.ID, t.NodeID, t.Meta
+				n.ExposedPort = t.ExposedPort
 				t = n
 				tasks[t.ID] = n
 				changes = append(changes, store.PutState(n))
 			}
 
 			t.SetStatus(st.Status, now)
+			if st.ExposedPort != 0 && snap.Edge() != nil { // the edge has raised the feature level
+				t.ExposedPort = st.ExposedPort
+			}
 		}
 
 		if r.Facts == nil {

@@ -25,6 +25,8 @@ type Config struct {
 	Routes []Route
 	// Backends holds the mesh addresses of the tasks that take new requests, by service name.
 	Backends map[string][]netip.Addr
+	// ExposedPorts holds the only exposed port of the backends that have one.
+	ExposedPorts map[netip.Addr]uint16 `json:",omitempty"`
 	// Certificates and Challenges are keyed by host name.
 	Certificates map[string]KeyPair
 	Challenges   map[string]Challenge
@@ -42,7 +44,7 @@ func (c *Config) Targets() (targets []netip.AddrPort) {
 	for _, r := range c.Routes {
 		for _, service := range r.Upstream.Services {
 			for _, addr := range c.Backends[service] {
-				targets = append(targets, netip.AddrPortFrom(addr, r.Upstream.Port))
+				targets = append(targets, netip.AddrPortFrom(addr, r.Upstream.PortFor(c.ExposedPorts[addr])))
 			}
 		}
 	}
@@ -89,6 +91,16 @@ type Upstream struct {
 	Sticky   *Cookie `json:",omitempty"`
 	// ReplaceHost sends the task's address as the Host header.
 	ReplaceHost bool `json:",omitempty"`
+	// PreferExposed makes Port a fallback for tasks without an exposed port. The tasks of an update may differ.
+	PreferExposed bool `json:",omitempty"`
+}
+
+// PortFor returns the port of a task whose only exposed port is the given one, or 0 for none.
+func (u Upstream) PortFor(exposed uint16) uint16 {
+	if u.PreferExposed && exposed != 0 {
+		return exposed
+	}
+	return u.Port
 }
 
 // Cookie describes the cookie that keeps a client with one task.

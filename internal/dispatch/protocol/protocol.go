@@ -192,6 +192,8 @@ func (f *Frame) ResolveOverlays(old []*network.Overlay) ([]*network.Overlay, err
 type TaskStatus struct {
 	TaskID string
 	Status swarm.TaskStatus
+	// ExposedPort is for [cluster.Task.ExposedPort]. Managers below level 2 ignore it.
+	ExposedPort uint16 `json:",omitempty"`
 }
 
 // NodeReport holds the observed state of a node and its tasks.

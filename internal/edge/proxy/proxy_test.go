@@ -148,6 +148,16 @@ func TestARequestGoesToAnotherTask(t *testing.T) {
 	e.expect("GET /", "503 Service")
 }
 
+func TestTheExposedPortIsOnlyADefault(t *testing.T) {
+	e := startEdge(t, echo)
+	e.config.ExposedPorts = map[netip.Addr]uint16{loopback: startTask(t, http.NotFound)}
+	for prefer, want := range map[bool]string{false: "200 OK", true: "404 page"} {
+		e.config.Routes[0].Upstream.PreferExposed = prefer
+		e.apply()
+		e.expect("GET /", want)
+	}
+}
+
 // addSecondTask makes the only task appear twice.
 func (e *testEdge) addSecondTask() {
 	e.config.Backends["twin"] = e.config.Backends["web"]

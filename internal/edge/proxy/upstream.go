@@ -43,7 +43,8 @@ func (u *upstream) backendKeys(c *edge.Config) []backendKey {
 	var keys []backendKey
 	for _, service := range u.spec.Services {
 		for _, addr := range c.Backends[service] {
-			keys = append(keys, backendKey{service, netip.AddrPortFrom(addr, u.spec.Port), u.spec.Scheme})
+			port := u.spec.PortFor(c.ExposedPorts[addr])
+			keys = append(keys, backendKey{service, netip.AddrPortFrom(addr, port), u.spec.Scheme})
 		}
 	}
 	return keys

@@ -100,6 +100,8 @@ func (r *resolver) setUpstream(route *edge.Route, from source, name string) erro
 		Port:        cmp.Or(balancer.Server.Port, defaultPort(owners[0].service)),
 		Scheme:      cmp.Or(balancer.Server.Scheme, "http"),
 		ReplaceHost: balancer.PassHostHeader != nil && !*balancer.PassHostHeader,
+		// Tasks with a published port may predate the edge, and then have no exposed port on record.
+		PreferExposed: balancer.Server.Port == 0 && !owners[0].service.PublishesOnMesh(),
 	}
 	for _, owner := range owners {
 		route.Upstream.Services = append(route.Upstream.Services, owner.service.Spec.Name)

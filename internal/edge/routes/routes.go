@@ -12,6 +12,8 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/edge"
 	"shoal.dev/shoal/internal/edge/labels"
@@ -122,6 +124,7 @@ func (t Table) CertificateHosts() map[string]bool {
 func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *edge.Config {
 	c := &edge.Config{
 		Backends:       map[string][]netip.Addr{},
+		ExposedPorts:   map[netip.Addr]uint16{},
 		Certificates:   map[string]edge.KeyPair{},
 		Challenges:     map[string]edge.Challenge{},
 		TrustedProxies: snap.Edge().Spec.TrustedProxies,
@@ -132,6 +135,7 @@ func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *e
 		for _, name := range names {
 			if svc, ok := snap.ServiceByName(name); ok {
 				c.Backends[name] = backends[svc.ID]
+				addExposedPorts(c, snap, svc)
 			}
 		}
 	}
@@ -161,6 +165,15 @@ func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *e
 	}
 
 	return c
+}
+
+func addExposedPorts(c *edge.Config, snap *store.Snapshot, svc *cluster.Service) {
+	mesh, ok := snap.IngressNetwork()
+	for t := range snap.TasksByService(svc.ID) {
+		if ok && t.ExposedPort != 0 && t.Status.State == swarm.TaskStateRunning && t.Address(mesh.ID).IsValid() {
+			c.ExposedPorts[t.Address(mesh.ID)] = t.ExposedPort
+		}
+	}
 }
 
 // Outdates reports whether a table must be built again after the event. Enabling the edge counts, because no table
