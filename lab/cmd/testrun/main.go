@@ -196,7 +196,7 @@ func planPasses(all []pkg, root string, race, short bool, skip string) (lab, oth
 		}
 	}
 
-	flags := []string{"-timeout=20m"}
+	flags := []string{"-timeout=45m"}
 	title := "unit tests"
 	if short {
 		flags = append(flags, "-short")

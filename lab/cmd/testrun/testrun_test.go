@@ -126,14 +126,14 @@ func TestPlan(t *testing.T) {
 	}{
 		{"all", true, false, "", [][]string{
 			{"-count=1", "-timeout=45m", "-p=1", "-race", "m/lab"},
-			{"nice", "-timeout=20m", "-count=1", "-race", "-p=2", "m/a"},
+			{"nice", "-timeout=45m", "-count=1", "-race", "-p=2", "m/a"},
 			{"nice", "-count=1", "-run", "^(TestBubble|FuzzBubble)$", "m/a"},
 		}},
 		{"no compiler", false, false, "", [][]string{
 			{"-count=1", "-timeout=45m", "-p=1", "m/lab"},
-			{"nice", "-timeout=20m", "-count=1", "-p=2", "m/a"},
+			{"nice", "-timeout=45m", "-count=1", "-p=2", "m/a"},
 		}},
-		{"short", false, true, "./lab", [][]string{{"-timeout=20m", "-short", "-p=2", "m/a"}}},
+		{"short", false, true, "./lab", [][]string{{"-timeout=45m", "-short", "-p=2", "m/a"}}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
