@@ -24,6 +24,7 @@ type LogWriter struct {
 	file    *os.File
 	size    int64
 	spooled int64 // number of the last file moved to the spool
+	torn    bool  // a failed write has left part of an entry
 
 	compressing sync.WaitGroup // at most one compression, of the last rotated file
 	pending     *Queue         // output not yet written; nil in blocking mode
@@ -122,8 +123,9 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 
 		line = append(line[:0], rest...)
 
-		// Batch the lines of one read into one write.
-		if br.Buffered() == 0 || len(out) >= batch || err != nil {
+		// Batch the lines of one read into one write. The next read may take for ever.
+		buffered, _ := br.Peek(br.Buffered())
+		if bytes.IndexByte(buffered, '\n') < 0 || len(out) >= batch || err != nil {
 			flush()
 		}
 
@@ -183,8 +185,16 @@ func (w *LogWriter) write(b []byte) error {
 		}
 	}
 
+	if w.torn && w.size > 0 {
+		b = append([]byte{'\n'}, b...) // or readers would skip the next entry with it
+	}
+
 	n, err := w.file.Write(b)
-	w.size += int64(n)
+	if n > 0 {
+		w.size += int64(n)
+		w.torn = err != nil && b[n-1] != '\n'
+	}
+
 	return err
 }
 
@@ -202,7 +212,7 @@ func (w *LogWriter) rotate() error {
 	w.compressing.Wait()
 
 	last := max(1, w.target.MaxFile) - 1
-	kept := w.target.Keep && w.spool(name(last)) == nil // on a full disk, rotation must still free space
+	kept := w.target.Keep && w.hasRoomToSpool() && w.spool(name(last)) == nil
 	if last == 0 && !kept {
 		err := w.file.Truncate(0)
 		w.size = 0
