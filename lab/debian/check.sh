@@ -14,3 +14,8 @@ check() {
 	journalctl -u shoal --no-pager | tail -n 20
 	exit 1
 }
+
+must() { out=$("$@" 2>&1) || { echo "FAILED: $*: $out"; exit 1; }; }
+holds() { if "$@"; then echo yes; else echo no; fi; }
+alive() { grep -qs '^State:.[^Z]' "/proc/$1/status"; }
+pid_of() { shoal inspect "$1" --format '{{.State.Pid}}'; }

@@ -12,6 +12,9 @@ if [ -e /root/been-here ]; then
 	check "one that a user stopped is not" exited shoal inspect stopped --format '{{.State.Status}}'
 	check "a swarm of one is back" "Ready Leader" shoal node ls --format '{{.Status}} {{.ManagerStatus}}'
 	check "its service too" 1/1 shoal service ls --format '{{.Replicas}}'
+	check "and the edge" hostname: curl -sm 3 -H 'Host: web.test' 127.0.0.1
+	check "the history" "eater.1 on debian was killed" shoal top --since 1d
+	check "and the kept logs" "last words" shoal logs --swarm --since 1d service:busy
 
 	cd /root/shoal || exit 1
 	packages=/share/packages
@@ -21,11 +24,8 @@ fi
 touch /root/been-here
 
 cp -r /share/shoal /root/shoal && cd /root/shoal || exit 1
-install -t /usr/local/bin bin/*shoal*
-sed 's|@PREFIX@|/usr/local|g' dist/shoal.service >/etc/systemd/system/shoal.service
-install -D -m 0644 dist/daemon.json /etc/shoal/daemon.json
-groupadd --system shoal
-systemctl daemon-reload && systemctl enable --now shoal 2>/dev/null
+mkdir /etc/shoal && sed 's/^{/{"metrics-addr": "127.0.0.1:9323",/' dist/daemon.json >/etc/shoal/daemon.json
+must bin/shoal setup --from /share/current --timeout 3m
 
 check "systemd runs the daemon" "active (running)" systemctl status shoal --no-pager
 check "the doctor sees the kernel's WireGuard" "by the kernel's WireGuard" shoal doctor
@@ -73,14 +73,13 @@ case "$parents" in
 esac
 
 shoal swarm init --advertise-addr 127.0.0.1 >/dev/null
-shoal service create --quiet --detach --name eater --restart-condition none --limit-memory 20m busybox:latest sh -c "$waste" 2>/dev/null >/dev/null
-check "a task that the kernel killed says so" "OOM killed" shoal service ps eater --no-trunc --format '{{.Error}}'
-shoal service rm eater >/dev/null
+. /share/usage.sh
 shoal service create --quiet --detach --name web -p 8000:80 --mount \
 	'type=volume,source=shared,target=/data,volume-driver=local,volume-opt=type=nfs,volume-opt=device=:/,"volume-opt=o=addr=127.0.0.1,nfsvers=4"' \
 	hello:1 2>/dev/null >/dev/null
 check "a service runs" 1/1 shoal service ls --format '{{.Replicas}}'
 check "with a volume of its own on the server" "1 mounted" mounts
+. /share/upgrade.sh
 . /share/firewalls.sh
 
 # Two hosts in the VM: an encrypted network over kernel WireGuard, and SCTP through the routing mesh.

@@ -10,10 +10,6 @@ offline_apt() {
 		-o Dir::Etc::SourceList=/dev/null -o Dir::Etc::SourceParts=/dev/null "$@" </dev/null
 }
 
-must() { out=$("$@" 2>&1) || { echo "FAILED: $*: $out"; exit 1; }; }
-holds() { if "$@"; then echo yes; else echo no; fi; }
-alive() { grep -qs '^State:.[^Z]' "/proc/$1/status"; }
-pid_of() { shoal inspect "$1" --format '{{.State.Pid}}'; }
 daemon_pid() { systemctl show --property=MainPID --value shoal; }
 wait_daemon() { check "$1" "Server: Shoal" shoal version; }
 load_images() { for i in bin/images/*/; do tar -C "$i" -c . | shoal load -q || return; done; }

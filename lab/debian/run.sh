@@ -48,6 +48,19 @@ for version in 1.0.0-rc.1 1.0.0; do
 	bin/pack -fast -formats deb -version $version -out $dir/share/packages linux/amd64
 done
 
+# Archives for shoal setup and upgrade: this version, a higher one, and one whose daemon does not start.
+pack_archive() { bin/pack -fast -formats tar.zst -bin $dir/programs -version "$2" -out "$dir/share/$1" linux/amd64; }
+current=$(bin/shoal --version | cut -d' ' -f3)
+newer=9${current#?}
+mkdir -p $dir/programs
+cp bin/*shoal* $dir/programs/
+pack_archive current "$current"
+LC_ALL=C sed -i "s/$current/$newer/g" $dir/programs/shoald # much faster than linking
+pack_archive newer "$newer"
+printf '#!/bin/sh\n[ "$1" = --validate ]\n' >$dir/programs/shoald
+pack_archive broken "$newer"
+rm -r $dir/programs
+
 accel=tcg,thread=multi
 grep -qwE 'vmx|svm' /proc/cpuinfo && [ -w /dev/kvm ] && accel=kvm # many times as fast
 cp --sparse=always $dir/disk.img $dir/run.img

@@ -1,5 +1,4 @@
 # Shared shims and both runtimes, on cgroup v2 under systemd. checks.sh sources this.
-pid_of() { shoal inspect "$1" --format '{{.State.Pid}}'; }
 shim_of() { ps -o ppid= -p "$(pid_of "$1")" | tr -d ' '; }
 state() { shoal inspect "$1" --format '{{.HostConfig.Runtime}} {{.State.Status}} {{.State.ExitCode}} {{.State.OOMKilled}}'; }
 watches() { echo "[$(ls -l "/proc/$1/fd" | grep -c inotify)]"; }
