@@ -52,8 +52,11 @@ shoal unpause keep >/dev/null
 
 shoal run --name eater -m 20m --memory-swap 20m busybox:latest sh -c "$waste"
 check "an end for want of memory is named" "true 137" shoal inspect eater --format '{{.State.OOMKilled}} {{.State.ExitCode}}'
-check "a privileged container can make control groups of its own" 0::/mine shoal run --rm --privileged busybox:latest sh -c \
-	'mkdir /sys/fs/cgroup/mine && echo 0 >/sys/fs/cgroup/mine/cgroup.procs; cat /proc/self/cgroup'
+must shoal run -d --name nested --privileged -m 100m busybox:latest sh -c \
+	'mkdir /sys/fs/cgroup/mine && echo 0 >/sys/fs/cgroup/mine/cgroup.procs; cat /proc/self/cgroup; exec sleep 100000'
+check "a privileged container can make control groups of its own" 0::/mine shoal logs nested
+check "and is still measured as a whole" "/ 100MiB 1" shoal stats --no-stream --format '{{.MemUsage}} {{.PIDs}}' nested
+must shoal rm -f nested
 
 pid=$(shoal inspect keep --format '{{.State.Pid}}')
 systemctl restart shoal

@@ -26,7 +26,7 @@ func (e *Engine) Measure(_ context.Context, name string) (usage.Counters, error)
 		return usage.Counters{}, ledger.Errorf(errdefs.ErrConflict, "container %s is not running", c.ID)
 	}
 
-	counters, err := measureCgroups("/", c.State.Pid)
+	counters, err := measureCgroups("/", c.ID, c.State.Pid)
 	if err != nil {
 		return usage.Counters{}, fmt.Errorf("measuring container %s: %w", c.ID, err)
 	}
@@ -45,10 +45,10 @@ func (e *Engine) Measure(_ context.Context, name string) (usage.Counters, error)
 	return counters, nil
 }
 
-// measureCgroups reads the counters of a process's cgroups. What the kernel does not offer stays NaN.
-func measureCgroups(root string, pid int) (usage.Counters, error) {
+// measureCgroups reads the counters of a container's cgroups. What the kernel does not offer stays NaN.
+func measureCgroups(root, id string, pid int) (usage.Counters, error) {
 	c := usage.EmptyCounters()
-	v1, v2, err := findCgroups(root, pid)
+	v1, v2, err := findCgroups(root, id, pid)
 	switch {
 	case err != nil:
 	case len(v1) > 0:

@@ -19,7 +19,7 @@ func TestMeasureCgroups(t *testing.T) {
 		sys/fs/cgroup/memory/x/memory.stat: total_cache 30|total_swap 7|total_inactive_file 20
 		sys/fs/cgroup/memory/x/memory.oom_control: under_oom 0|oom_kill 1
 		sys/fs/cgroup/blkio/x/blkio.throttle.io_service_bytes: 8:0 Read 4|8:0 Write 20|8:0 Total 24|8:16 Read 6|Total 30
-		proc/2/cgroup: 0::/x
+		proc/2/cgroup: 0::/x/init.scope
 		sys/fs/cgroup/x/cpu.stat: usage_usec 3000000|nr_periods 4|nr_throttled 2
 		sys/fs/cgroup/x/memory.current: 100
 		sys/fs/cgroup/x/memory.swap.current: 7
@@ -39,13 +39,13 @@ func TestMeasureCgroups(t *testing.T) {
 	}
 
 	for _, version := range []int{1, 2} {
-		got, err := measureCgroups(root, version)
+		got, err := measureCgroups(root, "x", version)
 		if diff := cmp.Diff(want, got, cmpopts.EquateNaNs()); err != nil || diff != "" {
 			t.Errorf("cgroup v%d: %v\n%s", version, err, diff)
 		}
 	}
 
-	if got, _ := measureCgroups(root, 3); !math.IsNaN(got[usage.CPUSeconds]) {
+	if got, _ := measureCgroups(root, "x", 3); !math.IsNaN(got[usage.CPUSeconds]) {
 		t.Error("an exiting process was charged for the whole machine")
 	}
 }

@@ -31,7 +31,7 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 		return s, nil
 	}
 
-	err = readCgroups("/", c.State.Pid, s)
+	err = readCgroups("/", c.ID, c.State.Pid, s)
 	if err == nil {
 		s.CPUStats.SystemUsage, err = readSystemCPU("/proc/stat")
 	}
@@ -60,9 +60,9 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 	return s, nil
 }
 
-// findCgroups returns a process's cgroup v1 directories by controller, and its cgroup v2 directory. root is the
-// directory that contains proc and sys.
-func findCgroups(root string, pid int) (v1 map[string]string, v2 string, err error) {
+// findCgroups returns a container's cgroup v1 directories by controller, and its cgroup v2 directory. root is the
+// directory that contains proc and sys, and pid is the container's main process.
+func findCgroups(root, id string, pid int) (v1 map[string]string, v2 string, err error) {
 	b, err := readKernelFile(filepath.Join(root, "proc", strconv.Itoa(pid), "cgroup"))
 	if err != nil {
 		return nil, "", err
@@ -76,15 +76,16 @@ func findCgroups(root string, pid int) (v1 map[string]string, v2 string, err err
 			continue
 		}
 
+		cgroup := trimNestedCgroups(f[2], id)
 		for controller := range strings.SplitSeq(f[1], ",") {
 			switch controller {
 			case "":
-				v2 = filepath.Join(base, f[2])
+				v2 = filepath.Join(base, cgroup)
 			case "cpu", "cpuacct", "memory", "pids", "blkio":
-				if f[2] == "/" { // cgroup v1 shows an exiting process in the root, which counts the whole machine
+				if cgroup == "/" { // cgroup v1 shows an exiting process in the root, which counts the whole machine
 					continue
 				}
-				v1[controller] = filepath.Join(base, controller, f[2])
+				v1[controller] = filepath.Join(base, controller, cgroup)
 			}
 		}
 	}
@@ -92,9 +93,21 @@ func findCgroups(root string, pid int) (v1 map[string]string, v2 string, err err
 	return v1, v2, nil
 }
 
-// readCgroups fills s from the cgroups of a process.
-func readCgroups(root string, pid int, s *container.StatsResponse) error {
-	v1, v2, err := findCgroups(root, pid)
+// trimNestedCgroups cuts path after the cgroup of container id. An init system or an engine in a container moves the
+// main process further down, where little or nothing is counted.
+func trimNestedCgroups(path, id string) string {
+	_, afterID, _ := strings.Cut(path, id)
+	_, nested, ok := strings.Cut(afterID, "/")
+	if !ok || nested == "container" { // crun creates that one under systemd, and updates the limits there
+		return path
+	}
+
+	return strings.TrimSuffix(path, "/"+nested)
+}
+
+// readCgroups fills s from the cgroups of a container.
+func readCgroups(root, id string, pid int, s *container.StatsResponse) error {
+	v1, v2, err := findCgroups(root, id, pid)
 	if err != nil {
 		return err
 	}

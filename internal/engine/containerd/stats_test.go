@@ -35,6 +35,20 @@ func writeTree(t *testing.T, files string) string {
 	return root
 }
 
+func TestTrimNestedCgroups(t *testing.T) {
+	for path, want := range map[string]string{
+		"/":                                  "/",
+		"/shoal/1f":                          "/shoal/1f",
+		"/shoal/1f/a/b":                      "/shoal/1f",
+		"/a.slice/shoal-1f.scope/init.scope": "/a.slice/shoal-1f.scope",
+		"/a.slice/shoal-1f.scope/container":  "/a.slice/shoal-1f.scope/container",
+	} {
+		if got := trimNestedCgroups(path, "1f"); got != want {
+			t.Errorf("%s: got %s, want %s", path, got, want)
+		}
+	}
+}
+
 func TestCgroupStats(t *testing.T) {
 	v2 := writeTree(t, `
 		proc/7/cgroup: 0::/shoal/x
@@ -116,7 +130,7 @@ func TestCgroupStats(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var got container.StatsResponse
-			if err := readCgroups(test.root, 7, &got); err != nil {
+			if err := readCgroups(test.root, "x", 7, &got); err != nil {
 				t.Fatal(err)
 			}
 
@@ -126,7 +140,7 @@ func TestCgroupStats(t *testing.T) {
 		})
 	}
 
-	if err := readCgroups(v1, 8, &container.StatsResponse{}); !os.IsNotExist(err) {
+	if err := readCgroups(v1, "x", 8, &container.StatsResponse{}); !os.IsNotExist(err) {
 		t.Errorf("a process that is gone: %v", err)
 	}
 }
