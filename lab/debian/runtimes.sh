@@ -13,6 +13,7 @@ for rt in runc crun; do
 	check "$rt: under AppArmor" "docker-default (enforce)" shoal exec "$one" cat /proc/1/attr/current
 	check "$rt: an exec too" "docker-default (enforce)" shoal exec "$one" cat /proc/self/attr/current
 	check "$rt: the shim has the daemon's OOM score" -500 cat "/proc/$shim/oom_score_adj"
+	check "$rt: the container has not" "[0]" shoal exec "$one" sh -c 'echo "[$(cat /proc/1/oom_score_adj)]"'
 	check "$rt: an exec has not" "[0]" shoal exec "$one" sh -c 'echo "[$(cat /proc/self/oom_score_adj)]"'
 	systemctl daemon-reload
 	check "$rt: devices stay closed after a reload of systemd" "not permitted" \
