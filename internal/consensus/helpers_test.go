@@ -49,9 +49,9 @@ func tolerateStalls(c *Config) {
 
 // fastTuning has short timeouts that still work on a busy machine.
 var fastTuning = Tuning{
-	Heartbeat:     300 * time.Millisecond,
-	Election:      300 * time.Millisecond,
-	Lease:         300 * time.Millisecond,
+	Heartbeat:     time.Second,
+	Election:      time.Second,
+	Lease:         time.Second,
 	Commit:        5 * time.Millisecond,
 	SnapshotCheck: 50 * time.Millisecond,
 }

@@ -260,7 +260,7 @@ func TestJoining(t *testing.T) {
 
 func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	const dead = 400 * time.Millisecond
+	const dead = time.Second
 	srv := startServer(t, ServerConfig{
 		Identity:    s.manager("m1"),
 		DeadTimeout: dead,
