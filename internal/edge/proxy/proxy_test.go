@@ -199,6 +199,10 @@ func TestConnectionsToTasksAreReusedOnlyWhenClean(t *testing.T) {
 	e := startEdge(t, func(w http.ResponseWriter, r *http.Request) {
 		conns.Add(1)
 		conn, _, err := w.(http.Hijacker).Hijack()
+		if err != nil {
+			t.Error(err)
+			return
+		}
 		defer conn.Close()
 
 		for ; err == nil; r, err = http.ReadRequest(bufio.NewReader(conn)) {
