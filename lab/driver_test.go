@@ -75,6 +75,8 @@ func startSecretDriver(t *testing.T, name string) (fails *atomic.Pointer[string]
 // TestSecretsOfADriver runs tasks on two nodes with a secret from a driver that is first missing, then failing.
 func TestSecretsOfADriver(t *testing.T) {
 	tl := newTestLab(t, 2)
+	os.Remove("/run/docker/plugins/shoal-lab-vault.sock") // a killed run leaves it behind
+
 	tl.createSwarm(2, 1)
 	tl.shoal(1, "secret", "create", "--driver", "shoal-lab-vault", "pass")
 	if got := tl.shoal(1, "secret", "ls", "--format", "{{.Name}} {{.Driver}}"); got != "pass shoal-lab-vault" {
