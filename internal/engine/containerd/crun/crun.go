@@ -27,7 +27,7 @@ const (
 	maxPids int64 = 1 << 22
 )
 
-// Check returns an error unless crun 1.8 or later is installed.
+// Check returns an error unless crun 1.8 or later is installed and can use this host's cgroups.
 func Check() error {
 	ctx, cancel := context.WithTimeout(context.Background(), versionTimeout)
 	defer cancel()
@@ -36,7 +36,21 @@ func Check() error {
 	if err != nil {
 		return fmt.Errorf("cannot run crun: %w; install it or choose the runtime runc", err)
 	}
-	return checkVersion(string(out))
+	if err := checkVersion(string(out)); err != nil {
+		return err
+	}
+
+	controllers, _ := os.ReadFile("/sys/fs/cgroup/unified/cgroup.controllers") // exists only in hybrid mode
+	return checkHybrid(string(controllers))
+}
+
+// checkHybrid rejects controllers in the v2 hierarchy of a v1 host. crun would refuse every container there.
+func checkHybrid(controllers string) error {
+	if names := strings.TrimSpace(controllers); names != "" {
+		return fmt.Errorf("crun cannot run on this host, which uses cgroup v1 and also v2 (for %s); "+
+			"boot with cgroup v2 alone or choose the runtime runc", names)
+	}
+	return nil
 }
 
 func checkVersion(text string) error {

@@ -112,3 +112,11 @@ func FuzzAddENOSYS(f *testing.F) {
 		}
 	})
 }
+
+func TestCheckHybrid(t *testing.T) {
+	for controllers, wantOK := range map[string]bool{"": true, "\n": true, "hugetlb\n": false} {
+		if err := checkHybrid(controllers); (err == nil) != wantOK {
+			t.Errorf("with the controllers %q: %v", controllers, err)
+		}
+	}
+}
