@@ -12,6 +12,8 @@ const (
 	Level1 = 1
 	// Level2 adds the records of the edge, and the messages of metrics history and log search.
 	Level2 = 2
+	// Level3 adds alerts, the console, volumes that follow their tasks, clouds and sites.
+	Level3 = 3
 )
 
 // FeatureLevel returns the highest feature level that the node supports.
