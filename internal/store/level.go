@@ -30,9 +30,16 @@ func (s *Snapshot) CheckLevel(level int, feature string) error {
 		"%s needs a newer version of Shoal on every manager: upgrade or demote %s", feature, strings.Join(old, ", ")))
 }
 
-// RequireLevel must precede a write of a feature's records or fields. It raises the swarm's feature level in the same
-// transaction, which bars older managers for good, or fails like [Snapshot.CheckLevel]. The transaction must not
-// write the Swarm record otherwise.
+// HasLevel reports whether the swarm's records may use a feature level already. A write that no user asked for is
+// skipped until then: it must neither fail a request nor close the way back from an upgrade.
+func (s *Snapshot) HasLevel(level int) bool {
+	sw := s.Swarm()
+	return sw != nil && sw.FeatureLevel() >= level
+}
+
+// RequireLevel must precede a write of a feature's records or fields that a user asked for. It raises the swarm's
+// feature level in the same transaction, which bars older managers for good, or fails like [Snapshot.CheckLevel]. The
+// transaction must not write the Swarm record otherwise.
 func (tx *Tx) RequireLevel(level int, feature string) error {
 	old := tx.Swarm()
 	if old == nil || old.FeatureLevel() >= level {
