@@ -57,7 +57,11 @@ var layers = []struct {
 	{"internal/edge", nil},
 	{"internal/edge/routes", []string{"internal/cluster", "internal/edge", "internal/edge/labels", "internal/store"}},
 	{"internal/edge/*", []string{"internal/edge"}},
-	{"internal/acme", []string{"internal/cluster", "internal/edge", "internal/edge/routes", "internal/store"}},
+	{"internal/acme", []string{"internal/cluster", "internal/dnszone", "internal/edge", "internal/edge/routes",
+		"internal/store"}},
+	{"internal/dnszone", nil},
+	{"internal/dnszone/*", []string{"internal/dnszone"}},
+	{"internal/site", []string{"internal/cluster", "internal/dnszone", "internal/dnszone/*", "internal/store"}},
 	// A dry run is the API over a copy of the records.
 	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
@@ -155,7 +159,7 @@ var foreign = []struct {
 	{"github.com/google/nftables", []string{"internal/network/*"}},
 	{"github.com/vishvananda/netlink", []string{"internal/network/*"}},
 	{"golang.zx2c4.com/wireguard", []string{"internal/network/wireguard", "cmd/shoal-wireguard"}},
-	{"github.com/miekg/dns", []string{"lab/authority", "internal/network/dns"}},
+	{"github.com/miekg/dns", []string{"lab/authority", "internal/network/dns", "internal/dnszone/rfc2136"}},
 	{"github.com/mholt/acmez/v3", []string{"internal/acme"}},
 	{"github.com/quic-go/quic-go", []string{"internal/edge/proxy"}},
 	{"github.com/letsencrypt/pebble/v2", []string{"lab/authority"}},

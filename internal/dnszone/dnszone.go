@@ -1,0 +1,84 @@
+// Package dnszone is the contract for reading and changing a DNS zone that several swarms share. The providers are in
+// its subpackages and in shoal-aws, and zonetest checks them.
+package dnszone
+
+import (
+	"context"
+	"errors"
+	"slices"
+)
+
+// Type is a type of DNS record.
+type Type string
+
+// The types that providers support.
+const (
+	A    Type = "A"
+	AAAA Type = "AAAA"
+	TXT  Type = "TXT"
+)
+
+// Key identifies a record set. Name is fully qualified, in lower case and without the final dot. Its first label may
+// be "*".
+type Key struct {
+	Name string
+	Type Type
+}
+
+// Set holds the records of one name and type. A set without values does not exist in the zone.
+type Set struct {
+	Key
+	// TTL is in seconds.
+	TTL uint32
+	// Values are sorted. An address is in the form of [net/netip.Addr.String]. A text has no quotes around it; those
+	// that Shoal writes are at most 255 bytes of ASCII that needs no escapes.
+	Values []string
+}
+
+// Change replaces Old, exactly as it was read, with New. Both have the same key, and at least one has values.
+type Change struct {
+	Old Set
+	New Set
+}
+
+// ErrConflict means that a set has changed since it was read. The caller reads it again.
+var ErrConflict = errors.New("another writer changed the records at the same time")
+
+// Provider gives access to one zone. Its methods may be called concurrently, and return when ctx is done. Errors are
+// shown to users, and contain no credentials.
+type Provider interface {
+	// Read returns one set for each key, in the same order, and never from a cache.
+	Read(ctx context.Context, keys []Key) ([]Set, error)
+	// Apply makes all changes or none. No two have the same key. If a set has changed since it was read, Apply either
+	// returns [ErrConflict] or keeps the values that the other writer added.
+	Apply(ctx context.Context, changes []Change) error
+}
+
+// Replace returns the change that gives s these values and this TTL, and reports whether the values differ.
+func (s Set) Replace(values []string, ttl uint32) (Change, bool) {
+	values = slices.Compact(slices.Sorted(slices.Values(values)))
+	return Change{Old: s, New: Set{Key: s.Key, TTL: ttl, Values: values}}, !slices.Equal(s.Values, values)
+}
+
+// maxAttempts bounds how often [Edit] starts over.
+const maxAttempts = 5
+
+// Edit reads the sets of keys and applies the changes that plan returns for them. It starts over after a conflict.
+func Edit(ctx context.Context, p Provider, keys []Key, plan func([]Set) []Change) error {
+	for range maxAttempts {
+		sets, err := p.Read(ctx, keys)
+		if err != nil {
+			return err
+		}
+
+		changes := plan(sets)
+		if len(changes) == 0 {
+			return nil
+		}
+		if err := p.Apply(ctx, changes); !errors.Is(err, ErrConflict) {
+			return err
+		}
+	}
+
+	return ErrConflict
+}
