@@ -62,6 +62,7 @@ var layers = []struct {
 	{"internal/dnszone", nil},
 	{"internal/dnszone/*", []string{"internal/dnszone"}},
 	{"internal/site", []string{"internal/cluster", "internal/dnszone", "internal/dnszone/*", "internal/store"}},
+	{"internal/console/wire", []string{"internal/usage"}},
 	// A dry run is the API over a copy of the records.
 	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.

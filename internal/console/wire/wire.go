@@ -1,0 +1,116 @@
+// Package wire defines the messages between the console's page and its server. It holds no logic.
+//
+// Paths are relative to the page's origin. On the Engine API they are below [Prefix].
+//
+//	GET  /api/stream?view=V&view=V    a [Frame] a line
+//	GET  /api/views/V                 one view, once
+//	GET  /api/metrics                 as /shoal/v1/metrics
+//	GET  /api/logs                    as /shoal/v1/logs
+//	POST /api/actions/A/preview       [Input]; returns [Preview]
+//	POST /api/actions/A               [Input]; returns [Outcome]
+//	GET  /api/shell?task=&cols=&rows= a WebSocket; see [ShellMessage]
+//
+// `shoal console` adds these, and wants "Authorization: Bearer TOKEN" for everything else below /api/:
+//
+//	POST /api/session                 {Key}, from the link's "#key="; returns {Token}
+//	GET  /api/swarms                  a [SwarmCard] a line
+//
+// Any status but 200 comes with an [Error]. An empty list or map may be null or absent.
+package wire
+
+import (
+	"encoding/json"
+	"time"
+)
+
+// Prefix is the console's path on the Engine API.
+const Prefix = "/shoal/v1/console"
+
+// Error describes a failed request or view.
+type Error struct {
+	Status  int
+	Message string `json:"message"` // spelled as in the Engine API
+	// Preview comes with status 409 if what an action would do has changed since its preview. Nothing was applied.
+	Preview *Preview `json:",omitempty"`
+}
+
+// Frame is one message of the stream. Frames are between 1 and 10 seconds apart.
+type Frame struct {
+	Now time.Time // by the manager's clock
+	// Views holds a JSON merge patch (RFC 7386) for each view that changed. A stream starts from empty objects.
+	Views map[string]json.RawMessage `json:",omitempty"`
+	// Errors holds all views that fail at present. Their content is out of date.
+	Errors map[string]Error `json:",omitempty"`
+}
+
+// Input holds an action's arguments. Each field names the actions that read it.
+type Input struct {
+	// Target is the name or ID of a service (scale, restart, image, rollback, run), a stack (deploy, rollback-stack,
+	// remove-stack), a node (drain, activate, label), or a secret or config (rotate-secret, rotate-config).
+	Target string
+	// Basis is that of the preview that the user confirmed.
+	Basis string `json:",omitempty"`
+
+	Replicas *uint64           `json:",omitempty"` // scale
+	Image    string            `json:",omitempty"` // image
+	Labels   map[string]string `json:",omitempty"` // label: replaces all
+	Data     string            `json:",omitempty"` // rotate-secret, rotate-config
+	// Revision is the one to return to (rollback-stack), or Source.Latest when the editor opened (deploy).
+	Revision int    `json:",omitempty"`
+	Files    []File `json:",omitempty"` // deploy: the Compose files, in merge order
+	// Attachments are the files that Files refer to, such as ".env" for variables. They are not stored (deploy).
+	Attachments []File `json:",omitempty"`
+	Prune       bool   `json:",omitempty"` // deploy: remove the services that Files lack
+}
+
+// File is a text file.
+type File struct{ Name, Text string }
+
+// Preview says what an action would do.
+type Preview struct {
+	Changes  []Change // empty if nothing would change
+	Warnings []string
+	Basis    string // identifies the changes and the state that they start from
+}
+
+// Change describes the change to one object.
+type Change struct {
+	Kind   string // service, network, secret, config or node
+	Action string // create, update or remove
+	Name   string
+	Fields []Field
+	Effect string // such as "3 tasks replaced, 1 at a time"
+}
+
+// Field is a changed setting. An empty value means unset.
+type Field struct{ Path, From, To string }
+
+// Outcome reports an action that was applied.
+type Outcome struct {
+	Message string
+}
+
+// ShellProtocol is the shell's WebSocket subprotocol. Under `shoal console` the page offers "token.TOKEN" as a second
+// one, since it cannot set headers.
+const ShellProtocol = "shoal"
+
+// ShellMessage is a text frame of the shell. Binary frames carry the terminal's bytes, in both directions.
+type ShellMessage struct {
+	// The page sends these when the terminal is resized.
+	Cols int `json:",omitempty"`
+	Rows int `json:",omitempty"`
+	// The server's last message has one of these.
+	ExitCode *int   `json:",omitempty"`
+	Error    string `json:",omitempty"`
+}
+
+// SwarmCard describes a context. Each is sent at once, and again with its Status or Error.
+type SwarmCard struct {
+	Name    string
+	Host    string
+	Current bool    // it is this page's swarm
+	URL     string  // opens its console
+	Connect string  // the command that creates this context on another machine, if it is remote
+	Status  *Status `json:",omitempty"`
+	Error   string  `json:",omitempty"`
+}
