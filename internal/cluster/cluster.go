@@ -47,6 +47,15 @@ const (
 	KindCertificate Kind = "certificate"
 )
 
+// The kinds of record for alerts. They need [Level3].
+const (
+	KindAlert     Kind = "alert"      // a problem, present or past
+	KindAlertRule Kind = "alert-rule" // when a problem counts as one
+	KindReceiver  Kind = "receiver"   // where notices go
+	KindSilence   Kind = "silence"    // holds notices back
+	KindNotice    Kind = "notice"     // a message that is yet to be delivered
+)
+
 // Object is a record. Values in the store are immutable; call [Object.Clone] before modifying one.
 type Object interface {
 	// Kind returns the record's kind, which is constant per Go type.

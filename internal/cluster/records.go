@@ -254,6 +254,16 @@ func New(k Kind) Object {
 		return &UnlockKey{}
 	case KindCredentials:
 		return &Credentials{}
+	case KindAlert:
+		return &Alert{}
+	case KindAlertRule:
+		return &AlertRule{}
+	case KindReceiver:
+		return &Receiver{}
+	case KindSilence:
+		return &Silence{}
+	case KindNotice:
+		return &Notice{}
 	case KindEdge:
 		return &Edge{}
 	case KindCertificate:
@@ -269,6 +279,7 @@ func Kinds() []Kind {
 		KindSwarm, KindNode, KindService, KindTask, KindNetwork, KindClaim,
 		KindAuthority, KindSecret, KindSecretData, KindConfig, KindCredentials, KindUnlockKey,
 		KindEdge, KindCertificate,
+		KindAlert, KindAlertRule, KindReceiver, KindSilence, KindNotice,
 	}
 }
 

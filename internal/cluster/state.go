@@ -6,6 +6,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
+// NodeLeftMessage is the status message of a node that is down because it left the swarm.
+const NodeLeftMessage = "the node left the swarm"
+
 // stateOrder ranks the states in a task's lifecycle, with Swarm's numbers. swarm.TaskState is a string, so comparing
 // with < compiles but is wrong; use [StateOrder].
 var stateOrder = map[swarm.TaskState]int{

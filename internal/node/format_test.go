@@ -91,6 +91,11 @@ func sampleRecords() []cluster.Object {
 		ID:   "secret1",
 		Data: []byte("of no use to anybody\x00\xff"),
 	}, config,
+		&cluster.Alert{AlertInfo: cluster.AlertInfo{ID: "alert1", Rule: "busy", Since: at, ClearedAt: at}},
+		&cluster.AlertRule{Spec: cluster.AlertRuleSpec{Name: "busy", For: time.Minute, Node: "*", Above: "cpu=1.5"}},
+		&cluster.Receiver{ID: "receiver1", Spec: cluster.ReceiverSpec{Name: "ops", Type: cluster.ReceiverSlack}},
+		&cluster.Silence{ID: "silence1", Spec: cluster.SilenceSpec{Stack: "shop"}, Until: at},
+		&cluster.Notice{ID: "notice1", ReceiverID: "receiver1", Failures: 1, RetryAt: at.AddDate(100, 0, 0)},
 		&cluster.Credentials{ID: "service1", Auth: map[string]string{"docker.io/library/hello": "e30="}},
 		&cluster.Edge{ID: cluster.SingletonID, Token: "token"}, &cluster.Certificate{ID: "www.example.test", Failures: 1},
 		&cluster.UnlockKey{ID: cluster.SingletonID}}
@@ -214,6 +219,11 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Secret](snap, add)
 	addAll[*cluster.SecretData](snap, add)
 	addAll[*cluster.Config](snap, add)
+	addAll[*cluster.Alert](snap, add)
+	addAll[*cluster.AlertRule](snap, add)
+	addAll[*cluster.Receiver](snap, add)
+	addAll[*cluster.Silence](snap, add)
+	addAll[*cluster.Notice](snap, add)
 	addAll[*cluster.Credentials](snap, add)
 	addAll[*cluster.UnlockKey](snap, add)
 }

@@ -54,6 +54,15 @@ type Report struct {
 	Services    map[string]Row `json:",omitempty"` // by ID
 	Kills       []Kill         `json:",omitempty"`
 	HistoryFull bool           `json:",omitempty"` // the node has no room for another series
+	Limits      *Limits        `json:",omitempty"` // nil from a node below feature level 3
+}
+
+// Limits says how close a node is to running out of something.
+type Limits struct {
+	// Disk and Memory are the shares in use, from 0 to 1.
+	Disk, Memory Value
+	// NotBefore and NotAfter are those of the node's certificate.
+	NotBefore, NotAfter time.Time
 }
 
 // Sums adds up simultaneous rows by service ID.

@@ -102,7 +102,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	departures, _ := env.Observed.(reconcile.DepartureObserver)
 	switch {
 	case heard && departures != nil && departures.Gone(n.ID):
-		plan := planStatus(n, swarm.NodeStateDown, "the node left the swarm", "it announced its departure")
+		plan := planStatus(n, swarm.NodeStateDown, cluster.NodeLeftMessage, "it announced its departure")
 		plan.ReplanAt = env.Now.Add(pollInterval)
 		return plan
 	case !env.Now.Before(deadline):
