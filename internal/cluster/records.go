@@ -264,6 +264,14 @@ func New(k Kind) Object {
 		return &Silence{}
 	case KindNotice:
 		return &Notice{}
+	case KindConsole:
+		return &Console{}
+	case KindAccount:
+		return &Account{}
+	case KindSession:
+		return &Session{}
+	case KindAudit:
+		return &Audit{}
 	case KindEdge:
 		return &Edge{}
 	case KindCertificate:
@@ -278,6 +286,7 @@ func Kinds() []Kind {
 	return []Kind{
 		KindSwarm, KindNode, KindService, KindTask, KindNetwork, KindClaim,
 		KindAuthority, KindSecret, KindSecretData, KindConfig, KindCredentials, KindUnlockKey,
+		KindConsole, KindAccount, KindSession, KindAudit,
 		KindEdge, KindCertificate,
 		KindAlert, KindAlertRule, KindReceiver, KindSilence, KindNotice,
 	}

@@ -97,6 +97,9 @@ func sampleRecords() []cluster.Object {
 		&cluster.Silence{ID: "silence1", Spec: cluster.SilenceSpec{Stack: "shop"}, Until: at},
 		&cluster.Notice{ID: "notice1", ReceiverID: "receiver1", Failures: 1, RetryAt: at.AddDate(100, 0, 0)},
 		&cluster.Credentials{ID: "service1", Auth: map[string]string{"docker.io/library/hello": "e30="}},
+		&cluster.Console{ID: cluster.SingletonID, Spec: cluster.ConsoleSpec{Host: "console.example.test", Port: 8443}},
+		&cluster.Account{ID: "anna", Grants: []cluster.Grant{"operator:shop"}, InvitedUntil: at},
+		&cluster.Session{ID: "hash", Accounts: []string{"anna"}, EndsAt: at}, &cluster.Audit{ID: "1", Who: "anna"},
 		&cluster.Edge{ID: cluster.SingletonID, Token: "token"}, &cluster.Certificate{ID: "www.example.test", Failures: 1},
 		&cluster.UnlockKey{ID: cluster.SingletonID}}
 }

@@ -45,6 +45,11 @@ func ListPrefix[T cluster.Object](s *Snapshot, prefix string) iter.Seq[T] {
 	return castRecords[T](s.tables.list(zero.Kind(), "", prefix))
 }
 
+// Count returns the number of records of a kind.
+func (s *Snapshot) Count(k cluster.Kind) int {
+	return s.tables.trees[schema.tableFor(k).primaryTree].Len()
+}
+
 // Swarm returns the swarm's settings, or nil if they have not been written yet.
 func (s *Snapshot) Swarm() *cluster.Swarm {
 	o, _ := Get[*cluster.Swarm](s, cluster.SingletonID)
@@ -152,13 +157,33 @@ func getByName[T cluster.Object](s *Snapshot, name string) (T, bool) {
 // Tx is a writable snapshot whose reads see its own writes. It is not safe for concurrent use.
 type Tx struct {
 	*Snapshot
+	base    *Snapshot
 	changes []Change
 }
 
 func (s *Store) beginTx() *Tx {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &Tx{Snapshot: &Snapshot{tables: s.tables.publish().fork(), index: s.index, entryTime: s.entryTime}}
+
+	base := s.snapshotLocked()
+	return &Tx{Snapshot: &Snapshot{tables: base.tables.fork(), index: s.index, entryTime: s.entryTime}, base: base}
+}
+
+// Base returns the records as they were before the transaction's writes.
+func (tx *Tx) Base() *Snapshot { return tx.base }
+
+// Events describes the writes so far, each relative to [Tx.Base].
+func (tx *Tx) Events() []Event {
+	events := make([]Event, len(tx.changes))
+	for i, c := range tx.changes {
+		events[i] = Event{
+			Kind: c.Kind,
+			ID:   c.ID,
+			Old:  tx.base.tables.get(c.Kind, c.ID),
+			New:  c.Value,
+		}
+	}
+	return events
 }
 
 // Write adds a change to the transaction. The caller must not modify the change's record afterwards.

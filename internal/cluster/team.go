@@ -1,0 +1,270 @@
+package cluster
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"net"
+	"net/mail"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/edge"
+)
+
+// The kinds of record behind a team's console. They need [Level3] and have no state part.
+const (
+	KindConsole Kind = "console" // at most one
+	KindAccount Kind = "account"
+	KindSession Kind = "session"
+	KindAudit   Kind = "audit"
+)
+
+const (
+	// ConsoleOwner is the Owner of the claim on the console's port.
+	ConsoleOwner = "console"
+	// DefaultConsolePort is the TCP port on which managers serve a team's console.
+	DefaultConsolePort = 8443
+	// CallbackPath is where an OIDC provider sends the browser back to.
+	CallbackPath = "/auth/callback"
+
+	// GroupPrefix and MailPrefix start the names of accounts that give roles to an OIDC provider's users.
+	GroupPrefix = "group:"
+	MailPrefix  = "mail:"
+
+	maxAccountName = 256
+)
+
+// Console holds the settings of a team's console. It is kept while the console is off.
+type Console struct {
+	ID string
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	Enabled bool `json:",omitempty"`
+	Spec    ConsoleSpec
+}
+
+// ConsoleSpec holds the user's settings of a team's console.
+type ConsoleSpec struct {
+	Host string
+	Port uint16
+	// CertSecret names the secret with the certificate chain and its key, in PEM. If empty, the edge orders them.
+	CertSecret string   `json:",omitempty"`
+	OIDC       OIDCSpec `json:"OIDC,omitzero"`
+}
+
+// OIDCSpec describes an OpenID Connect provider. The zero value means none.
+type OIDCSpec struct {
+	Issuer   string
+	ClientID string
+	// Secret names the secret that holds the client secret. A public client has none.
+	Secret string `json:",omitempty"`
+	// GroupsClaim names the claim that lists a person's groups; "" means "groups".
+	GroupsClaim string `json:",omitempty"`
+	// CACert, in PEM, replaces the host's roots for reaching the provider.
+	CACert string `json:",omitempty"`
+}
+
+// Account gives roles to a user with a password, or to the provider's users with a group or mail address. Its ID is
+// its name; see [ParseAccountName]. The API serves only [AccountStatus].
+type Account struct {
+	ID string
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	Grants       []Grant `json:",omitempty"`
+	PasswordHash string  `json:",omitempty"`
+	// Invitation is the [HashToken] of the key that sets the password, once and until InvitedUntil.
+	Invitation   string    `json:",omitempty"`
+	InvitedUntil time.Time `json:"InvitedUntil,omitzero"`
+}
+
+// Session is a sign-in to a team's console. Its ID is the [HashToken] of the browser's cookie.
+type Session struct {
+	ID string
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	// Name is a user's name or, after a sign-in by OIDC, the verified mail address or else "oidc:SUBJECT".
+	Name string
+	OIDC bool `json:",omitempty"`
+	// Accounts names the accounts whose current roles apply.
+	Accounts []string
+	EndsAt   time.Time
+}
+
+// Audit records who changed one object, at CreatedAt. IDs sort by age.
+type Audit struct {
+	ID string
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	Who    string
+	Via    string // how Who was identified, such as "socket" or "password"
+	Action string // a verb, such as "create" or "scale"
+	Object Kind
+	Name   string `json:",omitempty"`
+	Stack  string `json:",omitempty"`
+	// Detail summarizes the change. It has no values of variables, labels, configs or secrets.
+	Detail string `json:",omitempty"`
+}
+
+// AuditQuery selects audit entries. Zero fields select all.
+type AuditQuery struct {
+	Stack  string
+	Who    string
+	Since  time.Time
+	Before string // the ID of the last entry of the previous page
+	Limit  int
+}
+
+// Team is the API's description of a team's console.
+type Team struct {
+	Enabled bool
+	Spec    ConsoleSpec
+	// Problems says why browsers may not reach the console.
+	Problems []string
+	Accounts []AccountStatus
+	// Sessions counts the sessions by Session.Name.
+	Sessions map[string]int
+}
+
+// AccountStatus describes an account without its keys.
+type AccountStatus struct {
+	Name   string
+	Grants []Grant
+	SignIn string // "password", "invited", "invitation expired" or "OIDC"
+}
+
+// AccountRequest names an account to change. Each operation reads only the fields that it needs.
+type AccountRequest struct {
+	Name  string
+	Roles []string `json:",omitempty"`
+	// Invitation is the [HashToken] of a key that the caller chose, so that a repeated request has the same result.
+	Invitation string `json:",omitempty"`
+}
+
+// SignIn asks the leader for a session, for a person whom a manager has identified.
+type SignIn struct {
+	Session Session
+	// Version is that of the record that the manager checked: the Account or, for OIDC, the Console.
+	Version uint64
+	// PasswordHash, if set, replaces the account's invitation.
+	PasswordHash string `json:",omitempty"`
+}
+
+// HashToken returns the form in which a random token is stored.
+func HashToken(token string) string {
+	sum := sha256.Sum256([]byte(token))
+	return hex.EncodeToString(sum[:])
+}
+
+// ParseAccountName returns an account's ID: USER, group:GROUP or mail:ADDRESS. Only groups are case-sensitive.
+func ParseAccountName(text string) (string, error) {
+	text = strings.TrimSpace(text)
+	name := LowerASCII(text)
+	if len(text) > maxAccountName || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
+		return "", invalidArgument("invalid name %.40q: use at most %d printable characters", text, maxAccountName)
+	}
+
+	if group, ok := strings.CutPrefix(name, GroupPrefix); ok && group != "" {
+		return GroupPrefix + strings.TrimSpace(text[len(GroupPrefix):]), nil
+	}
+	if address, ok := strings.CutPrefix(name, MailPrefix); ok {
+		if a, err := mail.ParseAddress(address); err == nil && a.Address == address && !strings.Contains(name, "*") {
+			return name, nil
+		}
+	}
+	if name == "" || name[0] == '-' || strings.Trim(name, nameCharacters+"@+") != "" {
+		return "", invalidArgument("invalid name %q: give a user (a-z, 0-9, . _ - + @), group:GROUP or mail:ADDRESS", text)
+	}
+
+	return name, nil
+}
+
+// LowerASCII lowers only A to Z. Unicode's rules would turn other people's names, with a Kelvin sign, into ours.
+func LowerASCII(name string) string {
+	return strings.Map(func(r rune) rune {
+		if r > unicode.MaxASCII {
+			return r
+		}
+		return unicode.ToLower(r)
+	}, name)
+}
+
+// IsUser reports whether the account signs in with a password.
+func (a *Account) IsUser() bool { return !strings.Contains(a.ID, ":") }
+
+// String describes the record without revealing its hashes.
+func (a *Account) String() string { return "account " + a.ID }
+
+// GoString keeps the hashes out of %#v.
+func (a *Account) GoString() string { return a.String() }
+
+// Origin returns the console's URL as browsers send it in the Origin header.
+func (s *ConsoleSpec) Origin() string {
+	return "https://" + strings.TrimSuffix(net.JoinHostPort(s.Host, strconv.Itoa(int(s.Port))), ":443")
+}
+
+// InvitationLink returns the link by which a user chooses a password. Browsers send a fragment to no server.
+func (s *ConsoleSpec) InvitationLink(key string) string { return s.Origin() + "/#invite=" + key }
+
+// Normalize checks the settings and fills in defaults. Errors are InvalidArgument.
+func (s *ConsoleSpec) Normalize() error {
+	host, err := edge.ParseHost(s.Host)
+	if err != nil || host == "" {
+		return invalidArgument("invalid host %q: give a name such as console.example.org, without scheme or port", s.Host)
+	}
+
+	s.Host = host
+	s.Port = cmp.Or(s.Port, DefaultConsolePort)
+	if s.OIDC == (OIDCSpec{}) {
+		return nil
+	}
+
+	switch u, err := url.Parse(s.OIDC.Issuer); {
+	case err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil:
+		return invalidArgument("invalid OIDC issuer %q: give its https:// URL with --oidc-issuer", s.OIDC.Issuer)
+	case s.OIDC.ClientID == "":
+		return invalidArgument("the OIDC client ID is missing: give it with --oidc-client-id")
+	case s.OIDC.CACert != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.OIDC.CACert)):
+		return invalidArgument("invalid CA certificate: give a PEM file with a line -----BEGIN CERTIFICATE-----")
+	}
+
+	return nil
+}
+
+func (*Console) Kind() Kind                 { return KindConsole }
+func (*Console) Key() string                { return SingletonID }
+func (c *Console) GetMeta() *swarm.Meta     { return &c.Meta }
+func (c *Console) GetStateVersion() *uint64 { return &c.StateVersion }
+func (c *Console) Clone() Object            { return deepCopy(c) }
+func (*Console) MergeState(Object)          {}
+
+func (*Account) Kind() Kind                 { return KindAccount }
+func (a *Account) Key() string              { return a.ID }
+func (a *Account) GetMeta() *swarm.Meta     { return &a.Meta }
+func (a *Account) GetStateVersion() *uint64 { return &a.StateVersion }
+func (a *Account) Clone() Object            { return deepCopy(a) }
+func (*Account) MergeState(Object)          {}
+
+func (*Session) Kind() Kind                 { return KindSession }
+func (s *Session) Key() string              { return s.ID }
+func (s *Session) GetMeta() *swarm.Meta     { return &s.Meta }
+func (s *Session) GetStateVersion() *uint64 { return &s.StateVersion }
+func (s *Session) Clone() Object            { return deepCopy(s) }
+func (*Session) MergeState(Object)          {}
+
+func (*Audit) Kind() Kind                 { return KindAudit }
+func (a *Audit) Key() string              { return a.ID }
+func (a *Audit) GetMeta() *swarm.Meta     { return &a.Meta }
+func (a *Audit) GetStateVersion() *uint64 { return &a.StateVersion }
+func (a *Audit) Clone() Object            { return deepCopy(a) }
+func (*Audit) MergeState(Object)          {}

@@ -1,0 +1,80 @@
+// Package roles decides who may do what to which stack, and carries a request's [Person] between managers.
+//
+// Code that shows something asks [Person.May]. Changes need no check by their callers: package control passes each
+// record that a transaction writes to [Person.CheckChange]. That includes the fence, which keeps an operator from
+// reaching the hosts or other stacks. The fence is an allow list, so new fields, labels and kinds of record are closed.
+package roles
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Action is something that a role may allow. Its value completes "anna may not …".
+type Action string
+
+// The actions.
+const (
+	See        Action = "see"               // services, tasks, graphs, logs, activity and alerts
+	SeeValues  Action = "see the values of" // variables, arguments, labels, configs and Compose files
+	Operate    Action = "operate"           // scale, restart, run, remove, silence, rotate, show a diff
+	Deploy     Action = "change"            // deploy, change an image, roll back, open a shell
+	Administer Action = "administer"        // nodes, alert rules, receivers, people and settings
+)
+
+// allowedTo returns the roles that allow the action, the weakest first.
+func (a Action) allowedTo() []cluster.Role {
+	switch a {
+	case See:
+		return []cluster.Role{cluster.RoleViewer, cluster.RoleOperator, cluster.RoleAdmin}
+	case SeeValues, Operate, Deploy:
+		return []cluster.Role{cluster.RoleOperator, cluster.RoleAdmin}
+	}
+	return []cluster.Role{cluster.RoleAdmin}
+}
+
+// Person is the author of a request. The zero value may do nothing.
+type Person struct {
+	Name string
+	// Via says how the person was identified: "socket", "certificate", "tcp", "password" or "OIDC".
+	Via    string
+	Grants []cluster.Grant
+}
+
+// Admin returns a person who may do everything, as every user of the Engine API may.
+func Admin(name, via string) Person {
+	return Person{Name: name, Via: via, Grants: []cluster.Grant{cluster.Grant(cluster.RoleAdmin)}}
+}
+
+// May reports whether p may do the action to the stack. "" stands for nodes and everything else outside stacks.
+func (p Person) May(a Action, stack string) bool {
+	allowed := a.allowedTo()
+	return slices.ContainsFunc(p.Grants, func(g cluster.Grant) bool {
+		return slices.Contains(allowed, g.Role()) && g.Covers(stack)
+	})
+}
+
+// Check returns a PermissionDenied error that names the missing role, unless [Person.May] is true.
+func (p Person) Check(a Action, stack string) error {
+	switch role := a.allowedTo()[0]; {
+	case p.May(a, stack):
+		return nil
+	case role == cluster.RoleAdmin:
+		return denied("%s may not %s the swarm: that takes the role admin", p.Name, a)
+	case stack == "":
+		return denied("%s may not %s what belongs to no stack: ask an admin for the role %s", p.Name, a, role)
+	default:
+		return denied("%s may not %s stack %s: ask an admin for the role %s:%s", p.Name, a, stack, role, stack)
+	}
+}
+
+// Scope returns a key for caches. People with the same key have the same rights.
+func (p Person) Scope() string { return fmt.Sprint(p.Grants) }
+
+func denied(format string, args ...any) error {
+	return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(format, args...))
+}
