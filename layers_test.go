@@ -77,6 +77,7 @@ var layers = []struct {
 	{"internal/network/overhead", nil},
 	{"internal/network/sockets", nil},
 	{"internal/doctor", []string{"internal/network/firewall", "internal/network/overhead", "internal/network/sockets"}},
+	{"internal/retire", []string{"internal/setup"}},
 	{"internal/setup", []string{"internal/doctor", "internal/durable", "internal/release"}},
 	{"internal/network/*", []string{"internal/durable", "internal/network", "internal/network/*", "internal/engine"}},
 	// The runner knows no planner, and no planner knows another.
@@ -118,7 +119,8 @@ var layers = []struct {
 	// Except doctor, which also works without a daemon.
 	{"cmd/shoal/internal/doctor", []string{"cmd/shoal/internal/daemon", "internal/doctor"}},
 	// And machines, which installs the daemon.
-	{"cmd/shoal/internal/machines", []string{"cmd/shoal/internal/daemon", "internal/doctor", "internal/release", "internal/setup"}},
+	{"cmd/shoal/internal/machines", []string{"cmd/shoal/internal/daemon", "internal/doctor", "internal/release",
+		"internal/retire", "internal/setup"}},
 	// And compose, which checks files as a manager would.
 	{"cmd/shoal/internal/compose", []string{"cmd/shoal/internal/edge", "internal/cluster", "internal/runnable", "internal/template"}},
 	{"cmd/shoal/internal/stack", []string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},

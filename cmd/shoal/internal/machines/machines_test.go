@@ -229,28 +229,3 @@ func TestEnsureContextOverwritesNothing(t *testing.T) {
 		}
 	}
 }
-
-func TestHoldsUp(t *testing.T) {
-	node := swarm.Node{ID: "old", Status: swarm.NodeStatus{State: swarm.NodeStateReady}}
-	for _, tt := range []struct {
-		node           string
-		slot           int
-		desired, state swarm.TaskState
-		want           bool
-	}{
-		{"old", 0, "shutdown", "running", true},
-		{"old", 1, "shutdown", "shutdown", false},
-		{"", 1, "running", "pending", true},
-		{"new", 1, "ready", "ready", true},
-		{"new", 1, "running", "running", false},
-		{"new", 1, "complete", "complete", false},
-		{"new", 1, "remove", "starting", false},
-		{"", 2, "running", "pending", false},
-	} {
-		task := swarm.Task{ServiceID: "web", NodeID: tt.node, Slot: tt.slot, DesiredState: tt.desired}
-		task.Status.State = tt.state
-		if got := holdsUp(task, node, map[slot]bool{{"web", 1}: true}); got != tt.want {
-			t.Errorf("%+v: got %t", tt, got)
-		}
-	}
-}

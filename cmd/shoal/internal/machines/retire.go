@@ -1,9 +1,7 @@
 package machines
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/retire"
 	"shoal.dev/shoal/internal/setup"
 )
 
@@ -56,33 +55,18 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 		return err
 	}
 
-	type step struct {
-		name string
-		do   func(context.Context) error
-	}
-	steps := []step{{"drain", r.drain}, {"move tasks", r.waitForTasks}}
-	if isManager(r.node) {
-		steps = append(steps, step{"demote", r.demote})
-	}
-	if !isDown(r.node) {
-		steps = append(steps, step{"leave", r.leave})
-	}
-	steps = append(steps, step{"remove", r.remove})
-
+	steps := r.steps()
 	var p progress
 	for _, s := range steps {
-		p.pending = append(p.pending, s.name)
+		p.pending = append(p.pending, s.Name)
 	}
 
 	out, name := r.cli.Out(), nodeName(r.node)
 	for i, s := range steps {
-		fmt.Fprintf(out, "[%d/%d] %s\n", i+1, len(steps), s.name)
-		stepCtx, cancel := context.WithTimeout(ctx, r.timeout+requestTimeout)
-		err := s.do(stepCtx)
-		cancel()
-		if err != nil {
+		fmt.Fprintf(out, "[%d/%d] %s\n", i+1, len(steps), s.Name)
+		if err := s.Do(ctx); err != nil {
 			next := runAgain
-			if slices.Contains(p.pending, "leave") {
+			if slices.Contains(p.pending, retire.Leave) {
 				next += "\nTo keep the node, run: shoal node update --availability active " + name
 			}
 
@@ -100,6 +84,18 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 	return nil
 }
 
+func (r *retirement) steps() []retire.Step {
+	api := r.swarm.api
+	plan := retire.Retirement{
+		API:      api,
+		DialNode: func(id string) (*client.Client, error) { return daemon.NewClient(api, daemon.HeaderNode, id) },
+		Node:     r.node,
+		Timeout:  r.timeout,
+		Force:    r.force,
+	}
+	return plan.Steps()
+}
+
 // findNode resolves ref, and refuses a node whose retirement could not be completed.
 func (r *retirement) findNode(ctx context.Context, ref string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -115,12 +111,13 @@ func (r *retirement) findNode(ctx context.Context, ref string) error {
 		return err
 	}
 
-	r.node.ID = ref
 	if ref == "self" {
-		r.node.ID = self.Info.Swarm.NodeID
+		ref = self.Info.Swarm.NodeID
 	}
 
-	switch err := r.refreshNode(ctx); {
+	result, err := r.swarm.api.NodeInspect(ctx, ref, client.NodeInspectOptions{})
+	r.node = result.Node
+	switch {
 	case err != nil:
 		return err
 	case r.node.ID != self.Info.Swarm.NodeID:
@@ -148,121 +145,4 @@ func (r *retirement) checkQuorum(ctx context.Context) error {
 	}
 
 	return nil
-}
-
-func (r *retirement) refreshNode(ctx context.Context) error {
-	result, err := r.swarm.api.NodeInspect(ctx, r.node.ID, client.NodeInspectOptions{})
-	if err == nil {
-		r.node = result.Node
-	}
-
-	return err
-}
-
-// updateSpec tries again if it fails, since the node's own reports also change the version of its record.
-func (r *retirement) updateSpec(ctx context.Context, change func(*swarm.NodeSpec)) error {
-	return setup.Poll(ctx, settleTimeout, func(context.Context) error {
-		if err := r.refreshNode(ctx); err != nil {
-			return err
-		}
-
-		options := client.NodeUpdateOptions{Version: r.node.Version, Spec: r.node.Spec}
-		change(&options.Spec)
-		_, err := r.swarm.api.NodeUpdate(ctx, r.node.ID, options)
-		return err
-	})
-}
-
-func (r *retirement) drain(ctx context.Context) error {
-	return r.updateSpec(ctx, func(s *swarm.NodeSpec) { s.Availability = swarm.NodeAvailabilityDrain })
-}
-
-func (r *retirement) demote(ctx context.Context) error {
-	return r.updateSpec(ctx, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
-}
-
-func (r *retirement) waitForTasks(ctx context.Context) error {
-	// Remember the node's slots, since the swarm may keep no history of tasks.
-	slots := map[slot]bool{}
-	return setup.Poll(ctx, r.timeout, func(ctx context.Context) error {
-		tasks, err := r.swarm.api.TaskList(ctx, client.TaskListOptions{})
-		if err != nil {
-			return err
-		}
-
-		for _, t := range tasks.Items {
-			if t.NodeID == r.node.ID && t.Slot != 0 && !r.force {
-				slots[slot{t.ServiceID, t.Slot}] = true
-			}
-		}
-
-		i := slices.IndexFunc(tasks.Items, func(t swarm.Task) bool { return holdsUp(t, r.node, slots) })
-		if i < 0 {
-			return nil
-		}
-
-		return r.describeTask(ctx, tasks.Items[i])
-	})
-}
-
-// slot identifies a replica of a service.
-type slot struct {
-	serviceID string
-	number    int
-}
-
-// holdsUp reports whether t has yet to stop on the drained node n, or to start elsewhere in one of n's slots.
-func holdsUp(t swarm.Task, n swarm.Node, slots map[slot]bool) bool {
-	switch t.Status.State {
-	case swarm.TaskStateComplete, swarm.TaskStateShutdown, swarm.TaskStateFailed, swarm.TaskStateRejected,
-		swarm.TaskStateOrphaned, swarm.TaskStateRemove:
-		return false
-	}
-
-	if t.NodeID == n.ID {
-		return t.ServiceID != "" && !isDown(n) // a node that is down reports nothing
-	}
-
-	isWanted := t.DesiredState != swarm.TaskStateShutdown && t.DesiredState != swarm.TaskStateRemove
-	return isWanted && slots[slot{t.ServiceID, t.Slot}] && t.Status.State != swarm.TaskStateRunning
-}
-
-func (r *retirement) describeTask(ctx context.Context, t swarm.Task) error {
-	result, err := r.swarm.api.ServiceInspect(ctx, t.ServiceID, client.ServiceInspectOptions{})
-	if err != nil {
-		return err
-	}
-
-	service := result.Service.Spec.Name
-	if t.NodeID == r.node.ID {
-		return fmt.Errorf("a task of %s has not stopped; see: shoal service ps %[1]s", service)
-	}
-
-	return fmt.Errorf("%s.%d does not run elsewhere: %s\nsee 'shoal service explain %[1]s', or add --force",
-		service, t.Slot, cmp.Or(t.Status.Err, string(t.Status.State)))
-}
-
-// leave asks the node to leave until the managers see it go. It refuses while it still acts as a manager, and leaving
-// cuts off its response.
-func (r *retirement) leave(ctx context.Context) error {
-	api, err := daemon.NewClient(r.swarm.api, daemon.HeaderNode, r.node.ID)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-
-	return setup.Poll(ctx, requestTimeout, func(ctx context.Context) error {
-		result, err := r.swarm.api.NodeInspect(ctx, r.node.ID, client.NodeInspectOptions{})
-		if err != nil || isDown(result.Node) {
-			return err
-		}
-
-		_, err = api.SwarmLeave(ctx, client.SwarmLeaveOptions{})
-		return errors.Join(errors.New("it is still in the swarm"), err)
-	})
-}
-
-func (r *retirement) remove(ctx context.Context) error {
-	_, err := r.swarm.api.NodeRemove(ctx, r.node.ID, client.NodeRemoveOptions{})
-	return err
 }

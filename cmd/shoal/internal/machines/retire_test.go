@@ -2,7 +2,6 @@ package machines
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"testing"
 
@@ -10,29 +9,14 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// fakeNodes lists nodes, and inspects and updates the first. It refuses as many updates as it has conflicts.
+// fakeNodes lists nodes.
 type fakeNodes struct {
 	client.APIClient
-	nodes     []swarm.Node
-	conflicts int
+	nodes []swarm.Node
 }
 
 func (f *fakeNodes) NodeList(context.Context, client.NodeListOptions) (client.NodeListResult, error) {
 	return client.NodeListResult{Items: f.nodes}, nil
-}
-
-func (f *fakeNodes) NodeInspect(context.Context, string, client.NodeInspectOptions) (client.NodeInspectResult, error) {
-	return client.NodeInspectResult{Node: f.nodes[0]}, nil
-}
-
-func (f *fakeNodes) NodeUpdate(_ context.Context, _ string, o client.NodeUpdateOptions) (client.NodeUpdateResult, error) {
-	if f.conflicts > 0 {
-		f.conflicts--
-		return client.NodeUpdateResult{}, errors.New("update out of sequence")
-	}
-
-	f.nodes[0].Spec = o.Spec
-	return client.NodeUpdateResult{}, nil
 }
 
 func TestRetireKeepsAMajority(t *testing.T) {
@@ -57,11 +41,4 @@ func TestRetireKeepsAMajority(t *testing.T) {
 		r := retirement{swarm: &swarmView{api: &api}, node: api.nodes[0]}
 		wantResult(t, managers, "allowed", r.checkQuorum(t.Context()), want)
 	}
-}
-
-func TestDrainOutlastsAConflict(t *testing.T) {
-	api := &fakeNodes{nodes: make([]swarm.Node, 1), conflicts: 1}
-	r := retirement{swarm: &swarmView{api: api}}
-	err := r.drain(t.Context())
-	wantResult(t, "availability", string(api.nodes[0].Spec.Availability), err, "drain")
 }

@@ -74,7 +74,6 @@ func (s *swarmView) checkReady(ctx context.Context, id string) error {
 }
 
 func isReady(n swarm.Node) bool   { return n.Status.State == swarm.NodeStateReady }
-func isDown(n swarm.Node) bool    { return n.Status.State == swarm.NodeStateDown }
 func isManager(n swarm.Node) bool { return n.Spec.Role == swarm.NodeRoleManager }
 
 func isReachable(n swarm.Node) bool {
