@@ -21,6 +21,8 @@ const (
 	// LabelSticky, if true, sends new connections from one client address to the same task, both through published
 	// ports and through VIPs.
 	labelSticky = "shoal.sticky"
+	// LabelBalancer, if true or false, puts all or none of the ports on the swarm's outer load balancer.
+	LabelBalancer = "shoal.balancer"
 )
 
 // Publishing holds a service's parsed routing labels. A service without them has a nil *Publishing.
@@ -114,6 +116,12 @@ func parsePublishAddresses(list string) ([]netip.Prefix, error) {
 }
 
 func validatePublishing(s *swarm.ServiceSpec) error {
+	if v, ok := s.Labels[LabelBalancer]; ok {
+		if _, err := strconv.ParseBool(v); err != nil {
+			return invalidArgument("invalid value %q of label %s: must be true or false", v, LabelBalancer)
+		}
+	}
+
 	_, err := PublishingOf(s.Labels)
 	return err
 }

@@ -49,6 +49,9 @@ type Node struct {
 type Service struct {
 	swarm.Service
 	StateVersion uint64 `json:",omitempty"`
+	// SpreadZones makes zones the default placement preference; see [Service.SpreadsOverZones]. It is set at creation,
+	// from [Level3] on, so that an upgrade changes the placement of no existing service.
+	SpreadZones bool `json:",omitempty"`
 	// Schedule is the status of a scheduled job, and nil for other services.
 	Schedule *ScheduleStatus `json:",omitempty"`
 	// Rebalancing is true from a user's rebalance request until moving tasks no longer improves their spread.

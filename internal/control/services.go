@@ -157,6 +157,7 @@ func (c *Control) CreateService(
 			return err
 		}
 
+		s.SpreadZones = tx.HasLevel(cluster.Level3)
 		tx.Write(store.Create(s.Clone()))
 		tx.Write(store.Create(&cluster.Claim{
 			ID:        cluster.ClaimName(cluster.KindService, spec.Name),

@@ -134,6 +134,10 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 		}
 	}
 
+	if len(pl.spread) == 0 && !t.Global {
+		pl.spread = defaultSpread(set.snap, t.ServiceID)
+	}
+
 	pl.counts = set.countTasks(t.ServiceID, now)
 
 	// Seed the tie-breaker with the task's ID, so that no node is favored across plans.
@@ -186,6 +190,16 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	}
 
 	return pl
+}
+
+// defaultSpread returns the preferences of a service that names none.
+func defaultSpread(snap *store.Snapshot, serviceID string) []string {
+	s, ok := store.Get[*cluster.Service](snap, serviceID)
+	if ok && s.SpreadsOverZones(store.List[*cluster.Node](snap)) {
+		return []string{cluster.ZonePreference}
+	}
+
+	return nil
 }
 
 // spreadGroups returns the node's group for each spread preference. Each preference subdivides the groups of the

@@ -146,7 +146,7 @@ func mayBeUneven(snap *store.Snapshot, svc *cluster.Service, running []*cluster.
 	}
 
 	p := svc.Spec.TaskTemplate.Placement
-	return most-least > 1 || p != nil && len(p.Preferences) > 0
+	return most-least > 1 || p != nil && len(p.Preferences) > 0 || svc.SpreadsOverZones(store.List[*cluster.Node](snap))
 }
 
 // parallelism returns how many tasks may be replaced at a time. Zero means no limit.
