@@ -41,6 +41,8 @@ const (
 	KindUnlockKey Kind = "unlock-key"
 	// KindCredentials is a service's registry credentials. The API never serves them.
 	KindCredentials Kind = "credentials"
+	// KindDNSZone is a DNS zone in which the swarm may change records. It needs [Level3].
+	KindDNSZone Kind = "dns-zone"
 	// KindEdge is the settings of the HTTP proxy, of which there is at most one. It needs [Level2].
 	KindEdge Kind = "edge"
 	// KindCertificate is a host name's certificate. Its key is sent only to nodes with the edge. It needs [Level2].

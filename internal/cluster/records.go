@@ -275,6 +275,8 @@ func New(k Kind) Object {
 		return &Session{}
 	case KindAudit:
 		return &Audit{}
+	case KindDNSZone:
+		return &DNSZone{}
 	case KindEdge:
 		return &Edge{}
 	case KindCertificate:
@@ -290,7 +292,7 @@ func Kinds() []Kind {
 		KindSwarm, KindNode, KindService, KindTask, KindNetwork, KindClaim,
 		KindAuthority, KindSecret, KindSecretData, KindConfig, KindCredentials, KindUnlockKey,
 		KindConsole, KindAccount, KindSession, KindAudit,
-		KindEdge, KindCertificate,
+		KindEdge, KindCertificate, KindDNSZone,
 		KindAlert, KindAlertRule, KindReceiver, KindSilence, KindNotice,
 	}
 }

@@ -29,6 +29,29 @@ func ParseHost(text string) (string, error) {
 	return host, nil
 }
 
+// ParseHostPattern is like [ParseHost], but also accepts a wildcard such as *.example.org.
+func ParseHostPattern(text string) (string, error) {
+	if !strings.Contains(text, "*") {
+		return ParseHost(text)
+	}
+
+	parent, err := ParseHost(strings.TrimPrefix(text, "*."))
+	if addr, _ := netip.ParseAddr(parent); err != nil || addr.IsValid() || !strings.Contains(parent, ".") {
+		return "", fmt.Errorf("%q is not a wildcard such as *.example.org", text)
+	}
+
+	return "*." + parent, nil
+}
+
+// IsWildcard reports whether a result of [ParseHostPattern] is a wildcard.
+func IsWildcard(pattern string) bool { return strings.HasPrefix(pattern, "*.") }
+
+// WildcardFor returns the wildcard that covers host. As in certificates, the star stands for exactly one label.
+func WildcardFor(host string) string {
+	_, parent, _ := strings.Cut(host, ".")
+	return "*." + parent
+}
+
 // IsHost reports whether text has the form that [ParseHost] returns.
 func IsHost(text string) bool {
 	if strings.Contains(text, ":") {

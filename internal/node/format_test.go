@@ -96,6 +96,7 @@ func sampleRecords() []cluster.Object {
 		&cluster.Receiver{ID: "receiver1", Spec: cluster.ReceiverSpec{Name: "ops", Type: cluster.ReceiverSlack}},
 		&cluster.Silence{ID: "silence1", Spec: cluster.SilenceSpec{Stack: "shop"}, Until: at},
 		&cluster.Notice{ID: "notice1", ReceiverID: "receiver1", Failures: 1, RetryAt: at.AddDate(100, 0, 0)},
+		&cluster.DNSZone{ID: "example.test", Published: []string{"www.example.test"}},
 		&cluster.Credentials{ID: "service1", Auth: map[string]string{"docker.io/library/hello": "e30="}},
 		&cluster.Console{ID: cluster.SingletonID, Spec: cluster.ConsoleSpec{Host: "console.example.test", Port: 8443}},
 		&cluster.Account{ID: "anna", Grants: []cluster.Grant{"operator:shop"}, InvitedUntil: at},
