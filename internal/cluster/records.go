@@ -45,7 +45,8 @@ type Node struct {
 	Addrs []netip.Addr `json:",omitempty"`
 }
 
-// Service is a workload that a user wants to run. Spec and PreviousSpec are its spec part; the rest is state.
+// Service is a workload that a user wants to run. Spec, PreviousSpec and DefaultData are its spec part; the rest is
+// state.
 type Service struct {
 	swarm.Service
 	StateVersion uint64 `json:",omitempty"`
@@ -61,6 +62,9 @@ type Service struct {
 	// Met lists the dependencies that have been met once and are never waited for again; see
 	// [Service.UnmetDependencies].
 	Met []string `json:",omitempty"`
+	// DefaultData applies where no [LabelData] is set. It is empty for a service that predates [Level3], whose failover
+	// must not change by an upgrade. No client sends it, and every update keeps it.
+	DefaultData string `json:",omitempty"`
 }
 
 // Task is one attempt to run a service's container on a node. Status, RunningAt and EndedAt are its state part.
@@ -98,6 +102,8 @@ type Task struct {
 	EndedAt   time.Time `json:"EndedAt,omitzero"`
 	// ExposedPort is the container's only exposed TCP port, or 0. It needs [Level2].
 	ExposedPort uint16 `json:",omitempty"`
+	// Data is empty until the task has run with volumes that it follows. It needs [Level3].
+	Data TaskData `json:",omitempty"`
 }
 
 // Network is a swarm-wide network. Its VNI is in DriverState, its subnets in IPAMOptions; both are state.
@@ -281,6 +287,8 @@ func New(k Kind) Object {
 		return &Edge{}
 	case KindCertificate:
 		return &Certificate{}
+	case KindVolume:
+		return &Volume{}
 	}
 
 	return nil
@@ -292,7 +300,7 @@ func Kinds() []Kind {
 		KindSwarm, KindNode, KindService, KindTask, KindNetwork, KindClaim,
 		KindAuthority, KindSecret, KindSecretData, KindConfig, KindCredentials, KindUnlockKey,
 		KindConsole, KindAccount, KindSession, KindAudit,
-		KindEdge, KindCertificate, KindDNSZone,
+		KindEdge, KindCertificate, KindVolume, KindDNSZone,
 		KindAlert, KindAlertRule, KindReceiver, KindSilence, KindNotice,
 	}
 }

@@ -102,6 +102,7 @@ func sampleRecords() []cluster.Object {
 		&cluster.Account{ID: "anna", Grants: []cluster.Grant{"operator:shop"}, InvitedUntil: at},
 		&cluster.Session{ID: "hash", Accounts: []string{"anna"}, EndsAt: at}, &cluster.Audit{ID: "1", Who: "anna"},
 		&cluster.Edge{ID: cluster.SingletonID, Token: "token"}, &cluster.Certificate{ID: "www.example.test", Failures: 1},
+		&cluster.Volume{ID: "volume1", Name: "data", Home: "w1"},
 		&cluster.UnlockKey{ID: cluster.SingletonID}}
 }
 

@@ -117,6 +117,26 @@ func (s *Snapshot) ConfigByName(name string) (*cluster.Config, bool) {
 	return getByName[*cluster.Config](s, name)
 }
 
+// VolumesByName returns the volumes with the name, each of which has another home.
+func (s *Snapshot) VolumesByName(name string) iter.Seq[*cluster.Volume] {
+	return listByIndex[*cluster.Volume](s, byName, name)
+}
+
+// VolumesByHome returns the volumes whose data is on a node.
+func (s *Snapshot) VolumesByHome(nodeID string) iter.Seq[*cluster.Volume] {
+	return listByIndex[*cluster.Volume](s, byNode, nodeID)
+}
+
+// VolumeAt returns the volume with this home and name.
+func (s *Snapshot) VolumeAt(nodeID, name string) (*cluster.Volume, bool) {
+	for v := range s.VolumesByName(name) {
+		if v.Home == nodeID {
+			return v, true
+		}
+	}
+	return nil, false
+}
+
 // IngressNetwork returns the routing mesh's network.
 func (s *Snapshot) IngressNetwork() (*cluster.Network, bool) {
 	for n := range List[*cluster.Network](s) {

@@ -12,6 +12,9 @@ func (s *Snapshot) IsStranded(t *cluster.Task) bool {
 	if t.DesiredState != swarm.TaskStateShutdown || t.Status.State != swarm.TaskStateRunning {
 		return false
 	}
+	if t.Data == cluster.DataSuperseded {
+		return false
+	}
 	if n, ok := Get[*cluster.Node](s, t.NodeID); !ok || n.Status.State != swarm.NodeStateDown {
 		return false
 	}

@@ -84,6 +84,10 @@ func newSchema() (s tableSet) {
 				return ""
 			}},
 		},
+		cluster.KindVolume: {
+			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Volume).Name }},
+			{name: byNode, value: func(o cluster.Object) string { return o.(*cluster.Volume).Home }},
+		},
 		cluster.KindNetwork: {{
 			name:  byName,
 			value: func(o cluster.Object) string { return o.(*cluster.Network).Spec.Name },

@@ -98,6 +98,9 @@ type Frame struct {
 	// Edge replaces the configuration of the node's edge. EdgeGone stops it, as does a complete frame without Edge.
 	Edge     *edge.Config `json:",omitempty"`
 	EdgeGone bool         `json:",omitempty"`
+
+	// Volumes replaces the node's volumes, and applies before Tasks. A complete frame without it means none.
+	Volumes *Volumes `json:",omitempty"`
 }
 
 // File is the payload of a secret or config, or a service's credentials (see [CredentialsFile]). It has the ID of the
@@ -202,6 +205,8 @@ type NodeReport struct {
 	Statuses []TaskStatus `json:",omitempty"`
 	// Facts is set at the start of a session.
 	Facts *Facts `json:",omitempty"`
+	// Volumes holds reports by volume ID.
+	Volumes map[string]cluster.VolumeReport `json:",omitempty"`
 }
 
 // Facts is a node's description of itself.

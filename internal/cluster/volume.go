@@ -1,0 +1,199 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// KindVolume is a named volume whose data the swarm keeps track of. It needs [Level3].
+const KindVolume Kind = "volume"
+
+// Volume tracks the data in one named volume of one node, its home. Replicas on several nodes have a record each,
+// with the same name; no two records share both name and home. Reports is its state part.
+type Volume struct {
+	ID string
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	Name string
+	// Home is the ID of the only node whose data counts.
+	Home string
+	// Epoch starts at 1, for whatever the home has under the name, and rises with every completed move.
+	Epoch uint64
+	// Owners lists the stacks and services whose data this is; see [DataOwner]. An adopted volume has none until a
+	// service takes it.
+	Owners []string `json:",omitempty"`
+	// Users lists the slots that last ran with this data, and UsedAt is the latest of their times.
+	Users  []VolumeUser `json:",omitempty"`
+	UsedAt time.Time    `json:"UsedAt,omitzero"`
+
+	Settings VolumeSettings `json:"Settings,omitzero"`
+	// Declared holds the mounts' labels as last applied to Settings. A label overrides `volume update` only when it
+	// changes.
+	Declared map[string]string `json:",omitempty"`
+	// CopyOn lists the nodes that should keep a copy.
+	CopyOn []string `json:",omitempty"`
+	// Lease is set if the home may write only while it holds a lease. It is a new ID each time that begins.
+	Lease string `json:",omitempty"`
+	// LostAt is when the home was found down or removed, in swarm time. It is zero while the home is up.
+	LostAt time.Time `json:"LostAt,omitzero"`
+
+	// Moving is the move in progress, and LastMove the latest that completed or failed.
+	Moving   *VolumeMove `json:",omitempty"`
+	LastMove *VolumeMove `json:",omitempty"`
+	// Stuck is why the data cannot leave a home that a drain or a constraint excludes.
+	Stuck string `json:",omitempty"`
+	// Former lists the earlier homes that may still have their data.
+	Former []FormerHome `json:",omitempty"`
+
+	// Reports holds the latest report of each node in [Volume.Nodes], by node ID.
+	Reports map[string]VolumeReport `json:",omitempty"`
+}
+
+// VolumeUser is a slot that has run with a volume. It names the service, so that it outlasts `stack rm`.
+type VolumeUser struct {
+	Service string
+	Slot    int
+	// At is when the slot's task was created. If two volumes of a name list a slot, the later one is its own.
+	At time.Time
+}
+
+// MoveSource is where the data of a volume's next epoch comes from.
+type MoveSource string
+
+// The sources of a move.
+const (
+	SourceHome   MoveSource = "home"   // a planned move, which loses nothing
+	SourceCopy   MoveSource = "copy"   // a recovery, from the copy that the target holds
+	SourceBackup MoveSource = "backup" // a restore, whose target may be the home
+)
+
+// MoveStep is how far a move has come.
+type MoveStep string
+
+// The steps of a move, in order. The target reports the first and the last as done.
+const (
+	StepCopying  MoveStep = "copying"  // the target fetches the data while tasks run
+	StepStopping MoveStep = "stopping" // the tasks that use the volume stop
+	StepLast     MoveStep = "last"     // the home admits no container; the target completes and syncs its data
+)
+
+// VolumeMove is one attempt to give a volume a new epoch. The target must not use its data before it is the home.
+type VolumeMove struct {
+	// ID is unique to the attempt. Volumes that move together share it.
+	ID     string
+	To     string // node ID
+	Source MoveSource
+	Step   MoveStep
+	// Since is when the step began or, in [Volume.LastMove], when the move ended. It is in swarm time.
+	Since time.Time
+	// Requested means that a user asked for the move.
+	Requested bool `json:",omitempty"`
+	// Err is why the move failed.
+	Err string `json:",omitempty"`
+}
+
+// FormerHome is a node that was a volume's home in an earlier epoch.
+type FormerHome struct {
+	Node  string
+	Epoch uint64
+	// HandedOver means that the next home received every write. Otherwise only a user may delete the data.
+	HandedOver bool `json:",omitempty"`
+}
+
+// VolumeReport is everything that one node knows about a volume. It replaces the node's previous report.
+type VolumeReport struct {
+	// Epoch is the epoch that the node has acted on: no earlier data is in use or under the volume's name there.
+	Epoch uint64
+	// Size is the size of the node's data or copy in bytes, or 0 if it is unknown.
+	Size int64 `json:",omitempty"`
+
+	// Missing means that the home has no such volume, because a user removed it.
+	Missing bool `json:",omitempty"`
+	// External means that the home's volume was created with options, as for NFS, so the data is not the node's.
+	External bool `json:",omitempty"`
+	// Lease is [Volume.Lease] once the home enforces it on every container.
+	Lease string `json:",omitempty"`
+
+	// CopyEpoch and CopiedAt, in swarm time, date the node's complete copy. They are zero if it has none.
+	CopyEpoch uint64    `json:",omitempty"`
+	CopiedAt  time.Time `json:"CopiedAt,omitzero"`
+	// CopyErr is why the latest attempt to copy failed.
+	CopyErr string `json:",omitempty"`
+
+	// Move is the ID of the move that Done, Pause and MoveErr refer to.
+	Move string `json:",omitempty"`
+	// Done is the latest step that the target has completed.
+	Done MoveStep `json:",omitempty"`
+	// Pause estimates how long the last step will take.
+	Pause time.Duration `json:",omitempty"`
+	// MoveErr, from the home or the target, ends the move.
+	MoveErr string `json:",omitempty"`
+
+	// Aside lists the data of earlier epochs that the node keeps.
+	Aside []AsideData `json:",omitempty"`
+}
+
+// AsideData is the data of an earlier epoch, kept as a plain volume of its node.
+type AsideData struct {
+	Name  string
+	Epoch uint64
+	Size  int64 `json:",omitempty"`
+}
+
+// VolumeProgress holds the figures that a node gives on request. They are never stored.
+type VolumeProgress struct {
+	ID string
+	// Size is the size of the home's data in bytes.
+	Size int64 `json:",omitempty"`
+	// Received counts the bytes that the target of a move has received for it.
+	Received int64 `json:",omitempty"`
+}
+
+// LeaseDuration is how long a home may write after it sent a request for a lease that was then granted.
+const LeaseDuration = 30 * time.Second
+
+// TaskData is what the volume records know of a task.
+type TaskData string
+
+// The values of [Task.Data].
+const (
+	DataRecorded   TaskData = "recorded"   // its volumes have been recorded, which happens only once
+	DataSuperseded TaskData = "superseded" // its data no longer counts, so it is never taken back
+)
+
+func (*Volume) Kind() Kind                 { return KindVolume }
+func (v *Volume) Key() string              { return v.ID }
+func (v *Volume) GetMeta() *swarm.Meta     { return &v.Meta }
+func (v *Volume) GetStateVersion() *uint64 { return &v.StateVersion }
+func (v *Volume) Clone() Object            { return deepCopy(v) }
+
+// MergeState implements [Object].
+func (v *Volume) MergeState(from Object) { v.Reports = from.(*Volume).Reports }
+
+// Nodes returns the sorted IDs of the nodes that have a part in the volume.
+func (v *Volume) Nodes() []string {
+	nodes := append([]string{v.Home}, v.CopyOn...)
+	if v.Moving != nil {
+		nodes = append(nodes, v.Moving.To)
+	}
+	for _, f := range v.Former {
+		nodes = append(nodes, f.Node)
+	}
+
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
+// HomeReport returns the home's report on the current epoch, or the zero value.
+func (v *Volume) HomeReport() VolumeReport {
+	if r := v.Reports[v.Home]; r.Epoch == v.Epoch {
+		return r
+	}
+	return VolumeReport{}
+}
+
+// Closed reports whether a move has reached the steps in which no task may use the volume.
+func (v *Volume) Closed() bool { return v.Moving != nil && v.Moving.Step != StepCopying }

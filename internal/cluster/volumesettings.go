@@ -1,0 +1,131 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// LabelData, on a service or the swarm, chooses whether tasks go where their volumes' data is or, as in Swarm, to any
+// node.
+const (
+	LabelData  = "shoal.data"
+	DataFollow = "follow"
+	DataAny    = "any"
+)
+
+// The labels of a mount's volume that hold its [VolumeSettings].
+const (
+	LabelCopies       = "shoal.copies"
+	LabelEvery        = "shoal.every"
+	LabelRecoverAfter = "shoal.recover-after"
+)
+
+const (
+	maxCopies           = 8
+	defaultCopyInterval = 5 * time.Minute
+	// maxVolumeInterval keeps sums and multiples of the settings from overflowing.
+	maxVolumeInterval = 365 * 24 * time.Hour
+)
+
+// VolumeSettings holds a user's choices for a volume.
+type VolumeSettings struct {
+	// Copies is the number of other nodes that keep a copy.
+	Copies int `json:",omitempty"`
+	// Every is the time between copies; see [VolumeSettings.CopyInterval].
+	Every time.Duration `json:",omitempty"`
+	// RecoverAfter is how long a lost home is waited for before a copy takes over. Zero leaves that to a user.
+	RecoverAfter time.Duration `json:",omitempty"`
+}
+
+// CopyInterval returns the time between copies.
+func (s VolumeSettings) CopyInterval() time.Duration { return cmp.Or(s.Every, defaultCopyInterval) }
+
+// volumeSetters parses each setting from its label. An empty value restores the default.
+var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
+	LabelCopies: func(s *VolumeSettings, value string) error {
+		n, err := strconv.Atoi(cmp.Or(value, "0"))
+		if err != nil || n < 0 || n > maxCopies {
+			return fmt.Errorf("must be a number from 0 to %d", maxCopies)
+		}
+
+		s.Copies = n
+		return nil
+	},
+	LabelEvery: func(s *VolumeSettings, value string) error {
+		return setInterval(&s.Every, value, time.Second)
+	},
+	LabelRecoverAfter: func(s *VolumeSettings, value string) error {
+		return setInterval(&s.RecoverAfter, value, LeaseDuration)
+	},
+}
+
+func setInterval(into *time.Duration, value string, least time.Duration) error {
+	d, err := time.ParseDuration(cmp.Or(value, "0"))
+	switch {
+	case err != nil:
+		return errors.New("must be a duration such as 90s, 10m or 24h")
+	case d != 0 && d < least, d > maxVolumeInterval:
+		return fmt.Errorf("must be between %s and a year, or 0", least)
+	}
+
+	*into = d
+	return nil
+}
+
+// Apply changes the settings that the labels name. After an error, some of them may have changed.
+func (s *VolumeSettings) Apply(labels map[string]string) error {
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		set := volumeSetters[key]
+		if set == nil {
+			return invalidArgument("unknown setting %q: there are %s",
+				key, strings.Join(slices.Sorted(maps.Keys(volumeSetters)), ", "))
+		}
+		if err := set(s, strings.TrimSpace(labels[key])); err != nil {
+			return invalidArgument("invalid value %q of %s: %v", labels[key], key, err)
+		}
+	}
+
+	if s.RecoverAfter > 0 && s.Copies == 0 {
+		return invalidArgument("%s needs a copy to recover from: set %s too", LabelRecoverAfter, LabelCopies)
+	}
+
+	return nil
+}
+
+// SettingLabels returns the labels of a mount's volume that are [VolumeSettings].
+func SettingLabels(m mount.Mount) map[string]string {
+	if m.VolumeOptions == nil {
+		return nil
+	}
+
+	labels := maps.Clone(m.VolumeOptions.Labels)
+	maps.DeleteFunc(labels, func(key, _ string) bool { return volumeSetters[key] == nil })
+	return labels
+}
+
+// FollowsData reports whether the service's tasks go where their data is. sw may be nil.
+func (s *Service) FollowsData(sw *Swarm) bool {
+	if sw == nil || sw.FeatureLevel() < Level3 || s.Spec.Mode.Global != nil || s.Spec.Mode.GlobalJob != nil {
+		return false
+	}
+
+	return cmp.Or(s.Spec.Labels[LabelData], sw.Spec.Labels[LabelData], s.DefaultData) == DataFollow
+}
+
+// DataOwner returns the scope in which volumes of one name hold the same data: the service's stack, or else the
+// service.
+func DataOwner(spec *swarm.ServiceSpec) string {
+	if stack := spec.Labels[LabelStack]; stack != "" {
+		return "stack " + stack
+	}
+	return "service " + spec.Name
+}

@@ -1,0 +1,26 @@
+package protocol
+
+import "shoal.dev/shoal/internal/cluster"
+
+// PathLease takes a POST of a [LeaseRequest]. Success grants the lease for [cluster.LeaseDuration], counted from
+// before the request was sent. A refusal is not final: only a new epoch is.
+const PathLease = "/dispatch/v1/lease"
+
+// LeaseRequest asks whether the node may go on writing to a volume.
+type LeaseRequest struct {
+	VolumeID string
+	Epoch    uint64
+}
+
+// Volumes lists all volumes in which a node has a part, sorted by ID.
+type Volumes struct{ All []Volume }
+
+// Volume is a volume as one node sees it.
+type Volume struct {
+	// Volume is the record without its versions and users. Its Reports holds only this node's, as recorded.
+	cluster.Volume
+	// HomeAddr is the host and port at which the home serves the data, or "" if it has left the swarm.
+	HomeAddr string `json:",omitempty"`
+	// InUse means that a service mounts the volume, even if none of its tasks runs.
+	InUse bool `json:",omitempty"`
+}
