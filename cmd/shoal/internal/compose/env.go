@@ -67,7 +67,7 @@ func (a *adapter) readEnvFile(path string) (string, error) {
 		path = filepath.Join(a.dir, path)
 	}
 
-	data, err := readFile(path, nil)
+	data, err := a.readFile(path)
 	if err != nil {
 		return "", err
 	}
@@ -239,7 +239,11 @@ func (a *adapter) warnUnset(file sourceFile, v any, path ...string) {
 			name := cmp.Or(m[1], m[2])
 			if _, set := a.lookup(name); name != "" && !set {
 				msg := fmt.Sprintf("variable %s is not set and becomes empty: set it, or write $$ for a plain $", name)
-				a.record(finding{text: msg}, []sourceFile{file}, path...)
+				if a.bundle != nil {
+					msg = fmt.Sprintf("variable %s is not set: set it in .env, or write $$ for a plain $", name)
+				}
+
+				a.record(finding{text: msg, fatal: a.bundle != nil}, []sourceFile{file}, path...)
 			}
 		}
 	}

@@ -28,6 +28,8 @@ type Options struct {
 	EdgeEnabled func() bool
 	// IsDeployed, if set, is called for a service with settings that only an existing one may keep.
 	IsDeployed func(service string) bool
+
+	bundle *Bundle // if set, the only source of files
 }
 
 // Load reads Compose files as the named stack and writes warnings to w. The error lists every problem that can be
@@ -64,9 +66,13 @@ func readFiles(opts Options) (*adapter, error) {
 		return nil, err
 	}
 
+	if opts.bundle != nil {
+		dir = "" // paths stay relative
+	}
+
 	a := newAdapter(opts, dir)
 	for _, name := range opts.Files {
-		text, err := readFile(name, opts.Stdin)
+		text, err := a.readFile(name)
 		if err != nil {
 			return nil, err
 		}
@@ -87,8 +93,12 @@ func readFiles(opts Options) (*adapter, error) {
 }
 
 // readFile reads a file of limited size; "-" is standard input.
-func readFile(name string, stdin io.Reader) ([]byte, error) {
-	r := stdin
+func (a *adapter) readFile(name string) ([]byte, error) {
+	if a.bundle != nil {
+		return a.bundle.readFile(name)
+	}
+
+	r := a.Stdin
 	if name != "-" {
 		f, err := os.Open(name)
 		if err != nil {

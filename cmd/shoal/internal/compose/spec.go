@@ -88,6 +88,7 @@ func dropProjectName(f map[string]any) {
 type inlineContent struct {
 	key, value string // the entry that defines it
 	data       string
+	missing    bool // its variable is not set
 }
 
 // takeInlineContents moves secrets or configs given by `environment` or `content` into a.inline. Their file becomes
@@ -98,15 +99,15 @@ func (a *adapter) takeInlineContents(f map[string]any, kind string) {
 		if v, ok := o["environment"]; ok {
 			variable := a.interpolate(v)
 			data, found := a.lookup(variable)
-			if !found {
+			if !found && a.bundle == nil {
 				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", variable, kind, name)
 				a.record(finding{text: msg, fatal: true}, a.sources, kind+"s", name, "environment")
 				o["external"] = true // avoids a second error about the missing content
 			}
 
-			a.inline[kind+"/"+name] = inlineContent{"environment", variable, data}
+			a.inline[kind+"/"+name] = inlineContent{"environment", variable, data, !found && a.bundle != nil}
 		} else if v, ok := o["content"]; ok && kind == "config" {
-			a.inline[kind+"/"+name] = inlineContent{"content", fmt.Sprint(v), a.interpolate(v)}
+			a.inline[kind+"/"+name] = inlineContent{"content", fmt.Sprint(v), a.interpolate(v), false}
 		} else {
 			continue
 		}

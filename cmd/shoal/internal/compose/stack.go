@@ -143,13 +143,18 @@ func (s *Stack) addNetwork(name string) error {
 
 func (s *Stack) addSecret(name string) error {
 	secret := s.config.Secrets[name]
+	data, ok := s.adapter.takeContent("secret", name, (*types.FileObjectConfig)(&secret))
+	if !ok {
+		return nil
+	}
+
 	specs, err := convert.Secrets(s.namespace, map[string]types.SecretConfig{name: secret})
 	if len(specs) == 0 {
 		return objectError("secret", name, err)
 	}
 
 	if secret.File == os.DevNull {
-		specs[0].Data = []byte(s.adapter.inline["secret/"+name].data)
+		specs[0].Data = data
 	}
 
 	s.Secrets = append(s.Secrets, specs[0])
@@ -158,13 +163,18 @@ func (s *Stack) addSecret(name string) error {
 
 func (s *Stack) addConfig(name string) error {
 	config := s.config.Configs[name]
+	data, ok := s.adapter.takeContent("config", name, (*types.FileObjectConfig)(&config))
+	if !ok {
+		return nil
+	}
+
 	specs, err := convert.Configs(s.namespace, map[string]types.ConfigObjConfig{name: config})
 	if len(specs) == 0 {
 		return objectError("config", name, err)
 	}
 
 	if config.File == os.DevNull {
-		specs[0].Data = []byte(s.adapter.inline["config/"+name].data)
+		specs[0].Data = data
 	}
 
 	s.Configs = append(s.Configs, specs[0])
@@ -179,6 +189,9 @@ func (s *Stack) addService(name string) error {
 	}
 	if _, err := reference.ParseAnyReference(svc.Image); err != nil {
 		return fmt.Errorf("%w for service %s: %w", errImage, name, err)
+	}
+	if err := s.adapter.checkBindSources(svc); err != nil {
+		return err
 	}
 
 	spec, err := s.convertService(context.Background(), offlineClient{}, svc)

@@ -27,19 +27,25 @@ import (
 // addFileOptions adds --profile to cmd. The function it returns reads the flags that select Compose files.
 func addFileOptions(cmd *cobra.Command, cli command.Cli) func() compose.Options {
 	profiles := cmd.Flags().StringArray("profile", nil, `Also include the services of this profile ("*" for all)`)
+	addBundleFlag(cmd, cli.In())
 	return func() compose.Options {
 		files, _ := cmd.Flags().GetStringSlice("compose-file")
-		return compose.Options{
+		opts := compose.Options{
 			Files:             files,
 			Stdin:             cli.In(),
 			Profiles:          *profiles,
 			Env:               compose.Environment(),
 			SkipInterpolation: isSet(cmd.Flags(), "skip-interpolation"),
-			IsDeployed: func(service string) bool {
-				_, err := cli.Client().ServiceInspect(cmd.Context(), service, client.ServiceInspectOptions{})
-				return err == nil
-			},
 		}
+		if b := bundleOf(cmd); b != nil {
+			opts = b.Options()
+		}
+
+		opts.IsDeployed = func(service string) bool {
+			_, err := cli.Client().ServiceInspect(cmd.Context(), service, client.ServiceInspectOptions{})
+			return err == nil
+		}
+		return opts
 	}
 }
 

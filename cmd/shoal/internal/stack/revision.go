@@ -23,6 +23,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 )
 
@@ -38,16 +39,13 @@ const (
 // revision is a snapshot of a deployed stack, stored as JSON in a config. Its services refer to networks by name,
 // because a recreated network has a new ID.
 type revision struct {
-	Files    []composeFile `json:",omitempty"`
+	Files    []compose.File `json:",omitempty"`
 	Services map[string]swarm.ServiceSpec
 
 	number  int
 	id      string // ID of the config
 	created time.Time
 }
-
-// composeFile is a Compose file that was deployed.
-type composeFile struct{ Name, Text string }
 
 // listRevisions returns a stack's revisions, oldest first.
 func listRevisions(ctx context.Context, api client.APIClient, stack string) ([]revision, error) {
@@ -113,7 +111,7 @@ func portableSpec(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpe
 
 // saveRevision stores the stack's current state as a new revision, unless it equals the latest one. It then removes
 // the oldest revisions beyond maxRevisions.
-func saveRevision(ctx context.Context, api client.APIClient, stack string, files []composeFile) error {
+func saveRevision(ctx context.Context, api client.APIClient, stack string, files []compose.File) error {
 	all, err := listRevisions(ctx, api, stack)
 	if err != nil {
 		return err
@@ -207,7 +205,11 @@ func recordDeploys(deploy *cobra.Command, dockerCLI *dryrun.Cli) {
 }
 
 // readDeployedFiles rereads the deploy's Compose files. It skips standard input, which is already consumed.
-func readDeployedFiles(deploy *cobra.Command) (files []composeFile) {
+func readDeployedFiles(deploy *cobra.Command) (files []compose.File) {
+	if b := bundleOf(deploy); b != nil {
+		return b.Files
+	}
+
 	names, err := deploy.Flags().GetStringSlice("compose-file")
 	if err != nil {
 		return nil
@@ -215,7 +217,7 @@ func readDeployedFiles(deploy *cobra.Command) (files []composeFile) {
 
 	for _, name := range names {
 		if text, err := os.ReadFile(name); err == nil && name != "-" {
-			files = append(files, composeFile{name, string(text)})
+			files = append(files, compose.File{Name: name, Text: string(text)})
 		}
 	}
 
