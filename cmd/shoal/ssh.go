@@ -24,14 +24,24 @@ func configureSSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
 		return nil // a missing context is reported when it is used
 	}
 
-	u, err := url.Parse(host)
+	overSSH, err := withSSH(host)
 	if err != nil {
 		return err
 	}
 
+	return command.WithAPIClientOptions(overSSH)(dc)
+}
+
+// withSSH returns the option that connects an API client to an ssh:// address.
+func withSSH(host string) (client.Opt, error) {
+	u, err := url.Parse(host)
+	if err != nil {
+		return nil, err
+	}
+
 	spec, err := ssh.NewSpec(u)
 	if err != nil {
-		return fmt.Errorf("ssh host connection is not valid: %w", err)
+		return nil, fmt.Errorf("ssh host connection is not valid: %w", err)
 	}
 
 	remote := []string{"shoal", "system", "dial-stdio"}
@@ -42,12 +52,12 @@ func configureSSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
 	// Limit the time to connect, and do not allocate a terminal.
 	args, err := spec.Command([]string{"-o", "ConnectTimeout=30", "-T"}, remote...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	helper, err := connhelper.GetCommandConnectionHelper("ssh", args...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -58,7 +68,7 @@ func configureSSH(dc *command.DockerCli, opts *cliflags.ClientOptions) error {
 		return conn, err
 	}
 
-	return command.WithAPIClientOptions(client.WithDialContext(dial))(dc)
+	return client.WithDialContext(dial), nil
 }
 
 // halfCloser is a connection whose directions can be closed separately.

@@ -1,0 +1,149 @@
+// Package console adds `console`, which opens the console of every context in the user's browser.
+//
+// It decides who on this machine may use them. Each swarm gets a loopback port and a token of its own, and only the
+// console's requests are passed on. The pages and their data come from the managers; see docs/adr/0021.
+package console
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"html"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/pkg/browser"
+	"github.com/spf13/cobra"
+)
+
+// Swarm is the daemon of a context.
+type Swarm struct {
+	Name, Host string
+	Dial       func(context.Context) (net.Conn, error)
+}
+
+type options struct {
+	port   uint16
+	noOpen bool
+}
+
+// AddCommands adds `console` to root. listSwarms must return the current context first.
+func AddCommands(root *cobra.Command, dockerCLI command.Cli, listSwarms func() ([]Swarm, error)) {
+	var opts options
+	cmd := &cobra.Command{
+		Use:   "console [OPTIONS]",
+		Short: "Open the swarm's console in a browser",
+		Long: `Open the console of the current context in a browser. Its Swarms page leads to
+the other contexts.
+
+The console listens on 127.0.0.1 until you stop the command. Its link works
+once.`,
+		Args:                  cli.NoArgs,
+		DisableFlagsInUseLine: true,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			swarms, err := listSwarms()
+			if err != nil {
+				return err
+			}
+			return runConsole(cmd.Context(), dockerCLI, swarms, opts)
+		},
+	}
+
+	cmd.Flags().Uint16Var(&opts.port, "port", 0, "Port for the current context (default: any free one)")
+	cmd.Flags().BoolVar(&opts.noOpen, "no-open", false, "Only print the link")
+	root.AddCommand(cmd)
+}
+
+func runConsole(ctx context.Context, streams command.Streams, swarms []Swarm, opts options) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	h, err := startHub(ctx, swarms, opts.port)
+	if err != nil {
+		return err
+	}
+
+	if _, err := h.proxies[0].fetchStatus(ctx); err != nil {
+		return err
+	}
+
+	link := h.newLink()
+	fmt.Fprintf(streams.Err(), "The console of context %s runs until Ctrl-C. This link works once:\n", swarms[0].Name)
+	fmt.Fprintln(streams.Out(), link)
+
+	if remote := commandForOwnMachine(os.Getenv); remote != "" {
+		fmt.Fprintf(streams.Err(), "You are connected by SSH. For your own browser, run on your machine:\n  %s\n", remote)
+	} else if !opts.noOpen && hasDesktop() {
+		remove, err := openBrowser(link)
+		if err != nil {
+			return err
+		}
+		defer remove()
+	}
+
+	if streams.In().IsTerminal() {
+		fmt.Fprintln(streams.Err(), "Press Enter for a new link.")
+		go func() { // a read from a terminal cannot be canceled; it ends with the process
+			for lines := bufio.NewScanner(streams.In()); lines.Scan(); {
+				fmt.Fprintln(streams.Out(), h.newLink())
+			}
+		}()
+	}
+
+	<-ctx.Done()
+	return nil
+}
+
+// commandForOwnMachine returns the command that opens this host's console from the other end of an SSH session, or ""
+// outside of one.
+func commandForOwnMachine(getenv func(string) string) string {
+	ends := strings.Fields(getenv("SSH_CONNECTION")) // the client's address and port, then the server's
+	if len(ends) != 4 {
+		return ""
+	}
+
+	host := strings.TrimSuffix(net.JoinHostPort(ends[2], ends[3]), ":22")
+	if user := getenv("USER"); user != "" {
+		host = user + "@" + host
+	}
+	return "shoal --host " + quoteArgument("ssh://"+host) + " console"
+}
+
+// quoteArgument quotes s for a POSIX shell, if it needs that.
+func quoteArgument(s string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789@:/._=+-"
+	if strings.Trim(s, plain) == "" {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
+
+func hasDesktop() bool {
+	return runtime.GOOS != "linux" || os.Getenv("DISPLAY")+os.Getenv("WAYLAND_DISPLAY")+os.Getenv("BROWSER") != ""
+}
+
+// openBrowser opens link by way of a private file, because other users can read a process's arguments.
+func openBrowser(link string) (remove func(), err error) {
+	dir, err := os.MkdirTemp("", "shoal-console")
+	if err != nil {
+		return nil, fmt.Errorf("opening a browser: %w: try --no-open", err)
+	}
+	remove = func() { _ = os.RemoveAll(dir) }
+
+	file := filepath.Join(dir, "console.html")
+	page := `<!doctype html><meta http-equiv="refresh" content="0;url=` + html.EscapeString(link) + `">`
+	if err := os.WriteFile(file, []byte(page), 0o600); err != nil {
+		remove()
+		return nil, fmt.Errorf("opening a browser: %w: try --no-open", err)
+	}
+
+	browser.Stdout, browser.Stderr = io.Discard, io.Discard
+	go func() { _ = browser.OpenFile(file) }() // it may last as long as the browser; if it fails, the link is printed
+	return remove, nil
+}
