@@ -78,18 +78,36 @@ func (m *Manager) leaderProxy() http.Handler {
 			p.Out.Host = "leader"
 			once.SetHeader(p.Out)
 		},
-		Transport: leaderTransport{m},
-		// Buffer the response, so that a truncated one counts as an unknown outcome.
-		ModifyResponse: func(resp *http.Response) error {
-			body, err := io.ReadAll(resp.Body)
-			_ = resp.Body.Close()
-			resp.Body = io.NopCloser(bytes.NewReader(body))
-			return err
-		},
+		Transport:      leaderTransport{m},
+		ModifyResponse: readLeaderResponse,
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			rpc.RespondUnavailable(w, err.Error())
 		},
 	}
+}
+
+// A leader refuses a write that it does not know with one of these texts, depending on its version.
+const (
+	notASwarmWrite       = "only swarm writes may be forwarded"
+	notASwarmWriteLevel1 = "only changes of the swarm are forwarded"
+)
+
+// readLeaderResponse buffers a response, so that a truncated one counts as an unknown outcome. It explains the refusal
+// of a leader that is too old for the request.
+func readLeaderResponse(resp *http.Response) error {
+	body, err := io.ReadAll(resp.Body)
+	_ = resp.Body.Close()
+
+	text := string(bytes.TrimSpace(body))
+	if resp.StatusCode == http.StatusForbidden && (text == notASwarmWrite || text == notASwarmWriteLevel1) {
+		resp.StatusCode = http.StatusNotImplemented
+		resp.Header = http.Header{"Content-Type": {"application/json"}}
+		body = []byte(`{"message":"the swarm's leader runs a version of Shoal that is too old for this: ` +
+			`upgrade all managers first ('shoal node ls' shows their versions)"}`)
+	}
+
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	return err
 }
 
 // handleForwarded serves a request that a follower forwarded. It is never forwarded again.
@@ -102,7 +120,7 @@ func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 
 	r.URL.Path = strings.TrimPrefix(r.URL.Path, apiPrefix)
 	if !NeedsLeader(r) {
-		http.Error(w, "only swarm writes may be forwarded", http.StatusForbidden)
+		http.Error(w, notASwarmWrite, http.StatusForbidden)
 		return
 	}
 
