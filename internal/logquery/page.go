@@ -103,6 +103,12 @@ type Page struct {
 	Before Cursor
 }
 
+// Continues reports whether all of p is older than the cursor that it was requested with.
+func (p *Page) Continues(from Cursor) bool {
+	repeats := func(l Line) bool { return l.Cursor().Compare(from) >= 0 }
+	return from.IsZero() || (p.Before.IsZero() || p.Before.Compare(from) < 0) && !slices.ContainsFunc(p.Lines, repeats)
+}
+
 // Merge adds a page of other logs to p, and keeps at most limit lines. It drops the lines beyond the newer of the two
 // cursors, since unread lines may belong between them. The lines of both may be in any order.
 func (p *Page) Merge(other Page, limit int) {

@@ -176,6 +176,10 @@ func (s *Searcher) ask(
 			break
 		}
 
+		if path == searchPath && !resp.Page.Continues(req.Before) {
+			return errors.New("its answer repeats an earlier page")
+		}
+
 		for i := range resp.Page.Lines {
 			resp.Page.Lines[i].Node = nodeName(node)
 		}

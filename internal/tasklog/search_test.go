@@ -28,6 +28,7 @@ type memoryStore struct {
 	task     string
 	maxLines int // per page, as if time ran out
 	hangs    bool
+	stuck    bool // returns the cursor that it got
 	err      error
 
 	mu    sync.Mutex
@@ -52,6 +53,9 @@ func (s *memoryStore) all() []logquery.Line {
 func (s *memoryStore) Search(ctx context.Context, q *logquery.Query, before logquery.Cursor, limit int) (page logquery.Page, _ error) {
 	if s.hangs {
 		<-ctx.Done()
+	}
+	if s.stuck {
+		return logquery.Page{Before: before}, nil
 	}
 
 	lines := slices.DeleteFunc(s.all(), func(l logquery.Line) bool {
@@ -158,6 +162,20 @@ func TestSearchPagesWithASlowNode(t *testing.T) {
 
 		slices.Reverse(got)
 		sw.wantTexts(got, want...)
+	})
+}
+
+func TestAStuckNodeDoesNotHoldUpPaging(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sw := newTestSwarm(t)
+		sw.addSearchNode("b", swarm.NodeStateReady).stuck = true
+		a := sw.addSearchNode("a", swarm.NodeStateReady)
+		a.add("older")
+		a.add("newer")
+
+		_, before := sw.search(t.Context(), logquery.Request{Limit: 1})
+		got, _ := sw.search(t.Context(), logquery.Request{Limit: 1, Before: before})
+		sw.wantTexts(got, "host-a older", "host-b: its answer repeats an earlier page")
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"os"
 	"path/filepath"
 
 	"github.com/klauspost/compress/gzip"
@@ -54,6 +55,15 @@ func (s *Store) packTail(f *logFile) error {
 	return s.remove(f)
 }
 
+// unnamedPiecePath is where a piece is written, since its name depends on its content.
+func (s *Store) unnamedPiecePath() string { return filepath.Join(s.keptDir, "packing") }
+
+// removeUnnamedPiece deletes what a crash left of a piece, which may be any service's.
+func (s *Store) removeUnnamedPiece() error {
+	path := s.unnamedPiecePath()
+	return errors.Join(ignoreMissing(os.Remove(path)), ignoreMissing(os.Remove(path+durable.TempSuffix)))
+}
+
 // writePiece compresses and indexes the open file f from start on.
 func (s *Store) writePiece(f *logFile, start int64) error {
 	piece := &logFile{
@@ -65,8 +75,7 @@ func (s *Store) writePiece(f *logFile, start int64) error {
 		packedFrom: math.MaxInt64,
 	}
 
-	// The piece's name depends on its content.
-	unnamed := filepath.Join(s.keptDir, "packing")
+	unnamed := s.unnamedPiecePath()
 	x := newIndexer(indexEnd{})
 	err := durable.Write(unnamed, 0o600, func(w io.Writer) error {
 		var member bytes.Buffer

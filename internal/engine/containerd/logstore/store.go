@@ -192,7 +192,7 @@ func (s *Store) Forget(ctx context.Context, q *logquery.Query) (logquery.Forgott
 		result.Bytes += f.diskBytes
 	}
 
-	return result, nil
+	return result, s.removeUnnamedPiece()
 }
 
 func ignoreMissing(err error) error {

@@ -245,6 +245,9 @@ func TestForget(t *testing.T) {
 	n.removeTask(other)
 	n.settle()
 	n.write(running, shimdata.Target{MaxSize: 1}, []string{"spooled", "live"})
+	if err := os.WriteFile(n.unnamedPiecePath()+".tmp", []byte("left by a crash"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 
 	got, err := n.Forget(t.Context(), n.parse("service:web"))
 	if err != nil || got.Bytes == 0 || got.Containers != 1 || len(n.glob("*/*")) != 1 {
