@@ -8,10 +8,14 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"os/signal"
 	"runtime"
+	"runtime/debug"
 	"syscall"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/edge/proxy"
@@ -39,7 +43,12 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 
-	err := process.Run(ctx, proxy.New(log), o)
+	p := proxy.New(log)
+	limit := memoryLimit()
+	debug.SetMemoryLimit(int64(limit))
+	go p.GuardMemory(ctx, limit)
+
+	err := process.Run(ctx, p, o)
 	stop()
 	if err == nil {
 		return
@@ -49,4 +58,22 @@ func main() {
 		log.Error("the edge failed", "error", err)
 	}
 	os.Exit(1)
+}
+
+// memoryLimit returns GOMEMLIMIT or, without it, a quarter of the machine's memory and at most 60% of the cgroup's.
+// The rest is for tasks, the daemon and the kernel's socket buffers.
+func memoryLimit() uint64 {
+	limit := uint64(debug.SetMemoryLimit(-1))
+	if limit != math.MaxInt64 {
+		return limit
+	}
+
+	if machine, err := memlimit.FromSystem(); err == nil {
+		limit = machine / 4
+	}
+	if cgroup, err := memlimit.FromCgroup(); err == nil {
+		limit = min(limit, cgroup/100*60)
+	}
+
+	return limit
 }

@@ -23,7 +23,7 @@ import (
 const checkInterval = time.Second
 
 // inheritedEnv lists the daemon's variables that the edge gets. Others, such as HTTPS_PROXY, may hold passwords.
-var inheritedEnv = []string{"GODEBUG", "GOMAXPROCS", "SSL_CERT_DIR", "SSL_CERT_FILE", "TZ"}
+var inheritedEnv = []string{"GODEBUG", "GOMAXPROCS", "GOMEMLIMIT", "SSL_CERT_DIR", "SSL_CERT_FILE", "TZ"}
 
 // Supervisor keeps a node's edge running with the desired configuration. Until the first [Supervisor.Apply] it leaves
 // the edge of an earlier daemon alone. It is safe for concurrent use.

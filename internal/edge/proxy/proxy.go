@@ -2,7 +2,7 @@
 //
 // It owns the connections to clients and tasks, and stores nothing. A request passes server.go (sockets and TLS),
 // request.go (what the client may claim), proxy.go (routing), the middlewares, upstream.go (which task) and backend.go
-// (connections to it).
+// (connections to it). shed.go chooses which clients to drop when memory or connections run out.
 package proxy
 
 import (
@@ -25,6 +25,8 @@ import (
 type Proxy struct {
 	log      *slog.Logger
 	table    atomic.Pointer[table]
+	conns    connSet
+	memory   memoryGuard
 	retiring atomic.Bool // responses ask clients to reconnect
 	hasQUIC  atomic.Bool // responses advertise HTTP/3
 
@@ -197,6 +199,11 @@ func (p *Proxy) Health() edge.Health {
 
 // ServeHTTP implements [http.Handler].
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if c, ok := r.Context().Value(trackedConnKey{}).(*trackedConn); ok {
+		c.requests.Add(1)
+		defer c.requests.Add(-1)
+	}
+
 	t := p.table.Load()
 	x, r := p.newExchange(w, r)
 	defer x.finish()

@@ -32,11 +32,15 @@ type clientLimiters struct {
 	previous map[netip.Addr]*rate.Limiter
 }
 
-func (c *clientLimiters) get(client netip.Addr) *rate.Limiter {
+// subscriber returns one address for all that a client may choose from, which in IPv6 is a /64.
+func subscriber(client netip.Addr) netip.Addr {
 	if client.Is6() {
-		client = netip.PrefixFrom(client, 64).Masked().Addr() // one subscriber has all of these
+		return netip.PrefixFrom(client, 64).Masked().Addr()
 	}
+	return client
+}
 
+func (c *clientLimiters) get(client netip.Addr) *rate.Limiter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -63,7 +67,7 @@ func limitRate(spec *edge.RateLimit, next http.Handler) http.Handler {
 	limiters := &clientLimiters{limit: rate.Every(interval), burst: max(spec.Burst, 1)}
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		limiter := limiters.get(exchangeOf(r).request.Client)
+		limiter := limiters.get(subscriber(exchangeOf(r).request.Client))
 		ctx, cancel := context.WithTimeout(r.Context(), min(interval/2, maxRateDelay))
 		allowed := limiter.Allow() || limiter.Wait(ctx) == nil // Wait fails at once if the deadline is too near
 		cancel()

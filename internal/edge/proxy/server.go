@@ -26,7 +26,8 @@ const (
 	maxHeaderBytes = 64 << 10
 	// idleTimeout exceeds that of common load balancers, so that they close an idle connection first.
 	idleTimeout = 3 * time.Minute
-	// maxConns limits the clients' connections over TCP, and again over QUIC. Further ones are refused.
+	// maxConns limits the clients' connections over TCP, and again over QUIC. Beyond it, TCP connections are shed,
+	// and new QUIC clients are refused and fall back to TCP.
 	maxConns = 32 << 10
 	// maxStreams limits the concurrent requests on one connection.
 	maxStreams = 128
@@ -51,6 +52,7 @@ func (p *Proxy) ServeTCP(ctx context.Context, plain, secure net.Listener) error 
 		MaxHeaderBytes:    maxHeaderBytes,
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 16 << 10},
 		ErrorLog:          quietLog,
+		ConnContext:       withTrackedConn,
 	}
 	defer server.Close()
 
@@ -115,7 +117,12 @@ func (p *Proxy) ServeQUIC(ctx context.Context, conn net.PacketConn) error {
 		return err
 	}
 
-	server := &http3.Server{Handler: p, MaxHeaderBytes: maxHeaderBytes, IdleTimeout: idleTimeout}
+	server := &http3.Server{
+		Handler:        p,
+		MaxHeaderBytes: maxHeaderBytes,
+		IdleTimeout:    idleTimeout,
+		ConnContext:    p.trackQUIC,
+	}
 	failed := make(chan error, 1)
 	go func() { failed <- server.ServeListener(listener) }()
 
@@ -134,6 +141,31 @@ func (p *Proxy) ServeQUIC(ctx context.Context, conn net.PacketConn) error {
 	return err
 }
 
+func (p *Proxy) trackQUIC(ctx context.Context, conn *quic.Conn) context.Context {
+	client, _ := p.identify(conn.RemoteAddr())
+	c := p.conns.add(client, func() {
+		go conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeExcessiveLoad), "")
+	})
+	context.AfterFunc(conn.Context(), func() { p.conns.remove(c) })
+	return context.WithValue(ctx, trackedConnKey{}, c)
+}
+
+func withTrackedConn(ctx context.Context, conn net.Conn) context.Context {
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	return context.WithValue(ctx, trackedConnKey{}, conn.(*clientConn).tracked)
+}
+
+// identify returns the client at the other end of a connection, or reports that it is a trusted proxy.
+func (p *Proxy) identify(remote net.Addr) (client netip.Addr, trusted bool) {
+	peer, _ := netip.ParseAddrPort(remote.String())
+	if edge.InSubnets(p.table.Load().config.TrustedProxies, peer.Addr()) {
+		return netip.Addr{}, true
+	}
+	return subscriber(peer.Addr().Unmap()), false
+}
+
 // clientListener counts connections and accepts the PROXY protocol from trusted proxies.
 type clientListener struct {
 	net.Listener
@@ -148,32 +180,61 @@ func (l *clientListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		if !l.slots.TryAcquire(1) {
+			l.proxy.conns.shed()
 			conn.Close()
 			continue
 		}
 
-		setAckTimeout(conn, idleTimeout)
-		client := &clientConn{Conn: conn, socket: conn, release: sync.OnceFunc(func() { l.slots.Release(1) })}
-
-		peer, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
-		if edge.InSubnets(l.proxy.table.Load().config.TrustedProxies, peer.Addr()) {
-			optional := proxyproto.WithPolicy(proxyproto.USE)
-			client.Conn = proxyproto.NewConn(conn, optional, proxyproto.SetReadHeaderTimeout(headerTimeout))
-		}
-
-		return client, nil
+		return l.newConn(conn), nil
 	}
+}
+
+func (l *clientListener) newConn(socket net.Conn) *clientConn {
+	setAckTimeout(socket, idleTimeout)
+	c := &clientConn{Conn: socket, socket: socket, proxy: l.proxy}
+	c.release = sync.OnceFunc(func() { l.slots.Release(1) })
+
+	client, trusted := l.proxy.identify(socket.RemoteAddr())
+	if trusted {
+		optional := proxyproto.WithPolicy(proxyproto.USE)
+		c.Conn = proxyproto.NewConn(socket, optional, proxyproto.SetReadHeaderTimeout(headerTimeout))
+	}
+
+	l.proxy.admit(0)
+	c.tracked = l.proxy.conns.add(client, c.abort)
+	return c
 }
 
 // clientConn is a connection that holds one of a listener's slots.
 type clientConn struct {
 	net.Conn
 	socket  net.Conn // Conn without the PROXY protocol
+	proxy   *Proxy
+	tracked *trackedConn
 	release func()
+}
+
+func (c *clientConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if err == nil {
+		c.proxy.admit(n)
+	}
+	return n, err
+}
+
+// abort resets the connection, which also frees what the kernel has yet to send.
+func (c *clientConn) abort() {
+	if tcp, ok := c.socket.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0) // fails only on a closed connection
+	}
+
+	c.socket.Close()
+	c.release()
 }
 
 func (c *clientConn) Close() error {
 	defer c.release()
+	c.proxy.conns.remove(c.tracked)
 	return c.Conn.Close()
 }
 

@@ -1,0 +1,108 @@
+package proxy
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+const (
+	// ordinaryLoad is how many connections and requests a client may have before it is the first to be shed.
+	ordinaryLoad = 2 * maxStreams
+	// shedShare is the inverse of the share of the load that is shed at a time.
+	shedShare = 4
+)
+
+// connSet holds the clients' connections, and closes some when there is no room for all.
+type connSet struct {
+	mu    sync.Mutex
+	conns map[*trackedConn]struct{}
+	added uint64
+}
+
+// trackedConn is a member of a [connSet].
+type trackedConn struct {
+	client   netip.Addr // zero for a trusted proxy, whose connections count as different clients
+	serial   uint64
+	requests atomic.Int32 // in flight, including WebSockets
+	close    func()
+}
+
+type trackedConnKey struct{}
+
+func (s *connSet) add(client netip.Addr, closeConn func()) *trackedConn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.conns == nil {
+		s.conns = map[*trackedConn]struct{}{}
+	}
+
+	s.added++
+	c := &trackedConn{client: client, serial: s.added, close: closeConn}
+	s.conns[c] = struct{}{}
+	return c
+}
+
+func (s *connSet) remove(c *trackedConn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	delete(s.conns, c)
+}
+
+// shed closes a share of the connections and returns their number.
+func (s *connSet) shed() int {
+	victims := s.takeVictims()
+	for _, c := range victims {
+		c.close()
+	}
+
+	return len(victims)
+}
+
+// takeVictims removes the connections to shed: first those of the heaviest clients, then those without a request,
+// oldest first. It spares a load that is too small to be the cause of a shortage.
+func (s *connSet) takeVictims() []*trackedConn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	type candidate struct {
+		*trackedConn
+		load int
+	}
+
+	total := 0
+	byClient := map[netip.Addr]int{}
+	candidates := make([]candidate, 0, len(s.conns))
+	for c := range s.conns {
+		load := 1 + int(c.requests.Load())
+		candidates = append(candidates, candidate{c, load})
+		byClient[c.client] += load
+		total += load
+	}
+	if total <= ordinaryLoad {
+		return nil
+	}
+
+	delete(byClient, netip.Addr{})
+	slices.SortFunc(candidates, func(a, b candidate) int {
+		return cmp.Or(
+			cmp.Compare(max(byClient[b.client], ordinaryLoad), max(byClient[a.client], ordinaryLoad)),
+			cmp.Compare(min(a.load, 2), min(b.load, 2)),
+			cmp.Compare(b.load, a.load),
+			cmp.Compare(a.serial, b.serial))
+	})
+
+	var victims []*trackedConn
+	for freed := 0; freed < total/shedShare; {
+		c := candidates[len(victims)]
+		delete(s.conns, c.trackedConn)
+		victims = append(victims, c.trackedConn)
+		freed += c.load
+	}
+
+	return victims
+}
