@@ -19,7 +19,7 @@ GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.9.0
 NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 
 # Prerequisites besides Go, as COMMAND-OR-FILE:DEBIAN-PACKAGE.
-PREREQS = runc:runc crun:crun nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables ssh:openssh-client
+PREREQS = runc:runc crun:crun nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables ssh:openssh-client dig:bind9-dnsutils
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/release.version=$(VERSION) \
@@ -72,10 +72,12 @@ bin/images/.made: $(wildcard lab/images/*.go lab/images/hello/*.go) /bin/busybox
 	@touch $@
 
 # Unpacked rather than installed, because only the lab's machines may run them.
-bin/sshd:
+bin/sshd: DEBS = openssh-server libwrap0 sudo
+bin/bind9: DEBS = bind9 bind9-libs
+bin/sshd bin/bind9:
 	rm -rf $@.tmp && mkdir -p $@.tmp
-	cd $@.tmp && fetch='apt-get -qq download openssh-server libwrap0 sudo' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
-	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm -r *.deb usr/share && chmod u-s usr/bin/sudo
+	cd $@.tmp && fetch='apt-get -qq download $(DEBS)' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
+	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm -r *.deb usr/share && chmod -R u-s .
 	mv $@.tmp $@
 
 lab: prereqs build images ## hosts with a shoald each and no swarm: make lab NODES=5
@@ -130,7 +132,7 @@ clients: ## the stock docker client, buildx, Compose and Traefik's provider for 
 		-ldflags "-X github.com/docker/buildx/version.Version=$$(go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
 	CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
 
-test: prereqs bin/sshd build bin/nfpm images clients ## every test, the lab's among them (they need root)
+test: prereqs bin/sshd bin/bind9 build bin/nfpm images clients ## every test, the lab's among them (they need root)
 	go run ./lab/cmd/testrun -race
 
 SEED ?=
