@@ -125,6 +125,7 @@ var layers = []struct {
 	{"cmd/shoal/internal/compose", []string{"cmd/shoal/internal/edge", "internal/cluster", "internal/runnable", "internal/template"}},
 	{"cmd/shoal/internal/stack", []string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/logsearch", []string{"cmd/shoal/internal/daemon", "internal/logquery", "internal/timespec"}},
+	{"cmd/shoal/internal/dns", []string{"cmd/shoal/internal/daemon", "internal/cluster"}},
 	{"cmd/shoal/internal/edge", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/edge"}},
 	{"cmd/shoal/internal/console", []string{"internal/console/wire"}},
 	{"cmd/shoal/internal/rotate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},

@@ -43,6 +43,8 @@ type Manager struct {
 	// HostPrefixes returns the prefixes covered by this host's addresses and routes, which automatic subnet allocation
 	// avoids. It may be nil.
 	HostPrefixes func() ([]netip.Prefix, error)
+	// DNS is needed only for requests about zones.
+	DNS DNSPublisher
 
 	gate once.Gate
 }

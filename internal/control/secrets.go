@@ -266,6 +266,9 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		}); err != nil {
 			return err
 		}
+		if err := checkNoZoneUses(tx.Snapshot, s.Spec.Name); err != nil {
+			return err
+		}
 
 		tx.Write(store.Delete(s))
 		if data, ok := store.Get[*cluster.SecretData](tx.Snapshot, s.ID); ok {

@@ -172,6 +172,7 @@ func (c *Control) CreateService(
 	}
 
 	out.Warnings = append(out.Warnings, edgeWarnings(m.Store.Snapshot(), s)...)
+	out.Warnings = append(out.Warnings, dnsWarnings(m.Store.Snapshot(), s)...)
 	return out, nil
 }
 
@@ -431,6 +432,7 @@ func (c *Control) UpdateService(
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, opts.EncodedAuth)
 		warnings = append(warnings, edgeWarnings(tx.Snapshot, s)...)
+		warnings = append(warnings, dnsWarnings(tx.Snapshot, s)...)
 		return claimPorts(tx, s, old)
 	})
 }

@@ -58,6 +58,7 @@ type Config struct {
 	DryRuns     DryRuns
 	Doctor      Doctor
 	Edge        Edge
+	DNS         DNS
 	Log         *slog.Logger // nil discards
 	Version     string       // Shoal's version, such as "0.1.0"
 }
@@ -107,6 +108,7 @@ func (a *api) routes() []route {
 	all = append(all, a.logSearchRoutes()...)
 	all = append(all, a.schedulerRoutes()...)
 	all = append(all, a.edgeRoutes()...)
+	all = append(all, a.dnsRoutes()...)
 	all = append(all, a.taskRoutes()...)
 	all = append(all, a.networkRoutes()...)
 	all = append(all, a.secretRoutes()...)

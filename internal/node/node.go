@@ -261,6 +261,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Control:     n.control,
 		Networks:    networkBackend{n},
 		Edge:        edgeBackend{n.control, n},
+		DNS:         n.control,
 		Doctor:      n,
 		TaskLogs:    &tasklog.Reader{Tasks: n.control, NodeTransport: n.reachNode},
 		LogSearch:   &tasklog.Searcher{Nodes: n.control.Nodes, NodeTransport: n.reachNode},

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 
+	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/once"
@@ -21,13 +22,14 @@ var apiVersion = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
 // swarmPathPrefixes lists the API paths under which a POST, PUT or DELETE writes the swarm's records.
 var swarmPathPrefixes = []string{
 	"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/",
-	"/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/", "/shoal/v1/edge/",
+	"/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/", "/shoal/v1/edge/", "/shoal/v1/dns/",
 }
 
 // NeedsLeader reports whether an API request writes the swarm's records or reads state that only the leader has.
 func NeedsLeader(r *http.Request) bool {
 	if r.Method == http.MethodGet {
-		return strings.HasPrefix(r.URL.Path, "/shoal/v1/services/") && strings.HasSuffix(r.URL.Path, "/autoscale")
+		return r.URL.Path == httpapi.DNSPath ||
+			strings.HasPrefix(r.URL.Path, "/shoal/v1/services/") && strings.HasSuffix(r.URL.Path, "/autoscale")
 	}
 	if r.Method != http.MethodPost && r.Method != http.MethodDelete && r.Method != http.MethodPut {
 		return false

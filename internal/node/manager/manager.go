@@ -34,12 +34,14 @@ import (
 	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch"
+	"shoal.dev/shoal/internal/dnszone"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/history"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/plugin"
 	"shoal.dev/shoal/internal/reconcile"
+	"shoal.dev/shoal/internal/site"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -74,6 +76,8 @@ type Config struct {
 	NodeHandler http.Handler
 	// History keeps the resource usage of services and nodes. If nil, none is kept.
 	History *history.Store
+	// Route53 returns the provider of a hosted zone, whose ID may be "". It is nil outside AWS.
+	Route53 func(zone, hostedZoneID string) dnszone.Provider
 	// OnEvent receives a Docker event for each change of the swarm's records.
 	OnEvent func(engine.Event)
 	Log     *slog.Logger
@@ -109,6 +113,7 @@ type Manager struct {
 	dispatch *dispatch.Server
 	backend  *control.Manager
 	peers    *linkPool
+	dns      *site.Publisher
 	usage    usageBoard
 
 	runner atomic.Pointer[reconcile.Runner] // nil unless this manager leads
@@ -136,6 +141,7 @@ func Open(cfg Config) (*Manager, error) {
 		superseded: make(chan struct{}),
 	}
 	m.store.SetClock(cfg.Clock)
+	m.dns = &site.Publisher{Store: m.store, Log: cfg.Log, Route53: cfg.Route53}
 
 	m.backend = &control.Manager{
 		NodeID:       cfg.NodeID,
@@ -144,6 +150,7 @@ func Open(cfg Config) (*Manager, error) {
 		CheckDemote:  m.checkDemotion,
 		WaitDemoted:  m.waitDemoted,
 		HostPrefixes: cfg.Routed,
+		DNS:          m.dns,
 		Leader: func() string {
 			id, _, _ := m.raft.Leader()
 			return id

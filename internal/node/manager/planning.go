@@ -75,6 +75,7 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 		// Start the heartbeat deadlines only now: nodes cannot open a session with a manager that is behind.
 		m.dispatch.BecomeLeader()
 		go m.watchDemotions(ctx)
+		go m.dns.Run(ctx)
 		go acme.Run(ctx, acme.Config{Store: m.store, Applied: m.dispatch.Applied, Log: m.log})
 		if err := runner.Run(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrNotLeader) {
 			m.log.Error("the planners stopped", "error", err)

@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
+	"unicode"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/templates"
@@ -71,4 +73,14 @@ func Print(cli command.Cli, format string, body []byte, printText func(io.Writer
 
 	_, err := cli.Out().Write(out.Bytes())
 	return err
+}
+
+// Printable replaces control characters in text that users, nodes or outside servers supplied.
+func Printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return ' '
+		}
+		return r
+	}, text)
 }

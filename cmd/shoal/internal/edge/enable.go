@@ -174,7 +174,7 @@ func reportStart(ctx context.Context, dockerCLI command.Cli) error {
 	var serving []string
 	for _, n := range status.Nodes {
 		if n.Problem == "" {
-			serving = append(serving, printable(n.Hostname))
+			serving = append(serving, daemon.Printable(n.Hostname))
 		}
 	}
 

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
@@ -57,10 +56,10 @@ func printStatus(w io.Writer, status *cluster.EdgeStatus) {
 			service = fmt.Sprintf("%s:%d", r.Service, r.Port)
 			tasks = fmt.Sprintf("%d/%d", r.Running, r.Desired)
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", r.Host, printable(r.Path), service, tasks, describeCertificate(r))
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", r.Host, daemon.Printable(r.Path), service, tasks, describeCertificate(r))
 
 		for _, problem := range r.Problems {
-			if line := printable(r.Host + " (" + r.Service + "): " + problem); !slices.Contains(problems, line) {
+			if line := daemon.Printable(r.Host + " (" + r.Service + "): " + problem); !slices.Contains(problems, line) {
 				problems = append(problems, line)
 			}
 		}
@@ -92,19 +91,9 @@ func nodeProblems(status *cluster.EdgeStatus) (problems []string) {
 
 	for _, n := range status.Nodes {
 		if n.Problem != "" {
-			problems = append(problems, printable("node "+n.Hostname+": "+n.Problem))
+			problems = append(problems, daemon.Printable("node "+n.Hostname+": "+n.Problem))
 		}
 	}
 
 	return problems
-}
-
-// printable replaces control characters, since labels, nodes and the authority supply the text.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, text)
 }

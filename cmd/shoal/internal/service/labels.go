@@ -30,6 +30,8 @@ var labelFlags = []struct {
 
 	{"http", labelHTTP, "list",
 		`Serve at HOST[/PATH][=PORT] through the edge ("www.example.org=8080")`},
+	{"dns-name", labelDNS, "list",
+		`Publish the swarm's addresses under this name while a task runs ("www.example.org")`},
 	{"publish-address", labelPublish + "address", "list",
 		`Publish ports only on these node addresses ("10.0.0.0/8,192.0.2.7")`},
 	{"publish-masquerade", labelPublish + "masquerade", "bool",
@@ -67,6 +69,7 @@ const (
 	labelRebalance = "shoal.rebalance"
 	labelPublish   = "shoal.publish."
 	labelHTTP      = "shoal.http"
+	labelDNS       = "shoal.dns"
 	labelSticky    = "shoal.sticky"
 )
 

@@ -1,0 +1,183 @@
+// Package dns adds `dns add`, `rm`, `zones` and `ls`, which manage the zones in which the swarm publishes its
+// services' names. The daemon checks all settings.
+package dns
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	statusPath     = "/shoal/v1/dns"
+	zonesPath      = statusPath + "/zones"
+	maxStatusBytes = 16 << 20
+)
+
+// AddCommands adds `dns` to root.
+func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
+	parent := &cobra.Command{
+		Use:   "dns",
+		Short: "Publish services' names in DNS, from one swarm or several",
+		Args:  cli.NoArgs,
+		RunE:  command.ShowHelp(dockerCLI.Err()),
+	}
+	parent.AddCommand(newAddCommand(dockerCLI), newRemoveCommand(dockerCLI))
+	parent.AddCommand(newListCommand(dockerCLI), newZonesCommand(dockerCLI))
+
+	for _, cmd := range append([]*cobra.Command{parent}, parent.Commands()...) {
+		cmd.Annotations = daemon.ManagerAnnotations()
+		cmd.DisableFlagsInUseLine = true
+	}
+
+	root.AddCommand(parent)
+}
+
+func fetchStatus(ctx context.Context, dockerCLI command.Cli) (*cluster.DNSStatus, []byte, error) {
+	var status cluster.DNSStatus
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, statusPath, maxStatusBytes, &status)
+	return &status, body, err
+}
+
+func newAddCommand(dockerCLI command.Cli) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "add [OPTIONS] ZONE",
+		Short: "Add a zone, or change its settings",
+		Long: `Let the swarm change records in a zone: the addresses of services with
+--dns-name, and the challenges for the edge's certificates.
+
+PROVIDER   --server                        CREDENTIALS
+rfc2136    HOST[:PORT] of the primary      --secret, as tsig-keygen prints it
+route53    ID of the zone (optional)       the managers' IAM role
+webhook    URL of an external-dns webhook  the webhook's own
+
+Run it again to change settings. Omitted options keep their values, and ""
+resets one.`,
+		Args: cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAdd(cmd.Context(), dockerCLI, args[0], cmd.Flags())
+		},
+	}
+
+	flags := cmd.Flags()
+	flags.String("provider", "", `How to change the zone ("rfc2136", "route53", "webhook")`)
+	flags.String("server", "", "Where to send changes")
+	flags.String("secret", "", "Secret that holds the TSIG key")
+	flags.String("site", "", `This swarm's name among those in the zone (default "default")`)
+	flags.StringSlice("address", nil, "Publish this `list` of addresses, or those of a host name, not the managers'")
+	flags.String("ttl", "", "`duration` of caching, and until a lost site is removed (default 1m)")
+	return cmd
+}
+
+func runAdd(ctx context.Context, dockerCLI command.Cli, zone string, flags *pflag.FlagSet) error {
+	spec, err := fetchSpec(ctx, dockerCLI, zone)
+	if err != nil {
+		return err
+	}
+	if err := applyFlags(&spec, flags); err != nil {
+		return err
+	}
+
+	body, err := json.Marshal(spec)
+	if err != nil {
+		return err
+	}
+
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, zonesPath, "application/json", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+
+	fmt.Fprintln(dockerCLI.Out(), spec.Name)
+	return resp.Body.Close()
+}
+
+// fetchSpec returns a zone's settings, which have only a name if the zone is new.
+func fetchSpec(ctx context.Context, dockerCLI command.Cli, zone string) (spec cluster.DNSZoneSpec, err error) {
+	spec.Name, err = cluster.ParseZoneName(zone)
+	if err != nil {
+		return spec, err
+	}
+
+	status, _, err := fetchStatus(ctx, dockerCLI)
+	if i := slices.IndexFunc(status.Zones, func(z cluster.DNSZoneSpec) bool { return z.Name == spec.Name }); i >= 0 {
+		spec = status.Zones[i]
+	}
+
+	return spec, err
+}
+
+func applyFlags(spec *cluster.DNSZoneSpec, flags *pflag.FlagSet) (err error) {
+	flags.Visit(func(f *pflag.Flag) {
+		switch value := strings.TrimSpace(f.Value.String()); f.Name {
+		case "provider":
+			spec.Provider = value
+		case "server":
+			spec.Server = value
+		case "secret":
+			spec.Secret = value
+		case "site":
+			spec.Site = value
+		case "address":
+			spec.Addresses = f.Value.(pflag.SliceValue).GetSlice()
+		case "ttl":
+			spec.TTL, err = parseTTL(value)
+		}
+	})
+	return err
+}
+
+// parseTTL reads a duration or, as in a zone file, a number of seconds. It returns 0, the default, only for "".
+func parseTTL(text string) (time.Duration, error) {
+	ttl, _ := time.ParseDuration(text)
+	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
+		ttl = time.Duration(seconds) * time.Second
+	}
+	if ttl == 0 && text != "" {
+		return 0, fmt.Errorf("invalid TTL %q: give a duration such as 30s or 5m", text)
+	}
+	return ttl, nil
+}
+
+func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:     "rm [OPTIONS] ZONE",
+		Aliases: []string{"remove"},
+		Short:   "Stop changing a zone",
+		Args:    cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			zone, err := cluster.ParseZoneName(args[0])
+			if err != nil {
+				return err
+			}
+
+			path := fmt.Sprintf("%s/%s?force=%t", zonesPath, url.PathEscape(zone), force)
+			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodDelete, path, "", nil)
+			if err != nil {
+				return err
+			}
+
+			fmt.Fprintln(dockerCLI.Out(), zone)
+			return resp.Body.Close()
+		},
+	}
+
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Leave the swarm's records in the zone")
+	return cmd
+}

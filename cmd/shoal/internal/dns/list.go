@@ -1,0 +1,115 @@
+package dns
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func newListCommand(dockerCLI command.Cli) *cobra.Command {
+	cmd := newTableCommand(dockerCLI, func(s *cluster.DNSStatus) []cluster.DNSName { return s.Names }, printNames)
+	cmd.Use = "ls [OPTIONS]"
+	cmd.Aliases = []string{"list"}
+	cmd.Short = "List names with their sites, addresses and problems"
+	return cmd
+}
+
+func newZonesCommand(dockerCLI command.Cli) *cobra.Command {
+	cmd := newTableCommand(dockerCLI, func(s *cluster.DNSStatus) []cluster.DNSZoneSpec { return s.Zones }, printZones)
+	cmd.Use = "zones [OPTIONS]"
+	cmd.Short = "List zones with their settings"
+	return cmd
+}
+
+// newTableCommand returns a command that prints one list of the status.
+func newTableCommand[T any](
+	dockerCLI command.Cli,
+	rowsOf func(*cluster.DNSStatus) []T,
+	printTable func(io.Writer, []T),
+) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			status, body, err := fetchStatus(cmd.Context(), dockerCLI)
+			if err != nil {
+				return err
+			}
+
+			var rows []any
+			for _, row := range rowsOf(status) {
+				rows = append(rows, row)
+			}
+
+			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printTable(w, rowsOf(status)) }, rows...)
+		},
+	}
+
+	daemon.AddFormatFlag(cmd, &format)
+	return cmd
+}
+
+func printZones(w io.Writer, zones []cluster.DNSZoneSpec) {
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	printRow(table, "ZONE", "PROVIDER", "SERVER", "SITE", "TTL", "ADDRESSES")
+	for _, z := range zones {
+		addrs := cmp.Or(strings.Join(z.Addresses, ", "), "automatic")
+		printRow(table, z.Name, z.Provider, z.Server, z.Site, fmt.Sprintf("%.0fs", z.TTL.Seconds()), addrs)
+	}
+	table.Flush()
+}
+
+// printNames prints a row for each site of each name. Problems follow below, where they have room.
+func printNames(w io.Writer, names []cluster.DNSName) {
+	var problems []string
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	printRow(table, "NAME", "SITE", "LEASE", "ADDRESSES")
+
+	for _, n := range names {
+		for _, s := range n.Sites {
+			if s.Self {
+				s.Site += " *" // as in `node ls`
+			}
+			printRow(table, n.Name, s.Site, describeLease(s), strings.Join(s.Addresses, ", "))
+		}
+
+		if len(n.Sites) == 0 || len(n.Unleased) > 0 {
+			printRow(table, n.Name, "", "none", strings.Join(n.Unleased, ", "))
+		}
+		if n.Problem != "" {
+			problems = append(problems, daemon.Printable(n.Name+": "+n.Problem))
+		}
+	}
+	table.Flush()
+
+	if len(problems) > 0 {
+		fmt.Fprintf(w, "\n%s\n", strings.Join(problems, "\n"))
+	}
+}
+
+func describeLease(s cluster.DNSSite) string {
+	switch s.State {
+	case cluster.LeaseIdle:
+		return "no running task"
+	case cluster.LeaseExpired:
+		return s.State
+	}
+	return fmt.Sprintf("%s %s ago", s.State, s.Unchanged.Round(time.Second))
+}
+
+func printRow(w io.Writer, cells ...string) {
+	for i, cell := range cells {
+		cells[i] = daemon.Printable(cmp.Or(cell, "-"))
+	}
+	fmt.Fprintln(w, strings.Join(cells, "\t"))
+}

@@ -1,0 +1,121 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/store"
+)
+
+// DNSPublisher is the leader's access to DNS zones.
+type DNSPublisher interface {
+	// CheckZone tries a zone's settings without changing the zone.
+	CheckZone(ctx context.Context, spec cluster.DNSZoneSpec) error
+	DescribeNames(snap *store.Snapshot) []cluster.DNSName
+}
+
+// DNS describes the zones and names. Only the leader knows the leases.
+func (c *Control) DNS(ctx context.Context) (*cluster.DNSStatus, error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	out := &cluster.DNSStatus{Zones: []cluster.DNSZoneSpec{}, Names: m.DNS.DescribeNames(snap)}
+	for zone := range store.List[*cluster.DNSZone](snap) {
+		out.Zones = append(out.Zones, zone.Spec)
+	}
+
+	return out, nil
+}
+
+// PutDNSZone adds a zone or replaces its settings, if they work.
+func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) error {
+	m, _, err := c.readSnapshot(ctx) // the check must see a secret that was just created
+	if err != nil {
+		return err
+	}
+	if err := spec.Normalize(); err != nil {
+		return err
+	}
+	if err := m.DNS.CheckZone(ctx, spec); err != nil {
+		return invalidArgument("cannot use zone %s: %s", spec.Name, err)
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		if err := tx.RequireLevel(cluster.Level3, "a DNS zone"); err != nil {
+			return err
+		}
+		if s, ok := tx.SecretByName(spec.Secret); ok && s.VersionOf != "" {
+			return invalidArgument("secret %s is an old version, which will be deleted: use %s", spec.Secret, s.VersionOf)
+		}
+
+		zone := cluster.DNSZone{ID: spec.Name}
+		write := store.Create
+		if old, ok := store.Get[*cluster.DNSZone](tx.Snapshot, spec.Name); ok {
+			zone = *old
+			write = store.PutSpec
+		}
+
+		zone.Spec = spec
+		tx.Write(write(&zone))
+		return nil
+	})
+}
+
+// RemoveDNSZone removes a zone in which the swarm has no records. With force, it leaves them behind.
+func (c *Control) RemoveDNSZone(ctx context.Context, name string, force bool) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+
+	name, err = cluster.ParseZoneName(name)
+	if err != nil {
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		zone, ok := store.Get[*cluster.DNSZone](tx.Snapshot, name)
+		if !ok {
+			return errdefs.ErrNotFound.WithMessage("zone " + name + " not found: see 'shoal dns zones'")
+		}
+		if len(zone.Published) > 0 && !force {
+			return errdefs.ErrConflict.WithMessage(fmt.Sprintf("zone %s has this swarm's records of %s: "+
+				`run 'shoal service update --dns-name ""' and wait until 'shoal dns ls' drops them, `+
+				"or leave them behind with --force", name, strings.Join(zone.Published, ", ")))
+		}
+
+		tx.Write(store.Delete(zone))
+		return nil
+	})
+}
+
+// checkNoZoneUses returns an error if a zone's key is in the secret with this name.
+func checkNoZoneUses(snap *store.Snapshot, secret string) error {
+	for zone := range store.List[*cluster.DNSZone](snap) {
+		if zone.Spec.Secret == secret {
+			return invalidArgument("secret '%s' is in use by the DNS zone %s", secret, zone.ID)
+		}
+	}
+	return nil
+}
+
+// dnsWarnings explains why names of s will not lead to it.
+func dnsWarnings(snap *store.Snapshot, s *cluster.Service) (warnings []string) {
+	hasZone := func(name string) bool { return snap.DNSZoneOf(name) != nil }
+	for _, name := range slices.DeleteFunc(s.DNSNames(), hasZone) {
+		warnings = append(warnings, name+" is not published until you add its zone with 'shoal dns add'")
+	}
+
+	if len(s.DNSNames()) > 0 && !s.WantsEdge() && len(endpointSpec(s.Spec).Ports) == 0 {
+		warnings = append(warnings, "a DNS name leads only to the swarm: add --http or --publish to reach the service")
+	}
+
+	return warnings
+}

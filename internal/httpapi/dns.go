@@ -1,0 +1,49 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// DNS manages the zones in which the swarm publishes names. Errors are as for [Control].
+type DNS interface {
+	DNS(ctx context.Context) (*cluster.DNSStatus, error)
+	// PutDNSZone adds a zone or replaces its settings.
+	PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) error
+	// RemoveDNSZone returns Conflict while the zone has records of the swarm, unless force is set.
+	RemoveDNSZone(ctx context.Context, name string, force bool) error
+}
+
+// DNSPath describes zones and names. Only the leader can serve it.
+const DNSPath = "/shoal/v1/dns"
+
+func (a *api) dnsRoutes() []route {
+	with := requireBackend(a.DNS != nil, "DNS zones")
+	return []route{
+		get(DNSPath, with(a.inspectDNS)),
+		post(DNSPath+"/zones", with(a.putDNSZone)),
+		del(DNSPath+"/zones/{name}", with(a.removeDNSZone)),
+	}
+}
+
+func (a *api) inspectDNS(c *call) error {
+	status, err := a.DNS.DNS(c.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, status)
+}
+
+func (a *api) putDNSZone(c *call) error {
+	var spec cluster.DNSZoneSpec
+	if err := c.readJSON(&spec); err != nil {
+		return err
+	}
+	return a.DNS.PutDNSZone(c.Context(), spec)
+}
+
+func (a *api) removeDNSZone(c *call) error {
+	return a.DNS.RemoveDNSZone(c.Context(), c.pathParam, c.queryBool("force"))
+}
