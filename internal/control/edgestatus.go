@@ -77,7 +77,7 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 				base.Running++
 				base.Port = e.Route.Upstream.PortFor(t.ExposedPort)
 			}
-			base.Desired += serviceStatus(snap, svc).DesiredTasks
+			base.Desired += ServiceStatus(snap, svc).DesiredTasks
 		}
 	}
 

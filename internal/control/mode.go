@@ -9,7 +9,8 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-func modeName(m swarm.ServiceMode) string {
+// ModeName returns Docker's name for a service's mode.
+func ModeName(m swarm.ServiceMode) string {
 	switch {
 	case m.Global != nil:
 		return "global"
@@ -22,9 +23,9 @@ func modeName(m swarm.ServiceMode) string {
 	return "replicated"
 }
 
-// serviceStatus counts a service's tasks as Docker does, except that tasks on down nodes do not count as running. For
+// ServiceStatus counts a service's tasks as Docker does, except that tasks on down nodes do not count as running. For
 // a job it counts only the current run.
-func serviceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
+func ServiceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 	st := &swarm.ServiceStatus{}
 	m := s.Spec.Mode
 	switch {

@@ -20,7 +20,7 @@ func (c *Control) RebalanceService(ctx context.Context, ref string) error {
 		if err != nil {
 			return err
 		}
-		if modeName(s.Spec.Mode) != "replicated" {
+		if ModeName(s.Spec.Mode) != "replicated" {
 			return invalidArgument("rebalance can only be used with replicated mode")
 		}
 		if s.Rebalancing {

@@ -39,7 +39,7 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 		if !filter.matchAny("id", prefixOf(s.ID)) ||
 			!filter.matchAny("name", prefixOf(s.Spec.Name)) ||
 			!filter.matchLabels("label", s.Spec.Labels) ||
-			!filter.matchAny("mode", func(v string) bool { return v == modeName(s.Spec.Mode) }) ||
+			!filter.matchAny("mode", func(v string) bool { return v == ModeName(s.Spec.Mode) }) ||
 			!filter.matchAny("runtime", func(v string) bool { return v == "container" }) {
 			continue
 		}
@@ -48,7 +48,7 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 		showEffectiveReplicas(&api, s)
 		showFinalStatus(&api, snap, s)
 		if status {
-			api.ServiceStatus = serviceStatus(snap, s)
+			api.ServiceStatus = ServiceStatus(snap, s)
 		}
 
 		out = append(out, api)
@@ -388,7 +388,7 @@ func (c *Control) UpdateService(
 		if s.Spec.Name != old.Spec.Name {
 			return errdefs.ErrNotImplemented.WithMessage("renaming services is not supported")
 		}
-		if modeName(s.Spec.Mode) != modeName(old.Spec.Mode) {
+		if ModeName(s.Spec.Mode) != ModeName(old.Spec.Mode) {
 			return errdefs.ErrNotImplemented.WithMessage("service mode change is not allowed")
 		}
 		if err := checkTaskLimit(tx.Snapshot, s, old); err != nil {

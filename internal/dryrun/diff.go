@@ -117,7 +117,7 @@ func diffRecords[T cluster.Object](
 		}
 
 		var err error
-		c.Fields, err = diffFields(from, spec)
+		c.Fields, err = DiffFields(from, spec)
 		if err != nil {
 			return nil, err
 		}

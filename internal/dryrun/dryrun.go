@@ -92,6 +92,7 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 		forked:   forked,
 		api: httpapi.New(httpapi.Config{
 			Control:  forked,
+			Jobs:     forked,
 			Networks: networkBackend{forked, r.cfg.Host},
 			Log:      r.cfg.Log,
 		}),
@@ -124,6 +125,16 @@ func (r *Runs) Changes(ctx context.Context, id string) ([]httpapi.DryRunChange, 
 	}
 
 	return diffSnapshots(dryRun.base, after)
+}
+
+// Snapshot returns the current records of a dry run.
+func (r *Runs) Snapshot(ctx context.Context, id string) (*store.Snapshot, error) {
+	dryRun, err := r.lookupRun(id)
+	if err != nil {
+		return nil, err
+	}
+
+	return dryRun.forked.Snapshot(ctx)
 }
 
 // End implements httpapi.DryRuns.
@@ -162,7 +173,8 @@ func (r *Runs) lookupRun(id string) (*run, error) {
 var (
 	versionPrefix = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
 	// swarmPaths matches the endpoints that are served from the copy.
-	swarmPaths = regexp.MustCompile(`^/(swarm|nodes|services|tasks|(shoal/v1/)?(secrets|configs)|networks)(/|$)`)
+	swarmPaths = regexp.MustCompile(`^/(swarm|nodes|services|tasks|(shoal/v1/)?(secrets|configs)|networks)(/|$)|` +
+		`^/shoal/v1/services/[^/]+/run$`)
 	// nodeLocalPaths matches the exceptions to swarmPaths, which act on a node rather than on records.
 	nodeLocalPaths = regexp.MustCompile(`^/(swarm/(init|join|leave|unlock|unlockkey)|` +
 		`networks/prune|networks/[^/]+/(connect|disconnect)|(services|tasks)/[^/]+/logs)$`)

@@ -209,7 +209,7 @@ func TestFields(t *testing.T) {
 			{Path: "EndpointSpec.Ports[80/tcp#2].TargetPort", To: "80"}}},
 		"nothing before": {nil, map[string]any{"A": true, "B": "", "C": nil}, []httpapi.DryRunField{{Path: "A", To: "true"}}},
 	} {
-		got, err := diffFields(c.from, c.to)
+		got, err := DiffFields(c.from, c.to)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,9 +12,9 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 )
 
-// diffFields returns the JSON paths at which two specs differ, sorted. Empty and absent values are equal, as they are
+// DiffFields returns the JSON paths at which two specs differ, sorted. Empty and absent values are equal, as they are
 // in every spec.
-func diffFields(from, to any) ([]httpapi.DryRunField, error) {
+func DiffFields(from, to any) ([]httpapi.DryRunField, error) {
 	a, err := flattenJSON(from)
 	if err != nil {
 		return nil, err

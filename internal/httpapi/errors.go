@@ -34,8 +34,8 @@ func notImplemented(format string, args ...any) error {
 	return errdefs.ErrNotImplemented.WithMessage(fmt.Sprintf(format, args...))
 }
 
-// httpStatus maps an error's class to an HTTP status, as Docker's daemon does.
-func httpStatus(err error) int {
+// StatusOf maps an error's class to an HTTP status, as Docker's daemon does.
+func StatusOf(err error) int {
 	var statusErr *statusError
 	if errors.As(err, &statusErr) {
 		return statusErr.status
@@ -78,7 +78,7 @@ func (a *api) handleError(ctx context.Context, c *call, err error) {
 		return
 	}
 
-	status := httpStatus(err)
+	status := StatusOf(err)
 	if status == http.StatusInternalServerError {
 		if errors.Is(err, context.DeadlineExceeded) && c.route.timeout > 0 {
 			err = fmt.Errorf("%s took longer than %s: %w", c.route.key(), c.route.timeout, err)

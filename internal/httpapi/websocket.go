@@ -55,7 +55,7 @@ func (c *call) acceptWebSocket(done <-chan struct{}) (*websocket.Conn, error) {
 	c.w.status = http.StatusSwitchingProtocols // the handshake writes the actual status
 	go func() {
 		defer close(serverDone)
-		srv.ServeHTTP(hijackableWriter{c.w.ResponseWriter}, c.Request)
+		srv.ServeHTTP(HijackableWriter{c.w.ResponseWriter}, c.Request)
 	}()
 
 	select {
@@ -66,9 +66,10 @@ func (c *call) acceptWebSocket(done <-chan struct{}) (*websocket.Conn, error) {
 	}
 }
 
-// hijackableWriter implements http.Hijacker for a ResponseWriter that may be wrapped by middleware.
-type hijackableWriter struct{ http.ResponseWriter }
+// HijackableWriter implements http.Hijacker for a ResponseWriter that may be wrapped by middleware.
+type HijackableWriter struct{ http.ResponseWriter }
 
-func (w hijackableWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+// Hijack implements http.Hijacker.
+func (w HijackableWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return http.NewResponseController(w.ResponseWriter).Hijack()
 }

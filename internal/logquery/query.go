@@ -50,6 +50,9 @@ func (q *Query) SelectsService(name, stack string) bool {
 	return q.filters["service"].allows(name) && q.filters["stack"].allows(stack)
 }
 
+// StackPatterns returns the patterns, in lower case, of which a line's stack must match one. None means any stack.
+func (q *Query) StackPatterns() []string { return q.filters["stack"].include }
+
 // SelectsTask reports whether q covers a task.
 func (q *Query) SelectsTask(s Source) bool {
 	name := s.Service + "." + s.Slot

@@ -8,6 +8,7 @@ package roles
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 
@@ -70,6 +71,15 @@ func (p Person) Check(a Action, stack string) error {
 	default:
 		return denied("%s may not %s stack %s: ask an admin for the role %s:%s", p.Name, a, stack, role, stack)
 	}
+}
+
+// StackPatterns returns the pattern of each grant, such as "shop-*", or "" for all stacks. A grant covers its pattern.
+func (p Person) StackPatterns() (patterns []string) {
+	for _, g := range p.Grants {
+		_, pattern, _ := strings.Cut(string(g), ":")
+		patterns = append(patterns, pattern)
+	}
+	return patterns
 }
 
 // Scope returns a key for caches. People with the same key have the same rights.
