@@ -64,7 +64,14 @@ var layers = []struct {
 	{"internal/dnszone", nil},
 	{"internal/dnszone/*", []string{"internal/dnszone"}},
 	{"internal/site", []string{"internal/cluster", "internal/dnszone", "internal/dnszone/*", "internal/store"}},
-	{"internal/console/wire", []string{"internal/usage"}},
+	// The console reads records, and changes them only through the API.
+	{"internal/console", []string{"internal/console/view", "internal/console/web", "internal/console/wire",
+		"internal/cluster", "internal/dryrun", "internal/httpapi", "internal/logquery", "internal/roles",
+		"internal/store", "internal/usage"}},
+	{"internal/console/view", []string{"internal/console/wire", "internal/audit", "internal/cluster",
+		"internal/control", "internal/dryrun", "internal/edge/labels", "internal/httpapi",
+		"internal/reconcile/placement", "internal/roles", "internal/store", "internal/usage"}},
+	{"internal/console/wire", []string{"internal/cluster", "internal/usage"}},
 	// A dry run is the API over a copy of the records.
 	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
@@ -180,7 +187,8 @@ var foreign = []struct {
 
 // pure lists the packages whose answers depend on their arguments alone: they read no clock and no randomness, and
 // touch neither files nor the network.
-var pure = []string{"internal/logquery", "internal/edge", "internal/edge/labels", "internal/edge/routes",
+var pure = []string{"internal/console/view",
+	"internal/logquery", "internal/edge", "internal/edge/labels", "internal/edge/routes",
 	"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron", "internal/timespec", "internal/usage"}
 
 var (

@@ -60,6 +60,7 @@ type localNode struct {
 	control *control.Control
 	api     http.Handler // the Engine API without forwarding
 	dryRuns *dryrun.Runs
+	console http.Handler
 	// planners run while this node is the leader.
 	planners []reconcile.Planner
 	// firewall watches other programs' packet filters. It is nil on a simulated machine.
@@ -167,7 +168,7 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 		n.spawn(a.Run)
 	}
 
-	ready(n.routeToNodes(n.localAPI()))
+	ready(n.routeToConsole(n.routeToNodes(n.localAPI())))
 	err := group.Wait()
 	if errors.Is(err, context.Canceled) {
 		return nil
@@ -242,6 +243,7 @@ func (n *localNode) wireAPI(m Machine) {
 	n.control = control.New(eng)
 	n.planners = allPlanners()
 
+	n.console = n.newConsole()
 	n.dryRuns = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
 	n.api = httpapi.New(httpapi.Config{
 		Version:     n.version,

@@ -17,7 +17,7 @@ type Status struct {
 	User    string // empty under `shoal console`
 	Roles   string
 	Admin   bool
-	// Unavailable says why this host cannot show a swarm, and what to do.
+	// Unavailable explains why this host cannot show a swarm, and what to do.
 	Unavailable string `json:",omitempty"`
 	// NoLeaderSince is set while the views may be out of date and actions fail.
 	NoLeaderSince time.Time `json:",omitzero"`
@@ -97,7 +97,7 @@ type TaskRow struct {
 	ExitCode     *int   `json:",omitempty"`
 }
 
-// TaskList holds a limited number of tasks, preferring those that should run and do not.
+// TaskList holds a limited number of tasks, preferring tasks that should run and do not.
 type TaskList struct {
 	Tasks     map[string]TaskRow
 	MoreTasks int // left out

@@ -21,6 +21,8 @@ package wire
 import (
 	"encoding/json"
 	"time"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // Prefix is the console's path on the Engine API.
@@ -34,6 +36,8 @@ type Error struct {
 	Preview *Preview `json:",omitempty"`
 }
 
+func (e *Error) Error() string { return e.Message }
+
 // Frame is one message of the stream. Frames are between 1 and 10 seconds apart.
 type Frame struct {
 	Now time.Time // by the manager's clock
@@ -46,9 +50,10 @@ type Frame struct {
 // Input holds an action's arguments. Each field names the actions that read it.
 type Input struct {
 	// Target is the name or ID of a service (scale, restart, image, rollback, run), a stack (deploy, rollback-stack,
-	// remove-stack), a node (drain, activate, label), or a secret or config (rotate-secret, rotate-config).
+	// remove-stack), a node (drain, activate, label), a secret or config (rotate-secret, rotate-config), a silence
+	// (unsilence), a rule (remove-rule) or a receiver (test-receiver, remove-receiver).
 	Target string
-	// Basis is that of the preview that the user confirmed.
+	// Basis is that of the preview that the user confirmed. The actions on alerts need none.
 	Basis string `json:",omitempty"`
 
 	Replicas *uint64           `json:",omitempty"` // scale
@@ -61,12 +66,17 @@ type Input struct {
 	// Attachments are the files that Files refer to, such as ".env" for variables. They are not stored (deploy).
 	Attachments []File `json:",omitempty"`
 	Prune       bool   `json:",omitempty"` // deploy: remove the services that Files lack
+
+	Silence cluster.SilenceSpec   `json:",omitzero"` // silence
+	Rule    cluster.AlertRuleSpec `json:",omitzero"` // add-rule, update-rule
+	// Receiver is for add-receiver. Data, if set, becomes the secret with its URL or mail password.
+	Receiver cluster.ReceiverSpec `json:",omitzero"`
 }
 
 // File is a text file.
 type File struct{ Name, Text string }
 
-// Preview says what an action would do.
+// Preview describes what an action would do.
 type Preview struct {
 	Changes  []Change // empty if nothing would change
 	Warnings []string

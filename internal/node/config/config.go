@@ -103,6 +103,8 @@ type Config struct {
 	// WireGuard, by default shoal-wireguard next to shoald.
 	EncryptedPort int    `json:"encrypted-port"`
 	Encrypter     string `json:"encrypter"`
+	// ClientPath is the program with which the console deploys stacks, by default shoal next to shoald.
+	ClientPath string `json:"client-path"`
 	// EdgePath is the program of the HTTP proxy, by default shoal-edge next to shoald.
 	EdgePath string `json:"edge-path"`
 

@@ -181,10 +181,11 @@ func (c *Config) setHostDefaults() error {
 	}
 
 	binaries := map[*string]string{
-		&c.Shim:      "containerd-shim-shoal-v1",
-		&c.InitPath:  "shoal-init",
-		&c.Encrypter: "shoal-wireguard",
-		&c.EdgePath:  "shoal-edge",
+		&c.Shim:       "containerd-shim-shoal-v1",
+		&c.ClientPath: "shoal",
+		&c.InitPath:   "shoal-init",
+		&c.Encrypter:  "shoal-wireguard",
+		&c.EdgePath:   "shoal-edge",
 	}
 	for path, name := range binaries {
 		if *path != "" {

@@ -252,3 +252,20 @@ func (m *Manager) historyWarnings() (out []string) {
 	}
 	return out
 }
+
+// CurrentUsage returns the latest measurements by the ID of a node or service.
+func (m *Manager) CurrentUsage() map[string]usage.Row {
+	reports := m.usage.currentReports()
+	sums := usage.Sums{}
+	for _, r := range reports {
+		for id, part := range r.Services {
+			sums.Add(id, part)
+		}
+	}
+
+	rows := sums.Rows()
+	for id, r := range reports {
+		rows[id] = r.Node
+	}
+	return rows
+}

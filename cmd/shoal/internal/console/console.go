@@ -78,7 +78,7 @@ func runConsole(ctx context.Context, streams command.Streams, swarms []Swarm, op
 	fmt.Fprintln(streams.Out(), link)
 
 	if remote := commandForOwnMachine(os.Getenv); remote != "" {
-		fmt.Fprintf(streams.Err(), "You are connected by SSH. For your own browser, run on your machine:\n  %s\n", remote)
+		fmt.Fprintf(streams.Err(), "This is an SSH session. On the machine with your browser, run:\n  %s\n", remote)
 	} else if !opts.noOpen && hasDesktop() {
 		remove, err := openBrowser(link)
 		if err != nil {

@@ -1,0 +1,78 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// maxClientOutput limits the warnings and errors of one command, in bytes.
+const maxClientOutput = 64 << 10
+
+// runStackCommand runs `shoal stack ARGS TARGET` against c.api, and adds what it warns of to c.warnings. The client
+// has the only Compose reader, which would cost every idle daemon memory; see docs/adr/0021.
+func (c *call) runStackCommand(ctx context.Context, stdin []byte, args ...string) error {
+	dir, err := os.MkdirTemp(c.server.cfg.TempDir, "console") // only its owner can reach the socket
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+
+	socket := filepath.Join(dir, "sock")
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		return err
+	}
+
+	server := c.api.newServer(ctx)
+	defer server.Close()
+	go func() { _ = server.Serve(l) }()
+
+	var stderr headWriter
+	args = slices.Concat([]string{"stack"}, args, []string{"--", c.target.name})
+	cmd := exec.CommandContext(ctx, c.server.cfg.Client, args...)
+	cmd.Dir = dir
+	cmd.Env = []string{"HOME=" + dir, "SHOAL_HOST=unix://" + socket} // neither root's logins nor the daemon's variables
+	cmd.Stdin = bytes.NewReader(stdin)
+	cmd.Stderr = &stderr
+	err = cmd.Run()
+
+	output := strings.TrimSpace(strings.ReplaceAll(string(stderr), "Error response from daemon: ", ""))
+	if err != nil {
+		return explainClientError(errors.Join(ctx.Err(), err), output)
+	}
+
+	for line := range strings.Lines(output) {
+		if line := strings.TrimSpace(strings.TrimPrefix(line, "WARNING: ")); line != "" {
+			c.warnings = append(c.warnings, line)
+		}
+	}
+	return nil
+}
+
+func explainClientError(err error, output string) error {
+	switch exit, ran := errors.AsType[*exec.ExitError](err); {
+	case errors.Is(err, context.DeadlineExceeded):
+		return fmt.Errorf("the change of the stack took longer than %s: check what state it is in", actionTimeout)
+	case errors.Is(err, os.ErrNotExist):
+		return fmt.Errorf("this manager cannot change stacks: %w: install shoal beside shoald", err)
+	case ran && exit.ExitCode() == 1 && output != "":
+		return invalidArgument("%s", output)
+	}
+	return fmt.Errorf("running shoal on the manager: %w: %s", err, output)
+}
+
+// headWriter keeps the first maxClientOutput bytes.
+type headWriter []byte
+
+func (h *headWriter) Write(p []byte) (int, error) {
+	*h = append(*h, p[:min(len(p), maxClientOutput-len(*h))]...)
+	return len(p), nil
+}

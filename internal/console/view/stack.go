@@ -1,0 +1,113 @@
+package view
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/internal/roles"
+	"shoal.dev/shoal/internal/store"
+)
+
+// Stack returns a stack's objects and revisions.
+func (r Reader) Stack(name string) (*wire.Stack, error) {
+	if name == "" || !r.sees(name) {
+		return nil, notFound("stack", name)
+	}
+
+	out := &wire.Stack{
+		Name:     name,
+		Services: r.serviceRows(func(stack string) bool { return stack == name }),
+		Can:      r.Allowed(name, "deploy", "rollback-stack", "remove-stack", "rotate-secret", "rotate-config"),
+	}
+	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
+	r.addStackObjects(out)
+	for _, c := range r.listRevisions(name) {
+		out.Revisions = append(out.Revisions, wire.Revision{Number: revisionNumber(c), CreatedAt: c.CreatedAt})
+	}
+
+	if len(out.Services)+len(out.Networks)+len(out.Secrets)+len(out.Configs)+len(out.Revisions) == 0 {
+		return nil, notFound("stack", name)
+	}
+	return out, nil
+}
+
+func (s *Swarm) addStackObjects(stack *wire.Stack) {
+	for n := range store.List[*cluster.Network](s.Records) {
+		if n.Spec.Labels[cluster.LabelStack] == stack.Name {
+			stack.Networks = append(stack.Networks, n.Spec.Name)
+		}
+	}
+	for c := range store.List[*cluster.Secret](s.Records) {
+		if c.Spec.Labels[cluster.LabelStack] == stack.Name && c.VersionOf == "" {
+			stack.Secrets = append(stack.Secrets, c.Spec.Name)
+		}
+	}
+	for c := range store.List[*cluster.Config](s.Records) {
+		if c.Spec.Labels[cluster.LabelStack] == stack.Name && c.VersionOf == "" && revisionNumber(c) == 0 {
+			stack.Configs = append(stack.Configs, c.Spec.Name)
+		}
+	}
+
+	slices.Sort(stack.Networks)
+	slices.Sort(stack.Secrets)
+	slices.Sort(stack.Configs)
+}
+
+// revisionNumber returns 0 unless c is a config in which `shoal stack deploy` has recorded a deploy.
+func revisionNumber(c *cluster.Config) int {
+	n, _ := strconv.Atoi(c.Spec.Labels["shoal.stack.revision"])
+	return n
+}
+
+// listRevisions returns a stack's revisions, newest first.
+func (s *Swarm) listRevisions(stack string) (revisions []*cluster.Config) {
+	for c := range store.List[*cluster.Config](s.Records) {
+		if c.Spec.Labels[cluster.LabelStack] == stack && revisionNumber(c) != 0 {
+			revisions = append(revisions, c)
+		}
+	}
+
+	slices.SortFunc(revisions, func(a, b *cluster.Config) int {
+		return cmp.Compare(revisionNumber(b), revisionNumber(a))
+	})
+	return revisions
+}
+
+// LatestRevision returns the number of a stack's newest revision, or 0.
+func (s *Swarm) LatestRevision(stack string) int {
+	if all := s.listRevisions(stack); len(all) > 0 {
+		return revisionNumber(all[0])
+	}
+	return 0
+}
+
+// Source returns the Compose files of STACK or STACK/REVISION.
+func (r Reader) Source(ref string) (*wire.Source, error) {
+	stack, number, _ := strings.Cut(ref, "/")
+	if err := r.Person.Check(roles.SeeValues, stack); err != nil {
+		return nil, err
+	}
+
+	for _, c := range r.listRevisions(stack) {
+		if number != "" && number != strconv.Itoa(revisionNumber(c)) {
+			continue
+		}
+
+		var stored struct{ Files []wire.File }
+		if err := json.Unmarshal(c.Spec.Data, &stored); err != nil {
+			return nil, fmt.Errorf("reading config %s, a revision of stack %s: %w", c.Spec.Name, stack, err)
+		}
+		return &wire.Source{Revision: revisionNumber(c), Latest: r.LatestRevision(stack), Files: stored.Files}, nil
+	}
+
+	if number != "" {
+		return nil, notFound("revision", number+" of stack "+stack)
+	}
+	return &wire.Source{}, nil
+}
