@@ -53,12 +53,15 @@ var layers = []struct {
 	{"internal/runnable", []string{"internal/cluster", "internal/engine/ledger", "internal/engine/volume"}},
 	{"internal/control", []string{"internal/audit", "internal/roles", "internal/edge/labels", "internal/edge/routes",
 		"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/runnable",
+		"internal/alertrules", "internal/notify",
 		"internal/once", "internal/store", "internal/pki", "internal/template"}},
 	{"internal/tasklog", []string{"internal/cluster", "internal/control", "internal/engine", "internal/link", "internal/logquery"}},
 	// The edge's process knows nothing of records.
 	{"internal/edge", nil},
 	{"internal/edge/routes", []string{"internal/cluster", "internal/edge", "internal/edge/labels", "internal/store"}},
 	{"internal/edge/*", []string{"internal/edge"}},
+	{"internal/alertrules", []string{"internal/cluster", "internal/edge/routes", "internal/store", "internal/usage"}},
+	{"internal/notify", []string{"internal/cluster", "internal/store", "internal/timespec"}},
 	{"internal/acme", []string{"internal/cluster", "internal/dnszone", "internal/edge", "internal/edge/routes",
 		"internal/store"}},
 	{"internal/dnszone", nil},
@@ -93,6 +96,8 @@ var layers = []struct {
 	{"internal/reconcile/rebalance", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
 	{"internal/reconcile/service", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
 	{"internal/reconcile/liveness", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/service"}},
+	{"internal/reconcile/alert", []string{
+		"internal/alertrules", "internal/cluster", "internal/store", "internal/reconcile"}},
 	{"internal/reconcile/*", []string{"internal/cluster", "internal/store", "internal/reconcile"}},
 	// A manager and an agent share only their protocol.
 	{"internal/dispatch/protocol", []string{"internal/edge", "internal/cluster", "internal/network", "internal/store"}},
@@ -135,6 +140,7 @@ var layers = []struct {
 	{"cmd/shoal/internal/dns", []string{"cmd/shoal/internal/daemon", "internal/cluster"}},
 	{"cmd/shoal/internal/edge", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/edge"}},
 	{"cmd/shoal/internal/console", []string{"internal/console/wire"}},
+	{"cmd/shoal/internal/alert", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/timespec"}},
 	{"cmd/shoal/internal/rotate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/migrate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/history", []string{"cmd/shoal/internal/daemon", "internal/timespec", "internal/usage"}},
@@ -187,7 +193,7 @@ var foreign = []struct {
 
 // pure lists the packages whose answers depend on their arguments alone: they read no clock and no randomness, and
 // touch neither files nor the network.
-var pure = []string{"internal/console/view",
+var pure = []string{"internal/alertrules", "internal/console/view",
 	"internal/logquery", "internal/edge", "internal/edge/labels", "internal/edge/routes",
 	"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron", "internal/timespec", "internal/usage"}
 

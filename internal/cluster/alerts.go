@@ -56,6 +56,19 @@ func (a *AlertInfo) Cleared() bool { return !a.ClearedAt.IsZero() }
 // Firing reports whether the alert is neither pending nor cleared.
 func (a *AlertInfo) Firing() bool { return !a.FiredAt.IsZero() && !a.Cleared() }
 
+// Rank orders alerts by urgency: critical, warning, pending, cleared.
+func (a *AlertInfo) Rank() int {
+	switch {
+	case a.Firing() && a.Level == AlertCritical:
+		return 0
+	case a.Firing():
+		return 1
+	case !a.Cleared():
+		return 2
+	}
+	return 3
+}
+
 // Alert is the record of a pending, firing or cleared alert. It has no state part.
 type Alert struct {
 	AlertInfo
@@ -161,9 +174,10 @@ type Notice struct {
 	swarm.Meta
 	StateVersion uint64 `json:",omitempty"`
 	ReceiverID   string
-	// Alerts holds the alerts that fired or cleared, as they were then. Omitted counts those that did not fit.
-	Alerts  []AlertInfo
-	Omitted int `json:",omitempty"`
+	// Sequence orders the notices of a receiver.
+	Sequence uint64
+	// Alerts holds the alerts that fired or cleared, as they were then.
+	Alerts []AlertInfo
 	// Claimed is true while a leader may be sending the notice.
 	Claimed bool `json:",omitempty"`
 	// Failures counts the failed attempts. There is no further one before RetryAt.

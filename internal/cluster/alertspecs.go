@@ -15,13 +15,22 @@ import (
 )
 
 const (
-	// MaxOpenAlerts limits the pending and firing alerts.
-	MaxOpenAlerts = 1000
-
+	maxAlertText     = 300 // bytes
 	maxAlertDuration = 366 * 24 * time.Hour
 	maxAlertSetting  = 500 // bytes
 	maxRecipients    = 50
 )
+
+// AlertText returns text as one short line of valid, printable UTF-8. Tasks, nodes and servers supply such text, and
+// it ends up in records, terminals and mail headers.
+func AlertText(text string) string {
+	words := strings.FieldsFunc(strings.ToValidUTF8(text, "?"), func(r rune) bool { return !unicode.IsPrint(r) })
+	text = strings.Join(words, " ")
+	if len(text) > maxAlertText {
+		return strings.ToValidUTF8(text[:maxAlertText-3], "") + "..."
+	}
+	return text
+}
 
 // AlertsOff reports whether labels exempt their service or node from alerts.
 func AlertsOff(labels map[string]string) bool {
@@ -48,6 +57,9 @@ func MatchesName(pattern, name string) bool {
 	ok, _ := path.Match(strings.ToLower(pattern), strings.ToLower(name))
 	return ok && name != ""
 }
+
+// SecretName returns the name of the secret that the receiver uses, or "". It never uses two.
+func (s *ReceiverSpec) SecretName() string { return cmp.Or(s.URLSecret, s.PasswordSecret) }
 
 // Wants reports whether the receiver gets notices of the alert.
 func (r *Receiver) Wants(a *AlertInfo) bool {
@@ -174,4 +186,26 @@ func checkSettings(texts ...string) error {
 		}
 	}
 	return nil
+}
+
+// Subject names the receiver; see [SubjectOf].
+func (r *Receiver) Subject() (name, stack string) { return r.Spec.Name, "" }
+
+// Subject names the silence by what it covers; see [SubjectOf].
+func (s *Silence) Subject() (name, stack string) { return s.Spec.Covered(), s.Spec.Stack }
+
+// Covered describes the patterns, as in "rule node-down, node db*".
+func (s *SilenceSpec) Covered() string {
+	var parts []string
+	add := func(kind, pattern string) {
+		if pattern != "" {
+			parts = append(parts, kind+" "+pattern)
+		}
+	}
+
+	add("rule", s.Rule)
+	add("stack", s.Stack)
+	add("service", s.Service)
+	add("node", s.Node)
+	return strings.Join(parts, ", ")
 }

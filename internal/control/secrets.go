@@ -269,6 +269,9 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		if err := checkNoZoneUses(tx.Snapshot, s.Spec.Name); err != nil {
 			return err
 		}
+		if err := checkNoReceiverUses(tx.Snapshot, s.Spec.Name); err != nil {
+			return err
+		}
 
 		tx.Write(store.Delete(s))
 		if data, ok := store.Get[*cluster.SecretData](tx.Snapshot, s.ID); ok {

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/net/netutil"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/usage"
 )
 
@@ -36,6 +37,8 @@ type Source interface {
 	// Swarm returns all services with their status, and all nodes. It returns nothing unless this node is the leader,
 	// so that sums over the nodes are right.
 	Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node)
+	// Alerts returns the open alerts, likewise only on the leader.
+	Alerts(ctx context.Context) []cluster.AlertStatus
 }
 
 // Handler serves GET /metrics. If token is not empty, requests must have it as their bearer token.

@@ -8,9 +8,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/usage"
 )
 
@@ -26,6 +28,12 @@ func (oneTask) Tasks(context.Context) []usage.TaskSample {
 	return []usage.TaskSample{t}
 }
 
+func (oneTask) Alerts(context.Context) []cluster.AlertStatus {
+	firing := cluster.AlertInfo{Rule: "node-down", Level: cluster.AlertCritical, FiredAt: time.Now()}
+	firing.Subject = cluster.AlertSubject{ID: "n", Name: "node8"}
+	return []cluster.AlertStatus{{AlertInfo: firing}, {AlertInfo: cluster.AlertInfo{Rule: "pending"}}}
+}
+
 func scrape(token, authorization string) *httptest.ResponseRecorder {
 	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil)
 	r.Header.Set("Authorization", authorization)
@@ -34,7 +42,10 @@ func scrape(token, authorization string) *httptest.ResponseRecorder {
 }
 
 func TestOnlyMeasuredValuesAreServed(t *testing.T) {
-	want := `# HELP shoal_build_info Always 1, with the daemon's version.
+	want := `# HELP shoal_alert_active 1 for each alert that fires.
+# TYPE shoal_alert_active gauge
+shoal_alert_active{level="critical",rule="node-down",subject="node8",subject_id="n"} 1
+# HELP shoal_build_info Always 1, with the daemon's version.
 # TYPE shoal_build_info gauge
 shoal_build_info{version="1.0"} 1
 # HELP shoal_task_cpu_seconds_total CPU time used.

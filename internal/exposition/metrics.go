@@ -97,6 +97,7 @@ type collector struct {
 	up      metric
 	desired metric
 	running metric
+	alert   metric
 }
 
 func newCollector(src Source, version string) *collector {
@@ -110,6 +111,7 @@ func newCollector(src Source, version string) *collector {
 		up:      newMetric("node_up", "Whether the leader considers the node ready.", "node", "node_id"),
 		desired: newMetric("service_tasks_desired", "Tasks that should run.", "stack", "service"),
 		running: newMetric("service_tasks_running", "Tasks that run.", "stack", "service"),
+		alert:   newMetric("alert_active", "1 for each alert that fires.", "rule", "level", "subject", "subject_id"),
 	}
 }
 
@@ -132,6 +134,16 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	for _, t := range c.source.Tasks(ctx) {
 		for counter, m := range c.task {
 			m.send(out, t.Counters[counter], t.Stack, t.Service, strconv.Itoa(t.Slot), t.ID)
+		}
+	}
+
+	c.collectSwarm(ctx, out)
+}
+
+func (c *collector) collectSwarm(ctx context.Context, out chan<- prometheus.Metric) {
+	for _, a := range c.source.Alerts(ctx) {
+		if a.Firing() {
+			c.alert.send(out, 1, a.Rule, string(a.Level), a.Subject.Name, a.Subject.ID)
 		}
 	}
 

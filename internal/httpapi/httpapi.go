@@ -55,6 +55,7 @@ type Config struct {
 	TaskLogs    TaskLogs
 	LogSearch   LogSearch
 	Networks    Networks
+	Alerts      Alerts
 	DryRuns     DryRuns
 	Doctor      Doctor
 	Edge        Edge
@@ -107,6 +108,7 @@ func (a *api) routes() []route {
 	all = append(all, a.metricsRoutes()...)
 	all = append(all, a.logSearchRoutes()...)
 	all = append(all, a.schedulerRoutes()...)
+	all = append(all, a.alertRoutes()...)
 	all = append(all, a.edgeRoutes()...)
 	all = append(all, a.dnsRoutes()...)
 	all = append(all, a.taskRoutes()...)

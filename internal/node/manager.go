@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/reconcile"
 	"shoal.dev/shoal/internal/reconcile/address"
+	"shoal.dev/shoal/internal/reconcile/alert"
 	"shoal.dev/shoal/internal/reconcile/authority"
 	"shoal.dev/shoal/internal/reconcile/autoscale"
 	"shoal.dev/shoal/internal/reconcile/gate"
@@ -77,6 +78,7 @@ func allPlanners() []reconcile.Planner {
 		reap.Planner{},
 		authority.Planner{},
 		level.Planner{},
+		alert.Planner{},
 	}
 }
 

@@ -11,10 +11,12 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/exposition"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/usage"
 )
 
@@ -39,6 +41,7 @@ func (u *usageRecorder) record(ctx context.Context, round usage.Round) {
 		Services:    sums.Rows(),
 		Kills:       round.Kills,
 		HistoryFull: u.member.history.Full(),
+		Limits:      newLimits(&sample.Counters, u.member.identity.Get()),
 	}
 	report.Node[usage.TaskCount] = usage.Value(len(round.Tasks))
 	u.previous = sample
@@ -51,6 +54,16 @@ func (u *usageRecorder) record(ctx context.Context, round usage.Round) {
 	}
 
 	u.member.history.Add(usage.Tasks, round.Start, round.Tasks)
+}
+
+// newLimits counts the disk as df does, without the space reserved for root.
+func newLimits(c *usage.Counters, id *pki.Identity) *usage.Limits {
+	return &usage.Limits{
+		Disk:      usage.Value(c[usage.DiskUsedBytes] / (c[usage.DiskUsedBytes] + c[usage.DiskFreeBytes])),
+		Memory:    usage.Value(c[usage.MemoryBytes] / c[usage.MemoryLimitBytes]),
+		NotBefore: id.NotBefore(),
+		NotAfter:  id.NotAfter(),
+	}
 }
 
 // Metrics implements [httpapi.Metrics].
@@ -114,7 +127,7 @@ func (s metricsSource) Tasks(ctx context.Context) []usage.TaskSample {
 }
 
 func (s metricsSource) Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node) {
-	if m := s.node.manager(); m == nil || m.Backend().Leader() != m.NodeID() {
+	if !s.isLeader() {
 		return nil, nil
 	}
 
@@ -122,4 +135,21 @@ func (s metricsSource) Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node
 	services, _ := s.node.control.Services(ctx, nil, true)
 	nodes, _ := s.node.control.Nodes(ctx, nil)
 	return services, nodes
+}
+
+func (s metricsSource) Alerts(ctx context.Context) []cluster.AlertStatus {
+	if !s.isLeader() {
+		return nil
+	}
+
+	list, err := s.node.control.Alerts(ctx, false)
+	if err != nil {
+		return nil
+	}
+	return list.Alerts
+}
+
+func (s metricsSource) isLeader() bool {
+	m := s.node.manager()
+	return m != nil && m.Backend().Leader() == m.NodeID()
 }

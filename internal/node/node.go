@@ -259,6 +259,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Maintenance: n,
 		Metrics:     n,
 		Scheduler:   n,
+		Alerts:      alertBackend{n.control, n},
 		Jobs:        n.control,
 		Control:     n.control,
 		Networks:    networkBackend{n},

@@ -223,6 +223,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.watchLeadership(ctx) })
 	group.Go(func() error { return m.enforceAccess(ctx) })
 	group.Go(func() error { return m.watchFeatureLevel(ctx) })
+	group.Go(func() error { return m.watchMajority(ctx) })
 	group.Go(func() error { return m.syncRetention(ctx) })
 	group.Go(func() error { return m.syncAddress(ctx) })
 	group.Go(func() error { return m.collectUsage(ctx) })

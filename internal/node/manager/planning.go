@@ -56,7 +56,7 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 	done := make(chan struct{})
 	runner := reconcile.NewRunner(reconcile.Config{
 		Store:    m.store,
-		Observed: m.dispatch,
+		Observed: observer{m.dispatch, m},
 		NewID:    cluster.NewID,
 		Log:      m.log,
 		Planners: m.cfg.Planners,
@@ -76,6 +76,7 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 		m.dispatch.BecomeLeader()
 		go m.watchDemotions(ctx)
 		go m.dns.Run(ctx)
+		go m.Sender().Run(ctx)
 		go acme.Run(ctx, acme.Config{Store: m.store, Applied: m.dispatch.Applied, Log: m.log})
 		if err := runner.Run(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrNotLeader) {
 			m.log.Error("the planners stopped", "error", err)

@@ -48,6 +48,7 @@ type usageBoard struct {
 	mu       sync.Mutex
 	received map[string]*nodeReport // from the nodes that are linked to this manager, by node ID
 	current  map[string]*nodeReport // from all nodes in the latest round; replaced, never modified
+	reached  []swarm.Peer           // the other managers that responded in that round
 }
 
 func (b *usageBoard) receive(r *nodeReport) {
@@ -69,10 +70,16 @@ func (b *usageBoard) recentReports() []*nodeReport {
 	return slices.Collect(maps.Values(b.received))
 }
 
-func (b *usageBoard) setCurrent(reports map[string]*nodeReport) {
+func (b *usageBoard) setCurrent(reports map[string]*nodeReport, reached []swarm.Peer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.current = reports
+	b.current, b.reached = reports, reached
+}
+
+func (b *usageBoard) reachedManagers() []swarm.Peer {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.reached
 }
 
 // currentReports returns the reports of the latest round by node ID, or nil before the first round.
@@ -164,7 +171,7 @@ func (m *Manager) collectUsage(ctx context.Context) error {
 			return nil
 		}
 
-		m.usage.setCurrent(reports)
+		m.usage.setCurrent(reports, reached)
 		m.recordUsage(end.Add(-usage.Interval), reports)
 		copier.catchUp(ctx, reached, end)
 	}

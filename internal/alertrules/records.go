@@ -1,0 +1,32 @@
+package alertrules
+
+import (
+	"iter"
+	"sync"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge/routes"
+)
+
+func receiverFailed(_ *World, r *cluster.Receiver) (cluster.AlertSubject, Verdict) {
+	subject := cluster.AlertSubject{Kind: cluster.KindReceiver, ID: r.ID, Name: r.Spec.Name}
+	if r.Delivery.Problem == "" {
+		return subject, fine("can be reached again")
+	}
+	return subject, problem("cannot be reached").because(r.Delivery.Problem)
+}
+
+func siteCertificates(w *World) iter.Seq2[cluster.AlertSubject, Verdict] {
+	served := sync.OnceValue(func() map[string]bool { return routes.Build(w.snap).CertificateHosts() })
+
+	return eachRecord(func(w *World, c *cluster.Certificate) (cluster.AlertSubject, Verdict) {
+		subject := cluster.AlertSubject{Kind: cluster.KindCertificate, ID: c.ID, Name: c.ID}
+		switch {
+		case !c.Issued() || w.now.Before(c.RenewAt) || c.NotAfter.Sub(w.now) > expiryWarning:
+			return subject, fine("was renewed")
+		case w.snap.Edge() == nil || !served()[c.ID]:
+			return subject, fine("is no longer used")
+		}
+		return subject, problem("is valid only until %s", c.NotAfter.UTC().Format(expiryLayout)).because(c.Problem)
+	})(w)
+}

@@ -1,0 +1,217 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/alertrules"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/store"
+)
+
+// These limits bound the time of a check of all rules, and the size of its plan.
+const (
+	maxAlertRules = 100
+	maxReceivers  = 20
+	maxSilences   = 200
+)
+
+// Alerts lists the firing and pending alerts and, if withCleared is set, the recently cleared ones.
+func (c *Control) Alerts(ctx context.Context, withCleared bool) (*cluster.AlertList, error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	list := snap.Alerts(m.Store.Now(), withCleared)
+	if isStale(ctx) {
+		list.Warnings = append(list.Warnings, "no rule is checked without a leader: see 'shoal swarm health'")
+	}
+	return &list, nil
+}
+
+// AlertRules lists the built-in rules, then those of users.
+func (c *Control) AlertRules(ctx context.Context) (rules []cluster.AlertRuleStatus, err error) {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, r := range alertrules.All(snap) {
+		rules = append(rules, r.AlertRuleStatus)
+	}
+	return rules, nil
+}
+
+// CreateAlertRule adds a rule and returns its ID, which is its name.
+func (c *Control) CreateAlertRule(ctx context.Context, spec cluster.AlertRuleSpec) (string, error) {
+	spec.Level = cmp.Or(spec.Level, cluster.AlertWarning)
+	return spec.Name, c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+		if _, ok := alertrules.Find(tx.Snapshot, spec.Name); ok {
+			return errdefs.ErrAlreadyExists.WithMessage(
+				"rule " + spec.Name + " already exists: change it with 'shoal alert rule update'")
+		}
+		if err := checkRoom[*cluster.AlertRule](tx, "rules", maxAlertRules); err != nil {
+			return err
+		}
+		return putAlertRule(tx, spec)
+	})
+}
+
+// UpdateAlertRule replaces the settings of a rule, which may be built in. An empty level keeps the current one.
+func (c *Control) UpdateAlertRule(ctx context.Context, name string, spec cluster.AlertRuleSpec) error {
+	return c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+		old, ok := alertrules.Find(tx.Snapshot, name)
+		if !ok {
+			return notFound("rule", name)
+		}
+		if spec.Name != name {
+			return invalidArgument("rule %s cannot be renamed to %q: create a new one", name, spec.Name)
+		}
+
+		updated := spec
+		updated.Level = cmp.Or(spec.Level, old.Spec.Level)
+		return putAlertRule(tx, updated)
+	})
+}
+
+func putAlertRule(tx *store.Tx, spec cluster.AlertRuleSpec) error {
+	if err := spec.Validate(); err != nil {
+		return err
+	}
+	if err := alertrules.CheckCondition(spec); err != nil {
+		return invalidArgument("%s", err)
+	}
+
+	if old, ok := store.Get[*cluster.AlertRule](tx.Snapshot, spec.Name); ok {
+		tx.Write(store.PutSpec(&cluster.AlertRule{Meta: old.Meta, Spec: spec}))
+	} else {
+		tx.Write(store.Create(&cluster.AlertRule{Spec: spec}))
+	}
+	return nil
+}
+
+// RemoveAlertRule removes a user's rule, or resets a built-in one to its defaults.
+func (c *Control) RemoveAlertRule(ctx context.Context, name string) error {
+	return c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+		if r, ok := store.Get[*cluster.AlertRule](tx.Snapshot, name); ok {
+			tx.Write(store.Delete(r))
+			return nil
+		}
+		if _, ok := alertrules.Find(tx.Snapshot, name); ok {
+			return invalidArgument("rule %s is built in and has its defaults: "+
+				"turn it off with 'shoal alert rule update %[1]s --off'", name)
+		}
+		return notFound("rule", name)
+	})
+}
+
+// Silences lists the silences that have not ended, in the order in which they will.
+func (c *Control) Silences(ctx context.Context) (active []cluster.Silence, err error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	for s := range store.List[*cluster.Silence](snap) {
+		if m.Store.Now().Before(s.Until) {
+			active = append(active, *s)
+		}
+	}
+
+	slices.SortStableFunc(active, func(a, b cluster.Silence) int { return a.Until.Compare(b.Until) })
+	return active, nil
+}
+
+// CreateSilence starts a silence and returns its ID.
+func (c *Control) CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (string, error) {
+	m, err := c.activeManager()
+	if err != nil {
+		return "", err
+	}
+	if err := spec.Validate(); err != nil {
+		return "", err
+	}
+
+	id := once.RecordID(ctx)
+	return id, c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+		if err := checkSilenceNames(tx, spec); err != nil {
+			return err
+		}
+		if err := checkRoom[*cluster.Silence](tx, "silences", maxSilences); err != nil {
+			return err
+		}
+
+		tx.Write(store.Create(&cluster.Silence{ID: id, Spec: spec, Until: m.Store.Now().Add(spec.For)}))
+		return nil
+	})
+}
+
+// checkSilenceNames refuses a name that does not exist, since a typo would otherwise show only by waking somebody.
+func checkSilenceNames(tx *store.Tx, spec cluster.SilenceSpec) error {
+	var rules, stacks, services, nodes []string
+	for _, r := range alertrules.All(tx.Snapshot) {
+		rules = append(rules, r.Spec.Name)
+	}
+	for s := range store.List[*cluster.Service](tx.Snapshot) {
+		stack := s.Spec.Labels[cluster.LabelStack]
+		if cluster.MatchesName(spec.Stack, stack) {
+			stacks = append(stacks, stack)
+			services = append(services, s.Spec.Name)
+		}
+	}
+	for n := range store.List[*cluster.Node](tx.Snapshot) {
+		nodes = append(nodes, nodeName(n))
+	}
+
+	check := func(kind, pattern string, names []string) error {
+		matches := func(name string) bool { return cluster.MatchesName(pattern, name) }
+		if pattern == "" || strings.Contains(pattern, "*") || slices.ContainsFunc(names, matches) {
+			return nil
+		}
+		return invalidArgument("no %s is named %s: for one that does not exist yet, give '%[2]s*'", kind, pattern)
+	}
+
+	return cmp.Or(check("rule", spec.Rule, rules), check("stack", spec.Stack, stacks),
+		check("service", spec.Service, services), check("node", spec.Node, nodes))
+}
+
+// RemoveSilence ends a silence early.
+func (c *Control) RemoveSilence(ctx context.Context, ref string) error {
+	return c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+		s, err := findRecord(tx.Snapshot, "silence", ref, (*cluster.Silence).Key)
+		if err != nil {
+			return err
+		}
+
+		tx.Write(store.Delete(s))
+		return nil
+	})
+}
+
+// writeAlertSettings runs a transaction that also raises the swarm's feature level, if necessary.
+func (c *Control) writeAlertSettings(ctx context.Context, write func(*store.Tx) error) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		if err := write(tx); err != nil {
+			return err
+		}
+		return tx.RequireLevel(cluster.Level3, "alerting")
+	})
+}
+
+func checkRoom[T cluster.Object](tx *store.Tx, kinds string, limit int) error {
+	if len(slices.Collect(store.List[T](tx.Snapshot))) >= limit {
+		return invalidArgument("a swarm can have %d %s: remove one first", limit, kinds)
+	}
+	return nil
+}

@@ -1,0 +1,117 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Alerts lists alerts and manages their settings. Errors are as for [Control].
+type Alerts interface {
+	Alerts(ctx context.Context, withCleared bool) (*cluster.AlertList, error)
+	alertRules
+	alertReceivers
+	alertSilences
+}
+
+type alertRules interface {
+	AlertRules(ctx context.Context) ([]cluster.AlertRuleStatus, error)
+	CreateAlertRule(ctx context.Context, spec cluster.AlertRuleSpec) (id string, err error)
+	UpdateAlertRule(ctx context.Context, name string, spec cluster.AlertRuleSpec) error
+	// RemoveAlertRule resets a built-in rule instead of removing it.
+	RemoveAlertRule(ctx context.Context, name string) error
+}
+
+type alertReceivers interface {
+	Receivers(ctx context.Context) ([]cluster.ReceiverStatus, error)
+	CreateReceiver(ctx context.Context, spec cluster.ReceiverSpec) (id string, err error)
+	UpdateReceiver(ctx context.Context, ref string, spec cluster.ReceiverSpec) error
+	RemoveReceiver(ctx context.Context, ref string) error
+	// TestReceiver sends a test message. A failed delivery is a result, not an error.
+	TestReceiver(ctx context.Context, ref string) (*cluster.ReceiverTest, error)
+}
+
+type alertSilences interface {
+	Silences(ctx context.Context) ([]cluster.Silence, error)
+	CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (id string, err error)
+	RemoveSilence(ctx context.Context, ref string) error
+}
+
+func (a *api) alertRoutes() []route {
+	const base = "/shoal/v1/alerts"
+	b, with := a.Alerts, requireBackend(a.Alerts != nil, "alerts")
+	return []route{
+		get(base, with(a.listAlerts)),
+
+		get(base+"/rules", with(listAlertSettings(b, Alerts.AlertRules))),
+		post(base+"/rules", with(createAlertSetting(b, Alerts.CreateAlertRule))),
+		post(base+"/rules/{id}/update", with(updateAlertSetting(b, Alerts.UpdateAlertRule))),
+		del(base+"/rules/{id}", with(removeAlertSetting(b, Alerts.RemoveAlertRule))),
+
+		get(base+"/receivers", with(listAlertSettings(b, Alerts.Receivers))),
+		post(base+"/receivers", with(createAlertSetting(b, Alerts.CreateReceiver))),
+		post(base+"/receivers/{id}/update", with(updateAlertSetting(b, Alerts.UpdateReceiver))),
+		post(base+"/receivers/{id}/test", with(a.testReceiver)),
+		del(base+"/receivers/{id}", with(removeAlertSetting(b, Alerts.RemoveReceiver))),
+
+		get(base+"/silences", with(listAlertSettings(b, Alerts.Silences))),
+		post(base+"/silences", with(createAlertSetting(b, Alerts.CreateSilence))),
+		del(base+"/silences/{id}", with(removeAlertSetting(b, Alerts.RemoveSilence))),
+	}
+}
+
+func (a *api) listAlerts(c *call) error {
+	list, err := a.Alerts.Alerts(c.Context(), c.queryBool("all"))
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, list)
+}
+
+func (a *api) testReceiver(c *call) error {
+	result, err := a.Alerts.TestReceiver(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, result)
+}
+
+func listAlertSettings[T any](b Alerts, list func(Alerts, context.Context) ([]T, error)) handlerFunc {
+	return func(c *call) error {
+		all, err := list(b, c.Context())
+		if err != nil {
+			return err
+		}
+		return c.writeJSONList(elements(all))
+	}
+}
+
+func createAlertSetting[Spec any](b Alerts, create func(Alerts, context.Context, Spec) (string, error)) handlerFunc {
+	return func(c *call) error {
+		var spec Spec
+		if err := c.readJSON(&spec); err != nil {
+			return err
+		}
+
+		id, err := create(b, c.Context(), spec)
+		if err != nil {
+			return err
+		}
+		return c.writeJSON(http.StatusOK, struct{ ID string }{id})
+	}
+}
+
+func updateAlertSetting[Spec any](b Alerts, update func(Alerts, context.Context, string, Spec) error) handlerFunc {
+	return func(c *call) error {
+		var spec Spec
+		if err := c.readJSON(&spec); err != nil {
+			return err
+		}
+		return update(b, c.Context(), c.pathParam, spec)
+	}
+}
+
+func removeAlertSetting(b Alerts, remove func(Alerts, context.Context, string) error) handlerFunc {
+	return func(c *call) error { return remove(b, c.Context(), c.pathParam) }
+}

@@ -1,0 +1,122 @@
+package manager
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/alertrules"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch"
+	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/notify"
+	"shoal.dev/shoal/internal/reconcile/alert"
+	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/usage"
+)
+
+const majorityCheckInterval = 10 * time.Second
+
+// Sender returns the sender of this manager's notices.
+func (m *Manager) Sender() *notify.Sender {
+	return &notify.Sender{Store: m.store, Dial: m.cfg.Dial, Log: m.log}
+}
+
+// observer provides the planners with the state that is not in the records.
+type observer struct {
+	*dispatch.Server
+	manager *Manager
+}
+
+var _ alert.SignalObserver = observer{}
+
+func (o observer) Signals() alertrules.Signals {
+	m := o.manager
+	s := alertrules.Signals{ClockOffsets: map[string]time.Duration{}}
+	for n := range store.List[*cluster.Node](m.store.Snapshot()) {
+		if offset := o.ClockOffset(n.ID); offset != 0 {
+			s.ClockOffsets[n.ID] = offset
+		}
+	}
+
+	reports := m.usage.currentReports()
+	if reports == nil {
+		return s
+	}
+
+	s.Voters = m.reachableVoters()
+	s.Reports = map[string]*usage.Report{}
+	for id, r := range reports {
+		s.Reports[id] = &r.Report
+	}
+
+	return s
+}
+
+// reachableVoters returns, for each voter, whether it responded in the latest round of usage reports.
+func (m *Manager) reachableVoters() map[string]bool {
+	servers, err := m.raft.Servers()
+	if err != nil {
+		return nil
+	}
+
+	voters, reached := map[string]bool{}, m.usage.reachedManagers()
+	for _, s := range servers {
+		if s.Voter {
+			responded := slices.ContainsFunc(reached, func(p swarm.Peer) bool { return p.NodeID == s.ID })
+			voters[s.ID] = responded || s.ID == m.cfg.NodeID
+		}
+	}
+
+	return voters
+}
+
+// watchMajority notifies the receivers when the swarm has no leader, which would otherwise do that.
+func (m *Manager) watchMajority(ctx context.Context) error {
+	for {
+		select {
+		case <-time.After(majorityCheckInterval):
+		case <-ctx.Done():
+			return nil
+		}
+
+		if a, ok := m.checkMajority(ctx); ok {
+			m.Sender().ReportOutage(ctx, a, a.Subject.Name+" has a leader again", m.HasLeader)
+		}
+	}
+}
+
+// checkMajority returns an alert if there has been no leader for too long, and this is the manager to report it: the
+// one with the lowest ID among those that reach each other.
+func (m *Manager) checkMajority(ctx context.Context) (cluster.AlertInfo, bool) {
+	leaderless, snap := m.raft.LeaderlessFor(), m.store.Snapshot()
+	self, isKnown := store.Get[*cluster.Node](snap, m.cfg.NodeID)
+	if leaderless < leaderTimeout || !isKnown || m.successor.Load() != nil {
+		return cluster.AlertInfo{}, false
+	}
+
+	rule, _ := alertrules.Find(snap, alertrules.NoMajority)
+	if rule.Spec.Off || leaderless < rule.Spec.For {
+		return cluster.AlertInfo{}, false
+	}
+
+	precedes := func(o httpapi.ManagerHealth) bool { return o.Reachable && o.Voter && o.ID < self.ID }
+	health, err := m.Health(ctx)
+	if err != nil || health.Status != httpapi.StatusNoQuorum || slices.ContainsFunc(health.Managers, precedes) {
+		return cluster.AlertInfo{}, false
+	}
+
+	name, now := cluster.AlertText(nodeSubject(self).Name), m.store.Now()
+	return cluster.AlertInfo{
+		ID:      cluster.NewID(),
+		Rule:    rule.Spec.Name,
+		Subject: cluster.AlertSubject{Kind: cluster.KindSwarm, ID: self.ID, Name: name},
+		Level:   rule.Spec.Level,
+		What:    "the swarm has no majority, as seen from " + name,
+		Why:     health.Reasons[0],
+		Since:   now.Add(-leaderless),
+		FiredAt: now,
+	}, true
+}

@@ -1,0 +1,102 @@
+package notify
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	maxChatAlerts = 20
+	maxHeaderSize = 64 << 10
+)
+
+func isWebURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" &&
+		!strings.Contains(text, " ")
+}
+
+// sendHTTP needs a target that passed isWebURL. It ignores the response's body, which often repeats the secret path.
+func (s *Sender) sendHTTP(ctx context.Context, target string, m *message) (string, error) {
+	req, err := newRequest(ctx, target, m)
+	if err != nil {
+		return "", err
+	}
+	if user := req.URL.User; user != nil {
+		password, _ := user.Password()
+		req.SetBasicAuth(user.Username(), password)
+	}
+
+	// An http.Client would put the URL into its errors, and follow a redirect with a GET, which delivers nothing.
+	transport := s.newTransport(m.receiver)
+	defer transport.CloseIdleConnections()
+
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+
+	status := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", http.StatusText(resp.StatusCode)))
+	switch resp.StatusCode / 100 {
+	case 2:
+		return status, nil
+	case 3:
+		return "", fmt.Errorf("the server responded %s: put the final URL into secret %s", status, m.receiver.URLSecret)
+	}
+	return "", errors.New("the server responded " + status)
+}
+
+func (s *Sender) newTransport(spec *cluster.ReceiverSpec) *http.Transport {
+	transport := &http.Transport{
+		DialContext:            s.dial,
+		TLSClientConfig:        newTLSConfig(spec),
+		TLSHandshakeTimeout:    sendTimeout,
+		DisableKeepAlives:      true,
+		MaxResponseHeaderBytes: maxHeaderSize,
+	}
+	if s.Dial == nil {
+		transport.Proxy = http.ProxyFromEnvironment
+	}
+
+	return transport
+}
+
+func newRequest(ctx context.Context, target string, m *message) (*http.Request, error) {
+	var payload any
+	switch m.receiver.Type {
+	case cluster.ReceiverHeartbeat:
+		return http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
+	case cluster.ReceiverSlack:
+		payload = map[string]string{"text": escapeChat("[" + m.receiver.Name + "] " + m.text(maxChatAlerts))}
+	default:
+		payload = newWebhook(m)
+	}
+
+	body, err := json.Marshal(payload)
+	if err != nil {
+		return nil, err
+	}
+
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+
+	req.Header.Set("Content-Type", "application/json")
+	req.Header.Set("Idempotency-Key", m.id)
+	return req, nil
+}
+
+// escapeChat keeps a task's error from forming a mention or a disguised link, in Slack or Mattermost.
+func escapeChat(text string) string {
+	return strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "@", "@\u200B", "](", "] (").Replace(text)
+}

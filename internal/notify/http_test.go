@@ -1,0 +1,105 @@
+package notify
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func sampleAlerts() []cluster.AlertInfo {
+	at := time.Date(2030, 1, 2, 3, 4, 0, 0, time.UTC)
+	firing := cluster.AlertInfo{Rule: "service-down", Level: cluster.AlertCritical, Since: at}
+	firing.FiredAt, firing.What, firing.Why = at, "café has 0 of 1 tasks", "<!here> @all"
+
+	cleared := cluster.AlertInfo{Rule: "node-down", Since: at, Outcome: "node8 is up again"}
+	cleared.EndedAt, cleared.ClearedAt = at.Add(14*time.Minute), at.Add(15*time.Minute)
+	return []cluster.AlertInfo{cleared, firing}
+}
+
+// post sends the sample alerts to a server, and decodes what that received.
+func post(t *testing.T, kind cluster.ReceiverType, out any) {
+	t.Helper()
+	bodies := make(chan []byte, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if user, password, _ := r.BasicAuth(); user != "u" || password != "p@" {
+			t.Errorf("signed in as %q with %q", user, password)
+		}
+
+		body, _ := io.ReadAll(r.Body)
+		bodies <- body
+	}))
+	defer server.Close()
+
+	target := "\uFEFFhttp://u:p%40@" + server.Listener.Addr().String() + " \r\n"
+	f := newFixture(t, cluster.ReceiverSpec{Type: kind, URLSecret: "key"}, target)
+	if _, err := f.sender.send(t.Context(), f.receiver(), "n", sampleAlerts()...); err != nil {
+		t.Fatal(err)
+	}
+	if err := json.Unmarshal(<-bodies, out); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestSlack(t *testing.T) {
+	var got map[string]string
+	post(t, cluster.ReceiverSlack, &got)
+
+	want := "[ops] Critical: café has 0 of 1 tasks\n" +
+		"  &lt;!here&gt; @\u200Ball (service-down, since Jan 2 03:04 UTC)\n" +
+		"Cleared: node8 is up again, after 14 min"
+	if got["text"] != want {
+		t.Errorf("%q", got)
+	}
+}
+
+func TestWebhook(t *testing.T) {
+	var got webhook
+	post(t, cluster.ReceiverWebhook, &got)
+	if got.Version != "4" || got.Status != "firing" || len(got.Alerts) != 2 || got.CommonLabels["alertname"] != "" {
+		t.Fatalf("%+v", got)
+	}
+
+	firing, resolved := got.Alerts[0], got.Alerts[1]
+	if firing.Labels["severity"] != "critical" || !firing.EndsAt.IsZero() {
+		t.Errorf("%+v", firing)
+	}
+	if resolved.Status != "resolved" || resolved.EndsAt.IsZero() || resolved.Fingerprint == firing.Fingerprint {
+		t.Errorf("%+v", resolved)
+	}
+}
+
+func TestProblemsDoNotRevealTheURL(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.Handle("/moved/", http.RedirectHandler("/", http.StatusFound))
+	mux.HandleFunc("/echo/", func(w http.ResponseWriter, r *http.Request) { http.Error(w, r.URL.Path, 404) })
+	mux.HandleFunc("/broken/", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	mux.HandleFunc("/garbled/", func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Location", r.URL.Path+"%zz")
+		w.WriteHeader(http.StatusFound)
+	})
+	plain, secure := httptest.NewServer(mux), httptest.NewTLSServer(mux)
+	defer plain.Close()
+	defer secure.Close()
+
+	for target, want := range map[string]string{
+		plain.URL + "/moved":   "302 Found: put the final URL into secret key",
+		plain.URL + "/garbled": "302 Found",
+		plain.URL + "/echo":    "404 Not Found",
+		plain.URL + "/broken":  "",
+		secure.URL:             "--ca-cert",
+		`"` + plain.URL:        "must hold one http:// or https:// URL",
+		plain.URL + "/\n":      "must hold one http:// or https:// URL",
+	} {
+		f := newFixture(t, cluster.ReceiverSpec{Type: cluster.ReceiverSlack, URLSecret: "key"}, target+"/hush")
+		got := f.sender.Test(t.Context(), f.receiver()).Problem
+		if got == "" || !strings.Contains(got, want) || strings.Contains(got, "hush") {
+			t.Errorf("%q: got %q, want %q", target, got, want)
+		}
+	}
+}

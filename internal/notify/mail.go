@@ -1,0 +1,159 @@
+package notify
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"mime/quotedprintable"
+	"net"
+	"net/smtp"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	// implicitTLSPort starts with a TLS handshake (RFC 8314). All other ports use STARTTLS.
+	implicitTLSPort = "465"
+	// maxSMTPInput bounds all responses of a server, in bytes. Package smtp reads lines of any length.
+	maxSMTPInput = 1 << 20
+)
+
+func (s *Sender) sendMail(ctx context.Context, password string, m *message) (string, error) {
+	conn, err := s.dial(ctx, "tcp", m.receiver.SMTP)
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+
+	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	defer stop()
+
+	client, err := startSession(limitedConn{conn, io.LimitReader(conn, maxSMTPInput)}, m)
+	if err != nil {
+		return "", err
+	}
+
+	if m.receiver.PasswordSecret != "" {
+		user := cmp.Or(m.receiver.User, m.from())
+		if err := client.Auth(&passwordAuth{user: user, password: password}); err != nil {
+			return "", fmt.Errorf("signing in as %s: %w", user, err)
+		}
+	}
+
+	if err := submit(client, m); err != nil {
+		return "", err
+	}
+
+	_ = client.Quit() // the server has accepted the mail
+	return "250 OK", nil
+}
+
+type limitedConn struct {
+	net.Conn
+	limited io.Reader
+}
+
+func (c limitedConn) Read(p []byte) (int, error) { return c.limited.Read(p) }
+
+// startSession returns a client whose connection is encrypted.
+func startSession(conn net.Conn, m *message) (*smtp.Client, error) {
+	host, port, _ := net.SplitHostPort(m.receiver.SMTP)
+	config := newTLSConfig(m.receiver)
+	config.ServerName = host
+	if port == implicitTLSPort {
+		conn = tls.Client(conn, config)
+	}
+
+	client, err := smtp.NewClient(conn, host)
+	if err != nil {
+		return nil, fmt.Errorf("reading the greeting of %s: %w", m.receiver.SMTP, err)
+	}
+	if err := client.Hello(m.domain()); err != nil || port == implicitTLSPort {
+		return client, err
+	}
+
+	if ok, _ := client.Extension("STARTTLS"); !ok {
+		return nil, fmt.Errorf("%s offers no TLS, which is required: try port 587 or 465", m.receiver.SMTP)
+	}
+	return client, client.StartTLS(config)
+}
+
+func submit(client *smtp.Client, m *message) error {
+	if err := client.Mail(m.from()); err != nil {
+		return fmt.Errorf("sender %s: %w", m.from(), err)
+	}
+	for _, to := range m.receiver.To {
+		if err := client.Rcpt(to); err != nil {
+			return fmt.Errorf("recipient %s: %w", to, err)
+		}
+	}
+
+	w, err := client.Data()
+	if err != nil {
+		return err
+	}
+	if _, err := w.Write(composeMail(m)); err != nil {
+		return err
+	}
+
+	return w.Close()
+}
+
+func (m *message) from() string   { return cmp.Or(m.receiver.From, m.receiver.To[0]) }
+func (m *message) domain() string { return m.from()[strings.LastIndex(m.from(), "@")+1:] }
+
+func composeMail(m *message) []byte {
+	var b bytes.Buffer
+	header := func(name, value string) { fmt.Fprintf(&b, "%s: %s\r\n", name, value) }
+	header("From", "Shoal <"+m.from()+">")
+	header("To", strings.Join(m.receiver.To, ",\r\n "))
+	header("Subject", mime.BEncoding.Encode("utf-8", m.subject()))
+	header("Date", time.Now().Format(time.RFC1123Z))
+	header("Message-ID", "<"+m.id+"@"+m.domain()+">")
+	header("Auto-Submitted", "auto-generated")
+	header("MIME-Version", "1.0")
+	header("Content-Type", "text/plain; charset=utf-8")
+	header("Content-Transfer-Encoding", "quoted-printable")
+	b.WriteString("\r\n")
+
+	body := quotedprintable.NewWriter(&b)
+	fmt.Fprintf(body, "%s\n\nSent by swarm %s.\n", m.text(len(m.alerts)), m.swarmID)
+	body.Close()
+	return b.Bytes()
+}
+
+// passwordAuth signs in with PLAIN or else with LOGIN, which package smtp lacks and some large providers require.
+type passwordAuth struct {
+	user, password string
+	replies        []string // to the server's remaining prompts
+}
+
+func (a *passwordAuth) Start(server *smtp.ServerInfo) (mechanism string, initial []byte, err error) {
+	switch {
+	case slices.Contains(server.Auth, "PLAIN"):
+		return smtp.PlainAuth("", a.user, a.password, server.Name).Start(server)
+	case slices.Contains(server.Auth, "LOGIN"):
+		a.replies = []string{a.user, a.password}
+		return "LOGIN", nil, nil
+	}
+	return "", nil, errors.New("the server takes passwords neither by PLAIN nor by LOGIN")
+}
+
+func (a *passwordAuth) Next(_ []byte, more bool) ([]byte, error) {
+	if !more {
+		return nil, nil
+	}
+	if len(a.replies) == 0 {
+		return nil, errors.New("the server asks for more than a user and a password")
+	}
+
+	reply := a.replies[0]
+	a.replies = a.replies[1:]
+	return []byte(reply), nil
+}
