@@ -48,10 +48,12 @@ var layers = []struct {
 	{"internal/pki", []string{"internal/durable", "internal/cluster"}},
 	{"internal/link", []string{"internal/cluster", "internal/pki"}},
 	{"internal/template", []string{"internal/cluster"}},
+	{"internal/homes", []string{"internal/cluster", "internal/store", "internal/template"}},
 	{"internal/plugin", []string{"internal/cluster"}},
 	// Control refuses a service by the same rules by which the engine would refuse its containers.
 	{"internal/runnable", []string{"internal/cluster", "internal/engine/ledger", "internal/engine/volume"}},
-	{"internal/control", []string{"internal/audit", "internal/roles", "internal/edge/labels", "internal/edge/routes",
+	{"internal/control", []string{"internal/homes",
+		"internal/audit", "internal/roles", "internal/edge/labels", "internal/edge/routes",
 		"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/runnable",
 		"internal/alertrules", "internal/notify",
 		"internal/once", "internal/store", "internal/pki", "internal/template"}},
@@ -76,7 +78,8 @@ var layers = []struct {
 		"internal/reconcile/placement", "internal/roles", "internal/store", "internal/usage"}},
 	{"internal/console/wire", []string{"internal/cluster", "internal/usage"}},
 	// A dry run is the API over a copy of the records.
-	{"internal/dryrun", []string{"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
+	{"internal/dryrun", []string{"internal/homes",
+		"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
 	{"internal/engine", []string{"internal/usage"}},
 	{"internal/engine/containerd/logstore", []string{"internal/durable", "internal/engine/*", "internal/logquery"}},
@@ -93,16 +96,22 @@ var layers = []struct {
 	// The runner knows no planner, and no planner knows another.
 	{"internal/reconcile", []string{"internal/cluster", "internal/store"}},
 	// Except rebalance, which asks placement where tasks could go.
-	{"internal/reconcile/rebalance", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
-	{"internal/reconcile/service", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
+	{"internal/reconcile/rebalance", []string{"internal/homes",
+		"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
+	{"internal/reconcile/service", []string{"internal/homes",
+		"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
+	{"internal/reconcile/volume", []string{"internal/homes",
+		"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
 	{"internal/reconcile/liveness", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/service"}},
 	{"internal/reconcile/alert", []string{
 		"internal/alertrules", "internal/cluster", "internal/store", "internal/reconcile"}},
-	{"internal/reconcile/*", []string{"internal/cluster", "internal/store", "internal/reconcile"}},
+	{"internal/reconcile/*", []string{"internal/homes",
+		"internal/cluster", "internal/store", "internal/reconcile"}},
 	// A manager and an agent share only their protocol.
 	{"internal/dispatch/protocol", []string{"internal/edge", "internal/cluster", "internal/network", "internal/store"}},
 	{"internal/dispatch/*", []string{"internal/link"}},
-	{"internal/dispatch", []string{"internal/edge", "internal/edge/routes",
+	{"internal/dispatch", []string{"internal/homes",
+		"internal/edge", "internal/edge/routes",
 		"internal/cluster", "internal/dispatch/protocol", "internal/link", "internal/network", "internal/store"}},
 	{"internal/agent", []string{"internal/usage", "internal/edge",
 		"internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine", "internal/network", "internal/template"}},
@@ -141,6 +150,7 @@ var layers = []struct {
 	{"cmd/shoal/internal/edge", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/edge"}},
 	{"cmd/shoal/internal/console", []string{"internal/console/wire"}},
 	{"cmd/shoal/internal/alert", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/timespec"}},
+	{"cmd/shoal/internal/volume", []string{"cmd/shoal/internal/daemon", "internal/cluster"}},
 	{"cmd/shoal/internal/rotate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/migrate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/history", []string{"cmd/shoal/internal/daemon", "internal/timespec", "internal/usage"}},

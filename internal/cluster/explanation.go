@@ -22,7 +22,7 @@ type NodeVerdict struct {
 	ID       string
 	Hostname string
 	// Filter names the first filter that rejects the node: "ready", "disk", "resources", "privileges", "plugins",
-	// "encryption", "constraints", "platform", "ports" or "max replicas". It is "" if the node passes all.
+	// "encryption", "constraints", "platform", "ports", "max replicas" or "data". It is "" if the node passes all.
 	Filter string `json:",omitempty"`
 	// Refusal explains the rejection: what the task requires and what the node has.
 	Refusal string `json:",omitempty"`

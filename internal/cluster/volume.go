@@ -197,3 +197,14 @@ func (v *Volume) HomeReport() VolumeReport {
 
 // Closed reports whether a move has reached the steps in which no task may use the volume.
 func (v *Volume) Closed() bool { return v.Moving != nil && v.Moving.Step != StepCopying }
+
+// IsLeased reports whether the home has confirmed that it stops writing when its lease runs out.
+func (v *Volume) IsLeased() bool { return v.Lease != "" && v.HomeReport().Lease == v.Lease }
+
+// RefusesLease reports whether a move is waiting for the home's lease to run out.
+func (v *Volume) RefusesLease() bool { return v.Moving != nil && v.Moving.Step == StepLast }
+
+// GrantsLease reports whether the node may go on writing to its data of that epoch.
+func (v *Volume) GrantsLease(nodeID string, epoch uint64) bool {
+	return v.Home == nodeID && v.Epoch == epoch && !v.RefusesLease()
+}

@@ -16,6 +16,8 @@ type dirtyNetworks struct {
 	networks map[string]bool // by ID
 	routes   bool            // the edge's routing table
 	edge     bool            // its certificates or nodes
+	// volumes is set if a record changed that the nodes' volumes are derived from.
+	volumes bool
 }
 
 func networksDirtiedBy(events []store.Event) dirtyNetworks {
@@ -43,6 +45,7 @@ func (d *dirtyNetworks) filter(networks iter.Seq[*cluster.Network]) iter.Seq[*cl
 
 func (d *dirtyNetworks) addEvent(e store.Event) {
 	d.routes = d.routes || routes.Outdates(e)
+	d.volumes = d.volumes || e.Kind == cluster.KindService || e.Kind == cluster.KindNode || e.Kind == cluster.KindSwarm
 	d.edge = d.edge || e.Kind == cluster.KindCertificate || e.Kind == cluster.KindNode
 
 	switch e.Kind {

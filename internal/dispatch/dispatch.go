@@ -34,6 +34,8 @@ type Config struct {
 	// WaitCurrent waits until the store has every write that any manager acknowledged before the call. It also succeeds
 	// if there is no leader to ask and this manager has been up to date before. It may be nil on a sole manager.
 	WaitCurrent func(ctx context.Context) error
+	// ReadBarrier is like WaitCurrent, but fails unless a quorum confirms the leader. It may be nil on a sole manager.
+	ReadBarrier func(ctx context.Context) error
 	// DataPathPort is the UDP port of the tunnels.
 	DataPathPort uint16
 	// Managers returns the managers that agents may currently connect to.
@@ -81,6 +83,10 @@ func New(cfg Config) *Server {
 		cfg.WaitCurrent = func(context.Context) error { return nil }
 	}
 
+	if cfg.ReadBarrier == nil {
+		cfg.ReadBarrier = func(context.Context) error { return nil }
+	}
+
 	if cfg.FetchSecret == nil {
 		cfg.FetchSecret = func(context.Context, *cluster.Secret, *cluster.Service, *cluster.Task) ([]byte, error) {
 			return nil, errors.New("secret drivers are not available")
@@ -112,6 +118,7 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("POST "+protocol.PathLiveness, s.serveLiveness)
 	mux.HandleFunc("POST "+protocol.PathUsage, s.serveUsage)
 	mux.HandleFunc("POST "+protocol.PathGoodbye, s.serveGoodbye)
+	mux.HandleFunc("POST "+protocol.PathLease, s.serveLease)
 	return mux
 }
 

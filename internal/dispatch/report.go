@@ -44,7 +44,7 @@ func (r *report) size() int {
 	if r.Facts != nil {
 		return len(r.Statuses) + 10
 	}
-	return len(r.Statuses) + 1
+	return len(r.Statuses) + len(r.Volumes) + 1
 }
 
 func newReportQueue() reportQueue { return reportQueue{wake: make(chan struct{}, 1)} }
@@ -163,6 +163,9 @@ func authorizeReport(snap *store.Snapshot, p link.Peer, req *protocol.StatusRequ
 		}
 		if manager && req.Forwarded {
 			continue // already checked by the forwarder; one bad report must not block the rest
+		}
+		if err := checkVolumeReports(n.Volumes); err != nil {
+			return err
 		}
 
 		for _, st := range n.Statuses {
@@ -292,7 +295,7 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
 
-	var changes []store.Change
+	changes := planVolumeReports(snap, batch)
 	for _, r := range batch {
 		for _, st := range r.Statuses {
 			t := tasks[st.TaskID]

@@ -51,6 +51,7 @@ type session struct {
 	mesh     meshView
 	overlays map[string]uint64 // serial of each network as it was sent
 	edge     *edge.Config
+	volumes  *protocol.Volumes
 	managers []swarm.Peer
 	period   time.Duration
 }
@@ -297,6 +298,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 	}
 
 	sess.addEdgeChange(v, f)
+	sess.addVolumeChange(v, f)
 	return f, sess.addOverlayChanges(v, f)
 }
 
@@ -361,6 +363,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 
 	sess.mesh = v.mesh
 	sess.addEdgeChange(v, f)
+	sess.addVolumeChange(v, f)
 	if err := sess.addOverlayChanges(v, f); err != nil {
 		return nil, false, err
 	}
@@ -378,7 +381,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	changed := len(f.Tasks)+len(f.Removed) > 0 ||
 		len(f.Overlays)+len(f.OverlaysGone) > 0 ||
 		len(f.Files)+len(f.DroppedFiles) > 0 ||
-		f.Edge != nil || f.EdgeGone ||
+		f.Edge != nil || f.EdgeGone || f.Volumes != nil ||
 		f.Mesh != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
 	return f, changed, nil
 }

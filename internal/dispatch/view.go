@@ -34,6 +34,7 @@ type view struct {
 	managers      []swarm.Peer
 	mesh          meshView
 	edge          edgeView
+	volumes       volumeView
 	overlays      overlaySet
 	overlaySerial uint64        // changes with the overlays
 	logDriver     *swarm.Driver // the swarm's default, or nil
@@ -137,9 +138,12 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 	if old != nil {
 		v.mesh = old.mesh
 		v.edge = old.edge
+		v.volumes = old.volumes
 		v.overlays = old.overlays
 		v.overlaySerial = old.overlaySerial
 	}
+
+	v.volumes = nextVolumes(v.volumes, snap, changed.all || changed.volumes)
 
 	edgeChanged := (changed.routes || changed.edge) && (v.edge.config != nil || snap.Edge() != nil)
 	if changed.empty() && !edgeChanged {
@@ -297,6 +301,7 @@ func (s *Server) publishView(v *view, events []store.Event) {
 		}
 	} else {
 		s.notifyEdgesLocked(old.edge, v.edge)
+		s.notifyVolumesLocked(old.volumes, v.volumes)
 	}
 	s.mu.Unlock()
 

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/rebalance"
 	"shoal.dev/shoal/internal/reconcile/schedule"
 	"shoal.dev/shoal/internal/reconcile/service"
+	"shoal.dev/shoal/internal/reconcile/volume"
 )
 
 // openManager opens the manager whose state is in dir, replacing its certificate first if that is no longer valid.
@@ -75,6 +76,7 @@ func allPlanners() []reconcile.Planner {
 		gate.Planner{},
 		placement.Planner{},
 		rebalance.Planner{},
+		volume.Planner{},
 		reap.Planner{},
 		authority.Planner{},
 		level.Planner{},

@@ -72,6 +72,13 @@ type DepartureObserver interface {
 	Gone(nodeID string) bool
 }
 
+// LeaseObserver is an optional interface of an [Observed].
+type LeaseObserver interface {
+	// RefusedFor returns a lower bound of how long the volumes of a move have been refusing leases. Unlike swarm time,
+	// it never jumps ahead.
+	RefusedFor(moveID string) time.Duration
+}
+
 // Plan is the result of planning one key. It is plain data.
 type Plan struct {
 	// Groups holds the changes. Each group commits or conflicts independently.

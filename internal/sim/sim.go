@@ -24,6 +24,7 @@ import (
 	"shoal.dev/shoal/internal/reconcile/rebalance"
 	"shoal.dev/shoal/internal/reconcile/schedule"
 	"shoal.dev/shoal/internal/reconcile/service"
+	"shoal.dev/shoal/internal/reconcile/volume"
 )
 
 // Options configures a run. Zero fields take their defaults.
@@ -49,6 +50,7 @@ func Planners() []reconcile.Planner {
 		gate.Planner{},
 		placement.Planner{},
 		rebalance.Planner{},
+		volume.Planner{},
 		reap.Planner{},
 		authority.Planner{},
 		level.Planner{},

@@ -165,6 +165,7 @@ func Open(cfg Config) (*Manager, error) {
 		Managers:     m.Managers,
 		Notify:       m.replanForNode,
 		WaitCurrent:  m.sessionBarrier,
+		ReadBarrier:  m.readBarrier,
 		FetchSecret:  plugin.New(plugin.DefaultSocketDir, plugin.DefaultSpecDirs()).FetchSecret,
 		Log:          cfg.Log,
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -42,10 +43,10 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 	}
 
 	set := newNodeSet(snap)
-	next := &cluster.Task{HostPorts: cluster.HostPorts(svc.Spec.EndpointSpec)}
-	next.Access = cluster.AccessOf(svc)
-	next.ServiceID, next.Spec = svc.ID, svc.Spec.TaskTemplate
+	next := homes.NextTask(svc, explainedSlot(snap, svc))
 	pl := set.newPlacer(next, now)
+	data := set.resolveData(next)
+	allowed := pl.candidatesForData(data)
 
 	var passed []*candidate
 	var refused []cluster.NodeVerdict
@@ -68,6 +69,13 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 		if f := pl.failingFilter(cand); f != noFilter {
 			v := pl.verdict(cand)
 			v.Filter, v.Refusal = filterNames[f], pl.rejectionDetail(cand, f)
+			refused = append(refused, v)
+			continue
+		}
+
+		if len(allowed) < len(pl.candidates) && !slices.Contains(allowed, cand) {
+			v := pl.verdict(cand)
+			v.Filter, v.Refusal = filterData, pl.dataRefusal(data, cand)
 			refused = append(refused, v)
 			continue
 		}

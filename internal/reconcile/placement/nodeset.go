@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -23,6 +24,7 @@ type nodeSet struct {
 	snap     *store.Snapshot
 	nodes    []nodeInfo                // sorted by ID
 	services map[string]*serviceCounts // by service ID
+	homes    *homes.Map                // loaded on first use
 }
 
 // serviceCounts counts a service's tasks by node ID. All placers of the service share it, so that each sees the

@@ -53,9 +53,11 @@ func affectsPlacement(e store.Event) bool {
 
 		return old != nil && isPlaced(old) && (t.Ended() != old.Ended() || t.WantsToRun() != old.WantsToRun())
 	case cluster.KindSwarm:
-		return accessPolicyChanged(e)
+		return accessPolicyChanged(e) || dataPolicyChanged(e)
 	case cluster.KindService:
-		return dependenciesChanged(e)
+		return dependenciesChanged(e) || dataPolicyChanged(e)
+	case cluster.KindVolume:
+		return true
 	case cluster.KindNode:
 		old, _ := e.Old.(*cluster.Node)
 		n, _ := e.New.(*cluster.Node)
@@ -120,6 +122,12 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		}
 
 		return pl
+	}
+
+	for _, t := range tasks[stored:] { // no slot may take the data of one that is placed after it
+		if m := nodes.homesFor(t); m != nil {
+			m.Want(t)
+		}
 	}
 
 	deps := dependencyCache{snap: snap}

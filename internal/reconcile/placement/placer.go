@@ -223,43 +223,53 @@ func (pl *placer) placeTask(t *cluster.Task) (*cluster.Node, []swarm.GenericReso
 		return nil, nil
 	}
 
-	pl.nodes.reserveTask(best.nodeInfo, t)
-	pl.counts.active[best.ID]++
-	for _, g := range best.groups {
-		pl.groups[g]++
+	if m := pl.nodes.homesFor(t); m != nil {
+		m.Place(t, best.ID)
 	}
 
+	return best.Node, pl.reserveOn(best, t)
+}
+
+// reserveOn reserves room for the task on a node, and returns the generic resources granted there.
+func (pl *placer) reserveOn(cand *candidate, t *cluster.Task) []swarm.GenericResource {
+	pl.nodes.reserveTask(cand.nodeInfo, t)
+	pl.adjustCount(cand, 1)
 	if len(pl.generic) == 0 {
-		return best.Node, nil
+		return nil
 	}
 
-	return best.Node, pl.nodes.loadDetails(best.nodeInfo).generic.allocate(pl.generic)
+	return pl.nodes.loadDetails(cand.nodeInfo).generic.allocate(pl.generic)
 }
 
 // bestCandidate returns the node to place the task on, or nil.
 func (pl *placer) bestCandidate(t *cluster.Task) *candidate {
-	if !t.Global {
-		if pl.ranking == nil {
-			pl.ranking = newRanking(pl, pl.candidates)
-		}
-
-		return pl.ranking.best()
+	switch allowed := pl.candidatesFor(t); {
+	case len(allowed) == 1 && pl.failingFilter(allowed[0]) == noFilter:
+		return allowed[0]
+	case len(allowed) <= 1:
+		return nil
+	case len(allowed) < len(pl.candidates):
+		return newRanking(pl, allowed).best()
 	}
 
-	if only := pl.candidatesFor(t); len(only) > 0 && pl.failingFilter(only[0]) == noFilter {
-		return only[0]
+	if pl.ranking == nil {
+		pl.ranking = newRanking(pl, pl.candidates)
 	}
-
-	return nil
+	return pl.ranking.best()
 }
 
-// candidatesFor returns the nodes to consider for a task. A global task is bound to its own node.
+// candidatesFor returns the nodes to consider for a task. A global task is bound to its own node, and others may be
+// bound by their data.
 func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
-	if !t.Global {
-		return pl.candidates
+	if t.Global {
+		return pl.candidateOn(t.NodeID)
 	}
+	return pl.candidatesForData(pl.nodes.resolveData(t))
+}
 
-	i, ok := slices.BinarySearchFunc(pl.candidates, t.NodeID, func(cand *candidate, id string) int {
+// candidateOn returns the node as the only candidate, or none if it is unavailable.
+func (pl *placer) candidateOn(nodeID string) []*candidate {
+	i, ok := slices.BinarySearchFunc(pl.candidates, nodeID, func(cand *candidate, id string) int {
 		return cmp.Compare(cand.ID, id)
 	})
 	if !ok {
@@ -278,6 +288,10 @@ func (pl *placer) rejectionMessage(t *cluster.Task) string {
 		}
 
 		return filterMessage(filterReady, 1)
+	}
+
+	if message := pl.dataMessage(t); message != "" {
+		return message
 	}
 
 	if pl.rejection == "" {

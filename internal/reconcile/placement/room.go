@@ -19,8 +19,9 @@ func BlockedBy(snap *store.Snapshot, sample *cluster.Task, now time.Time) func(t
 			return false
 		}
 
-		i := slices.IndexFunc(pl.candidates, func(cand *candidate) bool { return cand.ID == old.NodeID })
-		return i >= 0 && pl.fitsWithout(*pl.candidates[i], old)
+		allowed := pl.candidatesFor(t)
+		i := slices.IndexFunc(allowed, func(cand *candidate) bool { return cand.ID == old.NodeID })
+		return i >= 0 && pl.fitsWithout(*allowed[i], old)
 	}
 }
 

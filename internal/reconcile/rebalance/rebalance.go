@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/reconcile"
 	"shoal.dev/shoal/internal/reconcile/placement"
 	"shoal.dev/shoal/internal/store"
@@ -186,7 +187,7 @@ func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster
 		case !ownsSlot: // a stand-in; its replacement is counted instead
 		case t.Status.State != swarm.TaskStateRunning:
 			busy++
-		case isMovable(t):
+		case isMovable(t) && !homes.Follows(snap, t):
 			running = append(running, t)
 		}
 	}

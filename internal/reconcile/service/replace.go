@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -154,6 +155,10 @@ func (b *planBuilder) evictionReason(t *cluster.Task) string {
 		return "its node is gone"
 	case n.Status.State == swarm.NodeStateDown:
 		return "its node is down"
+	case homes.StopsForMove(b.snap, t):
+		return "its data moves"
+	case homes.StaysForCopy(b.snap, b.svc, t):
+		return ""
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return "its node is drained"
 	case !t.Global && !b.meetsConstraints(t.Spec.Placement, n):

@@ -34,12 +34,14 @@
 package service
 
 import (
+	"cmp"
 	"maps"
 	"reflect"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/reconcile"
 	"shoal.dev/shoal/internal/store"
 )
@@ -76,6 +78,10 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		}
 
 		return []reconcile.Key{reconcile.Key(t.ServiceID)}
+	case cluster.KindVolume:
+		return volumeUsers(snap, e)
+	case cluster.KindSwarm:
+		return Planner{}.AllKeys(snap) // its labels may release tasks that stay for their data
 	case cluster.KindEdge:
 		return Planner{}.AllKeys(snap) // tasks behind the edge need mesh addresses
 	case cluster.KindNode:
@@ -105,6 +111,17 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	}
 
 	return nil
+}
+
+// volumeUsers returns the services with tasks on the volume of an event.
+func volumeUsers(snap *store.Snapshot, e store.Event) []reconcile.Key {
+	v := cmp.Or(e.New, e.Old).(*cluster.Volume)
+
+	var keys []reconcile.Key
+	for _, t := range homes.TasksWith(snap, v.Home, v.Name) {
+		keys = append(keys, reconcile.Key(t.ServiceID))
+	}
+	return keys
 }
 
 // serviceChanged reports whether a service changed in a way that affects its tasks.

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -260,6 +261,9 @@ func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 		}
 		if hasOverlap(s) {
 			continue // resolveOverlap has to handle it first
+		}
+		if homes.StaysForCopy(b.snap, b.svc, s.current) {
+			continue // it is replaced when its data has been copied
 		}
 
 		b.updateSlot(s)

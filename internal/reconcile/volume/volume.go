@@ -1,0 +1,134 @@
+// Package volume is the planner that keeps the records of volumes: it notes where tasks have left data, chooses the
+// nodes for copies, and takes moves and recoveries through their steps.
+//
+// It copies nothing and stops no task. Nodes act on the record and report; the service planner stops the tasks of a
+// volume that is closed, and placement sends their successors to its new home. All progress is in the records, so a
+// new leader continues where the old one stopped.
+package volume
+
+import (
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
+	"shoal.dev/shoal/internal/reconcile"
+	"shoal.dev/shoal/internal/store"
+)
+
+// key is the only key. Volumes are tied to each other by their names and tasks.
+const key reconcile.Key = "volumes"
+
+// Planner plans the records of volumes.
+type Planner struct{}
+
+var _ reconcile.Planner = Planner{}
+
+// Name implements [reconcile.Planner].
+func (Planner) Name() string { return "volume" }
+
+// AllKeys returns the only key.
+func (Planner) AllKeys(*store.Snapshot) []reconcile.Key { return []reconcile.Key{key} }
+
+// Keys triggers a plan for a change to a volume, a node, the swarm, or a service or task with volumes.
+func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
+	if affectsVolumes(e.Old) || affectsVolumes(e.New) {
+		return []reconcile.Key{key}
+	}
+	return nil
+}
+
+func affectsVolumes(o cluster.Object) bool {
+	switch o := o.(type) {
+	case *cluster.Volume, *cluster.Node, *cluster.Swarm:
+		return true
+	case *cluster.Service:
+		return homes.HasVolumes(&o.Spec.TaskTemplate)
+	case *cluster.Task:
+		return homes.HasVolumes(&o.Spec)
+	}
+	return false
+}
+
+// planBuilder accumulates a plan that writes each record at most once. What it has to skip for that follows in the
+// next plan, which the write triggers.
+type planBuilder struct {
+	snap    *store.Snapshot
+	env     reconcile.Env
+	homes   *homes.Map
+	volumes []*cluster.Volume // as stored
+	written map[string]bool   // by record ID
+	plan    reconcile.Plan
+}
+
+// Plan returns the next change of every volume.
+func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) reconcile.Plan {
+	b := &planBuilder{
+		snap:    snap,
+		env:     env,
+		homes:   homes.Load(snap),
+		volumes: slices.Collect(store.List[*cluster.Volume](snap)),
+		written: map[string]bool{},
+	}
+
+	b.recordHomes()
+	for _, v := range b.volumes {
+		b.maintainRecord(v)
+	}
+
+	needs := b.findNeeds()
+	b.advanceMoves(needs)
+	b.beginMoves(needs)
+	b.beginRecoveries()
+	b.placeCopies()
+	return b.plan
+}
+
+// addGroup adds changes that commit atomically, unless the plan already writes one of their records.
+func (b *planBuilder) addGroup(why string, changes ...store.Change) {
+	if slices.ContainsFunc(changes, func(c store.Change) bool { return b.written[c.ID] }) {
+		return
+	}
+
+	for _, c := range changes {
+		b.written[c.ID] = true
+	}
+	b.plan.Groups = append(b.plan.Groups, store.Group{Why: why, Changes: changes})
+}
+
+// replanAt asks for another plan no later than at.
+func (b *planBuilder) replanAt(at time.Time) {
+	if b.plan.ReplanAt.IsZero() || at.Before(b.plan.ReplanAt) {
+		b.plan.ReplanAt = at
+	}
+}
+
+// hasPassed reports whether the time has come, and otherwise asks for a plan then.
+func (b *planBuilder) hasPassed(at time.Time) bool {
+	if b.env.Now.Before(at) {
+		b.replanAt(at)
+		return false
+	}
+	return true
+}
+
+// edit returns the change that applies f to a volume's stored record. It conflicts with a newer report, and drops the
+// reports of nodes that no longer have a part: a copy that they have deleted must not count when they get one again.
+func (b *planBuilder) edit(id string, f func(*cluster.Volume)) store.Change {
+	stored, _ := store.Get[*cluster.Volume](b.snap, id)
+	v := stored.Clone().(*cluster.Volume)
+	f(v)
+
+	nodes := v.Nodes()
+	for node := range v.Reports {
+		if !slices.Contains(nodes, node) {
+			delete(v.Reports, node)
+		}
+	}
+
+	return store.PutBoth(v)
+}
+
+func (b *planBuilder) node(id string) (*cluster.Node, bool) {
+	return store.Get[*cluster.Node](b.snap, id)
+}
