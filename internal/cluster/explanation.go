@@ -15,6 +15,8 @@ type Explanation struct {
 	Waiting []WaitingTasks
 	// Failures groups the failed and rejected tasks in the history by node, error and exit code, latest first.
 	Failures []TaskFailures
+	// Data describes where the service's volumes are, or that they would be left behind.
+	Data []string `json:",omitempty"`
 }
 
 // NodeVerdict is the scheduler's assessment of a node for a service's next task.

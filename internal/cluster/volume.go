@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -101,6 +102,8 @@ type FormerHome struct {
 	Epoch uint64
 	// HandedOver means that the next home received every write. Otherwise only a user may delete the data.
 	HandedOver bool `json:",omitempty"`
+	// Lost means that the node was down, and may have taken writes that nobody chose to discard.
+	Lost bool `json:",omitempty"`
 }
 
 // VolumeReport is everything that one node knows about a volume. It replaces the node's previous report.
@@ -208,3 +211,13 @@ func (v *Volume) RefusesLease() bool { return v.Moving != nil && v.Moving.Step =
 func (v *Volume) GrantsLease(nodeID string, epoch uint64) bool {
 	return v.Home == nodeID && v.Epoch == epoch && !v.RefusesLease()
 }
+
+// DropStaleReports deletes the reports of nodes that no longer have a part. A copy that such a node has deleted must
+// not count when it gets a part again.
+func (v *Volume) DropStaleReports() {
+	nodes := v.Nodes()
+	maps.DeleteFunc(v.Reports, func(node string, _ VolumeReport) bool { return !slices.Contains(nodes, node) })
+}
+
+// Subject names the volume in the swarm's activity.
+func (v *Volume) Subject() (name, stack string) { return v.Name, "" }

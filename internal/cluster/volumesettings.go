@@ -118,7 +118,12 @@ func (s *Service) FollowsData(sw *Swarm) bool {
 		return false
 	}
 
-	return cmp.Or(s.Spec.Labels[LabelData], sw.Spec.Labels[LabelData], s.DefaultData) == DataFollow
+	return s.DataPolicy(sw) == DataFollow
+}
+
+// DataPolicy returns the value of [LabelData] that applies to the service, or "" if nobody has chosen one.
+func (s *Service) DataPolicy(sw *Swarm) string {
+	return cmp.Or(s.Spec.Labels[LabelData], sw.Spec.Labels[LabelData], s.DefaultData)
 }
 
 // DataOwner returns the scope in which volumes of one name hold the same data: the service's stack, or else the

@@ -181,6 +181,9 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 		if !force && n.Status.State == swarm.NodeStateReady {
 			return errdefs.ErrFailedPrecondition.WithMessage("node " + n.ID + " is not down and can't be removed")
 		}
+		if err := checkHoldsNoData(tx.Snapshot, n); err != nil && !force {
+			return err
+		}
 
 		tx.Write(store.Delete(n))
 		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimRemoved(n.ID), Owner: n.ID, OwnerName: nodeName(n)}))

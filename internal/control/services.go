@@ -153,6 +153,9 @@ func (c *Control) CreateService(
 		if err := checkEdge(tx.Snapshot, s); err != nil {
 			return err
 		}
+		if err := applyDataPolicy(tx, s, nil); err != nil {
+			return err
+		}
 		if err := checkIngressExists(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
@@ -172,6 +175,7 @@ func (c *Control) CreateService(
 	}
 
 	out.Warnings = append(out.Warnings, edgeWarnings(m.Store.Snapshot(), s)...)
+	out.Warnings = append(out.Warnings, dataWarnings(m.Store.Snapshot(), s, true)...)
 	out.Warnings = append(out.Warnings, dnsWarnings(m.Store.Snapshot(), s)...)
 	return out, nil
 }
@@ -415,6 +419,9 @@ func (c *Control) UpdateService(
 		if err := checkEdge(tx.Snapshot, s); err != nil {
 			return err
 		}
+		if err := applyDataPolicy(tx, s, old); err != nil {
+			return err
+		}
 		if err := checkIngressExists(tx.Snapshot, s, old); err != nil {
 			return err
 		}
@@ -432,6 +439,7 @@ func (c *Control) UpdateService(
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, opts.EncodedAuth)
 		warnings = append(warnings, edgeWarnings(tx.Snapshot, s)...)
+		warnings = append(warnings, dataWarnings(tx.Snapshot, s, false)...)
 		warnings = append(warnings, dnsWarnings(tx.Snapshot, s)...)
 		return claimPorts(tx, s, old)
 	})

@@ -49,6 +49,9 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		if old == nil || old.Version.Index != version {
 			return errOutOfSequence()
 		}
+		if err := checkSwarmDataLabel(tx.Snapshot, spec.Labels); err != nil {
+			return err
+		}
 
 		if !reflect.DeepEqual(spec.TaskDefaults, old.Spec.TaskDefaults) { // stored defaults must not block an update
 			if err := cluster.CheckTaskDefaultsSupported(spec.TaskDefaults); err != nil {

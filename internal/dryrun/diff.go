@@ -3,10 +3,12 @@ package dryrun
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/store"
 )
@@ -35,6 +37,7 @@ func diffSnapshots(before, after *store.Snapshot) ([]httpapi.DryRunChange, error
 			return c.Spec.Name, summarizeConfig(c)
 		})),
 		add(diffServices(before, after)),
+		add(diffVolumes(before, after), nil),
 		add(diffRecords(before, after, "node", func(n *cluster.Node) (string, any) {
 			return n.Description.Hostname, n.Spec
 		})),
@@ -70,6 +73,44 @@ func diffServices(before, after *store.Snapshot) ([]httpapi.DryRunChange, error)
 	}
 
 	return out, err
+}
+
+// diffVolumes returns the volumes whose homes the change would rule out. The planner chooses their new ones later.
+func diffVolumes(before, after *store.Snapshot) []httpapi.DryRunChange {
+	var out []httpapi.DryRunChange
+	for v := range store.List[*cluster.Volume](after) {
+		if !homes.MustMove(after, v) || homes.MustMove(before, v) {
+			continue
+		}
+
+		out = append(out, httpapi.DryRunChange{
+			Kind:   "volume",
+			Action: "move",
+			ID:     v.ID,
+			Name:   v.Name,
+			Fields: []httpapi.DryRunField{{Path: "Home", From: homes.Hostname(after, v.Home), To: describeTargets(after, v)}},
+		})
+	}
+
+	return out
+}
+
+// describeTargets names the nodes that a volume could move to.
+func describeTargets(snap *store.Snapshot, v *cluster.Volume) string {
+	g := homes.Load(snap).GroupOf(v)
+	if err := g.CheckSource(); err != nil {
+		return "(none: " + err.Error() + ")"
+	}
+
+	var names []string
+	for n := range store.List[*cluster.Node](snap) {
+		if g.CheckTarget(n) == nil {
+			names = append(names, n.Description.Hostname)
+		}
+	}
+
+	slices.Sort(names)
+	return cmp.Or(strings.Join(names, " or "), "(no node can take it)")
 }
 
 // startsJobRun reports whether s is a job that has started a run since before. A scheduled job does not start one

@@ -198,7 +198,12 @@ func (g *Group) Only(keep func(*cluster.Volume) bool) *Group {
 
 // CopyNodes returns the nodes that have a complete copy of the volume, the newest first.
 func CopyNodes(v *cluster.Volume) []string {
-	nodes := slices.DeleteFunc(slices.Clone(v.CopyOn), func(id string) bool { return v.Reports[id].CopyEpoch == 0 })
+	return slices.DeleteFunc(newestFirst(v), func(id string) bool { return v.Reports[id].CopyEpoch == 0 })
+}
+
+// newestFirst returns the nodes that should keep a copy, sorted by what they have.
+func newestFirst(v *cluster.Volume) []string {
+	nodes := slices.Clone(v.CopyOn)
 	slices.SortStableFunc(nodes, func(a, b string) int {
 		x, y := v.Reports[a], v.Reports[b]
 		return cmp.Or(cmp.Compare(y.CopyEpoch, x.CopyEpoch), y.CopiedAt.Compare(x.CopiedAt))

@@ -144,6 +144,11 @@ func (m *Map) At(nodeID, name string) *cluster.Volume {
 	return nil
 }
 
+// Occupies reports whether the node has, is receiving or is giving up a volume of that name.
+func (m *Map) Occupies(nodeID, name string) bool {
+	return m.At(nodeID, name) != nil || slices.Contains(m.nodesInTransit(name, nil), nodeID)
+}
+
 // bind makes the node a home of the task's volumes.
 func (m *Map) bind(t *cluster.Task, nodeID string) {
 	owner := cluster.DataOwner(&m.serviceOf(t).Spec)

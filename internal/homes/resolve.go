@@ -221,9 +221,9 @@ func Whereabouts(snap *store.Snapshot, v *cluster.Volume) string {
 
 // DescribeLoss completes a sentence about a lost volume with what happened and the way out.
 func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
-	wayOut := "start empty: shoal volume forget " + v.Name
+	wayOut := "start empty: shoal volume forget " + Ref(snap, v)
 	if len(CopyNodes(v)) > 0 {
-		wayOut = "go on with a copy: shoal volume recover " + v.Name
+		wayOut = "go on with a copy: shoal volume recover " + Ref(snap, v)
 	}
 
 	home := Hostname(snap, v.Home)

@@ -20,8 +20,8 @@ type DryRuns interface {
 
 // DryRunChange describes an object that would be created, updated or removed.
 type DryRunChange struct {
-	Kind   string // network, secret, config, service, node or swarm
-	Action string // create, update or remove
+	Kind   string // network, secret, config, service, volume, node or swarm
+	Action string // create, update, remove or, for a volume, move
 	ID     string
 	Name   string
 	// Fields holds the spec fields that differ, by JSON path: all of them for a created object, and none for a

@@ -59,6 +59,8 @@ type Config struct {
 	DryRuns     DryRuns
 	Doctor      Doctor
 	Edge        Edge
+	Homes       SwarmVolumes
+	Upgrades    Upgrades
 	DNS         DNS
 	Log         *slog.Logger // nil discards
 	Version     string       // Shoal's version, such as "0.1.0"
@@ -98,6 +100,8 @@ func (a *api) routes() []route {
 	all = append(all, a.imageRoutes()...)
 	all = append(all, a.buildRoutes()...)
 	all = append(all, a.volumeRoutes()...)
+	all = append(all, a.swarmVolumeRoutes()...)
+	all = append(all, a.upgradeRoutes()...)
 	all = append(all, a.swarmRoutes()...)
 	all = append(all, a.maintenanceRoutes()...)
 	all = append(all, a.dryRunRoutes()...)

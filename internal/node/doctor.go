@@ -5,17 +5,22 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/doctor"
 	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/network/firewall"
 	"shoal.dev/shoal/internal/network/ruleset"
+	"shoal.dev/shoal/internal/store"
 )
 
 // newFirewallWatcher returns the watcher of other programs' packet filters.
@@ -84,7 +89,50 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 
 	report := doctor.ThisHost().Examine(ctx, facts)
 	report.Findings = slices.Concat([]doctor.Finding{n.daemonFinding()}, n.damageFindings(), report.Findings)
+	if m := n.manager(); m != nil {
+		report.Findings = append(report.Findings, swarmFindings(m.Store().Snapshot(), m.Store().Now())...)
+	}
+
 	return report
+}
+
+// swarmFindings returns warnings about an unfinished upgrade and about data at risk.
+func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
+	var findings []doctor.Finding
+	warn := func(check, found, remedy string) {
+		findings = append(findings, doctor.Finding{
+			Check:  check,
+			Level:  doctor.Warning,
+			Found:  found,
+			Remedy: remedy,
+		})
+	}
+
+	if snap.Swarm() != nil && !snap.HasLevel(cluster.Level) && snap.CheckLevel(cluster.Level, "") == nil {
+		warn("upgrade", "the upgrade can still be undone, so this version's new defaults are off",
+			"shoal swarm finish-upgrade")
+	}
+
+	var unfollowed []string
+	for svc := range store.List[*cluster.Service](snap) {
+		if len(homes.Unfollowed(snap, svc)) > 0 {
+			unfollowed = append(unfollowed, svc.Spec.Name)
+		}
+	}
+
+	if len(unfollowed) > 0 {
+		slices.Sort(unfollowed)
+		warn("volumes", "on another node, these services would start with empty volumes: "+strings.Join(unfollowed, ", "),
+			"shoal service update --data follow SERVICE, or --data any if that is intended")
+	}
+
+	for v := range store.List[*cluster.Volume](snap) {
+		for _, p := range homes.Problems(snap, v, now) {
+			warn("volumes", p.Text, "shoal volume ls --swarm")
+		}
+	}
+
+	return findings
 }
 
 // recordDamage logs a record that was unusable at startup, and keeps it for `shoal doctor`.

@@ -264,6 +264,8 @@ func (n *localNode) wireAPI(m Machine) {
 		Control:     n.control,
 		Networks:    networkBackend{n},
 		Edge:        edgeBackend{n.control, n},
+		Homes:       n.control,
+		Upgrades:    n.control,
 		DNS:         n.control,
 		Doctor:      n,
 		TaskLogs:    &tasklog.Reader{Tasks: n.control, NodeTransport: n.reachNode},

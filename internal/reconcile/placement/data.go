@@ -76,7 +76,7 @@ func (pl *placer) dataMessage(t *cluster.Task) string {
 	}
 
 	return fmt.Sprintf("%s (%s). Make room there, or: shoal volume move %s NODE",
-		where, pl.rejectionDetail(home[0], f), v.Name)
+		where, pl.rejectionDetail(home[0], f), homes.Ref(pl.nodes.snap, v))
 }
 
 // dataRefusal returns why the verdict rules out a node that passes the other filters.

@@ -40,6 +40,7 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 		Nodes:       []cluster.NodeVerdict{},
 		Waiting:     []cluster.WaitingTasks{},
 		Failures:    summarizeFailures(snap, svc.ID),
+		Data:        homes.Explain(snap, svc),
 	}
 
 	set := newNodeSet(snap)

@@ -275,8 +275,12 @@ func (b *planBuilder) abortMove(m *move, cause error) {
 // takes them back because their node has returned.
 func (b *planBuilder) commitMove(m *move) {
 	changes := b.editAll(m, func(v *cluster.Volume) {
-		handedOver := m.Source == cluster.SourceHome
-		v.Former = append(v.Former, cluster.FormerHome{Node: v.Home, Epoch: v.Epoch, HandedOver: handedOver})
+		v.Former = append(v.Former, cluster.FormerHome{
+			Node:       v.Home,
+			Epoch:      v.Epoch,
+			HandedOver: m.Source == cluster.SourceHome,
+			Lost:       !homes.IsUp(b.snap, v.Home),
+		})
 		if i := slices.Index(v.CopyOn, m.To); i >= 0 {
 			v.CopyOn[i] = v.Home // it has most of the data already
 		}

@@ -112,20 +112,12 @@ func (b *planBuilder) hasPassed(at time.Time) bool {
 	return true
 }
 
-// edit returns the change that applies f to a volume's stored record. It conflicts with a newer report, and drops the
-// reports of nodes that no longer have a part: a copy that they have deleted must not count when they get one again.
+// edit returns the change that applies f to a volume's stored record. It conflicts with a newer report.
 func (b *planBuilder) edit(id string, f func(*cluster.Volume)) store.Change {
 	stored, _ := store.Get[*cluster.Volume](b.snap, id)
 	v := stored.Clone().(*cluster.Volume)
 	f(v)
-
-	nodes := v.Nodes()
-	for node := range v.Reports {
-		if !slices.Contains(nodes, node) {
-			delete(v.Reports, node)
-		}
-	}
-
+	v.DropStaleReports()
 	return store.PutBoth(v)
 }
 

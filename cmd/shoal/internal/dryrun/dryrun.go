@@ -355,7 +355,7 @@ type Tasks struct {
 // Field describes one changed field. It mirrors httpapi.DryRunField.
 type Field struct{ Path, From, To string }
 
-var actionSigns = map[string]string{"create": "+", "update": "~", "remove": "-"}
+var actionSigns = map[string]string{"create": "+", "update": "~", "remove": "-", "move": ">"}
 
 // Tense selects the wording of the summary line of [PrintChanges].
 type Tense struct{ noChanges, countFormat string }

@@ -31,6 +31,7 @@ type explanation struct {
 		Tasks  []string
 	}
 	Failures []failure
+	Data     []string
 }
 
 type nodeScore struct {
@@ -118,6 +119,10 @@ func (e *explanation) print(w io.Writer, now time.Time) {
 	}
 
 	_ = t.Flush() // w is a buffer
+	if len(e.Data) > 0 {
+		fmt.Fprintf(w, "\nData:\n  %s\n", strings.Join(e.Data, "\n  "))
+	}
+
 	if len(e.Waiting) > 0 {
 		fmt.Fprintln(w, "\nWaiting:")
 	}

@@ -38,6 +38,8 @@ var labelFlags = []struct {
 		"Show tasks the address of the receiving node instead of the client's"},
 	{"sticky", labelSticky, "bool",
 		"Send new connections from the same address to the same task"},
+	{"data", "shoal.data", "string",
+		`Keep tasks with their volumes' data, or use any node ("follow", "any")`},
 	{"rebalance", labelRebalance, "string",
 		`Move tasks when nodes join or return ("auto", "manual") (default "manual")`},
 

@@ -1,5 +1,5 @@
-// Package upkeep adds the maintenance commands `swarm backup`, `swarm restore`, `swarm health` and `network check`,
-// and the flag `swarm update --advertise-addr`.
+// Package upkeep adds the maintenance commands `swarm backup`, `swarm restore`, `swarm health`,
+// `swarm finish-upgrade` and `network check`, and the flag `swarm update --advertise-addr`.
 //
 // It treats a backup as opaque apart from its magic and digest. Only the daemon interprets the records.
 package upkeep
@@ -18,6 +18,7 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 
 		if c.Name() == "swarm" {
 			c.AddCommand(newBackupCommand(cli), newRestoreCommand(cli), newHealthCommand(cli))
+			c.AddCommand(newFinishUpgradeCommand(cli))
 			for _, u := range c.Commands() {
 				switch u.Name() {
 				case "update":

@@ -1,0 +1,146 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// settingFlags lists the flags of `volume update`. Each is named after its label, and the daemon parses its value.
+var settingFlags = []struct{ label, usage string }{
+	{cluster.LabelCopies, "Keep a copy on this `number` of other nodes"},
+	{cluster.LabelEvery, "The `duration` between copies (default 5m)"},
+	{cluster.LabelRecoverAfter, "Go on with a copy once the node has been down for this `duration`; 0 waits for you"},
+}
+
+func flagName(label string) string { return strings.TrimPrefix(label, "shoal.") }
+
+// addSettingFlags adds [settingFlags] to `volume update`, which Docker has only for CSI volumes.
+func addSettingFlags(update *cobra.Command, dockerCLI command.Cli) {
+	update.Short = "Change how a service's volume is protected"
+	update.Long = update.Short + `.
+
+Each option is also a label of the volume, such as shoal.copies=1.
+
+--recover-after has a price. So that two nodes never write at once, the
+volume's containers freeze when their node has not reached a majority of the
+managers for 30 seconds, even if nothing else is wrong with it.`
+	update.Args = cli.ExactArgs(1)
+	for _, s := range settingFlags {
+		update.Flags().String(flagName(s.label), "", s.usage)
+	}
+
+	updateCSI := update.RunE
+	update.RunE = func(cmd *cobra.Command, args []string) error {
+		req := cluster.VolumeRequest{Volume: args[0], Settings: map[string]string{}}
+		for _, s := range settingFlags {
+			if f := cmd.Flags().Lookup(flagName(s.label)); f.Changed {
+				req.Settings[s.label] = f.Value.String()
+			}
+		}
+
+		switch csi := cmd.Flags().Changed("availability"); {
+		case csi && len(req.Settings) > 0:
+			return errors.New("--availability is for CSI volumes and cannot be combined with other options")
+		case csi:
+			return updateCSI(cmd, args)
+		case len(req.Settings) == 0:
+			return errors.New("nothing to update: give an option such as --copies 1")
+		}
+
+		return postAndEcho(cmd.Context(), dockerCLI, "update", req)
+	}
+}
+
+// postAndEcho sends a request and prints the volume's name, as Docker's commands do.
+func postAndEcho(ctx context.Context, cli command.Cli, action string, req cluster.VolumeRequest) error {
+	if _, err := post(ctx, cli, action, req); err != nil {
+		return err
+	}
+
+	fmt.Fprintln(cli.Out(), req.Volume)
+	return nil
+}
+
+func newAdoptCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "adopt NODE VOLUME",
+		Short: "Tell the swarm about a volume that you filled by hand",
+		Long: `Tell the swarm about a volume that you filled by hand. The next task that
+mounts this name and has no data of its own goes to that node.`,
+		Args: cli.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return runAdopt(cmd.Context(), dockerCLI, cluster.VolumeRequest{Node: args[0], Volume: args[1]})
+		},
+	}
+}
+
+func runAdopt(ctx context.Context, cli command.Cli, req cluster.VolumeRequest) error {
+	known, err := fetchVolumes(ctx, cli, "")
+	if err != nil {
+		return err
+	}
+
+	api, err := daemon.NewClient(cli.Client(), daemon.HeaderNode, req.Node)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+
+	if _, err := api.VolumeInspect(ctx, req.Volume, client.VolumeInspectOptions{}); err != nil {
+		return fmt.Errorf("looking for volume %s on node %s: %w", req.Volume, req.Node, err)
+	}
+	if err := postAndEcho(ctx, cli, "adopt", req); err != nil {
+		return err
+	}
+
+	for _, v := range known {
+		if v.Name == req.Volume && len(v.UsedBy) > 0 {
+			fmt.Fprintf(cli.Err(), "%s keeps to its data on %s until you run: shoal volume forget %s\n",
+				v.UsedBy[0], v.Home, v.ID)
+		}
+	}
+
+	return nil
+}
+
+func newForgetCommand(dockerCLI command.Cli) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "forget [OPTIONS] VOLUME",
+		Short: "Let tasks start without a volume's data",
+		Long: `Let tasks start without a volume's data, on any node. The volume's node keeps
+its files, and "volume adopt" makes them known again. Its copies can no longer
+be recovered.`,
+		Args: cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			v, err := fetchVolume(cmd.Context(), dockerCLI, args[0])
+			if err != nil {
+				return err
+			}
+
+			if !yes {
+				question := fmt.Sprintf("Tasks will start without the data of %s on %s.", v.Name, v.Home)
+				if len(v.Copies) > 0 {
+					question += "\nIts copies can no longer be recovered."
+				}
+				if err := confirm(dockerCLI, question+" Go on?"); err != nil {
+					return err
+				}
+			}
+
+			return postAndEcho(cmd.Context(), dockerCLI, "forget", cluster.VolumeRequest{Volume: args[0]})
+		},
+	}
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
+	return cmd
+}

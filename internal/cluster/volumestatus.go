@@ -1,0 +1,78 @@
+package cluster
+
+import "time"
+
+// VolumeStatus is the API's description of a [Volume]. It names nodes by their hostnames.
+type VolumeStatus struct {
+	ID   string
+	Name string
+	// Ref identifies the volume in commands: its name or, if several have that, HOME:NAME.
+	Ref    string
+	Home   string
+	HomeID string
+	Epoch  uint64
+	// Size is the last reported size in bytes, or 0.
+	Size int64
+	// UsedBy lists the slots that are bound to the volume, as SERVICE.SLOT.
+	UsedBy   []string
+	Settings VolumeSettings
+	// Lost means that the home is down, has left the swarm or no longer has the volume.
+	Lost bool
+	// MayWrite means that a lost home could still be running tasks, and no lease would stop them.
+	MayWrite bool
+	// Copies is sorted with the newest first.
+	Copies   []CopyStatus
+	Aside    []AsideStatus
+	Moving   *MoveStatus
+	LastMove *MoveStatus
+	Problems []VolumeProblem
+}
+
+// CopyStatus describes a copy on another node.
+type CopyStatus struct {
+	Node   string
+	NodeID string
+	Down   bool
+	// At is the time of the data, or zero while the first copy is incomplete.
+	At time.Time `json:"At,omitzero"`
+}
+
+// AsideStatus describes data of an earlier epoch.
+type AsideStatus struct {
+	AsideData
+	Node string
+	// Diverged means that it may hold writes which the volume lacks.
+	Diverged bool
+}
+
+// MoveStatus describes a move.
+type MoveStatus struct {
+	VolumeMove
+	Node string
+	// Pause estimates the last step, once the target has caught up.
+	Pause time.Duration `json:",omitempty"`
+}
+
+// VolumeProblem is something about a volume that needs a person. Its text names the volume and the way out.
+type VolumeProblem struct {
+	Kind string
+	Text string
+}
+
+// The kinds of a [VolumeProblem].
+const (
+	VolumeLost     = "lost"
+	VolumeStuck    = "stuck"
+	VolumeUncopied = "uncopied"
+	VolumeDiverged = "diverged"
+)
+
+// VolumeRequest is the body of the API's requests on volumes.
+type VolumeRequest struct {
+	// Volume is a name, HOME:NAME or an ID.
+	Volume string
+	// Node is the target of a move or recovery, or the home of a volume to adopt.
+	Node string `json:",omitempty"`
+	// Settings holds the settings to change, by label.
+	Settings map[string]string `json:",omitempty"`
+}

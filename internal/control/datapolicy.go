@@ -1,0 +1,125 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
+	"shoal.dev/shoal/internal/store"
+)
+
+// FinishUpgrade raises the swarm's feature level to this version's, which turns on the features that need no request.
+// Managers cannot be downgraded afterwards.
+func (c *Control) FinishUpgrade(ctx context.Context) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+	return m.Update(ctx, func(tx *store.Tx) error { return tx.RequireLevel(cluster.Level, "finishing the upgrade") })
+}
+
+// applyDataPolicy validates what the service says about its volumes, and sets its DefaultData. A new service follows
+// its data if the swarm's level allows; an older one only once its user asks for that or for a volume setting.
+func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
+	if err := checkDataLabel(s.Spec.Labels); err != nil {
+		return err
+	}
+
+	configured, err := checkVolumeLabels(s)
+	if err != nil {
+		return err
+	}
+
+	asked := configured || s.Spec.Labels[cluster.LabelData] == cluster.DataFollow
+	if asked {
+		if err := tx.RequireLevel(cluster.Level3, "following a volume's data"); err != nil {
+			return err
+		}
+	}
+
+	if asked || old == nil && tx.HasLevel(cluster.Level3) {
+		s.DefaultData = cluster.DataFollow // outlasts the label, which the next `stack deploy` may remove
+	}
+
+	return nil
+}
+
+func checkDataLabel(labels map[string]string) error {
+	if v, ok := labels[cluster.LabelData]; ok && v != cluster.DataFollow && v != cluster.DataAny {
+		return invalidArgument("invalid value %q of label %s: must be %s or %s",
+			v, cluster.LabelData, cluster.DataFollow, cluster.DataAny)
+	}
+	return nil
+}
+
+// checkSwarmDataLabel validates the swarm's default for [cluster.LabelData].
+func checkSwarmDataLabel(snap *store.Snapshot, labels map[string]string) error {
+	if labels[cluster.LabelData] == cluster.DataFollow && !snap.HasLevel(cluster.Level3) {
+		return refusal("label %s=%s needs shoal swarm finish-upgrade first", cluster.LabelData, cluster.DataFollow)
+	}
+	return checkDataLabel(labels)
+}
+
+// checkVolumeLabels validates the settings on the service's mounts, and reports whether there are any.
+func checkVolumeLabels(s *cluster.Service) (configured bool, err error) {
+	var local []mount.Mount
+	for _, m := range homes.Mounts(homes.NextTask(s, 1)) {
+		local = append(local, m)
+	}
+
+	for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
+		labels := cluster.SettingLabels(m)
+		if len(labels) == 0 {
+			continue
+		}
+		if err := new(cluster.VolumeSettings).Apply(labels); err != nil {
+			return false, invalidArgument("volume at %s: %v", m.Target, err)
+		}
+		if !slices.ContainsFunc(local, func(other mount.Mount) bool { return reflect.DeepEqual(other, m) }) {
+			return false, invalidArgument("volume at %s: Shoal's labels need a local volume without options, "+
+				"whose name depends on neither the node nor the task's ID", m.Target)
+		}
+
+		configured = true
+	}
+
+	return configured, nil
+}
+
+// dataWarnings tells the user where a service's volumes behave other than in Swarm, or than their labels suggest.
+func dataWarnings(snap *store.Snapshot, s *cluster.Service, created bool) []string {
+	names := homes.Names(homes.NextTask(s, 1))
+	if len(names) == 0 {
+		return nil
+	}
+
+	if !s.FollowsData(snap.Swarm()) {
+		if configured, _ := checkVolumeLabels(s); configured {
+			return []string{fmt.Sprintf("service %s is global or has %s=%s, so its volumes get no copies or backups",
+				s.Spec.Name, cluster.LabelData, cluster.DataAny)}
+		}
+		return nil
+	}
+
+	if !created || s.Spec.Mode.Replicated == nil || s.Replicas() != 1 || s.Spec.Labels[cluster.LabelData] != "" {
+		return nil
+	}
+
+	warnings := []string{fmt.Sprintf("%s stays with its data (%s), and waits if that node is down; label %s=%s lets "+
+		"it start empty elsewhere", s.Spec.Name, strings.Join(names, ", "), cluster.LabelData, cluster.DataAny)}
+	for _, name := range names {
+		all := slices.Collect(snap.VolumesByName(name))
+		if len(all) == 1 && len(all[0].Owners) > 0 && !slices.Contains(all[0].Owners, cluster.DataOwner(&s.Spec)) {
+			warnings = append(warnings, fmt.Sprintf("volume %s on %s belongs to %s; to use that data, constrain %s to "+
+				"that node", name, homes.Hostname(snap, all[0].Home), all[0].Owners[0], s.Spec.Name))
+		}
+	}
+
+	return warnings
+}

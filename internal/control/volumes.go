@@ -1,0 +1,290 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
+	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/store"
+)
+
+// SwarmVolumes describes the volumes whose homes are known: the one that ref names, or all if it is empty.
+func (c *Control) SwarmVolumes(ctx context.Context, ref string) ([]cluster.VolumeStatus, error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	all := homes.List(snap, m.Store.Now())
+	if ref == "" {
+		return all, nil
+	}
+
+	v, err := findVolume(snap, ref)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(all, func(s cluster.VolumeStatus) bool { return s.ID != v.ID }), nil
+}
+
+// findVolumes returns the volumes that an ID, a name or HOME:NAME refers to, of which there is at least one.
+func findVolumes(snap *store.Snapshot, ref string) ([]*cluster.Volume, error) {
+	var found []*cluster.Volume
+	for v := range store.List[*cluster.Volume](snap) {
+		refs := []string{v.ID, v.Name, homes.Hostname(snap, v.Home) + ":" + v.Name}
+		if slices.Contains(refs, ref) && homes.HoldsData(v) {
+			found = append(found, v)
+		}
+	}
+
+	if len(found) == 0 {
+		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
+			"the swarm knows no volume %q: see shoal volume ls --swarm", ref))
+	}
+	return found, nil
+}
+
+// findVolume is like findVolumes for a request that applies to a single volume.
+func findVolume(snap *store.Snapshot, ref string) (*cluster.Volume, error) {
+	found, err := findVolumes(snap, ref)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) > 1 {
+		return nil, ambiguousVolume(snap, ref, found)
+	}
+	return found[0], nil
+}
+
+func ambiguousVolume(snap *store.Snapshot, ref string, found []*cluster.Volume) error {
+	var refs []string
+	for _, v := range found {
+		refs = append(refs, homes.Ref(snap, v))
+	}
+
+	slices.Sort(refs)
+	return invalidArgument("volume %s is on %d nodes: name one of %s", ref, len(found), strings.Join(refs, ", "))
+}
+
+func refusal(format string, args ...any) error {
+	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(format, args...))
+}
+
+// MoveVolume starts a planned move of a volume and those that share tasks with it, and returns the move's ID.
+func (c *Control) MoveVolume(ctx context.Context, req cluster.VolumeRequest) (string, error) {
+	return c.beginMove(ctx, req, cluster.SourceHome, func(_ *store.Tx, g *homes.Group, to *cluster.Node) error {
+		if to.ID == g.Home() {
+			return fmt.Errorf("it is on %s already", nodeName(to))
+		}
+		if err := g.CheckSource(); err != nil {
+			return err
+		}
+		return g.CheckTarget(to)
+	})
+}
+
+// RecoverVolume starts to make a node's copy the data of a lost volume, along with the node's copies of the volumes
+// that share tasks with it. It returns the move's ID.
+func (c *Control) RecoverVolume(ctx context.Context, req cluster.VolumeRequest) (string, error) {
+	return c.beginMove(ctx, req, cluster.SourceCopy, func(tx *store.Tx, g *homes.Group, to *cluster.Node) error {
+		hasCopy := func(v *cluster.Volume) bool { return slices.Contains(homes.CopyNodes(v), to.ID) }
+		switch v := g.Volumes[0]; {
+		case !homes.IsLost(tx.Snapshot, v):
+			return fmt.Errorf("%s is up and has all its data; use shoal volume move", homes.Hostname(tx.Snapshot, v.Home))
+		case !hasCopy(v):
+			return fmt.Errorf("%s has no complete copy", nodeName(to))
+		}
+
+		*g = *g.Only(func(v *cluster.Volume) bool { return homes.IsLost(tx.Snapshot, v) && hasCopy(v) })
+		return g.CheckVacancy(to)
+	})
+}
+
+// beginMove writes the first step of a requested move; the volume planner takes it from there. prepare refuses the
+// move or narrows its group, whose first volume is the requested one.
+func (c *Control) beginMove(
+	ctx context.Context,
+	req cluster.VolumeRequest,
+	source cluster.MoveSource,
+	prepare func(tx *store.Tx, g *homes.Group, to *cluster.Node) error,
+) (string, error) {
+	m, err := c.activeManager()
+	if err != nil {
+		return "", err
+	}
+
+	move := cluster.VolumeMove{ID: once.RecordID(ctx), Source: source, Requested: true}
+	return move.ID, m.Update(ctx, func(tx *store.Tx) error {
+		v, err := findVolume(tx.Snapshot, req.Volume)
+		if err != nil {
+			return err
+		}
+
+		to, err := findRecord(tx.Snapshot, "node", req.Node, nodeName)
+		if err != nil {
+			return err
+		}
+
+		g := homes.Load(tx.Snapshot).GroupOf(v)
+		err = g.CheckIdle()
+		if err == nil {
+			err = prepare(tx, g, to)
+		}
+		if err != nil {
+			return refusal("volume %s cannot go to %s: %v", v.Name, nodeName(to), err)
+		}
+
+		move.To, move.Since = to.ID, m.Store.Now()
+		for _, change := range g.Begin(move) {
+			tx.Write(change)
+		}
+		return nil
+	})
+}
+
+// CancelVolumeMove ends the move of a volume and those that move with it. They stay at home.
+func (c *Control) CancelVolumeMove(ctx context.Context, req cluster.VolumeRequest) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		named, err := findVolume(tx.Snapshot, req.Volume)
+		if err != nil {
+			return err
+		}
+		if named.Moving == nil {
+			return refusal("volume %s is not moving", named.Name)
+		}
+
+		for stored := range tx.VolumesByHome(named.Home) {
+			if stored.Moving == nil || stored.Moving.ID != named.Moving.ID {
+				continue
+			}
+
+			v := stored.Clone().(*cluster.Volume)
+			v.LastMove, v.Moving = v.Moving, nil
+			v.LastMove.Since, v.LastMove.Err = m.Store.Now(), "the move was canceled"
+			v.DropStaleReports()
+			tx.Write(store.PutBoth(v))
+		}
+		return nil
+	})
+}
+
+// UpdateVolume changes the settings of a volume. A name alone covers all replicas of a service.
+func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		found, err := findVolumes(tx.Snapshot, req.Volume)
+		if err != nil {
+			return err
+		}
+
+		for _, stored := range found {
+			if !slices.Equal(stored.Owners, found[0].Owners) {
+				return ambiguousVolume(tx.Snapshot, req.Volume, found)
+			}
+
+			v := stored.Clone().(*cluster.Volume)
+			if err := v.Settings.Apply(req.Settings); err != nil {
+				return err
+			}
+			tx.Write(store.PutSpec(v))
+		}
+		return nil
+	})
+}
+
+// AdoptVolume records a volume that was filled by hand. The first service to mount its name goes there. The record
+// is dropped again if the node reports that it has no such volume.
+func (c *Control) AdoptVolume(ctx context.Context, req cluster.VolumeRequest) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+	if valid, _ := regexp.MatchString(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$`, req.Volume); !valid {
+		return invalidArgument("invalid volume name %q: only letters, digits and _.- are allowed", req.Volume)
+	}
+
+	id := once.RecordID(ctx)
+	return m.Update(ctx, func(tx *store.Tx) error {
+		n, err := findRecord(tx.Snapshot, "node", req.Node, nodeName)
+		if err != nil {
+			return err
+		}
+		if homes.Load(tx.Snapshot).Occupies(n.ID, req.Volume) {
+			return errdefs.ErrAlreadyExists.WithMessage(
+				fmt.Sprintf("the swarm knows volume %s on %s already", req.Volume, nodeName(n)))
+		}
+		if err := tx.RequireLevel(cluster.Level3, "adopting a volume"); err != nil {
+			return err
+		}
+
+		tx.Write(store.Create(&cluster.Volume{
+			ID:     id,
+			Name:   req.Volume,
+			Home:   n.ID,
+			Epoch:  1,
+			UsedAt: m.Store.Now(),
+		}))
+		return nil
+	})
+}
+
+// ForgetVolume deletes a volume's record, so that tasks no longer wait for its data. The home keeps its files.
+func (c *Control) ForgetVolume(ctx context.Context, req cluster.VolumeRequest) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		v, err := findVolume(tx.Snapshot, req.Volume)
+		if err != nil {
+			return err
+		}
+		if v.Moving != nil {
+			return refusal("volume %s is moving: wait, or run shoal volume move --cancel %s", v.Name, req.Volume)
+		}
+
+		for _, t := range homes.TasksWith(tx.Snapshot, v.Home, v.Name) {
+			if homes.IsLive(t) && homes.Follows(tx.Snapshot, t) {
+				return refusal("volume %s is in use by %s: scale the service to 0 first", v.Name, t.Name())
+			}
+		}
+
+		tx.Write(store.Delete(v))
+		return nil
+	})
+}
+
+// checkHoldsNoData refuses to remove a node that is the home of volumes.
+func checkHoldsNoData(snap *store.Snapshot, n *cluster.Node) error {
+	var refs []string
+	for v := range snap.VolumesByHome(n.ID) {
+		if homes.HoldsData(v) {
+			refs = append(refs, homes.Ref(snap, v))
+		}
+	}
+
+	if len(refs) == 0 {
+		return nil
+	}
+
+	slices.Sort(refs)
+	return refusal("node %s has the data of %s: move, recover or forget it with shoal volume, or use --force",
+		nodeName(n), strings.Join(refs, ", "))
+}

@@ -1,0 +1,81 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// SwarmVolumes manages the volumes whose data the swarm keeps track of. Errors are as for [Control].
+type SwarmVolumes interface {
+	VolumeRecords
+	VolumeMoves
+}
+
+// VolumeRecords reads and writes what the swarm knows of volumes.
+type VolumeRecords interface {
+	// SwarmVolumes describes the volume that ref names, or all if it is empty.
+	SwarmVolumes(ctx context.Context, ref string) ([]cluster.VolumeStatus, error)
+	UpdateVolume(ctx context.Context, req cluster.VolumeRequest) error
+	AdoptVolume(ctx context.Context, req cluster.VolumeRequest) error
+	ForgetVolume(ctx context.Context, req cluster.VolumeRequest) error
+}
+
+// VolumeMoves starts and cancels changes of home. The methods do not wait for the move whose ID they return.
+type VolumeMoves interface {
+	MoveVolume(ctx context.Context, req cluster.VolumeRequest) (string, error)
+	RecoverVolume(ctx context.Context, req cluster.VolumeRequest) (string, error)
+	CancelVolumeMove(ctx context.Context, req cluster.VolumeRequest) error
+}
+
+func (a *api) swarmVolumeRoutes() []route {
+	with := requireBackend(a.Homes != nil, "the swarm's volumes")
+	return []route{
+		get("/shoal/v1/volumes", with(a.listSwarmVolumes)),
+		post("/shoal/v1/volumes/update", with(a.changeVolume(SwarmVolumes.UpdateVolume))),
+		post("/shoal/v1/volumes/adopt", with(a.changeVolume(SwarmVolumes.AdoptVolume))),
+		post("/shoal/v1/volumes/forget", with(a.changeVolume(SwarmVolumes.ForgetVolume))),
+		post("/shoal/v1/volumes/cancel", with(a.changeVolume(SwarmVolumes.CancelVolumeMove))),
+		post("/shoal/v1/volumes/move", with(a.beginMove(SwarmVolumes.MoveVolume))),
+		post("/shoal/v1/volumes/recover", with(a.beginMove(SwarmVolumes.RecoverVolume))),
+	}
+}
+
+func (a *api) listSwarmVolumes(c *call) error {
+	all, err := a.Homes.SwarmVolumes(c.Context(), c.URL.Query().Get("volume"))
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, all)
+}
+
+func (a *api) changeVolume(change func(SwarmVolumes, context.Context, cluster.VolumeRequest) error) func(*call) error {
+	return func(c *call) error {
+		var req cluster.VolumeRequest
+		if err := c.readJSON(&req); err != nil {
+			return err
+		}
+		if err := change(a.Homes, c.Context(), req); err != nil {
+			return err
+		}
+		return c.writeJSON(http.StatusOK, struct{}{})
+	}
+}
+
+func (a *api) beginMove(
+	begin func(SwarmVolumes, context.Context, cluster.VolumeRequest) (string, error),
+) func(*call) error {
+	return func(c *call) error {
+		var req cluster.VolumeRequest
+		if err := c.readJSON(&req); err != nil {
+			return err
+		}
+
+		id, err := begin(a.Homes, c.Context(), req)
+		if err != nil {
+			return err
+		}
+		return c.writeJSON(http.StatusOK, struct{ Move string }{id})
+	}
+}
