@@ -90,6 +90,9 @@ var layers = []struct {
 	{"internal/network/overhead", nil},
 	{"internal/network/sockets", nil},
 	{"internal/doctor", []string{"internal/network/firewall", "internal/network/overhead", "internal/network/sockets"}},
+	{"internal/cloud", []string{"internal/cluster", "internal/dnszone", "internal/store"}},
+	{"internal/cloud/fleet", []string{"internal/cloud", "internal/retire"}},
+	{"internal/cloud/aws", []string{"internal/cloud", "internal/dnszone"}},
 	{"internal/retire", []string{"internal/setup"}},
 	{"internal/setup", []string{"internal/doctor", "internal/durable", "internal/release"}},
 	{"internal/network/*", []string{"internal/durable", "internal/network", "internal/network/*", "internal/engine"}},
@@ -158,6 +161,7 @@ var layers = []struct {
 	{"cmd/shoal/*", nil},
 	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container that has it
 	{"cmd/shoal-edge", []string{"internal/edge/process", "internal/edge/proxy"}},
+	{"cmd/shoal-aws", []string{"internal/cloud", "internal/cloud/*"}},
 	{"cmd/shoal-wireguard", nil},
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/shimdata"}},
 	{"dist/pack", []string{"internal/release"}},
@@ -182,6 +186,7 @@ var foreign = []struct {
 	// link hands Raft its streams, as Raft's own interface.
 	{"github.com/hashicorp/raft", []string{"internal/consensus", "internal/link", "internal/sim", "bench/scale"}},
 	{"github.com/prometheus/client_golang", []string{"internal/exposition"}},
+	{"github.com/aws", []string{"internal/cloud/aws"}},
 	{"github.com/tidwall/btree", []string{"internal/store"}},
 	{"github.com/hashicorp/yamux", []string{"internal/link", "internal/setup"}},
 	{"go.etcd.io/bbolt", []string{"internal/consensus", "internal/agent", "internal/engine/*"}},

@@ -306,7 +306,7 @@ func (l *Lab) Tasks(ctx context.Context, n int, service string) ([]Task, error) 
 func (l *Lab) CheckBuilt() error {
 	for _, f := range []string{
 		"bin/shoal", "bin/shoald", "bin/containerd-shim-shoal-v1", "bin/shoal-init", "bin/shoal-wireguard",
-		"bin/shoal-edge", "bin/lab", "bin/images",
+		"bin/shoal-aws", "bin/shoal-edge", "bin/lab", "bin/images",
 	} {
 		if _, err := os.Stat(filepath.Join(l.Root, f)); err != nil {
 			return fmt.Errorf("%w (run make build images)", err)

@@ -16,7 +16,7 @@ if [ -e /usr/local/bin/shoald ] || grep -qs '^ExecStart=/usr/local/' $unit; then
 		    rm -f $unit /usr/local/bin/shoal
 		    rm -f /usr/local/bin/shoald /usr/local/bin/containerd-shim-shoal-v1
 		    rm -f /usr/local/bin/shoal-edge /usr/local/bin/shoal-init
-		    rm -f /usr/local/bin/shoal-wireguard
+		    rm -f /usr/local/bin/shoal-wireguard /usr/local/bin/shoal-aws
 		    rm -rf /usr/local/share/shoal /usr/local/share/man/man1/shoal*
 	EOF
 	exit 1

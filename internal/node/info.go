@@ -90,7 +90,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	info.HTTPProxy, info.HTTPSProxy, info.NoProxy = proxySettings()
 	info.NFd = countOpenFiles()
 	info.Debug = n.currentConfig().Debug
-	for _, w := range append(n.cfg.SecurityWarnings(), n.addressWarnings()...) {
+	for _, w := range slices.Concat(n.cfg.SecurityWarnings(), n.addressWarnings(), n.cloud.Problems()) {
 		info.Warnings = append(info.Warnings, "WARNING: "+w) // clients print warnings verbatim
 	}
 
@@ -205,7 +205,7 @@ func (n *localNode) describe(context.Context) swarm.NodeDescription {
 		Resources: swarm.Resources{NanoCPUs: int64(cpus) * 1e9, MemoryBytes: mem, GenericResources: generic},
 		Engine: swarm.EngineDescription{
 			EngineVersion: n.version,
-			Labels:        n.currentConfig().LabelMap(),
+			Labels:        n.cloud.AddLabels(n.currentConfig().LabelMap()),
 			Plugins:       plugins,
 		},
 	}

@@ -61,6 +61,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Dial:          n.machine.Dial,
 		Clock:         n.machine.Clock,
 		Routed:        n.machine.Routed,
+		Warnings:      n.cloud.Problems,
 		Probe:         n.machine.Probe,
 	}
 }

@@ -28,6 +28,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/attach"
+	"shoal.dev/shoal/internal/cloud"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dryrun"
@@ -65,6 +66,8 @@ type localNode struct {
 	planners []reconcile.Planner
 	// firewall watches other programs' packet filters. It is nil on a simulated machine.
 	firewall *firewall.Watcher
+	// cloud is nil unless one is configured.
+	cloud *cloud.Connector
 	// damaged lists the records that were unusable at startup. It does not change once the API is served.
 	damaged []durable.Damage
 
@@ -108,6 +111,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	}
 	n.liveCfg.Store(&cfg)
 	n.firewall = n.newFirewallWatcher()
+	n.cloud = n.newCloudConnector()
 	n.versions = detectVersions(ctx, cfg.Runtime)
 	for _, w := range append(cfg.SecurityWarnings(), cfg.Warnings()...) {
 		log.Warn(w)
@@ -140,6 +144,9 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		n.spawn(func(ctx context.Context) error { return n.runReloads(ctx, reload) })
 		for _, l := range listeners {
 			n.spawn(func(ctx context.Context) error { return serveAPI(ctx, l, api, log) })
+		}
+		if n.cloud != nil {
+			n.spawn(n.cloud.Run)
 		}
 
 		log.Info("shoald is ready", "version", version, "hosts", cfg.Hosts)

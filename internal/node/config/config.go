@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"shoal.dev/shoal/internal/cloud"
 	"shoal.dev/shoal/internal/network/overlay"
 )
 
@@ -107,6 +108,9 @@ type Config struct {
 	ClientPath string `json:"client-path"`
 	// EdgePath is the program of the HTTP proxy, by default shoal-edge next to shoald.
 	EdgePath string `json:"edge-path"`
+
+	// Cloud connects the node to AWS, or to a load balancer's webhook. It may be nil.
+	Cloud *cloud.Config `json:"cloud"`
 
 	// SocketGroup owns the API's socket.
 	SocketGroup string `json:"group"`

@@ -87,6 +87,9 @@ func (c *Config) Validate() error {
 		}
 	}
 
+	if err := c.validateCloud(); err != nil {
+		return err
+	}
 	if err := c.validateLogKeeping(); err != nil {
 		return err
 	}

@@ -45,7 +45,8 @@ type healthReport struct {
 	DiskFree    uint64
 	DiskTotal   uint64
 	Now         time.Time
-	Stall       string // what holds up the leader's planners, if anything
+	Stall       string   // what holds up the leader's planners, if anything
+	Warnings    []string `json:",omitempty"`
 
 	receivedAt time.Time // by the clock of the manager that asked
 }
@@ -67,6 +68,9 @@ func (m *Manager) localHealth() healthReport {
 
 	if runner := m.runner.Load(); runner != nil {
 		r.Stall = runner.DescribeStall()
+	}
+	if m.cfg.Warnings != nil {
+		r.Warnings = m.cfg.Warnings()
 	}
 
 	var fs unix.Statfs_t
@@ -116,6 +120,11 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 
 	h := assessHealth(m.store.Snapshot(), servers, reports, time.Now())
 	h.Warnings = append(AddressWarnings(m.store.Snapshot()), m.historyWarnings()...)
+	for _, r := range reports {
+		if r != nil {
+			h.Warnings = append(h.Warnings, r.Warnings...)
+		}
+	}
 
 	if err := m.CheckWritable(); err != nil {
 		h.Status = httpapi.StatusNoQuorum

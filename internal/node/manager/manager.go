@@ -88,6 +88,8 @@ type Config struct {
 	Clock    func() time.Time
 	// Routed returns the prefixes covered by the host's addresses and routes. It may be nil.
 	Routed func() ([]netip.Prefix, error)
+	// Warnings returns the daemon's own problems, for `swarm health`. It may be nil.
+	Warnings func() []string
 	// Probe observes the Raft log. It may be nil.
 	Probe consensus.Probe
 }

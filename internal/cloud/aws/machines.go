@@ -1,0 +1,137 @@
+package aws
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
+	"github.com/aws/aws-sdk-go-v2/service/autoscaling"
+	"github.com/aws/aws-sdk-go-v2/service/autoscaling/types"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+)
+
+// The lifecycle hook of dist/aws.yaml, which delays a termination.
+const (
+	hookName    = "shoal-leave"
+	hookTimeout = 5 * time.Minute
+)
+
+const (
+	maxMetadata         = 4 << 10 // bytes
+	maxInstancesPerCall = 50
+)
+
+var instanceID = regexp.MustCompile(`^i-[0-9a-f]{1,17}$`)
+
+// Self returns the instance's ID and private address.
+func (c *Client) Self(ctx context.Context) (id, addr string, err error) {
+	doc, err := c.metadata.GetInstanceIdentityDocument(ctx, nil)
+	if err != nil {
+		return "", "", err
+	}
+
+	return doc.InstanceID, doc.PrivateIP, nil
+}
+
+// Ending returns when a Spot interruption or the instance's group will end it, or zero.
+func (c *Client) Ending(ctx context.Context) (time.Time, error) {
+	text, err := c.readMetadata(ctx, "spot/instance-action")
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	if text != "" {
+		var notice struct{ Time time.Time }
+		if err := json.Unmarshal([]byte(text), &notice); err != nil {
+			return time.Time{}, fmt.Errorf("invalid Spot notice %q: %w", text, err)
+		}
+
+		return notice.Time, nil
+	}
+
+	state, err := c.readMetadata(ctx, "autoscaling/target-lifecycle-state")
+	if state != "Terminated" {
+		return time.Time{}, err
+	}
+
+	return time.Now().Add(hookTimeout), nil
+}
+
+// readMetadata returns "" for an item that does not exist.
+func (c *Client) readMetadata(ctx context.Context, path string) (string, error) {
+	out, err := c.metadata.GetMetadata(ctx, &imds.GetMetadataInput{Path: path})
+	if resp, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && resp.HTTPStatusCode() == http.StatusNotFound {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	defer out.Content.Close()
+
+	data, err := io.ReadAll(io.LimitReader(out.Content, maxMetadata))
+	return strings.TrimSpace(string(data)), err
+}
+
+// Release completes the lifecycle hook. It fails until the group waits for that, which follows the instance's removal
+// from the load balancer.
+func (c *Client) Release(ctx context.Context) error {
+	id, _, err := c.Self(ctx)
+	if err != nil {
+		return err
+	}
+
+	instances, err := c.describeInstances(ctx, []string{id})
+	if err != nil || len(instances) == 0 {
+		return err
+	}
+
+	_, err = c.scaling.CompleteLifecycleAction(ctx, &autoscaling.CompleteLifecycleActionInput{
+		AutoScalingGroupName:  instances[0].AutoScalingGroupName,
+		InstanceId:            &id,
+		LifecycleHookName:     new(hookName),
+		LifecycleActionResult: new("CONTINUE"),
+	})
+	return err
+}
+
+// Gone returns the instances that are terminating or in no Auto Scaling group. It skips malformed IDs, one of which
+// would fail the request for all.
+func (c *Client) Gone(ctx context.Context, ids []string) ([]string, error) {
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !instanceID.MatchString(id) })
+	instances, err := c.describeInstances(ctx, ids)
+	if err != nil {
+		return nil, err
+	}
+
+	alive := map[string]bool{}
+	for _, i := range instances {
+		alive[aws.ToString(i.InstanceId)] = !strings.HasPrefix(aws.ToString(i.LifecycleState), "Terminat")
+	}
+
+	return slices.DeleteFunc(ids, func(id string) bool { return alive[id] }), nil
+}
+
+func (c *Client) describeInstances(ctx context.Context, ids []string) ([]types.AutoScalingInstanceDetails, error) {
+	var all []types.AutoScalingInstanceDetails
+	for chunk := range slices.Chunk(ids, maxInstancesPerCall) {
+		in := &autoscaling.DescribeAutoScalingInstancesInput{InstanceIds: chunk}
+		pages := autoscaling.NewDescribeAutoScalingInstancesPaginator(c.scaling, in)
+		err := forEachPage(ctx, pages, func(p *autoscaling.DescribeAutoScalingInstancesOutput) {
+			all = append(all, p.AutoScalingInstances...)
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	return all, nil
+}

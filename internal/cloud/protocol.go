@@ -1,0 +1,82 @@
+package cloud
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"time"
+
+	"shoal.dev/shoal/internal/dnszone"
+)
+
+// The helper takes the paths of its own socket and of the Engine API as arguments, and a [Config] on standard input.
+// It exits when that is closed, so it never outlives its daemon. It serves JSON at these paths.
+const (
+	pathStatus     = "/status"
+	pathBalance    = "/balance"
+	pathReadZone   = "/zone/read"
+	pathChangeZone = "/zone/change"
+)
+
+// maxMessage limits requests and responses, in bytes.
+const maxMessage = 16 << 20
+
+// Status is what the helper knows about its machine.
+type Status struct {
+	// Ending is when the cloud will end the machine, or zero.
+	Ending   time.Time
+	Problems []string
+}
+
+type zoneRequest struct {
+	Name    string
+	ID      string
+	Keys    []dnszone.Key
+	Changes []dnszone.Change
+}
+
+// Backend does the work that the daemon asks the helper for. Its methods are called concurrently.
+type Backend interface {
+	// Balance makes the load balancer serve exactly these ports. One that fails does not hold up the others.
+	Balance(ctx context.Context, ports []Port) error
+	// Zone returns a DNS zone by its ID or, if that is empty, by its name.
+	Zone(name, id string) dnszone.Provider
+}
+
+// NewHandler returns the handler for the helper's socket.
+func NewHandler(b Backend, status func() Status) http.Handler {
+	mux := http.NewServeMux()
+	handle(mux, pathStatus, func(context.Context, struct{}) (any, error) { return status(), nil })
+	handle(mux, pathBalance, func(ctx context.Context, ports []Port) (any, error) { return nil, b.Balance(ctx, ports) })
+	handle(mux, pathReadZone, func(ctx context.Context, r zoneRequest) (any, error) {
+		return b.Zone(r.Name, r.ID).Read(ctx, r.Keys)
+	})
+	handle(mux, pathChangeZone, func(ctx context.Context, r zoneRequest) (any, error) {
+		return nil, b.Zone(r.Name, r.ID).Apply(ctx, r.Changes)
+	})
+
+	return mux
+}
+
+func handle[In any](mux *http.ServeMux, path string, serve func(context.Context, In) (any, error)) {
+	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
+		var in In
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxMessage)).Decode(&in); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+
+		ctx, cancel := context.WithTimeout(r.Context(), jobTimeout)
+		defer cancel()
+
+		switch out, err := serve(ctx, in); {
+		case errors.Is(err, dnszone.ErrConflict):
+			w.WriteHeader(http.StatusConflict)
+		case err != nil:
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		default:
+			_ = json.NewEncoder(w).Encode(out) // the daemon is gone if this fails
+		}
+	})
+}

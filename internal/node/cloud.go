@@ -1,0 +1,42 @@
+package node
+
+import (
+	"context"
+	"path/filepath"
+
+	"shoal.dev/shoal/internal/cloud"
+	"shoal.dev/shoal/internal/store"
+)
+
+// newCloudConnector returns nil if no cloud is configured.
+func (n *localNode) newCloudConnector() *cloud.Connector {
+	if n.cfg.Cloud == nil {
+		return nil
+	}
+
+	return cloud.NewConnector(*n.cfg.Cloud, cloud.Daemon{
+		Socket:       n.cfg.SocketPath(),
+		Dir:          filepath.Join(n.cfg.ExecRoot, "cloud"),
+		Records:      n.leaderSnapshot,
+		ReportLabels: n.reportDescription,
+		Log:          n.log,
+	})
+}
+
+// leaderSnapshot returns the current records, or nil if this node cannot confirm that it is the leader.
+func (n *localNode) leaderSnapshot(ctx context.Context) *store.Snapshot {
+	if m := n.manager(); m == nil || m.Backend().Leader() != m.NodeID() {
+		return nil
+	}
+
+	snap, _ := n.control.Snapshot(ctx)
+	return snap
+}
+
+func (n *localNode) reportDescription(ctx context.Context) error {
+	if m := n.member.Load(); m != nil {
+		return m.reportFacts(ctx, n)
+	}
+
+	return nil
+}
