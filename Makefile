@@ -20,6 +20,7 @@ NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 
 # Prerequisites besides Go, as COMMAND-OR-FILE:DEBIAN-PACKAGE.
 PREREQS = runc:runc crun:crun nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables ssh:openssh-client dig:bind9-dnsutils
+PREREQS += /usr/lib/python3/dist-packages/botocore:python3-botocore zstd:zstd
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/release.version=$(VERSION) \
@@ -35,7 +36,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates flood upgrades picture edge networks bench cost debian packages cross from-source install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates flood upgrades picture edge aws networks bench cost debian packages cross from-source install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -154,6 +155,14 @@ flood: prereqs build images ## a task logs 3 GB at up to 100 MB/s, and must push
 
 edge: prereqs build images ## fifty rolling updates, twenty upgrades of the edge and 10 GB, of which no request may fail
 	SHOAL_REQUIRE_LAB=1 SHOAL_EDGE_FULL=1 go test ./internal/edge/proxy ./lab -p 1 -run 'TestEdge$$|TestLargeUpload|TestIdleConnections' -count=1 -v -timeout 30m
+
+bin/cfn/node_modules:
+	npm install --prefix bin/cfn --ignore-scripts --no-audit --no-fund --no-package-lock \
+		@aws/cloudformation-validate@1.17.1
+
+aws: prereqs bin/cfn/node_modules build images ## dist/aws.yaml: AWS's validator (needs Node 20), and its machines on the lab
+	NODE_PATH=bin/cfn/node_modules node lab/awstest/template.test.js
+	SHOAL_REQUIRE_LAB=1 SHOAL_AWS_FULL=1 go test ./lab -run TestAWS -count=1 -v -timeout 30m
 
 networks: prereqs build images ## 200 networks with 500 services, each on two of them
 	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m

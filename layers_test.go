@@ -166,6 +166,7 @@ var layers = []struct {
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/shimdata"}},
 	{"dist/pack", []string{"internal/release"}},
 	// Black-box tests and benchmarks import no internals.
+	{"lab/awstest", []string{"lab"}},
 	{"lab/images", nil},
 	{"lab/images/*", nil},
 	{"lab", []string{"lab/images"}},

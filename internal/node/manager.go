@@ -62,6 +62,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Clock:         n.machine.Clock,
 		Routed:        n.machine.Routed,
 		Warnings:      n.cloud.Problems,
+		Route53:       n.cloud.Route53(),
 		Probe:         n.machine.Probe,
 	}
 }

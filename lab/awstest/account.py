@@ -1,0 +1,152 @@
+"""One AWS account. The functions with capital letters are operations; State in awstest.go describes the state."""
+import json
+import re
+
+from protocol import Refusal
+
+state = {}
+
+
+def require(condition, code):
+    if not condition:
+        raise Refusal(code)
+
+
+def page(key, items, token_key, token):
+    """Returns half of the items, so that a caller that ignores pages fails."""
+    items = list(items)
+    half = len(items) // 2
+    return {key: items[half:]} if token or not half else {key: items[:half], token_key: 'rest'}
+
+
+def tag_of(tags):
+    return {t['Key']: t['Value'] for t in tags}.get('shoal', '')
+
+
+def GetParameter(Name, WithDecryption):
+    require(Name in state['Parameters'], 'ParameterNotFound')
+    return {'Parameter': {'Value': state['Parameters'][Name] if WithDecryption else 'ciphertext'}}
+
+
+def PutParameter(Name, Value, Type, Overwrite=False):
+    require(Type == 'SecureString', 'UnsupportedParameterType')
+    require(Overwrite or Name not in state['Parameters'], 'ParameterAlreadyExists')
+    state['Parameters'][Name] = Value
+
+
+def DescribeAutoScalingInstances(InstanceIds, NextToken=None):
+    require(len(InstanceIds) <= 50, 'ValidationError')
+    found = [{'InstanceId': name, 'AutoScalingGroupName': i['Role'], 'LifecycleState': i['Lifecycle']}
+             for name, i in state['Instances'].items() if name in InstanceIds]
+    return page('AutoScalingInstances', found, 'NextToken', NextToken)
+
+
+def CompleteLifecycleAction(AutoScalingGroupName, InstanceId, LifecycleHookName, LifecycleActionResult):
+    instance = state['Instances'][InstanceId]
+    require(instance['Lifecycle'] == 'Terminating:Wait' and instance['Role'] == AutoScalingGroupName, 'ValidationError')
+    require(LifecycleHookName == state['Groups'][AutoScalingGroupName]['Hook'], 'ValidationError')
+    require(LifecycleActionResult in ('CONTINUE', 'ABANDON'), 'ValidationError')
+    instance['Lifecycle'] = 'Terminating:Proceed'
+
+
+def DescribeAutoScalingGroups(Filters, NextToken=None):
+    found = [{'AutoScalingGroupName': name, 'TargetGroupARNs': g.get('Attached', [])}
+             for name, g in state['Groups'].items() if Filters == [{'Name': 'tag:shoal', 'Values': [g['Tag']]}]]
+    return page('AutoScalingGroups', found, 'NextToken', NextToken)
+
+
+def AttachLoadBalancerTargetGroups(AutoScalingGroupName, TargetGroupARNs):
+    require(set(TargetGroupARNs) <= set(state['TargetGroups']), 'ValidationError')
+    group = state['Groups'][AutoScalingGroupName]
+    group['Attached'] = sorted({*group.get('Attached', []), *TargetGroupARNs})
+
+
+def DetachLoadBalancerTargetGroups(AutoScalingGroupName, TargetGroupARNs):
+    for arn in TargetGroupARNs:
+        state['Groups'][AutoScalingGroupName]['Attached'].remove(arn)
+
+
+def DescribeLoadBalancers(LoadBalancerArns):
+    return {'LoadBalancers': [{'LoadBalancerArn': arn, 'VpcId': 'vpc-1'} for arn in LoadBalancerArns]}
+
+
+def DescribeTags(ResourceArns):
+    require(len(ResourceArns) <= 20, 'ValidationError')
+    resources = state['Listeners'] | state['TargetGroups']
+    return {'TagDescriptions': [{'ResourceArn': arn, 'Tags': [{'Key': 'shoal', 'Value': resources[arn]['Tag']}]}
+                                for arn in ResourceArns]}
+
+
+def DescribeTargetGroups(Marker=None):
+    found = [{'TargetGroupArn': arn, 'TargetGroupName': arn.removeprefix('arn:')} for arn in state['TargetGroups']]
+    return page('TargetGroups', found, 'NextMarker', Marker)
+
+
+def CreateTargetGroup(Name, VpcId, Port, Protocol, Tags, **_):
+    require(re.fullmatch('[a-zA-Z0-9-]{1,32}', Name) and VpcId == 'vpc-1', 'ValidationError')
+    state['TargetGroups'].setdefault('arn:' + Name, {'Port': Port, 'Protocol': Protocol, 'Tag': tag_of(Tags)})
+    return {'TargetGroups': [{'TargetGroupArn': 'arn:' + Name}]}
+
+
+def ModifyTargetGroupAttributes(TargetGroupArn, Attributes):
+    state['TargetGroups'][TargetGroupArn]['Attributes'] = {a['Key']: a['Value'] for a in Attributes}
+
+
+def DeleteTargetGroup(TargetGroupArn):
+    require(all(x['Target'] != TargetGroupArn for x in state['Listeners'].values()), 'ResourceInUse')
+    del state['TargetGroups'][TargetGroupArn]
+
+
+def describe_listener(arn):
+    listener = state['Listeners'][arn]
+    return listener | {'ListenerArn': arn, 'DefaultActions': [{'TargetGroupArn': listener['Target']}]}
+
+
+def DescribeListeners(LoadBalancerArn, Marker=None):
+    found = [describe_listener(arn) for arn in state['Listeners'] if arn.startswith(LoadBalancerArn)]
+    return page('Listeners', found, 'NextMarker', Marker)
+
+
+def CreateListener(LoadBalancerArn, Port, Protocol, DefaultActions, Tags):
+    arn, target = f'{LoadBalancerArn}/{Port}', DefaultActions[0]['TargetGroupArn']
+    require(arn not in state['Listeners'], 'DuplicateListener')
+    require(len(state['Listeners']) < 50, 'TooManyListeners')
+    require(state['TargetGroups'][target]['Protocol'] == Protocol, 'IncompatibleProtocols')
+    state['Listeners'][arn] = {'Port': Port, 'Protocol': Protocol, 'Target': target, 'Tag': tag_of(Tags)}
+    return {'Listeners': [describe_listener(arn)]}
+
+
+def DeleteListener(ListenerArn):
+    del state['Listeners'][ListenerArn]
+
+
+def ListHostedZonesByName(**_):
+    return {'HostedZones': [{'Id': '/hostedzone/Z0', 'Name': 'example.test.', 'Config': {'PrivateZone': True}},
+                            {'Id': '/hostedzone/Z1', 'Name': 'example.test.', 'Config': {'PrivateZone': False}}]}
+
+
+def canonical(name):
+    return name.replace('*', r'\052').rstrip('.') + '.'
+
+
+def ListResourceRecordSets(HostedZoneId, StartRecordName):
+    def order(name):
+        return canonical(name).split('.')[::-1]
+
+    require(HostedZoneId == 'Z1', 'NoSuchHostedZone')
+    records = sorted(map(json.loads, state['Records'].values()), key=lambda r: order(r['Name']))
+    return {'ResourceRecordSets': [r for r in records if order(r['Name']) >= order(StartRecordName)]}
+
+
+def ChangeResourceRecordSets(HostedZoneId, ChangeBatch):
+    require(HostedZoneId == 'Z1', 'NoSuchHostedZone')
+    records = dict(state['Records'])
+    for change in ChangeBatch['Changes']:
+        record = change['ResourceRecordSet']
+        record['Name'] = canonical(record['Name'])
+        key, text = f'{record["Name"]} {record["Type"]}', json.dumps(record, sort_keys=True)
+        require(record['Name'].endswith('example.test.'), 'InvalidChangeBatch')
+        require(records.pop(key, None) == {'CREATE': None, 'DELETE': text}[change['Action']], 'InvalidChangeBatch')
+        if change['Action'] == 'CREATE':
+            records[key] = text
+    state['Records'] = records

@@ -1,0 +1,125 @@
+"""Serves the account and its instances' metadata on the listening socket with descriptor 3.
+
+For each line on standard input, it stops serving, prints the state, and reads the new state from the next line.
+"""
+import fnmatch
+import json
+import socket
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import account
+import protocol
+from account import require, state
+
+SECRET = 'stand-in'
+lock = threading.Condition()
+
+
+def read_metadata(address):
+    """Returns the metadata of the instance whose number ends the address."""
+    name = 'i-' + address.split('.')[-1]
+    instance = state['Instances'].get(name)
+    if not instance:
+        return {}
+
+    return {
+        'dynamic/instance-identity/document': json.dumps({'instanceId': name, 'privateIp': address}),
+        'meta-data/autoscaling/target-lifecycle-state':
+            'Terminated' if instance['Lifecycle'].startswith('Terminating') else 'InService',
+        'meta-data/spot/instance-action':
+            instance['SpotEnd'] and json.dumps({'action': 'terminate', 'time': instance['SpotEnd']}),
+        'meta-data/iam/security-credentials/': 'role',
+        'meta-data/iam/security-credentials/role': json.dumps({
+            'Code': 'Success',
+            'AccessKeyId': f'{instance["Role"]}.{state["Session"]}',
+            'SecretAccessKey': SECRET,
+            'Token': 'session',
+            'Expiration': '2999-01-01T00:00:00Z',
+        }),
+    }
+
+
+def authorize(role, action, params):
+    """Checks the action and, for a parameter, its name. It knows nothing of conditions."""
+    resources = [s['Resource'] for s in state['Policies'][role] if action in s['Action']]
+    if action.startswith('ssm:'):
+        resources = [r for r in resources if fnmatch.fnmatch('parameter' + params['Name'], r.split(':')[-1])]
+
+    require(resources, 'AccessDenied')
+    state['Calls'][f'{role} {action}'] = state['Calls'].get(f'{role} {action}', 0) + 1
+
+
+def call(key, service, operation, params):
+    role, session = key.split('.')
+    require(int(session) == state['Session'], 'ExpiredTokenException')
+    authorize(role, f'{service}:{operation}', params)
+    if 'Tags' in params:
+        authorize(role, f'{service}:AddTags', params)
+
+    if operation == 'PutParameter' and '/first-' in params['Name'] and state['Racers']:
+        state['Racers'] -= 1
+        lock.notify_all()
+        lock.wait_for(lambda: not state['Racers'])
+
+    fault = (state['Faults'].get(operation) or ['']).pop(0)
+    require(fault in ('', 'LostResponse'), fault)
+    output = getattr(account, operation)(**params) or {}
+    require(not fault, 'RequestTimeout')
+    return output
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = 'HTTP/1.1'
+    disable_nagle_algorithm = True
+
+    def respond(self):
+        body = self.rfile.read(int(self.headers.get('Content-Length', 0)))
+        with lock:
+            status, text = self.serve_metadata() if self.path.startswith('/latest/') else self.serve_api(body)
+
+        self.send_response(status)
+        self.send_header('X-Aws-Ec2-Metadata-Token-Ttl-Seconds', 300)
+        self.send_header('Content-Length', len(text.encode()))
+        self.end_headers()
+        self.wfile.write(text.encode())
+
+    do_GET = do_POST = do_PUT = respond
+
+    def serve_metadata(self):
+        if (self.command, self.path) == ('PUT', '/latest/api/token'):
+            return 200, 'token'
+        if self.headers['X-Aws-Ec2-Metadata-Token'] != 'token':
+            return 401, ''
+
+        text = read_metadata(self.client_address[0]).get(self.path.removeprefix('/latest/'))
+        return (200, text) if text else (404, '')
+
+    def serve_api(self, body):
+        try:
+            key, service = protocol.check_signature(self, body, SECRET)
+            operation, params = protocol.decode_request(service, self, body)
+            return 200, protocol.encode_response(operation, call(key, service, operation.name, params))
+        except protocol.Refusal as refusal:
+            return 400, protocol.encode_error(self, str(refusal), 'refused by the stand-in')
+        except Exception as error:
+            return 400, protocol.encode_error(self, 'ValidationError', repr(error))
+
+    def log_message(self, *_):
+        pass
+
+
+def main():
+    server = ThreadingHTTPServer(None, Handler, bind_and_activate=False)
+    server.socket = socket.socket(fileno=3)
+    server.handle_error = lambda *_: None  # machines are switched off in the middle of requests
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+
+    for _ in sys.stdin:
+        with lock:
+            print(json.dumps(state), flush=True)
+            state.update(json.loads(next(sys.stdin, '{}')))
+
+
+main()

@@ -1,0 +1,38 @@
+// Runs AWS's own validator on dist/aws.yaml and on broken copies; see make aws.
+const assert = require("node:assert");
+const fs = require("node:fs");
+const os = require("node:os");
+const path = require("node:path");
+const { test, after } = require("node:test");
+const { CompositeEngine, TemplateFile } = require("@aws/cloudformation-validate");
+
+const engine = new CompositeEngine();
+const template = fs.readFileSync(path.join(__dirname, "../../dist/aws.yaml"), "utf8");
+const dir = fs.mkdtempSync(path.join(os.tmpdir(), "shoal-"));
+after(() => fs.rmSync(dir, { recursive: true }));
+
+// validate returns errors and warnings. The balancer's open ports are intended, since its listeners decide.
+function validate(text) {
+  const file = path.join(dir, "aws.yaml");
+  fs.writeFileSync(file, text);
+  return engine
+    .validateTemplate(new TemplateFile(file))
+    .diagnostics.filter((d) => d.severity !== "INFO")
+    .map((d) => `${d.ruleId} ${d.entity?.logicalId}: ${d.message}`)
+    .filter((finding) => !finding.startsWith("W2508 Public:"));
+}
+
+test("the template is valid", () => assert.deepStrictEqual(validate(template), []));
+
+for (const [good, bad, finding] of [
+  ["MapPublicIpOnLaunch", "MapPublicIPOnLaunch", /MapPublicIPOnLaunch/],
+  ["!Ref ZoneC]", "!Ref ZoneD]", /ZoneD/],
+  ["HeartbeatTimeout: 300", "HeartbeatTimeout: soon", /soon/],
+  ["Balancer.DNSName", "Balancer.HostName", /HostName/],
+  ["${Source}", "${Origin}", /Origin/],
+  ['      MaxSize: "7"\n', "", /MaxSize/],
+]) {
+  test(`a copy without ${good.trim()} is refused`, () => {
+    assert.match(validate(template.replace(good, bad)).join("\n"), finding);
+  });
+}
