@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -56,6 +57,9 @@ func ParseGrants(texts ...string) ([]Grant, error) {
 	return slices.Compact(grants), nil
 }
 
+// FormatGrants returns text that [ParseGrants] accepts.
+func FormatGrants(grants []Grant) string { return strings.Trim(fmt.Sprint(grants), "[]") }
+
 func parseGrant(text string) (Grant, error) {
 	name, pattern, limited := strings.Cut(text, ":")
 	role := Role(strings.ToLower(name))
@@ -63,7 +67,7 @@ func parseGrant(text string) (Grant, error) {
 
 	switch {
 	case role != RoleViewer && role != RoleOperator && role != RoleAdmin:
-		return "", invalidArgument("invalid role %q: use viewer, operator or admin; for one stack, operator:STACK", text)
+		return "", invalidArgument("invalid role %q: use viewer, operator or admin, or ROLE:STACK", text)
 	case !limited || pattern == "*":
 		return Grant(role), nil
 	case role == RoleAdmin:

@@ -17,4 +17,3 @@ func (n *Network) Subject() (name, stack string) { return n.Spec.Name, n.Spec.La
 func (s *Secret) Subject() (name, stack string)  { return s.Spec.Name, s.Spec.Labels[LabelStack] }
 func (c *Config) Subject() (name, stack string)  { return c.Spec.Name, c.Spec.Labels[LabelStack] }
 func (n *Node) Subject() (name, stack string)    { return n.Description.Hostname, "" }
-func (s *Session) Subject() (name, stack string) { return s.Name, "" }

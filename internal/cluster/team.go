@@ -31,6 +31,8 @@ const (
 	ConsoleOwner = "console"
 	// DefaultConsolePort is the TCP port on which managers serve a team's console.
 	DefaultConsolePort = 8443
+	// SessionLifetime is how long a sign-in lasts.
+	SessionLifetime = 24 * time.Hour
 	// CallbackPath is where an OIDC provider sends the browser back to.
 	CallbackPath = "/auth/callback"
 
@@ -129,11 +131,11 @@ type AuditQuery struct {
 type Team struct {
 	Enabled bool
 	Spec    ConsoleSpec
-	// Problems says why browsers may not reach the console.
+	// Problems explains why browsers may not reach the console.
 	Problems []string
+	// Ordering is true until the edge has the console's first certificate.
+	Ordering bool
 	Accounts []AccountStatus
-	// Sessions counts the sessions by Session.Name.
-	Sessions map[string]int
 }
 
 // AccountStatus describes an account without its keys.
@@ -141,6 +143,8 @@ type AccountStatus struct {
 	Name   string
 	Grants []Grant
 	SignIn string // "password", "invited", "invitation expired" or "OIDC"
+	// SignedIn lists the people whose sessions have roles from the account.
+	SignedIn []string
 }
 
 // AccountRequest names an account to change. Each operation reads only the fields that it needs.
@@ -183,7 +187,7 @@ func ParseAccountName(text string) (string, error) {
 		}
 	}
 	if name == "" || name[0] == '-' || strings.Trim(name, nameCharacters+"@+") != "" {
-		return "", invalidArgument("invalid name %q: give a user (a-z, 0-9, . _ - + @), group:GROUP or mail:ADDRESS", text)
+		return "", invalidArgument("invalid name %q: give USER (a-z0-9._-+@), group:GROUP or mail:ADDRESS", text)
 	}
 
 	return name, nil
@@ -202,11 +206,36 @@ func LowerASCII(name string) string {
 // IsUser reports whether the account signs in with a password.
 func (a *Account) IsUser() bool { return !strings.Contains(a.ID, ":") }
 
+// Status describes the account for the API.
+func (a *Account) Status(now time.Time) AccountStatus {
+	status := AccountStatus{Name: a.ID, Grants: a.Grants, SignIn: "invitation expired"}
+	switch {
+	case !a.IsUser():
+		status.SignIn = "OIDC"
+	case a.PasswordHash != "":
+		status.SignIn = "password"
+	case now.Before(a.InvitedUntil):
+		status.SignIn = "invited"
+	}
+	return status
+}
+
 // String describes the record without revealing its hashes.
 func (a *Account) String() string { return "account " + a.ID }
 
 // GoString keeps the hashes out of %#v.
 func (a *Account) GoString() string { return a.String() }
+
+// Via returns how the person signed in.
+func (s *Session) Via() string {
+	if s.OIDC {
+		return "OIDC"
+	}
+	return "password"
+}
+
+// HostPort returns the port that the console claims.
+func (s *ConsoleSpec) HostPort() HostPort { return HostPort{"tcp", uint32(s.Port)} }
 
 // Origin returns the console's URL as browsers send it in the Origin header.
 func (s *ConsoleSpec) Origin() string {
@@ -220,7 +249,7 @@ func (s *ConsoleSpec) InvitationLink(key string) string { return s.Origin() + "/
 func (s *ConsoleSpec) Normalize() error {
 	host, err := edge.ParseHost(s.Host)
 	if err != nil || host == "" {
-		return invalidArgument("invalid host %q: give a name such as console.example.org, without scheme or port", s.Host)
+		return invalidArgument("invalid host %q: give a name such as console.example.org, not a URL", s.Host)
 	}
 
 	s.Host = host

@@ -14,6 +14,9 @@ import (
 // versions have replaced them. A stack revision uses it to keep the versions needed for a rollback.
 const labelKeeps = "shoal.keeps"
 
+// LabelRevision marks a config as a revision of its stack, and holds the revision's number.
+const LabelRevision = "shoal.stack.revision"
+
 // LabelStack is the label in which Docker stores the stack name on every object of a stack.
 const LabelStack = "com.docker.stack.namespace"
 

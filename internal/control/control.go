@@ -24,6 +24,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/roles"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -148,13 +149,18 @@ func isStale(ctx context.Context) bool {
 const updateTimeout = 20 * time.Second
 
 // Update runs fn like [store.Store.Update] and converts errors for the API. If ctx carries a [once.Request], the
-// change is applied at most once: a retry of an applied request returns nil without calling fn.
+// change is applied at most once: a retry of an applied request returns nil without calling fn. If ctx carries a
+// [roles.Person], the change needs their role and gets audit entries.
 //
 // If fn fails, it runs again after a read barrier. Otherwise a new or deposed leader could report a record as missing
 // although another manager has acknowledged it.
 func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, updateTimeout)
 	defer cancel()
+
+	if who, ok := roles.PersonFrom(ctx); ok {
+		fn = onBehalfOf(who, fn)
+	}
 
 	request, ok := once.FromContext(ctx)
 	if !ok {

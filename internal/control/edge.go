@@ -77,6 +77,10 @@ func checkEdgeCanStart(snap *store.Snapshot) error {
 		obstacles = append(obstacles, "there is no ingress network: run 'network create --driver overlay --ingress'")
 	}
 
+	if c := snap.Console(); c != nil && slices.Contains(cluster.EdgePorts(), c.Spec.HostPort()) {
+		obstacles = append(obstacles, "the console has one of its ports: run 'shoal console serve --port 8443'")
+	}
+
 	for s := range store.List[*cluster.Service](snap) {
 		if port, ok := findEdgePort(s); ok {
 			obstacles = append(obstacles, fmt.Sprintf(

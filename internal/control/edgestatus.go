@@ -92,7 +92,7 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 		if e.Problem != "" {
 			row.Problems = []string{e.Problem}
 		}
-		if e.Route.HTTPS {
+		if e.Route.HTTPS && !e.OwnCertificate {
 			describeCertificate(snap, &row, now)
 		}
 

@@ -261,6 +261,9 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		if err != nil {
 			return err
 		}
+		if consoleUses(tx.Snapshot, s.Spec.Name) {
+			return invalidArgument("secret '%s' is in use by the console: see 'shoal console serve'", s.Spec.Name)
+		}
 		if err := checkUnused(tx.Snapshot, "secret", s.Spec.Name, func(c *swarm.ContainerSpec) bool {
 			return slices.ContainsFunc(c.Secrets, func(r *swarm.SecretReference) bool { return r.SecretID == s.ID })
 		}); err != nil {

@@ -214,6 +214,9 @@ func endpointSpec(spec swarm.ServiceSpec) swarm.EndpointSpec {
 // claimPorts claims the mesh ports that s publishes and releases any that only old published. Dynamic ports are
 // left to the address planner.
 func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
+	if err := checkClearOfConsole(tx.Snapshot, s); err != nil {
+		return err
+	}
 	if err := checkHostPorts(tx.Snapshot, s); err != nil {
 		return err
 	}

@@ -193,6 +193,10 @@ func createSecretVersion(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpe
 	tx.Write(store.Create(next))
 	createSecretData(tx, id, spec)
 	transferName(tx, cluster.KindSecret, spec.Name, id, prior.Spec.Name, old.ID)
+
+	if consoleUses(tx.Snapshot, spec.Name) {
+		return checkConsoleSecrets(tx.Snapshot, tx.Console().Spec)
+	}
 	return nil
 }
 

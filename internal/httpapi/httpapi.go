@@ -62,6 +62,7 @@ type Config struct {
 	Homes       SwarmVolumes
 	Upgrades    Upgrades
 	DNS         DNS
+	Team        Team
 	Log         *slog.Logger // nil discards
 	Version     string       // Shoal's version, such as "0.1.0"
 }
@@ -115,6 +116,7 @@ func (a *api) routes() []route {
 	all = append(all, a.alertRoutes()...)
 	all = append(all, a.edgeRoutes()...)
 	all = append(all, a.dnsRoutes()...)
+	all = append(all, a.teamRoutes()...)
 	all = append(all, a.taskRoutes()...)
 	all = append(all, a.networkRoutes()...)
 	all = append(all, a.secretRoutes()...)

@@ -102,6 +102,7 @@ func serveAPI(ctx context.Context, l net.Listener, h http.Handler, log *slog.Log
 		ReadHeaderTimeout: headerTimeout,
 		MaxHeaderBytes:    1 << 20,
 		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ConnContext:       withSocketUser,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn), // operators want to see failed connections
 	}
 

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/roles"
 )
 
 // A manager serves the containers of every node. It proxies a request that names another node, or a task's container
@@ -69,6 +70,7 @@ func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 			rpc.RespondUnavailable(w, dest.unavailableMessage(err))
 		}
 		proxy.ModifyResponse = dest.modifyResponse
+		roles.SetHeader(r)
 		proxy.ServeHTTP(w, r)
 	})
 }
@@ -196,5 +198,5 @@ func (n *localNode) serveEngine(w http.ResponseWriter, r *http.Request, path str
 	r = r.Clone(r.Context())
 	r.Header.Del(nodeHeader)
 	r.URL.Path, r.URL.RawPath = path, ""
-	n.localAPI().ServeHTTP(w, r)
+	n.localAPI().ServeHTTP(w, roles.AdoptHeader(r))
 }

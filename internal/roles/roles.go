@@ -41,7 +41,7 @@ func (a Action) allowedTo() []cluster.Role {
 // Person is the author of a request. The zero value may do nothing.
 type Person struct {
 	Name string
-	// Via says how the person was identified: "socket", "certificate", "tcp", "password" or "OIDC".
+	// Via is how the person was identified: "socket", "certificate", "tcp", "password" or "OIDC".
 	Via    string
 	Grants []cluster.Grant
 }

@@ -1,6 +1,11 @@
 package store
 
-import "shoal.dev/shoal/internal/cluster"
+import (
+	"iter"
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+)
 
 // Console returns the settings of the team's console, or nil unless it is served.
 func (s *Snapshot) Console() *cluster.Console {
@@ -8,4 +13,30 @@ func (s *Snapshot) Console() *cluster.Console {
 		return c
 	}
 	return nil
+}
+
+// ConsoleKeyPair returns the console's certificate chain and key in PEM, or nothing if there are none yet.
+func (s *Snapshot) ConsoleKeyPair(spec cluster.ConsoleSpec) []byte {
+	if cert, ok := Get[*cluster.Certificate](s, spec.Host); ok && cert.Issued() && spec.CertSecret == "" {
+		return []byte(cert.Pair.Chain + "\n" + cert.Pair.Key)
+	}
+	return []byte(s.SecretText(spec.CertSecret))
+}
+
+// SecretText returns the data of the secret with the name, without what editors add around a text, or "".
+func (s *Snapshot) SecretText(name string) string {
+	if secret, ok := s.SecretByName(name); ok {
+		if payload, ok := Get[*cluster.SecretData](s, secret.ID); ok {
+			return strings.TrimSpace(strings.ReplaceAll(string(payload.Data), "\uFEFF", ""))
+		}
+	}
+	return ""
+}
+
+// AuditNewestFirst returns the audit entries. The snapshot must not be a transaction's.
+func (s *Snapshot) AuditNewestFirst() iter.Seq[*cluster.Audit] {
+	return func(yield func(*cluster.Audit) bool) {
+		entries := s.tables.trees[schema.tableFor(cluster.KindAudit).primaryTree]
+		entries.Reverse(func(_ string, o cluster.Object) bool { return yield(o.(*cluster.Audit)) })
+	}
 }

@@ -189,10 +189,7 @@ func (s *Store) beginTx() *Tx {
 	return &Tx{Snapshot: &Snapshot{tables: base.tables.fork(), index: s.index, entryTime: s.entryTime}, base: base}
 }
 
-// Base returns the records as they were before the transaction's writes.
-func (tx *Tx) Base() *Snapshot { return tx.base }
-
-// Events describes the writes so far, each relative to [Tx.Base].
+// Events describes the writes so far, each relative to the records before the transaction.
 func (tx *Tx) Events() []Event {
 	events := make([]Event, len(tx.changes))
 	for i, c := range tx.changes {

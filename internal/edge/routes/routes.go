@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Table lists the routes of a swarm in order of precedence. It depends only on the services' specs.
+// Table lists the routes of a swarm in order of precedence. It depends on the services' and console's specs.
 type Table []*Entry
 
 // Entry is a route with its origin. For a service without a readable rule, only Service and Problem are set.
@@ -30,6 +30,8 @@ type Entry struct {
 	Service string // the name of the service with the labels
 	// Problem explains why the route does not serve, or is "".
 	Problem string
+	// OwnCertificate means that no certificate is ordered for the route.
+	OwnCertificate bool
 }
 
 // Build returns the routing table for the services in snap.
@@ -68,6 +70,10 @@ func Build(snap *store.Snapshot) Table {
 	}
 
 	slices.SortStableFunc(table, func(a, b *Entry) int { return cmp.Compare(b.Router.Priority, a.Router.Priority) })
+	if c := snap.Console(); c != nil {
+		table = slices.Insert(table, 0, consoleEntry(c.Spec))
+	}
+
 	return table
 }
 
@@ -111,7 +117,7 @@ func (t Table) CertificateHosts() map[string]bool {
 	hosts := map[string]bool{}
 	for _, e := range t {
 		for _, host := range e.Router.Hosts {
-			if _, err := netip.ParseAddr(host); err != nil && e.Route.HTTPS {
+			if _, err := netip.ParseAddr(host); err != nil && e.Route.HTTPS && !e.OwnCertificate {
 				hosts[host] = true
 			}
 		}
@@ -182,5 +188,5 @@ func Outdates(e store.Event) bool {
 	if e.Kind == cluster.KindService {
 		return e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version
 	}
-	return e.Reset || e.Kind == cluster.KindEdge
+	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole
 }

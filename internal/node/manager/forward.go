@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/roles"
 )
 
 // apiPrefix is the path prefix of Engine API requests that followers forward to the leader.
@@ -24,6 +25,8 @@ var swarmPathPrefixes = []string{
 	"/shoal/v1/volumes/", "/shoal/v1/swarm/finish-upgrade",
 	"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/", "/shoal/v1/alerts/",
 	"/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/", "/shoal/v1/edge/", "/shoal/v1/dns/",
+	"/shoal/v1/team/", "/shoal/v1/tasks/",
+	"/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/", "/shoal/v1/edge/",
 }
 
 // NeedsLeader reports whether an API request writes the swarm's records or reads state that only the leader has.
@@ -80,6 +83,7 @@ func (m *Manager) leaderProxy() http.Handler {
 			p.Out.URL.Path, p.Out.URL.RawPath = apiPrefix+p.In.URL.Path, ""
 			p.Out.Host = "leader"
 			once.SetHeader(p.Out)
+			roles.SetHeader(p.Out)
 		},
 		Transport:      leaderTransport{m},
 		ModifyResponse: readLeaderResponse,
@@ -133,5 +137,5 @@ func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 	}
 
 	m.ensureEvents(r.Context())
-	m.cfg.API.ServeHTTP(w, once.AdoptHeader(r))
+	m.cfg.API.ServeHTTP(w, roles.AdoptHeader(once.AdoptHeader(r)))
 }

@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/roles"
 )
 
 // Endpoints that only managers call. All take a POST; see package rpc for the others.
@@ -50,7 +51,7 @@ func (m *Manager) managersOnly(h http.HandlerFunc) http.Handler {
 			rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
 			return
 		}
-		h(w, once.AdoptHeader(r))
+		h(w, roles.AdoptHeader(once.AdoptHeader(r)))
 	})
 }
 

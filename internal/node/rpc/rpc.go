@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/roles"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -125,6 +126,7 @@ func PostStream(ctx context.Context, c *http.Client, path string, in any) (io.Re
 
 	req.Header.Set("Content-Type", "application/json")
 	once.SetHeader(req)
+	roles.SetHeader(req)
 
 	resp, err := c.Do(req)
 	if err != nil {

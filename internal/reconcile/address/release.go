@@ -45,7 +45,7 @@ func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 	switch kind {
 	case "port":
 		_, ok := store.Get[*cluster.Service](snap, c.Owner)
-		return ok || c.Owner == cluster.EdgeOwner
+		return ok || c.Owner == cluster.EdgeOwner || c.Owner == cluster.ConsoleOwner
 	case "index":
 		n, ok := store.Get[*cluster.Node](snap, c.Owner)
 		return ok && cluster.ClaimNodeIndex(n.Index) == c.ID

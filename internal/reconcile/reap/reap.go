@@ -4,6 +4,7 @@
 //   - the claims of empty slots;
 //   - the network attachments of deleted nodes;
 //   - the tombstones of removed nodes, once their certificates have expired;
+//   - expired sessions of the console, and the oldest audit entries;
 //   - superseded versions of secrets and configs that are no longer used.
 //
 // It also writes the final status of tasks that no agent will report on, because they were never assigned or their
@@ -26,8 +27,8 @@ import (
 // defaultHistory is Swarm's default for the number of terminated tasks kept per slot.
 const defaultHistory = 5
 
-// Planner deletes obsolete records. A key is a service ID, or has one of the prefixes nodePrefix, removedPrefix and
-// versionPrefix.
+// Planner deletes obsolete records. A key is a service ID, auditKey or sessionsKey, or has one of the prefixes
+// nodePrefix, removedPrefix and versionPrefix.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
@@ -37,7 +38,7 @@ func (Planner) Name() string { return "reap" }
 
 // Keys returns the keys under which an event may have made records obsolete.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
-	return append(p.taskAndClaimKeys(snap, e), affectedVersionKeys(snap, e)...)
+	return slices.Concat(p.taskAndClaimKeys(snap, e), affectedVersionKeys(snap, e), teamKeys(snap, e.Kind))
 }
 
 // taskAndClaimKeys returns the keys for an event, except those of superseded versions.
@@ -123,7 +124,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 		add(c.ID)
 	}
 
-	return append(keys, allVersionKeys(snap)...)
+	return slices.Concat(keys, allVersionKeys(snap), teamKeys(snap, cluster.KindAudit, cluster.KindSession))
 }
 
 // nodePrefix, followed by a node ID, is the key of that node's attachments.
@@ -184,6 +185,12 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	id := string(key)
 	if id == "" {
 		return reconcile.Plan{}
+	}
+	if key == auditKey {
+		return planAudit(snap)
+	}
+	if key == sessionsKey {
+		return planSessions(snap, env)
 	}
 	if strings.HasPrefix(id, removedPrefix) {
 		return planTombstone(snap, id, env)

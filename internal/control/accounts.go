@@ -1,0 +1,153 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/store"
+)
+
+const (
+	invitationLifetime = 24 * time.Hour
+	maxAccounts        = 1000
+)
+
+// CreateUser creates a user, who chooses a password with the key of the request's invitation.
+func (c *Control) CreateUser(ctx context.Context, r cluster.AccountRequest) error {
+	return c.editAccount(ctx, r.Name, func(tx *store.Tx, a *cluster.Account) error {
+		if a.Version.Index != 0 && a.IsUser() {
+			return errdefs.ErrAlreadyExists.WithMessage(fmt.Sprintf(
+				"user %s exists already: for a new link, run 'shoal console user reset %[1]s'", a.ID))
+		}
+		if err := setGrants(a, r.Roles); err != nil {
+			return err
+		}
+		return c.invite(tx, a, r.Invitation)
+	})
+}
+
+// ResetUser replaces a user's password and sessions with a new invitation.
+func (c *Control) ResetUser(ctx context.Context, r cluster.AccountRequest) error {
+	return c.editAccount(ctx, r.Name, func(tx *store.Tx, a *cluster.Account) error {
+		if a.Version.Index == 0 {
+			return accountNotFound(a.ID)
+		}
+
+		deleteSessions(tx, func(s *cluster.Session) bool { return slices.Contains(s.Accounts, a.ID) })
+		return c.invite(tx, a, r.Invitation)
+	})
+}
+
+// GrantRoles replaces an account's roles. It creates the account of a group or mail address.
+func (c *Control) GrantRoles(ctx context.Context, r cluster.AccountRequest) error {
+	return c.editAccount(ctx, r.Name, func(tx *store.Tx, a *cluster.Account) error {
+		if a.Version.Index == 0 && a.IsUser() {
+			return errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
+				"user %s not found: run 'shoal console user create', or name group:GROUP or mail:ADDRESS", a.ID))
+		}
+		if err := setGrants(a, r.Roles); err != nil {
+			return err
+		}
+
+		tx.Write(store.PutSpec(a))
+		return nil
+	})
+}
+
+// RemoveAccount removes an account, and the sessions that have roles from it.
+func (c *Control) RemoveAccount(ctx context.Context, r cluster.AccountRequest) error {
+	return c.editAccount(ctx, r.Name, func(tx *store.Tx, a *cluster.Account) error {
+		if a.Version.Index == 0 {
+			return accountNotFound(a.ID)
+		}
+
+		deleteSessions(tx, func(s *cluster.Session) bool { return slices.Contains(s.Accounts, a.ID) })
+		tx.Write(store.Delete(a))
+		return nil
+	})
+}
+
+// editAccount calls edit with a copy of the account, or with a new one at version 0.
+func (c *Control) editAccount(ctx context.Context, name string, edit func(*store.Tx, *cluster.Account) error) error {
+	id, err := cluster.ParseAccountName(name)
+	if err != nil {
+		return err
+	}
+
+	return c.write(ctx, func(tx *store.Tx) error {
+		if err := tx.RequireLevel(cluster.Level3, teamFeature); err != nil {
+			return err
+		}
+
+		old, ok := store.Get[*cluster.Account](tx.Snapshot, id)
+		if !ok && tx.Count(cluster.KindAccount) >= maxAccounts {
+			return invalidArgument("there are %d accounts, which is the limit: grant roles to groups", maxAccounts)
+		}
+
+		return edit(tx, new(*cmp.Or(old, &cluster.Account{ID: id})))
+	})
+}
+
+func setGrants(a *cluster.Account, texts []string) (err error) {
+	a.Grants, err = cluster.ParseGrants(texts...)
+	if err == nil && len(a.Grants) == 0 {
+		return invalidArgument("%s needs a role: viewer, operator or admin; for one stack, operator:STACK", a.ID)
+	}
+	return err
+}
+
+func (c *Control) invite(tx *store.Tx, a *cluster.Account, invitation string) error {
+	m, err := c.activeManager()
+	switch {
+	case err != nil:
+		return err
+	case !a.IsUser():
+		return invalidArgument("%s signs in by OIDC and has no password: use 'shoal console grant'", a.ID)
+	case tx.Console() == nil:
+		return invalidArgument("there is no console to invite %s to: run 'shoal console serve --host NAME' first", a.ID)
+	case !isTokenHash(invitation):
+		return invalidArgument("invalid invitation: give the SHA-256 of a random key, in hexadecimal")
+	}
+
+	a.PasswordHash = ""
+	a.Invitation = invitation
+	a.InvitedUntil = m.Store.Now().Add(invitationLifetime)
+	tx.Write(store.PutSpec(a))
+	return nil
+}
+
+func isTokenHash(text string) bool {
+	empty := cluster.HashToken("")
+	return len(text) == len(empty) && text != empty
+}
+
+func accountNotFound(name string) error {
+	return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("%q not found: 'shoal console user ls' lists everybody", name))
+}
+
+func describeAccounts(snap *store.Snapshot, now time.Time) []cluster.AccountStatus {
+	signedIn := map[string][]string{}
+	for s := range store.List[*cluster.Session](snap) {
+		for _, account := range s.Accounts {
+			if now.Before(s.EndsAt) {
+				signedIn[account] = append(signedIn[account], s.Name)
+			}
+		}
+	}
+
+	out := []cluster.AccountStatus{}
+	for a := range store.List[*cluster.Account](snap) {
+		status := a.Status(now)
+		slices.Sort(signedIn[a.ID])
+		status.SignedIn = slices.Compact(signedIn[a.ID])
+		out = append(out, status)
+	}
+
+	return out
+}

@@ -1,0 +1,74 @@
+package control
+
+import (
+	"context"
+
+	"shoal.dev/shoal/internal/audit"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/roles"
+	"shoal.dev/shoal/internal/store"
+)
+
+// onBehalfOf wraps fn so that its writes are checked against the person's roles, and audited. Doing both in the
+// transaction covers every route, and leaves no gap between the check and the write.
+func onBehalfOf(who roles.Person, fn func(*store.Tx) error) func(*store.Tx) error {
+	return func(tx *store.Tx) error {
+		if err := fn(tx); err != nil {
+			return err
+		}
+
+		for _, e := range tx.Events() {
+			if err := who.CheckChange(tx.Snapshot, e); err != nil {
+				return err
+			}
+		}
+
+		audit.Record(tx, who)
+		return nil
+	}
+}
+
+// Activity lists the audit entries that the person in ctx may see, newest first.
+func (c *Control) Activity(ctx context.Context, q cluster.AuditQuery) ([]*cluster.Audit, error) {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !snap.HasLevel(cluster.Level3) {
+		return nil, invalidArgument("activity is not recorded until you run 'shoal swarm finish-upgrade'")
+	}
+
+	reader, _ := roles.PersonFrom(ctx)
+	return audit.List(snap, reader, q), nil
+}
+
+// AllowShell checks that the person in ctx may open a shell in the task, and records that they did.
+func (c *Control) AllowShell(ctx context.Context, ref string) error {
+	who, _ := roles.PersonFrom(ctx)
+	return c.write(ctx, func(tx *store.Tx) error {
+		t, err := findRecord(tx.Snapshot, "task", ref, taskName)
+		if err != nil {
+			return err
+		}
+		if err := who.CheckShell(tx.Snapshot, t); err != nil {
+			return err
+		}
+
+		audit.Write(tx, who, cluster.Audit{
+			Action: "shell",
+			Object: cluster.KindTask,
+			Name:   t.Name(),
+			Stack:  t.Labels[cluster.LabelStack],
+		})
+		return nil
+	})
+}
+
+// write runs [Manager.Update] after a read barrier, for changes that succeed without writing if there is nothing to do.
+func (c *Control) write(ctx context.Context, fn func(*store.Tx) error) error {
+	m, _, err := c.readSnapshot(ctx)
+	if err != nil {
+		return err
+	}
+	return m.Update(ctx, fn)
+}

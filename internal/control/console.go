@@ -1,0 +1,215 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge/labels"
+	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/store"
+)
+
+const teamFeature = "a team's console"
+
+// Team describes the team's console as far as the records show it.
+func (c *Control) Team(ctx context.Context) (*cluster.Team, error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	now := m.Store.Now()
+	out := &cluster.Team{Accounts: describeAccounts(snap, now)}
+	if settings, ok := store.Get[*cluster.Console](snap, cluster.SingletonID); ok {
+		out.Enabled = settings.Enabled
+		out.Spec = settings.Spec
+	}
+	if out.Enabled {
+		out.Problems = certificateProblems(snap, out.Spec, now)
+		out.Ordering = len(snap.ConsoleKeyPair(out.Spec)) == 0
+	}
+
+	return out, nil
+}
+
+func certificateProblems(snap *store.Snapshot, spec cluster.ConsoleSpec, now time.Time) []string {
+	pem := snap.ConsoleKeyPair(spec)
+	pair, err := tls.X509KeyPair(pem, pem)
+
+	switch {
+	case spec.CertSecret == "" && snap.Edge() == nil:
+		return []string{"the certificate is not renewed until you run 'shoal edge enable'"}
+	case err != nil:
+		return nil // it is being ordered
+	case now.After(pair.Leaf.NotAfter) && spec.CertSecret != "":
+		return []string{fmt.Sprintf("the certificate has expired: run 'shoal secret rotate %s FILE'", spec.CertSecret)}
+	case now.After(pair.Leaf.NotAfter):
+		return []string{"the certificate has expired: 'shoal edge ls' shows why"}
+	}
+
+	return nil
+}
+
+// ServeConsole makes the managers serve a team's console, or replaces its settings.
+func (c *Control) ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) error {
+	if err := spec.Normalize(); err != nil {
+		return err
+	}
+
+	return c.write(ctx, func(tx *store.Tx) error {
+		if err := tx.RequireLevel(cluster.Level3, teamFeature); err != nil {
+			return err
+		}
+		if err := cmp.Or(checkConsoleHost(tx.Snapshot, spec), checkConsoleSecrets(tx.Snapshot, spec)); err != nil {
+			return err
+		}
+
+		old, _ := store.Get[*cluster.Console](tx.Snapshot, cluster.SingletonID)
+		settings := *cmp.Or(old, &cluster.Console{ID: cluster.SingletonID})
+		if !settings.Enabled || settings.Spec.Port != spec.Port {
+			releaseConsolePort(tx, settings.Spec)
+			if err := claimConsolePort(tx, spec); err != nil {
+				return err
+			}
+		}
+		if settings.Spec.OIDC != spec.OIDC {
+			deleteSessions(tx, func(s *cluster.Session) bool { return s.OIDC })
+		}
+
+		if !settings.Enabled || settings.Spec != spec {
+			settings.Enabled = true
+			settings.Spec = spec
+			tx.Write(store.PutSpec(&settings))
+		}
+		return nil
+	})
+}
+
+// StopConsole stops serving a team's console and ends all sessions. It keeps the settings and accounts.
+func (c *Control) StopConsole(ctx context.Context) error {
+	return c.write(ctx, func(tx *store.Tx) error {
+		if tx.Console() == nil {
+			return nil
+		}
+
+		settings := *tx.Console()
+		settings.Enabled = false
+		tx.Write(store.PutSpec(&settings))
+		releaseConsolePort(tx, settings.Spec)
+		deleteSessions(tx, func(*cluster.Session) bool { return true })
+		return nil
+	})
+}
+
+func checkConsoleHost(snap *store.Snapshot, spec cluster.ConsoleSpec) error {
+	for _, e := range routes.Build(snap) {
+		if e.Service != routes.ConsoleService && slices.Contains(e.Router.Hosts, spec.Host) {
+			return invalidArgument("service %s serves %s and would get the console's cookie: choose another host name",
+				e.Service, spec.Host)
+		}
+	}
+
+	switch _, err := netip.ParseAddr(spec.Host); {
+	case spec.CertSecret != "":
+		return nil
+	case err == nil:
+		return invalidArgument("the edge orders no certificate for the address %s: use a name, or --cert-secret", spec.Host)
+	case snap.Edge() == nil:
+		return invalidArgument("%s needs a certificate: run 'shoal edge enable' first, or add --cert-secret", spec.Host)
+	}
+	return nil
+}
+
+func checkConsoleSecrets(snap *store.Snapshot, spec cluster.ConsoleSpec) error {
+	for _, name := range []string{spec.CertSecret, spec.OIDC.Secret} {
+		switch s, ok := snap.SecretByName(name); {
+		case name == "":
+		case !ok:
+			return invalidArgument("secret %q not found: create it with 'shoal secret create'", name)
+		case s.Spec.Labels[cluster.LabelStack] != "":
+			return invalidArgument("secret %s belongs to a stack, whose operators can read it: create another", name)
+		case s.Spec.Driver != nil || s.VersionOf != "":
+			return invalidArgument("secret %s has a driver or is an older version: create another", name)
+		}
+	}
+	if spec.CertSecret == "" {
+		return nil
+	}
+
+	pem := snap.ConsoleKeyPair(spec)
+	pair, err := tls.X509KeyPair(pem, pem)
+	if err == nil {
+		err = pair.Leaf.VerifyHostname(spec.Host)
+	}
+	if err != nil {
+		return invalidArgument("secret %s must hold the certificate chain of %s followed by its key, in PEM: %s",
+			spec.CertSecret, spec.Host, err)
+	}
+
+	return nil
+}
+
+// consoleUses reports whether the team's console reads the secret.
+func consoleUses(snap *store.Snapshot, secret string) bool {
+	c := snap.Console()
+	return c != nil && (c.Spec.CertSecret == secret || c.Spec.OIDC.Secret == secret)
+}
+
+func claimConsolePort(tx *store.Tx, spec cluster.ConsoleSpec) error {
+	port := spec.HostPort()
+	id := cluster.ClaimPort(port.Protocol, port.Port)
+
+	owner := ""
+	if claim, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok {
+		owner = cmp.Or(claim.OwnerName, "the "+claim.Owner)
+	}
+	for s := range store.List[*cluster.Service](tx.Snapshot) {
+		if publishesPort(s, port) {
+			owner = "service " + s.Spec.Name
+		}
+	}
+	if owner != "" {
+		return invalidArgument("port %d is in use by %s: choose another with --port", spec.Port, owner)
+	}
+
+	tx.Write(store.Create(&cluster.Claim{ID: id, Owner: cluster.ConsoleOwner}))
+	return nil
+}
+
+func releaseConsolePort(tx *store.Tx, spec cluster.ConsoleSpec) {
+	releaseClaim(tx, cluster.ClaimPort("tcp", uint32(spec.Port)), cluster.ConsoleOwner)
+}
+
+func publishesPort(s *cluster.Service, port cluster.HostPort) bool {
+	return slices.ContainsFunc(endpointSpec(s.Spec).Ports, func(p swarm.PortConfig) bool {
+		return portProtocol(p) == port.Protocol && p.PublishedPort == port.Port
+	})
+}
+
+// checkClearOfConsole rejects a service that takes the console's port or host name.
+func checkClearOfConsole(snap *store.Snapshot, s *cluster.Service) error {
+	c := snap.Console()
+	if c == nil {
+		return nil
+	}
+
+	if publishesPort(s, c.Spec.HostPort()) {
+		return invalidArgument("port '%d' is already in use by the console: move that with 'shoal console serve --port'",
+			c.Spec.Port)
+	}
+	for _, r := range labels.ParseRules(s.Spec.Labels).Routers {
+		if slices.Contains(r.Hosts, c.Spec.Host) {
+			return invalidArgument("the host name %s is the console's: choose another", c.Spec.Host)
+		}
+	}
+
+	return nil
+}

@@ -1,0 +1,105 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/audit"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/roles"
+	"shoal.dev/shoal/internal/store"
+)
+
+// maxSessions limits the sessions of one person. A further sign-in ends the oldest.
+const maxSessions = 20
+
+// SignIn creates a session. It fails if what the person was checked against has changed since.
+func (c *Control) SignIn(ctx context.Context, r cluster.SignIn) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+	if !isTokenHash(r.Session.ID) {
+		return invalidArgument("invalid session ID: give the SHA-256 of a random token, in hexadecimal")
+	}
+
+	session := r.Session
+	session.EndsAt = m.Store.Now().Add(cluster.SessionLifetime)
+	return m.Update(ctx, func(tx *store.Tx) error {
+		if err := confirmSignIn(tx, r); err != nil {
+			return err
+		}
+
+		deleteOldestSessions(tx, session.Name)
+		tx.Write(store.Create(session.Clone()))
+
+		who, ok := roles.PersonFrom(ctx)
+		if !ok {
+			who = roles.Person{Name: session.Name, Via: session.Via()}
+		}
+		audit.Write(tx, who, cluster.Audit{Action: "start", Object: cluster.KindSession, Name: session.Name})
+		return nil
+	})
+}
+
+func confirmSignIn(tx *store.Tx, r cluster.SignIn) error {
+	settings := tx.Console()
+	if settings != nil && r.Session.OIDC && settings.Version.Index == r.Version {
+		return nil
+	}
+
+	old, ok := store.Get[*cluster.Account](tx.Snapshot, r.Session.Name)
+	if settings == nil || r.Session.OIDC || !ok || old.Version.Index != r.Version {
+		return errdefs.ErrConflict.WithMessage("the account or the console was changed meanwhile: sign in again")
+	}
+
+	// The account is written even if unchanged, so that a concurrent reset conflicts and then sees this session.
+	a := *old
+	a.PasswordHash = cmp.Or(r.PasswordHash, a.PasswordHash)
+	a.Invitation = ""
+	tx.Write(store.PutSpec(&a))
+	return nil
+}
+
+func deleteOldestSessions(tx *store.Tx, name string) {
+	own := slices.DeleteFunc(slices.Collect(store.List[*cluster.Session](tx.Snapshot)), func(s *cluster.Session) bool {
+		return s.Name != name
+	})
+	slices.SortFunc(own, func(a, b *cluster.Session) int { return cmp.Compare(b.Version.Index, a.Version.Index) })
+
+	for _, s := range own[min(len(own), maxSessions-1):] {
+		tx.Write(store.Delete(s))
+	}
+}
+
+// EndSessions ends the sessions that the request names: by person, by account, or by a session's ID.
+func (c *Control) EndSessions(ctx context.Context, r cluster.AccountRequest) error {
+	id, _ := cluster.ParseAccountName(r.Name) // a person's name need not be an account's
+	return c.write(ctx, func(tx *store.Tx) error {
+		ended := deleteSessions(tx, func(s *cluster.Session) bool {
+			return s.ID == r.Name || strings.EqualFold(s.Name, r.Name) || slices.Contains(s.Accounts, id)
+		})
+		if _, ok := store.Get[*cluster.Account](tx.Snapshot, id); !ok && ended == 0 {
+			return accountNotFound(r.Name)
+		}
+
+		if who, ok := roles.PersonFrom(ctx); ok && ended > 0 {
+			audit.Write(tx, who, cluster.Audit{Action: "end", Object: cluster.KindSession, Name: r.Name})
+		}
+		return nil
+	})
+}
+
+func deleteSessions(tx *store.Tx, matches func(*cluster.Session) bool) (count int) {
+	for s := range store.List[*cluster.Session](tx.Snapshot) {
+		if matches(s) {
+			tx.Write(store.Delete(s))
+			count++
+		}
+	}
+	return count
+}

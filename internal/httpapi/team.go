@@ -1,0 +1,109 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strconv"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Team manages a team's console, its people and their activity. Errors are as for [Control].
+type Team interface {
+	teamSettings
+	teamAccounts
+	teamSessions
+}
+
+type teamSettings interface {
+	// Team describes the settings and accounts. CheckTeam also asks each manager whether it serves the console.
+	Team(ctx context.Context) (*cluster.Team, error)
+	CheckTeam(ctx context.Context) (*cluster.Team, error)
+	ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) error
+	StopConsole(ctx context.Context) error
+}
+
+type teamAccounts interface {
+	CreateUser(ctx context.Context, r cluster.AccountRequest) error
+	ResetUser(ctx context.Context, r cluster.AccountRequest) error
+	GrantRoles(ctx context.Context, r cluster.AccountRequest) error
+	RemoveAccount(ctx context.Context, r cluster.AccountRequest) error
+}
+
+type teamSessions interface {
+	SignIn(ctx context.Context, r cluster.SignIn) error
+	EndSessions(ctx context.Context, r cluster.AccountRequest) error
+	// AllowShell checks and records that the caller opens a shell in a task.
+	AllowShell(ctx context.Context, task string) error
+	Activity(ctx context.Context, q cluster.AuditQuery) ([]*cluster.Audit, error)
+}
+
+func (a *api) teamRoutes() []route {
+	with := requireBackend(a.Team != nil, "team routes")
+	return []route{
+		get("/shoal/v1/team", with(a.inspectTeam)),
+		post("/shoal/v1/team/serve", with(changeTeam(a, Team.ServeConsole))),
+		post("/shoal/v1/team/stop", with(a.stopConsole)),
+		post("/shoal/v1/team/create", with(changeTeam(a, Team.CreateUser))),
+		post("/shoal/v1/team/reset", with(changeTeam(a, Team.ResetUser))),
+		post("/shoal/v1/team/grant", with(changeTeam(a, Team.GrantRoles))),
+		post("/shoal/v1/team/remove", with(changeTeam(a, Team.RemoveAccount))),
+		post("/shoal/v1/team/login", with(changeTeam(a, Team.SignIn))),
+		post("/shoal/v1/team/logout", with(changeTeam(a, Team.EndSessions))),
+		post("/shoal/v1/tasks/{id}/shell", with(a.allowShell)),
+		get("/shoal/v1/activity", with(a.listActivity)),
+	}
+}
+
+// changeTeam returns a handler that passes the request's body to a method of the backend.
+func changeTeam[T any](a *api, method func(Team, context.Context, T) error) handlerFunc {
+	return func(c *call) error {
+		var body T
+		if err := c.readJSON(&body); err != nil {
+			return err
+		}
+		return method(a.Team, c.Context(), body)
+	}
+}
+
+func (a *api) inspectTeam(c *call) error {
+	describe := a.Team.Team
+	if c.queryBool("check") {
+		describe = a.Team.CheckTeam
+	}
+
+	team, err := describe(c.Context())
+	if err != nil {
+		return err
+	}
+
+	return c.writeJSON(http.StatusOK, team)
+}
+
+func (a *api) stopConsole(c *call) error { return a.Team.StopConsole(c.Context()) }
+
+func (a *api) allowShell(c *call) error { return a.Team.AllowShell(c.Context(), c.pathParam) }
+
+func (a *api) listActivity(c *call) (err error) {
+	q := cluster.AuditQuery{Stack: c.query.Get("stack"), Who: c.query.Get("who"), Before: c.query.Get("before")}
+	q.Limit, err = strconv.Atoi(cmp.Or(c.query.Get("limit"), "0"))
+	if err != nil || q.Limit < 0 {
+		return invalidArgument("invalid limit %q: give a number of entries", c.query.Get("limit"))
+	}
+
+	if since := c.query.Get("since"); since != "" {
+		q.Since, err = time.Parse(time.RFC3339, since)
+		if err != nil {
+			return invalidArgument("invalid since %q: give a time such as 2026-05-01T12:00:00Z", since)
+		}
+	}
+
+	entries, err := a.Team.Activity(c.Context(), q)
+	if err != nil {
+		return err
+	}
+
+	return c.writeJSON(http.StatusOK, entries)
+}
