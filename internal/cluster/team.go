@@ -94,7 +94,7 @@ type Session struct {
 	swarm.Meta
 	StateVersion uint64 `json:",omitempty"`
 
-	// Name is a user's name or, after a sign-in by OIDC, the verified mail address or else "oidc:SUBJECT".
+	// Name is a user's name or, after a sign-in by OIDC, the verified mail address or else USER:SUBJECT.
 	Name string
 	OIDC bool `json:",omitempty"`
 	// Accounts names the accounts whose current roles apply.

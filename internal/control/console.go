@@ -121,7 +121,7 @@ func checkConsoleHost(snap *store.Snapshot, spec cluster.ConsoleSpec) error {
 	case spec.CertSecret != "":
 		return nil
 	case err == nil:
-		return invalidArgument("the edge orders no certificate for the address %s: use a name, or --cert-secret", spec.Host)
+		return invalidArgument("the address %s gets no certificate: use a name, or --cert-secret", spec.Host)
 	case snap.Edge() == nil:
 		return invalidArgument("%s needs a certificate: run 'shoal edge enable' first, or add --cert-secret", spec.Host)
 	}
@@ -202,7 +202,7 @@ func checkClearOfConsole(snap *store.Snapshot, s *cluster.Service) error {
 	}
 
 	if publishesPort(s, c.Spec.HostPort()) {
-		return invalidArgument("port '%d' is already in use by the console: move that with 'shoal console serve --port'",
+		return invalidArgument("port '%d' is already in use by the console: choose another",
 			c.Spec.Port)
 	}
 	for _, r := range labels.ParseRules(s.Spec.Labels).Routers {

@@ -23,9 +23,6 @@ func (c *Control) SignIn(ctx context.Context, r cluster.SignIn) error {
 	if err != nil {
 		return err
 	}
-	if !isTokenHash(r.Session.ID) {
-		return invalidArgument("invalid session ID: give the SHA-256 of a random token, in hexadecimal")
-	}
 
 	session := r.Session
 	session.EndsAt = m.Store.Now().Add(cluster.SessionLifetime)
@@ -37,10 +34,7 @@ func (c *Control) SignIn(ctx context.Context, r cluster.SignIn) error {
 		deleteOldestSessions(tx, session.Name)
 		tx.Write(store.Create(session.Clone()))
 
-		who, ok := roles.PersonFrom(ctx)
-		if !ok {
-			who = roles.Person{Name: session.Name, Via: session.Via()}
-		}
+		who := roles.Person{Name: session.Name, Via: session.Via()}
 		audit.Write(tx, who, cluster.Audit{Action: "start", Object: cluster.KindSession, Name: session.Name})
 		return nil
 	})

@@ -33,7 +33,6 @@ type teamAccounts interface {
 }
 
 type teamSessions interface {
-	SignIn(ctx context.Context, r cluster.SignIn) error
 	EndSessions(ctx context.Context, r cluster.AccountRequest) error
 	// AllowShell checks and records that the caller opens a shell in a task.
 	AllowShell(ctx context.Context, task string) error
@@ -50,7 +49,6 @@ func (a *api) teamRoutes() []route {
 		post("/shoal/v1/team/reset", with(changeTeam(a, Team.ResetUser))),
 		post("/shoal/v1/team/grant", with(changeTeam(a, Team.GrantRoles))),
 		post("/shoal/v1/team/remove", with(changeTeam(a, Team.RemoveAccount))),
-		post("/shoal/v1/team/login", with(changeTeam(a, Team.SignIn))),
 		post("/shoal/v1/team/logout", with(changeTeam(a, Team.EndSessions))),
 		post("/shoal/v1/tasks/{id}/shell", with(a.allowShell)),
 		get("/shoal/v1/activity", with(a.listActivity)),

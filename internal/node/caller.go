@@ -16,8 +16,8 @@ import (
 
 type socketUserKey struct{}
 
-// withSocketUser is an [http.Server.ConnContext] for identifyCaller. The lookup is left to the first request, so that
-// it does not hold up other connections.
+// withSocketUser prepares a connection's context for identifyCaller. The lookup is left to the first request, so
+// that it does not hold up other connections.
 func withSocketUser(ctx context.Context, c net.Conn) context.Context {
 	if socket, ok := c.(*net.UnixConn); ok {
 		return context.WithValue(ctx, socketUserKey{}, sync.OnceValue(func() string { return socketUser(socket) }))

@@ -175,7 +175,7 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 		n.spawn(a.Run)
 	}
 
-	ready(n.routeToConsole(n.routeToNodes(n.localAPI())))
+	ready(identifyCaller(n.routeToConsole(n.routeToNodes(n.localAPI()))))
 	err := group.Wait()
 	if errors.Is(err, context.Canceled) {
 		return nil
@@ -274,6 +274,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Homes:       n.control,
 		Upgrades:    n.control,
 		DNS:         n.control,
+		Team:        teamBackend{n.control, n},
 		Doctor:      n,
 		TaskLogs:    &tasklog.Reader{Tasks: n.control, NodeTransport: n.reachNode},
 		LogSearch:   &tasklog.Searcher{Nodes: n.control.Nodes, NodeTransport: n.reachNode},

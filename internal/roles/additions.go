@@ -48,7 +48,7 @@ func checkLogDriver(old, d *swarm.Driver) error {
 func checkVolumeLabels(old, mounts []mount.Mount) error {
 	for _, m := range mounts {
 		same := func(o mount.Mount) bool { return sameEncoding(o, m) }
-		if err := checkLabels(nil, volumeOptionsOf(m).Labels); err != nil && !slices.ContainsFunc(old, same) {
+		if err := checkUnreserved(volumeOptionsOf(m).Labels); err != nil && !slices.ContainsFunc(old, same) {
 			return fmt.Errorf("volume %q: %w", m.Source, err)
 		}
 	}

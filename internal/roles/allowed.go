@@ -1,6 +1,7 @@
 package roles
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -122,6 +123,14 @@ func checkLabels(old, labels map[string]string) error {
 		}
 	}
 	return nil
+}
+
+// checkUnreserved returns an error if any of the labels is reserved for admins.
+func checkUnreserved(sets ...map[string]string) (err error) {
+	for _, labels := range sets {
+		err = cmp.Or(err, checkLabels(nil, labels))
+	}
+	return err
 }
 
 func isReserved(label string) bool {

@@ -87,10 +87,10 @@ func (f fence) checkRecord(e store.Event) error {
 	case *cluster.Service:
 		return f.checkService(specOf(e.Old), specOf(e.New))
 	case *cluster.Network:
-		return cmp.Or(checkFields(o.Spec), checkLabels(nil, o.Spec.Labels), checkNetworkOptions(o))
+		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels), checkNetworkOptions(o))
 	case *cluster.Secret:
 		old, _ := e.Old.(*cluster.Secret)
-		return cmp.Or(checkFields(o.Spec), checkLabels(nil, o.Spec.Labels), checkLabels(nil, cmp.Or(old, o).Spec.Labels))
+		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels, cmp.Or(old, o).Spec.Labels))
 	case *cluster.Config:
 		old, _ := e.Old.(*cluster.Config)
 		if e.New != nil && o.Spec.Labels[cluster.LabelRevision] != "" {
@@ -98,7 +98,7 @@ func (f fence) checkRecord(e store.Event) error {
 				return err
 			}
 		}
-		return cmp.Or(checkFields(o.Spec), checkLabels(nil, o.Spec.Labels), checkLabels(nil, cmp.Or(old, o).Spec.Labels))
+		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels, cmp.Or(old, o).Spec.Labels))
 	}
 
 	return errors.ErrUnsupported
@@ -214,8 +214,8 @@ func (f fence) otherServices(yield func(*cluster.Service) bool) {
 	}
 }
 
-// owns reports whether the labels are those of an object of the stack. Nobody owns what has no stack, such as the
-// console's own secrets.
+// owns reports whether the labels are those of an object of the stack. Objects without a stack, such as the
+// console's own secrets, have no owner.
 func (f fence) owns(labels map[string]string) bool {
 	return f.stack != "" && labels[cluster.LabelStack] == f.stack
 }

@@ -77,8 +77,8 @@ func (f fence) newHosts(was, defs *labels.Definitions) (hosts []string, err erro
 			continue
 		}
 
-		if !r.OnlyHosts {
-			return nil, fmt.Errorf("the rule %q, which is not limited by Host()", r.Rule)
+		if !r.OnlyHosts || strings.Contains(strings.Join(r.Hosts, ""), "*") {
+			return nil, fmt.Errorf("the rule %q, which is not limited to named hosts", r.Rule)
 		}
 		hosts = append(hosts, r.Hosts...)
 	}
@@ -103,7 +103,8 @@ func checkHosts(hosts []string, theirs *labels.Definitions) error {
 // servesHost reports whether the router names the host or matches it by a pattern. The usual catch-all that redirects
 // to HTTPS does not count.
 func servesHost(r *labels.Router, host string) bool {
-	if slices.Contains(r.Hosts, host) {
+	_, parent, _ := strings.Cut(host, ".")
+	if slices.Contains(r.Hosts, host) || slices.Contains(r.Hosts, "*."+parent) {
 		return true
 	}
 	if r.OnlyHosts || !r.HTTPS || r.Service == labels.NoService {
@@ -137,7 +138,7 @@ func checkReferences(was, defs, theirs *labels.Definitions, shared bool) error {
 	return nil
 }
 
-// namesIn returns the middlewares and load balancers that d defines, and those that it uses from other services.
+// namesIn returns the middlewares and load balancers that d defines, and the ones it uses from other services.
 func namesIn(d *labels.Definitions) (defined map[string]any, used map[string]bool) {
 	const middleware, balancer = "middleware %q", "load balancer %q"
 	defined = map[string]any{}

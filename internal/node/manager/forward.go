@@ -26,7 +26,6 @@ var swarmPathPrefixes = []string{
 	"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/", "/shoal/v1/alerts/",
 	"/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/", "/shoal/v1/edge/", "/shoal/v1/dns/",
 	"/shoal/v1/team/", "/shoal/v1/tasks/",
-	"/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/", "/shoal/v1/edge/",
 }
 
 // NeedsLeader reports whether an API request writes the swarm's records or reads state that only the leader has.

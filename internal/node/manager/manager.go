@@ -32,6 +32,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/console/team"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch"
 	"shoal.dev/shoal/internal/dnszone"
@@ -74,6 +75,9 @@ type Config struct {
 	API http.Handler
 	// NodeHandler serves the requests that other managers send back over the links that this one opens.
 	NodeHandler http.Handler
+	// Console serves a team's browsers; see [team.Config]. ListenForTeam replaces TCP for them, and may be nil.
+	Console       http.Handler
+	ListenForTeam func(addr string) (net.Listener, error)
 	// History keeps the resource usage of services and nodes. If nil, none is kept.
 	History *history.Store
 	// Route53 returns the provider of a hosted zone, whose ID may be "". It is nil outside AWS.
@@ -116,6 +120,7 @@ type Manager struct {
 	backend  *control.Manager
 	peers    *linkPool
 	dns      *site.Publisher
+	team     *team.Server
 	usage    usageBoard
 
 	runner atomic.Pointer[reconcile.Runner] // nil unless this manager leads
@@ -144,6 +149,7 @@ func Open(cfg Config) (*Manager, error) {
 	}
 	m.store.SetClock(cfg.Clock)
 	m.dns = &site.Publisher{Store: m.store, Log: cfg.Log, Route53: cfg.Route53}
+	m.team = m.newTeamServer()
 
 	m.backend = &control.Manager{
 		NodeID:       cfg.NodeID,
@@ -223,6 +229,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.server.Run(ctx) })
 	group.Go(func() error { return m.raft.Run(ctx) })
 	group.Go(func() error { return m.dispatch.Run(ctx) })
+	group.Go(func() error { return m.team.Run(ctx) })
 	group.Go(func() error { return m.watchLeadership(ctx) })
 	group.Go(func() error { return m.enforceAccess(ctx) })
 	group.Go(func() error { return m.watchFeatureLevel(ctx) })

@@ -35,6 +35,8 @@ func (m *Manager) routes() http.Handler {
 	mux.Handle("POST "+pathAddress, m.managersOnly(m.handleAddress))
 	mux.Handle("POST "+pathResign, m.managersOnly(m.handleResign))
 	mux.Handle("POST "+pathNetwork, m.managersOnly(m.handleNetwork))
+	mux.Handle("POST "+pathSession, m.managersOnly(m.handleSession))
+	mux.Handle("POST "+pathConsole, m.managersOnly(m.handleConsole))
 	mux.Handle("POST "+pathHealth, m.managersOnly(m.handleHealth))
 	mux.Handle("POST "+pathReports, m.managersOnly(m.handleReports))
 	mux.Handle("POST "+pathExport, m.managersOnly(link.LongLived(m.handleExport)))

@@ -48,7 +48,7 @@ func planAudit(snap *store.Snapshot) reconcile.Plan {
 	return reconcile.Plan{Groups: []store.Group{group}}
 }
 
-// planSessions deletes expired sessions. They admit nobody, so they can wait for the next sign-in.
+// planSessions deletes expired sessions. They are useless already, and can wait for the next sign-in.
 func planSessions(snap *store.Snapshot, env reconcile.Env) (plan reconcile.Plan) {
 	for s := range store.List[*cluster.Session](snap) {
 		if !env.Now.Before(s.EndsAt) {

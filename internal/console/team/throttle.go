@@ -1,0 +1,124 @@
+package team
+
+import (
+	"fmt"
+	"math"
+	"net/http"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/containerd/errdefs"
+)
+
+const (
+	// After these many failures, each further one doubles the wait, from a second up to maxWait. An office shares one
+	// address.
+	freeUserFailures   = 5
+	freeClientFailures = 20
+	maxWait            = 5 * time.Minute
+	// failureMemory is how long after the last failure a count starts again.
+	failureMemory = time.Hour
+	maxCounters   = 10_000
+)
+
+// throttle slows down the guessing of passwords, by user and by client address. The zero value is ready.
+type throttle struct {
+	mu       sync.Mutex
+	counters map[counterKey]failureCount
+	// lastClient holds where each user last signed in. That place has a counter of its own, so that a stranger's
+	// guesses do not lock the user out.
+	lastClient map[string]string
+}
+
+type counterKey struct{ user, client string }
+
+type failureCount struct {
+	count int
+	last  time.Time
+}
+
+func (c failureCount) wait(free int) time.Duration {
+	if c.count < free {
+		return 0
+	}
+	return min(time.Second<<min(c.count-free, 10), maxWait) - time.Since(c.last)
+}
+
+// begin returns an error if an attempt comes too early. Otherwise it counts it as failed already, so that parallel
+// attempts gain nothing.
+func (t *throttle) begin(user, client string) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.counters == nil {
+		t.counters = map[counterKey]failureCount{}
+		t.lastClient = map[string]string{}
+	}
+
+	byUser, byClient := t.userKey(user, client), counterKey{client: client}
+	if wait := max(t.counters[byUser].wait(freeUserFailures), t.counters[byClient].wait(freeClientFailures)); wait > 0 {
+		return errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf(
+			"too many failed attempts: try again in %.0f s", math.Ceil(wait.Seconds())))
+	}
+
+	for len(t.counters) >= maxCounters {
+		t.evictLowest()
+	}
+	for _, key := range []counterKey{byUser, byClient} {
+		t.counters[key] = failureCount{count: t.counters[key].recent() + 1, last: time.Now()}
+	}
+	return nil
+}
+
+func (c failureCount) recent() int {
+	if time.Since(c.last) > failureMemory {
+		return 0
+	}
+	return c.count
+}
+
+// succeed takes back what begin has counted. The client's other failures stay: they may be guesses at other users.
+func (t *throttle) succeed(user, client string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	delete(t.counters, t.userKey(user, client))
+	t.lastClient[user] = client
+
+	byClient := counterKey{client: client}
+	if c, ok := t.counters[byClient]; ok {
+		c.count--
+		t.counters[byClient] = c
+	}
+}
+
+func (t *throttle) userKey(user, client string) counterKey {
+	if t.lastClient[user] == client {
+		return counterKey{user, client}
+	}
+	return counterKey{user: user}
+}
+
+// evictLowest makes room without forgetting a user who is under attack.
+func (t *throttle) evictLowest() {
+	var victim counterKey
+	lowest := math.MaxInt
+	for key, c := range t.counters {
+		if n := c.recent(); n < lowest {
+			victim = key
+			lowest = n
+		}
+	}
+	delete(t.counters, victim)
+}
+
+// clientOf returns the client's address or, for IPv6, its network, all of whose addresses one host can use.
+func clientOf(r *http.Request) string {
+	peer, _ := netip.ParseAddrPort(r.RemoteAddr)
+	addr := peer.Addr().Unmap()
+	if addr.Is6() {
+		return netip.PrefixFrom(addr, 64).Masked().String()
+	}
+	return addr.String()
+}

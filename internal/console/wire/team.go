@@ -1,0 +1,22 @@
+package wire
+
+// SignInOptions describes the ways into a team's console. That has a cookie instead of a token, and these paths:
+//
+//	GET  /auth/options    returns SignInOptions
+//	GET  /auth/oidc       redirects to the provider, and in the end to the page
+//	POST /auth/password   [SignInForm] with Name and Password
+//	POST /auth/invitation [SignInForm] with Key; returns one with Name
+//	POST /auth/accept     [SignInForm] with Key and the new Password
+//	POST /auth/logout     an empty [SignInForm]
+type SignInOptions struct {
+	Password bool   // there are users
+	Provider string // the OIDC provider's host name, or ""
+	Refusal  string // why this browser's last sign-in at the provider failed, or ""
+}
+
+// SignInForm is the body of the requests below /auth/.
+type SignInForm struct {
+	Name     string `json:",omitempty"`
+	Password string `json:",omitempty"`
+	Key      string `json:",omitempty"` // from an invitation's "#invite="
+}
