@@ -20,6 +20,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/pkg/browser"
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/team"
 )
 
 // Swarm is the daemon of a context.
@@ -57,6 +59,7 @@ once.`,
 
 	cmd.Flags().Uint16Var(&opts.port, "port", 0, "Port for the current context (default: any free one)")
 	cmd.Flags().BoolVar(&opts.noOpen, "no-open", false, "Only print the link")
+	cmd.AddCommand(team.Commands(dockerCLI)...)
 	root.AddCommand(cmd)
 }
 

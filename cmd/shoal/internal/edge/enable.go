@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -110,7 +109,7 @@ func applyFlag(spec *cluster.EdgeSpec, f *pflag.Flag) (err error) {
 	case "ca":
 		spec.CA = value
 	case "ca-cert":
-		spec.CACert, err = readCertificates(value)
+		spec.CACert, err = daemon.ReadCertificates(value)
 	case "constraint":
 		spec.Constraints = listOf(f)
 	case "trusted-proxy":
@@ -125,19 +124,6 @@ func applyFlag(spec *cluster.EdgeSpec, f *pflag.Flag) (err error) {
 
 func listOf(f *pflag.Flag) []string {
 	return slices.DeleteFunc(f.Value.(pflag.SliceValue).GetSlice(), func(s string) bool { return s == "" })
-}
-
-func readCertificates(path string) (string, error) {
-	if path == "" {
-		return "", nil
-	}
-
-	data, err := os.ReadFile(path)
-	if err == nil && (len(data) == 0 || bytes.Contains(data, []byte("PRIVATE KEY"))) {
-		return "", fmt.Errorf("%s must hold a certificate and no private key", path)
-	}
-
-	return strings.TrimPrefix(string(data), "\uFEFF"), err
 }
 
 func parseSubnets(list []string) (subnets []netip.Prefix, err error) {

@@ -1,0 +1,171 @@
+package team
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const rolesHelp = `Roles are viewer, operator and admin. The first two can be limited to a stack,
+as in operator:shop, or to several, as in 'viewer:shop-*'.`
+
+func newUserCommand(dockerCLI command.Cli) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "user",
+		Short: "Manage the people of a team's console",
+		Args:  cli.NoArgs,
+		RunE:  command.ShowHelp(dockerCLI.Err()),
+	}
+	cmd.AddCommand(
+		newCreateCommand(dockerCLI), newResetCommand(dockerCLI), newListCommand(dockerCLI), newRemoveCommand(dockerCLI))
+	return cmd
+}
+
+func newCreateCommand(dockerCLI command.Cli) *cobra.Command {
+	var roles []string
+	cmd := &cobra.Command{
+		Use:   "create --role ROLE USER",
+		Short: "Create a user and print their invitation",
+		Long:  "Create a user and print the link by which they choose a password.\n\n" + rolesHelp,
+		Args:  cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(roles) == 0 {
+				return errors.New("a user needs a role: add --role ROLE\n" + rolesHelp)
+			}
+			return invite(cmd.Context(), dockerCLI, "create", cluster.AccountRequest{Name: args[0], Roles: roles})
+		},
+	}
+
+	cmd.Flags().StringArrayVar(&roles, "role", nil, "A `role` of the user; may be repeated")
+	return cmd
+}
+
+func newResetCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "reset USER",
+		Short: "Replace a user's password and sessions with an invitation",
+		Args:  cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return invite(cmd.Context(), dockerCLI, "reset", cluster.AccountRequest{Name: args[0]})
+		},
+	}
+}
+
+// invite prints only the link to standard output. Its key never reaches the daemon.
+func invite(ctx context.Context, dockerCLI command.Cli, operation string, request cluster.AccountRequest) error {
+	team, _, err := fetchTeam(ctx, dockerCLI, "")
+	if err != nil {
+		return err
+	}
+
+	key := rand.Text()
+	request.Invitation = cluster.HashToken(key)
+	if err := changeTeam(ctx, dockerCLI, operation, request); err != nil {
+		return err
+	}
+
+	fmt.Fprintf(dockerCLI.Err(), "Send this link to %s. It works once, within 24 hours:\n", request.Name)
+	fmt.Fprintln(dockerCLI.Out(), team.Spec.InvitationLink(key))
+	return nil
+}
+
+func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm USER|group:GROUP|mail:ADDRESS",
+		Aliases: []string{"remove"},
+		Short:   "Take away all roles and end the sessions",
+		Args:    cli.ExactArgs(1),
+		RunE:    changeAccount(dockerCLI, "remove", "%s is removed.\n"),
+	}
+}
+
+func newGrantCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "grant USER|group:GROUP|mail:ADDRESS ROLE [ROLE...]",
+		Short: "Set the roles of a user, an OIDC group or a mail address",
+		Long: `Replace the roles of a user, or of everybody whom the OIDC provider reports
+with a group or a verified mail address.
+
+` + rolesHelp,
+		Args: cli.RequiresMinArgs(2),
+		RunE: changeAccount(dockerCLI, "grant", "%s now has these roles and no others.\n"),
+	}
+}
+
+func newLogoutCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "logout PERSON|group:GROUP",
+		Short: "End a person's sessions, with their streams and shells",
+		Args:  cli.ExactArgs(1),
+		RunE:  changeAccount(dockerCLI, "logout", "%s is signed out.\n"),
+	}
+}
+
+// changeAccount returns the body of a command whose arguments are a name and roles.
+func changeAccount(dockerCLI command.Cli, operation, doneFormat string) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		request := cluster.AccountRequest{Name: args[0], Roles: args[1:]}
+		if err := changeTeam(cmd.Context(), dockerCLI, operation, request); err != nil {
+			return err
+		}
+
+		fmt.Fprintf(dockerCLI.Out(), doneFormat, args[0])
+		return nil
+	}
+}
+
+func newListCommand(dockerCLI command.Cli) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:     "ls [OPTIONS]",
+		Aliases: []string{"list"},
+		Short:   "List users, groups and mail addresses with their roles",
+		Args:    cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			team, body, err := fetchTeam(cmd.Context(), dockerCLI, "")
+			if err != nil {
+				return err
+			}
+
+			printText := func(w io.Writer) { printAccounts(w, team.Accounts) }
+			return daemon.Print(dockerCLI, format, body, printText, templateValues(team.Accounts)...)
+		},
+	}
+
+	daemon.AddFormatFlag(cmd, &format)
+	return cmd
+}
+
+func printAccounts(w io.Writer, accounts []cluster.AccountStatus) {
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "NAME\tROLES\tSIGN-IN\tSIGNED IN")
+	for _, a := range accounts {
+		printRow(table, a.Name, cluster.FormatGrants(a.Grants), a.SignIn, strings.Join(a.SignedIn, ", "))
+	}
+	table.Flush()
+}
+
+func printRow(table io.Writer, cells ...string) {
+	for i, cell := range cells {
+		cells[i] = daemon.Printable(strings.Join(strings.Fields(cell), " "))
+	}
+	fmt.Fprintln(table, strings.Join(cells, "\t"))
+}
+
+func templateValues[T any](list []T) (values []any) {
+	for _, v := range list {
+		values = append(values, v)
+	}
+	return values
+}

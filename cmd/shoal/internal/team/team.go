@@ -1,0 +1,56 @@
+// Package team holds the subcommands of `console` that serve it to a team and manage that team's people.
+package team
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"net/http"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	teamPath         = "/shoal/v1/team"
+	maxResponseBytes = 64 << 20
+)
+
+// Commands returns the subcommands.
+func Commands(dockerCLI command.Cli) []*cobra.Command {
+	user := newUserCommand(dockerCLI)
+	commands := []*cobra.Command{
+		newServeCommand(dockerCLI), newStopCommand(dockerCLI), user,
+		newGrantCommand(dockerCLI), newLogoutCommand(dockerCLI), newActivityCommand(dockerCLI),
+	}
+
+	for _, cmd := range append(commands, user.Commands()...) {
+		cmd.Annotations = daemon.ManagerAnnotations()
+		cmd.DisableFlagsInUseLine = true
+	}
+	return commands
+}
+
+func fetchTeam(ctx context.Context, dockerCLI command.Cli, query string) (*cluster.Team, []byte, error) {
+	var team cluster.Team
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, teamPath+query, maxResponseBytes, &team)
+	return &team, body, err
+}
+
+func changeTeam(ctx context.Context, dockerCLI command.Cli, operation string, request any) error {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+
+	path := teamPath + "/" + operation
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+
+	return resp.Body.Close()
+}
