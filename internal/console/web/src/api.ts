@@ -1,0 +1,112 @@
+// Requests to the console's server. Package wire describes the routes.
+
+import { useEffect, useState } from "preact/hooks";
+import { storedCell, useCell, visible } from "./cell";
+import type { Preview } from "./wire";
+
+const readTimeout = 30_000;
+const writeTimeout = 300_000;
+
+/** The token of `shoal console`. A team's console uses a cookie instead. */
+export const token = storedCell("token", "");
+
+/** A failed request or view. Status 0 means that there was no response. */
+export class Failure extends Error {
+  constructor(
+    message: string,
+    public status = 0,
+    public preview?: Preview | null,
+  ) {
+    super(message);
+  }
+}
+
+export function asFailure(error: unknown): Failure {
+  if (error instanceof Failure) return error;
+  return new Failure(
+    token.value ? "No response. Check that `shoal console` is still running." : "The manager does not respond.",
+  );
+}
+
+async function request(path: string, init: RequestInit): Promise<Response> {
+  const headers = new Headers();
+  if (init.body) headers.set("Content-Type", "application/json");
+  if (token.value) headers.set("Authorization", "Bearer " + token.value);
+
+  const response = await fetch("api/" + path, { ...init, headers, cache: "no-store" });
+  if (response.ok) return response;
+
+  const body = await response.json().catch(() => ({}));
+  throw new Failure(
+    body.message ?? `The server responded with status ${response.status}.`,
+    response.status,
+    body.Preview,
+  );
+}
+
+export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
+  const timeout = AbortSignal.timeout(readTimeout);
+  const response = await request(path, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
+  return response.json();
+}
+
+export async function post<T>(path: string, body: object = {}): Promise<T> {
+  const signal = AbortSignal.timeout(writeTimeout);
+  const response = await request(path, { method: "POST", body: JSON.stringify(body), signal });
+  return JSON.parse((await response.text()) || "{}");
+}
+
+/** Yields the objects of a response that has one a line, in the batches in which they arrive. */
+export async function* readLines<T>(path: string, signal: AbortSignal): AsyncGenerator<T[]> {
+  const response = await request(path, { signal });
+  const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
+
+  for (let rest = ""; ;) {
+    const { value, done } = await reader.read();
+    signal.throwIfAborted();
+    if (done) return;
+
+    const lines = (rest + value).split("\n");
+    rest = lines.pop()!;
+    yield lines.filter(Boolean).map((line) => JSON.parse(line));
+  }
+}
+
+export const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** Something that is loading if it has neither field, and out of date if it has both. */
+export interface Loadable<T> {
+  data?: T;
+  error?: Failure;
+}
+
+/** Runs work until the component goes, the tab is hidden or a dependency changes. */
+export function useWhileVisible(work: (signal: AbortSignal) => unknown, dependencies: unknown[]) {
+  const shown = useCell(visible);
+  useEffect(() => {
+    const control = new AbortController();
+    if (shown) work(control.signal);
+    return () => control.abort();
+  }, [shown, ...dependencies]);
+}
+
+/** Gets a path at an interval. The key identifies what is asked for, since the path may hold the current time. */
+export function usePolled<T>(key: string, path: () => string, interval: number): Loadable<T> {
+  const [state, setState] = useState<Loadable<T> & { key?: string }>({});
+  useWhileVisible(
+    async (signal) => {
+      while (!signal.aborted) {
+        try {
+          setState({ key, data: await get<T>(path(), signal) });
+        } catch (error) {
+          if (!signal.aborted) setState({ key, error: asFailure(error) });
+        }
+
+        await sleep(interval);
+      }
+    },
+    [key],
+  );
+
+  return state.key === key ? state : {};
+}

@@ -1,0 +1,47 @@
+// Everything that the first screen does not need.
+
+import type { ComponentType } from "preact";
+import { ActivityPage } from "./pages/activity";
+import { AlertsPage } from "./pages/alerts";
+import { EditPage } from "./pages/edit";
+import { LogsPage } from "./pages/logs";
+import { NodePage, NodesPage } from "./pages/nodes";
+import { ServicePage } from "./pages/service";
+import { SettingsPage } from "./pages/settings";
+import { StackPage, StacksPage } from "./pages/stacks";
+import { SwarmsPage } from "./pages/swarms";
+import { TaskPage } from "./pages/task";
+import { Empty, Page } from "./parts/basics";
+
+export { SignInPage } from "./pages/signin";
+export { KeyHelp, Palette } from "./parts/palette";
+
+const pages: Record<string, ComponentType<{ name: string }>> = {
+  activity: ActivityPage,
+  alerts: AlertsPage,
+  edit: EditPage,
+  logs: LogsPage,
+  node: NodePage,
+  nodes: NodesPage,
+  service: ServicePage,
+  settings: SettingsPage,
+  stack: StackPage,
+  stacks: StacksPage,
+  swarms: SwarmsPage,
+  task: TaskPage,
+};
+
+export function OtherPage({ page, name }: { page: string; name: string }) {
+  if (!Object.hasOwn(pages, page)) {
+    return (
+      <Page title="Not found">
+        <Empty title={`There is no page "${page}"`}>
+          <a href="#/">Go to the overview</a>
+        </Empty>
+      </Page>
+    );
+  }
+
+  const Content = pages[page];
+  return <Content name={name} />;
+}

@@ -1,0 +1,107 @@
+// The entry point. It holds the first screen; the other pages are loaded once that is shown.
+
+import { render } from "preact";
+import { useEffect, useErrorBoundary, useLayoutEffect } from "preact/hooks";
+import { Failure, type Loadable, post, token } from "./api";
+import { Cell, useCell } from "./cell";
+import { listenForKeys } from "./keys";
+import { live, useStatus } from "./live";
+import { OverviewPage } from "./pages/overview";
+import { Empty, Loaded, Page, Prose } from "./parts/basics";
+import { closeDialog, openDialog, Overlays } from "./parts/dialog";
+import { Banner, Sidebar } from "./parts/frame";
+import { link, navigate, route } from "./router";
+import "./theme";
+
+const deferred = new Cell<Loadable<typeof import("./deferred")>>({});
+
+async function loadDeferred() {
+  try {
+    deferred.set({ data: await import("./deferred") });
+  } catch {
+    deferred.set({ error: new Failure("This page could not be loaded. The manager may have been upgraded.") });
+  }
+}
+
+async function openDeferred(name: "Palette" | "KeyHelp") {
+  if (!deferred.value.data) await loadDeferred();
+  const Content = deferred.value.data?.[name];
+  if (Content) openDialog(<Content />);
+}
+
+function Content({ page, name }: { page: string; name: string }) {
+  const status = useStatus();
+  const modules = useCell(deferred);
+  const [crash] = useErrorBoundary((error) => console.error(error));
+  if (crash) return <Loaded from={{ error: new Failure(`The page has a bug: ${crash}`) }}>{() => null}</Loaded>;
+
+  if (status?.Unavailable && page !== "swarms" && page !== "settings") {
+    return (
+      <Page title={status.Host}>
+        <Empty title="There is no swarm to show here">
+          <Prose text={status.Unavailable} />
+        </Empty>
+      </Page>
+    );
+  }
+
+  if (page === "") return <OverviewPage />;
+  return <Loaded from={modules}>{({ OtherPage }) => <OtherPage page={page} name={name} />}</Loaded>;
+}
+
+const focusMain = () => document.querySelector("main")?.focus({ preventScroll: true });
+
+function App() {
+  const { page, name } = useCell(route);
+  const { failure, heardAt } = useCell(live);
+  const modules = useCell(deferred);
+  const signedOut = failure?.status === 401 || location.hash.startsWith("#invite=");
+  useStatus(); // keeps the stream wanted, so that signing in resumes it
+
+  const pastFirstScreen = Boolean(page || heardAt || failure);
+  useEffect(() => void (pastFirstScreen && loadDeferred()), [pastFirstScreen]);
+  useLayoutEffect(() => {
+    closeDialog();
+    scrollTo(0, 0);
+    focusMain();
+  }, [page, name, signedOut]);
+
+  if (signedOut) {
+    return (
+      <main class="entrance" tabIndex={-1}>
+        <Loaded from={modules}>{({ SignInPage }) => <SignInPage />}</Loaded>
+      </main>
+    );
+  }
+
+  return (
+    <>
+      <Sidebar page={page} onSkip={focusMain} onSearch={() => openDeferred("Palette")} />
+      <main tabIndex={-1}>
+        <Banner />
+        <Content key={link(page, name)} page={page} name={name} />
+      </main>
+      <Overlays />
+    </>
+  );
+}
+
+/** Trades the key in a link of `shoal console` for a token. */
+async function redeemKey() {
+  const key = /^#key=(.+)/.exec(location.hash)?.[1];
+  if (!key) return;
+
+  navigate(link(""), "replaceState");
+  try {
+    token.set((await post<{ Token: string }>("session", { Key: key })).Token);
+  } catch {
+    // The link was used before. The token from then may still work; if not, the sign-in page says what to do.
+  }
+}
+
+addEventListener("hashchange", redeemKey);
+listenForKeys(
+  () => openDeferred("Palette"),
+  () => openDeferred("KeyHelp"),
+);
+redeemKey().then(() => render(<App />, document.getElementById("app")!));

@@ -1,0 +1,240 @@
+// The editor of a stack's Compose files.
+
+import { useState } from "preact/hooks";
+import { Failure } from "../api";
+import { useView } from "../live";
+import { PlanView, usePlan } from "../parts/action";
+import { ErrorNotice, Loaded, Notice, Page, Section } from "../parts/basics";
+import { Diff } from "../parts/diff";
+import { Editor } from "../parts/editor";
+import { Field, TextField } from "../parts/form";
+import { link, navigate, useParams } from "../router";
+import type { File as TextFile, Input, Source } from "../wire";
+import { stackCrumbs } from "./service";
+
+const example = 'services:\n  web:\n    image: nginx:alpine\n    ports:\n      - "8080:80"\n';
+const maxAttachmentBytes = 1 << 20;
+
+interface Draft {
+  /** The source when editing began. */
+  base: Source;
+  name: string;
+  files: TextFile[];
+  variables: string;
+  attachments: TextFile[];
+  prune: boolean;
+}
+
+interface DraftProps {
+  draft: Draft;
+  update: (changes: Partial<Draft>) => void;
+}
+
+// Drafts outlast a visit to another page. They may hold secrets, so they are not stored.
+const drafts = new Map<string, Draft>();
+addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefault());
+
+/** Returns a source's files with the line endings that a text area has. */
+function filesOf(source: Source): TextFile[] {
+  return (source.Files ?? []).map(({ Name, Text }) => ({ Name, Text: Text.replace(/\r\n?/g, "\n") }));
+}
+
+function newDraft(name: string, base: Source): Draft {
+  const files = base.Files?.length ? filesOf(base) : [{ Name: "compose.yaml", Text: name ? "" : example }];
+  return { base, name, files, variables: "", attachments: [], prune: false };
+}
+
+function toInput({ base, name, files, variables, attachments, prune }: Draft): Input {
+  if (!name.trim()) throw new Failure("Give the stack a name.");
+
+  const env = variables ? [{ Name: ".env", Text: variables }] : [];
+  return {
+    Target: name.trim(),
+    Revision: base.Latest,
+    Files: files,
+    Attachments: [...attachments, ...env],
+    Prune: prune,
+  };
+}
+
+async function readAttachment(file: File): Promise<TextFile> {
+  if (file.size > maxAttachmentBytes) throw new Failure(`${file.name} is larger than 1 MiB.`);
+
+  try {
+    return {
+      Name: file.name,
+      Text: new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(await file.arrayBuffer()),
+    };
+  } catch {
+    throw new Failure(`${file.name} is not UTF-8 text. Deploy this stack with \`shoal stack deploy\`.`);
+  }
+}
+
+function Attachments({ draft: { variables, attachments }, update }: DraftProps) {
+  const [error, setError] = useState<Failure>();
+
+  function attach(event: Event) {
+    setError(undefined);
+    const files = [...(event.target as HTMLInputElement).files!];
+    Promise.all(files.map(readAttachment)).then(
+      (added) =>
+        update({
+          attachments: [...attachments.filter((old) => !added.some((file) => file.Name === old.Name)), ...added],
+        }),
+      setError,
+    );
+  }
+
+  function rename(i: number, event: Event) {
+    update({ attachments: attachments.with(i, { ...attachments[i], Name: (event.target as HTMLInputElement).value }) });
+  }
+
+  return (
+    <details>
+      <summary>Variables and other files</summary>
+      <div class="column">
+        <TextField
+          label="Variables"
+          hint="One NAME=value a line, for ${NAME}. They are not kept for the next edit."
+          value={variables}
+          onInput={(event) => update({ variables: event.currentTarget.value })}
+        />
+        <Field label="Files that the Compose file refers to" type="file" multiple onChange={attach} />
+        <ErrorNotice error={error} />
+        {attachments.map((file, i) => (
+          <Field label={`Path of file ${i + 1}`} value={file.Name} onInput={(event) => rename(i, event)} />
+        ))}
+      </div>
+    </details>
+  );
+}
+
+function Files({ draft, update }: DraftProps) {
+  return (
+    <>
+      {draft.files.map(({ Name, Text }, i) => (
+        <Section title={Name}>
+          <Editor label={Name} text={Text} onEdit={(Text) => update({ files: draft.files.with(i, { Name, Text }) })} />
+        </Section>
+      ))}
+      <label class="check">
+        <input
+          type="checkbox"
+          checked={draft.prune}
+          onChange={(event) => update({ prune: event.currentTarget.checked })}
+        />
+        Remove services that are not in the file
+      </label>
+      <Attachments draft={draft} update={update} />
+    </>
+  );
+}
+
+function Diffs({ from, to }: { from: TextFile[]; to: TextFile[] }) {
+  return <>{to.map((file, i) => from[i] && <Diff name={file.Name} from={from[i].Text} to={file.Text} />)}</>;
+}
+
+/** Shows what somebody else has deployed since the editing began. */
+function Overtaken({ draft, update, source }: DraftProps & { source: Source }) {
+  return (
+    <>
+      <Notice tone="warning">
+        Revision {source.Latest} was deployed while you were editing. Copy its changes into your text, or deploying will
+        undo them.
+      </Notice>
+      <Diffs from={filesOf(draft.base)} to={filesOf(source)} />
+      <div class="controls">
+        <button onClick={() => update({ base: source })}>Continue with my text</button>
+      </div>
+    </>
+  );
+}
+
+function Workbench({ name, view, source }: { name: string; view: string; source: Source }) {
+  const plan = usePlan("deploy");
+  const draft = drafts.get(view) ?? newDraft(name, source);
+  const overtaken = source.Latest !== draft.base.Latest && !plan.busy;
+
+  function update(changes: Partial<Draft>) {
+    drafts.set(view, { ...draft, ...changes });
+    plan.discard();
+  }
+
+  function discard() {
+    drafts.delete(view);
+    plan.discard();
+  }
+
+  async function deploy() {
+    if (overtaken || !(await plan.apply())) return;
+
+    drafts.delete(view);
+    navigate(link("stack", draft.name.trim()));
+  }
+
+  const button = plan.preview?.Changes?.length ? (
+    <button key="deploy" class="primary" aria-disabled={!plan.ready || overtaken} onClick={deploy}>
+      Deploy this change
+    </button>
+  ) : null;
+
+  return (
+    <Page
+      title={name ? "Edit " + name : "New stack"}
+      crumbs={name ? stackCrumbs(name) : [["Stacks", link("stacks")]]}
+      summary={draft.base.Revision > 0 && `From revision ${draft.base.Revision}`}
+      actions={drafts.has(view) && <button onClick={discard}>Discard my edits</button>}
+    >
+      {name && !source.Files?.length && (
+        <Notice tone="warning">
+          The swarm has no Compose file of this stack. Paste it below, and it is kept from now on.
+        </Notice>
+      )}
+      {overtaken && <Overtaken draft={draft} update={update} source={source} />}
+      <div class="halves">
+        <div class="column">
+          {!name && (
+            <Field
+              label="Name of the stack"
+              value={draft.name}
+              onInput={(event) => update({ name: event.currentTarget.value })}
+            />
+          )}
+          <Files draft={draft} update={update} />
+        </div>
+        <div class="review">
+          <Section
+            title="Changes"
+            actions={
+              <button class={button ? "" : "primary"} onClick={() => plan.busy || plan.request(() => toInput(draft))}>
+                Show changes
+              </button>
+            }
+          >
+            <Diffs from={filesOf(draft.base)} to={draft.files} />
+            <PlanView plan={plan} />
+            {button ? (
+              <div class="controls end">{button}</div>
+            ) : (
+              <p class="muted">Nothing is deployed until you have seen what it does to the swarm.</p>
+            )}
+          </Section>
+        </div>
+      </div>
+    </Page>
+  );
+}
+
+function ExistingStack({ name }: { name: string }) {
+  const { revision } = useParams();
+  const view = ["source", name, revision].filter(Boolean).join("/");
+  return (
+    <Loaded from={useView<Source>(view)}>
+      {(source) => <Workbench key={view} name={name} view={view} source={source} />}
+    </Loaded>
+  );
+}
+
+export function EditPage({ name }: { name: string }) {
+  return name ? <ExistingStack name={name} /> : <Workbench name="" view="" source={{ Revision: 0, Latest: 0 }} />;
+}

@@ -1,0 +1,83 @@
+import { count, integer } from "../format";
+import { useView } from "../live";
+import { type Action, ActionButtons } from "../parts/action";
+import { Ago, Badge, Facts, Loaded, Page, Section } from "../parts/basics";
+import { Field } from "../parts/form";
+import { Usage } from "../parts/graph";
+import { LatestLogs } from "../parts/loglines";
+import { Problems } from "../parts/problems";
+import { useMetrics } from "../parts/range";
+import { Tasks } from "../parts/tasks";
+import { link } from "../router";
+import type { Service, ServiceRow } from "../wire";
+
+/** Returns the actions that suit a service's mode. */
+export function serviceActions({ Name, Mode, Desired, Image }: ServiceRow): Action[] {
+  const action = (name: string, verb: string): Action => ({ name, verb, title: `${verb} ${Name}`, target: Name });
+  const scale: Action = {
+    ...action("scale", "Scale"),
+    fields: <Field label="Replicas" name="replicas" type="number" min={0} required defaultValue={String(Desired)} />,
+    read: (values) => ({ Replicas: Number(values.replicas) }),
+  };
+  const image: Action = {
+    ...action("image", "Change image"),
+    title: "Change image of " + Name,
+    fields: <Field label="Image" name="image" required defaultValue={Image} />,
+    read: (values) => ({ Image: values.image.trim() }),
+  };
+
+  const start = Mode.endsWith("-job") ? action("run", "Run") : action("restart", "Restart");
+  return [...(Mode === "replicated" ? [scale] : []), start, image, action("rollback", "Roll back")];
+}
+
+export function stackCrumbs(stack: string): string[][] {
+  return stack
+    ? [
+        ["Stacks", link("stacks")],
+        [stack, link("stack", stack)],
+      ]
+    : [["Overview", link("")]];
+}
+
+function Content({ service: s }: { service: Service }) {
+  const usage = useMetrics({ of: "tasks", name: s.ID, measure: "cpu,memory", since: "30s", points: "1" });
+  const summary = (
+    <>
+      <Badge state={s.State} />
+      <span>
+        {integer(s.Running)} of {count(s.Desired, "task")} running
+      </span>
+      <code>{s.Image}</code>
+      <span>
+        changed <Ago time={s.UpdatedAt} />
+      </span>
+      {s.Update && <span>{s.Update}</span>}
+    </>
+  );
+
+  return (
+    <Page
+      title={s.Name}
+      crumbs={stackCrumbs(s.Stack)}
+      summary={summary}
+      actions={<ActionButtons actions={serviceActions(s)} can={s.Can} />}
+    >
+      <Problems list={s.Problems} />
+      <Usage
+        of="services"
+        id={s.ID}
+        deploys={s.Deploys}
+        limits={{ Cores: s.CPULimit * s.Desired, Memory: s.MemoryLimit * s.Desired }}
+      />
+      <Tasks of={s} usage={usage.data} />
+      <LatestLogs query={"service:" + s.Name} />
+      <Section title="Settings">
+        <Facts of={(s.Settings ?? []).map(({ Path, Value }) => [Path, <code>{Value}</code>])} />
+      </Section>
+    </Page>
+  );
+}
+
+export function ServicePage({ name }: { name: string }) {
+  return <Loaded from={useView<Service>("service/" + name)}>{(service) => <Content service={service} />}</Loaded>;
+}

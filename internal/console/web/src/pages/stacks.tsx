@@ -1,0 +1,223 @@
+import { bytes, compareText, cores, dateTime, integer, matches, sum } from "../format";
+import { useView } from "../live";
+import { type Action, ActionButtons } from "../parts/action";
+import { Badge, Empty, Filter, Loaded, Page, Section } from "../parts/basics";
+import { TextField } from "../parts/form";
+import { Problems } from "../parts/problems";
+import { Services } from "../parts/services";
+import { type Column, Table } from "../parts/table";
+import { link, navigate, useParams } from "../router";
+import type { Overview, Revision, ServiceRow, Stack } from "../wire";
+import { NewStackButton } from "./overview";
+
+interface StackRow {
+  name: string;
+  services: ServiceRow[];
+}
+
+function groupByStack(overview: Overview): StackRow[] {
+  const stacks = new Map<string, StackRow>();
+  for (const service of Object.values(overview.Services ?? {})) {
+    const row = stacks.get(service.Stack) ?? { name: service.Stack, services: [] };
+    row.services.push(service);
+    if (row.name) stacks.set(row.name, row);
+  }
+
+  return [...stacks.values()].sort((a, b) => compareText(a.name, b.name));
+}
+
+/** Shows the worst state of a stack's services, and how many are in it. */
+function StackState({ services }: { services: ServiceRow[] }) {
+  for (const [state, tone] of Object.entries({
+    down: "critical",
+    failed: "critical",
+    short: "warning",
+    updating: "busy",
+    starting: "busy",
+  })) {
+    const affected = services.filter((s) => s.State === state).length;
+    if (affected > 0) return <Badge state={`${affected} ${state}`} tone={tone} />;
+  }
+
+  return <Badge state={services.every((s) => s.State === "stopped") ? "stopped" : "ok"} />;
+}
+
+const total = (row: StackRow, field: "Running" | "CPU" | "Memory") => sum(row.services, (s) => s[field]);
+
+const columns: Column<StackRow>[] = [
+  { title: "Stack", cell: (s) => <a href={link("stack", s.name)}>{s.name}</a>, sort: (s) => s.name },
+  { title: "State", cell: (s) => <StackState services={s.services} /> },
+  { title: "Services", kind: "number", cell: (s) => integer(s.services.length), sort: (s) => s.services.length },
+  { title: "Tasks", kind: "number", cell: (s) => integer(total(s, "Running")!), sort: (s) => total(s, "Running") },
+  { title: "Cores", kind: "number", cell: (s) => cores(total(s, "CPU")), sort: (s) => total(s, "CPU") },
+  { title: "Memory", kind: "number", cell: (s) => bytes(total(s, "Memory")), sort: (s) => total(s, "Memory") },
+];
+
+export function StacksPage() {
+  const { filter } = useParams();
+  const empty = filter ? (
+    <Empty title={`No stack matches "${filter}"`} />
+  ) : (
+    <Empty title="No stacks yet" command="shoal stack deploy -c compose.yaml NAME">
+      A stack is the services of one Compose file.
+    </Empty>
+  );
+
+  return (
+    <Loaded from={useView<Overview>("overview")}>
+      {(overview) => (
+        <Page
+          title="Stacks"
+          actions={
+            <>
+              <Filter label="Filter stacks" />
+              <NewStackButton overview={overview} />
+            </>
+          }
+        >
+          <Table
+            label="Stacks"
+            columns={columns}
+            rows={groupByStack(overview).filter((s) => matches(filter, s.name))}
+            rowKey={(s) => s.name}
+            empty={empty}
+          />
+        </Page>
+      )}
+    </Loaded>
+  );
+}
+
+function History({ stack }: { stack: Stack }) {
+  const revisions = stack.Revisions ?? [];
+  const rollBack = ({ Number }: Revision): Action => ({
+    name: "rollback-stack",
+    verb: "Roll back",
+    title: `Roll back to revision ${Number}`,
+    target: stack.Name,
+    read: () => ({ Revision: Number }),
+  });
+  const title = ({ Number }: Revision) =>
+    stack.Can?.includes("deploy") ? (
+      <a href={link("edit", stack.Name, { revision: String(Number) })}>Revision {Number}</a>
+    ) : (
+      `Revision ${Number}`
+    );
+
+  return (
+    <Section title="History">
+      <Table
+        label="Revisions"
+        rows={revisions}
+        rowKey={(r) => r.Number}
+        columns={[
+          { title: "Revision", cell: title },
+          { title: "Deployed", cell: (r) => dateTime(r.CreatedAt) },
+          {
+            title: "Actions",
+            kind: "actions",
+            cell: (r) =>
+              r === revisions[0] ? (
+                <Badge state="latest" tone="good" />
+              ) : (
+                <ActionButtons actions={[rollBack(r)]} can={stack.Can} />
+              ),
+          },
+        ]}
+        empty={
+          <Empty title="No revisions">
+            Each deploy with shoal or from this page adds one. Docker's client adds none.
+          </Empty>
+        }
+      />
+    </Section>
+  );
+}
+
+function rotateAction(kind: string, name: string): Action {
+  return {
+    name: "rotate-" + kind,
+    verb: "Rotate",
+    title: `Rotate ${kind} ${name}`,
+    target: name,
+    fields: (
+      <TextField label="New value" name="data" required hint="It is stored as typed, with any line break at its end." />
+    ),
+    read: (values) => ({ Data: values.data }),
+  };
+}
+
+function Resources({ stack }: { stack: Stack }) {
+  const rows = Object.entries({ network: stack.Networks, secret: stack.Secrets, config: stack.Configs }).flatMap(
+    ([kind, names]) => (names ?? []).map((name) => ({ kind, name })),
+  );
+
+  return (
+    <Section title="Networks, secrets and configs">
+      <Table
+        label="Networks, secrets and configs"
+        rows={rows}
+        rowKey={(r) => r.kind + r.name}
+        columns={[
+          { title: "Name", cell: (r) => r.name },
+          { title: "Kind", cell: (r) => r.kind },
+          {
+            title: "Actions",
+            kind: "actions",
+            cell: (r) => <ActionButtons actions={[rotateAction(r.kind, r.name)]} can={stack.Can} />,
+          },
+        ]}
+        empty={<Empty title="This stack has none of its own" />}
+      />
+    </Section>
+  );
+}
+
+function StackDetails({ stack }: { stack: Stack }) {
+  const { Name, Can } = stack;
+  const services = Object.values(stack.Services ?? {});
+  const remove: Action = {
+    name: "remove-stack",
+    verb: "Remove",
+    title: "Remove " + Name,
+    target: Name,
+    danger: true,
+    onDone: () => navigate(link("stacks")),
+  };
+  const actions = (
+    <>
+      <a class="button" href={link("logs", "", { q: "stack:" + Name })}>
+        Logs
+      </a>
+      <a class="button" href={link("activity", Name)}>
+        Activity
+      </a>
+      <ActionButtons actions={[remove]} can={Can} />
+      {Can?.includes("deploy") && (
+        <a class="button primary" href={link("edit", Name)}>
+          Edit
+        </a>
+      )}
+    </>
+  );
+
+  return (
+    <Page
+      title={Name}
+      crumbs={[["Stacks", link("stacks")]]}
+      summary={<StackState services={services} />}
+      actions={actions}
+    >
+      <Problems list={stack.Problems} />
+      <Services services={services} stack={Name} />
+      <div class="halves">
+        <History stack={stack} />
+        <Resources stack={stack} />
+      </div>
+    </Page>
+  );
+}
+
+export function StackPage({ name }: { name: string }) {
+  return <Loaded from={useView<Stack>("stack/" + name)}>{(stack) => <StackDetails stack={stack} />}</Loaded>;
+}

@@ -1,0 +1,125 @@
+import { useState } from "preact/hooks";
+import { asFailure, type Loadable, readLines, sleep, useWhileVisible } from "../api";
+import { count, integer, sortedByName } from "../format";
+import { Badge, Command, Empty, Loaded, Page, Prose } from "../parts/basics";
+import { Dialog, openDialog } from "../parts/dialog";
+import type { SwarmCard } from "../wire";
+
+const refreshInterval = 15_000;
+
+function useSwarms(): Loadable<Record<string, SwarmCard>> {
+  const [state, setState] = useState<Loadable<Record<string, SwarmCard>>>({});
+
+  function add(card: SwarmCard) {
+    // While a swarm is asked again, its last result stays.
+    const settled = card.Status || card.Error;
+    setState(({ data }) => ({ data: { ...data, [card.Name]: settled ? card : { ...data?.[card.Name], ...card } } }));
+  }
+
+  useWhileVisible(async (signal) => {
+    while (!signal.aborted) {
+      try {
+        for await (const cards of readLines<SwarmCard>("swarms", signal)) cards.forEach(add);
+      } catch (error) {
+        if (!signal.aborted) setState({ error: asFailure(error) });
+      }
+
+      await sleep(refreshInterval);
+    }
+  }, []);
+
+  return state;
+}
+
+function Health({ card: { Status, Error } }: { card: SwarmCard }) {
+  if (Error) return <Badge state="unreachable" tone="critical" />;
+  if (!Status) return <Badge state="asking" />;
+  if (Status.Unavailable) return <Badge state="no swarm" tone="idle" />;
+  if (Status.NoLeaderSince) return <Badge state="no leader" tone="critical" />;
+  if (Status.Alerts + Status.NodesDown + Status.ServicesShort > 0) return <Badge state="needs you" tone="warning" />;
+  return <Badge state="ok" />;
+}
+
+function Card({ card }: { card: SwarmCard }) {
+  const { Status: status } = card;
+  const problem = card.Error ?? status?.Unavailable;
+
+  return (
+    <li class="card padded column" data-row>
+      <div>
+        <div class="heading">
+          <h2>
+            {card.Current || card.URL ? <a href={card.Current ? "#/" : card.URL}>{card.Name}</a> : card.Name}{" "}
+            {card.Current && <small>this one</small>}
+          </h2>
+          <Health card={card} />
+        </div>
+        <small>{card.Host}</small>
+      </div>
+      {problem && <Prose text={problem} />}
+      {status && !problem && (
+        <ul>
+          <li>
+            {integer(status.Nodes - status.NodesDown)} of {count(status.Nodes, "node")} ready,{" "}
+            {count(status.Managers, "manager")}
+          </li>
+          <li>
+            {count(status.Services, "service")}, {integer(status.ServicesShort)} short of tasks
+          </li>
+          <li>{count(status.Alerts, "open alert")}</li>
+        </ul>
+      )}
+      {card.Connect && (
+        <details>
+          <summary>Connect from another machine</summary>
+          <Command text={card.Connect} />
+        </details>
+      )}
+    </li>
+  );
+}
+
+function AddDialog() {
+  return (
+    <Dialog title="Add a swarm">
+      <p>To create one from machines that you reach by SSH, run this in a terminal:</p>
+      <Command text="shoal up root@HOST1 root@HOST2 root@HOST3" />
+      <p>To adopt one that exists, name one of its managers:</p>
+      <Command text="shoal up root@MANAGER" />
+    </Dialog>
+  );
+}
+
+export function SwarmsPage() {
+  const swarms = useSwarms();
+  if (swarms.error?.status === 404) {
+    return (
+      <Page title="Swarms">
+        <Empty title="A team's console shows one swarm" command="shoal console">
+          To see all your contexts on one page, run this on your own machine.
+        </Empty>
+      </Page>
+    );
+  }
+
+  return (
+    <Loaded from={swarms}>
+      {(cards) => (
+        <Page
+          title="Swarms"
+          actions={
+            <button class="primary" onClick={() => openDialog(<AddDialog />)}>
+              Add a swarm
+            </button>
+          }
+        >
+          <ul class="swarms">
+            {sortedByName(cards).map((card) => (
+              <Card key={card.Name} card={card} />
+            ))}
+          </ul>
+        </Page>
+      )}
+    </Loaded>
+  );
+}

@@ -1,0 +1,197 @@
+// Actions on the swarm. Each shows what it will do, and applies only what was shown.
+
+import { useEffect, useRef, useState } from "preact/hooks";
+import { asFailure, Failure, post } from "../api";
+import { useObstacle } from "../live";
+import type { Change, Input, Outcome, Preview } from "../wire";
+import { type Children, ErrorNotice, Notice, Prose } from "./basics";
+import { closeDialog, Dialog, openDialog, showToast } from "./dialog";
+import { readForm, type Values } from "./form";
+
+const typingPause = 300;
+
+interface Plan {
+  input?: Input;
+  preview?: Preview | null;
+  error?: Failure;
+  busy?: boolean;
+}
+
+/** Applies an action and reports its outcome. */
+export async function perform(action: string, input: Partial<Input>) {
+  showToast((await post<Outcome>("actions/" + action, input)).Message);
+}
+
+function describeApplyError(error: Failure): Failure {
+  if (error.preview)
+    return new Failure("Somebody changed this in the meantime, so nothing was applied. Check the new changes below.");
+  if (error.status === 0)
+    return new Failure(
+      "There was no response, so the change may or may not have been applied. Check before you repeat it.",
+    );
+  return error;
+}
+
+/** Holds the preview of an action. A response to anything but the latest input is dropped. */
+export function usePlan(action: string) {
+  const [plan, setPlan] = useState<Plan>({});
+  const generation = useRef(0);
+  const obstacle = useObstacle();
+  const ready = Boolean(plan.preview?.Changes?.length) && !plan.busy && !obstacle;
+
+  function discard() {
+    generation.current++;
+    setPlan({});
+  }
+
+  function begin(pending: Plan): (result: Plan) => void {
+    const own = ++generation.current;
+    setPlan({ ...pending, busy: true });
+    return (result) => own === generation.current && setPlan(result);
+  }
+
+  async function request(makeInput: () => Input) {
+    const finish = begin({});
+    try {
+      const input = makeInput();
+      finish({ input, preview: await post<Preview>(`actions/${action}/preview`, input) });
+    } catch (error) {
+      finish({ error: asFailure(error) });
+    }
+  }
+
+  /** Reports whether the previewed change was applied. */
+  async function apply(): Promise<boolean> {
+    if (!ready) return false;
+
+    const { input, preview } = plan;
+    const finish = begin({ input, preview });
+    try {
+      await perform(action, { ...input, Basis: preview!.Basis });
+      return true;
+    } catch (thrown) {
+      const error = asFailure(thrown);
+      finish({ input, preview: error.preview ?? preview, error: describeApplyError(error) });
+      return false;
+    }
+  }
+
+  return { ...plan, obstacle, ready, discard, request, apply };
+}
+
+function ChangeItem({ change }: { change: Change }) {
+  const tone = { create: "good", remove: "critical" }[change.Action] ?? "busy";
+  return (
+    <li>
+      <p>
+        <span class={"badge " + tone}>{change.Action}</span> {change.Kind} <strong>{change.Name}</strong>
+      </p>
+      {change.Fields?.map(({ Path, From, To }) => (
+        <p class="changed">
+          <span class="muted">{Path}</span> {From ? <del>{From}</del> : "unset"} → {To ? <ins>{To}</ins> : "unset"}
+        </p>
+      ))}
+      {change.Effect && <p>{change.Effect}</p>}
+    </li>
+  );
+}
+
+export function PlanView({ plan: { preview, error, busy, obstacle } }: { plan: ReturnType<typeof usePlan> }) {
+  return (
+    <div class="column" aria-live="polite">
+      {obstacle && <Notice tone="warning">{obstacle}</Notice>}
+      <ErrorNotice error={error} />
+      {preview?.Warnings?.map((text) => (
+        <Notice tone="warning">
+          <Prose text={text} />
+        </Notice>
+      ))}
+      {preview &&
+        (preview.Changes?.length ? (
+          <ul class="card changes">
+            {preview.Changes.map((change) => (
+              <ChangeItem change={change} />
+            ))}
+          </ul>
+        ) : (
+          <p class="muted">This changes nothing.</p>
+        ))}
+      {busy && <p class="muted">{preview ? "Applying…" : "Working out what will change…"}</p>}
+    </div>
+  );
+}
+
+export interface Action {
+  /** As in the server's table of actions. */
+  name: string;
+  verb: string;
+  title: string;
+  target: string;
+  danger?: boolean;
+  fields?: Children;
+  /** Turns the values of the fields into arguments, or throws a Failure. */
+  read?: (values: Values) => Partial<Input>;
+  onDone?: () => void;
+}
+
+function ActionDialog({ name, verb, title, target, danger, fields, read, onDone }: Action) {
+  const plan = usePlan(name);
+  const form = useRef<HTMLFormElement>(null);
+  const [edits, setEdits] = useState(0);
+
+  useEffect(() => {
+    const request = () =>
+      form.current?.checkValidity() && plan.request(() => ({ Target: target, ...read?.(readForm(form.current!)) }));
+    const timer = setTimeout(request, edits && typingPause);
+    return () => clearTimeout(timer);
+  }, [edits, plan.obstacle]);
+
+  function edit() {
+    plan.discard();
+    setEdits((n) => n + 1);
+  }
+
+  async function submit(event: Event) {
+    event.preventDefault();
+    const applied = await plan.apply();
+    if (!applied || !form.current) return;
+
+    closeDialog();
+    onDone?.();
+  }
+
+  return (
+    <Dialog title={title}>
+      <form ref={form} class="column" onInput={edit} onSubmit={submit}>
+        {fields}
+        <PlanView plan={plan} />
+        <div class="controls end">
+          <button type="button" onClick={closeDialog}>
+            Cancel
+          </button>
+          <button class={danger ? "danger" : "primary"} aria-disabled={!plan.ready}>
+            {verb}
+          </button>
+        </div>
+      </form>
+    </Dialog>
+  );
+}
+
+export const openAction = (action: Action) => openDialog(<ActionDialog {...action} />);
+
+/** Shows a button for each of the actions that the user can take. */
+export function ActionButtons({ actions, can }: { actions: Action[]; can?: string[] | null }) {
+  const obstacle = useObstacle();
+  return (
+    <>
+      {actions
+        .filter((action) => can?.includes(action.name))
+        .map((action) => (
+          <button key={action.name} aria-label={action.title} title={obstacle} onClick={() => openAction(action)}>
+            {action.verb}
+          </button>
+        ))}
+    </>
+  );
+}
