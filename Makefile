@@ -36,7 +36,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart lint check test soak chaos updates flood upgrades picture edge aws networks bench cost debian packages cross from-source install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart web-tools browser screenshots lint check test soak chaos updates flood upgrades picture edge aws networks bench cost debian packages cross from-source install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -108,7 +108,26 @@ down: $(LAB) ## remove everything of the lab
 quickstart: prereqs build images ## a first session, on a lab of three hosts
 	@$(LAB) quickstart
 
-lint: ## format, vet, staticcheck, revive and known vulnerabilities
+WEB = internal/console/web
+
+# Only the checks of the console's page need these. Building it does not.
+web-tools: $(WEB)/node_modules/.package-lock.json ## Chromium, TypeScript, Prettier and axe-core
+	@$(MAKE) -s prereqs PREREQS=chromium:chromium
+
+$(WEB)/node_modules/.package-lock.json: $(WEB)/package-lock.json
+	@command -v npm >/dev/null || $(MAKE) -s prereqs PREREQS=npm:npm
+	cd $(WEB) && npm ci --no-audit --no-fund
+
+browser: prereqs web-tools build images ## the console's pages and stories on every screen, by mouse and by keyboard
+	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./$(WEB)/... -count=1 -v -timeout 30m
+	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./lab -run TestConsoleStories -count=1 -v -timeout 30m
+
+screenshots: web-tools ## the console's pictures in docs/console
+	@$(MAKE) -s prereqs PREREQS=/usr/share/fonts/opentype/inter:fonts-inter
+	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURES=$(CURDIR)/docs/console go test ./$(WEB) -run 'TestPictures$$' -count=1
+
+lint: $(WEB)/node_modules/.package-lock.json ## format, vet, staticcheck, revive, tsc and known vulnerabilities
+	cd $(WEB) && npm run --silent lint
 	@unformatted=$$(gofmt -l $$(git ls-files -co --exclude-standard '*.go')); \
 	[ -z "$$unformatted" ] || { echo "Not formatted by gofmt:"; echo "$$unformatted"; exit 1; }
 	go vet ./...
@@ -133,7 +152,7 @@ clients: ## the stock docker client, buildx, Compose and Traefik's provider for 
 		-ldflags "-X github.com/docker/buildx/version.Version=$$(go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
 	CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
 
-test: prereqs bin/sshd bin/bind9 build bin/nfpm images clients ## every test, the lab's among them (they need root)
+test: prereqs web-tools bin/sshd bin/bind9 build bin/nfpm images clients ## every test, the lab's among them (they need root)
 	go run ./lab/cmd/testrun -race
 
 SEED ?=
