@@ -55,10 +55,19 @@ func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err er
 		return "", nil, err
 	}
 
+	api, _ := newToyAPI(ctl)
+	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: api}
+	done := make(chan error, 1)
+	go func() { done <- s.Serve(l) }()
+	e.Defer(func() { s.Close(); <-done })
+	return sock, ctl, nil
+}
+
+func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 	eng, sw := apitest.NewEngine(), apitest.NewSwarm()
 	sw.Active = true
 	runs := serverdryrun.New(serverdryrun.Config{Control: ctl, Host: func() []network.Inspect { return nil }})
-	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: runs.Wrap(httpapi.New(httpapi.Config{
+	return runs.Wrap(httpapi.New(httpapi.Config{
 		Containers: eng,
 		Images:     eng,
 		Host:       apitest.Host{},
@@ -66,11 +75,7 @@ func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err er
 		Control:    ctl,
 		Networks:   &swarmNetworks{control: ctl},
 		DryRuns:    runs,
-	}))}
-	done := make(chan error, 1)
-	go func() { done <- s.Serve(l) }()
-	e.Defer(func() { s.Close(); <-done })
-	return sock, ctl, nil
+	})), runs
 }
 
 // swarmNetworks implements [httpapi.Networks] for swarm-scoped networks only.

@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/console/view"
 	"shoal.dev/shoal/internal/console/wire"
 	"shoal.dev/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -60,7 +61,12 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 	}
 	p := &wire.Preview{Changes: view.DescribeChanges(changes, c.base.Records, after), Warnings: c.warnings}
 
-	// The basis leaves out the effects on tasks. Those of a failing service change too often to be confirmed.
+	p.Basis, err = c.hashBasis(changes, p.Changes)
+	return p, err
+}
+
+// hashBasis leaves out the effects on tasks. Those of a failing service change too often to be confirmed.
+func (c *call) hashBasis(changes []httpapi.DryRunChange, described []wire.Change) (string, error) {
 	input := c.input
 	input.Basis = ""
 	basis := []any{input}
@@ -69,16 +75,18 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 		if version, ok := versions[change.ID]; ok {
 			basis = append(basis, version)
 		}
+		if s, ok := store.Get[*cluster.Service](c.base.Records, change.ID); ok && change.Tasks.Runs {
+			basis = append(basis, s.JobStatus) // a run leaves the version as it is
+		}
 	}
-	for _, change := range p.Changes {
+	for _, change := range described {
 		change.Effect = ""
 		basis = append(basis, change)
 	}
 
 	hash := sha256.New()
-	err = json.NewEncoder(hash).Encode(basis)
-	p.Basis = hex.EncodeToString(hash.Sum(nil))
-	return p, err
+	err := json.NewEncoder(hash).Encode(basis)
+	return hex.EncodeToString(hash.Sum(nil)), err
 }
 
 // confirm checks that the action would still do what the user saw, and guards c.api against later changes.

@@ -1,6 +1,8 @@
 package console
 
 import (
+	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -24,7 +26,9 @@ import (
 const (
 	// maxShellFrame limits a paste, in bytes.
 	maxShellFrame = 1 << 20
-	shellScript   = "command -v bash >/dev/null && exec bash; exec sh"
+	// shellScript first prints the PID for [shell.hangUp].
+	shellScript   = "echo $$; command -v bash >/dev/null && exec bash; exec sh"
+	hangUpTimeout = 10 * time.Second
 )
 
 // serveShell connects a WebSocket to a shell in a task. A page cannot read a refused handshake, so errors are messages.
@@ -55,6 +59,7 @@ func (s *Server) serveShell(w http.ResponseWriter, r *http.Request) error {
 // shell is a running exec with a terminal.
 type shell struct {
 	api      engineClient
+	taskID   string
 	path     string // of the exec in the Engine API
 	terminal io.ReadWriteCloser
 }
@@ -80,10 +85,18 @@ func (s *Server) runShell(ctx context.Context, page *websocket.Conn, params url.
 		sh.forwardInput(ctx, page)
 	}()
 
-	_, _ = io.Copy(page, sh.terminal) // the exec's state tells why it ended
+	output := bufio.NewReader(sh.terminal)
+	first, _ := output.ReadSlice('\n')
+	pid, err := strconv.ParseUint(strings.TrimSpace(string(first)), 10, 32)
+	if err != nil {
+		return nil, fmt.Errorf("cannot start sh, which the task's image must have: %s", bytes.TrimSpace(first))
+	}
+
+	_, _ = io.Copy(page, output) // the exec's state tells why it ended
 
 	var state container.ExecInspectResponse
 	if sh.api.do(ctx, http.MethodGet, sh.path+"/json", nil, &state) != nil || state.Running || state.ExitCode == nil {
+		sh.hangUp(ctx, pid)
 		return nil, errors.New("the connection to the task has ended")
 	}
 	return state.ExitCode, nil
@@ -123,7 +136,7 @@ func (s *Server) startShell(ctx context.Context, params url.Values) (*shell, err
 	if !ok {
 		return nil, errors.Join(errors.New("the task's node opened no terminal"), body.Close())
 	}
-	return &shell{api: s.engine(), path: path, terminal: terminal}, nil
+	return &shell{s.engine(), id, path, terminal}, nil
 }
 
 // authorizeShell returns the ID of the task if ctx's person may have a shell in it.
@@ -165,5 +178,19 @@ func (sh *shell) forwardInput(ctx context.Context, page *websocket.Conn) {
 		if forward.Receive(page, nil) != nil {
 			return
 		}
+	}
+}
+
+// hangUp ends the shell and its jobs, as closing a terminal would. As in Docker, an exec outlives its client.
+func (sh *shell) hangUp(ctx context.Context, pid uint64) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hangUpTimeout)
+	defer cancel()
+
+	// If this fails, the shell ends with its task.
+	var created container.ExecCreateResponse
+	request := container.ExecCreateRequest{Cmd: []string{"sh", "-c", fmt.Sprint("kill -HUP ", pid)}}
+	if sh.api.do(ctx, http.MethodPost, "/containers/"+sh.taskID+"/exec", request, &created) == nil {
+		start := container.ExecStartRequest{Detach: true}
+		_ = sh.api.do(ctx, http.MethodPost, "/exec/"+url.PathEscape(created.ID)+"/start", start, nil)
 	}
 }

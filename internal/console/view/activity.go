@@ -2,7 +2,9 @@ package view
 
 import (
 	"slices"
+	"strings"
 
+	"shoal.dev/shoal/internal/audit"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/console/wire"
 	"shoal.dev/shoal/internal/store"
@@ -21,6 +23,18 @@ func (r Reader) Activity(stack string) *wire.Activity {
 	slices.SortStableFunc(entries, newestFirst)
 	entries = entries[:min(len(entries), maxEntries)]
 
+	for _, a := range audit.List(r.Records, r.Person, cluster.AuditQuery{Stack: stack, Limit: maxEntries}) {
+		entries = append(entries, wire.ActivityEntry{
+			At:    a.CreatedAt,
+			Who:   a.Who,
+			Kind:  string(a.Object),
+			Name:  a.Name,
+			Stack: a.Stack,
+			What:  strings.TrimSuffix(a.Action+": "+a.Detail, ": "),
+		})
+	}
+
+	slices.SortStableFunc(entries, newestFirst)
 	return &wire.Activity{Entries: entries}
 }
 

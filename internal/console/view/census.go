@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -11,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/console/wire"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/edge/labels"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -88,6 +90,7 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 		Desired: int(status.DesiredTasks),
 		Image:   imageOf(&svc.Spec.TaskTemplate),
 		Ports:   publishedPorts(svc),
+		URLs:    siteURLs(svc),
 		Load:    s.loadOf(svc.ID),
 	}}
 
@@ -127,6 +130,30 @@ func publishedPorts(svc *cluster.Service) (ports []string) {
 		}
 	}
 	return ports
+}
+
+func siteURLs(svc *cluster.Service) (urls []string) {
+	if !labels.WantEdge(svc.Spec.Labels) {
+		return nil
+	}
+
+	schemes := map[string]string{} // by host
+	for _, router := range labels.ParseRules(svc.Spec.Labels).Routers {
+		for _, host := range router.Hosts {
+			schemes[host] = cmp.Or(schemes[host], "http")
+			if router.HTTPS {
+				schemes[host] = "https"
+			}
+		}
+	}
+
+	for host, scheme := range schemes {
+		if !strings.Contains(host, "*") {
+			urls = append(urls, scheme+"://"+host)
+		}
+	}
+	slices.Sort(urls)
+	return urls
 }
 
 // slotsOf returns the slots of a service or of a job's current run.

@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/console/wire"
@@ -27,9 +31,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 	}
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
 	r.addStackObjects(out)
-	for _, c := range r.listRevisions(name) {
-		out.Revisions = append(out.Revisions, wire.Revision{Number: revisionNumber(c), CreatedAt: c.CreatedAt})
-	}
+	out.Revisions = describeRevisions(r.listRevisions(name))
 
 	if len(out.Services)+len(out.Networks)+len(out.Secrets)+len(out.Configs)+len(out.Revisions) == 0 {
 		return nil, notFound("stack", name)
@@ -77,6 +79,51 @@ func (s *Swarm) listRevisions(stack string) (revisions []*cluster.Config) {
 		return cmp.Compare(revisionNumber(b), revisionNumber(a))
 	})
 	return revisions
+}
+
+func describeRevisions(configs []*cluster.Config) []wire.Revision {
+	out := make([]wire.Revision, len(configs))
+	var previous map[string]swarm.ServiceSpec
+	for i, c := range slices.Backward(configs) {
+		var stored struct{ Services map[string]swarm.ServiceSpec }
+		out[i] = wire.Revision{Number: revisionNumber(c), CreatedAt: c.CreatedAt, Summary: "unreadable"}
+		if json.Unmarshal(c.Spec.Data, &stored) == nil {
+			out[i].Summary = summarizeRevision(previous, stored.Services)
+		}
+		previous = stored.Services
+	}
+	return out
+}
+
+// maxSummaryParts limits the services that a revision's summary names.
+const maxSummaryParts = 3
+
+func summarizeRevision(from, to map[string]swarm.ServiceSpec) string {
+	if from == nil {
+		return Count(len(to), "service")
+	}
+
+	all := maps.Clone(from)
+	maps.Copy(all, to)
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		old, existed := from[name]
+		switch spec, exists := to[name]; {
+		case !existed:
+			parts = append(parts, name+" added")
+		case !exists:
+			parts = append(parts, name+" removed")
+		case imageOf(&old.TaskTemplate) != imageOf(&spec.TaskTemplate):
+			parts = append(parts, name+" to "+imageOf(&spec.TaskTemplate))
+		case !reflect.DeepEqual(old, spec):
+			parts = append(parts, name+" changed")
+		}
+	}
+
+	if more := len(parts) - maxSummaryParts; more > 0 {
+		parts = append(parts[:maxSummaryParts], fmt.Sprint("and ", more, " more"))
+	}
+	return strings.Join(parts, ", ")
 }
 
 // LatestRevision returns the number of a stack's newest revision, or 0.

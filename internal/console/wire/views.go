@@ -80,6 +80,7 @@ type ServiceRow struct {
 	Running, Desired int
 	Image            string   // without the digest
 	Ports            []string `json:",omitempty"` // such as "8080:80/tcp"
+	URLs             []string `json:",omitempty"` // of the host names in its labels
 	Load
 }
 
@@ -158,6 +159,7 @@ type Stack struct {
 // Revision summarizes a deploy of a stack.
 type Revision struct {
 	Number    int
+	Summary   string // how it differs from the one before, such as "shop_api to api:3.5"
 	CreatedAt time.Time
 }
 

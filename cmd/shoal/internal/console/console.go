@@ -18,6 +18,7 @@ import (
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
 	"github.com/pkg/browser"
 	"github.com/spf13/cobra"
 
@@ -49,6 +50,11 @@ once.`,
 		Args:                  cli.NoArgs,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			// The API client has the best advice for a daemon that cannot be reached.
+			if _, err := dockerCLI.Client().Ping(cmd.Context(), client.PingOptions{}); err != nil {
+				return err
+			}
+
 			swarms, err := listSwarms()
 			if err != nil {
 				return err

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/console"
+	"shoal.dev/shoal/internal/console/view"
+	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/internal/roles"
+)
+
+// operatorConsole is a manager's console that runs this client, for an operator of the stack shop.
+type operatorConsole struct {
+	t      *testing.T
+	server *console.Server
+}
+
+func newOperatorConsole(t *testing.T) operatorConsole {
+	ctl, stop, err := startToySwarm()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(stop)
+
+	program, err := exec.LookPath("shoal") // see TestMain
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// The console passes on no variables, and by default the race detector sleeps at exit.
+	wrapper := filepath.Join(t.TempDir(), "shoal")
+	script := fmt.Appendf(nil, "#!/bin/sh\nGORACE=atexit_sleep_ms=0 exec %q \"$@\"\n", program)
+	if err := os.WriteFile(wrapper, script, 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	cfg := console.Config{Client: wrapper, Observe: func() (*view.Swarm, error) {
+		snap, err := ctl.Snapshot(t.Context())
+		return &view.Swarm{Records: snap}, err
+	}}
+	cfg.API, cfg.DryRuns = newToyAPI(ctl)
+	return operatorConsole{t, console.New(cfg)}
+}
+
+// expect sends a request and checks that the response contains the texts. It returns a preview's basis.
+func (c operatorConsole) expect(path string, in *wire.Input, texts ...string) string {
+	c.t.Helper()
+	method := http.MethodGet
+	if in != nil {
+		method = http.MethodPost
+	}
+
+	body, _ := json.Marshal(in)
+	ctx := roles.WithPerson(c.t.Context(), roles.Person{Name: "anna", Grants: []cluster.Grant{"operator:shop"}})
+	w := httptest.NewRecorder()
+	c.server.ServeHTTP(w, httptest.NewRequestWithContext(ctx, method, "/api/"+path, bytes.NewReader(body)))
+	for _, text := range texts {
+		if !strings.Contains(w.Body.String(), text) {
+			c.t.Fatalf("%s: got %s, want %s in it", path, w.Body, text)
+		}
+	}
+
+	var p wire.Preview
+	_ = json.Unmarshal(w.Body.Bytes(), &p)
+	return p.Basis
+}
+
+// apply previews an action, expects the texts in the preview, and confirms it.
+func (c operatorConsole) apply(action string, in *wire.Input, texts ...string) {
+	c.t.Helper()
+	in.Basis = c.expect("actions/"+action+"/preview", in, texts...)
+	c.expect("actions/"+action, in, `{"Message":`)
+}
+
+func shopStack(settings string, attachments ...wire.File) *wire.Input {
+	text := "secrets: {key: {file: key.txt}}\nservices:\n  api: {secrets: [key], " + settings + "}\n"
+	return &wire.Input{Target: "shop", Files: []wire.File{{Name: "shop.yaml", Text: text}}, Attachments: attachments}
+}
+
+func TestConsoleChangesStacks(t *testing.T) {
+	c := newOperatorConsole(t)
+	key := wire.File{Name: "key.txt", Text: "one"}
+	c.expect("actions/deploy/preview", shopStack("imag: a", key), `"Status":400`, "shop.yaml:3")
+	c.expect("actions/deploy/preview", shopStack("image: a, volumes: ['/srv:/srv']", key), `"Status":400`, "bind")
+	c.expect("views/stack/shop", nil, "not found")
+
+	c.apply("deploy", shopStack("image: 'api:1', mem_limit: 1g", key), "Networks[shop_default]", `"To":"1GiB"`)
+	c.expect("views/source/shop", nil, `"Latest":1`, "mem_limit")
+
+	// The second of two editors sees the change of the first, whose deploy also rotates the secret.
+	second := shopStack("image: 'api:3'")
+	second.Revision = 1
+	second.Basis = c.expect("actions/deploy/preview", second, `"From":"api:1"`, "keeps its content")
+	key.Text = "two"
+	c.apply("deploy", shopStack("image: 'api:2'", key), "shop_key.v1")
+	c.expect("actions/deploy", second, `"Status":409`, `"From":"api:2"`, "is at revision 2")
+
+	c.apply("rotate-secret", &wire.Input{Target: "shop_key", Data: "three"}, "shop_key.v2", "shop_api")
+	c.apply("rollback-stack", &wire.Input{Target: "shop", Revision: 1}, `"To":"api:1"`)
+	c.expect("views/stack/shop", nil, `"Number":3,"Summary":"shop_api to api:1"`, `"Secrets":["shop_key"]`)
+
+	c.apply("remove-stack", &wire.Input{Target: "shop"}, `"Action":"remove","Name":"shop_api"`)
+	c.expect("views/service/shop_api", nil, "not found")
+}
