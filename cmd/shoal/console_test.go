@@ -92,6 +92,9 @@ func TestConsoleChangesStacks(t *testing.T) {
 	key := wire.File{Name: "key.txt", Text: "one"}
 	c.expect("actions/deploy/preview", shopStack("imag: a", key), `"Status":400`, "shop.yaml:3")
 	c.expect("actions/deploy/preview", shopStack("image: a, volumes: ['/srv:/srv']", key), `"Status":400`, "bind")
+	onHost := shopStack("image: a", key) // roles do not cover a host's own networks
+	onHost.Files[0].Text += "networks: {default: {driver: bridge}}\n"
+	c.expect("actions/deploy/preview", onHost, `"Status":400`, "network")
 	c.expect("views/stack/shop", nil, "not found")
 
 	c.apply("deploy", shopStack("image: 'api:1', mem_limit: 1g", key), "Networks[shop_default]", `"To":"1GiB"`)
@@ -100,13 +103,13 @@ func TestConsoleChangesStacks(t *testing.T) {
 	// The second of two editors sees the change of the first, whose deploy also rotates the secret.
 	second := shopStack("image: 'api:3'")
 	second.Revision = 1
-	second.Basis = c.expect("actions/deploy/preview", second, `"From":"api:1"`, "keeps its content")
+	second.Basis = c.expect("actions/deploy/preview", second, `"From":"api:1@`, "keeps its content")
 	key.Text = "two"
 	c.apply("deploy", shopStack("image: 'api:2'", key), "shop_key.v1")
-	c.expect("actions/deploy", second, `"Status":409`, `"From":"api:2"`, "is at revision 2")
+	c.expect("actions/deploy", second, `"Status":409`, `"From":"api:2@`, "is at revision 2")
 
 	c.apply("rotate-secret", &wire.Input{Target: "shop_key", Data: "three"}, "shop_key.v2", "shop_api")
-	c.apply("rollback-stack", &wire.Input{Target: "shop", Revision: 1}, `"To":"api:1"`)
+	c.apply("rollback-stack", &wire.Input{Target: "shop", Revision: 1}, `"To":"api:1@`)
 	c.expect("views/stack/shop", nil, `"Number":3,"Summary":"shop_api to api:1"`, `"Secrets":["shop_key"]`)
 
 	c.apply("remove-stack", &wire.Input{Target: "shop"}, `"Action":"remove","Name":"shop_api"`)

@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/net/websocket"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/console/wire"
 	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/roles"
@@ -155,6 +156,10 @@ func (s *Server) authorizeShell(ctx context.Context, taskID string) (string, err
 	}
 	if task.State != "running" {
 		return "", fmt.Errorf("task %s is %s: a shell needs a running task", task.Name, task.State)
+	}
+
+	if personOf(ctx).May(roles.Administer, "") && !swarm.Records.HasLevel(cluster.Level3) {
+		return task.ID, nil // there is no audit yet, and an older leader would refuse the request
 	}
 
 	// This checks the fence and writes the audit entry.

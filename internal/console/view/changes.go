@@ -125,8 +125,8 @@ func describeFields(fields []httpapi.DryRunField, snaps ...*store.Snapshot) (out
 		path := strings.TrimPrefix(strings.TrimPrefix(f.Path, "TaskTemplate."), "ContainerSpec.")
 		out = append(out, wire.Field{
 			Path: names.Replace(path),
-			From: withUnit(path, names.Replace(f.From)),
-			To:   withUnit(path, names.Replace(f.To)),
+			From: formatValue(path, names.Replace(f.From)),
+			To:   formatValue(path, names.Replace(f.To)),
 		})
 	}
 
@@ -157,7 +157,14 @@ var durationPath = sync.OnceValue(func() *regexp.Regexp {
 		`^(StopGrace|(Healthcheck|RestartPolicy|\w+Config)\.(Start)?)(Period|Interval|Timeout|Delay|Window|Monitor)$`)
 })
 
-func withUnit(path, value string) string {
+// shortDigest is the length at which digests are cut, as in Docker's lists.
+const shortDigest = len("sha256:") + 12
+
+func formatValue(path, value string) string {
+	if name, digest, ok := strings.Cut(value, "@"); ok && path == "Image" && len(digest) > shortDigest {
+		return name + "@" + digest[:shortDigest] + "…"
+	}
+
 	n, err := strconv.ParseInt(value, 10, 64)
 	isResource := strings.HasPrefix(path, "Resources.")
 	switch {

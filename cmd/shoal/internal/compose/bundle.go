@@ -48,7 +48,7 @@ func (a *adapter) takeContent(kind, name string, o *types.FileObjectConfig) (dat
 	case o.File == os.DevNull:
 		inline := a.inline[kind+"/"+name]
 		data, ok = []byte(inline.data), !inline.missing
-	case a.bundle == nil, o.External.External, o.File == "", kind == "secret" && o.Driver != "":
+	case a.bundle == nil, o.External.External, o.File == "":
 		return nil, true
 	default:
 		text, err := a.bundle.readFile(o.File)

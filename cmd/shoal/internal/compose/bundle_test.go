@@ -26,7 +26,7 @@ func TestBundleReadsNothingOfTheHost(t *testing.T) {
 		{"extends: {file: FILE, service: a}", "", "extends is refused"},
 		{"", "include: [FILE]", "not allowed"},
 		{"", "secrets: {s: {file: FILE}}", "secret s must exist and keeps its content"},
-		{"", "secrets: {s: {file: FILE, driver: d}}", `"Driver":{"Name":"d"}`},
+		{"", "secrets: {s: {file: FILE, driver: d}}", "conflict"},
 		{"", "secrets: {s: {environment: LOCAL}}", "secret s must exist"},
 		{"", "configs: {c: {file: .env}}", "config c must exist"},
 		{"environment: [LOCAL]", "", `"Env":["LOCAL"]`},
