@@ -65,7 +65,8 @@ var layers = []struct {
 	{"internal/edge", nil},
 	{"internal/edge/routes", []string{"internal/cluster", "internal/edge", "internal/edge/labels", "internal/store"}},
 	{"internal/edge/*", []string{"internal/edge"}},
-	{"internal/alertrules", []string{"internal/cluster", "internal/edge/routes", "internal/store", "internal/usage"}},
+	{"internal/alertrules", []string{"internal/homes",
+		"internal/cluster", "internal/edge/routes", "internal/store", "internal/usage"}},
 	{"internal/notify", []string{"internal/cluster", "internal/store", "internal/timespec"}},
 	{"internal/acme", []string{"internal/cluster", "internal/dnszone", "internal/edge", "internal/edge/routes",
 		"internal/store"}},
@@ -129,7 +130,8 @@ var layers = []struct {
 	{"internal/httpapi/*", nil},
 	{"internal/httpapi", []string{"internal/logquery", "internal/usage", "internal/httpapi/*", "internal/control", "internal/cluster", "internal/doctor", "internal/engine", "internal/release"}},
 	// The simulator has no kernel, no container and no wiring.
-	{"internal/sim", []string{"internal/agent", "internal/cluster", "internal/consensus", "internal/control", "internal/dispatch",
+	{"internal/sim", []string{"internal/homes",
+		"internal/agent", "internal/cluster", "internal/consensus", "internal/control", "internal/dispatch",
 		"internal/dispatch/protocol", "internal/engine", "internal/engine/fake", "internal/network", "internal/network/fake",
 		"internal/reconcile", "internal/reconcile/*", "internal/store"}},
 	// Its upper level runs whole daemons as they are wired, on engines and kernels that are fakes.
@@ -146,7 +148,8 @@ var layers = []struct {
 	// Except doctor, which also works without a daemon.
 	{"cmd/shoal/internal/doctor", []string{"cmd/shoal/internal/daemon", "internal/doctor"}},
 	// And machines, which installs the daemon.
-	{"cmd/shoal/internal/machines", []string{"cmd/shoal/internal/daemon", "internal/doctor", "internal/release",
+	{"cmd/shoal/internal/machines", []string{"cmd/shoal/internal/volume",
+		"cmd/shoal/internal/daemon", "internal/doctor", "internal/release",
 		"internal/retire", "internal/setup"}},
 	// And compose, which checks files as a manager would.
 	{"cmd/shoal/internal/compose", []string{"cmd/shoal/internal/edge", "internal/cluster", "internal/runnable", "internal/template"}},
@@ -217,7 +220,7 @@ var foreign = []struct {
 
 // pure lists the packages whose answers depend on their arguments alone: they read no clock and no randomness, and
 // touch neither files nor the network.
-var pure = []string{"internal/alertrules", "internal/console/view",
+var pure = []string{"internal/homes", "internal/alertrules", "internal/console/view",
 	"internal/logquery", "internal/edge", "internal/edge/labels", "internal/edge/routes",
 	"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron", "internal/timespec", "internal/usage"}
 

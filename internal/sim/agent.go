@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/reconcile/liveness"
 	"shoal.dev/shoal/internal/store"
 )
@@ -27,6 +28,7 @@ type agent struct {
 	version       uint64 // store version of its assignments
 	tasks         map[string]*localTask
 	routes        map[string]string // task ID by address
+	disks         map[string]*disk  // by volume name
 }
 
 // localTask is a node's view of a task.
@@ -41,6 +43,7 @@ type localTask struct {
 	draining bool // it keeps running although it should stop
 	reported swarm.TaskState
 	exitAt   time.Time // zero: never
+	volumes  []string
 }
 
 // running reports whether the task's container is running.
@@ -82,6 +85,9 @@ func (a *agent) step() {
 
 	for _, id := range slices.Sorted(maps.Keys(a.tasks)) {
 		a.advanceTask(a.tasks[id], now)
+		if a.tasks[id].running() {
+			a.writeVolumes(a.tasks[id])
+		}
 	}
 
 	if a.connected {
@@ -110,6 +116,8 @@ func (a *agent) fetchAssignments() {
 	}
 
 	a.version = snap.Index()
+	a.applyVolumes(snap)
+
 	assigned := map[string]*cluster.Task{}
 	for t := range snap.TasksByNode(a.id) {
 		if !isPlaced(t) {
@@ -138,6 +146,7 @@ func (a *agent) fetchAssignments() {
 				badImage: t.Spec.ContainerSpec.Image == badImage,
 				state:    swarm.TaskStateAssigned,
 				reported: swarm.TaskStateAssigned,
+				volumes:  homes.Names(t),
 			}
 			a.tasks[id] = task
 		}

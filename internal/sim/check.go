@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/reconcile/liveness"
 	"shoal.dev/shoal/internal/store"
 )
@@ -22,10 +23,12 @@ type checker struct {
 	watcher *store.Watcher
 	// roundIndex is the log's last index at the start of the leader's latest planning round.
 	roundIndex uint64
+	// refusingSince holds when each move began to refuse leases, by move ID.
+	refusingSince map[string]time.Time
 }
 
 func newChecker(w *world) *checker {
-	c := &checker{world: w, store: store.New()}
+	c := &checker{world: w, store: store.New(), refusingSince: map[string]time.Time{}}
 	c.watcher, _ = c.store.Watch()
 	return c
 }
@@ -47,6 +50,8 @@ func (ck *checker) apply(index uint64, entry []byte) *store.Result {
 			ck.checkNodeEvent(e)
 		case cluster.KindService:
 			ck.checkServiceEvent(before, e)
+		case cluster.KindVolume:
+			ck.checkVolumeEvent(e)
 		}
 	}
 
@@ -162,7 +167,7 @@ func (ck *checker) checkPlacement(snap *store.Snapshot, t *cluster.Task) {
 // checkStop checks that there was a reason to stop a live task.
 func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
-	if !ok || ck.changedSinceRound(svc) || ck.world.opts.Late {
+	if !ok || ck.changedSinceRound(svc) || ck.world.opts.Late || homes.StopsForMove(snap, t) {
 		return
 	}
 

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/reconcile"
 	"shoal.dev/shoal/internal/store"
 )
@@ -42,6 +43,12 @@ func (w *world) unsettledReason() string {
 		}
 		if reason := unsettledMode(snap, s); reason != "" {
 			return reason
+		}
+	}
+
+	for v := range store.List[*cluster.Volume](snap) {
+		if v.Moving != nil || len(v.Former) > 0 || len(homes.CopyNodes(v)) != v.Settings.Copies {
+			return fmt.Sprintf("volume %+v, moving %+v", v, v.Moving)
 		}
 	}
 

@@ -35,6 +35,8 @@ type Options struct {
 	// Late commits a deposed leader's entries after its successor has started, which Raft never does. Invariants that
 	// claims protect must hold even then. Node capacity relies on a single planner and is not checked.
 	Late bool
+	// Volumes replaces the random services with a stack whose volumes are moved, lost and recovered.
+	Volumes bool
 	// Planners replaces the real ones, in tests of the simulator.
 	Planners []reconcile.Planner
 }
@@ -100,6 +102,9 @@ type Stats struct {
 	Scaled    int    // replica changes of autoscaled services
 	Drained   int    // nodes drained
 	Relabeled int    // nodes relabeled
+	Writes    int    // writes to volumes
+	Rehomed   int    // volumes moved
+	Recovered int    // volumes recovered from a copy
 	Modes     [4]int // services created: replicated, global, replicated job, global job
 }
 
@@ -122,6 +127,9 @@ func (s *Stats) Add(o Stats) {
 	s.Scaled += o.Scaled
 	s.Drained += o.Drained
 	s.Relabeled += o.Relabeled
+	s.Writes += o.Writes
+	s.Rehomed += o.Rehomed
+	s.Recovered += o.Recovered
 	for i, n := range o.Modes {
 		s.Modes[i] += n
 	}
@@ -164,12 +172,20 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 	}()
 
 	w.boot()
+	if opts.Volumes {
+		w.deployDataServices()
+	}
+
 	w.faults = true
 	for range opts.Steps {
 		w.step()
 	}
 
 	w.healFaults()
+	if opts.Volumes {
+		w.runDataCommand()
+	}
+
 	w.settle()
 	for range 2 { // an idle swarm must still react to commands
 		w.runUserCommand()
@@ -221,7 +237,7 @@ func (w *world) healFaults() {
 	w.lateEntries = nil
 	agents := w.sortedAgents()
 	dead := -1
-	if len(agents) > 2 && w.rng.IntN(2) == 0 {
+	if len(agents) > 2 && !w.opts.Volumes && w.rng.IntN(2) == 0 {
 		dead = w.rng.IntN(len(agents))
 	}
 

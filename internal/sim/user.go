@@ -48,6 +48,7 @@ func newNetworks(small bool) []*cluster.Network {
 func (w *world) addNode() {
 	n := &cluster.Node{}
 	n.ID = w.newID()
+	n.Level = cluster.Level
 	n.Spec.Role, n.Spec.Availability = swarm.NodeRoleWorker, swarm.NodeAvailabilityActive
 	n.Spec.Labels = map[string]string{"zone": string('a' + rune(w.rng.IntN(3)))}
 	n.Description.Hostname = "host-" + n.ID
@@ -94,6 +95,11 @@ func (w *world) removeNode(n *cluster.Node) {
 
 // runUserCommand runs one random command.
 func (w *world) runUserCommand() {
+	if w.opts.Volumes {
+		w.runDataCommand()
+		return
+	}
+
 	var services []*cluster.Service
 	for s := range store.List[*cluster.Service](w.snapshot()) {
 		services = append(services, s)
@@ -127,26 +133,30 @@ func (w *world) runUserCommand() {
 			swarm.NodeAvailabilityActive, swarm.NodeAvailabilityActive,
 			swarm.NodeAvailabilityPause, swarm.NodeAvailabilityDrain,
 		}[w.rng.IntN(4)]
-		w.update(fmt.Sprintf("node update --availability %s %s", availability, n.ID), func(tx *store.Tx) error {
-			n, ok := store.Get[*cluster.Node](tx.Snapshot, n.ID)
-			if !ok {
-				return nil
-			}
-
-			c := n.Clone().(*cluster.Node)
-			c.Spec.Availability = availability
-			if availability == swarm.NodeAvailabilityDrain {
-				w.stats.Drained++
-			}
-
-			tx.Write(store.PutSpec(c))
-			return nil
-		})
+		w.setAvailability(n.ID, availability)
 	case roll == 18 && len(nodes) < 9:
 		w.addNode()
 	case len(nodes) > 3:
 		w.removeNode(n)
 	}
+}
+
+func (w *world) setAvailability(id string, availability swarm.NodeAvailability) {
+	w.update(fmt.Sprintf("node update --availability %s %s", availability, id), func(tx *store.Tx) error {
+		n, ok := store.Get[*cluster.Node](tx.Snapshot, id)
+		if !ok {
+			return nil
+		}
+
+		c := n.Clone().(*cluster.Node)
+		c.Spec.Availability = availability
+		if availability == swarm.NodeAvailabilityDrain {
+			w.stats.Drained++
+		}
+
+		tx.Write(store.PutSpec(c))
+		return nil
+	})
 }
 
 // createService creates a random service and claims its name and ports, as package control does.

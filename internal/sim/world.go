@@ -30,6 +30,7 @@ type world struct {
 	checker     *checker
 	faults      bool             // fault injection is enabled
 	loads       map[string]int64 // total CPU usage in billionths, by service ID
+	lastWrites  map[string]int   // by volume name; see disk
 	idCount     int
 	trace       []string
 	stats       Stats
@@ -99,6 +100,9 @@ func (w *world) boot() {
 	w.electLeader(w.managers[0])
 	s := &cluster.Swarm{}
 	s.ID = "swarm-id"
+	if w.opts.Volumes {
+		s.Level = cluster.Level3
+	}
 	if n := int64(w.rng.IntN(4)); n < 3 {
 		s.Spec.Orchestration.TaskHistoryRetentionLimit = &n
 	}

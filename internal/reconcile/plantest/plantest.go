@@ -26,6 +26,7 @@ type Swarm struct {
 	LeaderStart     time.Time                // start of the leader's term
 	AppliedVersions map[string]uint64        // applied network version, by node ID
 	TaskUsage       map[string]cluster.Usage // resource usage, by task ID
+	LeasesRefused   time.Duration            // for how long, by any move
 	ids             int
 }
 
@@ -67,6 +68,9 @@ func (s *Swarm) Usage(id string) (cluster.Usage, bool) {
 	u, ok := s.TaskUsage[id]
 	return u, ok
 }
+
+// RefusedFor implements [reconcile.LeaseObserver].
+func (s *Swarm) RefusedFor(string) time.Duration { return s.LeasesRefused }
 
 // Env returns the environment to pass to a planner.
 func (s *Swarm) Env() reconcile.Env {
