@@ -38,6 +38,14 @@ func builtIns() []Rule {
 		builtIn("update-failed", warning, atOnce, "an update paused or rolled back", eachService(updateFailed)),
 		builtIn("job-failed", warning, atOnce, "a scheduled run failed or was skipped", eachService(jobFailed)),
 		builtIn("site-certificate", warning, 10*minute, "a site's certificate expires soon", siteCertificates),
+		builtIn("volume-lost", critical, minute, "a volume's node is lost",
+			volumeProblem(cluster.VolumeLost, "is no longer waited for")),
+		builtIn("volume-stuck", warning, 5*minute, "a volume cannot leave its node",
+			volumeProblem(cluster.VolumeStuck, "is no longer stuck")),
+		builtIn("volume-copies", warning, 10*minute, "a volume's copy is missing or old",
+			volumeProblem(cluster.VolumeUncopied, "has its copies again")),
+		builtIn("volume-diverged", warning, atOnce, "a lost node returned with data",
+			volumeProblem(cluster.VolumeDiverged, "has no old data left")),
 		builtIn("receiver-failed", warning, minute, "a receiver cannot be reached", eachRecord(receiverFailed)),
 	}
 }

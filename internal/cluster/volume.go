@@ -3,6 +3,7 @@ package cluster
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -219,5 +220,10 @@ func (v *Volume) DropStaleReports() {
 	maps.DeleteFunc(v.Reports, func(node string, _ VolumeReport) bool { return !slices.Contains(nodes, node) })
 }
 
-// Subject names the volume in the swarm's activity.
-func (v *Volume) Subject() (name, stack string) { return v.Name, "" }
+// Subject names the volume in the swarm's activity and alerts. The stack is empty unless it is the only owner.
+func (v *Volume) Subject() (name, stack string) {
+	if len(v.Owners) == 1 && strings.HasPrefix(v.Owners[0], stackOwnerPrefix) {
+		stack = strings.TrimPrefix(v.Owners[0], stackOwnerPrefix)
+	}
+	return v.Name, stack
+}

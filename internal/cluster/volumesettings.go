@@ -126,11 +126,13 @@ func (s *Service) DataPolicy(sw *Swarm) string {
 	return cmp.Or(s.Spec.Labels[LabelData], sw.Spec.Labels[LabelData], s.DefaultData)
 }
 
+const stackOwnerPrefix = "stack "
+
 // DataOwner returns the scope in which volumes of one name hold the same data: the service's stack, or else the
 // service.
 func DataOwner(spec *swarm.ServiceSpec) string {
 	if stack := spec.Labels[LabelStack]; stack != "" {
-		return "stack " + stack
+		return stackOwnerPrefix + stack
 	}
 	return "service " + spec.Name
 }
