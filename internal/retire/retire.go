@@ -183,7 +183,12 @@ func (r *Retirement) leave(ctx context.Context) error {
 	})
 }
 
+// remove removes the node, which has left, even if it was the home of volumes. Their tasks then wait for a recovery.
 func (r *Retirement) remove(ctx context.Context) error {
-	_, err := r.API.NodeRemove(ctx, r.Node.ID, client.NodeRemoveOptions{})
+	if err := r.refreshNode(ctx); err != nil {
+		return err
+	}
+
+	_, err := r.API.NodeRemove(ctx, r.Node.ID, client.NodeRemoveOptions{Force: isDown(r.Node)})
 	return err
 }

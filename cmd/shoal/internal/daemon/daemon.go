@@ -5,13 +5,13 @@ package daemon
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
 
+	"github.com/containerd/errdefs/pkg/errhttp"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
 )
@@ -79,5 +79,14 @@ func Do(
 		apiErr.Message = resp.Status
 	}
 
-	return nil, errors.New("Error response from daemon: " + apiErr.Message)
+	return nil, responseError{apiErr.Message, resp.StatusCode}
 }
+
+// responseError is a daemon's refusal. It matches the errdefs error of its status.
+type responseError struct {
+	message string
+	status  int
+}
+
+func (e responseError) Error() string { return "Error response from daemon: " + e.message }
+func (e responseError) Unwrap() error { return errhttp.ToNative(e.status) }

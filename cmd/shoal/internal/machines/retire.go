@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/retire"
 	"shoal.dev/shoal/internal/setup"
 )
@@ -34,8 +35,9 @@ func newRetireCommand(dockerCLI command.Cli) *cobra.Command {
 		Use:   "retire [OPTIONS] NODE",
 		Short: "Move a node's tasks away and take it out of the swarm",
 		Long: `Drain a node, wait until its tasks run elsewhere, demote it if it is a manager,
-make it leave the swarm, and remove it from the list of nodes. Shoal, volumes
-and plain containers stay on the machine. Running the command again continues.`,
+make it leave the swarm, and remove it from the list of nodes. Tasks that follow
+their data take it along. Shoal, other volumes and plain containers stay on the
+machine. Running the command again continues.`,
 		Args:                  cli.ExactArgs(1),
 		RunE:                  func(cmd *cobra.Command, args []string) error { return r.run(cmd.Context(), args[0]) },
 		Annotations:           daemon.ManagerAnnotations(),
@@ -43,7 +45,7 @@ and plain containers stay on the machine. Running the command again continues.`,
 	}
 
 	cmd.Flags().DurationVar(&r.timeout, "timeout", 5*time.Minute, "Time for the tasks to move")
-	cmd.Flags().BoolVarP(&r.force, "force", "f", false, "Do not wait until the tasks run elsewhere")
+	cmd.Flags().BoolVarP(&r.force, "force", "f", false, "Do not wait until the tasks run elsewhere, and leave data behind")
 	return cmd
 }
 
@@ -64,7 +66,11 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 	out, name := r.cli.Out(), nodeName(r.node)
 	for i, s := range steps {
 		fmt.Fprintf(out, "[%d/%d] %s\n", i+1, len(steps), s.Name)
-		if err := s.Do(ctx); err != nil {
+		err := s.Do(ctx)
+		if err == nil && s.Name == retire.MoveTasks && !r.force {
+			err = volume.CheckVacated(ctx, r.cli, r.node.ID)
+		}
+		if err != nil {
 			next := runAgain
 			if slices.Contains(p.pending, retire.Leave) {
 				next += "\nTo keep the node, run: shoal node update --availability active " + name

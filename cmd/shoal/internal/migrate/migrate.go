@@ -43,7 +43,8 @@ func newImportCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Short: "Copy services and their dependencies from a Docker swarm",
 		Long: `Copy the services of a Docker swarm to this one, with their networks, configs
 and secrets. Node labels are copied to the nodes with the same hostname. The
-source swarm is not changed, and the content of volumes is not copied.
+source swarm is not changed, and the content of volumes is not copied. Copy
+it first, and name its node with "shoal volume adopt".
 
 Name the source by a context or by a manager's address, such as ssh://root@host
 or tcp://host:2375. The default is ` + dockerHost + `.
@@ -102,6 +103,8 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 		for _, n := range []struct{ what, names string }{
 			{"Skipped because they already exist", strings.Join(result.skipped, ", ")},
 			{"Volumes are created empty. Copy their content from the old nodes", strings.Join(src.volumes(), ", ")},
+			{"These wait for their data's node if it is down, unless you set --data any",
+				strings.Join(src.unpinnedWithVolumes(), ", ")},
 			{"Labels not copied, because these nodes are not in this swarm", strings.Join(src.missingNodes, ", ")},
 		} {
 			if n.names != "" {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
@@ -143,4 +144,25 @@ be recovered.`,
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
 	return cmd
+}
+
+// CheckVacated returns an error if the node is still the home of volumes. A drain moves only those that tasks need.
+func CheckVacated(ctx context.Context, cli command.Cli, nodeID string) error {
+	all, err := fetchVolumes(ctx, cli, "")
+	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
+		return nil // this daemon keeps no track of volumes
+	}
+
+	var refs []string
+	for _, v := range all {
+		if v.HomeID == nodeID {
+			refs = append(refs, v.Ref)
+		}
+	}
+
+	if len(refs) == 0 {
+		return err
+	}
+	return fmt.Errorf("it still has the data of %s\nrun 'shoal volume move %s NODE', or add --force to leave it behind",
+		strings.Join(refs, ", "), refs[0])
 }
