@@ -103,7 +103,7 @@ type FormerHome struct {
 	Epoch uint64
 	// HandedOver means that the next home received every write. Otherwise only a user may delete the data.
 	HandedOver bool `json:",omitempty"`
-	// Lost means that the node was down, and may have taken writes that nobody chose to discard.
+	// Lost means that the node was down, and may have taken writes that no user chose to discard.
 	Lost bool `json:",omitempty"`
 }
 
@@ -159,7 +159,7 @@ type VolumeProgress struct {
 // LeaseDuration is how long a home may write after it sent a request for a lease that was then granted.
 const LeaseDuration = 30 * time.Second
 
-// TaskData is what the volume records know of a task.
+// TaskData is a task's standing in the volume records.
 type TaskData string
 
 // The values of [Task.Data].

@@ -121,7 +121,7 @@ func (s *Service) FollowsData(sw *Swarm) bool {
 	return s.DataPolicy(sw) == DataFollow
 }
 
-// DataPolicy returns the value of [LabelData] that applies to the service, or "" if nobody has chosen one.
+// DataPolicy returns the value of [LabelData] that applies to the service, or "" if there is none.
 func (s *Service) DataPolicy(sw *Swarm) string {
 	return cmp.Or(s.Spec.Labels[LabelData], sw.Spec.Labels[LabelData], s.DefaultData)
 }

@@ -51,7 +51,7 @@ func findVolumes(snap *store.Snapshot, ref string) ([]*cluster.Volume, error) {
 	return found, nil
 }
 
-// findVolume is like findVolumes for a request that applies to a single volume.
+// findVolume returns the only volume that ref refers to.
 func findVolume(snap *store.Snapshot, ref string) (*cluster.Volume, error) {
 	found, err := findVolumes(snap, ref)
 	if err != nil {
@@ -77,7 +77,7 @@ func refusal(format string, args ...any) error {
 	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(format, args...))
 }
 
-// MoveVolume starts a planned move of a volume and those that share tasks with it, and returns the move's ID.
+// MoveVolume starts a planned move of a volume's [homes.Group], and returns the move's ID.
 func (c *Control) MoveVolume(ctx context.Context, req cluster.VolumeRequest) (string, error) {
 	return c.beginMove(ctx, req, cluster.SourceHome, func(_ *store.Tx, g *homes.Group, to *cluster.Node) error {
 		if to.ID == g.Home() {
@@ -97,7 +97,8 @@ func (c *Control) RecoverVolume(ctx context.Context, req cluster.VolumeRequest) 
 		hasCopy := func(v *cluster.Volume) bool { return slices.Contains(homes.CopyNodes(v), to.ID) }
 		switch v := g.Volumes[0]; {
 		case !homes.IsLost(tx.Snapshot, v):
-			return fmt.Errorf("%s is up and has all its data; use shoal volume move", homes.Hostname(tx.Snapshot, v.Home))
+			return fmt.Errorf("%s is up and has all its data; use shoal volume move",
+				homes.Hostname(tx.Snapshot, v.Home))
 		case !hasCopy(v):
 			return fmt.Errorf("%s has no complete copy", nodeName(to))
 		}
@@ -149,7 +150,7 @@ func (c *Control) beginMove(
 	})
 }
 
-// CancelVolumeMove ends the move of a volume and those that move with it. They stay at home.
+// CancelVolumeMove ends the move of a volume, along with its group. The data stays at home.
 func (c *Control) CancelVolumeMove(ctx context.Context, req cluster.VolumeRequest) error {
 	m, err := c.activeManager()
 	if err != nil {

@@ -88,7 +88,9 @@ func diffVolumes(before, after *store.Snapshot) []httpapi.DryRunChange {
 			Action: "move",
 			ID:     v.ID,
 			Name:   v.Name,
-			Fields: []httpapi.DryRunField{{Path: "Home", From: homes.Hostname(after, v.Home), To: describeTargets(after, v)}},
+			Fields: []httpapi.DryRunField{
+				{Path: "Home", From: homes.Hostname(after, v.Home), To: describeTargets(after, v)},
+			},
 		})
 	}
 

@@ -18,7 +18,7 @@ type Group struct {
 	Tasks []*cluster.Task
 
 	homes    *Map
-	services []*cluster.Service // including those that run no task now
+	services []*cluster.Service // including idle ones
 }
 
 // GroupOf returns the group of a volume. Waiting tasks that are not bound to it yet can be added with [Group.Add].

@@ -2,7 +2,7 @@
 // planners and package control share it, so that they cannot disagree. It is pure and writes nothing.
 //
 // A volume's home is the node that has its data. A slot is bound to the volumes that its last task ran with. A [Map]
-// holds these bindings, [Map.Resolve] applies the rule for a new task, and a [Group] is what has to move together.
+// holds these bindings, [Map.Resolve] applies the rule for a new task, and a [Group] holds volumes that move as one.
 package homes
 
 import (
@@ -48,7 +48,7 @@ func isLocalVolume(m mount.Mount) bool {
 	return cmp.Or(driver.Name, "local") == "local" && len(driver.Options) == 0
 }
 
-// HasVolumes is a quick check of whether a task with this spec may have [Mounts].
+// HasVolumes reports, without expanding templates, whether a task with this spec may have [Mounts].
 func HasVolumes(spec *swarm.TaskSpec) bool {
 	return spec.ContainerSpec != nil && slices.ContainsFunc(spec.ContainerSpec.Mounts, isLocalVolume)
 }

@@ -3,6 +3,7 @@ package homes
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -15,13 +16,14 @@ const maxBoundSlots = 256
 
 // Map holds the volume records, amended by the tasks that they do not cover yet. A volume without a record has no ID.
 type Map struct {
-	snap    *store.Snapshot
-	byName  map[string][]*cluster.Volume // shallow copies
-	amended map[*cluster.Volume]bool
-	tasks   []*cluster.Task // all that follow their data
-	// wanted holds the slots that have or need a task, placed the nodes of their live tasks, and running those that run.
-	wanted  map[slot]bool
-	placed  map[slot]string
+	snap     *store.Snapshot
+	byName   map[string][]*cluster.Volume // shallow copies
+	amended  map[*cluster.Volume]bool
+	bindings map[slotVolume]binding
+	tasks    []*cluster.Task // all that follow their data
+
+	wanted  map[slot]bool   // the slot has or needs a task
+	placed  map[slot]string // the node of its live task
 	running map[slot]bool
 }
 
@@ -31,20 +33,33 @@ type slot struct {
 	number  int
 }
 
+// slotVolume is a slot's mount of a volume name.
+type slotVolume struct {
+	slot
+	name string
+}
+
+// binding holds the volume that a slot ran with last, and when that task was created.
+type binding struct {
+	volume *cluster.Volume
+	at     time.Time
+}
+
 func slotOf(t *cluster.Task) slot          { return slot{t.ServiceName, t.Slot} }
 func slotOfUser(u cluster.VolumeUser) slot { return slot{u.Service, u.Slot} }
 
 func newMap(snap *store.Snapshot) *Map {
 	m := &Map{
-		snap:    snap,
-		byName:  map[string][]*cluster.Volume{},
-		amended: map[*cluster.Volume]bool{},
-		wanted:  map[slot]bool{},
-		placed:  map[slot]string{},
-		running: map[slot]bool{},
+		snap:     snap,
+		byName:   map[string][]*cluster.Volume{},
+		amended:  map[*cluster.Volume]bool{},
+		bindings: map[slotVolume]binding{},
+		wanted:   map[slot]bool{},
+		placed:   map[slot]string{},
+		running:  map[slot]bool{},
 	}
 	for v := range store.List[*cluster.Volume](snap) {
-		m.byName[v.Name] = append(m.byName[v.Name], cluster.ShallowCopy(v))
+		m.addRecord(cluster.ShallowCopy(v))
 	}
 
 	sw := snap.Swarm()
@@ -64,8 +79,18 @@ func newMap(snap *store.Snapshot) *Map {
 	return m
 }
 
+func (m *Map) addRecord(v *cluster.Volume) {
+	m.byName[v.Name] = append(m.byName[v.Name], v)
+	for _, u := range v.Users {
+		key := slotVolume{slotOfUser(u), v.Name}
+		if last, ok := m.bindings[key]; !ok || u.At.After(last.at) {
+			m.bindings[key] = binding{v, u.At}
+		}
+	}
+}
+
 // Load returns the map of a snapshot. A task that is still starting counts as a home, so that services which are
-// deployed together meet on one node; if the start fails, it has bound nobody.
+// deployed together meet on one node; if the start fails, no binding remains.
 func Load(snap *store.Snapshot) *Map {
 	m := newMap(snap)
 	for _, t := range m.tasks {
@@ -175,46 +200,40 @@ func (m *Map) bind(t *cluster.Task, nodeID string) {
 
 // bindSlot makes v the slot's only volume of that name, unless a later task of the slot has run.
 func (m *Map) bindSlot(v *cluster.Volume, user cluster.VolumeUser) {
-	own, last := m.boundVolume(slotOfUser(user), v.Name)
-	if own != nil && !user.At.IsZero() && !user.At.After(last.At) { // a task that is not stored yet has no time
+	key := slotVolume{slotOfUser(user), v.Name}
+	last, bound := m.bindings[key]
+	if bound && !user.At.IsZero() && !user.At.After(last.at) { // a task that is not stored yet has no time
 		return
 	}
 
+	delete(m.bindings, key)
 	isSlot := func(u cluster.VolumeUser) bool { return slotOfUser(u) == slotOfUser(user) }
 	for _, other := range m.byName[v.Name] {
-		if slices.ContainsFunc(other.Users, isSlot) {
+		if bound && slices.ContainsFunc(other.Users, isSlot) {
 			other.Users = slices.DeleteFunc(slices.Clone(other.Users), isSlot)
 			m.amended[other] = true
 		}
 	}
 
-	if len(siblings(v, slotOfUser(user))) < maxBoundSlots {
+	if countSlots(v, user.Service) < maxBoundSlots {
 		v.Users = append(slices.Clone(v.Users), user)
+		m.bindings[key] = binding{v, user.At}
 		m.amended[v] = true
 	}
 }
 
 // boundVolume returns the volume of that name with which the slot ran last, or nil.
-func (m *Map) boundVolume(s slot, name string) (own *cluster.Volume, last cluster.VolumeUser) {
-	for _, v := range m.byName[name] {
-		for _, u := range v.Users {
-			if u.Slot == s.number && u.Service == s.service && (own == nil || u.At.After(last.At)) {
-				own, last = v, u
-			}
-		}
-	}
-	return own, last
+func (m *Map) boundVolume(s slot, name string) *cluster.Volume {
+	return m.bindings[slotVolume{s, name}].volume
 }
 
-// siblings returns the other slots of the service that are bound to the volume.
-func siblings(v *cluster.Volume, s slot) []slot {
-	var others []slot
+func countSlots(v *cluster.Volume, service string) (n int) {
 	for _, u := range v.Users {
-		if u.Service == s.service && u.Slot != s.number {
-			others = append(others, slotOfUser(u))
+		if u.Service == service {
+			n++
 		}
 	}
-	return others
+	return n
 }
 
 // serviceOf returns the service of a task that follows its data, and therefore has one.

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// Verdict is what a task's data means for its placement. The zero value allows any node.
+// Verdict holds the limits that a task's data sets on its placement. The zero value allows any node.
 type Verdict struct {
 	// Volumes holds the data that the task must find. Unless it has to wait, they have one home.
 	Volumes []*cluster.Volume
@@ -29,7 +29,7 @@ func (m *Map) Resolve(t *cluster.Task) Verdict {
 	var unbound []string
 	for _, name := range Names(t) {
 		verdict.Avoid = append(verdict.Avoid, m.nodesInTransit(name, nil)...)
-		if own, _ := m.boundVolume(slotOf(t), name); own == nil {
+		if m.boundVolume(slotOf(t), name) == nil {
 			unbound = append(unbound, name) // decided last, to prefer the node of the slot's own volumes
 			continue
 		}
@@ -87,15 +87,15 @@ func (m *Map) chooseVolume(t *cluster.Task, name string, verdict *Verdict) {
 	}
 }
 
-// candidates returns the volumes of that name that the task may take, best first: its slot's own, then those that no
+// candidates returns the volumes of that name that the task may take, best first: its slot's own, then any that no
 // other slot needs, by last use.
 func (m *Map) candidates(t *cluster.Task, name, near string) []*cluster.Volume {
-	own, _ := m.boundVolume(slotOf(t), name)
+	own := m.boundVolume(slotOf(t), name)
 	var free, taken []*cluster.Volume
 	for _, v := range m.byName[name] {
 		switch {
 		case v == own, !HoldsData(v), !m.belongsTo(v, m.serviceOf(t)):
-		case slices.ContainsFunc(siblings(v, slotOf(t)), func(s slot) bool { return m.wanted[s] }):
+		case hasSibling(v, t, func(s slot) bool { return m.wanted[s] }):
 			taken = append(taken, v)
 		default:
 			free = append(free, v)
@@ -159,14 +159,21 @@ func (m *Map) canMeet(a, b *cluster.Service) bool {
 	return false
 }
 
+// hasSibling reports whether another slot of the task's service is bound to the volume and matches.
+func hasSibling(v *cluster.Volume, t *cluster.Task, match func(slot) bool) bool {
+	return slices.ContainsFunc(v.Users, func(u cluster.VolumeUser) bool {
+		return u.Service == t.ServiceName && u.Slot != t.Slot && match(slotOfUser(u))
+	})
+}
+
 func (m *Map) hasLiveSibling(t *cluster.Task, v *cluster.Volume) bool {
-	return slices.ContainsFunc(siblings(v, slotOf(t)), func(s slot) bool { return m.placed[s] == v.Home })
+	return hasSibling(v, t, func(s slot) bool { return m.placed[s] == v.Home })
 }
 
 // siblingRunsElsewhere reports whether another slot of the service runs with another volume of the same name.
 func (m *Map) siblingRunsElsewhere(t *cluster.Task, v *cluster.Volume) bool {
 	return slices.ContainsFunc(m.byName[v.Name], func(other *cluster.Volume) bool {
-		return other != v && slices.ContainsFunc(siblings(other, slotOf(t)), func(s slot) bool { return m.running[s] })
+		return other != v && hasSibling(other, t, func(s slot) bool { return m.running[s] })
 	})
 }
 

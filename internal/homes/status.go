@@ -127,7 +127,8 @@ func Problems(snap *store.Snapshot, v *cluster.Volume, now time.Time) []cluster.
 	for _, a := range describeAside(snap, v) {
 		if a.Diverged {
 			add(cluster.VolumeDiverged, fmt.Sprintf(
-				"may lack writes that %[1]s kept as %[2]s. Save what you need, then: shoal --node %[1]s volume rm %[2]s",
+				"may lack writes that %[1]s kept as %[2]s. Save what you need, then: "+
+					"shoal --node %[1]s volume rm %[2]s",
 				a.Node, a.Name))
 		}
 	}
@@ -179,8 +180,8 @@ func describeLackOfCopies(snap *store.Snapshot, v *cluster.Volume, now time.Time
 	return ""
 }
 
-// Unfollowed returns the volumes that the service's tasks would find empty on another node, unless a label says that
-// this is intended.
+// Unfollowed returns the volumes that the service's tasks would find empty on another node, unless a label asks for
+// that.
 func Unfollowed(snap *store.Snapshot, svc *cluster.Service) []string {
 	sw := snap.Swarm()
 	if sw == nil || svc.Spec.Mode.Global != nil || svc.Spec.Mode.GlobalJob != nil {

@@ -122,7 +122,8 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 
 	if len(unfollowed) > 0 {
 		slices.Sort(unfollowed)
-		warn("volumes", "on another node, these services would start with empty volumes: "+strings.Join(unfollowed, ", "),
+		warn("volumes",
+			"on another node, these services would start with empty volumes: "+strings.Join(unfollowed, ", "),
 			"shoal service update --data follow SERVICE, or --data any if that is intended")
 	}
 

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// disk is what a simulated node has of a volume. Data is the serial number of its last write. Unlike a real node, it
+// disk holds a simulated node's part of a volume. Data is the serial number of its last write. Unlike a real node, it
 // never refuses a start or a pass, so the managers alone must keep the data safe.
 type disk struct {
 	record     *cluster.Volume // as last fetched

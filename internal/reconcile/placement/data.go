@@ -53,7 +53,8 @@ func (pl *placer) candidatesForData(data homes.Verdict) []*candidate {
 		return allowed
 	}
 
-	return slices.DeleteFunc(slices.Clone(allowed), func(c *candidate) bool { return slices.Contains(data.Avoid, c.ID) })
+	isAvoided := func(cand *candidate) bool { return slices.Contains(data.Avoid, cand.ID) }
+	return slices.DeleteFunc(slices.Clone(allowed), isAvoided)
 }
 
 // dataMessage returns why the task waits if its data is the reason, and "" otherwise.

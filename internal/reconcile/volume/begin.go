@@ -58,6 +58,10 @@ func (b *planBuilder) findNeeds() []need {
 func (b *planBuilder) beginMoves(needs []need) {
 	stuck := map[string]string{}
 	for _, n := range needs {
+		if stuck[n.volume.ID] != "" {
+			continue
+		}
+
 		g := b.homes.GroupOf(n.volume)
 		g.Add(n.task)
 		if g.CheckIdle() != nil || n.join != nil && n.join.Moving != nil {

@@ -72,8 +72,8 @@ func (b *planBuilder) chooseCopyNodes(v *cluster.Volume, ranked []string) []stri
 	return nodes
 }
 
-// rankForCopies returns the nodes that can keep copies of the group, best first: those that could also run its tasks,
-// those that have copies already, those in another zone, and those with few other copies.
+// rankForCopies returns the nodes that can keep copies of the group, best first. It prefers, in order, a node that
+// could run the tasks, has copies already, is in another zone, and has few other copies.
 func (b *planBuilder) rankForCopies(g *homes.Group, load map[string]int) []string {
 	home, _ := b.node(g.Home())
 	if homes.CheckVersion(home) != nil {

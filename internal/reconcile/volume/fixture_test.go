@@ -130,7 +130,9 @@ func (f fixture) run() {
 			}
 
 			if t.OccupiesNode() && homes.IsUp(snap, t.NodeID) && t.Status.State != state {
-				plantest.Change(f.Swarm, t.ID, func(t *cluster.Task) { t.SetStatus(swarm.TaskStatus{State: state}, f.Now) })
+				plantest.Change(f.Swarm, t.ID, func(t *cluster.Task) {
+					t.SetStatus(swarm.TaskStatus{State: state}, f.Now)
+				})
 			}
 		}
 	}

@@ -231,7 +231,7 @@ func (b *planBuilder) haveTasksStopped(m *move) bool {
 	return !slices.ContainsFunc(b.tasksAtHome(m), homes.IsLive)
 }
 
-// hasLeaseExpired reports whether a home that is down can hold no lease on the volumes any more.
+// hasLeaseExpired reports whether a home that is down can no longer hold a lease on the volumes.
 func (b *planBuilder) hasLeaseExpired(m *move) bool {
 	leased := slices.ContainsFunc(m.volumes, func(v *cluster.Volume) bool { return v.Lease != "" })
 	if !leased || homes.IsUp(b.snap, m.volumes[0].Home) {

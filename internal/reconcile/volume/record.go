@@ -140,5 +140,6 @@ func (b *planBuilder) isSettled(v *cluster.Volume, f cluster.FormerHome) bool {
 	}
 
 	r := v.Reports[f.Node]
-	return r.Epoch > f.Epoch && !slices.ContainsFunc(r.Aside, func(a cluster.AsideData) bool { return a.Epoch == f.Epoch })
+	kept := slices.ContainsFunc(r.Aside, func(a cluster.AsideData) bool { return a.Epoch == f.Epoch })
+	return r.Epoch > f.Epoch && !kept
 }

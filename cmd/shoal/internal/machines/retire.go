@@ -45,7 +45,7 @@ machine. Running the command again continues.`,
 	}
 
 	cmd.Flags().DurationVar(&r.timeout, "timeout", 5*time.Minute, "Time for the tasks to move")
-	cmd.Flags().BoolVarP(&r.force, "force", "f", false, "Do not wait until the tasks run elsewhere, and leave data behind")
+	cmd.Flags().BoolVarP(&r.force, "force", "f", false, "Do not wait for tasks to run elsewhere; leave data behind")
 	return cmd
 }
 

@@ -134,7 +134,8 @@ func (src *sourceSwarm) unpinnedWithVolumes() []string {
 		t, mode := s.Spec.TaskTemplate, s.Spec.Mode.Replicated
 		single := mode != nil && (mode.Replicas == nil || *mode.Replicas == 1)
 		pinned := t.Placement != nil && slices.ContainsFunc(t.Placement.Constraints, pins)
-		if single && !pinned && s.Spec.Labels["shoal.data"] == "" && slices.ContainsFunc(t.ContainerSpec.Mounts, isLocal) {
+		chosen := s.Spec.Labels["shoal.data"] != ""
+		if single && !pinned && !chosen && slices.ContainsFunc(t.ContainerSpec.Mounts, isLocal) {
 			names = append(names, s.Spec.Name)
 		}
 	}

@@ -42,7 +42,9 @@ If several nodes have a volume of that name, write HOME:VOLUME.`,
 			if cancel {
 				return postAndEcho(cmd.Context(), dockerCLI, "cancel", cluster.VolumeRequest{Volume: args[0]})
 			}
-			return runMove(cmd.Context(), dockerCLI, "move", cluster.VolumeRequest{Volume: args[0], Node: args[1]}, detach)
+
+			req := cluster.VolumeRequest{Volume: args[0], Node: args[1]}
+			return runMove(cmd.Context(), dockerCLI, "move", req, detach)
 		},
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
@@ -92,7 +94,8 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 // chooseCopy returns the newest usable copy of a lost volume, or the one on the node from.
 func chooseCopy(v *cluster.VolumeStatus, from string) (cluster.CopyStatus, error) {
 	if !v.Lost {
-		return cluster.CopyStatus{}, fmt.Errorf("volume %s is not lost: %s is up. To change nodes: shoal volume move %s NODE",
+		return cluster.CopyStatus{}, fmt.Errorf(
+			"volume %s is not lost: %s is up. To change nodes: shoal volume move %s NODE",
 			v.Name, v.Home, v.Ref)
 	}
 
@@ -162,7 +165,9 @@ type moveWatcher struct {
 // report prints what is new about the move. Once that is done, the error is its failure.
 func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (done bool, err error) {
 	isThis := func(m *cluster.MoveStatus) bool { return m != nil && m.ID == w.id }
-	volumes := slices.DeleteFunc(all, func(v cluster.VolumeStatus) bool { return !isThis(v.Moving) && !isThis(v.LastMove) })
+	volumes := slices.DeleteFunc(all, func(v cluster.VolumeStatus) bool {
+		return !isThis(v.Moving) && !isThis(v.LastMove)
+	})
 	if len(volumes) == 0 {
 		return true, fmt.Errorf("move %s is no longer on record: see shoal volume ls --swarm", w.id)
 	}

@@ -146,7 +146,7 @@ be recovered.`,
 	return cmd
 }
 
-// CheckVacated returns an error if the node is still the home of volumes. A drain moves only those that tasks need.
+// CheckVacated returns an error if the node is still the home of volumes. A drain moves only data that tasks need.
 func CheckVacated(ctx context.Context, cli command.Cli, nodeID string) error {
 	all, err := fetchVolumes(ctx, cli, "")
 	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {

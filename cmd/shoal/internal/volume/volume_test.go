@@ -1,0 +1,53 @@
+package volume
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func TestRecoveryTakesOnlyAUsableCopy(t *testing.T) {
+	v := &cluster.VolumeStatus{Lost: true, Copies: []cluster.CopyStatus{
+		{Node: "down", At: time.Now(), Down: true},
+		{Node: "newer", At: time.Now()},
+		{Node: "older", At: time.Now()},
+		{Node: "incomplete"},
+	}}
+	for from, want := range map[string]string{"": "newer", "older": "older", "down": "", "incomplete": "", "x": ""} {
+		if got, err := chooseCopy(v, from); got.Node != want || (err != nil) != (want == "") {
+			t.Errorf("--from %q: %q, %v", from, got.Node, err)
+		}
+	}
+}
+
+func TestOnlyYesConfirms(t *testing.T) {
+	for input, want := range map[string]bool{"y\n": true, "YES\r\n": true, "\n": false, "": false, "yes?\n": false} {
+		cli, err := command.NewDockerCli(
+			command.WithCombinedStreams(io.Discard), command.WithInputStream(io.NopCloser(strings.NewReader(input))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := confirm(cli, "Go on?"); (err == nil) != want {
+			t.Errorf("%q: %v", input, err)
+		}
+	}
+}
+
+func TestAMoveThatDidNotCompleteFailsTheCommand(t *testing.T) {
+	for want, last := range map[string]cluster.VolumeMove{
+		"stays as it was on a: no room": {ID: "mine", Err: "no room"},
+		"no longer on record":           {ID: "another"},
+	} {
+		all := []cluster.VolumeStatus{{Home: "a", LastMove: &cluster.MoveStatus{VolumeMove: last}}}
+		done, err := (&moveWatcher{id: "mine"}).report(t.Context(), all)
+		if !done || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("done: %v, %v, want %q", done, err, want)
+		}
+	}
+}

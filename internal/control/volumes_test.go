@@ -1,0 +1,150 @@
+package control_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/store"
+)
+
+func specWithVolume(name, source string, labels map[string]string) swarm.ServiceSpec {
+	s := spec(name, 1)
+	s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{
+		Type:          mount.TypeVolume,
+		Source:        source,
+		Target:        "/data",
+		VolumeOptions: &mount.VolumeOptions{Labels: labels},
+	}}
+	return s
+}
+
+func TestAnUpgradeChangesNobodysFailover(t *testing.T) {
+	c, s := newEdgeControl(t, cluster.Level)
+	redeploy := func(spec swarm.ServiceSpec, wantFollow bool) {
+		t.Helper()
+		svc, _ := s.Snapshot().ServiceByName(spec.Name)
+		if _, err := c.UpdateService(t.Context(), svc.ID, svc.Version.Index, spec, control.UpdateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+
+		svc, _ = s.Snapshot().ServiceByName(spec.Name)
+		if got := svc.FollowsData(s.Snapshot().Swarm()); got != wantFollow {
+			t.Errorf("%s follows its data: %v", spec.Name, got)
+		}
+	}
+
+	old := specWithVolume("old", "data", nil)
+	mustCreate(t, c, old)
+	if s.Snapshot().HasLevel(cluster.Level3) {
+		t.Fatal("a plain service closed the way back")
+	}
+	if err := c.FinishUpgrade(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	redeploy(old, false)
+	mustCreate(t, c, specWithVolume("new", "data", nil))
+	redeploy(specWithVolume("new", "data", nil), true)
+
+	asking := old
+	asking.Labels = map[string]string{cluster.LabelData: cluster.DataFollow}
+	redeploy(asking, true)
+	redeploy(old, true)
+}
+
+func TestRefusedDataLabels(t *testing.T) {
+	c, s := newEdgeControl(t, cluster.Level2)
+	oneCopy := map[string]string{cluster.LabelCopies: "1"}
+	for want, spec := range map[string]swarm.ServiceSpec{
+		"must be follow or any":   labeledSpec("db", cluster.LabelData, "all"),
+		"upgrade or demote edge1": specWithVolume("db", "data", oneCopy),
+		"neither the node":        specWithVolume("db", "{{.Node.ID}}", oneCopy),
+		"a number from 0 to 8":    specWithVolume("db", "data", map[string]string{cluster.LabelCopies: "-1"}),
+		"a duration such as":      specWithVolume("db", "data", map[string]string{cluster.LabelEvery: "5"}),
+		"needs a copy":            specWithVolume("db", "data", map[string]string{cluster.LabelRecoverAfter: "5m"}),
+	} {
+		before := s.Index()
+		_, err := c.CreateService(t.Context(), spec, "", false)
+		if err == nil || !strings.Contains(err.Error(), want) || s.Index() != before {
+			t.Errorf("%v, want %q and no write", err, want)
+		}
+	}
+}
+
+// newVolumeControl returns a swarm with the volumes a:data, b:data and dead:db, of which b has a copy.
+func newVolumeControl(t *testing.T) (*control.Control, *store.Store) {
+	c, s := newEdgeControl(t, cluster.Level)
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
+		for id, state := range map[string]swarm.NodeState{"a": "ready", "b": "ready", "c": "ready", "dead": "down"} {
+			n := &cluster.Node{Level: cluster.Level}
+			n.ID, n.Description.Hostname, n.Status.State = id, id, state
+			tx.Write(store.Create(n))
+		}
+
+		lost := &cluster.Volume{ID: "v3", Name: "db", Home: "dead"}
+		lost.CopyOn, lost.Reports = []string{"a", "b"}, map[string]cluster.VolumeReport{"b": {CopyEpoch: 1}}
+		tx.Write(store.Create(lost))
+		tx.Write(store.Create(&cluster.Volume{ID: "v1", Name: "data", Home: "a"}))
+		tx.Write(store.Create(&cluster.Volume{ID: "v2", Name: "data", Home: "b"}))
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return c, s
+}
+
+func TestVolumeRequests(t *testing.T) {
+	c, s := newVolumeControl(t)
+	type request = func(context.Context, cluster.VolumeRequest) error
+	withoutID := func(f func(context.Context, cluster.VolumeRequest) (string, error)) request {
+		return func(ctx context.Context, req cluster.VolumeRequest) error {
+			_, err := f(ctx, req)
+			return err
+		}
+	}
+	move, recovery := withoutID(c.MoveVolume), withoutID(c.RecoverVolume)
+	removeNode := func(ctx context.Context, req cluster.VolumeRequest) error { return c.RemoveNode(ctx, req.Node, false) }
+
+	for i, step := range []struct {
+		do                    request
+		volume, node, refusal string
+	}{
+		{move, "nothing", "c", `knows no volume "nothing"`},
+		{move, "data", "c", "name one of a:data, b:data"},
+		{move, "a:data", "z", "node z not found"},
+		{move, "a:data", "a", "it is on a already"},
+		{move, "a:data", "b", "b has another volume named data"},
+		{move, "a:data", "dead", "dead is down"},
+		{move, "db", "c", "shoal volume recover db"},
+		{move, "a:data", "c", ""},
+		{move, "a:data", "c", "already moving to c"},
+		{move, "b:data", "c", "c has another volume named data"},
+		{c.AdoptVolume, "data", "c", "knows volume data on c already"},
+		{c.ForgetVolume, "a:data", "", "is moving"},
+		{c.CancelVolumeMove, "a:data", "", ""},
+		{c.CancelVolumeMove, "a:data", "", "is not moving"},
+		{c.ForgetVolume, "a:data", "", ""},
+		{recovery, "data", "c", "b is up"},
+		{c.AdoptVolume, "../data", "c", "invalid volume name"},
+		{c.AdoptVolume, "data", "c", ""},
+		{removeNode, "", "dead", "has the data of db"},
+		{recovery, "db", "a", "a has no complete copy"},
+		{recovery, "db", "b", ""},
+	} {
+		before := s.Index()
+		err := step.do(t.Context(), cluster.VolumeRequest{Volume: step.volume, Node: step.node})
+		wrote := s.Index() != before
+		asExpected := wrote == (step.refusal == "") && wrote == (err == nil)
+		if !asExpected || !wrote && !strings.Contains(err.Error(), step.refusal) {
+			t.Fatalf("step %d: wrote: %v, %v, want %q", i, wrote, err, step.refusal)
+		}
+	}
+}

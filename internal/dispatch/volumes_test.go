@@ -1,0 +1,111 @@
+package dispatch_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch"
+	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/store"
+)
+
+// newVolumeWorld returns a swarm with a volume on n1 that n2 copies.
+func newVolumeWorld(t *testing.T) *world {
+	w := newWorld(t, "m1", "n1", "n2", "n3")
+	v := &cluster.Volume{ID: "v", Name: "data", Home: "n1"}
+	v.Epoch, v.CopyOn = 2, []string{"n2"}
+	w.create(v)
+	return w
+}
+
+func (w *world) updateVolume(change func(*cluster.Volume)) {
+	w.update(func(tx *store.Tx) {
+		stored, _ := store.Get[*cluster.Volume](tx.Snapshot, "v")
+		v := *stored
+		change(&v)
+		tx.Write(store.PutSpec(&v))
+	})
+}
+
+func TestOnlyNodesWithAPartSeeAndReportAVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newVolumeWorld(t)
+		leader := w.startLeader()
+		send := func(node string, r cluster.VolumeReport) error {
+			reports := []protocol.NodeReport{{NodeID: node, Volumes: map[string]cluster.VolumeReport{"v": r}}}
+			return protocol.Post(t.Context(), w.dial(leader, node), protocol.PathStatus,
+				protocol.StatusRequest{Nodes: reports})
+		}
+
+		if err := errors.Join(
+			send("n2", cluster.VolumeReport{Epoch: 2, Size: 7}),
+			send("n2", cluster.VolumeReport{Epoch: 1}),
+			send("n3", cluster.VolumeReport{Epoch: 2}),
+		); err != nil {
+			t.Fatal(err)
+		}
+		if v, _ := store.Get[*cluster.Volume](w.store.Snapshot(), "v"); len(v.Reports) != 1 || v.Home != "n1" {
+			t.Errorf("recorded %+v", v)
+		}
+		if f := mustOpen(t, w.dial(leader, "n3")).next(); f.Volumes != nil {
+			t.Errorf("a bystander got %+v", f.Volumes)
+		}
+
+		keeper := mustOpen(t, w.dial(leader, "n2"))
+		if got := keeper.next().Volumes.All[0]; got.Reports["n2"].Size != 7 || got.HomeAddr == "" {
+			t.Errorf("got %+v", got)
+		}
+
+		w.updateVolume(func(v *cluster.Volume) { v.CopyOn = nil })
+		if got := keeper.next().Volumes; got == nil || len(got.All) > 0 {
+			t.Errorf("without a part it got %+v", got)
+		}
+	})
+}
+
+func TestLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newVolumeWorld(t)
+		barrier := func() error { return nil }
+		s := dispatch.New(dispatch.Config{
+			Store:       w.store,
+			Leader:      func() (http.RoundTripper, bool, error) { return nil, true, nil },
+			ReadBarrier: func(context.Context) error { return barrier() },
+		})
+		w.run(s)
+		granted := func(node string, epoch uint64) bool {
+			req := protocol.LeaseRequest{VolumeID: "v", Epoch: epoch}
+			return protocol.Post(t.Context(), w.dial(s, node), protocol.PathLease, req) == nil
+		}
+
+		if !granted("n1", 2) || granted("n1", 1) || granted("n2", 2) {
+			t.Error("a lease is for the home in the current epoch, and only for it")
+		}
+
+		barrier = func() error { return store.ErrNotLeader }
+		if granted("n1", 2) {
+			t.Error("granted without a quorum")
+		}
+
+		move := &cluster.VolumeMove{ID: "m", To: "n2", Step: cluster.StepLast}
+		barrier = func() error {
+			w.updateVolume(func(v *cluster.Volume) { v.Moving = move })
+			return nil
+		}
+		if granted("n1", 2) {
+			t.Error("granted from the records as they were before the barrier")
+		}
+
+		<-time.After(time.Minute)
+		w.updateVolume(func(v *cluster.Volume) { v.CopyOn = nil })
+		synctest.Wait()
+		if d := s.RefusedFor("m"); d > time.Minute || d < 59*time.Second || s.RefusedFor("other") != 0 {
+			t.Errorf("refused for %s", d)
+		}
+	})
+}
