@@ -192,6 +192,13 @@ func (s *Store) mountOne(ctx context.Context, id string, p container.MountPoint)
 	if e.damage != nil {
 		return e.damage
 	}
+	if err := s.admit(e); err != nil {
+		return err
+	}
+
+	s.mu.Lock()
+	e.users[id] = true // the container may be older than the volume, if that has moved away and back
+	s.mu.Unlock()
 
 	if len(e.mountedBy) == 0 {
 		if err := s.mountBacking(ctx, e); err != nil {

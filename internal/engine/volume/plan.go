@@ -237,7 +237,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 			}
 		}
 
-		if m.Source != "" && !validName.MatchString(m.Source) {
+		if m.Source != "" && !isMountableName(m.Source) {
 			return invalid("%q includes invalid characters for a local volume name, only %q are allowed. "+
 				"If you intended to pass a host directory, use absolute path", m.Source, "[a-zA-Z0-9][a-zA-Z0-9_.-]")
 		}
@@ -284,7 +284,7 @@ func parseBind(b string) (Mount, error) {
 		RW:          true,
 	}}
 	if !path.IsAbs(f[0]) {
-		if !validName.MatchString(f[0]) {
+		if !isMountableName(f[0]) {
 			return m, ledger.Errorf(errdefs.ErrInvalidArgument,
 				"create %s: %q includes invalid characters for a local volume name, only %q are allowed. "+
 					"If you intended to pass a host directory, use absolute path",

@@ -7,6 +7,9 @@
 // starting with a dot are unfinished work that [Open] removes. Volumes are created and removed by a single rename, so
 // a crash never leaves a partial one. The store touches nothing outside its directory, except to mount the file
 // system given in a volume's options.
+//
+// A volume that a swarm keeps track of has a [Stamp]. When its data no longer counts, it is put aside as NAME@EPOCH,
+// which users can mount and remove but not create.
 package volume
 
 import (
@@ -50,14 +53,16 @@ type record struct {
 	Created time.Time
 	Labels  map[string]string
 	Options map[string]string
+	Stamp   Stamp `json:"Stamp,omitzero"`
 }
 
 // entry holds a volume and its references. Store.mu guards users. entry.mu guards the fields below it, and is held
-// while the volume's files or mount change.
+// while the volume's files or mount change. Writing Stamp or leaseEnd takes both locks, reading them either.
 type entry struct {
 	record
-	damage error           // why the record is unusable; such a volume can only be listed and removed
-	users  map[string]bool // containers that refer to the volume
+	damage   error           // why the record is unusable; such a volume can only be listed and removed
+	users    map[string]bool // containers that refer to the volume
+	leaseEnd time.Time
 
 	mu        sync.Mutex
 	removed   bool
@@ -117,6 +122,9 @@ func (s *Store) loadVolume(name string, onDamage durable.DamageFunc) {
 	case err == nil && rec.Name == name:
 		s.byName[name] = newEntry(rec)
 		return
+	case err == nil && isAside(name): // PutAside was interrupted
+		s.byName[name] = newEntry(rec.asAside(name))
+		return
 	case err == nil:
 		err = fmt.Errorf("%s is damaged: it names the volume %q", path, rec.Name)
 	}
@@ -145,6 +153,12 @@ func (s *Store) Create(ctx context.Context, r volume.CreateRequest) (*volume.Vol
 }
 
 var validName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]+$`)
+
+// isMountableName reports whether name is valid, or is that of data that was put aside.
+func isMountableName(name string) bool {
+	name, epoch, _ := strings.Cut(name, "@")
+	return validName.MatchString(name) && strings.Trim(epoch, "0123456789.") == ""
+}
 
 func validateCreate(r volume.CreateRequest) error {
 	createError := func(class error, format string, args ...any) error {
@@ -207,8 +221,9 @@ func (s *Store) getOrCreate(ctx context.Context, r volume.CreateRequest, user st
 		r.Labels[labelAnonymous] = ""
 	}
 
-	if err := validateCreate(r); err != nil {
-		return nil, err
+	invalid := validateCreate(r)
+	if invalid != nil && !isAside(r.Name) {
+		return nil, invalid
 	}
 
 	for {
@@ -232,6 +247,11 @@ func (s *Store) getOrCreate(ctx context.Context, r volume.CreateRequest, user st
 			}
 
 			return e, e.damage
+		}
+
+		if invalid != nil {
+			s.mu.Unlock()
+			return nil, invalid
 		}
 
 		e = newEntry(record{
@@ -366,7 +386,11 @@ func (s *Store) removeIfUnused(e *entry) error {
 	}
 
 	s.mu.Unlock()
+	return s.removeLocked(e)
+}
 
+// removeLocked deletes a volume that is not mounted. e.mu must be held.
+func (s *Store) removeLocked(e *entry) error {
 	// The name stays taken until the directory is gone. A claim meanwhile waits for e.mu, then creates a new volume.
 	if err := s.deleteDir(e); err != nil {
 		return fmt.Errorf("remove %s: %w", e.Name, err)
@@ -493,7 +517,7 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 	for _, name := range slices.Sorted(maps.Keys(s.byName)) {
 		e := s.byName[name]
 		_, unnamed := e.Labels[labelAnonymous]
-		if len(e.users) > 0 || e.damage != nil || !all && !unnamed ||
+		if len(e.users) > 0 || e.damage != nil || e.spared() || !all && !unnamed ||
 			slices.ContainsFunc(f["label"], func(v string) bool { return !ledger.MatchLabel(e.Labels, v) }) ||
 			slices.ContainsFunc(f["label!"], func(v string) bool { return ledger.MatchLabel(e.Labels, v) }) {
 			continue

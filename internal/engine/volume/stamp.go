@@ -1,0 +1,351 @@
+package volume
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// copiesDirName is no valid name of a volume. Copies lie beside the volumes, so that a rename turns one into the other
+// even if the store has a file system of its own.
+const copiesDirName = "_copies"
+
+// Stamp ties a volume to a swarm's record. It is stored with the volume, so its limits hold while no manager responds.
+type Stamp struct {
+	ID    string
+	Epoch uint64
+	// Closed keeps containers from starting with the volume.
+	Closed bool `json:",omitempty"`
+	// Leased lets containers start only during a lease; see [Store.SetLease].
+	Leased bool `json:",omitempty"`
+	// Wanted protects the volume from a prune.
+	Wanted bool `json:",omitempty"`
+	// HandedOver is when data that was put aside had reached another node whole. A mount clears it.
+	HandedOver time.Time `json:"HandedOver,omitzero"`
+}
+
+// Info describes a volume to the code that copies it.
+type Info struct {
+	Stamp
+	Name   string
+	Dir    string
+	Labels map[string]string
+	// External is set if its options mount another file system.
+	External bool
+	// Users lists the containers that refer to it, running or not.
+	Users []string
+}
+
+// Aside reports whether the volume holds data that was put aside.
+func (i Info) Aside() bool { return isAside(i.Name) }
+
+func isAside(name string) bool { return strings.Contains(name, "@") }
+
+// CopiesDir returns the directory for copies of other nodes' volumes. The store leaves it alone.
+func (s *Store) CopiesDir() string { return filepath.Join(s.dir, copiesDirName) }
+
+// Describe returns a volume, NotFound, or the reason why it cannot be used.
+func (s *Store) Describe(name string) (Info, error) {
+	e, err := s.find(name)
+	if err != nil {
+		return Info{}, err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.infoLocked(e), e.damage
+}
+
+// Stamped returns the volumes that have a stamp, sorted by name.
+func (s *Store) Stamped() []Info {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	var list []Info
+	for _, e := range s.byName {
+		if e.Stamp.ID != "" {
+			list = append(list, s.infoLocked(e))
+		}
+	}
+
+	slices.SortFunc(list, func(a, b Info) int { return strings.Compare(a.Name, b.Name) })
+	return list
+}
+
+func (s *Store) infoLocked(e *entry) Info {
+	return Info{
+		Stamp:    e.Stamp,
+		Name:     e.Name,
+		Dir:      s.dataDir(e.Name),
+		Labels:   e.Labels,
+		External: len(e.Options) > 0,
+		Users:    slices.Collect(maps.Keys(e.users)),
+	}
+}
+
+// lockUnchanged returns the locked entry of v, unless it has been removed or stamped since v was described.
+func (s *Store) lockUnchanged(v Info) (*entry, error) {
+	e, err := s.find(v.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	e.mu.Lock()
+	if e.removed || e.damage != nil || e.Stamp != v.Stamp {
+		e.mu.Unlock()
+		return nil, ledger.Errorf(errdefs.ErrUnavailable, "volume %s has changed meanwhile", v.Name)
+	}
+
+	return e, nil
+}
+
+// SetStamp replaces the stamp of v.
+func (s *Store) SetStamp(v Info, stamp Stamp) error {
+	if stamp == v.Stamp {
+		return nil
+	}
+
+	e, err := s.lockUnchanged(v)
+	if err != nil {
+		return err
+	}
+	defer e.mu.Unlock()
+
+	return s.saveStamp(e, stamp)
+}
+
+// saveStamp writes the record with a new stamp. e.mu must be held.
+func (s *Store) saveStamp(e *entry, stamp Stamp) error {
+	rec := e.record
+	rec.Stamp = stamp
+	if err := recordFormat.Write(filepath.Join(s.volumeDir(e.Name), recordFileName), rec); err != nil {
+		return err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e.Stamp = stamp
+	return nil
+}
+
+// admit returns an error if the volume's stamp forbids another mount. e.mu must be held.
+func (s *Store) admit(e *entry) error {
+	switch stamp := e.Stamp; {
+	case stamp.Closed:
+		return ledger.Errorf(errdefs.ErrUnavailable,
+			`volume %s is being moved or restored: "shoal volume ls --swarm" on a manager shows where it is`, e.Name)
+	case stamp.Leased && !time.Now().Before(e.leaseEnd):
+		return ledger.Errorf(errdefs.ErrUnavailable,
+			"volume %s may have been recovered on another node: it can be used once a manager responds", e.Name)
+	case !stamp.HandedOver.IsZero():
+		stamp.HandedOver = time.Time{}
+		return s.saveStamp(e, stamp)
+	}
+
+	return nil
+}
+
+// SetLease records when a volume's lease ends; zero means that it needs none. The engine enforces it on the containers
+// that are returned, which have the volume mounted.
+func (s *Store) SetLease(name string, end time.Time) (containers []string, err error) {
+	e, err := s.find(name)
+	if err != nil {
+		return nil, err
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	e.leaseEnd = end
+	return slices.Collect(maps.Keys(e.mountedBy)), nil
+}
+
+// LeaseEnd returns the time given to [Store.SetLease].
+func (s *Store) LeaseEnd(name string) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if e := s.byName[name]; e != nil {
+		return e.leaseEnd
+	}
+	return time.Time{}
+}
+
+// Pin keeps v from being removed until unpin is called. user is unique, and appears in the error of a removal.
+func (s *Store) Pin(v Info, user string) (unpin func(), err error) {
+	e, err := s.lockUnchanged(v)
+	if err != nil {
+		return nil, err
+	}
+	defer e.mu.Unlock()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	e.users[user] = true
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(e.users, user)
+	}, nil
+}
+
+// WithMounts calls f with the containers that have any of the volumes mounted. Mounts and unmounts wait until it
+// returns.
+func (s *Store) WithMounts(names []string, f func(containers []string) error) error {
+	containers := map[string]bool{}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		e, err := s.find(name)
+		if err != nil {
+			return err
+		}
+
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		maps.Copy(containers, e.mountedBy)
+	}
+
+	return f(slices.Sorted(maps.Keys(containers)))
+}
+
+// PutAside renames v, which must not be mounted, to NAME@EPOCH and returns that name. See [Stamp] for handedOver.
+func (s *Store) PutAside(v Info, handedOver time.Time) (string, error) {
+	e, err := s.lockUnchanged(v)
+	if err != nil {
+		return "", err
+	}
+	defer e.mu.Unlock()
+
+	if len(e.mountedBy) > 0 {
+		return "", ledger.Errorf(errdefs.ErrConflict, "volume %s is in use - %s",
+			e.Name, slices.Sorted(maps.Keys(e.mountedBy)))
+	}
+
+	aside := newEntry(e.record.asAside(s.freeAsideName(e)))
+	if err := s.moveIn(s.volumeDir(e.Name), aside, e); err != nil {
+		return "", err
+	}
+
+	// What a user has linked or mounted in place of the data is not Shoal's to delete.
+	stamp := Stamp{ID: v.ID, Epoch: v.Epoch}
+	if isPlainDir(s.dataDir(aside.Name)) {
+		stamp.HandedOver = handedOver
+	}
+
+	aside.mu.Lock()
+	defer aside.mu.Unlock()
+	return aside.Name, s.saveStamp(aside, stamp)
+}
+
+// asAside returns the record for the same data after it was put aside.
+func (r record) asAside(name string) record {
+	r.Name = name
+	r.Stamp = Stamp{ID: r.Stamp.ID, Epoch: r.Stamp.Epoch}
+	return r
+}
+
+func (s *Store) freeAsideName(e *entry) string {
+	first := fmt.Sprintf("%.*s@%d", maxNameLen-30, e.Name, e.Stamp.Epoch)
+	for n, name := 2, first; ; n++ {
+		if _, err := os.Lstat(s.volumeDir(name)); err != nil {
+			return name
+		}
+
+		name = fmt.Sprintf("%s.%d", first, n)
+	}
+}
+
+func isPlainDir(dir string) bool {
+	info, statErr := os.Lstat(dir)
+	mounted, err := isMounted(dir)
+	return statErr == nil && err == nil && info.IsDir() && !mounted
+}
+
+// Install turns dir, whose subdirectory _data is on the disk, into a volume. The name must be free.
+func (s *Store) Install(dir, name string, labels map[string]string, stamp Stamp) error {
+	if !validName.MatchString(name) {
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "%q is not a valid name of a volume", name)
+	}
+
+	e := newEntry(record{
+		Name:    name,
+		Created: time.Now().UTC(),
+		Labels:  labels,
+		Stamp:   stamp,
+	})
+	err := errors.Join(os.Chmod(dir, 0o701), recordFormat.Write(filepath.Join(dir, recordFileName), e.record))
+	if err != nil {
+		return err
+	}
+
+	return s.moveIn(dir, e, nil)
+}
+
+// moveIn renames dir to the directory of the new volume e. from is the locked volume that has had dir, or nil.
+func (s *Store) moveIn(dir string, e, from *entry) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	s.mu.Lock()
+	if s.byName[e.Name] != nil {
+		s.mu.Unlock()
+		return ledger.Errorf(errdefs.ErrConflict, "there is another volume named %s", e.Name)
+	}
+
+	s.byName[e.Name] = e
+	s.mu.Unlock()
+
+	err := durable.Rename(dir, s.volumeDir(e.Name))
+	if _, statErr := os.Lstat(dir); statErr == nil { // otherwise only the sync can have failed
+		e.removed = true
+		s.dropEntry(e)
+		return err
+	}
+
+	if from != nil {
+		from.removed = true
+		s.dropEntry(from)
+		s.report(from.Name, "destroy", map[string]string{"driver": driverName})
+	}
+
+	s.report(e.Name, "create", map[string]string{"driver": driverName})
+	return err
+}
+
+// Discard removes data that was handed over. If into is not empty, the files replace that empty directory.
+func (s *Store) Discard(v Info, into string) error {
+	e, err := s.lockUnchanged(v)
+	if err != nil {
+		return err
+	}
+	defer e.mu.Unlock()
+
+	if e.Stamp.HandedOver.IsZero() || len(e.mountedBy) > 0 {
+		return ledger.Errorf(errdefs.ErrConflict, "volume %s may hold writes that no other node has", e.Name)
+	}
+
+	if into != "" {
+		if err := durable.Rename(v.Dir, into); err != nil {
+			return err
+		}
+	}
+
+	return s.removeLocked(e)
+}
+
+// spared reports whether a prune must leave the volume alone. Store.mu must be held.
+func (e *entry) spared() bool {
+	return e.Stamp.Wanted || isAside(e.Name) && e.Stamp.HandedOver.IsZero()
+}
