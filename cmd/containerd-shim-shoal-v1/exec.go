@@ -34,5 +34,10 @@ func (svc *taskService) Start(ctx context.Context, r *taskapi.StartRequest) (*ta
 		}
 	}
 
-	return svc.TTRPCTaskService.Start(ctx, r)
+	var resp *taskapi.StartResponse
+	err = svc.freezerOf(r.ID).startExec(ctx, func() (err error) {
+		resp, err = svc.TTRPCTaskService.Start(ctx, r)
+		return err
+	})
+	return resp, err
 }

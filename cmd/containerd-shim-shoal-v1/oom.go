@@ -112,24 +112,14 @@ const memoryEventsFile = "memory.events"
 // oomCounterPath returns the file that counts OOM kills in pid's cgroup: memory.oom_control on cgroup v1,
 // memory.events on v2. The shim relies on the counter because the OOM event may arrive after the exit.
 func oomCounterPath(pid int) string {
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
-	if err != nil {
+	switch c := findCgroup(pid, "memory"); {
+	case c.dir == "":
 		return ""
+	case c.v1:
+		return filepath.Join(c.dir, "memory.oom_control")
+	default:
+		return filepath.Join(c.dir, memoryEventsFile)
 	}
-
-	unified := ""
-	for line := range strings.Lines(string(b)) {
-		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		switch {
-		case len(f) < 3:
-		case strings.Contains(","+f[1]+",", ",memory,"):
-			return filepath.Join("/sys/fs/cgroup/memory", f[2], "memory.oom_control")
-		case f[0] == "0" && f[1] == "":
-			unified = filepath.Join("/sys/fs/cgroup", f[2], memoryEventsFile)
-		}
-	}
-
-	return unified
 }
 
 // readOOMKills parses the "oom_kill N" line, which both files have. ok is false if the file is gone.

@@ -51,14 +51,16 @@ type containerState struct {
 	exited       chan struct{}  // capacity 1; signaled when containerd has handled the exit
 	recording    sync.WaitGroup // the write of the exit file
 
-	pid   int // of the main process, or 0 if the creation has failed
-	pidfd int // or -1; guarded by taskService.mu while the container is registered
-	oom   *oomWatch
+	pid     int      // of the main process, or 0 if the creation has failed
+	pidfd   int      // or -1; guarded by taskService.mu while the container is registered
+	freezer *freezer // guarded like pidfd
+	oom     *oomWatch
 }
 
 // RegisterTTRPC makes shim.RunShim serve this service rather than the embedded one.
 func (svc *taskService) RegisterTTRPC(s *ttrpc.Server) error {
 	taskapi.RegisterTTRPCTaskService(s, svc)
+	svc.registerFreezer(s)
 	return nil
 }
 
@@ -142,6 +144,7 @@ func (svc *taskService) createTask(
 	svc.mu.Lock()
 	defer svc.mu.Unlock()
 
+	c.freezer = newFreezer(findFreezer(c.pid), shimdata.Uptime)
 	if fd, err := unix.PidfdOpen(c.pid, 0); err == nil {
 		c.pidfd = fd
 	}
@@ -164,6 +167,10 @@ func (svc *taskService) Kill(ctx context.Context, r *taskapi.KillRequest) (*type
 
 // signalMain signals a container's pidfd. It holds the lock, so that the descriptor cannot be closed meanwhile.
 func (svc *taskService) signalMain(id string, sig unix.Signal) error {
+	if sig == unix.SIGKILL {
+		svc.freezerOf(id).end()
+	}
+
 	svc.mu.Lock()
 	defer svc.mu.Unlock()
 

@@ -204,6 +204,7 @@ type Engine struct {
 	execs       ledger.Execs
 	attachments attachRegistry
 	probes      healthProbes
+	freezeMu    sync.Mutex
 	gcDue       chan struct{} // capacity 1; signaled when a removal leaves garbage
 
 	// runCtx is the context of work that outlives the call that started it. It is canceled when Run returns.

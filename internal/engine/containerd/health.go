@@ -62,6 +62,7 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 		Started: c.State.StartedAt,
 		Health:  h,
 		Probe: func(ctx context.Context, out io.Writer, running func()) (int, error) {
+			e.waitForLeases(ctx, c)
 			return e.runProbe(ctx, c.ID, check, out, running)
 		},
 		Publish: func(ctx context.Context, h *container.Health) { e.publishHealth(ctx, c.ID, h) },

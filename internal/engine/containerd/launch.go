@@ -29,6 +29,9 @@ func (e *Engine) launchTask(ctx context.Context, c *ledger.Container, req shims.
 	if err := e.createTask(ctx, c, req); err != nil {
 		return err
 	}
+	if err := e.sendLeases(ctx, c); err != nil {
+		return err
+	}
 
 	e.connectPending(ctx, c.ID)
 	c.State.Pid, err = e.tasks.Start(ctx, c.ID, "")

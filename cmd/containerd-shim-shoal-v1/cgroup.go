@@ -1,0 +1,75 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// cgroup is the cgroup of a process for one controller. Its dir is empty if there is none.
+type cgroup struct {
+	dir string
+	v1  bool
+}
+
+func findCgroup(pid int, controller string) (found cgroup) {
+	b, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup") // fails if the process is gone
+	for line := range strings.Lines(string(b)) {
+		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		switch {
+		case len(f) < 3:
+		case strings.Contains(","+f[1]+",", ","+controller+","):
+			return cgroup{dir: filepath.Join("/sys/fs/cgroup", controller, f[2]), v1: true}
+		case f[0] == "0" && f[1] == "":
+			found.dir = filepath.Join("/sys/fs/cgroup", f[2])
+		}
+	}
+
+	return found
+}
+
+// findFreezer returns the cgroup that freezes a container. A runtime that has created none leaves the container in the
+// shim's, which must never be frozen.
+func findFreezer(pid int) cgroup {
+	if c := findCgroup(pid, "freezer"); c != findCgroup(os.Getpid(), "freezer") {
+		return c
+	}
+	return cgroup{}
+}
+
+func (c cgroup) read(name string) string {
+	b, _ := os.ReadFile(filepath.Join(c.dir, name)) // fails if the cgroup is gone
+	return string(b)
+}
+
+func (c cgroup) setFrozen(frozen bool) error {
+	if c.dir == "" {
+		return errors.New("the container has no cgroup of its own")
+	}
+
+	name, values := "cgroup.freeze", map[bool]string{true: "1", false: "0"}
+	if c.v1 {
+		name, values = "freezer.state", map[bool]string{true: "FROZEN", false: "THAWED"}
+	}
+
+	return os.WriteFile(filepath.Join(c.dir, name), []byte(values[frozen]), 0)
+}
+
+func (c cgroup) isFrozen() bool {
+	if c.v1 {
+		return c.read("freezer.state") == "FROZEN\n"
+	}
+	return strings.Contains(c.read("cgroup.events"), "frozen 1")
+}
+
+func (c cgroup) killAll() {
+	for field := range strings.FieldsSeq(c.read("cgroup.procs")) {
+		if pid, _ := strconv.Atoi(field); pid > 0 {
+			_ = unix.Kill(pid, unix.SIGKILL) // fails if it has exited
+		}
+	}
+}
