@@ -33,11 +33,20 @@ type DialConfig struct {
 // the handshake, which also has a 10 s timeout. If the manager rejects this node, the error is a [*RefusedError] with
 // the reason. Connection errors name the address.
 func Dial(ctx context.Context, addr string, c DialConfig) (*Link, error) {
+	return dialLink(ctx, remote{addr: addr}, c)
+}
+
+// DialNode is like [Dial], but verifies that the peer is the given node, whatever its role.
+func DialNode(ctx context.Context, addr, nodeID string, c DialConfig) (*Link, error) {
+	return dialLink(ctx, remote{addr: addr, nodeID: nodeID}, c)
+}
+
+func dialLink(ctx context.Context, to remote, c DialConfig) (*Link, error) {
 	if c.DeadTimeout == 0 {
 		c.DeadTimeout = defaultDeadTimeout
 	}
 
-	conn, err := dialManager(ctx, c.Dial, addr, protoLink, c.Identity.Get(), c.DeadTimeout)
+	conn, err := dialPeer(ctx, c.Dial, to, protoLink, c.Identity.Get(), c.DeadTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +61,7 @@ func Dial(ctx context.Context, addr string, c DialConfig) (*Link, error) {
 	}
 	l, err := newLink(conn.raw, conn.conn, lc)
 	if err != nil {
-		return nil, fmt.Errorf("opening a link to the manager at %s: %w", addr, err)
+		return nil, fmt.Errorf("opening a link to %s: %w", to, err)
 	}
 
 	l.start(lc)
@@ -118,7 +127,7 @@ func (j *JoinClient) dial(ctx context.Context, dial Dialer, addr string, t pki.T
 	c := baseTLS(protoJoin)
 	c.InsecureSkipVerify = true // VerifyConnection checks against the token's digest instead
 	c.VerifyConnection = func(cs tls.ConnectionState) error { return j.verifyChain(cs.PeerCertificates, t) }
-	_, conn, err := dialTLS(ctx, dial, addr, c, defaultDeadTimeout)
+	_, conn, err := dialTLS(ctx, dial, remote{addr: addr}, c, defaultDeadTimeout)
 	if err != nil {
 		return nil, err
 	}

@@ -74,10 +74,12 @@ type RefusedError struct {
 	Reason string
 	// Superseded means that the other manager is in a newer epoch, which has replaced this manager's history.
 	Superseded bool
+
+	nodeID string // of the peer, after [DialNode]
 }
 
 func (e *RefusedError) Error() string {
-	return fmt.Sprintf("the manager at %s refused this node: %s", e.Addr, e.Reason)
+	return fmt.Sprintf("%s refused this node: %s", remote{e.Addr, e.nodeID}, e.Reason)
 }
 
 // verifyPeer verifies that certs belong to a node of id's swarm, and returns that node.
@@ -110,64 +112,86 @@ func baseTLS(proto string) *tls.Config {
 	}
 }
 
-// managerConn is a connection to a verified manager.
-type managerConn struct {
+// remote is whom a dial expects at an address: the node with nodeID or, if that is empty, any manager.
+type remote struct{ addr, nodeID string }
+
+func (r remote) String() string {
+	if r.nodeID == "" {
+		return "the manager at " + r.addr
+	}
+	return "node " + r.nodeID + " at " + r.addr
+}
+
+func (r remote) check(p Peer) error {
+	switch {
+	case r.nodeID == "" && p.Role != swarm.NodeRoleManager:
+		return fmt.Errorf("node %s is not a manager", p.NodeID)
+	case r.nodeID != "" && p.NodeID != r.nodeID:
+		return fmt.Errorf("node %s has answered instead", p.NodeID)
+	}
+
+	return nil
+}
+
+// verifiedConn is a connection to a verified peer.
+type verifiedConn struct {
 	raw       *trackedConn
 	conn      *tls.Conn
 	peer      Peer
 	expiresAt time.Time
 }
 
-// dialManager connects with id's certificate and verifies that the peer is a manager of the same swarm. extraProtos
+// dialPeer connects with id's certificate and verifies that the peer is the expected one of its swarm. extraProtos
 // are pseudo-protocols for the ALPN list; see epochPrefix.
-func dialManager(
+func dialPeer(
 	ctx context.Context,
 	dial Dialer,
-	addr, proto string,
+	to remote,
+	proto string,
 	id *pki.Identity,
 	deadTimeout time.Duration,
 	extraProtos ...string,
-) (*managerConn, error) {
+) (*verifiedConn, error) {
 	if id == nil {
 		return nil, errors.New("this node has no certificate for a swarm")
 	}
 
-	manager := &managerConn{}
+	verified := &verifiedConn{}
 	c := baseTLS(proto)
 	c.NextProtos = append(c.NextProtos, extraProtos...)
 	c.Certificates = []tls.Certificate{id.Cert}
 	c.InsecureSkipVerify = true // certificates name nodes, not hosts; VerifyConnection checks them
 	c.VerifyConnection = func(cs tls.ConnectionState) (err error) {
-		manager.peer, err = verifyPeer(id, cs.PeerCertificates, time.Now())
-		if err == nil && manager.peer.Role != swarm.NodeRoleManager {
-			err = fmt.Errorf("node %s is not a manager", manager.peer.NodeID)
+		verified.peer, err = verifyPeer(id, cs.PeerCertificates, time.Now())
+		if err == nil {
+			err = to.check(verified.peer)
 		}
 
 		if err == nil {
-			manager.expiresAt = connExpiry(cs.PeerCertificates[0])
+			verified.expiresAt = connExpiry(cs.PeerCertificates[0])
 		}
 
 		return err
 	}
 	var err error
-	manager.raw, manager.conn, err = dialTLS(ctx, dial, addr, c, deadTimeout)
+	verified.raw, verified.conn, err = dialTLS(ctx, dial, to, c, deadTimeout)
 	if err != nil {
 		return nil, err
 	}
 
-	err = withDeadline(ctx, manager.conn, func() error { return readWelcome(manager.conn) })
+	err = withDeadline(ctx, verified.conn, func() error { return readWelcome(verified.conn) })
 	if err != nil {
 		var refused *RefusedError
 		if errors.As(err, &refused) {
-			refused.Addr = addr
+			refused.Addr, refused.nodeID = to.addr, to.nodeID
 		} else {
-			err = fmt.Errorf("the manager at %s did not accept this node: %w", addr, err)
+			err = fmt.Errorf("%s did not accept this node: %w", to, err)
 		}
 
-		return nil, errors.Join(err, manager.raw.Close())
+		return nil, errors.Join(err, verified.raw.Close())
 	}
 
-	return manager, nil
+	return verified, nil
 }
 
 // Dialer opens a connection to addr (host:port) and returns errors like those of package net. A nil Dialer uses TCP.
@@ -186,7 +210,7 @@ func (d Dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 func dialTLS(
 	ctx context.Context,
 	dial Dialer,
-	addr string,
+	to remote,
 	c *tls.Config,
 	deadTimeout time.Duration,
 ) (*trackedConn, *tls.Conn, error) {
@@ -194,9 +218,9 @@ func dialTLS(
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 
-	raw, err := dial.dial(ctx, addr)
+	raw, err := dial.dial(ctx, to.addr)
 	if err != nil {
-		return nil, nil, unreachableError(addr, began, err)
+		return nil, nil, unreachableError(to, began, err)
 	}
 
 	tracked := newTrackedConn(raw, deadTimeout)
@@ -205,18 +229,18 @@ func dialTLS(
 		_ = tracked.Close()
 		var ne net.Error
 		if errors.As(err, &ne) && ne.Timeout() || errors.Is(err, context.DeadlineExceeded) {
-			return nil, nil, unreachableError(addr, began, err)
+			return nil, nil, unreachableError(to, began, err)
 		}
 
-		return nil, nil, fmt.Errorf("connecting to the manager at %s: %w", addr, err)
+		return nil, nil, fmt.Errorf("connecting to %s: %w", to, err)
 	}
 
 	return tracked, conn, nil
 }
 
-func unreachableError(addr string, began time.Time, err error) error {
-	return fmt.Errorf("the manager at %s did not answer (tried for %s): %w",
-		addr, time.Since(began).Round(10*time.Millisecond), err)
+func unreachableError(to remote, began time.Time, err error) error {
+	return fmt.Errorf("%s did not answer (tried for %s): %w",
+		to, time.Since(began).Round(10*time.Millisecond), err)
 }
 
 // withDeadline runs fn and interrupts its I/O on c when ctx is done or handshakeTimeout has passed.

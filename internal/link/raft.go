@@ -31,7 +31,8 @@ func (r *raftLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Co
 
 	cfg := &r.server.cfg
 	epoch := protoEpoch(r.server.epoch())
-	s, err := dialManager(ctx, cfg.Dial, string(addr), protoRaft, cfg.Identity.Get(), cfg.DeadTimeout, epoch)
+	to := remote{addr: string(addr)}
+	s, err := dialPeer(ctx, cfg.Dial, to, protoRaft, cfg.Identity.Get(), cfg.DeadTimeout, epoch)
 	var refused *RefusedError
 	if errors.As(err, &refused) && refused.Superseded && cfg.OnSuperseded != nil {
 		cfg.OnSuperseded(string(addr), refused.Reason)
