@@ -122,6 +122,8 @@ var layers = []struct {
 		"internal/cluster", "internal/dispatch/protocol", "internal/link", "internal/network", "internal/store"}},
 	{"internal/agent", []string{"internal/usage", "internal/edge",
 		"internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine", "internal/network", "internal/template"}},
+	{"internal/agent/keeper", []string{"internal/cluster", "internal/dispatch/protocol", "internal/durable",
+		"internal/engine", "internal/engine/tree", "internal/engine/volume", "internal/link", "internal/pki"}},
 	{"internal/agent/agenttest", []string{"internal/agent", "internal/cluster", "internal/dispatch/protocol", "internal/network"}},
 	{"internal/attach", []string{"internal/cluster", "internal/engine", "internal/network/local", "internal/network", "internal/network/fake"}},
 	// The API declares what it needs of others and holds no policy.

@@ -93,6 +93,8 @@ type Config struct {
 	Network    Network
 	Host       Host
 	Membership Membership
+	// Volumes may be nil: tasks then take whatever the node has under a volume's name.
+	Volumes Volumes
 	// OnUsage receives each round of measurements, and must return when ctx is done. It may be nil.
 	OnUsage func(ctx context.Context, r usage.Round)
 	// StateDir is the directory in which the agent persists its watermark.

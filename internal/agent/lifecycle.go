@@ -119,6 +119,9 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	if err := r.ensureImage(taskCtx, t); err != nil {
 		return err
 	}
+	if err := r.waitForVolumes(taskCtx); err != nil {
+		return err
+	}
 
 	return r.createAndStart(ctx, taskCtx, spec)
 }
@@ -168,6 +171,9 @@ func (r *runner) startWhenDue(ctx, taskCtx context.Context) error {
 		return err
 	}
 	if err := r.waitForPredecessors(taskCtx); err != nil {
+		return err
+	}
+	if err := r.waitForVolumes(taskCtx); err != nil {
 		return err
 	}
 

@@ -314,6 +314,7 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 	}, networkChanged, newEpoch)
 
 	a.files.add(f)
+	a.assignVolumes(f)
 	a.assignTasks(f, existing)
 	a.files.remove(f.DroppedFiles)
 	return nil

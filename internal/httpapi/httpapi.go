@@ -59,6 +59,7 @@ type Config struct {
 	DryRuns     DryRuns
 	Doctor      Doctor
 	Edge        Edge
+	Keeper      VolumeKeeper
 	Homes       SwarmVolumes
 	Upgrades    Upgrades
 	DNS         DNS
@@ -107,6 +108,7 @@ func (a *api) routes() []route {
 	all = append(all, a.maintenanceRoutes()...)
 	all = append(all, a.dryRunRoutes()...)
 	all = append(all, a.doctorRoutes()...)
+	all = append(all, a.keeperRoutes()...)
 	all = append(all, a.nodeRoutes()...)
 	all = append(all, a.serviceRoutes()...)
 	all = append(all, a.jobRoutes()...)

@@ -93,6 +93,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 		report.Findings = append(report.Findings, swarmFindings(m.Store().Snapshot(), m.Store().Now())...)
 	}
 
+	report.Findings = append(report.Findings, n.copyFindings()...)
 	return report
 }
 

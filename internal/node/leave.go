@@ -74,6 +74,7 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 func (n *localNode) removeSwarmState(ctx context.Context) error {
 	return errors.Join(
 		n.removeTasks(ctx),
+		n.releaseVolumes(ctx),
 		hostNetwork{n}.Apply(ctx, network.Desired{}),
 		clearSwarmDir(n.swarmDir()),
 		os.RemoveAll(n.historyDir()),

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/agent/keeper"
 	"shoal.dev/shoal/internal/attach"
 	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/durable"
@@ -34,6 +35,7 @@ type Machine struct {
 	Engine  Engine
 	Kernel  Kernel
 	Logs    LogStore
+	Volumes keeper.Engine
 	// Listens reports whether the container of process pid accepts connections from outside.
 	Listens func(pid int) (bool, error)
 	// Routed returns the prefixes covered by the host's addresses and routes.

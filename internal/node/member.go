@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/agent/keeper"
 	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/history"
@@ -33,6 +34,7 @@ type member struct {
 	identity *pki.Holder
 	manager  *manager.Manager // nil on a worker
 	agent    atomic.Pointer[agent.Agent]
+	keeper   *keeper.Keeper // nil on a simulated machine
 	history  *history.Store
 
 	mu    sync.Mutex // guards state's Managers, Nodes, Lock, HasLog and Creating; its other fields never change
@@ -151,6 +153,7 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 		}
 	}
 
+	m.keeper = n.newKeeper(m)
 	n.member.Store(m)
 	if m.manager == nil {
 		n.control.Deactivate(control.NotManager)
@@ -222,6 +225,12 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 	disk := newDiskMonitor(n)
 	group.Go(func() error { return disk.run(ctx) })
 
+	var volumes agent.Volumes
+	if m.keeper != nil {
+		volumes = m.keeper
+		group.Go(func() error { return m.keeper.Run(ctx) })
+	}
+
 	a := agent.New(agent.Config{
 		NodeID:     m.state.NodeID,
 		Addr:       host,
@@ -229,6 +238,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		Network:    hostNetwork{n},
 		Host:       agentHost{node: n, member: m, disk: disk},
 		Membership: agentMembership{node: n, member: m},
+		Volumes:    volumes,
 		OnUsage:    (&usageRecorder{node: n, member: m}).record,
 		StateDir:   m.dir,
 		Log:        n.log,

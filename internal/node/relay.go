@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/agent/keeper"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/tasklog"
@@ -22,6 +23,7 @@ func (n *localNode) linkHandler() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
 	mux.HandleFunc("POST "+rpc.PathTaskHistory, n.handleTaskHistory)
 	mux.HandleFunc("POST "+rpc.PathEdgeHealth, n.handleEdgeHealth)
+	mux.HandleFunc("POST "+keeper.PathData, n.handleVolumeData)
 	return link.LongLived(func(w http.ResponseWriter, r *http.Request) {
 		if path, ok := strings.CutPrefix(r.URL.Path, enginePrefix+"/"); ok {
 			n.serveEngine(w, r, "/"+path)

@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/agent/keeper"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/once"
@@ -27,6 +28,7 @@ func (m *Manager) routes() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathRenew, m.handleRenew)
 	mux.HandleFunc("POST "+rpc.PathAttach, m.handleAttach)
 	mux.HandleFunc("POST "+rpc.PathUsage, m.handleUsage)
+	mux.Handle("POST "+keeper.PathData+"{id}", m.volumeRelay())
 
 	mux.Handle("POST "+pathReadIndex, m.managersOnly(m.handleReadIndex))
 	mux.Handle("POST "+rpc.PathIssue, m.managersOnly(m.handleIssue))

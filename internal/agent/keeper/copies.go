@@ -1,0 +1,186 @@
+package keeper
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine/tree"
+)
+
+// quietFailures is the number of failed copies in a row that are not reported. The home may be a moment behind.
+const quietFailures = 2
+
+// keepCopy renews the node's copy at the volume's interval, until the role ends.
+func (r *role) keepCopy() {
+	if r.lockCopy(r.ctx) == nil { // errors come up again in the first round
+		_ = errors.Join(r.copy.Rollback(), r.recycleAside())
+		r.unlockCopy()
+	}
+
+	if !r.LostAt.IsZero() || r.Closed() {
+		return
+	}
+
+	for failures := 0; sleep(r.ctx, r.untilDue()); {
+		err := r.renewCopy()
+		if err == nil || r.ctx.Err() != nil {
+			failures = 0
+			sleep(r.ctx, checkInterval) // rounds may take longer than the interval, and containers must run too
+			continue
+		}
+
+		if errors.Is(err, errFreezeTooShort) { // each attempt stalls them
+			failures += 4
+		}
+
+		failures++
+		if failures > quietFailures {
+			r.log.Warn("cannot copy the volume", "error", err)
+			r.updateReport(func(report *cluster.VolumeReport) { report.CopyErr = errorText(err) })
+		}
+
+		sleep(r.ctx, min(checkInterval/4<<min(failures, 14), r.Settings.CopyInterval()))
+	}
+}
+
+// untilDue returns the time left until the next copy.
+func (r *role) untilDue() time.Duration {
+	report := r.currentReport()
+	age := r.keeper.cfg.Now().Sub(report.CopiedAt)
+	if report.CopyEpoch != r.Epoch || age < -time.Minute {
+		return 0
+	}
+
+	return r.Settings.CopyInterval() - age
+}
+
+// renewCopy copies the volume and its companions as they are at one moment.
+func (r *role) renewCopy() (err error) {
+	home, disconnect := r.connect()
+	defer disconnect()
+
+	members, err := r.findMembers(home)
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithCancel(r.ctx)
+	defer cancel()
+
+	for _, m := range members {
+		defer context.AfterFunc(m.ctx, cancel)()
+		if err := m.lockCopy(ctx); err != nil {
+			return err
+		}
+		defer m.unlockCopy()
+
+		if m.ctx.Err() != nil { // the copy may belong to a move by now
+			return errNotReady
+		}
+	}
+
+	if r.untilDue() > 0 { // a companion's round has done it
+		return nil
+	}
+
+	round := round{home: home, members: members, passes: make([]tree.Pass, len(members))}
+	err = round.run(ctx)
+	for _, m := range members {
+		err = errors.Join(err, m.abortPasses(err))
+	}
+
+	return err
+}
+
+// findMembers returns the roles for this volume and for the companions that the node copies, in the order of locking.
+func (r *role) findMembers(home http.RoundTripper) (members []*role, err error) {
+	d, err := r.describe(r.ctx, home, false)
+	if err != nil {
+		return nil, err
+	}
+
+	ids := append(d.Companions, r.ID)
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
+		if v := r.keeper.assignments()[id]; v.Home != r.Home || !slices.Contains(v.CopyOn, r.keeper.cfg.NodeID) {
+			continue
+		}
+
+		m, err := r.keeper.currentRole(id)
+		if err != nil {
+			return nil, err
+		}
+
+		if m.keepsCopy() && !m.isTarget() {
+			members = append(members, m)
+		}
+	}
+
+	return members, nil
+}
+
+// round brings locked copies from one home to a common version.
+type round struct {
+	home    http.RoundTripper
+	members []*role
+	passes  []tree.Pass // the last of each member
+	at      time.Time   // when they were requested
+}
+
+func (rd *round) run(ctx context.Context) error {
+	for _, m := range rd.members {
+		if err := errors.Join(m.recycleAside(), m.checkRoom(ctx, rd.home)); err != nil {
+			return err
+		}
+	}
+
+	_, err := catchUp(func() error { return rd.pullAll(ctx, request{Kind: kindLive}) })
+	if err == nil && slices.ContainsFunc(rd.passes, func(p tree.Pass) bool { return !p.Consistent }) {
+		err = rd.pullAll(ctx, request{Kind: kindFrozen, Round: rand.Text(), Members: len(rd.members)})
+	}
+	if errorText(err) == errFreezeTooShort.Error() { // it has travelled as text
+		return errFreezeTooShort
+	}
+	if err != nil {
+		return err
+	}
+
+	for i, m := range rd.members {
+		if err := m.copy.Commit(tree.Version{Epoch: m.Epoch, At: rd.at, Size: rd.passes[i].Size}); err != nil {
+			return err
+		}
+	}
+
+	for _, m := range rd.members {
+		if err := m.copy.Settle(ctx); err != nil {
+			return err
+		}
+
+		m.updateReport(func(report *cluster.VolumeReport) { report.CopyErr = "" })
+	}
+
+	return nil
+}
+
+func (rd *round) pullAll(ctx context.Context, req request) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for i, m := range rd.members {
+		if i == 0 {
+			rd.at = m.keeper.cfg.Now().UTC()
+		}
+
+		g.Go(func() (err error) {
+			rd.passes[i], err = m.pull(ctx, rd.home, req)
+			return err
+		})
+	}
+
+	return g.Wait()
+}

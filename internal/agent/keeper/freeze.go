@@ -1,0 +1,101 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/containerd/errdefs"
+)
+
+// freezeLimit is the longest that containers stand still for a copy.
+const freezeLimit = 2 * time.Second
+
+var errFreezeTooShort = fmt.Errorf("the files that have changed cannot be read in the %s for which containers are "+
+	"frozen: keep large databases on XFS or btrfs, or copy their dumps", freezeLimit)
+
+// frozenRead reads one volume during a freeze.
+type frozenRead struct {
+	volume string
+	read   func(context.Context) error
+}
+
+// frozenRounds holds the freezes that wait for further requests, by key.
+type frozenRounds struct {
+	mu      sync.Mutex
+	waiting map[string]*frozenRound
+}
+
+type frozenRound struct {
+	reads []frozenRead
+	done  chan struct{}
+	err   error // set before done is closed
+}
+
+// freezeTogether waits until it has been called members times with the key, and does all reads in one freeze. If one
+// caller gives up before that, all fail.
+func (k *Keeper) freezeTogether(ctx context.Context, key string, members int, read frozenRead) error {
+	round, complete := k.rounds.join(key, members, read)
+	if complete {
+		round.err = k.freeze(ctx, round.reads...)
+		close(round.done)
+	}
+
+	defer context.AfterFunc(ctx, func() { k.rounds.abandon(key, round) })()
+	<-round.done
+	return round.err
+}
+
+func (k *Keeper) freeze(ctx context.Context, reads ...frozenRead) error {
+	var names []string
+	for _, r := range reads {
+		names = append(names, r.volume)
+	}
+
+	err := k.cfg.Engine.FreezeVolumes(ctx, names, freezeLimit, func(ctx context.Context) error {
+		for _, r := range reads {
+			if err := r.read(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if errdefs.IsDeadlineExceeded(err) {
+		return errFreezeTooShort
+	}
+
+	return err
+}
+
+func (f *frozenRounds) join(key string, members int, read frozenRead) (round *frozenRound, complete bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	round = f.waiting[key]
+	if round == nil {
+		round = &frozenRound{done: make(chan struct{})}
+		f.waiting[key] = round
+	}
+
+	round.reads = append(round.reads, read)
+	if len(round.reads) < members {
+		return round, false
+	}
+
+	delete(f.waiting, key)
+	return round, true
+}
+
+// abandon fails a round unless its freeze has begun.
+func (f *frozenRounds) abandon(key string, round *frozenRound) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.waiting[key] == round {
+		delete(f.waiting, key)
+		round.err = errors.New("the copy of a volume of the same containers was canceled")
+		close(round.done)
+	}
+}

@@ -1,0 +1,227 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/engine/tree"
+)
+
+// The files in a holding's directory.
+const (
+	copyDirName    = "copy"
+	indexesDirName = "indexes" // one directory for each node that pulls from this one
+	notesFileName  = "notes.json"
+	notesFormat    = durable.Format(1)
+)
+
+// notes holds what a node must remember of a volume even when it has none of its data.
+type notes struct {
+	// Held is the last epoch in which the node was the home, and Left the last whose data it has put aside.
+	Held uint64 `json:",omitempty"`
+	Left uint64 `json:",omitempty"`
+	// Labels are those of the home's volume.
+	Labels map[string]string `json:",omitempty"`
+}
+
+// holding is a node's part in one volume, for as long as it has any.
+type holding struct {
+	keeper *Keeper
+	id     string
+	dir    string
+	log    *slog.Logger
+
+	notesMu sync.Mutex
+
+	copyMu mutex
+	copy   *tree.Copy // nil until it is opened
+
+	sizeMu      mutex
+	size        int64
+	sizeExpires time.Time
+
+	received atomic.Int64 // bytes, since the last move began
+
+	// Keeper.mu guards the rest.
+	role   *role
+	report cluster.VolumeReport
+}
+
+// role is a holding under one version of the volume's record.
+type role struct {
+	*holding
+	protocol.Volume
+
+	ctx    context.Context // canceled when a record changes the node's duties
+	cancel context.CancelFunc
+
+	noted   bool  // the notes have this epoch
+	problem error // why the disk does not agree with the record; guarded by Keeper.mu
+}
+
+func newHolding(k *Keeper, v protocol.Volume) *holding {
+	return &holding{
+		keeper: k,
+		id:     v.ID,
+		dir:    filepath.Join(k.store.CopiesDir(), v.ID),
+		log:    k.cfg.Log.With("volume", v.Name),
+		copyMu: make(mutex, 1),
+		sizeMu: make(mutex, 1),
+		report: v.Reports[k.cfg.NodeID],
+	}
+}
+
+// sameDuties reports whether work under the record a may go on under b.
+func sameDuties(a, b protocol.Volume) bool {
+	sameMove := a.Moving == b.Moving ||
+		a.Moving != nil && b.Moving != nil && a.Moving.ID == b.Moving.ID && a.Moving.Step == b.Moving.Step
+
+	return sameMove && a.ID == b.ID && a.Epoch == b.Epoch && a.Home == b.Home && a.HomeAddr == b.HomeAddr &&
+		a.Lease == b.Lease && a.InUse == b.InUse && a.LostAt.Equal(b.LostAt) &&
+		a.Settings.CopyInterval() == b.Settings.CopyInterval() && slices.Equal(a.CopyOn, b.CopyOn)
+}
+
+// run plays one role after the other, until the node has none.
+func (h *holding) run(ctx context.Context) {
+	for r := h.nextRole(ctx); r != nil; r = h.nextRole(ctx) {
+		r.play()
+	}
+}
+
+func (h *holding) nextRole(ctx context.Context) *role {
+	k := h.keeper
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	v, ok := k.assigned[h.id]
+	if !ok || ctx.Err() != nil {
+		delete(k.holdings, h.id)
+		signal(k.reassigned)
+		return nil
+	}
+
+	h.role = &role{holding: h, Volume: v, problem: errNotReady}
+	h.role.ctx, h.role.cancel = context.WithCancel(ctx)
+	return h.role
+}
+
+// play keeps the disk in line with the record and, from the first time that it is, runs the role's other duties.
+func (r *role) play() {
+	var duties sync.WaitGroup
+	defer duties.Wait()
+
+	started := false
+	for backoff := minBackoff; ; backoff = min(2*backoff, checkInterval) {
+		err := r.reconcile()
+		r.setProblem(err)
+		if err == nil && !started {
+			started = true
+			r.startDuties(&duties)
+		}
+
+		if !sleep(r.ctx, backoff) {
+			return
+		}
+	}
+}
+
+func (r *role) startDuties(duties *sync.WaitGroup) {
+	if r.isHome() && r.Lease != "" {
+		duties.Go(r.renewLeases)
+	}
+
+	switch {
+	case r.isTarget():
+		duties.Go(r.receiveMove)
+	case r.keepsCopy():
+		duties.Go(r.keepCopy)
+	}
+}
+
+func (r *role) setProblem(err error) {
+	r.keeper.mu.Lock()
+	defer r.keeper.mu.Unlock()
+
+	if err != nil && r.ctx.Err() == nil && errorText(err) != errorText(r.problem) {
+		r.log.Warn("cannot bring the volume in line with its record", "error", err)
+	}
+
+	r.problem = err
+}
+
+func (r *role) isHome() bool   { return r.Home == r.keeper.cfg.NodeID }
+func (r *role) isTarget() bool { return r.Moving != nil && r.Moving.To == r.keeper.cfg.NodeID }
+
+func (r *role) keepsCopy() bool {
+	return !r.isHome() && slices.Contains(r.CopyOn, r.keeper.cfg.NodeID)
+}
+
+func (r *role) atLastStep() bool { return r.Moving != nil && r.Moving.Step == cluster.StepLast }
+
+func (h *holding) readNotes() (n notes, err error) {
+	err = notesFormat.Read(filepath.Join(h.dir, notesFileName), &n)
+	if errors.Is(err, fs.ErrNotExist) {
+		return n, nil
+	}
+	return n, err
+}
+
+// updateNotes writes the notes if change reports that it has changed them.
+func (h *holding) updateNotes(change func(*notes) bool) error {
+	h.notesMu.Lock()
+	defer h.notesMu.Unlock()
+
+	n, err := h.readNotes()
+	if err != nil || !change(&n) {
+		return err
+	}
+	if err := durable.MkdirAll(h.dir, 0o700); err != nil {
+		return err
+	}
+
+	return notesFormat.Write(filepath.Join(h.dir, notesFileName), n)
+}
+
+// lockCopy opens the node's copy for one user at a time, who must call unlockCopy.
+func (r *role) lockCopy(ctx context.Context) (err error) {
+	if err := r.copyMu.lock(ctx); err != nil {
+		return err
+	}
+
+	if r.copy == nil {
+		r.copy, err = tree.OpenCopy(filepath.Join(r.dir, copyDirName))
+	}
+	if err != nil {
+		r.copy = nil
+		r.copyMu.unlock()
+	}
+
+	return err
+}
+
+// unlockCopy also reports the version that the copy has now.
+func (r *role) unlockCopy() {
+	defer r.copyMu.unlock()
+
+	var v tree.Version
+	if r.copy != nil && r.copy.Version != nil && !r.isHome() {
+		v = *r.copy.Version
+	}
+
+	r.updateReport(func(report *cluster.VolumeReport) {
+		report.CopyEpoch, report.CopiedAt = v.Epoch, v.At
+		if !r.isHome() {
+			report.Size = v.Size
+		}
+	})
+}

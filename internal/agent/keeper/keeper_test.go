@@ -1,0 +1,263 @@
+package keeper
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/link"
+)
+
+func hasAside(r report) bool { return len(r.Aside) > 0 }
+func caughtUp(r report) bool { return r.Done != "" }
+
+func TestMoveThereAndBack(t *testing.T) {
+	s := newSwarm(t)
+	s.b.write("db", "unrelated")
+	s.beginMove(s.b, cluster.SourceHome)
+	s.b.waitReport("b has caught up", caughtUp)
+	s.a.write("db", "2")
+	s.lastStep(s.b)
+	s.commit(s.b)
+
+	s.b.wantContent("db", "2")
+	s.b.wantContent("db@0", "unrelated")
+	if v, _ := s.b.store.Describe("db"); v.Labels["from"] != "a" {
+		t.Errorf("the labels are %v", v.Labels)
+	}
+
+	s.a.waitReport("the old data is aside", hasAside)
+	s.a.wantContent("db@1", "2")
+
+	s.b.write("db", "3")
+	s.move(s.a, cluster.SourceHome)
+	s.a.wantContent("db", "3")
+}
+
+func TestRestartsAtEveryStep(t *testing.T) {
+	s := newSwarm(t)
+	s.beginMove(s.b, cluster.SourceHome)
+	s.a.start()
+	s.b.waitReport("b has caught up", caughtUp)
+	s.b.start()
+	s.a.write("db", "2")
+	s.lastStep(s.b)
+
+	s.change(func() { s.a.cut = true })
+	s.a.start()
+	if err := s.a.run("plain", "db"); !errdefs.IsUnavailable(err) {
+		t.Errorf("a container started after the last pass: %v", err)
+	}
+
+	s.b.start()
+	s.commit(s.b)
+	s.b.start()
+	s.b.waitUsable("db")
+	s.b.wantContent("db", "2")
+}
+
+func TestCanceledMoveIsNotReused(t *testing.T) {
+	s := newSwarm(t)
+	s.beginMove(s.b, cluster.SourceHome)
+	s.lastStep(s.b)
+	s.update(func(v *cluster.Volume) { v.Moving = nil })
+	s.a.waitUsable("db")
+
+	must(t, s.a.run("task", "db"))
+	s.a.write("db", "2")
+	must(t, s.a.Stop(t.Context(), "task", engine.StopOptions{}))
+	s.move(s.b, cluster.SourceHome)
+	s.b.wantContent("db", "2")
+}
+
+func TestContainersThatEndAMove(t *testing.T) {
+	s := newSwarm(t)
+	for _, n := range []*testNode{s.a, s.b} {
+		n.write("db", "1")
+		must(t, n.run("plain", "db"))
+		s.beginMove(s.b, cluster.SourceHome)
+		n.waitReport("the container is named", func(r report) bool { return strings.Contains(r.MoveErr, "plain") })
+		must(t, n.Stop(t.Context(), "plain", engine.StopOptions{}))
+	}
+}
+
+func TestHomeChecksRequests(t *testing.T) {
+	s := newSwarm(t)
+	s.b.stop()
+	check := func(puller string, req request, want bool) {
+		t.Helper()
+		waitFor(t, "the home is ready", func() bool { _, err := s.a.keeper.currentRole("db"); return err == nil })
+		r, _ := s.a.keeper.currentRole("db")
+		if _, err := r.checkRequest(puller, req); (err == nil) != want {
+			t.Errorf("%+v from %s: %v", req, puller, err)
+		}
+	}
+
+	live, last := request{Kind: kindLive, Epoch: 1}, request{Kind: kindLast, Epoch: 1, Move: "m"}
+	check("b", live, false)
+
+	must(t, s.a.run("task", "db"))
+	s.beginMove(s.b, cluster.SourceHome)
+	s.update(func(v *cluster.Volume) { v.Moving.ID = "m" })
+	check("b", live, true)
+	check("c", live, false)
+	check("b", request{Kind: kindLive, Epoch: 2}, false)
+
+	s.update(func(v *cluster.Volume) { v.Moving.Step = cluster.StepLast })
+	check("b", last, false)
+	must(t, s.a.Stop(t.Context(), "task", engine.StopOptions{}))
+	check("b", last, true)
+	check("b", request{Kind: kindLast, Epoch: 1, Move: "earlier"}, false)
+
+	s.update(func(v *cluster.Volume) { v.Moving.Step = cluster.StepStopping })
+	check("b", last, false)
+}
+
+func TestBothEndsCheckTheNode(t *testing.T) {
+	s := newSwarm(t)
+	s.copyToB(time.Hour)
+	dial := func(from *testNode, expect, want string) {
+		cfg := link.DialConfig{Identity: from.cfg.Identity, Dial: from.cfg.Dial, Log: from.cfg.Log}
+		if _, err := link.DialNode(t.Context(), "a", expect, cfg); !strings.Contains(errorText(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+
+	dial(s.b, "c", "node a has answered instead")
+	dial(s.a, "a", "no volume of this node is copied to node a")
+}
+
+func TestHomeLostInAMoveLeavesTheCopy(t *testing.T) {
+	s := newSwarm(t)
+	must(t, s.a.run("task", "db"))
+	s.copyToB(time.Hour)
+	s.a.write("db", "2")
+	s.beginMove(s.b, cluster.SourceHome)
+	s.b.waitReport("b has caught up", caughtUp)
+
+	s.change(func() { s.a.cut = true })
+	s.move(s.b, cluster.SourceCopy)
+	s.b.wantContent("db", "1")
+
+	s.change(func() { s.a.cut = false })
+	s.a.waitReport("the old data is aside", hasAside)
+	if _, running := s.a.running.Load("task"); running {
+		t.Error("the old task still runs")
+	}
+
+	// Neither time, nor a need for a copy, nor a prune takes data that has diverged.
+	s.ahead.Store(int64(2 * keepTime))
+	s.update(func(v *cluster.Volume) { v.CopyOn = []string{"a"} })
+	s.a.waitReport("a has a copy", func(r report) bool { return r.CopyEpoch == 2 })
+	for _, n := range []*testNode{s.a, s.b} {
+		_, err := n.store.Prune(t.Context(), map[string][]string{"all": {"true"}})
+		must(t, err)
+	}
+
+	s.a.wantContent("db@1", "2")
+	s.b.wantContent("db", "1")
+}
+
+func TestHandedOverDataExpires(t *testing.T) {
+	s := newSwarm(t)
+	s.move(s.b, cluster.SourceHome)
+	s.a.waitReport("the old data is aside", hasAside)
+
+	s.ahead.Store(int64(2 * keepTime))
+	s.a.waitReport("it is gone", func(r report) bool { return !hasAside(r) })
+	s.a.wantContent("db@1", "")
+}
+
+func TestVolumesOfOneContainerFreezeTogether(t *testing.T) {
+	s := newSwarm(t)
+	s.addVolume("wal")
+	must(t, s.a.run("task", "db", "wal"))
+	s.a.onFreeze.Store(new(func(names []string) error {
+		if len(names) != 2 {
+			t.Errorf("%v was frozen alone", names)
+		}
+
+		s.a.write("db", "frozen")
+		s.a.write("wal", "frozen")
+		return nil
+	}))
+
+	s.copyToB(time.Hour)
+	s.b.wantContent("_copies/db/copy", "frozen")
+	s.b.wantContent("_copies/wal/copy", "frozen")
+}
+
+func TestFailedFreezeKeepsTheCopyBefore(t *testing.T) {
+	s := newSwarm(t)
+	s.copyToB(time.Hour)
+	s.a.onFreeze.Store(new(func([]string) error { return context.DeadlineExceeded }))
+	s.a.write("db", "2")
+
+	s.copyToB(time.Millisecond)
+	s.b.waitReport("the cause is reported", func(r report) bool { return strings.Contains(r.CopyErr, "XFS") })
+	s.move(s.b, cluster.SourceCopy)
+	s.b.wantContent("db", "1")
+}
+
+func TestVolumeCreatedAnewIsNotTheData(t *testing.T) {
+	s := newSwarm(t)
+	s.copyToB(time.Hour)
+	waitFor(t, "the volume is removed", func() bool { return s.a.store.Remove(t.Context(), "db", false) == nil })
+	s.a.write("db", "new")
+	s.a.start()
+
+	s.a.waitReport("it is reported missing", func(r report) bool { return r.Missing })
+	if s.a.keeper.checkUsable([]string{"db"}) == nil {
+		t.Error("a task may start with it")
+	}
+
+	s.copyToB(time.Millisecond)
+	s.b.waitReport("copies fail", func(r report) bool { return r.CopyErr != "" })
+	s.b.wantContent("_copies/db/copy", "1")
+}
+
+func TestRecordFromBeforeAMove(t *testing.T) {
+	s := newSwarm(t)
+	s.move(s.b, cluster.SourceHome)
+	s.a.waitReport("the old data is aside", hasAside)
+	s.b.write("db", "2")
+
+	s.update(func(v *cluster.Volume) { v.Home, v.Epoch, v.Former, v.CopyOn = "a", 1, nil, []string{"b"} })
+	waitFor(t, "tasks wait for a person", func() bool {
+		return strings.Contains(errorText(s.a.keeper.checkUsable([]string{"db"})), "has moved to another node")
+	})
+	s.b.waitUsable("db")
+	s.b.wantContent("db", "2")
+}
+
+func TestLease(t *testing.T) {
+	s := newSwarm(t)
+	s.update(func(v *cluster.Volume) { v.Lease = "one" })
+	s.a.waitReport("the lease is enforced", func(r report) bool { return r.Lease == "one" })
+
+	s.noLease.Store(true)
+	s.a.start()
+	if s.a.run("plain", "db") == nil || s.a.keeper.checkUsable([]string{"db"}) == nil {
+		t.Error("a container may start without a lease")
+	}
+
+	s.noLease.Store(false)
+	s.a.waitUsable("db")
+
+	s.change(func() { clear(s.records) })
+	waitFor(t, "a forgotten volume needs no lease", func() bool {
+		return s.a.store.LeaseEnd("db").IsZero() && s.a.run("plain", "db") == nil
+	})
+}
+
+func TestFormat1(t *testing.T) {
+	n, err := (&holding{dir: "testdata/format-1"}).readNotes()
+	must(t, err)
+	durabletest.CheckSpecimen(t, "testdata/format-1/notes.json", n)
+}

@@ -1,0 +1,49 @@
+package keeper
+
+import (
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
+)
+
+const leaseInterval = 5 * time.Second
+
+// renewLeases extends the time for which the home's containers may run, until the role ends. Their shims freeze them
+// when it is up, so there is nothing to do about a refusal.
+func (r *role) renewLeases() {
+	for failing := false; ; {
+		err := r.renewLease()
+		if err != nil && !failing && r.ctx.Err() == nil {
+			r.log.Warn("cannot renew the volume's lease; its containers freeze when that ends", "error", err)
+		}
+
+		failing = err != nil
+		pause := leaseInterval
+		if failing {
+			pause = checkInterval
+		}
+
+		if !sleep(r.ctx, pause) {
+			return
+		}
+	}
+}
+
+func (r *role) renewLease() error {
+	if _, err := r.data(); err != nil {
+		return err
+	}
+
+	end := time.Now().Add(cluster.LeaseDuration)
+	req := protocol.LeaseRequest{VolumeID: r.ID, Epoch: r.Epoch}
+	if err := r.keeper.post(r.ctx, protocol.PathLease, req); err != nil {
+		return err
+	}
+	if err := r.keeper.cfg.Engine.LeaseVolume(r.ctx, r.Name, end); err != nil {
+		return err
+	}
+
+	r.updateReport(func(report *cluster.VolumeReport) { report.Lease = r.Lease })
+	return nil
+}

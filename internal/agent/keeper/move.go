@@ -1,0 +1,154 @@
+package keeper
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine/tree"
+)
+
+// maxMoveAttempts is how often a target tries a step. With the backoff, that outlasts a restart of the home's daemon.
+const maxMoveAttempts = 25
+
+// receiveMove does the target's part in the current step of a move.
+func (r *role) receiveMove() {
+	if r.currentReport().Move != r.Moving.ID {
+		r.received.Store(0)
+	}
+
+	err := r.checkNameFree()
+	if err != nil || r.Moving.Step == cluster.StepStopping {
+		r.failMove(err)
+		return
+	}
+
+	for attempt := 1; ; attempt++ {
+		err := r.tryStep()
+		if err == nil || errors.Is(err, errNoRoom) || attempt == maxMoveAttempts {
+			r.failMove(err)
+			return
+		}
+
+		r.log.Debug("cannot receive the volume; trying again", "error", err)
+		if !sleep(r.ctx, min(minBackoff<<attempt, checkInterval)) {
+			return
+		}
+	}
+}
+
+// failMove ends the move if err is not nil.
+func (r *role) failMove(err error) {
+	if err != nil && r.ctx.Err() == nil {
+		r.updateReport(func(report *cluster.VolumeReport) {
+			report.Move, report.MoveErr = r.Moving.ID, errorText(err)
+		})
+	}
+}
+
+// checkNameFree returns an error if the target has a volume of the same name that cannot be put aside.
+func (r *role) checkNameFree() error {
+	other, err := r.keeper.store.Describe(r.Name)
+	if other.Name == "" || r.isHome() {
+		return nil
+	}
+	if name := r.findRunning(other, false); name != "" {
+		return fmt.Errorf("the target has another volume %s, which container %s uses", r.Name, name)
+	}
+
+	return err
+}
+
+func (r *role) tryStep() (err error) {
+	if err := r.lockCopy(r.ctx); err != nil {
+		return err
+	}
+	defer r.unlockCopy()
+
+	var pause time.Duration
+	switch {
+	case r.hasFinalCopy(): // from before a restart. The managers may rely on it already.
+	case r.Moving.Source == cluster.SourceHome:
+		pause, err = r.pullForMove()
+	case r.Moving.Source == cluster.SourceCopy:
+		err = r.finalizeCopy()
+	default:
+		err = fmt.Errorf("this node cannot fetch data from a %s: upgrade it", r.Moving.Source)
+	}
+	if err != nil {
+		return errors.Join(err, r.abortPasses(err))
+	}
+
+	if err := r.copy.Settle(r.ctx); err != nil {
+		return err
+	}
+
+	done := cluster.StepCopying
+	if r.hasFinalCopy() {
+		done = cluster.StepLast
+	}
+
+	r.updateReport(func(report *cluster.VolumeReport) {
+		report.Move, report.Done = r.Moving.ID, done
+		report.Pause = max(report.Pause, pause)
+	})
+	return nil
+}
+
+func (r *role) hasFinalCopy() bool {
+	return r.copy.Version != nil && r.copy.Version.Move == r.Moving.ID
+}
+
+// finalVersion marks v as the data with which the next epoch begins.
+func (r *role) finalVersion(v tree.Version) tree.Version {
+	v.Move, v.Next = r.Moving.ID, r.Epoch+1
+	return v
+}
+
+// finalizeCopy prepares a recovery from the last complete copy.
+func (r *role) finalizeCopy() error {
+	if err := errors.Join(r.copy.Rollback(), r.recycleAside()); err != nil {
+		return err
+	}
+	if r.copy.Version == nil {
+		return fmt.Errorf("the target has no complete copy of volume %s", r.Name)
+	}
+
+	return r.copy.Relabel(r.finalVersion(*r.copy.Version))
+}
+
+// pullForMove pulls the passes of the current step, and estimates how long the last step will take.
+func (r *role) pullForMove() (pause time.Duration, err error) {
+	home, disconnect := r.connect()
+	defer disconnect()
+
+	if r.atLastStep() {
+		at := r.keeper.cfg.Now().UTC()
+		p, err := r.pull(r.ctx, home, request{Kind: kindLast})
+		if err != nil {
+			return 0, err
+		}
+
+		return 0, r.copy.Commit(r.finalVersion(tree.Version{Epoch: r.Epoch, At: at, Size: p.Size}))
+	}
+
+	if _, err := r.describe(r.ctx, home, false); err != nil { // give up nothing for a home that does not respond
+		return 0, err
+	}
+
+	// A copy that the swarm counts on stays whole until the last pass, in case the home dies. Any other takes the passes
+	// at once, which shortens the pause.
+	err = r.recycleAside()
+	if err == nil && r.copy.Version != nil && !r.keepsCopy() {
+		err = r.copy.Invalidate()
+	}
+	if err := errors.Join(err, r.checkRoom(r.ctx, home)); err != nil {
+		return 0, err
+	}
+
+	return catchUp(func() error {
+		_, err := r.pull(r.ctx, home, request{Kind: kindLive})
+		return err
+	})
+}

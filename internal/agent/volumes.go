@@ -1,0 +1,56 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/template"
+)
+
+// Volumes looks after the volumes that the swarm keeps track of; see package keeper.
+type Volumes interface {
+	// Assign receives all volumes in which the node has a part. It must not block.
+	Assign(volumes []protocol.Volume)
+	// WaitUsable waits until a task may use the named volumes, and calls onWait with the reason for a long wait.
+	WaitUsable(ctx context.Context, names []string, onWait func(reason string)) error
+}
+
+// SwarmTime returns the leader's clock.
+func (a *Agent) SwarmTime() time.Time { return a.clock.now() }
+
+func (a *Agent) assignVolumes(f *protocol.Frame) {
+	switch {
+	case a.cfg.Volumes == nil:
+	case f.Volumes != nil:
+		a.cfg.Volumes.Assign(f.Volumes.All)
+	case f.Complete:
+		a.cfg.Volumes.Assign(nil)
+	}
+}
+
+// waitForVolumes blocks until the task's volumes hold the data that the swarm expects. It precedes both the creation
+// of a container, which would create an empty volume, and its start.
+func (r *runner) waitForVolumes(taskCtx context.Context) error {
+	t := r.currentTask()
+	if r.agent.cfg.Volumes == nil || t.Spec.ContainerSpec == nil || len(t.Spec.ContainerSpec.Mounts) == 0 {
+		return nil
+	}
+
+	c, err := template.Container(t, r.agent.files.templateNode())
+	if err != nil {
+		return err
+	}
+
+	var names []string
+	for _, m := range c.Mounts {
+		if m.Type == mount.TypeVolume {
+			names = append(names, m.Source)
+		}
+	}
+
+	onWait := func(reason string) { r.report(r.state(), r.message(), reason, nil) }
+	return r.agent.cfg.Volumes.WaitUsable(taskCtx, names, onWait)
+}

@@ -1,0 +1,26 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// VolumeKeeper knows this node's part in the swarm's volumes.
+type VolumeKeeper interface {
+	// VolumeProgress returns the progress of moves to this node and, with sizes, measures the volumes at home here.
+	VolumeProgress(ctx context.Context, sizes bool) []cluster.VolumeProgress
+}
+
+func (a *api) keeperRoutes() []route {
+	return []route{get("/shoal/v1/volumes/progress", a.getVolumeProgress)}
+}
+
+func (a *api) getVolumeProgress(c *call) error {
+	if err := checkBackend(a.Keeper != nil, "copies of volumes"); err != nil {
+		return err
+	}
+
+	return c.writeJSON(http.StatusOK, a.Keeper.VolumeProgress(c.Context(), c.queryBool("sizes")))
+}

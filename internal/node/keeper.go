@@ -1,0 +1,99 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"shoal.dev/shoal/internal/agent/keeper"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/doctor"
+	"shoal.dev/shoal/internal/link"
+)
+
+// newKeeper returns the keeper of a member's volumes, or nil on a simulated machine.
+func (n *localNode) newKeeper(m *member) *keeper.Keeper {
+	if n.machine.Volumes == nil {
+		return nil
+	}
+
+	return keeper.New(keeper.Config{
+		NodeID:      m.state.NodeID,
+		Identity:    m.identity,
+		Engine:      n.machine.Volumes,
+		Manager:     agentLink{m},
+		Listen:      func() (net.Listener, error) { return net.Listen("tcp", ":"+strconv.Itoa(n.cfg.EncryptedPort)) },
+		FullPercent: n.cfg.DiskFull,
+		Now:         func() time.Time { return m.agent.Load().SwarmTime() },
+		Log:         n.log,
+	})
+}
+
+// keeper returns the keeper of the node's volumes, or nil if there is none.
+func (n *localNode) keeper() *keeper.Keeper {
+	if m := n.member.Load(); m != nil {
+		return m.keeper
+	}
+	return nil
+}
+
+// agentLink sends requests over the agent's current link.
+type agentLink struct{ member *member }
+
+func (a agentLink) RoundTrip(r *http.Request) (*http.Response, error) {
+	l := a.member.link.Load()
+	if l == nil {
+		return nil, errors.New("there is no connection to a manager")
+	}
+	return l.RoundTrip(r)
+}
+
+// handleVolumeData serves a request for a volume's data that a manager relays.
+func (n *localNode) handleVolumeData(w http.ResponseWriter, r *http.Request) {
+	k := n.keeper()
+	if p, _ := link.PeerFrom(r.Context()); k == nil || !n.isManagerPeer(p) {
+		http.Error(w, "this node does not know "+p.NodeID+" as a manager", http.StatusServiceUnavailable)
+		return
+	}
+
+	k.ServeData(w, r, r.Header.Get(keeper.HeaderPuller))
+}
+
+// VolumeProgress implements httpapi.VolumeKeeper.
+func (n *localNode) VolumeProgress(ctx context.Context, sizes bool) []cluster.VolumeProgress {
+	if k := n.keeper(); k != nil {
+		return k.Progress(ctx, sizes)
+	}
+	return []cluster.VolumeProgress{}
+}
+
+// releaseVolumes turns the volumes of a swarm that the node has left into plain ones.
+func (n *localNode) releaseVolumes(ctx context.Context) error {
+	if n.machine.Volumes == nil {
+		return nil
+	}
+	return keeper.Release(ctx, n.machine.Volumes)
+}
+
+// copyFindings returns a warning for each node whose volumes this one has to pull through the managers.
+func (n *localNode) copyFindings() (findings []doctor.Finding) {
+	k := n.keeper()
+	if k == nil {
+		return nil
+	}
+
+	for _, addr := range k.Blocked() {
+		findings = append(findings, doctor.Finding{
+			Check: "copies",
+			Level: doctor.Warning,
+			Found: fmt.Sprintf("%s/tcp does not answer, so volumes come through the managers, at 10 MB/s at most: "+
+				"open that port between the nodes", addr),
+		})
+	}
+
+	return findings
+}
