@@ -21,6 +21,7 @@ NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 # Prerequisites besides Go, as COMMAND-OR-FILE:DEBIAN-PACKAGE.
 PREREQS = runc:runc crun:crun nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables ssh:openssh-client dig:bind9-dnsutils
 PREREQS += /usr/lib/python3/dist-packages/botocore:python3-botocore zstd:zstd
+PREREQS += sqlite3:sqlite3 psql:postgresql-client /usr/bin/xmllint:libxml2-utils
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/release.version=$(VERSION) \
@@ -36,7 +37,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart web-tools browser screenshots lint check test soak chaos updates flood upgrades picture edge aws networks bench cost debian packages cross from-source install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart web-tools browser screenshots lint check test soak chaos updates volumes flood upgrades picture edge aws networks bench cost debian packages cross from-source install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -75,10 +76,12 @@ bin/images/.made: $(wildcard lab/images/*.go lab/images/hello/*.go) /bin/busybox
 # Unpacked rather than installed, because only the lab's machines may run them.
 bin/sshd: DEBS = openssh-server libwrap0 sudo
 bin/bind9: DEBS = bind9 bind9-libs
-bin/sshd bin/bind9:
+bin/postgres: DEBS = postgresql-$(shell ls /usr/lib/postgresql | sort -n | tail -1)
+bin/sshd bin/bind9 bin/postgres:
 	rm -rf $@.tmp && mkdir -p $@.tmp
 	cd $@.tmp && fetch='apt-get -qq download $(DEBS)' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
-	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm -r *.deb usr/share && chmod -R u-s .
+	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm *.deb && chmod -R u-s .
+	find $@.tmp/usr/share -mindepth 1 -maxdepth 1 ! -name postgresql -exec rm -r {} +
 	mv $@.tmp $@
 
 lab: prereqs build images ## hosts with a shoald each and no swarm: make lab NODES=5
@@ -152,7 +155,7 @@ clients: ## the stock docker client, buildx, Compose and Traefik's provider for 
 		-ldflags "-X github.com/docker/buildx/version.Version=$$(go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
 	CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
 
-test: prereqs web-tools bin/sshd bin/bind9 build bin/nfpm images clients ## every test, the lab's among them (they need root)
+test: prereqs web-tools bin/sshd bin/bind9 bin/postgres build bin/nfpm images clients ## every test, the lab's among them (they need root)
 	go run ./lab/cmd/testrun -race
 
 SEED ?=
@@ -162,6 +165,9 @@ chaos: prereqs build images ## random faults for a swarm under load: make chaos 
 
 updates: prereqs build images ## fifty rolling updates under load, of which no request may fail
 	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m
+
+volumes: prereqs bin/postgres build images ## SQLite and PostgreSQL under load through 50 moves and 20 lost nodes
+	SHOAL_REQUIRE_LAB=1 SHOAL_VOLUMES=50,16,4 go test ./lab -run 'TestDatabasesSurvive$$' -count=1 -v -timeout 60m
 
 upgrades: prereqs bin/sshd build images ## five nodes under load, from a built clone of a release: make upgrades OLD=../shoal-0.1
 	SHOAL_REQUIRE_LAB=1 SHOAL_OLD=$(abspath $(or $(OLD),$(error name the clone with OLD=DIRECTORY))) go test ./lab -run 'TestUpgradeFromRelease$$' -count=1 -v
