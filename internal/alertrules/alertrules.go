@@ -59,8 +59,8 @@ type Rule struct {
 // Check returns a rule's verdict on each subject that it watches.
 type Check func(w *World) iter.Seq2[cluster.AlertSubject, Verdict]
 
-// Verdict says whether a rule holds for a subject. The zero Verdict means that this is unknown, which neither starts
-// nor ends an alert.
+// Verdict is the result of checking a rule for a subject. The zero Verdict means that it is unknown, which neither
+// starts nor ends an alert.
 type Verdict struct {
 	Holds bool
 	// What continues a sentence that begins with the subject: "is down" or, if the rule does not hold, "is up again".

@@ -160,6 +160,8 @@ func TestGlobalService(t *testing.T) {
 	f.expect()
 	f.end("web2", swarm.TaskStateFailed, "exit 3")
 	f.expect("service-short: has 1 of 2 tasks: web on host-b: exit 3")
+	plantest.Change(f.Swarm, "b", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
+	f.expect()
 }
 
 func TestLongUpdateIsNoShortageUntilItSticks(t *testing.T) {

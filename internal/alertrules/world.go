@@ -156,8 +156,9 @@ func (w *World) isUp(nodeID string) bool {
 // isExcused reports whether a slot has no running task on purpose.
 func (w *World) isExcused(tasks slot) bool {
 	newest := tasks[0]
-	if newest.Global && !newest.WantsToRun() { // its node is out of use, unless the task failed for good
-		return !hasFailed(newest) || !w.isUp(newest.NodeID)
+	if newest.Global && !newest.WantsToRun() {
+		inUse := w.isUp(newest.NodeID) && w.nodes[newest.NodeID].Spec.Availability == swarm.NodeAvailabilityActive
+		return !inUse || !hasFailed(newest)
 	}
 	if !newest.WantsToRun() {
 		return newest.Status.State == swarm.TaskStateComplete
