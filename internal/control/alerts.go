@@ -152,7 +152,7 @@ func (c *Control) CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (
 	})
 }
 
-// checkSilenceNames refuses a name that does not exist, since a typo would otherwise show only by waking somebody.
+// checkSilenceNames refuses a name that does not exist, since a typo would go unnoticed until the pager rings.
 func checkSilenceNames(tx *store.Tx, spec cluster.SilenceSpec) error {
 	var rules, stacks, services, nodes []string
 	for _, r := range alertrules.All(tx.Snapshot) {

@@ -59,7 +59,12 @@ func (s *Sender) Test(ctx context.Context, r *cluster.Receiver) cluster.Receiver
 }
 
 // send makes one attempt, and returns a summary of the server's response.
-func (s *Sender) send(ctx context.Context, r *cluster.Receiver, id string, alerts ...cluster.AlertInfo) (string, error) {
+func (s *Sender) send(
+	ctx context.Context,
+	r *cluster.Receiver,
+	id string,
+	alerts ...cluster.AlertInfo,
+) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 

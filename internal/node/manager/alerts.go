@@ -89,7 +89,7 @@ func (m *Manager) watchMajority(ctx context.Context) error {
 }
 
 // checkMajority returns an alert if there has been no leader for too long, and this is the manager to report it: the
-// one with the lowest ID among those that reach each other.
+// one with the lowest ID among the reachable ones.
 func (m *Manager) checkMajority(ctx context.Context) (cluster.AlertInfo, bool) {
 	leaderless, snap := m.raft.LeaderlessFor(), m.store.Snapshot()
 	self, isKnown := store.Get[*cluster.Node](snap, m.cfg.NodeID)

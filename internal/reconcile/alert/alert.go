@@ -44,7 +44,8 @@ func (Planner) Name() string { return "alert" }
 // no more checks than an idle one.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	isNewReceiver := e.Kind == cluster.KindReceiver && e.Old == nil
-	if isNewReceiver || e.Kind == cluster.KindSwarm || e.Kind == cluster.KindAlertRule || e.Kind == cluster.KindSilence {
+	isSetting := e.Kind == cluster.KindSwarm || e.Kind == cluster.KindAlertRule || e.Kind == cluster.KindSilence
+	if isNewReceiver || isSetting {
 		return p.AllKeys(snap)
 	}
 	return nil

@@ -191,7 +191,8 @@ func TestWhoIsNotified(t *testing.T) {
 
 func TestFailingReceiver(t *testing.T) {
 	f := newFixture(t)
-	f.Put(&cluster.Receiver{ID: "c", Spec: cluster.ReceiverSpec{Name: "chat"}, Delivery: cluster.Delivery{Problem: "x"}})
+	failed := cluster.Delivery{Problem: "x"}
+	f.Put(&cluster.Receiver{ID: "c", Spec: cluster.ReceiverSpec{Name: "chat"}, Delivery: failed})
 	f.set(down, "a")
 	f.pass(time.Minute)
 	f.expect("ops", "host-a is down, receiver chat cannot be reached")

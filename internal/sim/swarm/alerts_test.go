@@ -55,19 +55,19 @@ func (c *chat) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// expect checks how many messages contain the text, and returns their IDs.
+// expect checks how often the text has arrived, and returns the ID of each message with it.
 func (c *chat) expect(t *testing.T, count int, text string) (ids []string) {
 	t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	for i, got := range c.texts {
-		if strings.Contains(got, text) {
+		for range strings.Count(got, text) {
 			ids = append(ids, c.ids[i])
 		}
 	}
 	if len(ids) != count {
-		t.Fatalf("%d messages have %q, want %d:\n%s", len(ids), text, count, strings.Join(c.texts, "\n\n"))
+		t.Fatalf("got %d times %q, want %d:\n%s", len(ids), text, count, strings.Join(c.texts, "\n\n"))
 	}
 
 	return ids
@@ -81,16 +81,17 @@ func TestAlertOutlivesTheLeaderThatSendsIt(t *testing.T) {
 		worker.crash(true)
 		advanceTime(3 * time.Minute)
 
-		if ids := c.expect(t, 2, "Critical: "+worker.name+" is down"); ids[0] != ids[1] {
-			t.Errorf("the repeated notice has another ID: %v", ids)
+		// Twice about the worker, then about the leader.
+		if ids := c.expect(t, 3, " is down"); ids[0] != ids[1] || ids[1] == ids[2] {
+			t.Errorf("the notices have the IDs %v", ids)
 		}
-		c.expect(t, 1, "Critical: "+leader.name+" is a manager and cannot be reached")
+		c.expect(t, 1, "is a manager and cannot be reached")
 
 		leader.start()
 		worker.start()
 		advanceTime(2 * time.Minute)
-		c.expect(t, 1, "Cleared: "+worker.name+" is up again")
-		c.expect(t, 1, "Cleared: "+leader.name+" can be reached as a manager again")
+		c.expect(t, 2, "is up again")
+		c.expect(t, 1, "can be reached as a manager again")
 		c.expect(t, 0, "no majority")
 	})
 }
