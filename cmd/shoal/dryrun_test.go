@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"shoal.dev/shoal/compat/transcript"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	serverdryrun "shoal.dev/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/httpapi"
@@ -74,8 +76,16 @@ func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 		Swarm:      sw,
 		Control:    ctl,
 		Networks:   &swarmNetworks{control: ctl},
+		Alerts:     alertSettings{ctl},
 		DryRuns:    runs,
 	})), runs
+}
+
+// alertSettings implements [httpapi.Alerts] without a sender.
+type alertSettings struct{ *control.Control }
+
+func (alertSettings) TestReceiver(context.Context, string) (*cluster.ReceiverTest, error) {
+	return nil, errors.ErrUnsupported
 }
 
 // swarmNetworks implements [httpapi.Networks] for swarm-scoped networks only.

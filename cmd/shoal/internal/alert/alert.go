@@ -1,0 +1,179 @@
+// Package alert adds the `alert` commands, which list alerts and manage their rules, receivers and silences.
+//
+// It only turns flags into settings and prints responses. The manager validates.
+package alert
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/timespec"
+)
+
+const (
+	alertsPath    = "/shoal/v1/alerts"
+	rulesPath     = alertsPath + "/rules"
+	receiversPath = alertsPath + "/receivers"
+	silencesPath  = alertsPath + "/silences"
+	maxListBytes  = 64 << 20
+)
+
+// commands builds the commands, which share a connection to the daemon.
+type commands struct{ command.Cli }
+
+// AddCommands adds `alert` to root.
+func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
+	c := commands{dockerCLI}
+	root.AddCommand(c.newGroup("alert", "Be notified when something is wrong",
+		c.newAlertList(), c.newTest(), c.newRuleGroup(), c.newReceiverGroup(), c.newSilenceGroup()))
+}
+
+func (c commands) newGroup(name, short string, children ...*cobra.Command) *cobra.Command {
+	parent := &cobra.Command{
+		Use:   name,
+		Short: short,
+		Args:  cli.NoArgs,
+		RunE:  command.ShowHelp(c.Err()),
+	}
+	parent.AddCommand(children...)
+
+	for _, cmd := range append(children, parent) {
+		cmd.Annotations = daemon.ManagerAnnotations()
+		cmd.DisableFlagsInUseLine = true
+	}
+	return parent
+}
+
+// newList returns an ls command, which passes its --format to run.
+func newList(short string, run func(ctx context.Context, format string) error) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:     "ls [OPTIONS]",
+		Aliases: []string{"list"},
+		Short:   short,
+		Args:    cli.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return run(cmd.Context(), format) },
+	}
+	daemon.AddFormatFlag(cmd, &format)
+	return cmd
+}
+
+func newSettingsList[T any](c commands, short, path string, printText func(io.Writer, []T)) *cobra.Command {
+	return newList(short, func(ctx context.Context, format string) error {
+		var all []T
+		body, err := c.get(ctx, path, &all)
+		if err != nil {
+			return err
+		}
+		return daemon.Print(c.Cli, format, body, func(w io.Writer) { printText(w, all) }, asRows(all)...)
+	})
+}
+
+func (c commands) newRemove(argument, short, path string) *cobra.Command {
+	return &cobra.Command{
+		Use:     fmt.Sprintf("rm %s [%[1]s...]", argument),
+		Aliases: []string{"remove"},
+		Short:   short,
+		Args:    cli.RequiresMinArgs(1),
+		RunE: func(cmd *cobra.Command, refs []string) (err error) {
+			for _, ref := range refs {
+				err = errors.Join(err, c.change(cmd.Context(), http.MethodDelete, itemPath(path, ref), nil, ref))
+			}
+			return err
+		},
+	}
+}
+
+func itemPath(path, ref string) string { return path + "/" + url.PathEscape(ref) }
+
+func (c commands) get(ctx context.Context, path string, out any) (body []byte, err error) {
+	return daemon.DoJSON(ctx, c.Cli, http.MethodGet, path, maxListBytes, out)
+}
+
+// change sends spec, then prints name or, if that is empty, the ID in the response.
+func (c commands) change(ctx context.Context, method, path string, spec any, name string) error {
+	body, err := json.Marshal(spec)
+	if err != nil {
+		return err
+	}
+
+	resp, err := daemon.Do(ctx, c.Cli, method, path, "application/json", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+
+	if name == "" {
+		var created struct{ ID string }
+		if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&created); err != nil {
+			return fmt.Errorf("reading the daemon's response: %w", err)
+		}
+		name = created.ID
+	}
+
+	_, err = fmt.Fprintln(c.Out(), name)
+	return err
+}
+
+// singleValue is a string flag that refuses a second value, which would silently replace the first.
+type singleValue struct {
+	text  string
+	isSet bool
+}
+
+func (v *singleValue) String() string { return v.text }
+func (*singleValue) Type() string     { return "string" }
+
+func (v *singleValue) Set(text string) error {
+	if v.isSet {
+		return errors.New("the flag takes only one value")
+	}
+	v.text, v.isSet = strings.TrimSpace(text), true
+	return nil
+}
+
+func addFlag(cmd *cobra.Command, name, usage string) { cmd.Flags().Var(&singleValue{}, name, usage) }
+
+// copyFlags stores the flags that were given in the fields with their names, and leaves the other fields alone.
+func copyFlags(flags *pflag.FlagSet, fields map[string]any) (err error) {
+	flags.Visit(func(f *pflag.Flag) {
+		switch field := fields[f.Name].(type) {
+		case *string:
+			*field = f.Value.String()
+		case *cluster.AlertLevel:
+			*field = cluster.AlertLevel(strings.ToLower(f.Value.String()))
+		case *time.Duration:
+			*field, err = timespec.Duration(f.Value.String())
+		}
+	})
+	return err
+}
+
+func asRows[T any](all []T) (rows []any) {
+	for _, row := range all {
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func newTable(w io.Writer, header string) *tabwriter.Writer {
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, header)
+	return table
+}

@@ -1,0 +1,171 @@
+package alert
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func (c commands) newReceiverGroup() *cobra.Command {
+	create := &cobra.Command{
+		Use:   "create [OPTIONS] RECEIVER",
+		Short: "Send alerts to a webhook, a chat or a mailbox",
+		Example: "echo https://chat.example.org/hooks/KEY | shoal secret create chat-url -\n" +
+			"shoal alert receiver create ops --slack --url-secret chat-url",
+		RunE: c.createReceiver,
+	}
+	create.Flags().Bool("webhook", false, "Post Alertmanager's JSON")
+	create.Flags().Bool("slack", false, "Post to Slack or Mattermost")
+	create.Flags().Bool("heartbeat", false, "Send no alerts, but call the URL every minute")
+	update := &cobra.Command{Use: "update [OPTIONS] RECEIVER", Short: "Change a receiver", RunE: c.updateReceiver}
+
+	for _, cmd := range []*cobra.Command{create, update} {
+		cmd.Args = cli.ExactArgs(1)
+		cmd.Flags().StringSlice("mail", nil, "Send mail to these `addresses`")
+		addFlag(cmd, "url-secret", "The `secret` that holds the URL")
+		addFlag(cmd, "smtp", "The mail server, as `host:port`")
+		addFlag(cmd, "from", "The sender's `address` (default: the first of --mail)")
+		addFlag(cmd, "user", "The mail account's `name` (default: the sender)")
+		addFlag(cmd, "password-secret", "The `secret` that holds its password")
+		addFlag(cmd, "ca-cert", "Trust the authority in this PEM `file`")
+		addFlag(cmd, "stack", "Only alerts of the stack of this `name`; * matches any text")
+		addFlag(cmd, "level", "Only alerts from this `level`: warning or critical")
+	}
+
+	return c.newGroup("receiver", "Manage where alerts are sent", create, update,
+		newSettingsList(c, "List receivers, with their problems", receiversPath, printReceivers),
+		c.newRemove("RECEIVER", "Remove receivers", receiversPath))
+}
+
+func (c commands) createReceiver(cmd *cobra.Command, args []string) error {
+	types := slices.DeleteFunc([]string{"webhook", "slack", "mail", "heartbeat"}, func(name string) bool {
+		f := cmd.Flags().Lookup(name)
+		return f.Value.String() == f.DefValue
+	})
+	if len(types) != 1 {
+		return errors.New("give one of --webhook, --slack, --mail ADDRESS and --heartbeat")
+	}
+
+	spec := cluster.ReceiverSpec{Name: args[0], Type: cluster.ReceiverType(types[0])}
+	if err := applyReceiverFlags(cmd.Flags(), &spec); err != nil {
+		return err
+	}
+	return c.change(cmd.Context(), http.MethodPost, receiversPath, spec, spec.Name)
+}
+
+func (c commands) updateReceiver(cmd *cobra.Command, args []string) error {
+	var all []cluster.ReceiverStatus
+	if _, err := c.get(cmd.Context(), receiversPath, &all); err != nil {
+		return err
+	}
+
+	i := slices.IndexFunc(all, func(r cluster.ReceiverStatus) bool { return r.Spec.Name == args[0] || r.ID == args[0] })
+	if i < 0 {
+		return fmt.Errorf("receiver %s not found: see 'shoal alert receiver ls'", args[0])
+	}
+
+	r := all[i]
+	if err := applyReceiverFlags(cmd.Flags(), &r.Spec); err != nil {
+		return err
+	}
+	return c.change(cmd.Context(), http.MethodPost, itemPath(receiversPath, r.ID)+"/update", r.Spec, r.Spec.Name)
+}
+
+func applyReceiverFlags(flags *pflag.FlagSet, spec *cluster.ReceiverSpec) (err error) {
+	if addresses, _ := flags.GetStringSlice("mail"); flags.Changed("mail") {
+		spec.To = nil
+		for _, address := range addresses {
+			spec.To = append(spec.To, strings.TrimSpace(address))
+		}
+	}
+
+	if f := flags.Lookup("ca-cert"); f.Changed {
+		spec.CACert, err = daemon.ReadCertificates(f.Value.String())
+		if err != nil {
+			return fmt.Errorf("--ca-cert: %w", err)
+		}
+	}
+
+	return copyFlags(flags, map[string]any{
+		"url-secret":      &spec.URLSecret,
+		"smtp":            &spec.SMTP,
+		"from":            &spec.From,
+		"user":            &spec.User,
+		"password-secret": &spec.PasswordSecret,
+		"stack":           &spec.Stack,
+		"level":           &spec.Level,
+	})
+}
+
+func printReceivers(w io.Writer, all []cluster.ReceiverStatus) {
+	var problems []string
+	table := newTable(w, "NAME\tTYPE\tTO\tALERTS\tSTATUS")
+	for _, r := range all {
+		status := "ok"
+		switch {
+		case r.Delivery.Problem != "":
+			status = "failing"
+			problems = append(problems, r.Spec.Name+": "+r.Delivery.Problem)
+		case r.Delivery.SentAt.IsZero():
+			status = "nothing sent yet"
+		}
+		if r.Queued > 0 {
+			status += fmt.Sprintf(", %d queued", r.Queued)
+		}
+
+		to := cmp.Or(strings.Join(r.Spec.To, ","), "secret "+r.Spec.URLSecret)
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", r.Spec.Name, r.Spec.Type, to, describeFilter(&r.Spec), status)
+	}
+
+	table.Flush()
+	printNotes(w, problems)
+}
+
+func describeFilter(spec *cluster.ReceiverSpec) string {
+	if spec.Type == cluster.ReceiverHeartbeat {
+		return "none"
+	}
+
+	text := "all"
+	if spec.Level == cluster.AlertCritical {
+		text = "critical"
+	}
+	if spec.Stack != "" {
+		text += " of " + spec.Stack
+	}
+	return text
+}
+
+func (c commands) newTest() *cobra.Command {
+	return &cobra.Command{
+		Use:   "test RECEIVER",
+		Short: "Send a test message from the swarm's leader",
+		Args:  cli.ExactArgs(1),
+		RunE:  c.testReceiver,
+	}
+}
+
+func (c commands) testReceiver(cmd *cobra.Command, args []string) error {
+	var result cluster.ReceiverTest
+	path := itemPath(receiversPath, args[0]) + "/test"
+	if _, err := daemon.DoJSON(cmd.Context(), c.Cli, http.MethodPost, path, maxListBytes, &result); err != nil {
+		return err
+	}
+	if result.Problem != "" {
+		return fmt.Errorf("%s: not sent: %s", args[0], result.Problem)
+	}
+
+	_, err := fmt.Fprintf(c.Out(), "%s: sent, %s after %.1f s\n", args[0], result.Response, result.Took.Seconds())
+	return err
+}

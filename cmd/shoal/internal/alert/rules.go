@@ -1,0 +1,108 @@
+package alert
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const defaultRuleDuration = 5 * time.Minute
+
+func (c commands) newRuleGroup() *cobra.Command {
+	create := &cobra.Command{
+		Use:     "create [OPTIONS] RULE",
+		Short:   "Alert when a measurement passes a value",
+		Example: "shoal alert rule create busy --service 'shop_*' --above cpu=1.5 --for 10m",
+		RunE:    c.createRule,
+	}
+	update := &cobra.Command{Use: "update [OPTIONS] RULE", Short: "Change a rule or turn it off", RunE: c.updateRule}
+	update.Flags().Bool("off", false, "Stop checking the rule")
+	update.Flags().Bool("on", false, "Check the rule again")
+	update.MarkFlagsMutuallyExclusive("on", "off")
+
+	for _, cmd := range []*cobra.Command{create, update} {
+		cmd.Args = cli.ExactArgs(1)
+		addFlag(cmd, "service", "Watch the services of this `name`; * matches any text")
+		addFlag(cmd, "node", "Watch the nodes of this `name`; * matches any text")
+		addFlag(cmd, "above", "Alert above this `limit`, such as cpu=1.5 or memory=2G")
+		addFlag(cmd, "below", "Alert below this `limit`, such as tasks=3")
+		addFlag(cmd, "for", "Fire after this `duration` (5m for a new rule)")
+		addFlag(cmd, "level", "warning (for a new rule) or critical")
+	}
+
+	return c.newGroup("rule", "Manage what counts as a problem", create, update,
+		newSettingsList(c, "List the built-in rules and your own", rulesPath, printRules),
+		c.newRemove("RULE", "Remove your own rules, or reset built-in ones", rulesPath))
+}
+
+func (c commands) createRule(cmd *cobra.Command, args []string) error {
+	spec := cluster.AlertRuleSpec{Name: args[0], For: defaultRuleDuration}
+	if err := applyRuleFlags(cmd.Flags(), &spec); err != nil {
+		return err
+	}
+	return c.change(cmd.Context(), http.MethodPost, rulesPath, spec, spec.Name)
+}
+
+func (c commands) updateRule(cmd *cobra.Command, args []string) error {
+	var rules []cluster.AlertRuleStatus
+	if _, err := c.get(cmd.Context(), rulesPath, &rules); err != nil {
+		return err
+	}
+
+	i := slices.IndexFunc(rules, func(r cluster.AlertRuleStatus) bool { return r.Spec.Name == args[0] })
+	if i < 0 {
+		return fmt.Errorf("rule %s not found: see 'shoal alert rule ls'", args[0])
+	}
+
+	spec := rules[i].Spec
+	if err := applyRuleFlags(cmd.Flags(), &spec); err != nil {
+		return err
+	}
+	return c.change(cmd.Context(), http.MethodPost, itemPath(rulesPath, spec.Name)+"/update", spec, spec.Name)
+}
+
+func applyRuleFlags(flags *pflag.FlagSet, spec *cluster.AlertRuleSpec) error {
+	if flags.Changed("service") || flags.Changed("node") {
+		spec.Service, spec.Node = "", ""
+	}
+	if flags.Changed("above") || flags.Changed("below") {
+		spec.Above, spec.Below = "", ""
+	}
+	if off, _ := flags.GetBool("off"); flags.Changed("off") {
+		spec.Off = off
+	}
+	if on, _ := flags.GetBool("on"); flags.Changed("on") {
+		spec.Off = !on
+	}
+
+	return copyFlags(flags, map[string]any{
+		"service": &spec.Service,
+		"node":    &spec.Node,
+		"above":   &spec.Above,
+		"below":   &spec.Below,
+		"for":     &spec.For,
+		"level":   &spec.Level,
+	})
+}
+
+func printRules(w io.Writer, rules []cluster.AlertRuleStatus) {
+	trimZeros := strings.NewReplacer("h0m0s", "h", "m0s", "m")
+	table := newTable(w, "NAME\tLEVEL\tFOR\tWHEN")
+	for _, r := range rules {
+		level := string(r.Spec.Level)
+		if r.Spec.Off {
+			level = "off"
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", r.Spec.Name, level, trimZeros.Replace(r.Spec.For.String()), r.Condition)
+	}
+	table.Flush()
+}
