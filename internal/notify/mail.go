@@ -12,6 +12,7 @@ import (
 	"mime/quotedprintable"
 	"net"
 	"net/smtp"
+	"net/textproto"
 	"slices"
 	"strings"
 	"time"
@@ -46,11 +47,19 @@ func (s *Sender) sendMail(ctx context.Context, password string, m *message) (str
 		}
 	}
 
-	if err := submit(client, m); err != nil {
+	refused, err := sendEnvelope(client, m)
+	if err != nil {
+		return "", err
+	}
+	if err := sendContent(client, m); err != nil {
 		return "", err
 	}
 
 	_ = client.Quit() // the server has accepted the mail
+	if len(refused) > 0 {
+		s.Log.Warn("the mail server refuses some addresses", "receiver", m.receiver.Name, "addresses", refused)
+		return "250 OK (but refused: " + strings.Join(refused, ", ") + ")", nil
+	}
 	return "250 OK", nil
 }
 
@@ -84,16 +93,30 @@ func startSession(conn net.Conn, m *message) (*smtp.Client, error) {
 	return client, client.StartTLS(config)
 }
 
-func submit(client *smtp.Client, m *message) error {
+// sendEnvelope returns the recipients that the server refuses for good. That is an error only if it refuses all: one
+// deleted mailbox must not keep alerts from the others.
+func sendEnvelope(client *smtp.Client, m *message) (refused []string, err error) {
 	if err := client.Mail(m.from()); err != nil {
-		return fmt.Errorf("sender %s: %w", m.from(), err)
+		return nil, fmt.Errorf("sender %s: %w", m.from(), err)
 	}
+
 	for _, to := range m.receiver.To {
-		if err := client.Rcpt(to); err != nil {
-			return fmt.Errorf("recipient %s: %w", to, err)
+		err := client.Rcpt(to)
+		if err == nil {
+			continue
+		}
+
+		refused = append(refused, to)
+		reply, ok := errors.AsType[*textproto.Error](err)
+		if !ok || reply.Code < 500 || len(refused) == len(m.receiver.To) {
+			return nil, fmt.Errorf("recipient %s: %w", to, err)
 		}
 	}
 
+	return refused, nil
+}
+
+func sendContent(client *smtp.Client, m *message) error {
 	w, err := client.Data()
 	if err != nil {
 		return err

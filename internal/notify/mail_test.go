@@ -22,7 +22,7 @@ import (
 // mailServer serves one SMTP session.
 type mailServer struct {
 	port string
-	// replies holds the responses that are not 250, by the first word of a command.
+	// replies holds the responses that are not 250, by a command or its first word.
 	replies map[string]string
 
 	commands []string
@@ -54,7 +54,7 @@ func (s *mailServer) serve(conn net.Conn, config *tls.Config) {
 			s.mail = string(data)
 			fallthrough
 		default:
-			_ = text.PrintfLine("%s", cmp.Or(s.replies[verb], "250 ok"))
+			_ = text.PrintfLine("%s", cmp.Or(s.replies[line], s.replies[verb], "250 ok"))
 		}
 	}
 }
@@ -132,6 +132,17 @@ func TestRefusedMailIsAFailure(t *testing.T) {
 		s.replies[verb] = "550 not today"
 		if _, err := s.receive(t); !strings.Contains(describe(err), "not today") {
 			t.Error(verb, err)
+		}
+	}
+}
+
+func TestDeletedMailboxHoldsUpNoOther(t *testing.T) {
+	for reply, delivered := range map[string]bool{"550 no such user": true, "450 try later": false} {
+		s := &mailServer{port: implicitTLSPort}
+		s.replies = map[string]string{"EHLO": "250-hi\r\n250 AUTH PLAIN", "AUTH": "235 ok"}
+		s.replies["RCPT TO:<a@example.org>"] = reply
+		if _, err := s.receive(t); (err == nil) != delivered || (s.mail != "") != delivered {
+			t.Error(reply, err, s.mail)
 		}
 	}
 }
