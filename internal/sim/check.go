@@ -82,7 +82,9 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 		w.tracef("  + task %s of %s.%s, desired %s, %s",
 			t.ID, t.ServiceID, slotName(t), t.DesiredState, t.Spec.ContainerSpec.Image)
 		if svc, ok := store.Get[*cluster.Service](after, t.ServiceID); ok {
-			ck.checkParallelism(before, after, svc, t)
+			if !w.opts.Volumes { // a move stops tasks outside of an update's pace
+				ck.checkParallelism(before, after, svc, t)
+			}
 			ck.checkNewTask(before, svc, t)
 		}
 

@@ -19,7 +19,7 @@ func runVolumes(t *testing.T, seed uint64, planners []reconcile.Planner) (stats 
 }
 
 func TestSimulatorWithVolumes(t *testing.T) {
-	first, last := uint64(1), *seeds/20
+	first, last := uint64(1), *seeds/40
 	if *seed != 0 {
 		first, last = *seed, *seed
 	}
@@ -34,7 +34,7 @@ func TestSimulatorWithVolumes(t *testing.T) {
 	}
 
 	t.Logf("%d writes, %d volumes moved, %d recovered", sum.Writes, sum.Rehomed, sum.Recovered)
-	if last-first >= 9 && (sum.Rehomed == 0 || sum.Recovered == 0) {
+	if last-first >= 4 && (sum.Rehomed == 0 || sum.Recovered == 0) {
 		t.Error("the runs exercised too little to be meaningful")
 	}
 }

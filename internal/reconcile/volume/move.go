@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/reconcile"
@@ -57,7 +55,7 @@ func (b *planBuilder) advanceMoves(needs []need) {
 		case err != nil:
 			b.abortMove(m, err)
 		case m.Step == cluster.StepCopying:
-			if m.isDone(cluster.StepCopying, cluster.StepLast) && m.takeTurn(interrupted) {
+			if m.isDone(cluster.StepCopying, cluster.StepLast) && !b.waitsForRollout(m) && m.takeTurn(interrupted) {
 				b.setStep(m, cluster.StepStopping)
 			}
 		case !b.haveTasksStopped(m):
@@ -162,51 +160,6 @@ func (b *planBuilder) stepLimit(m *move) time.Duration {
 		expected = max(expected, t.StopGracePeriod())
 	}
 	return stepTimeout + expected
-}
-
-// interruptedServices returns the names of the services that are short of a task because of a planned move.
-func (b *planBuilder) interruptedServices() map[string]bool {
-	interrupted := map[string]bool{}
-	for _, v := range b.volumes {
-		if v.Closed() && v.Moving.Source == cluster.SourceHome || b.isRestarting(v) {
-			for _, u := range v.Users {
-				interrupted[u.Service] = true
-			}
-		}
-	}
-	return interrupted
-}
-
-// isRestarting reports whether the volume has just moved and no task runs with it yet.
-func (b *planBuilder) isRestarting(v *cluster.Volume) bool {
-	if v.Moving != nil || v.LastMove == nil || v.LastMove.Err != "" || b.hasPassed(v.LastMove.Since.Add(restartWait)) {
-		return false
-	}
-
-	isRunning := func(t *cluster.Task) bool { return t.Status.State == swarm.TaskStateRunning }
-	return len(b.homes.GroupOf(v).Tasks) > 0 && !slices.ContainsFunc(homes.TasksWith(b.snap, v.Home, v.Name), isRunning)
-}
-
-// takeTurn reports whether the move may stop its tasks now. The replicas of a service copy at the same time, but stop
-// one after another.
-func (m *move) takeTurn(interrupted map[string]bool) bool {
-	if m.Source != cluster.SourceHome {
-		return true
-	}
-
-	var users []cluster.VolumeUser
-	for _, v := range m.volumes {
-		users = append(users, v.Users...)
-	}
-
-	if slices.ContainsFunc(users, func(u cluster.VolumeUser) bool { return interrupted[u.Service] }) {
-		return false
-	}
-
-	for _, u := range users {
-		interrupted[u.Service] = true
-	}
-	return true
 }
 
 // tasksAtHome returns the home's tasks, past and present, that mount one of the volumes.

@@ -137,6 +137,22 @@ func TestReplicasStopOneAfterAnother(t *testing.T) {
 	f.wantOn("db", "b", "c")
 }
 
+func TestAPausedUpdateStopsNoFurtherReplica(t *testing.T) {
+	f := newFixture(t, "a")
+	f.deploy("db", 2, mounts("data{{.Task.Slot}}"))
+	f.join("b")
+	f.update("db", constraint("node.id==b"))
+	f.finish(copying)
+	f.update("db", func(s *cluster.Service) { s.UpdateStatus.State = swarm.UpdateStatePaused })
+	f.finish(last)
+	f.wait(time.Hour)
+	f.wantOn("db", "b", "a")
+
+	f.update("db", func(s *cluster.Service) { s.UpdateStatus = nil })
+	f.finish(last)
+	f.wantOn("db", "b", "b")
+}
+
 func TestVolumesOfOneTaskAreBroughtTogether(t *testing.T) {
 	f := newDatabase(t, inStack)
 	f.deploy("web", 1, mounts("files"), inStack, constraint("node.id==c"))
