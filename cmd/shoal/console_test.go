@@ -99,6 +99,7 @@ func TestConsoleChangesStacks(t *testing.T) {
 
 	c.apply("deploy", shopStack("image: 'api:1', mem_limit: 1g", key), "Networks[shop_default]", `"To":"1GiB"`)
 	c.expect("views/source/shop", nil, `"Latest":1`, "mem_limit")
+	c.expect("actions/deploy/preview", shopStack("image: 'api:1', mem_limit: 1g"), `"Changes":[]`)
 
 	// The second of two editors sees the change of the first, whose deploy also rotates the secret.
 	second := shopStack("image: 'api:3'")

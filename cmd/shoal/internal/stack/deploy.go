@@ -330,6 +330,10 @@ func (d *deployment) chooseImage(ctx context.Context, spec *swarm.ServiceSpec, a
 	switch resolve, _ := d.flags.GetString("resolve-image"); {
 	case resolve != "always" && old.Labels[convert.LabelImage] == c.Image:
 		c.Image = old.TaskTemplate.ContainerSpec.Image // keep the digest
+		placement, deployed := spec.TaskTemplate.Placement, old.TaskTemplate.Placement
+		if resolve == "changed" && len(placement.Platforms) == 0 && deployed != nil && strings.Contains(c.Image, "@") {
+			placement.Platforms = deployed.Platforms // they came with the digest; losing them would replace the tasks
+		}
 		return false
 	case resolve == "never":
 		return false
