@@ -108,7 +108,13 @@ func (s *Server) serveAction(w http.ResponseWriter, r *http.Request) error {
 		defer cancel()
 
 		message, err := c.action.apply(ctx, c)
-		return wire.Outcome{Message: message}, err
+		if err != nil {
+			return nil, err
+		}
+
+		// A read waits until this manager has the change, so the page that follows shows it.
+		_ = c.api.do(ctx, http.MethodGet, "/swarm", nil, nil)
+		return wire.Outcome{Message: message}, nil
 	})
 }
 

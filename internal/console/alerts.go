@@ -96,6 +96,9 @@ func addReceiver(ctx context.Context, c *call) (string, error) {
 		return "", err
 	}
 	if err := c.api.do(ctx, http.MethodPost, alertsPath+"receivers", spec, nil); err != nil {
+		if strings.Contains(err.Error(), secret.Name) && spec.Type != cluster.ReceiverMail { // the user named no secret
+			err = invalidArgument("receiver %s needs one http:// or https:// URL, without quotes", c.target.name)
+		}
 		return "", errors.Join(err, c.api.do(ctx, http.MethodDelete, "/secrets/"+secret.Name, nil, nil))
 	}
 	return message, nil

@@ -95,28 +95,6 @@ func (st *stream) nextFrame(ctx context.Context, o *observation) *wire.Frame {
 	return frame
 }
 
-// mergePatch returns the JSON merge patch (RFC 7386) that turns from into to. Null and absent members count as equal.
-func mergePatch(from, to json.RawMessage) json.RawMessage {
-	var old, members map[string]json.RawMessage
-	if json.Unmarshal(from, &old) != nil || json.Unmarshal(to, &members) != nil || members == nil {
-		return to
-	}
-
-	for name, was := range old {
-		switch is, ok := members[name]; {
-		case !ok:
-			members[name] = json.RawMessage("null")
-		case bytes.Equal(was, is):
-			delete(members, name)
-		case is[0] == '{':
-			members[name] = mergePatch(was, is)
-		}
-	}
-
-	patch, _ := json.Marshal(members) // all of them were parsed
-	return patch
-}
-
 // frameWriter writes a frame a line. A compressor takes a megabyte, so streams borrow one for each frame: the blocks
 // of several compressors form one valid gzip stream. It has no trailer, since a stream only ends by breaking.
 type frameWriter struct {

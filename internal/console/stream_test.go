@@ -45,6 +45,7 @@ func parse(text []byte) (v any) {
 func FuzzMergePatch(f *testing.F) {
 	f.Add([]byte(`{"a":{"b":1,"c":2},"d":[1],"e":3}`), []byte(`{"a":{"b":1},"d":{"x":1},"f":null}`))
 	f.Add([]byte(`{"a":{"b":1},"c":null}`), []byte(`{"a":null,"c":{}}`))
+	f.Add([]byte(`{"\":":"},\\","":[{}]}`), []byte(`{"\":":"{","":[{},"]"]}`))
 	f.Fuzz(func(t *testing.T, from, to []byte) {
 		from, to = must(json.Marshal(parse(from))), must(json.Marshal(parse(to)))
 		got := applyPatch(applyPatch(nil, parse(from)), parse(mergePatch(from, to)))

@@ -71,6 +71,10 @@ func flattenInto(out map[string]string, path string, v any) {
 		seen := map[string]int{}
 		for i, x := range v {
 			name, value := nameElement(i, x)
+			if strings.HasSuffix(path, ".Constraints") { // "a==b" is no variable
+				name, value = strconv.Itoa(i), x
+			}
+
 			// Number elements that share a name.
 			if n := seen[name]; n > 0 {
 				seen[name]++

@@ -35,7 +35,11 @@ func (r Reader) Activity(stack string) *wire.Activity {
 	}
 
 	slices.SortStableFunc(entries, newestFirst)
-	return &wire.Activity{Entries: entries}
+	out := &wire.Activity{Entries: entries}
+	if !r.Records.HasLevel(cluster.Level3) {
+		out.Warning = "Changes are not recorded until you upgrade all managers and run 'shoal swarm finish-upgrade'."
+	}
+	return out
 }
 
 // alertEvents returns two events for each alert. One that has not happened yet has no time.

@@ -97,12 +97,17 @@ func describeDrain(drained *cluster.Node, after *store.Snapshot) string {
 		return "no task is touched"
 	}
 
+	effect := Count(stopped, "task") + " stopped"
+	if volumes := len(slices.Collect(after.VolumesByHome(drained.ID))); volumes > 0 {
+		effect += ", with the data of " + Count(volumes, "volume") + " on this node"
+	}
+
 	for n := range store.List[*cluster.Node](after) {
 		if n.Spec.Availability == swarm.NodeAvailabilityActive && n.Status.State == swarm.NodeStateReady {
-			return Count(stopped, "task") + " stopped here; replicas start on other nodes that fit them"
+			return effect + "; replicas start on other nodes that fit them"
 		}
 	}
-	return Count(stopped, "task") + " stopped, and no other node is active"
+	return effect + ", and no other node is active"
 }
 
 // describeFields shortens paths, adds units, and replaces IDs by their names in the first snapshot that has them.
@@ -118,11 +123,11 @@ func describeFields(fields []httpapi.DryRunField, snaps ...*store.Snapshot) (out
 
 	names := strings.NewReplacer(pairs...)
 	for _, f := range fields {
-		if f.Path == "Labels."+LabelImage { // it repeats the image
+		if isNoise(f) {
 			continue
 		}
 
-		path := strings.TrimPrefix(strings.TrimPrefix(f.Path, "TaskTemplate."), "ContainerSpec.")
+		path := shortenPath(f.Path)
 		out = append(out, wire.Field{
 			Path: names.Replace(path),
 			From: formatValue(path, names.Replace(f.From)),
@@ -132,6 +137,27 @@ func describeFields(fields []httpapi.DryRunField, snaps ...*store.Snapshot) (out
 
 	slices.SortStableFunc(out, func(a, b wire.Field) int { return strings.Compare(a.Path, b.Path) })
 	return out
+}
+
+// isNoise reports whether a field only repeats another one, or is set on everything that a stack creates.
+func isNoise(f httpapi.DryRunField) bool {
+	switch shortenPath(f.Path) {
+	case "Labels." + LabelImage:
+		return true
+	case "Name", "Labels." + cluster.LabelStack, "ContainerLabels." + cluster.LabelStack, "ForceUpdate":
+		return f.From == ""
+	case "Privileges.NoNewPrivileges":
+		return f.From == "" && f.To == "false"
+	}
+	return false
+}
+
+func shortenPath(path string) string {
+	path = strings.TrimPrefix(path, "TaskTemplate.")
+	if key, ok := strings.CutPrefix(path, "ContainerSpec.Labels."); ok {
+		return "ContainerLabels." + key
+	}
+	return strings.TrimPrefix(path, "ContainerSpec.")
 }
 
 // LabelImage is the service label in which a deploy records the image as its file has it.

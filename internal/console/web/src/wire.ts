@@ -2,6 +2,7 @@
 
 export interface Activity {
   Entries?: ActivityEntry[] | null;
+  Warning?: string;
 }
 
 export interface ActivityEntry {
@@ -263,6 +264,7 @@ export interface ReceiverStatus {
 
 export interface Revision {
   Number: number;
+  Summary: string;
   CreatedAt: string;
 }
 
@@ -276,6 +278,7 @@ export interface Service {
   Desired: number;
   Image: string;
   Ports?: string[];
+  URLs?: string[];
   CPU?: (number | null);
   Memory?: (number | null);
   Disk?: (number | null);
@@ -301,6 +304,7 @@ export interface ServiceRow {
   Desired: number;
   Image: string;
   Ports?: string[];
+  URLs?: string[];
   CPU?: (number | null);
   Memory?: (number | null);
   Disk?: (number | null);
