@@ -144,12 +144,11 @@ func testTimes(t *testing.T, s *fakeServer, p *browser.Page) {
 		{"x Since:2026-07-01", "x since:2026-06-30T22:00:00.000Z"},
 		{"since:1d2h", "since:2026-12-17T07:1"},
 	} {
-		p.See("150 lines")
 		p.Fill("Query", c.typed)
 		p.Type(browser.Enter)
 		p.See("150 lines")
-		if got := s.current().logQuery; !strings.HasPrefix(got, c.want) {
-			t.Errorf("%s was sent as %s, want %s", c.typed, got, c.want)
+		if got := strings.Join(s.current().logQueries, "\n"); !strings.Contains(got, c.want) {
+			t.Errorf("%s was not sent as %s:\n%s", c.typed, c.want, got)
 		}
 	}
 

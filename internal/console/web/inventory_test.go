@@ -110,6 +110,9 @@ func (v inventory) service(i int) wire.ServiceRow {
 	if role == "web" {
 		s.Ports = list(min(v.others/3, 20), func(n int) string { return fmt.Sprintf("%d:80/tcp", 8078+i+n) })
 	}
+	if i == 2 {
+		s.URLs = []string{"https://" + stack + ".example.org"}
+	}
 	if i == 3 {
 		s.State, s.Running = "short", v.others-1
 	}
@@ -206,7 +209,7 @@ func (v inventory) stack() wire.Stack {
 		Name: v.service(0).Stack, Services: byID(min(v.services, 5), v.service), Can: allActions,
 		Secrets: list(v.others, func(i int) string { return v.name(i, "card_key", "db_password", "mail_token") }),
 		Revisions: list(v.others, func(i int) wire.Revision {
-			return wire.Revision{Number: v.others + 9 - i, CreatedAt: ago(18 + i*1500)}
+			return wire.Revision{Number: v.others + 9 - i, CreatedAt: ago(18 + i*1500), Summary: "api:3.4" + v.suffix}
 		}),
 	}
 }

@@ -33,8 +33,8 @@ type state struct {
 	preview wire.Preview
 	refusal *wire.Error // for all requests
 
-	applied  []wire.Input
-	logQuery string // the latest
+	applied    []wire.Input
+	logQueries []string
 }
 
 // fakeServer puts the page into states that are slow or hard to bring about in a swarm. The lab tests the real server.
@@ -141,7 +141,7 @@ func (s *fakeServer) serveAction(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *fakeServer) serveLogs(w http.ResponseWriter, r *http.Request) {
-	s.update(func(st *state) { st.logQuery = r.FormValue("query") })
+	s.update(func(st *state) { st.logQueries = append(st.logQueries, r.FormValue("query")) })
 	st := s.current()
 
 	var before logquery.Cursor
@@ -183,7 +183,7 @@ func (s *fakeServer) serveMetrics(w http.ResponseWriter, r *http.Request) {
 		}
 	case len(service.Tasks) > 0:
 		add(r.FormValue("name"), 1)
-		result.Kills = []usage.Kill{{Subject: usage.Subject{Name: service.Name + ".3"}, At: ago(41)}}
+		result.Kills = []usage.Kill{{Subject: usage.Subject{Name: service.Name + ".3"}, At: ago(13)}}
 	}
 
 	send(w, result)
@@ -206,6 +206,7 @@ func inventSeries(id string, scale float64, points int, measures string) usage.S
 			row[m] = usage.Value(scale * typical[usage.Measure(m)] * math.Exp(float64(drift[m])))
 		}
 		row[usage.CPUPeak], row[usage.MemoryPeak] = 1.25*row[usage.CPU], 1.05*row[usage.Memory]
+		row[usage.TaskCPUPeak], row[usage.TaskMemoryPeak] = 0.45*row[usage.CPU], 0.37*row[usage.Memory]
 
 		all.Add(&row, 1)
 		for name := range strings.SplitSeq(measures, ",") {

@@ -12,7 +12,7 @@
 //
 // `shoal console` adds these, and wants "Authorization: Bearer TOKEN" for everything else below /api/:
 //
-//	POST /api/session                 {Key}, from the link's "#key="; returns {Token}
+//	POST /api/session                 {Key}, from the link's "#key="; returns {Token, Context}
 //	GET  /api/swarms                  a [SwarmCard] a line
 //
 // Any status but 200 comes with an [Error]. An empty list or map may be null or absent.

@@ -47,7 +47,7 @@ func startHub(ctx context.Context, swarms []Swarm, port uint16) (h *hub, err err
 		return h, nil
 	}
 
-	h.site, err = startSite(ctx, 0)
+	h.site, err = startSite(ctx, "", 0)
 	if err != nil {
 		return nil, err
 	}

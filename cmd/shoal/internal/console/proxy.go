@@ -37,7 +37,7 @@ type proxy struct {
 }
 
 func startProxy(ctx context.Context, swarm Swarm, port uint16) (*proxy, error) {
-	s, err := startSite(ctx, port)
+	s, err := startSite(ctx, swarm.Name, port)
 	if err != nil {
 		return nil, err
 	}

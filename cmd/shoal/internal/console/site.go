@@ -28,6 +28,7 @@ const (
 // site is a web origin on the loopback interface. Everything below /api/ needs its token, which a page gets in
 // exchange for the key in a link. A cookie would not do, because browsers send it to all ports of a host.
 type site struct {
+	name  string // of its context
 	addr  string
 	token string
 	mux   *http.ServeMux
@@ -37,13 +38,18 @@ type site struct {
 }
 
 // startSite serves a site without routes until ctx is done. Port 0 selects a free one.
-func startSite(ctx context.Context, port uint16) (*site, error) {
+func startSite(ctx context.Context, name string, port uint16) (*site, error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		return nil, fmt.Errorf("%w: choose another port with --port", err)
 	}
 
-	s := &site{addr: l.Addr().String(), token: rand.Text(), mux: http.NewServeMux()}
+	s := &site{
+		name:  name,
+		addr:  l.Addr().String(),
+		token: rand.Text(),
+		mux:   http.NewServeMux(),
+	}
 	server := &http.Server{
 		Handler:           s,
 		ReadHeaderTimeout: headerTimeout,
@@ -102,7 +108,7 @@ func (s *site) startSession(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusUnauthorized, "this link is used up or incomplete: "+newLinkAdvice)
 		return
 	}
-	writeJSON(w, http.StatusOK, struct{ Token string }{s.token})
+	writeJSON(w, http.StatusOK, struct{ Token, Context string }{s.token, s.name})
 }
 
 func requestToken(r *http.Request) string {

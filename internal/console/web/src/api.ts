@@ -10,6 +10,9 @@ const writeTimeout = 300_000;
 /** The token of `shoal console`. A team's console uses a cookie instead. */
 export const token = storedCell("token", "");
 
+/** The name of the context over which `shoal console` reaches this swarm. */
+export const context = storedCell("context", "");
+
 /** A failed request or view. Status 0 means that there was no response. */
 export class Failure extends Error {
   constructor(

@@ -1,7 +1,7 @@
 // The tab's one stream, which carries the views that its components use at the moment.
 
 import { useLayoutEffect } from "preact/hooks";
-import { asFailure, Failure, type Loadable, readLines, token } from "./api";
+import { asFailure, context, Failure, type Loadable, readLines, token } from "./api";
 import { Cell, useCell, visible } from "./cell";
 import type { Frame, Status } from "./wire";
 
@@ -47,6 +47,14 @@ export function useView<T>(name: string): Loadable<T> {
 }
 
 export const useStatus = () => useView<Status>("status").data;
+
+/** Returns the name by which the user knows this swarm. */
+export function useSwarmName(): string {
+  const name = useCell(context);
+  const host = useStatus()?.Host ?? "";
+  if (location.protocol === "https:") return location.hostname;
+  return name && name !== "default" ? name : host;
+}
 
 /** Returns why nothing can be changed at present, if so. */
 export function useObstacle(): string | undefined {

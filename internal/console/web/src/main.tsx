@@ -2,7 +2,7 @@
 
 import { render } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect } from "preact/hooks";
-import { Failure, type Loadable, post, token } from "./api";
+import { context, Failure, type Loadable, post, token } from "./api";
 import { Cell, useCell } from "./cell";
 import { listenForKeys } from "./keys";
 import { live, useStatus } from "./live";
@@ -93,7 +93,9 @@ async function redeemKey() {
 
   navigate(link(""), "replaceState");
   try {
-    token.set((await post<{ Token: string }>("session", { Key: key })).Token);
+    const session = await post<{ Token: string; Context: string }>("session", { Key: key });
+    context.set(session.Context);
+    token.set(session.Token);
   } catch {
     // The link was used before. The token from then may still work; if not, the sign-in page says what to do.
   }

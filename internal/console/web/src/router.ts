@@ -15,7 +15,7 @@ function parse(): { page: string; name: string; params: Params } {
 }
 
 export const route = new Cell(parse());
-addEventListener("hashchange", () => route.set(parse()));
+addEventListener("popstate", () => route.set(parse())); // also for links, and sooner than hashchange
 
 export const useParams = () => useCell(route).params;
 

@@ -231,6 +231,7 @@ function Content({ view }: { view: Alerts }) {
       ))}
       <Table
         label="Open alerts"
+        pageSize={20}
         columns={canSilence ? [...openColumns, silenceButton] : openColumns}
         rows={open}
         rowKey={(a) => a.ID}

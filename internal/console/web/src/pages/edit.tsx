@@ -39,6 +39,8 @@ function filesOf(source: Source): TextFile[] {
   return (source.Files ?? []).map(({ Name, Text }) => ({ Name, Text: Text.replace(/\r\n?/g, "\n") }));
 }
 
+const baseName = (path: string) => path.split(/[/\\]/).at(-1)!;
+
 function newDraft(name: string, base: Source): Draft {
   const files = base.Files?.length ? filesOf(base) : [{ Name: "compose.yaml", Text: name ? "" : example }];
   return { base, name, files, variables: "", attachments: [], prune: false };
@@ -113,8 +115,12 @@ function Files({ draft, update }: DraftProps) {
   return (
     <>
       {draft.files.map(({ Name, Text }, i) => (
-        <Section title={Name}>
-          <Editor label={Name} text={Text} onEdit={(Text) => update({ files: draft.files.with(i, { Name, Text }) })} />
+        <Section title={baseName(Name)}>
+          <Editor
+            label={baseName(Name)}
+            text={Text}
+            onEdit={(Text) => update({ files: draft.files.with(i, { Name, Text }) })}
+          />
         </Section>
       ))}
       <label class="check">
@@ -131,7 +137,7 @@ function Files({ draft, update }: DraftProps) {
 }
 
 function Diffs({ from, to }: { from: TextFile[]; to: TextFile[] }) {
-  return <>{to.map((file, i) => from[i] && <Diff name={file.Name} from={from[i].Text} to={file.Text} />)}</>;
+  return <>{to.map((file, i) => from[i] && <Diff name={baseName(file.Name)} from={from[i].Text} to={file.Text} />)}</>;
 }
 
 /** Shows what somebody else has deployed since the editing began. */

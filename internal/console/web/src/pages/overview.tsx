@@ -7,7 +7,7 @@ import { link } from "../router";
 import type { NodeRow, Overview, ServiceRow } from "../wire";
 
 const maxNodeCards = 10;
-const maxSquares = 42;
+const maxSquares = 36;
 
 export function nodeState(node: NodeRow): string {
   if (node.State !== "ready") return node.State;
@@ -57,7 +57,7 @@ function NodeCard({ node }: { node: NodeRow }) {
 }
 
 function NodeCards({ nodes }: { nodes: NodeRow[] }) {
-  const troubled = (node: NodeRow) => +(nodeState(node) !== "ready" || node.Failed > 0);
+  const troubled = (node: NodeRow) => (node.State !== "ready" ? 2 : +(node.DiskFull || node.Failed > 0));
   const tooMany = nodes.length > maxNodeCards;
   const shown = tooMany ? nodes.toSorted((a, b) => troubled(b) - troubled(a)).slice(0, maxNodeCards) : nodes;
 
@@ -138,6 +138,7 @@ function Content({ overview }: { overview: Overview }) {
 
   return (
     <Page
+      tab="Overview"
       title={headline((overview.Problems?.length ?? 0) + overview.MoreProblems, outdated)}
       actions={<NewStackButton overview={overview} />}
     >

@@ -7,6 +7,7 @@ import { Usage } from "../parts/graph";
 import { LatestLogs } from "../parts/loglines";
 import { Problems } from "../parts/problems";
 import { useMetrics } from "../parts/range";
+import { SiteLink } from "../parts/services";
 import { Tasks } from "../parts/tasks";
 import { link } from "../router";
 import type { Service, ServiceRow } from "../wire";
@@ -51,6 +52,9 @@ function Content({ service: s }: { service: Service }) {
       <span>
         changed <Ago time={s.UpdatedAt} />
       </span>
+      {s.URLs?.map((url) => (
+        <SiteLink url={url} />
+      ))}
       {s.Update && <span>{s.Update}</span>}
     </>
   );
@@ -63,12 +67,7 @@ function Content({ service: s }: { service: Service }) {
       actions={<ActionButtons actions={serviceActions(s)} can={s.Can} />}
     >
       <Problems list={s.Problems} />
-      <Usage
-        of="services"
-        id={s.ID}
-        deploys={s.Deploys}
-        limits={{ Cores: s.CPULimit * s.Desired, Memory: s.MemoryLimit * s.Desired }}
-      />
+      <Usage of="services" id={s.ID} deploys={s.Deploys} limits={{ Cores: s.CPULimit, Memory: s.MemoryLimit }} />
       <Tasks of={s} usage={usage.data} />
       <LatestLogs query={"service:" + s.Name} />
       <Section title="Settings">

@@ -1,7 +1,7 @@
-import { bytes, compareText, cores, dateTime, integer, matches, sum } from "../format";
+import { bytes, compareText, cores, integer, matches, sum } from "../format";
 import { useView } from "../live";
 import { type Action, ActionButtons } from "../parts/action";
-import { Badge, Empty, Filter, Loaded, Page, Section } from "../parts/basics";
+import { Ago, Badge, Empty, Filter, Loaded, Page, Section } from "../parts/basics";
 import { TextField } from "../parts/form";
 import { Problems } from "../parts/problems";
 import { Services } from "../parts/services";
@@ -111,8 +111,16 @@ function History({ stack }: { stack: Stack }) {
         rows={revisions}
         rowKey={(r) => r.Number}
         columns={[
-          { title: "Revision", cell: title },
-          { title: "Deployed", cell: (r) => dateTime(r.CreatedAt) },
+          {
+            title: "Revision",
+            cell: (r) => (
+              <>
+                {title(r)}
+                <p class="muted">{r.Summary}</p>
+              </>
+            ),
+          },
+          { title: "Deployed", cell: (r) => <Ago time={r.CreatedAt} /> },
           {
             title: "Actions",
             kind: "actions",

@@ -36,6 +36,8 @@ function describeApplyError(error: Failure): Failure {
 export function usePlan(action: string) {
   const [plan, setPlan] = useState<Plan>({});
   const generation = useRef(0);
+  useEffect(() => () => void generation.current++, []);
+
   const obstacle = useObstacle();
   const ready = Boolean(plan.preview?.Changes?.length) && !plan.busy && !obstacle;
 
@@ -44,10 +46,14 @@ export function usePlan(action: string) {
     setPlan({});
   }
 
-  function begin(pending: Plan): (result: Plan) => void {
+  /** Returns the function that shows the result. That reports whether the result was still wanted. */
+  function begin(pending: Plan): (result: Plan) => boolean {
     const own = ++generation.current;
     setPlan({ ...pending, busy: true });
-    return (result) => own === generation.current && setPlan(result);
+    return (result) => {
+      if (own === generation.current) setPlan(result);
+      return own === generation.current;
+    };
   }
 
   async function request(makeInput: () => Input) {
@@ -71,7 +77,8 @@ export function usePlan(action: string) {
       return true;
     } catch (thrown) {
       const error = asFailure(thrown);
-      finish({ input, preview: error.preview ?? preview, error: describeApplyError(error) });
+      const shown = finish({ input, preview: error.preview ?? preview, error: describeApplyError(error) });
+      if (!shown) showToast(`Changing ${input!.Target} failed: ${error.message}`);
       return false;
     }
   }

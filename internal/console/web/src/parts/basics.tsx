@@ -4,7 +4,7 @@ import type { ComponentChildren as Children } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Failure, Loadable } from "../api";
 import { dateTime, duration, type Maybe, percent } from "../format";
-import { now, useStatus } from "../live";
+import { now, useSwarmName } from "../live";
 import { setParams, useParams } from "../router";
 import { Icon } from "./icon";
 
@@ -12,6 +12,8 @@ export type { Children };
 
 interface PageProps {
   title: string;
+  /** Replaces a title that states a condition, since a hidden tab is not kept up to date. */
+  tab?: string;
   /** The titles and addresses of the pages above this one. */
   crumbs?: string[][];
   summary?: Children;
@@ -19,11 +21,11 @@ interface PageProps {
   children: Children;
 }
 
-export function Page({ title, crumbs, summary, actions, children }: PageProps) {
-  const alerts = useStatus()?.Alerts;
+export function Page({ title, tab = title, crumbs, summary, actions, children }: PageProps) {
+  const swarm = useSwarmName() || "Shoal";
   useEffect(() => {
-    document.title = `${alerts ? `(${alerts}) ` : ""}${title} · Shoal`;
-  }, [title, alerts]);
+    document.title = `${tab} · ${swarm}`;
+  }, [tab, swarm]);
 
   return (
     <>
@@ -132,12 +134,12 @@ export function ErrorNotice({ error }: { error?: Failure }) {
 export function MissingNodes({ nodes }: { nodes: Maybe<{ Node: string; Why: string }[]> }) {
   if (!nodes?.length) return null;
 
-  const named = nodes.slice(0, 5).map((node) => `${node.Node} (${node.Why})`);
+  const named = nodes.slice(0, 3).map((node) => `${node.Node} (${node.Why})`);
   const more = nodes.length - named.length;
   return (
     <Notice tone="warning">
       Missing from this result: {named.join(", ")}
-      {more > 0 && ` and ${more} more nodes`}
+      {more > 0 && ` and ${more} more`}
     </Notice>
   );
 }
@@ -177,7 +179,7 @@ const statesByTone = {
   idle: ["stopped", "shutdown", "remove", "removed", "scheduled", "drained", "paused"],
 };
 
-export function toneOf(state: string): string {
+function toneOf(state: string): string {
   return Object.entries(statesByTone).find(([, states]) => states.includes(state))?.[0] ?? "busy";
 }
 

@@ -2,9 +2,12 @@
 
 import { useMemo } from "preact/hooks";
 
+// Splits any line into its indentation, key, value and comment.
+const linePattern = /^([\s-]*)([\w.-]+:(?=\s|$))?((?:"[^"]*"|'[^']*'|(?<=\S)#|[^#])*)(.*)/s;
+
 function ColoredLine({ text }: { text: string }) {
   return useMemo(() => {
-    const [, indent, key, value, comment] = /^([\s-]*)([\w.-]+:(?=\s|$))?(.*?)((?<!\S)#[^"']*)?$/s.exec(text)!;
+    const [, indent, key, value, comment] = linePattern.exec(text)!;
     return (
       <div>
         {indent}

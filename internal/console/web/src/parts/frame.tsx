@@ -3,13 +3,14 @@
 import { useCell } from "../cell";
 import { clock, count, duration, integer } from "../format";
 import { sections } from "../keys";
-import { live, now, useStatus } from "../live";
+import { live, now, useStatus, useSwarmName } from "../live";
 import { link } from "../router";
 import { Badge, Notice, Prose } from "./basics";
 import { Icon } from "./icon";
 
 export function Sidebar({ page, onSkip, onSearch }: { page: string; onSkip: () => void; onSearch: () => void }) {
   const status = useStatus();
+  const name = useSwarmName();
   const alerts = status?.Alerts ?? 0;
   const outdated = live.value.failure || status?.NoLeaderSince;
 
@@ -22,7 +23,7 @@ export function Sidebar({ page, onSkip, onSearch }: { page: string; onSkip: () =
         <img src="assets/icon.svg" alt="" width={32} height={32} />
         <div>
           <strong>Shoal</strong>
-          <small title={status?.Host}>{status?.Host}</small>
+          <small title={name}>{name}</small>
         </div>
       </div>
       <button class="search" aria-label="Go to" onClick={onSearch}>

@@ -25,6 +25,13 @@ const kinds: Kind[] = [
   { title: "Disk", format: rate, floor: 2048, lines: { read: "read", written: "written" } },
 ];
 
+// A service's limits apply to each task, so they are compared with the task that uses most.
+const serviceKinds: Kind[] = [
+  { ...kinds[0], lines: { cpu: "all tasks, mean", task_cpu_peak: "one task, peak" } },
+  { ...kinds[1], lines: { memory: "all tasks, mean", task_memory_peak: "one task, peak" } },
+  ...kinds.slice(2),
+];
+
 /** An event to mark on the axis of time. */
 interface Mark {
   time: number;
@@ -137,7 +144,7 @@ function Graph(props: GraphProps) {
         ))}
         {limit > 0 && (
           <span class="limit">
-            limit <b>{kind.format(limit)}</b>
+            {serviceKinds.includes(kind) && "task "}limit <b>{kind.format(limit)}</b>
           </span>
         )}
       </p>
@@ -182,7 +189,8 @@ interface UsageProps {
 }
 
 export function Usage({ of, id, limits, deploys }: UsageProps) {
-  const measure = kinds.flatMap((kind) => Object.keys(kind.lines)).join();
+  const graphs = of === "services" ? serviceKinds : kinds;
+  const measure = graphs.flatMap((kind) => Object.keys(kind.lines)).join();
   const { data, error } = useMetrics({ of, name: id, measure, points: "180" });
   const series = data?.Series?.[0];
   const marks = data ? findMarks(data, deploys ?? []) : [];
@@ -197,7 +205,7 @@ export function Usage({ of, id, limits, deploys }: UsageProps) {
       )}
       {series && (
         <div class="halves">
-          {kinds.map((kind) => (
+          {graphs.map((kind) => (
             <Graph kind={kind} result={data} series={series} marks={marks} limit={limits[kind.title]} />
           ))}
         </div>

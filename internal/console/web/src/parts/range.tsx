@@ -73,11 +73,14 @@ export function tracePaths(values: Maybe<number>[], top: number): { line: string
   for (const [i, value] of values.entries()) {
     if (value == null) continue;
 
-    const x = (((i + 0.5) / values.length) * 100).toFixed(2);
+    // A run of values reaches to the edges of its first and last step, so that a single one shows.
+    const x = (offset: number) => (((i + offset) / values.length) * 100).toFixed(2);
     const y = (100 - (value / top) * 100).toFixed(1);
     const starts = values[i - 1] == null;
-    line += starts ? `M${x} ${y}h.01` : `L${x} ${y}`;
-    area += (starts ? `M${x} 100` : "") + `L${x} ${y}` + (values[i + 1] == null ? "V100z" : "");
+    const ends = values[i + 1] == null;
+    const step = `L${x(0.5)} ${y}` + (ends ? `H${x(1)}` : "");
+    line += (starts ? `M${x(0)} ${y}` : "") + step;
+    area += (starts ? `M${x(0)} 100V${y}` : "") + step + (ends ? "V100z" : "");
   }
 
   return { line, area };

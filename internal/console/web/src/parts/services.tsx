@@ -33,6 +33,14 @@ export function ImageName({ image }: { image: string }) {
   );
 }
 
+export function SiteLink({ url }: { url: string }) {
+  return (
+    <a href={url} target="_blank">
+      {url.replace(/^https?:\/\//, "")}
+    </a>
+  );
+}
+
 function ServiceLink({ row }: { row: Row }) {
   const { since, until } = useParams();
   if (row.State === "removed") return <>{row.Name}</>;
@@ -42,7 +50,7 @@ function ServiceLink({ row }: { row: Row }) {
 const commonColumns: Column<Row>[] = [
   { title: "Service", cell: (s) => <ServiceLink row={s} />, sort: (s) => s.Name },
   { title: "State", cell: (s) => <Badge state={s.State} /> },
-  { title: "Tasks", kind: "number", cell: (s) => `${integer(s.Running)}/${integer(s.Desired)}` },
+  { title: "Tasks", cell: (s) => `${integer(s.Running)}/${integer(s.Desired)}` },
 ];
 
 function listPorts(ports: string[]): string {
@@ -55,7 +63,7 @@ function listPorts(ports: string[]): string {
 
 const currentColumns: Column<Row>[] = [
   { title: "Image", kind: "text", cell: (s) => <ImageName image={s.Image} /> },
-  { title: "Ports", kind: "text", cell: (s) => listPorts(s.Ports ?? []) },
+  { title: "Published", kind: "text", cell: (s) => (s.URLs ? <SiteLink url={s.URLs[0]} /> : listPorts(s.Ports ?? [])) },
   { title: "Cores", kind: "number", cell: (s) => cores(s.CPU), sort: (s) => s.CPU },
   { title: "Memory", kind: "number", cell: (s) => bytes(s.Memory), sort: (s) => s.Memory },
 ];
@@ -91,9 +99,10 @@ export function Services({ services, stack }: { services: ServiceRow[]; stack?: 
 
   const rows = joinHistory(services, data?.Series ?? [])
     .filter((s) => (since || s.State !== "removed") && (!stack || s.Stack === stack))
-    .filter((s) => matches(filter, s.Name, s.Image, s.State, s.Ports?.join(" ")));
+    .filter((s) => matches(filter, s.Name, s.Image, s.State, s.Ports?.join(" "), s.URLs?.join(" ")));
   const trend: Column<Row> = {
     title: (measure === "cpu" ? "CPU" : "Memory") + (since ? " trend" : ", 1 h"),
+    kind: "number",
     cell: (s) => <Sparkline values={s.history?.Values?.[measure]} />,
   };
   const heading = (name: string) => (

@@ -3,8 +3,6 @@ import { compareText, integer, type Maybe } from "../format";
 import { setParams, useParams } from "../router";
 import type { Children } from "./basics";
 
-const pageSize = 100;
-
 export interface Column<T> {
   title: string;
   cell: (row: T) => Children;
@@ -23,6 +21,7 @@ interface TableProps<T> {
   /** Puts headings between the rows, until the user sorts them. */
   groups?: { of: (row: T) => string; heading: (group: string) => Children };
   empty?: Children;
+  pageSize?: number;
 }
 
 function sortRows<T>(rows: T[], value: NonNullable<Column<T>["sort"]>, reverse: boolean): T[] {
@@ -57,7 +56,7 @@ function Header<T>({ column: { title, sort, kind } }: { column: Column<T> }) {
 }
 
 /** A table that draws a page of rows at a time, and becomes a list where it lacks room. */
-export function Table<T>({ label, columns, rows, rowKey, groups, empty }: TableProps<T>) {
+export function Table<T>({ label, columns, rows, rowKey, groups, empty, pageSize = 100 }: TableProps<T>) {
   const params = useParams();
   const [limit, setLimit] = useState(pageSize);
   if (rows.length === 0) return <>{empty}</>;

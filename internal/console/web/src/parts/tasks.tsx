@@ -68,6 +68,7 @@ export function Tasks({ of, onOneNode, usage }: TasksProps) {
     <Section title="Tasks">
       <Table
         label="Tasks"
+        pageSize={20}
         rows={current}
         rowKey={(t) => t.ID}
         columns={[...columns, ...(onOneNode ? [] : usageColumns(usage)), actions]}
