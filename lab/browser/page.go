@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -188,6 +190,8 @@ func (p *Page) Press(names ...string) {
 		if p.options.Keyboard {
 			p.Type(run(p, probe[string]("activationKey")))
 		}
+
+		p.await("painted")
 	}
 }
 
@@ -202,7 +206,15 @@ func (p *Page) Fill(label, text string) {
 // Type sends keys to the element that has the focus.
 func (p *Page) Type(keys string) {
 	p.t.Helper()
-	run(p, chromedp.KeyEvent(keys))
+	for _, key := range keys {
+		// The character goes with the key's press, so that a page can suppress it as it can a real one.
+		events := kb.Encode(key)
+		down, up := *events[0], *events[len(events)-1]
+		down.Text = events[1].Text
+
+		call(p, input.DispatchKeyEvent, down)
+		call(p, input.DispatchKeyEvent, up)
+	}
 }
 
 // reach clicks a control or, with the keyboard, moves the focus to it.
@@ -249,20 +261,36 @@ func tabTo(ctx context.Context, kind, name string) error {
 	}
 }
 
-// CheckFit reports what sticks out of the screen or of its box sideways.
-func (p *Page) CheckFit() {
+// Inspect reports what sticks out of the screen or of its box sideways. In a [Full] run it calls [Page.Audit].
+func (p *Page) Inspect() {
 	p.t.Helper()
-	p.report(run(p, probe[[]string]("overflows")))
+	if Full() {
+		p.Audit()
+	} else {
+		p.checkFit()
+	}
 }
 
-// Audit calls [Page.CheckFit], and reports what axe-core finds against WCAG 2.2 AA. The page must be at rest.
+// checkFit also takes a picture for a person to check, if SHOAL_SCREENSHOTS names a directory.
+func (p *Page) checkFit() {
+	p.t.Helper()
+	p.await("painted")
+	p.report(run(p, probe[[]string]("overflows")))
+
+	if dir := os.Getenv("SHOAL_SCREENSHOTS"); dir != "" {
+		name := fmt.Sprintf("%s-%s.png", strings.ReplaceAll(p.t.Name(), "/", "-"), p.options)
+		p.Screenshot(filepath.Join(dir, name), 1300)
+	}
+}
+
+// Audit reports what sticks out sideways, and what axe-core finds against WCAG 2.2 AA. The page must be at rest.
 func (p *Page) Audit() {
 	p.t.Helper()
 	if p.Eval("typeof axe") == "undefined" {
 		run(p, chromedp.Evaluate[chromedp.Void](p.axe))
 	}
 
-	p.CheckFit()
+	p.checkFit()
 	p.report(run(p, probe[[]string]("violations")))
 }
 

@@ -34,21 +34,15 @@ var pages = []struct{ name, address, full, empty string }{
 
 const atRest = `!document.querySelector(".outline")`
 
-// inspect checks the page on each screen. Only a full run audits what is not essential. If SHOAL_SCREENSHOTS names a
-// directory, it gets a picture of each.
+// inspect checks the page on each screen. Only a full run audits what is not essential.
 func inspect(t *testing.T, p *browser.Page, essential bool) {
 	t.Helper()
 	for _, screen := range browser.Screens() {
 		p.Use(screen)
-		if essential || browser.Full() {
+		if essential {
 			p.Audit()
 		} else {
-			p.CheckFit()
-		}
-
-		if dir := os.Getenv("SHOAL_SCREENSHOTS"); dir != "" {
-			name := fmt.Sprintf("%s-%s.png", strings.ReplaceAll(t.Name(), "/", "-"), screen)
-			p.Screenshot(filepath.Join(dir, name), 1300)
+			p.Inspect()
 		}
 	}
 }
