@@ -139,7 +139,7 @@ func TestUpgrade(t *testing.T) {
 	}
 
 	tl.shoal(1, "swarm", "update", "--task-history-limit", "7")
-	if l, err := tl.featureLevel(order[1]); err != nil || l != 3 || tl.hasNextVersionMarker(order[1]) {
+	if l, err := tl.featureLevel(order[1]); err != nil || l != 1 || tl.hasNextVersionMarker(order[1]) {
 		t.Errorf("with a manager of the old version the level is %d, %v", l, err)
 	}
 
@@ -151,7 +151,7 @@ func TestUpgrade(t *testing.T) {
 
 	// Upgrade the leader and the downgraded follower.
 	for _, n := range order[:2] {
-		if l, err := tl.featureLevel(order[2]); err != nil || l != 3 {
+		if l, err := tl.featureLevel(order[2]); err != nil || l != 1 {
 			t.Errorf("before node%d has the next version the level is %d, %v", n, l, err)
 		}
 

@@ -8,10 +8,10 @@ package cluster
 // never falls. Until then an upgrade can be undone. A manager below the swarm's level does not participate; see
 // [Swarm.NeedsNewerVersion]. Messages do not raise the level: senders check the receiver's, or tolerate a refusal.
 //
-// Only a user's request raises the level, so features that are on by default wait for it. A new swarm has no upgrade
-// to undo, and starts at [Level].
+// Features that are on by default wait for the level. In an upgraded swarm only a user's request raises it. Up to
+// [Swarm.FounderLevel], the first need for such a feature does too.
 const (
-	// Level1 is the level of versions and swarms that report none.
+	// Level1 is the level of a new swarm, and of versions that report none.
 	Level1 = 1
 	// Level2 adds the records of the edge, and the messages of metrics history and log search.
 	Level2 = 2

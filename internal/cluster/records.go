@@ -21,6 +21,9 @@ type Swarm struct {
 	LongestCert time.Duration `json:",omitempty"`
 	// Level is the highest feature level that records may use; 0 means 1. It never falls. See [Level].
 	Level int `json:",omitempty"`
+	// FounderLevel is the level of the version that created the swarm, so using it undoes no upgrade. If an older
+	// manager drops the field, the swarm counts as upgraded.
+	FounderLevel int `json:",omitempty"`
 	next
 }
 

@@ -43,11 +43,26 @@ func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
 		}
 	}
 
-	if asked || old == nil && tx.HasLevel(cluster.Level3) {
+	// In a swarm that was never upgraded, a service may predate the level only because it had no volume.
+	isNew := old == nil || !hasFollowableData(old) && hasFollowableData(s) && isNewSwarm(tx.Snapshot)
+	if isNew && hasFollowableData(s) && tx.MayTakeLevel(cluster.Level3) && s.DataPolicy(tx.Swarm()) == "" {
+		tx.TakeLevel(cluster.Level3)
+	}
+
+	if asked || isNew && tx.HasLevel(cluster.Level3) {
 		s.DefaultData = cluster.DataFollow // outlasts the label, which the next `stack deploy` may remove
 	}
 
 	return nil
+}
+
+func isNewSwarm(snap *store.Snapshot) bool {
+	return snap.Swarm() != nil && snap.Swarm().FounderLevel >= cluster.Level3
+}
+
+// hasFollowableData reports whether the service has volumes that its tasks could follow.
+func hasFollowableData(s *cluster.Service) bool {
+	return s.Spec.Mode.Global == nil && s.Spec.Mode.GlobalJob == nil && len(homes.Names(homes.NextTask(s, 1))) > 0
 }
 
 func checkDataLabel(labels map[string]string) error {
@@ -100,6 +115,11 @@ func dataWarnings(snap *store.Snapshot, s *cluster.Service, created bool) []stri
 	}
 
 	if !s.FollowsData(snap.Swarm()) {
+		if created && len(homes.Unfollowed(snap, s)) > 0 {
+			return []string{fmt.Sprintf("on another node, %s starts without its data (%s); new services follow their "+
+				"data once all managers are upgraded and you run shoal swarm finish-upgrade",
+				s.Spec.Name, strings.Join(names, ", "))}
+		}
 		if configured, _ := checkVolumeLabels(s); configured {
 			return []string{fmt.Sprintf("service %s is global or has %s=%s, so its volumes get no copies or backups",
 				s.Spec.Name, cluster.LabelData, cluster.DataAny)}

@@ -160,6 +160,10 @@ func (c *Control) CreateService(
 			return err
 		}
 
+		if tx.MayTakeLevel(cluster.Level3) && hasZones(tx.Snapshot) {
+			tx.TakeLevel(cluster.Level3)
+		}
+
 		s.SpreadZones = tx.HasLevel(cluster.Level3)
 		tx.Write(store.Create(s.Clone()))
 		tx.Write(store.Create(&cluster.Claim{

@@ -58,6 +58,33 @@ func TestAnUpgradeChangesNobodysFailover(t *testing.T) {
 	redeploy(old, true)
 }
 
+func TestANewSwarmTakesItsLevelAtTheFirstNeed(t *testing.T) {
+	for managers, want := range map[int]bool{cluster.Level3: true, cluster.Level2: false} {
+		c, s := newEdgeControl(t, managers)
+		if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
+			sw := *tx.Swarm()
+			sw.FounderLevel = cluster.Level3
+			tx.Write(store.PutSpec(&sw))
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+
+		mustCreate(t, c, spec("db", 1))
+		if s.Snapshot().HasLevel(cluster.Level2) {
+			t.Fatal("a plain service bars older managers")
+		}
+
+		db, _ := s.Snapshot().ServiceByName("db")
+		withVolume := specWithVolume("db", "data", nil)
+		_, err := c.UpdateService(t.Context(), "db", db.Version.Index, withVolume, control.UpdateOptions{})
+		db, _ = s.Snapshot().ServiceByName("db")
+		if got := db.FollowsData(s.Snapshot().Swarm()); err != nil || got != want {
+			t.Errorf("with managers of level %d it follows its data: %v, %v", managers, got, err)
+		}
+	}
+}
+
 func TestRefusedDataLabels(t *testing.T) {
 	c, s := newEdgeControl(t, cluster.Level2)
 	oneCopy := map[string]string{cluster.LabelCopies: "1"}

@@ -109,7 +109,8 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 		})
 	}
 
-	if snap.Swarm() != nil && !snap.HasLevel(cluster.Level) && snap.CheckLevel(cluster.Level, "") == nil {
+	upgraded := snap.Swarm() != nil && snap.Swarm().FounderLevel < cluster.Level
+	if upgraded && !snap.HasLevel(cluster.Level) && snap.CheckLevel(cluster.Level, "") == nil {
 		warn("upgrade", "the upgrade can still be undone, so this version's new defaults are off",
 			"shoal swarm finish-upgrade")
 	}

@@ -175,7 +175,7 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 		n.spawn(a.Run)
 	}
 
-	ready(identifyCaller(n.routeToConsole(n.routeToNodes(n.localAPI()))))
+	ready(identifyCaller(n.takeLevelOnUse(n.routeToConsole(n.routeToNodes(n.localAPI())))))
 	err := group.Wait()
 	if errors.Is(err, context.Canceled) {
 		return nil

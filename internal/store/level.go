@@ -37,6 +37,20 @@ func (s *Snapshot) HasLevel(level int) bool {
 	return sw != nil && sw.FeatureLevel() >= level
 }
 
+// MayTakeLevel reports whether [Tx.TakeLevel] would raise the level.
+func (s *Snapshot) MayTakeLevel(level int) bool {
+	sw := s.Swarm()
+	return sw != nil && sw.FeatureLevel() < level && sw.FounderLevel >= level && s.CheckLevel(level, "") == nil
+}
+
+// TakeLevel raises the level for a default that is needed now, unless that would end an upgrade's way back or a
+// manager is too old. The transaction must not write the Swarm record otherwise.
+func (tx *Tx) TakeLevel(level int) {
+	if tx.MayTakeLevel(level) {
+		tx.raiseLevel(level)
+	}
+}
+
 // RequireLevel must precede a write of a feature's records or fields that a user asked for. It raises the swarm's
 // feature level in the same transaction, which bars older managers for good, or fails like [Snapshot.CheckLevel]. The
 // transaction must not write the Swarm record otherwise.
@@ -49,8 +63,12 @@ func (tx *Tx) RequireLevel(level int, feature string) error {
 		return err
 	}
 
-	raised := old.Clone().(*cluster.Swarm)
+	tx.raiseLevel(level)
+	return nil
+}
+
+func (tx *Tx) raiseLevel(level int) {
+	raised := tx.Swarm().Clone().(*cluster.Swarm)
 	raised.Level = level
 	tx.Write(PutState(raised))
-	return nil
 }

@@ -33,7 +33,7 @@ func (m *Manager) Bootstrap(ctx context.Context, seed SwarmSeed) error {
 		return fmt.Errorf("becoming the leader of the new swarm: %w", err)
 	}
 
-	s := &cluster.Swarm{Epoch: 1, Level: cluster.Level}
+	s := &cluster.Swarm{Epoch: 1, Level: cluster.Level1, FounderLevel: cluster.Level}
 	s.ID = m.cfg.SwarmID
 	s.TLSInfo = m.cfg.Identity.Get().TLSInfo()
 	s.DefaultAddrPool = seed.Request.DefaultAddrPool

@@ -1,0 +1,26 @@
+package node
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/console/wire"
+)
+
+// defaultFeaturePaths lists the API paths that show what Shoal records by default: alerts and activity.
+var defaultFeaturePaths = []string{wire.Prefix + "/", "/shoal/v1/alerts", "/shoal/v1/activity"}
+
+// takeLevelOnUse turns these features on in a new swarm when a user first looks at them.
+func (n *localNode) takeLevelOnUse(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		matches := func(prefix string) bool { return strings.HasPrefix(r.URL.Path, prefix) }
+		isUse := r.Method == http.MethodGet && slices.ContainsFunc(defaultFeaturePaths, matches)
+		if m := n.manager(); m != nil && isUse {
+			m.TakeLevel(r.Context(), cluster.Level3)
+		}
+
+		next.ServeHTTP(w, r)
+	})
+}
