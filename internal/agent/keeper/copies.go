@@ -17,6 +17,12 @@ import (
 // quietFailures is the number of failed copies in a row that are not reported. The home may be a moment behind.
 const quietFailures = 2
 
+const (
+	maxParallelCopies = 4
+	// minStallInterval is the least time between two freezes that turn out too short.
+	minStallInterval = 5 * freezeLimit
+)
+
 // keepCopy renews the node's copy at the volume's interval, until the role ends.
 func (r *role) keepCopy() {
 	if r.lockCopy(r.ctx) == nil { // errors come up again in the first round
@@ -36,17 +42,19 @@ func (r *role) keepCopy() {
 			continue
 		}
 
-		if errors.Is(err, errFreezeTooShort) { // each attempt stalls them
-			failures += 4
-		}
-
 		failures++
-		if failures > quietFailures {
+		stalled := errors.Is(err, errFreezeTooShort)
+		if stalled || failures > quietFailures {
 			r.log.Warn("cannot copy the volume", "error", err)
 			r.updateReport(func(report *cluster.VolumeReport) { report.CopyErr = errorText(err) })
 		}
 
-		sleep(r.ctx, min(checkInterval/4<<min(failures, 14), r.Settings.CopyInterval()))
+		backoff := checkInterval / 2
+		if stalled {
+			backoff = minStallInterval
+		}
+
+		sleep(r.ctx, max(backoff, min(backoff<<min(failures-1, 12), r.Settings.CopyInterval())))
 	}
 }
 
@@ -89,6 +97,11 @@ func (r *role) renewCopy() (err error) {
 	if r.untilDue() > 0 { // a companion's round has done it
 		return nil
 	}
+
+	if err := r.keeper.copying.lock(ctx); err != nil {
+		return err
+	}
+	defer r.keeper.copying.unlock()
 
 	round := round{home: home, members: members, passes: make([]tree.Pass, len(members))}
 	err = round.run(ctx)

@@ -13,8 +13,8 @@ import (
 // freezeLimit is the longest that containers stand still for a copy.
 const freezeLimit = 2 * time.Second
 
-var errFreezeTooShort = fmt.Errorf("the files that have changed cannot be read in the %s for which containers are "+
-	"frozen: keep large databases on XFS or btrfs, or copy their dumps", freezeLimit)
+var errFreezeTooShort = fmt.Errorf("listing the files and reading those that changed takes more than the %s for "+
+	"which containers are frozen: keep a large database on XFS or btrfs, or copy its dumps", freezeLimit)
 
 // frozenRead reads one volume during a freeze.
 type frozenRead struct {

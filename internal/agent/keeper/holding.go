@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
@@ -20,6 +21,7 @@ import (
 // The files in a holding's directory.
 const (
 	copyDirName    = "copy"
+	restoreDirName = "restore"
 	indexesDirName = "indexes" // one directory for each node that pulls from this one
 	notesFileName  = "notes.json"
 	notesFormat    = durable.Format(1)
@@ -43,10 +45,10 @@ type holding struct {
 
 	notesMu sync.Mutex
 
-	copyMu mutex
+	copyMu semaphore
 	copy   *tree.Copy // nil until it is opened
 
-	sizeMu      mutex
+	sizeMu      semaphore
 	size        int64
 	sizeExpires time.Time
 
@@ -75,8 +77,8 @@ func newHolding(k *Keeper, v protocol.Volume) *holding {
 		id:     v.ID,
 		dir:    filepath.Join(k.store.CopiesDir(), v.ID),
 		log:    k.cfg.Log.With("volume", v.Name),
-		copyMu: make(mutex, 1),
-		sizeMu: make(mutex, 1),
+		copyMu: make(semaphore, 1),
+		sizeMu: make(semaphore, 1),
 		report: v.Reports[k.cfg.NodeID],
 	}
 }
@@ -159,6 +161,13 @@ func (r *role) setProblem(err error) {
 	r.problem = err
 }
 
+// during returns a context that ends with ctx, and at the very moment when the role does.
+func (r *role) during(ctx context.Context) (context.Context, context.CancelFunc) {
+	both, cancel := context.WithCancel(r.ctx)
+	stop := context.AfterFunc(ctx, cancel)
+	return both, func() { stop(); cancel() }
+}
+
 func (r *role) isHome() bool   { return r.Home == r.keeper.cfg.NodeID }
 func (r *role) isTarget() bool { return r.Moving != nil && r.Moving.To == r.keeper.cfg.NodeID }
 
@@ -170,10 +179,10 @@ func (r *role) atLastStep() bool { return r.Moving != nil && r.Moving.Step == cl
 
 func (h *holding) readNotes() (n notes, err error) {
 	err = notesFormat.Read(filepath.Join(h.dir, notesFileName), &n)
-	if errors.Is(err, fs.ErrNotExist) {
-		return n, nil
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return n, fmt.Errorf("%w; the file holds no data and can be removed", err)
 	}
-	return n, err
+	return n, nil
 }
 
 // updateNotes writes the notes if change reports that it has changed them.
@@ -204,9 +213,10 @@ func (r *role) lockCopy(ctx context.Context) (err error) {
 	if err != nil {
 		r.copy = nil
 		r.copyMu.unlock()
+		return fmt.Errorf("cannot open the copy, which is made again if you remove it: %w", err)
 	}
 
-	return err
+	return nil
 }
 
 // unlockCopy also reports the version that the copy has now.

@@ -118,7 +118,7 @@ func (k *Keeper) restamp(ctx context.Context, local volume.Info, stamp volume.St
 }
 
 // findData returns the data of an epoch that has no stamped volume: at first whatever has the name, later what a move
-// has brought. A volume that was removed and created anew does not count.
+// has brought. A volume that was removed and created again does not count.
 func (r *role) findData(stamp volume.Stamp) (volume.Info, error) {
 	n, err := r.readNotes()
 	switch {

@@ -1,6 +1,6 @@
 // Package keeper does a node's part for the volumes that a swarm keeps track of. As a volume's home, the node guards
-// the data and serves it (home.go, serve.go, lease.go). Other nodes pull it, to keep a copy (copies.go) or to become the
-// next home (move.go).
+// the data and serves it (home.go, serve.go, lease.go). Other nodes pull it, to keep a copy (copies.go) or to become
+// the next home (move.go).
 //
 // The managers decide; the keeper only makes the node's disk agree with their records, and reports what it holds. Every
 // step can be repeated, so a crash or a new record may interrupt it anywhere. It never deletes a volume's data, unless
@@ -58,6 +58,8 @@ type Config struct {
 	Dial   link.Dialer
 	// FullPercent is the disk usage that copies must not exceed; 0 means 100.
 	FullPercent int
+	// Restore writes the backup that a volume's move names into dir, which is empty. It may be nil.
+	Restore func(ctx context.Context, v protocol.Volume, dir string) error
 	// Now returns the swarm time.
 	Now func() time.Time
 	Log *slog.Logger
@@ -65,9 +67,10 @@ type Config struct {
 
 // Keeper keeps a node's volumes and copies. It is safe for concurrent use.
 type Keeper struct {
-	cfg    Config
-	store  *volume.Store
-	rounds frozenRounds
+	cfg     Config
+	store   *volume.Store
+	rounds  frozenRounds
+	copying semaphore // bounds the memory and the load of periodic copies
 
 	reassigned chan struct{} // capacity 1
 	reportDue  chan struct{} // capacity 1
@@ -84,6 +87,7 @@ func New(cfg Config) *Keeper {
 		cfg:        cfg,
 		store:      cfg.Engine.VolumeStore(),
 		rounds:     frozenRounds{waiting: map[string]*frozenRound{}},
+		copying:    make(semaphore, maxParallelCopies),
 		reassigned: make(chan struct{}, 1),
 		reportDue:  make(chan struct{}, 1),
 		holdings:   map[string]*holding{},
@@ -245,16 +249,16 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// mutex is a lock for which a wait can be canceled. Its capacity is 1.
-type mutex chan struct{}
+// semaphore is a lock for as many holders as its capacity. A wait for it can be canceled.
+type semaphore chan struct{}
 
-func (m mutex) lock(ctx context.Context) error {
+func (s semaphore) lock(ctx context.Context) error {
 	select {
-	case m <- struct{}{}:
+	case s <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-func (m mutex) unlock() { <-m }
+func (s semaphore) unlock() { <-s }

@@ -26,7 +26,7 @@ func (r *role) receiveMove() {
 
 	for attempt := 1; ; attempt++ {
 		err := r.tryStep()
-		if err == nil || errors.Is(err, errNoRoom) || attempt == maxMoveAttempts {
+		if err == nil || isFull(err) || attempt == maxMoveAttempts || r.Moving.Source != cluster.SourceHome {
 			r.failMove(err)
 			return
 		}
@@ -73,11 +73,16 @@ func (r *role) tryStep() (err error) {
 		pause, err = r.pullForMove()
 	case r.Moving.Source == cluster.SourceCopy:
 		err = r.finalizeCopy()
+	case r.Moving.Source == cluster.SourceBackup && r.keeper.cfg.Restore != nil:
+		err = r.restoreCopy()
 	default:
 		err = fmt.Errorf("this node cannot fetch data from a %s: upgrade it", r.Moving.Source)
 	}
+	if isFull(err) { // after other errors, the next attempt builds on the passes so far
+		err = errors.Join(err, r.abortPasses(err))
+	}
 	if err != nil {
-		return errors.Join(err, r.abortPasses(err))
+		return err
 	}
 
 	if err := r.copy.Settle(r.ctx); err != nil {
@@ -111,7 +116,7 @@ func (r *role) finalizeCopy() error {
 	if err := errors.Join(r.copy.Rollback(), r.recycleAside()); err != nil {
 		return err
 	}
-	if r.copy.Version == nil {
+	if r.copy.Version == nil || r.copy.Version.Epoch == 0 {
 		return fmt.Errorf("the target has no complete copy of volume %s", r.Name)
 	}
 
@@ -137,8 +142,8 @@ func (r *role) pullForMove() (pause time.Duration, err error) {
 		return 0, err
 	}
 
-	// A copy that the swarm counts on stays whole until the last pass, in case the home dies. Any other takes the passes
-	// at once, which shortens the pause.
+	// A copy that the swarm counts on stays whole until the last pass, in case the home dies. Any other takes the
+	// passes at once, which shortens the pause.
 	err = r.recycleAside()
 	if err == nil && r.copy.Version != nil && !r.keepsCopy() {
 		err = r.copy.Invalidate()

@@ -34,7 +34,9 @@ const (
 	quickPass = 5 * time.Second
 )
 
-var errNoRoom = errors.New(`the disk of the receiving node would be fuller than its "disk-full" allows`)
+var errNoRoom = errors.New(`the disk of the copy's node would be fuller than "disk-full" in its daemon.json allows`)
+
+func isFull(err error) bool { return errors.Is(err, errNoRoom) || errors.Is(err, unix.ENOSPC) }
 
 // connect returns a transport to the home: a link of its own or, if the port is closed, the way through the managers.
 func (r *role) connect() (home http.RoundTripper, disconnect func()) {
@@ -160,9 +162,14 @@ func (r *role) checkRoom(ctx context.Context, home http.RoundTripper) error {
 		return err
 	}
 
+	return r.checkRoomFor(ctx, d.Size)
+}
+
+func (r *role) checkRoomFor(ctx context.Context, size int64) error {
 	present, err := tree.Size(ctx, r.copy.Dir())
-	if room := r.room() + present; err == nil && room < d.Size+d.Size/5 {
-		return fmt.Errorf("%w: volume %s has %s, and needs a fifth more", errNoRoom, r.Name, units.HumanSize(float64(d.Size)))
+	if room := r.room() + present; err == nil && room < size+size/5 {
+		return fmt.Errorf("%w: volume %s has %s, and needs a fifth more",
+			errNoRoom, r.Name, units.HumanSize(float64(size)))
 	}
 
 	return err
@@ -185,13 +192,14 @@ func (r *role) pull(ctx context.Context, home http.RoundTripper, req request) (t
 	return r.copy.Pull(ctx, func(ctx context.Context, base tree.Base) (io.ReadCloser, error) {
 		req.Index, req.Keep = base.Index, base.Keep
 		body, err := r.call(ctx, home, req, base.Survey)
-		return &meteredPass{ReadCloser: body, role: r}, err
+		return &meteredPass{body: body, Closer: body, role: r}, err
 	})
 }
 
 // meteredPass counts the bytes of a pass, and ends it before the disk is full.
 type meteredPass struct {
-	io.ReadCloser
+	io.Closer
+	body          io.Reader
 	role          *role
 	read, checked int64
 }
@@ -209,7 +217,7 @@ func (m *meteredPass) Read(b []byte) (int, error) {
 		m.checked = m.read
 	}
 
-	n, err := m.ReadCloser.Read(b)
+	n, err := m.body.Read(b)
 	m.read += int64(n)
 	m.role.received.Add(int64(n))
 	return n, err
@@ -217,7 +225,7 @@ func (m *meteredPass) Read(b []byte) (int, error) {
 
 // abortPasses drops what was not committed. A first copy stays to be resumed, unless it fills the disk.
 func (r *role) abortPasses(cause error) error {
-	if r.copy.Version == nil && (errors.Is(cause, errNoRoom) || errors.Is(cause, unix.ENOSPC)) {
+	if r.copy.Version == nil && isFull(cause) {
 		return r.removeCopy()
 	}
 	return r.copy.Rollback()

@@ -28,7 +28,7 @@ const (
 	statusUnknownBase = http.StatusPreconditionFailed
 )
 
-// requestKind is what a request asks for.
+// requestKind selects the response to a request.
 type requestKind string
 
 const (
@@ -168,9 +168,8 @@ func (r *role) serve(w http.ResponseWriter, hr *http.Request, puller string, req
 	}
 
 	// A new record ends the pass before the next role can open the volume again.
-	ctx, cancel := context.WithCancel(r.ctx)
+	ctx, cancel := r.during(hr.Context())
 	defer cancel()
-	defer context.AfterFunc(hr.Context(), cancel)()
 
 	if req.Kind == kindDescribe {
 		d := description{Labels: local.Labels, Companions: r.keeper.companions(local)}
