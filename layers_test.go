@@ -184,6 +184,7 @@ var layers = []struct {
 	{"bench", []string{"lab", "bench/*"}},
 	// Except the benchmark of the control plane alone.
 	{"bench/scale", []string{"bench", "internal/*"}},
+	{"bench/copy", []string{"internal/engine/tree"}},
 	{"bench/*", []string{"lab", "bench", "bench/*"}},
 	{"compat", []string{"lab"}},
 	{"compat/*", []string{"lab", "compat", "compat/*"}},
