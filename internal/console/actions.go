@@ -60,6 +60,12 @@ func allActions() map[string]action {
 		"activate": {roles.Administer, findNode, activateNode, previewed},
 		"label":    {roles.Administer, findNode, labelNode, previewed},
 
+		"invite":         {roles.Administer, findAccount, invite("create"), direct},
+		"reset":          {roles.Administer, findAccount, invite("reset"), direct},
+		"grant":          {roles.Administer, findAccount, changeAccount("grant", "has new roles."), direct},
+		"logout":         {roles.Administer, findAccount, changeAccount("logout", "is signed out."), direct},
+		"remove-account": {roles.Administer, findAccount, changeAccount("remove", "is removed."), direct},
+
 		"silence":         {roles.Operate, findSilencedStack, addSilence, direct},
 		"unsilence":       {roles.Operate, findSilence, removeAlertSetting("silence"), direct},
 		"add-rule":        {roles.Administer, findRuleName, addRule, direct},

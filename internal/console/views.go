@@ -58,6 +58,8 @@ func (s *Server) buildView(ctx context.Context, o *observation, name string) (an
 		return r.Join()
 	case "activity":
 		return r.Activity(arg), nil
+	case "people":
+		return s.buildPeople(ctx)
 	case "alerts":
 		return s.buildAlerts(ctx, r), nil
 	}

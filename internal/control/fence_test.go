@@ -53,6 +53,7 @@ func newTwoStacks(t *testing.T) *twoStacks {
 		hostPort(9000), router("bank", "rule", "Host(`bank.test`)"), router("bank", "middlewares", "login"),
 		label("traefik.http.services.vault.loadbalancer.server.port", "80")), "")
 	w.want(w.deploy(w.root, "shop_eu_web"), "")
+	w.put(store.Create(&cluster.Volume{ID: "v", Name: "shop_us_data", Owners: []string{"stack shop_us"}}))
 	return w
 }
 
@@ -154,6 +155,8 @@ func TestFenceAroundANewService(t *testing.T) {
 		{withVolume("shop_data", bindDriver), "driver options"},
 		{withVolume("bank_data", ""), "does not start with shop_"},
 		{withVolume("bank_data", label("shoal.shared", "true")), `"shoal.shared"`},
+		{withVolume("shop_us_data", ""), "another stack"},
+		{withVolume("shop_data", label("shoal.copies", "1")), ""},
 		{withVolume("shop_eu_data", ""), "another stack"},
 		{withVolume("shop_{{.Service.Name}}", ""), "template"},
 		{mountingSecret("shop_own"), ""},
@@ -172,6 +175,7 @@ func TestFenceAroundANewService(t *testing.T) {
 		{hostPort(9000), "another stack"},
 
 		{label("shoal.http", "shop.test"), ""},
+		{label("shoal.dns", "shop.test"), `"shoal.dns"`},
 		{label("shoal.http", "BANK.test/login"), "bank.test"},
 		{label("shoal.edge", "false") + "," + router("x", "rule", "Host(`bank.test`)"), "bank.test"},
 		{router("x", "rule", "Host(`shop.test`) || Path(`/login`)"), "not limited"},
@@ -272,4 +276,24 @@ func TestShellNeedsAConfinedTask(t *testing.T) {
 	w.want(w.AllowShell(w.anna, "foreign"), "operator:bank")
 	w.want(w.AllowShell(w.root, "bound"), "")
 	w.wantActivity(w.root, cluster.AuditQuery{Limit: 2}, "anna shell task shop_web.1", "root shell task shop_web.1")
+}
+
+func TestConsoleAndServicesDoNotSharePortsOrNames(t *testing.T) {
+	w := newTwoStacks(t)
+	w.put(store.Create(&cluster.Edge{Enabled: true}))
+	w.want(w.ServeConsole(w.root, cluster.ConsoleSpec{Host: "Console.test"}), "")
+
+	for want, err := range map[string]error{
+		"in use by service bank_web": w.ServeConsole(w.root, cluster.ConsoleSpec{Host: "console.test", Port: 9000}),
+		"the console's cookie":       w.ServeConsole(w.root, cluster.ConsoleSpec{Host: "bank.test"}),
+		"in use by the console":      w.deploy(w.root, "shop_web", hostPort(8443)),
+		"is the console's":           w.deploy(w.root, "shop_web", label("shoal.http", "console.test/x")),
+	} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+
+	w.want(w.StopConsole(w.root), "")
+	w.want(w.deploy(w.root, "shop_web", hostPort(8443)), "")
 }

@@ -60,7 +60,7 @@ var allowedFields = map[string]string{
 // allowedLabels lists those of Shoal's labels that an operator may set or remove.
 var allowedLabels = []string{
 	"shoal.alert", "shoal.depends-on", "shoal.edge", "shoal.http", "shoal.keeps", "shoal.logs.keep", "shoal.rebalance",
-	"shoal.stack.revision", "shoal.sticky",
+	"shoal.stack.revision", "shoal.sticky", "shoal.data", "shoal.copies", "shoal.every", "shoal.recover-after",
 }
 
 // allowedLabelFamilies is like allowedLabels, and includes the labels below each.

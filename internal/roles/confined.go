@@ -129,7 +129,21 @@ func (f fence) checkVolume(m mount.Mount) error {
 	if err := f.checkPrefix(m.Source); err != nil {
 		return fmt.Errorf("volume: %w", err)
 	}
-	return f.checkOtherUsers(m.Source)
+	return cmp.Or(f.checkOtherUsers(m.Source), f.checkDataOwner(m.Source))
+}
+
+// checkDataOwner protects the data that a removed stack has left, such as shop_eu_db from the operator of shop.
+func (f fence) checkDataOwner(volume string) error {
+	own := cluster.DataOwner(&swarm.ServiceSpec{
+		Annotations: swarm.Annotations{Labels: map[string]string{cluster.LabelStack: f.stack}},
+	})
+
+	for v := range store.List[*cluster.Volume](f.snap) {
+		if mayBeSameVolume(v.Name, volume) && len(v.Owners) > 0 && !slices.Contains(v.Owners, own) {
+			return fmt.Errorf("volume %q holds the data of another stack or service", v.Name)
+		}
+	}
+	return nil
 }
 
 func hasTemplate(text string) bool {

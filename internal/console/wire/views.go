@@ -8,7 +8,7 @@ import (
 
 // Views hold only what the user may see. Their collections are maps by ID, which keeps patches small; the page sorts
 // them. Can lists the actions that the user may take, "shell" included. The view "explain/SERVICE" is a
-// cluster.Explanation.
+// cluster.Explanation, and "people" a cluster.Team.
 
 // Status is the view "status". It works on any host; the other views need a manager.
 type Status struct {

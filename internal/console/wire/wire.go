@@ -51,15 +51,17 @@ type Frame struct {
 type Input struct {
 	// Target is the name or ID of a service (scale, restart, image, rollback, run), a stack (deploy, rollback-stack,
 	// remove-stack), a node (drain, activate, label), a secret or config (rotate-secret, rotate-config), a silence
-	// (unsilence), a rule (remove-rule) or a receiver (test-receiver, remove-receiver).
+	// (unsilence), a rule (remove-rule), a receiver (test-receiver, remove-receiver) or an account (invite, reset,
+	// grant, logout, remove-account).
 	Target string
-	// Basis is that of the preview that the user confirmed. The actions on alerts need none.
+	// Basis is that of the preview that the user confirmed. The actions on alerts and accounts need none.
 	Basis string `json:",omitempty"`
 
 	Replicas *uint64           `json:",omitempty"` // scale
 	Image    string            `json:",omitempty"` // image
 	Labels   map[string]string `json:",omitempty"` // label: replaces all
 	Data     string            `json:",omitempty"` // rotate-secret, rotate-config
+	Roles    string            `json:",omitempty"` // invite, grant
 	// Revision is the one to return to (rollback-stack), or Source.Latest when the editor opened (deploy).
 	Revision int    `json:",omitempty"`
 	Files    []File `json:",omitempty"` // deploy: the Compose files, in merge order
