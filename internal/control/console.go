@@ -80,9 +80,11 @@ func (c *Control) ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) er
 				return err
 			}
 		}
-		if settings.Spec.OIDC != spec.OIDC {
-			deleteSessions(tx, func(s *cluster.Session) bool { return s.OIDC })
-		}
+
+		// Browsers would send their cookies to the service that takes the old host name.
+		deleteSessions(tx, func(s *cluster.Session) bool {
+			return settings.Spec.Host != spec.Host || s.OIDC && settings.Spec.OIDC != spec.OIDC
+		})
 
 		if !settings.Enabled || settings.Spec != spec {
 			settings.Enabled = true

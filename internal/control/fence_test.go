@@ -41,7 +41,9 @@ func newTwoStacks(t *testing.T) *twoStacks {
 	for name, labels := range map[string]map[string]string{
 		"shop_own": inStack("shop"), "bank_own": inStack("bank"), "common": {"shoal.shared": "true"}, "loose": nil,
 	} {
-		w.want(errorOf(w.CreateNetwork(w.root, network.CreateRequest{Name: name, Driver: "overlay", Labels: labels})), "")
+		request := network.CreateRequest{Name: name, Driver: "overlay", Labels: labels}
+		w.want(errorOf(w.CreateNetwork(w.root, request)), "")
+
 		secret := &cluster.Secret{}
 		secret.ID = name
 		secret.Spec.Annotations = swarm.Annotations{Name: name, Labels: labels}
@@ -113,7 +115,8 @@ func hostPort(n int) string {
 }
 
 func withVolume(name, options string) string {
-	return onContainer(`"Mounts":[{"Type":"volume","Target":"/v","Source":"` + name + `","VolumeOptions":{` + options + `}}]`)
+	return onContainer(fmt.Sprintf(
+		`"Mounts":[{"Type":"volume","Target":"/v","Source":%q,"VolumeOptions":{%s}}]`, name, options))
 }
 
 func mountingSecret(name string) string {
@@ -175,6 +178,7 @@ func TestFenceAroundANewService(t *testing.T) {
 		{hostPort(9000), "another stack"},
 
 		{label("shoal.http", "shop.test"), ""},
+		{label("shoal.http", "*.shop.test"), "not limited"},
 		{label("shoal.dns", "shop.test"), `"shoal.dns"`},
 		{label("shoal.http", "BANK.test/login"), "bank.test"},
 		{label("shoal.edge", "false") + "," + router("x", "rule", "Host(`bank.test`)"), "bank.test"},
@@ -213,7 +217,7 @@ func TestOperatorOnlyScalesAndRestartsOutsideTheFence(t *testing.T) {
 func TestOperatorKeepsWhatAnAdminGave(t *testing.T) {
 	w := newTwoStacks(t)
 	shared := bindDriver + "," + label("shoal.shared", "true")
-	given := strings.Join([]string{hostPort(25), label("shoal.http", "bank.test/shop"), withVolume("media", shared)}, ",")
+	given := hostPort(25) + "," + label("shoal.http", "bank.test/shop") + "," + withVolume("media", shared)
 	w.want(w.deploy(w.root, "shop_web", given), "")
 
 	w.want(w.deploy(w.anna, "shop_web", given, nextImage), "")

@@ -335,3 +335,10 @@ func TestMistakesChangeNothing(t *testing.T) {
 		t.Error("something was written")
 	}
 }
+
+func TestAnotherHostNameEndsSessions(t *testing.T) {
+	b := newWorld(t).signedIn()
+	b.spec.Host = "::1"
+	b.must(b.serve())
+	b.want(b.store.Snapshot().Count(cluster.KindSession), "0")
+}
