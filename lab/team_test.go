@@ -102,8 +102,8 @@ func (c colleague) deployInsideTheFence() {
 	c.perform("remove-stack", map[string]any{"Target": "shop"})
 }
 
-// TestTeamConsole follows an operator who reaches a follower, with a certificate that the edge ordered.
-func TestTeamConsole(t *testing.T) {
+// TestConsoleStoriesTeam follows people who reach a follower, with a certificate that the edge ordered.
+func TestConsoleStoriesTeam(t *testing.T) {
 	tl := newTestLab(t, 3)
 	tl.createSwarm(3, 3)
 	el := tl.enableEdge(1)
@@ -124,7 +124,7 @@ func TestTeamConsole(t *testing.T) {
 		})
 	}
 
-	anna.post("/auth/accept", map[string]any{"Key": key, "Password": "a shoal of herring"}, http.StatusOK)
+	anna.post("/auth/accept", map[string]any{"Key": key, "Password": storyPassword}, http.StatusOK)
 	anna.deployInsideTheFence()
 
 	stream, err := elsewhere.client.Get(consoleOrigin + "/api/stream?view=status")
@@ -142,4 +142,6 @@ func TestTeamConsole(t *testing.T) {
 	anna.wantText(tl.shoal(3, "console", "activity", "--format", "{{.Who}} {{.Via}} {{.Action}} {{.Name}}"),
 		"root socket create anna", "anna password create shop_default", "anna password deploy shop",
 		"anna password remove shop_web", "root socket end anna")
+
+	t.Run("give a colleague one stack", func(t *testing.T) { tellTeamStories(tl.forSubtest(t)) })
 }

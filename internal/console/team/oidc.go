@@ -21,8 +21,8 @@ import (
 // flowLifetime is how long a person may take at the provider.
 const flowLifetime = 15 * time.Minute
 
-// flow holds what both steps of an OIDC sign-in need. Between them, the only state is the PKCE verifier in a cookie,
-// from which state and nonce derive. So the second step may reach another manager.
+// flow holds what both steps of an OIDC sign-in need. Between them, the only state is a cookie with the page to
+// return to and the PKCE verifier, from which state and nonce derive. So the second step may reach another manager.
 type flow struct {
 	snap     *store.Snapshot
 	provider *provider
@@ -52,7 +52,8 @@ func (s *Server) providerStep(step flowStep) http.HandlerFunc {
 		}
 
 		w.Header().Set("Cache-Control", "no-store")
-		http.Redirect(w, r, next, http.StatusSeeOther)
+		w.Header().Set("Location", next) // http.Redirect would resolve ".." in the fragment as if it were a path
+		w.WriteHeader(http.StatusSeeOther)
 	}
 }
 
@@ -81,9 +82,9 @@ func (s *Server) newFlow(ctx context.Context) (*flow, error) {
 	}}, nil
 }
 
-func (*Server) startFlow(w http.ResponseWriter, _ *http.Request, f *flow) (string, error) {
+func (*Server) startFlow(w http.ResponseWriter, r *http.Request, f *flow) (string, error) {
 	verifier := oauth2.GenerateVerifier()
-	setCookie(w, flowCookie, verifier, flowLifetime)
+	setCookie(w, flowCookie, fmt.Sprintf("%s#%.1000s", verifier, r.URL.Query().Get("page")), flowLifetime)
 
 	challenge := oauth2.S256ChallengeOption(verifier)
 	return f.oauth.AuthCodeURL(stateOf(verifier), oidc.Nonce(nonceOf(verifier)), challenge), nil
@@ -91,7 +92,7 @@ func (*Server) startFlow(w http.ResponseWriter, _ *http.Request, f *flow) (strin
 
 func (s *Server) finishFlow(w http.ResponseWriter, r *http.Request, f *flow) (string, error) {
 	query := r.URL.Query()
-	verifier := takeCookie(w, r, flowCookie)
+	verifier, page, _ := strings.Cut(takeCookie(w, r, flowCookie), "#")
 	if verifier == "" || query.Get("state") != stateOf(verifier) {
 		return "", errors.New("the sign-in took too long or began in another tab: try again")
 	}
@@ -110,7 +111,8 @@ func (s *Server) finishFlow(w http.ResponseWriter, r *http.Request, f *flow) (st
 		return "", err
 	}
 
-	return "/", s.startSession(w, r, cluster.SignIn{Session: session, Version: f.snap.Console().Version.Index})
+	signIn := cluster.SignIn{Session: session, Version: f.snap.Console().Version.Index}
+	return "/#" + page, s.startSession(w, r, signIn)
 }
 
 // redeem trades the code for the person's verified claims.

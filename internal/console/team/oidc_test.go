@@ -140,3 +140,14 @@ func TestAnotherIssuerIsCheckedAndEndsSessions(t *testing.T) {
 	b.want(b.serve(), "check --oidc-issuer")
 	b.want(b.get("/api/x"), "401 ")
 }
+
+func TestSignInReturnsToThePageAndNowhereElse(t *testing.T) {
+	b := newWorldWithOIDC(t).newBrowser()
+	b.provider.token = claims{"groups": "Ops"}
+	for _, page := range []string{"/logs?q=a%20b", "/../elsewhere"} {
+		resp, err := b.client.Do(b.request("GET", "/auth/oidc?page="+url.QueryEscape(page), nil))
+		b.must(err)
+		resp.Body.Close()
+		b.want(resp.Request.URL, b.spec.Origin()+"/#"+page)
+	}
+}

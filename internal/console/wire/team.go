@@ -3,7 +3,7 @@ package wire
 // SignInOptions describes the ways into a team's console. That has a cookie instead of a token, and these paths:
 //
 //	GET  /auth/options    returns SignInOptions
-//	GET  /auth/oidc       redirects to the provider, and in the end to the page
+//	GET  /auth/oidc?page= redirects to the provider, and in the end to the page with that fragment
 //	POST /auth/password   [SignInForm] with Name and Password
 //	POST /auth/invitation [SignInForm] with Key; returns one with Name
 //	POST /auth/accept     [SignInForm] with Key and the new Password

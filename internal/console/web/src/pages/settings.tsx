@@ -1,9 +1,13 @@
+import { asFailure } from "../api";
 import { useCell } from "../cell";
 import { shortcuts } from "../keys";
+import { useStatus } from "../live";
 import { Page, Section } from "../parts/basics";
-import { openDialog } from "../parts/dialog";
+import { openDialog, showToast } from "../parts/dialog";
 import { KeyHelp } from "../parts/palette";
+import { People } from "../parts/people";
 import { theme } from "../theme";
+import { changeSession } from "./signin";
 
 const themes = { system: "As the system", light: "Light", dark: "Dark" };
 
@@ -38,9 +42,17 @@ function Preferences() {
   );
 }
 
+const signOut = () => changeSession("logout", {}, "#/").catch((error) => showToast(asFailure(error).message));
+
 export function SettingsPage() {
+  const status = useStatus();
   return (
-    <Page title="Settings">
+    <Page
+      title="Settings"
+      summary={status?.User && `You are ${status.User} (${status.Roles})`}
+      actions={status?.User && <button onClick={signOut}>Sign out</button>}
+    >
+      {status?.Admin && !status.Unavailable && <People />}
       <Preferences />
       <p>
         <a href="assets/licenses.txt">Licenses of the libraries in this page</a>

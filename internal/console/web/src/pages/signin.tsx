@@ -1,6 +1,101 @@
-import { Empty, Page } from "../parts/basics";
+// The way into a team's console. Under `shoal console` there is none but a new link.
+
+import { useEffect, useState } from "preact/hooks";
+import { asFailure, Failure, get, type Loadable, post } from "../api";
+import { useCell } from "../cell";
+import { Empty, Loaded, Notice, Page } from "../parts/basics";
+import { Field, Form, type Values } from "../parts/form";
+import { route } from "../router";
+import type { SignInForm, SignInOptions } from "../wire";
+
+function useLoaded<T>(load: () => Promise<T>): Loadable<T> {
+  const [state, setState] = useState<Loadable<T>>({});
+  useEffect(() => {
+    load().then(
+      (data) => setState({ data }),
+      (error) => setState({ error: asFailure(error) }),
+    );
+  }, []);
+
+  return state;
+}
+
+/** Starts or ends a session, and loads the page anew so that nothing of the previous person stays. */
+export async function changeSession(step: string, form: SignInForm, address = location.hash) {
+  await post("../auth/" + step, form);
+  history.replaceState(null, "", address);
+  location.reload();
+}
+
+function Invitation({ secret }: { secret: string }) {
+  const invited = useLoaded(() => post<SignInForm>("../auth/invitation", { Key: secret }));
+
+  function accept({ Password, Repeated }: Values) {
+    if (Password !== Repeated) throw new Failure("The two passwords differ.");
+    return changeSession("accept", { Key: secret, Password }, "#/");
+  }
+
+  return (
+    <Loaded from={invited}>
+      {({ Name }) => (
+        <Page title="Choose a password">
+          <div class="card padded">
+            <Form verb="Save and sign in" onSubmit={accept}>
+              <Field label="Name" autocomplete="username" value={Name} readOnly />
+              <Field
+                label="Password"
+                hint="At least 15 characters. A few random words will do."
+                name="Password"
+                type="password"
+                autocomplete="new-password"
+                required
+              />
+              <Field label="Repeat it" name="Repeated" type="password" autocomplete="new-password" required />
+            </Form>
+          </div>
+        </Page>
+      )}
+    </Loaded>
+  );
+}
+
+function Ways({ Password, Provider, Refusal }: SignInOptions) {
+  return (
+    <Page title="Sign in">
+      {Refusal && <Notice tone="critical">{Refusal}</Notice>}
+      {Provider && (
+        <a class="button" href={"auth/oidc?page=" + encodeURIComponent(location.hash.slice(1))}>
+          Sign in at {Provider}
+        </a>
+      )}
+      {Password && (
+        <div class="card padded">
+          <Form verb="Sign in" onSubmit={(values) => changeSession("password", values)}>
+            <Field label="Name" name="Name" autocomplete="username" required />
+            <Field label="Password" name="Password" type="password" autocomplete="current-password" required />
+          </Form>
+        </div>
+      )}
+      {!Password && !Provider && (
+        <Empty title="Nobody can sign in yet" command="shoal console user create --role admin NAME">
+          On a manager, this prints the first invitation:
+        </Empty>
+      )}
+    </Page>
+  );
+}
+
+function TeamSignIn() {
+  const options = useLoaded(() => get<SignInOptions>("../auth/options"));
+  return <Loaded from={options}>{(ways) => <Ways {...ways} />}</Loaded>;
+}
 
 export function SignInPage() {
+  useCell(route);
+  const secret = /^#invite=(\w*)/.exec(location.hash)?.[1];
+  if (location.protocol === "https:")
+    return secret === undefined ? <TeamSignIn /> : <Invitation key={secret} secret={secret} />;
+
   return (
     <Page title="Sign in">
       <Empty title="This page needs a new link" command="shoal console">

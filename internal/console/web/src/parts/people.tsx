@@ -1,0 +1,150 @@
+// The people of a team's console, for its admins.
+
+import { useState } from "preact/hooks";
+import { post } from "../api";
+import { useStatus, useView } from "../live";
+import type { AccountStatus, Outcome, Team } from "../wire";
+import { perform } from "./action";
+import { type Children, Command, Empty, ErrorNotice, Facts, Notice, Section } from "./basics";
+import { Dialog, DialogButton } from "./dialog";
+import { Field, Form, FormDialog, type Values } from "./form";
+import { type Column, Table } from "./table";
+
+function RolesField({ initial }: { initial?: string }) {
+  const hint = "viewer, operator or admin. For some stacks only: operator:shop viewer:shop-*";
+  return <Field label="Roles" name="Roles" hint={hint} defaultValue={initial} required />;
+}
+
+interface InvitationProps {
+  title: string;
+  action: string;
+  target?: string;
+  children: Children;
+}
+
+function InvitationDialog({ title, action, target, children }: InvitationProps) {
+  const [link, setLink] = useState("");
+
+  async function submit(values: Values) {
+    setLink((await post<Outcome>("actions/" + action, { Target: target, ...values })).Message);
+    document.querySelector<HTMLElement>("dialog button")?.focus(); // the form goes, and would take the focus along
+  }
+
+  return (
+    <Dialog title={title}>
+      {link ? (
+        <>
+          <Notice tone="good">Send them this link. It is not shown again, and works once, within 24 hours.</Notice>
+          <Command text={link} />
+        </>
+      ) : (
+        <Form verb="Create the link" onSubmit={submit}>
+          {children}
+        </Form>
+      )}
+    </Dialog>
+  );
+}
+
+function AccountActions({ Name, Grants, SignIn, SignedIn }: AccountStatus) {
+  const own = useStatus()?.User === Name; // a reset would end the session before its link is read
+  const button = (text: string, title: string, action: string, content: Children) => (
+    <DialogButton key={action} text={text} label={title}>
+      <FormDialog
+        title={title}
+        verb={action === "grant" ? "Save" : text}
+        danger={action !== "grant"}
+        onSubmit={(values) => perform(action, { Target: Name, ...values })}
+      >
+        {content}
+      </FormDialog>
+    </DialogButton>
+  );
+
+  return (
+    <div class="controls end">
+      {Boolean(SignedIn?.length) &&
+        button("Sign out", `Sign out ${Name}`, "logout", <p>Open pages and shells end at once.</p>)}
+      {button("Roles", `Roles of ${Name}`, "grant", <RolesField initial={Grants?.join(" ")} />)}
+      {SignIn !== "OIDC" && !own && (
+        <DialogButton text="Reset" label={`Reset ${Name}`}>
+          <InvitationDialog title={`Reset ${Name}`} action="reset" target={Name}>
+            <p>Their password and sessions stop working. With the link they choose a new password.</p>
+          </InvitationDialog>
+        </DialogButton>
+      )}
+      {button("Remove", `Remove ${Name}`, "remove-account", <p>Their sessions end. The activity keeps their name.</p>)}
+    </div>
+  );
+}
+
+const columns: Column<AccountStatus>[] = [
+  { title: "Name", cell: (account) => account.Name },
+  { title: "Roles", kind: "text", cell: (account) => account.Grants?.join(", ") },
+  { title: "Sign-in", cell: (account) => account.SignIn },
+  { title: "Signed in", kind: "text", cell: (account) => account.SignedIn?.join(", ") },
+  { title: "Actions", kind: "actions", cell: (account) => <AccountActions {...account} /> },
+];
+
+function AddButtons({ Spec }: Team) {
+  return (
+    <>
+      <DialogButton text="Invite a person">
+        <InvitationDialog title="Invite a person" action="invite">
+          <Field label="Name" name="Target" required />
+          <RolesField />
+        </InvitationDialog>
+      </DialogButton>
+      {Spec.OIDC && (
+        <DialogButton text="Add a group or address">
+          <FormDialog title="Add a group or address" verb="Save" onSubmit={(values) => perform("grant", values)}>
+            <Field label="Name" name="Target" hint="group:ops or mail:anna@example.org" required />
+            <RolesField />
+          </FormDialog>
+        </DialogButton>
+      )}
+    </>
+  );
+}
+
+function TeamDetails({ Enabled, Spec, Problems, Accounts }: Team) {
+  if (!Enabled) {
+    return (
+      <Empty title="The console is not served to a team" command="shoal console serve --host console.example.org">
+        Colleagues can sign in with roles for their stacks, and need no access to the machines.
+      </Empty>
+    );
+  }
+
+  return (
+    <>
+      {Problems?.map((text) => (
+        <Notice tone="warning">{text}</Notice>
+      ))}
+      <Table
+        label="People"
+        columns={columns}
+        rows={Accounts ?? []}
+        rowKey={(account) => account.Name}
+        empty={<Empty title="Nobody is invited yet" />}
+      />
+      <Facts
+        of={[
+          ["Served at", `${Spec.Host}, port ${Spec.Port}`],
+          ["Certificate", Spec.CertSecret ? `secret ${Spec.CertSecret}` : "ordered by the edge"],
+          ["OIDC provider", Spec.OIDC?.Issuer],
+        ]}
+      />
+    </>
+  );
+}
+
+export function People() {
+  const { data, error } = useView<Team>("people");
+  return (
+    <Section title="People" actions={data?.Enabled && <AddButtons {...data} />}>
+      <ErrorNotice error={error} />
+      {data ? <TeamDetails {...data} /> : !error && <p class="muted">Loading…</p>}
+    </Section>
+  );
+}

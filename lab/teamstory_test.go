@@ -1,0 +1,116 @@
+package lab_test
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+
+	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/lab/browser"
+)
+
+const storyPassword = "a shoal of herring"
+
+func tellTeamStories(tl *testLab) {
+	for _, stack := range []string{"blog", "bank"} {
+		tl.shoal(1, "service", "create", "--detach", "--name", stack+"_web", "--replicas", "0",
+			"--label", "com.docker.stack.namespace="+stack, "hello:1")
+	}
+
+	// Chromium does not know the lab's authority. The clients before it have verified the certificate.
+	rules := "MAP " + consoleHost + " " + tl.forwardFromLoopback(tl.Host(2).Addr+":8443") + ", MAP * ~NOTFOUND"
+	b := browser.Start(tl.t, chromedp.Flag("host-resolver-rules", rules), chromedp.IgnoreCertErrors)
+
+	for i, user := range storyUsers() {
+		tl.t.Run(user.String(), func(t *testing.T) {
+			tl := tl.forSubtest(t)
+			link := tl.shoal(1, "console", "user", "create", "--role", "admin", fmt.Sprint("admin", i))
+			s := story{Page: b.Open(t, link, user), tl: tl, name: fmt.Sprint("kim", i)}
+			s.shareStack(fmt.Sprint("admin", i))
+		})
+	}
+}
+
+func (s story) shareStack(admin string) {
+	s.acceptInvitation()
+	s.Press("Settings", "Invite a person")
+	s.Fill("Name", s.name)
+	s.Fill("Roles", "operator:blog")
+	s.Press("Create the link")
+	s.SeeIn("dialog", "#invite=")
+	s.Inspect()
+
+	s.Load(s.Eval(`document.querySelector("dialog code").textContent`))
+	s.acceptInvitation()
+	s.SeeNo("bank")
+	s.Visit("#/service/blog_web")
+	s.Press("Restart blog_web", "Restart")
+	s.Until(`!document.querySelector("dialog")`)
+	s.Press("Settings")
+	s.See("(operator:blog)")
+	s.SeeNo("People")
+	s.Press("Sign out")
+
+	s.Fill("Name", admin)
+	s.Fill("Password", "not the password")
+	s.Press("Sign in")
+	s.See("the password is wrong")
+	s.Audit()
+	s.Fill("Password", storyPassword)
+	s.Press("Sign in", "Activity")
+	s.Until(fmt.Sprintf(`[...document.querySelectorAll("tr")].some((row) =>
+		[%q, "restart", "blog_web"].every((text) => row.textContent.includes(text)))`, s.name))
+
+	s.Press("Settings", "Roles of "+s.name)
+	s.Fill("Roles", "viewer:"+s.name)
+	s.Press("Save")
+	s.SeeIn("table", "viewer:"+s.name)
+	s.Audit()
+
+	s.tl.shoal(3, "console", "logout", admin)
+	s.SeeIn("h1", "Sign in")
+}
+
+func (s story) acceptInvitation() {
+	s.Fill("Password", storyPassword)
+	s.Fill("Repeat it", storyPassword)
+	s.Inspect()
+	s.Press("Save and sign in")
+	s.See("blog")
+}
+
+// forwardFromLoopback returns an address that leads to addr in the lab, until the test ends.
+func (tl *testLab) forwardFromLoopback(addr string) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		tl.t.Fatal(err)
+	}
+	tl.t.Cleanup(func() { l.Close() })
+
+	pipe := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from)
+		to.Close()
+	}
+	go func() {
+		for {
+			outside, err := l.Accept()
+			if err != nil {
+				return
+			}
+
+			inside, err := lab.Dial(tl.t.Context(), lab.ClientNamespace, "tcp", addr)
+			if err != nil {
+				outside.Close()
+				continue
+			}
+
+			go pipe(inside, outside)
+			go pipe(outside, inside)
+		}
+	}()
+
+	return l.Addr().String()
+}
