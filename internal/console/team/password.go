@@ -8,7 +8,9 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
+	"runtime/debug"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/containerd/errdefs"
@@ -28,6 +30,9 @@ const (
 	hashBytes     = 32
 	// maxHashes limits concurrent hashes, and with it the memory and cores that strangers can take from a manager.
 	maxHashes = 2
+	// releaseDelay is how long after the last hash its memory goes back to the system. An idle manager would
+	// otherwise keep it until a later garbage collection.
+	releaseDelay = 10 * time.Second
 )
 
 func (s *Server) signInByPassword(w http.ResponseWriter, r *http.Request, form wire.SignInForm) (any, error) {
@@ -106,17 +111,25 @@ func (s *Server) findInvited(ctx context.Context, key string) (*cluster.Account,
 		"this invitation is incomplete, was used or has expired: ask an admin for a new one")
 }
 
-// hasher hashes passwords with argon2id. It is a semaphore.
-type hasher chan struct{}
+// hasher hashes passwords with argon2id.
+type hasher struct {
+	slots   chan struct{} // a semaphore
+	release *time.Timer
+}
 
-func newHasher() hasher { return make(hasher, maxHashes) }
+func newHasher() hasher {
+	h := hasher{slots: make(chan struct{}, maxHashes), release: time.AfterFunc(releaseDelay, debug.FreeOSMemory)}
+	h.release.Stop()
+	return h
+}
 
 // hash returns the password's hash in the PHC string format. Keyboards differ in how they compose accents, so the
 // password is normalized.
 func (h hasher) hash(ctx context.Context, password string, salt []byte) (string, error) {
 	select {
-	case h <- struct{}{}:
-		defer func() { <-h }()
+	case h.slots <- struct{}{}:
+		defer func() { <-h.slots }()
+		defer h.release.Reset(releaseDelay)
 	case <-ctx.Done():
 		return "", errdefs.ErrUnavailable.WithMessage("too many people are signing in: try again in a minute")
 	}
