@@ -62,7 +62,7 @@ function AccountActions({ Name, Grants, SignIn, SignedIn }: AccountStatus) {
   );
 
   return (
-    <div class="controls end">
+    <>
       {Boolean(SignedIn?.length) &&
         button("Sign out", `Sign out ${Name}`, "logout", <p>Open pages and shells end at once.</p>)}
       {button("Roles", `Roles of ${Name}`, "grant", <RolesField initial={Grants?.join(" ")} />)}
@@ -74,7 +74,7 @@ function AccountActions({ Name, Grants, SignIn, SignedIn }: AccountStatus) {
         </DialogButton>
       )}
       {button("Remove", `Remove ${Name}`, "remove-account", <p>Their sessions end. The activity keeps their name.</p>)}
-    </div>
+    </>
   );
 }
 
