@@ -186,6 +186,7 @@ Resources:
                   - autoscaling:AttachLoadBalancerTargetGroups
                   - autoscaling:CompleteLifecycleAction
                   - autoscaling:DetachLoadBalancerTargetGroups
+                  - autoscaling:SetInstanceProtection
                   - elasticloadbalancing:DeleteListener
                   - elasticloadbalancing:DeleteTargetGroup
                   - elasticloadbalancing:ModifyTargetGroupAttributes

@@ -159,12 +159,12 @@ func (al awsLab) scaleIn(hosts ...int) {
 }
 
 // raceManagers launches hosts 1 to 3, which all try to create the swarm.
-func (al awsLab) raceManagers() {
+func (al awsLab) raceManagers(workers ...int) {
 	al.t.Helper()
 	al.account.Edit(func(s *awstest.State) { s.Racers = 3 })
 	began := time.Now()
 	al.launch("manager", 1, 2, 3)
-	al.awaitNodes([]int{1, 2, 3})
+	al.awaitNodes([]int{1, 2, 3}, workers...)
 	al.t.Logf("%.1f s since the user data started", time.Since(began).Seconds())
 }
 
@@ -184,6 +184,16 @@ func TestAWS(t *testing.T) {
 	rest := hostsExcept([]int{1, 2, 3}, leader)
 	al.awaitOutput(rest[0], "port 22/tcp of web", "swarm", "health", "--format", "{{.Warnings}}")
 
+	al.shoal(rest[0], "dns", "add", "--provider=route53", "--address=192.0.2.7", "example.test")
+	al.shoal(rest[0], "service", "update", "-d", "--dns-name=www.example.test", "web")
+	al.await("Route 53 has the address", func() error {
+		if records := al.account.State().Records; !strings.Contains(records["www.example.test. A"], "192.0.2.7") {
+			return fmt.Errorf("it has %q", records)
+		}
+
+		return nil
+	})
+
 	// The leader begins its own retirement, and its successor finishes it and takes over the balancer.
 	al.scaleIn(leader)
 	al.awaitNodes(rest)
@@ -197,8 +207,7 @@ func TestAWSReplacements(t *testing.T) {
 	al := newAWSLab(t, 7)
 	al.launch("worker", 4)
 	al.awaitOutput(4, "waiting for the first manager", "info", "--format", "{{.Warnings}}")
-	al.raceManagers()
-	al.awaitNodes([]int{1, 2, 3}, 4)
+	al.raceManagers(4)
 
 	al.shoal(1, "service", "create", "-d", "--name=web", "--replicas=6", "-p8080:80", "--update-delay=2s", "hello:1")
 	al.waitRunning(1, "web", 6, awsTimeout)
@@ -242,6 +251,27 @@ func TestAWSReplacements(t *testing.T) {
 	al.awaitNodes([]int{6, 7})
 	al.waitRunning(6, "web", 6, awsTimeout, 5)
 	al.awaitPorts("8080/TCP")
+
+	al.checkVolumeSurvivesScaleIn(6, 7)
+}
+
+func (al awsLab) checkVolumeSurvivesScaleIn(staying, home int) {
+	constraint := "node.hostname==" + al.Host(home).Name
+	al.shoal(staying, "service", "create", "-q", "--name=db", "--constraint", constraint, "--mount=src=db,dst=/db",
+		"--init", "--hostname={{.Node.Hostname}}", "busybox",
+		"sh", "-c", "hostname >>/db/log; xargs </db/log; sleep 1d")
+	al.shoal(staying, "service", "update", "-q", "--constraint-rm", constraint, "db")
+	al.await("the volume's machine is protected", func() error {
+		if i := al.account.State().Instances[fmt.Sprint("i-", home)]; !i.Protected {
+			return fmt.Errorf("it is %+v", i)
+		}
+
+		return nil
+	})
+
+	al.scaleIn(home)
+	al.awaitNodes([]int{staying})
+	al.awaitOutput(staying, al.Host(home).Name+" "+al.Host(staying).Name, "service", "logs", "--raw", "db")
 }
 
 func TestAWSFiftyRaces(t *testing.T) {

@@ -81,6 +81,20 @@ func TestWantedPorts(t *testing.T) {
 	}
 }
 
+func TestHomeInstances(t *testing.T) {
+	s := plantest.New(t)
+	for id, instance := range map[string]string{"home": "i-1", "empty": "i-2", "ours": ""} {
+		s.Node(id, func(n *cluster.Node) { n.Description.Engine.Labels = map[string]string{LabelInstance: instance} })
+	}
+	for _, home := range []string{"home", "home", "ours", "removed"} {
+		s.Put(&cluster.Volume{ID: s.NewID(), Home: home})
+	}
+
+	if got := fmt.Sprint(homeInstances(s.Store.Snapshot())); got != "[i-1]" {
+		t.Errorf("got %s", got)
+	}
+}
+
 // newSwarm returns records, and a connector that reads them unless isFollower is set.
 func newSwarm(t *testing.T, isFollower *atomic.Bool) (*plantest.Swarm, *Connector) {
 	s := plantest.New(t)
@@ -98,7 +112,7 @@ func TestFollowRecords(t *testing.T) {
 		var isFollower, isBroken atomic.Bool
 		var sent atomic.Int32
 		s, c := newSwarm(t, &isFollower)
-		go c.followRecords(t.Context(), func(context.Context, *wantedState) error {
+		go followRecords(t.Context(), c, "test", c.readWanted, func(context.Context, *wantedState) error {
 			sent.Add(1)
 			if isBroken.Load() {
 				return errors.New("broken")
@@ -148,7 +162,7 @@ func TestWebhook(t *testing.T) {
 	publish(s, "web", 80, nil)
 	s.Node("down", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 	s.Node("n1", func(n *cluster.Node) { n.Status.Addr = "192.0.2.1" })
-	state := c.readWanted(t.Context())
+	state := c.readWanted(s.Store.Snapshot())
 	url := "http://shoal:hush@" + server.Listener.Addr().String()
 
 	if err := postWebhook(t.Context(), url+"/hook", state); err != nil {

@@ -20,6 +20,10 @@ const (
 // LabelEnding is the engine label of a node whose machine is about to end. Its value is that time, in RFC 3339.
 const LabelEnding = "shoal.ending"
 
+// LabelInstance is the engine label with the ID of a machine that its group replaces. A node without it is never
+// removed for being down.
+const LabelInstance = "shoal.instance"
+
 // Daemon holds what a [Connector] needs of the daemon.
 type Daemon struct {
 	// Socket is the path of the Engine API. Dir is a private directory for the helper's socket.
@@ -60,7 +64,10 @@ func (c *Connector) Run(ctx context.Context) error {
 		wg.Go(func() { c.jobs.Repeat(ctx, "cloud", pollInterval, c.fetchStatus) })
 	}
 	if c.cfg.Balancer != "" {
-		wg.Go(func() { c.followRecords(ctx, c.send) })
+		wg.Go(func() { followRecords(ctx, c, "load balancer", c.readWanted, c.send) })
+	}
+	if c.cfg.Swarm != "" {
+		wg.Go(func() { followRecords(ctx, c, "protecting machines with volumes", homeInstances, c.protect) })
 	}
 
 	wg.Wait()
@@ -103,22 +110,31 @@ func (c *Connector) fetchStatus(ctx context.Context) error {
 	return c.daemon.ReportLabels(ctx)
 }
 
-// followRecords sends the wanted state while this node is the leader: when it changes, with backoff after a failure,
-// and every resyncInterval.
-func (c *Connector) followRecords(ctx context.Context, send func(context.Context, *wantedState) error) {
+// followRecords sends a state that it derives from the records, while this node is the leader: when the state changes,
+// with backoff after a failure, and every resyncInterval.
+func followRecords[State any](
+	ctx context.Context,
+	c *Connector,
+	job string,
+	derive func(*store.Snapshot) State,
+	send func(context.Context, State) error,
+) {
 	var (
-		sent    *wantedState
+		sent    State
 		failure error
 		due     time.Time
 		backoff time.Duration
 	)
 
-	c.jobs.Repeat(ctx, "load balancer", pollInterval, func(ctx context.Context) error {
-		state := c.readWanted(ctx)
-		switch {
-		case state == nil:
-			sent = nil
+	c.jobs.Repeat(ctx, job, pollInterval, func(ctx context.Context) error {
+		snap := c.daemon.Records(ctx)
+		if snap == nil || snap.Swarm() == nil {
+			due = time.Time{}
 			return nil
+		}
+
+		state := derive(snap)
+		switch {
 		case !reflect.DeepEqual(state, sent):
 			backoff = 0
 		case time.Now().Before(due):
@@ -139,13 +155,7 @@ func (c *Connector) followRecords(ctx context.Context, send func(context.Context
 	})
 }
 
-// readWanted returns nil if this node is not the leader.
-func (c *Connector) readWanted(ctx context.Context) *wantedState {
-	snap := c.daemon.Records(ctx)
-	if snap == nil || snap.Swarm() == nil {
-		return nil
-	}
-
+func (c *Connector) readWanted(snap *store.Snapshot) *wantedState {
 	state := &wantedState{Swarm: snap.Swarm().ID, Ports: wantedPorts(snap)}
 	if c.helper == nil { // on AWS, the Auto Scaling groups register the machines
 		state.Nodes = readyTargets(snap)
@@ -160,4 +170,8 @@ func (c *Connector) send(ctx context.Context, state *wantedState) error {
 	}
 
 	return c.helper.call(ctx, pathBalance, state.Ports, &struct{}{})
+}
+
+func (c *Connector) protect(ctx context.Context, instances []string) error {
+	return c.helper.call(ctx, pathProtect, instances, &struct{}{})
 }

@@ -15,6 +15,7 @@ import (
 const (
 	pathStatus     = "/status"
 	pathBalance    = "/balance"
+	pathProtect    = "/protect"
 	pathReadZone   = "/zone/read"
 	pathChangeZone = "/zone/change"
 )
@@ -22,7 +23,7 @@ const (
 // maxMessage limits requests and responses, in bytes.
 const maxMessage = 16 << 20
 
-// Status is what the helper knows about its machine.
+// Status describes the helper and its machine.
 type Status struct {
 	// Ending is when the cloud will end the machine, or zero.
 	Ending   time.Time
@@ -40,6 +41,9 @@ type zoneRequest struct {
 type Backend interface {
 	// Balance makes the load balancer serve exactly these ports. One that fails does not hold up the others.
 	Balance(ctx context.Context, ports []Port) error
+	// Protect keeps the cloud from choosing these machines when it needs fewer. It never lifts a protection, which
+	// could be the user's own.
+	Protect(ctx context.Context, ids []string) error
 	// Zone returns a DNS zone by its ID or, if that is empty, by its name.
 	Zone(name, id string) dnszone.Provider
 }
@@ -49,6 +53,7 @@ func NewHandler(b Backend, status func() Status) http.Handler {
 	mux := http.NewServeMux()
 	handle(mux, pathStatus, func(context.Context, struct{}) (any, error) { return status(), nil })
 	handle(mux, pathBalance, func(ctx context.Context, ports []Port) (any, error) { return nil, b.Balance(ctx, ports) })
+	handle(mux, pathProtect, func(ctx context.Context, ids []string) (any, error) { return nil, b.Protect(ctx, ids) })
 	handle(mux, pathReadZone, func(ctx context.Context, r zoneRequest) (any, error) {
 		return b.Zone(r.Name, r.ID).Read(ctx, r.Keys)
 	})

@@ -97,3 +97,15 @@ func readyTargets(snap *store.Snapshot) []target {
 
 	return targets
 }
+
+// homeInstances returns the IDs of the machines that are the home of a volume, sorted.
+func homeInstances(snap *store.Snapshot) (ids []string) {
+	for v := range store.List[*cluster.Volume](snap) {
+		if n, ok := store.Get[*cluster.Node](snap, v.Home); ok && n.Description.Engine.Labels[LabelInstance] != "" {
+			ids = append(ids, n.Description.Engine.Labels[LabelInstance])
+		}
+	}
+
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}

@@ -36,9 +36,16 @@ def PutParameter(Name, Value, Type, Overwrite=False):
 
 def DescribeAutoScalingInstances(InstanceIds, NextToken=None):
     require(len(InstanceIds) <= 50, 'ValidationError')
-    found = [{'InstanceId': name, 'AutoScalingGroupName': i['Role'], 'LifecycleState': i['Lifecycle']}
+    found = [{'InstanceId': name, 'AutoScalingGroupName': i['Role'], 'LifecycleState': i['Lifecycle'],
+              'ProtectedFromScaleIn': i['Protected']}
              for name, i in state['Instances'].items() if name in InstanceIds]
     return page('AutoScalingInstances', found, 'NextToken', NextToken)
+
+
+def SetInstanceProtection(AutoScalingGroupName, InstanceIds, ProtectedFromScaleIn):
+    for instance in map(state['Instances'].get, InstanceIds):
+        require(instance['Lifecycle'] == 'InService' and instance['Role'] == AutoScalingGroupName, 'ValidationError')
+        instance['Protected'] = ProtectedFromScaleIn
 
 
 def CompleteLifecycleAction(AutoScalingGroupName, InstanceId, LifecycleHookName, LifecycleActionResult):

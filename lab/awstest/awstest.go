@@ -48,6 +48,7 @@ type Instance struct {
 	Role      string
 	Lifecycle string
 	SpotEnd   string // in RFC 3339
+	Protected bool
 }
 
 // Group is an Auto Scaling group.

@@ -107,7 +107,7 @@ func hasCode(err error, code string) bool {
 	return ok && refusal.ErrorCode() == code
 }
 
-// paginator is what the SDK's paginators have in common.
+// paginator matches all of the SDK's paginators.
 type paginator[Page, Options any] interface {
 	HasMorePages() bool
 	NextPage(context.Context, ...func(*Options)) (Page, error)

@@ -94,6 +94,7 @@ func TestClient(t *testing.T) {
 		"credentials":       testCredentials,
 		"endings":           testEndings,
 		"gone":              testGone,
+		"protection":        testProtection,
 		"ports":             testPorts,
 		"interruptions":     testInterruptions,
 		"foreign resources": testForeignResources,
@@ -193,7 +194,8 @@ func testEndings(f *fixture) {
 			s.Instances[id].SpotEnd = "2001-02-03T04:05:06Z"
 		})
 		f.must(c.Release(f.Context()))
-		if end, state := ending(), f.State().Instances[id].Lifecycle; end.Year() != 2001 || state != "Terminating:Proceed" {
+		state := f.State().Instances[id].Lifecycle
+		if end := ending(); end.Year() != 2001 || state != "Terminating:Proceed" {
 			f.Errorf("%s ends at %v and is %s", id, end, state)
 		}
 	}
@@ -212,6 +214,18 @@ func testGone(f *fixture) {
 
 	if gone, err := f.manager.Gone(f.Context(), ids); err != nil || !slices.Equal(gone, []string{"i-2", "i-3"}) {
 		f.Errorf("gone: %q, %v", gone, err)
+	}
+}
+
+func testProtection(f *fixture) {
+	f.Edit(func(s *awstest.State) { s.Instances["i-3"] = &awstest.Instance{Lifecycle: "Terminating"} })
+	for _, ids := range [][]string{{"i-2", "i-3", "i-4"}, {"i-2"}, nil} {
+		f.must(f.manager.Protect(f.Context(), ids))
+	}
+
+	s := f.State()
+	if !s.Instances["i-2"].Protected || s.Calls["manager autoscaling:SetInstanceProtection"] != 1 {
+		f.Errorf("%+v after %v", s.Instances["i-2"], s.Calls)
 	}
 }
 

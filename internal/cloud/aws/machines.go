@@ -103,10 +103,9 @@ func (c *Client) Release(ctx context.Context) error {
 	return err
 }
 
-// Gone returns the instances that are terminating or in no Auto Scaling group. It skips malformed IDs, one of which
-// would fail the request for all.
+// Gone returns the instances that are terminating or in no Auto Scaling group.
 func (c *Client) Gone(ctx context.Context, ids []string) ([]string, error) {
-	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !instanceID.MatchString(id) })
+	ids = wellFormedIDs(ids)
 	instances, err := c.describeInstances(ctx, ids)
 	if err != nil {
 		return nil, err
@@ -118,6 +117,31 @@ func (c *Client) Gone(ctx context.Context, ids []string) ([]string, error) {
 	}
 
 	return slices.DeleteFunc(ids, func(id string) bool { return alive[id] }), nil
+}
+
+// Protect sets scale-in protection, which also exempts an instance when its group balances the zones.
+func (c *Client) Protect(ctx context.Context, ids []string) error {
+	instances, err := c.describeInstances(ctx, wellFormedIDs(ids))
+	errs := []error{err}
+	for _, i := range instances {
+		if aws.ToBool(i.ProtectedFromScaleIn) || aws.ToString(i.LifecycleState) != "InService" {
+			continue
+		}
+
+		_, err := c.scaling.SetInstanceProtection(ctx, &autoscaling.SetInstanceProtectionInput{
+			AutoScalingGroupName: i.AutoScalingGroupName,
+			InstanceIds:          []string{aws.ToString(i.InstanceId)},
+			ProtectedFromScaleIn: new(true),
+		})
+		errs = append(errs, err)
+	}
+
+	return errors.Join(errs...)
+}
+
+// wellFormedIDs filters IDs that come from nodes' labels, since a malformed one would fail a request for all.
+func wellFormedIDs(ids []string) []string {
+	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !instanceID.MatchString(id) })
 }
 
 func (c *Client) describeInstances(ctx context.Context, ids []string) ([]types.AutoScalingInstanceDetails, error) {

@@ -94,7 +94,7 @@ func TestLosingAllManagersMakesNoSecondSwarm(t *testing.T) {
 		b.expect(time.Hour, "")
 		b.expectProblem("shoal swarm restore")
 
-		// Not even a swarm that a user creates gets the machines, until the user says so.
+		// Machines join a swarm created by hand only once the old invitation is deleted.
 		_, _ = b.SwarmInit(w.t.Context(), client.SwarmInitOptions{})
 		c.expect(time.Minute, "")
 		b.expectProblem("delete parameter manager")
@@ -148,7 +148,8 @@ func TestANodeLeavesInTimeEvenIfItsTasksCannotMove(t *testing.T) {
 		})
 
 		w.after(90*time.Second, func() {
-			if spec := b.node.Spec; spec.Availability != swarm.NodeAvailabilityDrain || spec.Role != manager || b.released {
+			spec := b.node.Spec
+			if spec.Availability != swarm.NodeAvailabilityDrain || spec.Role != manager || b.released {
 				w.t.Errorf("while there is time: %+v, released: %t", spec, b.released)
 			}
 		})

@@ -15,10 +15,6 @@ import (
 	"shoal.dev/shoal/internal/retire"
 )
 
-// labelInstance is the engine label with the ID of a machine that its group replaces. A node without it is never
-// removed for being down.
-const labelInstance = "shoal.instance"
-
 const (
 	// leaveMargin is the part of a notice that is reserved for the steps after the tasks have moved.
 	leaveMargin = 25 * time.Second
@@ -80,7 +76,7 @@ func (r *retirer) findEnding(ctx context.Context) ([]swarm.Node, error) {
 
 // findGone returns the nodes that both the swarm and the cloud have lost.
 func (r *retirer) findGone(ctx context.Context) ([]swarm.Node, error) {
-	nodes, err := r.listLabeled(ctx, labelInstance)
+	nodes, err := r.listLabeled(ctx, cloud.LabelInstance)
 	nodes = slices.DeleteFunc(nodes, func(n swarm.Node) bool { return n.Status.State != swarm.NodeStateDown })
 	if err != nil || len(nodes) == 0 {
 		return nil, err
@@ -99,7 +95,7 @@ func (r *retirer) findGone(ctx context.Context) ([]swarm.Node, error) {
 	return slices.DeleteFunc(nodes, func(n swarm.Node) bool { return !slices.Contains(gone, instanceID(n)) }), nil
 }
 
-func instanceID(n swarm.Node) string { return n.Description.Engine.Labels[labelInstance] }
+func instanceID(n swarm.Node) string { return n.Description.Engine.Labels[cloud.LabelInstance] }
 
 // retireOnce retires n, unless that is under way. It retries until the node is removed or the leadership is lost.
 func (r *retirer) retireOnce(ctx context.Context, n swarm.Node) {
