@@ -42,6 +42,7 @@ func TestConfig(t *testing.T) {
 		{`{"provider": "aws", "region": "eu-west-1a"}`, `region "eu-west-1a"`},
 		{`{"provider": "webhook", "balancer": "lb.test/hook"}`, "give a URL"},
 		{`{"provider": "webhook", "balancer": "https://lb.test", "role": "worker"}`, "remove the other keys"},
+		{`{"provider": 5}`, "provider: give a string"},
 		{`{}`, "choose aws or webhook"},
 		{`"aws"`, "give an object"},
 	} {

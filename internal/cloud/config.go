@@ -49,14 +49,20 @@ func (c *Config) NeedsHelper() bool { return c.Provider == providerAWS }
 // UnmarshalJSON refuses unknown keys.
 func (c *Config) UnmarshalJSON(data []byte) error {
 	if !bytes.HasPrefix(data, []byte("{")) {
-		return errors.New(`cloud: give an object, such as {"provider": "webhook", "balancer": "URL"}`)
+		return errors.New(`give an object, such as {"provider": "webhook", "balancer": "URL"}`)
 	}
 
 	type settings Config
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
-	if err := dec.Decode((*settings)(c)); err != nil {
-		return errors.New("cloud: " + strings.TrimPrefix(err.Error(), "json: "))
+
+	err := dec.Decode((*settings)(c))
+	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return fmt.Errorf("%s: give a string in quotes", mismatch.Field)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: the keys are provider, balancer, region, swarm, role, endpoint and metadata",
+			strings.TrimPrefix(err.Error(), "json: "))
 	}
 
 	return nil

@@ -107,6 +107,7 @@ func (c *Connector) fetchStatus(ctx context.Context) error {
 		return nil
 	}
 
+	// Report each time, since the node may be between two managers. They write only what has changed.
 	return c.daemon.ReportLabels(ctx)
 }
 
