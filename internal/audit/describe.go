@@ -69,7 +69,8 @@ func describeUpdate(old, o cluster.Object) (action, detail string) {
 
 	explain := func(field string, from, to any) {
 		if i := slices.Index(fields, field); i >= 0 && from != to {
-			fields[i] = fmt.Sprintf("%s %v -> %v", strings.Replace(strings.ToLower(field), "grants", "roles", 1), from, to)
+			name := strings.Replace(strings.ToLower(field), "grants", "roles", 1)
+			fields[i] = fmt.Sprintf("%s %v -> %v", name, from, to)
 		}
 	}
 

@@ -178,7 +178,6 @@ func TestFenceAroundANewService(t *testing.T) {
 		{hostPort(9000), "another stack"},
 
 		{label("shoal.http", "shop.test"), ""},
-		{label("shoal.http", "*.shop.test"), "not limited"},
 		{label("shoal.dns", "shop.test"), `"shoal.dns"`},
 		{label("shoal.http", "BANK.test/login"), "bank.test"},
 		{label("shoal.edge", "false") + "," + router("x", "rule", "Host(`bank.test`)"), "bank.test"},

@@ -33,7 +33,8 @@ func TestWhoMayDoWhatWhere(t *testing.T) {
 		for _, action := range all {
 			for _, stack := range everywhere {
 				err := Person{Grants: []cluster.Grant{c.grant}}.Check(action, stack)
-				if want := slices.Contains(c.actions, action) && slices.Contains(c.stacks, stack); want != (err == nil) {
+				want := slices.Contains(c.actions, action) && slices.Contains(c.stacks, stack)
+				if want != (err == nil) {
 					t.Errorf("%s: %s %q: got %v", c.grant, action, stack, err)
 				}
 			}
