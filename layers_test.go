@@ -180,6 +180,7 @@ var layers = []struct {
 	{"lab/images", nil},
 	{"lab/images/*", nil},
 	{"lab", []string{"lab/images"}},
+	{"lab/nameserver", []string{"lab"}},
 	{"lab/cmd/*", []string{"lab", "lab/*"}},
 	{"bench", []string{"lab", "bench/*"}},
 	// Except the benchmark of the control plane alone.

@@ -52,7 +52,8 @@ func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) erro
 			return err
 		}
 		if s, ok := tx.SecretByName(spec.Secret); ok && s.VersionOf != "" {
-			return invalidArgument("secret %s is an old version, which will be deleted: use %s", spec.Secret, s.VersionOf)
+			return invalidArgument("secret %s is an old version, which will be deleted: use %s",
+				spec.Secret, s.VersionOf)
 		}
 
 		zone := cluster.DNSZone{ID: spec.Name}

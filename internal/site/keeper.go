@@ -127,8 +127,7 @@ func (k *zoneKeeper) ownLease(ctx context.Context) lease {
 	defer k.mu.Unlock()
 
 	k.addrErr = err
-	id := snap.Swarm().ID
-	return lease{holder: holder{k.spec.Site, id[:min(len(id), swarmIDLength)]}, ttl: k.spec.TTL, addrs: addrs}
+	return lease{holder: holderOf(k.spec.Site, snap.Swarm()), ttl: k.spec.TTL, addrs: addrs}
 }
 
 // splitIntoBatches gives each new or failing name a batch of its own, since one refusal fails a whole batch.

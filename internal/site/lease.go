@@ -2,6 +2,7 @@ package site
 
 import (
 	"fmt"
+	"hash/crc32"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -12,22 +13,23 @@ import (
 	"shoal.dev/shoal/internal/dnszone"
 )
 
-const (
-	// addrsPerValue keeps a value within the 255 bytes of a TXT string. A longer lease takes several values.
-	addrsPerValue = 4
-	// swarmIDLength is how much of a swarm's ID its leases show.
-	swarmIDLength = 8
-)
+// addrsPerValue keeps a value within the 255 bytes of a TXT string. A longer lease takes several values.
+const addrsPerValue = 4
 
-// holder identifies the writer of a lease. Either part alone may repeat: by mistake, or after a restore.
+// holder identifies the writer of a lease. The site's name alone may repeat by mistake.
 type holder struct {
 	site  string
 	swarm string
 }
 
+// holderOf includes the epoch, so that a swarm restored from a backup does not replace the lease of its original.
+func holderOf(site string, s *cluster.Swarm) holder {
+	return holder{site, fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Append(nil, s.ID, s.Epoch)))}
+}
+
 // lease is a site's claim to have its addresses under a name. Other swarms, of any version, read it as a TXT value:
 //
-//	site=paris swarm=k3x9a0qz n=17 ttl=60 state=up addrs=192.0.2.1,2001:db8::1
+//	site=paris swarm=5f3a09c1 n=17 ttl=60 state=up addrs=192.0.2.1,2001:db8::1
 type lease struct {
 	holder
 	// renewals makes each value differ from the last. It may wrap.

@@ -14,11 +14,11 @@ import (
 // leaseRetention is how long the lease of a lost site stays in the zone, so that users can see what happened.
 const leaseRetention = 24 * time.Hour
 
-// intent is what this site wants for a name.
+// intent tells a round how to treat a name.
 type intent int
 
 const (
-	withdraw intent = iota // no service has the name any more
+	withdraw intent = iota // no service has the name now
 	idle                   // its services run no task
 	serve
 )
@@ -121,6 +121,8 @@ func (v *view) renew(self lease, want intent) {
 	// A name without addresses helps no client, and resolvers would cache its absence.
 	if addrs := v.liveAddrs(self); len(addrs) > 0 || want == withdraw {
 		v.addrs = addrs
+	} else if len(v.addrs) == 0 {
+		v.addrs = self.addrs
 	}
 
 	// A lease names its addresses for as long as they are in the zone, or they could never be removed.
@@ -134,7 +136,7 @@ func (v *view) renew(self lease, want intent) {
 	v.own = self
 }
 
-// liveAddrs adds this site's addresses if it serves, and removes those that only expired or idle leases name. An
+// liveAddrs adds this site's addresses if it serves, and removes those named only by expired or idle leases. An
 // address without a lease stays: it is the user's, or its lease was written after this site read the others.
 func (v *view) liveAddrs(self lease) []netip.Addr {
 	leased := v.own.addrs

@@ -150,7 +150,7 @@ func decodeValue(target string) string {
 }
 
 // encodeSet returns old with the values of set. Values that stay keep the provider's spelling, and new texts are
-// quoted like those that external-dns writes.
+// quoted as external-dns quotes them.
 func encodeSet(set dnszone.Set, old endpoint) endpoint {
 	e := old
 	e.TTL = set.TTL

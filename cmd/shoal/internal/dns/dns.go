@@ -80,7 +80,7 @@ resets one.`,
 	flags.String("secret", "", "Secret that holds the TSIG key")
 	flags.String("site", "", `This swarm's name among those in the zone (default "default")`)
 	flags.StringSlice("address", nil, "Publish this `list` of addresses, or those of a host name, not the managers'")
-	flags.String("ttl", "", "`duration` of caching, and until a lost site is removed (default 1m)")
+	flags.String("ttl", "", "Let records be cached, and a lost site stay, for this `duration` (default 1m)")
 	return cmd
 }
 
