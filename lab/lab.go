@@ -40,6 +40,9 @@ const (
 	// Authority and DNSServer are an ACME server and its name server, beside the registry.
 	Authority = registryAddr + ":14000"
 	DNSServer = registryAddr + ":8053"
+	// DNSServer forwards queries about Zone to ZoneServer, which the tests that need it start.
+	Zone       = "sites.test"
+	ZoneServer = ClientAddr + ":53"
 	// maxNodes limits the number of hosts. A host's number is the last byte of its address.
 	maxNodes = 240
 )

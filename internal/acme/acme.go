@@ -3,6 +3,7 @@
 //
 // It writes the Certificate records and the account's key. A challenge is stored in its record, so that every edge can
 // respond to it. So is the backoff after a failed order, so that a new leader respects the authority's rate limits.
+// A DNS-01 challenge goes into the name's zone instead.
 package acme
 
 import (
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dnszone"
 	"shoal.dev/shoal/internal/edge/routes"
 	"shoal.dev/shoal/internal/store"
 )
@@ -32,9 +34,12 @@ type Config struct {
 	Store *store.Store
 	// Applied returns the store version that a node's edge serves.
 	Applied func(nodeID string) uint64
-	Log     *slog.Logger
+	// OpenZone returns the provider of one of the swarm's DNS zones.
+	OpenZone func(cluster.DNSZoneSpec) (dnszone.Provider, error)
+	Log      *slog.Logger
 
-	// httpPort and httpsPort replace 80 and 443 in tests.
+	// These replace 53, 80 and 443 in tests.
+	dnsPort   string
 	httpPort  string
 	httpsPort string
 }

@@ -49,6 +49,11 @@ func listen(t *testing.T) (net.Listener, int) {
 
 // newWorld returns a world. Unless plainWorks is set, another server has the HTTP port.
 func newWorld(t *testing.T, plainWorks bool) *world {
+	return newWorldWith(t, plainWorks, authority.Options{})
+}
+
+// newWorldWith takes the zone of the authority from o.
+func newWorldWith(t *testing.T, plainWorks bool, o authority.Options) *world {
 	t.Parallel()
 	w := &world{t: t, Config: Config{Store: store.New(), Log: slog.New(slog.DiscardHandler)}}
 	w.Store.SetProposer(store.NewLocal(w.Store))
@@ -70,10 +75,12 @@ func newWorld(t *testing.T, plainWorks bool) *world {
 	}
 
 	w.ca = must(authority.Start(t.Context(), authority.Options{
-		Addr:      netip.MustParseAddr("127.0.0.1"),
-		HTTPPort:  httpPort,
-		HTTPSPort: httpsPort,
-		Resolve:   func(string) string { return map[bool]string{false: "127.0.0.1"}[w.unnamed.Load()] },
+		Addr:       netip.MustParseAddr("127.0.0.1"),
+		HTTPPort:   httpPort,
+		HTTPSPort:  httpsPort,
+		Zone:       o.Zone,
+		ZoneServer: o.ZoneServer,
+		Resolve:    func(string) string { return map[bool]string{false: "127.0.0.1"}[w.unnamed.Load()] },
 	}))
 
 	node := &cluster.Node{Level: cluster.Level2}
@@ -111,12 +118,17 @@ func (w *world) lead() (stop func()) {
 
 func (w *world) waitFor(cond func(*cluster.Certificate) bool) *cluster.Certificate {
 	w.t.Helper()
+	return w.waitForHost(site, cond)
+}
+
+func (w *world) waitForHost(host string, cond func(*cluster.Certificate) bool) *cluster.Certificate {
+	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Minute)
 	defer cancel()
 
 	for {
 		snap := w.Store.Snapshot()
-		cert := recordOf(snap, site)
+		cert := recordOf(snap, host)
 		if cond(cert) {
 			return cert
 		}

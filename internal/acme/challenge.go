@@ -3,6 +3,7 @@ package acme
 import (
 	"context"
 	"encoding/pem"
+	"errors"
 	"time"
 
 	"github.com/mholt/acmez/v3"
@@ -19,6 +20,40 @@ const (
 	propagationTimeout      = 15 * time.Second
 	propagationPollInterval = 20 * time.Millisecond
 )
+
+// solverSet holds the solvers of an order, by type of challenge.
+type solverSet map[string]acmez.Solver
+
+// chooseSolvers decides how to prove control of host. It uses the zone only if the authority may not reach this swarm's
+// edge, so that a zone's key needs no rights on other names. The error is for the user.
+func (is *issuer) chooseSolvers(ctx context.Context, host string) (solverSet, error) {
+	snap := is.Store.Snapshot()
+	zone, published := snap.DNSZoneOf(host), snap.ServicesByDNSName()
+	shared := published[host] != nil || published[edge.WildcardFor(host)] != nil // another site may get the request
+
+	switch {
+	case zone == nil && edge.IsWildcard(host):
+		return nil, errors.New("a wildcard's certificate needs a record in its zone: run 'shoal dns add'")
+	case zone == nil:
+		return is.edgeSolvers(ctx, host)
+	case !shared && !edge.IsWildcard(host):
+		if solvers, err := is.edgeSolvers(ctx, host); err == nil {
+			return solvers, nil
+		}
+	}
+
+	return solverSet{acme.ChallengeTypeDNS01: dnsSolver{is, zone.Spec}}, nil
+}
+
+// edgeSolvers fails unless host leads to the edge. It also offers TLS-ALPN-01 unless port 80 is known to work.
+func (is *issuer) edgeSolvers(ctx context.Context, host string) (solverSet, error) {
+	plainWorks, err := is.probe(ctx, host)
+	solvers := solverSet{acme.ChallengeTypeHTTP01: solver{is, host}}
+	if !plainWorks {
+		solvers[acme.ChallengeTypeTLSALPN01] = solver{is, host}
+	}
+	return solvers, err
+}
 
 // solver implements [acmez.Solver] for one host by storing the challenge, which dispatch sends to every edge.
 type solver struct {

@@ -58,8 +58,8 @@ func newIssuer(cfg Config, settings *cluster.Edge) *issuer {
 	}
 }
 
-// order obtains the successor of old. It also offers TLS-ALPN-01 unless port 80 is known to work.
-func (is *issuer) order(ctx context.Context, old *cluster.Certificate, plainWorks bool) (*cluster.Certificate, error) {
+// order obtains the successor of old.
+func (is *issuer) order(ctx context.Context, old *cluster.Certificate, with solverSet) (*cluster.Certificate, error) {
 	if err := is.slots.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -78,12 +78,7 @@ func (is *issuer) order(ctx context.Context, old *cluster.Certificate, plainWork
 		return nil, err
 	}
 
-	solvers := map[string]acmez.Solver{acme.ChallengeTypeHTTP01: solver{is, old.ID}}
-	if !plainWorks {
-		solvers[acme.ChallengeTypeTLSALPN01] = solver{is, old.ID}
-	}
-
-	client := acmez.Client{Client: is.client, ChallengeSolvers: solvers}
+	client := acmez.Client{Client: is.client, ChallengeSolvers: with}
 	chains, err := client.ObtainCertificate(ctx, params)
 	if err != nil {
 		is.forgetAccount() // the authority may have lost it
@@ -244,6 +239,9 @@ func leafOf(pair edge.KeyPair) (*x509.Certificate, error) {
 func explainOrderError(err error) string {
 	if problem, ok := errors.AsType[acme.Problem](err); ok {
 		return fmt.Sprintf("the authority refused: %.500s", problem.Detail)
+	}
+	if zoneErr, ok := errors.AsType[zoneError](err); ok {
+		return strings.ToValidUTF8(fmt.Sprintf("the DNS-01 challenge failed: %.500s", zoneErr), "?")
 	}
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return "the leader does not trust the authority's server: install ca-certificates, or pass --ca-cert"

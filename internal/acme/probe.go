@@ -70,19 +70,22 @@ func (is *issuer) probe(ctx context.Context, host string) (plainWorks bool, err 
 	return !slices.Contains(results, edgeOverTLS), nil
 }
 
-// resolve returns at least one address of host, sorted.
-func (is *issuer) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-
+func (is *issuer) resolver() *net.Resolver {
 	resolver := &net.Resolver{PreferGo: true}
 	if server := is.settings.Spec.DNSServer; server.IsValid() {
 		resolver.Dial = func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, server.String())
 		}
 	}
+	return resolver
+}
 
-	addrs, err := resolver.LookupNetIP(ctx, "ip", host+".")
+// resolve returns at least one address of host, sorted.
+func (is *issuer) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+
+	addrs, err := is.resolver().LookupNetIP(ctx, "ip", host+".")
 	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok && dnsErr.IsNotFound {
 		return nil, errors.New("the name is not in DNS: add an A or AAAA record for a node with the edge")
 	}

@@ -74,7 +74,7 @@ func (is *issuer) obtain(ctx context.Context, old *cluster.Certificate) error {
 	host := old.ID
 	is.waitForEdges(ctx, is.settings.Version.Index)
 
-	plainWorks, probeErr := is.probe(ctx, host)
+	solvers, probeErr := is.chooseSolvers(ctx, host)
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (is *issuer) obtain(ctx context.Context, old *cluster.Certificate) error {
 		return err
 	}
 
-	issued, orderErr := is.order(ctx, old, plainWorks)
+	issued, orderErr := is.order(ctx, old, solvers)
 	if orderErr != nil {
 		if ctx.Err() != nil {
 			return nil

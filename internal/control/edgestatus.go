@@ -93,7 +93,7 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 			row.Problems = []string{e.Problem}
 		}
 		if e.Route.HTTPS && !e.OwnCertificate {
-			describeCertificate(snap, &row, now)
+			describeCertificate(snap, &row, e.CertificateName(host), now)
 		}
 
 		rows = append(rows, row)
@@ -113,7 +113,7 @@ func reachableTasks(snap *store.Snapshot, svc *cluster.Service) (tasks []*cluste
 	return tasks
 }
 
-func describeCertificate(snap *store.Snapshot, row *cluster.EdgeRoute, now time.Time) {
+func describeCertificate(snap *store.Snapshot, row *cluster.EdgeRoute, name string, now time.Time) {
 	if _, err := netip.ParseAddr(row.Host); err == nil || row.Host == anyHost {
 		row.Certificate = cluster.CertificateSelfSigned
 		row.Problems = append(row.Problems, "only host names in Host() or tls.domains get a certificate")
@@ -121,7 +121,7 @@ func describeCertificate(snap *store.Snapshot, row *cluster.EdgeRoute, now time.
 	}
 
 	row.Certificate = cluster.CertificateWaiting
-	cert, ok := store.Get[*cluster.Certificate](snap, row.Host)
+	cert, ok := store.Get[*cluster.Certificate](snap, name)
 	if !ok {
 		return
 	}

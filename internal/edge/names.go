@@ -11,10 +11,6 @@ import (
 
 // ParseHost returns a host name or IP address as clients send it: in lower-case ASCII, without a final dot.
 func ParseHost(text string) (string, error) {
-	if strings.Contains(text, "*") {
-		return "", fmt.Errorf("%q is a wildcard, whose certificate needs a DNS-01 challenge, "+
-			"which the edge does not support: list each host name", text)
-	}
 	if addr, err := netip.ParseAddr(text); err == nil && addr.Zone() == "" {
 		return addr.String(), nil
 	}

@@ -26,10 +26,10 @@ type Request struct {
 // Rule is a parsed condition on requests.
 type Rule struct {
 	Match func(*Request) bool
-	// Hosts and Paths list the literal names and paths that the rule asks for.
+	// Hosts and Paths list the names, wildcards and paths that the rule asks for.
 	Hosts []string
 	Paths []string
-	// OnlyHosts means that the rule matches no host other than Hosts.
+	// OnlyHosts means that the rule matches no host that Hosts does not cover.
 	OnlyHosts bool
 }
 
@@ -164,8 +164,7 @@ func (p *ruleParser) parseString() (string, error) {
 func newMatcher(name, value string) (Rule, error) {
 	switch strings.ToLower(name) {
 	case "host":
-		host, err := ParseHost(value)
-		return Rule{Match: func(r *Request) bool { return r.Host == host }, Hosts: []string{host}, OnlyHosts: true}, err
+		return newHostMatcher(value)
 	case "hostregexp":
 		re, err := regexp.Compile("(?i)" + expandHostTemplate(value))
 		return Rule{Match: func(r *Request) bool { return re.MatchString(r.Host) }}, err
@@ -186,6 +185,15 @@ func newMatcher(name, value string) (Rule, error) {
 
 	return Rule{}, fmt.Errorf("the edge does not support the matcher %s: "+
 		"use Host, HostRegexp, Path, PathPrefix, PathRegexp, Method, Header or ClientIP", name)
+}
+
+func newHostMatcher(pattern string) (Rule, error) {
+	host, err := ParseHostPattern(pattern)
+	match := func(r *Request) bool { return r.Host == host }
+	if IsWildcard(host) {
+		match = func(r *Request) bool { return WildcardFor(r.Host) == host }
+	}
+	return Rule{Match: match, Hosts: []string{host}, OnlyHosts: true}, err
 }
 
 func checkPath(path string) error {

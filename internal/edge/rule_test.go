@@ -52,7 +52,7 @@ func TestInvalidRules(t *testing.T) {
 		"Host()":                    "in backticks",
 		"Host(``)":                  "not a host name",
 		"Host(`a.org:80`)":          "not a host name",
-		"Host(`*.a.org`)":           "DNS-01",
+		"Host(`a.*.org`)":           "not a wildcard",
 		"Host(`a.org`":              "expected ) at the end",
 		"Host(`a.org`) & Path(`/`)": "expected && or ||",
 		"Path(`api`)":               "must start with /",
@@ -67,6 +67,15 @@ func TestInvalidRules(t *testing.T) {
 	}
 }
 
+func TestAWildcardMatchesOneLabel(t *testing.T) {
+	rule, err := ParseRule("Host(`*.A.org`)")
+	for host, want := range map[string]bool{"x.a.org": true, "a.org": false, "x.y.a.org": false, "x.ba.org": false} {
+		if err != nil || rule.Match(&Request{Host: host}) != want {
+			t.Errorf("%s: want %v (%v)", host, want, err)
+		}
+	}
+}
+
 func FuzzParseRule(f *testing.F) {
 	for text := range ruleMatches {
 		f.Add(text)
@@ -74,7 +83,8 @@ func FuzzParseRule(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, text string) {
 		rule, err := ParseRule(text)
-		if err == nil && rule.Match(sampleRequest) && rule.OnlyHosts && !slices.Contains(rule.Hosts, sampleRequest.Host) {
+		covers := func(host string) bool { return host == sampleRequest.Host || host == WildcardFor(sampleRequest.Host) }
+		if err == nil && rule.Match(sampleRequest) && rule.OnlyHosts && !slices.ContainsFunc(rule.Hosts, covers) {
 			t.Errorf("the rule matches a host outside %q", rule.Hosts)
 		}
 	})

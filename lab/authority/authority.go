@@ -1,5 +1,5 @@
 // Package authority runs Pebble, Let's Encrypt's ACME server for tests, together with the DNS server that it asks. It
-// listens on one given address, and connects only to the addresses that its caller's resolver returns.
+// listens on one given address, and connects only to the addresses that its caller supplies.
 package authority
 
 import (
@@ -39,6 +39,9 @@ type Options struct {
 	HTTPSPort int
 	// Resolve returns the IPv4 address of a name, or "" if there is none.
 	Resolve func(name string) string
+	// Queries for names in Zone, if it is set, are forwarded to ZoneServer instead.
+	Zone       string
+	ZoneServer netip.AddrPort
 }
 
 // Authority is a running ACME server. It rejects some valid nonces, as real ones do.
@@ -89,8 +92,8 @@ func Start(ctx context.Context, o Options) (*Authority, error) {
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute, ErrorLog: quiet}
 
 	go server.Serve(tls.NewListener(api, &tls.Config{Certificates: []tls.Certificate{cert}}))
-	go dns.ActivateAndServe(tcp, nil, resolver(o.Resolve))
-	go dns.ActivateAndServe(nil, udp, resolver(o.Resolve))
+	go dns.ActivateAndServe(tcp, nil, resolver(o))
+	go dns.ActivateAndServe(nil, udp, resolver(o))
 	context.AfterFunc(ctx, func() {
 		server.Close()
 		tcp.Close()
@@ -100,14 +103,20 @@ func Start(ctx context.Context, o Options) (*Authority, error) {
 	return a, nil
 }
 
-type resolver func(name string) string
+type resolver Options
 
-func (resolve resolver) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
+func (r resolver) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
 	question := query.Question[0] // the server admits only queries with one
 	reply := new(dns.Msg).SetReply(query)
 	reply.Authoritative = true
 
-	if addr := resolve(strings.TrimSuffix(question.Name, ".")); addr == "" {
+	if r.Zone != "" && dns.IsSubDomain(r.Zone+".", question.Name) {
+		reply.Rcode = dns.RcodeServerFailure
+		client := dns.Client{Net: "tcp", Timeout: time.Minute}
+		if forwarded, _, err := client.Exchange(query, r.ZoneServer.String()); err == nil {
+			reply = forwarded
+		}
+	} else if addr := r.Resolve(strings.TrimSuffix(question.Name, ".")); addr == "" {
 		reply.Rcode = dns.RcodeNameError
 	} else if question.Qtype == dns.TypeA {
 		header := dns.RR_Header{Name: question.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}

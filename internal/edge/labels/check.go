@@ -28,10 +28,22 @@ func (d *Definitions) completeRouter(r *Router) error {
 		return fmt.Errorf("rule: %w", err)
 	}
 
-	r.Priority = cmp.Or(r.Priority, len(r.Rule))
+	r.Priority = cmp.Or(r.Priority, defaultPriority(r.Rule, rule.Hosts...))
 	r.Paths = rule.Paths
 	r.OnlyHosts = rule.OnlyHosts
 	return cmp.Or(r.setHosts(rule.Hosts), r.setSchemes(), d.setService(r), trimProviders(r.Middlewares))
+}
+
+// wildcardPenalty exceeds the length of any rule.
+const wildcardPenalty = 1 << 20
+
+// defaultPriority returns the rule's length, as in Traefik. A rule with a wildcard ranks below all others, so that it
+// takes no requests from a host that is named.
+func defaultPriority(rule string, hosts ...string) int {
+	if slices.ContainsFunc(hosts, edge.IsWildcard) {
+		return len(rule) - wildcardPenalty
+	}
+	return len(rule)
 }
 
 func (r *Router) setHosts(hosts []string) error {
@@ -42,7 +54,7 @@ func (r *Router) setHosts(hosts []string) error {
 					continue
 				}
 
-				host, err := edge.ParseHost(name)
+				host, err := edge.ParseHostPattern(name)
 				if err != nil {
 					return fmt.Errorf("tls.domains: %w", err)
 				}

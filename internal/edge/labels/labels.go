@@ -234,7 +234,7 @@ func (d *Definitions) addSite(site string) error {
 		return fmt.Errorf("path %q must be a plain prefix such as /api", "/"+path)
 	}
 
-	host, err := edge.ParseHost(host)
+	host, err := edge.ParseHostPattern(host)
 	if err != nil {
 		return err
 	}
@@ -243,7 +243,7 @@ func (d *Definitions) addSite(site string) error {
 	if path != "" {
 		router.Rule += fmt.Sprintf(" && (Path(%q) || PathPrefix(%q))", "/"+path, "/"+path+"/")
 		// Rank it like the usual Traefik rule for this path, so that a longer path wins in either syntax.
-		router.Priority = len("Host(`" + host + "`) && PathPrefix(`/" + path + "`)")
+		router.Priority = defaultPriority("Host(`"+host+"`) && PathPrefix(`/"+path+"`)", host)
 	}
 
 	d.Routers[name] = router

@@ -82,7 +82,7 @@ func TestRefusals(t *testing.T) {
 		{".routers.r=true", "incomplete"},
 		{".routers.r.tls=true", "needs a rule"},
 		{rule + ".routers.r.tls.options=x", `"options"`},
-		{rule + ".routers.r.tls.domains[0].sans=*.a.test", "DNS-01"},
+		{rule + ".routers.r.tls.domains[0].sans=*.*.a.test", "not a wildcard"},
 		{rule + ".routers.r.tls.domains[999999999].main=a.test", "invalid index"},
 		{rule + ".routers.r.entrypoints=internal", `no entry point "internal"`},
 		{rule + ".routers.r.middlewares=auth@file", "only in Traefik"},
@@ -97,7 +97,7 @@ func TestRefusals(t *testing.T) {
 		{"shoal.http=a.test:8080", "HOST[/PATH][=PORT]"},
 		{"shoal.http=a.test=0", "not a port"},
 		{"shoal.http=a.test/api/*", "plain prefix"},
-		{"shoal.http=*.a.test", "DNS-01"},
+		{"shoal.http=*a.test", "not a wildcard"},
 	} {
 		_, err := Parse(split(tt.labels))
 		if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "hunter2") {

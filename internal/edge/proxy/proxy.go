@@ -155,7 +155,7 @@ func (r *route) wrap(m edge.Middleware, next http.Handler, onError errorHandler)
 func (t *table) addRoute(r *route) {
 	i := len(t.routes)
 	t.routes = append(t.routes, r)
-	if !r.rule.OnlyHosts {
+	if !r.rule.OnlyHosts || slices.ContainsFunc(r.rule.Hosts, edge.IsWildcard) {
 		t.anyHost = append(t.anyHost, i)
 		return
 	}

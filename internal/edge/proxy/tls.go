@@ -50,6 +50,9 @@ func (p *Proxy) certificateFor(hello *tls.ClientHelloInfo) (*tls.Certificate, er
 	if pair, ok := t.config.Certificates[host]; ok {
 		return t.keyPairs[pair]()
 	}
+	if pair, ok := t.config.Certificates[edge.WildcardFor(host)]; ok {
+		return t.keyPairs[pair]()
+	}
 	return selfSigned()
 }
 

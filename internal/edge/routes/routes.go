@@ -28,6 +28,8 @@ type Entry struct {
 	Route   edge.Route
 	Router  labels.Router
 	Service string // the name of the service with the labels
+	// wildcards maps hosts to the wildcards whose certificates they use.
+	wildcards map[string]string
 	// Problem explains why the route does not serve, or is "".
 	Problem string
 	// OwnCertificate means that no certificate is ordered for the route.
@@ -69,6 +71,7 @@ func Build(snap *store.Snapshot) Table {
 		}
 	}
 
+	table.assignWildcards(snap)
 	slices.SortStableFunc(table, func(a, b *Entry) int { return cmp.Compare(b.Router.Priority, a.Router.Priority) })
 	if c := snap.Console(); c != nil {
 		table = slices.Insert(table, 0, consoleEntry(c.Spec))
@@ -118,7 +121,7 @@ func (t Table) CertificateHosts() map[string]bool {
 	for _, e := range t {
 		for _, host := range e.Router.Hosts {
 			if _, err := netip.ParseAddr(host); err != nil && e.Route.HTTPS && !e.OwnCertificate {
-				hosts[host] = true
+				hosts[e.CertificateName(host)] = true
 			}
 		}
 	}
@@ -170,6 +173,7 @@ func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *e
 		}
 	}
 
+	t.addSupersededCertificates(c, snap)
 	return c
 }
 
@@ -185,7 +189,7 @@ func addExposedPorts(c *edge.Config, snap *store.Snapshot, svc *cluster.Service)
 // Outdates reports whether a table must be built again after the event. Enabling the edge counts, because no table
 // is kept while it is disabled.
 func Outdates(e store.Event) bool {
-	if e.Kind == cluster.KindService {
+	if e.Kind == cluster.KindService || e.Kind == cluster.KindDNSZone {
 		return e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version
 	}
 	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole

@@ -57,6 +57,10 @@ func TestBuild(t *testing.T) {
 
 	for name, tt := range map[string]struct{ services, want []string }{
 		"no labels": {[]string{"a"}, nil},
+		"wildcards last": {
+			[]string{"a shoal.http=*.a.test", "b shoal.http=*.a.test/api", "c shoal.http=c.a.test"},
+			[]string{"[c]", "[b]", "[a]"},
+		},
 		"longer path first": {
 			[]string{"a shoal.http=a.test", "b shoal.http=a.test/api", "c .routers.r.rule=Host(`a.test`)&&PathPrefix(`/api/v2`)"},
 			[]string{"[c]", "[b]", "[a]"},

@@ -77,7 +77,12 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 		go m.watchDemotions(ctx)
 		go m.dns.Run(ctx)
 		go m.Sender().Run(ctx)
-		go acme.Run(ctx, acme.Config{Store: m.store, Applied: m.dispatch.Applied, Log: m.log})
+		go acme.Run(ctx, acme.Config{
+			Store:    m.store,
+			Applied:  m.dispatch.Applied,
+			OpenZone: m.dns.OpenZone,
+			Log:      m.log,
+		})
 		if err := runner.Run(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrNotLeader) {
 			m.log.Error("the planners stopped", "error", err)
 		}

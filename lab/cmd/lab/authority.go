@@ -14,11 +14,13 @@ import (
 func startAuthority(ctx context.Context, l *lab.Lab) error {
 	addr := netip.MustParseAddrPort(lab.Authority)
 	_, err := authority.Start(ctx, authority.Options{
-		Addr:      addr.Addr(),
-		Port:      addr.Port(),
-		DNSPort:   netip.MustParseAddrPort(lab.DNSServer).Port(),
-		HTTPPort:  80,
-		HTTPSPort: 443,
+		Addr:       addr.Addr(),
+		Port:       addr.Port(),
+		DNSPort:    netip.MustParseAddrPort(lab.DNSServer).Port(),
+		HTTPPort:   80,
+		HTTPSPort:  443,
+		Zone:       lab.Zone,
+		ZoneServer: netip.MustParseAddrPort(lab.ZoneServer),
 		Resolve: func(name string) string {
 			if !strings.HasSuffix("."+name, ".example.test") {
 				return ""

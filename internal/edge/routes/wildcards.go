@@ -1,0 +1,42 @@
+package routes
+
+import (
+	"cmp"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/store"
+)
+
+// assignWildcards finds the hosts that use a wildcard's certificate instead of their own: as in Traefik, if their
+// router names it, and if only that wildcard puts them into DNS. A challenge record below such a host would hide it
+// from clients (RFC 4592).
+func (t Table) assignWildcards(snap *store.Snapshot) {
+	published := snap.ServicesByDNSName()
+	for _, e := range t {
+		e.wildcards = map[string]string{}
+		for _, host := range e.Router.Hosts {
+			wildcard := edge.WildcardFor(host)
+			covered := slices.Contains(e.Router.Hosts, wildcard) || published[wildcard] != nil && published[host] == nil
+			if covered && snap.DNSZoneOf(wildcard) != nil {
+				e.wildcards[host] = wildcard
+			}
+		}
+	}
+}
+
+// CertificateName returns the ID of the certificate for one of the route's hosts.
+func (e *Entry) CertificateName(host string) string { return cmp.Or(e.wildcards[host], host) }
+
+// addSupersededCertificates lets a host keep its own certificate until its wildcard has one.
+func (t Table) addSupersededCertificates(c *edge.Config, snap *store.Snapshot) {
+	for _, e := range t {
+		for host, wildcard := range e.wildcards {
+			_, replaced := c.Certificates[wildcard]
+			if cert, ok := store.Get[*cluster.Certificate](snap, host); ok && cert.Issued() && !replaced {
+				c.Certificates[host] = cert.Pair
+			}
+		}
+	}
+}
