@@ -44,6 +44,11 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		return err
 	}
 
+	floating, err := m.checkFloatingAddresses(spec)
+	if err != nil {
+		return err
+	}
+
 	return m.Update(ctx, func(tx *store.Tx) error {
 		old := tx.Swarm()
 		if old == nil || old.Version.Index != version {
@@ -63,6 +68,13 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		s.RecordCertExpiry(spec.CAConfig.NodeCertExpiry)
 		s.Spec = spec
 		SetSwarmDefaults(&s.Spec)
+
+		if len(floating) > 0 { // not RequireLevel, which would write this record too
+			if err := tx.CheckLevel(cluster.Level3, "a floating address"); err != nil {
+				return err
+			}
+			s.Level = max(s.Level, cluster.Level3)
+		}
 
 		if rotate.WorkerToken {
 			s.JoinTokens.Worker = pki.NewToken([]byte(s.TLSInfo.TrustRoot))
@@ -103,6 +115,9 @@ func checkSwarmSettings(spec swarm.Spec) error {
 
 // CheckInitialSwarmSpec validates the settings of a new swarm.
 func CheckInitialSwarmSpec(spec swarm.Spec) error {
+	if addrs, err := cluster.ParseFloatingAddresses(spec.Labels); err != nil || len(addrs) > 0 {
+		return invalidArgument("a new swarm cannot have a floating address: set it with 'swarm update' afterwards")
+	}
 	if err := checkInitialAuthority(spec.CAConfig); err != nil {
 		return err
 	}

@@ -61,6 +61,10 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 			"leaving the swarm did not finish within " + leaveTimeout.String() + ": run the command again")
 	}
 
+	if m.manager != nil {
+		m.manager.ReleaseFloatingAddresses()
+	}
+
 	n.member.Store(nil)
 	if err := m.announceLeave(ctx, n); err != nil {
 		n.log.Info("failed to notify the managers; they will notice the missing heartbeats",

@@ -23,6 +23,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/floating"
 	"shoal.dev/shoal/internal/node/config"
 	"shoal.dev/shoal/internal/tasklog"
 	"shoal.dev/shoal/internal/usage"
@@ -50,6 +51,8 @@ type Machine struct {
 	Attach *attach.Sandboxes
 	// Edge runs the HTTP proxy.
 	Edge *process.Supervisor
+	// Floating holds the swarm's floating addresses.
+	Floating floating.Host
 	// Dial and Listen replace TCP between nodes.
 	Dial   link.Dialer
 	Listen func(addr string) (net.Listener, error)

@@ -65,6 +65,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Routed:        n.machine.Routed,
 		Warnings:      n.cloud.Problems,
 		Route53:       n.cloud.Route53(),
+		Floating:      n.machine.Floating,
 		Probe:         n.machine.Probe,
 	}
 }

@@ -37,6 +37,7 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/network/firewall"
+	"shoal.dev/shoal/internal/network/floating"
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/config"
@@ -235,6 +236,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Routed:    kernel.HostPrefixes,
 		Addrs:     kernel.Addrs,
 		Reachable: probeTCP,
+		Floating:  floating.Kernel{},
 		Measure:   func() usage.Counters { return host.Measure("/", n.cfg.DataRoot) },
 		Edge:      process.NewSupervisor(n.cfg.EdgePath, filepath.Join(n.cfg.ExecRoot, "edge.sock"), n.log),
 	})

@@ -47,6 +47,7 @@ type healthReport struct {
 	Now         time.Time
 	Stall       string   // what holds up the leader's planners, if anything
 	Warnings    []string `json:",omitempty"`
+	Floating    string   // why it cannot hold a floating address, if so
 
 	receivedAt time.Time // by the clock of the manager that asked
 }
@@ -60,6 +61,7 @@ func (m *Manager) localHealth() healthReport {
 		NotBefore:   id.NotBefore(),
 		NotAfter:    id.NotAfter(),
 		Now:         time.Now(),
+		Floating:    m.floatingProblem(),
 	}
 	r.Leader, _, _ = m.raft.Leader()
 	if !stats.LastContact.IsZero() {
@@ -205,6 +207,9 @@ func assessHealth(
 		m := &h.Managers[i]
 		m.Leader = m.ID == h.Leader
 		h.Reasons = append(h.Reasons, managerProblems(m)...)
+		if r := reports[i]; r != nil && r.Floating != "" {
+			h.Reasons = append(h.Reasons, "manager "+m.Hostname+" "+r.Floating)
+		}
 	}
 
 	h.Reasons = append(h.Reasons, pendingPromotions(snap, servers)...)

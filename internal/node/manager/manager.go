@@ -39,6 +39,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/history"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/network/floating"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/plugin"
 	"shoal.dev/shoal/internal/reconcile"
@@ -94,6 +95,8 @@ type Config struct {
 	Routed func() ([]netip.Prefix, error)
 	// Warnings returns the daemon's own problems, for `swarm health`. It may be nil.
 	Warnings func() []string
+	// Floating holds the swarm's floating addresses. It may be nil.
+	Floating floating.Host
 	// Probe observes the Raft log. It may be nil.
 	Probe consensus.Probe
 }
@@ -121,6 +124,7 @@ type Manager struct {
 	peers    *linkPool
 	dns      *site.Publisher
 	team     *team.Server
+	floating *floating.Keeper
 	usage    usageBoard
 
 	runner atomic.Pointer[reconcile.Runner] // nil unless this manager leads
@@ -150,15 +154,17 @@ func Open(cfg Config) (*Manager, error) {
 	m.store.SetClock(cfg.Clock)
 	m.dns = &site.Publisher{Store: m.store, Log: cfg.Log, Route53: cfg.Route53}
 	m.team = m.newTeamServer()
+	m.floating = &floating.Keeper{Host: cfg.Floating, Role: m.floatingRole, Log: cfg.Log}
 
 	m.backend = &control.Manager{
-		NodeID:       cfg.NodeID,
-		Store:        m.store,
-		ReadBarrier:  m.readBarrier,
-		CheckDemote:  m.checkDemotion,
-		WaitDemoted:  m.waitDemoted,
-		HostPrefixes: cfg.Routed,
-		DNS:          m.dns,
+		NodeID:        cfg.NodeID,
+		Store:         m.store,
+		ReadBarrier:   m.readBarrier,
+		CheckDemote:   m.checkDemotion,
+		WaitDemoted:   m.waitDemoted,
+		HostPrefixes:  cfg.Routed,
+		DNS:           m.dns,
+		CheckFloating: m.checkFloatingAddress,
 		Leader: func() string {
 			id, _, _ := m.raft.Leader()
 			return id
@@ -236,6 +242,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.watchMajority(ctx) })
 	group.Go(func() error { return m.syncRetention(ctx) })
 	group.Go(func() error { return m.syncAddress(ctx) })
+	group.Go(func() error { return m.keepFloatingAddresses(ctx) })
 	group.Go(func() error { return m.collectUsage(ctx) })
 	group.Go(func() error { return m.publishEvents(ctx, m.cfg.OnEvent) })
 	group.Go(func() error {

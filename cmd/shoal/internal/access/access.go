@@ -1,6 +1,6 @@
 // Package access adds flags for host access that Docker denies to services: --privileged and --device on `service
 // create` and `service update`. It also adds `swarm update --allow-privileged`, without which the daemon refuses
-// both, and `swarm update --max-replicas`, which limits the size of a service.
+// both, and the swarm's other settings that Docker lacks: --max-replicas and --floating-address.
 //
 // The flags only set labels on the service or the swarm, which any client can do; see docs/adr/0004. The daemon
 // enforces the policy.
@@ -25,6 +25,7 @@ const (
 	labelDevices     = "shoal.devices"
 	labelMaxReplicas = "shoal.max-replicas"
 	labelAllow       = "shoal.allow-privileged"
+	labelFloating    = "shoal.floating-address"
 )
 
 const (
@@ -34,6 +35,7 @@ const (
 	flagDeviceRm    = "device-rm"
 	flagMaxReplicas = "max-replicas"
 	flagAllow       = "allow-privileged"
+	flagFloating    = "floating-address"
 )
 
 // AddFlags adds the package's flags to the commands under root.
@@ -140,6 +142,8 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 		"anyone who can create services then has root on every node (true|false)")
 	maxReplicas := c.Flags().Uint64(flagMaxReplicas, 0,
 		"Maximum number of tasks of one service (0 for the default: 10000, or 500 per node if that is more)")
+	floating := c.Flags().StringSlice(flagFloating, nil,
+		"Keep this `list` of unused addresses of the managers' subnet on a live manager; \"\" unsets it")
 
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -150,6 +154,10 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 
 		if c.Flags().Changed(flagMaxReplicas) {
 			labels[labelMaxReplicas] = strconv.FormatUint(*maxReplicas, 10)
+		}
+
+		if c.Flags().Changed(flagFloating) {
+			labels[labelFloating] = strings.Join(*floating, ",")
 		}
 
 		if len(labels) == 0 {

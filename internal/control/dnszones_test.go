@@ -1,0 +1,54 @@
+package control_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
+)
+
+// fakePublisher fails every check with err.
+type fakePublisher struct {
+	control.DNSPublisher
+	err error
+}
+
+func (p fakePublisher) CheckZone(context.Context, cluster.DNSZoneSpec) error { return p.err }
+
+func TestAZoneIsStoredOnlyIfItCanWork(t *testing.T) {
+	for want, tt := range map[string]struct {
+		level    int
+		checkErr error
+	}{
+		"<nil>":                        {cluster.Level3, nil},
+		"cannot use zone a.test: down": {cluster.Level3, errors.New("down")},
+		"upgrade or demote edge1":      {cluster.Level2, nil},
+	} {
+		c, s := newEdgeControl(t, tt.level)
+		barrier := func(context.Context) error { return nil }
+		c.Activate(&control.Manager{Store: s, ReadBarrier: barrier, DNS: fakePublisher{err: tt.checkErr}})
+
+		err := c.PutDNSZone(t.Context(), cluster.DNSZoneSpec{Name: "A.test.", Provider: "route53"})
+		stored, raised := s.Snapshot().DNSZoneOf("www.a.test") != nil, s.Snapshot().HasLevel(cluster.Level3)
+		if !strings.Contains(fmt.Sprint(err), want) || stored != (err == nil) || raised != stored {
+			t.Errorf("%v, want %s; stored: %v, level raised: %v", err, want, stored, raised)
+		}
+	}
+}
+
+func TestAFloatingAddressNeedsEveryManager(t *testing.T) {
+	for level, want := range map[int]int{cluster.Level2: 0, cluster.Level3: 1} {
+		c, s := newEdgeControl(t, level)
+		sw := *s.Snapshot().Swarm()
+		sw.Spec.Labels = map[string]string{"shoal.floating-address": "192.0.2.10"}
+
+		err := c.UpdateSwarm(t.Context(), sw.Version.Index, sw.Spec, control.RotateFlags{})
+		if got := s.Snapshot().Swarm().FloatingAddresses(); len(got) != want || (err == nil) != (want > 0) {
+			t.Errorf("level %d: %v, %v", level, got, err)
+		}
+	}
+}
