@@ -37,7 +37,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart web-tools browser screenshots lint check test soak chaos updates volumes flood upgrades picture edge aws networks bench cost debian packages cross from-source install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart web-tools browser screenshots lint check test soak chaos updates volumes flood upgrades picture edge aws sites networks bench cost debian packages cross from-source install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -188,6 +188,9 @@ bin/cfn/node_modules:
 aws: prereqs bin/cfn/node_modules build images ## dist/aws.yaml: AWS's validator (needs Node 20), and its machines on the lab
 	NODE_PATH=bin/cfn/node_modules node lab/awstest/template.test.js
 	SHOAL_REQUIRE_LAB=1 SHOAL_AWS_FULL=1 go test ./lab -run TestAWS -count=1 -v -timeout 30m
+
+sites: prereqs bin/bind9 build images ## two swarms behind one name, cut off in all directions; a floating address
+	SHOAL_REQUIRE_LAB=1 SHOAL_SITES=1 go test ./lab -run 'TestSitesUnderCuts|TestFloatingAddress' -count=1 -v -timeout 30m
 
 networks: prereqs build images ## 200 networks with 500 services, each on two of them
 	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m

@@ -29,6 +29,8 @@ import (
 // A page with the comment "machines: N" starts with N powered-off machines and a fake cloud with the commands "boot
 // ZONES FILE" and "terminate NAME". With ", each a swarm" they are booted first. With ", M with SSH" the first M run
 // sshd and no Shoal. See machine_test.go and ssh_test.go.
+//
+// A page with the comment "with a name server" gets bind9 on the client, and "terminate". See sites_test.go.
 type command struct {
 	line int
 	host int // 0 is the client
@@ -40,7 +42,7 @@ var (
 	prompt          = regexp.MustCompile(`^(node([0-9]+)|client)?\$ (.*)$`)
 	assignment      = regexp.MustCompile(`^([A-Z][A-Z0-9_]*)=(.*)$`)
 	machines        = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?(?:, ([0-9]+) with SSH)?`)
-	readOnlyCommand = regexp.MustCompile(`\b(ls|ps|inspect|explain|logs|info|curl|top --since|service schedule|service autoscale)\b`)
+	readOnlyCommand = regexp.MustCompile(`\b(ls|ps|inspect|explain|logs|info|curl|dig|top --since|service schedule|service autoscale)\b`)
 )
 
 // retryTimeout is how long a read-only command is retried.
@@ -323,6 +325,11 @@ func TestPages(t *testing.T) {
 			} else if m != nil && len(m[3]) > 0 {
 				count, _ := strconv.Atoi(string(m[3]))
 				tl.bootBare(count)
+			}
+
+			if bytes.Contains(text, []byte("<!-- with a name server -->")) {
+				t.Setenv("ZONE_KEY", tl.startZone())
+				t.Setenv("PATH", cloudCommands(t)+":"+os.Getenv("PATH"))
 			}
 
 			if err := runPage(t, tl.Lab, all); err != nil {
