@@ -32,7 +32,6 @@ func (tl *testLab) floatingHolder(ctx context.Context, hosts ...int) (holder int
 // waitFloating waits until exactly one of hosts, but not former, has the addresses and serves the client at them.
 func (tl *testLab) waitFloating(what string, former int, hosts ...int) (holder int) {
 	tl.t.Helper()
-	began := time.Now()
 	tl.waitFor(time.Minute, what, func(ctx context.Context) (err error) {
 		holder, err = tl.floatingHolder(ctx, hosts...)
 		if holder == 0 || holder == former {
@@ -41,7 +40,6 @@ func (tl *testLab) waitFloating(what string, former int, hosts ...int) (holder i
 		return tl.getFloating(lab.ClientNamespace)
 	})
 
-	tl.t.Logf("%s: node%d serves after %.1f s", what, holder, time.Since(began).Seconds())
 	return holder
 }
 
@@ -97,8 +95,10 @@ func TestFloatingAddress(t *testing.T) {
 
 	alive := []int{1, 2, 3}
 	for _, what := range []string{"the holder is lost", "the next holder is lost, and the quorum"} {
+		began := time.Now()
 		must(tl.Kill(t.Context(), holder))
 		alive = slices.DeleteFunc(alive, func(n int) bool { return n == holder })
 		holder = tl.waitFloating(what, holder, alive...)
+		t.Logf("%s: node%d serves after %.1f s", what, holder, time.Since(began).Seconds())
 	}
 }

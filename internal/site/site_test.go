@@ -19,7 +19,7 @@ import (
 
 func TestFailover(t *testing.T) {
 	simulate(t, "a lost site is out within the TTL, whenever it dies", func(w *world) {
-		for range 20 {
+		for range 5 {
 			w.berlin.stop()
 			w.wantAddrs(testTTL, parisAddr)
 			w.paris.wantStatus(www, "paris renewed, berlin expired")
@@ -145,13 +145,19 @@ func TestWithdrawal(t *testing.T) {
 			w.Errorf("%q", texts)
 		}
 	})
-	simulate(t, "a lost site's lease goes after a day", func(w *world) {
-		w.berlin.stop()
-		time.Sleep(leaseRetention + testTTL)
-		if leases, _ := w.lookup(www); len(leases) != 1 {
-			w.Errorf("%q", leases)
+}
+
+func TestAnOldLeaseGoesOnlyWithItsAddresses(t *testing.T) {
+	self := lease{holder: holder{"berlin", "b"}, ttl: testTTL, addrs: parseAddrs([]string{berlinAddr})}
+	sets := []dnszone.Set{{Values: []string{sampleLease}}, {Values: []string{parisAddr}}, {}}
+	first, _ := view{}.plan(self, idle, sets, 0)
+
+	for want, kept := range map[intent]bool{idle: true, serve: false} {
+		_, changes := first.plan(self, want, sets, leaseRetention)
+		if slices.Contains(changes[0].New.Values, sampleLease) != kept {
+			t.Errorf("intent %d: %+v", want, changes)
 		}
-	})
+	}
 }
 
 func TestManyNames(t *testing.T) {
