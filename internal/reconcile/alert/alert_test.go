@@ -42,7 +42,8 @@ func (f fixture) set(state swarm.NodeState, nodes ...string) {
 }
 
 func (f fixture) remove(o cluster.Object) {
-	if _, _, err := f.Store.Propose(f.Context(), []store.Group{{Changes: []store.Change{store.Delete(o)}}}); err != nil {
+	groups := []store.Group{{Changes: []store.Change{store.Delete(o)}}}
+	if _, _, err := f.Store.Propose(f.Context(), groups); err != nil {
 		f.Fatal(err)
 	}
 }
