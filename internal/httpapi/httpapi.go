@@ -115,6 +115,7 @@ func (a *api) routes() []route {
 	all = append(all, a.metricsRoutes()...)
 	all = append(all, a.logSearchRoutes()...)
 	all = append(all, a.schedulerRoutes()...)
+
 	all = append(all, a.alertRoutes()...)
 	all = append(all, a.edgeRoutes()...)
 	all = append(all, a.dnsRoutes()...)
