@@ -179,6 +179,7 @@ func TestFenceAroundANewService(t *testing.T) {
 
 		{label("shoal.http", "shop.test"), ""},
 		{label("shoal.dns", "shop.test"), `"shoal.dns"`},
+		{label("shoal.http", "*.shop.test"), "not limited"},
 		{label("shoal.http", "BANK.test/login"), "bank.test"},
 		{label("shoal.edge", "false") + "," + router("x", "rule", "Host(`bank.test`)"), "bank.test"},
 		{router("x", "rule", "Host(`shop.test`) || Path(`/login`)"), "not limited"},
