@@ -45,7 +45,8 @@ func isLocalVolume(m mount.Mount) bool {
 	}
 
 	driver := m.VolumeOptions.DriverConfig
-	return cmp.Or(driver.Name, "local") == "local" && len(driver.Options) == 0
+	onlyQuota := len(driver.Options) == 1 && driver.Options["size"] != ""
+	return cmp.Or(driver.Name, "local") == "local" && (len(driver.Options) == 0 || onlyQuota)
 }
 
 // HasVolumes reports, without expanding templates, whether a task with this spec may have [Mounts].

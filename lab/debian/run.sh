@@ -40,6 +40,8 @@ fi
 rm -rf $dir/share/*
 cp lab/debian/*.sh lab/debian/*.py $dir/share/
 CGO_ENABLED=0 go test -c -o $dir/share/overlay.test ./internal/network/overlay
+CGO_ENABLED=0 go test -tags debian -c -o $dir/share/ ./internal/agent/keeper ./cmd/containerd-shim-shoal-v1
+mke2fs -q -t ext4 -I 256 -O quota,project $dir/share/quota.img 64M
 mkdir $dir/share/shoal
 cp -r Makefile go.mod dist $dir/share/shoal/
 mkdir $dir/share/shoal/bin

@@ -26,3 +26,9 @@ shoal rm -f second >/dev/null
 check "its last user takes it along" "0 mounted" mounts
 nfs away --opt type=nfs --opt o=addr=192.0.2.7 --opt device=:/export
 check "a server that does not answer is named" "192.0.2.7 has not answered within 30s" shoal run --rm -v away:/data busybox:latest true
+
+# Project quotas and the freezer of cgroup v2, which a developer's kernel may lack.
+mkdir -p /quota && cp /share/quota.img /tmp/ && mount -o loop,prjquota /tmp/quota.img /quota
+check "a volume's size holds on each of its nodes" PASS /share/keeper.test -test.run Quota -keeper.dir /quota
+umount /quota
+check "the shim freezes a cgroup" PASS /share/containerd-shim-shoal-v1.test -test.run Cgroup2

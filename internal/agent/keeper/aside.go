@@ -99,7 +99,7 @@ func (r *role) recycleAside() error {
 		if r.copy.Version != nil || v.HandedOver.IsZero() {
 			continue
 		}
-		if err := r.saveLabels(v.Labels); err != nil {
+		if err := r.saveSettings(v.Settings); err != nil {
 			return err
 		}
 

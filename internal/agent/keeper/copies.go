@@ -152,6 +152,8 @@ func (rd *round) run(ctx context.Context) error {
 		if err := errors.Join(m.recycleAside(), m.checkRoom(ctx, rd.home)); err != nil {
 			return err
 		}
+
+		_ = m.prepareQuota(m.copy.Dir()) // see installCopy
 	}
 
 	_, err := catchUp(func() error { return rd.pullAll(ctx, request{Kind: kindLive}) })

@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"errors"
+	"flag"
 	"log/slog"
 	"net"
 	"net/http"
@@ -27,6 +28,9 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/pki"
 )
+
+// Syncing a disk would wait for other programs' writes.
+var nodesDir = flag.String("keeper.dir", "/dev/shm", "directory for the nodes' volumes")
 
 func must(t *testing.T, errs ...error) {
 	t.Helper()
@@ -75,6 +79,12 @@ type testNode struct {
 
 // newSwarm returns a swarm whose node a is the home of the volume db, which holds "1".
 func newSwarm(t *testing.T) *testSwarm {
+	s := newEmptySwarm(t)
+	s.addVolume("db")
+	return s
+}
+
+func newEmptySwarm(t *testing.T) *testSwarm {
 	t.Parallel()
 	ca, err := pki.NewAuthority(time.Now().Add(-time.Hour))
 	must(t, err)
@@ -83,7 +93,6 @@ func newSwarm(t *testing.T) *testSwarm {
 	s.a, s.b = s.newNode(ca, "a"), s.newNode(ca, "b")
 	s.a.start()
 	s.b.start()
-	s.addVolume("db")
 	return s
 }
 
@@ -95,7 +104,7 @@ func (s *testSwarm) newNode(ca *cluster.Authority, id string) *testNode {
 	identity, err := pki.NewIdentity(key, cert, ca.Cert)
 	must(s.t, err)
 
-	dir, err := os.MkdirTemp("/dev/shm", "keeper") // syncing a disk would wait for other programs' writes
+	dir, err := os.MkdirTemp(*nodesDir, "keeper")
 	must(s.t, err)
 	s.t.Cleanup(func() { os.RemoveAll(dir) })
 

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/tree"
+	"shoal.dev/shoal/internal/engine/volume"
 )
 
 // The files in a holding's directory.
@@ -32,8 +33,8 @@ type notes struct {
 	// Held is the last epoch in which the node was the home, and Left the last whose data it has put aside.
 	Held uint64 `json:",omitempty"`
 	Left uint64 `json:",omitempty"`
-	// Labels are those of the home's volume.
-	Labels map[string]string `json:",omitempty"`
+	// Settings are those of the home's volume.
+	volume.Settings
 }
 
 // holding is a node's part in one volume, for as long as it has any.

@@ -130,7 +130,7 @@ func (r *role) findData(stamp volume.Stamp) (volume.Info, error) {
 	case n.Held == r.Epoch:
 		return volume.Info{}, errMissing
 	case r.Epoch > 1:
-		if err := r.installCopy(n.Labels, stamp); err != nil {
+		if err := r.installCopy(n.Settings, stamp); err != nil {
 			return volume.Info{}, err
 		}
 	}
@@ -143,7 +143,7 @@ func (r *role) findData(stamp volume.Stamp) (volume.Info, error) {
 }
 
 // installCopy turns the copy into the volume. Another volume of that name is put aside.
-func (r *role) installCopy(labels map[string]string, stamp volume.Stamp) error {
+func (r *role) installCopy(settings volume.Settings, stamp volume.Stamp) error {
 	if err := r.lockCopy(r.ctx); err != nil {
 		return err
 	}
@@ -157,6 +157,12 @@ func (r *role) installCopy(labels map[string]string, stamp volume.Stamp) error {
 			r.Epoch, r.dir)
 	}
 
+	// A planned move has checked this. In a recovery, the data matters more than its limit.
+	if err := volume.SetQuota(r.copy.Dir(), settings.Quota); err != nil {
+		r.log.Warn("the volume loses its size limit", "error", err)
+		settings.Quota = ""
+	}
+
 	store := r.keeper.store
 	if other, err := store.Describe(r.Name); err == nil {
 		name, err := store.PutAside(other, time.Time{})
@@ -168,7 +174,7 @@ func (r *role) installCopy(labels map[string]string, stamp volume.Stamp) error {
 	}
 
 	r.copy = nil
-	return store.Install(filepath.Join(r.dir, copyDirName), r.Name, labels, stamp)
+	return store.Install(filepath.Join(r.dir, copyDirName), r.Name, settings, stamp)
 }
 
 // checkUsable returns why a task may not start with the home's data.

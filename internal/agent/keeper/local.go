@@ -117,14 +117,15 @@ func (r *role) restoreCopy() error {
 	}
 	defer os.RemoveAll(staging)
 
-	if err := r.keeper.cfg.Restore(r.ctx, r.Volume, staging); err != nil {
-		return err
-	}
-
 	if local, err := r.data(); err == nil {
-		if err := r.saveLabels(local.Labels); err != nil {
+		if err := r.saveSettings(local.Settings); err != nil {
 			return err
 		}
+	}
+
+	_ = r.prepareQuota(staging) // see installCopy
+	if err := r.keeper.cfg.Restore(r.ctx, r.Volume, staging); err != nil {
+		return err
 	}
 
 	// Without an epoch, it never passes for a copy of the home's data.

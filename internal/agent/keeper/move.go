@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/tree"
 )
@@ -26,7 +28,8 @@ func (r *role) receiveMove() {
 
 	for attempt := 1; ; attempt++ {
 		err := r.tryStep()
-		if err == nil || isFull(err) || attempt == maxMoveAttempts || r.Moving.Source != cluster.SourceHome {
+		lasting := isFull(err) || errdefs.IsInvalidArgument(err) || r.Moving.Source != cluster.SourceHome
+		if err == nil || lasting || attempt == maxMoveAttempts {
 			r.failMove(err)
 			return
 		}
@@ -148,7 +151,7 @@ func (r *role) pullForMove() (pause time.Duration, err error) {
 	if err == nil && r.copy.Version != nil && !r.keepsCopy() {
 		err = r.copy.Invalidate()
 	}
-	if err := errors.Join(err, r.checkRoom(r.ctx, home)); err != nil {
+	if err := errors.Join(err, r.checkRoom(r.ctx, home), r.prepareQuota(r.copy.Dir())); err != nil {
 		return 0, err
 	}
 

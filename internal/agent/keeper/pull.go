@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/tree"
+	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/link"
 )
 
@@ -140,15 +141,24 @@ func (r *role) describe(ctx context.Context, home http.RoundTripper, withSize bo
 		return d, err
 	}
 
-	return d, r.saveLabels(d.Labels)
+	return d, r.saveSettings(d.Settings)
 }
 
-func (r *role) saveLabels(labels map[string]string) error {
+func (r *role) saveSettings(s volume.Settings) error {
 	return r.updateNotes(func(n *notes) bool {
-		changed := !maps.Equal(n.Labels, labels)
-		n.Labels = labels
+		changed := !maps.Equal(n.Labels, s.Labels) || n.Quota != s.Quota
+		n.Settings = s
 		return changed
 	})
+}
+
+// prepareQuota lets the volume's quota, if it has one, apply to dir once that becomes its data.
+func (r *role) prepareQuota(dir string) error {
+	n, err := r.readNotes()
+	if err != nil || n.Quota == "" {
+		return err
+	}
+	return volume.PrepareQuota(dir)
 }
 
 // checkRoom refuses a first copy unless the disk has room for the volume and a fifth more. The copy must be locked.

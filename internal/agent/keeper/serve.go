@@ -53,8 +53,8 @@ type request struct {
 }
 
 type description struct {
-	Labels map[string]string
-	Size   int64
+	volume.Settings
+	Size int64
 	// Companions lists the IDs of the volumes that share containers with this one, directly or through others.
 	Companions []string
 }
@@ -172,7 +172,7 @@ func (r *role) serve(w http.ResponseWriter, hr *http.Request, puller string, req
 	defer cancel()
 
 	if req.Kind == kindDescribe {
-		d := description{Labels: local.Labels, Companions: r.keeper.companions(local)}
+		d := description{Settings: local.Settings, Companions: r.keeper.companions(local)}
 		if req.WithSize {
 			d.Size = r.measure(ctx)
 		}

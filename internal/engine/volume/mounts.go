@@ -255,7 +255,7 @@ func (s *Store) mountBacking(ctx context.Context, e *entry) error {
 		return nil
 	}
 
-	if len(e.Options) > 0 {
+	if e.hasBacking() {
 		if ok, err := isMounted(s.dataDir(e.Name)); err != nil || ok {
 			return err
 		}
@@ -264,7 +264,7 @@ func (s *Store) mountBacking(ctx context.Context, e *entry) error {
 	if _, err := os.Stat(s.dataDir(e.Name)); err != nil {
 		return ledger.Errorf(errdefs.ErrNotFound, "the directory of volume %s is missing: %s", e.Name, err)
 	}
-	if len(e.Options) == 0 {
+	if !e.hasBacking() {
 		return nil
 	}
 
@@ -354,8 +354,11 @@ func mountFromOptions(
 	return m, nil
 }
 
+// hasBacking reports whether the volume's options name a file system to mount.
+func (e *entry) hasBacking() bool { return len(e.Options) > 0 && e.Options[optionSize] == "" }
+
 // mayHaveBacking reports whether another file system may be mounted on the volume.
-func (e *entry) mayHaveBacking() bool { return len(e.Options) > 0 || e.damage != nil }
+func (e *entry) mayHaveBacking() bool { return e.hasBacking() || e.damage != nil }
 
 // unmountBacking undoes mountBacking. e.mu must be held.
 func (s *Store) unmountBacking(e *entry) error {
@@ -457,7 +460,7 @@ func (s *Store) seed(e *entry, src string) error {
 	if empty, err := isEmpty(data); err != nil || !empty {
 		return err
 	}
-	if len(e.Options) > 0 { // cannot rename across file systems
+	if e.hasBacking() { // cannot rename across file systems
 		return copyTree(data, src)
 	}
 
@@ -468,6 +471,9 @@ func (s *Store) seed(e *entry, src string) error {
 	defer os.RemoveAll(tmp)
 
 	staged := filepath.Join(tmp, dataDirName)
+	if err := errors.Join(os.Mkdir(staged, 0o755), SetQuota(staged, e.Options[optionSize])); err != nil {
+		return err
+	}
 	if err := copyTree(staged, src); err != nil {
 		return err
 	}

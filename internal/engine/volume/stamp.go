@@ -34,12 +34,19 @@ type Stamp struct {
 	HandedOver time.Time `json:"HandedOver,omitzero"`
 }
 
+// Settings holds the choices that move with a volume.
+type Settings struct {
+	Labels map[string]string `json:",omitempty"`
+	// Quota is the option "size".
+	Quota string `json:",omitempty"`
+}
+
 // Info describes a volume to the code that copies it.
 type Info struct {
 	Stamp
-	Name   string
-	Dir    string
-	Labels map[string]string
+	Settings
+	Name string
+	Dir  string
 	// External is set if its options mount another file system.
 	External bool
 	// Users lists the containers that refer to it, running or not.
@@ -87,8 +94,8 @@ func (s *Store) infoLocked(e *entry) Info {
 		Stamp:    e.Stamp,
 		Name:     e.Name,
 		Dir:      s.dataDir(e.Name),
-		Labels:   e.Labels,
-		External: len(e.Options) > 0,
+		Settings: Settings{Labels: e.Labels, Quota: e.Options[optionSize]},
+		External: e.hasBacking(),
 		Users:    slices.Collect(maps.Keys(e.users)),
 	}
 }
@@ -273,8 +280,8 @@ func isPlainDir(dir string) bool {
 	return statErr == nil && err == nil && info.IsDir() && !mounted
 }
 
-// Install turns dir, whose subdirectory _data is on the disk, into a volume. The name must be free.
-func (s *Store) Install(dir, name string, labels map[string]string, stamp Stamp) error {
+// Install turns dir, whose subdirectory _data is on the disk and has any quota, into a volume. The name must be free.
+func (s *Store) Install(dir, name string, settings Settings, stamp Stamp) error {
 	if !validName.MatchString(name) {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "%q is not a valid name of a volume", name)
 	}
@@ -282,9 +289,13 @@ func (s *Store) Install(dir, name string, labels map[string]string, stamp Stamp)
 	e := newEntry(record{
 		Name:    name,
 		Created: time.Now().UTC(),
-		Labels:  labels,
+		Labels:  settings.Labels,
 		Stamp:   stamp,
 	})
+	if settings.Quota != "" {
+		e.Options = map[string]string{optionSize: settings.Quota}
+	}
+
 	err := errors.Join(os.Chmod(dir, 0o701), recordFormat.Write(filepath.Join(dir, recordFileName), e.record))
 	if err != nil {
 		return err

@@ -32,7 +32,7 @@ func newCopy(t *testing.T) (*Store, string) {
 }
 
 func installAndPutAside(t *testing.T, s *Store, dir string) {
-	if err := s.Install(dir, "db", nil, Stamp{ID: "v", Epoch: 2, Closed: true}); err != nil {
+	if err := s.Install(dir, "db", Settings{}, Stamp{ID: "v", Epoch: 2, Closed: true}); err != nil {
 		t.Fatal(err)
 	}
 	if name, err := s.PutAside(s.Stamped()[0], time.Now()); name != "db@2" || err != nil {

@@ -30,7 +30,7 @@ func (s *Store) Usage(ctx context.Context) *volume.DiskUsage {
 		s.mu.Unlock()
 
 		size := int64(-1)
-		if len(e.Options) == 0 {
+		if !e.hasBacking() {
 			size = int64(s.diskSize(e))
 		}
 

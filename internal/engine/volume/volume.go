@@ -187,11 +187,19 @@ func validateCreate(r volume.CreateRequest) error {
 			"volume name is too long: it has %d characters, the maximum is %d", len(r.Name), maxNameLen)
 	}
 
+	if size, ok := r.DriverOpts[optionSize]; ok {
+		if _, err := parseSize(size); err != nil {
+			return createError(errdefs.ErrInvalidArgument, "%s", err)
+		}
+		if len(r.DriverOpts) > 1 {
+			return createError(errdefs.ErrInvalidArgument, `"size" goes with no other option; a tmpfs takes o=size=…`)
+		}
+
+		return nil
+	}
+
 	needs := map[string][]string{"type": {"device"}, "device": {"type"}, "o": {"type", "device"}}
 	for _, k := range slices.Sorted(maps.Keys(r.DriverOpts)) {
-		if k == "size" {
-			return createError(errdefs.ErrInvalidArgument, "quota size requested but no quota support")
-		}
 		if needs[k] == nil {
 			return createError(errdefs.ErrInvalidArgument, "invalid option: %q", k)
 		}
@@ -293,6 +301,9 @@ func (s *Store) dropEntry(e *entry) {
 
 // createDir atomically creates the volume's directory.
 func (s *Store) createDir(rec *record) (err error) {
+	if s.dir == "" && rec.Options[optionSize] != "" {
+		return errNoQuota
+	}
 	if s.dir == "" {
 		return nil
 	}
@@ -314,6 +325,9 @@ func (s *Store) createDir(rec *record) (err error) {
 		return err
 	}
 	if err := os.Chmod(filepath.Join(tmp, dataDirName), 0o755); err != nil { // override the umask
+		return err
+	}
+	if err := SetQuota(filepath.Join(tmp, dataDirName), rec.Options[optionSize]); err != nil {
 		return err
 	}
 

@@ -124,7 +124,8 @@ func (src *sourceSwarm) volumes() []string {
 func (src *sourceSwarm) unpinnedWithVolumes() []string {
 	isLocal := func(m mount.Mount) bool {
 		o := m.VolumeOptions
-		hasOptions := o != nil && o.DriverConfig != nil && len(o.DriverConfig.Options) > 0
+		hasOptions := o != nil && o.DriverConfig != nil &&
+			len(o.DriverConfig.Options) > 0 && o.DriverConfig.Options["size"] == ""
 		return m.Type == mount.TypeVolume && m.Source != "" && !hasOptions
 	}
 	pins := regexp.MustCompile(`^\s*node\.(id|hostname)\s*==`).MatchString
