@@ -144,6 +144,10 @@ Resources:
     Type: AWS::EC2::SecurityGroupIngress
     Properties:
       {GroupId: !Ref Machines, SourceSecurityGroupId: !Ref Machines, IpProtocol: udp, FromPort: 7946, ToPort: 7946}
+  VolumePort:
+    Type: AWS::EC2::SecurityGroupIngress
+    Properties:
+      {GroupId: !Ref Machines, SourceSecurityGroupId: !Ref Machines, IpProtocol: tcp, FromPort: 7946, ToPort: 7946}
 
   ManagerRole:
     Type: AWS::IAM::Role

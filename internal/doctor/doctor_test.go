@@ -111,7 +111,7 @@ func TestAllIsWell(t *testing.T) {
 	}
 
 	want := []string{
-		"kernel", "cgroups", "runc", "nft", "port 2377/tcp", "port 4789/udp", "encryption",
+		"kernel", "cgroups", "runc", "nft", "port 2377/tcp", "port 4789/udp", "copies", "encryption",
 		"firewall", "ip_forward", "bridge-nf-call", "conntrack", "MTU", "clock", "disk",
 	}
 	if !slices.Equal(checks, want) || r.Failed() {
@@ -223,6 +223,9 @@ func TestFindings(t *testing.T) {
 		},
 			want: Finding{"encryption", Warning, "7946/udp is held by process serf (7): tasks on encrypted networks go to other nodes",
 				"ss -lunp 'sport = :7946'"}},
+		"another one's port of copies": {host: func(h *Host) {
+			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process serf (7)", true }
+		}, want: Finding{"copies", Warning, "7946/tcp is held by process serf (7)", "ss -ltnp 'sport = :7946'"}},
 		"no encryption": {
 			facts: func(f *Facts) { f.EncryptionProblem = "no /dev/net/tun" },
 			want:  Finding{"encryption", Warning, "go to other nodes: no /dev/net/tun", "modprobe wireguard"},

@@ -296,3 +296,17 @@ func TestRestoreAtHome(t *testing.T) {
 	s.a.wantContent("db", "restored")
 	s.a.wantContent("db@1", "1")
 }
+
+func TestProgress(t *testing.T) {
+	s := newSwarm(t)
+	s.a.write("db", strings.Repeat("x", 1e5))
+	if p := s.a.keeper.Progress(t.Context(), true); len(p) != 1 || p[0].Size < 1e5 {
+		t.Errorf("the home says %+v", p)
+	}
+
+	s.beginMove(s.b, cluster.SourceHome)
+	s.b.waitReport("b has caught up", caughtUp)
+	if p := s.b.keeper.Progress(t.Context(), false); len(p) != 1 || p[0].Received < 1e5 {
+		t.Errorf("the target says %+v", p)
+	}
+}

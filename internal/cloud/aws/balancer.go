@@ -34,7 +34,7 @@ const (
 )
 
 // machinePorts belong to sshd and the swarm, and never get a listener.
-var machinePorts = []string{"22/tcp", "2377/tcp", "4789/udp", "7946/udp"}
+var machinePorts = []string{"22/tcp", "2377/tcp", "4789/udp", "7946/tcp", "7946/udp"}
 
 // listener is a wanted listener, with a target group of its own.
 type listener struct {
