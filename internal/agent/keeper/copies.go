@@ -2,16 +2,12 @@ package keeper
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"net/http"
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/engine/tree"
 )
 
 // quietFailures is the number of failed copies in a row that are not reported. The home may be a moment behind.
@@ -70,7 +66,7 @@ func (r *role) untilDue() time.Duration {
 }
 
 // renewCopy copies the volume and its companions as they are at one moment.
-func (r *role) renewCopy() (err error) {
+func (r *role) renewCopy() error {
 	home, disconnect := r.connect()
 	defer disconnect()
 
@@ -79,40 +75,26 @@ func (r *role) renewCopy() (err error) {
 		return err
 	}
 
-	ctx, cancel := context.WithCancel(r.ctx)
-	defer cancel()
+	return r.withRound(home, members, func(ctx context.Context, rd *round) error {
+		if r.untilDue() > 0 { // a companion's round has done it
+			return nil
+		}
 
-	for _, m := range members {
-		defer context.AfterFunc(m.ctx, cancel)()
-		if err := m.lockCopy(ctx); err != nil {
+		if err := r.keeper.copying.lock(ctx); err != nil {
 			return err
 		}
-		defer m.unlockCopy()
+		defer r.keeper.copying.unlock()
 
-		if m.ctx.Err() != nil { // the copy may belong to a move by now
-			return errNotReady
+		err := rd.copyRunning(ctx)
+		for _, m := range members {
+			err = errors.Join(err, m.abortPasses(err))
 		}
-	}
 
-	if r.untilDue() > 0 { // a companion's round has done it
-		return nil
-	}
-
-	if err := r.keeper.copying.lock(ctx); err != nil {
 		return err
-	}
-	defer r.keeper.copying.unlock()
-
-	round := round{home: home, members: members, passes: make([]tree.Pass, len(members))}
-	err = round.run(ctx)
-	for _, m := range members {
-		err = errors.Join(err, m.abortPasses(err))
-	}
-
-	return err
+	})
 }
 
-// findMembers returns the roles for this volume and for the companions that the node copies, in the order of locking.
+// findMembers returns the roles for this volume and for the companions that the node copies.
 func (r *role) findMembers(home http.RoundTripper) (members []*role, err error) {
 	d, err := r.describe(r.ctx, home, false)
 	if err != nil {
@@ -137,65 +119,4 @@ func (r *role) findMembers(home http.RoundTripper) (members []*role, err error) 
 	}
 
 	return members, nil
-}
-
-// round brings locked copies from one home to a common version.
-type round struct {
-	home    http.RoundTripper
-	members []*role
-	passes  []tree.Pass // the last of each member
-	at      time.Time   // when they were requested
-}
-
-func (rd *round) run(ctx context.Context) error {
-	for _, m := range rd.members {
-		if err := errors.Join(m.recycleAside(), m.checkRoom(ctx, rd.home)); err != nil {
-			return err
-		}
-
-		_ = m.prepareQuota(m.copy.Dir()) // see installCopy
-	}
-
-	_, err := catchUp(func() error { return rd.pullAll(ctx, request{Kind: kindLive}) })
-	if err == nil && slices.ContainsFunc(rd.passes, func(p tree.Pass) bool { return !p.Consistent }) {
-		err = rd.pullAll(ctx, request{Kind: kindFrozen, Round: rand.Text(), Members: len(rd.members)})
-	}
-	if errorText(err) == errFreezeTooShort.Error() { // it has travelled as text
-		return errFreezeTooShort
-	}
-	if err != nil {
-		return err
-	}
-
-	for i, m := range rd.members {
-		if err := m.copy.Commit(tree.Version{Epoch: m.Epoch, At: rd.at, Size: rd.passes[i].Size}); err != nil {
-			return err
-		}
-	}
-
-	for _, m := range rd.members {
-		if err := m.copy.Settle(ctx); err != nil {
-			return err
-		}
-
-		m.updateReport(func(report *cluster.VolumeReport) { report.CopyErr = "" })
-	}
-
-	return nil
-}
-
-func (rd *round) pullAll(ctx context.Context, req request) error {
-	g, ctx := errgroup.WithContext(ctx)
-	for i, m := range rd.members {
-		if i == 0 {
-			rd.at = m.keeper.cfg.Now().UTC()
-		}
-
-		g.Go(func() (err error) {
-			rd.passes[i], err = m.pull(ctx, rd.home, req)
-			return err
-		})
-	}
-
-	return g.Wait()
 }

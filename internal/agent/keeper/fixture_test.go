@@ -189,8 +189,9 @@ func (s *testSwarm) addVolume(name string) {
 }
 
 func (s *testSwarm) beginMove(to *testNode, source cluster.MoveSource) {
+	id := cluster.NewID()
 	s.update(func(v *cluster.Volume) {
-		v.Moving = &cluster.VolumeMove{ID: cluster.NewID(), To: to.cfg.NodeID, Source: source, Step: cluster.StepCopying}
+		v.Moving = &cluster.VolumeMove{ID: id, To: to.cfg.NodeID, Source: source, Step: cluster.StepCopying}
 	})
 }
 

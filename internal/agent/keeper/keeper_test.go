@@ -196,6 +196,24 @@ func TestVolumesOfOneContainerFreezeTogether(t *testing.T) {
 	s.b.wantContent("_copies/wal/copy", "frozen")
 }
 
+func TestHalfALastStepChangesNoCopy(t *testing.T) {
+	s := newSwarm(t)
+	s.addVolume("wal")
+	must(t, s.a.run("task", "wal")) // the home refuses the last pass of this one
+	s.copyToB(time.Hour)
+	s.a.write("db", "2")
+
+	s.beginMove(s.b, cluster.SourceHome)
+	s.update(func(v *cluster.Volume) { v.Moving.Step = cluster.StepLast })
+	waitFor(t, "the last step has failed", func() bool {
+		r, err := s.b.keeper.currentRole("db")
+		return err == nil && strings.Contains(errorText(r.tryStep()), "still uses volume wal")
+	})
+
+	s.move(s.b, cluster.SourceCopy)
+	s.b.wantContent("db", "1")
+}
+
 func TestFailedFreezeKeepsTheCopyBefore(t *testing.T) {
 	s := newSwarm(t)
 	s.copyToB(time.Hour)

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -64,6 +65,12 @@ func (r *role) checkNameFree() error {
 }
 
 func (r *role) tryStep() (err error) {
+	if r.Moving.Source == cluster.SourceHome && r.atLastStep() {
+		if err := r.pullLast(); err != nil {
+			return err
+		}
+	}
+
 	if err := r.lockCopy(r.ctx); err != nil {
 		return err
 	}
@@ -71,7 +78,7 @@ func (r *role) tryStep() (err error) {
 
 	var pause time.Duration
 	switch {
-	case r.hasFinalCopy(): // from before a restart. The managers may rely on it already.
+	case r.hasFinalCopy(): // the managers may rely on it already
 	case r.Moving.Source == cluster.SourceHome:
 		pause, err = r.pullForMove()
 	case r.Moving.Source == cluster.SourceCopy:
@@ -126,20 +133,10 @@ func (r *role) finalizeCopy() error {
 	return r.copy.Relabel(r.finalVersion(*r.copy.Version))
 }
 
-// pullForMove pulls the passes of the current step, and estimates how long the last step will take.
+// pullForMove pulls passes while the tasks run, and estimates how long the last step will take.
 func (r *role) pullForMove() (pause time.Duration, err error) {
 	home, disconnect := r.connect()
 	defer disconnect()
-
-	if r.atLastStep() {
-		at := r.keeper.cfg.Now().UTC()
-		p, err := r.pull(r.ctx, home, request{Kind: kindLast})
-		if err != nil {
-			return 0, err
-		}
-
-		return 0, r.copy.Commit(r.finalVersion(tree.Version{Epoch: r.Epoch, At: at, Size: p.Size}))
-	}
 
 	if _, err := r.describe(r.ctx, home, false); err != nil { // give up nothing for a home that does not respond
 		return 0, err
@@ -159,4 +156,26 @@ func (r *role) pullForMove() (pause time.Duration, err error) {
 		_, err := r.pull(r.ctx, home, request{Kind: kindLive})
 		return err
 	})
+}
+
+// pullLast completes the copies of all volumes that the move brings from this home.
+func (r *role) pullLast() error {
+	var members []*role
+	for id, v := range r.keeper.assignments() {
+		if v.Home != r.Home || v.Moving == nil || v.Moving.ID != r.Moving.ID {
+			continue
+		}
+
+		m, err := r.keeper.currentRole(id)
+		if err != nil || !m.isTarget() || !m.atLastStep() {
+			return errNotReady
+		}
+
+		members = append(members, m)
+	}
+
+	home, disconnect := r.connect()
+	defer disconnect()
+
+	return r.withRound(home, members, func(ctx context.Context, rd *round) error { return rd.copyStopped(ctx) })
 }
