@@ -17,12 +17,13 @@ const maxMoveAttempts = 25
 
 // receiveMove does the target's part in the current step of a move.
 func (r *role) receiveMove() {
-	if r.currentReport().Move != r.Moving.ID {
+	done := r.currentReport().Done
+	if done == "" {
 		r.received.Store(0)
 	}
 
 	err := r.checkNameFree()
-	if err != nil || r.Moving.Step == cluster.StepStopping {
+	if err != nil || r.Moving.Step == cluster.StepStopping || r.Moving.Step == done {
 		r.failMove(err)
 		return
 	}

@@ -103,7 +103,12 @@ func (rd *round) commit(ctx context.Context) error {
 }
 
 func (rd *round) pullAll(ctx context.Context, req request) error {
-	g, ctx := errgroup.WithContext(ctx)
+	// Frozen passes wait for each other. Others go on if one fails, because a pass that is cut costs a survey.
+	g := new(errgroup.Group)
+	if req.Kind == kindFrozen {
+		g, ctx = errgroup.WithContext(ctx)
+	}
+
 	for i, m := range rd.members {
 		if i == 0 {
 			rd.at = m.keeper.cfg.Now().UTC()
