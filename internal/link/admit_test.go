@@ -19,7 +19,15 @@ func TestANodeIsRemovedWhileItConnects(t *testing.T) {
 		return nil
 	}})
 
-	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
+	l, err := Dial(t.Context(), srv.Addr().String(), DialConfig{Identity: s.worker("w1"), Log: discardLog})
+	if err != nil && removed.Load() {
+		return // the manager was quicker
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+
 	if resp, err := l.Client().Get("http://peer/"); err == nil {
 		resp.Body.Close()
 		t.Error("the removed node was served")
