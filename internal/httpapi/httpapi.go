@@ -102,6 +102,7 @@ func (a *api) routes() []route {
 	all = append(all, a.imageRoutes()...)
 	all = append(all, a.buildRoutes()...)
 	all = append(all, a.volumeRoutes()...)
+
 	all = append(all, a.swarmVolumeRoutes()...)
 	all = append(all, a.upgradeRoutes()...)
 	all = append(all, a.swarmRoutes()...)
