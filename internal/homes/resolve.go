@@ -234,7 +234,11 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 	}
 
 	home := Hostname(snap, v.Home)
+	namesake := findNamesake(snap, home)
 	switch _, member := store.Get[*cluster.Node](snap, v.Home); {
+	case !IsUp(snap, v.Home) && namesake != "":
+		return fmt.Sprintf("was on an earlier node named %s. If it is still there: shoal volume adopt %s %s. Or %s",
+			home, namesake, v.Name, wayOut)
 	case !member:
 		return fmt.Sprintf("was on %s, which has left the swarm. To %s", home, wayOut)
 	case v.HomeReport().Missing:
@@ -242,4 +246,15 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 	}
 
 	return fmt.Sprintf("is on %s, which is down. Wait for it, or %s", home, wayOut)
+}
+
+// findNamesake returns the ID of a node that is up and has the hostname, or "". A machine is a new node after it has
+// joined again or restored the swarm.
+func findNamesake(snap *store.Snapshot, hostname string) string {
+	for n := range store.List[*cluster.Node](snap) {
+		if n.Description.Hostname == hostname && IsUp(snap, n.ID) {
+			return n.ID
+		}
+	}
+	return ""
 }

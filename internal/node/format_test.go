@@ -224,6 +224,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Secret](snap, add)
 	addAll[*cluster.SecretData](snap, add)
 	addAll[*cluster.Config](snap, add)
+	addAll[*cluster.Volume](snap, add)
 	addAll[*cluster.Alert](snap, add)
 	addAll[*cluster.AlertRule](snap, add)
 	addAll[*cluster.Receiver](snap, add)

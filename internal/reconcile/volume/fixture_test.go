@@ -25,7 +25,7 @@ type fixture struct{ *plantest.Swarm }
 
 type option = func(*cluster.Service)
 
-func newFixture(t *testing.T, nodes ...string) fixture {
+func newFixture(t testing.TB, nodes ...string) fixture {
 	f := fixture{plantest.New(t)}
 	f.Put(&cluster.Swarm{Level: cluster.Level3})
 	f.join(nodes...)

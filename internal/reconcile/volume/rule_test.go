@@ -132,6 +132,18 @@ func TestDataOutlastsItsServiceAndItsNode(t *testing.T) {
 	f.wantWaiting("renamed", 0, "its data")
 }
 
+func TestAMachineThatJoinsAgain(t *testing.T) {
+	f := newDatabase(t)
+	f.Node("a2", func(n *cluster.Node) { n.Description.Hostname = "a" })
+	f.deploy("ballast", 3, constraint("node.id==a2"))
+	f.setState("a", swarm.NodeStateDown)
+	f.wantWaiting("db", 1, "shoal volume adopt a2 data")
+
+	f.Put(&cluster.Volume{ID: f.NewID(), Name: "data", Home: "a2"})
+	f.remove(f.volume())
+	f.wantOn("db", "a2")
+}
+
 func TestAFailedStartBindsNobody(t *testing.T) {
 	f := newFixture(t, "a")
 	f.Service("db", 1, mounts("data"), label(cluster.LabelData, cluster.DataFollow))

@@ -180,7 +180,7 @@ func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (d
 	names, first := strings.Join(list, ", "), volumes[0]
 	switch {
 	case isThis(first.LastMove) && first.LastMove.Err != "":
-		return true, fmt.Errorf("the data of %s stays as it was on %s: %s", names, first.Home, first.LastMove.Err)
+		return true, fmt.Errorf("the data of %s stays as it was on %s (%s)", names, first.Home, first.LastMove.Err)
 	case isThis(first.LastMove):
 		fmt.Fprintf(w.cli.Out(), "The data of %s is on %s now.\n", names, first.LastMove.Node)
 		return true, nil

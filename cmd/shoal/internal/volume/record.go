@@ -35,6 +35,7 @@ Each option is also a label of the volume, such as shoal.copies=1.
 --recover-after has a price. So that two nodes never write at once, the
 volume's containers freeze when their node has not reached a majority of the
 managers for 30 seconds, even if nothing else is wrong with it.`
+	update.Use = "update [OPTIONS] VOLUME"
 	update.Args = cli.ExactArgs(1)
 	for _, s := range settingFlags {
 		update.Flags().String(flagName(s.label), "", s.usage)

@@ -41,8 +41,8 @@ func TestOnlyYesConfirms(t *testing.T) {
 
 func TestAMoveThatDidNotCompleteFailsTheCommand(t *testing.T) {
 	for want, last := range map[string]cluster.VolumeMove{
-		"stays as it was on a: no room": {ID: "mine", Err: "no room"},
-		"no longer on record":           {ID: "another"},
+		"stays as it was on a (no room)": {ID: "mine", Err: "no room"},
+		"no longer on record":            {ID: "another"},
 	} {
 		all := []cluster.VolumeStatus{{Home: "a", LastMove: &cluster.MoveStatus{VolumeMove: last}}}
 		done, err := (&moveWatcher{id: "mine"}).report(t.Context(), all)
