@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/homes"
 	"shoal.dev/shoal/internal/reconcile/plantest"
+	"shoal.dev/shoal/internal/reconcile/volume"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -243,5 +244,20 @@ func TestAReturningHomeEndsARecovery(t *testing.T) {
 	f.wantOn("db", "a")
 	if v := f.volume(); !v.GrantsLease("a", 1) {
 		t.Errorf("%+v", v)
+	}
+}
+
+func TestOnlyAFirstCopyTriggersAPlan(t *testing.T) {
+	f := newDatabase(t, protected("1", ""))
+	for pass, want := range []int{1, 0} {
+		e := store.Event{Kind: cluster.KindVolume, Old: f.volume()}
+		f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: time.Unix(int64(pass), 0)})
+		reported := *f.volume()
+		reported.Version = e.Old.GetMeta().Version // a node's report writes only the state part
+		e.New = &reported
+
+		if keys := (volume.Planner{}).Keys(f.Store.Snapshot(), e); len(keys) != want {
+			t.Errorf("pass %d: keys %q", pass, keys)
+		}
 	}
 }

@@ -7,6 +7,8 @@
 package volume
 
 import (
+	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -32,10 +34,27 @@ func (Planner) AllKeys(*store.Snapshot) []reconcile.Key { return []reconcile.Key
 
 // Keys triggers a plan for a change to a volume, a node, the swarm, or a service or task with volumes.
 func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
+	if isRoutineReport(e) {
+		return nil
+	}
 	if affectsVolumes(e.Old) || affectsVolumes(e.New) {
 		return []reconcile.Key{key}
 	}
 	return nil
+}
+
+// isRoutineReport reports whether an event only updates sizes and the times of copies, as every pass does.
+func isRoutineReport(e store.Event) bool {
+	old, _ := e.Old.(*cluster.Volume)
+	v, _ := e.New.(*cluster.Volume)
+	if old == nil || v == nil || old.Version != v.Version {
+		return false
+	}
+
+	return maps.EqualFunc(old.Reports, v.Reports, func(a, b cluster.VolumeReport) bool {
+		a.Size, a.CopiedAt = b.Size, b.CopiedAt
+		return reflect.DeepEqual(a, b)
+	})
 }
 
 func affectsVolumes(o cluster.Object) bool {
