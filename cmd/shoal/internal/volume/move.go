@@ -123,19 +123,19 @@ func recoveryQuestion(v *cluster.VolumeStatus) string {
 }
 
 // runMove starts a move of any source and, unless detach is set, follows it to its end.
-func runMove(ctx context.Context, cli command.Cli, action string, req cluster.VolumeRequest, detach bool) error {
+func runMove(ctx context.Context, dockerCLI command.Cli, action string, req cluster.VolumeRequest, detach bool) error {
 	if detach {
-		return postAndEcho(ctx, cli, action, req)
+		return postAndEcho(ctx, dockerCLI, action, req)
 	}
 
-	id, err := post(ctx, cli, action, req)
+	id, err := post(ctx, dockerCLI, action, req)
 	if err != nil {
 		return err
 	}
 
-	w := &moveWatcher{cli: cli, id: id}
+	w := &moveWatcher{cli: dockerCLI, id: id}
 	for lastResponse := time.Now(); ; {
-		all, err := fetchVolumes(ctx, cli, "")
+		all, err := fetchVolumes(ctx, dockerCLI, "")
 		switch {
 		case err == nil:
 			lastResponse = time.Now()
@@ -143,7 +143,7 @@ func runMove(ctx context.Context, cli command.Cli, action string, req cluster.Vo
 				return err
 			}
 		case ctx.Err() != nil, time.Since(lastResponse) > outageTimeout:
-			fmt.Fprintln(cli.Err(), "The move goes on: see shoal volume ls --swarm")
+			fmt.Fprintln(dockerCLI.Err(), "The move goes on: see shoal volume ls --swarm")
 			return err
 		}
 

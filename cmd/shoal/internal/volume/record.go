@@ -64,12 +64,12 @@ managers for 30 seconds, even if nothing else is wrong with it.`
 }
 
 // postAndEcho sends a request and prints the volume's name, as Docker's commands do.
-func postAndEcho(ctx context.Context, cli command.Cli, action string, req cluster.VolumeRequest) error {
-	if _, err := post(ctx, cli, action, req); err != nil {
+func postAndEcho(ctx context.Context, dockerCLI command.Cli, action string, req cluster.VolumeRequest) error {
+	if _, err := post(ctx, dockerCLI, action, req); err != nil {
 		return err
 	}
 
-	fmt.Fprintln(cli.Out(), req.Volume)
+	fmt.Fprintln(dockerCLI.Out(), req.Volume)
 	return nil
 }
 
@@ -86,13 +86,13 @@ mounts this name and has no data of its own goes to that node.`,
 	}
 }
 
-func runAdopt(ctx context.Context, cli command.Cli, req cluster.VolumeRequest) error {
-	known, err := fetchVolumes(ctx, cli, "")
+func runAdopt(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeRequest) error {
+	known, err := fetchVolumes(ctx, dockerCLI, "")
 	if err != nil {
 		return err
 	}
 
-	api, err := daemon.NewClient(cli.Client(), daemon.HeaderNode, req.Node)
+	api, err := daemon.NewClient(dockerCLI.Client(), daemon.HeaderNode, req.Node)
 	if err != nil {
 		return err
 	}
@@ -101,13 +101,13 @@ func runAdopt(ctx context.Context, cli command.Cli, req cluster.VolumeRequest) e
 	if _, err := api.VolumeInspect(ctx, req.Volume, client.VolumeInspectOptions{}); err != nil {
 		return fmt.Errorf("looking for volume %s on node %s: %w", req.Volume, req.Node, err)
 	}
-	if err := postAndEcho(ctx, cli, "adopt", req); err != nil {
+	if err := postAndEcho(ctx, dockerCLI, "adopt", req); err != nil {
 		return err
 	}
 
 	for _, v := range known {
 		if v.Name == req.Volume && len(v.UsedBy) > 0 {
-			fmt.Fprintf(cli.Err(), "%s keeps to its data on %s until you run: shoal volume forget %s\n",
+			fmt.Fprintf(dockerCLI.Err(), "%s keeps to its data on %s until you run: shoal volume forget %s\n",
 				v.UsedBy[0], v.Home, v.ID)
 		}
 	}
@@ -148,8 +148,8 @@ be recovered.`,
 }
 
 // CheckVacated returns an error if the node is still the home of volumes. A drain moves only data that tasks need.
-func CheckVacated(ctx context.Context, cli command.Cli, nodeID string) error {
-	all, err := fetchVolumes(ctx, cli, "")
+func CheckVacated(ctx context.Context, dockerCLI command.Cli, nodeID string) error {
+	all, err := fetchVolumes(ctx, dockerCLI, "")
 	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
 		return nil // this daemon keeps no track of volumes
 	}
