@@ -92,11 +92,15 @@ func TestFloatingAddress(t *testing.T) {
 	must(tl.Freeze(frozen))
 	holder = tl.waitFloating("the holder's daemon hangs", frozen, 1, 2, 3)
 	must(tl.Thaw(frozen))
+	tl.waitFor(time.Minute, "the thawed manager follows", func(ctx context.Context) error {
+		_, err := tl.Shoal(ctx, frozen, "swarm", "update", "--task-history-limit", "4")
+		return err
+	})
 
 	alive := []int{1, 2, 3}
 	for _, what := range []string{"the holder is lost", "the next holder is lost, and the quorum"} {
 		began := time.Now()
-		must(tl.Kill(t.Context(), holder))
+		must(tl.Cut(t.Context(), holder))
 		alive = slices.DeleteFunc(alive, func(n int) bool { return n == holder })
 		holder = tl.waitFloating(what, holder, alive...)
 		t.Logf("%s: node%d serves after %.1f s", what, holder, time.Since(began).Seconds())
