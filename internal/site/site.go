@@ -80,7 +80,7 @@ func (p *Publisher) OpenZone(spec cluster.DNSZoneSpec) (dnszone.Provider, error)
 	case spec.Provider == cluster.ProviderWebhook:
 		return webhook.New(spec.Server), nil
 	case p.Route53 == nil:
-		return nil, errors.New(`provider route53 needs managers at AWS, with the key "cloud" in daemon.json`)
+		return nil, errors.New(`provider route53 needs the key "cloud" in the managers' daemon.json`)
 	}
 	return p.Route53(spec.Name, spec.Server), nil
 }
