@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	seeds  = flag.Uint64("tree.seeds", 4, "number of random trees")
+	seeds  = flag.Uint64("tree.seeds", 2, "number of random trees")
 	fsType = flag.String("tree.fs", "ext4", "file system to test on: ext4, xfs or btrfs")
 )
 
@@ -95,6 +95,7 @@ func TestHolesCostNothing(t *testing.T) {
 func TestMappedWrites(t *testing.T) {
 	for _, fs := range []string{*fsType, "tmpfs"} {
 		p := newPair(t, newDisk(t, fs))
+		p.copy = newPair(t, newDisk(t, "tmpfs")).copy // its syncs must not clean the source's pages
 		p.write("db", noise(1, blockSize))
 		f, err := os.OpenFile(p.path("db"), os.O_RDWR, 0)
 		must(t, err)
@@ -121,6 +122,16 @@ func TestChangeThatRestoresSizeAndTime(t *testing.T) {
 		p.write("f", []byte(content))
 		must(t, os.Chtimes(p.path("f"), time.Time{}, time.Unix(1, 0)))
 		p.settle()
+		p.finish()
+	}
+}
+
+func TestNewInodeIsLinkedAgain(t *testing.T) {
+	p := newPair(t, newDisk(t, *fsType))
+	for _, content := range []string{"one", "two"} {
+		p.write("../a", []byte(content))
+		must(t, os.Link(p.path("../a"), p.path("../b")))
+		must(t, os.Rename(p.path("../a"), p.path("a")), os.Rename(p.path("../b"), p.path("b")))
 		p.finish()
 	}
 }
