@@ -41,10 +41,18 @@ func (s *Sender) sendHTTP(ctx context.Context, target string, m *message) (strin
 
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
+		// Errors quote a malformed response, in which a server that is not HTTP may repeat the request.
+		if strings.Contains(err.Error(), "malformed HTTP") {
+			return "", errors.New("the server's response is not HTTP: check the URL's scheme and port")
+		}
 		return "", err
 	}
 	defer resp.Body.Close()
 
+	return checkStatus(resp, m)
+}
+
+func checkStatus(resp *http.Response, m *message) (string, error) {
 	status := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", http.StatusText(resp.StatusCode)))
 	switch resp.StatusCode / 100 {
 	case 2:
@@ -52,7 +60,13 @@ func (s *Sender) sendHTTP(ctx context.Context, target string, m *message) (strin
 	case 3:
 		return "", fmt.Errorf("the server responded %s: put the final URL into secret %s", status, m.receiver.URLSecret)
 	}
-	return "", errors.New("the server responded " + status)
+
+	err := errors.New("the server responded " + status)
+	switch resp.StatusCode {
+	case http.StatusBadRequest, http.StatusForbidden, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
+		return "", contentError{err}
+	}
+	return "", err
 }
 
 func (s *Sender) newTransport(spec *cluster.ReceiverSpec) *http.Transport {

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -83,6 +84,12 @@ func TestProblemsDoNotRevealTheURL(t *testing.T) {
 		w.Header().Set("Location", r.URL.Path+"%zz")
 		w.WriteHeader(http.StatusFound)
 	})
+	mux.HandleFunc("/parrot/", func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		defer conn.Close()
+		_, _ = io.WriteString(conn, "unknown: "+r.URL.Path+"\r\n")
+	})
 	plain, secure := httptest.NewServer(mux), httptest.NewTLSServer(mux)
 	defer plain.Close()
 	defer secure.Close()
@@ -92,6 +99,7 @@ func TestProblemsDoNotRevealTheURL(t *testing.T) {
 		plain.URL + "/garbled": "302 Found",
 		plain.URL + "/echo":    "404 Not Found",
 		plain.URL + "/broken":  "",
+		plain.URL + "/parrot":  "is not HTTP",
 		secure.URL:             "--ca-cert",
 		`"` + plain.URL:        "must hold one http:// or https:// URL",
 		plain.URL + "/\n":      "must hold one http:// or https:// URL",
@@ -100,6 +108,28 @@ func TestProblemsDoNotRevealTheURL(t *testing.T) {
 		got := f.sender.Test(t.Context(), f.receiver()).Problem
 		if got == "" || !strings.Contains(got, want) || strings.Contains(got, "hush") {
 			t.Errorf("%q: got %q, want %q", target, got, want)
+		}
+	}
+}
+
+func TestRefusedMessageIsShortened(t *testing.T) {
+	for kind, want := range map[cluster.ReceiverType]string{
+		cluster.ReceiverSlack:   "and 35 more",
+		cluster.ReceiverWebhook: `"truncatedAlerts":35`,
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch body, _ := io.ReadAll(r.Body); {
+			case strings.Contains(string(body), "!here"):
+				w.WriteHeader(http.StatusBadRequest)
+			case !strings.Contains(string(body), want):
+				t.Errorf("%s lacks %s", body, want)
+			}
+		}))
+		t.Cleanup(server.Close)
+
+		f := newFixture(t, cluster.ReceiverSpec{Type: kind, URLSecret: "key"}, server.URL)
+		if _, err := f.sender.send(t.Context(), f.receiver(), "n", slices.Repeat(sampleAlerts(), 20)...); err != nil {
+			t.Error(kind, err)
 		}
 	}
 }

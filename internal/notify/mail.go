@@ -125,7 +125,11 @@ func sendContent(client *smtp.Client, m *message) error {
 		return err
 	}
 
-	return w.Close()
+	err = w.Close()
+	if reply, ok := errors.AsType[*textproto.Error](err); ok && reply.Code >= 500 {
+		return contentError{err}
+	}
+	return err
 }
 
 func (m *message) from() string   { return cmp.Or(m.receiver.From, m.receiver.To[0]) }

@@ -75,6 +75,7 @@ func (s *mailServer) receive(t *testing.T) (string, error) {
 
 	var wg sync.WaitGroup
 	f.sender.Dial = func(context.Context, string) (net.Conn, error) {
+		wg.Wait() // for the previous session
 		client, server := net.Pipe()
 		wg.Go(func() { s.serve(server, certs.TLS) })
 		return client, nil
@@ -144,5 +145,13 @@ func TestDeletedMailboxHoldsUpNoOther(t *testing.T) {
 		if _, err := s.receive(t); (err == nil) != delivered || (s.mail != "") != delivered {
 			t.Error(reply, err, s.mail)
 		}
+	}
+}
+
+func TestRefusedMailIsShortened(t *testing.T) {
+	s := &mailServer{port: implicitTLSPort}
+	s.replies = map[string]string{"EHLO": "250-hi\r\n250 AUTH PLAIN", "AUTH": "235 ok", "DATA": "554 spam"}
+	if got, _ := s.receive(t); strings.Count(got, "DATA") != 2 || strings.Contains(s.mail, "@all") {
+		t.Error(got, s.mail)
 	}
 }

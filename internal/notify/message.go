@@ -9,12 +9,29 @@ import (
 	"shoal.dev/shoal/internal/timespec"
 )
 
+// maxShortAlerts keeps a shortened message within the 2,000 characters that some chats allow.
+const maxShortAlerts = 5
+
 // message holds what one attempt sends. Only a heartbeat has no alerts.
 type message struct {
 	id       string // the same in every attempt
 	swarmID  string
 	receiver *cluster.ReceiverSpec
 	alerts   []cluster.AlertInfo
+	omitted  int // alerts that shorten has left out
+}
+
+// shorten returns a message with only the most urgent alerts, and without their causes, which quote tasks' errors.
+func (m *message) shorten() *message {
+	short := *m
+	short.id += "-short"
+	short.alerts = m.byUrgency()[:min(len(m.alerts), maxShortAlerts)]
+	short.omitted = len(m.alerts) - len(short.alerts)
+	for i := range short.alerts {
+		short.alerts[i].Why = ""
+	}
+
+	return &short
 }
 
 // byUrgency returns the alerts with the critical ones first and the cleared ones last.
@@ -27,7 +44,7 @@ func (m *message) byUrgency() []cluster.AlertInfo {
 // subject sums up the message in a line. The receiver's name tells apart swarms that write to one mailbox.
 func (m *message) subject() string {
 	line := fmt.Sprintf("[%s] %s", m.receiver.Name, headline(m.byUrgency()[0]))
-	if more := len(m.alerts) - 1; more > 0 {
+	if more := len(m.alerts) + m.omitted - 1; more > 0 {
 		line += fmt.Sprintf(" (and %d more)", more)
 	}
 	return line
@@ -36,18 +53,17 @@ func (m *message) subject() string {
 // text describes up to limit alerts, and counts the others.
 func (m *message) text(limit int) string {
 	var lines []string
-	for i, a := range m.byUrgency() {
-		if i == limit {
-			lines = append(lines, fmt.Sprintf("and %d more: see 'shoal alert ls --all'", len(m.alerts)-limit))
-			break
-		}
-
+	shown := min(limit, len(m.alerts))
+	for _, a := range m.byUrgency()[:shown] {
 		lines = append(lines, headline(a))
 		if !a.Cleared() {
 			lines = append(lines, "  "+details(a))
 		}
 	}
 
+	if more := len(m.alerts) + m.omitted - shown; more > 0 {
+		lines = append(lines, fmt.Sprintf("and %d more: see 'shoal alert ls --all'", more))
+	}
 	return strings.Join(lines, "\n")
 }
 

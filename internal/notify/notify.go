@@ -79,17 +79,36 @@ func (s *Sender) send(
 		transport = s.sendMail
 	}
 
-	response, err := transport(ctx, secret, &message{id, snap.Swarm().ID, &r.Spec, alerts})
-	switch {
-	case err == nil:
-		return response, nil
-	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return "", fmt.Errorf("no response within %s", sendTimeout)
-	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "", errors.New("the server's certificate is from an unknown authority: give its root with --ca-cert")
+	m := &message{
+		id:       id,
+		swarmID:  snap.Swarm().ID,
+		receiver: &r.Spec,
+		alerts:   alerts,
+	}
+	response, err := transport(ctx, secret, m)
+	if errors.As(err, new(contentError)) && len(alerts) > 0 {
+		response, err = transport(ctx, secret, m.shorten())
+	}
+	if err != nil {
+		return "", explainFailure(ctx, err)
 	}
 
-	return "", errors.New(cluster.AlertText(err.Error()))
+	return response, nil
+}
+
+// contentError is a refusal that may be due to a message's size or words. Retrying such a message unchanged would hold
+// up all later ones.
+type contentError struct{ error }
+
+func explainFailure(ctx context.Context, err error) error {
+	switch {
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return fmt.Errorf("no response within %s", sendTimeout)
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return errors.New("the server's certificate is from an unknown authority: give its root with --ca-cert")
+	}
+
+	return errors.New(cluster.AlertText(err.Error()))
 }
 
 // CheckSecret returns an error unless the receiver's secret exists and can be used.

@@ -43,6 +43,7 @@ func newWebhook(m *message) *webhook {
 
 	first := w.Alerts[0]
 	w.Status = first.Status
+	w.TruncatedAlerts = m.omitted
 	w.CommonLabels, w.CommonAnnotations = maps.Clone(first.Labels), maps.Clone(first.Annotations)
 
 	var fingerprints []string
