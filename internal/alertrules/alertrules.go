@@ -37,7 +37,7 @@ func builtIns() []Rule {
 		builtIn("task-killed", warning, atOnce, "a task ran out of memory", eachService(taskKilled)),
 		builtIn("update-failed", warning, atOnce, "an update paused or rolled back", eachService(updateFailed)),
 		builtIn("job-failed", warning, atOnce, "a scheduled run failed or was skipped", eachService(jobFailed)),
-		builtIn("site-certificate", warning, 10*minute, "a site's certificate expires soon", siteCertificates),
+		builtIn("site-certificate", warning, 10*minute, "a site gets no new certificate", siteCertificates),
 		builtIn("volume-lost", critical, minute, "a volume's node is lost",
 			volumeProblem(cluster.VolumeLost, "is no longer waited for")),
 		builtIn("volume-stuck", warning, 5*minute, "a volume cannot leave its node",

@@ -264,6 +264,13 @@ func TestCertificates(t *testing.T) {
 	f.expect("site-certificate: is valid only until 2030-01-02 01:00 UTC")
 }
 
+func TestFirstCertificateFails(t *testing.T) {
+	f := newFixture(t)
+	f.web(func(s *cluster.Service) { s.Spec.Labels = map[string]string{"shoal.http": "shop.example.org=80"} })
+	f.Put(&cluster.Edge{Enabled: true}, &cluster.Certificate{ID: "shop.example.org", Problem: "no such host"})
+	f.expect("site-certificate: cannot be obtained: no such host")
+}
+
 func TestUserRules(t *testing.T) {
 	f := newFixture(t)
 	f.report.Node[usage.Memory] = 3 << 30

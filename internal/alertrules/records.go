@@ -22,10 +22,14 @@ func siteCertificates(w *World) iter.Seq2[cluster.AlertSubject, Verdict] {
 	return eachRecord(func(w *World, c *cluster.Certificate) (cluster.AlertSubject, Verdict) {
 		subject := cluster.AlertSubject{Kind: cluster.KindCertificate, ID: c.ID, Name: c.ID}
 		switch {
-		case !c.Issued() || w.now.Before(c.RenewAt) || c.NotAfter.Sub(w.now) > expiryWarning:
-			return subject, fine("was renewed")
+		case w.now.Before(c.RenewAt) || c.NotAfter.Sub(w.now) > expiryWarning:
+			return subject, fine("was issued")
 		case w.snap.Edge() == nil || !served()[c.ID]:
 			return subject, fine("is no longer used")
+		case !c.Issued() && c.Problem == "": // an order is under way
+			return subject, unknown()
+		case !c.Issued():
+			return subject, problem("cannot be obtained").because(c.Problem)
 		}
 		return subject, problem("is valid only until %s", c.NotAfter.UTC().Format(expiryLayout)).because(c.Problem)
 	})(w)
