@@ -128,7 +128,8 @@ Resources:
       SecurityGroupIngress:
         - {IpProtocol: tcp, FromPort: 22, ToPort: 22, CidrIp: !Ref SSHFrom}
         - {IpProtocol: tcp, FromPort: 1, ToPort: 2376, SourceSecurityGroupId: !Ref Public}
-        - {IpProtocol: tcp, FromPort: 2378, ToPort: 65535, SourceSecurityGroupId: !Ref Public}
+        - {IpProtocol: tcp, FromPort: 2378, ToPort: 7945, SourceSecurityGroupId: !Ref Public}
+        - {IpProtocol: tcp, FromPort: 7947, ToPort: 65535, SourceSecurityGroupId: !Ref Public}
         - {IpProtocol: udp, FromPort: 1, ToPort: 4788, SourceSecurityGroupId: !Ref Public}
         - {IpProtocol: udp, FromPort: 4790, ToPort: 7945, SourceSecurityGroupId: !Ref Public}
         - {IpProtocol: udp, FromPort: 7947, ToPort: 65535, SourceSecurityGroupId: !Ref Public}
@@ -231,6 +232,10 @@ Resources:
                 Action: ["ssm:GetParameter"]
                 Resource: !Sub "arn:${AWS::Partition}:ssm:${AWS::Region}:${AWS::AccountId}:parameter\
                   /shoal/${AWS::StackName}-${Network}/worker"
+              # Session Manager's policy, which many accounts attach to every instance, allows all parameters.
+              - Effect: Deny
+                Action: ["ssm:GetParameter", "ssm:GetParameterHistory", "ssm:GetParameters"]
+                Resource: !Sub "arn:${AWS::Partition}:ssm:*:*:parameter/shoal/*/manager"
               - Effect: Allow
                 Action: ["autoscaling:DescribeAutoScalingInstances"]
                 Resource: "*"
@@ -332,7 +337,7 @@ Resources:
   # that cannot join. A change applies to new machines only.
   ManagerGroup:
     Type: AWS::AutoScaling::AutoScalingGroup
-    DependsOn: [DefaultRoute, RoutesA, RoutesB, RoutesC, SwarmPort, TunnelPort, EncryptedTunnelPort]
+    DependsOn: [DefaultRoute, RoutesA, RoutesB, RoutesC, SwarmPort, TunnelPort, EncryptedTunnelPort, VolumePort]
     Properties:
       MinSize: !Ref Managers
       MaxSize: "7"
@@ -349,7 +354,7 @@ Resources:
         - {Key: shoal, Value: !Sub "${AWS::StackName}-${Network}", PropagateAtLaunch: true}
   WorkerGroup:
     Type: AWS::AutoScaling::AutoScalingGroup
-    DependsOn: [DefaultRoute, RoutesA, RoutesB, RoutesC, SwarmPort, TunnelPort, EncryptedTunnelPort]
+    DependsOn: [DefaultRoute, RoutesA, RoutesB, RoutesC, SwarmPort, TunnelPort, EncryptedTunnelPort, VolumePort]
     Properties:
       MinSize: "0"
       MaxSize: "400"

@@ -43,11 +43,12 @@ def read_metadata(address):
 
 def authorize(role, action, params):
     """Checks the action and, for a parameter, its name. It knows nothing of conditions."""
-    resources = [s['Resource'] for s in state['Policies'][role] if action in s['Action']]
+    statements = [s for s in state['Policies'][role] if action in s['Action']]
     if action.startswith('ssm:'):
-        resources = [r for r in resources if fnmatch.fnmatch('parameter' + params['Name'], r.split(':')[-1])]
+        name = 'parameter' + params['Name']
+        statements = [s for s in statements if fnmatch.fnmatch(name, s['Resource'].split(':')[-1])]
 
-    require(resources, 'AccessDenied')
+    require({s['Effect'] for s in statements} == {'Allow'}, 'AccessDenied')
     state['Calls'][f'{role} {action}'] = state['Calls'].get(f'{role} {action}', 0) + 1
 
 

@@ -26,8 +26,9 @@ type stack struct {
 	policies map[string][]Statement
 }
 
-// Statement allows actions.
+// Statement allows or denies actions.
 type Statement struct {
+	Effect   string   `yaml:"Effect"`
 	Action   []string `yaml:"Action"`
 	Resource string   `yaml:"Resource"`
 }

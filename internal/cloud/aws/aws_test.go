@@ -120,7 +120,7 @@ func TestClient(t *testing.T) {
 	for role, statements := range account.State().Policies {
 		for _, s := range statements {
 			for _, action := range s.Action {
-				if len(pending) == 0 && used[role+" "+action] == 0 {
+				if len(pending) == 0 && s.Effect == "Allow" && used[role+" "+action] == 0 {
 					t.Errorf("the %s's role allows %s, which is never used", role, action)
 				}
 			}
@@ -170,6 +170,13 @@ func testCredentials(f *fixture) {
 	env["AWS_SECRET_ACCESS_KEY"] = "mistyped"
 	f.wantError(get(f.newClient(9, env)), "SignatureDoesNotMatch")
 	f.wantError(get(f.newClient(9, nil)), "role")
+
+	f.Edit(func(s *awstest.State) {
+		readAll := awstest.Statement{Effect: "Allow", Action: []string{"ssm:GetParameter"}, Resource: "*"}
+		s.Policies["worker"] = append(s.Policies["worker"], readAll)
+	})
+	_, err := f.newClient(2, nil).Get(f.Context(), "manager")
+	f.wantError(err, "AccessDenied")
 }
 
 func testEndings(f *fixture) {
