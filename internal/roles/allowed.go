@@ -118,7 +118,8 @@ func checkLabels(old, labels map[string]string) error {
 	for _, key := range append(sortedKeys(old), sortedKeys(labels)...) {
 		before, had := old[key]
 		after, has := labels[key]
-		if isReserved(key) && (had != has || before != after) {
+		closesPorts := key == cluster.LabelBalancer && after == "false"
+		if isReserved(key) && !closesPorts && (had != has || before != after) {
 			return fmt.Errorf("a change that involves the label %q", key)
 		}
 	}
