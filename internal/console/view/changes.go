@@ -54,13 +54,13 @@ func describeEffect(c httpapi.DryRunChange, after *store.Snapshot) string {
 		parts = append(parts, "the job runs")
 	}
 	if n := c.Tasks.Started; n > 0 {
-		parts = append(parts, Count(n, "task")+" started")
+		parts = append(parts, countOf(n, "task")+" started")
 	}
 	if n := c.Tasks.Stopped; n > 0 {
-		parts = append(parts, Count(n, "task")+" stopped")
+		parts = append(parts, countOf(n, "task")+" stopped")
 	}
 	if svc, ok := store.Get[*cluster.Service](after, c.ID); ok && c.Tasks.Replaced > 0 {
-		parts = append(parts, Count(c.Tasks.Replaced, "task")+" replaced"+describePace(svc, c.Tasks.Replaced))
+		parts = append(parts, countOf(c.Tasks.Replaced, "task")+" replaced"+describePace(svc, c.Tasks.Replaced))
 	}
 
 	if len(parts) == 0 && c.Action == "update" {
@@ -97,9 +97,9 @@ func describeDrain(drained *cluster.Node, after *store.Snapshot) string {
 		return "no task is touched"
 	}
 
-	effect := Count(stopped, "task") + " stopped"
+	effect := countOf(stopped, "task") + " stopped"
 	if volumes := len(slices.Collect(after.VolumesByHome(drained.ID))); volumes > 0 {
-		effect += ", with the data of " + Count(volumes, "volume") + " on this node"
+		effect += ", with the data of " + countOf(volumes, "volume") + " on this node"
 	}
 
 	for n := range store.List[*cluster.Node](after) {

@@ -165,7 +165,7 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 			continue
 		case sum.State == "down", sum.State == "short":
 			a.Rule = "service-short"
-			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, Count(sum.Desired, "task"))
+			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, countOf(sum.Desired, "task"))
 		case sum.State == "failed":
 			a.Rule = "job-failed"
 			a.What = "the last run of " + sum.Name + " failed"

@@ -100,7 +100,7 @@ const maxSummaryParts = 3
 
 func summarizeRevision(from, to map[string]swarm.ServiceSpec) string {
 	if from == nil {
-		return Count(len(to), "service")
+		return countOf(len(to), "service")
 	}
 
 	all := maps.Clone(from)

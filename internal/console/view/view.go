@@ -94,8 +94,8 @@ func (s *Swarm) loadOf(id string) wire.Load {
 	return wire.Load{CPU: known(row[usage.CPU]), Memory: known(row[usage.Memory]), Disk: known(row[usage.Disk])}
 }
 
-// Count returns a phrase such as "1 task" or "3 tasks".
-func Count(n int, noun string) string {
+// countOf returns a phrase such as "1 task" or "3 tasks".
+func countOf(n int, noun string) string {
 	if n != 1 {
 		noun += "s"
 	}

@@ -41,7 +41,7 @@ func (b *Bundle) readFile(name string) ([]byte, error) {
 }
 
 // takeContent returns the content of a secret or config that is inline or in the bundle, and points o at an empty
-// file, which docker/cli then reads. It returns false if the deployed object is to be kept.
+// file, which docker/cli then reads. It returns false if the deployed object keeps its content.
 func (a *adapter) takeContent(kind, name string, o *types.FileObjectConfig) (data []byte, ok bool) {
 	missing := "variable " + a.inline[kind+"/"+name].value + " is not set"
 	switch {
