@@ -21,7 +21,7 @@ NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 # Prerequisites besides Go, as COMMAND-OR-FILE:DEBIAN-PACKAGE.
 PREREQS = runc:runc crun:crun nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables ssh:openssh-client dig:bind9-dnsutils
 PREREQS += /usr/lib/python3/dist-packages/botocore:python3-botocore zstd:zstd
-PREREQS += sqlite3:sqlite3 psql:postgresql-client /usr/bin/xmllint:libxml2-utils
+PREREQS += restic:restic sqlite3:sqlite3 psql:postgresql-client /usr/bin/xmllint:libxml2-utils
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/release.version=$(VERSION) \

@@ -44,6 +44,8 @@ func builtIns() []Rule {
 			volumeProblem(cluster.VolumeStuck, "is no longer stuck")),
 		builtIn("volume-copies", warning, 10*minute, "a volume's copy is missing or old",
 			volumeProblem(cluster.VolumeUncopied, "has its copies again")),
+		builtIn("volume-backup", warning, 10*minute, "a backup failed or is overdue",
+			volumeProblem(cluster.VolumeUnsaved, "has no backup problem any more")),
 		builtIn("volume-diverged", warning, atOnce, "a lost node returned with data",
 			volumeProblem(cluster.VolumeDiverged, "has no old data left")),
 		builtIn("receiver-failed", warning, minute, "a receiver cannot be reached", eachRecord(receiverFailed)),

@@ -41,3 +41,30 @@ func TestVolumeRules(t *testing.T) {
 	})
 	f.expect("volume-lost: was on gone", "volume-diverged: may lack writes that host-b kept as data@1")
 }
+
+func TestBackupRule(t *testing.T) {
+	f := &fixture{Swarm: plantest.New(t)}
+	settings := cluster.VolumeSettings{Backup: cluster.BackupSettings{Place: "offsite", Schedule: "@every 24h"}}
+	f.Put(&cluster.Swarm{Level: cluster.Level3}, &cluster.Volume{ID: "v", Home: "a", Settings: settings})
+	f.Node("a", func(n *cluster.Node) { n.Level = cluster.Level3 })
+	report := func(s cluster.BackupState) {
+		s.Place, s.Saved.At = "offsite", f.Now
+		plantest.Change(f.Swarm, "v", func(v *cluster.Volume) {
+			v.Reports = map[string]cluster.VolumeReport{"a": {Backup: s}}
+		})
+	}
+
+	failed := cluster.BackupOutcome{Err: "no space"}
+	report(cluster.BackupState{Saved: failed})
+	f.expect("volume-backup: cannot be backed up to offsite")
+	report(cluster.BackupState{Tested: failed})
+	f.expect("volume-backup: failed its restore test: no space")
+	report(cluster.BackupState{Pruned: failed})
+	f.expect("volume-backup: has old backups")
+
+	report(cluster.BackupState{})
+	f.Now = f.Now.Add(29 * time.Hour)
+	f.expect()
+	f.Now = f.Now.Add(2 * time.Hour)
+	f.expect("volume-backup: still lacks the backup")
+}

@@ -290,6 +290,8 @@ func New(k Kind) Object {
 		return &Edge{}
 	case KindCertificate:
 		return &Certificate{}
+	case KindBackupPlace:
+		return &BackupPlace{}
 	case KindVolume:
 		return &Volume{}
 	}
@@ -303,7 +305,7 @@ func Kinds() []Kind {
 		KindSwarm, KindNode, KindService, KindTask, KindNetwork, KindClaim,
 		KindAuthority, KindSecret, KindSecretData, KindConfig, KindCredentials, KindUnlockKey,
 		KindConsole, KindAccount, KindSession, KindAudit,
-		KindEdge, KindCertificate, KindVolume, KindDNSZone,
+		KindEdge, KindCertificate, KindVolume, KindDNSZone, KindBackupPlace,
 		KindAlert, KindAlertRule, KindReceiver, KindSilence, KindNotice,
 	}
 }

@@ -50,6 +50,10 @@ type Volume struct {
 	// Former lists the earlier homes that may still have their data.
 	Former []FormerHome `json:",omitempty"`
 
+	BackupRequests BackupRequests `json:"BackupRequests,omitzero"`
+	// FormerBackup is where the backups stood when the epoch began; see [Volume.BackupState].
+	FormerBackup BackupState `json:"FormerBackup,omitzero"`
+
 	// Reports holds the latest report of each node in [Volume.Nodes], by node ID.
 	Reports map[string]VolumeReport `json:",omitempty"`
 }
@@ -89,6 +93,8 @@ type VolumeMove struct {
 	To     string // node ID
 	Source MoveSource
 	Step   MoveStep
+	// Backup is the source of a restore.
+	Backup BackupRef `json:"Backup,omitzero"`
 	// Since is when the step began or, in [Volume.LastMove], when the move ended. It is in swarm time.
 	Since time.Time
 	// Requested means that a user asked for the move.
@@ -138,6 +144,8 @@ type VolumeReport struct {
 
 	// Aside lists the data of earlier epochs that the node keeps.
 	Aside []AsideData `json:",omitempty"`
+
+	Backup BackupState `json:"Backup,omitzero"`
 }
 
 // AsideData is the data of an earlier epoch, kept as a plain volume of its node.

@@ -44,6 +44,8 @@ type VolumeSettings struct {
 	Every time.Duration `json:",omitempty"`
 	// RecoverAfter is how long a lost home is waited for before a copy takes over. Zero leaves that to a user.
 	RecoverAfter time.Duration `json:",omitempty"`
+
+	Backup BackupSettings `json:"Backup,omitzero"`
 }
 
 // CopyInterval returns the time between copies.
@@ -66,6 +68,11 @@ var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
 	LabelRecoverAfter: func(s *VolumeSettings, value string) error {
 		return setInterval(&s.RecoverAfter, value, LeaseDuration)
 	},
+	LabelBackup:   setBackup,
+	LabelKeep:     setKeep,
+	LabelLive:     setLive,
+	LabelBefore:   func(s *VolumeSettings, value string) error { return setText(&s.Backup.Before, value) },
+	LabelBeforeIn: func(s *VolumeSettings, value string) error { return setText(&s.Backup.BeforeIn, value) },
 }
 
 func setInterval(into *time.Duration, value string, least time.Duration) error {

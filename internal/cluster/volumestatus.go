@@ -26,6 +26,7 @@ type VolumeStatus struct {
 	Moving   *MoveStatus
 	LastMove *MoveStatus
 	Problems []VolumeProblem
+	Backup   BackupState
 }
 
 // CopyStatus describes a copy on another node.
@@ -65,6 +66,7 @@ const (
 	VolumeStuck    = "stuck"
 	VolumeUncopied = "uncopied"
 	VolumeDiverged = "diverged"
+	VolumeUnsaved  = "unsaved"
 )
 
 // VolumeRequest is the body of the API's requests on volumes.
@@ -75,4 +77,9 @@ type VolumeRequest struct {
 	Node string `json:",omitempty"`
 	// Settings holds the settings to change, by label.
 	Settings map[string]string `json:",omitempty"`
+	// Backup is the backup to restore, and New means that the volume is created for it.
+	Backup BackupRef `json:"Backup,omitzero"`
+	New    bool      `json:",omitempty"`
+	// Test adds a restore test to a backup.
+	Test bool `json:",omitempty"`
 }

@@ -35,6 +35,9 @@ func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
 	if err != nil {
 		return err
 	}
+	if err := checkBackupLabels(tx.Snapshot, s, old); err != nil {
+		return err
+	}
 
 	asked := configured || s.Spec.Labels[cluster.LabelData] == cluster.DataFollow
 	if asked {

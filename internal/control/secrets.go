@@ -272,6 +272,9 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		if err := checkNoZoneUses(tx.Snapshot, s.Spec.Name); err != nil {
 			return err
 		}
+		if err := checkNoBackupPlaceUses(tx.Snapshot, s.Spec.Name); err != nil {
+			return err
+		}
 		if err := checkNoReceiverUses(tx.Snapshot, s.Spec.Name); err != nil {
 			return err
 		}

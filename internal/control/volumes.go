@@ -122,6 +122,11 @@ func (c *Control) beginMove(
 	}
 
 	move := cluster.VolumeMove{ID: once.RecordID(ctx), Source: source, Requested: true}
+	verb := "go to"
+	if source == cluster.SourceBackup {
+		move.Backup, verb = req.Backup, "be restored on"
+	}
+
 	return move.ID, m.Update(ctx, func(tx *store.Tx) error {
 		v, err := findVolume(tx.Snapshot, req.Volume)
 		if err != nil {
@@ -139,7 +144,7 @@ func (c *Control) beginMove(
 			err = prepare(tx, g, to)
 		}
 		if err != nil {
-			return refusal("volume %s cannot go to %s: %v", v.Name, nodeName(to), err)
+			return refusal("volume %s cannot %s %s: %v", v.Name, verb, nodeName(to), err)
 		}
 
 		move.To, move.Since = to.ID, m.Store.Now()
@@ -203,6 +208,10 @@ func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) e
 			if err := v.Settings.Apply(req.Settings); err != nil {
 				return err
 			}
+			if err := checkBackupChange(tx.Snapshot, stored.Settings.Backup, v.Settings.Backup); err != nil {
+				return err
+			}
+
 			tx.Write(store.PutSpec(v))
 		}
 		return nil
@@ -212,6 +221,11 @@ func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) e
 // AdoptVolume records a volume that was filled by hand. The first service to mount its name goes there. The record
 // is dropped again if the node reports that it has no such volume.
 func (c *Control) AdoptVolume(ctx context.Context, req cluster.VolumeRequest) error {
+	return c.createVolume(ctx, req, nil)
+}
+
+// createVolume records a volume without an owner. restore, if not nil, is the move that is to fill it.
+func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, restore *cluster.VolumeMove) error {
 	m, err := c.activeManager()
 	if err != nil {
 		return err
@@ -234,12 +248,17 @@ func (c *Control) AdoptVolume(ctx context.Context, req cluster.VolumeRequest) er
 			return err
 		}
 
+		if restore != nil {
+			restore.To, restore.Since = n.ID, m.Store.Now()
+		}
+
 		tx.Write(store.Create(&cluster.Volume{
 			ID:     id,
 			Name:   req.Volume,
 			Home:   n.ID,
 			Epoch:  1,
 			UsedAt: m.Store.Now(),
+			Moving: restore,
 		}))
 		return nil
 	})

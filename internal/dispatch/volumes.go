@@ -31,6 +31,7 @@ const (
 // volumeView is the volumes in a view.
 type volumeView struct {
 	records []*cluster.Volume
+	places  []cluster.BackupAccess
 	byNode  map[string]*protocol.Volumes // an entry keeps its pointer while it is unchanged
 	// refusing holds, by move ID, when this manager first saw that the move refuses leases.
 	refusing map[string]time.Time
@@ -40,11 +41,21 @@ type volumeView struct {
 // may lag behind the snapshot: a node must never get a task before the change of home that led to it.
 func nextVolumes(old volumeView, snap *store.Snapshot, rebuild bool) volumeView {
 	records := slices.Collect(store.List[*cluster.Volume](snap))
-	if !rebuild && slices.Equal(records, old.records) {
+	var places []cluster.BackupAccess
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		places = append(places, snap.BackupAccess(p))
+	}
+
+	if !rebuild && slices.Equal(records, old.records) && slices.Equal(places, old.places) {
 		return old
 	}
 
-	next := volumeView{records: records, byNode: map[string]*protocol.Volumes{}, refusing: map[string]time.Time{}}
+	next := volumeView{
+		records:  records,
+		places:   places,
+		byNode:   map[string]*protocol.Volumes{},
+		refusing: map[string]time.Time{},
+	}
 	for _, v := range records {
 		if v.RefusesLease() {
 			next.refusing[v.Moving.ID] = cmp.Or(old.refusing[v.Moving.ID], time.Now())
@@ -85,7 +96,25 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 		out.HomeAddr = net.JoinHostPort(host, strconv.Itoa(cmp.Or(int(home.Encryption.Port), defaultCopyPort)))
 	}
 
+	if p, ok := store.Get[*cluster.BackupPlace](snap, placeFor(v, node)); ok {
+		out.Place = snap.BackupAccess(p).ForNodes()
+		if len(v.Users) > 0 {
+			out.Slot = fmt.Sprintf("%s.%d", v.Users[0].Service, v.Users[0].Slot)
+		}
+	}
+
 	return out
+}
+
+// placeFor returns the backup place that the node has to open for the volume, or "".
+func placeFor(v *cluster.Volume, node string) string {
+	switch {
+	case v.Moving != nil && v.Moving.To == node:
+		return v.Moving.Backup.Place
+	case v.Home == node:
+		return v.Settings.Backup.Place
+	}
+	return ""
 }
 
 // addVolumeChange adds any change of the node's volumes to f and marks it as sent.

@@ -109,3 +109,28 @@ func TestLeases(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyTheHomeGetsTheBackupPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newVolumeWorld(t)
+		w.create(&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "off", KeySecret: "key"}, Password: "x"})
+		w.updateVolume(func(v *cluster.Volume) { v.Settings.Backup.Place = "off" })
+		leader := w.startLeader()
+		if got := mustOpen(t, w.dial(leader, "n2")).next().Volumes.All[0].Place; got.Password != "" {
+			t.Errorf("the copy's node got %+v", got)
+		}
+
+		const derived = "d18a8dc2e106ed44f0ea2d9ed799bfb33e67bf473d5dd601cfa3201c429ee480" // repositories have it
+		home := mustOpen(t, w.dial(leader, "n1"))
+		if got := home.next().Volumes.All[0].Place; got.Password != derived {
+			t.Errorf("the home got %+v", got)
+		}
+
+		secret := &cluster.Secret{}
+		secret.ID, secret.Spec.Name = "s", "key"
+		w.create(secret, &cluster.SecretData{ID: "s", Data: []byte("new\r\n")})
+		if got := home.next().Volumes.All[0].Place; got.Key != "new" {
+			t.Errorf("after a change of the secret it got %+v", got)
+		}
+	})
+}

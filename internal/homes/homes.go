@@ -114,7 +114,9 @@ func IsLost(snap *store.Snapshot, v *cluster.Volume) bool {
 }
 
 // IsProtected reports whether the data may also exist outside its home, so that its loss is a user's decision.
-func IsProtected(v *cluster.Volume) bool { return v.Settings.Copies > 0 || len(v.CopyOn) > 0 }
+func IsProtected(v *cluster.Volume) bool {
+	return v.Settings.Copies > 0 || len(v.CopyOn) > 0 || v.Settings.Backup.Place != "" || awaitsRestore(v)
+}
 
 // HoldsData reports whether tasks have a reason to come to the volume's home.
 func HoldsData(v *cluster.Volume) bool {

@@ -231,6 +231,8 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 	wayOut := "start empty: shoal volume forget " + Ref(snap, v)
 	if len(CopyNodes(v)) > 0 {
 		wayOut = "go on with a copy: shoal volume recover " + Ref(snap, v)
+	} else if v.BackupState().ID != "" || awaitsRestore(v) {
+		wayOut = "go on with a backup: shoal volume restore --to NODE " + Ref(snap, v)
 	}
 
 	home := Hostname(snap, v.Home)
@@ -241,6 +243,8 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 			home, namesake, v.Name, wayOut)
 	case !member:
 		return fmt.Sprintf("was on %s, which has left the swarm. To %s", home, wayOut)
+	case v.HomeReport().Missing && awaitsRestore(v):
+		return fmt.Sprintf("has not been restored on %s. To %s", home, wayOut)
 	case v.HomeReport().Missing:
 		return fmt.Sprintf("was removed from %s. To %s", home, wayOut)
 	}

@@ -63,6 +63,7 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 		Moving:   describeMove(snap, v, v.Moving),
 		LastMove: describeMove(snap, v, v.LastMove),
 		Problems: Problems(snap, v, now),
+		Backup:   v.BackupState(),
 	}
 	for _, t := range Uses(snap, v) {
 		s.UsedBy = append(s.UsedBy, fmt.Sprintf("%s.%d", t.ServiceName, t.Slot))
@@ -120,6 +121,7 @@ func Problems(snap *store.Snapshot, v *cluster.Volume, now time.Time) []cluster.
 	case !IsLost(snap, v):
 		add(cluster.VolumeStuck, describeStuck(snap, v))
 		add(cluster.VolumeUncopied, describeLackOfCopies(snap, v, now))
+		add(cluster.VolumeUnsaved, describeLackOfBackups(snap, v, now))
 	case len(Uses(snap, v)) > 0 && v.Moving == nil:
 		add(cluster.VolumeLost, DescribeLoss(snap, v))
 	}

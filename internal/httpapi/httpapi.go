@@ -61,6 +61,7 @@ type Config struct {
 	Edge        Edge
 	Keeper      VolumeKeeper
 	Homes       SwarmVolumes
+	Backups     Backups
 	Upgrades    Upgrades
 	DNS         DNS
 	Team        Team
@@ -110,6 +111,7 @@ func (a *api) routes() []route {
 	all = append(all, a.dryRunRoutes()...)
 	all = append(all, a.doctorRoutes()...)
 	all = append(all, a.keeperRoutes()...)
+	all = append(all, a.backupRoutes()...)
 	all = append(all, a.nodeRoutes()...)
 	all = append(all, a.serviceRoutes()...)
 	all = append(all, a.jobRoutes()...)

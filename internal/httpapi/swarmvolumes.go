@@ -19,6 +19,8 @@ type VolumeRecords interface {
 	SwarmVolumes(ctx context.Context, ref string) ([]cluster.VolumeStatus, error)
 	UpdateVolume(ctx context.Context, req cluster.VolumeRequest) error
 	AdoptVolume(ctx context.Context, req cluster.VolumeRequest) error
+	// BackUpVolume asks for a backup, and returns the number that [cluster.BackupState.Answered] will reach.
+	BackUpVolume(ctx context.Context, req cluster.VolumeRequest) (uint64, error)
 	ForgetVolume(ctx context.Context, req cluster.VolumeRequest) error
 }
 
@@ -26,6 +28,7 @@ type VolumeRecords interface {
 type VolumeMoves interface {
 	MoveVolume(ctx context.Context, req cluster.VolumeRequest) (string, error)
 	RecoverVolume(ctx context.Context, req cluster.VolumeRequest) (string, error)
+	RestoreVolume(ctx context.Context, req cluster.VolumeRequest) (string, error)
 	CancelVolumeMove(ctx context.Context, req cluster.VolumeRequest) error
 }
 
@@ -39,6 +42,8 @@ func (a *api) swarmVolumeRoutes() []route {
 		post("/shoal/v1/volumes/cancel", with(a.changeVolume(SwarmVolumes.CancelVolumeMove))),
 		post("/shoal/v1/volumes/move", with(a.beginMove(SwarmVolumes.MoveVolume))),
 		post("/shoal/v1/volumes/recover", with(a.beginMove(SwarmVolumes.RecoverVolume))),
+		post("/shoal/v1/volumes/restore", with(a.beginMove(SwarmVolumes.RestoreVolume))),
+		post("/shoal/v1/volumes/backup", with(a.backUpVolume)),
 	}
 }
 
@@ -61,6 +66,19 @@ func (a *api) changeVolume(change func(SwarmVolumes, context.Context, cluster.Vo
 		}
 		return c.writeJSON(http.StatusOK, struct{}{})
 	}
+}
+
+func (a *api) backUpVolume(c *call) error {
+	var req cluster.VolumeRequest
+	if err := c.readJSON(&req); err != nil {
+		return err
+	}
+
+	number, err := a.Homes.BackUpVolume(c.Context(), req)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{ Request uint64 }{number})
 }
 
 func (a *api) beginMove(

@@ -96,6 +96,7 @@ func sampleRecords() []cluster.Object {
 		&cluster.Receiver{ID: "receiver1", Spec: cluster.ReceiverSpec{Name: "ops", Type: cluster.ReceiverSlack}},
 		&cluster.Silence{ID: "silence1", Spec: cluster.SilenceSpec{Stack: "shop"}, Until: at},
 		&cluster.Notice{ID: "notice1", ReceiverID: "receiver1", Failures: 1, RetryAt: at.AddDate(100, 0, 0)},
+		&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "offsite", Address: "/mnt/backups"}, Password: "none"},
 		&cluster.DNSZone{ID: "example.test", Published: []string{"www.example.test"}},
 		&cluster.Credentials{ID: "service1", Auth: map[string]string{"docker.io/library/hello": "e30="}},
 		&cluster.Console{ID: cluster.SingletonID, Spec: cluster.ConsoleSpec{Host: "console.example.test", Port: 8443}},
@@ -229,6 +230,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.AlertRule](snap, add)
 	addAll[*cluster.Receiver](snap, add)
 	addAll[*cluster.Silence](snap, add)
+	addAll[*cluster.BackupPlace](snap, add)
 	addAll[*cluster.Notice](snap, add)
 	addAll[*cluster.Credentials](snap, add)
 	addAll[*cluster.UnlockKey](snap, add)

@@ -30,6 +30,8 @@ func (n *localNode) newKeeper(m *member) *keeper.Keeper {
 		FullPercent: n.cfg.DiskFull,
 		Now:         func() time.Time { return m.agent.Load().SwarmTime() },
 		Log:         n.log,
+
+		OpenRepository: openRepository,
 	})
 }
 

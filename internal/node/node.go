@@ -274,6 +274,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Control:     n.control,
 		Networks:    networkBackend{n},
 		Edge:        edgeBackend{n.control, n},
+		Backups:     newBackupBackend(n.control),
 		Homes:       n.control,
 		Upgrades:    n.control,
 		DNS:         n.control,

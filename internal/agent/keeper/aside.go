@@ -135,7 +135,7 @@ func (k *Keeper) sweep(held map[string]*holding, unused map[string]time.Time) (e
 	dirs, _ := os.ReadDir(k.store.CopiesDir()) // most nodes have none
 	for _, d := range dirs {
 		switch id := d.Name(); {
-		case held[id] != nil:
+		case held[id] != nil, id == cacheDirName && len(held) > 0:
 		case unused[id].IsZero():
 			unused[id] = time.Now()
 		case time.Since(unused[id]) > keepTime:

@@ -64,6 +64,8 @@ type testSwarm struct {
 }
 
 type testNode struct {
+	engine.Execs // set by the tests of backups
+
 	swarm *testSwarm
 	cfg   Config
 	dir   string
@@ -163,6 +165,7 @@ func (s *testSwarm) change(f func()) {
 		for _, v := range s.records {
 			if slices.Contains(v.Nodes(), n.cfg.NodeID) {
 				list = append(list, protocol.Volume{Volume: *v.Clone().(*cluster.Volume), HomeAddr: v.Home, InUse: true})
+				list[len(list)-1].Place.Name = "offsite"
 			}
 		}
 
@@ -285,7 +288,7 @@ func (n *testNode) Inspect(_ context.Context, name string) (*container.InspectRe
 
 	c := &container.InspectResponse{Name: "/" + name, State: &container.State{Running: true}, Config: &container.Config{}}
 	if name != "plain" {
-		c.Config.Labels = map[string]string{labelTaskID: name}
+		c.Config.Labels = map[string]string{labelTaskID: name, labelServiceName: name}
 	}
 	return c, nil
 }

@@ -54,6 +54,7 @@ type holding struct {
 	sizeExpires time.Time
 
 	received atomic.Int64 // bytes, since the last move began
+	lastExec string       // the latest command before a backup
 
 	// Keeper.mu guards the rest.
 	role   *role
@@ -91,7 +92,8 @@ func sameDuties(a, b protocol.Volume) bool {
 
 	return sameMove && a.ID == b.ID && a.Epoch == b.Epoch && a.Home == b.Home && a.HomeAddr == b.HomeAddr &&
 		a.Lease == b.Lease && a.InUse == b.InUse && a.LostAt.Equal(b.LostAt) &&
-		a.Settings.CopyInterval() == b.Settings.CopyInterval() && slices.Equal(a.CopyOn, b.CopyOn)
+		a.Settings.CopyInterval() == b.Settings.CopyInterval() && slices.Equal(a.CopyOn, b.CopyOn) &&
+		a.Settings.Backup == b.Settings.Backup
 }
 
 // run plays one role after the other, until the node has none.
@@ -120,7 +122,11 @@ func (h *holding) nextRole(ctx context.Context) *role {
 
 // play keeps the disk in line with the record and, from the first time that it is, runs the role's other duties.
 func (r *role) play() {
-	var duties sync.WaitGroup
+	// The lease ends last: a backup can take longer to clean up than a lease lasts.
+	var leasing, duties sync.WaitGroup
+	leaseCtx, endLease := context.WithCancel(context.WithoutCancel(r.ctx))
+	defer leasing.Wait()
+	defer endLease()
 	defer duties.Wait()
 
 	started := false
@@ -130,6 +136,9 @@ func (r *role) play() {
 		if err == nil && !started {
 			started = true
 			r.startDuties(&duties)
+			if r.isHome() && r.Lease != "" {
+				leasing.Go(func() { r.renewLeases(leaseCtx) })
+			}
 		}
 
 		if !sleep(r.ctx, backoff) {
@@ -139,15 +148,13 @@ func (r *role) play() {
 }
 
 func (r *role) startDuties(duties *sync.WaitGroup) {
-	if r.isHome() && r.Lease != "" {
-		duties.Go(r.renewLeases)
-	}
-
 	switch {
 	case r.isTarget():
 		duties.Go(r.receiveMove)
 	case r.keepsCopy():
 		duties.Go(r.keepCopy)
+	case r.isHome() && r.Moving == nil && r.Settings.Backup.Place != "":
+		duties.Go(r.keepBackups)
 	}
 }
 

@@ -1,6 +1,6 @@
 // Package keeper does a node's part for the volumes that a swarm keeps track of. As a volume's home, the node guards
 // the data and serves it (home.go, serve.go, lease.go). Other nodes pull it, to keep a copy (copies.go) or to become
-// the next home (move.go).
+// the next home (move.go). The home also makes the backups (backup.go).
 //
 // The managers decide; the keeper only makes the node's disk agree with their records, and reports what it holds. Every
 // step can be repeated, so a crash or a new record may interrupt it anywhere. It never deletes a volume's data, unless
@@ -37,6 +37,7 @@ const (
 
 // Engine is the part of the container engine that a keeper uses.
 type Engine interface {
+	engine.Execs
 	VolumeStore() *volume.Store
 	// FreezeVolumes calls read while no container can write to the volumes, for limit at most.
 	FreezeVolumes(ctx context.Context, names []string, limit time.Duration, read func(context.Context) error) error
@@ -58,8 +59,8 @@ type Config struct {
 	Dial   link.Dialer
 	// FullPercent is the disk usage that copies must not exceed; 0 means 100.
 	FullPercent int
-	// Restore writes the backup that a volume's move names into dir, which is empty. It may be nil.
-	Restore func(ctx context.Context, v protocol.Volume, dir string) error
+	// OpenRepository opens a backup place. An empty cacheDir means no cache.
+	OpenRepository func(access cluster.BackupAccess, cacheDir string) (Repository, error)
 	// Now returns the swarm time.
 	Now func() time.Time
 	Log *slog.Logger
@@ -67,10 +68,11 @@ type Config struct {
 
 // Keeper keeps a node's volumes and copies. It is safe for concurrent use.
 type Keeper struct {
-	cfg     Config
-	store   *volume.Store
-	rounds  frozenRounds
-	copying semaphore // bounds the memory and the load of periodic copies
+	cfg       Config
+	store     *volume.Store
+	rounds    frozenRounds
+	copying   semaphore // bounds the memory and the load of periodic copies
+	backingUp semaphore
 
 	reassigned chan struct{} // capacity 1
 	reportDue  chan struct{} // capacity 1
@@ -88,6 +90,7 @@ func New(cfg Config) *Keeper {
 		store:      cfg.Engine.VolumeStore(),
 		rounds:     frozenRounds{waiting: map[string]*frozenRound{}},
 		copying:    make(semaphore, maxParallelCopies),
+		backingUp:  make(semaphore, 1),
 		reassigned: make(chan struct{}, 1),
 		reportDue:  make(chan struct{}, 1),
 		holdings:   map[string]*holding{},

@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"context"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -10,10 +9,8 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/durable/durabletest"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/engine/tree"
 	"shoal.dev/shoal/internal/link"
 )
 
@@ -281,38 +278,6 @@ func TestFormat1(t *testing.T) {
 	n, err := (&holding{dir: "testdata/format-1"}).readNotes()
 	must(t, err)
 	durabletest.CheckSpecimen(t, "testdata/format-1/notes.json", n)
-}
-
-func TestReadCopy(t *testing.T) {
-	s := newSwarm(t)
-	s.copyToB(time.Hour)
-	s.a.write("db", "2")
-
-	for i, n := range []*testNode{s.a, s.b} {
-		must(t, n.keeper.ReadCopy(t.Context(), "db", func(_ context.Context, dir string, _ tree.Version) error {
-			s.a.write("db", "3")
-			got, err := os.ReadFile(dir + "/f")
-			if want := []string{"2", "1"}[i]; string(got) != want {
-				t.Errorf("node %s read %q, want %q", n.cfg.NodeID, got, want)
-			}
-			return err
-		}))
-	}
-
-	s.a.wantContent("_copies/db/copy", "")
-}
-
-func TestRestoreAtHome(t *testing.T) {
-	s := newSwarm(t)
-	s.a.stop()
-	s.a.cfg.Restore = func(_ context.Context, _ protocol.Volume, dir string) error {
-		return os.WriteFile(dir+"/f", []byte("restored"), 0o600)
-	}
-	s.a.start()
-
-	s.move(s.a, cluster.SourceBackup)
-	s.a.wantContent("db", "restored")
-	s.a.wantContent("db@1", "1")
 }
 
 func TestProgress(t *testing.T) {

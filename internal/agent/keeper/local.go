@@ -14,47 +14,9 @@ import (
 	"shoal.dev/shoal/internal/engine/tree"
 )
 
-// ReadCopy calls read with a directory that shows a volume at one moment, and that stays so until read returns. It is
-// the node's copy or, on the home, one that is made for the call. read must not change it. Its context is canceled when
-// the node's part in the volume changes.
-func (k *Keeper) ReadCopy(
-	ctx context.Context,
-	id string,
-	read func(ctx context.Context, dir string, v tree.Version) error,
-) (err error) {
-	r, err := k.currentRole(id)
-	if err != nil {
-		return err
-	}
-
-	ctx, cancel := r.during(ctx)
-	defer cancel()
-
-	if err := r.lockCopy(ctx); err != nil {
-		return err
-	}
-	defer r.unlockCopy()
-
-	if r.isTarget() || ctx.Err() != nil { // the copy belongs to the move
-		return fmt.Errorf("volume %s is being moved or restored", r.Name)
-	}
-
-	if r.isHome() {
-		defer func() { err = errors.Join(err, r.removeCopy()) }()
-		err = r.copyLocally(ctx)
-	}
-	if err := errors.Join(err, r.copy.Settle(ctx)); err != nil {
-		return err
-	}
-	if v := r.copy.Version; v == nil || v.Epoch != r.Epoch {
-		return fmt.Errorf("this node has no current copy of volume %s", r.Name)
-	}
-
-	return read(ctx, r.copy.Dir(), *r.copy.Version)
-}
-
-// copyLocally fills the locked copy from the home's own data.
-func (r *role) copyLocally(ctx context.Context) error {
+// readData calls read with the home's data for a backup. Unless that is live, it is a copy of one moment, which is made
+// for the call.
+func (r *role) readData(ctx context.Context, read func(dir string, v tree.Version) error) error {
 	local, err := r.data()
 	if err != nil {
 		return err
@@ -62,17 +24,46 @@ func (r *role) copyLocally(ctx context.Context) error {
 	if local.External {
 		return fmt.Errorf("volume %s mounts another file system", r.Name)
 	}
-	if err := errors.Join(r.copy.Invalidate(), r.checkRoomFor(ctx, r.measure(ctx))); err != nil {
-		return err
-	}
 
-	unpin, err := r.keeper.store.Pin(local, "a local copy")
+	unpin, err := r.keeper.store.Pin(local, "a backup")
 	if err != nil {
 		return err
 	}
 	defer unpin()
 
-	src := tree.Source{Dir: local.Dir, IndexDir: filepath.Join(r.dir, indexesDirName, r.Home)}
+	if r.Settings.Backup.Live {
+		return read(local.Dir, tree.Version{At: r.keeper.cfg.Now().UTC(), Size: r.measure(ctx)})
+	}
+	return r.readLocalCopy(ctx, local.Dir, read)
+}
+
+func (r *role) readLocalCopy(ctx context.Context, from string, read func(string, tree.Version) error) (err error) {
+	if err := r.lockCopy(ctx); err != nil {
+		return err
+	}
+	defer r.unlockCopy()
+	defer func() { err = errors.Join(err, r.removeCopy()) }()
+
+	err = r.copyLocally(ctx, from)
+	if isFull(err) || errors.Is(err, errFreezeTooShort) {
+		return fmt.Errorf("%w; --live backs up without a copy, but is not safe for a database's files", err)
+	}
+	if err := errors.Join(err, r.copy.Settle(ctx)); err != nil {
+		return err
+	}
+
+	return read(r.copy.Dir(), *r.copy.Version)
+}
+
+// copyLocally fills the locked copy from the home's own data.
+func (r *role) copyLocally(ctx context.Context, from string) error {
+	leftover := filepath.Join(r.dir, restoreDirName) // of a test that a crash has interrupted
+	err := errors.Join(os.RemoveAll(leftover), r.copy.Invalidate(), r.checkRoomFor(ctx, r.measure(ctx)))
+	if err != nil {
+		return err
+	}
+
+	src := tree.Source{Dir: from, IndexDir: filepath.Join(r.dir, indexesDirName, r.Home)}
 	version := tree.Version{Epoch: r.Epoch}
 	pull := func() error {
 		version.At = r.keeper.cfg.Now().UTC()
@@ -111,24 +102,24 @@ func (r *role) pullLocally(ctx context.Context, src tree.Source) (tree.Pass, err
 
 // restoreCopy fills the locked copy from a backup. A copy of the home's data stays until that has succeeded.
 func (r *role) restoreCopy() error {
-	staging := filepath.Join(r.dir, restoreDirName)
-	if err := errors.Join(os.RemoveAll(staging), os.Mkdir(staging, 0o755)); err != nil {
-		return err
-	}
-	defer os.RemoveAll(staging)
-
 	if local, err := r.data(); err == nil {
 		if err := r.saveSettings(local.Settings); err != nil {
 			return err
 		}
 	}
 
-	_ = r.prepareQuota(staging) // see installCopy
-	if err := r.keeper.cfg.Restore(r.ctx, r.Volume, staging); err != nil {
+	repo, err := r.openRepository(r.Moving.Backup.Place, "")
+	if err != nil {
 		return err
 	}
+	defer repo.Close()
 
-	// Without an epoch, it never passes for a copy of the home's data.
-	version := r.finalVersion(tree.Version{})
-	return r.copy.Replace(version, func(dir string) error { return durable.Rename(staging, dir) })
+	ctx, cancel := context.WithTimeout(r.ctx, restoreTimeout)
+	defer cancel()
+
+	return r.withRestored(ctx, repo, r.Moving.Backup.ID, func(restored string) error {
+		// Without an epoch, it never passes for a copy of the home's data.
+		version := r.finalVersion(tree.Version{})
+		return r.copy.Replace(version, func(dir string) error { return durable.Rename(restored, dir) })
+	})
 }

@@ -84,7 +84,7 @@ func (r *role) tryStep() (err error) {
 		pause, err = r.pullForMove()
 	case r.Moving.Source == cluster.SourceCopy:
 		err = r.finalizeCopy()
-	case r.Moving.Source == cluster.SourceBackup && r.keeper.cfg.Restore != nil:
+	case r.Moving.Source == cluster.SourceBackup:
 		err = r.restoreCopy()
 	default:
 		err = fmt.Errorf("this node cannot fetch data from a %s: upgrade it", r.Moving.Source)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"reflect"
 	"strings"
+	"time"
 	"unicode"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -29,7 +30,13 @@ func (h *holding) currentReport() cluster.VolumeReport {
 }
 
 func sameReport(a, b cluster.VolumeReport) bool {
-	a.CopiedAt, b.CopiedAt = a.CopiedAt.UTC(), b.CopiedAt.UTC()
+	for _, r := range []*cluster.VolumeReport{&a, &b} {
+		s := &r.Backup
+		for _, t := range []*time.Time{&r.CopiedAt, &s.Since, &s.Saved.At, &s.Tested.At, &s.Pruned.At} {
+			*t = t.UTC()
+		}
+	}
+
 	return reflect.DeepEqual(a, b)
 }
 

@@ -23,4 +23,8 @@ type Volume struct {
 	HomeAddr string `json:",omitempty"`
 	// InUse means that a service mounts the volume, even if none of its tasks runs.
 	InUse bool `json:",omitempty"`
+	// Place is set for a home that makes backups and for the target of a restore.
+	Place cluster.BackupAccess `json:"Place,omitzero"`
+	// Slot is the [cluster.Backup.Slot] of the home's backups.
+	Slot string `json:",omitempty"`
 }

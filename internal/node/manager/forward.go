@@ -22,7 +22,7 @@ var apiVersion = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
 
 // swarmPathPrefixes lists the API paths under which a POST, PUT or DELETE writes the swarm's records.
 var swarmPathPrefixes = []string{
-	"/shoal/v1/volumes/", "/shoal/v1/swarm/finish-upgrade",
+	"/shoal/v1/volumes/", "/shoal/v1/backup-places/", "/shoal/v1/swarm/finish-upgrade",
 	"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/", "/shoal/v1/alerts/",
 	"/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/", "/shoal/v1/edge/", "/shoal/v1/dns/",
 	"/shoal/v1/team/", "/shoal/v1/tasks/",

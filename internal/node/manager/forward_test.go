@@ -20,7 +20,7 @@ var localWrites = []string{
 	// These reach the leader by themselves, if the network is the swarm's.
 	"/networks/",
 	// These write no records.
-	"/shoal/v1/dryruns", "/shoal/v1/logs", httpapi.BackupPath,
+	"/shoal/v1/dryruns", "/shoal/v1/logs", httpapi.BackupPath, "/shoal/v1/backups/",
 }
 
 // A route that writes records and is not forwarded works on a single manager, and fails on a follower.

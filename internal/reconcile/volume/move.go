@@ -238,6 +238,10 @@ func (b *planBuilder) commitMove(m *move) {
 			v.CopyOn[i] = v.Home // it has most of the data already
 		}
 
+		if v.Settings.Backup.Place != "" {
+			v.FormerBackup = v.BackupState()
+		}
+
 		v.Home = m.To
 		v.Epoch++
 		v.LastMove, v.Moving = v.Moving, nil

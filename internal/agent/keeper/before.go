@@ -1,0 +1,111 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/backup"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine"
+)
+
+const (
+	labelServiceName = "com.docker.swarm.service.name"
+
+	beforeTimeout = 4 * time.Hour
+	// beforeErrorBytes is how much of a failed command's standard error is reported.
+	beforeErrorBytes = 200
+)
+
+// runBefore runs the command that prepares a backup, if there is one and a service still has the volume.
+func (r *role) runBefore(ctx context.Context) error {
+	if r.Settings.Backup.Before == "" || !r.InUse {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeoutCause(ctx, beforeTimeout, fmt.Errorf("it took more than %s", beforeTimeout))
+	defer cancel()
+
+	id, err := r.findBeforeContainer(ctx)
+	if err == nil {
+		err = r.execBefore(ctx, id)
+	}
+	if err != nil {
+		return fmt.Errorf("the --before command failed: %w", err)
+	}
+
+	return nil
+}
+
+func (r *role) findBeforeContainer(ctx context.Context) (string, error) {
+	local, err := r.data()
+	if err != nil {
+		return "", err
+	}
+
+	wanted, byService := r.Settings.Backup.BeforeIn, map[string]string{}
+	for _, id := range local.Users {
+		c, err := r.keeper.cfg.Engine.Inspect(ctx, id)
+		if err != nil || !c.State.Running || c.Config.Labels[labelTaskID] == "" {
+			continue
+		}
+
+		service, stack := c.Config.Labels[labelServiceName], c.Config.Labels[cluster.LabelStack]
+		if wanted == "" || service == wanted || service == stack+"_"+wanted {
+			byService[service] = id
+		}
+	}
+
+	switch services := slices.Sorted(maps.Keys(byService)); {
+	case len(services) == 1:
+		return byService[services[0]], nil
+	case len(services) > 1:
+		return "", fmt.Errorf("%s share the volume: choose one with --before-in", strings.Join(services, " and "))
+	case wanted != "":
+		return "", fmt.Errorf("no task of service %s runs with the volume", wanted)
+	}
+
+	return "", errors.New("no task runs with the volume")
+}
+
+func (r *role) execBefore(ctx context.Context, containerID string) (err error) {
+	execs := r.keeper.cfg.Engine
+
+	// A command outlives an interrupted backup, and two of them would write the same dump.
+	if last, err := execs.InspectExec(ctx, r.lastExec); r.lastExec != "" && err == nil && last.Running {
+		return errors.New("it is still running for an earlier backup")
+	}
+
+	r.lastExec, err = execs.CreateExec(ctx, containerID, container.ExecCreateRequest{
+		Cmd:          []string{"/bin/sh", "-ec", r.Settings.Backup.Before},
+		AttachStderr: true,
+	})
+	if err != nil {
+		return err
+	}
+
+	stderr := &backup.Tail{Limit: beforeErrorBytes}
+	open := func() (engine.Streams, error) { return engine.Streams{Stderr: stderr}, nil }
+	err = execs.StartExec(ctx, r.lastExec, engine.ExecStart{Open: open})
+	if err := errors.Join(err, context.Cause(ctx)); err != nil {
+		return err
+	}
+
+	switch result, err := execs.InspectExec(ctx, r.lastExec); {
+	case err != nil:
+		return err
+	case result.Running || result.ExitCode == nil:
+		return errors.New("its exit code is unknown")
+	case *result.ExitCode != 0:
+		return errors.New(strings.TrimSuffix(fmt.Sprintf("exit code %d: %s", *result.ExitCode, stderr), ": "))
+	}
+
+	return nil
+}

@@ -1,0 +1,259 @@
+package cluster
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cron"
+)
+
+// KindBackupPlace is a restic repository that takes backups. It needs [Level3].
+const KindBackupPlace Kind = "backup-place"
+
+// The labels of a mount's volume that hold its [BackupSettings].
+const (
+	LabelBackup   = "shoal.backup"
+	LabelKeep     = "shoal.keep"
+	LabelBefore   = "shoal.before"
+	LabelBeforeIn = "shoal.before-in"
+	LabelLive     = "shoal.live"
+)
+
+const (
+	defaultBackupSchedule = "0 2 * * *"
+	noBackupPlace         = "none"
+	maxSettingBytes       = 4096
+)
+
+// BackupPlaceSpec holds what any user may see of a [BackupPlace].
+type BackupPlaceSpec struct {
+	Name    string
+	Address string
+	// KeySecret names the secret with the S3 or SSH key.
+	KeySecret string `json:",omitempty"`
+	// HostKey is the known_hosts line of an SFTP server, as first seen.
+	HostKey string `json:",omitempty"`
+}
+
+// BackupPlace is the record of a repository. Its key is its name.
+type BackupPlace struct {
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	Spec BackupPlaceSpec
+	// Password opens all backups. It is not a secret of the swarm, where one rotation would lose it.
+	Password string
+}
+
+func (*BackupPlace) Kind() Kind                 { return KindBackupPlace }
+func (p *BackupPlace) Key() string              { return p.Spec.Name }
+func (p *BackupPlace) GetMeta() *swarm.Meta     { return &p.Meta }
+func (p *BackupPlace) GetStateVersion() *uint64 { return &p.StateVersion }
+func (p *BackupPlace) Clone() Object            { return deepCopy(p) }
+func (*BackupPlace) MergeState(Object)          {}
+
+// BackupPlaceRequest is the body of the API's requests on places.
+type BackupPlaceRequest struct {
+	BackupPlaceSpec
+	Password string `json:",omitempty"`
+}
+
+// BackupPlaceResult is the response to a place's creation or update.
+type BackupPlaceResult struct {
+	// Created means that the address had no repository.
+	Created bool
+	HostKey string `json:",omitempty"`
+}
+
+// BackupAccess holds all that it takes to open a place. Nodes keep it only in memory.
+type BackupAccess struct {
+	BackupPlaceSpec
+	Password string
+	// Key is the text of the place's secret.
+	Key string `json:",omitempty"`
+}
+
+// ForNodes returns the access with a derived password, which opens the backups of volumes but not those of the
+// swarm's records. Existing repositories depend on the formula.
+func (a BackupAccess) ForNodes() BackupAccess {
+	sum := sha256.Sum256([]byte("shoal volumes\n" + a.Password))
+	a.Password = hex.EncodeToString(sum[:])
+	return a
+}
+
+// Backup describes one backup of a volume in a place.
+type Backup struct {
+	ID       string
+	At       time.Time
+	Volume   string
+	VolumeID string
+	Epoch    uint64
+	// Slot is the volume's first user at the time, as SERVICE.SLOT, if it had any.
+	Slot string
+	Size int64
+	// Incomplete means that some files could not be read. Such a backup has no VolumeID.
+	Incomplete bool
+}
+
+// BackupRef names a backup.
+type BackupRef struct{ Place, ID string }
+
+// BackupSettings holds a user's choices for a volume's backups. Without a place there are none.
+type BackupSettings struct {
+	Place string `json:",omitempty"`
+	// Schedule is a cron expression in UTC.
+	Schedule string    `json:",omitempty"`
+	Keep     Retention `json:"Keep,omitzero"`
+	// Before is a shell command to run first, in a container of the service BeforeIn or of the volume's only one.
+	Before   string `json:",omitempty"`
+	BeforeIn string `json:",omitempty"`
+	// Live reads the volume itself instead of a copy of one moment.
+	Live bool `json:",omitempty"`
+}
+
+// Retention holds for how many periods the last backup of each is kept. The zero value keeps everything.
+type Retention struct {
+	Hours  int `json:",omitempty"`
+	Days   int `json:",omitempty"`
+	Weeks  int `json:",omitempty"`
+	Months int `json:",omitempty"`
+	Years  int `json:",omitempty"`
+}
+
+// BackupRequests counts the backups that users have asked for.
+type BackupRequests struct {
+	Count uint64
+	// LastTest is the number of the latest request that includes a restore test.
+	LastTest uint64 `json:",omitempty"`
+}
+
+// BackupState is a home's account of a volume's backups to one place. Its times are swarm time.
+type BackupState struct {
+	Place string
+	Epoch uint64
+	// Since is when the first attempt began.
+	Since time.Time `json:"Since,omitzero"`
+	// Answered is [BackupRequests.Count] as of the start of the latest attempt that has ended.
+	Answered uint64 `json:",omitempty"`
+	// ID is that of the latest backup.
+	ID string `json:",omitempty"`
+
+	Saved  BackupOutcome `json:"Saved,omitzero"`
+	Tested BackupOutcome `json:"Tested,omitzero"`
+	Pruned BackupOutcome `json:"Pruned,omitzero"`
+}
+
+// BackupOutcome holds when a step last succeeded, and why it has failed since.
+type BackupOutcome struct {
+	At  time.Time `json:"At,omitzero"`
+	Err string    `json:",omitempty"`
+}
+
+// BackupState returns the state of the backups to the volume's present place.
+func (v *Volume) BackupState() BackupState { return v.BackupStateWith(v.Reports[v.Home]) }
+
+// BackupStateWith returns [Volume.BackupState] for a report of the home that may not be recorded yet.
+func (v *Volume) BackupStateWith(r VolumeReport) BackupState {
+	s := r.Backup
+	if s.Epoch != v.Epoch {
+		s = v.FormerBackup
+	}
+	if s.Place != v.Settings.Backup.Place {
+		s = BackupState{Place: v.Settings.Backup.Place, Answered: s.Answered}
+	}
+
+	s.Epoch = v.Epoch
+	return s
+}
+
+// Due returns when the next backup is due. The first is due at once.
+func (s BackupSettings) Due(state BackupState) time.Time {
+	schedule, err := cron.Parse(s.Schedule, "")
+	switch last := state.Saved.At; {
+	case last.IsZero():
+		return state.Since
+	case err != nil: // written by a later version
+		return last.AddDate(0, 0, 1)
+	default:
+		return schedule.Next(last, last)
+	}
+}
+
+// CheckBackupPlaceName returns an error unless a place can have the name.
+func CheckBackupPlaceName(name string) error {
+	valid, _ := regexp.MatchString(`^[a-zA-Z][\w.-]{0,63}$`, name)
+	if !valid || strings.EqualFold(name, noBackupPlace) {
+		return invalidArgument("invalid name %q of a backup place: use a letter, then up to 63 letters, digits "+
+			"and _.-, but not %q", name, noBackupPlace)
+	}
+	return nil
+}
+
+// setBackup parses "PLACE [SCHEDULE]".
+func setBackup(s *VolumeSettings, value string) error {
+	words := strings.Fields(value)
+	if len(words) == 0 || strings.EqualFold(value, noBackupPlace) {
+		s.Backup.Place, s.Backup.Schedule = "", ""
+		return nil
+	}
+	if CheckBackupPlaceName(words[0]) != nil {
+		return errors.New("must begin with the name of a backup place, as in 'offsite 0 2 * * *'")
+	}
+
+	schedule := cmp.Or(strings.Join(words[1:], " "), defaultBackupSchedule)
+	if _, err := cron.Parse(schedule, ""); err != nil {
+		return fmt.Errorf("the place must be followed by a schedule in UTC, such as '0 2 * * *' or @hourly: %w", err)
+	}
+
+	s.Backup.Place, s.Backup.Schedule = words[0], schedule
+	return nil
+}
+
+// setKeep parses a list such as "7d,4w,12m".
+func setKeep(s *VolumeSettings, value string) error {
+	keep := &s.Backup.Keep
+	*keep = Retention{}
+	if strings.EqualFold(value, "all") {
+		return nil
+	}
+
+	units := map[byte]*int{'h': &keep.Hours, 'd': &keep.Days, 'w': &keep.Weeks, 'm': &keep.Months, 'y': &keep.Years}
+	for word := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(value, ",", " "))) {
+		count := units[word[len(word)-1]]
+		n, err := strconv.ParseUint(word[:len(word)-1], 10, 16)
+		if err != nil || n == 0 || count == nil || *count != 0 {
+			return errors.New("must be 'all' or a list such as 7d,4w,12m, with at most one number from 1 to 65535 " +
+				"each for hours (h), days (d), weeks (w), months (m) and years (y)")
+		}
+
+		*count = int(n)
+	}
+
+	return nil
+}
+
+func setLive(s *VolumeSettings, value string) (err error) {
+	s.Backup.Live, err = strconv.ParseBool(cmp.Or(value, "false"))
+	if err != nil {
+		return errors.New("must be true or false")
+	}
+	return nil
+}
+
+func setText(into *string, value string) error {
+	if len(value) > maxSettingBytes || strings.ContainsRune(value, 0) {
+		return fmt.Errorf("must be a text of at most %d bytes", maxSettingBytes)
+	}
+
+	*into = strings.ReplaceAll(value, "\r\n", "\n")
+	return nil
+}

@@ -1,0 +1,309 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/homes"
+	"shoal.dev/shoal/internal/once"
+	"shoal.dev/shoal/internal/store"
+)
+
+const (
+	maxBackupPlaces        = 100
+	maxBackupPasswordBytes = 1024
+)
+
+// BackupPlaces lists the backup places by name.
+func (c *Control) BackupPlaces(ctx context.Context) ([]cluster.BackupPlaceSpec, error) {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	all := []cluster.BackupPlaceSpec{}
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		all = append(all, p.Spec)
+	}
+	return all, nil
+}
+
+// BackupAccess returns a place with its password and key.
+func (c *Control) BackupAccess(ctx context.Context, name string) (cluster.BackupAccess, error) {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return cluster.BackupAccess{}, err
+	}
+
+	p, err := findBackupPlace(snap, name)
+	if err != nil {
+		return cluster.BackupAccess{}, err
+	}
+	return snap.BackupAccess(p), nil
+}
+
+func findBackupPlace(snap *store.Snapshot, name string) (*cluster.BackupPlace, error) {
+	p, ok := store.Get[*cluster.BackupPlace](snap, name)
+	if !ok {
+		return nil, errdefs.ErrNotFound.WithMessage(
+			fmt.Sprintf("there is no backup place %q: see shoal backup ls, or shoal backup create", name))
+	}
+	return p, nil
+}
+
+// errOnlyChecking ends a transaction that would have succeeded.
+var errOnlyChecking = errors.New("only checking")
+
+// PutBackupPlace creates a place, or changes the way to one. It calls prepare, which contacts the place, once nothing
+// else stands in the way, and writes the record only if that succeeds.
+func (c *Control) PutBackupPlace(
+	ctx context.Context,
+	req cluster.BackupPlaceRequest,
+	create bool,
+	prepare func(cluster.BackupAccess) (cluster.BackupPlaceResult, error),
+) (result cluster.BackupPlaceResult, err error) {
+	m, err := c.activeManager()
+	if err != nil {
+		return result, err
+	}
+
+	var access cluster.BackupAccess
+	err = m.Update(ctx, func(tx *store.Tx) error {
+		p, err := writeBackupPlace(tx, req, create)
+		if err != nil {
+			return err
+		}
+
+		access = tx.BackupAccess(p)
+		return errOnlyChecking
+	})
+	if !errors.Is(err, errOnlyChecking) {
+		return result, err
+	}
+
+	result, err = prepare(access)
+	if err != nil {
+		return result, err
+	}
+
+	req.HostKey = result.HostKey
+	return result, m.Update(ctx, func(tx *store.Tx) error {
+		_, err := writeBackupPlace(tx, req, create)
+		return err
+	})
+}
+
+func writeBackupPlace(tx *store.Tx, req cluster.BackupPlaceRequest, create bool) (*cluster.BackupPlace, error) {
+	if s, ok := tx.SecretByName(req.KeySecret); ok {
+		touchNameClaims(tx, cluster.KindSecret, map[string]string{s.ID: s.Spec.Name})
+	} else if req.KeySecret != "" {
+		return nil, invalidArgument("--key-secret must be the name of a secret: see shoal secret ls")
+	}
+
+	if create {
+		if err := checkNewBackupPlace(tx, req); err != nil {
+			return nil, err
+		}
+
+		p := &cluster.BackupPlace{Spec: req.BackupPlaceSpec, Password: req.Password}
+		tx.Write(store.Create(p))
+		return p, tx.RequireLevel(cluster.Level3, "a backup place")
+	}
+
+	old, err := findBackupPlace(tx.Snapshot, req.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	p := cluster.ShallowCopy(old)
+	p.Spec = req.BackupPlaceSpec
+	tx.Write(store.PutSpec(p))
+	return p, nil
+}
+
+func checkNewBackupPlace(tx *store.Tx, req cluster.BackupPlaceRequest) error {
+	if err := cluster.CheckBackupPlaceName(req.Name); err != nil {
+		return err
+	}
+	if _, ok := store.Get[*cluster.BackupPlace](tx.Snapshot, req.Name); ok {
+		return errdefs.ErrAlreadyExists.WithMessage(
+			"backup place " + req.Name + " already exists: change it with shoal backup update")
+	}
+	if p := req.Password; p == "" || len(p) > maxBackupPasswordBytes || strings.ContainsFunc(p, unicode.IsControl) {
+		return invalidArgument("the password must be one line of 1 to %d bytes in UTF-8", maxBackupPasswordBytes)
+	}
+
+	return checkRoom[*cluster.BackupPlace](tx, "backup places", maxBackupPlaces)
+}
+
+// RemoveBackupPlace forgets a place that no volume uses. The repository stays as it is.
+func (c *Control) RemoveBackupPlace(ctx context.Context, name string) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		p, err := findBackupPlace(tx.Snapshot, name)
+		if err != nil {
+			return err
+		}
+
+		for v := range store.List[*cluster.Volume](tx.Snapshot) {
+			if v.Moving != nil && v.Moving.Backup.Place == name {
+				return refusal("volume %s is being restored from %s: wait for that", v.Name, name)
+			}
+			if v.Settings.Backup.Place == name && homes.HoldsData(v) {
+				return refusal("volume %s is backed up to %s. To end that: shoal volume update --backup none %s",
+					v.Name, name, homes.Ref(tx.Snapshot, v))
+			}
+		}
+
+		tx.Write(store.Delete(p))
+		return nil
+	})
+}
+
+func checkNoBackupPlaceUses(snap *store.Snapshot, secret string) error {
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		if p.Spec.KeySecret == secret {
+			return invalidArgument("secret '%s' is in use by backup place %s: "+
+				"remove that first, or run 'shoal secret rotate'", secret, p.Spec.Name)
+		}
+	}
+	return nil
+}
+
+// checkBackupLabels refuses a place that does not exist, unless the service has named it before. old may be nil.
+func checkBackupLabels(snap *store.Snapshot, s, old *cluster.Service) error {
+	for _, place := range labeledPlaces(s) {
+		_, err := findBackupPlace(snap, place)
+		if err != nil && (old == nil || !slices.Contains(labeledPlaces(old), place)) {
+			return invalidArgument("label %s: %v", cluster.LabelBackup, err)
+		}
+	}
+	return nil
+}
+
+func labeledPlaces(s *cluster.Service) (places []string) {
+	for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
+		var settings cluster.VolumeSettings
+		if settings.Apply(cluster.SettingLabels(m)) == nil && settings.Backup.Place != "" {
+			places = append(places, settings.Backup.Place)
+		}
+	}
+	return places
+}
+
+// checkBackupChange refuses changed settings under which no backup would be made, unless that is their purpose.
+func checkBackupChange(snap *store.Snapshot, old, next cluster.BackupSettings) error {
+	switch {
+	case next == old:
+	case next.Place != "":
+		_, err := findBackupPlace(snap, next.Place)
+		return err
+	case old.Place == "":
+		return invalidArgument("the volume is not backed up: add --backup PLACE")
+	}
+	return nil
+}
+
+// BackUpVolume asks a volume's home for a backup now, and returns the request's number. It does not wait.
+func (c *Control) BackUpVolume(ctx context.Context, req cluster.VolumeRequest) (uint64, error) {
+	m, err := c.activeManager()
+	if err != nil {
+		return 0, err
+	}
+
+	err = m.Update(ctx, func(tx *store.Tx) error {
+		stored, err := findVolume(tx.Snapshot, req.Volume)
+		if err != nil {
+			return err
+		}
+		if err := checkCanBackUp(tx.Snapshot, stored); err != nil {
+			return refusal("volume %s %v", stored.Name, err)
+		}
+
+		// After `swarm restore`, the home may have answered more requests than the record knows of.
+		v := cluster.ShallowCopy(stored)
+		v.BackupRequests.Count = max(v.BackupRequests.Count, v.BackupState().Answered) + 1
+		if req.Test {
+			v.BackupRequests.LastTest = v.BackupRequests.Count
+		}
+
+		tx.Write(store.PutSpec(v))
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	v, err := findVolume(m.Store.Snapshot(), req.Volume) // a repeated request skips the transaction
+	if err != nil {
+		return 0, err
+	}
+	return v.BackupRequests.Count, nil
+}
+
+func checkCanBackUp(snap *store.Snapshot, v *cluster.Volume) error {
+	switch home, _ := store.Get[*cluster.Node](snap, v.Home); {
+	case v.Settings.Backup.Place == "":
+		return fmt.Errorf("has no backup place. To set one: shoal volume update --backup PLACE %s", homes.Ref(snap, v))
+	case homes.IsLost(snap, v):
+		return errors.New(homes.DescribeLoss(snap, v))
+	case v.Moving != nil:
+		return errors.New("is being moved or restored: wait for that")
+	case homes.CheckVersion(home) != nil:
+		return fmt.Errorf("gets no backups: %w", homes.CheckVersion(home))
+	}
+	return nil
+}
+
+// RestoreVolume starts to replace a volume's data with a backup, and returns the move's ID. With req.New it creates
+// the volume, which the first service to mount its name then takes.
+func (c *Control) RestoreVolume(ctx context.Context, req cluster.VolumeRequest) (string, error) {
+	if valid, _ := regexp.MatchString(`^[0-9a-f]{8,64}$`, req.Backup.ID); !valid {
+		return "", invalidArgument("invalid backup ID %q: see shoal backup ls PLACE", req.Backup.ID)
+	}
+	if _, err := c.BackupAccess(ctx, req.Backup.Place); err != nil {
+		return "", err
+	}
+
+	if req.New {
+		id := once.RecordID(ctx)
+		return id, c.createVolume(ctx, req, &cluster.VolumeMove{
+			ID:        id,
+			Source:    cluster.SourceBackup,
+			Backup:    req.Backup,
+			Step:      cluster.StepCopying,
+			Requested: true,
+		})
+	}
+
+	return c.beginMove(ctx, req, cluster.SourceBackup, prepareRestore)
+}
+
+func prepareRestore(tx *store.Tx, g *homes.Group, to *cluster.Node) error {
+	v := g.Volumes[0]
+	isUp := func(node string) bool { return homes.IsUp(tx.Snapshot, node) }
+	switch lost := homes.IsLost(tx.Snapshot, v); {
+	case lost && slices.ContainsFunc(homes.CopyNodes(v), isUp):
+		return errors.New("that would overwrite the copies, which are all that is left of its latest data; " +
+			"run shoal volume recover first")
+	case !isUp(to.ID):
+		return errors.New("that node is down; choose another with --to")
+	case !lost && to.ID != v.Home:
+		return errors.New("restore it without --to, then use shoal volume move")
+	}
+
+	*g = *g.Only(func(other *cluster.Volume) bool { return other == v })
+	return errors.Join(g.CheckTasks(), g.CheckVacancy(to))
+}

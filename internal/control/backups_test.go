@@ -1,0 +1,63 @@
+package control_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func TestBackupRequests(t *testing.T) {
+	c, s := newVolumeControl(t)
+	ctx, index, contacts := t.Context(), s.Index(), 0
+	expect := func(err error, refusal string) {
+		t.Helper()
+		wrote := s.Index() != index
+		if wrote != (refusal == "") || wrote != (err == nil) || !wrote && !strings.Contains(err.Error(), refusal) {
+			t.Fatalf("wrote: %v, %v, want %q", wrote, err, refusal)
+		}
+		index = s.Index()
+	}
+	put := func(name, password string, create bool, failure error) error {
+		req := cluster.BackupPlaceRequest{BackupPlaceSpec: cluster.BackupPlaceSpec{Name: name}, Password: password}
+		_, err := c.PutBackupPlace(ctx, req, create, func(cluster.BackupAccess) (cluster.BackupPlaceResult, error) {
+			contacts++
+			return cluster.BackupPlaceResult{}, failure
+		})
+		return err
+	}
+	set := func(label, value string) error {
+		return c.UpdateVolume(ctx, cluster.VolumeRequest{Volume: "a:data", Settings: map[string]string{label: value}})
+	}
+	restore := func(volume, node string, isNew bool) error {
+		req := cluster.VolumeRequest{Volume: volume, Node: node, New: isNew}
+		req.Backup = cluster.BackupRef{Place: "off", ID: "0123abcd"}
+		_, err := c.RestoreVolume(ctx, req)
+		return err
+	}
+
+	expect(put("None", "first", true, nil), "invalid name")
+	expect(put("off", "", true, nil), "password")
+	expect(put("off", "first", true, errors.New("unreachable")), "unreachable")
+	expect(set(cluster.LabelBackup, "off"), "no backup place")
+	expect(put("off", "first", true, nil), "")
+	expect(put("off", "second", true, nil), "already exists")
+	expect(put("off", "third", false, nil), "")
+	if access, err := c.BackupAccess(ctx, "off"); access.Password != "first" || contacts != 3 {
+		t.Errorf("after %d contacts: %+v, %v", contacts, access, err)
+	}
+
+	expect(set(cluster.LabelKeep, "7d"), "add --backup")
+	expect(set(cluster.LabelBackup, "off"), "")
+	expect(c.RemoveBackupPlace(ctx, "off"), "--backup none a:data")
+	expect(set(cluster.LabelBackup, "none"), "")
+
+	expect(restore("db", "c", false), "would overwrite the copies")
+	expect(restore("a:data", "c", false), "without --to")
+	expect(restore("data", "a", true), "already")
+	expect(restore("new", "c", true), "")
+	expect(c.RemoveBackupPlace(ctx, "off"), "being restored")
+	expect(restore("a:data", "a", false), "")
+	expect(restore("a:data", "a", false), "already moving")
+}

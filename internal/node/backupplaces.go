@@ -1,0 +1,114 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/agent/keeper"
+	"shoal.dev/shoal/internal/backup"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
+)
+
+const (
+	// placeTimeout limits an API request's work on a backup place.
+	placeTimeout = 5 * time.Minute
+	// maxPlaceRequests limits how many restic processes the API runs at a time.
+	maxPlaceRequests = 2
+)
+
+// backupBackend implements [httpapi.Backups].
+type backupBackend struct {
+	*control.Control
+	running chan struct{}
+}
+
+func newBackupBackend(c *control.Control) backupBackend {
+	return backupBackend{c, make(chan struct{}, maxPlaceRequests)}
+}
+
+// contact runs work on a place within the limits above.
+func (b backupBackend) contact(ctx context.Context, place string, work func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
+	defer cancel()
+
+	select {
+	case b.running <- struct{}{}:
+		defer func() { <-b.running }()
+	case <-ctx.Done():
+		return fmt.Errorf("waiting for other requests to backup places: %w", ctx.Err())
+	}
+
+	if err := work(ctx); err != nil {
+		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("backup place %s: %v", place, err))
+	}
+	return nil
+}
+
+func (b backupBackend) SetBackupPlace(
+	ctx context.Context,
+	req cluster.BackupPlaceRequest,
+	create bool,
+) (cluster.BackupPlaceResult, error) {
+	prepare := func(access cluster.BackupAccess) (result cluster.BackupPlaceResult, err error) {
+		err = b.contact(ctx, req.Name, func(ctx context.Context) (err error) {
+			result, err = backup.Prepare(ctx, access, create)
+			return err
+		})
+		return result, err
+	}
+
+	return b.PutBackupPlace(ctx, req, create, prepare)
+}
+
+func (b backupBackend) ListBackups(ctx context.Context, place string) (all []cluster.Backup, err error) {
+	access, err := b.BackupAccess(ctx, place)
+	if err != nil {
+		return nil, err
+	}
+
+	err = b.contact(ctx, place, func(ctx context.Context) error {
+		repo, err := backup.Open(access, "")
+		if err != nil {
+			return err
+		}
+		defer repo.Close()
+
+		all, err = repo.List(ctx)
+		return err
+	})
+
+	return all, err
+}
+
+func (b backupBackend) BackUpSwarm(ctx context.Context, place string) (id string, err error) {
+	access, err := b.BackupAccess(ctx, place)
+	if err != nil {
+		return "", err
+	}
+
+	snap, err := b.Snapshot(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	err = b.contact(ctx, place, func(ctx context.Context) (err error) {
+		var records bytes.Buffer // restic would take a stream that breaks off for a whole one
+		if err := snap.Backup(&records); err != nil {
+			return err
+		}
+
+		id, err = backup.SaveSwarm(ctx, access, snap.Swarm().ID, records.Bytes())
+		return err
+	})
+
+	return id, err
+}
+
+func openRepository(access cluster.BackupAccess, cacheDir string) (keeper.Repository, error) {
+	return backup.Open(access, cacheDir)
+}
