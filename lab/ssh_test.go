@@ -46,8 +46,16 @@ type laptop struct{ *testLab }
 // laptopDir returns the directory of the laptop's programs and files.
 func laptopDir(l *lab.Lab) string { return filepath.Join(l.Dir(), "laptop") }
 
-// bootBare boots the first hosts as machines that run sshd and have no Shoal.
+// bootBare is like bootSSH, and gives the laptop a release to install.
 func (tl *testLab) bootBare(count int) laptop {
+	tl.t.Helper()
+	lt := tl.bootSSH(count)
+	lt.pack(filepath.Join(tl.Root, "bin"), lt.version(), "machines")
+	return lt
+}
+
+// bootSSH boots the first hosts as machines that run sshd and have no Shoal.
+func (tl *testLab) bootSSH(count int) laptop {
 	tl.t.Helper()
 	sshd := filepath.Join(tl.Root, "bin", "sshd")
 	if _, err := os.Stat(sshd); err != nil {
@@ -58,7 +66,6 @@ func (tl *testLab) bootBare(count int) laptop {
 	lt.writeFile("ssh_config", fmt.Appendf(nil, sshConfig, dir))
 	lt.writeFile("ssh", fmt.Appendf(nil, "#!/bin/sh\nexec /usr/bin/ssh -F %s/ssh_config \"$@\"\n", dir))
 	lt.run(`ssh-keygen -q -t ed25519 -N '' -f key && echo "lab $(cat key.pub)" >known_hosts && cp "$ROOT/bin/shoal" .`)
-	lt.pack(filepath.Join(tl.Root, "bin"), lt.version(), "machines")
 
 	script := fmt.Sprintf("SSHD=%q KEY=%q\n%s", sshd, filepath.Join(dir, "key"), sshdScript)
 	g, ctx := errgroup.WithContext(tl.t.Context())

@@ -21,5 +21,6 @@ sed -i 's/pam_unix.so/& nodelay/' /etc/pam.d/common-auth
 
 mkdir -p /run/sshd /etc/ssh
 install -m 644 "$KEY.pub" /etc/ssh/authorized_keys
-/usr/sbin/sshd -f /dev/null -E /var/log/sshd -h "$KEY" -o AuthorizedKeysFile=/etc/ssh/authorized_keys -o StrictModes=no
+/usr/sbin/sshd -f /dev/null -E /var/log/sshd -h "$KEY" -o AuthorizedKeysFile=/etc/ssh/authorized_keys -o StrictModes=no \
+	-o "Subsystem=sftp internal-sftp"
 until [ -e /run/sshd.pid ]; do sleep 0.02; done

@@ -30,23 +30,46 @@ const (
 )
 
 func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
-	return &cobra.Command{
-		Use:   "backup FILE|-",
-		Short: "Save the swarm's state to a file",
+	var place string
+	cmd := &cobra.Command{
+		Use:   "backup FILE|-|--to PLACE",
+		Short: "Save the swarm's state to a file or a backup place",
 		Long: `Save all of the swarm's state to a file: services, networks, secrets, configs,
 nodes, settings, tokens and the certificate authority. It works on any manager
 and interrupts nothing. Both the daemon and the client verify the backup by
 reading it back.
 
 The file is not encrypted and holds the swarm's private keys and every secret.
-Only its owner can read it.`,
-		Args: cli.ExactArgs(1),
+Only its owner can read it. In a backup place it is encrypted.`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if place != "" {
+				return cli.NoArgs(cmd, args)
+			}
+			return cli.ExactArgs(1)(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if place != "" {
+				return runBackupTo(cmd.Context(), dockerCLI, place)
+			}
 			return runBackup(cmd.Context(), dockerCLI, args[0])
 		},
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
+	cmd.Flags().StringVar(&place, "to", "", "Save it in this backup `place`")
+	return cmd
+}
+
+func runBackupTo(ctx context.Context, dockerCLI command.Cli, place string) error {
+	var out struct{ ID string }
+	path := "/shoal/v1/backups/" + url.PathEscape(place) + "/swarm"
+	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodPost, path, daemon.MaxShortResponse, &out); err != nil {
+		return err
+	}
+
+	fmt.Fprintf(dockerCLI.Out(), "Swarm backed up to %s. To fetch the file, with the place's address:\n"+
+		"restic -r ADDRESS/swarm dump %.8s swarm.backup >swarm.backup\n", place, out.ID)
+	return nil
 }
 
 func runBackup(ctx context.Context, dockerCLI command.Cli, file string) error {

@@ -109,6 +109,8 @@ func printVolumes(w io.Writer, all []cluster.VolumeStatus, now time.Time) {
 	}
 	_ = t.Flush() // w is a buffer
 
+	printBackupStates(w, all, now)
+
 	heading := "\nProblems:\n"
 	for _, v := range all {
 		for _, p := range v.Problems {
@@ -127,6 +129,8 @@ func formatSize(bytes int64) string {
 
 func formatHome(v cluster.VolumeStatus) string {
 	switch {
+	case v.Moving != nil && v.Moving.Source == cluster.SourceBackup:
+		return v.Moving.Node + " (restoring)"
 	case v.Moving != nil:
 		return v.Home + " -> " + v.Moving.Node
 	case v.Lost:

@@ -109,9 +109,13 @@ func chooseCopy(v *cluster.VolumeStatus, from string) (cluster.CopyStatus, error
 	if from != "" {
 		return cluster.CopyStatus{}, fmt.Errorf("%s has no usable copy of volume %s (copies: %s)", from, v.Name, copies)
 	}
-	return cluster.CopyStatus{}, fmt.Errorf(
-		"volume %s has no usable copy (copies: %s). Bring back %s, or start empty: shoal volume forget %s",
-		v.Name, copies, v.Home, v.Ref)
+
+	wayOut := "start empty: shoal volume forget"
+	if v.Backup.ID != "" {
+		wayOut = "use a backup: shoal volume restore --to NODE"
+	}
+	return cluster.CopyStatus{}, fmt.Errorf("volume %s has no usable copy (copies: %s). Bring back %s, or %s %s",
+		v.Name, copies, v.Home, wayOut, v.Ref)
 }
 
 func recoveryQuestion(v *cluster.VolumeStatus) string {
@@ -134,16 +138,28 @@ func runMove(ctx context.Context, dockerCLI command.Cli, action string, req clus
 	}
 
 	w := &moveWatcher{cli: dockerCLI, id: id}
+	return watchVolumes(ctx, dockerCLI, "", "move", func(all []cluster.VolumeStatus) (bool, error) {
+		return w.report(ctx, all)
+	})
+}
+
+// watchVolumes polls [fetchVolumes] until check reports that the work is done, and returns its error.
+func watchVolumes(
+	ctx context.Context,
+	dockerCLI command.Cli,
+	ref, work string,
+	check func([]cluster.VolumeStatus) (done bool, err error),
+) error {
 	for lastResponse := time.Now(); ; {
-		all, err := fetchVolumes(ctx, dockerCLI, "")
+		all, err := fetchVolumes(ctx, dockerCLI, ref)
 		switch {
 		case err == nil:
 			lastResponse = time.Now()
-			if done, err := w.report(ctx, all); done {
+			if done, err := check(all); done {
 				return err
 			}
 		case ctx.Err() != nil, time.Since(lastResponse) > outageTimeout:
-			fmt.Fprintln(dockerCLI.Err(), "The move goes on: see shoal volume ls --swarm")
+			fmt.Fprintln(dockerCLI.Err(), "The", work, "goes on: see shoal volume ls --swarm")
 			return err
 		}
 
@@ -181,6 +197,9 @@ func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (d
 	switch {
 	case isThis(first.LastMove) && first.LastMove.Err != "":
 		return true, fmt.Errorf("the data of %s stays as it was on %s (%s)", names, first.Home, first.LastMove.Err)
+	case isThis(first.LastMove) && first.LastMove.Source == cluster.SourceBackup:
+		fmt.Fprintf(w.cli.Out(), "%s is restored on %s.\n", names, first.LastMove.Node)
+		return true, nil
 	case isThis(first.LastMove):
 		fmt.Fprintf(w.cli.Out(), "The data of %s is on %s now.\n", names, first.LastMove.Node)
 		return true, nil
@@ -215,6 +234,10 @@ func describeStep(names string, v cluster.VolumeStatus) string {
 		return fmt.Sprintf("Waiting for the lease of %s to run out.", v.Home)
 	case m.Source == cluster.SourceCopy:
 		return fmt.Sprintf("Preparing the copy of %s on %s.", names, m.Node)
+	case m.Source == cluster.SourceBackup && m.Step == cluster.StepCopying:
+		return fmt.Sprintf("Fetching the backup to %s.", m.Node)
+	case m.Source == cluster.SourceBackup:
+		return "Putting it in place."
 	case m.Step == cluster.StepCopying:
 		return fmt.Sprintf("Copying %s to %s while tasks run.", names, m.Node)
 	case m.Step == cluster.StepStopping && m.Pause > time.Second:

@@ -21,6 +21,11 @@ var settingFlags = []struct{ label, usage string }{
 	{cluster.LabelCopies, "Keep a copy on this `number` of other nodes"},
 	{cluster.LabelEvery, "The `duration` between copies (default 5m)"},
 	{cluster.LabelRecoverAfter, "Go on with a copy once the node has been down for this `duration`; 0 waits for you"},
+	{cluster.LabelBackup, "Back up to this `place`, or none. A schedule in UTC may follow (default 0 2 * * *)"},
+	{cluster.LabelKeep, "Keep one backup for each of these `periods`, such as 7d,4w,12m (default all)"},
+	{cluster.LabelBefore, "Run this shell `command` in the task before each backup"},
+	{cluster.LabelBeforeIn, "The `service` for --before, if several use the volume"},
+	{cluster.LabelLive, "Back up files as they change, not a copy of one moment"},
 }
 
 func flagName(label string) string { return strings.TrimPrefix(label, "shoal.") }
@@ -38,7 +43,11 @@ managers for 30 seconds, even if nothing else is wrong with it.`
 	update.Use = "update [OPTIONS] VOLUME"
 	update.Args = cli.ExactArgs(1)
 	for _, s := range settingFlags {
-		update.Flags().String(flagName(s.label), "", s.usage)
+		if s.label == cluster.LabelLive {
+			update.Flags().Bool(flagName(s.label), false, s.usage)
+		} else {
+			update.Flags().String(flagName(s.label), "", s.usage)
+		}
 	}
 
 	updateCSI := update.RunE

@@ -1,4 +1,5 @@
-// Package volume adds the swarm's view to `volume`: `ls --swarm`, `move`, `recover`, `update`, `adopt` and `forget`.
+// Package volume adds the swarm's view to `volume`: `ls --swarm`, `move`, `recover`, `update`, `adopt`, `forget`,
+// `backup` and `restore`. It also has `backup`, for the places.
 //
 // It asks, waits and prints. The managers decide what is allowed, and carry on if the command is interrupted.
 package volume
@@ -31,8 +32,10 @@ const (
 	progressTimeout = 5 * time.Second
 )
 
-// AddCommands extends `volume` under root.
+// AddCommands extends `volume` under root, and adds `backup`.
 func AddCommands(root *cobra.Command, cli command.Cli) {
+	root.AddCommand(newPlacesCommand(cli))
+
 	parent, _, err := root.Find([]string{"volume"})
 	if err != nil {
 		return
@@ -49,6 +52,7 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 
 	for _, c := range []*cobra.Command{
 		newMoveCommand(cli), newRecoverCommand(cli), newAdoptCommand(cli), newForgetCommand(cli),
+		newBackupCommand(cli), newRestoreCommand(cli),
 	} {
 		c.Annotations = daemon.ManagerAnnotations()
 		c.DisableFlagsInUseLine = true
@@ -76,20 +80,24 @@ func fetchVolume(ctx context.Context, cli command.Cli, ref string) (*cluster.Vol
 
 // post sends a request, and returns the ID of the move that it started, if any.
 func post(ctx context.Context, cli command.Cli, action string, req cluster.VolumeRequest) (string, error) {
-	body, err := json.Marshal(req)
+	var out struct{ Move string }
+	err := postJSON(ctx, cli, apiPath+"/"+action, req, &out)
+	return out.Move, err
+}
+
+func postJSON(ctx context.Context, cli command.Cli, path string, in, out any) error {
+	body, err := json.Marshal(in)
 	if err != nil {
-		return "", err
+		return err
 	}
 
-	resp, err := daemon.Do(ctx, cli, http.MethodPost, apiPath+"/"+action, "application/json", bytes.NewReader(body))
+	resp, err := daemon.Do(ctx, cli, http.MethodPost, path, "application/json", bytes.NewReader(body))
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer resp.Body.Close()
 
-	var out struct{ Move string }
-	err = json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&out)
-	return out.Move, err
+	return json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(out)
 }
 
 // nodeCli directs the requests of package daemon to one node.

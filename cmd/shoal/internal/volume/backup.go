@@ -1,0 +1,119 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
+	var detach, test bool
+	cmd := &cobra.Command{
+		Use:   "backup [OPTIONS] VOLUME",
+		Short: "Back up a volume now",
+		Long:  `Back up a volume now, to the place that "volume update --backup" has set.`,
+		Args:  cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := cluster.VolumeRequest{Volume: args[0], Test: test}
+			if detach {
+				return postAndEcho(cmd.Context(), dockerCLI, "backup", req)
+			}
+			return runBackup(cmd.Context(), dockerCLI, req)
+		},
+	}
+	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
+	cmd.Flags().BoolVar(&test, "test", false, "Also restore it beside the volume and compare")
+	return cmd
+}
+
+func runBackup(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeRequest) error {
+	v, err := fetchVolume(ctx, dockerCLI, req.Volume)
+	if err != nil {
+		return err
+	}
+
+	var out struct{ Request uint64 }
+	if err := postJSON(ctx, dockerCLI, apiPath+"/backup", req, &out); err != nil {
+		return err
+	}
+
+	place := v.Backup.Place
+	fmt.Fprintf(dockerCLI.Out(), "Backing up %s from %s to %s.\n", v.Name, v.Home, place)
+	return watchVolumes(ctx, dockerCLI, v.ID, "backup", func(all []cluster.VolumeStatus) (bool, error) {
+		switch {
+		case len(all) != 1 || all[0].Lost:
+			return true, fmt.Errorf("volume %s is lost: see shoal volume ls --swarm", v.Name)
+		case all[0].Backup.Place != place:
+			return true, fmt.Errorf("volume %s is no longer backed up to %s", v.Name, place)
+		case all[0].Backup.Answered < out.Request:
+			return false, nil
+		}
+
+		return true, reportBackup(dockerCLI.Out(), all[0].Backup)
+	})
+}
+
+func reportBackup(w io.Writer, s cluster.BackupState) error {
+	id := daemon.Printable(s.ID)
+	switch {
+	case s.Saved.Err != "":
+		return fmt.Errorf("no backup was made: %s", daemon.Printable(s.Saved.Err))
+	case s.Tested.Err != "":
+		return fmt.Errorf("backup %.8s failed its restore test: %s", id, daemon.Printable(s.Tested.Err))
+	case s.Tested.At.Equal(s.Saved.At):
+		fmt.Fprintf(w, "Backup %.8s is saved and has passed a restore test.\n", id)
+	default:
+		fmt.Fprintf(w, "Backup %.8s is saved.\n", id)
+	}
+	return nil
+}
+
+func printBackups(w io.Writer, all []cluster.Backup) {
+	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
+	fmt.Fprintln(t, "ID\tTIME\tVOLUME\tUSED BY\tSIZE")
+	for _, b := range all {
+		size := formatSize(b.Size)
+		if b.Incomplete {
+			size = "incomplete"
+		}
+
+		fmt.Fprintf(t, "%.8s\t%s\t%s\t%s\t%s\n", b.ID, b.At.Local().Format(time.DateTime),
+			daemon.Printable(b.Volume), daemon.Printable(cmp.Or(b.Slot, "-")), size)
+	}
+	_ = t.Flush() // w is a buffer
+}
+
+// printBackupStates adds a table of the volumes that have a backup place, if there are any.
+func printBackupStates(w io.Writer, all []cluster.VolumeStatus, now time.Time) {
+	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
+	heading := "\nVOLUME\tBACKUP\tLATEST\tRESTORE TESTED\n"
+	for _, v := range all {
+		if s := v.Settings.Backup; s.Place != "" {
+			fmt.Fprintf(t, "%s%s\t%s %s\t%s\t%s\n", heading, v.Ref, s.Place, s.Schedule,
+				formatOutcome(v.Backup.Saved, now), formatOutcome(v.Backup.Tested, now))
+			heading = ""
+		}
+	}
+	_ = t.Flush() // w is a buffer
+}
+
+func formatOutcome(o cluster.BackupOutcome, now time.Time) string {
+	text := "never"
+	if !o.At.IsZero() {
+		text = formatAge(o.At, now)
+	}
+	if o.Err != "" {
+		text += ", failing"
+	}
+	return text
+}

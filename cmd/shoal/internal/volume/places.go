@@ -1,0 +1,286 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"unicode/utf8"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	placesPath  = "/shoal/v1/backup-places"
+	backupsPath = "/shoal/v1/backups/"
+
+	keySecretUsage = "The `secret` with the S3 or SSH key"
+	// maxPasswordFileBytes is more than the daemon accepts, so no password is cut short.
+	maxPasswordFileBytes = 64 << 10
+)
+
+func newPlacesCommand(dockerCLI command.Cli) *cobra.Command {
+	parent := &cobra.Command{
+		Use:   "backup",
+		Short: "Manage the places that backups go to",
+		Args:  cli.NoArgs,
+		RunE:  command.ShowHelp(dockerCLI.Err()),
+	}
+	parent.AddCommand(newPlaceCreateCommand(dockerCLI), newPlaceUpdateCommand(dockerCLI),
+		newPlaceListCommand(dockerCLI), newPasswordCommand(dockerCLI), newPlaceRemoveCommand(dockerCLI))
+
+	for _, cmd := range append([]*cobra.Command{parent}, parent.Commands()...) {
+		cmd.Annotations = daemon.ManagerAnnotations()
+		cmd.DisableFlagsInUseLine = true
+	}
+
+	return parent
+}
+
+func newPlaceCreateCommand(dockerCLI command.Cli) *cobra.Command {
+	var req cluster.BackupPlaceRequest
+	var passwordFile string
+	cmd := &cobra.Command{
+		Use:   "create [OPTIONS] PLACE ADDRESS",
+		Short: "Add a place for backups",
+		Long: `Add a place for backups. It is a restic repository; every node needs restic.
+
+  ADDRESS                         The secret of --key-secret holds
+  s3:https://HOST/BUCKET[/PATH]   ID:SECRET
+  sftp:USER@HOST:/PATH            a private SSH key without a passphrase
+  sftp://USER@HOST:PORT//PATH     the same
+  /PATH                           (none; all nodes must have it mounted)
+
+To use the backups of another swarm, give their password with --password-file.`,
+		Args: cli.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req.Name, req.Address = args[0], args[1]
+			return runPlaceCreate(cmd.Context(), dockerCLI, req, passwordFile)
+		},
+	}
+	cmd.Flags().StringVar(&req.KeySecret, "key-secret", "", keySecretUsage)
+	cmd.Flags().StringVar(&passwordFile, "password-file", "", "Read the password from this `file`, or - for STDIN")
+	return cmd
+}
+
+func runPlaceCreate(
+	ctx context.Context,
+	dockerCLI command.Cli,
+	req cluster.BackupPlaceRequest,
+	file string,
+) (err error) {
+	req.Password, err = choosePassword(dockerCLI.In(), file)
+	if err != nil {
+		return fmt.Errorf("--password-file: %w", err)
+	}
+	if err := putPlace(ctx, dockerCLI, "create", req); err != nil {
+		return err
+	}
+
+	if file == "" {
+		fmt.Fprintf(dockerCLI.Out(), "Keep its password outside the swarm. Without it, no backup can be read:\n\n"+
+			"    %s\n\n", req.Password)
+	}
+
+	fmt.Fprintf(dockerCLI.Out(), "To back up a volume every night: shoal volume update --backup %s VOLUME\n", req.Name)
+	return nil
+}
+
+// choosePassword returns the password in the file, trimmed as restic does it, or else a new one.
+func choosePassword(in io.Reader, file string) (string, error) {
+	if file == "" {
+		return rand.Text(), nil
+	}
+
+	if file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return "", err
+		}
+		defer f.Close()
+		in = f
+	}
+
+	text, err := io.ReadAll(io.LimitReader(in, maxPasswordFileBytes))
+	if err == nil && !utf8.Valid(text) { // JSON would turn it into another password
+		err = errors.New("save the file as UTF-8")
+	}
+	return strings.TrimSpace(strings.TrimPrefix(string(text), "\uFEFF")), err
+}
+
+func putPlace(ctx context.Context, dockerCLI command.Cli, action string, req cluster.BackupPlaceRequest) error {
+	var result cluster.BackupPlaceResult
+	if err := postJSON(ctx, dockerCLI, placesPath+"/"+action, req, &result); err != nil {
+		return err
+	}
+
+	if result.HostKey != req.HostKey {
+		fmt.Fprintf(dockerCLI.Out(), "Trusting this host key from now on:\n%s\n", daemon.Printable(result.HostKey))
+	}
+
+	if result.Created {
+		fmt.Fprintf(dockerCLI.Out(), "Backup place %s has a new, empty repository.\n", req.Name)
+	} else {
+		fmt.Fprintf(dockerCLI.Out(), "Opened the repository. To see its backups: shoal backup ls %s\n", req.Name)
+	}
+
+	return nil
+}
+
+func newPlaceUpdateCommand(dockerCLI command.Cli) *cobra.Command {
+	var address, secret string
+	var newHostKey bool
+	cmd := &cobra.Command{
+		Use:   "update [OPTIONS] PLACE",
+		Short: "Change how a place is reached",
+		Long:  "Change how a place is reached. Nothing changes unless its repository opens.",
+		Args:  cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			spec, err := fetchPlace(cmd.Context(), dockerCLI, args[0])
+			if err != nil {
+				return err
+			}
+
+			spec.Address = cmp.Or(address, spec.Address)
+			if cmd.Flags().Changed("key-secret") || strings.HasPrefix(spec.Address, "/") {
+				spec.KeySecret = secret
+			}
+			if newHostKey || !strings.HasPrefix(spec.Address, "sftp:") {
+				spec.HostKey = ""
+			}
+
+			return putPlace(cmd.Context(), dockerCLI, "update", cluster.BackupPlaceRequest{BackupPlaceSpec: spec})
+		},
+	}
+	cmd.Flags().StringVar(&address, "address", "", "Where the repository is now")
+	cmd.Flags().StringVar(&secret, "key-secret", "", keySecretUsage)
+	cmd.Flags().BoolVar(&newHostKey, "new-host-key", false, "Trust the key that the SFTP server has now")
+	return cmd
+}
+
+// fetchPlace returns the place with the name or, if that is empty, the only one.
+func fetchPlace(ctx context.Context, dockerCLI command.Cli, name string) (none cluster.BackupPlaceSpec, err error) {
+	var all []cluster.BackupPlaceSpec
+	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, placesPath, maxListSize, &all); err != nil {
+		return none, err
+	}
+
+	switch i := slices.IndexFunc(all, func(p cluster.BackupPlaceSpec) bool { return p.Name == name }); {
+	case i >= 0:
+		return all[i], nil
+	case len(all) == 0:
+		return none, errors.New("the swarm has no backup place: add one with shoal backup create")
+	case name != "":
+		return none, fmt.Errorf("there is no backup place %q: see shoal backup ls", name)
+	case len(all) > 1:
+		return none, errors.New("the swarm has several backup places: choose one with --from")
+	}
+
+	return all[0], nil
+}
+
+func newPlaceListCommand(dockerCLI command.Cli) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:     "ls [OPTIONS] [PLACE]",
+		Aliases: []string{"list"},
+		Short:   "List the places, or the backups of volumes in one",
+		Args:    cli.RequiresMaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return printList(cmd.Context(), dockerCLI, placesPath, format, printPlaces)
+			}
+			return printList(cmd.Context(), dockerCLI, backupsPath+url.PathEscape(args[0]), format, printBackups)
+		},
+	}
+	daemon.AddFormatFlag(cmd, &format)
+	return cmd
+}
+
+func printList[T any](
+	ctx context.Context,
+	dockerCLI command.Cli,
+	path, format string,
+	table func(io.Writer, []T),
+) error {
+	var all []T
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxListSize, &all)
+	if err != nil {
+		return err
+	}
+
+	values := make([]any, len(all))
+	for i := range all {
+		values[i] = all[i]
+	}
+	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { table(w, all) }, values...)
+}
+
+func printPlaces(w io.Writer, all []cluster.BackupPlaceSpec) {
+	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
+	fmt.Fprintln(t, "PLACE\tADDRESS\tKEY SECRET")
+	for _, p := range all {
+		fmt.Fprintf(t, "%s\t%s\t%s\n", p.Name, p.Address, cmp.Or(p.KeySecret, "-"))
+	}
+	_ = t.Flush() // w is a buffer
+}
+
+func newPasswordCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "password PLACE",
+		Short: "Print the password of a place's backups",
+		Args:  cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var out struct{ Password string }
+			err := postJSON(cmd.Context(), dockerCLI, backupsPath+url.PathEscape(args[0])+"/password", nil, &out)
+			if err == nil {
+				_, err = fmt.Fprintln(dockerCLI.Out(), out.Password)
+			}
+			return err
+		},
+	}
+}
+
+func newPlaceRemoveCommand(dockerCLI command.Cli) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:     "rm [OPTIONS] PLACE",
+		Aliases: []string{"remove"},
+		Short:   "Forget a place and its password; the backups stay",
+		Args:    cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			_, err := fetchPlace(cmd.Context(), dockerCLI, args[0])
+			if err == nil && !yes {
+				err = confirm(dockerCLI, "The swarm will forget the password, without which no backup can be read.\n"+
+					"To see it: shoal backup password "+args[0]+"\nGo on?")
+			}
+			if err != nil {
+				return err
+			}
+
+			path := placesPath + "/" + url.PathEscape(args[0])
+			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodDelete, path, "", nil)
+			if err != nil {
+				return err
+			}
+
+			fmt.Fprintln(dockerCLI.Out(), args[0])
+			return resp.Body.Close()
+		},
+	}
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
+	return cmd
+}

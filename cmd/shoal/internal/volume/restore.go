@@ -1,0 +1,204 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+type restoreOptions struct {
+	at, id      string
+	from, to    string
+	yes, detach bool
+}
+
+func newRestoreCommand(dockerCLI command.Cli) *cobra.Command {
+	var o restoreOptions
+	cmd := &cobra.Command{
+		Use:   "restore [OPTIONS] VOLUME",
+		Short: "Replace a volume's data with a backup",
+		Long: `Replace a volume's data with a backup, by default the newest. Its tasks restart
+once the backup is fetched and verified. The present data stays on its node as
+VOLUME@NUMBER until you remove it.
+
+A volume that the swarm does not know is created on the node of --to. With --id
+it can have any name, so you can look at a backup without stopping anything.`,
+		Args: cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			for _, name := range []string{"at", "id"} { // a script's unset variable must not choose the newest
+				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
+					return fmt.Errorf("--%s is empty", name)
+				}
+			}
+			return runRestore(cmd.Context(), dockerCLI, args[0], o)
+		},
+	}
+
+	f := cmd.Flags()
+	f.StringVar(&o.at, "at", "", "Take the last backup up to this local `time`: 2026-12-17, or '2026-12-17 14:30'")
+	f.StringVar(&o.id, "id", "", `Take this backup of "shoal backup ls PLACE"`)
+	f.StringVar(&o.from, "from", "", "The backup `place` (default: the volume's, or the only one)")
+	f.StringVar(&o.to, "to", "", "The `node` for a volume that is new or lost")
+	f.BoolVarP(&o.yes, "yes", "y", false, "Do not ask for confirmation")
+	f.BoolVarP(&o.detach, "detach", "d", false, detachUsage)
+	cmd.MarkFlagsMutuallyExclusive("at", "id")
+	return cmd
+}
+
+func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restoreOptions) error {
+	v, err := fetchVolume(ctx, dockerCLI, ref)
+	isNew := errdefs.IsNotFound(err)
+	switch {
+	case isNew && o.to == "":
+		return fmt.Errorf("the swarm knows no volume %q: to create it from a backup, add --to NODE", ref)
+	case isNew:
+		v = &cluster.VolumeStatus{Name: ref}
+	case err != nil:
+		return err
+	}
+
+	place, err := fetchPlace(ctx, dockerCLI, cmp.Or(o.from, v.Settings.Backup.Place))
+	if err != nil {
+		return err
+	}
+
+	b, err := findBackup(ctx, dockerCLI, place.Name, v, o)
+	if err != nil {
+		return err
+	}
+
+	fmt.Fprintf(dockerCLI.Out(), "Backup %.8s has %s as of %s (%s).\n",
+		b.ID, daemon.Printable(b.Volume), b.At.Local().Format(time.DateTime), formatAge(b.At, time.Now()))
+	if b.Incomplete {
+		fmt.Fprintln(dockerCLI.Err(), "WARNING: it lacks files that could not be read")
+	}
+	if v.Settings.Backup.Place == "" {
+		fmt.Fprintln(dockerCLI.Err(), "New backups need the label shoal.backup, or shoal volume update --backup.")
+	}
+	if !o.yes && !isNew {
+		if err := confirm(dockerCLI, restoreQuestion(v)); err != nil {
+			return err
+		}
+	}
+
+	return runMove(ctx, dockerCLI, "restore", cluster.VolumeRequest{
+		Volume: ref,
+		Node:   cmp.Or(o.to, v.HomeID),
+		Backup: cluster.BackupRef{Place: place.Name, ID: b.ID},
+		New:    isNew,
+	}, o.detach)
+}
+
+func restoreQuestion(v *cluster.VolumeStatus) string {
+	switch {
+	case v.Lost && len(v.Copies) > 0:
+		return "The volume's copies will be overwritten.\n" + recoveryQuestion(v)
+	case v.Lost:
+		return recoveryQuestion(v)
+	}
+	return fmt.Sprintf("Tasks restart with it. %s keeps the present data as %s@%d.\nGo on?", v.Home, v.Name, v.Epoch)
+}
+
+func findBackup(
+	ctx context.Context,
+	dockerCLI command.Cli,
+	place string,
+	v *cluster.VolumeStatus,
+	o restoreOptions,
+) (none cluster.Backup, err error) {
+	end, err := parseEnd(o.at, time.Local)
+	if err != nil {
+		return none, err
+	}
+
+	known, err := fetchVolumes(ctx, dockerCLI, "")
+	if err != nil {
+		return none, err
+	}
+
+	var all []cluster.Backup
+	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, backupsPath+place, maxListSize, &all); err != nil {
+		return none, err
+	}
+
+	found, wanted := latestBackups(all, v, known, end), "of "+v.Name
+	if o.id != "" {
+		differs := func(b cluster.Backup) bool { return !strings.HasPrefix(b.ID, strings.ToLower(o.id)) }
+		found, wanted = slices.DeleteFunc(all, differs), o.id
+	} else if o.at != "" {
+		wanted += " up to " + o.at
+	}
+
+	switch len(found) {
+	case 0:
+		return none, fmt.Errorf("%[1]s has no backup %[2]s: see shoal backup ls %[1]s", place, wanted)
+	case 1:
+		return found[0], nil
+	}
+
+	var table strings.Builder
+	printBackups(&table, found)
+	return none, fmt.Errorf("backups of more than one volume may be meant; choose one with --id:\n%s",
+		strings.TrimSpace(table.String()))
+}
+
+// latestBackups returns the last backup before end, which may be zero, of v and of each volume of its name that the
+// swarm does not know. After a disaster, v's own backups may be those of an empty volume.
+func latestBackups(
+	all []cluster.Backup,
+	v *cluster.VolumeStatus,
+	known []cluster.VolumeStatus,
+	end time.Time,
+) []cluster.Backup {
+	latest := map[string]cluster.Backup{}
+	for _, b := range all {
+		fits := b.Volume == v.Name && !b.Incomplete && (end.IsZero() || b.At.Before(end))
+		if fits && b.Epoch >= latest[b.VolumeID].Epoch { // a home that was cut off goes on backing up old data
+			latest[b.VolumeID] = b
+		}
+	}
+
+	for _, other := range known {
+		if other.ID != v.ID {
+			delete(latest, other.ID)
+		}
+	}
+
+	return slices.SortedFunc(maps.Values(latest), func(a, b cluster.Backup) int { return a.At.Compare(b.At) })
+}
+
+// parseEnd returns the end of the day, minute or second that text names, or zero for an empty text.
+func parseEnd(text string, zone *time.Location) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+
+	normal := strings.ToUpper(strings.Join(strings.Fields(text), "T"))
+	if day, err := time.ParseInLocation("2006-1-2", normal, zone); err == nil {
+		return day.AddDate(0, 0, 1), nil
+	}
+
+	units := map[string]time.Duration{"2006-1-2T15:04": time.Minute, "2006-1-2T15:04:05": time.Second}
+	for layout, unit := range units {
+		for _, offset := range []string{"", "Z07:00"} {
+			if t, err := time.ParseInLocation(layout+offset, normal, zone); err == nil {
+				return t.Truncate(unit).Add(unit), nil
+			}
+		}
+	}
+
+	return time.Time{}, fmt.Errorf("invalid --at %q: write 2026-12-17, '2026-12-17 14:30' or 2026-12-17T14:30Z", text)
+}
