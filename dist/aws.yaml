@@ -267,7 +267,7 @@ Resources:
           Fn::Base64: !Sub |
             ## template: jinja
             #cloud-config
-            packages: [ca-certificates, crun, curl, nftables, runc, zstd]
+            packages: [ca-certificates, crun, curl, nftables, restic, runc, zstd]
             write_files:
               - path: /etc/shoal/daemon.json
                 content: |
@@ -308,7 +308,7 @@ Resources:
           Fn::Base64: !Sub |
             ## template: jinja
             #cloud-config
-            packages: [ca-certificates, crun, curl, nftables, runc, zstd]
+            packages: [ca-certificates, crun, curl, nftables, restic, runc, zstd]
             write_files:
               - path: /etc/shoal/daemon.json
                 content: |

@@ -3,7 +3,7 @@
 # User data that installs Shoal and creates or joins a swarm. Fill in the three values below, in one copy for
 # managers and one for workers. Each copy works in any zone. See docs/patterns/03-zones.md.
 
-packages: [ca-certificates, curl, nftables, runc]
+packages: [ca-certificates, curl, nftables, restic, runc]
 
 write_files:
   - path: /etc/shoal/boot

@@ -9,7 +9,7 @@ maintainer: The Shoal authors
 license: Apache-2.0
 
 depends: [runc, nftables]
-recommends: [crun, ca-certificates]
+recommends: [crun, ca-certificates, restic]
 
 # dpkg passes these scripts an action, and rpm the number of versions that will be installed.
 scripts:
