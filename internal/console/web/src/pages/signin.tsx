@@ -99,7 +99,8 @@ export function SignInPage() {
   return (
     <Page title="Sign in">
       <Empty title="This page needs a new link" command="shoal console">
-        A link works once, and lasts as long as the command that printed it. This prints a new one:
+        A link works once, and lasts as long as the command that printed it. For another, press Enter where that runs,
+        or start it again:
       </Empty>
     </Page>
   );
