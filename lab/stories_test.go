@@ -84,6 +84,7 @@ func TestConsoleStories(t *testing.T) {
 		s.createStack()
 		s.changeService()
 		s.drainNode()
+		s.loseManager()
 	})
 }
 
@@ -203,6 +204,7 @@ func (s story) deploy() {
 	s.Press("Show changes")
 	s.See("+ environment: {GREETING: " + s.name)
 	s.SeeIn(".changes", "shop_api", s.name, "1 task")
+	s.SeeNo("shop_report")
 	s.Inspect()
 	s.waitGreeting("hello")
 
@@ -353,4 +355,18 @@ func (s story) drainNode() {
 	s.Press("Activity")
 	s.See("node node2", "service blog_web")
 	s.Inspect()
+}
+
+func (s story) loseManager() {
+	s.Press("Swarms", "staging")
+	s.See("All is well")
+	if err := s.tl.Kill(s.tl.t.Context(), 3); err != nil {
+		s.tl.t.Fatal(err)
+	}
+	s.See("Last known state", "shows the swarm as of", "node3")
+
+	if err := s.tl.Start(s.tl.t.Context(), 3); err != nil {
+		s.tl.t.Fatal(err)
+	}
+	s.See("All is well")
 }

@@ -54,7 +54,8 @@ func Screens() []Options {
 		return screens
 	}
 
-	return append(screens, []Options{{Width: 1280, Dark: true}, {Width: 390}, {Width: 390, Dark: true}, {Width: 320}}...)
+	others := []Options{{Width: 1280, Dark: true}, {Width: 390}, {Width: 390, Dark: true}, {Width: 320}}
+	return append(screens, others...)
 }
 
 // Start runs Chromium until the test ends. It resolves no host names, unless the extra options say otherwise.

@@ -133,7 +133,7 @@ func (p *Page) Use(o Options) {
 	run(p, chromedp.EmulateViewport(int64(o.Width), screenHeight))
 }
 
-// Load opens an address anew, even if only its fragment differs from the current one.
+// Load opens an address as a new document, even if only its fragment differs from the current one.
 func (p *Page) Load(url string) {
 	p.t.Helper()
 	run(p, chromedp.Steps(chromedp.Navigate("about:blank"), chromedp.Navigate(url)))
@@ -151,7 +151,7 @@ func (p *Page) See(texts ...string) {
 	p.SeeIn("body", texts...)
 }
 
-// SeeIn is like [Page.See] for the first element that matches a CSS selector.
+// SeeIn waits like [Page.See], within the first element that matches a CSS selector.
 func (p *Page) SeeIn(selector string, texts ...string) {
 	p.t.Helper()
 	p.await("see", append([]string{selector}, texts...)...)
@@ -201,6 +201,15 @@ func (p *Page) Fill(label, text string) {
 	p.reach("field", label)
 	p.await("selectAll")
 	call(p, input.InsertText, input.InsertTextParams{Text: text})
+}
+
+// Drag moves the mouse with its button held, across the first element that matches a CSS selector. The positions are
+// shares of its width.
+func (p *Page) Drag(selector string, from, to float64) {
+	p.t.Helper()
+	box := run(p, probe[map[string]float64]("box", selector))
+	y := box["y"] + box["height"]/2
+	run(p, chromedp.DragAndDropXY(box["x"]+from*box["width"], y, box["x"]+to*box["width"], y))
 }
 
 // Type sends keys to the element that has the focus.
@@ -319,8 +328,14 @@ func (p *Page) MeasureCPU(work func()) time.Duration {
 	call(p, performance.Enable, performance.EnableParams{TimeDomain: performance.EnableTimeDomainThreadTicks})
 	defer call(p, performance.Disable, cdp.Empty{})
 
+	before := p.readCPUTime()
 	work()
 	p.await("painted")
+	return p.readCPUTime() - before
+}
+
+func (p *Page) readCPUTime() time.Duration {
+	p.t.Helper()
 	for _, metric := range call(p, performance.GetMetrics, cdp.Empty{}).Metrics {
 		if metric.Name == "TaskDuration" {
 			return time.Duration(metric.Value * float64(time.Second))

@@ -22,6 +22,7 @@ const find = (kind, name) => {
 
 const probe = {
   text: (selector) => squeeze(document.querySelector(selector).innerText),
+  box: (selector) => document.querySelector(selector).getBoundingClientRect().toJSON(),
   activationKey: () => (document.activeElement.type === "checkbox" ? " " : "\r"),
   selectAll: () => document.activeElement.select(),
   painted: () => new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve))),

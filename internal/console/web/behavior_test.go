@@ -1,7 +1,9 @@
 package web_test
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"reflect"
 	"strings"
@@ -10,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/lab/browser"
 )
 
@@ -24,6 +27,9 @@ func TestBehavior(t *testing.T) {
 		"shortcuts":        testShortcuts,
 		"times":            testTimes,
 		"log text":         testLogText,
+		"zoom":             testZoom,
+		"hidden tab":       testHiddenTab,
+		"attachments":      testAttachments,
 		"forms":            testForms,
 		"viewer's buttons": testViewer,
 	} {
@@ -35,6 +41,8 @@ func TestBehavior(t *testing.T) {
 		})
 	}
 }
+
+const noDialog = `!document.querySelector("dialog")`
 
 func wantApplied(t *testing.T, s *fakeServer, want ...wire.Input) {
 	t.Helper()
@@ -73,7 +81,7 @@ func testChangedPreview(t *testing.T, s *fakeServer, p *browser.Page) {
 	wantApplied(t, s)
 
 	p.Press("Scale")
-	p.See("Applied scale")
+	p.Until(noDialog)
 	wantApplied(t, s, wire.Input{Target: "shop_api", Basis: "second", Replicas: new(uint64(0))})
 }
 
@@ -95,7 +103,7 @@ func testOvertakenEdit(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.See("- replicas: 9 + replicas: 3", "3 tasks replaced")
 	inspect(t, p, true)
 	p.Press("Deploy this change")
-	p.See("Applied deploy")
+	p.See("History")
 	wantApplied(t, s, wire.Input{Target: "shop", Basis: "first", Revision: 13, Files: mine, Attachments: []wire.File{}})
 }
 
@@ -178,7 +186,7 @@ func testForms(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.See(`"zone: a" is not a label`)
 	p.Fill("Labels", " zone = a=b \n\nssd")
 	p.Press("Label")
-	p.See("Applied label")
+	p.Until(noDialog)
 
 	p.Press("Alerts", "Silence node5 is down")
 	p.Fill("For", "soon")
@@ -186,13 +194,74 @@ func testForms(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.See(`"soon" is not a duration`)
 	p.Fill("For", "1H 30 min")
 	p.Press("Silence", "Change rule service-short", "Switched off", "Save")
-	p.See("Applied update-rule")
+	p.Until(noDialog)
 
 	wantApplied(t, s,
 		wire.Input{Target: id(0), Basis: "first", Labels: map[string]string{"zone": "a=b", "ssd": ""}},
 		wire.Input{Silence: cluster.SilenceSpec{Node: "node5", Rule: "node-down", For: 90 * time.Minute}},
-		wire.Input{Rule: cluster.AlertRuleSpec{Name: "service-short", Off: true, For: 2 * time.Minute, Level: "warning"}},
+		wire.Input{Rule: cluster.AlertRuleSpec{
+			Name: "service-short", Off: true, For: 2 * time.Minute, Level: "warning",
+		}},
 	)
+}
+
+func testZoom(_ *testing.T, _ *fakeServer, p *browser.Page) {
+	p.Press("shop_api")
+	p.See("ran out of memory")
+	p.Drag(".graph svg", 0.758, 0.258)
+
+	p.Press("2026-12-18 09:30:20 to 2026-12-18 10:00:40")
+	p.Fill("To", "2026-12-17")
+	p.Press("Show")
+	p.See("must start before it ends")
+}
+
+// A headless browser hides no tab, so the test tells the page that it has.
+func testHiddenTab(t *testing.T, s *fakeServer, p *browser.Page) {
+	const setHidden = `Object.defineProperty(document, "hidden", {value: %t, configurable: true})
+		.dispatchEvent(new Event("visibilitychange"))`
+
+	p.Press("shop_api")
+	p.See("upstream timed out")
+	p.Eval(fmt.Sprintf(setHidden, true))
+
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	err := lab.Wait(ctx, "the tab holds no connection", func(context.Context) error {
+		if n := s.requests.Load(); n > 0 {
+			return fmt.Errorf("it has %d", n)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	s.update(func(st *state) { *st = empty.state() })
+	p.Eval(fmt.Sprintf(setHidden, false))
+	p.See("No task is running", "Nothing has been logged yet")
+}
+
+func testAttachments(t *testing.T, s *fakeServer, p *browser.Page) {
+	const choose = `((input, list) => {
+		list.items.add(new File([%s], "api.env"));
+		input.files = list.files;
+		input.dispatchEvent(new Event("change"));
+	})(document.querySelector("[type=file]"), new DataTransfer())`
+
+	p.Press("shop", "Edit", "Variables and other files")
+	p.Eval(fmt.Sprintf(choose, "new Uint8Array([255, 254])"))
+	p.See("api.env is not UTF-8 text")
+	p.Eval(fmt.Sprintf(choose, `"A=é\r\n"`))
+	p.Fill("Path of file 1", "env/api.env")
+	p.Press("Remove services that are not in the file", "Show changes", "Deploy this change")
+	p.See("History")
+
+	wantApplied(t, s, wire.Input{
+		Target: "shop", Basis: "first", Revision: 12, Prune: true,
+		Files:       []wire.File{{Name: "shop.yaml", Text: composeFile}},
+		Attachments: []wire.File{{Name: "env/api.env", Text: "A=é\r\n"}},
+	})
 }
 
 func testViewer(_ *testing.T, s *fakeServer, p *browser.Page) {

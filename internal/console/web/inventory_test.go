@@ -137,7 +137,8 @@ func (v inventory) problem(i int) wire.Problem {
 	if i%2 == 0 {
 		name := v.node(4 + i).Name
 		return wire.Problem{
-			Level: "critical", Kind: "node", Name: name, What: name + " is down", Why: "heartbeat failure", Since: ago(4),
+			Level: "critical", Kind: "node", Name: name, What: name + " is down", Since: ago(4),
+			Why: "heartbeat failure",
 		}
 	}
 
@@ -157,7 +158,8 @@ func (v inventory) logLine(i int) logquery.Line {
 	source := logquery.Source{Service: v.service([]int{2, 0, 3}[i%3]).Name, Slot: fmt.Sprint(1 + i%2), TaskID: id(i)}
 
 	return logquery.Line{
-		Time: now.Add(-time.Duration(i*i*41+i*1207+i%3*911) * time.Millisecond), Source: source, Node: v.node(i % 4).Name,
+		Time:   now.Add(-time.Duration(i*i*41+i*1207+i%3*911) * time.Millisecond),
+		Source: source, Node: v.node(i % 4).Name,
 		Stream: []string{"stdout", "stderr", "stdout"}[i%3],
 		Text:   fmt.Sprintf(texts[i%3], (0x7f3a9c+i/3*0x3779b1)&0xffffff) + strings.Repeat(v.suffix, i%5),
 	}

@@ -70,6 +70,26 @@ func TestPages(t *testing.T) {
 	}
 }
 
+// Each of these widths is the least at which some part keeps its wider layout.
+func TestBreakpoints(t *testing.T) {
+	if !browser.Full() {
+		t.Skip("run make browser")
+	}
+
+	swarm := typical
+	swarm.suffix = crowded.suffix
+	p := browser.Start(t).Open(t, serve(t, swarm.state()).url, browser.Options{})
+	for _, page := range pages {
+		p.Visit(page.address)
+		p.See(page.full)
+		p.Until(atRest)
+		for _, width := range []int{475, 800, 1155} {
+			p.Use(browser.Options{Width: width})
+			p.Audit()
+		}
+	}
+}
+
 func TestDialogs(t *testing.T) {
 	tab := browser.Start(t).Open(t, serve(t, typical.state()).url, browser.Options{})
 	for _, c := range []struct{ address, button, want string }{
@@ -124,6 +144,7 @@ func TestStates(t *testing.T) {
 			server.update(c.change)
 			p := b.Open(t, server.url+"#/service/a", browser.Options{})
 			p.See(c.want)
+			p.Until("document.getAnimations().length === 0") // the outline fades in
 			inspect(t, p, false)
 		})
 	}

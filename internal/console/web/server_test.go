@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,7 +24,7 @@ import (
 // now is the time on the fake server's clock, which stands still.
 var now = time.Date(2026, 12, 18, 9, 15, 0, 0, time.UTC)
 
-// state is what a fake server serves.
+// state holds the responses of a fake server.
 type state struct {
 	views   map[string]any // by the first part of their name; one that is absent never loads
 	errors  map[string]wire.Error
@@ -39,7 +40,8 @@ type state struct {
 
 // fakeServer puts the page into states that are slow or hard to bring about in a swarm. The lab tests the real server.
 type fakeServer struct {
-	url string
+	url      string
+	requests atomic.Int32 // in progress
 
 	mu      sync.Mutex
 	state   state
@@ -60,6 +62,9 @@ func serve(t *testing.T, initial state) *fakeServer {
 	mux.HandleFunc("/api/swarms", func(w http.ResponseWriter, _ *http.Request) { send(w, s.current().swarms...) })
 
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s.requests.Add(1)
+		defer s.requests.Add(-1)
+
 		if refusal := s.current().refusal; refusal != nil && strings.HasPrefix(r.URL.Path, "/api/") {
 			w.WriteHeader(refusal.Status)
 			send(w, refusal)

@@ -30,7 +30,7 @@ var messages = []any{
 // prefixes keep apart the types of different packages that have one name.
 var prefixes = map[string]string{"usage": "Usage", "logquery": "Log"}
 
-// customTypes are those that encode themselves as something other than a string.
+// customTypes lists the types that encode themselves as something other than a string.
 var customTypes = map[reflect.Type]string{
 	reflect.TypeFor[json.RawMessage](): "unknown",
 	reflect.TypeFor[usage.Value]():     "(number | null)",
