@@ -234,6 +234,14 @@ func (s story) followErrors() {
 }
 
 func (s story) findMemory() {
+	// The page would ask again only after 30 s.
+	s.tl.waitFor(time.Minute, "shop_report is measured", func(context.Context) error {
+		if out, err := s.tl.tryShoal(1, "top", "--since", "4h"); !strings.Contains(out, "shop_report") {
+			return fmt.Errorf("got %q (%v)", out, err)
+		}
+		return nil
+	})
+
 	s.Press("Overview", "Last night", "Sort by Peak memory")
 	s.SeeIn("tbody tr", "shop_report", "MiB")
 	s.Inspect()
