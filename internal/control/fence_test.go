@@ -225,6 +225,18 @@ func TestOperatorKeepsWhatAnAdminGave(t *testing.T) {
 	w.want(w.deploy(w.anna, "shop_web", given, withVolume("bank_data", shared)), "shoal.shared")
 }
 
+func TestOperatorCannotDropBackupSettings(t *testing.T) {
+	w := newTwoStacks(t)
+	w.put(store.Create(&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "offsite"}}))
+	backedUp := withVolume("shop_data", label("shoal.backup", "offsite"))
+	w.want(w.deploy(w.anna, "shop_db", backedUp), "shoal.backup")
+	w.want(w.deploy(w.root, "shop_db", backedUp), "")
+
+	w.want(w.deploy(w.anna, "shop_db", backedUp, nextImage), "")
+	w.want(w.deploy(w.anna, "shop_db", withVolume("shop_data", "")), "shoal.backup")
+	w.want(w.deploy(w.anna, "shop_db"), "")
+}
+
 func TestOperatorCannotReachAServiceOutsideTheFenceByItsVolume(t *testing.T) {
 	for _, settings := range []string{
 		withVolume("shop_data", bindDriver),

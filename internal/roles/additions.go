@@ -3,6 +3,7 @@ package roles
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -32,6 +33,7 @@ func (f fence) checkAdditions(old, spec *swarm.ServiceSpec) error {
 		checkLabels(was.Labels, c.Labels),
 		checkLogDriver(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver),
 		checkVolumeLabels(was.Mounts, c.Mounts),
+		checkVolumeLabelsKept(was.Mounts, c.Mounts),
 		f.checkPorts(old, spec),
 		f.checkAliases(old, spec),
 		f.checkRoutes(old, spec),
@@ -53,6 +55,27 @@ func checkVolumeLabels(old, mounts []mount.Mount) error {
 		}
 	}
 	return nil
+}
+
+// checkVolumeLabelsKept refuses to drop an admin's labels from a volume that stays. A file from before they were added
+// would otherwise end its backups.
+func checkVolumeLabelsKept(old, mounts []mount.Mount) error {
+	for _, m := range mounts {
+		if err := checkLabels(labelsOfVolume(old, m.Source), labelsOfVolume(mounts, m.Source)); err != nil {
+			return fmt.Errorf("volume %q: %w", m.Source, err)
+		}
+	}
+	return nil
+}
+
+func labelsOfVolume(mounts []mount.Mount, name string) map[string]string {
+	labels := map[string]string{}
+	for _, m := range mounts {
+		if m.Source == name {
+			maps.Copy(labels, volumeOptionsOf(m).Labels)
+		}
+	}
+	return labels
 }
 
 func portsOf(spec *swarm.ServiceSpec) []swarm.PortConfig {
