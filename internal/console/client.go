@@ -1,7 +1,6 @@
 package console
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,8 +12,12 @@ import (
 	"strings"
 )
 
-// maxClientOutput limits the warnings and errors of one command, in bytes.
-const maxClientOutput = 64 << 10
+const (
+	// maxClientOutput limits the warnings and errors of one command, in bytes.
+	maxClientOutput = 64 << 10
+	// maxClientMemory is in bytes too. Variables and anchors can expand a small Compose file to any size.
+	maxClientMemory = 1 << 30
+)
 
 // runStackCommand runs `shoal stack ARGS TARGET` against c.api, and adds what it warns of to c.warnings. The client
 // has the only Compose reader, which would cost every idle daemon memory; see docs/adr/0021.
@@ -40,9 +43,9 @@ func (c *call) runStackCommand(ctx context.Context, stdin []byte, args ...string
 	cmd := exec.CommandContext(ctx, c.server.cfg.Client, args...)
 	cmd.Dir = dir
 	cmd.Env = []string{"HOME=" + dir, "SHOAL_HOST=unix://" + socket} // neither root's logins nor the daemon's variables
-	cmd.Stdin = bytes.NewReader(stdin)
+	cmd.Env = append(cmd.Env, "GOMAXPROCS=1")                        // leaves the other cores to the manager
 	cmd.Stderr = &stderr
-	err = cmd.Run()
+	err = runLimited(cmd, stdin)
 
 	output := strings.TrimSpace(strings.ReplaceAll(string(stderr), "Error response from daemon: ", ""))
 	if err != nil {
@@ -57,6 +60,22 @@ func (c *call) runStackCommand(ctx context.Context, stdin []byte, args ...string
 	return nil
 }
 
+// runLimited runs cmd, and sends it the input once its memory is limited.
+func runLimited(cmd *exec.Cmd, input []byte) error {
+	stdin, err := cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+
+	limitMemory(cmd.Process.Pid)
+	_, _ = stdin.Write(input) // Wait tells why the process has not read it
+	_ = stdin.Close()
+	return cmd.Wait()
+}
+
 func explainClientError(err error, output string) error {
 	switch exit, ran := errors.AsType[*exec.ExitError](err); {
 	case errors.Is(err, context.DeadlineExceeded):
@@ -65,6 +84,9 @@ func explainClientError(err error, output string) error {
 		return fmt.Errorf("this manager cannot change stacks: %w: install shoal beside shoald", err)
 	case ran && exit.ExitCode() == 1 && output != "":
 		return invalidArgument("%s", output)
+	case strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
+		return invalidArgument("the stack takes more than %d MiB to read: check what its variables and anchors repeat",
+			maxClientMemory>>20)
 	}
 	return fmt.Errorf("running shoal on the manager: %w: %s", err, output)
 }
