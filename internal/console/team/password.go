@@ -36,14 +36,14 @@ const (
 )
 
 func (s *Server) signInByPassword(w http.ResponseWriter, r *http.Request, form wire.SignInForm) (any, error) {
-	name, _ := cluster.ParseAccountName(form.Name) // an invalid name fails like an unknown one
-	from := clientOf(r)
-	if err := s.attempts.begin(name, from); err != nil {
+	snap, err := s.currentSnapshot(r.Context()) // first, since an outage is no wrong guess
+	if err != nil {
 		return nil, err
 	}
 
-	snap, err := s.currentSnapshot(r.Context())
-	if err != nil {
+	name, _ := cluster.ParseAccountName(form.Name) // an invalid name fails like an unknown one
+	from := clientOf(r)
+	if err := s.attempts.begin(name, from); err != nil {
 		return nil, err
 	}
 

@@ -43,6 +43,7 @@ type world struct {
 	provider  *fakeProvider
 	addr      atomic.Value // of the latest listener
 	portTaken atomic.Bool
+	noLeader  atomic.Bool
 }
 
 func newWorld(t *testing.T) *world {
@@ -52,7 +53,12 @@ func newWorld(t *testing.T) *world {
 	_, _, err := w.store.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.Create(&cluster.Swarm{})}}})
 	w.must(err)
 
-	barrier := func(context.Context) error { return nil }
+	barrier := func(context.Context) error {
+		if w.noLeader.Load() {
+			return errors.New("no leader")
+		}
+		return nil
+	}
 	w.Activate(&control.Manager{Store: w.store, ReadBarrier: barrier})
 	w.server = New(Config{
 		Store:       w.store,
@@ -341,4 +347,12 @@ func TestAnotherHostNameEndsSessions(t *testing.T) {
 	b.spec.Host = "::1"
 	b.must(b.serve())
 	b.want(b.store.Snapshot().Count(cluster.KindSession), "0")
+}
+
+func TestAttemptsDuringAnOutageLockNobodyOut(t *testing.T) {
+	b := newWorld(t).newBrowser()
+	b.noLeader.Store(true)
+	for range 2 * freeUserFailures {
+		b.want(b.post("/auth/password", wire.SignInForm{Name: "anna", Password: password}), "has no leader")
+	}
 }

@@ -34,8 +34,9 @@ type throttle struct {
 type counterKey struct{ user, client string }
 
 type failureCount struct {
-	count int
-	last  time.Time
+	count    int
+	last     time.Time
+	previous time.Time // restored if the last attempt succeeds
 }
 
 func (c failureCount) wait(free int) time.Duration {
@@ -66,7 +67,8 @@ func (t *throttle) begin(user, client string) error {
 		t.evictLowest()
 	}
 	for _, key := range []counterKey{byUser, byClient} {
-		t.counters[key] = failureCount{count: t.counters[key].recent() + 1, last: time.Now()}
+		c := t.counters[key]
+		t.counters[key] = failureCount{count: c.recent() + 1, last: time.Now(), previous: c.last}
 	}
 	return nil
 }
@@ -89,6 +91,7 @@ func (t *throttle) succeed(user, client string) {
 	byClient := counterKey{client: client}
 	if c, ok := t.counters[byClient]; ok {
 		c.count--
+		c.last = c.previous
 		t.counters[byClient] = c
 	}
 }

@@ -3,6 +3,7 @@ package team
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -49,6 +50,7 @@ func TestGuessesFromOneClientWaitDespiteASignIn(t *testing.T) {
 	var th throttle
 	th.fail(t, 40, func(i string) (string, string) { return i, "office" })
 	th.succeed("39", "office")
+	_ = th.begin("kim", "office") // one guess was due, with or without the sign-in
 	if th.begin("anna", "office") == nil {
 		t.Error("a further guess passed")
 	}
@@ -59,4 +61,21 @@ func TestGuessesFromOneClientWaitDespiteASignIn(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+func TestSuccessDoesNotMakeTheOfficeWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var attempts throttle
+		for i := range freeClientFailures {
+			_ = attempts.begin(fmt.Sprint("user", i), "office")
+		}
+
+		time.Sleep(maxWait)
+		for _, user := range []string{"anna", "kim"} {
+			if err := attempts.begin(user, "office"); err != nil {
+				t.Fatalf("%s: %v", user, err)
+			}
+			attempts.succeed(user, "office")
+		}
+	})
 }
