@@ -56,7 +56,7 @@ func New(cfg Config) *Server {
 		page:        web.Handler(),
 		mux:         http.NewServeMux(),
 		actions:     allActions(),
-		feed:        feed{observe: cfg.Observe, topics: map[topicKey]*topic{}},
+		feed:        feed{observe: cfg.Observe, streams: map[string]int{}, topics: map[topicKey]*topic{}},
 		actionSlots: make(chan struct{}, maxActions),
 	}
 

@@ -11,12 +11,15 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/console/view"
+	"shoal.dev/shoal/internal/roles"
 )
 
 const (
 	// maxObservationAge is how soon views follow the clock and the usage while no record changes.
 	maxObservationAge = 5 * time.Second
 	maxStreams        = 256
+	// maxStreamsEach keeps one person from locking the others out.
+	maxStreamsEach = maxStreams / 4
 )
 
 // observation is the state from which views are built.
@@ -37,8 +40,8 @@ type feed struct {
 	observe func() (*view.Swarm, error)
 
 	mu      sync.Mutex
-	streams int
-	latest  *observation // nil without streams
+	streams map[string]int // by identityOf
+	latest  *observation   // nil without streams
 	topics  map[topicKey]*topic
 }
 
@@ -61,7 +64,7 @@ func (f *feed) current(minAge time.Duration) *observation {
 	if o.err == nil && o.swarm.Leader == "" {
 		o.noLeaderSince = cmp.Or(last.noLeaderSince, o.swarm.Now)
 	}
-	if f.streams > 0 {
+	if len(f.streams) > 0 {
 		f.latest = o
 	}
 	return o
@@ -91,17 +94,16 @@ func (f *feed) subscribe(ctx context.Context, views []string) (topics []*topic, 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.streams >= maxStreams {
-		return nil, errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf(
-			"%d consoles are open on this manager, which is the limit: close one, or use another manager", maxStreams))
-	}
-	f.streams++
-
 	p := personOf(ctx)
+	if err := f.checkRoom(p); err != nil {
+		return nil, err
+	}
+	f.streams[identityOf(p)]++
+
 	for _, name := range views {
 		key := topicKey{name, p.Scope()}
 		if name == "status" {
-			key.audience += p.Via + " " + p.Name
+			key.audience += identityOf(p)
 		}
 
 		if f.topics[key] == nil {
@@ -114,7 +116,27 @@ func (f *feed) subscribe(ctx context.Context, views []string) (topics []*topic, 
 	return topics, nil
 }
 
-func (f *feed) unsubscribe(topics []*topic) {
+func identityOf(p roles.Person) string { return p.Via + " " + p.Name }
+
+// checkRoom returns an error unless p may open another stream. f.mu must be held.
+func (f *feed) checkRoom(p roles.Person) error {
+	total := 0
+	for _, n := range f.streams {
+		total += n
+	}
+
+	switch {
+	case f.streams[identityOf(p)] >= maxStreamsEach:
+		return errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf(
+			"%s has %d pages open on this manager, which is the limit: close one", p.Name, maxStreamsEach))
+	case total >= maxStreams:
+		return errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf(
+			"%d consoles are open on this manager, which is the limit: close one, or use another manager", maxStreams))
+	}
+	return nil
+}
+
+func (f *feed) unsubscribe(ctx context.Context, topics []*topic) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
@@ -125,8 +147,12 @@ func (f *feed) unsubscribe(topics []*topic) {
 		}
 	}
 
-	f.streams--
-	if f.streams == 0 {
+	who := identityOf(personOf(ctx))
+	f.streams[who]--
+	if f.streams[who] == 0 {
+		delete(f.streams, who)
+	}
+	if len(f.streams) == 0 {
 		f.latest = nil
 	}
 }

@@ -38,7 +38,7 @@ func (s *Server) serveStream(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	defer s.feed.unsubscribe(topics)
+	defer s.feed.unsubscribe(r.Context(), topics)
 
 	st := &stream{server: s, topics: topics, sent: map[string]json.RawMessage{}}
 	st.run(r.Context(), newFrameWriter(w, acceptsGzip(r)))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/internal/roles"
 )
 
 // applyPatch applies a merge patch, as the page does.
@@ -198,4 +199,22 @@ func memoryInUse() float64 {
 	runtime.GC()
 	runtime.ReadMemStats(&m)
 	return float64(m.HeapAlloc + m.StackInuse)
+}
+
+func TestOnePersonCannotTakeAllStreams(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		anna, closePages := context.WithCancel(f.as("viewer:shop"))
+		var err error
+		for i := 0; i <= maxStreams && err == nil; i++ {
+			_, err = engineClient{f.server}.open(anna, http.MethodGet, "/api/stream?view=status", nil, http.Header{})
+		}
+
+		wantText(t, err, "anna has 64 pages open on this manager, which is the limit: close one")
+		f.openPage(roles.WithPerson(t.Context(), roles.Admin("root", "socket")), "view=status").next()
+
+		closePages()
+		synctest.Wait()
+		f.openPage(f.as("viewer:shop"), "view=status").next()
+	})
 }
