@@ -131,7 +131,7 @@ func replicasOf(s *cluster.Service) uint64 {
 func changedFields(name string, a, b reflect.Value) (fields []string) {
 	a, b = valueOrZero(a), valueOrZero(b)
 	switch name {
-	case "Meta", "PreviousSpec", "UpdateStatus", "JobStatus", "InvitedUntil":
+	case "Meta", "StateVersion", "PreviousSpec", "UpdateStatus", "JobStatus", "InvitedUntil":
 		return nil
 	case "", "Service", "Node", "Swarm", "ClusterInfo", "Secret", "Config", "Spec", "Annotations", "TaskTemplate",
 		"ContainerSpec", "Mode", "Replicated":
