@@ -15,12 +15,19 @@ var defaultFeaturePaths = []string{wire.Prefix + "/", "/shoal/v1/alerts", "/shoa
 // takeLevelOnUse turns these features on in a new swarm when a user first looks at them.
 func (n *localNode) takeLevelOnUse(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		matches := func(prefix string) bool { return strings.HasPrefix(r.URL.Path, prefix) }
-		isUse := r.Method == http.MethodGet && slices.ContainsFunc(defaultFeaturePaths, matches)
-		if m := n.manager(); m != nil && isUse {
+		if m := n.manager(); m != nil && usesDefaultFeature(r) {
 			m.TakeLevel(r.Context(), cluster.Level3)
 		}
 
 		next.ServeHTTP(w, r)
 	})
+}
+
+func usesDefaultFeature(r *http.Request) bool {
+	if r.URL.Path == wire.Prefix+"/api/views/status" {
+		return false // the console of one swarm asks all other contexts for it
+	}
+
+	matches := func(prefix string) bool { return strings.HasPrefix(r.URL.Path, prefix) }
+	return r.Method == http.MethodGet && slices.ContainsFunc(defaultFeaturePaths, matches)
 }

@@ -1,0 +1,17 @@
+package node
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"shoal.dev/shoal/internal/console/wire"
+)
+
+func TestCardOfAnotherSwarmIsNoUseOfItsConsole(t *testing.T) {
+	for path, want := range map[string]bool{"/": true, "/api/stream": true, "/api/views/status": false} {
+		if got := usesDefaultFeature(httptest.NewRequest(http.MethodGet, wire.Prefix+path, nil)); got != want {
+			t.Errorf("%s counts as use: %v, want %v", path, got, want)
+		}
+	}
+}
