@@ -20,6 +20,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/edge"
 	"shoal.dev/shoal/internal/pki"
 	"shoal.dev/shoal/internal/store"
 )
@@ -27,10 +28,11 @@ import (
 // Each testdata/format-N holds a manager's files as some version wrote them, and must never change. A version with a
 // new format adds a directory:
 //
-//	go test ./internal/node -run TestEveryFormatLoads -format.write format-2
+//	go test ./internal/node -run TestEveryFormatLoads -format.write format-3
 var writeFormat = flag.String("format.write", "", "write a manager's files to this new directory in testdata")
 
 // sampleRecords returns a record of every kind that a new swarm lacks, with values that encodings tend to lose.
+// A leader loads them, so none may give it anything to send or change: the zone lacks its key, and the edge is off.
 func sampleRecords() []cluster.Object {
 	at := time.Date(2026, 5, 1, 12, 0, 0, 123456789, time.UTC)
 	zero, interval := uint64(0), 1500*time.Millisecond
@@ -95,16 +97,54 @@ func sampleRecords() []cluster.Object {
 		&cluster.AlertRule{Spec: cluster.AlertRuleSpec{Name: "busy", For: time.Minute, Node: "*", Above: "cpu=1.5"}},
 		&cluster.Receiver{ID: "receiver1", Spec: cluster.ReceiverSpec{Name: "ops", Type: cluster.ReceiverSlack}},
 		&cluster.Silence{ID: "silence1", Spec: cluster.SilenceSpec{Stack: "shop"}, Until: at},
-		&cluster.Notice{ID: "notice1", ReceiverID: "receiver1", Failures: 1, RetryAt: at.AddDate(100, 0, 0)},
+		&cluster.Notice{ID: "notice1", ReceiverID: "removed", Failures: 1, RetryAt: at.AddDate(100, 0, 0)},
 		&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "offsite", Address: "/mnt/backups"}, Password: "none"},
-		&cluster.DNSZone{ID: "example.test", Published: []string{"www.example.test"}},
+		&cluster.DNSZone{ID: "example.test", Published: []string{"www.example.test"}, Spec: cluster.DNSZoneSpec{
+			Name:     "example.test",
+			Provider: cluster.ProviderRFC2136,
+			Secret:   "removed",
+			Site:     "default",
+			TTL:      time.Minute,
+		}},
 		&cluster.Credentials{ID: "service1", Auth: map[string]string{"docker.io/library/hello": "e30="}},
 		&cluster.Console{ID: cluster.SingletonID, Spec: cluster.ConsoleSpec{Host: "console.example.test", Port: 8443}},
 		&cluster.Account{ID: "anna", Grants: []cluster.Grant{"operator:shop"}, InvitedUntil: at},
 		&cluster.Session{ID: "hash", Accounts: []string{"anna"}, EndsAt: at}, &cluster.Audit{ID: "1", Who: "anna"},
-		&cluster.Edge{ID: cluster.SingletonID, Token: "token"}, &cluster.Certificate{ID: "www.example.test", Failures: 1},
+		sampleEdge(), sampleCertificate(at),
 		&cluster.Volume{ID: "volume1", Name: "data", Home: "w1"},
 		&cluster.UnlockKey{ID: cluster.SingletonID}}
+}
+
+func sampleEdge() *cluster.Edge {
+	return &cluster.Edge{
+		ID:         cluster.SingletonID,
+		Token:      "token",
+		AccountKey: []byte{0, 1, 0xff},
+		Spec: cluster.EdgeSpec{
+			Email:          "ops@example.test",
+			CA:             "https://ca.example.test/directory",
+			CACert:         "root\n",
+			Constraints:    []string{"node.labels.edge==true"},
+			TrustedProxies: []netip.Prefix{netip.MustParsePrefix("2001:db8::/32")},
+			SkipDNSCheck:   true,
+			DNSServer:      netip.MustParseAddrPort("192.0.2.1:53"),
+		},
+	}
+}
+
+func sampleCertificate(at time.Time) *cluster.Certificate {
+	pair := edge.KeyPair{Chain: "chain\n", Key: "key\n"}
+	return &cluster.Certificate{
+		ID:        "www.example.test",
+		Pair:      pair,
+		CA:        "https://ca.example.test/directory",
+		NotAfter:  at.AddDate(100, 0, 0),
+		RenewAt:   at.AddDate(99, 0, 0),
+		Challenge: edge.Challenge{Token: "token", Response: "response", ALPN: pair},
+		Problem:   "refused",
+		Failures:  1,
+		RetryAt:   at.AddDate(98, 0, 0),
+	}
 }
 
 // writeFormatDir writes a manager's files, with half of the records in a snapshot and half in the log.
@@ -234,6 +274,13 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Notice](snap, add)
 	addAll[*cluster.Credentials](snap, add)
 	addAll[*cluster.UnlockKey](snap, add)
+	addAll[*cluster.Edge](snap, add)
+	addAll[*cluster.Certificate](snap, add)
+	addAll[*cluster.DNSZone](snap, add)
+	addAll[*cluster.Console](snap, add)
+	addAll[*cluster.Account](snap, add)
+	addAll[*cluster.Session](snap, add)
+	addAll[*cluster.Audit](snap, add)
 }
 
 func addAll[T cluster.Object](snap *store.Snapshot, add func(cluster.Object)) {
@@ -323,6 +370,24 @@ func TestEveryFormatLoads(t *testing.T) {
 			}
 		})
 		t.Run(filepath.Base(from)+" damaged", func(t *testing.T) { testDamagedFiles(t, from) })
+	}
+}
+
+func TestEveryKindHasASpecimen(t *testing.T) {
+	files, _ := filepath.Glob("testdata/format-*/records.json")
+	var all []byte
+	for _, name := range files {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, text...)
+	}
+
+	for _, k := range cluster.Kinds() {
+		if !bytes.Contains(all, []byte("\n \""+k+" ")) {
+			t.Errorf("no format has a %s: add one to sampleRecords and forEachRecord, and use -format.write", k)
+		}
 	}
 }
 
