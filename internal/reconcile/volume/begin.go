@@ -164,8 +164,11 @@ func (b *planBuilder) beginRecoveries() {
 		}
 
 		for _, id := range homes.CopyNodes(v) {
+			// A crash between two commits can leave a database and its log copied at different moments.
+			moment := v.Reports[id].CopiedAt
 			isStale := func(v *cluster.Volume) bool {
-				return !slices.Contains(v.CopyOn, id) || v.Reports[id].CopyEpoch != v.Epoch
+				r := v.Reports[id]
+				return !slices.Contains(v.CopyOn, id) || r.CopyEpoch != v.Epoch || !r.CopiedAt.Equal(moment)
 			}
 			if n, ok := b.node(id); ok && !slices.ContainsFunc(g.Volumes, isStale) && g.CheckTarget(n) == nil {
 				b.begin(g, id, cluster.SourceCopy)

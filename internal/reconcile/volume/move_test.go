@@ -261,3 +261,20 @@ func TestOnlyAFirstCopyTriggersAPlan(t *testing.T) {
 		}
 	}
 }
+
+func TestNoRecoveryFromCopiesOfDifferentMoments(t *testing.T) {
+	for gap, want := range map[int]string{0: "is on its way to b", 300: "shoal volume recover"} {
+		f := newDatabase(t, mounts("data", "log"), protected("1", "10m"), func(s *cluster.Service) {
+			m := s.Spec.TaskTemplate.ContainerSpec.Mounts
+			m[1].VolumeOptions = m[0].VolumeOptions
+		})
+		for i := range 2 {
+			f.report(f.volumes()[i], "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: time.Unix(int64(i*gap), 0)})
+			f.report(f.volumes()[i], "a", cluster.VolumeReport{Lease: f.volumes()[i].Lease})
+		}
+
+		f.setState("a", swarm.NodeStateDown)
+		f.wait(10 * time.Minute)
+		f.wantWaiting("db", 1, want)
+	}
+}
