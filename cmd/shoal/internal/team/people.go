@@ -3,7 +3,6 @@ package team
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -41,7 +40,7 @@ func newCreateCommand(dockerCLI command.Cli) *cobra.Command {
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(roles) == 0 {
-				return errors.New("a user needs a role: add --role ROLE\n" + rolesHelp)
+				return fmt.Errorf("a user needs a role: add --role ROLE\n%s", rolesHelp)
 			}
 			return invite(cmd.Context(), dockerCLI, "create", cluster.AccountRequest{Name: args[0], Roles: roles})
 		},
