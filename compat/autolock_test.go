@@ -131,11 +131,13 @@ func TestAutolock(t *testing.T) {
 	}
 	checkUnlocked()
 
-	// After a rotation only the new key unlocks, even if the daemon is killed right away.
+	// After a rotation only the new key unlocks. A daemon that is killed before it has resealed its files needs the
+	// old key once more, and reseals them when it has replayed its log.
 	next := mustDocker(t, s, "swarm", "unlock-key", "--rotate", "-q")
 	eventually(t, "the old key is worth nothing", func() error {
 		restartDaemon(t, s, syscall.SIGKILL)
 		if out, err := unlock(t, s, key); err == nil {
+			checkUnlocked()
 			return fmt.Errorf("it opens: %s", out)
 		}
 
@@ -157,6 +159,7 @@ func TestAutolock(t *testing.T) {
 		restartDaemon(t, s, syscall.SIGTERM)
 		if got := mustDocker(t, s, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "active" {
 			_, err := unlock(t, s, next)
+			checkUnlocked()
 			return fmt.Errorf("it is %s (%v)", got, err)
 		}
 
