@@ -77,7 +77,7 @@ func parseSSHKey(text string) (string, error) {
 // insists on a whole key, because without one restic would look for the machine's own credentials.
 func parseS3Key(text string) ([]string, error) {
 	const id, secret, region = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION"
-	errForm := errors.New("one key, as ID:SECRET or as the lines " + id + "=... and " + secret + "=...")
+	errForm := errors.New("one key, as ID:SECRET or as the lines " + id + "=ID and " + secret + "=SECRET")
 
 	if pair := regexp.MustCompile(`^([^\s=]+):(\S+)$`).FindStringSubmatch(text); pair != nil {
 		return []string{id + "=" + pair[1], secret + "=" + pair[2]}, nil
