@@ -12,6 +12,9 @@ must systemctl start shoal
 must shoal version # with Type=notify, the first try succeeds
 check "the next daemon knows the site" 1/1 shoal edge ls
 check "and adopts the edge" "[$edge]" edges
+must systemctl restart shoal
+check "the edge serves after a restart of the unit" hostname: site
+check "as the same process" "[$edge]" edges
 
 task=$(shoal ps -q --filter name=web)
 container=$(pid_of "$task")
