@@ -120,8 +120,10 @@ type VolumeReport struct {
 	// Size is the size of the node's data or copy in bytes, or 0 if it is unknown.
 	Size int64 `json:",omitempty"`
 
-	// Missing means that the home has no such volume, because a user removed it.
-	Missing bool `json:",omitempty"`
+	// Missing means that the home has no such volume. Vanished adds that no user removed it: its disk may have failed,
+	// or not be mounted.
+	Missing  bool `json:",omitempty"`
+	Vanished bool `json:",omitempty"`
 	// External means that the home's volume was created with options, as for NFS, so the data is not the node's.
 	External bool `json:",omitempty"`
 	// Lease is [Volume.Lease] once the home enforces it on every container.

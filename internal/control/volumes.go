@@ -281,7 +281,7 @@ func (c *Control) ForgetVolume(ctx context.Context, req cluster.VolumeRequest) e
 		}
 
 		for _, t := range homes.TasksWith(tx.Snapshot, v.Home, v.Name) {
-			if homes.IsLive(t) && homes.Follows(tx.Snapshot, t) {
+			if homes.IsLive(t) && homes.Follows(tx.Snapshot, t) && !v.HomeReport().Missing {
 				return refusal("volume %s is in use by %s: scale the service to 0 first", v.Name, t.Name())
 			}
 		}

@@ -113,9 +113,10 @@ func IsLost(snap *store.Snapshot, v *cluster.Volume) bool {
 	return !IsUp(snap, v.Home) || v.HomeReport().Missing
 }
 
-// IsProtected reports whether the data may also exist outside its home, so that its loss is a user's decision.
+// IsProtected reports whether the data may exist although its home lacks it, so that only a user may give it up.
 func IsProtected(v *cluster.Volume) bool {
-	return v.Settings.Copies > 0 || len(v.CopyOn) > 0 || v.Settings.Backup.Place != "" || awaitsRestore(v)
+	return v.Settings.Copies > 0 || len(v.CopyOn) > 0 || v.Settings.Backup.Place != "" || awaitsRestore(v) ||
+		v.HomeReport().Vanished
 }
 
 // HoldsData reports whether tasks have a reason to come to the volume's home.
@@ -184,11 +185,11 @@ func StaysForCopy(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) b
 }
 
 // StopsForMove reports whether the task has to stop because a move of one of its volumes is about to complete. A
-// recovery stops nothing: it ends if the home returns.
+// recovery stops only tasks that lack their data: it ends if the home returns with it.
 func StopsForMove(snap *store.Snapshot, t *cluster.Task) bool {
 	return Follows(snap, t) && slices.ContainsFunc(Names(t), func(name string) bool {
 		v, ok := snap.VolumeAt(t.NodeID, name)
-		return ok && v.Closed() && v.Moving.Source != cluster.SourceCopy
+		return ok && v.Closed() && (v.Moving.Source != cluster.SourceCopy || v.HomeReport().Missing)
 	})
 }
 

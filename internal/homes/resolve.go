@@ -245,6 +245,8 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 		return fmt.Sprintf("was on %s, which has left the swarm. To %s", home, wayOut)
 	case v.HomeReport().Missing && awaitsRestore(v):
 		return fmt.Sprintf("has not been restored on %s. To %s", home, wayOut)
+	case v.HomeReport().Vanished:
+		return fmt.Sprintf("has vanished from %s. Mount its disk and restart Shoal there, or %s", home, wayOut)
 	case v.HomeReport().Missing:
 		return fmt.Sprintf("was removed from %s. To %s", home, wayOut)
 	}

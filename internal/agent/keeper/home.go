@@ -23,7 +23,10 @@ const (
 	maxSizeAge      = 10 * time.Minute
 )
 
-var errMissing = errors.New("it was removed from this node")
+var (
+	errMissing  = errors.New(`this node no longer has it: see "shoal volume ls --swarm"`)
+	errVanished = fmt.Errorf("%w; no user removed it", errMissing)
+)
 
 // reconcile makes the volume of that name on this node what the record says, and reports the outcome.
 func (r *role) reconcile() error {
@@ -56,6 +59,7 @@ func (r *role) reconcile() error {
 
 		report.Epoch = r.Epoch
 		report.Missing = missing
+		report.Vanished = errors.Is(err, errVanished)
 		report.External = local.External
 		report.Aside = aside
 	})
@@ -120,6 +124,9 @@ func (k *Keeper) restamp(ctx context.Context, local volume.Info, stamp volume.St
 // findData returns the data of an epoch that has no stamped volume: at first whatever has the name, later what a move
 // has brought. A volume that was removed and created again does not count.
 func (r *role) findData(stamp volume.Stamp) (volume.Info, error) {
+	last := r.currentReport()
+	hadData := last.Epoch == r.Epoch && (!last.Missing || last.Vanished)
+
 	n, err := r.readNotes()
 	switch {
 	case err != nil:
@@ -129,6 +136,8 @@ func (r *role) findData(stamp volume.Stamp) (volume.Info, error) {
 			`run "shoal volume forget %s", then "shoal volume adopt" with that node`, r.Name)
 	case n.Held == r.Epoch:
 		return volume.Info{}, errMissing
+	case hadData: // a removal would have left the notes
+		return volume.Info{}, errVanished
 	case r.Epoch > 1:
 		if err := r.installCopy(n.Settings, stamp); err != nil {
 			return volume.Info{}, err
@@ -153,8 +162,7 @@ func (r *role) installCopy(settings volume.Settings, stamp volume.Stamp) error {
 		return err
 	}
 	if v := r.copy.Version; v == nil || v.Next != r.Epoch {
-		return fmt.Errorf(`its data of epoch %d is not in %s: run "shoal volume recover" or "shoal volume forget"`,
-			r.Epoch, r.dir)
+		return errVanished
 	}
 
 	// A planned move has checked this. In a recovery, the data matters more than its limit.

@@ -230,7 +230,7 @@ func TestVolumeCreatedAnewIsNotTheData(t *testing.T) {
 	s.a.write("db", "new")
 	s.a.start()
 
-	s.a.waitReport("it is reported missing", func(r report) bool { return r.Missing })
+	s.a.waitReport("it is reported missing", func(r report) bool { return r.Missing && !r.Vanished })
 	if s.a.keeper.checkUsable([]string{"db"}) == nil {
 		t.Error("a task may start with it")
 	}
@@ -238,6 +238,26 @@ func TestVolumeCreatedAnewIsNotTheData(t *testing.T) {
 	s.copyToB(time.Millisecond)
 	s.b.waitReport("copies fail", func(r report) bool { return r.CopyErr != "" })
 	s.b.wantContent("_copies/db/copy", "1")
+}
+
+func TestDiskThatIsNotMounted(t *testing.T) {
+	s := newSwarm(t)
+	s.a.waitReport("the volume is reported", func(report) bool { return true })
+
+	disk := s.a.dir
+	s.a.dir = t.TempDir()
+	s.a.start()
+	s.a.waitReport("it has vanished", func(r report) bool { return r.Missing && r.Vanished })
+
+	s.a.write("db", "new")
+	s.a.start()
+	waitFor(t, "a new volume is refused", func() bool {
+		return strings.Contains(errorText(s.a.keeper.checkUsable([]string{"db"})), "no longer has it")
+	})
+
+	s.a.dir = disk
+	s.a.start()
+	s.a.waitReport("it is back", func(r report) bool { return !r.Missing && !r.Vanished })
 }
 
 func TestRecordFromBeforeAMove(t *testing.T) {

@@ -278,3 +278,28 @@ func TestNoRecoveryFromCopiesOfDifferentMoments(t *testing.T) {
 		f.wantWaiting("db", 1, want)
 	}
 }
+
+// placeBeforeLoss sends a new task to node a, which then reports that the volume is missing.
+func (f fixture) placeBeforeLoss() {
+	f.update("db", replicas(0))
+	plantest.Change(f.Swarm, "db", replicas(1))
+	f.plan()
+	f.report(f.volume(), "a", cluster.VolumeReport{Missing: true})
+	f.plan()
+}
+
+func TestAWaitingTaskDoesNotKeepARemovedVolume(t *testing.T) {
+	f := newDatabase(t)
+	f.placeBeforeLoss()
+	if len(f.volumes()) > 0 {
+		t.Error("the node waits for the record to go, and the record for the task")
+	}
+}
+
+func TestAWaitingTaskDoesNotHoldUpARecovery(t *testing.T) {
+	f := newDatabase(t, protected("1", ""))
+	f.placeBeforeLoss()
+	f.request(cluster.SourceCopy, "b")
+	f.finish(copying, last)
+	f.wantOn("db", "b")
+}

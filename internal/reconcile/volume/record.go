@@ -127,9 +127,9 @@ func (b *planBuilder) isObsolete(v *cluster.Volume, used bool) bool {
 	report := v.HomeReport()
 	gone := report.Missing || !member && (!used || report.External)
 
-	// The report may predate a task that has created the volume again.
+	// A task that has run would bring the record back. One that has not is waiting on the node for it to go.
 	return gone && !slices.ContainsFunc(homes.TasksWith(b.snap, v.Home, v.Name), func(t *cluster.Task) bool {
-		return homes.Follows(b.snap, t) && (homes.IsLive(t) || t.Data == "" && homes.HasRun(t))
+		return homes.Follows(b.snap, t) && homes.HasRun(t) && (homes.IsLive(t) || t.Data == "")
 	})
 }
 

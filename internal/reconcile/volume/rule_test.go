@@ -16,6 +16,7 @@ var inStack = label(cluster.LabelStack, "shop")
 
 func TestWhoWaitsForALostNode(t *testing.T) {
 	nfs := mount.VolumeOptions{DriverConfig: &mount.Driver{Options: map[string]string{"type": "nfs"}}}
+	limited := mount.VolumeOptions{DriverConfig: &mount.Driver{Options: map[string]string{"size": "1G"}}}
 	for name, tt := range map[string]struct {
 		option option
 		waits  int
@@ -23,6 +24,7 @@ func TestWhoWaitsForALostNode(t *testing.T) {
 		"named volume":    {mounts("data"), 1},
 		"named by slot":   {mounts("data{{ .Task.Slot }}"), 1},
 		"explicit driver": {volumeOptions(mount.VolumeOptions{DriverConfig: &mount.Driver{Name: "local"}}), 1},
+		"with a size":     {volumeOptions(limited), 1},
 		"named by node":   {mounts("data{{.Node.Hostname}}"), 0},
 		"named by task":   {mounts("{{.Task.Name}}"), 0},
 		"anonymous":       {mounts(""), 0},
@@ -49,6 +51,7 @@ func TestWhatTheHomeReports(t *testing.T) {
 	}{
 		"created by hand for NFS": {"0", cluster.VolumeReport{External: true}, 0},
 		"removed":                 {"0", cluster.VolumeReport{Missing: true}, 0},
+		"vanished":                {"0", cluster.VolumeReport{Missing: true, Vanished: true}, 1},
 		"removed, but has copies": {"1", cluster.VolumeReport{Missing: true}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
