@@ -26,12 +26,16 @@ const (
 const (
 	LabelCopies       = "shoal.copies"
 	LabelEvery        = "shoal.every"
+	LabelFreeze       = "shoal.freeze"
 	LabelRecoverAfter = "shoal.recover-after"
 )
 
 const (
 	maxCopies           = 8
 	defaultCopyInterval = 5 * time.Minute
+	defaultFreeze       = 2 * time.Second
+	// maxFreeze is well within [LeaseDuration], because a lease is not renewed during a freeze.
+	maxFreeze = 20 * time.Second
 	// maxVolumeInterval keeps sums and multiples of the settings from overflowing.
 	maxVolumeInterval = 365 * 24 * time.Hour
 )
@@ -42,6 +46,8 @@ type VolumeSettings struct {
 	Copies int `json:",omitempty"`
 	// Every is the time between copies; see [VolumeSettings.CopyInterval].
 	Every time.Duration `json:",omitempty"`
+	// Freeze limits the freeze for a copy; see [VolumeSettings.FreezeLimit].
+	Freeze time.Duration `json:",omitempty"`
 	// RecoverAfter is how long a lost home is waited for before a copy takes over. Zero leaves that to a user.
 	RecoverAfter time.Duration `json:",omitempty"`
 
@@ -50,6 +56,9 @@ type VolumeSettings struct {
 
 // CopyInterval returns the time between copies.
 func (s VolumeSettings) CopyInterval() time.Duration { return cmp.Or(s.Every, defaultCopyInterval) }
+
+// FreezeLimit returns the longest that containers may stand still for a copy.
+func (s VolumeSettings) FreezeLimit() time.Duration { return cmp.Or(s.Freeze, defaultFreeze) }
 
 // volumeSetters parses each setting from its label. An empty value restores the default.
 var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
@@ -64,6 +73,12 @@ var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
 	},
 	LabelEvery: func(s *VolumeSettings, value string) error {
 		return setInterval(&s.Every, value, time.Second)
+	},
+	LabelFreeze: func(s *VolumeSettings, value string) error {
+		if setInterval(&s.Freeze, value, 0) != nil || s.Freeze > maxFreeze {
+			return fmt.Errorf("must be a duration of up to %s", maxFreeze)
+		}
+		return nil
 	},
 	LabelRecoverAfter: func(s *VolumeSettings, value string) error {
 		return setInterval(&s.RecoverAfter, value, LeaseDuration)

@@ -15,8 +15,8 @@ const quietFailures = 2
 
 const (
 	maxParallelCopies = 4
-	// minStallInterval is the least time between two freezes that turn out too short.
-	minStallInterval = 5 * freezeLimit
+	// After a freeze that was too short, containers run for at least restFactor times as long.
+	restFactor = 5
 )
 
 // keepCopy renews the node's copy at the volume's interval, until the role ends.
@@ -47,7 +47,7 @@ func (r *role) keepCopy() {
 
 		backoff := checkInterval / 2
 		if stalled {
-			backoff = minStallInterval
+			backoff = restFactor * r.Settings.FreezeLimit()
 		}
 
 		sleep(r.ctx, max(backoff, min(backoff<<min(failures-1, 12), r.Settings.CopyInterval())))

@@ -76,6 +76,7 @@ type testNode struct {
 	cut     bool     // from the managers; guarded by swarm.mu
 	running sync.Map // container name to its mount points
 
+	readTime atomic.Int64 // how long a freeze has to last
 	onFreeze atomic.Pointer[func(names []string) error]
 }
 
@@ -293,7 +294,10 @@ func (n *testNode) Inspect(_ context.Context, name string) (*container.InspectRe
 	return c, nil
 }
 
-func (n *testNode) FreezeVolumes(ctx context.Context, names []string, _ time.Duration, read readFunc) error {
+func (n *testNode) FreezeVolumes(ctx context.Context, names []string, limit time.Duration, read readFunc) error {
+	if limit < time.Duration(n.readTime.Load()) {
+		return context.DeadlineExceeded
+	}
 	if hook := n.onFreeze.Load(); hook != nil {
 		return errors.Join((*hook)(names), read(ctx))
 	}

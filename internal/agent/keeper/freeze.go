@@ -3,22 +3,19 @@ package keeper
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/containerd/errdefs"
 )
 
-// freezeLimit is the longest that containers stand still for a copy.
-const freezeLimit = 2 * time.Second
-
-var errFreezeTooShort = fmt.Errorf("listing the files and reading those that changed takes more than the %s for "+
-	"which containers are frozen: keep a large database on XFS or btrfs, or copy its dumps", freezeLimit)
+var errFreezeTooShort = errors.New("listing the files and reading those that changed takes longer than containers " +
+	"may be frozen: raise the volume's --freeze, keep a large database on XFS or btrfs, or copy its dumps")
 
 // frozenRead reads one volume during a freeze.
 type frozenRead struct {
 	volume string
+	limit  time.Duration
 	read   func(context.Context) error
 }
 
@@ -48,13 +45,16 @@ func (k *Keeper) freezeTogether(ctx context.Context, key string, members int, re
 	return round.err
 }
 
+// freeze does the reads in one freeze, within the longest of their limits.
 func (k *Keeper) freeze(ctx context.Context, reads ...frozenRead) error {
 	var names []string
+	var limit time.Duration
 	for _, r := range reads {
 		names = append(names, r.volume)
+		limit = max(limit, r.limit)
 	}
 
-	err := k.cfg.Engine.FreezeVolumes(ctx, names, freezeLimit, func(ctx context.Context) error {
+	err := k.cfg.Engine.FreezeVolumes(ctx, names, limit, func(ctx context.Context) error {
 		for _, r := range reads {
 			if err := r.read(ctx); err != nil {
 				return err

@@ -92,8 +92,7 @@ func sameDuties(a, b protocol.Volume) bool {
 
 	return sameMove && a.ID == b.ID && a.Epoch == b.Epoch && a.Home == b.Home && a.HomeAddr == b.HomeAddr &&
 		a.Lease == b.Lease && a.InUse == b.InUse && a.LostAt.Equal(b.LostAt) &&
-		a.Settings.CopyInterval() == b.Settings.CopyInterval() && slices.Equal(a.CopyOn, b.CopyOn) &&
-		a.Settings.Backup == b.Settings.Backup
+		a.Settings == b.Settings && slices.Equal(a.CopyOn, b.CopyOn)
 }
 
 // run plays one role after the other, until the node has none.

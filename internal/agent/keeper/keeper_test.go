@@ -223,6 +223,16 @@ func TestFailedFreezeKeepsTheCopyBefore(t *testing.T) {
 	s.b.wantContent("db", "1")
 }
 
+func TestALongerFreeze(t *testing.T) {
+	s := newSwarm(t)
+	s.a.readTime.Store(int64(5 * time.Second))
+	s.update(func(v *cluster.Volume) { v.CopyOn = []string{"b"} })
+	s.b.waitReport("the way out is named", func(r report) bool { return strings.Contains(r.CopyErr, "--freeze") })
+
+	s.update(func(v *cluster.Volume) { v.Settings.Freeze = 10 * time.Second })
+	s.b.waitReport("there is a copy", func(r report) bool { return r.CopyEpoch == 1 && r.CopyErr == "" })
+}
+
 func TestVolumeCreatedAnewIsNotTheData(t *testing.T) {
 	s := newSwarm(t)
 	s.copyToB(time.Hour)

@@ -77,7 +77,7 @@ func (r *role) copyLocally(ctx context.Context, from string) error {
 	}
 
 	src.Freeze = func(ctx context.Context, read func(context.Context) error) error {
-		return r.keeper.freeze(ctx, frozenRead{r.Name, read})
+		return r.keeper.freeze(ctx, frozenRead{r.Name, r.Settings.FreezeLimit(), read})
 	}
 	if err := pull(); err != nil {
 		return err

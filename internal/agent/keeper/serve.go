@@ -194,7 +194,8 @@ func (r *role) serve(w http.ResponseWriter, hr *http.Request, puller string, req
 	}
 	if req.Kind == kindFrozen {
 		src.Freeze = func(ctx context.Context, read func(context.Context) error) error {
-			return r.keeper.freezeTogether(ctx, puller+"/"+req.Round, req.Members, frozenRead{r.Name, read})
+			part := frozenRead{r.Name, r.Settings.FreezeLimit(), read}
+			return r.keeper.freezeTogether(ctx, puller+"/"+req.Round, req.Members, part)
 		}
 	}
 
