@@ -109,6 +109,8 @@ type FormerHome struct {
 	Epoch uint64
 	// HandedOver means that the next home received every write. Otherwise only a user may delete the data.
 	HandedOver bool `json:",omitempty"`
+	// StoppedAt dates the data that was handed over, in swarm time.
+	StoppedAt time.Time `json:"StoppedAt,omitzero"`
 	// Lost means that the node was down, and may have taken writes that no user chose to discard.
 	Lost bool `json:",omitempty"`
 }

@@ -1,6 +1,8 @@
 package cluster
 
-import "time"
+import (
+	"time"
+)
 
 // VolumeStatus is the API's description of a [Volume]. It names nodes by their hostnames.
 type VolumeStatus struct {
@@ -75,6 +77,8 @@ type VolumeRequest struct {
 	Volume string
 	// Node is the target of a move or recovery, or the home of a volume to adopt.
 	Node string `json:",omitempty"`
+	// Force allows a recovery from copies that do not show one moment.
+	Force bool `json:",omitempty"`
 	// Settings holds the settings to change, by label.
 	Settings map[string]string `json:",omitempty"`
 	// Backup is the backup to restore, and New means that the volume is created for it.

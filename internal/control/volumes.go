@@ -94,7 +94,11 @@ func (c *Control) MoveVolume(ctx context.Context, req cluster.VolumeRequest) (st
 // that share tasks with it. It returns the move's ID.
 func (c *Control) RecoverVolume(ctx context.Context, req cluster.VolumeRequest) (string, error) {
 	return c.beginMove(ctx, req, cluster.SourceCopy, func(tx *store.Tx, g *homes.Group, to *cluster.Node) error {
-		hasCopy := func(v *cluster.Volume) bool { return slices.Contains(homes.CopyNodes(v), to.ID) }
+		hasCopy := func(v *cluster.Volume) bool {
+			_, ok := homes.RecoverableOn(v, to.ID)
+			return ok
+		}
+
 		switch v := g.Volumes[0]; {
 		case !homes.IsLost(tx.Snapshot, v):
 			return fmt.Errorf("%s is up and has all its data; use shoal volume move",
@@ -103,9 +107,36 @@ func (c *Control) RecoverVolume(ctx context.Context, req cluster.VolumeRequest) 
 			return fmt.Errorf("%s has no complete copy", nodeName(to))
 		}
 
+		if err := checkCopiesFit(tx.Snapshot, g, to.ID); err != nil && !req.Force {
+			return err
+		}
+
 		*g = *g.Only(func(v *cluster.Volume) bool { return homes.IsLost(tx.Snapshot, v) && hasCopy(v) })
 		return g.CheckVacancy(to)
 	})
+}
+
+// checkCopiesFit returns an error, with the way out, if a recovery on the node would mix data of different moments.
+func checkCopiesFit(snap *store.Snapshot, g *homes.Group, nodeID string) error {
+	const wayOut = "A database may not survive that; --force goes on anyway"
+	for _, v := range g.Volumes {
+		if !homes.IsLost(snap, v) {
+			return fmt.Errorf("its tasks also use %s, which keeps its newer data. %s", v.Name, wayOut)
+		}
+	}
+
+	err := g.CheckMoment(nodeID)
+	if err == nil {
+		return nil
+	}
+
+	for _, c := range homes.Recoverable(g.Volumes[0]) {
+		if homes.IsUp(snap, c.Node) && g.CheckMoment(c.Node) == nil {
+			return fmt.Errorf("%w. For copies of one moment, add --from %s", err, homes.Hostname(snap, c.Node))
+		}
+	}
+
+	return fmt.Errorf("%w. %s", err, wayOut)
 }
 
 // beginMove writes the first step of a requested move; the volume planner takes it from there. prepare refuses the

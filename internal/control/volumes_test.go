@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -174,5 +175,43 @@ func TestVolumeRequests(t *testing.T) {
 		if !asExpected || !wrote && !strings.Contains(err.Error(), step.refusal) {
 			t.Fatalf("step %d: wrote: %v, %v, want %q", i, wrote, err, step.refusal)
 		}
+	}
+}
+
+func TestRecoveryRefusesCopiesOfDifferentMoments(t *testing.T) {
+	c, s := newVolumeControl(t)
+	pg := specWithVolume("pg", "tables", map[string]string{cluster.LabelCopies: "3"})
+	container := pg.TaskTemplate.ContainerSpec
+	container.Mounts = append(container.Mounts, mount.Mount{Type: mount.TypeVolume, Source: "wal", Target: "/wal"})
+	mustCreate(t, c, pg)
+
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
+		copiedAt := map[string]map[string]int64{"tables": {"a": 9, "b": 8, "c": 1}, "wal": {"b": 3, "c": 1}}
+		for name, seconds := range copiedAt {
+			v := &cluster.Volume{ID: name, Name: name, Home: "dead"}
+			v.Users = []cluster.VolumeUser{{Service: "pg", Slot: 1}}
+			v.Reports = map[string]cluster.VolumeReport{}
+			for node, at := range seconds {
+				v.CopyOn = append(v.CopyOn, node)
+				v.Reports[node] = cluster.VolumeReport{CopyEpoch: 1, CopiedAt: time.Unix(at, 0)}
+			}
+			tx.Write(store.Create(v))
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for node, want := range map[string]string{"a": "wal, of which that node has no copy", "b": "copied 5s apart"} {
+		_, err := c.RecoverVolume(t.Context(), cluster.VolumeRequest{Volume: "tables", Node: node})
+		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "--from c") {
+			t.Errorf("on %s: %v, want %q and node c", node, err, want)
+		}
+	}
+
+	forced := cluster.VolumeRequest{Volume: "tables", Node: "b", Force: true}
+	if _, err := c.RecoverVolume(t.Context(), forced); err != nil {
+		t.Error(err)
 	}
 }

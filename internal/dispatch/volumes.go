@@ -81,7 +81,6 @@ func nextVolumes(old volumeView, snap *store.Snapshot, rebuild bool) volumeView 
 func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Volume {
 	out := protocol.Volume{Volume: *v, InUse: len(homes.Uses(snap, v)) > 0}
 	out.Meta, out.StateVersion = swarm.Meta{}, 0
-	out.Users, out.UsedAt = nil, time.Time{}
 
 	out.Reports = nil
 	if r, ok := v.Reports[node]; ok {

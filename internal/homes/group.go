@@ -1,7 +1,6 @@
 package homes
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -194,19 +193,4 @@ func (g *Group) Only(keep func(*cluster.Volume) bool) *Group {
 	part := *g
 	part.Volumes = slices.DeleteFunc(slices.Clone(g.Volumes), func(v *cluster.Volume) bool { return !keep(v) })
 	return &part
-}
-
-// CopyNodes returns the nodes that have a complete copy of the volume, the newest first.
-func CopyNodes(v *cluster.Volume) []string {
-	return slices.DeleteFunc(newestFirst(v), func(id string) bool { return v.Reports[id].CopyEpoch == 0 })
-}
-
-// newestFirst returns the nodes that should keep a copy, sorted by what they have.
-func newestFirst(v *cluster.Volume) []string {
-	nodes := slices.Clone(v.CopyOn)
-	slices.SortStableFunc(nodes, func(a, b string) int {
-		x, y := v.Reports[a], v.Reports[b]
-		return cmp.Or(cmp.Compare(y.CopyEpoch, x.CopyEpoch), y.CopiedAt.Compare(x.CopiedAt))
-	})
-	return nodes
 }

@@ -229,7 +229,7 @@ func Whereabouts(snap *store.Snapshot, v *cluster.Volume) string {
 // DescribeLoss completes a sentence about a lost volume with what happened and the way out.
 func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 	wayOut := "start empty: shoal volume forget " + Ref(snap, v)
-	if len(CopyNodes(v)) > 0 {
+	if len(Recoverable(v)) > 0 {
 		wayOut = "go on with a copy: shoal volume recover " + Ref(snap, v)
 	} else if v.BackupState().ID != "" || awaitsRestore(v) {
 		wayOut = "go on with a backup: shoal volume restore --to NODE " + Ref(snap, v)

@@ -11,12 +11,6 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// A copy is overdue after overdueIntervals of its interval, plus overdueSlack for passes that take their time.
-const (
-	overdueIntervals = 3
-	overdueSlack     = 10 * time.Minute
-)
-
 // List describes the volumes that hold data, sorted by name and home.
 func List(snap *store.Snapshot, now time.Time) []cluster.VolumeStatus {
 	all := []cluster.VolumeStatus{}
@@ -70,13 +64,13 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 	}
 	slices.Sort(s.UsedBy)
 
-	for _, id := range newestFirst(v) {
-		s.Size = cmp.Or(s.Size, v.Reports[id].Size)
+	for _, c := range listCopies(v, s.Lost) {
+		s.Size = cmp.Or(s.Size, v.Reports[c.Node].Size)
 		s.Copies = append(s.Copies, cluster.CopyStatus{
-			Node:   Hostname(snap, id),
-			NodeID: id,
-			Down:   !IsUp(snap, id),
-			At:     v.Reports[id].CopiedAt,
+			Node:   Hostname(snap, c.Node),
+			NodeID: c.Node,
+			Down:   !IsUp(snap, c.Node),
+			At:     c.At,
 		})
 	}
 
@@ -120,7 +114,7 @@ func Problems(snap *store.Snapshot, v *cluster.Volume, now time.Time) []cluster.
 	case !HoldsData(v):
 	case !IsLost(snap, v):
 		add(cluster.VolumeStuck, describeStuck(snap, v))
-		add(cluster.VolumeUncopied, describeLackOfCopies(snap, v, now))
+		add(cluster.VolumeUncopied, cmp.Or(describeLackOfCopies(snap, v, now), describeFutileLease(snap, v)))
 		add(cluster.VolumeUnsaved, describeLackOfBackups(snap, v, now))
 	case len(Uses(snap, v)) > 0 && v.Moving == nil:
 		add(cluster.VolumeLost, DescribeLoss(snap, v))
@@ -169,13 +163,30 @@ func describeLackOfCopies(snap *store.Snapshot, v *cluster.Volume, now time.Time
 		return fmt.Sprintf("has %d of %d copies: no other node can keep one", len(v.CopyOn), v.Settings.Copies)
 	}
 
-	overdue := now.Add(-overdueIntervals*v.Settings.CopyInterval() - overdueSlack)
 	for _, id := range v.CopyOn {
 		switch r := v.Reports[id]; {
 		case r.CopyErr != "":
 			return fmt.Sprintf("cannot be copied to %s: %s", Hostname(snap, id), r.CopyErr)
-		case r.CopyEpoch != 0 && r.CopiedAt.Before(overdue):
+		case r.CopyEpoch != 0 && IsOverdue(v, r.CopiedAt, now):
 			return fmt.Sprintf("was last copied to %s at %s", Hostname(snap, id), r.CopiedAt.UTC().Format(time.RFC3339))
+		}
+	}
+
+	return ""
+}
+
+// describeFutileLease returns why the volume would not be recovered although its settings ask for that, or "".
+func describeFutileLease(snap *store.Snapshot, v *cluster.Volume) string {
+	if v.Settings.RecoverAfter == 0 {
+		return ""
+	}
+
+	for _, t := range Uses(snap, v) {
+		for _, name := range Names(t) {
+			if other, ok := snap.VolumeAt(v.Home, name); ok && HoldsData(other) && other.Settings.RecoverAfter == 0 {
+				return fmt.Sprintf("will not recover by itself: %s also uses %s, which needs --recover-after too",
+					t.ServiceName, name)
+			}
 		}
 	}
 

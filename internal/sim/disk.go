@@ -87,6 +87,7 @@ func (a *agent) copyVolume(d *disk) {
 		return
 	default:
 		d.copy, d.report.CopyEpoch = source.data, v.Epoch
+		d.report.CopiedAt = time.Now().UTC().Truncate(v.Settings.CopyInterval())
 	}
 
 	if isTarget && v.Moving.Step != cluster.StepStopping {

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -104,6 +105,12 @@ func (r *role) recycleAside() error {
 		}
 
 		version := tree.Version{Epoch: v.Epoch, At: v.HandedOver}
+		for _, f := range r.Former {
+			if f.Epoch == v.Epoch { // the node may have heard of the move days later
+				version.At = cmp.Or(f.StoppedAt, version.At)
+			}
+		}
+
 		return r.copy.Replace(version, func(dir string) error { return r.keeper.store.Discard(v, dir) })
 	}
 

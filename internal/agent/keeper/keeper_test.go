@@ -164,6 +164,21 @@ func TestHomeLostInAMoveLeavesTheCopy(t *testing.T) {
 	s.b.wantContent("db", "1")
 }
 
+func TestRecoveryFromHandedOverData(t *testing.T) {
+	s := newSwarm(t)
+	s.move(s.b, cluster.SourceHome)
+	s.b.stop()
+
+	stopped := time.Unix(1e9, 0)
+	s.update(func(v *cluster.Volume) { v.Former[0].StoppedAt = stopped })
+	s.beginMove(s.a, cluster.SourceCopy)
+	s.a.waitReport("the data has its true age", func(r report) bool { return r.CopiedAt.Equal(stopped) })
+
+	s.lastStep(s.a)
+	s.commit(s.a)
+	s.a.wantContent("db", "1")
+}
+
 func TestHandedOverDataExpires(t *testing.T) {
 	s := newSwarm(t)
 	s.move(s.b, cluster.SourceHome)
@@ -174,10 +189,10 @@ func TestHandedOverDataExpires(t *testing.T) {
 	s.a.wantContent("db@1", "")
 }
 
-func TestVolumesOfOneContainerFreezeTogether(t *testing.T) {
+func TestVolumesOfOneSlotFreezeTogether(t *testing.T) {
 	s := newSwarm(t)
 	s.addVolume("wal")
-	must(t, s.a.run("task", "db", "wal"))
+	s.update(func(v *cluster.Volume) { v.Users = []cluster.VolumeUser{{Service: "pg", Slot: 1}} })
 	s.a.onFreeze.Store(new(func(names []string) error {
 		if len(names) != 2 {
 			t.Errorf("%v was frozen alone", names)

@@ -55,7 +55,7 @@ type request struct {
 type description struct {
 	volume.Settings
 	Size int64
-	// Companions lists the IDs of the volumes that share containers with this one, directly or through others.
+	// Companions lists the IDs of the volumes that share tasks with this one, directly or through others.
 	Companions []string
 }
 
@@ -172,7 +172,7 @@ func (r *role) serve(w http.ResponseWriter, hr *http.Request, puller string, req
 	defer cancel()
 
 	if req.Kind == kindDescribe {
-		d := description{Settings: local.Settings, Companions: r.keeper.companions(local)}
+		d := description{Settings: local.Settings, Companions: r.keeper.companions(r.ID)}
 		if req.WithSize {
 			d.Size = r.measure(ctx)
 		}
@@ -243,19 +243,29 @@ func (r *role) checkIdle(local volume.Info) error {
 	})
 }
 
-// companions returns the IDs of the volumes whose copies are of use only if they show the same moment as that of v.
-func (k *Keeper) companions(v volume.Info) (ids []string) {
-	rest := k.store.Stamped()
-	for users := slices.Clone(v.Users); len(users) > 0; users = users[1:] {
-		rest = slices.DeleteFunc(rest, func(other volume.Info) bool {
-			shared := !other.Aside() && slices.Contains(other.Users, users[0])
-			if shared {
-				ids = append(ids, other.ID)
-				users = append(users, other.Users...)
+// companions returns the IDs of the volumes whose copies are of use only if they show the same moment as those of the
+// given one. It goes by the records, as a recovery does: a job's volumes belong together between its runs too.
+func (k *Keeper) companions(id string) []string {
+	all := k.assignments()
+	ids := []string{id}
+	for i := 0; i < len(ids); i++ { // the list grows
+		for _, v := range all {
+			if v.Home == k.cfg.NodeID && !slices.Contains(ids, v.ID) && shareSlot(all[ids[i]].Users, v.Users) {
+				ids = append(ids, v.ID)
 			}
-			return shared
-		})
+		}
 	}
 
 	return ids
+}
+
+func shareSlot(a, b []cluster.VolumeUser) bool {
+	for _, x := range a {
+		for _, y := range b {
+			if x.Service == y.Service && x.Slot == y.Slot {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -1,6 +1,8 @@
 package protocol
 
-import "shoal.dev/shoal/internal/cluster"
+import (
+	"shoal.dev/shoal/internal/cluster"
+)
 
 // PathLease takes a POST of a [LeaseRequest]. Success grants the lease for [cluster.LeaseDuration], counted from
 // before the request was sent. A refusal is not final: only a new epoch is.
@@ -17,7 +19,7 @@ type Volumes struct{ All []Volume }
 
 // Volume is a volume as one node sees it.
 type Volume struct {
-	// Volume is the record without its versions and users. Its Reports holds only this node's, as recorded.
+	// Volume is the record without its versions. Its Reports holds only this node's, as recorded.
 	cluster.Volume
 	// HomeAddr is the host and port at which the home serves the data, or "" if it has left the swarm.
 	HomeAddr string `json:",omitempty"`

@@ -164,18 +164,24 @@ func (b *planBuilder) beginRecoveries() {
 		}
 
 		for _, id := range homes.CopyNodes(v) {
-			// A crash between two commits can leave a database and its log copied at different moments.
-			moment := v.Reports[id].CopiedAt
-			isStale := func(v *cluster.Volume) bool {
-				r := v.Reports[id]
-				return !slices.Contains(v.CopyOn, id) || r.CopyEpoch != v.Epoch || !r.CopiedAt.Equal(moment)
-			}
-			if n, ok := b.node(id); ok && !slices.ContainsFunc(g.Volumes, isStale) && g.CheckTarget(n) == nil {
+			if b.mayRecoverOn(g, id) {
 				b.begin(g, id, cluster.SourceCopy)
 				break
 			}
 		}
 	}
+}
+
+// mayRecoverOn reports whether the node's copies may take over without a user. Those that had been failing may not:
+// they would lose far more than the interval that the user has accepted.
+func (b *planBuilder) mayRecoverOn(g *homes.Group, nodeID string) bool {
+	isStale := func(v *cluster.Volume) bool {
+		c, _ := homes.RecoverableOn(v, nodeID)
+		return c.Epoch != v.Epoch || homes.IsOverdue(v, c.At, v.LostAt)
+	}
+
+	n, ok := b.node(nodeID)
+	return ok && g.CheckMoment(nodeID) == nil && !slices.ContainsFunc(g.Volumes, isStale) && g.CheckTarget(n) == nil
 }
 
 // isRecoveryDue reports whether a recovery has to begin to be complete after the volume's RecoverAfter.

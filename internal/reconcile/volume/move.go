@@ -232,6 +232,7 @@ func (b *planBuilder) commitMove(m *move) {
 			Node:       v.Home,
 			Epoch:      v.Epoch,
 			HandedOver: m.Source == cluster.SourceHome,
+			StoppedAt:  m.Since,
 			Lost:       !homes.IsUp(b.snap, v.Home),
 		})
 		if i := slices.Index(v.CopyOn, m.To); i >= 0 {

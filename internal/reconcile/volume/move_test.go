@@ -204,7 +204,7 @@ func TestACopyStaysUntilItsSuccessorIsComplete(t *testing.T) {
 // newLostDatabase returns a database with a copy on b, whose home has been down for longer than its RecoverAfter.
 func newLostDatabase(t *testing.T, leaseConfirmed bool) fixture {
 	f := newDatabase(t, protected("1", "10m"))
-	f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1})
+	f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
 	if leaseConfirmed {
 		f.report(f.volume(), "a", cluster.VolumeReport{Lease: f.volume().Lease})
 	}
@@ -262,14 +262,18 @@ func TestOnlyAFirstCopyTriggersAPlan(t *testing.T) {
 	}
 }
 
-func TestNoRecoveryFromCopiesOfDifferentMoments(t *testing.T) {
-	for gap, want := range map[int]string{0: "is on its way to b", 300: "shoal volume recover"} {
+func TestRecoveryNeedsFreshCopiesOfOneMoment(t *testing.T) {
+	for ages, want := range map[[2]time.Duration]string{
+		{time.Minute, time.Minute}: "is on its way to b",
+		{time.Minute, time.Second}: "shoal volume recover",
+		{time.Hour, time.Hour}:     "shoal volume recover",
+	} {
 		f := newDatabase(t, mounts("data", "log"), protected("1", "10m"), func(s *cluster.Service) {
 			m := s.Spec.TaskTemplate.ContainerSpec.Mounts
 			m[1].VolumeOptions = m[0].VolumeOptions
 		})
-		for i := range 2 {
-			f.report(f.volumes()[i], "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: time.Unix(int64(i*gap), 0)})
+		for i, age := range ages {
+			f.report(f.volumes()[i], "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now.Add(-age)})
 			f.report(f.volumes()[i], "a", cluster.VolumeReport{Lease: f.volumes()[i].Lease})
 		}
 
@@ -302,4 +306,24 @@ func TestAWaitingTaskDoesNotHoldUpARecovery(t *testing.T) {
 	f.request(cluster.SourceCopy, "b")
 	f.finish(copying, last)
 	f.wantOn("db", "b")
+}
+
+func TestANewHomeThatDiesLeavesTheOldData(t *testing.T) {
+	f := newDatabase(t)
+	f.request(cluster.SourceHome, "b")
+	f.finish(copying, last)
+	f.setState("b", swarm.NodeStateDown)
+	f.wantWaiting("db", 1, "shoal volume recover data")
+
+	f.report(f.volume(), "a", cluster.VolumeReport{}) // it has been removed
+	f.run()
+	f.wantWaiting("db", 1, "shoal volume forget data")
+}
+
+func TestALeaseOnHalfOfATasksVolumesIsAProblem(t *testing.T) {
+	f := newDatabase(t, mounts("data", "log"), protected("1", "10m"))
+	got := homes.Problems(f.Store.Snapshot(), f.volume(), f.Now)
+	if len(got) != 1 || !strings.Contains(got[0].Text, "log, which needs --recover-after") {
+		t.Errorf("%+v", got)
+	}
 }

@@ -53,7 +53,7 @@ If several nodes have a volume of that name, write HOME:VOLUME.`,
 }
 
 func newRecoverCommand(dockerCLI command.Cli) *cobra.Command {
-	var detach, yes bool
+	var detach, yes, force bool
 	var from string
 	cmd := &cobra.Command{
 		Use:   "recover [OPTIONS] VOLUME",
@@ -81,12 +81,13 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 				}
 			}
 
-			req := cluster.VolumeRequest{Volume: v.ID, Node: source.NodeID}
+			req := cluster.VolumeRequest{Volume: v.Ref, Node: source.NodeID, Force: force}
 			return runMove(cmd.Context(), dockerCLI, "recover", req, detach)
 		},
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Go on even if the volumes of a task do not fit together")
 	cmd.Flags().StringVar(&from, "from", "", "Use the copy on this node")
 	return cmd
 }

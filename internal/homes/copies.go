@@ -1,0 +1,90 @@
+package homes
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// A copy is overdue after overdueIntervals of its interval, plus overdueSlack for passes that take their time.
+const (
+	overdueIntervals = 3
+	overdueSlack     = 10 * time.Minute
+)
+
+// Copy describes a volume's data on a node other than its home. Epoch and At are zero while it is incomplete.
+type Copy struct {
+	Node  string
+	Epoch uint64
+	At    time.Time
+}
+
+// listCopies returns the copies that nodes should keep, the newest first. With handedOver, it adds the data that
+// planned moves have left behind.
+func listCopies(v *cluster.Volume, handedOver bool) []Copy {
+	var all []Copy
+	for _, id := range v.CopyOn {
+		all = append(all, Copy{id, v.Reports[id].CopyEpoch, v.Reports[id].CopiedAt})
+	}
+
+	for _, f := range v.Former {
+		listed := f.Node == v.Home || slices.Contains(v.CopyOn, f.Node)
+		if handedOver && f.HandedOver && !listed {
+			all = append(all, Copy{f.Node, f.Epoch, f.StoppedAt})
+		}
+	}
+
+	slices.SortStableFunc(all, func(a, b Copy) int { return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), b.At.Compare(a.At)) })
+	return all
+}
+
+// CopyNodes returns the nodes that keep a complete copy of the volume, the newest first.
+func CopyNodes(v *cluster.Volume) (nodes []string) {
+	for _, c := range listCopies(v, false) {
+		if c.Epoch != 0 {
+			nodes = append(nodes, c.Node)
+		}
+	}
+	return nodes
+}
+
+// Recoverable returns the data from which the volume could be recovered, the newest first.
+func Recoverable(v *cluster.Volume) []Copy {
+	return slices.DeleteFunc(listCopies(v, true), func(c Copy) bool { return c.Epoch == 0 })
+}
+
+// RecoverableOn returns the node's element of [Recoverable].
+func RecoverableOn(v *cluster.Volume, nodeID string) (Copy, bool) {
+	for _, c := range Recoverable(v) {
+		if c.Node == nodeID {
+			return c, true
+		}
+	}
+	return Copy{}, false
+}
+
+// IsOverdue reports whether a copy made at copiedAt should have been renewed by now.
+func IsOverdue(v *cluster.Volume, copiedAt, now time.Time) bool {
+	return now.Sub(copiedAt) > overdueIntervals*v.Settings.CopyInterval()+overdueSlack
+}
+
+// CheckMoment returns an error unless the node has copies of all the volumes, and they show one moment. A database and
+// its log are damaged otherwise.
+func (g *Group) CheckMoment(nodeID string) error {
+	first, _ := RecoverableOn(g.Volumes[0], nodeID)
+	for _, v := range g.Volumes {
+		c, ok := RecoverableOn(v, nodeID)
+		if !ok {
+			return fmt.Errorf("its tasks also use %s, of which that node has no copy", v.Name)
+		}
+		if gap := c.At.Sub(first.At).Abs(); gap > 0 {
+			return fmt.Errorf("its tasks also use %s, and the two were copied %s apart",
+				v.Name, gap.Round(time.Millisecond))
+		}
+	}
+
+	return nil
+}
