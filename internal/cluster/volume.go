@@ -134,8 +134,9 @@ type VolumeReport struct {
 	// CopyEpoch and CopiedAt, in swarm time, date the node's complete copy. They are zero if it has none.
 	CopyEpoch uint64    `json:",omitempty"`
 	CopiedAt  time.Time `json:"CopiedAt,omitzero"`
-	// CopyErr is why the latest attempt to copy failed.
-	CopyErr string `json:",omitempty"`
+	// CopyErr is why the latest attempt to copy failed. DiskFault means that the cause is this node's disk.
+	CopyErr   string `json:",omitempty"`
+	DiskFault bool   `json:",omitempty"`
 
 	// Move is the ID of the move that Done, Pause and MoveErr refer to.
 	Move string `json:",omitempty"`

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -42,7 +44,9 @@ func (r *role) keepCopy() {
 		stalled := errors.Is(err, errFreezeTooShort)
 		if stalled || failures > quietFailures {
 			r.log.Warn("cannot copy the volume", "error", err)
-			r.updateReport(func(report *cluster.VolumeReport) { report.CopyErr = errorText(err) })
+			r.updateReport(func(report *cluster.VolumeReport) {
+				report.CopyErr, report.DiskFault = errorText(err), isDiskFault(err)
+			})
 		}
 
 		backoff := checkInterval / 2
@@ -52,6 +56,12 @@ func (r *role) keepCopy() {
 
 		sleep(r.ctx, max(backoff, min(backoff<<min(failures-1, 12), r.Settings.CopyInterval())))
 	}
+}
+
+// isDiskFault reports whether another node might succeed. The home's errors arrive as text, and never match.
+func isDiskFault(err error) bool {
+	errno, _ := errors.AsType[unix.Errno](err)
+	return isFull(err) || slices.Contains([]unix.Errno{unix.EIO, unix.EROFS, unix.EDQUOT, unix.ENOTSUP}, errno)
 }
 
 // untilDue returns the time left until the next copy.

@@ -54,7 +54,7 @@ func (r *role) reconcile() error {
 			report.Move, report.Done, report.Pause, report.MoveErr = "", "", 0, ""
 		}
 		if !r.keepsCopy() {
-			report.CopyErr = ""
+			report.CopyErr, report.DiskFault = "", false
 		}
 
 		report.Epoch = r.Epoch

@@ -96,7 +96,7 @@ func (rd *round) commit(ctx context.Context) error {
 			return err
 		}
 
-		m.updateReport(func(report *cluster.VolumeReport) { report.CopyErr = "" })
+		m.updateReport(func(report *cluster.VolumeReport) { report.CopyErr, report.DiskFault = "", false })
 	}
 
 	return nil

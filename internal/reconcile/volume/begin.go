@@ -12,8 +12,12 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-// retryInterval is the delay before a move that failed or found no node is tried again.
-const retryInterval = 15 * time.Second
+const (
+	// retryInterval is the delay before a move that failed or found no node is tried again.
+	retryInterval = 15 * time.Second
+	// failureMemory is how long a failed move affects the choice of the next target.
+	failureMemory = 10 * time.Minute
+)
 
 // need is a task's reason to move a volume.
 type need struct {
@@ -110,29 +114,39 @@ func failedTarget(v *cluster.Volume) string {
 	return v.LastMove.To
 }
 
-// chooseTarget returns the node that placement likes best, except that one with a copy comes first, one that receives
-// other volumes later, and one that has just failed last.
+// rankTargets returns the nodes that can run the group's tasks in placement's order, except that one with a copy of v
+// comes first and one that receives other volumes later. After a failure they take turns, so that each is tried.
+func (b *planBuilder) rankTargets(g *homes.Group, v *cluster.Volume) []*cluster.Node {
+	nodes := placement.NodesFor(b.snap, g.Tasks, b.env.Now)
+	if failed := failedTarget(v); failed != "" && b.env.Now.Sub(v.LastMove.Since) < failureMemory {
+		slices.SortFunc(nodes, func(x, y *cluster.Node) int {
+			return cmp.Or(count(x.ID <= failed)-count(y.ID <= failed), cmp.Compare(x.ID, y.ID))
+		})
+		return nodes
+	}
+
+	penalty := map[string]int{}
+	for _, stored := range b.volumes {
+		if other := b.homes.At(stored.Home, stored.Name); other.Moving != nil {
+			penalty[other.Moving.To]++
+		}
+	}
+	for _, id := range homes.CopyNodes(v) {
+		penalty[id] = -1
+	}
+
+	slices.SortStableFunc(nodes, func(x, y *cluster.Node) int { return cmp.Compare(penalty[x.ID], penalty[y.ID]) })
+	return nodes
+}
+
+// chooseTarget returns the best node that meets the need.
 func (b *planBuilder) chooseTarget(g *homes.Group, n need) (string, error) {
 	if err := g.CheckSource(); err != nil {
 		return "", err
 	}
 
-	penalty := map[string]int{}
-	for _, stored := range b.volumes {
-		if v := b.homes.At(stored.Home, stored.Name); v.Moving != nil {
-			penalty[v.Moving.To]++
-		}
-	}
-	for _, id := range homes.CopyNodes(n.volume) {
-		penalty[id] = -1
-	}
-	penalty[failedTarget(n.volume)] = len(b.volumes)
-
-	nodes := placement.NodesFor(b.snap, g.Tasks, b.env.Now)
-	slices.SortStableFunc(nodes, func(x, y *cluster.Node) int { return cmp.Compare(penalty[x.ID], penalty[y.ID]) })
-
 	var refusals []string
-	for _, node := range nodes {
+	for _, node := range b.rankTargets(g, n.volume) {
 		if node.ID == g.Home() || n.join != nil && node.ID != n.join.Home {
 			continue
 		}

@@ -46,7 +46,8 @@ func (b *planBuilder) placeCopies() {
 	}
 }
 
-// chooseCopyNodes returns the best nodes, sorted. A complete copy elsewhere stays until they all have one.
+// chooseCopyNodes returns the best nodes, sorted. Until they all have a complete copy, one elsewhere stays. So does a
+// node whose disk has failed, because only its report keeps it from being chosen again.
 func (b *planBuilder) chooseCopyNodes(v *cluster.Volume, ranked []string) []string {
 	if v.HomeReport().External {
 		return nil
@@ -58,6 +59,12 @@ func (b *planBuilder) chooseCopyNodes(v *cluster.Volume, ranked []string) []stri
 	for _, id := range nodes {
 		if slices.Contains(complete, id) {
 			lacking--
+		}
+	}
+
+	for _, id := range ranked[len(nodes):] {
+		if lacking > 0 && v.Reports[id].DiskFault && slices.Contains(v.CopyOn, id) {
+			nodes = append(nodes, id)
 		}
 	}
 
@@ -73,7 +80,7 @@ func (b *planBuilder) chooseCopyNodes(v *cluster.Volume, ranked []string) []stri
 }
 
 // rankForCopies returns the nodes that can keep copies of the group, best first. It prefers, in order, a node that
-// could run the tasks, has copies already, is in another zone, and has few other copies.
+// could run the tasks, has no disk fault, has copies already, is in another zone, and has few other copies.
 func (b *planBuilder) rankForCopies(g *homes.Group, load map[string]int) []string {
 	home, _ := b.node(g.Home())
 	if homes.CheckVersion(home) != nil {
@@ -88,14 +95,16 @@ func (b *planBuilder) rankForCopies(g *homes.Group, load map[string]int) []strin
 			continue
 		}
 
-		complete, chosen := 0, 0
+		var faults, complete, chosen int
 		for _, v := range g.Volumes {
+			faults += count(v.Reports[n.ID].DiskFault)
 			complete += count(slices.Contains(homes.CopyNodes(v), n.ID))
 			chosen += count(slices.Contains(v.CopyOn, n.ID))
 		}
 
+		sameZone := count(n.Zone() == home.Zone())
 		nodes = append(nodes, n.ID)
-		keys[n.ID] = []int{count(!g.Suits(n)), -complete, -chosen, count(n.Zone() == home.Zone()), load[n.ID]}
+		keys[n.ID] = []int{count(!g.Suits(n)), count(faults > 0), -complete, -chosen, sameZone, load[n.ID]}
 	}
 
 	slices.SortStableFunc(nodes, func(x, y string) int { return slices.Compare(keys[x], keys[y]) })

@@ -103,16 +103,40 @@ func TestADrainThatIsUndoneStopsNothing(t *testing.T) {
 	}
 }
 
-func TestADrainTriesAnotherNode(t *testing.T) {
+func TestADrainTriesEveryNode(t *testing.T) {
 	f := newDatabase(t)
+	f.join("d")
 	f.setAvailability("a", swarm.NodeAvailabilityDrain)
-	f.report(f.volume(), "b", cluster.VolumeReport{Move: f.volume().Moving.ID, MoveErr: "no room"})
-	f.run()
-	f.wantOn("db", "a")
+	for _, node := range []string{"b", "c"} {
+		f.report(f.volume(), node, cluster.VolumeReport{Move: f.volume().Moving.ID, MoveErr: "no room"})
+		f.run()
+		f.wantOn("db", "a")
+		f.wait(time.Minute)
+	}
 
-	f.wait(time.Minute)
 	f.finish(copying, last)
-	f.wantOn("db", "c")
+	f.wantOn("db", "d")
+}
+
+func TestACopyLeavesAFailingDisk(t *testing.T) {
+	f := newDatabase(t, protected("1", ""))
+	f.join("d")
+	for _, step := range []struct {
+		node   string
+		report cluster.VolumeReport
+		want   string
+	}{
+		{"b", cluster.VolumeReport{CopyEpoch: 1, CopyErr: "the home's fault"}, "b"},
+		{"b", cluster.VolumeReport{CopyEpoch: 1, DiskFault: true}, "b c"},
+		{"c", cluster.VolumeReport{DiskFault: true}, "b c d"},
+		{"d", cluster.VolumeReport{CopyEpoch: 1}, "d"},
+	} {
+		f.report(f.volume(), step.node, step.report)
+		f.run()
+		if got := strings.Join(f.volume().CopyOn, " "); got != step.want {
+			t.Fatalf("copies on %s, want %s", got, step.want)
+		}
+	}
 }
 
 func TestADrainWithoutATarget(t *testing.T) {
