@@ -5,31 +5,25 @@ import (
 	"github.com/moby/moby/api/types/registry"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-// registryAuth returns the current credentials for the task's image, or nil if there are none. It also returns their
-// encoded form, which identifies the pulls that can be shared.
-func (s *fileStore) registryAuth(t *cluster.Task) (auth *registry.AuthConfig, encoded string) {
-	f, ok := s.get(t.ServiceID)
-	if !ok || t.Spec.ContainerSpec == nil {
-		return nil, ""
+// imageOf returns the task's image with its current credentials.
+func (s *fileStore) imageOf(t *cluster.Task) protocol.Image {
+	image := protocol.Image{Ref: t.Spec.ContainerSpec.Image}
+	if f, ok := s.get(t.ServiceID); ok {
+		byRepository, _ := f.Credentials() // see decodeAuth
+		image.Auth = byRepository[cluster.Repository(image.Ref)]
 	}
 
-	// Treat malformed credentials as missing. The pull then fails only if the registry requires them.
-	byRepository, err := f.Credentials()
-	if err != nil {
-		return nil, ""
-	}
+	return image
+}
 
-	encoded = byRepository[cluster.Repository(t.Spec.ContainerSpec.Image)]
-	if encoded == "" {
-		return nil, ""
+// decodeAuth returns nil for missing or malformed credentials. The pull then fails only if the registry requires them.
+func decodeAuth(encoded string) *registry.AuthConfig {
+	auth, err := authconfig.Decode(encoded)
+	if err != nil || encoded == "" {
+		return nil
 	}
-
-	auth, err = authconfig.Decode(encoded)
-	if err != nil {
-		return nil, ""
-	}
-
-	return auth, encoded
+	return auth
 }

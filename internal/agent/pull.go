@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/engine"
 )
 
@@ -39,7 +40,7 @@ func (r *runner) ensureImage(taskCtx context.Context, t *cluster.Task) error {
 		return nil
 	}
 
-	r.pullErr = r.agent.waitForPull(taskCtx, r.agent.startPull(t))
+	r.pullErr = r.agent.waitForPull(taskCtx, r.agent.startPull(r.agent.files.imageOf(t)))
 
 	// An engine that fails to respond may still have a copy. Creating the container will show.
 	missing := r.pullErr != nil && errdefs.IsNotFound(r.agent.checkImage(taskCtx, ref))
@@ -48,6 +49,14 @@ func (r *runner) ensureImage(taskCtx context.Context, t *cluster.Task) error {
 	}
 
 	return &dockerError{fmt.Sprintf("No such image: %s: %s", ref, r.pullErr), r.pullErr}
+}
+
+// FetchImage pulls an image for a task that is yet to come, unless the node has it.
+func (a *Agent) FetchImage(ctx context.Context, image protocol.Image) error {
+	if a.checkImage(ctx, image.Ref) == nil {
+		return nil
+	}
+	return a.waitForPull(ctx, a.startPull(image))
 }
 
 // checkImage returns nil if the node has the image.
@@ -59,12 +68,11 @@ func (a *Agent) checkImage(ctx context.Context, ref string) error {
 	return err
 }
 
-// startPull starts pulling the task's image, or returns the pull in progress. Only tasks with the same credentials
+// startPull starts pulling an image, or returns the pull in progress. Only tasks with the same credentials
 // share a pull, since different credentials may grant different access.
-func (a *Agent) startPull(t *cluster.Task) *imagePull {
-	ref := t.Spec.ContainerSpec.Image
-	auth, authKey := a.files.registryAuth(t)
-	key := ref + " " + authKey
+func (a *Agent) startPull(image protocol.Image) *imagePull {
+	ref := image.Ref
+	key := ref + " " + image.Auth
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -80,7 +88,7 @@ func (a *Agent) startPull(t *cluster.Task) *imagePull {
 		defer cancel()
 
 		onProgress := func(jsonstream.Message) { pull.responded.Store(true) }
-		pull.err = a.cfg.Engine.Pull(ctx, ref, engine.PullOptions{Auth: auth}, onProgress)
+		pull.err = a.cfg.Engine.Pull(ctx, ref, engine.PullOptions{Auth: decodeAuth(image.Auth)}, onProgress)
 		if pull.err != nil && a.runCtx.Err() == nil {
 			a.log.Warn("cannot pull the image", "image", ref, "error", pull.err)
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // Credentials holds the registry credentials of the service with the same ID. The API never serves them; they are
-// sent only to nodes with a task of the service. The record has no state part.
+// sent only to nodes with a task of the service, or to which its data is moving. The record has no state part.
 type Credentials struct {
 	ID string
 	swarm.Meta

@@ -95,6 +95,10 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 		out.HomeAddr = net.JoinHostPort(host, strconv.Itoa(cmp.Or(int(home.Encryption.Port), defaultCopyPort)))
 	}
 
+	if m := v.Moving; m != nil && m.To == node && m.Source == cluster.SourceHome {
+		out.Images = imagesFor(snap, v)
+	}
+
 	if p, ok := store.Get[*cluster.BackupPlace](snap, placeFor(v, node)); ok {
 		out.Place = snap.BackupAccess(p).ForNodes()
 		if len(v.Users) > 0 {
@@ -103,6 +107,27 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 	}
 
 	return out
+}
+
+// imagesFor returns the images with which the volume's tasks will start again after a move.
+func imagesFor(snap *store.Snapshot, v *cluster.Volume) (images []protocol.Image) {
+	for _, t := range homes.TasksWith(snap, v.Home, v.Name) {
+		if !homes.IsLive(t) || !homes.Follows(snap, t) {
+			continue
+		}
+
+		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
+		image := protocol.Image{Ref: svc.Spec.TaskTemplate.ContainerSpec.Image}
+		if c, ok := store.Get[*cluster.Credentials](snap, svc.ID); ok {
+			image.Auth = c.Auth[cluster.Repository(image.Ref)]
+		}
+
+		if !slices.Contains(images, image) {
+			images = append(images, image)
+		}
+	}
+
+	return images
 }
 
 // placeFor returns the backup place that the node has to open for the volume, or "".

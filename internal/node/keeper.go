@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/agent/keeper"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/doctor"
 	"shoal.dev/shoal/internal/link"
 )
@@ -31,6 +32,9 @@ func (n *localNode) newKeeper(m *member) *keeper.Keeper {
 		Now:         func() time.Time { return m.agent.Load().SwarmTime() },
 		Log:         n.log,
 
+		FetchImage: func(ctx context.Context, image protocol.Image) error {
+			return m.agent.Load().FetchImage(ctx, image)
+		},
 		OpenRepository: openRepository,
 	})
 }

@@ -60,6 +60,7 @@ type testSwarm struct {
 	noLease atomic.Bool
 
 	mu      sync.Mutex
+	images  []protocol.Image           // which no node can pull
 	records map[string]*cluster.Volume // by ID, which is also the name
 }
 
@@ -102,7 +103,8 @@ func newEmptySwarm(t *testing.T) *testSwarm {
 func (s *testSwarm) newNode(ca *cluster.Authority, id string) *testNode {
 	key, csr, err := pki.NewRequest()
 	must(s.t, err)
-	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "sw", NodeID: id, Role: swarm.NodeRoleWorker}, time.Hour, time.Now())
+	peer := pki.Peer{SwarmID: "sw", NodeID: id, Role: swarm.NodeRoleWorker}
+	cert, err := pki.Sign(ca, csr, peer, time.Hour, time.Now())
 	must(s.t, err)
 	identity, err := pki.NewIdentity(key, cert, ca.Cert)
 	must(s.t, err)
@@ -129,8 +131,9 @@ func (s *testSwarm) newNode(ca *cluster.Authority, id string) *testNode {
 			addr, _ := s.addrs.Load(node)
 			return net.Dial("tcp", addr.(string))
 		},
-		Now: func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) },
-		Log: slog.New(slog.DiscardHandler),
+		FetchImage: func(context.Context, protocol.Image) error { return errdefs.ErrNotFound },
+		Now:        func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) },
+		Log:        slog.New(slog.DiscardHandler),
 	}
 
 	return n
@@ -165,7 +168,12 @@ func (s *testSwarm) change(f func()) {
 		var list []protocol.Volume
 		for _, v := range s.records {
 			if slices.Contains(v.Nodes(), n.cfg.NodeID) {
-				list = append(list, protocol.Volume{Volume: *v.Clone().(*cluster.Volume), HomeAddr: v.Home, InUse: true})
+				list = append(list, protocol.Volume{
+					Volume:   *v.Clone().(*cluster.Volume),
+					HomeAddr: v.Home,
+					InUse:    true,
+					Images:   s.images,
+				})
 				list[len(list)-1].Place.Name = "offsite"
 			}
 		}
@@ -287,7 +295,8 @@ func (n *testNode) Inspect(_ context.Context, name string) (*container.InspectRe
 		return nil, errdefs.ErrNotFound
 	}
 
-	c := &container.InspectResponse{Name: "/" + name, State: &container.State{Running: true}, Config: &container.Config{}}
+	c := &container.InspectResponse{Name: "/" + name, State: &container.State{Running: true}}
+	c.Config = &container.Config{}
 	if name != "plain" {
 		c.Config.Labels = map[string]string{labelTaskID: name, labelServiceName: name}
 	}

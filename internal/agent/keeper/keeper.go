@@ -57,6 +57,8 @@ type Config struct {
 	// Listen opens the port on which other nodes pull data, and Dial connects to theirs.
 	Listen func() (net.Listener, error)
 	Dial   link.Dialer
+	// FetchImage makes sure that the node has an image.
+	FetchImage func(context.Context, protocol.Image) error
 	// FullPercent is the disk usage that copies must not exceed; 0 means 100.
 	FullPercent int
 	// OpenRepository opens a backup place. An empty cacheDir means no cache.

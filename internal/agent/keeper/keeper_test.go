@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/durable/durabletest"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
@@ -85,6 +86,15 @@ func TestContainersThatEndAMove(t *testing.T) {
 		n.waitReport("the container is named", func(r report) bool { return strings.Contains(r.MoveErr, "plain") })
 		must(t, n.Stop(t.Context(), "plain", engine.StopOptions{}))
 	}
+}
+
+func TestAMissingImageEndsAMoveBeforeTasksStop(t *testing.T) {
+	s := newSwarm(t)
+	s.change(func() { s.images = []protocol.Image{{Ref: "built-on-a"}} })
+	s.beginMove(s.b, cluster.SourceHome)
+	s.b.waitReport("it is named", func(r report) bool {
+		return strings.Contains(r.MoveErr, "built-on-a") && r.Done == ""
+	})
 }
 
 func TestHomeChecksRequests(t *testing.T) {

@@ -28,6 +28,11 @@ func (r *role) receiveMove() {
 		return
 	}
 
+	if err := r.fetchImages(); err != nil {
+		r.failMove(err)
+		return
+	}
+
 	for attempt := 1; ; attempt++ {
 		err := r.tryStep()
 		lasting := isFull(err) || errdefs.IsInvalidArgument(err) || r.Moving.Source != cluster.SourceHome
@@ -41,6 +46,16 @@ func (r *role) receiveMove() {
 			return
 		}
 	}
+}
+
+// fetchImages keeps downloads out of the pause, and tasks from stopping for a node that could not start them.
+func (r *role) fetchImages() error {
+	for _, image := range r.Images {
+		if err := r.keeper.cfg.FetchImage(r.ctx, image); err != nil {
+			return fmt.Errorf("cannot pull the tasks' image %s: %w", image.Ref, err)
+		}
+	}
+	return nil
 }
 
 // failMove ends the move if err is not nil.

@@ -25,8 +25,16 @@ type Volume struct {
 	HomeAddr string `json:",omitempty"`
 	// InUse means that a service mounts the volume, even if none of its tasks runs.
 	InUse bool `json:",omitempty"`
+	// Images is set for the target of a planned move, which fetches them before any task stops.
+	Images []Image `json:",omitempty"`
 	// Place is set for a home that makes backups and for the target of a restore.
 	Place cluster.BackupAccess `json:"Place,omitzero"`
 	// Slot is the [cluster.Backup.Slot] of the home's backups.
 	Slot string `json:",omitempty"`
+}
+
+// Image names an image to pull. Auth is an X-Registry-Auth header, or "".
+type Image struct {
+	Ref  string
+	Auth string `json:",omitempty"`
 }
