@@ -70,7 +70,7 @@ type Facts struct {
 	Port uint16
 	// TunnelPort is the UDP port for VXLAN.
 	TunnelPort uint16
-	// EncryptedPort is the UDP port for encrypted networks.
+	// EncryptedPort is the UDP port for encrypted networks, and the TCP port for copies of volumes.
 	EncryptedPort uint16
 	// EncryptionProblem, if set, explains why the daemon cannot join encrypted networks.
 	EncryptionProblem string
@@ -215,6 +215,15 @@ func (h *Host) FirewallQuery(f *Facts) firewall.Traffic {
 		Uplink:  h.uplink(),
 		Bridged: bridged == "1",
 		IPv6:    f.IPv6,
-		Ports:   &firewall.Ports{Swarm: f.Port, Tunnels: f.TunnelPort},
+		Ports: []firewall.Port{
+			{Purpose: "the swarm's port", Number: f.Port, Proto: "tcp"},
+			{Purpose: "tunnels, port", Number: f.TunnelPort, Proto: "udp"},
+			{
+				Purpose:  "direct copies of volumes, port",
+				Number:   f.EncryptedPort,
+				Proto:    "tcp",
+				Optional: true,
+			},
+		},
 	}
 }

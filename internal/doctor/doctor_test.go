@@ -121,6 +121,11 @@ func TestAllIsWell(t *testing.T) {
 
 func TestFindings(t *testing.T) {
 	dropping := `{"nftables": [{"chain": {"family": "ip", "table": "filter", "name": "FORWARD", "hook": "forward", "policy": "drop"}}]}`
+	noCopies := `{"nftables": [
+		{"chain": {"family": "ip", "table": "filter", "name": "INPUT", "hook": "input", "policy": "accept"}},
+		{"rule": {"family": "ip", "table": "filter", "chain": "INPUT", "expr": [
+			{"match": {"op": "==", "left": {"payload": {"protocol": "tcp", "field": "dport"}}, "right": 7946}},
+			{"drop": null}]}}]}`
 	running := func(f *Facts) { f.Running = true }
 	for name, c := range map[string]struct {
 		host  func(h *Host)
@@ -243,6 +248,10 @@ func TestFindings(t *testing.T) {
 		},
 		"a filter in the way": {host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", dropping, nil) },
 			want: Finding{"firewall", Failure, "chain FORWARD of table ip filter drops traffic from containers", "iptables -I FORWARD -i shoal+ -j ACCEPT"}},
+		"a closed port for volumes": {
+			host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", noCopies, nil) },
+			want: Finding{"firewall", Warning, "volumes, port 7946/tcp", "iptables -I INPUT -p tcp --dport 7946"},
+		},
 		"a filter that cannot be read": {
 			host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", "", errors.New("boom")) },
 			want: Finding{"firewall", Warning, "boom", "nft list ruleset"},

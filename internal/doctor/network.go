@@ -112,7 +112,7 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	var all []Finding
 	for _, o := range rules.Obstacles(h.FirewallQuery(f)) {
 		level := Failure
-		if o.Possible {
+		if o.Possible || o.Minor {
 			level = Warning
 		}
 

@@ -36,6 +36,8 @@ type Obstacle struct {
 	What []string
 	// Possible means that the drop is uncertain, because a rule that cannot be evaluated may accept the packets.
 	Possible bool
+	// Minor means that only optional ports are closed.
+	Minor bool
 	// Remedy is a command that lets the packets through.
 	Remedy string
 }
@@ -55,8 +57,15 @@ func (o *Obstacle) String() string {
 		o.Chain, o.Family, o.Table, by, verb, strings.Join(o.What, " and "), o.Why)
 }
 
-// Ports holds the ports on which a node listens: TCP for the swarm and UDP for the tunnels.
-type Ports struct{ Swarm, Tunnels uint16 }
+// Port is a port on which a node listens.
+type Port struct {
+	// Purpose precedes the number in messages.
+	Purpose string
+	Number  uint16
+	Proto   string
+	// Optional means that the traffic has another way.
+	Optional bool
+}
 
 // Traffic describes the traffic that [Ruleset.Obstacles] checks.
 type Traffic struct {
@@ -66,8 +75,8 @@ type Traffic struct {
 	Bridged bool
 	// IPv6 means that a local network or the routing mesh uses IPv6.
 	IPv6 bool
-	// Ports must be reachable from other nodes. If nil, input chains are not checked.
-	Ports *Ports
+	// Ports must be reachable from other nodes. If empty, input chains are not checked.
+	Ports []Port
 }
 
 // packets returns the sample packets to trace.
@@ -129,23 +138,15 @@ func (traffic *Traffic) packets() []packet {
 		}
 	}
 
-	if traffic.Ports != nil {
-		all = append(all,
-			packet{
-				desc:  fmt.Sprintf("the swarm's port %d/tcp", traffic.Ports.Swarm),
-				hook:  "input",
-				in:    traffic.Uplink,
-				proto: "tcp",
-				port:  traffic.Ports.Swarm,
-			},
-			packet{
-				desc:  fmt.Sprintf("tunnels, port %d/udp", traffic.Ports.Tunnels),
-				hook:  "input",
-				in:    traffic.Uplink,
-				proto: "udp",
-				port:  traffic.Ports.Tunnels,
-			},
-		)
+	for _, p := range traffic.Ports {
+		all = append(all, packet{
+			desc:     fmt.Sprintf("%s %d/%s", p.Purpose, p.Number, p.Proto),
+			hook:     "input",
+			in:       traffic.Uplink,
+			proto:    p.Proto,
+			port:     p.Number,
+			optional: p.Optional,
+		})
 	}
 
 	return all
@@ -156,6 +157,7 @@ func (r *Ruleset) Obstacles(traffic Traffic) []Obstacle {
 	var all []Obstacle
 	for _, base := range r.baseChains {
 		var found *Obstacle
+		var dropped []packet
 		for _, p := range traffic.packets() {
 			if p.hook != base.hook || base.family == "ip" && p.ipv6 || base.family == "ip6" && !p.ipv6 {
 				continue
@@ -174,16 +176,19 @@ func (r *Ruleset) Obstacles(traffic Traffic) []Obstacle {
 					Owner:    r.owner(base),
 					Why:      typical.culprit,
 					Possible: true,
+					Minor:    true,
 				}
 			}
 
+			dropped = append(dropped, p)
+			found.Minor = found.Minor && p.optional
 			found.What = append(found.What, p.desc)
 			optimistic := tracer{rules: r, packet: p, optimistic: true}
 			found.Possible = found.Possible && optimistic.traceBaseChain(base) != drops
 		}
 
 		if found != nil {
-			found.Remedy = remedy(found, base.hook, traffic.Ports)
+			found.Remedy = remedy(found, base.hook, dropped)
 			all = append(all, *found)
 		}
 	}
@@ -217,24 +222,36 @@ func (r *Ruleset) owner(c *chain) string {
 	return ""
 }
 
-// remedy returns a shell command that accepts the traffic that o drops.
-func remedy(o *Obstacle, hook string, ports *Ports) string {
-	if hook == "input" {
-		p := *ports
+// portsRemedy returns a shell command that opens the ports of the dropped packets.
+func portsRemedy(o *Obstacle, dropped []packet) string {
+	var parts []string
+	for _, p := range dropped {
+		var part string
 		switch {
 		case o.Owner == "firewalld":
-			return fmt.Sprintf("firewall-cmd --permanent --add-port=%d/tcp --add-port=%d/udp && firewall-cmd --reload",
-				p.Swarm, p.Tunnels)
+			part = fmt.Sprintf("--add-port=%d/%s", p.port, p.proto)
 		case o.Owner == "ufw":
-			return fmt.Sprintf("ufw allow %d/tcp && ufw allow %d/udp", p.Swarm, p.Tunnels)
+			part = fmt.Sprintf("ufw allow %d/%s", p.port, p.proto)
 		case o.Family == "ip" && o.Table == "filter" && o.Chain == "INPUT":
-			return fmt.Sprintf(
-				"iptables -I INPUT -p tcp --dport %d -j ACCEPT && iptables -I INPUT -p udp --dport %d -j ACCEPT",
-				p.Swarm, p.Tunnels)
+			part = fmt.Sprintf("iptables -I INPUT -p %s --dport %d -j ACCEPT", p.proto, p.port)
+		default:
+			part = fmt.Sprintf("nft insert rule %s %s %s %s dport %d accept",
+				o.Family, o.Table, o.Chain, p.proto, p.port)
 		}
 
-		insert := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
-		return fmt.Sprintf("%s tcp dport %d accept && %s udp dport %d accept", insert, p.Swarm, insert, p.Tunnels)
+		parts = append(parts, part)
+	}
+
+	if o.Owner == "firewalld" {
+		return "firewall-cmd --permanent " + strings.Join(parts, " ") + " && firewall-cmd --reload"
+	}
+	return strings.Join(parts, " && ")
+}
+
+// remedy returns a shell command that accepts the traffic that o drops.
+func remedy(o *Obstacle, hook string, dropped []packet) string {
+	if hook == "input" {
+		return portsRemedy(o, dropped)
 	}
 
 	insert := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")

@@ -180,12 +180,12 @@ func TestObstacles(t *testing.T) {
 				"chain FORWARD of table ip filter (docker) drops traffic from containers, by its policy; " +
 					"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"},
 		},
-		"ufw": {rules: ufw, q: Traffic{Ports: &Ports{2377, 4789}}, want: []string{
+		"ufw": {rules: ufw, q: Traffic{Ports: swarmPorts}, want: []string{
 			"chain INPUT of table ip filter (ufw) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by its policy; run: ufw allow 2377/tcp && ufw allow 4789/udp",
 			"chain FORWARD of table ip filter (ufw) drops " + forwarded + ", by its policy; run: ufw route allow in on shoal+ && ufw route allow out on shoal+"}},
 		"ufw with ports": {rules: ufw + "iptables-nft -P FORWARD ACCEPT\niptables-nft -A ufw-user-input -p tcp --dport 2000:3000 -j ACCEPT\niptables-nft -A ufw-user-input -p udp --dport 4789 -j ACCEPT",
-			q: Traffic{Ports: &Ports{2377, 4789}}},
-		"firewalld": {rules: firewalld, q: Traffic{Ports: &Ports{2377, 4789}}, want: []string{
+			q: Traffic{Ports: swarmPorts}},
+		"firewalld": {rules: firewalld, q: Traffic{Ports: swarmPorts}, want: []string{
 			"chain filter_INPUT of table inet firewalld (firewalld) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by one of its rules; " +
 				"run: firewall-cmd --permanent --add-port=2377/tcp --add-port=4789/udp && firewall-cmd --reload",
 			"chain filter_FORWARD of table inet firewalld (firewalld) drops traffic from containers and traffic from other nodes to tasks, by one of its rules; " +
@@ -433,7 +433,12 @@ func FuzzParse(f *testing.F) {
 		}
 
 		for _, manage := range []bool{false, true} {
-			_ = r.changeScript(r.Obstacles(Traffic{Uplink: "eth0", Bridged: true, Ports: &Ports{2377, 4789}}), manage)
+			_ = r.changeScript(r.Obstacles(Traffic{Uplink: "eth0", Bridged: true, Ports: swarmPorts}), manage)
 		}
 	})
+}
+
+var swarmPorts = []Port{
+	{Purpose: "the swarm's port", Number: 2377, Proto: "tcp"},
+	{Purpose: "tunnels, port", Number: 4789, Proto: "udp"},
 }

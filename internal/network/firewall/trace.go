@@ -16,6 +16,8 @@ type packet struct {
 	dnat       bool   // its destination was translated
 	ipv6       bool
 	asymmetric bool // the route back to its source uses another interface
+
+	optional bool // see [Port]
 }
 
 // tristate is the result of a match. Its order makes min a logical AND and max a logical OR.
