@@ -127,6 +127,10 @@ func (e *fakeEngine) Start(ctx context.Context, name string) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.starting--
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
 	c, err := e.find(name)
 	if err != nil {
 		return err

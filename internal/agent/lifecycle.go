@@ -20,6 +20,9 @@ const (
 	// engineCallTimeout bounds one create, start or remove call, not counting the wait for the limiter. A loaded
 	// machine needs several seconds.
 	engineCallTimeout = 2 * time.Minute
+	// shutdownGrace is how long a create or start call may outlast the agent. An interrupted start fails its task, but
+	// a long wait would get the node marked down.
+	shutdownGrace = 2 * time.Second
 	// killTimeout is how long the engine gets to kill a container after its grace period.
 	killTimeout = time.Minute
 	// minEngineBackoff and maxEngineBackoff bound the delay between retries of an engine call.
@@ -259,9 +262,7 @@ func (r *runner) retryWhileUnavailable(ctx, taskCtx context.Context, op func(con
 			return err
 		}
 
-		attemptCtx, cancel := context.WithTimeout(ctx, engineCallTimeout)
-		err := op(attemptCtx)
-		cancel()
+		err := callEngine(ctx, op)
 		if err == nil || !errdefs.IsUnavailable(err) {
 			return err
 		}
@@ -273,6 +274,20 @@ func (r *runner) retryWhileUnavailable(ctx, taskCtx context.Context, op func(con
 
 		backoff = min(2*backoff, maxEngineBackoff)
 	}
+}
+
+// callEngine calls op with a context that ends after engineCallTimeout, or shutdownGrace later than ctx.
+func callEngine(ctx context.Context, op func(context.Context) error) error {
+	callCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), engineCallTimeout)
+	defer cancel()
+
+	stop := context.AfterFunc(ctx, func() {
+		_ = sleepContext(callCtx, shutdownGrace) // ends early when op returns
+		cancel()
+	})
+	defer stop()
+
+	return op(callCtx)
 }
 
 // sleepContext sleeps for d. If ctx is done first, it returns the cause.

@@ -564,3 +564,20 @@ func TestARestoredSwarmLearnsWhatRuns(t *testing.T) {
 		}
 	})
 }
+
+func TestShutdownLetsAStartFinish(t *testing.T) {
+	for startTime, wantRunning := range map[time.Duration]int{time.Second: 1, time.Minute: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.eng.startTime = startTime
+			stop := f.startAgent()
+			f.createTasks(newTask("a", 0))
+			f.waitForState("a", swarm.TaskStateStarting)
+
+			stop()
+			if n := f.eng.running(); n != wantRunning {
+				t.Errorf("%d containers run after a start of %s, want %d", n, startTime, wantRunning)
+			}
+		})
+	}
+}

@@ -161,8 +161,8 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	n.spawn = func(f func(context.Context) error) { group.Go(func() error { return f(ctx) }) }
-	n.spawn(n.engine.Run)
-	n.spawn(n.kernel.Run)
+	n.spawn(n.outlastMember(n.engine.Run))
+	n.spawn(n.outlastMember(n.kernel.Run))
 	if e := n.machine.Edge; e != nil {
 		n.spawn(e.Run)
 	}
@@ -183,6 +183,26 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	}
 
 	return err
+}
+
+// outlastMember wraps run so that it is canceled only once the membership has stopped. The agent starts tasks while a
+// leader hands over, and they would fail without the engine or the network.
+func (n *localNode) outlastMember(run func(context.Context) error) func(context.Context) error {
+	return func(daemonCtx context.Context) error {
+		ctx, cancel := context.WithCancel(context.WithoutCancel(daemonCtx))
+		defer cancel()
+
+		stop := context.AfterFunc(daemonCtx, func() {
+			if m := n.member.Load(); m != nil {
+				<-m.done
+			}
+
+			cancel()
+		})
+		defer stop()
+
+		return run(ctx)
+	}
 }
 
 // localAPI returns the Engine API without routing to other nodes' containers.

@@ -65,6 +65,7 @@ func (m *Manager) adoptTask(ctx context.Context, id string) (*taskapi.StateRespo
 
 	err := m.connect(t)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
+		m.cfg.Log.Warn("the shim of a container is gone", "container", id, "error", err)
 		m.destroy(t)
 		return nil, nil
 	}
@@ -78,6 +79,7 @@ func (m *Manager) adoptTask(ctx context.Context, id string) (*taskapi.StateRespo
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case errdefs.IsNotFound(err), state.GetStatus() == tasktypes.Status_CREATED:
+		m.cfg.Log.Warn("the previous daemon stopped while it started or removed a container", "container", id)
 		m.abortCreate(ctx, t)
 		return nil, nil
 	case err != nil:
