@@ -71,6 +71,11 @@ func resolveAll(ctx context.Context, hosts []string) (addrs []netip.Addr, err er
 		}
 
 		for _, addr := range found {
+			if !addr.IsGlobalUnicast() { // Debian gives a host's own name 127.0.1.1
+				return nil, fmt.Errorf("--address %s resolves to %s on the leader, which no client can reach: "+
+					"give an IP address, or correct /etc/hosts", host, addr.Unmap())
+			}
+
 			addrs = append(addrs, addr.Unmap())
 		}
 	}

@@ -42,9 +42,18 @@ type zoneKeeper struct {
 	*Publisher
 	spec cluster.DNSZoneSpec
 
+	recording sync.Mutex // keeps parallel batches from conflicting in the store
+
 	mu      sync.Mutex
 	names   map[string]nameState
 	addrErr error // why the site's addresses are unknown; the leases then keep theirs
+}
+
+func newZoneKeeper(p *Publisher, spec cluster.DNSZoneSpec) *zoneKeeper {
+	if spec.TTL < time.Second { // the API stores no such record, but it would crash each leader in turn
+		spec.TTL = time.Minute
+	}
+	return &zoneKeeper{Publisher: p, spec: spec, names: map[string]nameState{}}
 }
 
 // round holds the inputs of one renewal of all names.
@@ -100,9 +109,6 @@ func (k *zoneKeeper) runRound(ctx context.Context, intents map[string]intent) er
 	r := round{began: time.Now(), self: k.ownLease(ctx), intents: intents}
 	names := slices.Sorted(maps.Keys(intents))
 
-	// A store that takes no writes must not cost the site its leases.
-	err := k.recordPublished(ctx, names)
-
 	var group errgroup.Group
 	group.SetLimit(maxParallelBatches)
 	for _, batch := range k.splitIntoBatches(names) {
@@ -116,7 +122,7 @@ func (k *zoneKeeper) runRound(ctx context.Context, intents map[string]intent) er
 	}
 	_ = group.Wait()
 
-	return cmp.Or(err, k.recordPublished(ctx, k.forgetWithdrawn(intents)))
+	return k.recordPublished(ctx, nil, k.forgetWithdrawn(intents))
 }
 
 func (k *zoneKeeper) ownLease(ctx context.Context) lease {
@@ -183,8 +189,15 @@ func (k *zoneKeeper) editZone(ctx context.Context, r round, names []string) ([]v
 		keys = append(keys, keysOf(name)...)
 	}
 
+	var storeErr error
 	views := make([]view, len(names))
-	return views, dnszone.Edit(ctx, provider, keys, func(sets []dnszone.Set) (all []dnszone.Change) {
+	err = dnszone.Edit(ctx, provider, keys, func(sets []dnszone.Set) (all []dnszone.Change) {
+		// Record a name before its first write, but after a read: one that cannot be read could never be withdrawn.
+		storeErr = k.recordPublished(ctx, names, nil)
+		if storeErr != nil {
+			return nil
+		}
+
 		setsByName := slices.Collect(slices.Chunk(sets, len(keys)/len(names)))
 		for i, name := range names {
 			s := k.stateOf(name)
@@ -194,6 +207,8 @@ func (k *zoneKeeper) editZone(ctx context.Context, r round, names []string) ([]v
 		}
 		return all
 	})
+
+	return views, cmp.Or(err, storeErr)
 }
 
 // observedTime returns for how long, since the last round, the zone is known to have accepted renewals.
@@ -204,31 +219,60 @@ func (s nameState) observedTime(r round) time.Duration {
 	return min(r.began.Sub(s.viewAt), renewalInterval(r.self.ttl))
 }
 
-// forgetWithdrawn drops the names whose records are gone, and returns the others, sorted.
-func (k *zoneKeeper) forgetWithdrawn(intents map[string]intent) []string {
+// forgetWithdrawn drops and returns the unwanted names that have no records of this site.
+func (k *zoneKeeper) forgetWithdrawn(intents map[string]intent) (gone []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	maps.DeleteFunc(k.names, func(name string, s nameState) bool {
-		return intents[name] == withdraw && s.failure == nil
-	})
-	return slices.Sorted(maps.Keys(k.names))
+	for name, s := range k.names {
+		if want, listed := intents[name]; !listed || want == withdraw && s.failure == nil {
+			delete(k.names, name)
+			gone = append(gone, name)
+		}
+	}
+
+	return gone
 }
 
-func (k *zoneKeeper) recordPublished(ctx context.Context, names []string) error {
+// recordPublished updates the zone's list of published names. It starts a transaction only for a change, so that a
+// store that takes no writes does not cost the site its leases.
+func (k *zoneKeeper) recordPublished(ctx context.Context, added, removed []string) error {
+	if withPublished(k.Store.Snapshot(), k.spec.Name, added, removed) == nil {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
 
+	k.recording.Lock()
+	defer k.recording.Unlock()
+
 	_, err := k.Store.Update(ctx, func(tx *store.Tx) error {
-		zone, ok := store.Get[*cluster.DNSZone](tx.Snapshot, k.spec.Name)
-		if ok && !slices.Equal(zone.Published, names) {
-			zone = new(*zone)
-			zone.Published = names
+		if zone := withPublished(tx.Snapshot, k.spec.Name, added, removed); zone != nil {
 			tx.Write(store.PutState(zone))
 		}
 		return nil
 	})
 	return err
+}
+
+// withPublished returns a copy of a zone's record with names added and removed, or nil if nothing changes.
+func withPublished(snap *store.Snapshot, id string, added, removed []string) *cluster.DNSZone {
+	zone, ok := store.Get[*cluster.DNSZone](snap, id)
+	if !ok {
+		return nil
+	}
+
+	names := without(slices.Concat(zone.Published, added), removed)
+	slices.Sort(names)
+	names = slices.Compact(names)
+	if slices.Equal(names, zone.Published) {
+		return nil
+	}
+
+	zone = new(*zone)
+	zone.Published = names
+	return zone
 }
 
 func (k *zoneKeeper) stateOf(name string) nameState {

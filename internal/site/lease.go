@@ -16,7 +16,7 @@ import (
 // addrsPerValue keeps a value within the 255 bytes of a TXT string. A longer lease takes several values.
 const addrsPerValue = 4
 
-// holder identifies the writer of a lease. The site's name alone may repeat by mistake.
+// holder identifies the writer of a lease. Only swarm counts, since a site's name may change or repeat.
 type holder struct {
 	site  string
 	swarm string
@@ -123,8 +123,8 @@ func union(lists ...[]netip.Addr) []netip.Addr {
 	return slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(lists...)), netip.Addr.Compare))
 }
 
-func without(addrs, others []netip.Addr) []netip.Addr {
-	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return slices.Contains(others, a) })
+func without[T comparable](list, others []T) []T {
+	return slices.DeleteFunc(slices.Clone(list), func(v T) bool { return slices.Contains(others, v) })
 }
 
 func intersection(a, b []netip.Addr) []netip.Addr { return without(a, without(a, b)) }

@@ -68,13 +68,13 @@ func (v view) plan(self lease, want intent, sets []dnszone.Set, elapsed time.Dur
 	}
 
 	ipv4 := slices.DeleteFunc(slices.Clone(next.addrs), netip.Addr.Is6)
-	ttl := uint32(self.ttl / time.Second)
+	ttl := uint32(next.lowestTTL() / time.Second)
 
 	var changes []dnszone.Change
 	for i, values := range [][]string{texts, formatAddrs(ipv4), formatAddrs(without(next.addrs, ipv4))} {
-		// Records from before the first lease may have a long TTL. Try only once, since providers have a minimum.
-		lowerTTL := v.rounds == 1 && len(values) > 0 && sets[i].TTL > ttl
-		if change, differs := sets[i].Replace(values, ttl); differs || lowerTTL {
+		// Existing records may have another TTL. Try only once, since providers have a minimum.
+		resetTTL := v.rounds == 1 && len(values) > 0 && sets[i].TTL != ttl
+		if change, differs := sets[i].Replace(values, ttl); differs || resetTTL {
 			changes = append(changes, change)
 		}
 	}
@@ -95,7 +95,7 @@ func (v view) observe(self holder, sets []dnszone.Set, elapsed time.Duration) (n
 		switch seen, known := v.others[value]; {
 		case !ok:
 			foreign = append(foreign, value)
-		case l.holder == self:
+		case l.swarm == self.swarm:
 			l.addrs = union(l.addrs, next.own.addrs)
 			next.own = l
 		case known:
@@ -106,7 +106,7 @@ func (v view) observe(self holder, sets []dnszone.Set, elapsed time.Duration) (n
 		}
 	}
 
-	next.leaseLost = v.rounds > 0 && next.own.holder != self
+	next.leaseLost = v.rounds > 0 && next.own.swarm != self.swarm
 	return next, foreign
 }
 
@@ -153,6 +153,17 @@ func (v *view) liveAddrs(self lease) []netip.Addr {
 		return union(addrs, self.addrs)
 	}
 	return addrs
+}
+
+// lowestTTL returns the TTL for the records, which all serving sites share.
+func (v view) lowestTTL() time.Duration {
+	ttl := v.own.ttl
+	for _, s := range v.others {
+		if s.serving() {
+			ttl = min(ttl, s.ttl)
+		}
+	}
+	return ttl
 }
 
 // untilExpiry returns the time until the next lease of another site expires, or limit if that is less.

@@ -49,7 +49,7 @@ func (p *Publisher) runUntilZonesChange(ctx context.Context, watcher *store.Watc
 	defer cancel()
 
 	for zone := range store.List[*cluster.DNSZone](p.Store.Snapshot()) {
-		k := &zoneKeeper{Publisher: p, spec: zone.Spec, names: map[string]nameState{}}
+		k := newZoneKeeper(p, zone.Spec)
 		p.keepers.Store(zone.ID, k)
 		keepers.Go(func() {
 			defer p.keepers.CompareAndDelete(zone.ID, k)

@@ -75,6 +75,38 @@ func TestFailover(t *testing.T) {
 	})
 }
 
+func TestSettings(t *testing.T) {
+	simulate(t, "a renamed site leaves no lease behind", func(w *world) {
+		edit(w.paris, func(z *cluster.DNSZone) { z.Spec.Site = "lyon" })
+		w.wantAddrs(0, parisAddr, berlinAddr)
+		if leases, _ := w.lookup(www); len(leases) != 2 {
+			w.Errorf("%q", leases)
+		}
+	})
+	simulate(t, "addresses have the lowest TTL of their sites", func(w *world) {
+		for _, step := range []struct {
+			site *testSite
+			want uint32
+		}{{w.paris, 60}, {w.berlin, 300}} {
+			edit(step.site, func(z *cluster.DNSZone) { z.Spec.TTL = 5 * time.Minute })
+			time.Sleep(soon)
+			if set := zonetest.Read(w.T, &w.zone, keysOf(www)[1]); set.TTL != step.want {
+				w.Errorf("TTL %d, want %d", set.TTL, step.want)
+			}
+		}
+	})
+	simulate(t, "a record without a TTL does not crash the leader", func(w *world) {
+		edit(w.paris, func(z *cluster.DNSZone) { z.Spec.TTL = 0 })
+		w.wantAddrs(0, parisAddr, berlinAddr)
+	})
+}
+
+func TestALoopbackAddressIsNotPublished(t *testing.T) {
+	if addrs, err := resolveAll(t.Context(), []string{"127.0.1.1"}); err == nil {
+		t.Errorf("resolved to %v", addrs)
+	}
+}
+
 func TestAddresses(t *testing.T) {
 	simulate(t, "an address of two sites stays while one serves", func(w *world) {
 		w.paris.setAddrs(berlinAddr, "2001:db8::1")
@@ -133,6 +165,16 @@ func TestWithdrawal(t *testing.T) {
 		w.paris.readOnly.Store(false)
 		w.wantAddrs(testTTL/4, berlinAddr)
 	})
+	simulate(t, "a name that could never be read needs no withdrawal", func(w *world) {
+		const name = "delegated.example.test"
+		w.paris.setNames(name)
+		time.Sleep(soon)
+		w.paris.wantStatus(name, "not served")
+
+		w.paris.setNames("")
+		time.Sleep(soon)
+		w.paris.wantStatus(name, "unlisted")
+	})
 	simulate(t, "the user's records stay", func(w *world) {
 		synctest.Wait()
 		leases, addrs := w.lookup(www)
@@ -176,6 +218,10 @@ func TestManyNames(t *testing.T) {
 
 		w.paris.setNames(names.String())
 		time.Sleep(soon)
+		if got := w.paris.Store.Snapshot().DNSZoneOf(www).Published; len(got) != 2*batchSize {
+			w.Errorf("recorded %q", got)
+		}
+
 		w.paris.writes.Store(0)
 		index := w.paris.Store.Index()
 		time.Sleep(testTTL)

@@ -113,10 +113,14 @@ func (s *testSite) lead() {
 	s.world.Cleanup(s.stop)
 }
 
+// Read refuses names with "delegated".
 func (s *testSite) Read(ctx context.Context, keys []dnszone.Key) ([]dnszone.Set, error) {
 	if s.cut.Load() {
 		<-ctx.Done()
 		return nil, ctx.Err()
+	}
+	if slices.ContainsFunc(keys, func(k dnszone.Key) bool { return strings.Contains(k.Name, "delegated") }) {
+		return nil, errors.New("not served")
 	}
 	return s.world.zone.Read(ctx, keys)
 }
