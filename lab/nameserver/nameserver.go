@@ -48,6 +48,8 @@ const zoneFormat = `$TTL 60
 @     NS    ns
 ns    A     %s
 alias CNAME ns
+sub   NS    ns
+_acme-challenge.aliased CNAME aliased.acme
 `
 
 // Start serves a zone until the test ends. wrapper is a command that runs its arguments, such as `ip netns exec NAME`.

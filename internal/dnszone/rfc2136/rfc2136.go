@@ -45,23 +45,46 @@ func (p *provider) Read(ctx context.Context, keys []dnszone.Key) ([]dnszone.Set,
 	}
 	defer hangUp()
 
-	var sets []dnszone.Set
-	for _, key := range keys {
-		query := new(dns.Msg).SetQuestion(key.Name+".", dns.StringToType[string(key.Type)])
-		query.RecursionDesired = false
-		reply, err := p.exchange(conn, query)
+	// The server also answers for a "zone" that is only a name in one, but would refuse every change.
+	soa, err := p.query(conn, dnszone.Key{Name: p.zone, Type: "SOA"})
+	if err != nil {
+		return nil, err
+	}
+	if len(soa.Values) == 0 {
+		return nil, p.noSuchZone()
+	}
+
+	sets := make([]dnszone.Set, len(keys))
+	for i, key := range keys {
+		sets[i], err = p.query(conn, key)
 		if err != nil {
 			return nil, err
 		}
-		if !reply.Authoritative || reply.Rcode != dns.RcodeSuccess && reply.Rcode != dns.RcodeNameError {
-			return nil, fmt.Errorf("%s does not serve %s (%s): give the zone's primary server",
-				p.server, key.Name, dns.RcodeToString[reply.Rcode])
-		}
-
-		sets = append(sets, decodeSet(key, reply.Answer))
 	}
 
 	return sets, nil
+}
+
+func (p *provider) query(conn net.Conn, key dnszone.Key) (dnszone.Set, error) {
+	request := new(dns.Msg).SetQuestion(key.Name+".", dns.StringToType[string(key.Type)])
+	request.RecursionDesired = false
+
+	switch reply, err := p.exchange(conn, request); {
+	case err != nil:
+		return dnszone.Set{}, err
+	case reply.Authoritative && (reply.Rcode == dns.RcodeSuccess || reply.Rcode == dns.RcodeNameError):
+		return decodeSet(key, reply.Answer), nil
+	case reply.Rcode == dns.RcodeSuccess && key.Name != p.zone:
+		return dnszone.Set{}, fmt.Errorf("%s delegates %s to another zone: add that with 'shoal dns add'",
+			p.server, key.Name)
+	default:
+		return dnszone.Set{}, fmt.Errorf("%s does not serve %s (%s): give the zone's primary server",
+			p.server, key.Name, dns.RcodeToString[reply.Rcode])
+	}
+}
+
+func (p *provider) noSuchZone() error {
+	return fmt.Errorf("%s has no zone %s: give the name that has the SOA record", p.server, p.zone)
 }
 
 func decodeSet(key dnszone.Key, answer []dns.RR) dnszone.Set {
@@ -176,7 +199,7 @@ func (p *provider) exchange(conn net.Conn, request *dns.Msg) (*dns.Msg, error) {
 		return nil, fmt.Errorf("%s rejects key %q (%s): it needs the same name, algorithm and secret",
 			p.server, p.key.name, dns.RcodeToString[int(signature.Error)])
 	case reply.Rcode == dns.RcodeNotAuth:
-		return nil, fmt.Errorf("%s has no zone %s: give the name that has the SOA record", p.server, p.zone)
+		return nil, p.noSuchZone()
 	case err != nil:
 		return nil, fmt.Errorf("invalid response from %s: %w", p.server, err)
 	}

@@ -48,8 +48,8 @@ func TestMistakesAreExplained(t *testing.T) {
 	for want, tt := range map[string]struct{ zone, key, host string }{
 		`rejects key "shoal." (BADSIG)`: {key: "hmac-sha256:shoal:YQ=="},
 		`rejects key "other." (BADKEY)`: {key: "hmac-sha256:other:YQ=="},
-		"does not serve www.other.test": {zone: "other.test"},
-		"has no zone sub.example.test":  {zone: "sub.example.test"},
+		"does not serve other.test":     {zone: "other.test"},
+		"to another zone":               {host: "www.sub"},
 		"update-policy":                 {host: "locked"},
 		"remove the name's CNAME":       {host: "alias"},
 	} {
@@ -59,6 +59,12 @@ func TestMistakesAreExplained(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
+	}
+
+	// Reading must fail, since that is all that `dns add` tries.
+	_, err := open(t, "www.example.test", server, nameserver.Key).Read(t.Context(), nil)
+	if err == nil || !strings.Contains(err.Error(), "has no zone www.example.test") {
+		t.Errorf("a name inside the zone: %v", err)
 	}
 }
 

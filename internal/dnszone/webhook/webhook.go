@@ -73,12 +73,13 @@ func (p *provider) Apply(ctx context.Context, changes []dnszone.Change) error {
 	if err != nil {
 		return err
 	}
+	if isStale(changes, current) {
+		return dnszone.ErrConflict
+	}
 
 	var request changeRequest
 	for _, c := range changes {
 		switch old, exists := current[c.Old.Key]; {
-		case !slices.Equal(decodeSet(c.Old.Key, old).Values, c.Old.Values):
-			return dnszone.ErrConflict
 		case old.SetIdentifier != "":
 			return fmt.Errorf("%s has a routing policy at its provider: replace it with plain records", c.Old.Name)
 		case !exists:
@@ -98,7 +99,21 @@ func (p *provider) Apply(ctx context.Context, changes []dnszone.Change) error {
 		}
 	}
 
-	return p.call(ctx, http.MethodPost, "/records", request, nil)
+	refusal := p.call(ctx, http.MethodPost, "/records", request, nil)
+	if refusal != nil { // a conflict has no status of its own
+		if latest, err := p.list(ctx); err == nil && isStale(changes, latest) {
+			return dnszone.ErrConflict
+		}
+	}
+
+	return refusal
+}
+
+// isStale reports whether a set has changed since it was read.
+func isStale(changes []dnszone.Change, current map[dnszone.Key]endpoint) bool {
+	return slices.ContainsFunc(changes, func(c dnszone.Change) bool {
+		return !slices.Equal(decodeSet(c.Old.Key, current[c.Old.Key]).Values, c.Old.Values)
+	})
 }
 
 // adjust lets the provider apply its own rules, such as a minimum TTL.

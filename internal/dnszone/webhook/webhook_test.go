@@ -2,6 +2,7 @@ package webhook
 
 import (
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -84,6 +85,28 @@ func TestProvidersSpellRecordsDifferently(t *testing.T) {
 	for kind, want := range map[dnszone.Type]string{dnszone.AAAA: "2001:db8::1,2001:db8::2", dnszone.TXT: "a b,c d"} {
 		if got := zonetest.Read(t, p, dnszone.Key{Name: "a.test", Type: kind}); strings.Join(got.Values, ",") != want {
 			t.Errorf("%+v", got)
+		}
+	}
+}
+
+// The protocol has one status for all failures.
+func TestARefusalIsAConflictIfTheRecordsHaveChanged(t *testing.T) {
+	change, _ := dnszone.Set{Key: dnszone.Key{Name: "a.test", Type: dnszone.TXT}}.Replace([]string{"x"}, 60)
+	for written, isConflict := range map[string]bool{"a.test": true, "b.test": false} {
+		hook := &strictWebhook{t: t}
+		mux := http.NewServeMux()
+		mux.Handle("/", hook)
+		mux.HandleFunc("POST /records", func(w http.ResponseWriter, _ *http.Request) {
+			hook.mu.Lock()
+			defer hook.mu.Unlock()
+
+			hook.records = []map[string]any{{"dnsName": written, "recordType": "TXT", "targets": []string{"y"}}}
+			w.WriteHeader(http.StatusInternalServerError)
+		})
+
+		err := serve(t, mux).Apply(t.Context(), []dnszone.Change{change})
+		if err == nil || errors.Is(err, dnszone.ErrConflict) != isConflict {
+			t.Errorf("after a write to %s: %v", written, err)
 		}
 	}
 }
