@@ -28,13 +28,14 @@ type solverSet map[string]acmez.Solver
 // edge, so that a zone's key needs no rights on other names. The error is for the user.
 func (is *issuer) chooseSolvers(ctx context.Context, host string) (solverSet, error) {
 	snap := is.Store.Snapshot()
-	zone, published := snap.DNSZoneOf(host), snap.ServicesByDNSName()
+	byDNS := is.findDNSSolver(ctx, snap, host)
+	published := snap.ServicesByDNSName()
 	shared := published[host] != nil || published[edge.WildcardFor(host)] != nil // another site may get the request
 
 	switch {
-	case zone == nil && edge.IsWildcard(host):
+	case byDNS == nil && edge.IsWildcard(host):
 		return nil, errors.New("a wildcard's certificate needs a record in its zone: run 'shoal dns add'")
-	case zone == nil:
+	case byDNS == nil:
 		return is.edgeSolvers(ctx, host)
 	case !shared && !edge.IsWildcard(host):
 		if solvers, err := is.edgeSolvers(ctx, host); err == nil {
@@ -42,7 +43,7 @@ func (is *issuer) chooseSolvers(ctx context.Context, host string) (solverSet, er
 		}
 	}
 
-	return solverSet{acme.ChallengeTypeDNS01: dnsSolver{is, zone.Spec}}, nil
+	return solverSet{acme.ChallengeTypeDNS01: byDNS}, nil
 }
 
 // edgeSolvers fails unless host leads to the edge. It also offers TLS-ALPN-01 unless port 80 is known to work.

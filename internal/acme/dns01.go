@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/mholt/acmez/v3/acme"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dnszone"
+	"shoal.dev/shoal/internal/store"
 )
 
 const (
@@ -30,27 +32,56 @@ const (
 type dnsSolver struct {
 	issuer *issuer
 	zone   cluster.DNSZoneSpec
+	record string // the name of the TXT record
+}
+
+// findDNSSolver returns the solver for host, or nil if its challenge belongs in none of the swarm's zones. It follows
+// a CNAME into another zone than the host's. One within that zone may stem from a wildcard, which the record hides.
+func (is *issuer) findDNSSolver(ctx context.Context, snap *store.Snapshot, host string) *dnsSolver {
+	if len(slices.Collect(store.List[*cluster.DNSZone](snap))) == 0 {
+		return nil
+	}
+
+	record := "_acme-challenge." + strings.TrimPrefix(host, "*.")
+	alias := is.lookupAlias(ctx, record)
+
+	switch own, other := snap.DNSZoneOf(record), snap.DNSZoneOf(alias); {
+	case other != nil && other != own:
+		return &dnsSolver{is, other.Spec, alias}
+	case own != nil:
+		return &dnsSolver{is, own.Spec, record}
+	}
+	return nil
+}
+
+// lookupAlias returns the target of a name's CNAME. If none is found, it returns "" or the name itself.
+func (is *issuer) lookupAlias(ctx context.Context, name string) string {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+
+	target, _ := is.resolver().LookupCNAME(ctx, name+".")
+	return strings.ToLower(strings.TrimSuffix(target, "."))
 }
 
 // zoneError is a failure of the zone rather than of the authority. Its text is for the user.
 type zoneError struct{ error }
 
 func (s dnsSolver) Present(ctx context.Context, c acme.Challenge) error {
-	return s.editRecord(ctx, c, func(values []string) []string { return append(values, c.DNS01KeyAuthorization()) })
+	return s.editRecord(ctx, func(values []string) []string { return append(values, c.DNS01KeyAuthorization()) })
 }
 
 // CleanUp also runs for an order that was canceled, since no later one knows the value.
 func (s dnsSolver) CleanUp(ctx context.Context, c acme.Challenge) error {
-	err := s.editRecord(context.WithoutCancel(ctx), c, func(values []string) []string {
+	err := s.editRecord(context.WithoutCancel(ctx), func(values []string) []string {
 		return slices.DeleteFunc(values, func(v string) bool { return v == c.DNS01KeyAuthorization() })
 	})
 	if err != nil {
-		s.issuer.Log.Warn("cannot remove a challenge from its zone", "name", c.DNS01TXTRecordName(), "error", err)
+		s.issuer.Log.Warn("cannot remove a challenge from its zone", "name", s.record, "error", err)
 	}
 	return nil
 }
 
-func (s dnsSolver) editRecord(ctx context.Context, c acme.Challenge, edit func([]string) []string) error {
+func (s dnsSolver) editRecord(ctx context.Context, edit func([]string) []string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
@@ -59,7 +90,7 @@ func (s dnsSolver) editRecord(ctx context.Context, c acme.Challenge, edit func([
 		return zoneError{err}
 	}
 
-	key := dnszone.Key{Name: c.DNS01TXTRecordName(), Type: dnszone.TXT}
+	key := dnszone.Key{Name: s.record, Type: dnszone.TXT}
 	err = dnszone.Edit(ctx, provider, []dnszone.Key{key}, func(sets []dnszone.Set) []dnszone.Change {
 		if change, differs := sets[0].Replace(edit(slices.Clone(sets[0].Values)), challengeTTL); differs {
 			return []dnszone.Change{change}
@@ -84,7 +115,7 @@ func (s dnsSolver) Wait(ctx context.Context, c acme.Challenge) error {
 			return nil
 		case waited > transferTimeout:
 			return zoneError{fmt.Errorf("name server %s lacks the record %s after %s: check its zone transfers",
-				lagging, c.DNS01TXTRecordName(), transferTimeout)}
+				lagging, s.record, transferTimeout)}
 		}
 
 		sleep(ctx, transferPollInterval)
@@ -100,7 +131,7 @@ func (s dnsSolver) askNameServers(ctx context.Context, c acme.Challenge) (curren
 
 	servers, _ := s.issuer.resolver().LookupNS(ctx, s.zone.Name+".")
 	for _, server := range servers {
-		values, err := s.lookupTXT(ctx, server.Host, c.DNS01TXTRecordName())
+		values, err := s.lookupTXT(ctx, server.Host, s.record)
 		if slices.Contains(values, c.DNS01KeyAuthorization()) {
 			current++
 		} else if err == nil {

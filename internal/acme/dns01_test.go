@@ -60,9 +60,21 @@ func TestOrdersByDNS(t *testing.T) {
 	}
 }
 
+func TestAChallengeFollowsItsCNAME(t *testing.T) {
+	const host = "*.aliased.example.test"
+	w, _ := newZoneWorld(t, map[string]string{"shoal.http": host})
+
+	// The swarm has only the zone of the CNAME's target. The test's one server serves that as part of its own.
+	w.write(store.Delete(w.Store.Snapshot().DNSZoneOf(host)))
+	w.write(store.Create(&cluster.DNSZone{ID: "acme.example.test", Spec: cluster.DNSZoneSpec{Name: zonetest.Zone}}))
+
+	w.lead()
+	w.waitForHost(host, (*cluster.Certificate).Issued)
+}
+
 func TestANameServerWithoutTheChallengeLags(t *testing.T) {
 	w, _ := newZoneWorld(t, nil)
-	s := dnsSolver{newIssuer(w.Config, w.Store.Snapshot().Edge()), cluster.DNSZoneSpec{Name: zonetest.Zone}}
+	s := newIssuer(w.Config, w.Store.Snapshot().Edge()).findDNSSolver(t.Context(), w.Store.Snapshot(), site)
 	challenge := acme.Challenge{Identifier: acme.Identifier{Value: site}, KeyAuthorization: "key"}
 
 	if _, lagging := s.askNameServers(t.Context(), challenge); lagging != "ns.example.test." {
