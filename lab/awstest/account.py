@@ -142,7 +142,9 @@ def ListResourceRecordSets(HostedZoneId, StartRecordName):
 
     require(HostedZoneId == 'Z1', 'NoSuchHostedZone')
     records = sorted(map(json.loads, state['Records'].values()), key=lambda r: order(r['Name']))
-    return {'ResourceRecordSets': [r for r in records if order(r['Name']) >= order(StartRecordName)]}
+    records = [r for r in records if order(r['Name']) >= order(StartRecordName)]
+    page, rest = records[:5], records[5:]  # AWS's pages have up to 300
+    return {'ResourceRecordSets': page} | ({'NextRecordName': rest[0]['Name']} if rest else {})
 
 
 def ChangeResourceRecordSets(HostedZoneId, ChangeBatch):

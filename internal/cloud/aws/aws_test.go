@@ -100,6 +100,7 @@ func TestClient(t *testing.T) {
 		"foreign resources": testForeignResources,
 		"limits":            testLimits,
 		"route 53":          testRoute53,
+		"route 53 pages":    testRoute53Pages,
 	}
 
 	used := map[string]int{}
@@ -335,4 +336,28 @@ func testRoute53(f *fixture) {
 
 	_, err = f.manager.Zone("other.test", "").Read(f.Context(), apex)
 	f.wantError(err, "0 public hosted zones are named other.test")
+}
+
+// testRoute53Pages reads four names, of which the third is split over two pages.
+func testRoute53Pages(f *fixture) {
+	var keys []dnszone.Key
+	var changes []dnszone.Change
+	for _, host := range []string{"a.", "b.", "c.", "d."} {
+		for _, kind := range []dnszone.Type{dnszone.A, dnszone.TXT} {
+			key := dnszone.Key{Name: host + zonetest.Zone, Type: kind}
+			change, _ := dnszone.Set{Key: key}.Replace([]string{"192.0.2.1"}, 60)
+			keys = append(keys, key)
+			changes = append(changes, change)
+		}
+	}
+
+	zone := f.manager.Zone(zonetest.Zone, "Z1")
+	f.must(zone.Apply(f.Context(), changes))
+	sets, err := zone.Read(f.Context(), keys)
+	f.must(err)
+
+	requests := f.State().Calls["manager route53:ListResourceRecordSets"]
+	if requests != 2 || slices.ContainsFunc(sets, func(s dnszone.Set) bool { return len(s.Values) != 1 }) {
+		f.Errorf("%d requests read %+v", requests, sets)
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -55,17 +56,17 @@ func plainName(name *string) string {
 	return strings.Replace(strings.TrimSuffix(aws.ToString(name), "."), `\052`, "*", 1)
 }
 
-// Read makes one request for each name, since an account may make only five a second.
+// Read takes all the names that it can from each page, since an account may make only five a second.
 func (z hostedZone) Read(ctx context.Context, keys []dnszone.Key) (sets []dnszone.Set, _ error) {
 	byName := map[string][]types.ResourceRecordSet{}
 	for _, key := range keys {
 		if _, ok := byName[key.Name]; !ok {
-			records, err := z.listRecords(ctx, key.Name)
+			page, err := z.listRecords(ctx, key.Name)
 			if err != nil {
 				return nil, err
 			}
 
-			byName[key.Name] = records
+			maps.Copy(byName, page)
 		}
 
 		set, err := findSet(byName[key.Name], key)
@@ -79,8 +80,8 @@ func (z hostedZone) Read(ctx context.Context, keys []dnszone.Key) (sets []dnszon
 	return sets, nil
 }
 
-// listRecords returns a page of record sets that starts with those of name.
-func (z hostedZone) listRecords(ctx context.Context, name string) ([]types.ResourceRecordSet, error) {
+// listRecords returns the record sets of name, and of the later names that are complete on the same page.
+func (z hostedZone) listRecords(ctx context.Context, name string) (map[string][]types.ResourceRecordSet, error) {
 	id, err := z.findID(ctx)
 	if err != nil {
 		return nil, err
@@ -97,13 +98,20 @@ func (z hostedZone) listRecords(ctx context.Context, name string) ([]types.Resou
 		return nil, err
 	}
 
-	return out.ResourceRecordSets, nil
+	page := map[string][]types.ResourceRecordSet{name: nil}
+	for _, r := range out.ResourceRecordSets {
+		if owner := plainName(r.Name); owner == name || owner != plainName(out.NextRecordName) {
+			page[owner] = append(page[owner], r)
+		}
+	}
+
+	return page, nil
 }
 
 func findSet(records []types.ResourceRecordSet, key dnszone.Key) (dnszone.Set, error) {
 	set := dnszone.Set{Key: key}
 	for _, r := range records {
-		if plainName(r.Name) != key.Name || string(r.Type) != string(key.Type) {
+		if string(r.Type) != string(key.Type) {
 			continue
 		}
 		if r.AliasTarget != nil || r.SetIdentifier != nil {
