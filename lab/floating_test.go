@@ -105,4 +105,10 @@ func TestFloatingAddress(t *testing.T) {
 		holder = tl.waitFloating(what, holder, alive...)
 		t.Logf("%s: node%d serves after %.1f s", what, holder, time.Since(began).Seconds())
 	}
+
+	tl.shoal(holder, "swarm", "init", "--force-new-cluster", "--advertise-addr", "eth0")
+	tl.waitFloating("the last holder has recovered the swarm", 0, holder)
+
+	must(tl.Cut(t.Context(), holder))
+	tl.wantRefusal(holder, []string{"eth0 has no link"}, "swarm", "update", "--floating-address", "198.18.0.244")
 }

@@ -6,6 +6,7 @@
 package floating
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +26,7 @@ const (
 	lifetime     = 3 * time.Second
 	soleLifetime = 5 * time.Minute
 	// electionTime is how long a manager waits for a leader before it takes an abandoned address.
-	electionTime = 4 * time.Second
+	electionTime = 3 * time.Second
 )
 
 // Role is a manager's place in the Raft group.
@@ -103,12 +104,16 @@ func (k *Keeper) recordOutcome(addr netip.Addr, err error) {
 	}
 }
 
+// Failure returns the error of the latest attempt to hold or release addr. It does not ask the kernel.
+func (k *Keeper) Failure(addr netip.Addr) error {
+	failure, _ := k.failures.Load(addr)
+	err, _ := failure.(error)
+	return err
+}
+
 // Problem explains why this manager fails to hold addr, or would fail. It returns "" if all is well.
 func (k *Keeper) Problem(addr netip.Addr) string {
-	err := k.Host.Check(addr)
-	if failure, ok := k.failures.Load(addr); ok {
-		err = failure.(error)
-	}
+	err := cmp.Or(k.Failure(addr), k.Host.Check(addr))
 	if err == nil {
 		return ""
 	}

@@ -103,16 +103,22 @@ func findLink(addr netip.Addr) (netlink.Link, error) {
 		return nil, errors.New("it is one of the manager's own addresses: choose an unused one")
 	}
 
+	problem := errors.New("it is in none of the manager's Ethernet subnets: choose one that all managers share")
 	for _, a := range all {
 		if !a.Contains(addr.Prev().AsSlice()) || !a.Contains(addr.Next().AsSlice()) {
 			return nil, errors.New("the first and last addresses of a subnet are reserved: choose another")
 		}
 
-		link, err := netlink.LinkByIndex(a.LinkIndex)
-		if err != nil || link.Attrs().EncapType == "ether" && !strings.HasPrefix(link.Attrs().Name, "shoal") {
-			return link, err
+		switch link, err := netlink.LinkByIndex(a.LinkIndex); {
+		case err != nil:
+			return nil, err
+		case link.Attrs().EncapType != "ether" || strings.HasPrefix(link.Attrs().Name, "shoal"):
+		case link.Attrs().RawFlags&unix.IFF_LOWER_UP == 0: // the kernel would drop announcements without an error
+			problem = fmt.Errorf("interface %s has no link: check its cable and switch port", link.Attrs().Name)
+		default:
+			return link, nil
 		}
 	}
 
-	return nil, errors.New("it is in none of the manager's Ethernet subnets: choose one that all managers share")
+	return nil, problem
 }

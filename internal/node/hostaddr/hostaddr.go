@@ -239,17 +239,24 @@ func joinAnd[T fmt.Stringer](all []T) string {
 }
 
 // usableAddrs returns the interface's IPv4 addresses or, if it has none, its IPv6 addresses, as Docker does. It skips
-// link-local addresses.
+// link-local and floating addresses.
 func usableAddrs(ifi *net.Interface) ([]netip.Addr, error) {
 	addrs, err := ifi.Addrs()
 	if err != nil {
 		return nil, err
 	}
 
-	var v4, v6 []netip.Addr
+	var prefixes []netip.Prefix
 	for _, a := range addrs {
-		switch p, err := netip.ParsePrefix(a.String()); {
-		case err != nil || p.Addr().IsLinkLocalUnicast():
+		if p, err := netip.ParsePrefix(a.String()); err == nil {
+			prefixes = append(prefixes, p)
+		}
+	}
+
+	var v4, v6 []netip.Addr
+	for _, p := range prefixes {
+		switch {
+		case p.Addr().IsLinkLocalUnicast() || isFloating(p, prefixes):
 		case p.Addr().Is4():
 			v4 = append(v4, p.Addr())
 		default:
@@ -262,6 +269,13 @@ func usableAddrs(ifi *net.Interface) ([]netip.Addr, error) {
 	}
 
 	return v6, nil
+}
+
+// isFloating reports whether p is a single address inside a subnet of the same interface, as the swarm's floating
+// addresses are. The last manager holds those just when it needs `swarm init --force-new-cluster`.
+func isFloating(p netip.Prefix, all []netip.Prefix) bool {
+	surrounds := func(subnet netip.Prefix) bool { return !subnet.IsSingleIP() && subnet.Contains(p.Addr()) }
+	return p.IsSingleIP() && slices.ContainsFunc(all, surrounds)
 }
 
 // IsAssigned reports whether one of the host's interfaces has the address.

@@ -79,3 +79,12 @@ func TestParseRemote(t *testing.T) {
 		}
 	}
 }
+
+func TestIsFloating(t *testing.T) {
+	for text, want := range map[string]bool{"192.0.2.10/32": true, "192.0.2.10/24": false, "198.51.100.1/32": false} {
+		p := netip.MustParsePrefix(text)
+		if got := isFloating(p, []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24"), p}); got != want {
+			t.Errorf("%s: %t", p, got)
+		}
+	}
+}

@@ -52,6 +52,8 @@ func (m *Manager) floatingRole() floating.Role {
 	switch leading := m.raft.IsLeader(); {
 	case m.successor.Load() != nil: // a recovered swarm has taken over
 		return floating.Follower
+	case leading && !m.synced.Load(): // it still replays its log, with addresses that may be another host's by now
+		return floating.Leaderless
 	case leading && len(m.Managers()) == 1:
 		return floating.SoleManager
 	case leading:

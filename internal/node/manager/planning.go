@@ -72,6 +72,8 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 			return // lost leadership, or shutting down
 		}
 
+		m.synced.Store(true)
+
 		// Start the heartbeat deadlines only now: nodes cannot open a session with a manager that is behind.
 		m.dispatch.BecomeLeader()
 		go m.watchDemotions(ctx)
