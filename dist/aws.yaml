@@ -28,6 +28,11 @@ Parameters:
     Default: 0.0.0.0/0
     AllowedPattern: ([0-9]{1,3}\.){3}[0-9]{1,3}/[0-9]{1,2}
     ConstraintDescription: must be a subnet such as 198.51.100.0/24
+  OpenPorts:
+    Type: String
+    Description: Published ports that the balancer's firewall admits; "web" is 80 and 443
+    Default: all
+    AllowedValues: [all, web]
   Managers: {Type: Number, Default: 3, AllowedValues: [1, 3, 5]}
   ManagerType: {Type: String, Default: t3.medium}
   Workers: {Type: Number, Default: 3, MinValue: 0, MaxValue: 400}
@@ -50,6 +55,7 @@ Parameters:
     ConstraintDescription: must be empty, or an ID such as Z0123456789ABC
 
 Conditions:
+  OpensAllPorts: !Equals [!Ref OpenPorts, all]
   HasHostedZone: !Not [!Equals [!Ref HostedZone, ""]]
 
 Resources:
@@ -115,9 +121,21 @@ Resources:
       GroupDescription: The load balancer
       VpcId: !Ref Network
       SecurityGroupIngress:
-        - {IpProtocol: tcp, FromPort: 1, ToPort: 21, CidrIp: !Ref ClientsFrom}
-        - {IpProtocol: tcp, FromPort: 23, ToPort: 65535, CidrIp: !Ref ClientsFrom}
-        - {IpProtocol: udp, FromPort: 1, ToPort: 65535, CidrIp: !Ref ClientsFrom}
+        - {IpProtocol: tcp, FromPort: 80, ToPort: 80, CidrIp: !Ref ClientsFrom}
+        - {IpProtocol: tcp, FromPort: 443, ToPort: 443, CidrIp: !Ref ClientsFrom}
+        - {IpProtocol: udp, FromPort: 443, ToPort: 443, CidrIp: !Ref ClientsFrom}
+  PublicLowTCP:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: OpensAllPorts
+    Properties: {GroupId: !Ref Public, IpProtocol: tcp, FromPort: 1, ToPort: 21, CidrIp: !Ref ClientsFrom}
+  PublicHighTCP:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: OpensAllPorts
+    Properties: {GroupId: !Ref Public, IpProtocol: tcp, FromPort: 23, ToPort: 65535, CidrIp: !Ref ClientsFrom}
+  PublicUDP:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: OpensAllPorts
+    Properties: {GroupId: !Ref Public, IpProtocol: udp, FromPort: 1, ToPort: 65535, CidrIp: !Ref ClientsFrom}
 
   # The swarm's own ports are open only between machines, and all others only to the load balancer.
   Machines:

@@ -11,7 +11,7 @@ const template = fs.readFileSync(path.join(__dirname, "../../dist/aws.yaml"), "u
 const dir = fs.mkdtempSync(path.join(os.tmpdir(), "shoal-"));
 after(() => fs.rmSync(dir, { recursive: true }));
 
-// validate returns errors and warnings. The balancer's open ports are intended, since its listeners decide.
+// validate returns errors and warnings. The rules of OpenPorts=all are intended, since the listeners decide.
 function validate(text) {
   const file = path.join(dir, "aws.yaml");
   fs.writeFileSync(file, text);
@@ -19,7 +19,7 @@ function validate(text) {
     .validateTemplate(new TemplateFile(file))
     .diagnostics.filter((d) => d.severity !== "INFO")
     .map((d) => `${d.ruleId} ${d.entity?.logicalId}: ${d.message}`)
-    .filter((finding) => !finding.startsWith("W2508 Public:"));
+    .filter((finding) => !/^W2508 Public(LowTCP|HighTCP|UDP):/.test(finding));
 }
 
 test("the template is valid", () => assert.deepStrictEqual(validate(template), []));

@@ -12,6 +12,7 @@ import (
 
 // ingress is a rule of a security group, or the group with its rules.
 type ingress struct {
+	Group    string    `yaml:"GroupId"`
 	Protocol string    `yaml:"IpProtocol"`
 	From     int       `yaml:"FromPort"`
 	To       int       `yaml:"ToPort"`
@@ -52,7 +53,9 @@ func readSources(t *testing.T) map[string][]string {
 
 	rules := template.Resources["Machines"].Properties.Rules
 	for _, r := range template.Resources {
-		rules = append(rules, r.Properties)
+		if r.Properties.Group == "Machines" {
+			rules = append(rules, r.Properties)
+		}
 	}
 
 	sources := map[string][]string{}
