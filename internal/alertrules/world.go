@@ -15,13 +15,15 @@ import (
 // minRestDelay is the restart delay from which a task that exits with 0 counts as periodic work, not as an outage.
 const minRestDelay = time.Minute
 
-// Signals holds what a manager knows beyond the records. All maps are by node ID, and nil until it knows.
+// Signals holds what a manager knows beyond the records. Its maps are by node ID, and nil until it knows.
 type Signals struct {
 	Reports map[string]*usage.Report
 	// Voters has an entry for each manager with a vote, which is true if the manager can be reached.
 	Voters map[string]bool
 	// ClockOffsets has an entry for each node whose clock is too far off.
 	ClockOffsets map[string]time.Duration
+
+	Outside Outside
 }
 
 // World holds all that rules look at.

@@ -196,8 +196,18 @@ type memoryBackend struct {
 
 func (b *memoryBackend) Zone(string, string) dnszone.Provider { return &b.zone }
 
-func TestZoneThroughTheHelper(t *testing.T) {
-	c := NewConnector(Config{Provider: providerAWS}, Daemon{Dir: t.TempDir()})
+// Balance refuses every port.
+func (*memoryBackend) Balance(_ context.Context, ports []Port) error {
+	failed := PortErrors{}
+	for _, p := range ports {
+		failed.Add(p.Service, fmt.Errorf("port %d", p.Port))
+	}
+	return failed.OrNil()
+}
+
+// connectToMemory returns a connector whose helper is a [memoryBackend].
+func connectToMemory(t *testing.T) *Connector {
+	c := NewConnector(Config{Provider: providerAWS}, Daemon{Dir: t.TempDir(), Log: discard})
 	listener, err := net.Listen("unix", c.helper.socket)
 	if err != nil {
 		t.Fatal(err)
@@ -205,7 +215,28 @@ func TestZoneThroughTheHelper(t *testing.T) {
 
 	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: NewHandler(&memoryBackend{}, nil)}}
 	server.Start()
-	defer server.Close()
+	t.Cleanup(server.Close)
+	return c
+}
 
-	zonetest.Run(t, c.Route53()(zonetest.Zone, ""))
+func TestZoneThroughTheHelper(t *testing.T) {
+	zonetest.Run(t, connectToMemory(t).Route53()(zonetest.Zone, ""))
+}
+
+func TestProblemsByService(t *testing.T) {
+	c := connectToMemory(t)
+	expect := func(want string, ports ...Port) {
+		t.Helper()
+		c.jobs.Report("load balancer", c.send(t.Context(), &wantedState{Ports: ports}))
+		if got := fmt.Sprint(c.ProblemsByService()); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+
+	expect("map[web:port 1]", Port{Port: 1, Service: "web"}, Port{Port: 2, Service: "web"})
+	expect("map[:port 80]", Port{Port: 80, Service: cluster.EdgeOwner})
+	expect("map[]")
+
+	c.jobs.Report("cloud", errors.New("broken"))
+	expect("map[:cloud: broken]")
 }

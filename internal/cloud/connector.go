@@ -2,8 +2,11 @@ package cloud
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"maps"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -81,6 +84,29 @@ func (c *Connector) Problems() []string {
 	}
 
 	return append(c.jobs.Problems(), c.status.Load().Problems...)
+}
+
+// ProblemsByService returns why the balancer lacks a service's ports, by its name, and one of the other problems under
+// "". c may be nil.
+func (c *Connector) ProblemsByService() map[string]string {
+	if c == nil {
+		return nil
+	}
+
+	problems := map[string]string{}
+	others := slices.Clone(c.status.Load().Problems)
+	for job, err := range c.jobs.failures.Range {
+		if ports, ok := err.(PortErrors); ok {
+			maps.Copy(problems, ports)
+		} else {
+			others = append(others, fmt.Sprintf("%s: %s", job, err))
+		}
+	}
+
+	if len(others) > 0 {
+		problems[""] = slices.Min(others) // the same each time
+	}
+	return problems
 }
 
 // AddLabels adds [LabelEnding] to labels if it applies, and returns them. c may be nil.
@@ -170,7 +196,12 @@ func (c *Connector) send(ctx context.Context, state *wantedState) error {
 		return postWebhook(ctx, c.cfg.Balancer, state)
 	}
 
-	return c.helper.call(ctx, pathBalance, state.Ports, &struct{}{})
+	var failed PortErrors
+	if err := c.helper.call(ctx, pathBalance, state.Ports, &failed); err != nil {
+		return err
+	}
+
+	return failed.OrNil()
 }
 
 func (c *Connector) protect(ctx context.Context, instances []string) error {

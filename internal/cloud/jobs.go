@@ -2,6 +2,7 @@ package cloud
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -16,7 +17,7 @@ const jobTimeout = time.Minute
 type Jobs struct {
 	Log *slog.Logger
 
-	failures sync.Map // error texts by name
+	failures sync.Map // errors by name
 }
 
 // Repeat runs a job at once and then after each pause, until ctx is done.
@@ -42,15 +43,15 @@ func (j *Jobs) Repeat(ctx context.Context, name string, pause time.Duration, run
 func (j *Jobs) Report(name string, err error) {
 	if err == nil {
 		j.failures.Delete(name)
-	} else if previous, _ := j.failures.Swap(name, err.Error()); previous != err.Error() {
+	} else if previous, _ := j.failures.Swap(name, err); fmt.Sprint(previous) != err.Error() {
 		j.Log.Warn(name, "error", err)
 	}
 }
 
 // Problems returns the current errors, sorted, and each on one line.
 func (j *Jobs) Problems() (problems []string) {
-	for name, text := range j.failures.Range {
-		for line := range strings.SplitSeq(text.(string), "\n") {
+	for name, err := range j.failures.Range {
+		for line := range strings.SplitSeq(err.(error).Error(), "\n") {
 			problems = append(problems, name.(string)+": "+line)
 		}
 	}

@@ -4,9 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dnszone"
 )
 
@@ -30,6 +34,30 @@ type Status struct {
 	Problems []string
 }
 
+// PortErrors holds why the balancer lacks ports, by the name of their service. The edge's problems, and those of
+// ports that are no longer wanted, are under "".
+type PortErrors map[string]string
+
+// Add keeps the first error of each service, since a range of ports tends to fail for one reason.
+func (e PortErrors) Add(service string, err error) {
+	if service == cluster.EdgeOwner {
+		service = ""
+	}
+	if err != nil && e[service] == "" {
+		e[service] = err.Error()
+	}
+}
+
+// OrNil returns nil if e is empty.
+func (e PortErrors) OrNil() error {
+	if len(e) == 0 {
+		return nil
+	}
+	return e
+}
+
+func (e PortErrors) Error() string { return strings.Join(slices.Sorted(maps.Values(e)), "\n") }
+
 type zoneRequest struct {
 	Name    string
 	ID      string
@@ -39,7 +67,8 @@ type zoneRequest struct {
 
 // Backend does the work that the daemon asks the helper for. Its methods are called concurrently.
 type Backend interface {
-	// Balance makes the load balancer serve exactly these ports. One that fails does not hold up the others.
+	// Balance makes the load balancer serve exactly these ports. One that fails does not hold up the others, and
+	// the error is then a [PortErrors].
 	Balance(ctx context.Context, ports []Port) error
 	// Protect keeps the cloud from choosing these machines when it needs fewer. It never lifts a protection, which
 	// could be the user's own.
@@ -52,7 +81,13 @@ type Backend interface {
 func NewHandler(b Backend, status func() Status) http.Handler {
 	mux := http.NewServeMux()
 	handle(mux, pathStatus, func(context.Context, struct{}) (any, error) { return status(), nil })
-	handle(mux, pathBalance, func(ctx context.Context, ports []Port) (any, error) { return nil, b.Balance(ctx, ports) })
+	handle(mux, pathBalance, func(ctx context.Context, ports []Port) (any, error) {
+		err := b.Balance(ctx, ports)
+		if failed, ok := errors.AsType[PortErrors](err); ok {
+			return failed, nil
+		}
+		return nil, err
+	})
 	handle(mux, pathProtect, func(ctx context.Context, ids []string) (any, error) { return nil, b.Protect(ctx, ids) })
 	handle(mux, pathReadZone, func(ctx context.Context, r zoneRequest) (any, error) {
 		return b.Zone(r.Name, r.ID).Read(ctx, r.Keys)

@@ -63,8 +63,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Dial:          n.machine.Dial,
 		Clock:         n.machine.Clock,
 		Routed:        n.machine.Routed,
-		Warnings:      n.cloud.Problems,
-		Route53:       n.cloud.Route53(),
+		Cloud:         n.cloud,
 		Floating:      n.machine.Floating,
 		Probe:         n.machine.Probe,
 	}

@@ -68,13 +68,14 @@ func (f *fixture) inject(operation string, codes ...string) {
 	f.Edit(func(s *awstest.State) { s.Faults[operation] = codes })
 }
 
-// balance asks for ports such as "53/udp 80/tcp".
+// balance asks for ports such as "53/udp 80/tcp", each for a service of its own.
 func (f *fixture) balance(list string) error {
 	var ports []cloud.Port
 	for text := range strings.FieldsSeq(list) {
-		p := cloud.Port{Service: "web"}
+		var p cloud.Port
 		_, err := fmt.Sscanf(text, "%d/%s", &p.Port, &p.Protocol)
 		f.must(err)
+		p.Service = fmt.Sprint("web", p.Port)
 		ports = append(ports, p)
 	}
 
@@ -294,7 +295,7 @@ func testForeignResources(f *fixture) {
 	})
 	before := f.State()
 
-	f.wantError(f.balance("80/tcp 81/tcp 82/tcp"), "port 80 of web: it has a listener", "lacks the tag")
+	f.wantError(f.balance("80/tcp 81/tcp 82/tcp"), "port 80 of web80: it has a listener", "lacks the tag")
 	f.must(f.CheckPorts("82/TCP"))
 	f.must(f.balance(""))
 
@@ -316,7 +317,10 @@ func testLimits(f *fixture) {
 	}
 
 	f.must(f.balance(fifty))
-	f.wantError(f.balance("80/tcp "+fifty), "port 80 of web: all 50 listeners")
+	failed, _ := f.balance("80/tcp " + fifty).(cloud.PortErrors)
+	if len(failed) != 1 || !strings.Contains(failed["web80"], "all 50 listeners") {
+		f.Errorf("the 51st port: %v", failed)
+	}
 	f.must(f.CheckPorts(strings.ToUpper(fifty)))
 }
 

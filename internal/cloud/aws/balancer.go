@@ -1,6 +1,7 @@
 package aws
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -28,9 +29,7 @@ const (
 	// drainSeconds is how long a terminating machine keeps its connections. AWS's default is 300.
 	drainSeconds = "30"
 
-	// maxErrors keeps the report short if a range of ports fails.
-	maxErrors = 10
-	optOut    = "publish another port, or add the label shoal.balancer=false"
+	optOut = "publish another port, or add the label shoal.balancer=false"
 )
 
 // machinePorts belong to sshd and the swarm, and never get a listener.
@@ -54,32 +53,30 @@ func (c *Client) Balance(ctx context.Context, ports []cloud.Port) error {
 		return err
 	}
 
-	wanted, errs := planListeners(ports)
-	errs = append(errs, inv.removeListeners(ctx, wanted)...)
-	errs = append(errs, inv.removeTargetGroups(ctx, wanted)...)
+	wanted, failed := planListeners(ports)
+	failed.Add("", cmp.Or(inv.removeListeners(ctx, wanted)...))
+	failed.Add("", cmp.Or(inv.removeTargetGroups(ctx, wanted)...))
 	for _, port := range slices.Sorted(maps.Keys(wanted)) {
-		if err := inv.ensureListener(ctx, wanted[port]); err != nil {
-			errs = append(errs, fmt.Errorf("port %d of %s: %w", port, wanted[port].service, err))
+		l := wanted[port]
+		if err := inv.ensureListener(ctx, l); err != nil {
+			failed.Add(l.service, fmt.Errorf("port %d of %s: %w", port, l.service, err))
 		}
 	}
 
-	if more := len(errs) - maxErrors; more > 0 {
-		errs = append(errs[:maxErrors], fmt.Errorf("%d more ports have problems", more))
-	}
-
-	return errors.Join(errs...)
+	return failed.OrNil()
 }
 
-// planListeners returns the listeners by port, and an error for each port that cannot have one.
-func planListeners(ports []cloud.Port) (wanted map[int32]listener, errs []error) {
-	wanted = map[int32]listener{}
+// planListeners returns the listeners by port, and the errors of the ports that cannot have one.
+func planListeners(ports []cloud.Port) (map[int32]listener, cloud.PortErrors) {
+	wanted := map[int32]listener{}
+	failed := cloud.PortErrors{}
 	for _, p := range ports {
 		name := fmt.Sprint(p.Port, "/", p.Protocol)
 		switch {
 		case p.Protocol == "sctp":
-			errs = append(errs, fmt.Errorf("port %s of %s: AWS does not balance SCTP; %s", name, p.Service, optOut))
+			failed.Add(p.Service, fmt.Errorf("port %s of %s: AWS does not balance SCTP; %s", name, p.Service, optOut))
 		case slices.Contains(machinePorts, name):
-			errs = append(errs, fmt.Errorf("port %s of %s: the machines use it; %s", name, p.Service, optOut))
+			failed.Add(p.Service, fmt.Errorf("port %s of %s: the machines use it; %s", name, p.Service, optOut))
 		default:
 			l := listener{int32(p.Port), types.ProtocolEnum(strings.ToUpper(p.Protocol)), p.Service}
 			if other, ok := wanted[l.port]; ok && other.protocol != l.protocol {
@@ -90,7 +87,7 @@ func planListeners(ports []cloud.Port) (wanted map[int32]listener, errs []error)
 		}
 	}
 
-	return wanted, errs
+	return wanted, failed
 }
 
 // namePrefix starts the names of the swarm's target groups, which may have 32 characters.

@@ -34,7 +34,7 @@ var _ alert.SignalObserver = observer{}
 
 func (o observer) Signals() alertrules.Signals {
 	m := o.manager
-	s := alertrules.Signals{ClockOffsets: map[string]time.Duration{}}
+	s := alertrules.Signals{ClockOffsets: map[string]time.Duration{}, Outside: m.observeOutside()}
 	for n := range store.List[*cluster.Node](m.store.Snapshot()) {
 		if offset := o.ClockOffset(n.ID); offset != 0 {
 			s.ClockOffsets[n.ID] = offset
@@ -53,6 +53,20 @@ func (o observer) Signals() alertrules.Signals {
 	}
 
 	return s
+}
+
+// observeOutside collects the outcomes of the latest attempts. It does no I/O, since a planner waits for it.
+func (m *Manager) observeOutside() alertrules.Outside {
+	out := alertrules.Outside{Names: map[string]cluster.DNSName{}, Floating: map[string]error{}}
+	for _, name := range m.dns.DescribeNames(m.store.Snapshot()) {
+		out.Names[name.Name] = name
+	}
+	for _, addr := range m.floatingAddresses() {
+		out.Floating[addr.String()] = m.floating.Failure(addr)
+	}
+
+	out.Cloud = m.cfg.Cloud.ProblemsByService()
+	return out
 }
 
 // reachableVoters returns, for each voter, whether it responded in the latest round of usage reports.

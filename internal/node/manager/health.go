@@ -61,6 +61,7 @@ func (m *Manager) localHealth() healthReport {
 		NotBefore:   id.NotBefore(),
 		NotAfter:    id.NotAfter(),
 		Now:         time.Now(),
+		Warnings:    m.cfg.Cloud.Problems(),
 		Floating:    m.floatingProblem(),
 	}
 	r.Leader, _, _ = m.raft.Leader()
@@ -70,9 +71,6 @@ func (m *Manager) localHealth() healthReport {
 
 	if runner := m.runner.Load(); runner != nil {
 		r.Stall = runner.DescribeStall()
-	}
-	if m.cfg.Warnings != nil {
-		r.Warnings = m.cfg.Warnings()
 	}
 
 	var fs unix.Statfs_t

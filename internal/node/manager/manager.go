@@ -30,12 +30,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
+	"shoal.dev/shoal/internal/cloud"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/consensus"
 	"shoal.dev/shoal/internal/console/team"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/dispatch"
-	"shoal.dev/shoal/internal/dnszone"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/history"
 	"shoal.dev/shoal/internal/link"
@@ -81,8 +81,8 @@ type Config struct {
 	ListenForTeam func(addr string) (net.Listener, error)
 	// History keeps the resource usage of services and nodes. If nil, none is kept.
 	History *history.Store
-	// Route53 returns the provider of a hosted zone, whose ID may be "". It is nil outside AWS.
-	Route53 func(zone, hostedZoneID string) dnszone.Provider
+	// Cloud leads to Route 53, and knows the problems of the outer load balancer. It may be nil.
+	Cloud *cloud.Connector
 	// OnEvent receives a Docker event for each change of the swarm's records.
 	OnEvent func(engine.Event)
 	Log     *slog.Logger
@@ -93,8 +93,6 @@ type Config struct {
 	Clock    func() time.Time
 	// Routed returns the prefixes covered by the host's addresses and routes. It may be nil.
 	Routed func() ([]netip.Prefix, error)
-	// Warnings returns the daemon's own problems, for `swarm health`. It may be nil.
-	Warnings func() []string
 	// Floating holds the swarm's floating addresses. It may be nil.
 	Floating floating.Host
 	// Probe observes the Raft log. It may be nil.
@@ -152,7 +150,7 @@ func Open(cfg Config) (*Manager, error) {
 		superseded: make(chan struct{}),
 	}
 	m.store.SetClock(cfg.Clock)
-	m.dns = &site.Publisher{Store: m.store, Log: cfg.Log, Route53: cfg.Route53}
+	m.dns = &site.Publisher{Store: m.store, Log: cfg.Log, Route53: cfg.Cloud.Route53()}
 	m.team = m.newTeamServer()
 	m.floating = &floating.Keeper{Host: cfg.Floating, Role: m.floatingRole, Log: cfg.Log}
 
