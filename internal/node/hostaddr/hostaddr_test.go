@@ -17,14 +17,17 @@ func TestTheAdvertisedAddressIsChosenOrAskedFor(t *testing.T) {
 		{"one", []candidate{c("198.51.100.1", "eth0")}, "198.51.100.1"},
 		{"none", nil, "could not find the system's IP address"},
 		{"two of one interface", []candidate{c("198.51.100.1", "eth0"), c("198.51.100.2", "eth0")},
-			"could not choose an IP address to advertise since this system has multiple addresses on interface eth0 (198.51.100.1 and 198.51.100.2)"},
+			"could not choose an IP address to advertise since this system has multiple addresses " +
+				"on interface eth0 (198.51.100.1 and 198.51.100.2)"},
 		{"three of two", []candidate{c("198.51.100.1", "eth0"), c("198.51.100.2", "eth0"), c("203.0.113.1", "eth1")},
-			"could not choose an IP address to advertise since this system has multiple addresses on different interfaces " +
+			"could not choose an IP address to advertise since this system has multiple addresses " +
+				"on different interfaces " +
 				"(198.51.100.1 on eth0, 198.51.100.2 on eth0 and 203.0.113.1 on eth1)"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			got, err := pickOnlyCandidate(tc.found)
-			if err != nil && (err.Error() != tc.want || !errdefs.IsInvalidArgument(err)) || err == nil && got.String() != tc.want {
+			if err != nil && (err.Error() != tc.want || !errdefs.IsInvalidArgument(err)) ||
+				err == nil && got.String() != tc.want {
 				t.Errorf("%s, %v; want %s", got, err, tc.want)
 			}
 		})
