@@ -35,6 +35,29 @@ func (tl *testLab) waitFound(count int, terms ...string) {
 	})
 }
 
+// followLogs follows a search, for three minutes at most.
+func (tl *testLab) followLogs(format, term string) *bufio.Scanner {
+	ctx, cancel := context.WithTimeout(tl.t.Context(), 3*time.Minute)
+	dir, socket := filepath.Split(tl.Host(1).Socket) // the whole path may be too long for a socket
+	follow := tl.Command(ctx, 1, filepath.Join(tl.Root, "bin", "shoal"), "-H", "unix://"+socket,
+		"logs", "--swarm", "--follow", "--format", format, term)
+	follow.Dir = dir
+	tl.t.Cleanup(func() {
+		cancel()
+		_ = follow.Wait() // it was killed
+	})
+
+	pipe, err := follow.StdoutPipe()
+	if err == nil {
+		err = follow.Start()
+	}
+	if err != nil {
+		tl.t.Fatal(err)
+	}
+
+	return bufio.NewScanner(pipe)
+}
+
 // removeScripts removes services, and waits until node2 has no container left.
 func (tl *testLab) removeScripts(names ...string) {
 	tl.shoal(1, append([]string{"service", "rm"}, names...)...)
@@ -57,22 +80,8 @@ func TestLogSearch(t *testing.T) {
 	tl.runScript("private", "echo secret", "--label", "shoal.logs.keep=false")
 	tl.waitFound(6001)
 
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	follow := tl.Command(ctx, 1, filepath.Join(tl.Root, "bin", "shoal"), "-H", "unix://"+filepath.Base(tl.Host(1).Socket),
-		"logs", "--swarm", "--follow", "--format", "{{.Text}}", "/^(6000|later)$/")
-	follow.Dir = filepath.Dir(tl.Host(1).Socket) // the whole path may be too long for a socket
-	defer follow.Wait()
-	defer cancel()
-
-	pipe, err := follow.StdoutPipe()
-	if err == nil {
-		err = follow.Start()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	lines := bufio.NewScanner(pipe)
+	ctx := t.Context()
+	lines := tl.followLogs("{{.Text}}", "/^(6000|later)$/")
 	wantFollowed := func(want string) {
 		if lines.Scan(); lines.Text() != want {
 			t.Fatalf("followed %q, want %q", lines.Text(), want)
@@ -109,7 +118,11 @@ func TestLogFlood(t *testing.T) {
 	tl.runScript("quiet", "seq 1000")
 	tl.waitFound(1000, "service:quiet")
 	tl.removeScripts("quiet")
-	calm := tl.timeStarts("calm")
+	t.Log("starts on an idle node:", tl.timeStarts("calm"))
+
+	tl.runScript("spin", "timeout 60 sh -c 'while :; do :; done'")
+	t.Log("beside a task that uses one core and logs nothing:", tl.timeStarts("busy"))
+	tl.shoal(1, "service", "rm", "spin")
 
 	// Each round logs 10 MB, counting the JSON around its lines, and takes at least 0.1 s.
 	const rounds = 300
@@ -117,13 +130,13 @@ func TestLogFlood(t *testing.T) {
 	tl.runScript("flood", fmt.Sprintf(`od -v -x -w48 /dev/urandom | head -50000 >/lines; `+
 		`for i in $(seq %d); do sleep 0.1 & cat /lines; wait; done; echo finished; rm /lines`, rounds), "--log-opt", "max-size=20m")
 	tl.waitFound(5, "--tail", "5", "service:flood")
-	flooded := tl.timeStarts("flooded")
+	t.Log("beside the flood:", tl.timeStarts("flooded"))
 
 	if _, err := tl.Shoal(t.Context(), 1, "exec", "flood.1", "sh", "-c", "while [ -e /lines ]; do sleep 0.2; done"); err != nil {
 		t.Fatal(err)
 	}
 
-	t.Logf("%.0f MB/s; tasks started after %v, and during the flood after %v", 10*rounds/time.Since(began).Seconds(), calm, flooded)
+	t.Logf("the flood was %.0f MB/s", 10*rounds/time.Since(began).Seconds())
 
 	tl.waitFor(time.Minute, "the kept logs are within their limit", func(ctx context.Context) error {
 		out, err := tl.Command(ctx, 2, "du", "-sm", filepath.Join(tl.Host(2).Data, "engine/logs/v1")).Output()
@@ -140,16 +153,17 @@ func TestLogFlood(t *testing.T) {
 
 // timeStarts returns, sorted, how long each of nine services took from its creation to its first line.
 func (tl *testLab) timeStarts(prefix string) []time.Duration {
+	lines := tl.followLogs("{{json .Time}}", "service:"+prefix+"*") // polling would slow the starts
+
 	var all []time.Duration
 	for i := range 9 {
 		name := fmt.Sprint(prefix, i)
 		tl.runScript(name, "echo started")
-		tl.waitFound(1, "service:"+name)
+		lines.Scan()
+		createdAt := tl.shoal(1, "service", "inspect", "--format", "{{json .CreatedAt}}", name)
 
 		var created, started time.Time
-		err := errors.Join(
-			created.UnmarshalJSON([]byte(tl.shoal(1, "service", "inspect", "--format", "{{json .CreatedAt}}", name))),
-			started.UnmarshalJSON([]byte(tl.shoal(1, "logs", "--swarm", "--format", "{{json .Time}}", "service:"+name))))
+		err := errors.Join(created.UnmarshalJSON([]byte(createdAt)), started.UnmarshalJSON(lines.Bytes()))
 		if err != nil {
 			tl.t.Fatal(err)
 		}
