@@ -149,6 +149,9 @@ func (in *installation) prepareArchive(ctx context.Context, file io.Reader) erro
 	if err := in.installPrerequisites(ctx); err != nil {
 		return err
 	}
+	if !in.hasProgram("shoald") && !in.hasProgram("restic") {
+		_ = in.installPackages(ctx, "restic") // not every distribution has it, and a backup says so if it is missing
+	}
 	if _, err := in.run(ctx, filepath.Join(in.incoming, "bin/shoald"), "--validate"); err != nil {
 		return fmt.Errorf("version %s would not start, so it was not installed\n%w", in.request.Version, err)
 	}

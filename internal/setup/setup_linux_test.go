@@ -223,6 +223,18 @@ func TestPrerequisites(t *testing.T) {
 	m.wantVersion("1")
 }
 
+func TestOnlyTheFirstInstallationBringsRestic(t *testing.T) {
+	m := newFakeMachine(t)
+	m.write("/usr/bin/dnf", "")
+	check(t, m.install("1"))
+	check(t, os.Remove(m.path("/usr/bin/restic")))
+
+	check(t, m.install("2"))
+	if m.hasProgram("restic") {
+		t.Error("an upgrade installed what the user had removed")
+	}
+}
+
 func TestInspect(t *testing.T) {
 	m := newFakeMachine(t)
 	check(t, errors.Join(os.Remove(m.path("/usr/sbin/runc")), os.RemoveAll(m.path("/run/systemd"))))

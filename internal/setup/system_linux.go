@@ -49,14 +49,7 @@ func (m *Machine) installPrerequisites(ctx context.Context) error {
 		return nil
 	}
 
-	err := errors.New("found none of apt-get, dnf and zypper")
-	if command := m.packageManager(); command != nil {
-		if command[0] == "apt-get" {
-			_, _ = m.run(ctx, "apt-get", "update") // one broken source need not prevent the installation
-		}
-
-		_, err = m.run(ctx, append(command, missing...)...)
-	}
+	err := m.installPackages(ctx, missing...)
 	if err == nil && len(m.missingPackages()) > 0 {
 		err = errors.New("the package is installed, but its program is missing")
 	}
@@ -65,6 +58,19 @@ func (m *Machine) installPrerequisites(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+func (m *Machine) installPackages(ctx context.Context, names ...string) error {
+	command := m.packageManager()
+	if command == nil {
+		return errors.New("found none of apt-get, dnf and zypper")
+	}
+	if command[0] == "apt-get" {
+		_, _ = m.run(ctx, "apt-get", "update") // one broken source need not prevent the installation
+	}
+
+	_, err := m.run(ctx, append(command, names...)...)
+	return err
 }
 
 // grantAccess creates the socket's group and adds the user who called sudo.
