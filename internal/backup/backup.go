@@ -149,7 +149,7 @@ func SaveSwarm(ctx context.Context, access cluster.BackupAccess, swarmID string,
 		return "", err
 	}
 
-	id, err := r.snapshot(ctx, command{
+	id, err := r.writeSnapshot(ctx, command{
 		args:     []string{"--host=" + swarmID, "--stdin", "--stdin-filename=" + swarmFileName},
 		stdin:    bytes.NewReader(records),
 		lockWait: time.Minute,

@@ -104,10 +104,16 @@ func openFolder(t *testing.T) *Repository {
 	return mustOpen(t, accessTo(dir, ""))
 }
 
+func ago(days float64) time.Time {
+	return time.Date(2020, 6, 30, 12, 0, 0, 0, time.UTC).Add(-time.Duration(days*24) * time.Hour)
+}
+
+// save makes a backup whose settings are daysAgo.
 func save(t *testing.T, r *Repository, dir, volumeID string, daysAgo float64, confirmed bool) string {
 	t.Helper()
-	at := time.Date(2020, 6, 30, 12, 0, 0, 0, time.UTC).Add(-time.Duration(daysAgo*24) * time.Hour)
-	id, err := r.Save(t.Context(), dir, cluster.Backup{At: at, Volume: "db", VolumeID: volumeID, Epoch: 3}, confirmed)
+	b := cluster.Backup{Volume: "db", VolumeID: volumeID, Epoch: 3}
+	b.At, b.Unconfirmed = ago(daysAgo), !confirmed
+	id, err := r.Save(t.Context(), dir, b, daysAgo)
 	must(t, err)
 	return id[:8]
 }
@@ -145,12 +151,23 @@ func TestPruneTouchesOnlyItsOwnSeries(t *testing.T) {
 
 	must(t, r.Prune(t.Context(), "v", cluster.Retention{}))
 	must(t, r.Prune(t.Context(), "v", cluster.Retention{Days: 2}))
+	must(t, r.settleReceipts(t.Context(), "v"))
 	left, err := r.List(t.Context())
 	must(t, err)
 
-	same := func(b cluster.Backup, id string) bool { return b.ID[:8] == id && b.Volume == "db" && b.Epoch == 3 }
+	same := func(b cluster.Backup, id string) bool {
+		return b.ID[:8] == id && b.Volume == "db" && b.Epoch == 3 && !b.Incomplete && b.Unconfirmed == (id == want[4])
+	}
 	if !slices.EqualFunc(left, want, same) {
 		t.Errorf("left %+v, want %v", left, want)
+	}
+	if n := shell(t, r.access.Address, "ls snapshots | wc -l"); n != "14" {
+		t.Errorf("7 backups take %s snapshots", n)
+	}
+
+	var settings float64
+	if err := r.ReadSettings(t.Context(), left[3].ID, &settings); settings != 10.25 {
+		t.Errorf("got the settings %v, %v", settings, err)
 	}
 }
 
@@ -171,7 +188,7 @@ func TestFaultsOfAPlace(t *testing.T) {
 	wantError(t, r.ReadBack(ctx, id), "restic: ")
 
 	shell(t, r.access.Address, "rm -rf ./*") // as if unmounted
-	_, err = r.Save(ctx, sampleTree(t), cluster.Backup{VolumeID: "v"}, true)
+	_, err = r.Save(ctx, sampleTree(t), cluster.Backup{VolumeID: "v"}, nil)
 	wantError(t, err, "must be mounted")
 	_, err = SaveSwarm(ctx, r.access, "swarm", []byte("records"))
 	wantError(t, err, "cannot open")
@@ -181,18 +198,46 @@ func TestFaultsOfAPlace(t *testing.T) {
 	}
 }
 
-func TestAnIncompleteBackupIsMarked(t *testing.T) {
+func TestAnIncompleteBackupDisplacesNoWholeOne(t *testing.T) {
 	r, dir := openFolder(t), sampleTree(t)
+	save(t, r, dir, "v", 10, true)
+
 	root, err := os.OpenRoot(dir)
 	must(t, err)
 	defer root.Close()
 	must(t, root.MkdirAll(strings.Repeat(strings.Repeat("d", 250)+"/", 18), 0o700)) // too long a path, even for root
 
-	if _, err := r.Save(t.Context(), dir, cluster.Backup{VolumeID: "v"}, true); !errors.Is(err, errIncomplete) {
-		t.Errorf("got %v", err)
-	}
-	if all, err := r.List(t.Context()); len(all) != 1 || !all[0].Incomplete {
+	// Save writes nothing after this error, so it leaves what a crash would.
+	_, err = r.Save(t.Context(), dir, cluster.Backup{VolumeID: "v", At: ago(0)}, nil)
+	wantError(t, err, errIncomplete.Error())
+
+	must(t, r.Prune(t.Context(), "v", cluster.Retention{Days: 1}))
+	if all, err := r.List(t.Context()); len(all) != 2 || all[0].Incomplete || !all[1].Incomplete {
 		t.Errorf("got %+v, %v", all, err)
+	}
+}
+
+func TestOnlyABackupThatAsksForAReceiptNeedsOne(t *testing.T) {
+	for tags, want := range map[string]bool{"shoal id=v": false, "shoal": true, "shoal id=v needs-receipt": true} {
+		if got := (snapshot{Tags: strings.Fields(tags)}).asBackup(false).Incomplete; got != want {
+			t.Errorf("%s is incomplete: %v", tags, got)
+		}
+	}
+}
+
+func TestMessagesOfLaterVersions(t *testing.T) {
+	for stderr, want := range map[string]string{
+		"Stat(<config/>) returned error, retrying after 1s: gone":         "gave up: cannot open the repository: gone",
+		`{"message":"Fatal: unable to open config file: gone\nIs there"}`: "cannot open the repository: gone",
+		`{"error":{"message":"read /a: I/O error"},"item":"/a"}`:          "restic: read /a: I/O error",
+		`{"error":{"Op":"read","Err":5},"item":"/a"}`:                     "restic: /a",
+	} {
+		got := ""
+		text := readMessages(strings.NewReader(stderr), func() { got = "gave up: " })
+		got += explain(1, text).Error()
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }
 

@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"bufio"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -29,6 +31,8 @@ const (
 	maxOutputBytes = 64 << 20
 	maxStderrBytes = 16 << 10
 	backgroundNice = 10
+
+	noConfigPrefix = "unable to open config file: "
 )
 
 // ErrLocked means that another node is using the repository.
@@ -140,9 +144,38 @@ func execute(cmd *exec.Cmd, background bool) (string, error) {
 		_ = unix.Setpriority(unix.PRIO_PGRP, cmd.Process.Pid, backgroundNice)
 	}
 
-	stderr := &Tail{Limit: maxStderrBytes}
-	_, _ = io.Copy(stderr, pipe) // until restic ends, which gives its ssh a pipe of its own
-	return stderr.String(), cmd.Wait()
+	// This lasts until restic ends, which gives its ssh a pipe of its own.
+	stderr := readMessages(pipe, func() { _ = cmd.Cancel() })
+	return stderr, cmd.Wait()
+}
+
+// readMessages returns the end of restic's standard error as plain text. It calls giveUp if the repository does not
+// open: restic 0.18 would try for 15 minutes, even with a wrong key or a bucket that is yet to be created.
+func readMessages(stderr io.Reader, giveUp func()) string {
+	text := &Tail{Limit: maxStderrBytes}
+	for lines := bufio.NewScanner(stderr); lines.Scan(); {
+		line := plainMessage(lines.Text())
+		if rest, ok := strings.CutPrefix(line, "Stat(<config/>) returned error, retrying"); ok {
+			_, cause, _ := strings.Cut(rest, ": ")
+			line = noConfigPrefix + cause
+			giveUp()
+		}
+
+		fmt.Fprintln(text, line)
+	}
+
+	_, _ = io.Copy(text, stderr) // after an overlong line
+	return text.String()
+}
+
+// plainMessage returns the text of a line that restic may have written as JSON.
+func plainMessage(line string) string {
+	var m struct {
+		Message, Item string
+		Error         struct{ Message string }
+	}
+	_ = json.Unmarshal([]byte(line), &m) // other lines stay as they are
+	return cmp.Or(m.Message, m.Error.Message, m.Item, line)
 }
 
 // explain turns a failure of restic into an error. Before version 0.17, only its text tells most causes apart.
@@ -157,8 +190,8 @@ func explain(exitCode int, stderr string) error {
 		return errWrongPassword
 	case says("HOST IDENTIFICATION HAS CHANGED"), says("Host key verification failed"):
 		return errors.New("the server has another host key; to trust it: shoal backup update --new-host-key PLACE")
-	case says("unable to open config file"):
-		_, cause, _ := strings.Cut(stderr, "unable to open config file: ")
+	case says(noConfigPrefix):
+		_, cause, _ := strings.Cut(stderr, noConfigPrefix)
 		cause, _, _ = strings.Cut(cause, "\n")
 		return fmt.Errorf("%w: %s", errNoRepository, cause)
 	}
@@ -169,7 +202,8 @@ func explain(exitCode int, stderr string) error {
 // summarize returns the first lines of restic's messages, which have the cause, as one.
 func summarize(stderr string) string {
 	lines := strings.FieldsFunc(stderr, func(r rune) bool { return r == '\n' || r == '\r' })
-	return strings.ReplaceAll(strings.Join(lines[:min(len(lines), 3)], "; "), "Fatal: ", "")
+	noise := regexp.MustCompile(`(Fatal|create repository at \S+ failed|unable to open repository at \S+): `)
+	return noise.ReplaceAllString(strings.Join(lines[:min(len(lines), 3)], "; "), "")
 }
 
 // Tail is a writer that keeps the last Limit bytes. It is safe for concurrent use.

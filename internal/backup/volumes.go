@@ -9,7 +9,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -33,54 +32,53 @@ const (
 	pruneGrace = 5 * time.Second
 )
 
-// Save backs up dir as b, and returns the backup's ID. A node that cannot confirm that it is still the volume's home
-// writes to a series of its own, which displaces none of the true home's backups.
-func (r *Repository) Save(ctx context.Context, dir string, b cluster.Backup, confirmed bool) (string, error) {
+// Save backs up dir as b, and returns the backup's ID. settings is kept as JSON for [Repository.ReadSettings]. An
+// unconfirmed backup goes to a series of its own, so that it displaces none of the true home's.
+func (r *Repository) Save(ctx context.Context, dir string, b cluster.Backup, settings any) (id string, err error) {
 	series := b.VolumeID
-	if !confirmed {
-		series += "-unconfirmed"
+	if b.Unconfirmed {
+		series += unconfirmedSuffix
 	}
 
-	tags := fmt.Sprintf("shoal,volume=%s,slot=%s,epoch=%d,size=%d", b.Volume, b.Slot, b.Epoch, b.Size)
-	id, err := r.snapshot(ctx, command{
-		args: []string{
-			"--host=" + series, "--tag=" + tags + ",id=" + b.VolumeID,
-			"--time=" + b.At.UTC().Format(time.DateTime+".000"), filepath.Base(dir),
-		},
+	tags := fmt.Sprintf("%s,%s,id=%s,volume=%s,slot=%s,epoch=%d,size=%d",
+		tagBackup, tagNeedsReceipt, b.VolumeID, b.Volume, b.Slot, b.Epoch, b.Size)
+	b.ID, err = r.writeSnapshot(ctx, command{
+		args:       []string{"--host=" + series, "--tag=" + tags, timeOption(b.At), filepath.Base(dir)},
 		dir:        filepath.Dir(dir),
 		lockWait:   lockWait,
 		background: true,
 	})
 
 	switch {
-	case errors.Is(err, errIncomplete) && id != "": // better than nothing, but it must not pass for a whole one
-		err = errors.Join(err, r.run(ctx, command{args: []string{"tag", "--set=" + tags, id}, lockWait: lockWait}))
 	case errors.Is(err, errNoRepository) && path.IsAbs(r.access.Address):
-		err = fmt.Errorf("%w; the folder must be mounted on every node", err)
+		return "", fmt.Errorf("%w; the folder must be mounted on every node", err)
+	case err != nil:
+		return "", err
 	}
 
-	return id, err
+	return b.ID, r.writeReceipt(ctx, b, settings)
 }
 
-// snapshot runs `restic backup`, and returns the ID of the snapshot if one was written.
-func (r *Repository) snapshot(ctx context.Context, c command) (string, error) {
+func timeOption(t time.Time) string { return "--time=" + t.UTC().Format(time.DateTime+".000") }
+
+// writeSnapshot runs `restic backup`, and returns the snapshot's ID.
+func (r *Repository) writeSnapshot(ctx context.Context, c command) (string, error) {
 	out := &Tail{Limit: maxStderrBytes}
 	c.args, c.stdout = append([]string{"backup", "--json"}, c.args...), out
-	err := r.run(ctx, c)
+	if err := r.run(ctx, c); err != nil {
+		return "", err
+	}
 
 	for line := range strings.Lines(out.String()) {
 		var summary struct {
 			ID string `json:"snapshot_id"`
 		}
 		if json.Unmarshal([]byte(line), &summary) == nil && summary.ID != "" {
-			return summary.ID, err
+			return summary.ID, nil
 		}
 	}
 
-	if err == nil {
-		err = errors.New("restic has reported no snapshot")
-	}
-	return "", err
+	return "", errors.New("restic has reported no snapshot")
 }
 
 // query decodes the output of a command.
@@ -97,38 +95,8 @@ func (r *Repository) query(ctx context.Context, into any, args ...string) error 
 
 // List returns the backups of all volumes, the oldest first.
 func (r *Repository) List(ctx context.Context) ([]cluster.Backup, error) {
-	var snapshots []struct {
-		ID   string
-		Time time.Time
-		Tags []string
-	}
-	if err := r.query(ctx, &snapshots, "snapshots", "--no-lock", "--tag=shoal"); err != nil {
-		return nil, err
-	}
-
-	all := []cluster.Backup{}
-	for _, s := range snapshots {
-		tags := map[string]string{}
-		for _, tag := range s.Tags {
-			name, value, _ := strings.Cut(tag, "=")
-			tags[name] = value
-		}
-
-		b := cluster.Backup{
-			ID:         s.ID,
-			At:         s.Time,
-			Volume:     tags["volume"],
-			VolumeID:   tags["id"],
-			Slot:       tags["slot"],
-			Incomplete: tags["id"] == "",
-		}
-		b.Epoch, _ = strconv.ParseUint(tags["epoch"], 10, 64) // 0 stands for unknown
-		b.Size, _ = strconv.ParseInt(tags["size"], 10, 64)
-		all = append(all, b)
-	}
-
-	slices.SortStableFunc(all, func(a, b cluster.Backup) int { return a.At.Compare(b.At) })
-	return all, nil
+	c, err := r.readCatalog(ctx, "--tag="+tagBackup, "--tag="+tagReceipt)
+	return c.backups, err
 }
 
 // ErrNoRoom means that a backup is larger than [RestoreOptions.Room].
@@ -190,8 +158,13 @@ func (r *Repository) Prune(ctx context.Context, volumeID string, keep cluster.Re
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(pruneGrace, cancel) })()
 
+	if err := r.settleReceipts(graceful, volumeID); err != nil {
+		return err
+	}
+
 	return r.run(graceful, command{background: true, args: []string{
-		"forget", "--prune", "--tag=shoal,id=" + volumeID, "--group-by=host", "--keep-within=" + keepAllWithin,
+		"forget", "--prune", "--tag=" + tagBackup + ",id=" + volumeID, "--group-by=host",
+		"--keep-within=" + keepAllWithin,
 		"--keep-hourly=" + strconv.Itoa(keep.Hours),
 		"--keep-daily=" + strconv.Itoa(keep.Days),
 		"--keep-weekly=" + strconv.Itoa(keep.Weeks),

@@ -100,8 +100,10 @@ type Backup struct {
 	// Slot is the volume's first user at the time, as SERVICE.SLOT, if it had any.
 	Slot string
 	Size int64
-	// Incomplete means that some files could not be read. Such a backup has no VolumeID.
+	// Incomplete means that files may be missing: some could not be read, or the node did not get to the end.
 	Incomplete bool
+	// Unconfirmed means that no manager confirmed that the node was still the volume's home.
+	Unconfirmed bool
 }
 
 // BackupRef names a backup.

@@ -31,7 +31,8 @@ const (
 
 // Repository is an opened backup place; see [backup.Repository].
 type Repository interface {
-	Save(ctx context.Context, dir string, b cluster.Backup, confirmed bool) (id string, err error)
+	Save(ctx context.Context, dir string, b cluster.Backup, settings any) (id string, err error)
+	ReadSettings(ctx context.Context, id string, into any) error
 	Restore(ctx context.Context, id, dir string, o backup.RestoreOptions) error
 	ReadBack(ctx context.Context, id string) error
 	Prune(ctx context.Context, volumeID string, keep cluster.Retention) error
@@ -170,13 +171,18 @@ func (r *role) save(forTest bool) (made madeBackup, err error) {
 	}
 
 	err = r.withRepository(r.cacheDir(), func(ctx context.Context, repo Repository) error {
-		if err := r.runBefore(ctx); err != nil {
+		local, err := r.data()
+		if err != nil {
+			return err
+		}
+		if err := r.runBefore(ctx, local); err != nil {
 			return err
 		}
 
 		return r.readData(ctx, func(dir string, v tree.Version) (err error) {
 			made.At, made.Size = v.At, v.Size
-			made.ID, err = repo.Save(ctx, dir, made.Backup, r.confirmHome(ctx) == nil)
+			made.Unconfirmed = r.confirmHome(ctx) != nil
+			made.ID, err = repo.Save(ctx, dir, made.Backup, local.Settings)
 			if err == nil && forTest && !r.Settings.Backup.Live {
 				made.manifest, err = backup.NewManifest(ctx, dir)
 			}

@@ -16,7 +16,9 @@ import (
 
 	"shoal.dev/shoal/internal/backup"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/volume"
 )
 
 // testPlace keeps numbered backups of node a as plain directories. It also plays the commands before them.
@@ -28,6 +30,7 @@ type testPlace struct {
 	saved, unconfirmed, pruned, readBack atomic.Int32
 	down, rotten, noRoom, hanging        atomic.Bool
 	exitCode                             atomic.Int32
+	settings                             atomic.Value // of the latest backup
 }
 
 func newPlace(t *testing.T) *testPlace {
@@ -45,14 +48,20 @@ func newPlace(t *testing.T) *testPlace {
 	return p
 }
 
-func (p *testPlace) Save(_ context.Context, dir string, _ cluster.Backup, confirmed bool) (string, error) {
-	if !confirmed {
+func (p *testPlace) Save(_ context.Context, dir string, b cluster.Backup, settings any) (string, error) {
+	p.settings.Store(settings)
+	if b.Unconfirmed {
 		p.unconfirmed.Add(1)
 	}
 
 	p.a.write("db", "written meanwhile")
 	id := fmt.Sprint(p.saved.Add(1))
 	return id, exec.Command("cp", "-aT", dir, p.dir+"/"+id).Run()
+}
+
+func (p *testPlace) ReadSettings(_ context.Context, _ string, into any) error {
+	*into.(*volume.Settings) = p.settings.Load().(volume.Settings)
+	return nil
 }
 
 func (p *testPlace) Restore(_ context.Context, id, dir string, _ backup.RestoreOptions) error {
@@ -181,26 +190,57 @@ func TestNoBackupWithoutItsDump(t *testing.T) {
 	p.wantBackup(p.backUp(cluster.BackupSettings{Before: "dump", BeforeIn: "pg"}), "dump of pg")
 }
 
+func (p *testPlace) beginRestore(to, id string) {
+	p.update(func(v *cluster.Volume) {
+		v.Settings.Backup = cluster.BackupSettings{}
+		v.Moving = &cluster.VolumeMove{ID: id, To: to, Source: cluster.SourceBackup, Step: cluster.StepCopying}
+		v.Moving.Backup = cluster.BackupRef{Place: "offsite", ID: id}
+	})
+}
+
 func TestRestoreKeepsThePresentData(t *testing.T) {
 	p := newPlace(t)
 	made := p.backUp(cluster.BackupSettings{})
-	begin := func(id string) {
-		p.update(func(v *cluster.Volume) {
-			v.Settings.Backup = cluster.BackupSettings{}
-			v.Moving = &cluster.VolumeMove{ID: id, To: "a", Source: cluster.SourceBackup, Step: cluster.StepCopying}
-			v.Moving.Backup = cluster.BackupRef{Place: "offsite", ID: id}
-		})
-	}
 
-	begin("missing")
+	p.beginRestore("a", "missing")
 	p.a.waitReport("the restore fails", func(r report) bool { return r.MoveErr != "" && r.Done == "" })
 	p.a.wantContent("db", "written meanwhile")
 
-	begin(made.ID)
+	p.beginRestore("a", made.ID)
 	p.lastStep(p.a)
 	p.commit(p.a)
 	p.a.wantContent("db", "1")
 	p.a.wantContent("db@1", "written meanwhile")
+}
+
+func TestRestoreOnAnotherNodeBringsTheSettings(t *testing.T) {
+	p := newPlace(t)
+	made := p.backUp(cluster.BackupSettings{})
+	p.a.stop()
+	p.b.stop()
+	p.b.cfg.OpenRepository = p.a.cfg.OpenRepository
+	p.b.start()
+
+	p.beginRestore("b", made.ID)
+	p.lastStep(p.b)
+	p.commit(p.b)
+	if local, err := p.b.store.Describe("db"); local.Labels["from"] != "a" {
+		t.Errorf("got %+v, %v", local, err)
+	}
+}
+
+func TestATaskThatDoesNotFollowItsDataIsDumped(t *testing.T) {
+	p := newPlace(t)
+	must(t, p.a.run("pg", "db"))
+	p.change(func() { p.a.cut = true })
+
+	v := p.a.keeper.assignments()["db"]
+	v.InUse, v.Settings.Backup = false, cluster.BackupSettings{Place: "offsite", Before: "dump"}
+	p.a.keeper.Assign([]protocol.Volume{v})
+
+	var state cluster.BackupState
+	p.a.waitReport("it is saved", func(r report) bool { state = r.Backup; return state.ID != "" })
+	p.wantBackup(state, "dump of pg")
 }
 
 func TestABackupThatIsSlowToEndCostsNoLease(t *testing.T) {

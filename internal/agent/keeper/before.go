@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/backup"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/volume"
 )
 
 const (
@@ -24,16 +25,16 @@ const (
 	beforeErrorBytes = 200
 )
 
-// runBefore runs the command that prepares a backup, if there is one and a service still has the volume.
-func (r *role) runBefore(ctx context.Context) error {
-	if r.Settings.Backup.Before == "" || !r.InUse {
+// runBefore runs the command that prepares a backup, if there is one and anything still uses the volume.
+func (r *role) runBefore(ctx context.Context, local volume.Info) error {
+	if r.Settings.Backup.Before == "" || !r.InUse && r.findRunning(local, false) == "" {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeoutCause(ctx, beforeTimeout, fmt.Errorf("it took more than %s", beforeTimeout))
 	defer cancel()
 
-	id, err := r.findBeforeContainer(ctx)
+	id, err := r.findBeforeContainer(ctx, local)
 	if err == nil {
 		err = r.execBefore(ctx, id)
 	}
@@ -44,12 +45,7 @@ func (r *role) runBefore(ctx context.Context) error {
 	return nil
 }
 
-func (r *role) findBeforeContainer(ctx context.Context) (string, error) {
-	local, err := r.data()
-	if err != nil {
-		return "", err
-	}
-
+func (r *role) findBeforeContainer(ctx context.Context, local volume.Info) (string, error) {
 	wanted, byService := r.Settings.Backup.BeforeIn, map[string]string{}
 	for _, id := range local.Users {
 		c, err := r.keeper.cfg.Engine.Inspect(ctx, id)

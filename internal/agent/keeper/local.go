@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/tree"
+	"shoal.dev/shoal/internal/engine/volume"
 )
 
 // readData calls read with the home's data for a backup. Unless that is live, it is a copy of one moment, which is made
@@ -102,12 +103,6 @@ func (r *role) pullLocally(ctx context.Context, src tree.Source) (tree.Pass, err
 
 // restoreCopy fills the locked copy from a backup. A copy of the home's data stays until that has succeeded.
 func (r *role) restoreCopy() error {
-	if local, err := r.data(); err == nil {
-		if err := r.saveSettings(local.Settings); err != nil {
-			return err
-		}
-	}
-
 	repo, err := r.openRepository(r.Moving.Backup.Place, "")
 	if err != nil {
 		return err
@@ -117,9 +112,28 @@ func (r *role) restoreCopy() error {
 	ctx, cancel := context.WithTimeout(r.ctx, restoreTimeout)
 	defer cancel()
 
+	if err := r.restoreSettings(ctx, repo); err != nil {
+		return err
+	}
+
 	return r.withRestored(ctx, repo, r.Moving.Backup.ID, func(restored string) error {
 		// Without an epoch, it never passes for a copy of the home's data.
 		version := r.finalVersion(tree.Version{})
 		return r.copy.Replace(version, func(dir string) error { return durable.Rename(restored, dir) })
 	})
+}
+
+// restoreSettings notes the labels and the quota for a restored volume: the present ones, or else the backup's.
+func (r *role) restoreSettings(ctx context.Context, repo Repository) error {
+	if local, err := r.data(); err == nil {
+		return r.saveSettings(local.Settings)
+	}
+
+	var saved volume.Settings
+	if err := repo.ReadSettings(ctx, r.Moving.Backup.ID, &saved); err != nil { // the data matters more
+		r.log.Warn("cannot read the labels and the size limit of a backup", "error", err)
+		return nil
+	}
+
+	return r.saveSettings(saved)
 }

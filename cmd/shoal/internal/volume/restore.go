@@ -83,7 +83,7 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 	fmt.Fprintf(dockerCLI.Out(), "Backup %.8s has %s as of %s (%s).\n",
 		b.ID, daemon.Printable(b.Volume), b.At.Local().Format(time.DateTime), formatAge(b.At, time.Now()))
 	if b.Incomplete {
-		fmt.Fprintln(dockerCLI.Err(), "WARNING: it lacks files that could not be read")
+		fmt.Fprintln(dockerCLI.Err(), "WARNING: it is incomplete, so files may be missing")
 	}
 	if v.Settings.Backup.Place == "" {
 		fmt.Fprintln(dockerCLI.Err(), "New backups need the label shoal.backup, or shoal volume update --backup.")
@@ -166,7 +166,9 @@ func latestBackups(
 	latest := map[string]cluster.Backup{}
 	for _, b := range all {
 		fits := b.Volume == v.Name && !b.Incomplete && (end.IsZero() || b.At.Before(end))
-		if fits && b.Epoch >= latest[b.VolumeID].Epoch { // a home that was cut off goes on backing up old data
+
+		// A home that was cut off goes on backing up old data. But epochs also go back when the swarm is restored.
+		if fits && (!b.Unconfirmed || b.Epoch >= latest[b.VolumeID].Epoch) {
 			latest[b.VolumeID] = b
 		}
 	}

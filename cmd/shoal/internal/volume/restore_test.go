@@ -12,6 +12,7 @@ func TestWhichBackupIsRestored(t *testing.T) {
 	made := func(id, volumeID string, epoch uint64, day, hour int) cluster.Backup {
 		b := cluster.Backup{ID: id, Volume: "db", VolumeID: volumeID}
 		b.At, b.Epoch, b.Incomplete = time.Date(2026, 12, day, hour, 0, 0, 5, zone), epoch, volumeID == ""
+		b.Unconfirmed = id == "cut off"
 		return b
 	}
 	all := []cluster.Backup{
@@ -22,6 +23,7 @@ func TestWhichBackupIsRestored(t *testing.T) {
 		made("incomplete", "", 2, 19, 1),
 		made("replica", "sibling", 1, 19, 2),
 		made("d", "of another swarm", 1, 20, 0),
+		made("e", "own", 1, 21, 0), // after swarm restore
 	}
 	known := []cluster.VolumeStatus{{ID: "own", Name: "db"}, {ID: "sibling", Name: "db"}}
 
@@ -33,7 +35,8 @@ func TestWhichBackupIsRestored(t *testing.T) {
 		"2026-12-17t21:00z":   "b",
 		"2026-12-17":          "b",
 		"2026-12-19":          "c",
-		"":                    "cd",
+		"2026-12-20":          "cd",
+		"":                    "de",
 	} {
 		end, err := parseEnd(at, zone)
 		got := ""
