@@ -126,6 +126,9 @@ type VolumeReport struct {
 	// or not be mounted.
 	Missing  bool `json:",omitempty"`
 	Vanished bool `json:",omitempty"`
+	// LaterOn is the ID of a node that became the home in an epoch after the record's, as happens when the swarm is
+	// restored from an older backup. It is only shown to users.
+	LaterOn string `json:",omitempty"`
 	// External means that the home's volume was created with options, as for NFS, so the data is not the node's.
 	External bool `json:",omitempty"`
 	// Lease is [Volume.Lease] once the home enforces it on every container.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/store"
 )
 
 func TestBackupRequests(t *testing.T) {
@@ -60,4 +61,31 @@ func TestBackupRequests(t *testing.T) {
 	expect(c.RemoveBackupPlace(ctx, "off"), "being restored")
 	expect(restore("a:data", "a", false), "")
 	expect(restore("a:data", "a", false), "already moving")
+}
+
+func TestAnAdoptedVolumeKeepsItsBackups(t *testing.T) {
+	c, s := newVolumeControl(t)
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
+		again := &cluster.Node{Level: cluster.Level}
+		again.ID, again.Description.Hostname = "again", "dead"
+		tx.Write(store.Create(again))
+
+		v := &cluster.Volume{ID: "v4", Name: "files", Home: "dead"}
+		v.Settings.Backup.Place = "off"
+		v.Reports = map[string]cluster.VolumeReport{"dead": {LaterOn: "b"}}
+		tx.Write(store.Create(v))
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for node, want := range map[string]string{"again": "off", "b": "off", "c": ""} {
+		if err := c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "files", Node: node}); err != nil {
+			t.Fatal(err)
+		}
+		if v, _ := s.Snapshot().VolumeAt(node, "files"); v.Settings.Backup.Place != want {
+			t.Errorf("on %s it is backed up to %q, want %q", node, v.Settings.Backup.Place, want)
+		}
+	}
 }

@@ -283,14 +283,19 @@ func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, r
 			restore.To, restore.Since = n.ID, m.Store.Now()
 		}
 
-		tx.Write(store.Create(&cluster.Volume{
+		v := &cluster.Volume{
 			ID:     id,
 			Name:   req.Volume,
 			Home:   n.ID,
 			Epoch:  1,
 			UsedAt: m.Store.Now(),
 			Moving: restore,
-		}))
+		}
+		if old := homes.Predecessor(tx.Snapshot, n, v.Name); old != nil { // its copies and backups must go on
+			v.Settings, v.Declared = old.Settings, old.Declared
+		}
+
+		tx.Write(store.Create(v))
 		return nil
 	})
 }

@@ -44,3 +44,35 @@ func describeLackOfBackups(snap *store.Snapshot, v *cluster.Volume, now time.Tim
 
 	return ""
 }
+
+// laterHome returns the node that is said to have data of an epoch after the record's, or "". A node that has such
+// data knows better than one that has given it away.
+func laterHome(v *cluster.Volume) string {
+	for _, node := range v.Nodes() {
+		if v.Reports[node].LaterOn == node {
+			return node
+		}
+	}
+	return v.Reports[v.Home].LaterOn
+}
+
+func describeLaterHome(snap *store.Snapshot, v *cluster.Volume) string {
+	node := "NODE" // it has joined since
+	if _, member := store.Get[*cluster.Node](snap, laterHome(v)); member {
+		node = Hostname(snap, laterHome(v))
+	}
+
+	return fmt.Sprintf("has moved since the swarm's records were saved. Scale its services to 0, then: "+
+		"shoal volume adopt %s %s && shoal volume forget %s", node, v.Name, v.ID)
+}
+
+// Predecessor returns the record that has lost track of the named volume on a node, or nil. Either it is older than
+// the data's move there, or the machine has become a new node.
+func Predecessor(snap *store.Snapshot, n *cluster.Node, name string) *cluster.Volume {
+	for v := range snap.VolumesByName(name) {
+		if laterHome(v) == n.ID || !IsUp(snap, v.Home) && Hostname(snap, v.Home) == n.Description.Hostname {
+			return v
+		}
+	}
+	return nil
+}

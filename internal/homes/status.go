@@ -112,6 +112,8 @@ func Problems(snap *store.Snapshot, v *cluster.Volume, now time.Time) []cluster.
 
 	switch {
 	case !HoldsData(v):
+	case laterHome(v) != "":
+		add(cluster.VolumeLost, describeLaterHome(snap, v))
 	case !IsLost(snap, v):
 		add(cluster.VolumeStuck, describeStuck(snap, v))
 		add(cluster.VolumeUncopied, cmp.Or(describeLackOfCopies(snap, v, now), describeFutileLease(snap, v)))

@@ -41,7 +41,11 @@ func (r *role) retireOldData() error {
 		}
 	}
 
-	if err := r.updateNotes(func(n *notes) bool { n.Left = local.Epoch; return true }); err != nil {
+	err = r.updateNotes(func(n *notes) bool {
+		n.Left, n.LeftFor = local.Epoch, r.Home
+		return true
+	})
+	if err != nil {
 		return err
 	}
 

@@ -33,6 +33,8 @@ type notes struct {
 	// Held is the last epoch in which the node was the home, and Left the last whose data it has put aside.
 	Held uint64 `json:",omitempty"`
 	Left uint64 `json:",omitempty"`
+	// LeftFor is the node that was the home when the data was put aside.
+	LeftFor string `json:",omitempty"`
 	// Settings are those of the home's volume.
 	volume.Settings
 }

@@ -40,6 +40,7 @@ func (r *role) reconcile() error {
 		local, err = r.claimData()
 	}
 
+	r.reportLaterHome(err)
 	missing := errors.Is(err, errMissing)
 	if err != nil && !missing {
 		return err
@@ -132,8 +133,7 @@ func (r *role) findData(stamp volume.Stamp) (volume.Info, error) {
 	case err != nil:
 		return volume.Info{}, err
 	case n.Left >= r.Epoch:
-		return volume.Info{}, fmt.Errorf(`its data has moved to another node since the swarm's backup was made: `+
-			`run "shoal volume forget %s", then "shoal volume adopt" with that node`, r.Name)
+		return volume.Info{}, errMovedOn
 	case n.Held == r.Epoch:
 		return volume.Info{}, errMissing
 	case hadData: // a removal would have left the notes

@@ -73,6 +73,9 @@ func (r *role) checkNameFree() error {
 	if other.Name == "" || r.isHome() {
 		return nil
 	}
+	if r.hasLaterData() {
+		return errors.New("the target has later data than the swarm's records know of: see shoal volume adopt --help")
+	}
 	if name := r.findRunning(other, false); name != "" {
 		return fmt.Errorf("the target has another volume %s, which container %s uses", r.Name, name)
 	}
@@ -118,6 +121,9 @@ func (r *role) tryStep() (err error) {
 	done := cluster.StepCopying
 	if r.hasFinalCopy() {
 		done = cluster.StepLast
+		if err := r.forgetLaterEpochs(); err != nil {
+			return err
+		}
 	}
 
 	r.updateReport(func(report *cluster.VolumeReport) {

@@ -41,6 +41,7 @@ func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 	isSettled := func(f cluster.FormerHome) bool { return b.isSettled(v, f) }
 	uses := homes.Uses(b.snap, v)
 	labels := declaredLabels(uses, v.Name)
+	keepBackupLabels(labels, v.Declared)
 	up := homes.IsUp(b.snap, v.Home)
 
 	switch {
@@ -85,8 +86,24 @@ func declaredLabels(tasks []*cluster.Task, volume string) map[string]string {
 	return labels
 }
 
+// keepBackupLabels adds the earlier labels of backups if the one with the place is gone. Backups end only with the
+// place "none", and not because an old file was deployed or a mount was removed for a while.
+func keepBackupLabels(labels, earlier map[string]string) {
+	if labels[cluster.LabelBackup] != "" || earlier[cluster.LabelBackup] == "" {
+		return
+	}
+
+	for _, key := range []string{
+		cluster.LabelBackup, cluster.LabelKeep, cluster.LabelBefore, cluster.LabelBeforeIn, cluster.LabelLive,
+	} {
+		if labels[key] == "" && earlier[key] != "" {
+			labels[key] = earlier[key]
+		}
+	}
+}
+
 // applyLabels changes the settings whose labels were added, changed or removed. If the result contradicts an earlier
-// `volume update`, the labels alone count.
+// `volume update`, the labels alone count, except for backups.
 func applyLabels(v *cluster.Volume, labels map[string]string) {
 	changed := map[string]string{}
 	for _, keys := range []map[string]string{labels, v.Declared} {
@@ -104,6 +121,7 @@ func applyLabels(v *cluster.Volume, labels map[string]string) {
 		v.Settings = merged
 	case alone.Apply(labels) == nil:
 		v.Settings = alone
+		v.Settings.Backup = merged.Backup
 	}
 }
 
