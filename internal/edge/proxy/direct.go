@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -9,7 +10,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"syscall"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -19,8 +20,7 @@ import (
 // wakes two more goroutines for each request, which costs a third of the proxy's CPU time. Only requests that are safe
 // to repeat use it.
 type directConn struct {
-	conn      net.Conn
-	raw       syscall.RawConn
+	conn      *socket
 	limit     io.LimitedReader // of conn
 	reader    *bufio.Reader    // of limit
 	writer    *bufio.Writer
@@ -28,12 +28,14 @@ type directConn struct {
 }
 
 func (b *backend) roundTripDirect(r *http.Request) (*http.Response, error) {
-	if c := b.takeIdle(); c != nil {
+	for c := b.takeIdle(); c != nil; c = b.takeIdle() {
 		resp, err := b.send(c, r)
 		if err == nil || r.Context().Err() != nil || b.suspect() || c.limit.N < maxResponseHeaderBytes {
 			return resp, err
 		}
-		// The task closed the idle connection just as it was used.
+		if err != errStale {
+			break // the task closed the idle connection just as it was used
+		}
 	}
 
 	c, err := b.dialDirect(r.Context())
@@ -50,15 +52,10 @@ func (b *backend) dialDirect(ctx context.Context) (*directConn, error) {
 		return nil, err
 	}
 
-	c := &directConn{conn: conn, limit: io.LimitedReader{R: conn}, writer: bufio.NewWriter(conn)}
+	s := newSocket(conn.(*net.TCPConn))
+	c := &directConn{conn: s, limit: io.LimitedReader{R: s}, writer: bufio.NewWriter(s)}
 	c.reader = bufio.NewReader(&c.limit)
 	c.idleTimer = time.AfterFunc(math.MaxInt64, func() { b.expire(c) })
-
-	c.raw, err = conn.(*net.TCPConn).SyscallConn()
-	if err != nil {
-		c.close()
-		return nil, err
-	}
 
 	setAckTimeout(conn, unreachableTimeout) // no upload can fill the task's window here
 	return c, nil
@@ -95,13 +92,13 @@ func (b *backend) send(c *directConn, r *http.Request) (*http.Response, error) {
 	// The request cannot be repeated from here on, so a long response must outlast a few lost packets.
 	long := resp.ContentLength < 0 || resp.ContentLength > copyBufferBytes
 	if long {
-		setAckTimeout(c.conn, stallTimeout)
+		setAckTimeout(c.conn.Conn, stallTimeout)
 	}
 
 	reusable := !resp.Close
 	resp.Body = &directBody{body: resp.Body, release: func(complete bool) {
 		if long {
-			setAckTimeout(c.conn, unreachableTimeout)
+			setAckTimeout(c.conn.Conn, unreachableTimeout)
 		}
 		if !stop() || !complete || !reusable || !b.putIdle(c) {
 			c.close()
@@ -112,10 +109,7 @@ func (b *backend) send(c *directConn, r *http.Request) (*http.Response, error) {
 
 func (c *directConn) roundTrip(r *http.Request) (*http.Response, error) {
 	c.limit.N = maxResponseHeaderBytes
-	if err := r.Write(c.writer); err != nil {
-		return nil, err
-	}
-	if err := c.writer.Flush(); err != nil {
+	if err := c.writeAndWait(r); err != nil {
 		return nil, err
 	}
 
@@ -133,16 +127,51 @@ func (c *directConn) roundTrip(r *http.Request) (*http.Response, error) {
 	}
 }
 
-// isQuiet reports whether the connection is open and has nothing to read. Surplus bytes, such as a 408 before an idle
-// timeout, would become the next client's response.
-func (c *directConn) isQuiet() bool {
-	quiet := false
-	err := c.raw.Control(func(fd uintptr) {
-		var b [1]byte
-		_, err := unix.Read(int(fd), b[:]) // the socket does not block
-		quiet = err == unix.EAGAIN
+// errStale means that a request was not sent. Surplus bytes, such as a 408 before an idle timeout, would have become
+// its response.
+var errStale = errors.New("the task closed the connection or sent data before the request")
+
+// writeAndWait sends r and waits until there is something to read. Sending from within the wait saves the read that
+// would find nothing yet.
+func (c *directConn) writeAndWait(r *http.Request) error {
+	sendErr := errStale
+	waitErr := c.conn.raw.Read(func(fd uintptr) (done bool) {
+		if sendErr == nil || c.reader.Buffered() > 0 || !isQuiet(fd) {
+			return true
+		}
+
+		sendErr = writeHead(c.writer, r)
+		return sendErr != nil
 	})
-	return err == nil && quiet && c.reader.Buffered() == 0
+	return cmp.Or(waitErr, sendErr)
+}
+
+var unfoldLines = strings.NewReplacer("\r", " ", "\n", " ")
+
+// writeHead sends a request without a body. Unlike [http.Request.Write], it neither sorts the headers nor validates
+// their names, which the servers and package labels have done.
+func writeHead(w *bufio.Writer, r *http.Request) error {
+	writeLine := func(parts ...string) {
+		for _, part := range parts {
+			_, _ = w.WriteString(unfoldLines.Replace(part)) // Flush returns the error
+		}
+		_, _ = w.WriteString("\r\n")
+	}
+
+	// HTTP/2 and 3 let a space into the query.
+	writeLine(r.Method, " ", strings.ReplaceAll(r.URL.RequestURI(), " ", "%20"), " HTTP/1.1")
+	writeLine("Host: ", cmp.Or(r.Host, r.URL.Host))
+	for name, values := range r.Header {
+		if name == "Host" || name == "Content-Length" || name == "Transfer-Encoding" {
+			continue
+		}
+		for _, value := range values {
+			writeLine(name, ": ", value)
+		}
+	}
+
+	writeLine()
+	return w.Flush()
 }
 
 func (c *directConn) close() {
@@ -150,18 +179,8 @@ func (c *directConn) close() {
 	c.conn.Close()
 }
 
-// takeIdle returns a usable idle connection, or nil.
+// takeIdle returns the most recently used idle connection, or nil.
 func (b *backend) takeIdle() *directConn {
-	for {
-		c := b.popIdle()
-		if c == nil || c.isQuiet() {
-			return c
-		}
-		c.close()
-	}
-}
-
-func (b *backend) popIdle() *directConn {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 

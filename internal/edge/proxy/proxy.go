@@ -2,7 +2,8 @@
 //
 // It owns the connections to clients and tasks, and stores nothing. A request passes server.go (sockets and TLS),
 // request.go (what the client may claim), proxy.go (routing), the middlewares, upstream.go (which task) and backend.go
-// (connections to it). shed.go chooses which clients to drop when memory or connections run out.
+// (connections to it). forward.go and direct.go are the cheaper path of GET and HEAD. shed.go chooses which clients to
+// drop when memory or connections run out.
 package proxy
 
 import (

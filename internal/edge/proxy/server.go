@@ -189,15 +189,18 @@ func (l *clientListener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *clientListener) newConn(socket net.Conn) *clientConn {
-	setAckTimeout(socket, idleTimeout)
-	c := &clientConn{Conn: socket, socket: socket, proxy: l.proxy}
+func (l *clientListener) newConn(conn net.Conn) *clientConn {
+	setAckTimeout(conn, idleTimeout)
+	c := &clientConn{Conn: conn, accepted: conn, proxy: l.proxy}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		c.Conn = newSocket(tcp)
+	}
 	c.release = sync.OnceFunc(func() { l.slots.Release(1) })
 
-	client, trusted := l.proxy.identify(socket.RemoteAddr())
+	client, trusted := l.proxy.identify(conn.RemoteAddr())
 	if trusted {
 		optional := proxyproto.WithPolicy(proxyproto.USE)
-		c.Conn = proxyproto.NewConn(socket, optional, proxyproto.SetReadHeaderTimeout(headerTimeout))
+		c.Conn = proxyproto.NewConn(c.Conn, optional, proxyproto.SetReadHeaderTimeout(headerTimeout))
 	}
 
 	l.proxy.admit(0)
@@ -208,10 +211,10 @@ func (l *clientListener) newConn(socket net.Conn) *clientConn {
 // clientConn is a connection that holds one of a listener's slots.
 type clientConn struct {
 	net.Conn
-	socket  net.Conn // Conn without the PROXY protocol
-	proxy   *Proxy
-	tracked *trackedConn
-	release func()
+	accepted net.Conn // Conn without its wrappers
+	proxy    *Proxy
+	tracked  *trackedConn
+	release  func()
 }
 
 func (c *clientConn) Read(p []byte) (int, error) {
@@ -224,11 +227,11 @@ func (c *clientConn) Read(p []byte) (int, error) {
 
 // abort resets the connection, which also frees what the kernel has yet to send.
 func (c *clientConn) abort() {
-	if tcp, ok := c.socket.(*net.TCPConn); ok {
+	if tcp, ok := c.accepted.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // fails only on a closed connection
 	}
 
-	c.socket.Close()
+	c.accepted.Close()
 	c.release()
 }
 
@@ -240,7 +243,7 @@ func (c *clientConn) Close() error {
 
 // CloseWrite lets net/http deliver an error to a client that is still sending.
 func (c *clientConn) CloseWrite() error {
-	if tcp, ok := c.socket.(*net.TCPConn); ok {
+	if tcp, ok := c.accepted.(*net.TCPConn); ok {
 		return tcp.CloseWrite()
 	}
 	return errors.ErrUnsupported

@@ -55,13 +55,24 @@ func (u *upstream) handler(onError errorHandler) http.Handler {
 		return http.NotFoundHandler()
 	}
 
-	return &httputil.ReverseProxy{
+	general := &httputil.ReverseProxy{
 		Rewrite:      u.rewrite,
 		Transport:    u,
 		BufferPool:   &copyBuffers,
 		ErrorHandler: onError,
 		ErrorLog:     quietLog,
 	}
+	if u.spec.Scheme != "http" {
+		return general
+	}
+
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ContentLength == 0 && isSafe(r.Method) && r.Header["Upgrade"] == nil {
+			u.forwardSimple(w, r, onError)
+			return
+		}
+		general.ServeHTTP(w, r)
+	})
 }
 
 // rewrite restores what ReverseProxy removes as untrusted. The headers are the edge's own by now.
