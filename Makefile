@@ -178,8 +178,9 @@ picture: prereqs bin/sshd build images ## record the README's picture on the lab
 flood: prereqs build images ## a task logs 3 GB at up to 100 MB/s, and must push out no other logs
 	SHOAL_REQUIRE_LAB=1 SHOAL_FLOOD=1 go test ./lab -run 'TestLogFlood$$' -count=1 -v -timeout 20m
 
-edge: prereqs build images ## fifty rolling updates, twenty upgrades of the edge and 10 GB, of which no request may fail
-	SHOAL_REQUIRE_LAB=1 SHOAL_EDGE_FULL=1 go test ./internal/edge/proxy ./lab -p 1 -run 'TestEdge$$|TestLargeUpload|TestIdleConnections' -count=1 -v -timeout 30m
+edge: prereqs build images ## fifty rolling updates, twenty upgrades of the edge, 10 GB and a memory cap: no request may fail
+	SHOAL_REQUIRE_LAB=1 SHOAL_EDGE_FULL=1 go test ./internal/edge/proxy ./cmd/shoal-edge ./lab -p 1 \
+		-run 'TestEdge$$|TestLargeUpload|MemoryCap' -count=1 -v -timeout 30m
 
 bin/cfn/node_modules:
 	npm install --prefix bin/cfn --ignore-scripts --no-audit --no-fund --no-package-lock \

@@ -23,7 +23,10 @@ import (
 
 // heapFloorBytes is the size of an allocation that is never touched, and so takes no memory. It keeps a small heap from
 // being collected every few hundred requests. Unlike a higher GOGC, it does not let a large heap grow further.
-const heapFloorBytes = 6 << 20
+const heapFloorBytes = 4 << 20
+
+// minMemoryBytes keeps a tiny limit from making the edge shed every connection.
+const minMemoryBytes = 48 << 20
 
 func main() {
 	defer runtime.KeepAlive(make([]byte, heapFloorBytes))
@@ -44,7 +47,7 @@ func main() {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 
 	p := proxy.New(log)
-	limit := memoryLimit()
+	limit := max(memoryLimit(), minMemoryBytes)
 	debug.SetMemoryLimit(int64(limit))
 	go p.GuardMemory(ctx, limit)
 

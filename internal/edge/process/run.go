@@ -32,7 +32,7 @@ type Proxy interface {
 	Configure(*edge.Config) error
 	Health() edge.Health
 	ServeTCP(ctx context.Context, plain, secure net.Listener) error
-	ServeQUIC(ctx context.Context, conn net.PacketConn) error
+	ServeQUIC(ctx context.Context, conn *net.UDPConn) error
 }
 
 // Options holds the addresses of an edge.
@@ -131,11 +131,15 @@ func (in *instance) start(o Options) (err error) {
 		return fmt.Errorf("switching to user %d: %w", unprivilegedID, err)
 	}
 
-	if in.predecessor != nil {
-		_, err = call(in.predecessor, request{Op: opRetire})
+	if in.predecessor == nil {
+		return nil
+	}
+	if _, err := call(in.predecessor, request{Op: opRetire}); err != nil {
+		return err
 	}
 
-	return err
+	in.sockets.claimControl()
+	return nil
 }
 
 func dropPrivileges() error {
@@ -165,7 +169,7 @@ func (in *instance) serveQUIC(ctx context.Context) error {
 		in.predecessor.Close()
 	}
 
-	return in.proxy.ServeQUIC(ctx, in.sockets.quic)
+	return in.proxy.ServeQUIC(ctx, in.sockets.quic.(*net.UDPConn))
 }
 
 // serveControl serves one connection at a time until the control socket is closed. It returns the connection to the

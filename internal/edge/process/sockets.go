@@ -76,6 +76,13 @@ func descriptorOf(socket any) (int, error) {
 	return descriptor, err
 }
 
+// claimControl makes the kernel name this process as the peer of an inherited control socket.
+func (s *sockets) claimControl() {
+	if fd, err := descriptorOf(s.control); err == nil {
+		_ = syscall.Listen(fd, syscall.SOMAXCONN) // it is listening already
+	}
+}
+
 func (s *sockets) send(conn *net.UnixConn) error {
 	var fds []int
 	for _, socket := range [socketCount]any{s.control, s.plain, s.secure, s.quic} {

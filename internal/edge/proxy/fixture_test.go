@@ -78,7 +78,7 @@ func startEdge(t *testing.T, task http.HandlerFunc, middlewares ...edge.Middlewa
 	e.apply()
 
 	go e.ServeTCP(t.Context(), plain, secure)
-	go e.ServeQUIC(t.Context(), udp)
+	go e.ServeQUIC(t.Context(), udp.(*net.UDPConn))
 	return e
 }
 

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"runtime"
 	"sync"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,7 +34,8 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 // dialInBubble connects to a new proxy whose route for /task runs task in place of an upstream.
 func dialInBubble(t *testing.T, task http.HandlerFunc) net.Conn {
 	p := New(slog.New(slog.DiscardHandler))
-	p.table.Load().addRoute(&route{spec: edge.Route{HTTP: true}, rule: must(edge.ParseRule("Path(`/task`)")), handler: task})
+	rule := must(edge.ParseRule("Path(`/task`)"))
+	p.table.Load().addRoute(&route{spec: edge.Route{HTTP: true}, rule: rule, handler: task})
 
 	plain := &pipeListener{conns: make(chan net.Conn)}
 	var served sync.WaitGroup
@@ -106,14 +106,7 @@ func TestSlowClientsAndTasksPass(t *testing.T) {
 
 func TestIdleConnections(t *testing.T) {
 	const maxBytesEach = 64 << 10 // with the client's end and the race detector's larger stacks
-	count := int64(300)
-	if fullSize() {
-		var files syscall.Rlimit
-		if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
-			t.Fatal(err)
-		}
-		count = int64(min(10000, files.Cur/2-50)) // this process holds both ends
-	}
+	const count = 300
 
 	used := func() int64 {
 		var m runtime.MemStats

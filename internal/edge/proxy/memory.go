@@ -4,7 +4,6 @@ import (
 	"context"
 	"runtime"
 	"runtime/metrics"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -25,9 +24,9 @@ type memoryGuard struct {
 	limit    atomic.Uint64 // 0 for none
 	received atomic.Uint64
 
-	// gate is write-locked while memory is freed. Readers of sockets wait for it, or they would outrun the collector.
-	gate     sync.RWMutex
-	warnedAt time.Time
+	// pause is set while memory is freed, and then closed. Readers wait for it, or they would outrun the collector.
+	pause    atomic.Pointer[chan struct{}]
+	warnedAt time.Time // owned by the goroutine that set pause
 }
 
 // GuardMemory sheds connections whenever the process gets close to limit bytes, until ctx is done. The caller should
@@ -35,41 +34,43 @@ type memoryGuard struct {
 func (p *Proxy) GuardMemory(ctx context.Context, limit uint64) {
 	p.memory.limit.Store(limit)
 	for awaitCollection(ctx) {
-		p.shedAbove(liveHeap, fullPercent)
+		if p.memory.exceeds(liveHeap, fullPercent) {
+			p.makeRoom()
+		}
 	}
 }
 
-// admit holds back n bytes from a client while memory is short.
-func (p *Proxy) admit(n int) {
-	if p.memory.received.Add(uint64(n))%checkEveryBytes < uint64(n) {
-		p.shedAbove(heapWithGarbage, 100)
-	}
-
-	p.memory.gate.RLock()
-	defer p.memory.gate.RUnlock()
-}
-
-// shedAbove sheds connections if the stacks and the given part of the heap exceed a share of the limit.
-func (p *Proxy) shedAbove(heap string, percent uint64) {
+// admit holds back n bytes from a client while memory is short, or until the optional channel aborted is closed.
+func (p *Proxy) admit(n int, aborted <-chan struct{}) {
 	g := &p.memory
-	if !g.exceeds(heap, percent) {
+	if g.received.Add(uint64(n))%checkEveryBytes < uint64(n) && g.exceeds(heapWithGarbage, 100) {
+		p.makeRoom()
+	}
+
+	if pause := g.pause.Load(); pause != nil {
+		select {
+		case <-*pause:
+		case <-aborted:
+		}
+	}
+}
+
+// makeRoom collects garbage, and sheds connections until enough memory is free. It returns at once if another
+// goroutine is doing so.
+func (p *Proxy) makeRoom() {
+	g, pause := &p.memory, make(chan struct{})
+	if !g.pause.CompareAndSwap(nil, &pause) {
 		return
 	}
+	defer close(pause)
+	defer g.pause.Store(nil)
 
-	g.gate.Lock()
-	defer g.gate.Unlock()
-
-	if !g.exceeds(heap, percent) {
-		return // another goroutine has made room
-	}
-
-	closed := p.conns.shed()
-	if closed == 0 {
-		return
-	}
-
-	runtime.GC()
-	if time.Since(g.warnedAt) > errorLogInterval {
+	closed := p.conns.shedWhile(func() bool {
+		runtime.GC()
+		runtime.GC() // pooled buffers survive one collection
+		return g.exceeds(liveHeap, fullPercent)
+	})
+	if closed > 0 && time.Since(g.warnedAt) > errorLogInterval {
 		g.warnedAt = time.Now()
 		p.log.Warn("the edge is short of memory and closes connections", "closed", closed, "limit", g.limit.Load())
 	}

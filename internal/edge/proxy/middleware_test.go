@@ -27,7 +27,9 @@ func TestPrefixes(t *testing.T) {
 
 func TestRedirects(t *testing.T) {
 	e := startEdge(t, echo,
-		edge.Middleware{RedirectRegex: &edge.RedirectRegex{Regex: "^http://a.test/old(.*)", Replacement: "/new${1}", Permanent: true}},
+		edge.Middleware{RedirectRegex: &edge.RedirectRegex{
+			Regex: "^http://a.test/old(.*)", Replacement: "/new${1}", Permanent: true,
+		}},
 		edge.Middleware{RedirectScheme: &edge.RedirectScheme{Scheme: "https", Port: 8443}})
 
 	e.expect("GET /old/x?y", "301 Moved", "Location: /new/x?y\n")
@@ -45,8 +47,10 @@ func TestHeaders(t *testing.T) {
 		ContentTypeNosniff:           true,
 	}})
 
-	e.expect("GET /\nX-Drop: 1\nOrigin: https://c.test", "Proto: https\n", "!X-Drop", "!Date:", "\nX-Site: a\n", "nosniff", "!Strict", "!Allow-Origin")
-	e.expect("OPTIONS /\nOrigin: https://b.test\nAccess-Control-Request-Method: PUT", "Allow-Origin: https://b.test\n", "Methods: GET,PUT\n", "!> ")
+	e.expect("GET /\nX-Drop: 1\nOrigin: https://c.test",
+		"Proto: https\n", "!X-Drop", "!Date:", "\nX-Site: a\n", "nosniff", "!Strict", "!Allow-Origin")
+	e.expect("OPTIONS /\nOrigin: https://b.test\nAccess-Control-Request-Method: PUT",
+		"Allow-Origin: https://b.test\n", "Methods: GET,PUT\n", "!> ")
 }
 
 func TestAllowList(t *testing.T) {
@@ -83,10 +87,12 @@ func TestBasicAuth(t *testing.T) {
 		"bcrypt:" + string(must(bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost))),
 	}
 	login := func(user, password string) string {
-		return "GET /\nX_User: root\nConnection: X-User\nAuthorization: Basic " + base64.StdEncoding.EncodeToString([]byte(user+":"+password))
+		return "GET /\nX_User: root\nConnection: X-User\nAuthorization: Basic " +
+			base64.StdEncoding.EncodeToString([]byte(user+":"+password))
 	}
 
-	e := startEdge(t, echo, edge.Middleware{BasicAuth: &edge.BasicAuth{Users: users, HeaderField: "X-User", RemoveHeader: true}})
+	e := startEdge(t, echo,
+		edge.Middleware{BasicAuth: &edge.BasicAuth{Users: users, HeaderField: "X-User", RemoveHeader: true}})
 	e.expect("GET /", "401 Un", "Basic realm=")
 	e.expect(login("stranger", password), "401 Un")
 	for _, user := range []string{"apr", "md5", "sha", "bcrypt"} {
@@ -104,7 +110,8 @@ func TestForwardAuth(t *testing.T) {
 		case "crash":
 			panic(http.ErrAbortHandler)
 		default:
-			http.Redirect(w, r, "/login?"+r.Header.Get("X-Forwarded-Method")+r.Header.Get("X-Forwarded-Uri"), http.StatusFound)
+			http.Redirect(w, r, "/login?"+r.Header.Get("X-Forwarded-Method")+r.Header.Get("X-Forwarded-Uri"),
+				http.StatusFound)
 		}
 	})
 

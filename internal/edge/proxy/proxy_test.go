@@ -55,13 +55,17 @@ func TestRequestsThatATaskMayReadAsAnotherRouteAreRefused(t *testing.T) {
 	}
 	e.apply()
 
-	for _, path := range []string{"/admin;x/", "/;x/admin/", `/admin\x`, "/%5Cadmin/", "/%2Fadmin/", "/admin/open%2fx"} {
+	for _, path := range []string{
+		"/admin;x/", "/;x/admin/", `/admin\x`, "/%5Cadmin/", "/%2Fadmin/", "/admin/open%2fx",
+	} {
 		e.expect("GET "+path, "400 Bad")
 	}
 	for _, path := range []string{"/x;session=1", "/admin/open/a%2Fb", "/a%5Cb"} {
 		e.expect("GET "+path, "> GET "+path+"\n")
 	}
-	for host, want := range map[string]string{"a.test:x": "400", "a.test:1:2": "400", "a.test,b": "400", "a.test..": "400", "[::1]:80": "200"} {
+	for host, want := range map[string]string{
+		"a.test:x": "400", "a.test:1:2": "400", "a.test,b": "400", "a.test..": "400", "[::1]:80": "200",
+	} {
 		checkText(t, host, e.sendRaw("GET /admin/ HTTP/1.0\nHost: "+host+"\n\n"), "HTTP/1.0 "+want)
 	}
 }
@@ -91,10 +95,12 @@ func TestTheOtherSchemeDoesNotAvoidALogin(t *testing.T) {
 func TestClientAddress(t *testing.T) {
 	const claims = "GET /\nX-Forwarded-For: 192.0.2.1, 192.0.2.2\nX_Forwarded_For: 192.0.2.9\n" +
 		"X-Real-IP: 192.0.2.9\nForwarded: for=192.0.2.9\nX-Forwarded-Proto: https"
-	const proxied = "PROXY TCP6 2001:db8::7 2001:db8::1 1 80\nGET / HTTP/1.0\nHost: a.test\nX-Forwarded-For: 192.0.2.9\n\n"
+	const proxied = "PROXY TCP6 2001:db8::7 2001:db8::1 1 80\n" +
+		"GET / HTTP/1.0\nHost: a.test\nX-Forwarded-For: 192.0.2.9\n\n"
 
 	e := startEdge(t, echo)
-	e.expect(claims, "!192.0.2", "X-Forwarded-For: 127.0.0.1\n", `Forwarded: for=127.0.0.1;host="a.test";proto=http`+"\n")
+	e.expect(claims, "!192.0.2", "X-Forwarded-For: 127.0.0.1\n",
+		`Forwarded: for=127.0.0.1;host="a.test";proto=http`+"\n")
 	checkText(t, "untrusted PROXY", e.sendRaw(proxied), "400 Bad")
 
 	e.config.TrustedProxies = []netip.Prefix{netip.PrefixFrom(loopback, 32)}

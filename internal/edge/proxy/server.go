@@ -8,11 +8,13 @@ import (
 	"net/http"
 	"net/netip"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/pires/go-proxyproto"
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
+	"golang.org/x/net/ipv4"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
@@ -92,11 +94,11 @@ func (p *Proxy) ServeTCP(ctx context.Context, plain, secure net.Listener) error 
 }
 
 // ServeQUIC serves HTTP/3 until ctx is done and the requests in flight have finished. It does not close conn.
-func (p *Proxy) ServeQUIC(ctx context.Context, conn net.PacketConn) error {
+func (p *Proxy) ServeQUIC(ctx context.Context, conn *net.UDPConn) error {
 	slots := semaphore.NewWeighted(maxConns)
 	unverified := rate.NewLimiter(maxUnverifiedHandshakes, maxUnverifiedHandshakes)
 	transport := &quic.Transport{
-		Conn:                conn,
+		Conn:                admittingConn{conn, ipv4.NewPacketConn(conn), p},
 		VerifySourceAddress: func(net.Addr) bool { return !unverified.Allow() },
 		ConnContext: func(ctx context.Context, _ *quic.ClientInfo) (context.Context, error) {
 			if !slots.TryAcquire(1) {
@@ -141,12 +143,31 @@ func (p *Proxy) ServeQUIC(ctx context.Context, conn net.PacketConn) error {
 	return err
 }
 
+// admittingConn is a UDP socket that is not read while memory is short.
+type admittingConn struct {
+	*net.UDPConn
+	batches *ipv4.PacketConn // reads IPv6 too
+	proxy   *Proxy
+}
+
+// ReadBatch is the method that quic-go reads with.
+func (c admittingConn) ReadBatch(messages []ipv4.Message, flags int) (int, error) {
+	n, err := c.batches.ReadBatch(messages, flags)
+	for i := range n {
+		c.proxy.admit(messages[i].N, nil)
+	}
+	return n, err
+}
+
 func (p *Proxy) trackQUIC(ctx context.Context, conn *quic.Conn) context.Context {
 	client, _ := p.identify(conn.RemoteAddr())
 	c := p.conns.add(client, func() {
 		go conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeExcessiveLoad), "")
 	})
 	context.AfterFunc(conn.Context(), func() { p.conns.remove(c) })
+
+	// Without this key, ReverseProxy ends a response that its task broke off as if it were complete.
+	ctx = context.WithValue(ctx, http.ServerContextKey, &http.Server{})
 	return context.WithValue(ctx, trackedConnKey{}, c)
 }
 
@@ -176,6 +197,9 @@ type clientListener struct {
 func (l *clientListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
+		if errors.Is(err, syscall.EMFILE) {
+			l.proxy.conns.shed() // the server tries again
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -195,7 +219,12 @@ func (l *clientListener) newConn(conn net.Conn) *clientConn {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		c.Conn = newSocket(tcp)
 	}
-	c.release = sync.OnceFunc(func() { l.slots.Release(1) })
+
+	c.released = make(chan struct{})
+	c.release = sync.OnceFunc(func() {
+		l.slots.Release(1)
+		close(c.released)
+	})
 
 	client, trusted := l.proxy.identify(conn.RemoteAddr())
 	if trusted {
@@ -203,7 +232,7 @@ func (l *clientListener) newConn(conn net.Conn) *clientConn {
 		c.Conn = proxyproto.NewConn(c.Conn, optional, proxyproto.SetReadHeaderTimeout(headerTimeout))
 	}
 
-	l.proxy.admit(0)
+	l.proxy.admit(0, nil)
 	c.tracked = l.proxy.conns.add(client, c.abort)
 	return c
 }
@@ -215,12 +244,13 @@ type clientConn struct {
 	proxy    *Proxy
 	tracked  *trackedConn
 	release  func()
+	released chan struct{}
 }
 
 func (c *clientConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if err == nil {
-		c.proxy.admit(n)
+		c.proxy.admit(n, c.released)
 	}
 	return n, err
 }

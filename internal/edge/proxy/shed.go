@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 const (
@@ -13,6 +14,8 @@ const (
 	ordinaryLoad = 2 * maxStreams
 	// shedShare is the inverse of the share of the load that is shed at a time.
 	shedShare = 4
+	// releaseDelay is how long the goroutines of closed connections get to end.
+	releaseDelay = 50 * time.Millisecond
 )
 
 // connSet holds the clients' connections, and closes some when there is no room for all.
@@ -63,8 +66,22 @@ func (s *connSet) shed() int {
 	return len(victims)
 }
 
+// shedWhile sheds connections as long as there are any and short reports true, and returns their number.
+func (s *connSet) shedWhile(short func() bool) (closed int) {
+	for short() {
+		n := s.shed()
+		if n == 0 {
+			break
+		}
+
+		closed += n
+		time.Sleep(releaseDelay)
+	}
+	return closed
+}
+
 // takeVictims removes the connections to shed: first those of the heaviest clients, then those without a request,
-// oldest first. It spares a load that is too small to be the cause of a shortage.
+// oldest first. A client with most of the load is heavy however small that is, since one request can take a megabyte.
 func (s *connSet) takeVictims() []*trackedConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,21 +100,19 @@ func (s *connSet) takeVictims() []*trackedConn {
 		byClient[c.client] += load
 		total += load
 	}
-	if total <= ordinaryLoad {
-		return nil
-	}
 
+	ordinary := min(ordinaryLoad, total/2)
 	delete(byClient, netip.Addr{})
 	slices.SortFunc(candidates, func(a, b candidate) int {
 		return cmp.Or(
-			cmp.Compare(max(byClient[b.client], ordinaryLoad), max(byClient[a.client], ordinaryLoad)),
+			cmp.Compare(max(byClient[b.client], ordinary), max(byClient[a.client], ordinary)),
 			cmp.Compare(min(a.load, 2), min(b.load, 2)),
 			cmp.Compare(b.load, a.load),
 			cmp.Compare(a.serial, b.serial))
 	})
 
 	var victims []*trackedConn
-	for freed := 0; freed < total/shedShare; {
+	for freed := 0; freed*shedShare < total; {
 		c := candidates[len(victims)]
 		delete(s.conns, c.trackedConn)
 		victims = append(victims, c.trackedConn)

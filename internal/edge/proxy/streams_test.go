@@ -52,7 +52,8 @@ func TestEventsArriveAtOnceAndEndWithTheClient(t *testing.T) {
 
 	e.eachVersion(func(version int, c *http.Client, url string) {
 		resp := must(c.Get(url))
-		if line := must(bufio.NewReader(resp.Body).ReadString('\n')); line != "data: 1\n" || resp.ProtoMajor != version {
+		line := must(bufio.NewReader(resp.Body).ReadString('\n'))
+		if line != "data: 1\n" || resp.ProtoMajor != version {
 			t.Errorf("HTTP/%d: %q over %s", version, line, resp.Proto)
 		}
 
@@ -106,11 +107,13 @@ func TestGRPC(t *testing.T) {
 	e.config.Routes[0].Upstream.Scheme = "h2c"
 	e.apply()
 
-	conn := must(grpc.NewClient("passthrough:///"+e.secure, grpc.WithTransportCredentials(credentials.NewTLS(insecure)), grpc.WithNoProxy()))
+	conn := must(grpc.NewClient("passthrough:///"+e.secure,
+		grpc.WithTransportCredentials(credentials.NewTLS(insecure)), grpc.WithNoProxy()))
 	defer conn.Close()
 
 	client := healthpb.NewHealthClient(conn)
-	if _, err := client.Check(t.Context(), &healthpb.HealthCheckRequest{Service: "unknown"}); status.Code(err) != codes.NotFound {
+	_, err := client.Check(t.Context(), &healthpb.HealthCheckRequest{Service: "unknown"})
+	if status.Code(err) != codes.NotFound {
 		t.Errorf("the status in the trailers became %v", err)
 	}
 
@@ -133,11 +136,13 @@ func TestGRPCErrorWithoutABody(t *testing.T) {
 	e.config.Routes[0].Upstream.Scheme = "h2c"
 	e.apply()
 
-	conn := must(grpc.NewClient("passthrough:///"+e.secure, grpc.WithTransportCredentials(credentials.NewTLS(insecure)), grpc.WithNoProxy()))
+	conn := must(grpc.NewClient("passthrough:///"+e.secure,
+		grpc.WithTransportCredentials(credentials.NewTLS(insecure)), grpc.WithNoProxy()))
 	defer conn.Close()
 
 	for range 20 {
-		if _, err := healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{}); status.Code(err) != codes.PermissionDenied {
+		_, err := healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{})
+		if status.Code(err) != codes.PermissionDenied {
 			t.Fatal(err)
 		}
 	}
