@@ -14,10 +14,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/quic-go/quic-go/http3"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/edge"
 	"shoal.dev/shoal/internal/edge/proxy"
@@ -177,4 +179,39 @@ func TestPortInUse(t *testing.T) {
 	if problem := s.Health().Problem; problem != "" {
 		t.Error(problem)
 	}
+}
+
+func TestAHungEdgeIsReplaced(t *testing.T) {
+	s := superviseAt(t, "127.0.0.1:0")
+	s.Apply(&edge.Config{Token: "new"})
+	if err := s.startEdge(&edge.Config{Token: "hung"}); err != nil { // it inherits the control socket
+		t.Fatal(err)
+	}
+
+	conn := must(dialControl(s.control))
+	pid := int(must(syscall.GetsockoptUcred(must(descriptorOf(conn)), syscall.SOL_SOCKET, syscall.SO_PEERCRED)).Pid)
+	conn.Close()
+
+	hung := must(os.FindProcess(pid))
+	defer hung.Kill()
+	hung.Signal(syscall.SIGSTOP)
+	unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WSTOPPED, nil)
+
+	s.timeout = time.Millisecond
+	for range maxTimeouts {
+		s.sync()
+		if problem := s.Health().Problem; !strings.Contains(problem, "timeout") {
+			t.Fatalf("problem %q, want a timeout", problem)
+		}
+	}
+
+	s.timeout = time.Minute
+	for deadline := time.Now().Add(s.timeout); s.Health().Problem != ""; s.sync() {
+		if time.Now().After(deadline) {
+			t.Fatal(s.Health().Problem)
+		}
+	}
+
+	plain, _ := edgeURLs(s)
+	waitForToken(t, plain, "new")
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"os/exec"
 	"slices"
@@ -22,6 +23,10 @@ import (
 // checkInterval is how often the supervisor checks that the edge runs and that its program is unchanged.
 const checkInterval = time.Second
 
+// maxTimeouts is how many calls in a row an edge may leave unanswered before it is killed. That takes half a minute,
+// which a merely busy one does not need.
+const maxTimeouts = 5
+
 // inheritedEnv lists the daemon's variables that the edge gets. Others, such as HTTPS_PROXY, may hold passwords.
 var inheritedEnv = []string{"GODEBUG", "GOMAXPROCS", "GOMEMLIMIT", "SSL_CERT_DIR", "SSL_CERT_FILE", "TZ"}
 
@@ -31,6 +36,7 @@ type Supervisor struct {
 	program string
 	control string
 	log     *slog.Logger
+	timeout time.Duration // of one call
 	wake    chan struct{} // capacity 1
 
 	mu      sync.Mutex
@@ -40,8 +46,9 @@ type Supervisor struct {
 	synced  bool         // health describes an edge that should run
 	health  edge.Health
 
-	syncMu  sync.Mutex   // held during sync
-	applied *edge.Config // guarded by syncMu
+	syncMu   sync.Mutex   // held during sync
+	applied  *edge.Config // guarded by syncMu
+	timeouts int          // calls in a row; guarded by syncMu
 }
 
 // NewSupervisor returns a supervisor for the program shoal-edge, with its control socket at the given path.
@@ -50,6 +57,7 @@ func NewSupervisor(program, control string, log *slog.Logger) *Supervisor {
 		program: program,
 		control: control,
 		log:     log,
+		timeout: callTimeout,
 		wake:    make(chan struct{}, 1),
 	}
 }
@@ -88,8 +96,8 @@ func (s *Supervisor) Health() edge.Health {
 	return s.health
 }
 
-// Run restarts the edge if it exits and replaces it if its program changes, until ctx is done. The edge keeps running.
-// On a node without an edge, Run only waits.
+// Run restarts the edge if it exits or hangs and replaces it if its program changes, until ctx is done. The edge keeps
+// running. On a node without an edge, Run only waits.
 func (s *Supervisor) Run(ctx context.Context) error {
 	var check <-chan time.Time
 	for {
@@ -186,7 +194,42 @@ func (s *Supervisor) call(req request) (response, error) {
 	}
 	defer conn.Close()
 
-	return call(conn, req)
+	_ = conn.SetDeadline(time.Now().Add(s.timeout)) // fails only on a closed connection
+	resp, err := call(conn, req)
+	if !errors.Is(err, os.ErrDeadlineExceeded) {
+		s.timeouts = 0
+		return resp, err
+	}
+
+	s.timeouts++
+	if s.timeouts == maxTimeouts {
+		s.timeouts = 0
+		s.log.Error("killing the edge, which does not respond")
+		err = errors.Join(err, s.killPeer(conn))
+	}
+
+	return resp, err
+}
+
+// killPeer kills the edge that listens at the other end of conn. An earlier daemon may have started it.
+func (s *Supervisor) killPeer(conn *net.UnixConn) error {
+	fd, err := descriptorOf(conn)
+	if err != nil {
+		return err
+	}
+
+	peer, err := syscall.GetsockoptUcred(fd, syscall.SOL_SOCKET, syscall.SO_PEERCRED)
+	if err != nil {
+		return err
+	}
+
+	// If an edge hung before it could claim the socket, the ID is its predecessor's and may have been reused.
+	command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", peer.Pid))
+	if !strings.HasSuffix(string(command), "\x00-control\x00"+s.control+"\x00") {
+		return errors.New("its process is unknown: kill shoal-edge by hand")
+	}
+
+	return syscall.Kill(int(peer.Pid), syscall.SIGKILL)
 }
 
 // startEdge starts an edge, which replaces any running one, and waits until it has the sockets.
