@@ -167,12 +167,21 @@ func edgeWarnings(snap *store.Snapshot, s *cluster.Service) (warnings []string) 
 		return nil
 	}
 	if !s.WantsEdge() {
+		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && labels.WantEdge(c.Labels) {
+			return []string{"the edge reads no labels of containers: move them to deploy.labels, or use --label"}
+		}
 		return nil
 	}
 
-	for _, e := range routes.Build(snap) {
-		if e.Service == s.Spec.Name && e.Problem != "" {
+	table := routes.Build(snap)
+	for _, e := range table {
+		switch {
+		case e.Service != s.Spec.Name:
+		case e.Problem != "":
 			warnings = append(warnings, fmt.Sprintf("route %q: %s", e.Route.Rule, e.Problem))
+		case table.MayHaveLostTLS(e):
+			warnings = append(warnings, fmt.Sprintf("route %q serves only HTTP: "+
+				"give its router tls=true, or entrypoints=web if that is intended", e.Route.Rule))
 		}
 	}
 

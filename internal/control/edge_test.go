@@ -43,7 +43,8 @@ func TestRefusedEnablingChangesNothing(t *testing.T) {
 	check := func(c *control.Control, s *store.Store, settings cluster.EdgeSpec, want string) {
 		t.Helper()
 		before := s.Index()
-		if err := c.EnableEdge(t.Context(), settings); err == nil || !strings.Contains(err.Error(), want) || s.Index() != before {
+		err := c.EnableEdge(t.Context(), settings)
+		if err == nil || !strings.Contains(err.Error(), want) || s.Index() != before {
 			t.Errorf("%v, want %q and no write", err, want)
 		}
 	}
@@ -64,7 +65,8 @@ func TestRefusedEnablingChangesNothing(t *testing.T) {
 		check(c, s, settings, want)
 	}
 
-	mustCreate(t, c, spec("traefik", 1, swarm.PortConfig{PublishedPort: 443, TargetPort: 443, PublishMode: swarm.PortConfigPublishModeHost}))
+	mustCreate(t, c, spec("traefik", 1,
+		swarm.PortConfig{PublishedPort: 443, TargetPort: 443, PublishMode: swarm.PortConfigPublishModeHost}))
 	mustCreate(t, c, labeledSpec("app", "traefik.http.middlewares.m.plugin.x", "1"))
 	check(c, s, edgeSpec, "service traefik publishes port 443/tcp")
 	check(c, s, edgeSpec, `service app: label "traefik.http.middlewares.m.plugin.x"`)
@@ -84,7 +86,8 @@ func TestTheEdgeRestrictsServicesOnlyWhileEnabled(t *testing.T) {
 		"host's network":     onHost,
 	}
 	for want, service := range refused {
-		if _, err := c.CreateService(t.Context(), service, "", false); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := c.CreateService(t.Context(), service, "", false)
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
@@ -103,5 +106,29 @@ func TestTheEdgeRestrictsServicesOnlyWhileEnabled(t *testing.T) {
 	created, err := c.CreateService(t.Context(), labeledSpec("web", "shoal.http", "a.test"), "", false)
 	if err != nil || !strings.Contains(strings.Join(created.Warnings, ""), "shoal edge enable") {
 		t.Error(created, err)
+	}
+}
+
+func TestLabelsThatServeLessThanUnderTraefikGetAWarning(t *testing.T) {
+	c, _ := newEdgeControl(t, cluster.Level2)
+	if err := c.EnableEdge(t.Context(), edgeSpec); err != nil {
+		t.Fatal(err)
+	}
+
+	const rule = "traefik.http.routers.r.rule"
+	misplaced := spec("misplaced", 1)
+	misplaced.TaskTemplate.ContainerSpec.Labels = map[string]string{rule: "Host(`a.test`)"}
+	mustCreate(t, c, labeledSpec("secure", "shoal.http", "c.test"))
+
+	for want, service := range map[string]swarm.ServiceSpec{
+		"deploy.labels":    misplaced,
+		"serves only HTTP": labeledSpec("plain", rule, "Host(`b.test`)"),
+		"":                 labeledSpec("twin", rule, "Host(`c.test`)"),
+	} {
+		created, err := c.CreateService(t.Context(), service, "", false)
+		got := strings.Join(created.Warnings, "")
+		if err != nil || !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s: %q, %v, want %q", service.Name, got, err, want)
+		}
 	}
 }

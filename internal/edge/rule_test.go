@@ -83,7 +83,9 @@ func FuzzParseRule(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, text string) {
 		rule, err := ParseRule(text)
-		covers := func(host string) bool { return host == sampleRequest.Host || host == WildcardFor(sampleRequest.Host) }
+		covers := func(host string) bool {
+			return host == sampleRequest.Host || host == WildcardFor(sampleRequest.Host)
+		}
 		if err == nil && rule.Match(sampleRequest) && rule.OnlyHosts && !slices.ContainsFunc(rule.Hosts, covers) {
 			t.Errorf("the rule matches a host outside %q", rule.Hosts)
 		}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -165,18 +166,41 @@ func ParseRules(labels map[string]string) *Definitions {
 
 	out := &Definitions{Routers: map[string]*Router{}}
 	for name, r := range d.Routers {
-		bare := &Router{Rule: r.Rule, Priority: r.Priority, EntryPoints: []string{"http", "https"}}
+		rule, ok := widenRule(r.Rule)
+		if !ok {
+			continue
+		}
+
+		bare := &Router{Rule: rule, Priority: r.Priority, EntryPoints: []string{"http", "https"}}
 		if r.setSchemes() == nil {
 			bare.EntryPoints = r.EntryPoints
 			bare.TLS = r.TLS
 		}
-		if _, err := edge.ParseRule(r.Rule); err == nil {
-			_ = out.completeRouter(bare)
-			out.Routers[name] = bare
+
+		_ = out.completeRouter(bare)
+		if r.Priority == 0 {
+			bare.Priority += len(r.Rule) - len(rule) // rank it as it was written
 		}
+		out.Routers[name] = bare
 	}
 
 	return out
+}
+
+// widenRule replaces each unsupported matcher of a rule with one for all requests. It reports false if the rule is
+// malformed, or would then take the requests of every site.
+func widenRule(text string) (string, bool) {
+	matcher := regexp.MustCompile("[!\\s]*\\w+\\s*\\((`[^`]*`|\"[^\"]*\"|[\\s,])*\\)")
+	wide := matcher.ReplaceAllStringFunc(text, func(m string) string {
+		if _, err := edge.ParseRule(m); err != nil {
+			return "PathPrefix(`/`)"
+		}
+		return m
+	})
+
+	rule, err := edge.ParseRule(wide)
+	anyRequest := &edge.Request{Host: "any.invalid", Path: "/", Method: "GET"}
+	return wide, err == nil && (wide == text || !rule.Match(anyRequest))
 }
 
 func (d *Definitions) setLabel(key, value string) error {

@@ -66,7 +66,8 @@ func TestRouters(t *testing.T) {
 
 func TestRefusals(t *testing.T) {
 	for _, tt := range []struct{ labels, want string }{
-		{".middlewares.m.plugin.oidc.key=1", `label "traefik.http.middlewares.m.plugin.oidc.key": the edge does not support "plugin"`},
+		{".middlewares.m.plugin.oidc.key=1",
+			`label "traefik.http.middlewares.m.plugin.oidc.key": the edge does not support "plugin"`},
 		{".middlewares.m.basicauth.usersfile=/u", `"usersfile" here, only users`},
 		{".middlewares.m.basicauth.users=ann:hunter2", "user 1 is not NAME:HASH"},
 		{".middlewares.m.basicauth=true", "needs users"},
@@ -87,7 +88,8 @@ func TestRefusals(t *testing.T) {
 		{rule + ".routers.r.entrypoints=internal", `no entry point "internal"`},
 		{rule + ".routers.r.middlewares=auth@file", "only in Traefik"},
 		{rule + ".routers.r.service=api@internal", "only in Traefik"},
-		{rule + ".services.a.loadbalancer.server.port=1\n.services.b.loadbalancer.server.port=2", "must name its service"},
+		{rule + ".services.a.loadbalancer.server.port=1\n.services.b.loadbalancer.server.port=2",
+			"must name its service"},
 		{"traefik.tcp.routers.r.rule=x", "publish the port"},
 		{"traefik.frontend.rule=Host:a.test", "Traefik 2 and 3"},
 		{"traefik.enable=no", "true or false"},
@@ -102,6 +104,21 @@ func TestRefusals(t *testing.T) {
 		_, err := Parse(split(tt.labels))
 		if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v, want %q", tt.labels, err, tt.want)
+		}
+	}
+}
+
+func TestAnUnsupportedRuleKeepsItsRequests(t *testing.T) {
+	for text, want := range map[string]string{
+		"Host(`a.test`)&&Path(`/a`)&&!Query(`b`, `)`)": "Host(`a.test`)&&Path(`/a`)&&PathPrefix(`/`)",
+		"(Host(`a`)||Host(`b`))&&Path(`/{id}`)":        "(Host(`a`)||Host(`b`))&&PathPrefix(`/`)",
+		"PathPrefix(`/`)":                              "PathPrefix(`/`)",
+		"Host(`a.test`)||Query(`b`)":                   "",
+		"Host(`a.test`":                                "",
+	} {
+		r := ParseRules(split(".routers.r.rule=" + text)).Routers["r"]
+		if (r == nil) != (want == "") || r != nil && (r.Rule != want || r.Priority != len(text)) {
+			t.Errorf("%s: %+v, want %q", text, r, want)
 		}
 	}
 }
@@ -123,7 +140,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		d, err := Parse(split(text))
 		if err != nil {
-			return
+			d = ParseRules(split(text))
 		}
 
 		for _, r := range d.Routers {

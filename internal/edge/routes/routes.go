@@ -115,6 +115,15 @@ func (t Table) findConflict(e *Entry) string {
 	return ""
 }
 
+// MayHaveLostTLS reports whether e's labels leave the scheme open, and no route serves its hosts over HTTPS. Traefik
+// can add TLS to such routers in its own configuration.
+func (t Table) MayHaveLostTLS(e *Entry) bool {
+	hosts := e.Router.Hosts
+	return len(e.Router.EntryPoints) == 0 && len(hosts) > 0 && !slices.ContainsFunc(t, func(other *Entry) bool {
+		return other.Route.HTTPS && slices.Contains(other.Router.Hosts, hosts[0])
+	})
+}
+
 // CertificateHosts returns the set of host names that need a certificate.
 func (t Table) CertificateHosts() map[string]bool {
 	hosts := map[string]bool{}

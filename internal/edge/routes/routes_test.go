@@ -23,7 +23,8 @@ func tableFor(t *testing.T, services []string) Table {
 			svc.Spec.Labels[key] = value
 		}
 
-		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(svc)); return nil }); err != nil {
+		_, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(svc)); return nil })
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -62,11 +63,13 @@ func TestBuild(t *testing.T) {
 			[]string{"[c]", "[b]", "[a]"},
 		},
 		"longer path first": {
-			[]string{"a shoal.http=a.test", "b shoal.http=a.test/api", "c .routers.r.rule=Host(`a.test`)&&PathPrefix(`/api/v2`)"},
+			[]string{"a shoal.http=a.test", "b shoal.http=a.test/api",
+				"c .routers.r.rule=Host(`a.test`)&&PathPrefix(`/api/v2`)"},
 			[]string{"[c]", "[b]", "[a]"},
 		},
 		"unreadable keeps its paths": {
-			[]string{"a shoal.http=a.test", "b .routers.r.rule=Host(`a.test`)&&Path(`/b`) .middlewares.m.plugin.x=1 shoal.http=a.test/c"},
+			[]string{"a shoal.http=a.test",
+				"b .routers.r.rule=Host(`a.test`)&&Path(`/b`) .middlewares.m.plugin.x=1 shoal.http=a.test/c"},
 			[]string{"blocked; label", "blocked; label", "[a]"},
 		},
 		"middlewares win a tie": {
@@ -74,19 +77,25 @@ func TestBuild(t *testing.T) {
 			[]string{"[a]:80 /a;", "[a]:80; service a has the same rule"},
 		},
 		"identical routes share": {[]string{"a shoal.http=a.test", "b shoal.http=a.test"}, []string{"[a b]:80;"}},
-		"older wins":             {[]string{"a shoal.http=a.test", "b shoal.http=a.test=81"}, []string{"[a]:80;", "[b]:81; service a has the same rule"}},
-		"another's tasks":        {[]string{router + " .routers.r.service=s", "b .services.s.loadbalancer.server.port=81"}, []string{"[b]:81;"}},
-		"another's middleware":   {[]string{usesM, "b" + prefix + "/b", "c" + prefix + "/b"}, []string{"[a]:80 /b;"}},
-		"own middleware first":   {[]string{usesM + prefix + "/a", "b" + prefix + "/b"}, []string{"[a]:80 /a;"}},
-		"ambiguous":              {[]string{usesM, "b" + prefix + "/b", "c" + prefix + "/c"}, []string{"blocked; services b and c define"}},
-		"missing":                {[]string{usesM}, []string{`blocked; middleware "m" is not defined`}},
-		"chain":                  {[]string{usesM + " .middlewares.m.chain.middlewares=n,n .middlewares.n.addprefix.prefix=/n"}, []string{"[a]:80 /n /n;"}},
-		"chain of itself":        {[]string{usesM + " .middlewares.m.chain.middlewares=m,m"}, []string{"blocked; more than 64"}},
-		"auth in the stack":      {[]string{auth + "http://sso:1", "s_sso shoal.edge=true"}, []string{"[a]:80 auth=s_sso;"}},
-		"auth outside":           {[]string{auth + "https://sso.test"}, []string{"[a]:80 auth=;"}},
-		"auth off the mesh":      {[]string{auth + "http://sso", "sso"}, []string{"blocked; forwardauth cannot reach"}},
-		"auth missing":           {[]string{auth + "http://sso"}, []string{"blocked; forwardauth names"}},
-		"unreadable":             {[]string{"a traefik.port=1"}, []string{`[]:0; label "traefik.port"`}},
+		"older wins": {[]string{"a shoal.http=a.test", "b shoal.http=a.test=81"},
+			[]string{"[a]:80;", "[b]:81; service a has the same rule"}},
+		"another's tasks": {[]string{router + " .routers.r.service=s", "b .services.s.loadbalancer.server.port=81"},
+			[]string{"[b]:81;"}},
+		"another's middleware": {[]string{usesM, "b" + prefix + "/b", "c" + prefix + "/b"}, []string{"[a]:80 /b;"}},
+		"own middleware first": {[]string{usesM + prefix + "/a", "b" + prefix + "/b"}, []string{"[a]:80 /a;"}},
+		"ambiguous": {[]string{usesM, "b" + prefix + "/b", "c" + prefix + "/c"},
+			[]string{"blocked; services b and c define"}},
+		"missing": {[]string{usesM}, []string{`blocked; middleware "m" is not defined`}},
+		"chain": {[]string{usesM + " .middlewares.m.chain.middlewares=n,n .middlewares.n.addprefix.prefix=/n"},
+			[]string{"[a]:80 /n /n;"}},
+		"chain of itself": {[]string{usesM + " .middlewares.m.chain.middlewares=m,m"},
+			[]string{"blocked; more than 64"}},
+		"auth in the stack": {[]string{auth + "http://sso:1", "s_sso shoal.edge=true"},
+			[]string{"[a]:80 auth=s_sso;"}},
+		"auth outside":      {[]string{auth + "https://sso.test"}, []string{"[a]:80 auth=;"}},
+		"auth off the mesh": {[]string{auth + "http://sso", "sso"}, []string{"blocked; forwardauth cannot reach"}},
+		"auth missing":      {[]string{auth + "http://sso"}, []string{"blocked; forwardauth names"}},
+		"unreadable":        {[]string{"a traefik.port=1"}, []string{`[]:0; label "traefik.port"`}},
 	} {
 		var got []string
 		for _, e := range tableFor(t, tt.services) {
