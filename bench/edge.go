@@ -28,6 +28,8 @@ const (
 	edgePlainAddr  = "127.0.0.1:9080"
 	edgeSecureAddr = "127.0.0.1:9443"
 	edgeRunTimeout = 5 * time.Minute
+	// edgeSettleTime lets a proxy finish its start after it has opened its port.
+	edgeSettleTime = time.Second
 )
 
 // httpProxy is one process that ends TLS and forwards to a server. Its configuration is the file "conf" and its stdin.
@@ -174,6 +176,16 @@ func (p httpProxy) measure(ctx context.Context, pid int, r *Report) error {
 	startCtx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 
+	if err := poll(startCtx, 50*time.Millisecond, connectToProxy); err != nil {
+		return err
+	}
+
+	time.Sleep(edgeSettleTime)
+	idle, err := PSS(pid)
+	if err != nil {
+		return err
+	}
+
 	urls := []string{"http://" + edgePlainAddr, "https://" + edgeSecureAddr}
 	for _, url := range urls {
 		if err := poll(startCtx, 50*time.Millisecond, func() error { return getBody(client, url) }); err != nil {
@@ -181,7 +193,7 @@ func (p httpProxy) measure(ctx context.Context, pid int, r *Report) error {
 		}
 	}
 
-	idle, err := PSS(pid)
+	warm, err := PSS(pid)
 	if err != nil {
 		return err
 	}
@@ -195,9 +207,18 @@ func (p httpProxy) measure(ctx context.Context, pid int, r *Report) error {
 	}
 
 	loaded, err := PSS(pid)
-	r.Add(p.name, "memory after the first requests", "MB", idle)
+	r.Add(p.name, "memory before any request", "MB", idle)
+	r.Add(p.name, "memory after the first requests", "MB", warm)
 	r.Add(p.name, "memory after the load", "MB", loaded)
 	return err
+}
+
+func connectToProxy() error {
+	conn, err := net.DialTimeout("tcp", edgePlainAddr, time.Second)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
 }
 
 func cpuPerRequest(client *http.Client, url string, pid int) (time.Duration, error) {

@@ -20,13 +20,17 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
+
 	"shoal.dev/shoal/lab"
 )
 
 const (
 	edgeSite = "www.example.test"
-	// edgeRequestInterval gives 200 requests a second from three clients of each of three hosts.
-	edgeRequestInterval = 45 * time.Millisecond
+	// edgeRate is the requests a second to all hosts together, and maxEdgeRequests limits those in flight.
+	edgeRate        = 200
+	maxEdgeRequests = 2000
 )
 
 // edgeLab is a lab whose swarm serves edgeSite with a certificate from the lab's authority.
@@ -43,7 +47,8 @@ func (tl *testLab) enableEdge(via int) edgeLab {
 		tl.t.Fatal(err)
 	}
 
-	tl.shoal(via, "edge", "enable", "--email", "ops@example.test", "--ca", "https://"+lab.Authority+"/dir", "--ca-cert", file, "--dns-server", lab.DNSServer)
+	tl.shoal(via, "edge", "enable", "--email", "ops@example.test", "--ca", "https://"+lab.Authority+"/dir",
+		"--ca-cert", file, "--dns-server", lab.DNSServer)
 	el := edgeLab{tl, x509.NewCertPool()}
 	el.roots.AppendCertsFromPEM(roots)
 	return el
@@ -70,7 +75,7 @@ func fetchSite(transport *http.Transport, host string, withBody bool) (serial st
 		req.Body, req.ContentLength = io.NopCloser(strings.NewReader("x")), 1
 	}
 
-	resp, err := (&http.Client{Transport: transport, Timeout: 30 * time.Second}).Do(req)
+	resp, err := (&http.Client{Transport: transport, Timeout: 2 * time.Minute}).Do(req)
 	if err != nil {
 		return "", err
 	}
@@ -98,39 +103,119 @@ func (el edgeLab) waitSite(n int, host string) (serial string) {
 	return serial
 }
 
-// underRequests calls do while each host gets requests over new connections, HTTP/1.1 and HTTP/2. None may fail.
-func (el edgeLab) underRequests(what string, hosts []int, withBodies bool, do func()) {
+// edgeIsFull reports whether `make edge` runs the test.
+func edgeIsFull() bool { return os.Getenv("SHOAL_EDGE_FULL") != "" }
+
+// edgeClient is one way to send requests to a host.
+type edgeClient struct {
+	transport *http.Transport
+	withBody  bool
+}
+
+// clientsOf returns clients with new connections, HTTP/1.1 and HTTP/2 for each host.
+func (el edgeLab) clientsOf(hosts []int) (clients []edgeClient) {
+	for _, n := range hosts {
+		h := el.Host(n)
+		fresh, kept, h2 := el.transportTo(h.Addr), el.transportTo(h.Addr), el.transportTo(h.Addr6)
+		fresh.DisableKeepAlives = true
+		kept.MaxConnsPerHost = 1 // a spare connection may be closed as idle just as it is used
+		h2.ForceAttemptHTTP2 = true
+		clients = append(clients, edgeClient{fresh, false}, edgeClient{kept, true}, edgeClient{h2, false})
+	}
+	return clients
+}
+
+// sendRequests sends requests until ctx is done. In the long form a slow response does not lower the rate.
+func sendRequests(ctx context.Context, clients []edgeClient, send func(edgeClient)) (perSecond float64) {
+	var requests errgroup.Group
+	requests.SetLimit(len(clients))
+	pace := rate.NewLimiter(edgeRate, 1)
+	if edgeIsFull() {
+		requests.SetLimit(maxEdgeRequests)
+		pace.SetBurst(edgeRate)
+	}
+
+	begin, sent := time.Now(), 0
+	for ; pace.Wait(ctx) == nil; sent++ {
+		c := clients[sent%len(clients)]
+		requests.Go(func() error { send(c); return nil })
+	}
+
+	perSecond = float64(sent) / time.Since(begin).Seconds()
+	requests.Wait()
+	for _, c := range clients {
+		c.transport.CloseIdleConnections()
+	}
+
+	return perSecond
+}
+
+// underRequests calls do while the hosts get requests. None may fail, except that with hostLost, those with a body may
+// get a 502: the edge cannot know whether a task on the lost host acted on them.
+func (el edgeLab) underRequests(what string, hosts []int, hostLost bool, do func()) {
 	el.t.Helper()
 	ctx, cancel := context.WithCancel(el.t.Context())
 	defer cancel()
 
-	tr := &traffic{versions: map[string]int{}}
-	var clients sync.WaitGroup
-	for _, n := range hosts {
-		fresh, kept, h2 := el.transportTo(el.Host(n).Addr), el.transportTo(el.Host(n).Addr), el.transportTo(el.Host(n).Addr6)
-		fresh.DisableKeepAlives = true
-		h2.ForceAttemptHTTP2 = true
-
-		for _, transport := range []*http.Transport{fresh, kept, h2} {
-			clients.Go(func() {
-				defer transport.CloseIdleConnections()
-				for tick := time.Tick(edgeRequestInterval); ctx.Err() == nil; <-tick {
-					begin := time.Now()
-					_, err := fetchSite(transport, edgeSite, withBodies && transport == kept)
-					tr.record(begin, nil, err)
-				}
-			})
+	clients := el.clientsOf(hosts)
+	if hostLost {
+		for i := range clients {
+			clients[i].transport.MaxConnsPerHost = 0
+			clients[i].withBody = clients[i].withBody && edgeIsFull() // the 502 takes a while
 		}
 	}
 
+	tr, start := &traffic{versions: map[string]int{}}, time.Now()
+	var lost, delayed window
+	perSecond := make(chan float64, 1)
+	go func() {
+		perSecond <- sendRequests(ctx, clients, func(c edgeClient) {
+			begin := time.Now()
+			_, err := fetchSite(c.transport, edgeSite, c.withBody)
+			if hostLost && c.withBody && strings.Contains(fmt.Sprint(err), "502 Bad") {
+				lost.add(start, begin)
+				return
+			}
+			if time.Since(begin) > time.Second {
+				delayed.add(start, begin)
+			}
+			tr.record(begin, nil, err)
+		})
+	}()
+
 	do()
 	cancel()
-	clients.Wait()
 
-	el.t.Logf("%s: %d requests answered, %d failed, the slowest took %s", what, tr.responses, len(tr.failed), tr.slowest.Round(time.Millisecond))
+	achieved := <-perSecond
+	el.t.Logf("%s: %d requests answered at %.0f a second, %d failed, the slowest took %s",
+		what, tr.responses, achieved, len(tr.failed), tr.slowest.Round(time.Millisecond))
+	if hostLost {
+		el.t.Logf("lost with the host: %s; answered after over a second: %s", &lost, &delayed)
+	}
 	if len(tr.failed) > 0 || tr.responses == 0 {
 		el.t.Errorf("%s: %q", what, tr.failed[:min(10, len(tr.failed))])
 	}
+}
+
+// window describes the requests that a fault affected.
+type window struct {
+	mu                sync.Mutex
+	count             int
+	lastSent, longest time.Duration
+}
+
+func (w *window) add(fault, sent time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.count++
+	w.lastSent = max(w.lastSent, sent.Sub(fault))
+	w.longest = max(w.longest, time.Since(sent))
+}
+
+func (w *window) String() string {
+	return fmt.Sprintf("%d requests, sent in the first %.1f s, which took up to %.1f s",
+		w.count, w.lastSent.Seconds(), w.longest.Seconds())
 }
 
 var edgeStarted = regexp.MustCompile(`started the edge.*pid\W+(\d+)`)
@@ -169,7 +254,8 @@ func (el edgeLab) upgradeEdges(hosts []int) {
 func (el edgeLab) logDelays() {
 	const host = "timed.example.test"
 	begin := time.Now()
-	el.shoal(1, "service", "create", "--detach", "--name", "timed", "--replicas", "0", "--http", host, "hello:1")
+	el.shoal(1, "service", "create", "--detach", "--name", "timed", "--replicas", "0", "--http", host,
+		"--constraint", "node.hostname==node2", "--update-monitor", "100ms", "hello:1")
 	el.waitFor(time.Minute, "the site has a certificate", func(context.Context) error {
 		if _, err := el.fetchOnce(3, host); !strings.Contains(fmt.Sprint(err), "503 Service") {
 			return fmt.Errorf("no 503 over HTTPS: %v", err)
@@ -178,21 +264,74 @@ func (el edgeLab) logDelays() {
 	})
 	el.t.Logf("a certificate %s after service create", time.Since(begin).Round(time.Millisecond))
 
-	el.shoal(1, "service", "scale", "--detach", "timed=1")
-	el.waitSite(3, host)
-	served := time.Now()
+	var delays []time.Duration
+	for range 9 {
+		delays = append(delays, el.timeFirstResponse(host).Round(time.Millisecond))
+	}
 
-	task := el.waitRunning(1, "timed", 1, time.Minute)[0]
+	el.t.Logf("a response after a task ran: median %s of %s", slices.Sorted(slices.Values(delays))[4], delays)
+}
+
+// timeFirstResponse starts the only task of the service timed, and returns how long it ran before a request to
+// another node reached it.
+func (el edgeLab) timeFirstResponse(host string) time.Duration {
+	transport := el.transportTo(el.Host(3).Addr)
+	defer transport.CloseIdleConnections()
+
+	waitUntil := func(serves bool) time.Time {
+		deadline := time.Now().Add(time.Minute)
+		for tick := time.Tick(2 * time.Millisecond); time.Now().Before(deadline); <-tick {
+			if _, err := fetchSite(transport, host, false); (err == nil) == serves {
+				return time.Now()
+			}
+		}
+		el.t.Fatalf("%s: want serving to be %t", host, serves)
+		return time.Time{}
+	}
+
+	waitUntil(false)
+	el.shoal(1, "service", "scale", "--detach", "timed=1")
+	served := waitUntil(true)
+
 	var running time.Time
-	if err := running.UnmarshalJSON([]byte(el.shoal(1, "inspect", "--format", "{{json .Status.Timestamp}}", task.ID))); err != nil {
+	task := el.waitRunning(1, "timed", 1, time.Minute)[0]
+	stamp := el.shoal(1, "inspect", "--format", "{{json .Status.Timestamp}}", task.ID)
+	if err := running.UnmarshalJSON([]byte(stamp)); err != nil {
 		el.t.Fatal(err)
 	}
-	el.t.Logf("a response %s after the task ran", served.Sub(running).Round(time.Millisecond))
+
+	el.shoal(1, "service", "scale", "timed=0")
+	return served.Sub(running)
+}
+
+// checkRenewal renews the site's certificate under load, and returns the new serial number. The change of settings
+// that makes the leader ask for advice also makes the client a trusted proxy.
+func (el edgeLab) checkRenewal(hosts []int, old string) (serial string) {
+	if el.fetchAsBalancer(el.t.Context()) == nil {
+		el.t.Error("the edge accepts the PROXY protocol from anyone")
+	}
+
+	el.waitFor(time.Minute, "the authority advises a renewal", el.adviseRenewal)
+	el.underRequests("a renewal", hosts, false, func() {
+		el.shoal(1, "edge", "enable", "--trusted-proxy", lab.ClientAddr)
+		for _, n := range hosts {
+			el.waitFor(2*time.Minute, "the certificate is renewed", func(context.Context) error {
+				serial = el.waitSite(n, edgeSite)
+				if serial == old {
+					return errors.New("the old one serves")
+				}
+				return nil
+			})
+		}
+	})
+
+	el.waitFor(time.Minute, "the PROXY protocol names the client", el.fetchAsBalancer)
+	return serial
 }
 
 // TestEdge follows a site through updates, upgrades and failures. `make edge` runs the long form.
 func TestEdge(t *testing.T) {
-	full := os.Getenv("SHOAL_EDGE_FULL") != ""
+	full := edgeIsFull()
 	updates, upgrades := 2, 2
 	if full {
 		updates, upgrades = 50, 20
@@ -204,7 +343,14 @@ func TestEdge(t *testing.T) {
 
 	// The service predates the edge, as when it replaces Traefik.
 	tl.shoal(1, "service", "create", "--quiet", "--name", "web", "--replicas", "3", "--update-monitor", "100ms",
-		"--label", "traefik.http.routers.web.rule=Host(`"+edgeSite+"`)", "--label", "traefik.http.routers.web.tls.certresolver=le", "hello:1")
+		"--label", "traefik.http.routers.web.rule=Host(`"+edgeSite+"`)",
+		"--label", "traefik.http.routers.web.tls.certresolver=le",
+		"--label", "traefik.http.routers.web.service=web",
+		"--label", "traefik.http.services.web.loadbalancer.server.port=80",
+		"--label", "traefik.http.routers.rpc.rule=Host(`"+edgeSite+"`) && PathPrefix(`/grpc.`)",
+		"--label", "traefik.http.routers.rpc.tls=true",
+		"--label", "traefik.http.routers.rpc.service=rpc",
+		"--label", "traefik.http.services.rpc.loadbalancer.server.scheme=h2c", "hello:1")
 	el := tl.enableEdge(3)
 	tl.waitUpdateStatus("web", "completed", time.Minute)
 
@@ -218,7 +364,8 @@ func TestEdge(t *testing.T) {
 	}
 	checkOrderedOnce(all)
 
-	if status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", el.edgePID(1))); !regexp.MustCompile(`(?s)CapPrm:\t0{16}.*NoNewPrivs:\t1`).Match(status) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", el.edgePID(1)))
+	if !regexp.MustCompile(`(?s)CapPrm:\t0{16}.*NoNewPrivs:\t1`).Match(status) {
 		t.Errorf("the edge keeps privileges: %v\n%s", err, status)
 	}
 
@@ -228,24 +375,28 @@ func TestEdge(t *testing.T) {
 
 	if full {
 		el.logDelays()
+		serial = el.checkRenewal(all, serial)
 	}
 
-	el.underRequests(fmt.Sprint(updates, " rolling updates"), all, true, func() {
+	el.underRequests(fmt.Sprint(updates, " rolling updates"), all, false, func() {
 		for i := range updates {
 			order := []string{"stop-first", "start-first"}[i%2]
-			tl.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprint("hello:", 2-i%2), "--update-order", order, "--update-parallelism", "2", "web")
+			tl.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprint("hello:", 2-i%2),
+				"--update-order", order, "--update-parallelism", "2", "web")
 		}
 	})
 
-	el.underRequests(fmt.Sprint(upgrades, " upgrades of each edge"), all, true, func() {
+	el.underRequests(fmt.Sprint(upgrades, " upgrades of each edge"), all, false, func() {
 		for range upgrades {
 			el.upgradeEdges(all)
 		}
 	})
 
+	el.checkProtocols(all)
+
 	leader := tl.waitLeader(1, time.Minute)
 	pid := el.edgePID(leader)
-	el.underRequests("the leader's daemon is killed", all, true, func() {
+	el.underRequests("the leader's daemon is killed", all, false, func() {
 		if err := errors.Join(tl.KillDaemon(t.Context(), leader), tl.Start(t.Context(), leader)); err != nil {
 			t.Fatal(err)
 		}
@@ -267,7 +418,7 @@ func TestEdge(t *testing.T) {
 
 	lost := tl.waitLeader(1, time.Minute)
 	rest := slices.DeleteFunc(slices.Clone(all), func(n int) bool { return n == lost })
-	el.underRequests("the leader's host is lost", rest, false, func() {
+	el.underRequests("the leader's host is lost", rest, true, func() {
 		if err := tl.Kill(t.Context(), lost); err != nil {
 			t.Fatal(err)
 		}
@@ -275,7 +426,8 @@ func TestEdge(t *testing.T) {
 	})
 	checkOrderedOnce(rest)
 
-	if out := tl.shoal(rest[0], "edge", "ls"); !strings.Contains(out, fmt.Sprintf("node node%d: the node is down", lost)) {
+	out := tl.shoal(rest[0], "edge", "ls")
+	if !strings.Contains(out, fmt.Sprintf("node node%d: the node is down", lost)) {
 		t.Errorf("edge ls does not name the lost node:\n%s", out)
 	}
 

@@ -88,6 +88,7 @@ func Start(ctx context.Context, o Options) (*Authority, error) {
 
 	mux := http.NewServeMux()
 	mux.Handle("/", frontEnd.Handler())
+	mux.Handle("/set-renewal-info/", frontEnd.ManagementHandler())
 	mux.HandleFunc("/roots.pem", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(a.Roots) })
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute, ErrorLog: quiet}
 

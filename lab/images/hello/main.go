@@ -4,6 +4,8 @@
 //	GET /healthz       200 "ok"
 //	GET /slow?ms=N     the same as / after N milliseconds, 1000 by default and 60000 at most
 //	GET /zeros?bytes=N N zero bytes, 1 MiB by default and 16 GiB at most
+//	GET /events        one server-sent event, on a stream that stays open
+//	gRPC               an empty reply to grpc.health.v1.Health/Check, over HTTP/2 without TLS
 //	UDP                replies to any datagram with hostname, version and client address
 //
 // On SIGTERM it finishes the requests in flight and exits. With -check it probes a running server and exits with 0 or
@@ -78,7 +80,10 @@ func serve(ctx context.Context, addr string) error {
 	defer udp.Close()
 
 	go echo(udp)
-	srv := &http.Server{Handler: handler(), ReadHeaderTimeout: 10 * time.Second}
+	srv := &http.Server{Handler: handler(), ReadHeaderTimeout: 10 * time.Second, Protocols: new(http.Protocols)}
+	srv.Protocols.SetHTTP1(true)
+	srv.Protocols.SetUnencryptedHTTP2(true)
+
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(l) }()
 
@@ -140,7 +145,28 @@ func handler() http.Handler {
 		}
 	})
 	mux.HandleFunc("GET /{$}", serveHello)
+	mux.HandleFunc("GET /events", serveEvents)
+	mux.HandleFunc("POST /grpc.health.v1.Health/Check", serveGRPC)
 	return mux
+}
+
+func serveEvents(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "text/event-stream")
+	io.WriteString(w, "data: hello\n\n")
+	w.(http.Flusher).Flush()
+	<-r.Context().Done()
+}
+
+func serveGRPC(w http.ResponseWriter, r *http.Request) {
+	if r.ProtoMajor != 2 {
+		w.WriteHeader(http.StatusHTTPVersionNotSupported)
+		return
+	}
+
+	io.Copy(io.Discard, r.Body)
+	w.Header().Set("Content-Type", "application/grpc")
+	w.Write(make([]byte, 5)) // the prefix of a message without bytes
+	w.Header().Set(http.TrailerPrefix+"Grpc-Status", "0")
 }
 
 // intParam returns an integer query parameter, or fallback if it is absent. If it is invalid, intParam responds with
