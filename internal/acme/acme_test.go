@@ -87,8 +87,14 @@ func newWorldWith(t *testing.T, plainWorks bool, o authority.Options) *world {
 	node.ID, node.Spec.Role, node.Status.State = "n", swarm.NodeRoleManager, swarm.NodeStateReady
 	web := &cluster.Service{}
 	web.ID, web.Spec.Name, web.Spec.Labels = "web", "web", map[string]string{"shoal.http": site}
-	spec := cluster.EdgeSpec{Email: "ops@example.test", CA: w.ca.Directory, CACert: string(w.ca.Roots), DNSServer: w.ca.DNSServer}
-	w.write(store.Create(node), store.Create(web), store.Create(&cluster.Edge{Enabled: true, Spec: spec, Token: "token"}))
+	spec := cluster.EdgeSpec{
+		Email:     "ops@example.test",
+		CA:        w.ca.Directory,
+		CACert:    string(w.ca.Roots),
+		DNSServer: w.ca.DNSServer,
+	}
+	w.write(store.Create(node), store.Create(web),
+		store.Create(&cluster.Edge{Enabled: true, Spec: spec, Token: "token"}))
 	return w
 }
 
@@ -153,7 +159,8 @@ func TestOrderWaitsForDNS(t *testing.T) {
 
 	w.unnamed.Store(false)
 	cert := w.waitFor((*cluster.Certificate).Issued)
-	if left := cert.NotAfter.Sub(cert.RenewAt).Hours() / 24; cert.Problem != "" || cert.Challenge != (edge.Challenge{}) || left < 28 || left > 32 {
+	left := cert.NotAfter.Sub(cert.RenewAt).Hours() / 24
+	if cert.Problem != "" || cert.Challenge != (edge.Challenge{}) || left < 28 || left > 32 {
 		t.Errorf("%+v", cert)
 	}
 }
@@ -208,7 +215,8 @@ func TestTheNextLeaderRenewsOnAdvice(t *testing.T) {
 
 	w.changeSettings(func(s *cluster.EdgeSpec) { s.Email = "new@example.test" })
 	w.lead()
-	if cert := w.waitFor(func(c *cluster.Certificate) bool { return c.Pair != old.Pair || c.Failures > 0 }); !cert.Issued() || cert.Failures > 0 {
+	settled := func(c *cluster.Certificate) bool { return c.Pair != old.Pair || c.Failures > 0 }
+	if cert := w.waitFor(settled); !cert.Issued() || cert.Failures > 0 {
 		t.Errorf("%+v", cert)
 	}
 }
@@ -238,7 +246,8 @@ func TestAnUntrustedAuthority(t *testing.T) {
 func TestUnusedCertificatesStayUntilTheyExpire(t *testing.T) {
 	w := newWorld(t, true)
 	valid := &cluster.Certificate{ID: "valid", NotAfter: time.Now().AddDate(1, 0, 0)}
-	w.write(store.Create(valid), store.Create(&cluster.Certificate{ID: "expired"}), store.Create(&cluster.Certificate{ID: site}))
+	w.write(store.Create(valid),
+		store.Create(&cluster.Certificate{ID: "expired"}), store.Create(&cluster.Certificate{ID: site}))
 
 	newIssuer(w.Config, w.Store.Snapshot().Edge()).deleteUnused(t.Context(), map[string]bool{site: true})
 	for id, want := range map[string]bool{"valid": true, "expired": false, site: true} {

@@ -18,7 +18,8 @@ func TestOnlyNodesWithTheEdgeGetKeys(t *testing.T) {
 		site := &cluster.Service{}
 		site.ID, site.Spec.Name, site.Spec.Labels = "site", "site", map[string]string{"shoal.http": "a.test"}
 		pair := edge.KeyPair{Chain: "chain", Key: "key"}
-		w.create(site, &cluster.Edge{Enabled: true}, &cluster.Certificate{ID: "a.test", Pair: pair}, &cluster.Certificate{ID: "unused.test", Pair: pair})
+		w.create(site, &cluster.Edge{Enabled: true},
+			&cluster.Certificate{ID: "a.test", Pair: pair}, &cluster.Certificate{ID: "unused.test", Pair: pair})
 
 		leader := w.startLeader()
 		worker, err := openSession(t, w.dial(leader, "n1"), protocol.SessionRequest{Level: cluster.Level2})

@@ -56,7 +56,8 @@ func printStatus(w io.Writer, status *cluster.EdgeStatus) {
 			service = fmt.Sprintf("%s:%d", r.Service, r.Port)
 			tasks = fmt.Sprintf("%d/%d", r.Running, r.Desired)
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", r.Host, daemon.Printable(r.Path), service, tasks, describeCertificate(r))
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n",
+			r.Host, daemon.Printable(r.Path), service, tasks, describeCertificate(r))
 
 		for _, problem := range r.Problems {
 			if line := daemon.Printable(r.Host + " (" + r.Service + "): " + problem); !slices.Contains(problems, line) {
