@@ -60,13 +60,17 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		return reconcile.Plan{}
 	}
 
+	if changes := expireNotice(snap, env.Now); changes != nil {
+		return reconcile.Plan{Groups: []store.Group{{Why: "a notice has expired", Changes: changes}}, ReplanAt: env.Now}
+	}
+
 	var signals alertrules.Signals
 	if o, ok := env.Observed.(SignalObserver); ok {
 		signals = o.Signals()
 	}
 
 	env.Now = env.Now.Truncate(time.Second) // or a timer's jitter would delay an alert by a whole interval
-	b := &planBuilder{snap: snap, env: env, outboxes: openOutboxes(snap, env.Now)}
+	b := &planBuilder{snap: snap, env: env, outboxes: openOutboxes(snap)}
 	open, cleared := listAlerts(snap)
 	b.tidy(cleared)
 	b.checkRules(alertrules.NewWorld(snap, env.Now, signals), open)
@@ -76,7 +80,9 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		plan.ReplanAt = env.Now
 	}
 	for _, box := range b.outboxes {
-		b.changes = append(b.changes, box.changes(env.NewID)...)
+		if len(box.alerts) > 0 {
+			b.changes = append(b.changes, store.Create(box.newNotice(env.NewID())))
+		}
 	}
 	if len(b.changes) > 0 {
 		plan.Groups = []store.Group{{Why: "alerts have changed", Changes: b.changes}}

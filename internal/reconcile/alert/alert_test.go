@@ -217,6 +217,18 @@ func TestFailingReceiver(t *testing.T) {
 	f.expect("c", "host-a is down")
 }
 
+func TestExpiredNoticeIsRenewedDespiteAFullPlan(t *testing.T) {
+	f := newFixture(t)
+	f.set(down, "a")
+	f.pass(time.Minute)
+	for i := range maxChanges {
+		f.Put(&cluster.Silence{ID: fmt.Sprint(i), Until: f.Now.Add(time.Hour)})
+	}
+
+	f.pass(2 * noticeLifetime)
+	f.expect("ops", "host-a is down")
+}
+
 func TestFloodCrowdsOutNoOtherRule(t *testing.T) {
 	f := newFixture(t)
 	for i := range maxPerRule + 30 {

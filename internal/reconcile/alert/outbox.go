@@ -1,6 +1,7 @@
 package alert
 
 import (
+	"maps"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -22,28 +23,39 @@ type outbox struct {
 	alerts       []cluster.AlertInfo
 	queued       int
 	lastSequence uint64
-	expired      []*cluster.Notice
-	undelivered  map[string]bool // the IDs of the alerts in expired
+}
+
+// expireNotice returns the changes that drop one expired notice, if there is any, and mark its alerts as unsent.
+func expireNotice(snap *store.Snapshot, now time.Time) []store.Change {
+	for n := range store.List[*cluster.Notice](snap) {
+		if now.Sub(n.CreatedAt) < noticeLifetime {
+			continue
+		}
+
+		changes := []store.Change{store.Delete(n)}
+		for _, info := range n.Alerts {
+			if old, ok := store.Get[*cluster.Alert](snap, info.ID); ok {
+				a := *old
+				a.Notified = maps.Clone(old.Notified)
+				delete(a.Notified, n.ReceiverID)
+				changes = append(changes, store.PutSpec(&a))
+			}
+		}
+		return changes
+	}
+
+	return nil
 }
 
 // openOutboxes returns an outbox for each receiver.
-func openOutboxes(snap *store.Snapshot, now time.Time) (boxes []*outbox) {
+func openOutboxes(snap *store.Snapshot) (boxes []*outbox) {
 	for r := range store.List[*cluster.Receiver](snap) {
-		box := &outbox{receiver: r, undelivered: map[string]bool{}}
-		boxes = append(boxes, box)
-
+		box := &outbox{receiver: r}
 		for _, n := range snap.Notices(r.ID) {
 			box.lastSequence = n.Sequence
-			if now.Sub(n.CreatedAt) < noticeLifetime {
-				box.queued++
-				continue
-			}
-
-			box.expired = append(box.expired, n)
-			for _, a := range n.Alerts {
-				box.undelivered[a.ID] = true
-			}
+			box.queued++
 		}
+		boxes = append(boxes, box)
 	}
 
 	return boxes
@@ -56,10 +68,6 @@ func (b *planBuilder) notify(a *cluster.Alert) map[string]cluster.AlertLevel {
 	notified := map[string]cluster.AlertLevel{}
 	for _, box := range b.outboxes {
 		known := a.Notified[box.receiver.ID]
-		if box.undelivered[a.ID] {
-			known = ""
-		}
-
 		switch {
 		case box.isFull():
 		case a.Cleared() && known != "":
@@ -82,18 +90,11 @@ func (o *outbox) isFull() bool {
 	return len(o.alerts) >= maxAlertsPerNotice || o.queued >= maxQueuedNotices
 }
 
-func (o *outbox) changes(newID func() string) (changes []store.Change) {
-	for _, n := range o.expired {
-		changes = append(changes, store.Delete(n))
-	}
-	if len(o.alerts) == 0 {
-		return changes
-	}
-
-	return append(changes, store.Create(&cluster.Notice{
-		ID:         newID(),
+func (o *outbox) newNotice(id string) *cluster.Notice {
+	return &cluster.Notice{
+		ID:         id,
 		ReceiverID: o.receiver.ID,
 		Sequence:   o.lastSequence + 1,
 		Alerts:     o.alerts,
-	}))
+	}
 }
