@@ -360,8 +360,11 @@ func (s story) drainNode() {
 	s.See("shop_api.1 running")
 	s.tl.waitRunning(1, "shop_worker", 2, time.Minute)
 
+	s.tl.shoal(1, "exec", "--tty", "shop_report.1", "true")
+	s.tl.shoal(1, "exec", "shop_report.1", "true")
 	s.Press("Activity")
 	s.See("node node2", "service blog_web")
+	s.Until(`document.body.innerText.match(/task shop_report.1\s+shell\s+root/g)?.length === 1`)
 	s.Inspect()
 }
 

@@ -162,8 +162,12 @@ func (s *Server) authorizeShell(ctx context.Context, taskID string) (string, err
 		return task.ID, nil // there is no audit yet, and an older leader would refuse the request
 	}
 
-	// This checks the fence and writes the audit entry.
-	return task.ID, s.engine().do(ctx, http.MethodPost, "/shoal/v1/tasks/"+task.ID+"/shell", nil, nil)
+	return task.ID, AnnounceShell(ctx, s.cfg.API, task.ID)
+}
+
+// AnnounceShell has the leader check the fence for ctx's person, and write the audit entry of a shell in the task.
+func AnnounceShell(ctx context.Context, api http.Handler, taskID string) error {
+	return engineClient{api}.do(ctx, http.MethodPost, "/shoal/v1/tasks/"+taskID+"/shell", nil, nil)
 }
 
 // forwardInput passes on keys and size changes until the page is gone.

@@ -176,7 +176,8 @@ func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 		n.spawn(a.Run)
 	}
 
-	ready(identifyCaller(n.takeLevelOnUse(n.routeToConsole(n.routeToNodes(n.localAPI())))))
+	api := n.auditShells(n.routeToNodes(n.localAPI()))
+	ready(identifyCaller(n.takeLevelOnUse(n.routeToConsole(api))))
 	err := group.Wait()
 	if errors.Is(err, context.Canceled) {
 		return nil

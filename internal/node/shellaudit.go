@@ -1,0 +1,63 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/console"
+	"shoal.dev/shoal/internal/dryrun"
+)
+
+const (
+	shellAuditTimeout = 5 * time.Second
+	maxExecRequest    = 1 << 20 // bytes
+)
+
+// auditShells records each exec with a terminal in a task. The execs of scripts would crowd out all other entries.
+func (n *localNode) auditShells(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if m := n.manager(); m != nil && m.Store().Snapshot().HasLevel(cluster.Level3) {
+			if container := shellTarget(r); container != "" && m.HasLeader() {
+				n.auditShell(r.Context(), container)
+			}
+		}
+
+		next.ServeHTTP(w, r)
+	})
+}
+
+// auditShell only logs a failure, since an admin needs a shell most when the swarm is broken.
+func (n *localNode) auditShell(ctx context.Context, container string) {
+	ctx, cancel := context.WithTimeout(ctx, shellAuditTimeout)
+	defer cancel()
+
+	task, err := n.control.LocateTask(ctx, container, true)
+	if err != nil {
+		return // a plain container, or the exec fails too
+	}
+	if err := console.AnnounceShell(ctx, n.localAPI(), task.TaskID); err != nil {
+		n.log.Warn("cannot record a shell in the activity", "task", task.TaskID, "error", err)
+	}
+}
+
+// shellTarget returns the container in which r creates an exec with a terminal, or "". The body stays readable.
+func shellTarget(r *http.Request) string {
+	if r.Method != http.MethodPost || !strings.HasSuffix(r.URL.Path, "/exec") || r.Header.Get(dryrun.Header) != "" {
+		return ""
+	}
+
+	body, _ := io.ReadAll(io.LimitReader(r.Body, maxExecRequest)) // the handler reports a broken body
+	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
+
+	var exec struct{ Tty bool }
+	if p := containerPath.FindStringSubmatch(r.URL.Path); p != nil && json.Unmarshal(body, &exec) == nil && exec.Tty {
+		return p[2]
+	}
+	return ""
+}
