@@ -18,7 +18,6 @@ import (
 
 const (
 	maxInputSize  = 4 << 20
-	maxActions    = 4 // at a time
 	actionTimeout = 5 * time.Minute
 )
 
@@ -136,14 +135,13 @@ func (s *Server) serveCall(w http.ResponseWriter, r *http.Request, run callHandl
 	ctx, cancel := context.WithTimeout(r.Context(), actionTimeout)
 	defer cancel()
 
-	select {
-	case s.actionSlots <- struct{}{}:
-	case <-ctx.Done():
+	who := identityOf(personOf(ctx))
+	if !s.slots.acquire(ctx, who) {
 		return errdefs.ErrUnavailable.WithMessage("this manager is busy with other actions: try again")
 	}
 
 	result, err := func() (any, error) {
-		defer func() { <-s.actionSlots }()
+		defer s.slots.release(who)
 		return run(ctx, c)
 	}()
 	if err != nil {

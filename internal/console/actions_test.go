@@ -2,16 +2,20 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"net/http"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/console/wire"
 	"shoal.dev/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/roles"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -157,4 +161,48 @@ func TestRefusedReceiverLeavesNoSecret(t *testing.T) {
 	in := wire.Input{Data: "chat", Receiver: cluster.ReceiverSpec{Name: "ops", Type: cluster.ReceiverSlack}}
 	wantText(t, decode[wire.Error](t, f.post("admin", "add-receiver", in), http.StatusBadRequest).Message, "no URL")
 	wantText(t, must(f.control.Secrets(t.Context(), nil)), "[]")
+}
+
+func TestOnePersonCannotTakeAllSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		started := make(chan string, 3*maxActions)
+		finish := make(chan struct{})
+		f.server.actions["wait"] = action{roles.See, findName, func(_ context.Context, c *call) (string, error) {
+			started <- c.target.name
+			<-finish
+			return "", nil
+		}, direct}
+
+		for _, name := range []string{"anna", "kim", "lee"} {
+			ctx := roles.WithPerson(t.Context(), roles.Admin(name, "socket"))
+			for range maxActions {
+				go f.request(ctx, http.MethodPost, "/api/actions/wait", wire.Input{Target: name})
+			}
+			synctest.Wait()
+		}
+		wantText(t, len(started), "4")
+		wantText(t, []string{<-started, <-started, <-started, <-started}, "[anna anna kim kim]")
+
+		close(finish)
+		synctest.Wait()
+		wantText(t, len(started), "8")
+	})
+}
+
+func TestRotationReadsAsOneChange(t *testing.T) {
+	f := newFixture(t)
+	named := newSpec("shop_key").Annotations
+	must(f.control.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: named, Data: []byte("1")}))
+	must(f.control.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: named, Data: []byte("1")}))
+
+	for _, kind := range []string{"secret", "config"} {
+		p := f.preview("rotate-"+kind, wire.Input{Target: "shop_key", Data: "2"})
+		wantText(t, p.Changes, "[{"+kind+" rotate shop_key [{Version 1 2}] the old content becomes shop_key.v1}]")
+	}
+}
+
+func TestErrorOfTheClientPrecedesItsWarnings(t *testing.T) {
+	err := explainClientError(exec.Command("false").Run(), "a.yaml:1: warning: odd\na.yaml:2: wrong\nand why")
+	wantText(t, err, "a.yaml:2: wrong\nand why\na.yaml:1: warning: odd")
 }

@@ -83,12 +83,25 @@ func explainClientError(err error, output string) error {
 	case errors.Is(err, os.ErrNotExist):
 		return fmt.Errorf("this manager cannot change stacks: %w: install shoal beside shoald", err)
 	case ran && exit.ExitCode() == 1 && output != "":
-		return invalidArgument("%s", output)
+		return invalidArgument("%s", warningsLast(output))
 	case strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
 		return invalidArgument("the stack takes more than %d MiB to read: check what its variables and anchors repeat",
 			maxClientMemory>>20)
 	}
 	return fmt.Errorf("running shoal on the manager: %w: %s", err, output)
+}
+
+// warningsLast reorders the client's output. A terminal is read from the bottom, but a page from the top.
+func warningsLast(output string) string {
+	var errs, warnings []string
+	for line := range strings.SplitSeq(output, "\n") {
+		if strings.Contains(strings.ToLower(line), "warning: ") {
+			warnings = append(warnings, line)
+		} else {
+			errs = append(errs, line)
+		}
+	}
+	return strings.Join(append(errs, warnings...), "\n")
 }
 
 // headWriter keeps the first maxClientOutput bytes.

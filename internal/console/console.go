@@ -45,19 +45,18 @@ type Server struct {
 	mux     *http.ServeMux
 	actions map[string]action
 	feed    feed
-	// actionSlots is a semaphore. An action holds a dry run, and may run a process.
-	actionSlots chan struct{}
+	slots   actionSlots
 }
 
 // New returns a server.
 func New(cfg Config) *Server {
 	s := &Server{
-		cfg:         cfg,
-		page:        web.Handler(),
-		mux:         http.NewServeMux(),
-		actions:     allActions(),
-		feed:        feed{observe: cfg.Observe, streams: map[string]int{}, topics: map[topicKey]*topic{}},
-		actionSlots: make(chan struct{}, maxActions),
+		cfg:     cfg,
+		page:    web.Handler(),
+		mux:     http.NewServeMux(),
+		actions: allActions(),
+		feed:    feed{observe: cfg.Observe, streams: map[string]int{}, topics: map[topicKey]*topic{}},
+		slots:   actionSlots{freed: make(chan struct{})},
 	}
 
 	s.handle("GET /api/stream", s.serveStream)

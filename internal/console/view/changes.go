@@ -30,15 +30,38 @@ func DescribeChanges(changes []httpapi.DryRunChange, before, after *store.Snapsh
 			continue
 		}
 
-		out = append(out, wire.Change{
+		change := wire.Change{
 			Kind:   c.Kind,
 			Action: c.Action,
 			Name:   c.Name,
 			Fields: describeFields(c.Fields, after, before),
 			Effect: describeEffect(c, after),
-		})
+		}
+
+		// A rotation renames the old version and creates the new one.
+		switch v := versionOf(after, c.ID); {
+		case v.VersionOf != "" && versionOf(before, c.ID).VersionOf == "":
+			continue
+		case v.Number > 1 && c.Action == "create":
+			change.Action = "rotate"
+			change.Fields = []wire.Field{{Path: "Version", From: fmt.Sprint(v.Number - 1), To: fmt.Sprint(v.Number)}}
+			change.Effect = "the old content becomes " + cluster.VersionedName(c.Name, v.Number-1)
+		}
+
+		out = append(out, change)
 	}
 	return out
+}
+
+// versionOf returns the zero value unless id is that of a secret or config.
+func versionOf(snap *store.Snapshot, id string) cluster.Versioned {
+	if s, ok := store.Get[*cluster.Secret](snap, id); ok {
+		return s.Versioned
+	}
+	if c, ok := store.Get[*cluster.Config](snap, id); ok {
+		return c.Versioned
+	}
+	return cluster.Versioned{}
 }
 
 func describeEffect(c httpapi.DryRunChange, after *store.Snapshot) string {

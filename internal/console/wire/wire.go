@@ -87,8 +87,8 @@ type Preview struct {
 
 // Change describes the change to one object.
 type Change struct {
-	Kind   string // service, network, secret, config or node
-	Action string // create, update or remove
+	Kind   string // service, network, secret, config, volume or node
+	Action string // create, update, rotate, move or remove
 	Name   string
 	Fields []Field
 	Effect string // such as "3 tasks replaced, 1 at a time"
