@@ -105,7 +105,8 @@ func explainFailure(ctx context.Context, err error) error {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("no response within %s", sendTimeout)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return errors.New("the server's certificate is from an unknown authority: give its root with --ca-cert")
+		return errors.New("the server's certificate is from an unknown authority: " +
+			"give its root with 'shoal alert receiver update --ca-cert'")
 	}
 
 	return errors.New(cluster.AlertText(err.Error()))
