@@ -17,7 +17,8 @@ import (
 // maxSessions limits the sessions of one person. A further sign-in ends the oldest.
 const maxSessions = 20
 
-// SignIn creates a session. It fails if what the person was checked against has changed since.
+// SignIn creates a session. It fails if what the person was checked against has changed since. A new password
+// ends their other sessions.
 func (c *Control) SignIn(ctx context.Context, r cluster.SignIn) error {
 	m, err := c.activeManager()
 	if err != nil {
@@ -31,11 +32,16 @@ func (c *Control) SignIn(ctx context.Context, r cluster.SignIn) error {
 			return err
 		}
 
-		deleteOldestSessions(tx, session.Name)
-		tx.Write(store.Create(session.Clone()))
+		entry := cluster.Audit{Action: "start", Object: cluster.KindSession, Name: session.Name}
+		if r.PasswordHash == "" {
+			deleteOldestSessions(tx, session.Name)
+		} else {
+			entry.Detail = "with a new password"
+			deleteSessions(tx, func(s *cluster.Session) bool { return slices.Contains(s.Accounts, session.Name) })
+		}
 
-		who := roles.Person{Name: session.Name, Via: session.Via()}
-		audit.Write(tx, who, cluster.Audit{Action: "start", Object: cluster.KindSession, Name: session.Name})
+		tx.Write(store.Create(session.Clone()))
+		audit.Write(tx, roles.Person{Name: session.Name, Via: session.Via()}, entry)
 		return nil
 	})
 }

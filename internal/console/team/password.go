@@ -60,6 +60,9 @@ func (s *Server) signInByPassword(w http.ResponseWriter, r *http.Request, form w
 	}
 
 	s.attempts.succeed(name, from)
+	if form.NewPassword != "" {
+		return nil, s.setPassword(w, r, account, form.NewPassword)
+	}
 	return nil, s.startSession(w, r, signInAs(account))
 }
 
@@ -80,18 +83,24 @@ func (s *Server) acceptInvitation(w http.ResponseWriter, r *http.Request, form w
 	if err != nil {
 		return nil, err
 	}
-	if n := utf8.RuneCountInString(strings.TrimSpace(form.Password)); n < minPasswordLength {
-		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+	return nil, s.setPassword(w, r, account, form.Password)
+}
+
+// setPassword also replaces the account's sessions with one for this browser.
+func (s *Server) setPassword(w http.ResponseWriter, r *http.Request, account *cluster.Account, password string) error {
+	if n := utf8.RuneCountInString(strings.TrimSpace(password)); n < minPasswordLength {
+		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
 			"the password has %d characters and needs %d: a few random words will do", n, minPasswordLength))
 	}
 
-	signIn := signInAs(account)
-	signIn.PasswordHash, err = s.hasher.hash(r.Context(), form.Password, []byte(rand.Text()))
+	hash, err := s.hasher.hash(r.Context(), password, []byte(rand.Text()))
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	return nil, s.startSession(w, r, signIn)
+	signIn := signInAs(account)
+	signIn.PasswordHash = hash
+	return s.startSession(w, r, signIn)
 }
 
 func (s *Server) findInvited(ctx context.Context, key string) (*cluster.Account, error) {

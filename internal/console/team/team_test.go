@@ -200,7 +200,7 @@ func (b *browser) post(path string, form wire.SignInForm) string {
 	return b.send(b.request("POST", path, body))
 }
 
-func TestInvitationSetsThePasswordOnce(t *testing.T) {
+func TestPasswordIsChosenChangedAndReset(t *testing.T) {
 	b := newWorld(t).newBrowser()
 	b.want(b.get("/auth/options"), `"Password":false`)
 	b.must(b.CreateUser(t.Context(), account("Anna", "Operator:shop, viewer")))
@@ -215,13 +215,18 @@ func TestInvitationSetsThePasswordOnce(t *testing.T) {
 	b.want(b.post("/auth/accept", wire.SignInForm{Key: key, Password: password}), "was used")
 	b.want(b.post("/auth/accept", wire.SignInForm{Password: password}), "was used")
 
+	first := b
 	b = b.newBrowser()
 	decomposed := strings.Replace(password, "è", "e\u0300", 1)
-	b.want(b.post("/auth/password", wire.SignInForm{Name: "anna", Password: password + "!"}), "403 ")
-	b.want(b.post("/auth/password", wire.SignInForm{Name: "ANNA ", Password: decomposed}), "200 ")
+	const changed = "a shoal of herring"
+	b.want(b.post("/auth/password", wire.SignInForm{Name: "anna", Password: changed, NewPassword: changed}), "403 ")
+	b.want(b.post("/auth/password", wire.SignInForm{Name: "ANNA ", Password: decomposed, NewPassword: changed}), "200 ")
+	b.want(first.get("/api/x"), "401 ")
+	b.want(first.post("/auth/password", wire.SignInForm{Name: "anna", Password: changed}), "200 ")
+	b.want(b.get("/api/x"), "200 ")
 
 	b.must(b.ResetUser(t.Context(), account("Anna")))
-	b.want(b.post("/auth/password", wire.SignInForm{Name: "anna", Password: password}), "403 ")
+	b.want(b.post("/auth/password", wire.SignInForm{Name: "anna", Password: changed}), "403 ")
 	b.passOneDay()
 	b.want(b.post("/auth/invitation", wire.SignInForm{Key: key}), "has expired")
 }

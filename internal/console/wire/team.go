@@ -4,7 +4,7 @@ package wire
 //
 //	GET  /auth/options    returns SignInOptions
 //	GET  /auth/oidc?page= redirects to the provider, and in the end to the page with that fragment
-//	POST /auth/password   [SignInForm] with Name and Password
+//	POST /auth/password   [SignInForm] with Name and Password, and NewPassword to change it
 //	POST /auth/invitation [SignInForm] with Key; returns one with Name
 //	POST /auth/accept     [SignInForm] with Key and the new Password
 //	POST /auth/logout     an empty [SignInForm]
@@ -16,7 +16,8 @@ type SignInOptions struct {
 
 // SignInForm is the body of the requests below /auth/.
 type SignInForm struct {
-	Name     string `json:",omitempty"`
-	Password string `json:",omitempty"`
-	Key      string `json:",omitempty"` // from an invitation's "#invite="
+	Name        string `json:",omitempty"`
+	Password    string `json:",omitempty"`
+	NewPassword string `json:",omitempty"`
+	Key         string `json:",omitempty"` // from an invitation's "#invite="
 }
