@@ -24,10 +24,9 @@ const (
 
 // observation is the state from which views are built.
 type observation struct {
-	swarm         *view.Swarm // nil if err is set
-	err           error
-	at            time.Time
-	noLeaderSince time.Time
+	swarm *view.Swarm // nil if err is set
+	err   error
+	at    time.Time
 }
 
 func (o *observation) sameRecords(other *observation) bool {
@@ -61,9 +60,6 @@ func (f *feed) current(minAge time.Duration) *observation {
 		return last
 	}
 
-	if o.err == nil && o.swarm.Leader == "" {
-		o.noLeaderSince = cmp.Or(last.noLeaderSince, o.swarm.Now)
-	}
 	if len(f.streams) > 0 {
 		f.latest = o
 	}

@@ -23,6 +23,7 @@ import (
 	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/roles"
 	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/usage"
 )
 
 // fixture is a console over real records and the real API, without planners. It starts with the services shop_api and
@@ -35,6 +36,7 @@ type fixture struct {
 	api     http.Handler
 	stubs   *http.ServeMux // its routes replace those of api
 
+	reports           map[string]*usage.Report
 	noLeader, noSwarm atomic.Bool
 }
 
@@ -70,9 +72,9 @@ func (f *fixture) observe() (*view.Swarm, error) {
 		return nil, errors.New("no swarm")
 	}
 
-	s := &view.Swarm{Records: f.store.Snapshot(), Now: time.Now(), Leader: "node1id"}
+	s := &view.Swarm{Records: f.store.Snapshot(), Now: time.Now(), Leader: "node1id", Reports: f.reports}
 	if f.noLeader.Load() {
-		s.Leader = ""
+		s.Leader, s.NoLeaderSince = "", time.Unix(0, 0).UTC()
 	}
 	return s, nil
 }

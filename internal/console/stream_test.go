@@ -127,7 +127,7 @@ func TestStreamReportsFailuresAndCleansUp(t *testing.T) {
 
 		f.noLeader.Store(true)
 		patch := string(p.next().Views["status"])
-		wantText(t, patch, `{"NoLeaderSince":"`+time.Now().Format(time.RFC3339)+`"}`)
+		wantText(t, patch, `{"NoLeaderSince":"1970-01-01T00:00:00Z"}`)
 		wantText(t, p.next().Views, "map[]")
 
 		f.noSwarm.Store(true)

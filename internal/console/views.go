@@ -46,6 +46,8 @@ func (s *Server) buildView(ctx context.Context, o *observation, name string) (an
 		return r.Stack(arg)
 	case "source":
 		return r.Source(arg)
+	case "config":
+		return r.ConfigText(arg)
 	case "service":
 		return r.Service(arg)
 	case "explain":
@@ -81,19 +83,20 @@ func (s *Server) newReader(ctx context.Context, swarm *view.Swarm) view.Reader {
 
 func (s *Server) buildStatus(r view.Reader, o *observation) *wire.Status {
 	status := &wire.Status{
-		Host:          s.cfg.Host,
-		Version:       s.cfg.Version,
-		Roles:         strings.Trim(fmt.Sprint(r.Person.Grants), "[]"),
-		Admin:         r.Person.May(roles.Administer, ""),
-		NoLeaderSince: o.noLeaderSince,
+		Host:        s.cfg.Host,
+		Version:     s.cfg.Version,
+		Roles:       strings.Trim(fmt.Sprint(r.Person.Grants), "[]"),
+		Admin:       r.Person.May(roles.Administer, ""),
+		HasPassword: r.Person.Via == "password",
 	}
-	if r.Person.Via == "password" || r.Person.Via == "OIDC" {
+	if status.HasPassword || r.Person.Via == "OIDC" {
 		status.User = r.Person.Name
 	}
 
 	if o.err != nil {
 		status.Unavailable = o.err.Error()
 	} else {
+		status.NoLeaderSince = r.NoLeaderSince
 		r.CountInto(status)
 	}
 	return status

@@ -49,6 +49,10 @@ func TestStatesAndProblems(t *testing.T) {
 		"node down": {func(f *fixture) {
 			edit(f, "node1id", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 		}, "down; shop_api has 0 of 2 tasks: node node1 is down"},
+		"a crash loop is one problem": {func(f *fixture) {
+			f.failTask("shop_api-1")
+			f.fireAlert("shop_api", "task-restarts")
+		}, "short; shop_api has 1 of 2 tasks: shop_api.1 failed on node1: exit 3"},
 		"an alert replaces its own problem only": {func(f *fixture) {
 			f.failTask("shop_api-1")
 			f.fireAlert("shop_api", "service-short")
@@ -69,6 +73,33 @@ func TestStatesAndProblems(t *testing.T) {
 	}
 }
 
+func TestProblemIsAsOldAsItsPendingAlert(t *testing.T) {
+	f := newFixture(t)
+	f.failTask("shop_api-1")
+	f.fireAlert("shop_api", "service-short")
+	edit(f, "shop_apiservice-short", func(a *cluster.Alert) { a.Since, a.FiredAt = time.Unix(7, 0), time.Time{} })
+
+	s := decode[wire.Service](t, f.get("viewer", "views/service/shop_api"), http.StatusOK)
+	wantText(t, s.Problems[0].Since.Unix(), "7")
+}
+
+func TestFiguresComeFromLiveNodes(t *testing.T) {
+	f := newFixture(t)
+	report := &usage.Report{
+		Node:     usage.Row{usage.Disk: 25},
+		Services: map[string]usage.Row{f.service("shop_api").ID: {usage.Memory: 8}},
+		Limits:   &usage.Limits{Disk: 0.25, NotAfter: time.Unix(7, 0)},
+	}
+	f.reports = map[string]*usage.Report{"node1id": report, "node2id": report, "removed": report}
+	f.addNode("node2")
+	edit(f, "node2id", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
+
+	up := decode[wire.Node](t, f.get("viewer", "views/node/node1"), http.StatusOK)
+	down := decode[wire.Node](t, f.get("viewer", "views/node/node2"), http.StatusOK)
+	wantText(t, []any{up.DiskSize, up.CertifiedUntil.Unix(), down.DiskSize, down.Disk}, "[100 7 0 <nil>]")
+	wantText(t, *decode[wire.Service](t, f.get("viewer", "views/service/shop_api"), http.StatusOK).Memory, "8")
+}
+
 func TestTaskListIsBoundedAndKeepsTrouble(t *testing.T) {
 	f := newFixture(t)
 	f.addService("shop_big", 510)
@@ -85,7 +116,7 @@ func TestReadsKeepToRoles(t *testing.T) {
 	revision := swarm.ConfigSpec{Annotations: newSpec("bank_1").Annotations}
 	revision.Data = []byte(`{"Files": [{"Text": "hunter2"}]}`)
 	revision.Labels["shoal.stack.revision"] = "1"
-	must(f.control.CreateConfig(t.Context(), revision))
+	must(f.control.CreateConfig(f.as("admin"), revision))
 
 	f.stubs.HandleFunc("/shoal/v1/metrics", func(w http.ResponseWriter, r *http.Request) {
 		bank := usage.Subject{Stack: "bank"}
@@ -100,10 +131,12 @@ func TestReadsKeepToRoles(t *testing.T) {
 		{"views/overview", "bank", "viewer:bank", "operator:shop"},
 		{"views/overview", "node1", "viewer", "operator:shop"},
 		{"views/stack/bank", "api:1", "viewer:b*", "operator:shop"},
+		{"views/stack/bank", `"Who":"anna"`, "viewer:bank", "operator:shop"},
 		{"views/service/bank_api", "api:1", "viewer:bank", "operator:shop"},
 		{"views/service/bank_api", "hunter2", "operator:bank", "viewer"},
 		{"views/service/bank_api", "restart", "operator:bank", "viewer"},
 		{"views/source/bank", "hunter2", "operator:bank", "viewer,operator:shop"},
+		{"views/config/bank_1", "hunter2", "operator:bank", "viewer,operator:shop"},
 		{"views/explain/bank_api", "exit 3", "viewer:bank", "operator:shop"},
 		{"views/task/bank_api-1", "exit 3", "viewer:bank", "operator:shop"},
 		{"views/node/node1", "bank", "viewer", "operator:shop"},

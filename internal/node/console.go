@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/containerd/errdefs"
 
@@ -43,12 +44,16 @@ func (n *localNode) observeSwarm() (*view.Swarm, error) {
 	var reason string
 	switch m := n.manager(); {
 	case m != nil && m.Store().Snapshot().Swarm() != nil:
-		return &view.Swarm{
+		s := &view.Swarm{
 			Records: m.Store().Snapshot(),
 			Now:     m.Store().Now(),
 			Leader:  m.Backend().Leader(),
-			Usage:   m.CurrentUsage(),
-		}, nil
+			Reports: m.UsageReports(),
+		}
+		if s.Leader == "" {
+			s.NoLeaderSince = s.Now.Add(-m.LeaderlessFor()).Truncate(time.Second)
+		}
+		return s, nil
 	case m != nil:
 		reason = "This manager has not received the swarm's records yet."
 	case n.member.Load() != nil:

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/edge/labels"
 	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/usage"
 )
 
 // startTime is how long a task may take to start before that counts as a problem. It leaves time to pull an image.
@@ -23,6 +24,7 @@ const startTime = 2 * time.Minute
 type census struct {
 	services map[string]serviceSummary
 	nodes    map[string]*wire.NodeRow
+	usage    map[string]usage.Row
 }
 
 type serviceSummary struct {
@@ -44,7 +46,7 @@ type slot struct {
 
 func (s *Swarm) counted() *census {
 	s.countOnce.Do(func() {
-		s.census = census{map[string]serviceSummary{}, map[string]*wire.NodeRow{}}
+		s.census = census{map[string]serviceSummary{}, map[string]*wire.NodeRow{}, s.sumUsage()}
 		for n := range store.List[*cluster.Node](s.Records) {
 			s.census.nodes[n.ID] = s.newNodeRow(n)
 		}
@@ -68,9 +70,10 @@ func (s *Swarm) newNodeRow(n *cluster.Node) *wire.NodeRow {
 		Cores:        float64(n.Description.Resources.NanoCPUs) / 1e9,
 		MemorySize:   n.Description.Resources.MemoryBytes,
 		DiskFull:     n.DiskFull > 0,
+		Load:         s.census.loadOf(n.ID),
 	}
-	if !isDown(row) {
-		row.Load = s.loadOf(n.ID)
+	if share := s.nodeLimits(n.ID).Disk; share > 0 && row.Disk != nil {
+		row.DiskSize = int64(*row.Disk / share)
 	}
 	return row
 }
@@ -91,7 +94,7 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 		Image:   imageOf(&svc.Spec.TaskTemplate),
 		Ports:   publishedPorts(svc),
 		URLs:    siteURLs(svc),
-		Load:    s.loadOf(svc.ID),
+		Load:    s.census.loadOf(svc.ID),
 	}}
 
 	completed := 0

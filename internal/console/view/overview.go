@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -86,25 +87,40 @@ func (r Reader) serviceRows(includes func(stack string) bool) map[string]wire.Se
 // problemKey identifies a problem by the alert rule that reports it.
 type problemKey struct{ subjectID, rule string }
 
+// keyOf gives one key to the rules that all hold for a service whose tasks keep failing.
+func keyOf(a *cluster.AlertInfo) problemKey {
+	if a.Rule == "service-down" || a.Rule == "task-restarts" {
+		return problemKey{a.Subject.ID, "service-short"}
+	}
+	return problemKey{a.Subject.ID, a.Rule}
+}
+
 // listProblems returns the worst problems of some subjects, and the number of further ones. Problems are the firing
 // alerts and what the rows show as broken. An alert waits before it fires, but a person who is looking should not.
 func (r Reader) listProblems(includes func(cluster.AlertSubject) bool) (problems []wire.Problem, more int) {
-	var alerts []cluster.AlertInfo
+	var alerts, restarts []cluster.AlertInfo
+	began := map[problemKey]time.Time{} // a row knows only the latest failure
 	for _, a := range r.Records.Alerts(r.Now, false).Alerts {
-		if a.Firing() && a.EndedAt.IsZero() {
+		if !a.EndedAt.IsZero() {
+			continue
+		}
+
+		key := keyOf(&a.AlertInfo)
+		began[key] = earliest(began[key], a.Since)
+
+		switch {
+		case a.Firing() && a.Rule == "task-restarts":
+			restarts = append(restarts, a.AlertInfo)
+		case a.Firing():
 			alerts = append(alerts, a.AlertInfo)
 		}
 	}
 
 	listed := map[problemKey]bool{}
-	for _, a := range slices.Concat(alerts, r.brokenNodes(), r.brokenServices()) {
-		key := problemKey{a.Subject.ID, a.Rule}
-		if a.Rule == "service-down" {
-			key.rule = "service-short"
-		}
-
-		if !listed[key] && includes(a.Subject) {
+	for _, a := range slices.Concat(alerts, r.brokenNodes(), r.brokenServices(), restarts) {
+		if key := keyOf(&a); !listed[key] && includes(a.Subject) {
 			listed[key] = true
+			a.Since = earliest(a.Since, began[key])
 			problems = append(problems, newProblem(&a))
 		}
 	}
@@ -114,6 +130,14 @@ func (r Reader) listProblems(includes func(cluster.AlertSubject) bool) (problems
 	})
 	shown := min(len(problems), maxProblems)
 	return problems[:shown], len(problems) - shown
+}
+
+// earliest ignores a time that is zero.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
 }
 
 func newProblem(a *cluster.AlertInfo) wire.Problem {

@@ -130,6 +130,7 @@ func (r Reader) Node(ref string) (*wire.Node, error) {
 		Labels:   n.Spec.Labels,
 		Can:      r.Allowed("", actions...),
 	}
+	out.CertifiedUntil = r.nodeLimits(n.ID).NotAfter
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.ID == n.ID })
 	return out, nil
 }

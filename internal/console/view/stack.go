@@ -9,7 +9,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -32,6 +34,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
 	r.addStackObjects(out)
 	out.Revisions = describeRevisions(r.listRevisions(name))
+	r.addAuthors(out)
 
 	if len(out.Services)+len(out.Networks)+len(out.Secrets)+len(out.Configs)+len(out.Revisions) == 0 {
 		return nil, notFound("stack", name)
@@ -63,7 +66,7 @@ func (s *Swarm) addStackObjects(stack *wire.Stack) {
 
 // revisionNumber returns 0 unless c is a config in which `shoal stack deploy` has recorded a deploy.
 func revisionNumber(c *cluster.Config) int {
-	n, _ := strconv.Atoi(c.Spec.Labels["shoal.stack.revision"])
+	n, _ := strconv.Atoi(c.Spec.Labels[cluster.LabelRevision])
 	return n
 }
 
@@ -93,6 +96,24 @@ func describeRevisions(configs []*cluster.Config) []wire.Revision {
 		previous = stored.Services
 	}
 	return out
+}
+
+// addAuthors finds the audit entry of each revision, which was written along with it.
+func (s *Swarm) addAuthors(stack *wire.Stack) {
+	missing := map[string]*wire.Revision{}
+	for i, r := range stack.Revisions {
+		missing[fmt.Sprint("revision ", r.Number)] = &stack.Revisions[i]
+	}
+
+	for a := range s.Records.AuditNewestFirst() {
+		if len(missing) == 0 {
+			return
+		}
+		if a.Stack == stack.Name && missing[a.Detail] != nil {
+			missing[a.Detail].Who = a.Who
+			delete(missing, a.Detail)
+		}
+	}
 }
 
 // maxSummaryParts limits the services that a revision's summary names.
@@ -157,4 +178,17 @@ func (r Reader) Source(ref string) (*wire.Source, error) {
 		return nil, notFound("revision", number+" of stack "+stack)
 	}
 	return &wire.Source{}, nil
+}
+
+// ConfigText returns the content of the named config.
+func (r Reader) ConfigText(name string) (*wire.File, error) {
+	c, ok := r.Records.ConfigByName(name)
+	if !ok || !r.Person.May(roles.SeeValues, c.Spec.Labels[cluster.LabelStack]) {
+		return nil, notFound("config", name)
+	}
+	if !utf8.Valid(c.Spec.Data) {
+		return nil, errdefs.ErrInvalidArgument.WithMessage(
+			"config " + name + " is not UTF-8 text: replace it with `shoal config rotate`")
+	}
+	return &wire.File{Name: name, Text: string(c.Spec.Data)}, nil
 }

@@ -5,11 +5,13 @@ package view
 
 import (
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/console/wire"
@@ -22,8 +24,10 @@ import (
 type Swarm struct {
 	Records *store.Snapshot
 	Now     time.Time
-	Leader  string               // a node's ID, or "" if there is none
-	Usage   map[string]usage.Row // by the ID of a node or service
+	Leader  string                   // a node's ID, or "" if there is none
+	Reports map[string]*usage.Report // the latest, by node ID
+	// NoLeaderSince is zero while there is a leader.
+	NoLeaderSince time.Time
 
 	countOnce sync.Once
 	census    census
@@ -83,8 +87,33 @@ func (r Reader) FindNode(ref string) (*cluster.Node, error) {
 	return found, nil
 }
 
-func (s *Swarm) loadOf(id string) wire.Load {
-	row, ok := s.Usage[id]
+// sumUsage returns the measurements by the ID of a node or service. It leaves out the last report of a dead node.
+func (s *Swarm) sumUsage() map[string]usage.Row {
+	rows, sums := map[string]usage.Row{}, usage.Sums{}
+	for id, report := range s.Reports {
+		if n, ok := store.Get[*cluster.Node](s.Records, id); !ok || n.Status.State == swarm.NodeStateDown {
+			continue
+		}
+
+		rows[id] = report.Node
+		for service, part := range report.Services {
+			sums.Add(service, part)
+		}
+	}
+
+	maps.Copy(rows, sums.Rows())
+	return rows
+}
+
+func (s *Swarm) nodeLimits(id string) usage.Limits {
+	if report := s.Reports[id]; report != nil && report.Limits != nil {
+		return *report.Limits
+	}
+	return usage.Limits{}
+}
+
+func (c *census) loadOf(id string) wire.Load {
+	row, ok := c.usage[id]
 	known := func(v usage.Value) *usage.Value {
 		if !ok || !v.Known() {
 			return nil

@@ -24,6 +24,7 @@ func TestBehavior(t *testing.T) {
 		"changed preview":  testChangedPreview,
 		"overtaken edit":   testOvertakenEdit,
 		"editor":           testEditor,
+		"slow actions":     testSlowActions,
 		"shortcuts":        testShortcuts,
 		"times":            testTimes,
 		"log text":         testLogText,
@@ -31,6 +32,7 @@ func TestBehavior(t *testing.T) {
 		"hidden tab":       testHiddenTab,
 		"attachments":      testAttachments,
 		"forms":            testForms,
+		"config":           testConfig,
 		"viewer's buttons": testViewer,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -105,6 +107,18 @@ func testOvertakenEdit(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.Press("Deploy this change")
 	p.See("History")
 	wantApplied(t, s, wire.Input{Target: "shop", Basis: "first", Revision: 13, Files: mine, Attachments: []wire.File{}})
+}
+
+func testSlowActions(_ *testing.T, s *fakeServer, p *browser.Page) {
+	s.update(func(st *state) { st.stalled = true })
+	p.Press("shop", "Edit", "Show changes", "Deploy this change", "Alerts")
+	s.update(func(st *state) { st.stalled = false })
+	p.See("Applied deploy", "Add a silence") // the user stays where they went
+
+	s.update(func(st *state) { st.stalled = true })
+	p.Press("Add a silence", "Silence", "Close")
+	s.update(func(st *state) { st.stalled, st.actionError = false, "no leader" })
+	p.SeeIn(".toast", "Add a silence: no leader")
 }
 
 func testEditor(_ *testing.T, _ *fakeServer, p *browser.Page) {
@@ -205,6 +219,22 @@ func testForms(t *testing.T, s *fakeServer, p *browser.Page) {
 	)
 }
 
+func testConfig(t *testing.T, s *fakeServer, p *browser.Page) {
+	s.update(func(st *state) {
+		st.views["stack"] = wire.Stack{Name: "shop", Configs: []string{"site"}, Can: allActions}
+		st.views["config"] = wire.File{Text: "a=1\n"}
+	})
+	p.Press("shop", "Rotate config site")
+	p.Until(`document.querySelector("textarea").value === "a=1\n"`)
+	p.Fill("New value", "a=2\n")
+
+	s.update(func(st *state) { st.views["config"] = wire.File{Text: "a=7\n"} })
+	p.See("- a=7 + a=2")
+	p.Press("Rotate")
+	p.Until(noDialog)
+	wantApplied(t, s, wire.Input{Target: "site", Basis: "first", Data: "a=2\n"})
+}
+
 func testZoom(_ *testing.T, _ *fakeServer, p *browser.Page) {
 	p.Press("shop_api")
 	p.See("ran out of memory")
@@ -254,6 +284,8 @@ func testAttachments(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.See("api.env is not UTF-8 text")
 	p.Eval(fmt.Sprintf(choose, `"A=é\r\n"`))
 	p.Fill("Path of file 1", "env/api.env")
+	p.Eval(fmt.Sprintf(choose, `"by mistake"`))
+	p.Press("Remove file 2")
 	p.Press("Remove services that are not in the file", "Show changes", "Deploy this change")
 	p.See("History")
 

@@ -81,7 +81,8 @@ func load(cpu, memory float64) wire.Load {
 
 func (v inventory) node(i int) wire.NodeRow {
 	n := wire.NodeRow{
-		ID: id(i), Name: fmt.Sprint("node", i+1, v.suffix), Role: "worker", Leader: i == 0, State: "ready",
+		DiskSize: 80 << 30,
+		ID:       id(i), Name: fmt.Sprint("node", i+1, v.suffix), Role: "worker", Leader: i == 0, State: "ready",
 		Availability: "active", Address: fmt.Sprintf("192.0.2.%d", 11+i%200), Version: "1.0.0",
 		Cores: 4, MemorySize: 8 << 30, Running: v.services*v.others/max(v.nodes, 1) + []int{2, 1, 1, 1, 1}[i%5],
 		Load: load(0.9+float64(i*3%5)*0.4, 4.6e9+float64(i*2%5)*7e8),
@@ -230,9 +231,13 @@ func (v inventory) views() map[string]any {
 		"node":   wire.Node{NodeRow: v.node(0), TaskList: tasks, Platform: "linux/amd64", Can: allActions},
 		"join":   wire.Join{Worker: "shoal swarm join --token " + strings.Repeat("x", 85) + " 192.0.2.11:2377"},
 		"source": wire.Source{Revision: 12, Latest: 12, Files: []wire.File{{Name: "shop.yaml", Text: composeFile}}},
-		"explain": cluster.Explanation{Nodes: list(v.nodes, func(i int) cluster.NodeVerdict {
-			return cluster.NodeVerdict{ID: id(i), Hostname: v.node(i).Name, Refusal: "needs 4 GiB, and 3 GiB are free"}
-		})},
+		"explain": cluster.Explanation{
+			Waiting:  []cluster.WaitingTasks{{Reason: "no suitable node", Tasks: []string{id(0)}}},
+			Failures: []cluster.TaskFailures{{Hostname: "node1", ExitCode: 3, Count: 5, LastTask: id(1)}},
+			Nodes: list(v.nodes, func(i int) cluster.NodeVerdict {
+				return cluster.NodeVerdict{ID: id(i), Hostname: v.node(i).Name, Refusal: "only 3 GiB are free"}
+			}),
+		},
 		"activity": wire.Activity{Entries: list(v.others, func(i int) wire.ActivityEntry {
 			who := v.name(i, "ana", "ben", "")
 			return wire.ActivityEntry{At: ago(i * 400), Who: who, Kind: "service", Name: s.Name, What: "scaled to 3"}

@@ -32,6 +32,9 @@ var pages = []struct{ name, address, full, empty string }{
 	{"settings", "#/settings", "Single-key shortcuts", "Colors"},
 }
 
+// mainPages have their accessibility trees in testdata.
+var mainPages = []string{"overview", "service", "edit", "alerts"}
+
 const atRest = `!document.querySelector(".outline")`
 
 // inspect checks the page on each screen. Only a full run audits what is not essential.
@@ -63,6 +66,10 @@ func TestPages(t *testing.T) {
 					p.Visit(page.address)
 					p.See(want)
 					p.Until(atRest)
+					if swarm == typical && slices.Contains(mainPages, page.name) {
+						p.Use(browser.Options{})
+						p.MatchTree(filepath.Join("testdata", page.name+".txt"))
+					}
 					inspect(t, p, swarm == typical)
 				})
 			}
@@ -93,7 +100,7 @@ func TestBreakpoints(t *testing.T) {
 func TestDialogs(t *testing.T) {
 	tab := browser.Start(t).Open(t, serve(t, typical.state()).url, browser.Options{})
 	for _, c := range []struct{ address, button, want string }{
-		{"#/", "Explain shop_worker", "3 GiB are free"},
+		{"#/", "Explain shop_worker", "upstream timed out"},
 		{"#/", "Other", "in your time zone"},
 		{"#/", "Go to", "Stacks"},
 		{"#/service/shop_api", "Change image of shop_api", "3 tasks replaced"},

@@ -34,6 +34,9 @@ type state struct {
 	preview wire.Preview
 	refusal *wire.Error // for all requests
 
+	stalled     bool // actions wait
+	actionError string
+
 	applied    []wire.Input
 	logQueries []string
 }
@@ -132,6 +135,19 @@ func (s *fakeServer) serveAction(w http.ResponseWriter, r *http.Request) {
 	if err := decoder.Decode(&in); err != nil {
 		w.WriteHeader(http.StatusBadRequest)
 		send(w, wire.Error{Message: err.Error()})
+		return
+	}
+
+	for st, changed := s.watch(); st.stalled; st, changed = s.watch() {
+		select {
+		case <-changed:
+		case <-r.Context().Done():
+			return
+		}
+	}
+	if message := s.current().actionError; message != "" {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		send(w, wire.Error{Message: message})
 		return
 	}
 

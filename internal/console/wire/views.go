@@ -8,7 +8,7 @@ import (
 
 // Views hold only what the user may see. Their collections are maps by ID, which keeps patches small; the page sorts
 // them. Can lists the actions that the user may take, "shell" included. The view "explain/SERVICE" is a
-// cluster.Explanation, and "people" a cluster.Team.
+// cluster.Explanation, "config/NAME" a [File], and "people" a cluster.Team.
 
 // Status is the view "status". It works on any host; the other views need a manager.
 type Status struct {
@@ -17,6 +17,8 @@ type Status struct {
 	User    string // empty under `shoal console`
 	Roles   string
 	Admin   bool
+	// HasPassword is true if the user signed in with one.
+	HasPassword bool `json:",omitempty"`
 	// Unavailable explains why this host cannot show a swarm, and what to do.
 	Unavailable string `json:",omitempty"`
 	// NoLeaderSince is set while the views may be out of date and actions fail.
@@ -64,7 +66,8 @@ type NodeRow struct {
 	Version      string
 	Cores        float64
 	MemorySize   int64
-	DiskFull     bool `json:",omitempty"`
+	DiskSize     int64 `json:",omitempty"` // without the space reserved for root
+	DiskFull     bool  `json:",omitempty"`
 	// These count tasks. Failed counts the slots whose last task failed here, until its successor runs.
 	Running, Starting, Failed int
 	Load
@@ -141,6 +144,8 @@ type Node struct {
 	Platform string
 	Labels   map[string]string
 	Can      []string
+	// CertifiedUntil is when the node's certificate expires, if it has reported that.
+	CertifiedUntil time.Time `json:",omitzero"`
 }
 
 // Join is the view "join", for admins: the commands that add a node.
@@ -161,6 +166,7 @@ type Revision struct {
 	Number    int
 	Summary   string // how it differs from the one before, such as "shop_api to api:3.5"
 	CreatedAt time.Time
+	Who       string `json:",omitempty"` // as long as the activity has the deploy
 }
 
 // Source is the view "source/STACK" or "source/STACK/REVISION": the files for the editor. There are none if the stack

@@ -14,7 +14,6 @@ import (
 	"shoal.dev/shoal/internal/notify"
 	"shoal.dev/shoal/internal/reconcile/alert"
 	"shoal.dev/shoal/internal/store"
-	"shoal.dev/shoal/internal/usage"
 )
 
 const majorityCheckInterval = 10 * time.Second
@@ -41,15 +40,9 @@ func (o observer) Signals() alertrules.Signals {
 		}
 	}
 
-	reports := m.usage.currentReports()
-	if reports == nil {
-		return s
-	}
-
-	s.Voters = m.reachableVoters()
-	s.Reports = map[string]*usage.Report{}
-	for id, r := range reports {
-		s.Reports[id] = &r.Report
+	s.Reports = m.UsageReports()
+	if s.Reports != nil {
+		s.Voters = m.reachableVoters()
 	}
 
 	return s

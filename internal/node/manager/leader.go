@@ -234,3 +234,6 @@ func (m *Manager) leaderRoute() (http.RoundTripper, bool, error) {
 
 	return leaderTransport{m}, false, nil
 }
+
+// LeaderlessFor returns how long this manager has known no leader, or 0.
+func (m *Manager) LeaderlessFor() time.Duration { return m.raft.LeaderlessFor() }

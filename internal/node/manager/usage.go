@@ -260,19 +260,16 @@ func (m *Manager) historyWarnings() (out []string) {
 	return out
 }
 
-// CurrentUsage returns the latest measurements by the ID of a node or service.
-func (m *Manager) CurrentUsage() map[string]usage.Row {
-	reports := m.usage.currentReports()
-	sums := usage.Sums{}
-	for _, r := range reports {
-		for id, part := range r.Services {
-			sums.Add(id, part)
-		}
+// UsageReports returns the latest report of each node by its ID, or nil if there are no current ones.
+func (m *Manager) UsageReports() map[string]*usage.Report {
+	current := m.usage.currentReports()
+	if current == nil {
+		return nil
 	}
 
-	rows := sums.Rows()
-	for id, r := range reports {
-		rows[id] = r.Node
+	reports := map[string]*usage.Report{}
+	for id, r := range current {
+		reports[id] = &r.Report
 	}
-	return rows
+	return reports
 }

@@ -47,14 +47,18 @@ async function request(path: string, init: RequestInit): Promise<Response> {
   );
 }
 
+function withTimeout(ms: number, signal?: AbortSignal): AbortSignal {
+  const timeout = AbortSignal.timeout(ms);
+  return signal ? AbortSignal.any([signal, timeout]) : timeout;
+}
+
 export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
-  const timeout = AbortSignal.timeout(readTimeout);
-  const response = await request(path, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
+  const response = await request(path, { signal: withTimeout(readTimeout, signal) });
   return response.json();
 }
 
-export async function post<T>(path: string, body: object = {}): Promise<T> {
-  const signal = AbortSignal.timeout(writeTimeout);
+export async function post<T>(path: string, body: object = {}, cancel?: AbortSignal): Promise<T> {
+  const signal = withTimeout(writeTimeout, cancel);
   const response = await request(path, { method: "POST", body: JSON.stringify(body), signal });
   return JSON.parse((await response.text()) || "{}");
 }

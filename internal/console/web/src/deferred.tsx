@@ -14,6 +14,7 @@ import { TaskPage } from "./pages/task";
 import { Empty, Page } from "./parts/basics";
 
 export { SignInPage } from "./pages/signin";
+export { ExplainDialog } from "./parts/explain";
 export { KeyHelp, Palette } from "./parts/palette";
 
 const pages: Record<string, ComponentType<{ name: string }>> = {

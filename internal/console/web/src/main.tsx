@@ -2,32 +2,20 @@
 
 import { render } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect } from "preact/hooks";
-import { context, Failure, type Loadable, post, token } from "./api";
-import { Cell, useCell } from "./cell";
+import { context, Failure, post, token } from "./api";
+import { useCell } from "./cell";
 import { listenForKeys } from "./keys";
 import { live, useStatus } from "./live";
+import { deferred, loadDeferred, openDeferred } from "./loader";
 import { OverviewPage } from "./pages/overview";
 import { Empty, Loaded, Page, Prose } from "./parts/basics";
-import { closeDialog, openDialog, Overlays } from "./parts/dialog";
+import { closeDialog, Overlays } from "./parts/dialog";
 import { Banner, Sidebar } from "./parts/frame";
 import { link, navigate, route } from "./router";
 import "./theme";
 
-const deferred = new Cell<Loadable<typeof import("./deferred")>>({});
-
-async function loadDeferred() {
-  try {
-    deferred.set({ data: await import("./deferred") });
-  } catch {
-    deferred.set({ error: new Failure("This page could not be loaded. The manager may have been upgraded.") });
-  }
-}
-
-async function openDeferred(name: "Palette" | "KeyHelp") {
-  if (!deferred.value.data) await loadDeferred();
-  const Content = deferred.value.data?.[name];
-  if (Content) openDialog(<Content />);
-}
+const openPalette = () => openDeferred(({ Palette }) => <Palette />);
+const openKeyHelp = () => openDeferred(({ KeyHelp }) => <KeyHelp />);
 
 function Content({ page, name }: { page: string; name: string }) {
   const status = useStatus();
@@ -76,7 +64,7 @@ function App() {
 
   return (
     <>
-      <Sidebar page={page} onSkip={focusMain} onSearch={() => openDeferred("Palette")} />
+      <Sidebar page={page} onSkip={focusMain} onSearch={openPalette} />
       <main tabIndex={-1}>
         <Banner />
         <Content key={link(page, name)} page={page} name={name} />
@@ -102,8 +90,5 @@ async function redeemKey() {
 }
 
 addEventListener("hashchange", redeemKey);
-listenForKeys(
-  () => openDeferred("Palette"),
-  () => openDeferred("KeyHelp"),
-);
+listenForKeys(openPalette, openKeyHelp);
 redeemKey().then(() => render(<App />, document.getElementById("app")!));

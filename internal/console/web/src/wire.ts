@@ -177,6 +177,7 @@ export interface Node {
   Version: string;
   Cores: number;
   MemorySize: number;
+  DiskSize?: number;
   DiskFull?: boolean;
   Running: number;
   Starting: number;
@@ -190,6 +191,7 @@ export interface Node {
   Platform: string;
   Labels?: Record<string, string> | null;
   Can?: string[] | null;
+  CertifiedUntil?: string;
 }
 
 export interface NodeRow {
@@ -203,6 +205,7 @@ export interface NodeRow {
   Version: string;
   Cores: number;
   MemorySize: number;
+  DiskSize?: number;
   DiskFull?: boolean;
   Running: number;
   Starting: number;
@@ -289,6 +292,7 @@ export interface Revision {
   Number: number;
   Summary: string;
   CreatedAt: string;
+  Who?: string;
 }
 
 export interface Service {
@@ -348,6 +352,7 @@ export interface ShellMessage {
 export interface SignInForm {
   Name?: string;
   Password?: string;
+  NewPassword?: string;
   Key?: string;
 }
 
@@ -405,6 +410,7 @@ export interface Status {
   User: string;
   Roles: string;
   Admin: boolean;
+  HasPassword?: boolean;
   Unavailable?: string;
   NoLeaderSince?: string;
   Managers: number;

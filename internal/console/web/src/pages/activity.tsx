@@ -55,6 +55,10 @@ export function ActivityPage({ name }: { name: string }) {
             rows={(Entries ?? []).filter((e) => matches(filter, e.Who, e.Kind, e.Name, e.What))}
             empty={empty}
           />
+          <p class="muted">
+            These are the latest entries; <code>shoal console activity</code> has older ones. Changes from before the
+            first use of the console or of alerts may not be recorded.
+          </p>
         </Page>
       )}
     </Loaded>

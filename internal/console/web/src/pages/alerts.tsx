@@ -143,7 +143,12 @@ const receiverColumns: Column<ReceiverStatus>[] = [
         <button aria-label={"Test " + Name} onClick={() => testReceiver(Name)}>
           Test
         </button>
-        <RemoveButton kind="receiver" id={Name} name={Name} effect="It gets no further alerts." />
+        <RemoveButton
+          kind="receiver"
+          id={Name}
+          name={Name}
+          effect="It gets no further alerts. The secret with its URL or password stays."
+        />
       </>
     ),
   },
@@ -235,7 +240,11 @@ function Content({ view }: { view: Alerts }) {
         columns={canSilence ? [...openColumns, silenceButton] : openColumns}
         rows={open}
         rowKey={(a) => a.ID}
-        empty={<Empty title="No open alerts" />}
+        empty={
+          <Empty title="No open alerts">
+            {past.length === 0 && "A swarm may not have been watched before the first use of the console or of alerts."}
+          </Empty>
+        }
       />
       {past.length > 0 && (
         <details>

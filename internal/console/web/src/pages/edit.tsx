@@ -77,7 +77,10 @@ function Attachments({ draft: { variables, attachments }, update }: DraftProps) 
 
   function attach(event: Event) {
     setError(undefined);
-    const files = [...(event.target as HTMLInputElement).files!];
+    const input = event.target as HTMLInputElement;
+    const files = [...input.files!];
+    input.value = ""; // or choosing a file again, after editing it, would be no change
+
     Promise.all(files.map(readAttachment)).then(
       (added) =>
         update({
@@ -104,7 +107,15 @@ function Attachments({ draft: { variables, attachments }, update }: DraftProps) 
         <Field label="Files that the Compose file refers to" type="file" multiple onChange={attach} />
         <ErrorNotice error={error} />
         {attachments.map((file, i) => (
-          <Field label={`Path of file ${i + 1}`} value={file.Name} onInput={(event) => rename(i, event)} />
+          <div class="heading">
+            <Field label={`Path of file ${i + 1}`} value={file.Name} onInput={(event) => rename(i, event)} />
+            <button
+              aria-label={`Remove file ${i + 1}`}
+              onClick={() => update({ attachments: attachments.toSpliced(i, 1) })}
+            >
+              Remove
+            </button>
+          </div>
         ))}
       </div>
     </details>
@@ -172,10 +183,13 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
   }
 
   async function deploy() {
+    const address = location.hash;
     if (overtaken || !(await plan.apply())) return;
 
+    // The user may have typed on, or gone elsewhere, in the meantime.
+    if ((drafts.get(view) ?? draft) !== draft) return;
     drafts.delete(view);
-    navigate(link("stack", draft.name.trim()));
+    if (location.hash === address) navigate(link("stack", draft.name.trim()));
   }
 
   const button = plan.preview?.Changes?.length ? (

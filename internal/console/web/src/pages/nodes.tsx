@@ -1,5 +1,5 @@
 import { Failure } from "../api";
-import { bytes, count, integer, matches, type Maybe, sortedByName } from "../format";
+import { bytes, count, dateTime, integer, matches, sortedByName } from "../format";
 import { useStatus, useView } from "../live";
 import { type Action, ActionButtons } from "../parts/action";
 import { Badge, Command, Empty, Facts, Filter, Loaded, Meter, Page } from "../parts/basics";
@@ -13,16 +13,12 @@ import { link, useParams } from "../router";
 import type { Join, Node, NodeRow, Overview } from "../wire";
 import { nodeRole, nodeState } from "./overview";
 
-function meterColumn(
-  title: string,
-  used: (n: NodeRow) => Maybe<number>,
-  size: (n: NodeRow) => number,
-): Column<NodeRow> {
+function meterColumn(used: "CPU" | "Memory" | "Disk", size: "Cores" | "MemorySize" | "DiskSize"): Column<NodeRow> {
   return {
-    title,
+    title: used,
     kind: "number",
-    cell: (n) => <Meter used={used(n)} size={size(n)} />,
-    sort: (n) => (used(n) ?? 0) / (size(n) || 1),
+    cell: (n) => <Meter used={n[used]} size={n[size]} />,
+    sort: (n) => (n[used] ?? 0) / (n[size] || Infinity),
   };
 }
 
@@ -40,17 +36,9 @@ const columns: Column<NodeRow>[] = [
   { title: "State", cell: (n) => <Badge state={nodeState(n)} />, sort: nodeState },
   { title: "Role", cell: nodeRole, sort: nodeRole },
   { title: "Tasks", kind: "number", cell: (n) => integer(n.Running), sort: (n) => n.Running },
-  meterColumn(
-    "CPU",
-    (n) => n.CPU,
-    (n) => n.Cores,
-  ),
-  meterColumn(
-    "Memory",
-    (n) => n.Memory,
-    (n) => n.MemorySize,
-  ),
-  { title: "Disk", kind: "number", cell: (n) => bytes(n.Disk), sort: (n) => n.Disk },
+  meterColumn("CPU", "Cores"),
+  meterColumn("Memory", "MemorySize"),
+  meterColumn("Disk", "DiskSize"),
   { title: "Version", kind: "text", cell: (n) => n.Version, sort: (n) => n.Version },
 ];
 
@@ -171,7 +159,8 @@ function NodeDetails({ node: n }: { node: Node }) {
       <Facts
         of={[
           ["Machine", `${count(n.Cores, "core")}, ${bytes(n.MemorySize)} of memory, ${n.Platform}`],
-          ["Disk in use", bytes(n.Disk)],
+          ["Disk in use", n.DiskSize && `${bytes(n.Disk)} of ${bytes(n.DiskSize)}`],
+          ["Certificate", n.CertifiedUntil && `valid until ${dateTime(n.CertifiedUntil)}, renewed automatically`],
           ["Version", n.Version],
           ["Labels", formatLabels(n)],
           ["ID", n.ID],

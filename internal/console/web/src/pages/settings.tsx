@@ -3,11 +3,11 @@ import { useCell } from "../cell";
 import { shortcuts } from "../keys";
 import { useStatus } from "../live";
 import { Page, Section } from "../parts/basics";
-import { openDialog, showToast } from "../parts/dialog";
+import { DialogButton, openDialog, showToast } from "../parts/dialog";
 import { KeyHelp } from "../parts/palette";
 import { People } from "../parts/people";
 import { theme } from "../theme";
-import { changeSession } from "./signin";
+import { changeSession, PasswordDialog } from "./signin";
 
 const themes = { system: "As the system", light: "Light", dark: "Dark" };
 
@@ -50,7 +50,16 @@ export function SettingsPage() {
     <Page
       title="Settings"
       summary={status?.User && `You are ${status.User} (${status.Roles})`}
-      actions={status?.User && <button onClick={signOut}>Sign out</button>}
+      actions={
+        <>
+          {status?.HasPassword && (
+            <DialogButton text="Change password">
+              <PasswordDialog user={status.User} />
+            </DialogButton>
+          )}
+          {status?.User && <button onClick={signOut}>Sign out</button>}
+        </>
+      }
     >
       {status?.Admin && !status.Unavailable && <People />}
       <Preferences />

@@ -4,7 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { asFailure, Failure, get, type Loadable, post } from "../api";
 import { useCell } from "../cell";
 import { Empty, Loaded, Notice, Page } from "../parts/basics";
-import { Field, Form, type Values } from "../parts/form";
+import { Field, Form, FormDialog, type Values } from "../parts/form";
 import { route } from "../router";
 import type { SignInForm, SignInOptions } from "../wire";
 
@@ -27,13 +27,44 @@ export async function changeSession(step: string, form: SignInForm, address = lo
   location.reload();
 }
 
+function NewPasswordFields({ label }: { label: string }) {
+  return (
+    <>
+      <Field
+        label={label}
+        hint="At least 15 characters. A few random words will do."
+        name="Chosen"
+        type="password"
+        autocomplete="new-password"
+        required
+      />
+      <Field label="Repeat it" name="Repeated" type="password" autocomplete="new-password" required />
+    </>
+  );
+}
+
+function readNewPassword({ Chosen, Repeated }: Values): string {
+  if (Chosen !== Repeated) throw new Failure("The two passwords differ.");
+  return Chosen;
+}
+
+export function PasswordDialog({ user }: { user: string }) {
+  const change = (values: Values) =>
+    changeSession("password", { Name: user, Password: values.Password, NewPassword: readNewPassword(values) });
+
+  return (
+    <FormDialog title="Change your password" verb="Save" onSubmit={change}>
+      <Field label="Current password" name="Password" type="password" autocomplete="current-password" required />
+      <NewPasswordFields label="New password" />
+      <p class="muted">This signs you out in all other browsers.</p>
+    </FormDialog>
+  );
+}
+
 function Invitation({ secret }: { secret: string }) {
   const invited = useLoaded(() => post<SignInForm>("../auth/invitation", { Key: secret }));
 
-  function accept({ Password, Repeated }: Values) {
-    if (Password !== Repeated) throw new Failure("The two passwords differ.");
-    return changeSession("accept", { Key: secret, Password }, "#/");
-  }
+  const accept = (values: Values) => changeSession("accept", { Key: secret, Password: readNewPassword(values) }, "#/");
 
   return (
     <Loaded from={invited}>
@@ -42,15 +73,7 @@ function Invitation({ secret }: { secret: string }) {
           <div class="card padded">
             <Form verb="Save and sign in" onSubmit={accept}>
               <Field label="Name" autocomplete="username" value={Name} readOnly />
-              <Field
-                label="Password"
-                hint="At least 15 characters. A few random words will do."
-                name="Password"
-                type="password"
-                autocomplete="new-password"
-                required
-              />
-              <Field label="Repeat it" name="Repeated" type="password" autocomplete="new-password" required />
+              <NewPasswordFields label="Password" />
             </Form>
           </div>
         </Page>

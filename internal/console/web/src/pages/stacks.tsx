@@ -1,13 +1,15 @@
+import { useState } from "preact/hooks";
 import { bytes, compareText, cores, integer, matches, sum } from "../format";
 import { useView } from "../live";
 import { type Action, ActionButtons } from "../parts/action";
-import { Ago, Badge, Empty, Filter, Loaded, Page, Section } from "../parts/basics";
+import { Ago, Badge, Empty, ErrorNotice, Filter, Loaded, Page, Section } from "../parts/basics";
+import { Diff } from "../parts/diff";
 import { TextField } from "../parts/form";
 import { Problems } from "../parts/problems";
 import { Services } from "../parts/services";
 import { type Column, Table } from "../parts/table";
 import { link, navigate, useParams } from "../router";
-import type { Overview, Revision, ServiceRow, Stack } from "../wire";
+import type { File as TextFile, Overview, Revision, ServiceRow, Stack } from "../wire";
 import { NewStackButton } from "./overview";
 
 interface StackRow {
@@ -120,7 +122,16 @@ function History({ stack }: { stack: Stack }) {
               </>
             ),
           },
-          { title: "Deployed", cell: (r) => <Ago time={r.CreatedAt} /> },
+          {
+            title: "Deployed",
+            kind: "text",
+            cell: (r) => (
+              <>
+                <Ago time={r.CreatedAt} />
+                {r.Who && <p class="muted">by {r.Who}</p>}
+              </>
+            ),
+          },
           {
             title: "Actions",
             kind: "actions",
@@ -142,15 +153,39 @@ function History({ stack }: { stack: Stack }) {
   );
 }
 
+const valueField = {
+  label: "New value",
+  name: "data",
+  required: true,
+  hint: "It is stored as typed, with any line break at its end.",
+};
+
+/** Starts from the config's content. The diff is live, so it also shows another user's change in between. */
+function ConfigField({ name }: { name: string }) {
+  const { data, error } = useView<TextFile>("config/" + name);
+  const [typed, setTyped] = useState<string>();
+
+  return (
+    <>
+      <ErrorNotice error={error} />
+      <TextField
+        {...valueField}
+        rows={12}
+        value={typed ?? data?.Text ?? ""}
+        onInput={(event) => setTyped(event.currentTarget.value)}
+      />
+      {data && <Diff name={name} from={data.Text} to={typed ?? data.Text} />}
+    </>
+  );
+}
+
 function rotateAction(kind: string, name: string): Action {
   return {
     name: "rotate-" + kind,
     verb: "Rotate",
     title: `Rotate ${kind} ${name}`,
     target: name,
-    fields: (
-      <TextField label="New value" name="data" required hint="It is stored as typed, with any line break at its end." />
-    ),
+    fields: kind === "config" ? <ConfigField name={name} /> : <TextField {...valueField} />,
     read: (values) => ({ Data: values.data }),
   };
 }

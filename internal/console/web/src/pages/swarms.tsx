@@ -34,7 +34,7 @@ function useSwarms(): Loadable<Record<string, SwarmCard>> {
 function Health({ card: { Status, Error } }: { card: SwarmCard }) {
   if (Error) return <Badge state="unreachable" tone="critical" />;
   if (!Status) return <Badge state="asking" />;
-  if (Status.Unavailable) return <Badge state="no swarm" tone="idle" />;
+  if (Status.Unavailable) return <Badge state="nothing to show" tone="idle" />;
   if (Status.NoLeaderSince) return <Badge state="no leader" tone="critical" />;
   if (Status.Alerts + Status.NodesDown + Status.ServicesShort > 0) return <Badge state="needs you" tone="warning" />;
   return <Badge state="ok" />;
@@ -86,6 +86,9 @@ function AddDialog() {
       <Command text="shoal up root@HOST1 root@HOST2 root@HOST3" />
       <p>To adopt one that exists, name one of its managers:</p>
       <Command text="shoal up root@MANAGER" />
+      <p>
+        Then start <code>shoal console</code> again.
+      </p>
     </Dialog>
   );
 }

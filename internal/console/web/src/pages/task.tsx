@@ -1,10 +1,10 @@
 import { dateTime } from "../format";
 import { useView } from "../live";
-import { Ago, Badge, Facts, Loaded, Notice, Page } from "../parts/basics";
+import { Ago, Facts, Loaded, Notice, Page } from "../parts/basics";
 import { Usage } from "../parts/graph";
 import { LatestLogs } from "../parts/loglines";
 import { ShellButton } from "../parts/shell";
-import { taskQuery } from "../parts/tasks";
+import { taskQuery, TaskState } from "../parts/tasks";
 import { link } from "../router";
 import type { Task } from "../wire";
 import { stackCrumbs } from "./service";
@@ -16,7 +16,7 @@ function Content({ task: t }: { task: Task }) {
       crumbs={[...stackCrumbs(t.Stack), [t.Service, link("service", t.Service)]]}
       summary={
         <>
-          <Badge state={t.State} />
+          <TaskState task={t} />
           <span>
             changed <Ago time={t.Since} />
           </span>

@@ -32,27 +32,30 @@ function describeApplyError(error: Failure): Failure {
   return error;
 }
 
-/** Holds the preview of an action. A response to anything but the latest input is dropped. */
+/** Holds the preview of an action. New input cancels the preview under way, but never a confirmed change. */
 export function usePlan(action: string) {
   const [plan, setPlan] = useState<Plan>({});
-  const generation = useRef(0);
-  useEffect(() => () => void generation.current++, []);
+  const latest = useRef(new AbortController());
+  useEffect(() => () => latest.current.abort(), []);
 
   const obstacle = useObstacle();
   const ready = Boolean(plan.preview?.Changes?.length) && !plan.busy && !obstacle;
 
   function discard() {
-    generation.current++;
+    latest.current.abort();
     setPlan({});
   }
 
   /** Returns the function that shows the result. That reports whether the result was still wanted. */
   function begin(pending: Plan): (result: Plan) => boolean {
-    const own = ++generation.current;
+    latest.current.abort();
+    latest.current = new AbortController();
+    const { signal } = latest.current;
+
     setPlan({ ...pending, busy: true });
     return (result) => {
-      if (own === generation.current) setPlan(result);
-      return own === generation.current;
+      if (!signal.aborted) setPlan(result);
+      return !signal.aborted;
     };
   }
 
@@ -60,7 +63,7 @@ export function usePlan(action: string) {
     const finish = begin({});
     try {
       const input = makeInput();
-      finish({ input, preview: await post<Preview>(`actions/${action}/preview`, input) });
+      finish({ input, preview: await post<Preview>(`actions/${action}/preview`, input, latest.current.signal) });
     } catch (error) {
       finish({ error: asFailure(error) });
     }

@@ -2,7 +2,7 @@ import type { ComponentProps } from "preact";
 import { useId, useState } from "preact/hooks";
 import { asFailure, type Failure } from "../api";
 import { type Children, ErrorNotice } from "./basics";
-import { closeDialog, Dialog } from "./dialog";
+import { closeDialog, Dialog, showToast } from "./dialog";
 
 /** The values of a form's fields, by name. */
 export type Values = Record<string, string>;
@@ -116,7 +116,13 @@ export function Form({ verb, danger, onSubmit, children }: FormProps) {
 export function FormDialog({ title, onSubmit, ...form }: FormProps & { title: string }) {
   async function submit(values: Values) {
     const element = document.querySelector("dialog")!;
-    await onSubmit(values);
+    try {
+      await onSubmit(values);
+    } catch (error) {
+      if (element.open) throw error;
+      showToast(`${title}: ${asFailure(error).message}`);
+    }
+
     if (element.open) closeDialog(); // and not a later one
   }
 

@@ -33,7 +33,7 @@ function findEntries(query: string, overview?: Overview): Entry[] {
     ...services.map((s) => place("service", s.Name, link("service", s.Name))),
     ...sortedByName(overview?.Nodes).map((n) => place("node", n.Name, link("node", n.ID))),
     ...services.map((s) => place("logs", "Logs of " + s.Name, link("logs", "", { q: "service:" + s.Name }))),
-    ...services
+    ...(overview?.Can?.length ? services : [])
       .flatMap(serviceActions)
       .map((action) => ({ kind: "command", text: action.title, run: () => openAction(action) })),
   ];

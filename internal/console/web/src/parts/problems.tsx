@@ -1,16 +1,16 @@
-// What needs a person, and the scheduler's explanation of it.
+// What needs a person.
 
 import { useState } from "preact/hooks";
-import { count, integer, type Maybe } from "../format";
-import { useView } from "../live";
+import { integer, type Maybe } from "../format";
+import { openDeferred } from "../loader";
 import { link } from "../router";
-import type { Explanation, NodeVerdict, Problem, TaskFailures } from "../wire";
-import { Ago, Badge, Loaded, Notice, Prose } from "./basics";
-import { Dialog, openDialog } from "./dialog";
+import type { Problem } from "../wire";
+import { Ago, Prose } from "./basics";
 import { Icon } from "./icon";
-import { type Column, Table } from "./table";
 
 const firstProblems = 4;
+
+const explain = (service: string) => openDeferred(({ ExplainDialog }) => <ExplainDialog name={service} />);
 
 function ProblemItem({ problem: { Level, Kind, Name, What, Why, Since } }: { problem: Problem }) {
   return (
@@ -19,7 +19,7 @@ function ProblemItem({ problem: { Level, Kind, Name, What, Why, Since } }: { pro
         <Icon name={Level} />
       </span>
       <div>
-        <a href={Kind === "swarm" ? link("nodes") : link(Kind, Name)}>{What}</a>{" "}
+        <a href={Kind === "swarm" ? link("alerts") : link(Kind, Name)}>{What}</a>{" "}
         <small>
           <Ago time={Since} />
         </small>
@@ -40,7 +40,7 @@ export function Problems({ list, omitted = 0 }: { list: Maybe<Problem[]>; omitte
   const [expanded, setExpanded] = useState(false);
   if (!list?.length) return null;
 
-  const shown = expanded ? list : list.slice(0, firstProblems);
+  const shown = expanded || list.length === firstProblems + 1 ? list : list.slice(0, firstProblems);
   const hidden = list.length + omitted - shown.length;
   return (
     <div class="card">
@@ -57,47 +57,3 @@ export function Problems({ list, omitted = 0 }: { list: Maybe<Problem[]>; omitte
     </div>
   );
 }
-
-const failureColumns: Column<TaskFailures>[] = [
-  { title: "Failure", cell: (f) => <a href={link("task", f.LastTask)}>{f.Err || `exit code ${f.ExitCode}`}</a> },
-  { title: "Node", kind: "text", cell: (f) => f.Hostname },
-  { title: "Times", kind: "number", cell: (f) => f.Count },
-  { title: "Last", cell: (f) => <Ago time={f.Last} /> },
-];
-
-const verdictColumns: Column<NodeVerdict>[] = [
-  { title: "Node", cell: (n) => <a href={link("node", n.ID)}>{n.Hostname}</a> },
-  {
-    title: "Next task",
-    cell: (n) =>
-      n.Rank ? <Badge tone="good" state={`choice ${n.Rank}`} /> : <Badge tone="critical" state="refused" />,
-  },
-  {
-    title: "Why",
-    kind: "text",
-    cell: (n) => n.Refusal ?? `has ${count(n.Score.Own, "task")} of this service, and ${n.Score.Tasks} in all`,
-  },
-];
-
-function ExplainDialog({ name }: { name: string }) {
-  return (
-    <Dialog title={`Where the tasks of ${name} can run`} wide>
-      <Loaded from={useView<Explanation>("explain/" + name)}>
-        {({ Waiting, Failures, Nodes }) => (
-          <>
-            {Waiting?.map((w) => (
-              <Notice tone="warning">
-                {count(w.Tasks?.length ?? 0, "task")} waiting: {w.Reason}
-              </Notice>
-            ))}
-            {!Waiting?.length && <p>No task is waiting for a node.</p>}
-            <Table label="Failures" columns={failureColumns} rows={Failures ?? []} />
-            <Table label="Nodes" columns={verdictColumns} rows={Nodes ?? []} rowKey={(n) => n.ID} />
-          </>
-        )}
-      </Loaded>
-    </Dialog>
-  );
-}
-
-export const explain = (service: string) => openDialog(<ExplainDialog name={service} />);

@@ -8,6 +8,11 @@ import { type Column, Table } from "./table";
 
 export const taskQuery = (id: string) => "task:" + id.slice(0, 12);
 
+/** Unlike a node, a task that is ready does no work yet. A crash loop spends most of its time there. */
+export function TaskState({ task }: { task: TaskRow }) {
+  return <Badge state={task.State === "ready" ? "ready to start" : task.State} />;
+}
+
 const nameColumn: Column<TaskRow> = {
   title: "Task",
   cell: (t) => (
@@ -24,7 +29,7 @@ const nodeColumn: Column<TaskRow> = {
 };
 const exitColumn: Column<TaskRow> = { title: "Exit code", kind: "number", cell: (t) => t.ExitCode?.toString() };
 const stateColumns: Column<TaskRow>[] = [
-  { title: "State", cell: (t) => <Badge state={t.State} /> },
+  { title: "State", cell: (t) => <TaskState task={t} /> },
   { title: "Changed", cell: (t) => <Ago time={t.Since} /> },
   { title: "Image", kind: "text", cell: (t) => <ImageName image={t.Image} /> },
 ];

@@ -1,0 +1,71 @@
+// Why a service lacks tasks: how they failed, and why nodes refuse them.
+
+import { useRef } from "preact/hooks";
+import { count } from "../format";
+import { useView } from "../live";
+import { link } from "../router";
+import { useSearch } from "../search";
+import type { Explanation, NodeVerdict, TaskFailures } from "../wire";
+import { Ago, Badge, Loaded, Notice, Section } from "./basics";
+import { Dialog } from "./dialog";
+import { LogLines } from "./loglines";
+import { type Column, Table } from "./table";
+import { taskQuery } from "./tasks";
+
+const failureColumns: Column<TaskFailures>[] = [
+  { title: "Failure", cell: (f) => <a href={link("task", f.LastTask)}>{f.Err || `exit code ${f.ExitCode}`}</a> },
+  { title: "Node", kind: "text", cell: (f) => f.Hostname },
+  { title: "Times", kind: "number", cell: (f) => f.Count },
+  { title: "Last", cell: (f) => <Ago time={f.Last} /> },
+];
+
+const verdictColumns: Column<NodeVerdict>[] = [
+  { title: "Node", cell: (n) => <a href={link("node", n.ID)}>{n.Hostname}</a> },
+  {
+    title: "Next task",
+    cell: (n) =>
+      n.Rank ? <Badge tone="good" state={`choice ${n.Rank}`} /> : <Badge tone="critical" state="refused" />,
+  },
+  {
+    title: "Why",
+    kind: "text",
+    cell: (n) => n.Refusal ?? `has ${count(n.Score.Own, "task")} of this service, and ${n.Score.Tasks} in all`,
+  },
+];
+
+function LastLines({ task }: { task: string }) {
+  const first = useRef(task).current; // the next crash must not take away what is being read
+  const [found] = useSearch({ query: taskQuery(first), limit: 30 });
+  return (
+    <Section title="Last lines of the failed task">
+      <LogLines found={found} query="" empty={<p class="muted">There are none.</p>} />
+    </Section>
+  );
+}
+
+function Content({ Waiting, Failures, Nodes }: Explanation) {
+  const waiting = Boolean(Waiting?.length);
+  const failure = Failures?.[0];
+
+  return (
+    <>
+      {Waiting?.map((w) => (
+        <Notice tone="warning">
+          {count(w.Tasks?.length ?? 0, "task")} waiting: {w.Reason}
+        </Notice>
+      ))}
+      {waiting && <Table label="Nodes" columns={verdictColumns} rows={Nodes ?? []} rowKey={(n) => n.ID} />}
+      <Table label="Failures" columns={failureColumns} rows={Failures ?? []} pageSize={5} />
+      {failure && <LastLines task={failure.LastTask} />}
+      {!waiting && !failure && <p>No task is waiting for a node, and none has failed.</p>}
+    </>
+  );
+}
+
+export function ExplainDialog({ name }: { name: string }) {
+  return (
+    <Dialog title={"What holds up " + name} wide>
+      <Loaded from={useView<Explanation>("explain/" + name)}>{(explanation) => <Content {...explanation} />}</Loaded>
+    </Dialog>
+  );
+}
