@@ -145,7 +145,7 @@ func describeAccounts(snap *store.Snapshot, now time.Time) []cluster.AccountStat
 	for a := range store.List[*cluster.Account](snap) {
 		status := a.Status(now)
 		slices.Sort(signedIn[a.ID])
-		status.SignedIn = slices.Compact(signedIn[a.ID])
+		status.SignedIn = append([]string{}, slices.Compact(signedIn[a.ID])...)
 		out = append(out, status)
 	}
 

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/edge/labels"
 	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/roles"
 	"shoal.dev/shoal/internal/store"
 )
 
@@ -27,13 +28,13 @@ func (c *Control) Team(ctx context.Context) (*cluster.Team, error) {
 	}
 
 	now := m.Store.Now()
-	out := &cluster.Team{Accounts: describeAccounts(snap, now)}
+	out := &cluster.Team{Problems: []string{}, Accounts: describeAccounts(snap, now)}
 	if settings, ok := store.Get[*cluster.Console](snap, cluster.SingletonID); ok {
 		out.Enabled = settings.Enabled
 		out.Spec = settings.Spec
 	}
 	if out.Enabled {
-		out.Problems = certificateProblems(snap, out.Spec, now)
+		out.Problems = append(out.Problems, certificateProblems(snap, out.Spec, now)...)
 		out.Ordering = len(snap.ConsoleKeyPair(out.Spec)) == 0
 	}
 
@@ -170,6 +171,9 @@ func claimConsolePort(tx *store.Tx, spec cluster.ConsoleSpec) error {
 	id := cluster.ClaimPort(port.Protocol, port.Port)
 
 	owner := ""
+	if spec.Port != cluster.DefaultConsolePort && roles.IsSwarmPort(tx.Snapshot, port.Port) {
+		owner = "the swarm"
+	}
 	if claim, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok {
 		owner = cmp.Or(claim.OwnerName, "the "+claim.Owner)
 	}

@@ -89,7 +89,7 @@ func (f fence) checkPorts(old, spec *swarm.ServiceSpec) error {
 			continue
 		}
 
-		if p.PublishedPort < firstOpenPort || f.isSwarmPort(p.PublishedPort) {
+		if p.PublishedPort < firstOpenPort || IsSwarmPort(f.snap, p.PublishedPort) {
 			return fmt.Errorf("port %d, which is below %d or the swarm's own", p.PublishedPort, firstOpenPort)
 		}
 		for other := range f.otherServices {
@@ -101,14 +101,15 @@ func (f fence) checkPorts(old, spec *swarm.ServiceSpec) error {
 	return nil
 }
 
-func (f fence) isSwarmPort(port uint32) bool {
-	for n := range store.List[*cluster.Node](f.snap) {
+// IsSwarmPort reports whether the swarm itself uses a port, or does so by default.
+func IsSwarmPort(snap *store.Snapshot, port uint32) bool {
+	for n := range store.List[*cluster.Node](snap) {
 		listens := n.ManagerStatus != nil && strings.HasSuffix(n.ManagerStatus.Addr, fmt.Sprint(":", port))
 		if listens || uint32(n.Encryption.Port) == port {
 			return true
 		}
 	}
-	return slices.Contains(swarmPorts, port) || f.snap.Swarm().DataPathPort == port
+	return slices.Contains(swarmPorts, port) || snap.Swarm().DataPathPort == port
 }
 
 // checkAliases refuses new DNS names that could take requests from the other stacks on a network.

@@ -319,6 +319,7 @@ func TestMistakesChangeNothing(t *testing.T) {
 	before := w.store.Index()
 
 	for want, spec := range map[string]cluster.ConsoleSpec{
+		"in use by the swarm": {Host: "127.0.0.1", CertSecret: "tls", Port: 2377},
 		"not a URL":           {Host: "https://c.test"},
 		"shoal edge enable":   {Host: "c.test"},
 		"not found":           {Host: "c.test", CertSecret: "missing"},

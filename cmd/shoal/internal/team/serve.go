@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/docker/cli/cli"
@@ -31,7 +32,7 @@ their values, and "" resets one.`,
 
 	flags := cmd.Flags()
 	flags.String("host", "", "Host `name` of the console")
-	flags.Uint16("port", cluster.DefaultConsolePort, "TCP `port`")
+	flags.Int("port", cluster.DefaultConsolePort, "TCP `port`")
 	flags.String("cert-secret", "", "The `secret` with a certificate chain and its key")
 	flags.String("oidc-issuer", "", "Let people sign in at the provider with this `URL`")
 	flags.String("oidc-client-id", "", "The console's `ID` at the provider")
@@ -83,7 +84,11 @@ func applyFlags(spec *cluster.ConsoleSpec, flags *pflag.FlagSet) (err error) {
 	}
 
 	if flags.Changed("port") {
-		spec.Port, _ = flags.GetUint16("port")
+		port, _ := flags.GetInt("port")
+		if port < 1 || port > math.MaxUint16 {
+			return fmt.Errorf("invalid port %d: give one from 1 to 65535", port)
+		}
+		spec.Port = uint16(port)
 	}
 	if flags.Changed("oidc-ca-cert") {
 		spec.OIDC.CACert, err = daemon.ReadCertificates(valueOf("oidc-ca-cert"))
