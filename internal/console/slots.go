@@ -8,7 +8,7 @@ import (
 
 const (
 	maxActions = 4
-	// maxActionsEach keeps one person's slow deploys from holding up everybody.
+	// maxActionsEach keeps one person's slow deploys from blocking other users.
 	maxActionsEach = maxActions / 2
 )
 
