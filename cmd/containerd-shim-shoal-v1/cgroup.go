@@ -10,6 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const cgroupRoot = "/sys/fs/cgroup"
+
 // cgroup is the cgroup of a process for one controller. Its dir is empty if there is none.
 type cgroup struct {
 	dir string
@@ -23,13 +25,29 @@ func findCgroup(pid int, controller string) (found cgroup) {
 		switch {
 		case len(f) < 3:
 		case strings.Contains(","+f[1]+",", ","+controller+","):
-			return cgroup{dir: filepath.Join("/sys/fs/cgroup", controller, f[2]), v1: true}
+			return cgroup{dir: filepath.Join(cgroupRoot, controller, f[2]), v1: true}
 		case f[0] == "0" && f[1] == "":
-			found.dir = filepath.Join("/sys/fs/cgroup", f[2])
+			found.dir = filepath.Join(cgroupRoot, f[2])
 		}
 	}
 
 	return found
+}
+
+// cgroupDirs returns the directory that a cgroup has in each hierarchy below root, sorted by controller.
+func cgroupDirs(root, path string) (dirs []string) {
+	if _, err := os.Stat(filepath.Join(root, "cgroup.controllers")); err == nil { // cgroup v2
+		return []string{filepath.Join(root, path)}
+	}
+
+	hierarchies, _ := os.ReadDir(root)
+	for _, h := range hierarchies {
+		if h.IsDir() { // not the links to hierarchies with several controllers
+			dirs = append(dirs, filepath.Join(root, h.Name(), path))
+		}
+	}
+
+	return dirs
 }
 
 // findFreezer returns the cgroup that freezes a container. A runtime that has created none leaves the container in the

@@ -2,8 +2,8 @@
 // to files, and reports exits to the daemon. It is a separate process so that it outlives shoald.
 //
 // It is containerd's runc shim with three additions: a built-in log writer, which saves a logging process per
-// container, an exit record that reaches the disk before the exit is published, and shortcuts around runc. It contains
-// no policy. Nothing that one container does may block the others, or stay allocated after it is deleted.
+// container, an exit record that reaches the disk before the exit is published, and shortcuts around the runtime. It
+// contains no policy. Nothing that one container does may block the others, or stay allocated after it is deleted.
 package main
 
 import (

@@ -23,7 +23,7 @@ func TestEmulatedDelete(t *testing.T) {
 		"systemd":         {"runc --root DIR --systemd-cgroup delete id", exited, false},
 		"forced":          {"runc --root DIR delete --force id", exited, false},
 		"another runtime": {"nvidia --root DIR delete id", exited, false},
-		"alive":           {"runc --root DIR delete id", `"init_process_pid": 1, "cgroup_paths": {"": "DIR/empty"}`, false},
+		"alive":           {"runc --root DIR delete id", strings.Replace(exited, "2000000000", "1", 1), false},
 		"busy cgroup":     {"runc --root DIR delete id", strings.Replace(exited, "/empty", "", 1), false},
 		"another format":  {"runc --root DIR delete id", `"pid": 7`, false},
 	} {
@@ -34,7 +34,7 @@ func TestEmulatedDelete(t *testing.T) {
 			check(t, os.Mkdir(dir+"/empty", 0o700))
 			check(t, os.WriteFile(dir+"/id/state.json", fmt.Appendf(nil, "{%s}", expand(test.state)), 0o600))
 
-			got := emulateRunc(strings.Fields(expand(test.command)))
+			got := emulateRuntime(strings.Fields(expand(test.command)))
 			left, _ := os.ReadDir(dir)
 			if got != test.want || got && len(left) != 0 || !got && len(left) != 2 {
 				t.Errorf("emulated: %t, leaving %v", got, left)
@@ -43,14 +43,14 @@ func TestEmulatedDelete(t *testing.T) {
 	}
 }
 
-func TestReleaseProcess(t *testing.T) {
+func TestReleaseRuncProcess(t *testing.T) {
 	for script, want := range map[string]bool{`printf 0 >"$0"`: true, `: >"$0"`: false, `kill -9 $$`: false} {
 		fifo := filepath.Join(t.TempDir(), "exec.fifo")
 		check(t, unix.Mkfifo(fifo, 0o600))
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", script, fifo)
 		check(t, cmd.Start())
 
-		got := releaseProcess(fifo, cmd.Process.Pid)
+		got := releaseRuncProcess(fifo, cmd.Process.Pid)
 		if _, err := os.Stat(fifo); got != want || os.IsNotExist(err) != want {
 			t.Fatalf("%s: released: %t; the FIFO: %v", script, got, err)
 		}

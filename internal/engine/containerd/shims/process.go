@@ -72,6 +72,7 @@ func (c *Config) startProcess(name string, listener *os.File) (lease *os.File, e
 	cmd := exec.Command(c.Program, "-namespace", c.Namespace, "-id", name)
 	cmd.Dir = c.socketsDir()
 	cmd.Env = append(os.Environ(), "TTRPC_ADDRESS="+c.Events, "GOMAXPROCS=4", shimdata.LeaseVariable+"=1")
+	cmd.Env = append(cmd.Env, "TMPDIR="+c.State) // each exec needs a file, also when the disk is full
 	cmd.Stdin = stdin
 	cmd.Stderr = stderr
 	cmd.ExtraFiles = []*os.File{listener}

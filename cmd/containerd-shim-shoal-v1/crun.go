@@ -1,0 +1,173 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/containerd/go-runc"
+	"github.com/containerd/log"
+	"golang.org/x/sys/unix"
+)
+
+// maxCopiedProgram leaves out static builds, which take longer to copy and have no libraries to load.
+const maxCopiedProgram = 1 << 20
+
+// readCrunState reads crun's directory of a container. It returns nil if only crun can handle that container.
+func readCrunState(dir, cgroupRoot string) *runtimeState {
+	var status struct {
+		Pid    int
+		Cgroup string `json:"cgroup-path"`
+	}
+	if readJSON(filepath.Join(dir, "status"), &status) != nil || status.Cgroup == "" {
+		return nil
+	}
+
+	// A search is much cheaper than parsing, and errs on the safe side.
+	spec, err := os.ReadFile(filepath.Join(dir, "config.json"))
+	if err != nil || bytes.Contains(spec, []byte(`"hooks"`)) {
+		return nil
+	}
+
+	release := func() bool { return releaseCrunProcess(filepath.Join(dir, "exec.fifo")) }
+	return &runtimeState{pid: status.Pid, cgroups: cgroupDirs(cgroupRoot, status.Cgroup), release: release}
+}
+
+// releaseCrunProcess lets a created process execute its command, and reports whether it could. The process has the
+// FIFO open from its creation on, and waits for a byte. crun takes a container without the FIFO for started.
+func releaseCrunProcess(fifoPath string) bool {
+	fifo, err := unix.Open(fifoPath, unix.O_WRONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0) // fails without a reader
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fifo)
+
+	if os.Remove(fifoPath) != nil {
+		return false
+	}
+
+	_, err = unix.Write(fifo, []byte{0})
+	return err == nil
+}
+
+// startCrun starts cmd from a sealed copy of crun, if it can make one.
+//
+// A container must not be able to overwrite crun through /proc/PID/exe (CVE-2019-5736). So crun executes itself again
+// from a read-only file, and loads its libraries twice, unless it finds that it is sealed already.
+func startCrun(monitor runc.ProcessMonitor, cmd *exec.Cmd) (chan runc.Exit, error) {
+	if sealed, err := sealProgram(cmd.Path); err == nil {
+		defer sealed.Close()
+		cmd.Path = sealed.Name()
+	}
+
+	if flag := slices.Index(cmd.Args, "--process"); flag >= 0 {
+		return startCrunExec(monitor, cmd, &cmd.Args[flag+1])
+	}
+	return monitor.Start(cmd)
+}
+
+// sealProgram returns an immutable copy of a program in memory. Children can execute it by its name until it is closed.
+func sealProgram(path string) (*os.File, error) {
+	program, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer program.Close()
+
+	info, err := program.Stat()
+	if err != nil {
+		return nil, err
+	}
+
+	var magic [4]byte
+	_, _ = program.ReadAt(magic[:], 0)
+	if string(magic[:]) != "\x7fELF" || info.Size() > maxCopiedProgram { // a script is opened again by its interpreter
+		return nil, errors.ErrUnsupported
+	}
+
+	fd, err := unix.MemfdCreate(filepath.Base(path), unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
+	if err != nil {
+		return nil, err
+	}
+
+	const seals = unix.F_SEAL_SEAL | unix.F_SEAL_SHRINK | unix.F_SEAL_GROW | unix.F_SEAL_WRITE
+	sealed := os.NewFile(uintptr(fd), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd))
+	copied, _ := unix.Sendfile(fd, int(program.Fd()), nil, int(info.Size()))
+	_, err = unix.FcntlInt(uintptr(fd), unix.F_ADD_SEALS, seals)
+	if err != nil || int64(copied) != info.Size() || unix.Access(sealed.Name(), unix.X_OK) != nil { // vm.memfd_noexec
+		sealed.Close()
+		return nil, errors.ErrUnsupported
+	}
+
+	return sealed, nil
+}
+
+// processSpec is the part of an OCI process that crun 1.8 ignores for an exec, and for a container if it is 0. Both
+// would inherit the shim's protection against the OOM killer.
+type processSpec struct{ OOMScoreAdj int }
+
+func (p processSpec) applyTo(pid int) error {
+	return os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(strconv.Itoa(p.OOMScoreAdj)), 0)
+}
+
+// setContainerOOMScore sets the score of the process that `crun create` has left waiting.
+func setContainerOOMScore(args runtimeArgs) error {
+	var spec struct{ Process processSpec }
+	if err := readJSON(filepath.Join(args.flag("--bundle"), "config.json"), &spec); err != nil {
+		return err
+	}
+
+	pid, err := runc.ReadPidFile(args.flag("--pid-file"))
+	if err != nil {
+		return err
+	}
+
+	return spec.Process.applyTo(pid)
+}
+
+// startCrunExec starts `crun exec` with the OOM score of its process. It replaces the argument processFile with a pipe,
+// at which crun waits until it has the score.
+func startCrunExec(monitor runc.ProcessMonitor, cmd *exec.Cmd, processFile *string) (chan runc.Exit, error) {
+	data, err := os.ReadFile(*processFile)
+	if err != nil {
+		return nil, err
+	}
+
+	var process processSpec
+	if err := json.Unmarshal(data, &process); err != nil {
+		return nil, err
+	}
+
+	r, w, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+
+	cmd.ExtraFiles = []*os.File{r}
+	*processFile = "/proc/self/fd/3"
+	exits, err := monitor.Start(cmd)
+	if err != nil {
+		w.Close()
+		return nil, err
+	}
+
+	// The caller must go on to receive exits, even if crun is slow to read. Without the data, crun fails.
+	go func(pid int) {
+		defer w.Close()
+
+		if err := process.applyTo(pid); err != nil {
+			log.L.WithError(err).Error("cannot set the OOM score of an exec")
+			return
+		}
+		_, _ = w.Write(data) // fails if crun has died
+	}(cmd.Process.Pid)
+
+	return exits, nil
+}
