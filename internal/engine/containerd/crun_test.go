@@ -1,6 +1,10 @@
 package containerd
 
 import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -15,7 +19,10 @@ import (
 
 func crunFixture(t *testing.T) *fixture {
 	t.Helper()
-	if err := crun.Check(); err != nil {
+	if err := crun.Check(false); err != nil {
+		if errors.Is(err, exec.ErrNotFound) && os.Getenv("SHOAL_REQUIRE_LAB") != "" {
+			t.Fatal(err)
+		}
 		t.Skip(err)
 	}
 	return sharedFixture(t)
@@ -93,6 +100,29 @@ func TestCrunDoesNotPassOnTheDaemonsOOMScore(t *testing.T) {
 	}
 }
 
+// The shim's shortcuts fall back to the runtime silently, so nothing else would notice their loss.
+func TestRuntimeIsLaunchedOnlyToCreate(t *testing.T) {
+	fx := crunFixture(t)
+	fx.checkLeaks(t)
+	ctx := fx.engine.withNamespace(t.Context())
+
+	for _, runtime := range []string{"runc", "crun"} {
+		spy := filepath.Join(t.TempDir(), runtime)
+		must(0, os.WriteFile(spy, []byte("#!/bin/sh\n"+`echo "$@" >>"$0.log"; exec `+runtime+` "$@"`), 0o700))
+
+		req := fx.taskRequest(t)
+		req.Spec = crun.Adapt(req.Spec, false)
+		req.Runtime = fx.engine.cfg.runtimeOptions(spy)
+		must(0, fx.engine.tasks.Create(ctx, req))
+		must(fx.engine.tasks.Start(ctx, req.ID, ""))
+		must(0, fx.engine.tasks.Delete(ctx, req.ID))
+
+		if calls := string(must(os.ReadFile(spy + ".log"))); strings.Count(calls, "\n") != 1 {
+			t.Errorf("%s was launched with:\n%s", runtime, calls)
+		}
+	}
+}
+
 // With crun as the default, a record names no runtime, so that a daemon without crun can start the container.
 func TestCrunAsDefault(t *testing.T) {
 	fx := crunFixture(t)
@@ -106,12 +136,14 @@ func TestCrunAsDefault(t *testing.T) {
 	}
 
 	missing := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"missing"}}})
-	if err := fx.engine.Start(t.Context(), missing); err == nil || !strings.Contains(err.Error(), `"missing": executable file not found`) {
+	err := fx.engine.Start(t.Context(), missing)
+	if err == nil || !strings.Contains(err.Error(), `"missing": executable file not found`) {
 		t.Errorf("start: %v; want runc's words", err)
 	}
 
 	id := fx.startScript(t, engine.Spec{}, "sleep 1000")
-	if got, stored := fx.runtimeOf(t, id), must(fx.engine.ledger.Find(id)).HostConfig.Runtime; got != "crun" || stored != "" {
+	stored := must(fx.engine.ledger.Find(id)).HostConfig.Runtime
+	if got := fx.runtimeOf(t, id); got != "crun" || stored != "" {
 		t.Errorf("it runs with %s; its record says %q", got, stored)
 	}
 

@@ -72,7 +72,7 @@ func (c *Config) checkRuntimes() error {
 		return fmt.Errorf("specified default runtime '%s' does not exist", c.DefaultRuntime)
 	}
 	if c.prefersCrun("") {
-		if err := crun.Check(); err != nil {
+		if err := crun.Check(c.SystemdCgroup); err != nil {
 			return fmt.Errorf("default-runtime: %w", err)
 		}
 	}

@@ -57,14 +57,18 @@ func TestSandbox(t *testing.T) {
 		"a future call": "ENOSYS",
 		"clone3":        "ENOSYS", "clone of a user namespace": refused, "unshare of a mount namespace": refused,
 		"personality of linux": "done", "personality without random addresses": refused, "ptrace": "done",
-		"mknod of a disk": "done", "open of that disk": refused, "mknod of memory": "done", "open of that memory": refused,
-		"mknod of the kernel's log": "done", "open of that log": refused, "mknod of null": "done", "open of that null": "done",
+		"mknod of a disk": "done", "open of that disk": refused,
+		"mknod of memory": "done", "open of that memory": refused,
+		"mknod of the kernel's log": "done", "open of that log": refused,
+		"mknod of null": "done", "open of that null": "done",
 		"no new privileges": "0", "files": "done", "socket of a virtual machine": refused,
 	}
 
-	for _, call := range []string{"keyctl", "add_key", "request_key", "bpf", "perf_event_open", "userfaultfd", "io_uring_setup", "kexec_load",
-		"kexec_file_load", "init_module", "open_by_handle_at", "mount", "umount2", "fsopen", "open_tree", "move_mount", "pivot_root", "setns",
-		"quotactl", "reboot", "swapon", "acct", "syslog", "settimeofday"} {
+	for _, call := range []string{
+		"keyctl", "add_key", "request_key", "bpf", "perf_event_open", "userfaultfd", "io_uring_setup", "kexec_load",
+		"kexec_file_load", "init_module", "open_by_handle_at", "mount", "umount2", "fsopen", "open_tree", "move_mount",
+		"pivot_root", "setns", "quotactl", "reboot", "swapon", "acct", "syslog", "settimeofday",
+	} {
 		want[call] = refused
 	}
 
@@ -88,8 +92,10 @@ func TestSandbox(t *testing.T) {
 
 	// Without seccomp the same calls get further, which proves that the filter denied them.
 	open := fx.probe(t, container.HostConfig{SecurityOpt: []string{"seccomp=unconfined", "no-new-privileges=true"}})
-	for name, answer := range map[string]string{"clone of a user namespace": "done", "personality without random addresses": "done", "no new privileges": "1",
-		"open of that disk": refused, "open of that memory": refused} {
+	for name, answer := range map[string]string{
+		"clone of a user namespace": "done", "personality without random addresses": "done", "no new privileges": "1",
+		"open of that disk": refused, "open of that memory": refused,
+	} {
 		if open[name] != answer {
 			t.Errorf("without seccomp, %s: %s; want %s", name, open[name], answer)
 		}
@@ -103,8 +109,8 @@ func TestSandbox(t *testing.T) {
 
 	// A privileged container is not confined.
 	all := fx.probe(t, container.HostConfig{Privileged: true})
-	for _, name := range []string{"open of that disk", "open of that memory", "open of that log"} { // the device may not exist
-		if all[name] == refused {
+	for _, name := range []string{"open of that disk", "open of that memory", "open of that log"} {
+		if all[name] == refused { // the device may not exist
 			t.Errorf("privileged, %s: %s", name, all[name])
 		}
 	}
@@ -171,15 +177,18 @@ func TestSandboxFromInside(t *testing.T) {
 			sh:   "ls /dev",
 			want: core + "fd\nfull\nmqueue\nnull\nptmx\npts\nrandom\nshm\nstderr\nstdin\nstdout\ntty\nurandom\nzero\n",
 		},
+		{name: "the host's console", sh: "grep -s ' 5:1 ' /sys/fs/cgroup/devices/devices.list"}, // only v1 has a list
 		{name: "groups", sh: "grep '^Groups:' /proc/self/status", want: "Groups:\t0 \n"},
 		{
 			name: "cgroups are read-only",
-			sh:   "for d in /sys/fs/cgroup/*/; do mkdir $d/x 2>&1 | grep -v Read-only; done; ls -d /sys/fs/cgroup/*/ | grep -c . >/dev/null && echo looked",
+			sh: "for d in /sys/fs/cgroup/*/; do mkdir $d/x 2>&1 | grep -v Read-only; done; " +
+				"ls -d /sys/fs/cgroup/*/ | grep -c . >/dev/null && echo looked",
 			want: "looked\n",
 		},
 		{
 			name: "writable cgroups",
-			sh:   "for d in /sys/fs/cgroup/memory /sys/fs/cgroup; do test -d $d && mkdir $d/x && rmdir $d/x && echo made && break; done",
+			sh: "for d in /sys/fs/cgroup/memory /sys/fs/cgroup; do " +
+				"test -d $d && mkdir $d/x && rmdir $d/x && echo made && break; done",
 			want: "made\n",
 			h:    container.HostConfig{SecurityOpt: []string{"writable-cgroups"}},
 		},
@@ -205,7 +214,8 @@ func TestSandboxFromInside(t *testing.T) {
 
 		flags := strings.Split(f[3], ",")
 		flags = slices.DeleteFunc(flags, func(o string) bool {
-			return strings.HasPrefix(o, "nr_") || strings.HasPrefix(o, "huge") || o == "inode64" || strings.HasPrefix(o, "uid=")
+			return strings.HasPrefix(o, "nr_") || strings.HasPrefix(o, "huge") || o == "inode64" ||
+				strings.HasPrefix(o, "uid=")
 		})
 		got[f[1]] = f[2] + " " + strings.Join(flags, ",")
 	}
@@ -230,14 +240,16 @@ func TestSandboxFromInside(t *testing.T) {
 	for p, m := range maps.Clone(got) {
 		switch {
 		case slices.Contains(fx.engine.host.WithDefaults(&container.HostConfig{}).MaskedPaths, p):
-			if !strings.HasPrefix(m, "tmpfs ro,") && !strings.HasPrefix(m, "tmpfs rw,nosuid") { // an empty tmpfs, or /dev/null for a file
+			// An empty tmpfs, or /dev/null for a file.
+			if !strings.HasPrefix(m, "tmpfs ro,") && !strings.HasPrefix(m, "tmpfs rw,nosuid") {
 				t.Errorf("%s is masked by %s", p, m)
 			}
 
 			delete(got, p)
 		case p == "/sys/fs/cgroup":
 			// With cgroup v1 this is a private tmpfs that runc leaves writable. The mounts inside it are read-only.
-			if m != "tmpfs rw,nosuid,nodev,noexec,relatime,mode=755" && !strings.HasPrefix(m, "cgroup2 ro,nosuid,nodev,noexec") {
+			if m != "tmpfs rw,nosuid,nodev,noexec,relatime,mode=755" &&
+				!strings.HasPrefix(m, "cgroup2 ro,nosuid,nodev,noexec") {
 				t.Errorf("%s: %s", p, m)
 			}
 

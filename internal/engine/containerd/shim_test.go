@@ -153,7 +153,9 @@ func TestContainersWithAShimOfTheirOwn(t *testing.T) {
 	fx.checkLeaks(t)
 
 	seen := map[int]bool{}
-	for _, spec := range []engine.Spec{{Config: &container.Config{Tty: true}}, {}, {HostConfig: &container.HostConfig{PidMode: "host"}}} {
+	terminal := engine.Spec{Config: &container.Config{Tty: true}}
+	hostPIDs := engine.Spec{HostConfig: &container.HostConfig{PidMode: "host"}}
+	for _, spec := range []engine.Spec{terminal, {}, hostPIDs} {
 		seen[fx.shimPid(t, fx.startScript(t, spec, "sleep 1000"))] = true
 	}
 

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/cgroups/v3"
 	"github.com/opencontainers/runtime-spec/specs-go"
 )
 
@@ -27,8 +28,9 @@ const (
 	maxPids int64 = 1 << 22
 )
 
-// Check returns an error unless crun 1.8 or later is installed and can use this host's cgroups.
-func Check() error {
+// Check returns an error unless crun 1.8 or later is installed and can use this host's cgroups. systemd is the cgroup
+// driver.
+func Check(systemd bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), versionTimeout)
 	defer cancel()
 
@@ -39,9 +41,24 @@ func Check() error {
 	if err := checkVersion(string(out)); err != nil {
 		return err
 	}
+	if err := checkFeatures(string(out), systemd, cgroups.Mode() == cgroups.Unified); err != nil {
+		return err
+	}
 
 	controllers, _ := os.ReadFile("/sys/fs/cgroup/unified/cgroup.controllers") // exists only in hybrid mode
 	return checkHybrid(string(controllers))
+}
+
+// checkFeatures rejects a crun that was built without what the host's cgroups need. version is its own description.
+func checkFeatures(version string, systemd, cgroup2 bool) error {
+	const format = "crun was built without %s; install your distribution's or choose the runtime runc"
+	switch {
+	case systemd && !strings.Contains(version, "+SYSTEMD"):
+		return fmt.Errorf(format, "support for systemd, which manages this host's cgroups")
+	case cgroup2 && !strings.Contains(version, "+EBPF"):
+		return fmt.Errorf(format, "eBPF, which restricts devices on cgroup v2")
+	}
+	return nil
 }
 
 // checkHybrid rejects controllers in the v2 hierarchy of a v1 host. crun would refuse every container there.

@@ -62,6 +62,22 @@ func TestCheckVersion(t *testing.T) {
 	}
 }
 
+func TestCheckFeatures(t *testing.T) {
+	for _, test := range []struct {
+		version                  string
+		systemd, cgroup2, wantOK bool
+	}{
+		{"+SECCOMP", false, false, true},
+		{"+SYSTEMD +EBPF", true, true, true},
+		{"+EBPF", true, true, false},
+		{"+SYSTEMD", false, true, false},
+	} {
+		if err := checkFeatures(test.version, test.systemd, test.cgroup2); (err == nil) != test.wantOK {
+			t.Errorf("%+v: %v", test, err)
+		}
+	}
+}
+
 func smallFilter() []byte {
 	data, _ := binary.Append(nil, binary.NativeEndian, []unix.SockFilter{
 		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: 450, Jt: 1},
