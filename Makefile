@@ -37,7 +37,7 @@ PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart web-tools browser screenshots lint check test soak chaos updates volumes flood upgrades picture edge aws sites networks bench cost debian packages cross from-source install clean
+.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart web-tools browser screenshots lint check test soak chaos churn updates volumes flood upgrades picture edge aws sites networks bench cost debian packages cross from-source install clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -162,6 +162,9 @@ SEED ?=
 
 chaos: prereqs build images ## random faults for a swarm under load: make chaos DURATION=1h, again with SEED=number
 	SHOAL_REQUIRE_LAB=1 SHOAL_CHAOS=$(DURATION) SHOAL_CHAOS_SEED=$(SEED) go test ./lab -run 'TestChaos$$' -count=1 -timeout 0
+
+churn: prereqs build images ## 100 tasks in and out, while shims and daemon may not grow: make churn DURATION=1h
+	SHOAL_REQUIRE_LAB=1 SHOAL_CHURN=$(DURATION) go test ./lab -run 'TestChurn$$' -count=1 -v -timeout 0
 
 updates: prereqs build images ## fifty rolling updates under load, of which no request may fail
 	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m

@@ -3,7 +3,7 @@ package lab_test
 import (
 	"context"
 	"fmt"
-	"os/exec"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +14,33 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
+// readStatus returns a number from a process's status file.
+func (tl *testLab) readStatus(pid int, field string) (n int) {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, value, _ := strings.Cut(string(status), "\n"+field+":")
+	if _, err := fmt.Sscan(value, &n); err != nil {
+		tl.t.Fatalf("%s of process %d: %v", field, pid, err)
+	}
+	return n
+}
+
+// listShims returns the PIDs of the shims of host n's running containers.
+func (tl *testLab) listShims(n int) (shims []int) {
+	inspect := append([]string{"inspect", "--format", "{{.State.Pid}}"}, strings.Fields(tl.shoal(n, "ps", "-q"))...)
+	for field := range strings.FieldsSeq(tl.shoal(n, inspect...)) {
+		pid, _ := strconv.Atoi(field)
+		shim := tl.readStatus(pid, "PPid")
+		if shim <= 1 {
+			tl.t.Fatalf("process %d has no shim", pid)
+		}
+
+		shims = append(shims, shim)
+	}
+
+	slices.Sort(shims)
+	return slices.Compact(shims)
+}
+
 // A shim's death costs a service some of its tasks on that node. They are replaced, and the others keep running.
 func TestServiceSurvivesAShim(t *testing.T) {
 	tl := newTestLab(t, 1)
@@ -22,13 +49,7 @@ func TestServiceSurvivesAShim(t *testing.T) {
 		"--restart-delay", "1ms", "--publish", "8080:80", "hello:1")
 	before := tl.waitRunning(1, "hello", 6, time.Minute)
 
-	pid := tl.shoal(1, "inspect", "--format", "{{.State.Pid}}", strings.Fields(tl.shoal(1, "ps", "-q"))[0])
-	parent, _ := exec.Command("ps", "-o", "ppid=", "-p", strings.TrimSpace(pid)).Output()
-	shim, err := strconv.Atoi(strings.TrimSpace(string(parent)))
-	if err != nil || shim <= 1 {
-		t.Fatalf("the parent of process %s is %q", pid, parent)
-	}
-	if err := syscall.Kill(shim, syscall.SIGKILL); err != nil {
+	if err := syscall.Kill(tl.listShims(1)[0], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 
