@@ -86,7 +86,7 @@ func (a runtimeArgs) flag(name string) string {
 	return ""
 }
 
-// runtimeState is what a runtime has saved about a container.
+// runtimeState holds the parts of a runtime's record of a container that the shim uses.
 type runtimeState struct {
 	pid int
 	// cgroups is sorted by controller. Unless freezer goes before memory, containerd's OOM watcher leaks a descriptor.
