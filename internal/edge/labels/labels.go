@@ -29,6 +29,11 @@ const (
 	traefikPrefix = "traefik."
 	httpPrefix    = "traefik.http."
 	enableLabel   = "traefik.enable"
+
+	// maxRouters and maxHosts limit a service, because every change of any service compares routes with each other, and
+	// each host name is a record. The sites of shoal.http count as hosts.
+	maxRouters = 200
+	maxHosts   = 1000
 )
 
 // ignored lists the labels that only help Traefik to find tasks, which the edge reaches over the routing mesh.
@@ -129,6 +134,10 @@ func Parse(labels map[string]string) (*Definitions, error) {
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
+	if len(d.Routers) > maxRouters {
+		return nil, fmt.Errorf("the labels define %d routers, at most %d: join rules with ||",
+			len(d.Routers), maxRouters)
+	}
 
 	err := errors.Join(
 		checkEach("routers", d.Routers, d.completeRouter),
@@ -147,7 +156,18 @@ func Parse(labels map[string]string) (*Definitions, error) {
 		}
 	}
 
+	if n := d.countHosts(); n > maxHosts {
+		return nil, fmt.Errorf("the routes name %d hosts, at most %d: use a wildcard or a second service", n, maxHosts)
+	}
+
 	return d, nil
+}
+
+func (d *Definitions) countHosts() (n int) {
+	for _, r := range d.Routers {
+		n += len(r.Hosts)
+	}
+	return n
 }
 
 // ParseRules returns the routers with a readable rule among labels that [Parse] refuses, so that their requests can be
@@ -165,7 +185,8 @@ func ParseRules(labels map[string]string) *Definitions {
 	}
 
 	out := &Definitions{Routers: map[string]*Router{}}
-	for name, r := range d.Routers {
+	for _, name := range slices.Sorted(maps.Keys(d.Routers))[:min(len(d.Routers), maxRouters)] {
+		r := d.Routers[name]
 		rule, ok := widenRule(r.Rule)
 		if !ok {
 			continue
@@ -181,6 +202,8 @@ func ParseRules(labels map[string]string) *Definitions {
 		if r.Priority == 0 {
 			bare.Priority += len(r.Rule) - len(rule) // rank it as it was written
 		}
+
+		bare.Hosts = bare.Hosts[:min(len(bare.Hosts), maxHosts-out.countHosts())]
 		out.Routers[name] = bare
 	}
 

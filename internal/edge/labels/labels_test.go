@@ -123,6 +123,23 @@ func TestAnUnsupportedRuleKeepsItsRequests(t *testing.T) {
 	}
 }
 
+func TestLimitsOfAService(t *testing.T) {
+	routers, hosts := "", rule+".routers.r.tls.domains[0].sans="
+	for i := range maxHosts {
+		routers += fmt.Sprintf(".routers.r%d.rule=Path(`/`)\n", i)
+		hosts += fmt.Sprintf("h%d.test,", i)
+	}
+
+	for want, text := range map[string]string{"1000 routers": routers, "1001 hosts": hosts} {
+		if _, err := Parse(split(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+		if d := ParseRules(split(text)); len(d.Routers) > maxRouters || d.countHosts() > maxHosts {
+			t.Errorf("%s pass in a rollback", want)
+		}
+	}
+}
+
 func FuzzParse(f *testing.F) {
 	forms, err := os.ReadFile("testdata/forms.labels")
 	if err != nil {

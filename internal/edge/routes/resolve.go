@@ -2,6 +2,8 @@ package routes
 
 import (
 	"cmp"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"net/url"
@@ -20,6 +22,12 @@ import (
 // maxMiddlewares limits the middlewares of a route, counting chains. It also ends a chain that contains itself.
 const maxMiddlewares = 64
 
+// maxMiddlewareBytes limits the middlewares of a service's routes. Each route has its own copy, and all must fit into
+// one message to a node.
+const maxMiddlewareBytes = 1 << 20
+
+var errTooLarge = errors.New("the middlewares of the service's routes exceed 1 MiB: use fewer routers, or forwardauth")
+
 // source is a service with what its labels define.
 type source struct {
 	service *cluster.Service
@@ -29,8 +37,9 @@ type source struct {
 
 // resolver resolves the names in labels.
 type resolver struct {
-	snap    *store.Snapshot
-	sources []source
+	snap            *store.Snapshot
+	sources         []source
+	middlewareBytes int // of the current service's routes
 }
 
 func (r *resolver) resolveRouter(src source, name string) *Entry {
@@ -48,6 +57,7 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 	e.Route.Middlewares = slices.DeleteFunc(e.Route.Middlewares, func(m edge.Middleware) bool { return m.Chain != nil })
 	if err != nil {
 		e.Route.Blocked = true
+		e.Route.Middlewares = nil
 		e.Problem = "responds with 503: " + err.Error()
 	}
 
@@ -139,6 +149,10 @@ func (r *resolver) addMiddlewares(route *edge.Route, from source, names []string
 		}
 
 		m := *get(owners[0].defs)
+		if !r.fits(m) {
+			return errTooLarge
+		}
+
 		if m.ForwardAuth != nil {
 			m.ForwardAuth = new(*m.ForwardAuth)
 			m.ForwardAuth.Service, err = r.findAuthService(owners[0].service, m.ForwardAuth.Address)
@@ -153,6 +167,15 @@ func (r *resolver) addMiddlewares(route *edge.Route, from source, names []string
 		}
 	}
 	return nil
+}
+
+// fits counts m toward the current service's limit, and reports whether it is within it.
+func (r *resolver) fits(m edge.Middleware) bool {
+	if r.middlewareBytes <= maxMiddlewareBytes {
+		encoded, _ := json.Marshal(m) // plain data
+		r.middlewareBytes += len(encoded)
+	}
+	return r.middlewareBytes <= maxMiddlewareBytes
 }
 
 // findAuthService returns the name of the service that a forwardauth address refers to, or "" for a server outside the

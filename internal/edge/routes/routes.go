@@ -61,6 +61,7 @@ func Build(snap *store.Snapshot) Table {
 
 	byRule := map[string]Table{}
 	for _, src := range r.sources {
+		r.middlewareBytes = 0
 		for _, name := range routerNames(src.defs.Routers) {
 			e := r.resolveRouter(src, name)
 			if !byRule[e.Route.Rule].merge(e) {
@@ -91,10 +92,14 @@ func routerNames(routers map[string]*labels.Router) []string {
 // services with identical labels share the requests.
 func (t Table) merge(e *Entry) bool {
 	for _, other := range t {
+		if e.Problem != "" || e.Router.Service != other.Router.Service {
+			continue
+		}
+
 		route := e.Route
 		route.Name = other.Route.Name
 		route.Upstream.Services = other.Route.Upstream.Services
-		if e.Problem == "" && reflect.DeepEqual(e.Router, other.Router) && reflect.DeepEqual(route, other.Route) {
+		if reflect.DeepEqual(e.Router, other.Router) && reflect.DeepEqual(route, other.Route) {
 			services := slices.Concat(route.Upstream.Services, e.Route.Upstream.Services)
 			slices.Sort(services)
 			other.Route.Upstream.Services = slices.Compact(services)
