@@ -5,10 +5,12 @@ package edge
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
@@ -56,6 +58,9 @@ func IsEnabled(ctx context.Context, dockerCLI command.Cli) bool {
 func fetchStatus(ctx context.Context, dockerCLI command.Cli, path string) (*cluster.EdgeStatus, []byte, error) {
 	var status cluster.EdgeStatus
 	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxStatusBytes, &status)
+	if errdefs.IsNotFound(err) {
+		err = errors.New("the daemon's version has no edge: upgrade all managers first")
+	}
 	return &status, body, err
 }
 

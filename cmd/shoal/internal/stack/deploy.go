@@ -306,6 +306,12 @@ func (d *deployment) deployService(ctx context.Context, spec swarm.ServiceSpec) 
 		fmt.Fprintln(d.cli.Out(), "Creating service", spec.Name)
 		create := client.ServiceCreateOptions{Spec: spec, EncodedRegistryAuth: auth, QueryRegistry: query}
 		created, err := d.cli.Client().ServiceCreate(ctx, create)
+		for _, warning := range created.Warnings {
+			if !strings.HasPrefix(warning, "image ") { // Docker does not mention a missing digest here
+				fmt.Fprintln(d.cli.Err(), warning)
+			}
+		}
+
 		return created.ID, failedTo("create service", spec.Name, err)
 	}
 
