@@ -47,6 +47,10 @@ func runInContexts(ctx context.Context, dc command.Cli, root *cobra.Command, lis
 		return r.cmd.Help()
 	}
 
+	if r.cmd.Name() == "deploy" { // the wait prints nothing, and the user did not ask for it
+		fmt.Fprintf(dc.Err(), "Waiting up to %s (--timeout) for each context's tasks.\n", r.cmd.Flag("timeout").Value)
+	}
+
 	var outcome error
 	for i, name := range names {
 		fmt.Fprintf(dc.Err(), "Context %s:\n", name)
@@ -115,7 +119,7 @@ func newContextRun(root *cobra.Command, args []string) (*contextRun, error) {
 
 // inspectFlag makes sure that every context gets the same files.
 func (r *contextRun) inspectFlag(f *pflag.Flag, value string) (err error) {
-	if f.Name == "help" {
+	if f.Name == "help" || f.Name == "timeout" {
 		return f.Value.Set(value)
 	}
 	if f.Name != "compose-file" {
