@@ -311,6 +311,14 @@ func testLimits(f *fixture) {
 	f.wantError(f.balance("22/tcp 2377/tcp 9/sctp 80/tcp"), "22/tcp of web", "2377/tcp", "SCTP")
 	f.must(f.CheckPorts("80/TCP"))
 
+	ports := []cloud.Port{{Port: 8080, Protocol: "tcp", Service: "web"}}
+	for n := range uint32(51) {
+		ports = append(ports, cloud.Port{Port: 1000 + n, Protocol: "udp", Service: "rtp"})
+	}
+
+	f.wantError(f.manager.Balance(f.Context(), ports), "rtp has 51 ports")
+	f.must(f.CheckPorts("8080/TCP"))
+
 	fifty := "100/tcp"
 	for port := 101; port < 150; port++ {
 		fifty += fmt.Sprintf(" %d/tcp", port)

@@ -70,9 +70,14 @@ func (c *Client) Balance(ctx context.Context, ports []cloud.Port) error {
 func planListeners(ports []cloud.Port) (map[int32]listener, cloud.PortErrors) {
 	wanted := map[int32]listener{}
 	failed := cloud.PortErrors{}
+	counts := countPorts(ports)
+
 	for _, p := range ports {
 		name := fmt.Sprint(p.Port, "/", p.Protocol)
 		switch {
+		case counts[p.Service] > maxListeners: // a part of a range is useless, and would leave no room for others
+			failed.Add(p.Service, fmt.Errorf("%s has %d ports, and a balancer only %d listeners; "+
+				"publish fewer, or add the label shoal.balancer=false", p.Service, counts[p.Service], maxListeners))
 		case p.Protocol == "sctp":
 			failed.Add(p.Service, fmt.Errorf("port %s of %s: AWS does not balance SCTP; %s", name, p.Service, optOut))
 		case slices.Contains(machinePorts, name):
@@ -88,6 +93,20 @@ func planListeners(ports []cloud.Port) (map[int32]listener, cloud.PortErrors) {
 	}
 
 	return wanted, failed
+}
+
+// countPorts returns how many listeners each service needs. TCP and UDP share one.
+func countPorts(ports []cloud.Port) map[string]int {
+	counts := map[string]int{}
+	seen := map[cloud.Port]bool{}
+	for _, p := range ports {
+		if key := (cloud.Port{Port: p.Port, Service: p.Service}); !seen[key] {
+			seen[key] = true
+			counts[p.Service]++
+		}
+	}
+
+	return counts
 }
 
 // namePrefix starts the names of the swarm's target groups, which may have 32 characters.
