@@ -36,7 +36,8 @@ const (
 	// maxSiteLength keeps a lease within one TXT string.
 	maxSiteLength = 32
 	// maxDNSNameLength leaves room for the label of a lease or an ACME challenge.
-	maxDNSNameLength = 237
+	maxDNSNameLength   = 237
+	maxNamesPerService = 100
 )
 
 // DNSZoneSpec holds the user's settings of a DNS zone.
@@ -185,7 +186,13 @@ func validateDNSNames(s *swarm.ServiceSpec) error {
 }
 
 func parseDNSNames(list string) (names []string, err error) {
-	for _, text := range splitNames(list) {
+	texts := splitNames(list)
+	if len(texts) > maxNamesPerService {
+		return nil, invalidArgument("%d names in --dns-name (label %s) are too many: give at most %d, or a wildcard",
+			len(texts), labelDNS, maxNamesPerService)
+	}
+
+	for _, text := range texts {
 		name, err := edge.ParseHostPattern(text)
 		if err != nil || !isDomain(name) || !strings.Contains(name, ".") || len(name) > maxDNSNameLength {
 			return nil, invalidArgument("invalid name %q in --dns-name (label %s): "+

@@ -46,7 +46,10 @@ func TestParseDNSNames(t *testing.T) {
 		t.Errorf("%q, %v", names, err)
 	}
 
-	for _, bad := range []string{"www", "https://a.test", "a.test:80", "192.0.2.1", "*.test", "a.*.test", "a..test"} {
+	for _, bad := range []string{
+		"www", "https://a.test", "a.test:80", "192.0.2.1", "*.test", "a.*.test", "a..test",
+		strings.Repeat("a.test,", maxNamesPerService+1),
+	} {
 		if names, err := parseDNSNames(bad); err == nil {
 			t.Errorf("%q is read as %q", bad, names)
 		}

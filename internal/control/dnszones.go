@@ -12,6 +12,9 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
+// maxDNSZones bounds the leader's work: each zone checks all services every second.
+const maxDNSZones = 100
+
 // DNSPublisher is the leader's access to DNS zones.
 type DNSPublisher interface {
 	// CheckZone tries a zone's settings without changing the zone.
@@ -61,6 +64,8 @@ func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) erro
 		if old, ok := store.Get[*cluster.DNSZone](tx.Snapshot, spec.Name); ok {
 			zone = *old
 			write = store.PutSpec
+		} else if err := checkRoom[*cluster.DNSZone](tx, "DNS zones", maxDNSZones); err != nil {
+			return err
 		}
 
 		zone.Spec = spec

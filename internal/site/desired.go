@@ -3,6 +3,7 @@ package site
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -14,9 +15,13 @@ import (
 	"shoal.dev/shoal/internal/store"
 )
 
-const lookupTimeout = 5 * time.Second
+const (
+	lookupTimeout = 5 * time.Second
+	// maxNames bounds a zone's record, and the time of a round.
+	maxNames = 1000
+)
 
-// intentsFor returns what this site wants for each of its names in a zone.
+// intentsFor returns what this site wants for each of its names in a zone. Beyond maxNames, it omits new ones.
 func intentsFor(snap *store.Snapshot, zone string) map[string]intent {
 	intents := map[string]intent{}
 	if z, ok := store.Get[*cluster.DNSZone](snap, zone); ok {
@@ -25,10 +30,13 @@ func intentsFor(snap *store.Snapshot, zone string) map[string]intent {
 		}
 	}
 
-	for name, services := range snap.ServicesByDNSName() {
+	byName := snap.ServicesByDNSName()
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		_, isPublished := intents[name]
 		switch z := snap.DNSZoneOf(name); {
 		case z == nil || z.ID != zone:
-		case slices.ContainsFunc(services, func(s *cluster.Service) bool { return runsTask(snap, s) }):
+		case !isPublished && len(intents) >= maxNames:
+		case slices.ContainsFunc(byName[name], func(s *cluster.Service) bool { return runsTask(snap, s) }):
 			intents[name] = serve
 		default:
 			intents[name] = idle

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -286,7 +287,11 @@ func (k *zoneKeeper) describe(name string) cluster.DNSName {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	s := k.names[name]
+	s, isKnown := k.names[name]
+	if !isKnown && len(k.names) >= maxNames {
+		s.failure = fmt.Errorf("the swarm has %d names in this zone already: replace some with a wildcard", maxNames)
+	}
+
 	out := s.view.describe(time.Since(s.viewAt))
 	if err := cmp.Or(s.failure, k.addrErr); err != nil {
 		out.Problem = err.Error()

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dnszone"
 	"shoal.dev/shoal/internal/dnszone/zonetest"
+	"shoal.dev/shoal/internal/store"
 )
 
 func TestFailover(t *testing.T) {
@@ -209,6 +210,20 @@ func TestManyNames(t *testing.T) {
 		w.paris.wantStatus("locked.example.test", "refused")
 		w.paris.wantStatus("ignored.example.test", "paris renewed, the provider accepted")
 		w.paris.wantStatus("other.test", "it is in none of the swarm's zones")
+	})
+	simulate(t, "too many names displace none that is published", func(w *world) {
+		w.paris.stop()
+		for i := range maxNames {
+			s := swarm.Service{ID: fmt.Sprint(i)}
+			s.Spec.Name = s.ID
+			s.Spec.Labels = map[string]string{"shoal.dns": fmt.Sprintf("delegated%d.example.test", i)}
+			w.paris.write(store.Create(&cluster.Service{Service: s}))
+		}
+
+		w.paris.lead()
+		synctest.Wait()
+		w.paris.wantStatus(www, "paris renewed")
+		w.paris.wantStatus("delegated999.example.test", "the swarm has 1000 names")
 	})
 	simulate(t, "renewals share requests and bypass Raft", func(w *world) {
 		var names strings.Builder
