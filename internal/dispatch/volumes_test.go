@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dispatch"
@@ -131,6 +135,32 @@ func TestOnlyTheHomeGetsTheBackupPlace(t *testing.T) {
 		w.create(secret, &cluster.SecretData{ID: "s", Data: []byte("new\r\n")})
 		if got := home.next().Volumes.All[0].Place; got.Key != "new" {
 			t.Errorf("after a change of the secret it got %+v", got)
+		}
+	})
+}
+
+func TestOnlyTheTargetOfAMoveGetsTheRegistryLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newVolumeWorld(t)
+		task := newTask("a", "n1", 0)
+		mounts := []mount.Mount{{Type: mount.TypeVolume, Source: "data"}}
+		task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "pg", Mounts: mounts}
+		svc := &cluster.Service{DefaultData: cluster.DataFollow}
+		svc.ID, svc.Spec.TaskTemplate = task.ServiceID, task.Spec
+
+		w.create(task, svc, &cluster.Credentials{ID: svc.ID, Auth: map[string]string{"docker.io/library/pg": "login"}})
+		w.update(func(tx *store.Tx) {
+			sw := *tx.Swarm()
+			sw.Level = cluster.Level3
+			tx.Write(store.PutBoth(&sw))
+		})
+		w.updateVolume(func(v *cluster.Volume) { v.Moving = &cluster.VolumeMove{To: "n3", Source: cluster.SourceHome} })
+
+		leader := w.startLeader()
+		for node, want := range map[string][]protocol.Image{"n2": nil, "n3": {{Ref: "pg", Auth: "login"}}} {
+			if got := mustOpen(t, w.dial(leader, node)).next().Volumes.All[0].Images; !slices.Equal(got, want) {
+				t.Errorf("%s got %v, want %v", node, got, want)
+			}
 		}
 	})
 }

@@ -143,6 +143,22 @@ func TestBothEndsCheckTheNode(t *testing.T) {
 	dial(s.a, "a", "no volume of this node is copied to node a")
 }
 
+func TestALinkEndsWithItsNodesPart(t *testing.T) {
+	s := newSwarm(t)
+	s.copyToB(time.Hour)
+	cfg := link.DialConfig{Identity: s.b.cfg.Identity, Dial: s.b.cfg.Dial, Log: s.b.cfg.Log}
+	l, err := link.DialNode(t.Context(), "a", "a", cfg)
+	must(t, err)
+	defer l.Close()
+
+	s.update(func(v *cluster.Volume) { v.CopyOn = []string{"c"} })
+	select {
+	case <-l.Done():
+	case <-time.After(time.Minute):
+		t.Error("the link stays open")
+	}
+}
+
 func TestHomeLostInAMoveLeavesTheCopy(t *testing.T) {
 	s := newSwarm(t)
 	must(t, s.a.run("task", "db"))

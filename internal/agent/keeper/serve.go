@@ -62,6 +62,7 @@ type description struct {
 // server listens while another node has reason to pull from this one.
 type server struct {
 	keeper *Keeper
+	links  *link.Server
 	cancel context.CancelFunc // nil unless it listens
 	done   chan struct{}
 }
@@ -73,6 +74,7 @@ func (s *server) update(ctx context.Context) error {
 		return nil
 	}
 	if s.cancel != nil {
+		s.links.Recheck()
 		return nil
 	}
 
@@ -98,6 +100,7 @@ func (s *server) update(ctx context.Context) error {
 	}
 
 	ctx, s.cancel = context.WithCancel(ctx)
+	s.links = srv
 	s.done = make(chan struct{})
 	go func() {
 		defer close(s.done)

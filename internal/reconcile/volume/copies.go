@@ -69,7 +69,7 @@ func (b *planBuilder) chooseCopyNodes(v *cluster.Volume, ranked []string) []stri
 	}
 
 	for _, id := range complete {
-		if _, member := b.node(id); member && lacking > 0 && !slices.Contains(nodes, id) {
+		if lacking > 0 && !slices.Contains(nodes, id) {
 			nodes = append(nodes, id)
 			lacking--
 		}

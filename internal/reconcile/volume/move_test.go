@@ -351,3 +351,13 @@ func TestALeaseOnHalfOfATasksVolumesIsAProblem(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestARemovedNodeLosesItsCopyDuringAMove(t *testing.T) {
+	f := newDatabase(t, protected("1", ""))
+	f.request(cluster.SourceHome, "c")
+	b, _ := store.Get[*cluster.Node](f.Store.Snapshot(), "b")
+	f.remove(b)
+	if v := f.volume(); v.Moving == nil || len(v.CopyOn) > 0 {
+		t.Errorf("%+v", v)
+	}
+}

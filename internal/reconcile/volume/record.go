@@ -39,6 +39,11 @@ func markTask(t *cluster.Task, data cluster.TaskData) store.Change {
 func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 	change := func(why string, f func(*cluster.Volume)) { b.addGroup("volume "+v.Name+": "+why, b.edit(v.ID, f)) }
 	isSettled := func(f cluster.FormerHome) bool { return b.isSettled(v, f) }
+	hasLeft := func(id string) bool {
+		_, member := b.node(id)
+		return !member
+	}
+
 	uses := homes.Uses(b.snap, v)
 	labels := declaredLabels(uses, v.Name)
 	keepBackupLabels(labels, v.Declared)
@@ -55,6 +60,8 @@ func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 		change("its home is back", func(v *cluster.Volume) { v.LostAt = time.Time{} })
 	case v.Moving == nil && (v.Lease != "") != (v.Settings.RecoverAfter > 0): // a recovery relies on its lease
 		change("its lease begins or ends", b.resetLease)
+	case slices.ContainsFunc(v.CopyOn, hasLeft): // even during a move, since it could still read the data
+		change("a copy's node has left", func(v *cluster.Volume) { v.CopyOn = slices.DeleteFunc(v.CopyOn, hasLeft) })
 	case slices.ContainsFunc(v.Former, isSettled):
 		change("old data is gone", func(v *cluster.Volume) { v.Former = slices.DeleteFunc(v.Former, isSettled) })
 	}
