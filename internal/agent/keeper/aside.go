@@ -63,7 +63,7 @@ func (r *role) retireOldData() error {
 	}
 
 	r.log.Info("put the data of an earlier epoch aside", "as", name, "handed-over", !handedOver.IsZero())
-	return os.RemoveAll(filepath.Join(r.dir, indexesDirName))
+	return r.freeSpace()
 }
 
 // listAside returns the volume's data of earlier epochs on this node.

@@ -133,6 +133,13 @@ func (r *role) play() {
 	started := false
 	for backoff := minBackoff; ; backoff = min(2*backoff, checkInterval) {
 		err := r.reconcile()
+		switch {
+		case isFull(err) && (r.Moving != nil || !r.isHome()):
+			err = errors.Join(err, r.freeSpace())
+		case !started && r.isHome() && r.Moving == nil:
+			r.reserveSpace()
+		}
+
 		r.setProblem(err)
 		if err == nil && !started {
 			started = true

@@ -2,11 +2,13 @@ package keeper
 
 import (
 	"context"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/dispatch/protocol"
@@ -61,6 +63,26 @@ func TestRestartsAtEveryStep(t *testing.T) {
 	s.b.start()
 	s.b.waitUsable("db")
 	s.b.wantContent("db", "2")
+}
+
+func TestDataLeavesAFullDisk(t *testing.T) {
+	s := newEmptySwarm(t)
+	disk := t.TempDir()
+	if err := unix.Mount("none", disk, "tmpfs", 0, "size=4m"); err != nil {
+		t.Skip("cannot mount a small disk:", err)
+	}
+	t.Cleanup(func() { must(t, unix.Unmount(disk, unix.MNT_DETACH)) })
+
+	s.a.dir = disk
+	s.a.start()
+	s.addVolume("db")
+	if err := os.WriteFile(disk+"/db/_data/large", make([]byte, 4<<20), 0o600); !isFull(err) {
+		t.Fatalf("the disk is not full: %v", err)
+	}
+
+	s.move(s.b, cluster.SourceHome)
+	s.b.wantContent("db", "1")
+	s.a.waitReport("the old data is aside", hasAside)
 }
 
 func TestCanceledMoveIsNotReused(t *testing.T) {

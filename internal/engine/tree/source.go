@@ -80,7 +80,7 @@ func (src Source) loadIndex(base Base) (*index, error) {
 }
 
 func (src Source) sendPass(ctx context.Context, out encoder, old *index, base Base) error {
-	if err := os.MkdirAll(src.IndexDir, 0o700); err != nil {
+	if err := os.MkdirAll(src.IndexDir, 0o700); err != nil && src.Freeze != nil { // see saveIndex
 		return err
 	}
 
