@@ -170,7 +170,7 @@ updates: prereqs build images ## fifty rolling updates under load, of which no r
 	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m
 
 volumes: prereqs bin/postgres build images ## SQLite and PostgreSQL under load through 50 moves and 20 lost nodes
-	SHOAL_REQUIRE_LAB=1 SHOAL_VOLUMES=50,16,4 go test ./lab -run 'TestDatabasesSurvive$$' -count=1 -v -timeout 60m
+	SHOAL_REQUIRE_LAB=1 SHOAL_VOLUMES=50,16,4 go test ./lab -run 'Test(Databases|Moves)Survive' -count=1 -v -timeout 60m
 
 upgrades: prereqs bin/sshd build images ## five nodes under load, from a built clone of a release: make upgrades OLD=../shoal-0.1
 	SHOAL_REQUIRE_LAB=1 SHOAL_OLD=$(abspath $(or $(OLD),$(error name the clone with OLD=DIRECTORY))) go test ./lab -run 'TestUpgradeFromRelease$$' -count=1 -v

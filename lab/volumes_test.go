@@ -125,12 +125,21 @@ func (b *bank) move(byDrain bool) {
 
 // moveThroughManager moves the data while the home's port is closed.
 func (b *bank) moveThroughManager() {
-	namespace := b.Host(b.home).Namespace
-	nft := func(rules string) { b.check(exec.Command("ip", "netns", "exec", namespace, "nft", rules).Run()) }
+	reopen := b.closeCopyPort(b.home)
+	b.move(false)
+	reopen()
+}
+
+// closeCopyPort makes other nodes pull the volumes of host n through the managers.
+func (tl *testLab) closeCopyPort(n int) (reopen func()) {
+	nft := func(rules string) {
+		if err := exec.Command("ip", "netns", "exec", tl.Host(n).Namespace, "nft", rules).Run(); err != nil {
+			tl.t.Fatal(err)
+		}
+	}
 
 	nft("table inet closed { chain in { type filter hook input priority 0; tcp dport 7946 drop; }; }")
-	b.move(false)
-	nft("delete table inet closed")
+	return func() { nft("delete table inet closed") }
 }
 
 func (b *bank) loseNode() {
