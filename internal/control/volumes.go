@@ -45,10 +45,24 @@ func findVolumes(snap *store.Snapshot, ref string) ([]*cluster.Volume, error) {
 	}
 
 	if len(found) == 0 {
-		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
-			"the swarm knows no volume %q: see shoal volume ls --swarm", ref))
+		return nil, unknownVolume(snap, ref)
 	}
 	return found, nil
+}
+
+func unknownVolume(snap *store.Snapshot, name string) error {
+	hint := "see shoal volume ls --swarm"
+	for s := range store.List[*cluster.Service](snap) {
+		switch {
+		case !hasFollowableData(s) || !slices.Contains(homes.Names(homes.NextTask(s, 1)), name):
+		case s.FollowsData(snap.Swarm()):
+			hint = "it is known once a task of " + s.Spec.Name + " has run with local data in it"
+		default:
+			hint = "first run shoal service update --data follow " + s.Spec.Name
+		}
+	}
+
+	return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("the swarm knows no volume %q: %s", name, hint))
 }
 
 // findVolume returns the only volume that ref refers to.

@@ -50,6 +50,11 @@ func TestAnUpgradeChangesNobodysFailover(t *testing.T) {
 	}
 
 	redeploy(old, false)
+	_, err := c.SwarmVolumes(t.Context(), "data")
+	if err == nil || !strings.Contains(err.Error(), "--data follow old") {
+		t.Errorf("asking for its volume: %v", err)
+	}
+
 	mustCreate(t, c, specWithVolume("new", "data", nil))
 	redeploy(specWithVolume("new", "data", nil), true)
 
@@ -150,7 +155,7 @@ func TestVolumeRequests(t *testing.T) {
 		{move, "data", "c", "name one of a:data, b:data"},
 		{move, "a:data", "z", "node z not found"},
 		{move, "a:data", "a", "it is on a already"},
-		{move, "a:data", "b", "b has another volume named data"},
+		{move, "a:data", "b", "which no task uses: shoal volume forget b:data"},
 		{move, "a:data", "dead", "dead is down"},
 		{move, "db", "c", "shoal volume recover db"},
 		{move, "a:data", "c", ""},
@@ -213,5 +218,18 @@ func TestRecoveryRefusesCopiesOfDifferentMoments(t *testing.T) {
 	forced := cluster.VolumeRequest{Volume: "tables", Node: "b", Force: true}
 	if _, err := c.RecoverVolume(t.Context(), forced); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestLabelsWithoutEffectAreNamed(t *testing.T) {
+	c, _ := newEdgeControl(t, cluster.Level)
+	for want, spec := range map[string]swarm.ServiceSpec{
+		"put it on the volume":       labeledSpec("a", cluster.LabelCopies, "1"),
+		`"shoal.copy" has no effect`: specWithVolume("b", "data", map[string]string{"shoal.copy": "1"}),
+	} {
+		got, err := c.CreateService(t.Context(), spec, "", false)
+		if err != nil || !strings.Contains(strings.Join(got.Warnings, "\n"), want) {
+			t.Errorf("%+v, %v, want %q", got, err, want)
+		}
 	}
 }

@@ -158,7 +158,13 @@ func (g *Group) CheckVacancy(n *cluster.Node) error {
 	}
 
 	for _, v := range g.Volumes {
-		taken := g.homes.At(n.ID, v.Name) != nil ||
+		other := g.homes.At(n.ID, v.Name)
+		if other != nil && other != v && len(Uses(g.homes.snap, other)) == 0 {
+			return fmt.Errorf("%s has another volume named %s, which no task uses: shoal volume forget %s",
+				name, v.Name, Ref(g.homes.snap, other))
+		}
+
+		taken := other != nil ||
 			slices.Contains(g.homes.nodesInTransit(v.Name, v), n.ID) ||
 			slices.ContainsFunc(TasksWith(g.homes.snap, n.ID, v.Name), IsLive)
 		if taken && n.ID != v.Home {
