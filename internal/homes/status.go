@@ -52,7 +52,7 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 		Size:     v.HomeReport().Size,
 		Settings: v.Settings,
 		Lost:     IsLost(snap, v),
-		MayWrite: !IsUp(snap, v.Home) && !v.IsLeased(),
+		MayWrite: !IsUp(snap, v.Home) && !EnforcesLease(snap, v),
 		Aside:    describeAside(snap, v),
 		Moving:   describeMove(snap, v, v.Moving),
 		LastMove: describeMove(snap, v, v.LastMove),
@@ -158,9 +158,13 @@ func MustMove(snap *store.Snapshot, v *cluster.Volume) bool {
 // describeLackOfCopies returns why the volume has fewer fresh copies than it should, or "".
 func describeLackOfCopies(snap *store.Snapshot, v *cluster.Volume, now time.Time) string {
 	home, _ := store.Get[*cluster.Node](snap, v.Home)
-	if err := CheckVersion(home); err != nil && v.Settings.Copies > 0 {
+	switch err := CheckVersion(home); {
+	case err != nil && v.IsLeased():
+		return "has lost its lease, which freezes its containers: " + err.Error()
+	case err != nil && v.Settings.Copies > 0:
 		return "has no copy: " + err.Error()
 	}
+
 	if len(v.CopyOn) < v.Settings.Copies {
 		return fmt.Sprintf("has %d of %d copies: no other node can keep one", len(v.CopyOn), v.Settings.Copies)
 	}
@@ -179,6 +183,7 @@ func describeLackOfCopies(snap *store.Snapshot, v *cluster.Volume, now time.Time
 
 // describeFutileLease returns why the volume would not be recovered although its settings ask for that, or "".
 func describeFutileLease(snap *store.Snapshot, v *cluster.Volume) string {
+	const verdict = "will not recover by itself: "
 	if v.Settings.RecoverAfter == 0 {
 		return ""
 	}
@@ -186,10 +191,18 @@ func describeFutileLease(snap *store.Snapshot, v *cluster.Volume) string {
 	for _, t := range Uses(snap, v) {
 		for _, name := range Names(t) {
 			if other, ok := snap.VolumeAt(v.Home, name); ok && HoldsData(other) && other.Settings.RecoverAfter == 0 {
-				return fmt.Sprintf("will not recover by itself: %s also uses %s, which needs --recover-after too",
-					t.ServiceName, name)
+				return fmt.Sprintf(verdict+"%s also uses %s, which needs --recover-after too", t.ServiceName, name)
 			}
 		}
+
+		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
+		if !slices.ContainsFunc(v.CopyOn, func(id string) bool { return !mustLeave(snap, svc, id) }) {
+			return verdict + "no node with a copy may run " + t.ServiceName
+		}
+	}
+
+	if !v.IsLeased() && len(CopyNodes(v)) > 0 {
+		return verdict + Hostname(snap, v.Home) + " has not confirmed the lease. If that lasts, see its log"
 	}
 
 	return ""

@@ -200,6 +200,6 @@ func (b *planBuilder) mayRecoverOn(g *homes.Group, nodeID string) bool {
 
 // isRecoveryDue reports whether a recovery has to begin to be complete after the volume's RecoverAfter.
 func (b *planBuilder) isRecoveryDue(v *cluster.Volume) bool {
-	return v.Settings.RecoverAfter > 0 && v.IsLeased() && !v.LostAt.IsZero() &&
+	return v.Settings.RecoverAfter > 0 && homes.EnforcesLease(b.snap, v) && !v.LostAt.IsZero() &&
 		b.hasPassed(v.LostAt.Add(v.Settings.RecoverAfter-leaseWait)) && b.mayRetry(v)
 }

@@ -344,12 +344,29 @@ func TestANewHomeThatDiesLeavesTheOldData(t *testing.T) {
 	f.wantWaiting("db", 1, "shoal volume forget data")
 }
 
-func TestALeaseOnHalfOfATasksVolumesIsAProblem(t *testing.T) {
-	f := newDatabase(t, mounts("data", "log"), protected("1", "10m"))
-	got := homes.Problems(f.Store.Snapshot(), f.volume(), f.Now)
-	if len(got) != 1 || !strings.Contains(got[0].Text, "log, which needs --recover-after") {
-		t.Errorf("%+v", got)
+func TestALeaseWithoutARecoveryIsAProblem(t *testing.T) {
+	for want, cause := range map[string]option{
+		"log, which needs --recover-after": mounts("data", "log"),
+		"no node with a copy may run db":   constraint("node.id==a"),
+		"a has not confirmed the lease":    mounts("data"),
+	} {
+		f := newDatabase(t, cause, protected("1", "10m"))
+		f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
+		got := homes.Problems(f.Store.Snapshot(), f.volume(), f.Now)
+		if len(got) != 1 || !strings.Contains(got[0].Text, want) {
+			t.Errorf("%+v, want %q", got, want)
+		}
 	}
+}
+
+func TestNoRecoveryFromADowngradedHome(t *testing.T) {
+	f := newDatabase(t, protected("1", "10m"))
+	f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
+	f.report(f.volume(), "a", cluster.VolumeReport{Lease: f.volume().Lease})
+	plantest.Change(f.Swarm, "a", func(n *cluster.Node) { n.Level = cluster.Level2 })
+	f.setState("a", swarm.NodeStateDown)
+	f.wait(10 * time.Minute)
+	f.wantWaiting("db", 1, "shoal volume recover data")
 }
 
 func TestARemovedNodeLosesItsCopyDuringAMove(t *testing.T) {
