@@ -47,6 +47,10 @@ func (r *role) reconcile() error {
 	}
 
 	aside := r.tendAside()
+	if err := r.ctx.Err(); err != nil { // a size that was not measured would stay unknown
+		return err
+	}
+
 	r.updateReport(func(report *cluster.VolumeReport) {
 		if report.Epoch != r.Epoch || report.Lease != r.Lease {
 			report.Lease = ""
