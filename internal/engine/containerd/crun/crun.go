@@ -154,7 +154,9 @@ func cloneSpec(spec *specs.Spec) *specs.Spec {
 	return &clone
 }
 
-var commandError = regexp.MustCompile("executable file `.*` not found|open executable: (.*)")
+// commandError matches the words of crun 1.8 and 1.27.
+var commandError = regexp.MustCompile("executable file `.*` not found|" +
+	"(?:open executable|` exists but it is not executable|` is not a regular file): (.*)")
 
 // RewordExecError rewrites crun's message about a command that cannot be executed in runc's words, which scripts know
 // and which decide the exit code. It returns other messages unchanged.
@@ -166,7 +168,7 @@ func RewordExecError(text, command string) string {
 
 	var cause string
 	switch {
-	case strings.HasPrefix(match[1], "Operation not permitted"): // not a regular file
+	case strings.HasPrefix(match[1], "Operation not permitted"): // not an executable file
 		cause = "permission denied"
 	case match[1] != "":
 		cause = strings.ToLower(match[1])

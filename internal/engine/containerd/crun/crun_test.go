@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -74,6 +75,15 @@ func TestCheckFeatures(t *testing.T) {
 	} {
 		if err := checkFeatures(test.version, test.systemd, test.cgroup2); (err == nil) != test.wantOK {
 			t.Errorf("%+v: %v", test, err)
+		}
+	}
+}
+
+func TestRewordExecErrorOfNewerVersions(t *testing.T) {
+	for _, problem := range []string{"exists but it is not executable", "is not a regular file"} {
+		got := RewordExecError("the path `/x` "+problem+": Operation not permitted", "/x")
+		if !strings.HasSuffix(got, `exec: "/x": permission denied`) {
+			t.Errorf("%s: %s", problem, got)
 		}
 	}
 }
