@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// restic also writes a snapshot if files were unreadable, and only its exit code says so. A backup therefore counts as
+// restic also writes a snapshot if files were unreadable, and only its exit code shows that. So a backup counts as
 // whole once a second snapshot, its receipt, names it. Adding a tag instead would take the exclusive lock, and so wait
 // for the backups of all other nodes.
 const (

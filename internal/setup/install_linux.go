@@ -150,7 +150,7 @@ func (in *installation) prepareArchive(ctx context.Context, file io.Reader) erro
 		return err
 	}
 	if !in.hasProgram("shoald") && !in.hasProgram("restic") {
-		_ = in.installPackages(ctx, "restic") // not every distribution has it, and a backup says so if it is missing
+		_ = in.installPackages(ctx, "restic") // optional: not every distribution has it
 	}
 	if _, err := in.run(ctx, filepath.Join(in.incoming, "bin/shoald"), "--validate"); err != nil {
 		return fmt.Errorf("version %s would not start, so it was not installed\n%w", in.request.Version, err)

@@ -27,10 +27,10 @@ type testPlace struct {
 	*testSwarm
 	dir string
 
-	saved, unconfirmed, pruned, readBack atomic.Int32
-	down, rotten, noRoom, hanging        atomic.Bool
-	exitCode                             atomic.Int32
-	settings                             atomic.Value // of the latest backup
+	saved, unconfirmed, pruned, readBack  atomic.Int32
+	down, rotten, noRoom, hanging, ending atomic.Bool
+	exitCode                              atomic.Int32
+	settings                              atomic.Value // of the latest backup
 }
 
 func newPlace(t *testing.T) *testPlace {
@@ -95,7 +95,12 @@ func (p *testPlace) StartExec(_ context.Context, id string, o engine.ExecStart) 
 }
 
 func (p *testPlace) InspectExec(context.Context, string) (*container.ExecInspectResponse, error) {
-	return &container.ExecInspectResponse{Running: p.hanging.Load(), ExitCode: new(int(p.exitCode.Load()))}, nil
+	if p.hanging.Load() {
+		p.ahead.Add(int64(2 * lastExecWait))
+	}
+
+	running := p.hanging.Load() || p.ending.Swap(false)
+	return &container.ExecInspectResponse{Running: running, ExitCode: new(int(p.exitCode.Load()))}, nil
 }
 
 // backUp asks for a backup under the settings, and returns the outcome.
@@ -187,6 +192,7 @@ func TestNoBackupWithoutItsDump(t *testing.T) {
 
 	p.exitCode.Store(0)
 	p.hanging.Store(false)
+	p.ending.Store(true)
 	p.wantBackup(p.backUp(cluster.BackupSettings{Before: "dump", BeforeIn: "pg"}), "dump of pg")
 }
 

@@ -21,6 +21,8 @@ const (
 	labelServiceName = "com.docker.swarm.service.name"
 
 	beforeTimeout = 4 * time.Hour
+	// lastExecWait is short, because the node's other volumes wait meanwhile.
+	lastExecWait = time.Minute
 	// beforeErrorBytes is how much of a failed command's standard error is reported.
 	beforeErrorBytes = 200
 )
@@ -71,14 +73,27 @@ func (r *role) findBeforeContainer(ctx context.Context, local volume.Info) (stri
 	return "", errors.New("no task runs with the volume")
 }
 
-func (r *role) execBefore(ctx context.Context, containerID string) (err error) {
-	execs := r.keeper.cfg.Engine
-
-	// A command outlives an interrupted backup, and two of them would write the same dump.
-	if last, err := execs.InspectExec(ctx, r.lastExec); r.lastExec != "" && err == nil && last.Running {
-		return errors.New("it is still running for an earlier backup")
+// waitForLastExec waits for the command of an interrupted backup, since two of them would write the same dump.
+func (r *role) waitForLastExec(ctx context.Context) error {
+	deadline := r.keeper.cfg.Now().Add(lastExecWait)
+	for r.lastExec != "" {
+		if last, err := r.keeper.cfg.Engine.InspectExec(ctx, r.lastExec); err != nil || !last.Running {
+			break
+		}
+		if r.keeper.cfg.Now().After(deadline) || !sleep(ctx, checkInterval) {
+			return errors.New("it is still running for an earlier backup")
+		}
 	}
 
+	return nil
+}
+
+func (r *role) execBefore(ctx context.Context, containerID string) (err error) {
+	if err := r.waitForLastExec(ctx); err != nil {
+		return err
+	}
+
+	execs := r.keeper.cfg.Engine
 	r.lastExec, err = execs.CreateExec(ctx, containerID, container.ExecCreateRequest{
 		Cmd:          []string{"/bin/sh", "-ec", r.Settings.Backup.Before},
 		AttachStderr: true,
