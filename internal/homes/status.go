@@ -53,6 +53,8 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 		Settings: v.Settings,
 		Lost:     IsLost(snap, v),
 		MayWrite: !IsUp(snap, v.Home) && !EnforcesLease(snap, v),
+		UsedBy:   []string{},
+		Copies:   []cluster.CopyStatus{},
 		Aside:    describeAside(snap, v),
 		Moving:   describeMove(snap, v, v.Moving),
 		LastMove: describeMove(snap, v, v.LastMove),
@@ -90,7 +92,7 @@ func describeMove(snap *store.Snapshot, v *cluster.Volume, m *cluster.VolumeMove
 }
 
 func describeAside(snap *store.Snapshot, v *cluster.Volume) []cluster.AsideStatus {
-	var all []cluster.AsideStatus
+	all := []cluster.AsideStatus{}
 	for _, f := range v.Former {
 		for _, a := range v.Reports[f.Node].Aside {
 			if a.Epoch == f.Epoch {
@@ -103,7 +105,7 @@ func describeAside(snap *store.Snapshot, v *cluster.Volume) []cluster.AsideStatu
 
 // Problems returns what needs a person's attention, for listings, `doctor` and alerts.
 func Problems(snap *store.Snapshot, v *cluster.Volume, now time.Time) []cluster.VolumeProblem {
-	var problems []cluster.VolumeProblem
+	problems := []cluster.VolumeProblem{}
 	add := func(kind, text string) {
 		if text != "" {
 			problems = append(problems, cluster.VolumeProblem{Kind: kind, Text: "volume " + v.Name + " " + text})

@@ -149,7 +149,8 @@ func (r *role) finalizeCopy() error {
 		return err
 	}
 	if r.copy.Version == nil || r.copy.Version.Epoch == 0 {
-		return fmt.Errorf("the target has no complete copy of volume %s; old data counts only until it is mounted", r.Name)
+		return fmt.Errorf("the target has no complete copy of volume %s; old data counts only until it is mounted",
+			r.Name)
 	}
 
 	return r.copy.Relabel(r.finalVersion(*r.copy.Version))

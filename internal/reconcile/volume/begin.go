@@ -186,7 +186,7 @@ func (b *planBuilder) beginRecoveries() {
 	}
 }
 
-// mayRecoverOn reports whether the node's copies may take over without a user. Those that had been failing may not:
+// mayRecoverOn reports whether the node's copies may take over without a user. Overdue ones may not:
 // they would lose far more than the interval that the user has accepted.
 func (b *planBuilder) mayRecoverOn(g *homes.Group, nodeID string) bool {
 	isStale := func(v *cluster.Volume) bool {
