@@ -204,11 +204,13 @@ func diffPorts(old, next []Port) []PortDelta {
 	for _, p := range next {
 		o, ok := before[p.key()]
 		delete(before, p.key())
+		if ok && o.Equal(p) {
+			continue
+		}
+
 		d := PortDelta{Protocol: p.Protocol, Published: p.Published, Publishing: p.Publishing}
 		d.Drop, d.Put = diffByKey(o.Backends, p.Backends, identity)
-		if !ok || len(d.Drop)+len(d.Put) > 0 || !o.Publishing.Equal(p.Publishing) {
-			out = append(out, d)
-		}
+		out = append(out, d)
 	}
 
 	for _, p := range old {

@@ -120,6 +120,7 @@ func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) 
 	var out []Port
 	for _, s := range sorted {
 		publishing, _ := cluster.PublishingOf(s.Spec.Labels) // validated when the spec was stored
+		addrs := slices.SortedFunc(slices.Values(backends[s.ID]), netip.Addr.Compare)
 		for _, c := range s.Endpoint.Ports {
 			k := portKey{protocolOf(c), uint16(c.PublishedPort)}
 			valid := isValidPort(c.PublishedPort) && isValidPort(c.TargetPort)
@@ -129,11 +130,11 @@ func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) 
 
 			taken[k] = true
 			p := Port{Protocol: k.Protocol, Published: k.Published, Publishing: publishing}
-			for _, a := range backends[s.ID] {
+			p.Backends = slices.Grow(p.Backends, len(addrs))
+			for _, a := range addrs {
 				p.Backends = append(p.Backends, Backend{Addr: a, Port: uint16(c.TargetPort)})
 			}
 
-			slices.SortFunc(p.Backends, compareBackends)
 			out = append(out, p)
 		}
 	}

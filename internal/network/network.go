@@ -92,7 +92,8 @@ func (e Endpoint) String() string {
 type Port struct {
 	Protocol  string // "tcp", "udp" or "sctp"
 	Published uint16
-	// Backends are the tasks that take new connections, sorted by address. If there are none, connections are reset.
+	// Backends are the tasks that take new connections, sorted by address, all with the same port. If there are none,
+	// connections are reset.
 	Backends []Backend
 	// Publishing holds the service's load-balancing options, or nil for the defaults.
 	Publishing *cluster.Publishing `json:",omitempty"`

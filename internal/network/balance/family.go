@@ -29,7 +29,6 @@ type family struct {
 	addrType    nftables.SetDatatype
 	dstOffset   uint32 // byte offset of the destination address (RFC 791, RFC 8200)
 	natFamily   uint32
-	portReg     uint32 // the register that follows an address in register 1
 }
 
 var (
@@ -45,7 +44,6 @@ var (
 		addrType:     nftables.TypeIPAddr,
 		dstOffset:    16,
 		natFamily:    unix.NFPROTO_IPV4,
-		portReg:      9,
 	}
 	ip6 = family{
 		Family:       network.IPv6,
@@ -59,7 +57,6 @@ var (
 		addrType:     nftables.TypeIP6Addr,
 		dstOffset:    24,
 		natFamily:    unix.NFPROTO_IPV6,
-		portReg:      2,
 	}
 )
 

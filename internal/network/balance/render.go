@@ -54,9 +54,6 @@ type portKey struct {
 
 func (p portKey) String() string { return fmt.Sprintf("%s . %d", p.protocol, p.port) }
 
-// chain returns the name of the port's chain.
-func (p portKey) chain() string { return fmt.Sprintf("%s-%d", p.protocol, p.port) }
-
 // elements holds the contents of the sets and maps that are updated incrementally.
 type elements struct {
 	peers    map[uint32]hwAddr // reply mark to the node's MAC address
@@ -66,10 +63,11 @@ type elements struct {
 // familyElements holds the elements of one family's table. Most fields are named after their set in base.nft or
 // mesh.nft.
 type familyElements struct {
-	zones map[hwAddr]uint16 // a node's MAC address to its conntrack zone
-	marks map[uint16]uint32 // conntrack zone to reply mark
-	nodes map[netip.Addr]struct{}
-	open  map[portKey]network.Port // published ports with backends; the map "ports"
+	zones  map[hwAddr]uint16 // a node's MAC address to its conntrack zone
+	marks  map[uint16]uint32 // conntrack zone to reply mark
+	nodes  map[netip.Addr]struct{}
+	ports  map[portKey]string // published ports with backends, to their chain's name
+	chains map[string]*portChain
 	// closed holds the published ports without backends. It omits ports that are published on specific addresses,
 	// since a host process may use them on the others.
 	closed map[portKey]struct{}
@@ -108,7 +106,8 @@ func elementsOf(s State) elements {
 			zones:     map[hwAddr]uint16{},
 			marks:     map[uint16]uint32{},
 			nodes:     map[netip.Addr]struct{}{},
-			open:      map[portKey]network.Port{},
+			ports:     map[portKey]string{},
+			chains:    map[string]*portChain{},
 			closed:    map[portKey]struct{}{},
 			masked:    map[netip.Addr]struct{}{},
 			published: map[portKey]netip.AddrPort{},
@@ -174,20 +173,21 @@ func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 	}
 
 	for _, p := range m.Ports {
-		k := portKey{p.Protocol, p.Published}
-		if protocols[p.Protocol] == 0 {
-			continue
+		onAllAddrs := p.Publishing == nil || len(p.Publishing.At) == 0
+		if len(p.Backends) == 0 && onAllAddrs && protocols[p.Protocol] != 0 {
+			e.closed[portKey{p.Protocol, p.Published}] = struct{}{}
+		}
+	}
+
+	for _, c := range groupPorts(m.Ports) {
+		name := c.name()
+		e.chains[name] = c
+		for _, p := range c.ports {
+			e.ports[portKey{c.Protocol, p.published}] = name
 		}
 
-		switch {
-		case len(p.Backends) > 0:
-			e.open[k] = p
-		case p.Publishing == nil || len(p.Publishing.At) == 0:
-			e.closed[k] = struct{}{}
-		}
-
-		if p.Publishing != nil && p.Publishing.Masquerade {
-			for _, b := range p.Backends {
+		if c.Publishing != nil && c.Publishing.Masquerade {
+			for _, b := range c.Backends {
 				e.masked[b.Addr] = struct{}{}
 			}
 		}
@@ -268,8 +268,8 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 		fmt.Fprintf(b, "chain mesh-forward {\n%s saddr %s ct state new reject with icmpv6 no-route\n}\n", f.ip, subnet)
 	}
 
-	for _, p := range slices.SortedFunc(maps.Keys(e.open), comparePorts) {
-		fmt.Fprintf(b, "chain %s {\n%s\n}\n", p.chain(), f.renderPortChain(p, e.open[p]))
+	for _, name := range slices.Sorted(maps.Keys(e.chains)) {
+		fmt.Fprintf(b, "chain %s {\n%s\n}\n", name, f.renderPortChain(e.chains[name]))
 	}
 
 	b.WriteString("}\n")
@@ -280,13 +280,7 @@ func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	writeElements(b, table+" nodes", e.nodes, none)
 	writeElements(b, table+" closed", e.closed, none)
 	writeElements(b, table+" masked", e.masked, none)
-
-	targets := make(map[portKey]portKey, len(e.open))
-	for p := range e.open {
-		targets[p] = p
-	}
-
-	writeElements(b, table+" ports", targets, func(p portKey) string { return " : goto " + p.chain() })
+	writeElements(b, table+" ports", e.ports, func(chain string) string { return " : goto " + chain })
 }
 
 // writeDefines defines the nft variables that the templates use.
@@ -411,13 +405,13 @@ func renderHostUpdate(s State, ipv6 bool) string {
 	return b.String()
 }
 
-// renderPortChain returns the rules that pick a backend for a port, uniformly at random or by a hash of the source.
+// renderPortChain returns the rules that pick a backend, uniformly at random or by a hash of the source.
 //
 // The final drop catches a packet that is in the chain during an update, when the kernel may already have emptied the
 // old map. The client retransmits it. Otherwise it would reach a closed port of the host and be refused.
-func (f family) renderPortChain(p portKey, port network.Port) string {
+func (f family) renderPortChain(c *portChain) string {
 	var b strings.Builder
-	if addrs, restricted := f.listenAddrs(port); restricted {
+	if addrs, restricted := c.listenAddrs(f.Family); restricted {
 		if len(addrs) > 0 {
 			fmt.Fprintf(&b, "%s daddr != { %s } ", f.ip, strings.Join(addrs, ", "))
 		}
@@ -425,60 +419,34 @@ func (f family) renderPortChain(p portKey, port network.Port) string {
 		b.WriteString("return\n")
 	}
 
-	backends := port.Backends
-	fmt.Fprintf(&b, "meta l4proto %s dnat to ", p.protocol)
-	if port.Publishing != nil && port.Publishing.Sticky {
-		backends = stickyBackends(port.Backends)
-		fmt.Fprintf(&b, "jhash %s saddr mod %d seed %#x map {", f.ip, len(backends), network.StickySeed)
+	slots := c.slots()
+	fmt.Fprintf(&b, "meta l4proto %s dnat to ", c.Protocol)
+	if c.isSticky() {
+		fmt.Fprintf(&b, "jhash %s saddr mod %d seed %#x map {", f.ip, len(slots), network.StickySeed)
 	} else {
-		fmt.Fprintf(&b, "numgen random mod %d map {", len(backends))
+		fmt.Fprintf(&b, "numgen random mod %d map {", len(slots))
 	}
 
-	for i, t := range backends {
-		if i > 0 {
-			b.WriteByte(',')
-		}
-
-		fmt.Fprintf(&b, " %d : %s . %d", i, t.Addr, t.Port)
+	for i, addr := range slots {
+		fmt.Fprintf(&b, " %d : %s,", i, addr)
 	}
 
-	b.WriteString(" }\ndrop")
+	fmt.Fprintf(&b, " } : %s\ndrop", renderTargetPort(c))
 	return b.String()
 }
 
-// listenAddrs reports whether a port is restricted to specific host addresses, and returns the ones in family f.
-func (f family) listenAddrs(port network.Port) (addrs []string, restricted bool) {
-	if port.Publishing == nil || len(port.Publishing.At) == 0 {
-		return nil, false
+// renderTargetPort returns the expression for the port in the task.
+func renderTargetPort(c *portChain) string {
+	if len(c.ports) == 1 {
+		return strconv.Itoa(int(c.ports[0].target))
 	}
 
-	for _, p := range port.Publishing.At {
-		if network.FamilyOf(p.Addr()) == f.Family {
-			addrs = append(addrs, p.String())
-		}
+	var b strings.Builder
+	for _, p := range c.ports {
+		fmt.Fprintf(&b, " %d : %d,", p.published, p.target)
 	}
 
-	return addrs, true
-}
-
-// stickyBackends returns the backend of each slot; see [network.StickyTable].
-func stickyBackends(backends []network.Backend) []network.Backend {
-	addrs := make([]netip.Addr, len(backends))
-	for i, b := range backends {
-		addrs[i] = b.Addr
-	}
-
-	slots := network.StickyTable(addrs)
-	out := make([]network.Backend, len(slots))
-	for i, k := range slots {
-		out[i] = backends[k]
-	}
-
-	return out
-}
-
-func comparePorts(a, b portKey) int {
-	return cmp.Or(cmp.Compare(a.protocol, b.protocol), cmp.Compare(a.port, b.port))
+	return fmt.Sprintf("%s dport map {%s }", c.Protocol, &b)
 }
 
 func writeElements[K comparable, V any](b *strings.Builder, set string, all map[K]V, value func(V) string) {

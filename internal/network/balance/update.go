@@ -4,18 +4,24 @@ import (
 	"encoding/binary"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// reg1 is NFT_REG_1 (uapi/linux/netfilter/nf_tables.h).
-const reg1 = 1
+// NFT_REG_1 and NFT_REG_2 (uapi/linux/netfilter/nf_tables.h).
+const (
+	reg1 = 1
+	reg2 = 2
+)
+
+// dstPortOffset is the byte offset of the destination port in the headers of TCP, UDP and SCTP.
+const dstPortOffset = 2
 
 // concatKeySize is the register size, in bytes, to which each part of a concatenation is padded.
 const concatKeySize = 4
@@ -48,7 +54,7 @@ func (t *Table) writeDiff(old, want State) (changed bool, err error) {
 		changeSet(w, w.set("nodes", false), a.nodes, b.nodes, addr, none)
 		changeSet(w, w.set("closed", false), a.closed, b.closed, portBytes, none)
 		changeSet(w, w.set("masked", false), a.masked, b.masked, addr, none)
-		w.changePorts(a.open, b.open)
+		w.changePorts(a, b)
 	}
 
 	if old.Mesh != nil {
@@ -108,18 +114,30 @@ func (w *writer) keepErr(err error) {
 	}
 }
 
-// changeSet queues removals, then additions.
+// changeSet queues the changes to a set, or to a map of plain values.
 func changeSet[K, V comparable](w *writer, s *nftables.Set, old, want map[K]V, key func(K) []byte, val func(V) []byte) {
+	changeElements(w, s, old, want, func(k K, v V) nftables.SetElement {
+		return nftables.SetElement{Key: key(k), Val: val(v)}
+	})
+}
+
+// changeElements queues removals, then additions.
+func changeElements[K, V comparable](
+	w *writer,
+	s *nftables.Set,
+	old, want map[K]V,
+	encode func(K, V) nftables.SetElement,
+) {
 	var del, add []nftables.SetElement
 	for k, v := range old {
 		if n, ok := want[k]; !ok || n != v {
-			del = append(del, nftables.SetElement{Key: key(k), Val: val(v)})
+			del = append(del, encode(k, v))
 		}
 	}
 
 	for k, v := range want {
 		if o, ok := old[k]; !ok || o != v {
-			add = append(add, nftables.SetElement{Key: key(k), Val: val(v)})
+			add = append(add, encode(k, v))
 		}
 	}
 
@@ -134,50 +152,39 @@ func changeSet[K, V comparable](w *writer, s *nftables.Set, old, want map[K]V, k
 }
 
 // changePorts queues the changes to the map of published ports and to their chains.
-func (w *writer) changePorts(old, want map[portKey]network.Port) {
-	ports := w.set("ports", true)
-	element := func(p portKey) []nftables.SetElement {
-		return []nftables.SetElement{{
-			Key:         portBytes(p),
-			VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: p.chain()},
-		}}
+func (w *writer) changePorts(old, want familyElements) {
+	for name, c := range want.chains {
+		chain := &nftables.Chain{Table: w.table, Name: name}
+		switch prev := old.chains[name]; {
+		case prev == nil:
+			w.conn.AddChain(chain)
+		case prev.sameRules(c):
+			continue
+		default:
+			w.conn.FlushChain(chain)
+		}
+
+		w.changed = true
+		w.addAddrFilter(chain, c)
+		w.addBalanceRules(chain, c)
 	}
 
-	for p := range old {
-		if _, stays := want[p]; !stays {
-			chain := &nftables.Chain{Table: w.table, Name: p.chain()}
-			w.changed = true
-			w.keepErr(w.conn.SetDeleteElements(ports, element(p)))
+	changeElements(w, w.set("ports", true), old.ports, want.ports, func(p portKey, chain string) nftables.SetElement {
+		return nftables.SetElement{Key: portBytes(p), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}}
+	})
+
+	for name := range old.chains {
+		if want.chains[name] == nil {
+			chain := &nftables.Chain{Table: w.table, Name: name}
 			w.conn.FlushChain(chain)
 			w.conn.DelChain(chain)
 		}
 	}
-
-	for p, port := range want {
-		chain := &nftables.Chain{Table: w.table, Name: p.chain()}
-		prev, existed := old[p]
-		if existed && prev.Equal(port) {
-			continue
-		}
-
-		w.changed = true
-		if existed {
-			w.conn.FlushChain(chain)
-		} else {
-			w.conn.AddChain(chain)
-		}
-
-		w.addAddrFilter(chain, port)
-		w.addBalanceRules(chain, p, port)
-		if !existed {
-			w.keepErr(w.conn.SetAddElements(ports, element(p)))
-		}
-	}
 }
 
-// addAddrFilter queues a rule that skips other destinations, if the port is restricted to specific addresses.
-func (w *writer) addAddrFilter(chain *nftables.Chain, port network.Port) {
-	addrs, restricted := w.listenAddrs(port)
+// addAddrFilter queues a rule that skips other destinations, if the ports are restricted to specific addresses.
+func (w *writer) addAddrFilter(chain *nftables.Chain, c *portChain) {
+	addrs, restricted := c.listenAddrs(w.Family)
 	if !restricted {
 		return
 	}
@@ -231,20 +238,67 @@ func (w *writer) addAddrFilter(chain *nftables.Chain, port network.Port) {
 }
 
 // addBalanceRules queues the rules that pick a backend. It is the netlink equivalent of renderPortChain.
-func (w *writer) addBalanceRules(chain *nftables.Chain, p portKey, port network.Port) {
-	backends := port.Backends
-	choice := []expr.Any{&expr.Numgen{Register: reg1, Modulus: uint32(len(backends)), Type: unix.NFT_NG_RANDOM}}
-	if port.Publishing != nil && port.Publishing.Sticky {
-		backends = stickyBackends(backends)
+func (w *writer) addBalanceRules(chain *nftables.Chain, c *portChain) {
+	matchProtocol := []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{protocols[c.Protocol]}},
+	}
+	translate := []expr.Any{&expr.NAT{
+		Type:        expr.NATTypeDestNAT,
+		Family:      w.natFamily,
+		RegAddrMin:  reg1,
+		RegAddrMax:  reg1,
+		RegProtoMin: reg2,
+		RegProtoMax: reg2,
+		Specified:   true,
+	}}
+
+	balance := slices.Concat(matchProtocol, w.loadTask(c), w.loadTargetPort(c), translate)
+	drop := []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}
+	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: balance})
+	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: drop})
+}
+
+// loadTask returns expressions that pick a task and put its address into reg1.
+func (w *writer) loadTask(c *portChain) []expr.Any {
+	var slots []nftables.SetElement
+	for i, addr := range c.slots() {
+		slots = append(slots, nftables.SetElement{Key: native32(uint32(i)), Val: addr.AsSlice()})
+	}
+
+	choice := []expr.Any{&expr.Numgen{Register: reg1, Modulus: uint32(len(slots)), Type: unix.NFT_NG_RANDOM}}
+	if c.isSticky() {
 		choice = ruleset.HashSourceAddr(w.Family)
 	}
 
-	target, err := nftables.ConcatSetType(w.addrType, nftables.TypeInetService)
-	if err != nil {
-		w.keepErr(err)
-		return
+	return append(choice, w.addLookup(reg1, nftables.TypeInteger, w.addrType, slots))
+}
+
+// loadTargetPort returns expressions that put the port in the task into reg2.
+func (w *writer) loadTargetPort(c *portChain) []expr.Any {
+	encode := binaryutil.BigEndian.PutUint16
+	if len(c.ports) == 1 {
+		return []expr.Any{&expr.Immediate{Register: reg2, Data: encode(c.ports[0].target)}}
 	}
 
+	targets := make([]nftables.SetElement, len(c.ports))
+	for i, p := range c.ports {
+		targets[i] = nftables.SetElement{Key: encode(p.published), Val: encode(p.target)}
+	}
+
+	return []expr.Any{
+		&expr.Payload{
+			DestRegister: reg2,
+			Base:         expr.PayloadBaseTransportHeader,
+			Offset:       dstPortOffset,
+			Len:          nftables.TypeInetService.Bytes,
+		},
+		w.addLookup(reg2, nftables.TypeInetService, nftables.TypeInetService, targets),
+	}
+}
+
+// addLookup queues an anonymous map, and returns an expression that replaces the key in a register with its value.
+func (w *writer) addLookup(register uint32, key, value nftables.SetDatatype, elements []nftables.SetElement) expr.Any {
 	w.nextID++ // unique in the transaction; the library's own counter is shared by all connections without a lock
 	m := &nftables.Set{
 		Table:     w.table,
@@ -253,44 +307,18 @@ func (w *writer) addBalanceRules(chain *nftables.Chain, p portKey, port network.
 		Anonymous: true,
 		Constant:  true,
 		IsMap:     true,
-		KeyType:   nftables.TypeInteger,
-		DataType:  target,
+		KeyType:   key,
+		DataType:  value,
 	}
-	elements := make([]nftables.SetElement, len(backends))
-	for i, b := range backends {
-		elements[i] = nftables.SetElement{
-			Key: native32(uint32(i)),
-			Val: targetBytes(netip.AddrPortFrom(b.Addr, b.Port)),
-		}
-	}
-
 	w.keepErr(ruleset.AddMap(w.conn, m, elements))
-	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: append(append([]expr.Any{
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{protocols[p.protocol]}},
-	}, choice...),
-		&expr.Lookup{
-			SourceRegister: reg1,
-			DestRegister:   reg1,
-			IsDestRegSet:   true,
-			SetName:        m.Name,
-			SetID:          m.ID,
-		},
-		&expr.NAT{
-			Type:        expr.NATTypeDestNAT,
-			Family:      w.natFamily,
-			RegAddrMin:  reg1,
-			RegAddrMax:  reg1,
-			RegProtoMin: w.portReg,
-			RegProtoMax: w.portReg,
-			Specified:   true,
-		},
-	)})
-	w.conn.AddRule(&nftables.Rule{
-		Table: w.table,
-		Chain: chain,
-		Exprs: []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}},
-	})
+
+	return &expr.Lookup{
+		SourceRegister: register,
+		DestRegister:   register,
+		IsDestRegSet:   true,
+		SetName:        m.Name,
+		SetID:          m.ID,
+	}
 }
 
 // portBytes encodes a published port as a set key.

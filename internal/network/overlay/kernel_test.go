@@ -290,7 +290,16 @@ func TestIncrementalMatchesFullRewrite(t *testing.T) {
 
 				for _, e := range ing.Endpoints {
 					if r.IntN(4) == 0 {
-						q.Backends = append(q.Backends, network.Backend{Addr: e.Addr, Port: uint16(80 + r.IntN(2))})
+						q.Backends = append(q.Backends, network.Backend{Addr: e.Addr, Port: 80})
+					}
+				}
+
+				if len(ing.Ports) > 0 && r.IntN(2) == 0 { // another port of an earlier service
+					other := ing.Ports[max(0, len(ing.Ports)-1-r.IntN(2))]
+					q.Publishing, q.Backends = other.Publishing, slices.Clone(other.Backends)
+					target := uint16(80 + r.IntN(2))
+					for i := range q.Backends {
+						q.Backends[i].Port = target
 					}
 				}
 
@@ -301,7 +310,7 @@ func TestIncrementalMatchesFullRewrite(t *testing.T) {
 		return d
 	}
 	// The two paths differ in the byte order in which nft prints the keys of backend maps.
-	index := regexp.MustCompile(`\b\d+ : ((10\.77\.0\.|fd78::)\w+ \. \d+)`)
+	index := regexp.MustCompile(`\b\d+ : ((10\.77\.0\.|fd78::)\w+)`)
 	words := regexp.MustCompile(`[^\s,{}]+( : [^\s,{}]+( [^\s,{}]+)*)?`)
 	dump := func() string {
 		s := index.ReplaceAllString(normalizeDump(l.dumpHost(h)), "$1")

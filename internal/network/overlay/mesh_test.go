@@ -399,3 +399,54 @@ func TestPlainContainersReachEachOther(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// The ports of a service share a chain, however many they are, and each keeps its own target.
+func TestPortRange(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	task := l.run(h, "c1", "10.77.0.11")
+	l.apply()
+
+	// Only the published port open leads to the task's port 80.
+	check := func(first, open uint16) {
+		t.Helper()
+		d := l.desired(h)
+		for _, protocol := range []string{"tcp", "udp"} {
+			for p := first; p < first+1500; p++ { // more than one netlink message holds
+				port := network.Port{Protocol: protocol, Published: p}
+				port.Backends = []network.Backend{{Addr: task.ingress, Port: p}}
+				if p == open {
+					port.Backends[0].Port = 80
+				}
+				d.Ingress.Ports = append(d.Ingress.Ports, port)
+			}
+		}
+		l.must(h.kernel.Apply(t.Context(), d))
+
+		for _, protocol := range []string{"tcp", "udp"} {
+			_, _, err := query(l.client, protocol, "", fmt.Sprintf("%s:%d", h.addr, open))
+			l.must(err)
+		}
+		if _, _, err := query(l.client, "tcp", "", fmt.Sprintf("%s:%d", h.addr, open+1)); err == nil {
+			t.Errorf("port %d leads to its neighbor's target", open+1)
+		}
+		if n := strings.Count(l.sh(h.Namespace, "nft", "list", "chains", "ip"), "chain udp-"); n != 1 {
+			t.Errorf("the range has %d chains", n)
+		}
+	}
+	tableHandle := func() string {
+		line, _, _ := strings.Cut(l.sh(h.Namespace, "nft", "-at", "list", "table", "ip", "shoal"), "\n")
+		return line
+	}
+
+	before := tableHandle()
+	check(10_000, 11_400)
+	check(10_000, 10_001)
+	check(10_500, 11_000)
+	if after := tableHandle(); after != before {
+		t.Errorf("the table was rewritten: %q became %q", before, after)
+	}
+
+	h.kernel.rules.Invalidate()
+	check(10_000, 11_200)
+}

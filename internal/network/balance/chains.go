@@ -1,0 +1,97 @@
+package balance
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"shoal.dev/shoal/internal/network"
+)
+
+// portChain balances the published ports of one service and protocol. They share it because the kernel's time to load
+// chains with maps grows with the square of their number, and a media server publishes 10,000 ports.
+type portChain struct {
+	network.Port // the lowest one; the others have the same tasks and options
+
+	ports []portMapping // sorted, never empty
+}
+
+type portMapping struct{ published, target uint16 }
+
+// groupPorts returns the chains for those ports that have backends.
+func groupPorts(ports []network.Port) (chains []*portChain) {
+	// A task belongs to one service, so the first backend finds the only chain that a port may share.
+	type key struct {
+		protocol  string
+		firstTask netip.Addr
+	}
+	latest := map[key]*portChain{}
+
+	for _, p := range ports {
+		if len(p.Backends) == 0 || protocols[p.Protocol] == 0 {
+			continue
+		}
+
+		k := key{p.Protocol, p.Backends[0].Addr}
+		c := latest[k]
+		if c == nil || !c.fits(p) {
+			c = &portChain{Port: p}
+			latest[k] = c
+			chains = append(chains, c)
+		}
+
+		c.ports = append(c.ports, portMapping{p.Published, p.Backends[0].Port})
+	}
+
+	return chains
+}
+
+// name returns the chain's name, which is that of its lowest port.
+func (c *portChain) name() string { return fmt.Sprintf("%s-%d", c.Protocol, c.Published) }
+
+// fits reports whether p has the chain's tasks and options.
+func (c *portChain) fits(p network.Port) bool {
+	sameTask := func(a, b network.Backend) bool { return a.Addr == b.Addr }
+	return c.Publishing.Equal(p.Publishing) && slices.EqualFunc(c.Backends, p.Backends, sameTask)
+}
+
+// sameRules reports whether two chains of one name have the same rules.
+func (c *portChain) sameRules(o *portChain) bool {
+	return c.fits(o.Port) && slices.Equal(c.ports, o.ports)
+}
+
+func (c *portChain) isSticky() bool { return c.Publishing != nil && c.Publishing.Sticky }
+
+// slots returns the addresses among which a connection picks one; see [network.StickyTable] for a sticky service.
+func (c *portChain) slots() []netip.Addr {
+	tasks := make([]netip.Addr, len(c.Backends))
+	for i, b := range c.Backends {
+		tasks[i] = b.Addr
+	}
+
+	if !c.isSticky() {
+		return tasks
+	}
+
+	var slots []netip.Addr
+	for _, i := range network.StickyTable(tasks) {
+		slots = append(slots, tasks[i])
+	}
+
+	return slots
+}
+
+// listenAddrs reports whether the ports are restricted to specific host addresses, and returns the ones in family f.
+func (c *portChain) listenAddrs(f network.Family) (addrs []string, restricted bool) {
+	if c.Publishing == nil || len(c.Publishing.At) == 0 {
+		return nil, false
+	}
+
+	for _, p := range c.Publishing.At {
+		if network.FamilyOf(p.Addr()) == f {
+			addrs = append(addrs, p.String())
+		}
+	}
+
+	return addrs, true
+}
