@@ -83,14 +83,14 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 	return nil
 }
 
-// checkListSizes limits the lists whose entries are compared pairwise when a container is created or started.
+// checkListSizes limits the lists whose entries take the runtime long when it starts a container.
 func checkListSizes(c *container.Config, h *container.HostConfig) error {
 	for _, list := range []struct {
 		what         string
 		count, limit int
 	}{
-		{"environment variables", len(c.Env), 10_000},
-		{"mounts", len(h.Mounts) + len(h.Binds) + len(h.Tmpfs) + len(c.Volumes), 2000},
+		{"environment variables", len(c.Env), 100_000},
+		{"mounts", len(h.Mounts) + len(h.Binds) + len(h.Tmpfs) + len(c.Volumes), 20_000},
 		{"groups", len(h.GroupAdd), 10_000},
 	} {
 		if list.count > list.limit {

@@ -62,13 +62,13 @@ func PlanMounts(cfg *container.Config, h *container.HostConfig, host Host) ([]Mo
 		own = append(own, m)
 	}
 
-	hasDestination := func(list []Mount, dest string) bool {
-		return slices.ContainsFunc(list, func(m Mount) bool { return m.Destination == dest })
-	}
-	for i, m := range own {
-		if hasDestination(own[:i], m.Destination) {
+	taken := map[string]bool{} // by destination
+	for _, m := range own {
+		if taken[m.Destination] {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Duplicate mount point: %s", m.Destination)
 		}
+
+		taken[m.Destination] = true
 	}
 
 	for dest := range h.Tmpfs {
@@ -79,12 +79,16 @@ func PlanMounts(cfg *container.Config, h *container.HostConfig, host Host) ([]Mo
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
 				"invalid mount path: '%s' mount path must be absolute", dest)
 		}
-		if hasDestination(own, path.Clean(dest)) {
+		if taken[path.Clean(dest)] {
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "Duplicate mount point: %s", dest)
 		}
 	}
 
-	list := slices.DeleteFunc(inherited, func(m Mount) bool { return hasDestination(own, m.Destination) })
+	list := slices.DeleteFunc(inherited, func(m Mount) bool { return taken[m.Destination] })
+	for _, m := range list {
+		taken[m.Destination] = true
+	}
+
 	list = append(list, own...)
 	for _, dest := range slices.Sorted(maps.Keys(cfg.Volumes)) {
 		clean := path.Clean(dest)
@@ -92,10 +96,11 @@ func PlanMounts(cfg *container.Config, h *container.HostConfig, host Host) ([]Mo
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
 				"invalid volume specification: '%s': invalid mount path: '%s' mount path must be absolute", dest, dest)
 		}
-		if _, tmpfs := h.Tmpfs[dest]; tmpfs || hasDestination(list, clean) {
+		if _, tmpfs := h.Tmpfs[dest]; tmpfs || taken[clean] {
 			continue
 		}
 
+		taken[clean] = true
 		list = append(list, Mount{MountPoint: container.MountPoint{
 			Type:        mount.TypeVolume,
 			Driver:      driverName,

@@ -20,14 +20,7 @@ import (
 
 // bindOptions returns the options of a bind mount. As in Docker, read-only extends to submounts if the kernel and the
 // runtime support that.
-func (b *Builder) bindOptions(c *ledger.Container, m container.MountPoint) ([]string, error) {
-	var o mounttypes.BindOptions
-	for _, requested := range c.HostConfig.Mounts {
-		if requested.BindOptions != nil && filepath.Clean(requested.Target) == m.Destination {
-			o = *requested.BindOptions
-		}
-	}
-
+func (b *Builder) bindOptions(m container.MountPoint, o mounttypes.BindOptions) ([]string, error) {
 	list := []string{"rbind"}
 	if o.NonRecursive {
 		list = []string{"bind"}

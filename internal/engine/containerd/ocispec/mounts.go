@@ -1,6 +1,7 @@
 package ocispec
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -77,13 +78,8 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 		})
 	}
 
-	put := func(m specs.Mount) {
-		list = slices.DeleteFunc(list, func(o specs.Mount) bool { return o.Destination == m.Destination })
-		list = append(list, m)
-	}
-
 	for _, name := range []string{"hostname", "hosts", "resolv.conf"} {
-		put(specs.Mount{
+		list = append(list, specs.Mount{
 			Destination: "/etc/" + name,
 			Type:        "bind",
 			Source:      filepath.Join(paths.Etc, name),
@@ -92,7 +88,7 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 	}
 
 	for dest, opts := range h.Tmpfs {
-		put(specs.Mount{
+		list = append(list, specs.Mount{
 			Destination: path.Clean(dest),
 			Type:        "tmpfs",
 			Source:      "tmpfs",
@@ -100,10 +96,10 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 		})
 	}
 
-	sourceRequired := map[string]bool{}
+	requested := map[string]mounttypes.BindOptions{} // of --mount, by destination
 	for _, m := range h.Mounts {
 		if m.Type == mounttypes.TypeTmpfs {
-			put(specs.Mount{
+			list = append(list, specs.Mount{
 				Destination: path.Clean(m.Target),
 				Type:        "tmpfs",
 				Source:      "tmpfs",
@@ -111,14 +107,12 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 			})
 		}
 
-		if m.BindOptions == nil || !m.BindOptions.CreateMountpoint {
-			sourceRequired[path.Clean(m.Target)] = true
-		}
+		requested[path.Clean(m.Target)] = *cmp.Or(m.BindOptions, &mounttypes.BindOptions{})
 	}
 
 	for i, m := range c.Mounts {
 		if m.Type == mounttypes.TypeVolume || m.Type == mounttypes.TypeImage {
-			put(specs.Mount{
+			list = append(list, specs.Mount{
 				Destination: m.Destination,
 				Type:        "bind",
 				Source:      paths.Volume(i),
@@ -133,7 +127,7 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 
 		source := paths.Bind(m.Source)
 		if _, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) {
-			if sourceRequired[m.Destination] {
+			if o, ok := requested[m.Destination]; ok && !o.CreateMountpoint {
 				return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
 					"invalid mount config for type \"bind\": bind source path does not exist: %s", m.Source)
 			}
@@ -144,12 +138,12 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 			}
 		}
 
-		options, err := b.bindOptions(c, m)
+		options, err := b.bindOptions(m, requested[m.Destination])
 		if err != nil {
 			return nil, err
 		}
 
-		put(specs.Mount{
+		list = append(list, specs.Mount{
 			Destination: m.Destination,
 			Type:        "bind",
 			Source:      source,
@@ -158,7 +152,7 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 	}
 
 	for i, target := range c.Files {
-		put(specs.Mount{
+		list = append(list, specs.Mount{
 			Destination: target,
 			Type:        "bind",
 			Source:      paths.File(i),
@@ -166,10 +160,27 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 		})
 	}
 
+	list = dropReplacedMounts(list)
 	slices.SortStableFunc(list, func(x, y specs.Mount) int {
 		return strings.Count(x.Destination, "/") - strings.Count(y.Destination, "/")
 	})
 	return list, nil
+}
+
+// dropReplacedMounts returns the last mount of each destination, in their order.
+func dropReplacedMounts(list []specs.Mount) (kept []specs.Mount) {
+	last := map[string]int{}
+	for i, m := range list {
+		last[m.Destination] = i
+	}
+
+	for i, m := range list {
+		if last[m.Destination] == i {
+			kept = append(kept, m)
+		}
+	}
+
+	return kept
 }
 
 func accessOption(writable bool) string {

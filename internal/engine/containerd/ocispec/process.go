@@ -101,24 +101,24 @@ func HasHome(p *specs.Process, layers []string) bool {
 
 // environment merges cfg.Env into Docker's default environment. An entry without "=" unsets the variable.
 func environment(cfg *container.Config) []string {
-	env := []string{defaultPath, "HOSTNAME=" + cfg.Hostname}
+	defaults := []string{defaultPath, "HOSTNAME=" + cfg.Hostname}
 	if cfg.Tty {
-		env = append(env, "TERM=xterm")
+		defaults = append(defaults, "TERM=xterm")
 	}
 
-	for _, kv := range cfg.Env {
-		key, _, has := strings.Cut(kv, "=")
-		same := func(s string) bool { k, _, _ := strings.Cut(s, "="); return k == key }
-		if i := slices.IndexFunc(env, same); !has {
-			env = slices.DeleteFunc(env, same)
-		} else if i >= 0 {
+	var env []string
+	position := map[string]int{}
+	for _, kv := range append(defaults, cfg.Env...) {
+		key, _, _ := strings.Cut(kv, "=")
+		if i, ok := position[key]; ok {
 			env[i] = kv
 		} else {
+			position[key] = len(env)
 			env = append(env, kv)
 		}
 	}
 
-	return env
+	return slices.DeleteFunc(env, func(kv string) bool { return !strings.Contains(kv, "=") })
 }
 
 // readRootfsFile reads a file from the layers of a root filesystem without mounting it. Symlinks cannot escape their
