@@ -54,7 +54,8 @@ var layers = []struct {
 	{"internal/homes", []string{"internal/cluster", "internal/store", "internal/template"}},
 	{"internal/plugin", []string{"internal/cluster"}},
 	// Control refuses a service by the same rules by which the engine would refuse its containers.
-	{"internal/runnable", []string{"internal/cluster", "internal/engine/ledger", "internal/engine/volume"}},
+	{"internal/runnable", []string{
+		"internal/cluster", "internal/engine/containerd/logs", "internal/engine/ledger", "internal/engine/volume"}},
 	{"internal/control", []string{"internal/homes",
 		"internal/audit", "internal/roles", "internal/edge/labels", "internal/edge/routes",
 		"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/runnable",

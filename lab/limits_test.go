@@ -102,7 +102,7 @@ func (tl *testLab) askAbsurdByAPI() {
 		{"services", serviceJSON("", "", `,"EndpointSpec":{"Mode":"vip"`+hostPorts+"}"), "host-mode ports are too many"},
 		{"services", serviceJSON(list("Env", 200_000, `"A#=1"`), "", ""), "variables are too many"},
 		{"services", serviceJSON(list("Env", 5000, `"A#={{range 300}}{{printf \"%9999d\" 1}}{{end}}"`), "", ""), "the template takes more than"},
-		{"services", serviceJSON(list("Mounts", 20_000, `{"Type":"tmpfs","Target":"/#"}`), "", ""), "mounts are too many"},
+		{"services", serviceJSON(list("Mounts", 20_001, `{"Type":"tmpfs","Target":"/#"}`), "", ""), "mounts are too many"},
 		{"services", serviceJSON(list("Mounts", 1_000_000, "{}"), "", ""), "too many objects"},
 		{"services", serviceJSON(secretsJSON(1000, big, "big"), "", ""), "a task may have 64 MiB"},
 		{"services", serviceJSON("", `,"Networks":[{"Target":"wide"`+list("Aliases", 100_000, `"a#"`)+"}]", ""), "aliases on a network are too many"},
@@ -130,9 +130,9 @@ func (tl *testLab) askAbsurdByClient() {
 	for _, tc := range []struct{ command, want string }{
 		{"service create --detach --replicas 1000000000 hello:1", "holds at most"},
 		{"service create --detach --publish 81:80 --autoscale-connections 1 --autoscale-max 1000000000 hello:1", "from 1 to 10000"},
-		{"service create --detach --publish 10000-20000:10000-20000 hello:1", "routing mesh are too many"},
+		{"service create --detach --publish 10000-10999:10000-10999 --replicas 9000 hello:1", "it may have 500"},
 		{compose("deploy: {replicas: 1000000000}"), "holds at most"},
-		{compose("ports: ['10000-13000:10000-13000']"), "routing mesh are too many"},
+		{compose("ports: ['10000-10999:10000-10999'], deploy: {replicas: 9000}"), "it may have 500"},
 		{"swarm import " + tl.serveSourceSwarm("services", replicas), "holds at most"},
 		{"swarm import " + tl.serveSourceSwarm("networks", subnets), "subnets are too many"},
 	} {

@@ -1,6 +1,8 @@
 package control
 
 import (
+	"cmp"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/store"
 )
@@ -17,7 +19,37 @@ func checkTaskLimit(snap *store.Snapshot, s, old *cluster.Service) error {
 		return nil
 	}
 
-	return err
+	return cmp.Or(err, checkMeshBackends(snap, s, old))
+}
+
+// maxMeshBackends limits a service's ports on the routing mesh times its tasks. Every node is sent each such pair.
+const maxMeshBackends = 500_000
+
+// checkMeshBackends rejects a service that grows beyond maxMeshBackends. old is nil for a new service.
+func checkMeshBackends(snap *store.Snapshot, s, old *cluster.Service) error {
+	count := countMeshBackends(snap, s)
+	if count <= maxMeshBackends || old != nil && count <= countMeshBackends(snap, old) {
+		return nil
+	}
+
+	ports := countMeshPorts(s)
+	return invalidArgument("service %s asks for %d tasks, but with %d ports on the routing mesh it may have %d: "+
+		"ask for fewer, or publish with mode=host", s.Spec.Name, count/ports, ports, maxMeshBackends/ports)
+}
+
+func countMeshPorts(s *cluster.Service) uint64 {
+	return uint64(len(endpointSpec(s.Spec).Ports) - len(cluster.HostPorts(s.Spec.EndpointSpec)))
+}
+
+func countMeshBackends(snap *store.Snapshot, s *cluster.Service) uint64 {
+	tasks := peakTasks(s)
+	if s.Spec.Mode.Global != nil || s.Spec.Mode.GlobalJob != nil {
+		for range store.List[*cluster.Node](snap) {
+			tasks++
+		}
+	}
+
+	return tasks * countMeshPorts(s)
 }
 
 // peakTasks returns how many slots the service can come to have without another update. A job keeps a slot for each

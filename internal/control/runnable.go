@@ -31,6 +31,15 @@ func checkRunnable(s, old *cluster.Service) error {
 	return nil
 }
 
+// checkTaskDefaults rejects a swarm's defaults with which no task could start.
+func checkTaskDefaults(d swarm.TaskDefaults) error {
+	if err := cluster.CheckTaskDefaultsSupported(d); err != nil {
+		return err
+	}
+
+	return cmp.Or(runnable.Problems(&swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{LogDriver: d.LogDriver}})...)
+}
+
 // warnChangedVolumes returns a warning for each named volume whose driver options an update changes.
 func warnChangedVolumes(old, next *swarm.ServiceSpec) (warnings []string) {
 	before, after := volumeOptions(old), volumeOptions(next)

@@ -1,6 +1,7 @@
 package control_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,11 +31,32 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 			s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{PublishMode: mode, PublishedPort: published, TargetPort: 80}}}
 		}
 	}
+	logOption := func(driver, key, value string) func(*S) {
+		d := &swarm.Driver{Name: driver, Options: map[string]string{key: value}}
+		return func(s *S) { s.TaskTemplate.LogDriver = d }
+	}
+	sysctl := func(name string) func(*S) {
+		return func(s *S) { s.TaskTemplate.ContainerSpec.Sysctls = map[string]string{name: "1"} }
+	}
 
 	for _, tc := range []struct {
 		change func(*S)
 		want   string // "" if accepted
 	}{
+		{logOption("json-file", "max-size", "big"), "invalid value for max-size"},
+		{logOption("local", "max_size", "1m"), "unknown log opt 'max_size'"},
+		{logOption("syslog", "max-size", "1m"), "unknown log opt 'max-size' for syslog"},
+		{logOption("json-file", "compress", "true"), ""}, // the nodes' defaults may have the rotation
+		{logOption("syslog", "syslog-tls-key", "/only/on/a/worker"), ""},
+		{logOption("", "gelf-address", "udp://logs:12201"), ""},
+		{sysctl("vm.max_map_count"), `sysctl "vm.max_map_count" cannot be set`},
+		{sysctl("net/core/somaxconn"), ""},
+		{func(s *S) {
+			s.TaskTemplate.Placement = &swarm.Placement{Platforms: make([]swarm.Platform, 1001)}
+		}, "1001 platforms are too many"},
+		{func(s *S) {
+			s.TaskTemplate.ContainerSpec.Groups = slices.Repeat([]string{"1"}, 10_001)
+		}, "10001 groups are too many"},
 		{volume("v", nil), "volume name is too short"},
 		{volume("./data", nil), "includes invalid characters"},
 		{volume(strings.Repeat("v", 300), nil), "volume name is too long"},
@@ -95,6 +117,9 @@ func TestUnsupportedDefaultLogDriver(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+
+	sp.TaskDefaults.LogDriver = &swarm.Driver{Name: "local", Options: map[string]string{"max-size": "big"}}
+	wantInvalid(t, control.CheckInitialSwarmSpec(sp), "invalid value for max-size")
 }
 
 // Provisioning tools send their own ticks, which must not keep them from creating a swarm.

@@ -59,7 +59,7 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		}
 
 		if !reflect.DeepEqual(spec.TaskDefaults, old.Spec.TaskDefaults) { // stored defaults must not block an update
-			if err := cluster.CheckTaskDefaultsSupported(spec.TaskDefaults); err != nil {
+			if err := checkTaskDefaults(spec.TaskDefaults); err != nil {
 				return err
 			}
 		}
@@ -121,7 +121,7 @@ func CheckInitialSwarmSpec(spec swarm.Spec) error {
 	if err := checkInitialAuthority(spec.CAConfig); err != nil {
 		return err
 	}
-	if err := cluster.CheckTaskDefaultsSupported(spec.TaskDefaults); err != nil {
+	if err := checkTaskDefaults(spec.TaskDefaults); err != nil {
 		return err
 	}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/volume"
 )
@@ -35,6 +36,10 @@ func checkContainerOptions(c *swarm.ContainerSpec) error {
 
 	host := &container.HostConfig{OomScoreAdj: int(c.OomScoreAdj), Mounts: c.Mounts, GroupAdd: c.Groups}
 	return ledger.CheckOptions(config, host)
+}
+
+func checkLogDriver(d *swarm.Driver) error {
+	return logs.CheckForAnyHost(container.LogConfig{Type: d.Name, Config: d.Options})
 }
 
 func checkMount(m mount.Mount) error {

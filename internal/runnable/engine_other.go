@@ -11,4 +11,6 @@ import (
 
 func checkContainerOptions(*swarm.ContainerSpec) error { return nil }
 
+func checkLogDriver(*swarm.Driver) error { return nil }
+
 func checkMount(mount.Mount) error { return nil }

@@ -5,8 +5,10 @@ package runnable
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -14,9 +16,8 @@ import (
 )
 
 const (
-	// maxMeshPorts limits a service's ports on the routing mesh. The kernel loads them in quadratic time, during which
-	// no task starts on any node.
-	maxMeshPorts = 2048
+	// maxMeshPorts keeps a service within one entry of the Raft log, where its record lists each port four times.
+	maxMeshPorts = 12_000
 	// maxHostPorts leaves room for the 10,000 ports of a media server, in two protocols.
 	maxHostPorts = 20_480
 	// maxEntries limits the lists whose entries cost work for each task or node.
@@ -26,8 +27,14 @@ const (
 // Problems returns an error for each such setting.
 func Problems(spec *swarm.ServiceSpec) []error {
 	errs := append(findLongLists(spec), findUnreachablePorts(spec)...)
+	if d := spec.TaskTemplate.LogDriver; d != nil {
+		errs = append(errs, checkLogDriver(d))
+	}
+
 	if c := spec.TaskTemplate.ContainerSpec; c != nil {
 		errs = append(errs, checkContainerOptions(c))
+		errs = append(errs, findHostSysctls(c.Sysctls)...)
+
 		targets := map[string]bool{}
 		for _, m := range c.Mounts {
 			errs = append(errs, checkMount(m))
@@ -42,6 +49,24 @@ func Problems(spec *swarm.ServiceSpec) []error {
 	}
 
 	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+}
+
+// namespacedSysctls holds the prefixes of the kernel's settings that a container has its own copy of.
+var namespacedSysctls = []string{
+	"net.", "fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm", "kernel.domainname", "user.",
+}
+
+// findHostSysctls returns an error for each sysctl that the runtimes refuse, because it would change the whole node.
+func findHostSysctls(sysctls map[string]string) (errs []error) {
+	for _, name := range slices.Sorted(maps.Keys(sysctls)) {
+		dotted := strings.ReplaceAll(name, "/", ".")
+		if !slices.ContainsFunc(namespacedSysctls, func(p string) bool { return strings.HasPrefix(dotted, p) }) {
+			errs = append(errs, fmt.Errorf("sysctl %q cannot be set for a container: "+
+				"remove it, and set it in /etc/sysctl.d on the nodes", name))
+		}
+	}
+
+	return errs
 }
 
 // findUnreachablePorts returns an error for each port that is published from the host's network, where nothing
@@ -71,7 +96,7 @@ func findLongLists(spec *swarm.ServiceSpec) (errs []error) {
 
 	if e := spec.EndpointSpec; e != nil {
 		onHost := len(cluster.HostPorts(e))
-		check("ports on the routing mesh", len(e.Ports)-onHost, maxMeshPorts, "; use mode=host or the host's network")
+		check("ports on the routing mesh", len(e.Ports)-onHost, maxMeshPorts, "; use the host's network")
 		check("host-mode ports", onHost, maxHostPorts, "; use the host's network")
 	}
 

@@ -88,18 +88,27 @@ var commonOptions = []string{
 // Open returns a Sender for the named driver, which connects on the first Send. For invalid options it returns
 // InvalidArgument with Docker's message.
 func Open(name string, opts map[string]string, c Container) (Sender, error) {
+	if err := CheckOptionNames(name, opts); err != nil {
+		return nil, err
+	}
+
+	return driverTable()[name].open(opts, c)
+}
+
+// CheckOptionNames returns InvalidArgument if the driver or one of the options does not exist.
+func CheckOptionNames(name string, opts map[string]string) error {
 	d, ok := driverTable()[name]
 	if !ok {
-		return nil, invalidf("logger: no log driver named '%s' is registered", name)
+		return invalidf("logger: no log driver named '%s' is registered", name)
 	}
 
 	for _, k := range slices.Sorted(maps.Keys(opts)) {
 		if !slices.Contains(commonOptions, k) && !slices.Contains(d.options, k) {
-			return nil, invalidf("unknown log opt '%s' for %s log driver", k, name)
+			return invalidf("unknown log opt '%s' for %s log driver", k, name)
 		}
 	}
 
-	return d.open(opts, c)
+	return nil
 }
 
 // optionError is an InvalidArgument error whose message omits the class name.

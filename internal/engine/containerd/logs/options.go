@@ -85,6 +85,21 @@ func ParseOptions(cfg container.LogConfig) (Options, error) {
 	return Options{target: target, remote: remote, attrOpts: opts}, nil
 }
 
+// CheckForAnyHost rejects a configuration that no host accepts, whatever its defaults and files are.
+func CheckForAnyHost(cfg container.LogConfig) error {
+	switch {
+	case cfg.Type == "": // the host's default driver
+		return nil
+	case logship.IsDriver(cfg.Type):
+		return logship.CheckOptionNames(cfg.Type, cfg.Config)
+	}
+
+	// These are the options that others depend on.
+	defaults := map[string]string{"max-size": "1m", "max-file": "2", "mode": string(container.LogModeNonBlock)}
+	_, err := ParseOptions(WithDefaults(cfg, container.LogConfig{Type: cfg.Type, Config: defaults}))
+	return err
+}
+
 // Target returns the shim's log settings for the next run of c. The caller fills in the paths. Attributes are rendered
 // for each run, because c may have been renamed.
 func (o Options) Target(c *ledger.Container) (shimdata.Target, error) {
