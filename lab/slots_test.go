@@ -58,6 +58,7 @@ func TestOneTaskPerSlot(t *testing.T) {
 
 	tl.shoal(2, "container", "restart", second)
 	third := waitContainer(second)
+	tl.wantRefusal(2, []string{"has ended"}, "container", "start", second)
 
 	writers := slices.Compact(strings.Fields(tl.shoal(2, "exec", third, "sh", "-c", "hostname >>/data/log; cat /data/log")))
 	if len(writers) != 3 {

@@ -278,7 +278,7 @@ func (n *localNode) wireAPI(m Machine) {
 	n.dryRuns = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
 	n.api = httpapi.New(httpapi.Config{
 		Version:     n.version,
-		Containers:  taskGuard{eng},
+		Containers:  taskGuard{eng, func() bool { return n.member.Load() != nil }},
 		Images:      eng,
 		Volumes:     eng,
 		Disk:        eng,

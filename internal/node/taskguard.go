@@ -2,20 +2,26 @@ package node
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
 
 	"shoal.dev/shoal/internal/engine"
 )
 
-// taskGuard is the engine as the API's clients see it: they cannot start the container of a task that is waiting,
-// perhaps for its predecessor to leave a volume.
-type taskGuard struct{ Engine }
+// taskGuard is the engine as the API's clients see it. They cannot start a task's container where it could write to a
+// volume together with its predecessor or successor.
+type taskGuard struct {
+	Engine
+	// hasAgent reports whether the swarm looks after the node's tasks, which it does not on a locked or damaged one.
+	hasAgent func() bool
+}
 
 func (g taskGuard) Start(ctx context.Context, name string) error {
-	if err := g.checkNotWaiting(ctx, name); err != nil {
+	if _, err := g.checkStart(ctx, name); err != nil {
 		return err
 	}
 
@@ -23,25 +29,45 @@ func (g taskGuard) Start(ctx context.Context, name string) error {
 }
 
 func (g taskGuard) Restart(ctx context.Context, name string, o engine.StopOptions) error {
-	if err := g.checkNotWaiting(ctx, name); err != nil {
+	runsOnce, err := g.checkStart(ctx, name)
+	switch {
+	case err != nil:
 		return err
+	case runsOnce:
+		return g.Stop(ctx, name, o) // the swarm starts the successor
 	}
 
 	return g.Engine.Restart(ctx, name, o)
 }
 
-func (g taskGuard) checkNotWaiting(ctx context.Context, name string) error {
+// checkStart returns an error if the container must not start now, and reports whether it must not after it stops.
+func (g taskGuard) checkStart(ctx context.Context, name string) (runsOnce bool, err error) {
 	c, err := g.Inspect(ctx, name)
 	if err != nil {
-		return err
+		return false, err
 	}
 
 	// The label alone proves nothing: an image committed from a task passes it on.
 	task := c.Config.Labels[labelTaskID]
-	if task == "" || !strings.HasSuffix(c.Name, "."+task) || c.State.Status != container.StateCreated {
-		return nil
+	if task == "" || !strings.HasSuffix(c.Name, "."+task) {
+		return false, nil
 	}
 
-	return errdefs.ErrConflict.WithMessage("container " + name + " belongs to a task that the swarm has not started: " +
-		`"shoal inspect ` + task + `" on a manager shows its state`)
+	refuse := func(state string) error {
+		return errdefs.ErrConflict.WithMessage("container " + name + " belongs to a task that " + state +
+			`: "shoal inspect ` + task + `" on a manager shows its state`)
+	}
+
+	runsOnce = g.hasAgent() && slices.ContainsFunc(c.Mounts, outlastsTask)
+	switch {
+	case c.State.Status == container.StateCreated:
+		err = refuse("the swarm has not started")
+	case runsOnce && !c.State.Running:
+		err = refuse("has ended, and whose successor may be using its volumes")
+	}
+
+	return runsOnce, err
 }
+
+// outlastsTask reports whether a task can write to the mount what its successor sees.
+func outlastsTask(m container.MountPoint) bool { return m.RW && m.Type != mount.TypeTmpfs }
