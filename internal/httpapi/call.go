@@ -113,6 +113,9 @@ func parseFilters(s string) (map[string][]string, error) {
 	return out, nil
 }
 
+// lastUnixSecond is in the year 9999, after which a time cannot be encoded for other nodes.
+const lastUnixSecond = 253_400_000_000
+
 // parseTime parses a time in a query. It accepts Unix seconds with up to nine decimals, which Docker's clients send,
 // as well as RFC 3339 and a duration before now. "" and "0" yield the zero time.
 func parseTime(name, s string) (time.Time, error) {
@@ -138,7 +141,7 @@ func parseTime(name, s string) (time.Time, error) {
 		return time.Time{}, err
 	}
 
-	return time.Unix(sec, nano), nil
+	return time.Unix(min(max(sec, time.Time{}.Unix()), lastUnixSecond), nano), nil
 }
 
 // registryAuth returns the request's registry credentials, or nil. As in Docker, malformed credentials are ignored,

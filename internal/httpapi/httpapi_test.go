@@ -191,6 +191,8 @@ func TestBadInput(t *testing.T) {
 		{"an archive that is none", "POST", "/images/load", "application/x-tar", "", 400, "invalid tar header"},
 		{"remove no image", "DELETE", "/images/", "", "", 400, "image name cannot be blank"},
 		{"an image that is not there", "GET", "/images/registry.example/a/b:1/json", "", "", 404, "No such image: registry.example/a/b:1"},
+		{"since beyond all dates", "GET", "/events?since=9223372036854775807&until=1", "", "", 400,
+			"`since` time (9223372036854775807) cannot be after `until` time (1)"},
 		{"since after until", "GET", "/events?since=9999999999&until=9999999998", "", "", 400,
 			"`since` time (9999999999) cannot be after `until` time (9999999998)"},
 		{"events until no time", "GET", "/events?until=1.0123456789", "", "", 400, `invalid value for "until": "1.0123456789" is not a Unix timestamp`},

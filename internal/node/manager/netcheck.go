@@ -51,7 +51,11 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 		onlyID: only,
 		names:  map[string]string{},
 		down:   map[string]bool{},
-		out:    &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{}},
+		out: &httpapi.NetworkCheck{
+			Networks: []httpapi.NetworkOnNode{},
+			Silent:   []httpapi.UncheckedNode{},
+			Down:     []httpapi.UncheckedNode{},
+		},
 	}
 	for _, nw := range all {
 		c.names[nw.ID] = nw.Name
