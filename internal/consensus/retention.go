@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -36,6 +37,9 @@ func (c *Consensus) SetRetention(r Retention) error {
 
 	return c.applyRetention()
 }
+
+// Snapshot takes a snapshot now, so that the store has its current records as soon as it is opened again.
+func (c *Consensus) Snapshot(ctx context.Context) error { return c.waitFuture(ctx, c.raft.Snapshot()) }
 
 // watchLogSize adapts the retention to the size of the entries until Close.
 func (c *Consensus) watchLogSize() {

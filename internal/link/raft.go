@@ -41,8 +41,12 @@ func (r *raftLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Co
 		return nil, err
 	}
 
-	c := newRaftConn(s.raw, s.conn, nil, s.peer, s.expiresAt)
+	c := newRaftConn(s.raw, s.conn, r.server, s.peer, s.expiresAt)
 	c.stopAutoClose = context.AfterFunc(r.ctx, func() { _ = s.raw.Close() })
+
+	r.server.mu.Lock()
+	defer r.server.mu.Unlock()
+	r.server.raftConns[c] = struct{}{}
 	return c, nil
 }
 
@@ -87,7 +91,7 @@ func (a advertisedAddr) String() string { return string(a) }
 type raftConn struct {
 	net.Conn
 	raw           *trackedConn
-	server        *Server // nil on a dialed connection
+	server        *Server
 	peer          Peer
 	expiry        *time.Timer
 	stopAutoClose func() bool // detaches from raftLayer.ctx; nil on an accepted connection
@@ -110,11 +114,9 @@ func (c *raftConn) Close() error {
 		c.stopAutoClose()
 	}
 
-	if c.server != nil {
-		c.server.mu.Lock()
-		delete(c.server.raftConns, c)
-		c.server.mu.Unlock()
-	}
+	c.server.mu.Lock()
+	delete(c.server.raftConns, c)
+	c.server.mu.Unlock()
 
 	return c.raw.Close()
 }

@@ -66,7 +66,7 @@ type Server struct {
 	mu    sync.Mutex
 	links map[string][]*Link // by node, the newest last
 	raft  *raftLayer
-	// raftConns holds the accepted Raft connections.
+	// raftConns holds the Raft connections, accepted and dialed.
 	raftConns map[*raftConn]struct{}
 	closed    bool
 }
@@ -328,7 +328,7 @@ func (s *Server) Links() []*Link {
 	return out
 }
 
-// Recheck closes every accepted connection that Admit or AdmitRaft would now reject.
+// Recheck closes every accepted link and every Raft connection that Admit or AdmitRaft would now reject.
 func (s *Server) Recheck() {
 	s.closeIf(func(peer Peer, proto string) bool { return s.admit(peer, proto) != nil })
 }

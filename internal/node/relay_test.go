@@ -18,6 +18,7 @@ func TestAWorkerDoesNotServeAFormerManager(t *testing.T) {
 
 	for path, want := range map[string]int{
 		enginePrefix + "/containers/create": http.StatusForbidden,
+		rpc.PathTaskHistory:                 http.StatusForbidden,
 		rpc.PathEdgeHealth:                  http.StatusForbidden,
 		rpc.PathNetworkReport:               http.StatusForbidden,
 		"/tasklog/v1/read":                  http.StatusServiceUnavailable,

@@ -15,6 +15,9 @@ import (
 // leader, whose changes the store does not announce.
 const accessCheckInterval = time.Second
 
+// revocationSnapshotInterval spaces the snapshots while many nodes are removed.
+const revocationSnapshotInterval = 10 * time.Second
+
 // admitPeer rejects connections from removed nodes. It admits nodes that this replica does not know: they may have
 // just joined, and a manager that was offline needs the log from managers that joined meanwhile. Each route does its
 // own authorization.
@@ -72,11 +75,41 @@ func (m *Manager) enforceAccess(ctx context.Context) error {
 	}
 }
 
-// mayRevokeAccess reports whether a change removes a node, completes a demotion or replaces all records.
-func mayRevokeAccess(e store.Event) bool {
+// persistRevocations takes a snapshot after nodes are demoted or removed. A restarted manager applies the log behind
+// its snapshot only once it has a leader, and would admit them until then. It closes w.
+func (m *Manager) persistRevocations(ctx context.Context, w *store.Watcher) {
+	defer w.Close()
+
+	var due <-chan time.Time // nil while there is nothing to persist
+	var notBefore time.Time
+	for {
+		select {
+		case <-w.Ready():
+			if events, _ := w.Take(); due == nil && slices.ContainsFunc(events, revokesAccess) {
+				due = time.After(time.Until(notBefore))
+			}
+		case <-due:
+			due = nil
+			if err := m.raft.Snapshot(ctx); err != nil { // as during the next change of Raft's members
+				m.log.Debug("cannot take a snapshot after a node has left", "error", err)
+				due = time.After(revocationSnapshotInterval)
+			}
+
+			notBefore = time.Now().Add(revocationSnapshotInterval)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// mayRevokeAccess reports whether a change revokes access or replaces all records.
+func mayRevokeAccess(e store.Event) bool { return e.Reset || revokesAccess(e) }
+
+// revokesAccess reports whether a change removes a node or completes a demotion.
+func revokesAccess(e store.Event) bool {
 	old, ok := e.Old.(*cluster.Node)
 	if !ok {
-		return e.Reset
+		return false
 	}
 
 	node, exists := e.New.(*cluster.Node)

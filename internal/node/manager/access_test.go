@@ -29,7 +29,8 @@ func TestADemotedOrRemovedManagerIsOut(t *testing.T) {
 	raftConn, raftErr := dialRaft()
 	incoming, inErr := other.peers.get(t.Context(), m.LocalAddr())
 	outgoing, outErr := m.peers.get(t.Context(), other.LocalAddr())
-	if err := errors.Join(raftErr, inErr, outErr); err != nil {
+	dialed, dialErr := m.server.RaftLayer().Dial(raft.ServerAddress(other.LocalAddr()), time.Minute)
+	if err := errors.Join(raftErr, dialErr, inErr, outErr); err != nil {
 		t.Fatal(err)
 	}
 	defer raftConn.Close()
@@ -46,9 +47,11 @@ func TestADemotedOrRemovedManagerIsOut(t *testing.T) {
 		t.Errorf("a new Raft connection: %v", err)
 	}
 
-	_ = raftConn.SetReadDeadline(time.Now().Add(30 * time.Second))
-	if _, err := raftConn.Read(make([]byte, 1)); err == nil || os.IsTimeout(err) {
-		t.Errorf("the open Raft connection: %v", err)
+	for name, c := range map[string]net.Conn{"from": raftConn, "to": dialed} {
+		_ = c.SetReadDeadline(time.Now().Add(30 * time.Second))
+		if _, err := c.Read(make([]byte, 1)); err == nil || os.IsTimeout(err) {
+			t.Errorf("the open Raft connection %s it: %v", name, err)
+		}
 	}
 
 	waitUntil(t, "the link to it is closed", func() bool { return outgoing.Err() != nil })
@@ -87,5 +90,43 @@ func TestALeaderlessManagerRefusesADemotedOne(t *testing.T) {
 		if (err == nil) != want {
 			t.Errorf("signed at %d, records at %d: %v", signedAt, now, err)
 		}
+	}
+}
+
+// Until it has a leader, a restarted manager knows only its latest snapshot.
+func TestARestartedManagerRemembersWhoIsOut(t *testing.T) {
+	all := newThreeManagers(t)
+	m := all[0]
+	w, _ := m.store.Watch()
+	go m.persistRevocations(t.Context(), w)
+
+	m.setRole(t, "m2", swarm.NodeRoleWorker)
+	if err := m.raft.Remove(t.Context(), "m2"); err != nil {
+		t.Fatal(err)
+	}
+
+	index, err := m.store.Update(t.Context(), func(tx *store.Tx) error {
+		node, _ := store.Get[*cluster.Node](tx.Snapshot, "w1")
+		tx.Write(store.Delete(node))
+		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimRemoved("w1")}))
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	waitUntil(t, "there is a snapshot", func() bool { return m.raft.Stats().SnapshotIndex >= index })
+	for _, other := range all {
+		other.stop()
+	}
+
+	cfg := m.cfg
+	cfg.ListenAddr = "127.0.0.1:0"
+	m = startManager(t, cfg)
+	if m.admitManager(link.Peer{NodeID: "m2", Role: swarm.NodeRoleManager, SignedAt: 1}) == nil {
+		t.Error("the demoted manager is admitted")
+	}
+	if m.admitPeer(link.Peer{NodeID: "w1"}) == nil {
+		t.Error("the removed worker is admitted")
 	}
 }

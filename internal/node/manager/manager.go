@@ -229,6 +229,8 @@ func (m *Manager) rootCert() []byte {
 
 // Run runs the manager until ctx is done or one of its parts fails. It must be called exactly once.
 func (m *Manager) Run(ctx context.Context) error {
+	changes, _ := m.store.Watch() // before a leader can send any
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.server.Run(ctx) })
 	group.Go(func() error { return m.raft.Run(ctx) })
@@ -243,6 +245,10 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.keepFloatingAddresses(ctx) })
 	group.Go(func() error { return m.collectUsage(ctx) })
 	group.Go(func() error { return m.publishEvents(ctx, m.cfg.OnEvent) })
+	group.Go(func() error {
+		m.persistRevocations(ctx, changes)
+		return nil
+	})
 	group.Go(func() error {
 		<-ctx.Done()
 		m.peers.close()
