@@ -1,69 +1,45 @@
 package cluster
 
 import (
-	"encoding"
 	"reflect"
 
 	"github.com/moby/moby/api/types/swarm"
 )
 
-var textMarshaler = reflect.TypeFor[encoding.TextMarshaler]()
+// deepCopy returns a deep copy of v. Unexported fields, as in times and addresses, must be immutable and stay shared.
+func deepCopy[T any](v T) T { return copyValue(reflect.ValueOf(v)).Interface().(T) }
 
-// deepCopy returns a deep copy of v. Text marshalers (times, addresses, prefixes) are immutable and copied by value.
-func deepCopy[T any](v T) T {
-	out := reflect.New(reflect.TypeOf(v)).Elem()
-	copyInto(out, reflect.ValueOf(v))
-	return out.Interface().(T)
+// copyValue returns an addressable deep copy of v.
+func copyValue(v reflect.Value) reflect.Value {
+	out := reflect.New(v.Type()).Elem()
+	out.Set(v)
+	unshare(out)
+	return out
 }
 
-func copyInto(dst, src reflect.Value) {
-	if src.Type().Implements(textMarshaler) {
-		dst.Set(src)
-		return
-	}
-
-	switch src.Kind() {
-	case reflect.Pointer:
-		if src.IsNil() {
-			return
+// unshare replaces the pointers, slices and maps in v with copies.
+func unshare(v reflect.Value) {
+	switch kind := v.Kind(); {
+	case !v.CanSet():
+	case kind == reflect.Struct:
+		for i := range v.NumField() {
+			unshare(v.Field(i))
 		}
-
-		dst.Set(reflect.New(src.Type().Elem()))
-		copyInto(dst.Elem(), src.Elem())
-	case reflect.Struct:
-		dst.Set(src)
-		for i := range src.NumField() {
-			if src.Type().Field(i).IsExported() {
-				copyInto(dst.Field(i), src.Field(i))
+	case kind == reflect.Pointer && !v.IsNil():
+		v.Set(copyValue(v.Elem()).Addr())
+	case kind == reflect.Slice && !v.IsNil():
+		v.Set(reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, v.Len()), v))
+		if v.Type().Elem().Kind() != reflect.Uint8 { // a config can hold a megabyte
+			for i := range v.Len() {
+				unshare(v.Index(i))
 			}
 		}
-	case reflect.Slice:
-		if src.IsNil() {
-			return
+	case kind == reflect.Map && !v.IsNil():
+		m := reflect.MakeMapWithSize(v.Type(), v.Len())
+		for it := v.MapRange(); it.Next(); {
+			m.SetMapIndex(it.Key(), copyValue(it.Value()))
 		}
-
-		dst.Set(reflect.MakeSlice(src.Type(), src.Len(), src.Len()))
-		if src.Type().Elem().Kind() == reflect.Uint8 { // fast path: a config can hold a megabyte
-			reflect.Copy(dst, src)
-			return
-		}
-
-		for i := range src.Len() {
-			copyInto(dst.Index(i), src.Index(i))
-		}
-	case reflect.Map:
-		if src.IsNil() {
-			return
-		}
-
-		dst.Set(reflect.MakeMapWithSize(src.Type(), src.Len()))
-		for k, v := range src.Seq2() {
-			c := reflect.New(v.Type()).Elem()
-			copyInto(c, v)
-			dst.SetMapIndex(k, c)
-		}
-	default:
-		dst.Set(src)
+		v.Set(m)
 	}
 }
 
