@@ -113,6 +113,9 @@ func (s *EdgeSpec) Selects(n *Node) bool {
 // RunsOn reports whether the node is selected and its version has an edge.
 func (s *EdgeSpec) RunsOn(n *Node) bool { return n.FeatureLevel() >= Level2 && s.Selects(n) }
 
+// maxEdgeListLen bounds the constraints and the trusted proxies, which are checked for each node and each request.
+const maxEdgeListLen = 1000
+
 // Validate checks the settings. Errors are InvalidArgument.
 func (s *EdgeSpec) Validate() error {
 	if a, err := mail.ParseAddress(s.Email); err != nil || a.Address != s.Email {
@@ -123,6 +126,10 @@ func (s *EdgeSpec) Validate() error {
 	}
 	if s.CACert != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.CACert)) {
 		return invalidArgument("invalid CA certificate: give a PEM file with a line -----BEGIN CERTIFICATE-----")
+	}
+	if max(len(s.Constraints), len(s.TrustedProxies)) > maxEdgeListLen {
+		return invalidArgument("the edge has %d constraints and %d trusted proxies: give at most %d of each",
+			len(s.Constraints), len(s.TrustedProxies), maxEdgeListLen)
 	}
 
 	for _, expr := range s.Constraints {

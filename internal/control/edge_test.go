@@ -58,6 +58,7 @@ func TestRefusedEnablingChangesNothing(t *testing.T) {
 		"https:// URL":       func(s *cluster.EdgeSpec) { s.CA = "" },
 		"PEM file":           func(s *cluster.EdgeSpec) { s.CACert = "x" },
 		"invalid constraint": func(s *cluster.EdgeSpec) { s.Constraints = []string{"a=b"} },
+		"at most 1000":       func(s *cluster.EdgeSpec) { s.Constraints = make([]string, 1001) },
 		"no node meets":      func(s *cluster.EdgeSpec) { s.Constraints = []string{"node.labels.a==b"} },
 	} {
 		settings := edgeSpec
