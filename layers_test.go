@@ -44,9 +44,11 @@ var layers = []struct {
 	{"internal/once", []string{"internal/cluster"}},
 	{"internal/once/oncetest", []string{"internal/once"}},
 	{"internal/store", []string{"internal/cluster", "internal/once"}},
-	{"internal/consensus", []string{"internal/durable", "internal/durable/boltcheck", "internal/cluster", "internal/once", "internal/store"}},
+	{"internal/consensus", []string{"internal/durable", "internal/durable/boltcheck",
+		"internal/cluster", "internal/once", "internal/store"}},
 	{"internal/roles", []string{"internal/cluster", "internal/edge", "internal/edge/labels", "internal/store"}},
-	{"internal/console/team", []string{"internal/cluster", "internal/console/wire", "internal/roles", "internal/store"}},
+	{"internal/console/team",
+		[]string{"internal/cluster", "internal/console/wire", "internal/roles", "internal/store"}},
 	{"internal/audit", []string{"internal/cluster", "internal/roles", "internal/store"}},
 	{"internal/pki", []string{"internal/durable", "internal/cluster"}},
 	{"internal/link", []string{"internal/cluster", "internal/pki"}},
@@ -61,7 +63,8 @@ var layers = []struct {
 		"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/runnable",
 		"internal/alertrules", "internal/notify",
 		"internal/once", "internal/store", "internal/pki", "internal/template"}},
-	{"internal/tasklog", []string{"internal/cluster", "internal/control", "internal/engine", "internal/link", "internal/logquery"}},
+	{"internal/tasklog",
+		[]string{"internal/cluster", "internal/control", "internal/engine", "internal/link", "internal/logquery"}},
 	// The edge's process knows nothing of records.
 	{"internal/edge", nil},
 	{"internal/edge/routes", []string{"internal/cluster", "internal/edge", "internal/edge/labels", "internal/store"}},
@@ -88,7 +91,8 @@ var layers = []struct {
 	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
 	{"internal/engine", []string{"internal/usage"}},
 	{"internal/engine/containerd/logstore", []string{"internal/durable", "internal/engine/*", "internal/logquery"}},
-	{"internal/engine/*", []string{"internal/usage", "internal/durable", "internal/durable/boltcheck", "internal/engine", "internal/engine/*"}},
+	{"internal/engine/*", []string{"internal/usage", "internal/durable", "internal/durable/boltcheck",
+		"internal/engine", "internal/engine/*"}},
 	{"internal/network", []string{"internal/edge", "internal/cluster", "internal/template"}},
 	// The client also uses these, to check a host without a daemon.
 	{"internal/network/firewall", nil},
@@ -110,7 +114,8 @@ var layers = []struct {
 		"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
 	{"internal/reconcile/volume", []string{"internal/homes",
 		"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
-	{"internal/reconcile/liveness", []string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/service"}},
+	{"internal/reconcile/liveness",
+		[]string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/service"}},
 	{"internal/reconcile/alert", []string{
 		"internal/alertrules", "internal/cluster", "internal/store", "internal/reconcile"}},
 	{"internal/reconcile/*", []string{"internal/homes",
@@ -122,25 +127,32 @@ var layers = []struct {
 		"internal/edge", "internal/edge/routes",
 		"internal/cluster", "internal/dispatch/protocol", "internal/link", "internal/network", "internal/store"}},
 	{"internal/agent", []string{"internal/usage", "internal/edge",
-		"internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine", "internal/network", "internal/template"}},
+		"internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine",
+		"internal/network", "internal/template"}},
 	{"internal/backup", []string{"internal/cluster"}},
 	{"internal/agent/keeper", []string{"internal/backup",
 		"internal/cluster", "internal/dispatch/protocol", "internal/durable",
 		"internal/engine", "internal/engine/tree", "internal/engine/volume", "internal/link", "internal/pki"}},
-	{"internal/agent/agenttest", []string{"internal/agent", "internal/cluster", "internal/dispatch/protocol", "internal/network"}},
-	{"internal/attach", []string{"internal/cluster", "internal/engine", "internal/network/local", "internal/network", "internal/network/fake"}},
+	{"internal/agent/agenttest",
+		[]string{"internal/agent", "internal/cluster", "internal/dispatch/protocol", "internal/network"}},
+	{"internal/attach", []string{"internal/cluster", "internal/engine", "internal/network/local",
+		"internal/network", "internal/network/fake"}},
 	// The API declares what it needs of others and holds no policy.
-	{"internal/httpapi/apitest", []string{"internal/usage", "internal/httpapi", "internal/httpapi/*", "internal/doctor", "internal/engine", "internal/engine/volume", "internal/control", "internal/store", "internal/cluster",
+	{"internal/httpapi/apitest", []string{"internal/usage", "internal/httpapi", "internal/httpapi/*", "internal/doctor",
+		"internal/engine", "internal/engine/volume", "internal/control", "internal/store", "internal/cluster",
 		"internal/network/fake", "internal/network/local"}},
 	{"internal/httpapi/*", nil},
-	{"internal/httpapi", []string{"internal/logquery", "internal/usage", "internal/httpapi/*", "internal/control", "internal/cluster", "internal/doctor", "internal/engine", "internal/release"}},
+	{"internal/httpapi", []string{"internal/logquery", "internal/usage", "internal/httpapi/*", "internal/control",
+		"internal/cluster", "internal/doctor", "internal/engine", "internal/release"}},
 	// The simulator has no kernel, no container and no wiring.
 	{"internal/sim", []string{"internal/homes",
 		"internal/agent", "internal/cluster", "internal/consensus", "internal/control", "internal/dispatch",
-		"internal/dispatch/protocol", "internal/engine", "internal/engine/fake", "internal/network", "internal/network/fake",
+		"internal/dispatch/protocol", "internal/engine", "internal/engine/fake",
+		"internal/network", "internal/network/fake",
 		"internal/reconcile", "internal/reconcile/*", "internal/store"}},
 	// Its upper level runs whole daemons as they are wired, on engines and kernels that are fakes.
-	{"internal/sim/swarm", []string{"internal/cluster", "internal/consensus", "internal/control", "internal/engine", "internal/engine/fake", "internal/network/fake",
+	{"internal/sim/swarm", []string{"internal/cluster", "internal/consensus", "internal/control",
+		"internal/engine", "internal/engine/fake", "internal/network/fake",
 		"internal/node", "internal/node/config", "internal/sim", "internal/store"}},
 	// Wiring: the one package that sees everything.
 	{"internal/node", []string{"internal/*"}},
@@ -157,8 +169,10 @@ var layers = []struct {
 		"cmd/shoal/internal/daemon", "internal/doctor", "internal/release",
 		"internal/retire", "internal/setup"}},
 	// And compose, which checks files as a manager would.
-	{"cmd/shoal/internal/compose", []string{"cmd/shoal/internal/edge", "internal/cluster", "internal/runnable", "internal/template"}},
-	{"cmd/shoal/internal/stack", []string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
+	{"cmd/shoal/internal/compose",
+		[]string{"cmd/shoal/internal/edge", "internal/cluster", "internal/runnable", "internal/template"}},
+	{"cmd/shoal/internal/stack",
+		[]string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
 	{"cmd/shoal/internal/logsearch", []string{"cmd/shoal/internal/daemon", "internal/logquery", "internal/timespec"}},
 	{"cmd/shoal/internal/dns", []string{"cmd/shoal/internal/daemon", "internal/cluster"}},
 	{"cmd/shoal/internal/edge", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/edge"}},
@@ -175,7 +189,8 @@ var layers = []struct {
 	{"cmd/shoal-edge", []string{"internal/edge/process", "internal/edge/proxy"}},
 	{"cmd/shoal-aws", []string{"internal/cloud", "internal/cloud/*"}},
 	{"cmd/shoal-wireguard", nil},
-	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/shimdata"}},
+	{"cmd/containerd-shim-shoal-v1",
+		[]string{"internal/engine/containerd/children", "internal/engine/containerd/shimdata"}},
 	{"dist/pack", []string{"internal/release"}},
 	// Black-box tests and benchmarks import no internals.
 	{"lab/awstest", []string{"lab"}},
@@ -229,12 +244,15 @@ var foreign = []struct {
 // touch neither files nor the network.
 var pure = []string{"internal/homes", "internal/alertrules", "internal/console/view",
 	"internal/logquery", "internal/edge", "internal/edge/labels", "internal/edge/routes",
-	"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template", "internal/cron", "internal/timespec", "internal/usage"}
+	"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template",
+	"internal/cron", "internal/timespec", "internal/usage"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}
-	impureCalls   = []string{"time.Now", "time.Since", "time.Until", "time.After", "time.AfterFunc", "time.NewTimer", "time.NewTicker", "time.Tick", "time.Sleep", "cluster.NewID",
-		"net.Dial", "net.DialTimeout", "net.Listen", "net.ListenPacket", "net.LookupHost", "net.LookupIP", "net.Interfaces", "net.InterfaceAddrs"}
+	impureCalls   = []string{"time.Now", "time.Since", "time.Until", "time.After", "time.AfterFunc",
+		"time.NewTimer", "time.NewTicker", "time.Tick", "time.Sleep", "cluster.NewID",
+		"net.Dial", "net.DialTimeout", "net.Listen", "net.ListenPacket", "net.LookupHost",
+		"net.LookupIP", "net.Interfaces", "net.InterfaceAddrs"}
 )
 
 // meaningless lists package names that describe no job.
@@ -306,7 +324,8 @@ func parseSources(t *testing.T) []source {
 			t.Fatal(err)
 		}
 
-		all = append(all, source{name, filepath.ToSlash(filepath.Dir(name)), strings.HasSuffix(name, "_test.go"), f, set})
+		all = append(all,
+			source{name, filepath.ToSlash(filepath.Dir(name)), strings.HasSuffix(name, "_test.go"), f, set})
 	}
 
 	if len(all) < 20 {
@@ -336,7 +355,8 @@ func (s source) imports(t *testing.T) []string {
 func (s source) hasTests() bool {
 	return slices.ContainsFunc(s.file.Decls, func(d ast.Decl) bool {
 		fn, ok := d.(*ast.FuncDecl)
-		return ok && fn.Recv == nil && (strings.HasPrefix(fn.Name.Name, "Test") || strings.HasPrefix(fn.Name.Name, "Fuzz"))
+		return ok && fn.Recv == nil &&
+			(strings.HasPrefix(fn.Name.Name, "Test") || strings.HasPrefix(fn.Name.Name, "Fuzz"))
 	})
 }
 
@@ -376,7 +396,8 @@ func TestImportsPointDown(t *testing.T) {
 			case row < 0:
 				t.Errorf("%s: package %s has no row in layers: say what it may import", s.name, s.pkg)
 			case !fitsAny(layers[row].uses, own):
-				t.Errorf("%s imports %s; %s may import %s", s.name, own, s.pkg, strings.Join(append([]string{"nothing of ours but"}, layers[row].uses...), " "))
+				t.Errorf("%s imports %s; %s may import %s",
+					s.name, own, s.pkg, strings.Join(append([]string{"nothing of ours but"}, layers[row].uses...), " "))
 			}
 		}
 	}
@@ -397,7 +418,8 @@ func TestPure(t *testing.T) {
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if sel, ok := n.(*ast.SelectorExpr); ok {
 				if x, ok := sel.X.(*ast.Ident); ok && slices.Contains(impureCalls, x.Name+"."+sel.Sel.Name) {
-					t.Errorf("%s: %s.%s: %s depends on its arguments alone", s.set.Position(n.Pos()), x.Name, sel.Sel.Name, s.pkg)
+					t.Errorf("%s: %s.%s: %s depends on its arguments alone",
+						s.set.Position(n.Pos()), x.Name, sel.Sel.Name, s.pkg)
 				}
 			}
 

@@ -71,7 +71,8 @@ func TestAutolock(t *testing.T) {
 
 	checkLocked := func() {
 		t.Helper()
-		if got := mustDocker(t, s, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"); got != "locked false" {
+		got := mustDocker(t, s, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}")
+		if got != "locked false" {
 			t.Errorf("info: %s", got)
 		}
 
@@ -80,10 +81,13 @@ func TestAutolock(t *testing.T) {
 		}
 
 		for _, args := range [][]string{
-			{"node", "ls"}, {"service", "ls"}, {"service", "create", "hello:1"}, {"swarm", "update", "--autolock=false"}, {"swarm", "unlock-key"},
-			{"stack", "ls"}, {"secret", "ls"}, {"swarm", "join-token", "worker"}, {"node", "update", "--availability", "drain", "self"},
+			{"node", "ls"}, {"service", "ls"}, {"service", "create", "hello:1"},
+			{"swarm", "update", "--autolock=false"}, {"swarm", "unlock-key"},
+			{"stack", "ls"}, {"secret", "ls"}, {"swarm", "join-token", "worker"},
+			{"node", "update", "--availability", "drain", "self"},
 		} {
-			if out, err := runDocker(t, s, append([]string{"-H", "unix://" + s.Socket}, args...)...); err == nil || !strings.Contains(out, lockedMessage) {
+			out, err := runDocker(t, s, append([]string{"-H", "unix://" + s.Socket}, args...)...)
+			if err == nil || !strings.Contains(out, lockedMessage) {
 				t.Errorf("docker %v: %v: %s", args, err, out)
 			}
 		}

@@ -15,7 +15,8 @@ import (
 func TestBuildx(t *testing.T) {
 	t.Parallel()
 	l := openLab(t)
-	docker, plugin, compose := requireClient(t, l, "docker"), requireClient(t, l, "docker-buildx"), requireClient(t, l, "compose")
+	docker, plugin, compose := requireClient(t, l, "docker"), requireClient(t, l,
+		"docker-buildx"), requireClient(t, l, "compose")
 	s := startSolo(t, l, nil)
 	home := t.TempDir()
 	plugins := filepath.Join(home, ".docker", "cli-plugins")
@@ -70,12 +71,14 @@ CMD cat /files/key /files/nets
 		t.Errorf("the image prints %q", got)
 	}
 
-	if got := run(docker, "build", "-t", "made:2", "--secret", "id=key,src="+filepath.Join(dir, "key"), dir); strings.Count(got, "CACHED") < 4 {
+	got := run(docker, "build", "-t", "made:2", "--secret", "id=key,src="+filepath.Join(dir, "key"), dir)
+	if strings.Count(got, "CACHED") < 4 {
 		t.Errorf("the second build did not use the cache:\n%s", got)
 	}
 
 	out := filepath.Join(dir, "out")
-	run(docker, "buildx", "build", "--target", "files", "--secret", "id=key,src="+filepath.Join(dir, "key"), "-o", out, dir)
+	run(docker, "buildx", "build", "--target", "files",
+		"--secret", "id=key,src="+filepath.Join(dir, "key"), "-o", out, dir)
 	if data, err := os.ReadFile(filepath.Join(out, "key")); string(data) != "sesame" {
 		t.Errorf("build output = %q, %v", data, err)
 	}

@@ -114,7 +114,8 @@ func exerciseCompose(t *testing.T, l *lab.Lab, sep, program string) {
 	run("start", "store")
 	run("up", "-d", "--scale", "store=2")
 	wantMatches(run("ps"), "app"+sep+"store"+sep+"2 .*Up")
-	if got := mustDocker(t, s, "ps", "-q", "--filter", "label=com.docker.compose.service=store"); len(strings.Fields(got)) != 2 {
+	got := mustDocker(t, s, "ps", "-q", "--filter", "label=com.docker.compose.service=store")
+	if len(strings.Fields(got)) != 2 {
 		t.Errorf("containers of store: %q", got)
 	}
 
@@ -126,7 +127,8 @@ func exerciseCompose(t *testing.T, l *lab.Lab, sep, program string) {
 	run("rm", "-f", "web")
 	run("down", "-v", "-t", "1")
 	for kind, args := range map[string][]string{
-		"containers": {"ps", "-aq"}, "networks": {"network", "ls", "-q", "--filter", "type=custom"}, "volumes": {"volume", "ls", "-q"},
+		"containers": {"ps", "-aq"}, "networks": {"network", "ls", "-q",
+			"--filter", "type=custom"}, "volumes": {"volume", "ls", "-q"},
 	} {
 		if got := mustDocker(t, s, args...); got != "" {
 			t.Errorf("%s are left: %s", kind, got)

@@ -134,7 +134,13 @@ func TestTLS(t *testing.T) {
 		t.Fatalf("plain TCP without opting in: %v", err)
 	}
 
-	secure := map[string]any{"hosts": hosts, "tlsverify": true, "tlscacert": file("ca"), "tlscert": file("server"), "tlskey": file("server-key")}
+	secure := map[string]any{
+		"hosts":     hosts,
+		"tlsverify": true,
+		"tlscacert": file("ca"),
+		"tlscert":   file("server"),
+		"tlskey":    file("server-key"),
+	}
 	if err := s.Configure(secure); err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +168,8 @@ func TestTLS(t *testing.T) {
 		"no TLS":              {"-H", "tcp://127.0.0.1:2376", "ps"},
 	} {
 		out, err := runDocker(t, s, args...)
-		if err == nil || !strings.Contains(out, "certificate") && !strings.Contains(out, "HTTP request to an HTTPS server") {
+		if err == nil ||
+			!strings.Contains(out, "certificate") && !strings.Contains(out, "HTTP request to an HTTPS server") {
 			t.Errorf("%s: %v, %s", name, err, out)
 		}
 	}
@@ -183,7 +190,8 @@ func TestTLS(t *testing.T) {
 	}
 
 	if log, err := os.ReadFile(s.Log); err != nil ||
-		!strings.Contains(string(log), "level=WARN msg=\"API is accessible on http://127.0.0.1:2376 without encryption") {
+		!strings.Contains(string(log),
+			"level=WARN msg=\"API is accessible on http://127.0.0.1:2376 without encryption") {
 		t.Errorf("the log does not warn: %v\n%s", err, log)
 	}
 }
@@ -224,7 +232,12 @@ func TestReload(t *testing.T) {
 	mustDocker(t, s, "pull", "-q", "busybox")
 	id := mustDocker(t, s, "run", "-d", "busybox", "sleep", "1000")
 
-	reload(map[string]any{"labels": []string{"zone=b"}, "debug": true, "registry-mirrors": []string{}, "data-root": "/elsewhere"})
+	reload(map[string]any{
+		"labels":           []string{"zone=b"},
+		"debug":            true,
+		"registry-mirrors": []string{},
+		"data-root":        "/elsewhere",
+	})
 	logged("keys=data-root")
 	eventually(t, "the labels are new", func() error {
 		if got := info(); got != "[zone=b] true []" {
@@ -238,7 +251,8 @@ func TestReload(t *testing.T) {
 	}
 
 	const eventFormat = "{{.Type}} {{.Actor.Attributes.name}} {{.Actor.Attributes.labels}}"
-	got := mustDocker(t, s, "events", "--since", "1m", "--until", "-1s", "--filter", "event=reload", "--format", eventFormat)
+	got := mustDocker(t, s, "events", "--since", "1m", "--until", "-1s",
+		"--filter", "event=reload", "--format", eventFormat)
 	if got != `daemon `+s.Name+` ["zone=b"]` {
 		t.Errorf("the event: %s", got)
 	}

@@ -29,7 +29,8 @@ func runShell(t *testing.T, l *lab.Lab, s *lab.Solo, line string) (string, error
 	t.Helper()
 	args := s.Command("sh", "-ec", line)
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
-	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+s.Socket, "HOME="+t.TempDir(), "PATH="+filepath.Join(l.Root, "bin")+":"+os.Getenv("PATH"))
+	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+s.Socket, "HOME="+t.TempDir(),
+		"PATH="+filepath.Join(l.Root, "bin")+":"+os.Getenv("PATH"))
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

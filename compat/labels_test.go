@@ -77,7 +77,8 @@ func compareLabelReading(t *testing.T, all map[string]string, output string) {
 		a, b := s.LoadBalancer, theirs.Services[name].LoadBalancer
 		url := strings.Split(b.Servers[0].URL, ":")
 		same("service "+name,
-			[]any{cmp.Or(a.Server.Scheme, "http"), fmt.Sprint(a.Server.Port), a.Sticky, cmp.Or(a.PassHostHeader, new(true))},
+			[]any{cmp.Or(a.Server.Scheme, "http"), fmt.Sprint(a.Server.Port), a.Sticky,
+				cmp.Or(a.PassHostHeader, new(true))},
 			[]any{url[0], url[2], b.Sticky, b.PassHostHeader})
 	}
 }

@@ -37,7 +37,8 @@ func TestMonitoringStack(t *testing.T) {
 	tokenFile := write("token", token+"\n")
 	s := startSolo(t, l, map[string]any{"metrics-addr": ":9323", "metrics-token-file": tokenFile})
 	mustDocker(t, s, "swarm", "init", "--advertise-addr", "eth0")
-	mustDocker(t, s, "service", "create", "--detach", "--name", "web", "--limit-memory", "64m", "busybox", "sleep", "1000")
+	mustDocker(t, s, "service", "create", "--detach", "--name", "web",
+		"--limit-memory", "64m", "busybox", "sleep", "1000")
 	mustDocker(t, s, "stack", "config", "--compose-file", filepath.Join(shipped, "stack.yaml"))
 
 	config, err := os.ReadFile(filepath.Join(shipped, "prometheus.yml"))
@@ -46,7 +47,8 @@ func TestMonitoringStack(t *testing.T) {
 	}
 
 	adapt := strings.NewReplacer("/run/shoal.sock", s.Socket, "/run/secrets/metrics-token", tokenFile, "15s", "2s")
-	startProgram(t, s, filepath.Join(dir, "log"), program, "--config.file="+write("prometheus.yml", adapt.Replace(string(config))),
+	startProgram(t, s, filepath.Join(dir, "log"), program,
+		"--config.file="+write("prometheus.yml", adapt.Replace(string(config))),
 		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+prometheusAddr, "--log.level=warn")
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

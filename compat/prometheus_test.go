@@ -62,7 +62,8 @@ func TestPrometheus(t *testing.T) {
 	}
 
 	startProgram(t, s, filepath.Join(dir, "log"), program,
-		"--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+prometheusAddr, "--log.level=warn")
+		"--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"),
+		"--web.listen-address="+prometheusAddr, "--log.level=warn")
 	found := func(pool string, want int, labels ...string) func() error {
 		return func() error { return checkTargets(t.Context(), s, pool, want, labels) }
 	}
@@ -73,7 +74,8 @@ func TestPrometheus(t *testing.T) {
 	// A service yields one target per virtual IP: on its own network and on ingress.
 	eventually(t, "the service is discovered", found("services", 2, "__meta_dockerswarm_service_name=web"))
 	eventually(t, "the service is discovered on its network", found("back", 1,
-		"__meta_dockerswarm_service_name=web", "__meta_dockerswarm_service_mode=replicated", "__meta_dockerswarm_service_label_tier=front",
+		"__meta_dockerswarm_service_name=web", "__meta_dockerswarm_service_mode=replicated",
+		"__meta_dockerswarm_service_label_tier=front",
 		"__meta_dockerswarm_service_endpoint_port_publish_mode=ingress", "__meta_dockerswarm_network_name=back"))
 	// A task yields one target per network.
 	eventually(t, "the tasks are discovered", found("tasks", 2*2,
@@ -121,7 +123,8 @@ func checkTargets(ctx context.Context, s *lab.Solo, pool string, want int, label
 			},
 		},
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+prometheusAddr+"/api/v1/targets?state=active", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		"http://"+prometheusAddr+"/api/v1/targets?state=active", nil)
 	if err != nil {
 		return err
 	}

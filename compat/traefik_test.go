@@ -18,13 +18,16 @@ func TestTraefik(t *testing.T) {
 	mustDocker(t, s, "swarm", "init", "--advertise-addr", "eth0")
 	mustDocker(t, s, "network", "create", "--driver", "overlay", "public")
 	mustDocker(t, s, "service", "create", "--quiet", "--name", "web", "--network", "public", "--replicas", "2",
-		"--label", "traefik.http.routers.web.rule=Host(`web.test`)", "--label", "traefik.http.services.web.loadbalancer.server.port=80", "hello:1")
-	mustDocker(t, s, "service", "create", "--quiet", "--name", "traefik", "--network", "public", "--constraint", "node.role==manager",
+		"--label", "traefik.http.routers.web.rule=Host(`web.test`)",
+		"--label", "traefik.http.services.web.loadbalancer.server.port=80", "hello:1")
+	mustDocker(t, s, "service", "create", "--quiet", "--name", "traefik",
+		"--network", "public", "--constraint", "node.role==manager",
 		"--mount", "type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock,readonly",
 		"--mount", "type=bind,readonly,target=/traefik,source="+program, "busybox", "/traefik")
 	routed := func(servers int) func() error {
 		return func() error {
-			lines := strings.Split(strings.TrimSpace(mustDocker(t, s, "service", "logs", "--raw", "--tail", "1", "traefik")), "\n")
+			lines := strings.Split(strings.TrimSpace(mustDocker(t, s, "service", "logs",
+				"--raw", "--tail", "1", "traefik")), "\n")
 			last := lines[len(lines)-1]
 			if !strings.Contains(last, "Host(`web.test`)") || strings.Count(last, "://10.") != servers {
 				return fmt.Errorf("not a router with %d servers: %s", servers, last)

@@ -17,7 +17,8 @@ import (
 func TestAnywhere(t *testing.T) {
 	tl := newTestLab(t, 4)
 	tl.createSwarm(4, 3)
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--init", "--name", "web", "--constraint", "node.hostname==node4",
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--init",
+		"--name", "web", "--constraint", "node.hostname==node4",
 		"busybox", "sh", "-c", "echo hello; exec sleep 1000")
 	tl.waitRunning(1, "web", 1, 20*time.Second)
 	steps := []struct {
@@ -87,7 +88,8 @@ func anywhereByName(tl *testLab) {
 
 	tl.wantRefusal(2, []string{"No such container: web.2"}, "exec", "web.2", "true")
 	var failed interface{ ExitCode() int }
-	if _, err := tl.tryShoal(2, "exec", "web.1", "sh", "-c", "exit 7"); err == nil || errors.As(err, &failed) && failed.ExitCode() != 7 {
+	_, err := tl.tryShoal(2, "exec", "web.1", "sh", "-c", "exit 7")
+	if err == nil || errors.As(err, &failed) && failed.ExitCode() != 7 {
 		tl.t.Errorf("the exit code of an exec: %v", err)
 	}
 }
@@ -158,7 +160,8 @@ func anywhereSwarm(tl *testLab) {
 		tl.t.Errorf("the events are not in the order of time:\n%s", events)
 	}
 
-	usage := tl.shoal(2, "top", "--no-stream", "--format", "{{range .Tasks}}{{.Node}} {{.Memory}}{{end}} {{len .Nodes}}")
+	usage := tl.shoal(2, "top", "--no-stream",
+		"--format", "{{range .Tasks}}{{.Node}} {{.Memory}}{{end}} {{len .Nodes}}")
 	if !strings.HasPrefix(usage, "node4 ") || strings.HasPrefix(usage, "node4 0 ") || !strings.HasSuffix(usage, " 4") {
 		tl.t.Errorf("top: %q", usage)
 	}
@@ -266,7 +269,8 @@ func (tl *testLab) shoalToFile(file string, n int, args ...string) <-chan error 
 		tl.t.Fatal(err)
 	}
 
-	cmd := exec.CommandContext(tl.t.Context(), filepath.Join(tl.Root, "bin", "shoal"), append([]string{"-H", "unix://" + tl.Host(n).Socket}, args...)...)
+	cmd := exec.CommandContext(tl.t.Context(), filepath.Join(tl.Root, "bin", "shoal"),
+		append([]string{"-H", "unix://" + tl.Host(n).Socket}, args...)...)
 	cmd.Stdout = f
 	if err := cmd.Start(); err != nil {
 		tl.t.Fatal(err)

@@ -22,7 +22,8 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 
 	run := func(n int, name string, args ...string) {
 		t.Helper()
-		tl.shoal(n, append(append([]string{"run", "-d", "--name", name, "--network", "team"}, args...), "busybox:latest", "sleep", "1000")...)
+		tl.shoal(n, append(append([]string{"run", "-d", "--name", name, "--network", "team"}, args...),
+			"busybox:latest", "sleep", "1000")...)
 	}
 	reaches := func(n int, from, to string) {
 		t.Helper()
@@ -33,7 +34,8 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 	}
 	address := func(n int, name string) string {
 		t.Helper()
-		return strings.TrimSpace(tl.shoal(n, "inspect", name, "--format", "{{.NetworkSettings.Networks.team.IPAddress}}"))
+		return strings.TrimSpace(tl.shoal(n, "inspect", name,
+			"--format", "{{.NetworkSettings.Networks.team.IPAddress}}"))
 	}
 
 	run(1, "one")
@@ -56,7 +58,8 @@ func TestPlainContainersOnOverlayNetworks(t *testing.T) {
 
 	tl.wantRefusal(2, []string{"Could not attach to network closed: rpc error: code = PermissionDenied desc = network closed not manually attachable"},
 		"run", "--rm", "--network", "closed", "busybox:latest", "true")
-	tl.wantRefusal(3, []string{"network nowhere not found"}, "run", "--rm", "--network", "nowhere", "busybox:latest", "true")
+	tl.wantRefusal(3, []string{"network nowhere not found"}, "run", "--rm",
+		"--network", "nowhere", "busybox:latest", "true")
 	tl.wantRefusal(2, []string{"Could not attach to network team: Address already in use"},
 		"run", "--rm", "--network", "team", "--ip", "10.30.0.77", "busybox:latest", "true")
 	tl.wantRefusal(2, []string{"Could not attach to network team: Address already in use"},

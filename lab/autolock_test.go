@@ -44,7 +44,8 @@ func TestAutolock(t *testing.T) {
 		})
 	}
 
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s",
+		"--name", "hello", "--replicas", "3", "hello:1")
 	tasks := tl.waitRunning(1, "hello", 3, 30*time.Second)
 	tl.shoal(2, "swarm", "update", "--autolock=true")
 	old := strings.TrimSpace(tl.shoal(3, "swarm", "unlock-key", "-q"))

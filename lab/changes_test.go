@@ -28,14 +28,16 @@ func (tl *testLab) startChanges(via int) (verify func()) {
 	}
 
 	tl.shoal(via, "secret", "create", "pass", file("pass", "one"))
-	tl.shoal(via, "service", "create", "--quiet", "--detach", "--name", "user", "--replicas", "0", "--secret", "pass", "busybox")
+	tl.shoal(via, "service", "create", "--quiet", "--detach", "--name", "user",
+		"--replicas", "0", "--secret", "pass", "busybox")
 	var stack strings.Builder
 	stack.WriteString("services:\n")
 	for i := range stackSize {
 		fmt.Fprintf(&stack, "  s%d: {image: busybox, deploy: {replicas: 0}}\n", i)
 	}
 
-	deploy := []string{"stack", "deploy", "--detach", "--resolve-image", "never", "-c", file("many.yaml", stack.String()), "many"}
+	deploy := []string{"stack", "deploy", "--detach", "--resolve-image", "never",
+		"-c", file("many.yaml", stack.String()), "many"}
 	rotate := []string{"secret", "rotate", "--quiet", "pass", file("next", "two")}
 	type result struct {
 		out string
@@ -47,7 +49,8 @@ func (tl *testLab) startChanges(via int) (verify func()) {
 		first <- result{out, err}
 	}()
 	services := func() int {
-		return len(strings.Fields(tl.shoal(via, "service", "ls", "-q", "--filter", "label=com.docker.stack.namespace=many")))
+		return len(strings.Fields(tl.shoal(via, "service", "ls", "-q",
+			"--filter", "label=com.docker.stack.namespace=many")))
 	}
 	tl.waitFor(20*time.Second, "the deploy has begun", func(context.Context) error {
 		if services() == 0 {
@@ -77,7 +80,8 @@ func (tl *testLab) startChanges(via int) (verify func()) {
 			tl.t.Errorf("the stack has %d services, want %d", n, stackSize)
 		}
 
-		if got := tl.shoal(via, "secret", "versions", "pass", "--format", "{{.Version}} {{.Services}}"); got != "2 [user]" && got != "2 [user]\n1 []" {
+		got := tl.shoal(via, "secret", "versions", "pass", "--format", "{{.Version}} {{.Services}}")
+		if got != "2 [user]" && got != "2 [user]\n1 []" {
 			tl.t.Errorf("the versions of the secret: %q", got)
 		}
 

@@ -60,7 +60,8 @@ func TestChaos(t *testing.T) {
 	}
 
 	tl.createSwarm(chaosNodes, chaosManagers)
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "10", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s",
+		"--name", "hello", "--replicas", "10", "hello:1")
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -158,7 +159,8 @@ func (c *chaos) runFault(f fault, hold time.Duration) {
 
 		return nil
 	})
-	line := fmt.Sprintf("%s for %s: %d writes meanwhile; healed %s after its end", f.name, hold, during, time.Since(healing).Round(10*time.Millisecond))
+	line := fmt.Sprintf("%s for %s: %d writes meanwhile; healed %s after its end",
+		f.name, hold, during, time.Since(healing).Round(10*time.Millisecond))
 	c.t.Log(line)
 	if os.Getenv("SHOAL_CHAOS") != "" {
 		fmt.Printf("chaos: at %s %s\n", began.Format(time.TimeOnly), line)
@@ -169,7 +171,8 @@ func (c *chaos) runFault(f fault, hold time.Duration) {
 func (c *chaos) audit() {
 	var configs, services []object
 	read := func(ctx context.Context, a *apiClient) (cs, ss []object, err error) {
-		err = errors.Join(a.do(ctx, http.MethodGet, "/configs", nil, &cs), a.do(ctx, http.MethodGet, "/services", nil, &ss))
+		err = errors.Join(a.do(ctx, http.MethodGet, "/configs", nil, &cs),
+			a.do(ctx, http.MethodGet, "/services", nil, &ss))
 		order := func(a, b object) int { return cmp.Compare(a.ID, b.ID) }
 		slices.SortFunc(cs, order)
 		slices.SortFunc(ss, order)
@@ -196,7 +199,8 @@ func (c *chaos) audit() {
 		return nil
 	})
 	if violations := c.load.audit(configs, services); len(violations) > 0 {
-		c.t.Errorf("%d problems, starting with:\n%s", len(violations), strings.Join(violations[:min(len(violations), 20)], "\n"))
+		c.t.Errorf("%d problems, starting with:\n%s",
+			len(violations), strings.Join(violations[:min(len(violations), 20)], "\n"))
 	}
 }
 
@@ -233,9 +237,14 @@ func injectOnHosts(hosts []int, do, undo func(int) error) (func(context.Context)
 }
 
 // onManagers returns an inject function that hits the given number of managers, always including the leader.
-func onManagers(managers int, do, undo func(context.Context, *chaos, int) error) func(context.Context, *chaos) (func(context.Context) error, error) {
+func onManagers(
+	managers int,
+	do, undo func(context.Context, *chaos, int) error,
+) func(context.Context, *chaos) (func(context.Context) error, error) {
 	return func(ctx context.Context, c *chaos) (func(context.Context) error, error) {
-		return injectOnHosts(c.pickManagers(managers), func(n int) error { return do(ctx, c, n) }, func(n int) error { return undo(ctx, c, n) })
+		return injectOnHosts(c.pickManagers(managers), func(n int) error {
+			return do(ctx, c, n)
+		}, func(n int) error { return undo(ctx, c, n) })
 	}
 }
 
@@ -249,7 +258,9 @@ func faults() []fault {
 	onWorker := func(do, undo func(context.Context, *chaos, int) error) func(context.Context, *chaos) (func(context.Context) error, error) {
 		return func(ctx context.Context, c *chaos) (func(context.Context) error, error) {
 			n := chaosManagers + 1 + c.rand.IntN(chaosNodes-chaosManagers)
-			return injectOnHosts([]int{n}, func(n int) error { return do(ctx, c, n) }, func(n int) error { return undo(ctx, c, n) })
+			return injectOnHosts([]int{n}, func(n int) error {
+				return do(ctx, c, n)
+			}, func(n int) error { return undo(ctx, c, n) })
 		}
 	}
 	return []fault{
@@ -259,7 +270,9 @@ func faults() []fault {
 		{"the leader's daemon told to end", onManagers(1, func(ctx context.Context, c *chaos, n int) error {
 			return c.StopDaemon(ctx, n)
 		}, start), time.Second},
-		{"the leader's disk full", onManagers(1, func(_ context.Context, c *chaos, n int) error { return c.FillDisk(n) },
+		{"the leader's disk full", onManagers(1, func(_ context.Context, c *chaos, n int) error {
+			return c.FillDisk(n)
+		},
 			func(_ context.Context, c *chaos, n int) error { return c.FreeDisk(n) }), 3 * time.Second},
 		{"the links of two managers bad", onManagers(2, func(ctx context.Context, c *chaos, n int) error {
 			return c.ImpairLink(ctx, n, lab.Impairment{Loss: 10, Rate: "4mbit"})
@@ -268,7 +281,9 @@ func faults() []fault {
 		{"two managers frozen", onManagers(2, freeze, thaw), 2 * time.Second},
 		{"a worker's link cut", onWorker(cut, heal), time.Second},
 		{"a worker's daemon killed", onWorker(kill, start), time.Second},
-		{"the leader without power", onManagers(1, func(ctx context.Context, c *chaos, n int) error { return c.Kill(ctx, n) }, start), 2 * time.Second},
+		{"the leader without power", onManagers(1, func(ctx context.Context, c *chaos, n int) error {
+			return c.Kill(ctx, n)
+		}, start), 2 * time.Second},
 		{"all managers killed", onManagers(chaosManagers, kill, start), 0},
 	}
 }

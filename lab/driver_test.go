@@ -83,7 +83,8 @@ func TestSecretsOfADriver(t *testing.T) {
 		t.Errorf("secret ls: %q", got)
 	}
 
-	tl.shoal(1, "service", "create", "--quiet", "--detach", "--name", "web", "--replicas", "2", "--replicas-max-per-node", "1",
+	tl.shoal(1, "service", "create", "--quiet", "--detach", "--name", "web",
+		"--replicas", "2", "--replicas-max-per-node", "1",
 		"--restart-delay", "1s", "--secret", "pass",
 		"busybox:latest", "sh", "-c", "cat /run/secrets/pass; echo; exec sleep 1000")
 	waitForTaskError := func(text string) {

@@ -43,7 +43,8 @@ func engineInfo(tl *testLab) {
 		tl.t.Errorf("_ping: %d %q", status, body)
 	}
 
-	if got := tl.shoal(1, "version", "--format", "{{.Server.APIVersion}} {{.Server.Os}}"); !strings.HasSuffix(got, " linux") {
+	got := tl.shoal(1, "version", "--format", "{{.Server.APIVersion}} {{.Server.Os}}")
+	if !strings.HasSuffix(got, " linux") {
 		tl.t.Errorf("version: %q", got)
 	}
 
@@ -77,7 +78,8 @@ func engineImages(tl *testLab) {
 		statuses = append(statuses, m.Status)
 	}
 
-	if len(statuses) == 0 || statuses[0] != "Pulling from library/hello" || !slices.Contains(statuses, "Pull complete") ||
+	if len(statuses) == 0 || statuses[0] != "Pulling from library/hello" ||
+		!slices.Contains(statuses, "Pull complete") ||
 		statuses[len(statuses)-1] != "Status: Downloaded newer image for hello:1" {
 		tl.t.Errorf("the progress is not Docker's: %q", statuses)
 	}
@@ -105,13 +107,17 @@ func engineImages(tl *testLab) {
 		digests[i.Name] = d.String()
 	}
 
-	if got, want := tl.shoal(1, "image", "inspect", "hello:1", "--format", "{{index .RepoDigests 0}}"), "hello@"+digests["hello:1"]; got != want {
+	got, want := tl.shoal(1, "image", "inspect", "hello:1",
+		"--format", "{{index .RepoDigests 0}}"), "hello@"+digests["hello:1"]
+	if got != want {
 		tl.t.Errorf("the digest is %q, want %q", got, want)
 	}
 
 	tl.wantRefusal(1, []string{"Error response from daemon:", "nosuch"}, "pull", "nosuch:1")
-	tl.wantRefusal(1, []string{"Error response from daemon:", "No such image: nosuch:1"}, "image", "inspect", "nosuch:1")
-	if out := tl.shoal(1, "rmi", "198.18.0.251:5000/hello:2"); !strings.Contains(out, "Untagged: 198.18.0.251:5000/hello:2") ||
+	tl.wantRefusal(1, []string{"Error response from daemon:", "No such image: nosuch:1"},
+		"image", "inspect", "nosuch:1")
+	out := tl.shoal(1, "rmi", "198.18.0.251:5000/hello:2")
+	if !strings.Contains(out, "Untagged: 198.18.0.251:5000/hello:2") ||
 		!strings.Contains(out, "Deleted: sha256:") {
 		tl.t.Errorf("rmi printed\n%s", out)
 	}
@@ -147,12 +153,14 @@ func engineLoad(tl *testLab) {
 
 func engineContainers(tl *testLab) {
 	tl.wantRefusal(1, []string{"No such container: nothing"}, "inspect", "--type", "container", "nothing")
-	id := tl.shoal(1, "create", "--name", "one", "--label", "a=b", "busybox", "sh", "-c", "trap 'exit 3' TERM; while :; do sleep 0.1; done")
+	id := tl.shoal(1, "create", "--name", "one", "--label", "a=b", "busybox", "sh",
+		"-c", "trap 'exit 3' TERM; while :; do sleep 0.1; done")
 	if len(id) != 64 {
 		tl.t.Fatalf("create printed %q", id)
 	}
 
-	tl.wantRefusal(1, []string{"Error response from daemon: Conflict.", `The container name "/one" is already in use`}, "create", "--name", "one", "busybox")
+	tl.wantRefusal(1, []string{"Error response from daemon: Conflict.", `The container name "/one" is already in use`},
+		"create", "--name", "one", "busybox")
 	tl.wantRefusal(1, []string{"is not running"}, "kill", "one")
 	tl.shoal(1, "start", "one")
 	for filter, want := range map[string]string{"status=running": "one", "label=a=b": "one", "name=on": "one", "status=exited": "", "label=a=c": ""} {
@@ -199,7 +207,8 @@ func engineLogs(tl *testLab) {
 
 		return nil
 	})
-	if got := tl.shoal(1, "logs", "--tail", "2", "talk"); got != "line 4" && got != "line 3\nline 4" { // one of the two may be the stderr line
+	got := tl.shoal(1, "logs", "--tail", "2", "talk")
+	if got != "line 4" && got != "line 3\nline 4" { // one of the two may be the stderr line
 		tl.t.Errorf("the last two lines are %q", got)
 	}
 
@@ -239,7 +248,8 @@ func engineLogs(tl *testLab) {
 
 // engineDaemonDeath kills the daemon. One container exits while it is down and another keeps running.
 func engineDaemonDeath(tl *testLab) {
-	tl.shoal(1, "run", "-d", "--name", "ends", "busybox", "sh", "-c", "echo before; while [ ! -e /tmp/end ]; do sleep 0.05; done; echo after; exit 7")
+	tl.shoal(1, "run", "-d", "--name", "ends", "busybox", "sh",
+		"-c", "echo before; while [ ! -e /tmp/end ]; do sleep 0.05; done; echo after; exit 7")
 	tl.shoal(1, "run", "-d", "--name", "goes-on", "busybox", "sh", "-c", "while :; do echo tick; sleep 0.1; done")
 	pid := tl.shoal(1, "inspect", "ends", "--format", "{{.State.Pid}}")
 	if err := syscall.Kill(daemonPID(tl.t, tl.Lab, 1), syscall.SIGKILL); err != nil {

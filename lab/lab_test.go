@@ -171,7 +171,8 @@ func TestLab(t *testing.T) {
 		}
 
 		for _, h := range []lab.Host{one, two} {
-			out, err := l.Command(ctx, h.N, "sh", "-c", "hostname; ip -4 -o addr show eth0; ip route; cat /proc/sys/net/ipv4/ip_forward").CombinedOutput()
+			out, err := l.Command(ctx, h.N, "sh",
+				"-c", "hostname; ip -4 -o addr show eth0; ip route; cat /proc/sys/net/ipv4/ip_forward").CombinedOutput()
 			if err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
@@ -222,7 +223,8 @@ func TestLab(t *testing.T) {
 			}
 
 			resp.Body.Close()
-			if got := resp.Header.Get("Docker-Content-Digest"); resp.StatusCode != http.StatusOK || got != want.String() {
+			got := resp.Header.Get("Docker-Content-Digest")
+			if resp.StatusCode != http.StatusOK || got != want.String() {
 				t.Errorf("%s: %s, digest %q, want %s", repo, resp.Status, got, want)
 			}
 		}

@@ -217,7 +217,8 @@ func (l *writeLoad) createConfig(ctx context.Context, a, other *apiClient, name 
 	var refused *refusal
 	if errors.As(err, &refused) || err == nil && read.Spec.Name != name {
 		l.record(func() {
-			l.violations = append(l.violations, fmt.Sprintf("%s was acknowledged by %s, and %s reads %q, %v", name, a.name, other.name, read.Spec.Name, err))
+			l.violations = append(l.violations, fmt.Sprintf("%s was acknowledged by %s, and %s reads %q, %v",
+				name, a.name, other.name, read.Spec.Name, err))
 		}, false)
 	}
 }
@@ -237,8 +238,9 @@ func (l *writeLoad) increment(ctx context.Context, a *apiClient, name string) {
 
 	if c.exclusive && n < c.floor {
 		l.record(func() {
-			l.violations = append(l.violations, fmt.Sprintf("%s: %s counts %d at version %d through %s, after %d was acknowledged",
-				time.Now().Format(time.TimeOnly+".000"), name, n, s.Version.Index, a.name, c.floor))
+			l.violations = append(l.violations,
+				fmt.Sprintf("%s: %s counts %d at version %d through %s, after %d was acknowledged",
+					time.Now().Format(time.TimeOnly+".000"), name, n, s.Version.Index, a.name, c.floor))
 		}, false)
 	}
 
@@ -321,7 +323,8 @@ func (l *writeLoad) audit(configs, services []object) []string {
 
 		var n int
 		if _, err := fmt.Sscan(s.Spec.Labels["n"], &n); err != nil || n < c.acked || n > c.acked+c.unknown {
-			report("service %s counts %d after %d acknowledged updates and %d of which it is not known", s.Spec.Name, n, c.acked, c.unknown)
+			report("service %s counts %d after %d acknowledged updates and %d of which it is not known",
+				s.Spec.Name, n, c.acked, c.unknown)
 		}
 	}
 
@@ -353,14 +356,18 @@ func TestAuditFindsWhatIsLostAndWhatIsDoubled(t *testing.T) {
 		n       string
 		want    string
 	}{
-		"all is there":           {[]object{config("1", "a"), config("2", "b")}, "5", ""},
-		"the unknown one, too":   {[]object{config("1", "a"), config("2", "b"), config("3", "u")}, "7", ""},
-		"one is lost":            {[]object{config("1", "a")}, "5", "b was acknowledged and is lost"},
-		"one is doubled":         {[]object{config("1", "a"), config("2", "b"), config("4", "u"), config("5", "u")}, "5", "u is there 2 times"},
-		"another has its name":   {[]object{config("9", "a"), config("2", "b")}, "5", "a was acknowledged as 1 and is 9"},
-		"nobody made it":         {[]object{config("1", "a"), config("2", "b"), config("7", "x")}, "5", "nobody made x"},
-		"an update is lost":      {[]object{config("1", "a"), config("2", "b")}, "4", "counts 4 after 5 acknowledged"},
-		"an update came twice":   {[]object{config("1", "a"), config("2", "b")}, "8", "counts 8 after 5 acknowledged updates and 2"},
+		"all is there":         {[]object{config("1", "a"), config("2", "b")}, "5", ""},
+		"the unknown one, too": {[]object{config("1", "a"), config("2", "b"), config("3", "u")}, "7", ""},
+		"one is lost":          {[]object{config("1", "a")}, "5", "b was acknowledged and is lost"},
+		"one is doubled": {[]object{config("1", "a"), config("2", "b"), config("4", "u"), config("5", "u")},
+			"5", "u is there 2 times"},
+		"another has its name": {[]object{config("9", "a"), config("2", "b")},
+			"5", "a was acknowledged as 1 and is 9"},
+		"nobody made it": {[]object{config("1", "a"), config("2", "b"), config("7", "x")},
+			"5", "nobody made x"},
+		"an update is lost": {[]object{config("1", "a"), config("2", "b")}, "4", "counts 4 after 5 acknowledged"},
+		"an update came twice": {[]object{config("1", "a"), config("2", "b")}, "8",
+			"counts 8 after 5 acknowledged updates and 2"},
 		"a counter that is gone": {[]object{config("1", "a"), config("2", "b")}, "", "counts 0 after 5"},
 	}
 	for name, c := range cases {

@@ -18,7 +18,8 @@ import (
 // runScript creates a service whose one task runs a shell script on node2, and then sleeps.
 func (tl *testLab) runScript(name, script string, options ...string) {
 	tl.shoal(1, slices.Concat(
-		[]string{"service", "create", "--detach", "--name", name, "--constraint", "node.hostname==node2", "--stop-signal", "KILL"},
+		[]string{"service", "create", "--detach", "--name", name,
+			"--constraint", "node.hostname==node2", "--stop-signal", "KILL"},
 		options, []string{"busybox:latest", "sh", "-c", script + "; exec sleep 1000"})...)
 }
 
@@ -128,11 +129,13 @@ func TestLogFlood(t *testing.T) {
 	const rounds = 300
 	began := time.Now()
 	tl.runScript("flood", fmt.Sprintf(`od -v -x -w48 /dev/urandom | head -50000 >/lines; `+
-		`for i in $(seq %d); do sleep 0.1 & cat /lines; wait; done; echo finished; rm /lines`, rounds), "--log-opt", "max-size=20m")
+		`for i in $(seq %d); do sleep 0.1 & cat /lines; wait; done; echo finished; rm /lines`, rounds),
+		"--log-opt", "max-size=20m")
 	tl.waitFound(5, "--tail", "5", "service:flood")
 	t.Log("beside the flood:", tl.timeStarts("flooded"))
 
-	if _, err := tl.Shoal(t.Context(), 1, "exec", "flood.1", "sh", "-c", "while [ -e /lines ]; do sleep 0.2; done"); err != nil {
+	_, err := tl.Shoal(t.Context(), 1, "exec", "flood.1", "sh", "-c", "while [ -e /lines ]; do sleep 0.2; done")
+	if err != nil {
 		t.Fatal(err)
 	}
 

@@ -24,7 +24,8 @@ const slack = 2 * time.Second
 func TestWorkerLoss(t *testing.T) {
 	tl := newTestLab(t, 3)
 	tl.createSwarm(3, 1)
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello",
+		"--replicas", "6", "--publish", "8080:80", "hello:1")
 	tl.waitRunning(1, "hello", 6, 10*time.Second)
 
 	losses := []struct {
@@ -91,13 +92,15 @@ func TestManagerLoss(t *testing.T) {
 	for n := 1; n <= 3; n++ {
 		tl.shoal(n, "service", "create", "-d", "--replicas", "0", "--name", fmt.Sprintf("at%d", n), "hello:1")
 		for m := 1; m <= 3; m++ {
-			if out := tl.shoal(m, "service", "ls", "--format", "{{.Name}}"); !strings.Contains(out, fmt.Sprintf("at%d", n)) {
+			out := tl.shoal(m, "service", "ls", "--format", "{{.Name}}")
+			if !strings.Contains(out, fmt.Sprintf("at%d", n)) {
 				t.Errorf("node%d does not show at once what node%d has written:\n%s", m, n, out)
 			}
 		}
 	}
 
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello",
+		"--replicas", "3", "--publish", "8080:80", "hello:1")
 
 	t.Run("leader", func(t *testing.T) {
 		tl := tl.forSubtest(t)
@@ -160,8 +163,10 @@ func TestManagerLoss(t *testing.T) {
 			return err
 		})
 		// The survivor still serves reads, with a warning that they may be stale.
-		out, err := tl.Command(ctx, 1, "bin/shoal", "-H", "unix://"+tl.Host(1).Socket, "service", "ls", "--format", "{{.Name}}").CombinedOutput()
-		if err != nil || !strings.Contains(string(out), "hello") || strings.Count(string(out), "WARNING: the swarm has no leader") != 1 {
+		out, err := tl.Command(ctx, 1, "bin/shoal", "-H", "unix://"+tl.Host(1).Socket, "service", "ls",
+			"--format", "{{.Name}}").CombinedOutput()
+		if err != nil || !strings.Contains(string(out), "hello") ||
+			strings.Count(string(out), "WARNING: the swarm has no leader") != 1 {
 			t.Errorf("service ls without a majority: %v\n%s", err, out)
 		}
 
@@ -173,7 +178,8 @@ func TestManagerLoss(t *testing.T) {
 
 		tl.waitLeader(1, 30*time.Second)
 		tl.waitRunning(1, "hello", 3, 40*time.Second)
-		out, err = tl.Command(ctx, 1, "bin/shoal", "-H", "unix://"+tl.Host(1).Socket, "service", "ls", "-q").CombinedOutput()
+		out, err = tl.Command(ctx, 1, "bin/shoal", "-H", "unix://"+tl.Host(1).Socket,
+			"service", "ls", "-q").CombinedOutput()
 		if err != nil || strings.Contains(string(out), "WARNING") {
 			t.Errorf("service ls with a majority: %v\n%s", err, out)
 		}
@@ -208,7 +214,8 @@ func TestManagerLoss(t *testing.T) {
 func TestDaemonDeath(t *testing.T) {
 	tl := newTestLab(t, 2)
 	tl.createSwarm(2, 1)
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "--publish", "8080:80", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello",
+		"--replicas", "4", "--publish", "8080:80", "hello:1")
 	before := tl.waitRunning(1, "hello", 4, 10*time.Second)
 	seen := tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 4, 20*time.Second)
 	for _, n := range []int{2, 1} {
@@ -218,7 +225,8 @@ func TestDaemonDeath(t *testing.T) {
 
 		// The same tasks keep serving while the daemon is down.
 		for range 20 {
-			if a, err := tl.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", n)); err != nil || seen[a["hostname"]] == nil {
+			a, err := tl.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", n))
+			if err != nil || seen[a["hostname"]] == nil {
 				t.Fatalf("without its daemon node%d does not answer as before: %v, %v", n, a["hostname"], err)
 			}
 		}

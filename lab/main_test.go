@@ -145,7 +145,9 @@ func startDummyContainer(dir, cgroup string) error {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(dir, "cgroup.procs"), fmt.Append(nil, container.Process.Pid), 0o644); err != nil {
+
+		err := os.WriteFile(filepath.Join(dir, "cgroup.procs"), fmt.Append(nil, container.Process.Pid), 0o644)
+		if err != nil {
 			return err
 		}
 	}

@@ -51,7 +51,8 @@ func TestManyNetworks(t *testing.T) {
 
 	begin := time.Now()
 	logStep := func(what string) {
-		t.Logf("%s: %s; resident memory of the daemons: %s", what, time.Since(begin).Round(10*time.Millisecond), tl.daemonRSS())
+		t.Logf("%s: %s; resident memory of the daemons: %s",
+			what, time.Since(begin).Round(10*time.Millisecond), tl.daemonRSS())
 		begin = time.Now()
 	}
 	create := func(path, spec string) string {
@@ -68,7 +69,8 @@ func TestManyNetworks(t *testing.T) {
 	var ids []string
 	for i := range networks {
 		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 100, byte(i), 0}), 24)
-		id := create("/networks/create", fmt.Sprintf(`{"Name": "net%d", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "%s"}]}}`, i, subnet))
+		id := create("/networks/create",
+			fmt.Sprintf(`{"Name": "net%d", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "%s"}]}}`, i, subnet))
 		subnets[id] = subnet
 		ids = append(ids, id)
 	}
@@ -93,7 +95,8 @@ func TestManyNetworks(t *testing.T) {
 	logStep(fmt.Sprintf("%d requests by name", 2*services))
 	for range 2 {
 		for i := range min(networks, 10) {
-			tl.shoal(1, "service", "update", "--quiet", "--detach", "--force", "--update-parallelism", "0", fmt.Sprintf("s%d", i))
+			tl.shoal(1, "service", "update", "--quiet", "--detach", "--force",
+				"--update-parallelism", "0", fmt.Sprintf("s%d", i))
 		}
 
 		tl.waitForwarding(subnets, services, timeout)
@@ -186,14 +189,15 @@ func (tl *testLab) checkNeighbors(names map[string]string, members [][]string) {
 				next := list[(j+1)%len(list)]
 				ctx, cancel := context.WithTimeout(tl.t.Context(), 10*time.Second)
 				defer cancel()
-				return lab.Wait(ctx, fmt.Sprintf("on network %d, %s is answered by %s", i, service, next), func(ctx context.Context) error {
-					got, err := getByName(ctx, sandboxes[service], next)
-					if err == nil && got != next {
-						return lab.GiveUp(fmt.Errorf("%q answers", got))
-					}
+				return lab.Wait(ctx, fmt.Sprintf("on network %d, %s is answered by %s", i, service, next),
+					func(ctx context.Context) error {
+						got, err := getByName(ctx, sandboxes[service], next)
+						if err == nil && got != next {
+							return lab.GiveUp(fmt.Errorf("%q answers", got))
+						}
 
-					return err // the server may still be starting
-				})
+						return err // the server may still be starting
+					})
 			})
 		}
 	}
@@ -203,7 +207,9 @@ func (tl *testLab) checkNeighbors(names map[string]string, members [][]string) {
 	}
 
 	unrelated := slices.DeleteFunc(slices.Concat(members...), func(s string) bool {
-		return slices.ContainsFunc(members, func(list []string) bool { return slices.Contains(list, s) && slices.Contains(list, "s0") })
+		return slices.ContainsFunc(members, func(list []string) bool {
+			return slices.Contains(list, s) && slices.Contains(list, "s0")
+		})
 	})
 	var unknown *net.DNSError
 	if _, err := getByName(tl.t.Context(), sandboxes["s0"], unrelated[0]); !errors.As(err, &unknown) {

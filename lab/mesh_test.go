@@ -33,7 +33,8 @@ func TestEncryptedMesh(t *testing.T) {
 	}
 	serve := func(what string) {
 		t.Helper()
-		tl.shoal(1, "service", "create", "--quiet", "--name", "hello", "--mode", "global", "--publish", "8080:80", "hello:1")
+		tl.shoal(1, "service", "create", "--quiet", "--name", "hello", "--mode", "global",
+			"--publish", "8080:80", "hello:1")
 		for _, url := range []string{"http://" + tl.Host(1).Addr + ":8080", "http://[" + tl.Host(1).Addr6 + "]:8080"} {
 			for host, a := range tl.waitAllRespond(lab.ClientNamespace, url, 3, 20*time.Second) {
 				if c := a["client"]; !strings.HasSuffix(c, ":250") && c != lab.ClientAddr {
@@ -69,7 +70,8 @@ func TestEncryptedMesh(t *testing.T) {
 	tl.shoal(1, "swarm", "ca", "--rotate", "--quiet") // a new certificate also rotates a node's key
 	a.stop()
 	if len(a.failed) > 0 || a.responses < 20 {
-		t.Errorf("while keys are renewed, %d requests are answered and %d fail: %q", a.responses, len(a.failed), a.failed[:min(10, len(a.failed))])
+		t.Errorf("while keys are renewed, %d requests are answered and %d fail: %q",
+			a.responses, len(a.failed), a.failed[:min(10, len(a.failed))])
 	}
 
 	tl.checkNetworks()

@@ -15,7 +15,8 @@ import (
 // replaceAddr changes the address of eth0 on host n.
 func (tl *testLab) replaceAddr(n int, addr string) {
 	tl.t.Helper()
-	for _, args := range [][]string{{"addr", "del", tl.Host(n).Addr + "/24", "dev", "eth0"}, {"addr", "add", addr + "/24", "dev", "eth0"}} {
+	for _, args := range [][]string{{"addr", "del", tl.Host(n).Addr + "/24", "dev", "eth0"},
+		{"addr", "add", addr + "/24", "dev", "eth0"}} {
 		if out, err := tl.Command(tl.t.Context(), n, append([]string{"ip"}, args...)...).CombinedOutput(); err != nil {
 			tl.t.Fatalf("ip %v: %v: %s", args, err, out)
 		}
@@ -48,7 +49,8 @@ func (tl *testLab) crashDaemon(n int) {
 func TestAManagerMoves(t *testing.T) {
 	tl := newTestLab(t, 4)
 	tl.createSwarm(4, 3)
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "--publish", "8080:80", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello",
+		"--replicas", "4", "--publish", "8080:80", "hello:1")
 	tl.waitRunning(1, "hello", 4, 30*time.Second)
 	containers := func() string {
 		var all []string
@@ -61,15 +63,17 @@ func TestAManagerMoves(t *testing.T) {
 	waitReachableAt := func(n int, addr string) {
 		t.Helper()
 		for at := 1; at <= 3; at++ {
-			tl.waitFor(30*time.Second, fmt.Sprintf("node%d sees node%d at %s", at, n, addr), func(context.Context) error {
-				out, err := tl.tryShoal(at, "node", "inspect", tl.Host(n).Name,
-					"--format", "{{.ManagerStatus.Addr}} {{.ManagerStatus.Reachability}} {{.Status.Addr}} {{.Status.State}}")
-				if want := addr + ":2377 reachable " + addr + " ready"; err == nil && strings.TrimSpace(out) != want {
-					err = fmt.Errorf("it is %s", out)
-				}
+			tl.waitFor(30*time.Second, fmt.Sprintf("node%d sees node%d at %s", at, n, addr),
+				func(context.Context) error {
+					out, err := tl.tryShoal(at, "node", "inspect", tl.Host(n).Name,
+						"--format", "{{.ManagerStatus.Addr}} {{.ManagerStatus.Reachability}} {{.Status.Addr}} {{.Status.State}}")
+					want := addr + ":2377 reachable " + addr + " ready"
+					if err == nil && strings.TrimSpace(out) != want {
+						err = fmt.Errorf("it is %s", out)
+					}
 
-				return err
-			})
+					return err
+				})
 		}
 
 		if got := strings.TrimSpace(tl.shoal(n, "info", "--format", "{{.Swarm.NodeAddr}}")); got != addr {
@@ -81,8 +85,10 @@ func TestAManagerMoves(t *testing.T) {
 		}
 	}
 
-	tl.wantRefusal(2, []string{"is not found at 198.18.0.99:2377, so its address is not changed"}, "swarm", "update", "--advertise-addr", "198.18.0.99")
-	tl.wantRefusal(4, []string{"This node is not a swarm manager"}, "swarm", "update", "--advertise-addr", "198.18.0.99")
+	tl.wantRefusal(2, []string{"is not found at 198.18.0.99:2377, so its address is not changed"},
+		"swarm", "update", "--advertise-addr", "198.18.0.99")
+	tl.wantRefusal(4, []string{"This node is not a swarm manager"}, "swarm", "update",
+		"--advertise-addr", "198.18.0.99")
 
 	// The address changes while the daemon is running.
 	tl.replaceAddr(2, "198.18.0.72")
@@ -108,7 +114,8 @@ func TestAManagerMoves(t *testing.T) {
 	leader := tl.waitLeader(1, 10*time.Second)
 	to := map[int]string{1: "198.18.0.81", 2: "198.18.0.82", 3: "198.18.0.83"}[leader]
 	for _, args := range [][]string{{"addr", "add", to + "/24", "dev", "eth0"}} {
-		if out, err := tl.Command(t.Context(), leader, append([]string{"ip"}, args...)...).CombinedOutput(); err != nil {
+		out, err := tl.Command(t.Context(), leader, append([]string{"ip"}, args...)...).CombinedOutput()
+		if err != nil {
 			t.Fatalf("ip %v: %v: %s", args, err, out)
 		}
 	}

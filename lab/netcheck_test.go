@@ -69,7 +69,8 @@ func TestNetworkCheck(t *testing.T) {
 	tl := newTestLab(t, 2)
 	tl.createSwarm(2, 1)
 	tl.shoal(1, "network", "create", "--driver", "overlay", "shop")
-	tl.shoal(1, "service", "create", "--detach", "--name", "web", "--mode", "global", "--network", "shop", "--publish", "8080:8080", "hello:1")
+	tl.shoal(1, "service", "create", "--detach", "--name", "web", "--mode", "global",
+		"--network", "shop", "--publish", "8080:8080", "hello:1")
 	tl.waitRunning(1, "web", 2, 30*time.Second)
 	out := ""
 	tl.waitFor(20*time.Second, "all agree", func(context.Context) (err error) {
@@ -117,7 +118,8 @@ func TestNetworkCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if joined := strings.Join(strings.Fields(out), " "); !strings.Contains(joined, "node2 does not answer:") && !strings.Contains(joined, "node2 is down") {
+	joined := strings.Join(strings.Fields(out), " ")
+	if !strings.Contains(joined, "node2 does not answer:") && !strings.Contains(joined, "node2 is down") {
 		t.Errorf("check with a frozen daemon: %v %s", err, out)
 	}
 

@@ -22,7 +22,8 @@ func TestNetworks(t *testing.T) {
 	tl.ipv6 = true
 	tl.createSwarm(3, 3)
 	for n := 1; n <= 3; n++ {
-		if at := strings.TrimSpace(tl.shoal(1, "node", "inspect", tl.Host(n).Name, "--format", "{{.Status.Addr}}")); at != tl.Host(n).Addr6 {
+		at := strings.TrimSpace(tl.shoal(1, "node", "inspect", tl.Host(n).Name, "--format", "{{.Status.Addr}}"))
+		if at != tl.Host(n).Addr6 {
 			t.Fatalf("node%d is reached at %s", n, at)
 		}
 	}
@@ -30,13 +31,18 @@ func TestNetworks(t *testing.T) {
 	follower := tl.waitLeader(1, 10*time.Second)%3 + 1
 	tl.shoal(follower, "network", "create", "--driver", "overlay", "shop")
 	tl.shoal(follower, "network", "create", "--driver", "overlay", "--internal", "--opt", "encrypted", "vault")
-	tl.wantRefusal(follower, []string{"network with name shop already exists"}, "network", "create", "--driver", "overlay", "shop")
+	tl.wantRefusal(follower, []string{"network with name shop already exists"},
+		"network", "create", "--driver", "overlay", "shop")
 
-	tl.wantRefusal(1, []string{"docker_gwbridge is a pre-defined network and cannot be removed"}, "network", "rm", "docker_gwbridge")
-	tl.wantRefusal(1, []string{"a docker_gwbridge of one's own is not implemented"}, "network", "create", "docker_gwbridge")
+	tl.wantRefusal(1, []string{"docker_gwbridge is a pre-defined network and cannot be removed"},
+		"network", "rm", "docker_gwbridge")
+	tl.wantRefusal(1, []string{"a docker_gwbridge of one's own is not implemented"},
+		"network", "create", "docker_gwbridge")
 
-	tl.shoal(1, "service", "create", "--detach", "--update-monitor", "1s", "--name", "web", "--replicas", "4", "--network", "name=shop,alias=www", "hello:1")
-	tl.shoal(1, "service", "create", "--detach", "--init", "--name", "probe", "--mode", "global", "--network", "shop", "busybox:latest", "sleep", "1000")
+	tl.shoal(1, "service", "create", "--detach", "--update-monitor", "1s", "--name", "web",
+		"--replicas", "4", "--network", "name=shop,alias=www", "hello:1")
+	tl.shoal(1, "service", "create", "--detach", "--init", "--name", "probe", "--mode", "global",
+		"--network", "shop", "busybox:latest", "sleep", "1000")
 	tl.shoal(1, "service", "create", "--detach", "--init", "--name", "safe", "--mode", "global", "--network", "vault",
 		"busybox:latest", "httpd", "-f", "-p", "80")
 	tl.waitRunning(1, "web", 4, 30*time.Second)
@@ -69,7 +75,8 @@ func TestNetworks(t *testing.T) {
 	}
 	reaches := func(n int, name string, want int) {
 		t.Helper()
-		tl.waitFor(20*time.Second, fmt.Sprintf("from node%d, %d tasks answer at %s", n, want, name), func(context.Context) error {
+		tl.waitFor(20*time.Second, fmt.Sprintf("from node%d, %d tasks answer at %s",
+			n, want, name), func(context.Context) error {
 			got, err := countBackends(n, name)
 			if err == nil && got != want {
 				err = fmt.Errorf("%d do", got)
@@ -85,9 +92,11 @@ func TestNetworks(t *testing.T) {
 		}
 	}
 
-	vip := strings.TrimSpace(tl.shoal(1, "service", "inspect", "web", "--format", "{{range .Endpoint.VirtualIPs}}{{.Addr.Addr}}{{end}}"))
+	vip := strings.TrimSpace(tl.shoal(1, "service", "inspect", "web",
+		"--format", "{{range .Endpoint.VirtualIPs}}{{.Addr.Addr}}{{end}}"))
 	for n := 1; n <= 3; n++ {
-		if out, err := execIn(n, "safe", "nslookup web 127.0.0.11; wget -q -O - http://"+vip+"/"); err == nil || strings.Contains(out, "hostname") {
+		out, err := execIn(n, "safe", "nslookup web 127.0.0.11; wget -q -O - http://"+vip+"/")
+		if err == nil || strings.Contains(out, "hostname") {
 			t.Errorf("a task of another network reaches the service: %s %v", out, err)
 		}
 	}
@@ -96,7 +105,8 @@ func TestNetworks(t *testing.T) {
 	wire := tl.startTap(1, "said-in-the-open", "said-in-secret")
 	send := func(service, name, text string) {
 		t.Helper()
-		script := "for i in $(seq 20); do wget -q -O - http://" + name + "/" + text + " 2>&1 | grep -q -e hostname -e 404 || exit 1; done"
+		script := "for i in $(seq 20); do wget -q -O - http://" + name + "/" + text +
+			" 2>&1 | grep -q -e hostname -e 404 || exit 1; done"
 		if out, err := execIn(1, service, script); err != nil {
 			t.Errorf("%s does not reach all of %s: %v %s", service, name, err, out)
 		}

@@ -38,7 +38,8 @@ func TestPackage(t *testing.T) {
 
 	packages := t.TempDir()
 	for _, version := range []string{"1.0.0-rc.1", "1.0.0"} {
-		pack := tl.Command(ctx, 0, "bin/pack", "-fast", "-formats", "deb", "-version", version, "-out", packages, "linux/"+runtime.GOARCH)
+		pack := tl.Command(ctx, 0, "bin/pack", "-fast", "-formats", "deb", "-version", version,
+			"-out", packages, "linux/"+runtime.GOARCH)
 		if out, err := pack.CombinedOutput(); err != nil {
 			t.Fatalf("%v (run make build bin/nfpm)\n%s", err, out)
 		}

@@ -187,7 +187,8 @@ func newPageDir(t *testing.T, root string) string {
 // runPage runs the commands of a page on a lab. All hosts share one temporary working directory.
 func runPage(t *testing.T, l *lab.Lab, all []command) error {
 	dir := newPageDir(t, l.Root)
-	path := laptopDir(l) + ":" + filepath.Join(l.Root, "bin") + ":" + filepath.Join(l.Root, "bin", "clients") + ":" + os.Getenv("PATH")
+	path := laptopDir(l) + ":" + filepath.Join(l.Root, "bin") + ":" + filepath.Join(l.Root, "bin", "clients") + ":" +
+		os.Getenv("PATH")
 	env := append(os.Environ(), "PATH="+path, "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"))
 
 	runOnce := func(ctx context.Context, c command) (string, error) {
@@ -259,7 +260,8 @@ func enterMachine(l *lab.Lab, host int, dir string, args ...string) []string {
 	}
 
 	path := os.Getenv("PATH")
-	enter := []string{"nsenter", fmt.Sprintf("--target=%d", pid), "--mount", "--wd=" + dir, "env", "PATH=" + path, "DOCKER_HOST=unix:///run/shoal.sock"}
+	enter := []string{"nsenter", fmt.Sprintf("--target=%d", pid), "--mount", "--wd=" + dir,
+		"env", "PATH=" + path, "DOCKER_HOST=unix:///run/shoal.sock"}
 	return append(enter, args...)
 }
 

@@ -15,7 +15,8 @@ import (
 func TestRebalance(t *testing.T) {
 	tl := newTestLab(t, 3)
 	tl.createSwarm(2, 1)
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello",
+		"--replicas", "6", "--publish", "8080:80", "hello:1")
 	tl.waitSpread("hello", "3 node1 3 node2")
 	tl.shoal(3, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "worker"), tl.Host(1).Addr+":2377")
 	tl.waitSpread("hello", "3 node1 3 node2")
@@ -28,7 +29,8 @@ func TestRebalance(t *testing.T) {
 		return err
 	})
 	tl.underTraffic("rebalance", func() {
-		if out := tl.shoal(1, "service", "rebalance", "hello"); !strings.HasSuffix(strings.TrimSpace(out), "hello balanced") {
+		out := tl.shoal(1, "service", "rebalance", "hello")
+		if !strings.HasSuffix(strings.TrimSpace(out), "hello balanced") {
 			t.Error(out)
 		}
 	})
@@ -64,7 +66,8 @@ func TestRebalance(t *testing.T) {
 func (tl *testLab) waitSpread(service, want string) {
 	tl.t.Helper()
 	tl.waitFor(30*time.Second, service+" is spread "+want, func(context.Context) error {
-		out, err := tl.tryShoal(1, "service", "ps", service, "--filter", "desired-state=running", "--format", "{{.Node}} {{.CurrentState}}")
+		out, err := tl.tryShoal(1, "service", "ps", service, "--filter", "desired-state=running",
+			"--format", "{{.Node}} {{.CurrentState}}")
 		if err != nil {
 			return err
 		}

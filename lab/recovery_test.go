@@ -24,7 +24,8 @@ func TestForceNewCluster(t *testing.T) {
 		"--publish", "8080:80", "--network", "inner", "hello:1")
 	tl.waitRunning(1, "hello", 8, 30*time.Second)
 	objects := func(at int) string {
-		return tl.shoal(at, "service", "ls", "--format", "{{.ID}} {{.Name}} {{.Mode}}") + tl.shoal(at, "config", "ls", "-q") +
+		return tl.shoal(at, "service", "ls", "--format", "{{.ID}} {{.Name}} {{.Mode}}") +
+			tl.shoal(at, "config", "ls", "-q") +
 			tl.shoal(at, "network", "ls", "-q", "--no-trunc", "--filter", "scope=swarm") +
 			tl.shoal(at, "swarm", "join-token", "-q", "worker") + tl.shoal(at, "swarm", "join-token", "-q", "manager")
 	}
@@ -34,7 +35,8 @@ func TestForceNewCluster(t *testing.T) {
 	had := objects(1)
 	onManager, onWorker, onLost := containers(1), containers(4), containers(3)
 
-	tl.wantRefusal(1, []string{"--force-new-cluster is for one that has lost it"}, "swarm", "init", "--force-new-cluster")
+	tl.wantRefusal(1, []string{"--force-new-cluster is for one that has lost it"},
+		"swarm", "init", "--force-new-cluster")
 	tl.wantRefusal(4, []string{"This node is not a swarm manager"}, "swarm", "init", "--force-new-cluster")
 	for _, n := range []int{2, 3} {
 		if err := tl.Kill(ctx, n); err != nil {
@@ -92,7 +94,8 @@ func TestForceNewCluster(t *testing.T) {
 	tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", 8, 30*time.Second)
 
 	// A new manager joins and receives the survivor's state.
-	tl.shoal(5, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "manager"), tl.Host(1).Addr+":2377")
+	tl.shoal(5, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "manager"),
+		tl.Host(1).Addr+":2377")
 	tl.waitFor(20*time.Second, "there are two managers", func(context.Context) error {
 		out, err := tl.tryShoal(5, "node", "ls", "--format", "{{.Hostname}}={{.ManagerStatus}}")
 		if err == nil && (!strings.Contains(out, "node1=Leader") || !strings.Contains(out, "node5=Reachable")) {

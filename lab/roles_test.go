@@ -12,7 +12,8 @@ import (
 func TestRoles(t *testing.T) {
 	tl := newTestLab(t, 3)
 	tl.createSwarm(3, 1)
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello",
+		"--replicas", "6", "--publish", "8080:80", "hello:1")
 	tl.waitRunning(1, "hello", 6, 10*time.Second)
 	containers := func() string {
 		var all []string
@@ -149,7 +150,8 @@ func TestRoles(t *testing.T) {
 
 			return err
 		})
-		tl.wantRefusal(last, []string{"attempting to demote the last manager of the swarm"}, "node", "demote", name(last))
+		tl.wantRefusal(last, []string{"attempting to demote the last manager of the swarm"},
+			"node", "demote", name(last))
 		tl.wantRefusal(last, []string{"is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal"},
 			"node", "rm", "--force", name(last))
 		tl.shoal(last, "node", "promote", name(first), name(second))
@@ -171,7 +173,8 @@ func TestRoles(t *testing.T) {
 
 		return err
 	})
-	tl.wantRefusal(leader, []string{"can't remove manager", "of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"},
+	tl.wantRefusal(leader, []string{"can't remove manager",
+		"of the 2 managers that would be left 1 can be reached, and a majority of 2 is needed"},
 		"node", "demote", name(others[1]))
 	tl.shoal(leader, "node", "demote", name(others[0])) // the unreachable one may be demoted
 }

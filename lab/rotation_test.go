@@ -23,7 +23,8 @@ import (
 func TestRotation(t *testing.T) {
 	tl := newTestLab(t, 5)
 	tl.createSwarm(4, 3)
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "4", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s",
+		"--name", "hello", "--replicas", "4", "hello:1")
 	tl.waitRunning(1, "hello", 4, 10*time.Second)
 	containers := func(nodes ...int) string {
 		var all []string
@@ -55,7 +56,8 @@ func TestRotation(t *testing.T) {
 		t.Errorf("node ls says %q", got)
 	}
 
-	tl.wantRefusal(5, []string{"remote CA does not match fingerprint"}, "swarm", "join", "--token", oldToken, tl.Host(1).Addr+":2377")
+	tl.wantRefusal(5, []string{"remote CA does not match fingerprint"}, "swarm", "join",
+		"--token", oldToken, tl.Host(1).Addr+":2377")
 	tl.shoal(5, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "worker"), tl.Host(2).Addr+":2377")
 
 	// A worker is down, and the leader dies.
@@ -140,7 +142,8 @@ func TestRotation(t *testing.T) {
 		return nil
 	})
 	tl.shoal(4, "swarm", "leave")
-	tl.shoal(4, "swarm", "join", "--token", tl.shoal(other, "swarm", "join-token", "-q", "worker"), tl.Host(other).Addr+":2377")
+	tl.shoal(4, "swarm", "join", "--token", tl.shoal(other, "swarm", "join-token", "-q", "worker"),
+		tl.Host(other).Addr+":2377")
 
 	// Rotate to a user-supplied root, with the stock client if it is installed.
 	cert, key := writeRootCA(t)
@@ -158,7 +161,8 @@ func TestRotation(t *testing.T) {
 		t.Errorf("the root is\n%s\nand not the one that was brought:\n%s", got, want)
 	}
 
-	tl.wantRefusal(1, []string{"the --ca-cert flag requires that a --ca-key flag"}, "swarm", "ca", "--rotate", "--ca-cert", cert)
+	tl.wantRefusal(1, []string{"the --ca-cert flag requires that a --ca-key flag"},
+		"swarm", "ca", "--rotate", "--ca-cert", cert)
 	tl.wantRefusal(1, []string{"requires the `--rotate` flag"}, "swarm", "ca", "--ca-key", key)
 }
 

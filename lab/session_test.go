@@ -53,7 +53,8 @@ func sessionNoSwarm(tl *testLab) {
 		tl.t.Errorf("the swarm is %q", got)
 	}
 	// A malformed token is rejected before any manager is contacted.
-	tl.wantRefusal(2, []string{"Error response from daemon:", "join token"}, "swarm", "join", "--token", "SWMTKN-nonsense", tl.Host(1).Addr+":2377")
+	tl.wantRefusal(2, []string{"Error response from daemon:", "join token"}, "swarm", "join",
+		"--token", "SWMTKN-nonsense", tl.Host(1).Addr+":2377")
 }
 
 func sessionSwarm(tl *testLab) {
@@ -74,7 +75,8 @@ func sessionSwarm(tl *testLab) {
 	for what, i := range map[string]int{"secret": 3, "digest": 2} {
 		wrong := slices.Clone(parts)
 		wrong[i] = strings.Repeat("0", len(wrong[i]))
-		tl.wantRefusal(3, []string{"Error response from daemon:"}, "swarm", "join", "--token", strings.Join(wrong, "-"), tl.Host(1).Addr+":2377")
+		tl.wantRefusal(3, []string{"Error response from daemon:"}, "swarm", "join",
+			"--token", strings.Join(wrong, "-"), tl.Host(1).Addr+":2377")
 		if got := tl.shoal(3, "info", "--format", "{{.Swarm.LocalNodeState}}"); got != "inactive" {
 			tl.t.Errorf("after a token with a wrong %s the host is %s", what, got)
 		}
@@ -82,7 +84,8 @@ func sessionSwarm(tl *testLab) {
 
 	tl.shoal(3, "swarm", "join", "--token", token, tl.Host(1).Addr+":2377")
 	for n, want := range map[int]string{1: "active true", 2: "active false", 3: "active false"} {
-		if got := tl.shoal(n, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}"); got != want {
+		got := tl.shoal(n, "info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}")
+		if got != want {
 			tl.t.Errorf("node%d is %q, want %q", n, got, want)
 		}
 	}
@@ -95,16 +98,20 @@ func sessionSwarm(tl *testLab) {
 }
 
 func sessionSwarmRefusals(tl *testLab) {
-	tl.wantRefusal(1, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", tl.Host(1).Addr)
-	tl.wantRefusal(2, []string{"Error response from daemon: This node is already part of a swarm."}, "swarm", "init", "--advertise-addr", tl.Host(2).Addr)
-	for _, args := range [][]string{{"node", "ls"}, {"service", "ls"}, {"service", "create", "--name", "x", "hello:1"}} {
+	tl.wantRefusal(1, []string{"Error response from daemon: This node is already part of a swarm."},
+		"swarm", "init", "--advertise-addr", tl.Host(1).Addr)
+	tl.wantRefusal(2, []string{"Error response from daemon: This node is already part of a swarm."},
+		"swarm", "init", "--advertise-addr", tl.Host(2).Addr)
+	for _, args := range [][]string{{"node", "ls"}, {"service", "ls"},
+		{"service", "create", "--name", "x", "hello:1"}} {
 		tl.wantRefusal(2, []string{"Error response from daemon: This node is not a swarm manager. " +
 			"Worker nodes can't be used to view or modify cluster state."}, args...)
 	}
 }
 
 func sessionService(tl *testLab) {
-	out := tl.shoal(1, "service", "create", "-d", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "--publish", "8080:80", "hello:1")
+	out := tl.shoal(1, "service", "create", "-d", "--update-monitor", "1s", "--name", "hello",
+		"--replicas", "3", "--publish", "8080:80", "hello:1")
 	if len(out) != 25 {
 		tl.t.Errorf("service create printed %q, not an ID", out)
 	}
@@ -145,7 +152,8 @@ func sessionService(tl *testLab) {
 	}
 
 	// Without -d, the command waits for the service to converge.
-	out = tl.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s", "--name", "waits", "--replicas", "2", "busybox", "sleep", "1000")
+	out = tl.shoal(1, "service", "create", "--quiet", "--init", "--update-monitor", "1s",
+		"--name", "waits", "--replicas", "2", "busybox", "sleep", "1000")
 	if len(out) != 25 {
 		tl.t.Errorf("service create printed %q, not an ID", out)
 	}
@@ -156,7 +164,8 @@ func sessionService(tl *testLab) {
 
 func sessionServiceRefusals(tl *testLab) {
 	before := tl.shoal(1, "service", "ls", "-q")
-	tl.wantRefusal(1, []string{"Error response from daemon:", "name conflicts with an existing object"}, "service", "create", "--name", "hello", "hello:1")
+	tl.wantRefusal(1, []string{"Error response from daemon:", "name conflicts with an existing object"},
+		"service", "create", "--name", "hello", "hello:1")
 	tl.wantRefusal(1, []string{"Error response from daemon:", "port '8080' is already in use by service 'hello'"},
 		"service", "create", "--name", "other", "--publish", "8080:80", "hello:1")
 	tl.wantRefusal(1, []string{"no such service: nothing"}, "service", "ps", "nothing")
@@ -173,7 +182,8 @@ func sessionServiceRefusals(tl *testLab) {
 func sessionBadRequests(tl *testLab) {
 	const create = "/v1.51/services/create"
 	spec := func(replicas string) string {
-		return `{"Name":"bad","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}},"Mode":{"Replicated":{"Replicas":` + replicas + `}}}`
+		return `{"Name":"bad","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}},"Mode":{"Replicated":{"Replicas":` +
+			replicas + `}}}`
 	}
 	tests := []struct {
 		name, method, path, body string
@@ -184,15 +194,20 @@ func sessionBadRequests(tl *testLab) {
 		{"wrong type", http.MethodPost, create, `{"Name":1}`, http.StatusBadRequest, "message"},
 		{"no body", http.MethodPost, create, "", http.StatusBadRequest, "message"},
 		{"negative replicas", http.MethodPost, create, spec("-1"), http.StatusBadRequest, "message"},
-		{"no image", http.MethodPost, create, `{"Name":"bad","TaskTemplate":{"ContainerSpec":{}}}`, http.StatusBadRequest, "image"},
-		{"bad name", http.MethodPost, create, `{"Name":"b a d","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`, http.StatusBadRequest, "name"},
-		{"too large", http.MethodPost, create, `{"Name":"` + strings.Repeat("x", 4<<20) + `"}`, http.StatusRequestEntityTooLarge, "message"},
+		{"no image", http.MethodPost, create, `{"Name":"bad","TaskTemplate":{"ContainerSpec":{}}}`,
+			http.StatusBadRequest, "image"},
+		{"bad name", http.MethodPost, create, `{"Name":"b a d","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`,
+			http.StatusBadRequest, "name"},
+		{"too large", http.MethodPost, create, `{"Name":"` + strings.Repeat("x", 4<<20) + `"}`,
+			http.StatusRequestEntityTooLarge, "message"},
 		{"unknown route", http.MethodGet, "/v1.51/nothing", "", http.StatusNotFound, "page not found"},
 		{"version too new", http.MethodGet, "/v1.999/info", "", http.StatusBadRequest, "too new"},
 		{"version too old", http.MethodGet, "/v1.1/info", "", http.StatusBadRequest, "too old"},
-		{"unknown service", http.MethodGet, "/v1.51/services/nothing", "", http.StatusNotFound, "service nothing not found"},
+		{"unknown service", http.MethodGet, "/v1.51/services/nothing", "",
+			http.StatusNotFound, "service nothing not found"},
 		{"unknown node", http.MethodGet, "/v1.51/nodes/nothing", "", http.StatusNotFound, "node nothing not found"},
-		{"not here", http.MethodGet, "/v1.51/plugins/privileges", "", http.StatusNotImplemented, "a plugin's privileges is not supported"},
+		{"not here", http.MethodGet, "/v1.51/plugins/privileges", "", http.StatusNotImplemented,
+			"a plugin's privileges is not supported"},
 	}
 	before := tl.shoal(1, "service", "ls", "-q")
 	for _, tt := range tests {
@@ -261,7 +276,8 @@ func sessionScale(tl *testLab) {
 	go func() {
 		defer close(failed)
 		for ctx.Err() == nil {
-			if _, err := tl.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", asked.Add(1)%3+1)); err != nil {
+			_, err := tl.getHello(lab.ClientNamespace, fmt.Sprintf("http://198.18.0.%d:8080", asked.Add(1)%3+1))
+			if err != nil {
 				failed <- err
 				return
 			}
@@ -386,7 +402,8 @@ func sessionRemove(tl *testLab) {
 	}
 
 	// Its name and its port are free.
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--publish", "8080:80", "hello:2")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s",
+		"--name", "hello", "--publish", "8080:80", "hello:2")
 	for _, a := range tl.waitAllRespond(lab.ClientNamespace, "http://198.18.0.3:8080", 1, 20*time.Second) {
 		if a["version"] != "2" {
 			tl.t.Errorf("version %q answers", a["version"])

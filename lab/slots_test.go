@@ -60,7 +60,8 @@ func TestOneTaskPerSlot(t *testing.T) {
 	third := waitContainer(second)
 	tl.wantRefusal(2, []string{"has ended"}, "container", "start", second)
 
-	writers := slices.Compact(strings.Fields(tl.shoal(2, "exec", third, "sh", "-c", "hostname >>/data/log; cat /data/log")))
+	writers := slices.Compact(strings.Fields(tl.shoal(2, "exec", third, "sh",
+		"-c", "hostname >>/data/log; cat /data/log")))
 	if len(writers) != 3 {
 		t.Errorf("want three writers, one after the other: %v", writers)
 	}

@@ -120,7 +120,8 @@ func (tl *testLab) wantRefusal(n int, words []string, args ...string) {
 
 	for _, word := range words {
 		if !strings.Contains(failed.Output, word) {
-			tl.t.Errorf("on node%d, shoal %s: %q is not in the refusal:\n%s", n, strings.Join(args, " "), word, failed.Output)
+			tl.t.Errorf("on node%d, shoal %s: %q is not in the refusal:\n%s",
+				n, strings.Join(args, " "), word, failed.Output)
 		}
 	}
 
@@ -391,7 +392,8 @@ func (tl *testLab) docker(n int, args ...string) (out string, ok bool) {
 	}
 
 	cmd := exec.CommandContext(tl.t.Context(), program, args...)
-	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+tl.Host(n).Socket, "DOCKER_CONFIG="+filepath.Join(tl.Dir(), "client"))
+	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+tl.Host(n).Socket,
+		"DOCKER_CONFIG="+filepath.Join(tl.Dir(), "client"))
 	data, err := cmd.CombinedOutput()
 	if err != nil {
 		tl.t.Fatalf("docker %s: %v\n%s", strings.Join(args, " "), err, data)

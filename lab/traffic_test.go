@@ -35,7 +35,8 @@ func (tl *testLab) startTraffic(nodes int, interval time.Duration) *traffic {
 	var wg sync.WaitGroup
 	tr.stop = func() { cancel(); wg.Wait() }
 	for n := 1; n <= nodes; n++ {
-		urls := []string{fmt.Sprintf("http://%s:8080", tl.Host(n).Addr), fmt.Sprintf("http://[%s]:8080", tl.Host(n).Addr6)}
+		urls := []string{fmt.Sprintf("http://%s:8080", tl.Host(n).Addr),
+			fmt.Sprintf("http://[%s]:8080", tl.Host(n).Addr6)}
 		wg.Go(func() {
 			tick := time.NewTicker(interval)
 			defer tick.Stop()
@@ -74,7 +75,8 @@ func (tl *testLab) underTraffic(what string, do func()) *traffic {
 	do()
 	tr.stop()
 	if len(tr.failed) > 0 {
-		tl.t.Errorf("%s: %d requests failed and %d were answered: %q", what, len(tr.failed), tr.responses, tr.failed[:min(10, len(tr.failed))])
+		tl.t.Errorf("%s: %d requests failed and %d were answered: %q",
+			what, len(tr.failed), tr.responses, tr.failed[:min(10, len(tr.failed))])
 	}
 
 	if tr.responses < 20 {
@@ -101,7 +103,8 @@ func TestUpdatesLoseNothing(t *testing.T) {
 
 	tl := newTestLab(t, 3)
 	tl.createSwarm(3, 1)
-	tl.shoal(1, "service", "create", "--quiet", "--name", "hello", "--replicas", "6", "--publish", "8080:80", "--update-monitor", "100ms", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--name", "hello", "--replicas", "6",
+		"--publish", "8080:80", "--update-monitor", "100ms", "hello:1")
 	tl.waitVersion("1", 6)
 	begin := time.Now()
 	tr := tl.underTraffic(fmt.Sprintf("%d updates", updates), func() {
@@ -110,7 +113,8 @@ func TestUpdatesLoseNothing(t *testing.T) {
 			order := []string{"stop-first", "start-first"}[i/2%2]
 			parallelism := 1 + i%3
 			from := time.Now()
-			tl.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprintf("hello:%d", version), "--update-order", order,
+			tl.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprintf("hello:%d", version),
+				"--update-order", order,
 				"--update-parallelism", strconv.Itoa(parallelism), "hello")
 			tl.waitUpdateStatus("hello", "completed: update completed", 10*time.Second)
 			t.Logf("%s update %d to %d, %s, %d at a time: %s",
@@ -118,7 +122,8 @@ func TestUpdatesLoseNothing(t *testing.T) {
 		}
 	})
 	t.Logf("%d updates in %s: %d requests answered, %d failed, the slowest took %s; by version %v",
-		updates, time.Since(begin).Round(time.Second), tr.responses, len(tr.failed), tr.slowest.Round(time.Millisecond), tr.versions)
+		updates, time.Since(begin).Round(time.Second), tr.responses, len(tr.failed),
+		tr.slowest.Round(time.Millisecond), tr.versions)
 	if tr.versions["1"] == 0 || tr.versions["2"] == 0 {
 		t.Errorf("not both versions answered: %v", tr.versions)
 	}

@@ -41,14 +41,16 @@ func TestMachines(t *testing.T) {
 }
 
 func (lt laptop) testRefusals() {
-	lt.expect(1, "shoal up root@198.18.0.2 root@stranger", "Host key verification failed", "ssh root@stranger", nothingChanged)
+	lt.expect(1, "shoal up root@198.18.0.2 root@stranger", "Host key verification failed",
+		"ssh root@stranger", nothingChanged)
 	lt.expect(1, "shoal up asked@198.18.0.2", "--sudo-password-stdin", nothingChanged)
 	lt.expect(1, "echo wrong | shoal up --sudo-password-stdin asked@198.18.0.2", "sudo refused", nothingChanged)
 
 	lt.onMachine(1, "mount -t tmpfs -o size=1m tmpfs /usr/local")
 	lt.expect(1, "shoal up root@198.18.0.1", "No space left", nothingChanged)
 
-	lt.onMachine(1, "mount -o remount,size=100m /usr/local; /usr/sbin/sshd -f /dev/null -h "+laptopDir(lt.Lab)+"/key -p 2377 -o PidFile=/run/2377\n"+
+	lt.onMachine(1, "mount -o remount,size=100m /usr/local; /usr/sbin/sshd -f /dev/null -h "+laptopDir(lt.Lab)+
+		"/key -p 2377 -o PidFile=/run/2377\n"+
 		"until [ -s /run/2377 ]; do sleep 0.02; done")
 	lt.expect(1, "shoal up root@198.18.0.1", "Shoal needs 200", "port 2377/tcp: held by process sshd", nothingChanged)
 	lt.onMachine(1, `test -z "$(ls -A /usr/local)"; test ! -e /etc/shoal; umount -l /usr/local; kill $(cat /run/2377)`)
@@ -59,7 +61,8 @@ func (lt laptop) testResume() {
 	lt.killAfter(upThree, "created the swarm")
 
 	// Two users finish the job at once.
-	lt.run(fmt.Sprintf("(HOME=$PWD/colleague; %s) & %[1]s && wait $!", upThree), "3 managers and 0 workers", `context "198.18.0.1"`)
+	lt.run(fmt.Sprintf("(HOME=$PWD/colleague; %s) & %[1]s && wait $!", upThree),
+		"3 managers and 0 workers", `context "198.18.0.1"`)
 	lt.run("shoal node ls --format '{{.Hostname}} {{.Status}}' | xargs", "node1 Ready node2 Ready node3 Ready")
 	lt.run("HOME=$PWD/colleague shoal node inspect node1 -f '{{.Description.Engine.Labels}}'", "zone:a")
 
@@ -106,7 +109,8 @@ func (lt laptop) testGrow() {
 	lt.onMachine(4, `for p in /usr/*bin/runc /usr/local/*bin/runc; do [ ! -e $p ] || mv $p /etc/runc; done`)
 	lt.expect(1, "shoal up -y root@198.18.0.4", "cannot install runc", "Not done: install and join 198.18.0.4")
 
-	lt.onMachine(4, "mv /etc/runc /usr/sbin; "+laptopDir(lt.Lab)+"/shoal setup --zone d; shoal swarm init --advertise-addr eth0", "is running")
+	lt.onMachine(4, "mv /etc/runc /usr/sbin; "+laptopDir(lt.Lab)+
+		"/shoal setup --zone d; shoal swarm init --advertise-addr eth0", "is running")
 	lt.expect(1, "shoal up root@198.18.0.1 root@198.18.0.4", "managed by 198.18.0.4:2377", nothingChanged)
 
 	lt.onMachine(4, "shoal swarm leave --force")
@@ -117,7 +121,8 @@ func (lt laptop) testGrow() {
 func (lt laptop) testUpgrade() {
 	lt.packNewer("broken", "#!/bin/sh\n[ \"$1\" = --validate ]\n")
 	lt.waitHealthy()
-	lt.expect(1, "shoal upgrade --from broken", "node4: version 9", "did not come up", lt.version()+" is running again", "Not done: node4, ")
+	lt.expect(1, "shoal upgrade --from broken", "node4: version 9", "did not come up",
+		lt.version()+" is running again", "Not done: node4, ")
 	lt.waitNodeStatus(1, 4, "Ready", time.Minute)
 
 	newer := lt.packNewer("newer", "")
@@ -138,7 +143,8 @@ func (lt laptop) waitHealthy() {
 // requests go to hosts 1 to entries.
 func (lt laptop) upgradeUnderLoad(nodes, entries int, interval time.Duration, upgrade, version string) {
 	lt.t.Helper()
-	lt.run(fmt.Sprintf("shoal service create -q --update-monitor 100ms --name web --replicas %d -p 8080:80 hello:1", nodes))
+	lt.run(fmt.Sprintf("shoal service create -q --update-monitor 100ms --name web --replicas %d -p 8080:80 hello:1",
+		nodes))
 	lt.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1:8080", nodes, time.Minute)
 	lt.waitHealthy()
 
@@ -180,7 +186,8 @@ func (lt laptop) testRetire() {
 	lt.waitRunning(1, "web", 4, time.Minute, 3, 4)
 	lt.onMachine(3, "shoal info -f {{.Swarm.LocalNodeState}}", "inactive")
 
-	lt.onMachine(2, fmt.Sprintf("systemctl restart shoal; shoal setup --from %s/newer", laptopDir(lt.Lab)), "swarm unlock")
+	lt.onMachine(2, fmt.Sprintf("systemctl restart shoal; shoal setup --from %s/newer",
+		laptopDir(lt.Lab)), "swarm unlock")
 }
 
 // TestUpgradeFromRelease adopts and upgrades a swarm that `make install` of another clone has installed.

@@ -24,7 +24,8 @@ func (tl *testLab) waitVersion(version string, tasks int) {
 func (tl *testLab) waitUpdateStatus(service, text string, timeout time.Duration) {
 	tl.t.Helper()
 	tl.waitFor(timeout, service+" is "+text, func(context.Context) error {
-		out, err := tl.tryShoal(1, "service", "inspect", service, "--format", "{{with .UpdateStatus}}{{.State}}: {{.Message}}{{end}}")
+		out, err := tl.tryShoal(1, "service", "inspect", service,
+			"--format", "{{with .UpdateStatus}}{{.State}}: {{.Message}}{{end}}")
 		if err == nil && !strings.HasPrefix(out, text) {
 			err = fmt.Errorf("it is %s", out)
 		}
@@ -70,11 +71,13 @@ func TestRollingUpdate(t *testing.T) {
 	before := tl.waitRunning(1, "hello", 6, 10*time.Second)
 	tl.underTraffic("a version that is not there", func() {
 		tl.shoal(1, "service", "update", "-d", "--update-order", "start-first", "--image", "hello:nope", "hello")
-		tl.waitUpdateStatus("hello", "paused: update paused due to failure or early termination of task ", 20*time.Second)
+		tl.waitUpdateStatus("hello", "paused: update paused due to failure or early termination of task ",
+			20*time.Second)
 	})
 	tl.waitVersion("2", 6)
 	tl.underTraffic("the way back from it", func() {
-		tl.shoal(1, "service", "update", "--quiet", "--update-failure-action", "rollback", "--image", "hello:2", "hello")
+		tl.shoal(1, "service", "update", "--quiet", "--update-failure-action", "rollback",
+			"--image", "hello:2", "hello")
 	})
 	tl.underTraffic("a version that is not there, with rollback", func() {
 		tl.shoal(1, "service", "update", "-d", "--image", "hello:nope", "hello")
@@ -117,7 +120,8 @@ func TestRollingUpdate(t *testing.T) {
 		}
 	}
 
-	tl.wantRefusal(1, []string{"other flags may not be combined with --rollback"}, "service", "update", "--rollback", "--image", "hello:1", "hello")
+	tl.wantRefusal(1, []string{"other flags may not be combined with --rollback"}, "service", "update",
+		"--rollback", "--image", "hello:1", "hello")
 	tl.shoal(1, "service", "create", "-d", "--name", "new", "--replicas", "0", "hello:1")
 	tl.wantRefusal(1, []string{"does not have a previous spec"}, "service", "rollback", "new")
 }

@@ -112,7 +112,8 @@ func TestUpgrade(t *testing.T) {
 
 	tl := newTestLab(t, 4)
 	tl.createSwarm(3, 3)
-	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s", "--name", "hello", "--replicas", "3", "hello:1")
+	tl.shoal(1, "service", "create", "--quiet", "--update-monitor", "1s",
+		"--name", "hello", "--replicas", "3", "hello:1")
 	tl.waitRunning(1, "hello", 3, 10*time.Second)
 	containers := func() string {
 		var all []string
@@ -135,7 +136,8 @@ func TestUpgrade(t *testing.T) {
 		}
 
 		tl.waitVersionReported(n)
-		tl.shoal(n, "service", "create", "--quiet", "--detach", "--replicas", "0", "--name", fmt.Sprintf("mixed%d", i), "hello:1")
+		tl.shoal(n, "service", "create", "--quiet", "--detach", "--replicas", "0",
+			"--name", fmt.Sprintf("mixed%d", i), "hello:1")
 	}
 
 	tl.shoal(1, "swarm", "update", "--task-history-limit", "7")

@@ -217,7 +217,8 @@ func (f *flagTest) supportedRows(subcommand string, rows []flagRow) []flagRow {
 func (f *flagTest) supportsFlags(subcommand, args string) bool {
 	return !slices.ContainsFunc(strings.Fields(args), func(a string) bool {
 		name, _, _ := strings.Cut(a, "=")
-		return strings.HasPrefix(a, "--") && !strings.Contains(f.help[subcommand], " "+name+" ") && !strings.Contains(f.help[subcommand], " "+name+"\n")
+		return strings.HasPrefix(a, "--") && !strings.Contains(f.help[subcommand], " "+name+" ") &&
+			!strings.Contains(f.help[subcommand], " "+name+"\n")
 	})
 }
 
@@ -248,7 +249,8 @@ func (f *flagTest) run() {
 				continue
 			}
 
-			out, err := f.runClient("", slices.Concat([]string{"service", subcommand, "--detach"}, strings.Fields(args), last)...)
+			out, err := f.runClient("",
+				slices.Concat([]string{"service", subcommand, "--detach"}, strings.Fields(args), last)...)
 			if err == nil || !strings.Contains(out, want) {
 				f.Errorf("service %s %s: %v, %s", subcommand, args, err, out)
 			}
@@ -275,7 +277,8 @@ func (f *flagTest) waitForEffects(service, what string, rows []flagRow) {
 			}
 
 			if got := effects.render(r.template); got != r.want {
-				wrong = append(wrong, fmt.Sprintf("service %s: %s: %s is %s, want %s", what, r.args, r.template, got, r.want))
+				wrong = append(wrong, fmt.Sprintf("service %s: %s: %s is %s, want %s",
+					what, r.args, r.template, got, r.want))
 			}
 		}
 
@@ -314,7 +317,8 @@ func (f *flagTest) observe(service string) *flagEffects {
 
 		effects.Tasks++
 		hasContainer := !cluster.StateBefore(t.Status.State, swarm.TaskStateReady)
-		if t.MatchesService(effects.Service) && (hasContainer || !found) && (hasContainer != found || t.CreatedAt.After(effects.Task.CreatedAt)) {
+		if t.MatchesService(effects.Service) && (hasContainer || !found) &&
+			(hasContainer != found || t.CreatedAt.After(effects.Task.CreatedAt)) {
 			effects.Task, found = t, hasContainer
 		}
 	}

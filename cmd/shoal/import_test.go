@@ -20,7 +20,8 @@ func TestImport(t *testing.T) {
 		}
 
 		other, _, err := serveToySwarm(e)
-		e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "HOME="+e.WorkDir, "DOCKER_HOST=unix://"+sock, "OTHER=unix://"+other)
+		e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "HOME="+e.WorkDir,
+			"DOCKER_HOST=unix://"+sock, "OTHER=unix://"+other)
 		return err
 	}})
 }

@@ -60,7 +60,8 @@ func setupScript(e *testscript.Env, client string, control httpapi.Control) erro
 		return err
 	}
 	// By default the race detector sleeps for a second at exit, which adds up to a minute.
-	e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "CLI="+client, "SOCK="+sock, "HOME="+filepath.Join(e.WorkDir, "home"), "DOCKER_HOST=unix://"+sock)
+	e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "CLI="+client, "SOCK="+sock,
+		"HOME="+filepath.Join(e.WorkDir, "home"), "DOCKER_HOST=unix://"+sock)
 	return os.Mkdir(filepath.Join(e.WorkDir, "home"), 0o700)
 }
 
@@ -187,7 +188,8 @@ func TestTexts(t *testing.T) {
 	rewriter().RewriteTree(root)
 	var visit func(c *cobra.Command)
 	visit = func(c *cobra.Command) {
-		all := []string{c.Use, c.Short, c.Long, c.Example, c.Deprecated, c.Annotations["aliases"], c.Annotations["additionalHelp"]}
+		all := []string{c.Use, c.Short, c.Long, c.Example, c.Deprecated,
+			c.Annotations["aliases"], c.Annotations["additionalHelp"]}
 		all = append(all, strings.Split(c.Flags().FlagUsages(), "\n")...)
 		for _, s := range all {
 			if dockerWord.MatchString(allowedDockerWords.ReplaceAllString(s, "")) {
@@ -241,7 +243,8 @@ func TestText(t *testing.T) {
 			"To login with a different account, run 'shoal logout' followed by 'shoal login'",
 		},
 		{"run the `docker swarm unlock`\ncommand and provide", "run the `shoal swarm unlock`\ncommand and provide"},
-		{"No images found matching \"ls\": did you mean \"docker image ls\"?\n", "No images found matching \"ls\": did you mean \"shoal image ls\"?\n"},
+		{"No images found matching \"ls\": did you mean \"docker image ls\"?\n",
+			"No images found matching \"ls\": did you mean \"shoal image ls\"?\n"},
 		{
 			`this node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm`,
 			`this node is not a swarm manager. Use "shoal swarm init" or "shoal swarm join" to connect this node to swarm`,

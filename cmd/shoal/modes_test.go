@@ -84,7 +84,8 @@ func cmdUntil(ts *testscript.TestScript, _ bool, args []string) {
 		}
 
 		if time.Now().After(deadline) {
-			ts.Fatalf("%s never says %s: %v\n%s%s", strings.Join(args[1:], " "), args[0], err, out, ts.ReadFile("stderr"))
+			ts.Fatalf("%s never says %s: %v\n%s%s",
+				strings.Join(args[1:], " "), args[0], err, out, ts.ReadFile("stderr"))
 		}
 	}
 }
@@ -131,7 +132,8 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 		Observed: toyObserved{s},
 		NewID:    cluster.NewID,
 		Log:      slog.New(slog.NewTextHandler(io.Discard, nil)),
-		Planners: []reconcile.Planner{schedule.Planner{}, service.Planner{}, address.Planner{}, gate.Planner{}, placement.Planner{}, reap.Planner{}},
+		Planners: []reconcile.Planner{schedule.Planner{}, service.Planner{}, address.Planner{},
+			gate.Planner{}, placement.Planner{}, reap.Planner{}},
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup

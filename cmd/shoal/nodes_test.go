@@ -76,7 +76,8 @@ func cmdUntilSlow(ts *testscript.TestScript, _ bool, args []string) {
 		}
 
 		if time.Now().After(deadline) {
-			ts.Fatalf("%s never says %s: %v\n%s%s", strings.Join(args[1:], " "), args[0], err, out, ts.ReadFile("stderr"))
+			ts.Fatalf("%s never says %s: %v\n%s%s",
+				strings.Join(args[1:], " "), args[0], err, out, ts.ReadFile("stderr"))
 		}
 	}
 }
@@ -91,7 +92,8 @@ type agentSwarm struct {
 
 // authorizePull requires ada's credentials for the registry private.example and none for any other.
 func authorizePull(image reference.Named, auth *registry.AuthConfig) error {
-	if reference.Domain(image) == "private.example" && (auth == nil || auth.Username != "ada" || auth.Password != "lovelace") {
+	if reference.Domain(image) == "private.example" &&
+		(auth == nil || auth.Username != "ada" || auth.Password != "lovelace") {
 		return errdefs.ErrUnauthenticated.WithMessage("no basic auth credentials")
 	}
 	return nil

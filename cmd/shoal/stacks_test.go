@@ -28,8 +28,12 @@ func TestStacks(t *testing.T) {
 	}
 
 	testscript.Run(t, testscript.Params{
-		Dir:  "testdata/stacks",
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": cmdUntil, "same": cmdSame, "both": cmdBoth},
+		Dir: "testdata/stacks",
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){
+			"until": cmdUntil,
+			"same":  cmdSame,
+			"both":  cmdBoth,
+		},
 		Setup: func(e *testscript.Env) error {
 			var swarms [2]*control.Control
 			for i, name := range []string{"OURS", "STOCK"} {
@@ -55,7 +59,8 @@ func writeStackFiles(dir string) error {
 	var fifty strings.Builder
 	fifty.WriteString("services:\n")
 	for i := range 50 {
-		fmt.Fprintf(&fifty, "  s%02d:\n    image: hello:1\n    environment: {NUMBER: \"%d\"}\n    deploy: {replicas: 2}\n", i, i)
+		fmt.Fprintf(&fifty,
+			"  s%02d:\n    image: hello:1\n    environment: {NUMBER: \"%d\"}\n    deploy: {replicas: 2}\n", i, i)
 	}
 
 	for name, data := range map[string][]byte{
@@ -139,7 +144,12 @@ func specsByName(c *control.Control) (map[string]any, error) {
 
 	for _, n := range networks {
 		names = append(names, n.ID, n.Name)
-		specs["network "+n.Name] = map[string]any{"driver": n.Driver, "labels": n.Labels, "attachable": n.Attachable, "internal": n.Internal}
+		specs["network "+n.Name] = map[string]any{
+			"driver":     n.Driver,
+			"labels":     n.Labels,
+			"attachable": n.Attachable,
+			"internal":   n.Internal,
+		}
 	}
 
 	for _, s := range secrets {

@@ -42,7 +42,8 @@ func shell(t *testing.T, dir, script string) string {
 // newFakePacker returns a packer of fake programs. The lab tests the formats that need nfpm.
 func newFakePacker(t *testing.T) *packer {
 	t.Helper()
-	p, err := parseCommandLine([]string{"-bin", t.TempDir(), "-out", t.TempDir(), "-version", "1.2.3", "-formats", "tar.zst,client",
+	p, err := parseCommandLine([]string{"-bin", t.TempDir(), "-out", t.TempDir(),
+		"-version", "1.2.3", "-formats", "tar.zst,client",
 		"linux/amd64", "linux/arm64", "darwin/arm64", "windows/amd64"})
 	must(t, err)
 
@@ -82,10 +83,12 @@ func TestArchive(t *testing.T) {
 		must(t, err)
 
 		names = append(names, h.Name)
-		if strings.HasPrefix(h.Name, "bin/") && (h.Mode != 0o755 || !strings.HasSuffix(string(content), "linux/arm64")) {
+		if strings.HasPrefix(h.Name, "bin/") &&
+			(h.Mode != 0o755 || !strings.HasSuffix(string(content), "linux/arm64")) {
 			t.Errorf("%s has mode %o and holds %s", h.Name, h.Mode, content)
 		}
-		if strings.HasSuffix(h.Name, ".service") && !strings.Contains(string(content), "ExecStart=/usr/local/bin/shoald") {
+		if strings.HasSuffix(h.Name, ".service") &&
+			!strings.Contains(string(content), "ExecStart=/usr/local/bin/shoald") {
 			t.Errorf("the unit is\n%s", content)
 		}
 	}
@@ -94,7 +97,8 @@ func TestArchive(t *testing.T) {
 		t.Errorf("the client is not first in %v", names)
 	}
 
-	for _, want := range []string{"bin/shoald", "share/shoal/shoal.service", "share/shoal/daemon.json", "share/man/man1/shoal.1.gz"} {
+	for _, want := range []string{"bin/shoald", "share/shoal/shoal.service",
+		"share/shoal/daemon.json", "share/man/man1/shoal.1.gz"} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%s is not in %v", want, names)
 		}
@@ -106,7 +110,8 @@ func TestClientBundles(t *testing.T) {
 	p := newFakePacker(t)
 	must(t, p.run())
 
-	got := shell(t, p.outDir, "tar -xf shoal-client_1.2.3_darwin_arm64.tar.gz; cd shoal/machines; sha256sum -c SHA256SUMS; tail -n1 ../shoal")
+	got := shell(t, p.outDir,
+		"tar -xf shoal-client_1.2.3_darwin_arm64.tar.gz; cd shoal/machines; sha256sum -c SHA256SUMS; tail -n1 ../shoal")
 	if got != "shoal_1.2.3_amd64.tar.zst: OK\nshoal_1.2.3_arm64.tar.zst: OK\n# darwin/arm64" {
 		t.Errorf("the bundle for macOS:\n%s", got)
 	}

@@ -38,7 +38,10 @@ func TestATaskRunsAndEnds(t *testing.T) {
 			Message: "started",
 			Err:     "task: non-zero exit (127): exec failed",
 		}},
-		{"with several lines", container.State{ExitCode: 127, Error: "exec failed:\tno such file\n\n  unmount: busy\r\n"}, swarm.TaskStatus{
+		{"with several lines", container.State{
+			ExitCode: 127,
+			Error:    "exec failed:\tno such file\n\n  unmount: busy\r\n",
+		}, swarm.TaskStatus{
 			State:   swarm.TaskStateFailed,
 			Message: "started",
 			Err:     "task: non-zero exit (127): exec failed: no such file; unmount: busy",
@@ -51,13 +54,15 @@ func TestATaskRunsAndEnds(t *testing.T) {
 				f.createTasks(newTask("a", 0))
 				st := f.waitForState("a", swarm.TaskStateRunning)
 				c := f.eng.get(containerName("a"))
-				if st.ContainerStatus == nil || st.ContainerStatus.ContainerID != c.id || st.ContainerStatus.PID != c.state.Pid || st.Message != "started" {
+				if st.ContainerStatus == nil || st.ContainerStatus.ContainerID != c.id ||
+					st.ContainerStatus.PID != c.state.Pid || st.Message != "started" {
 					t.Errorf("status %+v %+v, container %s", st, st.ContainerStatus, c.id)
 				}
 
 				f.eng.exit(containerName("a"), tc.exit)
 				got := f.waitForState("a", tc.want.State)
-				if got.Message != tc.want.Message || got.Err != tc.want.Err || got.ContainerStatus.ExitCode != tc.exit.ExitCode {
+				if got.Message != tc.want.Message || got.Err != tc.want.Err ||
+					got.ContainerStatus.ExitCode != tc.exit.ExitCode {
 					t.Errorf("ended as %+v %+v", got, got.ContainerStatus)
 				}
 
@@ -90,7 +95,8 @@ func TestImages(t *testing.T) {
 			"started from the node's copy of the image, because the pull failed: manifest unknown"},
 		{"a digest that is here", pinnedImage, true, false, 0, swarm.TaskStateRunning, "", "started"},
 		{"a digest that is not here", pinnedImage, false, true, 1, swarm.TaskStateRunning, "", "started"},
-		{"nowhere", "gone:1", false, false, 1, swarm.TaskStateRejected, "No such image: gone:1: manifest unknown", "preparing: manifest unknown"},
+		{"nowhere", "gone:1", false, false, 1, swarm.TaskStateRejected,
+			"No such image: gone:1: manifest unknown", "preparing: manifest unknown"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -214,7 +220,8 @@ func TestAStopHasItsGracePeriod(t *testing.T) {
 					t.Errorf("it took %s", d)
 				}
 
-				if got := f.eng.get(containerName("a")); got == nil || *got.timeout != tc.want || st.ContainerStatus.ExitCode != 143 {
+				got := f.eng.get(containerName("a"))
+				if got == nil || *got.timeout != tc.want || st.ContainerStatus.ExitCode != 143 {
 					t.Errorf("container %+v, status %+v", got, st.ContainerStatus)
 				}
 
@@ -292,7 +299,8 @@ func TestFaultsOfTheEngine(t *testing.T) {
 		{"a creation that fails once", once("Create", broken), swarm.TaskStateRunning, ""},
 		{"a start that fails once", once("Start", broken), swarm.TaskStateRunning, ""},
 		{"an invalid start", once("Start", errdefs.ErrInvalidArgument), swarm.TaskStateFailed, "invalid argument"},
-		{"a missing network", once("Create", errdefs.ErrNotFound.WithMessage("no network")), swarm.TaskStateRejected, "no network"},
+		{"a missing network", once("Create", errdefs.ErrNotFound.WithMessage("no network")),
+			swarm.TaskStateRejected, "no network"},
 		{"a creation that fails", always("Create", broken), swarm.TaskStateRejected, "no such file or directory"},
 		{"a start that fails", always("Start", broken), swarm.TaskStateFailed, "no such file or directory"},
 	} {
@@ -323,7 +331,9 @@ func TestFaultsOfTheEngine(t *testing.T) {
 				if m == "Create" && first {
 					first = false
 					c := &fakeContainer{id: "lost", changed: make(chan struct{})}
-					c.spec.Name, c.spec.Config = n, &container.Config{Labels: map[string]string{"com.docker.swarm.task.id": "a"}}
+					c.spec.Name, c.spec.Config = n, &container.Config{
+						Labels: map[string]string{"com.docker.swarm.task.id": "a"},
+					}
 					c.state.Status = container.StateCreated
 					f.eng.containers["lost"] = c
 					return unavailable
@@ -431,7 +441,8 @@ func TestANetworkThatFails(t *testing.T) {
 		f.createTasks(newTask("a", 5), newTask("plain", 0))
 		f.waitForState("plain", swarm.TaskStateRunning) // it is on no network
 		settle(20 * time.Second)
-		if st := f.status("a"); st.State != swarm.TaskStateReady || st.Err != "the network of the node is not ready: nft: not permitted" {
+		st := f.status("a")
+		if st.State != swarm.TaskStateReady || st.Err != "the network of the node is not ready: nft: not permitted" {
 			t.Errorf("status %+v", st)
 		}
 
@@ -521,7 +532,9 @@ func TestTasksThatCannotRunSayWhy(t *testing.T) {
 			`expanding hostname failed: template: expansion:1:2: executing "expansion" at <.Nothing>: can't evaluate field Nothing in type *template.facts`},
 		{"a plugin", func(s *swarm.TaskSpec) { s.ContainerSpec = nil },
 			"the task has no container; plugins and network attachments as tasks are not supported"},
-		{"a bad host", func(s *swarm.TaskSpec) { s.ContainerSpec.Hosts = []string{"1.2.3.4"} }, `invalid host "1.2.3.4": it needs an address and a name`},
+		{"a bad host", func(s *swarm.TaskSpec) {
+			s.ContainerSpec.Hosts = []string{"1.2.3.4"}
+		}, `invalid host "1.2.3.4": it needs an address and a name`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -17,7 +17,8 @@ func TestClockSkew(t *testing.T) {
 		Membership: clockListener{onClock: func(d time.Duration) { ahead = append(ahead, d.Round(time.Second)) }},
 	})
 	now := time.Now()
-	for _, manager := range []time.Time{{}, now, now.Add(-time.Minute), now.Add(-time.Minute), now, now.Add(time.Minute)} {
+	for _, manager := range []time.Time{{}, now, now.Add(-time.Minute),
+		now.Add(-time.Minute), now, now.Add(time.Minute)} {
 		a.checkClockSkew(now.Add(-time.Second), now.Add(time.Second), manager)
 	}
 

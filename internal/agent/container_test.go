@@ -65,7 +65,9 @@ func TestContainerSpec(t *testing.T) {
 		{"the host's network", func(t *cluster.Task, _ *swarm.ContainerSpec) {
 			t.Spec.Networks = []swarm.NetworkAttachmentConfig{{Target: cluster.HostNetwork}}
 		}, func(s *engine.Spec) { s.HostConfig.NetworkMode = "host" }},
-		{"grace period", func(_ *cluster.Task, c *swarm.ContainerSpec) { c.StopGracePeriod = &grace }, func(s *engine.Spec) {
+		{"grace period", func(_ *cluster.Task, c *swarm.ContainerSpec) {
+			c.StopGracePeriod = &grace
+		}, func(s *engine.Spec) {
 			two := 2
 			s.Config.StopTimeout = &two
 		}},
@@ -87,7 +89,9 @@ func TestContainerSpec(t *testing.T) {
 				SwapBytes: &unlimited,
 			}
 		}, func(s *engine.Spec) { s.HostConfig.Memory, s.HostConfig.MemorySwap = 1<<26, -1 }},
-		{"mounts", func(_ *cluster.Task, c *swarm.ContainerSpec) { c.Mounts, c.ReadOnly = []mount.Mount{bind, tmp}, true },
+		{"mounts", func(_ *cluster.Task, c *swarm.ContainerSpec) {
+			c.Mounts, c.ReadOnly = []mount.Mount{bind, tmp}, true
+		},
 			func(s *engine.Spec) {
 				s.HostConfig.Mounts, s.HostConfig.ReadonlyRootfs = []mount.Mount{bind, tmp}, true
 			}},
@@ -106,7 +110,8 @@ func TestContainerSpec(t *testing.T) {
 			s.HostConfig.Sysctls = map[string]string{"net.core.somaxconn": "9"}
 			s.HostConfig.Ulimits = []*container.Ulimit{{Name: "nofile", Soft: 1, Hard: 2}}
 			s.HostConfig.OomScoreAdj = 5
-			s.HostConfig.SecurityOpt = []string{"no-new-privileges=true", "seccomp=unconfined", "apparmor=unconfined", "label=user:u", "label=level:l"}
+			s.HostConfig.SecurityOpt = []string{"no-new-privileges=true", "seccomp=unconfined",
+				"apparmor=unconfined", "label=user:u", "label=level:l"}
 		}},
 		{"names", func(_ *cluster.Task, c *swarm.ContainerSpec) {
 			c.Hosts = []string{"10.1.1.1 db db.local", "::1 six"}
@@ -122,7 +127,8 @@ func TestContainerSpec(t *testing.T) {
 			s.HostConfig.DNSOptions = []string{"ndots:1"}
 		}},
 		{"on the mesh", func(t *cluster.Task, _ *swarm.ContainerSpec) {
-			t.NetworksAttachments = []swarm.NetworkAttachment{{}, {Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.7/24")}}}
+			t.NetworksAttachments = []swarm.NetworkAttachment{{},
+				{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.7/24")}}}
 		}, func(s *engine.Spec) { s.Ingress = netip.MustParseAddr("10.0.0.7") }},
 		{"log driver", func(t *cluster.Task, _ *swarm.ContainerSpec) {
 			t.Spec.LogDriver = &swarm.Driver{Name: "json-file", Options: map[string]string{"max-size": "1m"}}

@@ -35,7 +35,8 @@ func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 		one := newTask("a", 0)
 		one.Spec.ContainerSpec.Image = "r.example/team/app:1"
 		f.createTasks(one)
-		if st := f.waitForState("a", swarm.TaskStateRejected); !strings.HasPrefix(st.Err, "No such image: r.example/team/app:1") ||
+		st := f.waitForState("a", swarm.TaskStateRejected)
+		if !strings.HasPrefix(st.Err, "No such image: r.example/team/app:1") ||
 			!strings.Contains(st.Message, "no basic auth credentials") {
 			t.Errorf("without credentials: %+v", st)
 		}

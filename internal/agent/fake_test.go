@@ -208,7 +208,11 @@ func (e *fakeEngine) Purge(ctx context.Context, name string, force bool) error {
 	return nil
 }
 
-func (e *fakeEngine) Wait(ctx context.Context, name string, _ container.WaitCondition) (<-chan engine.WaitResult, error) {
+func (e *fakeEngine) Wait(
+	ctx context.Context,
+	name string,
+	_ container.WaitCondition,
+) (<-chan engine.WaitResult, error) {
 	defer e.mu.Unlock()
 	if err := e.beginCall("Wait", name); err != nil {
 		return nil, err
@@ -293,7 +297,12 @@ func (e *fakeEngine) List(ctx context.Context, o engine.ListOptions) ([]containe
 	return out, nil
 }
 
-func (e *fakeEngine) Pull(ctx context.Context, ref string, _ engine.PullOptions, report func(jsonstream.Message)) error {
+func (e *fakeEngine) Pull(
+	ctx context.Context,
+	ref string,
+	_ engine.PullOptions,
+	report func(jsonstream.Message),
+) error {
 	err := e.beginCall("Pull", ref)
 	e.mu.Unlock()
 	if err != nil {
@@ -320,7 +329,11 @@ func (e *fakeEngine) Pull(ctx context.Context, ref string, _ engine.PullOptions,
 	return nil
 }
 
-func (e *fakeEngine) InspectImage(ctx context.Context, ref string, _ *ocispec.Platform) (*image.InspectResponse, error) {
+func (e *fakeEngine) InspectImage(
+	ctx context.Context,
+	ref string,
+	_ *ocispec.Platform,
+) (*image.InspectResponse, error) {
 	defer e.mu.Unlock()
 	if err := e.beginCall("InspectImage", ref); err != nil {
 		return nil, err
@@ -331,7 +344,11 @@ func (e *fakeEngine) InspectImage(ctx context.Context, ref string, _ *ocispec.Pl
 	return &image.InspectResponse{ID: ref}, nil
 }
 
-func (e *fakeEngine) WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error) {
+func (e *fakeEngine) WaitHealth(
+	ctx context.Context,
+	name string,
+	known container.HealthStatus,
+) (container.HealthStatus, error) {
 	for {
 		if err := e.beginCall("WaitHealth", name); err != nil {
 			e.mu.Unlock()

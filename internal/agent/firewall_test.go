@@ -31,7 +31,8 @@ func TestFirewallWarningIsReported(t *testing.T) {
 			t.Helper()
 			settle(10 * time.Second)
 			st := f.status("reached")
-			if st.State != swarm.TaskStateRunning || st.Message != "started" || st.Err != want || st.ContainerStatus.ContainerID == "" {
+			if st.State != swarm.TaskStateRunning || st.Message != "started" || st.Err != want ||
+				st.ContainerStatus.ContainerID == "" {
 				t.Errorf("it is %+v, want the error %q", st, want)
 			}
 

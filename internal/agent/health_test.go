@@ -28,7 +28,8 @@ func TestATaskRunsOnceItIsHealthy(t *testing.T) {
 		settle(time.Minute)
 		c := f.eng.get(containerName("a"))
 		st := f.status("a")
-		if st.State != swarm.TaskStateStarting || st.Message != "starting" || st.ContainerStatus.ContainerID != c.id || st.ContainerStatus.PID != c.state.Pid {
+		if st.State != swarm.TaskStateStarting || st.Message != "starting" || st.ContainerStatus.ContainerID != c.id ||
+			st.ContainerStatus.PID != c.state.Pid {
 			t.Errorf("before it is healthy: %+v %+v", st, st.ContainerStatus)
 		}
 
@@ -155,7 +156,8 @@ func TestHealthWhileAway(t *testing.T) {
 				}
 
 				if st.State == before.State && !st.Timestamp.Equal(before.Timestamp) {
-					t.Errorf("it is %s since %v, and not since %v: users would think that it was replaced", st.State, before.Timestamp, st.Timestamp)
+					t.Errorf("it is %s since %v, and not since %v: users would think that it was replaced",
+						st.State, before.Timestamp, st.Timestamp)
 				}
 
 				if n := f.eng.count("Start"); n != 1 {

@@ -22,7 +22,9 @@ func hostPort(protocol network.IPProtocol, target, published uint32) swarm.PortC
 }
 
 func TestHostPorts(t *testing.T) {
-	task := &cluster.Task{HostPorts: []swarm.PortConfig{hostPort("tcp", 80, 8080), hostPort("tcp", 80, 8081), hostPort("udp", 53, 0)}}
+	task := &cluster.Task{
+		HostPorts: []swarm.PortConfig{hostPort("tcp", 80, 8080), hostPort("tcp", 80, 8081), hostPort("udp", 53, 0)},
+	}
 	task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}
 	s, err := containerSpec(task, "n1")
 	if err != nil {
@@ -47,7 +49,8 @@ func TestHostPorts(t *testing.T) {
 	}
 
 	in := &container.InspectResponse{NetworkSettings: &container.NetworkSettings{Ports: network.PortMap{
-		web: {{HostPort: "8081"}, {HostPort: "8080"}}, dns: {{HostPort: "32768"}}, network.MustParsePort("443/tcp"): nil,
+		web: {{HostPort: "8081"},
+			{HostPort: "8080"}}, dns: {{HostPort: "32768"}}, network.MustParsePort("443/tcp"): nil,
 	}}}
 	ports := []swarm.PortConfig{hostPort("tcp", 80, 8080), hostPort("tcp", 80, 8081), hostPort("udp", 53, 32768)}
 	if d := cmp.Diff(ports, portStatus(task, in).Ports); d != "" {
@@ -70,7 +73,8 @@ func TestHostPortsAtAddresses(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if b := s.HostConfig.PortBindings[network.MustParsePort("80/tcp")]; len(b) != 1 || b[0].HostIP.String() != "127.0.0.1" || b[0].HostPort != "8080" {
+	b := s.HostConfig.PortBindings[network.MustParsePort("80/tcp")]
+	if len(b) != 1 || b[0].HostIP.String() != "127.0.0.1" || b[0].HostPort != "8080" {
 		t.Errorf("%v", b)
 	}
 

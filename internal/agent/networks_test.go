@@ -51,10 +51,12 @@ func TestWhichNetworksAContainerIsOn(t *testing.T) {
 			"in", "", map[string]string{"in": "10.2.0.5", "in2": "10.3.0.5"}},
 		{"an internal one and another", []string{"in", "a"}, map[string]string{"in": "10.2.0.5/24", "a": "10.1.0.5/24"},
 			"", "", map[string]string{"in": "10.2.0.5", "a": "10.1.0.5"}},
-		{"an internal one and the mesh", []string{"in"}, map[string]string{"in": "10.2.0.5/24", "mesh": "10.255.0.9/16"},
+		{"an internal one and the mesh", []string{"in"},
+			map[string]string{"in": "10.2.0.5/24", "mesh": "10.255.0.9/16"},
 			"", "10.255.0.9", map[string]string{"in": "10.2.0.5"}},
 		{"the host's", []string{cluster.HostNetwork}, nil, "", "", nil},
-		{"an internal one and the node's bridge", []string{"in", cluster.BridgeNetwork}, map[string]string{"in": "10.2.0.5/24"},
+		{"an internal one and the node's bridge", []string{"in", cluster.BridgeNetwork},
+			map[string]string{"in": "10.2.0.5/24"},
 			"", "", map[string]string{"in": "10.2.0.5"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -80,7 +82,8 @@ func TestWhichNetworksAContainerIsOn(t *testing.T) {
 
 			for id, addr := range tc.on {
 				e := s.Networks[id]
-				if e == nil || e.IPAMConfig.IPv4Address.String() != addr || len(e.Aliases) != 1 || e.Aliases[0] != "alias-"+id || e.DriverOpts["for"] != id {
+				if e == nil || e.IPAMConfig.IPv4Address.String() != addr || len(e.Aliases) != 1 ||
+					e.Aliases[0] != "alias-"+id || e.DriverOpts["for"] != id {
 					t.Errorf("on %s: %+v", id, e)
 				}
 			}

@@ -55,7 +55,8 @@ func TestNothingNewGoesToNodesThatDoNotAnswer(t *testing.T) {
 			synctest.Wait()
 			a.applier.mu.Lock()
 			defer a.applier.mu.Unlock()
-			if got := len(a.applier.desired.WithoutNodes(a.applier.unreachable).Ingress.Ports[0].Backends); got != want {
+			got := len(a.applier.desired.WithoutNodes(a.applier.unreachable).Ingress.Ports[0].Backends)
+			if got != want {
 				t.Errorf("%s: %d backends, not %d", what, got, want)
 			}
 		}

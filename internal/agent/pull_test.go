@@ -74,7 +74,10 @@ func TestQueuedPullIsNotASilentRegistry(t *testing.T) {
 		f.eng.registrySilent = true
 		auth := base64.URLEncoding.EncodeToString([]byte(`{"username":"ada"}`))
 		f.update(func(tx *store.Tx) {
-			tx.Write(store.Create(&cluster.Credentials{ID: "svc", Auth: map[string]string{cluster.Repository("hello:1"): auth}}))
+			tx.Write(store.Create(&cluster.Credentials{
+				ID:   "svc",
+				Auth: map[string]string{cluster.Repository("hello:1"): auth},
+			}))
 		})
 		f.createTasks(newTask("b", 0))
 

@@ -123,7 +123,8 @@ func TestAManagerThatIsBehindAnAgentThatBegins(t *testing.T) {
 		f.startAgent()
 		settle(time.Minute)
 		if f.eng.running() != 1 || f.eng.count("Start") != 1 || f.eng.count("Stop") != 0 {
-			t.Errorf("%d containers run, %d were started and %d stopped", f.eng.running(), f.eng.count("Start"), f.eng.count("Stop"))
+			t.Errorf("%d containers run, %d were started and %d stopped",
+				f.eng.running(), f.eng.count("Start"), f.eng.count("Stop"))
 		}
 	})
 }
@@ -247,7 +248,8 @@ func TestASecondCompleteFrameChangesNothing(t *testing.T) {
 			t.Fatalf("%d connections", n)
 		}
 
-		if f.eng.count("Start") != 1 || f.eng.count("Create") != 1 || f.eng.count("Stop") != 0 || f.store.Index() != index {
+		if f.eng.count("Start") != 1 || f.eng.count("Create") != 1 || f.eng.count("Stop") != 0 ||
+			f.store.Index() != index {
 			t.Errorf("calls %v, index %d, want %d", f.eng.calls, f.store.Index(), index)
 		}
 	})
@@ -257,7 +259,8 @@ func TestRestartOfTheDaemon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		stop := f.startAgent()
-		f.createTasks(newTask("lives", 0), newTask("dies", 0), newTask("unwanted", 0), newTask("removed", 0), newTask("lost", 0))
+		f.createTasks(newTask("lives", 0), newTask("dies", 0), newTask("unwanted", 0),
+			newTask("removed", 0), newTask("lost", 0))
 		waiting := newTask("waiting", 0)
 		waiting.DesiredState = swarm.TaskStateReady
 		f.createTasks(waiting)
@@ -288,7 +291,8 @@ func TestRestartOfTheDaemon(t *testing.T) {
 		}
 
 		f.setDown(false)
-		if st := f.waitForState("dies", swarm.TaskStateFailed); st.Err != "task: non-zero exit (9)" || st.ContainerStatus.ExitCode != 9 {
+		st := f.waitForState("dies", swarm.TaskStateFailed)
+		if st.Err != "task: non-zero exit (9)" || st.ContainerStatus.ExitCode != 9 {
 			t.Errorf("dies: %+v", st)
 		}
 
@@ -298,7 +302,9 @@ func TestRestartOfTheDaemon(t *testing.T) {
 			t.Errorf("lost: %+v", st)
 		}
 
-		f.waitUntil("the container without a task is gone", func() bool { return f.eng.get(containerName("removed")) == nil })
+		f.waitUntil("the container without a task is gone", func() bool {
+			return f.eng.get(containerName("removed")) == nil
+		})
 		settle(time.Minute)
 		if st := f.status("lives"); st.State != swarm.TaskStateRunning {
 			t.Errorf("lives: %+v", st)

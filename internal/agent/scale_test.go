@@ -34,7 +34,9 @@ func BenchmarkHollowNodes(b *testing.B) {
 			n.ID = "net"
 			n.Spec.Name = "ingress"
 			n.Spec.Ingress = true
-			n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: netip.MustParsePrefix("10.0.0.0/16")}}}
+			n.IPAMOptions = &swarm.IPAMOptions{
+				Configs: []swarm.IPAMConfig{{Subnet: netip.MustParsePrefix("10.0.0.0/16")}},
+			}
 			n.DriverState.Options = map[string]string{"com.docker.network.driver.overlay.vxlanid_list": "4096"}
 			tx.Write(store.Create(n))
 			for i := range nodes {
@@ -82,7 +84,8 @@ func BenchmarkHollowNodes(b *testing.B) {
 			update(b, st, func(tx *store.Tx) {
 				t := newTask(fmt.Sprintf("t%d", i), 1)
 				t.NodeID = fmt.Sprintf("n%d", i%nodes)
-				t.NetworksAttachments[0].Addresses[0] = netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i / 250), byte(i%250 + 1)}), 16)
+				t.NetworksAttachments[0].Addresses[0] = netip.PrefixFrom(netip.AddrFrom4([4]byte{10,
+					0, byte(i / 250), byte(i%250 + 1)}), 16)
 				tx.Write(store.Create(t))
 			})
 		}

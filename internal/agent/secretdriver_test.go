@@ -54,7 +54,9 @@ func TestADriverGivesEachTaskItsSecret(t *testing.T) {
 		f.startAgent()
 		for _, id := range []string{"a", "b"} {
 			f.createTasks(taskWithFiles(id))
-			f.waitUntil("the task says what it waits for", func() bool { return f.status(id).Err == "waiting for 1 secret from the manager" })
+			f.waitUntil("the task says what it waits for", func() bool {
+				return f.status(id).Err == "waiting for 1 secret from the manager"
+			})
 			st := f.waitForState(id, swarm.TaskStateRunning)
 			if st.Err != "" {
 				t.Errorf("a running task reports %q", st.Err)
@@ -93,7 +95,8 @@ func TestATaskSaysWhyItsDriverGaveNothing(t *testing.T) {
 		f.createDriverSecret(nil)
 		f.startAgent()
 		f.createTasks(taskWithFiles("a"))
-		if st := f.waitForState("a", swarm.TaskStateRejected); st.Err != "secret pass: manager m1: plugin vault: sealed" {
+		st := f.waitForState("a", swarm.TaskStateRejected)
+		if st.Err != "secret pass: manager m1: plugin vault: sealed" {
 			t.Errorf("the task reports %q", st.Err)
 		}
 

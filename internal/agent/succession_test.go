@@ -41,7 +41,11 @@ func TestSuccessorWaitsForPredecessor(t *testing.T) {
 
 				next := newTask("b", 0)
 				next.ServiceID, next.Slot = tc.service, tc.slot
-				next.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: tc.volume, Target: "/v"}}
+				next.Spec.ContainerSpec.Mounts = []mount.Mount{{
+					Type:   mount.TypeVolume,
+					Source: tc.volume,
+					Target: "/v",
+				}}
 				f.setDesired("a", tc.oldDesired)
 				f.createTasks(next)
 

@@ -38,7 +38,8 @@ func TestOnConformingEngine(t *testing.T) {
 		none := newTask("none", 0)
 		none.Spec.ContainerSpec.Image = "gone:1"
 		f.createTasks(none)
-		if st := f.waitForState("none", swarm.TaskStateRejected); st.Err != "No such image: gone:1: manifest for gone:1 not found: manifest unknown" {
+		st := f.waitForState("none", swarm.TaskStateRejected)
+		if st.Err != "No such image: gone:1: manifest for gone:1 not found: manifest unknown" {
 			t.Errorf("none: %+v", st)
 		}
 

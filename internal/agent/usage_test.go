@@ -37,7 +37,8 @@ func TestTasksAreMeasured(t *testing.T) {
 		f.update(func(tx *store.Tx) { tx.Write(store.Create(svc)) })
 		settle(30 * time.Second)
 		u, ok := f.srv.Usage("a")
-		if !ok || u.NanoCPUs < 499e6 || u.NanoCPUs > 501e6 || u.MemoryBytes != 48<<20 || u.Connections != 1 || f.store.Now().Sub(u.At) > 11*time.Second {
+		if !ok || u.NanoCPUs < 499e6 || u.NanoCPUs > 501e6 || u.MemoryBytes != 48<<20 || u.Connections != 1 ||
+			f.store.Now().Sub(u.At) > 11*time.Second {
 			t.Errorf("%+v %v", u, ok)
 		}
 

@@ -193,7 +193,8 @@ func TestAttachAndRelease(t *testing.T) {
 
 		r := onNetworks("team")
 		r.Networks[0].Addr = netip.MustParseAddr("10.9.0.99")
-		if sandbox, err = a.Attach(t.Context(), "c1", r); err != nil || sandbox.EndpointOn("team").Addr != r.Networks[0].Addr {
+		sandbox, err = a.Attach(t.Context(), "c1", r)
+		if err != nil || sandbox.EndpointOn("team").Addr != r.Networks[0].Addr {
 			t.Errorf("%v %v", sandbox, err)
 		}
 
@@ -246,7 +247,8 @@ func TestRefusals(t *testing.T) {
 			"nowhere": "network nowhere not found",
 		} {
 			began := time.Now()
-			if _, err := a.Attach(t.Context(), "c1", onNetworks(network)); err == nil || err.Error() != want || time.Since(began) != 0 {
+			_, err := a.Attach(t.Context(), "c1", onNetworks(network))
+			if err == nil || err.Error() != want || time.Since(began) != 0 {
 				t.Errorf("%s: %v", network, err)
 			}
 		}
@@ -256,7 +258,8 @@ func TestRefusals(t *testing.T) {
 		for _, want := range []time.Duration{90 * time.Second, 20 * time.Second} {
 			began := time.Now()
 			_, err := a.Attach(t.Context(), "c1", onNetworks("team"))
-			if err == nil || !strings.Contains(err.Error(), "check manager logs: context deadline exceeded") || time.Since(began) != want {
+			if err == nil || !strings.Contains(err.Error(), "check manager logs: context deadline exceeded") ||
+				time.Since(began) != want {
 				t.Errorf("after %s: %v", time.Since(began), err)
 			}
 

@@ -7,7 +7,8 @@ import (
 )
 
 func TestEpochs(t *testing.T) {
-	if a, b := NextEpoch(1, 7), NextEpoch(1, 8); a == b || EpochNumber(a) != 2 || EpochNumber(b) != 2 || FormatEpoch(a) != "2-00000007" ||
+	a, b := NextEpoch(1, 7), NextEpoch(1, 8)
+	if a == b || EpochNumber(a) != 2 || EpochNumber(b) != 2 || FormatEpoch(a) != "2-00000007" ||
 		FormatEpoch(1) != "1" {
 		t.Errorf("got epochs %s and %s, want distinct epochs with number 2", FormatEpoch(a), FormatEpoch(b))
 	}

@@ -42,7 +42,8 @@ func TestParseGenericResources(t *testing.T) {
 	} {
 		got, err := cluster.ParseGenericResources(strings.Fields(in))
 		switch {
-		case err != nil && (want == "" || !strings.Contains(err.Error(), want) || !strings.HasPrefix(err.Error(), "could not parse GenericResource: ")):
+		case err != nil && (want == "" || !strings.Contains(err.Error(), want) ||
+			!strings.HasPrefix(err.Error(), "could not parse GenericResource: ")):
 			t.Errorf("%q: %v, want %q", in, err, want)
 		case err == nil && showGeneric(got) != want:
 			t.Errorf("%q: %q, want %q", in, showGeneric(got), want)

@@ -26,7 +26,9 @@ func spec(change ...func(*swarm.ServiceSpec)) swarm.ServiceSpec {
 	s.TaskTemplate.Placement = &swarm.Placement{}
 	s.Mode.Replicated = &swarm.ReplicatedService{Replicas: ptr(uint64(2))}
 	s.UpdateConfig = &swarm.UpdateConfig{}
-	s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080}}}
+	s.EndpointSpec = &swarm.EndpointSpec{
+		Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080}},
+	}
 	for _, f := range change {
 		f(&s)
 	}
@@ -57,9 +59,15 @@ func TestValidateServiceSpec(t *testing.T) {
 		{"longest name", func(s *S) { s.Name = strings.Repeat("a", 63) }, ""},
 		{"no container", func(s *S) { s.TaskTemplate.ContainerSpec = nil }, "mismatched Runtime and *Spec fields"},
 		{"unknown runtime", func(s *S) { s.TaskTemplate.Runtime = "vm" }, "unsupported runtime"},
-		{"no image", func(s *S) { s.TaskTemplate.ContainerSpec.Image = "" }, "ContainerSpec: image reference must be provided"},
-		{"bad image", func(s *S) { s.TaskTemplate.ContainerSpec.Image = "Not A Name" }, `ContainerSpec: "Not A Name" is not a valid repository/tag`},
-		{"isolation", func(s *S) { s.TaskTemplate.ContainerSpec.Isolation = "hyperv" }, "invalid isolation (hyperv): linux only supports 'default'"},
+		{"no image", func(s *S) {
+			s.TaskTemplate.ContainerSpec.Image = ""
+		}, "ContainerSpec: image reference must be provided"},
+		{"bad image", func(s *S) {
+			s.TaskTemplate.ContainerSpec.Image = "Not A Name"
+		}, `ContainerSpec: "Not A Name" is not a valid repository/tag`},
+		{"isolation", func(s *S) {
+			s.TaskTemplate.ContainerSpec.Isolation = "hyperv"
+		}, "invalid isolation (hyperv): linux only supports 'default'"},
 		{"digest", func(s *S) { s.TaskTemplate.ContainerSpec.Image = "hello:1@sha256:" + strings.Repeat("a", 64) }, ""},
 		{"named generic resource", func(s *S) {
 			s.TaskTemplate.Resources.Reservations.GenericResources = []swarm.GenericResource{{NamedResourceSpec: &swarm.NamedGenericResource{
@@ -83,7 +91,9 @@ func TestValidateServiceSpec(t *testing.T) {
 			}}}
 		}, ""},
 		{"two modes", func(s *S) { s.Mode.Global = &swarm.GlobalService{} }, "must specify only one service mode"},
-		{"negative replicas", func(s *S) { s.Mode.Replicated.Replicas = ptr(^uint64(0)) }, "Number of replicas must be non-negative"},
+		{"negative replicas", func(s *S) {
+			s.Mode.Replicated.Replicas = ptr(^uint64(0))
+		}, "Number of replicas must be non-negative"},
 		{"zero replicas", func(s *S) { s.Mode.Replicated.Replicas = ptr(uint64(0)) }, ""},
 		{"negative concurrency", func(s *S) {
 			s.UpdateConfig = nil
@@ -93,9 +103,13 @@ func TestValidateServiceSpec(t *testing.T) {
 			s.UpdateConfig = nil
 			s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: ptr(^uint64(0))}}
 		}, "Total completed jobs must not be negative"},
-		{"replicated job with updates", func(s *S) { s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}} }, "Jobs may not have an update config"},
+		{"replicated job with updates", func(s *S) {
+			s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}
+		}, "Jobs may not have an update config"},
 		{"job", func(s *S) { s.UpdateConfig, s.Mode = nil, swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}} }, ""},
-		{"job with updates", func(s *S) { s.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}} }, "Jobs may not have an update config"},
+		{"job with updates", func(s *S) {
+			s.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}}
+		}, "Jobs may not have an update config"},
 		{"rebalancing", func(s *S) { s.Labels = map[string]string{"shoal.rebalance": "auto"} }, ""},
 		{"rebalancing by hand", func(s *S) { s.Labels = map[string]string{"shoal.rebalance": "manual"} }, ""},
 		{"rebalancing at times", func(s *S) { s.Labels = map[string]string{"shoal.rebalance": "sometimes"} },
@@ -104,11 +118,21 @@ func TestValidateServiceSpec(t *testing.T) {
 			s.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
 			s.Labels = map[string]string{"shoal.rebalance": "auto"}
 		}, "label shoal.rebalance=auto can only be used with replicated mode"},
-		{"little cpu", func(s *S) { s.TaskTemplate.Resources.Limits.NanoCPUs = 1 }, "invalid cpu value 1e-09: Must be at least 0.001"},
-		{"negative cpu", func(s *S) { s.TaskTemplate.Resources.Reservations.NanoCPUs = -1e9 }, "invalid cpu value -1: Must be at least 0.001"},
-		{"little memory", func(s *S) { s.TaskTemplate.Resources.Limits.MemoryBytes = 1000 }, "invalid memory value 1000: Must be at least 4MiB"},
-		{"negative memory", func(s *S) { s.TaskTemplate.Resources.Reservations.MemoryBytes = -1 }, "invalid memory value -1: Must be at least 4MiB"},
-		{"negative pids", func(s *S) { s.TaskTemplate.Resources.Limits.Pids = -1 }, "invalid pids limit -1: must not be negative"},
+		{"little cpu", func(s *S) {
+			s.TaskTemplate.Resources.Limits.NanoCPUs = 1
+		}, "invalid cpu value 1e-09: Must be at least 0.001"},
+		{"negative cpu", func(s *S) {
+			s.TaskTemplate.Resources.Reservations.NanoCPUs = -1e9
+		}, "invalid cpu value -1: Must be at least 0.001"},
+		{"little memory", func(s *S) {
+			s.TaskTemplate.Resources.Limits.MemoryBytes = 1000
+		}, "invalid memory value 1000: Must be at least 4MiB"},
+		{"negative memory", func(s *S) {
+			s.TaskTemplate.Resources.Reservations.MemoryBytes = -1
+		}, "invalid memory value -1: Must be at least 4MiB"},
+		{"negative pids", func(s *S) {
+			s.TaskTemplate.Resources.Limits.Pids = -1
+		}, "invalid pids limit -1: must not be negative"},
 		{"memory reservation over the limit", func(s *S) {
 			s.TaskTemplate.Resources.Limits.MemoryBytes = 8 << 20
 			s.TaskTemplate.Resources.Reservations.MemoryBytes = 16 << 20
@@ -117,13 +141,25 @@ func TestValidateServiceSpec(t *testing.T) {
 			s.TaskTemplate.Resources.Limits.NanoCPUs = 1e9
 			s.TaskTemplate.Resources.Reservations.NanoCPUs = 2e9
 		}, "invalid cpu reservation 2: it is more than the limit 1"},
-		{"restart condition", func(s *S) { s.TaskTemplate.RestartPolicy.Condition = "sometimes" }, `invalid RestartCondition: "sometimes"`},
-		{"restart delay", func(s *S) { s.TaskTemplate.RestartPolicy.Delay = ptr(-time.Second) }, "TaskSpec: restart-delay cannot be negative"},
-		{"restart window", func(s *S) { s.TaskTemplate.RestartPolicy.Window = ptr(-time.Second) }, "TaskSpec: restart-window cannot be negative"},
-		{"constraint without operator", func(s *S) { s.TaskTemplate.Placement.Constraints = []string{"node.role=manager"} },
+		{"restart condition", func(s *S) {
+			s.TaskTemplate.RestartPolicy.Condition = "sometimes"
+		}, `invalid RestartCondition: "sometimes"`},
+		{"restart delay", func(s *S) {
+			s.TaskTemplate.RestartPolicy.Delay = ptr(-time.Second)
+		}, "TaskSpec: restart-delay cannot be negative"},
+		{"restart window", func(s *S) {
+			s.TaskTemplate.RestartPolicy.Window = ptr(-time.Second)
+		}, "TaskSpec: restart-window cannot be negative"},
+		{"constraint without operator", func(s *S) {
+			s.TaskTemplate.Placement.Constraints = []string{"node.role=manager"}
+		},
 			"constraint expected one operator from ==, !="},
-		{"constraint with a bad key", func(s *S) { s.TaskTemplate.Placement.Constraints = []string{"1a==b"} }, "key '1a' is invalid"},
-		{"constraint without a value", func(s *S) { s.TaskTemplate.Placement.Constraints = []string{"node.role=="} }, "value '' is invalid"},
+		{"constraint with a bad key", func(s *S) {
+			s.TaskTemplate.Placement.Constraints = []string{"1a==b"}
+		}, "key '1a' is invalid"},
+		{"constraint without a value", func(s *S) {
+			s.TaskTemplate.Placement.Constraints = []string{"node.role=="}
+		}, "value '' is invalid"},
 		{"constraint", func(s *S) {
 			s.TaskTemplate.Placement.Constraints = []string{"node.labels.disk != ssd", "node.ip==10.0.0.0/8"}
 		}, ""},
@@ -131,32 +167,48 @@ func TestValidateServiceSpec(t *testing.T) {
 			"ContainerSpec: stop-grace-period cannot be negative"},
 		{"health check", func(s *S) { s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Interval: 1} },
 			"ContainerSpec: Interval in HealthConfig cannot be less than 1ms"},
-		{"health retries", func(s *S) { s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Retries: -1} },
+		{"health retries", func(s *S) {
+			s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Retries: -1}
+		},
 			"ContainerSpec: Retries in HealthConfig cannot be negative"},
-		{"bind without source", mounts(mount.Mount{Type: "bind", Target: "/a"}), `invalid mount config for type "bind": field Source must not be empty`},
-		{"relative bind", mounts(mount.Mount{Type: "bind", Source: "b", Target: "/a"}), "invalid mount source, must be an absolute path: b"},
-		{"relative target", mounts(mount.Mount{Type: "tmpfs", Target: "a"}), "invalid mount target, must be an absolute path: a"},
+		{"bind without source", mounts(mount.Mount{Type: "bind", Target: "/a"}),
+			`invalid mount config for type "bind": field Source must not be empty`},
+		{"relative bind", mounts(mount.Mount{Type: "bind", Source: "b", Target: "/a"}),
+			"invalid mount source, must be an absolute path: b"},
+		{"relative target", mounts(mount.Mount{Type: "tmpfs", Target: "a"}),
+			"invalid mount target, must be an absolute path: a"},
 		{"mount on the root", mounts(mount.Mount{Type: "tmpfs", Target: "/a/.."}),
 			`invalid mount config for type "tmpfs": invalid specification: destination can't be '/'`},
-		{"two mounts in one place", mounts(mount.Mount{Type: "tmpfs", Target: "/a"}, mount.Mount{Type: "bind", Source: "/b", Target: "/a"}),
+		{"two mounts in one place",
+			mounts(mount.Mount{Type: "tmpfs", Target: "/a"}, mount.Mount{Type: "bind", Source: "/b", Target: "/a"}),
 			"ContainerSpec: duplicate mount point: /a"},
 		{"unknown mount", mounts(mount.Mount{Type: "floppy", Target: "/a"}), `invalid MountType: "floppy"`},
 		{"update delay", func(s *S) { s.UpdateConfig.Delay = -1 }, "TaskSpec: update-delay cannot be negative"},
 		{"update monitor", func(s *S) { s.UpdateConfig.Monitor = -1 }, "TaskSpec: update-monitor cannot be negative"},
 		{"update ratio", func(s *S) { s.RollbackConfig = &swarm.UpdateConfig{MaxFailureRatio: 1.5} },
 			"TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1"},
-		{"update action", func(s *S) { s.UpdateConfig.FailureAction = "cry" }, "unrecognized update failure action cry"},
+		{"update action", func(s *S) {
+			s.UpdateConfig.FailureAction = "cry"
+		}, "unrecognized update failure action cry"},
 		{"update order", func(s *S) { s.UpdateConfig.Order = "random" }, "unrecognized update order random"},
 		{"endpoint mode", func(s *S) { s.EndpointSpec.Mode = "x" }, `invalid resolution mode: "x"`},
-		{"dnsrr with ingress", func(s *S) { s.EndpointSpec.Mode = "dnsrr" }, "EndpointSpec: port published with ingress mode can't be used with dnsrr mode"},
-		{"protocol", ports(swarm.PortConfig{Protocol: "icmp", TargetPort: 1}), `invalid protocol: "icmp" (must be tcp, udp or sctp)`},
-		{"publish mode", ports(swarm.PortConfig{PublishMode: "x", TargetPort: 1}), `invalid publish mode: "x" (must be ingress or host)`},
-		{"no target port", ports(swarm.PortConfig{PublishedPort: 1}), "invalid target port 0: must be between 1 and 65535"},
-		{"published port", ports(swarm.PortConfig{TargetPort: 1, PublishedPort: 65536}), "invalid published port 65536: must be between 1 and 65535"},
-		{"published twice", ports(swarm.PortConfig{TargetPort: 1, PublishedPort: 2}, swarm.PortConfig{Protocol: "tcp", TargetPort: 3, PublishedPort: 2}),
+		{"dnsrr with ingress", func(s *S) {
+			s.EndpointSpec.Mode = "dnsrr"
+		}, "EndpointSpec: port published with ingress mode can't be used with dnsrr mode"},
+		{"protocol", ports(swarm.PortConfig{Protocol: "icmp", TargetPort: 1}),
+			`invalid protocol: "icmp" (must be tcp, udp or sctp)`},
+		{"publish mode", ports(swarm.PortConfig{PublishMode: "x", TargetPort: 1}),
+			`invalid publish mode: "x" (must be ingress or host)`},
+		{"no target port", ports(swarm.PortConfig{PublishedPort: 1}),
+			"invalid target port 0: must be between 1 and 65535"},
+		{"published port", ports(swarm.PortConfig{TargetPort: 1, PublishedPort: 65536}),
+			"invalid published port 65536: must be between 1 and 65535"},
+		{"published twice", ports(swarm.PortConfig{TargetPort: 1, PublishedPort: 2},
+			swarm.PortConfig{Protocol: "tcp", TargetPort: 3, PublishedPort: 2}),
 			"EndpointSpec: duplicate published ports provided"},
 		{"published for two protocols",
-			ports(swarm.PortConfig{Protocol: "udp", TargetPort: 1, PublishedPort: 2}, swarm.PortConfig{Protocol: "tcp", TargetPort: 3, PublishedPort: 2}),
+			ports(swarm.PortConfig{Protocol: "udp", TargetPort: 1, PublishedPort: 2},
+				swarm.PortConfig{Protocol: "tcp", TargetPort: 3, PublishedPort: 2}),
 			""},
 		{"two open ports", ports(swarm.PortConfig{TargetPort: 1}, swarm.PortConfig{TargetPort: 2}), ""},
 	}
@@ -193,9 +245,13 @@ func TestUnsupported(t *testing.T) {
 		{"bind and tmpfs", cs(func(c *swarm.ContainerSpec) {
 			c.Mounts = []mount.Mount{{Type: "bind", Source: "/a", Target: "/a"}, {Type: "tmpfs", Target: "/t"}}
 		}), ""},
-		{"health check", cs(func(c *swarm.ContainerSpec) { c.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "x"}} }), ""},
+		{"health check", cs(func(c *swarm.ContainerSpec) {
+			c.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "x"}}
+		}), ""},
 		{"init", cs(func(c *swarm.ContainerSpec) { c.Init = ptr(true) }), ""},
-		{"health check switched off", cs(func(c *swarm.ContainerSpec) { c.Healthcheck = &container.HealthConfig{Test: []string{"NONE"}} }), ""},
+		{"health check switched off", cs(func(c *swarm.ContainerSpec) {
+			c.Healthcheck = &container.HealthConfig{Test: []string{"NONE"}}
+		}), ""},
 		{"global", func(s *S) { s.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}} }, ""},
 		{"replicated job", func(s *S) { s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}} }, ""},
 		{"global job", func(s *S) { s.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}} }, ""},
@@ -206,7 +262,9 @@ func TestUnsupported(t *testing.T) {
 			c.Mounts = []mount.Mount{{Type: "cluster", Source: "a", Target: "/a"}}
 		}), `mounts of type "cluster"`},
 		{"seccomp profile", cs(func(c *swarm.ContainerSpec) {
-			c.Privileges = &swarm.Privileges{Seccomp: &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte("{}")}}
+			c.Privileges = &swarm.Privileges{
+				Seccomp: &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: []byte("{}")},
+			}
 		}), ""},
 		{"security switched off", cs(func(c *swarm.ContainerSpec) {
 			c.Privileges = &swarm.Privileges{
@@ -224,8 +282,12 @@ func TestUnsupported(t *testing.T) {
 		{"standard input", cs(func(c *swarm.ContainerSpec) { c.OpenStdin = true }), ""},
 		{"local log", func(s *S) { s.TaskTemplate.LogDriver = &swarm.Driver{Name: "local"} }, ""},
 		{"networks", func(s *S) { s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "n"}} }, ""},
-		{"the host's network", func(s *S) { s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}} }, ""},
-		{"log driver", func(s *S) { s.TaskTemplate.LogDriver = &swarm.Driver{Name: "awslogs"} }, "TaskTemplate.LogDriver"},
+		{"the host's network", func(s *S) {
+			s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}}
+		}, ""},
+		{"log driver", func(s *S) {
+			s.TaskTemplate.LogDriver = &swarm.Driver{Name: "awslogs"}
+		}, "TaskTemplate.LogDriver"},
 		{"host port", func(s *S) { s.EndpointSpec.Ports[0].PublishMode = swarm.PortConfigPublishModeHost }, ""},
 		{"dnsrr", func(s *S) { s.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR} }, ""},
 	}
@@ -235,7 +297,8 @@ func TestUnsupported(t *testing.T) {
 			switch {
 			case tt.want == "" && err != nil:
 				t.Errorf("refused: %v", err)
-			case tt.want != "" && (err == nil || !errdefs.IsNotImplemented(err) || !strings.Contains(err.Error(), tt.want)):
+			case tt.want != "" &&
+				(err == nil || !errdefs.IsNotImplemented(err) || !strings.Contains(err.Error(), tt.want)):
 				t.Errorf("got %v, want %s", err, tt.want)
 			}
 		})

@@ -15,7 +15,12 @@ type silentTransport struct {
 	closed chan struct{}
 }
 
-func (s silentTransport) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {
+func (s silentTransport) AppendEntries(
+	raft.ServerID,
+	raft.ServerAddress,
+	*raft.AppendEntriesRequest,
+	*raft.AppendEntriesResponse,
+) error {
 	<-s.closed
 	return errors.New("the transport was closed")
 }

@@ -31,7 +31,10 @@ func BenchmarkPropose(b *testing.B) {
 							task := newTask(fmt.Sprintf("%s-%d", b.Name(), i))
 							task.Spec.ContainerSpec = nil
 							task.Annotations.Labels = map[string]string{"pad": string(make([]byte, 700))}
-							_, err := ms[0].store.Update(b.Context(), func(tx *store.Tx) error { tx.Write(store.Create(task)); return nil })
+							_, err := ms[0].store.Update(b.Context(), func(tx *store.Tx) error {
+								tx.Write(store.Create(task))
+								return nil
+							})
 							if err != nil {
 								b.Error(err)
 								return

@@ -254,7 +254,8 @@ func TestMembership(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
 	defer cancel()
 	err := ms[0].AddVoter(ctx, "ghost", "127.0.0.1:1")
-	if err == nil || !strings.Contains(err.Error(), "127.0.0.1:1") || !strings.Contains(err.Error(), "does not answer") {
+	if err == nil || !strings.Contains(err.Error(), "127.0.0.1:1") ||
+		!strings.Contains(err.Error(), "does not answer") {
 		t.Errorf("adding an unreachable member: %v", err)
 	}
 
@@ -303,7 +304,8 @@ func TestRemovingIsRefusedWhereTheRestWouldHaveNoMajority(t *testing.T) {
 	eventually(t, "the loss is noticed", func() bool { return !ms[0].Reachable("m2") })
 	err := ms[0].Remove(t.Context(), "m1")
 	if !errdefs.IsFailedPrecondition(err) ||
-		!strings.Contains(err.Error(), "loss of quorum (1 of the 2 other managers") && !strings.Contains(err.Error(), "loss of quorum") {
+		!strings.Contains(err.Error(), "loss of quorum (1 of the 2 other managers") &&
+			!strings.Contains(err.Error(), "loss of quorum") {
 		t.Errorf("removing the live one: %v", err)
 	}
 
@@ -366,7 +368,10 @@ func TestLargeEntriesReachAFollowerInParts(t *testing.T) {
 }
 
 func TestNothingIsReadableOnTheDisk(t *testing.T) {
-	m := startMember(t, "m0", "127.0.0.1:0", t.TempDir(), func(c *Config) { c.SnapshotInterval = 20; c.Tuning.TrailingLogs = 5 })
+	m := startMember(t, "m0", "127.0.0.1:0", t.TempDir(), func(c *Config) {
+		c.SnapshotInterval = 20
+		c.Tuning.TrailingLogs = 5
+	})
 	if err := m.Bootstrap(); err != nil {
 		t.Fatal(err)
 	}

@@ -90,7 +90,9 @@ func TestLogStore(t *testing.T) {
 		{"nothing", func(*logStore) error { return nil }, 1, n},
 		{"the oldest deleted", func(s *logStore) error { return s.DeleteRange(1, 2500) }, 2501, n},
 		{"below the oldest, too", func(s *logStore) error { return s.DeleteRange(0, 10) }, 11, n},
-		{"the newest deleted, and nothing in their place yet", func(s *logStore) error { return s.DeleteRange(100, n) }, 1, n},
+		{"the newest deleted, and nothing in their place yet", func(s *logStore) error {
+			return s.DeleteRange(100, n)
+		}, 1, n},
 		{"the newest deleted and written again", func(s *logStore) error {
 			return errors.Join(s.DeleteRange(100, n), s.StoreLogs(newEntries(100, 120)))
 		}, 1, 120},
@@ -152,7 +154,8 @@ func TestLogStore(t *testing.T) {
 		t.Errorf("GetUint64 of a one-byte value: %v", err)
 	}
 
-	if _, err := openLogStore(s.path, testKey()); err == nil || !strings.Contains(err.Error(), s.path+" is in use by another process") {
+	_, err := openLogStore(s.path, testKey())
+	if err == nil || !strings.Contains(err.Error(), s.path+" is in use by another process") {
 		t.Errorf("opened twice: %v", err)
 	}
 }
@@ -246,7 +249,8 @@ func TestADamagedLogIsNamed(t *testing.T) {
 
 	t.Run("another key", func(t *testing.T) {
 		path := writeLogFile(t, 10)
-		if _, err := openLogStore(path, make([]byte, keySize)); err == nil || !strings.Contains(err.Error(), "written with another key") {
+		_, err := openLogStore(path, make([]byte, keySize))
+		if err == nil || !strings.Contains(err.Error(), "written with another key") {
 			t.Errorf("got %v", err)
 		}
 	})

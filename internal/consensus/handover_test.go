@@ -120,7 +120,8 @@ func TestWhatIsAcknowledgedOutlivesHandingOver(t *testing.T) {
 	for i := range counters {
 		task, _ := store.Get[*cluster.Task](leader.store.Snapshot(), fmt.Sprint("n", i))
 		if n := int(task.Spec.ForceUpdate); n < acked[i] || n > acked[i]+unknown[i] {
-			t.Errorf("n%d is %d after %d acknowledged updates and %d with an unknown outcome", i, n, acked[i], unknown[i])
+			t.Errorf("n%d is %d after %d acknowledged updates and %d with an unknown outcome",
+				i, n, acked[i], unknown[i])
 		}
 	}
 

@@ -29,7 +29,8 @@ func TestSilence(t *testing.T) {
 			repeat(21, check{true, 2, 50 * ms, false}),
 			repeat(1, check{true, 2, 50 * ms, true}),
 		),
-		"local stall":               {{true, 1, 50 * ms, false}, {true, 1, time.Minute, false}, {true, 2, 50 * ms, false}},
+		"local stall": {{true, 1, 50 * ms, false},
+			{true, 1, time.Minute, false}, {true, 2, 50 * ms, false}},
 		"late checks count in part": append(repeat(7, check{true, 1, 150 * ms, false}), check{true, 1, 300 * ms, true}),
 		"leader or candidate":       repeat(60, check{false, 1, 50 * ms, false}),
 	}

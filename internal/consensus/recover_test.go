@@ -105,7 +105,9 @@ func TestASurvivorIsMadeASwarmOfItsOwn(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			eventually(t, "the new one has the records", func() bool { return hasTask(next, "a") && hasTask(next, "i") })
+			eventually(t, "the new one has the records", func() bool {
+				return hasTask(next, "a") && hasTask(next, "i")
+			})
 
 			// Recover again, after a restart at another address.
 			next.Close()
@@ -163,7 +165,9 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 		}, "it may write one"},
 		"a half-written snapshot is left": {func(t *testing.T, m *member) {
 			dir := filepath.Join(m.dir, "snapshots", "9-99-1.tmp")
-			if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "state.bin"), []byte("half"), 0o600)); err != nil {
+			err := errors.Join(os.MkdirAll(dir, 0o700),
+				os.WriteFile(filepath.Join(dir, "state.bin"), []byte("half"), 0o600))
+			if err != nil {
 				t.Fatal(err)
 			}
 		}, raiseEpoch, ""},
@@ -252,7 +256,8 @@ func TestARecoveryThatIsTornOrRefused(t *testing.T) {
 func TestSeed(t *testing.T) {
 	s := store.New()
 	store.NewLocal(s)
-	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(newTask("a"))); return nil }); err != nil {
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(newTask("a"))); return nil })
+	if err != nil {
 		t.Fatal(err)
 	}
 

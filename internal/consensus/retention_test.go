@@ -76,5 +76,7 @@ func TestRetentionIsChangedWhileTheLogRuns(t *testing.T) {
 	}
 
 	again = again.restart(t)
-	eventually(t, "every record is there", func() bool { return hasTask(again, "t1") && hasTask(again, fmt.Sprintf("t%d", writes)) })
+	eventually(t, "every record is there", func() bool {
+		return hasTask(again, "t1") && hasTask(again, fmt.Sprintf("t%d", writes))
+	})
 }

@@ -46,7 +46,8 @@ func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 	}
 	wantDenied := func(what string, err error, text string) {
 		t.Helper()
-		if !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), text) || !strings.Contains(err.Error(), "shoal.allow-privileged") ||
+		if !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), text) ||
+			!strings.Contains(err.Error(), "shoal.allow-privileged") ||
 			!strings.Contains(err.Error(), "shoal swarm update --allow-privileged") {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -61,8 +62,10 @@ func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 	before := s.Index()
 	wantDenied("privileged", create(withLabel("web", 1, cluster.LabelPrivileged, "true")),
 		"service web asks for privileged containers (label shoal.privileged)")
-	wantDenied("a device", create(withLabel("web", 1, cluster.LabelDevices, "/dev/fuse")), "service web asks for devices of its nodes (label shoal.devices)")
-	wantDenied("an update", update(withLabel("plain", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}), "service plain asks for privileged")
+	wantDenied("a device", create(withLabel("web", 1, cluster.LabelDevices, "/dev/fuse")),
+		"service web asks for devices of its nodes (label shoal.devices)")
+	wantDenied("an update", update(withLabel("plain", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}),
+		"service plain asks for privileged")
 	if err := create(withLabel("web", 1, cluster.LabelDevices, "fuse")); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("a malformed device: %v", err)
 	}
@@ -73,12 +76,15 @@ func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 
 	allow("true")
 	wantOK("privileged, allowed", create(withLabel("web", 2, cluster.LabelPrivileged, "true")))
-	wantOK("a device, allowed", update(withLabel("plain", 1, cluster.LabelDevices, "/dev/fuse"), control.UpdateOptions{}))
+	wantOK("a device, allowed",
+		update(withLabel("plain", 1, cluster.LabelDevices, "/dev/fuse"), control.UpdateOptions{}))
 	wantOK("and away", update(withLabel("plain", 1, "", ""), control.UpdateOptions{}))
 	allow("false")
 	wantOK("scaled down", update(withLabel("web", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}))
-	wantDenied("back to what is not allowed any more", update(withLabel("plain", 1, "", ""), control.UpdateOptions{Rollback: "previous"}),
+	wantDenied("back to what is not allowed any more",
+		update(withLabel("plain", 1, "", ""), control.UpdateOptions{Rollback: "previous"}),
 		"service plain asks for devices")
 	wantOK("given up", update(withLabel("web", 1, "", ""), control.UpdateOptions{}))
-	wantDenied("asked for again", update(withLabel("web", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}), "service web asks for privileged")
+	wantDenied("asked for again", update(withLabel("web", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}),
+		"service web asks for privileged")
 }

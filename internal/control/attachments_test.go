@@ -49,7 +49,8 @@ func startFakeAllocator(t *testing.T, s *store.Store) {
 					c.Status.State = swarm.TaskStateRunning
 				}
 
-				if _, _, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.PutBoth(c)}}}); err != nil {
+				_, _, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.PutBoth(c)}}})
+				if err != nil {
 					return
 				}
 			}
@@ -60,7 +61,9 @@ func startFakeAllocator(t *testing.T, s *store.Store) {
 func TestAttachments(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	for _, r := range []apinetwork.CreateRequest{
-		overlayRequest("team", withSubnet("10.5.0.0/24"), func(r *apinetwork.CreateRequest) { r.Attachable = true }), overlayRequest("closed"),
+		overlayRequest("team", withSubnet("10.5.0.0/24"), func(r *apinetwork.CreateRequest) {
+			r.Attachable = true
+		}), overlayRequest("closed"),
 	} {
 		if _, err := c.CreateNetwork(t.Context(), r); err != nil {
 			t.Fatal(err)
@@ -100,10 +103,12 @@ func TestAttachments(t *testing.T) {
 		{"another address", "node1id", request("t4", addr("10.5.0.20")), "t4 10.5.0.20"},
 		{"that address again", "node1id", request("t5", addr("10.5.0.20")), "t4 10.5.0.20"},
 		{"an address that is taken", "node1id", request("t6", addr("10.5.0.66")), "Address already in use"},
-		{"a network that is not attachable", "node1id", request("t7", network("closed")), "network closed not manually attachable"},
+		{"a network that is not attachable", "node1id", request("t7", network("closed")),
+			"network closed not manually attachable"},
 		{"no such network", "node1id", request("t8", network("nowhere")), "network nowhere not found"},
 		{"no such node", "node9id", request("t9"), "node node9id not found"},
-		{"no name", "node1id", request("t10", func(r *cluster.AttachRequest) { r.Names = nil }), "an attachment needs an ID, a container and its name"},
+		{"no name", "node1id", request("t10", func(r *cluster.AttachRequest) { r.Names = nil }),
+			"an attachment needs an ID, a container and its name"},
 	} {
 		a, err := c.Attach(t.Context(), tt.node, tt.request)
 		got := ""

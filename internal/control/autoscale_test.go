@@ -30,28 +30,38 @@ func TestAutoscalingIsChecked(t *testing.T) {
 		spec swarm.ServiceSpec
 		want string
 	}{
-		{"no bound", autoscaledSpec(1, "min=2"), "label shoal.autoscale.min: the service has no label shoal.autoscale.max"},
-		{"no number", autoscaledSpec(1, "max=many", "cpu=50"), `label shoal.autoscale.max: "many": must be a number from 1 to 10000`},
-		{"none", autoscaledSpec(1, "max=3", "min=0", "cpu=50"), `label shoal.autoscale.min: "0": must be a number from 1 to 10000`},
-		{"crossed", autoscaledSpec(1, "max=3", "min=4", "cpu=50"), "label shoal.autoscale.min: 4 is more than shoal.autoscale.max, which is 3"},
+		{"no bound", autoscaledSpec(1, "min=2"),
+			"label shoal.autoscale.min: the service has no label shoal.autoscale.max"},
+		{"no number", autoscaledSpec(1, "max=many", "cpu=50"),
+			`label shoal.autoscale.max: "many": must be a number from 1 to 10000`},
+		{"none", autoscaledSpec(1, "max=3", "min=0", "cpu=50"),
+			`label shoal.autoscale.min: "0": must be a number from 1 to 10000`},
+		{"crossed", autoscaledSpec(1, "max=3", "min=4", "cpu=50"),
+			"label shoal.autoscale.min: 4 is more than shoal.autoscale.max, which is 3"},
 		{"no target", autoscaledSpec(1, "max=3"),
 			"label shoal.autoscale.max: there is no target: set shoal.autoscale.cpu, shoal.autoscale.memory or shoal.autoscale.connections"},
-		{"percent", autoscaledSpec(1, "max=3", "cpu=NaN"), `label shoal.autoscale.cpu: "NaN": must be a percentage from 1 to 10000`},
-		{"of nothing", autoscaledSpec(1, "max=3", "memory=50"), "label shoal.autoscale.memory: a percentage needs a memory reservation or limit"},
+		{"percent", autoscaledSpec(1, "max=3", "cpu=NaN"),
+			`label shoal.autoscale.cpu: "NaN": must be a percentage from 1 to 10000`},
+		{"of nothing", autoscaledSpec(1, "max=3", "memory=50"),
+			"label shoal.autoscale.memory: a percentage needs a memory reservation or limit"},
 		{"no rate", autoscaledSpec(1, "max=3", "connections=0"),
 			`label shoal.autoscale.connections: "0": must be connections per second, more than 0 and at most 1000000`},
 		{"no port", autoscaledSpec(1, "max=3", "connections=50"),
 			"label shoal.autoscale.connections: the service publishes no port on the routing mesh, where connections are counted"},
-		{"window", autoscaledSpec(1, "max=3", "cpu=50", "down-window=2h"), `label shoal.autoscale.down-window: "2h": must be a duration from 0s to 1h0m0s`},
-		{"tolerance", autoscaledSpec(1, "max=3", "cpu=50", "tolerance=1"), `label shoal.autoscale.tolerance: "1": must be a number from 0 to less than 1`},
-		{"unknown", autoscaledSpec(1, "max=3", "cpu=50", "mood=good"), "label shoal.autoscale.mood: unknown autoscaling label"},
+		{"window", autoscaledSpec(1, "max=3", "cpu=50", "down-window=2h"),
+			`label shoal.autoscale.down-window: "2h": must be a duration from 0s to 1h0m0s`},
+		{"tolerance", autoscaledSpec(1, "max=3", "cpu=50", "tolerance=1"),
+			`label shoal.autoscale.tolerance: "1": must be a number from 0 to less than 1`},
+		{"unknown", autoscaledSpec(1, "max=3", "cpu=50", "mood=good"),
+			"label shoal.autoscale.mood: unknown autoscaling label"},
 		{"global", func() swarm.ServiceSpec {
 			s := autoscaledSpec(1, "max=3", "cpu=50")
 			s.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
 			return s
 		}(), "label shoal.autoscale.max: only replicated services are scaled"},
 	} {
-		if _, err := c.CreateService(t.Context(), tc.spec, "", false); !errdefs.IsInvalidArgument(err) || err.Error() != tc.want {
+		_, err := c.CreateService(t.Context(), tc.spec, "", false)
+		if !errdefs.IsInvalidArgument(err) || err.Error() != tc.want {
 			t.Errorf("%s: %v", tc.name, err)
 		}
 	}
@@ -80,7 +90,8 @@ func TestScalingByHandAndByUsage(t *testing.T) {
 		t.Helper()
 		all, err := c.Services(t.Context(), nil, true)
 		if err != nil || *all[0].Spec.Mode.Replicated.Replicas != want || all[0].ServiceStatus.DesiredTasks != want {
-			t.Errorf("%s: %d replicas, %+v, want %d, %v", what, *all[0].Spec.Mode.Replicated.Replicas, all[0].ServiceStatus, want, err)
+			t.Errorf("%s: %d replicas, %+v, want %d, %v",
+				what, *all[0].Spec.Mode.Replicated.Replicas, all[0].ServiceStatus, want, err)
 		}
 	}
 	scaleTo := func(n uint64) func(*swarm.ServiceSpec) {

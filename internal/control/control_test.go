@@ -22,7 +22,11 @@ type fakeRegistry struct{ err error }
 
 const testDigest = digest.Digest("sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef")
 
-func (f fakeRegistry) Distribution(context.Context, string, *registry.AuthConfig) (*registry.DistributionInspect, error) {
+func (f fakeRegistry) Distribution(
+	context.Context,
+	string,
+	*registry.AuthConfig,
+) (*registry.DistributionInspect, error) {
 	if f.err != nil {
 		return nil, f.err
 	}
@@ -117,15 +121,20 @@ func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
 		is   error
 		text string
 	}{
-		"name taken": {create(spec("web", 1)), errdefs.ErrAlreadyExists, "name conflicts with an existing object: service web already exists"},
+		"name taken": {create(spec("web", 1)), errdefs.ErrAlreadyExists,
+			"name conflicts with an existing object: service web already exists"},
 		"port taken": {create(spec("api", 1, port(8080, 80))), errdefs.ErrInvalidArgument,
 			"port '8080' is already in use by service 'web' (" + id + ") as an ingress port"},
-		"no image":      {create(swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "x"}}), errdefs.ErrInvalidArgument, ""},
-		"stale version": {update(svc.Version.Index-1, func(*swarm.ServiceSpec) {}), errdefs.ErrUnknown, "update out of sequence"},
-		"rename": {update(svc.Version.Index, func(s *swarm.ServiceSpec) { s.Name = "other" }), errdefs.ErrNotImplemented,
+		"no image": {create(swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "x"}}),
+			errdefs.ErrInvalidArgument, ""},
+		"stale version": {update(svc.Version.Index-1, func(*swarm.ServiceSpec) {}),
+			errdefs.ErrUnknown, "update out of sequence"},
+		"rename": {update(svc.Version.Index, func(s *swarm.ServiceSpec) { s.Name = "other" }),
+			errdefs.ErrNotImplemented,
 			"renaming services is not supported"},
 		"rollback without a previous spec": {func() error {
-			_, err := c.UpdateService(t.Context(), "web", svc.Version.Index, spec("web", 1), control.UpdateOptions{Rollback: "previous"})
+			_, err := c.UpdateService(t.Context(), "web", svc.Version.Index, spec("web", 1),
+				control.UpdateOptions{Rollback: "previous"})
 			return err
 		}(), errdefs.ErrFailedPrecondition, "service " + id + " does not have a previous spec"},
 		"unknown service": {c.RemoveService(t.Context(), "nope"), errdefs.ErrNotFound, "service nope not found"},
@@ -143,7 +152,8 @@ func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
 			Role:         "king",
 			Availability: "active",
 		}), errdefs.ErrInvalidArgument, `invalid Role: "king"`},
-		"manager removed": {c.RemoveNode(t.Context(), "node1", true), errdefs.ErrFailedPrecondition, "is a cluster manager"},
+		"manager removed": {c.RemoveNode(t.Context(), "node1", true),
+			errdefs.ErrFailedPrecondition, "is a cluster manager"},
 		"unknown filter": {func() error {
 			_, err := c.Services(t.Context(), map[string][]string{"color": {"red"}}, false)
 			return err
@@ -212,7 +222,8 @@ func TestScale(t *testing.T) {
 	}
 
 	got, err := c.Service(t.Context(), svc.ID[:12], false)
-	if err != nil || *got.Spec.Mode.Replicated.Replicas != 6 || got.PreviousSpec == nil || *got.PreviousSpec.Mode.Replicated.Replicas != 1 {
+	if err != nil || *got.Spec.Mode.Replicated.Replicas != 6 || got.PreviousSpec == nil ||
+		*got.PreviousSpec.Mode.Replicated.Replicas != 1 {
 		t.Errorf("%+v %v", got, err)
 	}
 }
@@ -259,7 +270,8 @@ func TestImageIsPinnedOrWarnedOf(t *testing.T) {
 
 	c, _ = newControl(t, fakeRegistry{errors.New("no route")})
 	r, err = c.CreateService(t.Context(), spec("web", 1), "", true)
-	if err != nil || len(r.Warnings) != 1 || !strings.Contains(r.Warnings[0], "image hello:1 could not be accessed on a registry to record its digest") {
+	if err != nil || len(r.Warnings) != 1 ||
+		!strings.Contains(r.Warnings[0], "image hello:1 could not be accessed on a registry to record its digest") {
 		t.Fatal(r, err)
 	}
 }
@@ -282,13 +294,15 @@ func TestTokensNeverComeBackAfterRotation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	err = c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{Annotations: swarm.Annotations{Name: "default"}}, control.RotateFlags{WorkerToken: true})
+	err = c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{Annotations: swarm.Annotations{Name: "default"}},
+		control.RotateFlags{WorkerToken: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	after, err := c.Swarm(t.Context())
-	if err != nil || after.JoinTokens.Worker == s.JoinTokens.Worker || after.JoinTokens.Manager != s.JoinTokens.Manager {
+	if err != nil || after.JoinTokens.Worker == s.JoinTokens.Worker ||
+		after.JoinTokens.Manager != s.JoinTokens.Manager {
 		t.Errorf("%+v %v", after.JoinTokens, err)
 	}
 }
@@ -319,8 +333,10 @@ func TestUpdateAndRollback(t *testing.T) {
 	two.TaskTemplate.ContainerSpec.Image = "hello:2"
 	must(update(two, control.UpdateOptions{QueryRegistry: true}))
 	v := get()
-	if want := "hello:2@" + testDigest.String(); v.Spec.TaskTemplate.ContainerSpec.Image != want || v.UpdateStatus.State != swarm.UpdateStateUpdating {
-		t.Errorf("image %s, want %s; status %+v, want updating", v.Spec.TaskTemplate.ContainerSpec.Image, want, v.UpdateStatus)
+	want := "hello:2@" + testDigest.String()
+	if v.Spec.TaskTemplate.ContainerSpec.Image != want || v.UpdateStatus.State != swarm.UpdateStateUpdating {
+		t.Errorf("image %s, want %s; status %+v, want updating",
+			v.Spec.TaskTemplate.ContainerSpec.Image, want, v.UpdateStatus)
 	}
 
 	other := mustCreate(t, c, spec("other", 1, port(8080, 80)))
@@ -336,7 +352,8 @@ func TestUpdateAndRollback(t *testing.T) {
 	v = get()
 	if v.Spec.TaskTemplate.ContainerSpec.Image != "hello:1" || *v.Spec.Mode.Replicated.Replicas != 1 ||
 		v.PreviousSpec.TaskTemplate.ContainerSpec.Image == "hello:1" ||
-		v.UpdateStatus == nil || v.UpdateStatus.State != swarm.UpdateStateRollbackStarted || v.UpdateStatus.Message != "manually requested rollback" {
+		v.UpdateStatus == nil || v.UpdateStatus.State != swarm.UpdateStateRollbackStarted ||
+		v.UpdateStatus.Message != "manually requested rollback" {
 		t.Errorf("%+v %+v", v.Spec, v.UpdateStatus)
 	}
 
@@ -374,7 +391,8 @@ func TestTasksThatAreUpToDate(t *testing.T) {
 		task.Slot = i + 1
 		task.Spec = svc.Spec.TaskTemplate
 		task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: image}
-		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(task)); return nil }); err != nil {
+		_, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(task)); return nil })
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

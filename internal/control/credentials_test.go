@@ -58,13 +58,19 @@ func TestCredentialsOfAService(t *testing.T) {
 	update("a.example/x:2", control.UpdateOptions{EncodedAuth: encodedAuth("two")})
 	check("an update renews them", map[string]string{"a.example/x": encodedAuth("two")})
 	update("a.example/y:1", control.UpdateOptions{})
-	check("another image of the registry", map[string]string{"a.example/x": encodedAuth("two"), "a.example/y": encodedAuth("two")})
+	check("another image of the registry", map[string]string{
+		"a.example/x": encodedAuth("two"),
+		"a.example/y": encodedAuth("two"),
+	})
 	update("b.example/y:1", control.UpdateOptions{})
 	check("another registry gets none", map[string]string{"a.example/y": encodedAuth("two")})
 	update("b.example/y:2", control.UpdateOptions{EncodedAuth: encodedAuth("three")})
 	check("unused credentials are dropped", map[string]string{"b.example/y": encodedAuth("three")})
 	update("a.example/x:1", control.UpdateOptions{EncodedAuth: encodedAuth("four")})
-	check("each registry has its own", map[string]string{"a.example/x": encodedAuth("four"), "b.example/y": encodedAuth("three")})
+	check("each registry has its own", map[string]string{
+		"a.example/x": encodedAuth("four"),
+		"b.example/y": encodedAuth("three"),
+	})
 	update("", control.UpdateOptions{Rollback: "previous"})
 	check("rollback", map[string]string{"a.example/x": encodedAuth("four"), "b.example/y": encodedAuth("three")})
 	update("b.example/y:2", control.UpdateOptions{EncodedAuth: "e30="})
@@ -103,7 +109,11 @@ func TestCredentialsOfAService(t *testing.T) {
 // singleUserRegistry is a registry that accepts only one user.
 type singleUserRegistry struct{ user string }
 
-func (g singleUserRegistry) Distribution(_ context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error) {
+func (g singleUserRegistry) Distribution(
+	_ context.Context,
+	ref string,
+	auth *registry.AuthConfig,
+) (*registry.DistributionInspect, error) {
 	if auth.Username != g.user {
 		return nil, errdefs.ErrUnauthenticated.WithMessage("no basic auth credentials")
 	}
@@ -197,7 +207,8 @@ func TestWhenAnUpdatePins(t *testing.T) {
 		}
 
 		// After an image that could not be resolved, the next image is pinned again.
-		_, err = c.UpdateService(t.Context(), "web", svc.Version.Index, withImage("hello:1"), control.UpdateOptions{EncodedAuth: encodedAuth("one")})
+		_, err = c.UpdateService(t.Context(), "web", svc.Version.Index, withImage("hello:1"),
+			control.UpdateOptions{EncodedAuth: encodedAuth("one")})
 		if err != nil {
 			t.Fatal(err)
 		}

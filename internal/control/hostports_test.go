@@ -29,11 +29,14 @@ func TestHostPortConflicts(t *testing.T) {
 		ports []swarm.PortConfig
 		text  string
 	}{
-		"mesh after host": {[]swarm.PortConfig{port(8080, 80)}, "port '8080' is already in use by service 'one' (" + one + ") as a host-published port"},
-		"host after mesh": {[]swarm.PortConfig{host(9090, 80)}, "port '9090' is already in use by service 'mesh' (" + mesh + ") as an ingress port"},
+		"mesh after host": {[]swarm.PortConfig{port(8080, 80)},
+			"port '8080' is already in use by service 'one' (" + one + ") as a host-published port"},
+		"host after mesh": {[]swarm.PortConfig{host(9090, 80)},
+			"port '9090' is already in use by service 'mesh' (" + mesh + ") as an ingress port"},
 	} {
 		_, err := c.CreateService(t.Context(), spec("three", 1, tt.ports...), "", false)
-		if !errors.Is(err, errdefs.ErrInvalidArgument) || !strings.HasPrefix(err.Error(), strings.Split(tt.text, "'one'")[0]) ||
+		if !errors.Is(err, errdefs.ErrInvalidArgument) ||
+			!strings.HasPrefix(err.Error(), strings.Split(tt.text, "'one'")[0]) ||
 			!strings.Contains(err.Error(), tt.text) && name != "mesh after host" {
 			t.Errorf("%s: %v, want %q", name, err, tt.text)
 		}

@@ -56,7 +56,8 @@ func TestTaskLimit(t *testing.T) {
 	}
 
 	mustCreate(t, c, spec("web", 10_000))
-	wantInvalid(t, create(spec("a", 10_001)), "service a asks for 10001 tasks, but this swarm holds at most 10000 of one service")
+	wantInvalid(t, create(spec("a", 10_001)),
+		"service a asks for 10001 tasks, but this swarm holds at most 10000 of one service")
 	wantInvalid(t, replaceSpec(t, c, spec("web", 1e9), control.UpdateOptions{}), "shoal swarm update --max-replicas")
 
 	huge := uint64(1e9)
@@ -95,7 +96,8 @@ func TestServiceOverTheLimitCanShrink(t *testing.T) {
 		}
 	}
 
-	wantInvalid(t, replaceSpec(t, c, spec("web", 1), control.UpdateOptions{Rollback: "previous"}), "asks for 20000 tasks")
+	wantInvalid(t, replaceSpec(t, c, spec("web", 1), control.UpdateOptions{Rollback: "previous"}),
+		"asks for 20000 tasks")
 }
 
 func withPortRange(sp swarm.ServiceSpec, count uint32) swarm.ServiceSpec {

@@ -27,13 +27,20 @@ func TestModesAreFilledIn(t *testing.T) {
 		"none": {swarm.ServiceMode{}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: uint64Ptr(1)}}},
 		"replicated": {swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}},
 			swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: uint64Ptr(1)}}},
-		"global": {swarm.ServiceMode{Global: &swarm.GlobalService{}}, swarm.ServiceMode{Global: &swarm.GlobalService{}}},
+		"global": {swarm.ServiceMode{Global: &swarm.GlobalService{}},
+			swarm.ServiceMode{Global: &swarm.GlobalService{}}},
 		"job": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(1), TotalCompletions: uint64Ptr(1)}}},
+			swarm.ServiceMode{
+				ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(1), TotalCompletions: uint64Ptr(1)},
+			}},
 		"concurrent": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(3)}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(3), TotalCompletions: uint64Ptr(3)}}},
+			swarm.ServiceMode{
+				ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(3), TotalCompletions: uint64Ptr(3)},
+			}},
 		"total": {swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: uint64Ptr(3)}},
-			swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(1), TotalCompletions: uint64Ptr(3)}}},
+			swarm.ServiceMode{
+				ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: uint64Ptr(1), TotalCompletions: uint64Ptr(3)},
+			}},
 	} {
 		mustCreate(t, c, specWithMode(name, tc.in))
 		svc, err := c.Service(t.Context(), name, false)
@@ -45,7 +52,8 @@ func TestModesAreFilledIn(t *testing.T) {
 			t.Errorf("%s: %s", name, d)
 		}
 
-		if job := tc.want.ReplicatedJob != nil; (svc.JobStatus != nil) != job || job && svc.JobStatus.LastExecution.IsZero() {
+		job := tc.want.ReplicatedJob != nil
+		if (svc.JobStatus != nil) != job || job && svc.JobStatus.LastExecution.IsZero() {
 			t.Errorf("%s: job status %+v", name, svc.JobStatus)
 		}
 	}
@@ -68,7 +76,8 @@ func TestAModeNeverChanges(t *testing.T) {
 // Every update of a job starts a run, even a no-op or a rollback. An inspected spec can be sent back unchanged.
 func TestAnUpdateRunsAJobAgain(t *testing.T) {
 	c, _ := newControl(t, fakeRegistry{})
-	mustCreate(t, c, specWithMode("web", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: uint64Ptr(3)}}))
+	mustCreate(t, c,
+		specWithMode("web", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: uint64Ptr(3)}}))
 	last := swarm.JobStatus{}
 	for i, o := range []control.UpdateOptions{{}, {}, {Rollback: "previous"}} {
 		svc, err := c.Service(t.Context(), "web", true)
@@ -76,7 +85,8 @@ func TestAnUpdateRunsAJobAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if svc.JobStatus.JobIteration.Index != uint64(i) || svc.JobStatus.LastExecution.Before(last.LastExecution) || svc.UpdateStatus != nil {
+		if svc.JobStatus.JobIteration.Index != uint64(i) || svc.JobStatus.LastExecution.Before(last.LastExecution) ||
+			svc.UpdateStatus != nil {
 			t.Errorf("run %d: %+v, %+v", i, svc.JobStatus, svc.UpdateStatus)
 		}
 
@@ -147,7 +157,8 @@ func TestServiceStatus(t *testing.T) {
 			rec.JobIteration = &swarm.Version{Index: uint64(run)}
 		}
 
-		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(rec)); return nil }); err != nil {
+		_, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(rec)); return nil })
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

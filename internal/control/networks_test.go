@@ -47,7 +47,8 @@ func mustGetNetwork(t *testing.T, s *store.Store, name string) *cluster.Network 
 func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	for _, r := range []apinetwork.CreateRequest{
-		overlayRequest("a"), overlayRequest("mine", withSubnet("10.0.2.0/23")), overlayRequest("b"), overlayRequest("c"),
+		overlayRequest("a"), overlayRequest("mine", withSubnet("10.0.2.0/23")),
+		overlayRequest("b"), overlayRequest("c"),
 		overlayRequest("vni", withOption(cluster.OptionVNI, "5000")),
 	} {
 		if _, err := c.CreateNetwork(t.Context(), r); err != nil {
@@ -55,7 +56,13 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 		}
 	}
 
-	want := map[string]string{"a": "10.0.1.0/24 4097", "mine": "10.0.2.0/23 4098", "b": "10.0.4.0/24 4099", "c": "10.0.5.0/24 4100", "vni": "10.0.6.0/24 5000"}
+	want := map[string]string{
+		"a":    "10.0.1.0/24 4097",
+		"mine": "10.0.2.0/23 4098",
+		"b":    "10.0.4.0/24 4099",
+		"c":    "10.0.5.0/24 4100",
+		"vni":  "10.0.6.0/24 5000",
+	}
 	for name, w := range want {
 		n := mustGetNetwork(t, s, name)
 		p, gw, _ := n.Subnet()
@@ -78,7 +85,8 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if p, _, _ := mustGetNetwork(t, s, "again").Subnet(); p.String() != "10.0.7.0/24" || mustGetNetwork(t, s, "again").VNI() != 4101 {
+	p, _, _ := mustGetNetwork(t, s, "again").Subnet()
+	if p.String() != "10.0.7.0/24" || mustGetNetwork(t, s, "again").VNI() != 4101 {
 		t.Errorf("%v %d", p, mustGetNetwork(t, s, "again").VNI())
 	}
 }
@@ -89,7 +97,8 @@ func TestPoolsWrapAround(t *testing.T) {
 	sw := s.Snapshot().Swarm().Clone().(*cluster.Swarm)
 	sw.DefaultAddrPool = []netip.Prefix{netip.MustParsePrefix("10.9.0.0/23"), netip.MustParsePrefix("10.8.0.0/24")}
 	sw.SubnetSize = 24
-	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.PutSpec(sw)); return nil }); err != nil {
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.PutSpec(sw)); return nil })
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -133,7 +142,8 @@ func TestSubnetAvoidsNodeAddresses(t *testing.T) {
 	for node := range n {
 		k := node.Clone().(*cluster.Node)
 		k.Status.Addr = "10.0.1.77"
-		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.PutState(k)); return nil }); err != nil {
+		_, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.PutState(k)); return nil })
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -156,7 +166,8 @@ func TestSubnetAvoidsHostRoutes(t *testing.T) {
 		Store:       s,
 		ReadBarrier: func(context.Context) error { return nil },
 		HostPrefixes: func() ([]netip.Prefix, error) {
-			return []netip.Prefix{netip.MustParsePrefix("10.0.1.0/24"), netip.MustParsePrefix("10.0.2.0/23"), netip.MustParsePrefix("fe80::/64")}, nil
+			return []netip.Prefix{netip.MustParsePrefix("10.0.1.0/24"), netip.MustParsePrefix("10.0.2.0/23"),
+				netip.MustParsePrefix("fe80::/64")}, nil
 		},
 	})
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("a")); err != nil {
@@ -188,7 +199,8 @@ func TestRefusedNetworks(t *testing.T) {
 	sp := spec("web", 1)
 	sp.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "a", Aliases: []string{"www"}}}
 	web := mustCreate(t, c, sp)
-	if svc, _ := c.Service(t.Context(), "web", false); svc.Spec.TaskTemplate.Networks[0].Target != mustGetNetwork(t, s, "a").ID {
+	svc, _ := c.Service(t.Context(), "web", false)
+	if svc.Spec.TaskTemplate.Networks[0].Target != mustGetNetwork(t, s, "a").ID {
 		t.Errorf("the network's name was kept: %+v", svc.Spec.TaskTemplate.Networks)
 	}
 
@@ -212,18 +224,23 @@ func TestRefusedNetworks(t *testing.T) {
 		"no name":    {create(overlayRequest("")), errdefs.IsInvalidArgument, "name is empty"},
 		"bad name":   {create(overlayRequest("a b")), errdefs.IsInvalidArgument, `"a b"`},
 		"taken name": {create(overlayRequest("a")), errdefs.IsAlreadyExists, "network with name a already exists"},
-		"ingress":    {create(overlayRequest("ingress")), errdefs.IsAlreadyExists, "network with name ingress already exists"},
-		"driver":     {create(apinetwork.CreateRequest{Name: "x", Driver: "macvlan"}), errdefs.IsNotImplemented, "without --scope swarm"},
+		"ingress": {create(overlayRequest("ingress")), errdefs.IsAlreadyExists,
+			"network with name ingress already exists"},
+		"driver": {create(apinetwork.CreateRequest{Name: "x", Driver: "macvlan"}),
+			errdefs.IsNotImplemented, "without --scope swarm"},
 		"unmasked subnet": {create(overlayRequest("x", withSubnet("10.1.0.1/24"))), errdefs.IsInvalidArgument,
 			"invalid subnet 10.1.0.1/24: it should be 10.1.0.0/24"},
 		"overlap": {create(overlayRequest("x", withSubnet("10.0.0.0/16"))), errdefs.IsPermissionDenied,
 			"Pool overlaps with other one on this address space: 10.0.0.0/16 is part of network a"},
-		"overlaps ingress": {create(overlayRequest("x", withSubnet("10.255.3.0/24"))), errdefs.IsPermissionDenied, "network ingress"},
-		"several subnets of a mesh": {create(overlayRequest("x", withSubnet("fd00::/64"), func(r *apinetwork.CreateRequest) {
-			r.Ingress = true
-			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("fd01::/64")})
-		})), errdefs.IsNotImplemented, "a routing mesh with several subnets"},
-		"MTU of IPv6": {create(overlayRequest("x", withSubnet("fd00::/64"), withOption("com.docker.network.driver.mtu", "1000"))), errdefs.IsInvalidArgument,
+		"overlaps ingress": {create(overlayRequest("x", withSubnet("10.255.3.0/24"))),
+			errdefs.IsPermissionDenied, "network ingress"},
+		"several subnets of a mesh": {create(overlayRequest("x", withSubnet("fd00::/64"),
+			func(r *apinetwork.CreateRequest) {
+				r.Ingress = true
+				r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("fd01::/64")})
+			})), errdefs.IsNotImplemented, "a routing mesh with several subnets"},
+		"MTU of IPv6": {create(overlayRequest("x", withSubnet("fd00::/64"),
+			withOption("com.docker.network.driver.mtu", "1000"))), errdefs.IsInvalidArgument,
 			"IPv6 needs at least 1280"},
 		"overlaps itself": {create(overlayRequest("x", withSubnet("10.1.0.0/16"), func(r *apinetwork.CreateRequest) {
 			r.IPAM.Config = append(r.IPAM.Config, apinetwork.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.2.0/24")})
@@ -231,14 +248,21 @@ func TestRefusedNetworks(t *testing.T) {
 		"gateway outside": {create(overlayRequest("x", withSubnet("10.1.0.0/24"), func(r *apinetwork.CreateRequest) {
 			r.IPAM.Config[0].Gateway = netip.MustParseAddr("10.2.0.1")
 		})),
-			errdefs.IsInvalidArgument, "invalid gateway 10.2.0.1: parent subnet 10.1.0.0/24 doesn't contain this address"},
-		"MTU":                {create(overlayRequest("x", withOption("com.docker.network.driver.mtu", "12"))), errdefs.IsInvalidArgument, `"12"`},
-		"identifier":         {create(overlayRequest("x", withOption(cluster.OptionVNI, "16777216"))), errdefs.IsInvalidArgument, "16777216"},
-		"taken identifier":   {create(overlayRequest("x", withOption(cluster.OptionVNI, "4097"))), errdefs.IsInvalidArgument, "in use by network a"},
-		"in use":             {c.RemoveNetwork(t.Context(), "a", false), errdefs.IsFailedPrecondition, "network a is in use by service web"},
-		"not there":          {c.RemoveNetwork(t.Context(), "nope", false), errdefs.IsNotFound, "network nope not found"},
-		"service on none":    {service("nope"), errdefs.IsNotFound, "network nope not found"},
-		"service on ingress": {service("ingress"), errdefs.IsInvalidArgument, "Service cannot be explicitly attached to the ingress network"},
+			errdefs.IsInvalidArgument,
+			"invalid gateway 10.2.0.1: parent subnet 10.1.0.0/24 doesn't contain this address"},
+		"MTU": {create(overlayRequest("x", withOption("com.docker.network.driver.mtu", "12"))),
+			errdefs.IsInvalidArgument, `"12"`},
+		"identifier": {create(overlayRequest("x", withOption(cluster.OptionVNI, "16777216"))),
+			errdefs.IsInvalidArgument, "16777216"},
+		"taken identifier": {create(overlayRequest("x", withOption(cluster.OptionVNI, "4097"))),
+			errdefs.IsInvalidArgument, "in use by network a"},
+		"in use": {c.RemoveNetwork(t.Context(), "a", false), errdefs.IsFailedPrecondition,
+			"network a is in use by service web"},
+		"not there": {c.RemoveNetwork(t.Context(), "nope", false),
+			errdefs.IsNotFound, "network nope not found"},
+		"service on none": {service("nope"), errdefs.IsNotFound, "network nope not found"},
+		"service on ingress": {service("ingress"), errdefs.IsInvalidArgument,
+			"Service cannot be explicitly attached to the ingress network"},
 		"service twice":      {service("a", id), errdefs.IsInvalidArgument, "network a is named twice"},
 		"service host and a": {service("host", "a"), errdefs.IsInvalidArgument, "host's own network"},
 	} {
@@ -317,7 +341,8 @@ func TestReservedAddresses(t *testing.T) {
 		"10.7.0.5": "invalid auxiliary address printer: parent subnet 10.6.0.0/24 doesn't contain this address",
 		"10.6.0.1": "invalid auxiliary address printer: Address already in use",
 	} {
-		if _, err := c.CreateNetwork(t.Context(), overlayRequest("a", aux(a))); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
+		_, err := c.CreateNetwork(t.Context(), overlayRequest("a", aux(a)))
+		if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", a, err)
 		}
 	}
@@ -363,7 +388,8 @@ func TestIngress(t *testing.T) {
 	}
 
 	err = c.RemoveNetwork(t.Context(), "ingress", false)
-	if !errdefs.IsFailedPrecondition(err) || err.Error() != "ingress network cannot be removed because service web depends on it" {
+	if !errdefs.IsFailedPrecondition(err) ||
+		err.Error() != "ingress network cannot be removed because service web depends on it" {
 		t.Error(err)
 	}
 
@@ -442,7 +468,8 @@ func TestVerboseNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if w := i.Services["web"]; w.VIP != netip.MustParseAddr("10.0.1.2") || len(w.Tasks) != 1 || w.Tasks[0].Name != "web.1.t1" ||
+	w := i.Services["web"]
+	if w.VIP != netip.MustParseAddr("10.0.1.2") || len(w.Tasks) != 1 || w.Tasks[0].Name != "web.1.t1" ||
 		w.Tasks[0].EndpointIP != netip.MustParseAddr("10.0.1.3") {
 		t.Errorf("%+v", i.Services)
 	}
@@ -490,7 +517,8 @@ func TestNetworkFamilies(t *testing.T) {
 		t.Errorf("one of each: %s", got)
 	}
 
-	if got := subnets(nil, "fd51::/64"); !strings.HasPrefix(got, "true 10.0.") || !strings.HasSuffix(got, " fd51::/64") {
+	got := subnets(nil, "fd51::/64")
+	if !strings.HasPrefix(got, "true 10.0.") || !strings.HasSuffix(got, " fd51::/64") {
 		t.Errorf("a subnet of IPv6 only: %s", got)
 	}
 
@@ -508,7 +536,8 @@ func TestNetworkFamilies(t *testing.T) {
 func TestAnyValueEncrypts(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	for _, value := range []string{"", "yes", "on", "true", "false", "0"} {
-		if _, err := c.CreateNetwork(t.Context(), overlayRequest("n"+value, withOption("encrypted", value))); err != nil {
+		_, err := c.CreateNetwork(t.Context(), overlayRequest("n"+value, withOption("encrypted", value)))
+		if err != nil {
 			t.Fatal(err)
 		}
 

@@ -81,7 +81,8 @@ func TestFiltersOfNodes(t *testing.T) {
 		t.Error(err)
 	}
 
-	if _, err := c.Tasks(t.Context(), f{"desired-state": {"tired"}}); err == nil || err.Error() != "Invalid desired-state filter: 'tired'" {
+	_, err := c.Tasks(t.Context(), f{"desired-state": {"tired"}})
+	if err == nil || err.Error() != "Invalid desired-state filter: 'tired'" {
 		t.Errorf("%v", err)
 	}
 }

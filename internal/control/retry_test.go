@@ -73,14 +73,16 @@ func TestRetriedCreateAppliesOnce(t *testing.T) {
 
 	update := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
 	for i := range 2 {
-		_, err := c.UpdateService(oncetest.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{})
+		_, err := c.UpdateService(oncetest.WithRequest(t.Context(), update), "api",
+			have.Version.Index, spec("api", 2), control.UpdateOptions{})
 		if err != nil {
 			t.Errorf("update %d: %v", i, err)
 		}
 	}
 
 	update.ID = cluster.NewID()
-	_, err = c.UpdateService(oncetest.WithRequest(t.Context(), update), "api", have.Version.Index, spec("api", 2), control.UpdateOptions{})
+	_, err = c.UpdateService(oncetest.WithRequest(t.Context(), update), "api",
+		have.Version.Index, spec("api", 2), control.UpdateOptions{})
 	if err == nil || err.Error() != "update out of sequence" {
 		t.Errorf("another update of the old version: %v", err)
 	}
@@ -104,7 +106,8 @@ func TestRetriedCreateAppliesOnce(t *testing.T) {
 			})
 		},
 		"network": func(req once.Request) (string, error) {
-			return c.CreateNetwork(oncetest.WithRequest(t.Context(), req), network.CreateRequest{Name: "a", Driver: "overlay"})
+			return c.CreateNetwork(oncetest.WithRequest(t.Context(), req),
+				network.CreateRequest{Name: "a", Driver: "overlay"})
 		},
 	} {
 		req := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
@@ -163,7 +166,8 @@ func TestLateAttemptIsRejected(t *testing.T) {
 		}()
 		<-reg.called
 		r.Attempt = 1
-		if _, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), "", false); !errdefs.IsAlreadyExists(err) {
+		_, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), "", false)
+		if !errdefs.IsAlreadyExists(err) {
 			t.Errorf("the second try: %v", err)
 		}
 
@@ -184,7 +188,11 @@ func TestLateAttemptIsRejected(t *testing.T) {
 
 type slowRegistry struct{ called, unblock chan struct{} }
 
-func (r slowRegistry) Distribution(context.Context, string, *registry.AuthConfig) (*registry.DistributionInspect, error) {
+func (r slowRegistry) Distribution(
+	context.Context,
+	string,
+	*registry.AuthConfig,
+) (*registry.DistributionInspect, error) {
 	close(r.called)
 	<-r.unblock
 	return nil, errdefs.ErrUnavailable

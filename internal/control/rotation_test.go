@@ -54,7 +54,8 @@ func TestRotatingTheAuthority(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if sw.TLSInfo.TrustRoot != string(ca.Cert) || string(sw.TLSInfo.CertIssuerPublicKey) != string(want.CertIssuerPublicKey) ||
+		if sw.TLSInfo.TrustRoot != string(ca.Cert) ||
+			string(sw.TLSInfo.CertIssuerPublicKey) != string(want.CertIssuerPublicKey) ||
 			sw.RootRotationInProgress != (a.Next != nil) {
 			t.Errorf("shown: %+v", sw.ClusterInfo)
 		}

@@ -28,7 +28,9 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 	onHost := func(mode swarm.PortConfigPublishMode, published uint32) func(*S) {
 		return func(s *S) {
 			s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}}
-			s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{PublishMode: mode, PublishedPort: published, TargetPort: 80}}}
+			s.EndpointSpec = &swarm.EndpointSpec{
+				Ports: []swarm.PortConfig{{PublishMode: mode, PublishedPort: published, TargetPort: 80}},
+			}
 		}
 	}
 	logOption := func(driver, key, value string) func(*S) {
@@ -65,12 +67,17 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 		{volume("a/b", driver("plugin", "any")), ""},
 		{volume("data-{{.Task.Slot}}", nil), ""},
 		{volume("a/{{.Task.Slot}}", nil), "includes invalid characters"},
-		{func(s *S) { s.TaskTemplate.ContainerSpec.CapabilityAdd = []string{"all", "nope"} }, `unknown capability: "CAP_NOPE"`},
+		{func(s *S) {
+			s.TaskTemplate.ContainerSpec.CapabilityAdd = []string{"all", "nope"}
+		}, `unknown capability: "CAP_NOPE"`},
 		{volume("", nil), ""},
 		{mounts(mount.Mount{Type: "bind", Source: "/only/on/a/worker", Target: "/v"}), ""},
-		{mounts(mount.Mount{Type: "tmpfs", Target: "/v", BindOptions: &mount.BindOptions{}}), "BindOptions must not be specified"},
-		{mounts(mount.Mount{Type: "tmpfs", Target: "/v", TmpfsOptions: &mount.TmpfsOptions{SizeBytes: -1}}), "invalid tmpfs size -1"},
-		{mounts(mount.Mount{Type: "tmpfs", Target: "/v"}, mount.Mount{Type: "tmpfs", Target: "/v/"}), "duplicate mount point: /v"},
+		{mounts(mount.Mount{Type: "tmpfs", Target: "/v", BindOptions: &mount.BindOptions{}}),
+			"BindOptions must not be specified"},
+		{mounts(mount.Mount{Type: "tmpfs", Target: "/v", TmpfsOptions: &mount.TmpfsOptions{SizeBytes: -1}}),
+			"invalid tmpfs size -1"},
+		{mounts(mount.Mount{Type: "tmpfs", Target: "/v"}, mount.Mount{Type: "tmpfs", Target: "/v/"}),
+			"duplicate mount point: /v"},
 		{onHost("ingress", 8079), "port 80 cannot be published from the host network"},
 		{onHost("host", 8079), "port 80 cannot be published from the host network"},
 		{onHost("host", 80), ""},
@@ -148,7 +155,9 @@ func TestChangedVolumeOptionsAreNamed(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	withDevice := func(device string) swarm.ServiceSpec {
 		m := mount.Mount{Type: "volume", Source: "data", Target: "/v"}
-		m.VolumeOptions = &mount.VolumeOptions{DriverConfig: &mount.Driver{Options: map[string]string{"type": "ext4", "device": device}}}
+		m.VolumeOptions = &mount.VolumeOptions{
+			DriverConfig: &mount.Driver{Options: map[string]string{"type": "ext4", "device": device}},
+		}
 		sp := spec("web", 1)
 		sp.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{m}
 		return sp

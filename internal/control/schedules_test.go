@@ -29,22 +29,29 @@ func TestSchedulesAreChecked(t *testing.T) {
 		spec swarm.ServiceSpec
 		want string
 	}{
-		{"fields", scheduledSpec("x", "=0 3 * *"), `label shoal.schedule: "0 3 * *": expected exactly 5 fields, found 4: [0 3 * *]`},
+		{"fields", scheduledSpec("x", "=0 3 * *"),
+			`label shoal.schedule: "0 3 * *": expected exactly 5 fields, found 4: [0 3 * *]`},
 		{"never", scheduledSpec("x", "=0 3 31 2 *"), `label shoal.schedule: "0 3 31 2 *": it never fires`},
-		{"zone", scheduledSpec("x", "=@daily", ".timezone=Mars/Olympus"), `label shoal.schedule.timezone: "Mars/Olympus": unknown time zone Mars/Olympus`},
+		{"zone", scheduledSpec("x", "=@daily", ".timezone=Mars/Olympus"),
+			`label shoal.schedule.timezone: "Mars/Olympus": unknown time zone Mars/Olympus`},
 		{"concurrency", scheduledSpec("x", "=@daily", ".concurrency=allow"),
 			`label shoal.schedule.concurrency: "allow": must be forbid or replace; runs of one service never overlap`},
-		{"deadline", scheduledSpec("x", "=@daily", ".deadline=10"), `label shoal.schedule.deadline: "10": must be a duration from 1s to 168h0m0s`},
-		{"a long deadline", scheduledSpec("x", "=@daily", ".deadline=200h"), `label shoal.schedule.deadline: "200h": must be a duration from 1s to 168h0m0s`},
-		{"suspend", scheduledSpec("x", "=@daily", ".suspend=perhaps"), `label shoal.schedule.suspend: "perhaps": must be true or false`},
-		{"no schedule", scheduledSpec("x", ".suspend=true"), "label shoal.schedule.suspend: the service has no label shoal.schedule"},
+		{"deadline", scheduledSpec("x", "=@daily", ".deadline=10"),
+			`label shoal.schedule.deadline: "10": must be a duration from 1s to 168h0m0s`},
+		{"a long deadline", scheduledSpec("x", "=@daily", ".deadline=200h"),
+			`label shoal.schedule.deadline: "200h": must be a duration from 1s to 168h0m0s`},
+		{"suspend", scheduledSpec("x", "=@daily", ".suspend=perhaps"),
+			`label shoal.schedule.suspend: "perhaps": must be true or false`},
+		{"no schedule", scheduledSpec("x", ".suspend=true"),
+			"label shoal.schedule.suspend: the service has no label shoal.schedule"},
 		{"no job", func() swarm.ServiceSpec {
 			s := scheduledSpec("x", "=@daily")
 			s.Mode = swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}}
 			return s
 		}(), "label shoal.schedule: only jobs can have a schedule: use the mode replicated-job or global-job"},
 	} {
-		if _, err := c.CreateService(t.Context(), tc.spec, "", false); !errdefs.IsInvalidArgument(err) || err.Error() != tc.want {
+		_, err := c.CreateService(t.Context(), tc.spec, "", false)
+		if !errdefs.IsInvalidArgument(err) || err.Error() != tc.want {
 			t.Errorf("%s: %v", tc.name, err)
 		}
 	}
@@ -119,7 +126,8 @@ func TestAScheduledJobWaits(t *testing.T) {
 
 	mustCreate(t, c, spec("web", 1))
 	_, err = c.RunService(t.Context(), "web")
-	if !errdefs.IsInvalidArgument(err) || err.Error() != "service web is not a job: only replicated-job and global-job services run" {
+	if !errdefs.IsInvalidArgument(err) ||
+		err.Error() != "service web is not a job: only replicated-job and global-job services run" {
 		t.Error(err)
 	}
 
@@ -132,7 +140,8 @@ func TestAScheduledJobWaits(t *testing.T) {
 	}
 
 	all, err := c.Schedules(t.Context(), "")
-	if err != nil || len(all) != 1 || all[0].Schedule != "@daily" || all[0].Concurrency != "replace" || len(all[0].Runs) != 1 {
+	if err != nil || len(all) != 1 || all[0].Schedule != "@daily" || all[0].Concurrency != "replace" ||
+		len(all[0].Runs) != 1 {
 		t.Errorf("%+v, %v", all, err)
 	}
 }

@@ -76,18 +76,25 @@ func TestReferencesToSecretsAndConfigs(t *testing.T) {
 		want    string
 	}{
 		{"unknown secret", []*swarm.SecretReference{secretRef("x", "gone", "gone")}, nil, "secret not found: gone"},
-		{"two unknown secrets", []*swarm.SecretReference{secretRef("x", "a", "a"), secretRef("y", "b", "b")}, nil, "secrets not found: a, b"},
+		{"two unknown secrets", []*swarm.SecretReference{secretRef("x", "a", "a"), secretRef("y", "b", "b")},
+			nil, "secrets not found: a, b"},
 		{"another name", []*swarm.SecretReference{secretRef(pass, "word", "word")}, nil, "secret not found: word"},
-		{"another config's name", nil, []*swarm.ConfigReference{configRef(page, "side", "side")}, "config not found: side"},
+		{"another config's name", nil, []*swarm.ConfigReference{configRef(page, "side", "side")},
+			"config not found: side"},
 		{"no ID", []*swarm.SecretReference{secretRef("", "pass", "pass")}, nil, "malformed secret reference"},
-		{"no target", []*swarm.SecretReference{{SecretID: pass, SecretName: "pass"}}, nil, "malformed secret reference, no target provided"},
-		{"no config's target", nil, []*swarm.ConfigReference{{ConfigID: page, ConfigName: "page"}}, "invalid Config: either File or Runtime should be set"},
-		{"no file's name", []*swarm.SecretReference{secretRef(pass, "pass", "")}, nil, "malformed file secret reference, invalid target file name provided"},
+		{"no target", []*swarm.SecretReference{{SecretID: pass, SecretName: "pass"}}, nil,
+			"malformed secret reference, no target provided"},
+		{"no config's target", nil, []*swarm.ConfigReference{{ConfigID: page, ConfigName: "page"}},
+			"invalid Config: either File or Runtime should be set"},
+		{"no file's name", []*swarm.SecretReference{secretRef(pass, "pass", "")}, nil,
+			"malformed file secret reference, invalid target file name provided"},
 		{"no config's file's name", nil, []*swarm.ConfigReference{configRef(page, "page", "/")},
 			"malformed file config reference, invalid target file name provided"},
-		{"one target twice", []*swarm.SecretReference{secretRef(pass, "pass", "a"), secretRef(pass, "pass", "/run/secrets/a")}, nil,
+		{"one target twice",
+			[]*swarm.SecretReference{secretRef(pass, "pass", "a"), secretRef(pass, "pass", "/run/secrets/a")}, nil,
 			"secret references 'pass' and 'pass' have a conflicting target: '/run/secrets/a'"},
-		{"a secret's target is a config's", []*swarm.SecretReference{secretRef(pass, "pass", "/a")}, []*swarm.ConfigReference{configRef(page, "page", "a")},
+		{"a secret's target is a config's", []*swarm.SecretReference{secretRef(pass, "pass", "/a")},
+			[]*swarm.ConfigReference{configRef(page, "page", "a")},
 			"config references 'pass' and 'page' have a conflicting target: 'a'"},
 		{"an owner by name", []*swarm.SecretReference{{
 			SecretID:   pass,
@@ -158,7 +165,8 @@ func TestSecretsAndConfigsInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, err = c.UpdateService(t.Context(), "web", svc.Version.Index, swarm.ServiceSpec{}, control.UpdateOptions{Rollback: "previous"})
+	_, err = c.UpdateService(t.Context(), "web", svc.Version.Index, swarm.ServiceSpec{},
+		control.UpdateOptions{Rollback: "previous"})
 	if err == nil || !strings.Contains(err.Error(), "secret not found: pass") {
 		t.Errorf("a rollback to what is gone: %v", err)
 	}
@@ -181,7 +189,8 @@ func TestSecretRemovalRacesServiceCreate(t *testing.T) {
 	mustCreate(t, c, sp)
 	cl, _ := store.Get[*cluster.Claim](stale, cluster.ClaimName(cluster.KindSecret, "pass"))
 	rec, _ := store.Get[*cluster.Secret](stale, pass)
-	_, errs, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.Delete(rec), store.Delete(cl)}}})
+	_, errs, err := s.Propose(t.Context(),
+		[]store.Group{{Changes: []store.Change{store.Delete(rec), store.Delete(cl)}}})
 	if err != nil || errs[0] == nil {
 		t.Errorf("a removal that did not see the service: %v, %v", errs, err)
 	}

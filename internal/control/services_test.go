@@ -34,7 +34,8 @@ func TestChangeOfPortsCompletes(t *testing.T) {
 	sw.Settle(service.Planner{})
 
 	update := func() *swarm.UpdateStatus {
-		if err := replaceSpec(t, c, spec("web", 2, port(8080, 80), port(9090, 80)), control.UpdateOptions{}); err != nil {
+		err := replaceSpec(t, c, spec("web", 2, port(8080, 80), port(9090, 80)), control.UpdateOptions{})
+		if err != nil {
 			t.Fatal(err)
 		}
 

@@ -37,18 +37,22 @@ func TestAddressPools(t *testing.T) {
 		{"only a size", nil, 20, prefixes("10.0.0.0/8"), 20, "10.255.0.0/16", ""},
 		{"a pool", prefixes("172.20.0.0/16"), 0, prefixes("172.20.0.0/16"), 24, "172.20.192.0/18", ""},
 		{"a pool with host bits", prefixes("172.20.7.1/16"), 26, prefixes("172.20.0.0/16"), 26, "172.20.192.0/18", ""},
-		{"two pools", prefixes("172.16.0.0/12", "192.168.0.0/16"), 24, prefixes("172.16.0.0/12", "192.168.0.0/16"), 24, "172.31.0.0/16", ""},
+		{"two pools", prefixes("172.16.0.0/12", "192.168.0.0/16"), 24,
+			prefixes("172.16.0.0/12", "192.168.0.0/16"), 24, "172.31.0.0/16", ""},
 		{"a small pool", prefixes("192.168.9.0/24"), 28, prefixes("192.168.9.0/24"), 28, "192.168.9.192/26", ""},
 		{"a pool of one subnet", prefixes("192.168.9.0/24"), 24, prefixes("192.168.9.0/24"), 24, "192.168.9.0/24", ""},
 		{"subnets too small", nil, 30, nil, 0, "", "subnet size is out of range: 30"},
-		{"subnets larger than the pool", prefixes("172.20.0.0/16"), 15, nil, 0, "", `invalid CIDR: "172.20.0.0/16". Subnet size is too small for pool: 15`},
-		{"subnets larger than the default pool", nil, 7, nil, 0, "", `invalid CIDR: "10.0.0.0/8". Subnet size is too small for pool: 7`},
+		{"subnets larger than the pool", prefixes("172.20.0.0/16"), 15, nil, 0, "",
+			`invalid CIDR: "172.20.0.0/16". Subnet size is too small for pool: 15`},
+		{"subnets larger than the default pool", nil, 7, nil, 0, "",
+			`invalid CIDR: "10.0.0.0/8". Subnet size is too small for pool: 7`},
 		{"IPv6", prefixes("fd00::/16"), 24, nil, 0, "", "invalid base pool fd00::/16: it must be an IPv4 subnet"},
 		{"a pool that is none", []netip.Prefix{{}}, 24, nil, 0, "", "invalid base pool invalid Prefix"},
 		{"pools that overlap", prefixes("172.16.0.0/12", "172.20.0.0/16"), 24, nil, 0, "",
 			"invalid base pool 172.20.0.0/16: it overlaps the pool 172.16.0.0/12"},
 		{"where the host is", prefixes("192.168.0.0/16"), 24, prefixes("192.168.0.0/16"), 24, "192.168.64.0/18", ""},
-		{"the second pool", prefixes("172.17.0.0/24", "172.20.0.0/16"), 24, prefixes("172.17.0.0/24", "172.20.0.0/16"), 24, "172.20.192.0/18", ""},
+		{"the second pool", prefixes("172.17.0.0/24", "172.20.0.0/16"), 24,
+			prefixes("172.17.0.0/24", "172.20.0.0/16"), 24, "172.20.192.0/18", ""},
 		{"only where the host is", prefixes("172.17.0.0/24"), 24, nil, 0, "",
 			"no subnet of [172.17.0.0/24] is free for the routing mesh: this host has addresses"},
 	} {
@@ -85,7 +89,10 @@ func TestNetworksComeFromTheSwarmsPools(t *testing.T) {
 
 	var got []string
 	for {
-		id, err := c.CreateNetwork(t.Context(), network.CreateRequest{Name: "n" + string(rune('a'+len(got))), Driver: "overlay"})
+		id, err := c.CreateNetwork(t.Context(), network.CreateRequest{
+			Name:   "n" + string(rune('a'+len(got))),
+			Driver: "overlay",
+		})
 		if err != nil {
 			if !errdefs.IsResourceExhausted(err) {
 				t.Error(err)
@@ -117,7 +124,8 @@ func TestDataPathPort(t *testing.T) {
 	}
 
 	for _, in := range []uint32{1, 1023, 49152, 65536 + 4789} {
-		if _, err := control.DataPathPort(in); err == nil || !strings.HasPrefix(err.Error(), "Datapath port number is not in valid range (1024-49151) : ") {
+		_, err := control.DataPathPort(in)
+		if err == nil || !strings.HasPrefix(err.Error(), "Datapath port number is not in valid range (1024-49151) : ") {
 			t.Errorf("%d: %v", in, err)
 		}
 	}
@@ -131,11 +139,21 @@ func TestInvalidSwarmSettings(t *testing.T) {
 		want   string
 	}{
 		{"another name", func(s *swarm.Spec) { s.Name = "mine" }, `swarm spec must be named "default"`},
-		{"a negative heartbeat", func(s *swarm.Spec) { s.Dispatcher.HeartbeatPeriod = -time.Second }, "heartbeat time period cannot be a negative duration"},
-		{"a hectic heartbeat", func(s *swarm.Spec) { s.Dispatcher.HeartbeatPeriod = time.Millisecond }, "heartbeat time period cannot be shorter than 100ms"},
-		{"certificates of a minute", func(s *swarm.Spec) { s.CAConfig.NodeCertExpiry = time.Minute }, "minimum certificate expiry time is: 1h0m0s"},
-		{"certificates of the past", func(s *swarm.Spec) { s.CAConfig.NodeCertExpiry = -time.Hour }, "minimum certificate expiry time is: 1h0m0s"},
-		{"another authority", func(s *swarm.Spec) { s.CAConfig.ExternalCAs = []*swarm.ExternalCA{{URL: "https://ca.example"}} },
+		{"a negative heartbeat", func(s *swarm.Spec) {
+			s.Dispatcher.HeartbeatPeriod = -time.Second
+		}, "heartbeat time period cannot be a negative duration"},
+		{"a hectic heartbeat", func(s *swarm.Spec) {
+			s.Dispatcher.HeartbeatPeriod = time.Millisecond
+		}, "heartbeat time period cannot be shorter than 100ms"},
+		{"certificates of a minute", func(s *swarm.Spec) {
+			s.CAConfig.NodeCertExpiry = time.Minute
+		}, "minimum certificate expiry time is: 1h0m0s"},
+		{"certificates of the past", func(s *swarm.Spec) {
+			s.CAConfig.NodeCertExpiry = -time.Hour
+		}, "minimum certificate expiry time is: 1h0m0s"},
+		{"another authority", func(s *swarm.Spec) {
+			s.CAConfig.ExternalCAs = []*swarm.ExternalCA{{URL: "https://ca.example"}}
+		},
 			"external certificate authorities (--external-ca) are not implemented by Shoal: it signs its own certificates"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -166,7 +184,9 @@ func TestAnUpdateOfTheSwarmFillsInDefaults(t *testing.T) {
 	}
 
 	ten := int64(10)
-	err = c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: &ten}},
+	err = c.UpdateSwarm(t.Context(), s.Version.Index, swarm.Spec{
+		Orchestration: swarm.OrchestrationConfig{TaskHistoryRetentionLimit: &ten},
+	},
 		control.RotateFlags{})
 	if err != nil {
 		t.Fatal(err)
@@ -177,7 +197,8 @@ func TestAnUpdateOfTheSwarmFillsInDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if p := s.Spec; p.Name != "default" || *p.Orchestration.TaskHistoryRetentionLimit != 10 || p.Raft.SnapshotInterval != 10000 ||
+	p := s.Spec
+	if p.Name != "default" || *p.Orchestration.TaskHistoryRetentionLimit != 10 || p.Raft.SnapshotInterval != 10000 ||
 		p.Raft.KeepOldSnapshots == nil ||
 		p.Dispatcher.HeartbeatPeriod != 2*time.Second || p.CAConfig.NodeCertExpiry != 90*24*time.Hour {
 		t.Errorf("%+v", p)

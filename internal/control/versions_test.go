@@ -29,7 +29,8 @@ func TestRotate(t *testing.T) {
 	other := mustSecret(t, c, "other")
 	for name, id := range map[string]string{"web": first, "api": first} {
 		sp := spec(name, 1)
-		sp.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{secretRef(other, "other", "o"), secretRef(id, "pass", "p")}
+		sp.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{secretRef(other, "other", "o"),
+			secretRef(id, "pass", "p")}
 		mustCreate(t, c, sp)
 	}
 
@@ -38,7 +39,8 @@ func TestRotate(t *testing.T) {
 
 	before := s.Index()
 	same, err := c.RotateSecret(t.Context(), "pass", []byte("value of pass"))
-	if err != nil || same.Updated || same.ID != first || same.Version != 1 || len(same.Services) != 0 || s.Index() != before {
+	if err != nil || same.Updated || same.ID != first || same.Version != 1 || len(same.Services) != 0 ||
+		s.Index() != before {
 		t.Fatalf("the same bytes: %+v, %v", same, err)
 	}
 
@@ -58,7 +60,8 @@ func TestRotate(t *testing.T) {
 	web, _ := s.Snapshot().ServiceByName("web")
 	apart, _ := s.Snapshot().ServiceByName("apart")
 	if secretOf(&web.Spec) != r.ID || secretOf(web.PreviousSpec) != first || apart.PreviousSpec != nil {
-		t.Errorf("web uses %s, previously %s; PreviousSpec of the unrelated service = %v", secretOf(&web.Spec), secretOf(web.PreviousSpec), apart.PreviousSpec)
+		t.Errorf("web uses %s, previously %s; PreviousSpec of the unrelated service = %v",
+			secretOf(&web.Spec), secretOf(web.PreviousSpec), apart.PreviousSpec)
 	}
 
 	vs, err := c.SecretVersions(t.Context(), first) // any version's ID lists them all
@@ -132,7 +135,8 @@ func TestStackDeployCreatesConfigVersion(t *testing.T) {
 		t.Errorf("a config of no stack: %v", err)
 	}
 
-	err = c.UpdateConfig(t.Context(), first.ID, first.Version.Index, configSpec("shop_page", "two", map[string]string{cluster.LabelStack: "other"}))
+	err = c.UpdateConfig(t.Context(), first.ID, first.Version.Index,
+		configSpec("shop_page", "two", map[string]string{cluster.LabelStack: "other"}))
 	if !errdefs.IsInvalidArgument(err) {
 		t.Errorf("another stack's deploy: %v", err)
 	}

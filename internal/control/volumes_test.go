@@ -30,7 +30,8 @@ func TestAnUpgradeChangesNobodysFailover(t *testing.T) {
 	redeploy := func(spec swarm.ServiceSpec, wantFollow bool) {
 		t.Helper()
 		svc, _ := s.Snapshot().ServiceByName(spec.Name)
-		if _, err := c.UpdateService(t.Context(), svc.ID, svc.Version.Index, spec, control.UpdateOptions{}); err != nil {
+		_, err := c.UpdateService(t.Context(), svc.ID, svc.Version.Index, spec, control.UpdateOptions{})
+		if err != nil {
 			t.Fatal(err)
 		}
 
@@ -145,7 +146,9 @@ func TestVolumeRequests(t *testing.T) {
 		}
 	}
 	move, recovery := withoutID(c.MoveVolume), withoutID(c.RecoverVolume)
-	removeNode := func(ctx context.Context, req cluster.VolumeRequest) error { return c.RemoveNode(ctx, req.Node, false) }
+	removeNode := func(ctx context.Context, req cluster.VolumeRequest) error {
+		return c.RemoveNode(ctx, req.Node, false)
+	}
 
 	for i, step := range []struct {
 		do                    request

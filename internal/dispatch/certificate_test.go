@@ -45,7 +45,8 @@ func TestHeartbeatsSayWhichCertificate(t *testing.T) {
 			return *resp.Certificate
 		}
 
-		if c := certificateOf("m1"); !c.NeedsRenewal(old) || c.NeedsRenewal(next) || !c.IsRecorded(old) || c.Spread <= 0 {
+		c := certificateOf("m1")
+		if !c.NeedsRenewal(old) || c.NeedsRenewal(next) || !c.IsRecorded(old) || c.Spread <= 0 {
 			t.Errorf("a manager: %+v", c)
 		}
 

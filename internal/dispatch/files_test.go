@@ -65,7 +65,8 @@ func TestANodeGetsTheFilesOfItsTasks(t *testing.T) {
 		createConfig(w, "c1", "text")
 		waiting := withFiles(newTask("w", "n1", 0), []string{"s3"}, nil)
 		waiting.Status.State = swarm.TaskStatePending
-		w.create(withFiles(newTask("a", "n1", 0), []string{"s1"}, []string{"c1"}), withFiles(newTask("x", "n2", 0), []string{"s2"}, nil), waiting)
+		w.create(withFiles(newTask("a", "n1", 0), []string{"s1"}, []string{"c1"}),
+			withFiles(newTask("x", "n2", 0), []string{"s2"}, nil), waiting)
 		srv := w.startLeader()
 		sess := mustOpen(t, w.dial(srv, "n1"))
 		f := sess.next()
@@ -169,7 +170,8 @@ func TestManyFilesGoWithSeveralFrames(t *testing.T) {
 		w.create(withFiles(newTask("a", "n1", 0), nil, want))
 		sess := mustOpen(t, w.dial(w.startLeader(), "n1"))
 		first, second := sess.next(), sess.next()
-		if !first.Complete || second.Complete || !slices.Equal(fileIDs(first.Files), want) || !slices.Equal(fileIDs(second.Files), want[32:]) {
+		if !first.Complete || second.Complete || !slices.Equal(fileIDs(first.Files), want) ||
+			!slices.Equal(fileIDs(second.Files), want[32:]) {
 			t.Errorf("got %v and %v", fileIDs(first.Files), fileIDs(second.Files))
 		}
 

@@ -211,7 +211,8 @@ func (s *stream) next() *protocol.Frame {
 				s.t.Fatal("the session ended")
 			}
 
-			if f.Complete || len(f.Tasks)+len(f.Removed)+len(f.Overlays)+len(f.OverlaysGone)+len(f.Files)+len(f.DroppedFiles) > 0 ||
+			if f.Complete ||
+				len(f.Tasks)+len(f.Removed)+len(f.Overlays)+len(f.OverlaysGone)+len(f.Files)+len(f.DroppedFiles) > 0 ||
 				f.Mesh != nil || f.Managers != nil || f.Edge != nil || f.EdgeGone || f.Volumes != nil {
 				return f
 			}

@@ -32,7 +32,9 @@ func FuzzRequests(f *testing.F) {
 				Facts:  &protocol.Facts{Addr: "x"},
 			}},
 		},
-		protocol.HeartbeatRequest{Applied: 3}, protocol.LivenessRequest{Nodes: []protocol.NodeContact{{NodeID: "n2", Age: -1}}},
+		protocol.HeartbeatRequest{Applied: 3}, protocol.LivenessRequest{
+			Nodes: []protocol.NodeContact{{NodeID: "n2", Age: -1}},
+		},
 	} {
 		b, err := store.Marshal(msg)
 		if err != nil {
@@ -45,7 +47,8 @@ func FuzzRequests(f *testing.F) {
 	ctx := link.WithPeer(context.Background(), link.Peer{NodeID: "n1", Role: swarm.NodeRoleWorker})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		for _, path := range []string{protocol.PathStatus, protocol.PathHeartbeat, protocol.PathLiveness} {
-			h.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodPost, path, bytes.NewReader(body)))
+			h.ServeHTTP(httptest.NewRecorder(),
+				httptest.NewRequestWithContext(ctx, http.MethodPost, path, bytes.NewReader(body)))
 		}
 
 		snap := w.store.Snapshot()
@@ -60,7 +63,8 @@ func FuzzRequests(f *testing.F) {
 func TestRequestsWithoutAPeerAreRefused(t *testing.T) {
 	w := newWorld(t, "m1")
 	h := w.startLeader().Handler()
-	for _, path := range []string{protocol.PathSession, protocol.PathStatus, protocol.PathHeartbeat, protocol.PathLiveness} {
+	for _, path := range []string{protocol.PathSession, protocol.PathStatus,
+		protocol.PathHeartbeat, protocol.PathLiveness} {
 		rec := httptest.NewRecorder()
 		h.ServeHTTP(rec, httptest.NewRequest(http.MethodPost, path, nil))
 		if rec.Code != http.StatusForbidden {

@@ -22,7 +22,8 @@ var (
 
 func heartbeat(t testing.TB, rt http.RoundTripper, applied uint64) {
 	t.Helper()
-	if err := protocol.Post(t.Context(), rt, protocol.PathHeartbeat, protocol.HeartbeatRequest{Applied: applied}); err != nil {
+	err := protocol.Post(t.Context(), rt, protocol.PathHeartbeat, protocol.HeartbeatRequest{Applied: applied})
+	if err != nil {
 		t.Error(err)
 	}
 }
@@ -91,7 +92,8 @@ func TestAGoodbyeIsKnownAtOnce(t *testing.T) {
 			t.Errorf("Gone = %v, Applied = %d", leader.Gone("n1"), leader.Applied("n1"))
 		}
 
-		if err := protocol.Post(t.Context(), w.dial(leader, "n2"), protocol.PathGoodbye, struct{}{}); !protocol.IsRefused(err) {
+		err := protocol.Post(t.Context(), w.dial(leader, "n2"), protocol.PathGoodbye, struct{}{})
+		if !protocol.IsRefused(err) {
 			t.Errorf("goodbye from an unknown node: %v", err)
 		}
 

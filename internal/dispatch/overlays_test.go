@@ -137,16 +137,19 @@ func TestNetworksFollowEveryChange(t *testing.T) {
 
 				task := withNetwork(newTask(id, pick("n", 3), 0), netID, subnets[netID]+".1"+id[1:])
 				task.ServiceID = pick("s", 3)
-				task.Status.State = []swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateRunning, swarm.TaskStateRunning, swarm.TaskStateFailed}[r.IntN(4)]
+				task.Status.State = []swarm.TaskState{swarm.TaskStateAssigned, swarm.TaskStateRunning,
+					swarm.TaskStateRunning, swarm.TaskStateFailed}[r.IntN(4)]
 				return task
 			}
 
 			for range 60 {
 				w.update(func(tx *store.Tx) {
-					id := []string{pick("a", 3), pick("s", 3), pick("t", 9), pick("t", 9), pick("t", 9), pick("n", 3)}[r.IntN(6)]
+					id := []string{pick("a", 3), pick("s", 3), pick("t", 9), pick("t", 9),
+						pick("t", 9), pick("n", 3)}[r.IntN(6)]
 					var o cluster.Object
 					lists := []iter.Seq[cluster.Object]{
-						objects[*cluster.Network](tx), objects[*cluster.Service](tx), objects[*cluster.Task](tx), objects[*cluster.Node](tx),
+						objects[*cluster.Network](tx), objects[*cluster.Service](tx),
+						objects[*cluster.Task](tx), objects[*cluster.Node](tx),
 					}
 					for _, list := range lists {
 						for found := range list {

@@ -78,7 +78,8 @@ func TestStatusWritesOnlyTheState(t *testing.T) {
 		}
 
 		got := w.task("a")
-		if got.Version != v || got.Spec.ContainerSpec == nil || len(got.NetworksAttachments) != 1 || got.DesiredState != swarm.TaskStateRunning {
+		if got.Version != v || got.Spec.ContainerSpec == nil || len(got.NetworksAttachments) != 1 ||
+			got.DesiredState != swarm.TaskStateRunning {
 			t.Errorf("a status changed the specification: %+v", got)
 		}
 	})
@@ -105,13 +106,14 @@ func TestReportAuthorization(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, "m1", "m2", "n1", "n2")
 				w.create(newTask("a", "n1", 0))
-				err := protocol.Post(t.Context(), w.dial(w.startLeader(), tc.peer), protocol.PathStatus, protocol.StatusRequest{
-					Nodes: []protocol.NodeReport{{
-						NodeID:   tc.node,
-						Statuses: []protocol.TaskStatus{tc.st},
-					}},
-					Forwarded: tc.forwarded,
-				})
+				err := protocol.Post(t.Context(), w.dial(w.startLeader(), tc.peer),
+					protocol.PathStatus, protocol.StatusRequest{
+						Nodes: []protocol.NodeReport{{
+							NodeID:   tc.node,
+							Statuses: []protocol.TaskStatus{tc.st},
+						}},
+						Forwarded: tc.forwarded,
+					})
 
 				took := w.task("a").Status.State == swarm.TaskStateRunning
 				if tc.refusal == "" && (err != nil || !took) {
@@ -186,15 +188,17 @@ func TestLeaderRechecksForwardedReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "m2", "n1", "n2")
 		w.create(newTask("a", "n1", 0), newTask("b", "n2", 0))
-		err := protocol.Post(t.Context(), w.dial(w.startLeader(), "m2"), protocol.PathStatus, protocol.StatusRequest{Forwarded: true,
-			Nodes: []protocol.NodeReport{{NodeID: "n2", Statuses: []protocol.TaskStatus{
-				statusAt("a", swarm.TaskStateRunning, 1), statusAt("b", swarm.TaskStateRunning, 1),
-			}}}})
+		err := protocol.Post(t.Context(), w.dial(w.startLeader(), "m2"), protocol.PathStatus,
+			protocol.StatusRequest{Forwarded: true,
+				Nodes: []protocol.NodeReport{{NodeID: "n2", Statuses: []protocol.TaskStatus{
+					statusAt("a", swarm.TaskStateRunning, 1), statusAt("b", swarm.TaskStateRunning, 1),
+				}}}})
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		if a, b := w.task("a").Status.State, w.task("b").Status.State; a != swarm.TaskStateAssigned || b != swarm.TaskStateRunning {
+		a, b := w.task("a").Status.State, w.task("b").Status.State
+		if a != swarm.TaskStateAssigned || b != swarm.TaskStateRunning {
 			t.Errorf("a is %s, b is %s", a, b)
 		}
 	})
@@ -283,7 +287,8 @@ func TestStatusesOfManyNodesShareEntries(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range n {
 			wg.Go(func() {
-				if err := report(links[i], fmt.Sprint("n", i), statusAt(fmt.Sprint("t", i), swarm.TaskStateRunning, 1)); err != nil {
+				err := report(links[i], fmt.Sprint("n", i), statusAt(fmt.Sprint("t", i), swarm.TaskStateRunning, 1))
+				if err != nil {
 					t.Error(err)
 				}
 			})
@@ -325,7 +330,9 @@ func TestAConflictIsTriedAgain(t *testing.T) {
 		}}
 		srv := w.startLeader()
 		w.store.SetProposer(r)
-		if err := report(w.dial(srv, "n1"), "n1", statusAt("a", swarm.TaskStateRunning, 2), statusAt("b", swarm.TaskStateRunning, 2)); err != nil {
+		err := report(w.dial(srv, "n1"), "n1", statusAt("a", swarm.TaskStateRunning, 2),
+			statusAt("b", swarm.TaskStateRunning, 2))
+		if err != nil {
 			t.Fatal(err)
 		}
 

@@ -35,7 +35,8 @@ func TestUsageReachesTheLeader(t *testing.T) {
 
 		time.Sleep(20 * time.Second)
 		u, ok := leader.Usage("a")
-		if !ok || u.NanoCPUs != 5 || u.MemoryBytes != 7 || u.Connections != 2.5 || w.store.Now().Sub(u.At) != 20*time.Second {
+		if !ok || u.NanoCPUs != 5 || u.MemoryBytes != 7 || u.Connections != 2.5 ||
+			w.store.Now().Sub(u.At) != 20*time.Second {
 			t.Errorf("%+v %v", u, ok)
 		}
 
@@ -66,7 +67,8 @@ func TestUsageReachesTheLeader(t *testing.T) {
 			}
 		}
 
-		if err := postUsage("m1", protocol.UsageRequest{NodeID: "n1", Forwarded: true}); err == nil || protocol.IsRefused(err) {
+		err := postUsage("m1", protocol.UsageRequest{NodeID: "n1", Forwarded: true})
+		if err == nil || protocol.IsRefused(err) {
 			t.Errorf("the report was forwarded twice: %v", err)
 		}
 	})

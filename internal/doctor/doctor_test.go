@@ -153,9 +153,11 @@ func TestFindings(t *testing.T) {
 			}
 
 			h.putFile("proc/config.gz", string(zipped(b.String())))
-			h.putFile("lib/modules/"+release+"/modules.dep", "kernel/drivers/net/veth.ko.xz:\nkernel/net/bridge/bridge.ko: kernel/net/llc/llc.ko\n")
+			h.putFile("lib/modules/"+release+"/modules.dep",
+				"kernel/drivers/net/veth.ko.xz:\nkernel/net/bridge/bridge.ko: kernel/net/llc/llc.ko\n")
 			h.putFile("sys/module/overlay/refcnt", "1")
-		}, want: Finding{"kernel", Failure, "CONFIG_VXLAN (overlay networks), CONFIG_NF_TABLES", "depmod -a " + release}},
+		}, want: Finding{"kernel", Failure, "CONFIG_VXLAN (overlay networks), CONFIG_NF_TABLES",
+			"depmod -a " + release}},
 		"a kernel that says nothing": {host: func(h *Host) { delete(h.Root.(fstest.MapFS), "proc/config.gz") },
 			want: Finding{"kernel", Warning, "has an unknown configuration", "modprobe configs"}},
 		"a configuration that is none": {
@@ -166,10 +168,15 @@ func TestFindings(t *testing.T) {
 			host: func(h *Host) { h.putFile("dev/null", "Downloaded\n") },
 			want: Finding{"/dev/null", Failure, "it is not a device", "mknod -m 666 /dev/null c 1 3"},
 		},
-		"cgroups without memory": {host: func(h *Host) { h.putFile("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids") },
+		"cgroups without memory": {host: func(h *Host) {
+			h.putFile("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids")
+		},
 			want: Finding{"cgroups", Failure, "version 2, without memory", "cgroup_enable=memory"}},
-		"cgroups that are not delegated": {host: func(h *Host) { h.putFile("sys/fs/cgroup/cgroup.subtree_control", "memory pids") },
-			want: Finding{"cgroups", Warning, "cpu, cpuset, io is not delegated", "echo '+cpu +cpuset +io' > /sys/fs/cgroup/cgroup.subtree_control"}},
+		"cgroups that are not delegated": {host: func(h *Host) {
+			h.putFile("sys/fs/cgroup/cgroup.subtree_control", "memory pids")
+		},
+			want: Finding{"cgroups", Warning, "cpu, cpuset, io is not delegated",
+				"echo '+cpu +cpuset +io' > /sys/fs/cgroup/cgroup.subtree_control"}},
 		"version 1": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
 			h.putFile("proc/cgroups",
@@ -214,7 +221,9 @@ func TestFindings(t *testing.T) {
 			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process flannel (7)", true }
 		},
 			want: Finding{"port 4789/udp", Failure, "held by process flannel (7)", "ss -lunp 'sport = :4789'"}},
-		"a port of nobody who is seen": {host: func(h *Host) { h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "", true } },
+		"a port of nobody who is seen": {host: func(h *Host) {
+			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "", true }
+		},
 			want: Finding{"port 2377/tcp", Failure, "held by a process that cannot be seen from here", "ss -ltnp"}},
 		"our port": {host: func(h *Host) {
 			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process shoald (7)", true }
@@ -226,7 +235,8 @@ func TestFindings(t *testing.T) {
 		"another one's port of encrypted networks": {host: func(h *Host) {
 			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process serf (7)", true }
 		},
-			want: Finding{"encryption", Warning, "7946/udp is held by process serf (7): tasks on encrypted networks go to other nodes",
+			want: Finding{"encryption", Warning,
+				"7946/udp is held by process serf (7): tasks on encrypted networks go to other nodes",
 				"ss -lunp 'sport = :7946'"}},
 		"another one's port of copies": {host: func(h *Host) {
 			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process serf (7)", true }
@@ -247,7 +257,8 @@ func TestFindings(t *testing.T) {
 			want:  Finding{"port 2377/tcp", OK, "worker, which needs none", ""},
 		},
 		"a filter in the way": {host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", dropping, nil) },
-			want: Finding{"firewall", Failure, "chain FORWARD of table ip filter drops traffic from containers", "iptables -I FORWARD -i shoal+ -j ACCEPT"}},
+			want: Finding{"firewall", Failure, "chain FORWARD of table ip filter drops traffic from containers",
+				"iptables -I FORWARD -i shoal+ -j ACCEPT"}},
 		"a closed port for volumes": {
 			host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", noCopies, nil) },
 			want: Finding{"firewall", Warning, "volumes, port 7946/tcp", "iptables -I INPUT -p tcp --dport 7946"},
@@ -287,11 +298,13 @@ func TestFindings(t *testing.T) {
 		},
 		"many connections": {
 			host: func(h *Host) { h.putFile("proc/sys/net/netfilter/nf_conntrack_count", "200000") },
-			want: Finding{"conntrack", Warning, "200000 of 262144 connections, 76 %", "sysctl -w net.netfilter.nf_conntrack_max=524288"},
+			want: Finding{"conntrack", Warning, "200000 of 262144 connections, 76 %",
+				"sysctl -w net.netfilter.nf_conntrack_max=524288"},
 		},
 		"too many connections": {
 			host: func(h *Host) { h.putFile("proc/sys/net/netfilter/nf_conntrack_count", "262000") },
-			want: Finding{"conntrack", Failure, "new ones are dropped", "sysctl -w net.netfilter.nf_conntrack_max=524288"},
+			want: Finding{"conntrack", Failure, "new ones are dropped",
+				"sysctl -w net.netfilter.nf_conntrack_max=524288"},
 		},
 		"no limit": {
 			host: func(h *Host) { delete(h.Root.(fstest.MapFS), "proc/sys/net/netfilter/nf_conntrack_max") },
@@ -312,11 +325,14 @@ func TestFindings(t *testing.T) {
 		},
 		"too wide an encrypted tunnel": {
 			host: func(h *Host) {
-				h.MTU = func(name string) (int, error) { return map[string]int{"eth1": 1500, "shoal-vx": 1450}[name], nil }
+				h.MTU = func(name string) (int, error) {
+					return map[string]int{"eth1": 1500, "shoal-vx": 1450}[name], nil
+				}
 				h.InterfaceWithAddr = func(netip.Addr) string { return "eth1" }
 			},
 			facts: func(f *Facts) { f.TunnelAddr, f.MeshEncrypted = netip.MustParseAddr("192.0.2.1"), true },
-			want:  Finding{"MTU", Failure, "leaves 1370 for tunnels, but shoal-vx has 1450", "ip link set shoal-vx mtu 1370"},
+			want: Finding{"MTU", Failure, "leaves 1370 for tunnels, but shoal-vx has 1450",
+				"ip link set shoal-vx mtu 1370"},
 		},
 		"a way out over IPv6 only": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "proc/net/route")
@@ -331,7 +347,9 @@ func TestFindings(t *testing.T) {
 			host: func(h *Host) { h.ClockSynced = func() (bool, error) { return false, nil } },
 			want: Finding{"clock", Warning, "not synchronized", "timedatectl set-ntp true"},
 		},
-		"a clock that is off": {facts: func(f *Facts) { f.Clocks = []Clock{{"manager a", time.Second}, {"manager b", -time.Minute}} },
+		"a clock that is off": {facts: func(f *Facts) {
+			f.Clocks = []Clock{{"manager a", time.Second}, {"manager b", -time.Minute}}
+		},
 			want: Finding{"clock", Failure, "1m0s off that of manager b", "timedatectl set-ntp true"}},
 		"a clock that is right": {
 			facts: func(f *Facts) { f.Clocks = []Clock{{"manager a", 3 * time.Millisecond}} },
@@ -368,7 +386,9 @@ func TestFindings(t *testing.T) {
 			}
 		}, want: Finding{"disk", OK, "/, where /var/lib/shoal will be,", ""}},
 		"no folder of a daemon": {
-			host:  func(h *Host) { h.Disk = func(string) (Disk, error) { return Disk{}, errors.New("input/output error") } },
+			host: func(h *Host) {
+				h.Disk = func(string) (Disk, error) { return Disk{}, errors.New("input/output error") }
+			},
 			facts: running,
 			want:  Finding{"disk", Failure, "input/output error", "mkdir -p /var/lib/shoal"},
 		},
@@ -438,7 +458,8 @@ func TestPeersWithRealSockets(t *testing.T) {
 	h, f := ThisHost(), DefaultFacts()
 	f.Peers = []string{l.Addr().String()}
 	f.TunnelPort = netip.MustParseAddrPort(udp.LocalAddr().String()).Port()
-	if got := h.checkPeers(t.Context(), &f); len(got) != 1 || got[0].Level != OK || !strings.Contains(got[0].Found, "/udp: not refused") {
+	got := h.checkPeers(t.Context(), &f)
+	if len(got) != 1 || got[0].Level != OK || !strings.Contains(got[0].Found, "/udp: not refused") {
 		t.Errorf("reachable peer: %+v", got)
 	}
 
@@ -463,7 +484,8 @@ func TestThisHost(t *testing.T) {
 	f.DataRoot, f.Port = t.TempDir(), netip.MustParseAddrPort(l.Addr().String()).Port()
 	for _, found := range ThisHost().Examine(t.Context(), f).Findings {
 		t.Logf("%+v", found)
-		if strings.HasPrefix(found.Check, "port") && strings.HasSuffix(found.Check, "/tcp") && !strings.Contains(found.Found, "held by process doctor.test") {
+		if strings.HasPrefix(found.Check, "port") && strings.HasSuffix(found.Check, "/tcp") &&
+			!strings.Contains(found.Found, "held by process doctor.test") {
 			t.Errorf("%+v", found)
 		}
 	}

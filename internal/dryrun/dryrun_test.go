@@ -86,12 +86,14 @@ func TestCopies(t *testing.T) {
 		t.Fatal(code, out)
 	}
 
-	if code, out := request(t, h, a, "GET", "/v1.52/services", ""); code != http.StatusOK || !strings.Contains(out, `"web"`) {
+	code, out := request(t, h, a, "GET", "/v1.52/services", "")
+	if code != http.StatusOK || !strings.Contains(out, `"web"`) {
 		t.Errorf("the change is missing from the dry run: %d %s", code, out)
 	}
 
 	for _, other := range []string{b, ""} {
-		if code, out := request(t, h, other, "GET", "/services", ""); code != http.StatusOK || strings.TrimSpace(out) != "[]" {
+		code, out := request(t, h, other, "GET", "/services", "")
+		if code != http.StatusOK || strings.TrimSpace(out) != "[]" {
 			t.Errorf("the change is visible outside its dry run: %d %s", code, out)
 		}
 	}
@@ -101,7 +103,8 @@ func TestCopies(t *testing.T) {
 	}
 
 	changes, err := r.Changes(t.Context(), a)
-	if err != nil || len(changes) != 1 || changes[0].Kind != "service" || changes[0].Action != "create" || changes[0].Tasks.Started != 1 {
+	if err != nil || len(changes) != 1 || changes[0].Kind != "service" || changes[0].Action != "create" ||
+		changes[0].Tasks.Started != 1 {
 		t.Errorf("%+v, %v", changes, err)
 	}
 
@@ -129,7 +132,8 @@ func TestRefusals(t *testing.T) {
 		{"POST", "/containers/create", "{}", http.StatusNotImplemented, "POST /containers/create cannot be previewed"},
 		{"POST", "/swarm/leave", "", http.StatusNotImplemented, "cannot be previewed"},
 		{"POST", "/v1.50/networks/prune", "", http.StatusNotImplemented, "cannot be previewed"},
-		{"POST", "/networks/create", `{"Name":"x","Driver":"bridge"}`, http.StatusNotImplemented, "changes to a host's own networks cannot be previewed"},
+		{"POST", "/networks/create", `{"Name":"x","Driver":"bridge"}`, http.StatusNotImplemented,
+			"changes to a host's own networks cannot be previewed"},
 		{"GET", "/_ping", "", http.StatusOK, "OK"},
 	} {
 		if code, out := request(t, h, id, c.method, c.path, c.body); code != c.code || !strings.Contains(out, c.want) {
@@ -194,20 +198,28 @@ func TestFields(t *testing.T) {
 		from, to any
 		want     []httpapi.DryRunField
 	}{
-		"equal":              {spec(&two, []string{"A=1"}, nil), spec(&two, []string{"A=1"}, []string{}), nil},
-		"a number":           {spec(&two, nil, nil), spec(&three, nil, nil), []httpapi.DryRunField{{Path: "Mode.Replicated.Replicas", From: "2", To: "3"}}},
+		"equal": {spec(&two, []string{"A=1"}, nil), spec(&two, []string{"A=1"}, []string{}), nil},
+		"a number": {spec(&two, nil, nil), spec(&three, nil, nil),
+			[]httpapi.DryRunField{{Path: "Mode.Replicated.Replicas", From: "2", To: "3"}}},
 		"order of variables": {spec(&two, []string{"A=1", "B=2"}, nil), spec(&two, []string{"B=2", "A=1"}, nil), nil},
 		"a variable": {spec(&two, []string{"A=1", "B=2"}, nil), spec(&two, []string{"A=", "B=2"}, nil),
 			[]httpapi.DryRunField{{Path: "TaskTemplate.ContainerSpec.Env[A]", From: "1", To: `""`}}},
-		"order of arguments": {spec(&two, nil, []string{"a", "b"}), spec(&two, nil, []string{"b", "a"}), []httpapi.DryRunField{
-			{Path: "TaskTemplate.ContainerSpec.Args[0]", From: "a", To: "b"}, {Path: "TaskTemplate.ContainerSpec.Args[1]", From: "b", To: "a"}}},
-		"a port before another": {spec(&two, nil, nil, port(80, 8080)), spec(&two, nil, nil, port(443, 8443), port(80, 8080)), []httpapi.DryRunField{
-			{Path: "EndpointSpec.Ports[443/tcp].Protocol", To: "tcp"}, {Path: "EndpointSpec.Ports[443/tcp].PublishedPort", To: "8443"},
-			{Path: "EndpointSpec.Ports[443/tcp].TargetPort", To: "443"}}},
-		"a port twice": {spec(&two, nil, nil, port(80, 8080)), spec(&two, nil, nil, port(80, 8080), port(80, 8081)), []httpapi.DryRunField{
-			{Path: "EndpointSpec.Ports[80/tcp#2].Protocol", To: "tcp"}, {Path: "EndpointSpec.Ports[80/tcp#2].PublishedPort", To: "8081"},
-			{Path: "EndpointSpec.Ports[80/tcp#2].TargetPort", To: "80"}}},
-		"nothing before": {nil, map[string]any{"A": true, "B": "", "C": nil}, []httpapi.DryRunField{{Path: "A", To: "true"}}},
+		"order of arguments": {spec(&two, nil, []string{"a", "b"}),
+			spec(&two, nil, []string{"b", "a"}), []httpapi.DryRunField{
+				{Path: "TaskTemplate.ContainerSpec.Args[0]", From: "a", To: "b"},
+				{Path: "TaskTemplate.ContainerSpec.Args[1]", From: "b", To: "a"}}},
+		"a port before another": {spec(&two, nil, nil, port(80, 8080)),
+			spec(&two, nil, nil, port(443, 8443), port(80, 8080)), []httpapi.DryRunField{
+				{Path: "EndpointSpec.Ports[443/tcp].Protocol", To: "tcp"},
+				{Path: "EndpointSpec.Ports[443/tcp].PublishedPort", To: "8443"},
+				{Path: "EndpointSpec.Ports[443/tcp].TargetPort", To: "443"}}},
+		"a port twice": {spec(&two, nil, nil, port(80, 8080)),
+			spec(&two, nil, nil, port(80, 8080), port(80, 8081)), []httpapi.DryRunField{
+				{Path: "EndpointSpec.Ports[80/tcp#2].Protocol", To: "tcp"},
+				{Path: "EndpointSpec.Ports[80/tcp#2].PublishedPort", To: "8081"},
+				{Path: "EndpointSpec.Ports[80/tcp#2].TargetPort", To: "80"}}},
+		"nothing before": {nil, map[string]any{"A": true, "B": "", "C": nil},
+			[]httpapi.DryRunField{{Path: "A", To: "true"}}},
 	} {
 		got, err := DiffFields(c.from, c.to)
 		if err != nil {

@@ -38,7 +38,8 @@ func TestPowerCutLeavesOldOrNew(t *testing.T) {
 	}
 
 	err := durable.Write(root+"/a/b/file", 0o600, func(io.Writer) error { return io.ErrShortWrite })
-	if left, _ := os.ReadDir(root + "/a/b"); !errors.Is(err, io.ErrShortWrite) || read(root) != "new" || len(left) != 1 {
+	left, _ := os.ReadDir(root + "/a/b")
+	if !errors.Is(err, io.ErrShortWrite) || read(root) != "new" || len(left) != 1 {
 		t.Errorf("a failed write returned %v and left %v", err, left)
 	}
 
@@ -61,7 +62,8 @@ func TestNewerFormatIsRefused(t *testing.T) {
 		}
 
 		var got struct{ N int }
-		if err := durable.Format(1).Read(path, &got); err == nil || !strings.Contains(err.Error(), path+" has format 2") {
+		err := durable.Format(1).Read(path, &got)
+		if err == nil || !strings.Contains(err.Error(), path+" has format 2") {
 			t.Errorf("older code: %v", err)
 		}
 

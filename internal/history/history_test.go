@@ -159,7 +159,8 @@ func comparePoints(r *rapid.T, s usage.Series, want map[int64][]float64, limit i
 		}
 
 		if mean.Known() != (values != nil) ||
-			values != nil && (math.Abs(float64(mean)-sum/float64(len(values))) > 0.01 || float64(peak) != slices.Max(values)) {
+			values != nil &&
+				(math.Abs(float64(mean)-sum/float64(len(values))) > 0.01 || float64(peak) != slices.Max(values)) {
 			r.Fatalf("point %d has mean %v and peak %v, of %v", i, mean, peak, values)
 		}
 	}

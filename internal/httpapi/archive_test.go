@@ -105,7 +105,8 @@ func TestClientFiles(t *testing.T) {
 	}
 
 	d, err := c.ContainerDiff(ctx, "a", client.ContainerDiffOptions{})
-	if diff := cmp.Diff([]container.FilesystemChange{{Kind: container.ChangeAdd, Path: "/tmp/f"}}, d.Changes); diff != "" || err != nil {
+	diff := cmp.Diff([]container.FilesystemChange{{Kind: container.ChangeAdd, Path: "/tmp/f"}}, d.Changes)
+	if diff != "" || err != nil {
 		t.Error(diff, err)
 	}
 
@@ -140,7 +141,8 @@ func TestArchive(t *testing.T) {
 		{"an unknown container, changes", "GET", "/containers/b/changes", 404, "No such container: b"},
 		{"an unknown container, export", "GET", "/containers/b/export", 404, "No such container: b"},
 		{"an unknown file", "HEAD", "/containers/a/archive?path=/x", 404, ""},
-		{"an unknown file to read", "GET", "/containers/a/archive?path=/x", 404, "Could not find the file /x in container a"},
+		{"an unknown file to read", "GET", "/containers/a/archive?path=/x", 404,
+			"Could not find the file /x in container a"},
 		{"a file to write to", "PUT", "/containers/a/archive?path=/tmp/f", 400, "extraction point is not a directory"},
 		{"the old way", "POST", "/containers/a/copy", 501, "copying from a container is not supported"},
 	} {
@@ -166,7 +168,8 @@ func TestArchive(t *testing.T) {
 			}
 		}
 
-		if got := w.Header().Get("Content-Encoding"); got != want || w.Header().Get("Content-Type") != "application/x-tar" || firstFile(t, r) != "f=text" {
+		got := w.Header().Get("Content-Encoding")
+		if got != want || w.Header().Get("Content-Type") != "application/x-tar" || firstFile(t, r) != "f=text" {
 			t.Errorf("%q gave %q", accept, got)
 		}
 	}
@@ -192,7 +195,8 @@ func TestClientCommit(t *testing.T) {
 	}
 
 	got := e.Committed
-	if got.Ref.String() != "docker.io/library/made:latest" || got.Author != "who" || got.Comment != "why" || got.Pause ||
+	if got.Ref.String() != "docker.io/library/made:latest" || got.Author != "who" || got.Comment != "why" ||
+		got.Pause ||
 		len(got.Changes) != 2 || got.Config == nil || got.Config.User != "8" {
 		t.Errorf("the engine got %+v", got)
 	}
@@ -218,11 +222,13 @@ func TestCommit(t *testing.T) {
 		{"an unknown container", "container=b", `{}`, 404, `{"message":"No such container: b`},
 		{"a bad name", "container=a&repo=UPPER", `{}`, 400, `{"message":"invalid reference format`},
 		{"a bad tag", "container=a&repo=x&tag=:", `{}`, 400, `{"message":"invalid tag format`},
-		{"a digest", "container=a&repo=x@sha256:" + strings.Repeat("a", 64), `{}`, 400, `{"message":"cannot import digest reference`},
+		{"a digest", "container=a&repo=x@sha256:" + strings.Repeat("a", 64), `{}`, 400,
+			`{"message":"cannot import digest reference`},
 		{"a bad change", "container=a&changes=FROM+x", `{}`, 400, `{"message":"FROM is not a valid change command`},
 		{"a config that is none", "container=a", `{"Cmd":7`, 400, `{"message":"invalid JSON`},
 	} {
-		if w := request(t, h, "POST", "/commit?"+c.query, jsonType, c.body); w.Code != c.status || !strings.HasPrefix(w.Body.String(), c.message) {
+		w := request(t, h, "POST", "/commit?"+c.query, jsonType, c.body)
+		if w.Code != c.status || !strings.HasPrefix(w.Body.String(), c.message) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}

@@ -105,7 +105,8 @@ func TestBuild(t *testing.T) {
 
 	b.FailWith = "exit code: 3"
 	w := request(t, newBuildHandler(b), "POST", "/build?t=a", "application/x-tar", "x")
-	if got := w.Body.String(); w.Code != 200 || !strings.Contains(got, `{"errorDetail":{"message":"exit code: 3"},"error":"exit code: 3"}`) {
+	got := w.Body.String()
+	if w.Code != 200 || !strings.Contains(got, `{"errorDetail":{"message":"exit code: 3"},"error":"exit code: 3"}`) {
 		t.Errorf("a build that fails: %d %s", w.Code, got)
 	}
 
@@ -157,14 +158,18 @@ func TestCancelBuild(t *testing.T) {
 
 // TestBuildCache inspects and prunes the build cache.
 func TestBuildCache(t *testing.T) {
-	b := &apitest.Builder{Cache: []build.CacheRecord{{ID: "a", Size: 5, InUse: true}, {ID: "b", Size: 7}, {ID: "c", Size: 100, Shared: true}}}
+	b := &apitest.Builder{
+		Cache: []build.CacheRecord{{ID: "a", Size: 5, InUse: true}, {ID: "b", Size: 7},
+			{ID: "c", Size: 100, Shared: true}},
+	}
 	c, ctx := newClient(t, newBuildHandler(b))
 	du, err := c.DiskUsage(ctx, client.DiskUsageOptions{BuildCache: true, Verbose: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if u := du.BuildCache; u.TotalSize != 12 || u.Reclaimable != 7 || u.TotalCount != 3 || u.ActiveCount != 1 || len(u.Items) != 3 {
+	u := du.BuildCache
+	if u.TotalSize != 12 || u.Reclaimable != 7 || u.TotalCount != 3 || u.ActiveCount != 1 || len(u.Items) != 3 {
 		t.Errorf("usage: %+v", u)
 	}
 
@@ -177,7 +182,9 @@ func TestBuildCache(t *testing.T) {
 		t.Errorf("prune: %+v, %v", report, err)
 	}
 
-	if p := b.Pruned; !p.All || p.Reserved != 9 || p.Unused.Round(time.Minute) != 24*time.Hour || len(p.Filters) != 1 || p.Filters[0] != "type==regular" {
+	p := b.Pruned
+	if !p.All || p.Reserved != 9 || p.Unused.Round(time.Minute) != 24*time.Hour || len(p.Filters) != 1 ||
+		p.Filters[0] != "type==regular" {
 		t.Errorf("pruned: %+v", p)
 	}
 

@@ -74,7 +74,10 @@ func TestClientImageOperations(t *testing.T) {
 	}
 	saved, err := c.ImageSave(ctx, []string{"hello:1", "team/hello"})
 	read("save", saved, err, "hello:1\nteam/hello")
-	imported, err := c.ImageImport(ctx, client.ImageImportSource{Source: strings.NewReader("tar"), SourceName: "-"}, "new/image",
+	imported, err := c.ImageImport(ctx, client.ImageImportSource{
+		Source:     strings.NewReader("tar"),
+		SourceName: "-",
+	}, "new/image",
 		client.ImageImportOptions{
 			Tag:      "7",
 			Message:  "m",
@@ -82,7 +85,9 @@ func TestClientImageOperations(t *testing.T) {
 			Platform: ocispec.Platform{OS: "linux", Architecture: "arm64"},
 		})
 	read("import", imported, err, `{"status":"sha256:cc`)
-	if o := e.Imported; o.Name != "new/image:7" || o.Message != "m" || !slices.Equal(o.Changes, []string{"CMD x"}) || o.Platform == nil ||
+	o := e.Imported
+	if o.Name != "new/image:7" || o.Message != "m" || !slices.Equal(o.Changes, []string{"CMD x"}) ||
+		o.Platform == nil ||
 		o.Platform.Architecture != "arm64" {
 		t.Errorf("import got %+v", o)
 	}
@@ -160,7 +165,8 @@ func TestClientDiskUsage(t *testing.T) {
 	}
 
 	w := request(t, h, "GET", "/v1.41/system/df?type=volume", "", "") // the parameter was added in 1.42
-	for _, want := range []string{`"LayersSize":12582912`, `"Images":[{`, `"Containers":[]`, `"Volumes":[]`, `"BuildCache":[]`} {
+	for _, want := range []string{`"LayersSize":12582912`, `"Images":[{`,
+		`"Containers":[]`, `"Volumes":[]`, `"BuildCache":[]`} {
 		if !strings.Contains(w.Body.String(), want) {
 			t.Errorf("usage of 1.41: %s; want %s", w.Body, want)
 		}

@@ -63,7 +63,8 @@ func TestClientSystem(t *testing.T) {
 	s.Active = true
 	c, ctx := newClient(t, newHandler(apitest.NewEngine(), s))
 	p, err := c.Ping(ctx, client.PingOptions{NegotiateAPIVersion: true})
-	if err != nil || p.APIVersion != "1.56" || p.OSType != "linux" || p.SwarmStatus == nil || !p.SwarmStatus.ControlAvailable {
+	if err != nil || p.APIVersion != "1.56" || p.OSType != "linux" || p.SwarmStatus == nil ||
+		!p.SwarmStatus.ControlAvailable {
 		t.Errorf("ping %+v, %v", p, err)
 	}
 
@@ -77,7 +78,8 @@ func TestClientSystem(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if i.Info.Name != "node1" || i.Info.Containers != 3 || i.Info.ContainersRunning != 1 || i.Info.Images != 3 || i.Info.ServerVersion != "0.1.0" ||
+	if i.Info.Name != "node1" || i.Info.Containers != 3 || i.Info.ContainersRunning != 1 || i.Info.Images != 3 ||
+		i.Info.ServerVersion != "0.1.0" ||
 		i.Info.Swarm.NodeID != "node1id" {
 		t.Errorf("info %+v", i.Info)
 	}
@@ -198,7 +200,8 @@ func TestClientVolumes(t *testing.T) {
 	e := apitest.NewEngine()
 	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
 	v, err := c.VolumeCreate(ctx, client.VolumeCreateOptions{Name: "data", Labels: map[string]string{"a": "b"}})
-	if err != nil || v.Volume.Name != "data" || v.Volume.Driver != "local" || v.Volume.Scope != "local" || v.Volume.Labels["a"] != "b" {
+	if err != nil || v.Volume.Name != "data" || v.Volume.Driver != "local" || v.Volume.Scope != "local" ||
+		v.Volume.Labels["a"] != "b" {
 		t.Fatalf("create %+v, %v", v, err)
 	}
 
@@ -261,7 +264,9 @@ func TestClientEvents(t *testing.T) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	r := c.Events(ctx, client.EventsListOptions{Filters: client.Filters{}.Add("type", "container").Add("label", "keep=yes")})
+	r := c.Events(ctx, client.EventsListOptions{
+		Filters: client.Filters{}.Add("type", "container").Add("label", "keep=yes"),
+	})
 	e.Feed <- engine.Event{Type: "image", Action: "pull", ID: "i"}
 	e.Feed <- engine.Event{
 		Type:       "container",
@@ -278,7 +283,8 @@ func TestClientEvents(t *testing.T) {
 	}
 	select {
 	case m := <-r.Messages:
-		if m.Actor.ID != "c2" || m.Action != "die" || m.Actor.Attributes["exitCode"] != "3" || m.TimeNano != 5_000_000_007 || m.Scope != "local" {
+		if m.Actor.ID != "c2" || m.Action != "die" || m.Actor.Attributes["exitCode"] != "3" ||
+			m.TimeNano != 5_000_000_007 || m.Scope != "local" {
 			t.Errorf("%+v", m)
 		}
 	case err := <-r.Err:

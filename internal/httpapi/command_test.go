@@ -18,17 +18,22 @@ func TestCreateForms(t *testing.T) {
 		"strings":    {"1.56", `{"Image":"hello:1","Cmd":"a b","Entrypoint":"c"}`, "[a b] [c] bridge  "},
 		"none":       {"1.56", `{"Image":"hello:1","Cmd":null,"Entrypoint":[]}`, "[] [] bridge  "},
 		"no network": {"1.56", `{"Image":"hello:1","NetworkDisabled":true,"NetworkingConfig":{"EndpointsConfig":{"front":{}}}}`, "[] [] none  "},
-		"link address": {"1.43", `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","HostConfig":{"NetworkMode":"front"}}`,
+		"link address": {"1.43",
+			`{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","HostConfig":{"NetworkMode":"front"}}`,
 			"[] [] front  02:00:00:00:00:07"},
-		"link address, newer": {"1.52", `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","HostConfig":{"NetworkMode":"front"}}`,
+		"link address, newer": {"1.52",
+			`{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","HostConfig":{"NetworkMode":"front"}}`,
 			"[] [] front  02:00:00:00:00:07"},
-		"link address, no mode": {"1.43", `{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"front":{}}}}`,
+		"link address, no mode": {"1.43",
+			`{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"front":{}}}}`,
 			"[] [] bridge  02:00:00:00:00:07"},
 		"IPC that can be joined": {"1.39", `{"Image":"hello:1","MacAddress":null}`, "[] [] bridge shareable "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := apitest.NewEngine()
-			if w := request(t, newHandler(e, apitest.NewSwarm()), "POST", "/v"+test.version+"/containers/create?name=a", jsonType, test.body); w.Code != 201 {
+			w := request(t, newHandler(e, apitest.NewSwarm()), "POST",
+				"/v"+test.version+"/containers/create?name=a", jsonType, test.body)
+			if w.Code != 201 {
 				t.Fatal(w.Code, w.Body)
 			}
 
@@ -38,7 +43,9 @@ func TestCreateForms(t *testing.T) {
 				mac = n.MacAddress.String()
 			}
 
-			if got := fmt.Sprintf("%v %v %s %s %s", s.Config.Cmd, s.Config.Entrypoint, s.HostConfig.NetworkMode, s.HostConfig.IpcMode, mac); got != test.want {
+			got := fmt.Sprintf("%v %v %s %s %s",
+				s.Config.Cmd, s.Config.Entrypoint, s.HostConfig.NetworkMode, s.HostConfig.IpcMode, mac)
+			if got != test.want {
 				t.Errorf("%q, want %q", got, test.want)
 			}
 		})
@@ -54,7 +61,8 @@ func TestCreateForms(t *testing.T) {
 	request(t, h, "POST", "/containers/create?name=b", jsonType, `{"Image":"hello:1"}`)
 	request(t, h, "POST", "/containers/b/start", "", "")
 	var x container.ExecCreateResponse
-	if w := request(t, h, "POST", "/containers/b/exec", jsonType, `{"Cmd":"ls"}`); json.Unmarshal(w.Body.Bytes(), &x) != nil ||
+	w := request(t, h, "POST", "/containers/b/exec", jsonType, `{"Cmd":"ls"}`)
+	if json.Unmarshal(w.Body.Bytes(), &x) != nil ||
 		len(e.Execs[x.ID].Request.Cmd) != 1 {
 		t.Error("a command that is a string:", w.Body)
 	}

@@ -87,7 +87,11 @@ func TestClientLifecycle(t *testing.T) {
 
 func TestClientStats(t *testing.T) {
 	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()))
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Name: "new", Config: &container.Config{Image: "hello:1"}}); err != nil {
+	_, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
+		Name:   "new",
+		Config: &container.Config{Image: "hello:1"},
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -135,7 +139,8 @@ func TestClientStats(t *testing.T) {
 		t.Errorf("single sample with its predecessor: %+v", s)
 	}
 
-	if l := read(client.ContainerStatsOptions{Stream: true}, 2); total(l[0]) != 4 || pre(l[0]) != 0 || total(l[1]) != 5 || pre(l[1]) != 4 {
+	l := read(client.ContainerStatsOptions{Stream: true}, 2)
+	if total(l[0]) != 4 || pre(l[0]) != 0 || total(l[1]) != 5 || pre(l[1]) != 4 {
 		t.Errorf("stream: %+v", l)
 	}
 

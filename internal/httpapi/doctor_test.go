@@ -22,7 +22,8 @@ func TestDoctor(t *testing.T) {
 	h := httpapi.New(httpapi.Config{Doctor: d})
 	w := request(t, h, "GET", "/shoal/v1/doctor?peer=node2&peer=198.51.100.1:2377", "", "")
 	var got doctor.Report
-	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || w.Code != http.StatusOK || !slices.Equal(got.Findings, d.Report.Findings) {
+	err := json.Unmarshal(w.Body.Bytes(), &got)
+	if err != nil || w.Code != http.StatusOK || !slices.Equal(got.Findings, d.Report.Findings) {
 		t.Errorf("%d %v: %s", w.Code, err, w.Body)
 	}
 

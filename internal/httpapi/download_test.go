@@ -48,7 +48,8 @@ func TestDownload(t *testing.T) {
 				r.Close()
 			}
 
-			if string(got) != c.want || c.err == "" && err != nil || c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
+			if string(got) != c.want || c.err == "" && err != nil ||
+				c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
 				t.Errorf("%q, %v", got, err)
 			}
 		})

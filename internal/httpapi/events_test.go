@@ -124,7 +124,8 @@ func TestEventsOfThePast(t *testing.T) {
 		t.Run(c.query+" "+c.filters, func(t *testing.T) {
 			e := apitest.NewEngine()
 			e.Past = pastEvents()
-			w := request(t, newHandler(e, apitest.NewSwarm()), "GET", "/events?"+c.query+"&filters="+url.QueryEscape(c.filters), "", "")
+			w := request(t, newHandler(e, apitest.NewSwarm()), "GET",
+				"/events?"+c.query+"&filters="+url.QueryEscape(c.filters), "", "")
 			var got []string
 			for d := json.NewDecoder(w.Body); d.More(); {
 				var m struct{ TimeNano int64 }
@@ -150,7 +151,8 @@ func TestEventsSinceZero(t *testing.T) {
 		cancel() // ends the stream after the past
 
 		w := httptest.NewRecorder()
-		newHandler(e, apitest.NewSwarm()).ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "/events?"+query, http.NoBody))
+		newHandler(e, apitest.NewSwarm()).ServeHTTP(w,
+			httptest.NewRequestWithContext(ctx, "GET", "/events?"+query, http.NoBody))
 		if got := strings.Count(w.Body.String(), "timeNano"); got != want {
 			t.Errorf("%q: %d events, want %d", query, got, want)
 		}
@@ -166,6 +168,7 @@ func TestEventsOfASlowReader(t *testing.T) {
 			t.Errorf("the handler ended with %v, not by cutting the connection", p)
 		}
 	}()
-	newHandler(e, apitest.NewSwarm()).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), "GET", "/events", http.NoBody))
+	newHandler(e, apitest.NewSwarm()).ServeHTTP(httptest.NewRecorder(),
+		httptest.NewRequestWithContext(t.Context(), "GET", "/events", http.NoBody))
 	t.Error("the truncated stream ended without an error")
 }

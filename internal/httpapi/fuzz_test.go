@@ -15,7 +15,8 @@ import (
 )
 
 func FuzzFilters(f *testing.F) {
-	for _, s := range []string{"", "{}", "null", `{"label":{"a=b":true,"c":false}}`, `{"name":["b","a","a"]}`, `{"a":7}`, `[`, `{"a":{"b":1}}`} {
+	for _, s := range []string{"", "{}", "null", `{"label":{"a=b":true,"c":false}}`,
+		`{"name":["b","a","a"]}`, `{"a":7}`, `[`, `{"a":{"b":1}}`} {
 		f.Add(s)
 	}
 
@@ -70,7 +71,8 @@ func FuzzTime(f *testing.F) {
 func FuzzRequest(f *testing.F) {
 	f.Add("GET", "/v1.56/info", "a=b", "", "")
 	f.Add("POST", "/v1.30/services/create", "", "application/json", `{"Name":"a"}`)
-	f.Add("POST", "/images/create", "fromImage=a&tag=b", "", base64.URLEncoding.EncodeToString([]byte(`{"username":"u"}`)))
+	f.Add("POST", "/images/create", "fromImage=a&tag=b", "",
+		base64.URLEncoding.EncodeToString([]byte(`{"username":"u"}`)))
 	f.Add("GET", "/v1.56//", "%zz", "x", "x")
 	h := New(Config{})
 	f.Fuzz(func(t *testing.T, method, path, query, contentType, body string) {
@@ -84,7 +86,8 @@ func FuzzRequest(f *testing.F) {
 		h.ServeHTTP(w, r)
 		if w.Code >= 400 && method != http.MethodHead {
 			var m struct{ Message string }
-			if err := json.Unmarshal(w.Body.Bytes(), &m); err != nil || m.Message == "" || w.Code == http.StatusInternalServerError {
+			err := json.Unmarshal(w.Body.Bytes(), &m)
+			if err != nil || m.Message == "" || w.Code == http.StatusInternalServerError {
 				t.Fatalf("%s %s: %d %q", method, path, w.Code, w.Body)
 			}
 		}

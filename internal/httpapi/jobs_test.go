@@ -13,8 +13,10 @@ import (
 func TestJobs(t *testing.T) {
 	sw := apitest.NewSwarm()
 	h := newHandler(apitest.NewEngine(), sw)
-	for _, r := range [][2]string{{"GET", "/shoal/v1/schedules"}, {"GET", "/shoal/v1/services/nightly/schedule"}, {"POST", "/shoal/v1/services/nightly/run"}} {
-		if w := request(t, h, r[0], r[1], "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
+	for _, r := range [][2]string{{"GET", "/shoal/v1/schedules"}, {"GET", "/shoal/v1/services/nightly/schedule"},
+		{"POST", "/shoal/v1/services/nightly/run"}} {
+		w := request(t, h, r[0], r[1], "", "")
+		if w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
 			t.Errorf("%s on a node in no swarm: %d %s", r, w.Code, w.Body)
 		}
 
@@ -42,7 +44,8 @@ func TestJobs(t *testing.T) {
 		{"run what is not there", "POST", "/shoal/v1/services/nope/run", 404, "service nope not found"},
 		{"inspect shows it", "GET", "/services/nightly", 200, `"Schedule":{"ServiceID":"nightlyid"`},
 	} {
-		if w := request(t, h, c.method, c.path, "", ""); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
+		w := request(t, h, c.method, c.path, "", "")
+		if w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 	}
@@ -67,8 +70,10 @@ func TestAutoscale(t *testing.T) {
 		want       string
 	}{
 		{"one", "/shoal/v1/services/web/autoscale", 200, `"Why":"cpu 50% of 50%: 3 wanted"`},
-		{"its decisions", "/shoal/v1/services/web/autoscale", 200, `"From":1,"To":3,"Reason":"cpu 150% of 50%: 3 wanted"`},
-		{"one by hand", "/shoal/v1/services/other/autoscale", 400, "service other is scaled by hand (it has no label shoal.autoscale.max)"},
+		{"its decisions", "/shoal/v1/services/web/autoscale", 200,
+			`"From":1,"To":3,"Reason":"cpu 150% of 50%: 3 wanted"`},
+		{"one by hand", "/shoal/v1/services/other/autoscale", 400,
+			"service other is scaled by hand (it has no label shoal.autoscale.max)"},
 		{"one that is not there", "/shoal/v1/services/nope/autoscale", 404, "service nope not found"},
 		{"inspect shows it", "/services/web", 200, `"Autoscale":{"ServiceID":"webid"`},
 	} {
@@ -77,7 +82,8 @@ func TestAutoscale(t *testing.T) {
 		}
 	}
 
-	if w := request(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/services/web/autoscale", "", ""); w.Code != 501 {
+	w := request(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/services/web/autoscale", "", "")
+	if w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
 }

@@ -62,7 +62,8 @@ func TestLongList(t *testing.T) {
 			}
 
 			if one.Header().Get("Content-Length") != fmt.Sprint(one.Body.Len()) {
-				t.Errorf("%s: a list of %d bytes has the length %s", version, one.Body.Len(), one.Header().Get("Content-Length"))
+				t.Errorf("%s: a list of %d bytes has the length %s",
+					version, one.Body.Len(), one.Header().Get("Content-Length"))
 			}
 
 			if d := cmp.Diff(alone[0], c); d != "" {
@@ -86,7 +87,8 @@ func TestListAfterAChange(t *testing.T) {
 	names := func(version string) map[string]string { // by ID
 		t.Helper()
 		var list []container.Summary
-		if err := json.Unmarshal(request(t, h, "GET", "/v"+version+"/containers/json?all=1", "", "").Body.Bytes(), &list); err != nil {
+		err := json.Unmarshal(request(t, h, "GET", "/v"+version+"/containers/json?all=1", "", "").Body.Bytes(), &list)
+		if err != nil {
 			t.Fatal(err)
 		}
 

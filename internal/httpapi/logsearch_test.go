@@ -16,7 +16,8 @@ import (
 type echoSearch struct{}
 
 func (echoSearch) SearchLogs(_ context.Context, req logquery.Request, emit func([]logquery.Message) error) error {
-	return emit([]logquery.Message{{Line: &logquery.Line{Text: fmt.Sprint(req)}}, {Summary: &logquery.Summary{Before: req.Before}}})
+	return emit([]logquery.Message{{Line: &logquery.Line{Text: fmt.Sprint(req)}},
+		{Summary: &logquery.Summary{Before: req.Before}}})
 }
 
 func (echoSearch) ForgetLogs(_ context.Context, query []string) (logquery.Forgotten, error) {

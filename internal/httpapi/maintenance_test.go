@@ -27,7 +27,8 @@ func TestHealth(t *testing.T) {
 	w := request(t, h, "GET", "/shoal/v1/swarm/health", "", "")
 	var got httpapi.SwarmHealth
 	err := json.Unmarshal(w.Body.Bytes(), &got)
-	if err != nil || w.Code != 200 || got.Status != httpapi.StatusOK || len(got.Managers) != 1 || !got.Managers[0].Leader {
+	if err != nil || w.Code != 200 || got.Status != httpapi.StatusOK || len(got.Managers) != 1 ||
+		!got.Managers[0].Leader {
 		t.Errorf("%d %v: %s", w.Code, err, w.Body)
 	}
 
@@ -57,7 +58,8 @@ func TestCheckNetworks(t *testing.T) {
 		}
 
 		var got httpapi.NetworkCheck
-		if err := json.Unmarshal(w.Body.Bytes(), &got); c.status == 200 && (err != nil || len(got.Networks) != 1 || got.Networks[0].Name != "shop") {
+		err := json.Unmarshal(w.Body.Bytes(), &got)
+		if c.status == 200 && (err != nil || len(got.Networks) != 1 || got.Networks[0].Name != "shop") {
 			t.Errorf("%s: %v %s", c.name, err, w.Body)
 		}
 	}
@@ -88,7 +90,8 @@ func TestReaddress(t *testing.T) {
 func TestBackupAndRestore(t *testing.T) {
 	sw := apitest.NewSwarm()
 	h := newHandler(apitest.NewEngine(), sw)
-	if w := request(t, h, "POST", "/shoal/v1/swarm/backup", "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
+	w := request(t, h, "POST", "/shoal/v1/swarm/backup", "", "")
+	if w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
 		t.Errorf("backup outside a swarm: %d %s", w.Code, w.Body)
 	}
 
@@ -110,7 +113,8 @@ func TestBackupAndRestore(t *testing.T) {
 	}{
 		{"on a node in a swarm", "", backupType, got.Body.String(), true, 503, "This node is already part of a swarm."},
 		{"no content type", "", "", got.Body.String(), false, 400, "unsupported Content-Type header ()"},
-		{"JSON", "", jsonType, "{}", false, 400, "unsupported Content-Type header (application/json): must be 'application/vnd.shoal.backup'"},
+		{"JSON", "", jsonType, "{}", false, 400,
+			"unsupported Content-Type header (application/json): must be 'application/vnd.shoal.backup'"},
 		{"no backup", "", backupType, "x", false, 400, "not a usable backup"},
 		{"a bad address", "?advertise=a/b", backupType, got.Body.String(), false, 400, "advertise address must be"},
 		{"a backup", "?advertise=198.51.100.1", backupType, got.Body.String(), false, 200, ""},

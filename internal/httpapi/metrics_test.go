@@ -22,7 +22,8 @@ func (m *recordingMetrics) Metrics(_ context.Context, q usage.Query) (*usage.Res
 func TestMetrics(t *testing.T) {
 	backend := &recordingMetrics{}
 	h := httpapi.New(httpapi.Config{Metrics: backend})
-	w := request(t, h, "GET", "/shoal/v1/metrics?name=web&measure=cpu,sent&measure=read&since=1&until=2&step=5m&points=3", "", "")
+	w := request(t, h, "GET",
+		"/shoal/v1/metrics?name=web&measure=cpu,sent&measure=read&since=1&until=2&step=5m&points=3", "", "")
 
 	want := usage.Query{
 		Of:       usage.Services,

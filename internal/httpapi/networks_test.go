@@ -31,12 +31,16 @@ func TestNetworks(t *testing.T) {
 	}
 
 	i, err := c.NetworkInspect(ctx, "mine", client.NetworkInspectOptions{})
-	if n := i.Network; err != nil || n.ID != created.ID || !n.Internal || n.Labels["a"] != "b" || n.IPAM.Config[0].Gateway != netip.MustParseAddr("10.1.0.1") ||
+	n := i.Network
+	if err != nil || n.ID != created.ID || !n.Internal || n.Labels["a"] != "b" ||
+		n.IPAM.Config[0].Gateway != netip.MustParseAddr("10.1.0.1") ||
 		n.Status.IPAM.Subnets[netip.MustParsePrefix("10.1.0.0/16")].DynamicIPsAvailable != 256 {
 		t.Errorf("%+v, %v", i, err)
 	}
 
-	list, err := c.NetworkList(ctx, client.NetworkListOptions{Filters: client.Filters{}.Add("label", "a=b").Add("type", "custom").Add("dangling", "true")})
+	list, err := c.NetworkList(ctx, client.NetworkListOptions{
+		Filters: client.Filters{}.Add("label", "a=b").Add("type", "custom").Add("dangling", "true"),
+	})
 	if err != nil || len(list.Items) != 1 || list.Items[0].Name != "mine" {
 		t.Errorf("%+v, %v", list, err)
 	}
@@ -49,7 +53,8 @@ func TestNetworks(t *testing.T) {
 		t.Error(err)
 	}
 
-	if nets.Last == nil || !slices.Equal(nets.Last.Aliases, settings.Aliases) || nets.Last.IPAMConfig.IPv4Address != settings.IPAMConfig.IPv4Address {
+	if nets.Last == nil || !slices.Equal(nets.Last.Aliases, settings.Aliases) ||
+		nets.Last.IPAMConfig.IPv4Address != settings.IPAMConfig.IPv4Address {
 		t.Errorf("settings %+v", nets.Last)
 	}
 

@@ -27,15 +27,18 @@ func TestExplain(t *testing.T) {
 		t.Errorf("no service: %d %s", code, body)
 	}
 
-	request(t, h, http.MethodPost, "/services/create", "application/json", `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
+	request(t, h, http.MethodPost, "/services/create", "application/json",
+		`{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	code, body := explain("web")
 	var got cluster.Explanation
 	err := json.Unmarshal([]byte(body), &got)
-	if err != nil || code != 200 || got.ServiceName != "web" || len(got.Nodes) != 2 || got.Nodes[1].Filter != "resources" {
+	if err != nil || code != 200 || got.ServiceName != "web" || len(got.Nodes) != 2 ||
+		got.Nodes[1].Filter != "resources" {
 		t.Errorf("%d %v %s", code, err, body)
 	}
 
-	if w := request(t, httpapi.New(httpapi.Config{}), http.MethodGet, "/shoal/v1/services/web/explain", "", ""); w.Code != 501 {
+	w := request(t, httpapi.New(httpapi.Config{}), http.MethodGet, "/shoal/v1/services/web/explain", "", "")
+	if w.Code != 501 {
 		t.Errorf("without a backend: %d", w.Code)
 	}
 }

@@ -26,7 +26,8 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 	}
 
 	got, err := c.SecretInspect(ctx, "pass", client.SecretInspectOptions{})
-	if err != nil || got.Secret.ID != created.ID || got.Secret.Spec.Data != nil || bytes.Contains(got.Raw, []byte("aHVudGVyMg")) {
+	if err != nil || got.Secret.ID != created.ID || got.Secret.Spec.Data != nil ||
+		bytes.Contains(got.Raw, []byte("aHVudGVyMg")) {
 		t.Fatalf("inspect %s, %v", got.Raw, err)
 	}
 
@@ -45,7 +46,9 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 		t.Errorf("new bytes: %v", err)
 	}
 
-	ls, err := c.SecretList(ctx, client.SecretListOptions{Filters: client.Filters{}.Add("label", "a=2").Add("names", "pass")})
+	ls, err := c.SecretList(ctx, client.SecretListOptions{
+		Filters: client.Filters{}.Add("label", "a=2").Add("names", "pass"),
+	})
 	if err != nil || len(ls.Items) != 1 || ls.Items[0].Spec.Labels["a"] != "2" {
 		t.Errorf("list %+v, %v", ls, err)
 	}
@@ -98,17 +101,22 @@ func TestBadSecretsAndConfigs(t *testing.T) {
 			message                  string
 		}{
 			{"no name", "POST", "/create", `{"Data":"eA=="}`, 400, "name must be provided"},
-			{"a bad name", "POST", "/create", `{"Name":"a b","Data":"eA=="}`, 400, "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed"},
-			{"a long name", "POST", "/create", `{"Name":"` + strings.Repeat("a", 65) + `","Data":"eA=="}`, 400, "invalid name, only 64"},
+			{"a bad name", "POST", "/create", `{"Name":"a b","Data":"eA=="}`, 400,
+				"invalid name, only 64 [a-zA-Z0-9-_.] characters allowed"},
+			{"a long name", "POST", "/create", `{"Name":"` + strings.Repeat("a", 65) + `","Data":"eA=="}`,
+				400, "invalid name, only 64"},
 			{"no data", "POST", "/create", `{"Name":"b"}`, 400, kind + " data must be larger than 0 and less than "},
-			{"too much data", "POST", "/create", `{"Name":"b","Data":"` + big + `"}`, 400, kind + " data must be larger than 0 and less than "},
+			{"too much data", "POST", "/create", `{"Name":"b","Data":"` + big + `"}`, 400,
+				kind + " data must be larger than 0 and less than "},
 			{"data that is no base64", "POST", "/create", `{"Name":"b","Data":"%"}`, 400, "invalid JSON: "},
 			{"a name that is taken", "POST", "/create", `{"Name":"a","Data":"eA=="}`, 409, kind + " a already exists"},
-			{"an unknown template driver", "POST", "/create", `{"Name":"b","Data":"eA==","Templating":{"Name":"x"}}`, 400, `unrecognized template type "x"`},
+			{"an unknown template driver", "POST", "/create", `{"Name":"b","Data":"eA==","Templating":{"Name":"x"}}`,
+				400, `unrecognized template type "x"`},
 			{"no version", "POST", "/a/update", `{"Name":"a"}`, 400, "invalid " + kind + " version ''"},
 			{"a stale version", "POST", "/a/update?version=1", `{"Name":"a"}`, 500, "update out of sequence"},
 			// "no-such" cannot be the prefix of a random ID, unlike a one-letter name.
-			{"nothing to update", "POST", "/no-such/update?version=1", `{"Name":"b"}`, 404, kind + " no-such not found"},
+			{"nothing to update", "POST", "/no-such/update?version=1", `{"Name":"b"}`,
+				404, kind + " no-such not found"},
 			{"nothing to inspect", "GET", "/no-such", "", 404, kind + " no-such not found"},
 			{"nothing to remove", "DELETE", "/no-such", "", 404, kind + " no-such not found"},
 			{"an unknown filter", "GET", `?filters={"x":["y"]}`, "", 400, "invalid filter 'x'"},
@@ -127,8 +135,10 @@ func TestBadSecretsAndConfigs(t *testing.T) {
 			})
 		}
 
-		w := request(t, h, "POST", "/v1.36/"+kind+"s/create", jsonType, `{"Name":"b","Data":"eA==","Templating":{"Name":"golang"}}`)
-		if w.Code != 400 || errorMessage(t, w) != kind+" templating is not supported on the specified API version: 1.36" {
+		w := request(t, h, "POST", "/v1.36/"+kind+"s/create", jsonType,
+			`{"Name":"b","Data":"eA==","Templating":{"Name":"golang"}}`)
+		if w.Code != 400 ||
+			errorMessage(t, w) != kind+" templating is not supported on the specified API version: 1.36" {
 			t.Errorf("an old client's template: %d %s", w.Code, w.Body)
 		}
 	}
@@ -156,7 +166,8 @@ func TestRotate(t *testing.T) {
 		}{
 			{"the same bytes", "POST", "/a/rotate", `{"Data":"eA=="}`, 200, `"Updated":false`},
 			{"other bytes", "POST", "/a/rotate", `{"Data":"eQ=="}`, 200, `"Version":2,"Updated":true`},
-			{"an older version", "POST", "/a.v1/rotate", `{"Data":"eA=="}`, 400, kind + " a.v1 is an older version of " + kind + " a: rotate that"},
+			{"an older version", "POST", "/a.v1/rotate", `{"Data":"eA=="}`, 400,
+				kind + " a.v1 is an older version of " + kind + " a: rotate that"},
 			{"no bytes", "POST", "/a/rotate", `{}`, 400, kind + " data must be larger than 0 and less than "},
 			{"bytes that are no base64", "POST", "/a/rotate", `{"Data":"%"}`, 400, "invalid JSON: "},
 			{"what is not there", "POST", "/no-such/rotate", `{"Data":"eA=="}`, 404, kind + " no-such not found"},
@@ -168,7 +179,8 @@ func TestRotate(t *testing.T) {
 				contentType = ""
 			}
 
-			if w := request(t, h, c.method, base+c.path, contentType, c.body); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
+			w := request(t, h, c.method, base+c.path, contentType, c.body)
+			if w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
 				t.Errorf("%s, %s: %d %s", kind, c.name, w.Code, w.Body)
 			}
 		}

@@ -59,7 +59,8 @@ func TestClientExec(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if r := e.Execs[x.ID].Request; r.User != "fish" || r.WorkingDir != "/tmp" || !r.Privileged || len(r.Env) != 1 {
+			r := e.Execs[x.ID].Request
+			if r.User != "fish" || r.WorkingDir != "/tmp" || !r.Privileged || len(r.Env) != 1 {
 				t.Errorf("the engine got %+v", r)
 			}
 
@@ -114,7 +115,10 @@ func TestClientExecInput(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	conn, err := c.ExecAttach(ctx, x.ID, client.ExecAttachOptions{TTY: true, ConsoleSize: client.ConsoleSize{Height: 5, Width: 6}})
+	conn, err := c.ExecAttach(ctx, x.ID, client.ExecAttachOptions{
+		TTY:         true,
+		ConsoleSize: client.ConsoleSize{Height: 5, Width: 6},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +196,8 @@ func TestClientAttach(t *testing.T) {
 	for _, tty := range []bool{false, true} {
 		t.Run(fmt.Sprint("tty ", tty), func(t *testing.T) {
 			e := apitest.NewEngine()
-			e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("out\n")}, {Stream: "stderr", Line: []byte("err\n")}}
+			e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("out\n")},
+				{Stream: "stderr", Line: []byte("err\n")}}
 			c, ctx := startContainer(t, e, tty), t.Context()
 			conn, err := c.ContainerAttach(ctx, "a", client.ContainerAttachOptions{
 				Stream: true,
@@ -315,7 +320,8 @@ func TestPlainHijack(t *testing.T) {
 
 	r := bufio.NewReader(conn)
 	resp, err := http.ReadResponse(r, nil)
-	if err != nil || resp.StatusCode != http.StatusOK || resp.Header.Get("Content-Type") != "application/vnd.docker.raw-stream" ||
+	if err != nil || resp.StatusCode != http.StatusOK ||
+		resp.Header.Get("Content-Type") != "application/vnd.docker.raw-stream" ||
 		resp.Header.Get("Api-Version") == "" {
 		t.Fatalf("%+v, %v", resp, err)
 	}

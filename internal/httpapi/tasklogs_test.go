@@ -77,7 +77,8 @@ func TestTaskLogs(t *testing.T) {
 		{"/tasks/none/logs?stdout=1", 404, "task none not found"},
 		{"/services/web/logs?stdout=1&since=x", 400, `invalid value for "since"`},
 	} {
-		if w := request(t, h, "GET", c.path, "", ""); w.Code != c.status || !strings.HasPrefix(errorMessage(t, w), c.message) {
+		w := request(t, h, "GET", c.path, "", "")
+		if w.Code != c.status || !strings.HasPrefix(errorMessage(t, w), c.message) {
 			t.Errorf("%s answers %d %s", c.path, w.Code, w.Body)
 		}
 	}

@@ -31,7 +31,8 @@ func TestUnlock(t *testing.T) {
 		text      string
 	}{
 		{"what is no key", "open sesame", http.StatusBadRequest, "invalid key string"},
-		{"another key", apitest.UnlockKeys[1], http.StatusUnauthorized, "swarm could not be unlocked: invalid key provided"},
+		{"another key", apitest.UnlockKeys[1], http.StatusUnauthorized,
+			"swarm could not be unlocked: invalid key provided"},
 		{"the key", apitest.UnlockKeys[0], http.StatusOK, ""},
 		{"the key again", apitest.UnlockKeys[0], http.StatusConflict, "swarm is not locked"},
 	} {

@@ -19,7 +19,8 @@ func TestRaftOfAnEpochThatIsOverIsRefused(t *testing.T) {
 	for _, tc := range []struct {
 		mine, theirs uint64
 		ok           bool
-	}{{0, 0, true}, {1, 0, true}, {0, 1, true}, {1, 1, true}, {2, 2, true}, {2, 3, true}, {2, 1, false}, {2, 0, false}, {3, 2, false}} {
+	}{{0, 0, true}, {1, 0, true}, {0, 1, true}, {1, 1, true}, {2, 2, true}, {2, 3, true},
+		{2, 1, false}, {2, 0, false}, {3, 2, false}} {
 		mine.Store(tc.mine)
 		theirs.Store(tc.theirs)
 		accepted := make(chan struct{})

@@ -86,9 +86,12 @@ func TestWhoIsRefused(t *testing.T) {
 		want []string
 	}{
 		{"no certificate", srv.Addr().String(), &pki.Holder{}, []string{"has no certificate"}},
-		{"the client trusts another swarm", srv.Addr().String(), other.worker("w1"), []string{srv.Addr().String(), "m1", "not of this swarm"}},
-		{"the server trusts another swarm", srv.Addr().String(), mixed(other.worker("w1")), []string{"refused this node", "not of this swarm"}},
-		{"same root, other swarm", srv.Addr().String(), mixed(sameRoot.worker("w1")), []string{"refused this node", "of swarm sw3, not of sw1"}},
+		{"the client trusts another swarm", srv.Addr().String(), other.worker("w1"),
+			[]string{srv.Addr().String(), "m1", "not of this swarm"}},
+		{"the server trusts another swarm", srv.Addr().String(), mixed(other.worker("w1")),
+			[]string{"refused this node", "not of this swarm"}},
+		{"same root, other swarm", srv.Addr().String(), mixed(sameRoot.worker("w1")),
+			[]string{"refused this node", "of swarm sw3, not of sw1"}},
 		{"expired", srv.Addr().String(), s.nodeAt("w1", swarm.NodeRoleWorker, time.Hour, now.Add(-2*time.Hour)),
 			[]string{"refused this node", "expired at", "it is"}},
 		{"not yet valid", srv.Addr().String(), s.nodeAt("w1", swarm.NodeRoleWorker, 24*time.Hour, now.Add(3*time.Hour)),
@@ -160,7 +163,8 @@ func TestAnAddressThatDoesNotAnswerIsNamedWithTheTime(t *testing.T) {
 		_, err2 := JoinDial(ctx, nil, addr, tok)
 		cancel()
 		for _, err := range []error{err1, err2} {
-			if err == nil || !strings.Contains(err.Error(), addr) || !strings.Contains(err.Error(), "did not answer (tried for ") {
+			if err == nil || !strings.Contains(err.Error(), addr) ||
+				!strings.Contains(err.Error(), "did not answer (tried for ") {
 				t.Errorf("%s: %v", addr, err)
 			}
 		}
@@ -243,7 +247,8 @@ func TestJoining(t *testing.T) {
 
 	wrong := pki.Token{Digest: sha256.Sum256([]byte("x")), Secret: tok.Secret}
 	_, err = JoinDial(t.Context(), nil, srv.Addr().String(), wrong)
-	if want := fmt.Sprintf("remote CA does not match fingerprint. Expected: %x", wrong.Digest); err == nil || !strings.Contains(err.Error(), want) {
+	want := fmt.Sprintf("remote CA does not match fingerprint. Expected: %x", wrong.Digest)
+	if err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("wrong digest: %v", err)
 	}
 
@@ -453,7 +458,8 @@ func TestAPortInUseIsNamed(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	a := startServer(t, ServerConfig{Identity: s.manager("m1")})
 	_, err := NewServer(ServerConfig{ListenAddr: a.Addr().String(), Identity: s.manager("m1"), Log: discardLog})
-	if err == nil || !strings.Contains(err.Error(), a.Addr().String()) || !strings.Contains(err.Error(), "address already in use") {
+	if err == nil || !strings.Contains(err.Error(), a.Addr().String()) ||
+		!strings.Contains(err.Error(), "address already in use") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -75,7 +75,8 @@ func TestLinksDuringARotation(t *testing.T) {
 
 	err = dial(early)
 	var refused *RefusedError
-	if !errors.As(err, &refused) || !strings.Contains(refused.Reason, "node early") || !strings.Contains(refused.Reason, "rotated") {
+	if !errors.As(err, &refused) || !strings.Contains(refused.Reason, "node early") ||
+		!strings.Contains(refused.Reason, "rotated") {
 		t.Errorf("after it, with a certificate of the old root: %v", err)
 	}
 
@@ -93,8 +94,10 @@ func TestClocksThatDiffer(t *testing.T) {
 	s := newSwarm(t, "sw1")
 	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoPeer})
 	for name, id := range map[string]*pki.Holder{
-		"issued by a clock far ahead": s.nodeAt("n1", swarm.NodeRoleWorker, 3*time.Hour, time.Now().Add(time.Hour+9*time.Minute)),
-		"over for nine minutes":       s.nodeAt("n1", swarm.NodeRoleWorker, time.Hour, time.Now().Add(-time.Hour-9*time.Minute)),
+		"issued by a clock far ahead": s.nodeAt("n1", swarm.NodeRoleWorker, 3*time.Hour,
+			time.Now().Add(time.Hour+9*time.Minute)),
+		"over for nine minutes": s.nodeAt("n1", swarm.NodeRoleWorker, time.Hour,
+			time.Now().Add(-time.Hour-9*time.Minute)),
 	} {
 		l, err := Dial(t.Context(), srv.Addr().String(), DialConfig{Identity: id, Log: discardLog})
 		if err != nil {

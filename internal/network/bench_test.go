@@ -20,7 +20,8 @@ func BenchmarkOverlays(b *testing.B) {
 
 	var networks []*cluster.Network
 	for i := range 200 {
-		networks = append(networks, overlayNetwork(fmt.Sprint("net", i), fmt.Sprintf("10.1.%d.0/24", i), fmt.Sprint(5000+i)))
+		networks = append(networks,
+			overlayNetwork(fmt.Sprint("net", i), fmt.Sprintf("10.1.%d.0/24", i), fmt.Sprint(5000+i)))
 	}
 
 	for i := range 500 {

@@ -22,7 +22,11 @@ func TestDifferences(t *testing.T) {
 				Addr:     a("10.0.0.2"),
 				Underlay: a("192.0.2.1"),
 			}},
-			Ports: []network.Port{{Protocol: "tcp", Published: 80, Backends: []network.Backend{{Addr: a("10.0.0.5"), Port: 8080}}}},
+			Ports: []network.Port{{
+				Protocol:  "tcp",
+				Published: 80,
+				Backends:  []network.Backend{{Addr: a("10.0.0.5"), Port: 8080}},
+			}},
 		},
 		Overlays: []*network.Overlay{
 			{

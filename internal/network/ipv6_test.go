@@ -57,14 +57,17 @@ func TestIngressIPv6(t *testing.T) {
 func TestTwinRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bits := rapid.IntRange(8, 29).Draw(t, "bits")
-		subnet4 := netip.PrefixFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "subnet"))), bits).Masked()
-		prefix6 := netip.PrefixFrom(netip.AddrFrom16([16]byte(append([]byte{0xfd}, rapid.SliceOfN(rapid.Byte(), 15, 15).Draw(t, "subnet of IPv6")...))),
+		subnet4 := netip.PrefixFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "subnet"))),
+			bits).Masked()
+		prefix6 := netip.PrefixFrom(netip.AddrFrom16([16]byte(append([]byte{0xfd},
+			rapid.SliceOfN(rapid.Byte(), 15, 15).Draw(t, "subnet of IPv6")...))),
 			rapid.IntRange(16, 96+bits).Draw(t, "bits of IPv6")).Masked()
 		a := MapToSubnet(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "address"))),
 			netip.PrefixFrom(subnet4.Addr(), bits), subnet4) // a random address in the subnet
 		b := MapToSubnet(a, subnet4, prefix6)
 		if !subnet4.Contains(a) || !prefix6.Contains(b) || MapToSubnet(b, prefix6, subnet4) != a {
-			t.Fatalf("%s in %s maps to %s in %s, and back to %s", a, subnet4, b, prefix6, MapToSubnet(b, prefix6, subnet4))
+			t.Fatalf("%s in %s maps to %s in %s, and back to %s",
+				a, subnet4, b, prefix6, MapToSubnet(b, prefix6, subnet4))
 		}
 	})
 }

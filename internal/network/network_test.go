@@ -65,7 +65,8 @@ func TestDerive(t *testing.T) {
 	in := Input{
 		Network: ingressNetwork(), Port: 4789,
 		Nodes: []*cluster.Node{
-			node("n1", 1, swarm.NodeStateReady), node("n2", 2, swarm.NodeStateDown), node("n3", 3, swarm.NodeStateReady),
+			node("n1", 1, swarm.NodeStateReady), node("n2", 2, swarm.NodeStateDown),
+			node("n3", 3, swarm.NodeStateReady),
 			node("unnumbered", 0, swarm.NodeStateReady),
 		},
 		Services: []*cluster.Service{
@@ -93,7 +94,8 @@ func TestDerive(t *testing.T) {
 	}
 	in.Nodes[2].DataPathAddr = netip.MustParseAddr("198.51.100.3")
 	addr := netip.MustParseAddr
-	in.Network.IPAMOptions.Configs = append(in.Network.IPAMOptions.Configs, swarm.IPAMConfig{Subnet: netip.MustParsePrefix("fd07::/64")})
+	in.Network.IPAMOptions.Configs = append(in.Network.IPAMOptions.Configs,
+		swarm.IPAMConfig{Subnet: netip.MustParsePrefix("fd07::/64")})
 	in.Nodes[0].Addrs = addrs("192.0.2.1", "203.0.113.9", "::1", "2001:db8::1")
 	in.Nodes[1].Addrs = []netip.Addr{addr("::1")}
 	web := func(port uint16) []Backend { return []Backend{{addr("10.0.0.10"), port}, {addr("10.0.0.11"), port}} }
@@ -149,11 +151,13 @@ func TestDeriveEncrypted(t *testing.T) {
 		Services: []*cluster.Service{service("web", published("tcp", 80, 8080))},
 	}
 	in.Network.DriverState.Options["encrypted"] = ""
-	for i, e := range []cluster.Encryption{{Key: "a", Port: 7946}, {}, {Key: "c", Port: 7947, Failure: "no /dev/net/tun"}} {
+	for i, e := range []cluster.Encryption{{Key: "a", Port: 7946}, {},
+		{Key: "c", Port: 7947, Failure: "no /dev/net/tun"}} {
 		n := node(fmt.Sprintf("n%d", i+1), uint16(i+1), swarm.NodeStateReady)
 		n.Encryption = e
 		in.Nodes = append(in.Nodes, n)
-		in.Tasks = append(in.Tasks, task("t"+n.ID, "web", n.ID, fmt.Sprintf("10.0.0.%d", 11+i), swarm.TaskStateRunning, swarm.TaskStateRunning))
+		in.Tasks = append(in.Tasks,
+			task("t"+n.ID, "web", n.ID, fmt.Sprintf("10.0.0.%d", 11+i), swarm.TaskStateRunning, swarm.TaskStateRunning))
 	}
 
 	got, addr := Derive(in), netip.MustParseAddr
@@ -203,18 +207,22 @@ func inputs(t *rapid.T) Input {
 	}
 
 	for i := range pick("nodes", 4) {
-		n := node(fmt.Sprintf("n%d", i), uint16(i), []swarm.NodeState{swarm.NodeStateReady, swarm.NodeStateDown}[pick("down", 1)])
+		n := node(fmt.Sprintf("n%d", i), uint16(i),
+			[]swarm.NodeState{swarm.NodeStateReady, swarm.NodeStateDown}[pick("down", 1)])
 		n.Encryption = cluster.Encryption{Key: []string{"", "a", "b"}[pick("key", 2)], Port: 7946}
-		n.Addrs = addrs([][]string{nil, {"203.0.113.1"}, {"::1", "fd01::1"}, {"::1", "fd01::1", "fd01::2"}}[pick("own addresses", 3)]...)
+		n.Addrs = addrs([][]string{nil, {"203.0.113.1"}, {"::1", "fd01::1"},
+			{"::1", "fd01::1", "fd01::2"}}[pick("own addresses", 3)]...)
 		in.Nodes = append(in.Nodes, n)
 	}
 
 	for i := range pick("services", 3) {
 		s := service(fmt.Sprintf("s%d", i))
-		s.Spec.Labels = []map[string]string{nil, nil, {"shoal.sticky": "true"}, {cluster.LabelPublishAddress: "192.0.2.0/30"}}[pick("labels", 3)]
+		s.Spec.Labels = []map[string]string{nil, nil, {"shoal.sticky": "true"},
+			{cluster.LabelPublishAddress: "192.0.2.0/30"}}[pick("labels", 3)]
 		for range pick("ports", 3) {
 			s.Endpoint.Ports = append(s.Endpoint.Ports,
-				published([]string{"tcp", "udp", ""}[pick("proto", 2)], uint32(80+pick("target", 1)), uint32(8080+pick("port", 3))))
+				published([]string{"tcp", "udp", ""}[pick("proto", 2)], uint32(80+pick("target", 1)),
+					uint32(8080+pick("port", 3))))
 		}
 
 		in.Services = append(in.Services, s)
@@ -223,8 +231,9 @@ func inputs(t *rapid.T) Input {
 	states := []swarm.TaskState{swarm.TaskStateRunning, swarm.TaskStateStarting, swarm.TaskStateFailed}
 	wants := []swarm.TaskState{swarm.TaskStateRunning, swarm.TaskStateShutdown}
 	for i := range pick("tasks", 8) {
-		in.Tasks = append(in.Tasks, task(fmt.Sprintf("t%d", i), fmt.Sprintf("s%d", pick("service", 3)), fmt.Sprintf("n%d", pick("node", 4)),
-			fmt.Sprintf("10.0.0.%d", 10+pick("addr", 9)), states[pick("state", 2)], wants[pick("wants", 1)]))
+		in.Tasks = append(in.Tasks,
+			task(fmt.Sprintf("t%d", i), fmt.Sprintf("s%d", pick("service", 3)), fmt.Sprintf("n%d", pick("node", 4)),
+				fmt.Sprintf("10.0.0.%d", 10+pick("addr", 9)), states[pick("state", 2)], wants[pick("wants", 1)]))
 	}
 
 	return in

@@ -31,7 +31,10 @@ func serviceOn(id, networkID, vip string, aliases ...string) *cluster.Service {
 	s.ID, s.Spec.Name = id, id+"-Name"
 	s.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: networkID, Aliases: aliases}}
 	if vip != "" {
-		s.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{NetworkID: networkID, Addr: netip.MustParsePrefix(vip + "/24")}}
+		s.Endpoint.VirtualIPs = []swarm.EndpointVirtualIP{{
+			NetworkID: networkID,
+			Addr:      netip.MustParsePrefix(vip + "/24"),
+		}}
 	}
 
 	return s
@@ -50,10 +53,12 @@ func TestDeriveOverlays(t *testing.T) {
 	ingress := ingressNetwork()
 	ingress.Spec.Ingress = true
 	in := Input{
-		Port:  4789,
-		Nodes: []*cluster.Node{node("n1", 1, swarm.NodeStateReady), node("n2", 2, swarm.NodeStateReady), node("down", 3, swarm.NodeStateDown)},
+		Port: 4789,
+		Nodes: []*cluster.Node{node("n1", 1, swarm.NodeStateReady), node("n2", 2, swarm.NodeStateReady),
+			node("down", 3, swarm.NodeStateDown)},
 		Services: []*cluster.Service{
-			serviceOn("web", "a", "10.1.0.2", "www", "www"), serviceOn("rr", "a", ""), serviceOn("none", "a", "10.1.0.3"), serviceOn("other", "b", "10.2.0.2"),
+			serviceOn("web", "a", "10.1.0.2", "www", "www"), serviceOn("rr", "a", ""),
+			serviceOn("none", "a", "10.1.0.3"), serviceOn("other", "b", "10.2.0.2"),
 		},
 		Tasks: []*cluster.Task{
 			withAddr(task("t1", "web", "n1", "", run, run), "a", "10.1.0.11", 1),
@@ -68,7 +73,8 @@ func TestDeriveOverlays(t *testing.T) {
 			withAddr(task("ta", "web", "n1", "", run, run), "ingress", "10.0.0.40", 9), // only on the mesh
 		},
 	}
-	got := DeriveOverlays(in, []*cluster.Network{overlayNetwork("b", "10.2.0.0/24", "4098"), overlayNetwork("a", "10.1.0.0/24", "4097"), ingress})
+	got := DeriveOverlays(in, []*cluster.Network{overlayNetwork("b", "10.2.0.0/24", "4098"),
+		overlayNetwork("a", "10.1.0.0/24", "4097"), ingress})
 	want := []*Overlay{{
 		ID:      "a",
 		Name:    "name-of-a",
@@ -155,13 +161,15 @@ func TestHostNames(t *testing.T) {
 
 // TestAttachments checks that a plain container's first name is canonical and the others are aliases.
 func TestAttachments(t *testing.T) {
-	attachment := withAddr(task("t1", "", "n1", "", swarm.TaskStateRunning, swarm.TaskStateRunning), "a", "10.1.0.11", 0)
+	attachment := withAddr(task("t1", "", "n1", "", swarm.TaskStateRunning, swarm.TaskStateRunning),
+		"a", "10.1.0.11", 0)
 	attachment.Spec.NetworkAttachmentSpec = &swarm.NetworkAttachmentSpec{ContainerID: "c"}
 	attachment.Spec.Networks = []swarm.NetworkAttachmentConfig{{Target: "a", Aliases: []string{"Box", "alias"}}}
 	in := Input{Nodes: []*cluster.Node{node("n1", 1, swarm.NodeStateReady)}, Tasks: []*cluster.Task{attachment}}
 	got := DeriveOverlays(in, []*cluster.Network{overlayNetwork("a", "10.1.0.0/24", "4097")})
 	at := addrs("10.1.0.11")
-	if d := cmp.Diff([]Name{{"alias", at, true}, {"box", at, false}}, got[0].Names, byValue); d != "" || len(got[0].Endpoints) != 1 {
+	d := cmp.Diff([]Name{{"alias", at, true}, {"box", at, false}}, got[0].Names, byValue)
+	if d != "" || len(got[0].Endpoints) != 1 {
 		t.Error(d, got[0].Endpoints)
 	}
 }
@@ -172,7 +180,8 @@ func TestEncryptedOverlay(t *testing.T) {
 	can, cannot := node("can", 1, swarm.NodeStateReady), node("cannot", 2, swarm.NodeStateReady)
 	can.Encryption = cluster.Encryption{Key: "key", Port: 7946}
 	in := Input{Nodes: []*cluster.Node{can, cannot}, Tasks: []*cluster.Task{
-		withAddr(task("t1", "web", "can", "", run, run), "a", "10.1.0.11", 1), withAddr(task("t2", "web", "cannot", "", run, run), "a", "10.1.0.12", 2),
+		withAddr(task("t1", "web", "can", "", run, run), "a", "10.1.0.11", 1),
+		withAddr(task("t2", "web", "cannot", "", run, run), "a", "10.1.0.12", 2),
 	}}
 	n := overlayNetwork("a", "10.1.0.0/24", "4097")
 	n.DriverState.Options["encrypted"] = ""
@@ -195,14 +204,16 @@ func TestEncryptedOverlay(t *testing.T) {
 func TestFamilies(t *testing.T) {
 	const run = swarm.TaskStateRunning
 	n := overlayNetwork("a", "fd01::/64", "4097")
-	n.IPAMOptions.Configs = append(n.IPAMOptions.Configs, swarm.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.0.0/24")})
+	n.IPAMOptions.Configs = append(n.IPAMOptions.Configs,
+		swarm.IPAMConfig{Subnet: netip.MustParsePrefix("10.1.0.0/24")})
 	web := serviceOn("web", "a", "10.1.0.2")
 	web.Endpoint.VirtualIPs = append(web.Endpoint.VirtualIPs, swarm.EndpointVirtualIP{
 		NetworkID: "a",
 		Addr:      netip.MustParsePrefix("fd01::2/64"),
 	})
 	one := withAddr(task("t1", "web", "n1", "", run, run), "a", "10.1.0.11", 1)
-	one.NetworksAttachments[0].Addresses = append(one.NetworksAttachments[0].Addresses, netip.MustParsePrefix("fd01::11/64"))
+	one.NetworksAttachments[0].Addresses = append(one.NetworksAttachments[0].Addresses,
+		netip.MustParsePrefix("fd01::11/64"))
 	got := DeriveOverlays(Input{
 		Nodes:    []*cluster.Node{node("n1", 1, swarm.NodeStateReady)},
 		Services: []*cluster.Service{web},

@@ -13,8 +13,11 @@ func TestWithoutTheTasksOfANode(t *testing.T) {
 	desired := func(backends []Backend, addrs []netip.Addr) Desired {
 		endpoints := []Endpoint{{Addr: a, NodeID: "n1"}, {Addr: b, NodeID: "n2"}}
 		return Desired{
-			Self:    "n1",
-			Ingress: &Ingress{Endpoints: endpoints, Ports: []Port{{Protocol: "tcp", Published: 8080, Backends: backends}}},
+			Self: "n1",
+			Ingress: &Ingress{
+				Endpoints: endpoints,
+				Ports:     []Port{{Protocol: "tcp", Published: 8080, Backends: backends}},
+			},
 			Overlays: []*Overlay{{
 				ID: "o", Endpoints: endpoints, VIPs: []VIP{{Addr: vip, Backends: addrs}},
 				Names: []Name{{Name: "tasks.web", Addrs: addrs}, {Name: "web", Addrs: []netip.Addr{vip}}},
@@ -24,7 +27,8 @@ func TestWithoutTheTasksOfANode(t *testing.T) {
 	complete := func() Desired { return desired([]Backend{{a, 80}, {b, 80}}, []netip.Addr{a, b}) }
 	equal := cmp.Options{cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}, netip.Prefix{})}
 	d := complete()
-	if diff := cmp.Diff(desired([]Backend{{a, 80}}, []netip.Addr{a}), d.WithoutNodes(map[string]bool{"n2": true}), equal); diff != "" {
+	diff := cmp.Diff(desired([]Backend{{a, 80}}, []netip.Addr{a}), d.WithoutNodes(map[string]bool{"n2": true}), equal)
+	if diff != "" {
 		t.Error(diff)
 	}
 

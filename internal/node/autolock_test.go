@@ -143,7 +143,8 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 						t.Fatal(err)
 					}
 
-					if id.NodeID != "m1" || !bytes.Equal(got.RaftKey, m.st.RaftKey) || !bytes.Equal(got.UnlockKey, key) {
+					if id.NodeID != "m1" || !bytes.Equal(got.RaftKey, m.st.RaftKey) ||
+						!bytes.Equal(got.UnlockKey, key) {
 						t.Errorf("the node came back as %+v", got)
 					}
 
@@ -308,7 +309,8 @@ func TestADemotedManagerForgetsTheLock(t *testing.T) {
 	}
 
 	got, err := loadState(m.dir)
-	if err != nil || got.isLocked() || got.Role != swarm.NodeRoleWorker || got.LockVersion != 0 || len(got.RaftKey) > 0 {
+	if err != nil || got.isLocked() || got.Role != swarm.NodeRoleWorker || got.LockVersion != 0 ||
+		len(got.RaftKey) > 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
 
@@ -353,7 +355,8 @@ func TestALockedNodeAnswersNothingOfTheSwarm(t *testing.T) {
 	_, cutErr := n.Init(t.Context(), swarm.InitRequest{ForceNewCluster: true})
 	for name, err := range map[string]error{
 		"inspect": swarmErr, "key": keyErr, "health": healthErr, "force-new-cluster": cutErr,
-		"backup": n.Backup(t.Context(), &bytes.Buffer{}), "update": n.control.UpdateSwarm(t.Context(), 1, swarm.Spec{}, control.RotateFlags{}),
+		"backup": n.Backup(t.Context(), &bytes.Buffer{}), "update": n.control.UpdateSwarm(t.Context(),
+			1, swarm.Spec{}, control.RotateFlags{}),
 	} {
 		if err == nil || err.Error() != words || !errdefs.IsUnavailable(err) {
 			t.Errorf("%s: %v", name, err)

@@ -108,7 +108,8 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "sw", NodeID: "m1", Role: swarm.NodeRoleManager}, time.Hour, time.Now())
+	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "sw", NodeID: "m1", Role: swarm.NodeRoleManager},
+		time.Hour, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,13 +229,15 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	own := memhttp.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker})
 	other := memhttp.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n2", Role: swarm.NodeRoleWorker})
 	a := agent.New(agent.Config{
-		NodeID:     "n1",
-		Engine:     eng,
-		Network:    noNetwork{},
-		StateDir:   agentDir,
-		Log:        log,
-		Host:       agenttest.NamedHost("host1"),
-		Membership: agenttest.ConnectFunc(func(context.Context) (agent.Session, error) { return agent.Session{RoundTripper: own}, nil }),
+		NodeID:   "n1",
+		Engine:   eng,
+		Network:  noNetwork{},
+		StateDir: agentDir,
+		Log:      log,
+		Host:     agenttest.NamedHost("host1"),
+		Membership: agenttest.ConnectFunc(func(context.Context) (agent.Session, error) {
+			return agent.Session{RoundTripper: own}, nil
+		}),
 	})
 	run(a.Run)
 	var sent syncBuffer
@@ -269,7 +272,8 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	}
 
 	call("POST", "/secrets/"+sec.ID+"/update?version=1", `{"Name":"pass","Data":"`+encoded+`"}`)
-	call("POST", fmt.Sprintf("/secrets/%s/update?version=%d", sec.ID, sec.Version.Index), `{"Name":"other","Data":"`+encoded+`"}`)
+	call("POST", fmt.Sprintf("/secrets/%s/update?version=%d", sec.ID, sec.Version.Index),
+		`{"Name":"other","Data":"`+encoded+`"}`)
 	ref := `{"File":{"Name":"pass","UID":"0","GID":"0","Mode":292},"SecretID":"` + sec.ID + `","SecretName":"pass"}`
 	call("POST", "/services/create", `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1","Args":["print","up;","sleep"],"Secrets":[`+ref+`]}}}`)
 	svc, ok := s.Snapshot().ServiceByName("web")
@@ -279,7 +283,8 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 
 	call("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index-1),
 		`{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
-	call("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index), `{"Name":"","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
+	call("POST", fmt.Sprintf("/services/%s/update?version=%d", svc.ID, svc.Version.Index),
+		`{"Name":"","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
 	task := &cluster.Task{ServiceName: "web"}
 	task.ID, task.ServiceID, task.NodeID, task.Slot, task.DesiredState = "task1", svc.ID, "n1", 1, swarm.TaskStateRunning
 	task.Status.State, task.Spec = swarm.TaskStateAssigned, svc.Spec.TaskTemplate

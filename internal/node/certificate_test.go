@@ -23,7 +23,8 @@ func TestCertificatesAreRenewedInTime(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "s", NodeID: "n", Role: swarm.NodeRoleWorker}, 90*24*time.Hour, time.Now())
+	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "s", NodeID: "n", Role: swarm.NodeRoleWorker},
+		90*24*time.Hour, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +90,9 @@ func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 		identity: pki.NewHolder(old),
 		manager:  again.Manager,
 	}
-	if role, err := running.renewFromReplica(); err != nil || role != swarm.NodeRoleManager || pki.ValidAt(running.identity.Get(), time.Now()) != nil {
+
+	role, err := running.renewFromReplica()
+	if err != nil || role != swarm.NodeRoleManager || pki.ValidAt(running.identity.Get(), time.Now()) != nil {
 		t.Errorf("it has none: %s, %v", role, err)
 	}
 

@@ -32,12 +32,16 @@ func TestTheFirstManagerThatAnswersIsTaken(t *testing.T) {
 		err   string
 		late  string // the address whose link opens after the winner's
 	}{
-		{"the first", map[string]time.Duration{"a": time.Millisecond, "b": 0}, []string{"a", "b"}, "a", time.Millisecond, "", ""},
+		{"the first", map[string]time.Duration{"a": time.Millisecond, "b": 0},
+			[]string{"a", "b"}, "a", time.Millisecond, "", ""},
 		{"two without power", map[string]time.Duration{"a": never, "b": never, "c": time.Millisecond},
 			[]string{"a", "b", "c"}, "c", 2*dialStagger + time.Millisecond, "", ""},
-		{"one that fails at once", map[string]time.Duration{"a": -1, "b": time.Millisecond}, []string{"a", "b"}, "b", time.Millisecond + 1, "", ""},
-		{"a slow one is not given up", map[string]time.Duration{"a": 2 * time.Second, "b": -1}, []string{"a", "b"}, "a", 2 * time.Second, "", ""},
-		{"both are slow", map[string]time.Duration{"a": dialStagger + 2, "b": 1}, []string{"a", "b"}, "b", dialStagger + 1, "", "a"},
+		{"one that fails at once", map[string]time.Duration{"a": -1, "b": time.Millisecond},
+			[]string{"a", "b"}, "b", time.Millisecond + 1, "", ""},
+		{"a slow one is not given up", map[string]time.Duration{"a": 2 * time.Second, "b": -1},
+			[]string{"a", "b"}, "a", 2 * time.Second, "", ""},
+		{"both are slow", map[string]time.Duration{"a": dialStagger + 2, "b": 1},
+			[]string{"a", "b"}, "b", dialStagger + 1, "", "a"},
 		{"all fail", map[string]time.Duration{"a": -1, "b": -2}, []string{"a", "b"}, "", 3, "no a; no b", ""},
 		{"none answers", map[string]time.Duration{"a": never}, []string{"a"}, "", rpc.DialTimeout, "no a", ""},
 		{"there is none", nil, nil, "", 0, "this node knows no manager of its swarm", ""},
@@ -66,7 +70,9 @@ func TestTheFirstManagerThatAnswersIsTaken(t *testing.T) {
 
 					return fakeLink{addr, closed}, nil
 				})
-				if took := time.Since(began); l.addr != c.got || took != c.after || (err == nil) != (c.err == "") || err != nil && err.Error() != c.err {
+				took := time.Since(began)
+				if l.addr != c.got || took != c.after || (err == nil) != (c.err == "") ||
+					err != nil && err.Error() != c.err {
 					t.Errorf("%q after %s, %v", l.addr, took, err)
 				}
 

@@ -44,11 +44,17 @@ func (d *fakeDisk) Images(context.Context, engine.ImageListOptions) ([]imagetype
 }
 
 // InspectImage reports every image except "built" as pulled.
-func (d *fakeDisk) InspectImage(_ context.Context, id string, _ *ocispec.Platform) (*imagetypes.InspectResponse, error) {
+func (d *fakeDisk) InspectImage(
+	_ context.Context,
+	id string,
+	_ *ocispec.Platform,
+) (*imagetypes.InspectResponse, error) {
 	if id == "built" {
 		return &imagetypes.InspectResponse{}, nil
 	}
-	return &imagetypes.InspectResponse{Identity: &imagetypes.Identity{Pull: []imagetypes.PullIdentity{{Repository: id}}}}, nil
+	return &imagetypes.InspectResponse{
+		Identity: &imagetypes.Identity{Pull: []imagetypes.PullIdentity{{Repository: id}}},
+	}, nil
 }
 
 // RemoveImage mimics the engine: a repository's last tag also removes its digest, and the last reference removes the
@@ -70,7 +76,8 @@ func (d *fakeDisk) RemoveImage(_ context.Context, ref string, force bool) ([]ima
 	repo := func(name string) string { return name[:strings.IndexAny(name, ":@")] }
 	i.RepoTags = slices.DeleteFunc(slices.Clone(i.RepoTags), func(t string) bool { return t == ref })
 	i.RepoDigests = slices.DeleteFunc(slices.Clone(i.RepoDigests), func(g string) bool {
-		return g == ref || i.ID != ref && repo(g) == repo(ref) && !slices.ContainsFunc(i.RepoTags, func(t string) bool { return repo(t) == repo(g) })
+		return g == ref || i.ID != ref && repo(g) == repo(ref) &&
+			!slices.ContainsFunc(i.RepoTags, func(t string) bool { return repo(t) == repo(g) })
 	})
 	if i.ID == ref || len(i.RepoTags)+len(i.RepoDigests) == 0 {
 		d.images = slices.Delete(d.images, at, at+1)
@@ -118,12 +125,16 @@ func TestDiskMonitor(t *testing.T) {
 	step(time.Hour, 89, used, 91) // 90: not low enough
 	step(time.Hour, 84, used, 0)
 	step(time.Hour, 89, used, 0) // 90 is not above
-	d.images = append(d.images, imagetypes.Summary{ID: "a", RepoTags: []string{"a:1"}}, imagetypes.Summary{ID: "b", RepoTags: []string{"b:1"}})
+	d.images = append(d.images, imagetypes.Summary{ID: "a", RepoTags: []string{"a:1"}},
+		imagetypes.Summary{ID: "b", RepoTags: []string{"b:1"}})
 	d.refuse = "a:1"
 	step(time.Hour, 70, nil, 0)
 	step(25*time.Hour, 78, used, 0, "b:1") // a container has just started using "a"
 	// An image pinned by services has no tag and may come from two repositories.
-	d.images, d.refuse = append(d.images, imagetypes.Summary{ID: "pinned", RepoDigests: []string{"mirror/pinned@1", "pinned@1"}}), ""
+	d.images, d.refuse = append(d.images, imagetypes.Summary{
+		ID:          "pinned",
+		RepoDigests: []string{"mirror/pinned@1", "pinned@1"},
+	}), ""
 	d.using = append(used, "a")
 	step(time.Hour, 70, d.using, 0)
 	step(25*time.Hour, 85, d.using, 0, "mirror/pinned@1", "pinned@1")

@@ -72,7 +72,9 @@ func sampleRecords() []cluster.Object {
 		Message:         "started",
 		ContainerStatus: &swarm.ContainerStatus{ContainerID: "c", PID: 9},
 	}
-	task.NetworksAttachments = []swarm.NetworkAttachment{{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.5/24")}}}
+	task.NetworksAttachments = []swarm.NetworkAttachment{{
+		Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.1.5/24")},
+	}}
 	n := &cluster.Network{}
 	n.ID, n.Spec.Name, n.DriverState.Options = "network1", "backend", map[string]string{"vni": "4097"}
 	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{
@@ -356,7 +358,9 @@ func TestEveryFormatLoads(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if d := cmp.Diff(strings.Split(string(want), "\n"), strings.Split(string(recordsJSON(t, m.Store().Snapshot())), "\n")); d != "" {
+			d := cmp.Diff(strings.Split(string(want), "\n"),
+				strings.Split(string(recordsJSON(t, m.Store().Snapshot())), "\n"))
+			if d != "" {
 				t.Errorf("records are not as they were:\n%s", d)
 			}
 

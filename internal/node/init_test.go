@@ -23,15 +23,23 @@ func TestBadOptionsOfASwarm(t *testing.T) {
 		want   string
 	}{
 		{"nothing wrong", func(*swarm.InitRequest) {}, ""},
-		{"by interface", func(r *swarm.InitRequest) { r.ListenAddr, r.AdvertiseAddr, r.DataPathAddr = "lo:2399", "lo", "lo" }, ""},
-		{"a listen address of no interface", func(r *swarm.InitRequest) { r.ListenAddr = "nosuchif0:2377" }, badListen + `: "nosuchif0"`},
+		{"by interface", func(r *swarm.InitRequest) {
+			r.ListenAddr, r.AdvertiseAddr, r.DataPathAddr = "lo:2399", "lo", "lo"
+		}, ""},
+		{"a listen address of no interface", func(r *swarm.InitRequest) {
+			r.ListenAddr = "nosuchif0:2377"
+		}, badListen + `: "nosuchif0"`},
 		{"a listen port", func(r *swarm.InitRequest) { r.ListenAddr = "0.0.0.0:99999" }, badListen},
 		{"advertising everything", func(r *swarm.InitRequest) { r.AdvertiseAddr = "0.0.0.0" }, badAdvertise},
-		{"advertising a name", func(r *swarm.InitRequest) { r.AdvertiseAddr = "host.example" }, badAdvertise + `: "host.example"`},
+		{"advertising a name", func(r *swarm.InitRequest) {
+			r.AdvertiseAddr = "host.example"
+		}, badAdvertise + `: "host.example"`},
 		{"advertising port 0", func(r *swarm.InitRequest) { r.AdvertiseAddr = "198.51.100.1:0" }, badAdvertise},
 		{"tunnels of everything", func(r *swarm.InitRequest) { r.DataPathAddr = "0.0.0.0" }, badDataPath},
 		{"tunnels with a port", func(r *swarm.InitRequest) { r.DataPathAddr = "198.51.100.1:4789" }, badDataPath},
-		{"a tunnel port of the system", func(r *swarm.InitRequest) { r.DataPathPort = 53 }, "Datapath port number is not in valid range (1024-49151) : 53"},
+		{"a tunnel port of the system", func(r *swarm.InitRequest) {
+			r.DataPathPort = 53
+		}, "Datapath port number is not in valid range (1024-49151) : 53"},
 		{"availability", func(r *swarm.InitRequest) { r.Availability = "asleep" }, `invalid Availability: "asleep"`},
 		{"subnets too small", func(r *swarm.InitRequest) { r.SubnetSize = 30 }, "subnet size is out of range: 30"},
 		{"another authority", func(r *swarm.InitRequest) { r.Spec.CAConfig.ExternalCAs = []*swarm.ExternalCA{{}} },
@@ -45,7 +53,8 @@ func TestBadOptionsOfASwarm(t *testing.T) {
 				_, err = (&localNode{}).initPools(&r)
 			}
 
-			if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.HasPrefix(err.Error(), tc.want)) {
+			if tc.want == "" && err != nil ||
+				tc.want != "" && (err == nil || !strings.HasPrefix(err.Error(), tc.want)) {
 				t.Errorf("%v, want %q", err, tc.want)
 			}
 
@@ -55,7 +64,8 @@ func TestBadOptionsOfASwarm(t *testing.T) {
 		})
 	}
 
-	if _, _, err := (&localNode{}).newJoinRequest(swarm.JoinRequest{Availability: "asleep"}); err == nil || err.Error() != `invalid Availability: "asleep"` {
+	_, _, err := (&localNode{}).newJoinRequest(swarm.JoinRequest{Availability: "asleep"})
+	if err == nil || err.Error() != `invalid Availability: "asleep"` {
 		t.Errorf("joining: %v", err)
 	}
 }

@@ -32,7 +32,8 @@ func TestALeaveOutlivesItsRequest(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	d.api.Config.Handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "POST", "/swarm/leave?force=1", nil))
+	d.api.Config.Handler.ServeHTTP(httptest.NewRecorder(),
+		httptest.NewRequestWithContext(ctx, "POST", "/swarm/leave?force=1", nil))
 
 	d.mustRequest("POST", "/swarm/init", create) // refused while the node is in a swarm
 }

@@ -79,7 +79,8 @@ func newManagerIdentity(t *testing.T, ca *cluster.Authority, swarmID, nodeID str
 		t.Fatal(err)
 	}
 
-	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: swarmID, NodeID: nodeID, Role: swarm.NodeRoleManager}, time.Hour, time.Now())
+	cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: swarmID, NodeID: nodeID, Role: swarm.NodeRoleManager},
+		time.Hour, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -52,7 +52,8 @@ func TestPowerCutDuringJoinAndLeave(t *testing.T) {
 		d := newTestDaemonIn(t, dir, nil)
 		info := d.localSwarmInfo()
 		d.stop()
-		if info.LocalNodeState == swarm.LocalNodeStateError || dir == joined && info.NodeID == "" || dir == left && info.NodeID != "" {
+		if info.LocalNodeState == swarm.LocalNodeStateError || dir == joined && info.NodeID == "" ||
+			dir == left && info.NodeID != "" {
 			t.Errorf("after a cut: %+v", info)
 		}
 	}
@@ -72,7 +73,9 @@ func TestDamagedFileCostsTheMembership(t *testing.T) {
 			}
 
 			d := newTestDaemonIn(t, root, nil)
-			if info := d.localSwarmInfo(); info.LocalNodeState != swarm.LocalNodeStateError || !strings.Contains(info.Error, filepath.Join(dir, name)) {
+			info := d.localSwarmInfo()
+			if info.LocalNodeState != swarm.LocalNodeStateError ||
+				!strings.Contains(info.Error, filepath.Join(dir, name)) {
 				t.Errorf("%q in %s: %+v", bad, name, info)
 			}
 
@@ -97,6 +100,8 @@ func TestUnreadableEntrySuspendsTheManager(t *testing.T) {
 
 	d.mustRequest("POST", "/swarm/init", swarm.InitRequest{ListenAddr: d.addr, AdvertiseAddr: d.addr})
 	probe.store.Load().Apply(99, []byte("from a later version"))
-	waitUntil(t, "info names the entry", func() bool { return strings.Contains(d.localSwarmInfo().Error, "takes no part in the swarm: entry 99") })
+	waitUntil(t, "info names the entry", func() bool {
+		return strings.Contains(d.localSwarmInfo().Error, "takes no part in the swarm: entry 99")
+	})
 	d.mustRequest("POST", "/swarm/leave?force=1", nil)
 }

@@ -13,8 +13,10 @@ func TestWhereAManagerListensThatMoves(t *testing.T) {
 	}
 	for _, tc := range []struct{ name, listen, to, wantListen, data, wantData string }{
 		{"everywhere", "0.0.0.0:2377", "198.51.100.2:2377", "0.0.0.0:2377", "", "invalid IP"},
-		{"at its old address", "198.51.100.1:2377", "198.51.100.2:2377", "198.51.100.2:2377", "198.51.100.1", "198.51.100.2"},
-		{"at an address of its own", "203.0.113.1:4000", "198.51.100.2:2377", "203.0.113.1:4000", "203.0.113.1", "203.0.113.1"},
+		{"at its old address", "198.51.100.1:2377", "198.51.100.2:2377",
+			"198.51.100.2:2377", "198.51.100.1", "198.51.100.2"},
+		{"at an address of its own", "203.0.113.1:4000", "198.51.100.2:2377",
+			"203.0.113.1:4000", "203.0.113.1", "203.0.113.1"},
 		{"at one that is gone", "203.0.113.9:4000", "198.51.100.2:2377", "198.51.100.2:4000", "", "invalid IP"},
 		{"behind another's address", "198.51.100.1:2377", "192.0.2.1:2377", "0.0.0.0:2377", "", "invalid IP"},
 	} {
@@ -32,7 +34,8 @@ func TestWhereAManagerListensThatMoves(t *testing.T) {
 
 			s.setAdvertiseAddr(tc.to, onHost)
 			if s.ListenAddr != tc.wantListen || s.AdvertiseAddr != tc.to || s.DataPathAddr.String() != tc.wantData ||
-				s.Managers[0].Addr != tc.to || s.Managers[1].Addr != "198.51.100.7:2377" || old[0].Addr != "198.51.100.1:2377" {
+				s.Managers[0].Addr != tc.to || s.Managers[1].Addr != "198.51.100.7:2377" ||
+				old[0].Addr != "198.51.100.1:2377" {
 				t.Errorf("%+v", s)
 			}
 		})

@@ -46,7 +46,8 @@ func TestTheSurvivorsSwarmHasEveryRecordAndOneManager(t *testing.T) {
 	m := newTestSwarm(t)
 	before, tokens := stableRecords(m.Manager), m.Store().Snapshot().Swarm().JoinTokens
 	m.stop()
-	next, err := soleManagerState(*m.st, &swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: "127.0.0.2:2399"})
+	next, err := soleManagerState(*m.st,
+		&swarm.InitRequest{ListenAddr: "0.0.0.0:2377", AdvertiseAddr: "127.0.0.2:2399"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,13 +74,15 @@ func TestTheSurvivorsSwarmHasEveryRecordAndOneManager(t *testing.T) {
 		t.Errorf("epoch %d, tokens kept: %v", s.Epoch, s.JoinTokens == tokens)
 	}
 
-	if n := alone.node(t, "m1"); n.Spec.Role != swarm.NodeRoleManager || n.ManagerStatus == nil || n.ManagerStatus.Addr != "127.0.0.2:2399" ||
+	n := alone.node(t, "m1")
+	if n.Spec.Role != swarm.NodeRoleManager || n.ManagerStatus == nil || n.ManagerStatus.Addr != "127.0.0.2:2399" ||
 		n.Status.Addr != "127.0.0.2" || n.DataPathAddr != netip.MustParseAddr("127.0.0.2") {
 		t.Errorf("the manager's record is %+v", n)
 	}
 
 	for _, id := range []string{"m2", "w1"} {
-		if n := alone.node(t, id); n.Spec.Role != swarm.NodeRoleWorker || n.ManagerStatus != nil || n.Spec.Labels["disk"] != "ssd" {
+		n := alone.node(t, id)
+		if n.Spec.Role != swarm.NodeRoleWorker || n.ManagerStatus != nil || n.Spec.Labels["disk"] != "ssd" {
 			t.Errorf("%s is %+v", id, n)
 		}
 	}
@@ -146,7 +149,8 @@ func TestARestoredSwarmHasEveryRecordAndANewManager(t *testing.T) {
 		t.Errorf("epoch %d", epoch)
 	}
 
-	if n := next.node(t, st.NodeID); n.ManagerStatus == nil || n.ManagerStatus.Addr != "127.0.0.3:2399" || n.Description.Hostname != "node9" {
+	n := next.node(t, st.NodeID)
+	if n.ManagerStatus == nil || n.ManagerStatus.Addr != "127.0.0.3:2399" || n.Description.Hostname != "node9" {
 		t.Errorf("the new manager's record is %+v", n)
 	}
 

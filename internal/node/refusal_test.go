@@ -17,7 +17,13 @@ import (
 )
 
 // identityIssuedAgo returns a certificate that was issued in the past and is valid for an hour.
-func identityIssuedAgo(t *testing.T, ca *cluster.Authority, nodeID string, role swarm.NodeRole, ago time.Duration) *pki.Identity {
+func identityIssuedAgo(
+	t *testing.T,
+	ca *cluster.Authority,
+	nodeID string,
+	role swarm.NodeRole,
+	ago time.Duration,
+) *pki.Identity {
 	t.Helper()
 	key, csr, err := pki.NewRequest()
 	if err != nil {
@@ -51,7 +57,8 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 	mixed := *identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 0)
 	mixed.Roots = identityIssuedAgo(t, other, "m9", swarm.NodeRoleManager, 0).Roots
 	unknown := pki.ValidAt(&mixed, time.Now())
-	good, expired := identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 0), identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 2*time.Hour)
+	good, expired := identityIssuedAgo(t, ca, "n1", swarm.NodeRoleWorker, 0), identityIssuedAgo(t,
+		ca, "n1", swarm.NodeRoleWorker, 2*time.Hour)
 	refused := fmt.Errorf("connecting: %w", &link.RefusedError{
 		Addr:   "198.51.100.1:2377",
 		Reason: "node n1 was removed from the swarm",

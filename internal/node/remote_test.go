@@ -269,13 +269,15 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			for _, ref := range []string{"web.1", name, id, id[:12]} {
 				var got container.InspectResponse
 				status, out := d.request("GET", "/v1.51/containers/"+ref+"/json", nil, "")
-				if err := json.Unmarshal([]byte(out), &got); err != nil || status != 200 || got.ID != id || got.Name != "/"+name {
+				err := json.Unmarshal([]byte(out), &got)
+				if err != nil || status != 200 || got.ID != id || got.Name != "/"+name {
 					t.Errorf("inspect of %s: %d %.200s", ref, status, out)
 				}
 			}
 
 			for _, ref := range []string{"web.1", task.ID, task.ID[:12]} {
-				if status, out := d.request("GET", "/containers/"+ref+"/logs?stdout=1", nil, ""); status != 200 || !strings.Contains(out, "hello") {
+				status, out := d.request("GET", "/containers/"+ref+"/logs?stdout=1", nil, "")
+				if status != 200 || !strings.Contains(out, "hello") {
 					t.Errorf("logs of %s: %d %q", ref, status, out)
 				}
 			}
@@ -287,7 +289,8 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			id[:6]:          "No such container: " + id[:6],
 			task.ID:         "No such container",
 		} {
-			if status, out := m1.request("GET", "/containers/"+ref+"/json", nil, ""); status != 404 || !strings.Contains(out, want) {
+			status, out := m1.request("GET", "/containers/"+ref+"/json", nil, "")
+			if status != 404 || !strings.Contains(out, want) {
 				t.Errorf("inspect of %s: %d %s", ref, status, out)
 			}
 		}
@@ -345,13 +348,15 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			}
 
 			var ended container.ExecInspectResponse
-			if err := json.Unmarshal([]byte(d.mustRequest("GET", "/exec/"+created.ID+"/json", nil)), &ended); err != nil ||
+			err := json.Unmarshal([]byte(d.mustRequest("GET", "/exec/"+created.ID+"/json", nil)), &ended)
+			if err != nil ||
 				ended.ID != created.ID || ended.ExitCode == nil || *ended.ExitCode != 0 {
 				t.Errorf("the exec: %+v, %v", ended, err)
 			}
 		}
 
-		if status, out := m1.request("POST", "/containers/web.1/exec", "{}", ""); status != 400 || !strings.Contains(out, "No exec command specified") {
+		status, out := m1.request("POST", "/containers/web.1/exec", "{}", "")
+		if status != 400 || !strings.Contains(out, "No exec command specified") {
 			t.Errorf("a bad exec: %d %s", status, out)
 		}
 
@@ -369,25 +374,29 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 			for node, of := range map[string]*testDaemon{w.id: w, w.id[:8]: w, m1.id: m1, m2.id: m2} {
 				var info struct{ Swarm swarm.Info }
 				status, out := d.request("GET", "/info", nil, node)
-				if err := json.Unmarshal([]byte(out), &info); err != nil || status != 200 || info.Swarm.NodeID != of.id {
+				err := json.Unmarshal([]byte(out), &info)
+				if err != nil || status != 200 || info.Swarm.NodeID != of.id {
 					t.Errorf("info of %s: %d %.300s", node, status, out)
 				}
 			}
 
-			if status, out := d.request("GET", "/containers/json", nil, "nobody"); status != 404 || !strings.Contains(out, "node nobody not found") {
+			status, out := d.request("GET", "/containers/json", nil, "nobody")
+			if status != 404 || !strings.Contains(out, "node nobody not found") {
 				t.Errorf("a node that is not there: %d %s", status, out)
 			}
 		}
 
 		// A write addressed to a follower is forwarded to the leader.
-		if status, out := m1.request("POST", "/configs/create", map[string]any{"Name": "c1", "Data": "eA=="}, m2.id); status != 201 {
+		status, out := m1.request("POST", "/configs/create", map[string]any{"Name": "c1", "Data": "eA=="}, m2.id)
+		if status != 201 {
 			t.Errorf("a change through another manager: %d %s", status, out)
 		}
 	})
 
 	t.Run("dry runs", func(t *testing.T) {
 		var tried struct{ ID string }
-		if _, out := m1.request("POST", "/shoal/v1/dryruns", nil, m2.id); json.Unmarshal([]byte(out), &tried) != nil || tried.ID == "" {
+		_, out := m1.request("POST", "/shoal/v1/dryruns", nil, m2.id)
+		if json.Unmarshal([]byte(out), &tried) != nil || tried.ID == "" {
 			t.Fatal(out)
 		}
 
@@ -414,7 +423,8 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 	})
 
 	t.Run("workers are denied", func(t *testing.T) {
-		if status, out := w.request("GET", "/containers/json", nil, m1.id); status != 503 || !strings.Contains(out, "This node is not a swarm manager.") {
+		status, out := w.request("GET", "/containers/json", nil, m1.id)
+		if status != 503 || !strings.Contains(out, "This node is not a swarm manager.") {
 			t.Errorf("a worker asks for a manager's containers: %d %s", status, out)
 		}
 

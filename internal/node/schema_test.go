@@ -57,7 +57,8 @@ func (s *valueSchema) UnmarshalYAML(n *yaml.Node) error {
 
 func loadAPISchema(t *testing.T) *apiSchema {
 	t.Helper()
-	dir, err := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.Dir}}", "github.com/moby/moby/api").Output()
+	dir, err := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.Dir}}",
+		"github.com/moby/moby/api").Output()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,8 +38,10 @@ func TestInfoDescribesTheHost(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	got := fmt.Sprintln(info.DiscoveredDevices, info.DefaultAddressPools, len(info.GenericResources), info.DriverStatus, info.FirewallBackend.Driver)
-	if want := "[{cdi example.com/card=a}] [{10.9.0.0/16 24}] 1 [[driver-type io.containerd.snapshotter.v1]] nftables\n"; got != want {
+	got := fmt.Sprintln(info.DiscoveredDevices, info.DefaultAddressPools, len(info.GenericResources),
+		info.DriverStatus, info.FirewallBackend.Driver)
+	want := "[{cdi example.com/card=a}] [{10.9.0.0/16 24}] 1 [[driver-type io.containerd.snapshotter.v1]] nftables\n"
+	if got != want {
 		t.Errorf("got %swant %s", got, want)
 	}
 }

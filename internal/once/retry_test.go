@@ -97,7 +97,8 @@ func TestDoRetries(t *testing.T) {
 					}
 				})
 				want := tc.replies[tc.want]
-				if (err == nil) != (want.status < http.StatusBadRequest) || err != nil && err.Error() != want.text || tc.tries != 0 && c.attempts != tc.tries {
+				if (err == nil) != (want.status < http.StatusBadRequest) || err != nil && err.Error() != want.text ||
+					tc.tries != 0 && c.attempts != tc.tries {
 					t.Errorf("%v after %d tries, want %+v after %d", err, c.attempts, want, tc.tries)
 				}
 			})

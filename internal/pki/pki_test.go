@@ -182,14 +182,17 @@ func TestSignTakesOnlyTheKeyFromTheRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	certPEM, err := Sign(a, encodePEM("CERTIFICATE REQUEST", der), Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker}, 24*time.Hour, testNow)
+	certPEM, err := Sign(a, encodePEM("CERTIFICATE REQUEST", der),
+		Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker}, 24*time.Hour, testNow)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	c := mustParseCert(t, certPEM)
-	if c.IsCA || c.Subject.CommonName != "n1" || c.Subject.OrganizationalUnit[0] != "swarm-worker" || c.Subject.Organization[0] != "sw" ||
-		strings.Join(c.DNSNames, " ") != "swarm-worker n1" || len(c.ExtKeyUsage) != 2 || !key.PublicKey.Equal(c.PublicKey) {
+	if c.IsCA || c.Subject.CommonName != "n1" || c.Subject.OrganizationalUnit[0] != "swarm-worker" ||
+		c.Subject.Organization[0] != "sw" ||
+		strings.Join(c.DNSNames, " ") != "swarm-worker n1" || len(c.ExtKeyUsage) != 2 ||
+		!key.PublicKey.Equal(c.PublicKey) {
 		t.Errorf("signed %s, names %v, CA %v, usage %v", c.Subject, c.DNSNames, c.IsCA, c.ExtKeyUsage)
 	}
 
@@ -234,9 +237,11 @@ func TestSignRefuses(t *testing.T) {
 	}{
 		{"no PEM", a, []byte("x"), "sw", "n", "worker", time.Hour, testNow, "not PEM"},
 		{"wrong PEM", a, a.Cert, "sw", "n", "worker", time.Hour, testNow, "not PEM"},
-		{"garbage", a, encodePEM("CERTIFICATE REQUEST", []byte("x")), "sw", "n", "worker", time.Hour, testNow, "cannot be read"},
+		{"garbage", a, encodePEM("CERTIFICATE REQUEST", []byte("x")), "sw", "n",
+			"worker", time.Hour, testNow, "cannot be read"},
 		{"too large", a, make([]byte, maxRequestBytes+1), "sw", "n", "worker", time.Hour, testNow, "at most 16384"},
-		{"forged", a, encodePEM("CERTIFICATE REQUEST", forged), "sw", "n", "worker", time.Hour, testNow, "not signed with its own key"},
+		{"forged", a, encodePEM("CERTIFICATE REQUEST", forged), "sw", "n", "worker",
+			time.Hour, testNow, "not signed with its own key"},
 		{"RSA", a, requestWith(rsaKey), "sw", "n", "worker", time.Hour, testNow, "RSA"},
 		{"Ed25519", a, requestWith(edKey), "sw", "n", "worker", time.Hour, testNow, "ed25519"},
 		{"P-521", a, requestWith(p521), "sw", "n", "worker", time.Hour, testNow, "P-521"},
@@ -244,13 +249,15 @@ func TestSignRefuses(t *testing.T) {
 		{"no swarm", a, csr, "", "n", "worker", time.Hour, testNow, "cannot be signed"},
 		{"no node", a, csr, "sw", "", "worker", time.Hour, testNow, "cannot be signed"},
 		{"no validity", a, csr, "sw", "n", "worker", 0, testNow, "cannot be signed"},
-		{"expired root", a, csr, "sw", "n", "worker", time.Hour, testNow.Add(21 * 365 * 24 * time.Hour), "root certificate expired at 2046-"},
+		{"expired root", a, csr, "sw", "n", "worker", time.Hour, testNow.Add(21 * 365 * 24 * time.Hour),
+			"root certificate expired at 2046-"},
 		{"foreign key", &cluster.Authority{
 			Cert:       a.Cert,
 			PrivateKey: other.PrivateKey,
 		}, csr, "sw", "n", "worker", time.Hour, testNow, "does not belong"},
 		{"no key", &cluster.Authority{Cert: a.Cert}, csr, "sw", "n", "worker", time.Hour, testNow, "it is missing"},
-		{"no root", &cluster.Authority{PrivateKey: a.PrivateKey}, csr, "sw", "n", "worker", time.Hour, testNow, "not PEM"},
+		{"no root", &cluster.Authority{PrivateKey: a.PrivateKey}, csr, "sw", "n",
+			"worker", time.Hour, testNow, "not PEM"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -315,16 +322,24 @@ func TestPeerOf(t *testing.T) {
 		{"clock 59 minutes behind", good, poolOf(t, a), testNow.Add(-59 * time.Minute), nil},
 		{"clock too far behind", good, poolOf(t, a), testNow.Add(-2 * time.Hour),
 			[]string{"n1", "valid only from 2026-05-01T11:00:00Z", "it is 2026-05-01T10:00:00Z here", "clocks"}},
-		{"expired", good, poolOf(t, a), testNow.Add(2 * time.Hour), []string{"n1", "expired at 2026-05-01T13:00:00Z", "it is 2026-05-01T14:00:00Z here"}},
+		{"expired", good, poolOf(t, a), testNow.Add(2 * time.Hour),
+			[]string{"n1", "expired at 2026-05-01T13:00:00Z", "it is 2026-05-01T14:00:00Z here"}},
 		{"other root", good, poolOf(t, other), testNow, []string{"n1", "not of this swarm"}},
 		{"none", nil, poolOf(t, a), testNow, []string{"no certificate"}},
 		{"the root itself", mustParseCert(t, a.Cert), poolOf(t, a), testNow, []string{"names no node"}},
-		{"no role", custom(func(c *x509.Certificate) { c.Subject.OrganizationalUnit = nil }), poolOf(t, a), testNow, []string{"names no node"}},
-		{"two roles", custom(func(c *x509.Certificate) { c.Subject.OrganizationalUnit = []string{"swarm-manager", "swarm-worker"} }),
+		{"no role", custom(func(c *x509.Certificate) { c.Subject.OrganizationalUnit = nil }),
 			poolOf(t, a), testNow, []string{"names no node"}},
-		{"no swarm", custom(func(c *x509.Certificate) { c.Subject.Organization = nil }), poolOf(t, a), testNow, []string{"names no node"}},
-		{"other names", custom(func(c *x509.Certificate) { c.DNSNames = []string{"swarm-worker", "n1"} }), poolOf(t, a), testNow, []string{"names no node"}},
-		{"other use", custom(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} }),
+		{"two roles", custom(func(c *x509.Certificate) {
+			c.Subject.OrganizationalUnit = []string{"swarm-manager", "swarm-worker"}
+		}),
+			poolOf(t, a), testNow, []string{"names no node"}},
+		{"no swarm", custom(func(c *x509.Certificate) { c.Subject.Organization = nil }),
+			poolOf(t, a), testNow, []string{"names no node"}},
+		{"other names", custom(func(c *x509.Certificate) { c.DNSNames = []string{"swarm-worker", "n1"} }),
+			poolOf(t, a), testNow, []string{"names no node"}},
+		{"other use", custom(func(c *x509.Certificate) {
+			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning}
+		}),
 			poolOf(t, a), testNow, []string{"not of this swarm"}},
 		{"as made", custom(func(*x509.Certificate) {}), poolOf(t, a), testNow, nil},
 	}
@@ -386,7 +401,8 @@ func TestIdentityOnTheDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if got.Peer != id.Peer || !got.Cert.Leaf.Equal(id.Cert.Leaf) || !bytes.Equal(got.RootPEM, a.Cert) || !got.Roots.Equal(id.Roots) {
+		if got.Peer != id.Peer || !got.Cert.Leaf.Equal(id.Cert.Leaf) || !bytes.Equal(got.RootPEM, a.Cert) ||
+			!got.Roots.Equal(id.Roots) {
 			t.Errorf("%+v came back", got.Peer)
 		}
 	}
@@ -453,7 +469,8 @@ func TestHolder(t *testing.T) {
 
 	c, err := id.WithRoot(nil)
 	if err != nil || len(c.Certificate) != 2 ||
-		sha256.Sum256(RootPEM(mustParseCert(t, encodePEM("CERTIFICATE", c.Certificate[1])))) != sha256.Sum256(id.RootPEM) {
+		sha256.Sum256(RootPEM(mustParseCert(t,
+			encodePEM("CERTIFICATE", c.Certificate[1])))) != sha256.Sum256(id.RootPEM) {
 		t.Errorf("WithRoot: %v", err)
 	}
 

@@ -65,7 +65,8 @@ func TestTrustBetweenRotationStages(t *testing.T) {
 	}
 
 	stages := map[string]*Identity{
-		"before": issueIdentity(t, a0, "before"), "during": issueIdentity(t, a1, "during"), "replaced": issueIdentity(t, replaced, "replaced"),
+		"before": issueIdentity(t, a0, "before"), "during": issueIdentity(t, a1,
+			"during"), "replaced": issueIdentity(t, replaced, "replaced"),
 		"after": issueIdentity(t, a2, "after"), "next": issueIdentity(t, a3, "next"),
 	}
 	rejected := map[[2]string]bool{ // {presenter, verifier}
@@ -105,7 +106,8 @@ func TestTrustBetweenRotationStages(t *testing.T) {
 	}
 
 	tok, err := ParseToken(shown.JoinTokens.Worker)
-	if err != nil || !tok.Matches(a2.Cert) || shown.TLSInfo.TrustRoot != string(a2.Cert) || shown.RootRotationInProgress {
+	if err != nil || !tok.Matches(a2.Cert) || shown.TLSInfo.TrustRoot != string(a2.Cert) ||
+		shown.RootRotationInProgress {
 		t.Errorf("after the end: token %v, %+v", err, shown)
 	}
 
@@ -129,7 +131,9 @@ func TestARotationAwayFromANewRoot(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		next, err := ImportNextRoot(a, externalRoot(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(from) }), key, testNow)
+		next, err := ImportNextRoot(a, externalRoot(t, k, func(c *x509.Certificate) {
+			c.NotBefore = testNow.Add(from)
+		}), key, testNow)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -154,7 +158,8 @@ func TestIdentitiesOfARotationOnTheDisk(t *testing.T) {
 	}
 
 	got, err := LoadIdentity(dir, nil)
-	if err != nil || len(got.Cert.Certificate) != 2 || string(got.TLSInfo().CertIssuerPublicKey) != string(id.TLSInfo().CertIssuerPublicKey) {
+	if err != nil || len(got.Cert.Certificate) != 2 ||
+		string(got.TLSInfo().CertIssuerPublicKey) != string(id.TLSInfo().CertIssuerPublicKey) {
 		t.Errorf("%v", err)
 	}
 }
@@ -209,7 +214,8 @@ func TestBringNext(t *testing.T) {
 		cert, key []byte
 		want      string
 	}{
-		{"ECDSA, SEC 1", cert, append([]byte("-----BEGIN EC PARAMETERS-----\nBgUrgQQAIg==\n-----END EC PARAMETERS-----\n"), key...), ""},
+		{"ECDSA, SEC 1", cert,
+			append([]byte("-----BEGIN EC PARAMETERS-----\nBgUrgQQAIg==\n-----END EC PARAMETERS-----\n"), key...), ""},
 		{"RSA, PKCS #1", externalRoot(t, r, none), pkcs1, ""},
 		{"no certificate", nil, key, "if a signing CA key is provided, the signing CA cert must also be provided"},
 		{"no key", cert, nil, "missing"},
@@ -222,9 +228,14 @@ func TestBringNext(t *testing.T) {
 			Headers: map[string]string{"Proc-Type": "4,ENCRYPTED", "DEK-Info": "x"},
 			Bytes:   sec1,
 		}), "encrypted"},
-		{"soon over", externalRoot(t, k, func(c *x509.Certificate) { c.NotAfter = testNow.Add(300 * 24 * time.Hour) }), key, "CA certificate expires too soon"},
-		{"not yet", externalRoot(t, k, func(c *x509.Certificate) { c.NotBefore = testNow.Add(time.Hour) }), key, "valid only from"},
-		{"the end of a chain", externalRoot(t, k, func(c *x509.Certificate) { c.MaxPathLenZero = true }), key, "could never be rotated again"},
+		{"soon over", externalRoot(t, k, func(c *x509.Certificate) {
+			c.NotAfter = testNow.Add(300 * 24 * time.Hour)
+		}), key, "CA certificate expires too soon"},
+		{"not yet", externalRoot(t, k, func(c *x509.Certificate) {
+			c.NotBefore = testNow.Add(time.Hour)
+		}), key, "valid only from"},
+		{"the end of a chain", externalRoot(t, k, func(c *x509.Certificate) { c.MaxPathLenZero = true }),
+			key, "could never be rotated again"},
 		{"the same key", externalRoot(t, ownKey, none), a.PrivateKey, "Cannot update to a cert with an identical key"},
 	}
 	for _, tt := range tests {

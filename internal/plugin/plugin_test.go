@@ -106,8 +106,13 @@ func TestSecretRequestMatchesSwarm(t *testing.T) {
 		"ServiceID": "svc", "ServiceName": "web", "ServiceHostname": "h", "ServiceLabels": map[string]any{"tier": "db"},
 		"TaskID": "t1", "TaskName": "web.2.t1", "TaskImage": "hello:1", "NodeID": "n1",
 		"ServiceEndpointSpec": map[string]any{
-			"Mode":  1.0,
-			"Ports": []any{map[string]any{"Protocol": 1.0, "TargetPort": 53.0, "PublishedPort": 5353.0, "PublishMode": 1.0}},
+			"Mode": 1.0,
+			"Ports": []any{map[string]any{
+				"Protocol":      1.0,
+				"TargetPort":    53.0,
+				"PublishedPort": 5353.0,
+				"PublishMode":   1.0,
+			}},
 		},
 	}
 	if d := cmp.Diff(want, d.lastRequest); d != "" {
@@ -170,10 +175,14 @@ func TestBadResponses(t *testing.T) {
 		{"an error with a status", fakeDriver{response: `{"Err":"sealed"}`, status: 500}, "plugin vault: sealed"},
 		{"a status", fakeDriver{response: `{"Value":"Y2FuYXJ5"}`, status: 500},
 			"plugin vault: it answered /SecretProvider.GetSecret with 500 Internal Server Error"},
-		{"no base64", fakeDriver{response: `{"Value":"canary!"}`}, "plugin vault: its response to /SecretProvider.GetSecret is malformed"},
-		{"nothing", fakeDriver{response: `{}`}, "plugin vault gave 0 bytes: secret data must be larger than 0 and less than 512000 bytes"},
-		{"too much", fakeDriver{response: strings.Repeat("canary", 1<<18)}, "plugin vault: its response exceeds 1048576 bytes"},
-		{"another kind", fakeDriver{implements: "VolumeDriver"}, "plugin vault does not implement the requested driver: it is not a secretprovider"},
+		{"no base64", fakeDriver{response: `{"Value":"canary!"}`},
+			"plugin vault: its response to /SecretProvider.GetSecret is malformed"},
+		{"nothing", fakeDriver{response: `{}`},
+			"plugin vault gave 0 bytes: secret data must be larger than 0 and less than 512000 bytes"},
+		{"too much", fakeDriver{response: strings.Repeat("canary", 1<<18)},
+			"plugin vault: its response exceeds 1048576 bytes"},
+		{"another kind", fakeDriver{implements: "VolumeDriver"},
+			"plugin vault does not implement the requested driver: it is not a secretprovider"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if tc.driver.implements == "" {
@@ -183,7 +192,8 @@ func TestBadResponses(t *testing.T) {
 			dir := t.TempDir()
 			listen(t, &tc.driver, filepath.Join(dir, "vault.sock"))
 			svc, task := sampleTask()
-			if _, err := plugin.New(dir, nil).FetchSecret(t.Context(), secretOf("vault"), svc, task); err == nil || err.Error() != tc.want {
+			_, err := plugin.New(dir, nil).FetchSecret(t.Context(), secretOf("vault"), svc, task)
+			if err == nil || err.Error() != tc.want {
 				t.Errorf("got %v, want %q", err, tc.want)
 			}
 		})
@@ -192,11 +202,13 @@ func TestBadResponses(t *testing.T) {
 
 func TestADriverThatHangsIsGivenUp(t *testing.T) {
 	dir := t.TempDir()
-	listen(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), filepath.Join(dir, "vault.sock"))
+	listen(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }),
+		filepath.Join(dir, "vault.sock"))
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	svc, task := sampleTask()
-	if _, err := plugin.New(dir, nil).FetchSecret(ctx, secretOf("vault"), svc, task); err == nil || err.Error() != "plugin vault: it did not answer in time" {
+	_, err := plugin.New(dir, nil).FetchSecret(ctx, secretOf("vault"), svc, task)
+	if err == nil || err.Error() != "plugin vault: it did not answer in time" {
 		t.Error(err)
 	}
 }

@@ -84,7 +84,9 @@ func (f *taskPlacer) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.E
 		f.saw = append(f.saw, task.ID)
 		c := cluster.ShallowCopy(task)
 		c.NodeID = "n1"
-		p.Groups = append(p.Groups, store.Group{Changes: []store.Change{store.PutBoth(c), store.Create(&cluster.Claim{ID: "seat"})}})
+		p.Groups = append(p.Groups, store.Group{
+			Changes: []store.Change{store.PutBoth(c), store.Create(&cluster.Claim{ID: "seat"})},
+		})
 	}
 	return p
 }

@@ -35,7 +35,9 @@ func TestNoServiceHoldsUpTheOthers(t *testing.T) {
 	huge := uint64(math.MaxInt64)
 	job := func(concurrent, total uint64) func(*cluster.Service) {
 		return func(v *cluster.Service) {
-			v.Spec.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &concurrent, TotalCompletions: &total}}
+			v.Spec.Mode = swarm.ServiceMode{
+				ReplicatedJob: &swarm.ReplicatedJob{MaxConcurrent: &concurrent, TotalCompletions: &total},
+			}
 			v.JobStatus = &swarm.JobStatus{LastExecution: time.Now()}
 		}
 	}
@@ -49,20 +51,28 @@ func TestNoServiceHoldsUpTheOthers(t *testing.T) {
 		"job":         {1, job(huge, huge), 0},
 		"completions": {1, job(2, huge), 2},
 		"concurrency": {1, job(huge, 3), 3},
-		"spec size":   {10_000, func(v *cluster.Service) { v.Spec.Labels = map[string]string{"a": strings.Repeat("x", 1<<20)} }, 0},
+		"spec size": {10_000, func(v *cluster.Service) {
+			v.Spec.Labels = map[string]string{"a": strings.Repeat("x", 1<<20)}
+		}, 0},
 		"dynamic ports": {0, func(v *cluster.Service) {
-			v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: slices.Repeat([]swarm.PortConfig{{TargetPort: 80}}, 20_000)}
+			v.Spec.EndpointSpec = &swarm.EndpointSpec{
+				Ports: slices.Repeat([]swarm.PortConfig{{TargetPort: 80}}, 20_000),
+			}
 		}, 0},
 		"preferences": {1, func(v *cluster.Service) {
 			zone := []swarm.PlacementPreference{{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels.z"}}}
 			v.Spec.TaskTemplate.Placement = &swarm.Placement{Preferences: slices.Repeat(zone, 10_000)}
 		}, 1},
 		"other numbers": {2, func(v *cluster.Service) {
-			gpus := []swarm.GenericResource{{DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "gpu", Value: math.MaxInt64}}}
+			gpus := []swarm.GenericResource{{
+				DiscreteResourceSpec: &swarm.DiscreteGenericResource{Kind: "gpu", Value: math.MaxInt64},
+			}}
 			v.Spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: huge, Delay: math.MaxInt64, Monitor: math.MaxInt64}
 			v.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{MaxAttempts: &huge}
 			v.Spec.TaskTemplate.Placement = &swarm.Placement{MaxReplicas: huge}
-			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{GenericResources: gpus}}
+			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{
+				Reservations: &swarm.Resources{GenericResources: gpus},
+			}
 		}, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -80,9 +90,10 @@ func TestNoServiceHoldsUpTheOthers(t *testing.T) {
 			r := reconcile.NewRunner(reconcile.Config{
 				Store:    s.Store,
 				Observed: s,
-				Planners: []reconcile.Planner{service.Planner{}, address.Planner{}, placement.Planner{}, reap.Planner{}},
-				NewID:    func() string { checkMemory(); return s.NewID() }, // ends a runaway plan
-				Log:      slog.New(slog.DiscardHandler),
+				Planners: []reconcile.Planner{service.Planner{}, address.Planner{},
+					placement.Planner{}, reap.Planner{}},
+				NewID: func() string { checkMemory(); return s.NewID() }, // ends a runaway plan
+				Log:   slog.New(slog.DiscardHandler),
 			})
 			defer r.Close()
 

@@ -330,7 +330,8 @@ func TestRunEndsWithLeadership(t *testing.T) {
 }
 
 func planners() []reconcile.Planner {
-	return []reconcile.Planner{liveness.Planner{}, service.Planner{}, address.Planner{}, placement.Planner{}, reap.Planner{}}
+	return []reconcile.Planner{liveness.Planner{}, service.Planner{},
+		address.Planner{}, placement.Planner{}, reap.Planner{}}
 }
 
 // waitAssigned waits until a service has n assigned tasks.
@@ -368,7 +369,9 @@ func BenchmarkCreate(b *testing.B) {
 			network := &cluster.Network{}
 			network.ID = "ing"
 			network.Spec.Name, network.Spec.Ingress = "ingress", true
-			network.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: plantest.Subnet("10.0.0.0/8")}}}
+			network.IPAMOptions = &swarm.IPAMOptions{
+				Configs: []swarm.IPAMConfig{{Subnet: plantest.Subnet("10.0.0.0/8")}},
+			}
 			s.Put(network)
 			for i := range 10 {
 				id := fmt.Sprint("n", i)

@@ -95,7 +95,8 @@ func (m *fakeMachine) read(name string) string {
 }
 
 func (m *fakeMachine) install(version string) error {
-	return m.Install(m.t.Context(), Request{Version: version, Timeout: time.Minute}, bytes.NewReader(newArchive(m.t, version)))
+	return m.Install(m.t.Context(), Request{Version: version, Timeout: time.Minute},
+		bytes.NewReader(newArchive(m.t, version)))
 }
 
 // wantVersion checks that version is installed and running, and that nothing else is left.
@@ -122,7 +123,8 @@ func newArchive(t *testing.T, version string, extra ...string) []byte {
 	check(t, err)
 
 	archive := tar.NewWriter(compressor)
-	for _, name := range append(extra, "bin/shoal", "bin/shoald", "bin/containerd-shim-shoal-v1", unitTemplate, configTemplate) {
+	for _, name := range append(extra, "bin/shoal", "bin/shoald",
+		"bin/containerd-shim-shoal-v1", unitTemplate, configTemplate) {
 		content := version
 		if name == configTemplate {
 			content = "{}"
@@ -252,7 +254,9 @@ func TestInspect(t *testing.T) {
 	for _, p := range facts.Problems {
 		got = append(got, p.Check+" "+string(p.Level))
 	}
-	if want := []string{"daemon failure", "systemd failure", "nft failure", "firewall warning"}; !slices.Equal(got, want) {
+
+	want := []string{"daemon failure", "systemd failure", "nft failure", "firewall warning"}
+	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -265,7 +269,8 @@ func TestSetLabels(t *testing.T) {
 		{"null", onlyZone},
 		{"\ufeff{}\r\n", onlyZone},
 		{"\xff\xfe{\x00}\x00", onlyZone},
-		{`{"labels":["zone=a","zones=c"],"mtu":10000000000000001}`, `{"labels":["zones=c","zone=b"],"mtu":10000000000000001}`},
+		{`{"labels":["zone=a","zones=c"],"mtu":10000000000000001}`,
+			`{"labels":["zones=c","zone=b"],"mtu":10000000000000001}`},
 		{`{"mtu":1,"labels":["zone=b"]}`, `{"mtu":1,"labels":["zone=b"]}`},
 	} {
 		m.write(configFile, tt[0])

@@ -72,7 +72,8 @@ func TestTasksShareWhatIsEqual(t *testing.T) {
 		return swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: image}}
 	}
 
-	a, b, c := decode(taskWithSpec("a", spec("hello:1"))), decode(taskWithSpec("b", spec("hello:1"))), decode(taskWithSpec("c", spec("hello:2")))
+	a, b, c := decode(taskWithSpec("a", spec("hello:1"))), decode(taskWithSpec("b",
+		spec("hello:1"))), decode(taskWithSpec("c", spec("hello:2")))
 	if a.Spec.ContainerSpec != b.Spec.ContainerSpec || a.ID != "a" || b.ID != "b" {
 		t.Error("two tasks of one specification do not share it")
 	}
@@ -114,7 +115,8 @@ func TestStateChangeOmitsTheSpec(t *testing.T) {
 	}
 
 	c := e.Groups[0].Changes[0]
-	if got := c.Value.(*cluster.Task); got.Status.State != swarm.TaskStateRunning || c.ExpectState != 8 || got.ID != "t" {
+	got := c.Value.(*cluster.Task)
+	if got.Status.State != swarm.TaskStateRunning || c.ExpectState != 8 || got.ID != "t" {
 		t.Errorf("%+v", c)
 	}
 }

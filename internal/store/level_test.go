@@ -30,7 +30,8 @@ func TestRequireLevel(t *testing.T) {
 		{"rises no further than needed", []*cluster.Node{node("a", "manager", 3)}, 0, 2, ""},
 		{"never falls", []*cluster.Node{node("a", "manager", 3)}, 3, 3, ""},
 		{"workers do not count", []*cluster.Node{node("a", "manager", 2), node("b", "worker", 1)}, 1, 2, ""},
-		{"old managers", []*cluster.Node{node("a", "manager", 0), node("b", "manager", 2), node("c", "manager", 1)}, 1, 1, "demote a, c"},
+		{"old managers", []*cluster.Node{node("a", "manager", 0), node("b", "manager", 2), node("c", "manager", 1)},
+			1, 1, "demote a, c"},
 		{"demotion under way", []*cluster.Node{node("a", "manager", 2), demoted}, 1, 1, "demote b"},
 	}
 	for _, tt := range tests {
@@ -47,7 +48,8 @@ func TestRequireLevel(t *testing.T) {
 			}
 
 			_, err := s.Update(t.Context(), func(tx *store.Tx) error { return tx.RequireLevel(2, "the feature") })
-			if (err == nil) != (tt.refusal == "") || err != nil && !(errdefs.IsFailedPrecondition(err) && strings.HasSuffix(err.Error(), tt.refusal)) {
+			if (err == nil) != (tt.refusal == "") ||
+				err != nil && !(errdefs.IsFailedPrecondition(err) && strings.HasSuffix(err.Error(), tt.refusal)) {
 				t.Errorf("error %v, want %q", err, tt.refusal)
 			}
 			if got := s.Snapshot().Swarm().Level; got != tt.after {

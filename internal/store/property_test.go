@@ -33,7 +33,8 @@ func (m model) apply(index uint64, changes []store.Change) bool {
 		if (c.Delete || c.Parts&store.PartSpec != 0) && spec != c.Expect {
 			return false
 		}
-		if !c.Delete && c.Parts&store.PartState != 0 && (exists || c.Parts == store.PartState) && (!exists || old.state != c.ExpectState) {
+		if !c.Delete && c.Parts&store.PartState != 0 && (exists || c.Parts == store.PartState) &&
+			(!exists || old.state != c.ExpectState) {
 			return false
 		}
 	}
@@ -70,7 +71,8 @@ func contents(s *store.Store) model {
 
 var (
 	desired = []swarm.TaskState{swarm.TaskStateRunning, swarm.TaskStateShutdown, swarm.TaskStateRemove}
-	states  = []swarm.TaskState{swarm.TaskStateNew, swarm.TaskStatePending, swarm.TaskStateRunning, swarm.TaskStateFailed}
+	states  = []swarm.TaskState{swarm.TaskStateNew, swarm.TaskStatePending,
+		swarm.TaskStateRunning, swarm.TaskStateFailed}
 )
 
 // After any sequence of entries, including stale ones, every replica equals the model, even one restored midway. The
@@ -150,7 +152,8 @@ func TestStoreIsItsModel(t *testing.T) {
 					rt.Fatalf("entries up to %d, applied together: %s", index, d)
 				}
 
-				if d := cmp.Diff(contents(a), contents(batched), cmp.AllowUnexported(modelTask{})); d != "" || batched.Index() != index {
+				d := cmp.Diff(contents(a), contents(batched), cmp.AllowUnexported(modelTask{}))
+				if d != "" || batched.Index() != index {
 					rt.Fatalf("entries up to %d, applied together, at version %d: %s", index, batched.Index(), d)
 				}
 

@@ -72,14 +72,17 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 					}
 					o.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: text.Draw(rt, "container")}
 					o.Status.PortStatus.Ports = []swarm.PortConfig{}
-					o.NetworksAttachments = []swarm.NetworkAttachment{{Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24")}}}
+					o.NetworksAttachments = []swarm.NetworkAttachment{{
+						Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24")},
+					}}
 					o.HostPorts = []swarm.PortConfig{}
 					o.JobIteration = &swarm.Version{Index: 3}
 				}
 			case *cluster.Claim:
 				o.Owner, o.OwnerName = text.Draw(rt, "owner"), text.Draw(rt, "name")
 			case *cluster.Service:
-				o.Spec.Name, o.Spec.Labels = text.Draw(rt, "service name"), map[string]string{"k": text.Draw(rt, "label")}
+				o.Spec.Name, o.Spec.Labels = text.Draw(rt,
+					"service name"), map[string]string{"k": text.Draw(rt, "label")}
 				o.UpdateStatus = &swarm.UpdateStatus{Message: text.Draw(rt, "message")}
 			}
 		}
@@ -88,7 +91,8 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 		for range rapid.IntRange(1, 10).Draw(rt, "entries") {
 			var groups []store.Group
 			for range rapid.IntRange(0, 4).Draw(rt, "groups") {
-				kind := rapid.SampledFrom([]cluster.Kind{cluster.KindTask, cluster.KindTask, cluster.KindClaim, cluster.KindService}).Draw(rt, "kind")
+				kind := rapid.SampledFrom([]cluster.Kind{cluster.KindTask, cluster.KindTask,
+					cluster.KindClaim, cluster.KindService}).Draw(rt, "kind")
 				id := rapid.SampledFrom([]string{"1", "2", "3"}).Draw(rt, "id")
 				o := stored[kind][id]
 				if o == nil {
@@ -101,7 +105,8 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 				fill(o)
 				c := store.PutBoth(o)
 				if c.Expect != 0 {
-					c = rapid.SampledFrom([]store.Change{c, store.PutSpec(o), store.PutState(o), store.Delete(o)}).Draw(rt, "change")
+					c = rapid.SampledFrom([]store.Change{c, store.PutSpec(o), store.PutState(o),
+						store.Delete(o)}).Draw(rt, "change")
 				}
 
 				groups = append(groups, store.Group{Changes: []store.Change{c}})
@@ -122,7 +127,11 @@ func TestLeaderAppliesWhatFollowersDecode(t *testing.T) {
 				rt.Fatal("the leader's records differ from the followers'")
 			}
 
-			stored = map[cluster.Kind]map[string]cluster.Object{cluster.KindTask: {}, cluster.KindClaim: {}, cluster.KindService: {}}
+			stored = map[cluster.Kind]map[string]cluster.Object{
+				cluster.KindTask:    {},
+				cluster.KindClaim:   {},
+				cluster.KindService: {},
+			}
 			snap := p.follower.Snapshot()
 			for o := range store.List[*cluster.Task](snap) {
 				stored[o.Kind()][o.ID] = o
@@ -174,7 +183,8 @@ func TestUndecodableEntryIsNotProposed(t *testing.T) {
 	for _, n := range []int{0, 23, 24, 255, 256, 65_535, 65_536} {
 		id := fmt.Sprint(n)
 		change := store.Create(&cluster.SecretData{ID: id, Data: bytes.Repeat([]byte{0xff}, n)})
-		if _, errs, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{change}}}); err != nil || errs[0] != nil {
+		_, errs, err := s.Propose(t.Context(), []store.Group{{Changes: []store.Change{change}}})
+		if err != nil || errs[0] != nil {
 			t.Errorf("%d bytes: %v %v", n, err, errs)
 		}
 	}

@@ -84,12 +84,14 @@ func TestRecordsSurviveTheLogAndASnapshot(t *testing.T) {
 		ignore := cmpopts.IgnoreFields(swarm.Meta{}, "Version", "CreatedAt", "UpdatedAt")
 		addr := cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })
 		ip := cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
-		if d := cmp.Diff(fullTask("t1"), got, ignore, addr, ip, cmpopts.IgnoreFields(cluster.Task{}, "StateVersion")); d != "" {
+		d := cmp.Diff(fullTask("t1"), got, ignore, addr, ip, cmpopts.IgnoreFields(cluster.Task{}, "StateVersion"))
+		if d != "" {
 			t.Error(d)
 		}
 
 		w, ok := st.Snapshot().ServiceByName("web")
-		if !ok || w.Spec.Mode.Replicated == nil || w.Spec.Mode.Replicated.Replicas == nil || *w.Spec.Mode.Replicated.Replicas != 0 {
+		if !ok || w.Spec.Mode.Replicated == nil || w.Spec.Mode.Replicated.Replicas == nil ||
+			*w.Spec.Mode.Replicated.Replicas != 0 {
 			t.Errorf("zero replicas did not survive: %+v", w)
 		}
 
@@ -167,7 +169,11 @@ func TestWatcherMissesNothing(t *testing.T) {
 
 	for range 3 {
 		id := cluster.NewID()
-		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(&cluster.Claim{ID: id})); return nil }); err != nil {
+		_, err := s.Update(t.Context(), func(tx *store.Tx) error {
+			tx.Write(store.Create(&cluster.Claim{ID: id}))
+			return nil
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -186,7 +192,8 @@ func TestWatcherMissesNothing(t *testing.T) {
 
 func TestRestoreRefusesDamage(t *testing.T) {
 	s := newStore(t)
-	if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(fullTask("t1"))); return nil }); err != nil {
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(fullTask("t1"))); return nil })
+	if err != nil {
 		t.Fatal(err)
 	}
 

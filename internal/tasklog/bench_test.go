@@ -29,10 +29,16 @@ func (chattyContainers) Inspect(_ context.Context, name string) (*container.Insp
 	}, nil
 }
 
-func (n chattyContainers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
+func (n chattyContainers) Logs(
+	_ context.Context,
+	_ string,
+	_ engine.LogOptions,
+	each func(engine.LogLine) error,
+) error {
 	line := []byte("a line of a log that is about as long as the lines of logs are wont to be, with a date\n")
 	for i := range int(n) {
-		if err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000, int64(i)*1000), Line: line}); err != nil {
+		err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000, int64(i)*1000), Line: line})
+		if err != nil {
 			return err
 		}
 	}
@@ -85,10 +91,11 @@ func BenchmarkManyLines(b *testing.B) {
 	for b.Loop() {
 		got := 0
 		opts := engine.LogOptions{Stdout: true, Tail: -1}
-		err := reader.TaskLogs(b.Context(), control.LogTarget{Service: "web"}, opts, func(bool) {}, func(control.TaskLine) error {
-			got++
-			return nil
-		})
+		err := reader.TaskLogs(b.Context(), control.LogTarget{Service: "web"}, opts,
+			func(bool) {}, func(control.TaskLine) error {
+				got++
+				return nil
+			})
 		if err != nil || got != tasks*lines {
 			b.Fatalf("%d lines, %v", got, err)
 		}

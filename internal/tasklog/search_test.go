@@ -50,7 +50,12 @@ func (s *memoryStore) all() []logquery.Line {
 	return slices.Clone(s.lines)
 }
 
-func (s *memoryStore) Search(ctx context.Context, q *logquery.Query, before logquery.Cursor, limit int) (page logquery.Page, _ error) {
+func (s *memoryStore) Search(
+	ctx context.Context,
+	q *logquery.Query,
+	before logquery.Cursor,
+	limit int,
+) (page logquery.Page, _ error) {
 	if s.hangs {
 		<-ctx.Done()
 	}
@@ -65,11 +70,18 @@ func (s *memoryStore) Search(ctx context.Context, q *logquery.Query, before logq
 	return page, s.err
 }
 
-func (s *memoryStore) Follow(ctx context.Context, q *logquery.Query, emit func([]logquery.Line, time.Time) error) error {
+func (s *memoryStore) Follow(
+	ctx context.Context,
+	q *logquery.Query,
+	emit func([]logquery.Line, time.Time) error,
+) error {
 	for sent := 0; ctx.Err() == nil; {
 		lines := s.all()[sent:]
 		sent += len(lines)
-		if err := emit(slices.DeleteFunc(lines, func(l logquery.Line) bool { return l.Time.UnixNano() < q.Since }), time.Now()); err != nil {
+		err := emit(slices.DeleteFunc(lines, func(l logquery.Line) bool {
+			return l.Time.UnixNano() < q.Since
+		}), time.Now())
+		if err != nil {
 			return err
 		}
 
@@ -234,21 +246,26 @@ func TestFollowedSearchResumes(t *testing.T) {
 
 func TestSearchRefusals(t *testing.T) {
 	sw := newTestSwarm(t, "n1")
-	for _, query := range []string{"", "web", "service:web secret", "service:web stream:stderr", "service:web until:2026-01-01T00:00:00Z"} {
+	for _, query := range []string{"", "web", "service:web secret", "service:web stream:stderr",
+		"service:web until:2026-01-01T00:00:00Z"} {
 		if _, err := sw.searcher().ForgetLogs(t.Context(), []string{query}); !errdefs.IsInvalidArgument(err) {
 			t.Errorf("forgetting %q: %v", query, err)
 		}
 	}
 
-	if err := sw.searcher().SearchLogs(t.Context(), logquery.Request{Query: []string{"node:n9"}}, nil); !errdefs.IsNotFound(err) {
+	err := sw.searcher().SearchLogs(t.Context(), logquery.Request{Query: []string{"node:n9"}}, nil)
+	if !errdefs.IsNotFound(err) {
 		t.Errorf("an unknown node: %v", err)
 	}
 
 	worker := sw.searcher()
 	worker.NodeTransport = func(context.Context, string) (http.RoundTripper, error) {
-		return memhttp.Dial(t, tasklog.Handler(nil, &memoryStore{}), link.Peer{NodeID: "w", Role: swarm.NodeRoleWorker}), nil
+		return memhttp.Dial(t, tasklog.Handler(nil, &memoryStore{}),
+			link.Peer{NodeID: "w", Role: swarm.NodeRoleWorker}), nil
 	}
-	if got, _ := worker.ForgetLogs(t.Context(), []string{"service:web"}); got.Bytes > 0 || !strings.Contains(fmt.Sprint(got), "only managers") {
+
+	got, _ := worker.ForgetLogs(t.Context(), []string{"service:web"})
+	if got.Bytes > 0 || !strings.Contains(fmt.Sprint(got), "only managers") {
 		t.Errorf("a worker got %+v", got)
 	}
 }

@@ -392,17 +392,23 @@ func TestOnlyManagersReadLogs(t *testing.T) {
 			path, body string
 			status     int
 		}{
-			"a worker":          {link.Peer{NodeID: "n2", Role: swarm.NodeRoleWorker}, "/tasklog/v1/read", `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
-			"nobody":            {link.Peer{}, "/tasklog/v1/read", `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
-			"another task":      {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{"TaskID":"b","ContainerID":"` + id + `"}`, 404},
-			"no task":           {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{"ContainerID":"` + id + `"}`, 400},
-			"nonsense":          {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{`, 400},
-			"too much":          {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{"TaskID":"` + strings.Repeat("a", 5000) + `"}`, 400},
-			"unknown container": {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{"TaskID":"a","ContainerID":"none"}`, 404},
-			"another route":     {link.Peer{Role: swarm.NodeRoleManager}, "/containers/json", `{}`, 404},
+			"a worker": {link.Peer{NodeID: "n2", Role: swarm.NodeRoleWorker}, "/tasklog/v1/read",
+				`{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
+			"nobody": {link.Peer{}, "/tasklog/v1/read", `{"TaskID":"a","ContainerID":"` + id + `"}`, 403},
+			"another task": {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read",
+				`{"TaskID":"b","ContainerID":"` + id + `"}`, 404},
+			"no task": {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read",
+				`{"ContainerID":"` + id + `"}`, 400},
+			"nonsense": {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read", `{`, 400},
+			"too much": {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read",
+				`{"TaskID":"` + strings.Repeat("a", 5000) + `"}`, 400},
+			"unknown container": {link.Peer{Role: swarm.NodeRoleManager}, "/tasklog/v1/read",
+				`{"TaskID":"a","ContainerID":"none"}`, 404},
+			"another route": {link.Peer{Role: swarm.NodeRoleManager}, "/containers/json", `{}`, 404},
 		} {
 			rt := memhttp.Dial(t, tasklog.Handler(sw.engines["n1"], nil), c.peer)
-			req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://node"+c.path, strings.NewReader(c.body))
+			req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost,
+				"http://node"+c.path, strings.NewReader(c.body))
 			resp, err := rt.RoundTrip(req)
 			if err != nil || resp.StatusCode != c.status {
 				t.Errorf("%s: %+v, %v", name, resp, err)
@@ -448,14 +454,15 @@ func TestAnyBytes(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
 			opts := engine.LogOptions{Stdout: true, Follow: follow, Tail: -1}
-			err := r.TaskLogs(ctx, control.LogTarget{Service: "web"}, opts, func(bool) {}, func(line control.TaskLine) error {
-				got[line.TaskID] = append(got[line.TaskID], line.Line)
-				if follow && len(got["t1"]) == len(want) && len(got["t2"]) == len(want) {
-					cancel()
-				}
+			err := r.TaskLogs(ctx, control.LogTarget{Service: "web"}, opts, func(bool) {},
+				func(line control.TaskLine) error {
+					got[line.TaskID] = append(got[line.TaskID], line.Line)
+					if follow && len(got["t1"]) == len(want) && len(got["t2"]) == len(want) {
+						cancel()
+					}
 
-				return nil
-			})
+					return nil
+				})
 			if err != nil && !follow {
 				t.Fatal(err)
 			}
@@ -475,9 +482,15 @@ type cannedContainers struct {
 	lines [][]byte
 }
 
-func (w cannedContainers) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
+func (w cannedContainers) Logs(
+	_ context.Context,
+	_ string,
+	_ engine.LogOptions,
+	each func(engine.LogLine) error,
+) error {
 	for i, line := range w.lines {
-		if err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000+int64(i), 0), Line: line}); err != nil {
+		err := each(engine.LogLine{Stream: "stdout", Time: time.Unix(1700000000+int64(i), 0), Line: line})
+		if err != nil {
 			return err
 		}
 	}
@@ -500,17 +513,19 @@ func (e attrEngine) Logs(ctx context.Context, name string, o engine.LogOptions, 
 func TestLinesKeepTheirAttributes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sw := newTestSwarm(t, "n1")
-		sw.links["n1"] = memhttp.Dial(t, tasklog.Handler(attrEngine{sw.engines["n1"]}, nil), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager})
+		sw.links["n1"] = memhttp.Dial(t, tasklog.Handler(attrEngine{sw.engines["n1"]}, nil),
+			link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager})
 		sw.runTask("a", "n1", "print a; print a; print none; print b; sleep")
 		synctest.Wait()
 
 		var got []string
 		r := &tasklog.Reader{Tasks: sw.control, NodeTransport: sw.reach}
 		o := engine.LogOptions{Stdout: true, Tail: -1}
-		err := r.TaskLogs(t.Context(), control.LogTarget{Service: "web"}, o, func(bool) {}, func(l control.TaskLine) error {
-			got = append(got, l.Attrs["shop"])
-			return nil
-		})
+		err := r.TaskLogs(t.Context(), control.LogTarget{Service: "web"}, o,
+			func(bool) {}, func(l control.TaskLine) error {
+				got = append(got, l.Attrs["shop"])
+				return nil
+			})
 		if err != nil || !slices.Equal(got, []string{"a", "a", "", "b"}) {
 			t.Errorf("%q, %v", got, err)
 		}

@@ -111,16 +111,17 @@ func TestPayloads(t *testing.T) {
 
 func TestTemplatesThatCannotBe(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
-		"no end":                 {"{{.Service.Name", "unclosed action"},
-		"unknown field":          {"{{.Service.Owner}}", "can't evaluate field Owner"},
-		"unknown label":          {"{{.Service.Labels.none}}", "map has no entry for key"},
-		"unknown function":       {`{{exec "rm"}}`, `function "exec" not defined`},
-		"a config of others":     {`{{config "other"}}`, "config target other not found"},
-		"a loop without end":     {`{{range 1000000000000}}{{end}}`, "steps"},
-		"a loop that writes":     {`{{range 1000000000000}}xxxxxxxxxxxxxxxxxxxxxxxxx{{end}}`, "the template "},
-		"a call of itself":       {`{{define "a"}}{{template "a"}}{{end}}{{template "a"}}`, "steps"},
-		"calls that double":      {doubling(), "steps"},
-		"a variable that grows":  {`{{$x := "aaaaaaaaaaaaaaaa"}}{{range 1000}}{{$x = print $x $x}}{{end}}`, "the template "},
+		"no end":             {"{{.Service.Name", "unclosed action"},
+		"unknown field":      {"{{.Service.Owner}}", "can't evaluate field Owner"},
+		"unknown label":      {"{{.Service.Labels.none}}", "map has no entry for key"},
+		"unknown function":   {`{{exec "rm"}}`, `function "exec" not defined`},
+		"a config of others": {`{{config "other"}}`, "config target other not found"},
+		"a loop without end": {`{{range 1000000000000}}{{end}}`, "steps"},
+		"a loop that writes": {`{{range 1000000000000}}xxxxxxxxxxxxxxxxxxxxxxxxx{{end}}`, "the template "},
+		"a call of itself":   {`{{define "a"}}{{template "a"}}{{end}}{{template "a"}}`, "steps"},
+		"calls that double":  {doubling(), "steps"},
+		"a variable that grows": {`{{$x := "aaaaaaaaaaaaaaaa"}}{{range 1000}}{{$x = print $x $x}}{{end}}`,
+			"the template "},
 		"a wide field":           {`{{printf "%999999d" 1}}`, "printf"},
 		"a width of an argument": {`{{printf "%*d" 999999 1}}`, "printf"},
 	} {

@@ -21,8 +21,21 @@ func TestRowSince(t *testing.T) {
 		}
 		return s
 	}
-	a := sample(100, map[Counter]uint64{CPUSeconds: 1e9, MemoryBytes: 8, Periods: 0, ThrottledPeriods: 0, SentBytes: 90, OpenedConnections: 90})
-	b := sample(110, map[Counter]uint64{CPUSeconds: 1e9 + 5, Periods: 100, ThrottledPeriods: 25, SentBytes: 20, OpenedConnections: 20})
+	a := sample(100, map[Counter]uint64{
+		CPUSeconds:        1e9,
+		MemoryBytes:       8,
+		Periods:           0,
+		ThrottledPeriods:  0,
+		SentBytes:         90,
+		OpenedConnections: 90,
+	})
+	b := sample(110, map[Counter]uint64{
+		CPUSeconds:        1e9 + 5,
+		Periods:           100,
+		ThrottledPeriods:  25,
+		SentBytes:         20,
+		OpenedConnections: 20,
+	})
 
 	wantJSON(t, a.RowSince(&Sample{}), `{"memory":8,"memory_peak":8}`)
 	wantJSON(t, b.RowSince(a), `{"connections":2,"cpu":0.5,"cpu_peak":0.5,"throttled":0.25}`)
@@ -66,7 +79,8 @@ func TestMatches(t *testing.T) {
 }
 
 func FuzzRow(f *testing.F) {
-	for _, seed := range []string{`{"cpu":0.5,"newer":1,"sent":null}`, `{"cpu":-1}`, `{"cpu":1e38}`, `{"cpu":"1"}`, `null`} {
+	for _, seed := range []string{`{"cpu":0.5,"newer":1,"sent":null}`, `{"cpu":-1}`,
+		`{"cpu":1e38}`, `{"cpu":"1"}`, `null`} {
 		f.Add([]byte(seed))
 	}
 

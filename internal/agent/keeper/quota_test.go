@@ -23,11 +23,15 @@ import (
 func newLimitedSwarm(t *testing.T) *testSwarm {
 	s := newEmptySwarm(t)
 	store := s.a.store
-	_, err := store.Create(t.Context(), volumetypes.CreateRequest{Name: "db", DriverOpts: map[string]string{"size": "4M"}})
+	_, err := store.Create(t.Context(), volumetypes.CreateRequest{
+		Name:       "db",
+		DriverOpts: map[string]string{"size": "4M"},
+	})
 	must(t, err)
 	s.a.wantLimit()
 
-	mounts, err := volume.PlanMounts(&container.Config{}, &container.HostConfig{Binds: []string{"db:/v"}}, volume.Host{})
+	mounts, err := volume.PlanMounts(&container.Config{},
+		&container.HostConfig{Binds: []string{"db:/v"}}, volume.Host{})
 	points, claimErr := store.Claim(t.Context(), "c", mounts)
 	image := t.TempDir()
 	must(t, err, claimErr, os.MkdirAll(image+"/v/seeded", 0o755))

@@ -100,7 +100,8 @@ func TestBadFrames(t *testing.T) {
 	}{
 		{"cut off in the length", []byte{0, 0}, "unexpected EOF"},
 		{"cut off", frame(10, []byte{1}), "unexpected EOF"},
-		{"too large", frame(protocol.MaxFrameBytes+1, nil), "a frame of 134217729 bytes is too large, at most 134217728"},
+		{"too large", frame(protocol.MaxFrameBytes+1, nil),
+			"a frame of 134217729 bytes is too large, at most 134217728"},
 		{"nonsense", frame(3, []byte("abc")), "reading a frame"},
 		{"a task without an ID", frame(8, []byte("\xa1eTasks\x81\xa0")), ""},
 	} {

@@ -58,7 +58,8 @@ func TestVerify(t *testing.T) {
 		var data []byte
 		for i := range 40 {
 			data, err = os.ReadFile(path)
-			err = errors.Join(err, Verify(bytes.NewReader(data)), db.Update(func(tx *bbolt.Tx) error { return churn(tx, rng) }))
+			err = errors.Join(err, Verify(bytes.NewReader(data)),
+				db.Update(func(tx *bbolt.Tx) error { return churn(tx, rng) }))
 			if err != nil {
 				t.Fatalf("transaction %d: %v", i, err)
 			}

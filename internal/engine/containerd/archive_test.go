@@ -121,7 +121,8 @@ func TestFilesInMounts(t *testing.T) {
 			t.Errorf("%s: %q, %v", when, got, err)
 		}
 
-		if err := put("/ro", "x"); !errdefs.IsInvalidArgument(err) || err.Error() != "mounted volume is marked read-only" {
+		err := put("/ro", "x")
+		if !errdefs.IsInvalidArgument(err) || err.Error() != "mounted volume is marked read-only" {
 			t.Errorf("%s: %v", when, err)
 		}
 
@@ -158,7 +159,8 @@ func TestFilesStayInside(t *testing.T) {
 	up := strings.Repeat("../", 12)
 	// The loop keeps swapping a directory and a symlink (CVE-2018-15664).
 	command := fmt.Sprintf(`ln -s %[1]s /abs; ln -s %[2]s%[1]s /rel; ln -s /proc/1/root /magic; mkdir /swap; echo inside >/swap/secret
-		(while :; do mv /swap /swap.dir; ln -s %[2]s%[1]s /swap; rm /swap; mv /swap.dir /swap; done) 2>/dev/null &`, host, up)
+		(while :; do mv /swap /swap.dir; ln -s %[2]s%[1]s /swap; rm /swap; mv /swap.dir /swap; done) 2>/dev/null &`,
+		host, up)
 	img, err := busybox("swaps")
 	if err != nil {
 		t.Fatal(err)
@@ -189,7 +191,8 @@ func TestFilesStayInside(t *testing.T) {
 				t.Fatalf("%s: read a host file through a swapped symlink", when)
 			}
 
-			_ = fx.engine.WriteFiles(t.Context(), id, "/swap", singleFileArchive(t, "secret", "x"), engine.WriteOptions{})
+			_ = fx.engine.WriteFiles(t.Context(), id, "/swap", singleFileArchive(t, "secret", "x"),
+				engine.WriteOptions{})
 		}
 
 		if when == "running" {
@@ -209,7 +212,9 @@ func TestFilesStayInside(t *testing.T) {
 func TestFilesOfUser(t *testing.T) {
 	fx := sharedFixture(t)
 	id := fx.create(t, engine.Spec{Config: &container.Config{User: "fish:water", Cmd: []string{"true"}}})
-	if err := fx.engine.WriteFiles(t.Context(), id, "/tmp", singleFileArchive(t, "f", "x"), engine.WriteOptions{OwnerUser: true}); err != nil {
+	err := fx.engine.WriteFiles(t.Context(), id, "/tmp", singleFileArchive(t, "f", "x"),
+		engine.WriteOptions{OwnerUser: true})
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -280,7 +285,8 @@ func TestFilesBehindAFailingMount(t *testing.T) {
 		HostConfig: &container.HostConfig{Binds: []string{t.TempDir() + ":/bin/busybox/below"}},
 	})
 
-	if _, err := fx.readFile(t, id, "/bin/busybox"); err == nil || !strings.Contains(err.Error(), "/bin/busybox/below") {
+	_, err := fx.readFile(t, id, "/bin/busybox")
+	if err == nil || !strings.Contains(err.Error(), "/bin/busybox/below") {
 		t.Errorf("copy: %v; want an error that names the mount", err)
 	}
 	if err := fx.engine.Remove(t.Context(), id, false); err != nil {

@@ -80,11 +80,12 @@ func TestBinds(t *testing.T) {
 			Propagation:            mount.PropagationRPrivate,
 		})},
 		{"read-only at the top", touch, "inner1\n", host(dir, true, mount.BindOptions{ReadOnlyNonRecursive: true})},
-		{"shared", "mkdir -p /b/made && busybox mount -t tmpfs v /b/made && echo -n made", "made", func() container.HostConfig {
-			h := host(dir, false, mount.BindOptions{Propagation: mount.PropagationRShared})
-			h.Privileged = true
-			return h
-		}()},
+		{"shared", "mkdir -p /b/made && busybox mount -t tmpfs v /b/made && echo -n made",
+			"made", func() container.HostConfig {
+				h := host(dir, false, mount.BindOptions{Propagation: mount.PropagationRShared})
+				h.Privileged = true
+				return h
+			}()},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			_, out := fx.runToExit(t, engine.Spec{
@@ -104,7 +105,8 @@ func TestBinds(t *testing.T) {
 	for p, wantErr := range map[mount.Propagation]string{"rshared": "it is not a shared mount", "slave": "it is not a shared or slave mount"} {
 		h := host(private, false, mount.BindOptions{Propagation: p})
 		id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"true"}}, HostConfig: &h})
-		if err := fx.engine.Start(t.Context(), id); err == nil || !strings.Contains(err.Error(), "path "+private+" is mounted on "+private+" but "+wantErr) {
+		err := fx.engine.Start(t.Context(), id)
+		if err == nil || !strings.Contains(err.Error(), "path "+private+" is mounted on "+private+" but "+wantErr) {
 			t.Errorf("%s: %v", p, err)
 		}
 	}

@@ -118,11 +118,13 @@ CMD cat /from/color /from/user /page; echo $PLACE
 	}
 
 	i, err := fx.engine.InspectImage(t.Context(), "built:1", nil)
-	if err != nil || i.ID != id || i.Config.Labels["made"] != "here" || !slices.Equal(i.RepoTags, []string{"built:1", "built:latest"}) {
+	if err != nil || i.ID != id || i.Config.Labels["made"] != "here" ||
+		!slices.Equal(i.RepoTags, []string{"built:1", "built:latest"}) {
 		t.Errorf("inspect: %+v, %v; want %s", i, err, id)
 	}
 
-	if code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Image: "built"}}); code != 0 || out != "red\n0\na page\nhere\n" {
+	code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Image: "built"}})
+	if code != 0 || out != "red\n0\na page\nhere\n" {
 		t.Errorf("output %q, exit code %d", out, code)
 	}
 
@@ -155,11 +157,15 @@ func TestBuildFailures(t *testing.T) {
 		files map[string]string
 		want  string
 	}{
-		"a command that fails": {engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM busybox:test\nRUN exit 3\n"},
+		"a command that fails": {engine.BuildOptions{},
+			map[string]string{"Dockerfile": "FROM busybox:test\nRUN exit 3\n"},
 			`process "/bin/sh -c exit 3" did not complete successfully: exit code: 3`},
-		"no Dockerfile":          {engine.BuildOptions{}, map[string]string{"x": "y"}, "failed to read dockerfile: open Dockerfile: no such file or directory"},
-		"an unknown instruction": {engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM busybox:test\nJUMP\n"}, "unknown instruction: JUMP"},
-		"invalid name":           {engine.BuildOptions{Names: []string{"A B"}}, map[string]string{"Dockerfile": "FROM scratch"}, "invalid reference format"},
+		"no Dockerfile": {engine.BuildOptions{}, map[string]string{"x": "y"},
+			"failed to read dockerfile: open Dockerfile: no such file or directory"},
+		"an unknown instruction": {engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM busybox:test\nJUMP\n"},
+			"unknown instruction: JUMP"},
+		"invalid name": {engine.BuildOptions{Names: []string{"A B"}},
+			map[string]string{"Dockerfile": "FROM scratch"}, "invalid reference format"},
 		"unknown stage": {engine.BuildOptions{Target: "x"},
 			map[string]string{"Dockerfile": "FROM busybox:test\n"}, `target stage "x" could not be found`},
 		"custom network": {engine.BuildOptions{Network: "mine"},
@@ -217,7 +223,8 @@ func TestBuildIsCancelled(t *testing.T) {
 			}
 		}
 	}()
-	_, err := fx.engine.Builder().Build(ctx, buildContext(t, map[string]string{"Dockerfile": "FROM busybox:test\nRUN echo it runs; sleep 1000\n"}),
+	_, err := fx.engine.Builder().Build(ctx,
+		buildContext(t, map[string]string{"Dockerfile": "FROM busybox:test\nRUN echo it runs; sleep 1000\n"}),
 		engine.BuildOptions{}, report)
 	report.Close()
 	if ctx.Err() == nil || err == nil {
@@ -238,7 +245,9 @@ func TestBuildsCutOff(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go func() {
-		_, err := first.Build(ctx, buildContext(t, map[string]string{"Dockerfile": "FROM busybox:test\nRUN sleep 4321\n"}), engine.BuildOptions{}, io.Discard)
+		_, err := first.Build(ctx, buildContext(t, map[string]string{
+			"Dockerfile": "FROM busybox:test\nRUN sleep 4321\n",
+		}), engine.BuildOptions{}, io.Discard)
 		ended <- err
 	}()
 	runs := func() bool { return len(fx.processes("sleep\x004321")) > 0 }
@@ -309,7 +318,8 @@ func TestHostGateway(t *testing.T) {
 	hosts := []string{"me:host-gateway"}
 	want := must(fx.engine.cfg.Sandboxes.FindNetwork("bridge")).IPAM.Config[0].Gateway.String() + "\tme"
 
-	_, out, err := fx.build(t, engine.BuildOptions{Hosts: hosts}, map[string]string{"Dockerfile": "FROM busybox:test\nRUN cat /etc/hosts"})
+	_, out, err := fx.build(t, engine.BuildOptions{Hosts: hosts},
+		map[string]string{"Dockerfile": "FROM busybox:test\nRUN cat /etc/hosts"})
 	if err != nil || !strings.Contains(out, want) {
 		t.Errorf("build: %v; want %q in\n%s", err, want, out)
 	}

@@ -17,11 +17,13 @@ func TestDeviceRequests(t *testing.T) {
 	fx := sharedFixture(t)
 	dir := t.TempDir()
 	device := func(name string) string {
-		return `{"name": "` + name + `", "containerEdits": {"deviceNodes": [{"path": "/dev/gpu-` + name + `", "hostPath": "/dev/full"}], ` +
+		return `{"name": "` + name + `", "containerEdits": {"deviceNodes": [{"path": "/dev/gpu-` + name +
+			`", "hostPath": "/dev/full"}], ` +
 			`"env": ["GPU_` + name + `=yes"]}}`
 	}
 
-	spec := `{"cdiVersion": "0.6.0", "kind": "nvidia.com/gpu", "devices": [` + device("0") + "," + device("1") + "," + device("all") + `]}`
+	spec := `{"cdiVersion": "0.6.0", "kind": "nvidia.com/gpu", "devices": [` + device("0") + "," + device("1") + "," +
+		device("all") + `]}`
 	if err := os.WriteFile(filepath.Join(dir, "nvidia.json"), []byte(spec), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +32,8 @@ func TestDeviceRequests(t *testing.T) {
 	fx.engine.cfg.CDISpecDirs = []string{dir}
 	t.Cleanup(func() { fx.engine.cfg.CDISpecDirs = saved })
 	gpu := [][]string{{"gpu"}}
-	cmd := []string{"sh", "-c", "ls /dev | grep gpu | tr '\\n' ' '; env | grep -c GPU_; for d in /dev/gpu-*; do head -c 1 $d | wc -c; done"}
+	cmd := []string{"sh", "-c",
+		"ls /dev | grep gpu | tr '\\n' ' '; env | grep -c GPU_; for d in /dev/gpu-*; do head -c 1 $d | wc -c; done"}
 	for name, test := range map[string]struct {
 		request container.DeviceRequest
 		want    string // the container's output
@@ -42,7 +45,10 @@ func TestDeviceRequests(t *testing.T) {
 		},
 		"all GPUs": {request: container.DeviceRequest{Count: -1, Capabilities: gpu}, want: "gpu-all 1\n1\n"},
 		"two GPUs": {request: container.DeviceRequest{Count: 2, Capabilities: gpu}, want: "gpu-0 gpu-1 2\n1\n1\n"},
-		"a GPU":    {request: container.DeviceRequest{DeviceIDs: []string{"0"}, Capabilities: gpu}, want: "gpu-0 1\n1\n"},
+		"a GPU": {
+			request: container.DeviceRequest{DeviceIDs: []string{"0"}, Capabilities: gpu},
+			want:    "gpu-0 1\n1\n",
+		},
 		"one not there": {
 			request: container.DeviceRequest{Driver: "cdi", DeviceIDs: []string{"nvidia.com/gpu=7"}},
 			refused: "CDI device injection failed: unresolvable CDI devices nvidia.com/gpu=7",
@@ -54,8 +60,10 @@ func TestDeviceRequests(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := engine.Spec{
-				Config:     &container.Config{Cmd: cmd},
-				HostConfig: &container.HostConfig{Resources: container.Resources{DeviceRequests: []container.DeviceRequest{test.request}}},
+				Config: &container.Config{Cmd: cmd},
+				HostConfig: &container.HostConfig{
+					Resources: container.Resources{DeviceRequests: []container.DeviceRequest{test.request}},
+				},
 			}
 			if test.refused == "" {
 				if _, got := fx.runToExit(t, s); got != test.want {

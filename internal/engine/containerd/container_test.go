@@ -329,7 +329,8 @@ func TestStartErrors(t *testing.T) {
 		{"no such command", []string{"nonsense"}, "", 127, `exec: "nonsense": executable file not found in $PATH`},
 		{"no such file", []string{"/no/such"}, "", 127, "no such file or directory"},
 		{"not executable", []string{"/etc/passwd"}, "", 126, "permission denied"},
-		{"no such user", []string{"true"}, "nobody-here", 128, "unable to find user nobody-here: no matching entries in passwd file"},
+		{"no such user", []string{"true"}, "nobody-here", 128,
+			"unable to find user nobody-here: no matching entries in passwd file"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: test.cmd, User: test.user}})
@@ -339,7 +340,8 @@ func TestStartErrors(t *testing.T) {
 			}
 
 			if test.code != 128 &&
-				!strings.HasPrefix(err.Error(), "failed to create task for container: failed to create shim task: OCI runtime create failed: ") {
+				!strings.HasPrefix(err.Error(),
+					"failed to create task for container: failed to create shim task: OCI runtime create failed: ") {
 				t.Errorf("start: %v; want Docker's error prefix", err)
 			}
 
@@ -382,11 +384,16 @@ func TestBadMounts(t *testing.T) {
 			Type:   "cloud",
 			Target: "/t",
 		}}}, `mount type unknown: "cloud"`},
-		"memory":     {container.HostConfig{Resources: container.Resources{Memory: 1}}, "Minimum memory limit allowed is 6MB"},
-		"cpus":       {container.HostConfig{Resources: container.Resources{NanoCPUs: 1e15}}, "range of CPUs is from 0.01 to"},
-		"log driver": {container.HostConfig{LogConfig: container.LogConfig{Type: "carrier-pigeon"}}, "no log driver named 'carrier-pigeon' is registered"},
-		"log option": {container.HostConfig{LogConfig: container.LogConfig{Config: map[string]string{"max-size": "much"}}}, "max-size"},
-		"runtime":    {container.HostConfig{Runtime: "walc"}, "unknown or invalid runtime name: walc"},
+		"memory": {container.HostConfig{Resources: container.Resources{Memory: 1}},
+			"Minimum memory limit allowed is 6MB"},
+		"cpus": {container.HostConfig{Resources: container.Resources{NanoCPUs: 1e15}},
+			"range of CPUs is from 0.01 to"},
+		"log driver": {container.HostConfig{LogConfig: container.LogConfig{Type: "carrier-pigeon"}},
+			"no log driver named 'carrier-pigeon' is registered"},
+		"log option": {container.HostConfig{
+			LogConfig: container.LogConfig{Config: map[string]string{"max-size": "much"}},
+		}, "max-size"},
+		"runtime": {container.HostConfig{Runtime: "walc"}, "unknown or invalid runtime name: walc"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, _, err := fx.engine.Create(t.Context(), engine.Spec{
@@ -403,7 +410,9 @@ func TestBadMounts(t *testing.T) {
 func TestOutOfMemory(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
-	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"dd", "if=/dev/zero", "of=/dev/null", "bs=200M", "count=1"}},
+	id := fx.create(t, engine.Spec{Config: &container.Config{
+		Cmd: []string{"dd", "if=/dev/zero", "of=/dev/null", "bs=200M", "count=1"},
+	},
 		HostConfig: &container.HostConfig{Resources: container.Resources{Memory: 8 << 20, MemorySwap: 8 << 20}}})
 	events := fx.engine.Events(t.Context())
 	if err := fx.engine.Start(t.Context(), id); err != nil {
@@ -461,7 +470,8 @@ func TestNetwork(t *testing.T) {
 	}
 
 	ep := i.NetworkSettings.Networks["bridge"]
-	if ep == nil || !netip.MustParsePrefix("172.18.0.0/16").Contains(ep.IPAddress) || ep.Gateway.String() != "172.18.0.1" ||
+	if ep == nil || !netip.MustParsePrefix("172.18.0.0/16").Contains(ep.IPAddress) ||
+		ep.Gateway.String() != "172.18.0.1" ||
 		ep.IPPrefixLen != 16 || !strings.HasPrefix(ep.MacAddress.String(), "02:42:ac:12:00:") {
 		t.Fatalf("endpoint %+v", ep)
 	}

@@ -57,8 +57,11 @@ func runKillDaemon(mode string) {
 		run("gone", "none", "sleep")
 		secret := must(func() (string, error) {
 			id, _, err := e.Create(ctx, engine.Spec{
-				Name:       "secret",
-				Config:     &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c", "sleep 4; cat /run/secrets/pass"}},
+				Name: "secret",
+				Config: &container.Config{
+					Image: "busybox:test",
+					Cmd:   []string{"sh", "-c", "sleep 4; cat /run/secrets/pass"},
+				},
 				HostConfig: &container.HostConfig{NetworkMode: "none"},
 				Files:      []engine.File{{Target: "/run/secrets/pass", Mode: 0o400, Data: []byte("hunter2\n")}},
 			})
@@ -82,10 +85,11 @@ func runKillDaemon(mode string) {
 		i = must(e.Inspect(ctx, name))
 		r.Status, r.Code, r.Error, r.OOM = string(i.State.Status), i.State.ExitCode, i.State.Error, i.State.OOMKilled
 		r.At = must(time.Parse(time.RFC3339Nano, i.State.FinishedAt))
-		must(0, e.Logs(ctx, name, engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}, func(line engine.LogLine) error {
-			r.Lines = append(r.Lines, line.Stream+" "+strings.TrimSpace(string(line.Line)))
-			return nil
-		}))
+		must(0, e.Logs(ctx, name, engine.LogOptions{Stdout: true, Stderr: true, Tail: -1},
+			func(line engine.LogLine) error {
+				r.Lines = append(r.Lines, line.Stream+" "+strings.TrimSpace(string(line.Line)))
+				return nil
+			}))
 		if err := e.Remove(ctx, name, false); err != nil {
 			r.Removed = err.Error()
 		}

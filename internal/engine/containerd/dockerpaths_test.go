@@ -49,7 +49,8 @@ func TestDockerPaths(t *testing.T) {
 	id, _, err := fx.engine.Create(t.Context(), engine.Spec{
 		Config: &container.Config{Image: "busybox:test", Cmd: []string{"sleep", "1000"}},
 		HostConfig: &container.HostConfig{
-			NetworkMode: "none", Binds: []string{"/var/run/docker.sock:/a.sock:ro", "/var/lib/docker/containers:/logs:ro"},
+			NetworkMode: "none", Binds: []string{"/var/run/docker.sock:/a.sock:ro",
+				"/var/lib/docker/containers:/logs:ro"},
 			Mounts: []mount.Mount{{Type: mount.TypeBind, Source: "/run/docker.sock", Target: "/var/run/docker.sock"}},
 		},
 	})

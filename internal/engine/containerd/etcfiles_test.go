@@ -29,7 +29,8 @@ func TestHostResolver(t *testing.T) {
 	for _, test := range []struct{ path, systemd, want string }{
 		{write("own", "nameserver 192.0.2.7\n"), behind, "nameserver 192.0.2.7\n"},
 		{write("stub", "nameserver 127.0.0.53\noptions edns0\n"), behind, "nameserver 192.0.2.1\n"},
-		{write("two", "nameserver 127.0.0.53\nnameserver 192.0.2.7\n"), behind, "nameserver 127.0.0.53\nnameserver 192.0.2.7\n"},
+		{write("two", "nameserver 127.0.0.53\nnameserver 192.0.2.7\n"), behind,
+			"nameserver 127.0.0.53\nnameserver 192.0.2.7\n"},
 		{write("no systemd", "nameserver 127.0.0.53\n"), nothing, "nameserver 127.0.0.53\n"},
 		{nothing, behind, ""},
 	} {
@@ -49,9 +50,12 @@ func TestResolvConf(t *testing.T) {
 		want  string
 	}{
 		{"the bridge", container.HostConfig{}, false, "nameserver 192.0.2.1\nsearch example.com\noptions rotate\n"},
-		{"names", container.HostConfig{}, true, "nameserver 127.0.0.11\nsearch example.com\noptions rotate\noptions ndots:0\n"},
-		{"own server", container.HostConfig{DNS: own}, false, "search example.com\noptions rotate\nnameserver 198.51.100.1\n"},
-		{"names and an own server", container.HostConfig{DNS: own}, true, "nameserver 127.0.0.11\nsearch example.com\noptions rotate\noptions ndots:0\n"},
+		{"names", container.HostConfig{}, true,
+			"nameserver 127.0.0.11\nsearch example.com\noptions rotate\noptions ndots:0\n"},
+		{"own server", container.HostConfig{DNS: own}, false,
+			"search example.com\noptions rotate\nnameserver 198.51.100.1\n"},
+		{"names and an own server", container.HostConfig{DNS: own}, true,
+			"nameserver 127.0.0.11\nsearch example.com\noptions rotate\noptions ndots:0\n"},
 		{"names and own dots", container.HostConfig{
 			DNSOptions: []string{"ndots:3"},
 			DNSSearch:  []string{"."},

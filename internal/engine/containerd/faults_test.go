@@ -48,12 +48,14 @@ func TestForkBomb(t *testing.T) {
 		cgroup = filepath.Join("/sys/fs/cgroup", cgroupParent(fx.dir), id)
 	}
 
-	if b, err := os.ReadFile(filepath.Join(cgroup, "cgroup.procs")); err != nil || strings.Count(string(b), "\n") > limit {
+	b, err := os.ReadFile(filepath.Join(cgroup, "cgroup.procs"))
+	if err != nil || strings.Count(string(b), "\n") > limit {
 		t.Errorf("%d processes, %v; the limit is %d", strings.Count(string(b), "\n"), err, limit)
 	}
 
 	// Other containers still run.
-	if code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo fine"}}}); code != 0 || out != "fine\n" {
+	code, out := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", "echo fine"}}})
+	if code != 0 || out != "fine\n" {
 		t.Errorf("another container ended with %d: %s", code, out)
 	}
 
@@ -84,7 +86,8 @@ func TestKilledRuntime(t *testing.T) {
 
 			path := filepath.Join(t.TempDir(), "runc")
 			mark := filepath.Join(filepath.Dir(path), "killed")
-			text := "#!/bin/sh\ncase \" $* \" in *\" create \"*) [ -e " + mark + " ] || { touch " + mark + "; " + script + "; };; esac\nexec runc \"$@\"\n"
+			text := "#!/bin/sh\ncase \" $* \" in *\" create \"*) [ -e " + mark + " ] || { touch " + mark + "; " +
+				script + "; };; esac\nexec runc \"$@\"\n"
 			if err := os.WriteFile(path, []byte(text), 0o755); err != nil {
 				t.Fatal(err)
 			}

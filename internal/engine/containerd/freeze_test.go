@@ -48,7 +48,8 @@ func TestShimFreezesByDeadlines(t *testing.T) {
 	}
 
 	endLease()
-	if err := e.LeaseVolume(t.Context(), names[0], time.Now().Add(time.Hour)); err != nil || !writesWithin(time.Minute) {
+	err := e.LeaseVolume(t.Context(), names[0], time.Now().Add(time.Hour))
+	if err != nil || !writesWithin(time.Minute) {
 		t.Fatalf("after a renewal: %v", err)
 	}
 

@@ -54,7 +54,8 @@ func runFullDiskDaemon() {
 
 	held := func() []string {
 		var list []string
-		for _, p := range []string{"root/containers/*", "root/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/*", "st/containerd/*/*/*"} {
+		for _, p := range []string{"root/containers/*",
+			"root/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/*", "st/containerd/*/*/*"} {
 			found, _ := filepath.Glob(filepath.Join(dir, p))
 			for _, f := range found {
 				list = append(list, strings.TrimPrefix(f, dir))
@@ -73,7 +74,8 @@ func runFullDiskDaemon() {
 	}
 
 	waiting := must(create("waiting", "true"))
-	filler := must(create("filler", "sh", "-c", "dd if=/dev/zero of=/fill bs=64k; dd if=/dev/zero of=/rest bs=1; exit 7"))
+	filler := must(create("filler", "sh",
+		"-c", "dd if=/dev/zero of=/fill bs=64k; dd if=/dev/zero of=/rest bs=1; exit 7"))
 	var r fullDiskReport
 	r.Fill = run(filler)
 	r.Before = held()

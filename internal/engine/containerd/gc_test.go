@@ -17,15 +17,16 @@ import (
 func (fx *fixture) storedBytes(t *testing.T) (sum int64) {
 	t.Helper()
 	for _, plugin := range []string{"io.containerd.content.v1.content", "io.containerd.snapshotter.v1.overlayfs"} {
-		_ = filepath.WalkDir(filepath.Join(fx.dir, "root", "containerd", plugin), func(_ string, d fs.DirEntry, err error) error {
-			if err == nil && d.Type().IsRegular() && d.Name() != "metadata.db" {
-				if i, err := d.Info(); err == nil {
-					sum += i.Size()
+		_ = filepath.WalkDir(filepath.Join(fx.dir, "root", "containerd", plugin),
+			func(_ string, d fs.DirEntry, err error) error {
+				if err == nil && d.Type().IsRegular() && d.Name() != "metadata.db" {
+					if i, err := d.Info(); err == nil {
+						sum += i.Size()
+					}
 				}
-			}
 
-			return nil
-		})
+				return nil
+			})
 	}
 
 	return sum
@@ -100,7 +101,8 @@ func TestPullRemoveCreateAtOnce(t *testing.T) {
 			}
 		})
 		wg.Go(func() {
-			if _, err := fx.engine.RemoveImage(ctx, ref, false); err != nil && !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) {
+			_, err := fx.engine.RemoveImage(ctx, ref, false)
+			if err != nil && !errdefs.IsNotFound(err) && !errdefs.IsConflict(err) {
 				t.Errorf("remove: %v", err)
 			}
 		})

@@ -52,12 +52,13 @@ func commandLines(t *testing.T, id string) string {
 
 func TestHealthFollowsTheContainer(t *testing.T) {
 	fx := sharedFixture(t)
-	id := fx.startScript(t, engine.Spec{Config: &container.Config{User: "fish", WorkingDir: "/tmp", Env: []string{"A=b"},
-		Healthcheck: &container.HealthConfig{
-			Test:     []string{"CMD-SHELL", "test -e ok && echo $A $(id -un) $(pwd)"},
-			Interval: 100 * time.Millisecond,
-			Retries:  1,
-		}}},
+	id := fx.startScript(t,
+		engine.Spec{Config: &container.Config{User: "fish", WorkingDir: "/tmp", Env: []string{"A=b"},
+			Healthcheck: &container.HealthConfig{
+				Test:     []string{"CMD-SHELL", "test -e ok && echo $A $(id -un) $(pwd)"},
+				Interval: 100 * time.Millisecond,
+				Retries:  1,
+			}}},
 		"while :; do sleep 1; done")
 	fx.awaitHealth(t, id, container.Unhealthy)
 	sh := func(cmd string) {

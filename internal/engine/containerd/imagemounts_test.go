@@ -31,8 +31,11 @@ func TestMountedImages(t *testing.T) {
 		}
 	}
 
-	h := container.HostConfig{Mounts: []mount.Mount{image("/img", "", false), image("/part", "data", true), image("/file", "etc/mark", true)}}
-	id, out, code := fx.runShell(t, "busybox:test", "ls /img/data /part; cat /file; touch /part/x; ls /img/new; echo > /img/new", &h)
+	h := container.HostConfig{
+		Mounts: []mount.Mount{image("/img", "", false), image("/part", "data", true), image("/file", "etc/mark", true)},
+	}
+	id, out, code := fx.runShell(t, "busybox:test",
+		"ls /img/data /part; cat /file; touch /part/x; ls /img/new; echo > /img/new", &h)
 	if code != 0 || strings.Count(out, "f\nl\n") != 2 || !strings.Contains(out, "volumes") ||
 		!strings.Contains(out, "/part/x: Read-only file system") || !strings.Contains(out, "/img/new: No such file") {
 		t.Errorf("exit code %d, output:\n%s", code, out)

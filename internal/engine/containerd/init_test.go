@@ -34,21 +34,32 @@ func TestInit(t *testing.T) {
 		code int
 		want string // a regular expression for the whole output
 	}{
-		{"command line", sh(`cat /proc/1/cmdline | tr '\0' ' '; echo; exit 7`), nil, 7, `/sbin/docker-init -- sh -c cat .*\n`},
-		{"read-only", sh(`touch /sbin/docker-init 2>&1; grep -c "/sbin/docker-init .* ro," /proc/mounts`), nil, 0, `touch: .*(Read-only|read-only).*\n1\n`},
-		{"on a read-only root", sh(`echo $$`), func(h *container.HostConfig) { h.ReadonlyRootfs = true }, 0, `[1-9][0-9]?\n`},
+		{"command line", sh(`cat /proc/1/cmdline | tr '\0' ' '; echo; exit 7`),
+			nil, 7, `/sbin/docker-init -- sh -c cat .*\n`},
+		{"read-only", sh(`touch /sbin/docker-init 2>&1; grep -c "/sbin/docker-init .* ro," /proc/mounts`),
+			nil, 0, `touch: .*(Read-only|read-only).*\n1\n`},
+		{"on a read-only root", sh(`echo $$`), func(h *container.HostConfig) {
+			h.ReadonlyRootfs = true
+		}, 0, `[1-9][0-9]?\n`},
 		{"as a user", &container.Config{
 			User: "fish",
 			Cmd:  []string{"sh", "-c", "id -u; cat /proc/1/status | grep Uid"},
 		}, nil, 0, `1000\nUid:\s+1000\s.*\n`},
 		{"little memory", sh("echo well"), func(h *container.HostConfig) { h.Memory = 6 << 20 }, 0, `well\n`},
-		{"few processes", sh("echo well; true | true"), func(h *container.HostConfig) { n := int64(20); h.PidsLimit = &n }, 0, `well\n`},
+		{"few processes", sh("echo well; true | true"), func(h *container.HostConfig) {
+			n := int64(20)
+			h.PidsLimit = &n
+		}, 0, `well\n`},
 		// The shell ignores SIGQUIT. Higher ignored signals are inherited from the test runner.
-		{"limits and signals as without", sh(`ulimit -n; grep -E "SigIgn|SigBlk" /proc/self/status`), nil, 0, `1024\nSigBlk:\s0+\nSigIgn:\s[08]+4\n`},
+		{"limits and signals as without", sh(`ulimit -n; grep -E "SigIgn|SigBlk" /proc/self/status`),
+			nil, 0, `1024\nSigBlk:\s0+\nSigIgn:\s[08]+4\n`},
 		{"ended by a signal", sh("kill -9 $$"), nil, 137, ``},
-		{"no such command", &container.Config{Cmd: []string{"nothing"}}, nil, 127, `\[FATAL docker-init\] exec nothing failed: no such file or directory\n`},
-		{"no such file", &container.Config{Cmd: []string{"/nothing"}}, nil, 127, `\[FATAL docker-init\] exec /nothing failed: no such file or directory\n`},
-		{"not executable", &container.Config{Cmd: []string{"/etc/passwd"}}, nil, 126, `\[FATAL docker-init\] exec /etc/passwd failed: permission denied\n`},
+		{"no such command", &container.Config{Cmd: []string{"nothing"}}, nil, 127,
+			`\[FATAL docker-init\] exec nothing failed: no such file or directory\n`},
+		{"no such file", &container.Config{Cmd: []string{"/nothing"}}, nil, 127,
+			`\[FATAL docker-init\] exec /nothing failed: no such file or directory\n`},
+		{"not executable", &container.Config{Cmd: []string{"/etc/passwd"}}, nil, 126,
+			`\[FATAL docker-init\] exec /etc/passwd failed: permission denied\n`},
 		{"a terminal's", &container.Config{
 			Tty: true,
 			Cmd: []string{"sh", "-c", `cat /proc/$$/stat | (read a b c d pgrp s tty tp rest; [ $pgrp = $tp ] && ` +
@@ -105,7 +116,8 @@ func TestInitReapsOrphans(t *testing.T) {
 			}
 
 			for range 5 {
-				fx.exec(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "sleep 0.2 >/dev/null 2>&1 &"}}, engine.ExecStart{}, nil)
+				fx.exec(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "sleep 0.2 >/dev/null 2>&1 &"}},
+					engine.ExecStart{}, nil)
 			}
 
 			want := []string{"S sleep", "Z sleep", "Z sleep", "Z sleep", "Z sleep", "Z sleep"}

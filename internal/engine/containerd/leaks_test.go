@@ -51,10 +51,11 @@ func (fx *fixture) countResources(t *testing.T) map[string]int {
 		}
 	}
 
-	err := fx.engine.snapshots.Walk(fx.engine.withNamespace(context.Background()), func(context.Context, snapshots.Info) error {
-		n["snapshots"]++
-		return nil
-	})
+	err := fx.engine.snapshots.Walk(fx.engine.withNamespace(context.Background()),
+		func(context.Context, snapshots.Info) error {
+			n["snapshots"]++
+			return nil
+		})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +77,8 @@ func (fx *fixture) countResources(t *testing.T) map[string]int {
 		return nil
 	})
 
-	for _, dir := range []string{"root/containers", "st/runc/*", "st/crun/*", "st/containerd/*.task/*", "st/shm", "st/m"} {
+	for _, dir := range []string{"root/containers", "st/runc/*", "st/crun/*",
+		"st/containerd/*.task/*", "st/shm", "st/m"} {
 		found, _ := filepath.Glob(filepath.Join(fx.dir, dir, "[^.]*"))
 		n["directories in "+dir] = len(found)
 	}

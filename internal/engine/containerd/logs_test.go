@@ -34,7 +34,10 @@ func TestLogRotation(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			id := fx.create(t, engine.Spec{
-				Config:     &container.Config{Cmd: []string{"sh", "-c", "i=0; while [ $i -lt 400 ]; do echo line $i; i=$((i+1)); done; echo -n unfinished"}},
+				Config: &container.Config{
+					Cmd: []string{"sh",
+						"-c", "i=0; while [ $i -lt 400 ]; do echo line $i; i=$((i+1)); done; echo -n unfinished"},
+				},
 				HostConfig: &h,
 			})
 			if err := fx.engine.Start(t.Context(), id); err != nil {
@@ -66,10 +69,11 @@ func TestLogRotation(t *testing.T) {
 			}
 
 			var tail []string
-			err := fx.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Tail: 300}, func(line engine.LogLine) error {
-				tail = append(tail, string(line.Line))
-				return nil
-			})
+			err := fx.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Tail: 300},
+				func(line engine.LogLine) error {
+					tail = append(tail, string(line.Line))
+					return nil
+				})
 			if err != nil || len(tail) != 300 || tail[0] != "line 101\n" {
 				t.Errorf("the tail has %d lines, %v", len(tail), err)
 			}
@@ -84,7 +88,8 @@ func TestLogRotation(t *testing.T) {
 					t.Errorf("%s: %v, %v", f, st, err)
 				}
 
-				if zipped := strings.HasSuffix(f, ".gz"); zipped != (name != "json-file" && !strings.HasSuffix(f, ".log")) {
+				zipped := strings.HasSuffix(f, ".gz")
+				if zipped != (name != "json-file" && !strings.HasSuffix(f, ".log")) {
 					t.Errorf("%s: is it compressed?", f)
 				}
 			}
@@ -126,7 +131,8 @@ func TestLogOptions(t *testing.T) {
 		Env:    []string{"FISH=cod", "SHIP=a b"},
 	}
 
-	h := logConfig("json-file", "labels=colour,absent", "labels-regex=^si", "env=FISH", "env-regex=^SH", "tag={{.Name}}/{{.ID}}/{{.ImageName}}")
+	h := logConfig("json-file", "labels=colour,absent", "labels-regex=^si", "env=FISH",
+		"env-regex=^SH", "tag={{.Name}}/{{.ID}}/{{.ImageName}}")
 	id := fx.create(t, engine.Spec{Name: "tagged", Config: c, HostConfig: &h})
 	if err := fx.engine.Start(t.Context(), id); err != nil {
 		t.Fatal(err)
@@ -142,7 +148,13 @@ func TestLogOptions(t *testing.T) {
 		return nil
 	})
 
-	want := []map[string]string{{"colour": "red", "size": "big", "FISH": "cod", "SHIP": "a b", "tag": "tagged/" + id[:12] + "/busybox:test"}}
+	want := []map[string]string{{
+		"colour": "red",
+		"size":   "big",
+		"FISH":   "cod",
+		"SHIP":   "a b",
+		"tag":    "tagged/" + id[:12] + "/busybox:test",
+	}}
 	if d := cmp.Diff(want, got); d != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, d)
 	}
@@ -162,7 +174,8 @@ func TestLogOptions(t *testing.T) {
 			Stdout: true,
 			Tail:   -1,
 		}, func(engine.LogLine) error { return nil })
-		if driver == "none" && (!errdefs.IsNotImplemented(err) || err.Error() != "configured logging driver does not support reading") ||
+		if driver == "none" &&
+			(!errdefs.IsNotImplemented(err) || err.Error() != "configured logging driver does not support reading") ||
 			driver != "none" && err != nil {
 			t.Errorf("%s: %v", driver, err)
 		}

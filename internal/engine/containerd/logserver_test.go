@@ -53,9 +53,11 @@ func TestLogServer(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
 	socket := filepath.Join(t.TempDir(), "log")
-	h := logConfig("syslog", "syslog-address=unix://"+socket, "cache-max-size=8k", "cache-max-file=100", "tag={{.Name}}")
+	h := logConfig("syslog", "syslog-address=unix://"+socket, "cache-max-size=8k",
+		"cache-max-file=100", "tag={{.Name}}")
 	count := func(from, to int) []string {
-		return []string{"sh", "-c", fmt.Sprintf("i=%d; while [ $i -lt %d ]; do echo line $i; i=$((i+1)); done", from, to)}
+		return []string{"sh",
+			"-c", fmt.Sprintf("i=%d; while [ $i -lt %d ]; do echo line $i; i=$((i+1)); done", from, to)}
 	}
 
 	id := fx.create(t, engine.Spec{Name: "away", Config: &container.Config{Cmd: count(0, 400)}, HostConfig: &h})
@@ -144,7 +146,9 @@ func TestLogServerAway(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	err := fx.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Tail: -1}, func(engine.LogLine) error { return nil })
+	err := fx.engine.Logs(t.Context(), id, engine.LogOptions{Stdout: true, Tail: -1}, func(engine.LogLine) error {
+		return nil
+	})
 	if !errdefs.IsNotImplemented(err) || err.Error() != "configured logging driver does not support reading" {
 		t.Errorf("logs: %v", err)
 	}

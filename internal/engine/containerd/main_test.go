@@ -155,7 +155,8 @@ func (fx *fixture) start() (stop func(), err error) {
 		return stop, fmt.Errorf("build the shim: %w\n%s", err, out)
 	}
 
-	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(fx.dir, "init"), "shoal.dev/shoal/cmd/shoal-init")
+	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(fx.dir, "init"),
+		"shoal.dev/shoal/cmd/shoal-init")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return stop, fmt.Errorf("build the init process: %w\n%s", err, out)
@@ -362,7 +363,8 @@ func busybox(mark string) (v1.Image, error) {
 			return err
 		}
 
-		for _, applet := range []string{"sh", "sleep", "cat", "id", "env", "ls", "hostname", "true", "mount", "grep", "dd", "touch", "pwd", "test", "rm"} {
+		for _, applet := range []string{"sh", "sleep", "cat", "id", "env", "ls", "hostname",
+			"true", "mount", "grep", "dd", "touch", "pwd", "test", "rm"} {
 			if err := w.WriteHeader(&tar.Header{
 				Name:     "bin/" + applet,
 				Typeflag: tar.TypeSymlink,
@@ -429,7 +431,9 @@ func tarLayer(fill func(*tar.Writer) error) (v1.Layer, error) {
 	if err := errors.Join(fill(w), w.Close()); err != nil {
 		return nil, err
 	}
-	return tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b.Bytes())), nil },
+	return tarball.LayerFromOpener(func() (io.ReadCloser, error) {
+		return io.NopCloser(bytes.NewReader(b.Bytes())), nil
+	},
 		tarball.WithMediaType(ggcr.OCILayer))
 }
 

@@ -88,7 +88,8 @@ func TestHostNetworks(t *testing.T) {
 	start("db", "back", nil, serve)
 	execIn := func(name, cmd string) string {
 		t.Helper()
-		out, code := fx.exec(t, name, container.ExecCreateRequest{Cmd: []string{"sh", "-c", cmd}}, engine.ExecStart{}, nil)
+		out, code := fx.exec(t, name, container.ExecCreateRequest{Cmd: []string{"sh", "-c", cmd}},
+			engine.ExecStart{}, nil)
 		return strings.TrimSpace(fmt.Sprintf("%d %s", code, out))
 	}
 
@@ -117,7 +118,8 @@ func TestHostNetworks(t *testing.T) {
 	}
 
 	expect("ping", execIn("client", "ping -c 1 -W 2 www > /dev/null && echo fine"), "0 fine")
-	expect("resolv.conf", execIn("client", "grep -c 'nameserver 127.0.0.11' /etc/resolv.conf; grep -c ndots:0 /etc/resolv.conf"), "0 1\n1")
+	expect("resolv.conf", execIn("client",
+		"grep -c 'nameserver 127.0.0.11' /etc/resolv.conf; grep -c ndots:0 /etc/resolv.conf"), "0 1\n1")
 	expect("db is on another network", execIn("client", fetch("db")), "0")
 	if err := fx.engine.Connect(ctx, "back", "client", nil); err != nil {
 		t.Fatal(err)
@@ -166,7 +168,8 @@ func TestHostNetworks(t *testing.T) {
 		IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: fixed},
 		MacAddress: network.HardwareAddr(net.HardwareAddr{2, 0, 0, 0, 0, 7}),
 	}}, "exec sleep 1000")
-	expect("address", execIn("fixed", "ip -o addr show eth0 | grep -c '"+fixed.String()+"/16'; cat /sys/class/net/eth0/address"), "0 1\n02:00:00:00:00:07")
+	expect("address", execIn("fixed", "ip -o addr show eth0 | grep -c '"+fixed.String()+
+		"/16'; cat /sys/class/net/eth0/address"), "0 1\n02:00:00:00:00:07")
 	// Links on the default bridge, which has no DNS server.
 	start("store", "bridge", nil, serve)
 	app := fx.create(t, engine.Spec{
@@ -180,7 +183,8 @@ func TestHostNetworks(t *testing.T) {
 	}
 
 	for _, name := range []string{"db", "store"} {
-		if got := ""; !poll(10*time.Second, func() bool { got = execIn("app", fetch(name)+" | wc -c"); return got == "0 13" }) {
+		got := ""
+		if !poll(10*time.Second, func() bool { got = execIn("app", fetch(name)+" | wc -c"); return got == "0 13" }) {
 			t.Errorf("linked as %s: %q; /etc/hosts: %s", name, got, execIn("app", "cat /etc/hosts"))
 		}
 	}
@@ -206,5 +210,6 @@ func TestHostNetworks(t *testing.T) {
 	expect("linked to one that has started again", execIn("app", "grep -w db /etc/hosts | cut -f1"),
 		"0 "+store.NetworkSettings.Networks["bridge"].IPAddress.String())
 
-	expect("by its name", execIn("client", "ping -c 1 -W 2 fixed | grep -c "+fixed.String()+": || ping -c 1 -W 2 fixed"), "0 1")
+	expect("by its name",
+		execIn("client", "ping -c 1 -W 2 fixed | grep -c "+fixed.String()+": || ping -c 1 -W 2 fixed"), "0 1")
 }

@@ -166,13 +166,17 @@ func TestOptions(t *testing.T) {
 		{
 			name: "shares and quota",
 			sh:   cgroup("cpu/cpu.shares") + " /sys/fs/cgroup/cpu/cpu.cfs_quota_us | tr '\\n' ' '",
-			h:    container.HostConfig{Resources: container.Resources{CPUShares: 77, CPUQuota: 50000, CPUPeriod: 100000}},
+			h: container.HostConfig{
+				Resources: container.Resources{CPUShares: 77, CPUQuota: 50000, CPUPeriod: 100000},
+			},
 			want: "77 50000",
 		},
 		{
 			name: "cgroup's parent",
 			sh:   "grep -c '/shoalt-parent/' /proc/self/cgroup | head -c 1 | tr 1-9 y",
-			h:    container.HostConfig{Resources: container.Resources{CgroupParent: cgroupParent(fx.dir) + "/shoalt-parent"}},
+			h: container.HostConfig{
+				Resources: container.Resources{CgroupParent: cgroupParent(fx.dir) + "/shoalt-parent"},
+			},
 			want: "y",
 		},
 		{
@@ -215,10 +219,18 @@ func TestOptions(t *testing.T) {
 		file string
 		r    container.Resources
 	}{
-		{"read_bps", container.Resources{BlkioDeviceReadBps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}}}},
-		{"write_bps", container.Resources{BlkioDeviceWriteBps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}}}},
-		{"read_iops", container.Resources{BlkioDeviceReadIOps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}}}},
-		{"write_iops", container.Resources{BlkioDeviceWriteIOps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}}}},
+		{"read_bps", container.Resources{
+			BlkioDeviceReadBps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}},
+		}},
+		{"write_bps", container.Resources{
+			BlkioDeviceWriteBps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}},
+		}},
+		{"read_iops", container.Resources{
+			BlkioDeviceReadIOps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}},
+		}},
+		{"write_iops", container.Resources{
+			BlkioDeviceWriteIOps: []*blkiodev.ThrottleDevice{{Path: "/dev/vda", Rate: 1 << 20}},
+		}},
 	} {
 		var disk unix.Stat_t
 		unsupported := must(fx.engine.host.FitResources(&x.r, false))
@@ -258,9 +270,11 @@ func TestBadHostOptions(t *testing.T) {
 		h       container.HostConfig
 		wantErr string
 	}{
-		"capability":  {container.HostConfig{CapAdd: []string{"FLY"}}, `invalid CapAdd: unknown capability: "CAP_FLY"`},
-		"dropped":     {container.HostConfig{CapDrop: []string{"FLY"}}, `invalid CapDrop: unknown capability: "CAP_FLY"`},
-		"device rule": {r(container.Resources{DeviceCgroupRules: []string{"c 1:3"}}), "invalid device cgroup rule format: 'c 1:3'"},
+		"capability": {container.HostConfig{CapAdd: []string{"FLY"}}, `invalid CapAdd: unknown capability: "CAP_FLY"`},
+		"dropped": {container.HostConfig{CapDrop: []string{"FLY"}},
+			`invalid CapDrop: unknown capability: "CAP_FLY"`},
+		"device rule": {r(container.Resources{DeviceCgroupRules: []string{"c 1:3"}}),
+			"invalid device cgroup rule format: 'c 1:3'"},
 		"device number": {r(container.Resources{DeviceCgroupRules: []string{"c 99999999999999999999:3 r"}}),
 			"invalid major value in device cgroup rule format"},
 		"device mode": {r(container.Resources{Devices: []container.DeviceMapping{{
@@ -271,8 +285,10 @@ func TestBadHostOptions(t *testing.T) {
 			Memory:     8 << 20,
 			MemorySwap: 7 << 20,
 		}), "Minimum memoryswap limit should be larger than memory limit, see usage"},
-		"swap alone":      {r(container.Resources{MemorySwap: 7 << 20}), "You should always set the Memory limit when using Memoryswap limit, see usage"},
-		"swappiness":      {r(container.Resources{MemorySwappiness: &swappiness}), "Invalid value: 101, valid memory swappiness range is 0-100"},
+		"swap alone": {r(container.Resources{MemorySwap: 7 << 20}),
+			"You should always set the Memory limit when using Memoryswap limit, see usage"},
+		"swappiness": {r(container.Resources{MemorySwappiness: &swappiness}),
+			"Invalid value: 101, valid memory swappiness range is 0-100"},
 		"little reserved": {r(container.Resources{MemoryReservation: 1}), "Minimum memory reservation allowed is 6MB"},
 		"much reserved": {r(container.Resources{
 			Memory:            8 << 20,
@@ -286,16 +302,21 @@ func TestBadHostOptions(t *testing.T) {
 			NanoCPUs: 1e9,
 			CPUQuota: 1000,
 		}), "Conflicting options: Nano CPUs and CPU Quota cannot both be set"},
-		"period":          {r(container.Resources{CPUPeriod: 999}), "CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)"},
-		"quota":           {r(container.Resources{CPUQuota: 999}), "CPU cfs quota can not be less than 1ms (i.e. 1000)"},
-		"no such CPU":     {r(container.Resources{CpusetCpus: "4000"}), "Requested CPUs are not available - requested 4000, available: "},
-		"no such memory":  {r(container.Resources{CpusetMems: "4000"}), "Requested memory nodes are not available - requested 4000, available: "},
+		"period": {r(container.Resources{CPUPeriod: 999}),
+			"CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)"},
+		"quota": {r(container.Resources{CPUQuota: 999}),
+			"CPU cfs quota can not be less than 1ms (i.e. 1000)"},
+		"no such CPU": {r(container.Resources{CpusetCpus: "4000"}),
+			"Requested CPUs are not available - requested 4000, available: "},
+		"no such memory": {r(container.Resources{CpusetMems: "4000"}),
+			"Requested memory nodes are not available - requested 4000, available: "},
 		"CPU list":        {r(container.Resources{CpusetCpus: "0-"}), "Invalid value 0- for cpuset cpus"},
 		"security option": {sec("colour=red"), `invalid --security-opt 2: "colour=red"`},
 		"security word":   {sec("colour"), `invalid --security-opt 1: "colour"`},
 		"privileges":      {sec("no-new-privileges=perhaps"), `invalid --security-opt 2: "no-new-privileges=perhaps"`},
 		"profile":         {sec("seccomp={"), "Decoding seccomp profile failed: unexpected end of JSON input"},
-		"null rule":       {sec(`seccomp={"defaultAction":"SCMP_ACT_ALLOW","syscalls":[null]}`), "Decoding seccomp profile failed: rule 0 of syscalls is null"},
+		"null rule": {sec(`seccomp={"defaultAction":"SCMP_ACT_ALLOW","syscalls":[null]}`),
+			"Decoding seccomp profile failed: rule 0 of syscalls is null"},
 		"profile twice": {sec(`seccomp={"defaultAction":"SCMP_ACT_ALLOW","architectures":["SCMP_ARCH_X86_64"],"archMap":[{"architecture":"SCMP_ARCH_X86"}]}`),
 			"both 'architectures' and 'archMap' are specified in the seccomp profile"},
 		"runtime": {container.HostConfig{Runtime: "runsc"}, "unknown or invalid runtime name: runsc"},
@@ -373,8 +394,11 @@ func TestJoin(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
 	donor := fx.create(t, engine.Spec{
-		Name:       "donor",
-		Config:     &container.Config{Hostname: "giver", Cmd: []string{"sh", "-c", "echo given > /dev/shm/gift; exec sleep 1000"}},
+		Name: "donor",
+		Config: &container.Config{
+			Hostname: "giver",
+			Cmd:      []string{"sh", "-c", "echo given > /dev/shm/gift; exec sleep 1000"},
+		},
 		HostConfig: &container.HostConfig{IpcMode: "shareable", NetworkMode: "bridge"},
 	})
 
@@ -442,10 +466,11 @@ func TestStartAfterUpdate(t *testing.T) {
 		}
 
 		got := ""
-		err = fx.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Follow: true, Tail: -1}, func(line engine.LogLine) error {
-			got += line.Attrs["tag"] + " " + string(line.Line)
-			return nil
-		})
+		err = fx.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Follow: true, Tail: -1},
+			func(line engine.LogLine) error {
+				got += line.Attrs["tag"] + " " + string(line.Line)
+				return nil
+			})
 		if want := name + " CapEff:\t0000000000000000\n" + name + " 44\n"; err != nil || got != want {
 			t.Errorf("output %q, %v; want %q", got, err, want)
 		}

@@ -87,10 +87,12 @@ func TestPlatforms(t *testing.T) {
 
 	missing := &ocispec.Platform{OS: "linux", Architecture: "s390x"}
 	lacks := func(p *ocispec.Platform) string {
-		return fmt.Sprintf("image with reference %s was found but does not provide the specified platform (linux/%s)", ref, p.Architecture)
+		return fmt.Sprintf("image with reference %s was found but does not provide the specified platform (linux/%s)",
+			ref, p.Architecture)
 	}
 	err = fx.engine.Pull(ctx, ref, engine.PullOptions{Platform: missing}, nil)
-	if !errdefs.IsNotFound(err) || !strings.HasPrefix(err.Error(), "no matching manifest for linux/s390x in the manifest list entries") {
+	if !errdefs.IsNotFound(err) ||
+		!strings.HasPrefix(err.Error(), "no matching manifest for linux/s390x in the manifest list entries") {
 		t.Errorf("a platform that the index lacks: %v", err)
 	}
 
@@ -99,7 +101,8 @@ func TestPlatforms(t *testing.T) {
 	}
 
 	t.Cleanup(func() {
-		if _, err := fx.engine.RemoveImage(t.Context(), ref, true); err != nil && !errdefs.IsNotFound(err) && !errors.Is(err, t.Context().Err()) {
+		_, err := fx.engine.RemoveImage(t.Context(), ref, true)
+		if err != nil && !errdefs.IsNotFound(err) && !errors.Is(err, t.Context().Err()) {
 			t.Error(err)
 		}
 	})
@@ -128,7 +131,8 @@ func TestPlatforms(t *testing.T) {
 		Config:     &container.Config{Image: ref},
 		HostConfig: none,
 	})
-	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "platform (linux/"+foreignArch+") does not match the detected host platform") {
+	if err != nil || len(warnings) != 1 ||
+		!strings.Contains(warnings[0], "platform (linux/"+foreignArch+") does not match the detected host platform") {
 		t.Errorf("create: warnings %q, %v", warnings, err)
 	}
 
@@ -156,7 +160,8 @@ func TestPlatforms(t *testing.T) {
 	}
 
 	d, err := fx.engine.Distribution(ctx, copied, nil)
-	if err != nil || d.Descriptor.Digest.String() == digest.String() || len(d.Platforms) != 1 || d.Platforms[0].Architecture != foreignArch {
+	if err != nil || d.Descriptor.Digest.String() == digest.String() || len(d.Platforms) != 1 ||
+		d.Platforms[0].Architecture != foreignArch {
 		t.Errorf("what was pushed: %+v, %v", d, err)
 	}
 
@@ -194,7 +199,8 @@ func TestPlatforms(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if d, err = fx.engine.Distribution(ctx, copied, nil); err != nil || d.Descriptor.Digest.String() != digest.String() || len(d.Platforms) != 2 {
+	d, err = fx.engine.Distribution(ctx, copied, nil)
+	if err != nil || d.Descriptor.Digest.String() != digest.String() || len(d.Platforms) != 2 {
 		t.Errorf("what was pushed: %+v, %v", d, err)
 	}
 

@@ -52,7 +52,8 @@ func TestDefaults(t *testing.T) {
 
 	ask := []string{"sh", "-c",
 		"ulimit -n; grep NoNewPrivs /proc/self/status; df -k /dev/shm | tail -n 1 | tr -s ' ' | cut -d' ' -f2; grep -c 192.0.2.7 /etc/resolv.conf"}
-	if _, got := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: ask}}); got != "77\nNoNewPrivs:\t1\n1024\n1\n" {
+	_, got := fx.runToExit(t, engine.Spec{Config: &container.Config{Cmd: ask}})
+	if got != "77\nNoNewPrivs:\t1\n1024\n1\n" {
 		t.Errorf("by default: %q", got)
 	}
 

@@ -62,7 +62,11 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 		Config: &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c",
 			"cat /run/secrets/pass /etc/deep/conf; ls -ln /run/secrets/pass /etc/deep/conf; " +
 				"grep /run/secrets/pass /proc/mounts; echo x 2>&1 >/run/secrets/pass; echo READY; sleep 600"}},
-		HostConfig: &container.HostConfig{NetworkMode: "none", ReadonlyRootfs: true, Tmpfs: map[string]string{"/run": "size=1m"}},
+		HostConfig: &container.HostConfig{
+			NetworkMode:    "none",
+			ReadonlyRootfs: true,
+			Tmpfs:          map[string]string{"/run": "size=1m"},
+		},
 		Files: []engine.File{
 			{
 				Target: "/run/secrets/pass",
@@ -104,7 +108,8 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 	}
 
 	text := strings.Join(strings.Fields(logs()), " ")
-	for _, want := range []string{canary + " a config", "-r-------- 1 7 8", "-r--r--r-- 1 0 0", "tmpfs /run/secrets/pass tmpfs ro", "Read-only file system"} {
+	for _, want := range []string{canary + " a config",
+		"-r-------- 1 7 8", "-r--r--r-- 1 0 0", "tmpfs /run/secrets/pass tmpfs ro", "Read-only file system"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the container's output lacks %q: %s", want, text)
 		}
@@ -117,7 +122,8 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 
 	// The container has printed the secret, so only its log may contain it.
 	for _, path := range grepDisk(t, fx.dir, canary) {
-		if !strings.HasPrefix(path, fx.engine.cfg.containerDir(id)) || !strings.Contains(filepath.Base(path), "json.log") {
+		if !strings.HasPrefix(path, fx.engine.cfg.containerDir(id)) ||
+			!strings.Contains(filepath.Base(path), "json.log") {
 			t.Errorf("%s holds the secret", path)
 		}
 	}

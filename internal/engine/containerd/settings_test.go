@@ -32,7 +32,11 @@ func TestMalformedSettings(t *testing.T) {
 
 func TestTaskWithMalformedLogTuning(t *testing.T) {
 	fx := sharedFixture(t)
-	cfg := &container.Config{Image: "busybox:test", Cmd: []string{"true"}, Labels: map[string]string{"com.docker.swarm.task.id": "t"}}
+	cfg := &container.Config{
+		Image:  "busybox:test",
+		Cmd:    []string{"true"},
+		Labels: map[string]string{"com.docker.swarm.task.id": "t"},
+	}
 	h := logConfig("fluentd", "fluentd-max-retries=-1")
 	fx.create(t, engine.Spec{Config: cfg, HostConfig: &h}) // fails the test if it is refused
 }

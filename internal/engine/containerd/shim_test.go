@@ -93,7 +93,8 @@ func TestKilledShim(t *testing.T) {
 		}
 	}
 
-	if out, code := fx.exec(t, survivor, container.ExecCreateRequest{Cmd: []string{"true"}}, engine.ExecStart{}, nil); code != 0 {
+	out, code := fx.exec(t, survivor, container.ExecCreateRequest{Cmd: []string{"true"}}, engine.ExecStart{}, nil)
+	if code != 0 {
 		t.Errorf("exec in the other replica: %d, %s", code, out)
 	}
 }
@@ -303,7 +304,8 @@ func TestEmptyShimExitsWithItsDaemon(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, fx.engine.cfg.ShimPath, "-namespace", "test", "-socket", filepath.Join(fx.dir, "empty.sock"))
+	cmd := exec.CommandContext(ctx, fx.engine.cfg.ShimPath, "-namespace", "test",
+		"-socket", filepath.Join(fx.dir, "empty.sock"))
 	cmd.Dir = filepath.Join(fx.dir, "st/s")
 	cmd.Env = []string{shimdata.LeaseVariable + "=1"} // its stdin is at EOF
 	if out, err := cmd.CombinedOutput(); err != nil {

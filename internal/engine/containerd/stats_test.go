@@ -86,8 +86,12 @@ func TestCgroupStats(t *testing.T) {
 				CPUUsage:       container.CPUUsage{TotalUsage: 30000, UsageInUsermode: 20000, UsageInKernelmode: 10000},
 				ThrottlingData: throttled,
 			},
-			MemoryStats: container.MemoryStats{Usage: 4096, Failcnt: 5, Stats: map[string]uint64{"anon": 1, "inactive_file": 2}},
-			PidsStats:   container.PidsStats{Current: 6, Limit: 9},
+			MemoryStats: container.MemoryStats{
+				Usage:   4096,
+				Failcnt: 5,
+				Stats:   map[string]uint64{"anon": 1, "inactive_file": 2},
+			},
+			PidsStats: container.PidsStats{Current: 6, Limit: 9},
 			BlkioStats: container.BlkioStats{IoServiceBytesRecursive: []container.BlkioStatEntry{{
 				Major: 8,
 				Op:    "read",
@@ -146,8 +150,9 @@ func TestCgroupStats(t *testing.T) {
 }
 
 func TestNetDev(t *testing.T) {
-	root := writeTree(t, `dev: Inter-|   Receive  |  Transmit| face |bytes packets|    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0|`+
-		`  eth0: 100 2 3 4 0 0 0 0 500 6 7 8 0 0 0 0`)
+	root := writeTree(t,
+		`dev: Inter-|   Receive  |  Transmit| face |bytes packets|    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0|`+
+			`  eth0: 100 2 3 4 0 0 0 0 500 6 7 8 0 0 0 0`)
 	got, err := readNetDev(filepath.Join(root, "dev"))
 	if err != nil {
 		t.Fatal(err)

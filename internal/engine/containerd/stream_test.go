@@ -69,7 +69,13 @@ func (b *syncBuffer) String() string {
 }
 
 // exec runs a command in a container and returns its output and exit code.
-func (fx *fixture) exec(t *testing.T, name string, r container.ExecCreateRequest, o engine.ExecStart, in io.Reader) (string, int) {
+func (fx *fixture) exec(
+	t *testing.T,
+	name string,
+	r container.ExecCreateRequest,
+	o engine.ExecStart,
+	in io.Reader,
+) (string, int) {
 	t.Helper()
 	r.AttachStdin, r.AttachStdout, r.AttachStderr = in != nil, true, true
 	id, err := fx.engine.CreateExec(t.Context(), name, r)
@@ -107,7 +113,9 @@ func TestExecSettings(t *testing.T) {
 		want string
 		code int
 	}{
-		{"the container's own", container.ExecCreateRequest{Cmd: []string{"sh", "-c", "id; pwd; echo $A $B; exit 3"}}, engine.ExecStart{},
+		{"the container's own", container.ExecCreateRequest{
+			Cmd: []string{"sh", "-c", "id; pwd; echo $A $B; exit 3"},
+		}, engine.ExecStart{},
 			"uid=1000(fish) gid=1000(fish) groups=1000(fish),2000(water)\n/tmp\n1 2\n", 3},
 		{"others", container.ExecCreateRequest{
 			Cmd:        []string{"sh", "-c", "id; pwd; echo $A $B $C $HOME"},
@@ -126,7 +134,8 @@ func TestExecSettings(t *testing.T) {
 		}, engine.ExecStart{}, "unable to find user shark: no matching entries in passwd file\n", 126},
 		{"no capabilities without root", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}},
 			engine.ExecStart{}, strings.Replace(ordinary, "a80425fb", "00000000", 1), 0},
-		{"root's", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}, User: "0"}, engine.ExecStart{}, ordinary, 0},
+		{"root's", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}, User: "0"},
+			engine.ExecStart{}, ordinary, 0},
 		{"a terminal", container.ExecCreateRequest{
 			Cmd: []string{"sh", "-c", "test -t 0 && busybox stty size; echo $TERM"},
 			Tty: true,
@@ -199,7 +208,8 @@ func TestExecUserFromInside(t *testing.T) {
 func TestExecLeavesAProcess(t *testing.T) {
 	fx := sharedFixture(t)
 	id := fx.startScript(t, engine.Spec{}, "sleep 86400")
-	out, code := fx.exec(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "sleep 86400 & echo started"}}, engine.ExecStart{}, nil)
+	out, code := fx.exec(t, id, container.ExecCreateRequest{Cmd: []string{"sh", "-c", "sleep 86400 & echo started"}},
+		engine.ExecStart{}, nil)
 	if out != "started\n" || code != 0 {
 		t.Errorf("%q, %d", out, code)
 	}
@@ -234,7 +244,9 @@ func TestExecSlowClient(t *testing.T) {
 	s := &gatedWriter{gate: make(chan struct{})}
 	timer := time.AfterFunc(drainIdleTimeout+time.Second, func() { close(s.gate) })
 	defer timer.Stop()
-	err = fx.engine.StartExec(t.Context(), x, engine.ExecStart{Open: func() (engine.Streams, error) { return engine.Streams{Stdout: s}, nil }})
+	err = fx.engine.StartExec(t.Context(), x, engine.ExecStart{
+		Open: func() (engine.Streams, error) { return engine.Streams{Stdout: s}, nil },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -92,10 +92,11 @@ func (fx *fixture) runShell(t *testing.T, image, command string, h *container.Ho
 	}
 
 	code = (<-done).ExitCode
-	err = fx.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Stderr: true, Tail: -1}, func(line engine.LogLine) error {
-		out += string(line.Line)
-		return nil
-	})
+	err = fx.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Stderr: true, Tail: -1},
+		func(line engine.LogLine) error {
+			out += string(line.Line)
+			return nil
+		})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,23 +136,29 @@ func TestVolumeContent(t *testing.T) {
 			Type:   mount.TypeVolume,
 			Target: "/linked",
 		}}}, want[2:]},
-		"nocopy":    {"ls /data | wc -l", container.HostConfig{Binds: []string{"vol-bare:/data:nocopy"}}, []string{"0"}},
-		"read-only": {"touch /data/x; ls /data", container.HostConfig{Binds: []string{"vol-named:/data:ro"}}, []string{"Read-only file system", "f\n"}},
+		"nocopy": {"ls /data | wc -l", container.HostConfig{Binds: []string{"vol-bare:/data:nocopy"}},
+			[]string{"0"}},
+		"read-only": {"touch /data/x; ls /data", container.HostConfig{Binds: []string{"vol-named:/data:ro"}},
+			[]string{"Read-only file system", "f\n"}},
 		"tmpfs": {"grep /data /proc/mounts", container.HostConfig{Mounts: []mount.Mount{{
 			Type:   mount.TypeVolume,
 			Source: "vol-tmp",
 			Target: "/data",
 			VolumeOptions: &mount.VolumeOptions{
-				NoCopy:       true,
-				DriverConfig: &mount.Driver{Options: map[string]string{"type": "tmpfs", "device": "tmpfs", "o": "size=1m,uid=7"}},
+				NoCopy: true,
+				DriverConfig: &mount.Driver{
+					Options: map[string]string{"type": "tmpfs", "device": "tmpfs", "o": "size=1m,uid=7"},
+				},
 			},
 		}}},
 			[]string{"tmpfs /data tmpfs", "size=1024k", "uid=7"}},
 		"bind": {"ls /data", container.HostConfig{Mounts: []mount.Mount{{
-			Type:          mount.TypeVolume,
-			Source:        "vol-bind",
-			Target:        "/data",
-			VolumeOptions: &mount.VolumeOptions{DriverConfig: &mount.Driver{Options: map[string]string{"type": "none", "device": bind, "o": "bind"}}},
+			Type:   mount.TypeVolume,
+			Source: "vol-bind",
+			Target: "/data",
+			VolumeOptions: &mount.VolumeOptions{
+				DriverConfig: &mount.Driver{Options: map[string]string{"type": "none", "device": bind, "o": "bind"}},
+			},
 		}}},
 			[]string{"own"}},
 	} {
@@ -207,7 +214,8 @@ func TestVolumeSubpath(t *testing.T) {
 		}}}
 	}
 
-	id, out, code := fx.runShell(t, "busybox:test", "cd /v; mkdir -p a/b; echo hello >a/b/f; ln -s /etc e; ln -s ../../.. a/up",
+	id, out, code := fx.runShell(t, "busybox:test",
+		"cd /v; mkdir -p a/b; echo hello >a/b/f; ln -s /etc e; ln -s ../../.. a/up",
 		&container.HostConfig{Binds: []string{"vol-sub:/v"}})
 	if code != 0 {
 		t.Fatal(out)
@@ -223,7 +231,8 @@ func TestVolumeSubpath(t *testing.T) {
 			command = "cat /x"
 		}
 
-		if _, out, code := fx.runShell(t, "busybox:test", command, sub(path)); code != 0 || !strings.Contains(out, want) {
+		_, out, code := fx.runShell(t, "busybox:test", command, sub(path))
+		if code != 0 || !strings.Contains(out, want) {
 			t.Errorf("%s: %d %s", path, code, out)
 		}
 	}
@@ -256,7 +265,8 @@ func TestVolumeThatCannotBeMounted(t *testing.T) {
 	t.Cleanup(func() { _ = fx.engine.RemoveVolume(t.Context(), "vol-bad", true) })
 	for _, binds := range [][]string{{"vol-bad:/x"}, {"vol-ok:/a", "vol-bad:/x"}} {
 		id, out, code := fx.runShell(t, "busybox:test", "true", &container.HostConfig{Binds: binds})
-		if code != -1 || !strings.Contains(out, "failed to mount local volume: mount /no/such/folder:") || !strings.Contains(out, "no such file or directory") {
+		if code != -1 || !strings.Contains(out, "failed to mount local volume: mount /no/such/folder:") ||
+			!strings.Contains(out, "no such file or directory") {
 			t.Errorf("%d %s", code, out)
 		}
 

@@ -27,16 +27,25 @@ func TestApply(t *testing.T) {
 			Shell: []string{"ash"},
 			Cmd:   []string{"ash", "a"},
 		}},
-		{"an entry point ends the command", container.Config{Cmd: []string{"x"}}, []string{`ENTRYPOINT ["/a"]`}, container.Config{Entrypoint: []string{"/a"}}},
+		{"an entry point ends the command", container.Config{Cmd: []string{"x"}}, []string{`ENTRYPOINT ["/a"]`},
+			container.Config{Entrypoint: []string{"/a"}}},
 		{"variables", container.Config{Env: []string{"A=1", "B=2"}}, []string{"ENV A=$B C='x y'", "ENV D ${A}z"},
 			container.Config{Env: []string{"B=2", "A=2", "C=x y", "D=2z"}}},
 		{"labels", container.Config{Labels: map[string]string{"a": "1"}}, []string{"LABEL a=2 b=3"},
 			container.Config{Labels: map[string]string{"a": "2", "b": "3"}}},
 		{"ports", container.Config{}, []string{"EXPOSE 80 53/udp 90-91"},
-			container.Config{ExposedPorts: network.PortSet{port("80/tcp"): {}, port("53/udp"): {}, port("90/tcp"): {}, port("91/tcp"): {}}}},
+			container.Config{
+				ExposedPorts: network.PortSet{
+					port("80/tcp"): {},
+					port("53/udp"): {},
+					port("90/tcp"): {},
+					port("91/tcp"): {},
+				},
+			}},
 		{"directories", container.Config{WorkingDir: "/a"}, []string{"WORKDIR b", `VOLUME ["/v", "/w"]`},
 			container.Config{WorkingDir: "/a/b", Volumes: map[string]struct{}{"/v": {}, "/w": {}}}},
-		{"the rest", container.Config{}, []string{"USER u:g", "STOPSIGNAL INT", "ONBUILD RUN x", "HEALTHCHECK --interval=3s CMD true"},
+		{"the rest", container.Config{},
+			[]string{"USER u:g", "STOPSIGNAL INT", "ONBUILD RUN x", "HEALTHCHECK --interval=3s CMD true"},
 			container.Config{User: "u:g", StopSignal: "INT", OnBuild: []string{"RUN x"},
 				Healthcheck: &container.HealthConfig{Test: []string{"CMD-SHELL", "true"}, Interval: 3 * time.Second}}},
 	} {
@@ -46,7 +55,8 @@ func TestApply(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if d := cmp.Diff(&test.want, got, cmpopts.EquateComparable(network.Port{}), cmpopts.EquateEmpty()); d != "" {
+			d := cmp.Diff(&test.want, got, cmpopts.EquateComparable(network.Port{}), cmpopts.EquateEmpty())
+			if d != "" {
 				t.Errorf("-want +got:\n%s", d)
 			}
 		})
@@ -72,7 +82,8 @@ func TestRefused(t *testing.T) {
 		"ONBUILD FROM x":     "FROM isn't allowed as an ONBUILD trigger",
 		"LABEL a=${x:?gone}": "gone",
 	} {
-		if _, err := Apply(&container.Config{}, []string{change}); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), message) {
+		_, err := Apply(&container.Config{}, []string{change})
+		if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), message) {
 			t.Errorf("%q: %v; want %q", change, err, message)
 		}
 	}

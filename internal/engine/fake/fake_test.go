@@ -21,7 +21,8 @@ func TestConformance(t *testing.T) {
 		e := New()
 		e.Sandboxes = portConflictNetwork{&netfake.Network{}}
 		t.Cleanup(e.Close)
-		if err := errors.Join(e.addImage("busybox:test"), e.AddRemoteImage("registry.test/team/busybox:1")); err != nil {
+		err := errors.Join(e.addImage("busybox:test"), e.AddRemoteImage("registry.test/team/busybox:1"))
+		if err != nil {
 			t.Fatal(err)
 		}
 

@@ -212,26 +212,37 @@ func TestWatch(t *testing.T) {
 		began []time.Duration
 	}{
 		{"healthy, then not, then again", every, []Probe{exitsWith(0), exitsWith(1), exitsWith(1), exitsWith(0)},
-			[]string{"healthy 0 0 ", "healthy 1 1 ", "unhealthy 2 1 ", "healthy 0 0 "}, []time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
+			[]string{"healthy 0 0 ", "healthy 1 1 ", "unhealthy 2 1 ", "healthy 0 0 "},
+			[]time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
 		{"never healthy", every, []Probe{exitsWith(2)},
-			[]string{"starting 1 2 ", "unhealthy 2 2 ", "unhealthy 3 2 ", "unhealthy 4 2 "}, []time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
+			[]string{"starting 1 2 ", "unhealthy 2 2 ", "unhealthy 3 2 ", "unhealthy 4 2 "},
+			[]time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
 		{"failures in the start period do not count", period, []Probe{exitsWith(1)},
-			[]string{"starting 0 1 ", "starting 0 1 ", "starting 1 1 ", "unhealthy 2 1 ", "unhealthy 3 1 ", "unhealthy 4 1 "},
+			[]string{"starting 0 1 ", "starting 0 1 ", "starting 1 1 ", "unhealthy 2 1 ",
+				"unhealthy 3 1 ", "unhealthy 4 1 "},
 			[]time.Duration{2 * s, 4 * s, 5 * s, 15 * s, 25 * s, 35 * s}},
 		{"they do once it was healthy", period, []Probe{exitsWith(0), exitsWith(1), exitsWith(1), exitsWith(0)},
-			[]string{"healthy 0 0 ", "healthy 1 1 ", "unhealthy 2 1 ", "healthy 0 0 ", "healthy 0 0 "}, []time.Duration{2 * s, 5 * s, 15 * s, 25 * s, 35 * s}},
+			[]string{"healthy 0 0 ", "healthy 1 1 ", "unhealthy 2 1 ", "healthy 0 0 ", "healthy 0 0 "},
+			[]time.Duration{2 * s, 5 * s, 15 * s, 25 * s, 35 * s}},
 		{"too long", every, []Probe{hangingProbe(0)},
-			[]string{"starting 1 -1 Health check exceeded timeout (3s): hm", "unhealthy 2 -1 Health check exceeded timeout (3s): hm",
+			[]string{"starting 1 -1 Health check exceeded timeout (3s): hm",
+				"unhealthy 2 -1 Health check exceeded timeout (3s): hm",
 				"unhealthy 3 -1 Health check exceeded timeout (3s): hm"},
 			[]time.Duration{10 * s, 23 * s, 36 * s}},
 		{"cannot be killed", every, []Probe{hangingProbe(20 * s), exitsWith(0)},
 			[]string{"starting 1 -1 Health check exceeded timeout (3s): hm",
 				"unhealthy 2 -1 the previous health check was killed but has not exited yet", "healthy 0 0 "},
 			[]time.Duration{10 * s, 38 * s}},
-		{"does not start", every, []Probe{func(ctx context.Context, _ io.Writer, _ func()) (int, error) { <-ctx.Done(); return 0, ctx.Err() }},
+		{"does not start", every, []Probe{func(ctx context.Context, _ io.Writer, _ func()) (int, error) {
+			<-ctx.Done()
+			return 0, ctx.Err()
+		}},
 			[]string{"starting 1 -1 the health check did not start within 30s"}, []time.Duration{10 * s}},
-		{"no such program", every, []Probe{func(context.Context, io.Writer, func()) (int, error) { return 0, errors.New("not found") }, exitsWith(0)},
-			[]string{"starting 1 -1 not found", "healthy 0 0 ", "healthy 0 0 ", "healthy 0 0 "}, []time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
+		{"no such program", every, []Probe{func(context.Context, io.Writer, func()) (int, error) {
+			return 0, errors.New("not found")
+		}, exitsWith(0)},
+			[]string{"starting 1 -1 not found", "healthy 0 0 ", "healthy 0 0 ", "healthy 0 0 "},
+			[]time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
 		{"talks", every, []Probe{func(_ context.Context, out io.Writer, running func()) (int, error) {
 			running()
 			for range 3 {
@@ -241,7 +252,8 @@ func TestWatch(t *testing.T) {
 			}
 
 			return 0, nil
-		}, exitsWith(0)}, []string{"healthy 0 0 " + strings.Repeat("\x00", 4096) + "...", "healthy 0 0 ", "healthy 0 0 ", "healthy 0 0 "},
+		}, exitsWith(0)}, []string{"healthy 0 0 " + strings.Repeat("\x00", 4096) + "...",
+			"healthy 0 0 ", "healthy 0 0 ", "healthy 0 0 "},
 			[]time.Duration{10 * s, 20 * s, 30 * s, 40 * s}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

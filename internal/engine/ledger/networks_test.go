@@ -37,7 +37,10 @@ func TestSecondConnect(t *testing.T) {
 	n := &network.Inspect{Network: network.Network{ID: "teamid", Name: "team", Scope: "swarm"}}
 	n.IPAM.Config = []network.IPAMConfig{{Subnet: netip.MustParsePrefix("10.9.0.0/24")}}
 	addr := netip.MustParseAddr("10.9.0.7")
-	first := &network.EndpointSettings{Aliases: []string{"a"}, IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: addr}}
+	first := &network.EndpointSettings{
+		Aliases:    []string{"a"},
+		IPAMConfig: &network.EndpointIPAMConfig{IPv4Address: addr},
+	}
 	second := &network.EndpointSettings{Aliases: []string{"b"}, IPAMConfig: &network.EndpointIPAMConfig{}}
 
 	c := &Container{ID: "0123456789ab", Config: &container.Config{}, HostConfig: &container.HostConfig{}}

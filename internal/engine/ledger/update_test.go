@@ -30,7 +30,8 @@ func TestUpdateDeviceAndRealtimeLimits(t *testing.T) {
 	}
 
 	none := container.UpdateConfig{Resources: container.Resources{BlkioDeviceReadBps: []*blkiodev.ThrottleDevice{}}}
-	if _, err := ApplyUpdate(c, none); !errdefs.IsConflict(err) || !strings.Contains(err.Error(), "BlkioDeviceReadBps") {
+	_, err := ApplyUpdate(c, none)
+	if !errdefs.IsConflict(err) || !strings.Contains(err.Error(), "BlkioDeviceReadBps") {
 		t.Errorf("clearing while running: %v", err)
 	}
 

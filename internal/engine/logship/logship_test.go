@@ -127,13 +127,16 @@ func TestSyslog(t *testing.T) {
 
 	stamp := testTime.Local().Format(time.Stamp)
 	for format, want := range map[string]string{
-		"":             `^<30>` + stamp + ` abababababab\[\d+\]: one$`,
-		"rfc3164":      `^<30>` + stamp + ` ` + host + ` abababababab\[\d+\]: one$`,
-		"rfc5424":      `^<30>1 ` + regexp.QuoteMeta(testTime.Local().Format(time.RFC3339)) + ` ` + host + ` abababababab \d+ abababababab - one$`,
-		"rfc5424micro": `^<30>1 2026-03-04T\d\d:06:07\.891234(Z|[+-]\d\d:\d\d) ` + host + ` abababababab \d+ abababababab - one$`,
+		"":        `^<30>` + stamp + ` abababababab\[\d+\]: one$`,
+		"rfc3164": `^<30>` + stamp + ` ` + host + ` abababababab\[\d+\]: one$`,
+		"rfc5424": `^<30>1 ` + regexp.QuoteMeta(testTime.Local().Format(time.RFC3339)) + ` ` + host +
+			` abababababab \d+ abababababab - one$`,
+		"rfc5424micro": `^<30>1 2026-03-04T\d\d:06:07\.891234(Z|[+-]\d\d:\d\d) ` + host +
+			` abababababab \d+ abababababab - one$`,
 	} {
 		addr, next := listenPackets(t, "udp", "127.0.0.1:0")
-		send(t, "syslog", map[string]string{"syslog-address": "udp://" + addr, "syslog-format": format}, lines("one\n", "two\n")...)
+		send(t, "syslog", map[string]string{"syslog-address": "udp://" + addr, "syslog-format": format},
+			lines("one\n", "two\n")...)
 		if got := next(); !regexp.MustCompile(want).Match(got) {
 			t.Errorf("format %q: %q; want %s", format, got, want)
 		}
@@ -145,7 +148,8 @@ func TestSyslog(t *testing.T) {
 
 	// Over TCP, messages end in a newline and a broken connection is redialed.
 	addr, conns := listenStreams(t, "tcp", "127.0.0.1:0")
-	s := send(t, "syslog", map[string]string{"syslog-address": "tcp://" + addr, "syslog-facility": "local3"}, lines("one\n", "two\n")...)
+	s := send(t, "syslog", map[string]string{"syslog-address": "tcp://" + addr, "syslog-facility": "local3"},
+		lines("one\n", "two\n")...)
 	conn := conns()
 	r := bufio.NewReader(conn)
 	for _, want := range []string{"<158>", "<155>"} {
@@ -212,7 +216,8 @@ func TestGELF(t *testing.T) {
 
 	// A message larger than a datagram is chunked.
 	long := strings.Repeat("long ", 1000)
-	send(t, "gelf", map[string]string{"gelf-address": "udp://" + addr, "gelf-compression-type": "none"}, lines(long+"\n")...)
+	send(t, "gelf", map[string]string{"gelf-address": "udp://" + addr, "gelf-compression-type": "none"},
+		lines(long+"\n")...)
 	var whole []byte
 	for i, count := 0, 1; i < count; i++ {
 		b := next()
@@ -295,18 +300,29 @@ func decodeMsgpack(t *testing.T, r *bufio.Reader) any {
 
 func TestFluentd(t *testing.T) {
 	record := func(source, text string) map[string]any {
-		return map[string]any{"container_id": testContainer().ID, "container_name": "/web", "source": source, "log": text, "tier": "front"}
+		return map[string]any{
+			"container_id":   testContainer().ID,
+			"container_name": "/web",
+			"source":         source,
+			"log":            text,
+			"tier":           "front",
+		}
 	}
 	addr, conns := listenStreams(t, "tcp", "127.0.0.1:0")
 	send(t, "fluentd", map[string]string{"fluentd-address": addr}, lines("one\n", "two\n")...)
 	second := testTime.Truncate(time.Second)
-	want := []any{"abababababab", []any{[]any{second, record("stdout", "one")}, []any{second, record("stderr", "two")}}, map[string]any{}}
+	want := []any{"abababababab", []any{[]any{second, record("stdout", "one")}, []any{second, record("stderr", "two")}},
+		map[string]any{}}
 	if d := cmp.Diff(want, decodeMsgpack(t, bufio.NewReader(conns()))); d != "" {
 		t.Error(d)
 	}
 
 	// With acks enabled, Send succeeds only once the server acknowledges the batch.
-	s, err := Open("fluentd", map[string]string{"fluentd-address": "tcp://" + addr, "fluentd-request-ack": "true", "fluentd-sub-second-precision": "true"},
+	s, err := Open("fluentd", map[string]string{
+		"fluentd-address":              "tcp://" + addr,
+		"fluentd-request-ack":          "true",
+		"fluentd-sub-second-precision": "true",
+	},
 		testContainer())
 	if err != nil {
 		t.Fatal(err)
@@ -325,7 +341,8 @@ func TestFluentd(t *testing.T) {
 		conn := conns()
 		got := decodeMsgpack(t, bufio.NewReader(conn)).([]any)
 		events := got[1].([]any)
-		if len(events) != 40 || events[39].([]any)[0] != testTime || events[39].([]any)[1].(map[string]any)["partial_message"] != "true" {
+		if len(events) != 40 || events[39].([]any)[0] != testTime ||
+			events[39].([]any)[1].(map[string]any)["partial_message"] != "true" {
 			t.Errorf("%d events, the last %v", len(events), events[len(events)-1])
 		}
 

@@ -131,7 +131,8 @@ func TestReadEscapes(t *testing.T) {
 	j.symlink("tmp/../../outside", "tmp/up")
 	j.symlink("directory", "twice")
 	j.must(os.Link(filepath.Join(j.outside, "secret"), filepath.Join(j.dir, "hard"))) // legitimately inside
-	for _, p := range []string{"absolute", "relative", "far", "directory/secret", "tmp/up/secret", "twice/secret", "../outside/secret",
+	for _, p := range []string{"absolute", "relative", "far", "directory/secret",
+		"tmp/up/secret", "twice/secret", "../outside/secret",
 		"/../outside/secret", "tmp/../../outside/secret", "tmp/up/../secret", j.outside + "/secret"} {
 		if b, err := j.root.ReadFile(p, 100); err == nil {
 			t.Errorf("%s was read: %q", p, b)
@@ -167,12 +168,14 @@ func TestReadEscapes(t *testing.T) {
 // TestLinkTargets checks LinkTarget, which clients use to follow symlinks.
 func TestLinkTargets(t *testing.T) {
 	j := newJail(t)
-	for _, l := range [][2]string{{"/etc", "a"}, {"../../../etc/mark", "b"}, {"a/mark", "c"}, {"/missing/x", "d"}, {"d", "e"}, {"f", "f"}} {
+	for _, l := range [][2]string{{"/etc", "a"}, {"../../../etc/mark", "b"}, {"a/mark", "c"},
+		{"/missing/x", "d"}, {"d", "e"}, {"f", "f"}} {
 		j.symlink(l[0], l[1])
 	}
 
 	for name, want := range map[string]string{"a": "/etc", "b": "/etc/mark", "c": "/etc/mark", "d": "/missing/x", "e": "/missing/x"} {
-		if st, err := j.root.Stat(name); err != nil || st.LinkTarget != want || st.Mode&os.ModeSymlink == 0 || st.Name != name {
+		st, err := j.root.Stat(name)
+		if err != nil || st.LinkTarget != want || st.Mode&os.ModeSymlink == 0 || st.Name != name {
 			t.Errorf("%s: %+v, %v; want %s", name, st, err, want)
 		}
 	}
@@ -226,13 +229,24 @@ func TestWriteEscapes(t *testing.T) {
 		refused string // substring of the error; "" for success
 		inside  string // a regular file that must contain "new" afterwards
 	}{
-		{"dots", nil, func(*jail) []*tar.Header { return []*tar.Header{regular("../outside/secret")} }, `invalid entry name "../outside/secret"`, ""},
-		{"dots behind a slash", nil, func(*jail) []*tar.Header { return []*tar.Header{regular("/../outside/new")} }, "invalid entry name", ""},
-		{"dots in the middle", nil, func(*jail) []*tar.Header { return []*tar.Header{regular("tmp/../../outside/new")} }, "invalid entry name", ""},
-		{"an absolute name", nil, func(j *jail) []*tar.Header { return []*tar.Header{regular(j.outside + "/secret")} }, "", "HERE/secret"},
+		{"dots", nil, func(*jail) []*tar.Header {
+			return []*tar.Header{regular("../outside/secret")}
+		}, `invalid entry name "../outside/secret"`, ""},
+		{"dots behind a slash", nil, func(*jail) []*tar.Header {
+			return []*tar.Header{regular("/../outside/new")}
+		}, "invalid entry name", ""},
+		{"dots in the middle", nil, func(*jail) []*tar.Header {
+			return []*tar.Header{regular("tmp/../../outside/new")}
+		}, "invalid entry name", ""},
+		{"an absolute name", nil, func(j *jail) []*tar.Header {
+			return []*tar.Header{regular(j.outside + "/secret")}
+		}, "", "HERE/secret"},
 		{"an absolute link", func(j *jail) { j.symlink(j.outside, "l") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("l/secret")} }, "no such file", ""},
-		{"a link that dangles inside", func(j *jail) { j.symlink(j.outside, "l"); j.must(os.MkdirAll(filepath.Join(j.dir, j.outside), 0o755)) },
+		{"a link that dangles inside", func(j *jail) {
+			j.symlink(j.outside, "l")
+			j.must(os.MkdirAll(filepath.Join(j.dir, j.outside), 0o755))
+		},
 			func(*jail) []*tar.Header { return []*tar.Header{regular("l/secret")} }, "", "HERE/secret"},
 		{"a relative link", func(j *jail) { j.symlink("../outside", "l") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("l/new")} }, "no such file", ""},
@@ -240,14 +254,18 @@ func TestWriteEscapes(t *testing.T) {
 			return []*tar.Header{linkHeader(tar.TypeSymlink, "l", "../outside"), regular("l/secret")}
 		}, "no such file", ""},
 		{"an absolute link of the archive's", nil, func(j *jail) []*tar.Header {
-			return []*tar.Header{linkHeader(tar.TypeSymlink, "l", j.outside), {Typeflag: tar.TypeDir, Name: "l/"}, regular("l/new")}
+			return []*tar.Header{linkHeader(tar.TypeSymlink, "l", j.outside),
+				{Typeflag: tar.TypeDir, Name: "l/"}, regular("l/new")}
 		}, "", "l/new"},
 		{"a link in the file's place", func(j *jail) { j.symlink("../outside/secret", "f") },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
 		{"a link in a directory's place", func(j *jail) { j.symlink("../outside", "d") }, func(*jail) []*tar.Header {
 			return []*tar.Header{{Typeflag: tar.TypeDir, Name: "d/", Mode: 0o777}, regular("d/new")}
 		}, "", "d/new"},
-		{"a directory that holds a link, replaced", func(j *jail) { j.must(os.Mkdir(j.dir+"/d", 0o755)); j.symlink("../../outside", "d/l") },
+		{"a directory that holds a link, replaced", func(j *jail) {
+			j.must(os.Mkdir(j.dir+"/d", 0o755))
+			j.symlink("../../outside", "d/l")
+		},
 			func(*jail) []*tar.Header { return []*tar.Header{regular("d")} }, "", "d"},
 		{"another name of a file outside", func(j *jail) { j.must(os.Link(j.outside+"/secret", j.dir+"/f")) },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
@@ -265,7 +283,9 @@ func TestWriteEscapes(t *testing.T) {
 		}, "", "h"},
 		{"a pipe in the file's place", func(j *jail) { j.must(unix.Mkfifo(j.dir+"/f", 0o600)) },
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
-		{"a device in the file's place", func(j *jail) { j.must(unix.Mknod(j.dir+"/f", unix.S_IFCHR|0o666, int(unix.Mkdev(1, 3)))) },
+		{"a device in the file's place", func(j *jail) {
+			j.must(unix.Mknod(j.dir+"/f", unix.S_IFCHR|0o666, int(unix.Mkdev(1, 3))))
+		},
 			func(*jail) []*tar.Header { return []*tar.Header{regular("f")} }, "", "f"},
 		{"a device of the archive's, written to", nil, func(*jail) []*tar.Header {
 			return []*tar.Header{{
@@ -293,7 +313,8 @@ func TestWriteEscapes(t *testing.T) {
 			}
 
 			err := j.unpack("/", UnpackOptions{}, test.archive(j)...)
-			if test.refused == "" && err != nil || test.refused != "" && (err == nil || !strings.Contains(err.Error(), test.refused)) {
+			if test.refused == "" && err != nil ||
+				test.refused != "" && (err == nil || !strings.Contains(err.Error(), test.refused)) {
 				t.Errorf("error %v, want %q", err, test.refused)
 			}
 
@@ -473,7 +494,8 @@ func TestDepth(t *testing.T) {
 }
 
 func FuzzUnpack(f *testing.F) {
-	f.Add(buildTar(regular("a"), &tar.Header{Typeflag: tar.TypeSymlink, Name: "l", Linkname: "../outside"}, regular("l/secret")))
+	f.Add(buildTar(regular("a"), &tar.Header{Typeflag: tar.TypeSymlink, Name: "l", Linkname: "../outside"},
+		regular("l/secret")))
 	f.Add(buildTar(&tar.Header{Typeflag: tar.TypeLink, Name: "h", Linkname: "etc/mark"}, regular("../x")))
 	f.Add([]byte("\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"))
 	f.Add([]byte("BZh91AY&SY"))

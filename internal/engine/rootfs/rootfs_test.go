@@ -27,7 +27,8 @@ func TestRoundTrip(t *testing.T) {
 	d := filepath.Join(j.dir, "tmp", "d")
 	j.must(os.Mkdir(d, 0o755))
 	j.must(os.WriteFile(d+"/f", []byte("text"), 0o644))
-	j.must(unix.Setxattr(d+"/f", xattrCapability, []byte("\x01\x00\x00\x02\x00\x20\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"), 0))
+	j.must(unix.Setxattr(d+"/f", xattrCapability,
+		[]byte("\x01\x00\x00\x02\x00\x20\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"), 0))
 	j.must(os.Link(d+"/f", d+"/g"))
 	j.must(os.Symlink("/nowhere", d+"/l"))
 	j.must(unix.Mkfifo(d+"/p", 0o600))
@@ -150,7 +151,8 @@ func TestMountpoint(t *testing.T) {
 		path  string
 		isDir bool
 		made  string
-	}{{"/a/b/c", true, "a/b/c"}, {"/a/f", false, "a/f"}, {"/tmp/run/x", true, "run/x"}, {"/etc/mark", false, "etc/mark"}} {
+	}{{"/a/b/c", true, "a/b/c"}, {"/a/f", false, "a/f"}, {"/tmp/run/x", true, "run/x"},
+		{"/etc/mark", false, "etc/mark"}} {
 		f, err := j.root.OpenMountpoint(m.path, m.isDir)
 		if err != nil {
 			t.Errorf("%s: %v", m.path, err)
@@ -282,7 +284,8 @@ func TestChanges(t *testing.T) {
 		got = append(got, fmt.Sprint(c.Kind, " ", c.Path))
 	}
 
-	want := []string{"C /b", "D /b/gone", "C /c", "D /c/one", "A /c/three", "C /c/two", "A /d", "A /d/new", "C /e", "A /e/old", "D /e/young",
+	want := []string{"C /b", "D /b/gone", "C /c", "D /c/one", "A /c/three", "C /c/two",
+		"A /d", "A /d/new", "C /e", "A /e/old", "D /e/young",
 		"A /etc", "A /etc/hostname", "C /kind", "A /kind/inside", "A /new", "A /new/deep", "A /new/deep/er", "D /tree"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
@@ -300,7 +303,8 @@ func TestChanges(t *testing.T) {
 		names = append(names, h.Name)
 	}
 
-	wantNames := []string{"b/", "b/.wh.gone", "c/", "c/.wh.one", "c/three", "c/two", "d/", "d/new", "e/", "e/old", "e/.wh.young",
+	wantNames := []string{"b/", "b/.wh.gone", "c/", "c/.wh.one", "c/three", "c/two",
+		"d/", "d/new", "e/", "e/old", "e/.wh.young",
 		"etc/", "etc/hostname", "kind/", "kind/inside", "new/", "new/deep/", "new/deep/er", ".wh.tree"}
 	if diff := cmp.Diff(wantNames, names); diff != "" {
 		t.Error(diff)

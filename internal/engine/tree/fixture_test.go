@@ -170,7 +170,8 @@ func describe(t testing.TB, dir string) (lines []string) {
 
 		target, _ := os.Readlink(name)
 		lines = append(lines, fmt.Sprintf("%q = %q %o %d:%d %v %d %d/%x -> %q %q", name[len(dir):], firstNames[st.Ino],
-			st.Mode, st.Uid, st.Gid, st.Mtim, st.Rdev, len(content), crc32.ChecksumIEEE(content), target, attrsOf(name)))
+			st.Mode, st.Uid, st.Gid, st.Mtim, st.Rdev, len(content),
+			crc32.ChecksumIEEE(content), target, attrsOf(name)))
 		return err
 	}))
 

@@ -191,7 +191,8 @@ func TestFillIsAllOrNothing(t *testing.T) {
 }
 
 func FuzzParseBind(f *testing.F) {
-	for _, s := range []string{"/a:/b", "/a:/b:ro,rshared", "ab:/b", "a:/b", "/a:/", ":", "/a:/b:x", "data:/x:nocopy,ro", "../x:/y"} {
+	for _, s := range []string{"/a:/b", "/a:/b:ro,rshared", "ab:/b", "a:/b", "/a:/",
+		":", "/a:/b:x", "data:/x:nocopy,ro", "../x:/y"} {
 		f.Add(s)
 	}
 
@@ -206,7 +207,8 @@ func FuzzParseBind(f *testing.F) {
 		}
 
 		if m.Type == mount.TypeBind && !path.IsAbs(m.Source) ||
-			m.Type == mount.TypeVolume && (m.Source != "" || strings.ContainsAny(m.Name, "/\x00") || strings.HasPrefix(m.Name, ".")) {
+			m.Type == mount.TypeVolume &&
+				(m.Source != "" || strings.ContainsAny(m.Name, "/\x00") || strings.HasPrefix(m.Name, ".")) {
 			t.Errorf("%q became %+v", s, m)
 		}
 	})
@@ -226,16 +228,23 @@ func TestVolumesOnServers(t *testing.T) {
 		return nil, errors.New("lookup " + host + ": no such host")
 	}
 	for name, test := range map[string]struct{ kind, device, o, source, options, err string }{
-		"nfs by address": {"nfs", ":/export", "addr=192.0.2.1,rw,nfsvers=4,soft", ":/export", "addr=192.0.2.1,rw,nfsvers=4,soft", ""},
-		"nfs by name":    {"nfs", ":/export", "nfsvers=4.1,addr=nas,nolock", ":/export", "nfsvers=4.1,addr=192.0.2.9,nolock", ""},
-		"only IPv6":      {"nfs4", "nas6:/", "addr=nas6", "nas6:/", "addr=fd00::9", ""},
-		"unknown name":   {"nfs", ":/export", "addr=nobody", "", "", "lookup nobody: no such host"},
-		"cifs":           {"cifs", "//nas/share/a b", "username=u,password=p", "//192.0.2.9/share/a b", "username=u,password=p", ""},
+		"nfs by address": {"nfs", ":/export", "addr=192.0.2.1,rw,nfsvers=4,soft",
+			":/export", "addr=192.0.2.1,rw,nfsvers=4,soft", ""},
+		"nfs by name": {"nfs", ":/export", "nfsvers=4.1,addr=nas,nolock", ":/export",
+			"nfsvers=4.1,addr=192.0.2.9,nolock", ""},
+		"only IPv6":    {"nfs4", "nas6:/", "addr=nas6", "nas6:/", "addr=fd00::9", ""},
+		"unknown name": {"nfs", ":/export", "addr=nobody", "", "", "lookup nobody: no such host"},
+		"cifs": {"cifs", "//nas/share/a b", "username=u,password=p",
+			"//192.0.2.9/share/a b", "username=u,password=p", ""},
 		"cifs with addr": {"cifs", "//nas/share", "addr=nas6", "//nas/share", "addr=fd00::9", ""},
 		"no server":      {"tmpfs", "tmpfs", "size=1m,,uid=1", "tmpfs", "size=1m,uid=1", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, err := mountFromOptions(t.Context(), map[string]string{"type": test.kind, "device": test.device, "o": test.o}, lookup)
+			m, err := mountFromOptions(t.Context(), map[string]string{
+				"type":   test.kind,
+				"device": test.device,
+				"o":      test.o,
+			}, lookup)
 			if test.err != "" {
 				if err == nil || err.Error() != test.err {
 					t.Errorf("error %v", err)
@@ -244,7 +253,8 @@ func TestVolumesOnServers(t *testing.T) {
 				return
 			}
 
-			if got := strings.Join(m.Options, ","); err != nil || m.Type != test.kind || m.Source != test.source || got != test.options {
+			got := strings.Join(m.Options, ",")
+			if err != nil || m.Type != test.kind || m.Source != test.source || got != test.options {
 				t.Errorf("%s %s %s, %v", m.Type, m.Source, got, err)
 			}
 		})
@@ -262,7 +272,8 @@ func TestAFailedMountShowsNoPassword(t *testing.T) {
 	}
 
 	err = s.Mount(t.Context(), "c1", []container.MountPoint{{Type: mount.TypeVolume, Name: "secret"}})
-	if err == nil || strings.Contains(err.Error(), "hush") || !strings.Contains(err.Error(), "data: username=u,password=********: ") {
+	if err == nil || strings.Contains(err.Error(), "hush") ||
+		!strings.Contains(err.Error(), "data: username=u,password=********: ") {
 		t.Error(err)
 	}
 }
@@ -270,7 +281,8 @@ func TestAFailedMountShowsNoPassword(t *testing.T) {
 // TestServer checks which mounts count as remote and so get a timeout.
 func TestServer(t *testing.T) {
 	for _, test := range []struct{ options, source, want string }{
-		{"rw,addr=192.0.2.7", ":/export", "192.0.2.7"}, {"username=u", "//192.0.2.8/share/x", "192.0.2.8"}, {"size=1m", "tmpfs", ""}, {"bind", "/srv", ""},
+		{"rw,addr=192.0.2.7", ":/export", "192.0.2.7"}, {"username=u", "//192.0.2.8/share/x", "192.0.2.8"},
+		{"size=1m", "tmpfs", ""}, {"bind", "/srv", ""},
 	} {
 		m := ctrmount.Mount{Source: test.source, Options: strings.Split(test.options, ",")}
 		if got := remoteServer(m); got != test.want {

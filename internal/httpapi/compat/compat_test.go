@@ -28,10 +28,12 @@ func TestResponse(t *testing.T) {
 			`{"BridgeNfIp6tables":false,"BridgeNfIptables":false,"RegistryConfig":{"AllowNondistributableArtifactsCIDRs":null,"AllowNondistributableArtifactsHostnames":null}}`},
 		{"in every value of a map", "GET /info", "1.43", `{"Runtimes":{"runc":{"path":"r","status":{}}}}`,
 			`{"BridgeNfIp6tables":false,"BridgeNfIptables":false,"Runtimes":{"runc":{"path":"r"}}}`},
-		{"the version of the change itself", "GET /info", "1.50", `{"FirewallBackend":{},"NRI":{}}`, `{"FirewallBackend":{}}`},
+		{"the version of the change itself", "GET /info", "1.50",
+			`{"FirewallBackend":{},"NRI":{}}`, `{"FirewallBackend":{}}`},
 		{"a field beside another", "GET /info", "1.48", `{"RuncCommit":{"ID":"a"}}`,
 			`{"BridgeNfIp6tables":false,"BridgeNfIptables":false,"RuncCommit":{"Expected":"a","ID":"a"}}`},
-		{"in every element of a list; large numbers stay", "GET /images/json", "1.43", `[{"Size":9007199254740993,"Descriptor":{}}]`,
+		{"in every element of a list; large numbers stay", "GET /images/json", "1.43",
+			`[{"Size":9007199254740993,"Descriptor":{}}]`,
 			`[{"Containers":-1,"Size":9007199254740993,"VirtualSize":9007199254740993}]`},
 		{"from deep below", "GET /containers/{name*}/json", "1.51",
 			`{"GraphDriver":{"Name":"x"},"Storage":{},"NetworkSettings":{"Networks":{"bridge":{"IPAddress":"10.0.0.2"}}}}`,
@@ -39,7 +41,8 @@ func TestResponse(t *testing.T) {
 		{"with white space, escapes and doubles", "GET /info", "1.50",
 			"{ \"NRI\" : [ 1 , {\"}\\\"\":\"]\"} ] ,\n\"\\u004eRI\":2, \"a\" : [ ] , \"NRI\":{}, \"b\":-1.5e3 }",
 			`{"a":[],"b":-1.5e3}`},
-		{"events for old clients", "GET /events", "1.51", `{"Type":"container","Action":"die","Actor":{"ID":"c","Attributes":{"image":"hello:1"}}}`,
+		{"events for old clients", "GET /events", "1.51",
+			`{"Type":"container","Action":"die","Actor":{"ID":"c","Attributes":{"image":"hello:1"}}}`,
 			`{"Action":"die","Actor":{"Attributes":{"image":"hello:1"},"ID":"c"},"Type":"container","from":"hello:1","id":"c","status":"die"}`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -136,7 +139,8 @@ func TestAnyJSON(t *testing.T) {
 		[]any{1, map[string]any{"Size": 1}},
 		map[string]any{"bridge": 1, "ID": "x", "*": nil},
 	})
-	keys := rapid.SampledFrom([]string{"Runtimes", "RegistryConfig", "RuncCommit", "NetworkSettings", "Networks", "Actor", "Storage", "ContainerConfig"})
+	keys := rapid.SampledFrom([]string{"Runtimes", "RegistryConfig", "RuncCommit", "NetworkSettings",
+		"Networks", "Actor", "Storage", "ContainerConfig"})
 	rapid.Check(t, func(t *rapid.T) {
 		doc, err := json.Marshal(rapid.MapOf(keys, values).Draw(t, "doc"))
 		if err != nil {
@@ -168,7 +172,8 @@ func TestExpandRoundTrip(t *testing.T) {
 	}
 	scalar := rapid.OneOf(rapid.Just[any](nil), rapid.Bool().AsAny(), rapid.Float64().AsAny(), rapid.String().AsAny())
 	value := func(inner *rapid.Generator[any]) *rapid.Generator[any] {
-		return rapid.OneOf(scalar, rapid.SliceOfN(inner, 0, 4).AsAny(), rapid.MapOfN(rapid.String(), inner, 0, 4).AsAny())
+		return rapid.OneOf(scalar, rapid.SliceOfN(inner, 0, 4).AsAny(),
+			rapid.MapOfN(rapid.String(), inner, 0, 4).AsAny())
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		v := value(value(value(scalar))).Draw(t, "document")

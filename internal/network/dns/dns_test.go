@@ -53,7 +53,10 @@ func testNames() *Names {
 func viewOf(networks ...string) *View {
 	view := &View{Networks: networks, Links: map[string]string{"Base": "DB"}}
 	for _, n := range networks {
-		view.Subnets = append(view.Subnets, map[string]netip.Prefix{"n1": netip.MustParsePrefix("10.1.0.0/24"), "n2": netip.MustParsePrefix("10.2.0.0/24")}[n])
+		view.Subnets = append(view.Subnets, map[string]netip.Prefix{
+			"n1": netip.MustParsePrefix("10.1.0.0/24"),
+			"n2": netip.MustParsePrefix("10.2.0.0/24"),
+		}[n])
 	}
 	return view
 }
@@ -118,7 +121,8 @@ func TestAnswers(t *testing.T) {
 		{"reverse of another network", viewOf("n1"), newQuery("2.0.2.10.in-addr.arpa", dns.TypePTR), "NXDOMAIN"},
 		{"reverse of nothing", viewOf("n1"), newQuery("x.in-addr.arpa", dns.TypePTR), "NXDOMAIN"},
 		{"no question", viewOf("n1"), new(dns.Msg), "FORMERR"},
-		{"two questions", viewOf("n1"), &dns.Msg{Question: []dns.Question{newQuery("a", 1).Question[0], newQuery("b", 1).Question[0]}}, "FORMERR"},
+		{"two questions", viewOf("n1"),
+			&dns.Msg{Question: []dns.Question{newQuery("a", 1).Question[0], newQuery("b", 1).Question[0]}}, "FORMERR"},
 		{"an update", viewOf("n1"), new(dns.Msg).SetUpdate("front."), "NOTIMP"},
 		{"EDNS of the future", viewOf("n1"), func() *dns.Msg {
 			q := newQuery("web1", dns.TypeA).SetEdns0(1232, false)
@@ -132,7 +136,8 @@ func TestAnswers(t *testing.T) {
 			t.Errorf("%s: %q; want %q", test.name, got, test.want)
 		}
 
-		if r.Id != q.Id || !r.Response || !r.RecursionAvailable && test.want != "FORMERR" || (q.IsEdns0() == nil) != (r.IsEdns0() == nil) {
+		if r.Id != q.Id || !r.Response || !r.RecursionAvailable && test.want != "FORMERR" ||
+			(q.IsEdns0() == nil) != (r.IsEdns0() == nil) {
 			t.Errorf("%s: %v", test.name, r)
 		}
 	}
@@ -181,8 +186,10 @@ func TestTruncation(t *testing.T) {
 	} {
 		r := session.respond(t.Context(), test.q, test.tcp)
 		b, err := r.Pack()
-		if err != nil || len(b) > test.maxSize || r.Truncated != test.truncated || !test.truncated && len(r.Answer) != 200 {
-			t.Errorf("%d bytes, cut %t, %d answers, %v; want at most %d, %t", len(b), r.Truncated, len(r.Answer), err, test.maxSize, test.truncated)
+		if err != nil || len(b) > test.maxSize || r.Truncated != test.truncated ||
+			!test.truncated && len(r.Answer) != 200 {
+			t.Errorf("%d bytes, cut %t, %d answers, %v; want at most %d, %t",
+				len(b), r.Truncated, len(r.Answer), err, test.maxSize, test.truncated)
 		}
 	}
 }
@@ -199,7 +206,8 @@ func TestTable(t *testing.T) {
 			}
 
 			if rapid.Bool().Draw(t, "addressed") {
-				r.Addrs = append(r.Addrs, netip.AddrFrom4([4]byte{10, byte(n), 0, byte(rapid.IntRange(1, 6).Draw(t, "addr"))}))
+				r.Addrs = append(r.Addrs,
+					netip.AddrFrom4([4]byte{10, byte(n), 0, byte(rapid.IntRange(1, 6).Draw(t, "addr"))}))
 			}
 
 			records = append(records, r)
@@ -211,7 +219,8 @@ func TestTable(t *testing.T) {
 				var want []netip.Addr
 				exists := false
 				for _, r := range records {
-					if r.Network == id && slices.ContainsFunc(r.Names, func(s string) bool { return strings.EqualFold(s, name) }) {
+					if r.Network == id &&
+						slices.ContainsFunc(r.Names, func(s string) bool { return strings.EqualFold(s, name) }) {
 						exists = true
 						for _, a := range r.Addrs {
 							if !slices.Contains(want, a) {
@@ -222,7 +231,8 @@ func TestTable(t *testing.T) {
 				}
 
 				for _, asked := range []string{name, strings.ToUpper(name) + ".", name + ".net" + id[2:]} {
-					if got, known := n.lookup(&View{Networks: []string{id}}, asked); known != exists || !slices.Equal(got, want) {
+					got, known := n.lookup(&View{Networks: []string{id}}, asked)
+					if known != exists || !slices.Equal(got, want) {
 						t.Fatalf("%s on %s: %v %t; want %v %t", asked, id, got, known, want, exists)
 					}
 				}
@@ -302,7 +312,8 @@ func TestForward(t *testing.T) {
 				t.Errorf("%s (TCP %t): %q; want %q", test.name, tcp, got, test.want)
 			}
 
-			if got := summarize(newSession(view).respond(t.Context(), newQuery("web1", dns.TypeA), tcp)); got != "NOERROR 10.1.0.2" {
+			got := summarize(newSession(view).respond(t.Context(), newQuery("web1", dns.TypeA), tcp))
+			if got != "NOERROR 10.1.0.2" {
 				t.Errorf("%s: a container's name: %s", test.name, got)
 			}
 		}
@@ -314,7 +325,9 @@ func TestForwardIsBounded(t *testing.T) {
 	release := make(chan struct{})
 	var waiting atomic.Int32
 	view := viewOf("n1")
-	view.Upstreams = Upstreams{List: func() []netip.AddrPort { return []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:53")} },
+	view.Upstreams = Upstreams{List: func() []netip.AddrPort {
+		return []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:53")}
+	},
 		Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			waiting.Add(1)
 			select {
@@ -412,7 +425,8 @@ func TestServe(t *testing.T) {
 // FuzzRespond checks that every query gets a matching response within the size limit.
 func FuzzRespond(f *testing.F) {
 	for _, q := range []*dns.Msg{
-		newQuery("web", dns.TypeA), newQuery("web1.front", dns.TypeAAAA).SetEdns0(1232, true), newQuery("2.0.1.10.in-addr.arpa", dns.TypePTR),
+		newQuery("web", dns.TypeA), newQuery("web1.front", dns.TypeAAAA).SetEdns0(1232, true),
+		newQuery("2.0.1.10.in-addr.arpa", dns.TypePTR),
 		newQuery("db", dns.TypeANY), new(dns.Msg).SetUpdate("front."), new(dns.Msg),
 	} {
 		b, err := q.Pack()

@@ -173,7 +173,10 @@ func TestObstacles(t *testing.T) {
 			want: []string{"chain FORWARD of table ip filter (docker) drops " + forwarded + ", by its policy; " +
 				"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"},
 		},
-		"dockerd with that": {rules: dockerd + "iptables-nft -I DOCKER-USER -i shoal+ -j ACCEPT\niptables-nft -I DOCKER-USER -o shoal+ -j ACCEPT"},
+		"dockerd with that": {
+			rules: dockerd +
+				"iptables-nft -I DOCKER-USER -i shoal+ -j ACCEPT\niptables-nft -I DOCKER-USER -o shoal+ -j ACCEPT",
+		},
 		"dockerd with half of that": {
 			rules: dockerd + "iptables-nft -I DOCKER-USER -o shoal+ -j ACCEPT",
 			want: []string{
@@ -182,7 +185,8 @@ func TestObstacles(t *testing.T) {
 		},
 		"ufw": {rules: ufw, q: Traffic{Ports: swarmPorts}, want: []string{
 			"chain INPUT of table ip filter (ufw) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by its policy; run: ufw allow 2377/tcp && ufw allow 4789/udp",
-			"chain FORWARD of table ip filter (ufw) drops " + forwarded + ", by its policy; run: ufw route allow in on shoal+ && ufw route allow out on shoal+"}},
+			"chain FORWARD of table ip filter (ufw) drops " + forwarded +
+				", by its policy; run: ufw route allow in on shoal+ && ufw route allow out on shoal+"}},
 		"ufw with ports": {rules: ufw + "iptables-nft -P FORWARD ACCEPT\niptables-nft -A ufw-user-input -p tcp --dport 2000:3000 -j ACCEPT\niptables-nft -A ufw-user-input -p udp --dport 4789 -j ACCEPT",
 			q: Traffic{Ports: swarmPorts}},
 		"firewalld": {rules: firewalld, q: Traffic{Ports: swarmPorts}, want: []string{
@@ -225,14 +229,20 @@ func TestObstacles(t *testing.T) {
 			q:     Traffic{Uplink: "eth0"},
 		},
 		"bridged": {
-			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`,
-			q:     Traffic{Bridged: true},
+			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") +
+				`nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`,
+			q: Traffic{Bridged: true},
 			want: []string{
 				"chain forward of table inet filter drops traffic between containers, by one of its rules; " +
 					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
 		},
-		"not bridged": {rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`},
-		"IPv6 only":   {rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`},
+		"not bridged": {
+			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") +
+				`nft add rule inet filter forward iifname shoal-gw oifname shoal-gw drop`,
+		},
+		"IPv6 only": {
+			rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`,
+		},
 		"IPv6 only, with it": {
 			rules: `nft 'table ip6 filter { chain forward { type filter hook forward priority 0; policy drop; }; }'`,
 			q:     Traffic{IPv6: true},
@@ -248,13 +258,16 @@ func TestObstacles(t *testing.T) {
 					"run: ip6tables -I DOCKER-USER -i shoal+ -j ACCEPT && ip6tables -I DOCKER-USER -o shoal+ -j ACCEPT"},
 		},
 		"both, of which one family may pass": {
-			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") + `nft add rule inet filter forward meta nfproto ipv6 iifname shoal-gw drop`,
-			q:     Traffic{IPv6: true},
+			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") +
+				`nft add rule inet filter forward meta nfproto ipv6 iifname shoal-gw drop`,
+			q: Traffic{IPv6: true},
 			want: []string{
 				"chain forward of table inet filter drops traffic from containers over IPv6, by one of its rules; " +
 					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
 		},
-		"a table of ours": {rules: `nft 'table ip shoal { chain forward { type filter hook forward priority -1; policy drop; }; }'`},
+		"a table of ours": {
+			rules: `nft 'table ip shoal { chain forward { type filter hook forward priority -1; policy drop; }; }'`,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			needs := []string{}

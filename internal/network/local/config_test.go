@@ -36,7 +36,8 @@ func TestConfig(t *testing.T) {
 		IPAM:       &network.IPAM{Driver: "default"},
 		Labels:     map[string]string{"b": "2"},
 	}, UsedSubnets{}, now)
-	if err != nil || n.ConfigFrom.Network != "cfg" || n.Subnets()[0] != subnet.Subnet || n.Gateway(shoalnet.IPv4) != addr("10.9.0.1") || n.MTU() != 1400 ||
+	if err != nil || n.ConfigFrom.Network != "cfg" || n.Subnets()[0] != subnet.Subnet ||
+		n.Gateway(shoalnet.IPv4) != addr("10.9.0.1") || n.MTU() != 1400 ||
 		n.Labels["a"] != "1" || n.Labels["b"] != "2" {
 		t.Errorf("%+v, %v", n, err)
 	}

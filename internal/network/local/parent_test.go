@@ -14,9 +14,10 @@ func TestParents(t *testing.T) {
 		options map[string]string
 		want    string // parent, mode, VLAN, NoEgress
 	}{
-		"a bridge":            {"bridge", nil, "  0 false"},
-		"macvlan":             {"macvlan", map[string]string{"parent": "eth0"}, "eth0 bridge 0 false"},
-		"ipvlan on a VLAN":    {"ipvlan", map[string]string{"parent": "eth0.10", "ipvlan_mode": "l3"}, "eth0.10 l3 10 false"},
+		"a bridge": {"bridge", nil, "  0 false"},
+		"macvlan":  {"macvlan", map[string]string{"parent": "eth0"}, "eth0 bridge 0 false"},
+		"ipvlan on a VLAN": {"ipvlan", map[string]string{"parent": "eth0.10", "ipvlan_mode": "l3"},
+			"eth0.10 l3 10 false"},
 		"macvlan on nothing":  {"macvlan", map[string]string{"macvlan_mode": "vepa"}, "dm-000010000000 vepa 0 true"},
 		"ipvlan on nothing":   {"ipvlan", nil, "di-000010000000 l2 0 true"},
 		"a name with a point": {"macvlan", map[string]string{"parent": "lan.guests"}, "lan.guests bridge 0 false"},

@@ -35,7 +35,10 @@ func bigDesired(h *labHost, nodes, ports int) network.Desired {
 		q := network.Port{Protocol: "tcp", Published: uint16(10000 + p)}
 		for b := range 10 {
 			mesh = mesh.Next()
-			ing.Endpoints = append(ing.Endpoints, network.Endpoint{Addr: mesh, NodeID: fmt.Sprintf("n%d", 1+(p+b)%nodes)})
+			ing.Endpoints = append(ing.Endpoints, network.Endpoint{
+				Addr:   mesh,
+				NodeID: fmt.Sprintf("n%d", 1+(p+b)%nodes),
+			})
 			q.Backends = append(q.Backends, network.Backend{Addr: mesh, Port: 80})
 		}
 
@@ -156,10 +159,11 @@ func BenchmarkBackend(b *testing.B) {
 	states[0].Overlays, states[1].Overlays = []*network.Overlay{&less}, []*network.Overlay{&o}
 	l.must(h.kernel.Apply(b.Context(), states[1]))
 	for i := range containers {
-		_, err := h.kernel.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
-			Network: id,
-			Addr:    netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}),
-		}}})
+		_, err := h.kernel.Attach(b.Context(), fmt.Sprint("c", i),
+			engine.Attachment{Networks: []engine.EndpointRequest{{
+				Network: id,
+				Addr:    netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}),
+			}}})
 		l.must(err)
 	}
 
@@ -218,16 +222,18 @@ func BenchmarkNetworks(b *testing.B) {
 	l.must(h.kernel.Apply(b.Context(), d))
 	applied, made := cpu(), memoryKB(b)
 	for i, o := range d.Overlays {
-		_, err := h.kernel.Attach(b.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
-			Network: o.ID,
-			Addr:    o.Endpoints[0].Addr,
-		}}})
+		_, err := h.kernel.Attach(b.Context(), fmt.Sprint("c", i),
+			engine.Attachment{Networks: []engine.EndpointRequest{{
+				Network: o.ID,
+				Addr:    o.Endpoints[0].Addr,
+			}}})
 		l.must(err)
 	}
 
 	attached, full := cpu(), memoryKB(b)
 	less := *d.Overlays[7]
-	less.VIPs = []network.VIP{{Addr: less.VIPs[0].Addr, Backends: less.VIPs[0].Backends[1:]}, less.VIPs[1], less.VIPs[2]}
+	less.VIPs = []network.VIP{{Addr: less.VIPs[0].Addr, Backends: less.VIPs[0].Backends[1:]},
+		less.VIPs[1], less.VIPs[2]}
 	with := d
 	with.Overlays = append([]*network.Overlay{}, d.Overlays...)
 	with.Overlays[7] = &less

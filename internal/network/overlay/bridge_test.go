@@ -17,7 +17,8 @@ func TestBridgeSubnetCanBeChosen(t *testing.T) {
 		l.must(h.kernel.Close())
 		h.cfg.Subnet = netip.MustParsePrefix(subnet)
 		l.open(h)
-		if out := l.sh(h.Namespace, "ip", "-4", "-br", "addr", "show", "dev", "shoal-gw"); strings.Count(out, "/") != 1 || !strings.Contains(out, " "+want) {
+		out := l.sh(h.Namespace, "ip", "-4", "-br", "addr", "show", "dev", "shoal-gw")
+		if strings.Count(out, "/") != 1 || !strings.Contains(out, " "+want) {
 			t.Errorf("%s: the bridge has %q, want %s", what, out, want)
 		}
 	}
@@ -41,7 +42,8 @@ func TestRoutedIgnoresGatewayRoutes(t *testing.T) {
 	h := l.hosts[0]
 	before, err := h.kernel.HostPrefixes()
 	l.must(err)
-	for _, r := range []string{"0.0.0.0/1 via 198.18.77.250", "128.0.0.0/1 via 198.18.77.250", "10.0.0.0/8 via 198.18.77.250", "10.60.0.0/16 dev shoal-gw"} {
+	for _, r := range []string{"0.0.0.0/1 via 198.18.77.250", "128.0.0.0/1 via 198.18.77.250",
+		"10.0.0.0/8 via 198.18.77.250", "10.60.0.0/16 dev shoal-gw"} {
 		l.sh(h.Namespace, append([]string{"ip", "route", "add"}, strings.Fields(r)...)...)
 	}
 
@@ -74,7 +76,8 @@ func TestHostSubnetOverlapsMesh(t *testing.T) {
 	l.sh(h.Namespace, "ip", "addr", "add", "10.77.0.129/25", "dev", "lo")
 	found, err = h.kernel.Check(t.Context())
 	if err != nil || len(found) != 1 ||
-		!strings.HasPrefix(found[0].What, "the host is in 10.77.0.128/25, which overlaps the routing mesh's subnet 10.77.0.0/24") {
+		!strings.HasPrefix(found[0].What,
+			"the host is in 10.77.0.128/25, which overlaps the routing mesh's subnet 10.77.0.0/24") {
 		t.Error(found, err)
 	}
 }

@@ -137,7 +137,8 @@ func TestNames(t *testing.T) {
 		} {
 			for _, proto := range []string{"udp", "tcp"} {
 				if got := resolve(test.from.Namespace, proto, test.name, test.kind); got != test.want {
-					t.Errorf("%s: %s asks for %s by %s: %q; want %q", when, test.from.id, test.name, proto, got, test.want)
+					t.Errorf("%s: %s asks for %s by %s: %q; want %q",
+						when, test.from.id, test.name, proto, got, test.want)
 				}
 			}
 		}
@@ -148,7 +149,8 @@ func TestNames(t *testing.T) {
 			t.Errorf("%s: reverse lookup: %q", when, got)
 		}
 
-		if got := resolve(two.Namespace, "udp", "www", mdns.TypeA); !strings.Contains(got, web.addr.String()) || !strings.Contains(got, two.addr.String()) {
+		got := resolve(two.Namespace, "udp", "www", mdns.TypeA)
+		if !strings.Contains(got, web.addr.String()) || !strings.Contains(got, two.addr.String()) {
 			t.Errorf("%s: alias shared by two containers: %q", when, got)
 		}
 	}
@@ -161,7 +163,8 @@ func TestNames(t *testing.T) {
 	l.startNameServer(web.Namespace, "0.0.0.0", "203.0.113.1")
 	check("beside a name server in the container")
 	err := two.Do(func() error {
-		r, _, err := (&mdns.Client{Timeout: ioTimeout}).Exchange(new(mdns.Msg).SetQuestion("x.", mdns.TypeA), web.addr.String()+":53")
+		r, _, err := (&mdns.Client{Timeout: ioTimeout}).Exchange(new(mdns.Msg).SetQuestion("x.", mdns.TypeA),
+			web.addr.String()+":53")
 		if err == nil && !strings.Contains(r.String(), "203.0.113.1") {
 			err = errors.New(r.String())
 		}
@@ -201,7 +204,9 @@ func TestNames(t *testing.T) {
 	l.must(err)
 	outside := h.kernel.sandboxes.byID["short"].Endpoints[0].BridgePort
 	l.must(h.kernel.Detach(t.Context(), "short"))
-	l.eventually("nothing of ours keeps a namespace", func() bool { return !strings.Contains(l.sh(h.Namespace, "ip", "link"), outside) })
+	l.eventually("nothing of ours keeps a namespace", func() bool {
+		return !strings.Contains(l.sh(h.Namespace, "ip", "link"), outside)
+	})
 
 	if sb, err := h.kernel.Attach(t.Context(), "plain", onNetworks("bridge", "front")); err != nil || !sb.Names {
 		t.Errorf("%+v, %v", sb, err)

@@ -57,7 +57,12 @@ func TestDrift(t *testing.T) {
 	segmentNS, err := netns.Open(h.kernel.segmentPath(id))
 	l.must(err)
 	defer segmentNS.Close()
-	namespaces := map[string]*netns.Namespace{"host": h.Namespace, "network": segmentNS, "c1": containers[0].Namespace, "c2": containers[1].Namespace}
+	namespaces := map[string]*netns.Namespace{
+		"host":    h.Namespace,
+		"network": segmentNS,
+		"c1":      containers[0].Namespace,
+		"c2":      containers[1].Namespace,
+	}
 	dump := func(where string) string {
 		t.Helper()
 		var b strings.Builder
@@ -69,7 +74,8 @@ func TestDrift(t *testing.T) {
 			{"ip", "neigh", "show", "nud", "permanent"},
 			{"bridge", "fdb", "show"},
 		} {
-			b.WriteString(transient.ReplaceAllString(volatile.ReplaceAllString(l.sh(namespaces[where], argv...), ""), ""))
+			b.WriteString(transient.ReplaceAllString(volatile.ReplaceAllString(l.sh(namespaces[where], argv...), ""),
+				""))
 		}
 
 		return b.String()
@@ -88,7 +94,8 @@ func TestDrift(t *testing.T) {
 			}
 		}
 
-		if server, seen, err := query(l.client, "tcp", "", h.addr+":8080"); server != "c3" || seen.String() != clientAddr {
+		server, seen, err := query(l.client, "tcp", "", h.addr+":8080")
+		if server != "c3" || seen.String() != clientAddr {
 			t.Errorf("%s: a client asks: %q %v %v", when, server, seen, err)
 		}
 	}
@@ -206,7 +213,8 @@ func TestContainerChangesAreNotDrift(t *testing.T) {
 		t.Errorf("repaired: %v", k.changes)
 	}
 
-	out := l.sh(containers[0].Namespace, "ip", "route") + l.sh(containers[0].Namespace, "ip", "addr") + l.sh(containers[0].Namespace, "nft", "list", "ruleset")
+	out := l.sh(containers[0].Namespace, "ip", "route") + l.sh(containers[0].Namespace, "ip", "addr") +
+		l.sh(containers[0].Namespace, "nft", "list", "ruleset")
 	for _, own := range []string{"10.99.0.1/24", "10.98.0.0/16", "table ip mine", "default via 10.1.1.12"} {
 		if !strings.Contains(out, own) {
 			t.Errorf("%s is gone: %s", own, out)
@@ -227,7 +235,9 @@ func TestRepairWithStaleSnapshot(t *testing.T) {
 	l.must(err)
 	l.run(h, "late", "10.77.0.11")
 	for _, sb := range h.kernel.sandboxes.all() {
-		l.must(h.kernel.sandboxes.repairSandbox(sb, &before, func(what string, args ...any) { t.Errorf("repaired: "+what, args...) }))
+		l.must(h.kernel.sandboxes.repairSandbox(sb, &before, func(what string, args ...any) {
+			t.Errorf("repaired: "+what, args...)
+		}))
 	}
 }
 

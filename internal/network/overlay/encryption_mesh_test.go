@@ -95,7 +95,8 @@ func TestEncryptedMesh(t *testing.T) {
 		l.applyMeshPorts()
 		wantAlive("with new keys")
 		for i, n := range l.desired(l.hosts[0]).Ingress.Nodes {
-			if got, want := n.WireGuard.Key != before[i].WireGuard.Key, slices.Contains(hosts, l.hosts[i]); got != want {
+			got, want := n.WireGuard.Key != before[i].WireGuard.Key, slices.Contains(hosts, l.hosts[i])
+			if got != want {
 				t.Errorf("%s has another key: %v", n.ID, got)
 			}
 		}
@@ -120,7 +121,8 @@ func TestEncryptedMesh(t *testing.T) {
 	l.must(err)
 	fake := strings.ReplaceAll("ip link add shoal-vx address MAC type vxlan id 4177 dstport 4789 local 10.0.0.1 nolearning",
 		"MAC", vx.Attrs().HardwareAddr.String())
-	for _, damage := range []string{"ip link del shoal-vx", "ip link set shoal-vx down", "ip link del shoal-vx;" + fake + ";ip link set shoal-vx up"} {
+	for _, damage := range []string{"ip link del shoal-vx", "ip link set shoal-vx down",
+		"ip link del shoal-vx;" + fake + ";ip link set shoal-vx up"} {
 		for cmd := range strings.SplitSeq(damage, ";") {
 			l.sh(h.Namespace, strings.Fields(cmd)...)
 		}
@@ -173,7 +175,8 @@ func TestMeshCannotEncrypt(t *testing.T) {
 	}
 
 	const words = "the node cannot encrypt: port 7946/udp is in use by process "
-	if found, err := h.kernel.Check(t.Context()); err != nil || len(found) != 1 || found[0].Network != network.MeshNetwork ||
+	found, err := h.kernel.Check(t.Context())
+	if err != nil || len(found) != 1 || found[0].Network != network.MeshNetwork ||
 		!strings.HasPrefix(found[0].What, words) {
 		t.Errorf("the check finds %v %v", found, err)
 	}
@@ -181,7 +184,10 @@ func TestMeshCannotEncrypt(t *testing.T) {
 	l.must(taken.Close())
 	l.must(h.kernel.repair(context.WithoutCancel(t.Context())))
 	check("with encryption")
-	l.eventually("it leads to others' tasks", func() bool { server, _, _ := query(l.client, "tcp", "", h.addr+":8082"); return server == "c2" })
+	l.eventually("it leads to others' tasks", func() bool {
+		server, _, _ := query(l.client, "tcp", "", h.addr+":8082")
+		return server == "c2"
+	})
 }
 
 // TestKeysAreRenewedAtOnce checks that connections survive colliding handshakes, which happen when hosts switch keys

@@ -62,7 +62,8 @@ func (l *lab) tap() *tap {
 	l.t.Helper()
 	fd := -1
 	l.must(l.wire.Do(func() (err error) {
-		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, int(binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})))
+		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK,
+			int(binary.NativeEndian.Uint16([]byte{0, unix.ETH_P_ALL})))
 		return err
 	}))
 	file := os.NewFile(uintptr(fd), "tap") // closing it interrupts Read
@@ -92,7 +93,8 @@ func (w *tap) count(text string) (n int) {
 	client := netip.MustParseAddr(clientAddr).AsSlice()
 	for _, p := range w.packets {
 		const addresses = 14 + 12 // offset of the two IPv4 addresses in the frame
-		if len(p) > addresses+8 && !bytes.Contains(p[addresses:addresses+8], client) && bytes.Contains(p, []byte(text)) {
+		if len(p) > addresses+8 && !bytes.Contains(p[addresses:addresses+8], client) &&
+			bytes.Contains(p, []byte(text)) {
 			n++
 		}
 	}
@@ -191,14 +193,17 @@ func TestEncrypted(t *testing.T) {
 	l.eventually("it passes again", func() bool { return l.send(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
 	// Drift is detected and repaired.
 	for _, damage := range []string{
-		"ip addr flush dev LINK", "ip link set LINK down", "ip link set LINK mtu 1300", "ip route flush dev LINK", "ip link del LINK",
+		"ip addr flush dev LINK", "ip link set LINK down", "ip link set LINK mtu 1300",
+		"ip route flush dev LINK", "ip link del LINK",
 	} {
 		l.sh(h.kernel.enc.ns, strings.Fields(strings.ReplaceAll(damage, "LINK", h.kernel.enc.link.Name))...)
 		if found, err := h.kernel.Check(t.Context()); err != nil || len(found) == 0 {
 			t.Errorf("%s: the check finds %v %v", damage, found, err)
 		}
 
-		l.eventually("after "+damage+" it passes again", func() bool { return l.send(a.Namespace, "10.1.1.12:80", "said in secret") == nil })
+		l.eventually("after "+damage+" it passes again", func() bool {
+			return l.send(a.Namespace, "10.1.1.12:80", "said in secret") == nil
+		})
 		wantNoFindings()
 	}
 

@@ -30,7 +30,8 @@ func TestInterfaces(t *testing.T) {
 	c := l.runOn(h, "x", wanted)
 	check := func(when string) {
 		t.Helper()
-		if out := l.sh(c.Namespace, "ls", "/proc/sys/net/ipv4/conf"); strings.Join(strings.Fields(out), " ") != "all default eth0 eth1 lan0 lo wan0" {
+		out := l.sh(c.Namespace, "ls", "/proc/sys/net/ipv4/conf")
+		if strings.Join(strings.Fields(out), " ") != "all default eth0 eth1 lan0 lo wan0" {
 			t.Errorf("%s: interfaces %s", when, out)
 		}
 
@@ -45,7 +46,8 @@ func TestInterfaces(t *testing.T) {
 
 	twice := onNetworks("a", "b")
 	twice.Networks[0].Interface, twice.Networks[1].Interface = "lan0", "lan0"
-	if _, err := h.kernel.Attach(t.Context(), "y", twice); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "already has an interface lan0") {
+	_, err := h.kernel.Attach(t.Context(), "y", twice)
+	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "already has an interface lan0") {
 		t.Errorf("two interfaces of one name: %v", err)
 	}
 

@@ -37,9 +37,12 @@ func TestGateways(t *testing.T) {
 	const mode, web = "com.docker.network.bridge.gateway_mode_ipv4", 8080
 	routed := run("routed", "10.61.1.0/24", map[string]string{mode: "routed"}, portRequest("80/tcp", "", web))
 	open := run("open", "10.61.2.0/24", map[string]string{mode: "nat-unprotected"}, portRequest("80/tcp", "", web)) // the port is still free
-	trusting := run("trusting", "10.61.3.0/24", map[string]string{"com.docker.network.bridge.trusted_host_interfaces": "eth7:eth0"},
+	trusting := run("trusting", "10.61.3.0/24", map[string]string{
+		"com.docker.network.bridge.trusted_host_interfaces": "eth7:eth0",
+	},
 		portRequest("80/tcp", "", 8083))
-	plain := run("plain", "10.61.4.0/24", map[string]string{"com.docker.network.host_ipv4": second}, portRequest("80/tcp", "", 8084))
+	plain := run("plain", "10.61.4.0/24", map[string]string{"com.docker.network.host_ipv4": second},
+		portRequest("80/tcp", "", 8084))
 	isolated := run("isolated", "10.61.5.0/24", map[string]string{mode: "isolated"})
 	inhibited := run("inhibited", "10.61.6.0/24", map[string]string{"com.docker.network.bridge.inhibit_ipv4": "true"})
 
@@ -68,9 +71,11 @@ func TestGateways(t *testing.T) {
 			to    *labContainer
 			works bool
 		}{
-			{l.client, "tcp", routed, true}, {l.client, "udp", routed, false}, {plain.Namespace, "tcp", routed, true}, {plain.Namespace, "udp", routed, false},
+			{l.client, "tcp", routed, true}, {l.client, "udp", routed, false}, {plain.Namespace, "tcp", routed, true},
+			{plain.Namespace, "udp", routed, false},
 			{l.client, "tcp", open, true}, {l.client, "udp", open, true}, {plain.Namespace, "udp", open, false},
-			{l.client, "tcp", trusting, true}, {l.client, "udp", trusting, false}, {plain.Namespace, "tcp", trusting, false},
+			{l.client, "tcp", trusting, true}, {l.client, "udp", trusting, false},
+			{plain.Namespace, "tcp", trusting, false},
 			{l.client, "tcp", plain, false},
 		} {
 			id, _, err := query(c.from, c.proto, "", c.to.addr.String()+":80")
@@ -84,12 +89,14 @@ func TestGateways(t *testing.T) {
 		}
 
 		for ctr, want := range map[*labContainer]string{routed: routed.addr.String(), open: h.addr, plain: second} {
-			if _, seen, err := query(ctr.Namespace, "tcp", "", remote.addr+":8080"); err != nil || seen.String() != want {
+			_, seen, err := query(ctr.Namespace, "tcp", "", remote.addr+":8080")
+			if err != nil || seen.String() != want {
 				t.Errorf("%s: %s leaves with %s, %v; want %s", when, ctr.id, seen, err, want)
 			}
 		}
 
-		if out := l.sh(l.client, "busybox", "ping", "-c1", "-W2", routed.addr.String()); !strings.Contains(out, " 0% packet loss") {
+		out := l.sh(l.client, "busybox", "ping", "-c1", "-W2", routed.addr.String())
+		if !strings.Contains(out, " 0% packet loss") {
 			t.Errorf("%s: a routed container does not answer: %s", when, out)
 		}
 	}
@@ -148,7 +155,8 @@ func TestGatewaysOfIPv6(t *testing.T) {
 			t.Errorf("%s: it leaves with %s, %v; want %q", test.mode, seen, err, test.leaves)
 		}
 
-		if out := l.sh(h.Namespace, "ip", "-o", "-6", "addr", "show", "dev", "shoal-"+n.ID[:9], "scope", "global"); (out == "") != (test.mode == "isolated") {
+		out := l.sh(h.Namespace, "ip", "-o", "-6", "addr", "show", "dev", "shoal-"+n.ID[:9], "scope", "global")
+		if (out == "") != (test.mode == "isolated") {
 			t.Errorf("%s: the host's address on it: %q", test.mode, out)
 		}
 

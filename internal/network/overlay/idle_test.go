@@ -20,7 +20,10 @@ func TestIdleConnectionsLive(t *testing.T) {
 	named := l.runIn(l.hosts[1], "named", id, "10.1.1.12")
 	server := l.run(l.hosts[1], "server", "10.77.0.12")
 	l.change(id, func(o *network.Overlay) {
-		o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2"), Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")}}}
+		o.VIPs = []network.VIP{{
+			Addr:     netip.MustParseAddr("10.1.1.2"),
+			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")},
+		}}
 	})
 	for _, h := range l.hosts {
 		d := l.desiredOn(h)

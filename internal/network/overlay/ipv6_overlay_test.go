@@ -23,15 +23,17 @@ func (l *overlayLab) runDualStack(id string, n int, name string, hosts ...*labHo
 		})
 	})
 	for i, h := range hosts {
-		a, a6 := netip.MustParseAddr(fmt.Sprintf("10.1.%d.1%d", n, i+1)), netip.MustParseAddr(fmt.Sprintf("fd0%d::1%d", n, i+1))
+		a, a6 := netip.MustParseAddr(fmt.Sprintf("10.1.%d.1%d",
+			n, i+1)), netip.MustParseAddr(fmt.Sprintf("fd0%d::1%d", n, i+1))
 		l.change(id, func(o *network.Overlay) {
 			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: a, Addr6: a6, NodeID: h.id})
 		})
-		containers = append(containers, l.runOn(h, fmt.Sprint(name, i+1), engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
-			Network: id,
-			Addr:    a,
-			Addr6:   a6,
-		}}}))
+		containers = append(containers, l.runOn(h, fmt.Sprint(name, i+1),
+			engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
+				Network: id,
+				Addr:    a,
+				Addr6:   a6,
+			}}}))
 	}
 
 	return containers
@@ -210,7 +212,8 @@ func TestTunnelsOverIPv6(t *testing.T) {
 		{l.client, "[fd77::1]:8080", "task", client6},
 		{l.client, l.hosts[0].addr + ":8080", "task", clientAddr},
 		{l.hosts[0].Namespace, "[fd77::1]:8080", "task", ""},
-		{containers[0].Namespace, "[fd01::12]:80", "c2", "fd01::11"}, {containers[1].Namespace, "10.1.1.11:80", "c1", "10.1.1.12"},
+		{containers[0].Namespace, "[fd01::12]:80", "c2", "fd01::11"},
+		{containers[1].Namespace, "10.1.1.11:80", "c1", "10.1.1.12"},
 	} {
 		conn, err := dial(c.from, "tcp", "", c.to)
 		if err != nil {

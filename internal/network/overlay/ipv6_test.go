@@ -60,7 +60,8 @@ func TestTwoFamilies(t *testing.T) {
 
 		return l.runOn(h, id, req)
 	}
-	asked := []engine.PortRequest{portRequest("80/tcp", "", 8080), portRequest("80/udp", "", 8080), portRequest("80/tcp", "fd77::1", 8082)}
+	asked := []engine.PortRequest{portRequest("80/tcp", "", 8080), portRequest("80/udp", "", 8080),
+		portRequest("80/tcp", "fd77::1", 8082)}
 	a, b := run("a", asked, "dual"), run("b", nil, "dual")
 	only := run("only", []engine.PortRequest{portRequest("80/tcp", "", 8083)}, "six")
 	four := run("four", nil, "four")
@@ -82,7 +83,8 @@ func TestTwoFamilies(t *testing.T) {
 		}{
 			{"one network", b.Namespace, "tcp", "[" + addr6(a, "dual") + "]:80", "a", addr6(b, "dual")},
 			{"one network, IPv4", b.Namespace, "tcp", a.addr.String() + ":80", "a", b.addr.String()},
-			{"a network that leads nowhere else", i2.Namespace, "tcp", "[" + addr6(i1, "inner") + "]:80", "i1", addr6(i2, "inner")},
+			{"a network that leads nowhere else", i2.Namespace, "tcp",
+				"[" + addr6(i1, "inner") + "]:80", "i1", addr6(i2, "inner")},
 			{"another network", only.Namespace, "tcp", "[" + addr6(a, "dual") + "]:80", "", ""},
 			{"into a network that leads nowhere else", a.Namespace, "tcp", "[" + addr6(i1, "inner") + "]:80", "", ""},
 			{"from outside past the ports", l.client, "tcp", "[" + addr6(a, "dual") + "]:80", "", ""},
@@ -107,8 +109,10 @@ func TestTwoFamilies(t *testing.T) {
 					server, seen, err = query(test.from, test.proto, "", test.to)
 				}
 
-				if test.who == "" && err == nil || test.who != "" && (err != nil || server != test.who || seen.String() != test.seen) {
-					t.Errorf("%s: %s: %q saw %s, %v; want %q, %s", when, test.name, server, seen, err, test.who, test.seen)
+				if test.who == "" && err == nil ||
+					test.who != "" && (err != nil || server != test.who || seen.String() != test.seen) {
+					t.Errorf("%s: %s: %q saw %s, %v; want %q, %s",
+						when, test.name, server, seen, err, test.who, test.seen)
 				}
 			})
 		}
@@ -165,15 +169,18 @@ func TestTwoFamilies(t *testing.T) {
 	bridge, err := h.kernel.sandboxes.networks.Find(dual.ID)
 	l.must(err)
 	for _, damage := range [][]string{
-		{"ip", "link", "set", bridge.BridgeName(), "down"}, {"ip", "-6", "addr", "flush", "dev", bridge.BridgeName(), "scope", "global"},
-		{"sysctl", "-q", "-w", "net.ipv6.conf.all.forwarding=0"}, {"nft", "delete", "table", "ip6", "shoal"}, {"nft", "flush", "ruleset"},
+		{"ip", "link", "set", bridge.BridgeName(), "down"},
+		{"ip", "-6", "addr", "flush", "dev", bridge.BridgeName(), "scope", "global"},
+		{"sysctl", "-q", "-w", "net.ipv6.conf.all.forwarding=0"},
+		{"nft", "delete", "table", "ip6", "shoal"}, {"nft", "flush", "ruleset"},
 	} {
 		l.sh(h.Namespace, damage...)
 		l.must(h.kernel.repair(t.Context()))
 		check("after "+strings.Join(damage, " "), damage[0] == "nft")
 	}
 
-	for _, damage := range [][]string{{"ip", "-6", "addr", "flush", "dev", "eth0", "scope", "global"}, {"ip", "-6", "route", "del", "default"}} {
+	for _, damage := range [][]string{{"ip", "-6", "addr", "flush", "dev", "eth0", "scope", "global"},
+		{"ip", "-6", "route", "del", "default"}} {
 		l.sh(a.Namespace, damage...)
 		l.must(h.kernel.repair(t.Context()))
 		check("inside after "+strings.Join(damage, " "), false)
@@ -235,7 +242,8 @@ func TestBridgeGetsIPv6(t *testing.T) {
 
 	restart("another subnet", true, "fd33::/64", " fd33::")
 	late := l.run(h, "late", "", portRequest("80/tcp", "", 8081))
-	if server, seen, err := query(l.client, "tcp", "", "[fd77::1]:8081"); err != nil || server != "late" || seen.String() != client6 {
+	server, seen, err := query(l.client, "tcp", "", "[fd77::1]:8081")
+	if err != nil || server != "late" || seen.String() != client6 {
 		t.Errorf("a port: %q %s %v", server, seen, err)
 	}
 
@@ -252,12 +260,14 @@ func TestHostWithoutIPv6(t *testing.T) {
 	l.open(h)
 	ctr := l.run(h, "c1", "10.77.0.11")
 	l.apply(meshPort{"tcp", 8080, []*labContainer{ctr}})
-	if out := l.sh(h.Namespace, "ip", "-6", "addr"); out != "" || slices.ContainsFunc(h.kernel.Addrs(), netip.Addr.Is6) {
+	out := l.sh(h.Namespace, "ip", "-6", "addr")
+	if out != "" || slices.ContainsFunc(h.kernel.Addrs(), netip.Addr.Is6) {
 		t.Errorf("it has IPv6: %s %v", out, h.kernel.Addrs())
 	}
 
 	for _, h := range l.hosts {
-		if server, seen, err := query(l.client, "tcp", "", h.addr+":8080"); err != nil || server != "c1" || seen.String() != clientAddr {
+		server, seen, err := query(l.client, "tcp", "", h.addr+":8080")
+		if err != nil || server != "c1" || seen.String() != clientAddr {
 			t.Errorf("through %s: %s sees %s, %v", h.id, server, seen, err)
 		}
 	}

@@ -178,7 +178,8 @@ func TestDriftIsRepaired(t *testing.T) {
 	works := func() error {
 		for _, port := range []string{"8081", "8082"} {
 			for _, proto := range []string{"tcp", "udp"} {
-				if _, seen, err := query(l.client, proto, "", h.addr+":"+port); err != nil || seen.String() != clientAddr {
+				_, seen, err := query(l.client, proto, "", h.addr+":"+port)
+				if err != nil || seen.String() != clientAddr {
 					return fmt.Errorf("%s %s: %s %w", proto, port, seen, err)
 				}
 				if _, _, err := query(l.client, proto, "", l.hosts[1].addr+":8081"); err != nil {
@@ -196,14 +197,20 @@ func TestDriftIsRepaired(t *testing.T) {
 	}
 	l.must(works())
 	outside := h.kernel.sandboxes.byID["c1"].Endpoints[0].BridgePort
-	l.eventually("no other host has the addresses of IPv6", func() bool { return !strings.Contains(l.dumpHost(h), "tentative") })
+	l.eventually("no other host has the addresses of IPv6", func() bool {
+		return !strings.Contains(l.dumpHost(h), "tentative")
+	})
 	for _, damage := range []string{
 		"ip route del 10.77.0.11", "ip route del 10.77.0.12", "ip route flush table 200", "ip rule del pref 200",
-		"ip link del shoal-vx", "ip link del shoal-gw", "ip link del " + outside, "ip link set shoal-vx down", "ip link set shoal-gw down",
-		"ip addr flush dev shoal-vx", "ip addr flush dev shoal-gw", "ip link set shoal-vx mtu 1400", "ip neigh flush dev shoal-vx nud permanent",
+		"ip link del shoal-vx", "ip link del shoal-gw", "ip link del " + outside,
+		"ip link set shoal-vx down", "ip link set shoal-gw down",
+		"ip addr flush dev shoal-vx", "ip addr flush dev shoal-gw", "ip link set shoal-vx mtu 1400",
+		"ip neigh flush dev shoal-vx nud permanent",
 		"bridge fdb del 02:42:0a:4d:00:02 dev shoal-vx", "ip link set " + outside + " nomaster",
-		"nft flush ruleset", "nft delete table ip shoal", "nft delete table netdev shoal", "nft flush chain ip shoal tcp-8081",
-		"nft delete element ip shoal zones { 02:42:0a:4d:00:02 }", "nft flush map ip shoal ports", "nft flush chain netdev shoal egress",
+		"nft flush ruleset", "nft delete table ip shoal", "nft delete table netdev shoal",
+		"nft flush chain ip shoal tcp-8081",
+		"nft delete element ip shoal zones { 02:42:0a:4d:00:02 }", "nft flush map ip shoal ports",
+		"nft flush chain netdev shoal egress",
 		"sysctl -w net.ipv4.ip_forward=0", "sysctl -w net.ipv4.conf.shoal-vx.route_localnet=0",
 		"ip route replace unreachable 10.77.0.12", "ip route add 10.99.0.0/24 dev shoal-gw proto 83",
 	} {
@@ -343,7 +350,8 @@ func TestIncrementalMatchesFullRewrite(t *testing.T) {
 func TestRestart(t *testing.T) {
 	l := meshLab(t)
 	h := l.hosts[0]
-	meshPorts := []meshPort{{"tcp", 8080, l.containers}, {"tcp", 8081, l.containers[:1]}, {"tcp", 8082, l.containers[1:2]}}
+	meshPorts := []meshPort{{"tcp", 8080, l.containers}, {"tcp", 8081, l.containers[:1]},
+		{"tcp", 8082, l.containers[1:2]}}
 	l.apply(meshPorts...)
 	var open []*conn
 	for _, to := range []string{h.addr + ":8081", h.addr + ":8082", l.hosts[1].addr + ":8081"} {
@@ -417,7 +425,9 @@ func TestDownLeavesNothing(t *testing.T) {
 
 	// Leaving the swarm keeps containers as they are.
 	l.must(h.kernel.Apply(t.Context(), network.Desired{Self: h.id}))
-	if s := l.dumpHost(h); strings.Contains(s, "shoal-vx:") || strings.Contains(s, "10.77.0.11 dev shoal-gw scope") || !strings.Contains(s, "shoal-gw:") {
+	s := l.dumpHost(h)
+	if strings.Contains(s, "shoal-vx:") || strings.Contains(s, "10.77.0.11 dev shoal-gw scope") ||
+		!strings.Contains(s, "shoal-gw:") {
 		t.Errorf("after leaving: %s", s)
 	}
 
@@ -529,7 +539,9 @@ func TestAttachAndDetach(t *testing.T) {
 		l.must(k.Detach(t.Context(), fmt.Sprintf("p%d", i)))
 	}
 
-	l.eventually("interfaces are gone", func() bool { return !strings.Contains(l.sh(l.hosts[0].Namespace, "ip", "link"), "master shoal-gw") })
+	l.eventually("interfaces are gone", func() bool {
+		return !strings.Contains(l.sh(l.hosts[0].Namespace, "ip", "link"), "master shoal-gw")
+	})
 }
 
 func TestSuite(t *testing.T) {

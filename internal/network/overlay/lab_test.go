@@ -136,7 +136,8 @@ func newLab(t testing.TB, hosts int) *lab {
 		dir := t.TempDir()
 		h.cfg = Config{
 			StateDir: filepath.Join(dir, "state"), NetnsDir: filepath.Join(dir, "netns"), NetNS: "/run/netns/" + h.name,
-			Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", h.id),
+			Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("node",
+				h.id),
 		}
 		l.open(h)
 		t.Cleanup(func() { l.must(errors.Join(h.kernel.Down(context.Background()), h.kernel.Close())) })
@@ -453,7 +454,8 @@ func (l *lab) dumpHost(h *labHost) string {
 	l.t.Helper()
 	var b strings.Builder
 	for _, argv := range [][]string{
-		{"nft", "-a", "list", "ruleset"}, {"ip", "-d", "link"}, {"ip", "addr"}, {"ip", "route", "show", "table", "all"}, {"ip", "rule"},
+		{"nft", "-a", "list", "ruleset"}, {"ip", "-d", "link"}, {"ip", "addr"},
+		{"ip", "route", "show", "table", "all"}, {"ip", "rule"},
 		{"ip", "neigh", "show", "nud", "permanent"}, {"bridge", "fdb", "show", "dev", "shoal-vx"},
 	} {
 		if argv[0] == "bridge" && !strings.Contains(b.String(), "shoal-vx:") {

@@ -55,7 +55,8 @@ func TestMacvlan(t *testing.T) {
 			t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 		}
 
-		if out := l.sh(a.Namespace, "ip", "route", "show", "default"); !strings.Contains(out, "via "+clientAddr+" dev eth0") {
+		out := l.sh(a.Namespace, "ip", "route", "show", "default")
+		if !strings.Contains(out, "via "+clientAddr+" dev eth0") {
 			t.Errorf("%s: the way out is %q", when, out)
 		}
 	}
@@ -138,7 +139,8 @@ func TestParentsThatAreMade(t *testing.T) {
 			a, b := l.runOn(h, "a", onNetworks("lan")), l.runOn(h, "b", onNetworks("lan"))
 			check := func(when string) {
 				t.Helper()
-				if id, seen, err := query(a.Namespace, "tcp", "", b.addr.String()+":80"); err != nil || id != "b" || seen != a.addr {
+				id, seen, err := query(a.Namespace, "tcp", "", b.addr.String()+":80")
+				if err != nil || id != "b" || seen != a.addr {
 					t.Errorf("%s: a asks b: %q %s %v", when, id, seen, err)
 				}
 

@@ -23,7 +23,8 @@ func TestPublishing(t *testing.T) {
 	apply := func(how *cluster.Publishing, to []*labContainer) {
 		t.Helper()
 		for _, h := range l.hosts {
-			d := l.desired(h, meshPort{"tcp", 8080, to}, meshPort{"udp", 8080, to}, meshPort{"tcp", 8081, []*labContainer{other}})
+			d := l.desired(h, meshPort{"tcp", 8080, to}, meshPort{"udp", 8080, to},
+				meshPort{"tcp", 8081, []*labContainer{other}})
 			for i := range d.Ingress.Ports[:2] {
 				d.Ingress.Ports[i].Publishing = how
 			}
@@ -34,7 +35,9 @@ func TestPublishing(t *testing.T) {
 	a, b := l.hosts[0], l.hosts[1]
 	loopback := netip.MustParsePrefix("127.0.0.0/8")
 
-	apply(&cluster.Publishing{At: []netip.Prefix{loopback, netip.MustParsePrefix(b.addr + "/32"), netip.MustParsePrefix(b.addr6() + "/128")}}, containers)
+	apply(&cluster.Publishing{
+		At: []netip.Prefix{loopback, netip.MustParsePrefix(b.addr + "/32"), netip.MustParsePrefix(b.addr6() + "/128")},
+	}, containers)
 	for _, proto := range []string{"tcp", "udp"} {
 		if _, _, err := query(l.client, proto, "", a.addr+":8080"); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("%s at another address: %v", proto, err)

@@ -103,14 +103,16 @@ func testAllPaths(t *testing.T, l *lab, proto string) {
 			expect(h.id+" itself", h.Namespace, net.JoinHostPort(h.addr, port), ctr, own)
 			expect(h.id+" by loopback", h.Namespace, net.JoinHostPort("127.0.0.1", port), ctr, "")
 			expect("container on "+h.id, l.containers[i].Namespace, net.JoinHostPort(h.addr, port), ctr, "")
-			expect("container on "+h.id+" by its gateway", l.containers[i].Namespace, net.JoinHostPort("172.18.0.1", port), ctr, "")
+			expect("container on "+h.id+" by its gateway", l.containers[i].Namespace,
+				net.JoinHostPort("172.18.0.1", port), ctr, "")
 			other := l.hosts[(i+1)%3]
 			expect(h.id, h.Namespace, net.JoinHostPort(other.addr, port), ctr, "")
 			expect("container on "+h.id, l.containers[i].Namespace, net.JoinHostPort(other.addr, port), ctr, "")
 
 			expect("client over IPv6", l.client, net.JoinHostPort(h.addr6(), port), ctr, client6)
 			expect(h.id+" itself over IPv6", h.Namespace, net.JoinHostPort(h.addr6(), port), ctr, own6)
-			expect("container on "+h.id+" over IPv6", l.containers[i].Namespace, net.JoinHostPort(h.addr6(), port), ctr, "")
+			expect("container on "+h.id+" over IPv6", l.containers[i].Namespace,
+				net.JoinHostPort(h.addr6(), port), ctr, "")
 			expect(h.id+" over IPv6", h.Namespace, net.JoinHostPort(other.addr6(), port), ctr, "")
 		}
 	}
@@ -148,8 +150,9 @@ func TestPortWithoutTasksRefusesAtOnce(t *testing.T) {
 	l := meshLab(t)
 	h := l.hosts[0]
 	// A default-drop firewall would swallow the kernel's own reset.
-	l.sh(h.Namespace, "nft", "add table ip firewall; add chain ip firewall in { type filter hook input priority 0; policy drop; }; "+
-		"add rule ip firewall in iif lo accept; add rule ip firewall in meta l4proto icmp accept")
+	l.sh(h.Namespace, "nft",
+		"add table ip firewall; add chain ip firewall in { type filter hook input priority 0; policy drop; }; "+
+			"add rule ip firewall in iif lo accept; add rule ip firewall in meta l4proto icmp accept")
 	for name, from := range map[string]*netns.Namespace{"client": l.client, "node": h.Namespace, "container": l.containers[0].Namespace} {
 		for _, proto := range []string{"tcp", "udp"} {
 			_, _, err := query(from, proto, "", h.addr+":8089")
@@ -392,7 +395,8 @@ func TestEgressIsMasqueraded(t *testing.T) {
 func TestPlainContainersReachEachOther(t *testing.T) {
 	l := newLab(t, 1)
 	a, b := l.run(l.hosts[0], "a", ""), l.run(l.hosts[0], "b", "")
-	if id, seen, err := query(a.Namespace, "tcp", "", netip.AddrPortFrom(b.addr, 80).String()); err != nil || id != "b" || seen != a.addr {
+	id, seen, err := query(a.Namespace, "tcp", "", netip.AddrPortFrom(b.addr, 80).String())
+	if err != nil || id != "b" || seen != a.addr {
 		t.Error(id, seen, err)
 	}
 	if _, err := os.Stat(filepath.Join(l.hosts[0].cfg.NetnsDir, "a")); err != nil {

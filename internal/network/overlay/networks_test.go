@@ -91,7 +91,8 @@ func TestNetworks(t *testing.T) {
 		reach("both", addrs["b1@back"], "b1")
 		reach("i1", addrs["i2@inner"], "i2")
 		for _, no := range [][2]string{
-			{"f1", "b1@back"}, {"f1", "both@back"}, {"f1", "i1@inner"}, {"i1", "f1@front"}, {"i1", "i2@front"}, {"i2", "b1@back"}, {"a1", "a2@apart"},
+			{"f1", "b1@back"}, {"f1", "both@back"}, {"f1", "i1@inner"}, {"i1", "f1@front"},
+			{"i1", "i2@front"}, {"i2", "b1@back"}, {"a1", "a2@apart"},
 			{"old", "f1@front"}, {"f1", "old@bridge"},
 		} {
 			reach(no[0], addrs[no[1]], "")
@@ -103,7 +104,8 @@ func TestNetworks(t *testing.T) {
 
 		reach("i1", h.addr+":8080", "")
 		reach("i1", "198.18.77.250:7", "")
-		if id, seen, err := query(l.client, "tcp", "", h.addr+":8080"); err != nil || id != "f1" || seen.String() != clientAddr {
+		id, seen, err := query(l.client, "tcp", "", h.addr+":8080")
+		if err != nil || id != "f1" || seen.String() != clientAddr {
 			t.Errorf("%s: from outside: %q %s %v", when, id, seen, err)
 		}
 
@@ -131,7 +133,8 @@ func TestNetworks(t *testing.T) {
 		return n.BridgeName()
 	}
 	for _, damage := range [][]string{
-		{"ip", "link", "del", bridge("front")}, {"ip", "addr", "flush", "dev", bridge("inner")}, {"ip", "link", "set", bridge("back"), "down"},
+		{"ip", "link", "del", bridge("front")}, {"ip", "addr", "flush", "dev", bridge("inner")},
+		{"ip", "link", "set", bridge("back"), "down"},
 		{"nft", "flush", "set", "ip", "shoal", "internal"}, {"nft", "flush", "ruleset"},
 	} {
 		l.sh(h.Namespace, damage...)
@@ -256,7 +259,8 @@ func TestConnect(t *testing.T) {
 	fixed.Networks[0].Addr = netip.MustParseAddr("172.19.0.200")
 	fixed.Networks[0].MAC = "02:00:00:00:00:99"
 	reattach("with an address", "dev eth0", fixed)
-	if out := l.sh(c.Namespace, "ip", "addr"); !strings.Contains(out, "172.19.0.200/16") || !strings.Contains(out, "02:00:00:00:00:99") {
+	out := l.sh(c.Namespace, "ip", "addr")
+	if !strings.Contains(out, "172.19.0.200/16") || !strings.Contains(out, "02:00:00:00:00:99") {
 		t.Error(out)
 	}
 }

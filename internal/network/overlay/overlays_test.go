@@ -98,7 +98,9 @@ func (l *overlayLab) runIn(h *labHost, name, id, addr string) *labContainer {
 	l.change(id, func(o *network.Overlay) {
 		o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: a, NodeID: h.id})
 	})
-	return l.runOn(h, name, engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {Network: id, Addr: a}}})
+	return l.runOn(h, name, engine.Attachment{
+		Networks: []engine.EndpointRequest{{Network: "bridge"}, {Network: id, Addr: a}},
+	})
 }
 
 func (l *overlayLab) reaches(from *labContainer, to string, want string, seen string) {
@@ -269,7 +271,8 @@ func TestOverlayNames(t *testing.T) {
 			}
 		}
 
-		if got := resolve(ctr.Namespace, "tcp", "11.1.1.10.in-addr.arpa", mdns.TypePTR); got != "NOERROR web.1.t.net1." {
+		got := resolve(ctr.Namespace, "tcp", "11.1.1.10.in-addr.arpa", mdns.TypePTR)
+		if got != "NOERROR web.1.t.net1." {
 			t.Errorf("reverse lookup from %s: %q", ctr.id, got)
 		}
 	}
@@ -335,7 +338,10 @@ func TestOverlayIsRepaired(t *testing.T) {
 func TestOverlaySurvivesTheDaemon(t *testing.T) {
 	l, id, containers := threeHostOverlay(t)
 	l.change(id, func(o *network.Overlay) {
-		o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2"), Backends: []netip.Addr{netip.MustParseAddr("10.1.1.13")}}}
+		o.VIPs = []network.VIP{{
+			Addr:     netip.MustParseAddr("10.1.1.2"),
+			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.13")},
+		}}
 	})
 	c, err := dial(containers[0].Namespace, "tcp", "", "10.1.1.2:80")
 	l.must(err)
@@ -355,10 +361,11 @@ func TestOverlaySurvivesTheDaemon(t *testing.T) {
 	}
 
 	l.allReachAll(containers)
-	sb, err := h.kernel.Attach(t.Context(), "c1", engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
-		Network: id,
-		Addr:    netip.MustParseAddr("10.1.1.11"),
-	}}})
+	sb, err := h.kernel.Attach(t.Context(), "c1",
+		engine.Attachment{Networks: []engine.EndpointRequest{{Network: "bridge"}, {
+			Network: id,
+			Addr:    netip.MustParseAddr("10.1.1.11"),
+		}}})
 	if err != nil || sb.EndpointOn(id) == nil || sb.EndpointOn(id).Addr.String() != "10.1.1.11" {
 		t.Errorf("%+v %v", sb.Endpoints, err)
 	}
@@ -400,14 +407,19 @@ func TestManyOnOneHost(t *testing.T) {
 	h, id := l.hosts[0], l.addOverlay(1)
 	l.change(id, func(o *network.Overlay) {
 		for i := range 100 {
-			o.Endpoints = append(o.Endpoints, network.Endpoint{Addr: netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}), NodeID: h.id})
+			o.Endpoints = append(o.Endpoints, network.Endpoint{
+				Addr:   netip.AddrFrom4([4]byte{10, 1, 1, byte(10 + i)}),
+				NodeID: h.id,
+			})
 		}
 	})
 	for i, e := range l.nets[id].Endpoints {
-		if _, err := h.kernel.Attach(t.Context(), fmt.Sprint("c", i), engine.Attachment{Networks: []engine.EndpointRequest{{
-			Network: id,
-			Addr:    e.Addr,
-		}}}); err != nil {
+		_, err := h.kernel.Attach(t.Context(), fmt.Sprint("c", i),
+			engine.Attachment{Networks: []engine.EndpointRequest{{
+				Network: id,
+				Addr:    e.Addr,
+			}}})
+		if err != nil {
 			t.Fatalf("container %d: %v", i+1, err)
 		}
 	}

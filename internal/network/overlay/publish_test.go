@@ -129,9 +129,12 @@ func TestPublishBesideProcesses(t *testing.T) {
 		r     engine.PortRequest
 		words string
 	}{
-		{portRequest("80/tcp", "", 9000), "failed to bind host port for 0.0.0.0:9000:80/tcp: address already in use: process overlay.test"},
-		{portRequest("53/udp", "", 9001), "failed to bind host port for 0.0.0.0:9001:53/udp: address already in use: process overlay.test"},
-		{portRequest("80/tcp", "192.0.2.1", 9002), "failed to bind host port for 192.0.2.1:9002:80/tcp: cannot assign requested address"},
+		{portRequest("80/tcp", "", 9000),
+			"failed to bind host port for 0.0.0.0:9000:80/tcp: address already in use: process overlay.test"},
+		{portRequest("53/udp", "", 9001),
+			"failed to bind host port for 0.0.0.0:9001:53/udp: address already in use: process overlay.test"},
+		{portRequest("80/tcp", "192.0.2.1", 9002),
+			"failed to bind host port for 192.0.2.1:9002:80/tcp: cannot assign requested address"},
 	} {
 		_, err := h.kernel.Attach(t.Context(), "c", engine.Attachment{Ports: []engine.PortRequest{test.r}})
 		if !errdefs.IsConflict(err) || !strings.Contains(err.Error(), test.words) {
@@ -143,11 +146,13 @@ func TestPublishBesideProcesses(t *testing.T) {
 
 	// The routing mesh takes such ports regardless, and Check reports the conflict.
 	web := l.run(h, "web", "10.77.0.11")
-	l.apply(meshPort{"tcp", 9000, []*labContainer{web}}, meshPort{"tcp", 9002, []*labContainer{web}}, meshPort{"udp", 9001, []*labContainer{web}})
+	l.apply(meshPort{"tcp", 9000, []*labContainer{web}}, meshPort{"tcp", 9002, []*labContainer{web}},
+		meshPort{"udp", 9001, []*labContainer{web}})
 	found, err := h.kernel.Check(t.Context())
 	l.must(err)
 	if len(found) != 2 || !strings.HasPrefix(found[0].What, "process overlay.test (") ||
-		!strings.HasSuffix(found[0].What, " listens on port 9000/tcp, which a service publishes on every node: connections go to the service") {
+		!strings.HasSuffix(found[0].What,
+			" listens on port 9000/tcp, which a service publishes on every node: connections go to the service") {
 		t.Errorf("%v", found)
 	}
 

@@ -61,7 +61,10 @@ func TestSCTP(t *testing.T) {
 	server := l.run(l.hosts[1], "server", "10.77.0.12")
 	named := l.runIn(l.hosts[1], "named", id, "10.1.1.12")
 	l.change(id, func(o *network.Overlay) {
-		o.VIPs = []network.VIP{{Addr: netip.MustParseAddr("10.1.1.2"), Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")}}}
+		o.VIPs = []network.VIP{{
+			Addr:     netip.MustParseAddr("10.1.1.2"),
+			Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")},
+		}}
 	})
 	for _, h := range l.hosts {
 		d := l.desiredOn(h)

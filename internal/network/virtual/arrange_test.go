@@ -33,7 +33,9 @@ func TestArrange(t *testing.T) {
 			return
 		}
 
-		if a, b := slices.SortedFunc(slices.Values(got), netip.Addr.Compare), slices.SortedFunc(slices.Values(now), netip.Addr.Compare); !slices.Equal(a, b) {
+		a, b := slices.SortedFunc(slices.Values(got), netip.Addr.Compare), slices.SortedFunc(slices.Values(now),
+			netip.Addr.Compare)
+		if !slices.Equal(a, b) {
 			t.Fatalf("%v, want those of %v", got, now)
 		}
 

@@ -34,7 +34,8 @@ type sandbox struct {
 var (
 	vip   = netip.MustParseAddr("10.1.0.2")
 	other = netip.MustParseAddr("10.1.0.3")
-	tasks = []netip.Addr{netip.MustParseAddr("10.1.0.11"), netip.MustParseAddr("10.1.0.12"), netip.MustParseAddr("10.1.0.13")}
+	tasks = []netip.Addr{netip.MustParseAddr("10.1.0.11"), netip.MustParseAddr("10.1.0.12"),
+		netip.MustParseAddr("10.1.0.13")}
 )
 
 // newNamespace returns an empty network namespace that is removed with the test.
@@ -389,7 +390,11 @@ func TestNothingIsLeft(t *testing.T) {
 	sb.apply()
 	sb.apply() // removing a missing table succeeds
 	var out []byte
-	if err := sb.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").CombinedOutput(); return err }); err != nil || len(out) > 0 {
+	err := sb.ns.Do(func() (err error) {
+		out, err = exec.Command("nft", "list", "ruleset").CombinedOutput()
+		return err
+	})
+	if err != nil || len(out) > 0 {
 		t.Errorf("%v: %s", err, out)
 	}
 }
@@ -482,7 +487,8 @@ func TestChange(t *testing.T) {
 func (sb *sandbox) ruleset() []string {
 	sb.t.Helper()
 	var out []byte
-	if err := sb.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").Output(); return err }); err != nil {
+	err := sb.ns.Do(func() (err error) { out, err = exec.Command("nft", "list", "ruleset").Output(); return err })
+	if err != nil {
 		sb.t.Fatal(err)
 	}
 	lines := strings.Split(string(out), "\n")
@@ -502,7 +508,8 @@ func BenchmarkApply(b *testing.B) {
 
 // BenchmarkChange adds and removes one backend, in one namespace and in 50.
 func BenchmarkChange(b *testing.B) {
-	for _, size := range []struct{ containers, services, tasks int }{{1, 50, 10}, {1, 1, 1000}, {50, 50, 10}, {50, 1, 1000}} {
+	for _, size := range []struct{ containers, services, tasks int }{{1, 50, 10},
+		{1, 1, 1000}, {50, 50, 10}, {50, 1, 1000}} {
 		b.Run(fmt.Sprintf("%dx%dx%d", size.containers, size.services, size.tasks), func(b *testing.B) {
 			var namespaces []*netns.Namespace
 			var vips []network.VIP

@@ -30,7 +30,8 @@ func TestHandshakeRetries(t *testing.T) {
 	} {
 		have := &wgtypes.Device{
 			PublicKey: tc.own,
-			Peers:     []wgtypes.Peer{{PublicKey: tc.other, LastHandshakeTime: tc.lastHandshake}, {PublicKey: newKey(t)}},
+			Peers: []wgtypes.Peer{{PublicKey: tc.other, LastHandshakeTime: tc.lastHandshake},
+				{PublicKey: newKey(t)}},
 		}
 		retries, pending := handshakeRetries(have, map[wgtypes.Key]peerState{tc.other: {resetAt: tc.resetAt}}, now)
 		if retried := len(retries) == 2 && retries[0].Remove && retries[1].PublicKey == tc.other && !retries[1].Remove; retried != tc.retried ||

@@ -74,7 +74,9 @@ func TestDifference(t *testing.T) {
 		"not heard there any more": {wgtypes.Device{
 			PrivateKey: own,
 			ListenPort: 7946,
-			Peers:      []wgtypes.Peer{peer(elsewhere, func(p *wgtypes.Peer) { p.LastHandshakeTime = now.Add(-sessionTimeout) })},
+			Peers: []wgtypes.Peer{peer(elsewhere, func(p *wgtypes.Peer) {
+				p.LastHandshakeTime = now.Add(-sessionTimeout)
+			})},
 		}, known, "node at 192.0.2.1:7946"},
 		"another address behind it": {wgtypes.Device{
 			PrivateKey: own,
@@ -118,8 +120,11 @@ func TestUnresponsivePeers(t *testing.T) {
 		"heard no more":     {now.Add(-time.Hour), now.Add(-time.Hour), true},
 		"after our restart": {now, now.Add(-time.Hour), false},
 	} {
-		have := &wgtypes.Device{Peers: []wgtypes.Peer{{PublicKey: key, LastHandshakeTime: tc.lastHandshake}, {PublicKey: newKey(t)}}}
-		if got := unresponsivePeers(have, map[wgtypes.Key]peerState{key: {addedAt: tc.addedAt}}, now); (len(got) == 1) != tc.want {
+		have := &wgtypes.Device{
+			Peers: []wgtypes.Peer{{PublicKey: key, LastHandshakeTime: tc.lastHandshake}, {PublicKey: newKey(t)}},
+		}
+		got := unresponsivePeers(have, map[wgtypes.Key]peerState{key: {addedAt: tc.addedAt}}, now)
+		if (len(got) == 1) != tc.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
@@ -187,5 +192,6 @@ func TestKeysFormat1(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	durabletest.CheckSpecimen(t, "testdata/format-1/keys.json", map[string]any{"Format": keysFormat, "Private": []string{k.all[0].String()}})
+	durabletest.CheckSpecimen(t, "testdata/format-1/keys.json",
+		map[string]any{"Format": keysFormat, "Private": []string{k.all[0].String()}})
 }

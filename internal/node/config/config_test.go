@@ -38,29 +38,49 @@ func TestConfigIsRefusedByName(t *testing.T) {
 		change func(*Config)
 		text   string
 	}{
-		"no host":          {func(c *Config) { c.Hosts = nil }, "no hosts to listen on"},
-		"tcp":              {func(c *Config) { c.Hosts = []string{"tcp://0.0.0.0:2375"} }, `host "tcp://0.0.0.0:2375": whoever reaches the API is root`},
-		"tcp without port": {func(c *Config) { c.Hosts, c.TLS = []string{"tcp://host:x"}, new(bool) }, `host "tcp://host:x": give it as tcp://ADDRESS:PORT`},
+		"no host": {func(c *Config) { c.Hosts = nil }, "no hosts to listen on"},
+		"tcp": {func(c *Config) {
+			c.Hosts = []string{"tcp://0.0.0.0:2375"}
+		}, `host "tcp://0.0.0.0:2375": whoever reaches the API is root`},
+		"tcp without port": {func(c *Config) {
+			c.Hosts, c.TLS = []string{"tcp://host:x"}, new(bool)
+		}, `host "tcp://host:x": give it as tcp://ADDRESS:PORT`},
 		"tcp with a path": {func(c *Config) { c.Hosts, c.TLS = []string{"tcp://host/path"}, new(bool) },
 			`host "tcp://host/path": give it as tcp://ADDRESS:PORT`},
-		"another host":  {func(c *Config) { c.Hosts = []string{"fd://"} }, `host "fd://": give it as unix://PATH or tcp://ADDRESS:PORT`},
-		"tls of nobody": {func(c *Config) { c.TLSVerify, c.TLSCACert, c.TLSKey = true, "ca.pem", "key.pem" }, `TLS on TCP needs "tlscert"`},
-		"tls of no CA":  {func(c *Config) { c.TLSVerify, c.TLSCert, c.TLSKey = true, "cert.pem", "key.pem" }, `tlsverify needs "tlscacert"`},
+		"another host": {func(c *Config) {
+			c.Hosts = []string{"fd://"}
+		}, `host "fd://": give it as unix://PATH or tcp://ADDRESS:PORT`},
+		"tls of nobody": {func(c *Config) {
+			c.TLSVerify, c.TLSCACert, c.TLSKey = true, "ca.pem", "key.pem"
+		}, `TLS on TCP needs "tlscert"`},
+		"tls of no CA": {func(c *Config) {
+			c.TLSVerify, c.TLSCert, c.TLSKey = true, "cert.pem", "key.pem"
+		}, `tlsverify needs "tlscacert"`},
 		"tls without files": {func(c *Config) {
 			c.TLSVerify, c.TLSCACert, c.TLSCert, c.TLSKey = true, "/nowhere/ca", "/nowhere/cert", "/nowhere/key"
 		}, "/nowhere/"},
-		"empty socket":      {func(c *Config) { c.Hosts = []string{"unix://"} }, `host "unix://"`},
-		"no data":           {func(c *Config) { c.DataRoot = "" }, "data-root"},
-		"no unit":           {func(c *Config) { c.LogKeepSize = "10" }, `log-keep-size: "10": give a size`},
-		"negative days":     {func(c *Config) { c.LogKeepDays = -1 }, "log-keep-days: -1"},
-		"a full disk":       {func(c *Config) { c.DiskFull = 101 }, "disk-full: 101: give a percentage of the disk"},
-		"generic resource":  {func(c *Config) { c.GenericResources = []string{"gpu"} }, "could not parse GenericResource: incorrect term gpu"},
-		"label":             {func(c *Config) { c.Labels = []string{"zone"} }, "bad attribute format: zone"},
-		"IPv6":              {func(c *Config) { c.FixedCIDRv6 = "10.0.0.0/8" }, `fixed-cidr-v6: "10.0.0.0/8": give an IPv6 subnet, such as fd00:1::/64`},
-		"firewall":          {func(c *Config) { c.Firewall = "off" }, `firewall: "off": give "manage", or nothing`},
-		"mirror":            {func(c *Config) { c.RegistryMirrors = []string{"mirror:5000"} }, `invalid mirror: "mirror:5000"`},
-		"insecure registry": {func(c *Config) { c.InsecureRegistries = []string{"ftp://r:5000"} }, `insecure registry "ftp://r:5000"`},
-		"mirror password":   {func(c *Config) { c.RegistryMirrors = []string{"https://u:pw@m"} }, `not allowed in URI "https://u:xxxxx@m"`},
+		"empty socket":  {func(c *Config) { c.Hosts = []string{"unix://"} }, `host "unix://"`},
+		"no data":       {func(c *Config) { c.DataRoot = "" }, "data-root"},
+		"no unit":       {func(c *Config) { c.LogKeepSize = "10" }, `log-keep-size: "10": give a size`},
+		"negative days": {func(c *Config) { c.LogKeepDays = -1 }, "log-keep-days: -1"},
+		"a full disk":   {func(c *Config) { c.DiskFull = 101 }, "disk-full: 101: give a percentage of the disk"},
+		"generic resource": {func(c *Config) {
+			c.GenericResources = []string{"gpu"}
+		}, "could not parse GenericResource: incorrect term gpu"},
+		"label": {func(c *Config) { c.Labels = []string{"zone"} }, "bad attribute format: zone"},
+		"IPv6": {func(c *Config) {
+			c.FixedCIDRv6 = "10.0.0.0/8"
+		}, `fixed-cidr-v6: "10.0.0.0/8": give an IPv6 subnet, such as fd00:1::/64`},
+		"firewall": {func(c *Config) { c.Firewall = "off" }, `firewall: "off": give "manage", or nothing`},
+		"mirror": {func(c *Config) {
+			c.RegistryMirrors = []string{"mirror:5000"}
+		}, `invalid mirror: "mirror:5000"`},
+		"insecure registry": {func(c *Config) {
+			c.InsecureRegistries = []string{"ftp://r:5000"}
+		}, `insecure registry "ftp://r:5000"`},
+		"mirror password": {func(c *Config) {
+			c.RegistryMirrors = []string{"https://u:pw@m"}
+		}, `not allowed in URI "https://u:xxxxx@m"`},
 		"runtime type": {func(c *Config) {
 			c.Runtimes = map[string]system.Runtime{"runsc": {Type: "io.containerd.runsc.v1"}}
 		}, "runtime runsc: containerd's runtimes"},
@@ -74,7 +94,9 @@ func TestConfigIsRefusedByName(t *testing.T) {
 		"ulimit": {func(c *Config) {
 			c.Ulimits = map[string]*container.Ulimit{"fish": {Soft: 1, Hard: 1}}
 		}, "default-ulimits: invalid ulimit type: fish"},
-		"seccomp":   {func(c *Config) { c.SeccompProfile = "/nowhere/profile" }, "seccomp-profile: open /nowhere/profile"},
+		"seccomp": {func(c *Config) {
+			c.SeccompProfile = "/nowhere/profile"
+		}, "seccomp-profile: open /nowhere/profile"},
 		"log level": {func(c *Config) { c.LogLevel = "chatty" }, `log level "chatty"`},
 		"shim":      {func(c *Config) { c.Shim = "/nowhere/shim" }, "the shim is missing"},
 	} {
@@ -121,7 +143,9 @@ func TestDaemonJSON(t *testing.T) {
 		`{"icc": false}`:         `"icc": only Docker's default, true, is supported`,
 	} {
 		write(text)
-		if err := c.loadFile(file); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), file) || c.DataRoot != "/data" {
+		err := c.loadFile(file)
+		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), file) ||
+			c.DataRoot != "/data" {
 			t.Errorf("%s: %v, want %q; the data is at %s", text, err, want, c.DataRoot)
 		}
 	}
@@ -136,7 +160,8 @@ func TestDaemonJSON(t *testing.T) {
 	}
 
 	h, err := old.HostConfig()
-	if err != nil || len(h.DNS) != 1 || len(h.Ulimits) != 1 || h.Ulimits[0].Hard != 64000 || old.Runtimes["nvidia"].Path != "nvidia-container-runtime" {
+	if err != nil || len(h.DNS) != 1 || len(h.Ulimits) != 1 || h.Ulimits[0].Hard != 64000 ||
+		old.Runtimes["nvidia"].Path != "nvidia-container-runtime" {
 		t.Errorf("%+v, %v", h, err)
 	}
 
@@ -182,7 +207,9 @@ func TestTCP(t *testing.T) {
 	}{
 		{"tcp://", func(c *Config) { c.TLSVerify = true }, "127.0.0.1:2376", ""},
 		{"tcp://192.0.2.1", func(c *Config) { c.TLSVerify = true }, "192.0.2.1:2376", ""},
-		{"tcp://[2001:db8::1]", func(c *Config) { c.TLS = on }, "[2001:db8::1]:2376", "https://[2001:db8::1] without TLS client verification"},
+		{"tcp://[2001:db8::1]", func(c *Config) {
+			c.TLS = on
+		}, "[2001:db8::1]:2376", "https://[2001:db8::1] without TLS client verification"},
 		{"tcp://:99", func(c *Config) { c.TLS = off }, ":99", "http://:99 without encryption"},
 		{"tcp://192.0.2.1", func(c *Config) { c.TLS = off }, "192.0.2.1:2375", "http://192.0.2.1 without encryption"},
 		{"tcp://192.0.2.1", func(c *Config) { c.TLS, c.TLSVerify = off, true }, "192.0.2.1:2376", ""},
@@ -194,7 +221,8 @@ func TestTCP(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %s", tc.host, got, err, tc.want)
 		}
 
-		if w := strings.Join(c.SecurityWarnings(), "\n"); (w == "") != (tc.warns == "") || !strings.Contains(w, tc.warns) {
+		w := strings.Join(c.SecurityWarnings(), "\n")
+		if (w == "") != (tc.warns == "") || !strings.Contains(w, tc.warns) {
 			t.Errorf("%s warns %q, want %q", tc.host, w, tc.warns)
 		}
 	}
@@ -215,7 +243,8 @@ func loadText(t *testing.T, text string) Config {
 func TestEncodings(t *testing.T) {
 	const text = `{"debug": true}`
 	wide := strings.Join(strings.Split(text, ""), "\x00")
-	for _, encoded := range []string{"\ufeff" + text, "\xff\xfe" + wide + "\x00", "\xfe\xff\x00" + wide, wide + "\x00"} {
+	for _, encoded := range []string{"\ufeff" + text, "\xff\xfe" + wide + "\x00",
+		"\xfe\xff\x00" + wide, wide + "\x00"} {
 		if !loadText(t, encoded).Debug {
 			t.Errorf("%q was not read", encoded)
 		}
@@ -223,7 +252,8 @@ func TestEncodings(t *testing.T) {
 }
 
 func TestValuesThatDockerAccepts(t *testing.T) {
-	c := loadText(t, `{"iptables": true, "ip6tables": true, "ip-forward": true, "ip-masq": true, "icc": true, "log-format": "text",
+	c := loadText(t,
+		`{"iptables": true, "ip6tables": true, "ip-forward": true, "ip-masq": true, "icc": true, "log-format": "text",
 		"storage-opts": [ ], "default-ipc-mode": "private", "selinux-enabled": false, "log-level": "", "insecure-registries": ["http://r:5000"]}`)
 	if c.LogLevel != "info" || c.InsecureRegistries[0] != "r:5000" || len(c.Warnings()) != 1 {
 		t.Errorf("%+v", c)
@@ -246,7 +276,8 @@ func TestBuildCachePolicy(t *testing.T) {
 		}
 	}
 
-	for _, r := range []gcRule{{MinFreeSpace: "much"}, {Filter: []string{"until=soon"}}, {Filter: []string{"colour=red"}}} {
+	for _, r := range []gcRule{{MinFreeSpace: "much"}, {Filter: []string{"until=soon"}},
+		{Filter: []string{"colour=red"}}} {
 		if _, err := r.parse(); err == nil {
 			t.Errorf("%+v is accepted", r)
 		}

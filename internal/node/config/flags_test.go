@@ -13,7 +13,8 @@ import (
 func TestFlagsOverrideTheFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "daemon.json")
 	cmd, err := ParseCommandLine([]string{
-		"-label", "a=1", "-label", "b=2", "-log-opt", "max-file=3", "-tls=false", "-disk-full", "90", "-config-file", file,
+		"-label", "a=1", "-label", "b=2", "-log-opt", "max-file=3",
+		"-tls=false", "-disk-full", "90", "-config-file", file,
 	})
 	if err != nil {
 		t.Fatal(err)

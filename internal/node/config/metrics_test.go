@@ -29,7 +29,8 @@ func TestMetricsSettings(t *testing.T) {
 			}
 		}
 
-		if err := c.validateMetrics(); (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+		err := c.validateMetrics()
+		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%+v: %v", tt, err)
 		}
 		if got, _, err := c.MetricsAccess(); err == nil && tt.file != "" && got != token {

@@ -41,7 +41,8 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 				for _, p := range m.Managers() {
 					if p.NodeID == id && p.Addr == cfg.AdvertiseAddr {
 						n, ok := store.Get[*cluster.Node](m.store.Snapshot(), id)
-						return ok && n.ManagerStatus != nil && n.ManagerStatus.Addr == cfg.AdvertiseAddr && n.Status.Addr == "127.0.0.1"
+						return ok && n.ManagerStatus != nil && n.ManagerStatus.Addr == cfg.AdvertiseAddr &&
+							n.Status.Addr == "127.0.0.1"
 					}
 				}
 
@@ -80,7 +81,8 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 		}
 	}
 
-	if err := m1.raft.SetAddress(t.Context(), "m2", addr["m3"]); err == nil || !strings.Contains(err.Error(), "belongs to manager m3") {
+	err := m1.raft.SetAddress(t.Context(), "m2", addr["m3"])
+	if err == nil || !strings.Contains(err.Error(), "belongs to manager m3") {
 		t.Errorf("an address that is taken: %v", err)
 	}
 
@@ -154,7 +156,8 @@ func TestAddressWarnings(t *testing.T) {
 
 		s := store.New()
 		store.NewLocal(s)
-		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(n)); return nil }); err != nil {
+		_, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(n)); return nil })
+		if err != nil {
 			t.Fatal(err)
 		}
 

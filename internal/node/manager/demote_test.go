@@ -42,7 +42,9 @@ func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
 		role(id, swarm.NodeRoleManager)
 	}
 
-	waitUntil(t, "the others are heard", func() bool { return leader.raft.Reachable("m2") && leader.raft.Reachable("m3") })
+	waitUntil(t, "the others are heard", func() bool {
+		return leader.raft.Reachable("m2") && leader.raft.Reachable("m3")
+	})
 	for _, id := range []string{"m2", "m3"} {
 		if err := leader.checkDemotion(id); err != nil {
 			t.Fatalf("%s: %v", id, err)
@@ -54,7 +56,8 @@ func TestSeveralManagersAreDemotedAtOnce(t *testing.T) {
 		}
 	}
 
-	if err := leader.checkDemotion("m1"); !errdefs.IsFailedPrecondition(err) || err.Error() != "attempting to demote the last manager of the swarm" {
+	err := leader.checkDemotion("m1")
+	if !errdefs.IsFailedPrecondition(err) || err.Error() != "attempting to demote the last manager of the swarm" {
 		t.Errorf("the last one: %v", err)
 	}
 

@@ -63,7 +63,11 @@ func TestSwarmEvents(t *testing.T) {
 			&engine.Event{Type: "service", Action: "remove", ID: "s1", Attributes: attrs{"name": "web"}}},
 		"a node joins": {store.Event{ID: "n1", New: node("active", "worker", "unknown")},
 			&engine.Event{Type: "node", Action: "create", ID: "n1", Attributes: attrs{"name": "node1"}}},
-		"a node changes": {store.Event{ID: "n1", Old: node("active", "worker", "ready"), New: node("drain", "manager", "down")},
+		"a node changes": {store.Event{
+			ID:  "n1",
+			Old: node("active", "worker", "ready"),
+			New: node("drain", "manager", "down"),
+		},
 			&engine.Event{
 				Type:   "node",
 				Action: "update",

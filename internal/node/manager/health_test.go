@@ -42,7 +42,8 @@ func TestAssessHealth(t *testing.T) {
 			receivedAt: now.Add(-time.Minute),
 		}
 	}
-	three := []consensus.Server{{ID: "c", Addr: "3:1", Voter: true}, {ID: "a", Addr: "1:1", Voter: true}, {ID: "b", Addr: "2:1", Voter: true}}
+	three := []consensus.Server{{ID: "c", Addr: "3:1", Voter: true}, {ID: "a", Addr: "1:1", Voter: true},
+		{ID: "b", Addr: "2:1", Voter: true}}
 	for name, c := range map[string]struct {
 		servers   []consensus.Server
 		change    func(r []*healthReport)
@@ -52,7 +53,9 @@ func TestAssessHealth(t *testing.T) {
 	}{
 		"all well":    {three, func([]*healthReport) {}, httpapi.StatusOK, 1, nil},
 		"one manager": {three[1:2], func([]*healthReport) {}, httpapi.StatusOK, 0, nil},
-		"one lost":    {three, func(r []*healthReport) { r[2] = nil }, httpapi.StatusDegraded, 0, []string{"manager host-b at 2:1 cannot be reached"}},
+		"one lost": {three, func(r []*healthReport) {
+			r[2] = nil
+		}, httpapi.StatusDegraded, 0, []string{"manager host-b at 2:1 cannot be reached"}},
 		"two lost": {three, func(r []*healthReport) { r[0], r[2] = nil, nil },
 			httpapi.StatusNoQuorum, 0, []string{"1 of 3 managers can be reached and 2 are needed", "host-c", "host-b"}},
 		"nobody leads": {three, func(r []*healthReport) { r[0].Leader, r[1].Leader, r[2].Leader = "", "", "" },
@@ -71,7 +74,8 @@ func TestAssessHealth(t *testing.T) {
 			httpapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
 		"one that catches up": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func([]*healthReport) {},
 			httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
-		"its vote counts none": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func(r []*healthReport) { r[0], r[2] = nil, nil },
+		"its vote counts none": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}),
+			func(r []*healthReport) { r[0], r[2] = nil, nil },
 			httpapi.StatusNoQuorum, 0, []string{"--force-new-cluster", "host-c", "host-b", "manager d"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -12,7 +12,8 @@ func TestAWorkerSeesOnlyNetworksThatItMayUse(t *testing.T) {
 	m := newTestSwarm(t)
 	m.cfg.Control.Activate(m.backend)
 	for name, attachable := range map[string]bool{"open": true, "closed": false} {
-		id, err := m.cfg.Control.CreateNetwork(t.Context(), network.CreateRequest{Name: name, Driver: "overlay", Attachable: attachable})
+		id, err := m.cfg.Control.CreateNetwork(t.Context(),
+			network.CreateRequest{Name: name, Driver: "overlay", Attachable: attachable})
 		if err != nil {
 			t.Fatal(err)
 		}

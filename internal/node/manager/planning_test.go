@@ -28,7 +28,8 @@ func TestHealthNamesPlanningProblems(t *testing.T) {
 	}
 	h := assessHealth(s.Store.Snapshot(), []consensus.Server{{ID: "a", Voter: true}}, []*healthReport{report}, s.Now)
 	if h.Status != httpapi.StatusDegraded || len(h.Reasons) != 2 || h.Reasons[0] != "stalled" ||
-		!strings.HasPrefix(h.Reasons[1], "service absurd asks for 1000000000 tasks, but this swarm holds at most 15000") {
+		!strings.HasPrefix(h.Reasons[1],
+			"service absurd asks for 1000000000 tasks, but this swarm holds at most 15000") {
 		t.Errorf("%s: %q", h.Status, h.Reasons)
 	}
 }

@@ -39,14 +39,18 @@ func TestSupersededManagersRejectWrites(t *testing.T) {
 		past = append(past, startManager(t, m.cfg))
 	}
 
-	waitUntil(t, "one of the past is told", func() bool { return past[0].successor.Load() != nil || past[1].successor.Load() != nil })
+	waitUntil(t, "one of the past is told", func() bool {
+		return past[0].successor.Load() != nil || past[1].successor.Load() != nil
+	})
 	for _, m := range past {
 		if s := m.successor.Load(); s != nil {
-			if s.addr != alone.AdvertiseAddr || !strings.Contains(s.reason, "is of epoch 1 of the swarm, which goes on in epoch 2-") {
+			if s.addr != alone.AdvertiseAddr ||
+				!strings.Contains(s.reason, "is of epoch 1 of the swarm, which goes on in epoch 2-") {
 				t.Errorf("got %+v", s)
 			}
 
-			if err := m.CheckWritable(); err == nil || !strings.Contains(err.Error(), "goes on at "+alone.AdvertiseAddr) {
+			err := m.CheckWritable()
+			if err == nil || !strings.Contains(err.Error(), "goes on at "+alone.AdvertiseAddr) {
 				t.Errorf("the superseded manager accepts writes: %v", err)
 			}
 		}
@@ -78,7 +82,8 @@ func TestForceNewClusterNeedsLostQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := m.CheckQuorumLost(t.Context()); err == nil || !strings.Contains(err.Error(), "--force-new-cluster is for one that has lost it") {
+	err := m.CheckQuorumLost(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "--force-new-cluster is for one that has lost it") {
 		t.Errorf("a swarm with a majority: %v", err)
 	}
 

@@ -84,7 +84,8 @@ func TestNewNode(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if n.Status.Addr != "198.18.0.2" || n.DataPathAddr != netip.MustParseAddr("198.18.0.2") || n.ManagerStatus.Addr != "198.18.0.2:2377" ||
+	if n.Status.Addr != "198.18.0.2" || n.DataPathAddr != netip.MustParseAddr("198.18.0.2") ||
+		n.ManagerStatus.Addr != "198.18.0.2:2377" ||
 		n.Spec.Availability != swarm.NodeAvailabilityActive {
 		t.Errorf("%+v", n)
 	}

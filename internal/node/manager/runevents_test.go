@@ -42,16 +42,19 @@ func TestRunEvents(t *testing.T) {
 		old, now *cluster.Service
 		want     []engine.Event
 	}{
-		"nothing":   {job(run(1, "running")), job(run(1, "running")), nil},
-		"it begins": {job(), job(run(1, "running")), []engine.Event{event("run_start", "run", "1", "scheduled", three)}},
+		"nothing": {job(run(1, "running")), job(run(1, "running")), nil},
+		"it begins": {job(), job(run(1, "running")),
+			[]engine.Event{event("run_start", "run", "1", "scheduled", three)}},
 		"it ends": {job(run(1, "running")), job(run(1, "failed")),
 			[]engine.Event{event("run_end", "run", "1", "scheduled", three, "result", "failed")}},
 		"it is short": {nil, job(run(1, "complete")),
-			[]engine.Event{event("run_start", "run", "1", "scheduled", three), event("run_end", "run", "1", "scheduled", three, "result", "complete")}},
+			[]engine.Event{event("run_start", "run", "1", "scheduled", three),
+				event("run_end", "run", "1", "scheduled", three, "result", "complete")}},
 		"a time is skipped": {job(run(1, "running")), job(run(1, "running"), skip),
 			[]engine.Event{event("run_skip", "scheduled", four, "reason", "run 1 is still active")}},
 		"by hand": {job(run(1, "running")), job(run(1, "replaced"), hand),
-			[]engine.Event{event("run_end", "run", "1", "scheduled", three, "result", "replaced"), event("run_start", "run", "2", "reason", "by hand")}},
+			[]engine.Event{event("run_end", "run", "1", "scheduled", three, "result", "replaced"),
+				event("run_start", "run", "2", "reason", "by hand")}},
 	} {
 		e := store.Event{Kind: cluster.KindService, ID: "s1", New: c.now}
 		if c.old != nil {

@@ -11,7 +11,9 @@ import (
 func TestRefusalsTravelWithTheirClassAndWords(t *testing.T) {
 	for _, class := range errorClasses {
 		want := class.class.WithMessage("no: " + class.class.Error())
-		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { Respond(w, nil, want) }))
+		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			Respond(w, nil, want)
+		}))
 		client := &http.Client{Transport: redirectTransport{srv.URL}}
 		err := Post(t.Context(), client, "/x", struct{}{}, nil)
 		srv.Close()

@@ -60,7 +60,8 @@ func TestTasks(t *testing.T) {
 	s.Settle(address.Planner{})
 	w := reload(s, web)
 	addr := w.Address("ing")
-	if w.Status.State != swarm.TaskStatePending || w.Status.Message != "pending task scheduling" || !netip.MustParsePrefix("10.0.0.0/24").Contains(addr) {
+	if w.Status.State != swarm.TaskStatePending || w.Status.Message != "pending task scheduling" ||
+		!netip.MustParsePrefix("10.0.0.0/24").Contains(addr) {
 		t.Errorf("%+v %v", w.Status, addr)
 	}
 
@@ -125,7 +126,8 @@ func TestAttachments(t *testing.T) {
 
 	six := putAttachment(s, "team", "fd07::9")
 	s.Settle(p)
-	if task := reload(s, six); task.Address6("team") != netip.MustParseAddr("fd07::9") || !task.Address("team").IsValid() {
+	task := reload(s, six)
+	if task.Address6("team") != netip.MustParseAddr("fd07::9") || !task.Address("team").IsValid() {
 		t.Errorf("an address of IPv6: %+v", task)
 	}
 
@@ -145,7 +147,11 @@ func TestAttachments(t *testing.T) {
 
 	// A request for an address that was just released waits without an error.
 	s.AppliedVersions["n1"] = 0
-	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(reload(s, outside))); return nil }); err != nil {
+	_, err := s.Store.Update(t.Context(), func(tx *store.Tx) error {
+		tx.Write(store.Delete(reload(s, outside)))
+		return nil
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -167,7 +173,9 @@ func TestWhatTasksWaitFor(t *testing.T) {
 	s.Service("web", 1, publish(8080))
 	a := putTask(s, "web")
 	s.Settle(address.Planner{})
-	if got := reload(s, a).Status; got.State != swarm.TaskStateNew || got.Err != "service needs ingress network, but no ingress network is present" {
+	got := reload(s, a).Status
+	if got.State != swarm.TaskStateNew ||
+		got.Err != "service needs ingress network, but no ingress network is present" {
 		t.Errorf("%+v", got)
 	}
 
@@ -259,7 +267,8 @@ func TestNodes(t *testing.T) {
 
 	// A removed node's index and address are reused once the other nodes have dropped them.
 	b := plantest.Get[*cluster.Node](s, "b")
-	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(b)); return nil }); err != nil {
+	_, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(b)); return nil })
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -324,7 +333,8 @@ func TestServices(t *testing.T) {
 	s.Service("gone", 1, publish(0))
 	s.Settle(p)
 	v := plantest.Get[*cluster.Service](s, "gone")
-	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(v)); return nil }); err != nil {
+	_, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(v)); return nil })
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -356,7 +366,9 @@ func TestAddressesAreUnique(t *testing.T) {
 			} else {
 				task := reload(s, ts[rapid.IntRange(0, len(ts)-1).Draw(rt, "which")])
 				if !task.Ended() {
-					plantest.Change(s, task.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "n", swarm.TaskStateFailed })
+					plantest.Change(s, task.ID, func(t *cluster.Task) {
+						t.NodeID, t.Status.State = "n", swarm.TaskStateFailed
+					})
 				}
 			}
 

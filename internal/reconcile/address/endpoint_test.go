@@ -23,7 +23,8 @@ func TestOpenPortsGetTheirOwnNumbers(t *testing.T) {
 	s.Settle(address.Planner{})
 
 	p := plantest.Get[*cluster.Service](s, "web").Endpoint.Ports
-	if len(p) != 3 || p[0].PublishedPort != 5005 || min(p[1].PublishedPort, p[2].PublishedPort) < 30000 || p[1] == p[2] {
+	if len(p) != 3 || p[0].PublishedPort != 5005 || min(p[1].PublishedPort, p[2].PublishedPort) < 30000 ||
+		p[1] == p[2] {
 		t.Errorf("ports %+v", p)
 	}
 }
@@ -37,7 +38,8 @@ func TestIngressVIP(t *testing.T) {
 		s.Settle(address.Planner{})
 	}
 
-	if v := endpoint("a").VirtualIPs; len(v) != 1 || v[0].NetworkID != "ing" || v[0].Addr.Masked().String() != "10.0.0.0/30" {
+	v := endpoint("a").VirtualIPs
+	if len(v) != 1 || v[0].NetworkID != "ing" || v[0].Addr.Masked().String() != "10.0.0.0/30" {
 		t.Errorf("VIPs %v", v)
 	}
 	if e := endpoint("late"); len(e.Ports) != 1 || len(e.VirtualIPs) != 0 {

@@ -28,7 +28,8 @@ func onNetworks(networks ...string) func(*cluster.Service) {
 	return func(v *cluster.Service) {
 		v.Spec.TaskTemplate.Networks = nil
 		for _, n := range networks {
-			v.Spec.TaskTemplate.Networks = append(v.Spec.TaskTemplate.Networks, swarm.NetworkAttachmentConfig{Target: n})
+			v.Spec.TaskTemplate.Networks = append(v.Spec.TaskTemplate.Networks,
+				swarm.NetworkAttachmentConfig{Target: n})
 		}
 	}
 }
@@ -61,7 +62,8 @@ func TestATaskHasAnAddressOnEachOfItsNetworks(t *testing.T) {
 
 	for n, subnet := range map[string]string{"ing": "10.0.0.0/24", "a": "10.1.0.0/24", "b": "10.2.0.0/25"} {
 		a := got.Address(n)
-		if !netip.MustParsePrefix(subnet).Contains(a) || plantest.Get[*cluster.Claim](s, cluster.ClaimAddr(n, a)).Owner != task.ID {
+		if !netip.MustParsePrefix(subnet).Contains(a) ||
+			plantest.Get[*cluster.Claim](s, cluster.ClaimAddr(n, a)).Owner != task.ID {
 			t.Errorf("on %s: %v", n, a)
 		}
 	}
@@ -70,7 +72,9 @@ func TestATaskHasAnAddressOnEachOfItsNetworks(t *testing.T) {
 		t.Errorf("a task on the host's network: %+v", h.Status)
 	}
 
-	if l := reload(s, lost); l.Status.State != swarm.TaskStateNew || l.Status.Err != "network gone no longer exists: update the service to use another one" {
+	l := reload(s, lost)
+	if l.Status.State != swarm.TaskStateNew ||
+		l.Status.Err != "network gone no longer exists: update the service to use another one" {
 		t.Errorf("%+v", l.Status)
 	}
 }
@@ -88,7 +92,8 @@ func TestAllAddressesOrNone(t *testing.T) {
 	for _, task := range []*cluster.Task{reload(s, first), reload(s, second)} {
 		if task.Status.State == swarm.TaskStateNew {
 			waiting++
-			if len(task.NetworksAttachments) != 0 || task.Status.Err != "could not find an available IP in subnet 10.2.0.0/30 of network full" {
+			if len(task.NetworksAttachments) != 0 ||
+				task.Status.Err != "could not find an available IP in subnet 10.2.0.0/30 of network full" {
 				t.Errorf("%+v", task)
 			}
 		}
@@ -111,7 +116,9 @@ func TestVirtualAddresses(t *testing.T) {
 	putOverlay(s, "a", "10.1.0.0/24")
 	putOverlay(s, "b", "10.2.0.0/24")
 	s.Service("web", 1, onNetworks("a", "host", "b"))
-	s.Service("rr", 1, onNetworks("a"), func(v *cluster.Service) { v.Spec.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR} })
+	s.Service("rr", 1, onNetworks("a"), func(v *cluster.Service) {
+		v.Spec.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR}
+	})
 	s.Settle(p)
 	web := func() []swarm.EndpointVirtualIP { return plantest.Get[*cluster.Service](s, "web").Endpoint.VirtualIPs }
 	had := web()
@@ -143,7 +150,8 @@ func TestVirtualAddresses(t *testing.T) {
 	}
 
 	v := plantest.Get[*cluster.Service](s, "web")
-	if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(v)); return nil }); err != nil {
+	_, err := s.Store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(v)); return nil })
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -206,7 +214,8 @@ func TestFamiliesAndSubnets(t *testing.T) {
 		got[reload(s, task).Address("two").String()+reload(s, task).Status.Err]++
 	}
 
-	if got["10.2.0.2"] != 1 || got["10.3.0.2"] != 1 || got["invalid IPcould not find an available IP in subnet 10.2.0.0/30, 10.3.0.0/30 of network two"] != 1 {
+	if got["10.2.0.2"] != 1 || got["10.3.0.2"] != 1 ||
+		got["invalid IPcould not find an available IP in subnet 10.2.0.0/30, 10.3.0.0/30 of network two"] != 1 {
 		t.Errorf("two subnets: %v", got)
 	}
 }

@@ -60,7 +60,8 @@ func renew(s *plantest.Swarm, id string) {
 
 func rotationDone(t *testing.T, s *plantest.Swarm) bool {
 	t.Helper()
-	sw, a := plantest.Get[*cluster.Swarm](s, cluster.SingletonID), plantest.Get[*cluster.Authority](s, cluster.SingletonID)
+	sw, a := plantest.Get[*cluster.Swarm](s, cluster.SingletonID), plantest.Get[*cluster.Authority](s,
+		cluster.SingletonID)
 	if sw.RootRotationInProgress != (a.Next != nil) {
 		t.Errorf("the records contradict each other: %v, %v", sw.RootRotationInProgress, a.Next)
 	}
@@ -69,8 +70,10 @@ func rotationDone(t *testing.T, s *plantest.Swarm) bool {
 		return false
 	}
 
-	if string(a.Cert) != "new" || string(a.PrivateKey) != "new" || string(a.CrossSigned) != "cross" || sw.TLSInfo.TrustRoot != "new" ||
-		string(sw.TLSInfo.CertIssuerPublicKey) != "new key" || sw.JoinTokens.Worker != "new worker" || sw.JoinTokens.Manager != "new manager" {
+	if string(a.Cert) != "new" || string(a.PrivateKey) != "new" || string(a.CrossSigned) != "cross" ||
+		sw.TLSInfo.TrustRoot != "new" ||
+		string(sw.TLSInfo.CertIssuerPublicKey) != "new key" || sw.JoinTokens.Worker != "new worker" ||
+		sw.JoinTokens.Manager != "new manager" {
 		t.Errorf("after the end: %+v, %+v", a, sw)
 	}
 
@@ -89,13 +92,24 @@ func TestPlan(t *testing.T) {
 		reason string
 		again  bool
 	}{
-		{"nobody", nodes, nil, 0, false, "3 nodes have no certificate of the new root yet: host-a, host-b, host-c (down)", true},
-		{"one is down", nodes, []string{"a", "b"}, 0, false, "1 nodes have no certificate of the new root yet: host-c (down)", true},
+		{"nobody", nodes, nil, 0, false,
+			"3 nodes have no certificate of the new root yet: host-a, host-b, host-c (down)", true},
+		{"one is down", nodes, []string{"a", "b"}, 0, false,
+			"1 nodes have no certificate of the new root yet: host-c (down)", true},
 		{"all", nodes, []string{"a", "b", "c"}, 0, true, "", false},
 		{"one is down for a day", nodes, []string{"a", "b"}, authority.RotationTimeout, true, "", false},
-		{"one is there and late", nodes, []string{"a"}, authority.RotationTimeout, false, "1 nodes have no certificate of the new root yet: host-b", false},
+		{"one is there and late", nodes, []string{"a"}, authority.RotationTimeout, false,
+			"1 nodes have no certificate of the new root yet: host-b", false},
 		{"one that joins", map[string]swarm.NodeState{"a": unknown}, nil, 0, false, "host-a (unknown)", true},
-		{"many", map[string]swarm.NodeState{"a": ready, "b": ready, "c": ready, "d": ready, "e": ready, "f": ready, "g": ready},
+		{"many", map[string]swarm.NodeState{
+			"a": ready,
+			"b": ready,
+			"c": ready,
+			"d": ready,
+			"e": ready,
+			"f": ready,
+			"g": ready,
+		},
 			nil, 0, false, "host-e and 2 more", true},
 	}
 	for _, tt := range tests {
@@ -105,11 +119,13 @@ func TestPlan(t *testing.T) {
 			s.Now = s.Now.Add(tt.after)
 			_, reasons, again := s.Plan(authority.Planner{})
 			if rotationDone(t, s) != tt.over ||
-				strings.Join(reasons, ";") != tt.reason && !(tt.reason != "" && strings.Contains(strings.Join(reasons, ";"), tt.reason)) {
+				strings.Join(reasons, ";") != tt.reason &&
+					!(tt.reason != "" && strings.Contains(strings.Join(reasons, ";"), tt.reason)) {
 				t.Errorf("over %v, reasons %q", !tt.over, reasons)
 			}
 
-			if want := began.Add(authority.RotationTimeout); again.IsZero() == tt.again || tt.again && !again.Equal(want) {
+			want := began.Add(authority.RotationTimeout)
+			if again.IsZero() == tt.again || tt.again && !again.Equal(want) {
 				t.Errorf("ReplanAt = %v", again)
 			}
 

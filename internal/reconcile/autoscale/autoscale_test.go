@@ -22,7 +22,11 @@ func newHarness(t testing.TB, replicas uint64, labels map[string]string) harness
 	s := harness{plantest.New(t)}
 	s.Node("n1")
 	s.Service("web", replicas, func(v *cluster.Service) {
-		v.Spec.Labels = map[string]string{cluster.LabelScaleMin: "1", cluster.LabelScaleMax: "10", cluster.LabelScaleCPU: "50"}
+		v.Spec.Labels = map[string]string{
+			cluster.LabelScaleMin: "1",
+			cluster.LabelScaleMax: "10",
+			cluster.LabelScaleCPU: "50",
+		}
 		if labels["connections"] != "" {
 			v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{
 				Protocol:      "tcp",
@@ -51,7 +55,9 @@ func (s harness) plan() {
 	for _, t := range s.Tasks("web") {
 		switch {
 		case t.WantsToRun() && t.Status.State != swarm.TaskStateRunning:
-			plantest.Change(s.Swarm, t.ID, func(t *cluster.Task) { t.NodeID, t.Status.State = "n1", swarm.TaskStateRunning })
+			plantest.Change(s.Swarm, t.ID, func(t *cluster.Task) {
+				t.NodeID, t.Status.State = "n1", swarm.TaskStateRunning
+			})
 		case !t.WantsToRun() && !t.Ended():
 			plantest.Change(s.Swarm, t.ID, func(t *cluster.Task) { t.Status.State = swarm.TaskStateShutdown })
 		}
@@ -70,7 +76,11 @@ func (s harness) measure(total float64, unknown int) {
 	}
 
 	for _, id := range run[:max(0, len(run)-unknown)] {
-		s.TaskUsage[id] = cluster.Usage{At: s.Now, NanoCPUs: int64(total / float64(len(run)) * 1e6), MemoryBytes: 10 << 20}
+		s.TaskUsage[id] = cluster.Usage{
+			At:          s.Now,
+			NanoCPUs:    int64(total / float64(len(run)) * 1e6),
+			MemoryBytes: 10 << 20,
+		}
 	}
 }
 
@@ -103,23 +113,39 @@ func TestPlan(t *testing.T) {
 		{"on target", 2, nil, func(s harness) { s.runLoad(time.Hour, 100, 0) }, 2, ""},
 		{"within the tolerance", 2, nil, func(s harness) { s.runLoad(time.Hour, 109, 0) }, 2, ""},
 		{"more", 2, nil, func(s harness) { s.runLoad(15*time.Second, 200, 0) }, 4, "cpu 100% of 50%: 4 wanted"},
-		{"no more than the bound", 2, nil, func(s harness) { s.runLoad(time.Minute, 5000, 0) }, 10, "cpu 833% of 50%: 10 wanted"},
-		{"more a step at a time", 1, l{"up-step": "2"}, func(s harness) { s.runLoad(30*time.Second, 500, 0) }, 5, "cpu 167% of 50%: 10 wanted; 2 at a time"},
-		{"more after its window", 2, l{"up-window": "1m"}, func(s harness) { s.runLoad(45*time.Second, 200, 0) }, 2, ""},
-		{"fewer after the window", 4, nil, func(s harness) { s.runLoad(6*time.Minute, 50, 0) }, 1, "cpu 12% of 50%: 1 wanted"},
+		{"no more than the bound", 2, nil, func(s harness) {
+			s.runLoad(time.Minute, 5000, 0)
+		}, 10, "cpu 833% of 50%: 10 wanted"},
+		{"more a step at a time", 1, l{"up-step": "2"}, func(s harness) {
+			s.runLoad(30*time.Second, 500, 0)
+		}, 5, "cpu 167% of 50%: 10 wanted; 2 at a time"},
+		{"more after its window", 2, l{"up-window": "1m"}, func(s harness) {
+			s.runLoad(45*time.Second, 200, 0)
+		}, 2, ""},
+		{"fewer after the window", 4, nil, func(s harness) {
+			s.runLoad(6*time.Minute, 50, 0)
+		}, 1, "cpu 12% of 50%: 1 wanted"},
 		{"not fewer before", 4, nil, func(s harness) { s.runLoad(4*time.Minute, 50, 0) }, 4, ""},
-		{"fewer a step at a time", 8, l{"down-step": "3", "down-window": "0s"}, func(s harness) { s.runLoad(30*time.Second, 50, 0) },
+		{"fewer a step at a time", 8, l{"down-step": "3", "down-window": "0s"}, func(s harness) {
+			s.runLoad(30*time.Second, 50, 0)
+		},
 			2, "cpu 10% of 50%: 1 wanted; 3 at a time"},
-		{"no fewer than the bound", 4, l{"min": "3", "down-window": "0s"}, func(s harness) { s.runLoad(time.Hour, 0, 0) }, 3, "cpu 0% of 50%: 3 wanted"},
+		{"no fewer than the bound", 4, l{"min": "3", "down-window": "0s"}, func(s harness) {
+			s.runLoad(time.Hour, 0, 0)
+		}, 3, "cpu 0% of 50%: 3 wanted"},
 		{"a peak within the window keeps them", 2, nil, func(s harness) {
 			s.runLoad(15*time.Second, 300, 0)
 			s.runLoad(3*time.Minute, 50, 0)
 		}, 6, "cpu 150% of 50%: 6 wanted"},
 		{"nothing is known", 3, l{"down-window": "0s"}, func(s harness) { s.runLoad(time.Hour, 1000, 3) }, 3, ""},
-		{"what is not known counts as idle for more", 4, nil, func(s harness) { s.runLoad(15*time.Second, 400, 2) }, 4, ""},
+		{"what is not known counts as idle for more", 4, nil, func(s harness) {
+			s.runLoad(15*time.Second, 400, 2)
+		}, 4, ""},
 		{"and as on target for fewer", 4, l{"down-window": "0s"}, func(s harness) { s.runLoad(15*time.Second, 40, 2) },
 			3, "cpu 10% of 50%, 2 of 4 tasks not measured: 3 wanted"},
-		{"the one that wants most counts", 2, l{"memory": "5"}, func(s harness) { s.runLoad(15*time.Second, 10, 0) }, 4, "memory 10% of 5%: 4 wanted"},
+		{"the one that wants most counts", 2, l{"memory": "5"}, func(s harness) {
+			s.runLoad(15*time.Second, 10, 0)
+		}, 4, "memory 10% of 5%: 4 wanted"},
 		{"connections", 2, l{"connections": "20"}, func(s harness) {
 			s.Now = s.Now.Add(autoscale.SyncPeriod)
 			s.measure(100, 0)
@@ -131,7 +157,9 @@ func TestPlan(t *testing.T) {
 			s.plan()
 		}, 5, "connections 45.0/s of 20/s: 5 wanted"},
 		{"scaled to nothing", 4, nil, func(s harness) {
-			plantest.Change(s.Swarm, "web", func(v *cluster.Service) { *v.Spec.Mode.Replicated.Replicas, v.Scale = 0, nil })
+			plantest.Change(s.Swarm, "web", func(v *cluster.Service) {
+				*v.Spec.Mode.Replicated.Replicas, v.Scale = 0, nil
+			})
 			s.runLoad(time.Hour, 1000, 0)
 		}, 0, ""},
 		{"other bounds", 4, nil, func(s harness) {
@@ -180,7 +208,8 @@ func TestAConstantLoadSettles(t *testing.T) {
 		low := rapid.IntRange(1, 5).Draw(rt, "min")
 		high := low + rapid.IntRange(0, 8).Draw(rt, "more")
 		s := newHarness(t, uint64(rapid.IntRange(1, 12).Draw(rt, "replicas")), map[string]string{
-			"min": fmt.Sprint(low), "max": fmt.Sprint(high), "down-window": rapid.SampledFrom([]string{"0s", "1m"}).Draw(rt, "down"),
+			"min": fmt.Sprint(low), "max": fmt.Sprint(high), "down-window": rapid.SampledFrom([]string{"0s",
+				"1m"}).Draw(rt, "down"),
 			"up-window": rapid.SampledFrom([]string{"0s", "30s"}).Draw(rt, "up"),
 		})
 		load := float64(rapid.IntRange(0, 800).Draw(rt, "load"))

@@ -31,21 +31,34 @@ func TestConditions(t *testing.T) {
 		met       bool
 	}{
 		{"nothing there yet", cluster.ServiceStarted, replicated, nil, false},
-		{"one of two", cluster.ServiceStarted, replicated, []state{{1, "running", "running"}, {2, "preparing", "running"}}, false},
-		{"started, not healthy yet", cluster.ServiceStarted, replicated, []state{{1, "running", "running"}, {2, "starting", "running"}}, true},
-		{"not healthy yet", "service_healthy", replicated, []state{{1, "running", "running"}, {2, "starting", "running"}}, false},
+		{"one of two", cluster.ServiceStarted, replicated,
+			[]state{{1, "running", "running"}, {2, "preparing", "running"}}, false},
+		{"started, not healthy yet", cluster.ServiceStarted, replicated,
+			[]state{{1, "running", "running"}, {2, "starting", "running"}}, true},
+		{"not healthy yet", "service_healthy", replicated,
+			[]state{{1, "running", "running"}, {2, "starting", "running"}}, false},
 		{"healthy", "service_healthy", replicated, []state{{1, "running", "running"}, {2, "running", "running"}}, true},
-		{"one slot twice", "service_healthy", replicated, []state{{1, "running", "running"}, {1, "running", "running"}}, false},
-		{"one that is to stop", "service_healthy", replicated, []state{{1, "running", "running"}, {2, "running", "shutdown"}}, false},
-		{"scaled to nothing", "service_healthy", swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &none}}, nil, true},
-		{"running is not completed", cluster.ServiceCompleted, replicated, []state{{1, "complete", "shutdown"}, {2, "running", "running"}}, false},
-		{"failed is not completed", cluster.ServiceCompleted, replicated, []state{{1, "complete", "shutdown"}, {2, "failed", "shutdown"}}, false},
-		{"completed", cluster.ServiceCompleted, replicated, []state{{1, "complete", "shutdown"}, {2, "complete", "shutdown"}}, true},
+		{"one slot twice", "service_healthy", replicated,
+			[]state{{1, "running", "running"}, {1, "running", "running"}}, false},
+		{"one that is to stop", "service_healthy", replicated,
+			[]state{{1, "running", "running"}, {2, "running", "shutdown"}}, false},
+		{"scaled to nothing", "service_healthy", swarm.ServiceMode{
+			Replicated: &swarm.ReplicatedService{Replicas: &none},
+		}, nil, true},
+		{"running is not completed", cluster.ServiceCompleted, replicated,
+			[]state{{1, "complete", "shutdown"}, {2, "running", "running"}}, false},
+		{"failed is not completed", cluster.ServiceCompleted, replicated,
+			[]state{{1, "complete", "shutdown"}, {2, "failed", "shutdown"}}, false},
+		{"completed", cluster.ServiceCompleted, replicated,
+			[]state{{1, "complete", "shutdown"}, {2, "complete", "shutdown"}}, true},
 		{"half a job", cluster.ServiceCompleted, job, []state{{1, "complete", "complete"}}, false},
-		{"a job", cluster.ServiceCompleted, job, []state{{1, "complete", "complete"}, {2, "complete", "complete"}}, true},
+		{"a job", cluster.ServiceCompleted, job,
+			[]state{{1, "complete", "complete"}, {2, "complete", "complete"}}, true},
 		{"a job that has begun", cluster.ServiceStarted, job, []state{{1, "running", "complete"}}, true},
-		{"a global service without a node", cluster.ServiceStarted, swarm.ServiceMode{Global: &swarm.GlobalService{}}, nil, false},
-		{"a global service", "service_healthy", swarm.ServiceMode{Global: &swarm.GlobalService{}}, []state{{1, "running", "running"}}, true},
+		{"a global service without a node", cluster.ServiceStarted,
+			swarm.ServiceMode{Global: &swarm.GlobalService{}}, nil, false},
+		{"a global service", "service_healthy", swarm.ServiceMode{Global: &swarm.GlobalService{}},
+			[]state{{1, "running", "running"}}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := plantest.New(t)
@@ -119,7 +132,8 @@ func TestConditions(t *testing.T) {
 
 			// A new dependency is evaluated separately.
 			plantest.Change(s, "web", func(v *cluster.Service) { v.Spec.Labels["shoal.depends-on"] += ",cache" })
-			if u := plantest.Get[*cluster.Service](s, "web").UnmetDependencies(); len(u) != 1 || u[0].String() != "cache (started)" {
+			u := plantest.Get[*cluster.Service](s, "web").UnmetDependencies()
+			if len(u) != 1 || u[0].String() != "cache (started)" {
 				t.Errorf("waits for %v", u)
 			}
 		})

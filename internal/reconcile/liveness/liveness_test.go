@@ -25,17 +25,25 @@ func TestPlan(t *testing.T) {
 		text   string
 		again  time.Duration // from now
 	}{
-		{"heard just now", swarm.NodeStateReady, 0, time.Hour, 0, swarm.NodeStateReady, "", liveness.HeartbeatTimeout(period)},
+		{"heard just now", swarm.NodeStateReady, 0, time.Hour, 0, swarm.NodeStateReady,
+			"", liveness.HeartbeatTimeout(period)},
 		{"a new node is heard", "", 0, time.Hour, 0, swarm.NodeStateReady, "", liveness.HeartbeatTimeout(period)},
-		{"a node comes back", swarm.NodeStateDown, time.Second, time.Hour, 0, swarm.NodeStateReady, "", liveness.HeartbeatTimeout(period) - time.Second},
-		{"two beats missed", swarm.NodeStateReady, 2 * period, time.Hour, 0, swarm.NodeStateReady, "", liveness.HeartbeatTimeout(period) - 2*period},
-		{"three beats missed", swarm.NodeStateReady, 3 * period, time.Hour, 0, swarm.NodeStateDown, "heartbeat failure", 250 * time.Millisecond},
-		{"a longer period", swarm.NodeStateReady, 3 * period, time.Hour, 5 * time.Second, swarm.NodeStateReady, "", liveness.HeartbeatTimeout(5*time.Second) - 3*period},
-		{"not heard by a new leader", swarm.NodeStateReady, never, time.Second, 0, swarm.NodeStateReady, "", liveness.HeartbeatTimeout(period) - time.Second},
+		{"a node comes back", swarm.NodeStateDown, time.Second, time.Hour, 0, swarm.NodeStateReady,
+			"", liveness.HeartbeatTimeout(period) - time.Second},
+		{"two beats missed", swarm.NodeStateReady, 2 * period, time.Hour, 0, swarm.NodeStateReady,
+			"", liveness.HeartbeatTimeout(period) - 2*period},
+		{"three beats missed", swarm.NodeStateReady, 3 * period, time.Hour, 0, swarm.NodeStateDown,
+			"heartbeat failure", 250 * time.Millisecond},
+		{"a longer period", swarm.NodeStateReady, 3 * period, time.Hour, 5 * time.Second, swarm.NodeStateReady,
+			"", liveness.HeartbeatTimeout(5*time.Second) - 3*period},
+		{"not heard by a new leader", swarm.NodeStateReady, never, time.Second, 0, swarm.NodeStateReady,
+			"", liveness.HeartbeatTimeout(period) - time.Second},
 		{"not heard by a new leader for too long", swarm.NodeStateReady, never, 3 * period, 0,
 			swarm.NodeStateDown, "heartbeat failure", 250 * time.Millisecond},
-		{"down and not heard by a new leader", swarm.NodeStateDown, never, time.Second, 0, swarm.NodeStateDown, "", 250 * time.Millisecond},
-		{"a leader that does not listen yet", swarm.NodeStateReady, never, never, 0, swarm.NodeStateReady, "", 250 * time.Millisecond},
+		{"down and not heard by a new leader", swarm.NodeStateDown, never, time.Second,
+			0, swarm.NodeStateDown, "", 250 * time.Millisecond},
+		{"a leader that does not listen yet", swarm.NodeStateReady, never, never, 0,
+			swarm.NodeStateReady, "", 250 * time.Millisecond},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -93,7 +101,8 @@ func TestANodeThatSaidGoodbyeIsDownAtOnce(t *testing.T) {
 		t.Fatal(errs, err)
 	}
 
-	if n := plantest.Get[*cluster.Node](s, "a"); n.Status.State != swarm.NodeStateDown || n.Status.Message != "the node left the swarm" {
+	n := plantest.Get[*cluster.Node](s, "a")
+	if n.Status.State != swarm.NodeStateDown || n.Status.Message != "the node left the swarm" {
 		t.Errorf("%+v", n.Status)
 	}
 

@@ -40,7 +40,8 @@ func TestWhatTheSwarmDoesNotAllowWaits(t *testing.T) {
 	}
 
 	const why = "no suitable node (devices and privileges are not allowed in this swarm, see swarm update --allow-privileged)"
-	if task := plantest.Get[*cluster.Task](s, "privileged"); task.NodeID != "" || task.Status.Err != why || task.Status.State != swarm.TaskStatePending {
+	task := plantest.Get[*cluster.Task](s, "privileged")
+	if task.NodeID != "" || task.Status.Err != why || task.Status.State != swarm.TaskStatePending {
 		t.Errorf("a privileged task is on %q, %+v", task.NodeID, task.Status)
 	}
 
@@ -51,7 +52,9 @@ func TestWhatTheSwarmDoesNotAllowWaits(t *testing.T) {
 		t.Error("want a replan only when the setting changes")
 	}
 
-	plantest.Change(s, cluster.SingletonID, func(sw *cluster.Swarm) { sw.Spec.Labels[cluster.LabelAllowPrivileged] = "true" })
+	plantest.Change(s, cluster.SingletonID, func(sw *cluster.Swarm) {
+		sw.Spec.Labels[cluster.LabelAllowPrivileged] = "true"
+	})
 	s.Settle(placement.Planner{})
 	if task := plantest.Get[*cluster.Task](s, "privileged"); task.NodeID != "n1" {
 		t.Errorf("once allowed it is %+v", task.Status)

@@ -28,11 +28,13 @@ func TestATaskWaits(t *testing.T) {
 	s.Put(task)
 	s.Settle(placement.Planner{})
 	got := plantest.Get[*cluster.Task](s, "t")
-	if want := "waits for shop_db (healthy), mq (there is no such service)"; got.NodeID != "" || got.Status.Err != want {
+	want := "waits for shop_db (healthy), mq (there is no such service)"
+	if got.NodeID != "" || got.Status.Err != want {
 		t.Fatalf("on %q, %q", got.NodeID, got.Status.Err)
 	}
 
-	if e := placement.Explain(s.Store.Snapshot(), plantest.Get[*cluster.Service](s, "web"), s.Now); len(e.Waiting) != 1 ||
+	e := placement.Explain(s.Store.Snapshot(), plantest.Get[*cluster.Service](s, "web"), s.Now)
+	if len(e.Waiting) != 1 ||
 		e.Waiting[0].Reason != got.Status.Err {
 		t.Errorf("the explanation is %+v", e.Waiting)
 	}

@@ -144,14 +144,17 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 			s.Node(fmt.Sprint("n", i), func(n *cluster.Node) {
 				n.Description.Resources.NanoCPUs = rapid.Int64Range(0, 4).Draw(rt, "cpus") * 1e9
 				n.Spec.Labels = map[string]string{"zone": rapid.SampledFrom([]string{"a", "b"}).Draw(rt, "zone")}
-				n.Spec.Availability = rapid.SampledFrom([]swarm.NodeAvailability{"active", "active", "drain"}).Draw(rt, "availability")
+				n.Spec.Availability = rapid.SampledFrom([]swarm.NodeAvailability{"active", "active", "drain"}).Draw(rt,
+					"availability")
 			})
 		}
 
 		svc := s.Service("web", 1, func(v *cluster.Service) {
 			v.Spec.TaskTemplate.Placement = &swarm.Placement{
 				MaxReplicas: rapid.Uint64Range(0, 2).Draw(rt, "max replicas"),
-				Preferences: []swarm.PlacementPreference{{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels.zone"}}},
+				Preferences: []swarm.PlacementPreference{{
+					Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels.zone"},
+				}},
 			}
 			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 1e9}}
 		})
@@ -161,7 +164,8 @@ func TestExplainIsWhatIsDone(t *testing.T) {
 			s.Settle(placement.Planner{})
 			first, got := e.Nodes[0], nodeOf(s, task)
 			if first.Rank == 0 {
-				if err := plantest.Get[*cluster.Task](s, task.ID).Status.Err; got != "" || !strings.HasPrefix(err, "no suitable node (") {
+				err := plantest.Get[*cluster.Task](s, task.ID).Status.Err
+				if got != "" || !strings.HasPrefix(err, "no suitable node (") {
 					rt.Fatalf("no node is ranked: on %q, %q", got, err)
 				}
 

@@ -120,9 +120,17 @@ func TestFilters(t *testing.T) {
 		{"an encrypted routing mesh and nobody who can", secret, func(t *cluster.Task) {
 			t.NetworksAttachments = []swarm.NetworkAttachment{{Network: swarm.Network{ID: "secret"}}}
 		}, "", "no suitable node (encrypted networks not possible on 2 nodes)"},
-		{"an encrypted network and nobody who can", secret, onSecret, "", "no suitable node (encrypted networks not possible on 2 nodes)"},
-		{"constraint", func(s *plantest.Swarm) { s.Node("a"); s.Node("b", label("zone", "x")) }, constraint("node.labels.zone==x"), "b", ""},
-		{"no node matches", func(s *plantest.Swarm) { s.Node("a"); s.Node("b"); s.Node("c") }, constraint("node.labels.zone==x"), "",
+		{"an encrypted network and nobody who can", secret, onSecret, "",
+			"no suitable node (encrypted networks not possible on 2 nodes)"},
+		{"constraint", func(s *plantest.Swarm) {
+			s.Node("a")
+			s.Node("b", label("zone", "x"))
+		}, constraint("node.labels.zone==x"), "b", ""},
+		{"no node matches", func(s *plantest.Swarm) {
+			s.Node("a")
+			s.Node("b")
+			s.Node("c")
+		}, constraint("node.labels.zone==x"), "",
 			"no suitable node (scheduling constraints not satisfied on 3 nodes)"},
 		{"platform", func(s *plantest.Swarm) {
 			s.Node("a", func(n *cluster.Node) {
@@ -147,19 +155,24 @@ func TestFilters(t *testing.T) {
 			s.Node("c", state("down", "active"))
 			putTask(s, "other", onNode("a", "running"), reserve(3e9, 0))
 			putTask(s, "other", onNode("b", "running"), reserve(0, 7<<30))
-		}, reserve(2e9, 2<<30), "", "no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)"},
+		}, reserve(2e9, 2<<30), "",
+			"no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)"},
 		{"what ended takes no room", func(s *plantest.Swarm) {
 			s.Node("a")
 			putTask(s, "other", onNode("a", "failed"), reserve(3e9, 0))
 		}, reserve(2e9, 0), "a", ""},
 		{"what stops takes room", func(s *plantest.Swarm) {
 			s.Node("a")
-			putTask(s, "other", onNode("a", "running"), reserve(3e9, 0), func(t *cluster.Task) { t.DesiredState = "shutdown" })
+			putTask(s, "other", onNode("a", "running"), reserve(3e9, 0), func(t *cluster.Task) {
+				t.DesiredState = "shutdown"
+			})
 		}, reserve(2e9, 0), "", "no suitable node (insufficient resources on 1 node)"},
 		{"max replicas", func(s *plantest.Swarm) {
 			s.Node("a")
 			putTask(s, "web", onNode("a", "running"))
-		}, func(t *cluster.Task) { t.Spec.Placement.MaxReplicas = 1 }, "", "no suitable node (max replicas per node limit exceed)"},
+		}, func(t *cluster.Task) {
+			t.Spec.Placement.MaxReplicas = 1
+		}, "", "no suitable node (max replicas per node limit exceed)"},
 		{"host port", func(s *plantest.Swarm) {
 			s.Node("a")
 			s.Node("b")
@@ -169,8 +182,11 @@ func TestFilters(t *testing.T) {
 			s.Node("a")
 			s.Node("b")
 			putTask(s, "web", onNode("a", "running"), onPorts(hostPort("tcp", 8080)))
-			putTask(s, "other", onNode("b", "starting"), onPorts(hostPort("tcp", 8080)), func(t *cluster.Task) { t.DesiredState = "shutdown" })
-		}, onPorts(hostPort("tcp", 9090), hostPort("tcp", 8080)), "", "no suitable node (host-mode port already in use on 2 nodes)"},
+			putTask(s, "other", onNode("b", "starting"), onPorts(hostPort("tcp", 8080)), func(t *cluster.Task) {
+				t.DesiredState = "shutdown"
+			})
+		}, onPorts(hostPort("tcp", 9090), hostPort("tcp", 8080)), "",
+			"no suitable node (host-mode port already in use on 2 nodes)"},
 		{"a host port of the other protocol, and of what ended", func(s *plantest.Swarm) {
 			s.Node("a")
 			putTask(s, "other", onNode("a", "running"), onPorts(hostPort("udp", 8080)))
@@ -203,7 +219,10 @@ func TestFilters(t *testing.T) {
 			s.Node("a")
 			s.Node("b")
 			for range 5 {
-				putTask(s, "web", onNode("a", "failed"), func(t *cluster.Task) { t.DesiredState = "shutdown"; t.Status.Timestamp = s.Now })
+				putTask(s, "web", onNode("a", "failed"), func(t *cluster.Task) {
+					t.DesiredState = "shutdown"
+					t.Status.Timestamp = s.Now
+				})
 			}
 
 			putTask(s, "web", onNode("b", "running"))
@@ -232,7 +251,8 @@ func TestFilters(t *testing.T) {
 				t.Errorf("on node %q, %q; want %q, %q", got.NodeID, got.Status.Err, tt.node, tt.err)
 			}
 
-			if tt.node != "" && (got.Status.State != swarm.TaskStateAssigned || got.Status.Message != "scheduler assigned task to node") {
+			if tt.node != "" && (got.Status.State != swarm.TaskStateAssigned ||
+				got.Status.Message != "scheduler assigned task to node") {
 				t.Errorf("%+v", got.Status)
 			}
 		})
@@ -250,10 +270,21 @@ func TestGlobalTasks(t *testing.T) {
 		err   string              // "": assigned
 	}{
 		{"room", func(*cluster.Node) {}, onNode("a", "running"), ""},
-		{"no room", func(*cluster.Node) {}, func(t *cluster.Task) { onNode("a", "running")(t); reserve(3e9, 0)(t) }, "insufficient resources on 1 node"},
-		{"what is not placed takes none", func(*cluster.Node) {}, func(t *cluster.Task) { global("a")(t); reserve(3e9, 0)(t); t.Status.State = "new" }, ""},
-		{"paused", func(n *cluster.Node) { n.Spec.Availability = "pause" }, onNode("b", "running"), "1 node not available for new tasks"},
-		{"constraint", func(n *cluster.Node) { n.Spec.Role = "manager" }, onNode("b", "running"), "scheduling constraints not satisfied on 1 node"},
+		{"no room", func(*cluster.Node) {}, func(t *cluster.Task) {
+			onNode("a", "running")(t)
+			reserve(3e9, 0)(t)
+		}, "insufficient resources on 1 node"},
+		{"what is not placed takes none", func(*cluster.Node) {}, func(t *cluster.Task) {
+			global("a")(t)
+			reserve(3e9, 0)(t)
+			t.Status.State = "new"
+		}, ""},
+		{"paused", func(n *cluster.Node) {
+			n.Spec.Availability = "pause"
+		}, onNode("b", "running"), "1 node not available for new tasks"},
+		{"constraint", func(n *cluster.Node) {
+			n.Spec.Role = "manager"
+		}, onNode("b", "running"), "scheduling constraints not satisfied on 1 node"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -269,7 +300,8 @@ func TestGlobalTasks(t *testing.T) {
 				t.Errorf("on node %q, %q; want %q", got.NodeID, got.Status.Err, tt.err)
 			}
 
-			if tt.err == "" && (got.Status.State != swarm.TaskStateAssigned || got.Status.Message != "scheduler confirmed task can run on preassigned node") {
+			if tt.err == "" && (got.Status.State != swarm.TaskStateAssigned ||
+				got.Status.Message != "scheduler confirmed task can run on preassigned node") {
 				t.Errorf("%+v", got.Status)
 			}
 		})
@@ -297,7 +329,8 @@ func TestGenericResources(t *testing.T) {
 		}
 	}
 	var p placement.Planner
-	ssd, gpu, other := putTask(s, "web", want("ssd", 1)), putTask(s, "api", want("gpu", 1)), putTask(s, "api", want("gpu", 1))
+	ssd, gpu, other := putTask(s, "web", want("ssd", 1)), putTask(s, "api",
+		want("gpu", 1)), putTask(s, "api", want("gpu", 1))
 	s.Settle(p)
 	full, none := putTask(s, "web", want("ssd", 2)), putTask(s, "web", want("tpu", 1))
 	third := putTask(s, "api", want("gpu", 1))
@@ -343,7 +376,9 @@ func TestSpreadOverLabels(t *testing.T) {
 	var ts []*cluster.Task
 	for range 8 {
 		ts = append(ts, putTask(s, "web", func(t *cluster.Task) {
-			t.Spec.Placement.Preferences = []swarm.PlacementPreference{{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels.zone"}}}
+			t.Spec.Placement.Preferences = []swarm.PlacementPreference{{
+				Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels.zone"},
+			}}
 		}))
 	}
 
@@ -362,7 +397,8 @@ func TestSpreadOverLabels(t *testing.T) {
 // A later preference spreads within the groups of those before it.
 func TestNestedSpread(t *testing.T) {
 	s := plantest.New(t)
-	for _, n := range []struct{ id, zone, rack string }{{"n1", "a", "1"}, {"n2", "a", "1"}, {"n3", "a", "2"}, {"n4", "b", "1"}, {"n5", "", ""}} {
+	for _, n := range []struct{ id, zone, rack string }{{"n1", "a", "1"}, {"n2", "a", "1"},
+		{"n3", "a", "2"}, {"n4", "b", "1"}, {"n5", "", ""}} {
 		s.Node(n.id, func(node *cluster.Node) {
 			node.Spec.Labels = map[string]string{"zone": n.zone}
 			node.Description.Engine.Labels = map[string]string{"rack": n.rack}
@@ -374,7 +410,8 @@ func TestNestedSpread(t *testing.T) {
 	for range 12 {
 		ts = append(ts, putTask(s, "web", func(t *cluster.Task) {
 			for _, d := range []string{"node.labels.zone", "engine.labels.rack"} {
-				t.Spec.Placement.Preferences = append(t.Spec.Placement.Preferences, swarm.PlacementPreference{Spread: &swarm.SpreadOver{SpreadDescriptor: d}})
+				t.Spec.Placement.Preferences = append(t.Spec.Placement.Preferences,
+					swarm.PlacementPreference{Spread: &swarm.SpreadOver{SpreadDescriptor: d}})
 			}
 		}))
 	}
@@ -479,7 +516,9 @@ func TestRoomIsKept(t *testing.T) {
 		cpu := rapid.Int64Range(0, 4).Draw(rt, "reservation") * 1e9
 		var ts []*cluster.Task
 		for range rapid.IntRange(1, 30).Draw(rt, "tasks") {
-			ts = append(ts, putTask(s, "web", reserve(cpu, 0), func(t *cluster.Task) { t.Spec.Placement.MaxReplicas = limit }))
+			ts = append(ts, putTask(s, "web", reserve(cpu, 0), func(t *cluster.Task) {
+				t.Spec.Placement.MaxReplicas = limit
+			}))
 		}
 
 		s.Settle(placement.Planner{})

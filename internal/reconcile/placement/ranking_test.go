@@ -18,7 +18,8 @@ func (pl *placer) better(a, b *candidate) bool {
 	for i := range pl.spread {
 		order = cmp.Or(order, cmp.Compare(pl.groups[a.groups[i]], pl.groups[b.groups[i]]))
 	}
-	return cmp.Or(order, cmp.Compare(pl.counts.active[a.ID], pl.counts.active[b.ID]), cmp.Compare(a.liveTasks, b.liveTasks),
+	return cmp.Or(order, cmp.Compare(pl.counts.active[a.ID], pl.counts.active[b.ID]),
+		cmp.Compare(a.liveTasks, b.liveTasks),
 		cmp.Compare(a.tieBreaker, b.tieBreaker), cmp.Compare(a.ID, b.ID)) < 0
 }
 

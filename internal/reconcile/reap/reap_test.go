@@ -55,11 +55,21 @@ func TestPlan(t *testing.T) {
 		want   []string // slot state/desired
 		claims int
 	}{
-		{"nothing", func(s *plantest.Swarm) { claim(s, 1, task(s, 1, "running", "running", "n1").ID) }, []string{"1 running/running"}, 1},
-		{"removed and still running", func(s *plantest.Swarm) { claim(s, 1, task(s, 1, "running", "remove", "n1").ID) }, []string{"1 running/remove"}, 1},
-		{"removed and ended", func(s *plantest.Swarm) { claim(s, 1, task(s, 1, "shutdown", "remove", "n1").ID) }, nil, 0},
-		{"removed and its node gone", func(s *plantest.Swarm) { claim(s, 1, task(s, 1, "running", "remove", "gone").ID) }, nil, 0},
-		{"removed before it had a node", func(s *plantest.Swarm) { claim(s, 1, task(s, 1, "pending", "remove", "").ID) }, nil, 0},
+		{"nothing", func(s *plantest.Swarm) {
+			claim(s, 1, task(s, 1, "running", "running", "n1").ID)
+		}, []string{"1 running/running"}, 1},
+		{"removed and still running", func(s *plantest.Swarm) {
+			claim(s, 1, task(s, 1, "running", "remove", "n1").ID)
+		}, []string{"1 running/remove"}, 1},
+		{"removed and ended", func(s *plantest.Swarm) {
+			claim(s, 1, task(s, 1, "shutdown", "remove", "n1").ID)
+		}, nil, 0},
+		{"removed and its node gone", func(s *plantest.Swarm) {
+			claim(s, 1, task(s, 1, "running", "remove", "gone").ID)
+		}, nil, 0},
+		{"removed before it had a node", func(s *plantest.Swarm) {
+			claim(s, 1, task(s, 1, "pending", "remove", "").ID)
+		}, nil, 0},
 		{"removed, a sibling runs on", func(s *plantest.Swarm) {
 			task(s, 1, "shutdown", "remove", "n1")
 			claim(s, 1, task(s, 1, "running", "running", "n1").ID)
@@ -77,8 +87,12 @@ func TestPlan(t *testing.T) {
 			claim(s, 1, task(s, 1, "running", "running", "n1").ID)
 		}, []string{"1 running/running", "1 shutdown/shutdown"}, 1},
 		{"history by default", func(s *plantest.Swarm) { history(s, 8) },
-			[]string{"1 failed/shutdown", "1 failed/shutdown", "1 failed/shutdown", "1 failed/shutdown", "1 failed/shutdown", "1 running/running"}, 1},
-		{"history of two", func(s *plantest.Swarm) { limit(s, 2); history(s, 8) }, []string{"1 failed/shutdown", "1 failed/shutdown", "1 running/running"}, 1},
+			[]string{"1 failed/shutdown", "1 failed/shutdown", "1 failed/shutdown", "1 failed/shutdown",
+				"1 failed/shutdown", "1 running/running"}, 1},
+		{"history of two", func(s *plantest.Swarm) {
+			limit(s, 2)
+			history(s, 8)
+		}, []string{"1 failed/shutdown", "1 failed/shutdown", "1 running/running"}, 1},
 		{"no history", func(s *plantest.Swarm) { limit(s, 0); history(s, 3) }, []string{"1 running/running"}, 1},
 		{"all history", func(s *plantest.Swarm) { limit(s, -1); history(s, 7) },
 			append(slices.Repeat([]string{"1 failed/shutdown"}, 7), "1 running/running"), 1},
@@ -90,7 +104,9 @@ func TestPlan(t *testing.T) {
 			limit(s, 1)
 			n := uint64(3)
 			for range 6 {
-				task(s, 1, "failed", "shutdown", "n1", func(k *T) { k.Spec.RestartPolicy = &swarm.RestartPolicy{MaxAttempts: &n} })
+				task(s, 1, "failed", "shutdown", "n1", func(k *T) {
+					k.Spec.RestartPolicy = &swarm.RestartPolicy{MaxAttempts: &n}
+				})
 			}
 
 			claim(s, 1, task(s, 1, "running", "running", "n1").ID)

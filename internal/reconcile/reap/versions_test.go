@@ -21,7 +21,8 @@ func TestOlderVersions(t *testing.T) {
 		x.ID = id
 		x.Spec.Name = name
 		x.VersionOf = versionOf
-		s.Put(x, &cluster.SecretData{ID: id, Data: []byte(id)}, &cluster.Claim{ID: cluster.ClaimName(cluster.KindSecret, name), Owner: id})
+		s.Put(x, &cluster.SecretData{ID: id, Data: []byte(id)},
+			&cluster.Claim{ID: cluster.ClaimName(cluster.KindSecret, name), Owner: id})
 	}
 	secret("old", "pass.v1", "pass")
 	secret("new", "pass", "")
@@ -99,7 +100,9 @@ func TestOlderVersions(t *testing.T) {
 	}
 
 	// A new reference cancels the deletion.
-	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = &swarm.ServiceSpec{TaskTemplate: with("old")} })
+	plantest.Change(s, "web", func(v *cluster.Service) {
+		v.PreviousSpec = &swarm.ServiceSpec{TaskTemplate: with("old")}
+	})
 	s.Now = s.Now.Add(2 * time.Minute)
 	s.Settle(reap.Planner{})
 	if !plantest.Get[*cluster.Secret](s, "old").UnusedAt.IsZero() {

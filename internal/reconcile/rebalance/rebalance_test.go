@@ -59,7 +59,8 @@ func (w *world) step() bool {
 		switch {
 		case !t.WantsToRun() && !t.Ended() && t.NodeID != "":
 			w.setState(t, swarm.TaskStateShutdown)
-		case t.Status.State == swarm.TaskStateAssigned && t.DesiredState == swarm.TaskStateRunning && w.broken[t.NodeID]:
+		case t.Status.State == swarm.TaskStateAssigned && t.DesiredState == swarm.TaskStateRunning &&
+			w.broken[t.NodeID]:
 			w.setState(t, swarm.TaskStateFailed)
 		case t.Status.State == swarm.TaskStateAssigned && t.DesiredState == swarm.TaskStateRunning:
 			w.setState(t, swarm.TaskStateRunning)
@@ -152,12 +153,18 @@ func TestRebalance(t *testing.T) {
 			w.Node("c")
 			plantest.Change(w.Swarm, "web", func(v *cluster.Service) { v.Rebalancing = true })
 		}, map[string]int{"a": 2, "b": 2, "c": 2}, 6, 2},
-		{"stop first", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStopFirst, 1)(v) }, third, map[string]int{"a": 2, "b": 2, "c": 2}, 5, 2},
+		{"stop first", func(v *cluster.Service) {
+			auto(v)
+			order(swarm.UpdateOrderStopFirst, 1)(v)
+		}, third, map[string]int{"a": 2, "b": 2, "c": 2}, 5, 2},
 		{"stop first, two at a time", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStopFirst, 2)(v) },
 			third, map[string]int{"a": 2, "b": 2, "c": 2}, 4, 2},
 		{"stop first, all at a time", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStopFirst, 0)(v) },
 			third, map[string]int{"a": 2, "b": 2, "c": 2}, 4, 2},
-		{"start first", func(v *cluster.Service) { auto(v); order(swarm.UpdateOrderStartFirst, 0)(v) }, third, map[string]int{"a": 2, "b": 2, "c": 2}, 6, 2},
+		{"start first", func(v *cluster.Service) {
+			auto(v)
+			order(swarm.UpdateOrderStartFirst, 0)(v)
+		}, third, map[string]int{"a": 2, "b": 2, "c": 2}, 6, 2},
 		{"a node that it may not have", func(v *cluster.Service) {
 			auto(v)
 			v.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id!=c"}}
@@ -261,7 +268,10 @@ func TestComesToRest(t *testing.T) {
 		for i := range nodes {
 			w.Node(fmt.Sprint("n", i), func(n *cluster.Node) {
 				zones[n.ID] = rapid.SampledFrom([]string{"a", "b", "c"}).Draw(rt, "zone")
-				n.Spec.Labels = map[string]string{"zone": zones[n.ID], "rack": rapid.SampledFrom([]string{"1", "2"}).Draw(rt, "rack")}
+				n.Spec.Labels = map[string]string{
+					"zone": zones[n.ID],
+					"rack": rapid.SampledFrom([]string{"1", "2"}).Draw(rt, "rack"),
+				}
 				n.Description.Resources.NanoCPUs = rapid.Int64Range(2, 8).Draw(rt, "cpus") * 1e9
 			})
 		}
@@ -269,7 +279,8 @@ func TestComesToRest(t *testing.T) {
 		replicas := rapid.Uint64Range(1, 10).Draw(rt, "replicas")
 		parallel := rapid.Uint64Range(0, 3).Draw(rt, "parallelism")
 		first := rapid.Bool().Draw(rt, "start first")
-		spread := rapid.SliceOfN(rapid.SampledFrom([]string{"node.labels.zone", "node.labels.rack"}), 0, 2).Draw(rt, "spread")
+		spread := rapid.SliceOfN(rapid.SampledFrom([]string{"node.labels.zone", "node.labels.rack"}), 0, 2).Draw(rt,
+			"spread")
 		w.Service("web", replicas, func(v *cluster.Service) {
 			auto(v)
 			v.Spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: parallel, Order: swarm.UpdateOrderStopFirst}
@@ -279,25 +290,34 @@ func TestComesToRest(t *testing.T) {
 
 			p := &swarm.Placement{MaxReplicas: rapid.SampledFrom([]uint64{0, 0, 4}).Draw(rt, "max replicas")}
 			for _, d := range spread {
-				p.Preferences = append(p.Preferences, swarm.PlacementPreference{Spread: &swarm.SpreadOver{SpreadDescriptor: d}})
+				p.Preferences = append(p.Preferences, swarm.PlacementPreference{
+					Spread: &swarm.SpreadOver{SpreadDescriptor: d},
+				})
 			}
 
 			v.Spec.TaskTemplate.Placement = p
-			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: rapid.Int64Range(0, 1).Draw(rt, "cpu") * 1e9}}
+			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{
+				Reservations: &swarm.Resources{NanoCPUs: rapid.Int64Range(0, 1).Draw(rt, "cpu") * 1e9},
+			}
 			delay := time.Second
 			v.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Delay: &delay}
 		})
 		w.settle()
 		for range rapid.IntRange(1, 3).Draw(rt, "changes") {
-			switch id := fmt.Sprint("n", rapid.IntRange(0, nodes-1).Draw(rt, "node")); rapid.IntRange(0, 2).Draw(rt, "change") {
+			switch id := fmt.Sprint("n", rapid.IntRange(0, nodes-1).Draw(rt, "node")); rapid.IntRange(0, 2).Draw(rt,
+				"change") {
 			case 0:
 				w.Node(fmt.Sprint("n", nodes), func(n *cluster.Node) {
-					n.Spec.Labels = map[string]string{"zone": rapid.SampledFrom([]string{"a", "b", "c"}).Draw(rt, "zone"), "rack": "1"}
+					n.Spec.Labels = map[string]string{
+						"zone": rapid.SampledFrom([]string{"a", "b", "c"}).Draw(rt, "zone"),
+						"rack": "1",
+					}
 				})
 				nodes++
 			default:
 				plantest.Change(w.Swarm, id, func(n *cluster.Node) {
-					n.Spec.Availability = rapid.SampledFrom([]swarm.NodeAvailability{"active", "active", "drain", "pause"}).Draw(rt, "availability")
+					n.Spec.Availability = rapid.SampledFrom([]swarm.NodeAvailability{"active",
+						"active", "drain", "pause"}).Draw(rt, "availability")
 				})
 			}
 		}

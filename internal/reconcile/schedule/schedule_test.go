@@ -102,7 +102,8 @@ func (s harness) runs() []string {
 		return fmt.Sprint(t.Sub(midnight).Minutes())
 	}
 	for _, r := range st.Runs {
-		out = append(out, strings.TrimSpace(fmt.Sprintf("%d %s %s %s %s", r.Run, minute(r.Scheduled), minute(r.StartedAt), r.Result, r.Reason)))
+		out = append(out, strings.TrimSpace(fmt.Sprintf("%d %s %s %s %s",
+			r.Run, minute(r.Scheduled), minute(r.StartedAt), r.Result, r.Reason)))
 	}
 
 	return out
@@ -117,7 +118,10 @@ func TestPlan(t *testing.T) {
 	}{
 		{"nothing before its time", nil, func(s harness) { s.advance(9.9) }, nil},
 		{"at its time", nil, func(s harness) { s.advance(10) }, []string{"1 10 10 running"}},
-		{"and it ends well", nil, func(s harness) { s.advance(10); s.finishTasks("complete") }, []string{"1 10 10 complete"}},
+		{"and it ends well", nil, func(s harness) {
+			s.advance(10)
+			s.finishTasks("complete")
+		}, []string{"1 10 10 complete"}},
 		{"or not", nil, func(s harness) {
 			s.edit(func(v *cluster.Service) {
 				v.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
@@ -125,19 +129,32 @@ func TestPlan(t *testing.T) {
 			s.advance(10)
 			s.finishTasks("failed")
 		}, []string{"1 10 10 failed 2 of 2 tasks failed for good"}},
-		{"and again", nil, func(s harness) { s.advance(10); s.finishTasks("complete"); s.advance(10) }, []string{"1 10 10 complete", "2 20 20 running"}},
+		{"and again", nil, func(s harness) {
+			s.advance(10)
+			s.finishTasks("complete")
+			s.advance(10)
+		}, []string{"1 10 10 complete", "2 20 20 running"}},
 		{"forbidden while it works", nil, func(s harness) { s.advance(10); s.advance(10); s.advance(10) },
 			[]string{"1 10 10 running", "0 30 - skipped run 1 is still active"}},
-		{"and allowed when it has ended", nil, func(s harness) { s.advance(10); s.advance(10); s.finishTasks("complete"); s.advance(5); s.advance(5) },
+		{"and allowed when it has ended", nil, func(s harness) {
+			s.advance(10)
+			s.advance(10)
+			s.finishTasks("complete")
+			s.advance(5)
+			s.advance(5)
+		},
 			[]string{"1 10 10 complete", "0 20 - skipped run 1 is still active", "2 30 30 running"}},
 		{"replaced while it works", []string{"concurrency=replace"}, func(s harness) { s.advance(10); s.advance(10) },
 			[]string{"1 10 10 replaced another run began", "2 20 20 running"}},
-		{"the last of those that were missed", nil, func(s harness) { s.advance(47) }, []string{"1 40 47 running 7m0s late, and for earlier times as well"}},
+		{"the last of those that were missed", nil, func(s harness) {
+			s.advance(47)
+		}, []string{"1 40 47 running 7m0s late, and for earlier times as well"}},
 		{"one that was missed", nil, func(s harness) { s.advance(12) }, []string{"1 10 12 running 2m0s late"}},
 		{"too late", []string{"deadline=5m"}, func(s harness) { s.advance(17) },
 			[]string{"0 10 - skipped it would have begun 7m0s late, more than the deadline of 5m0s"}},
 		{"too late, and the next", []string{"deadline=5m"}, func(s harness) { s.advance(37); s.advance(3) },
-			[]string{"0 30 - skipped it would have begun 7m0s late, more than the deadline of 5m0s", "1 40 40 running"}},
+			[]string{"0 30 - skipped it would have begun 7m0s late, more than the deadline of 5m0s",
+				"1 40 40 running"}},
 		{"suspended", []string{"suspend=true"}, func(s harness) { s.advance(10); s.advance(10) }, nil},
 		{"what passed while it was suspended is not made up for", []string{"suspend=true"}, func(s harness) {
 			s.advance(15)
@@ -165,7 +182,8 @@ func TestPlan(t *testing.T) {
 				s.advance(10)
 				s.finishTasks("complete")
 			}
-		}, []string{"4 40 40 complete", "5 50 50 complete", "6 60 60 complete", "7 70 70 complete", "8 80 80 complete"}},
+		}, []string{"4 40 40 complete", "5 50 50 complete", "6 60 60 complete",
+			"7 70 70 complete", "8 80 80 complete"}},
 		{"scaled down while it works", nil, func(s harness) {
 			s.advance(10)
 			s.edit(func(v *cluster.Service) { *v.Spec.Mode.ReplicatedJob.TotalCompletions = 1 })
@@ -295,7 +313,8 @@ func TestRuns(t *testing.T) {
 					rt.Fatalf("run %d was %s and is %s", r.Run, old.Result, r.Result)
 				}
 
-				if forbid && !r.Scheduled.IsZero() && !known && seen[r.Run-1].Result == cluster.RunRunning && svc.Schedule.Runs[0].Run != r.Run {
+				if forbid && !r.Scheduled.IsZero() && !known && seen[r.Run-1].Result == cluster.RunRunning &&
+					svc.Schedule.Runs[0].Run != r.Run {
 					for _, o := range svc.Schedule.Runs {
 						if o.Run == r.Run-1 && o.Result == cluster.RunReplaced {
 							rt.Fatalf("run %d replaced an active run", r.Run)

@@ -35,7 +35,11 @@ func finishShutdowns(s *plantest.Swarm) {
 	s.Helper()
 	for _, t := range s.Tasks("web") {
 		if !t.WantsToRun() && !t.Ended() {
-			plantest.Change(s, t.ID, func(t *cluster.Task) { st := t.Status; st.State = swarm.TaskStateShutdown; t.SetStatus(st, s.Now) })
+			plantest.Change(s, t.ID, func(t *cluster.Task) {
+				st := t.Status
+				st.State = swarm.TaskStateShutdown
+				t.SetStatus(st, s.Now)
+			})
 		}
 	}
 }
@@ -61,7 +65,9 @@ func TestPlanGlobal(t *testing.T) {
 		do   func(s *plantest.Swarm)
 		want []string
 	}{
-		{"create", func(s *plantest.Swarm) { s.Service("web", 0, global) }, []string{"0 pending/running n1", "0 pending/running n2"}},
+		{"create", func(s *plantest.Swarm) {
+			s.Service("web", 0, global)
+		}, []string{"0 pending/running n1", "0 pending/running n2"}},
 		{"a node joins", func(s *plantest.Swarm) {
 			deploy(s)
 			s.Plan(p)
@@ -114,11 +120,15 @@ func TestPlanGlobal(t *testing.T) {
 		{"a node is removed", func(s *plantest.Swarm) {
 			deploy(s)
 			n := plantest.Get[*cluster.Node](s, "n2")
-			if _, err := s.Store.Update(s.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(n)); return nil }); err != nil {
+			_, err := s.Store.Update(s.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(n)); return nil })
+			if err != nil {
 				s.Fatal(err)
 			}
 		}, []string{"0 running/remove n2", "0 running/running n1"}},
-		{"a paused node keeps its task", func(s *plantest.Swarm) { deploy(s); available(s, "n2", swarm.NodeAvailabilityPause) },
+		{"a paused node keeps its task", func(s *plantest.Swarm) {
+			deploy(s)
+			available(s, "n2", swarm.NodeAvailabilityPause)
+		},
 			[]string{"0 running/running n1", "0 running/running n2"}},
 		{"a paused node does not replace its task", func(s *plantest.Swarm) {
 			deploy(s)
@@ -132,7 +142,10 @@ func TestPlanGlobal(t *testing.T) {
 			s.Plan(p)
 			available(s, "n2", swarm.NodeAvailabilityActive)
 		}, []string{"0 failed/shutdown n2", "0 pending/running n2", "0 running/running n1"}},
-		{"a task that failed starts again on its node", func(s *plantest.Swarm) { deploy(s); setStateOnNode(s, "n2", swarm.TaskStateFailed) },
+		{"a task that failed starts again on its node", func(s *plantest.Swarm) {
+			deploy(s)
+			setStateOnNode(s, "n2", swarm.TaskStateFailed)
+		},
 			[]string{"0 failed/shutdown n2", "0 pending/ready n2 attempt 1", "0 running/running n1"}},
 		{"condition none", func(s *plantest.Swarm) {
 			deploy(s, withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "none" }))
@@ -171,7 +184,8 @@ func TestANewGlobalTask(t *testing.T) {
 		t.Errorf("%+v", task)
 	}
 
-	if c := plantest.Get[*cluster.Claim](s, cluster.ClaimSlotNode("web", "n1")); c.Owner != task.ID || c.OwnerName != "web.n1" {
+	c := plantest.Get[*cluster.Claim](s, cluster.ClaimSlotNode("web", "n1"))
+	if c.Owner != task.ID || c.OwnerName != "web.n1" {
 		t.Errorf("%+v", c)
 	}
 }
@@ -195,7 +209,9 @@ func TestNodeEventsReplanGlobalServices(t *testing.T) {
 		}, 1},
 		{"hostname", func() { plantest.Change(s, "n1", func(n *cluster.Node) { n.Description.Hostname = "x" }) }, 1},
 		{"engine label", func() {
-			plantest.Change(s, "n1", func(n *cluster.Node) { n.Description.Engine.Labels = map[string]string{"a": "b"} })
+			plantest.Change(s, "n1", func(n *cluster.Node) {
+				n.Description.Engine.Labels = map[string]string{"a": "b"}
+			})
 		}, 1},
 		{"address", func() { plantest.Change(s, "n1", func(n *cluster.Node) { n.Status.Addr = "198.51.100.7" }) }, 1},
 		{"number", func() { plantest.Change(s, "n1", func(n *cluster.Node) { n.Index = 7 }) }, 0},
@@ -253,7 +269,8 @@ func TestAGlobalServiceIsUpdatedNodeByNode(t *testing.T) {
 				want = 3
 			}
 
-			if state, message := r.status(); state != swarm.UpdateStateCompleted || r.runningImages() != "3 hello:2" || minRunning != want {
+			state, message := r.status()
+			if state != swarm.UpdateStateCompleted || r.runningImages() != "3 hello:2" || minRunning != want {
 				t.Errorf("%s: %s; %s; at least %d ran, want %d", state, message, r.runningImages(), minRunning, want)
 			}
 		})
@@ -337,7 +354,8 @@ func TestNodesHaveOneTask(t *testing.T) {
 		}
 
 		s.Service("web", 0, global, withRestartPolicy(func(r *swarm.RestartPolicy) {
-			r.Condition = rapid.SampledFrom([]swarm.RestartPolicyCondition{"any", "on-failure", "none"}).Draw(rt, "condition")
+			r.Condition = rapid.SampledFrom([]swarm.RestartPolicyCondition{"any", "on-failure", "none"}).Draw(rt,
+				"condition")
 		}), func(v *cluster.Service) {
 			v.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.zone != a"}}
 		})
@@ -349,7 +367,8 @@ func TestNodesHaveOneTask(t *testing.T) {
 				st := rapid.SampledFrom([]swarm.NodeState{swarm.NodeStateReady, swarm.NodeStateDown}).Draw(rt, "state")
 				plantest.Change(s, node, func(n *cluster.Node) { n.Status.State = st })
 			case k == 1:
-				av := rapid.SampledFrom([]swarm.NodeAvailability{"active", "active", "pause", "drain"}).Draw(rt, "availability")
+				av := rapid.SampledFrom([]swarm.NodeAvailability{"active", "active", "pause", "drain"}).Draw(rt,
+					"availability")
 				plantest.Change(s, node, func(n *cluster.Node) { n.Spec.Availability = av })
 			case k == 2:
 				zone := rapid.SampledFrom([]string{"a", "b"}).Draw(rt, "zone")
@@ -362,7 +381,8 @@ func TestNodesHaveOneTask(t *testing.T) {
 					continue
 				}
 
-				st := rapid.SampledFrom([]swarm.TaskState{"running", "running", "failed", "complete", "shutdown"}).Draw(rt, "becomes")
+				st := rapid.SampledFrom([]swarm.TaskState{"running", "running", "failed",
+					"complete", "shutdown"}).Draw(rt, "becomes")
 				plantest.Change(s, task.ID, func(t *cluster.Task) { t.Status.State = st })
 			}
 
@@ -376,9 +396,13 @@ func TestNodesHaveOneTask(t *testing.T) {
 
 			for _, id := range nodes {
 				n := plantest.Get[*cluster.Node](s, id)
-				eligible := n.Status.State == swarm.NodeStateReady && n.Spec.Availability == "active" && n.Spec.Labels["zone"] != "a"
-				ineligible := n.Status.State == swarm.NodeStateDown || n.Spec.Availability == "drain" || n.Spec.Labels["zone"] == "a"
-				finished := slices.ContainsFunc(s.Tasks("web"), func(t *cluster.Task) bool { return t.NodeID == id && t.Ended() }) &&
+				eligible := n.Status.State == swarm.NodeStateReady && n.Spec.Availability == "active" &&
+					n.Spec.Labels["zone"] != "a"
+				ineligible := n.Status.State == swarm.NodeStateDown || n.Spec.Availability == "drain" ||
+					n.Spec.Labels["zone"] == "a"
+				finished := slices.ContainsFunc(s.Tasks("web"), func(t *cluster.Task) bool {
+					return t.NodeID == id && t.Ended()
+				}) &&
 					plantest.Get[*cluster.Service](s, "web").Spec.TaskTemplate.RestartPolicy.Condition != "any"
 				none := plantest.Get[*cluster.Service](s, "web").Spec.TaskTemplate.RestartPolicy.Condition == "none"
 				if held[id] > 1 || ineligible && held[id] > 0 || eligible && held[id] == 0 && !finished && !none {

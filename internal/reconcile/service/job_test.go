@@ -150,7 +150,9 @@ func TestPlanJob(t *testing.T) {
 			setStateOnNode(s, "n1", swarm.TaskStateComplete)
 			setStateOnNode(s, "n2", swarm.TaskStateRunning)
 		}, []string{"0 complete/complete n1", "0 running/complete n2"}},
-		{"global: not on nodes that came later", func(s *plantest.Swarm) { s.Service("web", 0, globalJob(s.Now.Add(-time.Hour))) }, nil},
+		{"global: not on nodes that came later", func(s *plantest.Swarm) {
+			s.Service("web", 0, globalJob(s.Now.Add(-time.Hour)))
+		}, nil},
 		{"global: on a node that was drained when it is back", func(s *plantest.Swarm) {
 			s.Service("web", 0, globalJob(s.Now.Add(time.Hour)))
 			s.Plan(p)
@@ -199,7 +201,9 @@ func TestAJobEnds(t *testing.T) {
 
 		total := rapid.Uint64Range(0, 6).Draw(rt, "total")
 		concurrent := rapid.Uint64Range(1, 3).Draw(rt, "concurrent")
-		s.Service("web", 0, job(total, concurrent), withRestartPolicy(func(r *swarm.RestartPolicy) { r.Condition = "on-failure" }))
+		s.Service("web", 0, job(total, concurrent), withRestartPolicy(func(r *swarm.RestartPolicy) {
+			r.Condition = "on-failure"
+		}))
 		check := func() {
 			s.Settle(service.Planner{}, reap.Planner{})
 			v := plantest.Get[*cluster.Service](s, "web")
@@ -219,7 +223,8 @@ func TestAJobEnds(t *testing.T) {
 			}
 
 			if working > concurrent || uint64(len(complete)) > total {
-				rt.Fatalf("%d active, %d complete:\n%s", working, len(complete), strings.Join(describeTasks(s, "web"), "\n"))
+				rt.Fatalf("%d active, %d complete:\n%s",
+					working, len(complete), strings.Join(describeTasks(s, "web"), "\n"))
 			}
 		}
 		step := func(task *cluster.Task, st swarm.TaskState) {
@@ -246,12 +251,15 @@ func TestAJobEnds(t *testing.T) {
 				rerun(s)
 			case k == 1:
 				st := rapid.SampledFrom([]swarm.NodeState{swarm.NodeStateReady, swarm.NodeStateDown}).Draw(rt, "state")
-				plantest.Change(s, rapid.SampledFrom(nodes).Draw(rt, "node"), func(n *cluster.Node) { n.Status.State = st })
+				plantest.Change(s, rapid.SampledFrom(nodes).Draw(rt, "node"), func(n *cluster.Node) {
+					n.Status.State = st
+				})
 			case k == 2:
 				s.Now = s.Now.Add(time.Duration(rapid.IntRange(0, 90).Draw(rt, "seconds")) * time.Second)
 			case len(live) > 0:
 				step(rapid.SampledFrom(live).Draw(rt, "task"),
-					rapid.SampledFrom([]swarm.TaskState{"running", "running", "failed", "complete"}).Draw(rt, "becomes"))
+					rapid.SampledFrom([]swarm.TaskState{"running", "running", "failed", "complete"}).Draw(rt,
+						"becomes"))
 			}
 
 			check()
@@ -297,7 +305,8 @@ func TestANewJobTask(t *testing.T) {
 	s.Service("web", 0, job(1, 1), func(v *cluster.Service) { v.JobStatus.JobIteration.Index = 3 })
 	s.Plan(service.Planner{})
 	task := s.Tasks("web")[0]
-	if task.Global || task.JobIteration == nil || task.JobIteration.Index != 3 || task.DesiredState != swarm.TaskStateComplete {
+	if task.Global || task.JobIteration == nil || task.JobIteration.Index != 3 ||
+		task.DesiredState != swarm.TaskStateComplete {
 		t.Errorf("%+v", fmt.Sprint(task.JobIteration, task.DesiredState))
 	}
 }

@@ -67,7 +67,8 @@ func TestANewUpdateInTheMiddleOfOne(t *testing.T) {
 			t.Errorf("running images: %s", got)
 		}
 
-		if v := plantest.Get[*cluster.Service](r.Swarm, "web"); v.PreviousSpec.TaskTemplate.ContainerSpec.Image != "hello:2" {
+		v := plantest.Get[*cluster.Service](r.Swarm, "web")
+		if v.PreviousSpec.TaskTemplate.ContainerSpec.Image != "hello:2" {
 			t.Errorf("previous image = %s, want hello:2", v.PreviousSpec.TaskTemplate.ContainerSpec.Image)
 		}
 	})

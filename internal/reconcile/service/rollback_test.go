@@ -107,7 +107,8 @@ func TestARollbackInTheMiddleOfAnUpdate(t *testing.T) {
 
 		kept := map[string]bool{}
 		for _, task := range r.Tasks("web") {
-			kept[task.ID] = task.WantsToRun() && task.Spec.ContainerSpec.Image == "hello:1" && task.Status.State == swarm.TaskStateRunning
+			kept[task.ID] = task.WantsToRun() && task.Spec.ContainerSpec.Image == "hello:1" &&
+				task.Status.State == swarm.TaskStateRunning
 		}
 
 		r.rollBack()

@@ -22,7 +22,9 @@ func TestStartFirstWithoutRoom(t *testing.T) {
 	}
 	memory := func(gib int64) func(*cluster.Service) {
 		return func(v *cluster.Service) {
-			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{MemoryBytes: gib << 30}}
+			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{
+				Reservations: &swarm.Resources{MemoryBytes: gib << 30},
+			}
 		}
 	}
 	onePerNode := func(v *cluster.Service) { v.Spec.TaskTemplate.Placement = &swarm.Placement{MaxReplicas: 1} }
@@ -46,7 +48,10 @@ func TestStartFirstWithoutRoom(t *testing.T) {
 		{"stopping would not help", 3, 1, memory(5), memory(9), 3, "updating"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newRollout(t, tt.replicas, swarm.UpdateConfig{Parallelism: tt.parallelism, Order: swarm.UpdateOrderStartFirst}, tt.create)
+			r := newRollout(t, tt.replicas, swarm.UpdateConfig{
+				Parallelism: tt.parallelism,
+				Order:       swarm.UpdateOrderStartFirst,
+			}, tt.create)
 			plantest.Change(r.Swarm, "web", tt.update)
 
 			fewest, noted := tt.replicas, false
@@ -71,7 +76,8 @@ func TestStartFirstWithoutRoom(t *testing.T) {
 				r.Now = r.Now.Add(time.Second)
 			}
 
-			if state, _ := r.status(); state != tt.want || fewest != tt.fewestServing || noted != (fewest < tt.replicas) {
+			state, _ := r.status()
+			if state != tt.want || fewest != tt.fewestServing || noted != (fewest < tt.replicas) {
 				t.Errorf("%s, at worst %d tasks served, fallback noted: %v", state, fewest, noted)
 			}
 		})

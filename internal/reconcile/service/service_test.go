@@ -119,7 +119,8 @@ func TestPlan(t *testing.T) {
 			setStateInSlot(s, "web", 2, swarm.TaskStateFailed)
 			s.Plan(p)
 			v = plantest.Get[*cluster.Service](s, "web")
-			if _, err := s.Store.Update(s.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(v)); return nil }); err != nil {
+			_, err := s.Store.Update(s.Context(), func(tx *store.Tx) error { tx.Write(store.Delete(v)); return nil })
+			if err != nil {
 				s.Fatal(err)
 			}
 		}, []string{"1 running/remove n1", "2 failed/remove n1", "2 pending/remove attempt 1"}},
@@ -231,10 +232,14 @@ func TestPlan(t *testing.T) {
 			s.Now = s.Now.Add(71 * time.Second)
 		}, []string{"1 pending/running", "1 running/shutdown n1"}},
 		{"the old one gets its whole grace period", func(s *plantest.Swarm) {
-			s.Service("web", 1, func(v *cluster.Service) { v.Spec.TaskTemplate.ContainerSpec.StopGracePeriod = new(time.Hour) })
+			s.Service("web", 1, func(v *cluster.Service) {
+				v.Spec.TaskTemplate.ContainerSpec.StopGracePeriod = new(time.Hour)
+			})
 			s.Plan(p)
 			runOnNodes(s, "web", "n1")
-			plantest.Change(s, "web", func(v *cluster.Service) { v.Spec.TaskTemplate.ContainerSpec.StopGracePeriod = nil })
+			plantest.Change(s, "web", func(v *cluster.Service) {
+				v.Spec.TaskTemplate.ContainerSpec.StopGracePeriod = nil
+			})
 			s.Settle(p)
 			s.Now = s.Now.Add(time.Hour)
 		}, []string{"1 pending/ready", "1 running/shutdown n1"}},
@@ -244,7 +249,9 @@ func TestPlan(t *testing.T) {
 			})
 			s.Plan(p)
 			runOnNodes(s, "web", "n1")
-			plantest.Change(s, s.Tasks("web")[0].ID, func(t *cluster.Task) { t.NetworksAttachments = make([]swarm.NetworkAttachment, 1) })
+			plantest.Change(s, s.Tasks("web")[0].ID, func(t *cluster.Task) {
+				t.NetworksAttachments = make([]swarm.NetworkAttachment, 1)
+			})
 			plantest.Change(s, "web", func(v *cluster.Service) {
 				v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}}}
 			})
@@ -295,10 +302,14 @@ func TestTaskEventsThatReplan(t *testing.T) {
 	}{
 		"a node":    {func(t *cluster.Task) { t.NodeID, t.Status.State = "n1", swarm.TaskStateAssigned }, false},
 		"addresses": {func(t *cluster.Task) { t.NetworksAttachments = make([]swarm.NetworkAttachment, 1) }, false},
-		"running":   {func(t *cluster.Task) { t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.Now) }, false},
-		"its end":   {func(t *cluster.Task) { t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateFailed}, s.Now) }, true},
-		"a move":    {func(t *cluster.Task) { t.Moving = true }, true},
-		"a stop":    {func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown }, true},
+		"running": {func(t *cluster.Task) {
+			t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.Now)
+		}, false},
+		"its end": {func(t *cluster.Task) {
+			t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateFailed}, s.Now)
+		}, true},
+		"a move": {func(t *cluster.Task) { t.Moving = true }, true},
+		"a stop": {func(t *cluster.Task) { t.DesiredState = swarm.TaskStateShutdown }, true},
 	} {
 		c := cluster.ShallowCopy(old)
 		test.change(c)
@@ -321,7 +332,8 @@ func TestANewTask(t *testing.T) {
 	s.Plan(service.Planner{})
 	v, task := plantest.Get[*cluster.Service](s, "web"), s.Tasks("web")[0]
 	if task.ServiceName != "web" || task.SpecVersion != v.Version.Index || task.Labels["a"] != "b" ||
-		task.Spec.ContainerSpec.Image != "hello:1" || task.Status.Message != "pending task scheduling" || !task.Status.Timestamp.Equal(s.Now) {
+		task.Spec.ContainerSpec.Image != "hello:1" || task.Status.Message != "pending task scheduling" ||
+		!task.Status.Timestamp.Equal(s.Now) {
 		t.Errorf("%+v", task)
 	}
 
@@ -412,7 +424,9 @@ func TestSlotsAreHeldOnce(t *testing.T) {
 				plantest.Change(s, "web", func(v *cluster.Service) { v.Spec.Mode.Replicated.Replicas = &n })
 			case k == 1:
 				st := rapid.SampledFrom([]swarm.NodeState{swarm.NodeStateReady, swarm.NodeStateDown}).Draw(rt, "state")
-				plantest.Change(s, rapid.SampledFrom(nodes).Draw(rt, "node"), func(n *cluster.Node) { n.Status.State = st })
+				plantest.Change(s, rapid.SampledFrom(nodes).Draw(rt, "node"), func(n *cluster.Node) {
+					n.Status.State = st
+				})
 			case k == 2:
 				s.Now = s.Now.Add(time.Duration(rapid.IntRange(0, 90).Draw(rt, "seconds")) * time.Second)
 			case len(ts) > 0:
@@ -422,7 +436,8 @@ func TestSlotsAreHeldOnce(t *testing.T) {
 				}
 
 				node := rapid.SampledFrom(nodes).Draw(rt, "on")
-				st := rapid.SampledFrom([]swarm.TaskState{swarm.TaskStateRunning, swarm.TaskStateFailed, swarm.TaskStateShutdown}).Draw(rt, "becomes")
+				st := rapid.SampledFrom([]swarm.TaskState{swarm.TaskStateRunning, swarm.TaskStateFailed,
+					swarm.TaskStateShutdown}).Draw(rt, "becomes")
 				plantest.Change(s, task.ID, func(t *cluster.Task) {
 					if t.NodeID == "" {
 						t.NodeID = node
@@ -446,7 +461,8 @@ func TestSlotsAreHeldOnce(t *testing.T) {
 				held[task.Slot] = true
 			}
 
-			if want := *plantest.Get[*cluster.Service](s, "web").Spec.Mode.Replicated.Replicas; uint64(len(held)) != want {
+			want := *plantest.Get[*cluster.Service](s, "web").Spec.Mode.Replicated.Replicas
+			if uint64(len(held)) != want {
 				rt.Fatalf("%d slots, not %d:\n%s", len(held), want, strings.Join(describeTasks(s, "web"), "\n"))
 			}
 		}

@@ -148,15 +148,21 @@ func TestRollout(t *testing.T) {
 		says   string
 	}{
 		{"one after the other, stop first", c(func(*swarm.UpdateConfig) {}), false,
-			[]string{"2 hello:1", "2 hello:1", "1 hello:1, 1 hello:2", "1 hello:1, 1 hello:2", "2 hello:2"}, swarm.UpdateStateUpdating, "update in progress"},
+			[]string{"2 hello:1", "2 hello:1", "1 hello:1, 1 hello:2", "1 hello:1, 1 hello:2", "2 hello:2"},
+			swarm.UpdateStateUpdating, "update in progress"},
 		{"all at once", c(func(c *swarm.UpdateConfig) { c.Parallelism = 0 }), false,
 			[]string{"", "", "3 hello:2"}, swarm.UpdateStateCompleted, "update completed"},
 		{"two at once", c(func(c *swarm.UpdateConfig) { c.Parallelism = 2 }), false,
 			[]string{"1 hello:1", "1 hello:1", "2 hello:2"}, swarm.UpdateStateUpdating, "update in progress"},
-		{"start first", c(func(c *swarm.UpdateConfig) { c.Parallelism, c.Order = 0, swarm.UpdateOrderStartFirst }), false,
+		{"start first", c(func(c *swarm.UpdateConfig) {
+			c.Parallelism, c.Order = 0, swarm.UpdateOrderStartFirst
+		}), false,
 			[]string{"3 hello:1", "3 hello:2"}, swarm.UpdateStateCompleted, "update completed"},
-		{"with a delay", c(func(c *swarm.UpdateConfig) { c.Order, c.Delay = swarm.UpdateOrderStartFirst, 3*time.Second }), false,
-			[]string{"3 hello:1", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2", "1 hello:1, 2 hello:2"},
+		{"with a delay", c(func(c *swarm.UpdateConfig) {
+			c.Order, c.Delay = swarm.UpdateOrderStartFirst, 3*time.Second
+		}), false,
+			[]string{"3 hello:1", "2 hello:1, 1 hello:2", "2 hello:1, 1 hello:2",
+				"2 hello:1, 1 hello:2", "1 hello:1, 2 hello:2"},
 			swarm.UpdateStateUpdating, "update in progress"},
 		{"completes after the monitor period", c(func(c *swarm.UpdateConfig) {
 			c.Parallelism = 0
@@ -167,18 +173,25 @@ func TestRollout(t *testing.T) {
 		{"fails and pauses", c(func(*swarm.UpdateConfig) {}), true,
 			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "2 hello:1"},
 			swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
-		{"fails and continues", c(func(c *swarm.UpdateConfig) { c.FailureAction = swarm.UpdateFailureActionContinue }), true,
-			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "", "", "", ""}, swarm.UpdateStateCompleted, "update completed"},
+		{"fails and continues", c(func(c *swarm.UpdateConfig) {
+			c.FailureAction = swarm.UpdateFailureActionContinue
+		}), true,
+			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "", "", "", ""},
+			swarm.UpdateStateCompleted, "update completed"},
 		{"one of three may fail", c(func(c *swarm.UpdateConfig) { c.MaxFailureRatio = 0.4 }), true,
 			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "1 hello:1"},
 			swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
-		{"fails and rolls back", c(func(c *swarm.UpdateConfig) { c.FailureAction = swarm.UpdateFailureActionRollback }), true,
-			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "3 hello:1", "3 hello:1"}, swarm.UpdateStateRollbackCompleted, "rollback completed"},
+		{"fails and rolls back", c(func(c *swarm.UpdateConfig) {
+			c.FailureAction = swarm.UpdateFailureActionRollback
+		}), true,
+			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "3 hello:1", "3 hello:1"},
+			swarm.UpdateStateRollbackCompleted, "rollback completed"},
 		{"fails and rolls back, start first", c(func(c *swarm.UpdateConfig) {
 			c.FailureAction = swarm.UpdateFailureActionRollback
 			c.Order = swarm.UpdateOrderStartFirst
 			c.Parallelism = 0
-		}), true, []string{"3 hello:1", "3 hello:1", "3 hello:1"}, swarm.UpdateStateRollbackCompleted, "rollback completed"},
+		}), true, []string{"3 hello:1", "3 hello:1", "3 hello:1"},
+			swarm.UpdateStateRollbackCompleted, "rollback completed"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -213,7 +226,9 @@ func TestGoesBackToTheTaskThatRuns(t *testing.T) {
 		Order:         swarm.UpdateOrderStartFirst,
 		FailureAction: swarm.UpdateFailureActionRollback,
 	})
-	plantest.Change(r.Swarm, "web", func(v *cluster.Service) { v.Spec.RollbackConfig.Order = swarm.UpdateOrderStopFirst })
+	plantest.Change(r.Swarm, "web", func(v *cluster.Service) {
+		v.Spec.RollbackConfig.Order = swarm.UpdateOrderStopFirst
+	})
 	before := map[string]bool{}
 	for _, t := range r.Tasks("web") {
 		before[t.ID] = true
@@ -298,7 +313,8 @@ func TestFailuresWithoutHistory(t *testing.T) {
 	}
 
 	v := plantest.Get[*cluster.Service](r.Swarm, "web")
-	if v.Spec.TaskTemplate.ContainerSpec.Image != "hello:1" || v.Spec.EndpointSpec == nil || v.Spec.Labels != nil || v.PreviousSpec != nil {
+	if v.Spec.TaskTemplate.ContainerSpec.Image != "hello:1" || v.Spec.EndpointSpec == nil || v.Spec.Labels != nil ||
+		v.PreviousSpec != nil {
 		t.Errorf("%+v", v.Spec)
 	}
 

@@ -94,7 +94,8 @@ func (f fixture) update(name string, change option) {
 }
 
 func (f fixture) remove(o cluster.Object) {
-	if _, _, err := f.Store.Propose(f.Context(), []store.Group{{Changes: []store.Change{store.Delete(o)}}}); err != nil {
+	_, _, err := f.Store.Propose(f.Context(), []store.Group{{Changes: []store.Change{store.Delete(o)}}})
+	if err != nil {
 		f.Fatal(err)
 	}
 	f.run()

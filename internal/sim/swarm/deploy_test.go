@@ -101,7 +101,8 @@ func TestTheLeaderDiesInADeploy(t *testing.T) {
 			again("two")
 			w.mustSettle(t)
 			page, ok := w.snapshot().ConfigByName("shop_page")
-			if !ok || page.VersionNumber() != 2 || string(page.Spec.Data) != "two" || w.countServicesUsing(page.ID) != len(services) {
+			if !ok || page.VersionNumber() != 2 || string(page.Spec.Data) != "two" ||
+				w.countServicesUsing(page.ID) != len(services) {
 				t.Errorf("write %d, %v: %+v, used by %d", write, err, page, w.countServicesUsing(page.ID))
 			}
 

@@ -79,8 +79,10 @@ func TestAJoinThatIsGivenUp(t *testing.T) {
 			_, err := w.call(h, after, http.MethodPost, "/swarm/join", r)
 			advanceTime(5 * time.Second)
 			spec := serviceSpec(after.String(), after.String(), 0)
-			if resp, err2 := w.call(w.hosts[0], requestTimeout, http.MethodPost, "/services/create", spec); err2 != nil || resp.status >= 300 {
-				t.Fatalf("given up after %v (%v), the swarm takes no changes: %d %s %v", after, err, resp.status, resp.message(), err2)
+			resp, err2 := w.call(w.hosts[0], requestTimeout, http.MethodPost, "/services/create", spec)
+			if err2 != nil || resp.status >= 300 {
+				t.Fatalf("given up after %v (%v), the swarm takes no changes: %d %s %v",
+					after, err, resp.status, resp.message(), err2)
 			}
 		}
 	})
@@ -95,11 +97,13 @@ func TestTheLeaderOfTwoLeaves(t *testing.T) {
 			t.Errorf("leaving without force: %d %s, %v", resp.status, resp.message(), err)
 		}
 
-		if resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || resp.status != http.StatusOK {
+		resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil)
+		if err != nil || resp.status != http.StatusOK {
 			t.Fatalf("leaving: %d %s, %v", resp.status, resp.message(), err)
 		}
 
-		if d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("web", "web", 1), h); d > 5*time.Second {
+		d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("web", "web", 1), h)
+		if d > 5*time.Second {
 			t.Errorf("the other takes changes after %v", d)
 		}
 	})
@@ -112,9 +116,12 @@ func TestANodeThatLeavesIsReplacedAtOnce(t *testing.T) {
 			w.createService(t, "web", 5)
 			w.mustSettle(t)
 			leader := w.waitForLeader(t)
-			h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h != leader && w.isWorker(h) != manager })]
+			h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool {
+				return h != leader && w.isWorker(h) != manager
+			})]
 			id := h.id()
-			if resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil); err != nil || resp.status != http.StatusOK {
+			resp, err := w.call(h, membershipTimeout, http.MethodPost, "/swarm/leave?force=1", nil)
+			if err != nil || resp.status != http.StatusOK {
 				t.Fatalf("leaving: %d %s, %v", resp.status, resp.message(), err)
 			}
 
@@ -176,14 +183,17 @@ func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 		w.createService(t, "web", 4)
 		w.mustSettle(t)
 		w.downFor(3*time.Hour, true, w.hosts...)
-		if d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("after", "after", 1), w.hosts[3]); d > 10*time.Second {
+		d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("after", "after", 1), w.hosts[3])
+		if d > 10*time.Second {
 			t.Errorf("the managers take changes after %v", d)
 		}
 
 		worker := w.hosts[3]
 		var info struct{ Swarm swarm.Info }
-		if err := worker.get(t.Context(), "/info", &info); err != nil || info.Swarm.LocalNodeState != swarm.LocalNodeStateError ||
-			!strings.HasPrefix(info.Swarm.Error, "Swarm certificates have expired. To replace them, leave the swarm and join again.") {
+		err := worker.get(t.Context(), "/info", &info)
+		if err != nil || info.Swarm.LocalNodeState != swarm.LocalNodeStateError ||
+			!strings.HasPrefix(info.Swarm.Error,
+				"Swarm certificates have expired. To replace them, leave the swarm and join again.") {
 			t.Errorf("the worker is %s and says %q, %v", info.Swarm.LocalNodeState, info.Swarm.Error, err)
 		}
 
@@ -215,7 +225,8 @@ func TestEveryManagerIsReplacedWhileANodeIsOff(t *testing.T) {
 		away.start()
 		advanceTime(time.Minute)
 		var n swarm.Node
-		if err := second.get(t.Context(), "/nodes/"+away.id(), &n); err != nil || n.Status.State != swarm.NodeStateReady {
+		err := second.get(t.Context(), "/nodes/"+away.id(), &n)
+		if err != nil || n.Status.State != swarm.NodeStateReady {
 			t.Errorf("the node is %s, %v", n.Status.State, err)
 		}
 
@@ -234,7 +245,8 @@ func TestALostManagerIsRemovedAtOnce(t *testing.T) {
 		h.crash(true)
 		advanceTime(10 * time.Second) // until it is down
 		w.updateNodeByID(lost, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
-		if resp, err := w.call(leader, requestTimeout, http.MethodDelete, "/nodes/"+lost, nil); err != nil || resp.status != http.StatusOK {
+		resp, err := w.call(leader, requestTimeout, http.MethodDelete, "/nodes/"+lost, nil)
+		if err != nil || resp.status != http.StatusOK {
 			t.Fatalf("removing it: %d %s, %v", resp.status, resp.message(), err)
 		}
 
@@ -267,11 +279,13 @@ func TestAManagerOfTwoIsRemovedAtOnce(t *testing.T) {
 			h := w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return (h == leader) == leads })]
 			rest := w.hosts[slices.IndexFunc(w.hosts, func(o *host) bool { return o != h })]
 			w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleWorker })
-			if resp, err := w.call(rest, requestTimeout, http.MethodDelete, "/nodes/"+h.id()+"?force=1", nil); err != nil || resp.status != http.StatusOK {
+			resp, err := w.call(rest, requestTimeout, http.MethodDelete, "/nodes/"+h.id()+"?force=1", nil)
+			if err != nil || resp.status != http.StatusOK {
 				t.Errorf("removing it, leader %t: %d %s, %v", leads, resp.status, resp.message(), err)
 			}
 
-			if d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("web", "web", 1), h); d > 5*time.Second {
+			d := w.retryRequest(t, http.MethodPost, "/services/create", serviceSpec("web", "web", 1), h)
+			if d > 5*time.Second {
 				t.Errorf("leader %t: the other takes changes after %v", leads, d)
 			}
 		})
@@ -308,7 +322,8 @@ func TestAKilledManagerIsDemotedAndPromoted(t *testing.T) {
 
 				advanceTime(25 * time.Second)
 				var health httpapi.SwarmHealth
-				if err := leader.get(t.Context(), "/shoal/v1/swarm/health", &health); err != nil || health.Reachable != 3 {
+				err := leader.get(t.Context(), "/shoal/v1/swarm/health", &health)
+				if err != nil || health.Reachable != 3 {
 					t.Errorf("%+v, %v", health, err)
 				}
 

@@ -53,7 +53,8 @@ func TestMetricsOutliveTheirSources(t *testing.T) {
 		for _, h := range w.hosts[:3] {
 			services := h.metrics(t, usage.Services, since, until).Series
 			isWrong := func(v usage.Value) bool { return v != 6<<20 }
-			if len(services) != 1 || services[0].Name != "web" || slices.ContainsFunc(services[0].Values["memory"], isWrong) {
+			if len(services) != 1 || services[0].Name != "web" ||
+				slices.ContainsFunc(services[0].Values["memory"], isWrong) {
 				t.Errorf("%s has %+v", h.name, services)
 			}
 
@@ -89,7 +90,8 @@ func TestFullHistoryIsOnlyAWarning(t *testing.T) {
 		var health struct{ Reasons, Warnings []string }
 		err := w.hosts[0].get(t.Context(), "/shoal/v1/swarm/health", &health)
 		mentions := func(s string) bool { return strings.Contains(s, `raise "history-size"`) }
-		if err != nil || !slices.ContainsFunc(health.Warnings, mentions) || slices.ContainsFunc(health.Reasons, mentions) {
+		if err != nil || !slices.ContainsFunc(health.Warnings, mentions) ||
+			slices.ContainsFunc(health.Reasons, mentions) {
 			t.Errorf("%v, %v", health, err)
 		}
 	})

@@ -73,7 +73,8 @@ func bootAfterCut(t *testing.T, dir string) {
 	for i, step := range []string{"created", "joined"} {
 		var info struct{ Swarm swarm.Info }
 		err := w.hosts[i].get(t.Context(), "/info", &info)
-		if err != nil || info.Swarm.LocalNodeState == swarm.LocalNodeStateError || acknowledged(step) && info.Swarm.NodeID == "" {
+		if err != nil || info.Swarm.LocalNodeState == swarm.LocalNodeStateError ||
+			acknowledged(step) && info.Swarm.NodeID == "" {
 			t.Fatalf("%s: %+v, %v", w.hosts[i].name, info.Swarm, err)
 		}
 

@@ -256,7 +256,8 @@ func TestADeadNodeIsShownDown(t *testing.T) {
 					a, err := m.request(ctx, http.MethodGet, "/nodes/"+dead.id(), nil)
 					cancel()
 					var n swarm.Node
-					if err == nil && a.status == http.StatusOK && !a.stale && json.Unmarshal(a.body, &n) == nil && n.Status.State == swarm.NodeStateDown {
+					if err == nil && a.status == http.StatusOK && !a.stale && json.Unmarshal(a.body, &n) == nil &&
+						n.Status.State == swarm.NodeStateDown {
 						break
 					}
 
@@ -364,7 +365,8 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
-		if a, err := survivor.request(ctx, http.MethodGet, "/services/web0", nil); err != nil || a.status != http.StatusOK || !a.stale {
+		a, err := survivor.request(ctx, http.MethodGet, "/services/web0", nil)
+		if err != nil || a.status != http.StatusOK || !a.stale {
 			t.Errorf("a read without a quorum: %v, stale %v, %v", a.status, a.stale, err)
 		}
 
@@ -503,7 +505,8 @@ var clientOperations = map[string]func(c *client, name string){
 	"tokens": func(c *client, _ string) {
 		var s swarm.Swarm
 		c.decode(c.mustRequest(http.MethodGet, "/swarm", nil), &s)
-		c.mustRequest(http.MethodPost, fmt.Sprintf("/swarm/update?rotateWorkerToken=true&version=%d", s.Version.Index), s.Spec)
+		c.mustRequest(http.MethodPost, fmt.Sprintf("/swarm/update?rotateWorkerToken=true&version=%d",
+			s.Version.Index), s.Spec)
 	},
 }
 

@@ -44,8 +44,10 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 
 				h.start()
 				var info struct{ Swarm swarm.Info }
-				if err := h.get(t.Context(), "/info", &info); err != nil || info.Swarm.LocalNodeState != swarm.LocalNodeStateError ||
-					!strings.Contains(info.Swarm.Error, name) || !strings.Contains(info.Swarm.Error, "lost or emptied") {
+				err := h.get(t.Context(), "/info", &info)
+				if err != nil || info.Swarm.LocalNodeState != swarm.LocalNodeStateError ||
+					!strings.Contains(info.Swarm.Error, name) ||
+					!strings.Contains(info.Swarm.Error, "lost or emptied") {
 					t.Errorf("%s of %s: %s %q, %v", how, h.name, info.Swarm.LocalNodeState, info.Swarm.Error, err)
 				}
 
@@ -104,7 +106,8 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 		}
 		key := func(h *host) (k swarm.UnlockKeyResponse) {
 			t.Helper()
-			if err := json.Unmarshal(must(h, http.MethodGet, "/swarm/unlockkey", nil).body, &k); err != nil || k.UnlockKey == "" {
+			err := json.Unmarshal(must(h, http.MethodGet, "/swarm/unlockkey", nil).body, &k)
+			if err != nil || k.UnlockKey == "" {
 				t.Fatalf("%s has unlock key %q, %v", h.name, k.UnlockKey, err)
 			}
 
@@ -124,7 +127,8 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 		w.mu.Lock()
 		h.superseded = true // its log diverges from here on
 		w.mu.Unlock()
-		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/shoal/v1/swarm/restore?advertise="+h.ip+":2377", bytes.NewReader(backup))
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost,
+			"/shoal/v1/swarm/restore?advertise="+h.ip+":2377", bytes.NewReader(backup))
 		r.Header.Set("Content-Type", "application/vnd.shoal.backup")
 		rec := httptest.NewRecorder()
 		h.daemon().api.ServeHTTP(rec, r)

@@ -100,7 +100,8 @@ func TestSwarm(t *testing.T) {
 	}
 
 	t.Logf("%d seeds: %+v", ran, sum)
-	if !t.Failed() && ran >= 10 && (sum.Writes < 1000 || sum.Reads < 1000 || sum.Crashes == 0 || sum.Stale == 0 || sum.Lost == 0) {
+	if !t.Failed() && ran >= 10 &&
+		(sum.Writes < 1000 || sum.Reads < 1000 || sum.Crashes == 0 || sum.Stale == 0 || sum.Lost == 0) {
 		t.Error("the runs exercised too little to be meaningful")
 	}
 }

@@ -28,7 +28,8 @@ func TestCount(t *testing.T) {
 			`{"Action":"output","Package":"p","Test":"TestC","Output":"    c_test.go:1: needs root\n"}`,
 			`{"Action":"skip","Package":"p","Test":"TestC"}`,
 			`{"Action":"fail","Package":"p"}`,
-		}, "1 passed, 1 failed, 1 skipped", []string{"FAIL  p TestB\n", "FAIL  p TestB: b_test.go:1: broken", "SKIP  p TestC: c_test.go:1: needs root"}},
+		}, "1 passed, 1 failed, 1 skipped", []string{"FAIL  p TestB\n", "FAIL  p TestB: b_test.go:1: broken",
+			"SKIP  p TestC: c_test.go:1: needs root"}},
 		{"subtests count, not what holds them", []string{
 			`{"Action":"run","Package":"p","Test":"T"}`,
 			`{"Action":"run","Package":"p","Test":"T/a"}`,
@@ -72,7 +73,8 @@ func TestCount(t *testing.T) {
 			`{"Action":"pass","Package":"p"}`,
 		}, "3 passed, 0 failed, 0 skipped", []string{"SLOW    61.2s  p Slowest\nSLOW     5.0s  p Slow\n"}},
 		{"no tests", []string{`{"Action":"skip","Package":"p"}`}, "0 passed, 0 failed, 0 skipped", nil},
-		{"what is no event is passed on", []string{"go: warning"}, "0 passed, 0 failed, 0 skipped", []string{"go: warning"}},
+		{"what is no event is passed on", []string{"go: warning"},
+			"0 passed, 0 failed, 0 skipped", []string{"go: warning"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -112,7 +114,8 @@ func TestPlan(t *testing.T) {
 		}
 	}
 	write("a/a_test.go", "package a\nfunc TestA() {}\n")
-	write("a/bubble_test.go", "//go:build !race\n\npackage a\nfunc TestBubble() {}\nfunc FuzzBubble() {}\nfunc helper() {}\n")
+	write("a/bubble_test.go",
+		"//go:build !race\n\npackage a\nfunc TestBubble() {}\nfunc FuzzBubble() {}\nfunc helper() {}\n")
 	write("lab/lab_test.go", "//go:build linux && (race || !race)\n\npackage lab\nfunc TestLab() {}\n")
 	all := []pkg{
 		{Dir: filepath.Join(root, "a"), ImportPath: "m/a", TestGoFiles: []string{"a_test.go", "bubble_test.go"}},

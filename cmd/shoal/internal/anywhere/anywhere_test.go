@@ -66,7 +66,11 @@ func TestAListOfEventsIsInTheOrderOfTime(t *testing.T) {
 			w.incoming <- events.Message{TimeNano: 1}
 		}()
 		var got []int64
-		if err := w.mergeEvents(t.Context(), done, func(e events.Message) error { got = append(got, e.TimeNano); return nil }); err != nil {
+		err := w.mergeEvents(t.Context(), done, func(e events.Message) error {
+			got = append(got, e.TimeNano)
+			return nil
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 
@@ -98,7 +102,11 @@ func TestBuildReport(t *testing.T) {
 		return s
 	}
 	before := map[string]sample{"a": newSample(n1, "web", 0, time.Second), "b": newSample(n1, "", 0, 0)}
-	now := map[string]sample{"a": newSample(n1, "web", 2, 2*time.Second), "b": newSample(n1, "", 1, 2*time.Second), "new": newSample(n2, "db", 1, time.Hour)}
+	now := map[string]sample{
+		"a":   newSample(n1, "web", 2, 2*time.Second),
+		"b":   newSample(n1, "", 1, 2*time.Second),
+		"new": newSample(n2, "db", 1, time.Hour),
+	}
 	got := buildReport([]member{n1, n2, {id: "3", name: "node3", downState: "down"}}, before, now)
 	want := usageReport{
 		Nodes: []resourceUsage{{
@@ -166,7 +174,8 @@ func TestBuildReport(t *testing.T) {
 
 func TestTaskIDPattern(t *testing.T) {
 	for id, want := range map[string]bool{
-		"xvhhlaskfmnr": true, "0123456789ab": false, "web.1": false, strings.Repeat("z", 25): true, "Zz0123456789": false,
+		"xvhhlaskfmnr": true, "0123456789ab": false, "web.1": false, strings.Repeat("z",
+			25): true, "Zz0123456789": false,
 	} {
 		if got := taskIDPattern.MatchString(id); got != want {
 			t.Errorf("%s: %v", id, got)

@@ -30,7 +30,8 @@ func TestAdapt(t *testing.T) {
 			want: []string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,d:service_completed_successfully'}}}, b: {}, d: {}}"},
 		},
 		"in two files": {
-			files: []string{"services: {a: {depends_on: [b]}, b: {}, c: {}}", "services: {a: {depends_on: {b: {condition: service_healthy}, c: {}}}}"},
+			files: []string{"services: {a: {depends_on: [b]}, b: {}, c: {}}",
+				"services: {a: {depends_on: {b: {condition: service_healthy}, c: {}}}}"},
 			want: []string{
 				"services: {a: {}, b: {}, c: {}}",
 				"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,c:service_started'}}}}",

@@ -234,7 +234,10 @@ func TestValidateMerged(t *testing.T) {
 		}
 	}
 
-	_, found, err := validate("s", Options{Files: []string{filepath.Join(dir, "1.yaml"), filepath.Join(dir, "2.yaml")}, Profiles: []string{"on"}})
+	_, found, err := validate("s", Options{
+		Files:    []string{filepath.Join(dir, "1.yaml"), filepath.Join(dir, "2.yaml")},
+		Profiles: []string{"on"},
+	})
 	if err != nil || len(found) != 1 || filepath.Base(found[0].file) != "2.yaml" || found[0].line != 4 {
 		t.Errorf("%v, %v", found, err)
 	}

@@ -62,7 +62,9 @@ func TestEnvErrorsShowNoValue(t *testing.T) {
 	} {
 		for name, service := range map[string]string{".env": "", "app.env": ", env_file: app.env"} {
 			var out strings.Builder
-			_, err := Load("s", Options{Files: writeFiles(t, map[string]string{name: text}, "services: {a: {image: x"+service+"}}")}, &out)
+			_, err := Load("s", Options{
+				Files: writeFiles(t, map[string]string{name: text}, "services: {a: {image: x"+service+"}}"),
+			}, &out)
 			if got := fmt.Sprint(out.String(), err); !strings.Contains(got, want) || strings.Contains(got, "secret") {
 				t.Errorf("%.30q in %s: %s", text, name, got)
 			}

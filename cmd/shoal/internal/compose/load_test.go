@@ -37,18 +37,26 @@ func TestLoad(t *testing.T) {
 		env   = `{{printf "%q" $c.Env}}`
 		ports = `{{range $s.EndpointSpec.Ports}}{{.PublishedPort}}:{{.TargetPort}}/{{.Protocol}} {{end}}{{index $s.Labels "shoal.publish.address"}}`
 	)
-	others := map[string]string{".env": "TAG=1\nSHELL=file\n", "a.env": "\ufeffQ=\"two words\"\rS=a b # tail\r\nE=x  \rT=$TAG", "raw.env": `R="a" #b`}
+	others := map[string]string{
+		".env":    "TAG=1\nSHELL=file\n",
+		"a.env":   "\ufeffQ=\"two words\"\rS=a b # tail\r\nE=x  \rT=$TAG",
+		"raw.env": `R="a" #b`,
+	}
 	for _, c := range []struct{ name, first, second, show, want string }{
 		{"scripts", `restart: always, command: ["\nset -e\n", "\n#c\n", "\ta\nb", 010]`, "",
 			`{{printf "%q" $c.Args}}`, `["\nset -e\n" "\n#c\n" "\ta\nb" "010"]`},
 		{"spelling", "environment: {A: 2023-10-16, B: 1.10, C: true, 4: &n 02}, deploy: {replicas: *n}", "",
 			env, `["4=02" "A=2023-10-16" "B=1.10" "C=true"]`},
-		{"env_file", "env_file: [a.env, {path: raw.env, format: raw}]", "", env, `["E=x" "Q=two words" "R=\"a\" #b" "S=a b" "T=1"]`},
+		{"env_file", "env_file: [a.env, {path: raw.env, format: raw}]", "", env,
+			`["E=x" "Q=two words" "R=\"a\" #b" "S=a b" "T=1"]`},
 		{"environment wins", "env_file: raw.env, environment: [R=own]", "", env, `["R=own"]`},
 		{".env", "environment: [A=$TAG, B=$SHELL, TAG]", "", env, `["A=1" "B=process" "TAG=1"]`},
-		{"merged ports", "ports: ['53:80', '53:80/udp', 7, 8, '90:1']", "ports: ['90:2']", ports, "0:7/tcp 0:8/tcp 53:80/tcp 53:80/udp 90:2/tcp "},
-		{"addresses", "ports: ['80:80']", "ports: ['127.0.0.1:80:80', '[::1]:80:80']", ports, "80:80/tcp 127.0.0.1,::1"},
-		{"host_ip", "ports: [{host_ip: 127.0.0.1, target: 80, published: '81', protocol: tcp}]", "", ports, "81:80/tcp 127.0.0.1"},
+		{"merged ports", "ports: ['53:80', '53:80/udp', 7, 8, '90:1']", "ports: ['90:2']",
+			ports, "0:7/tcp 0:8/tcp 53:80/tcp 53:80/udp 90:2/tcp "},
+		{"addresses", "ports: ['80:80']", "ports: ['127.0.0.1:80:80', '[::1]:80:80']",
+			ports, "80:80/tcp 127.0.0.1,::1"},
+		{"host_ip", "ports: [{host_ip: 127.0.0.1, target: 80, published: '81', protocol: tcp}]",
+			"", ports, "81:80/tcp 127.0.0.1"},
 		{"every address", "ports: ['127.0.0.1:80:80']", "ports: ['0.0.0.0:80:80']", ports, "80:80/tcp "},
 		{"one config twice", "configs: [c, {source: c, target: /b}]", "",
 			`{{range $c.Configs}}{{.File.Name}} {{end}}{{printf "%s" (index .Configs 0).Data}}`, "/b c v1"},
@@ -56,11 +64,13 @@ func TestLoad(t *testing.T) {
 			`{{range $c.Mounts}}{{printf "%o " .TmpfsOptions.Mode}}{{end}}`, "700 1770 750 "},
 		{"extras", "build: ., group_add: [5], platform: linux/arm64/v8", "group_add: [audio]",
 			"{{$c.Groups}} {{$s.TaskTemplate.Placement.Platforms}}", "[5 audio] [{arm64 linux}]"},
-		{"host network", "network_mode: host, ports: [80]", "", ports + "{{range $s.TaskTemplate.Networks}}{{.Target}}{{end}} {{len .Networks}}", "host 0"},
+		{"host network", "network_mode: host, ports: [80]", "",
+			ports + "{{range $s.TaskTemplate.Networks}}{{.Target}}{{end}} {{len .Networks}}", "host 0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			opts := Options{Env: map[string]string{"SHELL": "process"}, Files: writeFiles(t, others,
-				"version: 3.9\nconfigs: {c: {content: v$TAG}}\nservices: {a: {image: x, "+c.first+"}}", "version: '2'\nservices: {a: {"+c.second+"}}")}
+				"version: 3.9\nconfigs: {c: {content: v$TAG}}\nservices: {a: {image: x, "+c.first+"}}",
+				"version: '2'\nservices: {a: {"+c.second+"}}")}
 			var printed strings.Builder
 			if err := PrintConfig(opts, &printed, io.Discard); err != nil {
 				t.Fatal(err)

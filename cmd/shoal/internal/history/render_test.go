@@ -62,7 +62,8 @@ func TestMeasuresChooseSections(t *testing.T) {
 		}
 	}
 
-	if _, err := planSections(options{sort: "ram"}); err == nil || !strings.Contains(err.Error(), `"ram": choose from cpu, memory`) {
+	_, err := planSections(options{sort: "ram"})
+	if err == nil || !strings.Contains(err.Error(), `"ram": choose from cpu, memory`) {
 		t.Errorf("unknown measure: %v", err)
 	}
 }

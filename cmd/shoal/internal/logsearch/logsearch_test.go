@@ -17,7 +17,8 @@ import (
 func TestBuildQuery(t *testing.T) {
 	now := time.Date(2026, 12, 20, 9, 0, 0, 0, time.FixedZone("", 3600))
 	got, err := buildQuery([]string{"timed out", "until:06:00"}, "22:00", "", now)
-	if want := `"timed out" since:2026-12-19T22:00:00+01:00 until:2026-12-20T06:00:00+01:00`; strings.Join(got, " ") != want {
+	want := `"timed out" since:2026-12-19T22:00:00+01:00 until:2026-12-20T06:00:00+01:00`
+	if strings.Join(got, " ") != want {
 		t.Errorf("got %v, %v", got, err)
 	}
 
@@ -53,7 +54,9 @@ func TestSearch(t *testing.T) {
 		s.out, s.err = &out, &out
 		s.format, _ = newFormatter("{{.Text}}")
 		s.get = func(v url.Values) (*http.Response, error) {
-			return &http.Response{Body: io.NopCloser(strings.NewReader(c.pages[v.Get("limit")+" "+v.Get("before")]))}, nil
+			return &http.Response{
+				Body: io.NopCloser(strings.NewReader(c.pages[v.Get("limit")+" "+v.Get("before")])),
+			}, nil
 		}
 
 		var status cli.StatusError

@@ -129,7 +129,8 @@ func TestChoosePlan(t *testing.T) {
 		{"two swarms", "A X", "A", "", false, "X: already in a swarm"},
 		{"new swarm of a member", "X a", "XY", "", true, "X: already in a swarm"},
 	} {
-		p, err := choosePlan(newMachines(t, tt.args), newSwarm("named", tt.named), newSwarm("current", tt.current), tt.isNew)
+		p, err := choosePlan(newMachines(t, tt.args), newSwarm("named", tt.named),
+			newSwarm("current", tt.current), tt.isNew)
 		got := "create"
 		if p.swarm != nil {
 			got = p.swarm.context

@@ -30,7 +30,11 @@ func TestRetireKeepsAMajority(t *testing.T) {
 	} {
 		var api fakeNodes
 		for id := range strings.FieldsSeq(managers) {
-			n := swarm.Node{ID: id, Spec: swarm.NodeSpec{Role: swarm.NodeRoleManager}, ManagerStatus: &swarm.ManagerStatus{}}
+			n := swarm.Node{
+				ID:            id,
+				Spec:          swarm.NodeSpec{Role: swarm.NodeRoleManager},
+				ManagerStatus: &swarm.ManagerStatus{},
+			}
 			if id == strings.ToUpper(id) {
 				n.ManagerStatus.Reachability = swarm.ReachabilityReachable
 			}

@@ -29,7 +29,11 @@ type body struct {
 
 func (b body) Close() error { b.close(); return nil }
 
-func (c logsClient) ServiceLogs(ctx context.Context, id string, _ client.ServiceLogsOptions) (client.ServiceLogsResult, error) {
+func (c logsClient) ServiceLogs(
+	ctx context.Context,
+	id string,
+	_ client.ServiceLogsOptions,
+) (client.ServiceLogsResult, error) {
 	lines, ok := c.lines[id]
 	if !ok {
 		return nil, errors.New("no such service")
@@ -45,7 +49,8 @@ func (c logsClient) ServiceLogs(ctx context.Context, id string, _ client.Service
 			}
 
 			at, rest, _ := strings.Cut(text, " ")
-			msg := fmt.Sprintf("2026-01-01T00:00:%sZ com.docker.swarm.node.id=n,com.docker.swarm.task.id=%s1 %s\n", at, id, rest)
+			msg := fmt.Sprintf("2026-01-01T00:00:%sZ com.docker.swarm.node.id=n,com.docker.swarm.task.id=%s1 %s\n",
+				at, id, rest)
 			head := []byte{byte(kind), 0, 0, 0, 0, 0, 0, byte(len(msg))}
 			if _, err := pw.Write(append(head, msg...)); err != nil {
 				return
@@ -59,7 +64,11 @@ func (c logsClient) ServiceLogs(ctx context.Context, id string, _ client.Service
 	return body{r, func() { stop(); r.Close() }}, nil
 }
 
-func (c logsClient) TaskInspect(_ context.Context, id string, _ client.TaskInspectOptions) (client.TaskInspectResult, error) {
+func (c logsClient) TaskInspect(
+	_ context.Context,
+	id string,
+	_ client.TaskInspectOptions,
+) (client.TaskInspectResult, error) {
 	return client.TaskInspectResult{Task: swarm.Task{ID: id, Slot: 1}}, nil
 }
 
@@ -70,7 +79,13 @@ func service(id string) swarm.Service {
 }
 
 func TestLogsByTime(t *testing.T) {
-	api := logsClient{lines: map[string][]string{"a": {"01 one", "!03 three  with spaces", "05 five"}, "b": {"02 two", "04 four"}, "c": nil}}
+	api := logsClient{
+		lines: map[string][]string{
+			"a": {"01 one", "!03 three  with spaces", "05 five"},
+			"b": {"02 two", "04 four"},
+			"c": nil,
+		},
+	}
 	services := map[string]swarm.Service{}
 	for id := range api.lines {
 		services["shop_"+id] = service(id)
@@ -86,15 +101,17 @@ func TestLogsByTime(t *testing.T) {
 		color: map[string]string{"shop_b": "33"},
 	}
 	var order []string
-	err := streamLogs(t.Context(), api, services, client.ServiceLogsOptions{}, func(ctx context.Context, l logLine) error {
-		order = append(order, strings.Fields(l.text)[0])
-		return p.print(ctx, l)
-	})
+	err := streamLogs(t.Context(), api, services, client.ServiceLogsOptions{},
+		func(ctx context.Context, l logLine) error {
+			order = append(order, strings.Fields(l.text)[0])
+			return p.print(ctx, l)
+		})
 	if err != nil || !slices.Equal(order, []string{"one", "two", "three", "four", "five"}) {
 		t.Errorf("%v, %v", order, err)
 	}
 
-	if want := "shop_a.1  | one\n\x1b[33mshop_b.1  |\x1b[0m two\n\x1b[33mshop_b.1  |\x1b[0m four\nshop_a.1  | five\n"; out.String() != want {
+	want := "shop_a.1  | one\n\x1b[33mshop_b.1  |\x1b[0m two\n\x1b[33mshop_b.1  |\x1b[0m four\nshop_a.1  | five\n"
+	if out.String() != want {
 		t.Errorf("printed\n%q, want\n%q", out.String(), want)
 	}
 
@@ -109,7 +126,11 @@ func TestLogsWithFailingServices(t *testing.T) {
 	terminal := service("a")
 	terminal.Spec.Name, terminal.Spec.TaskTemplate.ContainerSpec = "tty", &swarm.ContainerSpec{TTY: true}
 	n := 0
-	err := streamLogs(t.Context(), api, map[string]swarm.Service{"shop_a": service("a"), "gone": service("gone"), "tty": terminal}, client.ServiceLogsOptions{},
+	err := streamLogs(t.Context(), api, map[string]swarm.Service{
+		"shop_a": service("a"),
+		"gone":   service("gone"),
+		"tty":    terminal,
+	}, client.ServiceLogsOptions{},
 		func(context.Context, logLine) error { n++; return nil })
 	if n != 1 || err == nil || !strings.Contains(err.Error(), "service shop_gone: no such service") ||
 		!strings.Contains(err.Error(), "service tty: its tasks have terminals") {
@@ -125,14 +146,15 @@ func TestFollow(t *testing.T) {
 		defer cancel()
 		n := 0
 		stack := map[string]swarm.Service{"a": service("a"), "b": service("b")}
-		err := streamLogs(ctx, api, stack, client.ServiceLogsOptions{Follow: true}, func(context.Context, logLine) error {
-			n++
-			if n == 2 {
-				cancel()
-			}
+		err := streamLogs(ctx, api, stack, client.ServiceLogsOptions{Follow: true},
+			func(context.Context, logLine) error {
+				n++
+				if n == 2 {
+					cancel()
+				}
 
-			return nil
-		})
+				return nil
+			})
 		if n != 2 || !errors.Is(err, context.Canceled) {
 			t.Errorf("%d lines, %v", n, err)
 		}

@@ -15,17 +15,25 @@ import (
 // volumeClient has every volume but "new", on the device /a.
 type volumeClient struct{ client.APIClient }
 
-func (volumeClient) VolumeInspect(_ context.Context, name string, _ client.VolumeInspectOptions) (client.VolumeInspectResult, error) {
+func (volumeClient) VolumeInspect(
+	_ context.Context,
+	name string,
+	_ client.VolumeInspectOptions,
+) (client.VolumeInspectResult, error) {
 	if name == "new" {
 		return client.VolumeInspectResult{}, errdefs.ErrNotFound
 	}
-	return client.VolumeInspectResult{Volume: volume.Volume{Driver: "local", Options: map[string]string{"device": "/a"}}}, nil
+	return client.VolumeInspectResult{
+		Volume: volume.Volume{Driver: "local", Options: map[string]string{"device": "/a"}},
+	}, nil
 }
 
 func TestDescribeOldVolumes(t *testing.T) {
 	on := func(device string) mount.Driver { return mount.Driver{Options: map[string]string{"device": device}} }
-	got := describeOldVolumes(t.Context(), volumeClient{}, "n", map[string]mount.Driver{"same": on("/a"), "moved": on("/b"), "new": on("/b")})
-	if want := "WARNING: volume moved exists on node n with different driver_opts.device; " + volumeAdvice + "\n"; got != want {
+	got := describeOldVolumes(t.Context(), volumeClient{}, "n",
+		map[string]mount.Driver{"same": on("/a"), "moved": on("/b"), "new": on("/b")})
+	want := "WARNING: volume moved exists on node n with different driver_opts.device; " + volumeAdvice + "\n"
+	if got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -37,7 +45,9 @@ func TestCheckVolumesWithLeftoverService(t *testing.T) {
 			Labels:       map[string]string{convert.LabelNamespace: "s"},
 			DriverConfig: &mount.Driver{Options: map[string]string{"device": device}},
 		}}
-		return swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Mounts: []mount.Mount{data}}}}
+		return swarm.ServiceSpec{
+			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Mounts: []mount.Mount{data}}},
+		}
 	}
 
 	current := map[string]swarm.Service{"leftover": {Spec: spec("/a")}, "db": {Spec: spec("/b")}}

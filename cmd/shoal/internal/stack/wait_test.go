@@ -38,9 +38,11 @@ func TestPendingServices(t *testing.T) {
 		err  string
 	}{
 		{"all run", []swarm.Service{service("a", "", 2, 2), service("b", swarm.UpdateStateCompleted, 1, 1)}, "", ""},
-		{"some do not yet", []swarm.Service{service("a", "", 1, 2), service("b", swarm.UpdateStateUpdating, 1, 1)}, "a b", ""},
+		{"some do not yet",
+			[]swarm.Service{service("a", "", 1, 2), service("b", swarm.UpdateStateUpdating, 1, 1)}, "a b", ""},
 		{"one never will", []swarm.Service{
-			service("a", swarm.UpdateStatePaused, 0, 1), service("b", swarm.UpdateStateUpdating, 3, 3), service("c", swarm.UpdateStateUpdating, 2, 3),
+			service("a", swarm.UpdateStatePaused, 0, 1), service("b", swarm.UpdateStateUpdating, 3, 3),
+			service("c", swarm.UpdateStateUpdating, 2, 3),
 		}, "a c", "service a: paused: a reason"},
 	}
 	for _, tt := range tests {
@@ -94,12 +96,15 @@ func TestFindLeftover(t *testing.T) {
 	}{
 		"nothing": {nil, "", ""},
 		"ended":   {[]swarm.Task{task("t", "s", "up", swarm.TaskStateShutdown)}, "", ""},
-		"running": {[]swarm.Task{task("a", "s", "off", swarm.TaskStateRunning), task("t", "s", "up", swarm.TaskStateRunning)},
+		"running": {[]swarm.Task{task("a", "s", "off", swarm.TaskStateRunning),
+			task("t", "s", "up", swarm.TaskStateRunning)},
 			"task t is running", ""},
-		"on a node that is down": {[]swarm.Task{task("a", "s", "off", swarm.TaskStateRunning), task("b", "s", "off", swarm.TaskStateRunning)}, "", "off"},
-		"of another stack":       {[]swarm.Task{task("t", "other", "up", swarm.TaskStateRunning)}, "", ""},
+		"on a node that is down": {[]swarm.Task{task("a", "s", "off", swarm.TaskStateRunning),
+			task("b", "s", "off", swarm.TaskStateRunning)}, "", "off"},
+		"of another stack": {[]swarm.Task{task("t", "other", "up", swarm.TaskStateRunning)}, "", ""},
 	} {
-		left, down, err := findLeftover(t.Context(), leftoverClient{tasks: c.tasks, nodes: nodes}, []string{"stack"}, []string{"s"})
+		left, down, err := findLeftover(t.Context(), leftoverClient{tasks: c.tasks, nodes: nodes},
+			[]string{"stack"}, []string{"s"})
 		if err != nil || left != c.left || strings.Join(down, " ") != c.down {
 			t.Errorf("%s: left %q, down %q, %v", name, left, down, err)
 		}
@@ -114,7 +119,11 @@ func TestCompletedGlobalServiceHasConverged(t *testing.T) {
 
 	var api leftoverClient
 	for _, node := range []string{"a", "a", "b"} {
-		api.tasks = append(api.tasks, swarm.Task{NodeID: node, DesiredState: swarm.TaskStateRunning, Status: swarm.TaskStatus{State: swarm.TaskStateComplete}})
+		api.tasks = append(api.tasks, swarm.Task{
+			NodeID:       node,
+			DesiredState: swarm.TaskStateRunning,
+			Status:       swarm.TaskStatus{State: swarm.TaskStateComplete},
+		})
 		if done, err := hasConverged(t.Context(), api, &s); err != nil || done != (node == "b") {
 			t.Errorf("with %d tasks: converged %t, %v", len(api.tasks), done, err)
 		}

@@ -28,7 +28,10 @@ import (
 
 // hostileRegistry starts a registry with one random image. intercept sees each request first and returns true if it
 // has responded; honest is the real registry.
-func (fx *fixture) hostileRegistry(t *testing.T, intercept func(w http.ResponseWriter, r *http.Request, honest http.Handler) bool) (ref string, img v1.Image) {
+func (fx *fixture) hostileRegistry(
+	t *testing.T,
+	intercept func(w http.ResponseWriter, r *http.Request, honest http.Handler) bool,
+) (ref string, img v1.Image) {
 	t.Helper()
 	inner := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	var armed atomic.Bool
@@ -101,7 +104,8 @@ func (fx *fixture) checkLeaks(t *testing.T) {
 			}
 
 			after = fx.countResources(t)
-			return after.Ingests <= before.Ingests && after.Leases <= before.Leases && after.Goroutines <= before.Goroutines+2
+			return after.Ingests <= before.Ingests && after.Leases <= before.Leases &&
+				after.Goroutines <= before.Goroutines+2
 		}) {
 			t.Errorf("left behind: before %+v, after %+v", before, after)
 		}
@@ -197,7 +201,8 @@ func TestHostileRegistry(t *testing.T) {
 			}
 
 			return true
-		}, "cannot pull REF: .*the registry HOST sent a manifest of more than 4393216 bytes, which is the limit", errdefs.IsUnavailable},
+		}, "cannot pull REF: .*the registry HOST sent a manifest of more than 4393216 bytes, which is the limit",
+			errdefs.IsUnavailable},
 		{"a manifest that does not end", func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 			if !isManifest(r) {
 				return false
@@ -213,10 +218,12 @@ func TestHostileRegistry(t *testing.T) {
 					return true
 				}
 			}
-		}, "cannot pull REF: .*the registry HOST sent a manifest of more than 4393216 bytes, which is the limit", errdefs.IsUnavailable},
+		}, "cannot pull REF: .*the registry HOST sent a manifest of more than 4393216 bytes, which is the limit",
+			errdefs.IsUnavailable},
 		{"too many requests", func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 			w.WriteHeader(http.StatusTooManyRequests)
-			_, _ = io.WriteString(w, `{"errors":[{"code":"TOOMANYREQUESTS","message":"You have reached your pull rate limit."}]}`)
+			_, _ = io.WriteString(w,
+				`{"errors":[{"code":"TOOMANYREQUESTS","message":"You have reached your pull rate limit."}]}`)
 			return true
 		}, "", errdefs.IsUnavailable},
 		{"broken", func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
@@ -262,7 +269,8 @@ func TestHostileRegistry(t *testing.T) {
 				t.Fatalf("the pull went on until its context ended: %v", err)
 			}
 
-			wantErr := strings.NewReplacer("REF", ref, "REPO", strings.TrimSuffix(ref, ":1"), "HOST", host).Replace(test.wantErr)
+			wantErr := strings.NewReplacer("REF", ref, "REPO", strings.TrimSuffix(ref, ":1"),
+				"HOST", host).Replace(test.wantErr)
 			if err == nil || !test.class(err) || !inOrder(err.Error(), strings.Split(wantErr, ".*")) {
 				t.Errorf("error %v; want %q", err, wantErr)
 			}
@@ -357,7 +365,8 @@ func TestPullResumes(t *testing.T) {
 
 	err := fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)
 	// Random layers may fail to unpack. Such an error still proves that the download finished.
-	if err != nil && !strings.Contains(err.Error(), "unpack") && !strings.Contains(err.Error(), "extract") && !strings.Contains(err.Error(), "tar") {
+	if err != nil && !strings.Contains(err.Error(), "unpack") && !strings.Contains(err.Error(), "extract") &&
+		!strings.Contains(err.Error(), "tar") {
 		t.Errorf("pull: %v", err)
 	}
 
@@ -387,7 +396,8 @@ func TestPushStalls(t *testing.T) {
 	defer func() { _, _ = fx.service.RemoveImage(context.Background(), ref, false) }()
 
 	err := fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil)
-	if !errdefs.IsUnavailable(err) || !inOrder(err.Error(), []string{"cannot push " + ref, srv.Listener.Addr().String() + " has been silent for 300ms"}) {
+	if !errdefs.IsUnavailable(err) || !inOrder(err.Error(),
+		[]string{"cannot push " + ref, srv.Listener.Addr().String() + " has been silent for 300ms"}) {
 		t.Errorf("push: %v", err)
 	}
 }

@@ -48,7 +48,8 @@ func TestCredentialsGoOnlyToTheirRegistry(t *testing.T) {
 	if sends(redirect, registry.AuthConfig{Username: username, Password: password}) {
 		t.Error("the target of a redirect got the password")
 	}
-	if !isAuthFor(&registry.AuthConfig{ServerAddress: "https://index.docker.io/v1/"}, dockerIO, defaultHost(dockerIO).Host) {
+	if !isAuthFor(&registry.AuthConfig{ServerAddress: "https://index.docker.io/v1/"},
+		dockerIO, defaultHost(dockerIO).Host) {
 		t.Error("Docker Hub does not get its credentials")
 	}
 }
@@ -74,7 +75,8 @@ func TestHostsFile(t *testing.T) {
 	fx.changeRegistries(t, func(r *registries) { r.certsDirs = []string{filepath.Dir(dir)} })
 
 	for _, settings := range []string{"", "skip_verify = true"} {
-		noError(t, os.WriteFile(filepath.Join(dir, "hosts.toml"), fmt.Appendf(nil, "[host.'http://%s']\n%s", mirror, settings), 0o600))
+		noError(t, os.WriteFile(filepath.Join(dir, "hosts.toml"),
+			fmt.Appendf(nil, "[host.'http://%s']\n%s", mirror, settings), 0o600))
 		noError(t, fx.service.Pull(t.Context(), origin+"/"+repo, engine.PullOptions{AllTags: true}, nil))
 		_, err := fx.service.RemoveImage(t.Context(), origin+"/"+repo, false)
 		noError(t, err)

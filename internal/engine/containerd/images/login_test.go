@@ -146,20 +146,26 @@ func TestLogin(t *testing.T) {
 	}{
 		{"a password", basic, right, "", "", nil},
 		{"a password as an URL's", "http://" + basic + "/v1/", right, "", "", nil},
-		{"a wrong password", basic, wrong, "", "login attempt to https://HOST/v2/ failed with status: 401 Unauthorized", errdefs.IsUnauthorized},
-		{"nobody", basic, apiregistry.AuthConfig{}, "", "login attempt to https://HOST/v2/ failed with status: 401 Unauthorized", errdefs.IsUnauthorized},
+		{"a wrong password", basic, wrong, "", "login attempt to https://HOST/v2/ failed with status: 401 Unauthorized",
+			errdefs.IsUnauthorized},
+		{"nobody", basic, apiregistry.AuthConfig{}, "",
+			"login attempt to https://HOST/v2/ failed with status: 401 Unauthorized", errdefs.IsUnauthorized},
 		{"a token for a password", bearer, right, identityToken, "", nil},
-		{"a token for an identity token", bearer, apiregistry.AuthConfig{IdentityToken: identityToken}, identityToken, "", nil},
+		{"a token for an identity token", bearer, apiregistry.AuthConfig{IdentityToken: identityToken},
+			identityToken, "", nil},
 		{"an older token server", old, right, identityToken, "", nil},
-		{"no token for a wrong password", bearer, wrong, "", `Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
-		{"no token of an older server", old, wrong, "", `Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
+		{"no token for a wrong password", bearer, wrong, "",
+			`Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
+		{"no token of an older server", old, wrong, "",
+			`Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
 		{"no token for a wrong identity", bearer, apiregistry.AuthConfig{IdentityToken: "x"}, "",
 			`Get "https://HOST/v2/": unauthorized: incorrect username or password`, errdefs.IsUnauthorized},
 		{"no registry", notRegistry.Listener.Addr().String(), right, "",
 			"login attempt to https://HOST/v2/ failed with status: 404 Not Found", errdefs.IsUnavailable},
 		{"nothing there", closed.Listener.Addr().String(), right, "",
 			`Get "https://HOST/v2/": dial tcp HOST: connect: connection refused`, errdefs.IsUnavailable},
-		{"invalid address", "a b", right, "", `unable to parse server address: "https://a b"`, errdefs.IsInvalidArgument},
+		{"invalid address", "a b", right, "", `unable to parse server address: "https://a b"`,
+			errdefs.IsInvalidArgument},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.auth.ServerAddress = test.at
@@ -234,7 +240,8 @@ func TestCredentials(t *testing.T) {
 			for what, auth := range bad {
 				err := fx.service.Push(t.Context(), ref, engine.PushOptions{Auth: auth}, nil)
 				if !errdefs.IsUnauthorized(err) ||
-					!strings.HasPrefix(err.Error(), "push access denied, repository does not exist or may require authorization: ") {
+					!strings.HasPrefix(err.Error(),
+						"push access denied, repository does not exist or may require authorization: ") {
 					t.Errorf("push, credentials %s: %v", what, err)
 				}
 			}
@@ -250,7 +257,8 @@ func TestCredentials(t *testing.T) {
 			for what, auth := range bad {
 				err := fx.service.Pull(t.Context(), ref, engine.PullOptions{Auth: auth}, nil)
 				if !errdefs.IsNotFound(err) ||
-					!strings.HasPrefix(err.Error(), "pull access denied for "+host+"/deep/sea, repository does not exist or may require 'docker login': ") {
+					!strings.HasPrefix(err.Error(), "pull access denied for "+host+
+						"/deep/sea, repository does not exist or may require 'docker login': ") {
 					t.Errorf("pull, credentials %s: %v", what, err)
 				}
 

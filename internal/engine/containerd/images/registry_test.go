@@ -25,7 +25,9 @@ import (
 )
 
 func TestInsecure(t *testing.T) {
-	r, err := newRegistries(&RegistryConfig{InsecureRegistries: []string{"198.18.0.251:5000", "reg.test", "10.0.0.0/8"}})
+	r, err := newRegistries(&RegistryConfig{
+		InsecureRegistries: []string{"198.18.0.251:5000", "reg.test", "10.0.0.0/8"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,8 +129,11 @@ func TestMirror(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	list, err := fx.service.Images(t.Context(), engine.ImageListOptions{Filters: map[string][]string{"reference": {"mirrored"}, "dangling": {"false"}}})
-	if err != nil || len(list) != 1 || len(list[0].RepoTags) != 0 || !slices.Equal(list[0].RepoDigests, []string{"mirrored@" + i.ID}) {
+	list, err := fx.service.Images(t.Context(), engine.ImageListOptions{
+		Filters: map[string][]string{"reference": {"mirrored"}, "dangling": {"false"}},
+	})
+	if err != nil || len(list) != 1 || len(list[0].RepoTags) != 0 ||
+		!slices.Equal(list[0].RepoDigests, []string{"mirrored@" + i.ID}) {
 		t.Errorf("images without a tag: %+v, %v", list, err)
 	}
 
@@ -169,7 +174,8 @@ func TestPullWithPassword(t *testing.T) {
 
 	for what, auth := range map[string]*apiregistry.AuthConfig{"none": nil, "wrong": {Username: "fish", Password: "air"}} {
 		err := fx.service.Pull(t.Context(), ref, engine.PullOptions{Auth: auth}, nil)
-		if err == nil || !strings.Contains(err.Error(), "pull access denied for "+strings.TrimSuffix(ref, ":1")) || !errdefs.IsNotFound(err) {
+		if err == nil || !strings.Contains(err.Error(), "pull access denied for "+strings.TrimSuffix(ref, ":1")) ||
+			!errdefs.IsNotFound(err) {
 			t.Errorf("password %s: %v; want access denied", what, err)
 		}
 	}
@@ -207,7 +213,8 @@ func TestTwoNames(t *testing.T) {
 	}
 
 	_, err = fx.service.RemoveImage(t.Context(), i.ID, false)
-	if err == nil || !errdefs.IsConflict(err) || !strings.Contains(err.Error(), "(must be forced) - image is referenced in multiple repositories") {
+	if err == nil || !errdefs.IsConflict(err) ||
+		!strings.Contains(err.Error(), "(must be forced) - image is referenced in multiple repositories") {
 		t.Errorf("removal by ID: %v", err)
 	}
 
@@ -222,12 +229,14 @@ func TestTwoNames(t *testing.T) {
 
 	// Services may pin the same digest in two repositories. Each reference counts as a name.
 	for _, ref := range []string{a, b} {
-		if err := fx.service.Pull(t.Context(), strings.TrimSuffix(ref, ":1")+"@"+i.ID, engine.PullOptions{}, nil); err != nil {
+		err := fx.service.Pull(t.Context(), strings.TrimSuffix(ref, ":1")+"@"+i.ID, engine.PullOptions{}, nil)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if i, err = fx.service.InspectImage(t.Context(), i.ID, nil); err != nil || len(i.RepoTags) != 0 || len(i.RepoDigests) != 2 {
+	i, err = fx.service.InspectImage(t.Context(), i.ID, nil)
+	if err != nil || len(i.RepoTags) != 0 || len(i.RepoDigests) != 2 {
 		t.Fatalf("tags %q, digests %q, %v", i.RepoTags, i.RepoDigests, err)
 	}
 
@@ -244,7 +253,8 @@ func TestTwoNames(t *testing.T) {
 
 func TestLoadRefuses(t *testing.T) {
 	fx := sharedFixture(t)
-	if _, err := fx.service.Load(t.Context(), strings.NewReader("this is no archive")); !errdefs.IsInvalidArgument(err) {
+	_, err := fx.service.Load(t.Context(), strings.NewReader("this is no archive"))
+	if !errdefs.IsInvalidArgument(err) {
 		t.Errorf("load of an invalid archive: %v", err)
 	}
 }

@@ -37,7 +37,10 @@ func TestRemovePlatforms(t *testing.T) {
 		config.Architecture = p.Architecture
 		img, err = mutate.ConfigFile(img, config)
 		noError(t, err)
-		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: img, Descriptor: v1.Descriptor{Platform: config.Platform()}})
+		index = mutate.AppendManifests(index, mutate.IndexAddendum{
+			Add:        img,
+			Descriptor: v1.Descriptor{Platform: config.Platform()},
+		})
 	}
 
 	ref := fx.registry + "/two/platforms:1"

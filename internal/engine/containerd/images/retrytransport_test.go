@@ -44,7 +44,10 @@ func TestRetryTransport(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			_, err := retryTransport{next: &test.registry, backoff: time.Second}.RoundTrip(httptest.NewRequest("GET", "/", nil))
+			_, err := retryTransport{
+				next:    &test.registry,
+				backoff: time.Second,
+			}.RoundTrip(httptest.NewRequest("GET", "/", nil))
 			if waited := time.Since(start); !errors.Is(err, test.err) || waited != test.wait {
 				t.Errorf("%+v: %v after %s", test, err, waited)
 			}
@@ -55,7 +58,11 @@ func TestRetryTransport(t *testing.T) {
 func TestOverloadedMirrorYieldsToTheRegistry(t *testing.T) {
 	for retryAfter, want := range map[string]time.Duration{"": 0, "2": 4 * time.Second, "30": 0} {
 		synctest.Test(t, func(t *testing.T) {
-			mirror := retryTransport{next: &overloadedRegistry{99, 429, retryAfter}, backoff: time.Second, isMirror: true}
+			mirror := retryTransport{
+				next:     &overloadedRegistry{99, 429, retryAfter},
+				backoff:  time.Second,
+				isMirror: true,
+			}
 			start := time.Now()
 			_, err := mirror.RoundTrip(httptest.NewRequest("GET", "/", nil))
 			if waited := time.Since(start); err == nil || waited != want {

@@ -38,17 +38,22 @@ func TestLayersStayInside(t *testing.T) {
 	up := strings.Repeat("../", 30)
 	for name, layers := range map[string]func(host string) [][]*tar.Header{
 		"dots": func(host string) [][]*tar.Header {
-			return [][]*tar.Header{{header(tar.TypeReg, up+host[1:]+"/secret", ""), header(tar.TypeReg, up+host[1:]+"/new", "")}}
+			return [][]*tar.Header{{header(tar.TypeReg, up+host[1:]+"/secret", ""),
+				header(tar.TypeReg, up+host[1:]+"/new", "")}}
 		},
-		"an absolute name": func(host string) [][]*tar.Header { return [][]*tar.Header{{header(tar.TypeReg, host+"/secret", "")}} },
+		"an absolute name": func(host string) [][]*tar.Header {
+			return [][]*tar.Header{{header(tar.TypeReg, host+"/secret", "")}}
+		},
 		"an absolute link": func(host string) [][]*tar.Header {
-			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host), header(tar.TypeReg, "l/secret", ""), header(tar.TypeReg, "l/new", "")}}
+			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host), header(tar.TypeReg, "l/secret", ""),
+				header(tar.TypeReg, "l/new", "")}}
 		},
 		"a relative link": func(host string) [][]*tar.Header {
 			return [][]*tar.Header{{header(tar.TypeSymlink, "l", up+host[1:]), header(tar.TypeReg, "l/secret", "")}}
 		},
 		"a link of the layer below": func(host string) [][]*tar.Header {
-			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host)}, {header(tar.TypeReg, "l/secret", ""), header(tar.TypeDir, "l/", "")}}
+			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host)},
+				{header(tar.TypeReg, "l/secret", ""), header(tar.TypeDir, "l/", "")}}
 		},
 		"a link in the file's place": func(host string) [][]*tar.Header {
 			return [][]*tar.Header{{header(tar.TypeSymlink, "f", host+"/secret"), header(tar.TypeReg, "f", "")}}
@@ -60,7 +65,8 @@ func TestLayersStayInside(t *testing.T) {
 			return [][]*tar.Header{{header(tar.TypeLink, "h", up+host[1:]+"/secret"), header(tar.TypeReg, "h", "")}}
 		},
 		"a hard link through a link": func(host string) [][]*tar.Header {
-			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host), header(tar.TypeLink, "h", "l/secret"), header(tar.TypeReg, "h", "")}}
+			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host),
+				header(tar.TypeLink, "h", "l/secret"), header(tar.TypeReg, "h", "")}}
 		},
 		"a whiteout": func(host string) [][]*tar.Header {
 			return [][]*tar.Header{{header(tar.TypeSymlink, "l", host)},
@@ -123,7 +129,8 @@ func TestLayersStayInside(t *testing.T) {
 				}
 			}
 
-			ref := "team/safety-" + strings.ToLower(strings.NewReplacer(" ", "-", ",", "", "'", "").Replace(name)) + ":1"
+			ref := "team/safety-" + strings.ToLower(strings.NewReplacer(" ", "-", ",", "", "'", "").Replace(name)) +
+				":1"
 			pulled := fx.push(t, ref, img)
 			t.Logf("pull: %v", fx.service.Pull(t.Context(), pulled, engine.PullOptions{}, nil))
 			_, err = fx.service.Load(t.Context(), dockerArchive(ref, img))
@@ -191,7 +198,9 @@ func TestWrongDigests(t *testing.T) {
 		"a layer cut short": {layer, func(b []byte) []byte { return b[:len(b)/2] }},
 		"a longer layer":    {layer, func(b []byte) []byte { return append(bytes.Clone(b), "more"...) }},
 		"the configuration": {func(m *v1.Manifest, _ v1.Hash) string { return m.Config.Digest.String() }, flip},
-		"the manifest":      {func(_ *v1.Manifest, d v1.Hash) string { return d.String() }, func(b []byte) []byte { return b[:len(b)-1] }},
+		"the manifest": {func(_ *v1.Manifest, d v1.Hash) string {
+			return d.String()
+		}, func(b []byte) []byte { return b[:len(b)-1] }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			img, err := testImage("digests of " + name)

@@ -60,7 +60,9 @@ func TestPullAllTags(t *testing.T) {
 		t.Errorf("pages after %q", pages)
 	}
 
-	list, err := fx.service.Images(t.Context(), engine.ImageListOptions{Filters: map[string][]string{"reference": {host + "/sea"}}})
+	list, err := fx.service.Images(t.Context(), engine.ImageListOptions{
+		Filters: map[string][]string{"reference": {host + "/sea"}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +73,8 @@ func TestPullAllTags(t *testing.T) {
 	}
 
 	slices.Sort(tags)
-	if want := []string{host + "/sea:1", host + "/sea:b", host + "/sea:c"}; !slices.Equal(tags, want) || len(list) != 2 {
+	want := []string{host + "/sea:1", host + "/sea:b", host + "/sea:c"}
+	if !slices.Equal(tags, want) || len(list) != 2 {
 		t.Errorf("%d images with %q, want %q", len(list), tags, want)
 	}
 

@@ -41,7 +41,11 @@ func (fx *fixture) changeRegistries(t *testing.T, change func(*registries)) {
 }
 
 // newCertificate returns a certificate for names, signed by parent. With a nil parent it is a self-signed CA.
-func newCertificate(t *testing.T, parent *tls.Certificate, names ...string) (c tls.Certificate, certPEM, keyPEM []byte) {
+func newCertificate(
+	t *testing.T,
+	parent *tls.Certificate,
+	names ...string,
+) (c tls.Certificate, certPEM, keyPEM []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -116,16 +120,23 @@ func TestCertificates(t *testing.T) {
 			"tls: failed to verify certificate: x509: certificate signed by unknown authority " +
 				"(to trust the registry HOST, put its CA certificate in DIR/HOST/ca.crt)", errdefs.IsUnavailable},
 		{"custom CA", false, files{"ca.crt": authorityPEM}, "", nil},
-		{"no client certificate", true, files{"ca.crt": authorityPEM}, "tls: certificate required", errdefs.IsUnavailable},
-		{"a client certificate", true, files{"ca.crt": authorityPEM, "client.cert": clientPEM, "client.key": clientKey}, "", nil},
+		{"no client certificate", true, files{"ca.crt": authorityPEM},
+			"tls: certificate required", errdefs.IsUnavailable},
+		{"a client certificate", true, files{
+			"ca.crt":      authorityPEM,
+			"client.cert": clientPEM,
+			"client.key":  clientKey,
+		}, "", nil},
 		{"a client certificate for an unknown registry", true, files{"client.cert": clientPEM, "client.key": clientKey},
 			"unknown authority", errdefs.IsUnavailable},
 		{"invalid CA", false, files{"ca.crt": []byte("x")},
 			"certificates of the registry HOST: DIR/HOST/ca.crt holds no certificate", errdefs.IsUnavailable},
 		{"a certificate without a key", false, files{"ca.crt": authorityPEM, "client.cert": clientPEM},
-			"certificates of the registry HOST: missing key client.key for client certificate client.cert", errdefs.IsUnavailable},
+			"certificates of the registry HOST: missing key client.key for client certificate client.cert",
+			errdefs.IsUnavailable},
 		{"a key without a certificate", false, files{"ca.crt": authorityPEM, "client.key": clientKey},
-			"certificates of the registry HOST: missing client certificate client.cert for key client.key", errdefs.IsUnavailable},
+			"certificates of the registry HOST: missing client certificate client.cert for key client.key",
+			errdefs.IsUnavailable},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := &tls.Config{Certificates: []tls.Certificate{server}}
@@ -164,7 +175,8 @@ func TestCertificates(t *testing.T) {
 			})
 			wantErr := strings.NewReplacer("HOST", host, "DIR", dir).Replace(test.wantErr)
 			for what, err := range map[string]error{"push": pushed, "pull": pulled, "login": login} {
-				if test.class == nil && err != nil || test.class != nil && (err == nil || !test.class(err) || !strings.Contains(err.Error(), wantErr)) {
+				if test.class == nil && err != nil ||
+					test.class != nil && (err == nil || !test.class(err) || !strings.Contains(err.Error(), wantErr)) {
 					t.Errorf("%s: %v; want %q", what, err, wantErr)
 				}
 			}
@@ -182,7 +194,8 @@ func TestCertificates(t *testing.T) {
 func TestInsecureRegistries(t *testing.T) {
 	fx := sharedFixture(t)
 	self, _, _ := newCertificate(t, nil, "somebody else")
-	hidden := fx.tlsRegistry(t, registry.New(registry.Logger(log.New(io.Discard, "", 0))), &tls.Config{Certificates: []tls.Certificate{self}})
+	hidden := fx.tlsRegistry(t, registry.New(registry.Logger(log.New(io.Discard, "", 0))),
+		&tls.Config{Certificates: []tls.Certificate{self}})
 	for what, host := range map[string]string{"plain": fx.registry, "TLS": hidden} {
 		t.Run(what, func(t *testing.T) {
 			ref := host + "/insecure/sea:1"
@@ -191,7 +204,9 @@ func TestInsecureRegistries(t *testing.T) {
 			}
 			defer func() { _, _ = fx.service.RemoveImage(context.Background(), ref, false) }()
 
-			fx.changeRegistries(t, func(r *registries) { r.insecureHosts, r.insecureNetworks = map[string]bool{host: true}, nil })
+			fx.changeRegistries(t, func(r *registries) {
+				r.insecureHosts, r.insecureNetworks = map[string]bool{host: true}, nil
+			})
 			if err := fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil); err != nil {
 				t.Fatal(err)
 			}
@@ -203,10 +218,12 @@ func TestInsecureRegistries(t *testing.T) {
 			fx.changeRegistries(t, func(r *registries) { r.insecureHosts = nil })
 			wantErr := "certificate signed by unknown authority"
 			if what == "plain" {
-				wantErr = "http: server gave HTTP response to HTTPS client (to use the registry " + host + " without TLS, add it to insecure-registries)"
+				wantErr = "http: server gave HTTP response to HTTPS client (to use the registry " + host +
+					" without TLS, add it to insecure-registries)"
 			}
 
-			for what, err := range map[string]error{"push": fx.service.Push(t.Context(), ref, engine.PushOptions{}, nil),
+			for what, err := range map[string]error{"push": fx.service.Push(t.Context(),
+				ref, engine.PushOptions{}, nil),
 				"pull": fx.service.Pull(t.Context(), ref, engine.PullOptions{}, nil)} {
 				if err == nil || !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), wantErr) {
 					t.Errorf("%s with an untrusted registry: %v", what, err)
@@ -249,7 +266,8 @@ func TestMirrorsFallBack(t *testing.T) {
 	hubStore := registry.New(quiet)
 	authority, _, _ := newCertificate(t, nil, "authority")
 	server, _, _ := newCertificate(t, &authority, "registry-1.docker.io")
-	hub := fx.tlsRegistry(t, counted("hub", &authRegistry{inner: hubStore}), &tls.Config{Certificates: []tls.Certificate{server}})
+	hub := fx.tlsRegistry(t, counted("hub", &authRegistry{inner: hubStore}),
+		&tls.Config{Certificates: []tls.Certificate{server}})
 	down := httptest.NewServer(nil)
 	down.Close()
 	empty := httptest.NewServer(counted("empty", registry.New(quiet)))

@@ -53,10 +53,12 @@ func TestLogTargets(t *testing.T) {
 		{logConfig("json-file", "max-file=x", "max-size=1k"), "invalid value for max-file: x"},
 		{logConfig("json-file", "max-file=2"), "max-file cannot be set without max-size"},
 		{logConfig("json-file", "compress=perhaps"), "invalid boolean value for compress"},
-		{logConfig("json-file", "compress=true"), "compress cannot be true when max-file is less than 2 or max-size is not set"},
+		{logConfig("json-file", "compress=true"),
+			"compress cannot be true when max-file is less than 2 or max-size is not set"},
 		{logConfig("local", "max-file=1"), "compression cannot be enabled when max file count is 1"},
 		{logConfig("json-file", "mode=dreaming"), "logger: logging mode not supported: dreaming"},
-		{logConfig("json-file", "max-buffer-size=1m"), "logger: max-buffer-size option is only supported with 'mode=non-blocking'"},
+		{logConfig("json-file", "max-buffer-size=1m"),
+			"logger: max-buffer-size option is only supported with 'mode=non-blocking'"},
 		{logConfig("json-file", "mode=non-blocking", "max-buffer-size=x"), "error parsing option max-buffer-size"},
 		{logConfig("json-file", "labels-regex=("), "missing closing )"},
 		{logConfig("json-file", "tag={{.Colour}}"), "Colour"},
@@ -64,12 +66,14 @@ func TestLogTargets(t *testing.T) {
 		{logConfig("json-file", `tag={{if true}}{{define "a"}}{{template "a"}}{{end}}{{end}}`), "log-tag"},
 		{logConfig("json-file", `tag={{printf "%9000d" 1}}`), "the tag is longer than 4096 bytes"},
 	} {
-		if _, err := ParseOptions(test.c.LogConfig); err == nil || !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.wantErr) {
+		_, err := ParseOptions(test.c.LogConfig)
+		if err == nil || !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), test.wantErr) {
 			t.Errorf("%v: %v; want %q", test.c.LogConfig, err, test.wantErr)
 		}
 	}
 
-	for _, ok := range []container.HostConfig{logConfig("none", "what=ever"), logConfig("local", "compress=false", "max-file=1"),
+	for _, ok := range []container.HostConfig{logConfig("none", "what=ever"),
+		logConfig("local", "compress=false", "max-file=1"),
 		logConfig("json-file", "mode=blocking"), logConfig("")} {
 		if _, err := ParseOptions(ok.LogConfig); err != nil {
 			t.Errorf("%v: %v", ok.LogConfig, err)

@@ -66,7 +66,8 @@ func TestTailThroughRotations(t *testing.T) {
 				for i := 1; i >= 0; i-- {
 					from := (&reader{path: path}).filePath(i)
 					for _, form := range []string{"", shimdata.CompressedSuffix} {
-						if err := os.Rename(from+form, fmt.Sprintf("%s.%d%s", path, i+1, form)); err != nil && !os.IsNotExist(err) {
+						err := os.Rename(from+form, fmt.Sprintf("%s.%d%s", path, i+1, form))
+						if err != nil && !os.IsNotExist(err) {
 							t.Fatal(err)
 						}
 					}
@@ -303,7 +304,10 @@ func FuzzLogEntry(f *testing.F) {
 	f.Add([]byte(`{"log":"x\n","stream":"stdout","time":"2026-01-02T03:04:05Z"}`))
 	f.Add([]byte(`{"log":`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r := reader{opts: engine.LogOptions{Stdout: true, Stderr: true}, onLine: func(engine.LogLine) error { return nil }}
+		r := reader{
+			opts:   engine.LogOptions{Stdout: true, Stderr: true},
+			onLine: func(engine.LogLine) error { return nil },
+		}
 		if err := r.emitEntry(b); err != nil {
 			t.Errorf("%q: %v", b, err)
 		}
@@ -341,7 +345,8 @@ func TestExactOutput(t *testing.T) {
 		}
 
 		a, b := pieces[1].ID, pieces[5].ID
-		want := []engine.PartialLine{{}, {ID: a, Ordinal: 1}, {ID: a, Ordinal: 2}, {ID: a, Ordinal: 3, Last: true}, {}, {ID: b, Ordinal: 1}}
+		want := []engine.PartialLine{{}, {ID: a, Ordinal: 1}, {ID: a, Ordinal: 2},
+			{ID: a, Ordinal: 3, Last: true}, {}, {ID: b, Ordinal: 1}}
 		if !slices.Equal(pieces, want) || a == b {
 			t.Errorf("%s: pieces %v", driver, pieces)
 		}

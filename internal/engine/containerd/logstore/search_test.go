@@ -138,7 +138,8 @@ func TestClockSetBackAndEqualTimes(t *testing.T) {
 	n.pieceSize = pieceSize
 	c, now := n.addTask("web"), time.Now()
 	first, second := numbered("a", 300), numbered("b", 300)
-	n.must(os.WriteFile(c.LogPath(), append(entries(now.Add(time.Hour), first...), entries(now.Add(-time.Hour), second...)...), 0o600))
+	n.must(os.WriteFile(c.LogPath(),
+		append(entries(now.Add(time.Hour), first...), entries(now.Add(-time.Hour), second...)...), 0o600))
 
 	for _, stage := range []func(){func() {}, n.settle, func() { n.removeTask(c); n.settle() }} {
 		stage()

@@ -213,7 +213,8 @@ func TestFloodPushesOutOnlyItself(t *testing.T) {
 
 		n.wantLines("service:quiet", "old")
 		got := n.find("service:flood")
-		if len(got) == 0 || len(got) == len(lines) || !slices.Equal(got, lines[len(lines)-len(got):]) || n.diskUsage() > n.limits.Bytes {
+		if len(got) == 0 || len(got) == len(lines) || !slices.Equal(got, lines[len(lines)-len(got):]) ||
+			n.diskUsage() > n.limits.Bytes {
 			t.Errorf("max-size %d: want the newest lines, got %d bytes with %.5s", target.MaxSize, n.diskUsage(), got)
 		}
 

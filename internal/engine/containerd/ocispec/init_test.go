@@ -30,14 +30,17 @@ func TestAddInit(t *testing.T) {
 		{"not asked for", Builder{InitPath: file}, container.HostConfig{}, false, ""},
 		{"asked for", Builder{InitPath: file}, container.HostConfig{Init: &yes}, true, ""},
 		{"the daemon's default", Builder{InitPath: file, Init: true}, container.HostConfig{}, true, ""},
-		{"not although it is the default", Builder{InitPath: file, Init: true}, container.HostConfig{Init: &no}, false, ""},
-		{"in the host's PID namespace", Builder{InitPath: file}, container.HostConfig{Init: &yes, PidMode: "host"}, false, ""},
+		{"not although it is the default", Builder{InitPath: file, Init: true},
+			container.HostConfig{Init: &no}, false, ""},
+		{"in the host's PID namespace", Builder{InitPath: file},
+			container.HostConfig{Init: &yes, PidMode: "host"}, false, ""},
 		{"in another's PID namespace", Builder{InitPath: file}, container.HostConfig{
 			Init:    &yes,
 			PidMode: "container:x",
 		}, false, ""},
 		{"not there", Builder{InitPath: file + "x"}, container.HostConfig{Init: &yes}, false, "install shoal-init"},
-		{"a directory", Builder{InitPath: filepath.Dir(file)}, container.HostConfig{Init: &yes}, false, "install shoal-init"},
+		{"a directory", Builder{InitPath: filepath.Dir(file)}, container.HostConfig{Init: &yes},
+			false, "install shoal-init"},
 		{"not there and not asked for", Builder{}, container.HostConfig{}, false, ""},
 	} {
 		s := &specs.Spec{Process: &specs.Process{Args: []string{"a", "b"}}}

@@ -61,7 +61,9 @@ func FuzzSeccomp(f *testing.F) {
 	f.Add(`{"syscalls":[null]}`)
 	f.Add(`{"syscalls":[{"includes":null,"excludes":{"minKernel":null}}],"Syscalls":[null]}`)
 	f.Fuzz(func(t *testing.T, profile string) {
-		s := &specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: []string{"CAP_CHOWN"}}}}
+		s := &specs.Spec{
+			Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: []string{"CAP_CHOWN"}}},
+		}
 		if got, err := loadSeccomp(profile, s); err != nil && !errdefs.IsInvalidArgument(err) {
 			t.Errorf("%v, %v", got, err)
 		}
@@ -72,7 +74,8 @@ func FuzzDeviceRules(f *testing.F) {
 	f.Add("c 1:3 rwm")
 	f.Add("a *:* r")
 	f.Fuzz(func(t *testing.T, rule string) {
-		if got, err := parseDeviceRules([]string{rule}); err == nil && (len(got) != 1 || got[0].Major == nil || got[0].Access == "") {
+		got, err := parseDeviceRules([]string{rule})
+		if err == nil && (len(got) != 1 || got[0].Major == nil || got[0].Access == "") {
 			t.Errorf("%q: %+v", rule, got)
 		}
 	})

@@ -28,7 +28,8 @@ func FuzzDecoderAgreesWithJSON(f *testing.F) {
 		}
 
 		at, _ := d.Time()
-		if string(d.Text) != strings.TrimSuffix(strings.TrimSuffix(want.Log, "\n"), "\r") || !d.Stderr || at != want.Time.UnixNano() {
+		if string(d.Text) != strings.TrimSuffix(strings.TrimSuffix(want.Log, "\n"), "\r") || !d.Stderr ||
+			at != want.Time.UnixNano() {
 			t.Fatalf("%s: got %q at %d", entry, d.Text, at)
 		}
 	})

@@ -163,7 +163,8 @@ func TestCopy(t *testing.T) {
 
 			var got []string
 			for _, e := range readLog(t, path) {
-				if e.Stream != "stdout" || time.Since(e.Time) > time.Minute || !utf8.ValidString(e.Log) || len(e.Log) > maxChunk+utf8.UTFMax {
+				if e.Stream != "stdout" || time.Since(e.Time) > time.Minute || !utf8.ValidString(e.Log) ||
+					len(e.Log) > maxChunk+utf8.UTFMax {
 					t.Errorf("%s, %s: entry %.80q of %d bytes, %s, %s", name, how, e.Log, len(e.Log), e.Stream, e.Time)
 				}
 
@@ -269,7 +270,8 @@ func TestCompression(t *testing.T) {
 	}
 
 	z, text := zipped("log.1.gz")
-	if Identity(z.Comment) != id || !strings.Contains(text, `{"log":"one\n","stream":"stdout","attrs":{"tag":"x"},"time":"`) {
+	if Identity(z.Comment) != id ||
+		!strings.Contains(text, `{"log":"one\n","stream":"stdout","attrs":{"tag":"x"},"time":"`) {
 		t.Errorf("log.1.gz is %q, %s; want %q", z.Comment, text, id)
 	}
 
