@@ -30,6 +30,7 @@ type Repository struct {
 	options    []string
 	env        []string
 	knownHosts string // a path, for SFTP
+	sshLog     string // the path of ssh's messages
 	files      []*os.File
 }
 

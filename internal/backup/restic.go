@@ -109,6 +109,7 @@ func (r *Repository) runOnce(ctx context.Context, c command) error {
 	}
 
 	stderr, err := execute(cmd, c.background)
+	stderr = r.takeSSHLog() + stderr
 	switch {
 	case ctx.Err() != nil:
 		return fmt.Errorf("restic %s did not finish: %w. %s", c.args[0], context.Cause(ctx), summarize(stderr))
@@ -117,6 +118,17 @@ func (r *Repository) runOnce(ctx context.Context, c command) error {
 	}
 
 	return nil
+}
+
+// takeSSHLog returns what ssh has logged since the last call. restic would relay it, but may exit before it has.
+func (r *Repository) takeSSHLog() string {
+	if r.sshLog == "" {
+		return ""
+	}
+
+	text, _ := os.ReadFile(r.sshLog) // restic's own message remains
+	_ = os.Truncate(r.sshLog, 0)
+	return string(text)
 }
 
 // execute runs restic, and returns the end of its standard error.
@@ -281,6 +293,11 @@ func (r *Repository) configureSSH(b backend) error {
 		return err
 	}
 
+	r.sshLog, err = r.memoryFile("")
+	if err != nil {
+		return err
+	}
+
 	r.knownHosts, err = r.memoryFile(r.access.HostKey + "\n")
 	checking := "yes"
 	if r.access.HostKey == "" {
@@ -291,7 +308,7 @@ func (r *Repository) configureSSH(b backend) error {
 		"ssh -F /dev/null -o BatchMode=yes -o LogLevel=ERROR -o ConnectTimeout=20 -o ServerAliveInterval=30",
 		"-o GlobalKnownHostsFile=/dev/null -o UpdateHostKeys=no -o CheckHostIP=no -o IdentitiesOnly=yes",
 		"-o UserKnownHostsFile=" + r.knownHosts, "-o StrictHostKeyChecking=" + checking,
-		"-i", key, "-l", b.user, "-p", b.port, "-s", b.host, "sftp",
+		"-E", r.sshLog, "-i", key, "-l", b.user, "-p", b.port, "-s", b.host, "sftp",
 	}
 	r.options = append(r.options, "--option=sftp.command="+strings.Join(ssh, " "))
 	return err
