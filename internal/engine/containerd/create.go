@@ -129,6 +129,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	undo := func() {
 		// Clean up even if ctx was canceled.
 		_ = e.containers.Delete(context.WithoutCancel(ctx), id)
+		e.scheduleGC()
 		_ = os.RemoveAll(c.Dir)
 		e.removeSecrets(c)
 		e.releaseVolumes(ctx, c, true)

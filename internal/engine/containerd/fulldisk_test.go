@@ -19,6 +19,8 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
+const dirsPerContainer = 2 // its own and its snapshot's
+
 // fullDiskReport holds the outcome of each operation on a full disk.
 type fullDiskReport struct {
 	Fill, Create, Start, Load, Remove, Again string
@@ -84,11 +86,12 @@ func runFullDiskDaemon() {
 	r.Start = run(waiting)
 	_, err = e.Load(ctx, dockerArchive("busybox:more", must(busybox(strings.Repeat("more", 1<<20)))))
 	r.Load = text(err)
-	poll(40*time.Second, func() bool { return len(held()) <= len(r.Before) }) // garbage collection is late on a slow disk
-	r.After = held()
 	r.Remove = text(e.Remove(ctx, filler, false))
-	var id string
-	poll(30*time.Second, func() bool { id, err = create("again", "true"); return err == nil }) // waits for garbage collection
+
+	// Collecting garbage writes to the databases, so it may have to wait for this removal.
+	poll(40*time.Second, func() bool { return len(held()) <= len(r.Before)-dirsPerContainer })
+	r.After = held()
+	id, err := create("again", "true")
 	r.Again = text(err)
 	if err == nil {
 		r.Again = run(id)
@@ -99,7 +102,7 @@ func runFullDiskDaemon() {
 	fmt.Println("REPORT " + string(must(json.Marshal(r))))
 }
 
-// On a full disk, errors name the cause, failed operations leave nothing behind, and a removal frees space.
+// On a full disk, errors name the cause, and a removal frees its space and what failed operations have left.
 func TestFullDisk(t *testing.T) {
 	fx := sharedFixture(t)
 	dir, err := os.MkdirTemp("/tmp", "shoalt-f-")
@@ -153,7 +156,7 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("start: %s", r.Start)
 	}
 
-	if len(r.After) > len(r.Before) {
+	if len(r.After) > len(r.Before)-dirsPerContainer {
 		t.Errorf("leaked resources: before %q, after %q", r.Before, r.After)
 	}
 
