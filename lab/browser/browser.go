@@ -65,6 +65,9 @@ func Start(t *testing.T, extra ...chromedp.ExecAllocatorOption) *Browser {
 	options := slices.Concat(chromedp.DefaultExecAllocatorOptions[:], []chromedp.ExecAllocatorOption{
 		chromedp.ExecPath(program),
 		chromedp.StartTimeout(stepTimeout),
+		// Chromium sets this variable on a second thread while it starts. Adding one moves the environment in memory,
+		// which crashes a getenv on the main thread. Replacing one does not.
+		chromedp.Env("FC_FONTATIONS=1"),
 		chromedp.DisableGPU,
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0), // root cannot have one
 		chromedp.Flag("no-proxy-server", true),
