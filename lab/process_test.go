@@ -33,6 +33,36 @@ func unshareOnOtherThread() {
 	select {}
 }
 
+// startAndReadLine starts a command, which gets no input and is killed when the test ends, and returns its first line.
+// Start alone returns in the middle of execve, when /proc shows neither the environment nor the arguments yet.
+func startAndReadLine(t *testing.T, cmd *exec.Cmd) string {
+	t.Helper()
+
+	if _, err := cmd.StdinPipe(); err != nil {
+		t.Fatal(err)
+	}
+
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
+
+	line, err := bufio.NewReader(out).ReadString('\n')
+	if err != nil {
+		t.Fatalf("read the first line of %s: %v", cmd, err)
+	}
+
+	return line
+}
+
 // A daemon is found even while its main thread is outside the host's namespace.
 func TestScopeChecksAllThreads(t *testing.T) {
 	if os.Getenv(helperEnv) != "" {
@@ -45,23 +75,11 @@ func TestScopeChecksAllThreads(t *testing.T) {
 
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), helperEnv+"=1")
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	line := startAndReadLine(t, cmd)
 
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	}()
-
-	line, err := bufio.NewReader(out).ReadString('\n')
 	var home uint64
 	if n, _ := fmt.Sscanf(line, "%d <nil>", &home); n != 1 {
-		t.Fatalf("%q %v", line, err)
+		t.Fatalf("the helper printed %q", line)
 	}
 
 	s := processScope{cgroup: "/none-such", namespaces: []uint64{home}}
@@ -83,16 +101,10 @@ func TestAnotherMachinesLabIsLeftAlone(t *testing.T) {
 		found bool
 	}{{"this machine's", 0, true}, {"another's", syscall.CLONE_NEWPID, false}} {
 		t.Run(tt.name, func(t *testing.T) {
-			cmd := exec.CommandContext(t.Context(), "sleep", "100")
+			cmd := exec.CommandContext(t.Context(), "sh", "-c", "echo running; read never")
 			cmd.Env = append(os.Environ(), hostMarker+"="+mark)
 			cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: tt.flags}
-			if err := cmd.Start(); err != nil {
-				t.Fatal(err)
-			}
-			defer func() {
-				_ = cmd.Process.Kill()
-				_ = cmd.Wait()
-			}()
+			startAndReadLine(t, cmd)
 
 			pids, err := processScope{cgroup: "/none-such", markers: []string{mark}}.processes()
 			if err != nil || slices.Contains(pids, cmd.Process.Pid) != tt.found {
