@@ -21,11 +21,12 @@ func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 		return nil, nil, nil
 	}
 
-	addrs, err := hostAddresses(t)
+	publishing, err := cluster.PortPublishingOf(t.Labels)
 	if err != nil {
 		return nil, nil, err
 	}
 
+	addrs := map[string][]netip.Addr{} // by label
 	exposed, bindings := network.PortSet{}, network.PortMap{}
 	for _, p := range t.HostPorts {
 		port, err := network.ParsePort(fmt.Sprintf("%d/%s", p.TargetPort, p.Protocol))
@@ -34,8 +35,16 @@ func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 				fmt.Sprintf("invalid target port %d/%s: %s", p.TargetPort, p.Protocol, err))
 		}
 
+		options, label := publishing.For(p)
+		if addrs[label] == nil {
+			addrs[label], err = hostAddresses(options, label+"="+t.Labels[label])
+			if err != nil {
+				return nil, nil, err
+			}
+		}
+
 		exposed[port] = struct{}{}
-		for _, ip := range addrs {
+		for _, ip := range addrs[label] {
 			b := network.PortBinding{HostIP: ip}
 			if p.PublishedPort != 0 {
 				b.HostPort = strconv.FormatUint(uint64(p.PublishedPort), 10)
@@ -48,11 +57,10 @@ func hostPorts(t *cluster.Task) (network.PortSet, network.PortMap, error) {
 	return exposed, bindings, nil
 }
 
-// hostAddresses returns the local addresses to bind the task's host-mode ports to. The zero address means all.
-func hostAddresses(t *cluster.Task) ([]netip.Addr, error) {
-	publishing, err := cluster.PublishingOf(t.Labels)
-	if err != nil || publishing == nil || len(publishing.At) == 0 {
-		return []netip.Addr{{}}, err
+// hostAddresses returns the local addresses to bind a host-mode port to. The zero address means all.
+func hostAddresses(publishing *cluster.Publishing, label string) ([]netip.Addr, error) {
+	if !publishing.IsRestricted() {
+		return []netip.Addr{{}}, nil
 	}
 
 	local, err := net.InterfaceAddrs()
@@ -70,8 +78,7 @@ func hostAddresses(t *cluster.Task) ([]netip.Addr, error) {
 
 	if len(addrs) == 0 {
 		return nil, errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-			"this node has no address matching label %s=%s: constrain the service to nodes that do",
-			cluster.LabelPublishAddress, t.Labels[cluster.LabelPublishAddress]))
+			"this node has no address matching label %s: constrain the service to nodes that do", label))
 	}
 
 	return addrs, nil

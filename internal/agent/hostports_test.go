@@ -85,6 +85,20 @@ func TestHostPortsAtAddresses(t *testing.T) {
 	}
 }
 
+func TestOneHostPortAtAnAddress(t *testing.T) {
+	task := &cluster.Task{HostPorts: []swarm.PortConfig{hostPort("tcp", 80, 8080), hostPort("tcp", 80, 8081)}}
+	task.Labels = map[string]string{cluster.LabelPublishAddress + ".8081": "127.0.0.1"}
+	_, bindings, err := hostPorts(task)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	b := bindings[network.MustParsePort("80/tcp")]
+	if len(b) != 2 || b[0].HostIP.IsValid() || b[1].HostIP.String() != "127.0.0.1" || b[1].HostPort != "8081" {
+		t.Errorf("got %v, want 8080 on all addresses and 8081 on 127.0.0.1", b)
+	}
+}
+
 func TestAccess(t *testing.T) {
 	task := &cluster.Task{}
 	task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "hello:1"}

@@ -74,8 +74,10 @@ func TestWantedPorts(t *testing.T) {
 	publish(s, "out", 2, map[string]string{cluster.LabelBalancer: "false"})
 	publish(s, "inner", 3, map[string]string{cluster.LabelPublishAddress: "127.0.0.1"})
 	publish(s, "all", 4, map[string]string{cluster.LabelBalancer: "True"})
+	publish(s, "admin", 5, map[string]string{cluster.LabelPublishAddress + ".5": "127.0.0.1"})
+	publish(s, "mixed", 6, map[string]string{cluster.LabelPublishAddress + ".30006": "127.0.0.1"})
 
-	const want = "[{1 tcp web ingress} {4 tcp all ingress} " +
+	const want = "[{1 tcp web ingress} {4 tcp all ingress} {6 tcp mixed ingress} " +
 		"{80 tcp edge host} {443 tcp edge host} {443 udp edge host} {30004 tcp all ingress}]"
 	if got := fmt.Sprint(wantedPorts(s.Store.Snapshot())); got != want {
 		t.Errorf("got %s, want %s", got, want)

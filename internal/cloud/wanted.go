@@ -71,11 +71,15 @@ func balancedPorts(s *cluster.Service) []swarm.PortConfig {
 	if all, _ := strconv.ParseBool(label); all {
 		return s.Endpoint.Ports
 	}
-	if isLabeled || s.Spec.Labels[cluster.LabelPublishAddress] != "" || s.Spec.EndpointSpec == nil {
+	if isLabeled || s.Spec.EndpointSpec == nil {
 		return nil
 	}
 
-	return s.Spec.EndpointSpec.Ports
+	publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // validated when the spec was stored
+	return slices.DeleteFunc(slices.Clone(s.Spec.EndpointSpec.Ports), func(p swarm.PortConfig) bool {
+		options, _ := publishing.For(p)
+		return options.IsRestricted()
+	})
 }
 
 func readyTargets(snap *store.Snapshot) []target {

@@ -13,7 +13,8 @@ import (
 
 // Service labels that control how connections are routed. They apply to all of the service's ports.
 const (
-	// LabelPublishAddress restricts published ports to a comma-separated list of node addresses and subnets.
+	// LabelPublishAddress restricts published ports to a comma-separated list of node addresses and subnets. Single
+	// ports can have their own; see [PortRange.AddressLabel].
 	LabelPublishAddress = "shoal.publish.address"
 	// LabelPublishMasquerade, if true, makes tasks see the address of the node that received a connection instead of
 	// the client's. It is for tasks whose replies would not find their way back otherwise.
@@ -50,17 +51,20 @@ func (p *Publishing) String() string {
 		LabelPublishAddress, p.At, labelPublishMasquerade, p.Masquerade, labelSticky, p.Sticky)
 }
 
+// IsRestricted reports whether ports are published on some addresses only.
+func (p *Publishing) IsRestricted() bool { return p != nil && len(p.At) > 0 }
+
 // ListensOn reports whether ports are published on the node address a.
 func (p *Publishing) ListensOn(a netip.Addr) bool {
-	return p == nil || len(p.At) == 0 || slices.ContainsFunc(p.At, func(at netip.Prefix) bool { return at.Contains(a) })
+	return !p.IsRestricted() || slices.ContainsFunc(p.At, func(at netip.Prefix) bool { return at.Contains(a) })
 }
 
-// PublishingOf parses the routing labels of a service or task. It returns nil, nil if all have their defaults.
+// PublishingOf parses the routing labels for a whole service. It returns nil, nil if all have their defaults.
 func PublishingOf(labels map[string]string) (*Publishing, error) {
 	p := &Publishing{}
 	var err error
 	if v, ok := labels[LabelPublishAddress]; ok {
-		p.At, err = parsePublishAddresses(v)
+		p.At, err = parsePublishAddresses(LabelPublishAddress, v)
 		if err != nil {
 			return nil, err
 		}
@@ -82,7 +86,7 @@ func PublishingOf(labels map[string]string) (*Publishing, error) {
 	return p, nil
 }
 
-func parsePublishAddresses(list string) ([]netip.Prefix, error) {
+func parsePublishAddresses(label, list string) ([]netip.Prefix, error) {
 	var all []netip.Prefix
 	for s := range strings.SplitSeq(list, ",") {
 		s = strings.TrimSpace(s)
@@ -92,7 +96,7 @@ func parsePublishAddresses(list string) ([]netip.Prefix, error) {
 			if err != nil || a.Zone() != "" || a.IsUnspecified() {
 				return nil, invalidArgument(
 					"invalid value %q of label %s: %q is not a node address or subnet (such as 192.0.2.7, 10.0.0.0/8)",
-					list, LabelPublishAddress, s)
+					list, label, s)
 			}
 
 			p = netip.PrefixFrom(a, a.BitLen())
@@ -122,6 +126,6 @@ func validatePublishing(s *swarm.ServiceSpec) error {
 		}
 	}
 
-	_, err := PublishingOf(s.Labels)
+	_, err := PortPublishingOf(s.Labels)
 	return err
 }

@@ -178,10 +178,7 @@ func (c *Control) CreateService(
 		return out, err
 	}
 
-	out.Warnings = append(out.Warnings, edgeWarnings(m.Store.Snapshot(), s)...)
-	out.Warnings = append(out.Warnings, labelWarnings(s)...)
-	out.Warnings = append(out.Warnings, dataWarnings(m.Store.Snapshot(), s, true)...)
-	out.Warnings = append(out.Warnings, dnsWarnings(m.Store.Snapshot(), s)...)
+	out.Warnings = append(out.Warnings, serviceWarnings(m.Store.Snapshot(), s, true)...)
 	return out, nil
 }
 
@@ -446,10 +443,7 @@ func (c *Control) UpdateService(
 
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, opts.EncodedAuth)
-		warnings = append(warnings, edgeWarnings(tx.Snapshot, s)...)
-		warnings = append(warnings, labelWarnings(s)...)
-		warnings = append(warnings, dataWarnings(tx.Snapshot, s, false)...)
-		warnings = append(warnings, dnsWarnings(tx.Snapshot, s)...)
+		warnings = append(warnings, serviceWarnings(tx.Snapshot, s, false)...)
 		return claimPorts(tx, s, old)
 	})
 }

@@ -119,7 +119,7 @@ func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) 
 	taken := make(map[portKey]bool)
 	var out []Port
 	for _, s := range sorted {
-		publishing, _ := cluster.PublishingOf(s.Spec.Labels) // validated when the spec was stored
+		publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // validated when the spec was stored
 		addrs := slices.SortedFunc(slices.Values(backends[s.ID]), netip.Addr.Compare)
 		for _, c := range s.Endpoint.Ports {
 			k := portKey{protocolOf(c), uint16(c.PublishedPort)}
@@ -129,7 +129,8 @@ func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) 
 			}
 
 			taken[k] = true
-			p := Port{Protocol: k.Protocol, Published: k.Published, Publishing: publishing}
+			p := Port{Protocol: k.Protocol, Published: k.Published}
+			p.Publishing, _ = publishing.For(c)
 			p.Backends = slices.Grow(p.Backends, len(addrs))
 			for _, a := range addrs {
 				p.Backends = append(p.Backends, Backend{Addr: a, Port: uint16(c.TargetPort)})

@@ -95,7 +95,7 @@ type Port struct {
 	// Backends are the tasks that take new connections, sorted by address, all with the same port. If there are none,
 	// connections are reset.
 	Backends []Backend
-	// Publishing holds the service's load-balancing options, or nil for the defaults.
+	// Publishing holds the port's load-balancing options, or nil for the defaults.
 	Publishing *cluster.Publishing `json:",omitempty"`
 }
 

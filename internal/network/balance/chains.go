@@ -9,7 +9,8 @@ import (
 )
 
 // portChain balances the published ports of one service and protocol. They share it because the kernel's time to load
-// chains with maps grows with the square of their number, and a media server publishes 10,000 ports.
+// chains with maps grows with the square of their number, and a media server publishes 10,000 ports. A port with other
+// options than the one before it begins a new chain.
 type portChain struct {
 	network.Port // the lowest one; the others have the same tasks and options
 
@@ -20,7 +21,7 @@ type portMapping struct{ published, target uint16 }
 
 // groupPorts returns the chains for those ports that have backends.
 func groupPorts(ports []network.Port) (chains []*portChain) {
-	// A task belongs to one service, so the first backend finds the only chain that a port may share.
+	// A task belongs to one service, so the first backend finds the chain that a port may share.
 	type key struct {
 		protocol  string
 		firstTask netip.Addr
@@ -83,7 +84,7 @@ func (c *portChain) slots() []netip.Addr {
 
 // listenAddrs reports whether the ports are restricted to specific host addresses, and returns the ones in family f.
 func (c *portChain) listenAddrs(f network.Family) (addrs []string, restricted bool) {
-	if c.Publishing == nil || len(c.Publishing.At) == 0 {
+	if !c.Publishing.IsRestricted() {
 		return nil, false
 	}
 

@@ -173,8 +173,7 @@ func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 	}
 
 	for _, p := range m.Ports {
-		onAllAddrs := p.Publishing == nil || len(p.Publishing.At) == 0
-		if len(p.Backends) == 0 && onAllAddrs && protocols[p.Protocol] != 0 {
+		if len(p.Backends) == 0 && !p.Publishing.IsRestricted() && protocols[p.Protocol] != 0 {
 			e.closed[portKey{p.Protocol, p.Published}] = struct{}{}
 		}
 	}

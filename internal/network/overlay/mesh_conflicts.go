@@ -35,7 +35,7 @@ func (k *Kernel) meshConflicts(old, current *network.Ingress) []network.Finding 
 		listening := map[string]map[uint16]bool{}
 		for _, p := range current.Ports {
 			// A port that is published on specific addresses is meant to be shared with the host.
-			if known[name(p)] || p.Publishing != nil && len(p.Publishing.At) > 0 {
+			if known[name(p)] || p.Publishing.IsRestricted() {
 				continue
 			}
 

@@ -187,9 +187,9 @@ func TestValidate(t *testing.T) {
 				"    secrets:\n      - {source: s, mode: 400}\n      - {source: s, target: b, mode: 0620}\nsecrets: {s: {external: true}}\n",
 			want: []string{":5: warning: services.a.secrets: mode 400 is decimal, so the file gets 0620 (-rw--w----): write 0400"},
 		},
-		"an address for some ports": {
-			text: "services:\n  a:\n    image: x\n    ports: ['127.0.0.1:80:80', '81:81']\n",
-			want: []string{":4: warning: services.a.ports: a service's ports share"},
+		"an address for a port without a number": {
+			text: "services:\n  a:\n    image: x\n    ports: ['127.0.0.1::80', '81:81']\n",
+			want: []string{":4: warning: services.a.ports: a port without a published number is published on every address"},
 		},
 		"a variable": {
 			text: "services:\n  a:\n    image: ${IMAGE:?is wanted}\n",

@@ -173,7 +173,7 @@ func (a *adapter) mergeLists(cfg *types.Config) error {
 
 		for _, s := range one.Services {
 			base := merged[s.Name]
-			s.Ports = override(base.Ports, s.Ports, portKey)
+			s.Ports = override(base.Ports, s.Ports, portKeyOf)
 			s.Secrets = override(base.Secrets, s.Secrets, func(r types.ServiceSecretConfig) string { return r.Source })
 			s.Configs = override(base.Configs, s.Configs, func(r types.ServiceConfigObjConfig) string {
 				return r.Source
@@ -191,8 +191,8 @@ func (a *adapter) mergeLists(cfg *types.Config) error {
 }
 
 // override returns the entries of base whose key does not occur in later, followed by later.
-func override[T any](base, later []T, key func(T) string) []T {
-	replaced := map[string]bool{}
+func override[T any, K comparable](base, later []T, key func(T) K) []T {
+	replaced := map[K]bool{}
 	for _, e := range later {
 		replaced[key(e)] = true
 	}

@@ -36,6 +36,8 @@ func TestLoad(t *testing.T) {
 	const (
 		env   = `{{printf "%q" $c.Env}}`
 		ports = `{{range $s.EndpointSpec.Ports}}{{.PublishedPort}}:{{.TargetPort}}/{{.Protocol}} {{end}}{{index $s.Labels "shoal.publish.address"}}`
+		// The labels for addresses, without their common prefix.
+		addresses = `{{range $k, $v := $s.Labels}}{{if gt $k "shoal."}}{{slice $k 21}}={{$v}} {{end}}{{end}}`
 	)
 	others := map[string]string{
 		".env":    "TAG=1\nSHELL=file\n",
@@ -58,6 +60,12 @@ func TestLoad(t *testing.T) {
 		{"host_ip", "ports: [{host_ip: 127.0.0.1, target: 80, published: '81', protocol: tcp}]",
 			"", ports, "81:80/tcp 127.0.0.1"},
 		{"every address", "ports: ['127.0.0.1:80:80']", "ports: ['0.0.0.0:80:80']", ports, "80:80/tcp "},
+		{"one private port", "ports: ['80:80', '127.0.0.1:81:80', '81:80/udp']", "", addresses, ".81/tcp=127.0.0.1 "},
+		{"a private range", "ports: ['80:80', '[::1]:81-83:81-83', '[::1]:85:85']", "",
+			addresses, ".81-83/tcp=::1 .85/tcp=::1 "},
+		{"an address each", "ports: ['10.0.0.1:80:80', '127.0.0.1:81:81']", "",
+			addresses, "=10.0.0.1,127.0.0.1 .80/tcp=10.0.0.1 .81/tcp=127.0.0.1 "},
+		{"an address without a number", "ports: ['80:80', '127.0.0.1::81']", "", addresses, ""},
 		{"one config twice", "configs: [c, {source: c, target: /b}]", "",
 			`{{range $c.Configs}}{{.File.Name}} {{end}}{{printf "%s" (index .Configs 0).Data}}`, "/b c v1"},
 		{"tmpfs", "tmpfs: '/c:mode=750', volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 0700}}, {type: tmpfs, target: /b, tmpfs: {mode: 1770}}]", "",

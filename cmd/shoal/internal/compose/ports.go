@@ -1,0 +1,174 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/docker/cli/cli/compose/loader"
+	"github.com/docker/cli/cli/compose/types"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// portKey identifies a port across files.
+type portKey struct {
+	protocol  string
+	published uint32
+	target    uint32 // only if the swarm picks the published port
+}
+
+func portKeyOf(p types.ServicePortConfig) portKey {
+	if p.Published != 0 {
+		p.Target = 0
+	}
+	return portKey{cmp.Or(p.Protocol, "tcp"), p.Published, p.Target}
+}
+
+func comparePortKeys(a, b portKey) int {
+	return cmp.Or(cmp.Compare(a.protocol, b.protocol), cmp.Compare(a.published, b.published),
+		cmp.Compare(a.target, b.target))
+}
+
+// convertPorts moves the addresses of a service's ports into labels. The service's label has the addresses of all
+// ports, so that it serves daemons that know no other. Ports with fewer addresses get their own.
+func (a *adapter) convertPorts(name string) {
+	addresses := map[portKey][]string{}
+	labeled := false
+	for s := range a.definitions(name) {
+		labeled = labeled || hasEntry(mappingAt(s, "deploy")["labels"], cluster.LabelPublishAddress)
+		maps.Copy(addresses, a.takeAddresses(name, s))
+	}
+
+	warn := func(text string) { a.warn(fmt.Sprintf("services.%s.ports: %s", name, text), name, "ports") }
+	if labeled {
+		if len(groupByAddresses(addresses, "")) > 0 {
+			warn("addresses are ignored, because the service has the label " + cluster.LabelPublishAddress)
+		}
+		return
+	}
+
+	common := joinAddresses(slices.Concat(slices.Collect(maps.Values(addresses))...))
+	if common != "" {
+		a.setLabel(name, cluster.LabelPublishAddress, common)
+	}
+
+	for _, g := range groupByAddresses(addresses, common) {
+		if g.First == 0 {
+			warn(fmt.Sprintf("a port without a published number is published on %s, not only on %s: give it a number",
+				cmp.Or(common, "every address"), g.addresses))
+			continue
+		}
+
+		a.setLabel(name, g.AddressLabel(), g.addresses)
+	}
+}
+
+// joinAddresses returns the value of an address label. Like an empty address, an empty result stands for all.
+func joinAddresses(addresses []string) string {
+	if slices.Contains(addresses, "") {
+		return ""
+	}
+	return strings.Join(slices.Compact(slices.Sorted(slices.Values(addresses))), ",")
+}
+
+// portGroup is a range of ports with the same addresses. It begins at 0 for a port without a published number.
+type portGroup struct {
+	cluster.PortRange
+	addresses string
+}
+
+// groupByAddresses returns the ports whose addresses differ from common, in as few ranges as possible.
+func groupByAddresses(addresses map[portKey][]string, common string) (groups []portGroup) {
+	for _, port := range slices.SortedFunc(maps.Keys(addresses), comparePortKeys) {
+		own := joinAddresses(addresses[port])
+		if own == common {
+			continue
+		}
+
+		if n := len(groups); n > 0 {
+			g := &groups[n-1]
+			if g.First != 0 && g.Last+1 == port.published && g.Protocol == port.protocol && g.addresses == own {
+				g.Last++
+				continue
+			}
+		}
+
+		ports := cluster.PortRange{First: port.published, Last: port.published, Protocol: port.protocol}
+		groups = append(groups, portGroup{ports, own})
+	}
+
+	return groups
+}
+
+// takeAddresses removes the addresses from the ports of one definition and returns them. "" stands for all.
+func (a *adapter) takeAddresses(name string, s map[string]any) map[portKey][]string {
+	entries, ok := s["ports"].([]any)
+	if !ok {
+		return nil
+	}
+
+	addresses := map[portKey][]string{}
+	kept := []any{}
+	for i, entry := range entries {
+		host, port := a.splitAddress(entry)
+		addr, err := netip.ParseAddr(cmp.Or(strings.Trim(host, "[]"), "::"))
+		if err != nil {
+			msg := fmt.Sprintf("services.%s.ports: invalid IP address: %s", name, host)
+			a.refuse(msg, name, "ports", strconv.Itoa(i))
+		}
+
+		host = ""
+		if err == nil && !addr.IsUnspecified() {
+			host = addr.String()
+		}
+
+		// One port on two addresses leaves two equal entries.
+		if !slices.ContainsFunc(kept, func(e any) bool { return reflect.DeepEqual(e, port) }) {
+			kept = append(kept, port)
+		}
+
+		if text, ok := port.(string); ok {
+			port = a.interpolate(text)
+		}
+
+		var parsed []types.ServicePortConfig
+		_ = loader.Transform([]any{port}, &parsed) // the loader reports the error
+		for _, p := range parsed {
+			addresses[portKeyOf(p)] = append(addresses[portKeyOf(p)], host)
+		}
+	}
+
+	s["ports"] = kept
+	return addresses
+}
+
+// addressedPort matches ADDRESS:[PUBLISHED]:TARGET.
+var addressedPort = regexp.MustCompile(`^(.*):([^:]*:[^:]*)$`)
+
+// splitAddress splits an entry of ports into its address, if any, and an entry that the loader accepts.
+func (a *adapter) splitAddress(entry any) (host string, port any) {
+	switch entry := entry.(type) {
+	case string:
+		text := a.interpolate(entry)
+		if m := addressedPort.FindStringSubmatch(text); m != nil && !strings.Contains(text, "$") {
+			return m[1], strings.TrimPrefix(m[2], ":")
+		}
+	case map[string]any:
+		if v := entry["host_ip"]; v != nil {
+			host = a.interpolate(v)
+		}
+
+		dropKeys(entry, "host_ip", "name", "app_protocol")
+		a.convertToInt(entry, "published")
+		a.convertToInt(entry, "target")
+	}
+
+	return host, entry
+}

@@ -1,0 +1,36 @@
+package control
+
+import (
+	"fmt"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/store"
+)
+
+// serviceWarnings tells the user which settings of a service that was just created or updated do less than they say.
+func serviceWarnings(snap *store.Snapshot, s *cluster.Service, created bool) []string {
+	return slices.Concat(edgeWarnings(snap, s), labelWarnings(s), dataWarnings(snap, s, created),
+		dnsWarnings(snap, s), addressWarnings(snap, s))
+}
+
+// addressWarnings names the labels for single ports that may leave a port open on more addresses than the user meant.
+func addressWarnings(snap *store.Snapshot, s *cluster.Service) (warnings []string) {
+	publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // validated with the spec
+	used, unused := publishing.PortLabels(endpointSpec(s.Spec).Ports)
+	for _, label := range unused {
+		warnings = append(warnings, fmt.Sprintf("label %s names no published port of service %s", label, s.Spec.Name))
+	}
+	if len(used) == 0 {
+		return warnings
+	}
+
+	for n := range store.List[*cluster.Node](snap) {
+		if n.FeatureLevel() < cluster.Level3 {
+			return append(warnings, fmt.Sprintf("label %s may be ignored until all nodes are upgraded, such as %s",
+				used[0], n.Description.Hostname))
+		}
+	}
+
+	return warnings
+}
