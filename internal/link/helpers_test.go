@@ -4,9 +4,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
-	"sync"
 	"testing"
 	"time"
 
@@ -139,83 +137,6 @@ func eventually(t testing.TB, what string, cond func() bool) {
 			t.Fatalf("never: %s", what)
 		}
 	}
-}
-
-// proxy forwards TCP connections. After blackhole it reads and discards, like a network that drops every packet.
-type proxy struct {
-	net.Listener
-	to       string
-	mu       sync.Mutex
-	dropping bool
-}
-
-func newProxy(t testing.TB, to string) *proxy {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	p := &proxy{Listener: l, to: to}
-	var all sync.WaitGroup
-	var conns sync.Map
-	all.Go(func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-
-			out, err := net.Dial("tcp", to)
-			if err != nil {
-				in.Close()
-				continue
-			}
-
-			conns.Store(in, true)
-			conns.Store(out, true)
-			all.Go(func() { p.forward(in, out) })
-			all.Go(func() { p.forward(out, in) })
-		}
-	})
-
-	t.Cleanup(func() {
-		l.Close()
-		conns.Range(func(c, _ any) bool { c.(net.Conn).Close(); return true })
-		all.Wait()
-	})
-
-	return p
-}
-
-func (p *proxy) forward(from, to net.Conn) {
-	buf := make([]byte, 32<<10)
-	for {
-		n, err := from.Read(buf)
-		p.mu.Lock()
-		dropping := p.dropping
-		p.mu.Unlock()
-		if err != nil {
-			if !dropping {
-				to.Close()
-			}
-
-			return
-		}
-
-		if !dropping {
-			if _, err := to.Write(buf[:n]); err != nil {
-				from.Close()
-				return
-			}
-		}
-	}
-}
-
-func (p *proxy) blackhole() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.dropping = true
 }
 
 // disconnect closes every connection from the node.

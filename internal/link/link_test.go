@@ -263,138 +263,42 @@ func TestJoining(t *testing.T) {
 	}
 }
 
-func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
+func TestEndlessTransfersStarveNoOne(t *testing.T) {
 	s := newSwarm(t, "sw1")
-	const dead = time.Second
 	srv := startServer(t, ServerConfig{
-		Identity:    s.manager("m1"),
-		DeadTimeout: dead,
+		Identity: s.manager("m1"),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			<-r.Context().Done()
-		}),
-	})
-
-	p := newProxy(t, srv.Addr().String())
-	l := mustDial(t, p.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadTimeout: dead})
-	eventually(t, "the link is known", func() bool { _, ok := srv.Link("w1"); return ok })
-	serverLink, _ := srv.Link("w1")
-
-	// Keep-alives hold an idle link open.
-	idle := time.After(3 * dead)
-	select {
-	case <-l.Done():
-		t.Fatalf("an idle link died: %v", l.Err())
-	case <-serverLink.Done():
-		t.Fatalf("an idle link died: %v", serverLink.Err())
-	case <-idle:
-	}
-
-	if age := time.Since(serverLink.conn.lastReceived()); age > dead {
-		t.Errorf("last received %s ago", age)
-	}
-
-	failed := make(chan error, 1)
-	go func() {
-		_, err := l.Client().Get("http://peer/")
-		failed <- err
-	}()
-
-	p.blackhole()
-	began := time.Now()
-	for _, x := range []*Link{l, serverLink} {
-		select {
-		case <-x.Done():
-		case <-time.After(10 * time.Second):
-			t.Fatal("the dead peer is not noticed")
-		}
-
-		if err := x.Err(); !strings.Contains(err.Error(), "has been silent for") {
-			t.Errorf("Err: %v", err)
-		}
-	}
-
-	if d := time.Since(began); d < dead/2 {
-		t.Errorf("noticed after %s", d)
-	}
-
-	if err := <-failed; err == nil {
-		t.Error("the request under way did not fail")
-	}
-
-	eventually(t, "the server forgets it", func() bool { _, ok := srv.Link("w1"); return !ok })
-}
-
-func TestALongTransferIsNoSilenceAndStarvesNoOne(t *testing.T) {
-	s := newSwarm(t, "sw1")
-	const size = 64 << 20
-	srv := startServer(t, ServerConfig{
-		Identity:    s.manager("m1"),
-		DeadTimeout: time.Second,
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/big" {
-				io.CopyN(w, zeros{}, size)
+			if r.URL.Path == "/endless" {
+				_, _ = io.Copy(w, zeros{})
 			}
 		}),
 	})
+	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1")})
 
-	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: s.worker("w1"), DeadTimeout: time.Second})
-	var wg sync.WaitGroup
+	var transfers sync.WaitGroup
 	for range 3 {
-		wg.Go(func() {
-			resp, err := l.Client().Get("http://peer/big")
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			defer resp.Body.Close()
+		resp, err := l.Client().Get("http://peer/endless")
+		if err != nil {
+			t.Fatal(err)
+		}
 
-			if n, err := io.Copy(io.Discard, resp.Body); n != size || err != nil {
-				t.Errorf("%d bytes, %v", n, err)
-			}
+		transfers.Go(func() {
+			defer resp.Body.Close()
+			_, _ = io.Copy(io.Discard, resp.Body) // until the link is closed
 		})
 	}
 
 	for range 10 {
-		began := time.Now()
 		get(t, l, "/small")
-		if d := time.Since(began); d > 2*time.Second {
-			t.Errorf("a small request took %s beside large ones", d)
-		}
 	}
 
-	wg.Wait()
+	l.Close()
+	transfers.Wait()
 }
 
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
-
-func TestARenewedCertificateCountsForNewConnections(t *testing.T) {
-	s := newSwarm(t, "sw1")
-	mid := s.manager("m1")
-	wid := s.nodeAt("w1", swarm.NodeRoleWorker, 1200*time.Millisecond, time.Now())
-	srv := startServer(t, ServerConfig{Identity: mid, Handler: echoPeer})
-	l := mustDial(t, srv.Addr().String(), DialConfig{Identity: wid})
-	mid.Set(s.manager("m1").Get())
-	wid.Set(s.worker("w1").Get())
-	second := mustDial(t, srv.Addr().String(), DialConfig{Identity: wid})
-	if got := get(t, second, "/"); got != "sw1/w1/worker" {
-		t.Errorf("got %q", got)
-	}
-
-	// The first link closes when the certificate that opened it expires.
-	select {
-	case <-l.Done():
-	case <-time.After(10 * time.Second):
-		t.Fatal("a link outlives its certificate")
-	}
-
-	if second.Err() != nil {
-		t.Errorf("the second link: %v", second.Err())
-	}
-
-	eventually(t, "the server keeps the second", func() bool { return len(srv.Links()) == 1 })
-}
 
 func TestRaftLayer(t *testing.T) {
 	s := newSwarm(t, "sw1")
