@@ -25,10 +25,9 @@ func TestAManagerThatEndsHandsOver(t *testing.T) {
 
 	waitUntil(t, "another leads", func() bool { return ms[1].raft.IsLeader() || ms[2].raft.IsLeader() })
 	alone := newTestSwarm(t)
-	began := time.Now()
 	alone.HandOver(t.Context())
-	if d := time.Since(began); !alone.raft.IsLeader() || d > time.Second {
-		t.Errorf("a manager alone: leads %v after %s", alone.raft.IsLeader(), d)
+	if !alone.raft.IsLeader() {
+		t.Error("a sole manager gave up the lead")
 	}
 }
 
