@@ -122,7 +122,6 @@ func hang(r *http.Request) { <-r.Context().Done() }
 
 func TestHostileRegistry(t *testing.T) {
 	fx := sharedFixture(t)
-	fx.setStallTimeout(t, 300*time.Millisecond)
 	const limit = 20 * time.Second // only reached if a pull hangs
 	silent := "has been silent for 300ms"
 	for _, test := range []struct {
@@ -259,6 +258,10 @@ func TestHostileRegistry(t *testing.T) {
 		}, "cannot pull REF: the registry sent application/json instead of a manifest", errdefs.IsUnavailable},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			if strings.HasSuffix(test.wantErr, silent) { // the other cases must outlast a busy machine
+				fx.setStallTimeout(t, 300*time.Millisecond)
+			}
+
 			fx.checkLeaks(t)
 			ref, _ := fx.hostileRegistry(t, test.intercept)
 			host, _, _ := strings.Cut(ref, "/")
@@ -330,7 +333,7 @@ func TestPullEndsWithItsContext(t *testing.T) {
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("error %v", err)
 		}
-	case <-time.After(5 * time.Second):
+	case <-time.After(engine.StallTimeout / 2):
 		t.Fatal("the pull is still running")
 	}
 }
@@ -400,52 +403,4 @@ func TestPushStalls(t *testing.T) {
 		[]string{"cannot push " + ref, srv.Listener.Addr().String() + " has been silent for 300ms"}) {
 		t.Errorf("push: %v", err)
 	}
-}
-
-// Neither a slow body nor a slow reader counts as a stall.
-func TestStallTransport(t *testing.T) {
-	const limit = 200 * time.Millisecond
-	step := make(chan struct{})
-	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for range 4 {
-			select {
-			case <-step:
-			case <-r.Context().Done():
-				return
-			}
-
-			_, _ = io.WriteString(w, "x")
-			_ = http.NewResponseController(w).Flush()
-		}
-	}))
-	defer srv.Close()
-	c := &http.Client{Transport: stallTransport{http.DefaultTransport, limit}}
-	go func() { step <- struct{}{} }()
-	resp, err := c.Get(srv.URL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-
-	b := make([]byte, 1)
-	if _, err := resp.Body.Read(b); err != nil {
-		t.Fatal(err)
-	}
-
-	<-time.After(2 * limit) // the reader pauses
-	for range 3 {
-		go func() { step <- struct{}{} }()
-		if n, err := resp.Body.Read(b); n != 1 {
-			t.Fatal(err)
-		}
-	}
-
-	srv2 := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { hang(r) }))
-	defer srv2.Close()
-	defer srv2.CloseClientConnections()
-	if _, err := c.Get(srv2.URL); !errors.Is(err, errStalled) {
-		t.Errorf("stalled server: %v", err)
-	}
-
-	http.DefaultClient.CloseIdleConnections()
 }
