@@ -71,7 +71,6 @@ type Kernel struct {
 	bridgeSubnet   netip.Prefix             // IPv4 subnet of the default bridge; zero after Down
 	want           *network.Desired         // nil until the first Apply
 	appliedMesh    *mesh                    // as last applied; nil forces a full reconcile
-	meshErr        error                    // why part of the desired mesh cannot be applied
 	encryptErr     error                    // why encrypted networks do not work
 	changes        []network.Finding        // kernel changes since the last full reconcile began
 	transports     map[netip.Addr]transport // by underlay address; a cache that applyEncryption resets
@@ -196,21 +195,21 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 			return err
 		}
 
-		return errors.Join(k.meshErr, k.applyOverlays(ctx, false))
+		return k.applyOverlays(ctx, false)
 	}
 
-	want, meshErr := desiredMesh(d, k.ipv6, k.encryptErr)
+	want := desiredMesh(d, k.ipv6, k.encryptErr)
 	if err := k.applyMesh(ctx, want, k.appliedMesh); err != nil {
 		k.appliedMesh = nil
 		return err
 	}
 
-	k.meshErr = meshErr
-	return errors.Join(meshErr, k.applyOverlays(ctx, false))
+	return k.applyOverlays(ctx, false)
 }
 
 // Check reconciles the whole kernel with the desired state and returns the repairs it made. It also lists problems
-// that it cannot repair: WireGuard failures, and host ports and subnets that the routing mesh shadows.
+// that it cannot repair: WireGuard failures, nodes that no tunnel can reach, and host ports and subnets that the
+// routing mesh shadows.
 func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -219,6 +218,7 @@ func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {
 	found := append(k.changes, k.encryptionFindings(ctx)...)
 	if k.want != nil {
 		found = append(found, k.meshConflicts(nil, k.want.Ingress)...)
+		found = append(found, nodesWithoutTunnel(*k.want)...)
 	}
 	return found, err
 }
@@ -369,7 +369,7 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 		return err
 	}
 
-	want, meshErr := desiredMesh(*k.want, k.ipv6, k.encryptErr)
+	want := desiredMesh(*k.want, k.ipv6, k.encryptErr)
 	have, err := k.readMesh(want)
 	if err != nil {
 		return err
@@ -378,8 +378,7 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 		return err
 	}
 
-	k.meshErr = meshErr
-	return errors.Join(meshErr, k.applyOverlays(ctx, true))
+	return k.applyOverlays(ctx, true)
 }
 
 // attributeChangesTo makes recordChange name the network id until done is called.

@@ -479,9 +479,12 @@ func TestNodeOfAnotherFamilyIsReportedAndSkipped(t *testing.T) {
 	l := meshLab(t)
 	d := l.desired(l.hosts[0], meshPort{"tcp", 8080, l.containers})
 	d.Ingress.Nodes[2].Underlay = netip.MustParseAddr("2001:db8::3")
-	if err := l.hosts[0].kernel.Apply(t.Context(), d); err == nil ||
-		!strings.Contains(err.Error(), "cannot tunnel from 198.18.77.1 to 2001:db8::3, the address of node n3") {
-		t.Error(err)
+	l.must(l.hosts[0].kernel.Apply(t.Context(), d)) // an error would keep every task on the mesh from starting
+
+	found, err := l.hosts[0].kernel.Check(t.Context())
+	const want = "cannot tunnel from 198.18.77.1 to 2001:db8::3, the address of node n3"
+	if err != nil || len(found) != 1 || !strings.Contains(found[0].What, want) {
+		t.Errorf("found %v, %v; want %s", found, err, want)
 	}
 
 	for range 8 {

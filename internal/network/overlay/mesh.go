@@ -1,12 +1,10 @@
 package overlay
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 
-	"github.com/containerd/errdefs"
 	"github.com/vishvananda/netlink"
 
 	"shoal.dev/shoal/internal/network"
@@ -73,12 +71,11 @@ func (m *mesh) families() []network.Family {
 	return network.Families[:]
 }
 
-// desiredMesh translates d into routes and neighbors. It omits nodes that no tunnel can reach and names them in the
-// error; the result is valid even then. ipv6 is whether the host has IPv6. If encryptErr is set, an encrypted mesh
-// sends new connections to local tasks only.
-func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) {
+// desiredMesh translates d into routes and neighbors. It omits nodes that no tunnel can reach. ipv6 is whether the
+// host has IPv6. If encryptErr is set, an encrypted mesh sends new connections to local tasks only.
+func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) *mesh {
 	if d.Ingress == nil {
-		return &mesh{}, nil
+		return &mesh{}
 	}
 
 	m := &mesh{
@@ -88,24 +85,17 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 		replyPath: true,
 	}
 
-	var meshErr error
 	ing := *d.Ingress
 	ing.Nodes, ing.Ports = nil, nil
 	hops := make(map[string]netip.Addr, len(d.Ingress.Nodes))
 
 	i := d.SelfIndex()
 	if i < 0 { // this node is about to get its index and mesh address
-		return &mesh{}, nil
+		return &mesh{}
 	}
 
 	for _, n := range d.Ingress.Nodes {
-		selfUnderlay := d.Ingress.Nodes[i].Underlay
-		if !n.Addr.Is4() || n.Underlay.BitLen() != selfUnderlay.BitLen() {
-			msg := fmt.Sprintf(
-				"cannot tunnel from %s to %s, the address of node %s: "+
-					"give both nodes addresses of the same family with --data-path-addr",
-				selfUnderlay, n.Underlay, n.ID)
-			meshErr = errors.Join(meshErr, errdefs.ErrFailedPrecondition.WithMessage(msg))
+		if !canTunnel(d.Ingress.Nodes[i], n) {
 			continue
 		}
 
@@ -145,7 +135,12 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) (*mesh, error) 
 		m.addIPv6(hops)
 	}
 
-	return m, meshErr
+	return m
+}
+
+// canTunnel reports whether a tunnel can lead from one node to the other.
+func canTunnel(from, to network.Node) bool {
+	return to.Addr.Is4() && to.Underlay.BitLen() == from.Underlay.BitLen()
 }
 
 // addIPv6 adds the IPv6 routes and peers, if the mesh has IPv6. hops maps node IDs to IPv4 next hops.

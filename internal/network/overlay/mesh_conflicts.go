@@ -85,6 +85,26 @@ func (k *Kernel) subnetConflicts(meshSubnet netip.Prefix) (found []network.Findi
 	return found
 }
 
+// nodesWithoutTunnel lists the nodes that the mesh leaves out. They are no error: one such node would then keep all
+// others from starting tasks.
+func nodesWithoutTunnel(d network.Desired) (found []network.Finding) {
+	if d.SelfIndex() < 0 {
+		return nil
+	}
+
+	self := d.Ingress.Nodes[d.SelfIndex()]
+	for _, n := range d.Ingress.Nodes {
+		if !canTunnel(self, n) {
+			found = append(found, network.Finding{Network: network.MeshNetwork, Node: n.ID, What: fmt.Sprintf(
+				"cannot tunnel from %s to %s, the address of node %s: "+
+					"give both nodes addresses of the same family with --data-path-addr",
+				self.Underlay, n.Underlay, n.ID)})
+		}
+	}
+
+	return found
+}
+
 // logMeshConflicts warns about conflicts that are new since old. The caller must hold k.mu.
 func (k *Kernel) logMeshConflicts(old *network.Desired) {
 	var before *network.Ingress

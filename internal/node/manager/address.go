@@ -214,7 +214,8 @@ func (m *Manager) LocalAddr() string {
 	return listen
 }
 
-// AddressWarnings returns a warning for each address that a node advertises but does not have.
+// AddressWarnings returns a warning for each address that a node advertises but does not have, or that the
+// tunnels of most nodes cannot reach.
 func AddressWarnings(snap *store.Snapshot) (out []string) {
 	for n := range store.List[*cluster.Node](snap) {
 		advertised := []string{n.DataPathAddr.String()}
@@ -223,6 +224,32 @@ func AddressWarnings(snap *store.Snapshot) (out []string) {
 		}
 
 		out = append(out, hostaddr.UnassignedWarnings(n.Description.Hostname, n.Addrs, advertised...)...)
+	}
+
+	return append(out, familyWarnings(snap)...)
+}
+
+// familyWarnings names the nodes whose tunnels use the rarer address family.
+func familyWarnings(snap *store.Snapshot) (out []string) {
+	var ipv4, ipv6 []*cluster.Node
+	for n := range store.List[*cluster.Node](snap) {
+		switch {
+		case n.DataPathAddr.Is4():
+			ipv4 = append(ipv4, n)
+		case n.DataPathAddr.Is6():
+			ipv6 = append(ipv6, n)
+		}
+	}
+
+	rarer, usual := ipv6, "IPv4"
+	if len(ipv4) < len(ipv6) {
+		rarer, usual = ipv4, "IPv6"
+	}
+
+	for _, n := range rarer {
+		out = append(out, fmt.Sprintf("node %s tunnels from %s, but other nodes use %s, so their tasks cannot reach "+
+			"each other: let it leave, and join with an %[3]s --data-path-addr",
+			n.Description.Hostname, n.DataPathAddr, usual))
 	}
 
 	return out

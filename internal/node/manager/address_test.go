@@ -136,6 +136,27 @@ func TestAManagerWhoseListenAddressIsGoneComesUp(t *testing.T) {
 	}
 }
 
+func TestNodesOfTheRarerFamilyGetAWarning(t *testing.T) {
+	s := store.New()
+	store.NewLocal(s)
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
+		for name, addr := range map[string]string{"a": "192.0.2.1", "b": "2001:db8::2", "c": "2001:db8::3"} {
+			n := &cluster.Node{DataPathAddr: netip.MustParseAddr(addr)}
+			n.ID, n.Description.Hostname = name, name
+			tx.Write(store.Create(n))
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	got := AddressWarnings(s.Snapshot())
+	if len(got) != 1 || !strings.HasPrefix(got[0], "node a tunnels from 192.0.2.1, but other nodes use IPv6") {
+		t.Errorf("%q", got)
+	}
+}
+
 func TestAddressWarnings(t *testing.T) {
 	own := []netip.Addr{netip.MustParseAddr("192.0.2.1")}
 	for _, tt := range []struct {
