@@ -174,6 +174,10 @@ func validateIPAM(configs []network.IPAMConfig) error {
 			addError("invalid subnet %s: it should be %s", c.Subnet, c.Subnet.Masked())
 		}
 
+		if a := c.Subnet.Addr(); a.IsLoopback() || a.IsMulticast() {
+			addError("invalid subnet %s: it is not a network of hosts", c.Subnet)
+		}
+
 		if c.IPRange.IsValid() {
 			if c.IPRange != c.IPRange.Masked() {
 				addError("invalid ip-range %s: it should be %s", c.IPRange, c.IPRange.Masked())

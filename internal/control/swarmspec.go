@@ -115,6 +115,8 @@ func AddressPools(
 		case !p.IsValid() || !p.Addr().Is4():
 			return nil, 0, netip.Prefix{}, invalidArgument(
 				"invalid base pool %s: it must be an IPv4 subnet, ADDRESS/BITS", p)
+		case p.Addr().IsLoopback() || p.Addr().IsMulticast():
+			return nil, 0, netip.Prefix{}, invalidArgument("invalid base pool %s: it is not a network of hosts", p)
 		case int(size) < p.Bits():
 			return nil, 0, netip.Prefix{}, invalidArgument("invalid CIDR: %q. Subnet size is too small for pool: %d",
 				p, size)

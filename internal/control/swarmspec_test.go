@@ -47,6 +47,7 @@ func TestAddressPools(t *testing.T) {
 		{"subnets larger than the default pool", nil, 7, nil, 0, "",
 			`invalid CIDR: "10.0.0.0/8". Subnet size is too small for pool: 7`},
 		{"IPv6", prefixes("fd00::/16"), 24, nil, 0, "", "invalid base pool fd00::/16: it must be an IPv4 subnet"},
+		{"multicast", prefixes("224.0.0.0/8"), 24, nil, 0, "", "invalid base pool 224.0.0.0/8: it is not a network of"},
 		{"a pool that is none", []netip.Prefix{{}}, 24, nil, 0, "", "invalid base pool invalid Prefix"},
 		{"pools that overlap", prefixes("172.16.0.0/12", "172.20.0.0/16"), 24, nil, 0, "",
 			"invalid base pool 172.20.0.0/16: it overlaps the pool 172.16.0.0/12"},
