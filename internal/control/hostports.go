@@ -1,6 +1,8 @@
 package control
 
 import (
+	"net/netip"
+
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -50,4 +52,40 @@ func checkHostPorts(snap *store.Snapshot, s *cluster.Service) error {
 	}
 
 	return nil
+}
+
+// checkClearOfManagers rejects a mesh port that would take the connections to a manager. Nodes could not reconnect,
+// and once the quorum is lost, the service could not even be removed. A service that has such a port already may keep
+// it, so that it can be mended step by step. old is nil for a new service.
+func checkClearOfManagers(snap *store.Snapshot, s, old *cluster.Service) error {
+	if len(endpointSpec(s.Spec).Ports) == 0 {
+		return nil
+	}
+
+	for n := range store.List[*cluster.Node](snap) {
+		if n.ManagerStatus == nil {
+			continue
+		}
+
+		addr, err := netip.ParseAddrPort(n.ManagerStatus.Addr)
+		if err == nil && meshTakes(s, addr) && (old == nil || !meshTakes(old, addr)) {
+			return invalidArgument("port '%d' is already in use by manager %s at %s: choose another",
+				addr.Port(), n.Description.Hostname, addr)
+		}
+	}
+
+	return nil
+}
+
+// meshTakes reports whether the routing mesh sends TCP connections to addr to the tasks of s.
+func meshTakes(s *cluster.Service, addr netip.AddrPort) bool {
+	for _, p := range endpointSpec(s.Spec).Ports {
+		onMesh := p.PublishMode != swarm.PortConfigPublishModeHost
+		if onMesh && p.PublishedPort == uint32(addr.Port()) && portProtocol(p) == "tcp" {
+			publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // validated with the spec
+			options, _ := publishing.For(p)
+			return options.ListensOn(addr.Addr())
+		}
+	}
+	return false
 }

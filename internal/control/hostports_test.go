@@ -8,6 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 )
 
@@ -58,4 +59,18 @@ func TestHostPortConflicts(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestTheMeshCannotTakeAManagersPort(t *testing.T) {
+	c, _ := newControl(t, fakeRegistry{})
+	_, err := c.CreateService(t.Context(), spec("range", 1, port(2376, 80), port(2377, 81)), "", false)
+	if err == nil || !strings.Contains(err.Error(), "port '2377' is already in use by manager node1") {
+		t.Errorf("got %v", err)
+	}
+
+	udp := port(2377, 80)
+	udp.Protocol = "udp"
+	elsewhere := spec("elsewhere", 1, port(2377, 80), udp)
+	elsewhere.Labels = map[string]string{cluster.LabelPublishAddress + ".2377/tcp": "192.0.2.1"}
+	mustCreate(t, c, elsewhere)
 }

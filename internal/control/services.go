@@ -219,6 +219,9 @@ func claimPorts(tx *store.Tx, s, old *cluster.Service) error {
 	if err := checkClearOfConsole(tx.Snapshot, s); err != nil {
 		return err
 	}
+	if err := checkClearOfManagers(tx.Snapshot, s, old); err != nil {
+		return err
+	}
 	if err := checkHostPorts(tx.Snapshot, s); err != nil {
 		return err
 	}
