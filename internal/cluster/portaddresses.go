@@ -54,7 +54,11 @@ func parsePortRange(text string) (r PortRange, ok bool) {
 
 	first, errFirst := strconv.ParseUint(from, 10, 16)
 	last, errLast := strconv.ParseUint(to, 10, 16)
-	return PortRange{uint32(first), uint32(last), protocol}, errFirst == nil && errLast == nil && 0 < first && first <= last
+	if errFirst != nil || errLast != nil || first == 0 || first > last {
+		return r, false
+	}
+
+	return PortRange{uint32(first), uint32(last), protocol}, true
 }
 
 // PortPublishing holds the routing options of each of a service's ports.

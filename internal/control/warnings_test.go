@@ -14,7 +14,8 @@ func TestPortLabelsWithoutEffectGetAWarning(t *testing.T) {
 	}{
 		{cluster.Level3, "81", ""},
 		{cluster.Level3, "18", "label shoal.publish.address.18 names no published port of service web"},
-		{cluster.Level1, "81", "label shoal.publish.address.81 may be ignored until all nodes are upgraded, such as edge1"},
+		{cluster.Level1, "81",
+			"label shoal.publish.address.81 may be ignored until all nodes are upgraded, such as edge1"},
 	} {
 		ctl, _ := newEdgeControl(t, c.level)
 		web := spec("web", 1, port(80, 80), port(81, 81))

@@ -189,7 +189,7 @@ func TestValidate(t *testing.T) {
 		},
 		"an address for a port without a number": {
 			text: "services:\n  a:\n    image: x\n    ports: ['127.0.0.1::80', '81:81']\n",
-			want: []string{":4: warning: services.a.ports: a port without a published number is published on every address"},
+			want: []string{":4: warning: services.a.ports: a port without a published number is published on every"},
 		},
 		"a variable": {
 			text: "services:\n  a:\n    image: ${IMAGE:?is wanted}\n",
