@@ -296,7 +296,7 @@ func TestMembership(t *testing.T) {
 }
 
 func TestRemovingIsRefusedWhereTheRestWouldHaveNoMajority(t *testing.T) {
-	ms := startGroup(t, 3, func(c *Config) { c.Tuning.Lease = 200 * time.Millisecond })
+	ms := startGroup(t, 3, tolerateStalls)
 	if err := ms[2].Close(); err != nil {
 		t.Fatal(err)
 	}
