@@ -73,6 +73,12 @@ func (c *Consensus) runReadRounds() {
 // because Propose returns only after applying them; a barrier covers those of earlier terms. Raft's commit index
 // would not work, as it counts entries that no store sees.
 func (c *Consensus) confirmReadIndex() (uint64, error) {
+	// Raft queues requests and their votes in one channel. If it is full at shutdown, the voters block and Close hangs.
+	if !c.inflight.begin() {
+		return 0, readError(raft.ErrRaftShutdown)
+	}
+	defer c.inflight.end()
+
 	term := c.raft.CurrentTerm()
 	if c.reads.term != term || c.hasNonvoter() {
 		// VerifyLeader is no use while there is a nonvoter: it would count that member toward the quorum.
