@@ -141,6 +141,9 @@ func Open(cfg Config) (_ *Consensus, err error) {
 		closed:         make(chan struct{}),
 	}
 
+	c.transport.idle.limit = cfg.Tuning.Heartbeat
+	logs.onStore = c.transport.idle.advance
+
 	disk, machine := cfg.wrapWithProbe(logs)
 	c.raft, err = raft.NewRaft(cfg.raftConfig(hlog, c.leadership.notify), machine, disk, disk, snaps, c.transport)
 	if err != nil {

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// checksPerTimeout is how many times per heartbeat timeout a follower checks for contact with the leader.
+	// checksPerTimeout is how many times per heartbeat timeout a follower checks for contact with an overdue leader.
 	checksPerTimeout = 20
-	// maxIntervalsPerCheck caps the silence that one late check can add. The excess counts as a local stall.
-	maxIntervalsPerCheck = 3
+	// maxLateIntervals caps the silence that a check adds by being late. The excess counts as a local stall.
+	maxLateIntervals = 2
 )
 
 // watchLeader makes a follower start an election as soon as the leader has been silent for the heartbeat timeout.
@@ -19,16 +19,14 @@ const (
 // checks the last contact. Each follower would notice a dead leader after one to three timeouts, and failover waits
 // for the slowest of a quorum. With watchLeader, all notice at about the same time.
 func (c *Consensus) watchLeader() {
-	timeout := c.cfg.Tuning.Heartbeat
-	interval := timeout / checksPerTimeout
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
+	timer := newSilenceTimer(c.cfg.Tuning.Heartbeat)
+	wake := time.NewTimer(timer.pause)
+	defer wake.Stop()
 
-	timer := silenceTimer{timeout: timeout, maxStep: maxIntervalsPerCheck * interval}
 	last := time.Now()
 	for {
 		select {
-		case <-tick.C:
+		case <-wake.C:
 		case <-c.stopWatcher:
 			return
 		}
@@ -42,36 +40,56 @@ func (c *Consensus) watchLeader() {
 			c.leaderlessSince.Store(&now)
 		}
 
-		following := c.raft.State() == raft.Follower && leader != ""
-		if timer.advance(following, c.raft.LastContact(), now.Sub(last)) {
+		state, contact := c.raft.State(), c.raft.LastContact()
+		switch {
+		case leader == "":
+			timer.reset(timer.interval())
+		case state != raft.Follower:
+			timer.reset(timer.timeout / 2)
+		case timer.advance(contact, now.Sub(contact), now.Sub(last)):
 			c.checkHeartbeatNow()
 		}
 
 		last = now
+		wake.Reset(timer.pause)
 	}
 }
 
 // silenceTimer measures how long the leader has been silent.
 type silenceTimer struct {
 	timeout time.Duration
-	maxStep time.Duration // the most that one call of advance adds
+	pause   time.Duration // until the next check is due
 
 	lastContact time.Time
 	silence     time.Duration
 }
 
-// advance accounts for the time elapsed since the previous check. It returns true once per silence, when the timeout
-// is crossed.
-func (s *silenceTimer) advance(following bool, lastContact time.Time, elapsed time.Duration) bool {
-	if !following || !lastContact.Equal(s.lastContact) {
-		s.lastContact, s.silence = lastContact, 0
-		return false
+func newSilenceTimer(timeout time.Duration) *silenceTimer {
+	return &silenceTimer{timeout: timeout, pause: timeout / checksPerTimeout}
+}
+
+// interval is the shortest pause.
+func (s *silenceTimer) interval() time.Duration { return s.timeout / checksPerTimeout }
+
+func (s *silenceTimer) reset(pause time.Duration) { s.silence, s.pause = 0, pause }
+
+// advance accounts for the time elapsed since the previous check. age is that of lastContact. It returns true once per
+// silence, when the timeout is crossed.
+func (s *silenceTimer) advance(lastContact time.Time, age, elapsed time.Duration) bool {
+	step := min(elapsed, s.pause+maxLateIntervals*s.interval())
+	if !lastContact.Equal(s.lastContact) {
+		s.lastContact, s.silence, step = lastContact, 0, min(step, age)
 	}
 
 	before := s.silence
-	s.silence += min(elapsed, s.maxStep)
+	s.silence += step
+
+	s.pause = s.interval()
+	if s.silence < s.timeout/4 { // no more than the gap between two heartbeats
+		s.pause = s.timeout / 2
+	}
 
 	// Raft checks the last contact against the real clock. Wait half an interval extra so that it is sure to agree.
-	limit := s.timeout + s.maxStep/maxIntervalsPerCheck/2
+	limit := s.timeout + s.interval()/2
 	return before < limit && s.silence >= limit
 }

@@ -8,40 +8,39 @@ import (
 
 func TestSilence(t *testing.T) {
 	const ms = time.Millisecond
-	at := func(i int) time.Time { return time.Unix(int64(i), 0) }
-	type check struct {
-		following   bool
-		lastContact int
-		elapsed     time.Duration
-		expired     bool
-	}
-	repeat := func(n int, c check) []check { return slices.Repeat([]check{c}, n) }
-
-	cases := map[string][]check{
-		"live leader": {{true, 1, 50 * ms, false}, {true, 2, 2 * time.Second, false}, {true, 3, 50 * ms, false}},
-		"silence expires once": slices.Concat(
-			repeat(21, check{true, 1, 50 * ms, false}),
-			repeat(1, check{true, 1, 50 * ms, true}),
-			repeat(50, check{true, 1, 50 * ms, false}),
-		),
-		"contact resets the timer": slices.Concat(
-			repeat(20, check{true, 1, 50 * ms, false}),
-			repeat(21, check{true, 2, 50 * ms, false}),
-			repeat(1, check{true, 2, 50 * ms, true}),
-		),
-		"local stall": {{true, 1, 50 * ms, false},
-			{true, 1, time.Minute, false}, {true, 2, 50 * ms, false}},
-		"late checks count in part": append(repeat(7, check{true, 1, 150 * ms, false}), check{true, 1, 300 * ms, true}),
-		"leader or candidate":       repeat(60, check{false, 1, 50 * ms, false}),
-	}
-	for name, checks := range cases {
-		t.Run(name, func(t *testing.T) {
-			s := silenceTimer{timeout: time.Second, maxStep: maxIntervalsPerCheck * 50 * ms}
-			for i, c := range checks {
-				if got := s.advance(c.following, at(c.lastContact), c.elapsed); got != c.expired {
-					t.Fatalf("check %d, %+v: %v", i, c, got)
-				}
+	for name, test := range map[string]struct {
+		leaderDies, stallAt, stall time.Duration
+		want                       []time.Duration // when the timer expires
+		maxChecks                  int
+	}{
+		"live leader":         {leaderDies: time.Hour, maxChecks: 11},
+		"dead leader":         {leaderDies: 1000 * ms, want: []time.Duration{2050 * ms}, maxChecks: 100},
+		"dead before a check": {leaderDies: 1400 * ms, want: []time.Duration{2450 * ms}, maxChecks: 100},
+		"local stall":         {leaderDies: time.Hour, stallAt: 1000 * ms, stall: 3000 * ms, maxChecks: 11},
+		"stall counts in part": {
+			leaderDies: 1000 * ms, stallAt: 1600 * ms, stall: 300 * ms,
+			want: []time.Duration{2250 * ms}, maxChecks: 100,
+		},
+	} {
+		s := newSilenceTimer(time.Second)
+		var got []time.Duration
+		var now time.Duration
+		checks := 0
+		for ; now < 5*time.Second; checks++ {
+			elapsed := s.pause
+			heard := min(now+elapsed, test.leaderDies).Truncate(200 * ms)
+			if now < test.stallAt && now+elapsed >= test.stallAt { // heartbeats wait unread meanwhile
+				elapsed += test.stall
 			}
-		})
+
+			now += elapsed
+			if s.advance(time.Time{}.Add(heard), now-heard, elapsed) {
+				got = append(got, now)
+			}
+		}
+
+		if !slices.Equal(got, test.want) || checks > test.maxChecks {
+			t.Errorf("%s: expired at %v, want %v; %d checks", name, got, test.want, checks)
+		}
 	}
 }

@@ -63,6 +63,8 @@ type logStore struct {
 	log       *slog.Logger
 	// closing is closed to abort writes that are waiting for disk space.
 	closing chan struct{}
+	// onStore, if set, receives the last index after each append. It must not block.
+	onStore func(last uint64)
 
 	mu          sync.RWMutex
 	first, last uint64
@@ -285,6 +287,9 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 
 	s.last = logs[len(logs)-1].Index
 	s.cacheRecentLocked(logs)
+	if s.onStore != nil {
+		s.onStore(s.last)
+	}
 	return nil
 }
 

@@ -22,6 +22,7 @@ const peerGoneTimeout = 2 * rpcTimeout
 // size of requests, and detects when an unreachable member returns.
 type transport struct {
 	raft.Transport
+	idle idleGate
 
 	mu          sync.Mutex
 	peers       map[raft.ServerID]contact
@@ -91,7 +92,9 @@ func (t *transport) AppendEntries(
 	switch {
 	case err == nil:
 		t.recordResponse(id, resp.LastLog, heartbeat)
-	case !heartbeat:
+	case heartbeat:
+		t.idle.open() // the member may be restarting, so let its pipeline find out
+	default:
 		t.waitReachable(id)
 	}
 
@@ -214,7 +217,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	return newPipeline(p, t.addrChanged), nil
+	return newPipeline(p, &t.idle, t.addrChanged), nil
 }
 
 // RequestPreVote forwards to the inner transport. Both of Raft's transports support it.
@@ -234,6 +237,7 @@ func (t *transport) RequestPreVote(
 // Close closes the inner transport.
 func (t *transport) Close() error {
 	t.once.Do(func() { close(t.closed) })
+	t.idle.advance(0) // no entry has that index, so nothing waits any more
 	if c, ok := t.Transport.(raft.WithClose); ok {
 		return c.Close()
 	}
@@ -252,11 +256,15 @@ type pipeline struct {
 	responses chan raft.AppendFuture
 	closed    chan struct{}
 	once      sync.Once
+
+	idle      *idleGate
+	committed uint64 // the commit index that the member was last told
 }
 
-func newPipeline(inner raft.AppendPipeline, addrChanged <-chan struct{}) *pipeline {
+func newPipeline(inner raft.AppendPipeline, idle *idleGate, addrChanged <-chan struct{}) *pipeline {
 	p := &pipeline{
 		AppendPipeline: inner,
+		idle:           idle,
 		responses:      make(chan raft.AppendFuture, pipelineBufferSize),
 		closed:         make(chan struct{}),
 	}
@@ -284,10 +292,16 @@ func (p *pipeline) bufferResponses(addrChanged <-chan struct{}) {
 	}
 }
 
+// AppendEntries sends a request. One that repeats the previous one waits for news first.
 func (p *pipeline) AppendEntries(
 	args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
+	if len(args.Entries) == 0 && args.PrevLogEntry == p.committed && p.committed > 0 {
+		p.idle.wait(p.committed, p.closed)
+	}
+
+	p.committed = args.LeaderCommitIndex
 	truncateEntries(args)
 	return p.AppendPipeline.AppendEntries(args, resp)
 }

@@ -10,23 +10,22 @@ import (
 // The defaults of Tuning, followed by fixed limits.
 const (
 	// defaultHeartbeatTimeout is how long a follower tolerates a silent leader; see watchLeader. The leader sends a
-	// heartbeat every 0.1 to 0.2 s. With pre-vote, an election needs a quorum that has timed out. So three managers
-	// fail over once both survivors have, in just over a second (Swarm takes 11 s). For the same reason one stalled
-	// follower changes nothing, and a live leader is replaced only after a second of silence.
-	defaultHeartbeatTimeout = time.Second
+	// heartbeat every tenth to fifth of that, so the timeout ends about a second after its death, and no sooner than
+	// 0.88 s into a stall. With pre-vote, an election needs a quorum that has timed out. So three managers fail over
+	// once both survivors have (Swarm takes 11 s), and one stalled follower changes nothing.
+	defaultHeartbeatTimeout = 1100 * time.Millisecond
 	// defaultElectionTimeout is how long a candidate waits for votes, randomized up to double. Raft requires at least
 	// the heartbeat timeout.
-	defaultElectionTimeout = time.Second
+	defaultElectionTimeout = defaultHeartbeatTimeout
 	// defaultLeaseTimeout is how long a leader may go without hearing from a quorum before it steps down. Stalls of
 	// its own host count too, so this is Raft's maximum, five times the longest gap between heartbeats. Reads do not
 	// rely on it.
 	//
 	// Timeouts of 100 ms would speed up a sole manager's first election. But the lease cannot be raised at run time,
 	// and one that short would depose every leader of a larger group. See checkHeartbeatNow instead.
-	defaultLeaseTimeout = time.Second
+	defaultLeaseTimeout = defaultHeartbeatTimeout
 	// defaultCommitTimeout is how long an idle leader waits before it tells followers the commit index, randomized up
-	// to double. Agents and readers on followers see a change that much later. It costs about 27 small messages a
-	// second per follower. They also count as contact: with heartbeats alone, a stall of 0.8 s could depose a leader.
+	// to double. Agents and readers on followers see a change that much later. Repetitions wait at the [idleGate].
 	defaultCommitTimeout = 25 * time.Millisecond
 	// defaultSnapshotInterval is Swarm's default, in entries.
 	defaultSnapshotInterval = 10_000
@@ -48,11 +47,11 @@ const (
 
 // Tuning holds timeouts and sizes for tests and unusual networks. Zero fields take the defaults given in parentheses.
 type Tuning struct {
-	// Heartbeat is how long a follower tolerates a silent leader before it starts an election (1 s).
+	// Heartbeat is how long a follower tolerates a silent leader before it starts an election (1.1 s).
 	Heartbeat time.Duration
-	// Election is how long a candidate waits for votes (1 s). It must be at least Heartbeat.
+	// Election is how long a candidate waits for votes (1.1 s). It must be at least Heartbeat.
 	Election time.Duration
-	// Lease is how long a leader may go without a quorum before it steps down (1 s). It must not exceed Heartbeat,
+	// Lease is how long a leader may go without a quorum before it steps down (1.1 s). It must not exceed Heartbeat,
 	// and should span several gaps between heartbeats, each up to Heartbeat/5.
 	Lease time.Duration
 	// Commit is how long an idle leader waits before it announces the commit index (25 ms).

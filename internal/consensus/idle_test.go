@@ -1,0 +1,58 @@
+//go:build !race
+
+package consensus
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// silentPipeline takes requests and never responds.
+type silentPipeline struct{ raft.AppendPipeline }
+
+func (silentPipeline) Consumer() <-chan raft.AppendFuture { return nil }
+func (silentPipeline) Close() error                       { return nil }
+
+func (silentPipeline) AppendEntries(
+	*raft.AppendEntriesRequest,
+	*raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
+	return nil, nil
+}
+
+func TestOnlyRepeatedRequestsWait(t *testing.T) {
+	const limit, soon = time.Second, 100 * time.Millisecond
+	repeat := raft.AppendEntriesRequest{PrevLogEntry: 7, LeaderCommitIndex: 7}
+	entry := raft.AppendEntriesRequest{PrevLogEntry: 7, LeaderCommitIndex: 7, Entries: []*raft.Log{{Index: 8}}}
+
+	for name, test := range map[string]struct {
+		told, last uint64 // the commit index of the previous request, and the log's newest entry
+		request    raft.AppendEntriesRequest
+		meanwhile  func(*pipeline)
+		want       time.Duration
+	}{
+		"nothing happens":        {7, 7, repeat, func(*pipeline) {}, limit},
+		"an entry is stored":     {7, 7, repeat, func(p *pipeline) { p.idle.advance(8) }, soon},
+		"a heartbeat fails":      {7, 7, repeat, func(p *pipeline) { p.idle.open() }, soon},
+		"the pipeline closes":    {7, 7, repeat, func(p *pipeline) { _ = p.Close() }, soon},
+		"a new commit index":     {6, 7, repeat, func(*pipeline) {}, 0},
+		"an entry is on its way": {7, 8, repeat, func(*pipeline) {}, 0},
+		"an entry":               {7, 7, entry, func(*pipeline) {}, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPipeline(silentPipeline{}, &idleGate{limit: limit, last: test.last}, nil)
+			defer p.Close()
+			_, _ = p.AppendEntries(&raft.AppendEntriesRequest{PrevLogEntry: 7, LeaderCommitIndex: test.told}, nil)
+
+			defer time.AfterFunc(soon, func() { test.meanwhile(p) }).Stop()
+			began := time.Now()
+			_, _ = p.AppendEntries(&test.request, nil)
+			if got := time.Since(began); got != test.want {
+				t.Errorf("%s: waited %s, want %s", name, got, test.want)
+			}
+		})
+	}
+}
