@@ -28,6 +28,7 @@ LDFLAGS = -s -w -X shoal.dev/shoal/internal/release.version=$(VERSION) \
 	-X shoal.dev/shoal/internal/release.commit=$(shell git rev-parse --short HEAD 2>/dev/null) \
 	-X shoal.dev/shoal/internal/release.commitTime=$(shell git log -1 --format=%cI 2>/dev/null)
 LAB     = bin/lab
+CRUN    = sh lab/with-crun.sh
 
 # Debian puts the network tools outside a normal user's PATH.
 export PATH := $(PATH):/usr/local/sbin:/usr/sbin:/sbin
@@ -156,7 +157,7 @@ clients: ## the stock docker client, buildx, Compose and Traefik's provider for 
 	CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
 
 test: prereqs web-tools bin/sshd bin/bind9 bin/postgres build bin/nfpm images clients ## every test, the lab's among them (they need root)
-	go run ./lab/cmd/testrun -race
+	$(CRUN) go run ./lab/cmd/testrun -race
 
 SEED ?=
 
@@ -164,10 +165,10 @@ chaos: prereqs build images ## random faults for a swarm under load: make chaos 
 	SHOAL_REQUIRE_LAB=1 SHOAL_CHAOS=$(DURATION) SHOAL_CHAOS_SEED=$(SEED) go test ./lab -run 'TestChaos$$' -count=1 -timeout 0
 
 churn: prereqs build images ## 100 tasks in and out, while shims and daemon may not grow: make churn DURATION=1h
-	SHOAL_REQUIRE_LAB=1 SHOAL_CHURN=$(DURATION) go test ./lab -run 'TestChurn$$' -count=1 -v -timeout 0
+	SHOAL_REQUIRE_LAB=1 SHOAL_CHURN=$(DURATION) $(CRUN) go test ./lab -run 'TestChurn$$' -count=1 -v -timeout 0
 
 updates: prereqs build images ## fifty rolling updates under load, of which no request may fail
-	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m
+	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 $(CRUN) go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m
 
 volumes: prereqs bin/postgres build images ## SQLite and PostgreSQL under load through 50 moves and 20 lost nodes
 	SHOAL_REQUIRE_LAB=1 SHOAL_VOLUMES=50,16,4 go test ./lab -run 'Test(Databases|Moves)Survive' -count=1 -v -timeout 60m
@@ -203,14 +204,14 @@ soak: ## more seeds of the simulated swarm than the tests run: make soak DURATIO
 	GOGC=400 go test ./internal/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
 
 bench: prereqs build images clients ## the figures of bench/README.md, on the lab
-	go run ./bench/cmd/bench
+	$(CRUN) go run ./bench/cmd/bench
 
 ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack
 RUNS     ?= 2
 RUNTIMES ?= crun,runc
 
 cost: prereqs build images clients ## what containers and tasks cost, beside another build: make cost BASE=../old/bin
-	go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
+	$(CRUN) go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
 debian: prereqs build bin/nfpm images ## what only a whole Debian shows: systemd, cgroup v2, AppArmor, WireGuard, SCTP, a reboot; in an emulator
 	@command -v qemu-system-x86_64 >/dev/null && command -v debootstrap >/dev/null || apt-get install -qq --no-install-recommends qemu-system-x86 debootstrap >/dev/null

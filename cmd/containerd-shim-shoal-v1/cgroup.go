@@ -50,10 +50,10 @@ func cgroupDirs(root, path string) (dirs []string) {
 	return dirs
 }
 
-// findFreezer returns the cgroup that freezes a container. A runtime that has created none leaves the container in the
-// shim's, which must never be frozen.
-func findFreezer(pid int) cgroup {
-	if c := findCgroup(pid, "freezer"); c != findCgroup(os.Getpid(), "freezer") {
+// findOwnCgroup returns the cgroup of a container. A runtime that has created none leaves the container in the shim's,
+// which must never be frozen or restricted.
+func findOwnCgroup(pid int, controller string) cgroup {
+	if c := findCgroup(pid, controller); c != findCgroup(os.Getpid(), controller) {
 		return c
 	}
 	return cgroup{}

@@ -22,14 +22,14 @@ func TestFreezerOnCgroup2(t *testing.T) {
 	defer os.Remove(dir)
 
 	pid := cmd.Process.Pid
-	if c := findFreezer(pid); c.dir != "" {
+	if c := findOwnCgroup(pid, "freezer"); c.dir != "" {
 		t.Fatalf("found the shim's own cgroup, %s", c.dir)
 	}
 	if err := os.WriteFile(dir+"/cgroup.procs", []byte(strconv.Itoa(pid)), 0); err != nil {
 		t.Fatal(err)
 	}
 
-	f := newFreezer(findFreezer(pid), shimdata.Uptime)
+	f := newFreezer(findOwnCgroup(pid, "freezer"), shimdata.Uptime)
 	if err := f.freeze(t.Context(), f.now()+time.Minute); err != nil || f.thaw() != nil || f.cgroup.isFrozen() {
 		t.Fatalf("a freeze and its thaw: %v", err)
 	}

@@ -116,21 +116,6 @@ func (p processSpec) applyTo(pid int) error {
 	return os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(strconv.Itoa(p.OOMScoreAdj)), 0)
 }
 
-// setContainerOOMScore sets the score of the process that `crun create` has left waiting.
-func setContainerOOMScore(args runtimeArgs) error {
-	var spec struct{ Process processSpec }
-	if err := readJSON(filepath.Join(args.flag("--bundle"), "config.json"), &spec); err != nil {
-		return err
-	}
-
-	pid, err := runc.ReadPidFile(args.flag("--pid-file"))
-	if err != nil {
-		return err
-	}
-
-	return spec.Process.applyTo(pid)
-}
-
 // startCrunExec starts `crun exec` with the OOM score of its process. It replaces the argument processFile with a pipe,
 // at which crun waits until it has the score.
 func startCrunExec(monitor runc.ProcessMonitor, cmd *exec.Cmd, processFile *string) (chan runc.Exit, error) {

@@ -56,7 +56,7 @@ func (m runtimeMonitor) Wait(cmd *exec.Cmd, exits chan runc.Exit) (int, error) {
 
 	switch args := runtimeArgs(cmd.Args); {
 	case args.program() == "crun" && slices.Contains(args, "create"):
-		return 0, setContainerOOMScore(args)
+		return 0, confineLikeRunc(args)
 	case slices.Contains(args, "delete"):
 		removeRootfs(filepath.Dir(args.flag("--log")))
 	}

@@ -144,7 +144,7 @@ func (svc *taskService) createTask(
 	svc.mu.Lock()
 	defer svc.mu.Unlock()
 
-	c.freezer = newFreezer(findFreezer(c.pid), shimdata.Uptime)
+	c.freezer = newFreezer(findOwnCgroup(c.pid, "freezer"), shimdata.Uptime)
 	if fd, err := unix.PidfdOpen(c.pid, 0); err == nil {
 		c.pidfd = fd
 	}

@@ -51,7 +51,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		NCPU:               cpus,
 		MemTotal:           mem,
 		DockerRootDir:      n.cfg.DataRoot,
-		DefaultRuntime:     n.cfg.Runtime,
+		DefaultRuntime:     cmp.Or(n.runtime, n.cfg.Runtime),
 		InitBinary:         filepath.Base(n.cfg.InitPath),
 		Labels:             n.currentConfig().Labels,
 		IPv4Forwarding:     forwardsIPv4(),
@@ -109,10 +109,6 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 
 	for name, r := range n.cfg.Runtimes {
 		info.Runtimes[name] = system.RuntimeWithStatus{Runtime: r}
-	}
-
-	if n.cfg.DefaultRuntime != "" {
-		info.DefaultRuntime = n.cfg.DefaultRuntime
 	}
 
 	info.Plugins.Network = []string{"bridge", "host", "null", "overlay"}

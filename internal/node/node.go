@@ -55,6 +55,7 @@ type localNode struct {
 	version  string
 	log      *slog.Logger
 	id       string // the engine's ID, for `info`
+	runtime  string // the engine's default, if that is not cfg.Runtime
 
 	machine Machine
 	engine  Engine // machine.Engine
@@ -215,6 +216,9 @@ func (n *localNode) openMachine(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	engineCfg.ChooseRuntime()
+	n.runtime = engineCfg.DefaultRuntime
 
 	engineCfg.KeptLogs, err = keptLogLimits(&n.cfg)
 	if err != nil {

@@ -5,6 +5,8 @@ watches() { echo "[$(ls -l "/proc/$1/fd" | grep -c inotify)]"; }
 remains() { echo "[$(find /sys/fs/cgroup -name "*$1*"; systemctl list-units --all --no-legend "*$1*"; grep "$1" /proc/mounts)]"; }
 
 check "crun is installed (if not, remove bin/debian)" "crun version" crun --version
+check "and is the default" crun shoal info --format '{{.DefaultRuntime}}'
+modprobe tun
 for rt in runc crun; do
 	one=$(shoal run -d --runtime $rt --pids-limit -1 busybox:latest sleep 100000)
 	shim=$(shim_of "$one")
@@ -18,6 +20,12 @@ for rt in runc crun; do
 	systemctl daemon-reload
 	check "$rt: devices stay closed after a reload of systemd" "not permitted" \
 		shoal exec "$one" sh -c 'mknod /loop c 10 237; : </loop'
+	check "$rt: the host's console too" "not permitted" shoal exec "$one" sh -c 'mknod /console c 5 1; : </console'
+	check "$rt: TUN is open" opened shoal exec "$one" sh -c 'mknod /tun c 10 200; : </tun && echo opened'
+	check "$rt: /proc/sys has all its flags" "proc ro,nosuid,nodev,noexec" shoal exec "$one" grep ' /proc/sys ' /proc/mounts
+	shoal update --cpu-shares 2 "$one" >/dev/null
+	systemctl daemon-reload
+	check "$rt: new shares reach the unit" "[1]" sh -c "echo [\$(cat /sys/fs/cgroup/*.slice/shoal-$one.scope/cpu.weight)]"
 
 	two=$(shoal run -d --runtime $rt busybox:latest sh -c "until [ -e /go ]; do sleep 1; done; $waste")
 	check "$rt: two containers share a shim" "$shim" shim_of "$two"

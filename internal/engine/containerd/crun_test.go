@@ -41,7 +41,8 @@ func TestCrunConfinesLikeRunc(t *testing.T) {
 
 	const survey = `exec 2>&1; /probe/probe; env | sort; umask; ls /proc/self/fd; cat /proc/self/oom_score_adj
 		grep -E '^(Cap|Seccomp|NoNew|Uid|Gid|Groups|SigBlk|SigIgn)' /proc/self/status
-		stat -c '%n %a %u' /dev/shm /work; cut -d' ' -f5 /proc/self/mountinfo | sort -u; hostname >/dev/stdout`
+		sort /sys/fs/cgroup/devices/devices.list | grep -v ' 10:200 '; ls /dev; grep ' /proc/.* proc ' /proc/mounts
+		stat -c '%n %a %u' /dev/shm /work /sys/fs/cgroup; cut -d' ' -f5 /proc/self/mountinfo | sort -u; hostname >/dev/stdout`
 
 	// A user's write to /sys is refused for two reasons, and the kernel names either.
 	sameRefusal := cmp.Comparer(func(a, b string) bool {
@@ -70,6 +71,12 @@ func TestCrunConfinesLikeRunc(t *testing.T) {
 			for _, cmd := range [][]string{{"sh", "-c", survey}, {"missing"}, {"/missing"}, {"/etc/passwd"}, {"/etc"}} {
 				out, code := fx.exec(t, id, container.ExecCreateRequest{Cmd: cmd}, engine.ExecStart{}, nil)
 				lines = append(lines, strings.Split(out+strconv.Itoa(code), "\n")...)
+			}
+
+			for _, other := range []string{"fish", "4712"} {
+				home := container.ExecCreateRequest{User: other, Cmd: []string{"sh", "-c", "echo $HOME"}}
+				out, _ := fx.exec(t, id, home, engine.ExecStart{}, nil)
+				lines = append(lines, out)
 			}
 
 			// Scripts end their children this way. It must not reach the shim.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -114,12 +115,7 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 			return nil, err
 		}
 
-		want.Devices = nil // leave device access unchanged
-		if c.State.Runtime == crun.Name {
-			crun.AdaptUpdate(want)
-		}
-
-		err = e.tasks.Update(ctx, c.ID, want)
+		err = e.updateTask(ctx, c, want)
 		if err != nil && !e.hasExited(c) { // an exited container gets the limits at its next start
 			return nil, ledger.Errorf(errdefs.ErrInternal, "Cannot update container %s: %s", c.ID, err)
 		}
@@ -131,6 +127,21 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 
 	e.ledger.Put(updated, ledger.Action{Name: "update"})
 	return append(warnings, e.portWarnings(updated.HostConfig)...), nil
+}
+
+// updateTask changes the limits of a running container.
+func (e *Engine) updateTask(ctx context.Context, c *ledger.Container, want *specs.LinuxResources) error {
+	want.Devices = nil // leave device access unchanged
+	if c.State.Runtime != crun.Name {
+		return e.tasks.Update(ctx, c.ID, want)
+	}
+
+	crun.AdaptUpdate(want)
+	err := e.tasks.Update(ctx, c.ID, want)
+	if err == nil && e.cfg.SystemdCgroup && want.CPU != nil && want.CPU.Shares != nil {
+		return crun.SetUnitShares(ctx, unitPrefix+"-"+c.ID+".scope", *want.CPU.Shares)
+	}
+	return err
 }
 
 // Prune implements engine.Lifecycle.

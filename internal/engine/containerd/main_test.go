@@ -120,7 +120,7 @@ func sharedFixture(t testing.TB) *fixture {
 }
 
 func testConfig(dir string) Config {
-	return Config{
+	cfg := Config{
 		Root:              filepath.Join(dir, "root"),
 		State:             filepath.Join(dir, "st"),
 		Namespace:         "shoalt-engine",
@@ -134,6 +134,8 @@ func testConfig(dir string) Config {
 		Sandboxes:         &testNet{dir: filepath.Join(dir, "netns")},
 		Log:               slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	}
+	cfg.ChooseRuntime()
+	return cfg
 }
 
 // start builds the shim and shoal-init, starts an engine and a registry, and loads busybox:test. stop is valid even

@@ -33,6 +33,14 @@ func (c *Config) runtimePath(runtime string) (path string, err error) {
 	return "", ledger.Errorf(errdefs.ErrInvalidArgument, "unknown or invalid runtime name: %s", runtime)
 }
 
+// ChooseRuntime makes crun the default where it suits the host, unless c names a default or another program for runc.
+func (c *Config) ChooseRuntime() {
+	if c.DefaultRuntime == "" && c.Runtime == ocispec.DefaultRuntime && c.Runtimes[crun.Name] == nil &&
+		crun.Suits(c.SystemdCgroup) {
+		c.DefaultRuntime = crun.Name
+	}
+}
+
 // prefersCrun reports whether containers with this runtime setting run with crun where they can. An entry "crun" in
 // c.Runtimes is a runtime like any other.
 func (c *Config) prefersCrun(runtime string) bool {

@@ -185,6 +185,7 @@ func TestSandboxFromInside(t *testing.T) {
 				"ls -d /sys/fs/cgroup/*/ | grep -c . >/dev/null && echo looked",
 			want: "looked\n",
 		},
+		{name: "only root adds to them", sh: "find /sys/fs/cgroup -maxdepth 0 -perm /022"},
 		{
 			name: "writable cgroups",
 			sh: "for d in /sys/fs/cgroup/memory /sys/fs/cgroup; do " +
@@ -240,15 +241,16 @@ func TestSandboxFromInside(t *testing.T) {
 	for p, m := range maps.Clone(got) {
 		switch {
 		case slices.Contains(fx.engine.host.WithDefaults(&container.HostConfig{}).MaskedPaths, p):
-			// An empty tmpfs, or /dev/null for a file.
-			if !strings.HasPrefix(m, "tmpfs ro,") && !strings.HasPrefix(m, "tmpfs rw,nosuid") {
+			// An empty tmpfs, or /dev/null for a file: with runc the container's, with crun the host's, read-only.
+			if !strings.HasPrefix(strings.TrimPrefix(m, "dev"), "tmpfs ro,") &&
+				!strings.HasPrefix(m, "tmpfs rw,nosuid") {
 				t.Errorf("%s is masked by %s", p, m)
 			}
 
 			delete(got, p)
 		case p == "/sys/fs/cgroup":
 			// With cgroup v1 this is a private tmpfs that runc leaves writable. The mounts inside it are read-only.
-			if m != "tmpfs rw,nosuid,nodev,noexec,relatime,mode=755" &&
+			if !strings.HasPrefix(m, "tmpfs rw,nosuid,nodev,noexec,relatime,") &&
 				!strings.HasPrefix(m, "cgroup2 ro,nosuid,nodev,noexec") {
 				t.Errorf("%s: %s", p, m)
 			}

@@ -13,6 +13,9 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
+// unitPrefix begins the name of a container's systemd unit.
+const unitPrefix = "shoal"
+
 // buildSpec returns the OCI spec for the next run of c, whose network, volumes and files must be ready.
 func (e *Engine) buildSpec(
 	ctx context.Context,
@@ -51,7 +54,7 @@ func (e *Engine) cgroupPath(c *ledger.Container) string {
 	}
 
 	if e.cfg.SystemdCgroup {
-		return parent + ":shoal:" + c.ID
+		return parent + ":" + unitPrefix + ":" + c.ID
 	}
 	return path.Join("/", parent, c.ID)
 }

@@ -18,7 +18,7 @@ import (
 // ContainerDefaults holds the daemon.json settings that apply unless a container overrides them.
 type ContainerDefaults struct {
 	// Runtimes are additional OCI runtimes, such as nvidia-container-runtime. DefaultRuntime names one of them, or is
-	// "crun", or "" for runc.
+	// "crun" or "runc". Empty means crun where it suits the host.
 	Runtimes       map[string]system.Runtime `json:"runtimes"`
 	DefaultRuntime string                    `json:"default-runtime"`
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -27,6 +28,15 @@ const (
 	// maxPids is the kernel's own limit. It stands in for "no limit", which crun 1.8 cannot write.
 	maxPids int64 = 1 << 22
 )
+
+// tun is allowed by runc and not by crun. VPN images create the device themselves.
+var tun = specs.LinuxDeviceCgroup{Allow: true, Type: "c", Major: new(int64(10)), Minor: new(int64(200)), Access: "rwm"}
+
+// Suits reports whether crun should run the containers that name no runtime. systemd is the cgroup driver.
+func Suits(systemd bool) bool {
+	// On cgroup v1, systemd owns the list of devices, and crun 1.8 does not tell it the container's.
+	return (!systemd || cgroups.Mode() == cgroups.Unified) && Check(systemd) == nil
+}
 
 // Check returns an error unless crun 1.8 or later is installed and can use this host's cgroups. systemd is the cgroup
 // driver.
@@ -92,6 +102,7 @@ func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
 			adapted.Annotations = map[string]string{"org.systemd.property.TasksMax": fmt.Sprint("uint64 ", maxPids)}
 		}
 	}
+	limits.Devices = append(slices.Clip(limits.Devices), tun)
 	adapted.Linux.Resources = &limits
 
 	// Under systemd, crun sets limits on the unit and on a cgroup below it, and 1.8 updates only the latter.
@@ -115,6 +126,8 @@ func isOrdinary(spec *specs.Spec) bool {
 	switch {
 	case len(spec.Annotations) > 0: // crun obeys many; one replaces the seccomp profile
 	case spec.Hooks != nil, len(spec.Linux.Devices) > 0: // drivers and nested engines are made for runc
+	case len(spec.Linux.Resources.Devices) > 1: // the shim denies the host's console, whatever a rule says
+	case slices.ContainsFunc(spec.Linux.ReadonlyPaths, func(p string) bool { return !isBelow(p, "/proc") }):
 	case !slices.Contains(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.PIDNamespace}):
 	case spec.Linux.RootfsPropagation != "", slices.ContainsFunc(spec.Mounts, needsRunc):
 	case spec.Linux.Seccomp != nil && !isAllowList(spec.Linux.Seccomp):
@@ -127,11 +140,14 @@ func isOrdinary(spec *specs.Spec) bool {
 
 // needsRunc reports whether crun would mount m differently.
 func needsRunc(m specs.Mount) bool {
+	isBind := slices.Contains(m.Options, "bind") || slices.Contains(m.Options, "rbind")
 	switch {
 	case m.Type == "cgroup":
 		return !slices.Contains(m.Options, "ro")
 	case m.Type == "tmpfs": // runc keeps the mode of the directory below it
 		return m.Destination != "/dev" && m.Destination != "/dev/shm"
+	case isBind && (m.Destination == "/dev" || isBelow(m.Destination, "/proc") || isBelow(m.Destination, "/sys")):
+		return true // the shim changes what it finds there
 	case slices.Contains(m.Options, "bind"): // crun includes submounts anyway
 		info, err := os.Stat(m.Source)
 		return err != nil || info.IsDir()
@@ -139,6 +155,9 @@ func needsRunc(m specs.Mount) bool {
 
 	return slices.Contains(m.Options, "rro")
 }
+
+// isBelow reports whether path is dir or in it.
+func isBelow(path, dir string) bool { return strings.HasPrefix(filepath.Clean(path)+"/", dir+"/") }
 
 func hasLimits(r *specs.LinuxResources) bool {
 	memory := r.Memory != nil && (r.Memory.Limit != nil || r.Memory.Reservation != nil)

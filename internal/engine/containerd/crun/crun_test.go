@@ -23,6 +23,9 @@ func TestAdapt(t *testing.T) {
 	mount := func(kind, source, option string) func(*specs.Spec) {
 		return func(s *specs.Spec) { s.Mounts = []specs.Mount{{Type: kind, Source: source, Options: []string{option}}} }
 	}
+	bindAt := func(path string) func(*specs.Spec) {
+		return func(s *specs.Spec) { s.Mounts = []specs.Mount{{Destination: path, Options: []string{"rbind"}}} }
+	}
 
 	for name, test := range map[string]struct {
 		change            func(*specs.Spec)
@@ -35,6 +38,11 @@ func TestAdapt(t *testing.T) {
 		"read-only bind":   {change: mount("bind", "/", "rro")},
 		"tmpfs":            {change: mount("tmpfs", "tmpfs", "rw")},
 		"writable cgroups": {change: mount("cgroup", "cgroup", "rw")},
+		"the host's /dev":  {change: bindAt("/dev")},
+		"the host's /sys":  {change: bindAt("/sys/fs/cgroup/")},
+		"a volume":         {bindAt("/system"), true, true},
+		"read-only path":   {change: func(s *specs.Spec) { s.Linux.ReadonlyPaths = []string{"/proc/../bin"} }},
+		"device rule":      {change: func(s *specs.Spec) { s.Linux.Resources.Devices = make([]specs.LinuxDeviceCgroup, 2) }},
 		"host's PIDs":      {change: func(s *specs.Spec) { s.Linux.Namespaces = nil }},
 		"deny list":        {change: func(s *specs.Spec) { s.Linux.Seccomp.DefaultAction = specs.ActAllow }},
 	} {
@@ -46,6 +54,17 @@ func TestAdapt(t *testing.T) {
 		if spec.Version != "" || spec.Linux.Resources.Pids == nil {
 			t.Errorf("%s: the spec for runc has changed", name)
 		}
+	}
+}
+
+func TestAdaptAllowsTUN(t *testing.T) {
+	spec := plainSpec()
+	rules := Adapt(spec, false).Linux.Resources.Devices
+	if len(rules) != 1 || !rules[0].Allow || *rules[0].Major != 10 || *rules[0].Minor != 200 {
+		t.Errorf("crun gets the rules %+v", rules)
+	}
+	if spec.Linux.Resources.Devices != nil {
+		t.Error("the spec for runc has changed")
 	}
 }
 

@@ -40,20 +40,21 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 		p.Cwd = r.WorkingDir
 	}
 
-	cfg := *c.Config
-	cfg.Tty = r.Tty
-	cfg.Env = slices.Concat(cfg.Env, r.Env)
-	if r.User == "" && slices.Contains(p.Env, FallbackHome) {
-		cfg.Env = slices.Insert(cfg.Env, 0, FallbackHome)
-	}
-	p.Env = environment(&cfg)
-
+	homeless := slices.Contains(p.Env, FallbackHome)
 	if r.User != "" {
-		p.User, err = lookupExecUser(c.State.Pid, r.User, p.User)
+		p.User, homeless, err = lookupExecUser(c.State.Pid, r.User, p.User)
 		if err != nil {
 			return nil, err
 		}
 	}
+
+	cfg := *c.Config
+	cfg.Tty = r.Tty
+	cfg.Env = slices.Concat(cfg.Env, r.Env)
+	if homeless {
+		cfg.Env = slices.Insert(cfg.Env, 0, FallbackHome)
+	}
+	p.Env = environment(&cfg)
 
 	caps := p.Capabilities.Bounding
 	if r.Privileged {
@@ -71,21 +72,22 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 	return p, nil
 }
 
-// lookupExecUser resolves a user name in the running container whose main process is pid. It keeps the umask of base.
-func lookupExecUser(pid int, name string, base specs.User) (specs.User, error) {
+// lookupExecUser resolves a user name in the running container whose main process is pid. It keeps the umask of base,
+// and reports whether the user lacks a home directory.
+func lookupExecUser(pid int, name string, base specs.User) (_ specs.User, homeless bool, _ error) {
 	passwd, err := readContainerFile(pid, "etc/passwd")
 	if err != nil {
-		return base, err
+		return base, false, err
 	}
 
 	group, err := readContainerFile(pid, "etc/group")
 	if err != nil {
-		return base, err
+		return base, false, err
 	}
 
 	u, err := user.GetExecUser(name, &user.ExecUser{}, strings.NewReader(passwd), strings.NewReader(group))
 	if err != nil {
-		return base, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
+		return base, false, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
 	}
 
 	result := specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: base.Umask}
@@ -94,7 +96,7 @@ func lookupExecUser(pid int, name string, base specs.User) (specs.User, error) {
 		result.AdditionalGids = append(result.AdditionalGids, uint32(g))
 	}
 
-	return result, nil
+	return result, u.Home == "", nil
 }
 
 // readContainerFile reads a file below the root of process pid. Symlinks cannot escape that root. A missing file

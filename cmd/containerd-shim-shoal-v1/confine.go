@@ -1,0 +1,145 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"sync"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
+	"github.com/containerd/cgroups/v3/cgroup2"
+	"github.com/containerd/go-runc"
+	"github.com/opencontainers/runtime-spec/specs-go"
+	"golang.org/x/sys/unix"
+)
+
+// The host's console is the character device 5:1.
+const (
+	consoleMajor = 5
+	consoleMinor = 1
+)
+
+// confineLikeRunc closes what `crun create` leaves open and runc does not. A spec cannot ask for any of it. The
+// container's process waits meanwhile and has run nothing of the image; after an error it never will.
+func confineLikeRunc(args runtimeArgs) error {
+	var spec struct {
+		Process processSpec
+		Linux   struct{ ReadonlyPaths []string }
+	}
+	if err := readJSON(filepath.Join(args.flag("--bundle"), "config.json"), &spec); err != nil {
+		return err
+	}
+
+	pid, err := runc.ReadPidFile(args.flag("--pid-file"))
+	if err != nil {
+		return err
+	}
+
+	devices := findOwnCgroup(pid, "devices")
+	err = errors.Join(
+		spec.Process.applyTo(pid),
+		devices.denyConsole(),
+		inMountNamespace(pid, func() error { return tightenMounts(spec.Linux.ReadonlyPaths, devices.v1) }),
+	)
+	if err != nil {
+		_ = unix.Kill(pid, unix.SIGKILL) // the daemon removes the rest
+	}
+	return err
+}
+
+// denyConsole takes away the host's console, which crun adds to every container's devices.
+func (c cgroup) denyConsole() error {
+	switch {
+	case c.dir == "":
+		return errors.New("the container has no cgroup of its own")
+	case c.v1:
+		rule := fmt.Appendf(nil, "c %d:%d rwm", consoleMajor, consoleMinor)
+		return os.WriteFile(filepath.Join(c.dir, "devices.deny"), rule, 0)
+	}
+
+	filter, err := consoleFilter()
+	if err != nil {
+		return fmt.Errorf("load the device filter: %w", err)
+	}
+
+	dir, err := os.Open(c.dir)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+
+	// It joins crun's filter, and both must allow an access. The kernel detaches it with the cgroup.
+	return link.RawAttachProgram(link.RawAttachProgramOptions{
+		Target:  int(dir.Fd()),
+		Program: filter,
+		Attach:  ebpf.AttachCGroupDevice,
+		Flags:   unix.BPF_F_ALLOW_MULTI,
+	})
+}
+
+// consoleFilter returns a device filter for cgroup v2 that allows everything but the host's console.
+var consoleFilter = sync.OnceValues(func() (*ebpf.Program, error) {
+	all := new(int64(-1))
+	code, license, err := cgroup2.DeviceFilter([]specs.LinuxDeviceCgroup{
+		{Allow: true, Type: "a", Major: all, Minor: all, Access: "rwm"},
+		{Type: "c", Major: new(int64(consoleMajor)), Minor: new(int64(consoleMinor)), Access: "rwm"},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.CGroupDevice, Instructions: code, License: license})
+})
+
+// tightenMounts runs in a container's mount namespace. The paths in readOnly are parts of /proc.
+func tightenMounts(readOnly []string, cgroupV1 bool) error {
+	const flags = unix.MS_REMOUNT | unix.MS_BIND | unix.MS_RDONLY | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
+	for _, path := range readOnly {
+		if err := unix.Mount("", path, "", flags, ""); err != nil && !errors.Is(err, unix.ENOENT) {
+			return fmt.Errorf("remount %s: %w", path, err)
+		}
+	}
+
+	if _, err := os.Stat("/dev/core"); errors.Is(err, fs.ErrNotExist) {
+		_ = unix.Unlink("/dev/core") // a link to a /proc/kcore that this kernel lacks
+	}
+
+	if !cgroupV1 {
+		return nil
+	}
+
+	// The tmpfs that holds the controllers is open to all users. Some versions of crun mount it read-only.
+	if err := unix.Chmod(cgroupRoot, 0o555); err != nil && !errors.Is(err, unix.EROFS) {
+		return fmt.Errorf("chmod %s: %w", cgroupRoot, err)
+	}
+	return nil
+}
+
+// inMountNamespace calls f on a thread whose root and mounts are those of a process.
+func inMountNamespace(pid int, f func() error) error {
+	ns, err := os.Open("/proc/" + strconv.Itoa(pid) + "/ns/mnt")
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread() // never unlocked, so the thread is discarded
+
+		err := unix.Unshare(unix.CLONE_FS)
+		if err == nil {
+			err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNS)
+		}
+		if err == nil {
+			err = f()
+		}
+		done <- err
+	}()
+
+	return <-done
+}
