@@ -26,7 +26,7 @@ const (
 
 // confineLikeRunc closes what `crun create` leaves open and runc does not. A spec cannot ask for any of it. The
 // container's process waits meanwhile and has run nothing of the image; after an error it never will.
-func confineLikeRunc(args runtimeArgs) error {
+func confineLikeRunc(args runtimeArgs) (err error) {
 	var spec struct {
 		Process processSpec
 		Linux   struct{ ReadonlyPaths []string }
@@ -40,16 +40,21 @@ func confineLikeRunc(args runtimeArgs) error {
 		return err
 	}
 
+	defer func() {
+		if err != nil {
+			_ = unix.Kill(pid, unix.SIGKILL) // the daemon removes the rest
+		}
+	}()
+
 	devices := findOwnCgroup(pid, "devices")
-	err = errors.Join(
-		spec.Process.applyTo(pid),
-		devices.denyConsole(),
-		inMountNamespace(pid, func() error { return tightenMounts(spec.Linux.ReadonlyPaths, devices.v1) }),
-	)
-	if err != nil {
-		_ = unix.Kill(pid, unix.SIGKILL) // the daemon removes the rest
+	if err := devices.denyConsole(); err != nil {
+		return fmt.Errorf("deny the host's console: %w", err)
 	}
-	return err
+	if err := spec.Process.applyTo(pid); err != nil {
+		return err
+	}
+
+	return inMountNamespace(pid, func() error { return tightenMounts(spec.Linux.ReadonlyPaths, devices.v1) })
 }
 
 // denyConsole takes away the host's console, which crun adds to every container's devices.

@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -54,6 +55,24 @@ func TestReleaseCrunProcess(t *testing.T) {
 	n, _ := process.Read(make([]byte, 2))
 	if _, err := os.Stat(fifo); !released || n != 1 || !os.IsNotExist(err) {
 		t.Errorf("released: %t, with %d bytes; the FIFO: %v", released, n, err)
+	}
+}
+
+// A process in the shim's own cgroup cannot be confined.
+func TestUnconfinedProcessNeverStarts(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "sleep", "600")
+	check(t, cmd.Start())
+
+	bundle := t.TempDir()
+	check(t, os.WriteFile(bundle+"/config.json", []byte("{}"), 0o600))
+	check(t, os.WriteFile(bundle+"/init.pid", []byte(strconv.Itoa(cmd.Process.Pid)), 0o600))
+
+	args := runtimeArgs{"crun", "create", "--bundle", bundle, "--pid-file", bundle + "/init.pid", "id"}
+	if err := confineLikeRunc(args); err == nil {
+		t.Fatal("no error")
+	}
+	if err := cmd.Wait(); err == nil {
+		t.Error("the process was not killed")
 	}
 }
 
