@@ -94,6 +94,23 @@ func TestCrunConfinesLikeRunc(t *testing.T) {
 	}
 }
 
+func TestDomainnameAndEmptyHome(t *testing.T) {
+	fx := crunFixture(t)
+	for _, runtime := range []string{"runc", "crun"} {
+		_, got := fx.runToExit(t, engine.Spec{
+			Config: &container.Config{
+				Cmd:        []string{"sh", "-c", "cat /proc/sys/kernel/domainname; echo $HOME"},
+				Domainname: "shop.test",
+				Env:        []string{"HOME="},
+			},
+			HostConfig: &container.HostConfig{Runtime: runtime},
+		})
+		if want := "shop.test\n/root\n"; got != want {
+			t.Errorf("%s: %q, want %q", runtime, got, want)
+		}
+	}
+}
+
 func TestCrunDoesNotPassOnTheDaemonsOOMScore(t *testing.T) {
 	fx := crunFixture(t)
 	fx.checkLeaks(t)

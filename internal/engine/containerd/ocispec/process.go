@@ -118,7 +118,8 @@ func environment(cfg *container.Config) []string {
 		}
 	}
 
-	return slices.DeleteFunc(env, func(kv string) bool { return !strings.Contains(kv, "=") })
+	// runc takes an empty HOME for an unset one, and crun does not.
+	return slices.DeleteFunc(env, func(kv string) bool { return !strings.Contains(kv, "=") || kv == "HOME=" })
 }
 
 // readRootfsFile reads a file from the layers of a root filesystem without mounting it. Symlinks cannot escape their

@@ -93,7 +93,6 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 	s := &specs.Spec{
 		Version:     specs.Version,
 		Hostname:    c.Config.Hostname,
-		Domainname:  c.Config.Domainname,
 		Root:        &specs.Root{Path: "rootfs", Readonly: h.ReadonlyRootfs},
 		Annotations: maps.Clone(h.Annotations),
 		Linux: &specs.Linux{
@@ -101,13 +100,16 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 			MaskedPaths:   h.MaskedPaths,
 			ReadonlyPaths: h.ReadonlyPaths,
 			Namespaces:    namespaces,
-			Sysctl:        maps.Clone(h.Sysctls),
+			Sysctl:        map[string]string{},
 			Resources:     resources,
 		},
 	}
 	if h.UTSMode.IsHost() {
-		s.Hostname, s.Domainname = "", ""
+		s.Hostname = ""
+	} else if name := c.Config.Domainname; name != "" {
+		s.Linux.Sysctl["kernel.domainname"] = name // runc 1.1 ignores the spec's Domainname
 	}
+	maps.Copy(s.Linux.Sysctl, h.Sysctls)
 
 	s.Process, err = b.buildProcess(c, paths.Layers)
 	if err != nil {
@@ -129,10 +131,6 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 
 	if h.NetworkMode.IsPrivate() {
 		// As in Docker, any user may bind low ports and ping.
-		if s.Linux.Sysctl == nil {
-			s.Linux.Sysctl = map[string]string{}
-		}
-
 		defaults := map[string]string{
 			"net.ipv4.ip_unprivileged_port_start": "0",
 			"net.ipv4.ping_group_range":           "0 2147483647",
