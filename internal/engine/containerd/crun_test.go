@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/container"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/containerd/crun"
@@ -90,6 +91,31 @@ func TestCrunConfinesLikeRunc(t *testing.T) {
 
 		if diff := cmp.Diff(seen["runc"], seen["crun"], sameRefusal); diff != "" {
 			t.Errorf("as %s (-runc +crun):\n%s", user, diff)
+		}
+	}
+}
+
+// A bind keeps the restrictions of the mount that it comes from.
+func TestBindKeepsTheHostsFlags(t *testing.T) {
+	fx := crunFixture(t)
+	for flags, want := range map[uintptr]string{
+		unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC | unix.MS_NOATIME: "rw,nosuid,nodev,noexec,noatime\n",
+		unix.MS_RDONLY:      "ro,relatime\n",
+		unix.MS_NOSYMFOLLOW: "rw,relatime,nosymfollow\n",
+	} {
+		dir := t.TempDir()
+		must(0, unix.Mount("tmpfs", dir, "tmpfs", 0, ""))
+		t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+		must(0, unix.Mount("", dir, "", unix.MS_REMOUNT|unix.MS_BIND|flags, ""))
+
+		for _, runtime := range []string{"runc", "crun"} {
+			_, got := fx.runToExit(t, engine.Spec{
+				Config:     &container.Config{Cmd: []string{"sh", "-c", "grep ' /data ' /proc/1/mountinfo | cut -d' ' -f6"}},
+				HostConfig: &container.HostConfig{Runtime: runtime, Binds: []string{dir + ":/data"}},
+			})
+			if got != want {
+				t.Errorf("%s: %q, want %q", runtime, got, want)
+			}
 		}
 	}
 }

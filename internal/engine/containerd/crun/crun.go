@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -109,6 +108,14 @@ func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
 	if !isOrdinary(spec) || systemd && hasLimits(&limits) {
 		return nil
 	}
+
+	adapted.Mounts = slices.Clone(spec.Mounts)
+	for i := range adapted.Mounts {
+		if !keepSourceFlags(&adapted.Mounts[i]) {
+			return nil
+		}
+	}
+
 	return adapted
 }
 
@@ -137,27 +144,6 @@ func isOrdinary(spec *specs.Spec) bool {
 
 	return false
 }
-
-// needsRunc reports whether crun would mount m differently.
-func needsRunc(m specs.Mount) bool {
-	isBind := slices.Contains(m.Options, "bind") || slices.Contains(m.Options, "rbind")
-	switch {
-	case m.Type == "cgroup":
-		return !slices.Contains(m.Options, "ro")
-	case m.Type == "tmpfs": // runc keeps the mode of the directory below it
-		return m.Destination != "/dev" && m.Destination != "/dev/shm"
-	case isBind && (m.Destination == "/dev" || isBelow(m.Destination, "/proc") || isBelow(m.Destination, "/sys")):
-		return true // the shim changes what it finds there
-	case slices.Contains(m.Options, "bind"): // crun includes submounts anyway
-		info, err := os.Stat(m.Source)
-		return err != nil || info.IsDir()
-	}
-
-	return slices.Contains(m.Options, "rro")
-}
-
-// isBelow reports whether path is dir or in it.
-func isBelow(path, dir string) bool { return strings.HasPrefix(filepath.Clean(path)+"/", dir+"/") }
 
 func hasLimits(r *specs.LinuxResources) bool {
 	memory := r.Memory != nil && (r.Memory.Limit != nil || r.Memory.Reservation != nil)

@@ -24,7 +24,8 @@ func TestAdapt(t *testing.T) {
 		return func(s *specs.Spec) { s.Mounts = []specs.Mount{{Type: kind, Source: source, Options: []string{option}}} }
 	}
 	bindAt := func(path string) func(*specs.Spec) {
-		return func(s *specs.Spec) { s.Mounts = []specs.Mount{{Destination: path, Options: []string{"rbind"}}} }
+		bind := specs.Mount{Source: os.TempDir(), Destination: path, Options: []string{"rbind"}}
+		return func(s *specs.Spec) { s.Mounts = []specs.Mount{bind} }
 	}
 
 	for name, test := range map[string]struct {

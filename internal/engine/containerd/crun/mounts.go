@@ -1,0 +1,64 @@
+package crun
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/runtime-spec/specs-go"
+	"golang.org/x/sys/unix"
+)
+
+// stNoSymFollow is the flag ST_NOSYMFOLLOW of statfs(2).
+const stNoSymFollow = 0x2000
+
+// sourceFlags maps the flags of statfs(2) that restrict a mount to the options that set them.
+var sourceFlags = []struct {
+	flag   int64
+	option string
+}{{unix.ST_NOSUID, "nosuid"}, {unix.ST_NODEV, "nodev"}, {unix.ST_NOEXEC, "noexec"}}
+
+// needsRunc reports whether crun would mount m differently.
+func needsRunc(m specs.Mount) bool {
+	switch {
+	case m.Type == "cgroup":
+		return !slices.Contains(m.Options, "ro")
+	case m.Type == "tmpfs": // runc keeps the mode of the directory below it
+		return m.Destination != "/dev" && m.Destination != "/dev/shm"
+	case isBind(m) && (m.Destination == "/dev" || isBelow(m.Destination, "/proc") || isBelow(m.Destination, "/sys")):
+		return true // the shim changes what it finds there
+	case slices.Contains(m.Options, "bind"): // crun includes submounts anyway
+		info, err := os.Stat(m.Source)
+		return err != nil || info.IsDir()
+	}
+
+	return slices.Contains(m.Options, "rro")
+}
+
+// isBelow reports whether path is dir or in it.
+func isBelow(path, dir string) bool { return strings.HasPrefix(filepath.Clean(path)+"/", dir+"/") }
+
+func isBind(m specs.Mount) bool {
+	return slices.Contains(m.Options, "bind") || slices.Contains(m.Options, "rbind")
+}
+
+// keepSourceFlags adds the restrictions of a writable bind's source to its options, and reports whether it could. runc
+// leaves such a bind as it finds it, but crun remounts it with its options alone.
+func keepSourceFlags(m *specs.Mount) bool {
+	if !isBind(*m) || slices.Contains(m.Options, "ro") {
+		return true
+	}
+
+	var source unix.Statfs_t
+	if unix.Statfs(m.Source, &source) != nil || source.Flags&(unix.ST_RDONLY|stNoSymFollow) != 0 {
+		return false
+	}
+
+	for _, f := range sourceFlags {
+		if source.Flags&f.flag != 0 {
+			m.Options = append(slices.Clip(m.Options), f.option)
+		}
+	}
+	return true
+}
