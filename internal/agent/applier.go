@@ -72,7 +72,7 @@ func (n *networkApplier) watchStatus() (networkStatus, <-chan struct{}) {
 	return n.status, n.statusChanged
 }
 
-// run applies desired states until ctx is done, retrying failures with backoff.
+// run applies desired states until ctx is done, retrying failures with backoff. It logs an error when it changes.
 func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 	backoff := minApplyBackoff
 	var retry <-chan time.Time
@@ -127,7 +127,10 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 			continue
 		}
 
-		log.Error("cannot apply the desired network state", "version", d.Version, "error", err, "again", backoff)
+		if before.err == nil || before.err.Error() != err.Error() {
+			log.Error("cannot apply the desired network state", "version", d.Version, "error", err)
+		}
+
 		retry = time.After(backoff)
 		backoff = min(2*backoff, maxApplyBackoff)
 	}
