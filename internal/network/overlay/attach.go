@@ -41,6 +41,9 @@ func (k *Kernel) setUpSandbox(id string, req engine.Attachment, meshPorts []netw
 			if err := k.segments.checkUsable(n.ID); err != nil {
 				return engine.Sandbox{}, fmt.Errorf("network %s: %w", n.Name, err)
 			}
+			if err := k.retryOverlay(n.ID); err != nil {
+				return engine.Sandbox{}, err
+			}
 		}
 	}
 

@@ -198,10 +198,13 @@ func (k *Kernel) HostPrefixes() ([]netip.Prefix, error) {
 	return used, nil
 }
 
-// ensureHost sets up the bridges of all local networks and enables IPv4 forwarding.
+// ensureHost sets up the bridges of all local networks and enables IPv4 forwarding. Of the bridges, only the default
+// one can fail it, because the routing mesh depends on that.
 func (k *Kernel) ensureHost() error {
 	for _, n := range k.sandboxes.bridgeNetworks() {
-		if err := k.ensureBridge(n); err != nil {
+		if n.Name != local.Bridge {
+			k.attempt(failureKey{object: n.ID}, "set up network "+n.Name, func() error { return k.ensureBridge(n) })
+		} else if err := k.ensureBridge(n); err != nil {
 			return err
 		}
 	}

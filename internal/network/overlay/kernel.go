@@ -128,9 +128,8 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := k.loadSegments(); err != nil {
-		return nil, err
-	}
+
+	k.loadSegments()
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -172,6 +171,9 @@ func (k *Kernel) Connections() (map[netip.Addr]uint64, error) { return k.rules.C
 // After an error, the next call starts over, as does Run within seconds. While Run is active, new backends of VIPs
 // may reach existing containers a moment later; see [vipBatcher].
 //
+// The failure of one network or container is no error: Check reports it, Run retries it, and Attach refuses a failed
+// overlay network.
+//
 // d.Ingress is nil on a host outside a swarm, or in a swarm without a routing mesh.
 func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	k.mu.Lock()
@@ -208,14 +210,15 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 }
 
 // Check reconciles the whole kernel with the desired state and returns the repairs it made. It also lists problems
-// that it cannot repair: WireGuard failures, nodes that no tunnel can reach, and host ports and subnets that the
-// routing mesh shadows.
+// that it cannot repair: failed networks and containers, WireGuard failures, nodes that no tunnel can reach, and host
+// ports and subnets that the routing mesh shadows.
 func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
 	err := k.reconcile(ctx)
 	found := append(k.changes, k.encryptionFindings(ctx)...)
+	found = append(found, k.sandboxes.failures.findings()...)
 	if k.want != nil {
 		found = append(found, k.meshConflicts(nil, k.want.Ingress)...)
 		found = append(found, nodesWithoutTunnel(*k.want)...)
@@ -326,6 +329,17 @@ func (k *Kernel) Down(ctx context.Context) error {
 // reconcile reads the whole state from the kernel and corrects every difference. The caller must hold k.mu.
 func (k *Kernel) reconcile(ctx context.Context) error {
 	k.changes = nil
+	k.sandboxes.failures.beginPass()
+	if err := k.ensureAll(ctx); err != nil {
+		return err
+	}
+
+	k.sandboxes.failures.dropObsolete()
+	return nil
+}
+
+// ensureAll does the work of reconcile.
+func (k *Kernel) ensureAll(ctx context.Context) error {
 	if !k.bridgeSubnet.IsValid() {
 		return errDown()
 	}

@@ -20,9 +20,9 @@ import (
 )
 
 // applyOverlays applies the desired overlay networks and removes unused segments. If full is set, it compares with
-// the kernel instead of with the last applied state. The caller must hold k.mu.
+// the kernel instead of with the last applied state. It fails only if ctx is done; see [failureSet]. The caller must
+// hold k.mu.
 func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
-	var errs []error
 	wanted := map[string]bool{}
 	for _, o := range k.want.Overlays {
 		if err := ctx.Err(); err != nil {
@@ -30,35 +30,60 @@ func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 		}
 
 		wanted[o.ID] = true
-		if o.Encrypted {
-			// Without WireGuard the network gets no segment and rejects containers. Other networks are unaffected.
-			k.segments.setEncryptErr(o.ID, k.encryptErr)
-			if k.encryptErr != nil {
-				errs = append(errs, k.sandboxes.registerOverlay(o))
-				continue
-			}
-		}
-
-		if err := k.applyOverlay(o, full); err != nil {
-			errs = append(errs, fmt.Errorf("network %s: %w", o.Name, err))
-		}
-	}
-
-	for _, seg := range k.segments.all() {
-		if !wanted[seg.id] {
-			errs = append(errs, k.removeUnusedSegment(seg))
-		}
+		k.attemptOverlay(o, full)
 	}
 
 	for _, n := range k.sandboxes.overlayNetworks() {
-		if !wanted[n.ID] && k.segments.get(n.ID) == nil { // registered, but never got a segment
-			_, err := k.sandboxes.unregisterOverlay(n.ID)
-			errs = append(errs, err)
+		if !wanted[n.ID] {
+			remove := func() error { return k.removeUnusedOverlay(n.ID) }
+			k.attempt(failureKey{overlay: n.ID}, "remove network "+n.Name, remove)
 		}
 	}
 
-	errs = append(errs, k.removeUnusedEncryption())
-	return errors.Join(errs...)
+	k.attempt(failureKey{}, "remove the WireGuard interface", k.removeUnusedEncryption)
+	return nil
+}
+
+// attemptOverlay applies one network and records the outcome. The caller must hold k.mu.
+func (k *Kernel) attemptOverlay(o *network.Overlay, full bool) {
+	k.attempt(failureKey{overlay: o.ID}, "set up network "+o.Name, func() error {
+		if o.Encrypted {
+			// Without WireGuard the network gets no segment and rejects containers.
+			k.segments.setEncryptErr(o.ID, k.encryptErr)
+			if k.encryptErr != nil {
+				return k.sandboxes.registerOverlay(o)
+			}
+		}
+
+		return k.applyOverlay(o, full)
+	})
+}
+
+// retryOverlay applies a failed overlay network again, so that a passing error refuses no container. It returns an
+// error if the network still fails.
+func (k *Kernel) retryOverlay(id string) error {
+	if k.sandboxes.failures.overlayErr(id) == nil {
+		return nil
+	}
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	if k.want == nil {
+		return nil
+	}
+
+	for _, o := range k.want.Overlays {
+		if o.ID == id {
+			k.attemptOverlay(o, false)
+		}
+	}
+
+	if err := k.sandboxes.failures.overlayErr(id); err != nil {
+		return errdefs.ErrFailedPrecondition.WithMessage("this node " + err.Error())
+	}
+
+	return nil
 }
 
 // applyOverlay creates or updates the segment of o. It adds neighbors, then updates DNS and the containers' VIPs, and
@@ -67,18 +92,19 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	defer k.attributeChangesTo(o.ID)()
 
 	seg := k.segments.get(o.ID)
-	if seg != nil && !full {
+	if seg != nil && !full && k.sandboxes.failures.overlayErr(o.ID) == nil {
 		if old, _ := seg.lastApplied(); old != nil && old.Equal(o) {
 			return nil
 		}
 	}
 
+	if err := k.sandboxes.registerOverlay(o); err != nil {
+		return err
+	}
+
 	i := slices.IndexFunc(o.Peers, func(p network.Peer) bool { return p.NodeID == k.want.Self })
 	if i < 0 {
 		return errdefs.ErrUnavailable.WithMessage("the swarm does not know this node's data path address yet")
-	}
-	if err := k.sandboxes.registerOverlay(o); err != nil {
-		return err
 	}
 
 	if seg == nil {
@@ -147,9 +173,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	}
 
 	if !postponed {
-		if err := k.sandboxes.updateAttached(o.ID, links, k.recordChange); err != nil {
-			return err
-		}
+		k.sandboxes.updateAttached(o.ID, links, k.recordChange)
 	}
 
 	if full {
@@ -168,24 +192,29 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	return nil
 }
 
-// removeUnusedSegment removes a segment that is no longer desired, unless a container is still attached.
-func (k *Kernel) removeUnusedSegment(seg *segment) error {
-	gone, err := k.sandboxes.unregisterOverlay(seg.id)
-	if err != nil || !gone {
+// removeUnusedOverlay removes a network that is no longer desired, unless a container is still attached.
+func (k *Kernel) removeUnusedOverlay(id string) error {
+	gone, err := k.sandboxes.unregisterOverlay(id)
+	if !gone {
 		return err
 	}
 
-	k.segments.mu.Lock()
-	delete(k.segments.byID, seg.id)
-	k.segments.mu.Unlock()
+	seg := k.segments.get(id)
+	if seg != nil {
+		k.segments.mu.Lock()
+		delete(k.segments.byID, id)
+		k.segments.mu.Unlock()
 
-	k.sandboxes.rebuildDNS()
-	seg.close()
-	return netns.Remove(seg.path)
+		k.sandboxes.rebuildDNS()
+		seg.close()
+		err = errors.Join(err, netns.Remove(seg.path))
+	}
+
+	return err
 }
 
-// loadSegments opens the segments that the previous daemon left behind.
-func (k *Kernel) loadSegments() error {
+// loadSegments opens the segments that the previous daemon left behind. Apply retries those that fail.
+func (k *Kernel) loadSegments() {
 	k.segments.byID = map[string]*segment{}
 	for _, n := range k.sandboxes.overlayNetworks() {
 		if !netns.Exists(k.segmentPath(n.ID)) {
@@ -194,13 +223,12 @@ func (k *Kernel) loadSegments() error {
 
 		seg, err := k.openSegment(n.ID)
 		if err != nil {
-			return fmt.Errorf("network %s: %w", n.Name, err)
+			k.cfg.Log.Error("cannot open a network's namespace", "network", n.Name, "error", err)
+			continue
 		}
 
 		k.segments.byID[n.ID] = seg
 	}
-
-	return nil
 }
 
 // removeAllSegments removes every segment, even if it is in use.
@@ -236,7 +264,8 @@ func (set *sandboxSet) registerOverlay(o *network.Overlay) error {
 	return nil
 }
 
-// unregisterOverlay undoes registerOverlay unless a container is attached. It reports whether the network is gone.
+// unregisterOverlay undoes registerOverlay unless a container is attached. It reports whether the network has left
+// the registry, even if its file remains.
 func (set *sandboxSet) unregisterOverlay(id string) (bool, error) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -244,11 +273,8 @@ func (set *sandboxSet) unregisterOverlay(id string) (bool, error) {
 	if !set.networks.RemoveOverlay(id) {
 		return false, nil
 	}
-	if err := durable.Remove(set.networkFile(id)); err != nil {
-		return false, err
-	}
 
-	return true, nil
+	return true, durable.Remove(set.networkFile(id))
 }
 
 // overlayNetworks returns the registered overlay networks.
@@ -267,8 +293,9 @@ func (set *sandboxSet) overlayNetworks() []local.Network {
 }
 
 // updateAttached updates the VIPs of all sandboxes on an overlay network. If links lists the segment's interfaces, it
-// also reattaches the sandboxes whose veth is missing, as happens when a segment is recreated.
-func (set *sandboxSet) updateAttached(networkID string, links linkMap, record recordFunc) error {
+// also reattaches the sandboxes whose veth is missing, as happens when a segment is recreated. Failures go to
+// set.failures.
+func (set *sandboxSet) updateAttached(networkID string, links linkMap, record recordFunc) {
 	set.mu.Lock()
 	var attached []*sandbox
 	for _, sb := range set.byID {
@@ -278,7 +305,6 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record re
 	}
 	set.mu.Unlock()
 
-	errs := make([]error, len(attached))
 	var recordMu sync.Mutex
 	recordSafely := func(format string, args ...any) {
 		recordMu.Lock()
@@ -288,15 +314,16 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record re
 
 	var group errgroup.Group
 	group.SetLimit(maxParallelUpdates)
-	for i, sb := range attached {
+	for _, sb := range attached {
 		group.Go(func() error {
-			errs[i] = set.updateSandbox(sb, networkID, links, recordSafely)
-			return nil // one failure must not stop the others
+			key := failureKey{overlay: networkID, object: sb.ID}
+			update := func(record recordFunc) error { return set.updateSandbox(sb, networkID, links, record) }
+			set.failures.attempt(key, "update container "+sb.ID, recordSafely, update)
+			return nil
 		})
 	}
 
 	_ = group.Wait()
-	return errors.Join(errs...)
 }
 
 // maxParallelUpdates limits how many sandboxes are updated at once. Each mostly waits about 15 ms for the kernel.

@@ -69,6 +69,7 @@ type sandboxSet struct {
 	dns      *dns.Server
 	segments *segmentSet
 	batcher  vipBatcher
+	failures failureSet
 
 	filterWarning sync.Once // see ensureLoopbackFilter
 
@@ -97,6 +98,7 @@ func loadSandboxes(
 		dns:      dns.New(dns.Config{Log: cfg.Log}),
 		segments: segs,
 		batcher:  vipBatcher{due: make(chan struct{}, 1)},
+		failures: failureSet{log: cfg.Log, byKey: map[failureKey]failure{}},
 		byID:     map[string]*sandbox{},
 		networks: local.NewRegistry(cfg.HostID, cfg.BridgeName, time.Now(), subnets...),
 	}

@@ -244,7 +244,7 @@ func (links hostLinks) isAttached(sb *sandbox) bool {
 	})
 }
 
-// repairAll repairs every sandbox. It logs the failure of a single sandbox and continues.
+// repairAll repairs every sandbox. The failure of a single sandbox goes to set.failures.
 func (set *sandboxSet) repairAll(ctx context.Context, record recordFunc) error {
 	links, err := set.readHostLinks()
 	if err != nil {
@@ -256,9 +256,8 @@ func (set *sandboxSet) repairAll(ctx context.Context, record recordFunc) error {
 			return err
 		}
 
-		if err := set.repairSandbox(sb, &links, record); err != nil {
-			set.cfg.Log.Error("a container's network cannot be repaired", "container", sb.ID, "error", err)
-		}
+		repair := func(record recordFunc) error { return set.repairSandbox(sb, &links, record) }
+		set.failures.attempt(failureKey{object: sb.ID}, "repair the network of container "+sb.ID, record, repair)
 	}
 
 	return nil
