@@ -251,6 +251,11 @@ func TestHostileRegistry(t *testing.T) {
 			w.Header().Set("Content-Type", "application/vnd.docker.distribution.manifest.v1+prettyjws")
 			return true
 		}, "cannot pull REF: .*schema 1 is not supported", errdefs.IsInvalidArgument},
+		{"schema 1 as plain text", func(w http.ResponseWriter, _ *http.Request, _ http.Handler) bool {
+			w.Header().Set("Content-Type", "text/plain")
+			_, _ = io.WriteString(w, `{"schemaVersion":1}`)
+			return true
+		}, "cannot pull REF: .*schema 1 is not supported", errdefs.IsInvalidArgument},
 		{"something else", func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 			w.Header().Set("Content-Type", "application/json")
 			_, _ = io.WriteString(w, "{}")

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	c8dimages "github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
@@ -24,7 +25,8 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 	ref := reference.FamiliarString(name)
 	text := err.Error()
 	switch {
-	case errors.Is(err, errSchema1):
+	case errors.Is(err, errSchema1),
+		strings.Contains(text, c8dimages.MediaTypeDockerSchema1Manifest): // how containerd reads text/plain
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot pull %s: %s", ref, errSchema1)
 	case errors.Is(err, errStalled):
 		return ledger.Errorf(errdefs.ErrUnavailable, "cannot pull %s: %s", ref, text)
