@@ -41,13 +41,17 @@ func (s *Service) Pull(ctx context.Context, ref string, o engine.PullOptions, re
 		return s.pullImage(ctx, name, &o, report)
 	}
 
+	name = reference.TrimNamed(name)
 	tags, err := s.registries.listTags(ctx, name, o.Auth)
+	if errors.Is(err, errNoRepository) {
+		return ledger.Errorf(errdefs.ErrNotFound, "repository %s not found", reference.FamiliarName(name))
+	}
 	if err != nil {
 		return pullError(name, o.Platform, err)
 	}
 
 	for _, t := range tags {
-		tagged, err := reference.WithTag(reference.TrimNamed(name), t)
+		tagged, err := reference.WithTag(name, t)
 		if err != nil {
 			s.log.Warn("skipping an invalid tag listed by a registry", "repository", name.Name(), "tag", t)
 			continue

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -23,6 +24,8 @@ const (
 	maxTags     = 10000
 	maxTagPages = 1000
 )
+
+var errNoRepository = errors.New("no such repository")
 
 // listTags returns all tags of a repository, from the first mirror that has it or else from the registry.
 func (r *registries) listTags(ctx context.Context, name reference.Named, auth *registry.AuthConfig) ([]string, error) {
@@ -77,8 +80,10 @@ func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, na
 			}
 		} else {
 			err = statusError(resp)
-			if resp.StatusCode == http.StatusNotFound {
-				err = errdefs.ErrNotFound.WithMessage("no such repository")
+			if len(seen) > 1 {
+				err = fmt.Errorf("page %d of the tag list: %w", len(seen), err)
+			} else if resp.StatusCode == http.StatusNotFound {
+				err = errNoRepository
 			}
 		}
 

@@ -104,3 +104,28 @@ func TestPullAllTags(t *testing.T) {
 		t.Errorf("after %d pages: %v", endless, err)
 	}
 }
+
+func TestPullAllTagsNamesWhatFailed(t *testing.T) {
+	fx := sharedFixture(t)
+	ref, _ := fx.hostileRegistry(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+		if r.URL.Query().Has("last") || !strings.HasSuffix(r.URL.Path, "/sea/monster/tags/list") {
+			http.NotFound(w, r)
+			return true
+		}
+
+		w.Header().Set("Link", `<http://backend.invalid/v2/sea/monster/tags/list?last=1>; rel="next"`)
+		_, _ = fmt.Fprint(w, `{"tags":["1"]}`)
+		return true
+	})
+
+	repo := strings.TrimSuffix(ref, ":1")
+	for repo, want := range map[string]string{
+		repo:           "cannot pull " + repo + ": page 2 of the tag list: ",
+		repo + "/none": "repository " + repo + "/none not found",
+	} {
+		err := fx.service.Pull(t.Context(), repo, engine.PullOptions{AllTags: true}, nil)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
