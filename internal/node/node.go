@@ -135,6 +135,12 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	}
 	defer removePidfile()
 
+	unlockRoots, err := lockRoots(&cfg)
+	if err != nil {
+		return err
+	}
+	defer unlockRoots()
+
 	if err := n.openMachine(ctx); err != nil {
 		return err
 	}

@@ -32,10 +32,7 @@ func writePidfile(path string) (remove func(), err error) {
 		return nil, err
 	}
 
-	// Only a write lock counts: any user who can read the file can take a read lock.
-	lock := unix.Flock_t{Type: unix.F_WRLCK}
-	if unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &lock) != nil &&
-		unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type == unix.F_WRLCK {
+	if !tryLock(f) {
 		f.Close()
 		return nil, fmt.Errorf(`another daemon is using %s: stop it, or set "pidfile" to another path`, path)
 	}
@@ -52,6 +49,51 @@ func writePidfile(path string) (remove func(), err error) {
 		os.Remove(path)
 		f.Close()
 	}, nil
+}
+
+// lockRoots keeps other daemons out of the data and exec roots until unlock is called or the process exits.
+func lockRoots(cfg *config.Config) (unlock func(), err error) {
+	data, err := lockRoot("data-root", cfg.DataRoot)
+	if err != nil {
+		return nil, err
+	}
+
+	exec, err := lockRoot("exec-root", cfg.ExecRoot)
+	if err != nil {
+		data.Close()
+		return nil, err
+	}
+
+	return func() {
+		exec.Close()
+		data.Close()
+	}, nil
+}
+
+// lockRoot locks a file in dir. The file is named after the setting key, so that one directory can be both roots.
+func lockRoot(key, dir string) (*os.File, error) {
+	f, err := os.OpenFile(filepath.Join(dir, key+".lock"), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+
+	if !tryLock(f) {
+		f.Close()
+		return nil, fmt.Errorf("another daemon is using %s: stop it, or set %q to another path", dir, key)
+	}
+
+	return f, nil
+}
+
+// tryLock locks f until it is closed, and reports false if another daemon holds the lock. Only a write lock counts:
+// any user who can read the file can take a read lock.
+func tryLock(f *os.File) bool {
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	if unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &lock) == nil {
+		return true
+	}
+
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) != nil || lock.Type != unix.F_WRLCK
 }
 
 // takeNotifySocket returns the address of systemd's notification socket, or "". It removes it from the environment,

@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"shoal.dev/shoal/internal/node/config"
@@ -30,6 +31,34 @@ func TestPidfileSurvivesASecondDaemon(t *testing.T) {
 	remove()
 	if _, err := os.Stat(path); !os.IsNotExist(err) {
 		t.Errorf("after removal: %v", err)
+	}
+}
+
+func TestASecondDaemonCannotShareARoot(t *testing.T) {
+	first := config.Config{DataRoot: t.TempDir(), ExecRoot: t.TempDir()}
+	unlock, err := lockRoots(&first)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	free := t.TempDir()
+	for key, second := range map[string]*config.Config{
+		"data-root": {DataRoot: first.DataRoot, ExecRoot: free},
+		"exec-root": {DataRoot: free, ExecRoot: first.ExecRoot},
+	} {
+		if _, err := lockRoots(second); err == nil || !strings.Contains(err.Error(), key) {
+			t.Errorf("same %s: %v", key, err)
+		}
+	}
+
+	unlock()
+	for _, dir := range []string{first.DataRoot, first.ExecRoot, free} {
+		unlock, err := lockRoots(&config.Config{DataRoot: dir, ExecRoot: dir})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		unlock()
 	}
 }
 
