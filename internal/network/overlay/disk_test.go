@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/engine"
 )
 
 // reopenOn restarts h on the files in dir and returns the damage that it reports.
@@ -75,6 +76,23 @@ func TestDamagedFilesAreReported(t *testing.T) {
 
 		_, err := h.kernel.FindNetwork("front")
 		l.must(err)
+	}
+}
+
+func TestARunningContainerWithADamagedFileGetsNewAddresses(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	l.run(h, "other", "")
+	c := l.run(h, "web", "")
+	l.must(os.WriteFile(h.kernel.sandboxes.file("web"), nil, 0o600))
+	l.reopenOn(h, h.cfg.StateDir)
+
+	sb, err := h.kernel.Attach(t.Context(), "web", engine.Attachment{})
+	l.must(err)
+
+	addr := h.kernel.sandboxes.byID["web"].bridgeEndpoint().Addr
+	if got, _, err := query(h.Namespace, "tcp", "", addr.String()+":80"); got != c.id {
+		t.Errorf("%v: answered by %q, %v", sb.Endpoints, got, err)
 	}
 }
 

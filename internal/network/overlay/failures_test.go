@@ -56,16 +56,12 @@ func (l *lab) wantRecovery(h *labHost) {
 	}
 }
 
-// blockName replaces an interface by one that repairs cannot use, and returns that.
-func (l *lab) blockName(nl *netns.Handle, name string) netlink.Link {
-	old, err := nl.LinkByName(name)
+// replaceLink replaces the interface of blocker's name with blocker.
+func (l *lab) replaceLink(nl *netns.Handle, blocker netlink.Link) {
+	old, err := nl.LinkByName(blocker.Attrs().Name)
 	l.must(err)
 	l.must(nl.LinkDel(old))
-
-	blocker := netlink.NewVeth(netlink.LinkAttrs{Name: name, TxQLen: -1})
-	blocker.PeerName = "blocker"
 	l.must(nl.LinkAdd(blocker))
-	return blocker
 }
 
 func TestAFailingOverlayCostsOnlyItself(t *testing.T) {
@@ -122,7 +118,8 @@ func TestAFailingContainerCostsOnlyItself(t *testing.T) {
 	id := l.addOverlay(1)
 	broken := l.runIn(h, "broken", id, "10.1.1.11")
 	inside := l.handle(broken.Namespace)
-	blocker := l.blockName(inside, "eth0")
+	blocker := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "eth0", TxQLen: -1}}
+	l.replaceLink(inside, blocker)
 	l.sh(broken.Namespace, "ip", "link", "del", "eth1")
 	l.wantFailure(h, log, id, "container broken")
 
@@ -145,7 +142,9 @@ func TestAFailingBridgeCostsOnlyItself(t *testing.T) {
 	l.must(err)
 
 	host := l.handle(h.Namespace)
-	blocker := l.blockName(host, "taken")
+	blocker := netlink.NewVeth(netlink.LinkAttrs{Name: "taken", TxQLen: -1})
+	blocker.PeerName = "peer"
+	l.replaceLink(host, blocker)
 	log := l.restartWithLog(h)
 	l.runIn(h, "a", l.addOverlay(1), "10.1.1.11")
 	l.wantFailure(h, log, "", "interface taken is of type veth")

@@ -89,6 +89,14 @@ func (set *sandboxSet) ensureEndpoint(sb *sandbox, ep *endpoint, ns *netns.Names
 	}
 
 	iface, err := nl.LinkByName(ep.Interface)
+	if err == nil && set.isStrayVeth(ep, iface) {
+		if err := nl.LinkDel(iface); err != nil {
+			return fmt.Errorf("remove interface %s: %w", ep.Interface, err)
+		}
+
+		iface, err = nl.LinkByName(ep.Interface)
+	}
+
 	if isLinkNotFound(err) {
 		if ep.net.IsBridge() {
 			err = set.createVeth(ep, ns)
@@ -111,6 +119,17 @@ func (set *sandboxSet) ensureEndpoint(sb *sandbox, ep *endpoint, ns *netns.Names
 	}
 
 	return set.configureInterface(sb, ep, ns, nl, iface)
+}
+
+// isStrayVeth reports whether iface is a veth that does not lead to ep's bridge port, such as that of an endpoint
+// whose record was lost.
+func (set *sandboxSet) isStrayVeth(ep *endpoint, iface netlink.Link) bool {
+	if _, isVeth := iface.(*netlink.Veth); !isVeth || !ep.net.IsBridge() {
+		return false
+	}
+
+	_, err := set.nl.LinkByName(ep.BridgePort)
+	return isLinkNotFound(err)
 }
 
 // initSandboxNamespace runs inside a new sandbox. It brings up the loopback interface and disables IPv6 on future
