@@ -161,7 +161,7 @@ func RunOn(ctx context.Context, m Machine, cfg config.Config, log *slog.Logger, 
 		return err
 	}
 
-	id, err := loadOrCreateEngineID(cfg.DataRoot)
+	id, err := loadOrCreateEngineID(cfg.DataRoot, nil)
 	if err != nil {
 		return err
 	}

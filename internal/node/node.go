@@ -22,6 +22,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 
@@ -99,17 +100,11 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		}
 	}
 
-	id, err := loadOrCreateEngineID(cfg.DataRoot)
-	if err != nil {
-		return err
-	}
-
 	containerd.RedirectLogs(log)
 	n := &localNode{
 		cfg:     cfg,
 		version: version,
 		log:     log,
-		id:      id,
 	}
 	n.liveCfg.Store(&cfg)
 	n.firewall = n.newFirewallWatcher()
@@ -140,6 +135,11 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		return err
 	}
 	defer unlockRoots()
+
+	n.id, err = loadOrCreateEngineID(cfg.DataRoot, n.recordDamage)
+	if err != nil {
+		return err
+	}
 
 	if err := n.openMachine(ctx); err != nil {
 		return err
@@ -336,14 +336,21 @@ func (n *localNode) encryption() cluster.Encryption {
 	return e
 }
 
-// loadOrCreateEngineID returns the engine ID, generating it on the first start.
-func loadOrCreateEngineID(root string) (string, error) {
+// validEngineID matches Shoal's engine IDs and Docker's.
+var validEngineID = regexp.MustCompile(`^[a-zA-Z0-9:_.-]{1,128}$`)
+
+// loadOrCreateEngineID returns the engine ID. It generates one on the first start, and if the file is damaged.
+func loadOrCreateEngineID(root string, onDamage durable.DamageFunc) (string, error) {
 	path := filepath.Join(root, "engine-id")
 	data, err := os.ReadFile(path)
-	if err == nil {
-		return strings.TrimSpace(string(data)), nil
-	}
-	if !errors.Is(err, os.ErrNotExist) {
+	saved := strings.TrimSpace(string(data))
+	switch {
+	case err == nil && validEngineID.MatchString(saved):
+		return saved, nil
+	case err == nil:
+		onDamage.Report(fmt.Errorf("%s is damaged: it holds no ID", path),
+			"the engine and its predefined networks have new IDs", "")
+	case !errors.Is(err, os.ErrNotExist):
 		return "", err
 	}
 

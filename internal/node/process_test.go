@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/node/config"
 )
 
@@ -59,6 +60,23 @@ func TestASecondDaemonCannotShareARoot(t *testing.T) {
 		}
 
 		unlock()
+	}
+}
+
+func TestADamagedEngineIDIsReplaced(t *testing.T) {
+	for _, bad := range []string{"", "\x00\x00\x00", `{"a`} {
+		root := t.TempDir()
+		if err := os.WriteFile(filepath.Join(root, "engine-id"), []byte(bad), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		reports := 0
+		count := func(durable.Damage) { reports++ }
+		first, _ := loadOrCreateEngineID(root, count)
+		second, err := loadOrCreateEngineID(root, count)
+		if err != nil || first == bad || second != first || reports != 1 {
+			t.Errorf("%q: IDs %q and %q, %d reports, %v", bad, first, second, reports, err)
+		}
 	}
 }
 
