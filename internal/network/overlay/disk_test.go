@@ -96,6 +96,33 @@ func TestARunningContainerWithADamagedFileGetsNewAddresses(t *testing.T) {
 	}
 }
 
+func TestADamagedNetworkCostsItsContainersNoOtherEndpoint(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	l.createNetwork(h, apinetwork.CreateRequest{Name: "front"})
+	front, err := h.kernel.FindNetwork("front")
+	l.must(err)
+
+	for id, networks := range map[string][]string{"both": {"bridge", "front"}, "one": {"front"}} {
+		req := onNetworks(networks...)
+		req.Ports = []engine.PortRequest{{Port: apinetwork.MustParsePort("80/tcp")}}
+		l.runOn(h, id, req)
+	}
+
+	addr := h.kernel.sandboxes.byID["both"].bridgeEndpoint().Addr
+	l.must(os.WriteFile(h.kernel.sandboxes.networkFile(front.ID), nil, 0o600))
+	l.reopenOn(h, h.cfg.StateDir)
+
+	if next := l.run(h, "next", ""); next.addr == addr {
+		t.Errorf("a new container got %s, which is in use", addr)
+	}
+	if got, _, err := query(h.Namespace, "tcp", "", addr.String()+":80"); got != "both" {
+		t.Errorf("answered by %q, %v", got, err)
+	}
+
+	l.wantRecovery(h)
+}
+
 func TestPowerCutAtEveryWrite(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]

@@ -155,11 +155,26 @@ func (set *sandboxSet) loadSandbox(path string) (*sandbox, error) {
 	if sb.ID != filepath.Base(path) || slices.Contains(sb.Endpoints, nil) {
 		return nil, fmt.Errorf("%s is damaged: it lacks the container's ID or an endpoint", path)
 	}
+
+	set.dropLostEndpoints(sb)
 	if err := set.restoreEndpoints(sb); err != nil {
 		return nil, fmt.Errorf("%s is out of date: %w", path, err)
 	}
 
 	return sb, nil
+}
+
+// dropLostEndpoints removes and reports the endpoints whose network is missing, so that sb keeps its others.
+func (set *sandboxSet) dropLostEndpoints(sb *sandbox) {
+	sb.Endpoints = slices.DeleteFunc(sb.Endpoints, func(ep *endpoint) bool {
+		_, err := set.networks.Find(ep.NetworkID)
+		if err != nil {
+			cause := fmt.Errorf("%s is out of date: %w", set.file(sb.ID), err)
+			set.cfg.OnDamage.Report(cause, "its container has lost its address on that network", "")
+		}
+
+		return err != nil
+	})
 }
 
 // restoreEndpoints reserves the saved addresses of sb, all or none. It sets sb.addrsChanged if it replaces one.
