@@ -30,6 +30,7 @@ for rt in runc crun; do
 	two=$(shoal run -d --runtime $rt busybox:latest sh -c "until [ -e /go ]; do sleep 1; done; $waste")
 	check "$rt: two containers share a shim" "$shim" shim_of "$two"
 	shoal update -m 20m --memory-swap 20m "$two" >/dev/null
+	check "$rt: a limit is added" 20971520 cgroup "$two" memory.max
 	shoal exec "$two" touch /go
 	check "$rt: an OOM kill in a shared shim" "$rt exited 137 true" state "$two"
 	check "$rt: leaves no unit, cgroup or mount" "[]" remains "$two"

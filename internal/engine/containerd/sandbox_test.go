@@ -56,7 +56,8 @@ func TestSandbox(t *testing.T) {
 	want := map[string]string{
 		"a future call": "ENOSYS",
 		"clone3":        "ENOSYS", "clone of a user namespace": refused, "unshare of a mount namespace": refused,
-		"personality of linux": "done", "personality without random addresses": refused, "ptrace": "done",
+		"personality of linux": "done", "personality without random addresses": refused,
+		"ptrace":          "E3", // no such process
 		"mknod of a disk": "done", "open of that disk": refused,
 		"mknod of memory": "done", "open of that memory": refused,
 		"mknod of the kernel's log": "done", "open of that log": refused,

@@ -93,7 +93,8 @@ func main() {
 		fmt.Println("clone of a user namespace", answer(e))
 	}
 
-	call("ptrace", "ptrace", 0) // TRACEME, which Docker allows since Linux 4.8
+	// Docker allows ptrace since Linux 4.8. TRACEME would stop the probe at its next signal.
+	call("ptrace", "ptrace", syscall.PTRACE_CONT, 0)
 
 	try := func(name string, err error) { fmt.Println(name, answer(err)) }
 	opened := func(path string, flag int) error {
