@@ -409,6 +409,11 @@ func TestIngress(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	_, err = c.CreateNetwork(t.Context(), overlayRequest("mine", mesh, withSubnet("198.18.0.0/16")))
+	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "198.18.0.1, the address of node node1") {
+		t.Errorf("a mesh on the hosts' subnet: %v", err)
+	}
+
 	// Without an ingress network, no service can start publishing on the mesh. Other services are unaffected.
 	const wantErr = "service needs ingress network, but no ingress network is present: create one with 'network create"
 	_, err = c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), "", false)

@@ -74,6 +74,12 @@ func allocateSubnets(
 				c.Subnet, o.Spec.Name))
 		}
 
+		if n.Spec.Ingress {
+			if err := checkClearOfNodes(snap, c.Subnet); err != nil {
+				return err
+			}
+		}
+
 		hasIPv4 = hasIPv4 || c.Subnet.Addr().Is4()
 		hasIPv6 = hasIPv6 || c.Subnet.Addr().Is6()
 		configs = append(configs, c)
@@ -112,6 +118,28 @@ func allocateSubnets(
 		if n.Spec.Ingress && c.Subnet.Addr().Is6() && 128-c.Subnet.Bits() < 32-mesh.Bits() {
 			return invalidArgument("invalid subnet %s: the routing mesh needs one IPv6 address for each address in %s",
 				c.Subnet, mesh)
+		}
+	}
+
+	return nil
+}
+
+// checkClearOfNodes rejects a subnet for the routing mesh that holds a node's address. The mesh's addresses are routed
+// on the hosts themselves, so they would cut nodes off, and with them the quorum.
+func checkClearOfNodes(snap *store.Snapshot, subnet netip.Prefix) error {
+	for n := range store.List[*cluster.Node](snap) {
+		seen, _ := netip.ParseAddr(n.Status.Addr) // no subnet holds the zero address
+		addrs := []netip.Addr{seen, n.DataPathAddr}
+		if n.ManagerStatus != nil {
+			advertised, _ := netip.ParseAddrPort(n.ManagerStatus.Addr)
+			addrs = append(addrs, advertised.Addr())
+		}
+
+		for _, addr := range addrs {
+			if subnet.Contains(addr) {
+				return invalidArgument("invalid subnet %s: it holds %s, the address of node %s; "+
+					"give the routing mesh a subnet that no host uses", subnet, addr, n.Description.Hostname)
+			}
 		}
 	}
 
