@@ -19,6 +19,8 @@ const (
 	defaultHeartbeatPeriod     = 2 * time.Second
 	// minHeartbeatPeriod is the shortest period that a manager with thousands of nodes can handle.
 	minHeartbeatPeriod = 100 * time.Millisecond
+	// maxHeartbeatPeriod keeps the timeouts that derive from it within a time.Duration.
+	maxHeartbeatPeriod = 10 * 365 * 24 * time.Hour
 
 	// The ticks are for display only; package consensus has its own timeouts.
 	electionTick  = 10
@@ -177,6 +179,8 @@ func checkHeartbeat(d time.Duration) error {
 		return invalidArgument("heartbeat time period cannot be a negative duration")
 	case d != 0 && d < minHeartbeatPeriod:
 		return invalidArgument("heartbeat time period cannot be shorter than %s", minHeartbeatPeriod)
+	case d > maxHeartbeatPeriod:
+		return invalidArgument("heartbeat time period cannot be longer than %s", maxHeartbeatPeriod)
 	}
 	return nil
 }

@@ -146,6 +146,9 @@ func TestInvalidSwarmSettings(t *testing.T) {
 		{"a hectic heartbeat", func(s *swarm.Spec) {
 			s.Dispatcher.HeartbeatPeriod = time.Millisecond
 		}, "heartbeat time period cannot be shorter than 100ms"},
+		{"a heartbeat that overflows its timeout", func(s *swarm.Spec) {
+			s.Dispatcher.HeartbeatPeriod = 100_000 * time.Hour
+		}, "heartbeat time period cannot be longer than 87600h0m0s"},
 		{"certificates of a minute", func(s *swarm.Spec) {
 			s.CAConfig.NodeCertExpiry = time.Minute
 		}, "minimum certificate expiry time is: 1h0m0s"},
