@@ -43,7 +43,8 @@ func TestCrunConfinesLikeRunc(t *testing.T) {
 	const survey = `exec 2>&1; /probe/probe; env | sort; umask; ls /proc/self/fd; cat /proc/self/oom_score_adj
 		grep -E '^(Cap|Seccomp|NoNew|Uid|Gid|Groups|SigBlk|SigIgn)' /proc/self/status
 		sort /sys/fs/cgroup/devices/devices.list | grep -v ' 10:200 '; ls /dev; grep ' /proc/.* proc ' /proc/mounts
-		stat -c '%n %a %u' /dev/shm /work /sys/fs/cgroup; cut -d' ' -f5 /proc/self/mountinfo | sort -u; hostname >/dev/stdout`
+		stat -c '%n %a %u' /dev/shm /work /sys/fs/cgroup
+		cut -d' ' -f5 /proc/self/mountinfo | sort -u; hostname >/dev/stdout`
 
 	// A user's write to /sys is refused for two reasons, and the kernel names either.
 	sameRefusal := cmp.Comparer(func(a, b string) bool {
@@ -98,6 +99,8 @@ func TestCrunConfinesLikeRunc(t *testing.T) {
 // A bind keeps the restrictions of the mount that it comes from.
 func TestBindKeepsTheHostsFlags(t *testing.T) {
 	fx := crunFixture(t)
+	const showFlags = "grep ' /data ' /proc/1/mountinfo | cut -d' ' -f6"
+
 	for flags, want := range map[uintptr]string{
 		unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC | unix.MS_NOATIME: "rw,nosuid,nodev,noexec,noatime\n",
 		unix.MS_RDONLY:      "ro,relatime\n",
@@ -110,7 +113,7 @@ func TestBindKeepsTheHostsFlags(t *testing.T) {
 
 		for _, runtime := range []string{"runc", "crun"} {
 			_, got := fx.runToExit(t, engine.Spec{
-				Config:     &container.Config{Cmd: []string{"sh", "-c", "grep ' /data ' /proc/1/mountinfo | cut -d' ' -f6"}},
+				Config:     &container.Config{Cmd: []string{"sh", "-c", showFlags}},
 				HostConfig: &container.HostConfig{Runtime: runtime, Binds: []string{dir + ":/data"}},
 			})
 			if got != want {

@@ -43,9 +43,11 @@ func TestAdapt(t *testing.T) {
 		"the host's /sys":  {change: bindAt("/sys/fs/cgroup/")},
 		"a volume":         {bindAt("/system"), true, true},
 		"read-only path":   {change: func(s *specs.Spec) { s.Linux.ReadonlyPaths = []string{"/proc/../bin"} }},
-		"device rule":      {change: func(s *specs.Spec) { s.Linux.Resources.Devices = make([]specs.LinuxDeviceCgroup, 2) }},
-		"host's PIDs":      {change: func(s *specs.Spec) { s.Linux.Namespaces = nil }},
-		"deny list":        {change: func(s *specs.Spec) { s.Linux.Seccomp.DefaultAction = specs.ActAllow }},
+		"device rule": {change: func(s *specs.Spec) {
+			s.Linux.Resources.Devices = []specs.LinuxDeviceCgroup{{}, tun}
+		}},
+		"host's PIDs": {change: func(s *specs.Spec) { s.Linux.Namespaces = nil }},
+		"deny list":   {change: func(s *specs.Spec) { s.Linux.Seccomp.DefaultAction = specs.ActAllow }},
 	} {
 		spec := plainSpec()
 		test.change(spec)
