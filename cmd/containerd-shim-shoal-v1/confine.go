@@ -91,8 +91,19 @@ func (c cgroup) denyConsole() error {
 var consoleFilter = sync.OnceValues(func() (*ebpf.Program, error) {
 	all := new(int64(-1))
 	code, license, err := cgroup2.DeviceFilter([]specs.LinuxDeviceCgroup{
-		{Allow: true, Type: "a", Major: all, Minor: all, Access: "rwm"},
-		{Type: "c", Major: new(int64(consoleMajor)), Minor: new(int64(consoleMinor)), Access: "rwm"},
+		{
+			Allow:  true,
+			Type:   "a",
+			Major:  all,
+			Minor:  all,
+			Access: "rwm",
+		},
+		{
+			Type:   "c",
+			Major:  new(int64(consoleMajor)),
+			Minor:  new(int64(consoleMinor)),
+			Access: "rwm",
+		},
 	})
 	if err != nil {
 		return nil, err

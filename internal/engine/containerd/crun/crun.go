@@ -29,7 +29,13 @@ const (
 )
 
 // tun is allowed by runc and not by crun. VPN images create the device themselves.
-var tun = specs.LinuxDeviceCgroup{Allow: true, Type: "c", Major: new(int64(10)), Minor: new(int64(200)), Access: "rwm"}
+var tun = specs.LinuxDeviceCgroup{
+	Allow:  true,
+	Type:   "c",
+	Major:  new(int64(10)),
+	Minor:  new(int64(200)),
+	Access: "rwm",
+}
 
 // Suits reports whether crun should run the containers that name no runtime. systemd is the cgroup driver.
 func Suits(systemd bool) bool {
