@@ -190,7 +190,11 @@ var layers = []struct {
 	{"cmd/shoal-aws", []string{"internal/cloud", "internal/cloud/*"}},
 	{"cmd/shoal-wireguard", nil},
 	{"cmd/containerd-shim-shoal-v1",
-		[]string{"internal/engine/containerd/children", "internal/engine/containerd/shimdata"}},
+		[]string{
+			"internal/engine/containerd/children",
+			"internal/engine/containerd/mountns",
+			"internal/engine/containerd/shimdata",
+		}},
 	{"dist/pack", []string{"internal/release"}},
 	// Black-box tests and benchmarks import no internals.
 	{"lab/awstest", []string{"lab"}},

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"sync"
 
@@ -16,6 +15,8 @@ import (
 	"github.com/containerd/go-runc"
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine/containerd/mountns"
 )
 
 // The host's console is the character device 5:1.
@@ -54,7 +55,13 @@ func confineLikeRunc(args runtimeArgs) (err error) {
 		return err
 	}
 
-	return inMountNamespace(pid, func() error { return tightenMounts(spec.Linux.ReadonlyPaths, devices.v1) })
+	ns, err := os.Open("/proc/" + strconv.Itoa(pid) + "/ns/mnt")
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+
+	return mountns.Do(ns, func() error { return tightenMounts(spec.Linux.ReadonlyPaths, devices.v1) })
 }
 
 // denyConsole takes away the host's console, which crun adds to every container's devices.
@@ -133,29 +140,4 @@ func tightenMounts(readOnly []string, cgroupV1 bool) error {
 		return fmt.Errorf("chmod %s: %w", cgroupRoot, err)
 	}
 	return nil
-}
-
-// inMountNamespace calls f on a thread whose root and mounts are those of a process.
-func inMountNamespace(pid int, f func() error) error {
-	ns, err := os.Open("/proc/" + strconv.Itoa(pid) + "/ns/mnt")
-	if err != nil {
-		return err
-	}
-	defer ns.Close()
-
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // never unlocked, so the thread is discarded
-
-		err := unix.Unshare(unix.CLONE_FS)
-		if err == nil {
-			err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNS)
-		}
-		if err == nil {
-			err = f()
-		}
-		done <- err
-	}()
-
-	return <-done
 }

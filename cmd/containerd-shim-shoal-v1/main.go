@@ -1,9 +1,10 @@
 // Command containerd-shim-shoal-v1 supervises a few containers. It is their parent, writes their logs and exit statuses
 // to files, and reports exits to the daemon. It is a separate process so that it outlives shoald.
 //
-// It is containerd's runc shim with three additions: a built-in log writer, which saves a logging process per
-// container, an exit record that reaches the disk before the exit is published, and shortcuts around the runtime. It
-// contains no policy. Nothing that one container does may block the others, or stay allocated after it is deleted.
+// It is containerd's runc shim with four additions: a built-in log writer, which saves a logging process per
+// container, an exit record that reaches the disk before the exit is published, shortcuts around the runtime, and the
+// steps that make crun confine a container as runc does. It contains no other policy. Nothing that one container does
+// may block the others, or stay allocated after it is deleted.
 package main
 
 import (

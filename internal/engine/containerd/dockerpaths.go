@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 
 	mounttypes "github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/engine/containerd/mountns"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -96,22 +96,10 @@ func (e *Engine) remountAPISocket(ctx context.Context, c *ledger.Container, dest
 		return err
 	}
 
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // never unlocked, so the thread is discarded after changing its namespace
-		done <- func() error {
-			if err := unix.Unshare(unix.CLONE_FS); err != nil {
-				return err
-			}
-			if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNS); err != nil {
-				return fmt.Errorf("enter the container's mounts: %w", err)
-			}
-			if err := unix.Unmount(dest, unix.MNT_DETACH); err != nil {
-				return fmt.Errorf("unmount the old socket: %w", err)
-			}
-
-			return unix.MoveMount(fd, "", unix.AT_FDCWD, dest, unix.MOVE_MOUNT_F_EMPTY_PATH)
-		}()
-	}()
-	return <-done
+	return mountns.Do(ns, func() error {
+		if err := unix.Unmount(dest, unix.MNT_DETACH); err != nil {
+			return fmt.Errorf("unmount the old socket: %w", err)
+		}
+		return unix.MoveMount(fd, "", unix.AT_FDCWD, dest, unix.MOVE_MOUNT_F_EMPTY_PATH)
+	})
 }
