@@ -56,3 +56,34 @@ func TestOnlyRepeatedRequestsWait(t *testing.T) {
 		})
 	}
 }
+
+// Without the gate everything still works, only at a higher cost.
+func TestIdleLeaderWaitsAtTheGate(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		ms, _ := startInmemGroup(t, dir)
+		for _, m := range ms {
+			defer m.Close()
+		}
+
+		leader := ms[0]
+		if err := leader.Bootstrap(); err != nil {
+			t.Fatal(err)
+		}
+
+		<-leader.LeadershipCh()
+		if err := leader.AddVoter(t.Context(), ms[1].id, ms[1].addr); err != nil {
+			t.Fatal(err)
+		}
+
+		<-time.After(defaultHeartbeatTimeout / 2)
+		synctest.Wait()
+
+		gate := &leader.transport.idle
+		gate.mu.Lock()
+		defer gate.mu.Unlock()
+		if gate.opened == nil || gate.limit == 0 {
+			t.Errorf("no request waits; the gate is at entry %d, with a limit of %s", gate.last, gate.limit)
+		}
+	})
+}

@@ -217,3 +217,20 @@ func TestCrunAsDefault(t *testing.T) {
 		t.Errorf("after the default has changed: %s, %v", fx.runtimeOf(t, id), err)
 	}
 }
+
+func TestChooseRuntime(t *testing.T) {
+	crunFixture(t)
+	for name, test := range map[string]struct {
+		cfg  Config
+		want string
+	}{
+		"nothing is set":       {Config{Runtime: "runc"}, "crun"},
+		"runc is the default":  {Config{Runtime: "runc", DefaultRuntime: "runc"}, "runc"},
+		"another program":      {Config{Runtime: "/opt/runc"}, ""},
+		"a runtime named crun": {Config{Runtime: "runc", Runtimes: map[string][]string{"crun": {"/opt/crun"}}}, ""},
+	} {
+		if test.cfg.ChooseRuntime(); test.cfg.DefaultRuntime != test.want {
+			t.Errorf("%s: %q, want %q", name, test.cfg.DefaultRuntime, test.want)
+		}
+	}
+}
