@@ -57,6 +57,12 @@ func (l *priorityLimiter) acquire(ctx context.Context, prio priority) error {
 	return context.Cause(ctx)
 }
 
+func (l *priorityLimiter) hasWaiters() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.waiters[priorityNormal])+len(l.waiters[priorityUrgent]) > 0
+}
+
 // release hands a permit to the next waiter, or frees it.
 func (l *priorityLimiter) release() {
 	l.mu.Lock()

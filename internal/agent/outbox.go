@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
@@ -18,9 +16,9 @@ const (
 	// minStatusBackoff and maxStatusBackoff bound the delay before a failed request is retried.
 	minStatusBackoff = 100 * time.Millisecond
 	maxStatusBackoff = 2 * time.Second
-	// preparationDelay holds back the statuses before "ready". No planner waits for them, and unless an image is
-	// pulled, a later one replaces them in time. That saves every manager a write to its disk.
-	preparationDelay = 100 * time.Millisecond
+	// maxStatusDelay is how long a status that is not urgent waits for company. Every request costs each manager a write
+	// to its disk.
+	maxStatusDelay = 100 * time.Millisecond
 )
 
 // outbox holds the latest status of each task until a manager has acknowledged it.
@@ -30,6 +28,7 @@ type outbox struct {
 	mu      sync.Mutex
 	pending map[string]pendingStatus // by task ID
 	serial  uint64
+	delay   *time.Timer // runs while a status waits for company; otherwise nil
 }
 
 type pendingStatus struct {
@@ -41,19 +40,20 @@ func newOutbox() outbox {
 	return outbox{wake: make(chan struct{}, 1), pending: map[string]pendingStatus{}}
 }
 
-// put queues a status, replacing any pending one of the same task.
-func (o *outbox) put(s protocol.TaskStatus) {
+// put queues a status, replacing any pending one of the same task. Unless it is urgent, it leaves with the next one
+// that is, or after maxStatusDelay.
+func (o *outbox) put(s protocol.TaskStatus, urgent bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
 	o.serial++
 	o.pending[s.TaskID] = pendingStatus{s, o.serial}
-	if s.Status.State == swarm.TaskStateAccepted || s.Status.State == swarm.TaskStatePreparing {
-		time.AfterFunc(preparationDelay, o.wakeSender)
-		return
+	switch {
+	case urgent:
+		o.wakeSender()
+	case o.delay == nil:
+		o.delay = time.AfterFunc(maxStatusDelay, o.wakeSender)
 	}
-
-	o.wakeSender()
 }
 
 // drop discards the pending status of a deleted task.
@@ -75,9 +75,15 @@ func (o *outbox) nextBatch() map[string]pendingStatus {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
+	if o.delay != nil {
+		o.delay.Stop()
+		o.delay = nil
+	}
+
 	out := make(map[string]pendingStatus, min(len(o.pending), protocol.MaxStatuses))
 	for id, p := range o.pending {
 		if len(out) == protocol.MaxStatuses {
+			o.wakeSender() // for the rest
 			break
 		}
 
@@ -96,10 +102,6 @@ func (o *outbox) acknowledge(sent map[string]pendingStatus) {
 		if o.pending[id].serial == p.serial {
 			delete(o.pending, id)
 		}
-	}
-
-	if len(o.pending) > 0 {
-		o.wakeSender()
 	}
 }
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,22 +11,76 @@ import (
 	"shoal.dev/shoal/internal/dispatch/protocol"
 )
 
-func TestOnlyPreparationIsReportedLate(t *testing.T) {
+func TestUrgentStates(t *testing.T) {
+	const ready, running = swarm.TaskStateReady, swarm.TaskStateRunning
+	for _, c := range []struct {
+		state, desired swarm.TaskState
+		busy, want     bool
+	}{
+		{swarm.TaskStatePreparing, running, false, false},
+		{ready, running, false, false},
+		{ready, ready, true, true},
+		{swarm.TaskStateStarting, running, true, true},
+		{running, running, false, true},
+		{running, running, true, false},
+		{swarm.TaskStateFailed, running, true, true},
+		{swarm.TaskStateShutdown, swarm.TaskStateShutdown, true, true},
+	} {
+		if got := isUrgent(c.state, c.desired, c.busy); got != c.want {
+			t.Errorf("isUrgent(%s, %s, %t) = %t", c.state, c.desired, c.busy, got)
+		}
+	}
+}
+
+// nextRequest waits until the outbox would send, and returns how long that took and how many statuses it sent.
+func nextRequest(box *outbox) (time.Duration, int) {
+	began := time.Now()
+	<-box.wake
+	sent := box.nextBatch()
+	box.acknowledge(sent)
+	return time.Since(began), len(sent)
+}
+
+func TestStatusesShareRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for state, want := range map[swarm.TaskState]time.Duration{
-			swarm.TaskStateAccepted:  preparationDelay,
-			swarm.TaskStatePreparing: preparationDelay,
-			swarm.TaskStateReady:     0,
-			swarm.TaskStateStarting:  0,
-			swarm.TaskStateRejected:  0,
-		} {
-			box := newOutbox()
-			began := time.Now()
-			box.put(protocol.TaskStatus{TaskID: "a", Status: swarm.TaskStatus{State: state}})
-			<-box.wake
-			if got := time.Since(began); got != want {
-				t.Errorf("%s is sent after %s, want %s", state, got, want)
+		box := newOutbox()
+		expect := func(wantDelay time.Duration, wantSize int) {
+			t.Helper()
+			if delay, size := nextRequest(&box); delay != wantDelay || size != wantSize {
+				t.Errorf("%d statuses left after %s, want %d after %s", size, delay, wantSize, wantDelay)
 			}
+		}
+
+		box.put(protocol.TaskStatus{TaskID: "waits"}, false)
+		time.Sleep(maxStatusDelay / 2)
+		box.put(protocol.TaskStatus{TaskID: "urgent"}, true)
+		expect(0, 2)
+
+		box.put(protocol.TaskStatus{TaskID: "first"}, false)
+		time.Sleep(maxStatusDelay / 4)
+		box.put(protocol.TaskStatus{TaskID: "second"}, false)
+		expect(maxStatusDelay*3/4, 2)
+
+		for i := range protocol.MaxStatuses + 1 {
+			box.put(protocol.TaskStatus{TaskID: strconv.Itoa(i)}, false)
+		}
+
+		expect(maxStatusDelay, protocol.MaxStatuses)
+		expect(0, 1)
+	})
+}
+
+func TestStatusQueuedDuringARequestIsSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		box := newOutbox()
+		box.put(protocol.TaskStatus{TaskID: "a"}, true)
+		<-box.wake
+		inFlight := box.nextBatch()
+
+		box.put(protocol.TaskStatus{TaskID: "a"}, false)
+		box.acknowledge(inFlight)
+		if delay, size := nextRequest(&box); delay != maxStatusDelay || size != 1 {
+			t.Errorf("%d statuses left after %s", size, delay)
 		}
 	})
 }

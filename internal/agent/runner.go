@@ -127,7 +127,7 @@ func (r *runner) resendStatus(known swarm.TaskStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.status.State != known.State || !r.status.Timestamp.Equal(known.Timestamp) {
-		r.agent.outbox.put(protocol.TaskStatus{TaskID: r.id, Status: r.status, ExposedPort: r.exposed})
+		r.queueStatusLocked()
 	}
 }
 
@@ -164,8 +164,27 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 		ContainerStatus: c,
 		PortStatus:      ports,
 	}
-	r.agent.outbox.put(protocol.TaskStatus{TaskID: r.id, Status: r.status, ExposedPort: r.exposed})
+	r.queueStatusLocked()
 	r.log.Debug("task state", "state", state, "error", errText)
+}
+
+func (r *runner) queueStatusLocked() {
+	status := protocol.TaskStatus{TaskID: r.id, Status: r.status, ExposedPort: r.exposed}
+	r.agent.outbox.put(status, isUrgent(r.status.State, r.task.DesiredState, r.agent.limiter.hasWaiters()))
+}
+
+// isUrgent reports whether the managers need a state at once. busy is true while tasks queue for the engine.
+func isUrgent(state, desired swarm.TaskState, busy bool) bool {
+	switch state {
+	case swarm.TaskStateAccepted, swarm.TaskStatePreparing:
+		return false
+	case swarm.TaskStateReady: // if the task is due, "starting" follows
+		return desired == swarm.TaskStateReady
+	case swarm.TaskStateRunning: // the next task's "starting" follows
+		return !busy
+	}
+
+	return true
 }
 
 // oneLine collapses text into a single line, because commands like `service ps` show a status in a table cell.
