@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,9 +14,6 @@ import (
 	"github.com/containerd/log"
 	"golang.org/x/sys/unix"
 )
-
-// maxCopiedProgram leaves out static builds, which take longer to copy and have no libraries to load.
-const maxCopiedProgram = 1 << 20
 
 // readCrunState reads crun's directory of a container. It returns nil if only crun can handle that container.
 func readCrunState(dir, cgroupRoot string) *runtimeState {
@@ -60,52 +56,16 @@ func releaseCrunProcess(fifoPath string) bool {
 //
 // A container must not be able to overwrite crun through /proc/PID/exe (CVE-2019-5736). So crun executes itself again
 // from a read-only file, and loads its libraries twice, unless it finds that it is sealed already.
-func startCrun(monitor runc.ProcessMonitor, cmd *exec.Cmd) (chan runc.Exit, error) {
-	if sealed, err := sealProgram(cmd.Path); err == nil {
+func (m runtimeMonitor) startCrun(cmd *exec.Cmd) (chan runc.Exit, error) {
+	if sealed, err := m.crun.open(cmd.Path); err == nil {
 		defer sealed.Close()
 		cmd.Path = sealed.Name()
 	}
 
 	if flag := slices.Index(cmd.Args, "--process"); flag >= 0 {
-		return startCrunExec(monitor, cmd, &cmd.Args[flag+1])
+		return startCrunExec(m.ProcessMonitor, cmd, &cmd.Args[flag+1])
 	}
-	return monitor.Start(cmd)
-}
-
-// sealProgram returns an immutable copy of a program in memory. Children can execute it by its name until it is closed.
-func sealProgram(path string) (*os.File, error) {
-	program, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer program.Close()
-
-	info, err := program.Stat()
-	if err != nil {
-		return nil, err
-	}
-
-	var magic [4]byte
-	_, _ = program.ReadAt(magic[:], 0)
-	if string(magic[:]) != "\x7fELF" || info.Size() > maxCopiedProgram { // a script is opened again by its interpreter
-		return nil, errors.ErrUnsupported
-	}
-
-	fd, err := unix.MemfdCreate(filepath.Base(path), unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
-	if err != nil {
-		return nil, err
-	}
-
-	const seals = unix.F_SEAL_SEAL | unix.F_SEAL_SHRINK | unix.F_SEAL_GROW | unix.F_SEAL_WRITE
-	sealed := os.NewFile(uintptr(fd), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd))
-	copied, _ := unix.Sendfile(fd, int(program.Fd()), nil, int(info.Size()))
-	_, err = unix.FcntlInt(uintptr(fd), unix.F_ADD_SEALS, seals)
-	if err != nil || int64(copied) != info.Size() || unix.Access(sealed.Name(), unix.X_OK) != nil { // vm.memfd_noexec
-		sealed.Close()
-		return nil, errors.ErrUnsupported
-	}
-
-	return sealed, nil
+	return m.Start(cmd)
 }
 
 // processSpec is the part of an OCI process that crun 1.8 ignores for an exec, and for a container if it is 0. Both

@@ -75,20 +75,3 @@ func TestUnconfinedProcessNeverStarts(t *testing.T) {
 		t.Error("the process was not killed")
 	}
 }
-
-func TestSealProgram(t *testing.T) {
-	sealed, err := sealProgram("/bin/true")
-	check(t, err)
-	defer sealed.Close()
-
-	check(t, exec.CommandContext(t.Context(), sealed.Name()).Run())
-	if _, err := sealed.WriteAt([]byte("x"), 0); err == nil || sealed.Truncate(0) == nil {
-		t.Error("the copy can be changed")
-	}
-
-	script := filepath.Join(t.TempDir(), "crun")
-	check(t, os.WriteFile(script, []byte("#!/bin/sh\n"), 0o700))
-	if _, err := sealProgram(script); err == nil {
-		t.Error("copied a script")
-	}
-}

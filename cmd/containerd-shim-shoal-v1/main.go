@@ -85,7 +85,7 @@ func registerTaskService(sigchld chan<- os.Signal) {
 				return nil, err
 			}
 
-			runc.Monitor = runtimeMonitor{runc.Monitor}
+			runc.Monitor = runtimeMonitor{runc.Monitor, &sealedProgram{}}
 			if os.Getenv(shimdata.LeaseVariable) != "" {
 				go svc.shutdownAtEOF(ctx, os.Stdin)
 			}

@@ -15,7 +15,10 @@ import (
 
 // runtimeMonitor runs the OCI runtime for go-runc. In the common case it does the work of runc's and crun's `start` and
 // `delete` itself, which is far less than that of launching them. At any surprise it runs the runtime after all.
-type runtimeMonitor struct{ runc.ProcessMonitor }
+type runtimeMonitor struct {
+	runc.ProcessMonitor
+	crun *sealedProgram
+}
 
 // StartLocked starts cmd, unless it can do without. go-runc then calls Wait from the same goroutine.
 func (m runtimeMonitor) StartLocked(cmd *exec.Cmd) (exits chan runc.Exit, err error) {
@@ -32,7 +35,7 @@ func (m runtimeMonitor) StartLocked(cmd *exec.Cmd) (exits chan runc.Exit, err er
 	// a thread, so keep this one until Wait.
 	runtime.LockOSThread()
 	if runtimeArgs(cmd.Args).program() == "crun" {
-		exits, err = startCrun(m.ProcessMonitor, cmd)
+		exits, err = m.startCrun(cmd)
 	} else {
 		exits, err = m.Start(cmd)
 	}

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -23,7 +24,10 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
 
-const shutdownTimeout = 3 * time.Second
+const (
+	shutdownTimeout = 3 * time.Second
+	maxShimProcs    = 4 // as with containerd; each costs memory and wake-ups
+)
 
 // spawnShim starts a shim, whose socket accepts connections at once. stop makes it exit if it has no tasks, and so does
 // the daemon's death.
@@ -71,7 +75,8 @@ func (c *Config) startProcess(name string, listener *os.File) (lease *os.File, e
 
 	cmd := exec.Command(c.Program, "-namespace", c.Namespace, "-id", name)
 	cmd.Dir = c.socketsDir()
-	cmd.Env = append(os.Environ(), "TTRPC_ADDRESS="+c.Events, "GOMAXPROCS=4", shimdata.LeaseVariable+"=1")
+	cmd.Env = append(os.Environ(), "TTRPC_ADDRESS="+c.Events, shimdata.LeaseVariable+"=1")
+	cmd.Env = append(cmd.Env, fmt.Sprint("GOMAXPROCS=", min(maxShimProcs, runtime.NumCPU())))
 	cmd.Env = append(cmd.Env, "TMPDIR="+c.State) // each exec needs a file, also when the disk is full
 	cmd.Stdin = stdin
 	cmd.Stderr = stderr
