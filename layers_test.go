@@ -30,6 +30,7 @@ var layers = []struct {
 	{"internal/cron", nil},
 	{"internal/timespec", nil},
 	{"internal/release", nil},
+	{"internal/heap", nil},
 	{"internal/durable", nil},
 	{"internal/logquery", nil},
 	{"internal/durable/boltcheck", nil},
@@ -158,7 +159,8 @@ var layers = []struct {
 	{"internal/node", []string{"internal/*"}},
 	{"internal/node/*", []string{"internal/*"}},
 	// shoald re-executes itself to mount network volumes.
-	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume", "internal/release"}},
+	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume", "internal/heap",
+		"internal/release"}},
 	// The client talks to the API and to nothing else.
 	{"cmd/shoal", []string{"cmd/shoal/*", "internal/timespec", "internal/release"}},
 	{"cmd/shoal/internal/daemon", nil},

@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/heap"
 	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/internal/node/config"
 	"shoal.dev/shoal/internal/release"
@@ -65,6 +66,8 @@ func run(args []string) error {
 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
+
+	go heap.ReleaseWhenQuiet(ctx)
 
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
