@@ -74,7 +74,8 @@ func (c *trackedConn) lastReceived() time.Time {
 // reading.
 type muxConn struct {
 	*tls.Conn
-	raw *trackedConn
+	raw       *trackedConn
+	keepAlive *keepAliveTimer
 	// buf holds a frame header that awaits its body while headerPending is set.
 	buf           []byte
 	headerPending bool
@@ -87,6 +88,8 @@ const (
 
 // Write holds back a data frame's header until its body arrives. yamux calls it from one goroutine.
 func (m *muxConn) Write(p []byte) (int, error) {
+	m.keepAlive.restart()
+
 	if !m.headerPending {
 		if len(p) == muxHeaderSize && p[1] == 0 && binary.BigEndian.Uint32(p[8:]) > 0 { // data: a body follows
 			m.buf = append(m.buf[:0], p...)

@@ -21,16 +21,16 @@ const (
 
 // controlStream reads and writes a link's control frames.
 type controlStream struct {
-	stream *yamux.Stream
-	wake   chan struct{} // capacity 1
+	stream    *yamux.Stream
+	keepAlive *keepAliveTimer
+	wake      chan struct{} // capacity 1
 
 	mu           sync.Mutex
-	pendingStops []uint32      // stream IDs
-	keepAlive    time.Duration // interval between keep-alives
+	pendingStops []uint32 // stream IDs
 }
 
-func newControlStream(s *yamux.Stream) *controlStream {
-	return &controlStream{stream: s, wake: make(chan struct{}, 1), keepAlive: keepAliveInterval}
+func newControlStream(s *yamux.Stream, keepAlive *keepAliveTimer) *controlStream {
+	return &controlStream{stream: s, keepAlive: keepAlive, wake: make(chan struct{}, 1)}
 }
 
 // queueStop asks the peer to stop sending on a stream. It does not block.
@@ -38,62 +38,38 @@ func (c *controlStream) queueStop(id uint32) {
 	c.mu.Lock()
 	c.pendingStops = append(c.pendingStops, id)
 	c.mu.Unlock()
-	c.notify()
-}
 
-func (c *controlStream) notify() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
 	}
 }
 
-// setPeerTimeout adapts the keep-alive interval to how long the peer tolerates silence.
-func (c *controlStream) setPeerTimeout(timeout time.Duration) {
-	c.mu.Lock()
-	c.keepAlive = max(min(keepAliveInterval, timeout/4), time.Millisecond)
-	c.mu.Unlock()
-	c.notify()
-}
-
-// takePending returns the queued frames and the current keep-alive interval.
-func (c *controlStream) takePending() ([]byte, time.Duration) {
+// takePending returns the queued frames.
+func (c *controlStream) takePending() (out []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	var out []byte
 	for _, id := range c.pendingStops {
 		out = appendFrame(out, frameStopSending, id)
 	}
-
 	c.pendingStops = nil
-	return out, c.keepAlive
+	return out
 }
 
 // writeLoop sends frames until done is closed or a write fails. [Link.watchLiveness] reports the failure.
 func (c *controlStream) writeLoop(done <-chan struct{}, deadTimeout time.Duration) {
 	out := appendFrame(nil, frameDeadTimeout, uint32(max(1, deadTimeout.Milliseconds())))
-	timer := time.NewTimer(keepAliveInterval)
-	defer timer.Stop()
-
 	for {
-		if len(out) > 0 {
-			if _, err := c.stream.Write(out); err != nil {
-				return
-			}
+		if _, err := c.stream.Write(out); err != nil {
+			return
 		}
 
-		var wait time.Duration
-		out, wait = c.takePending()
-		if len(out) > 0 {
-			continue
-		}
-
-		timer.Reset(wait)
 		select {
-		case <-timer.C:
+		case <-c.keepAlive.timer.C:
 			out = appendFrame(nil, frameKeepAlive, 0)
 		case <-c.wake:
+			out = c.takePending()
 		case <-done:
 			return
 		}
@@ -114,7 +90,7 @@ func (c *controlStream) readLoop(onStop func(id uint32)) error {
 		case frameStopSending:
 			onStop(n)
 		case frameDeadTimeout:
-			c.setPeerTimeout(time.Duration(n) * time.Millisecond)
+			c.keepAlive.setPeerTimeout(time.Duration(n) * time.Millisecond)
 		default:
 			return fmt.Errorf("unknown control frame %d", f[0])
 		}
@@ -123,4 +99,31 @@ func (c *controlStream) readLoop(onStop func(id uint32)) error {
 
 func appendFrame(b []byte, kind byte, n uint32) []byte {
 	return binary.BigEndian.AppendUint32(append(b, kind), n)
+}
+
+// keepAliveTimer fires when a link has sent nothing for a while. Any data shows the peer that this end is alive.
+type keepAliveTimer struct {
+	mu       sync.Mutex
+	timer    *time.Timer
+	interval time.Duration
+}
+
+func newKeepAliveTimer() *keepAliveTimer {
+	return &keepAliveTimer{timer: time.NewTimer(keepAliveInterval), interval: keepAliveInterval}
+}
+
+// restart must be called for every write to the link, including that of a keep-alive.
+func (k *keepAliveTimer) restart() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.timer.Reset(k.interval)
+}
+
+// setPeerTimeout adapts the interval to how long the peer tolerates silence.
+func (k *keepAliveTimer) setPeerTimeout(timeout time.Duration) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	k.interval = max(min(keepAliveInterval, timeout/4), time.Millisecond)
+	k.timer.Reset(k.interval)
 }

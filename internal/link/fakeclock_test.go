@@ -35,6 +35,7 @@ type wire struct {
 	closed   chan struct{}
 	closing  sync.Once
 	isCut    atomic.Bool // all data is lost, and neither end learns that the other has closed
+	writes   atomic.Int64
 }
 
 func newWire() *wire { return &wire{accepted: make(chan net.Conn), closed: make(chan struct{})} }
@@ -76,6 +77,7 @@ func (w *wire) carry(from, to net.Conn) {
 			to.Close()
 			return
 		case !w.isCut.Load():
+			w.writes.Add(1)
 			_, _ = to.Write(buf[:n]) // the other direction notices a closed end
 		}
 	}
@@ -113,6 +115,40 @@ func TestADeadPeerIsNoticedAtBothEnds(t *testing.T) {
 		synctest.Wait()
 		if _, ok := srv.Link("w1"); ok {
 			t.Error("the server still has the link")
+		}
+	})
+}
+
+func TestTrafficReplacesKeepAlives(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		s, w := newSwarm(t, "sw1"), newWire()
+		startServer(t, ServerConfig{Identity: s.manager("m1"), Listener: w, Handler: echoPeer})
+		l := mustDial(t, w.Addr().String(), DialConfig{Identity: s.worker("w1"), Dial: w.dial})
+		get(t, l, "/") // opens the stream
+		synctest.Wait()
+
+		const requests = 20
+		w.writes.Store(0)
+		for range requests {
+			<-time.After(keepAliveInterval * 9 / 10)
+			get(t, l, "/")
+		}
+
+		if got := w.writes.Load(); got != 2*requests {
+			t.Errorf("%d requests and their responses took %d writes", requests, got)
+		}
+	})
+}
+
+func TestAnImpatientPeerGetsKeepAlivesInTime(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		s, w := newSwarm(t, "sw1"), newWire()
+		startServer(t, ServerConfig{Identity: s.manager("m1"), Listener: w, DeadTimeout: keepAliveInterval / 4})
+		l := mustDial(t, w.Addr().String(), DialConfig{Identity: s.worker("w1"), Dial: w.dial})
+
+		<-time.After(10 * keepAliveInterval)
+		if err := l.Err(); err != nil {
+			t.Error(err)
 		}
 	})
 }

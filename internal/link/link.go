@@ -27,7 +27,7 @@ const (
 const (
 	// defaultDeadTimeout is how long a peer may be silent before its link is closed.
 	defaultDeadTimeout = 5 * time.Second
-	// keepAliveInterval is the longest gap between keep-alives. A peer with a short timeout gets them more often.
+	// keepAliveInterval is the longest that a link stays silent. A peer with a short timeout hears from it sooner.
 	keepAliveInterval = time.Second
 	// handshakeTimeout limits the setup before the first request.
 	handshakeTimeout = 10 * time.Second

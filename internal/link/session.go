@@ -63,7 +63,7 @@ func newLink(raw *trackedConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	}
 	var err error
 	var first *yamux.Stream
-	mc := &muxConn{Conn: conn, raw: raw}
+	mc := &muxConn{Conn: conn, raw: raw, keepAlive: newKeepAliveTimer()}
 	if c.client {
 		l.mux, err = yamux.Client(mc, yc)
 		if err == nil {
@@ -87,7 +87,7 @@ func newLink(raw *trackedConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 		return nil, err
 	}
 
-	l.control = newControlStream(first)
+	l.control = newControlStream(first, mc.keepAlive)
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	l.transport = &http.Transport{
 		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) },
