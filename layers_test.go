@@ -194,6 +194,7 @@ var layers = []struct {
 	{"cmd/containerd-shim-shoal-v1",
 		[]string{
 			"internal/engine/containerd/children",
+			"internal/engine/containerd/crun",
 			"internal/engine/containerd/mountns",
 			"internal/engine/containerd/shimdata",
 		}},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -10,9 +11,15 @@ import (
 	"slices"
 	"strconv"
 
+	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
+	shimrunc "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/runc"
+	"github.com/containerd/containerd/v2/pkg/protobuf/types"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/go-runc"
 	"github.com/containerd/log"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 )
 
 // readCrunState reads crun's directory of a container. It returns nil if only crun can handle that container.
@@ -115,4 +122,21 @@ func startCrunExec(monitor runc.ProcessMonitor, cmd *exec.Cmd, processFile *stri
 	}(cmd.Process.Pid)
 
 	return exits, nil
+}
+
+// Update changes a container's limits. It adapts them to crun here, because after a downgrade the daemon does not.
+func (svc *taskService) Update(ctx context.Context, r *taskapi.UpdateTaskRequest) (*types.Empty, error) {
+	state, err := svc.State(ctx, &taskapi.StateRequest{ID: r.ID})
+	if err != nil {
+		return nil, err
+	}
+
+	if program, _ := shimrunc.ReadRuntime(state.Bundle); filepath.Base(program) == crun.Name {
+		r.Resources.Value, err = crun.AdaptUpdate(r.Resources.GetValue())
+		if err != nil {
+			return nil, errgrpc.ToGRPC(err)
+		}
+	}
+
+	return svc.TTRPCTaskService.Update(ctx, r)
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/containerd/go-runc"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 )
 
 // runtimeMonitor runs the OCI runtime for go-runc. In the common case it does the work of runc's and crun's `start` and
@@ -34,7 +36,7 @@ func (m runtimeMonitor) StartLocked(cmd *exec.Cmd) (exits chan runc.Exit, err er
 	// The runtime is killed when the thread that started it exits. Mounting another container's many layers discards
 	// a thread, so keep this one until Wait.
 	runtime.LockOSThread()
-	if runtimeArgs(cmd.Args).program() == "crun" {
+	if runtimeArgs(cmd.Args).program() == crun.Name {
 		exits, err = m.startCrun(cmd)
 	} else {
 		exits, err = m.Start(cmd)
@@ -58,7 +60,7 @@ func (m runtimeMonitor) Wait(cmd *exec.Cmd, exits chan runc.Exit) (int, error) {
 	}
 
 	switch args := runtimeArgs(cmd.Args); {
-	case args.program() == "crun" && slices.Contains(args, "create"):
+	case args.program() == crun.Name && slices.Contains(args, "create"):
 		return 0, confineLikeRunc(args)
 	case slices.Contains(args, "delete"):
 		removeRootfs(filepath.Dir(args.flag("--log")))
@@ -122,7 +124,7 @@ func readRuntimeState(program, dir string) *runtimeState {
 	switch program {
 	case "runc":
 		return readRuncState(dir)
-	case "crun":
+	case crun.Name:
 		return readCrunState(dir, cgroupRoot)
 	}
 	return nil

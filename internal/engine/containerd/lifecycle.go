@@ -132,13 +132,8 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 // updateTask changes the limits of a running container.
 func (e *Engine) updateTask(ctx context.Context, c *ledger.Container, want *specs.LinuxResources) error {
 	want.Devices = nil // leave device access unchanged
-	if c.State.Runtime != crun.Name {
-		return e.tasks.Update(ctx, c.ID, want)
-	}
-
-	crun.AdaptUpdate(want)
 	err := e.tasks.Update(ctx, c.ID, want)
-	if err == nil && e.cfg.SystemdCgroup && want.CPU != nil && want.CPU.Shares != nil {
+	if err == nil && c.State.Runtime == crun.Name && e.cfg.SystemdCgroup && want.CPU != nil && want.CPU.Shares != nil {
 		return crun.SetUnitShares(ctx, unitPrefix+"-"+c.ID+".scope", *want.CPU.Shares)
 	}
 	return err

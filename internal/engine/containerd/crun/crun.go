@@ -6,6 +6,7 @@ package crun
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -125,14 +126,20 @@ func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
 	return adapted
 }
 
-// AdaptUpdate changes the new limits of a running container into ones that crun accepts.
-func AdaptUpdate(limits *specs.LinuxResources) {
+// AdaptUpdate changes the new limits of a running container, in JSON, into ones that crun accepts.
+func AdaptUpdate(data []byte) ([]byte, error) {
+	var limits specs.LinuxResources
+	if err := json.Unmarshal(data, &limits); err != nil {
+		return nil, err
+	}
+
 	if isUnlimited(limits.Pids) {
 		limits.Pids = &specs.LinuxPids{Limit: new(maxPids)}
 	}
+	return json.Marshal(limits)
 }
 
-func isUnlimited(pids *specs.LinuxPids) bool { return pids != nil && *pids.Limit < 0 }
+func isUnlimited(p *specs.LinuxPids) bool { return p != nil && p.Limit != nil && *p.Limit < 0 }
 
 // isOrdinary reports whether spec avoids the features in which crun differs from runc.
 func isOrdinary(spec *specs.Spec) bool {
