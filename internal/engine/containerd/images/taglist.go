@@ -51,23 +51,17 @@ func (r *registries) listTags(ctx context.Context, name reference.Named, auth *r
 }
 
 func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, name reference.Named) ([]string, error) {
-	repo := reference.Path(name)
-	ctx = docker.WithScope(ctx, "repository:"+repo+":pull")
+	ctx = docker.WithScope(ctx, "repository:"+reference.Path(name)+":pull")
 
 	var all []string
 	seen := map[string]bool{}
-	for query := (url.Values{"n": {"1000"}}); query != nil; {
-		if domain := reference.Domain(name); !isSameHost(domain, h.Host) {
-			query.Set("ns", domain) // a mirror may serve several registries
-		}
-
-		path := "/" + repo + "/tags/list?" + query.Encode()
-		if seen[path] || len(seen) == maxTagPages {
+	for link := (&url.URL{RawQuery: "n=1000"}); link != nil; {
+		if seen[link.String()] || len(seen) == maxTagPages {
 			return nil, fmt.Errorf("the tag list of %s does not end", name.Name())
 		}
 
-		seen[path] = true
-		resp, err := r.get(ctx, h, path)
+		seen[link.String()] = true
+		resp, err := r.getTagPage(ctx, h, name, link)
 		if err != nil {
 			return nil, err
 		}
@@ -76,7 +70,7 @@ func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, na
 		if resp.StatusCode == http.StatusOK {
 			err = json.NewDecoder(io.LimitReader(resp.Body, maxManifestSize)).Decode(&page)
 			if err == nil {
-				query, err = nextPageQuery(resp)
+				link, err = nextPageLink(resp)
 			}
 		} else {
 			err = statusError(resp)
@@ -102,12 +96,41 @@ func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, na
 	return all, nil
 }
 
+// getTagPage requests the page at link's path and query, always from h: a registry behind a proxy may give its
+// internal name, and other hosts must not get the credentials. A proxy may also rewrite paths, so the tag list's own
+// path is used if link's is empty or fails.
+func (r *registries) getTagPage(
+	ctx context.Context,
+	h docker.RegistryHost,
+	name reference.Named,
+	link *url.URL,
+) (*http.Response, error) {
+	query := link.RawQuery
+	if domain := reference.Domain(name); !isSameHost(domain, h.Host) && !link.Query().Has("ns") {
+		query = strings.TrimPrefix(query+"&ns="+url.QueryEscape(domain), "&") // a mirror may serve several registries
+	}
+
+	listPath := "/" + reference.Path(name) + "/tags/list"
+	isListPath := strings.HasSuffix(h.Path+listPath, strings.TrimPrefix(link.Path, "/v2"))
+	if !isListPath && strings.HasPrefix(link.Path, "/") {
+		root := h
+		root.Path = ""
+		resp, err := r.get(ctx, root, link.EscapedPath()+"?"+query)
+		if err != nil || resp.StatusCode == http.StatusOK || link.RawQuery == "" {
+			return resp, err
+		}
+
+		_ = resp.Body.Close()
+	}
+
+	return r.get(ctx, h, listPath+"?"+query)
+}
+
 // linkPattern matches the URL and the parameters of one entry in a Link header.
 var linkPattern = regexp.MustCompile(`<([^>]*)>([^<]*)`)
 
-// nextPageQuery returns the query of the next page's URL, or nil on the last page. The rest of the URL is ignored: a
-// registry behind a proxy may give its internal name, and other hosts must not get the credentials.
-func nextPageQuery(resp *http.Response) (url.Values, error) {
+// nextPageLink returns the absolute URL of the next page, or nil on the last page.
+func nextPageLink(resp *http.Response) (*url.URL, error) {
 	header := strings.Join(resp.Header.Values("Link"), ",")
 	links := linkPattern.FindAllStringSubmatch(header, -1)
 	if header != "" && links == nil {
@@ -116,8 +139,7 @@ func nextPageQuery(resp *http.Response) (url.Values, error) {
 
 	for _, link := range links {
 		if params := strings.ToLower(link[2]); !strings.Contains(params, "rel=") || strings.Contains(params, "next") {
-			_, query, _ := strings.Cut(link[1], "?")
-			return url.ParseQuery(query)
+			return resp.Request.URL.Parse(link[1])
 		}
 	}
 

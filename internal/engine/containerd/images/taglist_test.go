@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
@@ -126,6 +127,43 @@ func TestPullAllTagsNamesWhatFailed(t *testing.T) {
 		err := fx.service.Pull(t.Context(), repo, engine.PullOptions{AllTags: true}, nil)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+func TestTagListFollowsLinksOnItsOwnHost(t *testing.T) {
+	const list = "/v2/sea/monster/tags/list"
+	fx := sharedFixture(t)
+	for link, secondPage := range map[string]string{
+		"/v2/_pages/2":                          "/v2/_pages/2?",
+		"/pages/a%2Fb?cursor=x":                 "/pages/a%2Fb?cursor=x",
+		"more?cursor=x":                         "/v2/sea/monster/tags/more?cursor=x",
+		"?last=1":                               list + "?last=1",
+		"http://backend.invalid/pages?cursor=x": "/pages?cursor=x",
+		"/v2/inner/name/tags/list?last=1":       list + "?last=1", // behind a proxy that rewrites paths
+	} {
+		ref, _ := fx.hostileRegistry(t, func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
+			switch r.URL.EscapedPath() + "?" + r.URL.RawQuery {
+			case list + "?n=1000":
+				w.Header().Set("Link", "<"+link+`>; rel="next"`)
+				_, _ = fmt.Fprint(w, `{"tags":["1"]}`)
+			case secondPage:
+				_, _ = fmt.Fprint(w, `{"tags":["2"]}`)
+			default:
+				http.NotFound(w, r)
+			}
+
+			return true
+		})
+
+		repo, err := reference.ParseNormalizedNamed(ref)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		tags, err := fx.service.registries.listTags(t.Context(), repo, nil)
+		if err != nil || !slices.Equal(tags, []string{"1", "2"}) {
+			t.Errorf("link %s: %q, %v", link, tags, err)
 		}
 	}
 }
