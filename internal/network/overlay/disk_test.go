@@ -2,16 +2,20 @@ package overlay
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	mdns "github.com/miekg/dns"
 	apinetwork "github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/durable/durabletest"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // reopenOn restarts h on the files in dir and returns the damage that it reports.
@@ -120,7 +124,72 @@ func TestADamagedNetworkCostsItsContainersNoOtherEndpoint(t *testing.T) {
 		t.Errorf("answered by %q, %v", got, err)
 	}
 
+	l.wantRestartAdvice(h, "both", "one")
+}
+
+// wantRestartAdvice asserts that a check names these containers until they are detached.
+func (l *lab) wantRestartAdvice(h *labHost, ids ...string) {
+	l.t.Helper()
+	found, err := h.kernel.Check(l.t.Context())
+	l.must(err)
+
+	for _, id := range ids {
+		if !strings.Contains(fmt.Sprint(found), "container "+id+": a damaged file has cost it an address") {
+			l.t.Errorf("%s is not in %q", id, found)
+		}
+
+		l.must(h.kernel.Detach(l.t.Context(), id))
+		if netns.Exists(filepath.Join(h.cfg.NetnsDir, id)) {
+			l.t.Errorf("the namespace of %s is left", id)
+		}
+	}
+
 	l.wantRecovery(h)
+}
+
+func TestADamagedOverlayIsRestoredFromItsContainers(t *testing.T) {
+	l, id, containers := threeHostOverlay(t)
+	h := l.hosts[0]
+	l.must(os.WriteFile(h.kernel.sandboxes.networkFile(id), nil, 0o600))
+	if found := l.reopenOn(h, h.cfg.StateDir); len(found) != 1 || found[0].Remedy != "" {
+		t.Errorf("want one report without a remedy, got %v", found)
+	}
+
+	vip := netip.MustParseAddr("10.1.1.2")
+	l.change(id, func(o *network.Overlay) {
+		o.Names = []network.Name{{Name: "web", Addrs: []netip.Addr{vip}}}
+		o.VIPs = []network.VIP{{Addr: vip, Backends: []netip.Addr{netip.MustParseAddr("10.1.1.12")}}}
+	})
+	if got := resolve(containers[0].Namespace, "udp", "web", mdns.TypeA); got != "NOERROR 10.1.1.2" {
+		t.Errorf("web resolves to %q", got)
+	}
+
+	l.reaches(containers[0], "10.1.1.2", "c2", "10.1.1.11")
+	l.wantRecovery(h)
+	if found := l.reopenOn(h, h.cfg.StateDir); len(found) > 0 {
+		t.Errorf("the next start found %v", found)
+	}
+}
+
+// The engine cannot attach a standalone container to an overlay network again while the daemon starts.
+func TestAContainerWithADamagedFileKeepsNoUnreservedAddress(t *testing.T) {
+	l, _, containers := threeHostOverlay(t)
+	h, lost := l.hosts[0], containers[0]
+	l.must(os.WriteFile(h.kernel.sandboxes.file(lost.id), nil, 0o600))
+	l.reopenOn(h, h.cfg.StateDir)
+	l.applyAll()
+
+	links, err := l.handle(lost.Namespace).LinkList()
+	l.must(err)
+	for _, link := range links {
+		if link.Type() == "veth" {
+			t.Errorf("it still has %s", link.Attrs().Name)
+		}
+	}
+
+	l.reopenOn(h, h.cfg.StateDir)
+	l.applyAll()
+	l.wantRestartAdvice(h, lost.id)
 }
 
 func TestPowerCutAtEveryWrite(t *testing.T) {

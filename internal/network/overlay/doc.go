@@ -45,7 +45,7 @@
 //
 // # Reading order
 //
-//  1. kernel.go, failures.go: the entry points, the reconcile loop, and what it cannot repair.
+//  1. kernel.go, failures.go, damage.go: the entry points, the reconcile loop, what it cannot repair, and bad files.
 //  2. attach.go, sandbox.go, endpoint.go, sandbox_setup.go, sandbox_repair.go: the life of a container's network.
 //  3. networks.go, bridge.go, macvlan.go, publish.go, dns.go: local networks, host ports and names.
 //  4. mesh.go, mesh_routes.go, mesh_read.go: the routing mesh.

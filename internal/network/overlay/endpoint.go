@@ -31,8 +31,17 @@ type endpoint struct {
 	Priority   int               `json:",omitempty"` // the highest provides the default gateway
 	Sysctls    map[string]string `json:",omitempty"`
 	LinkLocal  []netip.Addr      `json:",omitempty"`
+	Overlay    *local.Network    `json:",omitempty"` // a copy of an overlay network, in case its file is damaged
 
 	net local.Network
+}
+
+// setNetwork sets the endpoint's network, and the saved copy if it is an overlay network.
+func (ep *endpoint) setNetwork(n local.Network) {
+	ep.net = n
+	if n.IsOverlay() {
+		ep.Overlay = &n
+	}
 }
 
 // applySysctls sets the sysctls that the container requested for this interface.

@@ -130,6 +130,9 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	}
 
 	k.loadSegments()
+	if err := k.sandboxes.removeLostPorts(); err != nil {
+		cfg.Log.Error("cannot disconnect a container whose addresses are unknown", "error", err)
+	}
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -219,6 +222,7 @@ func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {
 	err := k.reconcile(ctx)
 	found := append(k.changes, k.encryptionFindings(ctx)...)
 	found = append(found, k.sandboxes.failures.findings()...)
+	found = append(found, k.sandboxes.incompleteFindings()...)
 	if k.want != nil {
 		found = append(found, k.meshConflicts(nil, k.want.Ingress)...)
 		found = append(found, nodesWithoutTunnel(*k.want)...)

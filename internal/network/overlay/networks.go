@@ -159,17 +159,19 @@ const networkFormat = durable.Format(1)
 func (set *sandboxSet) networksDir() string          { return filepath.Join(set.cfg.StateDir, "networks") }
 func (set *sandboxSet) networkFile(id string) string { return filepath.Join(set.networksDir(), id) }
 
-// loadNetworks reads the saved networks into the registry. It reports unusable files and leaves them in place.
-func (set *sandboxSet) loadNetworks() error {
+// loadNetworks reads the saved networks into the registry. It leaves unusable files in place, and returns their
+// errors by network ID.
+func (set *sandboxSet) loadNetworks() (map[string]error, error) {
 	if err := durable.MkdirAll(set.networksDir(), 0o700); err != nil {
-		return err
+		return nil, err
 	}
 
 	files, err := os.ReadDir(set.networksDir())
 	if err != nil {
-		return err
+		return nil, err
 	}
 
+	damage := map[string]error{}
 	for _, f := range files {
 		path := filepath.Join(set.networksDir(), f.Name())
 		if strings.HasSuffix(f.Name(), durable.TempSuffix) {
@@ -178,11 +180,11 @@ func (set *sandboxSet) loadNetworks() error {
 		}
 
 		if err := set.loadNetwork(path); err != nil {
-			set.cfg.OnDamage.Report(err, "its network is missing until it is created again", "rm "+path)
+			damage[f.Name()] = err
 		}
 	}
 
-	return nil
+	return damage, nil
 }
 
 func (set *sandboxSet) loadNetwork(path string) error {

@@ -46,6 +46,7 @@ type sandbox struct {
 	RequestedPorts []engine.PortRequest   `json:"Asked,omitempty"`
 	Ports          []engine.PublishedPort `json:",omitempty"` // allocated for RequestedPorts
 	Resolvers      []netip.Addr           `json:",omitempty"` // the container's own DNS servers
+	Incomplete     bool                   `json:",omitempty"` // lost an endpoint to damage; guarded by sandboxSet.mu
 
 	addrsChanged      bool     // the namespace still has outdated addresses
 	staleHostLinks    []string // interfaces to delete on the host, after leaving a bridge network
@@ -104,7 +105,8 @@ func loadSandboxes(
 	}
 	set.networks.Pools = cfg.Pools
 
-	if err := set.loadNetworks(); err != nil {
+	networkDamage, err := set.loadNetworks()
+	if err != nil {
 		return nil, err
 	}
 	if err := durable.MkdirAll(set.dir(), 0o700); err != nil {
@@ -126,7 +128,7 @@ func loadSandboxes(
 		sb, err := set.loadSandbox(path)
 		if err != nil {
 			cfg.OnDamage.Report(err, "its container gets new addresses", "")
-			_ = os.Remove(path)
+			set.discardSandbox(f.Name())
 			continue
 		}
 
@@ -142,6 +144,7 @@ func loadSandboxes(
 		}
 	}
 
+	set.reportNetworkDamage(networkDamage)
 	set.rebuildDNSLocked()
 	return set, nil
 }
@@ -156,25 +159,13 @@ func (set *sandboxSet) loadSandbox(path string) (*sandbox, error) {
 		return nil, fmt.Errorf("%s is damaged: it lacks the container's ID or an endpoint", path)
 	}
 
+	set.restoreOverlays(sb)
 	set.dropLostEndpoints(sb)
 	if err := set.restoreEndpoints(sb); err != nil {
 		return nil, fmt.Errorf("%s is out of date: %w", path, err)
 	}
 
 	return sb, nil
-}
-
-// dropLostEndpoints removes and reports the endpoints whose network is missing, so that sb keeps its others.
-func (set *sandboxSet) dropLostEndpoints(sb *sandbox) {
-	sb.Endpoints = slices.DeleteFunc(sb.Endpoints, func(ep *endpoint) bool {
-		_, err := set.networks.Find(ep.NetworkID)
-		if err != nil {
-			cause := fmt.Errorf("%s is out of date: %w", set.file(sb.ID), err)
-			set.cfg.OnDamage.Report(cause, "its container has lost its address on that network", "")
-		}
-
-		return err != nil
-	})
 }
 
 // restoreEndpoints reserves the saved addresses of sb, all or none. It sets sb.addrsChanged if it replaces one.
@@ -206,7 +197,7 @@ func (set *sandboxSet) restoreEndpoints(sb *sandbox) error {
 			return err
 		}
 
-		ep.net = n
+		ep.setNetwork(n)
 		sb.addrsChanged = sb.addrsChanged || ep.Addr6 != saved6
 	}
 
@@ -399,6 +390,7 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 
 	sb.Name = req.Name
 	sb.Endpoints = endpoints
+	sb.Incomplete = false
 	sb.Ingress = req.Ingress
 	sb.Ingress6 = set.meshAddr6(req.Ingress, netip.Addr{})
 	sb.Resolvers = slices.Clone(req.Resolvers)
@@ -436,15 +428,16 @@ func (set *sandboxSet) allocateEndpoint(
 
 	var random [4]byte
 	_, _ = rand.Read(random[:]) // never fails on Linux
-	return &endpoint{
+	ep := &endpoint{
 		ID:         lease.ID,
 		NetworkID:  n.ID,
 		Addr:       lease.Addr,
 		Addr6:      lease.Addr6,
 		MAC:        lease.MAC,
 		BridgePort: "shoal-" + hex.EncodeToString(random[:]),
-		net:        n,
-	}, nil
+	}
+	ep.setNetwork(n)
+	return ep, nil
 }
 
 func (set *sandboxSet) all() []*sandbox {
