@@ -192,10 +192,11 @@ func (r *runner) startWhenDue(ctx, taskCtx context.Context) error {
 
 // startContainer starts the container as soon as the limiter allows, and inspects it.
 func (r *runner) startContainer(ctx, taskCtx context.Context) (*container.InspectResponse, error) {
-	if err := r.agent.limiter.acquire(taskCtx, priorityUrgent); err != nil {
+	release, err := r.agent.limiter.acquire(taskCtx, r.currentTask().ServiceID, priorityUrgent)
+	if err != nil {
 		return nil, err
 	}
-	defer r.agent.limiter.release()
+	defer release()
 
 	r.report(swarm.TaskStateStarting, "starting", "", &swarm.ContainerStatus{ContainerID: r.containerID})
 	start := func(ctx context.Context) error { return r.agent.cfg.Engine.Start(ctx, r.containerID) }
@@ -224,12 +225,13 @@ func (r *runner) reportStarted(info *container.InspectResponse) {
 
 // createContainer creates the container and sets r.containerID.
 func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec) error {
-	if err := r.agent.limiter.acquire(taskCtx, priorityNormal); err != nil {
+	release, err := r.agent.limiter.acquire(taskCtx, r.currentTask().ServiceID, priorityNormal)
+	if err != nil {
 		return err
 	}
-	defer r.agent.limiter.release()
+	defer release()
 
-	err := r.retryWhileUnavailable(ctx, taskCtx, func(ctx context.Context) error {
+	err = r.retryWhileUnavailable(ctx, taskCtx, func(ctx context.Context) error {
 		id, warnings, err := r.agent.cfg.Engine.Create(ctx, spec)
 		for _, w := range warnings {
 			r.log.Warn("container created with a warning", "warning", w)
@@ -494,10 +496,11 @@ func (r *runner) removeContainer(ctx context.Context) {
 	}
 
 	r.retryUntilDone(ctx, "remove", func() error {
-		if err := r.agent.limiter.acquire(ctx, priorityNormal); err != nil {
+		release, err := r.agent.limiter.acquire(ctx, r.currentTask().ServiceID, priorityNormal)
+		if err != nil {
 			return err
 		}
-		defer r.agent.limiter.release()
+		defer release()
 
 		ctx, cancel := context.WithTimeout(ctx, engineCallTimeout)
 		defer cancel()

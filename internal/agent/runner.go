@@ -170,17 +170,17 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 
 func (r *runner) queueStatusLocked() {
 	status := protocol.TaskStatus{TaskID: r.id, Status: r.status, ExposedPort: r.exposed}
-	r.agent.outbox.put(status, isUrgent(r.status.State, r.task.DesiredState, r.agent.limiter.hasWaiters()))
+	r.agent.outbox.put(status, isUrgent(r.status.State, r.task.DesiredState, r.agent.limiter.isBusy()))
 }
 
-// isUrgent reports whether the managers need a state at once. busy is true while tasks queue for the engine.
+// isUrgent reports whether the managers need a state at once. busy is true while the engine has no capacity left.
 func isUrgent(state, desired swarm.TaskState, busy bool) bool {
 	switch state {
 	case swarm.TaskStateAccepted, swarm.TaskStatePreparing:
 		return false
 	case swarm.TaskStateReady: // if the task is due, "starting" follows
 		return desired == swarm.TaskStateReady
-	case swarm.TaskStateRunning: // the next task's "starting" follows
+	case swarm.TaskStateRunning: // the statuses of other tasks follow
 		return !busy
 	}
 
