@@ -9,12 +9,15 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/mount"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/durable/boltcheck"
 	"shoal.dev/shoal/internal/engine/containerd/images"
+	"shoal.dev/shoal/internal/engine/ledger"
 )
 
 // lostStopTimeout is how long a container whose record is lost gets to exit after each signal.
@@ -155,4 +158,45 @@ func (e *Engine) stopLostContainer(ctx context.Context, id string) error {
 	}
 
 	return e.cfg.Sandboxes.Detach(ctx, id)
+}
+
+// restoreDirs creates those of a container's directories again that a power cut has lost. Only its record is synced
+// when it is created, and they are still empty then.
+func (e *Engine) restoreDirs(ctx context.Context, c *ledger.Container) error {
+	err := errors.Join(os.MkdirAll(c.Dir, 0o710), e.restoreSnapshot(ctx, c.ID))
+	for i, m := range c.Mounts {
+		if m.Type == mount.TypeImage {
+			err = errors.Join(err, e.restoreSnapshot(ctx, imageSnapshotKey(c.ID, i)))
+		}
+	}
+
+	return err
+}
+
+// restoreSnapshot replaces a snapshot whose writable layer is missing.
+func (e *Engine) restoreSnapshot(ctx context.Context, key string) error {
+	mounts, err := e.snapshots.Mounts(ctx, key)
+	if errdefs.IsNotFound(err) { // the creation was interrupted
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	upper := layerDirs(mounts)[0]
+	if _, err := os.Stat(upper); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	e.cfg.Log.Warn("the writable layer of a container is missing; creating an empty one", "path", upper)
+	info, err := e.snapshots.Stat(ctx, key)
+	if err != nil {
+		return err
+	}
+	if err := e.snapshots.Remove(ctx, key); err != nil {
+		return err
+	}
+
+	_, err = e.snapshots.Prepare(ctx, key, info.Parent)
+	return err
 }

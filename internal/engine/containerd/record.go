@@ -11,6 +11,7 @@ import (
 
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
 	tasktypes "github.com/containerd/containerd/api/types/task"
+	shimrunc "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/runc"
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/typeurl/v2"
 	"github.com/moby/moby/api/types/container"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -156,6 +158,12 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 
 		c := e.loadRecord(rec, isAlive(tasks[rec.ID]))
 		known[c.ID] = true
+		if !c.Damaged && !isAlive(tasks[c.ID]) {
+			if err := e.restoreDirs(ctx, &c); err != nil {
+				e.cfg.Log.Warn("cannot restore the directories of a container", "container", c.ID, "error", err)
+			}
+		}
+
 		e.ledger.Add(&c, "")
 		e.volumes.RestoreRefs(c.ID, c.Mounts, c.Running())
 		if !c.Running() && e.usesSandbox(&c) { // the daemon may have crashed between the exit and the detach
@@ -200,6 +208,10 @@ func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task 
 	case isAlive(task):
 		updated := *c
 		updated.State.Pid = int(task.Pid)
+		if program, _ := shimrunc.ReadRuntime(task.Bundle); task.Bundle != "" && program == crun.Name {
+			updated.State.Runtime = crun.Name // an older daemon drops it from the record
+		}
+
 		switch task.Status {
 		case tasktypes.Status_RUNNING:
 			updated.State.Status = container.StateRunning

@@ -3,10 +3,12 @@ package containerd
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/volume"
 
 	"shoal.dev/shoal/internal/durable/durabletest"
@@ -73,5 +75,32 @@ func TestDamagedRecordCostsItsContainer(t *testing.T) {
 
 	if err := errors.Join(e.Purge(ctx, id, true), e.RemoveVolume(ctx, name, false)); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestDirectoriesLostInAPowerCut(t *testing.T) {
+	fx := sharedFixture(t)
+	e := fx.engine
+	ctx := e.withNamespace(t.Context())
+	id := fx.create(t, engine.Spec{
+		Config:     &container.Config{Cmd: []string{"sh", "-c", "test -e /i/bin/sh && echo >/kept"}},
+		HostConfig: &container.HostConfig{Mounts: []mount.Mount{{Type: "image", Source: "busybox:test", Target: "/i"}}},
+	})
+	c := must(e.ledger.Find(id))
+	upper := func(key string) string { return layerDirs(must(e.snapshots.Mounts(ctx, key)))[0] }
+
+	for _, dir := range []string{c.Dir, filepath.Dir(upper(id)), filepath.Dir(upper(imageSnapshotKey(id, 0)))} {
+		must(0, os.RemoveAll(dir))
+	}
+
+	if err := errors.Join(e.restoreDirs(ctx, c), e.Start(ctx, id)); err != nil {
+		t.Fatal(err)
+	}
+	if state := fx.awaitExit(t, id); state.ExitCode != 0 {
+		t.Fatalf("exit code %d: %s", state.ExitCode, fx.readLog(t, id))
+	}
+
+	if err := e.restoreDirs(ctx, c); err != nil || !exists(filepath.Join(upper(id), "kept")) {
+		t.Errorf("an intact layer was replaced: %v", err)
 	}
 }
