@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
 	mounttypes "github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
@@ -16,6 +18,9 @@ import (
 
 // dockerRoot is Docker's data directory. Config.Root has the same layout for volumes and containers.
 const dockerRoot = "/var/lib/docker"
+
+// socketLookupTimeout is how long binds that do not respond delay the daemon's start.
+const socketLookupTimeout = 2 * time.Second
 
 // resolveBindSource returns the host path to use for a bind mount. Proxies, dashboards and log collectors bind
 // Docker's socket and data directory; if those do not exist on this host, they get Shoal's instead.
@@ -46,13 +51,11 @@ func (e *Engine) remountAPISockets(ctx context.Context) {
 		return
 	}
 
-	for _, c := range e.ledger.All() {
-		if !c.Running() {
-			continue
-		}
-
+	running := slices.DeleteFunc(slices.Clone(e.ledger.All()), func(c *ledger.Container) bool { return !c.Running() })
+	responsive := e.findResponsiveBinds(ctx, running)
+	for _, c := range running {
 		for _, m := range c.Mounts {
-			if m.Type != mounttypes.TypeBind || !e.isAPISocket(m.Source) {
+			if m.Type != mounttypes.TypeBind || !responsive[m.Source] || !e.isAPISocket(m.Source) {
 				continue
 			}
 
@@ -62,6 +65,27 @@ func (e *Engine) remountAPISockets(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// findResponsiveBinds returns the sources of the containers' binds that respond within socketLookupTimeout.
+func (e *Engine) findResponsiveBinds(ctx context.Context, containers []*ledger.Container) map[string]bool {
+	probes := map[string]*bindProbe{}
+	for _, c := range containers {
+		for _, m := range c.Mounts {
+			if m.Type == mounttypes.TypeBind {
+				probes[m.Source] = e.binds.begin(m.Source)
+			}
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, socketLookupTimeout)
+	defer cancel()
+
+	responsive := map[string]bool{}
+	for source, probe := range probes {
+		responsive[source] = probe.wait(ctx)
+	}
+	return responsive
 }
 
 func (e *Engine) isAPISocket(source string) bool {

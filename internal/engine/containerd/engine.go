@@ -201,6 +201,7 @@ type Engine struct {
 
 	options     sync.Map // container ID to *containerOptions
 	filters     crun.Filters
+	binds       bindProbes
 	execs       ledger.Execs
 	attachments attachRegistry
 	probes      healthProbes

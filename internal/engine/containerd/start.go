@@ -144,6 +144,12 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 		return err
 	}
 
+	for _, m := range c.Mounts {
+		if err := e.checkBindSource(ctx, m.Type, m.Source); err != nil {
+			return err
+		}
+	}
+
 	rootfs, err := e.rootfsMounts(ctx, c)
 	if err != nil {
 		return err
