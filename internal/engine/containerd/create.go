@@ -62,10 +62,8 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	for _, m := range s.HostConfig.Mounts {
-		if err := e.checkBindSource(ctx, m.Type, m.Source); err != nil {
-			return "", nil, err
-		}
+	if err := e.checkBindSources(ctx, s.HostConfig.Mounts); err != nil {
+		return "", nil, err
 	}
 
 	img, release, err := e.images.Acquire(ctx, s.Config.Image, s.Platform)

@@ -69,11 +69,11 @@ func (e *Engine) remountAPISockets(ctx context.Context) {
 
 // findResponsiveBinds returns the sources of the containers' binds that respond within socketLookupTimeout.
 func (e *Engine) findResponsiveBinds(ctx context.Context, containers []*ledger.Container) map[string]bool {
-	probes := map[string]*bindProbe{}
+	probes := map[string]*sourceProbe{}
 	for _, c := range containers {
 		for _, m := range c.Mounts {
 			if m.Type == mounttypes.TypeBind {
-				probes[m.Source] = e.binds.begin(m.Source)
+				probes[m.Source] = e.sources.begin(m.Source)
 			}
 		}
 	}

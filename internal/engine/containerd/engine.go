@@ -201,7 +201,7 @@ type Engine struct {
 
 	options     sync.Map // container ID to *containerOptions
 	filters     crun.Filters
-	binds       bindProbes
+	sources     sourceProbes
 	execs       ledger.Execs
 	attachments attachRegistry
 	probes      healthProbes

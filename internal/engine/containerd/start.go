@@ -143,11 +143,8 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	if err := e.checkSecrets(c); err != nil {
 		return err
 	}
-
-	for _, m := range c.Mounts {
-		if err := e.checkBindSource(ctx, m.Type, m.Source); err != nil {
-			return err
-		}
+	if err := e.checkSources(ctx, c.Mounts); err != nil {
+		return err
 	}
 
 	rootfs, err := e.rootfsMounts(ctx, c)

@@ -61,6 +61,11 @@ func (e *Engine) planMounts(cfg *container.Config, h *container.HostConfig) ([]v
 
 // populateVolumes copies the image's files into the container's new volumes.
 func (e *Engine) populateVolumes(ctx context.Context, c *ledger.Container, mounts []volume.Mount) error {
+	isOther := func(m container.MountPoint) bool { return m.Type != mounttypes.TypeVolume }
+	if err := e.checkSources(ctx, slices.DeleteFunc(slices.Clone(c.Mounts), isOther)); err != nil {
+		return err
+	}
+
 	return e.volumes.Populate(ctx, c.ID, mounts, c.Mounts, func(f func(root string) error) (err error) {
 		layers, err := e.snapshots.Mounts(ctx, c.ID)
 		if err != nil {
