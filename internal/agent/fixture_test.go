@@ -47,6 +47,7 @@ type fixture struct {
 	link    *memhttp.Link                             // the latest connection
 	dials   int
 	down    bool // dials fail
+	refused bool // the manager turns the node away
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -156,6 +157,9 @@ func (f *fixture) connect(ctx context.Context) (agent.Session, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.dials++
+	if f.refused {
+		return agent.Session{}, agent.ErrRefused
+	}
 	if f.down {
 		return agent.Session{}, errors.New("connection refused")
 	}

@@ -24,6 +24,9 @@ const (
 	// minReconnectDelay and maxReconnectDelay bound the random delay between sessions.
 	minReconnectDelay = 100 * time.Millisecond
 	maxReconnectDelay = time.Second
+	// After maxQuickRefusals in a row, the node has most likely been removed, and tries only every refusedDelay.
+	maxQuickRefusals = 20
+	refusedDelay     = 30 * time.Second
 	// maxSilentPeriods is the number of heartbeat periods without a frame after which a session is abandoned.
 	maxSilentPeriods = 3
 	// minFailureLimit is the number of consecutive failed heartbeats after which the agent switches managers. A
@@ -32,6 +35,9 @@ const (
 	minFailureLimit = 2
 	maxFailureLimit = 16
 )
+
+// ErrRefused marks an error of [Membership.Connect] by which a manager has turned this node away.
+var ErrRefused = errors.New("refused")
 
 var (
 	errManagerSilent      = errors.New("the manager was silent for three heartbeat periods")
@@ -42,6 +48,7 @@ var (
 // runSessions maintains a session with a manager, reconnecting until ctx is done.
 func (a *Agent) runSessions(ctx context.Context) error {
 	a.failureLimit.Store(minFailureLimit)
+	refusals := 0
 	for {
 		err := a.runSession(ctx)
 		if ctx.Err() != nil {
@@ -49,6 +56,15 @@ func (a *Agent) runSessions(ctx context.Context) error {
 		}
 
 		delay := minReconnectDelay + rand.N(maxReconnectDelay-minReconnectDelay)
+		if errors.Is(err, ErrRefused) {
+			refusals++
+		} else {
+			refusals = 0
+		}
+		if refusals > maxQuickRefusals {
+			delay += refusedDelay
+		}
+
 		a.log.Info("no session with a manager", "reason", err, "again", delay.Round(time.Millisecond))
 		select {
 		case <-time.After(delay):

@@ -50,6 +50,9 @@ func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, erro
 
 		return l, nil
 	})
+	if _, refused := errors.AsType[*link.RefusedError](err); refused {
+		return agent.Session{}, fmt.Errorf("%w: %w", agent.ErrRefused, err)
+	}
 	if err != nil {
 		return agent.Session{}, err
 	}
