@@ -20,9 +20,9 @@ const (
 )
 
 // ReleaseWhenQuiet releases unused memory whenever the process has grown and then come to rest, until ctx is done.
-func ReleaseWhenQuiet(ctx context.Context) { releaseWhenQuiet(ctx, readUsage, debug.FreeOSMemory) }
+func ReleaseWhenQuiet(ctx context.Context) { watchUsage(ctx, readUsage, debug.FreeOSMemory) }
 
-func releaseWhenQuiet(ctx context.Context, read func() usage, release func()) {
+func watchUsage(ctx context.Context, read func() usage, release func()) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 

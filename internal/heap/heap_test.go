@@ -29,7 +29,7 @@ func TestReleaseWhenQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		readings := make(chan usage) // each is taken at a check, or after a release
 		var releases atomic.Int32
-		go releaseWhenQuiet(t.Context(), func() usage { return <-readings }, func() { releases.Add(1) })
+		go watchUsage(t.Context(), func() usage { return <-readings }, func() { releases.Add(1) })
 
 		var allocated uint64
 		for _, s := range steps {
