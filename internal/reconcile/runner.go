@@ -33,7 +33,9 @@ type Config struct {
 	Planners []Planner
 	// NewID returns an ID for a new record.
 	NewID func() string
-	Log   *slog.Logger
+	// Services that are created within BurstGap of each other are planned together. Zero plans each at once.
+	BurstGap time.Duration
+	Log      *slog.Logger
 }
 
 // Runner is the control loop for one term of leadership. Create a new one for each term.
@@ -41,6 +43,7 @@ type Runner struct {
 	cfg     Config
 	watcher *store.Watcher
 	queues  []*queue
+	burst   burst
 	poked   chan struct{} // capacity 1
 	pokesMu sync.Mutex
 	pokes   []poke
@@ -61,6 +64,7 @@ type poke struct {
 // NewRunner returns a runner. Drive it with [Runner.Run] or [Runner.Step].
 func NewRunner(c Config) *Runner {
 	r := &Runner{cfg: c, poked: make(chan struct{}, 1), reasons: map[Reason][]string{}}
+	r.burst.gap = c.BurstGap
 	for _, p := range c.Planners {
 		r.queues = append(r.queues, newQueue(p))
 	}
@@ -202,7 +206,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 
 	events, _ := r.watcher.Take()
 	snap := r.cfg.Store.Snapshot()
-	r.collectDirty(snap, events)
+	r.collectDirty(snap, r.burst.admit(events, now))
 
 	r.progress.setStarted(time.Now())
 	defer r.progress.setStarted(time.Time{})
@@ -238,6 +242,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 		o.queue.recordOutcome(o.key, o.committed, o.failed, now)
 	}
 
+	next = r.burst.end()
 	for _, q := range r.queues {
 		next = earlier(next, q.nextWake(now))
 	}

@@ -50,6 +50,9 @@ func (m *Manager) watchLeadership(ctx context.Context) error {
 	}
 }
 
+// burstGap is longer than a client that deploys a stack takes for one service, unless it has to ask a registry.
+const burstGap = 100 * time.Millisecond
+
 // startPlanning starts the planners. The returned function stops them and waits for them to exit.
 func (m *Manager) startPlanning(ctx context.Context) func() {
 	ctx, cancel := context.WithCancel(ctx)
@@ -58,6 +61,7 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 		Store:    m.store,
 		Observed: observer{m.dispatch, m},
 		NewID:    cluster.NewID,
+		BurstGap: burstGap,
 		Log:      m.log,
 		Planners: m.cfg.Planners,
 	})
