@@ -10,10 +10,10 @@ import (
 // The defaults of Tuning, followed by fixed limits.
 const (
 	// defaultHeartbeatTimeout is how long a follower tolerates a silent leader; see watchLeader. The leader sends a
-	// heartbeat every tenth to fifth of that, so the timeout ends about a second after its death, and no sooner than
-	// 0.88 s into a stall. With pre-vote, an election needs a quorum that has timed out. So three managers fail over
+	// heartbeat every tenth to fifth of that, so the timeout ends within a second of its death, and no sooner than
+	// 0.8 s into a stall. With pre-vote, an election needs a quorum that has timed out. So three managers fail over
 	// once both survivors have (Swarm takes 11 s), and one stalled follower changes nothing.
-	defaultHeartbeatTimeout = 1100 * time.Millisecond
+	defaultHeartbeatTimeout = time.Second
 	// defaultElectionTimeout is how long a candidate waits for votes, randomized up to double. Raft requires at least
 	// the heartbeat timeout.
 	defaultElectionTimeout = defaultHeartbeatTimeout
@@ -47,11 +47,11 @@ const (
 
 // Tuning holds timeouts and sizes for tests and unusual networks. Zero fields take the defaults given in parentheses.
 type Tuning struct {
-	// Heartbeat is how long a follower tolerates a silent leader before it starts an election (1.1 s).
+	// Heartbeat is how long a follower tolerates a silent leader before it starts an election (1 s).
 	Heartbeat time.Duration
-	// Election is how long a candidate waits for votes (1.1 s). It must be at least Heartbeat.
+	// Election is how long a candidate waits for votes (1 s). It must be at least Heartbeat.
 	Election time.Duration
-	// Lease is how long a leader may go without a quorum before it steps down (1.1 s). It must not exceed Heartbeat,
+	// Lease is how long a leader may go without a quorum before it steps down (1 s). It must not exceed Heartbeat,
 	// and should span several gaps between heartbeats, each up to Heartbeat/5.
 	Lease time.Duration
 	// Commit is how long an idle leader waits before it announces the commit index (25 ms).
