@@ -183,9 +183,13 @@ func (e *Engine) restoreSnapshot(ctx context.Context, key string) error {
 		return err
 	}
 
-	upper := layerDirs(mounts)[0]
+	layers := layerDirs(mounts)
+	upper := layers[0]
 	if _, err := os.Stat(upper); !errors.Is(err, fs.ErrNotExist) {
 		return err
+	}
+	if len(layers) > 1 && !exists(layers[1]) { // a power cut spares the image; all may be intact on another disk
+		return fmt.Errorf("the layers in %s are missing: mount or restore them", filepath.Dir(filepath.Dir(upper)))
 	}
 
 	e.cfg.Log.Warn("the writable layer of a container is missing; creating an empty one", "path", upper)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/containerd/errdefs"
@@ -91,6 +92,14 @@ func TestDirectoriesLostInAPowerCut(t *testing.T) {
 
 	for _, dir := range []string{c.Dir, filepath.Dir(upper(id)), filepath.Dir(upper(imageSnapshotKey(id, 0)))} {
 		must(0, os.RemoveAll(dir))
+	}
+
+	lost, lower := upper(id), layerDirs(must(e.snapshots.Mounts(ctx, id)))[1]
+	must(0, os.Rename(lower, lower+".away")) // as if the disk with all layers were not mounted
+	err := e.restoreDirs(ctx, c)
+	must(0, os.Rename(lower+".away", lower))
+	if mounts, _ := e.snapshots.Mounts(ctx, id); err == nil || !slices.Contains(layerDirs(mounts), lost) {
+		t.Fatalf("a layer that may come back was given up: %v", err)
 	}
 
 	if err := errors.Join(e.restoreDirs(ctx, c), e.Start(ctx, id)); err != nil {
