@@ -1,17 +1,12 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"io"
 	"net"
 	"os"
-	"path/filepath"
 	"sync"
 	"time"
-
-	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
-	"github.com/containerd/log"
 
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
@@ -19,9 +14,8 @@ import (
 // attachServer serves a container's streams on a Unix socket. The daemon connects once per attached client. Without
 // clients, output never blocks.
 type attachServer struct {
-	listener   *net.UnixListener // nil if attaching is disabled
-	stdin      *shimdata.Stdin   // nil if the container has no input
-	closeStdin func()            // closes the runtime's own end
+	listener *net.UnixListener // nil if attaching is disabled
+	stdin    io.WriteCloser    // nil if the container has no input
 
 	mu      sync.Mutex
 	clients map[*attachClient]struct{}
@@ -37,30 +31,18 @@ type attachClient struct {
 	queue *shimdata.Queue
 }
 
-// startAttachServer opens the attach socket and, if the container takes input, a FIFO for it.
-func (c *containerState) startAttachServer(r *taskapi.CreateTaskRequest, closeStdin func()) (*attachServer, error) {
-	srv := &attachServer{closeStdin: closeStdin, clients: map[*attachClient]struct{}{}}
-	if c.target.Stdin {
-		path := filepath.Join(r.Bundle, "stdin.fifo")
-		stdin, err := shimdata.CreateStdin(path)
-		if err != nil {
-			return nil, err
-		}
-
-		srv.stdin, r.Stdin = stdin, path
-	}
-
-	if c.target.Attach == "" {
+// startAttachServer listens at path, unless that is empty.
+func startAttachServer(path string, stdin io.WriteCloser) (*attachServer, error) {
+	srv := &attachServer{stdin: stdin, clients: map[*attachClient]struct{}{}}
+	if path == "" {
 		return srv, nil
 	}
-	if err := os.Remove(c.target.Attach); err != nil && !errors.Is(err, os.ErrNotExist) {
-		srv.closeInput()
+	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: c.target.Attach, Net: "unix"})
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
 	if err != nil {
-		srv.closeInput()
 		return nil, err
 	}
 
@@ -146,17 +128,10 @@ func (srv *attachServer) readLoop(client *attachClient) {
 		case shimdata.FrameEnd:
 			if srv.stdin != nil {
 				srv.stdinMu.Lock()
-				srv.stdin.CloseWrite()
+				srv.stdin.Close()
 				srv.stdinMu.Unlock()
-				srv.closeStdin()
 			}
 		}
-	}
-}
-
-func (srv *attachServer) closeInput() {
-	if srv.stdin != nil {
-		srv.stdin.Close()
 	}
 }
 
@@ -205,7 +180,6 @@ func (srv *attachServer) shutdown(timeout time.Duration) {
 	srv.mu.Unlock()
 
 	srv.writers.Wait()
-	srv.closeInput()
 }
 
 // broadcastReader broadcasts everything that is read through it.
@@ -224,7 +198,7 @@ func (r broadcastReader) Read(p []byte) (int, error) {
 }
 
 // copyOutput copies a stream to the log and to attached clients until EOF.
-func (c *containerState) copyOutput(stream string, r io.Reader) error {
+func (c *container) copyOutput(stream string, r io.Reader) error {
 	from := broadcastReader{src: r, server: c.attach, kind: shimdata.FrameStdout}
 	if stream == "stderr" {
 		from.kind = shimdata.FrameStderr
@@ -236,13 +210,4 @@ func (c *containerState) copyOutput(stream string, r io.Reader) error {
 	}
 
 	return c.log.Copy(stream, from)
-}
-
-// closeStdin closes the runtime's end of a container's input, so that the container reads EOF.
-func (svc *taskService) closeStdin(id string) {
-	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
-	defer cancel()
-	if _, err := svc.TTRPCTaskService.CloseIO(ctx, &taskapi.CloseIORequest{ID: id, Stdin: true}); err != nil {
-		log.L.WithError(err).Debugf("closing the input of container %s", id)
-	}
 }

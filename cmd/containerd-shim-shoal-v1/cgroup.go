@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/containerd/cgroups/v3"
+	"github.com/containerd/cgroups/v3/cgroup2"
 	"golang.org/x/sys/unix"
 )
 
@@ -34,7 +36,7 @@ func findCgroup(pid int, controller string) (found cgroup) {
 	return found
 }
 
-// cgroupDirs returns the directory that a cgroup has in each hierarchy below root, sorted by controller.
+// cgroupDirs returns the directory that a cgroup has in each hierarchy below root.
 func cgroupDirs(root, path string) (dirs []string) {
 	if _, err := os.Stat(filepath.Join(root, "cgroup.controllers")); err == nil { // cgroup v2
 		return []string{filepath.Join(root, path)}
@@ -57,6 +59,30 @@ func findOwnCgroup(pid int, controller string) cgroup {
 		return c
 	}
 	return cgroup{}
+}
+
+// enableControllers turns on every controller of cgroup v2 for a process, so that all its usage is counted.
+func enableControllers(pid int) error {
+	if cgroups.Mode() != cgroups.Unified {
+		return nil
+	}
+
+	path, err := cgroup2.PidGroupPath(pid)
+	if err != nil {
+		return err
+	}
+
+	group, err := cgroup2.Load(path)
+	if err != nil {
+		return err
+	}
+
+	controllers, err := group.RootControllers()
+	if err != nil {
+		return err
+	}
+
+	return group.ToggleControllers(controllers, cgroup2.Enable)
 }
 
 func (c cgroup) read(name string) string {

@@ -12,7 +12,6 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"github.com/containerd/cgroups/v3/cgroup2"
-	"github.com/containerd/go-runc"
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
@@ -26,32 +25,13 @@ const (
 )
 
 // confineLikeRunc closes what `crun create` leaves open and runc does not. A spec cannot ask for any of it. The
-// container's process waits meanwhile and has run nothing of the image; after an error it never will.
-func confineLikeRunc(args runtimeArgs) (err error) {
-	var spec struct {
-		Process processSpec
-		Linux   struct{ ReadonlyPaths []string }
-	}
-	if err := readJSON(filepath.Join(args.flag("--bundle"), "config.json"), &spec); err != nil {
-		return err
-	}
-
-	pid, err := runc.ReadPidFile(args.flag("--pid-file"))
-	if err != nil {
-		return err
-	}
-
-	defer func() {
-		if err != nil {
-			_ = unix.Kill(pid, unix.SIGKILL) // the daemon removes the rest
-		}
-	}()
-
+// container's process waits meanwhile and has run nothing of the image; after an error it must not be started.
+func confineLikeRunc(pid int, spec *containerSpec) error {
 	devices := findOwnCgroup(pid, "devices")
 	if err := devices.denyConsole(); err != nil {
 		return fmt.Errorf("deny the host's console: %w", err)
 	}
-	if err := spec.Process.applyTo(pid); err != nil {
+	if err := setOOMScore(pid, spec.Process.OOMScoreAdj); err != nil {
 		return err
 	}
 

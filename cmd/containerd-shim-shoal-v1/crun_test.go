@@ -1,11 +1,11 @@
 package main
 
 import (
+	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -60,18 +60,15 @@ func TestReleaseCrunProcess(t *testing.T) {
 
 // A process in the shim's own cgroup cannot be confined.
 func TestUnconfinedProcessNeverStarts(t *testing.T) {
-	cmd := exec.CommandContext(t.Context(), "sleep", "600")
-	check(t, cmd.Start())
+	runtime := fakeRuntime(t, "crun", spawnScript("sleep 600"))
+	check(t, os.WriteFile(runtime.bundle+"/config.json", []byte("{}"), 0o600))
 
-	bundle := t.TempDir()
-	check(t, os.WriteFile(bundle+"/config.json", []byte("{}"), 0o600))
-	check(t, os.WriteFile(bundle+"/init.pid", []byte(strconv.Itoa(cmd.Process.Pid)), 0o600))
+	c := newContainer("id", nil)
+	c.runtime, c.main.streams = runtime, openTestStreams(t)
+	err := c.createProcess(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "no cgroup of its own") {
+		t.Fatalf("error: %v", err)
+	}
 
-	args := runtimeArgs{"crun", "create", "--bundle", bundle, "--pid-file", bundle + "/init.pid", "id"}
-	if err := confineLikeRunc(args); err == nil {
-		t.Fatal("no error")
-	}
-	if err := cmd.Wait(); err == nil {
-		t.Error("the process was not killed")
-	}
+	_, _ = io.Copy(io.Discard, c.main.streams.outputs["stdout"]) // ends when the process has been killed
 }

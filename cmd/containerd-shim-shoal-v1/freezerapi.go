@@ -7,7 +7,6 @@ import (
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
 	"github.com/containerd/containerd/v2/pkg/protobuf/types"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/ttrpc"
 
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
@@ -23,7 +22,7 @@ func (svc *taskService) registerFreezer(s *ttrpc.Server) {
 				return nil, err
 			}
 
-			return &types.Empty{}, errgrpc.ToGRPC(svc.callFreezer(ctx, method, &r))
+			return &types.Empty{}, svc.callFreezer(ctx, method, &r)
 		}
 	}
 
@@ -31,48 +30,22 @@ func (svc *taskService) registerFreezer(s *ttrpc.Server) {
 }
 
 func (svc *taskService) callFreezer(ctx context.Context, method string, r *taskapi.UpdateTaskRequest) error {
-	f := svc.freezerOf(r.ID)
 	deadline, err := time.ParseDuration(r.Annotations[shimdata.AnnotationDeadline])
+	if err != nil {
+		return err
+	}
 
+	c, err := svc.findContainer(r.ID)
 	switch {
 	case err != nil:
 		return err
-	case f.cgroup == nil:
-		return errdefs.ErrNotFound
-	case f.cgroup == cgroup{}:
+	case c.freezer.cgroup == cgroup{}:
 		return errdefs.ErrNotImplemented
 	case method == shimdata.MethodFreeze:
-		return f.freeze(ctx, deadline)
+		return c.freezer.freeze(ctx, deadline)
 	case method == shimdata.MethodThaw:
-		return f.thaw()
+		return c.freezer.thaw()
 	}
 
-	return f.setLease(r.Annotations[shimdata.AnnotationVolume], deadline)
-}
-
-// freezerOf returns a container's freezer or, if it has not been created, one that has no cgroup.
-func (svc *taskService) freezerOf(id string) *freezer {
-	svc.mu.Lock()
-	defer svc.mu.Unlock()
-
-	if c := svc.containers[id]; c != nil && c.freezer != nil {
-		return c.freezer
-	}
-	return &freezer{}
-}
-
-// Pause pauses a container for the user.
-func (svc *taskService) Pause(ctx context.Context, r *taskapi.PauseRequest) (*types.Empty, error) {
-	return &types.Empty{}, svc.freezerOf(r.ID).setPaused(ctx, true, func() error {
-		_, err := svc.TTRPCTaskService.Pause(ctx, r)
-		return err
-	})
-}
-
-// Resume undoes Pause, unless the container's lease has ended meanwhile.
-func (svc *taskService) Resume(ctx context.Context, r *taskapi.ResumeRequest) (*types.Empty, error) {
-	return &types.Empty{}, svc.freezerOf(r.ID).setPaused(ctx, false, func() error {
-		_, err := svc.TTRPCTaskService.Resume(ctx, r)
-		return err
-	})
+	return c.freezer.setLease(r.Annotations[shimdata.AnnotationVolume], deadline)
 }

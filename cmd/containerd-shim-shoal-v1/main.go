@@ -1,10 +1,10 @@
 // Command containerd-shim-shoal-v1 supervises a few containers. It is their parent, writes their logs and exit statuses
 // to files, and reports exits to the daemon. It is a separate process so that it outlives shoald.
 //
-// It is containerd's runc shim with four additions: a built-in log writer, which saves a logging process per
-// container, an exit record that reaches the disk before the exit is published, shortcuts around the runtime, and the
-// steps that make crun confine a container as runc does. It contains no other policy. Nothing that one container does
-// may block the others, or stay allocated after it is deleted.
+// It serves containerd's task API and keeps the bundles of containerd's runc shim. Unlike that shim, it writes logs
+// itself, syncs an exit to the disk before it publishes it, takes shortcuts around the OCI runtime, and makes crun
+// confine a container as runc does. It contains no other policy. Nothing that one container does may block the others,
+// or stay allocated after it is deleted.
 package main
 
 import (
@@ -15,11 +15,9 @@ import (
 	"syscall"
 
 	"github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/manager"
-	"github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/task"
 	"github.com/containerd/containerd/v2/pkg/shim"
 	"github.com/containerd/containerd/v2/pkg/shutdown"
 	"github.com/containerd/containerd/v2/plugins"
-	"github.com/containerd/go-runc"
 	"github.com/containerd/plugin"
 	"github.com/containerd/plugin/registry"
 
@@ -33,8 +31,9 @@ const (
 )
 
 func main() {
+	reaper := newReaper()
 	sigchld := make(chan os.Signal, 1)
-	registerTaskService(sigchld)
+	registerTaskService(reaper, sigchld)
 
 	done := make(chan struct{})
 	go func() {
@@ -46,7 +45,7 @@ func main() {
 	for {
 		select {
 		case <-sigchld:
-			reapChildren()
+			reaper.reap()
 		case <-done:
 			return
 		}
@@ -55,20 +54,18 @@ func main() {
 
 // registerTaskService registers the shim's one plugin. SIGCHLD goes to sigchld once the plugin has started; the
 // short-lived "start" and "delete" calls start no plugin and wait for their children themselves.
-func registerTaskService(sigchld chan<- os.Signal) {
-	// shim.RunShim starts every plugin that an imported package has registered, so drop those.
-	registry.Reset()
+func registerTaskService(reaper *reaper, sigchld chan<- os.Signal) {
 	registry.Register(&plugin.Registration{
 		Type:     plugins.TTRPCPlugin,
 		ID:       "task",
 		Requires: []plugin.Type{plugins.EventPlugin, plugins.InternalPlugin},
 		InitFn: func(ic *plugin.InitContext) (any, error) {
-			pub, err := ic.GetByID(plugins.EventPlugin, "publisher")
+			publisher, err := ic.GetByID(plugins.EventPlugin, "publisher")
 			if err != nil {
 				return nil, err
 			}
 
-			stop, err := ic.GetByID(plugins.InternalPlugin, "shutdown")
+			stopper, err := ic.GetByID(plugins.InternalPlugin, "shutdown")
 			if err != nil {
 				return nil, err
 			}
@@ -77,17 +74,14 @@ func registerTaskService(sigchld chan<- os.Signal) {
 			syscall.CloseOnExec(listenerFD) // in a child, it would make a dead shim look alive
 			signal.Notify(sigchld, syscall.SIGCHLD)
 
-			svc := &taskService{containers: map[string]*containerState{}}
-			publisher := exitRecorder{pub.(shim.Publisher), svc}
-			ctx := context.WithoutCancel(ic.Context) // containerd's OOM watcher spins once that one is done
-			svc.TTRPCTaskService, err = task.NewTaskService(ctx, publisher, stop.(shutdown.Service))
-			if err != nil {
-				return nil, err
+			svc := &taskService{
+				launcher:   &launcher{reaper: reaper},
+				publisher:  publisher.(shim.Publisher),
+				stop:       stopper.(shutdown.Service).Shutdown,
+				containers: map[string]*container{},
 			}
-
-			runc.Monitor = runtimeMonitor{runc.Monitor, &sealedProgram{}}
 			if os.Getenv(shimdata.LeaseVariable) != "" {
-				go svc.shutdownAtEOF(ctx, os.Stdin)
+				go svc.stopAtEOF(os.Stdin)
 			}
 
 			return svc, nil

@@ -2,37 +2,127 @@ package main
 
 import (
 	"runtime"
+	"sync"
 	"time"
-	_ "unsafe" // for go:linkname
 
-	"github.com/containerd/containerd/v2/pkg/sys/reaper"
-	"github.com/containerd/go-runc"
+	"github.com/containerd/errdefs"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/containerd/children"
 )
 
-// notifyTimeout bounds how long a slow subscriber delays the next exit. Delivery to it continues in the background.
-const notifyTimeout = time.Second
+var errFinished = errdefs.ErrNotFound.WithMessage("process already finished")
 
 // The kernel hands a container's processes to the shim's main thread, so [children.Reap] must run there. Only an init
 // function can pin main to that thread.
 func init() { runtime.LockOSThread() }
 
-// reapChildren tells the task service about every child that has exited. It replaces containerd's reaper.Reap, which
-// takes a ptrace stop for an exit.
-func reapChildren() {
-	children.Reap(func(pid, exitCode int) {
-		exit := runc.Exit{Timestamp: time.Now(), Pid: pid, Status: exitCode}
-		select {
-		case <-notifyExit(reaper.Default, exit):
-		case <-time.After(notifyTimeout):
+// reaper waits for all of the shim's children, and passes on the exits of those that someone has adopted. It is safe
+// for concurrent use.
+type reaper struct {
+	mu      sync.Mutex // held while children are reaped, so that no PID in alive can be reused
+	alive   map[int]*child
+	watches map[*exitWatch]struct{}
+}
+
+func newReaper() *reaper {
+	return &reaper{alive: map[int]*child{}, watches: map[*exitWatch]struct{}{}}
+}
+
+// exit is how a process has ended.
+type exit struct {
+	code int
+	at   time.Time
+}
+
+// reap collects every child that has exited. Call it from the main goroutine.
+func (r *reaper) reap() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	children.Reap(func(pid, code int) {
+		e := exit{code: code, at: time.Now()}
+		if c := r.alive[pid]; c != nil {
+			delete(r.alive, pid)
+			c.finish(e)
+			return
+		}
+
+		for w := range r.watches {
+			w.unclaimed[pid] = e
 		}
 	})
 }
 
-// notifyExit sends an exit to the monitor's subscribers and closes the channel when all have it. The task service
-// listens to reaper.Default alone, and containerd exports no way to feed it but reaper.Reap. Check the signature when
-// updating containerd.
-//
-//go:linkname notifyExit github.com/containerd/containerd/v2/pkg/sys/reaper.(*Monitor).notify
-func notifyExit(m *reaper.Monitor, e runc.Exit) chan struct{}
+// exitWatch remembers exits for someone who is starting a process, which may end before its PID is known.
+type exitWatch struct {
+	reaper    *reaper
+	unclaimed map[int]exit // by PID; guarded by reaper.mu
+}
+
+// watch begins to remember exits. The caller must close the result.
+func (r *reaper) watch() *exitWatch {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	w := &exitWatch{reaper: r, unclaimed: map[int]exit{}}
+	r.watches[w] = struct{}{}
+	return w
+}
+
+func (w *exitWatch) close() {
+	w.reaper.mu.Lock()
+	defer w.reaper.mu.Unlock()
+	delete(w.reaper.watches, w)
+}
+
+// adopt returns a child that was started after the watch began.
+func (w *exitWatch) adopt(pid int) *child {
+	w.reaper.mu.Lock()
+	defer w.reaper.mu.Unlock()
+
+	c := &child{reaper: w.reaper, pid: pid, reaped: make(chan struct{})}
+	if e, ok := w.unclaimed[pid]; ok {
+		c.finish(e)
+	} else {
+		w.reaper.alive[pid] = c
+	}
+
+	return c
+}
+
+// child is a process whose parent is the shim.
+type child struct {
+	reaper *reaper
+	pid    int
+	reaped chan struct{}
+	exit   exit // set when reaped is closed
+}
+
+func (c *child) finish(e exit) {
+	c.exit = e
+	close(c.reaped)
+}
+
+// signal never reaches another process with the same PID. It returns errFinished once the child has been reaped.
+func (c *child) signal(sig unix.Signal) error {
+	c.reaper.mu.Lock()
+	defer c.reaper.mu.Unlock()
+
+	if isClosed(c.reaped) {
+		return errFinished
+	}
+	return unix.Kill(c.pid, sig)
+}
+
+// kill ends the child, if it is still there.
+func (c *child) kill() { _ = c.signal(unix.SIGKILL) }
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

@@ -27,11 +27,7 @@ func readRuncState(dir string) *runtimeState {
 		return nil
 	}
 
-	var cgroups []string
-	for _, controller := range slices.Sorted(maps.Keys(state.Cgroups)) {
-		cgroups = append(cgroups, state.Cgroups[controller])
-	}
-
+	cgroups := slices.Collect(maps.Values(state.Cgroups))
 	release := func() bool { return releaseRuncProcess(filepath.Join(dir, "exec.fifo"), state.Pid) }
 	return &runtimeState{pid: state.Pid, cgroups: cgroups, release: release}
 }

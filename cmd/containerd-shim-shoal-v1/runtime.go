@@ -1,155 +1,232 @@
 package main
 
 import (
+	"cmp"
+	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
+	"strings"
 
 	"github.com/containerd/go-runc"
-	"golang.org/x/sys/unix"
+	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal.dev/shoal/internal/engine/containerd/crun"
 )
 
-// runtimeMonitor runs the OCI runtime for go-runc. In the common case it does the work of runc's and crun's `start` and
-// `delete` itself, which is far less than that of launching them. At any surprise it runs the runtime after all.
-type runtimeMonitor struct {
-	runc.ProcessMonitor
-	crun *sealedProgram
+// ociRuntime has the OCI runtime work on one container, through runc's command line. After create, it is safe for
+// concurrent use.
+type ociRuntime struct {
+	launcher *launcher
+	program  string
+	root     string // of the runtime's records
+	systemd  bool
+	id       string
+	bundle   string
+
+	state *runtimeState // nil if there are no shortcuts
 }
 
-// StartLocked starts cmd, unless it can do without. go-runc then calls Wait from the same goroutine.
-func (m runtimeMonitor) StartLocked(cmd *exec.Cmd) (exits chan runc.Exit, err error) {
-	if emulateRuntime(cmd.Args) {
-		return nil, nil
-	}
+func (r *ociRuntime) isCrun() bool { return filepath.Base(r.program) == crun.Name }
 
-	cmd.Env = append(cmd.Env, "GOMAXPROCS=1") // runc mostly waits for the kernel
-
-	// crun leaves an exec in crun's process group. If that were the shim's, "kill 0" in the exec would end the shim.
-	cmd.SysProcAttr.Setsid = true
-
-	// The runtime is killed when the thread that started it exits. Mounting another container's many layers discards
-	// a thread, so keep this one until Wait.
-	runtime.LockOSThread()
-	if runtimeArgs(cmd.Args).program() == crun.Name {
-		exits, err = m.startCrun(cmd)
-	} else {
-		exits, err = m.Start(cmd)
-	}
+// create creates the container's main process, which waits for start.
+func (r *ociRuntime) create(ctx context.Context, s *streams) (*child, error) {
+	cmd := command{args: []string{"create", "--bundle", r.bundle}}
+	process, err := r.spawn(ctx, cmd, s, filepath.Join(r.bundle, "init.pid"))
 	if err != nil {
-		runtime.UnlockOSThread()
+		return nil, err
 	}
 
-	return exits, err
+	r.state = r.readState()
+	return process, nil
 }
 
-// Wait returns the exit code of cmd.
-func (m runtimeMonitor) Wait(cmd *exec.Cmd, exits chan runc.Exit) (int, error) {
-	if cmd.Process != nil { // not emulated
-		code, err := m.ProcessMonitor.Wait(cmd, exits)
-		_ = cmd.Process.Release() // the reaper has waited for it, so package os still holds its pidfd
-		runtime.UnlockOSThread()
-		if code != 0 || err != nil {
-			return code, err
-		}
+func (r *ociRuntime) start(ctx context.Context) error {
+	if r.startDirectly() {
+		return nil
 	}
-
-	switch args := runtimeArgs(cmd.Args); {
-	case args.program() == crun.Name && slices.Contains(args, "create"):
-		return 0, confineLikeRunc(args)
-	case slices.Contains(args, "delete"):
-		removeRootfs(filepath.Dir(args.flag("--log")))
-	}
-
-	return 0, nil
+	return r.call(ctx, "start", r.id)
 }
 
-// removeRootfs unmounts the root filesystem in a bundle and removes its mount point. If that fails, containerd does it,
-// but only after parsing the host's mount table, which grows with every container.
-func removeRootfs(bundle string) {
-	rootfs := filepath.Join(bundle, "rootfs")
-	if unix.Unmount(rootfs, unix.UMOUNT_NOFOLLOW) == nil {
-		_ = unix.Rmdir(rootfs)
-	}
-}
-
-// runtimeArgs is a command line of go-runc: PROGRAM --root DIR --log BUNDLE/log.json [FLAGS] VERB [FLAGS] ID.
-type runtimeArgs []string
-
-func (a runtimeArgs) program() string { return filepath.Base(a[0]) }
-
-// flag returns the value of a flag, or "".
-func (a runtimeArgs) flag(name string) string {
-	if i := slices.Index(a[:len(a)-1], name); i >= 0 {
-		return a[i+1]
-	}
-	return ""
-}
-
-// runtimeState holds the parts of a runtime's record of a container that the shim uses.
-type runtimeState struct {
-	pid int
-	// cgroups is sorted by controller. Unless freezer goes before memory, containerd's OOM watcher leaks a descriptor.
-	cgroups []string
-	// release lets the created process execute its command, and reports whether it could.
-	release func() bool
-}
-
-// emulateRuntime carries out a `start` or `delete` without flags, and reports whether that has succeeded.
-func emulateRuntime(args runtimeArgs) bool {
-	root := args.flag("--root")
-	if root == "" {
-		return false
+// delete removes a container whose processes have exited, if the runtime still knows it.
+func (r *ociRuntime) delete(ctx context.Context) error {
+	if r.deleteDirectly() {
+		return nil
 	}
 
-	dir := filepath.Join(root, args[len(args)-1])
-	switch verb := args[len(args)-2]; {
-	case verb == "start":
-		state := readRuntimeState(args.program(), dir)
-		return state != nil && state.release()
-	case verb == "delete" && !slices.Contains(args, "--systemd-cgroup"): // with systemd, there is a unit to stop
-		state := readRuntimeState(args.program(), dir)
-		return state != nil && state.removeCgroups() && os.RemoveAll(dir) == nil
-	}
-
-	return false
-}
-
-func readRuntimeState(program, dir string) *runtimeState {
-	switch program {
-	case "runc":
-		return readRuncState(dir)
-	case crun.Name:
-		return readCrunState(dir, cgroupRoot)
+	if err := r.call(ctx, "delete", r.id); err != nil && !strings.Contains(err.Error(), "does not exist") {
+		return err
 	}
 	return nil
 }
 
-// removeCgroups reports whether it could remove all cgroups of the container. That proves that no process is left: the
-// kernel refuses while a cgroup has processes or children.
-func (s *runtimeState) removeCgroups() bool {
-	if len(s.cgroups) == 0 || s.pid <= 0 || !errors.Is(unix.Kill(s.pid, 0), unix.ESRCH) {
-		return false
+// exec starts another process in the container.
+func (r *ociRuntime) exec(ctx context.Context, spec *specs.Process, s *streams) (*child, error) {
+	data, err := json.Marshal(spec)
+	if err != nil {
+		return nil, err
+	}
+	if r.isCrun() {
+		return r.execWithCrun(ctx, data, spec.OOMScoreAdj, s)
 	}
 
-	for _, dir := range s.cgroups {
-		if err := unix.Rmdir(dir); err != nil && !errors.Is(err, unix.ENOENT) {
-			return false
+	path := r.scratchPath()
+	defer os.Remove(path)
+	if err := os.WriteFile(path, data, 0o600); err != nil {
+		return nil, err
+	}
+
+	return r.spawnExec(ctx, command{args: []string{"exec", "--detach", "--process", path}}, s)
+}
+
+func (r *ociRuntime) spawnExec(ctx context.Context, cmd command, s *streams) (*child, error) {
+	pidFile := r.scratchPath()
+	defer os.Remove(pidFile)
+	return r.spawn(ctx, cmd, s, pidFile)
+}
+
+// update changes the container's limits, given as JSON. They are adapted to crun here, because after a downgrade the
+// daemon does not.
+func (r *ociRuntime) update(ctx context.Context, limits []byte) (err error) {
+	if r.isCrun() {
+		limits, err = crun.AdaptUpdate(limits)
+		if err != nil {
+			return err
 		}
 	}
 
-	return true
-}
-
-func readJSON(path string, v any) error {
-	data, err := os.ReadFile(path)
+	input, err := r.scratchFile()
 	if err != nil {
 		return err
 	}
-	return json.Unmarshal(data, v)
+	defer input.Close()
+
+	if _, err := input.WriteAt(limits, 0); err != nil {
+		return err
+	}
+	return r.run(ctx, command{args: []string{"update", "--resources=-", r.id}, stdin: input})
+}
+
+// listPids returns all processes of the container.
+func (r *ociRuntime) listPids(ctx context.Context) (pids []uint32, err error) {
+	output, err := r.scratchFile()
+	if err != nil {
+		return nil, err
+	}
+	defer output.Close()
+
+	if err := r.run(ctx, command{args: []string{"ps", "--format", "json", r.id}, stdout: output}); err != nil {
+		return nil, err
+	}
+	if _, err := output.Seek(0, 0); err != nil {
+		return nil, err
+	}
+
+	err = json.NewDecoder(output).Decode(&pids)
+	return pids, err
+}
+
+// spawn runs a command that leaves a process behind, and returns that process with s connected to it.
+func (r *ociRuntime) spawn(ctx context.Context, cmd command, s *streams, pidFile string) (*child, error) {
+	exits := r.launcher.reaper.watch()
+	defer exits.close()
+
+	s.passTo(&cmd)
+	cmd.args = append(cmd.args, "--pid-file", pidFile, r.id)
+	if err := r.run(ctx, cmd); err != nil {
+		return nil, err
+	}
+
+	pid, err := runc.ReadPidFile(pidFile)
+	if err != nil || pid <= 0 {
+		return nil, fmt.Errorf("%s has left no PID: %w", r.program, cmp.Or(err, os.ErrInvalid))
+	}
+
+	process := exits.adopt(pid)
+	if err := s.connect(); err != nil {
+		process.kill()
+		return nil, err
+	}
+
+	return process, nil
+}
+
+func (r *ociRuntime) call(ctx context.Context, args ...string) error {
+	return r.run(ctx, command{args: args})
+}
+
+// run runs the runtime. Each run has a log of its own, so that no error is taken for another's and none pile up.
+func (r *ociRuntime) run(ctx context.Context, cmd command) error {
+	logPath := r.scratchPath()
+	defer os.Remove(logPath)
+
+	global := []string{"--root", r.root, "--log", logPath, "--log-format", "json"}
+	if r.systemd {
+		global = append(global, "--systemd-cgroup")
+	}
+
+	cmd.args = slices.Concat(global, cmd.args)
+	code, err := r.launcher.run(ctx, r.program, cmd)
+	if err != nil || code == 0 {
+		return err
+	}
+
+	return &runtimeError{program: r.program, code: code, message: readLastError(logPath)}
+}
+
+// scratchPath returns an unused path in the bundle.
+func (r *ociRuntime) scratchPath() string { return filepath.Join(r.bundle, "tmp-"+rand.Text()) }
+
+// scratchFile returns an empty file without a name.
+func (r *ociRuntime) scratchFile() (*os.File, error) {
+	path := r.scratchPath()
+	defer os.Remove(path)
+	return os.Create(path)
+}
+
+// runtimeError is a failure that the runtime has reported. Its words are containerd's, which Docker's users know.
+type runtimeError struct {
+	program string
+	code    int
+	message string // may be empty
+}
+
+func (e *runtimeError) Error() string {
+	text := fmt.Sprintf("%s did not terminate successfully: exit status %d", e.program, e.code)
+	if e.message == "" {
+		return text
+	}
+	return text + ": " + e.message
+}
+
+// verbError says that a verb of the runtime has failed, with only the runtime's message if there is one.
+func verbError(verb string, err error) error {
+	if reported, ok := errors.AsType[*runtimeError](err); ok && reported.message != "" {
+		err = errors.New(reported.message)
+	}
+	return fmt.Errorf("OCI runtime %s failed: %w", verb, err)
+}
+
+// readLastError returns the last error in a runtime's log, or "".
+func readLastError(path string) (message string) {
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+
+	for decoder := json.NewDecoder(f); ; {
+		var entry struct{ Level, Msg string }
+		if decoder.Decode(&entry) != nil {
+			return message
+		}
+
+		if entry.Level == "error" {
+			message = strings.TrimSpace(entry.Msg)
+		}
+	}
 }
