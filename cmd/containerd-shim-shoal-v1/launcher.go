@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,8 +38,8 @@ func (l *launcher) run(ctx context.Context, program string, cmd command) (int, e
 	defer runtime.UnlockOSThread()
 
 	process, err := l.start(program, cmd)
-	if err != nil {
-		return 0, err
+	if err != nil { // by these words, the daemon tells a missing runtime from a container's missing command
+		return 0, fmt.Errorf("unable to retrieve OCI runtime error: %w", err)
 	}
 
 	if cmd.started != nil {
