@@ -257,8 +257,12 @@ func meshNeighbor(bridge netlink.Link, a netip.Addr, bridgeEP *endpoint) *netlin
 // removeMeshNeighbors deletes the static neighbors of sb's mesh addresses, unless another container has taken over.
 func (set *sandboxSet) removeMeshNeighbors(sb *sandbox) {
 	addrs := sb.meshAddrs()
+	if len(addrs) == 0 {
+		return
+	}
+
 	bridge, err := set.nl.LinkByName(set.cfg.BridgeName)
-	if err != nil || len(addrs) == 0 {
+	if err != nil {
 		return
 	}
 

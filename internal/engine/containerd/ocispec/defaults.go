@@ -2,6 +2,7 @@ package ocispec
 
 import (
 	"path/filepath"
+	"sync"
 
 	"github.com/moby/moby/api/types/container"
 )
@@ -58,9 +59,14 @@ func maskedPaths() []string {
 		"/proc/sched_debug", "/proc/scsi", "/proc/timer_list", "/proc/timer_stats", "/sys/devices/virtual/powercap",
 		"/sys/firmware",
 	}
-	throttle, _ := filepath.Glob("/sys/devices/system/cpu/cpu[0-9]*/thermal_throttle") // the pattern is well-formed
-	return append(list, throttle...)
+	return append(list, throttlePaths()...)
 }
+
+// throttlePaths is read once, as in Docker: it takes a directory listing for each CPU.
+var throttlePaths = sync.OnceValue(func() []string {
+	paths, _ := filepath.Glob("/sys/devices/system/cpu/cpu[0-9]*/thermal_throttle") // the pattern is well-formed
+	return paths
+})
 
 func readonlyPaths() []string {
 	return []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
