@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -68,10 +69,18 @@ func runKillDaemon(mode string) {
 			return id, err
 		}())
 		must(secret, e.Start(ctx, secret))
+		cut, _, err := e.Create(ctx, engine.Spec{
+			Name:       "cut",
+			Config:     &container.Config{Image: "busybox:test", Cmd: []string{"true"}},
+			HostConfig: &container.HostConfig{NetworkMode: "none"},
+		})
+		must(0, errors.Join(err, os.Remove(e.cfg.containerDir(cut)))) // as by a power cut
 		i := must(e.Inspect(ctx, "gone"))
 		fmt.Println("READY", i.State.Pid)
 		<-ctx.Done()
 	}
+
+	must(0, errors.Join(e.Start(ctx, "cut"), e.Remove(ctx, "cut", true)))
 
 	var all []containerReport
 	for _, name := range []string{"meanwhile", "later", "gone", "secret"} {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
@@ -29,6 +31,14 @@ func parentPid(pid int) int {
 func (fx *fixture) shimPid(t *testing.T, id string) int {
 	t.Helper()
 	return parentPid(fx.state(t, id).Pid)
+}
+
+func listDescriptors(pid int) (targets []string) {
+	for _, path := range must(filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))) {
+		target, _ := os.Readlink(path)
+		targets = append(targets, target)
+	}
+	return targets
 }
 
 // awaitGone waits until a process has exited. Orphans may stay zombies.
@@ -108,13 +118,7 @@ func TestNeighborsInAShim(t *testing.T) {
 
 	bystander := fx.startAndAwaitReady(t, "true", nil)
 	shim := fx.shimPid(t, bystander)
-	descriptors := func() (targets []string) {
-		for _, path := range must(filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", shim))) {
-			target, _ := os.Readlink(path)
-			targets = append(targets, target)
-		}
-		return targets
-	}
+	descriptors := func() []string { return listDescriptors(shim) }
 
 	fx.awaitExit(t, fx.startScript(t, engine.Spec{}, "true")) // the first exit connects the shim to the daemon
 	before := descriptors()
@@ -151,17 +155,14 @@ func TestNeighborsInAShim(t *testing.T) {
 
 func TestContainersWithAShimOfTheirOwn(t *testing.T) {
 	fx := sharedFixture(t)
+	fx.killIdleShims(t)
 	fx.checkLeaks(t)
 
-	seen := map[int]bool{}
-	terminal := engine.Spec{Config: &container.Config{Tty: true}}
-	hostPIDs := engine.Spec{HostConfig: &container.HostConfig{PidMode: "host"}}
-	for _, spec := range []engine.Spec{terminal, {}, hostPIDs} {
-		seen[fx.shimPid(t, fx.startScript(t, spec, "sleep 1000"))] = true
-	}
-
-	if len(seen) != 3 {
-		t.Errorf("%d shims for three containers", len(seen))
+	plain := fx.shimPid(t, fx.startScript(t, engine.Spec{}, "sleep 1000"))
+	terminal := fx.shimPid(t, fx.startScript(t, engine.Spec{Config: &container.Config{Tty: true}}, "sleep 1000"))
+	host := fx.shimPid(t, fx.startScript(t, engine.Spec{HostConfig: &container.HostConfig{PidMode: "host"}}, "sleep 1000"))
+	if terminal != plain || host == plain {
+		t.Errorf("shim %d has a plain container, %d one with a terminal, %d one with the host's PIDs", plain, terminal, host)
 	}
 }
 
@@ -236,7 +237,9 @@ func TestAdoption(t *testing.T) {
 	}
 
 	alone := fx.taskRequest(t)
-	alone.Spec.Process.Terminal = true
+	alone.Spec.Linux.Namespaces = slices.DeleteFunc(alone.Spec.Linux.Namespaces, func(ns specs.LinuxNamespace) bool {
+		return ns.Type == specs.PIDNamespace
+	})
 	orphan, orphanPid := create(alone)
 	_, createdPid := create(fx.taskRequest(t))
 	running, runningPid := create(fx.taskRequest(t))

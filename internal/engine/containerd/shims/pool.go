@@ -38,11 +38,9 @@ type shim struct {
 }
 
 // needsOwnShim reports whether a container could disturb others in its shim. Without a PID namespace of its own, it
-// can leave any number of orphans to the shim, and no other exit is handled while they are killed. With a terminal,
-// containerd stops polling its descriptor twice, and by the second time the number may be another terminal's.
+// can leave any number of orphans to the shim, which delay the exits of all.
 func needsOwnShim(spec *specs.Spec) bool {
-	ownPIDs := slices.Contains(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.PIDNamespace})
-	return !ownPIDs || spec.Process.Terminal
+	return !slices.Contains(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.PIDNamespace})
 }
 
 // acquire reserves a place for a task, in a fresh shim if need be. With alone, the task shares it with no other.
