@@ -142,17 +142,17 @@ func FuzzAddENOSYS(f *testing.F) {
 	f.Add(smallFilter())
 	f.Add([]byte{6})
 	f.Fuzz(func(t *testing.T, compiled []byte) {
-		patched, err := addENOSYS(compiled)
+		before, err := decodeFilter(compiled)
 		if err != nil {
 			return
 		}
 
-		before := make([]unix.SockFilter, len(compiled)/unix.SizeofSockFilter)
-		after := make([]unix.SockFilter, len(before))
-		_, _ = binary.Decode(compiled, binary.NativeEndian, before)
-		_, _ = binary.Decode(patched, binary.NativeEndian, after)
+		after, err := addENOSYS(before)
+		if err != nil {
+			return
+		}
 
-		for i, op := range after {
+		for i, op := range after[:len(before)] {
 			refused := before[i].K&unix.SECCOMP_RET_ACTION_FULL == unix.SECCOMP_RET_ERRNO
 			if op != before[i] && (!refused || i+1+int(op.K) != len(before)) {
 				t.Errorf("instruction %d: %+v became %+v", i, before[i], op)

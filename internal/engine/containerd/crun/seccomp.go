@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -59,7 +60,17 @@ func (f *Filters) Learn(spec *specs.Spec, stateDir string) error {
 		return err
 	}
 
-	filter, err := addENOSYS(compiled)
+	program, err := decodeFilter(compiled)
+	if err != nil {
+		return err
+	}
+
+	program, err = addENOSYS(program)
+	if err != nil {
+		return err
+	}
+
+	filter, err := binary.Append(nil, binary.NativeEndian, mergeRanges(program))
 	if err != nil {
 		return err
 	}
@@ -73,6 +84,14 @@ func (f *Filters) Learn(spec *specs.Spec, stateDir string) error {
 
 	f.byProfile[hashProfile(spec.Linux.Seccomp)] = base64.StdEncoding.EncodeToString(filter)
 	return nil
+}
+
+func decodeFilter(compiled []byte) ([]unix.SockFilter, error) {
+	program := make([]unix.SockFilter, len(compiled)/unix.SizeofSockFilter)
+	if n, err := binary.Decode(compiled, binary.NativeEndian, program); err != nil || n != len(compiled) {
+		return nil, errors.New("crun's seccomp filter is truncated")
+	}
+	return program, nil
 }
 
 func hashProfile(profile *specs.LinuxSeccomp) [sha256.Size]byte {
@@ -94,12 +113,9 @@ const (
 
 // addENOSYS makes a filter refuse with ENOSYS instead of EPERM the system calls that are newer than all it knows, as
 // runc does. Only then does a recent C library fall back to older calls. It allows nothing that was refused.
-func addENOSYS(compiled []byte) ([]byte, error) {
-	program := make([]unix.SockFilter, len(compiled)/unix.SizeofSockFilter)
-	if n, err := binary.Decode(compiled, binary.NativeEndian, program); err != nil || n != len(compiled) {
-		return nil, errors.New("crun's seccomp filter is truncated")
-	}
-
+// It recognizes the known calls by their comparisons, so it must precede [mergeRanges].
+func addENOSYS(program []unix.SockFilter) ([]unix.SockFilter, error) {
+	program = slices.Clone(program)
 	refuse := func(errno unix.Errno) unix.SockFilter {
 		return unix.SockFilter{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ERRNO | uint32(errno)}
 	}
@@ -108,8 +124,8 @@ func addENOSYS(compiled []byte) ([]byte, error) {
 	for i, op := range program {
 		switch {
 		case op == refuse(unix.EPERM): // jump to the appended instructions instead
-			program[i] = unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JA, K: uint32(len(program) - i - 1)}
-		case op.Code == unix.BPF_JMP|unix.BPF_JEQ && op.K <= lastCommonSyscall:
+			program[i] = unix.SockFilter{Code: jumpAlways, K: uint32(len(program) - i - 1)}
+		case op.Code == jumpIfEqual && op.K <= lastCommonSyscall:
 			newest = max(newest, op.K)
 		}
 	}
@@ -118,10 +134,10 @@ func addENOSYS(compiled []byte) ([]byte, error) {
 		return nil, errors.New("the seccomp profile predates Linux 5.1")
 	}
 
-	return binary.Append(nil, binary.NativeEndian, append(program,
+	return append(program,
 		unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the call's number
-		unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JGT, K: newest, Jf: 1},
+		unix.SockFilter{Code: jumpIfGreater, K: newest, Jf: 1},
 		refuse(unix.ENOSYS),
 		refuse(unix.EPERM),
-	))
+	), nil
 }
