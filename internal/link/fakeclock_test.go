@@ -130,7 +130,7 @@ func TestTrafficReplacesKeepAlives(t *testing.T) {
 		const requests = 20
 		w.writes.Store(0)
 		for range requests {
-			<-time.After(keepAliveInterval * 9 / 10)
+			<-time.After(time.Second + 100*time.Millisecond) // an idle manager's frames, a little late
 			get(t, l, "/")
 		}
 
