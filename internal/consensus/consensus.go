@@ -141,7 +141,7 @@ func Open(cfg Config) (_ *Consensus, err error) {
 		closed:         make(chan struct{}),
 	}
 
-	c.transport.idle.limit = cfg.Tuning.Heartbeat
+	c.transport.idle.limit = idleTimeouts * cfg.Tuning.Heartbeat
 	logs.onStore = c.transport.idle.advance
 
 	disk, machine := cfg.wrapWithProbe(logs)

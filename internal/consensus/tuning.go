@@ -37,6 +37,8 @@ const (
 
 	// rpcTimeout limits one request between managers. It leaves time for a slow disk to store the entries.
 	rpcTimeout = 10 * time.Second
+	// idleTimeouts is how many heartbeat timeouts a request may wait at the [idleGate].
+	idleTimeouts = 5
 	// maxAppendEntries limits the number of entries in one request. It is Raft's default; see also maxAppendBytes.
 	maxAppendEntries = 64
 	// operationTimeout applies when the caller's context has no deadline.
