@@ -90,7 +90,8 @@ func (b bundle) readPid() int {
 	return max(pid, 0)
 }
 
-// readExit returns the exit that a dead shim has seen, or else that of a process that is killed now.
+// readExit returns the exit that a dead shim of containerd's kind has left in the bundle, or else that of a process
+// that is killed now.
 func (b bundle) readExit() shimdata.Exit {
 	if exit, err := shimrunc.ReadExitStatus(b.dir); err == nil {
 		return shimdata.Exit{Pid: exit.Pid, Code: exit.Status, At: exit.Timestamp}
