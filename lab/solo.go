@@ -37,7 +37,7 @@ func (l *Lab) NewSolo(ctx context.Context, name string, settings map[string]any)
 	s := &Solo{
 		lab:      l,
 		Registry: soloRegistry,
-		cgroup:   "/shoal-solo/" + name,
+		cgroup:   "/" + soloPrefix + name, // a parent that all share would be left behind
 		Host: Host{
 			Name:      "solo-" + name,
 			Namespace: soloPrefix + name,
