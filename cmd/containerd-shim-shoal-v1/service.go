@@ -10,15 +10,13 @@ import (
 	apievents "github.com/containerd/containerd/api/events"
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
 	"github.com/containerd/containerd/v2/core/events"
+	"github.com/containerd/containerd/v2/core/runtime" // also registers the types of -info
 	"github.com/containerd/containerd/v2/pkg/protobuf/types"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errgrpc"
 	"github.com/containerd/ttrpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
-
-// exitTopic is that of the only event that the shim publishes.
-const exitTopic = "/tasks/exit"
 
 // taskService serves containerd's task API. This file has the calls that change which containers the shim has.
 type taskService struct {
@@ -66,10 +64,10 @@ func (svc *taskService) Create(ctx context.Context, r *taskapi.CreateTaskRequest
 	return &taskapi.CreateTaskResponse{Pid: uint32(c.main.child.pid)}, nil
 }
 
-// publishExit tells the daemon when c has ended. The publisher retries for a while; a new daemon reads the exit file.
+// publishExit sends the only event that the daemon uses. The publisher retries; a new daemon reads the exit file.
 func (svc *taskService) publishExit(ctx context.Context, c *container) {
 	exit := c.awaitExit(ctx)
-	_ = svc.publisher.Publish(ctx, exitTopic, &apievents.TaskExit{
+	_ = svc.publisher.Publish(ctx, runtime.TaskExitEventTopic, &apievents.TaskExit{
 		ContainerID: c.id,
 		ID:          c.id,
 		Pid:         uint32(c.main.child.pid),
