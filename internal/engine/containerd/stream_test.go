@@ -97,6 +97,11 @@ func (fx *fixture) exec(
 	return out.String(), *i.ExitCode
 }
 
+func chdirFailed(dir, cause string) string {
+	return fmt.Sprintf("OCI runtime exec failed: exec failed: unable to start container process: "+
+		"chdir to cwd (%q) set in config.json failed: %s: unknown\n", dir, cause)
+}
+
 func TestExecSettings(t *testing.T) {
 	fx := sharedFixture(t)
 	id := fx.startScript(t, engine.Spec{Config: &container.Config{
@@ -142,6 +147,10 @@ func TestExecSettings(t *testing.T) {
 		}, engine.ExecStart{ConsoleSize: &[2]uint{33, 77}}, "33 77\r\nxterm\r\n", 0},
 		{"not executable", container.ExecCreateRequest{Cmd: []string{"/etc"}}, engine.ExecStart{},
 			"OCI runtime exec failed: exec failed: unable to start container process: exec: \"/etc\": permission denied: unknown\n", 126},
+		{"no such directory", container.ExecCreateRequest{Cmd: []string{"true"}, WorkingDir: "/no"}, engine.ExecStart{},
+			chdirFailed("/no", "no such file or directory"), 127},
+		{"a file as directory", container.ExecCreateRequest{Cmd: []string{"true"}, WorkingDir: "/bin/sh"},
+			engine.ExecStart{}, chdirFailed("/bin/sh", "not a directory"), 126},
 		{"killed", container.ExecCreateRequest{Cmd: []string{"sh", "-c", "kill -9 $$"}}, engine.ExecStart{}, "", 137},
 	} {
 		t.Run(c.name, func(t *testing.T) {

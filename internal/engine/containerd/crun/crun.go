@@ -172,13 +172,21 @@ func cloneSpec(spec *specs.Spec) *specs.Spec {
 	return &clone
 }
 
-// commandError matches the words of crun 1.8 and 1.27.
-var commandError = regexp.MustCompile("executable file `.*` not found|" +
-	"(?:open executable|` exists but it is not executable|` is not a regular file): (.*)")
+// These match crun's words, which differ between versions.
+var (
+	commandError = regexp.MustCompile("executable file `.*` not found|" +
+		"(?:open executable|` exists but it is not executable|` is not a regular file): (.*)")
+	directoryError = regexp.MustCompile("exec failed: chdir (?:to )?`(.*)`: (.*)")
+)
 
-// RewordExecError rewrites crun's message about a command that cannot be executed in runc's words, which scripts know
-// and which decide the exit code. It returns other messages unchanged.
+// RewordExecError rewrites crun's message about a command or working directory that cannot be used in runc's words,
+// which scripts know and which decide the exit code. It returns other messages unchanged.
 func RewordExecError(text, command string) string {
+	const prefix = "OCI runtime exec failed: exec failed: unable to start container process: "
+	if match := directoryError.FindStringSubmatch(text); match != nil {
+		return prefix + fmt.Sprintf("chdir to cwd (%q) set in config.json failed: %s", match[1], strings.ToLower(match[2]))
+	}
+
 	match := commandError.FindStringSubmatch(text)
 	if match == nil {
 		return text
@@ -196,6 +204,5 @@ func RewordExecError(text, command string) string {
 		cause = "executable file not found in $PATH"
 	}
 
-	return fmt.Sprintf("OCI runtime exec failed: exec failed: unable to start container process: exec: %q: %s",
-		command, cause)
+	return prefix + fmt.Sprintf("exec: %q: %s", command, cause)
 }
