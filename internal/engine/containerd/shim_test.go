@@ -184,6 +184,13 @@ func (fx *fixture) taskRequest(t *testing.T) shims.Request {
 	}
 }
 
+func withHostPIDs(req shims.Request) shims.Request {
+	req.Spec.Linux.Namespaces = slices.DeleteFunc(req.Spec.Linux.Namespaces, func(ns specs.LinuxNamespace) bool {
+		return ns.Type == specs.PIDNamespace
+	})
+	return req
+}
+
 func TestDeathBetweenCreateAndStart(t *testing.T) {
 	fx := sharedFixture(t)
 	for name, victim := range map[string]func(int) int{"process": func(pid int) int { return pid }, "shim": parentPid} {
@@ -236,11 +243,7 @@ func TestAdoption(t *testing.T) {
 		return req.ID, int(must(first.State(ctx, req.ID, "")).Pid)
 	}
 
-	alone := fx.taskRequest(t)
-	alone.Spec.Linux.Namespaces = slices.DeleteFunc(alone.Spec.Linux.Namespaces, func(ns specs.LinuxNamespace) bool {
-		return ns.Type == specs.PIDNamespace
-	})
-	orphan, orphanPid := create(alone)
+	orphan, orphanPid := create(withHostPIDs(fx.taskRequest(t))) // in a shim of its own
 	_, createdPid := create(fx.taskRequest(t))
 	running, runningPid := create(fx.taskRequest(t))
 	must(first.Start(ctx, running, ""))

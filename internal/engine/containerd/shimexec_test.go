@@ -89,6 +89,24 @@ func TestOtherProcessesEndWithTheMainOne(t *testing.T) {
 	}
 }
 
+// They end without the daemon, too, which would have the runtime delete the container.
+func TestOtherProcessesEndBeforeTheDeletion(t *testing.T) {
+	fx := sharedFixture(t)
+	fx.checkLeaks(t)
+	ctx, tasks := fx.engine.withNamespace(t.Context()), fx.engine.tasks
+
+	req := withHostPIDs(fx.taskRequest(t))
+	req.Spec.Process.Args = []string{"sh", "-c", "sleep 7003 &"}
+	must(0, tasks.Create(ctx, req))
+	defer func() { must(0, tasks.Delete(ctx, req.ID)) }()
+
+	must(tasks.Start(ctx, req.ID, ""))
+	must(tasks.Wait(ctx, req.ID, ""))
+	if !poll(time.Minute, func() bool { return len(fx.processes("7003")) == 0 }) {
+		t.Error("a process has outlived its container")
+	}
+}
+
 // Exit code 127 would blame the container's command.
 func TestMissingRuntime(t *testing.T) {
 	fx := sharedFixture(t)
