@@ -203,7 +203,7 @@ func (e *runtimeError) Error() string {
 	return text + ": " + e.message
 }
 
-// verbError says that a verb of the runtime has failed, with only the runtime's message if there is one.
+// verbError returns the error for a failed verb of the runtime. It keeps only the runtime's message, if there is one.
 func verbError(verb string, err error) error {
 	if reported, ok := errors.AsType[*runtimeError](err); ok && reported.message != "" {
 		err = errors.New(reported.message)

@@ -126,7 +126,7 @@ func (svc *taskService) Shutdown(context.Context, *taskapi.ShutdownRequest) (*ty
 	return &types.Empty{}, nil
 }
 
-// stopAtEOF does the same when the daemon closes the lease or dies.
+// stopAtEOF stops an empty shim when the daemon closes the lease or dies.
 func (svc *taskService) stopAtEOF(lease io.Reader) {
 	_, _ = io.Copy(io.Discard, lease)
 	svc.stopIfEmpty()
