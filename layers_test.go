@@ -198,6 +198,7 @@ var layers = []struct {
 			"internal/engine/containerd/mountns",
 			"internal/engine/containerd/shimdata",
 		}},
+	{"dist/rosetta", nil},
 	{"dist/pack", []string{"internal/release"}},
 	// Black-box tests and benchmarks import no internals.
 	{"lab/awstest", []string{"lab"}},
