@@ -6,8 +6,8 @@ DURATION ?= 1h
 FIRST   ?= 1000
 VERSION ?= $(shell sh dist/version.sh)
 
-# Every directory of cmd/ is a program that is built, installed and packaged.
-PROGRAMS = $(notdir $(wildcard cmd/*))
+# Every directory of cmd/ but internal is a program that is built, installed and packaged.
+PROGRAMS = $(filter-out internal,$(notdir $(wildcard cmd/*)))
 
 # What make packages builds.
 TARGETS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
@@ -24,9 +24,9 @@ PREREQS += /usr/lib/python3/dist-packages/botocore:python3-botocore zstd:zstd
 PREREQS += restic:restic sqlite3:sqlite3 psql:postgresql-client /usr/bin/xmllint:libxml2-utils
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
-LDFLAGS = -s -w -X shoal.dev/shoal/internal/release.version=$(VERSION) \
-	-X shoal.dev/shoal/internal/release.commit=$(shell git rev-parse --short HEAD 2>/dev/null) \
-	-X shoal.dev/shoal/internal/release.commitTime=$(shell git log -1 --format=%cI 2>/dev/null)
+LDFLAGS = -s -w -X shoal.dev/shoal/internal/lib/release.version=$(VERSION) \
+	-X shoal.dev/shoal/internal/lib/release.commit=$(shell git rev-parse --short HEAD 2>/dev/null) \
+	-X shoal.dev/shoal/internal/lib/release.commitTime=$(shell git log -1 --format=%cI 2>/dev/null)
 LAB     = bin/lab
 CRUN    = sh lab/with-crun.sh
 
@@ -112,7 +112,7 @@ down: $(LAB) ## remove everything of the lab
 quickstart: prereqs build images ## a first session, on a lab of three hosts
 	@$(LAB) quickstart
 
-WEB = internal/console/web
+WEB = internal/api/console/web
 
 # Only the checks of the console's page need these. Building it does not.
 web-tools: $(WEB)/node_modules/.package-lock.json ## Chromium, TypeScript, Prettier and axe-core
@@ -201,7 +201,7 @@ networks: prereqs build images ## 200 networks with 500 services, each on two of
 	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m
 
 soak: ## more seeds of the simulated swarm than the tests run: make soak DURATION=1h FIRST=1000
-	GOGC=400 go test ./internal/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
+	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
 
 bench: prereqs build images clients ## the figures of bench/README.md, on the lab
 	$(CRUN) go run ./bench/cmd/bench

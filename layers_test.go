@@ -5,6 +5,7 @@ package shoal_test
 import (
 	"bufio"
 	"bytes"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -21,200 +22,105 @@ import (
 
 const module = "shoal.dev/shoal"
 
-// layers lists which of our packages each package may import. "x/*" matches everything below x. The first matching
-// row applies; a new package needs a row.
-var layers = []struct {
+// wings lists the folders of internal/ from the bottom up. A package may import its own wing and those before it.
+// ARCHITECTURE.md says what each is for.
+var wings = []string{
+	"lib", "cluster", "engine", "network", "link", "agent", "edge", "volume", "monitor", "control", "api", "node",
+}
+
+// limit names all that a package may import of ours, besides internal/lib/*. "x/*" matches everything below x, and
+// "x/..." x as well.
+type limit struct {
 	pkg  string
 	uses []string
-}{
-	{"internal/cron", nil},
-	{"internal/timespec", nil},
-	{"internal/release", nil},
-	{"internal/heap", nil},
-	{"internal/durable", nil},
-	{"internal/logquery", nil},
-	{"internal/durable/boltcheck", nil},
-	{"internal/durable/durabletest", []string{"internal/durable"}},
-	{"internal/cluster", []string{"internal/edge", "internal/edge/labels", "internal/cron"}},
-	{"internal/console/web/bundle", []string{"internal/cluster", "internal/console/wire", "internal/logquery",
-		"internal/usage"}},
-	{"internal/usage", nil},
-	{"internal/usage/host", []string{"internal/usage"}},
-	{"internal/history", []string{"internal/durable", "internal/usage"}},
-	{"internal/exposition", []string{"internal/cluster", "internal/usage"}},
-	{"internal/once", []string{"internal/cluster"}},
-	{"internal/once/oncetest", []string{"internal/once"}},
-	{"internal/store", []string{"internal/cluster", "internal/once"}},
-	{"internal/consensus", []string{"internal/durable", "internal/durable/boltcheck",
-		"internal/cluster", "internal/once", "internal/store"}},
-	{"internal/roles", []string{"internal/cluster", "internal/edge", "internal/edge/labels", "internal/store"}},
-	{"internal/console/team",
-		[]string{"internal/cluster", "internal/console/wire", "internal/roles", "internal/store"}},
-	{"internal/audit", []string{"internal/cluster", "internal/roles", "internal/store"}},
-	{"internal/pki", []string{"internal/durable", "internal/cluster"}},
-	{"internal/link", []string{"internal/cluster", "internal/pki"}},
-	{"internal/template", []string{"internal/cluster"}},
-	{"internal/homes", []string{"internal/cluster", "internal/store", "internal/template"}},
-	{"internal/plugin", []string{"internal/cluster"}},
-	// Control refuses a service by the same rules by which the engine would refuse its containers.
-	{"internal/runnable", []string{
-		"internal/cluster", "internal/engine/containerd/logs", "internal/engine/ledger", "internal/engine/volume"}},
-	{"internal/control", []string{"internal/homes",
-		"internal/audit", "internal/roles", "internal/edge/labels", "internal/edge/routes",
-		"internal/cluster", "internal/engine", "internal/engine/ledger", "internal/runnable",
-		"internal/alertrules", "internal/notify",
-		"internal/once", "internal/store", "internal/pki", "internal/template"}},
-	{"internal/tasklog",
-		[]string{"internal/cluster", "internal/control", "internal/engine", "internal/link", "internal/logquery"}},
-	// The edge's process knows nothing of records.
-	{"internal/edge", nil},
-	{"internal/edge/routes", []string{"internal/cluster", "internal/edge", "internal/edge/labels", "internal/store"}},
-	{"internal/edge/*", []string{"internal/edge"}},
-	{"internal/alertrules", []string{"internal/homes",
-		"internal/cluster", "internal/edge/routes", "internal/store", "internal/usage"}},
-	{"internal/notify", []string{"internal/cluster", "internal/store", "internal/timespec"}},
-	{"internal/acme", []string{"internal/cluster", "internal/dnszone", "internal/edge", "internal/edge/routes",
-		"internal/store"}},
-	{"internal/dnszone", nil},
-	{"internal/dnszone/*", []string{"internal/dnszone"}},
-	{"internal/site", []string{"internal/cluster", "internal/dnszone", "internal/dnszone/*", "internal/store"}},
-	// The console reads records, and changes them only through the API.
-	{"internal/console", []string{"internal/console/view", "internal/console/web", "internal/console/wire",
-		"internal/cluster", "internal/dryrun", "internal/httpapi", "internal/logquery", "internal/roles",
-		"internal/store", "internal/usage"}},
-	{"internal/console/view", []string{"internal/console/wire", "internal/audit", "internal/cluster",
-		"internal/control", "internal/dryrun", "internal/edge/labels", "internal/httpapi",
-		"internal/reconcile/placement", "internal/roles", "internal/store", "internal/usage"}},
-	{"internal/console/wire", []string{"internal/cluster", "internal/usage"}},
-	// A dry run is the API over a copy of the records.
-	{"internal/dryrun", []string{"internal/homes",
-		"internal/cluster", "internal/control", "internal/httpapi", "internal/network/local", "internal/store"}},
-	// The contracts of the engine and the network know no implementation; an implementation knows its contract.
-	{"internal/engine", []string{"internal/usage"}},
-	{"internal/engine/containerd/logstore", []string{"internal/durable", "internal/engine/*", "internal/logquery"}},
-	{"internal/engine/*", []string{"internal/usage", "internal/durable", "internal/durable/boltcheck",
-		"internal/engine", "internal/engine/*"}},
-	{"internal/network", []string{"internal/edge", "internal/cluster", "internal/template"}},
+}
+
+// limits holds the rules that are stricter than the order of the wings. The first matching row applies. A package
+// outside internal/ needs a row.
+var limits = []limit{
+	// Records know nothing of their storage, and the store nothing of Raft.
+	{"internal/cluster", []string{"internal/cluster/httproute/..."}},
+	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute"}},
+	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
+	// The engine knows no cluster. Its contract and the network's know no implementation.
+	{"internal/engine", nil},
+	{"internal/engine/*", []string{"internal/engine/..."}},
+	{"internal/network", []string{"internal/cluster", "internal/cluster/httproute", "internal/cluster/template"}},
+	{"internal/network/attach", []string{"internal/cluster", "internal/engine", "internal/network/..."}},
 	// The client also uses these, to check a host without a daemon.
 	{"internal/network/firewall", nil},
 	{"internal/network/overhead", nil},
 	{"internal/network/sockets", nil},
-	{"internal/doctor", []string{"internal/network/firewall", "internal/network/overhead", "internal/network/sockets"}},
-	{"internal/cloud", []string{"internal/cluster", "internal/dnszone", "internal/store"}},
-	{"internal/cloud/fleet", []string{"internal/cloud", "internal/retire"}},
-	{"internal/cloud/aws", []string{"internal/cloud", "internal/dnszone"}},
-	{"internal/retire", []string{"internal/setup"}},
-	{"internal/setup", []string{"internal/doctor", "internal/durable", "internal/release"}},
-	{"internal/network/*", []string{"internal/durable", "internal/network", "internal/network/*", "internal/engine"}},
-	// The runner knows no planner, and no planner knows another.
-	{"internal/reconcile", []string{"internal/cluster", "internal/store"}},
-	// Except rebalance, which asks placement where tasks could go.
-	{"internal/reconcile/rebalance", []string{"internal/homes",
-		"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
-	{"internal/reconcile/service", []string{"internal/homes",
-		"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
-	{"internal/reconcile/volume", []string{"internal/homes",
-		"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/placement"}},
-	{"internal/reconcile/liveness",
-		[]string{"internal/cluster", "internal/store", "internal/reconcile", "internal/reconcile/service"}},
-	{"internal/reconcile/alert", []string{
-		"internal/alertrules", "internal/cluster", "internal/store", "internal/reconcile"}},
-	{"internal/reconcile/*", []string{"internal/homes",
-		"internal/cluster", "internal/store", "internal/reconcile"}},
-	// A manager and an agent share only their protocol.
-	{"internal/dispatch/protocol", []string{"internal/edge", "internal/cluster", "internal/network", "internal/store"}},
-	{"internal/dispatch/*", []string{"internal/link"}},
-	{"internal/dispatch", []string{"internal/homes",
-		"internal/edge", "internal/edge/routes",
-		"internal/cluster", "internal/dispatch/protocol", "internal/link", "internal/network", "internal/store"}},
-	{"internal/agent", []string{"internal/usage", "internal/edge",
-		"internal/durable", "internal/cluster", "internal/dispatch/protocol", "internal/engine",
-		"internal/network", "internal/template"}},
-	{"internal/backup", []string{"internal/cluster"}},
-	{"internal/agent/keeper", []string{"internal/backup",
-		"internal/cluster", "internal/dispatch/protocol", "internal/durable",
-		"internal/engine", "internal/engine/tree", "internal/engine/volume", "internal/link", "internal/pki"}},
-	{"internal/agent/agenttest",
-		[]string{"internal/agent", "internal/cluster", "internal/dispatch/protocol", "internal/network"}},
-	{"internal/attach", []string{"internal/cluster", "internal/engine", "internal/network/local",
-		"internal/network", "internal/network/fake"}},
-	// The API declares what it needs of others and holds no policy.
-	{"internal/httpapi/apitest", []string{"internal/usage", "internal/httpapi", "internal/httpapi/*", "internal/doctor",
-		"internal/engine", "internal/engine/volume", "internal/control", "internal/store", "internal/cluster",
-		"internal/network/fake", "internal/network/local"}},
-	{"internal/httpapi/*", nil},
-	{"internal/httpapi", []string{"internal/logquery", "internal/usage", "internal/httpapi/*", "internal/control",
-		"internal/cluster", "internal/doctor", "internal/engine", "internal/release"}},
+	{"internal/monitor/doctor",
+		[]string{"internal/network/firewall", "internal/network/overhead", "internal/network/sockets"}},
+	{"internal/network/*", []string{"internal/network/...", "internal/engine"}},
+	// An agent has no store and no implementation. It shares only the protocol with its manager.
+	{"internal/agent/...", []string{"internal/agent", "internal/cluster", "internal/cluster/httproute",
+		"internal/cluster/template", "internal/engine", "internal/link/protocol", "internal/network"}},
+	// The edge's process knows nothing of records.
+	{"internal/edge/proxy", []string{"internal/cluster/httproute"}},
+	{"internal/edge/process", []string{"internal/cluster/httproute"}},
+	{"internal/edge/dnszone/...", []string{"internal/edge/dnszone"}},
+	// The runner knows no planner. A planner knows no other, except to ask where a task could go or what a slot needs.
+	{"internal/control/reconcile", []string{"internal/cluster", "internal/cluster/store"}},
+	{"internal/control/reconcile/liveness", planner("internal/control/reconcile/service")},
+	{"internal/control/reconcile/rebalance", planner("internal/control/reconcile/placement")},
+	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement")},
+	{"internal/control/reconcile/volume", planner("internal/control/reconcile/placement")},
+	{"internal/control/reconcile/alert", planner("internal/monitor/alertrules")},
+	{"internal/control/reconcile/*", planner()},
+	// The API declares what it needs of others. It holds no policy and reads no store.
+	{"internal/api/httpapi", []string{"internal/api/httpapi/*", "internal/cluster", "internal/control",
+		"internal/engine", "internal/monitor/doctor", "internal/monitor/tasklog"}},
+	{"internal/api/httpapi/compat", nil},
+	// The console reads records, and changes them only through the API.
+	{"internal/api/console", []string{"internal/api/...", "internal/cluster", "internal/cluster/store",
+		"internal/control/roles"}},
+
 	// The simulator has no kernel, no container and no wiring.
-	{"internal/sim", []string{"internal/homes",
-		"internal/agent", "internal/cluster", "internal/consensus", "internal/control", "internal/dispatch",
-		"internal/dispatch/protocol", "internal/engine", "internal/engine/fake",
-		"internal/network", "internal/network/fake",
-		"internal/reconcile", "internal/reconcile/*", "internal/store"}},
+	{"test/sim", []string{"internal/agent", "internal/cluster/...", "internal/control/...", "internal/engine",
+		"internal/engine/fake", "internal/link/protocol", "internal/network", "internal/network/fake",
+		"internal/volume/homes"}},
 	// Its upper level runs whole daemons as they are wired, on engines and kernels that are fakes.
-	{"internal/sim/swarm", []string{"internal/cluster", "internal/consensus", "internal/control",
-		"internal/engine", "internal/engine/fake", "internal/network/fake",
-		"internal/node", "internal/node/config", "internal/sim", "internal/store"}},
-	// Wiring: the one package that sees everything.
-	{"internal/node", []string{"internal/*"}},
-	{"internal/node/*", []string{"internal/*"}},
+	{"test/sim/swarm", []string{"internal/cluster/...", "internal/control", "internal/engine", "internal/engine/fake",
+		"internal/network/fake", "internal/node", "internal/node/config", "test/sim"}},
+
 	// shoald re-executes itself to mount network volumes.
-	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume", "internal/heap",
-		"internal/release"}},
-	// The client talks to the API and to nothing else.
-	{"cmd/shoal", []string{"cmd/shoal/*", "internal/timespec", "internal/release"}},
-	{"cmd/shoal/internal/daemon", nil},
-	// Except doctor, which also works without a daemon.
-	{"cmd/shoal/internal/doctor", []string{"cmd/shoal/internal/daemon", "internal/doctor"}},
-	// And machines, which installs the daemon.
-	{"cmd/shoal/internal/machines", []string{"cmd/shoal/internal/volume",
-		"cmd/shoal/internal/daemon", "internal/doctor", "internal/release",
-		"internal/retire", "internal/setup"}},
-	// And compose, which checks files as a manager would.
-	{"cmd/shoal/internal/compose",
-		[]string{"cmd/shoal/internal/edge", "internal/cluster", "internal/runnable", "internal/template"}},
-	{"cmd/shoal/internal/stack",
-		[]string{"cmd/shoal/internal/compose", "cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
-	{"cmd/shoal/internal/logsearch", []string{"cmd/shoal/internal/daemon", "internal/logquery", "internal/timespec"}},
-	{"cmd/shoal/internal/dns", []string{"cmd/shoal/internal/daemon", "internal/cluster"}},
-	{"cmd/shoal/internal/edge", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/edge"}},
-	{"cmd/shoal/internal/alert", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/timespec"}},
-	{"cmd/shoal/internal/volume", []string{"cmd/shoal/internal/daemon", "internal/cluster"}},
-	{"cmd/shoal/internal/console", []string{"cmd/shoal/internal/team", "internal/console/wire"}},
-	{"cmd/shoal/internal/team", []string{"cmd/shoal/internal/daemon", "internal/cluster", "internal/timespec"}},
-	{"cmd/shoal/internal/rotate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
-	{"cmd/shoal/internal/migrate", []string{"cmd/shoal/internal/daemon", "cmd/shoal/internal/dryrun"}},
-	{"cmd/shoal/internal/history", []string{"cmd/shoal/internal/daemon", "internal/timespec", "internal/usage"}},
-	{"cmd/shoal/internal/*", []string{"cmd/shoal/internal/daemon"}},
-	{"cmd/shoal/*", nil},
-	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container that has it
+	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume"}},
+	// The client talks to the API and to nothing else, except: doctor also works without a daemon, machines installs
+	// one, and compose checks files as a manager would.
+	{"cmd/shoal/internal/doctor", client("internal/monitor/doctor")},
+	{"cmd/shoal/internal/machines", client("internal/monitor/doctor", "cmd/internal/*")},
+	{"cmd/shoal/internal/compose", client("internal/control/runnable", "internal/cluster/template")},
+	{"cmd/shoal/internal/console", client("internal/api/console/wire")},
+	{"cmd/shoal/...", client()},
+	{"cmd/internal/*", []string{"cmd/internal/setup", "internal/monitor/doctor"}},
+	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container
 	{"cmd/shoal-edge", []string{"internal/edge/process", "internal/edge/proxy"}},
-	{"cmd/shoal-aws", []string{"internal/cloud", "internal/cloud/*"}},
+	{"cmd/shoal-aws/...",
+		[]string{"cmd/shoal-aws/*", "cmd/internal/retire", "internal/edge/cloud", "internal/edge/dnszone"}},
 	{"cmd/shoal-wireguard", nil},
-	{"cmd/containerd-shim-shoal-v1",
-		[]string{
-			"internal/engine/containerd/children",
-			"internal/engine/containerd/crun",
-			"internal/engine/containerd/mountns",
-			"internal/engine/containerd/shimdata",
-		}},
-	{"dist/rosetta", nil},
-	{"dist/pack", []string{"internal/release"}},
-	// Black-box tests and benchmarks import no internals.
-	{"lab/awstest", []string{"lab"}},
-	{"lab/browser", []string{"lab"}},
-	{"lab/images", nil},
-	{"lab/images/*", nil},
-	{"lab", []string{"lab/images"}},
-	{"lab/nameserver", []string{"lab"}},
-	{"lab/cmd/*", []string{"lab", "lab/*"}},
-	{"bench", []string{"lab", "bench/*"}},
-	// Except the benchmark of the control plane alone.
+	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/crun",
+		"internal/engine/containerd/mountns", "internal/engine/containerd/shimdata"}},
+	{"dist/*", nil},
+
+	// Black-box tests and benchmarks import no internals, except those that measure one part alone.
+	{"lab/...", []string{"lab/..."}},
 	{"bench/scale", []string{"bench", "internal/*"}},
-	{"bench/copy", []string{"internal/engine/tree"}},
-	{"bench/*", []string{"lab", "bench", "bench/*"}},
-	{"compat", []string{"lab"}},
-	{"compat/*", []string{"lab", "compat", "compat/*"}},
+	{"bench/copy", []string{"internal/volume/treecopy"}},
+	{"bench/...", []string{"lab", "bench/..."}},
+	{"compat/...", []string{"lab", "compat/..."}},
+}
+
+// planner returns what every planner may import, and more.
+func planner(more ...string) []string {
+	return append(more, "internal/cluster", "internal/cluster/store", "internal/control/reconcile",
+		"internal/volume/homes")
+}
+
+// client returns what every command of the client may import, and more.
+func client(more ...string) []string {
+	return append(more, "cmd/shoal/internal/*", "internal/cluster", "internal/cluster/httproute")
 }
 
 // foreign restricts third-party modules to the packages that wrap them.
@@ -223,37 +129,37 @@ var foreign = []struct {
 	users  []string
 }{
 	// link hands Raft its streams, as Raft's own interface.
-	{"github.com/hashicorp/raft", []string{"internal/consensus", "internal/link", "internal/sim", "bench/scale"}},
-	{"github.com/prometheus/client_golang", []string{"internal/exposition"}},
-	{"github.com/aws", []string{"internal/cloud/aws"}},
-	{"github.com/coreos/go-oidc/v3", []string{"internal/console/team"}},
-	{"github.com/evanw/esbuild", []string{"internal/console/web/bundle"}},
+	{"github.com/hashicorp/raft", []string{"internal/cluster/consensus", "internal/link", "test/sim", "bench/scale"}},
+	{"github.com/prometheus/client_golang", []string{"internal/monitor/prometheus"}},
+	{"github.com/aws", []string{"cmd/shoal-aws/internal/aws"}},
+	{"github.com/coreos/go-oidc/v3", []string{"internal/api/console/team"}},
+	{"github.com/evanw/esbuild", []string{"internal/api/console/web/bundle"}},
 	{"github.com/chromedp", []string{"lab/browser"}},
-	{"github.com/tidwall/btree", []string{"internal/store"}},
-	{"github.com/hashicorp/yamux", []string{"internal/link", "internal/setup"}},
-	{"go.etcd.io/bbolt", []string{"internal/consensus", "internal/agent", "internal/engine/*"}},
+	{"github.com/tidwall/btree", []string{"internal/cluster/store"}},
+	{"github.com/hashicorp/yamux", []string{"internal/link", "cmd/internal/setup"}},
+	{"go.etcd.io/bbolt", []string{"internal/cluster/consensus", "internal/agent", "internal/engine/*"}},
 	{"github.com/containerd/containerd/v2", []string{"internal/engine/*", "cmd/containerd-shim-shoal-v1"}},
-	{"github.com/google/nftables", []string{"internal/network/*"}},
-	{"github.com/vishvananda/netlink", []string{"internal/network/*"}},
+	{"github.com/google/nftables", []string{"internal/network/*", "internal/edge/floating"}},
+	{"github.com/vishvananda/netlink", []string{"internal/network/*", "internal/edge/floating"}},
 	{"golang.zx2c4.com/wireguard", []string{"internal/network/wireguard", "cmd/shoal-wireguard"}},
-	{"github.com/miekg/dns", []string{"lab/authority", "internal/network/dns", "internal/dnszone/rfc2136"}},
-	{"github.com/mholt/acmez/v3", []string{"internal/acme"}},
+	{"github.com/miekg/dns", []string{"lab/authority", "internal/network/dns", "internal/edge/dnszone/rfc2136"}},
+	{"github.com/mholt/acmez/v3", []string{"internal/edge/acme"}},
 	{"github.com/quic-go/quic-go", []string{"internal/edge/proxy"}},
 	{"github.com/letsencrypt/pebble/v2", []string{"lab/authority"}},
-	{"github.com/robfig/cron/v3", []string{"internal/cron"}},
+	{"github.com/robfig/cron/v3", []string{"internal/lib/cron"}},
 	// BuildKit asks for credentials in docker/cli's form.
 	{"github.com/docker/cli", []string{"cmd/shoal", "cmd/shoal/*", "internal/engine/builder"}},
 	{"github.com/moby/buildkit", []string{"internal/engine/builder", "internal/engine/dockerfile"}},
-	{"github.com/anishathalye/porcupine", []string{"internal/sim/swarm"}},
+	{"github.com/anishathalye/porcupine", []string{"test/sim/swarm"}},
 	{"github.com/google/go-containerregistry", []string{"lab", "lab/*", "bench"}},
 }
 
 // pure lists the packages whose answers depend on their arguments alone: they read no clock and no randomness, and
 // touch neither files nor the network.
-var pure = []string{"internal/homes", "internal/alertrules", "internal/console/view",
-	"internal/logquery", "internal/edge", "internal/edge/labels", "internal/edge/routes",
-	"internal/network", "internal/network/local", "internal/reconcile/*", "internal/template",
-	"internal/cron", "internal/timespec", "internal/usage"}
+var pure = []string{"internal/volume/homes", "internal/monitor/alertrules", "internal/api/console/view",
+	"internal/lib/logquery", "internal/cluster/httproute", "internal/cluster/httproute/labels", "internal/edge/routes",
+	"internal/network", "internal/network/local", "internal/control/reconcile/*", "internal/cluster/template",
+	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}
@@ -370,6 +276,9 @@ func (s source) hasTests() bool {
 
 // fits reports whether a package is meant by a pattern of the tables.
 func fits(pattern, pkg string) bool {
+	if top, ok := strings.CutSuffix(pattern, "/..."); ok {
+		return pkg == top || strings.HasPrefix(pkg, top+"/")
+	}
 	if below, ok := strings.CutSuffix(pattern, "/*"); ok {
 		return strings.HasPrefix(pkg, below+"/")
 	}
@@ -380,32 +289,51 @@ func fitsAny(patterns []string, pkg string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return fits(p, pkg) })
 }
 
-func TestImportsPointDown(t *testing.T) {
-	for _, s := range sources(t) {
-		if s.test {
-			continue // a test may use fakes and suites of others
-		}
+// wingOf returns the place of a package's wing in wings, or -1.
+func wingOf(pkg string) int {
+	return slices.IndexFunc(wings, func(wing string) bool { return fits("internal/"+wing+"/...", pkg) })
+}
 
-		row := slices.IndexFunc(layers, func(l struct {
-			pkg  string
-			uses []string
-		}) bool {
-			return fits(l.pkg, s.pkg)
-		})
+// checkImport returns an error if a package may not import another of ours.
+func checkImport(pkg, imported string) error {
+	wing := wingOf(pkg)
+	if wing >= 0 && (wingOf(imported) < 0 || wingOf(imported) > wing) {
+		return fmt.Errorf("the wing %s may import only %s", wings[wing], strings.Join(wings[:wing+1], ", "))
+	}
+
+	row := slices.IndexFunc(limits, func(l limit) bool { return fits(l.pkg, pkg) })
+	if row < 0 && wing < 0 {
+		return fmt.Errorf("package %s has no row in limits: say what it may import", pkg)
+	}
+	if row >= 0 && !fits("internal/lib/*", imported) && !fitsAny(limits[row].uses, imported) {
+		return fmt.Errorf("%s may import only internal/lib/* %s", pkg, strings.Join(limits[row].uses, " "))
+	}
+
+	return nil
+}
+
+func TestInternalHasOnlyWings(t *testing.T) {
+	for _, s := range sources(t) {
+		if fits("internal/...", s.pkg) && wingOf(s.pkg) < 0 {
+			t.Errorf("%s is in none of the wings %s", s.name, strings.Join(wings, ", "))
+		}
+	}
+}
+
+// TestImportsPointDown exempts tests, which may use the fakes and suites of any wing.
+func TestImportsPointDown(t *testing.T) {
+	for _, s := range productSources(t) {
 		for _, p := range s.imports(t) {
-			own, ok := strings.CutPrefix(p, module+"/")
-			switch {
-			case !ok:
-				for _, f := range foreign {
-					if (p == f.module || strings.HasPrefix(p, f.module+"/")) && !fitsAny(f.users, s.pkg) {
-						t.Errorf("%s imports %s, which belongs to %s", s.name, p, strings.Join(f.users, ", "))
-					}
+			if own, ok := strings.CutPrefix(p, module+"/"); ok {
+				if err := checkImport(s.pkg, own); err != nil {
+					t.Errorf("%s imports %s: %v", s.name, own, err)
 				}
-			case row < 0:
-				t.Errorf("%s: package %s has no row in layers: say what it may import", s.name, s.pkg)
-			case !fitsAny(layers[row].uses, own):
-				t.Errorf("%s imports %s; %s may import %s",
-					s.name, own, s.pkg, strings.Join(append([]string{"nothing of ours but"}, layers[row].uses...), " "))
+			}
+
+			for _, f := range foreign {
+				if fits(f.module+"/...", p) && !fitsAny(f.users, s.pkg) {
+					t.Errorf("%s imports %s, which belongs to %s", s.name, p, strings.Join(f.users, ", "))
+				}
 			}
 		}
 	}

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"shoal.dev/shoal/internal/edge"
-	"shoal.dev/shoal/internal/edge/labels"
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 )
 
 // labelForms holds one example of each form of Traefik's labels that the edge reads.
-const labelForms = "../internal/edge/labels/testdata/forms.labels"
+const labelForms = "../internal/cluster/httproute/labels/testdata/forms.labels"
 
 func readLabelForms(t *testing.T) map[string]string {
 	text, err := os.ReadFile(labelForms)
@@ -40,11 +40,11 @@ func compareLabelReading(t *testing.T, all map[string]string, output string) {
 
 	var theirs struct {
 		Routers     map[string]labels.Router
-		Middlewares map[string]edge.Middleware
+		Middlewares map[string]httproute.Middleware
 		Services    map[string]struct {
 			LoadBalancer struct {
 				Servers        []struct{ URL string }
-				Sticky         *struct{ Cookie *edge.Cookie }
+				Sticky         *struct{ Cookie *httproute.Cookie }
 				PassHostHeader bool
 			}
 		}

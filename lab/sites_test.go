@@ -78,7 +78,7 @@ func (tl *testLab) holdBothSites(what string) {
 	}
 }
 
-// TestSitesUnderCuts runs at the default TTL. Page 13 and internal/site cover the same ground in every test run.
+// TestSitesUnderCuts runs at the default TTL. Page 13 and internal/edge/site cover the same ground in every test run.
 func TestSitesUnderCuts(t *testing.T) {
 	if os.Getenv("SHOAL_SITES") == "" {
 		t.Skip("make sites runs this")

@@ -120,7 +120,7 @@ func (lt laptop) packNewer(out, script string) string {
 	}
 
 	lt.writeFile(out+"-bin/shoald", daemon)
-	lt.run(`for p in $(ls "$ROOT/cmd" | grep -vx shoald); do cp "$ROOT/bin/$p" ` + out + `-bin; done`)
+	lt.run(`for p in $(ls -I internal -I shoald "$ROOT/cmd"); do cp "$ROOT/bin/$p" ` + out + `-bin; done`)
 	lt.pack(filepath.Join(laptopDir(lt.Lab), out+"-bin"), newer, out)
 	return newer
 }

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/engine/tree"
+	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
 const (
@@ -92,8 +92,8 @@ func compare(parent string, steps []step) error {
 	}
 	defer os.RemoveAll(dir)
 
-	src := tree.Source{Dir: dir + "/src/", IndexDir: dir + "/index"}
-	dst, err := tree.OpenCopy(dir + "/shoal")
+	src := treecopy.Source{Dir: dir + "/src/", IndexDir: dir + "/index"}
+	dst, err := treecopy.OpenCopy(dir + "/shoal")
 	if err := errors.Join(err, os.Mkdir(src.Dir, 0o755)); err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func measure(who int, run func() (bytes int64, err error)) (string, error) {
 }
 
 // pull copies one pass through a pipe of the kernel, as rsync does.
-func pull(src tree.Source, dst *tree.Copy) (int64, error) {
+func pull(src treecopy.Source, dst *treecopy.Copy) (int64, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return 0, err
@@ -144,7 +144,7 @@ func pull(src tree.Source, dst *tree.Copy) (int64, error) {
 
 	const plenty = 1 << 62
 	counted := &io.LimitedReader{R: r, N: plenty}
-	_, err = dst.Pull(context.Background(), func(ctx context.Context, base tree.Base) (io.ReadCloser, error) {
+	_, err = dst.Pull(context.Background(), func(ctx context.Context, base treecopy.Base) (io.ReadCloser, error) {
 		go func() {
 			defer w.Close()
 			_ = src.Send(ctx, w, base) // the pass carries the error

@@ -9,9 +9,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/roles"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 // BenchmarkAudit scales a service through package control and one manager's Raft log, in turn without and with an

@@ -20,15 +20,15 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/reconcile"
-	"shoal.dev/shoal/internal/reconcile/address"
-	"shoal.dev/shoal/internal/reconcile/liveness"
-	"shoal.dev/shoal/internal/reconcile/placement"
-	"shoal.dev/shoal/internal/reconcile/reap"
-	"shoal.dev/shoal/internal/reconcile/rebalance"
-	"shoal.dev/shoal/internal/reconcile/service"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/reconcile/address"
+	"shoal.dev/shoal/internal/control/reconcile/liveness"
+	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/reconcile/reap"
+	"shoal.dev/shoal/internal/control/reconcile/rebalance"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 )
 
 // batchSize is the number of records written per proposal.

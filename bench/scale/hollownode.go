@@ -17,9 +17,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // hollowNode is a simulated worker with no containers or networking. It joins and holds a session like a real agent,

@@ -16,9 +16,9 @@ import (
 
 	"github.com/moby/moby/client"
 
-	"shoal.dev/shoal/internal/cloud"
-	"shoal.dev/shoal/internal/cloud/aws"
-	"shoal.dev/shoal/internal/cloud/fleet"
+	"shoal.dev/shoal/cmd/shoal-aws/internal/aws"
+	"shoal.dev/shoal/cmd/shoal-aws/internal/fleet"
+	"shoal.dev/shoal/internal/edge/cloud"
 )
 
 func main() {

@@ -12,11 +12,11 @@ import (
 	"strings"
 	"testing"
 
+	"shoal.dev/shoal/internal/api/console"
+	"shoal.dev/shoal/internal/api/console/view"
+	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/console"
-	"shoal.dev/shoal/internal/console/view"
-	"shoal.dev/shoal/internal/console/wire"
-	"shoal.dev/shoal/internal/roles"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 // operatorConsole is a manager's console that runs this client, for an operator of the stack shop.

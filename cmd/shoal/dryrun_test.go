@@ -18,11 +18,11 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"shoal.dev/shoal/compat/transcript"
+	serverdryrun "shoal.dev/shoal/internal/api/dryrun"
+	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
-	serverdryrun "shoal.dev/shoal/internal/dryrun"
-	"shoal.dev/shoal/internal/httpapi"
-	"shoal.dev/shoal/internal/httpapi/apitest"
 	"shoal.dev/shoal/internal/network/local"
 )
 

@@ -25,10 +25,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/httpapi"
-	"shoal.dev/shoal/internal/httpapi/apitest"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // flagEffects holds everything a service's flags can affect: the records and the container of the newest task.

@@ -21,10 +21,10 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/brand"
 	"shoal.dev/shoal/compat/transcript"
-	"shoal.dev/shoal/internal/doctor"
+	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/httpapi"
-	"shoal.dev/shoal/internal/httpapi/apitest"
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 func TestMain(m *testing.M) { testscript.Main(m, map[string]func(){"shoal": main}) }

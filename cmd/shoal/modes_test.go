@@ -22,15 +22,15 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/reconcile"
-	"shoal.dev/shoal/internal/reconcile/address"
-	"shoal.dev/shoal/internal/reconcile/gate"
-	"shoal.dev/shoal/internal/reconcile/placement"
-	"shoal.dev/shoal/internal/reconcile/reap"
-	"shoal.dev/shoal/internal/reconcile/schedule"
-	"shoal.dev/shoal/internal/reconcile/service"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/reconcile/address"
+	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/reconcile/reap"
+	"shoal.dev/shoal/internal/control/reconcile/schedule"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 )
 
 // TestModes runs the scripts in testdata/modes with both clients against a toy swarm.

@@ -23,18 +23,18 @@ import (
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/agent/agenttest"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/dispatch"
-	"shoal.dev/shoal/internal/dispatch/memhttp"
+	"shoal.dev/shoal/internal/control/dispatch"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/reconcile/address"
+	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/reconcile/reap"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/engine/fake"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/linktest"
 	"shoal.dev/shoal/internal/network"
-	"shoal.dev/shoal/internal/reconcile"
-	"shoal.dev/shoal/internal/reconcile/address"
-	"shoal.dev/shoal/internal/reconcile/placement"
-	"shoal.dev/shoal/internal/reconcile/reap"
-	"shoal.dev/shoal/internal/reconcile/service"
-	"shoal.dev/shoal/internal/store"
 )
 
 // TestNodes runs the scripts in testdata/nodes with both clients against two nodes with real agents and fake engines
@@ -158,7 +158,7 @@ func newAgentSwarm(t *testing.T) *agentSwarm {
 				}},
 			}},
 			Membership: agenttest.ConnectFunc(func(context.Context) (agent.Session, error) {
-				l := memhttp.Dial(t, srv.Handler(), link.Peer{
+				l := linktest.Dial(t, srv.Handler(), link.Peer{
 					SwarmID: "swarmid",
 					NodeID:  name + "id",
 					Role:    swarm.NodeRoleWorker,

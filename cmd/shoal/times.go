@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"shoal.dev/shoal/internal/timespec"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // resolveTimes rewrites a command's --since and --until to RFC 3339, so that docker/cli's commands accept all forms

@@ -13,10 +13,10 @@ import (
 	"syscall"
 
 	"shoal.dev/shoal/internal/engine/volume"
-	"shoal.dev/shoal/internal/heap"
+	"shoal.dev/shoal/internal/lib/heap"
+	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/internal/node/config"
-	"shoal.dev/shoal/internal/release"
 )
 
 func main() {

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/mod/semver"
 
-	"shoal.dev/shoal/internal/release"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // clientFormat stands for the client's bundle in -formats.

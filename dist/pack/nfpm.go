@@ -11,7 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"shoal.dev/shoal/internal/release"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // packagePrefix is where a .deb or .rpm installs.

@@ -48,7 +48,7 @@ func newFakePacker(t *testing.T) *packer {
 	must(t, err)
 
 	for _, target := range p.targets {
-		for _, name := range append(strings.Fields(shell(t, "cmd", "ls")), "shoal.exe") {
+		for _, name := range append(strings.Fields(shell(t, "cmd", "ls -I internal")), "shoal.exe") {
 			file := p.programPath(target, name)
 			must(t, os.MkdirAll(filepath.Dir(file), 0o700))
 			must(t, os.WriteFile(file, []byte(fakeProgram+"# "+target.os+"/"+target.arch), 0o700))

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"shoal.dev/shoal/internal/release"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // packer writes the files of one release.
@@ -130,7 +130,7 @@ func (p *packer) packMachine(file string, t target, format release.Format) error
 	return p.writePackage(file, t, format, entries)
 }
 
-// listPrograms returns an entry for each directory of cmd. The client is first, so that `shoal up` finds it without
+// listPrograms returns an entry for each program in cmd. The client is first, so that `shoal up` finds it without
 // unpacking the rest.
 func (p *packer) listPrograms(t target) ([]entry, error) {
 	dirs, err := os.ReadDir("cmd")
@@ -140,7 +140,7 @@ func (p *packer) listPrograms(t target) ([]entry, error) {
 
 	entries := []entry{programEntry("bin/shoal", p.programPath(t, "shoal"))}
 	for _, d := range dirs {
-		if d.IsDir() && d.Name() != "shoal" {
+		if d.IsDir() && d.Name() != "shoal" && d.Name() != "internal" {
 			entries = append(entries, programEntry("bin/"+d.Name(), p.programPath(t, d.Name())))
 		}
 	}

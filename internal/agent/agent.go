@@ -47,11 +47,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
-	"shoal.dev/shoal/internal/usage"
 )
 
 // Engine is the subset of [engine.Engine] that the agent uses.
@@ -127,7 +127,7 @@ type Agent struct {
 	synced      bool             // a frame has been applied since Run was called
 	ingress     *network.Ingress // the routing mesh
 	overlays    []*network.Overlay
-	edge        *edge.Config
+	edge        *httproute.Config
 	runners     map[string]*runner            // by task ID
 	attachments map[string]cluster.Attachment // by task ID
 	pulls       map[string]*imagePull         // in progress, by image and credentials

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // checkClockSkew compares the manager's time in a heartbeat response with the midpoint of the round trip. It passes

@@ -5,7 +5,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // imageOf returns the task's image with its current credentials.

@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine/fake"
-	"shoal.dev/shoal/internal/store"
 )
 
 // The image in this test can be pulled by one user only.

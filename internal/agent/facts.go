@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // factsInterval is how often the node's facts are checked for changes.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // The disk-full state is reported at the start of a session and on every change. An unchanged state is not rewritten.

@@ -16,8 +16,8 @@ import (
 
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/network"
-	"shoal.dev/shoal/internal/usage"
 )
 
 var (

@@ -11,9 +11,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/template"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // fileStore holds the secrets, configs and registry credentials of the node's tasks, which the protocol calls files.

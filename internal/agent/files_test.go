@@ -14,9 +14,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/fake"
-	"shoal.dev/shoal/internal/store"
 )
 
 func (f *fixture) createSecret(id, name, payload string, tmpl *swarm.Driver) {

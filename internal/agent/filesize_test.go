@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // A service from before the limit keeps its 100 MB of configs, but one config cannot be multiplied to that size.

@@ -16,10 +16,10 @@ import (
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/agent/agenttest"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch"
-	"shoal.dev/shoal/internal/dispatch/memhttp"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/link/linktest"
 )
 
 const pinnedImage = "hello:1@sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824"
@@ -44,7 +44,7 @@ type fixture struct {
 	mu      sync.Mutex
 	handler http.Handler                              // the manager that the agent connects to
 	wrap    func(http.RoundTripper) http.RoundTripper // applied to each new connection
-	link    *memhttp.Link                             // the latest connection
+	link    *linktest.Link                            // the latest connection
 	dials   int
 	down    bool // dials fail
 	refused bool // the manager turns the node away
@@ -164,7 +164,7 @@ func (f *fixture) connect(ctx context.Context) (agent.Session, error) {
 		return agent.Session{}, errors.New("connection refused")
 	}
 
-	l := memhttp.Dial(f.t, f.handler, link.Peer{SwarmID: "s", NodeID: "n1", Role: swarm.NodeRoleWorker})
+	l := linktest.Dial(f.t, f.handler, link.Peer{SwarmID: "s", NodeID: "n1", Role: swarm.NodeRoleWorker})
 	f.link = l
 	rt := http.RoundTripper(l)
 	if f.wrap != nil {

@@ -11,7 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 const (

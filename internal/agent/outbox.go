@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 const (

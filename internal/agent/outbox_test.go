@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 func TestUrgentStates(t *testing.T) {

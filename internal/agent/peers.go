@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 const (

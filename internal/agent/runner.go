@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // errStopRequested is the cause with which a task's context is canceled when the task should stop.

@@ -15,10 +15,10 @@ import (
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/agent/agenttest"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch"
-	"shoal.dev/shoal/internal/dispatch/memhttp"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/link/linktest"
 )
 
 // BenchmarkHollowNodes assigns 1,000 tasks with addresses on the mesh to 200 real agents without containers and waits
@@ -61,7 +61,7 @@ func BenchmarkHollowNodes(b *testing.B) {
 				StateDir: b.TempDir(),
 				Host:     agenttest.NamedHost(id),
 				Membership: agenttest.ConnectFunc(func(context.Context) (agent.Session, error) {
-					l := memhttp.Dial(b, srv.Handler(), link.Peer{NodeID: id, Role: swarm.NodeRoleWorker})
+					l := linktest.Dial(b, srv.Handler(), link.Peer{NodeID: id, Role: swarm.NodeRoleWorker})
 					return agent.Session{RoundTripper: l, Done: l.Done(), Close: l.Close}, nil
 				}),
 			})

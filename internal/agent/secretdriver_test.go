@@ -14,9 +14,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/fake"
-	"shoal.dev/shoal/internal/store"
 )
 
 // createDriverSecret creates the driver-backed secret s1, and the config c1 that refers to it.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
 )
 

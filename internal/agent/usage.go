@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // usageTimeout bounds sampling all tasks, and sending the result.

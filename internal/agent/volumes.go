@@ -6,8 +6,8 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 
-	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/template"
+	"shoal.dev/shoal/internal/cluster/template"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // Volumes looks after the volumes that the swarm keeps track of; see package keeper.

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 // watermark is the newest epoch and version that the agent has seen. It is persisted so that the agent rejects frames

@@ -3,7 +3,7 @@ package agent
 import (
 	"testing"
 
-	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 )
 
 func TestWatermarkFormat1(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/cron"
+	"shoal.dev/shoal/internal/lib/cron"
 )
 
 // KindBackupPlace is a restic repository that takes backups. It needs [Level3].

@@ -13,7 +13,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // labelDNS is a service label with the comma-separated names under which the swarm publishes its addresses.
@@ -129,7 +129,7 @@ func (s *DNSZoneSpec) normalizeServer() error {
 		host, port = strings.Trim(s.Server, "[]"), "53"
 	}
 
-	host, err = edge.ParseHost(host)
+	host, err = httproute.ParseHost(host)
 	if n, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || n == 0 {
 		return invalidArgument("invalid server %q: give HOST or HOST:PORT, such as 192.0.2.53", s.Server)
 	}
@@ -145,7 +145,7 @@ func (s *DNSZoneSpec) normalizeAddresses() error {
 	}
 
 	for i, text := range s.Addresses {
-		host, err := edge.ParseHost(text)
+		host, err := httproute.ParseHost(text)
 		if addr, _ := netip.ParseAddr(host); err != nil || !addr.IsGlobalUnicast() && !isDomain(host) {
 			return invalidArgument("invalid address %q: give an IP address that clients can reach, "+
 				"or the host name of a load balancer", text)
@@ -167,7 +167,7 @@ func splitNames(list string) []string {
 
 // ParseZoneName returns the ID of the zone with this name.
 func ParseZoneName(text string) (string, error) {
-	name, err := edge.ParseHost(text)
+	name, err := httproute.ParseHost(text)
 	if err != nil || !isDomain(name) {
 		return "", invalidArgument("invalid zone %q: give a domain such as example.org", text)
 	}
@@ -193,7 +193,7 @@ func parseDNSNames(list string) (names []string, err error) {
 	}
 
 	for _, text := range texts {
-		name, err := edge.ParseHostPattern(text)
+		name, err := httproute.ParseHostPattern(text)
 		if err != nil || !isDomain(name) || !strings.Contains(name, ".") || len(name) > maxDNSNameLength {
 			return nil, invalidArgument("invalid name %q in --dns-name (label %s): "+
 				"give a full name such as www.example.org or *.example.org", text, labelDNS)

@@ -11,8 +11,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/edge"
-	"shoal.dev/shoal/internal/edge/labels"
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 )
 
 // EdgeOwner is the Owner of the claims on [EdgePorts].
@@ -45,7 +45,7 @@ type Edge struct {
 
 	Enabled bool `json:",omitempty"`
 	Spec    EdgeSpec
-	// Token identifies this swarm's edges; see [edge.ProbePath]. It is public.
+	// Token identifies this swarm's edges; see [httproute.ProbePath]. It is public.
 	Token string
 	// AccountKey is the private key of the ACME account, in SEC 1 DER. It is empty until the first order.
 	AccountKey []byte `json:",omitempty"`
@@ -59,13 +59,13 @@ type Certificate struct {
 	StateVersion uint64 `json:",omitempty"`
 
 	// Pair was issued by CA. These fields are zero until the first order succeeds.
-	Pair     edge.KeyPair `json:"Pair,omitzero"`
-	CA       string       `json:",omitempty"`
-	NotAfter time.Time    `json:"NotAfter,omitzero"`
-	RenewAt  time.Time    `json:"RenewAt,omitzero"`
+	Pair     httproute.KeyPair `json:"Pair,omitzero"`
+	CA       string            `json:",omitempty"`
+	NotAfter time.Time         `json:"NotAfter,omitzero"`
+	RenewAt  time.Time         `json:"RenewAt,omitzero"`
 
 	// Challenge is set while the authority validates an order.
-	Challenge edge.Challenge `json:"Challenge,omitzero"`
+	Challenge httproute.Challenge `json:"Challenge,omitzero"`
 	// Problem is why the last attempt failed, and what the user can do.
 	Problem string `json:",omitempty"`
 	// Failures counts consecutive failed orders. There is no further order before RetryAt.

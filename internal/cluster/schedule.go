@@ -6,7 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/cron"
+	"shoal.dev/shoal/internal/lib/cron"
 )
 
 // Service labels that put a job on a schedule. A schedule is configured only through labels, so that any client or

@@ -15,7 +15,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // The kinds of record behind a team's console. They need [Level3] and have no state part.
@@ -247,7 +247,7 @@ func (s *ConsoleSpec) InvitationLink(key string) string { return s.Origin() + "/
 
 // Normalize checks the settings and fills in defaults. Errors are InvalidArgument.
 func (s *ConsoleSpec) Normalize() error {
-	host, err := edge.ParseHost(s.Host)
+	host, err := httproute.ParseHost(s.Host)
 	if err != nil || host == "" {
 		return invalidArgument("invalid host %q: give a name such as console.example.org, not a URL", s.Host)
 	}

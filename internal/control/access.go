@@ -7,7 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // checkAccess rejects a service that requests host access unless the swarm allows it. A service may keep access that

@@ -3,10 +3,10 @@ package control
 import (
 	"context"
 
-	"shoal.dev/shoal/internal/audit"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/roles"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 // onBehalfOf wraps fn so that its writes are checked against the person's roles, and audited. Doing both in the

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/roles"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 func (w *twoStacks) wantActivity(reader context.Context, q cluster.AuditQuery, oldestFirst ...string) {

@@ -8,10 +8,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/alertrules"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/monitor/alertrules"
 )
 
 // These limits bound the time of a check of all rules, and the size of its plan.

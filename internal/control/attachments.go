@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // detachTimeout is how long RemoveNetwork waits for containers to detach. A node releases an attachment one second

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 func TestBackupRequests(t *testing.T) {

@@ -12,10 +12,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/edge/labels"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/edge/routes"
-	"shoal.dev/shoal/internal/roles"
-	"shoal.dev/shoal/internal/store"
 )
 
 const teamFeature = "a team's console"

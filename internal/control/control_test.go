@@ -14,8 +14,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/store"
 )
 
 type fakeRegistry struct{ err error }

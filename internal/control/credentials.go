@@ -5,7 +5,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // maxAuthSize limits an X-Registry-Auth header, in bytes. A large token needs about a tenth of it.

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/homes"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // FinishUpgrade raises the swarm's feature level to this version's, which turns on the features that need no request.

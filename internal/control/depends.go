@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // checkDependencies rejects dependency cycles. It allows dependencies on services that do not exist yet, because a

@@ -10,9 +10,9 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/edge/labels"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/routes"
-	"shoal.dev/shoal/internal/store"
 )
 
 // EnableEdge enables the edge or replaces its settings. Failed orders are retried at once.

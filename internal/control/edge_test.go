@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/store"
 )
 
 var edgeSpec = cluster.EdgeSpec{Email: "ops@example.test", CA: "https://ca.test/dir"}

@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/routes"
-	"shoal.dev/shoal/internal/store"
 )
 
 // anyHost stands for the hosts that a rule matches without naming them.

@@ -12,9 +12,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/roles"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 // twoStacks is a swarm with the stacks shop, which anna operates, and bank.

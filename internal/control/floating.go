@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // checkFloatingAddresses returns the floating addresses that spec adds, or an error if one is unusable or taken. It

@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // checkHostPorts rejects a port that one service publishes on the routing mesh, and thus on every node, and another

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // Network returns a swarm network by name or ID, with the nodes that have tasks on it. With verbose, it includes the

@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // checkTaskLimit rejects a service with more tasks than the swarm can hold. One that is already over the limit can

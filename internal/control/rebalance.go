@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // RebalanceService asks the planner to move the service's tasks until their spread over the nodes stops improving.

@@ -8,9 +8,9 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/notify"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/monitor/notify"
 )
 
 // Receivers lists the receivers by name.

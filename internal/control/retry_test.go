@@ -14,10 +14,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/once/oncetest"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/once/oncetest"
-	"shoal.dev/shoal/internal/store"
 )
 
 // Retrying a request whose outcome is unknown applies it at most once.

@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // rotateAuthority starts, replaces or cancels a root CA rotation if the new settings in s request it. It clears the

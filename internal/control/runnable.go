@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/runnable"
+	"shoal.dev/shoal/internal/control/runnable"
 )
 
 // checkRunnable rejects settings that can work on no node. A service may keep the ones it already has, so that it

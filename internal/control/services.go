@@ -13,10 +13,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/store"
-	"shoal.dev/shoal/internal/template"
 )
 
 // registryTimeout bounds the lookup of an image's digest. It matches Docker's client.

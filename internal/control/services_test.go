@@ -6,10 +6,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/reconcile/plantest"
-	"shoal.dev/shoal/internal/reconcile/service"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/monitor/tasklog"
 )
 
 func TestServicesWithoutAName(t *testing.T) {
@@ -65,7 +66,7 @@ func TestTaskBySlot(t *testing.T) {
 		t.Errorf("web.3: %v", err)
 	}
 
-	feed, err := c.Feed(t.Context(), control.LogTarget{Task: "web.2"})
+	feed, err := c.Feed(t.Context(), tasklog.LogTarget{Task: "web.2"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,10 +8,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/audit"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/roles"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 // maxSessions limits the sessions of one person. A further sign-in ends the oldest.

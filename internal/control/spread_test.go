@@ -6,7 +6,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 func TestOnlyServicesCreatedAfterAnUpgradeSpreadOverZones(t *testing.T) {

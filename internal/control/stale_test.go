@@ -7,8 +7,8 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/store"
 )
 
 // A new leader may not have applied a write that another manager acknowledged. It must not report the record as

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // allocateNetwork assigns the network's VNI and subnets. It rewrites [cluster.ClaimPools], which makes concurrent

@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // Default swarm settings. All but the heartbeat period match Swarm's. A node is down after three missed heartbeats.

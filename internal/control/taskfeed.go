@@ -9,30 +9,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/monitor/tasklog"
 )
 
-// LogTarget selects the service or task whose logs to read, by ID, name or unique ID prefix. Exactly one field is set.
-type LogTarget struct {
-	Service string
-	Task    string
-}
-
-// TaskLine is a log line from a task's container.
-type TaskLine struct {
-	engine.LogLine
-	NodeID    string
-	ServiceID string
-	TaskID    string
-}
-
-// TaskFeed watches the tasks of a service, or a single task. The caller must close it. It is not safe for concurrent
-// use.
-type TaskFeed struct {
-	// TTY is true if the tasks' containers have a terminal.
-	TTY bool
-
+// taskFeed is the [tasklog.Feed] of a manager's store.
+type taskFeed struct {
+	tty       bool
 	manager   *Manager
 	serviceID string // "" when watching a single task
 	taskID    string
@@ -42,13 +25,13 @@ type TaskFeed struct {
 }
 
 // Feed starts watching the target service or task.
-func (c *Control) Feed(ctx context.Context, target LogTarget) (*TaskFeed, error) {
+func (c *Control) Feed(ctx context.Context, target tasklog.LogTarget) (tasklog.Feed, error) {
 	m, _, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	f := &TaskFeed{manager: m}
+	f := &taskFeed{manager: m}
 	f.watch, f.snap = m.Store.Watch()
 
 	var spec *swarm.ContainerSpec
@@ -72,17 +55,15 @@ func (c *Control) Feed(ctx context.Context, target LogTarget) (*TaskFeed, error)
 		return nil, err
 	}
 
-	f.TTY = spec != nil && spec.TTY
+	f.tty = spec != nil && spec.TTY
 	return f, nil
 }
 
-// Close stops watching.
-func (f *TaskFeed) Close() { f.watch.Close() }
+func (f *taskFeed) TTY() bool { return f.tty }
 
-// Next returns the current tasks, ordered by slot. The first call returns immediately; later calls block until
-// something changes. last is true if no more tasks will appear, because the service is gone or the single task is
-// gone or terminal.
-func (f *TaskFeed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err error) {
+func (f *taskFeed) Close() { f.watch.Close() }
+
+func (f *taskFeed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, err error) {
 	for changed := !f.started; !changed; {
 		events, _, err := f.watch.Next(ctx)
 		if err != nil {
@@ -121,7 +102,7 @@ func (f *TaskFeed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, 
 	return tasks, !exists, nil
 }
 
-func (f *TaskFeed) isRelevant(e store.Event) bool {
+func (f *taskFeed) isRelevant(e store.Event) bool {
 	if e.Reset {
 		return true
 	}
@@ -140,8 +121,7 @@ func (f *TaskFeed) isRelevant(e store.Event) bool {
 	return false
 }
 
-// Node returns a node's name for error messages, whether it is down and whether it is still a member.
-func (f *TaskFeed) Node(id string) (name string, down, member bool) {
+func (f *taskFeed) Node(id string) (name string, down, member bool) {
 	n, ok := store.Get[*cluster.Node](f.manager.Store.Snapshot(), id)
 	if !ok {
 		return id, true, false

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // UnlockKey returns the key that managers need after a restart, or "" if autolock is off.

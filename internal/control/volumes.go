@@ -10,9 +10,9 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/homes"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // SwarmVolumes describes the volumes whose homes are known: the one that ref names, or all if it is empty.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // serviceWarnings tells the user which settings of a service that was just created or updated do less than they say.

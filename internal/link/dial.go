@@ -15,7 +15,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // DialConfig configures [Dial].

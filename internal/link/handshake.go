@@ -13,7 +13,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // On a link or a Raft connection, the server first sends a welcome message: a code, a two-byte length and a text. It

@@ -10,7 +10,7 @@ import (
 	"context"
 	"time"
 
-	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // Peer identifies the remote node, as named in its certificate.

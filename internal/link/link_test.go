@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {

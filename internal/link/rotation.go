@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // formerRootError returns the refusal for a node that missed a root rotation. The node receives its text.

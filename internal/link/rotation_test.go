@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // Links and joins keep working through a root rotation.

@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // Desired is the desired network state of one node. It depends only on the node and the store version. All slices are
@@ -26,7 +26,7 @@ type Desired struct {
 	// Overlays are the overlay networks on which the node has a task, sorted by ID.
 	Overlays []*Overlay `json:",omitempty"`
 	// Edge configures the node's HTTP proxy, or is nil if it has none. It holds private keys, so reports omit it.
-	Edge *edge.Config `json:"-"`
+	Edge *httproute.Config `json:"-"`
 }
 
 // SelfIndex returns the node's position in d.Ingress.Nodes, or -1 if it is not on a routing mesh.

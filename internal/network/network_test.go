@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 var byValue = cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/template"
+	"shoal.dev/shoal/internal/cluster/template"
 )
 
 // Overlay holds everything that a node needs to run tasks on an overlay network. It is immutable.

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/api/httpapi"
 )
 
 // headerTimeout bounds how long a client may take to send its request headers.

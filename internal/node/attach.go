@@ -7,8 +7,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"shoal.dev/shoal/internal/attach"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/network/attach"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 

@@ -15,10 +15,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/durable"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // With autolock, the swarm's unlock key encrypts ("seals") RaftKey in each manager's state.json, and RaftKey encrypts

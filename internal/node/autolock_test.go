@@ -18,11 +18,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/config"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
 )
 
 // reopenFromDisk loads the state as a starting daemon does, unlocks it with key if needed, and opens the log.

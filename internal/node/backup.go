@@ -10,11 +10,11 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/manager"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
 )
 
 // Backup writes all of the swarm's records to w; see [store.Snapshot.Backup].

@@ -8,10 +8,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/agent/keeper"
-	"shoal.dev/shoal/internal/backup"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/volume/keeper"
+	"shoal.dev/shoal/internal/volume/restic"
 )
 
 const (
@@ -56,7 +56,7 @@ func (b backupBackend) SetBackupPlace(
 ) (cluster.BackupPlaceResult, error) {
 	prepare := func(access cluster.BackupAccess) (result cluster.BackupPlaceResult, err error) {
 		err = b.contact(ctx, req.Name, func(ctx context.Context) (err error) {
-			result, err = backup.Prepare(ctx, access, create)
+			result, err = restic.Prepare(ctx, access, create)
 			return err
 		})
 		return result, err
@@ -72,7 +72,7 @@ func (b backupBackend) ListBackups(ctx context.Context, place string) (all []clu
 	}
 
 	err = b.contact(ctx, place, func(ctx context.Context) error {
-		repo, err := backup.Open(access, "")
+		repo, err := restic.Open(access, "")
 		if err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ func (b backupBackend) BackUpSwarm(ctx context.Context, place string) (id string
 			return err
 		}
 
-		id, err = backup.SaveSwarm(ctx, access, snap.Swarm().ID, records.Bytes())
+		id, err = restic.SaveSwarm(ctx, access, snap.Swarm().ID, records.Bytes())
 		return err
 	})
 
@@ -110,5 +110,5 @@ func (b backupBackend) BackUpSwarm(ctx context.Context, place string) (id string
 }
 
 func openRepository(access cluster.BackupAccess, cacheDir string) (keeper.Repository, error) {
-	return backup.Open(access, cacheDir)
+	return restic.Open(access, cacheDir)
 }

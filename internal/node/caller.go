@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/roles"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 type socketUserKey struct{}

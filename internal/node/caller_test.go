@@ -9,7 +9,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"shoal.dev/shoal/internal/roles"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 func TestCallerCannotChooseTheirName(t *testing.T) {

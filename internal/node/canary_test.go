@@ -25,19 +25,19 @@ import (
 
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/agent/agenttest"
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/dispatch"
-	"shoal.dev/shoal/internal/dispatch/memhttp"
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/engine/fake"
-	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/linktest"
+	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/monitor/tasklog"
 	"shoal.dev/shoal/internal/network"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
-	"shoal.dev/shoal/internal/tasklog"
 )
 
 // syncBuffer is a buffer that is safe for concurrent use.
@@ -203,7 +203,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		Control:     c,
 		Log:         log,
 		TaskLogs: &tasklog.Reader{Tasks: c, NodeTransport: func(context.Context, string) (http.RoundTripper, error) {
-			return memhttp.Dial(t, tasklog.Handler(eng, nil), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager}), nil
+			return linktest.Dial(t, tasklog.Handler(eng, nil), link.Peer{NodeID: "m1", Role: swarm.NodeRoleManager}), nil
 		}},
 	})
 	call := func(method, path, body string) string {
@@ -226,8 +226,8 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	})
 	d.BecomeLeader()
 	run(d.Run)
-	own := memhttp.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker})
-	other := memhttp.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n2", Role: swarm.NodeRoleWorker})
+	own := linktest.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n1", Role: swarm.NodeRoleWorker})
+	other := linktest.Dial(t, d.Handler(), link.Peer{SwarmID: "sw", NodeID: "n2", Role: swarm.NodeRoleWorker})
 	a := agent.New(agent.Config{
 		NodeID:   "n1",
 		Engine:   eng,

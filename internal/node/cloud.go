@@ -4,8 +4,8 @@ import (
 	"context"
 	"path/filepath"
 
-	"shoal.dev/shoal/internal/cloud"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/edge/cloud"
 )
 
 // newCloudConnector returns nil if no cloud is configured.

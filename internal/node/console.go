@@ -8,9 +8,9 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/console"
-	"shoal.dev/shoal/internal/console/view"
-	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/internal/api/console"
+	"shoal.dev/shoal/internal/api/console/view"
+	"shoal.dev/shoal/internal/api/console/wire"
 )
 
 // newConsole returns the web console, which is set up by its first request.

@@ -14,8 +14,8 @@ import (
 	imagetypes "github.com/moby/moby/api/types/image"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"shoal.dev/shoal/internal/doctor"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 const (

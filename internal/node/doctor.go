@@ -11,16 +11,16 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/doctor"
-	"shoal.dev/shoal/internal/durable"
-	"shoal.dev/shoal/internal/homes"
-	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/monitor/doctor"
 	"shoal.dev/shoal/internal/network/firewall"
 	"shoal.dev/shoal/internal/network/ruleset"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // newFirewallWatcher returns the watcher of other programs' packet filters.

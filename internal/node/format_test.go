@@ -19,10 +19,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/edge"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // Each testdata/format-N holds a manager's files as some version wrote them, and must never change. A version with a
@@ -135,14 +135,14 @@ func sampleEdge() *cluster.Edge {
 }
 
 func sampleCertificate(at time.Time) *cluster.Certificate {
-	pair := edge.KeyPair{Chain: "chain\n", Key: "key\n"}
+	pair := httproute.KeyPair{Chain: "chain\n", Key: "key\n"}
 	return &cluster.Certificate{
 		ID:        "www.example.test",
 		Pair:      pair,
 		CA:        "https://ca.example.test/directory",
 		NotAfter:  at.AddDate(100, 0, 0),
 		RenewAt:   at.AddDate(99, 0, 0),
-		Challenge: edge.Challenge{Token: "token", Response: "response", ALPN: pair},
+		Challenge: httproute.Challenge{Token: "token", Response: "response", ALPN: pair},
 		Problem:   "refused",
 		Failures:  1,
 		RetryAt:   at.AddDate(98, 0, 0),

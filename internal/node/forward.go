@@ -5,8 +5,8 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/node/manager"
 )
 

@@ -18,11 +18,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/logship"
 	"shoal.dev/shoal/internal/node/hostaddr"
-	"shoal.dev/shoal/internal/store"
 )
 
 // containerdNamespace holds the engine's containers and images.

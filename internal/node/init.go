@@ -11,9 +11,9 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/node/manager"
-	"shoal.dev/shoal/internal/pki"
 )
 
 var errEmptyListenAddr = errdefs.ErrInvalidArgument.WithMessage(

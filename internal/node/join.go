@@ -13,11 +13,11 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/dispatch/protocol"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/pki"
 )
 
 const (

@@ -9,11 +9,11 @@ import (
 	"strconv"
 	"time"
 
-	"shoal.dev/shoal/internal/agent/keeper"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/doctor"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/monitor/doctor"
+	"shoal.dev/shoal/internal/volume/keeper"
 )
 
 // newKeeper returns the keeper of a member's volumes, or nil on a simulated machine.

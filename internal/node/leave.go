@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/node/manager"
 )

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/console/wire"
 )
 
 // defaultFeaturePaths lists the API paths that show what Shoal records by default: alerts and activity.

@@ -5,7 +5,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/internal/api/console/wire"
 )
 
 func TestCardOfAnotherSwarmIsNoUseOfItsConsole(t *testing.T) {

@@ -15,18 +15,18 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/agent"
-	"shoal.dev/shoal/internal/agent/keeper"
-	"shoal.dev/shoal/internal/attach"
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/monitor/tasklog"
 	"shoal.dev/shoal/internal/network"
-	"shoal.dev/shoal/internal/network/floating"
+	"shoal.dev/shoal/internal/network/attach"
 	"shoal.dev/shoal/internal/node/config"
-	"shoal.dev/shoal/internal/tasklog"
-	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/volume/keeper"
 )
 
 // Machine holds the host facilities that a daemon uses. [Run] uses the real host; the simulator supplies fakes. Only

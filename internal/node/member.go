@@ -16,13 +16,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/agent"
-	"shoal.dev/shoal/internal/agent/keeper"
-	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/history"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/monitor/history"
 	"shoal.dev/shoal/internal/node/manager"
-	"shoal.dev/shoal/internal/pki"
+	"shoal.dev/shoal/internal/volume/keeper"
 )
 
 // labelTaskID is the label of task containers; see package agent.

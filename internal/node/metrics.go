@@ -13,11 +13,11 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/exposition"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/monitor/prometheus"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/usage"
 )
 
 func (n *localNode) historyDir() string { return filepath.Join(n.cfg.DataRoot, "history") }
@@ -109,11 +109,11 @@ func (n *localNode) listenMetrics() (serve func(context.Context) error, err erro
 		return nil, fmt.Errorf("opening metrics-addr: %w", err)
 	}
 
-	h := exposition.Handler(metricsSource{n}, n.version, token)
-	return func(ctx context.Context) error { return exposition.Serve(ctx, l, tlsConfig, h, n.log) }, nil
+	h := prometheus.Handler(metricsSource{n}, n.version, token)
+	return func(ctx context.Context) error { return prometheus.Serve(ctx, l, tlsConfig, h, n.log) }, nil
 }
 
-// metricsSource implements [exposition.Source].
+// metricsSource implements [prometheus.Source].
 type metricsSource struct{ node *localNode }
 
 func (s metricsSource) Node() usage.Counters { return s.node.machine.measure() }

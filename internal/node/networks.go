@@ -10,10 +10,10 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/httpapi"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network/local"
 	"shoal.dev/shoal/internal/node/manager"

@@ -28,24 +28,24 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"shoal.dev/shoal/internal/attach"
-	"shoal.dev/shoal/internal/cloud"
+	"shoal.dev/shoal/internal/api/dryrun"
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/dryrun"
-	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/edge/cloud"
+	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine/containerd"
-	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/hoststats"
+	"shoal.dev/shoal/internal/monitor/tasklog"
+	"shoal.dev/shoal/internal/network/attach"
 	"shoal.dev/shoal/internal/network/firewall"
-	"shoal.dev/shoal/internal/network/floating"
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/config"
-	"shoal.dev/shoal/internal/reconcile"
-	"shoal.dev/shoal/internal/tasklog"
-	"shoal.dev/shoal/internal/usage"
-	"shoal.dev/shoal/internal/usage/host"
 )
 
 // localNode is the running daemon.
@@ -268,7 +268,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Addrs:     kernel.Addrs,
 		Reachable: probeTCP,
 		Floating:  floating.Kernel{},
-		Measure:   func() usage.Counters { return host.Measure("/", n.cfg.DataRoot) },
+		Measure:   func() usage.Counters { return hoststats.Measure("/", n.cfg.DataRoot) },
 		Edge:      process.NewSupervisor(n.cfg.EdgePath, filepath.Join(n.cfg.ExecRoot, "edge.sock"), n.log),
 	})
 

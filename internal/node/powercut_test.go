@@ -10,9 +10,9 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/durable/durabletest"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 )
 
 func (d *testDaemon) localSwarmInfo() swarm.Info {

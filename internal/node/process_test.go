@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/node/config"
 )
 

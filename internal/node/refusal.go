@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/hostaddr"
-	"shoal.dev/shoal/internal/pki"
 )
 
 // msgCertificatesExpired is Docker's message (moby cluster.errSwarmCertificatesExpired).

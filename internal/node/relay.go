@@ -9,10 +9,10 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/agent/keeper"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/monitor/tasklog"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/tasklog"
+	"shoal.dev/shoal/internal/volume/keeper"
 )
 
 // linkHandler returns the handler for requests that managers send over this node's links: task logs, the Engine API

@@ -10,12 +10,12 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/api/dryrun"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/roles"
 )
 
 // A manager serves the containers of every node. It proxies a request that names another node, or a task's container

@@ -19,8 +19,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/api/dryrun"
+	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/fake"
 	"shoal.dev/shoal/internal/link"

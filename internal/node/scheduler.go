@@ -6,11 +6,11 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/reconcile/autoscale"
+	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/node/manager"
-	"shoal.dev/shoal/internal/reconcile/autoscale"
-	"shoal.dev/shoal/internal/reconcile/placement"
-	"shoal.dev/shoal/internal/store"
 )
 
 // Explain returns the scheduler's view of a service, computed from this manager's replica.

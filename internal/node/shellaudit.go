@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"shoal.dev/shoal/internal/api/console"
+	"shoal.dev/shoal/internal/api/dryrun"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/console"
-	"shoal.dev/shoal/internal/dryrun"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 // state is a node's persistent membership, stored in DataRoot/swarm/state.json next to its certificate.

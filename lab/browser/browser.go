@@ -101,7 +101,7 @@ func findTools(t *testing.T) (program string, axe []byte) {
 
 	root, rootErr := lab.FindRoot()
 	program, programErr := exec.LookPath(cmp.Or(os.Getenv("SHOAL_BROWSER"), "chromium"))
-	axe, axeErr := os.ReadFile(filepath.Join(root, "internal/console/web/node_modules/axe-core/axe.min.js"))
+	axe, axeErr := os.ReadFile(filepath.Join(root, "internal/api/console/web/node_modules/axe-core/axe.min.js"))
 	if err := cmp.Or(rootErr, programErr, axeErr); err != nil {
 		giveUp("%v: run make web-tools", err)
 	}

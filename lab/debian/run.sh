@@ -40,12 +40,12 @@ fi
 rm -rf $dir/share/*
 cp lab/debian/*.sh lab/debian/*.py $dir/share/
 CGO_ENABLED=0 go test -c -o $dir/share/overlay.test ./internal/network/overlay
-CGO_ENABLED=0 go test -tags debian -c -o $dir/share/ ./internal/agent/keeper ./cmd/containerd-shim-shoal-v1
+CGO_ENABLED=0 go test -tags debian -c -o $dir/share/ ./internal/volume/keeper ./cmd/containerd-shim-shoal-v1
 mke2fs -q -t ext4 -I 256 -O quota,project $dir/share/quota.img 64M
 mkdir $dir/share/shoal
 cp -r Makefile go.mod dist $dir/share/shoal/
 mkdir $dir/share/shoal/bin
-cp -r bin/images bin/lab $(ls cmd | sed 's|^|bin/|') $dir/share/shoal/bin/
+cp -r bin/images bin/lab $(ls -I internal cmd | sed 's|^|bin/|') $dir/share/shoal/bin/
 for version in 1.0.0-rc.1 1.0.0; do
 	bin/pack -fast -formats deb -version $version -out $dir/share/packages linux/amd64
 done

@@ -10,7 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
 )
 

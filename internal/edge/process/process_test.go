@@ -21,7 +21,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/edge/proxy"
 )
 
@@ -88,7 +88,7 @@ func waitForToken(t *testing.T, url, want string) {
 	for range time.Tick(20 * time.Millisecond) {
 		var got []byte
 		client := newClient(url)
-		resp, err := client.Get(url + edge.ProbePath)
+		resp, err := client.Get(url + httproute.ProbePath)
 		if err == nil {
 			got, err = io.ReadAll(resp.Body)
 			resp.Body.Close()
@@ -116,10 +116,10 @@ func TestHandoverKeepsStreams(t *testing.T) {
 	defer finish()
 
 	addr := netip.MustParseAddrPort(task.Listener.Addr().String())
-	upstream := edge.Upstream{Services: []string{"web"}, Port: addr.Port(), Scheme: "http"}
+	upstream := httproute.Upstream{Services: []string{"web"}, Port: addr.Port(), Scheme: "http"}
 	s := superviseAt(t, "127.0.0.1:0")
-	s.Apply(&edge.Config{
-		Routes:   []edge.Route{{Rule: "Path(`/`)", HTTP: true, HTTPS: true, Upstream: upstream}},
+	s.Apply(&httproute.Config{
+		Routes:   []httproute.Route{{Rule: "Path(`/`)", HTTP: true, HTTPS: true, Upstream: upstream}},
 		Backends: map[string][]netip.Addr{"web": {addr.Addr()}},
 	})
 
@@ -132,7 +132,7 @@ func TestHandoverKeepsStreams(t *testing.T) {
 	}
 
 	for _, token := range []string{"second", "third"} {
-		if err := s.startEdge(&edge.Config{Token: token}); err != nil {
+		if err := s.startEdge(&httproute.Config{Token: token}); err != nil {
 			t.Fatal(err)
 		}
 		waitForToken(t, plain, token)
@@ -150,12 +150,12 @@ func TestHandoverKeepsStreams(t *testing.T) {
 
 func TestBrokenUpgrade(t *testing.T) {
 	s := superviseAt(t, "127.0.0.1:0")
-	s.Apply(&edge.Config{Token: "first"})
+	s.Apply(&httproute.Config{Token: "first"})
 
 	next := NewSupervisor("/bin/false", s.control, quiet)
 	plain, _ := edgeURLs(s)
 	for _, token := range []string{"second", "third"} {
-		next.Apply(&edge.Config{Token: token})
+		next.Apply(&httproute.Config{Token: token})
 		waitForToken(t, plain, token)
 	}
 
@@ -169,7 +169,7 @@ func TestPortInUse(t *testing.T) {
 	defer other.Close()
 
 	s := superviseAt(t, other.Addr().String())
-	s.Apply(&edge.Config{})
+	s.Apply(&httproute.Config{})
 	if problem := s.Health().Problem; !strings.Contains(problem, "address already in use: stop the program") {
 		t.Error(problem)
 	}
@@ -183,8 +183,8 @@ func TestPortInUse(t *testing.T) {
 
 func TestAHungEdgeIsReplaced(t *testing.T) {
 	s := superviseAt(t, "127.0.0.1:0")
-	s.Apply(&edge.Config{Token: "new"})
-	if err := s.startEdge(&edge.Config{Token: "hung"}); err != nil { // it inherits the control socket
+	s.Apply(&httproute.Config{Token: "new"})
+	if err := s.startEdge(&httproute.Config{Token: "hung"}); err != nil { // it inherits the control socket
 		t.Fatal(err)
 	}
 

@@ -22,7 +22,7 @@ import (
 	"syscall"
 	"time"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 const (
@@ -43,13 +43,13 @@ const (
 
 type request struct {
 	Op     string
-	Config *edge.Config `json:",omitempty"`
+	Config *httproute.Config `json:",omitempty"`
 }
 
 type response struct {
 	Error   string `json:",omitempty"`
 	Program string // see identifyProgram
-	Health  edge.Health
+	Health  httproute.Health
 }
 
 func (r *response) err() error {

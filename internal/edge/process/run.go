@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 const (
@@ -29,8 +29,8 @@ const (
 // Proxy is the server that [Run] runs. Its methods are called concurrently. The Serve methods stop accepting when ctx
 // is done, and return once their connections have ended.
 type Proxy interface {
-	Configure(*edge.Config) error
-	Health() edge.Health
+	Configure(*httproute.Config) error
+	Health() httproute.Health
 	ServeTCP(ctx context.Context, plain, secure net.Listener) error
 	ServeQUIC(ctx context.Context, conn *net.UDPConn) error
 }
@@ -109,7 +109,7 @@ func (in *instance) start(o Options) (err error) {
 		return err
 	}
 
-	var config edge.Config
+	var config httproute.Config
 	if err := readMessage(os.Stdin, &config); err != nil {
 		return fmt.Errorf("reading the configuration: %w", err)
 	}

@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // checkInterval is how often the supervisor checks that the edge runs and that its program is unchanged.
@@ -40,15 +40,15 @@ type Supervisor struct {
 	wake    chan struct{} // capacity 1
 
 	mu      sync.Mutex
-	known   bool         // Apply has been called
-	desired *edge.Config // nil means no edge
-	failing bool         // no edge accepted the last configuration
-	synced  bool         // health describes an edge that should run
-	health  edge.Health
+	known   bool              // Apply has been called
+	desired *httproute.Config // nil means no edge
+	failing bool              // no edge accepted the last configuration
+	synced  bool              // health describes an edge that should run
+	health  httproute.Health
 
-	syncMu   sync.Mutex   // held during sync
-	applied  *edge.Config // guarded by syncMu
-	timeouts int          // calls in a row; guarded by syncMu
+	syncMu   sync.Mutex        // held during sync
+	applied  *httproute.Config // guarded by syncMu
+	timeouts int               // calls in a row; guarded by syncMu
 }
 
 // NewSupervisor returns a supervisor for the program shoal-edge, with its control socket at the given path.
@@ -64,7 +64,7 @@ func NewSupervisor(program, control string, log *slog.Logger) *Supervisor {
 
 // Apply starts or reconfigures the edge, or stops it if c is nil. A healthy edge uses c when Apply returns. A failing
 // one is left to [Supervisor.Run], so that it does not hold up the node's tasks.
-func (s *Supervisor) Apply(c *edge.Config) {
+func (s *Supervisor) Apply(c *httproute.Config) {
 	s.mu.Lock()
 	unchanged := s.known && c == s.desired
 	failing := s.failing
@@ -86,12 +86,12 @@ func (s *Supervisor) Apply(c *edge.Config) {
 }
 
 // Health returns the result of the latest check.
-func (s *Supervisor) Health() edge.Health {
+func (s *Supervisor) Health() httproute.Health {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	if !s.synced {
-		return edge.Health{Problem: edge.Starting}
+		return httproute.Health{Problem: httproute.Starting}
 	}
 	return s.health
 }
@@ -127,7 +127,7 @@ func (s *Supervisor) sync() {
 	desired := s.desired
 	s.mu.Unlock()
 
-	var health edge.Health
+	var health httproute.Health
 	var err error
 	if desired == nil {
 		err = s.stopEdge()
@@ -163,7 +163,7 @@ func (s *Supervisor) stopEdge() error {
 	return os.Remove(s.control)
 }
 
-func (s *Supervisor) ensureEdge(c *edge.Config) (edge.Health, error) {
+func (s *Supervisor) ensureEdge(c *httproute.Config) (httproute.Health, error) {
 	req := request{Op: opSync}
 	if c != s.applied {
 		req.Config = c
@@ -171,7 +171,7 @@ func (s *Supervisor) ensureEdge(c *edge.Config) (edge.Health, error) {
 
 	resp, err := s.call(req)
 	if errors.Is(err, errNotRunning) {
-		return edge.Health{}, s.startEdge(c)
+		return httproute.Health{}, s.startEdge(c)
 	}
 
 	installed, statErr := identifyProgram(s.program)
@@ -184,7 +184,7 @@ func (s *Supervisor) ensureEdge(c *edge.Config) (edge.Health, error) {
 		return resp.Health, err
 	}
 
-	return edge.Health{}, nil
+	return httproute.Health{}, nil
 }
 
 func (s *Supervisor) call(req request) (response, error) {
@@ -233,7 +233,7 @@ func (s *Supervisor) killPeer(conn *net.UnixConn) error {
 }
 
 // startEdge starts an edge, which replaces any running one, and waits until it has the sockets.
-func (s *Supervisor) startEdge(c *edge.Config) error {
+func (s *Supervisor) startEdge(c *httproute.Config) error {
 	config, err := json.Marshal(c)
 	if err != nil {
 		return err

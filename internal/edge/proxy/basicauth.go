@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // maxPasswordBytes is htpasswd's limit. The cost of an MD5 hash grows with the length.
@@ -32,7 +32,7 @@ type account struct {
 	accepted atomic.Pointer[[sha256.Size]byte] // digest of the right password, to skip the slow hash
 }
 
-func basicAuth(spec *edge.BasicAuth, next http.Handler) http.HandlerFunc {
+func basicAuth(spec *httproute.BasicAuth, next http.Handler) http.HandlerFunc {
 	accounts := map[string]*account{}
 	decoy := &account{} // makes an unknown user take as long as a known one
 	for _, line := range spec.Users {

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 type exchange struct {
 	http.ResponseWriter
 	proxy   *Proxy
-	request edge.Request
+	request httproute.Request
 	url     url.URL // before any middleware
 	secure  bool    // the client uses HTTPS, perhaps to a trusted proxy
 	// editors change the response's headers, the last one first.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 var (
@@ -33,7 +33,7 @@ func must[T any](v T, err error) T {
 type testEdge struct {
 	*Proxy
 	t      *testing.T
-	config edge.Config
+	config httproute.Config
 	plain  string
 	secure string
 	quic   string
@@ -59,7 +59,7 @@ func startTask(t *testing.T, handler http.HandlerFunc) (port uint16) {
 	return netip.MustParseAddrPort(task.Listener.Addr().String()).Port()
 }
 
-func startEdge(t *testing.T, task http.HandlerFunc, middlewares ...edge.Middleware) *testEdge {
+func startEdge(t *testing.T, task http.HandlerFunc, middlewares ...httproute.Middleware) *testEdge {
 	plain, secure := must(net.Listen("tcp", "127.0.0.1:0")), must(net.Listen("tcp", "127.0.0.1:0"))
 	udp := must(net.ListenPacket("udp", "127.0.0.1:0"))
 	context.AfterFunc(t.Context(), func() { udp.Close() })
@@ -67,13 +67,13 @@ func startEdge(t *testing.T, task http.HandlerFunc, middlewares ...edge.Middlewa
 	e := &testEdge{Proxy: New(slog.New(slog.DiscardHandler)), t: t}
 	e.plain, e.secure, e.quic = plain.Addr().String(), secure.Addr().String(), udp.LocalAddr().String()
 	e.config.Backends = map[string][]netip.Addr{"web": {loopback}}
-	e.config.Routes = []edge.Route{{
+	e.config.Routes = []httproute.Route{{
 		Name:        "web",
 		Rule:        "PathPrefix(`/`)",
 		HTTP:        true,
 		HTTPS:       true,
 		Middlewares: middlewares,
-		Upstream:    edge.Upstream{Services: []string{"web"}, Port: startTask(t, task), Scheme: "http"},
+		Upstream:    httproute.Upstream{Services: []string{"web"}, Port: startTask(t, task), Scheme: "http"},
 	}}
 	e.apply()
 

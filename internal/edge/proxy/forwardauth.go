@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 const (
@@ -32,11 +32,11 @@ var outsideTransport = &http.Transport{
 
 // authServer asks a server whether to admit requests.
 type authServer struct {
-	spec      *edge.ForwardAuth
+	spec      *httproute.ForwardAuth
 	transport http.RoundTripper
 }
 
-func (r *route) forwardAuth(spec *edge.ForwardAuth, next http.Handler, onError errorHandler) (http.HandlerFunc, error) {
+func (r *route) forwardAuth(spec *httproute.ForwardAuth, next http.Handler, onError errorHandler) (http.HandlerFunc, error) {
 	server := authServer{spec, outsideTransport}
 	if spec.Service != "" {
 		u, err := url.Parse(spec.Address)
@@ -49,7 +49,7 @@ func (r *route) forwardAuth(spec *edge.ForwardAuth, next http.Handler, onError e
 			return nil, err
 		}
 
-		tasks := edge.Upstream{Services: []string{spec.Service}, Port: uint16(port), Scheme: u.Scheme}
+		tasks := httproute.Upstream{Services: []string{spec.Service}, Port: uint16(port), Scheme: u.Scheme}
 		server.transport = r.addUpstream(tasks)
 	}
 

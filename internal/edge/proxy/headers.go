@@ -6,12 +6,12 @@ import (
 	"strconv"
 	"strings"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
-func setHeaders(spec *edge.Headers, next http.Handler) http.Handler {
+func setHeaders(spec *httproute.Headers, next http.Handler) http.Handler {
 	if spec.SSLRedirect {
-		next = redirectScheme(&edge.RedirectScheme{Scheme: "https", Permanent: true}, next)
+		next = redirectScheme(&httproute.RedirectScheme{Scheme: "https", Permanent: true}, next)
 	}
 
 	hasCORS := len(spec.AccessControlAllowOriginList) > 0 || len(spec.AccessControlAllowMethods) > 0 ||
@@ -58,7 +58,7 @@ func setNonEmpty(h http.Header, name string, values ...string) {
 	}
 }
 
-func setSecurityHeaders(h http.Header, spec *edge.Headers, secure bool) {
+func setSecurityHeaders(h http.Header, spec *httproute.Headers, secure bool) {
 	if spec.STSSeconds > 0 && (secure || spec.ForceSTSHeader) {
 		value := "max-age=" + strconv.Itoa(spec.STSSeconds)
 		if spec.STSIncludeSubdomains {
@@ -86,7 +86,7 @@ func setSecurityHeaders(h http.Header, spec *edge.Headers, secure bool) {
 	setNonEmpty(h, "Referrer-Policy", spec.ReferrerPolicy)
 }
 
-func setCORSHeaders(h http.Header, spec *edge.Headers, origin string) {
+func setCORSHeaders(h http.Header, spec *httproute.Headers, origin string) {
 	for _, allowed := range []string{"*", origin} {
 		if slices.Contains(spec.AccessControlAllowOriginList, allowed) {
 			h.Set("Access-Control-Allow-Origin", allowed)

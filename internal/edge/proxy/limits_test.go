@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // pipeListener accepts in-memory connections, which work with virtual time.
@@ -34,8 +34,8 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 // dialInBubble connects to a new proxy whose route for /task runs task in place of an upstream.
 func dialInBubble(t *testing.T, task http.HandlerFunc) net.Conn {
 	p := New(slog.New(slog.DiscardHandler))
-	rule := must(edge.ParseRule("Path(`/task`)"))
-	p.table.Load().addRoute(&route{spec: edge.Route{HTTP: true}, rule: rule, handler: task})
+	rule := must(httproute.ParseRule("Path(`/task`)"))
+	p.table.Load().addRoute(&route{spec: httproute.Route{HTTP: true}, rule: rule, handler: task})
 
 	plain := &pipeListener{conns: make(chan net.Conn)}
 	var served sync.WaitGroup

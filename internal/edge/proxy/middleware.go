@@ -10,7 +10,7 @@ import (
 
 	"github.com/klauspost/compress/gzhttp"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 func escapePath(path string) string { return (&url.URL{Path: path}).EscapedPath() }
@@ -24,12 +24,12 @@ func serveAtPath(next http.Handler, w http.ResponseWriter, r *http.Request, path
 	next.ServeHTTP(w, r)
 }
 
-func addPrefix(spec *edge.AddPrefix, next http.Handler) http.HandlerFunc {
+func addPrefix(spec *httproute.AddPrefix, next http.Handler) http.HandlerFunc {
 	prefix := escapePath(strings.TrimSuffix(spec.Prefix, "/"))
 	return func(w http.ResponseWriter, r *http.Request) { serveAtPath(next, w, r, prefix+r.URL.EscapedPath()) }
 }
 
-func stripPrefix(spec *edge.StripPrefix, next http.Handler) http.HandlerFunc {
+func stripPrefix(spec *httproute.StripPrefix, next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		i := slices.IndexFunc(spec.Prefixes, func(prefix string) bool { return strings.HasPrefix(r.URL.Path, prefix) })
 		if i < 0 {
@@ -73,7 +73,7 @@ func redirect(w http.ResponseWriter, r *http.Request, location string, permanent
 	respond(w, status)
 }
 
-func redirectScheme(spec *edge.RedirectScheme, next http.Handler) http.HandlerFunc {
+func redirectScheme(spec *httproute.RedirectScheme, next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if x := exchangeOf(r); x.scheme() != spec.Scheme {
 			redirect(w, r, x.urlWithScheme(spec.Scheme, spec.Port), spec.Permanent)
@@ -83,7 +83,7 @@ func redirectScheme(spec *edge.RedirectScheme, next http.Handler) http.HandlerFu
 	}
 }
 
-func redirectRegex(spec *edge.RedirectRegex, next http.Handler) (http.HandlerFunc, error) {
+func redirectRegex(spec *httproute.RedirectRegex, next http.Handler) (http.HandlerFunc, error) {
 	re, err := regexp.Compile(spec.Regex)
 	if err != nil {
 		return nil, err
@@ -99,9 +99,9 @@ func redirectRegex(spec *edge.RedirectRegex, next http.Handler) (http.HandlerFun
 	}, nil
 }
 
-func allowClients(spec *edge.IPAllowList, next http.Handler) http.HandlerFunc {
+func allowClients(spec *httproute.IPAllowList, next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if !edge.InSubnets(spec.SourceRange, exchangeOf(r).request.Client) {
+		if !httproute.InSubnets(spec.SourceRange, exchangeOf(r).request.Client) {
 			respond(w, http.StatusForbidden)
 			return
 		}
@@ -109,7 +109,7 @@ func allowClients(spec *edge.IPAllowList, next http.Handler) http.HandlerFunc {
 	}
 }
 
-func compress(spec *edge.Compress, next http.Handler) (http.HandlerFunc, error) {
+func compress(spec *httproute.Compress, next http.Handler) (http.HandlerFunc, error) {
 	excluded := append([]string{"text/event-stream", "application/grpc"}, spec.ExcludedContentTypes...)
 	compressible := func(contentType string) bool {
 		matches := func(e string) bool { return strings.HasPrefix(strings.ToLower(contentType), strings.ToLower(e)) }

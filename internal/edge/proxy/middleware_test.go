@@ -11,13 +11,13 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 func TestPrefixes(t *testing.T) {
 	e := startEdge(t, echo,
-		edge.Middleware{StripPrefix: &edge.StripPrefix{Prefixes: []string{"/api"}}},
-		edge.Middleware{AddPrefix: &edge.AddPrefix{Prefix: "/v 1"}})
+		httproute.Middleware{StripPrefix: &httproute.StripPrefix{Prefixes: []string{"/api"}}},
+		httproute.Middleware{AddPrefix: &httproute.AddPrefix{Prefix: "/v 1"}})
 
 	e.expect("GET /%61pi/a%2Fb?q\nX-Forwarded-Prefix: /x", "> GET /v%201/a%2Fb?q\n", "Prefix: /api\n")
 	e.expect("GET /api", "> GET /v%201/\n")
@@ -27,10 +27,10 @@ func TestPrefixes(t *testing.T) {
 
 func TestRedirects(t *testing.T) {
 	e := startEdge(t, echo,
-		edge.Middleware{RedirectRegex: &edge.RedirectRegex{
+		httproute.Middleware{RedirectRegex: &httproute.RedirectRegex{
 			Regex: "^http://a.test/old(.*)", Replacement: "/new${1}", Permanent: true,
 		}},
-		edge.Middleware{RedirectScheme: &edge.RedirectScheme{Scheme: "https", Port: 8443}})
+		httproute.Middleware{RedirectScheme: &httproute.RedirectScheme{Scheme: "https", Port: 8443}})
 
 	e.expect("GET /old/x?y", "301 Moved", "Location: /new/x?y\n")
 	e.expect("GET /x", "302 Found", "Location: https://a.test:8443/x\n")
@@ -38,7 +38,7 @@ func TestRedirects(t *testing.T) {
 }
 
 func TestHeaders(t *testing.T) {
-	e := startEdge(t, echo, edge.Middleware{Headers: &edge.Headers{
+	e := startEdge(t, echo, httproute.Middleware{Headers: &httproute.Headers{
 		CustomRequestHeaders:         map[string]string{"x-forwarded-proto": "https", "x-drop": ""},
 		CustomResponseHeaders:        map[string]string{"date": "", "x-site": "a"},
 		AccessControlAllowOriginList: []string{"https://b.test"},
@@ -55,13 +55,13 @@ func TestHeaders(t *testing.T) {
 
 func TestAllowList(t *testing.T) {
 	for subnet, want := range map[string]string{"127.0.0.0/8": "200 OK", "192.0.2.0/24": "403 Forbidden"} {
-		list := &edge.IPAllowList{SourceRange: []netip.Prefix{netip.MustParsePrefix(subnet)}}
-		startEdge(t, echo, edge.Middleware{IPAllowList: list}).expect("GET /\nX-Forwarded-For: 192.0.2.1", want)
+		list := &httproute.IPAllowList{SourceRange: []netip.Prefix{netip.MustParsePrefix(subnet)}}
+		startEdge(t, echo, httproute.Middleware{IPAllowList: list}).expect("GET /\nX-Forwarded-For: 192.0.2.1", want)
 	}
 }
 
 func TestRateLimitSurvivesReconfiguration(t *testing.T) {
-	e := startEdge(t, echo, edge.Middleware{RateLimit: &edge.RateLimit{Average: 1, Period: time.Hour, Burst: 2}})
+	e := startEdge(t, echo, httproute.Middleware{RateLimit: &httproute.RateLimit{Average: 1, Period: time.Hour, Burst: 2}})
 	e.expect("GET /", "200 OK")
 	e.expect("GET /", "200 OK")
 
@@ -72,7 +72,7 @@ func TestRateLimitSurvivesReconfiguration(t *testing.T) {
 }
 
 func TestCompress(t *testing.T) {
-	e := startEdge(t, echo, edge.Middleware{Compress: &edge.Compress{}})
+	e := startEdge(t, echo, httproute.Middleware{Compress: &httproute.Compress{}})
 	long := "GET /" + strings.Repeat("x", 2000)
 	e.expect(long+"\nAccept-Encoding: gzip", "Content-Encoding: gzip", "!xxxxxxxx")
 	e.expect(long, "!Content-Encoding", "xxxxxxxx")
@@ -92,7 +92,7 @@ func TestBasicAuth(t *testing.T) {
 	}
 
 	e := startEdge(t, echo,
-		edge.Middleware{BasicAuth: &edge.BasicAuth{Users: users, HeaderField: "X-User", RemoveHeader: true}})
+		httproute.Middleware{BasicAuth: &httproute.BasicAuth{Users: users, HeaderField: "X-User", RemoveHeader: true}})
 	e.expect("GET /", "401 Un", "Basic realm=")
 	e.expect(login("stranger", password), "401 Un")
 	for _, user := range []string{"apr", "md5", "sha", "bcrypt"} {
@@ -116,7 +116,7 @@ func TestForwardAuth(t *testing.T) {
 	})
 
 	for _, service := range []string{"", "web"} {
-		e := startEdge(t, echo, edge.Middleware{ForwardAuth: &edge.ForwardAuth{
+		e := startEdge(t, echo, httproute.Middleware{ForwardAuth: &httproute.ForwardAuth{
 			Address:             fmt.Sprint("http://127.0.0.1:", port),
 			Service:             service,
 			AuthResponseHeaders: []string{"remote-user", "Remote-Groups"},

@@ -1,4 +1,4 @@
-// Package proxy serves an [edge.Config] over HTTP/1.1, HTTP/2 and HTTP/3. It runs in the program shoal-edge.
+// Package proxy serves an [httproute.Config] over HTTP/1.1, HTTP/2 and HTTP/3. It runs in the program shoal-edge.
 //
 // It owns the connections to clients and tasks, and stores nothing. A request passes server.go (sockets and TLS),
 // request.go (what the client may claim), proxy.go (routing), the middlewares, upstream.go (which task) and backend.go
@@ -19,7 +19,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // Proxy routes requests to tasks. It is safe for concurrent use.
@@ -36,18 +36,18 @@ type Proxy struct {
 
 // table is an immutable, compiled Config.
 type table struct {
-	config   *edge.Config
+	config   *httproute.Config
 	routes   []*route
 	byHost   map[string][]int // indexes of the routes that match only certain hosts, ascending
 	anyHost  []int            // indexes of the others
 	backends map[backendKey]*backend
-	keyPairs map[edge.KeyPair]keyPairLoader
+	keyPairs map[httproute.KeyPair]keyPairLoader
 }
 
 // route is a compiled Route. It is reused while its spec is unchanged, so that rate limits keep their counts.
 type route struct {
-	spec      edge.Route
-	rule      edge.Rule
+	spec      httproute.Route
+	rule      httproute.Rule
 	handler   http.Handler
 	upstreams []*upstream // the route's own, then those of its middlewares
 }
@@ -55,12 +55,12 @@ type route struct {
 // New returns a proxy without routes.
 func New(log *slog.Logger) *Proxy {
 	p := &Proxy{log: log}
-	p.table.Store(&table{config: &edge.Config{}})
+	p.table.Store(&table{config: &httproute.Config{}})
 	return p
 }
 
 // Configure makes new requests use c. Requests in flight continue. After an error, the old configuration stays.
-func (p *Proxy) Configure(c *edge.Config) error {
+func (p *Proxy) Configure(c *httproute.Config) error {
 	p.configureMu.Lock()
 	defer p.configureMu.Unlock()
 
@@ -96,7 +96,7 @@ func (p *Proxy) Configure(c *edge.Config) error {
 }
 
 func (r *route) compile(log *slog.Logger) (err error) {
-	r.rule, err = edge.ParseRule(r.spec.Rule)
+	r.rule, err = httproute.ParseRule(r.spec.Rule)
 	if err != nil {
 		return err
 	}
@@ -120,14 +120,14 @@ func (r *route) compile(log *slog.Logger) (err error) {
 	return nil
 }
 
-func (r *route) addUpstream(spec edge.Upstream) *upstream {
+func (r *route) addUpstream(spec httproute.Upstream) *upstream {
 	u := &upstream{spec: spec}
 	r.upstreams = append(r.upstreams, u)
 	return u
 }
 
 // wrap returns a handler that applies m before next.
-func (r *route) wrap(m edge.Middleware, next http.Handler, onError errorHandler) (http.Handler, error) {
+func (r *route) wrap(m httproute.Middleware, next http.Handler, onError errorHandler) (http.Handler, error) {
 	switch {
 	case m.AddPrefix != nil:
 		return addPrefix(m.AddPrefix, next), nil
@@ -156,7 +156,7 @@ func (r *route) wrap(m edge.Middleware, next http.Handler, onError errorHandler)
 func (t *table) addRoute(r *route) {
 	i := len(t.routes)
 	t.routes = append(t.routes, r)
-	if !r.rule.OnlyHosts || slices.ContainsFunc(r.rule.Hosts, edge.IsWildcard) {
+	if !r.rule.OnlyHosts || slices.ContainsFunc(r.rule.Hosts, httproute.IsWildcard) {
 		t.anyHost = append(t.anyHost, i)
 		return
 	}
@@ -188,8 +188,8 @@ func (t *table) assignBackends(old map[backendKey]*backend) {
 }
 
 // Health lists the routes whose tasks accept no connections.
-func (p *Proxy) Health() edge.Health {
-	var h edge.Health
+func (p *Proxy) Health() httproute.Health {
+	var h httproute.Health
 	for _, r := range p.table.Load().routes {
 		if len(r.upstreams) > 0 && r.upstreams[0].unreachable() {
 			h.Unreachable = append(h.Unreachable, r.spec.Name)
@@ -239,7 +239,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // choose returns the route for r, or nil. It may be one for the scheme that the client did not use.
-func (t *table) choose(x *exchange, r *edge.Request) *route {
+func (t *table) choose(x *exchange, r *httproute.Request) *route {
 	own, ownRank := t.match(r, x.secure)
 	other, otherRank := t.match(r, !x.secure)
 	switch {
@@ -260,22 +260,22 @@ func (r *route) protects(broad *route) bool {
 }
 
 func (r *route) restricted() bool {
-	return r.spec.Blocked || slices.ContainsFunc(r.spec.Middlewares, func(m edge.Middleware) bool {
+	return r.spec.Blocked || slices.ContainsFunc(r.spec.Middlewares, func(m httproute.Middleware) bool {
 		return m.BasicAuth != nil || m.ForwardAuth != nil || m.IPAllowList != nil
 	})
 }
 
 // wellKnown returns the response to a probe or challenge. Other challenges pass, since a task may have ordered them.
-func (t *table) wellKnown(r *edge.Request) (string, bool) {
-	if token, ok := strings.CutPrefix(r.Path, edge.ChallengePath); ok {
+func (t *table) wellKnown(r *httproute.Request) (string, bool) {
+	if token, ok := strings.CutPrefix(r.Path, httproute.ChallengePath); ok {
 		challenge := t.config.Challenges[r.Host]
 		return challenge.Response, token != "" && token == challenge.Token
 	}
-	return t.config.Token, r.Path == edge.ProbePath
+	return t.config.Token, r.Path == httproute.ProbePath
 }
 
 // match returns the first route that matches and its index, or nil and the number of routes.
-func (t *table) match(r *edge.Request, secure bool) (*route, int) {
+func (t *table) match(r *httproute.Request, secure bool) (*route, int) {
 	var found *route
 	limit := len(t.routes)
 	for _, candidates := range [][]int{t.byHost[r.Host], t.anyHost} {

@@ -13,14 +13,14 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 func TestRouting(t *testing.T) {
 	e := startEdge(t, echo)
 	web := e.config.Routes[0].Upstream
-	e.config.Challenges = map[string]edge.Challenge{"a.test": {Token: "t", Response: "proof"}}
-	e.config.Routes = []edge.Route{
+	e.config.Challenges = map[string]httproute.Challenge{"a.test": {Token: "t", Response: "proof"}}
+	e.config.Routes = []httproute.Route{
 		{Name: "admin", Rule: "PathPrefix(`/admin`)", HTTP: true, Blocked: true},
 		{Name: "a", Rule: "Host(`a.test`)", HTTP: true, Upstream: web},
 		{Name: "b", Rule: "Host(`b.test`)", HTTPS: true, Upstream: web},
@@ -33,8 +33,8 @@ func TestRouting(t *testing.T) {
 	e.expect("GET http://A.TEST.:80/", "200 OK")
 	e.expect("GET http://c.test/", "404 Not")
 	e.expect("POST http://b.test:80/p?q", "308 P", "Location: https://b.test/p?q\n")
-	e.expect("GET "+edge.ChallengePath+"t", "proof")
-	e.expect("GET "+edge.ChallengePath+"other", "> GET")
+	e.expect("GET "+httproute.ChallengePath+"t", "proof")
+	e.expect("GET "+httproute.ChallengePath+"other", "> GET")
 	e.expect("CONNECT a.test:80", "400 Bad")
 
 	for _, path := range []string{"/admin", "//admin", "/x/../admin", "/%61dmin"} {
@@ -48,7 +48,7 @@ func TestRouting(t *testing.T) {
 func TestRequestsThatATaskMayReadAsAnotherRouteAreRefused(t *testing.T) {
 	e := startEdge(t, echo)
 	web := e.config.Routes[0]
-	e.config.Routes = []edge.Route{
+	e.config.Routes = []httproute.Route{
 		{Name: "open", Rule: "PathPrefix(`/admin/open/`)", HTTP: true, Upstream: web.Upstream},
 		{Name: "admin", Rule: "Host(`a.test`) && PathPrefix(`/admin/`)", HTTP: true, Blocked: true},
 		web,
@@ -72,8 +72,8 @@ func TestRequestsThatATaskMayReadAsAnotherRouteAreRefused(t *testing.T) {
 
 func TestTheOtherSchemeDoesNotAvoidALogin(t *testing.T) {
 	e := startEdge(t, echo)
-	web, login := e.config.Routes[0], []edge.Middleware{{BasicAuth: &edge.BasicAuth{}}}
-	e.config.Routes = []edge.Route{
+	web, login := e.config.Routes[0], []httproute.Middleware{{BasicAuth: &httproute.BasicAuth{}}}
+	e.config.Routes = []httproute.Route{
 		{Name: "plain", Rule: "Path(`/plain`)", HTTP: true, Middlewares: login, Upstream: web.Upstream},
 		{Name: "secure", Rule: "Path(`/secure`)", HTTPS: true, Middlewares: login, Upstream: web.Upstream},
 		{Name: "other service", Rule: "Path(`/other`)", HTTPS: true, Middlewares: login},
@@ -85,7 +85,7 @@ func TestTheOtherSchemeDoesNotAvoidALogin(t *testing.T) {
 	e.expect("GET /other", "200 OK")
 	e.expect("GET /", "200 OK")
 
-	e.config.Routes = []edge.Route{e.config.Routes[0], web}
+	e.config.Routes = []httproute.Route{e.config.Routes[0], web}
 	e.apply()
 	w := httptest.NewRecorder()
 	e.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "https://a.test/plain", nil))
@@ -188,7 +188,7 @@ func TestOnlySafeRequestsAreRepeated(t *testing.T) {
 
 func TestStickyCookie(t *testing.T) {
 	e := startEdge(t, echo)
-	e.config.Routes[0].Upstream.Sticky = &edge.Cookie{Name: "task", HTTPOnly: true}
+	e.config.Routes[0].Upstream.Sticky = &httproute.Cookie{Name: "task", HTTPOnly: true}
 	e.addSecondTask()
 
 	cookie := regexp.MustCompile(`Cookie: task=\w+`)

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 const (
@@ -58,7 +58,7 @@ func (c *clientLimiters) get(client netip.Addr) *rate.Limiter {
 	return limiter
 }
 
-func limitRate(spec *edge.RateLimit, next http.Handler) http.Handler {
+func limitRate(spec *httproute.RateLimit, next http.Handler) http.Handler {
 	if spec.Average == 0 {
 		return next
 	}

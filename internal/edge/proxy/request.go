@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // sanitize rewrites r so that rules, middlewares and the task all read it alike, and records what it found in x. It
@@ -25,7 +25,7 @@ func (x *exchange) sanitize(r *http.Request, trusted []netip.Prefix) bool {
 
 	authority := url.URL{Host: r.Host}
 	x.url = *r.URL
-	x.request = edge.Request{
+	x.request = httproute.Request{
 		Host:   strings.TrimSuffix(strings.ToLower(authority.Hostname()), "."),
 		Path:   collapsePath(r.URL.Path),
 		Method: r.Method,
@@ -34,7 +34,7 @@ func (x *exchange) sanitize(r *http.Request, trusted []netip.Prefix) bool {
 
 	dropConnectionHeaders(r.Header)
 	x.setForwarded(r, authority.Port(), trusted)
-	return edge.IsHost(x.request.Host) // a task may read a.org:x as a.org
+	return httproute.IsHost(x.request.Host) // a task may read a.org:x as a.org
 }
 
 var (
@@ -123,7 +123,7 @@ func (x *exchange) setForwarded(r *http.Request, port string, trusted []netip.Pr
 	peer := remote.Addr().Unmap().WithZone("")
 	h := r.Header
 
-	isTrusted := edge.InSubnets(trusted, peer)
+	isTrusted := httproute.InSubnets(trusted, peer)
 	for name := range h {
 		plain := normalizeHeaderName(name)
 		isClaim := strings.HasPrefix(plain, "X-Forwarded-") || plain == "X-Real-Ip"
@@ -178,7 +178,7 @@ func findClient(peer netip.Addr, forwardedFor []string, trusted []netip.Prefix) 
 
 	client := peer
 	for _, hop := range slices.Backward(strings.Split(strings.Join(forwardedFor, ","), ",")) {
-		if !edge.InSubnets(trusted, client) {
+		if !httproute.InSubnets(trusted, client) {
 			break
 		}
 

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 const (
@@ -181,7 +181,7 @@ func withTrackedConn(ctx context.Context, conn net.Conn) context.Context {
 // identify returns the client at the other end of a connection, or reports that it is a trusted proxy.
 func (p *Proxy) identify(remote net.Addr) (client netip.Addr, trusted bool) {
 	peer, _ := netip.ParseAddrPort(remote.String())
-	if edge.InSubnets(p.table.Load().config.TrustedProxies, peer.Addr()) {
+	if httproute.InSubnets(p.table.Load().config.TrustedProxies, peer.Addr()) {
 		return netip.Addr{}, true
 	}
 	return subscriber(peer.Addr().Unmap()), false

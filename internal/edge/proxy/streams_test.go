@@ -18,11 +18,11 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // wrappers are the middlewares that stand between a stream and its client.
-var wrappers = []edge.Middleware{{Compress: &edge.Compress{}}, {Headers: &edge.Headers{FrameDeny: true}}}
+var wrappers = []httproute.Middleware{{Compress: &httproute.Compress{}}, {Headers: &httproute.Headers{FrameDeny: true}}}
 
 // fullSize reports whether `make edge` runs the test.
 func fullSize() bool { return os.Getenv("SHOAL_EDGE_FULL") != "" }

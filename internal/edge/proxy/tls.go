@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 // challengeProtocol is the ALPN name of a TLS-ALPN-01 challenge (RFC 8737).
@@ -21,8 +21,8 @@ const challengeProtocol = "acme-tls/1"
 // keyPairLoader parses a key pair on its first use.
 type keyPairLoader func() (*tls.Certificate, error)
 
-func keyPairLoaders(c *edge.Config, old map[edge.KeyPair]keyPairLoader) map[edge.KeyPair]keyPairLoader {
-	loaders := map[edge.KeyPair]keyPairLoader{}
+func keyPairLoaders(c *httproute.Config, old map[httproute.KeyPair]keyPairLoader) map[httproute.KeyPair]keyPairLoader {
+	loaders := map[httproute.KeyPair]keyPairLoader{}
 	for _, pair := range c.Certificates {
 		load := old[pair]
 		if load == nil {
@@ -33,7 +33,7 @@ func keyPairLoaders(c *edge.Config, old map[edge.KeyPair]keyPairLoader) map[edge
 	return loaders
 }
 
-func parseKeyPair(pair edge.KeyPair) (*tls.Certificate, error) {
+func parseKeyPair(pair httproute.KeyPair) (*tls.Certificate, error) {
 	cert, err := tls.X509KeyPair([]byte(pair.Chain), []byte(pair.Key))
 	return &cert, err
 }
@@ -50,7 +50,7 @@ func (p *Proxy) certificateFor(hello *tls.ClientHelloInfo) (*tls.Certificate, er
 	if pair, ok := t.config.Certificates[host]; ok {
 		return t.keyPairs[pair]()
 	}
-	if pair, ok := t.config.Certificates[edge.WildcardFor(host)]; ok {
+	if pair, ok := t.config.Certificates[httproute.WildcardFor(host)]; ok {
 		return t.keyPairs[pair]()
 	}
 	return selfSigned()

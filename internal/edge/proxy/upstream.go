@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 const (
@@ -34,12 +34,12 @@ var quietLog = log.New(io.Discard, "", 0)
 
 // upstream is an [http.RoundTripper] that balances requests over tasks.
 type upstream struct {
-	spec     edge.Upstream
+	spec     httproute.Upstream
 	backends atomic.Pointer[[]*backend]
 	turn     atomic.Uint64
 }
 
-func (u *upstream) backendKeys(c *edge.Config) []backendKey {
+func (u *upstream) backendKeys(c *httproute.Config) []backendKey {
 	var keys []backendKey
 	for _, service := range u.spec.Services {
 		for _, addr := range c.Backends[service] {
@@ -176,7 +176,7 @@ var sameSiteModes = map[string]http.SameSite{
 	"strict": http.SameSiteStrictMode,
 }
 
-func stickyCookie(spec *edge.Cookie, value string) string {
+func stickyCookie(spec *httproute.Cookie, value string) string {
 	cookie := http.Cookie{
 		Name:     spec.Name,
 		Value:    value,

@@ -14,9 +14,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/edge"
-	"shoal.dev/shoal/internal/edge/labels"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // maxMiddlewares limits the middlewares of a route, counting chains. It also ends a chain that contains itself.
@@ -45,7 +45,7 @@ type resolver struct {
 func (r *resolver) resolveRouter(src source, name string) *Entry {
 	router := src.defs.Routers[name]
 	e := &Entry{Router: *router, Service: src.service.Spec.Name}
-	e.Route = edge.Route{
+	e.Route = httproute.Route{
 		Name:  e.Service + "/" + name,
 		Rule:  router.Rule,
 		HTTP:  router.HTTP,
@@ -54,7 +54,7 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 
 	err := cmp.Or(src.err,
 		r.setUpstream(&e.Route, src, router.Service), r.addMiddlewares(&e.Route, src, router.Middlewares))
-	e.Route.Middlewares = slices.DeleteFunc(e.Route.Middlewares, func(m edge.Middleware) bool { return m.Chain != nil })
+	e.Route.Middlewares = slices.DeleteFunc(e.Route.Middlewares, func(m httproute.Middleware) bool { return m.Chain != nil })
 	if err != nil {
 		e.Route.Blocked = true
 		e.Route.Middlewares = nil
@@ -89,7 +89,7 @@ func findDefinition[T any](r *resolver, from source, what string, get func(*labe
 	return found, nil
 }
 
-func (r *resolver) setUpstream(route *edge.Route, from source, name string) error {
+func (r *resolver) setUpstream(route *httproute.Route, from source, name string) error {
 	if name == labels.NoService {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (r *resolver) setUpstream(route *edge.Route, from source, name string) erro
 	}
 
 	balancer := get(owners[0].defs).LoadBalancer
-	route.Upstream = edge.Upstream{
+	route.Upstream = httproute.Upstream{
 		Port:        cmp.Or(balancer.Server.Port, defaultPort(owners[0].service)),
 		Scheme:      cmp.Or(balancer.Server.Scheme, "http"),
 		ReplaceHost: balancer.PassHostHeader != nil && !*balancer.PassHostHeader,
@@ -118,7 +118,7 @@ func (r *resolver) setUpstream(route *edge.Route, from source, name string) erro
 	}
 
 	if balancer.Sticky != nil {
-		cookie := *cmp.Or(balancer.Sticky.Cookie, &edge.Cookie{})
+		cookie := *cmp.Or(balancer.Sticky.Cookie, &httproute.Cookie{})
 		cookie.Name = cmp.Or(cookie.Name, fmt.Sprintf("_%08x", crc32.ChecksumIEEE([]byte(name))))
 		route.Upstream.Sticky = &cookie
 	}
@@ -135,14 +135,14 @@ func defaultPort(svc *cluster.Service) uint16 {
 }
 
 // addMiddlewares appends the named middlewares to route, each chain followed by its members.
-func (r *resolver) addMiddlewares(route *edge.Route, from source, names []string) error {
+func (r *resolver) addMiddlewares(route *httproute.Route, from source, names []string) error {
 	for _, name := range names {
 		if len(route.Middlewares) == maxMiddlewares {
 			return fmt.Errorf("more than %d middlewares at %q: check that no chain contains itself",
 				maxMiddlewares, name)
 		}
 
-		get := func(d *labels.Definitions) *edge.Middleware { return d.Middlewares[name] }
+		get := func(d *labels.Definitions) *httproute.Middleware { return d.Middlewares[name] }
 		owners, err := findDefinition(r, from, fmt.Sprintf("middleware %q", name), get)
 		if err != nil {
 			return err
@@ -170,7 +170,7 @@ func (r *resolver) addMiddlewares(route *edge.Route, from source, names []string
 }
 
 // fits counts m toward the current service's limit, and reports whether it is within it.
-func (r *resolver) fits(m edge.Middleware) bool {
+func (r *resolver) fits(m httproute.Middleware) bool {
 	if r.middlewareBytes <= maxMiddlewareBytes {
 		encoded, _ := json.Marshal(m) // plain data
 		r.middlewareBytes += len(encoded)

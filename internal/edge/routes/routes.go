@@ -1,4 +1,4 @@
-// Package routes combines the labels of all services into the edge's routing table, and derives the [edge.Config] from
+// Package routes combines the labels of all services into the edge's routing table, and derives the [httproute.Config] from
 // it and the records. It is pure.
 //
 // It decides what a name in a label refers to, which of two routes wins, and which host names need a certificate.
@@ -15,9 +15,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/edge"
-	"shoal.dev/shoal/internal/edge/labels"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // Table lists the routes of a swarm in order of precedence. It depends on the services' and console's specs.
@@ -25,7 +25,7 @@ type Table []*Entry
 
 // Entry is a route with its origin. For a service without a readable rule, only Service and Problem are set.
 type Entry struct {
-	Route   edge.Route
+	Route   httproute.Route
 	Router  labels.Router
 	Service string // the name of the service with the labels
 	// wildcards maps hosts to the wildcards whose certificates they use.
@@ -144,12 +144,12 @@ func (t Table) CertificateHosts() map[string]bool {
 
 // Config returns the configuration of all edges. The edge must be enabled in snap. backends holds the addresses of the
 // tasks that take new connections, by service ID.
-func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *edge.Config {
-	c := &edge.Config{
+func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *httproute.Config {
+	c := &httproute.Config{
 		Backends:       map[string][]netip.Addr{},
 		ExposedPorts:   map[netip.Addr]uint16{},
-		Certificates:   map[string]edge.KeyPair{},
-		Challenges:     map[string]edge.Challenge{},
+		Certificates:   map[string]httproute.KeyPair{},
+		Challenges:     map[string]httproute.Challenge{},
 		TrustedProxies: snap.Edge().Spec.TrustedProxies,
 		Token:          snap.Edge().Token,
 	}
@@ -182,7 +182,7 @@ func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *e
 		if ok && cert.Issued() {
 			c.Certificates[host] = cert.Pair
 		}
-		if ok && cert.Challenge != (edge.Challenge{}) {
+		if ok && cert.Challenge != (httproute.Challenge{}) {
 			c.Challenges[host] = cert.Challenge
 		}
 	}
@@ -191,7 +191,7 @@ func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *e
 	return c
 }
 
-func addExposedPorts(c *edge.Config, snap *store.Snapshot, svc *cluster.Service) {
+func addExposedPorts(c *httproute.Config, snap *store.Snapshot, svc *cluster.Service) {
 	mesh, ok := snap.IngressNetwork()
 	for t := range snap.TasksByService(svc.ID) {
 		if ok && t.ExposedPort != 0 && t.Status.State == swarm.TaskStateRunning && t.Address(mesh.ID).IsValid() {

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // tableFor returns the table for services given as "NAME LABEL...". A leading dot stands for traefik.http.

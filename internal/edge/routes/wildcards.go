@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/edge"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // assignWildcards finds the hosts that use a wildcard's certificate instead of their own: as in Traefik, if their
@@ -17,7 +17,7 @@ func (t Table) assignWildcards(snap *store.Snapshot) {
 	for _, e := range t {
 		e.wildcards = map[string]string{}
 		for _, host := range e.Router.Hosts {
-			wildcard := edge.WildcardFor(host)
+			wildcard := httproute.WildcardFor(host)
 			covered := slices.Contains(e.Router.Hosts, wildcard) || published[wildcard] != nil && published[host] == nil
 			if covered && snap.DNSZoneOf(wildcard) != nil {
 				e.wildcards[host] = wildcard
@@ -30,7 +30,7 @@ func (t Table) assignWildcards(snap *store.Snapshot) {
 func (e *Entry) CertificateName(host string) string { return cmp.Or(e.wildcards[host], host) }
 
 // addSupersededCertificates lets a host keep its own certificate until its wildcard has one.
-func (t Table) addSupersededCertificates(c *edge.Config, snap *store.Snapshot) {
+func (t Table) addSupersededCertificates(c *httproute.Config, snap *store.Snapshot) {
 	for _, e := range t {
 		for host, wildcard := range e.wildcards {
 			_, replaced := c.Certificates[wildcard]

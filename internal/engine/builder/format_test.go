@@ -7,7 +7,7 @@ import (
 	"github.com/moby/buildkit/cache/metadata"
 	"github.com/moby/buildkit/solver/bboltcachestorage"
 
-	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 )
 
 // The cache's files are BuildKit's, so an update of that module could make them unreadable.

@@ -46,8 +46,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/semaphore"
 
-	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 // labelHostGateway is the worker label from which buildx resolves --add-host NAME:host-gateway.

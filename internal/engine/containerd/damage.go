@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/durable"
-	"shoal.dev/shoal/internal/durable/boltcheck"
 	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/durable/boltcheck"
 )
 
 // lostStopTimeout is how long a container whose record is lost gets to exit after each signal.

@@ -38,7 +38,6 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sync/errgroup"
 
-	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/builder"
 	"shoal.dev/shoal/internal/engine/containerd/crun"
@@ -50,6 +49,7 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/shims"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 // Config configures an [Engine].

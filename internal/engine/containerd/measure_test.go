@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 func TestMeasureCgroups(t *testing.T) {

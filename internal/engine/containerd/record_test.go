@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/volume"
 
-	"shoal.dev/shoal/internal/durable/durabletest"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 )
 
 func TestRecordFormat1(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 // updateContainer replaces a container's record under its lock and emits action.

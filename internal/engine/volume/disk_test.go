@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/volume"
 
-	"shoal.dev/shoal/internal/durable"
-	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 )
 
 func TestFormat1(t *testing.T) {

@@ -21,8 +21,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 // Claim creates the volumes that mounts need and marks them as used by container id until [Store.Release]. It returns

@@ -12,8 +12,8 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 // copiesDirName is no valid name of a volume. Copies lie beside the volumes, so that a rename turns one into the other

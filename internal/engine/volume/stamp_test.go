@@ -9,7 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
-	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 )
 
 func TestStampedFormat1(t *testing.T) {

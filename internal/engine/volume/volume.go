@@ -32,8 +32,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
-	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 const (

@@ -11,9 +11,9 @@ import (
 	mdns "github.com/miekg/dns"
 	apinetwork "github.com/moby/moby/api/types/network"
 
-	"shoal.dev/shoal/internal/durable"
-	"shoal.dev/shoal/internal/durable/durabletest"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
 )

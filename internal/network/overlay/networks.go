@@ -15,7 +15,7 @@ import (
 	"github.com/containerd/errdefs"
 	apinetwork "github.com/moby/moby/api/types/network"
 
-	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/balance"
 	"shoal.dev/shoal/internal/network/local"

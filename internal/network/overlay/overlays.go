@@ -12,7 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
-	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/local"
 	"shoal.dev/shoal/internal/network/netns"

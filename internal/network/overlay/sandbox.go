@@ -18,8 +18,8 @@ import (
 	"github.com/containerd/errdefs"
 	apinetwork "github.com/moby/moby/api/types/network"
 
-	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
 	"shoal.dev/shoal/internal/network/local"

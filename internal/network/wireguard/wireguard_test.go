@@ -11,8 +11,8 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
-	"shoal.dev/shoal/internal/durable"
-	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 )
 
 func newKey(t *testing.T) wgtypes.Key {

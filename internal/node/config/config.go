@@ -11,7 +11,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"shoal.dev/shoal/internal/cloud"
+	"shoal.dev/shoal/internal/edge/cloud"
 	"shoal.dev/shoal/internal/network/overlay"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/store"
 )
 
 // accessCheckInterval is how often open connections are vetted again. Access also depends on Raft's members and

@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/store"
 )
 
 func TestADemotedOrRemovedManagerIsOut(t *testing.T) {

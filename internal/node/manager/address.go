@@ -16,11 +16,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/store"
 )
 
 const (

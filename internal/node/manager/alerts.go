@@ -7,13 +7,13 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/alertrules"
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch"
-	"shoal.dev/shoal/internal/httpapi"
-	"shoal.dev/shoal/internal/notify"
-	"shoal.dev/shoal/internal/reconcile/alert"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/dispatch"
+	"shoal.dev/shoal/internal/control/reconcile/alert"
+	"shoal.dev/shoal/internal/monitor/alertrules"
+	"shoal.dev/shoal/internal/monitor/notify"
 )
 
 const majorityCheckInterval = 10 * time.Second

@@ -10,9 +10,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/store"
 )
 
 // In "node demote a b", each request arrives while the earlier nodes are still in the Raft group.

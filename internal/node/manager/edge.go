@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
@@ -19,7 +19,7 @@ const edgeHealthTimeout = 3 * time.Second
 
 // AddEdgeHealth asks the nodes in status about their edges, and adds the problems that they report.
 func (m *Manager) AddEdgeHealth(ctx context.Context, status *cluster.EdgeStatus) {
-	reports := make([]edge.Health, len(status.Nodes))
+	reports := make([]httproute.Health, len(status.Nodes))
 	var wg sync.WaitGroup
 	for i, n := range status.Nodes {
 		if n.Problem == "" {
@@ -47,11 +47,11 @@ func (m *Manager) AddEdgeHealth(ctx context.Context, status *cluster.EdgeStatus)
 	}
 }
 
-func (m *Manager) fetchEdgeHealth(ctx context.Context, nodeID string) edge.Health {
+func (m *Manager) fetchEdgeHealth(ctx context.Context, nodeID string) httproute.Health {
 	ctx, cancel := context.WithTimeout(ctx, edgeHealthTimeout)
 	defer cancel()
 
-	var health edge.Health
+	var health httproute.Health
 	transport, err := m.Reach(ctx, nodeID)
 	if err == nil {
 		err = rpc.Post(ctx, &http.Client{Transport: transport}, rpc.PathEdgeHealth, struct{}{}, &health)

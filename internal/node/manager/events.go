@@ -8,8 +8,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/store"
 )
 
 // publishEvents turns changes of the records into Docker events, on every manager. It first waits for the replica to

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"shoal.dev/shoal/internal/network/floating"
+	"shoal.dev/shoal/internal/edge/floating"
 )
 
 // keepFloatingAddresses takes this manager's part in holding the swarm's floating addresses, until ctx is done.

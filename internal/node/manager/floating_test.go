@@ -3,7 +3,7 @@ package manager
 import (
 	"testing"
 
-	"shoal.dev/shoal/internal/network/floating"
+	"shoal.dev/shoal/internal/edge/floating"
 )
 
 func TestALeaderHoldsNoAddressUntilItsRecordsAreCurrent(t *testing.T) {

@@ -8,11 +8,11 @@ import (
 	"regexp"
 	"strings"
 
-	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/roles"
 )
 
 // apiPrefix is the path prefix of Engine API requests that followers forward to the leader.

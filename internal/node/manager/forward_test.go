@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/api/httpapi"
 )
 
 // localWrites lists the prefixes of the routes that change something, but must run on the node that was asked.

@@ -12,12 +12,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/store"
 )
 
 const (

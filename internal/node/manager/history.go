@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/history"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/history"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/store"
-	"shoal.dev/shoal/internal/usage"
 )
 
 const (

@@ -12,12 +12,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
 )
 
 // joinRoutes returns the handler for clients without a certificate. They can only ask to join.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/once"
 )
 
 func TestAManagerThatEndsHandsOver(t *testing.T) {

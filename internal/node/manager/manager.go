@@ -30,21 +30,21 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
-	"shoal.dev/shoal/internal/cloud"
+	"shoal.dev/shoal/internal/api/console/team"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/console/team"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/dispatch"
+	"shoal.dev/shoal/internal/control/dispatch"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/secretdriver"
+	"shoal.dev/shoal/internal/edge/cloud"
+	"shoal.dev/shoal/internal/edge/floating"
+	"shoal.dev/shoal/internal/edge/site"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/history"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/network/floating"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/plugin"
-	"shoal.dev/shoal/internal/reconcile"
-	"shoal.dev/shoal/internal/site"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/monitor/history"
 )
 
 // Config describes a manager and the daemon around it. A change of its addresses or keys needs a new [Manager].
@@ -178,7 +178,7 @@ func Open(cfg Config) (*Manager, error) {
 		Notify:       m.replanForNode,
 		WaitCurrent:  m.sessionBarrier,
 		ReadBarrier:  m.readBarrier,
-		FetchSecret:  plugin.New(plugin.DefaultSocketDir, plugin.DefaultSpecDirs()).FetchSecret,
+		FetchSecret:  secretdriver.New(secretdriver.DefaultSocketDir, secretdriver.DefaultSpecDirs()).FetchSecret,
 		Log:          cfg.Log,
 	})
 

@@ -14,10 +14,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
 )
 
 // testManager is a manager that runs only its port and Raft, so that tests drive everything else.

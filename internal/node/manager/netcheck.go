@@ -14,13 +14,13 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/dispatch/protocol"
-	"shoal.dev/shoal/internal/httpapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/local"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/store"
 )
 
 const (

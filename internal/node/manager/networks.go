@@ -9,11 +9,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/store"
 )
 
 // NetworkChange creates or removes a swarm network. Followers send it to the leader as JSON.

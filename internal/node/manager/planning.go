@@ -5,12 +5,12 @@ import (
 	"errors"
 	"time"
 
-	"shoal.dev/shoal/internal/acme"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/reconcile"
-	"shoal.dev/shoal/internal/reconcile/address"
-	"shoal.dev/shoal/internal/reconcile/liveness"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/reconcile/address"
+	"shoal.dev/shoal/internal/control/reconcile/liveness"
+	"shoal.dev/shoal/internal/edge/acme"
 )
 
 // watchLeadership runs the planners while this manager leads.

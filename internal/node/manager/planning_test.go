@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/httpapi"
-	"shoal.dev/shoal/internal/reconcile/plantest"
+	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 func TestHealthNamesPlanningProblems(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/pki"
 )
 
 // Call sends a request to the manager at addr over a pooled link; see [rpc.Post].

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/pki"
 )
 
 // close waits for a dial in progress, but must not block other callers meanwhile. Regression test for seed 1062 of

@@ -11,10 +11,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/node/hostaddr"
-	"shoal.dev/shoal/internal/store"
 )
 
 // successor identifies the manager that rejected this one for belonging to an old epoch. After --force-new-cluster the

@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/store"
 )
 
 // Two of three managers are lost and the third runs --force-new-cluster. The two return together and form a quorum of

@@ -13,13 +13,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/fake"
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/pki"
-	"shoal.dev/shoal/internal/store"
-	"shoal.dev/shoal/internal/tasklog"
+	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/monitor/tasklog"
 )
 
 // A worker has a link only to m2. m1 must still be able to read its task's log, over real links.
@@ -154,7 +154,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 		var got []string
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		opts := engine.LogOptions{Stdout: true, Follow: true, Tail: -1}
-		err := r.TaskLogs(ctx, control.LogTarget{Task: "t1"}, opts, func(bool) {}, func(l control.TaskLine) error {
+		err := r.TaskLogs(ctx, tasklog.LogTarget{Task: "t1"}, opts, func(bool) {}, func(l tasklog.TaskLine) error {
 			got = append(got, l.NodeID+" "+string(l.Line))
 			return io.EOF // stop following
 		})

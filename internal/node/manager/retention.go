@@ -6,7 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/cluster/consensus"
 )
 
 // retentionRetryInterval is the delay after a failure to apply the snapshot settings.

@@ -7,11 +7,11 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/agent/keeper"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/roles"
+	"shoal.dev/shoal/internal/volume/keeper"
 )
 
 // Endpoints that only managers call. All take a POST; see package rpc for the others.

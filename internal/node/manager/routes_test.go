@@ -12,11 +12,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/once/oncetest"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/once/oncetest"
-	"shoal.dev/shoal/internal/store"
 )
 
 func TestOnlyChangesOfTheSwarmAreForwarded(t *testing.T) {

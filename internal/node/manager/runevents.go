@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/store"
 )
 
 // Service event actions for scheduled jobs. Docker does not have them.

@@ -7,8 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/store"
 )
 
 func TestRunEvents(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"shoal.dev/shoal/internal/api/console/team"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/console/team"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/node/rpc"
 )

@@ -13,10 +13,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/store"
-	"shoal.dev/shoal/internal/usage"
 )
 
 // Nodes report to their manager at the end of each interval. Half an interval later, every manager fetches the reports

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/store"
-	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 func TestNodeReportsOnlyForItself(t *testing.T) {

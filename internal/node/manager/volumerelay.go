@@ -8,11 +8,11 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"shoal.dev/shoal/internal/agent/keeper"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/volume/keeper"
 )
 
 // All volumes that a manager relays share volumeRelayRate, in bytes a second, which leaves its links to heartbeats.

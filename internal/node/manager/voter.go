@@ -12,9 +12,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/node/rpc"
-	"shoal.dev/shoal/internal/store"
 )
 
 // voterRequest asks to add a manager to the Raft group.

@@ -6,8 +6,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/consensus"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 func TestWhoAsksForAVoteAfterARestart(t *testing.T) {

@@ -17,10 +17,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/once"
-	"shoal.dev/shoal/internal/roles"
-	"shoal.dev/shoal/internal/store"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 // DialTimeout bounds opening a link to a manager. It is shorter than Swarm's 5 s, so that the caller has time to try

@@ -23,7 +23,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/timespec"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 const (

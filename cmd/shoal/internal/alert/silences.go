@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/timespec"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 func (c commands) newSilenceGroup() *cobra.Command {

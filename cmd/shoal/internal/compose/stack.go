@@ -18,8 +18,8 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/runnable"
-	"shoal.dev/shoal/internal/template"
+	"shoal.dev/shoal/internal/cluster/template"
+	"shoal.dev/shoal/internal/control/runnable"
 )
 
 // Stack holds the swarm objects that Compose files describe, under their full names.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/internal/api/console/wire"
 )
 
 func must[T any](v T, err error) T {

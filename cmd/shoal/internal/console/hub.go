@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/internal/api/console/wire"
 )
 
 // cardTimeout leaves time for a new SSH connection. No card waits for another.

@@ -11,7 +11,7 @@ import (
 	"net/http/httputil"
 	"time"
 
-	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/internal/api/console/wire"
 )
 
 const (

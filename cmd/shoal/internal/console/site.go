@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"shoal.dev/shoal/internal/console/wire"
+	"shoal.dev/shoal/internal/api/console/wire"
 )
 
 const (

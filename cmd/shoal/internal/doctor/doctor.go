@@ -1,7 +1,7 @@
 // Package doctor adds `shoal doctor`, which checks the daemon's host and prints a report.
 //
 // The daemon runs the checks; if a local daemon is unreachable, the client runs them itself. The checks are in
-// internal/doctor.
+// internal/monitor/doctor.
 package doctor
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/internal/doctor"
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 // exitFailure is the exit code if a check fails.

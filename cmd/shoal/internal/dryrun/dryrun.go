@@ -1,7 +1,7 @@
 // Package dryrun adds `stack plan`, and --dry-run to the commands that change the swarm.
 //
 // A dry run executes the real command against a temporary copy of the swarm's records in the daemon, so it shows
-// exactly what the command would do. The daemon computes the changes (see internal/dryrun); this package prints them.
+// exactly what the command would do. The daemon computes the changes (see internal/api/dryrun); this package prints them.
 package dryrun
 
 import (
@@ -30,7 +30,7 @@ import (
 
 const (
 	apiPath      = "/shoal/v1/dryruns"
-	headerDryRun = "Shoal-Dry-Run" // holds the ID of the copy; see internal/dryrun
+	headerDryRun = "Shoal-Dry-Run" // holds the ID of the copy; see internal/api/dryrun
 
 	// ExitChanges is the exit code of a plan that has changes. It is nonzero, as with terraform and diff.
 	ExitChanges = 2

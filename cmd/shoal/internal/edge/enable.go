@@ -19,7 +19,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 const (
@@ -128,7 +128,7 @@ func listOf(f *pflag.Flag) []string {
 
 func parseSubnets(list []string) (subnets []netip.Prefix, err error) {
 	for _, text := range list {
-		subnet, err := edge.ParseSubnet(strings.TrimSpace(text))
+		subnet, err := httproute.ParseSubnet(strings.TrimSpace(text))
 		if err != nil {
 			return nil, err
 		}
@@ -179,7 +179,7 @@ func waitForNodes(ctx context.Context, dockerCLI command.Cli) (*cluster.EdgeStat
 	began := time.Now()
 	starting := func(n cluster.EdgeNode) bool {
 		waited := time.Since(began)
-		return n.Problem == edge.Starting && waited < startTimeout || n.Problem != "" && waited < problemTimeout
+		return n.Problem == httproute.Starting && waited < startTimeout || n.Problem != "" && waited < problemTimeout
 	}
 
 	for {

@@ -20,8 +20,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/internal/timespec"
-	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/lib/timespec"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 // maxResponse is above the daemon's largest result, in bytes.

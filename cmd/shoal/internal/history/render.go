@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode"
 
-	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 // Sizes in characters, for a terminal of 80 columns.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal.dev/shoal/internal/usage"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 func TestReport(t *testing.T) {

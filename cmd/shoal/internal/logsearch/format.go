@@ -8,7 +8,7 @@ import (
 
 	"github.com/docker/cli/templates"
 
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 // formatter returns the output for a line, without a newline.

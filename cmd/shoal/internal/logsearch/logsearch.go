@@ -19,8 +19,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/internal/logquery"
-	"shoal.dev/shoal/internal/timespec"
+	"shoal.dev/shoal/internal/lib/logquery"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 const route = "/shoal/v1/logs?"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/docker/cli/cli"
 
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 func TestBuildQuery(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/docker/cli/cli"
 
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 // maxHeldBytes limits the output that is held in memory, because pages come newest first and are printed oldest first.

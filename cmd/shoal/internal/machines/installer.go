@@ -20,8 +20,8 @@ import (
 	"github.com/moby/moby/client/pkg/jsonmessage"
 	"golang.org/x/sync/errgroup"
 
+	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/internal/setup"
 )
 
 const (

@@ -16,8 +16,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"shoal.dev/shoal/internal/doctor"
-	"shoal.dev/shoal/internal/setup"
+	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 // machine is a target of `up`, with its connection and what is known about it.

@@ -1,6 +1,6 @@
 // Package machines adds the commands that look after a swarm's machines: `up`, `setup`, `upgrade` and `node retire`.
 //
-// It decides which machine does what, and when; internal/setup does the work on each. The commands keep no state: every
+// It decides which machine does what, and when; cmd/internal/setup does the work on each. The commands keep no state: every
 // step checks before it acts, so running an interrupted command again resumes it.
 package machines
 
@@ -16,7 +16,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
-	"shoal.dev/shoal/internal/doctor"
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"github.com/docker/cli/cli/context/store"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/release"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // targetTests maps arguments to their parsed form or to a part of the error.

@@ -13,10 +13,10 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/internal/retire"
+	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
-	"shoal.dev/shoal/internal/retire"
-	"shoal.dev/shoal/internal/setup"
 )
 
 // retirement holds the options and state of one `shoal node retire`.

@@ -15,8 +15,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/doctor"
-	"shoal.dev/shoal/internal/setup"
+	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 func runSetup(ctx context.Context, dockerCLI command.Cli, o setupOptions) error {

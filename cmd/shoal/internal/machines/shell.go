@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"shoal.dev/shoal/internal/release"
-	"shoal.dev/shoal/internal/setup"
+	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // A machine needs one SSH session, so the user authenticates once, also where ssh cannot share connections. The session

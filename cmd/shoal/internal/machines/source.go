@@ -19,7 +19,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 
-	"shoal.dev/shoal/internal/release"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // maxProgramSize limits the client in an archive, in bytes. It takes about 35 MB.

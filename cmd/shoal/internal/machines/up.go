@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"shoal.dev/shoal/internal/setup"
+	"shoal.dev/shoal/cmd/internal/setup"
 )
 
 const (

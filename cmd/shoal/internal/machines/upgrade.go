@@ -17,9 +17,9 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/mod/semver"
 
+	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/internal/release"
-	"shoal.dev/shoal/internal/setup"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // upgradeRun holds the options and state of one `shoal upgrade`.

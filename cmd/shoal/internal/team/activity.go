@@ -18,7 +18,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/timespec"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 type activityOptions struct {

@@ -23,7 +23,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// A backup starts with backupMagic and ends with the SHA-256 digest of the preceding bytes; see internal/store.
+// A backup starts with backupMagic and ends with the SHA-256 digest of the preceding bytes; see internal/cluster/store.
 const (
 	backupMagic = "SHOALBK1"
 	backupType  = "application/vnd.shoal.backup"

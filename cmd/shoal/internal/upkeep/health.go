@@ -27,7 +27,7 @@ const (
 // maxHealthSize is the response's read limit. A manager takes about 500 bytes.
 const maxHealthSize = 1 << 20
 
-// health is the response of the health endpoint. Its fields are documented in internal/httpapi.
+// health is the response of the health endpoint. Its fields are documented in internal/api/httpapi.
 type health struct {
 	Status    string
 	Reasons   []string

@@ -21,7 +21,7 @@ const exitDiffers = 1
 // maxCheckSize is the response's read limit. 200 networks on 100 nodes take about 4 MB.
 const maxCheckSize = 256 << 20
 
-// networkCheck is the response of the network check endpoint. Its fields are documented in internal/httpapi.
+// networkCheck is the response of the network check endpoint. Its fields are documented in internal/api/httpapi.
 type networkCheck struct {
 	Networks     []networkOnNode
 	Silent, Down []uncheckedNode

@@ -3,7 +3,7 @@ package logs
 import (
 	"testing"
 
-	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 )
 
 func TestCheckpointFormat1(t *testing.T) {

@@ -15,10 +15,10 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/logship"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 const (

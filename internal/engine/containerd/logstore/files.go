@@ -20,7 +20,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 // smallFile is the size up to which a plain file is read whole rather than packed and indexed.

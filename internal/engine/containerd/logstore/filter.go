@@ -3,7 +3,7 @@ package logstore
 import (
 	"math/bits"
 
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 // A filter with at most maxFill of its bits set errs for fewer than one word in 500.

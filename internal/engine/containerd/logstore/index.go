@@ -12,7 +12,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 // An index is indexMagic and a record for each block of its file: a recordHeader, a wordFilter and the CRC-32 of both,

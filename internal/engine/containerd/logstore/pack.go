@@ -10,8 +10,8 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 
-	"shoal.dev/shoal/internal/durable"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 // pieceSize is the amount of text in a piece, and so the unit of background work and of deletion.

@@ -9,7 +9,7 @@ import (
 	"math"
 	"time"
 
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 const (

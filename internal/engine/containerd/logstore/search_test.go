@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 // countBlocks returns how many blocks a search would read at most.

@@ -17,10 +17,10 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"shoal.dev/shoal/internal/durable/durabletest"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 // testNode is a store and the directories of containers.

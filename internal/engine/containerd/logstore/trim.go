@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"shoal.dev/shoal/internal/logquery"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 const (

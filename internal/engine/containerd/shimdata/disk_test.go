@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"shoal.dev/shoal/internal/durable/durabletest"
+	"shoal.dev/shoal/internal/lib/durable/durabletest"
 )
 
 func TestExitFormat1(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"time"
 
-	"shoal.dev/shoal/internal/durable"
+	"shoal.dev/shoal/internal/lib/durable"
 )
 
 // LeaseVariable is set in the environment of a shim whose stdin is a pipe from the daemon. When that closes, a shim

@@ -1,0 +1,116 @@
+package setup
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/monitor/doctor"
+)
+
+const configFile = "/etc/shoal/daemon.json"
+
+// daemonConfig holds the settings of daemon.json that an installation depends on.
+type daemonConfig struct {
+	Hosts    []string `json:"hosts"`
+	DataRoot string   `json:"data-root"`
+	DiskFull int      `json:"disk-full"`
+	Group    string   `json:"group"`
+	Labels   []string `json:"labels"`
+
+	all map[string]json.RawMessage
+}
+
+func (m *Machine) readConfig() (daemonConfig, error) {
+	defaults := doctor.DefaultFacts()
+	cfg := daemonConfig{DataRoot: defaults.DataRoot, DiskFull: defaults.FullPercent, Group: "shoal"}
+	data, err := os.ReadFile(m.path(configFile))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return cfg, err
+	}
+
+	data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	if err != nil || len(bytes.TrimSpace(data)) == 0 {
+		return cfg, err
+	}
+	if err := json.Unmarshal(data, &cfg); err != nil {
+		return cfg, fmt.Errorf("%s is invalid: %w; correct or remove it", configFile, err)
+	}
+
+	err = json.Unmarshal(data, &cfg.all)
+	return cfg, err
+}
+
+func (c daemonConfig) socket() string {
+	for _, host := range c.Hosts {
+		if path, ok := strings.CutPrefix(host, "unix://"); ok {
+			return path
+		}
+	}
+
+	return "/run/shoal.sock"
+}
+
+// setLabels merges labels into daemon.json. It does not touch a file that has them already.
+func (m *Machine) setLabels(labels map[string]string) error {
+	cfg, err := m.readConfig()
+	if err != nil {
+		return err
+	}
+
+	merged := slices.Clone(cfg.Labels)
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if label := key + "=" + labels[key]; !slices.Contains(merged, label) {
+			merged = slices.DeleteFunc(merged, func(l string) bool { return strings.HasPrefix(l, key+"=") })
+			merged = append(merged, label)
+		}
+	}
+	if slices.Equal(merged, cfg.Labels) {
+		return nil
+	}
+
+	settings := map[string]any{}
+	for key, value := range cfg.all {
+		settings[key] = value
+	}
+	settings["labels"] = merged
+
+	data, err := json.MarshalIndent(settings, "", "  ")
+	if err != nil {
+		return err
+	}
+
+	return replaceFile(m.path(configFile), append(data, '\n'))
+}
+
+// replaceFile writes a file of the system's configuration. An existing one keeps its mode and any symlink to it.
+func replaceFile(path string, data []byte) error {
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+
+	mode := os.FileMode(0o644)
+	if info, err := os.Stat(path); err == nil {
+		mode = info.Mode().Perm()
+	}
+
+	if err := durable.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+
+	return durable.Write(path, mode, func(w io.Writer) error {
+		_, err := w.Write(data)
+		return err
+	})
+}

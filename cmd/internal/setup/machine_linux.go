@@ -1,0 +1,226 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/system"
+	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/monitor/doctor"
+)
+
+const (
+	archivePrefix = "/usr/local"
+	packagePrefix = "/usr"
+	lockFile      = "/run/shoal-setup.lock"
+
+	// systemPath is searched for programs. sudo and sshd leave out some of its directories.
+	systemPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+	// minFreeSpace is the room for an unpacked release beside the installed one, in bytes.
+	minFreeSpace = 200e6
+	// lockTimeout exceeds the time in which a machine notices that its client has vanished.
+	lockTimeout = 2 * time.Minute
+	// daemonTimeout limits one request to the daemon.
+	daemonTimeout = time.Minute
+	// maxOutputLines is how much of a failed command's output an error quotes.
+	maxOutputLines = 5
+)
+
+// Machine is the host that this process runs on. Its methods need root and must not be called concurrently.
+type Machine struct {
+	root      string
+	user      string // is given access to the daemon, unless empty
+	confirmed <-chan os.Signal
+	run       func(ctx context.Context, args ...string) (string, error)
+	examine   func(context.Context, doctor.Facts) *doctor.Report
+	lock      *os.File
+}
+
+// ThisMachine returns the real machine, and sets the process's PATH to the system's. confirmed receives
+// [ConfirmSignal]; it may be nil if no request awaits that.
+func ThisMachine(confirmed <-chan os.Signal) *Machine {
+	os.Setenv("PATH", systemPath)
+	return &Machine{
+		root:      "/",
+		user:      os.Getenv("SUDO_USER"),
+		confirmed: confirmed,
+		run:       runCommand,
+		examine:   doctor.ThisHost().Examine,
+	}
+}
+
+// runCommand returns a command's output. An error ends with the last lines of it.
+func runCommand(ctx context.Context, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Env = append(os.Environ(), "DEBIAN_FRONTEND=noninteractive", "NEEDRESTART_SUSPEND=1", "SYSTEMD_IGNORE_CHROOT=1")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // out of reach of Ctrl-C
+	cmd.WaitDelay = 5 * time.Second
+
+	out, err := cmd.CombinedOutput()
+	text := strings.TrimSpace(string(out))
+	if err == nil {
+		return text, nil
+	}
+
+	lines := strings.Split(text, "\n")
+	tail := strings.Join(lines[max(0, len(lines)-maxOutputLines):], "\n")
+	return "", fmt.Errorf("%s: %s", strings.Join(args, " "), cmp.Or(tail, cmp.Or(context.Cause(ctx), err).Error()))
+}
+
+func (m *Machine) path(elem ...string) string { return filepath.Join(m.root, filepath.Join(elem...)) }
+
+func (m *Machine) exists(elem ...string) bool {
+	_, err := os.Stat(m.path(elem...))
+	return err == nil
+}
+
+func (m *Machine) hasProgram(name string) bool {
+	return slices.ContainsFunc(filepath.SplitList(systemPath), func(dir string) bool { return m.exists(dir, name) })
+}
+
+// Lock waits until no other process is setting the machine up, and holds the lock until this one exits. It fails at
+// once if the holder has the same owner, which would wait for itself.
+func (m *Machine) Lock(ctx context.Context, owner string) error {
+	f, err := os.OpenFile(m.path(lockFile), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return err
+	}
+
+	m.lock = f
+	if holder, _ := io.ReadAll(f); string(holder) == owner {
+		return errors.New("this machine is in the list twice, under two names")
+	}
+
+	err = Poll(ctx, lockTimeout, func(context.Context) error {
+		if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil {
+			return errors.New("another shoal up, setup or upgrade is still working on this machine")
+		}
+
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	return os.WriteFile(f.Name(), []byte(owner), 0o600)
+}
+
+// Inspect returns the machine's facts and changes nothing. port is the TCP port that it would use as a manager.
+func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
+	cfg, err := m.readConfig()
+	if err != nil {
+		return Facts{}, err
+	}
+
+	facts := Facts{System: m.systemName(), Format: m.format()}
+	addFailure := func(check, found, remedy string) {
+		facts.Problems = append(facts.Problems, doctor.Finding{
+			Check:  check,
+			Level:  doctor.Failure,
+			Found:  found,
+			Remedy: remedy,
+		})
+	}
+
+	if info, err := m.daemonInfo(ctx); err == nil {
+		facts.Version, facts.NodeID = info.ServerVersion, info.Swarm.NodeID
+	} else if m.exists(cfg.DataRoot, "swarm", "state.json") {
+		addFailure(CheckDaemon, "the machine is in a swarm, but shoald is not running", "systemctl start shoal")
+	}
+	if facts.NodeID != "" {
+		return facts, nil // only its daemon knows the swarm's ports; see `shoal doctor`
+	}
+
+	if !m.exists("/run/systemd/system") {
+		addFailure("systemd", "not running; install shoald for this machine's init system by hand", "")
+	}
+	if d, err := doctor.DiskUsage(m.path(archivePrefix)); err == nil && d.Free < minFreeSpace {
+		found := fmt.Sprintf("%s has %d MB free, and Shoal needs %.0f", archivePrefix, d.Free/1e6, minFreeSpace/1e6)
+		addFailure("disk", found, "df -h "+archivePrefix)
+	}
+
+	expected := doctor.DefaultFacts()
+	expected.Port, expected.DataRoot, expected.FullPercent = port, cfg.DataRoot, cfg.DiskFull
+	for _, f := range m.examine(ctx, expected).Findings {
+		willInstall := prerequisites[f.Check] != "" && !m.hasProgram(f.Check) && m.packageManager() != nil
+		if f.Level == doctor.OK || willInstall {
+			continue
+		}
+
+		if f.Check == "firewall" { // it can be opened afterwards, and dockerd's rules always cause this finding
+			f.Level = doctor.Warning
+		}
+
+		facts.Problems = append(facts.Problems, f)
+	}
+
+	return facts, nil
+}
+
+// IsLocked reports whether the daemon is a manager that waits for its unlock key.
+func (m *Machine) IsLocked(ctx context.Context) bool {
+	info, err := m.daemonInfo(ctx)
+	return err == nil && info.Swarm.LocalNodeState == swarm.LocalNodeStateLocked
+}
+
+// format returns the kind of file that replaces the machine's installation.
+func (m *Machine) format() release.Format {
+	switch {
+	case !m.exists(packagePrefix, "bin/shoald"):
+		return release.Archive
+	case m.exists("/etc/debian_version"):
+		return release.Deb
+	}
+
+	return release.RPM
+}
+
+// systemName returns a short name from os-release(5), such as "debian 12".
+func (m *Machine) systemName() string {
+	data, _ := os.ReadFile(m.path("/etc/os-release")) // optional
+	values := map[string]string{"ID": "linux"}
+	for line := range strings.Lines(string(data)) {
+		key, value, _ := strings.Cut(line, "=")
+		values[key] = strings.Trim(value, "\"'\n")
+	}
+
+	return strings.TrimSpace(values["ID"] + " " + values["VERSION_ID"])
+}
+
+func (m *Machine) dialDaemon(ctx context.Context, _, _ string) (net.Conn, error) {
+	cfg, err := m.readConfig()
+	if err != nil {
+		return nil, err
+	}
+
+	return new(net.Dialer).DialContext(ctx, "unix", m.path(cfg.socket()))
+}
+
+func (m *Machine) daemonInfo(ctx context.Context) (system.Info, error) {
+	ctx, cancel := context.WithTimeout(ctx, daemonTimeout)
+	defer cancel()
+
+	api, err := client.New(client.WithDialContext(m.dialDaemon))
+	if err != nil {
+		return system.Info{}, err
+	}
+	defer api.Close()
+
+	result, err := api.Info(ctx, client.InfoOptions{})
+	return result.Info, err
+}

@@ -1,0 +1,92 @@
+// Package setup installs and upgrades Shoal on one Linux machine, and lets a client do so from afar.
+//
+// A [Machine] does the work. It serves one [Client] over any byte stream: an SSH session, or the standard streams of a
+// container. The package knows nothing of other machines; the order of nodes and their roles are the caller's concern.
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/monitor/doctor"
+)
+
+// Facts describes a machine.
+type Facts struct {
+	// System is the distribution's name and version.
+	System string
+	// Format is the kind of file that Shoal is, or would be, installed from.
+	Format release.Format
+	// Version is the running daemon's version, or "" if none is running.
+	Version string
+	// NodeID is the running daemon's ID in its swarm, if it has one.
+	NodeID string
+	// Problems lists the failures and warnings that an installation would not resolve.
+	Problems []doctor.Finding
+}
+
+// Request describes the wanted state of a machine.
+type Request struct {
+	// Version is the version in the accompanying file. If empty, there is no file, and only the settings change.
+	Version string
+	// Labels are engine labels to set in daemon.json. Other labels stay.
+	Labels map[string]string
+	// Timeout limits the daemon's start. After it, the previous version is restored.
+	Timeout time.Duration
+	// UnlockKey unlocks a manager after its restart.
+	UnlockKey string
+	// AwaitConfirmation makes a start count only after [ConfirmSignal]. A worker's API does not show whether the
+	// managers accept it, so the client has to report that.
+	AwaitConfirmation bool
+	// HangUp makes the machine end the session instead of responding. It is for connections that run through the
+	// daemon, which do not survive its restart.
+	HangUp bool
+}
+
+const (
+	// ConfirmSignal tells `shoal setup --serve` that its node is back in the swarm.
+	ConfirmSignal = "SIGUSR1"
+	// HostMount is where a container that runs `shoal setup --serve` has the machine's root directory.
+	HostMount = "/host"
+	// ErrorFile is where that container leaves its error, since the daemon's restart ends the client's connection.
+	ErrorFile = "/error"
+
+	// CheckDaemon names the problem of a machine that is in a swarm and runs no daemon.
+	CheckDaemon = "daemon"
+
+	// InstallTimeout limits the transfer of a file and the package manager's work.
+	InstallTimeout = 30 * time.Minute
+
+	minPollInterval = 50 * time.Millisecond
+	maxPollInterval = 2 * time.Second
+)
+
+// Poll calls check, less and less often, until it returns nil. After timeout it returns check's last error.
+func Poll(ctx context.Context, timeout time.Duration, check func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	var last error
+	for interval := minPollInterval; ; interval = min(interval*5/4, maxPollInterval) {
+		err := check(ctx)
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() == nil || last == nil { // the deadline's own error would hide the cause
+			last = err
+		}
+
+		select {
+		case <-time.After(interval):
+		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return ctx.Err()
+			}
+
+			return fmt.Errorf("after %s, %w", timeout, last)
+		}
+	}
+}

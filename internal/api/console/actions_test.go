@@ -1,0 +1,208 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/api/dryrun"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
+)
+
+// The actions that run the client are tested with it, in cmd/shoal.
+func TestActionsDoWhatTheyPreview(t *testing.T) {
+	f := newFixture(t)
+	job := newSpec("shop_job")
+	job.Mode.ReplicatedJob = &swarm.ReplicatedJob{}
+	must(f.control.CreateService(t.Context(), job, "", false))
+
+	for _, step := range []struct {
+		action string
+		in     wire.Input
+		want   string // From shows that the step before has been applied
+	}{
+		{"scale", wire.Input{Target: "shop_api", Replicas: new(uint64(5))},
+			"service update shop_api [{Mode.Replicated.Replicas 2 5}] 3 tasks started"},
+		{"rollback", wire.Input{Target: "shop_api"},
+			"service update shop_api [{Mode.Replicated.Replicas 5 2}] no task is touched"},
+		{"image", wire.Input{Target: "shop_api", Image: " api:2\n"},
+			"service update shop_api [{Image api:1 api:2}] 2 tasks replaced, 1 at a time"},
+		{"restart", wire.Input{Target: "bank_api"},
+			"service update bank_api [{ForceUpdate 0 1}] 2 tasks replaced, 1 at a time"},
+		{"run", wire.Input{Target: "shop_job"}, "service update shop_job [] the job runs"},
+		{"drain", wire.Input{Target: "node1"},
+			"node update node1 [{Availability active drain}] 4 tasks stopped, and no other node is active"},
+		{"activate", wire.Input{Target: "node1id"}, "node update node1 [{Availability drain active}] "},
+		{"label", wire.Input{Target: "node1", Labels: map[string]string{"zone": "a"}},
+			"node update node1 [{Labels.zone  a}] "},
+	} {
+		index := f.store.Index()
+		p := f.preview(step.action, step.in)
+		wantText(t, p.Changes, "[{"+step.want+"}]")
+		decode[wire.Error](t, f.post("admin", step.action, step.in), http.StatusBadRequest)
+		if f.store.Index() != index {
+			t.Fatalf("%s wrote before it was confirmed", step.action)
+		}
+
+		step.in.Basis = p.Basis
+		decode[wire.Outcome](t, f.post("admin", step.action, step.in), http.StatusOK)
+		if again := f.post("admin", step.action, step.in); again.Code != http.StatusConflict {
+			t.Errorf("%s: a second click got status %d, want a conflict", step.action, again.Code)
+		}
+	}
+}
+
+func TestChangeAfterPreviewIsShown(t *testing.T) {
+	f := newFixture(t)
+	in := wire.Input{Target: "shop_api", Image: "api:2"}
+	in.Basis = f.preview("image", in).Basis
+	edit(f, f.service("shop_api").ID, func(s *cluster.Service) { s.Spec.TaskTemplate.ContainerSpec.Image = "api:3" })
+
+	refusal := decode[wire.Error](t, f.post("admin", "image", in), http.StatusConflict)
+	wantText(t, refusal.Preview.Changes[0].Fields, "[{Image api:3 api:2}]")
+	wantText(t, f.service("shop_api").Spec.TaskTemplate.ContainerSpec.Image, "api:3")
+
+	// Tasks and other services do not matter.
+	f.failTask("shop_api-1")
+	f.addService("shop_web", 1)
+	in.Basis = refusal.Preview.Basis
+	decode[wire.Outcome](t, f.post("admin", "image", in), http.StatusOK)
+}
+
+func TestChangeDuringActionIsKept(t *testing.T) {
+	f := newFixture(t)
+	f.stubs.HandleFunc("GET /services/{id}", func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get(dryrun.Header) == "" {
+			edit(f, r.PathValue("id"), func(s *cluster.Service) { *s.Spec.Mode.Replicated.Replicas = 9 })
+		}
+		f.api.ServeHTTP(w, r)
+	})
+
+	in := wire.Input{Target: "shop_api", Replicas: new(uint64(1))}
+	in.Basis = f.preview("scale", in).Basis
+	decode[wire.Error](t, f.post("admin", "scale", in), http.StatusConflict)
+	wantText(t, f.service("shop_api").Replicas(), "9")
+}
+
+func TestRolesOfActions(t *testing.T) {
+	f := newFixture(t)
+	named := newSpec("shop_api").Annotations
+	must(f.control.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: named, Data: []byte("x")}))
+	must(f.control.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: named, Data: []byte("x")}))
+	f.write(store.Create(&cluster.Silence{ID: "shop", Spec: cluster.SilenceSpec{Stack: "shop"}}))
+
+	// The actions of operators, with a target in their stack. All others, also new ones, must be for admins.
+	targets := map[string]string{
+		"scale": "shop_api", "restart": "shop_api", "run": "shop_api", "image": "shop_api", "rollback": "shop_api",
+		"rotate-secret": "shop_api", "rotate-config": "shop_api",
+		"deploy": "shop", "rollback-stack": "shop", "remove-stack": "shop", "silence": "shop", "unsilence": "shop",
+	}
+	operators := []string{"operator", "operator:shop", "operator:sh*"}
+	others := []string{"admin", "viewer", "viewer:shop", "operator:bank", "viewer,operator:bank", ""}
+
+	for name := range allActions() {
+		in := wire.Input{Target: cmp.Or(targets[name], "node1")}
+		in.Silence.Stack, in.Rule.Name, in.Receiver.Name = "shop", "busy", "ops"
+		for _, grants := range slices.Concat(operators, others) {
+			want := grants == "admin" || targets[name] != "" && slices.Contains(operators, grants)
+			w := f.post(grants, name+"/preview", in)
+			if refused := w.Code == http.StatusForbidden || w.Code == http.StatusNotFound; refused == want {
+				t.Errorf("%s as %q: got %s, want allowed = %t", name, grants, w.Body, want)
+			}
+			if !want && f.post(grants, name, in).Code != w.Code {
+				t.Errorf("%s as %q: only its preview is refused", name, grants)
+			}
+		}
+	}
+}
+
+func TestBadInput(t *testing.T) {
+	f := newFixture(t)
+	for _, c := range []struct {
+		action string
+		in     any
+		want   string
+	}{
+		{"fly", nil, `no action "fly"`},
+		{"scale", map[string]int{"Replicas": -1}, "malformed"},
+		{"scale", wire.Input{Target: "shop_api"}, "give the number of replicas"},
+		{"scale", wire.Input{Target: "gone"}, "service gone not found"},
+		{"image", wire.Input{Target: "shop_api", Image: "no image"}, "no image"},
+		{"deploy", wire.Input{Target: "shop"}, "give a Compose file"},
+		{"deploy", wire.Input{Target: "--help"}, "invalid name"},
+		{"remove-rule", wire.Input{Target: "a/../b"}, "invalid name"},
+		{"remove-stack", wire.Input{}, "invalid name"},
+		{"remove-stack", wire.Input{Target: "shop"}, "install shoal beside shoald"},
+	} {
+		w := f.post("admin", c.action+"/preview", c.in)
+		if got := decode[wire.Error](t, w, w.Code).Message; !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", c.action, got, c.want)
+		}
+	}
+}
+
+func TestRefusedReceiverLeavesNoSecret(t *testing.T) {
+	f := newFixture(t)
+	f.stubs.HandleFunc("POST "+alertsPath+"receivers", func(w http.ResponseWriter, r *http.Request) {
+		wantText(t, len(must(f.control.Secrets(r.Context(), nil))), "1")
+		writeError(w, invalidArgument("no URL"))
+	})
+
+	in := wire.Input{Data: "chat", Receiver: cluster.ReceiverSpec{Name: "ops", Type: cluster.ReceiverSlack}}
+	wantText(t, decode[wire.Error](t, f.post("admin", "add-receiver", in), http.StatusBadRequest).Message, "no URL")
+	wantText(t, must(f.control.Secrets(t.Context(), nil)), "[]")
+}
+
+func TestOnePersonCannotTakeAllSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		started := make(chan string, 3*maxActions)
+		finish := make(chan struct{})
+		f.server.actions["wait"] = action{roles.See, findName, func(_ context.Context, c *call) (string, error) {
+			started <- c.target.name
+			<-finish
+			return "", nil
+		}, direct}
+
+		for _, name := range []string{"anna", "kim", "lee"} {
+			ctx := roles.WithPerson(t.Context(), roles.Admin(name, "socket"))
+			for range maxActions {
+				go f.request(ctx, http.MethodPost, "/api/actions/wait", wire.Input{Target: name})
+			}
+			synctest.Wait()
+		}
+		wantText(t, len(started), "4")
+		wantText(t, []string{<-started, <-started, <-started, <-started}, "[anna anna kim kim]")
+
+		close(finish)
+		synctest.Wait()
+		wantText(t, len(started), "8")
+	})
+}
+
+func TestRotationReadsAsOneChange(t *testing.T) {
+	f := newFixture(t)
+	named := newSpec("shop_key").Annotations
+	must(f.control.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: named, Data: []byte("1")}))
+	must(f.control.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: named, Data: []byte("1")}))
+
+	for _, kind := range []string{"secret", "config"} {
+		p := f.preview("rotate-"+kind, wire.Input{Target: "shop_key", Data: "2"})
+		wantText(t, p.Changes, "[{"+kind+" rotate shop_key [{Version 1 2}] the old content becomes shop_key.v1}]")
+	}
+}
+
+func TestErrorOfTheClientPrecedesItsWarnings(t *testing.T) {
+	err := explainClientError(exec.Command("false").Run(), "a.yaml:1: warning: odd\na.yaml:2: wrong\nand why")
+	wantText(t, err, "a.yaml:2: wrong\nand why\na.yaml:1: warning: odd")
+}

@@ -1,0 +1,48 @@
+package console
+
+import (
+	"context"
+	"crypto/rand"
+	"net/http"
+
+	"shoal.dev/shoal/internal/api/console/view"
+	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/roles"
+)
+
+const teamPath = "/shoal/v1/team"
+
+func (s *Server) buildPeople(ctx context.Context) (*cluster.Team, error) {
+	if err := personOf(ctx).Check(roles.Administer, ""); err != nil {
+		return nil, err
+	}
+
+	var team cluster.Team
+	return &team, s.engine().do(ctx, http.MethodGet, teamPath, nil, &team)
+}
+
+// findAccount leaves the name to the Engine API, which takes it in a body.
+func findAccount(_ view.Reader, in *wire.Input) (target, error) { return target{name: in.Target}, nil }
+
+func changeAccount(operation, outcome string) func(context.Context, *call) (string, error) {
+	return func(ctx context.Context, c *call) (string, error) {
+		request := cluster.AccountRequest{Name: c.target.name, Roles: []string{c.input.Roles}}
+		return c.target.name + " " + outcome, c.api.do(ctx, http.MethodPost, teamPath+"/"+operation, request, nil)
+	}
+}
+
+// invite returns an action whose message is the invitation's link.
+func invite(operation string) func(context.Context, *call) (string, error) {
+	return func(ctx context.Context, c *call) (string, error) {
+		team, err := c.server.buildPeople(ctx)
+		if err != nil {
+			return "", err
+		}
+
+		key := rand.Text()
+		request := cluster.AccountRequest{Name: c.target.name, Roles: []string{c.input.Roles}}
+		request.Invitation = cluster.HashToken(key)
+		return team.Spec.InvitationLink(key), c.api.do(ctx, http.MethodPost, teamPath+"/"+operation, request, nil)
+	}
+}

@@ -1,0 +1,79 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/api/console/view"
+	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/roles"
+)
+
+// findStack also accepts a stack that does not exist yet.
+func findStack(_ view.Reader, in *wire.Input) (target, error) {
+	t, err := namedTarget(in.Target)
+	t.stack = t.name
+	return t, err
+}
+
+func deployStack(ctx context.Context, c *call) (string, error) {
+	in := c.input
+	if len(in.Files) == 0 {
+		return "", invalidArgument("give a Compose file for stack %s", c.target.name)
+	}
+
+	if latest := c.base.LatestRevision(c.target.name); latest > in.Revision {
+		c.warnings = append(c.warnings, fmt.Sprintf(
+			"stack %s is at revision %d, which your text is not based on: check that you undo nothing by mistake",
+			c.target.name, latest))
+	}
+
+	bundle, err := json.Marshal(struct{ Files, Attachments []wire.File }{in.Files, in.Attachments})
+	if err != nil {
+		return "", err
+	}
+
+	// An edit of one service must not move the others to whatever their tags point to by now.
+	err = c.runStackCommand(ctx, bundle,
+		"deploy", "--bundle", "--detach", "--resolve-image=changed", fmt.Sprint("--prune=", in.Prune))
+	return "Deploying " + c.target.name, err
+}
+
+func rollBackStack(ctx context.Context, c *call) (string, error) {
+	err := c.runStackCommand(ctx, nil, "rollback", fmt.Sprint("--to=", c.input.Revision))
+	return "Rolling back " + c.target.name, err
+}
+
+func removeStack(ctx context.Context, c *call) (string, error) {
+	return "Removing " + c.target.name, c.runStackCommand(ctx, nil, "rm")
+}
+
+func findSecret(r view.Reader, in *wire.Input) (target, error) {
+	s, ok := r.Records.SecretByName(in.Target)
+	if !ok || !r.Person.May(roles.See, s.Spec.Labels[cluster.LabelStack]) {
+		return target{}, errdefs.ErrNotFound.WithMessage("secret " + in.Target + " not found")
+	}
+	return target{s.ID, s.Spec.Name, s.Spec.Labels[cluster.LabelStack]}, nil
+}
+
+func findConfig(r view.Reader, in *wire.Input) (target, error) {
+	c, ok := r.Records.ConfigByName(in.Target)
+	if !ok || !r.Person.May(roles.See, c.Spec.Labels[cluster.LabelStack]) {
+		return target{}, errdefs.ErrNotFound.WithMessage("config " + in.Target + " not found")
+	}
+	return target{c.ID, c.Spec.Name, c.Spec.Labels[cluster.LabelStack]}, nil
+}
+
+// rotate returns the action that gives a "secret" or a "config" new content.
+func rotate(kind string) func(context.Context, *call) (string, error) {
+	return func(ctx context.Context, c *call) (string, error) {
+		request := struct{ Data []byte }{[]byte(c.input.Data)}
+		err := c.api.do(ctx, http.MethodPost, "/shoal/v1/"+kind+"s/"+c.target.id+"/rotate", request, nil)
+		return "Rotated " + kind + " " + c.target.name, err
+	}
+}

@@ -1,0 +1,231 @@
+// Package team serves the console to a team: over HTTPS, on every manager, behind a sign-in by password or OIDC.
+//
+// It decides who a request comes from, and passes that [roles.Person] on in the request's context, which it cancels
+// when the session ends or its roles change. What the person may do is up to package roles. Accounts and sessions are
+// records, so any manager can serve any request. Until a console is configured, it opens no port.
+package team
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/net/netutil"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+const (
+	listenRetryInterval = 5 * time.Second
+	headerTimeout       = 10 * time.Second
+	// readTimeout bounds a request's body and an idle connection, but not a stream.
+	readTimeout    = time.Minute
+	maxHeaderBytes = 32 << 10
+	maxConnections = 1024
+	maxStreams     = 32 // of one HTTP/2 connection
+)
+
+// Config holds the dependencies of a [Server].
+type Config struct {
+	Store *store.Store
+	// ReadBarrier waits until Store has every acknowledged write.
+	ReadBarrier func(context.Context) error
+	// SignIn and SignOut create and delete a session on the leader.
+	SignIn  func(context.Context, cluster.SignIn) error
+	SignOut func(ctx context.Context, sessionID string) error
+	// Console serves the page, and the paths below /api/ to the person in a request's context.
+	Console http.Handler
+	// Listen replaces TCP. It may be nil.
+	Listen func(addr string) (net.Listener, error)
+	Log    *slog.Logger
+}
+
+// Server is one manager's listener for a team. It is safe for concurrent use.
+type Server struct {
+	cfg      Config
+	requests requestTable
+	attempts throttle
+	hasher   hasher
+	provider providerCache
+	checks   chan chan error // asks Run why it does not listen
+
+	certMu  sync.Mutex
+	certPEM []byte
+	cert    *tls.Certificate // parsed from certPEM
+}
+
+// New returns a server, which does nothing before [Server.Run].
+func New(cfg Config) *Server {
+	if cfg.Listen == nil {
+		cfg.Listen = func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+	}
+	return &Server{cfg: cfg, hasher: newHasher(), checks: make(chan chan error)}
+}
+
+// Run follows the console's settings until ctx is done. It retries a port that is taken.
+func (s *Server) Run(ctx context.Context) error {
+	watcher, _ := s.cfg.Store.Watch()
+	defer watcher.Close()
+
+	var port openPort
+	defer port.close()
+
+	var check chan error
+	for ctx.Err() == nil {
+		s.requests.cancelOutdated(s.scopeOf)
+		s.syncPort(ctx, &port)
+		if check != nil {
+			check <- port.err
+		}
+
+		check = s.waitForChange(ctx, watcher, port.err != nil)
+	}
+
+	return nil
+}
+
+// waitForChange waits for a reason to look at the records again. It returns the pending check, if that is the reason.
+func (s *Server) waitForChange(ctx context.Context, watcher *store.Watcher, failing bool) chan error {
+	var retry <-chan time.Time
+	if failing {
+		retry = time.After(listenRetryInterval)
+	}
+
+	for {
+		select {
+		case <-watcher.Ready():
+			if events, _ := watcher.Take(); slices.ContainsFunc(events, affectsTeam) {
+				return nil
+			}
+		case check := <-s.checks:
+			return check
+		case <-retry:
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func affectsTeam(e store.Event) bool {
+	return e.Reset || e.Kind == cluster.KindConsole || e.Kind == cluster.KindAccount || e.Kind == cluster.KindSession
+}
+
+// Check returns why this manager cannot open the console's port or reach its OIDC provider, or nil.
+func (s *Server) Check(ctx context.Context) error {
+	if err := s.cfg.ReadBarrier(ctx); err != nil {
+		return err
+	}
+
+	check := make(chan error, 1)
+	select {
+	case s.checks <- check:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+
+	err := <-check
+	if c := s.cfg.Store.Snapshot().Console(); err == nil && c != nil && c.Spec.OIDC.Issuer != "" {
+		_, err = discover(ctx, c.Spec.OIDC)
+	}
+	return err
+}
+
+// openPort is the state of the listener. Its number is 0 while there is none.
+type openPort struct {
+	number uint16
+	stop   func()
+	err    error
+}
+
+func (p *openPort) close() {
+	if p.stop != nil {
+		p.stop()
+	}
+	*p = openPort{}
+}
+
+func (s *Server) syncPort(ctx context.Context, port *openPort) {
+	settings := s.cfg.Store.Snapshot().Console()
+	if settings != nil && settings.Spec.Port == port.number {
+		return
+	}
+
+	failedBefore := port.err != nil
+	port.close()
+	if settings == nil {
+		return
+	}
+
+	l, err := s.cfg.Listen(fmt.Sprintf(":%d", settings.Spec.Port))
+	if err != nil {
+		port.err = fmt.Errorf("%w: free the port, or choose another with --port", err)
+		if !failedBefore {
+			s.cfg.Log.Warn("cannot open the console's port", "error", err)
+		}
+		return
+	}
+
+	*port = openPort{number: settings.Spec.Port, stop: s.serve(ctx, l)}
+}
+
+// serve serves l until stop is called.
+func (s *Server) serve(ctx context.Context, l net.Listener) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	server := &http.Server{
+		Handler:           s.routes(),
+		TLSConfig:         &tls.Config{GetCertificate: s.certificate},
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, WriteByteTimeout: readTimeout},
+		ReadHeaderTimeout: headerTimeout,
+		ReadTimeout:       readTimeout,
+		MaxHeaderBytes:    maxHeaderBytes,
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ErrorLog:          slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelDebug), // mostly port scans
+	}
+
+	var serving sync.WaitGroup
+	serving.Go(func() {
+		err := server.ServeTLS(netutil.LimitListener(l, maxConnections), "", "")
+		if !errors.Is(err, http.ErrServerClosed) {
+			s.cfg.Log.Error("the console's listener failed", "error", err)
+		}
+	})
+
+	return func() {
+		cancel()
+		server.Close()
+		serving.Wait()
+	}
+}
+
+// certificate reads the records at each handshake, so that a renewal or rotation applies at once.
+func (s *Server) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	snap := s.cfg.Store.Snapshot()
+	if snap.Console() == nil {
+		return nil, errNotServed
+	}
+
+	s.certMu.Lock()
+	defer s.certMu.Unlock()
+
+	if pem := snap.ConsoleKeyPair(snap.Console().Spec); s.cert == nil || !bytes.Equal(pem, s.certPEM) {
+		cert, err := tls.X509KeyPair(pem, pem)
+		if err != nil {
+			return nil, err
+		}
+
+		s.certPEM = pem
+		s.cert = &cert
+	}
+
+	return s.cert, nil
+}

@@ -1,0 +1,207 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+const maxProblems = 50
+
+// CountInto fills in the counts of a status.
+func (r Reader) CountInto(status *wire.Status) {
+	for _, n := range r.nodeRows() {
+		status.Nodes++
+		if n.Role == string(swarm.NodeRoleManager) {
+			status.Managers++
+		}
+		if isDown(&n) {
+			status.NodesDown++
+		}
+	}
+
+	for _, s := range r.counted().services {
+		if !r.sees(s.Stack) {
+			continue
+		}
+
+		status.Services++
+		if s.State == "short" || s.State == "down" {
+			status.ServicesShort++
+		}
+	}
+
+	for _, a := range r.Records.Alerts(r.Now, false).Alerts {
+		if a.Firing() && a.SilencedBy == "" && r.sees(a.Subject.Stack) {
+			status.Alerts++
+		}
+	}
+}
+
+// Overview returns all problems, nodes and services.
+func (r Reader) Overview() *wire.Overview {
+	out := &wire.Overview{
+		Nodes:    r.nodeRows(),
+		Services: r.serviceRows(r.sees),
+		Can:      r.allowedInAnyStack("deploy"),
+	}
+	out.Problems, out.MoreProblems = r.listProblems(func(s cluster.AlertSubject) bool { return r.sees(s.Stack) })
+	return out
+}
+
+func (r Reader) allowedInAnyStack(actions ...string) (allowed []string) {
+	for _, pattern := range r.Person.StackPatterns() {
+		allowed = append(allowed, r.Allowed(pattern, actions...)...)
+	}
+	slices.Sort(allowed)
+	return slices.Compact(allowed)
+}
+
+func (r Reader) nodeRows() map[string]wire.NodeRow {
+	rows := map[string]wire.NodeRow{}
+	if r.sees("") {
+		for id, n := range r.counted().nodes {
+			rows[id] = *n
+		}
+	}
+	return rows
+}
+
+func (r Reader) serviceRows(includes func(stack string) bool) map[string]wire.ServiceRow {
+	rows := map[string]wire.ServiceRow{}
+	for id, s := range r.counted().services {
+		if includes(s.Stack) {
+			rows[id] = s.ServiceRow
+		}
+	}
+	return rows
+}
+
+// problemKey identifies a problem by the alert rule that reports it.
+type problemKey struct{ subjectID, rule string }
+
+// keyOf gives one key to the rules that all hold for a service whose tasks keep failing.
+func keyOf(a *cluster.AlertInfo) problemKey {
+	if a.Rule == "service-down" || a.Rule == "task-restarts" {
+		return problemKey{a.Subject.ID, "service-short"}
+	}
+	return problemKey{a.Subject.ID, a.Rule}
+}
+
+// listProblems returns the worst problems of some subjects, and the number of further ones. Problems are the firing
+// alerts and what the rows show as broken. An alert waits before it fires, but a person who is looking should not.
+func (r Reader) listProblems(includes func(cluster.AlertSubject) bool) (problems []wire.Problem, more int) {
+	var alerts, restarts []cluster.AlertInfo
+	began := map[problemKey]time.Time{} // a row knows only the latest failure
+	for _, a := range r.Records.Alerts(r.Now, false).Alerts {
+		if !a.EndedAt.IsZero() {
+			continue
+		}
+
+		key := keyOf(&a.AlertInfo)
+		began[key] = earliest(began[key], a.Since)
+
+		switch {
+		case a.Firing() && a.Rule == "task-restarts":
+			restarts = append(restarts, a.AlertInfo)
+		case a.Firing():
+			alerts = append(alerts, a.AlertInfo)
+		}
+	}
+
+	listed := map[problemKey]bool{}
+	for _, a := range slices.Concat(alerts, r.brokenNodes(), r.brokenServices(), restarts) {
+		if key := keyOf(&a); !listed[key] && includes(a.Subject) {
+			listed[key] = true
+			a.Since = earliest(a.Since, began[key])
+			problems = append(problems, newProblem(&a))
+		}
+	}
+
+	slices.SortFunc(problems, func(a, b wire.Problem) int { // critical before warning, nodes before services
+		return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.What, b.What))
+	})
+	shown := min(len(problems), maxProblems)
+	return problems[:shown], len(problems) - shown
+}
+
+// earliest ignores a time that is zero.
+func earliest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+func newProblem(a *cluster.AlertInfo) wire.Problem {
+	p := wire.Problem{
+		Level: string(a.Level),
+		Kind:  "swarm",
+		What:  a.What,
+		Why:   a.Why,
+		Since: a.Since,
+	}
+
+	switch a.Subject.Kind {
+	case cluster.KindService:
+		p.Kind, p.Name = "service", a.Subject.Name
+	case cluster.KindNode:
+		p.Kind, p.Name = "node", a.Subject.ID
+	}
+	return p
+}
+
+func (s *Swarm) brokenNodes() (broken []cluster.AlertInfo) {
+	for n := range store.List[*cluster.Node](s.Records) {
+		row := s.counted().nodes[n.ID]
+		if isDown(row) && n.Spec.Availability != swarm.NodeAvailabilityDrain && !cluster.AlertsOff(n.Spec.Labels) {
+			broken = append(broken, cluster.AlertInfo{
+				Rule:    "node-down",
+				Subject: cluster.AlertSubject{Kind: cluster.KindNode, ID: n.ID},
+				Level:   cluster.AlertCritical,
+				What:    row.Name + " is down",
+				Why:     n.Status.Message,
+			})
+		}
+	}
+	return broken
+}
+
+func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
+	for svc := range store.List[*cluster.Service](s.Records) {
+		sum := s.counted().services[svc.ID]
+		a := cluster.AlertInfo{Level: cluster.AlertWarning, Why: sum.trouble.why, Since: sum.trouble.since}
+		a.Subject = cluster.AlertSubject{Kind: cluster.KindService, ID: svc.ID, Name: sum.Name}
+		a.Subject.Stack = sum.Stack
+		if sum.State == "down" {
+			a.Level = cluster.AlertCritical
+		}
+
+		switch {
+		case cluster.AlertsOff(svc.Spec.Labels):
+			continue
+		case sum.State == "down", sum.State == "short":
+			a.Rule = "service-short"
+			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, countOf(sum.Desired, "task"))
+		case sum.State == "failed":
+			a.Rule = "job-failed"
+			a.What = "the last run of " + sum.Name + " failed"
+		case updateIs(svc, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
+			a.Rule = "update-failed"
+			a.What = "the update of " + sum.Name + " is paused"
+			a.Why = svc.UpdateStatus.Message
+		default:
+			continue
+		}
+
+		broken = append(broken, a)
+	}
+	return broken
+}

@@ -1,0 +1,103 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/api/console/view"
+	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/control/roles"
+)
+
+// viewTimeout bounds a view that calls the Engine API.
+const viewTimeout = 5 * time.Second
+
+func (s *Server) serveView(w http.ResponseWriter, r *http.Request) error {
+	v, err := s.buildView(r.Context(), s.feed.current(0), r.PathValue("view"))
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, r, v)
+}
+
+// buildView returns the named view. Only the status may differ between people with the same roles.
+func (s *Server) buildView(ctx context.Context, o *observation, name string) (any, error) {
+	r := s.newReader(ctx, o.swarm)
+	if name == "status" {
+		return s.buildStatus(r, o), nil
+	}
+	if o.err != nil {
+		return nil, o.err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
+	defer cancel()
+
+	switch kind, arg, _ := strings.Cut(name, "/"); kind {
+	case "overview":
+		return r.Overview(), nil
+	case "stack":
+		return r.Stack(arg)
+	case "source":
+		return r.Source(arg)
+	case "config":
+		return r.ConfigText(arg)
+	case "service":
+		return r.Service(arg)
+	case "explain":
+		return r.Explain(arg)
+	case "task":
+		return r.Task(arg)
+	case "node":
+		return r.Node(arg)
+	case "join":
+		return r.Join()
+	case "activity":
+		return r.Activity(arg), nil
+	case "people":
+		return s.buildPeople(ctx)
+	case "alerts":
+		return s.buildAlerts(ctx, r), nil
+	}
+
+	return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("there is no view %q: reload the page", name))
+}
+
+func (s *Server) newReader(ctx context.Context, swarm *view.Swarm) view.Reader {
+	p := personOf(ctx)
+	return view.Reader{Swarm: swarm, Person: p, Allowed: func(stack string, names ...string) []string {
+		return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+			if name == "shell" {
+				return !p.May(roles.Deploy, stack)
+			}
+			return !p.May(s.actions[name].needs, stack)
+		})
+	}}
+}
+
+func (s *Server) buildStatus(r view.Reader, o *observation) *wire.Status {
+	status := &wire.Status{
+		Host:        s.cfg.Host,
+		Version:     s.cfg.Version,
+		Roles:       strings.Trim(fmt.Sprint(r.Person.Grants), "[]"),
+		Admin:       r.Person.May(roles.Administer, ""),
+		HasPassword: r.Person.Via == "password",
+	}
+	if status.HasPassword || r.Person.Via == "OIDC" {
+		status.User = r.Person.Name
+	}
+
+	if o.err != nil {
+		status.Unavailable = o.err.Error()
+	} else {
+		status.NoLeaderSince = r.NoLeaderSince
+		r.CountInto(status)
+	}
+	return status
+}

@@ -1,0 +1,181 @@
+package console
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/logquery"
+	"shoal.dev/shoal/internal/lib/usage"
+)
+
+func (f *fixture) fireAlert(service, rule string) {
+	s := f.service(service)
+	a := &cluster.Alert{}
+	a.ID, a.Rule, a.What = service+rule, rule, rule
+	a.Level, a.FiredAt = cluster.AlertWarning, time.Now()
+	a.Subject = cluster.AlertSubject{Kind: cluster.KindService, ID: s.ID, Name: service}
+	a.Subject.Stack = s.Spec.Labels[cluster.LabelStack]
+	f.write(store.Create(a))
+}
+
+func TestStatesAndProblems(t *testing.T) {
+	setStatus := func(state swarm.TaskState, err string) func(*fixture) {
+		return func(f *fixture) {
+			edit(f, "shop_api-1", func(t *cluster.Task) { t.Status = swarm.TaskStatus{State: state, Err: err} })
+		}
+	}
+
+	for name, c := range map[string]struct {
+		change func(*fixture)
+		want   string
+	}{
+		"running":   {func(*fixture) {}, "ok"},
+		"starting":  {setStatus(swarm.TaskStatePreparing, ""), "starting"},
+		"completed": {setStatus(swarm.TaskStateComplete, ""), "ok"},
+		"unplaced":  {setStatus(swarm.TaskStatePending, "no room"), "short; shop_api has 1 of 2 tasks: no room"},
+		"failed": {
+			setStatus(swarm.TaskStateFailed, "exit 3"),
+			"short; shop_api has 1 of 2 tasks: shop_api.1 failed on node1: exit 3",
+		},
+		"node down": {func(f *fixture) {
+			edit(f, "node1id", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
+		}, "down; shop_api has 0 of 2 tasks: node node1 is down"},
+		"a crash loop is one problem": {func(f *fixture) {
+			f.failTask("shop_api-1")
+			f.fireAlert("shop_api", "task-restarts")
+		}, "short; shop_api has 1 of 2 tasks: shop_api.1 failed on node1: exit 3"},
+		"an alert replaces its own problem only": {func(f *fixture) {
+			f.failTask("shop_api-1")
+			f.fireAlert("shop_api", "service-short")
+			f.fireAlert("shop_api", "task-memory")
+		}, "short; service-short: ; task-memory: "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			c.change(f)
+
+			s := decode[wire.Service](t, f.get("viewer", "views/service/shop_api"), http.StatusOK)
+			got := s.State
+			for _, p := range s.Problems {
+				got += "; " + p.What + ": " + p.Why
+			}
+			wantText(t, got, c.want)
+		})
+	}
+}
+
+func TestProblemIsAsOldAsItsPendingAlert(t *testing.T) {
+	f := newFixture(t)
+	f.failTask("shop_api-1")
+	f.fireAlert("shop_api", "service-short")
+	edit(f, "shop_apiservice-short", func(a *cluster.Alert) { a.Since, a.FiredAt = time.Unix(7, 0), time.Time{} })
+
+	s := decode[wire.Service](t, f.get("viewer", "views/service/shop_api"), http.StatusOK)
+	wantText(t, s.Problems[0].Since.Unix(), "7")
+}
+
+func TestFiguresComeFromLiveNodes(t *testing.T) {
+	f := newFixture(t)
+	report := &usage.Report{
+		Node:     usage.Row{usage.Disk: 25},
+		Services: map[string]usage.Row{f.service("shop_api").ID: {usage.Memory: 8}},
+		Limits:   &usage.Limits{Disk: 0.25, NotAfter: time.Unix(7, 0)},
+	}
+	f.reports = map[string]*usage.Report{"node1id": report, "node2id": report, "removed": report}
+	f.addNode("node2")
+	edit(f, "node2id", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
+
+	up := decode[wire.Node](t, f.get("viewer", "views/node/node1"), http.StatusOK)
+	down := decode[wire.Node](t, f.get("viewer", "views/node/node2"), http.StatusOK)
+	wantText(t, []any{up.DiskSize, up.CertifiedUntil.Unix(), down.DiskSize, down.Disk}, "[100 7 0 <nil>]")
+	wantText(t, *decode[wire.Service](t, f.get("viewer", "views/service/shop_api"), http.StatusOK).Memory, "8")
+}
+
+func TestTaskListIsBoundedAndKeepsTrouble(t *testing.T) {
+	f := newFixture(t)
+	f.addService("shop_big", 510)
+	edit(f, "shop_big-510", func(t *cluster.Task) { t.Status.State = swarm.TaskStatePending })
+
+	s := decode[wire.Service](t, f.get("viewer", "views/service/shop_big"), http.StatusOK)
+	wantText(t, []any{len(s.Tasks), s.MoreTasks, s.Tasks["shop_big-510"].State}, "[500 10 pending]")
+}
+
+func TestReadsKeepToRoles(t *testing.T) {
+	f := newFixture(t)
+	f.failTask("bank_api-1")
+	f.fireAlert("bank_api", "task-killed")
+	revision := swarm.ConfigSpec{Annotations: newSpec("bank_1").Annotations}
+	revision.Data = []byte(`{"Files": [{"Text": "hunter2"}]}`)
+	revision.Labels["shoal.stack.revision"] = "1"
+	must(f.control.CreateConfig(f.as("admin"), revision))
+
+	f.stubs.HandleFunc("/shoal/v1/metrics", func(w http.ResponseWriter, r *http.Request) {
+		bank := usage.Subject{Stack: "bank"}
+		_ = writeJSON(w, r, usage.Result{Series: []usage.Series{{Subject: bank}}, Kills: []usage.Kill{{Subject: bank}}})
+	})
+	f.stubs.HandleFunc("/shoal/v1/logs", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(logquery.Line{Source: logquery.Source{Stack: "bank"}})
+	})
+
+	for _, c := range []struct{ path, text, shownTo, hiddenFrom string }{
+		{"views/status", `"Alerts":1`, "viewer:bank", "operator:shop"},
+		{"views/overview", "bank", "viewer:bank", "operator:shop"},
+		{"views/overview", "node1", "viewer", "operator:shop"},
+		{"views/stack/bank", "api:1", "viewer:b*", "operator:shop"},
+		{"views/stack/bank", `"Who":"anna"`, "viewer:bank", "operator:shop"},
+		{"views/service/bank_api", "api:1", "viewer:bank", "operator:shop"},
+		{"views/service/bank_api", "hunter2", "operator:bank", "viewer"},
+		{"views/service/bank_api", "restart", "operator:bank", "viewer"},
+		{"views/source/bank", "hunter2", "operator:bank", "viewer,operator:shop"},
+		{"views/config/bank_1", "hunter2", "operator:bank", "viewer,operator:shop"},
+		{"views/explain/bank_api", "exit 3", "viewer:bank", "operator:shop"},
+		{"views/task/bank_api-1", "exit 3", "viewer:bank", "operator:shop"},
+		{"views/node/node1", "bank", "viewer", "operator:shop"},
+		{"views/join", "--token", "admin", "operator"},
+		{"views/activity", "bank", "viewer:bank", "operator:shop"},
+		{"views/activity/bank", "anna", "viewer:bank", "operator:shop"},
+		{"views/alerts", "bank", "viewer:bank", "operator:shop"},
+		{"metrics", "bank", "viewer:bank", "operator:shop"},
+		{"logs", "bank", "viewer:bank", "operator:shop"},
+	} {
+		for grants, want := range map[string]bool{c.shownTo: true, c.hiddenFrom: false, "": false} {
+			if body := f.get(grants, c.path).Body.String(); strings.Contains(body, c.text) != want {
+				t.Errorf("%s as %q: want %q shown = %t, got %s", c.path, grants, c.text, want, body)
+			}
+		}
+
+		decode[wire.Error](t, f.request(t.Context(), http.MethodGet, "/api/"+c.path, nil), http.StatusUnauthorized)
+	}
+}
+
+func TestNodesSearchOnlyGrantedStacks(t *testing.T) {
+	f := newFixture(t)
+	f.stubs.HandleFunc("/shoal/v1/logs", func(_ http.ResponseWriter, r *http.Request) {
+		q := must(logquery.Parse(r.URL.Query()["query"]...))
+		if q.SelectsService("api", "bank") || q.SelectsService("api", "") || !q.SelectsService("api", "shop-eu") {
+			t.Errorf("nodes got the query %q", r.URL.Query()["query"])
+		}
+	})
+
+	for query, want := range map[string]int{
+		"error":              http.StatusOK,
+		"-stack:blog":        http.StatusOK,
+		"Stack:shop-e*":      http.StatusOK,
+		"stack:shop-eu,bank": http.StatusForbidden,
+		"stack:*":            http.StatusForbidden,
+		`"open`:              http.StatusBadRequest,
+	} {
+		if w := f.get("viewer:shop-*,viewer:blog", "logs?query="+url.QueryEscape(query)); w.Code != want {
+			t.Errorf("%s: got status %d and %s, want %d", query, w.Code, w.Body, want)
+		}
+	}
+}

@@ -1,0 +1,270 @@
+package web_test
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/logquery"
+	"shoal.dev/shoal/internal/lib/usage"
+)
+
+const composeFile = `services:
+  api:
+    image: registry.example.org/shop/api:3.4
+    environment:
+      CARD_TIMEOUT: 2s # the provider's limit is 10s
+    secrets: [card_key]
+    deploy:
+      replicas: 3
+      resources:
+        limits: {memory: 600M}
+
+  web:
+    image: registry.example.org/shop/web:3.6
+    ports:
+      - "8080:80"
+
+secrets:
+  card_key:
+    external: true
+`
+
+var allActions = strings.Fields(`scale restart image rollback run shell deploy rollback-stack remove-stack drain
+	activate label rotate-secret rotate-config silence add-receiver`)
+
+func ago(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
+
+// inventory describes an invented swarm.
+type inventory struct {
+	nodes, services int
+	others          int    // the length of most other lists
+	suffix          string // of all names
+}
+
+var (
+	typical = inventory{nodes: 5, services: 10, others: 3}
+	empty   = inventory{}
+	crowded = inventory{nodes: 1000, services: 1000, others: 1000, suffix: strings.Repeat("WithAVeryLongName", 3)}
+)
+
+func list[T any](n int, item func(int) T) (all []T) {
+	for i := range n {
+		all = append(all, item(i))
+	}
+	return all
+}
+
+func byID[T any](n int, item func(int) T) map[string]T {
+	all := map[string]T{}
+	for i := range n {
+		all[id(i)] = item(i)
+	}
+	return all
+}
+
+func id(i int) string { return fmt.Sprintf("k%04dq7x2m9d4w8c1z5b3n6t0", i) }
+
+// name returns the ith of some words, with a number once they are used up.
+func (v inventory) name(i int, words ...string) string {
+	if i < len(words) {
+		return words[i] + v.suffix
+	}
+	return fmt.Sprint(words[i%len(words)], i, v.suffix)
+}
+
+func load(cpu, memory float64) wire.Load {
+	return wire.Load{CPU: new(usage.Value(cpu)), Memory: new(usage.Value(memory)), Disk: new(usage.Value(4 * memory))}
+}
+
+func (v inventory) node(i int) wire.NodeRow {
+	n := wire.NodeRow{
+		DiskSize: 80 << 30,
+		ID:       id(i), Name: fmt.Sprint("node", i+1, v.suffix), Role: "worker", Leader: i == 0, State: "ready",
+		Availability: "active", Address: fmt.Sprintf("192.0.2.%d", 11+i%200), Version: "1.0.0",
+		Cores: 4, MemorySize: 8 << 30, Running: v.services*v.others/max(v.nodes, 1) + []int{2, 1, 1, 1, 1}[i%5],
+		Load: load(0.9+float64(i*3%5)*0.4, 4.6e9+float64(i*2%5)*7e8),
+	}
+	if i < 3 {
+		n.Role = "manager"
+	}
+	if i%5 == 3 {
+		n.Failed, n.Starting = 1, 1
+	}
+	if i%500 == 4 {
+		n.State, n.Running, n.Load = "down", 0, wire.Load{}
+	}
+
+	return n
+}
+
+func (v inventory) service(i int) wire.ServiceRow {
+	stack := v.name(i/5, "shop", "support")
+	role := []string{"api", "db", "web", "worker", "cache"}[i%5]
+	s := wire.ServiceRow{
+		ID: id(i), Name: stack + "_" + role, Stack: stack, Mode: "replicated", State: "ok",
+		Running: v.others, Desired: v.others, Load: load(0.52+float64(i*7%9)*0.07, 9e8+float64(i*4%7)*4e8),
+		Image: fmt.Sprintf("registry.example.org/%s/%s:3.%d%s", stack, role, 4+i, v.suffix),
+	}
+	if role == "web" {
+		s.Ports = list(min(v.others/3, 20), func(n int) string { return fmt.Sprintf("%d:80/tcp", 8078+i+n) })
+	}
+	if i == 2 {
+		s.URLs = []string{"https://" + stack + ".example.org"}
+	}
+	if i == 3 {
+		s.State, s.Running = "short", v.others-1
+	}
+
+	return s
+}
+
+func (v inventory) task(i int) wire.TaskRow {
+	s := v.service(0)
+	t := wire.TaskRow{
+		ID: id(i), Name: fmt.Sprint(s.Name, ".", i+1), Service: s.Name, Node: v.node(i).Name, NodeID: id(i),
+		Current: true, State: "running", Since: ago(18), Image: s.Image,
+	}
+	if i%4 == 3 {
+		t.Current, t.State, t.Error, t.ExitCode = false, "failed", "task: non-zero exit (137)"+v.suffix, new(137)
+	}
+
+	return t
+}
+
+func (v inventory) problem(i int) wire.Problem {
+	if i%2 == 0 {
+		name := v.node(4 + i).Name
+		return wire.Problem{
+			Level: "critical", Kind: "node", Name: name, What: name + " is down", Since: ago(4),
+			Why: "heartbeat failure",
+		}
+	}
+
+	name := v.service(2 + i).Name
+	return wire.Problem{
+		Level: "warning", Kind: "service", Name: name, What: name + " has 2 of 3 tasks", Since: ago(3),
+		Why: "no suitable node (insufficient resources on 4 nodes; 1 node not available for new tasks)",
+	}
+}
+
+func (v inventory) logLine(i int) logquery.Line {
+	texts := []string{
+		"GET /checkout 502 2014ms req=%06x upstream timed out",
+		"req=%06x card service timed out after 2s",
+		`{"level":"warn","req":"%06x","msg":"capture timed out, retrying","attempt":2}`,
+	}
+	source := logquery.Source{Service: v.service([]int{2, 0, 3}[i%3]).Name, Slot: fmt.Sprint(1 + i%2), TaskID: id(i)}
+
+	return logquery.Line{
+		Time:   now.Add(-time.Duration(i*i*41+i*1207+i%3*911) * time.Millisecond),
+		Source: source, Node: v.node(i % 4).Name,
+		Stream: []string{"stdout", "stderr", "stdout"}[i%3],
+		Text:   fmt.Sprintf(texts[i%3], (0x7f3a9c+i/3*0x3779b1)&0xffffff) + strings.Repeat(v.suffix, i%5),
+	}
+}
+
+func (v inventory) alerts() wire.Alerts {
+	return wire.Alerts{
+		Can: allActions,
+		Alerts: list(v.others*2/3, func(i int) cluster.AlertStatus {
+			p := v.problem(i)
+			return cluster.AlertStatus{AlertInfo: cluster.AlertInfo{
+				ID: id(i), Rule: p.Kind + "-down", Level: cluster.AlertLevel(p.Level), What: p.What, Why: p.Why,
+				Subject: cluster.AlertSubject{Kind: cluster.Kind(p.Kind), Name: p.Name}, Since: p.Since, FiredAt: now,
+			}}
+		}),
+		Silences: list(v.others/3, func(i int) *cluster.Silence {
+			spec := cluster.SilenceSpec{Stack: v.name(i, "support"), Why: "moving the database"}
+			return &cluster.Silence{ID: id(i), Spec: spec, Until: ago(-90)}
+		}),
+		Receivers: list(v.others*2/3, func(i int) cluster.ReceiverStatus {
+			return cluster.ReceiverStatus{
+				ID: id(i), Spec: cluster.ReceiverSpec{Name: v.name(i, "ops", "pager"), Type: cluster.ReceiverSlack},
+				Delivery: cluster.Delivery{SentAt: ago(1), Problem: []string{"", "503 Service Unavailable"}[i%2]},
+			}
+		}),
+		Rules: list(max(v.others, 1), func(i int) cluster.AlertRuleStatus {
+			spec := cluster.AlertRuleSpec{Name: v.name(i, "service-short"), For: 2 * time.Minute, Level: "warning"}
+			return cluster.AlertRuleStatus{Spec: spec, BuiltIn: i == 0, Condition: "fewer tasks run than wanted"}
+		}),
+	}
+}
+
+func (v inventory) status() wire.Status {
+	return wire.Status{
+		Host: v.node(0).Name, Version: "1.0.0", Admin: true, Managers: 3, Nodes: v.nodes, Services: v.services,
+		Alerts: v.others * 2 / 3,
+	}
+}
+
+func (v inventory) overview() wire.Overview {
+	return wire.Overview{
+		Problems: list(v.others*2/3, v.problem), Nodes: byID(v.nodes, v.node), Services: byID(v.services, v.service),
+		Can: allActions,
+	}
+}
+
+func (v inventory) stack() wire.Stack {
+	return wire.Stack{
+		Name: v.service(0).Stack, Services: byID(min(v.services, 5), v.service), Can: allActions,
+		Secrets: list(v.others, func(i int) string { return v.name(i, "card_key", "db_password", "mail_token") }),
+		Revisions: list(v.others, func(i int) wire.Revision {
+			return wire.Revision{Number: v.others + 9 - i, CreatedAt: ago(18 + i*1500), Summary: "api:3.4" + v.suffix}
+		}),
+	}
+}
+
+func (v inventory) views() map[string]any {
+	s := v.service(0)
+	tasks := wire.TaskList{Tasks: byID(v.others*4/3, v.task)}
+
+	return map[string]any{
+		"status": v.status(), "overview": v.overview(), "stack": v.stack(), "alerts": v.alerts(),
+		"service": wire.Service{
+			ServiceRow: s, TaskList: tasks, UpdatedAt: ago(18), Deploys: []time.Time{ago(18)}, MemoryLimit: 600 << 20,
+			Settings: []wire.Setting{{Path: "image", Value: s.Image}}, Can: allActions,
+		},
+		"task":   wire.Task{TaskRow: v.task(3), Stack: s.Stack, CreatedAt: ago(90), Can: allActions},
+		"node":   wire.Node{NodeRow: v.node(0), TaskList: tasks, Platform: "linux/amd64", Can: allActions},
+		"join":   wire.Join{Worker: "shoal swarm join --token " + strings.Repeat("x", 85) + " 192.0.2.11:2377"},
+		"source": wire.Source{Revision: 12, Latest: 12, Files: []wire.File{{Name: "shop.yaml", Text: composeFile}}},
+		"explain": cluster.Explanation{
+			Waiting:  []cluster.WaitingTasks{{Reason: "no suitable node", Tasks: []string{id(0)}}},
+			Failures: []cluster.TaskFailures{{Hostname: "node1", ExitCode: 3, Count: 5, LastTask: id(1)}},
+			Nodes: list(v.nodes, func(i int) cluster.NodeVerdict {
+				return cluster.NodeVerdict{ID: id(i), Hostname: v.node(i).Name, Refusal: "only 3 GiB are free"}
+			}),
+		},
+		"activity": wire.Activity{Entries: list(v.others, func(i int) wire.ActivityEntry {
+			who := v.name(i, "ana", "ben", "")
+			return wire.ActivityEntry{At: ago(i * 400), Who: who, Kind: "service", Name: s.Name, What: "scaled to 3"}
+		})},
+	}
+}
+
+func (v inventory) state() state {
+	s := v.service(0)
+	change := wire.Change{
+		Kind: "service", Action: "update", Name: s.Name, Effect: "3 tasks replaced, 1 at a time",
+		Fields: []wire.Field{
+			{Path: "image", From: s.Image, To: strings.Replace(s.Image, "3.4", "3.5", 1)},
+			{Path: "environment.CARD_TIMEOUT", From: "2s", To: "8s"},
+		},
+	}
+
+	return state{
+		views:   v.views(),
+		preview: wire.Preview{Changes: []wire.Change{change}, Basis: "first"},
+		logs:    list(min(50*v.others, 1000), v.logLine),
+		missing: list(v.nodes/5, func(i int) logquery.Missing {
+			return logquery.Missing{Node: v.node(4 + i).Name, Why: "is down"}
+		}),
+		swarms: []wire.SwarmCard{
+			{Name: "production" + v.suffix, Host: "ssh://root@node1", Current: true, Status: new(v.status())},
+			{Name: "staging", Host: "ssh://root@stage", URL: "/", Connect: "shoal context create", Error: "timed out"},
+		},
+	}
+}

@@ -1,0 +1,194 @@
+package wire
+
+import (
+	"time"
+
+	"shoal.dev/shoal/internal/lib/usage"
+)
+
+// Views hold only what the user may see. Their collections are maps by ID, which keeps patches small; the page sorts
+// them. Can lists the actions that the user may take, "shell" included. The view "explain/SERVICE" is a
+// cluster.Explanation, "config/NAME" a [File], and "people" a cluster.Team.
+
+// Status is the view "status". It works on any host; the other views need a manager.
+type Status struct {
+	Host    string
+	Version string
+	User    string // empty under `shoal console`
+	Roles   string
+	Admin   bool
+	// HasPassword is true if the user signed in with one.
+	HasPassword bool `json:",omitempty"`
+	// Unavailable explains why this host cannot show a swarm, and what to do.
+	Unavailable string `json:",omitempty"`
+	// NoLeaderSince is set while the views may be out of date and actions fail.
+	NoLeaderSince time.Time `json:",omitzero"`
+
+	Managers, Nodes, NodesDown int
+	Services, ServicesShort    int
+	Alerts                     int // firing and not silenced
+}
+
+// Overview is the view "overview", which also serves the lists of stacks and nodes.
+type Overview struct {
+	Problems     []Problem // worst first
+	MoreProblems int       // left out of Problems
+	Nodes        map[string]NodeRow
+	Services     map[string]ServiceRow
+	Can          []string // "deploy", for a new stack
+}
+
+// Problem is something that needs a person.
+type Problem struct {
+	Level string // critical or warning
+	Kind  string // service, node or swarm
+	Name  string // the argument of that kind's view
+	What  string
+	Why   string
+	Since time.Time `json:",omitzero"`
+}
+
+// Load is current usage. A value that is not measured is absent.
+type Load struct {
+	CPU    *usage.Value `json:",omitempty"` // cores
+	Memory *usage.Value `json:",omitempty"` // bytes
+	Disk   *usage.Value `json:",omitempty"` // bytes, of nodes
+}
+
+// NodeRow summarizes a node.
+type NodeRow struct {
+	ID, Name     string
+	Role         string // manager or worker
+	Leader       bool   `json:",omitempty"`
+	State        string // ready, down, unknown or disconnected
+	Availability string // active, pause or drain
+	Address      string
+	Version      string
+	Cores        float64
+	MemorySize   int64
+	DiskSize     int64 `json:",omitempty"` // without the space reserved for root
+	DiskFull     bool  `json:",omitempty"`
+	// These count tasks. Failed counts the slots whose last task failed here, until its successor runs.
+	Running, Starting, Failed int
+	Load
+}
+
+// ServiceRow summarizes a service.
+type ServiceRow struct {
+	ID, Name string
+	Stack    string
+	Mode     string // replicated, global, replicated-job or global-job
+	// State is ok, starting, updating, short, down or stopped; of a job it is running, done, failed or scheduled.
+	State            string
+	Running, Desired int
+	Image            string   // without the digest
+	Ports            []string `json:",omitempty"` // such as "8080:80/tcp"
+	URLs             []string `json:",omitempty"` // of the host names in its labels
+	Load
+}
+
+// TaskRow summarizes a task. Its usage comes from /api/metrics?of=tasks.
+type TaskRow struct {
+	ID, Name     string // SERVICE.SLOT
+	Service      string
+	Slot         int
+	Node, NodeID string
+	Current      bool   // false for an earlier task
+	State        string // Docker's task states, or "unknown" while its node is down
+	Since        time.Time
+	Image        string
+	Error        string `json:",omitempty"`
+	ExitCode     *int   `json:",omitempty"`
+}
+
+// TaskList holds a limited number of tasks, preferring tasks that should run and do not.
+type TaskList struct {
+	Tasks     map[string]TaskRow
+	MoreTasks int // left out
+}
+
+// Setting is one line of a spec, in the notation of [Field].
+type Setting struct{ Path, Value string }
+
+// Service is the view "service/NAME".
+type Service struct {
+	ServiceRow
+	TaskList
+	Problems    []Problem
+	UpdatedAt   time.Time
+	Update      string      // the state of the latest update, as a phrase
+	Deploys     []time.Time // to mark in graphs
+	MemoryLimit int64       // of one task; 0 means none
+	CPULimit    float64
+	Settings    []Setting
+	Can         []string
+}
+
+// Task is the view "task/ID".
+type Task struct {
+	TaskRow
+	Stack       string
+	CreatedAt   time.Time
+	ContainerID string
+	Addresses   []string
+	MemoryLimit int64
+	CPULimit    float64
+	Can         []string
+}
+
+// Node is the view "node/ID". A unique name also works.
+type Node struct {
+	NodeRow
+	TaskList
+	Problems []Problem
+	Platform string
+	Labels   map[string]string
+	Can      []string
+	// CertifiedUntil is when the node's certificate expires, if it has reported that.
+	CertifiedUntil time.Time `json:",omitzero"`
+}
+
+// Join is the view "join", for admins: the commands that add a node.
+type Join struct{ Worker, Manager string }
+
+// Stack is the view "stack/NAME".
+type Stack struct {
+	Name                       string
+	Services                   map[string]ServiceRow
+	Problems                   []Problem
+	Networks, Secrets, Configs []string
+	Revisions                  []Revision // newest first
+	Can                        []string
+}
+
+// Revision summarizes a deploy of a stack.
+type Revision struct {
+	Number    int
+	Summary   string // how it differs from the one before, such as "shop_api to api:3.5"
+	CreatedAt time.Time
+	Who       string `json:",omitempty"` // as long as the activity has the deploy
+}
+
+// Source is the view "source/STACK" or "source/STACK/REVISION": the files for the editor. There are none if the stack
+// is new, or was deployed by Docker's client or from standard input.
+type Source struct {
+	Revision int
+	Latest   int // the stack's newest revision
+	Files    []File
+}
+
+// Activity is the view "activity" or "activity/STACK".
+type Activity struct {
+	Entries []ActivityEntry // the latest, newest first
+	Warning string          `json:",omitempty"` // why users' changes are missing
+}
+
+// ActivityEntry is a user's change or, without Who, an event.
+type ActivityEntry struct {
+	At    time.Time
+	Who   string `json:",omitempty"`
+	Kind  string // such as service or node
+	Name  string
+	Stack string `json:",omitempty"`
+	What  string
+}

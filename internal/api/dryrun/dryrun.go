@@ -1,0 +1,206 @@
+// Package dryrun previews changes to a swarm. It serves the Engine API on an in-memory copy of the swarm's records
+// and reports how the copy changed.
+//
+// It decides which requests can be previewed, how long a dry run is kept and how differences are shown. Package
+// control handles the requests, as it does for the real swarm, so a dry run fails where the real change would. A dry
+// run never writes to the swarm or contacts a node, and expires after [idleTimeout].
+package dryrun
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"regexp"
+	"sync"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/common"
+	"github.com/moby/moby/api/types/network"
+
+	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+)
+
+const (
+	// Header names the dry run that a request belongs to.
+	Header = "Shoal-Dry-Run"
+
+	// idleTimeout is how long a dry run is kept after its last request. An active client sends several per second.
+	idleTimeout = 2 * time.Minute
+	// maxRuns limits concurrent dry runs. Each holds the records it changed and pins a snapshot of the store.
+	maxRuns = 16
+)
+
+// Config configures [Runs].
+type Config struct {
+	Control *control.Control
+	// Host returns the host's local networks.
+	Host func() []network.Inspect
+	Log  *slog.Logger
+}
+
+// Runs tracks a manager's dry runs. It is safe for concurrent use.
+type Runs struct {
+	cfg Config
+
+	mu   sync.Mutex
+	runs map[string]*run
+}
+
+// run is one dry run.
+type run struct {
+	lastUsed time.Time
+	base     *store.Snapshot
+	forked   *control.Control
+	api      http.Handler
+}
+
+// New returns an empty set of dry runs.
+func New(cfg Config) *Runs { return &Runs{cfg: cfg, runs: map[string]*run{}} }
+
+// Wrap returns a handler that serves requests with the dry run [Header] and passes all others to next.
+func (r *Runs) Wrap(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if id := req.Header.Get(Header); id != "" {
+			r.serveDryRun(id, next, w, req)
+			return
+		}
+		next.ServeHTTP(w, req)
+	})
+}
+
+// Open implements httpapi.DryRuns.
+func (r *Runs) Open(ctx context.Context) (id string, err error) {
+	forked, err := r.cfg.Control.Fork(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	base, err := forked.Snapshot(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	dryRun := &run{
+		lastUsed: time.Now(),
+		base:     base,
+		forked:   forked,
+		api: httpapi.New(httpapi.Config{
+			Control:  forked,
+			Jobs:     forked,
+			Networks: networkBackend{forked, r.cfg.Host},
+			Log:      r.cfg.Log,
+		}),
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.expireLocked(dryRun.lastUsed)
+	if len(r.runs) >= maxRuns {
+		return "", errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(
+			"%d dry runs are under way, which is the limit: try again in a minute", maxRuns))
+	}
+
+	id = cluster.NewID()
+	r.runs[id] = dryRun
+	return id, nil
+}
+
+// Changes implements httpapi.DryRuns.
+func (r *Runs) Changes(ctx context.Context, id string) ([]httpapi.DryRunChange, error) {
+	dryRun, err := r.lookupRun(id)
+	if err != nil {
+		return nil, err
+	}
+
+	after, err := dryRun.forked.Snapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	return diffSnapshots(dryRun.base, after)
+}
+
+// Snapshot returns the current records of a dry run.
+func (r *Runs) Snapshot(ctx context.Context, id string) (*store.Snapshot, error) {
+	dryRun, err := r.lookupRun(id)
+	if err != nil {
+		return nil, err
+	}
+
+	return dryRun.forked.Snapshot(ctx)
+}
+
+// End implements httpapi.DryRuns.
+func (r *Runs) End(id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.runs, id)
+}
+
+// expireLocked drops the runs that have been idle for longer than idleTimeout. r.mu must be held.
+func (r *Runs) expireLocked(now time.Time) {
+	for id, dryRun := range r.runs {
+		if now.Sub(dryRun.lastUsed) > idleTimeout {
+			delete(r.runs, id)
+		}
+	}
+}
+
+func (r *Runs) lookupRun(id string) (*run, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	now := time.Now()
+	r.expireLocked(now)
+	dryRun, ok := r.runs[id]
+	if !ok {
+		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
+			"dry run %s not found: a dry run expires %s after its last request, or when the daemon stops",
+			id, idleTimeout))
+	}
+
+	dryRun.lastUsed = now
+	return dryRun, nil
+}
+
+var (
+	versionPrefix = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
+	// swarmPaths matches the endpoints that are served from the copy.
+	swarmPaths = regexp.MustCompile(`^/(swarm|nodes|services|tasks|(shoal/v1/)?(secrets|configs)|networks)(/|$)|` +
+		`^/shoal/v1/services/[^/]+/run$`)
+	// nodeLocalPaths matches the exceptions to swarmPaths, which act on a node rather than on records.
+	nodeLocalPaths = regexp.MustCompile(`^/(swarm/(init|join|leave|unlock|unlockkey)|` +
+		`networks/prune|networks/[^/]+/(connect|disconnect)|(services|tasks)/[^/]+/logs)$`)
+)
+
+// serveDryRun serves a request that belongs to the dry run id.
+func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, req *http.Request) {
+	dryRun, err := r.lookupRun(id)
+	path := versionPrefix.ReplaceAllString(req.URL.Path, "")
+	switch readOnly := req.Method == http.MethodGet || req.Method == http.MethodHead; {
+	case err != nil:
+		writeError(w, http.StatusNotFound, err)
+	case swarmPaths.MatchString(path) && !nodeLocalPaths.MatchString(path):
+		dryRun.api.ServeHTTP(w, req)
+	case readOnly:
+		next.ServeHTTP(w, req) // for example the daemon's version or a registry lookup
+	default:
+		writeError(w, http.StatusNotImplemented, fmt.Errorf(
+			"%s %s cannot be previewed: a dry run covers only the swarm's services, nodes, networks, secrets, "+
+				"configs and settings",
+			req.Method, path))
+	}
+}
+
+func writeError(w http.ResponseWriter, status int, err error) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(common.ErrorResponse{Message: err.Error()}) // fails only if the client is gone
+}

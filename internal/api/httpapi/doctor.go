@@ -1,0 +1,48 @@
+package httpapi
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"strconv"
+
+	"shoal.dev/shoal/internal/monitor/doctor"
+)
+
+// maxPeers limits the peers that one doctor request may probe.
+const maxPeers = 64
+
+// Doctor examines the host on which the daemon runs.
+type Doctor interface {
+	// Examine checks the host. It also probes the given peers, each HOST or HOST:PORT, and the swarm nodes that this
+	// node knows.
+	Examine(ctx context.Context, peers []string) *doctor.Report
+}
+
+func (a *api) doctorRoutes() []route {
+	return []route{get("/shoal/v1/doctor", a.examineHost)}
+}
+
+func (a *api) examineHost(c *call) error {
+	if err := checkBackend(a.Doctor != nil, "host checks"); err != nil {
+		return err
+	}
+
+	peers := c.query["peer"]
+	if len(peers) > maxPeers {
+		return invalidArgument("%d peers: at most %d can be probed at a time", len(peers), maxPeers)
+	}
+
+	for _, p := range peers {
+		host, port, err := net.SplitHostPort(p)
+		if err != nil {
+			host, port = p, "1" // no port given: validate only the host
+		}
+
+		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" {
+			return invalidArgument("peer %q: give it as HOST or HOST:PORT", p)
+		}
+	}
+
+	return c.writeJSON(http.StatusOK, a.Doctor.Examine(c.Context(), peers))
+}

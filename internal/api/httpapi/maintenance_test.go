@@ -1,0 +1,146 @@
+package httpapi_test
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/api/httpapi/apitest"
+)
+
+const backupType = "application/vnd.shoal.backup"
+
+func TestHealth(t *testing.T) {
+	sw := apitest.NewSwarm()
+	h := newHandler(apitest.NewEngine(), sw)
+	if w := request(t, h, "GET", "/shoal/v1/swarm/health", "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
+		t.Errorf("on a node in no swarm: %d %s", w.Code, w.Body)
+	}
+
+	sw.Active = true
+	w := request(t, h, "GET", "/shoal/v1/swarm/health", "", "")
+	var got httpapi.SwarmHealth
+	err := json.Unmarshal(w.Body.Bytes(), &got)
+	if err != nil || w.Code != 200 || got.Status != httpapi.StatusOK || len(got.Managers) != 1 ||
+		!got.Managers[0].Leader {
+		t.Errorf("%d %v: %s", w.Code, err, w.Body)
+	}
+
+	if w := request(t, httpapi.New(httpapi.Config{}), "GET", "/shoal/v1/swarm/health", "", ""); w.Code != 501 {
+		t.Errorf("without a backend: %d", w.Code)
+	}
+}
+
+func TestCheckNetworks(t *testing.T) {
+	sw := apitest.NewSwarm()
+	h := newHandler(apitest.NewEngine(), sw)
+	for _, c := range []struct {
+		name, query string
+		active      bool
+		status      int
+		message     string
+	}{
+		{"in no swarm", "", false, 503, "This node is not a swarm manager."},
+		{"no such network", "?network=gone", true, 404, "network gone not found"},
+		{"one", "?network=shop", true, 200, ""},
+		{"all", "", true, 200, ""},
+	} {
+		sw.Active = c.active
+		w := request(t, h, "GET", "/shoal/v1/networks/check"+c.query, "", "")
+		if w.Code != c.status || c.message != "" && !strings.HasPrefix(errorMessage(t, w), c.message) {
+			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
+		}
+
+		var got httpapi.NetworkCheck
+		err := json.Unmarshal(w.Body.Bytes(), &got)
+		if c.status == 200 && (err != nil || len(got.Networks) != 1 || got.Networks[0].Name != "shop") {
+			t.Errorf("%s: %v %s", c.name, err, w.Body)
+		}
+	}
+}
+
+func TestReaddress(t *testing.T) {
+	sw := apitest.NewSwarm()
+	h := newHandler(apitest.NewEngine(), sw)
+	for _, c := range []struct {
+		name, query string
+		active      bool
+		status      int
+		message     string
+	}{
+		{"in no swarm", "?advertise=198.51.100.9", false, 503, "This node is not a swarm manager."},
+		{"no address", "", true, 400, "advertise address must be"},
+		{"a bad address", "?advertise=a/b", true, 400, "advertise address must be"},
+		{"an address", "?advertise=198.51.100.9:2377", true, 200, ""},
+	} {
+		sw.Active = c.active
+		w := request(t, h, "POST", "/shoal/v1/swarm/address"+c.query, "", "")
+		if w.Code != c.status || c.message != "" && !strings.HasPrefix(errorMessage(t, w), c.message) {
+			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
+		}
+	}
+}
+
+func TestBackupAndRestore(t *testing.T) {
+	sw := apitest.NewSwarm()
+	h := newHandler(apitest.NewEngine(), sw)
+	w := request(t, h, "POST", "/shoal/v1/swarm/backup", "", "")
+	if w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
+		t.Errorf("backup outside a swarm: %d %s", w.Code, w.Body)
+	}
+
+	sw.Active = true
+	if w := request(t, h, "GET", "/v1.50/shoal/v1/swarm/backup", "", ""); w.Code != 405 || !strings.Contains(errorMessage(t, w), "use POST") {
+		t.Errorf("a backup by GET: %d %s", w.Code, w.Body)
+	}
+
+	got := request(t, h, "POST", "/shoal/v1/swarm/backup", "", "")
+	if got.Code != 200 || got.Header().Get("Content-Type") != backupType {
+		t.Fatalf("a backup: %d %v", got.Code, got.Header())
+	}
+
+	for _, c := range []struct {
+		name, path, contentType, body string
+		active                        bool
+		status                        int
+		message                       string
+	}{
+		{"on a node in a swarm", "", backupType, got.Body.String(), true, 503, "This node is already part of a swarm."},
+		{"no content type", "", "", got.Body.String(), false, 400, "unsupported Content-Type header ()"},
+		{"JSON", "", jsonType, "{}", false, 400,
+			"unsupported Content-Type header (application/json): must be 'application/vnd.shoal.backup'"},
+		{"no backup", "", backupType, "x", false, 400, "not a usable backup"},
+		{"a bad address", "?advertise=a/b", backupType, got.Body.String(), false, 400, "advertise address must be"},
+		{"a backup", "?advertise=198.51.100.1", backupType, got.Body.String(), false, 200, ""},
+	} {
+		sw.Active = c.active
+		w := request(t, h, "POST", "/shoal/v1/swarm/restore"+c.path, c.contentType, c.body)
+		if w.Code != c.status || c.message != "" && !strings.HasPrefix(errorMessage(t, w), c.message) {
+			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
+		}
+	}
+
+	if w := request(t, httpapi.New(httpapi.Config{}), "POST", "/shoal/v1/swarm/backup", "", ""); w.Code != 501 {
+		t.Errorf("without a backend: %d", w.Code)
+	}
+
+	// A backup that fails midway must abort the connection.
+	sw.ByName[apitest.FaultyService] = swarm.Service{}
+	srv := httptest.NewServer(h)
+	defer srv.Close()
+	resp, err := http.Post(srv.URL+"/shoal/v1/swarm/backup", "", nil)
+	if err != nil {
+		return // aborted before the headers, which is fine too
+	}
+	defer resp.Body.Close()
+
+	if _, err := io.ReadAll(resp.Body); err == nil {
+		t.Error("a failed backup ended without an error")
+	}
+}

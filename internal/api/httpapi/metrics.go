@@ -1,0 +1,57 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/lib/usage"
+)
+
+// Metrics reads the history of resource usage.
+type Metrics interface {
+	// Metrics returns InvalidArgument for a bad query, and Unavailable on a node that is no manager.
+	Metrics(ctx context.Context, q usage.Query) (*usage.Result, error)
+}
+
+func (a *api) metricsRoutes() []route {
+	with := requireBackend(a.Metrics != nil, "metrics")
+	return []route{get("/shoal/v1/metrics", with(a.queryMetrics))}
+}
+
+func (a *api) queryMetrics(c *call) (err error) {
+	q := usage.Query{
+		Of:       cmp.Or(usage.Kind(c.query.Get("of")), usage.Services),
+		Name:     c.query.Get("name"),
+		Measures: strings.FieldsFunc(strings.Join(c.query["measure"], ","), func(r rune) bool { return r == ',' }),
+	}
+
+	q.Since, err = parseTime("since", c.query.Get("since"))
+	if err != nil {
+		return err
+	}
+
+	q.Until, err = parseTime("until", c.query.Get("until"))
+	if err != nil {
+		return err
+	}
+
+	q.Step, err = time.ParseDuration(cmp.Or(c.query.Get("step"), "0"))
+	if err != nil {
+		return invalidArgument(`invalid value for "step": %q is not a duration, such as 5m`, c.query.Get("step"))
+	}
+
+	q.Points, err = strconv.Atoi(cmp.Or(c.query.Get("points"), "0"))
+	if err != nil {
+		return invalidArgument(`invalid value for "points": %q is not a number`, c.query.Get("points"))
+	}
+
+	res, err := a.Metrics.Metrics(c.Context(), q)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, res)
+}

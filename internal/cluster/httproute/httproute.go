@@ -1,0 +1,146 @@
+// Package httproute describes, as data, what the swarm's HTTP proxy serves. It is pure, and shared by managers, agents
+// and the program shoal-edge.
+//
+// The data flows in this order: labels reads one service's labels; in the wing edge, routes combines all services into
+// a [Config], process hands it to shoal-edge, and proxy serves it. Package acme orders the certificates.
+package httproute
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+)
+
+// Paths that the edge serves itself, for every host name.
+const (
+	// ProbePath responds with [Config.Token], which shows that a name leads to this swarm.
+	ProbePath = "/.well-known/shoal/edge"
+	// ChallengePath, followed by a token, responds to an HTTP-01 challenge (RFC 8555).
+	ChallengePath = "/.well-known/acme-challenge/"
+)
+
+// Config holds everything that an edge needs. It is the same on all nodes, and immutable.
+type Config struct {
+	// Routes are in order of precedence.
+	Routes []Route
+	// Backends holds the mesh addresses of the tasks that take new requests, by service name.
+	Backends map[string][]netip.Addr
+	// ExposedPorts holds the only exposed port of the backends that have one.
+	ExposedPorts map[netip.Addr]uint16 `json:",omitempty"`
+	// Certificates and Challenges are keyed by host name.
+	Certificates map[string]KeyPair
+	Challenges   map[string]Challenge
+	// TrustedProxies may name the client, in forwarding headers or with the PROXY protocol.
+	TrustedProxies []netip.Prefix
+	Token          string
+}
+
+// Targets returns the ports of the tasks behind all routes. c may be nil.
+func (c *Config) Targets() (targets []netip.AddrPort) {
+	if c == nil {
+		return nil
+	}
+
+	for _, r := range c.Routes {
+		for _, service := range r.Upstream.Services {
+			for _, addr := range c.Backends[service] {
+				targets = append(targets, netip.AddrPortFrom(addr, r.Upstream.PortFor(c.ExposedPorts[addr])))
+			}
+		}
+	}
+
+	return targets
+}
+
+// WithoutBackends returns a copy of c without the lost addresses. c may be nil.
+func (c *Config) WithoutBackends(lost map[netip.Addr]bool) *Config {
+	if c == nil {
+		return nil
+	}
+
+	out := *c
+	out.Backends = map[string][]netip.Addr{}
+	for service, addrs := range c.Backends {
+		out.Backends[service] = slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return lost[a] })
+	}
+
+	return &out
+}
+
+// Route sends the requests that match a rule through middlewares to a service's tasks.
+type Route struct {
+	// Name is unique in a Config.
+	Name string
+	// Rule is in the syntax of [ParseRule].
+	Rule        string
+	HTTP        bool         `json:",omitempty"`
+	HTTPS       bool         `json:",omitempty"`
+	Middlewares []Middleware `json:",omitempty"`
+	Upstream    Upstream
+	// Blocked makes the route respond with 503. Leaving out a route whose login is missing would pass its requests to
+	// a broader route that has none.
+	Blocked bool `json:",omitempty"`
+}
+
+// Upstream describes how to reach the tasks behind a route.
+type Upstream struct {
+	// Services holds keys of [Config.Backends]. It is empty for a route that only redirects.
+	Services []string
+	Port     uint16
+	Scheme   string  // "http", "https" or "h2c"
+	Sticky   *Cookie `json:",omitempty"`
+	// ReplaceHost sends the task's address as the Host header.
+	ReplaceHost bool `json:",omitempty"`
+	// PreferExposed makes Port a fallback for tasks without an exposed port. The tasks of an update may differ.
+	PreferExposed bool `json:",omitempty"`
+}
+
+// PortFor returns the port of a task whose only exposed port is the given one, or 0 for none.
+func (u Upstream) PortFor(exposed uint16) uint16 {
+	if u.PreferExposed && exposed != 0 {
+		return exposed
+	}
+	return u.Port
+}
+
+// Cookie describes the cookie that keeps a client with one task.
+type Cookie struct {
+	Name     string
+	Path     string
+	Domain   string
+	SameSite string
+	MaxAge   int
+	Secure   bool
+	HTTPOnly bool
+}
+
+// KeyPair holds a certificate chain and its private key, in PEM.
+type KeyPair struct {
+	Chain string
+	Key   string
+}
+
+// String describes the pair without revealing the key.
+func (k KeyPair) String() string { return fmt.Sprintf("key pair (chain of %d bytes)", len(k.Chain)) }
+
+// GoString keeps the key out of %#v.
+func (k KeyPair) GoString() string { return k.String() }
+
+// Challenge holds the response to an authority's pending challenge: Token and Response for HTTP-01, or ALPN for
+// TLS-ALPN-01.
+type Challenge struct {
+	Token    string  `json:",omitempty"`
+	Response string  `json:",omitempty"`
+	ALPN     KeyPair `json:",omitzero"`
+}
+
+// Starting is the [Health.Problem] of a node that has not tried to start its edge yet.
+const Starting = "the node has not received its routes yet"
+
+// Health is a node's report on its edge.
+type Health struct {
+	// Problem is why the edge does not serve the current Config, or "".
+	Problem string `json:",omitempty"`
+	// Unreachable lists the routes none of whose tasks accepted the last connection.
+	Unreachable []string `json:",omitempty"`
+}

@@ -1,0 +1,232 @@
+package httproute
+
+import (
+	"fmt"
+	"net/netip"
+	"net/textproto"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+)
+
+// maxRuleBytes limits a rule, and with it the parser's recursion.
+const maxRuleBytes = 16 << 10
+
+// Request holds the parts of an HTTP request that rules examine.
+type Request struct {
+	Host   string // as from [ParseHost]
+	Path   string // decoded
+	Method string
+	Header map[string][]string
+	Client netip.Addr
+}
+
+// Rule is a parsed condition on requests.
+type Rule struct {
+	Match func(*Request) bool
+	// Hosts and Paths list the names, wildcards and paths that the rule asks for.
+	Hosts []string
+	Paths []string
+	// OnlyHosts means that the rule matches no host that Hosts does not cover.
+	OnlyHosts bool
+}
+
+// ParseRule parses a rule in the syntax of Traefik 2 or 3, such as "Host(`a.org`) && !PathPrefix(`/admin`)".
+func ParseRule(text string) (Rule, error) {
+	if len(text) > maxRuleBytes {
+		return Rule{}, fmt.Errorf("the rule has %d bytes, at most %d: split the router", len(text), maxRuleBytes)
+	}
+
+	p := &ruleParser{rest: strings.TrimSpace(text)}
+	rule, err := p.parseOr()
+	if err == nil && p.rest != "" {
+		err = p.expected("&& or ||")
+	}
+
+	return rule, err
+}
+
+type ruleParser struct{ rest string }
+
+// accept consumes token and the white space after it, if token comes next.
+func (p *ruleParser) accept(token string) bool {
+	rest, ok := strings.CutPrefix(p.rest, token)
+	p.rest = strings.TrimSpace(rest)
+	return ok
+}
+
+func (p *ruleParser) expected(what string) error {
+	if p.rest == "" {
+		return fmt.Errorf("expected %s at the end of the rule", what)
+	}
+	return fmt.Errorf("expected %s at %.30q", what, p.rest)
+}
+
+func (p *ruleParser) parseOr() (Rule, error)  { return p.parseList("||", p.parseAnd, either) }
+func (p *ruleParser) parseAnd() (Rule, error) { return p.parseList("&&", p.parseTerm, both) }
+
+func (p *ruleParser) parseList(operator string, parse func() (Rule, error), join func(a, b Rule) Rule) (Rule, error) {
+	rule, err := parse()
+	for err == nil && p.accept(operator) {
+		var next Rule
+		next, err = parse()
+		rule = join(rule, next)
+	}
+	return rule, err
+}
+
+func either(a, b Rule) Rule {
+	return Rule{
+		Match:     func(r *Request) bool { return a.Match(r) || b.Match(r) },
+		Hosts:     append(a.Hosts, b.Hosts...),
+		Paths:     append(a.Paths, b.Paths...),
+		OnlyHosts: a.OnlyHosts && b.OnlyHosts,
+	}
+}
+
+func both(a, b Rule) Rule {
+	return Rule{
+		Match:     func(r *Request) bool { return a.Match(r) && b.Match(r) },
+		Hosts:     append(a.Hosts, b.Hosts...),
+		Paths:     append(a.Paths, b.Paths...),
+		OnlyHosts: a.OnlyHosts || b.OnlyHosts,
+	}
+}
+
+func (p *ruleParser) parseTerm() (Rule, error) {
+	if p.accept("!") {
+		inner, err := p.parseTerm()
+		return Rule{Match: func(r *Request) bool { return !inner.Match(r) }}, err
+	}
+
+	if p.accept("(") {
+		inner, err := p.parseOr()
+		if err == nil && !p.accept(")") {
+			err = p.expected(")")
+		}
+		return inner, err
+	}
+
+	name := strings.TrimSuffix(p.rest, strings.TrimLeftFunc(p.rest, unicode.IsLetter))
+	if name == "" || !p.accept(name) || !p.accept("(") {
+		return Rule{}, p.expected("a matcher such as Host(`www.example.org`)")
+	}
+
+	rule, err := p.parseArguments(name)
+	if err == nil && !p.accept(")") {
+		err = p.expected(")")
+	}
+
+	return rule, err
+}
+
+// parseArguments parses the arguments of a matcher. Several values are alternatives, as in Traefik 2.
+func (p *ruleParser) parseArguments(matcher string) (Rule, error) {
+	if strings.EqualFold(matcher, "Header") || strings.EqualFold(matcher, "Headers") {
+		return p.parseHeader()
+	}
+
+	return p.parseList(",", func() (Rule, error) {
+		value, err := p.parseString()
+		if err != nil {
+			return Rule{}, err
+		}
+		return newMatcher(matcher, value)
+	}, either)
+}
+
+func (p *ruleParser) parseHeader() (Rule, error) {
+	name, err := p.parseString()
+	if err != nil {
+		return Rule{}, err
+	}
+	if !p.accept(",") {
+		return Rule{}, p.expected("the header's value")
+	}
+
+	name = textproto.CanonicalMIMEHeaderKey(name)
+	value, err := p.parseString()
+	return Rule{Match: func(r *Request) bool { return slices.Contains(r.Header[name], value) }}, err
+}
+
+func (p *ruleParser) parseString() (string, error) {
+	quoted, err := strconv.QuotedPrefix(p.rest)
+	if err != nil || quoted[0] == '\'' {
+		return "", p.expected("a value in backticks")
+	}
+
+	p.accept(quoted)
+	return strconv.Unquote(quoted)
+}
+
+func newMatcher(name, value string) (Rule, error) {
+	switch strings.ToLower(name) {
+	case "host":
+		return newHostMatcher(value)
+	case "hostregexp":
+		re, err := regexp.Compile("(?i)" + expandHostTemplate(value))
+		return Rule{Match: func(r *Request) bool { return re.MatchString(r.Host) }}, err
+	case "path":
+		return Rule{Match: func(r *Request) bool { return r.Path == value }, Paths: []string{value}}, checkPath(value)
+	case "pathprefix":
+		match := func(r *Request) bool { return strings.HasPrefix(r.Path, value) }
+		return Rule{Match: match, Paths: []string{value}}, checkPath(value)
+	case "pathregexp":
+		re, err := regexp.Compile(value)
+		return Rule{Match: func(r *Request) bool { return re.MatchString(r.Path) }, Paths: []string{value}}, err
+	case "method":
+		return Rule{Match: func(r *Request) bool { return strings.EqualFold(r.Method, value) }}, nil
+	case "clientip":
+		subnet, err := ParseSubnet(value)
+		return Rule{Match: func(r *Request) bool { return subnet.Contains(r.Client) }}, err
+	}
+
+	return Rule{}, fmt.Errorf("the edge does not support the matcher %s: "+
+		"use Host, HostRegexp, Path, PathPrefix, PathRegexp, Method, Header or ClientIP", name)
+}
+
+func newHostMatcher(pattern string) (Rule, error) {
+	host, err := ParseHostPattern(pattern)
+	match := func(r *Request) bool { return r.Host == host }
+	if IsWildcard(host) {
+		match = func(r *Request) bool { return WildcardFor(r.Host) == host }
+	}
+	return Rule{Match: match, Hosts: []string{host}, OnlyHosts: true}, err
+}
+
+func checkPath(path string) error {
+	switch {
+	case !strings.HasPrefix(path, "/"):
+		return fmt.Errorf("path %q must start with /", path)
+	case strings.Contains(path, "{"):
+		return fmt.Errorf("path %q has a placeholder: use PathRegexp", path)
+	case strings.Contains(path, "%"):
+		return fmt.Errorf("path %q is percent-encoded: write the characters themselves", path)
+	}
+	return nil
+}
+
+// expandHostTemplate turns a template of Traefik 2, such as {sub:[a-z]+}.example.org, into a regular expression. It
+// returns other text unchanged.
+func expandHostTemplate(text string) string {
+	placeholder := regexp.MustCompile(`\{[A-Za-z_][\w-]*(?::((?:[^{}]|\{[^{}]*\})+))?\}`)
+	matches := placeholder.FindAllStringSubmatchIndex(text, -1)
+	if matches == nil || strings.Contains(text, `\p{`) {
+		return text
+	}
+
+	expr, end := "^", 0
+	for _, m := range matches {
+		pattern := `[^.]+`
+		if m[2] >= 0 {
+			pattern = text[m[2]:m[3]]
+		}
+
+		expr += regexp.QuoteMeta(text[end:m[0]]) + "(?:" + pattern + ")"
+		end = m[1]
+	}
+
+	return expr + regexp.QuoteMeta(text[end:]) + "$"
+}

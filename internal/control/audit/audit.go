@@ -1,0 +1,85 @@
+// Package audit records who changed what, in the transaction that makes the change, and lists those entries.
+//
+// It decides which writes are worth an entry and how they read. Package reconcile/reap deletes the oldest.
+package audit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
+)
+
+const (
+	defaultLimit = 100
+	// maxTextLength limits each text of an entry, in characters, and with it the memory that the entries take.
+	maxTextLength = 200
+)
+
+// Record adds entries for the writes that tx has so far.
+func Record(tx *store.Tx, who roles.Person) {
+	var entries []cluster.Audit
+	for _, e := range tx.Events() {
+		if entry := describe(e); entry.Action != "" {
+			entries = append(entries, entry)
+		}
+	}
+
+	Write(tx, who, entries...)
+}
+
+// Write adds the entries, unless an upgrade of the swarm is unfinished. It never makes tx conflict with another.
+func Write(tx *store.Tx, who roles.Person, entries ...cluster.Audit) {
+	if len(entries) == 0 || !tx.HasLevel(cluster.Level3) {
+		return
+	}
+
+	unique := cluster.NewID()[:10] // concurrent transactions start from the same index
+	for i, entry := range entries {
+		entry.ID = fmt.Sprintf("%016x%s%04x", tx.Index(), unique, i)
+		entry.Who = who.Name
+		entry.Via = who.Via
+		for _, text := range []*string{&entry.Who, &entry.Name, &entry.Stack, &entry.Detail} {
+			*text = shorten(*text)
+		}
+
+		tx.Write(store.Create(&entry))
+	}
+}
+
+func shorten(text string) string {
+	if len(text) > maxTextLength {
+		text = fmt.Sprintf("%.*s…", maxTextLength, text)
+	}
+	return strings.ToValidUTF8(text, "?")
+}
+
+// List returns the entries that match q and that the reader may see, newest first.
+func List(snap *store.Snapshot, reader roles.Person, q cluster.AuditQuery) []*cluster.Audit {
+	entries := []*cluster.Audit{}
+	for a := range snap.AuditNewestFirst() {
+		if len(entries) >= cmp.Or(q.Limit, defaultLimit) {
+			break
+		}
+		if matches(q, a) && reader.May(actionToSee(a.Object), a.Stack) {
+			entries = append(entries, a)
+		}
+	}
+	return entries
+}
+
+func matches(q cluster.AuditQuery, a *cluster.Audit) bool {
+	return (q.Stack == "" || q.Stack == a.Stack) && (q.Who == "" || strings.EqualFold(q.Who, a.Who)) &&
+		(q.Before == "" || a.ID < q.Before) && !a.CreatedAt.Before(q.Since)
+}
+
+func actionToSee(k cluster.Kind) roles.Action {
+	if slices.Contains([]cluster.Kind{cluster.KindAccount, cluster.KindSession, cluster.KindConsole}, k) {
+		return roles.Administer
+	}
+	return roles.See
+}

@@ -1,0 +1,165 @@
+package audit
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// silentKinds lists the records that are written along with others, or whose writers call [Write] themselves.
+var silentKinds = []cluster.Kind{
+	cluster.KindClaim, cluster.KindCredentials, cluster.KindSecretData, cluster.KindCertificate, cluster.KindTask,
+	cluster.KindAlert, cluster.KindNotice, cluster.KindSession, cluster.KindAudit,
+}
+
+// describe returns the entry for a write. Its Action is empty if the write gets none.
+func describe(e store.Event) (a cluster.Audit) {
+	record := cmp.Or(e.New, e.Old)
+	if record == nil || slices.Contains(silentKinds, e.Kind) {
+		return a
+	}
+
+	a.Object = e.Kind
+	a.Name, a.Stack = cluster.SubjectOf(record)
+	switch {
+	case e.New == nil:
+		a.Action = "remove"
+	case e.Old == nil:
+		a.Action, a.Detail = describeCreation(e.New)
+	default:
+		a.Action, a.Detail = describeUpdate(e.Old, e.New)
+	}
+
+	if c, ok := record.(*cluster.Config); ok && c.Spec.Labels[cluster.LabelRevision] != "" && e.Old == nil {
+		a.Action = "deploy"
+		a.Object = "stack"
+		a.Name = a.Stack
+		a.Detail = "revision " + c.Spec.Labels[cluster.LabelRevision]
+	}
+
+	return a
+}
+
+func describeCreation(o cluster.Object) (action, detail string) {
+	if v, ok := o.(interface{ VersionNumber() uint64 }); ok && v.VersionNumber() > 1 {
+		return "rotate", fmt.Sprint("version ", v.VersionNumber())
+	}
+
+	switch o := o.(type) {
+	case *cluster.Service:
+		detail = "image " + imageOf(o)
+	case *cluster.Account:
+		detail = "roles " + cluster.FormatGrants(o.Grants)
+	}
+	return "create", detail
+}
+
+func describeUpdate(old, o cluster.Object) (action, detail string) {
+	fields := changedFields("", reflect.ValueOf(old), reflect.ValueOf(o))
+	if slices.Contains(fields, "Versioned") {
+		return "", "" // the new version has the entry
+	}
+
+	explain := func(field string, from, to any) {
+		if i := slices.Index(fields, field); i >= 0 && from != to {
+			name := strings.Replace(strings.ToLower(field), "grants", "roles", 1)
+			fields[i] = fmt.Sprintf("%s %v -> %v", name, from, to)
+		}
+	}
+
+	action = "update"
+	switch o := o.(type) {
+	case *cluster.Service:
+		old := old.(*cluster.Service)
+		action = serviceAction(old, o, fields)
+		fields = slices.DeleteFunc(fields, func(f string) bool { return f == "ForceUpdate" })
+		explain("Image", imageOf(old), imageOf(o))
+		explain("Replicas", replicasOf(old), replicasOf(o))
+	case *cluster.Node:
+		explain("Availability", old.(*cluster.Node).Spec.Availability, o.Spec.Availability)
+		explain("Role", old.(*cluster.Node).Spec.Role, o.Spec.Role)
+	case *cluster.Account:
+		explain("Grants", cluster.FormatGrants(old.(*cluster.Account).Grants), cluster.FormatGrants(o.Grants))
+	case *cluster.Console:
+		explain("Enabled", !o.Enabled, o.Enabled)
+	case *cluster.Edge:
+		explain("Enabled", !o.Enabled, o.Enabled)
+	}
+
+	if action == "update" && len(fields) == 0 {
+		return action, "same settings"
+	}
+	return action, strings.Join(fields, ", ")
+}
+
+func serviceAction(old, s *cluster.Service, fields []string) string {
+	rollingBack := s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStateRollbackStarted
+	switch changed := strings.Join(fields, " "); {
+	case rollingBack && !reflect.DeepEqual(old.UpdateStatus, s.UpdateStatus):
+		return "roll back"
+	case changed == "Replicas", changed == "Scale":
+		return "scale"
+	case changed == "ForceUpdate":
+		return "restart"
+	case changed == "" && !reflect.DeepEqual(old.JobStatus, s.JobStatus):
+		return "run"
+	}
+	return "update"
+}
+
+// imageOf returns the service's image without its digest.
+func imageOf(s *cluster.Service) string {
+	image, _, _ := strings.Cut(cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Image, "@")
+	return image
+}
+
+func replicasOf(s *cluster.Service) uint64 {
+	if r := s.Spec.Mode.Replicated; r != nil && r.Replicas != nil {
+		return *r.Replicas
+	}
+	return 0
+}
+
+// changedFields returns the names of the fields that differ between a and b, which are values of the field name.
+func changedFields(name string, a, b reflect.Value) (fields []string) {
+	a, b = valueOrZero(a), valueOrZero(b)
+	switch name {
+	case "Meta", "StateVersion", "PreviousSpec", "UpdateStatus", "JobStatus", "InvitedUntil":
+		return nil
+	case "", "Service", "Node", "Swarm", "ClusterInfo", "Secret", "Config", "Spec", "Annotations", "TaskTemplate",
+		"ContainerSpec", "Mode", "Replicated":
+		if a.Kind() != reflect.Struct {
+			break
+		}
+
+		for i := range a.NumField() {
+			if field := a.Type().Field(i); field.IsExported() {
+				fields = append(fields, changedFields(field.Name, a.Field(i), b.Field(i))...)
+			}
+		}
+		return fields
+	}
+
+	if isEmpty(a) && isEmpty(b) || reflect.DeepEqual(a.Interface(), b.Interface()) {
+		return nil
+	}
+	return []string{name}
+}
+
+func valueOrZero(v reflect.Value) reflect.Value {
+	if v.Kind() == reflect.Pointer && v.IsNil() {
+		return reflect.Zero(v.Type().Elem())
+	}
+	return reflect.Indirect(v)
+}
+
+func isEmpty(v reflect.Value) bool {
+	return v.IsZero() || (v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0
+}

@@ -1,0 +1,98 @@
+package dispatch
+
+import (
+	"iter"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/edge/routes"
+)
+
+// dirtyNetworks is the set of networks that store events may have changed. Deriving only these keeps the cost of a
+// change proportional to their size rather than the swarm's.
+type dirtyNetworks struct {
+	all      bool
+	networks map[string]bool // by ID
+	routes   bool            // the edge's routing table
+	edge     bool            // its certificates or nodes
+	// volumes is set if a record changed that the nodes' volumes are derived from.
+	volumes bool
+}
+
+func networksDirtiedBy(events []store.Event) dirtyNetworks {
+	d := dirtyNetworks{networks: map[string]bool{}}
+	for _, e := range events {
+		d.addEvent(e)
+	}
+	return d
+}
+
+func (d *dirtyNetworks) empty() bool { return !d.all && len(d.networks) == 0 }
+
+func (d *dirtyNetworks) has(id string) bool { return d.all || d.networks[id] }
+
+// filter yields the networks that are dirty.
+func (d *dirtyNetworks) filter(networks iter.Seq[*cluster.Network]) iter.Seq[*cluster.Network] {
+	return func(yield func(*cluster.Network) bool) {
+		for n := range networks {
+			if d.has(n.ID) && !yield(n) {
+				return
+			}
+		}
+	}
+}
+
+func (d *dirtyNetworks) addEvent(e store.Event) {
+	d.routes = d.routes || routes.Outdates(e)
+	d.volumes = d.volumes || e.Kind == cluster.KindService || e.Kind == cluster.KindNode || e.Kind == cluster.KindSwarm
+	d.edge = d.edge || e.Kind == cluster.KindCertificate || e.Kind == cluster.KindNode
+
+	switch e.Kind {
+	case cluster.KindNetwork:
+		d.networks[e.ID] = true
+	case cluster.KindService:
+		for _, o := range []cluster.Object{e.Old, e.New} {
+			if s, ok := o.(*cluster.Service); ok {
+				d.addService(s)
+			}
+		}
+	case cluster.KindNode:
+		before, existed := e.Old.(*cluster.Node)
+		after, exists := e.New.(*cluster.Node)
+		d.all = d.all || !existed || !exists ||
+			before.Version != after.Version || before.Status != after.Status ||
+			before.Encryption != after.Encryption || !slices.Equal(before.Addrs, after.Addrs)
+	case cluster.KindTask:
+		before, existed := e.Old.(*cluster.Task)
+		after, exists := e.New.(*cluster.Task)
+		if existed && exists && before.Version == after.Version && before.Status.State == after.Status.State {
+			return
+		}
+
+		for _, task := range []*cluster.Task{before, after} {
+			if task != nil {
+				for _, n := range task.NetworksAttachments {
+					d.networks[n.Network.ID] = true
+				}
+			}
+		}
+	}
+}
+
+func (d *dirtyNetworks) addService(s *cluster.Service) {
+	for _, v := range s.Endpoint.VirtualIPs {
+		d.networks[v.NetworkID] = true
+	}
+
+	for _, n := range s.Spec.TaskTemplate.Networks {
+		d.networks[n.Target] = true
+	}
+
+	if len(s.Endpoint.Ports) > 0 {
+		d.networks[meshNetwork] = true
+	}
+}
+
+// meshNetwork is a placeholder ID for the routing mesh, which is derived again whenever the set is not empty.
+const meshNetwork = ""

@@ -1,0 +1,122 @@
+package dispatch
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/network"
+)
+
+// overlayView is one overlay network in a view. Its serial changes whenever the network does.
+type overlayView struct {
+	serial  uint64
+	value   *network.Overlay
+	encoded func() ([]byte, error) // encodes value, once
+}
+
+// overlaySet holds the networks that have tasks, by ID.
+type overlaySet map[string]*overlayView
+
+// nextOverlays returns old with the changed networks replaced by derived. A network that turns out to be equal keeps
+// its pointer and serial.
+func nextOverlays(old overlaySet, derived []*network.Overlay, changed dirtyNetworks, serial uint64) overlaySet {
+	next := overlaySet{}
+	for id, o := range old {
+		if !changed.has(id) {
+			next[id] = o
+		}
+	}
+
+	for _, o := range derived {
+		if prev := old[o.ID]; prev != nil && prev.value.Equal(o) {
+			next[o.ID] = prev
+			continue
+		}
+
+		next[o.ID] = &overlayView{
+			serial:  serial,
+			value:   o,
+			encoded: sync.OnceValues(func() ([]byte, error) { return store.Marshal(o) }),
+		}
+	}
+
+	return next
+}
+
+// idsForNode returns the sorted IDs of the networks that a node's tasks are attached to.
+func (set overlaySet) idsForNode(snap *store.Snapshot, node string) []string {
+	if len(set) == 0 {
+		return nil
+	}
+
+	var ids []string
+	for t := range snap.TasksByNode(node) {
+		if !isAssigned(t) || t.Ended() {
+			continue
+		}
+
+		for _, a := range t.NetworksAttachments {
+			if set[a.Network.ID] != nil && !slices.Contains(ids, a.Network.ID) {
+				ids = append(ids, a.Network.ID)
+			}
+		}
+	}
+
+	slices.Sort(ids)
+	return ids
+}
+
+// addOverlayChanges adds the changes to the node's networks to f and marks them as sent.
+func (sess *session) addOverlayChanges(v *view, f *protocol.Frame) error {
+	want := v.overlays.idsForNode(v.snap, sess.node)
+	for _, id := range want {
+		o := v.overlays[id]
+		if sess.overlays[id] == o.serial {
+			continue
+		}
+
+		b, err := o.encoded()
+		if err != nil {
+			return fmt.Errorf("encoding network %s: %w", o.value.Name, err)
+		}
+
+		f.Overlays = append(f.Overlays, b)
+		if sess.overlays == nil {
+			sess.overlays = map[string]uint64{}
+		}
+
+		sess.overlays[id] = o.serial
+	}
+
+	for id := range sess.overlays {
+		if !slices.Contains(want, id) {
+			f.OverlaysGone = append(f.OverlaysGone, id)
+			delete(sess.overlays, id)
+		}
+	}
+
+	slices.Sort(f.OverlaysGone)
+	return nil
+}
+
+// DesiredNetwork returns a node's desired network state according to this manager's replica, or nil before
+// [Server.Run].
+func (s *Server) DesiredNetwork(node string) *network.Desired {
+	s.mu.Lock()
+	v := s.view
+	s.mu.Unlock()
+
+	if v == nil {
+		return nil
+	}
+
+	d := &network.Desired{Version: v.version, Self: node, Ingress: v.mesh.ingress}
+	for _, id := range v.overlays.idsForNode(v.snap, node) {
+		d.Overlays = append(d.Overlays, v.overlays[id].value)
+	}
+
+	return d
+}

@@ -1,0 +1,423 @@
+package dispatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/protocol"
+)
+
+const (
+	// catchUpTimeout limits how long a new session waits for this manager to catch up with the agent. A slower
+	// manager is probably partitioned, and the agent tries another.
+	catchUpTimeout = 5 * time.Second
+	// nodeRecordTimeout limits how long a new session waits for the record of a node that has just joined.
+	nodeRecordTimeout = 2 * time.Second
+	// writeTimeout limits the write of one frame. An agent that stops reading for this long is presumed dead.
+	writeTimeout = 30 * time.Second
+	// maxSilentPeriods is how many heartbeat periods a node may be silent before its session is closed.
+	maxSilentPeriods = 10
+)
+
+var (
+	errStopping = errors.New("this manager is stopping")
+	errReset    = errors.New("this manager's state was replaced")
+	errRemoved  = errors.New("the node was removed from the swarm")
+	errReplaced = errors.New("the node has a newer session")
+	errSilent   = errors.New("the node's heartbeats timed out")
+)
+
+// session is one agent's stream of frames. The fields after dirty record what the agent was sent, and only the
+// session's goroutine uses them.
+type session struct {
+	node   string
+	wake   chan struct{} // capacity 1
+	cancel context.CancelCauseFunc
+	dirty  map[string]struct{} // tasks that may have changed; guarded by Server.mu
+
+	sent     map[string]uint64 // version of each task as it was sent
+	files    fileTracker
+	mesh     meshView
+	overlays map[string]uint64 // serial of each network as it was sent
+	edge     *httproute.Config
+	volumes  *protocol.Volumes
+	managers []swarm.Peer
+	period   time.Duration
+}
+
+// markDirtyLocked makes the session reexamine a task. The caller must hold Server.mu.
+func (sess *session) markDirtyLocked(taskID string) {
+	if sess.dirty == nil {
+		sess.dirty = map[string]struct{}{}
+	}
+
+	sess.dirty[taskID] = struct{}{}
+	sess.notify()
+}
+
+// notify wakes the session's goroutine.
+func (sess *session) notify() {
+	select {
+	case sess.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
+	peer, ok := link.PeerFrom(r.Context())
+	if !ok {
+		writeError(w, http.StatusForbidden, errNoPeer)
+		return
+	}
+
+	var req protocol.SessionRequest
+	if err := protocol.DecodeRequest(w, r, &req); err != nil {
+		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a session request: %w", err))
+		return
+	}
+
+	if code, err := s.admitSession(r.Context(), peer.NodeID, &req); err != nil {
+		writeError(w, code, err)
+		return
+	}
+
+	ctx, cancel := context.WithCancelCause(r.Context())
+	sess := &session{
+		node:   peer.NodeID,
+		wake:   make(chan struct{}, 1),
+		cancel: cancel,
+		sent:   map[string]uint64{},
+	}
+	sess.files.drivers = newDriverSecrets(ctx, s.fetchFromDriver, sess.notify)
+
+	v := s.registerSession(sess)
+	log := s.log.With("node", sess.node)
+	log.Debug("agent session began", "version", v.version)
+	s.recordContact(sess.node, nil, true)
+	go s.reportFacts(ctx, sess.node, &protocol.Facts{
+		Description: req.Description,
+		Addr:        req.Addr,
+		Level:       req.Level,
+		DiskFull:    req.DiskFull,
+		Encryption:  req.Encryption,
+		Addrs:       req.Addrs,
+	})
+
+	err := s.streamFrames(ctx, w, sess, v)
+	cancel(err)
+	log.Debug("agent session ended", "reason", err)
+	s.unregisterSession(sess)
+}
+
+// admitSession waits until this manager has caught up with the agent and has the node's record. On failure it returns
+// an HTTP status code. For an agent's first session the manager must be fully up to date, because the agent removes
+// every task that it is not sent.
+func (s *Server) admitSession(ctx context.Context, node string, req *protocol.SessionRequest) (int, error) {
+	catchUpCtx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+
+	if err := s.waitView(catchUpCtx, 0); err != nil {
+		return http.StatusServiceUnavailable, errors.New("this manager is starting")
+	}
+
+	if req.Begins {
+		if err := s.cfg.WaitCurrent(catchUpCtx); err != nil {
+			return http.StatusServiceUnavailable, fmt.Errorf("this manager is behind the swarm: %w", err)
+		}
+	}
+
+	// Versions are comparable only within an epoch.
+	epoch := epochOf(s.cfg.Store.Snapshot())
+	switch {
+	case epoch < req.Epoch:
+		return http.StatusServiceUnavailable, fmt.Errorf(
+			"this manager is in epoch %s of the swarm, the node has seen epoch %s",
+			cluster.FormatEpoch(epoch), cluster.FormatEpoch(req.Epoch))
+	case epoch == req.Epoch:
+		if err := s.waitView(catchUpCtx, req.Version); err != nil {
+			return http.StatusServiceUnavailable, fmt.Errorf("this manager is behind what the node has seen: %w", err)
+		}
+	}
+
+	recordCtx, cancel := context.WithTimeout(ctx, nodeRecordTimeout)
+	defer cancel()
+
+	for {
+		snap := s.cfg.Store.Snapshot()
+		if _, ok := store.Get[*cluster.Node](snap, node); ok {
+			// Frames are built from the view, which may still predate the swarm's creation.
+			if err := s.waitView(catchUpCtx, snap.Index()); err != nil {
+				return http.StatusServiceUnavailable, fmt.Errorf("this manager is busy: %w", err)
+			}
+
+			return 0, nil
+		}
+
+		if err := s.cfg.Store.WaitIndex(recordCtx, snap.Index()+1); err != nil {
+			return http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", node)
+		}
+	}
+}
+
+func epochOf(snap *store.Snapshot) uint64 {
+	if sw := snap.Swarm(); sw != nil {
+		return sw.Epoch
+	}
+	return 0
+}
+
+// registerSession makes sess the node's only session and returns its initial view. Every change after that view will
+// be marked dirty.
+func (s *Server) registerSession(sess *session) *view {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if old := s.sessions[sess.node]; old != nil {
+		old.cancel(errReplaced)
+	}
+
+	s.sessions[sess.node] = sess
+	return s.view
+}
+
+func (s *Server) unregisterSession(sess *session) {
+	s.mu.Lock()
+	current := s.sessions[sess.node] == sess
+	if current {
+		delete(s.sessions, sess.node)
+	}
+	s.mu.Unlock()
+
+	if current {
+		s.liveness.reportNow()
+		s.cfg.Notify(sess.node)
+	}
+}
+
+func (s *Server) cancelSessions(cause error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, sess := range s.sessions {
+		sess.cancel(cause)
+	}
+}
+
+// streamFrames sends frames until the session ends, and returns the cause.
+func (s *Server) streamFrames(ctx context.Context, w http.ResponseWriter, sess *session, v *view) error {
+	w.Header().Set("Content-Type", "application/cbor-seq")
+	f, err := sess.completeFrame(v)
+	if err != nil {
+		return err
+	}
+	if err := s.sendFrame(ctx, w, f); err != nil {
+		return err
+	}
+
+	keepAlive := time.NewTimer(sess.period / 2)
+	defer keepAlive.Stop()
+
+	for {
+		idle := false
+		select {
+		case <-sess.wake:
+		case <-keepAlive.C:
+			idle = true
+			if age, ok := s.liveness.age(sess.node); ok && age > maxSilentPeriods*sess.period {
+				return errSilent
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+
+		s.mu.Lock()
+		v, dirty := s.view, sess.dirty
+		sess.dirty = nil // take ownership of the map
+		s.mu.Unlock()
+
+		f, changed, err := sess.incrementalFrame(v, dirty)
+		if err != nil {
+			return err
+		}
+		if !changed && !idle {
+			continue
+		}
+		if err := s.sendFrame(ctx, w, f); err != nil {
+			return err
+		}
+
+		keepAlive.Reset(sess.period / 2)
+	}
+}
+
+// completeFrame builds a session's first frame, which has all of the node's assignments.
+func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
+	sess.mesh = v.mesh
+	sess.managers = v.managers
+	sess.period = v.period
+
+	m, err := v.mesh.fullUpdate()
+	if err != nil {
+		return nil, err
+	}
+
+	f := &protocol.Frame{
+		Complete:        true,
+		Epoch:           v.epoch,
+		Version:         v.version,
+		HeartbeatPeriod: v.period,
+		Managers:        v.managers,
+		Mesh:            m,
+	}
+	for t := range v.snap.TasksByNode(sess.node) {
+		if !isAssigned(t) {
+			continue
+		}
+
+		t = withoutProvisionalStop(v.snap, t)
+		f.Tasks = append(f.Tasks, v.withTaskDefaults(t))
+		sess.sent[t.ID] = t.Version.Index
+		sess.files.updateTask(v.snap, t.ID, t)
+	}
+
+	var more bool
+	f.Files, _, more = sess.files.takeChanges(v.snap)
+	if more {
+		sess.notify()
+	}
+
+	sess.addEdgeChange(v, f)
+	sess.addVolumeChange(v, f)
+	return f, sess.addOverlayChanges(v, f)
+}
+
+// withoutProvisionalStop returns the task as its node should see it. A node that returns must not stop a stranded
+// task before the leader has decided whether to take it back, which it does when it marks the node ready.
+func withoutProvisionalStop(snap *store.Snapshot, t *cluster.Task) *cluster.Task {
+	if !snap.IsStranded(t) {
+		return t
+	}
+
+	t = cluster.ShallowCopy(t)
+	t.DesiredState = swarm.TaskStateRunning
+	t.Version.Index = 0 // differs from the record's, so that the record is sent later
+	return t
+}
+
+// isAssigned reports whether a task has been handed to its node.
+func isAssigned(t *cluster.Task) bool {
+	return !cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned)
+}
+
+// incrementalFrame builds a frame with the node's changes up to v, and reports whether there are any.
+func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*protocol.Frame, bool, error) {
+	f := &protocol.Frame{Epoch: v.epoch, Version: v.version}
+	for id := range dirty {
+		t, ok := store.Get[*cluster.Task](v.snap, id)
+		sentVersion, sent := sess.sent[id]
+		assigned := ok && t.NodeID == sess.node && isAssigned(t)
+		if assigned {
+			t = withoutProvisionalStop(v.snap, t)
+			sess.files.updateTask(v.snap, id, t)
+		} else {
+			sess.files.updateTask(v.snap, id, nil)
+		}
+
+		switch {
+		case assigned:
+			if !sent || sentVersion != t.Version.Index {
+				f.Tasks = append(f.Tasks, v.withTaskDefaults(t))
+				sess.sent[id] = t.Version.Index
+			}
+		case sent:
+			f.Removed = append(f.Removed, id)
+			delete(sess.sent, id)
+		}
+	}
+
+	slices.SortFunc(f.Tasks, func(a, b *cluster.Task) int { return strings.Compare(a.ID, b.ID) })
+	slices.Sort(f.Removed)
+
+	var more bool
+	f.Files, f.DroppedFiles, more = sess.files.takeChanges(v.snap)
+	if more {
+		sess.notify()
+	}
+
+	var err error
+	f.Mesh, err = v.mesh.updateSince(sess.mesh)
+	if err != nil {
+		return nil, false, err
+	}
+
+	sess.mesh = v.mesh
+	sess.addEdgeChange(v, f)
+	sess.addVolumeChange(v, f)
+	if err := sess.addOverlayChanges(v, f); err != nil {
+		return nil, false, err
+	}
+
+	if v.period != sess.period {
+		f.HeartbeatPeriod = v.period
+		sess.period = v.period
+	}
+
+	if !slices.Equal(v.managers, sess.managers) {
+		f.Managers = v.managers
+		sess.managers = v.managers
+	}
+
+	changed := len(f.Tasks)+len(f.Removed) > 0 ||
+		len(f.Overlays)+len(f.OverlaysGone) > 0 ||
+		len(f.Files)+len(f.DroppedFiles) > 0 ||
+		f.Edge != nil || f.EdgeGone || f.Volumes != nil ||
+		f.Mesh != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
+	return f, changed, nil
+}
+
+// encodeFrame encodes f. Only complete frames wait for a slot, so that keep-alives are never delayed.
+func (s *Server) encodeFrame(ctx context.Context, f *protocol.Frame) ([]byte, error) {
+	if f.Complete {
+		select {
+		case s.encodeSlots <- struct{}{}:
+			defer func() { <-s.encodeSlots }()
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+
+	return protocol.EncodeFrame(f)
+}
+
+func (s *Server) sendFrame(ctx context.Context, w http.ResponseWriter, f *protocol.Frame) error {
+	f.Now = s.cfg.Store.Now()
+	b, err := s.encodeFrame(ctx, f)
+	if err != nil {
+		return err
+	}
+
+	c := http.NewResponseController(w)
+	if err := c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
+		return err
+	}
+	if _, err := w.Write(b); err != nil {
+		return err
+	}
+
+	return c.Flush()
+}
+
+var errNoPeer = errors.New("the request did not come over a link of the swarm")
+
+func writeError(w http.ResponseWriter, code int, err error) { http.Error(w, err.Error(), code) }

@@ -1,0 +1,347 @@
+package dispatch
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/network"
+)
+
+const (
+	// The first change after a quiet period is never delayed. Under load, the pause between views is viewCostFactor
+	// times the cost of building one, within these bounds, so views take at most a third of one CPU.
+	minViewInterval = 3 * time.Millisecond
+	maxViewInterval = 500 * time.Millisecond
+	viewCostFactor  = 2
+)
+
+// view is the consistent, immutable state from which all sessions build their frames.
+type view struct {
+	snap          *store.Snapshot
+	version       uint64 // changes up to here are marked in the sessions; snap may be newer
+	epoch         uint64
+	period        time.Duration
+	managers      []swarm.Peer
+	mesh          meshView
+	edge          edgeView
+	volumes       volumeView
+	overlays      overlaySet
+	overlaySerial uint64        // changes with the overlays
+	logDriver     *swarm.Driver // the swarm's default, or nil
+}
+
+// meshView is the routing mesh in a view. Its serial changes whenever the mesh does.
+type meshView struct {
+	serial  uint64
+	ingress *network.Ingress
+	encoded func() ([]byte, error) // encodes ingress, once; nil if there is no mesh
+	delta   []byte                 // the encoded change since serial-1; nil if a full update is needed
+}
+
+// runViews publishes a new view whenever the store changes.
+func (s *Server) runViews(ctx context.Context) error {
+	w, snap := s.cfg.Store.Watch()
+	defer w.Close()
+
+	v, err := s.buildView(nil, snap, snap.Index(), dirtyNetworks{all: true})
+	if err != nil {
+		return err
+	}
+
+	s.publishView(v, nil)
+
+	tick := time.NewTicker(time.Second) // the list of managers may change without a record
+	defer tick.Stop()
+
+	for {
+		select {
+		case <-w.Ready():
+		case <-tick.C:
+		case <-s.refreshView:
+		case <-ctx.Done():
+			return nil
+		}
+
+		began := time.Now()
+
+		// The order matters. Reading the index first ensures that Take returns all events up to it. Taking the
+		// snapshot last ensures that it covers those events. Anything newer in it is reported again by later events.
+		version := s.cfg.Store.Index()
+		events, last := w.Take()
+		version = max(version, last)
+		snap := s.cfg.Store.Snapshot()
+		if slices.ContainsFunc(events, func(e store.Event) bool { return e.Reset }) {
+			// Anything may have changed, and the version may be lower. Agents start over with a complete frame.
+			s.cancelSessions(errReset)
+			v, err = s.buildView(v, snap, last, dirtyNetworks{all: true})
+			if err != nil {
+				return err
+			}
+
+			s.publishView(v, nil)
+			continue
+		}
+
+		v, err = s.buildView(v, snap, version, networksDirtiedBy(events))
+		if err != nil {
+			return err
+		}
+
+		s.publishView(v, events)
+		if len(events) == 0 {
+			continue
+		}
+
+		gap := min(max(minViewInterval, viewCostFactor*time.Since(began)), maxViewInterval)
+		select {
+		case <-time.After(gap):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// buildView builds the view of snap. It derives the changed networks again and reuses the rest from old, which may be
+// nil.
+func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, changed dirtyNetworks) (*view, error) {
+	v := &view{
+		snap:     snap,
+		version:  version,
+		period:   heartbeatPeriod(snap),
+		managers: slices.Clone(s.cfg.Managers()),
+	}
+	if sw := snap.Swarm(); sw != nil {
+		v.epoch = sw.Epoch
+		if d := sw.Spec.TaskDefaults; cluster.CheckTaskDefaultsSupported(d) == nil {
+			v.logDriver = d.LogDriver
+		}
+	}
+
+	slices.SortFunc(v.managers, func(a, b swarm.Peer) int {
+		if a.NodeID != b.NodeID {
+			return strings.Compare(a.NodeID, b.NodeID)
+		}
+
+		return strings.Compare(a.Addr, b.Addr)
+	})
+
+	if old != nil {
+		v.mesh = old.mesh
+		v.edge = old.edge
+		v.volumes = old.volumes
+		v.overlays = old.overlays
+		v.overlaySerial = old.overlaySerial
+	}
+
+	v.volumes = nextVolumes(v.volumes, snap, changed.all || changed.volumes)
+
+	edgeChanged := (changed.routes || changed.edge) && (v.edge.config != nil || snap.Edge() != nil)
+	if changed.empty() && !edgeChanged {
+		return v, nil
+	}
+
+	in := network.Input{
+		Nodes:    slices.Collect(store.List[*cluster.Node](snap)),
+		Services: slices.Collect(store.List[*cluster.Service](snap)),
+		Tasks:    slices.Collect(snap.AttachedTasks()),
+		Port:     s.cfg.DataPathPort,
+	}
+	in.Network, _ = snap.IngressNetwork()
+	v.edge = nextEdge(v.edge, snap, in, changed.all || changed.routes)
+
+	next, err := nextMesh(v.mesh, network.Derive(in))
+	v.mesh = next
+
+	derived := network.DeriveOverlays(in, slices.Collect(changed.filter(store.List[*cluster.Network](snap))))
+	if o := nextOverlays(v.overlays, derived, changed, v.overlaySerial+1); !maps.Equal(o, v.overlays) {
+		v.overlays = o
+		v.overlaySerial++
+	}
+
+	return v, err
+}
+
+// withTaskDefaults returns the task as its node should run it. The defaults are not stored in the task, where they
+// would make it differ from its service.
+func (v *view) withTaskDefaults(t *cluster.Task) *cluster.Task {
+	if v.logDriver == nil || t.Spec.LogDriver != nil {
+		return t
+	}
+
+	t = cluster.ShallowCopy(t)
+	t.Spec.LogDriver = v.logDriver
+	return t
+}
+
+// nextMesh returns the view of ingress, or old if the mesh is unchanged.
+func nextMesh(old meshView, ingress *network.Ingress) (meshView, error) {
+	if old.serial != 0 && old.ingress == nil && ingress == nil {
+		return old, nil
+	}
+
+	m := meshView{serial: old.serial + 1, ingress: ingress}
+	var err error
+	if old.ingress != nil && ingress != nil {
+		d := network.Diff(old.ingress, ingress)
+		if d == nil {
+			return old, nil
+		}
+
+		m.delta, err = store.Marshal(d)
+		if err != nil {
+			return old, fmt.Errorf("encoding a change of the routing mesh: %w", err)
+		}
+	}
+
+	if ingress != nil {
+		m.encoded = sync.OnceValues(func() ([]byte, error) { return store.Marshal(ingress) })
+	}
+
+	return m, nil
+}
+
+// fullUpdate returns a message that carries the whole mesh.
+func (m *meshView) fullUpdate() (*protocol.Mesh, error) {
+	if m.ingress == nil {
+		return &protocol.Mesh{}, nil
+	}
+
+	b, err := m.encoded()
+	if err != nil {
+		return nil, fmt.Errorf("encoding the routing mesh: %w", err)
+	}
+	return &protocol.Mesh{Ingress: b}, nil
+}
+
+// updateSince returns the message that brings an agent from prev to m, or nil if they are equal.
+func (m *meshView) updateSince(prev meshView) (*protocol.Mesh, error) {
+	switch {
+	case prev.serial == m.serial:
+		return nil, nil
+	case prev.serial+1 == m.serial && m.delta != nil:
+		return &protocol.Mesh{Delta: m.delta}, nil
+	case prev.ingress == nil || m.ingress == nil:
+		return m.fullUpdate()
+	}
+
+	// The agent missed several serials. Send one combined delta.
+	d := network.Diff(prev.ingress, m.ingress)
+	if d == nil {
+		return nil, nil
+	}
+
+	b, err := store.Marshal(d)
+	if err != nil {
+		return nil, fmt.Errorf("encoding a change of the routing mesh: %w", err)
+	}
+
+	return &protocol.Mesh{Delta: b}, nil
+}
+
+// publishView makes v current, marks the tasks that events changed as dirty, and wakes the affected sessions.
+func (s *Server) publishView(v *view, events []store.Event) {
+	var removed []*session
+	s.mu.Lock()
+	old := s.view
+	s.view = v
+	close(s.viewChanged)
+	s.viewChanged = make(chan struct{})
+
+	for _, e := range events {
+		switch e.Kind {
+		case cluster.KindTask:
+			if isStatusOnly(e) {
+				continue // the node reported it itself
+			}
+
+			for _, o := range []cluster.Object{e.Old, e.New} {
+				t, ok := o.(*cluster.Task)
+				if !ok {
+					continue
+				}
+
+				if sess := s.sessions[t.NodeID]; sess != nil {
+					sess.markDirtyLocked(t.ID)
+				}
+			}
+		case cluster.KindCredentials:
+			for t := range v.snap.TasksByService(e.ID) {
+				if sess := s.sessions[t.NodeID]; sess != nil && usesFiles(t) {
+					sess.markDirtyLocked(t.ID)
+				}
+			}
+		case cluster.KindNode:
+			if sess := s.sessions[e.ID]; sess != nil && e.New == nil {
+				removed = append(removed, sess)
+			}
+
+			if sess := s.sessions[e.ID]; sess != nil && e.New != nil {
+				for t := range v.snap.TasksByNode(e.ID) {
+					sess.markDirtyLocked(t.ID) // see withoutProvisionalStop
+				}
+			}
+		}
+	}
+
+	affectsAll := old == nil || old.mesh.serial != v.mesh.serial || old.overlaySerial != v.overlaySerial ||
+		old.period != v.period || !slices.Equal(old.managers, v.managers)
+	if affectsAll {
+		for _, sess := range s.sessions {
+			sess.notify()
+		}
+	} else {
+		s.notifyEdgesLocked(old.edge, v.edge)
+		s.notifyVolumesLocked(old.volumes, v.volumes)
+	}
+	s.mu.Unlock()
+
+	for _, sess := range removed {
+		sess.cancel(errRemoved)
+	}
+}
+
+// isStatusOnly reports whether a task event leaves the node's assignments unchanged.
+func isStatusOnly(e store.Event) bool {
+	before, existed := e.Old.(*cluster.Task)
+	after, exists := e.New.(*cluster.Task)
+	return existed && exists && before.Version == after.Version &&
+		isAssigned(before) == isAssigned(after) && usesFiles(before) == usesFiles(after)
+}
+
+// waitView waits until the current view has reached version.
+func (s *Server) waitView(ctx context.Context, version uint64) error {
+	if err := s.cfg.Store.WaitIndex(ctx, version); err != nil {
+		return err
+	}
+
+	for {
+		s.mu.Lock()
+		v, next := s.view, s.viewChanged
+		s.mu.Unlock()
+
+		if v != nil && v.version >= version {
+			return nil
+		}
+
+		select {
+		case s.refreshView <- struct{}{}:
+		default:
+		}
+
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}

@@ -1,0 +1,258 @@
+package dispatch
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"reflect"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+const (
+	// defaultCopyPort is where a node that reports no port for encrypted networks serves its volumes.
+	defaultCopyPort = 7946
+	// maxVolumeReportBytes limits what one node can add to a volume's record.
+	maxVolumeReportBytes = 64 << 10
+)
+
+// volumeView is the volumes in a view.
+type volumeView struct {
+	records []*cluster.Volume
+	places  []cluster.BackupAccess
+	byNode  map[string]*protocol.Volumes // an entry keeps its pointer while it is unchanged
+	// refusing holds, by move ID, when this manager first saw that the move refuses leases.
+	refusing map[string]time.Time
+}
+
+// nextVolumes derives the nodes' volumes from snap. It compares the records rather than wait for their events, which
+// may lag behind the snapshot: a node must never get a task before the change of home that led to it.
+func nextVolumes(old volumeView, snap *store.Snapshot, rebuild bool) volumeView {
+	records := slices.Collect(store.List[*cluster.Volume](snap))
+	var places []cluster.BackupAccess
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		places = append(places, snap.BackupAccess(p))
+	}
+
+	if !rebuild && slices.Equal(records, old.records) && slices.Equal(places, old.places) {
+		return old
+	}
+
+	next := volumeView{
+		records:  records,
+		places:   places,
+		byNode:   map[string]*protocol.Volumes{},
+		refusing: map[string]time.Time{},
+	}
+	for _, v := range records {
+		if v.RefusesLease() {
+			next.refusing[v.Moving.ID] = cmp.Or(old.refusing[v.Moving.ID], time.Now())
+		}
+
+		for _, node := range v.Nodes() {
+			list := cmp.Or(next.byNode[node], &protocol.Volumes{})
+			list.All = append(list.All, volumeFor(snap, v, node))
+			next.byNode[node] = list
+		}
+	}
+
+	for node, list := range next.byNode {
+		if reflect.DeepEqual(list, old.byNode[node]) {
+			next.byNode[node] = old.byNode[node]
+		}
+	}
+
+	return next
+}
+
+// volumeFor returns a volume as the node sees it.
+func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Volume {
+	out := protocol.Volume{Volume: *v, InUse: len(homes.Uses(snap, v)) > 0}
+	out.Meta, out.StateVersion = swarm.Meta{}, 0
+
+	out.Reports = nil
+	if r, ok := v.Reports[node]; ok {
+		out.Reports = map[string]cluster.VolumeReport{node: r}
+	}
+
+	if home, ok := store.Get[*cluster.Node](snap, v.Home); ok {
+		host := home.Status.Addr
+		if home.DataPathAddr.IsValid() {
+			host = home.DataPathAddr.String()
+		}
+		out.HomeAddr = net.JoinHostPort(host, strconv.Itoa(cmp.Or(int(home.Encryption.Port), defaultCopyPort)))
+	}
+
+	if m := v.Moving; m != nil && m.To == node && m.Source == cluster.SourceHome {
+		out.Images = imagesFor(snap, v)
+	}
+
+	if p, ok := store.Get[*cluster.BackupPlace](snap, placeFor(v, node)); ok {
+		out.Place = snap.BackupAccess(p).ForNodes()
+		if len(v.Users) > 0 {
+			out.Slot = fmt.Sprintf("%s.%d", v.Users[0].Service, v.Users[0].Slot)
+		}
+	}
+
+	return out
+}
+
+// imagesFor returns the images with which the volume's tasks will start again after a move.
+func imagesFor(snap *store.Snapshot, v *cluster.Volume) (images []protocol.Image) {
+	for _, t := range homes.TasksWith(snap, v.Home, v.Name) {
+		if !homes.IsLive(t) || !homes.Follows(snap, t) {
+			continue
+		}
+
+		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
+		image := protocol.Image{Ref: svc.Spec.TaskTemplate.ContainerSpec.Image}
+		if c, ok := store.Get[*cluster.Credentials](snap, svc.ID); ok {
+			image.Auth = c.Auth[cluster.Repository(image.Ref)]
+		}
+
+		if !slices.Contains(images, image) {
+			images = append(images, image)
+		}
+	}
+
+	return images
+}
+
+// placeFor returns the backup place that the node has to open for the volume, or "".
+func placeFor(v *cluster.Volume, node string) string {
+	switch {
+	case v.Moving != nil && v.Moving.To == node:
+		return v.Moving.Backup.Place
+	case v.Home == node:
+		return v.Settings.Backup.Place
+	}
+	return ""
+}
+
+// addVolumeChange adds any change of the node's volumes to f and marks it as sent.
+func (sess *session) addVolumeChange(v *view, f *protocol.Frame) {
+	if list := v.volumes.byNode[sess.node]; list != sess.volumes {
+		f.Volumes = cmp.Or(list, &protocol.Volumes{})
+		sess.volumes = list
+	}
+}
+
+// notifyVolumesLocked wakes the sessions of the nodes whose volumes have changed. The caller must hold s.mu.
+func (s *Server) notifyVolumesLocked(old, next volumeView) {
+	for _, lists := range []map[string]*protocol.Volumes{old.byNode, next.byNode} {
+		for node := range lists {
+			if sess := s.sessions[node]; sess != nil && old.byNode[node] != next.byNode[node] {
+				sess.notify()
+			}
+		}
+	}
+}
+
+// checkVolumeReports returns an error for a report that the store should not or could not take.
+func checkVolumeReports(reports map[string]cluster.VolumeReport) error {
+	for id, r := range reports {
+		b, err := store.Marshal(r)
+		if err == nil {
+			err = store.Unmarshal(b, &r) // a time after the year 9999 can be written but not read
+		}
+		if err != nil {
+			return fmt.Errorf("the report on volume %s is invalid: %w", id, err)
+		}
+		if len(b) > maxVolumeReportBytes {
+			return fmt.Errorf("the report on volume %s has %d bytes, at most %d", id, len(b), maxVolumeReportBytes)
+		}
+	}
+	return nil
+}
+
+// planVolumeReports returns the changes for the volume reports of a batch. It skips duplicates, reports that a later
+// epoch has overtaken, and those of nodes without a part in the volume.
+func planVolumeReports(snap *store.Snapshot, batch []*report) []store.Change {
+	changed := map[string]*cluster.Volume{}
+	for _, r := range batch {
+		for id, reported := range r.Volumes {
+			stored, ok := store.Get[*cluster.Volume](snap, id)
+			if !ok || !slices.Contains(stored.Nodes(), r.NodeID) {
+				continue
+			}
+
+			v := cmp.Or(changed[id], stored)
+			if last := v.Reports[r.NodeID]; reported.Epoch < min(last.Epoch, v.Epoch) || equalEncoding(last, reported) {
+				continue
+			}
+
+			// Only the state part is written, so the rest need not travel through the log.
+			reports := map[string]cluster.VolumeReport{}
+			maps.Copy(reports, v.Reports)
+			reports[r.NodeID] = reported
+			changed[id] = &cluster.Volume{
+				ID:           id,
+				StateVersion: v.StateVersion,
+				Epoch:        v.Epoch,
+				Reports:      reports,
+			}
+		}
+	}
+
+	var changes []store.Change
+	for _, id := range slices.Sorted(maps.Keys(changed)) {
+		changes = append(changes, store.PutState(changed[id]))
+	}
+	return changes
+}
+
+// serveLease grants a lease if the records allow it after a read barrier. A granted request was therefore sent before
+// any refusing step was committed, and no manager has to remember its grants.
+func (s *Server) serveLease(w http.ResponseWriter, r *http.Request) {
+	peer, ok := link.PeerFrom(r.Context())
+	if !ok {
+		writeError(w, http.StatusForbidden, errNoPeer)
+		return
+	}
+
+	var req protocol.LeaseRequest
+	if err := protocol.DecodeRequest(w, r, &req); err != nil {
+		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a lease request: %w", err))
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), leaderCallTimeout)
+	defer cancel()
+
+	if err := s.cfg.ReadBarrier(ctx); err != nil {
+		writeError(w, http.StatusServiceUnavailable, err)
+		return
+	}
+
+	v, ok := store.Get[*cluster.Volume](s.cfg.Store.Snapshot(), req.VolumeID)
+	if !ok || !v.GrantsLease(peer.NodeID, req.Epoch) {
+		writeError(w, http.StatusConflict,
+			fmt.Errorf("node %s may not write to volume %s in epoch %d now", peer.NodeID, req.VolumeID, req.Epoch))
+		return
+	}
+
+	w.WriteHeader(http.StatusNoContent)
+}
+
+// RefusedFor returns for how long, by the monotonic clock, this manager has known that a move refuses leases.
+func (s *Server) RefusedFor(moveID string) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.view == nil || s.view.volumes.refusing[moveID].IsZero() {
+		return 0
+	}
+	return time.Since(s.view.volumes.refusing[moveID])
+}

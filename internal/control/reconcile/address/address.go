@@ -1,0 +1,189 @@
+// Package address is the planner that allocates addresses and ports: a task's addresses on the routing mesh and its
+// networks, a node's index and mesh address, and a service's VIPs and dynamic published ports.
+//
+// Each allocation is stored as a claim, a record whose creation fails if the value is taken. Addresses and node
+// indexes are freed in two steps: the claim is marked as released, and deleted once every ready node has applied a
+// network state without it. Likewise, a task that should stop is first drained: it keeps running until no node routes
+// new connections to it; see [cluster.Task.Draining].
+//
+// The planner writes those claims and the endpoints of services, and moves tasks that need an address from new to
+// pending. It never programs the kernel or chooses nodes.
+package address
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+)
+
+// The planner's keys. All new tasks share one key, as do all nodes, so that a plan sees its own allocations.
+const (
+	keyTasks    reconcile.Key = "tasks"    // all new tasks
+	keyNodes    reconcile.Key = "nodes"    // all nodes without an index or a mesh address
+	keyReleased reconcile.Key = "released" // all released claims
+	// KeyDraining covers all draining tasks. Pass it to [reconcile.Runner.Poke] whenever a node applies a newer
+	// network version, because that causes no store event.
+	KeyDraining reconcile.Key = "held"
+
+	serviceKeyPrefix reconcile.Key = "service/" // followed by a service ID: plans its endpoint
+	claimKeyPrefix   reconcile.Key = "claim/"   // followed by a claim ID: releases the claim if it is unused
+)
+
+// releasePollInterval is how often released claims are checked. The nodes' progress causes no store event.
+const releasePollInterval = 500 * time.Millisecond
+
+// Planner plans addresses and ports.
+type Planner struct{}
+
+var _ reconcile.Planner = Planner{}
+
+// Name implements [reconcile.Planner].
+func (Planner) Name() string { return "address" }
+
+// Keys returns the keys for the allocations that an event requires and the claims that it may have freed.
+func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
+	switch e.Kind {
+	case cluster.KindTask:
+		return taskKeys(e)
+	case cluster.KindNode:
+		return nodeKeys(e)
+	case cluster.KindService:
+		return serviceKeys(e)
+	case cluster.KindNetwork:
+		if e.New == nil {
+			return []reconcile.Key{keyReleased}
+		}
+
+		return []reconcile.Key{keyNodes, keyTasks}
+	case cluster.KindClaim:
+		if !needsDeferredRelease(e.ID) {
+			return nil
+		}
+
+		c, ok := e.New.(*cluster.Claim)
+		switch {
+		case !ok: // deleted: a node or task may be waiting for the value
+			return []reconcile.Key{keyNodes, keyTasks}
+		case c.ReleasedAt != 0:
+			return []reconcile.Key{keyReleased}
+		}
+
+		return []reconcile.Key{claimKeyPrefix + reconcile.Key(e.ID)} // its owner may have been deleted concurrently
+	}
+
+	return nil
+}
+
+func serviceKeys(e store.Event) []reconcile.Key {
+	old, _ := e.Old.(*cluster.Service)
+	s, _ := e.New.(*cluster.Service)
+	var keys []reconcile.Key
+	if s != nil {
+		keys = append(keys, serviceKeyPrefix+reconcile.Key(e.ID))
+	}
+
+	if old == nil {
+		return keys
+	}
+
+	for _, v := range old.Endpoint.VirtualIPs {
+		if s == nil || !slices.Contains(s.Endpoint.VirtualIPs, v) {
+			keys = append(keys, claimKeyPrefix+reconcile.Key(cluster.ClaimAddr(v.NetworkID, v.Addr.Addr())))
+		}
+	}
+
+	if s == nil {
+		for _, p := range old.Endpoint.Ports {
+			keys = append(keys, claimKeyPrefix+reconcile.Key(cluster.ClaimPort(string(p.Protocol), p.PublishedPort)))
+		}
+	}
+
+	return keys
+}
+
+func taskKeys(e store.Event) []reconcile.Key {
+	old, _ := e.Old.(*cluster.Task)
+	t, _ := e.New.(*cluster.Task)
+	var keys []reconcile.Key
+	if t != nil && needsAllocation(t) && (old == nil || !needsAllocation(old)) {
+		keys = append(keys, keyTasks)
+	}
+
+	if t != nil && t.Draining() && (old == nil || !old.Draining()) {
+		keys = append(keys, KeyDraining)
+	}
+
+	if old != nil && (t == nil || t.Ended() && !old.Ended()) {
+		for _, a := range old.NetworksAttachments {
+			for _, p := range a.Addresses {
+				keys = append(keys, claimKeyPrefix+reconcile.Key(cluster.ClaimAddr(a.Network.ID, p.Addr())))
+			}
+		}
+	}
+
+	return keys
+}
+
+func nodeKeys(e store.Event) []reconcile.Key {
+	if n, ok := e.New.(*cluster.Node); ok {
+		if n.Index == 0 || !n.IngressAddr.IsValid() {
+			return []reconcile.Key{keyNodes}
+		}
+
+		return nil
+	}
+
+	old := e.Old.(*cluster.Node)
+	keys := []reconcile.Key{claimKeyPrefix + reconcile.Key(cluster.ClaimNodeIndex(old.Index))}
+	// The ID of the node's address claim contains the network's ID, which the node record lacks. keyReleased scans
+	// all claims.
+	return append(keys, keyReleased)
+}
+
+// needsDeferredRelease reports whether a claim may be deleted only after all nodes have dropped its value.
+func needsDeferredRelease(id string) bool {
+	return strings.HasPrefix(id, "addr/") || strings.HasPrefix(id, "index/")
+}
+
+// AllKeys returns the shared keys and one for each service and claim.
+func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
+	keys := []reconcile.Key{keyNodes, keyTasks, keyReleased, KeyDraining}
+	for s := range store.List[*cluster.Service](snap) {
+		keys = append(keys, serviceKeyPrefix+reconcile.Key(s.ID))
+	}
+
+	for _, prefix := range []string{"addr/", "index/", "port/"} {
+		for c := range store.ListPrefix[*cluster.Claim](snap, prefix) {
+			keys = append(keys, claimKeyPrefix+reconcile.Key(c.ID))
+		}
+	}
+
+	return keys
+}
+
+// Plan implements [reconcile.Planner].
+func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
+	switch key {
+	case keyTasks:
+		return planTasks(snap, env)
+	case keyNodes:
+		return planNodes(snap)
+	case keyReleased:
+		return planReleased(snap, env)
+	case KeyDraining:
+		return planDraining(snap, env)
+	}
+
+	if id, ok := strings.CutPrefix(string(key), string(serviceKeyPrefix)); ok {
+		return planService(snap, id)
+	}
+	if id, ok := strings.CutPrefix(string(key), string(claimKeyPrefix)); ok {
+		return planClaim(snap, id)
+	}
+
+	return reconcile.Plan{}
+}

@@ -1,0 +1,100 @@
+package alert
+
+import (
+	"maps"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+const (
+	// An alert that finds no room within these limits waits for a later notice.
+	maxAlertsPerNotice = 100
+	maxQueuedNotices   = 50 // for one receiver
+
+	// noticeLifetime is how long a notice is retried. Its alerts then go into a new one if they still fire.
+	noticeLifetime = 24 * time.Hour
+)
+
+// outbox collects the next notice for one receiver.
+type outbox struct {
+	receiver     *cluster.Receiver
+	alerts       []cluster.AlertInfo
+	queued       int
+	lastSequence uint64
+}
+
+// expireNotice returns the changes that drop one expired notice, if there is any, and mark its alerts as unsent.
+func expireNotice(snap *store.Snapshot, now time.Time) []store.Change {
+	for n := range store.List[*cluster.Notice](snap) {
+		if now.Sub(n.CreatedAt) < noticeLifetime {
+			continue
+		}
+
+		changes := []store.Change{store.Delete(n)}
+		for _, info := range n.Alerts {
+			if old, ok := store.Get[*cluster.Alert](snap, info.ID); ok {
+				a := *old
+				a.Notified = maps.Clone(old.Notified)
+				delete(a.Notified, n.ReceiverID)
+				changes = append(changes, store.PutSpec(&a))
+			}
+		}
+		return changes
+	}
+
+	return nil
+}
+
+// openOutboxes returns an outbox for each receiver.
+func openOutboxes(snap *store.Snapshot) (boxes []*outbox) {
+	for r := range store.List[*cluster.Receiver](snap) {
+		box := &outbox{receiver: r}
+		for _, n := range snap.Notices(r.ID) {
+			box.lastSequence = n.Sequence
+			box.queued++
+		}
+		boxes = append(boxes, box)
+	}
+
+	return boxes
+}
+
+// notify adds an alert to the outboxes for which it is news, and returns its new Notified. A silence does not hold
+// back the end of an alert that a receiver knows of.
+func (b *planBuilder) notify(a *cluster.Alert) map[string]cluster.AlertLevel {
+	audible := a.Firing() && a.EndedAt.IsZero() && b.snap.SilencedBy(&a.AlertInfo, b.env.Now) == ""
+	notified := map[string]cluster.AlertLevel{}
+	for _, box := range b.outboxes {
+		known := a.Notified[box.receiver.ID]
+		switch {
+		case box.isFull():
+		case a.Cleared() && known != "":
+			box.alerts = append(box.alerts, a.AlertInfo)
+			known = ""
+		case audible && !known.Reaches(a.Level) && box.receiver.Wants(&a.AlertInfo):
+			box.alerts = append(box.alerts, a.AlertInfo)
+			known = a.Level
+		}
+
+		if known != "" {
+			notified[box.receiver.ID] = known
+		}
+	}
+
+	return notified
+}
+
+func (o *outbox) isFull() bool {
+	return len(o.alerts) >= maxAlertsPerNotice || o.queued >= maxQueuedNotices
+}
+
+func (o *outbox) newNotice(id string) *cluster.Notice {
+	return &cluster.Notice{
+		ID:         id,
+		ReceiverID: o.receiver.ID,
+		Sequence:   o.lastSequence + 1,
+		Alerts:     o.alerts,
+	}
+}

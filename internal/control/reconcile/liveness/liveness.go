@@ -1,0 +1,136 @@
+// Package liveness is the planner that marks nodes as ready or down, based on their heartbeats.
+//
+// It writes the state and message of a node's status. It does not contact nodes. Package service evicts the tasks of a
+// node that is down, and chooses those to take back when it returns.
+package liveness
+
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/reconcile/service"
+)
+
+const (
+	// DefaultPeriod is the default heartbeat period.
+	DefaultPeriod = 2 * time.Second
+	// maxMissedHeartbeats is the number of missed heartbeats after which a node is down.
+	maxMissedHeartbeats = 3
+	// pollInterval is how often a node that is not ready is replanned, since a heartbeat causes no store event. The
+	// heartbeat's receiver may poke the runner for a faster reaction.
+	pollInterval = 250 * time.Millisecond
+)
+
+// Planner updates the status of nodes. Its keys are node IDs.
+type Planner struct{}
+
+var _ reconcile.Planner = Planner{}
+
+// Name implements [reconcile.Planner].
+func (Planner) Name() string { return "liveness" }
+
+// Keys returns a node whose status changed, or all nodes if the heartbeat period changed.
+func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
+	switch e.Kind {
+	case cluster.KindNode:
+		old, _ := e.Old.(*cluster.Node)
+		n, _ := e.New.(*cluster.Node)
+		if n == nil || old != nil && old.Status == n.Status {
+			return nil
+		}
+
+		return []reconcile.Key{reconcile.Key(e.ID)}
+	case cluster.KindSwarm:
+		old, _ := e.Old.(*cluster.Swarm)
+		s, _ := e.New.(*cluster.Swarm)
+		if old == nil || s == nil || old.Spec.Dispatcher != s.Spec.Dispatcher {
+			return p.AllKeys(snap)
+		}
+	}
+
+	return nil
+}
+
+// AllKeys returns every node.
+func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
+	var keys []reconcile.Key
+	for n := range store.List[*cluster.Node](snap) {
+		keys = append(keys, reconcile.Key(n.ID))
+	}
+	return keys
+}
+
+// heartbeatPeriod returns the swarm's heartbeat period.
+func heartbeatPeriod(s *cluster.Swarm) time.Duration {
+	if s != nil && s.Spec.Dispatcher.HeartbeatPeriod > 0 {
+		return s.Spec.Dispatcher.HeartbeatPeriod
+	}
+	return DefaultPeriod
+}
+
+// HeartbeatTimeout returns how long a node may be silent before it is down. Agents send heartbeats 10% faster than
+// the period, which leaves time to detect maxMissedHeartbeats misses within as many periods.
+func HeartbeatTimeout(period time.Duration) time.Duration {
+	return maxMissedHeartbeats * period * 9 / 10
+}
+
+// Plan updates a node's status from its last heartbeat.
+func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
+	n, ok := store.Get[*cluster.Node](snap, string(key))
+	if !ok {
+		return reconcile.Plan{}
+	}
+
+	// Without a heartbeat, count from when this manager became the leader or the node joined, whichever is later.
+	since, heard := env.Observed.LastHeard(n.ID)
+	if !heard {
+		since = env.Observed.LeaderSince()
+		if since.IsZero() { // not tracking heartbeats yet, so silence means nothing
+			return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
+		}
+
+		if n.CreatedAt.After(since) {
+			since = n.CreatedAt
+		}
+	}
+
+	deadline := since.Add(HeartbeatTimeout(heartbeatPeriod(snap.Swarm())))
+	departures, _ := env.Observed.(reconcile.DepartureObserver)
+	switch {
+	case heard && departures != nil && departures.Gone(n.ID):
+		plan := planStatus(n, swarm.NodeStateDown, cluster.NodeLeftMessage, "it announced its departure")
+		plan.ReplanAt = env.Now.Add(pollInterval)
+		return plan
+	case !env.Now.Before(deadline):
+		plan := planStatus(n, swarm.NodeStateDown, "heartbeat failure", "not heard in time")
+		plan.ReplanAt = env.Now.Add(pollInterval)
+		return plan
+	case heard:
+		plan := planStatus(n, swarm.NodeStateReady, clockSkewMessage(n, env.Observed), "heard")
+		if n.Status.State == swarm.NodeStateDown {
+			plan.Groups = append(service.TakeBackTasks(snap, n, env), plan.Groups...)
+		}
+
+		plan.ReplanAt = deadline
+		return plan
+	case n.Status.State == swarm.NodeStateReady:
+		return reconcile.Plan{ReplanAt: deadline}
+	}
+
+	return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
+}
+
+// planStatus returns a plan that sets the node's state, or an empty one if it is up to date.
+func planStatus(n *cluster.Node, s swarm.NodeState, message, why string) reconcile.Plan {
+	if n.Status.State == s && (s != swarm.NodeStateReady || n.Status.Message == message) {
+		return reconcile.Plan{}
+	}
+
+	c := n.Clone().(*cluster.Node)
+	c.Status.State, c.Status.Message = s, message
+	return reconcile.Plan{Groups: []store.Group{{Why: why, Changes: []store.Change{store.PutState(c)}}}}
+}

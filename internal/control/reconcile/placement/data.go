@@ -1,0 +1,155 @@
+package placement
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// filterData names the rule for volumes in an explanation. Unlike the other filters, it depends on a task's slot.
+const filterData = "data"
+
+// homesFor returns the map of the volumes' homes, or nil if the task does not follow data. Plans without such tasks
+// never load it.
+func (set *nodeSet) homesFor(t *cluster.Task) *homes.Map {
+	if !homes.Follows(set.snap, t) {
+		return nil
+	}
+
+	if set.homes == nil {
+		set.homes = homes.Load(set.snap)
+	}
+	return set.homes
+}
+
+// resolveData returns what the task's volumes mean for its placement.
+func (set *nodeSet) resolveData(t *cluster.Task) homes.Verdict {
+	if m := set.homesFor(t); m != nil {
+		return m.Resolve(t)
+	}
+	return homes.Verdict{}
+}
+
+// candidatesForData returns the nodes that the verdict allows.
+func (pl *placer) candidatesForData(data homes.Verdict) []*candidate {
+	if data.Wait != "" {
+		return nil
+	}
+
+	allowed := pl.candidates
+	if len(data.Volumes) > 0 {
+		home := pl.candidateOn(data.Volumes[0].Home)
+		if !data.Shared || len(home) > 0 && pl.failingFilter(home[0]) == noFilter {
+			allowed = home
+		}
+	}
+
+	if len(data.Avoid) == 0 {
+		return allowed
+	}
+
+	isAvoided := func(cand *candidate) bool { return slices.Contains(data.Avoid, cand.ID) }
+	return slices.DeleteFunc(slices.Clone(allowed), isAvoided)
+}
+
+// dataMessage returns why the task waits if its data is the reason, and "" otherwise.
+func (pl *placer) dataMessage(t *cluster.Task) string {
+	data := pl.nodes.resolveData(t)
+	if data.Wait != "" || len(data.Volumes) == 0 || data.Shared {
+		return data.Wait
+	}
+
+	v := data.Volumes[0]
+	where := homes.Whereabouts(pl.nodes.snap, v)
+	home := pl.candidateOn(v.Home)
+	if len(home) == 0 {
+		return fmt.Sprintf("%s, but %s", where, unavailableReason(pl.nodes.findNode(v.Home).Node))
+	}
+
+	f := pl.failingFilter(home[0])
+	if f == noFilter {
+		return where + ", which is completing a move"
+	}
+
+	return fmt.Sprintf("%s (%s). Make room there, or: shoal volume move %s NODE",
+		where, pl.rejectionDetail(home[0], f), homes.Ref(pl.nodes.snap, v))
+}
+
+// dataRefusal returns why the verdict rules out a node that passes the other filters.
+func (pl *placer) dataRefusal(data homes.Verdict, cand *candidate) string {
+	for _, v := range data.Volumes {
+		if v.Home != cand.ID {
+			return homes.Whereabouts(pl.nodes.snap, v)
+		}
+	}
+	return "one of its volumes is being moved"
+}
+
+// NodesFor returns the nodes, best first, that have room for all the tasks at once, wherever their data is now.
+func NodesFor(snap *store.Snapshot, tasks []*cluster.Task, now time.Time) []*cluster.Node {
+	set := newNodeSet(snap)
+	fitting := map[string]int{} // number of tasks, by node ID
+	keys := map[string][]int64{}
+	for _, t := range tasks {
+		pl := set.newPlacer(t, now)
+		for _, cand := range pl.candidates {
+			if keys[cand.ID] == nil {
+				keys[cand.ID] = pl.sortKey(cand)
+			}
+		}
+
+		for _, cand := range pl.candidates {
+			if pl.failingFilter(cand) == noFilter {
+				pl.reserveOn(cand, t)
+				fitting[cand.ID]++
+			}
+		}
+	}
+
+	var nodes []*cluster.Node
+	for _, info := range set.nodes {
+		if fitting[info.ID] == len(tasks) {
+			nodes = append(nodes, info.Node)
+		}
+	}
+
+	slices.SortFunc(nodes, func(a, b *cluster.Node) int {
+		return cmp.Or(slices.Compare(keys[a.ID], keys[b.ID]), cmp.Compare(a.ID, b.ID))
+	})
+	return nodes
+}
+
+// explainedSlot returns the slot that an explanation is about: the first whose task waits, or else the first.
+func explainedSlot(snap *store.Snapshot, svc *cluster.Service) int {
+	first := -1
+	for t := range snap.TasksByService(svc.ID) {
+		if isPending(t) {
+			return t.Slot
+		}
+		if first < 0 && t.WantsToRun() {
+			first = t.Slot
+		}
+	}
+
+	if first < 0 {
+		return 1
+	}
+	return first
+}
+
+// dataPolicyChanged reports whether an event changes [cluster.LabelData] on the swarm, or the spec of a service with
+// volumes. Neither needs to replace a waiting task.
+func dataPolicyChanged(e store.Event) bool {
+	if old, ok := e.Old.(*cluster.Service); ok {
+		return homes.HasVolumes(&old.Spec.TaskTemplate)
+	}
+
+	old, _ := e.Old.(*cluster.Swarm)
+	s, _ := e.New.(*cluster.Swarm)
+	return old != nil && s != nil && old.Spec.Labels[cluster.LabelData] != s.Spec.Labels[cluster.LabelData]
+}

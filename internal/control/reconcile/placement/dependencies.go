@@ -1,0 +1,54 @@
+package placement
+
+import (
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// dependencyCache caches the unmet dependencies of services during one plan.
+type dependencyCache struct {
+	snap    *store.Snapshot
+	reasons map[string]string // by service ID
+}
+
+// waitReason describes the unmet dependencies of the task's service, or returns "" if there are none.
+func (c *dependencyCache) waitReason(t *cluster.Task) string {
+	reason, ok := c.reasons[t.ServiceID]
+	if ok {
+		return reason
+	}
+
+	if s, exists := store.Get[*cluster.Service](c.snap, t.ServiceID); exists {
+		var parts []string
+		for _, d := range s.UnmetDependencies() {
+			target, ok := c.snap.ResolveDependency(s, d)
+			if !ok {
+				parts = append(parts, d.Service+" (there is no such service)")
+				continue
+			}
+
+			d.Service = target.Spec.Name
+			parts = append(parts, d.String())
+		}
+
+		if len(parts) > 0 {
+			reason = "waits for " + strings.Join(parts, ", ")
+		}
+	}
+
+	if c.reasons == nil {
+		c.reasons = map[string]string{}
+	}
+
+	c.reasons[t.ServiceID] = reason
+	return reason
+}
+
+// dependenciesChanged reports whether an event changes how many unmet dependencies a service has.
+func dependenciesChanged(e store.Event) bool {
+	old, _ := e.Old.(*cluster.Service)
+	s, _ := e.New.(*cluster.Service)
+	return old != nil && s != nil && len(old.UnmetDependencies()) != len(s.UnmetDependencies())
+}

@@ -1,0 +1,361 @@
+package placement
+
+import (
+	"cmp"
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// The filters that can reject a node, in the order in which they are applied.
+const (
+	filterReady = iota
+	filterDisk
+	filterResources
+	filterAccess
+	filterPlugins
+	filterEncryption
+	filterConstraints
+	filterPlatform
+	filterPorts
+	filterMaxReplicas
+	numFilters
+)
+
+// noFilter is the result for a node that passes all filters.
+const noFilter = numFilters
+
+// filterMessage describes, in Swarm's wording, that a filter rejected the given number of nodes.
+func filterMessage(filter, nodes int) string {
+	if filter == filterMaxReplicas {
+		return "max replicas per node limit exceed"
+	}
+	if filter == filterAccess {
+		return accessDeniedMessage
+	}
+
+	if filter == filterReady {
+		if nodes == 1 {
+			return "1 node not available for new tasks"
+		}
+
+		return fmt.Sprintf("%d nodes not available for new tasks", nodes)
+	}
+
+	what := [...]string{
+		filterDisk:        "disk nearly full",
+		filterResources:   "insufficient resources",
+		filterPlugins:     "missing plugin",
+		filterEncryption:  "encrypted networks not possible",
+		filterConstraints: "scheduling constraints not satisfied",
+		filterPlatform:    "unsupported platform",
+		filterPorts:       "host-mode port already in use",
+	}[filter]
+	if nodes == 1 {
+		return what + " on 1 node"
+	}
+
+	return fmt.Sprintf("%s on %d nodes", what, nodes)
+}
+
+// placer places tasks that belong to the same service and have the same requirements.
+type placer struct {
+	nodes       *nodeSet
+	task        *cluster.Task // a representative task
+	reserve     swarm.Resources
+	generic     map[string]int64 // by kind
+	ports       []cluster.HostPort
+	plugins     []swarm.PluginDescription
+	encrypted   bool // the tasks use an encrypted network
+	maxReplicas int
+	spread      []string // the labels of the spread preferences
+	counts      *serviceCounts
+	candidates  []*candidate    // the available nodes, sorted by ID
+	groups      map[string]int  // number of the service's tasks, by spread group
+	excluded    [numFilters]int // number of nodes left out of candidates, by filter
+	ranking     *ranking        // built on first use
+	rejection   string          // cached result of rejectionMessage
+}
+
+// candidate is a ready, active node as seen by one placer.
+type candidate struct {
+	*nodeInfo
+	groups     []string // see spreadGroups
+	tieBreaker uint64   // orders otherwise equal nodes
+	// blocked is the first filter that rejects the node regardless of its load, or noFilter.
+	blocked int
+}
+
+// newPlacer returns a placer for tasks like t. It evaluates the filters whose results cannot change during the plan.
+func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
+	pl := &placer{
+		nodes:   set,
+		task:    t,
+		reserve: cluster.Reservations(&t.Spec),
+		groups:  map[string]int{},
+	}
+	pl.ports = cluster.FixedHostPorts(t.HostPorts)
+	pl.plugins = requiredPlugins(&t.Spec)
+
+	networks := cluster.SwarmNetworkIDs(&t.Spec)
+	for _, a := range t.NetworksAttachments { // includes the routing mesh
+		networks = append(networks, a.Network.ID)
+	}
+
+	pl.encrypted = slices.ContainsFunc(networks, func(id string) bool {
+		n, ok := store.Get[*cluster.Network](set.snap, id)
+		return ok && n.Encrypted()
+	})
+	pl.generic = requestedAmounts(pl.reserve.GenericResources)
+
+	var constraints []cluster.Constraint
+	var platforms []swarm.Platform
+	valid := true
+	if p := t.Spec.Placement; p != nil {
+		pl.maxReplicas = int(min(p.MaxReplicas, 1<<31-1))
+		platforms = p.Platforms
+		for _, e := range p.Constraints {
+			c, err := cluster.ParseConstraint(e)
+			valid = valid && err == nil
+			constraints = append(constraints, c)
+		}
+
+		for _, pref := range p.Preferences[:min(len(p.Preferences), cluster.MaxPreferences)] {
+			if pref.Spread != nil {
+				pl.spread = append(pl.spread, pref.Spread.SpreadDescriptor)
+			}
+		}
+	}
+
+	if len(pl.spread) == 0 && !t.Global {
+		pl.spread = defaultSpread(set.snap, t.ServiceID)
+	}
+
+	pl.counts = set.countTasks(t.ServiceID, now)
+
+	// Seed the tie-breaker with the task's ID, so that no node is favored across plans.
+	h := fnv.New64a()
+	h.Write([]byte(t.ID))
+	seed := h.Sum64() | 1
+
+	denied := accessDenied(set.snap, t)
+	candidates := make([]candidate, len(set.nodes))
+	pl.candidates = make([]*candidate, 0, len(set.nodes))
+	for i := range set.nodes {
+		info := &set.nodes[i]
+		active := info.Spec.Availability == swarm.NodeAvailabilityActive || info.Spec.Availability == ""
+		if info.Status.State != swarm.NodeStateReady || !active {
+			pl.excluded[filterReady]++
+			continue
+		}
+
+		cand := &candidates[i]
+		cand.nodeInfo = info
+		cand.blocked = noFilter
+		cand.tieBreaker = (info.hash ^ seed) * seed
+		switch {
+		case info.DiskFull > 0:
+			cand.blocked = filterDisk
+		case denied:
+			cand.blocked = filterAccess
+		case len(missingPlugins(pl.plugins, info.Node)) > 0:
+			cand.blocked = filterPlugins
+		case pl.encrypted && !info.Encryption.Available():
+			cand.blocked = filterEncryption
+		case !valid || slices.ContainsFunc(constraints, func(c cluster.Constraint) bool { return !c.Match(info.Node) }):
+			cand.blocked = filterConstraints
+		case !cluster.SupportsPlatform(platforms, info.Description.Platform):
+			cand.blocked = filterPlatform
+		}
+
+		cand.groups = pl.spreadGroups(info.Node)
+		pl.candidates = append(pl.candidates, cand)
+	}
+
+	if len(pl.spread) > 0 {
+		for id, n := range pl.counts.active {
+			if info := set.findNode(id); info != nil {
+				for _, g := range pl.spreadGroups(info.Node) {
+					pl.groups[g] += n
+				}
+			}
+		}
+	}
+
+	return pl
+}
+
+// defaultSpread returns the preferences of a service that names none.
+func defaultSpread(snap *store.Snapshot, serviceID string) []string {
+	s, ok := store.Get[*cluster.Service](snap, serviceID)
+	if ok && s.SpreadsOverZones(store.List[*cluster.Node](snap)) {
+		return []string{cluster.ZonePreference}
+	}
+
+	return nil
+}
+
+// spreadGroups returns the node's group for each spread preference. Each preference subdivides the groups of the
+// previous one.
+func (pl *placer) spreadGroups(n *cluster.Node) []string {
+	var out []string
+	var path strings.Builder
+	for _, d := range pl.spread {
+		v, _ := cluster.NodeLabel(d, n)
+		fmt.Fprintf(&path, "%q", v)
+		out = append(out, path.String())
+	}
+	return out
+}
+
+// placeTask reserves room on the best node. It returns the node and the generic resources granted there, or nil if no
+// node fits.
+func (pl *placer) placeTask(t *cluster.Task) (*cluster.Node, []swarm.GenericResource) {
+	best := pl.bestCandidate(t)
+	if best == nil {
+		return nil, nil
+	}
+
+	if m := pl.nodes.homesFor(t); m != nil {
+		m.Place(t, best.ID)
+	}
+
+	return best.Node, pl.reserveOn(best, t)
+}
+
+// reserveOn reserves room for the task on a node, and returns the generic resources granted there.
+func (pl *placer) reserveOn(cand *candidate, t *cluster.Task) []swarm.GenericResource {
+	pl.nodes.reserveTask(cand.nodeInfo, t)
+	pl.adjustCount(cand, 1)
+	if len(pl.generic) == 0 {
+		return nil
+	}
+
+	return pl.nodes.loadDetails(cand.nodeInfo).generic.allocate(pl.generic)
+}
+
+// bestCandidate returns the node to place the task on, or nil.
+func (pl *placer) bestCandidate(t *cluster.Task) *candidate {
+	switch allowed := pl.candidatesFor(t); {
+	case len(allowed) == 1 && pl.failingFilter(allowed[0]) == noFilter:
+		return allowed[0]
+	case len(allowed) <= 1:
+		return nil
+	case len(allowed) < len(pl.candidates):
+		return newRanking(pl, allowed).best()
+	}
+
+	if pl.ranking == nil {
+		pl.ranking = newRanking(pl, pl.candidates)
+	}
+	return pl.ranking.best()
+}
+
+// candidatesFor returns the nodes to consider for a task. A global task is bound to its own node, and others may be
+// bound by their data.
+func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
+	if t.Global {
+		return pl.candidateOn(t.NodeID)
+	}
+	return pl.candidatesForData(pl.nodes.resolveData(t))
+}
+
+// candidateOn returns the node as the only candidate, or none if it is unavailable.
+func (pl *placer) candidateOn(nodeID string) []*candidate {
+	i, ok := slices.BinarySearchFunc(pl.candidates, nodeID, func(cand *candidate, id string) int {
+		return cmp.Compare(cand.ID, id)
+	})
+	if !ok {
+		return nil
+	}
+
+	return pl.candidates[i : i+1]
+}
+
+// rejectionMessage explains in Swarm's wording why the task cannot be placed. The result is cached, so call it only
+// after all placements of the plan.
+func (pl *placer) rejectionMessage(t *cluster.Task) string {
+	if t.Global {
+		if cand := pl.candidatesFor(t); len(cand) > 0 {
+			return filterMessage(pl.failingFilter(cand[0]), 1)
+		}
+
+		return filterMessage(filterReady, 1)
+	}
+
+	if message := pl.dataMessage(t); message != "" {
+		return message
+	}
+
+	if pl.rejection == "" {
+		failed := pl.excluded
+		for _, cand := range pl.candidates {
+			if f := pl.failingFilter(cand); f != noFilter {
+				failed[f]++
+			}
+		}
+
+		pl.rejection = noSuitableNodeMessage(failed)
+	}
+
+	return pl.rejection
+}
+
+// failingFilter returns the first filter that currently rejects the node, or noFilter.
+func (pl *placer) failingFilter(cand *candidate) int {
+	if cand.blocked == filterDisk {
+		return filterDisk
+	}
+	if pl.reserve.NanoCPUs > 0 && pl.reserve.NanoCPUs > cand.cpu ||
+		pl.reserve.MemoryBytes > 0 && pl.reserve.MemoryBytes > cand.memory ||
+		len(pl.generic) > 0 && !pl.nodes.loadDetails(cand.nodeInfo).generic.hasEnough(pl.generic) {
+		return filterResources
+	}
+	if cand.blocked != noFilter {
+		return cand.blocked
+	}
+
+	portInUse := func(p cluster.HostPort) bool { return pl.nodes.loadDetails(cand.nodeInfo).ports[p] }
+	if slices.ContainsFunc(pl.ports, portInUse) {
+		return filterPorts
+	}
+	if pl.maxReplicas > 0 && pl.counts.active[cand.ID]+pl.counts.leaving[cand.ID] >= pl.maxReplicas {
+		return filterMaxReplicas
+	}
+
+	return noFilter
+}
+
+// failureScore ranks a node by the service's recent failures on it. All counts below maxFailures score the same.
+func (pl *placer) failureScore(cand *candidate) int {
+	return max(pl.counts.failures[cand.ID], maxFailures-1)
+}
+
+// noSuitableNodeMessage summarizes how many nodes each filter rejected, most frequent first.
+func noSuitableNodeMessage(failed [numFilters]int) string {
+	var order []int
+	for f, n := range failed {
+		if n > 0 {
+			order = append(order, f)
+		}
+	}
+
+	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(failed[b], failed[a]) })
+	var parts []string
+	for _, f := range order {
+		parts = append(parts, filterMessage(f, failed[f]))
+	}
+
+	if len(parts) == 0 {
+		return "no suitable node"
+	}
+
+	return "no suitable node (" + strings.Join(parts, "; ") + ")"
+}

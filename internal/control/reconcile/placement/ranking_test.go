@@ -1,0 +1,97 @@
+package placement
+
+import (
+	"cmp"
+	"fmt"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+	"pgregory.net/rapid"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+)
+
+// better reports whether a is preferable to b. It is the naive reference for ranking.
+func (pl *placer) better(a, b *candidate) bool {
+	order := cmp.Compare(pl.failureScore(a), pl.failureScore(b))
+	for i := range pl.spread {
+		order = cmp.Or(order, cmp.Compare(pl.groups[a.groups[i]], pl.groups[b.groups[i]]))
+	}
+	return cmp.Or(order, cmp.Compare(pl.counts.active[a.ID], pl.counts.active[b.ID]),
+		cmp.Compare(a.liveTasks, b.liveTasks),
+		cmp.Compare(a.tieBreaker, b.tieBreaker), cmp.Compare(a.ID, b.ID)) < 0
+}
+
+// However several placers interleave, each picks the node that a full scan would pick.
+func TestRankingMatchesFullScan(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		s := plantest.New(t)
+		names := []string{"a", "b", "c"}
+		for i := range rapid.IntRange(1, 8).Draw(rt, "nodes") {
+			s.Node(fmt.Sprint("n", i), func(n *cluster.Node) {
+				n.Spec.Labels = map[string]string{}
+				for _, l := range []string{"zone", "rack"} {
+					if v := rapid.SampledFrom(append(names, "")).Draw(rt, l); v != "" {
+						n.Spec.Labels[l] = v
+					}
+				}
+
+				n.Description.Resources.NanoCPUs = rapid.Int64Range(1, 6).Draw(rt, "cpus")
+			})
+		}
+
+		newTask := func(service string) *cluster.Task {
+			task := &cluster.Task{}
+			task.ID = s.NewID()
+			task.ServiceID = service
+			task.DesiredState = swarm.TaskStateRunning
+			task.Spec.Placement = &swarm.Placement{}
+			task.Spec.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{}}
+			return task
+		}
+		for range rapid.IntRange(0, 24).Draw(rt, "tasks there") {
+			task := newTask(rapid.SampledFrom(names).Draw(rt, "service"))
+			task.NodeID = fmt.Sprint("n", rapid.IntRange(0, 8).Draw(rt, "node")) // may not exist
+			task.Status.State = rapid.SampledFrom([]swarm.TaskState{"running", "assigned", "failed"}).Draw(rt, "state")
+			task.Status.Timestamp = s.Now
+			s.Put(task)
+		}
+
+		b := newNodeSet(s.Store.Snapshot())
+		var placers []*placer
+		for _, name := range append(names, "a") {
+			task := newTask(name)
+			task.Spec.Resources.Reservations.NanoCPUs = rapid.Int64Range(0, 2).Draw(rt, "reserve")
+			task.Spec.Placement.MaxReplicas = rapid.SampledFrom([]uint64{0, 0, 1, 3}).Draw(rt, "max")
+			for _, l := range []string{"zone", "rack"} {
+				if rapid.Bool().Draw(rt, "spread over "+l) {
+					task.Spec.Placement.Preferences = append(task.Spec.Placement.Preferences,
+						swarm.PlacementPreference{Spread: &swarm.SpreadOver{SpreadDescriptor: "node.labels." + l}})
+				}
+			}
+
+			placers = append(placers, b.newPlacer(task, s.Now))
+		}
+
+		for range rapid.IntRange(1, 20).Draw(rt, "placements") {
+			pl := rapid.SampledFrom(placers).Draw(rt, "job")
+			var want *candidate
+			for _, cand := range pl.candidates {
+				if pl.failingFilter(cand) == noFilter && (want == nil || pl.better(cand, want)) {
+					want = cand
+				}
+			}
+
+			task := newTask(pl.task.ServiceID)
+			task.Spec = pl.task.Spec
+			n, _ := pl.placeTask(task)
+			switch {
+			case want == nil && n != nil:
+				rt.Fatalf("placed on %s, where no node is left", n.ID)
+			case want != nil && (n == nil || n.ID != want.ID):
+				rt.Fatalf("placed on %v, not on %s", n, want.ID)
+			}
+		}
+	})
+}

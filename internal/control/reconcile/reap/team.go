@@ -1,0 +1,60 @@
+package reap
+
+import (
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+)
+
+const (
+	auditKey    reconcile.Key = "audit/"
+	sessionsKey reconcile.Key = "sessions/"
+
+	// keptAuditEntries is how many entries stay. Older ones go auditBatch at a time, which saves a write per change.
+	keptAuditEntries = 20_000
+	auditBatch       = 500
+)
+
+// teamKeys returns the keys that may have work after a change to records of the kinds.
+func teamKeys(snap *store.Snapshot, kinds ...cluster.Kind) (keys []reconcile.Key) {
+	for _, k := range kinds {
+		switch {
+		case k == cluster.KindAudit && hasAuditBatch(snap):
+			keys = append(keys, auditKey)
+		case k == cluster.KindSession && snap.Count(k) > 0:
+			keys = append(keys, sessionsKey)
+		}
+	}
+	return keys
+}
+
+func hasAuditBatch(snap *store.Snapshot) bool {
+	return snap.Count(cluster.KindAudit) >= keptAuditEntries+auditBatch
+}
+
+func planAudit(snap *store.Snapshot) reconcile.Plan {
+	if !hasAuditBatch(snap) {
+		return reconcile.Plan{}
+	}
+
+	group := store.Group{Why: "the audit entries are the oldest"}
+	for a := range store.List[*cluster.Audit](snap) {
+		if len(group.Changes) == auditBatch {
+			break
+		}
+		group.Changes = append(group.Changes, store.Delete(a))
+	}
+
+	return reconcile.Plan{Groups: []store.Group{group}}
+}
+
+// planSessions deletes expired sessions. They are useless already, and can wait for the next sign-in.
+func planSessions(snap *store.Snapshot, env reconcile.Env) (plan reconcile.Plan) {
+	for s := range store.List[*cluster.Session](snap) {
+		if !env.Now.Before(s.EndsAt) {
+			group := store.Group{Why: "the session has expired", Changes: []store.Change{store.Delete(s)}}
+			plan.Groups = append(plan.Groups, group)
+		}
+	}
+	return plan
+}

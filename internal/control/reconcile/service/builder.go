@@ -1,0 +1,90 @@
+package service
+
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+)
+
+// planBuilder accumulates the plan for one service. Its methods only add changes to the plan; the snapshot and the
+// slots read from it do not reflect them.
+type planBuilder struct {
+	snap *store.Snapshot
+	env  reconcile.Env
+	svc  *cluster.Service
+	plan reconcile.Plan
+	// usesMesh is set if the service's tasks need an address on the routing mesh.
+	usesMesh bool
+	// retiring maps each slot in which a task from an earlier run of the job may still be running to the deadline for
+	// that task to stop.
+	retiring map[slotID]time.Time
+	// claims holds the claims of the service's slots, by claim ID.
+	claims map[string]*cluster.Claim
+	// constraints caches parsed placement constraints by their text.
+	constraints map[string][]cluster.Constraint
+}
+
+// addGroup adds changes that commit atomically. The reason is for diagnostics.
+func (b *planBuilder) addGroup(reason string, changes ...store.Change) {
+	b.plan.Groups = append(b.plan.Groups, store.Group{Why: reason, Changes: changes})
+}
+
+// replanAt asks for the service to be planned again no later than at.
+func (b *planBuilder) replanAt(at time.Time) {
+	if b.plan.ReplanAt.IsZero() || at.Before(b.plan.ReplanAt) {
+		b.plan.ReplanAt = at
+	}
+}
+
+// removeTask sets the task's desired state to remove, which is final.
+func (b *planBuilder) removeTask(t *cluster.Task, reason string) {
+	if t.DesiredState != swarm.TaskStateRemove {
+		b.addGroup(reason, desiredStateChange(t, swarm.TaskStateRemove))
+	}
+}
+
+// desiredStateChange returns the change that sets a task's desired state.
+func desiredStateChange(t *cluster.Task, s swarm.TaskState) store.Change {
+	c := cluster.ShallowCopy(t)
+	c.DesiredState = s
+	return store.PutSpec(c)
+}
+
+// newTask returns a task built from the service's current spec. It does not add it to the plan.
+func (b *planBuilder) newTask(id slotID) *cluster.Task {
+	t := &cluster.Task{
+		ServiceName: b.svc.Spec.Name,
+		SpecVersion: b.svc.Version.Index,
+		Global:      id.node != "",
+	}
+	t.ID = b.env.NewID()
+	t.Labels = b.svc.Spec.Labels
+	t.Spec = b.svc.Spec.TaskTemplate
+	t.HostPorts = cluster.HostPorts(b.svc.Spec.EndpointSpec)
+	t.Access = cluster.AccessOf(b.svc)
+	t.ServiceID = b.svc.ID
+	t.Slot, t.NodeID = id.number, id.node
+	t.DesiredState = b.targetState()
+	if job := b.svc.JobStatus; job != nil {
+		t.JobIteration = &swarm.Version{Index: job.JobIteration.Index}
+	}
+
+	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: b.env.Now}
+	if !b.usesMesh && len(cluster.SwarmNetworkIDs(&t.Spec)) == 0 { // no address to allocate: go straight to placement
+		t.Status.State, t.Status.Message = swarm.TaskStatePending, "pending task scheduling"
+	}
+
+	return t
+}
+
+// targetState returns the desired state that lets a task start: complete for jobs, running otherwise.
+func (b *planBuilder) targetState() swarm.TaskState {
+	if b.svc.JobStatus != nil {
+		return swarm.TaskStateComplete
+	}
+	return swarm.TaskStateRunning
+}

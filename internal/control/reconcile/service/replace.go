@@ -1,0 +1,361 @@
+package service
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+const (
+	// defaultRestartDelay is Swarm's default for RestartPolicy.Delay.
+	defaultRestartDelay = 5 * time.Second
+	// stopTimeout is how long a replacement waits beyond its predecessor's grace period. It then starts anyway,
+	// unless the two share a node, whose agent keeps waiting.
+	stopTimeout = time.Minute
+)
+
+// reconcileSlot plans the next step towards one running task in the slot, as far as the restart policy allows.
+//
+// rolling is true during a rollout. An outdated task that is not serving is then replaced immediately, since that
+// costs no availability. Serving tasks are left to advanceRollout.
+func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
+	if b.resolveOverlap(s) {
+		return
+	}
+
+	cur := s.current
+	if rolling && !b.isServing(cur) && b.isOutdated(cur) {
+		b.updateSlot(s)
+		return
+	}
+
+	if !cur.WantsToRun() {
+		return // the restart policy allowed no replacement
+	}
+
+	if cur.Ended() {
+		b.restartTask(s)
+		return
+	}
+
+	if reason := b.evictionReason(cur); reason != "" {
+		b.evictTask(s, reason)
+		return
+	}
+
+	if cur.DesiredState == swarm.TaskStateReady {
+		b.promoteTask(s)
+		return
+	}
+
+	if cur.Moving && b.isServing(cur) && !rolling && !b.isOutdated(cur) {
+		b.relocateTask(s)
+	}
+}
+
+// resolveOverlap handles tasks other than the current one that are still meant to run. It shuts down all but the
+// stand-in, or returns the slot to the stand-in if its replacement was abandoned. It reports whether it planned any
+// change.
+func (b *planBuilder) resolveOverlap(s *slot) bool {
+	standIn := b.findStandIn(s)
+	if isRelocating(s) {
+		b.replanAt(b.env.Now.Add(relocationPollInterval))
+	}
+
+	if standIn != nil && standIn.Moving && !s.current.WantsToRun() && !b.isOutdated(standIn) {
+		// The replacement could not run on the new node. Cancel the relocation.
+		t := cluster.ShallowCopy(standIn)
+		t.Moving = false
+		b.addGroup(s.String()+" keeps its running task", b.claimChange(s, standIn), store.PutSpec(t))
+		return true
+	}
+
+	if standIn != nil && b.isOutdated(s.current) && !b.isOutdated(standIn) {
+		// The service was rolled back to the stand-in's spec, so the stand-in can simply stay.
+		changes := []store.Change{b.claimChange(s, standIn)}
+		if s.current.WantsToRun() {
+			changes = append(changes, desiredStateChange(s.current, swarm.TaskStateShutdown))
+		}
+
+		b.addGroup(s.String()+" reverts to its running task", changes...)
+		return true
+	}
+
+	changed := false
+	for _, t := range s.tasks {
+		if t != s.current && t != standIn && t.WantsToRun() {
+			b.addGroup(s.String()+" has a superseded task", desiredStateChange(t, swarm.TaskStateShutdown))
+			changed = true
+		}
+	}
+
+	return changed
+}
+
+// findStandIn returns the task that should keep serving until the slot's current task runs, or nil. A running task
+// qualifies if the order is start-first, if it is being relocated, or if a rollback has made it up to date again. In
+// the last case the rollback's order is irrelevant, because the task needs no replacement.
+func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
+	cur := s.current
+	st := b.svc.UpdateStatus
+	paused := st != nil && (st.State == swarm.UpdateStatePaused || st.State == swarm.UpdateStateRollbackPaused)
+
+	// No stand-in is needed once the current task runs, or if the restart policy has given up on the slot.
+	finished := !cur.WantsToRun() && !b.isOutdated(cur) && !paused && !isRelocating(s)
+	if cur.Status.State == swarm.TaskStateRunning || finished {
+		return nil
+	}
+
+	startFirst := b.rolloutConfig().Order == swarm.UpdateOrderStartFirst
+	var best *cluster.Task
+	for _, t := range s.tasks {
+		running := t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning
+		if t == cur || !running || b.evictionReason(t) != "" {
+			continue
+		}
+
+		mayOverlap := startFirst || t.Moving || (b.isOutdated(cur) && !b.isOutdated(t))
+		if !mayOverlap {
+			continue
+		}
+
+		if best == nil || b.betterStandIn(t, best) {
+			best = t
+		}
+	}
+
+	return best
+}
+
+// betterStandIn reports whether t is preferable to other as a stand-in: an up-to-date task wins, then the newer one.
+func (b *planBuilder) betterStandIn(t, other *cluster.Task) bool {
+	return cmp.Or(
+		compareBool(!b.isOutdated(t), !b.isOutdated(other)),
+		t.CreatedAt.Compare(other.CreatedAt),
+		cmp.Compare(t.ID, other.ID),
+	) > 0
+}
+
+// evictionReason returns why the task must leave its node, or "" if it may stay.
+func (b *planBuilder) evictionReason(t *cluster.Task) string {
+	if t.NodeID == "" {
+		return ""
+	}
+
+	n, ok := store.Get[*cluster.Node](b.snap, t.NodeID)
+	switch {
+	case !ok:
+		return "its node is gone"
+	case n.Status.State == swarm.NodeStateDown:
+		return "its node is down"
+	case homes.StopsForMove(b.snap, t):
+		return "its data moves"
+	case homes.StaysForCopy(b.snap, b.svc, t):
+		return ""
+	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
+		return "its node is drained"
+	case !t.Global && !b.meetsConstraints(t.Spec.Placement, n):
+		return "its node no longer meets its constraints"
+	}
+
+	return ""
+}
+
+// meetsConstraints reports whether the node satisfies the placement constraints.
+func (b *planBuilder) meetsConstraints(p *swarm.Placement, n *cluster.Node) bool {
+	if p == nil || len(p.Constraints) == 0 {
+		return true
+	}
+
+	text := strings.Join(p.Constraints, "\x00")
+	parsed, ok := b.constraints[text]
+	if !ok {
+		for _, expr := range p.Constraints {
+			c, err := cluster.ParseConstraint(expr)
+			if err != nil {
+				continue // not reached: package control rejects invalid constraints
+			}
+
+			parsed = append(parsed, c)
+		}
+
+		if b.constraints == nil {
+			b.constraints = map[string][]cluster.Constraint{}
+		}
+
+		b.constraints[text] = parsed
+	}
+
+	return !slices.ContainsFunc(parsed, func(c cluster.Constraint) bool { return !c.Match(n) })
+}
+
+// restartTask replaces a task that has terminated, after the restart delay. If the restart policy allows no
+// replacement, it only shuts the task down.
+func (b *planBuilder) restartTask(s *slot) {
+	cur := s.current
+	if endedWhileStranded(cur) {
+		b.evictTask(s, "the task ended while its node was down")
+		return
+	}
+
+	if !b.mayRestart(s) {
+		b.addGroup(s.String()+" has finished", desiredStateChange(cur, swarm.TaskStateShutdown))
+		return
+	}
+
+	t := b.newTask(s.slotID)
+	if cur.MatchesService(b.svc) {
+		t.Attempt = cur.Attempt + 1
+	}
+
+	delay := defaultRestartDelay
+	if policy := cur.Spec.RestartPolicy; policy != nil && policy.Delay != nil {
+		delay = *policy.Delay
+	}
+
+	switch {
+	case b.evictionReason(cur) != "":
+		delay = 0 // the node is probably to blame, not the task
+	case cur.DesiredState == swarm.TaskStateReady && b.env.Now.Before(cur.StartAt):
+		// The task failed while being prepared, during its own restart delay. Wait out that delay, or a task that no
+		// node can prepare would be replaced in a tight loop.
+		b.replanAt(cur.StartAt)
+		return
+	}
+
+	if delay > 0 || b.hasStoppingTask(s) {
+		t.DesiredState = swarm.TaskStateReady
+		t.StartAt = b.env.Now.Add(delay)
+		b.replanAt(t.StartAt)
+	}
+
+	b.replaceTask(s, t, "the task has ended")
+}
+
+// evictTask replaces a task that must leave its node. The task did not fail, so there is no restart delay and no
+// attempt is counted.
+func (b *planBuilder) evictTask(s *slot, reason string) {
+	cur := s.current
+	if restartCondition(cur) == swarm.RestartPolicyConditionNone {
+		b.addGroup(s.String()+" has finished: "+reason, desiredStateChange(cur, swarm.TaskStateShutdown))
+		return
+	}
+
+	t := b.newTask(s.slotID)
+	if cur.MatchesService(b.svc) {
+		t.Attempt = cur.Attempt
+	}
+
+	if b.mayBeRunning(cur) || b.hasStoppingTask(s) {
+		b.deferStart(t)
+	}
+
+	b.replaceTask(s, t, reason)
+}
+
+// deferStart holds a new task in the ready state until its predecessors have stopped; see promoteTask.
+func (b *planBuilder) deferStart(t *cluster.Task) {
+	t.DesiredState = swarm.TaskStateReady
+	t.StartAt = b.env.Now
+	b.replanAt(b.env.Now.Add(stopTimeout))
+}
+
+// stopDeadline returns until when to wait for a task that was told to stop at the given time.
+func stopDeadline(t *cluster.Task, since time.Time) time.Time {
+	return since.Add(t.StopGracePeriod() + stopTimeout)
+}
+
+// hasStoppingTask reports whether a task of the slot was told to stop but may still be running.
+func (b *planBuilder) hasStoppingTask(s *slot) bool {
+	_, retiring := b.retiring[s.slotID]
+	return retiring || slices.ContainsFunc(s.tasks, func(t *cluster.Task) bool {
+		return !t.WantsToRun() && b.mayBeRunning(t)
+	})
+}
+
+// replaceTask atomically shuts down the slot's current task, creates t and gives it the claim.
+func (b *planBuilder) replaceTask(s *slot, t *cluster.Task, reason string) {
+	b.addGroup(s.String()+": "+reason,
+		desiredStateChange(s.current, swarm.TaskStateShutdown), store.Create(t), b.claimChange(s, t))
+}
+
+// promoteTask lets a ready task start once its restart delay has passed and its predecessors have stopped or timed
+// out.
+func (b *planBuilder) promoteTask(s *slot) {
+	cur := s.current
+	if b.env.Now.Before(cur.StartAt) {
+		b.replanAt(cur.StartAt)
+		return
+	}
+
+	for _, t := range s.tasks {
+		deadline := stopDeadline(t, cur.CreatedAt)
+		if !t.WantsToRun() && b.mayBeRunning(t) && b.env.Now.Before(deadline) {
+			b.replanAt(deadline)
+			return
+		}
+	}
+
+	if at, ok := b.retiring[s.slotID]; ok {
+		b.replanAt(at)
+		return
+	}
+
+	b.addGroup(s.String()+" may start", desiredStateChange(cur, b.targetState()))
+}
+
+// mayBeRunning reports whether it is worth waiting for the task to stop: it has not terminated, and is assigned to a
+// node that is not down.
+func (b *planBuilder) mayBeRunning(t *cluster.Task) bool {
+	if t.Ended() || t.NodeID == "" || cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned) {
+		return false
+	}
+
+	n, ok := store.Get[*cluster.Node](b.snap, t.NodeID)
+	return ok && n.Status.State != swarm.NodeStateDown
+}
+
+func restartCondition(t *cluster.Task) swarm.RestartPolicyCondition {
+	if policy := t.Spec.RestartPolicy; policy != nil && policy.Condition != "" {
+		return policy.Condition
+	}
+	return swarm.RestartPolicyConditionAny
+}
+
+// mayRestart reports whether the restart policy allows replacing the slot's terminated task.
+func (b *planBuilder) mayRestart(s *slot) bool {
+	cur := s.current
+	switch restartCondition(cur) {
+	case swarm.RestartPolicyConditionNone:
+		return false
+	case swarm.RestartPolicyConditionOnFailure:
+		if cur.Status.State == swarm.TaskStateComplete {
+			return false
+		}
+	}
+
+	policy := cur.Spec.RestartPolicy
+	if policy == nil || policy.MaxAttempts == nil || *policy.MaxAttempts == 0 {
+		return true
+	}
+	if policy.Window == nil || *policy.Window == 0 {
+		return cur.Attempt < *policy.MaxAttempts
+	}
+
+	// Count the restarts within the window. Package reap keeps enough task history for this.
+	var restarts uint64
+	for _, t := range s.tasks {
+		if t.Attempt > 0 && t.CreatedAt.After(b.env.Now.Add(-*policy.Window)) {
+			restarts++
+		}
+	}
+
+	return restarts < *policy.MaxAttempts
+}

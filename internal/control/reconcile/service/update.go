@@ -1,0 +1,324 @@
+package service
+
+import (
+	"reflect"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// defaultMonitorPeriod is Docker's default for UpdateConfig.Monitor, the time for which a new task's exit counts as a
+// failure of the update.
+const defaultMonitorPeriod = 5 * time.Second
+
+// rolloutConfig returns the service's UpdateConfig, or its RollbackConfig for a rollback, with defaults applied.
+func (b *planBuilder) rolloutConfig() swarm.UpdateConfig {
+	cfg := b.svc.Spec.UpdateConfig
+	if b.isRollback() {
+		cfg = b.svc.Spec.RollbackConfig
+	}
+
+	out := swarm.UpdateConfig{Parallelism: 1}
+	if cfg != nil {
+		out = *cfg
+	}
+
+	if out.Monitor == 0 {
+		out.Monitor = defaultMonitorPeriod
+	}
+
+	if out.FailureAction == "" {
+		out.FailureAction = swarm.UpdateFailureActionPause
+	}
+
+	return out
+}
+
+// isRollback reports whether the latest rollout is a rollback.
+func (b *planBuilder) isRollback() bool {
+	if b.svc.UpdateStatus == nil {
+		return false
+	}
+
+	switch b.svc.UpdateStatus.State {
+	case swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted:
+		return true
+	}
+
+	return false
+}
+
+// isOutdated reports whether the task must be replaced to match the service's spec: its template, host ports or
+// [cluster.Access] differ, or it predates the service's first published port or route and so has no address on the
+// routing mesh. Changes to the replica count or to other labels do not make a task outdated.
+func (b *planBuilder) isOutdated(t *cluster.Task) bool {
+	lacksMeshAddr := b.usesMesh && t.Status.State != swarm.TaskStateNew &&
+		len(t.NetworksAttachments) <= len(cluster.SwarmNetworkIDs(&t.Spec))
+	if lacksMeshAddr && t.WantsToRun() && !t.Ended() {
+		return true
+	}
+
+	return !t.MatchesService(b.svc)
+}
+
+// checkRollout starts a rollout if one is needed, and checks a running one for failures. rolling reports whether
+// outdated tasks should be replaced now. ok is false if the rollout has just failed; the caller must then plan
+// nothing more until the new status is committed.
+func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
+	status := b.svc.UpdateStatus
+	switch {
+	case status == nil, status.State == swarm.UpdateStateCompleted, status.State == swarm.UpdateStateRollbackCompleted:
+		if b.needsRollout(active) {
+			b.setUpdateStatus("the template has changed", swarm.UpdateStatus{
+				State:     swarm.UpdateStateUpdating,
+				Message:   "update in progress",
+				StartedAt: &b.env.Now,
+			})
+		}
+
+		return false, true // replace tasks in the next plan, once StartedAt is stored
+	case status.State == swarm.UpdateStatePaused, status.State == swarm.UpdateStateRollbackPaused:
+		return false, true
+	}
+
+	failed := 0
+	var earliestFailure *cluster.Task
+	for _, s := range active {
+		if t := b.firstFailure(s); t != nil {
+			failed++
+			if earliestFailure == nil || t.EndedAt.Before(earliestFailure.EndedAt) {
+				earliestFailure = t
+			}
+		}
+	}
+
+	cfg := b.rolloutConfig()
+	tolerable := failed == 0 || float32(failed)/float32(len(active)) <= cfg.MaxFailureRatio
+	if tolerable || cfg.FailureAction == swarm.UpdateFailureActionContinue {
+		return true, true
+	}
+
+	b.failRollout(cfg, earliestFailure)
+	return false, false
+}
+
+// failRollout pauses or rolls back a rollout in which too many tasks failed. t is the first of them.
+func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
+	status := *b.svc.UpdateStatus
+	reason := "due to failure or early termination of task " + t.ID
+	prev := b.svc.PreviousSpec
+	canRollBack := prev != nil && !reflect.DeepEqual(prev.TaskTemplate, b.svc.Spec.TaskTemplate)
+
+	switch {
+	case b.isRollback():
+		status.State = swarm.UpdateStateRollbackPaused
+		status.Message = "update paused " + reason // Swarm's wording, even for a rollback
+		if cfg.FailureAction == swarm.UpdateFailureActionRollback {
+			status.Message = "rollback paused " + reason // a rollback cannot itself be rolled back
+		}
+	case cfg.FailureAction == swarm.UpdateFailureActionRollback && canRollBack:
+		svc := b.svc.Clone().(*cluster.Service)
+		// Keep the current ports: another service may have claimed the previous ones in the meantime.
+		endpoint := svc.Spec.EndpointSpec
+		svc.Spec, svc.PreviousSpec = *svc.PreviousSpec, nil
+		svc.Spec.EndpointSpec = endpoint
+		svc.UpdateStatus = &swarm.UpdateStatus{
+			State:     swarm.UpdateStateRollbackStarted,
+			Message:   "update rolled back " + reason,
+			StartedAt: &b.env.Now,
+		}
+		b.addGroup("the update failed: rolling back", store.PutBoth(svc))
+		return
+	default:
+		status.State, status.Message = swarm.UpdateStatePaused, "update paused "+reason
+	}
+
+	b.setUpdateStatus("too many tasks have failed", status)
+}
+
+func (b *planBuilder) setUpdateStatus(reason string, status swarm.UpdateStatus) {
+	svc := b.svc.Clone().(*cluster.Service)
+	svc.UpdateStatus = &status
+	b.addGroup(reason, store.PutState(svc))
+}
+
+// needsRollout reports whether any slot has an outdated task, or overlapping tasks outside of a relocation.
+func (b *planBuilder) needsRollout(active []*slot) bool {
+	for _, s := range active {
+		if b.isOutdated(s.current) {
+			return true
+		}
+		if hasOverlap(s) && !isRelocating(s) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// isFromRollout reports whether the task is up to date and was created during the current rollout.
+func (b *planBuilder) isFromRollout(t *cluster.Task) bool {
+	status := b.svc.UpdateStatus
+	return !b.isOutdated(t) && (status.StartedAt == nil || !t.CreatedAt.Before(*status.StartedAt))
+}
+
+// firstFailure returns the slot's first task from this rollout that terminated on its own within the monitor period,
+// or nil. A slot thus counts as one failure however often it restarts. Package reap keeps such a task.
+func (b *planBuilder) firstFailure(s *slot) *cluster.Task {
+	monitor := b.rolloutConfig().Monitor
+	var first *cluster.Task
+	for _, t := range s.tasks {
+		switch t.Status.State {
+		case swarm.TaskStateFailed, swarm.TaskStateRejected, swarm.TaskStateComplete:
+		default:
+			continue
+		}
+
+		exitedEarly := t.RunningAt.IsZero() || t.EndedAt.Sub(t.RunningAt) <= monitor
+		if exitedEarly && b.isFromRollout(t) && (first == nil || t.CreatedAt.Before(first.CreatedAt)) {
+			first = t
+		}
+	}
+
+	return first
+}
+
+// busyUntil returns how long the slot counts against the rollout's parallelism. starting is true while its new task
+// has yet to run. After that, until is the end of the update delay, or zero once that has passed.
+func (b *planBuilder) busyUntil(s *slot, delay time.Duration) (until time.Time, starting bool) {
+	for _, t := range s.tasks {
+		if !b.isFromRollout(t) || t.Attempt > 0 { // restarts do not hold up the rollout
+			continue
+		}
+
+		delayStart := t.EndedAt
+		switch {
+		case t.Ended(): // the delay runs from its exit
+		case t.Status.State == swarm.TaskStateRunning:
+			delayStart = t.RunningAt
+		case t.WantsToRun():
+			return time.Time{}, true
+		}
+
+		if at := delayStart.Add(delay); at.After(until) {
+			until = at
+		}
+	}
+
+	if !b.env.Now.Before(until) {
+		until = time.Time{}
+	}
+
+	return until, false
+}
+
+// advanceRollout replaces as many serving, outdated tasks as the parallelism allows. It completes the rollout when
+// none are left and the new tasks have outlived the monitor period. missing is the number of slots without a task.
+func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
+	b.makeRoom(active)
+
+	cfg := b.rolloutConfig()
+	var candidates []*slot
+	inProgress := missing // slots that count against the parallelism
+	done := missing == 0
+
+	for _, s := range active {
+		until, starting := b.busyUntil(s, cfg.Delay)
+		outdated := b.isOutdated(s.current)
+		serving := b.isServing(s.current)
+		switch {
+		case outdated && serving:
+			candidates = append(candidates, s)
+		case outdated, starting, s.current.WantsToRun() && b.evictionReason(s.current) != "":
+			// A replacement is under way, from reconcileSlot in this plan or from an earlier plan.
+			inProgress++
+			done = false
+		case !until.IsZero():
+			inProgress++
+			b.replanAt(until)
+			done = false
+		}
+
+		monitorEnd := s.current.RunningAt.Add(cfg.Monitor)
+		if serving && b.isFromRollout(s.current) && b.env.Now.Before(monitorEnd) {
+			b.replanAt(monitorEnd)
+			done = false
+		}
+
+		if hasOverlap(s) {
+			done = false
+		}
+	}
+
+	for _, s := range candidates {
+		done = false
+		if cfg.Parallelism > 0 && inProgress >= cfg.Parallelism {
+			break
+		}
+		if hasOverlap(s) {
+			continue // resolveOverlap has to handle it first
+		}
+		if homes.StaysForCopy(b.snap, b.svc, s.current) {
+			continue // it is replaced when its data has been copied
+		}
+
+		b.updateSlot(s)
+		inProgress++
+	}
+
+	if done {
+		b.completeRollout()
+	}
+}
+
+// isServing reports whether the task is running, is meant to, and may stay on its node.
+func (b *planBuilder) isServing(t *cluster.Task) bool {
+	return t.WantsToRun() && t.Status.State == swarm.TaskStateRunning && b.evictionReason(t) == ""
+}
+
+// hasOverlap reports whether both the slot's current task and another one are meant to run.
+func hasOverlap(s *slot) bool {
+	if !s.current.WantsToRun() {
+		return false
+	}
+
+	for _, t := range s.tasks {
+		if t != s.current && t.WantsToRun() {
+			return true
+		}
+	}
+
+	return false
+}
+
+func (b *planBuilder) completeRollout() {
+	status := *b.svc.UpdateStatus
+	status.CompletedAt = &b.env.Now
+	status.State, status.Message = swarm.UpdateStateCompleted, "update completed"
+	if b.isRollback() {
+		status.State, status.Message = swarm.UpdateStateRollbackCompleted, "rollback completed"
+	}
+
+	b.setUpdateStatus("all tasks are up to date", status)
+}
+
+// updateSlot replaces the slot's task with one built from the current spec. With start-first, a serving task stays as
+// a stand-in; otherwise it is stopped first.
+func (b *planBuilder) updateSlot(s *slot) {
+	cur := s.current
+	t := b.newTask(s.slotID)
+	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst {
+		b.addGroup(s.String()+" is being updated (start-first)", store.Create(t), b.claimChange(s, t))
+		return
+	}
+
+	if b.mayBeRunning(cur) || b.hasStoppingTask(s) {
+		b.deferStart(t)
+	}
+
+	b.replaceTask(s, t, "the task is outdated")
+}

@@ -1,0 +1,205 @@
+package volume
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+const (
+	// retryInterval is the delay before a move that failed or found no node is tried again.
+	retryInterval = 15 * time.Second
+	// failureMemory is how long a failed move affects the choice of the next target.
+	failureMemory = 10 * time.Minute
+)
+
+// need is a task's reason to move a volume.
+type need struct {
+	task   *cluster.Task
+	volume *cluster.Volume
+	// join is another of the task's volumes, if the two have different homes. Otherwise the home is ruled out.
+	join *cluster.Volume
+}
+
+// findNeeds returns the moves that tasks depend on. Data that no task needs stays where it is, even on a drained node.
+func (b *planBuilder) findNeeds() []need {
+	var needs []need
+	for _, t := range b.homes.Tasks() {
+		svc, _ := store.Get[*cluster.Service](b.snap, t.ServiceID)
+		for _, name := range homes.LeavingNames(b.snap, svc, t) {
+			if v := b.homes.At(t.NodeID, name); homes.HoldsData(v) {
+				needs = append(needs, need{task: t, volume: v})
+			}
+		}
+
+		if t.NodeID != "" || !t.WantsToRun() || t.Ended() {
+			continue
+		}
+
+		verdict := b.homes.Resolve(t)
+		for _, v := range verdict.Leaving {
+			needs = append(needs, need{task: t, volume: v})
+		}
+
+		if small, large := verdict.Apart(); small != nil {
+			if small.HomeReport().Size >= large.HomeReport().Size {
+				small, large = large, small
+			}
+			needs = append(needs, need{t, small, large}, need{t, large, small})
+		}
+	}
+
+	return needs
+}
+
+// beginMoves starts the moves that are needed, and records why the others are impossible.
+func (b *planBuilder) beginMoves(needs []need) {
+	stuck := map[string]string{}
+	for _, n := range needs {
+		if stuck[n.volume.ID] != "" {
+			continue
+		}
+
+		g := b.homes.GroupOf(n.volume)
+		g.Add(n.task)
+		if g.CheckIdle() != nil || n.join != nil && n.join.Moving != nil {
+			continue
+		}
+
+		target, err := b.chooseTarget(g, n)
+		switch {
+		case err != nil:
+			b.replanAt(b.env.Now.Add(retryInterval)) // other services may make room
+			if n.join == nil {
+				stuck[n.volume.ID] = err.Error()
+			}
+		case b.mayRetry(n.volume):
+			b.begin(g, target, cluster.SourceHome)
+		}
+	}
+
+	for _, v := range b.volumes {
+		if reason := stuck[v.ID]; reason != v.Stuck {
+			b.addGroup("volume "+v.Name+" cannot move: "+cmp.Or(reason, "no longer"),
+				b.edit(v.ID, func(v *cluster.Volume) { v.Stuck = reason }))
+		}
+	}
+}
+
+func (b *planBuilder) begin(g *homes.Group, target string, source cluster.MoveSource) {
+	b.addGroup("volume "+g.Volumes[0].Name+" begins to move to node "+target, g.Begin(cluster.VolumeMove{
+		ID:     b.env.NewID(),
+		To:     target,
+		Source: source,
+		Since:  b.env.Now,
+	})...)
+}
+
+// mayRetry reports whether the volume's last failure, if any, is long enough ago.
+func (b *planBuilder) mayRetry(v *cluster.Volume) bool {
+	return failedTarget(v) == "" || b.hasPassed(v.LastMove.Since.Add(retryInterval))
+}
+
+// failedTarget returns the target of the volume's last move if that failed, and "" otherwise.
+func failedTarget(v *cluster.Volume) string {
+	if v.LastMove == nil || v.LastMove.Err == "" {
+		return ""
+	}
+	return v.LastMove.To
+}
+
+// rankTargets returns the nodes that can run the group's tasks in placement's order, except that one with a copy of v
+// comes first and one that receives other volumes later. After a failure they take turns, so that each is tried.
+func (b *planBuilder) rankTargets(g *homes.Group, v *cluster.Volume) []*cluster.Node {
+	nodes := placement.NodesFor(b.snap, g.Tasks, b.env.Now)
+	if failed := failedTarget(v); failed != "" && b.env.Now.Sub(v.LastMove.Since) < failureMemory {
+		slices.SortFunc(nodes, func(x, y *cluster.Node) int {
+			return cmp.Or(count(x.ID <= failed)-count(y.ID <= failed), cmp.Compare(x.ID, y.ID))
+		})
+		return nodes
+	}
+
+	penalty := map[string]int{}
+	for _, stored := range b.volumes {
+		if other := b.homes.At(stored.Home, stored.Name); other.Moving != nil {
+			penalty[other.Moving.To]++
+		}
+	}
+	for _, id := range homes.CopyNodes(v) {
+		penalty[id] = -1
+	}
+
+	slices.SortStableFunc(nodes, func(x, y *cluster.Node) int { return cmp.Compare(penalty[x.ID], penalty[y.ID]) })
+	return nodes
+}
+
+// chooseTarget returns the best node that meets the need.
+func (b *planBuilder) chooseTarget(g *homes.Group, n need) (string, error) {
+	if err := g.CheckSource(); err != nil {
+		return "", err
+	}
+
+	var refusals []string
+	for _, node := range b.rankTargets(g, n.volume) {
+		if node.ID == g.Home() || n.join != nil && node.ID != n.join.Home {
+			continue
+		}
+
+		err := g.CheckTarget(node)
+		if err == nil {
+			return node.ID, nil
+		}
+		refusals = append(refusals, err.Error())
+	}
+
+	if len(refusals) == 0 {
+		return "", errors.New("no other node suits the tasks that use it")
+	}
+	return "", errors.New(slices.Min(refusals)) // the same one however the load changes
+}
+
+// beginRecoveries lets a copy take over from a lost home, if every volume of its group asks for that and is under a
+// lease. Recovering only some would lose their last writes and still start no task.
+func (b *planBuilder) beginRecoveries() {
+	for _, v := range b.volumes {
+		if !b.isRecoveryDue(v) {
+			continue
+		}
+
+		g := b.homes.GroupOf(v)
+		if len(g.Tasks) == 0 || g.CheckIdle() != nil || len(g.Only(b.isRecoveryDue).Volumes) < len(g.Volumes) {
+			continue
+		}
+
+		for _, id := range homes.CopyNodes(v) {
+			if b.mayRecoverOn(g, id) {
+				b.begin(g, id, cluster.SourceCopy)
+				break
+			}
+		}
+	}
+}
+
+// mayRecoverOn reports whether the node's copies may take over without a user. Overdue ones may not:
+// they would lose far more than the interval that the user has accepted.
+func (b *planBuilder) mayRecoverOn(g *homes.Group, nodeID string) bool {
+	isStale := func(v *cluster.Volume) bool {
+		c, _ := homes.RecoverableOn(v, nodeID)
+		return c.Epoch != v.Epoch || homes.IsOverdue(v, c.At, v.LostAt)
+	}
+
+	n, ok := b.node(nodeID)
+	return ok && g.CheckMoment(nodeID) == nil && !slices.ContainsFunc(g.Volumes, isStale) && g.CheckTarget(n) == nil
+}
+
+// isRecoveryDue reports whether a recovery has to begin to be complete after the volume's RecoverAfter.
+func (b *planBuilder) isRecoveryDue(v *cluster.Volume) bool {
+	return v.Settings.RecoverAfter > 0 && homes.EnforcesLease(b.snap, v) && !v.LostAt.IsZero() &&
+		b.hasPassed(v.LostAt.Add(v.Settings.RecoverAfter-leaseWait)) && b.mayRetry(v)
+}

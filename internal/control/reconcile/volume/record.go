@@ -1,0 +1,170 @@
+package volume
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// recordHomes records where tasks have run. A task is marked only in a later plan, so that a conflict on the task
+// cannot hold up the record of its data.
+func (b *planBuilder) recordHomes() {
+	volumes, covered := homes.Unrecorded(b.snap)
+	for _, v := range volumes {
+		if v.ID != "" {
+			b.addGroup("a task has run with volume "+v.Name, store.PutSpec(v))
+			continue
+		}
+
+		v.ID = b.env.NewID()
+		b.addGroup("volume "+v.Name+" has a home", store.Create(v))
+	}
+
+	for _, t := range covered {
+		b.addGroup("the task's volumes are recorded", markTask(t, cluster.DataRecorded))
+	}
+}
+
+func markTask(t *cluster.Task, data cluster.TaskData) store.Change {
+	marked := cluster.ShallowCopy(t)
+	marked.Data = data
+	return store.PutSpec(marked)
+}
+
+// maintainRecord makes the first of the changes that keep a record in step with its services and nodes.
+func (b *planBuilder) maintainRecord(v *cluster.Volume) {
+	change := func(why string, f func(*cluster.Volume)) { b.addGroup("volume "+v.Name+": "+why, b.edit(v.ID, f)) }
+	isSettled := func(f cluster.FormerHome) bool { return b.isSettled(v, f) }
+	hasLeft := func(id string) bool {
+		_, member := b.node(id)
+		return !member
+	}
+
+	uses := homes.Uses(b.snap, v)
+	labels := declaredLabels(uses, v.Name)
+	keepBackupLabels(labels, v.Declared)
+	up := homes.IsUp(b.snap, v.Home)
+
+	switch {
+	case len(uses) > 0 && !maps.Equal(labels, v.Declared):
+		change("its labels have changed", func(v *cluster.Volume) { applyLabels(v, labels) })
+	case b.isObsolete(v, len(uses) > 0):
+		b.addGroup("volume "+v.Name+" is gone", store.Delete(v))
+	case !up && v.LostAt.IsZero():
+		change("its home is lost", func(v *cluster.Volume) { v.LostAt = b.env.Now })
+	case up && !v.LostAt.IsZero():
+		change("its home is back", func(v *cluster.Volume) { v.LostAt = time.Time{} })
+	case v.Moving == nil && (v.Lease != "") != (v.Settings.RecoverAfter > 0): // a recovery relies on its lease
+		change("its lease begins or ends", b.resetLease)
+	case slices.ContainsFunc(v.CopyOn, hasLeft): // even during a move, since it could still read the data
+		change("a copy's node has left", func(v *cluster.Volume) { v.CopyOn = slices.DeleteFunc(v.CopyOn, hasLeft) })
+	case slices.ContainsFunc(v.Former, isSettled):
+		change("old data is gone", func(v *cluster.Volume) { v.Former = slices.DeleteFunc(v.Former, isSettled) })
+	}
+}
+
+func (b *planBuilder) resetLease(v *cluster.Volume) {
+	v.Lease = ""
+	if v.Settings.RecoverAfter > 0 {
+		v.Lease = b.env.NewID()
+	}
+}
+
+// declaredLabels returns the settings that the tasks' mounts give a volume. Where services disagree, the greater text
+// wins, so that the result does not depend on which of them started last.
+func declaredLabels(tasks []*cluster.Task, volume string) map[string]string {
+	labels := map[string]string{}
+	for _, t := range tasks {
+		for name, m := range homes.Mounts(t) {
+			if name != volume {
+				continue
+			}
+
+			for key, value := range cluster.SettingLabels(m) {
+				labels[key] = max(labels[key], value)
+			}
+		}
+	}
+
+	return labels
+}
+
+// keepBackupLabels adds the earlier labels of backups if the one with the place is gone. Backups end only with the
+// place "none", and not because an old file was deployed or a mount was removed for a while.
+func keepBackupLabels(labels, earlier map[string]string) {
+	if labels[cluster.LabelBackup] != "" || earlier[cluster.LabelBackup] == "" {
+		return
+	}
+
+	for _, key := range []string{
+		cluster.LabelBackup, cluster.LabelKeep, cluster.LabelBefore, cluster.LabelBeforeIn, cluster.LabelLive,
+	} {
+		if labels[key] == "" && earlier[key] != "" {
+			labels[key] = earlier[key]
+		}
+	}
+}
+
+// applyLabels changes the settings whose labels were added, changed or removed. If the result contradicts an earlier
+// `volume update`, the labels alone count, except for backups.
+func applyLabels(v *cluster.Volume, labels map[string]string) {
+	changed := map[string]string{}
+	for _, keys := range []map[string]string{labels, v.Declared} {
+		for key := range keys {
+			if labels[key] != v.Declared[key] {
+				changed[key] = labels[key]
+			}
+		}
+	}
+
+	v.Declared = labels
+	merged, alone := v.Settings, cluster.VolumeSettings{}
+	switch {
+	case merged.Apply(changed) == nil:
+		v.Settings = merged
+	case alone.Apply(labels) == nil:
+		v.Settings = alone
+		v.Settings.Backup = merged.Backup
+	}
+}
+
+// isObsolete reports whether a record leads to no data, and no task could be surprised by that.
+func (b *planBuilder) isObsolete(v *cluster.Volume, used bool) bool {
+	if len(v.Owners) == 0 { // adopted just as a task's run was recorded
+		for other := range b.snap.VolumesByName(v.Name) {
+			if other.Home == v.Home && len(other.Owners) > 0 {
+				return true
+			}
+		}
+	}
+
+	// A former home needs the record to learn that its data no longer counts.
+	unaware := func(f cluster.FormerHome) bool { return v.Reports[f.Node].Epoch <= f.Epoch }
+	if homes.IsProtected(v) || v.Moving != nil || slices.ContainsFunc(v.Former, unaware) {
+		return false
+	}
+
+	_, member := b.node(v.Home)
+	report := v.HomeReport()
+	gone := report.Missing || !member && (!used || report.External)
+
+	// A task that has run would bring the record back. One that has not is waiting on the node for it to go.
+	return gone && !slices.ContainsFunc(homes.TasksWith(b.snap, v.Home, v.Name), func(t *cluster.Task) bool {
+		return homes.Follows(b.snap, t) && homes.HasRun(t) && (homes.IsLive(t) || t.Data == "")
+	})
+}
+
+// isSettled reports whether a former home has no data of that epoch left.
+func (b *planBuilder) isSettled(v *cluster.Volume, f cluster.FormerHome) bool {
+	if _, member := b.node(f.Node); !member {
+		return true
+	}
+
+	r := v.Reports[f.Node]
+	kept := slices.ContainsFunc(r.Aside, func(a cluster.AsideData) bool { return a.Epoch == f.Epoch })
+	return r.Epoch > f.Epoch && !kept
+}

@@ -1,0 +1,167 @@
+package roles
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// firstOpenPort keeps SSH from operators, and ports 80 and 443, with which they could get any name's certificate.
+const firstOpenPort = 1024
+
+// swarmPorts lists the default ports of the API, the managers, the tunnels and the console.
+var swarmPorts = []uint32{2375, 2376, 2377, 4789, 7946, cluster.DefaultConsolePort}
+
+// checkAdditions checks what spec takes from the swarm, such as ports and names. What old has may stay, so an admin
+// allows something by deploying it once.
+func (f fence) checkAdditions(old, spec *swarm.ServiceSpec) error {
+	was, c := containerOf(old), containerOf(spec)
+	if stack, ok := c.Labels[cluster.LabelStack]; ok && stack != f.stack { // its logs would appear there
+		return fmt.Errorf("the container label %s=%q", cluster.LabelStack, stack)
+	}
+
+	return cmp.Or(
+		checkLabels(old.Labels, spec.Labels),
+		checkLabels(was.Labels, c.Labels),
+		checkLogDriver(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver),
+		checkVolumeLabels(was.Mounts, c.Mounts),
+		checkVolumeLabelsKept(was.Mounts, c.Mounts),
+		f.checkPorts(old, spec),
+		f.checkAliases(old, spec),
+		f.checkRoutes(old, spec),
+	)
+}
+
+func checkLogDriver(old, d *swarm.Driver) error {
+	if d == nil || slices.Contains(allowedLogDrivers, d.Name) || sameEncoding(old, d) {
+		return nil
+	}
+	return fmt.Errorf("the log driver %q, which is not one of %s", d.Name, strings.Join(allowedLogDrivers, ", "))
+}
+
+func checkVolumeLabels(old, mounts []mount.Mount) error {
+	for _, m := range mounts {
+		same := func(o mount.Mount) bool { return sameEncoding(o, m) }
+		if err := checkUnreserved(volumeOptionsOf(m).Labels); err != nil && !slices.ContainsFunc(old, same) {
+			return fmt.Errorf("volume %q: %w", m.Source, err)
+		}
+	}
+	return nil
+}
+
+// checkVolumeLabelsKept refuses to drop an admin's labels from a volume that stays. A file from before they were added
+// would otherwise end its backups.
+func checkVolumeLabelsKept(old, mounts []mount.Mount) error {
+	for _, m := range mounts {
+		if err := checkLabels(labelsOfVolume(old, m.Source), labelsOfVolume(mounts, m.Source)); err != nil {
+			return fmt.Errorf("volume %q: %w", m.Source, err)
+		}
+	}
+	return nil
+}
+
+func labelsOfVolume(mounts []mount.Mount, name string) map[string]string {
+	labels := map[string]string{}
+	for _, m := range mounts {
+		if m.Source == name {
+			maps.Copy(labels, volumeOptionsOf(m).Labels)
+		}
+	}
+	return labels
+}
+
+func portsOf(spec *swarm.ServiceSpec) []swarm.PortConfig {
+	return cmp.Or(spec.EndpointSpec, &swarm.EndpointSpec{}).Ports
+}
+
+func (f fence) checkPorts(old, spec *swarm.ServiceSpec) error {
+	for _, p := range portsOf(spec) {
+		same := func(o swarm.PortConfig) bool { return o.PublishedPort == p.PublishedPort && o.Protocol == p.Protocol }
+		if p.PublishedPort == 0 || slices.ContainsFunc(portsOf(old), same) {
+			continue
+		}
+
+		if p.PublishedPort < firstOpenPort || IsSwarmPort(f.snap, p.PublishedPort) {
+			return fmt.Errorf("port %d, which is below %d or the swarm's own", p.PublishedPort, firstOpenPort)
+		}
+		for other := range f.otherServices {
+			if slices.ContainsFunc(portsOf(&other.Spec), same) {
+				return fmt.Errorf("port %d, which another stack publishes", p.PublishedPort)
+			}
+		}
+	}
+	return nil
+}
+
+// IsSwarmPort reports whether the swarm itself uses a port, or does so by default.
+func IsSwarmPort(snap *store.Snapshot, port uint32) bool {
+	for n := range store.List[*cluster.Node](snap) {
+		listens := n.ManagerStatus != nil && strings.HasSuffix(n.ManagerStatus.Addr, fmt.Sprint(":", port))
+		if listens || uint32(n.Encryption.Port) == port {
+			return true
+		}
+	}
+	return slices.Contains(swarmPorts, port) || snap.Swarm().DataPathPort == port
+}
+
+// checkAliases refuses new DNS names that could take requests from the other stacks on a network.
+func (f fence) checkAliases(old, spec *swarm.ServiceSpec) error {
+	for _, a := range spec.TaskTemplate.Networks {
+		n, _ := store.Get[*cluster.Network](f.snap, a.Target) // checkConfined found it
+		taken := f.namesOfNeighbors(n.ID)
+		if len(taken) == 0 && f.owns(n.Spec.Labels) {
+			continue
+		}
+
+		for _, name := range namesOn(spec, n.ID) {
+			// A dot marks a name outside the swarm, or a template.
+			if (taken[name] || strings.ContainsAny(name, ".{")) && !slices.Contains(namesOn(old, n.ID), name) {
+				return fmt.Errorf("the name %q on network %s, where other stacks may look it up", name, n.Spec.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// namesOfNeighbors returns the names that other stacks' services on a network resolve, on any of their networks.
+func (f fence) namesOfNeighbors(networkID string) map[string]bool {
+	reached := map[string]bool{}
+	for other := range f.otherServices {
+		if cluster.UsesNetwork(&other.Spec.TaskTemplate, networkID) {
+			for _, a := range other.Spec.TaskTemplate.Networks {
+				reached[a.Target] = true
+			}
+		}
+	}
+
+	names := map[string]bool{}
+	for other := range f.otherServices {
+		for id := range reached {
+			for _, name := range namesOn(&other.Spec, id) {
+				names[name] = true
+			}
+		}
+	}
+
+	return names
+}
+
+// namesOn returns a service's DNS names on a network, in lower case.
+func namesOn(spec *swarm.ServiceSpec, networkID string) (names []string) {
+	for _, a := range spec.TaskTemplate.Networks {
+		for _, name := range append([]string{spec.Name, containerOf(spec).Hostname}, a.Aliases...) {
+			if a.Target == networkID && name != "" {
+				names = append(names, strings.ToLower(name))
+			}
+		}
+	}
+	return names
+}

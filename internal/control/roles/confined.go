@@ -1,0 +1,188 @@
+package roles
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// checkConfined returns an error if code in the service's containers could reach the host, or what another stack has
+// not shared.
+func (f fence) checkConfined(spec *swarm.ServiceSpec) error {
+	if err := checkHostAccess(spec); err != nil {
+		return err
+	}
+
+	c := containerOf(spec)
+	for _, m := range c.Mounts {
+		if err := f.checkVolume(m); err != nil {
+			return err
+		}
+	}
+
+	return cmp.Or(f.checkNetworks(spec), f.checkFiles(c))
+}
+
+func checkHostAccess(spec *swarm.ServiceSpec) error {
+	if access, err := cluster.ParseAccess(spec.Labels); access != nil || err != nil {
+		return fmt.Errorf("privileges or devices (%s, %s)", cluster.LabelPrivileged, cluster.LabelDevices)
+	}
+
+	c := containerOf(spec)
+	if slices.Contains(c.Secrets, nil) || slices.Contains(c.Configs, nil) || slices.Contains(c.Ulimits, nil) {
+		return fmt.Errorf("an empty reference in service %q", spec.Name)
+	}
+	for _, m := range c.Mounts {
+		if m.Type != mount.TypeVolume && m.Type != mount.TypeTmpfs {
+			return fmt.Errorf("the %s mount of %q", cmp.Or(m.Type, mount.TypeBind), m.Source)
+		}
+	}
+
+	return cmp.Or(checkFields(spec), checkKernelSettings(c))
+}
+
+func containerOf(spec *swarm.ServiceSpec) *swarm.ContainerSpec {
+	return cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+}
+
+func volumeOptionsOf(m mount.Mount) *mount.VolumeOptions {
+	return cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
+}
+
+func checkKernelSettings(c *swarm.ContainerSpec) error {
+	for _, key := range sortedKeys(c.Sysctls) {
+		if !strings.HasPrefix(key, "net.") || strings.Contains(key, "/") {
+			return fmt.Errorf("the sysctl %q", key)
+		}
+	}
+
+	for _, u := range c.Ulimits {
+		if !slices.Contains(allowedUlimits, u.Name) {
+			return fmt.Errorf("the ulimit %q", u.Name)
+		}
+	}
+
+	return nil
+}
+
+func (f fence) checkNetworks(spec *swarm.ServiceSpec) error {
+	for _, a := range spec.TaskTemplate.Networks {
+		n, ok := store.Get[*cluster.Network](f.snap, a.Target)
+		if !ok {
+			return fmt.Errorf("the node's network %q", a.Target)
+		}
+		if !f.mayUse(n.Spec.Labels) {
+			return notShared("network", n.Spec.Name)
+		}
+	}
+	return nil
+}
+
+func (f fence) checkFiles(c *swarm.ContainerSpec) error {
+	for _, r := range c.Secrets {
+		if s, ok := store.Get[*cluster.Secret](f.snap, r.SecretID); !ok || !f.mayUse(s.Spec.Labels) {
+			return notShared("secret", r.SecretName)
+		}
+	}
+
+	for _, r := range c.Configs {
+		if cfg, ok := store.Get[*cluster.Config](f.snap, r.ConfigID); !ok || !f.mayUse(cfg.Spec.Labels) {
+			return notShared("config", r.ConfigName)
+		}
+	}
+
+	return nil
+}
+
+func (f fence) mayUse(labels map[string]string) bool { return f.owns(labels) || isShared(labels) }
+
+func notShared(kind, name string) error {
+	return fmt.Errorf("%s %q is not the stack's, and lacks the label %s", kind, name, labelShared)
+}
+
+// checkVolume trusts the label shoal.shared, since [checkVolumeLabels] lets no operator add or move it.
+func (f fence) checkVolume(m mount.Mount) error {
+	switch {
+	case m.Type == mount.TypeTmpfs:
+		return nil
+	case isShared(volumeOptionsOf(m).Labels):
+		// A template could follow the service's labels, which the operator sets, to any volume or device.
+		if text, _ := store.Marshal(m); hasTemplate(string(text)) {
+			return fmt.Errorf("a template in the shared volume %q", m.Source)
+		}
+		return nil
+	case hasDriver(m):
+		return fmt.Errorf("the driver or driver options of volume %q", m.Source)
+	case m.Source == "":
+		return nil
+	case hasTemplate(m.Source):
+		return fmt.Errorf("a template other than {{.Task.Slot}} in the volume name %q", m.Source)
+	}
+
+	if err := f.checkPrefix(m.Source); err != nil {
+		return fmt.Errorf("volume: %w", err)
+	}
+	return cmp.Or(f.checkOtherUsers(m.Source), f.checkDataOwner(m.Source))
+}
+
+// checkDataOwner protects the data that a removed stack has left, such as shop_eu_db from the operator of shop.
+func (f fence) checkDataOwner(volume string) error {
+	own := cluster.DataOwner(&swarm.ServiceSpec{
+		Annotations: swarm.Annotations{Labels: map[string]string{cluster.LabelStack: f.stack}},
+	})
+
+	for v := range store.List[*cluster.Volume](f.snap) {
+		if mayBeSameVolume(v.Name, volume) && len(v.Owners) > 0 && !slices.Contains(v.Owners, own) {
+			return fmt.Errorf("volume %q holds the data of another stack or service", v.Name)
+		}
+	}
+	return nil
+}
+
+func hasTemplate(text string) bool {
+	return strings.Contains(strings.ReplaceAll(text, "{{.Task.Slot}}", "1"), "{{")
+}
+
+func hasDriver(m mount.Mount) bool {
+	d := volumeOptionsOf(m).DriverConfig
+	return d != nil && (len(d.Options) > 0 || cmp.Or(d.Name, "local") != "local")
+}
+
+// checkOtherUsers looks at other mounts of the volume, because a node reuses an existing volume of that name whatever
+// its options are, and a privileged service may run what it finds there.
+func (f fence) checkOtherUsers(volume string) error {
+	for s := range store.List[*cluster.Service](f.snap) {
+		for _, m := range containerOf(&s.Spec).Mounts {
+			if m.Type != mount.TypeVolume || !mayBeSameVolume(m.Source, volume) || isShared(volumeOptionsOf(m).Labels) {
+				continue
+			}
+
+			if hasDriver(m) || f.owns(s.Spec.Labels) && checkHostAccess(&s.Spec) != nil {
+				return fmt.Errorf("volume %q is also mounted by a service with access to its node", volume)
+			}
+			if _, stack := s.Subject(); stack != "" && stack != f.stack && strings.HasPrefix(m.Source, stack+"_") {
+				return fmt.Errorf("volume %q belongs to another stack", volume)
+			}
+		}
+	}
+	return nil
+}
+
+// mayBeSameVolume compares names up to their first template.
+func mayBeSameVolume(a, b string) bool {
+	a, openA := literalPrefix(a)
+	b, openB := literalPrefix(b)
+	return a == b || openA && strings.HasPrefix(b, a) || openB && strings.HasPrefix(a, b)
+}
+
+func literalPrefix(name string) (prefix string, open bool) {
+	prefix, _, open = strings.Cut(name, "{{")
+	return prefix, open
+}

@@ -1,0 +1,229 @@
+package roles
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// labelShared opens an object to the operators of other stacks. Only an admin can set it.
+const labelShared = "shoal.shared"
+
+// fence checks an operator's changes to one stack. Its errors name a setting that needs an admin.
+type fence struct {
+	snap  *store.Snapshot
+	stack string
+}
+
+// CheckChange returns a PermissionDenied error unless p may make the change. snap includes the change.
+func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
+	if p.May(Administer, "") {
+		return nil
+	}
+
+	switch e.Kind {
+	case cluster.KindClaim, cluster.KindCredentials, cluster.KindSecretData, cluster.KindAudit:
+		return nil // written along with something that is checked
+	case cluster.KindSilence:
+		_, stack := cluster.SubjectOf(cmp.Or(e.Old, e.New))
+		return p.Check(Operate, stack)
+	case cluster.KindService, cluster.KindNetwork, cluster.KindSecret, cluster.KindConfig:
+		return p.checkStackChange(snap, e)
+	}
+
+	return p.Check(Administer, "")
+}
+
+func (p Person) checkStackChange(snap *store.Snapshot, e store.Event) error {
+	name, stack := cluster.SubjectOf(cmp.Or(e.Old, e.New))
+	if err := p.Check(Deploy, stack); err != nil {
+		return err
+	}
+	if _, to := cluster.SubjectOf(cmp.Or(e.New, e.Old)); to != stack {
+		return denied("%s %s: only an admin may move it to another stack", e.Kind, name)
+	}
+
+	f := fence{snap, stack}
+	err := f.checkRecord(e)
+	if err == nil && e.Old == nil {
+		err = f.checkNewName(e.New)
+	}
+	if err != nil {
+		return denied("%s %s needs an admin: %s", e.Kind, name, err)
+	}
+
+	return nil
+}
+
+// CheckShell returns a PermissionDenied error unless p may run commands in the task. It checks the task's own spec,
+// which may be older than its service's.
+func (p Person) CheckShell(snap *store.Snapshot, t *cluster.Task) error {
+	stack := t.Labels[cluster.LabelStack]
+	if err := p.Check(Deploy, stack); err != nil || p.May(Administer, "") {
+		return err
+	}
+
+	spec := &swarm.ServiceSpec{Annotations: t.Annotations, TaskTemplate: t.Spec}
+	if err := (fence{snap, stack}).checkConfined(spec); err != nil {
+		return denied("a shell in task %s needs an admin: %s", t.Name(), err)
+	}
+
+	return nil
+}
+
+func (f fence) checkRecord(e store.Event) error {
+	switch o := cmp.Or(e.New, e.Old).(type) {
+	case *cluster.Service:
+		return f.checkService(specOf(e.Old), specOf(e.New))
+	case *cluster.Network:
+		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels), checkNetworkOptions(o))
+	case *cluster.Secret:
+		old, _ := e.Old.(*cluster.Secret)
+		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels, cmp.Or(old, o).Spec.Labels))
+	case *cluster.Config:
+		old, _ := e.Old.(*cluster.Config)
+		if e.New != nil && o.Spec.Labels[cluster.LabelRevision] != "" {
+			if err := f.checkRevision(o.Spec.Data); err != nil {
+				return err
+			}
+		}
+		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels, cmp.Or(old, o).Spec.Labels))
+	}
+
+	return errors.ErrUnsupported
+}
+
+func specOf(o cluster.Object) *swarm.ServiceSpec {
+	if s, ok := o.(*cluster.Service); ok {
+		return &s.Spec
+	}
+	return nil
+}
+
+// checkService checks a creation (old is nil), update or removal (spec is nil). A service that an admin has put
+// outside the fence can only be scaled, restarted and run.
+func (f fence) checkService(old, spec *swarm.ServiceSpec) error {
+	if old != nil && spec != nil && sameButForScale(*old, *spec) {
+		return nil
+	}
+
+	if old != nil {
+		if err := f.checkConfined(old); err != nil {
+			return err
+		}
+	}
+	if spec == nil {
+		return nil
+	}
+	if err := f.checkConfined(spec); err != nil {
+		return err
+	}
+
+	return f.checkAdditions(cmp.Or(old, &swarm.ServiceSpec{}), spec)
+}
+
+func sameButForScale(a, b swarm.ServiceSpec) bool {
+	a.Mode = b.Mode
+	a.TaskTemplate.ForceUpdate = b.TaskTemplate.ForceUpdate
+	return sameEncoding(a, b)
+}
+
+// sameEncoding reports whether a and b are stored alike, which ignores the difference between nil and empty.
+func sameEncoding(a, b any) bool {
+	x, errX := store.Marshal(a)
+	y, errY := store.Marshal(b)
+	return errX == nil && errY == nil && bytes.Equal(x, y)
+}
+
+// checkRevision refuses a revision that the operator could not deploy, since an admin may roll back to it.
+func (f fence) checkRevision(data []byte) error {
+	var revision struct{ Services map[string]swarm.ServiceSpec }
+	if err := json.Unmarshal(data, &revision); err != nil {
+		return fmt.Errorf("label %s on other data than a revision", cluster.LabelRevision)
+	}
+
+	for name, spec := range revision.Services {
+		current, ok := f.snap.ServiceByName(name)
+		if !ok || !f.owns(current.Spec.Labels) || !f.owns(spec.Labels) || spec.Name != name {
+			return fmt.Errorf("a revision with service %q, which is not in the stack", name)
+		}
+
+		for i, a := range spec.TaskTemplate.Networks {
+			if n, ok := f.snap.NetworkByName(a.Target); ok {
+				spec.TaskTemplate.Networks[i].Target = n.ID
+			}
+		}
+		if err := f.checkService(&current.Spec, &spec); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// checkNewName keeps an operator from creating what another stack would then use by name.
+func (f fence) checkNewName(o cluster.Object) error {
+	name, _ := cluster.SubjectOf(o)
+	switch o := o.(type) {
+	case *cluster.Secret:
+		if o.Number > 1 {
+			return nil
+		}
+	case *cluster.Config:
+		if o.Number > 1 || name == f.stack+".revision."+o.Spec.Labels[cluster.LabelRevision] {
+			return nil
+		}
+	}
+
+	return f.checkPrefix(name)
+}
+
+// checkPrefix returns an error unless the name is in the stack's namespace. shop_eu_db is not in that of shop while
+// there is a stack shop_eu.
+func (f fence) checkPrefix(name string) error {
+	if f.stack == "" || !strings.HasPrefix(name, f.stack+"_") {
+		return fmt.Errorf("the name %q does not start with %s_", name, cmp.Or(f.stack, "STACK"))
+	}
+
+	for other := range f.otherServices {
+		if _, stack := other.Subject(); len(stack) > len(f.stack) && strings.HasPrefix(name, stack+"_") {
+			return fmt.Errorf("the name %q belongs to another stack", name)
+		}
+	}
+
+	return nil
+}
+
+// otherServices yields the services outside the stack.
+func (f fence) otherServices(yield func(*cluster.Service) bool) {
+	for s := range store.List[*cluster.Service](f.snap) {
+		if s.Spec.Labels[cluster.LabelStack] != f.stack && !yield(s) {
+			return
+		}
+	}
+}
+
+// owns reports whether the labels are those of an object of the stack. Objects without a stack, such as the
+// console's own secrets, have no owner.
+func (f fence) owns(labels map[string]string) bool {
+	return f.stack != "" && labels[cluster.LabelStack] == f.stack
+}
+
+func isShared(labels map[string]string) bool {
+	value, ok := labels[labelShared]
+	on, _ := strconv.ParseBool(value)
+	return on || ok && value == ""
+}
+
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

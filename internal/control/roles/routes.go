@@ -1,0 +1,166 @@
+package roles
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
+)
+
+// checkRoutes keeps a service from taking the requests of other stacks, and from changing how they are handled. It
+// also applies while the edge is off: it may be enabled later, and Traefik reads the same labels.
+func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
+	if maps.Equal(routeLabels(old), routeLabels(spec)) {
+		return nil
+	}
+
+	defs, err := labels.Parse(routeLabels(spec))
+	if err != nil {
+		return err
+	}
+
+	was := definitionsOf(old)
+	for _, name := range sortedKeys(defs.Middlewares) {
+		if m := defs.Middlewares[name]; m.ForwardAuth != nil && !reflect.DeepEqual(m, was.Middlewares[name]) {
+			return fmt.Errorf("middleware %q, since forwardauth sends requests from the node's own network", name)
+		}
+	}
+
+	hosts, err := f.newHosts(was, defs)
+	if err != nil {
+		return err
+	}
+
+	for other := range f.otherServices {
+		theirs := definitionsOf(&other.Spec)
+		err := cmp.Or(checkHosts(hosts, theirs), checkReferences(was, defs, theirs, isShared(other.Spec.Labels)))
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// routeLabels returns the labels that define routes. It omits shoal.edge, which hides them only from the edge.
+func routeLabels(spec *swarm.ServiceSpec) map[string]string {
+	out := maps.Clone(spec.Labels)
+	maps.DeleteFunc(out, func(key, _ string) bool {
+		lower := strings.ToLower(key)
+		// Two spellings of traefik.enable could disagree, so routes count whether they are enabled or not.
+		return key != labels.HTTP && !strings.HasPrefix(lower, "traefik.") || lower == "traefik.enable"
+	})
+	return out
+}
+
+func definitionsOf(spec *swarm.ServiceSpec) *labels.Definitions {
+	if defs, err := labels.Parse(routeLabels(spec)); err == nil {
+		return defs
+	}
+	return labels.ParseRules(routeLabels(spec))
+}
+
+// newHosts returns the host names of the routers that may match more than before.
+func (f fence) newHosts(was, defs *labels.Definitions) (hosts []string, err error) {
+	for _, name := range sortedKeys(defs.Routers) {
+		r := defs.Routers[name]
+		if slices.ContainsFunc(slices.Collect(maps.Values(was.Routers)), func(o *labels.Router) bool {
+			return o.Rule == r.Rule && o.Priority == r.Priority && o.HTTP == r.HTTP && o.HTTPS == r.HTTPS
+		}) {
+			continue
+		}
+
+		if !r.OnlyHosts || strings.Contains(strings.Join(r.Hosts, ""), "*") {
+			return nil, fmt.Errorf("the rule %q, which is not limited to named hosts", r.Rule)
+		}
+		hosts = append(hosts, r.Hosts...)
+	}
+
+	if c := f.snap.Console(); c != nil && slices.Contains(hosts, c.Spec.Host) {
+		return nil, fmt.Errorf("the host name %s, which is the console's", c.Spec.Host)
+	}
+	return hosts, nil
+}
+
+func checkHosts(hosts []string, theirs *labels.Definitions) error {
+	for _, r := range theirs.Routers {
+		for _, host := range hosts {
+			if servesHost(r, host) {
+				return fmt.Errorf("the host name %s, which another stack serves", host)
+			}
+		}
+	}
+	return nil
+}
+
+// servesHost reports whether the router names the host or matches it by a pattern. The usual catch-all that redirects
+// to HTTPS does not count.
+func servesHost(r *labels.Router, host string) bool {
+	_, parent, _ := strings.Cut(host, ".")
+	if slices.Contains(r.Hosts, host) || slices.Contains(r.Hosts, "*."+parent) {
+		return true
+	}
+	if r.OnlyHosts || !r.HTTPS || r.Service == labels.NoService {
+		return false
+	}
+
+	rule, err := httproute.ParseRule(r.Rule)
+	return err == nil && slices.ContainsFunc(append(rule.Paths, "/"), func(path string) bool {
+		return rule.Match(&httproute.Request{Host: host, Path: path, Method: "GET"})
+	})
+}
+
+// checkReferences refuses new links by name, in either direction, between a service's labels and another stack's.
+func checkReferences(was, defs, theirs *labels.Definitions, shared bool) error {
+	wasDefined, wasUsed := namesIn(was)
+	defined, used := namesIn(defs)
+	theyDefine, theyUse := namesIn(theirs)
+
+	for _, name := range sortedKeys(defined) {
+		if theyUse[name] && !reflect.DeepEqual(defined[name], wasDefined[name]) {
+			return fmt.Errorf("%s, which another stack uses", name)
+		}
+	}
+
+	for _, name := range sortedKeys(used) {
+		if theyDefine[name] != nil && !wasUsed[name] && !shared {
+			return fmt.Errorf("%s of another stack's service, which lacks the label %s", name, labelShared)
+		}
+	}
+
+	return nil
+}
+
+// namesIn returns the middlewares and load balancers that d defines, and the ones it uses from other services.
+func namesIn(d *labels.Definitions) (defined map[string]any, used map[string]bool) {
+	const middleware, balancer = "middleware %q", "load balancer %q"
+	defined = map[string]any{}
+	used = map[string]bool{}
+
+	var middlewares []string
+	for name, m := range d.Middlewares {
+		defined[fmt.Sprintf(middleware, name)] = m
+		middlewares = append(middlewares, cmp.Or(m.Chain, &httproute.Chain{}).Middlewares...)
+	}
+	for name, s := range d.Services {
+		defined[fmt.Sprintf(balancer, name)] = s
+	}
+
+	for _, r := range d.Routers {
+		used[fmt.Sprintf(balancer, r.Service)] = true
+		middlewares = append(middlewares, r.Middlewares...)
+	}
+	for _, name := range middlewares {
+		used[fmt.Sprintf(middleware, name)] = true
+	}
+
+	maps.DeleteFunc(used, func(name string, _ bool) bool { return defined[name] != nil })
+	return defined, used
+}

@@ -1,0 +1,137 @@
+package acme
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster/httproute"
+)
+
+const (
+	// probeTimeout bounds a lookup, and one request to one address.
+	probeTimeout = 5 * time.Second
+	// maxProbedAddrs limits how many addresses of a name are checked.
+	maxProbedAddrs = 16
+)
+
+// probeResult tells who responded at an address.
+type probeResult int
+
+const (
+	nobody probeResult = iota
+	stranger
+	edgeOverTLS
+	edgeOverHTTP
+)
+
+// probe checks that host leads to this swarm's edge, so that no order is wasted, and reports whether it does on port
+// 80. An address that does not respond is tolerated: its node may be down, or the leader may lack IPv6. The error is
+// for the user, and is the same as long as the cause is.
+func (is *issuer) probe(ctx context.Context, host string) (plainWorks bool, err error) {
+	if is.settings.Spec.SkipDNSCheck {
+		return false, nil
+	}
+
+	addrs, err := is.resolve(ctx, host)
+	if err != nil {
+		return false, err
+	}
+
+	results := make([]probeResult, len(addrs))
+	var wg sync.WaitGroup
+	for i, addr := range addrs {
+		wg.Go(func() {
+			results[i] = is.probeAddr(ctx, "http", host, addr, cmp.Or(is.httpPort, "80"))
+			if results[i] != edgeOverHTTP {
+				results[i] = max(results[i], is.probeAddr(ctx, "https", host, addr, cmp.Or(is.httpsPort, "443")))
+			}
+		})
+	}
+	wg.Wait()
+
+	if i := slices.Index(results, stranger); i >= 0 {
+		return false, fmt.Errorf("another server responds at %s: point the name only at nodes with the edge", addrs[i])
+	}
+	if slices.Max(results) == nobody {
+		return false, fmt.Errorf("nothing responds at %s: check the DNS record and open port 80; "+
+			"if only the leader cannot reach it, run 'shoal edge enable --skip-dns-check'", addrs[0])
+	}
+
+	return !slices.Contains(results, edgeOverTLS), nil
+}
+
+func (is *issuer) resolver() *net.Resolver {
+	resolver := &net.Resolver{PreferGo: true}
+	if server := is.settings.Spec.DNSServer; server.IsValid() {
+		resolver.Dial = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, server.String())
+		}
+	}
+	return resolver
+}
+
+// resolve returns at least one address of host, sorted.
+func (is *issuer) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+
+	addrs, err := is.resolver().LookupNetIP(ctx, "ip", host+".")
+	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok && dnsErr.IsNotFound {
+		return nil, errors.New("the name is not in DNS: add an A or AAAA record for a node with the edge")
+	}
+	if len(addrs) == 0 {
+		return nil, errors.New("the leader's DNS lookup fails: pick a server with 'shoal edge enable --dns-server'")
+	}
+
+	for i := range addrs {
+		addrs[i] = addrs[i].Unmap()
+	}
+
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return addrs[:min(len(addrs), maxProbedAddrs)], nil
+}
+
+// probeAddr requests [httproute.ProbePath] from one address. It follows no redirect, and reveals nothing of the response.
+func (is *issuer) probeAddr(ctx context.Context, scheme, host string, addr netip.Addr, port string) probeResult {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+
+	transport := &http.Transport{
+		DialContext: func(_ context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, net.JoinHostPort(addr.String(), port))
+		},
+		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true}, // there is no certificate yet
+		TLSHandshakeTimeout: probeTimeout,
+		DisableKeepAlives:   true,
+	}
+
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+host+httproute.ProbePath, nil)
+	if err != nil {
+		return nobody
+	}
+
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return nobody
+	}
+	defer resp.Body.Close()
+
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, int64(len(is.settings.Token))+1))
+	switch {
+	case string(body) != is.settings.Token:
+		return stranger
+	case scheme == "https":
+		return edgeOverTLS
+	}
+	return edgeOverHTTP
+}

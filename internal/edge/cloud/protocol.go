@@ -1,0 +1,122 @@
+package cloud
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge/dnszone"
+)
+
+// The helper takes the paths of its own socket and of the Engine API as arguments, and a [Config] on standard input.
+// It exits when that is closed, so it never outlives its daemon. It serves JSON at these paths.
+const (
+	pathStatus     = "/status"
+	pathBalance    = "/balance"
+	pathProtect    = "/protect"
+	pathReadZone   = "/zone/read"
+	pathChangeZone = "/zone/change"
+)
+
+// maxMessage limits requests and responses, in bytes.
+const maxMessage = 16 << 20
+
+// Status describes the helper and its machine.
+type Status struct {
+	// Ending is when the cloud will end the machine, or zero.
+	Ending   time.Time
+	Problems []string
+}
+
+// PortErrors holds why the balancer lacks ports, by the name of their service. The edge's problems, and those of
+// ports that are no longer wanted, are under "".
+type PortErrors map[string]string
+
+// Add keeps the first error of each service, since a range of ports tends to fail for one reason.
+func (e PortErrors) Add(service string, err error) {
+	if service == cluster.EdgeOwner {
+		service = ""
+	}
+	if err != nil && e[service] == "" {
+		e[service] = err.Error()
+	}
+}
+
+// OrNil returns nil if e is empty.
+func (e PortErrors) OrNil() error {
+	if len(e) == 0 {
+		return nil
+	}
+	return e
+}
+
+func (e PortErrors) Error() string { return strings.Join(slices.Sorted(maps.Values(e)), "\n") }
+
+type zoneRequest struct {
+	Name    string
+	ID      string
+	Keys    []dnszone.Key
+	Changes []dnszone.Change
+}
+
+// Backend does the work that the daemon asks the helper for. Its methods are called concurrently.
+type Backend interface {
+	// Balance makes the load balancer serve exactly these ports. One that fails does not hold up the others, and
+	// the error is then a [PortErrors].
+	Balance(ctx context.Context, ports []Port) error
+	// Protect keeps the cloud from choosing these machines when it needs fewer. It never lifts a protection, which
+	// could be the user's own.
+	Protect(ctx context.Context, ids []string) error
+	// Zone returns a DNS zone by its ID or, if that is empty, by its name.
+	Zone(name, id string) dnszone.Provider
+}
+
+// NewHandler returns the handler for the helper's socket.
+func NewHandler(b Backend, status func() Status) http.Handler {
+	mux := http.NewServeMux()
+	handle(mux, pathStatus, func(context.Context, struct{}) (any, error) { return status(), nil })
+	handle(mux, pathBalance, func(ctx context.Context, ports []Port) (any, error) {
+		err := b.Balance(ctx, ports)
+		if failed, ok := errors.AsType[PortErrors](err); ok {
+			return failed, nil
+		}
+		return nil, err
+	})
+	handle(mux, pathProtect, func(ctx context.Context, ids []string) (any, error) { return nil, b.Protect(ctx, ids) })
+	handle(mux, pathReadZone, func(ctx context.Context, r zoneRequest) (any, error) {
+		return b.Zone(r.Name, r.ID).Read(ctx, r.Keys)
+	})
+	handle(mux, pathChangeZone, func(ctx context.Context, r zoneRequest) (any, error) {
+		return nil, b.Zone(r.Name, r.ID).Apply(ctx, r.Changes)
+	})
+
+	return mux
+}
+
+func handle[In any](mux *http.ServeMux, path string, serve func(context.Context, In) (any, error)) {
+	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
+		var in In
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxMessage)).Decode(&in); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+
+		ctx, cancel := context.WithTimeout(r.Context(), jobTimeout)
+		defer cancel()
+
+		switch out, err := serve(ctx, in); {
+		case errors.Is(err, dnszone.ErrConflict):
+			w.WriteHeader(http.StatusConflict)
+		case err != nil:
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		default:
+			_ = json.NewEncoder(w).Encode(out) // the daemon is gone if this fails
+		}
+	})
+}

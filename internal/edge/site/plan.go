@@ -1,0 +1,208 @@
+package site
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/edge/dnszone"
+)
+
+// leaseRetention is how long the lease of a lost site stays in the zone, so that users can see what happened.
+const leaseRetention = 24 * time.Hour
+
+// intent tells a round how to treat a name.
+type intent int
+
+const (
+	withdraw intent = iota // no service has the name now
+	idle                   // its services run no task
+	serve
+)
+
+// sighting is a lease with what this leader has observed of it. No two sites compare their clocks.
+type sighting struct {
+	lease
+	// unchanged leaves out the time in which this site could not use the zone, when others may not have either.
+	unchanged time.Duration
+	// witnessed is false for a lease that was already there when this leader first looked.
+	witnessed bool
+}
+
+func (s sighting) state() string {
+	switch {
+	case s.unchanged >= s.lifetime():
+		return cluster.LeaseExpired
+	case !s.up:
+		return cluster.LeaseIdle
+	case s.witnessed:
+		return cluster.LeaseRenewed
+	}
+	return cluster.LeaseFound
+}
+
+func (s sighting) serving() bool { return s.up && s.unchanged < s.lifetime() }
+
+// view holds a name's records after a round. It is immutable, and the zero value precedes the first round.
+type view struct {
+	rounds int
+	own    lease
+	others map[string]sighting // by TXT value
+	addrs  []netip.Addr
+	// leaseLost means that the zone lacked the lease that the previous round wrote.
+	leaseLost bool
+}
+
+// plan returns the changes of one round, and the view once they are applied. It is pure. self has the site's addresses,
+// or none if they are unknown; sets belong to [keysOf]; and elapsed is the time by which unchanged leases have aged.
+func (v view) plan(self lease, want intent, sets []dnszone.Set, elapsed time.Duration) (view, []dnszone.Change) {
+	next, foreign := v.observe(self.holder, sets, elapsed)
+	next.renew(self, want)
+
+	texts := slices.AppendSeq(foreign, maps.Keys(next.others))
+	if want != withdraw {
+		texts = append(texts, next.own.encode()...)
+	}
+
+	ipv4 := slices.DeleteFunc(slices.Clone(next.addrs), netip.Addr.Is6)
+	ttl := uint32(next.lowestTTL() / time.Second)
+
+	var changes []dnszone.Change
+	for i, values := range [][]string{texts, formatAddrs(ipv4), formatAddrs(without(next.addrs, ipv4))} {
+		// Existing records may have another TTL. Try only once, since providers have a minimum.
+		resetTTL := v.rounds == 1 && len(values) > 0 && sets[i].TTL != ttl
+		if change, differs := sets[i].Replace(values, ttl); differs || resetTTL {
+			changes = append(changes, change)
+		}
+	}
+
+	return next, changes
+}
+
+// observe returns the view of sets as they are, and the TXT values that are no leases.
+func (v view) observe(self holder, sets []dnszone.Set, elapsed time.Duration) (next view, foreign []string) {
+	next = view{
+		rounds: v.rounds + 1,
+		others: map[string]sighting{},
+		addrs:  parseAddrs(slices.Concat(sets[1].Values, sets[2].Values)),
+	}
+
+	for _, value := range sets[0].Values {
+		l, ok := parseLease(value)
+		switch seen, known := v.others[value]; {
+		case !ok:
+			foreign = append(foreign, value)
+		case l.swarm == self.swarm:
+			l.addrs = union(l.addrs, next.own.addrs)
+			next.own = l
+		case known:
+			seen.unchanged += elapsed
+			next.others[value] = seen
+		default:
+			next.others[value] = sighting{lease: l, witnessed: v.rounds > 0}
+		}
+	}
+
+	next.leaseLost = v.rounds > 0 && next.own.swarm != self.swarm
+	return next, foreign
+}
+
+// renew replaces the own lease, and updates the addresses to match all leases.
+func (v *view) renew(self lease, want intent) {
+	if len(self.addrs) == 0 {
+		self.addrs = v.own.addrs
+	}
+	self.renewals = v.own.renewals + 1
+	self.up = want == serve
+
+	// A name without addresses helps no client, and resolvers would cache its absence.
+	if addrs := v.liveAddrs(self); len(addrs) > 0 || want == withdraw {
+		v.addrs = addrs
+	} else if len(v.addrs) == 0 {
+		v.addrs = self.addrs
+	}
+
+	// A lease names its addresses for as long as they are in the zone, or they could never be removed.
+	if !self.up {
+		self.addrs = intersection(union(self.addrs, v.own.addrs), v.addrs)
+	}
+	maps.DeleteFunc(v.others, func(_ string, s sighting) bool {
+		return s.unchanged >= leaseRetention && len(without(intersection(s.addrs, v.addrs), self.addrs)) == 0
+	})
+
+	v.own = self
+}
+
+// liveAddrs adds this site's addresses if it serves, and removes those named only by expired or idle leases. An
+// address without a lease stays: it is the user's, or its lease was written after this site read the others.
+func (v *view) liveAddrs(self lease) []netip.Addr {
+	leased := v.own.addrs
+	var serving []netip.Addr
+	for _, s := range v.others {
+		leased = union(leased, s.addrs)
+		if s.serving() {
+			serving = union(serving, s.addrs)
+		}
+	}
+
+	addrs := without(v.addrs, without(leased, serving))
+	if self.up {
+		return union(addrs, self.addrs)
+	}
+	return addrs
+}
+
+// lowestTTL returns the TTL for the records, which all serving sites share.
+func (v view) lowestTTL() time.Duration {
+	ttl := v.own.ttl
+	for _, s := range v.others {
+		if s.serving() {
+			ttl = min(ttl, s.ttl)
+		}
+	}
+	return ttl
+}
+
+// untilExpiry returns the time until the next lease of another site expires, or limit if that is less.
+func (v view) untilExpiry(limit time.Duration) time.Duration {
+	for _, s := range v.others {
+		if s.serving() {
+			limit = min(limit, s.lifetime()-s.unchanged)
+		}
+	}
+	return limit
+}
+
+// describe returns the view for users, with this site first. age is the time since its round.
+func (v view) describe(age time.Duration) (out cluster.DNSName) {
+	if v.rounds == 0 {
+		return out
+	}
+
+	byHolder := map[holder]sighting{}
+	for _, s := range v.others {
+		s.addrs = union(s.addrs, byHolder[s.holder].addrs)
+		byHolder[s.holder] = s
+	}
+	others := slices.SortedFunc(maps.Values(byHolder), func(a, b sighting) int {
+		return cmp.Or(cmp.Compare(a.site, b.site), cmp.Compare(a.swarm, b.swarm))
+	})
+
+	unleased := v.addrs
+	for _, s := range slices.Insert(others, 0, sighting{lease: v.own, witnessed: true}) {
+		unleased = without(unleased, s.addrs)
+		out.Sites = append(out.Sites, cluster.DNSSite{
+			Site:      s.site,
+			Self:      s.holder == v.own.holder,
+			Addresses: formatAddrs(intersection(s.addrs, v.addrs)),
+			State:     s.state(),
+			Unchanged: s.unchanged + age,
+		})
+	}
+
+	out.Unleased = formatAddrs(unleased)
+	return out
+}

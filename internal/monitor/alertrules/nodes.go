@@ -1,0 +1,116 @@
+package alertrules
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/usage"
+)
+
+const (
+	maxDiskShare   = 0.85
+	maxMemoryShare = 0.95
+	// expiryWarning is how long before its end a certificate that was not renewed becomes a problem.
+	expiryWarning = 7 * 24 * time.Hour
+	expiryLayout  = "2006-01-02 15:04 MST"
+)
+
+func nodeDown(_ *World, n *cluster.Node) Verdict {
+	switch {
+	case n.Status.State != swarm.NodeStateDown:
+		return fine("is up again")
+	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
+		return fine("is drained")
+	}
+	return problem("is down").because("it sends no heartbeats: bring it back, or drain or remove it")
+}
+
+func managerUnreachable(w *World, n *cluster.Node) Verdict {
+	voters := w.signals.Voters
+	reachable, isVoter := voters[n.ID]
+	switch {
+	case voters == nil:
+		return unknown()
+	case !isVoter:
+		return fine("is no longer a manager")
+	case reachable:
+		return fine("can be reached as a manager again")
+	}
+
+	left, quorum := 0, len(voters)/2+1
+	for _, reachable := range voters {
+		if reachable {
+			left++
+		}
+	}
+
+	v := problem("is a manager and cannot be reached")
+	v.Critical = left <= quorum
+	return v.because(fmt.Sprintf("%d of %d managers are left, and the swarm needs %d", left, len(voters), quorum))
+}
+
+// limits returns what the node has reported, or nil.
+func (w *World) limits(n *cluster.Node) *usage.Limits {
+	if report := w.signals.Reports[n.ID]; report != nil {
+		return report.Limits
+	}
+	return nil
+}
+
+func nodeDisk(w *World, n *cluster.Node) Verdict {
+	hint := func() string { return fmt.Sprintf("see 'shoal --node %s system df'", nodeName(n)) }
+	limits := w.limits(n)
+	switch {
+	case n.DiskFull > 0:
+		v := problem("has a full disk and takes no new tasks").because(hint())
+		v.Critical = true
+		return v
+	case limits == nil && n.FeatureLevel() >= cluster.Level3: // an older node reports only DiskFull
+		return unknown()
+	case limits != nil && limits.Disk > maxDiskShare:
+		return problem("has used %.0f %% of its disk", 100*limits.Disk).because(hint())
+	}
+	return fine("has room on its disk again")
+}
+
+func nodeMemory(w *World, n *cluster.Node) Verdict {
+	limits := w.limits(n)
+	switch {
+	case limits == nil:
+		return unknown()
+	case limits.Memory > maxMemoryShare:
+		return problem("has used %.0f %% of its memory", 100*limits.Memory).
+			because("see 'shoal top --since 1h --sort memory'")
+	}
+	return fine("has memory available again")
+}
+
+func nodeClock(w *World, n *cluster.Node) Verdict {
+	offset := w.signals.ClockOffsets[n.ID]
+	switch {
+	case !w.isUp(n.ID):
+		return unknown()
+	case offset == 0:
+		return fine("has the right time again")
+	}
+	return problem("has a clock that is %s off", offset.Abs().Round(time.Second)).because("set all clocks by NTP")
+}
+
+func nodeCertificate(w *World, n *cluster.Node) Verdict {
+	limits := w.limits(n)
+	if limits == nil {
+		return unknown()
+	}
+
+	// A short-lived certificate always expires soon. Nodes renew before 80 % of its lifetime.
+	margin := min(expiryWarning, limits.NotAfter.Sub(limits.NotBefore)/10)
+	if limits.NotAfter.Sub(w.now) > margin {
+		return fine("has renewed its certificate")
+	}
+
+	return problem("has a certificate only until %s", limits.NotAfter.UTC().Format(expiryLayout)).
+		because("its renewal is overdue: see the node's log")
+}

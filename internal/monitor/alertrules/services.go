@@ -1,0 +1,191 @@
+package alertrules
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/usage"
+)
+
+const (
+	// deployGrace is how long a new or updated service may take to pull its image and start.
+	deployGrace = 5 * time.Minute
+	// rollbackMemory is how long an automatic rollback counts as a problem.
+	rollbackMemory = time.Hour
+
+	maxRestarts   = 5
+	restartWindow = 10 * time.Minute
+	maxLimitShare = 0.95
+)
+
+func serviceDown(w *World, s *service) Verdict {
+	switch {
+	case s.JobStatus != nil || s.wanted == 0:
+		return fine("needs no tasks now")
+	case s.running > 0:
+		return fine("runs again")
+	}
+	return w.describeShortage(s)
+}
+
+func serviceShort(w *World, s *service) Verdict {
+	switch {
+	case s.JobStatus != nil || s.wanted == 0:
+		return fine("needs no tasks now")
+	case s.running >= s.wanted:
+		return fine("has all its tasks again")
+	case s.running == 0: // service-down takes over
+		return unknown()
+	case s.isUpdating() && !slices.ContainsFunc(s.troubled, w.isStuck): // a long update always lacks a task
+		return unknown()
+	}
+	return w.describeShortage(s)
+}
+
+func (s *service) isUpdating() bool {
+	u := s.UpdateStatus
+	return u != nil && (u.State == swarm.UpdateStateUpdating || u.State == swarm.UpdateStateRollbackStarted)
+}
+
+func (w *World) lacksTask(tasks slot) bool { return !slices.ContainsFunc(tasks, w.isRunning) }
+
+// isStuck reports whether a slot lacks a task for another reason than a recent replacement.
+func (w *World) isStuck(tasks slot) bool {
+	return w.lacksTask(tasks) && (tasks[0].Attempt > 0 || w.now.Sub(tasks[0].CreatedAt) >= deployGrace)
+}
+
+func (w *World) describeShortage(s *service) Verdict {
+	v := problem("has %d of %d tasks", s.running, s.wanted)
+	if w.now.Sub(s.UpdatedAt) < deployGrace {
+		v.Wait = deployGrace
+	}
+
+	if unmet := s.UnmetDependencies(); len(unmet) > 0 {
+		return v.because("it waits for " + unmet[0].String())
+	}
+	if i := slices.IndexFunc(s.troubled, w.lacksTask); i >= 0 {
+		return v.because(w.explainSlot(s.troubled[i]))
+	}
+	return v
+}
+
+// explainSlot describes the slot's newest task or, if that is a restart without an error yet, what led to it.
+func (w *World) explainSlot(tasks slot) string {
+	t := tasks[0]
+	if t.Status.Err == "" && t.Attempt > 0 {
+		t = cmp.Or(tasks.lastEnded(), t)
+	}
+
+	name := t.Name()
+	if t.Global {
+		name = t.ServiceName
+	}
+	if n := w.nodes[t.NodeID]; n != nil {
+		name += " on " + nodeName(n)
+	}
+
+	switch {
+	case t.Status.Err != "":
+		return name + ": " + t.Status.Err
+	case t.Status.State == swarm.TaskStateComplete:
+		return name + " exited with code 0"
+	case t.NodeID != "" && !w.isUp(t.NodeID):
+		return name + ": its node is down"
+	}
+	return name + " is " + string(t.Status.State)
+}
+
+func taskRestarts(w *World, s *service) Verdict {
+	v := fine("has stopped restarting")
+	for _, tasks := range s.troubled {
+		newest := tasks[0]
+		if newest.Attempt < maxRestarts || tasks.lastExitWasClean() {
+			continue
+		}
+
+		if len(tasks) >= maxRestarts && w.now.Sub(tasks[maxRestarts-1].CreatedAt) < restartWindow {
+			return problem("keeps restarting").because(w.explainSlot(tasks))
+		}
+
+		// The task history may be too short to count. A slot whose task is always this young restarts as often.
+		if len(tasks) < maxRestarts && w.now.Sub(newest.CreatedAt) < restartWindow/maxRestarts {
+			v = problem("keeps restarting").because(w.explainSlot(tasks))
+			v.Wait = restartWindow
+		}
+	}
+
+	return v
+}
+
+func taskMemory(_ *World, s *service) Verdict {
+	switch {
+	case s.usage != nil && s.usage[usage.LimitPeak] > maxLimitShare:
+		return problem("has a task at %.0f %% of its memory limit", 100*s.usage[usage.LimitPeak]).
+			because("at the limit it is killed: raise --limit-memory")
+	case s.partial:
+		return unknown()
+	}
+	return fine("is clear of its memory limit again")
+}
+
+func taskKilled(w *World, s *service) Verdict {
+	kill := s.lastKill
+	switch {
+	case w.signals.Reports == nil:
+		return unknown()
+	case kill == nil:
+		return fine("has not run out of memory again")
+	}
+
+	victim := kill.Name
+	if kill.Survived {
+		victim = "a process of " + victim
+	}
+	return problem("ran out of memory").because(fmt.Sprintf("the kernel killed %s on %s", victim, kill.Node))
+}
+
+func updateFailed(w *World, s *service) Verdict {
+	u := cmp.Or(s.UpdateStatus, &swarm.UpdateStatus{})
+	hint := func() string { return fmt.Sprintf("%s; see 'shoal service explain %s'", u.Message, s.Spec.Name) }
+
+	switch u.State {
+	case swarm.UpdateStatePaused:
+		return problem("has a paused update").because(hint())
+	case swarm.UpdateStateRollbackPaused:
+		return problem("has a paused rollback").because(hint())
+	case swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted:
+		automatic := s.PreviousSpec == nil // a user's rollback swaps the specs
+		if automatic && w.now.Sub(s.UpdatedAt) < rollbackMemory {
+			return problem("was rolled back after a failed update").because(hint())
+		}
+		return fine("is on its previous version")
+	}
+
+	return fine("was updated again")
+}
+
+func jobFailed(_ *World, s *service) Verdict {
+	if s.Schedule == nil || s.Schedule.Next.IsZero() {
+		return fine("is no longer scheduled")
+	}
+
+	for _, run := range slices.Backward(s.Schedule.Runs) {
+		switch run.Result {
+		case cluster.RunComplete:
+			return fine("has completed a run")
+		case cluster.RunFailed:
+			return problem("failed in run %d", run.Run).because(run.Reason)
+		case cluster.RunReplaced:
+			return problem("did not finish run %d", run.Run).because("the next run replaced it")
+		case cluster.RunSkipped:
+			return problem("skipped a run").because(run.Reason)
+		}
+	}
+
+	return unknown()
+}

@@ -1,0 +1,70 @@
+package alertrules
+
+import (
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+)
+
+func TestVolumeRules(t *testing.T) {
+	f := &fixture{Swarm: plantest.New(t)}
+	f.Put(&cluster.Swarm{Level: cluster.Level3}, &cluster.Volume{ID: "v", Name: "data", Home: "a"})
+	f.Node("a", func(n *cluster.Node) { n.Level = cluster.Level3 })
+	f.Node("b")
+	f.Service("db", 0, func(s *cluster.Service) {
+		s.DefaultData = cluster.DataFollow
+		s.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data"}}
+	})
+	change := func(fn func(*cluster.Volume)) { plantest.Change(f.Swarm, "v", fn) }
+
+	change(func(v *cluster.Volume) { v.Settings.Copies, v.Stuck = 1, "no room" })
+	f.expect("volume-stuck: cannot leave host-a: no room", "volume-copies: has 0 of 1 copies")
+
+	change(func(v *cluster.Volume) {
+		v.Stuck, v.CopyOn = "", []string{"b"}
+		aside := []cluster.AsideData{{Name: "data@1", Epoch: 1}}
+		v.Reports = map[string]cluster.VolumeReport{"b": {CopyEpoch: 2, CopiedAt: f.Now, Aside: aside}}
+		v.Former = []cluster.FormerHome{{Node: "b", Epoch: 1}}
+	})
+	f.expect()
+
+	f.Now = f.Now.Add(time.Hour)
+	f.expect("volume-copies: was last copied to host-b")
+
+	change(func(v *cluster.Volume) {
+		v.Home, v.Users = "gone", []cluster.VolumeUser{{Service: "db", Slot: 1}}
+		v.Former[0].Lost = true
+	})
+	f.expect("volume-lost: was on gone", "volume-diverged: may lack writes that host-b kept as data@1")
+}
+
+func TestBackupRule(t *testing.T) {
+	f := &fixture{Swarm: plantest.New(t)}
+	settings := cluster.VolumeSettings{Backup: cluster.BackupSettings{Place: "offsite", Schedule: "@every 24h"}}
+	f.Put(&cluster.Swarm{Level: cluster.Level3}, &cluster.Volume{ID: "v", Home: "a", Settings: settings})
+	f.Node("a", func(n *cluster.Node) { n.Level = cluster.Level3 })
+	report := func(s cluster.BackupState) {
+		s.Place, s.Saved.At = "offsite", f.Now
+		plantest.Change(f.Swarm, "v", func(v *cluster.Volume) {
+			v.Reports = map[string]cluster.VolumeReport{"a": {Backup: s}}
+		})
+	}
+
+	failed := cluster.BackupOutcome{Err: "no space"}
+	report(cluster.BackupState{Saved: failed})
+	f.expect("volume-backup: cannot be backed up to offsite")
+	report(cluster.BackupState{Tested: failed})
+	f.expect("volume-backup: failed its restore test: no space")
+	report(cluster.BackupState{Pruned: failed})
+	f.expect("volume-backup: has old backups")
+
+	report(cluster.BackupState{})
+	f.Now = f.Now.Add(29 * time.Hour)
+	f.expect()
+	f.Now = f.Now.Add(2 * time.Hour)
+	f.expect("volume-backup: still lacks the backup")
+}

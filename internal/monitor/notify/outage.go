@@ -1,0 +1,66 @@
+package notify
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+const (
+	outageInterval = 10 * time.Second
+	// maxClearAttempts bounds the retries of the message that an outage is over: a new outage waits for them.
+	maxClearAttempts = 6
+)
+
+// ReportOutage sends an alert without writing records, for a swarm that has no leader. Once isOver returns true, it
+// clears the alert with the given outcome and returns.
+func (s *Sender) ReportOutage(ctx context.Context, a cluster.AlertInfo, outcome string, isOver func() bool) {
+	var wg sync.WaitGroup
+	for r := range store.List[*cluster.Receiver](s.Store.Snapshot()) {
+		if r.Wants(&a) {
+			wg.Go(func() {
+				if s.announceUntil(ctx, r, a, isOver) {
+					s.announceEnd(ctx, r, a, outcome)
+				}
+			})
+		}
+	}
+	wg.Wait()
+}
+
+// announceUntil waits for the end of the outage. Meanwhile it tries to send the alert once, and reports whether it did.
+func (s *Sender) announceUntil(ctx context.Context, r *cluster.Receiver, a cluster.AlertInfo, isOver func() bool) bool {
+	id, sent := cluster.NewID(), false
+	for !isOver() {
+		if !sent && s.Store.Snapshot().SilencedBy(&a, s.Store.Now()) == "" {
+			sent = s.sendUnrecorded(ctx, r, id, a)
+		}
+		if !sleep(ctx, outageInterval) {
+			return false
+		}
+	}
+	return sent
+}
+
+func (s *Sender) announceEnd(ctx context.Context, r *cluster.Receiver, a cluster.AlertInfo, outcome string) {
+	id, now := cluster.NewID(), s.Store.Now()
+	a.EndedAt, a.ClearedAt = now, now
+	a.Outcome = outcome
+
+	for range maxClearAttempts {
+		if s.sendUnrecorded(ctx, r, id, a) || !sleep(ctx, outageInterval) {
+			return
+		}
+	}
+}
+
+func (s *Sender) sendUnrecorded(ctx context.Context, r *cluster.Receiver, id string, a cluster.AlertInfo) bool {
+	_, err := s.send(ctx, r, id, a)
+	if err != nil && ctx.Err() == nil {
+		s.Log.Warn("cannot deliver a notice", "receiver", r.Spec.Name, "rule", a.Rule, "error", err)
+	}
+	return err == nil
+}

@@ -1,0 +1,268 @@
+package homes
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// List describes the volumes that hold data, sorted by name and home.
+func List(snap *store.Snapshot, now time.Time) []cluster.VolumeStatus {
+	all := []cluster.VolumeStatus{}
+	for v := range store.List[*cluster.Volume](snap) {
+		if HoldsData(v) {
+			all = append(all, describe(snap, v, now))
+		}
+	}
+
+	slices.SortStableFunc(all, func(a, b cluster.VolumeStatus) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Home, b.Home))
+	})
+	return all
+}
+
+// Ref returns the shortest text that identifies the volume in a command.
+func Ref(snap *store.Snapshot, v *cluster.Volume) string {
+	ref, home := v.Name, Hostname(snap, v.Home)
+	for other := range snap.VolumesByName(v.Name) {
+		switch {
+		case other.Home == v.Home:
+		case Hostname(snap, other.Home) == home: // a machine that has joined again
+			return v.ID
+		default:
+			ref = home + ":" + v.Name
+		}
+	}
+	return ref
+}
+
+func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.VolumeStatus {
+	s := cluster.VolumeStatus{
+		ID:       v.ID,
+		Name:     v.Name,
+		Ref:      Ref(snap, v),
+		Home:     Hostname(snap, v.Home),
+		HomeID:   v.Home,
+		Epoch:    v.Epoch,
+		Size:     v.HomeReport().Size,
+		Settings: v.Settings,
+		Lost:     IsLost(snap, v),
+		MayWrite: !IsUp(snap, v.Home) && !EnforcesLease(snap, v),
+		UsedBy:   []string{},
+		Copies:   []cluster.CopyStatus{},
+		Aside:    describeAside(snap, v),
+		Moving:   describeMove(snap, v, v.Moving),
+		LastMove: describeMove(snap, v, v.LastMove),
+		Problems: Problems(snap, v, now),
+		Backup:   v.BackupState(),
+	}
+	for _, t := range Uses(snap, v) {
+		s.UsedBy = append(s.UsedBy, fmt.Sprintf("%s.%d", t.ServiceName, t.Slot))
+	}
+	slices.Sort(s.UsedBy)
+
+	for _, c := range listCopies(v, s.Lost) {
+		s.Size = cmp.Or(s.Size, v.Reports[c.Node].Size)
+		s.Copies = append(s.Copies, cluster.CopyStatus{
+			Node:   Hostname(snap, c.Node),
+			NodeID: c.Node,
+			Down:   !IsUp(snap, c.Node),
+			At:     c.At,
+		})
+	}
+
+	return s
+}
+
+func describeMove(snap *store.Snapshot, v *cluster.Volume, m *cluster.VolumeMove) *cluster.MoveStatus {
+	if m == nil {
+		return nil
+	}
+
+	s := &cluster.MoveStatus{VolumeMove: *m, Node: Hostname(snap, m.To)}
+	if r := v.Reports[m.To]; r.Move == m.ID {
+		s.Pause = r.Pause
+	}
+	return s
+}
+
+func describeAside(snap *store.Snapshot, v *cluster.Volume) []cluster.AsideStatus {
+	all := []cluster.AsideStatus{}
+	for _, f := range v.Former {
+		for _, a := range v.Reports[f.Node].Aside {
+			if a.Epoch == f.Epoch {
+				all = append(all, cluster.AsideStatus{AsideData: a, Node: Hostname(snap, f.Node), Diverged: f.Lost})
+			}
+		}
+	}
+	return all
+}
+
+// Problems returns what needs a person's attention, for listings, `doctor` and alerts.
+func Problems(snap *store.Snapshot, v *cluster.Volume, now time.Time) []cluster.VolumeProblem {
+	problems := []cluster.VolumeProblem{}
+	add := func(kind, text string) {
+		if text != "" {
+			problems = append(problems, cluster.VolumeProblem{Kind: kind, Text: "volume " + v.Name + " " + text})
+		}
+	}
+
+	switch {
+	case !HoldsData(v):
+	case laterHome(v) != "":
+		add(cluster.VolumeLost, describeLaterHome(snap, v))
+	case !IsLost(snap, v):
+		add(cluster.VolumeStuck, describeStuck(snap, v))
+		add(cluster.VolumeUncopied, cmp.Or(describeLackOfCopies(snap, v, now), describeFutileLease(snap, v)))
+		add(cluster.VolumeUnsaved, describeLackOfBackups(snap, v, now))
+	case len(Uses(snap, v)) > 0 && v.Moving == nil:
+		add(cluster.VolumeLost, DescribeLoss(snap, v))
+	}
+
+	for _, a := range describeAside(snap, v) {
+		if a.Diverged {
+			add(cluster.VolumeDiverged, fmt.Sprintf(
+				"may lack writes that %[1]s kept as %[2]s. Save what you need, then: "+
+					"shoal --node %[1]s volume rm %[2]s",
+				a.Node, a.Name))
+		}
+	}
+
+	return problems
+}
+
+// describeStuck returns why the volume is still on a home that it has to leave, or "".
+func describeStuck(snap *store.Snapshot, v *cluster.Volume) string {
+	reason := v.Stuck
+	if v.LastMove != nil && MustMove(snap, v) {
+		reason = cmp.Or(reason, v.LastMove.Err)
+	}
+
+	if reason == "" {
+		return ""
+	}
+	return fmt.Sprintf("cannot leave %s: %s", Hostname(snap, v.Home), reason)
+}
+
+// MustMove reports whether a drain or a constraint rules out the home for a service that uses the volume.
+func MustMove(snap *store.Snapshot, v *cluster.Volume) bool {
+	return HoldsData(v) && slices.ContainsFunc(Uses(snap, v), func(t *cluster.Task) bool {
+		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
+		return mustLeave(snap, svc, v.Home)
+	})
+}
+
+// describeLackOfCopies returns why the volume has fewer fresh copies than it should, or "".
+func describeLackOfCopies(snap *store.Snapshot, v *cluster.Volume, now time.Time) string {
+	home, _ := store.Get[*cluster.Node](snap, v.Home)
+	switch err := CheckVersion(home); {
+	case err != nil && v.IsLeased():
+		return "has lost its lease, which freezes its containers: " + err.Error()
+	case err != nil && v.Settings.Copies > 0:
+		return "has no copy: " + err.Error()
+	}
+
+	if len(v.CopyOn) < v.Settings.Copies {
+		return fmt.Sprintf("has %d of %d copies: no other node can keep one", len(v.CopyOn), v.Settings.Copies)
+	}
+
+	for _, id := range v.CopyOn {
+		switch r := v.Reports[id]; {
+		case r.CopyErr != "":
+			return fmt.Sprintf("cannot be copied to %s: %s", Hostname(snap, id), r.CopyErr)
+		case r.CopyEpoch != 0 && IsOverdue(v, r.CopiedAt, now):
+			return fmt.Sprintf("was last copied to %s at %s", Hostname(snap, id), r.CopiedAt.UTC().Format(time.RFC3339))
+		}
+	}
+
+	return ""
+}
+
+// describeFutileLease returns why the volume would not be recovered although its settings ask for that, or "".
+func describeFutileLease(snap *store.Snapshot, v *cluster.Volume) string {
+	const verdict = "will not recover by itself: "
+	if v.Settings.RecoverAfter == 0 {
+		return ""
+	}
+
+	for _, t := range Uses(snap, v) {
+		for _, name := range Names(t) {
+			if other, ok := snap.VolumeAt(v.Home, name); ok && HoldsData(other) && other.Settings.RecoverAfter == 0 {
+				return fmt.Sprintf(verdict+"%s also uses %s, which needs --recover-after too", t.ServiceName, name)
+			}
+		}
+
+		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
+		if !slices.ContainsFunc(v.CopyOn, func(id string) bool { return !mustLeave(snap, svc, id) }) {
+			return verdict + "no node with a copy may run " + t.ServiceName
+		}
+	}
+
+	if !v.IsLeased() && len(CopyNodes(v)) > 0 {
+		return verdict + Hostname(snap, v.Home) + " has not confirmed the lease. If that lasts, see its log"
+	}
+
+	return ""
+}
+
+// Unfollowed returns the volumes that the service's tasks would find empty on another node, unless a label asks for
+// that.
+func Unfollowed(snap *store.Snapshot, svc *cluster.Service) []string {
+	sw := snap.Swarm()
+	if sw == nil || svc.Spec.Mode.Global != nil || svc.Spec.Mode.GlobalJob != nil {
+		return nil
+	}
+	if svc.DataPolicy(sw) != "" || !HasVolumes(&svc.Spec.TaskTemplate) {
+		return nil
+	}
+
+	suitable := 0
+	for n := range store.List[*cluster.Node](snap) {
+		if suits(n, svc) {
+			suitable++
+		}
+	}
+
+	if suitable < 2 {
+		return nil
+	}
+	return Names(NextTask(svc, 1))
+}
+
+// Explain describes the service's data in sentences.
+func Explain(snap *store.Snapshot, svc *cluster.Service) []string {
+	if names := Unfollowed(snap, svc); len(names) > 0 {
+		return []string{fmt.Sprintf("on another node, %s would start empty. To prevent that: "+
+			"shoal service update --data follow %s", strings.Join(names, ", "), svc.Spec.Name)}
+	}
+	if !svc.FollowsData(snap.Swarm()) {
+		return nil
+	}
+
+	var lines []string
+	names := Names(NextTask(svc, 1))
+	for v := range store.List[*cluster.Volume](snap) {
+		where := fmt.Sprintf("%s on %s", v.Name, Hostname(snap, v.Home))
+		switch {
+		case !HoldsData(v):
+		case slices.ContainsFunc(Uses(snap, v), func(t *cluster.Task) bool { return t.ServiceID == svc.ID }):
+			if v.Moving != nil {
+				where += fmt.Sprintf(", moving to %s (%s)", Hostname(snap, v.Moving.To), v.Moving.Step)
+			}
+			if stuck := describeStuck(snap, v); stuck != "" {
+				where += ", " + stuck
+			}
+			lines = append(lines, where)
+		case slices.Contains(names, v.Name):
+			lines = append(lines, where+" holds other data, which no task of this service uses")
+		}
+	}
+
+	slices.Sort(lines)
+	return lines
+}

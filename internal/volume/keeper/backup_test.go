@@ -1,0 +1,269 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/volume/restic"
+)
+
+// testPlace keeps numbered backups of node a as plain directories. It also plays the commands before them.
+type testPlace struct {
+	engine.Execs
+	*testSwarm
+	dir string
+
+	saved, unconfirmed, pruned, readBack  atomic.Int32
+	down, rotten, noRoom, hanging, ending atomic.Bool
+	exitCode                              atomic.Int32
+	settings                              atomic.Value // of the latest backup
+}
+
+func newPlace(t *testing.T) *testPlace {
+	p := &testPlace{testSwarm: newSwarm(t), dir: t.TempDir()}
+	p.a.stop()
+	p.a.Execs = p
+	p.a.cfg.OpenRepository = func(cluster.BackupAccess, string) (Repository, error) {
+		if p.down.Load() {
+			return nil, errors.New("the place is down")
+		}
+		return p, nil
+	}
+
+	p.a.start()
+	return p
+}
+
+func (p *testPlace) Save(_ context.Context, dir string, b cluster.Backup, settings any) (string, error) {
+	p.settings.Store(settings)
+	if b.Unconfirmed {
+		p.unconfirmed.Add(1)
+	}
+
+	p.a.write("db", "written meanwhile")
+	id := fmt.Sprint(p.saved.Add(1))
+	return id, exec.Command("cp", "-aT", dir, p.dir+"/"+id).Run()
+}
+
+func (p *testPlace) ReadSettings(_ context.Context, _ string, into any) error {
+	*into.(*volume.Settings) = p.settings.Load().(volume.Settings)
+	return nil
+}
+
+func (p *testPlace) Restore(_ context.Context, id, dir string, _ restic.RestoreOptions) error {
+	if p.noRoom.Load() {
+		return restic.ErrNoRoom
+	}
+
+	err := exec.Command("cp", "-aT", p.dir+"/"+id, dir).Run()
+	if p.rotten.Load() {
+		err = os.WriteFile(dir+"/f", []byte("rot"), 0o600)
+	}
+	return err
+}
+
+func (p *testPlace) ReadBack(context.Context, string) error { p.readBack.Add(1); return nil }
+func (p *testPlace) Prune(context.Context, string, cluster.Retention) error {
+	p.pruned.Add(1)
+	return nil
+}
+func (*testPlace) Close() {}
+
+func (*testPlace) CreateExec(_ context.Context, name string, _ container.ExecCreateRequest) (string, error) {
+	return name, nil
+}
+
+func (p *testPlace) StartExec(_ context.Context, id string, o engine.ExecStart) error {
+	p.a.write("db", "dump of "+id)
+	streams, _ := o.Open()
+	_, err := io.WriteString(streams.Stderr, "no such role\n")
+	return err
+}
+
+func (p *testPlace) InspectExec(context.Context, string) (*container.ExecInspectResponse, error) {
+	if p.hanging.Load() {
+		p.ahead.Add(int64(2 * lastExecWait))
+	}
+
+	running := p.hanging.Load() || p.ending.Swap(false)
+	return &container.ExecInspectResponse{Running: running, ExitCode: new(int(p.exitCode.Load()))}, nil
+}
+
+// backUp asks for a backup under the settings, and returns the outcome.
+func (p *testPlace) backUp(s cluster.BackupSettings) (state cluster.BackupState) {
+	var number uint64
+	s.Place, s.Schedule, s.Keep.Days = "offsite", "@every 24h", 7
+	p.update(func(v *cluster.Volume) {
+		v.BackupRequests.Count++
+		v.Settings.Backup, number = s, v.BackupRequests.Count
+	})
+
+	p.a.waitReport("the backup ends", func(r report) bool { state = r.Backup; return state.Answered == number })
+	return state
+}
+
+func (p *testPlace) wantBackup(s cluster.BackupState, want string) {
+	p.t.Helper()
+	if got, _ := os.ReadFile(p.dir + "/" + s.ID + "/f"); string(got) != want || s.Saved.Err+s.Tested.Err != "" {
+		p.t.Errorf("the backup holds %q, want %q: %+v", got, want, s)
+	}
+}
+
+func TestBackupsKeepTheirSchedule(t *testing.T) {
+	p := newPlace(t)
+	first := p.backUp(cluster.BackupSettings{})
+	p.wantBackup(first, "1")
+	p.a.wantContent("_copies/db/copy", "")
+	p.a.wantContent("_copies/db/restore", "")
+
+	p.down.Store(true)
+	p.ahead.Add(int64(25 * time.Hour))
+	p.a.waitReport("it fails", func(r report) bool { return r.Backup.Saved.Err != "" && r.Backup.ID == "1" })
+
+	p.down.Store(false)
+	p.a.start()
+	p.a.waitReport("it is made up for", func(r report) bool {
+		return r.Backup.ID == "2" && r.Backup.Saved.Err == "" && r.Backup.Tested.At.Equal(first.Saved.At)
+	})
+
+	p.ahead.Add(int64(6 * 24 * time.Hour))
+	p.a.waitReport("the week's test and prune are done", func(r report) bool {
+		return r.Backup.ID == "3" && r.Backup.Pruned.At.Equal(r.Backup.Saved.At)
+	})
+}
+
+func TestPruningNeedsATestAndTheManagers(t *testing.T) {
+	p := newPlace(t)
+	p.rotten.Store(true)
+	s := p.backUp(cluster.BackupSettings{})
+	if !strings.Contains(s.Tested.Err, `"./f" differs`) || !s.Tested.At.IsZero() {
+		t.Errorf("got %+v", s)
+	}
+
+	p.rotten.Store(false)
+	p.noLease.Store(true)
+	p.backUp(cluster.BackupSettings{})
+	p.a.waitReport("the prune is refused", func(r report) bool { return r.Backup.Pruned.Err != "" })
+	if p.pruned.Load() != 0 || p.unconfirmed.Load() != 1 {
+		t.Errorf("%d prunes, %d unconfirmed backups", p.pruned.Load(), p.unconfirmed.Load())
+	}
+}
+
+func TestALiveBackupNeedsNoRoom(t *testing.T) {
+	p := newPlace(t)
+	p.noRoom.Store(true)
+	p.wantBackup(p.backUp(cluster.BackupSettings{Live: true}), "written meanwhile")
+	if p.readBack.Load() != 1 {
+		t.Error("the backup was not read back")
+	}
+}
+
+func TestNoBackupWithoutItsDump(t *testing.T) {
+	p := newPlace(t)
+	wantFailure := func(in, text string) {
+		t.Helper()
+		s := p.backUp(cluster.BackupSettings{Before: "dump # " + text, BeforeIn: in})
+		if !strings.Contains(s.Saved.Err, text) || s.ID != "" {
+			t.Errorf("got %+v, want %q", s, text)
+		}
+	}
+
+	wantFailure("", "no task runs")
+	must(t, p.a.run("pg", "db"), p.a.run("web", "db"), p.a.run("plain", "db"))
+	wantFailure("", "pg and web share")
+	p.exitCode.Store(2)
+	wantFailure("pg", "exit code 2: no such role")
+	p.hanging.Store(true)
+	wantFailure("pg", "still running")
+
+	p.exitCode.Store(0)
+	p.hanging.Store(false)
+	p.ending.Store(true)
+	p.wantBackup(p.backUp(cluster.BackupSettings{Before: "dump", BeforeIn: "pg"}), "dump of pg")
+}
+
+func (p *testPlace) beginRestore(to, id string) {
+	p.update(func(v *cluster.Volume) {
+		v.Settings.Backup = cluster.BackupSettings{}
+		v.Moving = &cluster.VolumeMove{ID: id, To: to, Source: cluster.SourceBackup, Step: cluster.StepCopying}
+		v.Moving.Backup = cluster.BackupRef{Place: "offsite", ID: id}
+	})
+}
+
+func TestRestoreKeepsThePresentData(t *testing.T) {
+	p := newPlace(t)
+	made := p.backUp(cluster.BackupSettings{})
+
+	p.beginRestore("a", "missing")
+	p.a.waitReport("the restore fails", func(r report) bool { return r.MoveErr != "" && r.Done == "" })
+	p.a.wantContent("db", "written meanwhile")
+
+	p.beginRestore("a", made.ID)
+	p.lastStep(p.a)
+	p.commit(p.a)
+	p.a.wantContent("db", "1")
+	p.a.wantContent("db@1", "written meanwhile")
+}
+
+func TestRestoreOnAnotherNodeBringsTheSettings(t *testing.T) {
+	p := newPlace(t)
+	made := p.backUp(cluster.BackupSettings{})
+	p.a.stop()
+	p.b.stop()
+	p.b.cfg.OpenRepository = p.a.cfg.OpenRepository
+	p.b.start()
+
+	p.beginRestore("b", made.ID)
+	p.lastStep(p.b)
+	p.commit(p.b)
+	if local, err := p.b.store.Describe("db"); local.Labels["from"] != "a" {
+		t.Errorf("got %+v, %v", local, err)
+	}
+}
+
+func TestATaskThatDoesNotFollowItsDataIsDumped(t *testing.T) {
+	p := newPlace(t)
+	must(t, p.a.run("pg", "db"))
+	p.change(func() { p.a.cut = true })
+
+	v := p.a.keeper.assignments()["db"]
+	v.InUse, v.Settings.Backup = false, cluster.BackupSettings{Place: "offsite", Before: "dump"}
+	p.a.keeper.Assign([]protocol.Volume{v})
+
+	var state cluster.BackupState
+	p.a.waitReport("it is saved", func(r report) bool { state = r.Backup; return state.ID != "" })
+	p.wantBackup(state, "dump of pg")
+}
+
+func TestABackupThatIsSlowToEndCostsNoLease(t *testing.T) {
+	s, entered := newSwarm(t), make(chan struct{}, 1)
+	s.a.stop()
+	s.a.cfg.OpenRepository = func(cluster.BackupAccess, string) (Repository, error) {
+		signal(entered)
+		<-t.Context().Done()
+		return nil, context.Canceled
+	}
+	s.a.start()
+
+	s.noLease.Store(true)
+	s.update(func(v *cluster.Volume) { v.Lease, v.Settings.Backup.Place = "one", "offsite" })
+	waitFor(t, "the backup begins", func() bool { return len(entered) > 0 })
+
+	s.update(func(v *cluster.Volume) { v.Settings.Backup.Place = "" })
+	s.noLease.Store(false)
+	s.a.waitReport("the lease is renewed", func(r report) bool { return r.Lease == "one" })
+}

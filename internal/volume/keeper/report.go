@@ -1,0 +1,95 @@
+package keeper
+
+import (
+	"context"
+	"reflect"
+	"strings"
+	"time"
+	"unicode"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/link/protocol"
+)
+
+// updateReport changes what the node reports of the volume. change must not modify slices in place.
+func (h *holding) updateReport(change func(*cluster.VolumeReport)) {
+	h.keeper.mu.Lock()
+	defer h.keeper.mu.Unlock()
+
+	before := h.report
+	change(&h.report)
+	if !sameReport(before, h.report) {
+		signal(h.keeper.reportDue)
+	}
+}
+
+func (h *holding) currentReport() cluster.VolumeReport {
+	h.keeper.mu.Lock()
+	defer h.keeper.mu.Unlock()
+	return h.report
+}
+
+func sameReport(a, b cluster.VolumeReport) bool {
+	for _, r := range []*cluster.VolumeReport{&a, &b} {
+		s := &r.Backup
+		for _, t := range []*time.Time{&r.CopiedAt, &s.Since, &s.Saved.At, &s.Tested.At, &s.Pruned.At} {
+			*t = t.UTC()
+		}
+	}
+
+	return reflect.DeepEqual(a, b)
+}
+
+// sendReports sends the reports that differ from the recorded ones, until ctx is done.
+func (k *Keeper) sendReports(ctx context.Context) {
+	for {
+		select {
+		case <-k.reportDue:
+		case <-ctx.Done():
+			return
+		}
+
+		reports := k.unrecordedReports()
+		if len(reports) == 0 {
+			continue
+		}
+
+		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: k.cfg.NodeID, Volumes: reports}}}
+		if err := k.post(ctx, protocol.PathStatus, req); err != nil {
+			k.cfg.Log.Debug("cannot report on volumes", "error", err)
+			sleep(ctx, checkInterval)
+			signal(k.reportDue)
+		}
+	}
+}
+
+func (k *Keeper) unrecordedReports() map[string]cluster.VolumeReport {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	reports := map[string]cluster.VolumeReport{}
+	for id, v := range k.assigned {
+		if h := k.holdings[id]; h != nil && !sameReport(h.report, v.Reports[k.cfg.NodeID]) {
+			reports[id] = h.report
+		}
+	}
+
+	return reports
+}
+
+func (k *Keeper) post(ctx context.Context, path string, msg any) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return protocol.Post(ctx, k.cfg.Manager, path, msg)
+}
+
+// errorText returns err as one short, printable line, or "" for nil. Its text may come from another node.
+func errorText(err error) string {
+	if err == nil {
+		return ""
+	}
+
+	words := strings.FieldsFunc(err.Error(), func(r rune) bool { return !unicode.IsPrint(r) })
+	text := strings.Join(words, "; ")
+	return strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
+}

@@ -1,0 +1,274 @@
+package keeper
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/volume/treecopy"
+)
+
+// A node pulls data with a POST to [PathData] and the volume's ID. The header headerRequest holds a request in JSON,
+// and the body any survey. The response is a description in JSON, or a pass.
+const (
+	// PathData is served by a volume's home, and relayed there by managers.
+	PathData = "/volume/v1/data/"
+	// HeaderPuller names the node for which a manager relays a request.
+	HeaderPuller = "Shoal-Puller"
+
+	headerRequest     = "Shoal-Request"
+	statusUnknownBase = http.StatusPreconditionFailed
+)
+
+// requestKind selects the response to a request.
+type requestKind string
+
+const (
+	kindDescribe requestKind = "describe"
+	kindLive     requestKind = "live"   // a pass while containers write
+	kindFrozen   requestKind = "frozen" // a pass during which they are frozen
+	kindLast     requestKind = "last"   // a pass after they have stopped for a move
+)
+
+type request struct {
+	Kind  requestKind
+	Epoch uint64
+	// Move is the ID of the move, if the request is part of one.
+	Move string `json:",omitempty"`
+	// WithSize asks for the size in the description.
+	WithSize bool `json:",omitempty"`
+	// Index and Keep are those of a [treecopy.Base].
+	Index, Keep string
+	// Round is shared by the requests for frozen passes of the same moment, and Members is their number.
+	Round   string `json:",omitempty"`
+	Members int    `json:",omitempty"`
+}
+
+type description struct {
+	volume.Settings
+	Size int64
+	// Companions lists the IDs of the volumes that share tasks with this one, directly or through others.
+	Companions []string
+}
+
+// server listens while another node has reason to pull from this one.
+type server struct {
+	keeper *Keeper
+	links  *link.Server
+	cancel context.CancelFunc // nil unless it listens
+	done   chan struct{}
+}
+
+func (s *server) update(ctx context.Context) error {
+	k := s.keeper
+	if len(k.allPullers()) == 0 {
+		s.stop()
+		return nil
+	}
+	if s.cancel != nil {
+		s.links.Recheck()
+		return nil
+	}
+
+	listener, err := k.cfg.Listen()
+	if err != nil {
+		return fmt.Errorf("data takes the slow way through the managers: %w", err)
+	}
+
+	srv, err := link.NewServer(link.ServerConfig{
+		Listener: listener,
+		Identity: k.cfg.Identity,
+		Handler: link.LongLived(func(w http.ResponseWriter, r *http.Request) {
+			peer, _ := link.PeerFrom(r.Context())
+			k.ServeData(w, r, peer.NodeID)
+		}),
+		Admit:       k.admit,
+		AdmitRaft:   func(link.Peer) error { return errors.New("this port serves volumes") },
+		DeadTimeout: deadTimeout,
+		Log:         k.cfg.Log,
+	})
+	if err != nil {
+		return err
+	}
+
+	ctx, s.cancel = context.WithCancel(ctx)
+	s.links = srv
+	s.done = make(chan struct{})
+	go func() {
+		defer close(s.done)
+		_ = srv.Run(ctx) // fails only if something else closes the listener
+	}()
+
+	return nil
+}
+
+func (s *server) stop() {
+	if s.cancel != nil {
+		s.cancel()
+		<-s.done
+		s.cancel = nil
+	}
+}
+
+func (k *Keeper) admit(p link.Peer) error {
+	if !slices.Contains(k.allPullers(), p.NodeID) {
+		return errors.New("no volume of this node is copied to node " + p.NodeID)
+	}
+	return nil
+}
+
+func (k *Keeper) allPullers() (nodes []string) {
+	for _, v := range k.assignments() {
+		if v.Home == k.cfg.NodeID {
+			nodes = append(nodes, Pullers(&v.Volume)...)
+		}
+	}
+	return nodes
+}
+
+// Pullers returns the IDs of the nodes that may read a volume's data.
+func Pullers(v *cluster.Volume) []string {
+	if v.Moving != nil && v.Moving.Source == cluster.SourceHome {
+		return append([]string{v.Moving.To}, v.CopyOn...)
+	}
+	return v.CopyOn
+}
+
+// ServeData serves a request for [PathData] from the node puller, which the caller has authenticated.
+func (k *Keeper) ServeData(w http.ResponseWriter, hr *http.Request, puller string) {
+	var req request
+	if err := json.Unmarshal([]byte(hr.Header.Get(headerRequest)), &req); err != nil {
+		http.Error(w, "invalid request: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+
+	r, err := k.currentRole(filepath.Base(hr.URL.Path))
+	if err == nil {
+		err = r.serve(w, hr, puller, req)
+	}
+
+	switch {
+	case errors.Is(err, treecopy.ErrUnknownBase):
+		http.Error(w, err.Error(), statusUnknownBase)
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	}
+}
+
+// serve returns an error only if it has not responded.
+func (r *role) serve(w http.ResponseWriter, hr *http.Request, puller string, req request) error {
+	local, err := r.checkRequest(puller, req)
+	if err != nil {
+		return err
+	}
+
+	// A new record ends the pass before the next role can open the volume again.
+	ctx, cancel := r.during(hr.Context())
+	defer cancel()
+
+	if req.Kind == kindDescribe {
+		d := description{Settings: local.Settings, Companions: r.keeper.companions(r.ID)}
+		if req.WithSize {
+			d.Size = r.measure(ctx)
+		}
+
+		_ = json.NewEncoder(w).Encode(d) // fails only if the peer is gone
+		return nil
+	}
+
+	unpin, err := r.keeper.store.Pin(local, fmt.Sprintf("copy %.6s to node %s", rand.Text(), puller))
+	if err != nil {
+		return err
+	}
+	defer unpin()
+
+	src := treecopy.Source{
+		Dir:      local.Dir,
+		IndexDir: filepath.Join(r.dir, indexesDirName, puller),
+		Still:    req.Kind == kindLast,
+	}
+	if req.Kind == kindFrozen {
+		src.Freeze = func(ctx context.Context, read func(context.Context) error) error {
+			part := frozenRead{r.Name, r.Settings.FreezeLimit(), read}
+			return r.keeper.freezeTogether(ctx, puller+"/"+req.Round, req.Members, part)
+		}
+	}
+
+	err = src.Send(ctx, w, treecopy.Base{Index: req.Index, Keep: req.Keep, Survey: hr.Body})
+	if errors.Is(err, treecopy.ErrUnknownBase) {
+		return err
+	}
+
+	return nil // the pass carries any other error
+}
+
+// checkRequest returns the volume if the record, as this node knows it, allows the request.
+func (r *role) checkRequest(puller string, req request) (volume.Info, error) {
+	ofMove := r.Moving != nil && r.Moving.ID == req.Move && r.Moving.To == puller
+
+	local, err := r.data()
+	switch {
+	case !r.isHome() || req.Epoch != r.Epoch || !slices.Contains(Pullers(&r.Volume.Volume), puller):
+		return local, fmt.Errorf("this node has no epoch %d of that volume for node %s", req.Epoch, puller)
+	case err != nil:
+		return local, fmt.Errorf("volume %s was removed from its home, or is damaged", r.Name)
+	case local.External:
+		return local, fmt.Errorf("volume %s mounts another file system", r.Name)
+	case req.Kind == kindLast && (!ofMove || !local.Closed):
+		return local, errNotReady
+	case req.Kind == kindLast:
+		return local, r.checkIdle(local)
+	case req.Move != "":
+		return local, r.checkOnlyTasks(local)
+	}
+
+	return local, nil
+}
+
+func (r *role) checkIdle(local volume.Info) error {
+	if name := r.findRunning(local, false); name != "" {
+		return fmt.Errorf("container %s still uses volume %s", name, r.Name)
+	}
+
+	return r.keeper.store.WithMounts([]string{r.Name}, func(containers []string) error {
+		if len(containers) > 0 {
+			return fmt.Errorf("container %.12s still has volume %s mounted", containers[0], r.Name)
+		}
+		return nil
+	})
+}
+
+// companions returns the IDs of the volumes whose copies are of use only if they show the same moment as those of the
+// given one. It goes by the records, as a recovery does: a job's volumes belong together between its runs too.
+func (k *Keeper) companions(id string) []string {
+	all := k.assignments()
+	ids := []string{id}
+	for i := 0; i < len(ids); i++ { // the list grows
+		for _, v := range all {
+			if v.Home == k.cfg.NodeID && !slices.Contains(ids, v.ID) && shareSlot(all[ids[i]].Users, v.Users) {
+				ids = append(ids, v.ID)
+			}
+		}
+	}
+
+	return ids
+}
+
+func shareSlot(a, b []cluster.VolumeUser) bool {
+	for _, x := range a {
+		for _, y := range b {
+			if x.Service == y.Service && x.Slot == y.Slot {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,106 @@
+package restic
+
+import (
+	"cmp"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"strings"
+	"unicode"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// The forms of an address. No user or host can pass for an option of ssh, and none has room for a password.
+const (
+	hostPattern      = `(\w[\w.-]*|\[[0-9a-fA-F:]+\])`
+	userPattern      = `(\w[\w.-]*)@`
+	s3Pattern        = `^s3:(?:https?://)?` + hostPattern + `(?::\d{1,5})?/\w[^?#%]*$`
+	sftpURLPattern   = `^sftp://` + userPattern + hostPattern + `(?::(\d{1,5}))?/[^?#%]+$`
+	sftpShortPattern = `^sftp:` + userPattern + `(\w[\w.-]*):()[^~].*$`
+
+	maxAddressBytes = 1024
+)
+
+// backend holds what restic needs besides the address. It is empty for a folder.
+type backend struct {
+	env []string // for S3
+
+	user, host, port string // for SFTP
+	sshKey           string
+}
+
+// parseBackend checks a place's address and key. Its errors quote neither, since either may hold a password.
+func parseBackend(a cluster.BackupAccess) (b backend, err error) {
+	match := func(pattern string) []string { return regexp.MustCompile(pattern).FindStringSubmatch(a.Address) }
+	sftp := append(match(sftpURLPattern), match(sftpShortPattern)...)
+
+	switch {
+	case len(a.Address) > maxAddressBytes || strings.ContainsFunc(a.Address, unicode.IsControl):
+		return b, fmt.Errorf("the address must be one line of at most %d bytes", maxAddressBytes)
+	case path.IsAbs(a.Address) && path.Clean(a.Address) != "/":
+		if a.KeySecret != "" {
+			return b, errors.New("a folder needs no --key-secret")
+		}
+		return b, nil
+	case sftp != nil:
+		b = backend{user: sftp[1], host: strings.Trim(sftp[2], "[]"), port: cmp.Or(sftp[3], "22")}
+		b.sshKey, err = parseSSHKey(a.Key)
+	case match(s3Pattern) != nil:
+		b.env, err = parseS3Key(a.Key)
+	default:
+		return b, errors.New("the address must be s3:https://HOST/BUCKET[/PATH], sftp:USER@HOST:/PATH, " +
+			"sftp://USER@HOST:PORT//PATH or /PATH")
+	}
+
+	switch {
+	case err == nil:
+		return b, nil
+	case a.KeySecret == "":
+		return b, fmt.Errorf("--key-secret must name a secret that holds %w", err)
+	}
+
+	return b, fmt.Errorf("secret %s must hold %w", a.KeySecret, err)
+}
+
+func parseSSHKey(text string) (string, error) {
+	block, _ := pem.Decode([]byte(text))
+	if block == nil || !strings.HasSuffix(block.Type, "PRIVATE KEY") {
+		return "", errors.New("a private SSH key without a passphrase")
+	}
+	return string(pem.EncodeToMemory(block)), nil // ssh is strict about line ends
+}
+
+// parseS3Key turns "ID:SECRET", an environment file or one profile of a credentials file into restic's variables. It
+// insists on a whole key, because without one restic would look for the machine's own credentials.
+func parseS3Key(text string) ([]string, error) {
+	const id, secret, region = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION"
+	errForm := errors.New("one key, as ID:SECRET or as the lines " + id + "=ID and " + secret + "=SECRET")
+
+	if pair := regexp.MustCompile(`^([^\s=]+):(\S+)$`).FindStringSubmatch(text); pair != nil {
+		return []string{id + "=" + pair[1], secret + "=" + pair[2]}, nil
+	}
+
+	values := map[string]string{}
+	for line := range strings.Lines(text) {
+		name, value, _ := strings.Cut(strings.TrimPrefix(line, "export "), "=")
+		name = strings.ToUpper(strings.TrimSpace(name))
+		if values[name] != "" {
+			return nil, errForm
+		}
+
+		values[name] = strings.Trim(strings.TrimSpace(value), `"'`)
+	}
+
+	if values[id] == "" || values[secret] == "" {
+		return nil, errForm
+	}
+
+	return []string{
+		id + "=" + values[id],
+		secret + "=" + values[secret],
+		region + "=" + cmp.Or(values[region], values["AWS_REGION"], values["REGION"]),
+	}, nil
+}

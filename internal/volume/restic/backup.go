@@ -1,0 +1,169 @@
+// Package restic keeps backups in restic repositories. It runs the machine's restic, 0.14 or later, and knows its
+// arguments and answers. When to back up, and what, is up to its callers.
+//
+// A place has the volumes' repository at its address, and a second one below that for the swarm's records. The user's
+// password opens both, and the one that nodes get only the first.
+package restic
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	swarmRepository = "swarm"
+	swarmFileName   = "swarm.backup"
+)
+
+// Repository is an opened place. It is safe for concurrent use.
+type Repository struct {
+	access     cluster.BackupAccess
+	options    []string
+	env        []string
+	knownHosts string // a path, for SFTP
+	sshLog     string // the path of ssh's messages
+	files      []*os.File
+}
+
+// Open checks the access without contacting the place. cacheDir may be empty. The caller must close the repository.
+func Open(access cluster.BackupAccess, cacheDir string) (*Repository, error) {
+	b, err := parseBackend(access)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := exec.LookPath("restic"); err != nil {
+		return nil, errors.New("restic is not installed: install the package restic (0.14 or later) on every node")
+	}
+
+	r := &Repository{access: access}
+	if err := r.configure(b, cacheDir); err != nil {
+		r.Close()
+		return nil, err
+	}
+
+	return r, nil
+}
+
+// Close releases the keys.
+func (r *Repository) Close() {
+	for _, f := range r.files {
+		f.Close()
+	}
+}
+
+// Prepare makes a place ready for the nodes. With create, it makes the repository if there is none. Nothing else
+// does, so that a share that is not mounted fails a backup instead of sending it to the node's own disk.
+func Prepare(ctx context.Context, access cluster.BackupAccess, create bool) (cluster.BackupPlaceResult, error) {
+	var result cluster.BackupPlaceResult
+	r, err := Open(access, "")
+	if err != nil {
+		return result, err
+	}
+	defer r.Close()
+
+	err = r.probe(ctx)
+	switch {
+	case create && errors.Is(err, errNoRepository):
+		result.Created = true
+		err = r.initialize(ctx)
+	case create && errors.Is(err, errWrongPassword):
+		err = fmt.Errorf("%w: give that with --password-file, or choose an empty place", err)
+	}
+	if err != nil {
+		return result, err
+	}
+
+	if r.knownHosts != "" {
+		line, err := os.ReadFile(r.knownHosts)
+		result.HostKey = string(bytes.TrimSpace(line))
+		if result.HostKey == "" {
+			return result, errors.Join(errors.New("ssh did not record the server's host key"), err)
+		}
+	}
+
+	access.HostKey = result.HostKey
+	return result, r.admit(ctx, access.ForNodes())
+}
+
+func (r *Repository) probe(ctx context.Context) error {
+	return r.run(ctx, command{args: []string{"cat", "config", "--no-lock"}})
+}
+
+// initialize creates the repository. restic refuses to overwrite one.
+func (r *Repository) initialize(ctx context.Context) error {
+	if path.IsAbs(r.access.Address) {
+		if _, err := os.Stat(path.Dir(path.Clean(r.access.Address))); err != nil {
+			return fmt.Errorf("%w: create or mount that folder on every node", err)
+		}
+	}
+	return r.run(ctx, command{args: []string{"init", "--repository-version=2"}})
+}
+
+// admit adds another password to the repository, unless it has it.
+func (r *Repository) admit(ctx context.Context, access cluster.BackupAccess) error {
+	other, err := Open(access, "")
+	if err != nil {
+		return err
+	}
+	defer other.Close()
+
+	if err := other.probe(ctx); !errors.Is(err, errWrongPassword) {
+		return err
+	}
+
+	file, err := other.memoryFile(access.Password)
+	if err != nil {
+		return err
+	}
+
+	args := []string{"key", "add", "--user=shoal-nodes", "--new-password-file=" + file}
+	return r.run(ctx, command{args: args, lockWait: time.Minute})
+}
+
+// SaveSwarm stores a backup of the swarm's records, reads it back, and returns its ID.
+func SaveSwarm(ctx context.Context, access cluster.BackupAccess, swarmID string, records []byte) (string, error) {
+	inner := access
+	inner.Address = strings.TrimRight(access.Address, "/") + "/" + swarmRepository
+	r, err := Open(inner, "")
+	if err != nil {
+		return "", err
+	}
+	defer r.Close()
+
+	err = r.probe(ctx)
+	if errors.Is(err, errNoRepository) {
+		if _, err := Prepare(ctx, access, false); err != nil { // the whole place may be missing
+			return "", err
+		}
+		err = r.initialize(ctx)
+	}
+	if err != nil {
+		return "", err
+	}
+
+	id, err := r.writeSnapshot(ctx, command{
+		args:     []string{"--host=" + swarmID, "--stdin", "--stdin-filename=" + swarmFileName},
+		stdin:    bytes.NewReader(records),
+		lockWait: time.Minute,
+	})
+	if err != nil {
+		return "", err
+	}
+
+	stored := &Tail{Limit: len(records) + 1}
+	err = r.run(ctx, command{args: []string{"dump", "--no-lock", id, "/" + swarmFileName}, stdout: stored})
+	if err == nil && !bytes.Equal(stored.kept, records) {
+		err = fmt.Errorf("backup %s differs from what was sent", id)
+	}
+
+	return id, err
+}

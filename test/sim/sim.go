@@ -1,0 +1,287 @@
+// Package sim simulates a swarm deterministically. It runs the real store, planners and runner against simulated
+// agents, users and faults, step by step on one goroutine.
+//
+// One seed determines every event, and the invariants are checked after every log entry. A run is exactly repeatable.
+// It must be inside a testing/synctest bubble, whose clock it advances by sleeping. The daemon does not import this
+// package.
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/reconcile/address"
+	"shoal.dev/shoal/internal/control/reconcile/authority"
+	"shoal.dev/shoal/internal/control/reconcile/autoscale"
+	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/level"
+	"shoal.dev/shoal/internal/control/reconcile/liveness"
+	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/reconcile/reap"
+	"shoal.dev/shoal/internal/control/reconcile/rebalance"
+	"shoal.dev/shoal/internal/control/reconcile/schedule"
+	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/reconcile/volume"
+)
+
+// Options configures a run. Zero fields take their defaults.
+type Options struct {
+	Steps    int // while faults are enabled; default 100
+	Managers int // default 3
+	Nodes    int // initial number; default 5
+	// Late commits a deposed leader's entries after its successor has started, which Raft never does. Invariants that
+	// claims protect must hold even then. Node capacity relies on a single planner and is not checked.
+	Late bool
+	// Volumes replaces the random services with a stack whose volumes are moved, lost and recovered.
+	Volumes bool
+	// Planners replaces the real ones, in tests of the simulator.
+	Planners []reconcile.Planner
+}
+
+// Planners returns a manager's planners, in the order they run.
+func Planners() []reconcile.Planner {
+	return []reconcile.Planner{
+		liveness.Planner{},
+		schedule.Planner{},
+		autoscale.Planner{},
+		service.Planner{},
+		address.Planner{},
+		gate.Planner{},
+		placement.Planner{},
+		rebalance.Planner{},
+		volume.Planner{},
+		reap.Planner{},
+		authority.Planner{},
+		level.Planner{},
+	}
+}
+
+// settleTimeout is how long the swarm may take to converge after the last fault, in swarm time. It covers restart
+// delays and the two-minute wait for tasks that do not stop, with room to spare.
+const settleTimeout = 4 * time.Minute
+
+// runFailure is an invariant violation, with the trace that led to it.
+type runFailure struct {
+	Seed  uint64
+	What  string
+	Steps []string
+}
+
+// maxTraceLines is how much of the trace's end an error shows.
+const maxTraceLines = 400
+
+func (f *runFailure) Error() string {
+	steps := f.Steps
+	more := ""
+	if n := len(steps) - maxTraceLines; n > 0 {
+		steps, more = steps[n:], fmt.Sprintf("… %d earlier steps\n", n)
+	}
+	return fmt.Sprintf("seed %d: %s\n%s%s\nreplay: go test ./test/sim -run TestSimulator -sim.seed=%d",
+		f.Seed, f.What, more, strings.Join(steps, "\n"), f.Seed)
+}
+
+// Stats counts the events in a run, so that tests can verify their coverage.
+type Stats struct {
+	Entries   int    // log entries committed
+	Conflicts int    // groups rejected by the store
+	Leaders   int    // elections
+	Downs     int    // nodes marked down
+	Started   int    // tasks started
+	Failed    int    // tasks that exited unexpectedly
+	Updated   int    // running tasks replaced by an update
+	Paused    int    // updates paused
+	Rollbacks int    // rollbacks started
+	Runs      int    // job runs started by an update
+	Completed int    // job tasks that succeeded
+	Moved     int    // tasks moved by rebalancing
+	Scheduled int    // runs started by a schedule
+	Skipped   int    // scheduled runs skipped
+	Scaled    int    // replica changes of autoscaled services
+	Drained   int    // nodes drained
+	Relabeled int    // nodes relabeled
+	Writes    int    // writes to volumes
+	Rehomed   int    // volumes moved
+	Recovered int    // volumes recovered from a copy
+	Modes     [4]int // services created: replicated, global, replicated job, global job
+}
+
+// Add adds another run's counts.
+func (s *Stats) Add(o Stats) {
+	s.Entries += o.Entries
+	s.Conflicts += o.Conflicts
+	s.Leaders += o.Leaders
+	s.Downs += o.Downs
+	s.Started += o.Started
+	s.Failed += o.Failed
+	s.Updated += o.Updated
+	s.Paused += o.Paused
+	s.Rollbacks += o.Rollbacks
+	s.Runs += o.Runs
+	s.Completed += o.Completed
+	s.Moved += o.Moved
+	s.Scheduled += o.Scheduled
+	s.Skipped += o.Skipped
+	s.Scaled += o.Scaled
+	s.Drained += o.Drained
+	s.Relabeled += o.Relabeled
+	s.Writes += o.Writes
+	s.Rehomed += o.Rehomed
+	s.Recovered += o.Recovered
+	for i, n := range o.Modes {
+		s.Modes[i] += n
+	}
+}
+
+// Run simulates one seed. If an invariant is violated, the error includes the trace and how to replay it.
+func Run(seed uint64, opts Options) (stats Stats, err error) {
+	if opts.Steps == 0 {
+		opts.Steps = 100
+	}
+
+	if opts.Managers == 0 {
+		opts.Managers = 3
+	}
+
+	if opts.Nodes == 0 {
+		opts.Nodes = 5
+	}
+
+	if opts.Planners == nil {
+		opts.Planners = Planners()
+	}
+
+	w := &world{
+		rng:    rand.New(rand.NewPCG(seed, 1)),
+		opts:   opts,
+		start:  time.Now(),
+		agents: map[string]*agent{},
+	}
+	defer func() {
+		stats = w.stats
+		if r := recover(); r != nil {
+			v, ok := r.(violation)
+			if !ok { // not a violation; panic again here to keep the stack
+				panic(fmt.Sprintf("seed %d: %v", seed, r))
+			}
+
+			err = &runFailure{Seed: seed, What: string(v), Steps: w.trace}
+		}
+	}()
+
+	w.boot()
+	if opts.Volumes {
+		w.deployDataServices()
+	}
+
+	w.faults = true
+	for range opts.Steps {
+		w.step()
+	}
+
+	w.healFaults()
+	if opts.Volumes {
+		w.runDataCommand()
+	}
+
+	w.settle()
+	for range 2 { // an idle swarm must still react to commands
+		w.runUserCommand()
+		w.settle()
+	}
+
+	return w.stats, nil
+}
+
+// violation is the panic value of a failed check. Run recovers it.
+type violation string
+
+// step advances time, may trigger a command, fault or election, and runs the planners and agents.
+func (w *world) step() {
+	w.sleepMillis(w.rng.IntN(600))
+	switch n := w.rng.IntN(100); {
+	case n < 25:
+		w.runUserCommand()
+	case n < 40:
+		w.injectFault()
+	case n < 43:
+		w.changeLeader()
+	}
+
+	w.deliverLateEntries()
+	for range w.rng.IntN(4) {
+		w.runPlanners()
+	}
+
+	for _, a := range w.sortedAgents() {
+		if w.rng.IntN(3) > 0 {
+			a.step()
+		}
+	}
+
+	for range w.rng.IntN(3) {
+		w.runPlanners()
+	}
+}
+
+// sleepMillis advances the fake clock.
+func (w *world) sleepMillis(ms int) { time.Sleep(time.Duration(ms) * time.Millisecond) }
+
+// healFaults clears all faults, except that in half of the runs one node stays dead permanently.
+func (w *world) healFaults() {
+	w.tracef("healing")
+	w.faults = false
+	w.suspendSchedules()
+	w.lateEntries = nil
+	agents := w.sortedAgents()
+	dead := -1
+	if len(agents) > 2 && !w.opts.Volumes && w.rng.IntN(2) == 0 {
+		dead = w.rng.IntN(len(agents))
+	}
+
+	for i, a := range agents {
+		a.stallPercent = 0
+		a.lossy = false
+		if i == dead {
+			w.tracef("%s is dead for good", a.id)
+			a.alive, a.connected = false, false
+			continue
+		}
+
+		a.alive = true
+		a.connect()
+	}
+}
+
+// settle runs the swarm until it converges, and fails if it does not.
+func (w *world) settle() {
+	begun := time.Now()
+	deadline := begun.Add(settleTimeout)
+	var reason string
+	for time.Now().Before(deadline) {
+		w.runPlanners()
+		for _, a := range w.sortedAgents() {
+			a.step()
+		}
+
+		w.runPlanners()
+		reason = w.unsettledReason()
+		if reason == "" && time.Since(begun) < autoscaleSettleTime && w.hasAutoscaledService() {
+			reason = "usage may still ask for another number of replicas"
+		}
+
+		if reason == "" {
+			break
+		}
+
+		w.sleepMillis(200)
+	}
+
+	if reason != "" {
+		w.failf("not settled %v after the last fault: %s", settleTimeout, reason)
+	}
+
+	w.checkSettled()
+}

@@ -1,0 +1,207 @@
+// Package swarm simulates a whole swarm in one process. Each host runs a real daemon from package node, with its own
+// Raft log on disk, store, planners, dispatcher, agent and TLS links. Only the containers, the kernel and the network
+// between hosts are fakes.
+//
+// A run injects faults from a seeded schedule while clients use the API of every manager. It checks the invariants of
+// [sim.Audit], that no acknowledged write is lost or duplicated, that the responses are linearizable (with
+// porcupine), and that the swarm converges after the last fault. It never steers a daemon from the inside, and no
+// daemon code imports it.
+//
+// A run must be inside a testing/synctest bubble. A seed always yields the same schedule, but goroutine order within
+// one instant varies, so a failure may take several runs to reproduce.
+//
+// All hosts share the bubble's time. Managers stamp log entries with their host's clock, which faults can shift.
+// Certificates are verified against the bubble's time; packages pki and link test clock skew there.
+package swarm
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+
+	"shoal.dev/shoal/test/sim"
+)
+
+// runOptions configures a run.
+type runOptions struct {
+	// Dir holds the hosts' data directories.
+	Dir string
+	// Length is the period in which faults start. The default is a minute.
+	Length time.Duration
+	// CertValidity is the lifetime of node certificates, or 0 for the swarm's default.
+	CertValidity time.Duration
+	// HistorySize is the daemons' history-size. By default they report their usage but keep none.
+	HistorySize string
+	// Log receives the daemons' logs. It may be nil.
+	Log *slog.Logger
+	// OnLogWrite, if set, is called after each write to a host's Raft log.
+	OnLogWrite func(*host)
+}
+
+// runStats counts events, to show that a run exercised the swarm.
+type runStats struct {
+	Entries int
+	Faults  int
+	Crashes int
+	Forced  int // uses of --force-new-cluster
+
+	Writes  int // writes with a definite outcome
+	Reads   int // consistent reads
+	Stale   int // reads served without a quorum
+	Refused int // requests rejected for lack of a leader
+	Lost    int // writes with an unknown outcome
+
+	// Slowest is the longest time that a swarm took to settle.
+	Slowest time.Duration
+}
+
+// Add adds another run's counts.
+func (s *runStats) Add(o runStats) {
+	s.Entries += o.Entries
+	s.Faults += o.Faults
+	s.Crashes += o.Crashes
+	s.Forced += o.Forced
+	s.Writes += o.Writes
+	s.Reads += o.Reads
+	s.Stale += o.Stale
+	s.Refused += o.Refused
+	s.Lost += o.Lost
+	s.Slowest = max(s.Slowest, o.Slowest)
+}
+
+// runResult holds a finished run.
+type runResult struct {
+	Stats runStats
+	Seed  uint64
+	world *world
+}
+
+// Trace returns the run's events in chronological order.
+func (r *runResult) Trace() []string { return r.world.trace }
+
+// Check returns the run's violations as an error, or nil. The linearizability check uses real time, so call it
+// outside the bubble.
+func (r *runResult) Check() error {
+	what := r.world.violations
+	if err := r.world.hist.check(); err != nil {
+		what = append(what, err.Error())
+	}
+	if len(what) == 0 {
+		return nil
+	}
+
+	return fmt.Errorf("seed %d: %s", r.Seed, strings.Join(what, "\n"))
+}
+
+// newWorld starts the given number of hosts. They are not in a swarm yet.
+func newWorld(seed uint64, hosts int, o runOptions) *world {
+	w := &world{
+		opts:  o,
+		seed:  seed,
+		start: time.Now(),
+		net:   newFabric(seed),
+		log:   map[uint64][32]byte{},
+	}
+	w.hist.ops = map[string][]porcupine.Operation{}
+	w.hist.valueByVersion = map[string]string{}
+	w.audit = sim.NewAudit(w.traceLocked, w.failLocked)
+	ctx, cancel := context.WithCancel(context.Background())
+	var helpers sync.WaitGroup
+	helpers.Go(func() { w.net.run(ctx) })
+	for i := range hosts {
+		h := newHost(w, i+1)
+		w.hosts = append(w.hosts, h)
+		h.start()
+	}
+
+	helpers.Go(func() { w.watchContainers(ctx) })
+	w.close = func() {
+		w.closed.Store(true)
+		for _, h := range w.hosts {
+			h.stop()
+			h.mu.Lock()
+			last := h.lastProc
+			h.mu.Unlock()
+			<-last.done
+			if e := h.currentEngine(); e != nil {
+				e.Close()
+			}
+		}
+
+		cancel()
+		helpers.Wait()
+	}
+
+	return w
+}
+
+// createSwarm joins all hosts into a swarm. The first hosts become its managers.
+func (w *world) createSwarm(managers int) error {
+	if err := w.initSwarm(w.hosts[0], false); err != nil {
+		return err
+	}
+
+	for i, h := range w.hosts[1:] {
+		if err := w.join(h, i+1 < managers, w.hosts[0]); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// runSeed runs one seed. An error means that the setup failed; see [runResult.Check] for violations.
+func runSeed(seed uint64, o runOptions) (*runResult, error) {
+	if o.Length == 0 {
+		o.Length = time.Minute
+	}
+
+	s := newSchedule(seed, o.Length)
+	w := newWorld(seed, s.managers+s.workers, o)
+	defer w.close()
+
+	w.tracef("seed %d: %d managers, %d workers", seed, s.managers, s.workers)
+	if err := w.createSwarm(s.managers); err != nil {
+		return nil, fmt.Errorf("seed %d: making the swarm: %w", seed, err)
+	}
+
+	work := w.startWorkload()
+	w.injectFaults(s.faults)
+	w.heal()
+	w.stats.Faults = len(s.faults)
+	if s.force && w.forceNewCluster(work) {
+		after := newSchedule(mix(seed, uint64(s.managers)), o.Length/2).faults
+		w.injectFaults(clampHosts(after, len(w.hosts)))
+		w.heal()
+		w.stats.Faults += len(after)
+	}
+
+	w.finish(work)
+	return w.result(), nil
+}
+
+// finish stops the workload, waits for the swarm to settle and reads the final state.
+func (w *world) finish(work *workload) {
+	time.Sleep(10 * time.Second) // run the workload without faults for a while
+	work.stop()
+	w.settle()
+	work.inspectAll()
+}
+
+func (w *world) result() *runResult {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	s := &w.stats
+	s.Writes = w.hist.acked
+	s.Reads = w.hist.reads
+	s.Stale = w.hist.stale
+	s.Refused = w.hist.refused
+	s.Lost = w.hist.lost
+	return &runResult{Stats: *s, Seed: w.seed, world: w}
+}
