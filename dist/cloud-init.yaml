@@ -1,7 +1,7 @@
 ## template: jinja
 #cloud-config
 # User data that installs Shoal and creates or joins a swarm. Fill in the three values below, in one copy for
-# managers and one for workers. Each copy works in any zone. See docs/patterns/03-zones.md.
+# managers and one for workers. Each copy works in any zone. See docs/guides/zones.md.
 
 packages: [ca-certificates, curl, nftables, restic, runc]
 

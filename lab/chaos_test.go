@@ -50,7 +50,7 @@ type chaos struct {
 // No acknowledged write may be lost or applied twice.
 //
 // By default each fault runs once. SHOAL_CHAOS=10m runs random faults for that long, seeded by SHOAL_CHAOS_SEED and
-// filtered by SHOAL_CHAOS_ONLY; see docs/chaos.md.
+// filtered by SHOAL_CHAOS_ONLY; see docs/internals/chaos.md.
 func TestChaos(t *testing.T) {
 	tl := newTestLab(t, chaosNodes)
 	for n := 1; n <= chaosManagers; n++ {

@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// command is one command of a page in docs/patterns, with its expected output.
+// command is one command of a page in docs/guides, with its expected output.
 //
 // The commands in a page's ```console blocks run in order on a new lab of three hosts without a swarm:
 //   - The prompt selects the host: "$ " or "node1$ ", "node2$ " and so on, or "client$ " for the outside client. A
@@ -285,13 +285,13 @@ func cloudCommands(t *testing.T) string {
 }
 
 func TestPages(t *testing.T) {
-	pages, err := filepath.Glob(filepath.Join("..", "docs", "patterns", "*.md"))
+	pages, err := filepath.Glob(filepath.Join("..", "docs", "guides", "*.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	if len(pages) == 0 {
-		t.Fatal("docs/patterns has no pages")
+		t.Fatal("docs/guides has no pages")
 	}
 
 	for _, p := range pages {

@@ -11,7 +11,7 @@ import (
 )
 
 // Service labels that request host access that Docker denies to services, and the swarm label that permits them; see
-// docs/adr/0004.
+// ADR 4.
 const (
 	LabelPrivileged      = "shoal.privileged"       // a boolean
 	LabelDevices         = "shoal.devices"          // HOST[:CONTAINER[:PERMISSIONS]], separated by commas

@@ -20,7 +20,7 @@ const LabelRevision = "shoal.stack.revision"
 // LabelStack is the label in which Docker stores the stack name on every object of a stack.
 const LabelStack = "com.docker.stack.namespace"
 
-// Versioned holds the version information of a secret or config; see docs/adr/0007.
+// Versioned holds the version information of a secret or config; see ADR 7.
 type Versioned struct {
 	// Number counts the versions under this name; 0 means 1.
 	Number uint64 `json:",omitempty"`

@@ -20,7 +20,7 @@ const (
 )
 
 // runStackCommand runs `shoal stack ARGS TARGET` against c.api, and adds what it warns of to c.warnings. The client
-// has the only Compose reader, which would cost every idle daemon memory; see docs/adr/0021.
+// has the only Compose reader, which would cost every idle daemon memory; see ADR 21.
 func (c *call) runStackCommand(ctx context.Context, stdin []byte, args ...string) error {
 	dir, err := os.MkdirTemp(c.server.cfg.TempDir, "console") // only its owner can reach the socket
 	if err != nil {

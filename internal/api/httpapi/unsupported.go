@@ -5,7 +5,7 @@ import (
 )
 
 // unsupportedTable lists the routes of API 1.56 that Shoal does not implement, with what each would do.
-// docs/unsupported.md gives the reasons.
+// docs/reference/unsupported.md gives the reasons.
 //
 // The error must contain "not supported": `docker inspect` tries one object type after another and moves on when it
 // sees those words.

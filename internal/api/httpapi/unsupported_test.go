@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestUnsupportedIsDocumented checks that docs/unsupported.md lists exactly the routes that respond with 501.
+// TestUnsupportedIsDocumented checks that docs/reference/unsupported.md lists exactly the routes that respond with 501.
 func TestUnsupportedIsDocumented(t *testing.T) {
-	const file = "../../../docs/unsupported.md"
+	const file = "../../../docs/reference/unsupported.md"
 	data, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,8 @@ import (
 // NoMajority names the rule that managers check themselves, because there is no leader while it holds.
 const NoMajority = "no-majority"
 
-// builtIns returns the built-in rules with their defaults. A new one needs a line here and a row in docs/alerts.md.
+// builtIns returns the built-in rules with their defaults. A new one needs a line here and a row in
+// docs/reference/alerts.md.
 func builtIns() []Rule {
 	const warning, critical = cluster.AlertWarning, cluster.AlertCritical
 	const atOnce, minute = 0, time.Minute

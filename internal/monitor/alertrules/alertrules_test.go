@@ -329,13 +329,13 @@ func FuzzCondition(f *testing.F) {
 }
 
 func TestBuiltInRulesAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/alerts.md")
+	page, err := os.ReadFile("../../../docs/reference/alerts.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, r := range builtIns() {
 		if !strings.Contains(string(page), "\n| `"+r.Spec.Name+"` |") {
-			t.Errorf("docs/alerts.md has no row for rule %s", r.Spec.Name)
+			t.Errorf("docs/reference/alerts.md has no row for rule %s", r.Spec.Name)
 		}
 	}
 }

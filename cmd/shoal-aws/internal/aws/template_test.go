@@ -23,7 +23,7 @@ type ingress struct {
 // The lab has no security groups, so no other test notices a port that the template lacks.
 func TestSwarmPortsAreOpenOnlyBetweenMachines(t *testing.T) {
 	row := regexp.MustCompile(`\| (\d+/\w+) \| (Between nodes|Nodes to managers) `)
-	rows := row.FindAllSubmatch(readFile(t, "docs/daemon.md"), -1)
+	rows := row.FindAllSubmatch(readFile(t, "docs/reference/daemon.md"), -1)
 	if len(rows) == 0 {
 		t.Fatal("the table of ports is missing")
 	}

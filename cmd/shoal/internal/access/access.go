@@ -2,7 +2,7 @@
 // create` and `service update`. It also adds `swarm update --allow-privileged`, without which the daemon refuses
 // both, and the swarm's other settings that Docker lacks: --max-replicas and --floating-address.
 //
-// The flags only set labels on the service or the swarm, which any client can do; see docs/adr/0004. The daemon
+// The flags only set labels on the service or the swarm, which any client can do; see ADR 4. The daemon
 // enforces the policy.
 package access
 

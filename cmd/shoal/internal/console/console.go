@@ -1,7 +1,7 @@
 // Package console adds `console`, which opens the console of every context in the user's browser.
 //
 // It decides who on this machine may use them. Each swarm gets a loopback port and a token of its own, and only the
-// console's requests are passed on. The pages and their data come from the managers; see docs/adr/0021.
+// console's requests are passed on. The pages and their data come from the managers; see ADR 21.
 package console
 
 import (

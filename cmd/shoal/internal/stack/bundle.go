@@ -10,7 +10,7 @@ import (
 )
 
 // bundleFlag implements the hidden flag --bundle, which reads a [compose.Bundle] as JSON from standard input. The
-// console deploys with it; see docs/adr/0021.
+// console deploys with it; see ADR 21.
 type bundleFlag struct {
 	stdin  io.Reader
 	bundle *compose.Bundle
