@@ -195,7 +195,8 @@ func files(t *testing.T) []string {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && slices.Contains([]string{".git", ".lab", "bin", "node_modules", "testdata"}, d.Name()) {
+		skipped := slices.Contains([]string{".git", "bin", "node_modules", "testdata"}, d.Name())
+		if d.IsDir() && (skipped || strings.HasPrefix(name, ".lab")) {
 			return fs.SkipDir
 		}
 

@@ -7,8 +7,8 @@
 // /shoal-lab, and the directories /run/shoal-lab and .lab in the repository. Like an operator, it knows shoald only
 // by its configuration file, socket and process.
 //
-// Because the names are fixed, a machine has one lab at a time. Creating a lab removes the previous one, even if it
-// belongs to another clone of the repository.
+// Because the names are fixed, creating a lab removes the previous one, even if it belongs to another clone of the
+// repository. Labs that run at the same time, as the tests' do, each need [Lab.RunApart].
 package lab
 
 import (
@@ -58,9 +58,8 @@ func addr6(addr string) string {
 	return "2001:2::" + addr[strings.LastIndexByte(addr, '.')+1:]
 }
 
-// cgroupRoot is the parent cgroup of all hosts. It differs from the default /shoal, so that removing the lab spares
-// the containers of a shoald on the machine itself.
-const cgroupRoot = "/shoal-lab"
+// dirPrefix starts the name of the directory, in the clone, that holds the hosts' files.
+const dirPrefix = ".lab"
 
 // runRoot holds, per clone, the state that hosts lose on power failure: sockets and container state. It is outside
 // the clone to keep socket paths short.
@@ -118,7 +117,7 @@ func FindRoot() (string, error) {
 }
 
 // Dir returns the directory that holds the hosts' files.
-func (l *Lab) Dir() string { return filepath.Join(l.Root, ".lab") }
+func (l *Lab) Dir() string { return filepath.Join(l.Root, dirPrefix+os.Getenv(suffixEnv)) }
 
 // runDir returns the directory that holds the hosts' exec-roots.
 func (l *Lab) runDir() string {
@@ -174,7 +173,7 @@ func (h Host) bindPath() string {
 func (h Host) offFile() string { return filepath.Join(h.Dir, "off") }
 
 // cgroup returns the parent cgroup of the host's containers.
-func (h Host) cgroup() string { return cgroupRoot + "/" + h.Name }
+func (h Host) cgroup() string { return CgroupRoot() + "/" + h.Name }
 
 // nodeAddr returns the IPv4 address of host n.
 func nodeAddr(n int) netip.Addr { return netip.AddrFrom4([4]byte{198, 18, 0, byte(n)}) }

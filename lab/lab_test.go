@@ -324,7 +324,7 @@ func TestLab(t *testing.T) {
 			t.Errorf("mounts are left (%v)", err)
 		}
 
-		if left, _ := filepath.Glob("/sys/fs/cgroup/*/shoal-lab/node2"); len(left) > 0 {
+		if left, _ := filepath.Glob("/sys/fs/cgroup/*" + lab.CgroupRoot() + "/node2"); len(left) > 0 {
 			t.Errorf("cgroups are left: %q", left)
 		}
 
@@ -383,7 +383,7 @@ func TestLab(t *testing.T) {
 				}
 			}
 
-			for _, pattern := range []string{"/sys/fs/cgroup/*/shoal-lab", "/run/shoal-lab/*/*", l.Dir()} {
+			for _, pattern := range []string{"/sys/fs/cgroup/*" + lab.CgroupRoot(), "/run/shoal-lab/*/*", l.Dir()} {
 				if left, _ := filepath.Glob(pattern); len(left) > 0 {
 					t.Errorf("files are left: %q", left)
 				}
@@ -422,7 +422,7 @@ func TestDeepClone(t *testing.T) {
 	// Connect as a user would, by a path relative to the clone.
 	c := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		var d net.Dialer
-		return d.DialContext(ctx, "unix", ".lab/node1/shoal.sock")
+		return d.DialContext(ctx, "unix", filepath.Base(l.Dir())+"/node1/shoal.sock")
 	}}}
 	t.Chdir(l.Root)
 	resp, err := c.Get("http://localhost/_ping")

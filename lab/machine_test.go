@@ -112,7 +112,7 @@ func bootWithScript(ctx context.Context, l *lab.Lab, n int, script string) error
 	}
 
 	text := strings.NewReplacer("@DIR@", h.Dir, "@RUN@", h.Run, "@DATA@", h.Data, "@PIDFILE@", h.PIDFile,
-		"@NAME@", h.Name, "@LOG@", h.Log, "@REGISTRY@", lab.Registry,
+		"@NAME@", h.Name, "@CGROUP@", lab.CgroupRoot(), "@LOG@", h.Log, "@REGISTRY@", lab.Registry,
 		"@USERDATA@", base64.StdEncoding.EncodeToString([]byte(script))).Replace(machineScript)
 	if err := os.WriteFile(machineScriptPath(h), []byte(text), 0o755); err != nil {
 		return err

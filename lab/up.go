@@ -105,8 +105,8 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 	return g.Wait()
 }
 
-// Down removes the processes, mounts, cgroups, namespaces and files of every lab on the machine, including partial
-// ones and those of other clones. Without a lab it does nothing.
+// Down removes the processes, mounts, cgroups, namespaces and files of the machine's lab, even a partial one or that
+// of another clone. Without a lab it does nothing. Labs that are running apart stay.
 func (l *Lab) Down(ctx context.Context) error {
 	unlock, err := lockLab(ctx)
 	if err != nil {
@@ -114,7 +114,11 @@ func (l *Lab) Down(ctx context.Context) error {
 	}
 	defer unlock()
 
-	return l.downLocked(ctx)
+	if err := l.downLocked(ctx); err != nil {
+		return err
+	}
+
+	return l.removeAbandoned(ctx)
 }
 
 // downLocked implements Down. The caller must hold the lock from lockLab.
@@ -124,7 +128,7 @@ func (l *Lab) downLocked(ctx context.Context) error {
 		return err
 	}
 
-	s := processScope{cgroup: cgroupRoot, markers: []string{""}}
+	s := processScope{cgroup: CgroupRoot(), markers: []string{""}}
 	for _, n := range names {
 		if ino, err := namespaceInode(n); err == nil {
 			s.namespaces = append(s.namespaces, ino)
@@ -164,7 +168,7 @@ func (l *Lab) downLocked(ctx context.Context) error {
 	g.Go(func() error {
 		ctx, cancel := context.WithTimeout(gctx, killTimeout)
 		defer cancel()
-		return removeCgroups(ctx, cgroupRoot)
+		return removeCgroups(ctx, CgroupRoot())
 	})
 	for _, d := range dirs {
 		g.Go(func() error { return os.RemoveAll(d) })
@@ -192,7 +196,7 @@ func labDirs() ([]string, error) {
 		}
 
 		// The caller deletes these, so accept only paths that look like a lab's.
-		if d := strings.TrimSpace(string(data)); filepath.IsAbs(d) && filepath.Base(d) == ".lab" {
+		if d := strings.TrimSpace(string(data)); filepath.IsAbs(d) && strings.HasPrefix(filepath.Base(d), dirPrefix) {
 			dirs = append(dirs, d)
 		}
 	}
@@ -218,10 +222,12 @@ func removeRunDirs() error {
 	return nil
 }
 
+var errNotRoot = errors.New("the lab needs root to create network namespaces and containers: run it with sudo")
+
 // lockLab takes the machine-wide lock that serializes Up and Down. It waits for at most a minute.
 func lockLab(ctx context.Context) (unlock func(), err error) {
 	if os.Geteuid() != 0 {
-		return nil, errors.New("the lab needs root to create network namespaces and containers: run it with sudo")
+		return nil, errNotRoot
 	}
 	if err := os.MkdirAll(runRoot, 0o711); err != nil {
 		return nil, err

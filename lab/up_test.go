@@ -66,7 +66,7 @@ func (lt laptop) testResume() {
 	lt.run("shoal node ls --format '{{.Hostname}} {{.Status}}' | xargs", "node1 Ready node2 Ready node3 Ready")
 	lt.run("HOME=$PWD/colleague shoal node inspect node1 -f '{{.Description.Engine.Labels}}'", "zone:a")
 
-	const state = "cat $ROOT/.lab/node?/shoald.pid; shoal context ls -q"
+	state := fmt.Sprintf("cat %q/node?/shoald.pid; shoal context ls -q", lt.Dir())
 	before := lt.run(state)
 	lt.run(upThree, "node3, already a manager")
 	if after := lt.run(state); after != before {

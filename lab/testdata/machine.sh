@@ -25,7 +25,7 @@ unset DOCKER_HOST DOCKER_CONFIG
 mkdir -p /run/systemd/system
 mkfifo /run/systemd/start /run/systemd/started
 while read -r command; do
-	setsid env -i PATH="$PATH" SHOAL_LAB_HOST=@NAME@ $command --pidfile @PIDFILE@ --cgroup-parent /shoal-lab/@NAME@ --log-level debug \
+	setsid env -i PATH="$PATH" SHOAL_LAB_HOST=@NAME@ $command --pidfile @PIDFILE@ --cgroup-parent @CGROUP@/@NAME@ --log-level debug \
 		--registry-mirror http://@REGISTRY@ --insecure-registry @REGISTRY@ </dev/null >>@LOG@ 2>&1 &
 	echo $! >/run/systemd/started
 done <>/run/systemd/start &

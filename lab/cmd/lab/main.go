@@ -63,7 +63,7 @@ func run(ctx context.Context, args []string) error {
 	if err := fs.Parse(args[1:]); err != nil {
 		return errUsage
 	}
-	if fs.NArg() > 0 {
+	if fs.NArg() > 0 && !slices.Contains([]string{"apart", "supervise"}, all[i].name) {
 		return fmt.Errorf("%s takes no arguments, only flags: %q", all[i].name, fs.Args())
 	}
 
@@ -92,7 +92,7 @@ func usage(all []command) error {
 func commands() []command {
 	return []command{
 		{"up", "create hosts that each run shoald, without a swarm; replaces any existing lab", upCmd},
-		{"down", "remove every lab on this machine", downCmd},
+		{"down", "remove the machine's lab", downCmd},
 		{"kill", "power off a host: cut its link, then kill its processes", hostCmd((*lab.Lab).Kill, "is off")},
 		{"start", "boot a host with its data, or restart its dead shoald", hostCmd((*lab.Lab).Start, "is up")},
 		{"cut", "cut a host's link", hostCmd((*lab.Lab).Cut, "has no link")},
@@ -101,6 +101,8 @@ func commands() []command {
 		{"status", "list the hosts and their state", statusCmd},
 		{"env", "print shell commands that point shoal and docker at a host", envCmd},
 		{"quickstart", "run a first session on a new lab", quickstartCmd},
+		{"apart", "run a command whose labs are its own: lab apart go test ./lab -run TestEdge", apartCmd},
+		{"supervise", "be the first process of such a command (started by apart)", superviseCmd},
 		{"images", "build the registry's images as OCI layouts", imagesCmd},
 		{"registry", "serve the images over HTTP (started by up)", registryCmd},
 	}
