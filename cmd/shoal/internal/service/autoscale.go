@@ -78,7 +78,12 @@ func (s *serviceScale) print(w io.Writer) {
 	}
 
 	if s.Connections > 0 {
-		fmt.Fprintf(w, "Load:     to be %g new connections a second and task\n", s.Connections)
+		noun := "connections"
+		if s.Connections == 1 {
+			noun = "connection"
+		}
+
+		fmt.Fprintf(w, "Load:     aims at %g new %s a second for each task\n", s.Connections, noun)
 	}
 
 	fmt.Fprintf(w, "Windows:  %s up, %s down\nNow:      %s\n\n", s.UpWindow, s.DownWindow, s.Why)
