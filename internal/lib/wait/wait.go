@@ -1,0 +1,20 @@
+// Package wait lets time pass for as long as a context allows. It decides no delay and retries nothing.
+package wait
+
+import (
+	"context"
+	"time"
+)
+
+// Sleep waits until d has passed or ctx is done. It returns ctx's cause, which is nil only if ctx is still active, so
+// a loop that sleeps ends with its context even if d is zero.
+func Sleep(ctx context.Context, d time.Duration) error {
+	if d > 0 {
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+		}
+	}
+
+	return context.Cause(ctx)
+}
