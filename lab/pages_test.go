@@ -1,7 +1,6 @@
 package lab_test
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -16,137 +15,212 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// command is one command of a page in docs/guides, with its expected output.
+var (
+	assignment = regexp.MustCompile(`^([A-Z][A-Z0-9_]*)=(.*)$`)
+	machines   = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?(?:, ([0-9]+) with SSH)?`)
+)
+
+const (
+	commandTimeout = 2 * time.Minute
+	retryTimeout   = 90 * time.Second
+	retryPause     = 200 * time.Millisecond // every try starts a shell and a client
+)
+
+// TestPages follows the tutorial and each guide that has commands, from top to bottom, on a new lab of three hosts
+// without a swarm. A subtest is named after its page: "tutorial", "services".
 //
-// The commands in a page's ```console blocks run in order on a new lab of three hosts without a swarm:
+// The commands are those of the ```console blocks:
 //   - The prompt selects the host: "$ " or "node1$ ", "node2$ " and so on, or "client$ " for the outside client. A
 //     trailing backslash continues the line.
-//   - The lines up to the next prompt are the expected output. White space is collapsed. "…" matches any text within
-//     a line or, on a line of its own, any number of lines.
+//   - The lines up to the next prompt are the expected output. White space is collapsed and empty lines are ignored.
+//     "…" matches any text within a line or, on a line of its own, any number of lines. The exit code is ignored.
 //   - "$ NAME=$(…)" sets a variable for later commands.
 //   - Read-only commands (ls, ps, inspect, logs, curl and so on) are retried until they match. Others run once.
 //
-// A page with the comment "machines: N" starts with N powered-off machines and a fake cloud with the commands "boot
-// ZONES FILE" and "terminate NAME". With ", each a swarm" they are booted first. With ", M with SSH" the first M run
-// sshd and no Shoal. See machine_test.go and ssh_test.go.
+// All hosts share one working directory, which is the page's own. Pages run side by side, so a page writes no file
+// outside it, such as in /tmp. A block with a title, as in ```yaml title="site/compose.yaml", is written to that path
+// when its turn comes, with any folders, and replaces an earlier file.
 //
-// A page with the comment "with a name server" gets bind9 on the client, and "terminate". See sites_test.go.
-type command struct {
-	line int
-	host int // 0 is the client
-	text string
-	want []string
-}
+// Comments, each on a line of its own, tell the test what a reader need not see:
+//
+//	<!-- any order -->
+//
+// The output of each command in the next ```console block may have its lines in any order. A "…" on a line of its own
+// then allows further lines anywhere.
+//
+//	<!-- check: shoal service ls --format '{{.Replicas}}' => 2/2 -->
+//
+// The command is retried until it prints that. It may begin with a prompt, as in "node2$ ". `\n` separates lines of
+// output, and nothing after "=>" means no output.
+//
+//	<!-- machines: N -->
+//
+// The page starts with N powered-off machines and a fake cloud with the commands "boot ZONES FILE" and "terminate
+// NAME". With ", each a swarm" they are booted first. With ", M with SSH" the first M run sshd and no Shoal. See
+// machine_test.go and ssh_test.go.
+//
+//	<!-- with a name server -->
+//
+// The page gets bind9 on the client, and "terminate". See sites_test.go.
+func TestPages(t *testing.T) {
+	guides, err := filepath.Glob(filepath.Join("..", "docs", "guides", "*.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
 
-var (
-	prompt          = regexp.MustCompile(`^(node([0-9]+)|client)?\$ (.*)$`)
-	assignment      = regexp.MustCompile(`^([A-Z][A-Z0-9_]*)=(.*)$`)
-	machines        = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?(?:, ([0-9]+) with SSH)?`)
-	readOnlyCommand = regexp.MustCompile(`\b(ls|ps|inspect|explain|logs|info|curl|dig|top --since|service schedule|service autoscale)\b`)
-)
+	if len(guides) == 0 {
+		t.Fatal("docs/guides has no pages")
+	}
 
-// retryTimeout is how long a read-only command is retried.
-const retryTimeout = 90 * time.Second
-
-// parsePage returns the commands of a page.
-func parsePage(text string) ([]command, error) {
-	var all []command
-	inside, continued := false, false
-	for i, line := range strings.Split(text, "\n") {
-		switch {
-		case !inside:
-			inside = strings.TrimSpace(line) == "```console"
-			continue
-		case strings.TrimSpace(line) == "```":
-			inside, continued = false, false
+	for _, page := range append([]string{filepath.Join("..", "docs", "tutorial.md")}, guides...) {
+		text, err := os.ReadFile(page)
+		if err != nil {
+			t.Error(err)
 			continue
 		}
 
-		last := len(all) - 1
-		if continued {
-			all[last].text += "\n" + line
-			continued = strings.HasSuffix(line, `\`)
+		if !strings.Contains(string(text), "```console") {
 			continue
 		}
 
-		m := prompt.FindStringSubmatch(line)
-		switch {
-		case m != nil:
-			c := command{line: i + 1, host: 1, text: m[3]}
-			if m[1] == "client" {
-				c.host = 0
-			} else if m[2] != "" {
-				if _, err := fmt.Sscan(m[2], &c.host); err != nil {
-					return nil, err
+		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
+			steps, err := parsePage(string(text))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			session := newPageSession(t, newPageLab(t, string(text)).Lab)
+			for _, step := range steps {
+				began := time.Now()
+				err := session.follow(t.Context(), step)
+				logSlow(t, began, fmt.Sprintf("line %d: %.100s", step.line, step.command))
+				if err != nil {
+					t.Fatalf("line %d: %s: %v", step.line, step.command, err)
 				}
 			}
-
-			all = append(all, c)
-			continued = strings.HasSuffix(line, `\`)
-		case last < 0:
-			return nil, fmt.Errorf("line %d: output before the first command", i+1)
-		default:
-			all[last].want = append(all[last].want, line)
-		}
+		})
 	}
-
-	if inside {
-		return nil, fmt.Errorf("a console block does not end")
-	}
-
-	return all, nil
 }
 
-// matchOutput returns an error if a command's output does not match the page.
-func matchOutput(want []string, got string) error {
-	clean := func(lines []string) []string {
-		var out []string
-		for _, l := range lines {
-			l = strings.Join(strings.Fields(l), " ")
-			if l != "" {
-				out = append(out, l)
+// newPageLab starts the lab that a page asks for.
+func newPageLab(t *testing.T, page string) *testLab {
+	t.Helper()
+	_, err := os.Stat(filepath.Join("..", "bin", "clients", "docker"))
+	if err != nil && strings.Contains(page, "$ docker ") {
+		skipOrFail(t, "make clients makes the stock client, which the page uses: "+err.Error())
+	}
+
+	o := lab.Options{Nodes: 3}
+	m := machines.FindStringSubmatch(page)
+	if m != nil {
+		o.Off = true
+		o.Nodes, _ = strconv.Atoi(m[1])
+		t.Setenv("PATH", cloudCommands(t)+":"+os.Getenv("PATH"))
+	}
+
+	tl := newTestLabWith(t, o)
+	if m != nil && m[2] != "" {
+		tl.bootAll()
+	} else if m != nil && m[3] != "" {
+		count, _ := strconv.Atoi(m[3])
+		tl.bootBare(count)
+	}
+
+	if strings.Contains(page, "<!-- with a name server -->") {
+		t.Setenv("ZONE_KEY", tl.startZone())
+		t.Setenv("PATH", cloudCommands(t)+":"+os.Getenv("PATH"))
+	}
+
+	return tl
+}
+
+// pageSession is what a reader of a page keeps from one step to the next.
+type pageSession struct {
+	lab *lab.Lab
+	dir string
+	env []string
+}
+
+func newPageSession(t *testing.T, l *lab.Lab) *pageSession {
+	t.Helper()
+	bin := filepath.Join(l.Root, "bin")
+	path := laptopDir(l) + ":" + bin + ":" + filepath.Join(bin, "clients") + ":" + os.Getenv("PATH")
+	env := append(os.Environ(), "PATH="+path, "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"))
+	return &pageSession{lab: l, dir: newPageDir(t, l.Root), env: env}
+}
+
+// follow takes one step, and returns an error if its outcome differs from the page.
+func (s *pageSession) follow(ctx context.Context, step pageStep) error {
+	if step.file != "" {
+		return s.writeFile(step.file, step.lines)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	if m := assignment.FindStringSubmatch(step.command); m != nil {
+		out, err := s.run(ctx, step.host, `printf %s "`+m[2]+`"`)
+		s.env = append(s.env, m[1]+"="+out)
+		return err
+	}
+
+	if !step.retried {
+		return s.try(ctx, step)
+	}
+
+	ctx, cancelRetries := context.WithTimeout(ctx, retryTimeout)
+	defer cancelRetries()
+	return lab.Wait(ctx, "it answers as the page says", func(ctx context.Context) error {
+		err := s.try(ctx, step)
+		if err != nil {
+			select {
+			case <-ctx.Done():
+			case <-time.After(retryPause):
 			}
 		}
 
-		return out
-	}
-	w := clean(want)
-	var pattern strings.Builder
-	pattern.WriteString(`^`)
-	for _, line := range w {
-		if line == "…" {
-			pattern.WriteString(`(?:[^\n]*\n)*`)
-			continue
-		}
+		return err
+	})
+}
 
-		for i, part := range strings.Split(line, "…") {
-			if i > 0 {
-				pattern.WriteString(`[^\n]*?`)
-			}
-
-			pattern.WriteString(regexp.QuoteMeta(part))
-		}
-
-		pattern.WriteString("\n")
-	}
-
-	pattern.WriteString(`$`)
-	re, err := regexp.Compile(pattern.String())
+// try runs a step's command once and compares its output with the page.
+func (s *pageSession) try(ctx context.Context, step pageStep) error {
+	out, err := s.run(ctx, step.host, step.command)
 	if err != nil {
 		return err
 	}
 
-	g := clean(strings.Split(got, "\n"))
-	text := ""
-	if len(g) > 0 {
-		text = strings.Join(g, "\n") + "\n"
+	return matchOutput(step.lines, out, step.anyOrder)
+}
+
+// run returns what a command prints on a host.
+func (s *pageSession) run(ctx context.Context, host int, command string) (string, error) {
+	cmd := s.lab.Command(ctx, host, enterMachine(s.lab, host, s.dir, "sh", "-c", command)...)
+	cmd.Dir = s.dir
+	cmd.Env = s.env
+	if host > 0 {
+		cmd.Env = append(cmd.Env, "DOCKER_HOST=unix://"+s.lab.Host(host).Socket)
 	}
 
-	if !re.MatchString(text) {
-		return fmt.Errorf("the page says\n\t%s\nand it printed\n\t%s", strings.Join(w, "\n\t"), strings.Join(g, "\n\t"))
+	out, err := cmd.CombinedOutput()
+	if _, exited := err.(*exec.ExitError); exited {
+		err = nil // only the output counts; a page may show an error
 	}
 
-	return nil
+	return string(out), err
+}
+
+func (s *pageSession) writeFile(name string, lines []string) error {
+	path := filepath.Join(s.dir, name)
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+
+	// The name may be one of newPageDir's links into the repository.
+	if err := os.RemoveAll(path); err != nil {
+		return err
+	}
+
+	return os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o644)
 }
 
 // newPageDir returns a temporary working directory for a page, so that the files it writes stay out of the repository.
@@ -184,69 +258,6 @@ func newPageDir(t *testing.T, root string) string {
 	return dir
 }
 
-// runPage runs the commands of a page on a lab. All hosts share one temporary working directory.
-func runPage(t *testing.T, l *lab.Lab, all []command) error {
-	dir := newPageDir(t, l.Root)
-	path := laptopDir(l) + ":" + filepath.Join(l.Root, "bin") + ":" + filepath.Join(l.Root, "bin", "clients") + ":" +
-		os.Getenv("PATH")
-	env := append(os.Environ(), "PATH="+path, "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"))
-
-	runOnce := func(ctx context.Context, c command) (string, error) {
-		cmd := l.Command(ctx, c.host, enterMachine(l, c.host, dir, "sh", "-c", c.text)...)
-		cmd.Dir = dir
-		cmd.Env = env
-		if c.host > 0 {
-			cmd.Env = append(cmd.Env, "DOCKER_HOST=unix://"+l.Host(c.host).Socket)
-		}
-
-		out, err := cmd.CombinedOutput()
-		if _, exited := err.(*exec.ExitError); exited {
-			err = nil // only the output counts; a page may show an error
-		}
-
-		return string(out), err
-	}
-
-	for _, c := range all {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-		began := time.Now()
-		err := func() error {
-			if m := assignment.FindStringSubmatch(c.text); m != nil {
-				out, err := runOnce(ctx, command{host: c.host, text: `printf %s "` + m[2] + `"`})
-				env = append(env, m[1]+"="+out)
-				return err
-			}
-
-			if !readOnlyCommand.MatchString(c.text) {
-				out, err := runOnce(ctx, c)
-				if err != nil {
-					return err
-				}
-
-				return matchOutput(c.want, out)
-			}
-
-			ctx, cancel := context.WithTimeout(ctx, retryTimeout)
-			defer cancel()
-			return lab.Wait(ctx, "it answers as the page says", func(ctx context.Context) error {
-				out, err := runOnce(ctx, c)
-				if err != nil {
-					return err
-				}
-
-				return matchOutput(c.want, out)
-			})
-		}()
-		cancel()
-		logSlow(t, began, fmt.Sprintf("line %d: %.100s", c.line, c.text))
-		if err != nil {
-			return fmt.Errorf("line %d: %s: %w", c.line, c.text, err)
-		}
-	}
-
-	return nil
-}
-
 // enterMachine wraps a command line to run in dir inside a cloud machine's mount namespace. For other hosts it
 // returns args unchanged.
 func enterMachine(l *lab.Lab, host int, dir string, args ...string) []string {
@@ -282,107 +293,4 @@ func cloudCommands(t *testing.T) string {
 	}
 
 	return dir
-}
-
-func TestPages(t *testing.T) {
-	pages, err := filepath.Glob(filepath.Join("..", "docs", "guides", "*.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	if len(pages) == 0 {
-		t.Fatal("docs/guides has no pages")
-	}
-
-	for _, p := range pages {
-		t.Run(strings.TrimSuffix(filepath.Base(p), ".md"), func(t *testing.T) {
-			text, err := os.ReadFile(p)
-			if err != nil {
-				t.Fatal(err)
-			}
-
-			all, err := parsePage(string(text))
-			if err != nil {
-				t.Fatal(err)
-			}
-
-			if len(all) == 0 {
-				return // a page without commands, such as the index
-			}
-
-			if _, err := os.Stat(filepath.Join("..", "bin", "clients", "docker")); err != nil && bytes.Contains(text, []byte("$ docker ")) {
-				skipOrFail(t, "make clients makes the stock client, which the page uses: "+err.Error())
-			}
-
-			o := lab.Options{Nodes: 3}
-			if m := machines.FindSubmatch(text); m != nil {
-				o.Off = true
-				o.Nodes, _ = strconv.Atoi(string(m[1]))
-				t.Setenv("PATH", cloudCommands(t)+":"+os.Getenv("PATH"))
-			}
-
-			tl := newTestLabWith(t, o)
-			if m := machines.FindSubmatch(text); m != nil && len(m[2]) > 0 {
-				tl.bootAll()
-			} else if m != nil && len(m[3]) > 0 {
-				count, _ := strconv.Atoi(string(m[3]))
-				tl.bootBare(count)
-			}
-
-			if bytes.Contains(text, []byte("<!-- with a name server -->")) {
-				t.Setenv("ZONE_KEY", tl.startZone())
-				t.Setenv("PATH", cloudCommands(t)+":"+os.Getenv("PATH"))
-			}
-
-			if err := runPage(t, tl.Lab, all); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-}
-
-func TestParsePage(t *testing.T) {
-	all, err := parsePage("# A\n\n```console\n$ shoal a \\\n    b\nout 1\nnode2$ shoal c\nclient$ curl x\nout 2\nout 3\n```\n\n```\n$ not run\n```\n")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	want := "[{4 1 shoal a \\\n    b [out 1]} {7 2 shoal c []} {8 0 curl x [out 2 out 3]}]"
-	if got := fmt.Sprint(all); got != want {
-		t.Errorf("%s, want %s", got, want)
-	}
-
-	for _, bad := range []string{"```console\nout\n```", "```console\n$ x\n"} {
-		if _, err := parsePage(bad); err == nil {
-			t.Errorf("no error for %q", bad)
-		}
-	}
-}
-
-func TestMatches(t *testing.T) {
-	tests := []struct {
-		name, want, got string
-		ok              bool
-	}{
-		{"same", "a b\nc", "a b\nc\n", true},
-		{"columns", "ID   NAME\nx    y", "ID NAME\nx            y\n", true},
-		{"other", "a", "b", false},
-		{"more than the page says", "a", "a\nb", false},
-		{"less", "a\nb", "a", false},
-		{"nothing", "", "", true},
-		{"nothing, and something", "", "a", false},
-		{"part of a line", "id … end", "id x y end", true},
-		{"not over lines", "id … end", "id x\ny end", false},
-		{"any lines", "a\n…\nz", "a\nb\nc\nz", true},
-		{"no lines", "a\n…\nz", "a\nz", true},
-		{"any lines, wrong end", "a\n…\nz", "a\nb", false},
-		{"no pattern but ours", "a.c (x)", "abc (x)", false},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			if err := matchOutput(strings.Split(tt.want, "\n"), tt.got); (err == nil) != tt.ok {
-				t.Errorf("matches: %v", err)
-			}
-		})
-	}
 }
