@@ -41,6 +41,8 @@ var limits = []limit{
 	// Records know nothing of their storage, and the store nothing of Raft.
 	{"internal/cluster", []string{"internal/cluster/httproute/..."}},
 	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute"}},
+	// The client and shoal-aws use the API's paths and messages, and must stay light.
+	{"internal/cluster/shoalapi", []string{"internal/cluster"}},
 	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
 	// The engine knows no cluster. Its contract and the network's know no implementation.
 	{"internal/engine", nil},
@@ -70,12 +72,12 @@ var limits = []limit{
 	{"internal/control/reconcile/alert", planner("internal/monitor/alertrules")},
 	{"internal/control/reconcile/*", planner()},
 	// The API declares what it needs of others. It holds no policy and reads no store.
-	{"internal/api/httpapi", []string{"internal/api/httpapi/*", "internal/cluster", "internal/control",
-		"internal/engine", "internal/monitor/doctor", "internal/monitor/tasklog"}},
+	{"internal/api/httpapi", []string{"internal/api/httpapi/*", "internal/cluster", "internal/cluster/shoalapi",
+		"internal/control", "internal/engine", "internal/monitor/doctor", "internal/monitor/tasklog"}},
 	{"internal/api/httpapi/compat", nil},
 	// The console reads records, and changes them only through the API.
-	{"internal/api/console", []string{"internal/api/...", "internal/cluster", "internal/cluster/store",
-		"internal/control/roles"}},
+	{"internal/api/console", []string{"internal/api/...", "internal/cluster", "internal/cluster/shoalapi",
+		"internal/cluster/store", "internal/control/roles"}},
 
 	// The simulator has no kernel, no container and no wiring.
 	{"test/sim", []string{"internal/agent", "internal/cluster/...", "internal/control/...", "internal/engine",
@@ -97,8 +99,8 @@ var limits = []limit{
 	{"cmd/internal/*", []string{"cmd/internal/setup", "internal/monitor/doctor"}},
 	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container
 	{"cmd/shoal-edge", []string{"internal/edge/process", "internal/edge/proxy"}},
-	{"cmd/shoal-aws/...",
-		[]string{"cmd/shoal-aws/*", "cmd/internal/retire", "internal/edge/cloud", "internal/edge/dnszone"}},
+	{"cmd/shoal-aws/...", []string{"cmd/shoal-aws/*", "cmd/internal/retire", "internal/cluster/shoalapi",
+		"internal/edge/cloud", "internal/edge/dnszone"}},
 	{"cmd/shoal-wireguard", nil},
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/crun",
 		"internal/engine/containerd/mountns", "internal/engine/containerd/shimdata"}},
@@ -120,7 +122,8 @@ func planner(more ...string) []string {
 
 // client returns what every command of the client may import, and more.
 func client(more ...string) []string {
-	return append(more, "cmd/shoal/internal/*", "internal/cluster", "internal/cluster/httproute")
+	return append(more, "cmd/shoal/internal/*", "internal/cluster", "internal/cluster/httproute",
+		"internal/cluster/shoalapi")
 }
 
 // foreign restricts third-party modules to the packages that wrap them.
@@ -335,6 +338,25 @@ func TestImportsPointDown(t *testing.T) {
 				if fits(f.module+"/...", p) && !fitsAny(f.users, s.pkg) {
 					t.Errorf("%s imports %s, which belongs to %s", s.name, p, strings.Join(f.users, ", "))
 				}
+			}
+		}
+	}
+}
+
+// ownAPI matches the prefix of Shoal's own routes, and its headers for clients. Docker's /v1.NN on a host named shoal
+// is something else.
+var ownAPI = regexp.MustCompile(`shoal/v1([^.]|$)|Shoal-(Node|Dry-Run|Stale)`)
+
+// TestOnlyShoalAPISpellsPaths exempts tests, labs and benchmarks, which pin what is on the wire.
+func TestOnlyShoalAPISpellsPaths(t *testing.T) {
+	for _, s := range productSources(t) {
+		if !fitsAny([]string{"cmd/...", "internal/..."}, s.pkg) || s.pkg == "internal/cluster/shoalapi" {
+			continue
+		}
+
+		for node := range ast.Preorder(s.file) {
+			if literal, ok := node.(*ast.BasicLit); ok && ownAPI.MatchString(literal.Value) {
+				t.Errorf("%s: %s: use a constant of package shoalapi", s.set.Position(node.Pos()), literal.Value)
 			}
 		}
 	}

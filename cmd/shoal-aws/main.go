@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal-aws/internal/aws"
 	"shoal.dev/shoal/cmd/shoal-aws/internal/fleet"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/edge/cloud"
 )
 
@@ -81,7 +82,7 @@ func newMember(cfg cloud.Config, backend *aws.Client, daemonSocket string) (*fle
 		Machines:   backend,
 		API:        api,
 		DialNode: func(id string) (*client.Client, error) {
-			return client.New(host, client.WithHTTPHeaders(map[string]string{"Shoal-Node": id}))
+			return client.New(host, client.WithHTTPHeaders(map[string]string{shoalapi.HeaderNode: id}))
 		},
 		Log: slog.New(slog.NewTextHandler(os.Stderr, nil)).With("program", "shoal-aws"),
 	}), nil

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // showEffectiveReplicas sets the replica count in out to the autoscaler's. A client that reads the service and sends
@@ -51,27 +52,8 @@ func applyManualScale(s, old *cluster.Service, now time.Time) (warning string) {
 	return ""
 }
 
-// ServiceScale describes a service's autoscaling settings and status.
-type ServiceScale struct {
-	ServiceID   string
-	ServiceName string
-	Min         uint64
-	Max         uint64
-	CPU, Memory float64 `json:",omitempty"` // targets, in percent
-	Connections float64 `json:",omitempty"` // target, in new connections per second per task
-	UpWindow    string
-	DownWindow  string
-	Tolerance   float64
-	Replicas    uint64
-	// Wanted is the count last computed from usage. Why is the leader's current explanation.
-	Wanted    uint64
-	Why       string `json:",omitempty"`
-	ChangedAt time.Time
-	Decisions []cluster.ScaleDecision // the most recent, oldest first
-}
-
 // ScaleOf returns a service's autoscaling status, or InvalidArgument if it is scaled manually.
-func ScaleOf(s *cluster.Service) (*ServiceScale, error) {
+func ScaleOf(s *cluster.Service) (*shoalapi.ServiceScale, error) {
 	a, err := cluster.AutoscaleOf(&s.Spec)
 	if err != nil {
 		return nil, err
@@ -81,7 +63,7 @@ func ScaleOf(s *cluster.Service) (*ServiceScale, error) {
 			s.Spec.Name, cluster.LabelScaleMax)
 	}
 
-	out := &ServiceScale{
+	out := &shoalapi.ServiceScale{
 		ServiceID:   s.ID,
 		ServiceName: s.Spec.Name,
 		Min:         a.Min,

@@ -9,21 +9,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 )
-
-// JobSchedule describes a job's schedule and its recent runs.
-type JobSchedule struct {
-	ServiceID   string
-	ServiceName string
-	Schedule    string // as the user wrote it
-	Timezone    string `json:",omitempty"`
-	Concurrency string
-	Deadline    string
-	Suspended   bool             `json:",omitempty"`
-	Next        time.Time        `json:"Next,omitzero"`
-	Runs        []cluster.JobRun // the most recent, oldest first
-}
 
 // updateStartsRun reports whether updating a job starts a new run. It normally does, as in Swarm, but if either spec
 // has a schedule only a forced update does.
@@ -90,13 +78,13 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 
 // Schedules lists the schedules of all jobs or, if ref is set, of that service only. In the latter case it returns
 // InvalidArgument if the service has none.
-func (c *Control) Schedules(ctx context.Context, ref string) ([]JobSchedule, error) {
+func (c *Control) Schedules(ctx context.Context, ref string) ([]shoalapi.JobSchedule, error) {
 	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	out := []JobSchedule{}
+	out := []shoalapi.JobSchedule{}
 	if ref == "" {
 		for s := range store.List[*cluster.Service](snap) {
 			if j := inspectSchedule(s); j != nil {
@@ -121,13 +109,13 @@ func (c *Control) Schedules(ctx context.Context, ref string) ([]JobSchedule, err
 }
 
 // inspectSchedule returns the API representation of the service's schedule, or nil if it has none.
-func inspectSchedule(s *cluster.Service) *JobSchedule {
+func inspectSchedule(s *cluster.Service) *shoalapi.JobSchedule {
 	sched, err := cluster.ScheduleOf(&s.Spec)
 	if err != nil || sched == nil {
 		return nil
 	}
 
-	j := &JobSchedule{
+	j := &shoalapi.JobSchedule{
 		ServiceID:   s.ID,
 		ServiceName: s.Spec.Name,
 		Schedule:    sched.Text,

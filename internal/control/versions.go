@@ -10,37 +10,15 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 )
-
-// Rotation is the result of rotating a secret or config.
-type Rotation struct {
-	// ID and Version identify the latest version.
-	ID      string
-	Version uint64
-	// Updated is false if the data was unchanged and no version was created.
-	Updated bool
-	// Services holds the IDs of the services that were updated to the new version.
-	Services []string
-}
-
-// FileVersion is a version of a secret or a config.
-type FileVersion struct {
-	ID      string
-	Name    string
-	Version uint64
-	// Current marks the latest version, which holds the original name.
-	Current bool
-	swarm.Meta
-	// Services holds the names of the services that use this version.
-	Services []string
-}
 
 // RotateSecret creates a new version of a secret, which takes over its name, labels and templating. The same write
 // updates every service that refers to that name; each then rolls out according to its update config. If the data is
 // unchanged, nothing is written.
-func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*Rotation, error) {
-	return c.runRotation(ctx, func(tx *store.Tx, id string) (*Rotation, error) {
+func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*shoalapi.Rotation, error) {
+	return c.runRotation(ctx, func(tx *store.Tx, id string) (*shoalapi.Rotation, error) {
 		old, err := findRecord(tx.Snapshot, "secret", ref, secretName)
 		if err != nil {
 			return nil, err
@@ -49,7 +27,7 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 			return nil, errSuperseded("secret", old.Spec.Name, old.VersionOf)
 		}
 		if stored, ok := store.Get[*cluster.SecretData](tx.Snapshot, old.ID); ok && bytes.Equal(stored.Data, data) {
-			return &Rotation{ID: old.ID, Version: old.VersionNumber()}, nil
+			return &shoalapi.Rotation{ID: old.ID, Version: old.VersionNumber()}, nil
 		}
 
 		spec := old.Clone().(*cluster.Secret).Spec
@@ -59,7 +37,7 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 		}
 
 		next, _ := store.Get[*cluster.Secret](tx.Snapshot, id)
-		return &Rotation{
+		return &shoalapi.Rotation{
 			ID:      id,
 			Version: next.Number,
 			Updated: true,
@@ -78,8 +56,8 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*R
 }
 
 // RotateConfig creates a new version of a config and updates its services, as [Control.RotateSecret] does.
-func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*Rotation, error) {
-	return c.runRotation(ctx, func(tx *store.Tx, id string) (*Rotation, error) {
+func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*shoalapi.Rotation, error) {
+	return c.runRotation(ctx, func(tx *store.Tx, id string) (*shoalapi.Rotation, error) {
 		old, err := findRecord(tx.Snapshot, "config", ref, configName)
 		if err != nil {
 			return nil, err
@@ -88,7 +66,7 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 			return nil, errSuperseded("config", old.Spec.Name, old.VersionOf)
 		}
 		if bytes.Equal(old.Spec.Data, data) {
-			return &Rotation{ID: old.ID, Version: old.VersionNumber()}, nil
+			return &shoalapi.Rotation{ID: old.ID, Version: old.VersionNumber()}, nil
 		}
 
 		spec := old.Clone().(*cluster.Config).Spec
@@ -98,7 +76,7 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 		}
 
 		next, _ := store.Get[*cluster.Config](tx.Snapshot, id)
-		return &Rotation{
+		return &shoalapi.Rotation{
 			ID:      id,
 			Version: next.Number,
 			Updated: true,
@@ -119,8 +97,8 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*R
 // runRotation runs fn in a transaction and passes it the ID for the new version.
 func (c *Control) runRotation(
 	ctx context.Context,
-	fn func(tx *store.Tx, id string) (*Rotation, error),
-) (out *Rotation, err error) {
+	fn func(tx *store.Tx, id string) (*shoalapi.Rotation, error),
+) (out *shoalapi.Rotation, err error) {
 	m, err := c.activeManager()
 	if err != nil {
 		return nil, err
@@ -139,8 +117,8 @@ func (c *Control) runRotation(
 }
 
 // reconstructRotation rebuilds the result of the rotation that created the version id.
-func reconstructRotation(snap *store.Snapshot, id string) *Rotation {
-	r := &Rotation{ID: id, Updated: true}
+func reconstructRotation(snap *store.Snapshot, id string) *shoalapi.Rotation {
+	r := &shoalapi.Rotation{ID: id, Updated: true}
 	if s, ok := store.Get[*cluster.Secret](snap, id); ok {
 		r.Version = s.VersionNumber()
 	}
@@ -271,7 +249,7 @@ func updateReferences(tx *store.Tx, rewrite func(*swarm.ContainerSpec) bool) []s
 }
 
 // SecretVersions lists the existing versions of a secret, newest first.
-func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion, error) {
+func (c *Control) SecretVersions(ctx context.Context, ref string) ([]shoalapi.FileVersion, error) {
 	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -282,10 +260,10 @@ func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion
 		return nil, err
 	}
 
-	var out []FileVersion
+	var out []shoalapi.FileVersion
 	for s := range store.List[*cluster.Secret](snap) {
 		if s.MatchesName(target.BaseName(target.Spec.Name), s.Spec.Name) {
-			out = append(out, FileVersion{
+			out = append(out, shoalapi.FileVersion{
 				ID:      s.ID,
 				Name:    s.Spec.Name,
 				Version: s.VersionNumber(),
@@ -299,7 +277,7 @@ func (c *Control) SecretVersions(ctx context.Context, ref string) ([]FileVersion
 }
 
 // ConfigVersions lists the existing versions of a config, newest first.
-func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]FileVersion, error) {
+func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]shoalapi.FileVersion, error) {
 	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -310,10 +288,10 @@ func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]FileVersion
 		return nil, err
 	}
 
-	var out []FileVersion
+	var out []shoalapi.FileVersion
 	for cfg := range store.List[*cluster.Config](snap) {
 		if cfg.MatchesName(target.BaseName(target.Spec.Name), cfg.Spec.Name) {
-			out = append(out, FileVersion{
+			out = append(out, shoalapi.FileVersion{
 				ID:      cfg.ID,
 				Name:    cfg.Spec.Name,
 				Version: cfg.VersionNumber(),
@@ -327,8 +305,8 @@ func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]FileVersion
 }
 
 // annotateVersions sorts list newest first and fills in the services that use each version.
-func annotateVersions(snap *store.Snapshot, list []FileVersion) []FileVersion {
-	slices.SortFunc(list, func(a, b FileVersion) int { return int(b.Version) - int(a.Version) })
+func annotateVersions(snap *store.Snapshot, list []shoalapi.FileVersion) []shoalapi.FileVersion {
+	slices.SortFunc(list, func(a, b shoalapi.FileVersion) int { return int(b.Version) - int(a.Version) })
 	for i := range list {
 		list[i].Services = []string{}
 		for s := range store.List[*cluster.Service](snap) {

@@ -10,7 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console"
 	"shoal.dev/shoal/internal/api/console/view"
-	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // newConsole returns the web console, which is set up by its first request.
@@ -32,8 +32,8 @@ func (n *localNode) newConsole() http.Handler {
 // routeToConsole serves the console's path of the Engine API, and the rest with next.
 func (n *localNode) routeToConsole(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, wire.Prefix+"/") {
-			http.StripPrefix(wire.Prefix, n.console).ServeHTTP(w, r)
+		if strings.HasPrefix(r.URL.Path, shoalapi.PathConsole+"/") {
+			http.StripPrefix(shoalapi.PathConsole, n.console).ServeHTTP(w, r)
 			return
 		}
 		next.ServeHTTP(w, r)

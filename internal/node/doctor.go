@@ -11,8 +11,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/durable"
@@ -215,7 +215,7 @@ func (n *localNode) clockOffsets(ctx context.Context, m *member) []doctor.Clock 
 }
 
 // Health reports the state of the swarm's managers. This node must be one of them.
-func (n *localNode) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
+func (n *localNode) Health(ctx context.Context) (*shoalapi.SwarmHealth, error) {
 	m := n.member.Load()
 	suspended := n.suspended.Load()
 	switch {

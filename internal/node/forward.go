@@ -5,7 +5,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/node/manager"
 )
@@ -23,12 +23,9 @@ func (n *localNode) forwardWrites(next http.Handler) http.Handler {
 	})
 }
 
-// StaleHeader marks responses served from a manager's own replica while the swarm had no leader.
-const StaleHeader = "Shoal-Stale"
-
 // allowStaleReads serves a request, letting reads fall back to the local replica while there is no leader.
 func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) {
-	isBackup := strings.HasSuffix(r.URL.Path, httpapi.BackupPath)
+	isBackup := strings.HasSuffix(r.URL.Path, shoalapi.PathSwarmBackup)
 	if r.Method != http.MethodGet && r.Method != http.MethodHead && !isBackup {
 		next.ServeHTTP(w, r)
 		return
@@ -39,7 +36,7 @@ func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) 
 	next.ServeHTTP(&staleWriter{ResponseWriter: w, stale: &stale}, r)
 }
 
-// staleWriter adds [StaleHeader] if stale is set before the response starts.
+// staleWriter adds [shoalapi.HeaderStale] if stale is set before the response starts.
 type staleWriter struct {
 	http.ResponseWriter
 	stale   *atomic.Bool
@@ -48,7 +45,8 @@ type staleWriter struct {
 
 func (w *staleWriter) addHeader() {
 	if !w.started && w.stale.Load() {
-		w.Header().Set(StaleHeader, "the swarm has no leader: served from this manager's replica, which may be stale")
+		const warning = "the swarm has no leader: served from this manager's replica, which may be stale"
+		w.Header().Set(shoalapi.HeaderStale, warning)
 	}
 	w.started = true
 }

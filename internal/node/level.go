@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // defaultFeaturePaths lists the API paths that show what Shoal records by default: alerts and activity.
-var defaultFeaturePaths = []string{wire.Prefix + "/", "/shoal/v1/alerts", "/shoal/v1/activity"}
+var defaultFeaturePaths = []string{shoalapi.PathConsole + "/", shoalapi.PathAlerts, shoalapi.PathActivity}
 
 // takeLevelOnUse turns these features on in a new swarm when a user first looks at them.
 func (n *localNode) takeLevelOnUse(next http.Handler) http.Handler {
@@ -24,7 +24,7 @@ func (n *localNode) takeLevelOnUse(next http.Handler) http.Handler {
 }
 
 func usesDefaultFeature(r *http.Request) bool {
-	if r.URL.Path == wire.Prefix+"/api/views/status" {
+	if r.URL.Path == shoalapi.PathConsole+"/api/views/status" {
 		return false // the console of one swarm asks all other contexts for it
 	}
 

@@ -10,8 +10,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/link"
@@ -223,7 +223,7 @@ func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) 
 }
 
 // CheckNetworks implements [httpapi.Maintenance].
-func (n *localNode) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkCheck, error) {
+func (n *localNode) CheckNetworks(ctx context.Context, ref string) (*shoalapi.NetworkCheck, error) {
 	m := n.manager()
 	if m == nil {
 		_, err := n.control.Networks(ctx)

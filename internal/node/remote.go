@@ -10,7 +10,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/api/dryrun"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/link"
@@ -21,9 +21,6 @@ import (
 // A manager serves the containers of every node. It proxies a request that names another node, or a task's container
 // there, to that node's API over the node's link. The target does not route it again, so requests cannot loop.
 const (
-	// nodeHeader selects the target node by ID, ID prefix or name.
-	nodeHeader = "Shoal-Node"
-
 	// enginePrefix is the path prefix of a node's Engine API on a link.
 	enginePrefix = "/engine"
 	// maxExecResponse limits an exec create or inspect response, in bytes. A typical one has a few thousand.
@@ -53,7 +50,7 @@ func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 			return
 		case dest.nodeID == m.NodeID():
 			r = r.Clone(r.Context())
-			r.Header.Del(nodeHeader)
+			r.Header.Del(shoalapi.HeaderNode)
 			r.URL.Path, r.URL.RawPath = dest.path, ""
 			next.ServeHTTP(w, r)
 			return
@@ -89,7 +86,7 @@ var (
 // findDestination returns the target of a request, or nil to serve it here unchanged. m is nil unless this node is a
 // manager.
 func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*destination, error) {
-	if name := r.Header.Get(nodeHeader); name != "" {
+	if name := r.Header.Get(shoalapi.HeaderNode); name != "" {
 		id, nodeName, err := n.control.LocateNode(r.Context(), name)
 		if err == nil && m == nil {
 			err = errdefs.ErrUnavailable.WithMessage(control.NotManager)
@@ -101,7 +98,7 @@ func (n *localNode) findDestination(m *manager.Manager, r *http.Request) (*desti
 		return &destination{nodeID: id, nodeName: nodeName, path: r.URL.Path}, nil
 	}
 
-	if m == nil || r.Header.Get(dryrun.Header) != "" {
+	if m == nil || r.Header.Get(shoalapi.HeaderDryRun) != "" {
 		return nil, nil // a dry run touches no container
 	}
 	if p := execPath.FindStringSubmatch(r.URL.Path); p != nil {
@@ -196,7 +193,7 @@ func (n *localNode) serveEngine(w http.ResponseWriter, r *http.Request, path str
 	}
 
 	r = r.Clone(r.Context())
-	r.Header.Del(nodeHeader)
+	r.Header.Del(shoalapi.HeaderNode)
 	r.URL.Path, r.URL.RawPath = path, ""
 	n.localAPI().ServeHTTP(w, roles.AdoptHeader(r))
 }

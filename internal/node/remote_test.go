@@ -19,8 +19,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/api/dryrun"
 	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/fake"
 	"shoal.dev/shoal/internal/link"
@@ -151,7 +151,7 @@ func (d *testDaemon) request(method, path string, body any, node string, headers
 
 	r.Header.Set("Content-Type", "application/json")
 	if node != "" {
-		r.Header.Set(nodeHeader, node)
+		r.Header.Set(shoalapi.HeaderNode, node)
 	}
 
 	for i := 0; i+1 < len(headers); i += 2 {
@@ -401,7 +401,7 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 		}
 
 		dry := func(method, path, body, node string) (int, string) {
-			return m1.request(method, path, body, node, dryrun.Header, tried.ID)
+			return m1.request(method, path, body, node, shoalapi.HeaderDryRun, tried.ID)
 		}
 		if status, out := dry("POST", "/configs/create", `{"Name":"tried","Data":"eA=="}`, m2.id); status != 201 {
 			t.Errorf("dry run on another manager: %d %s", status, out)

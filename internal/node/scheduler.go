@@ -6,6 +6,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
@@ -30,7 +31,7 @@ func (n *localNode) Rebalance(ctx context.Context, ref string) error {
 }
 
 // Autoscale returns a service's autoscaling status. Only the leader can add the current reason.
-func (n *localNode) Autoscale(ctx context.Context, ref string) (*control.ServiceScale, error) {
+func (n *localNode) Autoscale(ctx context.Context, ref string) (*shoalapi.ServiceScale, error) {
 	m, _, svc, err := n.serviceRecord(ctx, ref)
 	if err != nil {
 		return nil, err

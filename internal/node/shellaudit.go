@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/api/console"
-	"shoal.dev/shoal/internal/api/dryrun"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
@@ -48,7 +48,8 @@ func (n *localNode) auditShell(ctx context.Context, container string) {
 
 // shellTarget returns the container in which r creates an exec with a terminal, or "". The body stays readable.
 func shellTarget(r *http.Request) string {
-	if r.Method != http.MethodPost || !strings.HasSuffix(r.URL.Path, "/exec") || r.Header.Get(dryrun.Header) != "" {
+	inDryRun := r.Header.Get(shoalapi.HeaderDryRun) != ""
+	if r.Method != http.MethodPost || !strings.HasSuffix(r.URL.Path, "/exec") || inDryRun {
 		return ""
 	}
 

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -52,27 +53,28 @@ func allActions() map[string]action {
 		"deploy":         {roles.Deploy, findStack, deployStack, previewed},
 		"rollback-stack": {roles.Deploy, findStack, rollBackStack, previewed},
 		"remove-stack":   {roles.Operate, findStack, removeStack, previewed},
-		"rotate-secret":  {roles.Operate, findSecret, rotate("secret"), previewed},
-		"rotate-config":  {roles.Operate, findConfig, rotate("config"), previewed},
+		"rotate-secret":  {roles.Operate, findSecret, rotate("secret", shoalapi.PathSecretRotate), previewed},
+		"rotate-config":  {roles.Operate, findConfig, rotate("config", shoalapi.PathConfigRotate), previewed},
 
 		"drain":    {roles.Administer, findNode, drainNode, previewed},
 		"activate": {roles.Administer, findNode, activateNode, previewed},
 		"label":    {roles.Administer, findNode, labelNode, previewed},
 
-		"invite":         {roles.Administer, findAccount, invite("create"), direct},
-		"reset":          {roles.Administer, findAccount, invite("reset"), direct},
-		"grant":          {roles.Administer, findAccount, changeAccount("grant", "has new roles."), direct},
-		"logout":         {roles.Administer, findAccount, changeAccount("logout", "is signed out."), direct},
-		"remove-account": {roles.Administer, findAccount, changeAccount("remove", "is removed."), direct},
+		"invite": {roles.Administer, findAccount, invite(shoalapi.PathTeamCreate), direct},
+		"reset":  {roles.Administer, findAccount, invite(shoalapi.PathTeamReset), direct},
+		"grant":  {roles.Administer, findAccount, editAccount(shoalapi.PathTeamGrant, "has new roles."), direct},
+		"logout": {roles.Administer, findAccount, editAccount(shoalapi.PathTeamLogout, "is signed out."), direct},
+
+		"remove-account": {roles.Administer, findAccount, editAccount(shoalapi.PathTeamRemove, "is removed."), direct},
 
 		"silence":         {roles.Operate, findSilencedStack, addSilence, direct},
-		"unsilence":       {roles.Operate, findSilence, removeAlertSetting("silence"), direct},
+		"unsilence":       {roles.Operate, findSilence, removeAlertSetting("silence", shoalapi.PathSilence), direct},
 		"add-rule":        {roles.Administer, findRuleName, addRule, direct},
 		"update-rule":     {roles.Administer, findRuleName, updateRule, direct},
-		"remove-rule":     {roles.Administer, findName, removeAlertSetting("rule"), direct},
+		"remove-rule":     {roles.Administer, findName, removeAlertSetting("rule", shoalapi.PathRule), direct},
 		"add-receiver":    {roles.Administer, findReceiverName, addReceiver, direct},
 		"test-receiver":   {roles.Administer, findName, testReceiver, direct},
-		"remove-receiver": {roles.Administer, findName, removeAlertSetting("receiver"), direct},
+		"remove-receiver": {roles.Administer, findName, removeAlertSetting("receiver", shoalapi.PathReceiver), direct},
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/api/console/wire"
-	"shoal.dev/shoal/internal/api/dryrun"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -82,7 +82,7 @@ func TestChangeAfterPreviewIsShown(t *testing.T) {
 func TestChangeDuringActionIsKept(t *testing.T) {
 	f := newFixture(t)
 	f.stubs.HandleFunc("GET /services/{id}", func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get(dryrun.Header) == "" {
+		if r.Header.Get(shoalapi.HeaderDryRun) == "" {
 			edit(f, r.PathValue("id"), func(s *cluster.Service) { *s.Spec.Mode.Replicated.Replicas = 9 })
 		}
 		f.api.ServeHTTP(w, r)
@@ -153,7 +153,7 @@ func TestBadInput(t *testing.T) {
 
 func TestRefusedReceiverLeavesNoSecret(t *testing.T) {
 	f := newFixture(t)
-	f.stubs.HandleFunc("POST "+alertsPath+"receivers", func(w http.ResponseWriter, r *http.Request) {
+	f.stubs.HandleFunc("POST "+shoalapi.PathReceivers, func(w http.ResponseWriter, r *http.Request) {
 		wantText(t, len(must(f.control.Secrets(r.Context(), nil))), "1")
 		writeError(w, invalidArgument("no URL"))
 	})

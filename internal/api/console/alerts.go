@@ -15,11 +15,10 @@ import (
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 )
-
-const alertsPath = "/shoal/v1/alerts/"
 
 func (s *Server) buildAlerts(ctx context.Context, r view.Reader) *wire.Alerts {
 	out := r.Alerts()
@@ -28,8 +27,8 @@ func (s *Server) buildAlerts(ctx context.Context, r view.Reader) *wire.Alerts {
 	}
 
 	err := cmp.Or(
-		s.engine().do(ctx, http.MethodGet, alertsPath+"rules", nil, &out.Rules),
-		s.engine().do(ctx, http.MethodGet, alertsPath+"receivers", nil, &out.Receivers),
+		s.engine().do(ctx, http.MethodGet, shoalapi.PathRules, nil, &out.Rules),
+		s.engine().do(ctx, http.MethodGet, shoalapi.PathReceivers, nil, &out.Receivers),
 	)
 	if err != nil {
 		out.Warnings = append(out.Warnings, "cannot list rules and receivers: "+err.Error())
@@ -56,22 +55,22 @@ func findReceiverName(_ view.Reader, in *wire.Input) (target, error) {
 }
 
 func addSilence(ctx context.Context, c *call) (string, error) {
-	return "Silenced", c.api.do(ctx, http.MethodPost, alertsPath+"silences", c.input.Silence, nil)
+	return "Silenced", c.api.do(ctx, http.MethodPost, shoalapi.PathSilences, c.input.Silence, nil)
 }
 
 func addRule(ctx context.Context, c *call) (string, error) {
-	return "Added rule " + c.target.name, c.api.do(ctx, http.MethodPost, alertsPath+"rules", c.input.Rule, nil)
+	return "Added rule " + c.target.name, c.api.do(ctx, http.MethodPost, shoalapi.PathRules, c.input.Rule, nil)
 }
 
 func updateRule(ctx context.Context, c *call) (string, error) {
-	err := c.api.do(ctx, http.MethodPost, alertsPath+"rules/"+c.target.id+"/update", c.input.Rule, nil)
+	err := c.api.do(ctx, http.MethodPost, shoalapi.PathRuleUpdate.For(c.target.id), c.input.Rule, nil)
 	return "Saved rule " + c.target.name, err
 }
 
 // removeAlertSetting returns the action that removes a "silence", a "rule" or a "receiver".
-func removeAlertSetting(kind string) func(context.Context, *call) (string, error) {
+func removeAlertSetting(kind string, pattern shoalapi.Pattern) func(context.Context, *call) (string, error) {
 	return func(ctx context.Context, c *call) (string, error) {
-		return "Removed the " + kind, c.api.do(ctx, http.MethodDelete, alertsPath+kind+"s/"+c.target.id, nil, nil)
+		return "Removed the " + kind, c.api.do(ctx, http.MethodDelete, pattern.For(c.target.id), nil, nil)
 	}
 }
 
@@ -80,7 +79,7 @@ func addReceiver(ctx context.Context, c *call) (string, error) {
 	spec := c.input.Receiver
 	message := "Added receiver " + c.target.name
 	if c.input.Data == "" {
-		return message, c.api.do(ctx, http.MethodPost, alertsPath+"receivers", spec, nil)
+		return message, c.api.do(ctx, http.MethodPost, shoalapi.PathReceivers, spec, nil)
 	}
 
 	// The suffix avoids the secret that an earlier receiver of this name has left.
@@ -95,7 +94,7 @@ func addReceiver(ctx context.Context, c *call) (string, error) {
 	if err := c.api.do(ctx, http.MethodPost, "/secrets/create", secret, nil); err != nil {
 		return "", err
 	}
-	if err := c.api.do(ctx, http.MethodPost, alertsPath+"receivers", spec, nil); err != nil {
+	if err := c.api.do(ctx, http.MethodPost, shoalapi.PathReceivers, spec, nil); err != nil {
 		if strings.Contains(err.Error(), secret.Name) && spec.Type != cluster.ReceiverMail { // the user named no secret
 			err = invalidArgument("receiver %s needs one http:// or https:// URL, without quotes", c.target.name)
 		}
@@ -106,7 +105,7 @@ func addReceiver(ctx context.Context, c *call) (string, error) {
 
 func testReceiver(ctx context.Context, c *call) (string, error) {
 	var test cluster.ReceiverTest
-	if err := c.api.do(ctx, http.MethodPost, alertsPath+"receivers/"+c.target.id+"/test", nil, &test); err != nil {
+	if err := c.api.do(ctx, http.MethodPost, shoalapi.PathReceiverTest.For(c.target.id), nil, &test); err != nil {
 		return "", err
 	}
 	if test.Problem != "" {

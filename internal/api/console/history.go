@@ -13,6 +13,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/lib/usage"
@@ -28,7 +29,7 @@ func (s *Server) serveMetrics(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	var res usage.Result
-	err := s.engine().do(r.Context(), http.MethodGet, "/shoal/v1/metrics?"+r.URL.Query().Encode(), nil, &res)
+	err := s.engine().do(r.Context(), http.MethodGet, shoalapi.PathMetrics+"?"+r.URL.Query().Encode(), nil, &res)
 	if err != nil {
 		return err
 	}
@@ -46,7 +47,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) (err error) {
 		return err
 	}
 
-	body, err := s.engine().open(r.Context(), http.MethodGet, "/shoal/v1/logs?"+params.Encode(), nil, http.Header{})
+	body, err := s.engine().open(r.Context(), http.MethodGet, shoalapi.PathLogs+"?"+params.Encode(), nil, http.Header{})
 	if err != nil {
 		return err
 	}

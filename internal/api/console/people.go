@@ -8,10 +8,9 @@ import (
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 )
-
-const teamPath = "/shoal/v1/team"
 
 func (s *Server) buildPeople(ctx context.Context) (*cluster.Team, error) {
 	if err := personOf(ctx).Check(roles.Administer, ""); err != nil {
@@ -19,21 +18,21 @@ func (s *Server) buildPeople(ctx context.Context) (*cluster.Team, error) {
 	}
 
 	var team cluster.Team
-	return &team, s.engine().do(ctx, http.MethodGet, teamPath, nil, &team)
+	return &team, s.engine().do(ctx, http.MethodGet, shoalapi.PathTeam, nil, &team)
 }
 
 // findAccount leaves the name to the Engine API, which takes it in a body.
 func findAccount(_ view.Reader, in *wire.Input) (target, error) { return target{name: in.Target}, nil }
 
-func changeAccount(operation, outcome string) func(context.Context, *call) (string, error) {
+func editAccount(path, outcome string) func(context.Context, *call) (string, error) {
 	return func(ctx context.Context, c *call) (string, error) {
 		request := cluster.AccountRequest{Name: c.target.name, Roles: []string{c.input.Roles}}
-		return c.target.name + " " + outcome, c.api.do(ctx, http.MethodPost, teamPath+"/"+operation, request, nil)
+		return c.target.name + " " + outcome, c.api.do(ctx, http.MethodPost, path, request, nil)
 	}
 }
 
 // invite returns an action whose message is the invitation's link.
-func invite(operation string) func(context.Context, *call) (string, error) {
+func invite(path string) func(context.Context, *call) (string, error) {
 	return func(ctx context.Context, c *call) (string, error) {
 		team, err := c.server.buildPeople(ctx)
 		if err != nil {
@@ -43,6 +42,6 @@ func invite(operation string) func(context.Context, *call) (string, error) {
 		key := rand.Text()
 		request := cluster.AccountRequest{Name: c.target.name, Roles: []string{c.input.Roles}}
 		request.Invitation = cluster.HashToken(key)
-		return team.Spec.InvitationLink(key), c.api.do(ctx, http.MethodPost, teamPath+"/"+operation, request, nil)
+		return team.Spec.InvitationLink(key), c.api.do(ctx, http.MethodPost, path, request, nil)
 	}
 }

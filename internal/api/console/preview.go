@@ -16,9 +16,8 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
-	"shoal.dev/shoal/internal/api/dryrun"
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -39,7 +38,7 @@ func (c *call) rehearse(ctx context.Context) (*wire.Preview, error) {
 
 	trial := *c
 	trial.api.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.Header.Set(dryrun.Header, id)
+		r.Header.Set(shoalapi.HeaderDryRun, id)
 		c.server.cfg.API.ServeHTTP(w, r)
 	})
 	if _, err := c.action.apply(ctx, &trial); err != nil {
@@ -66,7 +65,7 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 }
 
 // hashBasis leaves out the effects on tasks. Those of a failing service change too often to be confirmed.
-func (c *call) hashBasis(changes []httpapi.DryRunChange, described []wire.Change) (string, error) {
+func (c *call) hashBasis(changes []shoalapi.DryRunChange, described []wire.Change) (string, error) {
 	input := c.input
 	input.Basis = ""
 	basis := []any{input}
@@ -131,7 +130,7 @@ type versionGuard struct {
 
 func (g *versionGuard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	dir, verb := path.Split(r.URL.Path)
-	if verb != "update" && verb != "rotate" || r.Header.Get(dryrun.Header) != "" {
+	if verb != "update" && verb != "rotate" || r.Header.Get(shoalapi.HeaderDryRun) != "" {
 		g.api.handler.ServeHTTP(w, r)
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func findService(r view.Reader, in *wire.Input) (target, error) {
@@ -78,6 +79,6 @@ func rollBackService(ctx context.Context, c *call) (string, error) {
 }
 
 func runJob(ctx context.Context, c *call) (string, error) {
-	err := c.api.do(ctx, http.MethodPost, "/shoal/v1/services/"+c.target.id+"/run", nil, nil)
+	err := c.api.do(ctx, http.MethodPost, shoalapi.PathServiceRun.For(c.target.id), nil, nil)
 	return "Running " + c.target.name, err
 }

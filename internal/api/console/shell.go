@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -167,7 +168,7 @@ func (s *Server) authorizeShell(ctx context.Context, taskID string) (string, err
 
 // AnnounceShell has the leader check the fence for ctx's person, and write the audit entry of a shell in the task.
 func AnnounceShell(ctx context.Context, api http.Handler, taskID string) error {
-	return engineClient{api}.do(ctx, http.MethodPost, "/shoal/v1/tasks/"+taskID+"/shell", nil, nil)
+	return engineClient{api}.do(ctx, http.MethodPost, shoalapi.PathTaskShell.For(taskID), nil, nil)
 }
 
 // forwardInput passes on keys and size changes until the page is gone.

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -70,10 +71,10 @@ func findConfig(r view.Reader, in *wire.Input) (target, error) {
 }
 
 // rotate returns the action that gives a "secret" or a "config" new content.
-func rotate(kind string) func(context.Context, *call) (string, error) {
+func rotate(kind string, pattern shoalapi.Pattern) func(context.Context, *call) (string, error) {
 	return func(ctx context.Context, c *call) (string, error) {
-		request := struct{ Data []byte }{[]byte(c.input.Data)}
-		err := c.api.do(ctx, http.MethodPost, "/shoal/v1/"+kind+"s/"+c.target.id+"/rotate", request, nil)
+		request := shoalapi.RotateRequest{Data: []byte(c.input.Data)}
+		err := c.api.do(ctx, http.MethodPost, pattern.For(c.target.id), request, nil)
 		return "Rotated " + kind + " " + c.target.name, err
 	}
 }

@@ -7,17 +7,17 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // diffSnapshots returns the changes from before to after, grouped by kind and sorted by name.
-func diffSnapshots(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
-	var out []httpapi.DryRunChange
-	add := func(changes []httpapi.DryRunChange, err error) error {
-		slices.SortFunc(changes, func(a, b httpapi.DryRunChange) int {
+func diffSnapshots(before, after *store.Snapshot) ([]shoalapi.DryRunChange, error) {
+	var out []shoalapi.DryRunChange
+	add := func(changes []shoalapi.DryRunChange, err error) error {
+		slices.SortFunc(changes, func(a, b shoalapi.DryRunChange) int {
 			return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 		})
 		out = append(out, changes...)
@@ -52,14 +52,14 @@ func diffSnapshots(before, after *store.Snapshot) ([]httpapi.DryRunChange, error
 
 // diffServices returns the service changes with their effect on tasks. It includes jobs whose spec is unchanged but
 // which would run again, since updating a job starts a run.
-func diffServices(before, after *store.Snapshot) ([]httpapi.DryRunChange, error) {
+func diffServices(before, after *store.Snapshot) ([]shoalapi.DryRunChange, error) {
 	out, err := diffRecords(before, after, "service", func(s *cluster.Service) (string, any) {
 		return s.Spec.Name, s.Spec
 	})
 	for s := range store.List[*cluster.Service](after) {
 		if startsJobRun(before, s) &&
-			!slices.ContainsFunc(out, func(c httpapi.DryRunChange) bool { return c.ID == s.ID }) {
-			out = append(out, httpapi.DryRunChange{
+			!slices.ContainsFunc(out, func(c shoalapi.DryRunChange) bool { return c.ID == s.ID }) {
+			out = append(out, shoalapi.DryRunChange{
 				Kind:   "service",
 				Action: "update",
 				ID:     s.ID,
@@ -76,19 +76,19 @@ func diffServices(before, after *store.Snapshot) ([]httpapi.DryRunChange, error)
 }
 
 // diffVolumes returns the volumes whose homes the change would rule out. The planner chooses their new ones later.
-func diffVolumes(before, after *store.Snapshot) []httpapi.DryRunChange {
-	var out []httpapi.DryRunChange
+func diffVolumes(before, after *store.Snapshot) []shoalapi.DryRunChange {
+	var out []shoalapi.DryRunChange
 	for v := range store.List[*cluster.Volume](after) {
 		if !homes.MustMove(after, v) || homes.MustMove(before, v) {
 			continue
 		}
 
-		out = append(out, httpapi.DryRunChange{
+		out = append(out, shoalapi.DryRunChange{
 			Kind:   "volume",
 			Action: "move",
 			ID:     v.ID,
 			Name:   v.Name,
-			Fields: []httpapi.DryRunField{
+			Fields: []shoalapi.DryRunField{
 				{Path: "Home", From: homes.Hostname(after, v.Home), To: describeTargets(after, v)},
 			},
 		})
@@ -143,11 +143,11 @@ func diffRecords[T cluster.Object](
 	before, after *store.Snapshot,
 	kind string,
 	describe func(T) (name string, spec any),
-) ([]httpapi.DryRunChange, error) {
-	var out []httpapi.DryRunChange
+) ([]shoalapi.DryRunChange, error) {
+	var out []shoalapi.DryRunChange
 	for o := range store.List[T](after) {
 		name, spec := describe(o)
-		c := httpapi.DryRunChange{
+		c := shoalapi.DryRunChange{
 			Kind:   kind,
 			Action: "create",
 			ID:     o.Key(),
@@ -173,7 +173,7 @@ func diffRecords[T cluster.Object](
 	for o := range store.List[T](before) {
 		if _, ok := store.Get[T](after, o.Key()); !ok {
 			name, _ := describe(o)
-			out = append(out, httpapi.DryRunChange{
+			out = append(out, shoalapi.DryRunChange{
 				Kind:   kind,
 				Action: "remove",
 				ID:     o.Key(),
@@ -186,7 +186,7 @@ func diffRecords[T cluster.Object](
 }
 
 // countTaskChanges returns how many of a service's tasks would be started, stopped and replaced.
-func countTaskChanges(before, after *store.Snapshot, id string) *httpapi.DryRunTasks {
+func countTaskChanges(before, after *store.Snapshot, id string) *shoalapi.DryRunTasks {
 	svc, exists := store.Get[*cluster.Service](after, id)
 	running, replaced := 0, 0
 	for t := range before.TasksByService(id) {
@@ -200,7 +200,7 @@ func countTaskChanges(before, after *store.Snapshot, id string) *httpapi.DryRunT
 		}
 	}
 
-	out := &httpapi.DryRunTasks{Replaced: replaced}
+	out := &shoalapi.DryRunTasks{Replaced: replaced}
 	switch {
 	case !exists:
 		out.Stopped = running

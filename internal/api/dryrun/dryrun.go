@@ -22,14 +22,12 @@ import (
 
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 )
 
 const (
-	// Header names the dry run that a request belongs to.
-	Header = "Shoal-Dry-Run"
-
 	// idleTimeout is how long a dry run is kept after its last request. An active client sends several per second.
 	idleTimeout = 2 * time.Minute
 	// maxRuns limits concurrent dry runs. Each holds the records it changed and pins a snapshot of the store.
@@ -63,10 +61,10 @@ type run struct {
 // New returns an empty set of dry runs.
 func New(cfg Config) *Runs { return &Runs{cfg: cfg, runs: map[string]*run{}} }
 
-// Wrap returns a handler that serves requests with the dry run [Header] and passes all others to next.
+// Wrap returns a handler that serves requests with [shoalapi.HeaderDryRun] and passes all others to next.
 func (r *Runs) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		if id := req.Header.Get(Header); id != "" {
+		if id := req.Header.Get(shoalapi.HeaderDryRun); id != "" {
 			r.serveDryRun(id, next, w, req)
 			return
 		}
@@ -113,7 +111,7 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 }
 
 // Changes implements httpapi.DryRuns.
-func (r *Runs) Changes(ctx context.Context, id string) ([]httpapi.DryRunChange, error) {
+func (r *Runs) Changes(ctx context.Context, id string) ([]shoalapi.DryRunChange, error) {
 	dryRun, err := r.lookupRun(id)
 	if err != nil {
 		return nil, err
@@ -173,8 +171,8 @@ func (r *Runs) lookupRun(id string) (*run, error) {
 var (
 	versionPrefix = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
 	// swarmPaths matches the endpoints that are served from the copy.
-	swarmPaths = regexp.MustCompile(`^/(swarm|nodes|services|tasks|(shoal/v1/)?(secrets|configs)|networks)(/|$)|` +
-		`^/shoal/v1/services/[^/]+/run$`)
+	swarmPaths = regexp.MustCompile(`^/(swarm|nodes|services|tasks|secrets|configs|networks)(/|$)|` +
+		`^` + shoalapi.Prefix + `/((secrets|configs)(/|$)|services/[^/]+/run$)`)
 	// nodeLocalPaths matches the exceptions to swarmPaths, which act on a node rather than on records.
 	nodeLocalPaths = regexp.MustCompile(`^/(swarm/(init|join|leave|unlock|unlockkey)|` +
 		`networks/prune|networks/[^/]+/(connect|disconnect)|(services|tasks)/[^/]+/logs)$`)

@@ -17,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 )
@@ -58,7 +59,7 @@ func request(t *testing.T, h http.Handler, id, method, path, body string) (int, 
 	req := httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body))
 	req.Header.Set("Content-Type", "application/json")
 	if id != "" {
-		req.Header.Set(Header, id)
+		req.Header.Set(shoalapi.HeaderDryRun, id)
 	}
 
 	w := httptest.NewRecorder()
@@ -196,30 +197,30 @@ func TestFields(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		from, to any
-		want     []httpapi.DryRunField
+		want     []shoalapi.DryRunField
 	}{
 		"equal": {spec(&two, []string{"A=1"}, nil), spec(&two, []string{"A=1"}, []string{}), nil},
 		"a number": {spec(&two, nil, nil), spec(&three, nil, nil),
-			[]httpapi.DryRunField{{Path: "Mode.Replicated.Replicas", From: "2", To: "3"}}},
+			[]shoalapi.DryRunField{{Path: "Mode.Replicated.Replicas", From: "2", To: "3"}}},
 		"order of variables": {spec(&two, []string{"A=1", "B=2"}, nil), spec(&two, []string{"B=2", "A=1"}, nil), nil},
 		"a variable": {spec(&two, []string{"A=1", "B=2"}, nil), spec(&two, []string{"A=", "B=2"}, nil),
-			[]httpapi.DryRunField{{Path: "TaskTemplate.ContainerSpec.Env[A]", From: "1", To: `""`}}},
+			[]shoalapi.DryRunField{{Path: "TaskTemplate.ContainerSpec.Env[A]", From: "1", To: `""`}}},
 		"order of arguments": {spec(&two, nil, []string{"a", "b"}),
-			spec(&two, nil, []string{"b", "a"}), []httpapi.DryRunField{
+			spec(&two, nil, []string{"b", "a"}), []shoalapi.DryRunField{
 				{Path: "TaskTemplate.ContainerSpec.Args[0]", From: "a", To: "b"},
 				{Path: "TaskTemplate.ContainerSpec.Args[1]", From: "b", To: "a"}}},
 		"a port before another": {spec(&two, nil, nil, port(80, 8080)),
-			spec(&two, nil, nil, port(443, 8443), port(80, 8080)), []httpapi.DryRunField{
+			spec(&two, nil, nil, port(443, 8443), port(80, 8080)), []shoalapi.DryRunField{
 				{Path: "EndpointSpec.Ports[443/tcp].Protocol", To: "tcp"},
 				{Path: "EndpointSpec.Ports[443/tcp].PublishedPort", To: "8443"},
 				{Path: "EndpointSpec.Ports[443/tcp].TargetPort", To: "443"}}},
 		"a port twice": {spec(&two, nil, nil, port(80, 8080)),
-			spec(&two, nil, nil, port(80, 8080), port(80, 8081)), []httpapi.DryRunField{
+			spec(&two, nil, nil, port(80, 8080), port(80, 8081)), []shoalapi.DryRunField{
 				{Path: "EndpointSpec.Ports[80/tcp#2].Protocol", To: "tcp"},
 				{Path: "EndpointSpec.Ports[80/tcp#2].PublishedPort", To: "8081"},
 				{Path: "EndpointSpec.Ports[80/tcp#2].TargetPort", To: "80"}}},
 		"nothing before": {nil, map[string]any{"A": true, "B": "", "C": nil},
-			[]httpapi.DryRunField{{Path: "A", To: "true"}}},
+			[]shoalapi.DryRunField{{Path: "A", To: "true"}}},
 	} {
 		got, err := DiffFields(c.from, c.to)
 		if err != nil {

@@ -9,12 +9,12 @@ import (
 	"strconv"
 	"strings"
 
-	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // DiffFields returns the JSON paths at which two specs differ, sorted. Empty and absent values are equal, as they are
 // in every spec.
-func DiffFields(from, to any) ([]httpapi.DryRunField, error) {
+func DiffFields(from, to any) ([]shoalapi.DryRunField, error) {
 	a, err := flattenJSON(from)
 	if err != nil {
 		return nil, err
@@ -25,12 +25,12 @@ func DiffFields(from, to any) ([]httpapi.DryRunField, error) {
 		return nil, err
 	}
 
-	var out []httpapi.DryRunField
+	var out []shoalapi.DryRunField
 	paths := maps.Clone(a)
 	maps.Copy(paths, b)
 	for _, p := range slices.Sorted(maps.Keys(paths)) {
 		if a[p] != b[p] {
-			out = append(out, httpapi.DryRunField{Path: p, From: a[p], To: b[p]})
+			out = append(out, shoalapi.DryRunField{Path: p, From: a[p], To: b[p]})
 		}
 	}
 

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Alerts lists alerts and manages their settings. Errors are as for [Control].
@@ -39,25 +40,24 @@ type alertSilences interface {
 }
 
 func (a *api) alertRoutes() []route {
-	const base = "/shoal/v1/alerts"
 	b, with := a.Alerts, requireBackend(a.Alerts != nil, "alerts")
 	return []route{
-		get(base, with(a.listAlerts)),
+		get(shoalapi.PathAlerts, with(a.listAlerts)),
 
-		get(base+"/rules", with(listAlertSettings(b, Alerts.AlertRules))),
-		post(base+"/rules", with(createAlertSetting(b, Alerts.CreateAlertRule))),
-		post(base+"/rules/{id}/update", with(updateAlertSetting(b, Alerts.UpdateAlertRule))),
-		del(base+"/rules/{id}", with(removeAlertSetting(b, Alerts.RemoveAlertRule))),
+		get(shoalapi.PathRules, with(listAlertSettings(b, Alerts.AlertRules))),
+		post(shoalapi.PathRules, with(createAlertSetting(b, Alerts.CreateAlertRule))),
+		post(shoalapi.PathRuleUpdate, with(updateAlertSetting(b, Alerts.UpdateAlertRule))),
+		del(shoalapi.PathRule, with(removeAlertSetting(b, Alerts.RemoveAlertRule))),
 
-		get(base+"/receivers", with(listAlertSettings(b, Alerts.Receivers))),
-		post(base+"/receivers", with(createAlertSetting(b, Alerts.CreateReceiver))),
-		post(base+"/receivers/{id}/update", with(updateAlertSetting(b, Alerts.UpdateReceiver))),
-		post(base+"/receivers/{id}/test", with(a.testReceiver)),
-		del(base+"/receivers/{id}", with(removeAlertSetting(b, Alerts.RemoveReceiver))),
+		get(shoalapi.PathReceivers, with(listAlertSettings(b, Alerts.Receivers))),
+		post(shoalapi.PathReceivers, with(createAlertSetting(b, Alerts.CreateReceiver))),
+		post(shoalapi.PathReceiverUpdate, with(updateAlertSetting(b, Alerts.UpdateReceiver))),
+		post(shoalapi.PathReceiverTest, with(a.testReceiver)),
+		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))),
 
-		get(base+"/silences", with(listAlertSettings(b, Alerts.Silences))),
-		post(base+"/silences", with(createAlertSetting(b, Alerts.CreateSilence))),
-		del(base+"/silences/{id}", with(removeAlertSetting(b, Alerts.RemoveSilence))),
+		get(shoalapi.PathSilences, with(listAlertSettings(b, Alerts.Silences))),
+		post(shoalapi.PathSilences, with(createAlertSetting(b, Alerts.CreateSilence))),
+		del(shoalapi.PathSilence, with(removeAlertSetting(b, Alerts.RemoveSilence))),
 	}
 }
 
@@ -98,7 +98,7 @@ func createAlertSetting[Spec any](b Alerts, create func(Alerts, context.Context,
 		if err != nil {
 			return err
 		}
-		return c.writeJSON(http.StatusOK, struct{ ID string }{id})
+		return c.writeJSON(http.StatusOK, shoalapi.Created{ID: id})
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/system"
 
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/monitor/tasklog"
@@ -148,9 +149,9 @@ type Secrets interface {
 	RemoveSecret(ctx context.Context, idOrName string) error
 	// RotateSecret creates a new version under the secret's name and updates the services that use it. It returns
 	// FailedPrecondition for a superseded version.
-	RotateSecret(ctx context.Context, idOrName string, data []byte) (*Rotation, error)
+	RotateSecret(ctx context.Context, idOrName string, data []byte) (*shoalapi.Rotation, error)
 	// SecretVersions lists the existing versions, newest first.
-	SecretVersions(ctx context.Context, idOrName string) ([]FileVersion, error)
+	SecretVersions(ctx context.Context, idOrName string) ([]shoalapi.FileVersion, error)
 }
 
 // Configs is like [Secrets] for configs, except that their data is returned.
@@ -160,15 +161,9 @@ type Configs interface {
 	CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (id string, err error)
 	UpdateConfig(ctx context.Context, id string, version uint64, spec swarm.ConfigSpec) error
 	RemoveConfig(ctx context.Context, idOrName string) error
-	RotateConfig(ctx context.Context, idOrName string, data []byte) (*Rotation, error)
-	ConfigVersions(ctx context.Context, idOrName string) ([]FileVersion, error)
+	RotateConfig(ctx context.Context, idOrName string, data []byte) (*shoalapi.Rotation, error)
+	ConfigVersions(ctx context.Context, idOrName string) ([]shoalapi.FileVersion, error)
 }
-
-// Rotation is the result of rotating a secret or config.
-type Rotation = control.Rotation
-
-// FileVersion is a version of a secret or a config.
-type FileVersion = control.FileVersion
 
 // TaskLogs serves the logs of services and tasks.
 type TaskLogs interface {

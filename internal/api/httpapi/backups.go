@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Backups manages backup places and reaches into them. Errors are as for [Control].
@@ -27,15 +28,14 @@ type backupPlaces interface {
 func (a *api) backupRoutes() []route {
 	with := requireBackend(a.Backups != nil, "backup places")
 	return []route{
-		get("/shoal/v1/backup-places", with(a.listBackupPlaces)),
-		post("/shoal/v1/backup-places/create", with(a.setBackupPlace(true))),
-		post("/shoal/v1/backup-places/update", with(a.setBackupPlace(false))),
-		del("/shoal/v1/backup-places/{id}", with(a.removeBackupPlace)),
+		get(shoalapi.PathPlaces, with(a.listBackupPlaces)),
+		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))),
+		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))),
+		del(shoalapi.PathPlace, with(a.removeBackupPlace)),
 
-		// Any manager serves these. The password takes a POST for the same reason as [BackupPath].
-		get("/shoal/v1/backups/{id}", with(a.listBackups)),
-		post("/shoal/v1/backups/{id}/password", with(a.showBackupPassword)),
-		post("/shoal/v1/backups/{id}/swarm", with(a.backUpSwarmToPlace)),
+		get(shoalapi.PathPlaceBackups, with(a.listBackups)),
+		post(shoalapi.PathPlacePassword, with(a.showBackupPassword)),
+		post(shoalapi.PathPlaceSwarm, with(a.backUpSwarmToPlace)),
 	}
 }
 
@@ -82,7 +82,7 @@ func (a *api) showBackupPassword(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.writeJSON(http.StatusOK, struct{ Password string }{access.Password})
+	return c.writeJSON(http.StatusOK, shoalapi.PlacePassword{Password: access.Password})
 }
 
 func (a *api) backUpSwarmToPlace(c *call) error {
@@ -90,5 +90,5 @@ func (a *api) backUpSwarmToPlace(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.writeJSON(http.StatusOK, struct{ ID string }{id})
+	return c.writeJSON(http.StatusOK, shoalapi.Created{ID: id})
 }

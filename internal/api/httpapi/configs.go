@@ -4,6 +4,8 @@ import (
 	"net/http"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func (a *api) configRoutes() []route {
@@ -13,8 +15,8 @@ func (a *api) configRoutes() []route {
 		get("/configs/{id}", a.withControl(a.inspectConfig)),
 		del("/configs/{id}", a.withControl(a.removeConfig)),
 		post("/configs/{id}/update", a.withControl(a.updateConfig)),
-		post("/shoal/v1/configs/{id}/rotate", a.withControl(a.rotateConfig)),
-		get("/shoal/v1/configs/{id}/versions", a.withControl(a.listConfigVersions)),
+		post(shoalapi.PathConfigRotate, a.withControl(a.rotateConfig)),
+		get(shoalapi.PathConfigVersions, a.withControl(a.listConfigVersions)),
 	}
 }
 
@@ -80,7 +82,7 @@ func (a *api) updateConfig(c *call) error {
 }
 
 func (a *api) rotateConfig(c *call) error {
-	var r rotateRequest
+	var r shoalapi.RotateRequest
 	if err := c.readJSON(&r); err != nil {
 		return err
 	}

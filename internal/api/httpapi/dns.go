@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // DNS manages the zones in which the swarm publishes names. Errors are as for [Control].
@@ -16,15 +17,12 @@ type DNS interface {
 	RemoveDNSZone(ctx context.Context, name string, force bool) error
 }
 
-// DNSPath describes zones and names. Only the leader can serve it.
-const DNSPath = "/shoal/v1/dns"
-
 func (a *api) dnsRoutes() []route {
 	with := requireBackend(a.DNS != nil, "DNS zones")
 	return []route{
-		get(DNSPath, with(a.inspectDNS)),
-		post(DNSPath+"/zones", with(a.putDNSZone)),
-		del(DNSPath+"/zones/{name}", with(a.removeDNSZone)),
+		get(shoalapi.PathDNS, with(a.inspectDNS)),
+		post(shoalapi.PathDNSZones, with(a.putDNSZone)),
+		del(shoalapi.PathDNSZone, with(a.removeDNSZone)),
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -20,7 +21,7 @@ type Doctor interface {
 }
 
 func (a *api) doctorRoutes() []route {
-	return []route{get("/shoal/v1/doctor", a.examineHost)}
+	return []route{get(shoalapi.PathDoctor, a.examineHost)}
 }
 
 func (a *api) examineHost(c *call) error {

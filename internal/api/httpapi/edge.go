@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Edge manages the swarm's HTTP proxy. Errors are as for [Control].
@@ -20,9 +21,9 @@ type Edge interface {
 func (a *api) edgeRoutes() []route {
 	with := requireBackend(a.Edge != nil, "edge routes")
 	return []route{
-		get("/shoal/v1/edge", with(a.inspectEdge)),
-		post("/shoal/v1/edge/enable", with(a.enableEdge)),
-		post("/shoal/v1/edge/disable", with(a.disableEdge)),
+		get(shoalapi.PathEdge, with(a.inspectEdge)),
+		post(shoalapi.PathEdgeEnable, with(a.enableEdge)),
+		post(shoalapi.PathEdgeDisable, with(a.disableEdge)),
 	}
 }
 

@@ -7,31 +7,25 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Jobs runs jobs on demand and lists their schedules. Errors are as for [Control].
 type Jobs interface {
 	// Schedules returns all schedules or, if idOrName is set, that service's. It returns InvalidArgument if the
 	// service has none.
-	Schedules(ctx context.Context, idOrName string) ([]JobSchedule, error)
+	Schedules(ctx context.Context, idOrName string) ([]shoalapi.JobSchedule, error)
 	// RunService runs a job now and returns the run number. It returns InvalidArgument if the service is not a job,
 	// and Conflict if a run is active and the schedule forbids replacing it.
 	RunService(ctx context.Context, idOrName string) (run uint64, err error)
 }
 
-// JobSchedule describes a job's schedule and its recent runs.
-type JobSchedule = control.JobSchedule
-
-// jobRunResponse is the response to POST /shoal/v1/services/{id}/run.
-type jobRunResponse struct{ Run uint64 }
-
 func (a *api) jobRoutes() []route {
 	with := requireBackend(a.Jobs != nil, "schedules")
 	return []route{
-		get("/shoal/v1/schedules", with(a.listSchedules)),
-		get("/shoal/v1/services/{id}/schedule", with(a.inspectSchedule)),
-		post("/shoal/v1/services/{id}/run", with(a.runService)),
+		get(shoalapi.PathSchedules, with(a.listSchedules)),
+		get(shoalapi.PathServiceSchedule, with(a.inspectSchedule)),
+		post(shoalapi.PathServiceRun, with(a.runService)),
 	}
 }
 
@@ -56,14 +50,14 @@ func (a *api) runService(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.writeJSON(http.StatusOK, jobRunResponse{Run: run})
+	return c.writeJSON(http.StatusOK, shoalapi.RunStarted{Run: run})
 }
 
 // extendedService adds Shoal's own fields to Docker's service type. `docker inspect` prints unknown fields too.
 type extendedService struct {
 	*swarm.Service
-	Schedule  *JobSchedule  `json:",omitempty"`
-	Autoscale *ServiceScale `json:",omitempty"`
+	Schedule  *shoalapi.JobSchedule  `json:",omitempty"`
+	Autoscale *shoalapi.ServiceScale `json:",omitempty"`
 }
 
 // extendService adds the autoscaling or schedule status to a service whose labels enable one.

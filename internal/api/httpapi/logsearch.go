@@ -8,6 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types"
 
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/logquery"
 )
 
@@ -22,8 +23,8 @@ type LogSearch interface {
 func (a *api) logSearchRoutes() []route {
 	with := requireBackend(a.LogSearch != nil, "log search")
 	return []route{
-		get("/shoal/v1/logs", with(a.searchLogs)).noTimeout(),
-		del("/shoal/v1/logs", with(a.forgetLogs)),
+		get(shoalapi.PathLogs, with(a.searchLogs)).noTimeout(),
+		del(shoalapi.PathLogs, with(a.forgetLogs)),
 	}
 }
 

@@ -6,10 +6,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-)
 
-// Routes under /shoal are Shoal's extensions to the Engine API. The version in their path is the only one that
-// applies.
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
 
 // maxBackupSize limits an uploaded backup, in bytes. A swarm with 100,000 tasks needs about 200 MB.
 const maxBackupSize = 2 << 30
@@ -18,7 +17,7 @@ const maxBackupSize = 2 << 30
 type Maintenance interface {
 	// Health queries all managers, waiting at most a few seconds for each. It works without a leader or quorum. It
 	// returns Unavailable if this node is not a manager.
-	Health(ctx context.Context) (*SwarmHealth, error)
+	Health(ctx context.Context) (*shoalapi.SwarmHealth, error)
 	// Backup writes all records, including keys and secrets, from this manager's replica. Errors before the first
 	// write are as for [Control]. A later error leaves a truncated backup, which Restore rejects.
 	Backup(ctx context.Context, w io.Writer) error
@@ -31,7 +30,7 @@ type Maintenance interface {
 	Readdress(ctx context.Context, advertise string) error
 	// CheckNetworks compares the network records with each node's received configuration and kernel state, waiting at
 	// most a few seconds per node. If ref is set, it checks only that network, or returns NotFound.
-	CheckNetworks(ctx context.Context, ref string) (*NetworkCheck, error)
+	CheckNetworks(ctx context.Context, ref string) (*shoalapi.NetworkCheck, error)
 }
 
 // RestoreRequest holds the addresses of the restored node, as in swarm.InitRequest.
@@ -44,12 +43,12 @@ type RestoreRequest struct {
 func (a *api) maintenanceRoutes() []route {
 	with := requireBackend(a.Maintenance != nil, "swarms")
 	return []route{
-		get("/shoal/v1/swarm/health", with(a.swarmHealth)),
-		get("/shoal/v1/networks/check", with(a.checkNetworks)),
-		post(BackupPath, with(a.backupSwarm)).noTimeout(),
-		get(BackupPath, refuseBackupByGet),
-		post("/shoal/v1/swarm/address", with(a.readdress)).withTimeout(membershipTimeout),
-		post("/shoal/v1/swarm/restore", with(a.restoreSwarm)).withTimeout(membershipTimeout),
+		get(shoalapi.PathSwarmHealth, with(a.swarmHealth)),
+		get(shoalapi.PathNetworkCheck, with(a.checkNetworks)),
+		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).noTimeout(),
+		get(shoalapi.PathSwarmBackup, refuseBackupByGet),
+		post(shoalapi.PathSwarmAddress, with(a.readdress)).withTimeout(membershipTimeout),
+		post(shoalapi.PathSwarmRestore, with(a.restoreSwarm)).withTimeout(membershipTimeout),
 	}
 }
 
@@ -73,30 +72,24 @@ func (a *api) readdress(c *call) error {
 	return a.Maintenance.Readdress(c.Context(), c.query.Get("advertise"))
 }
 
-const backupType = "application/vnd.shoal.backup"
-
-// BackupPath is the route of backups. It changes nothing but takes a POST, because proxies that offer a read-only view
-// of the socket let every GET pass.
-const BackupPath = "/shoal/v1/swarm/backup"
-
 func refuseBackupByGet(c *call) error {
 	c.w.Header().Set("Allow", http.MethodPost)
 	return &statusError{
 		http.StatusMethodNotAllowed,
 		"a backup holds the swarm's keys and secrets and is not served by GET: " +
-			"use POST " + BackupPath + ", or upgrade the shoal client",
+			"use POST " + shoalapi.PathSwarmBackup + ", or upgrade the shoal client",
 	}
 }
 
 // backupSwarm streams a backup. A failure midway aborts the connection and leaves the client's copy truncated.
 func (a *api) backupSwarm(c *call) error {
-	c.w.Header().Set("Content-Type", backupType)
+	c.w.Header().Set("Content-Type", shoalapi.MediaTypeBackup)
 	return a.Maintenance.Backup(c.Context(), c.w)
 }
 
 func (a *api) restoreSwarm(c *call) error {
-	if ct := c.Header.Get("Content-Type"); ct != backupType {
-		return invalidArgument("unsupported Content-Type header (%s): must be '%s'", ct, backupType)
+	if ct := c.Header.Get("Content-Type"); ct != shoalapi.MediaTypeBackup {
+		return invalidArgument("unsupported Content-Type header (%s): must be '%s'", ct, shoalapi.MediaTypeBackup)
 	}
 
 	id, err := a.Maintenance.Restore(c.Context(), RestoreRequest{

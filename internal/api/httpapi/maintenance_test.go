@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const backupType = "application/vnd.shoal.backup"
@@ -25,9 +26,9 @@ func TestHealth(t *testing.T) {
 
 	sw.Active = true
 	w := request(t, h, "GET", "/shoal/v1/swarm/health", "", "")
-	var got httpapi.SwarmHealth
+	var got shoalapi.SwarmHealth
 	err := json.Unmarshal(w.Body.Bytes(), &got)
-	if err != nil || w.Code != 200 || got.Status != httpapi.StatusOK || len(got.Managers) != 1 ||
+	if err != nil || w.Code != 200 || got.Status != shoalapi.StatusOK || len(got.Managers) != 1 ||
 		!got.Managers[0].Leader {
 		t.Errorf("%d %v: %s", w.Code, err, w.Body)
 	}
@@ -57,7 +58,7 @@ func TestCheckNetworks(t *testing.T) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
 		}
 
-		var got httpapi.NetworkCheck
+		var got shoalapi.NetworkCheck
 		err := json.Unmarshal(w.Body.Bytes(), &got)
 		if c.status == 200 && (err != nil || len(got.Networks) != 1 || got.Networks[0].Name != "shop") {
 			t.Errorf("%s: %v %s", c.name, err, w.Body)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -19,7 +20,7 @@ type Metrics interface {
 
 func (a *api) metricsRoutes() []route {
 	with := requireBackend(a.Metrics != nil, "metrics")
-	return []route{get("/shoal/v1/metrics", with(a.queryMetrics))}
+	return []route{get(shoalapi.PathMetrics, with(a.queryMetrics))}
 }
 
 func (a *api) queryMetrics(c *call) (err error) {

@@ -21,16 +21,16 @@ type handlerFunc func(c *call) error
 // key identifies the route in the tables of package compat.
 func (r *route) key() string { return r.method + " " + r.pattern }
 
-func get(pattern string, h handlerFunc) route {
-	return route{http.MethodGet, pattern, requestTimeout, h}
+func get[P ~string](pattern P, h handlerFunc) route {
+	return route{http.MethodGet, string(pattern), requestTimeout, h}
 }
 
-func post(pattern string, h handlerFunc) route {
-	return route{http.MethodPost, pattern, requestTimeout, h}
+func post[P ~string](pattern P, h handlerFunc) route {
+	return route{http.MethodPost, string(pattern), requestTimeout, h}
 }
 
-func del(pattern string, h handlerFunc) route {
-	return route{http.MethodDelete, pattern, requestTimeout, h}
+func del[P ~string](pattern P, h handlerFunc) route {
+	return route{http.MethodDelete, string(pattern), requestTimeout, h}
 }
 
 // withTimeout returns r with a different timeout.

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Scheduler exposes the placement and scaling decisions for services. Errors are as for [Control].
@@ -17,20 +17,17 @@ type Scheduler interface {
 	Rebalance(ctx context.Context, service string) error
 	// Autoscale returns the service's autoscaling status. On the leader it includes the current recommendation. It
 	// returns InvalidArgument if the service is scaled manually.
-	Autoscale(ctx context.Context, service string) (*ServiceScale, error)
+	Autoscale(ctx context.Context, service string) (*shoalapi.ServiceScale, error)
 }
 
 func (a *api) schedulerRoutes() []route {
 	with := requireBackend(a.Scheduler != nil, "services")
 	return []route{
-		get("/shoal/v1/services/{id}/explain", with(a.explainService)),
-		post("/shoal/v1/services/{id}/rebalance", with(a.rebalanceService)),
-		get("/shoal/v1/services/{id}/autoscale", with(a.inspectAutoscale)),
+		get(shoalapi.PathServiceExplain, with(a.explainService)),
+		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)),
+		get(shoalapi.PathServiceAutoscale, with(a.inspectAutoscale)),
 	}
 }
-
-// ServiceScale describes a service's autoscaling settings and status.
-type ServiceScale = control.ServiceScale
 
 func (a *api) inspectAutoscale(c *call) error {
 	s, err := a.Scheduler.Autoscale(c.Context(), c.pathParam)

@@ -4,6 +4,8 @@ import (
 	"net/http"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func (a *api) secretRoutes() []route {
@@ -13,16 +15,13 @@ func (a *api) secretRoutes() []route {
 		get("/secrets/{id}", a.withControl(a.inspectSecret)),
 		del("/secrets/{id}", a.withControl(a.removeSecret)),
 		post("/secrets/{id}/update", a.withControl(a.updateSecret)),
-		post("/shoal/v1/secrets/{id}/rotate", a.withControl(a.rotateSecret)),
-		get("/shoal/v1/secrets/{id}/versions", a.withControl(a.listSecretVersions)),
+		post(shoalapi.PathSecretRotate, a.withControl(a.rotateSecret)),
+		get(shoalapi.PathSecretVersions, a.withControl(a.listSecretVersions)),
 	}
 }
 
 // minTemplatingVersion is the minor API version that added templating to secrets and configs.
 const minTemplatingVersion = 37
-
-// rotateRequest is the body of POST /shoal/v1/{secrets,configs}/{id}/rotate. Data is base64 in JSON.
-type rotateRequest struct{ Data []byte }
 
 func (a *api) listSecrets(c *call) error {
 	filters, err := c.filters()
@@ -86,7 +85,7 @@ func (a *api) updateSecret(c *call) error {
 }
 
 func (a *api) rotateSecret(c *call) error {
-	var r rotateRequest
+	var r shoalapi.RotateRequest
 	if err := c.readJSON(&r); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // SwarmVolumes manages the volumes whose data the swarm keeps track of. Errors are as for [Control].
@@ -35,15 +36,15 @@ type VolumeMoves interface {
 func (a *api) swarmVolumeRoutes() []route {
 	with := requireBackend(a.Homes != nil, "the swarm's volumes")
 	return []route{
-		get("/shoal/v1/volumes", with(a.listSwarmVolumes)),
-		post("/shoal/v1/volumes/update", with(a.changeVolume(SwarmVolumes.UpdateVolume))),
-		post("/shoal/v1/volumes/adopt", with(a.changeVolume(SwarmVolumes.AdoptVolume))),
-		post("/shoal/v1/volumes/forget", with(a.changeVolume(SwarmVolumes.ForgetVolume))),
-		post("/shoal/v1/volumes/cancel", with(a.changeVolume(SwarmVolumes.CancelVolumeMove))),
-		post("/shoal/v1/volumes/move", with(a.beginMove(SwarmVolumes.MoveVolume))),
-		post("/shoal/v1/volumes/recover", with(a.beginMove(SwarmVolumes.RecoverVolume))),
-		post("/shoal/v1/volumes/restore", with(a.beginMove(SwarmVolumes.RestoreVolume))),
-		post("/shoal/v1/volumes/backup", with(a.backUpVolume)),
+		get(shoalapi.PathVolumes, with(a.listSwarmVolumes)),
+		post(shoalapi.PathVolumeUpdate, with(a.changeVolume(SwarmVolumes.UpdateVolume))),
+		post(shoalapi.PathVolumeAdopt, with(a.changeVolume(SwarmVolumes.AdoptVolume))),
+		post(shoalapi.PathVolumeForget, with(a.changeVolume(SwarmVolumes.ForgetVolume))),
+		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))),
+		post(shoalapi.PathVolumeMove, with(a.beginMove(SwarmVolumes.MoveVolume))),
+		post(shoalapi.PathVolumeRecover, with(a.beginMove(SwarmVolumes.RecoverVolume))),
+		post(shoalapi.PathVolumeRestore, with(a.beginMove(SwarmVolumes.RestoreVolume))),
+		post(shoalapi.PathVolumeBackup, with(a.backUpVolume)),
 	}
 }
 
@@ -78,7 +79,7 @@ func (a *api) backUpVolume(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.writeJSON(http.StatusOK, struct{ Request uint64 }{number})
+	return c.writeJSON(http.StatusOK, shoalapi.BackupRequested{Request: number})
 }
 
 func (a *api) beginMove(
@@ -94,6 +95,6 @@ func (a *api) beginMove(
 		if err != nil {
 			return err
 		}
-		return c.writeJSON(http.StatusOK, struct{ Move string }{id})
+		return c.writeJSON(http.StatusOK, shoalapi.MoveStarted{Move: id})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Team manages a team's console, its people and their activity. Errors are as for [Control].
@@ -42,16 +43,16 @@ type teamSessions interface {
 func (a *api) teamRoutes() []route {
 	with := requireBackend(a.Team != nil, "team routes")
 	return []route{
-		get("/shoal/v1/team", with(a.inspectTeam)),
-		post("/shoal/v1/team/serve", with(changeTeam(a, Team.ServeConsole))),
-		post("/shoal/v1/team/stop", with(a.stopConsole)),
-		post("/shoal/v1/team/create", with(changeTeam(a, Team.CreateUser))),
-		post("/shoal/v1/team/reset", with(changeTeam(a, Team.ResetUser))),
-		post("/shoal/v1/team/grant", with(changeTeam(a, Team.GrantRoles))),
-		post("/shoal/v1/team/remove", with(changeTeam(a, Team.RemoveAccount))),
-		post("/shoal/v1/team/logout", with(changeTeam(a, Team.EndSessions))),
-		post("/shoal/v1/tasks/{id}/shell", with(a.allowShell)),
-		get("/shoal/v1/activity", with(a.listActivity)),
+		get(shoalapi.PathTeam, with(a.inspectTeam)),
+		post(shoalapi.PathTeamServe, with(changeTeam(a, Team.ServeConsole))),
+		post(shoalapi.PathTeamStop, with(a.stopConsole)),
+		post(shoalapi.PathTeamCreate, with(changeTeam(a, Team.CreateUser))),
+		post(shoalapi.PathTeamReset, with(changeTeam(a, Team.ResetUser))),
+		post(shoalapi.PathTeamGrant, with(changeTeam(a, Team.GrantRoles))),
+		post(shoalapi.PathTeamRemove, with(changeTeam(a, Team.RemoveAccount))),
+		post(shoalapi.PathTeamLogout, with(changeTeam(a, Team.EndSessions))),
+		post(shoalapi.PathTaskShell, with(a.allowShell)),
+		get(shoalapi.PathActivity, with(a.listActivity)),
 	}
 }
 

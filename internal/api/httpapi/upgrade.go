@@ -1,6 +1,10 @@
 package httpapi
 
-import "context"
+import (
+	"context"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
 
 // Upgrades ends the period in which an upgrade can be undone.
 type Upgrades interface {
@@ -11,5 +15,5 @@ type Upgrades interface {
 func (a *api) upgradeRoutes() []route {
 	with := requireBackend(a.Upgrades != nil, "upgrades")
 	finish := func(c *call) error { return a.Upgrades.FinishUpgrade(c.Context()) }
-	return []route{post("/shoal/v1/swarm/finish-upgrade", with(finish))}
+	return []route{post(shoalapi.PathFinishUpgrade, with(finish))}
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // VolumeKeeper knows this node's part in the swarm's volumes.
@@ -14,7 +15,7 @@ type VolumeKeeper interface {
 }
 
 func (a *api) keeperRoutes() []route {
-	return []route{get("/shoal/v1/volumes/progress", a.getVolumeProgress)}
+	return []route{get(shoalapi.PathVolumeProgress, a.getVolumeProgress)}
 }
 
 func (a *api) getVolumeProgress(c *call) error {

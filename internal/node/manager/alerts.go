@@ -7,8 +7,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/control/reconcile/alert"
@@ -109,9 +109,9 @@ func (m *Manager) checkMajority(ctx context.Context) (cluster.AlertInfo, bool) {
 		return cluster.AlertInfo{}, false
 	}
 
-	precedes := func(o httpapi.ManagerHealth) bool { return o.Reachable && o.Voter && o.ID < self.ID }
+	precedes := func(o shoalapi.ManagerHealth) bool { return o.Reachable && o.Voter && o.ID < self.ID }
 	health, err := m.Health(ctx)
-	if err != nil || health.Status != httpapi.StatusNoQuorum || slices.ContainsFunc(health.Managers, precedes) {
+	if err != nil || health.Status != shoalapi.StatusNoQuorum || slices.ContainsFunc(health.Managers, precedes) {
 		return cluster.AlertInfo{}, false
 	}
 

@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"strings"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -22,17 +22,17 @@ var apiVersion = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
 
 // swarmPathPrefixes lists the API paths under which a POST, PUT or DELETE writes the swarm's records.
 var swarmPathPrefixes = []string{
-	"/shoal/v1/volumes/", "/shoal/v1/backup-places/", "/shoal/v1/swarm/finish-upgrade",
-	"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/", "/shoal/v1/alerts/",
-	"/shoal/v1/services/", "/shoal/v1/secrets/", "/shoal/v1/configs/", "/shoal/v1/edge/", "/shoal/v1/dns/",
-	"/shoal/v1/team/", "/shoal/v1/tasks/",
+	shoalapi.Prefix + "/volumes/", shoalapi.Prefix + "/backup-places/", shoalapi.Prefix + "/swarm/finish-upgrade",
+	"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/", shoalapi.Prefix + "/alerts/",
+	shoalapi.Prefix + "/services/", shoalapi.Prefix + "/secrets/", shoalapi.Prefix + "/configs/", shoalapi.Prefix + "/edge/", shoalapi.Prefix + "/dns/",
+	shoalapi.Prefix + "/team/", shoalapi.Prefix + "/tasks/",
 }
 
 // NeedsLeader reports whether an API request writes the swarm's records or reads state that only the leader has.
 func NeedsLeader(r *http.Request) bool {
 	if r.Method == http.MethodGet {
-		return r.URL.Path == httpapi.DNSPath ||
-			strings.HasPrefix(r.URL.Path, "/shoal/v1/services/") && strings.HasSuffix(r.URL.Path, "/autoscale")
+		return r.URL.Path == shoalapi.PathDNS ||
+			strings.HasPrefix(r.URL.Path, shoalapi.Prefix+"/services/") && strings.HasSuffix(r.URL.Path, "/autoscale")
 	}
 	if r.Method != http.MethodPost && r.Method != http.MethodDelete && r.Method != http.MethodPut {
 		return false

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // localWrites lists the prefixes of the routes that change something, but must run on the node that was asked.
@@ -20,7 +21,7 @@ var localWrites = []string{
 	// These reach the leader by themselves, if the network is the swarm's.
 	"/networks/",
 	// These write no records.
-	"/shoal/v1/dryruns", "/shoal/v1/logs", httpapi.BackupPath, "/shoal/v1/backups/",
+	"/shoal/v1/dryruns", "/shoal/v1/logs", shoalapi.PathSwarmBackup, "/shoal/v1/backups/",
 }
 
 // A route that writes records and is not forwarded works on a single manager, and fails on a follower.

@@ -12,9 +12,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -87,7 +87,7 @@ func (m *Manager) handleHealth(w http.ResponseWriter, _ *http.Request) {
 }
 
 // Health collects a report from every manager and assesses the swarm. It needs no leader.
-func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
+func (m *Manager) Health(ctx context.Context) (*shoalapi.SwarmHealth, error) {
 	servers, err := m.raft.Servers()
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (m *Manager) Health(ctx context.Context) (*httpapi.SwarmHealth, error) {
 	}
 
 	if err := m.CheckWritable(); err != nil {
-		h.Status = httpapi.StatusNoQuorum
+		h.Status = shoalapi.StatusNoQuorum
 		h.Reasons = slices.Insert(h.Reasons, 0, err.Error())
 	}
 
@@ -140,8 +140,8 @@ func assessHealth(
 	servers []consensus.Server,
 	reports []*healthReport,
 	now time.Time,
-) *httpapi.SwarmHealth {
-	h := &httpapi.SwarmHealth{Reasons: []string{}, Managers: []httpapi.ManagerHealth{}}
+) *shoalapi.SwarmHealth {
+	h := &shoalapi.SwarmHealth{Reasons: []string{}, Managers: []shoalapi.ManagerHealth{}}
 	if s := snap.Swarm(); s != nil {
 		h.Epoch = cluster.EpochNumber(s.Epoch)
 		h.Level = s.FeatureLevel()
@@ -161,7 +161,7 @@ func assessHealth(
 	}
 
 	for i, s := range servers {
-		m := httpapi.ManagerHealth{
+		m := shoalapi.ManagerHealth{
 			ID:          s.ID,
 			Addr:        s.Addr,
 			Voter:       s.Voter,
@@ -212,7 +212,7 @@ func assessHealth(
 
 	h.Reasons = append(h.Reasons, pendingPromotions(snap, servers)...)
 	h.Reasons = append(h.Reasons, planningProblems(snap, reports)...)
-	slices.SortFunc(h.Managers, func(a, b httpapi.ManagerHealth) int {
+	slices.SortFunc(h.Managers, func(a, b shoalapi.ManagerHealth) int {
 		if a.Hostname != b.Hostname {
 			return strings.Compare(a.Hostname, b.Hostname)
 		}
@@ -220,19 +220,19 @@ func assessHealth(
 		return strings.Compare(a.ID, b.ID)
 	})
 
-	h.Status = httpapi.StatusOK
+	h.Status = shoalapi.StatusOK
 	if len(h.Reasons) > 0 {
-		h.Status = httpapi.StatusDegraded
+		h.Status = shoalapi.StatusDegraded
 	}
 
 	switch {
 	case h.Reachable < h.Quorum:
-		h.Status = httpapi.StatusNoQuorum
+		h.Status = shoalapi.StatusNoQuorum
 		h.Reasons = slices.Insert(h.Reasons, 0, fmt.Sprintf(
 			"%d of %d managers can be reached and %d are needed: changes are refused. %s",
 			h.Reachable, h.Voters, h.Quorum, lostQuorumAdvice))
 	case h.Leader == "":
-		h.Status = httpapi.StatusNoQuorum
+		h.Status = shoalapi.StatusNoQuorum
 		h.Reasons = slices.Insert(h.Reasons, 0, "no manager is the leader for a majority: an election may be under way")
 	}
 
@@ -277,7 +277,7 @@ func renewalOverdue(r *healthReport, now time.Time) bool {
 }
 
 // managerProblems returns a message for each problem of one manager.
-func managerProblems(m *httpapi.ManagerHealth) []string {
+func managerProblems(m *shoalapi.ManagerHealth) []string {
 	name := m.Hostname
 	if name == "" {
 		name = m.ID

@@ -7,9 +7,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -51,32 +51,33 @@ func TestAssessHealth(t *testing.T) {
 		tolerance int
 		reasons   []string // a substring of each reason, in order
 	}{
-		"all well":    {three, func([]*healthReport) {}, httpapi.StatusOK, 1, nil},
-		"one manager": {three[1:2], func([]*healthReport) {}, httpapi.StatusOK, 0, nil},
+		"all well":    {three, func([]*healthReport) {}, shoalapi.StatusOK, 1, nil},
+		"one manager": {three[1:2], func([]*healthReport) {}, shoalapi.StatusOK, 0, nil},
 		"one lost": {three, func(r []*healthReport) {
 			r[2] = nil
-		}, httpapi.StatusDegraded, 0, []string{"manager host-b at 2:1 cannot be reached"}},
+		}, shoalapi.StatusDegraded, 0, []string{"manager host-b at 2:1 cannot be reached"}},
 		"two lost": {three, func(r []*healthReport) { r[0], r[2] = nil, nil },
-			httpapi.StatusNoQuorum, 0, []string{"1 of 3 managers can be reached and 2 are needed", "host-c", "host-b"}},
+			shoalapi.StatusNoQuorum, 0,
+			[]string{"1 of 3 managers can be reached and 2 are needed", "host-c", "host-b"}},
 		"nobody leads": {three, func(r []*healthReport) { r[0].Leader, r[1].Leader, r[2].Leader = "", "", "" },
-			httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
-		"one hears no leader": {three, func(r []*healthReport) { r[0].Leader = "" }, httpapi.StatusOK, 1, nil},
+			shoalapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
+		"one hears no leader": {three, func(r []*healthReport) { r[0].Leader = "" }, shoalapi.StatusOK, 1, nil},
 		"they do not agree": {three, func(r []*healthReport) { r[0].Leader, r[2].Leader = "c", "" },
-			httpapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
+			shoalapi.StatusNoQuorum, 1, []string{"no manager is the leader"}},
 		"one is behind": {three, func(r []*healthReport) { r[0].LastIndex = 10 },
-			httpapi.StatusDegraded, 1, []string{"manager host-c lacks 9990 entries"}},
-		"a little behind": {three, func(r []*healthReport) { r[0].LastIndex = 9000 }, httpapi.StatusOK, 1, nil},
+			shoalapi.StatusDegraded, 1, []string{"manager host-c lacks 9990 entries"}},
+		"a little behind": {three, func(r []*healthReport) { r[0].LastIndex = 9000 }, shoalapi.StatusOK, 1, nil},
 		"a late certificate": {three, func(r []*healthReport) { r[1].NotAfter = now.Add(time.Minute) },
-			httpapi.StatusDegraded, 1, []string{"manager host-a has not renewed its certificate"}},
+			shoalapi.StatusDegraded, 1, []string{"manager host-a has not renewed its certificate"}},
 		"a full disk": {three, func(r []*healthReport) { r[1].DiskFree = 9 },
-			httpapi.StatusDegraded, 1, []string{"manager host-a has 9 % of its disk free"}},
+			shoalapi.StatusDegraded, 1, []string{"manager host-a has 9 % of its disk free"}},
 		"a clock that is off": {three, func(r []*healthReport) { r[2].Now = r[2].Now.Add(-10 * time.Minute) },
-			httpapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
+			shoalapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
 		"one that catches up": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func([]*healthReport) {},
-			httpapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
+			shoalapi.StatusDegraded, 1, []string{"manager d has no vote yet"}},
 		"its vote counts none": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}),
 			func(r []*healthReport) { r[0], r[2] = nil, nil },
-			httpapi.StatusNoQuorum, 0, []string{"--force-new-cluster", "host-c", "host-b", "manager d"}},
+			shoalapi.StatusNoQuorum, 0, []string{"--force-new-cluster", "host-c", "host-b", "manager d"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reports []*healthReport

@@ -14,8 +14,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
@@ -31,7 +31,7 @@ const (
 )
 
 // CheckNetworks compares the network state of every node with the records. A non-empty ref selects one network.
-func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.NetworkCheck, error) {
+func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*shoalapi.NetworkCheck, error) {
 	all, err := m.cfg.Control.Networks(ctx)
 	if err != nil {
 		return nil, err
@@ -51,10 +51,10 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 		onlyID: only,
 		names:  map[string]string{},
 		down:   map[string]bool{},
-		out: &httpapi.NetworkCheck{
-			Networks: []httpapi.NetworkOnNode{},
-			Silent:   []httpapi.UncheckedNode{},
-			Down:     []httpapi.UncheckedNode{},
+		out: &shoalapi.NetworkCheck{
+			Networks: []shoalapi.NetworkOnNode{},
+			Silent:   []shoalapi.UncheckedNode{},
+			Down:     []shoalapi.UncheckedNode{},
 		},
 	}
 	for _, nw := range all {
@@ -64,9 +64,9 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 		}
 	}
 
-	var up []httpapi.UncheckedNode
+	var up []shoalapi.UncheckedNode
 	for node := range store.List[*cluster.Node](m.store.Snapshot()) {
-		entry := httpapi.UncheckedNode{NodeID: node.ID, Hostname: node.Description.Hostname}
+		entry := shoalapi.UncheckedNode{NodeID: node.ID, Hostname: node.Description.Hostname}
 		if node.Status.State == swarm.NodeStateDown {
 			entry.Why = node.Status.Message
 			c.out.Down = append(c.out.Down, entry)
@@ -87,11 +87,11 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*httpapi.Netwo
 
 	wg.Wait()
 
-	slices.SortFunc(c.out.Networks, func(a, b httpapi.NetworkOnNode) int {
+	slices.SortFunc(c.out.Networks, func(a, b shoalapi.NetworkOnNode) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Hostname, b.Hostname), cmp.Compare(a.NodeID, b.NodeID))
 	})
-	for _, list := range [][]httpapi.UncheckedNode{c.out.Silent, c.out.Down} {
-		slices.SortFunc(list, func(a, b httpapi.UncheckedNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
+	for _, list := range [][]shoalapi.UncheckedNode{c.out.Silent, c.out.Down} {
+		slices.SortFunc(list, func(a, b shoalapi.UncheckedNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
 	}
 
 	c.out.Warnings = AddressWarnings(m.store.Snapshot())
@@ -180,10 +180,10 @@ type checkCollector struct {
 	down      map[string]bool   // IDs of down nodes; findings about them are ignored
 
 	mu  sync.Mutex
-	out *httpapi.NetworkCheck
+	out *shoalapi.NetworkCheck
 }
 
-func (c *checkCollector) add(node httpapi.UncheckedNode, found []network.Finding, want *network.Desired, err error) {
+func (c *checkCollector) add(node shoalapi.UncheckedNode, found []network.Finding, want *network.Desired, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -217,7 +217,7 @@ func (c *checkCollector) add(node httpapi.UncheckedNode, found []network.Finding
 
 	for id, diffs := range byNetwork {
 		if c.onlyID == "" || id == c.onlyID {
-			c.out.Networks = append(c.out.Networks, httpapi.NetworkOnNode{
+			c.out.Networks = append(c.out.Networks, shoalapi.NetworkOnNode{
 				ID:          id,
 				Name:        cmp.Or(c.names[id], id),
 				NodeID:      node.NodeID,

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
@@ -27,7 +27,7 @@ func TestHealthNamesPlanningProblems(t *testing.T) {
 		receivedAt: s.Now,
 	}
 	h := assessHealth(s.Store.Snapshot(), []consensus.Server{{ID: "a", Voter: true}}, []*healthReport{report}, s.Now)
-	if h.Status != httpapi.StatusDegraded || len(h.Reasons) != 2 || h.Reasons[0] != "stalled" ||
+	if h.Status != shoalapi.StatusDegraded || len(h.Reasons) != 2 || h.Reasons[0] != "stalled" ||
 		!strings.HasPrefix(h.Reasons[1],
 			"service absurd asks for 1000000000 tasks, but this swarm holds at most 15000") {
 		t.Errorf("%s: %q", h.Status, h.Reasons)

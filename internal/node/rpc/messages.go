@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/network"
 )
 
@@ -25,14 +26,14 @@ const (
 	// PathUsage is served by managers. It takes a node's usage.Report.
 	PathUsage = "/manager/v1/usage"
 	// PathTaskHistory is served by every node, to managers only. It takes a usage.Query and returns []usage.Series.
-	PathTaskHistory = "/shoal/v1/history"
+	PathTaskHistory = shoalapi.Prefix + "/history"
 )
 
 // PathNetworkReport is served by every node, to managers only. A POST returns a [NetworkReport].
-const PathNetworkReport = "/shoal/v1/network"
+const PathNetworkReport = shoalapi.Prefix + "/network"
 
 // PathEdgeHealth is served by nodes from feature level 2 on, to managers only. A POST returns an edge.Health.
-const PathEdgeHealth = "/shoal/v1/edge-health"
+const PathEdgeHealth = shoalapi.Prefix + "/edge-health"
 
 // JoinRequest asks to join the swarm. The token authorizes the request and determines the role.
 type JoinRequest struct {

@@ -20,6 +20,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
 	enginefake "shoal.dev/shoal/internal/engine/fake"
@@ -375,7 +376,7 @@ func (h *host) request(ctx context.Context, method, path string, body any) (resp
 		return response{}, ctx.Err()
 	}
 
-	return response{rec.Code, rec.Body.Bytes(), rec.Header().Get(node.StaleHeader) != ""}, nil
+	return response{rec.Code, rec.Body.Bytes(), rec.Header().Get(shoalapi.HeaderStale) != ""}, nil
 }
 
 // get sends a GET request and decodes the response.

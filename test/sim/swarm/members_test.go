@@ -12,8 +12,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -321,7 +321,7 @@ func TestAKilledManagerIsDemotedAndPromoted(t *testing.T) {
 				}
 
 				advanceTime(25 * time.Second)
-				var health httpapi.SwarmHealth
+				var health shoalapi.SwarmHealth
 				err := leader.get(t.Context(), "/shoal/v1/swarm/health", &health)
 				if err != nil || health.Reachable != 3 {
 					t.Errorf("%+v, %v", health, err)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // A manager that has lost its log must not start afresh: it has forgotten its votes and acknowledged entries.
@@ -164,7 +164,7 @@ func TestARestoredSwarmIsLockedByTheOldKey(t *testing.T) {
 func TestABackupNeedsNoMajority(t *testing.T) {
 	runScenario(t, 2, 0, func(t *testing.T, w *world) {
 		w.hosts[1].crash(true)
-		resp, err := w.call(w.hosts[0], membershipTimeout, http.MethodPost, httpapi.BackupPath, nil)
+		resp, err := w.call(w.hosts[0], membershipTimeout, http.MethodPost, shoalapi.PathSwarmBackup, nil)
 		if err != nil || resp.status != http.StatusOK {
 			t.Errorf("%d %s, %v", resp.status, resp.message(), err)
 		}

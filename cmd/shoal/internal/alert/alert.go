@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -23,16 +22,11 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
-const (
-	alertsPath    = "/shoal/v1/alerts"
-	rulesPath     = alertsPath + "/rules"
-	receiversPath = alertsPath + "/receivers"
-	silencesPath  = alertsPath + "/silences"
-	maxListBytes  = 64 << 20
-)
+const maxListBytes = 64 << 20
 
 // commands builds the commands, which share a connection to the daemon.
 type commands struct{ command.Cli }
@@ -85,7 +79,7 @@ func newSettingsList[T any](c commands, short, path string, printText func(io.Wr
 	})
 }
 
-func (c commands) newRemove(argument, short, path string) *cobra.Command {
+func (c commands) newRemove(argument, short string, pattern shoalapi.Pattern) *cobra.Command {
 	return &cobra.Command{
 		Use:     fmt.Sprintf("rm %s [%[1]s...]", argument),
 		Aliases: []string{"remove"},
@@ -93,14 +87,12 @@ func (c commands) newRemove(argument, short, path string) *cobra.Command {
 		Args:    cli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, refs []string) (err error) {
 			for _, ref := range refs {
-				err = errors.Join(err, c.change(cmd.Context(), http.MethodDelete, itemPath(path, ref), nil, ref))
+				err = errors.Join(err, c.change(cmd.Context(), http.MethodDelete, pattern.For(ref), nil, ref))
 			}
 			return err
 		},
 	}
 }
-
-func itemPath(path, ref string) string { return path + "/" + url.PathEscape(ref) }
 
 func (c commands) get(ctx context.Context, path string, out any) (body []byte, err error) {
 	return daemon.DoJSON(ctx, c.Cli, http.MethodGet, path, maxListBytes, out)
@@ -120,7 +112,7 @@ func (c commands) change(ctx context.Context, method, path string, spec any, nam
 	defer resp.Body.Close()
 
 	if name == "" {
-		var created struct{ ID string }
+		var created shoalapi.Created
 		if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&created); err != nil {
 			return fmt.Errorf("reading the daemon's response: %w", err)
 		}

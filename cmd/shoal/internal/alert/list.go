@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
@@ -18,7 +19,7 @@ func (c commands) newAlertList() *cobra.Command {
 	var all bool
 	cmd := newList("List alerts, with their causes", func(ctx context.Context, format string) error {
 		var list cluster.AlertList
-		body, err := c.get(ctx, fmt.Sprint(alertsPath, "?all=", all), &list)
+		body, err := c.get(ctx, fmt.Sprint(shoalapi.PathAlerts, "?all=", all), &list)
 		if err != nil {
 			return err
 		}

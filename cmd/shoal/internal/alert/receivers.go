@@ -15,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func (c commands) newReceiverGroup() *cobra.Command {
@@ -44,8 +45,8 @@ func (c commands) newReceiverGroup() *cobra.Command {
 	}
 
 	return c.newGroup("receiver", "Manage where alerts are sent", create, update,
-		newSettingsList(c, "List receivers, with their problems", receiversPath, printReceivers),
-		c.newRemove("RECEIVER", "Remove receivers", receiversPath))
+		newSettingsList(c, "List receivers, with their problems", shoalapi.PathReceivers, printReceivers),
+		c.newRemove("RECEIVER", "Remove receivers", shoalapi.PathReceiver))
 }
 
 func (c commands) createReceiver(cmd *cobra.Command, args []string) error {
@@ -61,12 +62,12 @@ func (c commands) createReceiver(cmd *cobra.Command, args []string) error {
 	if err := applyReceiverFlags(cmd.Flags(), &spec); err != nil {
 		return err
 	}
-	return c.change(cmd.Context(), http.MethodPost, receiversPath, spec, spec.Name)
+	return c.change(cmd.Context(), http.MethodPost, shoalapi.PathReceivers, spec, spec.Name)
 }
 
 func (c commands) updateReceiver(cmd *cobra.Command, args []string) error {
 	var all []cluster.ReceiverStatus
-	if _, err := c.get(cmd.Context(), receiversPath, &all); err != nil {
+	if _, err := c.get(cmd.Context(), shoalapi.PathReceivers, &all); err != nil {
 		return err
 	}
 
@@ -79,7 +80,7 @@ func (c commands) updateReceiver(cmd *cobra.Command, args []string) error {
 	if err := applyReceiverFlags(cmd.Flags(), &r.Spec); err != nil {
 		return err
 	}
-	return c.change(cmd.Context(), http.MethodPost, itemPath(receiversPath, r.ID)+"/update", r.Spec, r.Spec.Name)
+	return c.change(cmd.Context(), http.MethodPost, shoalapi.PathReceiverUpdate.For(r.ID), r.Spec, r.Spec.Name)
 }
 
 func applyReceiverFlags(flags *pflag.FlagSet, spec *cluster.ReceiverSpec) (err error) {
@@ -158,7 +159,7 @@ func (c commands) newTest() *cobra.Command {
 
 func (c commands) testReceiver(cmd *cobra.Command, args []string) error {
 	var result cluster.ReceiverTest
-	path := itemPath(receiversPath, args[0]) + "/test"
+	path := shoalapi.PathReceiverTest.For(args[0])
 	if _, err := daemon.DoJSON(cmd.Context(), c.Cli, http.MethodPost, path, maxListBytes, &result); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const defaultRuleDuration = 5 * time.Minute
@@ -40,8 +41,8 @@ func (c commands) newRuleGroup() *cobra.Command {
 	}
 
 	return c.newGroup("rule", "Manage what counts as a problem", create, update,
-		newSettingsList(c, "List the built-in rules and your own", rulesPath, printRules),
-		c.newRemove("RULE", "Remove your own rules, or reset built-in ones", rulesPath))
+		newSettingsList(c, "List the built-in rules and your own", shoalapi.PathRules, printRules),
+		c.newRemove("RULE", "Remove your own rules, or reset built-in ones", shoalapi.PathRule))
 }
 
 func (c commands) createRule(cmd *cobra.Command, args []string) error {
@@ -49,12 +50,12 @@ func (c commands) createRule(cmd *cobra.Command, args []string) error {
 	if err := applyRuleFlags(cmd.Flags(), &spec); err != nil {
 		return err
 	}
-	return c.change(cmd.Context(), http.MethodPost, rulesPath, spec, spec.Name)
+	return c.change(cmd.Context(), http.MethodPost, shoalapi.PathRules, spec, spec.Name)
 }
 
 func (c commands) updateRule(cmd *cobra.Command, args []string) error {
 	var rules []cluster.AlertRuleStatus
-	if _, err := c.get(cmd.Context(), rulesPath, &rules); err != nil {
+	if _, err := c.get(cmd.Context(), shoalapi.PathRules, &rules); err != nil {
 		return err
 	}
 
@@ -67,7 +68,7 @@ func (c commands) updateRule(cmd *cobra.Command, args []string) error {
 	if err := applyRuleFlags(cmd.Flags(), &spec); err != nil {
 		return err
 	}
-	return c.change(cmd.Context(), http.MethodPost, itemPath(rulesPath, spec.Name)+"/update", spec, spec.Name)
+	return c.change(cmd.Context(), http.MethodPost, shoalapi.PathRuleUpdate.For(spec.Name), spec, spec.Name)
 }
 
 func applyRuleFlags(flags *pflag.FlagSet, spec *cluster.AlertRuleSpec) error {

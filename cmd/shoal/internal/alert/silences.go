@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
@@ -29,8 +30,8 @@ func (c commands) newSilenceGroup() *cobra.Command {
 	addFlag(create, "why", "A `note` for your colleagues")
 
 	return c.newGroup("silence", "Manage silences", create,
-		newSettingsList(c, "List silences", silencesPath, printSilences),
-		c.newRemove("SILENCE", "End silences", silencesPath))
+		newSettingsList(c, "List silences", shoalapi.PathSilences, printSilences),
+		c.newRemove("SILENCE", "End silences", shoalapi.PathSilence))
 }
 
 func (c commands) createSilence(cmd *cobra.Command, _ []string) error {
@@ -51,7 +52,7 @@ func (c commands) createSilence(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	return c.change(cmd.Context(), http.MethodPost, silencesPath, spec, "")
+	return c.change(cmd.Context(), http.MethodPost, shoalapi.PathSilences, spec, "")
 }
 
 func printSilences(w io.Writer, silences []cluster.Silence) {

@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // maxConcurrentRequests limits the requests in flight in one fan-out.
@@ -80,7 +81,7 @@ func listMembers(ctx context.Context, api client.APIClient) ([]member, error) {
 
 // newClient returns a client whose requests are forwarded to m. The caller must close it.
 func (m member) newClient(base client.APIClient) (*client.Client, error) {
-	return daemon.NewClient(base, daemon.HeaderNode, m.id)
+	return daemon.NewClient(base, shoalapi.HeaderNode, m.id)
 }
 
 // warnDown prints a warning for each node that is skipped because it is not ready.

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func must[T any](v T, err error) T {
@@ -82,7 +83,7 @@ func TestOnlyTheSignedInPageIsServed(t *testing.T) {
 	} {
 		resp := send(t, "GET", origin+c.path, "", c.headers...)
 		body := string(must(io.ReadAll(resp.Body)))
-		passedOn := strings.Contains(body, "live "+wire.Prefix+c.path)
+		passedOn := strings.Contains(body, "live "+shoalapi.PathConsole+c.path)
 		if resp.StatusCode != c.want || passedOn != (c.want == 200) || strings.Contains(body, token) {
 			t.Errorf("%s with %q: got status %d and %s, want %d", c.path, c.headers, resp.StatusCode, body, c.want)
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
@@ -65,7 +66,7 @@ func startProxy(ctx context.Context, swarm Swarm, port uint16) (*proxy, error) {
 func rewriteRequest(r *httputil.ProxyRequest) {
 	u := r.Out.URL
 	u.Scheme, u.Host = "http", "shoald"
-	u.Path, u.RawPath = wire.Prefix+u.Path, ""
+	u.Path, u.RawPath = shoalapi.PathConsole+u.Path, ""
 
 	header := http.Header{}
 	for _, name := range forwardedHeaders {
@@ -81,7 +82,8 @@ func (p *proxy) unreachable(err error) error {
 }
 
 func (p *proxy) fetchStatus(ctx context.Context) (*wire.Status, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://shoald"+wire.Prefix+"/api/views/status", nil)
+	const statusURL = "http://shoald" + shoalapi.PathConsole + "/api/views/status"
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, statusURL, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -14,15 +14,14 @@ import (
 	"github.com/containerd/errdefs/pkg/errhttp"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // ManagerAnnotations returns the annotations with which docker/cli marks commands that need a manager.
 func ManagerAnnotations() map[string]string {
 	return map[string]string{"version": "1.24", "swarm": "manager"}
 }
-
-// StaleHeader marks a response that a manager served from possibly stale state; see internal/node.
-const StaleHeader = "Shoal-Stale"
 
 // MaxShortResponse is the read limit, in bytes, for errors and other short responses.
 const MaxShortResponse = 64 << 10
@@ -50,7 +49,7 @@ func Do(
 	}
 
 	if node := os.Getenv(EnvNode); node != "" {
-		req.Header.Set(HeaderNode, node)
+		req.Header.Set(shoalapi.HeaderNode, node)
 	}
 
 	dial := api.Dialer()

@@ -6,21 +6,19 @@ import (
 	"os"
 
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-const (
-	// EnvNode is the environment variable that selects the node to forward requests to. The --node flag sets it.
-	EnvNode = "SHOAL_NODE"
-	// HeaderNode makes a manager forward the request to the named node; see internal/node.
-	HeaderNode = "Shoal-Node"
-)
+// EnvNode is the environment variable that selects the node to forward requests to. The --node flag sets it.
+const EnvNode = "SHOAL_NODE"
 
 // NewClient returns a client that connects like base and adds a header to every request. It honors [EnvNode] unless
-// header is [HeaderNode].
+// header is [shoalapi.HeaderNode].
 func NewClient(base client.APIClient, header, value string) (*client.Client, error) {
 	headers := map[string]string{header: value}
-	if node := os.Getenv(EnvNode); node != "" && header != HeaderNode {
-		headers[HeaderNode] = node
+	if node := os.Getenv(EnvNode); node != "" && header != shoalapi.HeaderNode {
+		headers[shoalapi.HeaderNode] = node
 	}
 
 	dial := base.Dialer()

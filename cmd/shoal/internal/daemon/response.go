@@ -12,6 +12,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/templates"
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // DoJSON sends a request like [Do] and decodes up to maxBytes of the response into out. It also returns the raw JSON.
@@ -29,7 +31,7 @@ func DoJSON(
 	}
 	defer resp.Body.Close()
 
-	if warning := resp.Header.Get(StaleHeader); warning != "" {
+	if warning := resp.Header.Get(shoalapi.HeaderStale); warning != "" {
 		fmt.Fprintln(cli.Err(), "WARNING:", warning)
 	}
 

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,13 +20,10 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-const (
-	statusPath     = "/shoal/v1/dns"
-	zonesPath      = statusPath + "/zones"
-	maxStatusBytes = 16 << 20
-)
+const maxStatusBytes = 16 << 20
 
 // AddCommands adds `dns` to root.
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
@@ -50,7 +46,7 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 
 func fetchStatus(ctx context.Context, dockerCLI command.Cli) (*cluster.DNSStatus, []byte, error) {
 	var status cluster.DNSStatus
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, statusPath, maxStatusBytes, &status)
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathDNS, maxStatusBytes, &status)
 	return &status, body, err
 }
 
@@ -98,7 +94,8 @@ func runAdd(ctx context.Context, dockerCLI command.Cli, zone string, flags *pfla
 		return err
 	}
 
-	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, zonesPath, "application/json", bytes.NewReader(body))
+	const path = shoalapi.PathDNSZones
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -167,7 +164,7 @@ func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 				return err
 			}
 
-			path := fmt.Sprintf("%s/%s?force=%t", zonesPath, url.PathEscape(zone), force)
+			path := fmt.Sprintf("%s?force=%t", shoalapi.PathDNSZone.For(zone), force)
 			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodDelete, path, "", nil)
 			if err != nil {
 				return err

@@ -23,6 +23,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -75,7 +76,7 @@ The exit code is 1 if a check fails. Warnings do not affect it.`,
 
 func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.Host, o options) error {
 	var report doctor.Report
-	path := "/shoal/v1/doctor?" + url.Values{"peer": o.peers}.Encode()
+	path := shoalapi.PathDoctor + "?" + url.Values{"peer": o.peers}.Encode()
 	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxReportSize, &report)
 	if err != nil {
 		socket := dockerCLI.DockerEndpoint().Host

@@ -1,7 +1,8 @@
 // Package dryrun adds `stack plan`, and --dry-run to the commands that change the swarm.
 //
 // A dry run executes the real command against a temporary copy of the swarm's records in the daemon, so it shows
-// exactly what the command would do. The daemon computes the changes (see internal/api/dryrun); this package prints them.
+// exactly what the command would do. The daemon computes the changes (see internal/api/dryrun); this package prints
+// them.
 package dryrun
 
 import (
@@ -26,12 +27,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
-	apiPath      = "/shoal/v1/dryruns"
-	headerDryRun = "Shoal-Dry-Run" // holds the ID of the copy; see internal/api/dryrun
-
 	// ExitChanges is the exit code of a plan that has changes. It is nonzero, as with terraform and diff.
 	ExitChanges = 2
 	// maxChangesSize is the read limit for the list of changes. A new service takes about 2,000 bytes.
@@ -72,7 +71,7 @@ func (c *Cli) InDryRun() bool { return c.api != nil }
 func (c *Cli) Header() http.Header {
 	h := http.Header{}
 	if c.id != "" {
-		h.Set(headerDryRun, c.id)
+		h.Set(shoalapi.HeaderDryRun, c.id)
 	}
 	return h
 }
@@ -242,7 +241,11 @@ the deploy would be refused.`,
 }
 
 // DryRun runs a command against a copy of the swarm's records and returns the changes it made there.
-func (c *Cli) DryRun(cmd *cobra.Command, args []string, run func(*cobra.Command, []string) error) ([]Change, error) {
+func (c *Cli) DryRun(
+	cmd *cobra.Command,
+	args []string,
+	run func(*cobra.Command, []string) error,
+) ([]shoalapi.DryRunChange, error) {
 	id, discard, err := c.createCopy(cmd.Context())
 	if err != nil {
 		return nil, err
@@ -253,8 +256,8 @@ func (c *Cli) DryRun(cmd *cobra.Command, args []string, run func(*cobra.Command,
 		return nil, err
 	}
 
-	var changes []Change
-	_, err = daemon.DoJSON(cmd.Context(), c.Cli, http.MethodGet, apiPath+"/"+id, maxChangesSize, &changes)
+	var changes []shoalapi.DryRunChange
+	_, err = daemon.DoJSON(cmd.Context(), c.Cli, http.MethodGet, shoalapi.PathDryRun.For(id), maxChangesSize, &changes)
 	return changes, err
 }
 
@@ -281,8 +284,9 @@ func (c *Cli) Preflight(cmd *cobra.Command, args []string, run func(*cobra.Comma
 
 // createCopy makes the daemon copy the swarm's records. It returns the copy's ID and a function that deletes it.
 func (c *Cli) createCopy(ctx context.Context) (id string, discard func(), err error) {
-	var opened struct{ ID string }
-	if _, err := daemon.DoJSON(ctx, c.Cli, http.MethodPost, apiPath, daemon.MaxShortResponse, &opened); err != nil {
+	var opened shoalapi.Created
+	_, err = daemon.DoJSON(ctx, c.Cli, http.MethodPost, shoalapi.PathDryRuns, daemon.MaxShortResponse, &opened)
+	if err != nil {
 		return "", nil, err
 	}
 
@@ -291,7 +295,8 @@ func (c *Cli) createCopy(ctx context.Context) (id string, discard func(), err er
 		defer cancel()
 
 		// Best effort: the daemon expires abandoned copies.
-		_, _ = daemon.DoJSON(ctx, c.Cli, http.MethodDelete, apiPath+"/"+opened.ID, daemon.MaxShortResponse, &struct{}{})
+		path := shoalapi.PathDryRun.For(opened.ID)
+		_, _ = daemon.DoJSON(ctx, c.Cli, http.MethodDelete, path, daemon.MaxShortResponse, &struct{}{})
 	}, nil
 }
 
@@ -303,7 +308,7 @@ func (c *Cli) runOnCopy(
 	id string,
 	flags map[string]string,
 ) error {
-	api, err := daemon.NewClient(c.Cli.Client(), headerDryRun, id)
+	api, err := daemon.NewClient(c.Cli.Client(), shoalapi.HeaderDryRun, id)
 	if err != nil {
 		return err
 	}
@@ -337,24 +342,6 @@ func (c *Cli) runOnCopy(
 	return run(cmd, args)
 }
 
-// Change describes the change to one object. It mirrors httpapi.DryRunChange.
-type Change struct {
-	Kind     string
-	Action   string
-	ID, Name string
-	Fields   []Field `json:",omitempty"`
-	Tasks    *Tasks  `json:",omitempty"`
-}
-
-// Tasks describes the effect on a service's tasks. It mirrors httpapi.DryRunTasks.
-type Tasks struct {
-	Replaced, Started, Stopped int
-	Runs                       bool `json:",omitempty"`
-}
-
-// Field describes one changed field. It mirrors httpapi.DryRunField.
-type Field struct{ Path, From, To string }
-
 var actionSigns = map[string]string{"create": "+", "update": "~", "remove": "-", "move": ">"}
 
 // Tense selects the wording of the summary line of [PrintChanges].
@@ -367,7 +354,7 @@ var (
 )
 
 // PrintChanges prints changes in human-readable form, followed by a summary line.
-func PrintChanges(w io.Writer, changes []Change, t Tense) {
+func PrintChanges(w io.Writer, changes []shoalapi.DryRunChange, t Tense) {
 	counts := map[string]int{}
 	for _, c := range changes {
 		counts[c.Action]++
@@ -398,7 +385,7 @@ func PrintChanges(w io.Writer, changes []Change, t Tense) {
 }
 
 // describeTaskChanges returns a suffix such as " (2 tasks replaced)", or "".
-func describeTaskChanges(c Change) string {
+func describeTaskChanges(c shoalapi.DryRunChange) string {
 	if c.Tasks == nil {
 		return ""
 	}

@@ -17,12 +17,12 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
-	edgePath = "/shoal/v1/edge"
 	// checkPath also asks the nodes.
-	checkPath      = edgePath + "?check=1"
+	checkPath      = shoalapi.PathEdge + "?check=1"
 	maxStatusBytes = 64 << 20
 	// lookupTimeout bounds [IsEnabled], whose callers also work without a daemon.
 	lookupTimeout = 5 * time.Second
@@ -51,7 +51,7 @@ func IsEnabled(ctx context.Context, dockerCLI command.Cli) bool {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 
-	status, _, err := fetchStatus(ctx, dockerCLI, edgePath)
+	status, _, err := fetchStatus(ctx, dockerCLI, shoalapi.PathEdge)
 	return err == nil && status.Enabled
 }
 
@@ -69,7 +69,7 @@ func newDisableCommand(dockerCLI command.Cli) *cobra.Command {
 		Use:   "disable",
 		Short: "Stop the edge and free ports 80 and 443",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodPost, edgePath+"/disable", "", nil)
+			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodPost, shoalapi.PathEdgeDisable, "", nil)
 			if err != nil {
 				return err
 			}

@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
@@ -60,7 +61,7 @@ options keep their values, and "" resets one.`,
 }
 
 func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet) error {
-	status, _, err := fetchStatus(ctx, dockerCLI, edgePath)
+	status, _, err := fetchStatus(ctx, dockerCLI, shoalapi.PathEdge)
 	if err != nil {
 		return err
 	}
@@ -75,7 +76,7 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 		return err
 	}
 
-	const path = edgePath + "/enable"
+	const path = shoalapi.PathEdgeEnable
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
 	if err != nil {
 		return err

@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/lib/usage"
 )
@@ -174,7 +175,7 @@ func (s *section) fetch(ctx context.Context, cli command.Cli, name string, from,
 		}
 	}
 
-	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, "/shoal/v1/metrics?"+query.Encode(), maxResponse, &s.Result)
+	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathMetrics+"?"+query.Encode(), maxResponse, &s.Result)
 	if err != nil && strings.HasSuffix(err.Error(), "page not found") {
 		return errors.New("this daemon keeps no metrics history: upgrade it, or ask a manager with a newer Shoal")
 	}

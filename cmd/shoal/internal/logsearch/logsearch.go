@@ -19,11 +19,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
-
-const route = "/shoal/v1/logs?"
 
 // The exit codes are grep's.
 const (
@@ -127,7 +126,7 @@ func (o options) run(c *cobra.Command, dockerCLI command.Cli) (err error) {
 	s.hintAtMore = !hasTail && !follow
 	s.out, s.err = dockerCLI.Out(), dockerCLI.Err()
 	s.get = func(params url.Values) (*http.Response, error) {
-		return daemon.Do(c.Context(), dockerCLI, http.MethodGet, route+params.Encode(), "", nil)
+		return daemon.Do(c.Context(), dockerCLI, http.MethodGet, shoalapi.PathLogs+"?"+params.Encode(), "", nil)
 	}
 
 	if hasTail {
@@ -196,7 +195,7 @@ func buildQuery(args []string, since, until string, now time.Time) ([]string, er
 
 func forget(ctx context.Context, dockerCLI command.Cli, query []string) error {
 	var result logquery.Forgotten
-	path := route + url.Values{"query": query}.Encode()
+	path := shoalapi.PathLogs + "?" + url.Values{"query": query}.Encode()
 	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodDelete, path, 1<<20, &result); err != nil {
 		return err
 	}

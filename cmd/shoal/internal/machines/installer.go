@@ -22,6 +22,7 @@ import (
 
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
@@ -47,7 +48,7 @@ type installer struct {
 }
 
 func newInstaller(s *swarmView, n swarm.Node) (*installer, error) {
-	api, err := daemon.NewClient(s.api, daemon.HeaderNode, n.ID)
+	api, err := daemon.NewClient(s.api, shoalapi.HeaderNode, n.ID)
 	return &installer{swarm: s, node: n, api: api}, err
 }
 

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // retirement holds the options and state of one `shoal node retire`.
@@ -94,7 +95,7 @@ func (r *retirement) steps() []retire.Step {
 	api := r.swarm.api
 	plan := retire.Retirement{
 		API:      api,
-		DialNode: func(id string) (*client.Client, error) { return daemon.NewClient(api, daemon.HeaderNode, id) },
+		DialNode: func(id string) (*client.Client, error) { return daemon.NewClient(api, shoalapi.HeaderNode, id) },
 		Node:     r.node,
 		Timeout:  r.timeout,
 		Force:    r.force,

@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/release"
 )
 
@@ -197,20 +198,17 @@ func downgradeError(name, from, to string) error {
 
 // checkHealth returns nil if `swarm health` is ok.
 func (u *upgradeRun) checkHealth(ctx context.Context) error {
-	resp, err := daemon.Do(ctx, u.cli, http.MethodGet, "/shoal/v1/swarm/health", "", nil)
+	resp, err := daemon.Do(ctx, u.cli, http.MethodGet, shoalapi.PathSwarmHealth, "", nil)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 
-	var health struct {
-		Status  string
-		Reasons []string
-	}
+	var health shoalapi.SwarmHealth
 	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&health); err != nil {
 		return err
 	}
-	if health.Status != "ok" {
+	if health.Status != shoalapi.StatusOK {
 		return fmt.Errorf("the swarm is not healthy: %s; see: shoal swarm health", strings.Join(health.Reasons, "; "))
 	}
 

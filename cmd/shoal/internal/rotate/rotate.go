@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"os"
 	"strings"
 	"text/tabwriter"
@@ -26,6 +25,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
@@ -38,21 +38,18 @@ const (
 // AddCommands adds the package's commands to `secret` and `config` under root.
 func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 	for _, c := range root.Commands() {
-		if c.Name() == "secret" || c.Name() == "config" {
-			c.AddCommand(newRotateCommand(dockerCLI, c.Name()), newVersionsCommand(dockerCLI, c.Name()))
+		switch kind := c.Name(); kind {
+		case "secret":
+			c.AddCommand(newRotateCommand(dockerCLI, kind, shoalapi.PathSecretRotate))
+			c.AddCommand(newVersionsCommand(dockerCLI, kind, shoalapi.PathSecretVersions))
+		case "config":
+			c.AddCommand(newRotateCommand(dockerCLI, kind, shoalapi.PathConfigRotate))
+			c.AddCommand(newVersionsCommand(dockerCLI, kind, shoalapi.PathConfigVersions))
 		}
 	}
 }
 
-// rotation is the result of a rotation. It mirrors control.Rotation.
-type rotation struct {
-	ID       string
-	Version  uint64
-	Updated  bool
-	Services []string
-}
-
-func newRotateCommand(dockerCLI *dryrun.Cli, kind string) *cobra.Command {
+func newRotateCommand(dockerCLI *dryrun.Cli, kind string, pattern shoalapi.Pattern) *cobra.Command {
 	var detach, quiet bool
 	upper := strings.ToUpper(kind)
 	cmd := &cobra.Command{
@@ -73,7 +70,7 @@ content is unchanged, nothing is updated. Unused versions are removed.`,
 				return err
 			}
 
-			r, err := requestRotation(cmd.Context(), dockerCLI, kind, args[0], data)
+			r, err := requestRotation(cmd.Context(), dockerCLI, pattern.For(args[0]), data)
 			if err != nil {
 				return err
 			}
@@ -106,20 +103,19 @@ content is unchanged, nothing is updated. Unused versions are removed.`,
 	return cmd
 }
 
-func requestRotation(ctx context.Context, dockerCLI command.Cli, kind, ref string, data []byte) (*rotation, error) {
-	body, err := json.Marshal(struct{ Data []byte }{data})
+func requestRotation(ctx context.Context, dockerCLI command.Cli, path string, data []byte) (*shoalapi.Rotation, error) {
+	body, err := json.Marshal(shoalapi.RotateRequest{Data: data})
 	if err != nil {
 		return nil, err
 	}
 
-	path := "/shoal/v1/" + kind + "s/" + url.PathEscape(ref) + "/rotate"
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 
-	var r rotation
+	var r shoalapi.Rotation
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponseSize)).Decode(&r); err != nil {
 		return nil, fmt.Errorf("reading the daemon's response: %w", err)
 	}
@@ -147,16 +143,7 @@ func readFile(name string, stdin io.Reader) ([]byte, error) {
 	return data, err
 }
 
-// version describes one version of a secret or config. It mirrors control.FileVersion.
-type version struct {
-	ID, Name  string
-	Version   uint64
-	Current   bool
-	CreatedAt time.Time
-	Services  []string
-}
-
-func newVersionsCommand(dockerCLI command.Cli, kind string) *cobra.Command {
+func newVersionsCommand(dockerCLI command.Cli, kind string, pattern shoalapi.Pattern) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:                   "versions [OPTIONS] " + strings.ToUpper(kind),
@@ -165,8 +152,8 @@ func newVersionsCommand(dockerCLI command.Cli, kind string) *cobra.Command {
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var all []version
-			path := "/shoal/v1/" + kind + "s/" + url.PathEscape(args[0]) + "/versions"
+			var all []shoalapi.FileVersion
+			path := pattern.For(args[0])
 			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, maxResponseSize, &all)
 			if err != nil {
 				return err

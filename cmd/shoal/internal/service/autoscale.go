@@ -5,37 +5,18 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"text/tabwriter"
-	"time"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // maxScaleSize is the response's read limit. Ten decisions take about 1,500 bytes.
 const maxScaleSize = 1 << 20
-
-// serviceScale is the response of the autoscale endpoint. Its fields are documented in internal/control.
-type serviceScale struct {
-	ServiceID, ServiceName string
-	Min, Max               uint64
-	CPU, Memory            float64
-	Tolerance              float64
-	Connections            float64
-	UpWindow, DownWindow   string
-	Why                    string
-	Replicas, Wanted       uint64
-	ChangedAt              time.Time
-	Decisions              []struct {
-		At       time.Time
-		From, To uint64
-		Reason   string
-	}
-}
 
 func newAutoscaleCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
@@ -57,16 +38,16 @@ decisions with their reasons.`,
 }
 
 func runAutoscale(ctx context.Context, dockerCLI command.Cli, name, format string) error {
-	var s serviceScale
-	path := "/shoal/v1/services/" + url.PathEscape(name) + "/autoscale"
+	var s shoalapi.ServiceScale
+	path := shoalapi.PathServiceAutoscale.For(name)
 	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxScaleSize, &s)
 	if err != nil {
 		return err
 	}
-	return daemon.Print(dockerCLI, format, body, s.print, s)
+	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printScale(w, &s) }, s)
 }
 
-func (s *serviceScale) print(w io.Writer) {
+func printScale(w io.Writer, s *shoalapi.ServiceScale) {
 	fmt.Fprintf(w, "Service:  %s\nReplicas: %d (from %d to %d)\n", s.ServiceName, s.Replicas, s.Min, s.Max)
 	for _, t := range []struct {
 		name    string

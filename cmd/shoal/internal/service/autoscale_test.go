@@ -3,6 +3,8 @@ package service
 import (
 	"strings"
 	"testing"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func TestPrintConnectionTarget(t *testing.T) {
@@ -12,7 +14,7 @@ func TestPrintConnectionTarget(t *testing.T) {
 		50:  "Load:     aims at 50 new connections a second for each task\n",
 	} {
 		var out strings.Builder
-		(&serviceScale{Connections: connections}).print(&out)
+		printScale(&out, &shoalapi.ServiceScale{Connections: connections})
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("got:\n%s\nwant the line %q", &out, want)
 		}

@@ -1,11 +1,11 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -16,50 +16,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // maxExplanationSize is the response's read limit. A node takes about 300 bytes.
 const maxExplanationSize = 64 << 20
-
-// explanation is the response of the explain endpoint. Its fields are documented in internal/cluster.
-type explanation struct {
-	ServiceID, ServiceName string
-	Rebalancing            bool
-	Nodes                  []nodeScore
-	Waiting                []struct {
-		Reason string
-		Tasks  []string
-	}
-	Failures []failure
-	Data     []string
-}
-
-type nodeScore struct {
-	ID, Hostname    string
-	Filter, Refusal string
-	Rank            int
-	Score           struct {
-		Failures   int
-		Avoided    bool
-		Spread     []spreadGroup
-		Own, Tasks int
-	}
-}
-
-type spreadGroup struct {
-	Label, Value string
-	Tasks        int
-}
-
-type failure struct {
-	NodeID, Hostname string
-	State            string
-	Err              string
-	ExitCode         int
-	Count            int
-	Last             time.Time
-	LastTask         string
-}
 
 func newExplainCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
@@ -85,18 +47,18 @@ func runExplain(ctx context.Context, dockerCLI command.Cli, name, format string)
 	if err != nil {
 		return err
 	}
-	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { e.print(w, time.Now()) }, e)
+	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printExplanation(w, e, time.Now()) }, e)
 }
 
 // fetchExplanation returns a service's explanation, both decoded and as raw JSON.
-func fetchExplanation(ctx context.Context, dockerCLI command.Cli, name string) (*explanation, []byte, error) {
-	var e explanation
-	path := "/shoal/v1/services/" + url.PathEscape(name) + "/explain"
+func fetchExplanation(ctx context.Context, dockerCLI command.Cli, name string) (*cluster.Explanation, []byte, error) {
+	var e cluster.Explanation
+	path := shoalapi.PathServiceExplain.For(name)
 	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxExplanationSize, &e)
 	return &e, body, err
 }
 
-func (e *explanation) print(w io.Writer, now time.Time) {
+func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "NODE\tRANK\tOF SERVICE\tOF ALL\tSPREAD\tWHY NOT")
 	for _, n := range e.Nodes {
@@ -115,7 +77,7 @@ func (e *explanation) print(w io.Writer, now time.Time) {
 		}
 
 		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\t%s\n",
-			n.name(), rank, n.Score.Own, n.Score.Tasks, strings.Join(spread, ", "), why)
+			cmp.Or(n.Hostname, n.ID), rank, n.Score.Own, n.Score.Tasks, strings.Join(spread, ", "), why)
 	}
 
 	_ = t.Flush() // w is a buffer
@@ -149,13 +111,6 @@ func (e *explanation) print(w io.Writer, now time.Time) {
 
 		fmt.Fprintf(w, ": %s\n", f.Err)
 	}
-}
-
-func (n *nodeScore) name() string {
-	if n.Hostname != "" {
-		return n.Hostname
-	}
-	return n.ID
 }
 
 func pluralize(n int, noun string) string {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/docker/cli/cli"
@@ -13,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // rebalancePollInterval is how often the client checks whether rebalancing has finished.
@@ -49,7 +49,7 @@ a node joins or comes back.`,
 }
 
 func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detach bool) error {
-	path := "/shoal/v1/services/" + url.PathEscape(name) + "/rebalance"
+	path := shoalapi.PathServiceRebalance.For(name)
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "", nil)
 	if err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -16,28 +15,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // maxSchedulesSize is the response's read limit. A service with its runs takes about 2,000 bytes.
 const maxSchedulesSize = 64 << 20
-
-// jobSchedule is a job's schedule and recent runs. Its fields are documented in internal/control.
-type jobSchedule struct {
-	ServiceID, ServiceName string
-	Schedule               string
-	Timezone               string
-	Concurrency            string
-	Deadline               string
-	Suspended              bool
-	Next                   time.Time
-	Runs                   []jobRun
-}
-
-type jobRun struct {
-	Run                           uint64
-	Scheduled, StartedAt, EndedAt time.Time
-	Result, Reason                string
-}
 
 func newScheduleCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
@@ -58,15 +41,15 @@ job's recent runs, including skipped runs and why they were skipped.`,
 }
 
 func runSchedule(ctx context.Context, dockerCLI command.Cli, name, format string) error {
-	path := "/shoal/v1/schedules"
+	path := shoalapi.PathSchedules
 	if name != "" {
-		path = "/shoal/v1/services/" + url.PathEscape(name) + "/schedule"
+		path = shoalapi.PathServiceSchedule.For(name)
 	}
 
-	var all []jobSchedule
+	var all []shoalapi.JobSchedule
 	into := any(&all)
 	if name != "" {
-		all = make([]jobSchedule, 1)
+		all = make([]shoalapi.JobSchedule, 1)
 		into = &all[0]
 	}
 
@@ -82,32 +65,33 @@ func runSchedule(ctx context.Context, dockerCLI command.Cli, name, format string
 
 	return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
 		if name != "" {
-			all[0].print(w, time.Now())
+			printSchedule(w, &all[0], time.Now())
 		} else {
 			printSchedules(w, all, time.Now())
 		}
 	}, values...)
 }
 
-func printSchedules(w io.Writer, all []jobSchedule, now time.Time) {
+func printSchedules(w io.Writer, all []shoalapi.JobSchedule, now time.Time) {
 	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "NAME\tSCHEDULE\tTIME ZONE\tNEXT RUN\tLAST RUN\tRESULT")
-	for _, s := range all {
+	for i := range all {
+		s := &all[i]
 		last, result := "", ""
-		if r := s.lastRun(); r != nil {
-			last, result = units.HumanDuration(now.Sub(r.StartedAt))+" ago", r.Result
+		if r := lastRun(s); r != nil {
+			last, result = units.HumanDuration(now.Sub(r.StartedAt))+" ago", string(r.Result)
 		}
 
-		cells := []string{s.ServiceName, s.Schedule, s.zone(), s.formatNextRun(now), last, result}
+		cells := []string{s.ServiceName, s.Schedule, timeZone(s), formatNextRun(s, now), last, result}
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
 
 	_ = t.Flush() // w is a buffer
 }
 
-func (s *jobSchedule) print(w io.Writer, now time.Time) {
+func printSchedule(w io.Writer, s *shoalapi.JobSchedule, now time.Time) {
 	fmt.Fprintf(w, "Service:     %s\nSchedule:    %s %s\nConcurrency: %s\nDeadline:    %s\nNext run:    %s\n\n",
-		s.ServiceName, s.Schedule, s.zone(), s.Concurrency, s.Deadline, s.formatNextRun(now))
+		s.ServiceName, s.Schedule, timeZone(s), s.Concurrency, s.Deadline, formatNextRun(s, now))
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "RUN\tSCHEDULED\tSTARTED\tTOOK\tRESULT\tREASON")
 	for i := len(s.Runs) - 1; i >= 0; i-- {
@@ -121,21 +105,21 @@ func (s *jobSchedule) print(w io.Writer, now time.Time) {
 			took = r.EndedAt.Sub(r.StartedAt).Round(time.Millisecond).String()
 		}
 
-		cells := []string{number, formatTime(r.Scheduled), formatTime(r.StartedAt), took, r.Result, r.Reason}
+		cells := []string{number, formatTime(r.Scheduled), formatTime(r.StartedAt), took, string(r.Result), r.Reason}
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
 
 	_ = t.Flush() // w is a buffer
 }
 
-func (s *jobSchedule) zone() string {
+func timeZone(s *shoalapi.JobSchedule) string {
 	if s.Timezone == "" {
 		return "UTC"
 	}
 	return s.Timezone
 }
 
-func (s *jobSchedule) formatNextRun(now time.Time) string {
+func formatNextRun(s *shoalapi.JobSchedule, now time.Time) string {
 	switch {
 	case s.Suspended:
 		return "suspended"
@@ -146,7 +130,7 @@ func (s *jobSchedule) formatNextRun(now time.Time) string {
 }
 
 // lastRun returns the latest run that was not skipped, or nil.
-func (s *jobSchedule) lastRun() *jobRun {
+func lastRun(s *shoalapi.JobSchedule) *cluster.JobRun {
 	for i := len(s.Runs) - 1; i >= 0; i-- {
 		if s.Runs[i].Run != 0 {
 			return &s.Runs[i]
@@ -171,8 +155,8 @@ command fails if a run is in progress and the job's schedule forbids
 concurrent runs.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var r struct{ Run uint64 }
-			path := "/shoal/v1/services/" + url.PathEscape(args[0]) + "/run"
+			var r shoalapi.RunStarted
+			path := shoalapi.PathServiceRun.For(args[0])
 			_, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodPost, path, daemon.MaxShortResponse, &r)
 			if err != nil {
 				return err

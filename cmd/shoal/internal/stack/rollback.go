@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func newRollbackCommand(dockerCLI *dryrun.Cli) *cobra.Command {
@@ -98,7 +99,7 @@ The exit code is 0 if nothing has changed, and 2 if something has.`,
 			}
 
 			// A rollback reruns jobs even if they are unchanged. That is not a difference.
-			changes = slices.DeleteFunc(changes, func(c dryrun.Change) bool {
+			changes = slices.DeleteFunc(changes, func(c shoalapi.DryRunChange) bool {
 				return c.Action == "update" && len(c.Fields) == 0
 			})
 			for i := range changes {

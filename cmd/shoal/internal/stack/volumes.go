@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
@@ -112,7 +113,7 @@ func warnAboutOldVolumes(ctx context.Context, cli command.Cli, stack *compose.St
 		}
 
 		group.Go(func() error {
-			api, err := daemon.NewClient(cli.Client(), daemon.HeaderNode, node.ID)
+			api, err := daemon.NewClient(cli.Client(), shoalapi.HeaderNode, node.ID)
 			if err != nil {
 				return err
 			}

@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
@@ -56,7 +57,7 @@ func runActivity(ctx context.Context, dockerCLI command.Cli, o activityOptions) 
 		return fmt.Errorf("invalid --tail %d: give 1 or more", o.tail)
 	}
 
-	path := "/shoal/v1/activity?" + url.Values{
+	path := shoalapi.PathActivity + "?" + url.Values{
 		"stack": {o.stack},
 		"who":   {o.user},
 		"since": {since.Format(time.RFC3339Nano)},

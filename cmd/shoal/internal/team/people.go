@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const rolesHelp = `Roles are viewer, operator and admin. The first two can be limited to a stack,
@@ -42,7 +43,9 @@ func newCreateCommand(dockerCLI command.Cli) *cobra.Command {
 			if len(roles) == 0 {
 				return fmt.Errorf("a user needs a role: add --role ROLE\n%s", rolesHelp)
 			}
-			return invite(cmd.Context(), dockerCLI, "create", cluster.AccountRequest{Name: args[0], Roles: roles})
+
+			request := cluster.AccountRequest{Name: args[0], Roles: roles}
+			return invite(cmd.Context(), dockerCLI, shoalapi.PathTeamCreate, request)
 		},
 	}
 
@@ -56,13 +59,13 @@ func newResetCommand(dockerCLI command.Cli) *cobra.Command {
 		Short: "Replace a user's password and sessions with an invitation",
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return invite(cmd.Context(), dockerCLI, "reset", cluster.AccountRequest{Name: args[0]})
+			return invite(cmd.Context(), dockerCLI, shoalapi.PathTeamReset, cluster.AccountRequest{Name: args[0]})
 		},
 	}
 }
 
 // invite prints only the link to standard output. Its key never reaches the daemon.
-func invite(ctx context.Context, dockerCLI command.Cli, operation string, request cluster.AccountRequest) error {
+func invite(ctx context.Context, dockerCLI command.Cli, path string, request cluster.AccountRequest) error {
 	team, _, err := fetchTeam(ctx, dockerCLI, "")
 	if err != nil {
 		return err
@@ -70,7 +73,7 @@ func invite(ctx context.Context, dockerCLI command.Cli, operation string, reques
 
 	key := rand.Text()
 	request.Invitation = cluster.HashToken(key)
-	if err := changeTeam(ctx, dockerCLI, operation, request); err != nil {
+	if err := changeTeam(ctx, dockerCLI, path, request); err != nil {
 		return err
 	}
 
@@ -85,7 +88,7 @@ func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 		Aliases: []string{"remove"},
 		Short:   "Take away all roles and end the sessions",
 		Args:    cli.ExactArgs(1),
-		RunE:    changeAccount(dockerCLI, "remove", "%s is removed.\n"),
+		RunE:    changeAccount(dockerCLI, shoalapi.PathTeamRemove, "%s is removed.\n"),
 	}
 }
 
@@ -98,7 +101,7 @@ with a group or a verified mail address.
 
 ` + rolesHelp,
 		Args: cli.RequiresMinArgs(2),
-		RunE: changeAccount(dockerCLI, "grant", "%s now has these roles and no others.\n"),
+		RunE: changeAccount(dockerCLI, shoalapi.PathTeamGrant, "%s now has these roles and no others.\n"),
 	}
 }
 
@@ -107,15 +110,15 @@ func newLogoutCommand(dockerCLI command.Cli) *cobra.Command {
 		Use:   "logout PERSON|group:GROUP",
 		Short: "End a person's sessions, with their streams and shells",
 		Args:  cli.ExactArgs(1),
-		RunE:  changeAccount(dockerCLI, "logout", "%s is signed out.\n"),
+		RunE:  changeAccount(dockerCLI, shoalapi.PathTeamLogout, "%s is signed out.\n"),
 	}
 }
 
 // changeAccount returns the body of a command whose arguments are a name and roles.
-func changeAccount(dockerCLI command.Cli, operation, doneFormat string) func(*cobra.Command, []string) error {
+func changeAccount(dockerCLI command.Cli, path, doneFormat string) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		request := cluster.AccountRequest{Name: args[0], Roles: args[1:]}
-		if err := changeTeam(cmd.Context(), dockerCLI, operation, request); err != nil {
+		if err := changeTeam(cmd.Context(), dockerCLI, path, request); err != nil {
 			return err
 		}
 

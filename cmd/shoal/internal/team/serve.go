@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func newServeCommand(dockerCLI command.Cli) *cobra.Command {
@@ -51,7 +52,7 @@ func runServe(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet) 
 	if err := applyFlags(&team.Spec, flags); err != nil {
 		return err
 	}
-	if err := changeTeam(ctx, dockerCLI, "serve", team.Spec); err != nil {
+	if err := changeTeam(ctx, dockerCLI, shoalapi.PathTeamServe, team.Spec); err != nil {
 		return err
 	}
 
@@ -132,7 +133,7 @@ func newStopCommand(dockerCLI command.Cli) *cobra.Command {
 		Short: "Stop serving the console to a team",
 		Args:  cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := changeTeam(cmd.Context(), dockerCLI, "stop", nil); err != nil {
+			if err := changeTeam(cmd.Context(), dockerCLI, shoalapi.PathTeamStop, nil); err != nil {
 				return err
 			}
 

@@ -12,12 +12,10 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-const (
-	teamPath         = "/shoal/v1/team"
-	maxResponseBytes = 64 << 20
-)
+const maxResponseBytes = 64 << 20
 
 // Commands returns the subcommands.
 func Commands(dockerCLI command.Cli) []*cobra.Command {
@@ -36,17 +34,16 @@ func Commands(dockerCLI command.Cli) []*cobra.Command {
 
 func fetchTeam(ctx context.Context, dockerCLI command.Cli, query string) (*cluster.Team, []byte, error) {
 	var team cluster.Team
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, teamPath+query, maxResponseBytes, &team)
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathTeam+query, maxResponseBytes, &team)
 	return &team, body, err
 }
 
-func changeTeam(ctx context.Context, dockerCLI command.Cli, operation string, request any) error {
+func changeTeam(ctx context.Context, dockerCLI command.Cli, path string, request any) error {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
 
-	path := teamPath + "/" + operation
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
 	if err != nil {
 		return err

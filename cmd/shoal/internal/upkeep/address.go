@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const flagAdvertise = "advertise-addr"
@@ -42,7 +43,7 @@ func addAdvertiseFlag(update *cobra.Command, dockerCLI command.Cli) {
 }
 
 func setAdvertiseAddr(ctx context.Context, dockerCLI command.Cli, addr string) error {
-	path := "/shoal/v1/swarm/address?" + url.Values{"advertise": {addr}}.Encode()
+	path := shoalapi.PathSwarmAddress + "?" + url.Values{"advertise": {addr}}.Encode()
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "", nil)
 	if err != nil {
 		return err

@@ -21,13 +21,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // A backup starts with backupMagic and ends with the SHA-256 digest of the preceding bytes; see internal/cluster/store.
-const (
-	backupMagic = "SHOALBK1"
-	backupType  = "application/vnd.shoal.backup"
-)
+const backupMagic = "SHOALBK1"
 
 func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
 	var place string
@@ -61,8 +59,8 @@ Only its owner can read it. In a backup place it is encrypted.`,
 }
 
 func runBackupTo(ctx context.Context, dockerCLI command.Cli, place string) error {
-	var out struct{ ID string }
-	path := "/shoal/v1/backups/" + url.PathEscape(place) + "/swarm"
+	var out shoalapi.Created
+	path := shoalapi.PathPlaceSwarm.For(place)
 	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodPost, path, daemon.MaxShortResponse, &out); err != nil {
 		return err
 	}
@@ -77,17 +75,16 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string) error {
 		return errors.New("cowardly refusing to save to a terminal. Name a file or redirect")
 	}
 
-	const path = "/shoal/v1/swarm/backup"
-	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "", nil)
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, shoalapi.PathSwarmBackup, "", nil)
 	if err != nil && strings.HasSuffix(err.Error(), "page not found") { // an older daemon serves it by GET
-		resp, err = daemon.Do(ctx, dockerCLI, http.MethodGet, path, "", nil)
+		resp, err = daemon.Do(ctx, dockerCLI, http.MethodGet, shoalapi.PathSwarmBackup, "", nil)
 	}
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 
-	if warning := resp.Header.Get(daemon.StaleHeader); warning != "" {
+	if warning := resp.Header.Get(shoalapi.HeaderStale); warning != "" {
 		fmt.Fprintln(dockerCLI.Err(), "WARNING:", warning)
 	}
 
@@ -233,7 +230,8 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, file string, o resto
 	}
 
 	q := url.Values{"advertise": {o.advertise}, "listen": {o.listen}, "datapath": {o.dataPath}}
-	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, "/shoal/v1/swarm/restore?"+q.Encode(), backupType, f)
+	path := shoalapi.PathSwarmRestore + "?" + q.Encode()
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, shoalapi.MediaTypeBackup, f)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // The exit codes of `swarm health`, for monitoring.
@@ -26,31 +27,6 @@ const (
 
 // maxHealthSize is the response's read limit. A manager takes about 500 bytes.
 const maxHealthSize = 1 << 20
-
-// health is the response of the health endpoint. Its fields are documented in internal/api/httpapi.
-type health struct {
-	Status    string
-	Reasons   []string
-	Warnings  []string
-	Leader    string
-	Epoch     uint64
-	Voters    int
-	Quorum    int
-	Reachable int
-	Tolerance int
-	Managers  []managerHealth
-}
-
-type managerHealth struct {
-	ID, Hostname, Addr       string
-	Voter, Leader, Reachable bool
-	Lag                      uint64
-	LastContact              time.Duration
-	CertificateNotAfter      time.Time
-	CertificateLate          bool
-	DiskFree, DiskTotal      uint64
-	ClockOffset              time.Duration
-}
 
 func newHealthCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
@@ -79,26 +55,26 @@ Exit codes, for monitoring:
 
 func runHealth(ctx context.Context, dockerCLI command.Cli, format string) error {
 	unknown := func(err error) error { return cli.StatusError{StatusCode: exitUnknown, Status: err.Error()} }
-	var h health
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, "/shoal/v1/swarm/health", maxHealthSize, &h)
+	var h shoalapi.SwarmHealth
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathSwarmHealth, maxHealthSize, &h)
 	if err == nil {
-		err = daemon.Print(dockerCLI, format, body, func(w io.Writer) { h.print(w, time.Now()) }, h)
+		err = daemon.Print(dockerCLI, format, body, func(w io.Writer) { printHealth(w, &h, time.Now()) }, h)
 	}
 	if err != nil {
 		return unknown(err)
 	}
 
 	switch h.Status {
-	case "ok":
+	case shoalapi.StatusOK:
 		return nil
-	case "no quorum":
+	case shoalapi.StatusNoQuorum:
 		return cli.StatusError{StatusCode: exitNoQuorum}
 	}
 
 	return cli.StatusError{StatusCode: exitDegraded}
 }
 
-func (h *health) print(w io.Writer, now time.Time) {
+func printHealth(w io.Writer, h *shoalapi.SwarmHealth, now time.Time) {
 	fmt.Fprintf(w, "Status: %s\n", h.Status)
 	for _, r := range h.Reasons {
 		fmt.Fprintf(w, "  %s\n", r)
@@ -110,7 +86,7 @@ func (h *health) print(w io.Writer, now time.Time) {
 	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "HOSTNAME\tADDRESS\tSTATUS\tLAG\tLAST CONTACT\tCERTIFICATE\tDISK FREE")
 	for _, m := range h.Managers {
-		cells := []string{m.Hostname, m.Addr, m.status(), "", "", "", ""}
+		cells := []string{m.Hostname, m.Addr, managerStatus(m), "", "", "", ""}
 		if m.Reachable {
 			cells[3], cells[4] = fmt.Sprint(m.Lag), "never"
 			if m.LastContact >= 0 {
@@ -134,7 +110,7 @@ func (h *health) print(w io.Writer, now time.Time) {
 	printWarnings(w, h.Warnings)
 }
 
-func (m *managerHealth) status() string {
+func managerStatus(m shoalapi.ManagerHealth) string {
 	switch {
 	case !m.Reachable:
 		return "Unreachable"

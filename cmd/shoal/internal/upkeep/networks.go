@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // exitDiffers is the exit code of `network check` if there is a difference or a node does not respond.
@@ -20,21 +21,6 @@ const exitDiffers = 1
 
 // maxCheckSize is the response's read limit. 200 networks on 100 nodes take about 4 MB.
 const maxCheckSize = 256 << 20
-
-// networkCheck is the response of the network check endpoint. Its fields are documented in internal/api/httpapi.
-type networkCheck struct {
-	Networks     []networkOnNode
-	Silent, Down []uncheckedNode
-	Warnings     []string
-}
-
-type networkOnNode struct {
-	ID, Name         string
-	NodeID, Hostname string
-	Differences      []string
-}
-
-type uncheckedNode struct{ NodeID, Hostname, Why string }
 
 func newCheckCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
@@ -66,8 +52,8 @@ it is not down.`,
 }
 
 func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) error {
-	var n networkCheck
-	path := "/shoal/v1/networks/check?network=" + url.QueryEscape(ref)
+	var n shoalapi.NetworkCheck
+	path := shoalapi.PathNetworkCheck + "?network=" + url.QueryEscape(ref)
 	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxCheckSize, &n)
 	if err != nil {
 		return err
@@ -78,7 +64,8 @@ func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) er
 		values[i] = n.Networks[i]
 	}
 
-	if err := daemon.Print(dockerCLI, format, body, n.print, values...); err != nil {
+	printText := func(w io.Writer) { printCheck(w, &n) }
+	if err := daemon.Print(dockerCLI, format, body, printText, values...); err != nil {
 		return err
 	}
 
@@ -94,7 +81,7 @@ func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) er
 	return nil
 }
 
-func (n *networkCheck) print(w io.Writer) {
+func printCheck(w io.Writer, n *shoalapi.NetworkCheck) {
 	t := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "NETWORK\tNODE\tSTATE")
 	for _, result := range n.Networks {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func newFinishUpgradeCommand(dockerCLI command.Cli) *cobra.Command {
@@ -21,7 +22,7 @@ new services following their volumes' data, wait for this command or for the
 first use of another new feature. Existing services do not change.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodPost, "/shoal/v1/swarm/finish-upgrade", "", nil)
+			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodPost, shoalapi.PathFinishUpgrade, "", nil)
 			if err != nil {
 				return err
 			}

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
@@ -26,7 +27,7 @@ func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := cluster.VolumeRequest{Volume: args[0], Test: test}
 			if detach {
-				return postAndEcho(cmd.Context(), dockerCLI, "backup", req)
+				return postAndEcho(cmd.Context(), dockerCLI, shoalapi.PathVolumeBackup, req)
 			}
 			return runBackup(cmd.Context(), dockerCLI, req)
 		},
@@ -42,8 +43,8 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeReq
 		return err
 	}
 
-	var out struct{ Request uint64 }
-	if err := postJSON(ctx, dockerCLI, apiPath+"/backup", req, &out); err != nil {
+	var out shoalapi.BackupRequested
+	if err := postJSON(ctx, dockerCLI, shoalapi.PathVolumeBackup, req, &out); err != nil {
 		return err
 	}
 

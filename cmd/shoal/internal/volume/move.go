@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
@@ -40,11 +41,12 @@ If several nodes have a volume of that name, write HOME:VOLUME.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cancel {
-				return postAndEcho(cmd.Context(), dockerCLI, "cancel", cluster.VolumeRequest{Volume: args[0]})
+				req := cluster.VolumeRequest{Volume: args[0]}
+				return postAndEcho(cmd.Context(), dockerCLI, shoalapi.PathVolumeCancel, req)
 			}
 
 			req := cluster.VolumeRequest{Volume: args[0], Node: args[1]}
-			return runMove(cmd.Context(), dockerCLI, "move", req, detach)
+			return runMove(cmd.Context(), dockerCLI, shoalapi.PathVolumeMove, req, detach)
 		},
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
@@ -82,7 +84,7 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 			}
 
 			req := cluster.VolumeRequest{Volume: v.Ref, Node: source.NodeID, Force: force}
-			return runMove(cmd.Context(), dockerCLI, "recover", req, detach)
+			return runMove(cmd.Context(), dockerCLI, shoalapi.PathVolumeRecover, req, detach)
 		},
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
@@ -128,12 +130,12 @@ func recoveryQuestion(v *cluster.VolumeStatus) string {
 }
 
 // runMove starts a move of any source and, unless detach is set, follows it to its end.
-func runMove(ctx context.Context, dockerCLI command.Cli, action string, req cluster.VolumeRequest, detach bool) error {
+func runMove(ctx context.Context, dockerCLI command.Cli, path string, req cluster.VolumeRequest, detach bool) error {
 	if detach {
-		return postAndEcho(ctx, dockerCLI, action, req)
+		return postAndEcho(ctx, dockerCLI, path, req)
 	}
 
-	id, err := post(ctx, dockerCLI, action, req)
+	id, err := post(ctx, dockerCLI, path, req)
 	if err != nil {
 		return err
 	}

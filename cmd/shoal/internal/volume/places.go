@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -21,12 +20,10 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
-	placesPath  = "/shoal/v1/backup-places"
-	backupsPath = "/shoal/v1/backups/"
-
 	keySecretUsage = "The `secret` with the S3 or SSH key"
 	// maxPasswordFileBytes is more than the daemon accepts, so no password is cut short.
 	maxPasswordFileBytes = 64 << 10
@@ -86,7 +83,7 @@ func runPlaceCreate(
 	if err != nil {
 		return fmt.Errorf("--password-file: %w", err)
 	}
-	if err := putPlace(ctx, dockerCLI, "create", req); err != nil {
+	if err := putPlace(ctx, dockerCLI, shoalapi.PathPlaceCreate, req); err != nil {
 		return err
 	}
 
@@ -121,9 +118,9 @@ func choosePassword(in io.Reader, file string) (string, error) {
 	return strings.TrimSpace(strings.TrimPrefix(string(text), "\uFEFF")), err
 }
 
-func putPlace(ctx context.Context, dockerCLI command.Cli, action string, req cluster.BackupPlaceRequest) error {
+func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req cluster.BackupPlaceRequest) error {
 	var result cluster.BackupPlaceResult
-	if err := postJSON(ctx, dockerCLI, placesPath+"/"+action, req, &result); err != nil {
+	if err := postJSON(ctx, dockerCLI, path, req, &result); err != nil {
 		return err
 	}
 
@@ -162,7 +159,8 @@ func newPlaceUpdateCommand(dockerCLI command.Cli) *cobra.Command {
 				spec.HostKey = ""
 			}
 
-			return putPlace(cmd.Context(), dockerCLI, "update", cluster.BackupPlaceRequest{BackupPlaceSpec: spec})
+			req := cluster.BackupPlaceRequest{BackupPlaceSpec: spec}
+			return putPlace(cmd.Context(), dockerCLI, shoalapi.PathPlaceUpdate, req)
 		},
 	}
 	cmd.Flags().StringVar(&address, "address", "", "Where the repository is now")
@@ -174,7 +172,7 @@ func newPlaceUpdateCommand(dockerCLI command.Cli) *cobra.Command {
 // fetchPlace returns the place with the name or, if that is empty, the only one.
 func fetchPlace(ctx context.Context, dockerCLI command.Cli, name string) (none cluster.BackupPlaceSpec, err error) {
 	var all []cluster.BackupPlaceSpec
-	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, placesPath, maxListSize, &all); err != nil {
+	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPlaces, maxListSize, &all); err != nil {
 		return none, err
 	}
 
@@ -201,9 +199,9 @@ func newPlaceListCommand(dockerCLI command.Cli) *cobra.Command {
 		Args:    cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return printList(cmd.Context(), dockerCLI, placesPath, format, printPlaces)
+				return printList(cmd.Context(), dockerCLI, shoalapi.PathPlaces, format, printPlaces)
 			}
-			return printList(cmd.Context(), dockerCLI, backupsPath+url.PathEscape(args[0]), format, printBackups)
+			return printList(cmd.Context(), dockerCLI, shoalapi.PathPlaceBackups.For(args[0]), format, printBackups)
 		},
 	}
 	daemon.AddFormatFlag(cmd, &format)
@@ -244,8 +242,8 @@ func newPasswordCommand(dockerCLI command.Cli) *cobra.Command {
 		Short: "Print the password of a place's backups",
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var out struct{ Password string }
-			err := postJSON(cmd.Context(), dockerCLI, backupsPath+url.PathEscape(args[0])+"/password", nil, &out)
+			var out shoalapi.PlacePassword
+			err := postJSON(cmd.Context(), dockerCLI, shoalapi.PathPlacePassword.For(args[0]), nil, &out)
 			if err == nil {
 				_, err = fmt.Fprintln(dockerCLI.Out(), out.Password)
 			}
@@ -271,7 +269,7 @@ func newPlaceRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 				return err
 			}
 
-			path := placesPath + "/" + url.PathEscape(args[0])
+			path := shoalapi.PathPlace.For(args[0])
 			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodDelete, path, "", nil)
 			if err != nil {
 				return err

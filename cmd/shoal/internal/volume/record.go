@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // settingFlags lists the flags of `volume update`. Each is named after its label, and the daemon parses its value.
@@ -69,13 +70,13 @@ managers for 30 seconds, even if nothing else is wrong with it.`
 			return errors.New("nothing to update: give an option such as --copies 1")
 		}
 
-		return postAndEcho(cmd.Context(), dockerCLI, "update", req)
+		return postAndEcho(cmd.Context(), dockerCLI, shoalapi.PathVolumeUpdate, req)
 	}
 }
 
 // postAndEcho sends a request and prints the volume's name, as Docker's commands do.
-func postAndEcho(ctx context.Context, dockerCLI command.Cli, action string, req cluster.VolumeRequest) error {
-	if _, err := post(ctx, dockerCLI, action, req); err != nil {
+func postAndEcho(ctx context.Context, dockerCLI command.Cli, path string, req cluster.VolumeRequest) error {
+	if _, err := post(ctx, dockerCLI, path, req); err != nil {
 		return err
 	}
 
@@ -102,7 +103,7 @@ func runAdopt(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeRequ
 		return err
 	}
 
-	api, err := daemon.NewClient(dockerCLI.Client(), daemon.HeaderNode, req.Node)
+	api, err := daemon.NewClient(dockerCLI.Client(), shoalapi.HeaderNode, req.Node)
 	if err != nil {
 		return err
 	}
@@ -111,7 +112,7 @@ func runAdopt(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeRequ
 	if _, err := api.VolumeInspect(ctx, req.Volume, client.VolumeInspectOptions{}); err != nil {
 		return fmt.Errorf("looking for volume %s on node %s: %w", req.Volume, req.Node, err)
 	}
-	if err := postAndEcho(ctx, dockerCLI, "adopt", req); err != nil {
+	if err := postAndEcho(ctx, dockerCLI, shoalapi.PathVolumeAdopt, req); err != nil {
 		return err
 	}
 
@@ -150,7 +151,8 @@ be recovered.`,
 				}
 			}
 
-			return postAndEcho(cmd.Context(), dockerCLI, "forget", cluster.VolumeRequest{Volume: args[0]})
+			req := cluster.VolumeRequest{Volume: args[0]}
+			return postAndEcho(cmd.Context(), dockerCLI, shoalapi.PathVolumeForget, req)
 		},
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")

@@ -17,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 type restoreOptions struct {
@@ -94,7 +95,7 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 		}
 	}
 
-	return runMove(ctx, dockerCLI, "restore", cluster.VolumeRequest{
+	return runMove(ctx, dockerCLI, shoalapi.PathVolumeRestore, cluster.VolumeRequest{
 		Volume: ref,
 		Node:   cmp.Or(o.to, v.HomeID),
 		Backup: cluster.BackupRef{Place: place.Name, ID: b.ID},
@@ -130,7 +131,8 @@ func findBackup(
 	}
 
 	var all []cluster.Backup
-	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, backupsPath+place, maxListSize, &all); err != nil {
+	path := shoalapi.PathPlaceBackups.For(place)
+	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxListSize, &all); err != nil {
 		return none, err
 	}
 

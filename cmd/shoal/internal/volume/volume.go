@@ -22,10 +22,10 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
-	apiPath = "/shoal/v1/volumes"
 	// maxListSize is the read limit for a list. A volume takes about 500 bytes.
 	maxListSize = 64 << 20
 	// progressTimeout limits a request for a node's figures, which a command can do without.
@@ -63,7 +63,8 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 // fetchVolumes returns the volume that ref names, or all if it is empty.
 func fetchVolumes(ctx context.Context, cli command.Cli, ref string) ([]cluster.VolumeStatus, error) {
 	var all []cluster.VolumeStatus
-	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, apiPath+"?volume="+url.QueryEscape(ref), maxListSize, &all)
+	path := shoalapi.PathVolumes + "?volume=" + url.QueryEscape(ref)
+	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, path, maxListSize, &all)
 	return all, err
 }
 
@@ -79,9 +80,9 @@ func fetchVolume(ctx context.Context, cli command.Cli, ref string) (*cluster.Vol
 }
 
 // post sends a request, and returns the ID of the move that it started, if any.
-func post(ctx context.Context, cli command.Cli, action string, req cluster.VolumeRequest) (string, error) {
-	var out struct{ Move string }
-	err := postJSON(ctx, cli, apiPath+"/"+action, req, &out)
+func post(ctx context.Context, cli command.Cli, path string, req cluster.VolumeRequest) (string, error) {
+	var out shoalapi.MoveStarted
+	err := postJSON(ctx, cli, path, req, &out)
 	return out.Move, err
 }
 
@@ -106,7 +107,7 @@ type nodeCli struct {
 	node string
 }
 
-func (c nodeCli) Header() http.Header { return http.Header{daemon.HeaderNode: {c.node}} }
+func (c nodeCli) Header() http.Header { return http.Header{shoalapi.HeaderNode: {c.node}} }
 
 // fetchProgress returns a node's current figures, or nothing if it does not give them in time.
 func fetchProgress(ctx context.Context, cli command.Cli, nodeID, query string) []cluster.VolumeProgress {
@@ -114,7 +115,8 @@ func fetchProgress(ctx context.Context, cli command.Cli, nodeID, query string) [
 	defer cancel()
 
 	var all []cluster.VolumeProgress
-	_, _ = daemon.DoJSON(ctx, nodeCli{cli, nodeID}, http.MethodGet, apiPath+"/progress"+query, maxListSize, &all)
+	path := shoalapi.PathVolumeProgress + query
+	_, _ = daemon.DoJSON(ctx, nodeCli{cli, nodeID}, http.MethodGet, path, maxListSize, &all)
 	return all
 }
 

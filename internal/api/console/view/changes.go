@@ -13,14 +13,14 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/api/console/wire"
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // DescribeChanges words the changes of a dry run. The result has none of the IDs that the run made up, so that equal
 // runs have equal descriptions. It leaves out the configs that hold revisions.
-func DescribeChanges(changes []httpapi.DryRunChange, before, after *store.Snapshot) []wire.Change {
+func DescribeChanges(changes []shoalapi.DryRunChange, before, after *store.Snapshot) []wire.Change {
 	out := []wire.Change{}
 	for _, c := range changes {
 		if config, ok := store.Get[*cluster.Config](after, c.ID); ok && revisionNumber(config) != 0 {
@@ -64,7 +64,7 @@ func versionOf(snap *store.Snapshot, id string) cluster.Versioned {
 	return cluster.Versioned{}
 }
 
-func describeEffect(c httpapi.DryRunChange, after *store.Snapshot) string {
+func describeEffect(c shoalapi.DryRunChange, after *store.Snapshot) string {
 	if n, ok := store.Get[*cluster.Node](after, c.ID); ok && n.Spec.Availability == swarm.NodeAvailabilityDrain {
 		return describeDrain(n, after)
 	}
@@ -134,7 +134,7 @@ func describeDrain(drained *cluster.Node, after *store.Snapshot) string {
 }
 
 // describeFields shortens paths, adds units, and replaces IDs by their names in the first snapshot that has them.
-func describeFields(fields []httpapi.DryRunField, snaps ...*store.Snapshot) (out []wire.Field) {
+func describeFields(fields []shoalapi.DryRunField, snaps ...*store.Snapshot) (out []wire.Field) {
 	var pairs []string
 	for _, f := range fields {
 		for _, id := range []string{f.From, f.To} {
@@ -163,7 +163,7 @@ func describeFields(fields []httpapi.DryRunField, snaps ...*store.Snapshot) (out
 }
 
 // isNoise reports whether a field only repeats another one, or is set on everything that a stack creates.
-func isNoise(f httpapi.DryRunField) bool {
+func isNoise(f shoalapi.DryRunField) bool {
 	switch shortenPath(f.Path) {
 	case "Labels." + LabelImage:
 		return true

@@ -1,11 +1,11 @@
 // Package wire defines the messages between the console's page and its server. It holds no logic.
 //
-// Paths are relative to the page's origin. On the Engine API they are below [Prefix].
+// Paths are relative to the page's origin. On the Engine API they are below shoalapi.PathConsole.
 //
 //	GET  /api/stream?view=V&view=V    a [Frame] a line
 //	GET  /api/views/V                 one view, once
-//	GET  /api/metrics                 as /shoal/v1/metrics
-//	GET  /api/logs                    as /shoal/v1/logs
+//	GET  /api/metrics                 as shoalapi.PathMetrics
+//	GET  /api/logs                    as shoalapi.PathLogs
 //	POST /api/actions/A/preview       [Input]; returns [Preview]
 //	POST /api/actions/A               [Input]; returns [Outcome]
 //	GET  /api/shell?task=&cols=&rows= a WebSocket; see [ShellMessage]
@@ -24,9 +24,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 )
-
-// Prefix is the console's path on the Engine API.
-const Prefix = "/shoal/v1/console"
 
 // Error describes a failed request or view.
 type Error struct {

@@ -6,25 +6,25 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Schedules returns a schedule with one completed run for each service with the schedule label.
-func (f *Swarm) Schedules(ctx context.Context, ref string) ([]httpapi.JobSchedule, error) {
+func (f *Swarm) Schedules(ctx context.Context, ref string) ([]shoalapi.JobSchedule, error) {
 	all, err := f.Services(ctx, nil, false)
 	if err != nil {
 		return nil, err
 	}
 
-	var out []httpapi.JobSchedule
+	var out []shoalapi.JobSchedule
 	for _, s := range all {
 		if !cluster.Scheduled(&s.Spec) || ref != "" && ref != s.ID && ref != s.Spec.Name {
 			continue
 		}
 
 		at := time.Unix(1700000000, 0).UTC()
-		out = append(out, httpapi.JobSchedule{
+		out = append(out, shoalapi.JobSchedule{
 			ServiceID:   s.ID,
 			ServiceName: s.Spec.Name,
 			Schedule:    s.Spec.Labels[cluster.LabelSchedule],

@@ -12,6 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // FaultyService names a service whose presence injects faults: backups are truncated, a manager is unreachable and
@@ -84,7 +85,7 @@ func (f *Swarm) Readdress(_ context.Context, advertise string) error {
 
 // Health reports one healthy manager. The service [FaultyService] adds an unreachable one, and a service named
 // "lonely" causes a loss of quorum.
-func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
+func (f *Swarm) Health(context.Context) (*shoalapi.SwarmHealth, error) {
 	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
@@ -92,15 +93,15 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	h := &httpapi.SwarmHealth{
-		Status:    httpapi.StatusOK,
+	h := &shoalapi.SwarmHealth{
+		Status:    shoalapi.StatusOK,
 		Reasons:   []string{},
 		Leader:    "node1id",
 		Epoch:     1,
 		Voters:    1,
 		Quorum:    1,
 		Reachable: 1,
-		Managers: []httpapi.ManagerHealth{{
+		Managers: []shoalapi.ManagerHealth{{
 			ID:                  "node1id",
 			Hostname:            "node1",
 			Addr:                "198.51.100.1:2377",
@@ -118,7 +119,7 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 		h.Voters += n
 		h.Quorum = 2
 		for i := range n {
-			h.Managers = append(h.Managers, httpapi.ManagerHealth{
+			h.Managers = append(h.Managers, shoalapi.ManagerHealth{
 				ID:          fmt.Sprintf("lost%d", i),
 				Addr:        "198.51.100.9:2377",
 				Voter:       true,
@@ -127,11 +128,11 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 		}
 	}
 	if _, ok := f.ByName[FaultyService]; ok {
-		lose(httpapi.StatusDegraded, 1, "manager lost0 at 198.51.100.9:2377 cannot be reached")
+		lose(shoalapi.StatusDegraded, 1, "manager lost0 at 198.51.100.9:2377 cannot be reached")
 	}
 
 	if _, ok := f.ByName["lonely"]; ok {
-		lose(httpapi.StatusNoQuorum, 2, "1 of 3 managers can be reached and 2 are needed: changes are refused")
+		lose(shoalapi.StatusNoQuorum, 2, "1 of 3 managers can be reached and 2 are needed: changes are refused")
 		h.Leader = ""
 	}
 
@@ -139,7 +140,7 @@ func (f *Swarm) Health(context.Context) (*httpapi.SwarmHealth, error) {
 }
 
 // CheckNetworks reports a network named "shop", which has differences only if the service [FaultyService] exists.
-func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCheck, error) {
+func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*shoalapi.NetworkCheck, error) {
 	if err := f.checkManager(); err != nil {
 		return nil, err
 	}
@@ -150,17 +151,17 @@ func (f *Swarm) CheckNetworks(_ context.Context, ref string) (*httpapi.NetworkCh
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	result := httpapi.NetworkOnNode{
+	result := shoalapi.NetworkOnNode{
 		ID:          "shopid",
 		Name:        "shop",
 		NodeID:      "node1id",
 		Hostname:    "node1",
 		Differences: []string{},
 	}
-	out := &httpapi.NetworkCheck{Networks: []httpapi.NetworkOnNode{result}}
+	out := &shoalapi.NetworkCheck{Networks: []shoalapi.NetworkOnNode{result}}
 	if _, ok := f.ByName[FaultyService]; ok {
 		out.Networks[0].Differences = []string{"route to 10.0.1.3"}
-		out.Silent = []httpapi.UncheckedNode{{
+		out.Silent = []shoalapi.UncheckedNode{{
 			NodeID:   "node2id",
 			Hostname: "node2",
 			Why:      "it has no connection to a manager",

@@ -7,8 +7,8 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 )
 
@@ -89,7 +89,7 @@ func (f *Swarm) pollRebalancing(name string) bool {
 }
 
 // Autoscale reports that a service with autoscaling labels was scaled from 1 to 3 replicas.
-func (f *Swarm) Autoscale(ctx context.Context, ref string) (*httpapi.ServiceScale, error) {
+func (f *Swarm) Autoscale(ctx context.Context, ref string) (*shoalapi.ServiceScale, error) {
 	s, err := f.Service(ctx, ref, false)
 	if err != nil {
 		return nil, err

@@ -6,8 +6,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 )
@@ -127,7 +127,7 @@ func (f *Swarm) RemoveConfig(ctx context.Context, id string) error {
 	return c.RemoveConfig(ctx, id)
 }
 
-func (f *Swarm) RotateSecret(ctx context.Context, id string, data []byte) (*httpapi.Rotation, error) {
+func (f *Swarm) RotateSecret(ctx context.Context, id string, data []byte) (*shoalapi.Rotation, error) {
 	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func (f *Swarm) RotateSecret(ctx context.Context, id string, data []byte) (*http
 	return c.RotateSecret(ctx, id, data)
 }
 
-func (f *Swarm) SecretVersions(ctx context.Context, id string) ([]httpapi.FileVersion, error) {
+func (f *Swarm) SecretVersions(ctx context.Context, id string) ([]shoalapi.FileVersion, error) {
 	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func (f *Swarm) SecretVersions(ctx context.Context, id string) ([]httpapi.FileVe
 	return c.SecretVersions(ctx, id)
 }
 
-func (f *Swarm) RotateConfig(ctx context.Context, id string, data []byte) (*httpapi.Rotation, error) {
+func (f *Swarm) RotateConfig(ctx context.Context, id string, data []byte) (*shoalapi.Rotation, error) {
 	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ func (f *Swarm) RotateConfig(ctx context.Context, id string, data []byte) (*http
 	return c.RotateConfig(ctx, id, data)
 }
 
-func (f *Swarm) ConfigVersions(ctx context.Context, id string) ([]httpapi.FileVersion, error) {
+func (f *Swarm) ConfigVersions(ctx context.Context, id string) ([]shoalapi.FileVersion, error) {
 	c, err := f.secretsBackend()
 	if err != nil {
 		return nil, err

@@ -1,0 +1,128 @@
+package shoalapi
+
+import (
+	"net/url"
+	"strings"
+)
+
+// Prefix begins the path of every route that Shoal adds. Its version is the only one that applies to them.
+const Prefix = "/shoal/v1"
+
+// Pattern is a path with the variable {id}, which stands for an object's ID or name.
+type Pattern string
+
+// For returns the path of the object with this ID or name.
+func (p Pattern) For(ref string) string {
+	return strings.Replace(string(p), "{id}", url.PathEscape(ref), 1)
+}
+
+// The swarm and its hosts.
+const (
+	PathSwarmHealth = Prefix + "/swarm/health"
+	// PathSwarmBackup changes nothing but takes a POST, because proxies that offer a read-only view of the socket let
+	// every GET pass.
+	PathSwarmBackup   = Prefix + "/swarm/backup"
+	PathSwarmRestore  = Prefix + "/swarm/restore"
+	PathSwarmAddress  = Prefix + "/swarm/address"
+	PathFinishUpgrade = Prefix + "/swarm/finish-upgrade"
+	PathNetworkCheck  = Prefix + "/networks/check"
+	PathDoctor        = Prefix + "/doctor"
+)
+
+// Services and jobs.
+const (
+	PathServiceExplain   Pattern = Prefix + "/services/{id}/explain"
+	PathServiceRebalance Pattern = Prefix + "/services/{id}/rebalance"
+	PathServiceAutoscale Pattern = Prefix + "/services/{id}/autoscale"
+	PathServiceSchedule  Pattern = Prefix + "/services/{id}/schedule"
+	PathServiceRun       Pattern = Prefix + "/services/{id}/run"
+
+	PathSchedules = Prefix + "/schedules"
+)
+
+// Secrets and configs.
+const (
+	PathSecretRotate   Pattern = Prefix + "/secrets/{id}/rotate"
+	PathSecretVersions Pattern = Prefix + "/secrets/{id}/versions"
+	PathConfigRotate   Pattern = Prefix + "/configs/{id}/rotate"
+	PathConfigVersions Pattern = Prefix + "/configs/{id}/versions"
+)
+
+// Dry runs.
+const (
+	PathDryRuns = Prefix + "/dryruns"
+
+	PathDryRun Pattern = Prefix + "/dryruns/{id}"
+)
+
+// The swarm's volumes.
+const (
+	PathVolumes        = Prefix + "/volumes"
+	PathVolumeProgress = Prefix + "/volumes/progress"
+	PathVolumeUpdate   = Prefix + "/volumes/update"
+	PathVolumeAdopt    = Prefix + "/volumes/adopt"
+	PathVolumeForget   = Prefix + "/volumes/forget"
+	PathVolumeMove     = Prefix + "/volumes/move"
+	PathVolumeRecover  = Prefix + "/volumes/recover"
+	PathVolumeRestore  = Prefix + "/volumes/restore"
+	PathVolumeCancel   = Prefix + "/volumes/cancel"
+	PathVolumeBackup   = Prefix + "/volumes/backup"
+)
+
+// Backup places and what they hold. The variable is always a place.
+const (
+	PathPlaces      = Prefix + "/backup-places"
+	PathPlaceCreate = Prefix + "/backup-places/create"
+	PathPlaceUpdate = Prefix + "/backup-places/update"
+
+	PathPlace        Pattern = Prefix + "/backup-places/{id}"
+	PathPlaceBackups Pattern = Prefix + "/backups/{id}"
+	// PathPlacePassword takes a POST for the same reason as [PathSwarmBackup].
+	PathPlacePassword Pattern = Prefix + "/backups/{id}/password"
+	PathPlaceSwarm    Pattern = Prefix + "/backups/{id}/swarm"
+)
+
+// The edge and DNS zones.
+const (
+	PathEdge        = Prefix + "/edge"
+	PathEdgeEnable  = Prefix + "/edge/enable"
+	PathEdgeDisable = Prefix + "/edge/disable"
+	PathDNS         = Prefix + "/dns"
+	PathDNSZones    = Prefix + "/dns/zones"
+
+	PathDNSZone Pattern = Prefix + "/dns/zones/{id}"
+)
+
+// Logs, metrics and alerts.
+const (
+	PathLogs      = Prefix + "/logs"
+	PathMetrics   = Prefix + "/metrics"
+	PathAlerts    = Prefix + "/alerts"
+	PathRules     = Prefix + "/alerts/rules"
+	PathReceivers = Prefix + "/alerts/receivers"
+	PathSilences  = Prefix + "/alerts/silences"
+
+	PathRule           Pattern = Prefix + "/alerts/rules/{id}"
+	PathRuleUpdate     Pattern = Prefix + "/alerts/rules/{id}/update"
+	PathReceiver       Pattern = Prefix + "/alerts/receivers/{id}"
+	PathReceiverUpdate Pattern = Prefix + "/alerts/receivers/{id}/update"
+	PathReceiverTest   Pattern = Prefix + "/alerts/receivers/{id}/test"
+	PathSilence        Pattern = Prefix + "/alerts/silences/{id}"
+)
+
+// The console and its team.
+const (
+	// PathConsole begins the paths of the console's page. Package wire defines them, and they change with the page.
+	PathConsole    = Prefix + "/console"
+	PathTeam       = Prefix + "/team"
+	PathTeamServe  = Prefix + "/team/serve"
+	PathTeamStop   = Prefix + "/team/stop"
+	PathTeamCreate = Prefix + "/team/create"
+	PathTeamReset  = Prefix + "/team/reset"
+	PathTeamGrant  = Prefix + "/team/grant"
+	PathTeamRemove = Prefix + "/team/remove"
+	PathTeamLogout = Prefix + "/team/logout"
+	PathActivity   = Prefix + "/activity"
+
+	PathTaskShell Pattern = Prefix + "/tasks/{id}/shell"
+)

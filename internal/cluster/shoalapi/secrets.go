@@ -1,0 +1,29 @@
+package shoalapi
+
+import "github.com/moby/moby/api/types/swarm"
+
+// RotateRequest is the body of [PathSecretRotate] and [PathConfigRotate]. Data is base64 in JSON.
+type RotateRequest struct{ Data []byte }
+
+// Rotation is the result of rotating a secret or config.
+type Rotation struct {
+	// ID and Version identify the latest version.
+	ID      string
+	Version uint64
+	// Updated is false if the data was unchanged and no version was created.
+	Updated bool
+	// Services holds the IDs of the services that were updated to the new version.
+	Services []string
+}
+
+// FileVersion is a version of a secret or a config.
+type FileVersion struct {
+	ID      string
+	Name    string
+	Version uint64
+	// Current marks the latest version, which holds the original name.
+	Current bool
+	swarm.Meta
+	// Services holds the names of the services that use this version.
+	Services []string
+}
