@@ -16,7 +16,8 @@ import (
 )
 
 var (
-	assignment = regexp.MustCompile(`^([A-Z][A-Z0-9_]*)=(.*)$`)
+	assignment = regexp.MustCompile(`^(?:export )?([A-Z][A-Z0-9_]*)=(.*)$`)
+	plainHosts = regexp.MustCompile(`<!-- hosts: ([0-9]+)(?:, ([0-9]+) in a swarm)? -->`)
 	machines   = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?(?:, ([0-9]+) with SSH)?`)
 )
 
@@ -34,7 +35,7 @@ const (
 //     trailing backslash continues the line.
 //   - The lines up to the next prompt are the expected output. White space is collapsed and empty lines are ignored.
 //     "…" matches any text within a line or, on a line of its own, any number of lines. The exit code is ignored.
-//   - "$ NAME=$(…)" sets a variable for later commands.
+//   - "$ NAME=$(…)" and "$ export NAME=…" set a variable for later commands.
 //   - Read-only commands (ls, ps, inspect, logs, curl and so on) are retried until they match. Others run once.
 //
 // All hosts share one working directory, which is the page's own. Pages run side by side, so a page writes no file
@@ -52,6 +53,10 @@ const (
 //
 // The command is retried until it prints that. It may begin with a prompt, as in "node2$ ". `\n` separates lines of
 // output, and nothing after "=>" means no output.
+//
+//	<!-- hosts: N, M in a swarm -->
+//
+// The lab has N hosts instead of three. With the second part, node1 is already the manager of a swarm of the first M.
 //
 //	<!-- machines: N -->
 //
@@ -110,7 +115,12 @@ func newPageLab(t *testing.T, page string) *testLab {
 		skipOrFail(t, "make clients makes the stock client, which the page uses: "+err.Error())
 	}
 
-	o := lab.Options{Nodes: 3}
+	o, members := lab.Options{Nodes: 3}, 0
+	if m := plainHosts.FindStringSubmatch(page); m != nil {
+		o.Nodes, _ = strconv.Atoi(m[1])
+		members, _ = strconv.Atoi(m[2])
+	}
+
 	m := machines.FindStringSubmatch(page)
 	if m != nil {
 		o.Off = true
@@ -119,6 +129,10 @@ func newPageLab(t *testing.T, page string) *testLab {
 	}
 
 	tl := newTestLabWith(t, o)
+	if members > 0 {
+		tl.createSwarm(members, 1)
+	}
+
 	if m != nil && m[2] != "" {
 		tl.bootAll()
 	} else if m != nil && m[3] != "" {
