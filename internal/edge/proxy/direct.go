@@ -21,15 +21,19 @@ import (
 // to repeat use it.
 type directConn struct {
 	conn      *socket
-	limit     io.LimitedReader // of conn
+	limit     io.LimitedReader // of conn; N counts down from maxResponseHeaderBytes while a response's head is read
 	reader    *bufio.Reader    // of limit
 	writer    *bufio.Writer
 	idleTimer *time.Timer
 }
 
+// roundTripDirect sends r over an idle connection. If the task turns out to have closed that, it sends r over another.
 func (b *backend) roundTripDirect(r *http.Request) (*http.Response, error) {
 	for c := b.takeIdle(); c != nil; c = b.takeIdle() {
 		resp, err := b.send(c, r)
+
+		// A failure is not the idle connection's fault if the client has left, the task is unreachable, or a response
+		// has begun. The limit tells the last: it is full before each request, and every byte read lowers it.
 		if err == nil || r.Context().Err() != nil || b.suspect() || c.limit.N < maxResponseHeaderBytes {
 			return resp, err
 		}
@@ -131,8 +135,14 @@ func (c *directConn) roundTrip(r *http.Request) (*http.Response, error) {
 // its response.
 var errStale = errors.New("the task closed the connection or sent data before the request")
 
-// writeAndWait sends r and waits until there is something to read. Sending from within the wait saves the read that
-// would find nothing yet.
+// writeAndWait sends r and waits until there is something to read.
+//
+// It writes inside the callback of a read. [syscall.RawConn]'s Read calls that at once, and again whenever the socket
+// has become readable, until it returns true. The first call checks that the task has neither closed the connection
+// nor sent anything, writes the request, and returns false to wait. The second finds sendErr nil and ends the wait.
+//
+// A write followed by a plain read would cost one more system call, the read that finds nothing yet. Waiting after the
+// write without that read could miss a quick response, since Read forgets earlier signals of the poller as it begins.
 func (c *directConn) writeAndWait(r *http.Request) error {
 	sendErr := errStale
 	waitErr := c.conn.raw.Read(func(fd uintptr) (done bool) {

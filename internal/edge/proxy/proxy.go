@@ -2,8 +2,23 @@
 //
 // It owns the connections to clients and tasks, and stores nothing. A request passes server.go (sockets and TLS),
 // request.go (what the client may claim), proxy.go (routing), the middlewares, upstream.go (which task) and backend.go
-// (connections to it). forward.go and direct.go are the cheaper path of GET and HEAD. shed.go chooses which clients to
-// drop when memory or connections run out.
+// (connections to it). shed.go chooses which clients to drop when memory or connections run out.
+//
+// # The direct path
+//
+// There are two ways from upstream.go to a task. The general one is the standard library's: ReverseProxy and
+// [http.Transport]. A GET or HEAD without a body or an upgrade, which most requests are, takes the direct path:
+//
+//   - forward.go stands in for ReverseProxy, without copying the request.
+//   - direct.go stands in for the Transport, if the task speaks HTTP/1.1 without TLS. It is a small client with a pool
+//     of connections, on which the request's own goroutine writes and reads.
+//
+// The path exists for its cost. The Transport hands each request to two more goroutines, and waking them takes a third
+// of the proxy's CPU time. It can be small because such a request has nothing to upload and is safe to send again.
+// Clients must not be able to tell the two ways apart, which a test compares: change one, and change the other.
+//
+// socket.go serves the same end. It makes the reads and writes of every client's TCP connection, whichever way its
+// requests take, and those of direct.go, as raw system calls. It is the package's only use of unsafe.
 package proxy
 
 import (
@@ -239,6 +254,15 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // choose returns the route for r, or nil. It may be one for the scheme that the client did not use.
+//
+// A route serves HTTP, HTTPS or both, so r is matched twice: own is the first route for the client's scheme, and other
+// the first for the opposite one. A rank is a route's place in the order of precedence, and the lower one comes first.
+// Normally own wins. other does in two cases:
+//
+//   - No route has the client's scheme, and the connection is plain: http://a.example finds the route that serves only
+//     https://a.example, and the caller redirects there.
+//   - other comes first and guards what own leaves open: /admin has a login over HTTPS only, and / serves the same
+//     service over HTTP too. Then http://a.example/admin must not get past the login by the route for /.
 func (t *table) choose(x *exchange, r *httproute.Request) *route {
 	own, ownRank := t.match(r, x.secure)
 	other, otherRank := t.match(r, !x.secure)
