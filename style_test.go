@@ -1,6 +1,8 @@
 package shoal_test
 
 import (
+	"cmp"
+	"fmt"
 	"go/ast"
 	"go/token"
 	"os"
@@ -123,29 +125,95 @@ func TestFewLinesAreWide(t *testing.T) {
 }
 
 var (
-	relativeLink = regexp.MustCompile(`\]\(([^):#]+)[#)]`)
-	sourcePath   = regexp.MustCompile("`((?:internal|cmd|lab|bench/cmd|compat|docs)/[\\w./-]+)`")
+	relativeLink = regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]*))?\)`) // its file and its anchor; either may be empty
+	sourcePath   = regexp.MustCompile("`((?:internal|cmd|lab|bench/cmd|compat|docs|test|examples)/[\\w./-]+)`")
+	heading      = regexp.MustCompile(`^#{1,6} +(.*)`)
+	notInAnchor  = regexp.MustCompile(`\]\([^)]*\)|[^\pL\pN _-]`) // a link's target, and punctuation
+	oldCommit    = regexp.MustCompile(`e2472d3|c7b18bf`)          // those of 0.1.0 and 0.2.0
 )
 
+func pages(t *testing.T) []string {
+	t.Helper()
+	return slices.DeleteFunc(files(t), func(name string) bool { return filepath.Ext(name) != ".md" })
+}
+
+// listAnchors returns the anchors that GitHub gives to the headings among a page's lines.
+func listAnchors(lines []string) []string {
+	var anchors []string
+	seen := map[string]int{}
+	inCode := false
+	for _, line := range lines {
+		if strings.HasPrefix(strings.TrimSpace(line), "```") {
+			inCode = !inCode
+		}
+
+		match := heading.FindStringSubmatch(line)
+		if match == nil || inCode {
+			continue
+		}
+
+		name := strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(match[1]), ""), " ", "-")
+		if repeats := seen[name]; repeats > 0 {
+			anchors = append(anchors, fmt.Sprintf("%s-%d", name, repeats))
+		} else {
+			anchors = append(anchors, name)
+		}
+		seen[name]++
+	}
+
+	return anchors
+}
+
+func TestListAnchors(t *testing.T) {
+	got := listAnchors([]string{
+		"# Coming from 0.1.0", "## The swarm's `up-to-date` [log](a.md)", "```sh", "# a comment", "```",
+		"## Limits", "### Limits", "#hash",
+	})
+	want := []string{"coming-from-010", "the-swarms-up-to-date-log", "limits", "limits-1"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestDocsNameFilesThatExist(t *testing.T) {
-	for _, page := range files(t) {
-		if filepath.Ext(page) != ".md" {
+	anchors := map[string][]string{}
+	for _, page := range pages(t) {
+		anchors[page] = listAnchors(readLines(t, page))
+	}
+
+	for _, page := range pages(t) {
+		for i, line := range readLines(t, page) {
+			check := func(name, anchor string) {
+				known, isPage := anchors[name]
+				if _, err := os.Stat(name); err != nil {
+					t.Errorf("%s:%d: %v", page, i+1, err)
+				} else if isPage && anchor != "" && !slices.Contains(known, anchor) {
+					t.Errorf("%s:%d: %s has no heading for #%s, only for %q", page, i+1, name, anchor, known)
+				}
+			}
+
+			for _, match := range relativeLink.FindAllStringSubmatch(line, -1) {
+				file := cmp.Or(match[1], filepath.Base(page))
+				check(filepath.Join(filepath.Dir(page), file), match[2])
+			}
+			for _, match := range sourcePath.FindAllStringSubmatch(line, -1) {
+				check(match[1], "")
+			}
+		}
+	}
+}
+
+// TestDocsDescribeThisVersion keeps what holds for old versions on the two pages where a user looks for it.
+func TestDocsDescribeThisVersion(t *testing.T) {
+	const upgrading = "docs/guides/upgrading.md"
+	for _, page := range pages(t) {
+		if page == upgrading || page == "CHANGELOG.md" {
 			continue
 		}
 
 		for i, line := range readLines(t, page) {
-			var paths []string
-			for _, match := range relativeLink.FindAllStringSubmatch(line, -1) {
-				paths = append(paths, filepath.Join(filepath.Dir(page), match[1]))
-			}
-			for _, match := range sourcePath.FindAllStringSubmatch(line, -1) {
-				paths = append(paths, match[1])
-			}
-
-			for _, name := range paths {
-				if _, err := os.Stat(name); err != nil {
-					t.Errorf("%s:%d: %v", page, i+1, err)
-				}
+			if commit := oldCommit.FindString(line); commit != "" {
+				t.Errorf("%s:%d names the old version %s: move the statement to %s", page, i+1, commit, upgrading)
 			}
 		}
 	}
