@@ -2,35 +2,30 @@ package node
 
 import (
 	"net/http"
-	"strings"
 	"sync/atomic"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/node/manager"
 )
 
-// forwardWrites sends a manager's swarm writes to the leader. It serves all other requests with next.
+// forwardWrites sends a manager's requests to the leader if their route needs it. It serves all others with next.
 func (n *localNode) forwardWrites(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		m := n.manager()
-		if m == nil || !manager.NeedsLeader(r) {
+		m, needs := n.manager(), httpapi.NeedsOf(r)
+		switch {
+		case m != nil && needs.Leader:
+			m.ServeWrite(next, w, r)
+		case needs.ReadOnly:
 			allowStaleReads(next, w, r)
-			return
+		default:
+			next.ServeHTTP(w, r)
 		}
-
-		m.ServeWrite(next, w, r)
 	})
 }
 
 // allowStaleReads serves a request, letting reads fall back to the local replica while there is no leader.
 func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) {
-	isBackup := strings.HasSuffix(r.URL.Path, shoalapi.PathSwarmBackup)
-	if r.Method != http.MethodGet && r.Method != http.MethodHead && !isBackup {
-		next.ServeHTTP(w, r)
-		return
-	}
-
 	var stale atomic.Bool
 	r = r.WithContext(control.AllowStale(r.Context(), &stale))
 	next.ServeHTTP(&staleWriter{ResponseWriter: w, stale: &stale}, r)

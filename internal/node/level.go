@@ -2,17 +2,15 @@ package node
 
 import (
 	"net/http"
-	"slices"
 	"strings"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// defaultFeaturePaths lists the API paths that show what Shoal records by default: alerts and activity.
-var defaultFeaturePaths = []string{shoalapi.PathConsole + "/", shoalapi.PathAlerts, shoalapi.PathActivity}
-
-// takeLevelOnUse turns these features on in a new swarm when a user first looks at them.
+// takeLevelOnUse turns on what Shoal records by default, alerts and activity, when a user of a new swarm first looks
+// at it.
 func (n *localNode) takeLevelOnUse(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if m := n.manager(); m != nil && usesDefaultFeature(r) {
@@ -24,10 +22,10 @@ func (n *localNode) takeLevelOnUse(next http.Handler) http.Handler {
 }
 
 func usesDefaultFeature(r *http.Request) bool {
-	if r.URL.Path == shoalapi.PathConsole+"/api/views/status" {
-		return false // the console of one swarm asks all other contexts for it
+	if page, ok := strings.CutPrefix(r.URL.Path, shoalapi.PathConsole+"/"); ok {
+		// The console of one swarm asks all other contexts for their status.
+		return r.Method == http.MethodGet && page != "api/views/status"
 	}
 
-	matches := func(prefix string) bool { return strings.HasPrefix(r.URL.Path, prefix) }
-	return r.Method == http.MethodGet && slices.ContainsFunc(defaultFeaturePaths, matches)
+	return httpapi.NeedsOf(r).DefaultFeatures
 }

@@ -1,9 +1,9 @@
 // Package dryrun previews changes to a swarm. It serves the Engine API on an in-memory copy of the swarm's records
 // and reports how the copy changed.
 //
-// It decides which requests can be previewed, how long a dry run is kept and how differences are shown. Package
-// control handles the requests, as it does for the real swarm, so a dry run fails where the real change would. A dry
-// run never writes to the swarm or contacts a node, and expires after [idleTimeout].
+// It decides how long a dry run is kept and how differences are shown. The routes of package httpapi say whether they
+// can be previewed. Package control handles the requests, as it does for the real swarm, so a dry run fails where the
+// real change would. A dry run never writes to the swarm or contacts a node, and expires after [idleTimeout].
 package dryrun
 
 import (
@@ -168,24 +168,15 @@ func (r *Runs) lookupRun(id string) (*run, error) {
 	return dryRun, nil
 }
 
-var (
-	versionPrefix = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
-	// swarmPaths matches the endpoints that are served from the copy.
-	swarmPaths = regexp.MustCompile(`^/(swarm|nodes|services|tasks|secrets|configs|networks)(/|$)|` +
-		`^` + shoalapi.Prefix + `/((secrets|configs)(/|$)|services/[^/]+/run$)`)
-	// nodeLocalPaths matches the exceptions to swarmPaths, which act on a node rather than on records.
-	nodeLocalPaths = regexp.MustCompile(`^/(swarm/(init|join|leave|unlock|unlockkey)|` +
-		`networks/prune|networks/[^/]+/(connect|disconnect)|(services|tasks)/[^/]+/logs)$`)
-)
+var versionPrefix = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
 
 // serveDryRun serves a request that belongs to the dry run id.
 func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, req *http.Request) {
 	dryRun, err := r.lookupRun(id)
-	path := versionPrefix.ReplaceAllString(req.URL.Path, "")
 	switch readOnly := req.Method == http.MethodGet || req.Method == http.MethodHead; {
 	case err != nil:
 		writeError(w, http.StatusNotFound, err)
-	case swarmPaths.MatchString(path) && !nodeLocalPaths.MatchString(path):
+	case httpapi.NeedsOf(req).Previewable:
 		dryRun.api.ServeHTTP(w, req)
 	case readOnly:
 		next.ServeHTTP(w, req) // for example the daemon's version or a registry lookup
@@ -193,7 +184,7 @@ func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, 
 		writeError(w, http.StatusNotImplemented, fmt.Errorf(
 			"%s %s cannot be previewed: a dry run covers only the swarm's services, nodes, networks, secrets, "+
 				"configs and settings",
-			req.Method, path))
+			req.Method, versionPrefix.ReplaceAllString(req.URL.Path, "")))
 	}
 }
 

@@ -42,22 +42,22 @@ type alertSilences interface {
 func (a *api) alertRoutes() []route {
 	b, with := a.Alerts, requireBackend(a.Alerts != nil, "alerts")
 	return []route{
-		get(shoalapi.PathAlerts, with(a.listAlerts)),
+		get(shoalapi.PathAlerts, with(a.listAlerts)).showsDefaultFeatures(),
 
-		get(shoalapi.PathRules, with(listAlertSettings(b, Alerts.AlertRules))),
-		post(shoalapi.PathRules, with(createAlertSetting(b, Alerts.CreateAlertRule))),
-		post(shoalapi.PathRuleUpdate, with(updateAlertSetting(b, Alerts.UpdateAlertRule))),
-		del(shoalapi.PathRule, with(removeAlertSetting(b, Alerts.RemoveAlertRule))),
+		get(shoalapi.PathRules, with(listAlertSettings(b, Alerts.AlertRules))).showsDefaultFeatures(),
+		post(shoalapi.PathRules, with(createAlertSetting(b, Alerts.CreateAlertRule))).onLeader(),
+		post(shoalapi.PathRuleUpdate, with(updateAlertSetting(b, Alerts.UpdateAlertRule))).onLeader(),
+		del(shoalapi.PathRule, with(removeAlertSetting(b, Alerts.RemoveAlertRule))).onLeader(),
 
-		get(shoalapi.PathReceivers, with(listAlertSettings(b, Alerts.Receivers))),
-		post(shoalapi.PathReceivers, with(createAlertSetting(b, Alerts.CreateReceiver))),
-		post(shoalapi.PathReceiverUpdate, with(updateAlertSetting(b, Alerts.UpdateReceiver))),
-		post(shoalapi.PathReceiverTest, with(a.testReceiver)),
-		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))),
+		get(shoalapi.PathReceivers, with(listAlertSettings(b, Alerts.Receivers))).showsDefaultFeatures(),
+		post(shoalapi.PathReceivers, with(createAlertSetting(b, Alerts.CreateReceiver))).onLeader(),
+		post(shoalapi.PathReceiverUpdate, with(updateAlertSetting(b, Alerts.UpdateReceiver))).onLeader(),
+		post(shoalapi.PathReceiverTest, with(a.testReceiver)).onLeader(),
+		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))).onLeader(),
 
-		get(shoalapi.PathSilences, with(listAlertSettings(b, Alerts.Silences))),
-		post(shoalapi.PathSilences, with(createAlertSetting(b, Alerts.CreateSilence))),
-		del(shoalapi.PathSilence, with(removeAlertSetting(b, Alerts.RemoveSilence))),
+		get(shoalapi.PathSilences, with(listAlertSettings(b, Alerts.Silences))).showsDefaultFeatures(),
+		post(shoalapi.PathSilences, with(createAlertSetting(b, Alerts.CreateSilence))).onLeader(),
+		del(shoalapi.PathSilence, with(removeAlertSetting(b, Alerts.RemoveSilence))).onLeader(),
 	}
 }
 

@@ -38,9 +38,9 @@ func (a *api) archiveRoutes() []route {
 
 	const archive = "/containers/{name*}/archive"
 	return []route{
-		{http.MethodHead, archive, requestTimeout, withPath(a.statArchive)},
+		head(archive, withPath(a.statArchive)),
 		get(archive, withPath(a.getArchive)).noTimeout(),
-		{http.MethodPut, archive, 0, withPath(a.putArchive)},
+		put(archive, withPath(a.putArchive)).onThisNode().upload(),
 		get("/containers/{name*}/export", with(a.exportContainer)).noTimeout(),
 		get("/containers/{name*}/changes", with(a.containerChanges)).noTimeout(),
 	}

@@ -9,9 +9,9 @@ import (
 func (a *api) attachRoutes() []route {
 	with := a.withContainers
 	return []route{
-		post("/containers/{name*}/attach", with(a.attachContainer)).noTimeout(),
+		post("/containers/{name*}/attach", with(a.attachContainer)).onThisNode().noTimeout(),
 		get("/containers/{name*}/attach/ws", with(a.attachWebSocket)).noTimeout(),
-		post("/containers/{name*}/resize", with(a.resizeContainer)),
+		post("/containers/{name*}/resize", with(a.resizeContainer)).onThisNode(),
 	}
 }
 

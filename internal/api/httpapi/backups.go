@@ -29,13 +29,13 @@ func (a *api) backupRoutes() []route {
 	with := requireBackend(a.Backups != nil, "backup places")
 	return []route{
 		get(shoalapi.PathPlaces, with(a.listBackupPlaces)),
-		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))),
-		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))),
-		del(shoalapi.PathPlace, with(a.removeBackupPlace)),
+		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))).onLeader(),
+		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))).onLeader(),
+		del(shoalapi.PathPlace, with(a.removeBackupPlace)).onLeader(),
 
 		get(shoalapi.PathPlaceBackups, with(a.listBackups)),
-		post(shoalapi.PathPlacePassword, with(a.showBackupPassword)),
-		post(shoalapi.PathPlaceSwarm, with(a.backUpSwarmToPlace)),
+		post(shoalapi.PathPlacePassword, with(a.showBackupPassword)).onThisNode(),
+		post(shoalapi.PathPlaceSwarm, with(a.backUpSwarmToPlace)).onThisNode(),
 	}
 }
 

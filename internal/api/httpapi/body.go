@@ -19,7 +19,6 @@ const uploadStallTimeout = 15 * time.Minute
 // upload may take any time as long as it makes progress. LimitBodyTime belongs around all other handlers, since those
 // that forward a request read its body too.
 func LimitBodyTime(next http.Handler) http.Handler {
-	routes := newRouter(new(api).routes())
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength == 0 {
 			next.ServeHTTP(w, r)
@@ -28,9 +27,9 @@ func LimitBodyTime(next http.Handler) http.Handler {
 
 		body := &timedBody{ReadCloser: r.Body, controller: http.NewResponseController(w), timeout: requestTimeout}
 		_, path := splitVersion(r.URL.Path)
-		switch rt, _ := routes.match(r.Method, path); {
+		switch rt, _ := routeTable().match(r.Method, path); {
 		case rt == nil:
-		case isUpload(rt):
+		case rt.isUpload:
 			body.timeout = uploadStallTimeout
 			body.uploading.Store(true)
 			defer body.uploading.Store(false)
@@ -43,16 +42,6 @@ func LimitBodyTime(next http.Handler) http.Handler {
 		r.Body = body
 		next.ServeHTTP(w, r)
 	})
-}
-
-// isUpload reports whether the route takes an archive of any size.
-func isUpload(rt *route) bool {
-	switch rt.key() {
-	case "POST /build", "POST /images/load", "POST /images/create", "PUT /containers/{name*}/archive":
-		return true
-	}
-
-	return false
 }
 
 // maxJSONObjects bounds the memory of a decoded body, where the two bytes {} become a struct of hundreds. A container

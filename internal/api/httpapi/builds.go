@@ -25,17 +25,17 @@ import (
 func (a *api) buildRoutes() []route {
 	with := requireBackend(a.Builder != nil, "builds")
 	return []route{
-		post("/build", with(a.buildImage)).noTimeout(),
-		post("/build/cancel", with(a.cancelBuild)),
-		post("/build/prune", with(a.pruneBuilds)).noTimeout(),
+		post("/build", with(a.buildImage)).onThisNode().upload(),
+		post("/build/cancel", with(a.cancelBuild)).onThisNode(),
+		post("/build/prune", with(a.pruneBuilds)).onThisNode().noTimeout(),
 		post("/session", with(func(c *call) error {
 			return a.upgradeH2C(c, func(conn net.Conn) error {
 				return a.Builder.ServeSession(c.Context(), conn, c.Header)
 			})
-		})).noTimeout(),
+		})).onThisNode().noTimeout(),
 		post("/grpc", with(func(c *call) error {
 			return a.upgradeH2C(c, func(conn net.Conn) error { return a.Builder.ServeBuildKit(c.Context(), conn) })
-		})).noTimeout(),
+		})).onThisNode().noTimeout(),
 	}
 }
 

@@ -15,7 +15,7 @@ func (a *api) commitRoutes() []route {
 			return err
 		}
 		return a.commitContainer(c)
-	}).noTimeout()}
+	}).onThisNode().noTimeout()}
 }
 
 func (a *api) commitContainer(c *call) error {

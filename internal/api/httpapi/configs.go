@@ -10,13 +10,13 @@ import (
 
 func (a *api) configRoutes() []route {
 	return []route{
-		get("/configs", a.withControl(a.listConfigs)),
-		post("/configs/create", a.withControl(a.createConfig)),
-		get("/configs/{id}", a.withControl(a.inspectConfig)),
-		del("/configs/{id}", a.withControl(a.removeConfig)),
-		post("/configs/{id}/update", a.withControl(a.updateConfig)),
-		post(shoalapi.PathConfigRotate, a.withControl(a.rotateConfig)),
-		get(shoalapi.PathConfigVersions, a.withControl(a.listConfigVersions)),
+		get("/configs", a.withControl(a.listConfigs)).previewable(),
+		post("/configs/create", a.withControl(a.createConfig)).onLeader().previewable(),
+		get("/configs/{id}", a.withControl(a.inspectConfig)).previewable(),
+		del("/configs/{id}", a.withControl(a.removeConfig)).onLeader().previewable(),
+		post("/configs/{id}/update", a.withControl(a.updateConfig)).onLeader().previewable(),
+		post(shoalapi.PathConfigRotate, a.withControl(a.rotateConfig)).onLeader().previewable(),
+		get(shoalapi.PathConfigVersions, a.withControl(a.listConfigVersions)).previewable(),
 	}
 }
 

@@ -20,9 +20,9 @@ type DNS interface {
 func (a *api) dnsRoutes() []route {
 	with := requireBackend(a.DNS != nil, "DNS zones")
 	return []route{
-		get(shoalapi.PathDNS, with(a.inspectDNS)),
-		post(shoalapi.PathDNSZones, with(a.putDNSZone)),
-		del(shoalapi.PathDNSZone, with(a.removeDNSZone)),
+		get(shoalapi.PathDNS, with(a.inspectDNS)).onLeader(),
+		post(shoalapi.PathDNSZones, with(a.putDNSZone)).onLeader(),
+		del(shoalapi.PathDNSZone, with(a.removeDNSZone)).onLeader(),
 	}
 }
 

@@ -30,7 +30,7 @@ func (a *api) dryRunRoutes() []route {
 			}
 
 			return c.writeJSON(http.StatusOK, shoalapi.Created{ID: id})
-		})),
+		})).onThisNode(),
 		get(shoalapi.PathDryRun, with(func(c *call) error {
 			changes, err := a.DryRuns.Changes(c.Context(), c.pathParam)
 			if err != nil {
@@ -42,6 +42,6 @@ func (a *api) dryRunRoutes() []route {
 		del(shoalapi.PathDryRun, with(func(c *call) error {
 			a.DryRuns.End(c.pathParam)
 			return c.writeJSON(http.StatusOK, struct{}{})
-		})),
+		})).onThisNode(),
 	}
 }

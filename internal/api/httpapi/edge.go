@@ -22,8 +22,8 @@ func (a *api) edgeRoutes() []route {
 	with := requireBackend(a.Edge != nil, "edge routes")
 	return []route{
 		get(shoalapi.PathEdge, with(a.inspectEdge)),
-		post(shoalapi.PathEdgeEnable, with(a.enableEdge)),
-		post(shoalapi.PathEdgeDisable, with(a.disableEdge)),
+		post(shoalapi.PathEdgeEnable, with(a.enableEdge)).onLeader(),
+		post(shoalapi.PathEdgeDisable, with(a.disableEdge)).onLeader(),
 	}
 }
 

@@ -12,9 +12,9 @@ import (
 func (a *api) execRoutes() []route {
 	with := a.withContainers
 	return []route{
-		post("/containers/{name*}/exec", with(a.createExec)),
-		post("/exec/{id}/start", with(a.startExec)).noTimeout(),
-		post("/exec/{id}/resize", with(a.resizeExec)),
+		post("/containers/{name*}/exec", with(a.createExec)).onThisNode(),
+		post("/exec/{id}/start", with(a.startExec)).onThisNode().noTimeout(),
+		post("/exec/{id}/resize", with(a.resizeExec)).onThisNode(),
 		get("/exec/{id}/json", with(a.inspectExec)),
 	}
 }

@@ -5,6 +5,9 @@
 // malformed input. It holds no policy and no persistent state. The backends declared in backend.go, one interface per
 // resource, do the work. Engine API routes that Shoal lacks respond with 501 and an explanation (unsupported.go),
 // never with an empty success.
+//
+// Each route declares what it needs (route.go), such as the leader, and the daemon asks [NeedsOf]. Package shoalapi
+// has the paths and messages of the routes that Shoal adds.
 package httpapi
 
 import (

@@ -25,7 +25,7 @@ func (a *api) jobRoutes() []route {
 	return []route{
 		get(shoalapi.PathSchedules, with(a.listSchedules)),
 		get(shoalapi.PathServiceSchedule, with(a.inspectSchedule)),
-		post(shoalapi.PathServiceRun, with(a.runService)),
+		post(shoalapi.PathServiceRun, with(a.runService)).onLeader().previewable(),
 	}
 }
 

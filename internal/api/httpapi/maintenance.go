@@ -45,10 +45,10 @@ func (a *api) maintenanceRoutes() []route {
 	return []route{
 		get(shoalapi.PathSwarmHealth, with(a.swarmHealth)),
 		get(shoalapi.PathNetworkCheck, with(a.checkNetworks)),
-		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).noTimeout(),
+		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).onThisNode().readOnly().noTimeout(),
 		get(shoalapi.PathSwarmBackup, refuseBackupByGet),
-		post(shoalapi.PathSwarmAddress, with(a.readdress)).withTimeout(membershipTimeout),
-		post(shoalapi.PathSwarmRestore, with(a.restoreSwarm)).withTimeout(membershipTimeout),
+		post(shoalapi.PathSwarmAddress, with(a.readdress)).onThisNode().withTimeout(membershipTimeout),
+		post(shoalapi.PathSwarmRestore, with(a.restoreSwarm)).onThisNode().withTimeout(membershipTimeout),
 	}
 }
 

@@ -8,14 +8,15 @@ import (
 
 func (a *api) networkRoutes() []route {
 	with := requireBackend(a.Networks != nil, "networks")
+	// For a network of the swarm, the backend reaches the leader by itself.
 	return []route{
-		get("/networks", with(a.listNetworks)),
-		post("/networks/create", with(a.createNetwork)),
-		post("/networks/prune", with(a.pruneNetworks)).noTimeout(),
-		get("/networks/{id}", with(a.inspectNetwork)),
-		post("/networks/{id}/connect", with(a.connectNetwork)),
-		post("/networks/{id}/disconnect", with(a.disconnectNetwork)),
-		del("/networks/{id}", with(a.removeNetwork)),
+		get("/networks", with(a.listNetworks)).previewable(),
+		post("/networks/create", with(a.createNetwork)).onThisNode().previewable(),
+		post("/networks/prune", with(a.pruneNetworks)).onThisNode().noTimeout(),
+		get("/networks/{id}", with(a.inspectNetwork)).previewable(),
+		post("/networks/{id}/connect", with(a.connectNetwork)).onThisNode(),
+		post("/networks/{id}/disconnect", with(a.disconnectNetwork)).onThisNode(),
+		del("/networks/{id}", with(a.removeNetwork)).onThisNode().previewable(),
 	}
 }
 

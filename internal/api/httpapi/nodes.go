@@ -8,10 +8,10 @@ import (
 
 func (a *api) nodeRoutes() []route {
 	return []route{
-		get("/nodes", a.withControl(a.listNodes)),
-		get("/nodes/{id}", a.withControl(a.inspectNode)),
-		del("/nodes/{id}", a.withControl(a.removeNode)),
-		post("/nodes/{id}/update", a.withControl(a.updateNode)),
+		get("/nodes", a.withControl(a.listNodes)).previewable(),
+		get("/nodes/{id}", a.withControl(a.inspectNode)).previewable(),
+		del("/nodes/{id}", a.withControl(a.removeNode)).onLeader().previewable(),
+		post("/nodes/{id}/update", a.withControl(a.updateNode)).onLeader().previewable(),
 	}
 }
 

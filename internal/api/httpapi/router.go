@@ -3,44 +3,29 @@ package httpapi
 import (
 	"net/http"
 	"strings"
-	"time"
+	"sync"
 )
 
-// route is an API endpoint. Its pattern may contain one variable: {x} matches one non-empty path segment, and {x*}
-// matches any text, even with slashes or empty, as image names require.
-type route struct {
-	method  string
-	pattern string
-	timeout time.Duration // 0 means none
-	handle  handlerFunc
+// routeTable is the router for questions about a route. Its handlers have no backends and are never called.
+var routeTable = sync.OnceValue(func() *router { return newRouter(new(api).routes()) })
+
+// NeedsOf returns what the route of a request has declared. A request without a route needs nothing.
+func NeedsOf(r *http.Request) Needs {
+	version, path := splitVersion(r.URL.Path)
+	rt, _ := routeTable().match(r.Method, path)
+	if rt == nil {
+		return Needs{}
+	}
+
+	needs := rt.needs
+	if r.Method == http.MethodGet && version != "" {
+		// Only reads below shoalapi.Prefix have these needs, and no client puts Docker's version before that. A leader
+		// of an earlier release would refuse such a path.
+		needs.Leader, needs.DefaultFeatures = false, false
+	}
+
+	return needs
 }
-
-// handlerFunc serves a request. If it returns nil without writing, the response is an empty 200.
-type handlerFunc func(c *call) error
-
-// key identifies the route in the tables of package compat.
-func (r *route) key() string { return r.method + " " + r.pattern }
-
-func get[P ~string](pattern P, h handlerFunc) route {
-	return route{http.MethodGet, string(pattern), requestTimeout, h}
-}
-
-func post[P ~string](pattern P, h handlerFunc) route {
-	return route{http.MethodPost, string(pattern), requestTimeout, h}
-}
-
-func del[P ~string](pattern P, h handlerFunc) route {
-	return route{http.MethodDelete, string(pattern), requestTimeout, h}
-}
-
-// withTimeout returns r with a different timeout.
-func (r route) withTimeout(d time.Duration) route {
-	r.timeout = d
-	return r
-}
-
-// noTimeout returns r without a timeout, for streams and other long-running requests.
-func (r route) noTimeout() route { return r.withTimeout(0) }
 
 // Patterns returns the path patterns of all routes with this method, for checks that must cover the whole API.
 func Patterns(method string) []string {

@@ -24,8 +24,8 @@ func (a *api) schedulerRoutes() []route {
 	with := requireBackend(a.Scheduler != nil, "services")
 	return []route{
 		get(shoalapi.PathServiceExplain, with(a.explainService)),
-		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)),
-		get(shoalapi.PathServiceAutoscale, with(a.inspectAutoscale)),
+		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)).onLeader(),
+		get(shoalapi.PathServiceAutoscale, with(a.inspectAutoscale)).onLeader(),
 	}
 }
 

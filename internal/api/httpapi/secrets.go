@@ -10,13 +10,13 @@ import (
 
 func (a *api) secretRoutes() []route {
 	return []route{
-		get("/secrets", a.withControl(a.listSecrets)),
-		post("/secrets/create", a.withControl(a.createSecret)),
-		get("/secrets/{id}", a.withControl(a.inspectSecret)),
-		del("/secrets/{id}", a.withControl(a.removeSecret)),
-		post("/secrets/{id}/update", a.withControl(a.updateSecret)),
-		post(shoalapi.PathSecretRotate, a.withControl(a.rotateSecret)),
-		get(shoalapi.PathSecretVersions, a.withControl(a.listSecretVersions)),
+		get("/secrets", a.withControl(a.listSecrets)).previewable(),
+		post("/secrets/create", a.withControl(a.createSecret)).onLeader().previewable(),
+		get("/secrets/{id}", a.withControl(a.inspectSecret)).previewable(),
+		del("/secrets/{id}", a.withControl(a.removeSecret)).onLeader().previewable(),
+		post("/secrets/{id}/update", a.withControl(a.updateSecret)).onLeader().previewable(),
+		post(shoalapi.PathSecretRotate, a.withControl(a.rotateSecret)).onLeader().previewable(),
+		get(shoalapi.PathSecretVersions, a.withControl(a.listSecretVersions)).previewable(),
 	}
 }
 

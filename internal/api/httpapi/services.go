@@ -9,11 +9,11 @@ import (
 
 func (a *api) serviceRoutes() []route {
 	return []route{
-		get("/services", a.withControl(a.listServices)),
-		post("/services/create", a.withControl(a.createService)),
-		get("/services/{id}", a.withControl(a.inspectService)),
-		del("/services/{id}", a.withControl(a.removeService)),
-		post("/services/{id}/update", a.withControl(a.updateService)),
+		get("/services", a.withControl(a.listServices)).previewable(),
+		post("/services/create", a.withControl(a.createService)).onLeader().previewable(),
+		get("/services/{id}", a.withControl(a.inspectService)).previewable(),
+		del("/services/{id}", a.withControl(a.removeService)).onLeader().previewable(),
+		post("/services/{id}/update", a.withControl(a.updateService)).onLeader().previewable(),
 		get("/services/{id}/logs", a.serviceLogs).noTimeout(),
 	}
 }

@@ -9,13 +9,13 @@ import (
 func (a *api) swarmRoutes() []route {
 	with := requireBackend(a.Swarm != nil, "swarms")
 	return []route{
-		post("/swarm/init", with(a.initSwarm)).withTimeout(membershipTimeout),
-		post("/swarm/join", with(a.joinSwarm)).withTimeout(membershipTimeout),
-		post("/swarm/leave", with(a.leaveSwarm)).withTimeout(membershipTimeout),
-		post("/swarm/unlock", with(a.unlockSwarm)).withTimeout(membershipTimeout),
+		post("/swarm/init", with(a.initSwarm)).onThisNode().withTimeout(membershipTimeout),
+		post("/swarm/join", with(a.joinSwarm)).onThisNode().withTimeout(membershipTimeout),
+		post("/swarm/leave", with(a.leaveSwarm)).onThisNode().withTimeout(membershipTimeout),
+		post("/swarm/unlock", with(a.unlockSwarm)).onThisNode().withTimeout(membershipTimeout),
 		get("/swarm/unlockkey", a.withControl(a.unlockKey)),
-		get("/swarm", a.withControl(a.inspectSwarm)),
-		post("/swarm/update", a.withControl(a.updateSwarm)),
+		get("/swarm", a.withControl(a.inspectSwarm)).previewable(),
+		post("/swarm/update", a.withControl(a.updateSwarm)).onLeader().previewable(),
 	}
 }
 

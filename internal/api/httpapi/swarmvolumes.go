@@ -37,14 +37,14 @@ func (a *api) swarmVolumeRoutes() []route {
 	with := requireBackend(a.Homes != nil, "the swarm's volumes")
 	return []route{
 		get(shoalapi.PathVolumes, with(a.listSwarmVolumes)),
-		post(shoalapi.PathVolumeUpdate, with(a.changeVolume(SwarmVolumes.UpdateVolume))),
-		post(shoalapi.PathVolumeAdopt, with(a.changeVolume(SwarmVolumes.AdoptVolume))),
-		post(shoalapi.PathVolumeForget, with(a.changeVolume(SwarmVolumes.ForgetVolume))),
-		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))),
-		post(shoalapi.PathVolumeMove, with(a.beginMove(SwarmVolumes.MoveVolume))),
-		post(shoalapi.PathVolumeRecover, with(a.beginMove(SwarmVolumes.RecoverVolume))),
-		post(shoalapi.PathVolumeRestore, with(a.beginMove(SwarmVolumes.RestoreVolume))),
-		post(shoalapi.PathVolumeBackup, with(a.backUpVolume)),
+		post(shoalapi.PathVolumeUpdate, with(a.changeVolume(SwarmVolumes.UpdateVolume))).onLeader(),
+		post(shoalapi.PathVolumeAdopt, with(a.changeVolume(SwarmVolumes.AdoptVolume))).onLeader(),
+		post(shoalapi.PathVolumeForget, with(a.changeVolume(SwarmVolumes.ForgetVolume))).onLeader(),
+		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))).onLeader(),
+		post(shoalapi.PathVolumeMove, with(a.beginMove(SwarmVolumes.MoveVolume))).onLeader(),
+		post(shoalapi.PathVolumeRecover, with(a.beginMove(SwarmVolumes.RecoverVolume))).onLeader(),
+		post(shoalapi.PathVolumeRestore, with(a.beginMove(SwarmVolumes.RestoreVolume))).onLeader(),
+		post(shoalapi.PathVolumeBackup, with(a.backUpVolume)).onLeader(),
 	}
 }
 

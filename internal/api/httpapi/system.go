@@ -18,11 +18,9 @@ import (
 )
 
 func (a *api) systemRoutes() []route {
-	head := get("/_ping", a.ping)
-	head.method = http.MethodHead
 	return []route{
 		get("/_ping", a.ping),
-		head,
+		head("/_ping", a.ping),
 		get("/version", a.systemVersion),
 		get("/info", a.systemInfo),
 		get("/system/df", a.diskUsage).noTimeout(),

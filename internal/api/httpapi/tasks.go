@@ -6,8 +6,8 @@ import (
 
 func (a *api) taskRoutes() []route {
 	return []route{
-		get("/tasks", a.withControl(a.listTasks)),
-		get("/tasks/{id}", a.withControl(a.inspectTask)),
+		get("/tasks", a.withControl(a.listTasks)).previewable(),
+		get("/tasks/{id}", a.withControl(a.inspectTask)).previewable(),
 		get("/tasks/{id}/logs", a.taskLogs).noTimeout(),
 	}
 }

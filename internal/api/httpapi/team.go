@@ -44,15 +44,15 @@ func (a *api) teamRoutes() []route {
 	with := requireBackend(a.Team != nil, "team routes")
 	return []route{
 		get(shoalapi.PathTeam, with(a.inspectTeam)),
-		post(shoalapi.PathTeamServe, with(changeTeam(a, Team.ServeConsole))),
-		post(shoalapi.PathTeamStop, with(a.stopConsole)),
-		post(shoalapi.PathTeamCreate, with(changeTeam(a, Team.CreateUser))),
-		post(shoalapi.PathTeamReset, with(changeTeam(a, Team.ResetUser))),
-		post(shoalapi.PathTeamGrant, with(changeTeam(a, Team.GrantRoles))),
-		post(shoalapi.PathTeamRemove, with(changeTeam(a, Team.RemoveAccount))),
-		post(shoalapi.PathTeamLogout, with(changeTeam(a, Team.EndSessions))),
-		post(shoalapi.PathTaskShell, with(a.allowShell)),
-		get(shoalapi.PathActivity, with(a.listActivity)),
+		post(shoalapi.PathTeamServe, with(changeTeam(a, Team.ServeConsole))).onLeader(),
+		post(shoalapi.PathTeamStop, with(a.stopConsole)).onLeader(),
+		post(shoalapi.PathTeamCreate, with(changeTeam(a, Team.CreateUser))).onLeader(),
+		post(shoalapi.PathTeamReset, with(changeTeam(a, Team.ResetUser))).onLeader(),
+		post(shoalapi.PathTeamGrant, with(changeTeam(a, Team.GrantRoles))).onLeader(),
+		post(shoalapi.PathTeamRemove, with(changeTeam(a, Team.RemoveAccount))).onLeader(),
+		post(shoalapi.PathTeamLogout, with(changeTeam(a, Team.EndSessions))).onLeader(),
+		post(shoalapi.PathTaskShell, with(a.allowShell)).onLeader(),
+		get(shoalapi.PathActivity, with(a.listActivity)).showsDefaultFeatures(),
 	}
 }
 

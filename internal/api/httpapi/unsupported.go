@@ -40,7 +40,7 @@ func unsupportedRoutes() []route {
 		endpoint := method + " " + strings.ReplaceAll(pattern, "*", "")
 		text := action + " is not supported: " + endpoint + " is not implemented by Shoal yet"
 		handle := func(*call) error { return notImplemented("%s", text) }
-		routes = append(routes, route{method, pattern, requestTimeout, handle})
+		routes = append(routes, newRoute(method, pattern, handle))
 	}
 
 	return routes

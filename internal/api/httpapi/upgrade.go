@@ -15,5 +15,5 @@ type Upgrades interface {
 func (a *api) upgradeRoutes() []route {
 	with := requireBackend(a.Upgrades != nil, "upgrades")
 	finish := func(c *call) error { return a.Upgrades.FinishUpgrade(c.Context()) }
-	return []route{post(shoalapi.PathFinishUpgrade, with(finish))}
+	return []route{post(shoalapi.PathFinishUpgrade, with(finish)).onLeader()}
 }

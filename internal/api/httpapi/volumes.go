@@ -10,10 +10,10 @@ func (a *api) volumeRoutes() []route {
 	with := requireBackend(a.Volumes != nil, "volumes")
 	return []route{
 		get("/volumes", with(a.listVolumes)),
-		post("/volumes/create", with(a.createVolume)),
-		post("/volumes/prune", with(a.pruneVolumes)).noTimeout(),
+		post("/volumes/create", with(a.createVolume)).onThisNode(),
+		post("/volumes/prune", with(a.pruneVolumes)).onThisNode().noTimeout(),
 		get("/volumes/{name*}", with(a.inspectVolume)),
-		del("/volumes/{name*}", with(a.removeVolume)),
+		del("/volumes/{name*}", with(a.removeVolume)).onThisNode(),
 	}
 }
 

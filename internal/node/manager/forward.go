@@ -5,11 +5,10 @@ import (
 	"io"
 	"net/http"
 	"net/http/httputil"
-	"regexp"
 	"strings"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster/once"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -18,37 +17,7 @@ import (
 // apiPrefix is the path prefix of Engine API requests that followers forward to the leader.
 const apiPrefix = "/api"
 
-var apiVersion = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
-
-// swarmPathPrefixes lists the API paths under which a POST, PUT or DELETE writes the swarm's records.
-var swarmPathPrefixes = []string{
-	shoalapi.Prefix + "/volumes/", shoalapi.Prefix + "/backup-places/", shoalapi.Prefix + "/swarm/finish-upgrade",
-	"/services/", "/nodes/", "/swarm/update", "/tasks/", "/secrets/", "/configs/", shoalapi.Prefix + "/alerts/",
-	shoalapi.Prefix + "/services/", shoalapi.Prefix + "/secrets/", shoalapi.Prefix + "/configs/", shoalapi.Prefix + "/edge/", shoalapi.Prefix + "/dns/",
-	shoalapi.Prefix + "/team/", shoalapi.Prefix + "/tasks/",
-}
-
-// NeedsLeader reports whether an API request writes the swarm's records or reads state that only the leader has.
-func NeedsLeader(r *http.Request) bool {
-	if r.Method == http.MethodGet {
-		return r.URL.Path == shoalapi.PathDNS ||
-			strings.HasPrefix(r.URL.Path, shoalapi.Prefix+"/services/") && strings.HasSuffix(r.URL.Path, "/autoscale")
-	}
-	if r.Method != http.MethodPost && r.Method != http.MethodDelete && r.Method != http.MethodPut {
-		return false
-	}
-
-	path := apiVersion.ReplaceAllString(r.URL.Path, "")
-	for _, p := range swarmPathPrefixes {
-		if strings.HasPrefix(path, p) {
-			return true
-		}
-	}
-
-	return false
-}
-
-// ServeWrite serves a request for which [NeedsLeader] is true: with local if this manager leads, otherwise by
+// ServeWrite serves a request whose route needs the leader: with local if this manager leads, otherwise by
 // forwarding it. It retries across leader changes, and the write takes effect at most once.
 func (m *Manager) ServeWrite(local http.Handler, w http.ResponseWriter, r *http.Request) {
 	once.Serve(w, r, m.store.Index(), func(w http.ResponseWriter, r *http.Request) { m.serveWriteAttempt(local, w, r) })
@@ -125,7 +94,7 @@ func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 	}
 
 	r.URL.Path = strings.TrimPrefix(r.URL.Path, apiPrefix)
-	if !NeedsLeader(r) {
+	if !httpapi.NeedsOf(r).Leader {
 		http.Error(w, notASwarmWrite, http.StatusForbidden)
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/once/oncetest"
@@ -39,7 +40,7 @@ func TestOnlyChangesOfTheSwarmAreForwarded(t *testing.T) {
 		{"POST", "/v1.56/containers/create", false},
 		{"POST", "/v1.56/images/create", false},
 	} {
-		if got := NeedsLeader(httptest.NewRequest(tc.method, tc.path, nil)); got != tc.want {
+		if got := httpapi.NeedsOf(httptest.NewRequest(tc.method, tc.path, nil)).Leader; got != tc.want {
 			t.Errorf("%s %s: %v", tc.method, tc.path, got)
 		}
 	}
