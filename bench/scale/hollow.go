@@ -24,6 +24,7 @@ import (
 
 	"shoal.dev/shoal/bench"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/internal/node/config"
 )
@@ -192,7 +193,7 @@ func (m *hollowManager) populate(ctx context.Context, o HollowOptions, r *bench.
 		}
 
 		fmt.Fprintf(o.Out, "%d tasks running\n", running)
-		if err := sleepContext(ctx, 2*time.Second); err != nil {
+		if err := wait.Sleep(ctx, 2*time.Second); err != nil {
 			return err
 		}
 	}
@@ -220,7 +221,7 @@ func (m *hollowManager) waitReady(ctx context.Context, nodes int) error {
 		if ready > nodes { // the manager is a node too
 			return nil
 		}
-		if err := sleepContext(ctx, 50*time.Millisecond); err != nil {
+		if err := wait.Sleep(ctx, 50*time.Millisecond); err != nil {
 			return err
 		}
 	}
@@ -230,7 +231,7 @@ func (m *hollowManager) waitReady(ctx context.Context, nodes int) error {
 func (m *hollowManager) measureIdle(ctx context.Context, o HollowOptions, r *bench.Report, when string) error {
 	fmt.Fprintf(o.Out, "measuring %s\n", when)
 	const settleTime = 15 * time.Second
-	if err := sleepContext(ctx, settleTime); err != nil {
+	if err := wait.Sleep(ctx, settleTime); err != nil {
 		return err
 	}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/bench"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // propagationRuns is how often a published service is scaled down and up. With 100 nodes, that gives 1000 samples
@@ -90,20 +91,11 @@ func (m *hollowManager) timeMeshUpdate(ctx context.Context, change func() error)
 		if time.Now().After(deadline) {
 			return nil, fmt.Errorf("%d of %d nodes did not receive the update", missing, len(m.nodes))
 		}
-		if err := sleepContext(ctx, 5*time.Millisecond); err != nil {
+		if err := wait.Sleep(ctx, 5*time.Millisecond); err != nil {
 			return nil, err
 		}
 	}
 
 	// Let the manager record what the nodes have applied, so that this work is not timed with the next change.
-	return took, sleepContext(ctx, time.Second)
-}
-
-func sleepContext(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return took, wait.Sleep(ctx, time.Second)
 }

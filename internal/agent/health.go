@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // unhealthyContainer is Docker's error text for a task that failed its health check.
@@ -48,7 +49,7 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 		case err != nil:
 			r.log.Warn("cannot watch the container's health",
 				"container", r.containerID, "error", err, "again", backoff)
-			if sleepContext(ctx, backoff) != nil {
+			if wait.Sleep(ctx, backoff) != nil {
 				return
 			}
 
@@ -104,7 +105,7 @@ func (r *runner) waitUntilListening(taskCtx context.Context, info *container.Ins
 		if ok, err := r.agent.cfg.Host.Listens(info.State.Pid); ok || err != nil {
 			return
 		}
-		if sleepContext(ctx, backoff) != nil {
+		if wait.Sleep(ctx, backoff) != nil {
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -145,7 +146,7 @@ func (r *runner) createAndStart(ctx, taskCtx context.Context, spec engine.Spec) 
 		r.log.Warn("cannot start the task; trying again", "error", err)
 		r.removeContainer(ctx)
 		r.containerID = ""
-		if err := sleepContext(taskCtx, time.Duration(attempt)*minEngineBackoff); err != nil {
+		if err := wait.Sleep(taskCtx, time.Duration(attempt)*minEngineBackoff); err != nil {
 			return err
 		}
 	}
@@ -270,7 +271,7 @@ func (r *runner) retryWhileUnavailable(ctx, taskCtx context.Context, op func(con
 		}
 
 		r.log.Warn("the container engine is not available", "error", err, "again", backoff)
-		if err := sleepContext(taskCtx, backoff); err != nil {
+		if err := wait.Sleep(taskCtx, backoff); err != nil {
 			return err
 		}
 
@@ -284,22 +285,12 @@ func callEngine(ctx context.Context, op func(context.Context) error) error {
 	defer cancel()
 
 	stop := context.AfterFunc(ctx, func() {
-		_ = sleepContext(callCtx, shutdownGrace) // ends early when op returns
+		_ = wait.Sleep(callCtx, shutdownGrace) // ends early when op returns
 		cancel()
 	})
 	defer stop()
 
 	return op(callCtx)
-}
-
-// sleepContext sleeps for d. If ctx is done first, it returns the cause.
-func sleepContext(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }
 
 // waitUntilDue blocks until the task may start: its desired state has reached running, its start time has passed, and
@@ -380,7 +371,7 @@ func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 		}
 
 		r.log.Warn("cannot wait for the container", "container", r.containerID, "error", err, "again", backoff)
-		if err := sleepContext(taskCtx, backoff); err != nil {
+		if err := wait.Sleep(taskCtx, backoff); err != nil {
 			return err
 		}
 
@@ -521,7 +512,7 @@ func (r *runner) retryUntilDone(ctx context.Context, verb string, op func() erro
 		}
 
 		r.log.Error("cannot "+verb+" the container", "container", r.containerID, "error", err, "again", backoff)
-		if sleepContext(ctx, backoff) != nil {
+		if wait.Sleep(ctx, backoff) != nil {
 			return false
 		}
 	}

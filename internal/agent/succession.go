@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // waitForPredecessors blocks until the containers that the task succeeds on this node have exited. The managers
@@ -108,7 +109,7 @@ func (a *Agent) watchContainerStarts(ctx context.Context) error {
 			a.mu.Unlock()
 		}
 
-		if sleepContext(ctx, minEngineBackoff) != nil {
+		if wait.Sleep(ctx, minEngineBackoff) != nil {
 			return nil
 		}
 	}

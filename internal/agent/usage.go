@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
@@ -93,7 +94,7 @@ func (a *Agent) measureTasks(ctx context.Context) error {
 	for {
 		now := a.clock.now()
 		end := usage.NextRound(now)
-		if sleepContext(ctx, end.Sub(now)) != nil {
+		if wait.Sleep(ctx, end.Sub(now)) != nil {
 			return nil
 		}
 

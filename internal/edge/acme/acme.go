@@ -157,11 +157,3 @@ func recordOf(snap *store.Snapshot, host string) *cluster.Certificate {
 	}
 	return &cluster.Certificate{ID: host}
 }
-
-// sleep waits for d, or until ctx is done.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -104,7 +105,7 @@ func (is *issuer) waitForEdges(ctx context.Context, version uint64) {
 	defer cancel()
 
 	for ctx.Err() == nil && is.anyEdgeLags(version) {
-		sleep(ctx, propagationPollInterval)
+		_ = wait.Sleep(ctx, propagationPollInterval)
 	}
 }
 

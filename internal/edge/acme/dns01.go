@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/dnszone"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -118,7 +119,7 @@ func (s dnsSolver) Wait(ctx context.Context, c acme.Challenge) error {
 				lagging, s.record, transferTimeout)}
 		}
 
-		sleep(ctx, transferPollInterval)
+		_ = wait.Sleep(ctx, transferPollInterval)
 	}
 
 	return ctx.Err()

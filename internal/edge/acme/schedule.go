@@ -6,6 +6,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -47,17 +48,17 @@ func (is *issuer) maintain(ctx context.Context, host string) {
 
 	for ctx.Err() == nil {
 		cert, now := recordOf(is.Store.Snapshot(), host), is.Store.Now()
-		wait := nextOrder(cert, is.settings.Spec.CA).Sub(now)
+		delay := nextOrder(cert, is.settings.Spec.CA).Sub(now)
 
 		var err error
 		switch {
-		case wait <= 0:
+		case delay <= 0:
 			err = is.obtain(ctx, cert)
-			wait = probeDelay
+			delay = probeDelay
 			probeDelay = min(2*probeDelay, maxProbeDelay)
 		case cert.CA == is.settings.Spec.CA && now.After(nextAdvice):
 			err = is.followAdvice(ctx, cert)
-			wait = 0
+			delay = 0
 			nextAdvice = now.Add(adviceInterval)
 		}
 
@@ -65,7 +66,7 @@ func (is *issuer) maintain(ctx context.Context, host string) {
 			is.Log.Warn("cannot update a certificate's record", "host", host, "error", err)
 		}
 
-		sleep(ctx, min(wait, clockInterval))
+		_ = wait.Sleep(ctx, min(delay, clockInterval))
 	}
 }
 
@@ -112,7 +113,7 @@ func (is *issuer) saveOutcome(ctx context.Context, host string, edit func(*clust
 		}
 
 		is.Log.Warn("cannot record the outcome of an order", "host", host, "error", err, "again", delay)
-		sleep(ctx, delay)
+		_ = wait.Sleep(ctx, delay)
 	}
 }
 

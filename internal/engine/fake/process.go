@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // process holds the state of a container's script.
@@ -49,7 +50,7 @@ func (e *Engine) Start(ctx context.Context, name string) error {
 
 // startContainer starts c, whose lock the caller must hold. byPolicy is true for an automatic restart.
 func (e *Engine) startContainer(ctx context.Context, c *ledger.Container, byPolicy bool) error {
-	if err := sleepContext(ctx, e.StartTime); err != nil {
+	if err := wait.Sleep(ctx, e.StartTime); err != nil {
 		return err
 	}
 
@@ -138,22 +139,6 @@ func (e *Engine) startContainer(ctx context.Context, c *ledger.Container, byPoli
 
 func (e *Engine) usesSandbox(c *ledger.Container) bool {
 	return e.Sandboxes != nil && c.UsesSandbox()
-}
-
-// sleepContext waits until d has passed or ctx is done.
-func sleepContext(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return ctx.Err()
-	}
-
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }
 
 func parseSteps(argv []string) []string {

@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/dockerfile"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // resolveRemote returns the ID of the image that pulling n with these credentials would fetch.
@@ -135,7 +136,7 @@ func (e *Engine) pullOne(
 			Status:   "Downloading",
 			Progress: &jsonstream.Progress{Current: 1, Total: 1},
 		})
-		if err := sleepContext(ctx, e.PullTime); err != nil {
+		if err := wait.Sleep(ctx, e.PullTime); err != nil {
 			return err
 		}
 

@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -29,7 +30,7 @@ func (s *Sender) Run(ctx context.Context) {
 
 	takeoverAt := time.Now().Add(takeoverDelay)
 	var served sync.Map // by receiver ID
-	for sleep(ctx, pollInterval) {
+	for wait.Sleep(ctx, pollInterval) == nil {
 		for r := range store.List[*cluster.Receiver](s.Store.Snapshot()) {
 			if _, ok := served.LoadOrStore(r.ID, true); !ok {
 				wg.Go(func() {
@@ -60,7 +61,7 @@ func (s *Sender) serve(ctx context.Context, receiverID string, takeoverAt time.T
 			s.deliver(ctx, r, *queue[0])
 		}
 
-		if !sleep(ctx, pollInterval) {
+		if wait.Sleep(ctx, pollInterval) != nil {
 			return
 		}
 	}
@@ -121,7 +122,7 @@ func (s *Sender) commit(ctx context.Context, write func(*store.Tx)) {
 		}
 
 		s.Log.Debug("cannot record a delivery", "error", err)
-		sleep(ctx, pollInterval)
+		_ = wait.Sleep(ctx, pollInterval)
 	}
 }
 

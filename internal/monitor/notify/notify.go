@@ -163,12 +163,3 @@ func newTLSConfig(spec *cluster.ReceiverSpec) *tls.Config {
 	}
 	return config
 }
-
-// sleep waits for d, and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}

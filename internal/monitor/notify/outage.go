@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -38,7 +39,7 @@ func (s *Sender) announceUntil(ctx context.Context, r *cluster.Receiver, a clust
 		if !sent && s.Store.Snapshot().SilencedBy(&a, s.Store.Now()) == "" {
 			sent = s.sendUnrecorded(ctx, r, id, a)
 		}
-		if !sleep(ctx, outageInterval) {
+		if wait.Sleep(ctx, outageInterval) != nil {
 			return false
 		}
 	}
@@ -51,7 +52,7 @@ func (s *Sender) announceEnd(ctx context.Context, r *cluster.Receiver, a cluster
 	a.Outcome = outcome
 
 	for range maxClearAttempts {
-		if s.sendUnrecorded(ctx, r, id, a) || !sleep(ctx, outageInterval) {
+		if s.sendUnrecorded(ctx, r, id, a) || wait.Sleep(ctx, outageInterval) != nil {
 			return
 		}
 	}

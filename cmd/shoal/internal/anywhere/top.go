@@ -23,6 +23,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // sampleInterval is the time between two samples, over which CPU usage is averaged.
@@ -99,7 +100,7 @@ func runTop(ctx context.Context, dockerCLI command.Cli, once bool, format string
 	warnDown(dockerCLI, nodes)
 	before, _ := sampleAll(ctx, dockerCLI, nodes) // errors are reported for the next sample
 	for {
-		if err := sleepContext(ctx, sampleInterval); err != nil {
+		if err := wait.Sleep(ctx, sampleInterval); err != nil {
 			return err
 		}
 
@@ -138,15 +139,6 @@ func runTop(ctx context.Context, dockerCLI command.Cli, once bool, format string
 		}
 
 		before = now
-	}
-}
-
-func sleepContext(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }
 
