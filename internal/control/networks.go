@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // ingressVNI is the VXLAN network identifier of the routing mesh, the first in Swarm's range for overlay networks.
@@ -247,7 +248,7 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 		if len(users) > 0 {
 			slices.Sort(users)
 			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-				"network %s is in use by %s %s", n.Spec.Name, plural("service", len(users)), strings.Join(users, ", ")))
+				"network %s is in use by %s %s", n.Spec.Name, text.Plural(len(users), "service"), strings.Join(users, ", ")))
 		}
 
 		for t := range store.List[*cluster.Task](tx.Snapshot) {

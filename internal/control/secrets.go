@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 func secretName(s *cluster.Secret) string { return s.Spec.Name }
@@ -335,14 +336,7 @@ func checkUnused(snap *store.Snapshot, kind, name string, uses func(*swarm.Conta
 
 	slices.Sort(users)
 	return invalidArgument("%s '%s' is in use by the following %s: %s",
-		kind, name, plural("service", len(users)), strings.Join(users, ", "))
-}
-
-func plural(word string, n int) string {
-	if n == 1 {
-		return word
-	}
-	return word + "s"
+		kind, name, text.Plural(len(users), "service"), strings.Join(users, ", "))
 }
 
 // checkFileReferences rejects a spec that refers to a missing secret or config, or by a name that it never had. It
@@ -365,7 +359,7 @@ func checkFileReferences(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	}
 
 	if len(missing) > 0 {
-		return invalidArgument("%s not found: %s", plural("secret", len(missing)), strings.Join(missing, ", "))
+		return invalidArgument("%s not found: %s", text.Plural(len(missing), "secret"), strings.Join(missing, ", "))
 	}
 
 	for _, r := range c.Configs {
@@ -378,7 +372,7 @@ func checkFileReferences(tx *store.Tx, spec *swarm.ServiceSpec) error {
 	}
 
 	if len(missing) > 0 {
-		return invalidArgument("%s not found: %s", plural("config", len(missing)), strings.Join(missing, ", "))
+		return invalidArgument("%s not found: %s", text.Plural(len(missing), "config"), strings.Join(missing, ", "))
 	}
 
 	touchNameClaims(tx, cluster.KindSecret, secrets)

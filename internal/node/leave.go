@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
@@ -87,22 +88,14 @@ func (n *localNode) removeSwarmState(ctx context.Context) error {
 
 // leaveWarning returns the error text for a manager that leaves without --force.
 func leaveWarning(m *manager.Manager) string {
-	text := "You are attempting to leave the swarm on a node that is participating as a manager. "
+	message := "You are attempting to leave the swarm on a node that is participating as a manager. "
 	if rest := len(m.Managers()) - 1; rest > 0 {
-		return text + fmt.Sprintf(
+		return message + fmt.Sprintf(
 			"With `--force` it hands over and leaves %s, of which %d must be reachable for changes.",
-			pluralize(rest, "manager"), rest/2+1)
+			text.Count(rest, "manager"), rest/2+1)
 	}
-	return text + "Removing the last manager erases all current state of the swarm. " +
+	return message + "Removing the last manager erases all current state of the swarm. " +
 		"Use `--force` to ignore this message. "
-}
-
-func pluralize(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-
-	return fmt.Sprint(n, " ", noun)
 }
 
 // removeTasks removes all task containers.

@@ -124,15 +124,6 @@ func checkTimeout(timeout time.Duration) error {
 	return nil
 }
 
-// countOf returns "1 noun" or "n nouns".
-func countOf(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-
-	return fmt.Sprintf("%d %s", n, noun)
-}
-
 // stream joins the two directions of a connection.
 type stream struct {
 	io.Reader

@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // retirement holds the options and state of one `shoal node retire`.
@@ -85,7 +86,7 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 
 	fmt.Fprintf(out, "Retired %s. Its volumes stay on the machine.\n", name)
 	if left := len(r.swarm.managers()) - 1; isManager(r.node) {
-		fmt.Fprintf(out, "The swarm has %s. %s\n", countOf(left, "manager"), describeTolerance(left))
+		fmt.Fprintf(out, "The swarm has %s. %s\n", text.Count(left, "manager"), describeTolerance(left))
 	}
 
 	return nil

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
@@ -142,7 +143,7 @@ func (u *upRun) report(m *machine, format string, args ...any) {
 
 // connect logs in to one machine at a time, because ssh and sudo may have questions.
 func (u *upRun) connect(ctx context.Context) error {
-	fmt.Fprintf(u.cli.Out(), "Checking %s\n", countOf(len(u.machines), "machine"))
+	fmt.Fprintf(u.cli.Out(), "Checking %s\n", text.Count(len(u.machines), "machine"))
 	for _, m := range u.machines {
 		if err := m.logIn(ctx, &u.prompts); err != nil {
 			return errorOn(m.name(), err)
@@ -265,13 +266,13 @@ func (u *upRun) printWarnings() {
 	names := map[string][]string{}
 	for _, m := range u.machines {
 		warnings, _ := splitProblems(m.problems(), u.force)
-		for _, text := range warnings {
-			names[text] = append(names[text], m.name())
+		for _, warning := range warnings {
+			names[warning] = append(names[warning], m.name())
 		}
 	}
 
-	for _, text := range slices.Sorted(maps.Keys(names)) {
-		fmt.Fprintf(u.cli.Err(), "WARNING for %s:\n    %s\n", strings.Join(names[text], ", "), text)
+	for _, warning := range slices.Sorted(maps.Keys(names)) {
+		fmt.Fprintf(u.cli.Err(), "WARNING for %s:\n    %s\n", strings.Join(names[warning], ", "), warning)
 	}
 }
 
@@ -332,7 +333,7 @@ func (u *upRun) finish(context.Context) error {
 	out := u.cli.Out()
 	managers := len(u.swarm.managers())
 	fmt.Fprintf(out, "The swarm has %s and %s. %s\n",
-		countOf(managers, "manager"), countOf(len(u.swarm.nodes)-managers, "worker"), describeTolerance(managers))
+		text.Count(managers, "manager"), text.Count(len(u.swarm.nodes)-managers, "worker"), describeTolerance(managers))
 
 	isOlder := func(n swarm.Node) bool { return isDowngrade(u.source.version, nodeVersion(n)) }
 	if slices.ContainsFunc(u.swarm.nodes, isOlder) {
@@ -355,7 +356,7 @@ func describeTolerance(managers int) string {
 		return "It cannot spare a manager."
 	}
 
-	return fmt.Sprintf("It can lose %s.", countOf((managers-1)/2, "manager"))
+	return fmt.Sprintf("It can lose %s.", text.Count((managers-1)/2, "manager"))
 }
 
 // progress returns how far each machine is known to have come.

@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // upgradeRun holds the options and state of one `shoal upgrade`.
@@ -97,7 +98,7 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 	}
 
 	if !u.dryRun {
-		fmt.Fprintf(out, "Upgraded %s to %s.\n", countOf(len(nodes), "node"), u.source.version)
+		fmt.Fprintf(out, "Upgraded %s to %s.\n", text.Count(len(nodes), "node"), u.source.version)
 	}
 
 	return nil

@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // maxExplanationSize is the response's read limit. A node takes about 300 bytes.
@@ -90,7 +91,7 @@ func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
 	}
 
 	for _, r := range e.Waiting {
-		fmt.Fprintf(w, "  %s: %s\n", pluralize(len(r.Tasks), "task"), r.Reason)
+		fmt.Fprintf(w, "  %s: %s\n", text.Count(len(r.Tasks), "task"), r.Reason)
 	}
 
 	if len(e.Failures) > 0 {
@@ -104,18 +105,11 @@ func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
 		}
 
 		fmt.Fprintf(w, "  %s: %s on %s, last %s ago",
-			pluralize(f.Count, "task"), f.State, where, units.HumanDuration(now.Sub(f.Last)))
+			text.Count(f.Count, "task"), f.State, where, units.HumanDuration(now.Sub(f.Last)))
 		if f.ExitCode != 0 {
 			fmt.Fprintf(w, ", exit code %d", f.ExitCode)
 		}
 
 		fmt.Fprintf(w, ": %s\n", f.Err)
 	}
-}
-
-func pluralize(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // rebalancePollInterval is how often the client checks whether rebalancing has finished.
@@ -80,7 +81,7 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 		if len(e.Waiting) > 0 && e.Waiting[0].Reason != lastReason {
 			w := e.Waiting[0]
 			lastReason = w.Reason
-			fmt.Fprintf(dockerCLI.Err(), "%s: waiting for %s: %s\n", name, pluralize(len(w.Tasks), "task"), w.Reason)
+			fmt.Fprintf(dockerCLI.Err(), "%s: waiting for %s: %s\n", name, text.Count(len(w.Tasks), "task"), w.Reason)
 		}
 
 		select {

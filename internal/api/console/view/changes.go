@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // DescribeChanges words the changes of a dry run. The result has none of the IDs that the run made up, so that equal
@@ -77,13 +78,13 @@ func describeEffect(c shoalapi.DryRunChange, after *store.Snapshot) string {
 		parts = append(parts, "the job runs")
 	}
 	if n := c.Tasks.Started; n > 0 {
-		parts = append(parts, countOf(n, "task")+" started")
+		parts = append(parts, text.Count(n, "task")+" started")
 	}
 	if n := c.Tasks.Stopped; n > 0 {
-		parts = append(parts, countOf(n, "task")+" stopped")
+		parts = append(parts, text.Count(n, "task")+" stopped")
 	}
 	if svc, ok := store.Get[*cluster.Service](after, c.ID); ok && c.Tasks.Replaced > 0 {
-		parts = append(parts, countOf(c.Tasks.Replaced, "task")+" replaced"+describePace(svc, c.Tasks.Replaced))
+		parts = append(parts, text.Count(c.Tasks.Replaced, "task")+" replaced"+describePace(svc, c.Tasks.Replaced))
 	}
 
 	if len(parts) == 0 && c.Action == "update" {
@@ -120,9 +121,9 @@ func describeDrain(drained *cluster.Node, after *store.Snapshot) string {
 		return "no task is touched"
 	}
 
-	effect := countOf(stopped, "task") + " stopped"
+	effect := text.Count(stopped, "task") + " stopped"
 	if volumes := len(slices.Collect(after.VolumesByHome(drained.ID))); volumes > 0 {
-		effect += ", with the data of " + countOf(volumes, "volume") + " on this node"
+		effect += ", with the data of " + text.Count(volumes, "volume") + " on this node"
 	}
 
 	for n := range store.List[*cluster.Node](after) {

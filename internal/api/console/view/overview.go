@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const maxProblems = 50
@@ -189,7 +190,7 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 			continue
 		case sum.State == "down", sum.State == "short":
 			a.Rule = "service-short"
-			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, countOf(sum.Desired, "task"))
+			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, text.Count(sum.Desired, "task"))
 		case sum.State == "failed":
 			a.Rule = "job-failed"
 			a.What = "the last run of " + sum.Name + " failed"

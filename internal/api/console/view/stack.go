@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // Stack returns a stack's objects and revisions.
@@ -121,7 +122,7 @@ const maxSummaryParts = 3
 
 func summarizeRevision(from, to map[string]swarm.ServiceSpec) string {
 	if from == nil {
-		return countOf(len(to), "service")
+		return text.Count(len(to), "service")
 	}
 
 	all := maps.Clone(from)

@@ -123,14 +123,6 @@ func (c *census) loadOf(id string) wire.Load {
 	return wire.Load{CPU: known(row[usage.CPU]), Memory: known(row[usage.Memory]), Disk: known(row[usage.Disk])}
 }
 
-// countOf returns a phrase such as "1 task" or "3 tasks".
-func countOf(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprint(n, " ", noun)
-}
-
 func withoutDigest(image string) string {
 	name, _, _ := strings.Cut(image, "@")
 	return name
