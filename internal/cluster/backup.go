@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/lib/cron"
 )
 
-// KindBackupPlace is a restic repository that takes backups. It needs [Level3].
+// KindBackupPlace is a restic repository that takes backups.
 const KindBackupPlace Kind = "backup-place"
 
 // The labels of a mount's volume that hold its [BackupSettings].

@@ -24,7 +24,7 @@ import (
 // Kind names a kind of record.
 type Kind string
 
-// The kinds of record.
+// The kinds of record. Each has a row in kindTable, which gives its feature level.
 const (
 	KindSwarm     Kind = "swarm"     // exactly one: the swarm's settings
 	KindNode      Kind = "node"      // a member
@@ -41,15 +41,15 @@ const (
 	KindUnlockKey Kind = "unlock-key"
 	// KindCredentials is a service's registry credentials. The API never serves them.
 	KindCredentials Kind = "credentials"
-	// KindDNSZone is a DNS zone in which the swarm may change records. It needs [Level3].
+	// KindDNSZone is a DNS zone in which the swarm may change records.
 	KindDNSZone Kind = "dns-zone"
-	// KindEdge is the settings of the HTTP proxy, of which there is at most one. It needs [Level2].
+	// KindEdge is the settings of the HTTP proxy, of which there is at most one.
 	KindEdge Kind = "edge"
-	// KindCertificate is a host name's certificate. Its key is sent only to nodes with the edge. It needs [Level2].
+	// KindCertificate is a host name's certificate. Its key is sent only to nodes with the edge.
 	KindCertificate Kind = "certificate"
 )
 
-// The kinds of record for alerts. They need [Level3].
+// The kinds of record for alerts.
 const (
 	KindAlert     Kind = "alert"      // a problem, present or past
 	KindAlertRule Kind = "alert-rule" // when a problem counts as one

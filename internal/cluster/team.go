@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
-// The kinds of record behind a team's console. They need [Level3] and have no state part.
+// The kinds of record behind a team's console. They have no state part.
 const (
 	KindConsole Kind = "console" // at most one
 	KindAccount Kind = "account"

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// KindVolume is a named volume whose data the swarm keeps track of. It needs [Level3].
+// KindVolume is a named volume whose data the swarm keeps track of.
 const KindVolume Kind = "volume"
 
 // Volume tracks the data in one named volume of one node, its home. Replicas on several nodes have a record each,
