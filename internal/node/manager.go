@@ -3,20 +3,6 @@ package node
 import (
 	"context"
 
-	"shoal.dev/shoal/internal/control/reconcile"
-	"shoal.dev/shoal/internal/control/reconcile/address"
-	"shoal.dev/shoal/internal/control/reconcile/alert"
-	"shoal.dev/shoal/internal/control/reconcile/authority"
-	"shoal.dev/shoal/internal/control/reconcile/autoscale"
-	"shoal.dev/shoal/internal/control/reconcile/gate"
-	"shoal.dev/shoal/internal/control/reconcile/level"
-	"shoal.dev/shoal/internal/control/reconcile/liveness"
-	"shoal.dev/shoal/internal/control/reconcile/placement"
-	"shoal.dev/shoal/internal/control/reconcile/reap"
-	"shoal.dev/shoal/internal/control/reconcile/rebalance"
-	"shoal.dev/shoal/internal/control/reconcile/schedule"
-	"shoal.dev/shoal/internal/control/reconcile/service"
-	"shoal.dev/shoal/internal/control/reconcile/volume"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/monitor/history"
 	"shoal.dev/shoal/internal/node/manager"
@@ -66,25 +52,6 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Cloud:         n.cloud,
 		Floating:      n.machine.Floating,
 		Probe:         n.machine.Probe,
-	}
-}
-
-// allPlanners returns the leader's planners in the order in which they run.
-func allPlanners() []reconcile.Planner {
-	return []reconcile.Planner{
-		liveness.Planner{},
-		schedule.Planner{},
-		autoscale.Planner{},
-		service.Planner{},
-		address.Planner{},
-		gate.Planner{},
-		placement.Planner{},
-		rebalance.Planner{},
-		volume.Planner{},
-		reap.Planner{},
-		authority.Planner{},
-		level.Planner{},
-		alert.Planner{},
 	}
 }
 

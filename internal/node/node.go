@@ -32,6 +32,7 @@ import (
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/planners"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/edge/cloud"
 	"shoal.dev/shoal/internal/edge/floating"
@@ -282,7 +283,7 @@ func (n *localNode) wireAPI(m Machine) {
 	n.engine = eng
 	n.kernel = m.Kernel
 	n.control = control.New(eng)
-	n.planners = allPlanners()
+	n.planners = planners.All()
 
 	n.console = n.newConsole()
 	n.dryRuns = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})

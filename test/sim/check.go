@@ -43,6 +43,10 @@ func (ck *checker) apply(index uint64, entry []byte) *store.Result {
 	events, _ := ck.watcher.Take()
 	after := ck.store.Snapshot()
 	for _, e := range events {
+		if level := e.Kind.FeatureLevel(); level > cluster.Level1 && !after.HasLevel(level) {
+			ck.world.failf("a record of kind %s is written before the swarm has level %d", e.Kind, level)
+		}
+
 		switch e.Kind {
 		case cluster.KindTask:
 			ck.checkTaskEvent(before, after, e)

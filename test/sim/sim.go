@@ -12,19 +12,9 @@ import (
 	"strings"
 	"time"
 
+	"shoal.dev/shoal/internal/control/planners"
 	"shoal.dev/shoal/internal/control/reconcile"
-	"shoal.dev/shoal/internal/control/reconcile/address"
-	"shoal.dev/shoal/internal/control/reconcile/authority"
-	"shoal.dev/shoal/internal/control/reconcile/autoscale"
-	"shoal.dev/shoal/internal/control/reconcile/gate"
-	"shoal.dev/shoal/internal/control/reconcile/level"
-	"shoal.dev/shoal/internal/control/reconcile/liveness"
-	"shoal.dev/shoal/internal/control/reconcile/placement"
-	"shoal.dev/shoal/internal/control/reconcile/reap"
-	"shoal.dev/shoal/internal/control/reconcile/rebalance"
-	"shoal.dev/shoal/internal/control/reconcile/schedule"
-	"shoal.dev/shoal/internal/control/reconcile/service"
-	"shoal.dev/shoal/internal/control/reconcile/volume"
+	"shoal.dev/shoal/internal/control/reconcile/alert"
 )
 
 // Options configures a run. Zero fields take their defaults.
@@ -39,24 +29,6 @@ type Options struct {
 	Volumes bool
 	// Planners replaces the real ones, in tests of the simulator.
 	Planners []reconcile.Planner
-}
-
-// Planners returns a manager's planners, in the order they run.
-func Planners() []reconcile.Planner {
-	return []reconcile.Planner{
-		liveness.Planner{},
-		schedule.Planner{},
-		autoscale.Planner{},
-		service.Planner{},
-		address.Planner{},
-		gate.Planner{},
-		placement.Planner{},
-		rebalance.Planner{},
-		volume.Planner{},
-		reap.Planner{},
-		authority.Planner{},
-		level.Planner{},
-	}
 }
 
 // settleTimeout is how long the swarm may take to converge after the last fault, in swarm time. It covers restart
@@ -150,7 +122,7 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 	}
 
 	if opts.Planners == nil {
-		opts.Planners = Planners()
+		opts.Planners = planners.All()
 	}
 
 	w := &world{
@@ -255,6 +227,13 @@ func (w *world) healFaults() {
 	}
 }
 
+// areAlertsBehind reports whether the alert planner has something to write. It looks at intervals, not after each
+// change.
+func (w *world) areAlertsBehind() bool {
+	env := reconcile.Env{Now: w.leader.store.Now(), NewID: w.newID, Observed: w.leader}
+	return len(alert.Planner{}.Plan(w.leader.store.Snapshot(), "", env).Groups) > 0
+}
+
 // settle runs the swarm until it converges, and fails if it does not.
 func (w *world) settle() {
 	begun := time.Now()
@@ -270,6 +249,10 @@ func (w *world) settle() {
 		reason = w.unsettledReason()
 		if reason == "" && time.Since(begun) < autoscaleSettleTime && w.hasAutoscaledService() {
 			reason = "usage may still ask for another number of replicas"
+		}
+
+		if reason == "" && w.areAlertsBehind() {
+			reason = "the alerts wait for their next check"
 		}
 
 		if reason == "" {

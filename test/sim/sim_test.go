@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"shoal.dev/shoal/internal/control/planners"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/test/sim"
 )
@@ -101,5 +102,5 @@ func TestARunIsRepeatable(t *testing.T) {
 // plannersWithoutReap makes runs fail, so that they leave a trace to compare.
 func plannersWithoutReap(t *testing.T) []reconcile.Planner {
 	t.Helper()
-	return slices.DeleteFunc(sim.Planners(), func(p reconcile.Planner) bool { return p.Name() == "reap" })
+	return slices.DeleteFunc(planners.All(), func(p reconcile.Planner) bool { return p.Name() == "reap" })
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/planners"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/volume"
 	"shoal.dev/shoal/test/sim"
@@ -52,11 +53,11 @@ func (p impatientPlanner) Plan(snap *store.Snapshot, key reconcile.Key, env reco
 }
 
 func TestASecondWriterIsCaught(t *testing.T) {
-	planners := sim.Planners()
-	planners[slices.Index(planners, reconcile.Planner(volume.Planner{}))] = impatientPlanner{}
+	all := planners.All()
+	all[slices.Index(all, reconcile.Planner(volume.Planner{}))] = impatientPlanner{}
 
 	for s := range uint64(20) {
-		if _, err := runVolumes(t, s, planners); err != nil && strings.Contains(err.Error(), "but its home is") {
+		if _, err := runVolumes(t, s, all); err != nil && strings.Contains(err.Error(), "but its home is") {
 			return
 		}
 	}
