@@ -281,16 +281,13 @@ func (r *runner) retryWhileUnavailable(ctx, taskCtx context.Context, op func(con
 
 // callEngine calls op with a context that ends after engineCallTimeout, or shutdownGrace later than ctx.
 func callEngine(ctx context.Context, op func(context.Context) error) error {
-	callCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), engineCallTimeout)
+	ctx, release := wait.WithGrace(ctx, shutdownGrace)
+	defer release()
+
+	ctx, cancel := context.WithTimeout(ctx, engineCallTimeout)
 	defer cancel()
 
-	stop := context.AfterFunc(ctx, func() {
-		_ = wait.Sleep(callCtx, shutdownGrace) // ends early when op returns
-		cancel()
-	})
-	defer stop()
-
-	return op(callCtx)
+	return op(ctx)
 }
 
 // waitUntilDue blocks until the task may start: its desired state has reached running, its start time has passed, and

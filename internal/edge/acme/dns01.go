@@ -26,6 +26,8 @@ const (
 	transferPollInterval = time.Second
 	// blindTransferTime is how long they get if the leader can ask none of them.
 	blindTransferTime = time.Minute
+	// cleanUpGrace is how long the removal of a challenge may outlast its order. A leader that stops waits for it.
+	cleanUpGrace = 5 * time.Second
 )
 
 // dnsSolver responds to DNS-01 challenges in one zone. It adds and removes single values, because another site may
@@ -73,7 +75,10 @@ func (s dnsSolver) Present(ctx context.Context, c acme.Challenge) error {
 
 // CleanUp also runs for an order that was canceled, since no later one knows the value.
 func (s dnsSolver) CleanUp(ctx context.Context, c acme.Challenge) error {
-	err := s.editRecord(context.WithoutCancel(ctx), func(values []string) []string {
+	ctx, cancel := wait.WithGrace(ctx, cleanUpGrace)
+	defer cancel()
+
+	err := s.editRecord(ctx, func(values []string) []string {
 		return slices.DeleteFunc(values, func(v string) bool { return v == c.DNS01KeyAuthorization() })
 	})
 	if err != nil {

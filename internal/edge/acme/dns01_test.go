@@ -1,10 +1,14 @@
 package acme
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/mholt/acmez/v3/acme"
 
@@ -130,4 +134,29 @@ func TestAWildcardReplacesTheCertificatesThatItCovers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// silentZone is a DNS server that a partition has cut off.
+type silentZone struct{ dnszone.Provider }
+
+func (silentZone) Read(ctx context.Context, _ []dnszone.Key) ([]dnszone.Set, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestASilentZoneDoesNotHoldUpALeaderThatStops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		is := &issuer{Config: Config{
+			OpenZone: func(cluster.DNSZoneSpec) (dnszone.Provider, error) { return silentZone{}, nil },
+			Log:      slog.New(slog.DiscardHandler),
+		}}
+		term, end := context.WithCancel(t.Context())
+		end()
+
+		start := time.Now()
+		err := dnsSolver{issuer: is}.CleanUp(term, acme.Challenge{})
+		if took := time.Since(start); err != nil || took != cleanUpGrace {
+			t.Errorf("got %v after %s, want nil after %s", err, took, cleanUpGrace)
+		}
+	})
 }

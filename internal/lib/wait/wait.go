@@ -18,3 +18,17 @@ func Sleep(ctx context.Context, d time.Duration) error {
 
 	return context.Cause(ctx)
 }
+
+// WithGrace returns a context that outlasts ctx by the grace period, for work that should not be cut off halfway.
+func WithGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		_ = Sleep(longer, grace) // ends early when the work is done
+		cancel()
+	})
+
+	return longer, func() {
+		stop()
+		cancel()
+	}
+}

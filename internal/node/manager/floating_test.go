@@ -16,7 +16,7 @@ func TestALeaderHoldsNoAddressUntilItsRecordsAreCurrent(t *testing.T) {
 		t.Errorf("its role is %d", role)
 	}
 
-	stop := m.startPlanning(t.Context())
+	stop := startTerm(t.Context(), m.takeOver, m.leaderJobs())
 	defer stop()
 
 	waitUntil(t, "it has caught up", func() bool { return m.floatingRole() == floating.SoleManager })

@@ -3,6 +3,7 @@ package manager
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -11,9 +12,10 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/address"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
 	"shoal.dev/shoal/internal/edge/acme"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
-// watchLeadership runs the planners while this manager leads.
+// watchLeadership runs the leader's jobs while this manager leads.
 func (m *Manager) watchLeadership(ctx context.Context) error {
 	var stop func()
 	defer func() {
@@ -38,7 +40,7 @@ func (m *Manager) watchLeadership(ctx context.Context) error {
 
 			m.log.Info("swarm leadership changed", "node", m.cfg.NodeID, "leading", leading)
 			if leading && m.successor.Load() == nil {
-				stop = m.startPlanning(ctx)
+				stop = startTerm(ctx, m.takeOver, m.leaderJobs())
 			}
 		case <-m.superseded:
 			if stop != nil {
@@ -53,10 +55,59 @@ func (m *Manager) watchLeadership(ctx context.Context) error {
 // burstGap is longer than a client that deploys a stack takes for one service, unless it has to ask a registry.
 const burstGap = 100 * time.Millisecond
 
-// startPlanning starts the planners. The returned function stops them and waits for them to exit.
-func (m *Manager) startPlanning(ctx context.Context) func() {
+// leaderJob is work that only the leader does. Its context spans one term. It must return within seconds of that
+// context's end, because this manager's next term and its shutdown wait for it.
+type leaderJob func(ctx context.Context)
+
+// leaderJobs lists all that runs on the leader alone.
+func (m *Manager) leaderJobs() []leaderJob {
+	return []leaderJob{
+		m.runPlanners,
+		m.watchDemotions,
+		m.dns.Run,
+		m.Sender().Run,
+		m.issueCertificates,
+	}
+}
+
+// startTerm calls takeOver and, if that succeeds, runs the jobs side by side. The returned function stops them and
+// waits until all have returned.
+func startTerm(ctx context.Context, takeOver func(context.Context) error, jobs []leaderJob) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
+
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := takeOver(ctx); err != nil {
+			return // lost leadership, or shutting down
+		}
+
+		for _, job := range jobs {
+			running.Go(func() { job(ctx) })
+		}
+	})
+
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// takeOver prepares a new leader for its jobs.
+func (m *Manager) takeOver(ctx context.Context) error {
+	// Plans must be based on every write that the previous leader acknowledged.
+	if err := m.catchUp(ctx); err != nil {
+		return err
+	}
+
+	m.synced.Store(true)
+
+	// Start the heartbeat deadlines only now: nodes cannot open a session with a manager that is behind.
+	m.dispatch.BecomeLeader()
+	return nil
+}
+
+// runPlanners runs the planners until ctx is done or this manager has lost leadership.
+func (m *Manager) runPlanners(ctx context.Context) {
 	runner := reconcile.NewRunner(reconcile.Config{
 		Store:    m.store,
 		Observed: observer{m.dispatch, m},
@@ -66,38 +117,21 @@ func (m *Manager) startPlanning(ctx context.Context) func() {
 		Planners: m.cfg.Planners,
 	})
 	m.runner.Store(runner)
+	defer m.runner.Store(nil)
 
-	go func() {
-		defer close(done)
-		defer m.runner.CompareAndSwap(runner, nil)
-
-		// Plans must be based on every write that the previous leader acknowledged.
-		if err := m.catchUp(ctx); err != nil {
-			return // lost leadership, or shutting down
-		}
-
-		m.synced.Store(true)
-
-		// Start the heartbeat deadlines only now: nodes cannot open a session with a manager that is behind.
-		m.dispatch.BecomeLeader()
-		go m.watchDemotions(ctx)
-		go m.dns.Run(ctx)
-		go m.Sender().Run(ctx)
-		go acme.Run(ctx, acme.Config{
-			Store:    m.store,
-			Applied:  m.dispatch.Applied,
-			OpenZone: m.dns.OpenZone,
-			Log:      m.log,
-		})
-		if err := runner.Run(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrNotLeader) {
-			m.log.Error("the planners stopped", "error", err)
-		}
-	}()
-
-	return func() {
-		cancel()
-		<-done
+	if err := runner.Run(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrNotLeader) {
+		m.log.Error("the planners stopped", "error", err)
 	}
+}
+
+// issueCertificates obtains and renews the edge's certificates until ctx is done.
+func (m *Manager) issueCertificates(ctx context.Context) {
+	acme.Run(ctx, acme.Config{
+		Store:    m.store,
+		Applied:  m.dispatch.Applied,
+		OpenZone: m.dns.OpenZone,
+		Log:      m.log,
+	})
 }
 
 // PlannerReasons returns the planners' current explanations, or nil unless this manager is the leader.
@@ -125,13 +159,8 @@ func (m *Manager) catchUp(ctx context.Context) error {
 		if err == nil {
 			return m.store.WaitIndex(ctx, index)
 		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-
-		select {
-		case <-ctx.Done():
-		case <-time.After(50 * time.Millisecond):
+		if err := wait.Sleep(ctx, 50*time.Millisecond); err != nil {
+			return err
 		}
 	}
 }

@@ -1,8 +1,11 @@
 package manager
 
 import (
+	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/consensus"
@@ -32,4 +35,45 @@ func TestHealthNamesPlanningProblems(t *testing.T) {
 			"service absurd asks for 1000000000 tasks, but this swarm holds at most 15000") {
 		t.Errorf("%s: %q", h.Status, h.Reasons)
 	}
+}
+
+func TestStoppingATermWaitsForEveryJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var running atomic.Int32
+		endsAfter := func(cleanup time.Duration) leaderJob {
+			return func(ctx context.Context) {
+				running.Add(1)
+				defer running.Add(-1)
+
+				<-ctx.Done()
+				time.Sleep(cleanup)
+			}
+		}
+
+		jobs := []leaderJob{func(context.Context) {}, endsAfter(0), endsAfter(time.Second), endsAfter(time.Millisecond)}
+		stop := startTerm(t.Context(), func(context.Context) error { return nil }, jobs)
+		synctest.Wait()
+		if got := running.Load(); got != 3 {
+			t.Errorf("%d jobs run after the first has returned, want 3", got)
+		}
+
+		stop()
+		if got := running.Load(); got != 0 {
+			t.Errorf("%d jobs run after the term, want none", got)
+		}
+	})
+}
+
+func TestNoJobRunsBeforeTheTakeover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		neverCatchesUp := func(ctx context.Context) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		job := func(context.Context) { t.Error("a job ran on a leader that is behind") }
+
+		stop := startTerm(t.Context(), neverCatchesUp, []leaderJob{job})
+		synctest.Wait()
+		stop()
+	})
 }
