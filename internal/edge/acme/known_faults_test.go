@@ -1,0 +1,28 @@
+//go:build known_faults
+
+// These tests assert what the product should do and does not yet. Move each to the other tests once it passes.
+
+package acme
+
+import (
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// The leader's clock is a year ahead for one write, and then right again. Swarm time keeps the lead, so every new
+// certificate seems to have expired.
+func TestCertificatesAreIssuedAfterAClockJump(t *testing.T) {
+	w := newWorld(t, true)
+	w.Store.SetClock(func() time.Time { return time.Now().AddDate(1, 0, 0) })
+	w.changeSettings(func(s *cluster.EdgeSpec) { s.Email = "new@example.test" })
+	w.Store.SetClock(time.Now)
+
+	w.lead()
+	cert := w.waitFor(func(c *cluster.Certificate) bool { return c.Issued() || c.Failures > 0 })
+	if !cert.Issued() {
+		t.Errorf("got no certificate, with swarm time %s ahead: %s",
+			time.Until(w.Store.Now()).Round(time.Hour), cert.Problem)
+	}
+}
