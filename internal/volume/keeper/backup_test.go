@@ -240,7 +240,7 @@ func TestATaskThatDoesNotFollowItsDataIsDumped(t *testing.T) {
 	must(t, p.a.run("pg", "db"))
 	p.change(func() { p.a.cut = true })
 
-	v := p.a.keeper.assignments()["db"]
+	v := p.a.keeper.latestRecords()["db"]
 	v.InUse, v.Settings.Backup = false, cluster.BackupSettings{Place: "offsite", Before: "dump"}
 	p.a.keeper.Assign([]protocol.Volume{v})
 

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/volume/restic"
 )
 
@@ -28,17 +29,17 @@ const (
 )
 
 // runBefore runs the command that prepares a backup, if there is one and anything still uses the volume.
-func (r *role) runBefore(ctx context.Context, local volume.Info) error {
-	if r.Settings.Backup.Before == "" || !r.InUse && r.findRunning(local, false) == "" {
+func (b *backupMaker) runBefore(ctx context.Context, local volume.Info) error {
+	if b.orders.Settings.Backup.Before == "" || !b.orders.InUse && b.keeper.findRunning(ctx, local, false) == "" {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeoutCause(ctx, beforeTimeout, fmt.Errorf("it took more than %s", beforeTimeout))
 	defer cancel()
 
-	id, err := r.findBeforeContainer(ctx, local)
+	id, err := b.findBeforeContainer(ctx, local)
 	if err == nil {
-		err = r.execBefore(ctx, id)
+		err = b.execBefore(ctx, id)
 	}
 	if err != nil {
 		return fmt.Errorf("the --before command failed: %w", err)
@@ -47,10 +48,10 @@ func (r *role) runBefore(ctx context.Context, local volume.Info) error {
 	return nil
 }
 
-func (r *role) findBeforeContainer(ctx context.Context, local volume.Info) (string, error) {
-	wanted, byService := r.Settings.Backup.BeforeIn, map[string]string{}
+func (b *backupMaker) findBeforeContainer(ctx context.Context, local volume.Info) (string, error) {
+	wanted, byService := b.orders.Settings.Backup.BeforeIn, map[string]string{}
 	for _, id := range local.Users {
-		c, err := r.keeper.cfg.Engine.Inspect(ctx, id)
+		c, err := b.keeper.cfg.Engine.Inspect(ctx, id)
 		if err != nil || !c.State.Running || c.Config.Labels[labelTaskID] == "" {
 			continue
 		}
@@ -74,13 +75,13 @@ func (r *role) findBeforeContainer(ctx context.Context, local volume.Info) (stri
 }
 
 // waitForLastExec waits for the command of an interrupted backup, since two of them would write the same dump.
-func (r *role) waitForLastExec(ctx context.Context) error {
-	deadline := r.keeper.cfg.Now().Add(lastExecWait)
-	for r.lastExec != "" {
-		if last, err := r.keeper.cfg.Engine.InspectExec(ctx, r.lastExec); err != nil || !last.Running {
+func (b *backupMaker) waitForLastExec(ctx context.Context) error {
+	deadline := b.keeper.cfg.Now().Add(lastExecWait)
+	for b.state.lastExec != "" {
+		if last, err := b.keeper.cfg.Engine.InspectExec(ctx, b.state.lastExec); err != nil || !last.Running {
 			break
 		}
-		if r.keeper.cfg.Now().After(deadline) || !sleep(ctx, checkInterval) {
+		if b.keeper.cfg.Now().After(deadline) || wait.Sleep(ctx, checkInterval) != nil {
 			return errors.New("it is still running for an earlier backup")
 		}
 	}
@@ -88,14 +89,14 @@ func (r *role) waitForLastExec(ctx context.Context) error {
 	return nil
 }
 
-func (r *role) execBefore(ctx context.Context, containerID string) (err error) {
-	if err := r.waitForLastExec(ctx); err != nil {
+func (b *backupMaker) execBefore(ctx context.Context, containerID string) (err error) {
+	if err := b.waitForLastExec(ctx); err != nil {
 		return err
 	}
 
-	execs := r.keeper.cfg.Engine
-	r.lastExec, err = execs.CreateExec(ctx, containerID, container.ExecCreateRequest{
-		Cmd:          []string{"/bin/sh", "-ec", r.Settings.Backup.Before},
+	execs := b.keeper.cfg.Engine
+	b.state.lastExec, err = execs.CreateExec(ctx, containerID, container.ExecCreateRequest{
+		Cmd:          []string{"/bin/sh", "-ec", b.orders.Settings.Backup.Before},
 		AttachStderr: true,
 	})
 	if err != nil {
@@ -104,12 +105,12 @@ func (r *role) execBefore(ctx context.Context, containerID string) (err error) {
 
 	stderr := &restic.Tail{Limit: beforeErrorBytes}
 	open := func() (engine.Streams, error) { return engine.Streams{Stderr: stderr}, nil }
-	err = execs.StartExec(ctx, r.lastExec, engine.ExecStart{Open: open})
+	err = execs.StartExec(ctx, b.state.lastExec, engine.ExecStart{Open: open})
 	if err := errors.Join(err, context.Cause(ctx)); err != nil {
 		return err
 	}
 
-	switch result, err := execs.InspectExec(ctx, r.lastExec); {
+	switch result, err := execs.InspectExec(ctx, b.state.lastExec); {
 	case err != nil:
 		return err
 	case result.Running || result.ExitCode == nil:

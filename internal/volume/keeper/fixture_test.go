@@ -25,6 +25,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/link/protocol"
 )
@@ -45,7 +46,7 @@ func waitFor(t *testing.T, what string, done func() bool) {
 	defer cancel()
 
 	for !done() {
-		if !sleep(ctx, 5*time.Millisecond) {
+		if wait.Sleep(ctx, 5*time.Millisecond) != nil {
 			t.Fatalf("timed out waiting until %s", what)
 		}
 	}

@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
-var errFreezeTooShort = errors.New("listing the files and reading those that changed takes longer than containers " +
-	"may be frozen: raise the volume's --freeze, keep a large database on XFS or btrfs, or copy its dumps")
+// errFreezeTooShort arises on the home and reaches a holder in a pass. Do not reword it: see [treecopy.SourceError].
+const errFreezeTooShort = treecopy.SourceError("listing the files and reading those that changed takes longer than " +
+	"containers may be frozen: raise the volume's --freeze, keep a large database on XFS or btrfs, or copy its dumps")
 
 // frozenRead reads one volume during a freeze.
 type frozenRead struct {
@@ -19,30 +22,31 @@ type frozenRead struct {
 	read   func(context.Context) error
 }
 
-// frozenRounds holds the freezes that wait for further requests, by key.
-type frozenRounds struct {
+// pendingFreezes holds the freezes that wait for further requests of their round.
+type pendingFreezes struct {
 	mu      sync.Mutex
-	waiting map[string]*frozenRound
+	byRound map[string]*sharedFreeze
 }
 
-type frozenRound struct {
+// sharedFreeze is the one freeze for all passes of a round.
+type sharedFreeze struct {
 	reads []frozenRead
 	done  chan struct{}
 	err   error // set before done is closed
 }
 
-// freezeTogether waits until it has been called members times with the key, and does all reads in one freeze. If one
+// freezeTogether waits until it has been called members times for a round, and does all reads in one freeze. If one
 // caller gives up before that, all fail.
-func (k *Keeper) freezeTogether(ctx context.Context, key string, members int, read frozenRead) error {
-	round, complete := k.rounds.join(key, members, read)
+func (k *Keeper) freezeTogether(ctx context.Context, round string, members int, read frozenRead) error {
+	shared, complete := k.freezes.join(round, members, read)
 	if complete {
-		round.err = k.freeze(ctx, round.reads...)
-		close(round.done)
+		shared.err = k.freeze(ctx, shared.reads...)
+		close(shared.done)
 	}
 
-	defer context.AfterFunc(ctx, func() { k.rounds.abandon(key, round) })()
-	<-round.done
-	return round.err
+	defer context.AfterFunc(ctx, func() { k.freezes.abandon(round, shared) })()
+	<-shared.done
+	return shared.err
 }
 
 // freeze does the reads in one freeze, within the longest of their limits.
@@ -69,33 +73,34 @@ func (k *Keeper) freeze(ctx context.Context, reads ...frozenRead) error {
 	return err
 }
 
-func (f *frozenRounds) join(key string, members int, read frozenRead) (round *frozenRound, complete bool) {
+// join adds a read to the round's freeze, and reports whether that now has those of all members.
+func (f *pendingFreezes) join(round string, members int, read frozenRead) (shared *sharedFreeze, complete bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	round = f.waiting[key]
-	if round == nil {
-		round = &frozenRound{done: make(chan struct{})}
-		f.waiting[key] = round
+	shared = f.byRound[round]
+	if shared == nil {
+		shared = &sharedFreeze{done: make(chan struct{})}
+		f.byRound[round] = shared
 	}
 
-	round.reads = append(round.reads, read)
-	if len(round.reads) < members {
-		return round, false
+	shared.reads = append(shared.reads, read)
+	if len(shared.reads) < members {
+		return shared, false
 	}
 
-	delete(f.waiting, key)
-	return round, true
+	delete(f.byRound, round)
+	return shared, true
 }
 
-// abandon fails a round unless its freeze has begun.
-func (f *frozenRounds) abandon(key string, round *frozenRound) {
+// abandon fails a freeze unless it has begun.
+func (f *pendingFreezes) abandon(round string, shared *sharedFreeze) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.waiting[key] == round {
-		delete(f.waiting, key)
-		round.err = errors.New("the copy of a volume of the same containers was canceled")
-		close(round.done)
+	if f.byRound[round] == shared {
+		delete(f.byRound, round)
+		shared.err = errors.New("the copy of a volume of the same containers was canceled")
+		close(shared.done)
 	}
 }

@@ -1,10 +1,3 @@
-// Package keeper does a node's part for the volumes that a swarm keeps track of. As a volume's home, the node guards
-// the data and serves it (home.go, serve.go, lease.go). Other nodes pull it, to keep a copy (copies.go) or to become
-// the next home (move.go). The home also makes the backups (backup.go).
-//
-// The managers decide; the keeper only makes the node's disk agree with their records, and reports what it holds. Every
-// step can be repeated, so a crash or a new record may interrupt it anywhere. It never deletes a volume's data, unless
-// another node has confirmed that it received all of it.
 package keeper
 
 import (
@@ -15,14 +8,17 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/link/protocol"
@@ -33,6 +29,8 @@ const (
 	// checkInterval is how often a volume is compared with its record, and the longest backoff.
 	checkInterval = time.Second
 	callTimeout   = 10 * time.Second
+
+	labelTaskID = "com.docker.swarm.task.id"
 )
 
 // Engine is the part of the container engine that a keeper uses.
@@ -72,17 +70,17 @@ type Config struct {
 type Keeper struct {
 	cfg       Config
 	store     *volume.Store
-	rounds    frozenRounds
+	freezes   pendingFreezes
 	copying   semaphore // bounds the memory and the load of periodic copies
 	backingUp semaphore
 
 	reassigned chan struct{} // capacity 1
 	reportDue  chan struct{} // capacity 1
 
-	mu       sync.Mutex // also guards some fields of each holding
-	assigned map[string]protocol.Volume
-	holdings map[string]*holding // by volume ID
-	blocked  map[string]error    // why the last dial of a home's address has failed
+	mu      sync.Mutex                 // also guards some fields of each volumeState and assignment
+	records map[string]protocol.Volume // by volume ID; replaced as a whole
+	volumes map[string]*volumeState    // by volume ID
+	blocked map[string]error           // why the last dial of a home's address has failed
 }
 
 // New returns a keeper. Call [Keeper.Run] to start it.
@@ -90,29 +88,30 @@ func New(cfg Config) *Keeper {
 	return &Keeper{
 		cfg:        cfg,
 		store:      cfg.Engine.VolumeStore(),
-		rounds:     frozenRounds{waiting: map[string]*frozenRound{}},
+		freezes:    pendingFreezes{byRound: map[string]*sharedFreeze{}},
 		copying:    make(semaphore, maxParallelCopies),
 		backingUp:  make(semaphore, 1),
 		reassigned: make(chan struct{}, 1),
 		reportDue:  make(chan struct{}, 1),
-		holdings:   map[string]*holding{},
+		volumes:    map[string]*volumeState{},
 		blocked:    map[string]error{},
 	}
 }
 
-// Assign replaces the volumes in which the node has a part. It does not block.
-func (k *Keeper) Assign(volumes []protocol.Volume) {
+// Assign replaces the records of the volumes in which the node has a part, and cancels the assignments whose orders
+// have changed. It does not block.
+func (k *Keeper) Assign(records []protocol.Volume) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	k.assigned = map[string]protocol.Volume{}
-	for _, v := range volumes {
-		k.assigned[v.ID] = v
+	k.records = map[string]protocol.Volume{}
+	for _, v := range records {
+		k.records[v.ID] = v
 	}
 
-	for id, h := range k.holdings {
-		if h.role != nil && !sameDuties(h.role.Volume, k.assigned[id]) {
-			h.role.cancel()
+	for id, state := range k.volumes {
+		if a := state.assignment; a != nil && !a.orders.equal(ordersFor(k.cfg.NodeID, k.records[id])) {
+			a.cancel()
 		}
 	}
 
@@ -140,18 +139,23 @@ func (k *Keeper) Run(ctx context.Context) error {
 		}
 
 		k.mu.Lock()
-		for id, v := range k.assigned {
-			if k.holdings[id] == nil {
-				h := newHolding(k, v)
-				k.holdings[id] = h
-				workers.Go(func() { h.run(ctx) })
+		for id, v := range k.records {
+			if k.volumes[id] == nil {
+				state := newVolumeState(k, v)
+				k.volumes[id] = state
+				workers.Go(func() { k.runAssignments(ctx, state) })
 			}
 		}
-		held := maps.Clone(k.holdings)
+		assigned := maps.Clone(k.volumes)
 		k.mu.Unlock()
 
 		again = time.After(sweepInterval)
-		if err := errors.Join(server.update(ctx), k.releaseOthers(ctx, held), k.sweep(held, unused)); err != nil {
+
+		// None of these three depends on another.
+		listenErr := server.update(ctx)
+		releaseErr := k.releaseOthers(ctx, assigned)
+		sweepErr := k.sweep(assigned, unused)
+		if err := errors.Join(listenErr, releaseErr, sweepErr); err != nil {
 			k.cfg.Log.Warn("cannot look after the node's volumes", "error", err)
 			again = time.After(callTimeout)
 		}
@@ -171,21 +175,21 @@ func (k *Keeper) WaitUsable(ctx context.Context, names []string, onWait func(rea
 			reported = err.Error()
 			onWait(reported)
 		}
-		if !sleep(ctx, backoff) {
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, backoff); err != nil {
+			return err
 		}
 	}
 }
 
 func (k *Keeper) checkUsable(names []string) error {
-	for id, v := range k.assignments() {
+	for id, v := range k.latestRecords() {
 		if !slices.Contains(names, v.Name) {
 			continue
 		}
 
-		r, err := k.currentRole(id)
-		if err == nil && r.isHome() {
-			err = r.checkUsable()
+		a, err := k.currentAssignment(id)
+		if err == nil && a.home != nil {
+			err = a.home.checkUsable()
 		}
 		if err != nil {
 			return errors.New("waiting for volume " + v.Name + ": " + err.Error())
@@ -195,40 +199,63 @@ func (k *Keeper) checkUsable(names []string) error {
 	return nil
 }
 
-// assignments returns the records by ID. The map is never changed.
-func (k *Keeper) assignments() map[string]protocol.Volume {
+// latestRecords returns the records that the managers sent last, by volume ID. They may be ahead of an assignment's
+// orders. The map is never changed.
+func (k *Keeper) latestRecords() map[string]protocol.Volume {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.assigned
+	return k.records
 }
 
 var errNotReady = errors.New("the node has not caught up with the volume's record")
 
-// currentRole returns the node's role for a volume, once its disk agrees with the latest record.
-func (k *Keeper) currentRole(id string) (*role, error) {
+// currentAssignment returns the assignment for a volume's latest orders. It returns an error until the disk agrees with
+// them, along with the assignment if that has begun.
+func (k *Keeper) currentAssignment(id string) (*assignment, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	h := k.holdings[id]
-	if h == nil || h.role == nil || h.role.ctx.Err() != nil {
+	state := k.volumes[id]
+	if state == nil || state.assignment == nil || state.assignment.lifetime.Err() != nil {
 		return nil, errNotReady
 	}
 
-	return h.role, h.role.problem
+	return state.assignment, state.assignment.problem
+}
+
+// findData returns the node's volume if it holds the data of the orders' epoch, or of a later one.
+func (k *Keeper) findData(o orders) (volume.Info, error) {
+	local, err := k.store.Describe(o.Name)
+	if errdefs.IsNotFound(err) || err == nil && (local.ID != o.ID || local.Epoch < o.Epoch) {
+		return volume.Info{}, errMissing
+	}
+	return local, err
+}
+
+// findRunning returns the name of a running container of the volume, or "". With plainOnly, it skips tasks.
+func (k *Keeper) findRunning(ctx context.Context, local volume.Info, plainOnly bool) string {
+	for _, id := range local.Users {
+		c, err := k.cfg.Engine.Inspect(ctx, id)
+		if err == nil && c.State.Running && (!plainOnly || c.Config.Labels[labelTaskID] == "") {
+			return strings.TrimPrefix(c.Name, "/")
+		}
+	}
+
+	return ""
 }
 
 // Progress returns the figures of the node's volumes. With sizes, it measures those whose home it is.
 func (k *Keeper) Progress(ctx context.Context, sizes bool) []cluster.VolumeProgress {
 	list := []cluster.VolumeProgress{}
-	for _, id := range slices.Sorted(maps.Keys(k.assignments())) {
-		r, _ := k.currentRole(id)
-		if r == nil {
+	for _, id := range slices.Sorted(maps.Keys(k.latestRecords())) {
+		a, _ := k.currentAssignment(id)
+		if a == nil {
 			continue
 		}
 
-		p := cluster.VolumeProgress{ID: id, Received: r.received.Load()}
-		if sizes && r.isHome() {
-			p.Size = r.measure(ctx)
+		p := cluster.VolumeProgress{ID: id, Received: a.state.received.Load()}
+		if sizes && a.home != nil {
+			p.Size = a.home.measure(ctx)
 		}
 
 		list = append(list, p)
@@ -244,17 +271,7 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// sleep reports whether d has passed before ctx was done.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// semaphore is a lock for as many holders as its capacity. A wait for it can be canceled.
+// semaphore is a lock for as many goroutines as its capacity. A wait for it can be canceled.
 type semaphore chan struct{}
 
 func (s semaphore) lock(ctx context.Context) error {

@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"context"
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -122,12 +123,15 @@ func TestAMissingImageEndsAMoveBeforeTasksStop(t *testing.T) {
 func TestHomeChecksRequests(t *testing.T) {
 	s := newSwarm(t)
 	s.b.stop()
-	check := func(puller string, req request, want bool) {
+	check := func(pullerID string, req request, want bool) {
 		t.Helper()
-		waitFor(t, "the home is ready", func() bool { _, err := s.a.keeper.currentRole("db"); return err == nil })
-		r, _ := s.a.keeper.currentRole("db")
-		if _, err := r.checkRequest(puller, req); (err == nil) != want {
-			t.Errorf("%+v from %s: %v", req, puller, err)
+		waitFor(t, "the home is ready", func() bool {
+			_, err := s.a.keeper.currentAssignment("db")
+			return err == nil
+		})
+		a, _ := s.a.keeper.currentAssignment("db")
+		if _, err := a.home.checkRequest(t.Context(), pullerID, req); (err == nil) != want {
+			t.Errorf("%+v from %s: %v", req, pullerID, err)
 		}
 	}
 
@@ -266,8 +270,9 @@ func TestHalfALastStepChangesNoCopy(t *testing.T) {
 	s.beginMove(s.b, cluster.SourceHome)
 	s.update(func(v *cluster.Volume) { v.Moving.Step = cluster.StepLast })
 	waitFor(t, "the last step has failed", func() bool {
-		r, err := s.b.keeper.currentRole("db")
-		return err == nil && strings.Contains(errorText(r.tryStep()), "still uses volume wal")
+		a, err := s.b.keeper.currentAssignment("db")
+		return err == nil &&
+			strings.Contains(errorText(a.target.tryStep(a.lifetime, *a.orders.Moving)), "still uses volume wal")
 	})
 
 	s.move(s.b, cluster.SourceCopy)
@@ -368,7 +373,7 @@ func TestLease(t *testing.T) {
 }
 
 func TestFormat1(t *testing.T) {
-	n, err := (&holding{dir: "testdata/format-1"}).readNotes()
+	n, err := (&volumeState{dir: "testdata/format-1"}).readNotes()
 	must(t, err)
 	durabletest.CheckSpecimen(t, "testdata/format-1/notes.json", n)
 }
@@ -384,5 +389,33 @@ func TestProgress(t *testing.T) {
 	s.b.waitReport("b has caught up", caughtUp)
 	if p := s.b.keeper.Progress(t.Context(), false); len(p) != 1 || p[0].Received < 1e5 {
 		t.Errorf("the target says %+v", p)
+	}
+}
+
+// A holder recognizes this error from a home of any version only as long as the text stays the same.
+func TestTheTextOfAShortFreezeIsProtocol(t *testing.T) {
+	const want = "listing the files and reading those that changed takes longer than containers may be frozen: " +
+		"raise the volume's --freeze, keep a large database on XFS or btrfs, or copy its dumps"
+	if got := errFreezeTooShort.Error(); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAHolderRecognizesAShortFreeze(t *testing.T) {
+	s := newSwarm(t)
+	s.copyToB(time.Hour)
+	a, err := s.b.keeper.currentAssignment("db")
+	must(t, err)
+
+	s.a.readTime.Store(int64(time.Minute))
+	s.a.write("db", "2")
+	conn, disconnect := a.holder.puller.connect(t.Context())
+	defer disconnect()
+
+	err = withRound(t.Context(), conn, []*puller{a.holder.puller}, func(ctx context.Context, rd *round) error {
+		return rd.pullAll(ctx, request{Kind: kindFrozen, Round: "r", Members: 1})
+	})
+	if !errors.Is(err, errFreezeTooShort) {
+		t.Errorf("got %#v, want errFreezeTooShort", err)
 	}
 }

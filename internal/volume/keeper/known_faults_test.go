@@ -42,7 +42,10 @@ func TestAFailedDumpIsNotBackedUpAfterStackRm(t *testing.T) {
 	p.a.keeper.Assign([]protocol.Volume{v})
 
 	var s cluster.BackupState
-	p.a.waitReport("the home has tried", func(r report) bool { s = r.Backup; return s.Answered == v.BackupRequests.Count })
+	p.a.waitReport("the home has tried", func(r report) bool {
+		s = r.Backup
+		return s.Answered == v.BackupRequests.Count
+	})
 	if got, _ := os.ReadFile(p.dir + "/" + s.ID + "/f"); string(got) != "dump of pg" {
 		t.Errorf("the newest backup, %s, holds %q, want the last good dump; errors: %q",
 			s.ID, got, s.Saved.Err+s.Tested.Err)

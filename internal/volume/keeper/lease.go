@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
@@ -12,11 +13,11 @@ const leaseInterval = 5 * time.Second
 
 // renewLeases extends the time for which the home's containers may run, until ctx is done. Their shims freeze them
 // when it is up, so there is nothing to do about a refusal.
-func (r *role) renewLeases(ctx context.Context) {
+func (h *volumeHome) renewLeases(ctx context.Context) {
 	for failing := false; ; {
-		err := r.renewLease(ctx)
+		err := h.renewLease(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
-			r.log.Warn("cannot renew the volume's lease; its containers freeze when that ends", "error", err)
+			h.state.log.Warn("cannot renew the volume's lease; its containers freeze when that ends", "error", err)
 		}
 
 		failing = err != nil
@@ -25,26 +26,30 @@ func (r *role) renewLeases(ctx context.Context) {
 			pause = checkInterval
 		}
 
-		if !sleep(ctx, pause) {
+		if wait.Sleep(ctx, pause) != nil {
 			return
 		}
 	}
 }
 
-func (r *role) renewLease(ctx context.Context) error {
-	if _, err := r.data(); err != nil {
+func (h *volumeHome) renewLease(ctx context.Context) error {
+	if _, err := h.keeper.findData(h.orders); err != nil {
 		return err
 	}
 
 	end := time.Now().Add(cluster.LeaseDuration)
-	req := protocol.LeaseRequest{VolumeID: r.ID, Epoch: r.Epoch}
-	if err := r.keeper.post(ctx, protocol.PathLease, req); err != nil {
+	if err := h.askManagers(ctx); err != nil {
 		return err
 	}
-	if err := r.keeper.cfg.Engine.LeaseVolume(ctx, r.Name, end); err != nil {
+	if err := h.keeper.cfg.Engine.LeaseVolume(ctx, h.orders.Name, end); err != nil {
 		return err
 	}
 
-	r.updateReport(func(report *cluster.VolumeReport) { report.Lease = r.Lease })
+	h.state.updateReport(func(report *cluster.VolumeReport) { report.Lease = h.orders.Lease })
 	return nil
+}
+
+// askManagers returns an error unless a majority of the managers still lets this node write as the home.
+func (h *volumeHome) askManagers(ctx context.Context) error {
+	return h.keeper.post(ctx, protocol.PathLease, protocol.LeaseRequest{VolumeID: h.orders.ID, Epoch: h.orders.Epoch})
 }

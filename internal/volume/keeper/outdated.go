@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"context"
 	"errors"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -11,36 +12,36 @@ import (
 var errMovedOn = errors.New("its data has moved to another node since the swarm's records were saved: " +
 	"see shoal volume ls --swarm")
 
-// hasLaterData reports whether the node has data of an epoch after the record's, without being its home.
-func (r *role) hasLaterData() bool {
-	local, _ := r.data() // missing data has no epoch
-	return !r.isHome() && local.Epoch > r.Epoch
+// hasLaterData reports whether the node has data of an epoch after that of the orders, without being its home.
+func (k *Keeper) hasLaterData(o orders) bool {
+	local, _ := k.findData(o) // missing data has no epoch
+	return !o.isHome() && local.Epoch > o.Epoch
 }
 
 // reportLaterHome reports where the data has gone if the record is outdated. claimErr is the outcome of claimData.
-func (r *role) reportLaterHome(claimErr error) {
+func (a *assignment) reportLaterHome(ctx context.Context, claimErr error) {
 	node := ""
 	switch {
-	case r.hasLaterData():
-		node = r.keeper.cfg.NodeID
+	case a.keeper.hasLaterData(a.orders):
+		node = a.orders.Node
 	case errors.Is(claimErr, errMovedOn):
-		n, _ := r.readNotes() // claimData has just read them
+		n, _ := a.state.readNotes() // claimData has just read them
 		node = n.LeftFor
-		if r.Moving != nil {
-			r.failMove(claimErr)
+		if a.orders.Moving != nil {
+			a.failMove(ctx, claimErr)
 		}
 	}
 
-	r.updateReport(func(report *cluster.VolumeReport) {
+	a.state.updateReport(func(report *cluster.VolumeReport) {
 		report.LaterOn = node
-		report.Epoch = min(report.Epoch, r.Epoch)
+		report.Epoch = min(report.Epoch, a.orders.Epoch)
 	})
 }
 
 // forgetLaterEpochs lets the target of a move begin an epoch whose number it had before the record was set back.
-func (r *role) forgetLaterEpochs() error {
-	return r.updateNotes(func(n *notes) bool {
-		later := max(n.Held, n.Left) > r.Epoch
+func (s *volumeState) forgetLaterEpochs(current uint64) error {
+	return s.updateNotes(func(n *notes) bool {
+		later := max(n.Held, n.Left) > current
 		*n = notes{Settings: n.Settings}
 		return later
 	})

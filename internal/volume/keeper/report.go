@@ -8,25 +8,26 @@ import (
 	"unicode"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // updateReport changes what the node reports of the volume. change must not modify slices in place.
-func (h *holding) updateReport(change func(*cluster.VolumeReport)) {
-	h.keeper.mu.Lock()
-	defer h.keeper.mu.Unlock()
+func (s *volumeState) updateReport(change func(*cluster.VolumeReport)) {
+	s.keeper.mu.Lock()
+	defer s.keeper.mu.Unlock()
 
-	before := h.report
-	change(&h.report)
-	if !sameReport(before, h.report) {
-		signal(h.keeper.reportDue)
+	before := s.report
+	change(&s.report)
+	if !sameReport(before, s.report) {
+		signal(s.keeper.reportDue)
 	}
 }
 
-func (h *holding) currentReport() cluster.VolumeReport {
-	h.keeper.mu.Lock()
-	defer h.keeper.mu.Unlock()
-	return h.report
+func (s *volumeState) currentReport() cluster.VolumeReport {
+	s.keeper.mu.Lock()
+	defer s.keeper.mu.Unlock()
+	return s.report
 }
 
 func sameReport(a, b cluster.VolumeReport) bool {
@@ -57,7 +58,7 @@ func (k *Keeper) sendReports(ctx context.Context) {
 		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: k.cfg.NodeID, Volumes: reports}}}
 		if err := k.post(ctx, protocol.PathStatus, req); err != nil {
 			k.cfg.Log.Debug("cannot report on volumes", "error", err)
-			sleep(ctx, checkInterval)
+			_ = wait.Sleep(ctx, checkInterval) // the loop ends with ctx
 			signal(k.reportDue)
 		}
 	}
@@ -68,9 +69,9 @@ func (k *Keeper) unrecordedReports() map[string]cluster.VolumeReport {
 	defer k.mu.Unlock()
 
 	reports := map[string]cluster.VolumeReport{}
-	for id, v := range k.assigned {
-		if h := k.holdings[id]; h != nil && !sameReport(h.report, v.Reports[k.cfg.NodeID]) {
-			reports[id] = h.report
+	for id, v := range k.records {
+		if state := k.volumes[id]; state != nil && !sameReport(state.report, v.Reports[k.cfg.NodeID]) {
+			reports[id] = state.report
 		}
 	}
 

@@ -15,62 +15,68 @@ import (
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
-// round brings locked copies from one home to a common version.
+// round brings the locked copies of companions, which have one home, to the same moment.
 type round struct {
-	home    http.RoundTripper
-	members []*role
+	conn    http.RoundTripper // to the home
+	members []*puller
 	passes  []treecopy.Pass // the last of each member
 	at      time.Time       // when they were requested
 }
 
-// withRound locks the members' copies and calls f. Its context ends with the role of any of them.
-func (r *role) withRound(home http.RoundTripper, members []*role, f func(context.Context, *round) error) error {
-	ctx, cancel := context.WithCancel(r.ctx)
+// withRound locks the members' copies and calls f. The context of f also ends with the assignment of any member.
+func withRound(
+	ctx context.Context, conn http.RoundTripper, members []*puller, f func(context.Context, *round) error,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	slices.SortFunc(members, func(a, b *role) int { return strings.Compare(a.ID, b.ID) })
+	// Each companion begins rounds of its own, so all must lock in one order.
+	slices.SortFunc(members, func(a, b *puller) int { return strings.Compare(a.orders.ID, b.orders.ID) })
 	for _, m := range members {
-		defer context.AfterFunc(m.ctx, cancel)()
-		if err := m.lockCopy(ctx); err != nil {
+		defer context.AfterFunc(m.lifetime, cancel)()
+		if err := m.state.lockCopy(ctx); err != nil {
 			return err
 		}
-		defer m.unlockCopy()
+		defer m.state.unlockCopy(m.orders)
 
-		if m.ctx.Err() != nil { // the copy may belong to another move by now
+		if m.lifetime.Err() != nil { // the copy may belong to another move by now
 			return errNotReady
 		}
 	}
 
-	return f(ctx, &round{home: home, members: members, passes: make([]treecopy.Pass, len(members))})
+	return f(ctx, &round{conn: conn, members: members, passes: make([]treecopy.Pass, len(members))})
 }
 
-// copyRunning copies volumes whose containers may run.
+// copyRunning renews a holder's copies, while the volumes' containers may run.
 func (rd *round) copyRunning(ctx context.Context) error {
 	for _, m := range rd.members {
-		if err := errors.Join(m.recycleAside(), m.checkRoom(ctx, rd.home)); err != nil {
+		// The room is checked even after a failure, since a lack of it lets another node take over.
+		reuseErr := m.oldData.reuseAsCopy()
+		roomErr := m.checkRoom(ctx, rd.conn)
+		if err := errors.Join(reuseErr, roomErr); err != nil {
 			return err
 		}
 
-		_ = m.prepareQuota(m.copy.Dir()) // see installCopy
+		_ = m.state.prepareQuota(m.state.copy.Dir()) // see installCopy
 	}
 
-	_, err := catchUp(func() error { return rd.pullAll(ctx, request{Kind: kindLive}) })
-	if err == nil && slices.ContainsFunc(rd.passes, func(p treecopy.Pass) bool { return !p.Consistent }) {
-		err = rd.pullAll(ctx, request{Kind: kindFrozen, Round: rand.Text(), Members: len(rd.members)})
-	}
-	if errorText(err) == errFreezeTooShort.Error() { // it has travelled as text
-		return errFreezeTooShort
-	}
-	if err != nil {
+	if _, err := catchUp(func() error { return rd.pullAll(ctx, request{Kind: kindLive}) }); err != nil {
 		return err
+	}
+
+	if slices.ContainsFunc(rd.passes, func(p treecopy.Pass) bool { return !p.Consistent }) {
+		frozen := request{Kind: kindFrozen, Round: rand.Text(), Members: len(rd.members)}
+		if err := rd.pullAll(ctx, frozen); err != nil {
+			return err
+		}
 	}
 
 	return rd.commit(ctx)
 }
 
-// copyStopped pulls the last passes of a move.
+// copyStopped makes a target's copies final with the last passes of a move.
 func (rd *round) copyStopped(ctx context.Context) error {
-	rd.members = slices.DeleteFunc(rd.members, (*role).hasFinalCopy) // the managers may rely on those already
+	rd.members = slices.DeleteFunc(rd.members, (*puller).hasFinalCopy)
 	if err := rd.pullAll(ctx, request{Kind: kindLast}); err != nil {
 		return err
 	}
@@ -78,30 +84,32 @@ func (rd *round) copyStopped(ctx context.Context) error {
 	return rd.commit(ctx)
 }
 
-// commit begins only when all passes are in, so a home that dies leaves copies that fit together.
+// commit makes the passes the copies' version. It begins only when all are in, so a home that dies leaves copies that
+// fit together.
 func (rd *round) commit(ctx context.Context) error {
 	for i, m := range rd.members {
-		v := treecopy.Version{Epoch: m.Epoch, At: rd.at, Size: rd.passes[i].Size}
-		if m.isTarget() {
-			v = m.finalVersion(v)
+		v := treecopy.Version{Epoch: m.orders.Epoch, At: rd.at, Size: rd.passes[i].Size}
+		if m.orders.isTarget() {
+			v = m.orders.finalVersion(v)
 		}
 
-		if err := m.copy.Commit(v); err != nil {
+		if err := m.state.copy.Commit(v); err != nil {
 			return err
 		}
 	}
 
 	for _, m := range rd.members {
-		if err := m.copy.Settle(ctx); err != nil {
+		if err := m.state.copy.Settle(ctx); err != nil {
 			return err
 		}
 
-		m.updateReport(func(report *cluster.VolumeReport) { report.CopyErr, report.DiskFault = "", false })
+		m.state.updateReport(func(report *cluster.VolumeReport) { report.CopyErr, report.DiskFault = "", false })
 	}
 
 	return nil
 }
 
+// pullAll pulls one pass for each member, side by side.
 func (rd *round) pullAll(ctx context.Context, req request) error {
 	// Frozen passes wait for each other. Others go on if one fails, because a pass that is cut costs a survey.
 	g := new(errgroup.Group)
@@ -115,7 +123,7 @@ func (rd *round) pullAll(ctx context.Context, req request) error {
 		}
 
 		g.Go(func() (err error) {
-			rd.passes[i], err = m.pull(ctx, rd.home, req)
+			rd.passes[i], err = m.pull(ctx, rd.conn, req)
 			return err
 		})
 	}

@@ -126,7 +126,7 @@ func (k *Keeper) admit(p link.Peer) error {
 }
 
 func (k *Keeper) allPullers() (nodes []string) {
-	for _, v := range k.assignments() {
+	for _, v := range k.latestRecords() {
 		if v.Home == k.cfg.NodeID {
 			nodes = append(nodes, Pullers(&v.Volume)...)
 		}
@@ -142,17 +142,20 @@ func Pullers(v *cluster.Volume) []string {
 	return v.CopyOn
 }
 
-// ServeData serves a request for [PathData] from the node puller, which the caller has authenticated.
-func (k *Keeper) ServeData(w http.ResponseWriter, hr *http.Request, puller string) {
+// ServeData serves a request for [PathData] from the node pullerID, which the caller has authenticated.
+func (k *Keeper) ServeData(w http.ResponseWriter, hr *http.Request, pullerID string) {
 	var req request
 	if err := json.Unmarshal([]byte(hr.Header.Get(headerRequest)), &req); err != nil {
 		http.Error(w, "invalid request: "+err.Error(), http.StatusBadRequest)
 		return
 	}
 
-	r, err := k.currentRole(filepath.Base(hr.URL.Path))
+	a, err := k.currentAssignment(filepath.Base(hr.URL.Path))
+	if err == nil && a.home == nil {
+		err = noSuchEpoch(req.Epoch, pullerID)
+	}
 	if err == nil {
-		err = r.serve(w, hr, puller, req)
+		err = a.home.serve(w, hr, pullerID, req)
 	}
 
 	switch {
@@ -163,28 +166,34 @@ func (k *Keeper) ServeData(w http.ResponseWriter, hr *http.Request, puller strin
 	}
 }
 
+func noSuchEpoch(epoch uint64, pullerID string) error {
+	return fmt.Errorf("this node has no epoch %d of that volume for node %s", epoch, pullerID)
+}
+
 // serve returns an error only if it has not responded.
-func (r *role) serve(w http.ResponseWriter, hr *http.Request, puller string, req request) error {
-	local, err := r.checkRequest(puller, req)
+func (h *volumeHome) serve(w http.ResponseWriter, hr *http.Request, pullerID string, req request) error {
+	local, err := h.checkRequest(h.lifetime, pullerID, req)
 	if err != nil {
 		return err
 	}
 
-	// A new record ends the pass before the next role can open the volume again.
-	ctx, cancel := r.during(hr.Context())
+	// New orders end the pass at once, before the next assignment can open the volume again. So the context derives
+	// from the assignment's; the request's ends it a moment later.
+	ctx, cancel := context.WithCancel(h.lifetime)
 	defer cancel()
+	defer context.AfterFunc(hr.Context(), cancel)()
 
 	if req.Kind == kindDescribe {
-		d := description{Settings: local.Settings, Companions: r.keeper.companions(r.ID)}
+		d := description{Settings: local.Settings, Companions: h.keeper.companions(h.orders.ID)}
 		if req.WithSize {
-			d.Size = r.measure(ctx)
+			d.Size = h.measure(ctx)
 		}
 
 		_ = json.NewEncoder(w).Encode(d) // fails only if the peer is gone
 		return nil
 	}
 
-	unpin, err := r.keeper.store.Pin(local, fmt.Sprintf("copy %.6s to node %s", rand.Text(), puller))
+	unpin, err := h.keeper.store.Pin(local, fmt.Sprintf("copy %.6s to node %s", rand.Text(), pullerID))
 	if err != nil {
 		return err
 	}
@@ -192,13 +201,13 @@ func (r *role) serve(w http.ResponseWriter, hr *http.Request, puller string, req
 
 	src := treecopy.Source{
 		Dir:      local.Dir,
-		IndexDir: filepath.Join(r.dir, indexesDirName, puller),
+		IndexDir: filepath.Join(h.state.dir, indexesDirName, pullerID),
 		Still:    req.Kind == kindLast,
 	}
 	if req.Kind == kindFrozen {
 		src.Freeze = func(ctx context.Context, read func(context.Context) error) error {
-			part := frozenRead{r.Name, r.Settings.FreezeLimit(), read}
-			return r.keeper.freezeTogether(ctx, puller+"/"+req.Round, req.Members, part)
+			part := frozenRead{h.orders.Name, h.orders.Settings.FreezeLimit(), read}
+			return h.keeper.freezeTogether(ctx, pullerID+"/"+req.Round, req.Members, part)
 		}
 	}
 
@@ -210,37 +219,38 @@ func (r *role) serve(w http.ResponseWriter, hr *http.Request, puller string, req
 	return nil // the pass carries any other error
 }
 
-// checkRequest returns the volume if the record, as this node knows it, allows the request.
-func (r *role) checkRequest(puller string, req request) (volume.Info, error) {
-	ofMove := r.Moving != nil && r.Moving.ID == req.Move && r.Moving.To == puller
+// checkRequest returns the volume if the orders allow the request.
+func (h *volumeHome) checkRequest(ctx context.Context, pullerID string, req request) (volume.Info, error) {
+	ofMove := h.orders.Moving != nil && h.orders.Moving.ID == req.Move && h.orders.Moving.To == pullerID
 
-	local, err := r.data()
+	local, err := h.keeper.findData(h.orders)
 	switch {
-	case !r.isHome() || req.Epoch != r.Epoch || !slices.Contains(Pullers(&r.Volume.Volume), puller):
-		return local, fmt.Errorf("this node has no epoch %d of that volume for node %s", req.Epoch, puller)
+	case req.Epoch != h.orders.Epoch || !slices.Contains(h.orders.Pullers, pullerID):
+		return local, noSuchEpoch(req.Epoch, pullerID)
 	case err != nil:
-		return local, fmt.Errorf("volume %s was removed from its home, or is damaged", r.Name)
+		return local, fmt.Errorf("volume %s was removed from its home, or is damaged", h.orders.Name)
 	case local.External:
-		return local, fmt.Errorf("volume %s mounts another file system", r.Name)
+		return local, fmt.Errorf("volume %s mounts another file system", h.orders.Name)
 	case req.Kind == kindLast && (!ofMove || !local.Closed):
 		return local, errNotReady
 	case req.Kind == kindLast:
-		return local, r.checkIdle(local)
+		return local, h.checkIdle(ctx, local)
 	case req.Move != "":
-		return local, r.checkOnlyTasks(local)
+		return local, h.checkOnlyTasks(ctx, local)
 	}
 
 	return local, nil
 }
 
-func (r *role) checkIdle(local volume.Info) error {
-	if name := r.findRunning(local, false); name != "" {
-		return fmt.Errorf("container %s still uses volume %s", name, r.Name)
+// checkIdle returns an error while a container could still write to the volume.
+func (h *volumeHome) checkIdle(ctx context.Context, local volume.Info) error {
+	if name := h.keeper.findRunning(ctx, local, false); name != "" {
+		return fmt.Errorf("container %s still uses volume %s", name, h.orders.Name)
 	}
 
-	return r.keeper.store.WithMounts([]string{r.Name}, func(containers []string) error {
+	return h.keeper.store.WithMounts([]string{h.orders.Name}, func(containers []string) error {
 		if len(containers) > 0 {
-			return fmt.Errorf("container %.12s still has volume %s mounted", containers[0], r.Name)
+			return fmt.Errorf("container %.12s still has volume %s mounted", containers[0], h.orders.Name)
 		}
 		return nil
 	})
@@ -249,7 +259,7 @@ func (r *role) checkIdle(local volume.Info) error {
 // companions returns the IDs of the volumes whose copies are of use only if they show the same moment as those of the
 // given one. It goes by the records, as a recovery does: a job's volumes belong together between its runs too.
 func (k *Keeper) companions(id string) []string {
-	all := k.assignments()
+	all := k.latestRecords()
 	ids := []string{id}
 	for i := 0; i < len(ids); i++ { // the list grows
 		for _, v := range all {

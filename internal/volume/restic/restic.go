@@ -252,8 +252,11 @@ func (r *Repository) memoryFile(text string) (string, error) {
 
 	f := os.NewFile(uintptr(fd), "backup")
 	r.files = append(r.files, f)
-	_, err = f.WriteString(text)
-	return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd), errors.Join(err, f.Chmod(0o600))
+	if _, err := f.WriteString(text); err != nil {
+		return "", err
+	}
+
+	return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd), f.Chmod(0o600)
 }
 
 // configure sets restic's options and environment. Of the daemon's own, only the way to the network is passed on.

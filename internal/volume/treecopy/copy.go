@@ -278,7 +278,10 @@ func (c *Copy) Replace(v Version, fill func(dir string) error) error {
 	if err := c.Invalidate(); err != nil {
 		return err
 	}
-	if err := errors.Join(os.RemoveAll(c.Dir()), os.Mkdir(c.Dir(), 0o700)); err != nil {
+	if err := os.RemoveAll(c.Dir()); err != nil {
+		return err
+	}
+	if err := os.Mkdir(c.Dir(), 0o700); err != nil {
 		return err
 	}
 

@@ -16,6 +16,13 @@ import (
 // ErrUnknownBase means that a source lacks the index on which a pass was to build.
 var ErrUnknownBase = errors.New("the source has no index of the copy")
 
+// SourceError is an error that a source has written into a pass, as the receiver gets it. A pass carries nothing of an
+// error but its text. So an error that a receiver must recognize is declared as a constant of this type, which
+// [errors.Is] finds on both ends. Its text is then part of the protocol between versions.
+type SourceError string
+
+func (e SourceError) Error() string { return string(e) }
+
 // Base describes what a copy holds, for its source.
 type Base struct {
 	// Index names the index of the last pass that the copy has received. If it is empty, Survey holds an index.
@@ -39,7 +46,7 @@ type Source struct {
 }
 
 // Send writes a pass that turns base into the tree. It writes nothing if it returns [ErrUnknownBase]. Other errors
-// are also written, and returned by the receiver.
+// are also written, and the receiver returns them as a [SourceError].
 func (src Source) Send(ctx context.Context, w io.Writer, base Base) error {
 	old, err := src.loadIndex(base)
 	if errors.Is(err, ErrUnknownBase) {

@@ -147,7 +147,7 @@ func (d *decoder) op() byte {
 	b, err := d.r.ReadByte()
 	d.fail(err)
 	if b == opFail {
-		d.fail(errors.New(d.string()))
+		d.fail(SourceError(d.string()))
 		return 0
 	}
 

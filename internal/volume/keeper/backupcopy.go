@@ -1,0 +1,113 @@
+package keeper
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"shoal.dev/shoal/internal/volume/treecopy"
+)
+
+// readData calls read with the home's data for a backup. Unless that is live, it is a copy of one moment, which is made
+// for the call.
+func (b *backupMaker) readData(ctx context.Context, read func(dir string, v treecopy.Version) error) error {
+	local, err := b.keeper.findData(b.orders)
+	if err != nil {
+		return err
+	}
+	if local.External {
+		return fmt.Errorf("volume %s mounts another file system", b.orders.Name)
+	}
+
+	unpin, err := b.keeper.store.Pin(local, "a backup")
+	if err != nil {
+		return err
+	}
+	defer unpin()
+
+	if b.orders.Settings.Backup.Live {
+		return read(local.Dir, treecopy.Version{At: b.keeper.cfg.Now().UTC(), Size: b.home.measure(ctx)})
+	}
+	return b.readLocalCopy(ctx, local.Dir, read)
+}
+
+// readLocalCopy calls read with a copy of the directory from, and removes the copy afterwards.
+func (b *backupMaker) readLocalCopy(
+	ctx context.Context, from string, read func(string, treecopy.Version) error,
+) (err error) {
+	if err := b.state.lockCopy(ctx); err != nil {
+		return err
+	}
+	defer b.state.unlockCopy(b.orders)
+	defer func() {
+		removeErr := b.state.removeCopy()
+		err = errors.Join(err, removeErr)
+	}()
+
+	err = b.copyLocally(ctx, from)
+	if isFull(err) {
+		return fmt.Errorf("%w; --live backs up without a copy, but is not safe for a database's files", err)
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := b.state.copy.Settle(ctx); err != nil {
+		return err
+	}
+
+	return read(b.state.copy.Dir(), *b.state.copy.Version)
+}
+
+// copyLocally fills the locked copy from the home's own data.
+func (b *backupMaker) copyLocally(ctx context.Context, from string) error {
+	// The room is checked even after a failure, since a lack of it has a way out to name.
+	leftoverErr := os.RemoveAll(filepath.Join(b.state.dir, restoreDirName)) // of a test that a crash has interrupted
+	invalidateErr := b.state.copy.Invalidate()
+	roomErr := b.state.checkRoomFor(ctx, b.home.measure(ctx))
+	if err := errors.Join(leftoverErr, invalidateErr, roomErr); err != nil {
+		return err
+	}
+
+	src := treecopy.Source{Dir: from, IndexDir: filepath.Join(b.state.dir, indexesDirName, b.orders.Home)}
+	version := treecopy.Version{Epoch: b.orders.Epoch}
+	pull := func() error {
+		version.At = b.keeper.cfg.Now().UTC()
+		p, err := b.pullLocally(ctx, src)
+		version.Size = p.Size
+		return err
+	}
+
+	if _, err := catchUp(pull); err != nil {
+		return err
+	}
+
+	src.Freeze = func(ctx context.Context, read func(context.Context) error) error {
+		return b.keeper.freeze(ctx, frozenRead{b.orders.Name, b.orders.Settings.FreezeLimit(), read})
+	}
+	if err := pull(); err != nil {
+		return err
+	}
+
+	return b.state.copy.Commit(version)
+}
+
+// pullLocally receives one pass through a pipe.
+func (b *backupMaker) pullLocally(ctx context.Context, src treecopy.Source) (treecopy.Pass, error) {
+	var senders sync.WaitGroup
+	defer senders.Wait()
+
+	return b.state.copy.Pull(ctx, func(ctx context.Context, base treecopy.Base) (io.ReadCloser, error) {
+		pipe, w := io.Pipe()
+		senders.Go(func() { w.CloseWithError(src.Send(ctx, w, base)) })
+
+		pass := bufio.NewReader(pipe)
+		_, err := pass.Peek(1) // the source writes nothing if it lacks the base
+		return &meteredPass{body: pass, Closer: pipe, state: b.state}, err
+	})
+}

@@ -1,0 +1,76 @@
+package keeper
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/volume/restic"
+	"shoal.dev/shoal/internal/volume/treecopy"
+)
+
+const restoreTimeout = 7 * 24 * time.Hour
+
+// restoreCopy fills the locked copy from a backup. A copy of the home's data stays until that has succeeded.
+func (t *moveTarget) restoreCopy(ctx context.Context, backup cluster.BackupRef) error {
+	repo, err := t.keeper.openRepository(t.orders.ID, backup.Place, "")
+	if err != nil {
+		return err
+	}
+	defer repo.Close()
+
+	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
+	defer cancel()
+
+	if err := t.restoreSettings(ctx, repo, backup.ID); err != nil {
+		return err
+	}
+
+	return t.state.withRestoreDir(func(restored string) error {
+		_ = t.state.prepareQuota(restored) // see installCopy
+
+		options := restic.RestoreOptions{Room: t.state.room(), NoLock: true}
+		if err := repo.Restore(ctx, backup.ID, restored, options); err != nil {
+			return err
+		}
+
+		// Without an epoch, it never passes for a copy of the home's data.
+		version := t.orders.finalVersion(treecopy.Version{})
+		return t.state.copy.Replace(version, func(dir string) error { return durable.Rename(restored, dir) })
+	})
+}
+
+// restoreSettings notes the labels and the quota for a restored volume: the present ones, or else the backup's.
+func (t *moveTarget) restoreSettings(ctx context.Context, repo Repository, backupID string) error {
+	if local, err := t.keeper.findData(t.orders); err == nil {
+		return t.state.saveSettings(local.Settings)
+	}
+
+	var saved volume.Settings
+	if err := repo.ReadSettings(ctx, backupID, &saved); err != nil { // the data matters more
+		t.state.log.Warn("cannot read the labels and the size limit of a backup", "error", err)
+		return nil
+	}
+
+	return t.state.saveSettings(saved)
+}
+
+// withRestoreDir calls use with an empty directory for a restored backup, and then removes whatever is left of it.
+func (s *volumeState) withRestoreDir(use func(dir string) error) error {
+	staging := filepath.Join(s.dir, restoreDirName)
+	if err := os.RemoveAll(staging); err != nil {
+		return err
+	}
+
+	dir := filepath.Join(staging, restic.DataDir)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	defer os.RemoveAll(staging)
+
+	return use(dir)
+}

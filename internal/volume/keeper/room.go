@@ -1,0 +1,96 @@
+package keeper
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/docker/go-units"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/volume/treecopy"
+)
+
+// A home reserves some disk space for each volume. A full disk is a reason to move, and a move has to write the
+// volume's stamp.
+const (
+	reserveFileName = "reserve"
+	reserveBytes    = 1 << 20
+)
+
+var errNoRoom = errors.New(`the disk of the copy's node would be fuller than "disk-full" in its daemon.json allows`)
+
+func isFull(err error) bool { return errors.Is(err, errNoRoom) || errors.Is(err, unix.ENOSPC) }
+
+// reserveSpace ignores errors, since only a full disk needs the reserve.
+func (s *volumeState) reserveSpace() {
+	fd, err := unix.Open(filepath.Join(s.dir, reserveFileName), unix.O_WRONLY|unix.O_CREAT|unix.O_CLOEXEC, 0o600)
+	if err == nil {
+		_ = unix.Fallocate(fd, 0, 0, reserveBytes)
+		unix.Close(fd)
+	}
+}
+
+// freeSpace removes as much as it can of the reserve and the indexes, whose loss costs only time.
+func (s *volumeState) freeSpace() error {
+	reserveErr := os.RemoveAll(filepath.Join(s.dir, reserveFileName))
+	indexesErr := os.RemoveAll(filepath.Join(s.dir, indexesDirName))
+	return errors.Join(reserveErr, indexesErr)
+}
+
+// checkRoomFor returns errNoRoom unless the locked copy can grow to size and a fifth more.
+func (s *volumeState) checkRoomFor(ctx context.Context, size int64) error {
+	present, err := treecopy.Size(ctx, s.copy.Dir())
+	if room := s.room() + present; err == nil && room < size+size/5 {
+		return fmt.Errorf("%w: volume %s has %s, and needs a fifth more",
+			errNoRoom, s.name, units.HumanSize(float64(size)))
+	}
+
+	return err
+}
+
+// room returns how many bytes can be written before the disk reaches its limit.
+func (s *volumeState) room() int64 {
+	var fs unix.Statfs_t
+	if unix.Statfs(s.dir, &fs) != nil {
+		return 0
+	}
+
+	used := int64(fs.Blocks - fs.Bfree)
+	allowed := (used + int64(fs.Bavail)) * int64(cmp.Or(s.keeper.cfg.FullPercent, 100)) / 100
+	return (allowed - used) * int64(fs.Bsize)
+}
+
+// roomCheckBytes is how many bytes are received between two checks of the disk.
+const roomCheckBytes = 4 << 20
+
+// meteredPass counts the bytes of a pass, and ends it before the disk is full.
+type meteredPass struct {
+	io.Closer
+	body          io.Reader
+	state         *volumeState
+	read, checked int64
+}
+
+func (m *meteredPass) Read(b []byte) (int, error) {
+	if m.read-m.checked > roomCheckBytes {
+		var toApply int64
+		if m.state.copy.Version != nil { // the pass goes to the journal first
+			toApply = m.read
+		}
+		if m.state.room() < toApply {
+			return 0, errNoRoom
+		}
+
+		m.checked = m.read
+	}
+
+	n, err := m.body.Read(b)
+	m.read += int64(n)
+	m.state.received.Add(int64(n))
+	return n, err
+}

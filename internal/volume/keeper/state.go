@@ -1,0 +1,182 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/volume/treecopy"
+)
+
+// The files in the directory of a [volumeState].
+const (
+	copyDirName    = "copy"
+	restoreDirName = "restore"
+	indexesDirName = "indexes" // one directory for each node that pulls from this one
+	notesFileName  = "notes.json"
+	notesFormat    = durable.Format(1)
+)
+
+// notes holds what a node must remember of a volume even when it has none of its data.
+type notes struct {
+	// Held is the last epoch in which the node was the home, and Left the last whose data it has put aside.
+	Held uint64 `json:",omitempty"`
+	Left uint64 `json:",omitempty"`
+	// LeftFor is the node that was the home when the data was put aside.
+	LeftFor string `json:",omitempty"`
+	// Settings are those of the home's volume.
+	volume.Settings
+}
+
+// volumeState is what a node has of one volume besides the engine's volume itself. It outlasts assignments, for as
+// long as the node has a part in the volume.
+type volumeState struct {
+	keeper *Keeper
+	id     string
+	name   string
+	dir    string
+	log    *slog.Logger
+
+	notesMu sync.Mutex
+
+	copyMu semaphore
+	copy   *treecopy.Copy // nil until it is opened; see lockCopy
+
+	sizeMu      semaphore
+	size        int64 // of the home's data, as last measured
+	sizeExpires time.Time
+
+	received atomic.Int64 // bytes, since the last move began
+	lastExec string       // the latest command before a backup
+
+	// Keeper.mu guards the rest.
+	assignment *assignment // the latest, which may be canceled
+	report     cluster.VolumeReport
+}
+
+func newVolumeState(k *Keeper, record protocol.Volume) *volumeState {
+	return &volumeState{
+		keeper: k,
+		id:     record.ID,
+		name:   record.Name,
+		dir:    filepath.Join(k.store.CopiesDir(), record.ID),
+		log:    k.cfg.Log.With("volume", record.Name),
+		copyMu: make(semaphore, 1),
+		sizeMu: make(semaphore, 1),
+		report: record.Reports[k.cfg.NodeID],
+	}
+}
+
+func (s *volumeState) readNotes() (n notes, err error) {
+	err = notesFormat.Read(filepath.Join(s.dir, notesFileName), &n)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return n, fmt.Errorf("%w; the file holds no data and can be removed", err)
+	}
+	return n, nil
+}
+
+// updateNotes writes the notes if change reports that it has changed them.
+func (s *volumeState) updateNotes(change func(*notes) bool) error {
+	s.notesMu.Lock()
+	defer s.notesMu.Unlock()
+
+	n, err := s.readNotes()
+	if err != nil || !change(&n) {
+		return err
+	}
+	if err := durable.MkdirAll(s.dir, 0o700); err != nil {
+		return err
+	}
+
+	return notesFormat.Write(filepath.Join(s.dir, notesFileName), n)
+}
+
+// saveSettings notes the labels and the quota that the copy gets if it becomes the volume.
+func (s *volumeState) saveSettings(settings volume.Settings) error {
+	return s.updateNotes(func(n *notes) bool {
+		changed := !maps.Equal(n.Labels, settings.Labels) || n.Quota != settings.Quota
+		n.Settings = settings
+		return changed
+	})
+}
+
+// prepareQuota lets the volume's quota, if it has one, apply to dir once that becomes its data.
+func (s *volumeState) prepareQuota(dir string) error {
+	n, err := s.readNotes()
+	if err != nil || n.Quota == "" {
+		return err
+	}
+	return volume.PrepareQuota(dir)
+}
+
+// lockCopy opens the node's copy for one user at a time, who must call unlockCopy.
+func (s *volumeState) lockCopy(ctx context.Context) (err error) {
+	if err := s.copyMu.lock(ctx); err != nil {
+		return err
+	}
+
+	if s.copy == nil {
+		s.copy, err = treecopy.OpenCopy(filepath.Join(s.dir, copyDirName))
+	}
+	if err != nil {
+		s.copy = nil
+		s.copyMu.unlock()
+		return fmt.Errorf("cannot open the copy, which is made again if you remove it: %w", err)
+	}
+
+	return nil
+}
+
+// unlockCopy also reports the version that the copy has now. The home reports none: its copy serves only a backup or
+// a restore.
+func (s *volumeState) unlockCopy(o orders) {
+	defer s.copyMu.unlock()
+
+	var v treecopy.Version
+	if s.copy != nil && s.copy.Version != nil && !o.isHome() {
+		v = *s.copy.Version
+	}
+
+	s.updateReport(func(report *cluster.VolumeReport) {
+		report.CopyEpoch, report.CopiedAt = v.Epoch, v.At
+		if !o.isHome() {
+			report.Size = v.Size
+		}
+	})
+}
+
+// abortPasses drops what was not committed. A first copy stays to be resumed, unless it fills the disk. The copy
+// must be locked.
+func (s *volumeState) abortPasses(cause error) error {
+	if s.copy.Version == nil && isFull(cause) {
+		return s.removeCopy()
+	}
+	return s.copy.Rollback()
+}
+
+// removeCopy renames the copy first, so that half of it never passes for the whole.
+func (s *volumeState) removeCopy() error {
+	s.copy = nil
+	dir := filepath.Join(s.dir, copyDirName)
+	gone := dir + durable.TempSuffix
+	if err := os.RemoveAll(gone); err != nil {
+		return err
+	}
+	if err := durable.Rename(dir, gone); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+
+	return os.RemoveAll(gone)
+}
