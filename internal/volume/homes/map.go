@@ -101,7 +101,7 @@ func Load(snap *store.Snapshot) *Map {
 		switch present := t.OccupiesNode() && IsUp(snap, t.NodeID); {
 		case present && t.WantsToRun():
 			m.Place(t, t.NodeID)
-		case t.Data == "" && (present || HasRun(t)):
+		case !isMarked(t) && (present || HasRun(t)):
 			m.bind(t, t.NodeID)
 		}
 	}
@@ -109,34 +109,50 @@ func Load(snap *store.Snapshot) *Map {
 	return m
 }
 
-// Unrecorded returns the volumes, new or changed, that the tasks which have run call for, and the tasks that the
-// records cover but that are not yet marked [cluster.DataRecorded]. Without that mark, a slot's history would bring
-// back a home that its data has left.
+// Unrecorded returns what has to be written so that the records cover every task that has run. A task takes two plans:
+//
+//  1. It has run on a node. volumes has the records, new or changed, that name the node as a home and its slot as a
+//     user.
+//  2. Those are stored. covered has the task, to be marked [cluster.DataRecorded].
+//
+// A marked task counts only while it is live, or a slot's history would bring back a home that its data has left.
 func Unrecorded(snap *store.Snapshot) (volumes []*cluster.Volume, covered []*cluster.Task) {
 	m := newMap(snap)
 	for _, t := range m.tasks {
-		if HasRun(t) && (t.Data == "" || IsLive(t)) {
+		if HasRun(t) && (!isMarked(t) || IsLive(t)) {
 			m.bind(t, t.NodeID)
 		}
 	}
 
-	pending := map[string]bool{}
-	for _, name := range slices.Sorted(maps.Keys(m.byName)) {
-		for _, v := range m.byName[name] {
-			if m.amended[v] {
-				volumes = append(volumes, v)
-				pending[name] = true
-			}
-		}
+	volumes = m.amendedVolumes()
+	unwritten := map[string]bool{}
+	for _, v := range volumes {
+		unwritten[v.Name] = true
 	}
 
+	isUnwritten := func(name string) bool { return unwritten[name] }
 	for _, t := range m.tasks {
-		if t.Data == "" && HasRun(t) && !slices.ContainsFunc(Names(t), func(n string) bool { return pending[n] }) {
+		if HasRun(t) && !isMarked(t) && !slices.ContainsFunc(Names(t), isUnwritten) {
 			covered = append(covered, t)
 		}
 	}
 
 	return volumes, covered
+}
+
+// isMarked reports whether the records have dealt with the task: its data is recorded, or superseded.
+func isMarked(t *cluster.Task) bool { return t.Data != "" }
+
+// amendedVolumes returns the volumes that differ from their records or have none, sorted by name.
+func (m *Map) amendedVolumes() (volumes []*cluster.Volume) {
+	for _, name := range slices.Sorted(maps.Keys(m.byName)) {
+		for _, v := range m.byName[name] {
+			if m.amended[v] {
+				volumes = append(volumes, v)
+			}
+		}
+	}
+	return volumes
 }
 
 // HasRun reports whether the task got past its start. A short one may be reported complete without ever running.

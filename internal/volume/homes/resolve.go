@@ -88,40 +88,56 @@ func (m *Map) chooseVolume(t *cluster.Task, name string, verdict *Verdict) {
 }
 
 // candidates returns the volumes of that name that the task may take, best first: its slot's own, then any that no
-// other slot needs, by last use.
+// other slot needs. None means that it starts with an empty one. near is the home of its other volumes, or "".
 func (m *Map) candidates(t *cluster.Task, name, near string) []*cluster.Volume {
 	own := m.boundVolume(slotOf(t), name)
-	var free, taken []*cluster.Volume
-	for _, v := range m.byName[name] {
-		switch {
-		case v == own, !HoldsData(v), !m.belongsTo(v, m.serviceOf(t)):
-		case hasSibling(v, t, func(s slot) bool { return m.wanted[s] }):
-			taken = append(taken, v)
-		default:
-			free = append(free, v)
-		}
-	}
-
+	free, taken := m.otherVolumes(t, name, own)
 	slices.SortStableFunc(free, func(a, b *cluster.Volume) int {
 		return cmp.Or(trueFirst(a.Home == near, b.Home == near), b.UsedAt.Compare(a.UsedAt))
 	})
 
-	switch {
-	case own != nil && HoldsData(own):
-		// A slot that doubled up with another while its node was down returns to the data that it left.
-		if len(Names(t)) == 1 && m.hasLiveSibling(t, own) && len(free) > 0 && m.waitReason(t, free[0]) == "" {
-			return free
-		}
-
+	if own != nil && HoldsData(own) && !m.shouldStopSharing(t, own, free) {
 		return slices.Insert(free, 0, own)
-	case len(free) > 0:
+	}
+	if len(free) > 0 {
 		return free
-	case !slices.ContainsFunc(taken, func(v *cluster.Volume) bool { return m.waitReason(t, v) == "" }):
-		return taken // an empty replica must not become the only one that runs
 	}
 
-	return nil
+	// All data is that of other slots. If none of it is in reach, the task waits with them: an empty replica must not
+	// become the only one that runs.
+	if slices.ContainsFunc(taken, func(v *cluster.Volume) bool { return m.isInReach(t, v) }) {
+		return nil
+	}
+	return taken
 }
+
+// otherVolumes returns the service's volumes of that name that hold data, but for own. Those that another of its slots
+// needs are taken, and the rest are free.
+func (m *Map) otherVolumes(t *cluster.Task, name string, own *cluster.Volume) (free, taken []*cluster.Volume) {
+	for _, v := range m.byName[name] {
+		if v == own || !HoldsData(v) || !m.belongsTo(v, m.serviceOf(t)) {
+			continue
+		}
+
+		if hasSibling(v, t, func(s slot) bool { return m.wanted[s] }) {
+			taken = append(taken, v)
+		} else {
+			free = append(free, v)
+		}
+	}
+
+	return free, taken
+}
+
+// shouldStopSharing reports whether the task gives up its own volume, with which another slot runs too, for the first
+// free one. That is how a slot that doubled up with another while its node was down returns to the data that it left.
+// A task with several volumes stays, since they belong together.
+func (m *Map) shouldStopSharing(t *cluster.Task, own *cluster.Volume, free []*cluster.Volume) bool {
+	return len(Names(t)) == 1 && m.hasLiveSibling(t, own) && len(free) > 0 && m.isInReach(t, free[0])
+}
+
+// isInReach reports whether the task could go to the volume's home now.
+func (m *Map) isInReach(t *cluster.Task, v *cluster.Volume) bool { return m.waitReason(t, v) == "" }
 
 func trueFirst(a, b bool) int {
 	switch {
