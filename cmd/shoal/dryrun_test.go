@@ -4,14 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/network"
@@ -45,29 +41,13 @@ func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err er
 	}
 
 	e.Defer(stop)
-	dir, err := os.MkdirTemp("", "shoal")
-	if err != nil {
-		return "", nil, err
-	}
-
-	e.Defer(func() { os.RemoveAll(dir) })
-	sock = filepath.Join(dir, "s.sock")
-	l, err := net.Listen("unix", sock)
-	if err != nil {
-		return "", nil, err
-	}
-
 	api, _ := newToyAPI(ctl)
-	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: api}
-	done := make(chan error, 1)
-	go func() { done <- s.Serve(l) }()
-	e.Defer(func() { s.Close(); <-done })
-	return sock, ctl, nil
+	sock, err = serveSocket(e, api)
+	return sock, ctl, err
 }
 
 func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
-	eng, sw := apitest.NewEngine(), apitest.NewSwarm()
-	sw.Active = true
+	eng, sw := apitest.NewEngine(), apitest.NewSwarm(apitest.Manager)
 	runs := serverdryrun.New(serverdryrun.Config{Control: ctl, Host: func() []network.Inspect { return nil }})
 	return runs.Wrap(httpapi.New(httpapi.Config{
 		Containers: eng,

@@ -112,7 +112,7 @@ type flagTest struct {
 }
 
 // networksWithHost adds the swarm-scoped "host" network to the fake networks.
-type networksWithHost struct{ *hostNetworks }
+type networksWithHost struct{ hostNetworks }
 
 type hostNetworks = apitest.Networks
 
@@ -139,7 +139,7 @@ func (as *agentSwarm) serveAPI(t *testing.T) string {
 		t.Fatal(err)
 	}
 
-	eng, sw := apitest.NewEngine(), apitest.NewSwarm()
+	eng, sw := apitest.NewEngine(), apitest.NewSwarm(apitest.Outside)
 	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: httpapi.New(httpapi.Config{
 		Containers: eng,
 		Images:     eng,
@@ -148,7 +148,7 @@ func (as *agentSwarm) serveAPI(t *testing.T) string {
 		Host:       apitest.Host{},
 		Swarm:      sw,
 		Control:    as.control,
-		Networks:   networksWithHost{&apitest.Networks{}},
+		Networks:   networksWithHost{hostNetworks{Engine: eng}},
 		Version:    "0.1.0",
 	})}
 	done := make(chan error, 1)

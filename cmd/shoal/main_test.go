@@ -23,13 +23,17 @@ import (
 	"shoal.dev/shoal/compat/transcript"
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
-	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/reconcile/address"
+	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/reconcile/reap"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 func TestMain(m *testing.M) { testscript.Main(m, map[string]func(){"shoal": main}) }
 
-// TestShoal runs the scripts in testdata/shoal against a fake API.
+// TestShoal runs the scripts in testdata/shoal against the API of package apitest.
 func TestShoal(t *testing.T) { runScripts(t, "testdata/shoal", "shoal") }
 
 // TestBoth runs the scripts in testdata/both with shoal and with the stock docker client.
@@ -44,29 +48,52 @@ func TestBoth(t *testing.T) {
 	})
 }
 
+// runScripts runs each script of a directory on a node of its own, whose tasks are simulated by [runToyNodes].
 func runScripts(t *testing.T, dir, client string) {
 	t.Helper()
-	testscript.Run(t, testscript.Params{
-		Dir:   dir,
-		Cmds:  transcript.Commands(),
-		Setup: func(e *testscript.Env) error { return setupScript(e, client, nil) },
-	})
+	cmds := transcript.Commands()
+	cmds["until"] = cmdUntil
+	cmds["record-run"] = func(ts *testscript.TestScript, _ bool, args []string) {
+		ts.Check(ts.Value("swarm").(*apitest.Swarm).RecordRun(args[0]))
+	}
+
+	testscript.Run(t, testscript.Params{Dir: dir, Cmds: cmds, Setup: func(e *testscript.Env) error {
+		sw := apitest.NewSwarm(apitest.Outside)
+		e.Values["swarm"] = sw
+		e.Defer(runToySwarm(sw.Store, service.Planner{}, address.Planner{}, placement.Planner{}, reap.Planner{}))
+		return setupScript(e, client, sw, sw.Control)
+	}})
 }
 
-// setupScript starts an API server and points the script's environment at it. A nil control selects a fake.
-func setupScript(e *testscript.Env, client string, control httpapi.Control) error {
-	sock, err := serveFakeAPI(e, control)
+// setupScript starts an API server and points the script's environment at it. The node's membership is that of sw,
+// and the records are those of ctl.
+func setupScript(e *testscript.Env, client string, sw *apitest.Swarm, ctl *control.Control) error {
+	config := apitest.Config(apitest.NewEngine(), sw)
+	config.Control, config.Jobs = ctl, ctl
+	config.Volumes = nil // for the message about a missing backend
+	config.Doctor = &apitest.Doctor{Report: doctor.Report{Findings: []doctor.Finding{
+		{Check: "daemon", Level: doctor.OK, Found: "shoald 0.1.0 runs, in no swarm"},
+		{
+			Check:  "clock",
+			Level:  doctor.Failure,
+			Found:  "a minute off",
+			Remedy: "timedatectl set-ntp true",
+		},
+	}}}
+
+	sock, err := serveSocket(e, httpapi.New(config))
 	if err != nil {
 		return err
 	}
+
 	// By default the race detector sleeps for a second at exit, which adds up to a minute.
 	e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "CLI="+client, "SOCK="+sock,
 		"HOME="+filepath.Join(e.WorkDir, "home"), "DOCKER_HOST=unix://"+sock)
 	return os.Mkdir(filepath.Join(e.WorkDir, "home"), 0o700)
 }
 
-// serveFakeAPI serves the API with in-memory backends and returns the socket's path.
-func serveFakeAPI(e *testscript.Env, control httpapi.Control) (string, error) {
+// serveSocket serves an API until the script ends, and returns the socket's path.
+func serveSocket(e *testscript.Env, api http.Handler) (string, error) {
 	dir, err := os.MkdirTemp("", "shoal")
 	if err != nil {
 		return "", err
@@ -78,43 +105,7 @@ func serveFakeAPI(e *testscript.Env, control httpapi.Control) (string, error) {
 		return "", err
 	}
 
-	eng, sw := apitest.NewEngine(), apitest.NewSwarm()
-	if control == nil {
-		control = sw
-	}
-
-	jobs, _ := control.(httpapi.Jobs)
-	eng.Lines = []engine.LogLine{
-		{Stream: "stdout", Line: []byte("use docker run\n")},
-		{Stream: "stderr", Line: []byte("a complaint\n")},
-	}
-	failingDoctor := &apitest.Doctor{Report: doctor.Report{Findings: []doctor.Finding{
-		{Check: "daemon", Level: doctor.OK, Found: "shoald 0.1.0 runs, in no swarm"},
-		{
-			Check:  "clock",
-			Level:  doctor.Failure,
-			Found:  "a minute off",
-			Remedy: "timedatectl set-ntp true",
-		},
-	}}}
-
-	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: httpapi.New(httpapi.Config{
-		Containers:  eng,
-		Images:      eng,
-		Disk:        eng,
-		Events:      eng,
-		Usage:       eng,
-		Host:        apitest.Host{},
-		Swarm:       sw,
-		Maintenance: sw,
-		Scheduler:   sw,
-		Jobs:        jobs,
-		Control:     control,
-		TaskLogs:    sw,
-		Networks:    &apitest.Networks{},
-		Doctor:      failingDoctor,
-		Version:     "0.1.0",
-	})}
+	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: api}
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
 	e.Defer(func() {
@@ -225,7 +216,7 @@ func TestText(t *testing.T) {
 	_, _, rewriter := newRoot(dc)
 	tests := []struct{ in, want string }{
 		{"docker image ls, docker image list, docker images", "shoal image ls, shoal image list, shoal images"},
-		{apitest.NotManager, strings.ReplaceAll(apitest.NotManager, "docker", "shoal")},
+		{control.NotInSwarm, strings.ReplaceAll(control.NotInSwarm, "docker", "shoal")},
 		{"Use `docker service ps x` to check", "Use `shoal service ps x` to check"},
 		{"docker: no such image\n\nRun 'docker run --help'", "shoal: no such image\n\nRun 'shoal run --help'"},
 		{"run docker --debug swarm init", "run shoal --debug swarm init"},
@@ -281,5 +272,3 @@ func TestExitCode(t *testing.T) {
 		}
 	}
 }
-
-var _ httpapi.Control = (*apitest.Swarm)(nil)

@@ -21,6 +21,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
@@ -57,7 +58,7 @@ func TestModes(t *testing.T) {
 				}
 
 				e.Defer(stop)
-				return setupScript(e, client, ctl)
+				return setupScript(e, client, apitest.NewSwarm(apitest.Outside), ctl)
 			},
 		})
 	}
@@ -127,19 +128,24 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 		Leader:      func() string { return "node1id" },
 		CheckDemote: func(string) error { return nil },
 	})
+	return ctl, runToySwarm(s, schedule.Planner{}, service.Planner{}, address.Planner{},
+		gate.Planner{}, placement.Planner{}, reap.Planner{}), nil
+}
+
+// runToySwarm runs planners and [runToyNodes] on a store until stop is called.
+func runToySwarm(s *store.Store, planners ...reconcile.Planner) (stop func()) {
 	runner := reconcile.NewRunner(reconcile.Config{
 		Store:    s,
 		Observed: toyObserved{s},
 		NewID:    cluster.NewID,
 		Log:      slog.New(slog.NewTextHandler(io.Discard, nil)),
-		Planners: []reconcile.Planner{schedule.Planner{}, service.Planner{}, address.Planner{},
-			gate.Planner{}, placement.Planner{}, reap.Planner{}},
+		Planners: planners,
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = runner.Run(ctx) }) // returns when ctx is canceled
 	wg.Go(func() { runToyNodes(ctx, s) })
-	return ctl, func() { cancel(); wg.Wait() }, nil
+	return func() { cancel(); wg.Wait() }
 }
 
 type noRegistry struct{}

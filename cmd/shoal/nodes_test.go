@@ -22,6 +22,7 @@ import (
 
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/agent/agenttest"
+	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
@@ -49,7 +50,7 @@ func TestNodes(t *testing.T) {
 			Setup: func(e *testscript.Env) error {
 				as := newAgentSwarm(t)
 				e.Defer(as.stop)
-				return setupScript(e, client, as.control)
+				return setupScript(e, client, apitest.NewSwarm(apitest.Outside), as.control)
 			},
 		})
 	}

@@ -247,8 +247,8 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 
 		if len(users) > 0 {
 			slices.Sort(users)
-			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-				"network %s is in use by %s %s", n.Spec.Name, text.Plural(len(users), "service"), strings.Join(users, ", ")))
+			return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("network %s is in use by %s %s",
+				n.Spec.Name, text.Plural(len(users), "service"), strings.Join(users, ", ")))
 		}
 
 		for t := range store.List[*cluster.Task](tx.Snapshot) {

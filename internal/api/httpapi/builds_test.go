@@ -28,7 +28,7 @@ func newBuildHandler(b *apitest.Builder) http.Handler {
 		Disk:    e,
 		Builder: b,
 		Host:    apitest.Host{},
-		Swarm:   apitest.NewSwarm(),
+		Swarm:   apitest.NewSwarm(apitest.Outside),
 		Version: "0.1.0",
 	})
 }

@@ -1,28 +1,33 @@
 package httpapi_test
 
 import (
+	"context"
 	"encoding/base64"
 	"io"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/client"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
+	"shoal.dev/shoal/internal/engine"
 )
 
 func TestClientImages(t *testing.T) {
 	e := apitest.NewEngine()
-	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
+	c, ctx := newClient(t, engineHandler(e))
 	l, err := c.ImageList(ctx, client.ImageListOptions{})
-	if err != nil || len(l.Items) != 1 || l.Items[0].Size != 1<<40 || l.Items[0].RepoDigests == nil {
+	if err != nil || len(l.Items) != 1 || l.Items[0].Size != 1000 || l.Items[0].RepoDigests == nil {
 		t.Errorf("list %+v, %v", l, err)
 	}
 
 	i, err := c.ImageInspect(ctx, "hello:1")
-	if err != nil || i.Size != 1<<40 {
+	if err != nil || i.Size != 1000 {
 		t.Errorf("inspect %+v, %v", i, err)
 	}
 
@@ -41,22 +46,35 @@ func TestClientImages(t *testing.T) {
 	}
 
 	d, err := c.ImageRemove(ctx, "hello:1", client.ImageRemoveOptions{})
-	if err != nil || len(d.Items) != 1 || d.Items[0].Untagged != "hello:1" {
+	if err != nil || len(d.Items) != 2 || d.Items[0].Untagged != "hello:1" || d.Items[1].Deleted != i.ID {
 		t.Errorf("remove %+v, %v", d, err)
 	}
 }
 
+// tokenRegistry is an engine whose registries answer a login with the user's name as a token.
+type tokenRegistry struct{ engine.Engine }
+
+func (e tokenRegistry) Login(ctx context.Context, auth *registry.AuthConfig) (string, error) {
+	_, err := e.Engine.Login(ctx, auth)
+	return auth.Username, err
+}
+
 func TestClientImageOperations(t *testing.T) {
-	e := apitest.NewEngine()
-	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
+	e := newSpy()
+	c, ctx := newClient(t, engineHandler(tokenRegistry{e}))
 	if _, err := c.ImageTag(ctx, client.ImageTagOptions{
 		Source: "hello:1",
 		Target: "team/hello",
-	}); err != nil || len(e.ByRef["team/hello:latest"].RepoTags) != 1 {
-		t.Errorf("tag: %v, %v", err, e.ByRef)
+	}); err != nil {
+		t.Fatal(err)
 	}
 
-	if h, err := c.ImageHistory(ctx, "hello:1"); err != nil || len(h.Items) != 1 || h.Items[0].CreatedBy != "COPY hello /" {
+	hello, err := e.InspectImage(ctx, "team/hello:latest", nil)
+	if err != nil || !slices.Contains(hello.RepoTags, "hello:1") {
+		t.Fatalf("the new tag names %+v, %v; want hello:1", hello, err)
+	}
+
+	if h, err := c.ImageHistory(ctx, "hello:1"); err != nil || len(h.Items) != 1 || h.Items[0].ID != hello.ID {
 		t.Errorf("history %+v, %v", h, err)
 	}
 
@@ -73,7 +91,7 @@ func TestClientImageOperations(t *testing.T) {
 		}
 	}
 	saved, err := c.ImageSave(ctx, []string{"hello:1", "team/hello"})
-	read("save", saved, err, "hello:1\nteam/hello")
+	read("save", saved, err, "hello:1 "+hello.ID+"\nteam/hello "+hello.ID)
 	imported, err := c.ImageImport(ctx, client.ImageImportSource{
 		Source:     strings.NewReader("tar"),
 		SourceName: "-",
@@ -84,8 +102,8 @@ func TestClientImageOperations(t *testing.T) {
 			Changes:  []string{"CMD x"},
 			Platform: ocispec.Platform{OS: "linux", Architecture: "arm64"},
 		})
-	read("import", imported, err, `{"status":"sha256:cc`)
-	o := e.Imported
+	read("import", imported, err, `{"status":"sha256:`)
+	o := e.imported
 	if o.Name != "new/image:7" || o.Message != "m" || !slices.Equal(o.Changes, []string{"CMD x"}) ||
 		o.Platform == nil ||
 		o.Platform.Architecture != "arm64" {
@@ -97,28 +115,28 @@ func TestClientImageOperations(t *testing.T) {
 		RegistryAuth: auth,
 		Platform:     &ocispec.Platform{OS: "linux", Architecture: "amd64"},
 	})
-	read("push", pushed, err, `{"status":"1: digest: sha256:aa`)
-	if o := e.Pushed; o.Auth == nil || o.Auth.Password != "water" || o.AllTags || o.Platform == nil {
+	read("push", pushed, err, `{"status":"latest: digest: `+hello.ID)
+	if o := e.pushed; o.Auth == nil || o.Auth.Password != "water" || o.AllTags || o.Platform == nil {
 		t.Errorf("push got %+v", o)
 	}
 
 	pushed, err = c.ImagePush(ctx, "secret/x:1", client.ImagePushOptions{})
-	read("a push that is refused", pushed, err, `"error":"push access denied`)
+	read("a push that is refused", pushed, err, `"error":"the registry wants credentials`)
 	pushed, err = c.ImagePush(ctx, "team/hello", client.ImagePushOptions{All: true})
 	if err == nil {
-		_ = pushed.Close()
+		err = pushed.Wait(ctx)
 	}
 
-	if err != nil || !e.Pushed.AllTags {
-		t.Errorf("push of all tags: %+v, %v", e.Pushed, err)
+	if err != nil || !e.pushed.AllTags {
+		t.Errorf("push of all tags: %+v, %v", e.pushed, err)
 	}
 
 	pulled, err := c.ImagePull(ctx, "team/all", client.ImagePullOptions{
 		All:       true,
-		Platforms: []ocispec.Platform{{OS: "linux", Architecture: "arm64"}},
+		Platforms: []ocispec.Platform{{OS: "linux", Architecture: "amd64"}},
 	})
 	read("pull", pulled, err, "Pulling from")
-	if o := e.Pulled; !o.AllTags || o.Platform == nil || o.Platform.Architecture != "arm64" {
+	if o := e.pulled; !o.AllTags || o.Platform == nil || o.Platform.Architecture != "amd64" {
 		t.Errorf("pull got %+v", o)
 	}
 
@@ -126,13 +144,15 @@ func TestClientImageOperations(t *testing.T) {
 		Username:      "token",
 		Password:      "water",
 		ServerAddress: "r.test",
-	}); err != nil || l.Auth.Status != "Login Succeeded" || l.Auth.IdentityToken != "t" {
+	}); err != nil || l.Auth.Status != "Login Succeeded" || l.Auth.IdentityToken != "token" {
 		t.Errorf("login %+v, %v", l, err)
 	}
 
-	if p, err := c.ImagePrune(ctx, client.ImagePruneOptions{Filters: client.Filters{}.Add("dangling", "false")}); err != nil ||
-		len(p.Report.ImagesDeleted) != 3 || p.Report.SpaceReclaimed != 15 {
-		t.Errorf("prune %+v, %v", p, err)
+	// Of three images, the one in use stays, with one of its two names.
+	runContainer(t, e, "sleep", container.Config{})
+	p, err := c.ImagePrune(ctx, client.ImagePruneOptions{Filters: client.Filters{}.Add("dangling", "false")})
+	if err != nil || len(p.Report.ImagesDeleted) != 5 || p.Report.SpaceReclaimed != 2000 {
+		t.Errorf("prune %+v, %v; want three names, two images and 2000 bytes", p, err)
 	}
 
 	if i, err := c.ImageInspect(ctx, "hello:1", client.ImageInspectWithManifests(true)); err != nil || len(i.Manifests) != 1 {
@@ -144,9 +164,23 @@ func TestClientImageOperations(t *testing.T) {
 	}
 }
 
+// sizedDisk is an engine whose sizes on disk all differ, so that a mix-up shows.
+type sizedDisk struct{ engine.Engine }
+
+func (e sizedDisk) DiskUsage(ctx context.Context, o engine.DiskUsageOptions) (*system.DiskUsage, error) {
+	u, err := e.Engine.DiskUsage(ctx, o)
+	if err == nil && o.Containers {
+		u.ContainerUsage.TotalSize, u.ContainerUsage.Reclaimable = 11, 7
+	}
+	if err == nil && o.Images {
+		u.ImageUsage.TotalSize, u.ImageUsage.Reclaimable = 12<<20, 3<<20
+	}
+	return u, err
+}
+
 // TestClientDiskUsage checks the current and the legacy response format.
 func TestClientDiskUsage(t *testing.T) {
-	h := newHandler(apitest.NewEngine(), apitest.NewSwarm())
+	h := engineHandler(sizedDisk{apitest.NewEngine()})
 	c, ctx := newClient(t, h)
 	u, err := c.DiskUsage(ctx, client.DiskUsageOptions{Verbose: true})
 	if err != nil || u.Images.TotalSize != 12<<20 || len(u.Images.Items) != 1 || u.Containers.TotalSize != 11 {
@@ -157,7 +191,7 @@ func TestClientDiskUsage(t *testing.T) {
 		"/v1.52/system/df?verbose=0&type=image": `{"ImageUsage":{"Reclaimable":3145728,"TotalCount":1,"TotalSize":12582912}}`,
 		"/v1.51/system/df?type=volume":          `{"Volumes":[]}`,
 		"/v1.51/system/df?type=build-cache":     `{"BuildCache":[]}`,
-		"/v1.52/system/df?type=container":       `{"ContainerUsage":{"Reclaimable":11,"TotalSize":11},"Containers":[]}`,
+		"/v1.52/system/df?type=container":       `{"ContainerUsage":{"Reclaimable":7,"TotalSize":11},"Containers":[]}`,
 	} {
 		if w := request(t, h, "GET", path, "", ""); strings.TrimSpace(w.Body.String()) != want {
 			t.Errorf("%s: %s; want %s", path, w.Body, want)

@@ -19,7 +19,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
 )
 
@@ -59,9 +61,18 @@ func newClient(t *testing.T, h http.Handler, o ...client.Opt) (*client.Client, c
 }
 
 func TestClientSystem(t *testing.T) {
-	s := apitest.NewSwarm()
-	s.Active = true
-	c, ctx := newClient(t, newHandler(apitest.NewEngine(), s))
+	e := apitest.NewEngine()
+	runContainer(t, e, "sleep", container.Config{})
+	for _, image := range []string{"other:1", "other:2"} {
+		if err := e.AddImage(image); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := e.Create(t.Context(), engine.Spec{Config: &container.Config{Image: image}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	c, ctx := newClient(t, httpapi.New(apitest.Config(e, apitest.NewSwarm(apitest.Manager))))
 	p, err := c.Ping(ctx, client.PingOptions{NegotiateAPIVersion: true})
 	if err != nil || p.APIVersion != "1.56" || p.OSType != "linux" || p.SwarmStatus == nil ||
 		!p.SwarmStatus.ControlAvailable {
@@ -87,13 +98,13 @@ func TestClientSystem(t *testing.T) {
 
 // TestClientRun follows a container from `docker run` to its removal, including the wait before the start.
 func TestClientRun(t *testing.T) {
-	e := apitest.NewEngine()
-	e.Lines = []engine.LogLine{
-		{Stream: "stdout", Time: time.Unix(1, 5), Line: []byte("out\n")},
-		{Stream: "stderr", Time: time.Unix(2, 0), Line: []byte("err\n")},
-	}
-	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
-	config := client.ContainerCreateOptions{Name: "a", Config: &container.Config{Image: "other:1"}}
+	times := map[string]time.Time{"stdout": time.Unix(1, 5), "stderr": time.Unix(2, 0)}
+	e := editedLogs{apitest.NewEngine(), func(l *engine.LogLine) { l.Time = times[l.Stream] }}
+	c, ctx := newClient(t, engineHandler(e))
+	config := client.ContainerCreateOptions{Name: "box", Config: &container.Config{
+		Image: "other:1",
+		Cmd:   []string{"print out; warn err; sleep"},
+	}}
 	_, err := c.ContainerCreate(ctx, config)
 	if !errdefs.IsNotFound(err) {
 		t.Fatalf("missing image: %v", err)
@@ -117,17 +128,17 @@ func TestClientRun(t *testing.T) {
 	}
 
 	// The response headers of wait must arrive before the container starts.
-	wait := c.ContainerWait(ctx, "a", client.ContainerWaitOptions{Condition: container.WaitConditionNextExit})
-	if _, err := c.ContainerStart(ctx, "a", client.ContainerStartOptions{}); err != nil {
+	wait := c.ContainerWait(ctx, "box", client.ContainerWaitOptions{Condition: container.WaitConditionNextExit})
+	if _, err := c.ContainerStart(ctx, "box", client.ContainerStartOptions{}); err != nil {
 		t.Fatal(err)
 	}
 
-	ls, err := c.ContainerList(ctx, client.ContainerListOptions{Filters: client.Filters{}.Add("name", "a")})
-	if err != nil || len(ls.Items) != 1 || ls.Items[0].Names[0] != "/a" {
+	ls, err := c.ContainerList(ctx, client.ContainerListOptions{Filters: client.Filters{}.Add("name", "box")})
+	if err != nil || len(ls.Items) != 1 || ls.Items[0].Names[0] != "/box" {
 		t.Errorf("list %+v, %v", ls, err)
 	}
 
-	follow, err := c.ContainerLogs(ctx, "a", client.ContainerLogsOptions{
+	follow, err := c.ContainerLogs(ctx, "box", client.ContainerLogsOptions{
 		ShowStdout: true,
 		ShowStderr: true,
 		Follow:     true,
@@ -139,7 +150,7 @@ func TestClientRun(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := c.ContainerKill(ctx, "a", client.ContainerKillOptions{Signal: "KILL"}); err != nil {
+	if _, err := c.ContainerKill(ctx, "box", client.ContainerKillOptions{Signal: "KILL"}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -162,11 +173,11 @@ func TestClientRun(t *testing.T) {
 		t.Errorf("logs: %s", diff)
 	}
 
-	if _, err := c.ContainerRemove(ctx, "a", client.ContainerRemoveOptions{Force: true}); err != nil {
+	if _, err := c.ContainerRemove(ctx, "box", client.ContainerRemoveOptions{Force: true}); err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := c.ContainerInspect(ctx, "a", client.ContainerInspectOptions{}); !errdefs.IsNotFound(err) {
+	if _, err := c.ContainerInspect(ctx, "box", client.ContainerInspectOptions{}); !errdefs.IsNotFound(err) {
 		t.Errorf("a removed container: %v", err)
 	}
 }
@@ -174,16 +185,10 @@ func TestClientRun(t *testing.T) {
 // A following client must see a line while the container is still running.
 func TestLogsArriveSoon(t *testing.T) {
 	e := apitest.NewEngine()
-	e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("one\n")}}
-	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name:   "a",
-		Config: &container.Config{Image: "hello:1", Tty: true},
-	}); err != nil {
-		t.Fatal(err)
-	}
+	runContainer(t, e, "print one; sleep", container.Config{Tty: true})
+	c, ctx := newClient(t, engineHandler(e))
 
-	r, err := c.ContainerLogs(ctx, "a", client.ContainerLogsOptions{ShowStdout: true, Follow: true})
+	r, err := c.ContainerLogs(ctx, "box", client.ContainerLogsOptions{ShowStdout: true, Follow: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,8 +202,8 @@ func TestLogsArriveSoon(t *testing.T) {
 }
 
 func TestClientVolumes(t *testing.T) {
-	e := apitest.NewEngine()
-	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
+	e := newSpy()
+	c, ctx := newClient(t, engineHandler(e))
 	v, err := c.VolumeCreate(ctx, client.VolumeCreateOptions{Name: "data", Labels: map[string]string{"a": "b"}})
 	if err != nil || v.Volume.Name != "data" || v.Volume.Driver != "local" || v.Volume.Scope != "local" ||
 		v.Volume.Labels["a"] != "b" {
@@ -240,15 +245,19 @@ func TestClientVolumes(t *testing.T) {
 		t.Errorf("forced: %v", err)
 	}
 
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Name: "a", Config: &container.Config{Image: "hello:1"}}); err != nil {
+	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
+		Name:   "box",
+		Config: &container.Config{Image: "hello:1"},
+	}); err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := c.ContainerRemove(ctx, "a", client.ContainerRemoveOptions{RemoveVolumes: true}); err != nil || len(e.Purged) != 1 {
-		t.Errorf("rm -v: %v, purged %v", err, e.Purged)
+	_, err = c.ContainerRemove(ctx, "box", client.ContainerRemoveOptions{RemoveVolumes: true})
+	if err != nil || e.purged != "box" {
+		t.Errorf("rm -v: %v, purged %v", err, e.purged)
 	}
 
-	old, ctx := newClient(t, newHandler(e, apitest.NewSwarm()), client.WithAPIVersion("1.44"))
+	old, ctx := newClient(t, engineHandler(e), client.WithAPIVersion("1.44"))
 	if _, err := old.VolumeCreate(ctx, client.VolumeCreateOptions{Name: "named"}); err != nil {
 		t.Fatal(err)
 	}
@@ -259,22 +268,22 @@ func TestClientVolumes(t *testing.T) {
 }
 
 func TestClientEvents(t *testing.T) {
-	e := apitest.NewEngine()
-	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()))
+	e := eventFeed{live: make(chan engine.Event, 3)}
+	c, ctx := newClient(t, engineHandler(e))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	r := c.Events(ctx, client.EventsListOptions{
 		Filters: client.Filters{}.Add("type", "container").Add("label", "keep=yes"),
 	})
-	e.Feed <- engine.Event{Type: "image", Action: "pull", ID: "i"}
-	e.Feed <- engine.Event{
+	e.live <- engine.Event{Type: "image", Action: "pull", ID: "i"}
+	e.live <- engine.Event{
 		Type:       "container",
 		Action:     "start",
 		ID:         "c1",
 		Attributes: map[string]string{"keep": "no"},
 	}
-	e.Feed <- engine.Event{
+	e.live <- engine.Event{
 		Type:       "container",
 		Action:     "die",
 		ID:         "c2",
@@ -292,10 +301,42 @@ func TestClientEvents(t *testing.T) {
 	}
 }
 
+// controlSpy is the real control. It notes the options of the last calls.
+type controlSpy struct {
+	*control.Control
+	queriedRegistry bool
+	updated         control.UpdateOptions
+}
+
+func (s *controlSpy) CreateService(
+	ctx context.Context,
+	spec swarm.ServiceSpec,
+	auth string,
+	queryRegistry bool,
+) (*swarm.ServiceCreateResponse, error) {
+	s.queriedRegistry = queryRegistry
+	return s.Control.CreateService(ctx, spec, auth, queryRegistry)
+}
+
+func (s *controlSpy) UpdateService(
+	ctx context.Context,
+	id string,
+	version uint64,
+	spec swarm.ServiceSpec,
+	o control.UpdateOptions,
+) (*swarm.ServiceUpdateResponse, error) {
+	s.updated = o
+	return s.Control.UpdateService(ctx, id, version, spec, o)
+}
+
 func TestClientSwarm(t *testing.T) {
-	s := apitest.NewSwarm()
-	c, ctx := newClient(t, newHandler(apitest.NewEngine(), s))
-	if _, err := c.ServiceList(ctx, client.ServiceListOptions{}); !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), apitest.NotManager) {
+	s := apitest.NewSwarm(apitest.Outside)
+	seen := &controlSpy{Control: s.Control}
+	config := apitest.Config(apitest.NewEngine(), s)
+	config.Control = seen
+	c, ctx := newClient(t, httpapi.New(config))
+	_, err := c.ServiceList(ctx, client.ServiceListOptions{})
+	if !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), control.NotInSwarm) {
 		t.Errorf("outside a swarm: %v", err)
 	}
 
@@ -304,13 +345,15 @@ func TestClientSwarm(t *testing.T) {
 		t.Fatalf("init %+v, %v", init, err)
 	}
 
-	if _, err := c.SwarmUpdate(ctx, client.SwarmUpdateOptions{RotateWorkerToken: true}); err != nil || !s.Rotate.WorkerToken || s.Rotate.ManagerToken {
-		t.Errorf("rotate %+v, %v", s.Rotate, err)
-	}
-
 	in, err := c.SwarmInspect(ctx, client.SwarmInspectOptions{})
 	if err != nil || in.Swarm.JoinTokens.Worker != "SWMTKN-1-w" {
 		t.Errorf("inspect %+v, %v", in, err)
+	}
+
+	_, err = c.SwarmUpdate(ctx, client.SwarmUpdateOptions{Version: in.Swarm.Version, RotateWorkerToken: true})
+	before, after := in.Swarm.JoinTokens, s.Store.Snapshot().Swarm().JoinTokens
+	if err != nil || after.Worker == before.Worker || after.Manager != before.Manager {
+		t.Errorf("tokens %+v, %v; want only the worker's to differ from %+v", after, err, before)
 	}
 
 	replicas := uint64(1)
@@ -320,16 +363,27 @@ func TestClientSwarm(t *testing.T) {
 		Mode:         swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: &replicas}},
 	}
 	created, err := c.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec, QueryRegistry: true})
-	if err != nil || created.ID != "helloid" || len(created.Warnings) != 0 {
+	if err != nil || len(created.ID) != 25 || len(created.Warnings) != 0 {
 		t.Fatalf("create %+v, %v", created, err)
 	}
 
-	if image := s.ByName["hello"].Spec.TaskTemplate.ContainerSpec.Image; !strings.HasPrefix(image, "hello:1@sha256:") {
+	stored, ok := s.Store.Snapshot().ServiceByName("hello")
+	if !ok || stored.ID != created.ID {
+		t.Fatalf("the store has %+v, want service %s", stored, created.ID)
+	}
+
+	if image := stored.Spec.TaskTemplate.ContainerSpec.Image; !strings.HasPrefix(image, "hello:1@sha256:") {
 		t.Errorf("the client did not pin the image: %s", image)
 	}
 
-	if s.QueryRegistry {
+	if seen.queriedRegistry {
 		t.Error("the server was asked to pin what the client has pinned")
+	}
+
+	spec.Labels = map[string]string{"to be": "rolled back"}
+	_, err = c.ServiceUpdate(ctx, "hello", client.ServiceUpdateOptions{Version: stored.Version, Spec: spec})
+	if err != nil {
+		t.Fatal(err)
 	}
 
 	got, err := c.ServiceInspect(ctx, "hello", client.ServiceInspectOptions{})
@@ -346,8 +400,8 @@ func TestClientSwarm(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if s.Options.Rollback != "previous" || s.Options.RegistryAuthFrom != swarm.RegistryAuthFromPreviousSpec {
-		t.Errorf("update options %+v", s.Options)
+	if seen.updated.Rollback != "previous" || seen.updated.RegistryAuthFrom != swarm.RegistryAuthFromPreviousSpec {
+		t.Errorf("update options %+v", seen.updated)
 	}
 
 	ls, err := c.ServiceList(ctx, client.ServiceListOptions{Status: true})
@@ -355,6 +409,7 @@ func TestClientSwarm(t *testing.T) {
 		t.Errorf("list %+v, %v", ls, err)
 	}
 
+	addTask(s, "hello")
 	tasks, err := c.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", "hello")})
 	if err != nil || len(tasks.Items) != 1 {
 		t.Errorf("tasks %+v, %v", tasks, err)
@@ -381,7 +436,7 @@ func TestClientSwarm(t *testing.T) {
 
 // TestClientOld uses the oldest API version that Docker's client still supports.
 func TestClientOld(t *testing.T) {
-	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()), client.WithAPIVersion("1.44"))
+	c, ctx := newClient(t, engineHandler(apitest.NewEngine()), client.WithAPIVersion("1.44"))
 	i, err := c.Info(ctx, client.InfoOptions{})
 	if err != nil || !strings.Contains(string(i.Info.Name), "node1") {
 		t.Errorf("%+v, %v", i, err)

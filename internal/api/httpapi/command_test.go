@@ -30,14 +30,15 @@ func TestCreateForms(t *testing.T) {
 		"IPC that can be joined": {"1.39", `{"Image":"hello:1","MacAddress":null}`, "[] [] bridge shareable "},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e := apitest.NewEngine()
-			w := request(t, newHandler(e, apitest.NewSwarm()), "POST",
-				"/v"+test.version+"/containers/create?name=a", jsonType, test.body)
+			e := newSpy()
+			h := engineHandler(e)
+			request(t, h, "POST", "/networks/create", jsonType, `{"Name":"front"}`)
+			w := request(t, h, "POST", "/v"+test.version+"/containers/create?name=box", jsonType, test.body)
 			if w.Code != 201 {
 				t.Fatal(w.Code, w.Body)
 			}
 
-			s := e.ByName["a"].Spec
+			s := e.created
 			mac := ""
 			if n := s.Networks["front"]; n != nil {
 				mac = n.MacAddress.String()
@@ -51,19 +52,18 @@ func TestCreateForms(t *testing.T) {
 		})
 	}
 
-	e := apitest.NewEngine()
-	h := newHandler(e, apitest.NewSwarm())
-	if w := request(t, h, "POST", "/v1.43/containers/create?name=a", jsonType,
+	e := newSpy()
+	h := engineHandler(e)
+	if w := request(t, h, "POST", "/v1.43/containers/create?name=box", jsonType,
 		`{"Image":"hello:1","MacAddress":"02:00:00:00:00:07","NetworkingConfig":{"EndpointsConfig":{"bridge":{"MacAddress":"02:00:00:00:00:08"}}}}`); w.Code != 400 {
 		t.Error("conflicting MAC addresses:", w.Code, w.Body)
 	}
 
-	request(t, h, "POST", "/containers/create?name=b", jsonType, `{"Image":"hello:1"}`)
-	request(t, h, "POST", "/containers/b/start", "", "")
+	request(t, h, "POST", "/containers/create?name=other", jsonType, `{"Image":"hello:1"}`)
+	request(t, h, "POST", "/containers/other/start", "", "")
 	var x container.ExecCreateResponse
-	w := request(t, h, "POST", "/containers/b/exec", jsonType, `{"Cmd":"ls"}`)
-	if json.Unmarshal(w.Body.Bytes(), &x) != nil ||
-		len(e.Execs[x.ID].Request.Cmd) != 1 {
+	w := request(t, h, "POST", "/containers/other/exec", jsonType, `{"Cmd":"ls"}`)
+	if json.Unmarshal(w.Body.Bytes(), &x) != nil || len(e.exec.Cmd) != 1 {
 		t.Error("a command that is a string:", w.Body)
 	}
 }
@@ -86,7 +86,7 @@ func TestRarelyUsedFields(t *testing.T) {
 		{"GET", `/plugins?filters={"enabled":["true"]}`, "", 200, "[]"},
 		{"GET", "/v1.43/system/df", "", 200, "VirtualSize"},
 	} {
-		w := request(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()), c.method, c.path, jsonType, c.body)
+		w := request(t, engineHandler(apitest.NewEngine()), c.method, c.path, jsonType, c.body)
 		if w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
 			t.Errorf("%s: %d %s; want %d and %q", c.path, w.Code, w.Body, c.status, c.want)
 		}

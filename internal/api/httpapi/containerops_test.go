@@ -1,10 +1,12 @@
 package httpapi_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/containerd/errdefs"
@@ -12,10 +14,26 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
+	"shoal.dev/shoal/internal/engine"
 )
 
+// sizedContainers is an engine whose containers take up space.
+type sizedContainers struct{ engine.Engine }
+
+func (e sizedContainers) Size(ctx context.Context, name string) (rw, rootFS int64, err error) {
+	_, _, err = e.Engine.Size(ctx, name)
+	return 3, 1 << 33, err
+}
+
+func (e sizedContainers) Prune(ctx context.Context, filters map[string][]string) (container.PruneReport, error) {
+	report, err := e.Engine.Prune(ctx, filters)
+	report.SpaceReclaimed = 5
+	return report, err
+}
+
 func TestClientLifecycle(t *testing.T) {
-	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()))
+	e := newSpy()
+	c, ctx := newClient(t, engineHandler(sizedContainers{e}))
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Name: "old", Config: &container.Config{Image: "hello:1"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -41,8 +59,8 @@ func TestClientLifecycle(t *testing.T) {
 	}
 
 	top, err := c.ContainerTop(ctx, "new", client.ContainerTopOptions{Arguments: []string{"-o", "pid"}})
-	if err != nil || len(top.Processes) != 1 || top.Processes[0][1] != "-o+pid" {
-		t.Errorf("top %+v, %v", top, err)
+	if err != nil || len(top.Processes) != 1 || strings.Join(e.topArgs, "+") != "-o+pid" {
+		t.Errorf("top %+v with %q, %v", top, e.topArgs, err)
 	}
 
 	pids := int64(9)
@@ -85,8 +103,22 @@ func TestClientLifecycle(t *testing.T) {
 	}
 }
 
+// numberedStats is an engine that reports the number of its samples as the CPU usage.
+type numberedStats struct {
+	engine.Engine
+	samples atomic.Uint64
+}
+
+func (e *numberedStats) Stats(ctx context.Context, name string) (*container.StatsResponse, error) {
+	s, err := e.Engine.Stats(ctx, name)
+	if err == nil && !s.Read.IsZero() {
+		s.CPUStats.CPUUsage.TotalUsage = e.samples.Add(1)
+	}
+	return s, err
+}
+
 func TestClientStats(t *testing.T) {
-	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()))
+	c, ctx := newClient(t, engineHandler(&numberedStats{Engine: apitest.NewEngine()}))
 	_, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
 		Name:   "new",
 		Config: &container.Config{Image: "hello:1"},

@@ -7,15 +7,26 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
-	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/engine"
 )
+
+// eventFeed is an engine whose events, and their times, a test chooses.
+type eventFeed struct {
+	engine.Engine
+	past []engine.Event
+	live chan engine.Event
+}
+
+func (f eventFeed) Recall(_ context.Context, since time.Time) ([]engine.Event, <-chan engine.Event) {
+	return slices.DeleteFunc(slices.Clone(f.past), func(e engine.Event) bool { return e.Time.Before(since) }), f.live
+}
 
 // pastEvents returns an event history in which event i is at Unix second 1000+i.
 func pastEvents() []engine.Event {
@@ -122,9 +133,8 @@ func TestEventsOfThePast(t *testing.T) {
 		{"until=2000", `{"label":["tier=none"]}`, ""},
 	} {
 		t.Run(c.query+" "+c.filters, func(t *testing.T) {
-			e := apitest.NewEngine()
-			e.Past = pastEvents()
-			w := request(t, newHandler(e, apitest.NewSwarm()), "GET",
+			e := eventFeed{past: pastEvents()}
+			w := request(t, engineHandler(e), "GET",
 				"/events?"+c.query+"&filters="+url.QueryEscape(c.filters), "", "")
 			var got []string
 			for d := json.NewDecoder(w.Body); d.More(); {
@@ -145,13 +155,12 @@ func TestEventsOfThePast(t *testing.T) {
 
 func TestEventsSinceZero(t *testing.T) {
 	for query, want := range map[string]int{"": 0, "since=0": len(pastEvents())} {
-		e := apitest.NewEngine()
-		e.Past = pastEvents()
+		e := eventFeed{past: pastEvents()}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // ends the stream after the past
 
 		w := httptest.NewRecorder()
-		newHandler(e, apitest.NewSwarm()).ServeHTTP(w,
+		engineHandler(e).ServeHTTP(w,
 			httptest.NewRequestWithContext(ctx, "GET", "/events?"+query, http.NoBody))
 		if got := strings.Count(w.Body.String(), "timeNano"); got != want {
 			t.Errorf("%q: %d events, want %d", query, got, want)
@@ -161,14 +170,14 @@ func TestEventsSinceZero(t *testing.T) {
 
 // A stream that lost events must be aborted rather than end normally.
 func TestEventsOfASlowReader(t *testing.T) {
-	e := apitest.NewEngine()
-	close(e.Feed)
+	e := eventFeed{live: make(chan engine.Event)}
+	close(e.live)
 	defer func() {
 		if p := recover(); p != http.ErrAbortHandler {
 			t.Errorf("the handler ended with %v, not by cutting the connection", p)
 		}
 	}()
-	newHandler(e, apitest.NewSwarm()).ServeHTTP(httptest.NewRecorder(),
+	engineHandler(e).ServeHTTP(httptest.NewRecorder(),
 		httptest.NewRequestWithContext(t.Context(), "GET", "/events", http.NoBody))
 	t.Error("the truncated stream ended without an error")
 }

@@ -10,30 +10,16 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/jsonstream"
+
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/fake"
 )
-
-func newHandler(e *apitest.Engine, s *apitest.Swarm) http.Handler {
-	return httpapi.New(httpapi.Config{
-		Containers:  e,
-		Images:      e,
-		Volumes:     e,
-		Disk:        e,
-		Events:      e,
-		Usage:       e,
-		Host:        apitest.Host{},
-		Swarm:       s,
-		Maintenance: s,
-		Scheduler:   s,
-		Jobs:        s,
-		Control:     s,
-		TaskLogs:    s,
-		Networks:    &apitest.Networks{},
-		Version:     "0.1.0",
-	})
-}
 
 func request(
 	t *testing.T,
@@ -161,16 +147,16 @@ func TestBadInput(t *testing.T) {
 			"invalid value for filter 'type': must be 'builtin' or 'custom'"},
 		{"a filter of pruned networks", "POST", "/networks/prune?filters={%22x%22:[%22y%22]}",
 			"", "", 400, "invalid filter 'x'"},
-		{"connect to no network", "POST", "/networks/nothing/connect", jsonType,
-			`{"Container":"a"}`, 404, "network nothing not found"},
+		{"connect no container", "POST", "/networks/bridge/connect", jsonType,
+			`{"Container":"a"}`, 404, "No such container: a"},
 		{"connect without a container", "POST", "/networks/bridge/connect", jsonType,
 			`{}`, 400, "invalid container: no name or ID given"},
 		{"connect with a bad address", "POST", "/networks/bridge/connect", jsonType,
 			`{"Container":"a","EndpointConfig":{"IPAMConfig":{"IPv4Address":"x"}}}`,
 			400,
 			"invalid JSON"},
-		{"disconnect from no network", "POST", "/networks/nothing/disconnect", jsonType,
-			`{"Container":"a"}`, 404, "network nothing not found"},
+		{"disconnect no container", "POST", "/networks/bridge/disconnect", jsonType,
+			`{"Container":"a"}`, 404, "No such container: a"},
 		{"start with a config", "POST", "/containers/a/start", jsonType, `{"Image":"x"}`,
 			400, "starting container with non-empty request body"},
 		{"an unknown container", "POST", "/containers/a/start", "", "", 404, "No such container: a"},
@@ -193,8 +179,9 @@ func TestBadInput(t *testing.T) {
 		{"a reserved image name", "POST", "/images/create?fromImage=scratch", "",
 			"", 403, "'scratch' is a reserved name"},
 		{"an image that no registry has", "POST", "/images/create?fromImage=absent",
-			"", "", 404, "pull access denied for absent"},
-		{"an import of nothing", "POST", "/images/create?fromSrc=-", "", "", 400, "cannot import: unexpected EOF"},
+			"", "", 404, "the registry has no absent"},
+		{"an import that the engine refuses", "POST", "/images/create?fromSrc=-&changes=FROM+x", "", "", 400,
+			"FROM is not a valid change command"},
 		{"an import from elsewhere", "POST", "/images/create?fromSrc=ftp://a.test/x", "", "", 400,
 			`cannot import from "ftp://a.test/x": the source must be '-' or an http or https URL`},
 		{"an import to a bad name", "POST", "/images/create?fromSrc=-&repo=UPPER", "", "x", 400,
@@ -225,7 +212,8 @@ func TestBadInput(t *testing.T) {
 			"multiple platform parameters are not supported"},
 		{"prune by an unknown filter", "POST", `/images/prune?filters={"colour":["red"]}`,
 			"", "", 400, "invalid filter 'colour'"},
-		{"a wrong password", "POST", "/auth", jsonType, `{"username":"a","password":"b","serveraddress":"r.test"}`, 401,
+		{"a wrong password", "POST", "/auth", jsonType,
+			`{"username":"a","password":"wrong","serveraddress":"r.test"}`, 401,
 			"login attempt to https://r.test/v2/ failed with status: 401 Unauthorized"},
 		{"credentials that are none", "POST", "/auth", jsonType, `[]`, 400, "invalid JSON"},
 		{"the sizes of chairs", "GET", "/system/df?type=chair", "", "", 400, "unknown object type: chair"},
@@ -233,7 +221,7 @@ func TestBadInput(t *testing.T) {
 		{"an archive without the platform", "POST", `/images/load?platform={"os":"linux","architecture":"s390x"}`,
 			"application/x-tar", "hello:1", 404,
 			"image hello:1 was loaded, but doesn't provide the requested platform (linux/s390x)"},
-		{"an archive that is none", "POST", "/images/load", "application/x-tar", "", 400, "invalid tar header"},
+		{"an archive that is none", "POST", "/images/load", "application/x-tar", "", 400, "invalid archive"},
 		{"remove no image", "DELETE", "/images/", "", "", 400, "image name cannot be blank"},
 		{"an image that is not there", "GET", "/images/registry.example/a/b:1/json", "",
 			"", 404, "No such image: registry.example/a/b:1"},
@@ -245,12 +233,13 @@ func TestBadInput(t *testing.T) {
 			`invalid value for "until": "1.0123456789" is not a Unix timestamp`},
 		{"a second init", "POST", "/swarm/init", jsonType, `{}`, 503, "This node is already part of a swarm."},
 		{"a join that times out", "POST", "/swarm/join", jsonType, `{"RemoteAddrs":["198.51.100.9:2377"]}`, 503,
-			"Timeout was reached before node joined 198.51.100.9:2377"},
-		{"leave as the last manager", "POST", "/swarm/leave", "", "", 503, "You are attempting to leave the swarm"},
-		{"a name that is taken", "POST", "/services/create", jsonType, `{"Name":"taken"}`, 409,
+			"no manager is at 198.51.100.9:2377"},
+		{"leave as the last manager", "POST", "/swarm/leave", "", "", 503, "the last manager leaves only by force"},
+		{"a name that is taken", "POST", "/services/create", jsonType,
+			`{"Name":"taken","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`, 409,
 			"name conflicts with an existing object: service taken already exists"},
-		{"an old version of a service", "POST", "/services/takenid/update?version=6",
-			jsonType, `{}`, 500, "update out of sequence"},
+		{"an old version of a service", "POST", "/services/taken/update?version=1", jsonType,
+			`{"Name":"taken","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`, 500, "update out of sequence"},
 		{"an unknown service", "GET", "/services/nothing", "", "", 404, "service nothing not found"},
 		{"an unknown task", "GET", "/tasks/nothing", "", "", 404, "task nothing not found"},
 		{"an unknown network", "GET", "/networks/nothing", "", "", 404, "network nothing not found"},
@@ -275,12 +264,10 @@ func TestBadInput(t *testing.T) {
 			"", "", 400, "invalid filter 'dangling'"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			e, s := apitest.NewEngine(), apitest.NewSwarm()
-			s.Active = true
-			h := newHandler(e, s)
-			if w := request(t, h, "POST", "/services/create", jsonType, `{"Name":"taken"}`); w.Code != 201 {
-				t.Fatal(w.Code, w.Body)
-			}
+			e, s := apitest.NewEngine(), apitest.NewSwarm(apitest.Manager)
+			h := httpapi.New(apitest.Config(e, s))
+			createService(t, s, "taken")
+			before := s.Store.Index()
 
 			w := request(t, h, c.method, c.path, c.contentType, c.body)
 			if w.Code != c.status {
@@ -295,9 +282,12 @@ func TestBadInput(t *testing.T) {
 				t.Errorf("Content-Type %q", ct)
 			}
 
-			if len(s.ByName) != 1 || len(e.ByName) != 0 || len(e.ByRef) != 1 {
-				t.Errorf("bad input changed something: %d services, %d containers, %d images",
-					len(s.ByName), len(e.ByName), len(e.ByRef))
+			if writes := s.Store.Index() - before; writes != 0 {
+				t.Errorf("bad input caused %d writes to the swarm's records", writes)
+			}
+
+			if got, err := e.Usage(t.Context()); err != nil || got != (engine.Usage{Images: 1}) {
+				t.Errorf("the engine has %+v, %v; want its one image and no container", got, err)
 			}
 		})
 	}
@@ -305,10 +295,11 @@ func TestBadInput(t *testing.T) {
 
 // TestOutsideASwarm requests every manager route on a node that is not a manager.
 func TestOutsideASwarm(t *testing.T) {
-	for _, worker := range []bool{false, true} {
-		s := apitest.NewSwarm()
-		s.Active, s.Worker = worker, worker
-		h := newHandler(apitest.NewEngine(), s)
+	for state, want := range map[apitest.State]string{
+		apitest.Outside: control.NotInSwarm,
+		apitest.Worker:  control.NotManager,
+	} {
+		h := swarmHandler(apitest.NewSwarm(state))
 		for _, r := range [][3]string{
 			{"GET", "/swarm"},
 			{"POST", "/swarm/update?version=1", `{}`},
@@ -337,8 +328,8 @@ func TestOutsideASwarm(t *testing.T) {
 			{"POST", "/configs/a/update?version=1", `{}`},
 		} {
 			w := request(t, h, r[0], r[1], jsonType, r[2])
-			if w.Code != 503 || errorMessage(t, w) != apitest.NotManager {
-				t.Errorf("worker %v: %s %s answers %d %s", worker, r[0], r[1], w.Code, w.Body)
+			if w.Code != 503 || errorMessage(t, w) != want {
+				t.Errorf("%s %s answers %d %s, want 503 %s", r[0], r[1], w.Code, w.Body, want)
 			}
 		}
 	}
@@ -346,17 +337,26 @@ func TestOutsideASwarm(t *testing.T) {
 
 // As in Docker, unknown fields are ignored, since a newer client may send them.
 func TestUnknownFields(t *testing.T) {
-	s := apitest.NewSwarm()
-	s.Active = true
-	if w := request(t, newHandler(apitest.NewEngine(), s), "POST", "/services/create", jsonType+"; charset=utf-8",
-		`{"Name":"a","FromTheFuture":{"x":[1]}}`); w.Code != 201 {
+	s := apitest.NewSwarm(apitest.Manager)
+	if w := request(t, swarmHandler(s), "POST", "/services/create", jsonType+"; charset=utf-8",
+		`{"Name":"a","TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}},"FromTheFuture":{"x":[1]}}`); w.Code != 201 {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
 }
 
+// brokenList is an engine whose List calls a function instead.
+type brokenList struct {
+	engine.Engine
+	fault func(context.Context)
+}
+
+func (e brokenList) List(ctx context.Context, _ engine.ListOptions) ([]container.Summary, error) {
+	e.fault(ctx)
+	return nil, ctx.Err()
+}
+
 func TestPanicDoesNotLeak(t *testing.T) {
-	e := apitest.NewEngine()
-	e.Panics = true
+	e := brokenList{fault: func(context.Context) { panic("secret internals") }}
 	var log strings.Builder
 	h := httpapi.New(httpapi.Config{Containers: e, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	w := request(t, h, "GET", "/containers/json", "", "")
@@ -388,9 +388,8 @@ func TestNoBackend(t *testing.T) {
 // A request times out if its backend hangs.
 func TestDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := apitest.NewEngine()
-		e.Slow = true
-		w := request(t, newHandler(e, apitest.NewSwarm()), "GET", "/containers/json", "", "")
+		e := brokenList{fault: func(ctx context.Context) { <-ctx.Done() }}
+		w := request(t, engineHandler(e), "GET", "/containers/json", "", "")
 		if w.Code != 500 ||
 			errorMessage(t, w) != "GET /containers/json took longer than 1m0s: context deadline exceeded" {
 			t.Errorf("%d %s", w.Code, w.Body)
@@ -400,17 +399,16 @@ func TestDeadline(t *testing.T) {
 
 func TestPing(t *testing.T) {
 	for name, c := range map[string]struct {
-		active, worker bool
-		want           string
+		state apitest.State
+		want  string
 	}{
-		"outside":   {false, false, "inactive"},
-		"worker":    {true, true, "active/worker"},
-		"a manager": {true, false, "active/manager"},
+		"outside":   {apitest.Outside, "inactive"},
+		"worker":    {apitest.Worker, "active/worker"},
+		"a manager": {apitest.Manager, "active/manager"},
 	} {
-		s := apitest.NewSwarm()
-		s.Active, s.Worker = c.active, c.worker
+		s := apitest.NewSwarm(c.state)
 		for _, method := range []string{"GET", "HEAD"} {
-			w := request(t, newHandler(apitest.NewEngine(), s), method, "/_ping", "", "")
+			w := request(t, swarmHandler(s), method, "/_ping", "", "")
 			h := w.Header()
 			if w.Code != 200 || h.Get("Swarm") != c.want || h.Get("Api-Version") != "1.56" ||
 				h.Get("Ostype") != "linux" ||
@@ -428,11 +426,9 @@ func TestPing(t *testing.T) {
 
 // Empty lists are encoded as [], never null.
 func TestLists(t *testing.T) {
-	e, s := apitest.NewEngine(), apitest.NewSwarm()
-	s.Active = true
-	e.ByRef = nil
+	h := httpapi.New(apitest.Config(fake.New(), apitest.NewSwarm(apitest.Manager)))
 	for _, path := range []string{"/containers/json", "/images/json", "/services", "/tasks", "/plugins"} {
-		if w := request(t, newHandler(e, s), "GET", path, "", ""); strings.TrimSpace(w.Body.String()) != "[]" {
+		if w := request(t, h, "GET", path, "", ""); strings.TrimSpace(w.Body.String()) != "[]" {
 			t.Errorf("%s: %s", path, w.Body)
 		}
 	}
@@ -449,22 +445,30 @@ func TestPullCredentials(t *testing.T) {
 		"no base64":         {"%%%", ""},
 		"base64 of no JSON": {"YWJj", ""},
 	} {
-		e := apitest.NewEngine()
-		w := request(t, newHandler(e, apitest.NewSwarm()), "POST", "/images/create?fromImage=x&tag=1",
+		e := newSpy()
+		w := request(t, engineHandler(e), "POST", "/images/create?fromImage=x&tag=1",
 			"", "", "X-Registry-Auth", c.header)
 		if w.Code != 200 {
 			t.Errorf("%s: %d %s", name, w.Code, w.Body)
 		}
 
-		if c.user == "" && e.Auth != nil || c.user != "" && (e.Auth == nil || e.Auth.Username != c.user) {
-			t.Errorf("%s: credentials %+v", name, e.Auth)
+		auth := e.pulled.Auth
+		if c.user == "" && auth != nil || c.user != "" && (auth == nil || auth.Username != c.user) {
+			t.Errorf("%s: credentials %+v", name, auth)
 		}
 	}
 }
 
+// brokenPull is an engine that loses its registry after the first message.
+type brokenPull struct{ engine.Engine }
+
+func (brokenPull) Pull(_ context.Context, _ string, _ engine.PullOptions, report func(jsonstream.Message)) error {
+	report(jsonstream.Message{Status: "Pulling"})
+	return errdefs.ErrUnavailable.WithMessage("the registry went away")
+}
+
 func TestPullThatBreaksOff(t *testing.T) {
-	w := request(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()), "POST",
-		"/images/create?fromImage=broken", "", "")
+	w := request(t, engineHandler(brokenPull{}), "POST", "/images/create?fromImage=broken", "", "")
 	if w.Code != 200 || !strings.Contains(w.Body.String(),
 		`"errorDetail":{"message":"the registry went away"},"error":"the registry went away"`) {
 		t.Errorf("%d %s", w.Code, w.Body)
@@ -472,32 +476,30 @@ func TestPullThatBreaksOff(t *testing.T) {
 }
 
 func TestContainerDefaults(t *testing.T) {
-	e := apitest.NewEngine()
-	h := newHandler(e, apitest.NewSwarm())
-	w := request(t, h, "POST", "/containers/create?name=a", jsonType,
+	e := newSpy()
+	h := engineHandler(e)
+	w := request(t, h, "POST", "/containers/create?name=box", jsonType,
 		`{"Image":"hello:1","HostConfig":{"NetworkMode":"default"}}`)
 	if w.Code != 201 {
 		t.Fatal(w.Code, w.Body)
 	}
 
-	if m := e.ByName["a"].Spec.HostConfig.NetworkMode; m != "bridge" {
+	if m := e.created.HostConfig.NetworkMode; m != "bridge" {
 		t.Errorf("network mode %q", m)
 	}
 
 	for _, want := range []int{204, 304} {
-		if w := request(t, h, "POST", "/containers/a/start", "", ""); w.Code != want {
+		if w := request(t, h, "POST", "/containers/box/start", "", ""); w.Code != want {
 			t.Errorf("start: %d, want %d", w.Code, want)
 		}
 	}
 
 	for _, want := range []int{204, 304} {
-		if w := request(t, h, "POST", "/containers/a/stop?t=1", "", ""); w.Code != want {
+		if w := request(t, h, "POST", "/containers/box/stop?t=1", "", ""); w.Code != want {
 			t.Errorf("stop: %d, want %d", w.Code, want)
 		}
 	}
 }
-
-var _ engine.Engine = (*apitest.Engine)(nil)
 
 // A handler that writes nothing responds with 200. That must not happen to a request interrupted by shutdown.
 func TestShutdownDoesNotAcknowledge(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 )
 
 func TestJobs(t *testing.T) {
-	sw := apitest.NewSwarm()
-	h := newHandler(apitest.NewEngine(), sw)
+	sw := apitest.NewSwarm(apitest.Outside)
+	h := swarmHandler(sw)
 	for _, r := range [][2]string{{"GET", "/shoal/v1/schedules"}, {"GET", "/shoal/v1/services/nightly/schedule"},
 		{"POST", "/shoal/v1/services/nightly/run"}} {
 		w := request(t, h, r[0], r[1], "", "")
@@ -25,12 +25,16 @@ func TestJobs(t *testing.T) {
 		}
 	}
 
-	sw.Active = true
-	nightly := swarm.Service{ID: "nightlyid"}
-	nightly.Spec.Name, nightly.Spec.Labels = "nightly", map[string]string{"shoal.schedule": "@daily"}
-	web := swarm.Service{ID: "webid"}
-	web.Spec.Name = "web"
-	sw.ByName["nightly"], sw.ByName["web"] = nightly, web
+	sw.Become(apitest.Manager)
+	createService(t, sw, "web")
+	nightly := createService(t, sw, "nightly", func(s *swarm.ServiceSpec) {
+		s.Labels = map[string]string{"shoal.schedule": "@daily"}
+		s.Mode.ReplicatedJob = &swarm.ReplicatedJob{}
+	})
+	if err := sw.RecordRun("nightly"); err != nil {
+		t.Fatal(err)
+	}
+
 	for _, c := range []struct {
 		name, method, path string
 		status             int
@@ -42,7 +46,7 @@ func TestJobs(t *testing.T) {
 		{"one that is not there", "GET", "/shoal/v1/services/nope/schedule", 404, "service nope not found"},
 		{"run", "POST", "/shoal/v1/services/nightly/run", 200, `{"Run":2}`},
 		{"run what is not there", "POST", "/shoal/v1/services/nope/run", 404, "service nope not found"},
-		{"inspect shows it", "GET", "/services/nightly", 200, `"Schedule":{"ServiceID":"nightlyid"`},
+		{"inspect shows it", "GET", "/services/nightly", 200, `"Schedule":{"ServiceID":"` + nightly},
 	} {
 		w := request(t, h, c.method, c.path, "", "")
 		if w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
@@ -56,14 +60,13 @@ func TestJobs(t *testing.T) {
 }
 
 func TestAutoscale(t *testing.T) {
-	sw := apitest.NewSwarm()
-	h := newHandler(apitest.NewEngine(), sw)
-	sw.Active = true
-	web, other := swarm.Service{ID: "webid"}, swarm.Service{ID: "otherid"}
-	web.Spec.Name, other.Spec.Name = "web", "other"
-	web.Spec.Labels = map[string]string{"shoal.autoscale.max": "5", "shoal.autoscale.cpu": "50"}
-	web.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{NanoCPUs: 1e9}}
-	sw.ByName["web"], sw.ByName["other"] = web, other
+	sw := apitest.NewSwarm(apitest.Manager)
+	h := swarmHandler(sw)
+	createService(t, sw, "other")
+	web := createService(t, sw, "web", func(s *swarm.ServiceSpec) {
+		s.Labels = map[string]string{"shoal.autoscale.max": "5", "shoal.autoscale.cpu": "50"}
+		s.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{NanoCPUs: 1e9}}
+	})
 	for _, c := range []struct {
 		name, path string
 		status     int
@@ -75,7 +78,7 @@ func TestAutoscale(t *testing.T) {
 		{"one by hand", "/shoal/v1/services/other/autoscale", 400,
 			"service other is scaled by hand (it has no label shoal.autoscale.max)"},
 		{"one that is not there", "/shoal/v1/services/nope/autoscale", 404, "service nope not found"},
-		{"inspect shows it", "/services/web", 200, `"Autoscale":{"ServiceID":"webid"`},
+		{"inspect shows it", "/services/web", 200, `"Autoscale":{"ServiceID":"` + web},
 	} {
 		if w := request(t, h, "GET", c.path, "", ""); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)

@@ -1,9 +1,9 @@
 package httpapi_test
 
 import (
+	"context"
 	"io"
 	"testing"
-	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -13,20 +13,26 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
+// editedLogs is an engine that changes each line of a log before it sends it.
+type editedLogs struct {
+	engine.Engine
+	edit func(*engine.LogLine)
+}
+
+func (e editedLogs) Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error {
+	return e.Engine.Logs(ctx, name, o, func(l engine.LogLine) error {
+		e.edit(&l)
+		return each(l)
+	})
+}
+
 func TestClientLogDetails(t *testing.T) {
-	e := apitest.NewEngine()
-	e.Lines = []engine.LogLine{
-		{
-			Stream: "stdout",
-			Time:   time.Unix(1, 0),
-			Line:   []byte("a\n"),
-			Attrs:  map[string]string{"tag": "x/y", "colour": "red & blue"},
-		},
-		{Stream: "stdout", Time: time.Unix(2, 0), Line: []byte("b\n")},
-	}
-	c := startContainer(t, e, true)
+	attrs := map[string]map[string]string{"a\n": {"tag": "x/y", "colour": "red & blue"}}
+	e := editedLogs{apitest.NewEngine(), func(l *engine.LogLine) { l.Attrs = attrs[string(l.Line)] }}
+	runContainer(t, e, "print a; print b; sleep", container.Config{Tty: true})
+	c, _ := newClient(t, engineHandler(e))
 	for details, want := range map[bool]string{true: "colour=red+%26+blue,tag=x%2Fy a\n b\n", false: "a\nb\n"} {
-		r, err := c.ContainerLogs(t.Context(), "a", client.ContainerLogsOptions{ShowStdout: true, Details: details})
+		r, err := c.ContainerLogs(t.Context(), "box", client.ContainerLogsOptions{ShowStdout: true, Details: details})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,16 +47,16 @@ func TestClientLogDetails(t *testing.T) {
 }
 
 func TestClientNoLog(t *testing.T) {
-	c, ctx := newClient(t, newHandler(apitest.NewEngine(), apitest.NewSwarm()))
+	c, ctx := newClient(t, engineHandler(apitest.NewEngine()))
 	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name:       "a",
+		Name:       "box",
 		Config:     &container.Config{Image: "hello:1"},
 		HostConfig: &container.HostConfig{LogConfig: container.LogConfig{Type: "none"}},
 	}); err != nil {
 		t.Fatal(err)
 	}
 
-	_, err := c.ContainerLogs(ctx, "a", client.ContainerLogsOptions{ShowStdout: true})
+	_, err := c.ContainerLogs(ctx, "box", client.ContainerLogsOptions{ShowStdout: true})
 	const want = "Error response from daemon: configured logging driver does not support reading"
 	if !errdefs.IsNotImplemented(err) || err.Error() != want {
 		t.Errorf("error = %v; want %q", err, want)

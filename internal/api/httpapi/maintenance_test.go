@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -18,13 +16,13 @@ import (
 const backupType = "application/vnd.shoal.backup"
 
 func TestHealth(t *testing.T) {
-	sw := apitest.NewSwarm()
-	h := newHandler(apitest.NewEngine(), sw)
+	sw := apitest.NewSwarm(apitest.Outside)
+	h := swarmHandler(sw)
 	if w := request(t, h, "GET", "/shoal/v1/swarm/health", "", ""); w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
 		t.Errorf("on a node in no swarm: %d %s", w.Code, w.Body)
 	}
 
-	sw.Active = true
+	sw.Become(apitest.Manager)
 	w := request(t, h, "GET", "/shoal/v1/swarm/health", "", "")
 	var got shoalapi.SwarmHealth
 	err := json.Unmarshal(w.Body.Bytes(), &got)
@@ -39,20 +37,20 @@ func TestHealth(t *testing.T) {
 }
 
 func TestCheckNetworks(t *testing.T) {
-	sw := apitest.NewSwarm()
-	h := newHandler(apitest.NewEngine(), sw)
+	sw := apitest.NewSwarm(apitest.Outside)
+	h := swarmHandler(sw)
 	for _, c := range []struct {
 		name, query string
-		active      bool
+		state       apitest.State
 		status      int
 		message     string
 	}{
-		{"in no swarm", "", false, 503, "This node is not a swarm manager."},
-		{"no such network", "?network=gone", true, 404, "network gone not found"},
-		{"one", "?network=shop", true, 200, ""},
-		{"all", "", true, 200, ""},
+		{"in no swarm", "", apitest.Outside, 503, "This node is not a swarm manager."},
+		{"no such network", "?network=gone", apitest.Manager, 404, "network gone not found"},
+		{"one", "?network=shop", apitest.Manager, 200, ""},
+		{"all", "", apitest.Manager, 200, ""},
 	} {
-		sw.Active = c.active
+		sw.Become(c.state)
 		w := request(t, h, "GET", "/shoal/v1/networks/check"+c.query, "", "")
 		if w.Code != c.status || c.message != "" && !strings.HasPrefix(errorMessage(t, w), c.message) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
@@ -67,20 +65,20 @@ func TestCheckNetworks(t *testing.T) {
 }
 
 func TestReaddress(t *testing.T) {
-	sw := apitest.NewSwarm()
-	h := newHandler(apitest.NewEngine(), sw)
+	sw := apitest.NewSwarm(apitest.Outside)
+	h := swarmHandler(sw)
 	for _, c := range []struct {
 		name, query string
-		active      bool
+		state       apitest.State
 		status      int
 		message     string
 	}{
-		{"in no swarm", "?advertise=198.51.100.9", false, 503, "This node is not a swarm manager."},
-		{"no address", "", true, 400, "advertise address must be"},
-		{"a bad address", "?advertise=a/b", true, 400, "advertise address must be"},
-		{"an address", "?advertise=198.51.100.9:2377", true, 200, ""},
+		{"in no swarm", "?advertise=198.51.100.9", apitest.Outside, 503, "This node is not a swarm manager."},
+		{"no address", "", apitest.Manager, 400, "that is no address"},
+		{"a bad address", "?advertise=a/b", apitest.Manager, 400, "that is no address"},
+		{"an address", "?advertise=198.51.100.9:2377", apitest.Manager, 200, ""},
 	} {
-		sw.Active = c.active
+		sw.Become(c.state)
 		w := request(t, h, "POST", "/shoal/v1/swarm/address"+c.query, "", "")
 		if w.Code != c.status || c.message != "" && !strings.HasPrefix(errorMessage(t, w), c.message) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
@@ -89,14 +87,14 @@ func TestReaddress(t *testing.T) {
 }
 
 func TestBackupAndRestore(t *testing.T) {
-	sw := apitest.NewSwarm()
-	h := newHandler(apitest.NewEngine(), sw)
+	sw := apitest.NewSwarm(apitest.Outside)
+	h := swarmHandler(sw)
 	w := request(t, h, "POST", "/shoal/v1/swarm/backup", "", "")
 	if w.Code != 503 || !strings.Contains(errorMessage(t, w), "not a swarm manager") {
 		t.Errorf("backup outside a swarm: %d %s", w.Code, w.Body)
 	}
 
-	sw.Active = true
+	sw.Become(apitest.Manager)
 	if w := request(t, h, "GET", "/v1.50/shoal/v1/swarm/backup", "", ""); w.Code != 405 || !strings.Contains(errorMessage(t, w), "use POST") {
 		t.Errorf("a backup by GET: %d %s", w.Code, w.Body)
 	}
@@ -108,19 +106,21 @@ func TestBackupAndRestore(t *testing.T) {
 
 	for _, c := range []struct {
 		name, path, contentType, body string
-		active                        bool
+		state                         apitest.State
 		status                        int
 		message                       string
 	}{
-		{"on a node in a swarm", "", backupType, got.Body.String(), true, 503, "This node is already part of a swarm."},
-		{"no content type", "", "", got.Body.String(), false, 400, "unsupported Content-Type header ()"},
-		{"JSON", "", jsonType, "{}", false, 400,
+		{"on a node in a swarm", "", backupType, got.Body.String(), apitest.Manager, 503,
+			"This node is already part of a swarm."},
+		{"no content type", "", "", got.Body.String(), apitest.Outside, 400, "unsupported Content-Type header ()"},
+		{"JSON", "", jsonType, "{}", apitest.Outside, 400,
 			"unsupported Content-Type header (application/json): must be 'application/vnd.shoal.backup'"},
-		{"no backup", "", backupType, "x", false, 400, "not a usable backup"},
-		{"a bad address", "?advertise=a/b", backupType, got.Body.String(), false, 400, "advertise address must be"},
-		{"a backup", "?advertise=198.51.100.1", backupType, got.Body.String(), false, 200, ""},
+		{"no backup", "", backupType, "x", apitest.Outside, 400, "not a usable backup"},
+		{"a bad address", "?advertise=a/b", backupType, got.Body.String(), apitest.Outside, 400,
+			"that is no address"},
+		{"a backup", "?advertise=198.51.100.1", backupType, got.Body.String(), apitest.Outside, 200, ""},
 	} {
-		sw.Active = c.active
+		sw.Become(c.state)
 		w := request(t, h, "POST", "/shoal/v1/swarm/restore"+c.path, c.contentType, c.body)
 		if w.Code != c.status || c.message != "" && !strings.HasPrefix(errorMessage(t, w), c.message) {
 			t.Errorf("%s: %d %s", c.name, w.Code, w.Body)
@@ -132,7 +132,7 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 
 	// A backup that fails midway must abort the connection.
-	sw.ByName[apitest.FaultyService] = swarm.Service{}
+	createService(t, sw, apitest.FaultyService)
 	srv := httptest.NewServer(h)
 	defer srv.Close()
 	resp, err := http.Post(srv.URL+"/shoal/v1/swarm/backup", "", nil)

@@ -6,17 +6,18 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
 )
 
 // TestNetworks calls every network route with Docker's client.
 func TestNetworks(t *testing.T) {
-	nets := &apitest.Networks{}
-	c, ctx := newClient(t, httpapi.New(httpapi.Config{Networks: nets, Version: "1"}))
+	e := newSpy()
+	runContainer(t, e, "sleep", container.Config{})
+	c, ctx := newClient(t, engineHandler(e))
 	created, err := c.NetworkCreate(ctx, "mine", client.NetworkCreateOptions{
 		Driver:   "bridge",
 		Internal: true,
@@ -53,17 +54,17 @@ func TestNetworks(t *testing.T) {
 		t.Error(err)
 	}
 
-	if nets.Last == nil || !slices.Equal(nets.Last.Aliases, settings.Aliases) ||
-		nets.Last.IPAMConfig.IPv4Address != settings.IPAMConfig.IPv4Address {
-		t.Errorf("settings %+v", nets.Last)
+	if e.connected == nil || !slices.Equal(e.connected.Aliases, settings.Aliases) ||
+		e.connected.IPAMConfig.IPv4Address != settings.IPAMConfig.IPv4Address {
+		t.Errorf("settings %+v", e.connected)
 	}
 
 	if _, err := c.NetworkDisconnect(ctx, "mine", client.NetworkDisconnectOptions{Container: "box", Force: true}); err != nil {
 		t.Error(err)
 	}
 
-	if d := cmp.Diff([]string{"connect mine box", "disconnect mine box true"}, nets.Calls); d != "" {
-		t.Error(d)
+	if want := "mine box true"; e.disconnected != want {
+		t.Errorf("disconnected %q, want %q", e.disconnected, want)
 	}
 
 	if _, err := c.NetworkRemove(ctx, "mine", client.NetworkRemoveOptions{}); err != nil {
@@ -77,5 +78,16 @@ func TestNetworks(t *testing.T) {
 	pruned, err := c.NetworkPrune(ctx, client.NetworkPruneOptions{})
 	if d := cmp.Diff([]string{"other"}, pruned.Report.NetworksDeleted); err != nil || d != "" {
 		t.Errorf("%v: %s", err, d)
+	}
+}
+
+func TestAContainerAndNoNetwork(t *testing.T) {
+	e := apitest.NewEngine()
+	runContainer(t, e, "sleep", container.Config{})
+	for _, path := range []string{"/networks/nothing/connect", "/networks/nothing/disconnect"} {
+		w := request(t, engineHandler(e), "POST", path, jsonType, `{"Container":"box"}`)
+		if want := "network nothing not found"; w.Code != 404 || errorMessage(t, w) != want {
+			t.Errorf("%s: %d %s, want 404 %s", path, w.Code, w.Body, want)
+		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 )
 
 func TestExplain(t *testing.T) {
-	sw := apitest.NewSwarm()
-	h := newHandler(apitest.NewEngine(), sw)
+	sw := apitest.NewSwarm(apitest.Outside)
+	h := swarmHandler(sw)
 	explain := func(name string) (int, string) {
 		w := request(t, h, http.MethodGet, "/shoal/v1/services/"+name+"/explain", "", "")
 		return w.Code, w.Body.String()
@@ -22,7 +22,7 @@ func TestExplain(t *testing.T) {
 		t.Errorf("on a node in no swarm: %d %s", code, body)
 	}
 
-	sw.Active = true
+	sw.Become(apitest.Manager)
 	if code, body := explain("web"); code != 404 || !strings.Contains(body, "service web not found") {
 		t.Errorf("no service: %d %s", code, body)
 	}
@@ -44,9 +44,8 @@ func TestExplain(t *testing.T) {
 }
 
 func TestRebalance(t *testing.T) {
-	sw := apitest.NewSwarm()
-	h := newHandler(apitest.NewEngine(), sw)
-	sw.Active = true
+	sw := apitest.NewSwarm(apitest.Manager)
+	h := swarmHandler(sw)
 	for name, mode := range map[string]string{"web": `{"Replicated":{}}`, "everywhere": `{"Global":{}}`} {
 		request(t, h, http.MethodPost, "/services/create", "application/json",
 			`{"Name":"`+name+`","Mode":`+mode+`,"TaskTemplate":{"ContainerSpec":{"Image":"hello:1"}}}`)
@@ -66,7 +65,7 @@ func TestRebalance(t *testing.T) {
 		}
 	}
 
-	if len(sw.Rebalances) == 0 {
+	if web, _ := sw.Store.Snapshot().ServiceByName("web"); !web.Rebalancing {
 		t.Error("nothing was asked for")
 	}
 }

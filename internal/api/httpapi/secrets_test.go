@@ -13,9 +13,8 @@ import (
 )
 
 func TestClientSecretsAndConfigs(t *testing.T) {
-	s := apitest.NewSwarm()
-	s.Active = true
-	c, ctx := newClient(t, newHandler(apitest.NewEngine(), s))
+	s := apitest.NewSwarm(apitest.Manager)
+	c, ctx := newClient(t, swarmHandler(s))
 	spec := swarm.SecretSpec{
 		Annotations: swarm.Annotations{Name: "pass", Labels: map[string]string{"a": "1"}},
 		Data:        []byte("hunter2"),
@@ -86,9 +85,8 @@ func TestClientSecretsAndConfigs(t *testing.T) {
 }
 
 func TestBadSecretsAndConfigs(t *testing.T) {
-	s := apitest.NewSwarm()
-	s.Active = true
-	h := newHandler(apitest.NewEngine(), s)
+	s := apitest.NewSwarm(apitest.Manager)
+	h := swarmHandler(s)
 	big := strings.Repeat("QUFB", 1024000/3+1)
 	for _, kind := range []string{"secret", "config"} {
 		if w := request(t, h, "POST", "/"+kind+"s/create", jsonType, `{"Name":"a","Data":"eA=="}`); w.Code != 201 {
@@ -145,16 +143,16 @@ func TestBadSecretsAndConfigs(t *testing.T) {
 }
 
 func TestRotate(t *testing.T) {
-	s := apitest.NewSwarm()
-	h := newHandler(apitest.NewEngine(), s)
+	s := apitest.NewSwarm(apitest.Outside)
+	h := swarmHandler(s)
 	for _, kind := range []string{"secret", "config"} {
 		base := "/shoal/v1/" + kind + "s"
-		s.Active = false
+		s.Become(apitest.Outside)
 		if w := request(t, h, "POST", base+"/a/rotate", jsonType, `{"Data":"eA=="}`); w.Code != 503 {
 			t.Errorf("on a node in no swarm: %d %s", w.Code, w.Body)
 		}
 
-		s.Active = true
+		s.Become(apitest.Manager)
 		if w := request(t, h, "POST", "/"+kind+"s/create", jsonType, `{"Name":"a","Data":"eA=="}`); w.Code != 201 {
 			t.Fatalf("create answers %d %s", w.Code, w.Body)
 		}

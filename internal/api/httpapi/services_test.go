@@ -1,23 +1,18 @@
 package httpapi_test
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control"
 )
 
 // TestServiceRefusals sends the specs that Docker rejects to service create and update, backed by the real package
@@ -259,7 +254,7 @@ func TestServiceRefusals(t *testing.T) {
 			400, "config not found: one"},
 		{"an unknown network", network("nowhere"), 404, "network nowhere not found"},
 		{"the routing mesh's network", network("ingress"), 400,
-			`Service cannot be explicitly attached to the ingress network "ing"`},
+			`Service cannot be explicitly attached to the ingress network "ingressid"`},
 		{"what Windows has", withContainer(func(c *swarm.ContainerSpec) { c.Isolation = "hyperv" }), 400,
 			"invalid isolation (hyperv): linux only supports 'default'"},
 		{"what is not allowed", func(s *S) {
@@ -267,35 +262,8 @@ func TestServiceRefusals(t *testing.T) {
 		}, 403, "service "},
 	}
 
-	s := store.New()
-	store.NewLocal(s)
-	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
-		n := &cluster.Network{}
-		n.ID = "ing"
-		n.Spec.Name = "ingress"
-		n.Spec.Ingress = true
-		tx.Write(store.Create(n))
-		tx.Write(store.Create(&cluster.Swarm{}))
-		return nil
-	}); err != nil {
-		t.Fatal(err)
-	}
-
-	c := control.New(nil)
-	c.Activate(&control.Manager{
-		NodeID:      "m1",
-		Store:       s,
-		ReadBarrier: func(context.Context) error { return nil },
-		Leader:      func() string { return "m1" },
-		CheckDemote: func(string) error { return errdefs.ErrUnavailable },
-	})
-	eng := apitest.NewEngine()
-	h := httpapi.New(httpapi.Config{
-		Containers: eng,
-		Images:     eng,
-		Control:    c,
-		Version:    "0.1.0",
-	})
+	sw := apitest.NewSwarm(apitest.Manager)
+	s, h := sw.Store, swarmHandler(sw)
 	spec := func(name string, change func(*S)) string {
 		sp := S{
 			Annotations:  swarm.Annotations{Name: name},

@@ -23,31 +23,21 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// startContainer starts a container named "a" and returns the client.
-func startContainer(t *testing.T, e *apitest.Engine, tty bool, o ...client.Opt) *client.Client {
+// startContainer starts a container named "box" that sleeps, and returns a client.
+func startContainer(t *testing.T, e engine.Engine, o ...client.Opt) *client.Client {
 	t.Helper()
-	c, ctx := newClient(t, newHandler(e, apitest.NewSwarm()), o...)
-	if _, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
-		Name:   "a",
-		Config: &container.Config{Image: "hello:1", Tty: tty},
-	}); err != nil {
-		t.Fatal(err)
-	}
-
-	if _, err := c.ContainerStart(ctx, "a", client.ContainerStartOptions{}); err != nil {
-		t.Fatal(err)
-	}
-
+	runContainer(t, e, "sleep", container.Config{})
+	c, _ := newClient(t, engineHandler(e), o...)
 	return c
 }
 
 func TestClientExec(t *testing.T) {
 	for _, version := range []string{"1.56", "1.44"} {
 		t.Run(version, func(t *testing.T) {
-			e := apitest.NewEngine()
-			c, ctx := startContainer(t, e, false, client.WithAPIVersion(version)), t.Context()
-			x, err := c.ExecCreate(ctx, "a", client.ExecCreateOptions{
-				Cmd:          []string{"echo", "hi"},
+			e := newSpy()
+			c, ctx := startContainer(t, e, client.WithAPIVersion(version)), t.Context()
+			x, err := c.ExecCreate(ctx, "box", client.ExecCreateOptions{
+				Cmd:          []string{"print hi; warn warned; exit 3"},
 				AttachStdout: true,
 				AttachStderr: true,
 				User:         "fish",
@@ -59,7 +49,7 @@ func TestClientExec(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			r := e.Execs[x.ID].Request
+			r := e.exec
 			if r.User != "fish" || r.WorkingDir != "/tmp" || !r.Privileged || len(r.Env) != 1 {
 				t.Errorf("the engine got %+v", r)
 			}
@@ -79,7 +69,7 @@ func TestClientExec(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if out.String() != "echo hi\n" || errOut.String() != "warned\n" {
+			if out.String() != "hi\n" || errOut.String() != "warned\n" {
 				t.Errorf("%q, %q", out.String(), errOut.String())
 			}
 
@@ -95,8 +85,8 @@ func TestClientExec(t *testing.T) {
 			if _, err := c.ExecResize(ctx, x.ID, client.ExecResizeOptions{
 				Height: 24,
 				Width:  80,
-			}); err != nil || e.Execs[x.ID].Size != [2]uint{24, 80} {
-				t.Errorf("resize: %v, %v", e.Execs[x.ID].Size, err)
+			}); err != nil || e.size != [2]uint{24, 80} {
+				t.Errorf("resize: %v, %v", e.size, err)
 			}
 		})
 	}
@@ -104,8 +94,8 @@ func TestClientExec(t *testing.T) {
 
 // TestClientExecInput half-closes the connection and still reads all output.
 func TestClientExecInput(t *testing.T) {
-	c, ctx := startContainer(t, apitest.NewEngine(), false), t.Context()
-	x, err := c.ExecCreate(ctx, "a", client.ExecCreateOptions{
+	c, ctx := startContainer(t, apitest.NewEngine()), t.Context()
+	x, err := c.ExecCreate(ctx, "box", client.ExecCreateOptions{
 		Cmd:          []string{"cat"},
 		AttachStdin:  true,
 		AttachStdout: true,
@@ -145,8 +135,8 @@ func TestClientExecInput(t *testing.T) {
 }
 
 func TestClientExecMissing(t *testing.T) {
-	c, ctx := startContainer(t, apitest.NewEngine(), false), t.Context()
-	x, err := c.ExecCreate(ctx, "a", client.ExecCreateOptions{Cmd: []string{"missing"}, AttachStdout: true})
+	c, ctx := startContainer(t, apitest.NewEngine()), t.Context()
+	x, err := c.ExecCreate(ctx, "box", client.ExecCreateOptions{Cmd: []string{"missing"}, AttachStdout: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +162,7 @@ func TestClientExecMissing(t *testing.T) {
 	}
 
 	// A detached exec has no stream, so it gets an HTTP error.
-	x, err = c.ExecCreate(ctx, "a", client.ExecCreateOptions{Cmd: []string{"missing"}})
+	x, err = c.ExecCreate(ctx, "box", client.ExecCreateOptions{Cmd: []string{"missing"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -182,7 +172,7 @@ func TestClientExecMissing(t *testing.T) {
 		t.Errorf("detached: %v", err)
 	}
 
-	_, err = c.ExecCreate(ctx, "b", client.ExecCreateOptions{Cmd: []string{"x"}})
+	_, err = c.ExecCreate(ctx, "nobody", client.ExecCreateOptions{Cmd: []string{"x"}})
 	if !errdefs.IsNotFound(err) {
 		t.Errorf("exec in a missing container: %v", err)
 	}
@@ -195,11 +185,25 @@ func TestClientExecMissing(t *testing.T) {
 func TestClientAttach(t *testing.T) {
 	for _, tty := range []bool{false, true} {
 		t.Run(fmt.Sprint("tty ", tty), func(t *testing.T) {
-			e := apitest.NewEngine()
-			e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("out\n")},
-				{Stream: "stderr", Line: []byte("err\n")}}
-			c, ctx := startContainer(t, e, tty), t.Context()
-			conn, err := c.ContainerAttach(ctx, "a", client.ContainerAttachOptions{
+			e := newSpy()
+			runContainer(t, e, "print out; warn err; cat", container.Config{Tty: tty, OpenStdin: true, StdinOnce: true})
+			c, ctx := newClient(t, engineHandler(e))
+			if _, err := c.ContainerResize(ctx, "box", client.ContainerResizeOptions{
+				Height: 24,
+				Width:  80,
+			}); err != nil || e.size != [2]uint{24, 80} {
+				t.Errorf("resize: %v, %v", e.size, err)
+			}
+
+			if _, err := c.ContainerAttach(ctx, "box", client.ContainerAttachOptions{
+				Stream:     true,
+				DetachKeys: "bad",
+			}); err == nil || !strings.Contains(err.Error(), "400") {
+				t.Errorf("bad detach keys: %v", err)
+			}
+
+			conn, err := c.ContainerAttach(ctx, "box", client.ContainerAttachOptions{
+				Logs:   true,
 				Stream: true,
 				Stdin:  true,
 				Stdout: true,
@@ -212,6 +216,13 @@ func TestClientAttach(t *testing.T) {
 
 			if _, err := io.WriteString(conn.Conn, "typed"); err != nil {
 				t.Fatal(err)
+			}
+
+			// With a terminal, the end of the input ends the attachment, so the echo has to come first.
+			if tty {
+				if _, err := conn.Reader.Peek(len("out\nerr\ntyped")); err != nil {
+					t.Fatal(err)
+				}
 			}
 
 			if err := conn.CloseWrite(); err != nil {
@@ -233,20 +244,6 @@ func TestClientAttach(t *testing.T) {
 			if diff := cmp.Diff(want, []string{out.String(), errOut.String()}); diff != "" || err != nil {
 				t.Errorf("%v: %s", err, diff)
 			}
-
-			if _, err := c.ContainerResize(ctx, "a", client.ContainerResizeOptions{
-				Height: 24,
-				Width:  80,
-			}); err != nil || e.ByName["a"].Size != [2]uint{24, 80} {
-				t.Errorf("resize: %v, %v", e.ByName["a"].Size, err)
-			}
-
-			if _, err := c.ContainerAttach(ctx, "a", client.ContainerAttachOptions{
-				Stream:     true,
-				DetachKeys: "bad",
-			}); err == nil || !strings.Contains(err.Error(), "400") {
-				t.Errorf("bad detach keys: %v", err)
-			}
 		})
 	}
 }
@@ -254,12 +251,12 @@ func TestClientAttach(t *testing.T) {
 // TestWebsocket attaches as a browser does.
 func TestWebsocket(t *testing.T) {
 	e := apitest.NewEngine()
-	e.Lines = []engine.LogLine{{Stream: "stdout", Line: []byte("out\n")}, {Stream: "stderr", Line: []byte("err\n")}}
-	startContainer(t, e, false)
-	srv := httptest.NewServer(newHandler(e, apitest.NewSwarm()))
+	runContainer(t, e, "print out; warn err; cat", container.Config{OpenStdin: true})
+	srv := httptest.NewServer(engineHandler(e))
 	defer srv.Close()
 	baseURL := "ws" + strings.TrimPrefix(srv.URL, "http")
-	conn, err := websocket.Dial(baseURL+"/v1.44/containers/a/attach/ws?stream=1&stdin=1&stdout=1&stderr=1", "", srv.URL)
+	const query = "?logs=1&stream=1&stdin=1&stdout=1&stderr=1"
+	conn, err := websocket.Dial(baseURL+"/v1.44/containers/box/attach/ws"+query, "", srv.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -274,11 +271,11 @@ func TestWebsocket(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 
-	if _, err := websocket.Dial(baseURL+"/containers/b/attach/ws?stream=1", "", srv.URL); err == nil {
+	if _, err := websocket.Dial(baseURL+"/containers/nobody/attach/ws?stream=1", "", srv.URL); err == nil {
 		t.Error("attach to a missing container succeeded")
 	}
 
-	w := request(t, newHandler(e, apitest.NewSwarm()), "GET", "/containers/b/attach/ws?stream=1", "", "")
+	w := request(t, engineHandler(e), "GET", "/containers/nobody/attach/ws?stream=1", "", "")
 	if w.Code != http.StatusNotFound {
 		t.Errorf("no container: %d %s", w.Code, w.Body)
 	}
@@ -287,18 +284,8 @@ func TestWebsocket(t *testing.T) {
 // TestPlainHijack acts as an old client, which requests no upgrade and sends input right after the request.
 func TestPlainHijack(t *testing.T) {
 	e := apitest.NewEngine()
-	h := newHandler(e, apitest.NewSwarm())
-	address := strings.TrimPrefix(serveUnix(t, h), "unix://")
-	for _, path := range []string{"/containers/create?name=a", "/containers/a/start"} {
-		body := ""
-		if strings.Contains(path, "create") {
-			body = `{"Image":"hello:1"}`
-		}
-
-		if w := request(t, h, "POST", path, jsonType, body); w.Code >= 300 {
-			t.Fatalf("%s: %d %s", path, w.Code, w.Body)
-		}
-	}
+	runContainer(t, e, "cat", container.Config{OpenStdin: true, StdinOnce: true})
+	address := strings.TrimPrefix(serveUnix(t, engineHandler(e)), "unix://")
 
 	conn, err := net.Dial("unix", address)
 	if err != nil {
@@ -310,7 +297,7 @@ func TestPlainHijack(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := io.WriteString(conn, "POST /v1.24/containers/a/attach?stdin=1&stream=1&stdout=1 HTTP/1.1\r\nHost: x\r\n\r\nearly"); err != nil {
+	if _, err := io.WriteString(conn, "POST /v1.24/containers/box/attach?stdin=1&stream=1&stdout=1 HTTP/1.1\r\nHost: x\r\n\r\nearly"); err != nil {
 		t.Fatal(err)
 	}
 

@@ -14,24 +14,13 @@ import (
 )
 
 func TestTaskLogs(t *testing.T) {
-	s := apitest.NewSwarm()
-	s.Active = true
-	h := newHandler(apitest.NewEngine(), s)
+	s := apitest.NewSwarm(apitest.Manager)
+	h := swarmHandler(s)
 	c, ctx := newClient(t, h)
-	for _, spec := range []swarm.ServiceSpec{
-		{
-			Annotations:  swarm.Annotations{Name: "web"},
-			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1"}},
-		},
-		{
-			Annotations:  swarm.Annotations{Name: "term"},
-			TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "hello:1", TTY: true}},
-		},
-	} {
-		if _, err := c.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec}); err != nil {
-			t.Fatal(err)
-		}
-	}
+	web := createService(t, s, "web")
+	createService(t, s, "term", func(spec *swarm.ServiceSpec) { spec.TaskTemplate.ContainerSpec.TTY = true })
+	addTask(s, "web")
+	addTask(s, "term")
 
 	logs, err := c.ServiceLogs(ctx, "web", client.ServiceLogsOptions{
 		ShowStdout: true,
@@ -48,7 +37,8 @@ func TestTaskLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	const attrs = "com.docker.swarm.node.id=node1id,com.docker.swarm.service.id=webid,com.docker.swarm.task.id=webidtask1 "
+	attrs := "com.docker.swarm.node.id=node1id,com.docker.swarm.service.id=" + web +
+		",com.docker.swarm.task.id=webtask1 "
 	if got, want := out.String(), "2023-11-14T22:13:20.000000000Z "+attrs+"hello from web\n"; got != want {
 		t.Errorf("stdout %q, want %q", got, want)
 	}
@@ -57,7 +47,7 @@ func TestTaskLogs(t *testing.T) {
 		t.Errorf("stderr %q, want %q", got, want)
 	}
 
-	task, err := c.TaskLogs(ctx, "termidtask1", client.TaskLogsOptions{ShowStdout: true})
+	task, err := c.TaskLogs(ctx, "termtask1", client.TaskLogsOptions{ShowStdout: true})
 	if err != nil {
 		t.Fatal(err)
 	}

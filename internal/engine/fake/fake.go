@@ -1,4 +1,4 @@
-// Package fake is an in-memory engine for agent tests and the simulator. Its containers run no code: their command is
+// Package fake is an in-memory engine for tests and the simulator. Its containers run no code: their command is
 // a script (see [Engine]), and tests can inject crashes, failures and delays.
 //
 // A container costs a few hundred bytes and, unless it sleeps for a duration, no goroutine or timer. All timing goes

@@ -21,7 +21,7 @@ func TestConformance(t *testing.T) {
 		e := New()
 		e.Sandboxes = portConflictNetwork{&netfake.Network{}}
 		t.Cleanup(e.Close)
-		err := errors.Join(e.addImage("busybox:test"), e.AddRemoteImage("registry.test/team/busybox:1"))
+		err := errors.Join(e.AddImage("busybox:test"), e.AddRemoteImage("registry.test/team/busybox:1"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -94,7 +94,7 @@ func TestFaultInjection(t *testing.T) {
 		t.Errorf("pull: %v; want boom", err)
 	}
 
-	if err := e.addImage("web:1"); err != nil {
+	if err := e.AddImage("web:1"); err != nil {
 		t.Fatal(err)
 	}
 

@@ -18,8 +18,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// addImage adds a local image.
-func (e *Engine) addImage(ref string) error { return e.registerImage(e.local, ref) }
+// AddImage adds a local image.
+func (e *Engine) AddImage(ref string) error { return e.registerImage(e.local, ref) }
 
 // AddRemoteImage makes an image available for pulling.
 func (e *Engine) AddRemoteImage(ref string) error { return e.registerImage(e.remote, ref) }

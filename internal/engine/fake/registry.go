@@ -84,6 +84,10 @@ func (e *Engine) Pull(ctx context.Context, ref string, o engine.PullOptions, rep
 	}
 	e.mu.Unlock()
 
+	if len(tags) == 0 { // the repository is missing or, with AnyImage, has only its default tag
+		return e.pullOne(ctx, n, o.Auth, report)
+	}
+
 	slices.Sort(tags)
 	for _, name := range tags {
 		n, err := reference.ParseNormalizedNamed(name)
@@ -168,6 +172,12 @@ func (e *Engine) Push(_ context.Context, ref string, o engine.PushOptions, repor
 	}
 
 	report(jsonstream.Message{Status: "The push refers to repository [" + n.Name() + "]"})
+	if e.Authorize != nil {
+		if err := e.Authorize(n, o.Auth); err != nil {
+			return err
+		}
+	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
@@ -253,6 +263,10 @@ func (e *Engine) Load(_ context.Context, r io.Reader) ([]string, error) {
 	b, err := io.ReadAll(r)
 	if err != nil {
 		return nil, err
+	}
+
+	if len(b) == 0 {
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: it is empty")
 	}
 
 	names := []string{}

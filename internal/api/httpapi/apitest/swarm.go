@@ -1,309 +1,239 @@
 package apitest
 
 import (
+	"bytes"
 	"context"
-	"fmt"
-	"maps"
-	"slices"
+	"errors"
+	"io"
+	"net/netip"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/api/types/system"
 
 	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
-// Host is a machine called node1.
-type Host struct{}
+// NodeID is the ID of node1, the only node of a [Swarm].
+const NodeID = "node1id"
 
-func (Host) Info(context.Context) (system.Info, error) {
-	return system.Info{
-		Name:             "node1",
-		KernelVersion:    "6.1",
-		NCPU:             2,
-		ContainerdCommit: system.Commit{ID: "abc"},
-	}, nil
-}
-
-// Swarm is an in-memory single-node swarm with one running task per service. If Worker is set, manager requests fail.
+// Swarm is the real control on a local store, and a stub of the daemon that turns it on and off. No planner runs
+// unless a test starts one on Store.
 type Swarm struct {
-	mu     sync.Mutex
-	Active bool
-	Worker bool
-	// Autolock is the swarm's setting. Locked is true while this manager waits for its key.
-	Autolock      bool
-	Locked        bool
-	ByName        map[string]swarm.Service
-	Rotate        httpapi.RotateFlags
-	Options       httpapi.UpdateOptions
-	QueryRegistry bool // from the last CreateService
-	backend       lazyControl
-	// Rebalances holds a service's name once for each further Explain call that will report it as rebalancing.
-	Rebalances []string
+	Control *control.Control
+	Store   *store.Store
+
+	mu    sync.Mutex
+	state State
 }
 
-// NewSwarm returns a node that is not in a swarm yet.
-func NewSwarm() *Swarm { return &Swarm{ByName: map[string]swarm.Service{}} }
+// State is a node's relation to its swarm.
+type State int
 
-// NotManager is the error message for manager requests on other nodes.
-const NotManager = `This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect ` +
-	`this node to swarm and try again.`
+// The values of State.
+const (
+	Outside State = iota
+	Worker
+	Manager
+	Locked // a manager that waits for its key
+)
 
-func (f *Swarm) Init(_ context.Context, r swarm.InitRequest) (string, error) {
-	if f.Active {
-		return "", errdefs.ErrUnavailable.WithMessage(
-			`This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`)
+// NewSwarm returns a node in the given state. The swarm's records exist from the start, and outlast a leave.
+func NewSwarm(state State) *Swarm {
+	s := &Swarm{Control: control.New(NewEngine()), Store: store.New()}
+	store.NewLocal(s.Store)
+	s.Put(swarmRecord(), nodeRecord(), ingressRecord())
+	s.Become(state)
+	return s
+}
+
+func swarmRecord() *cluster.Swarm {
+	s := &cluster.Swarm{}
+	s.ID = "swarm1"
+	s.JoinTokens = swarm.JoinTokens{Worker: "SWMTKN-1-w", Manager: "SWMTKN-1-m"}
+	control.SetSwarmDefaults(&s.Spec)
+	return s
+}
+
+func nodeRecord() *cluster.Node {
+	n := &cluster.Node{Level: cluster.Level}
+	n.ID = NodeID
+	n.Spec = swarm.NodeSpec{Role: swarm.NodeRoleManager, Availability: swarm.NodeAvailabilityActive}
+	n.Description = swarm.NodeDescription{
+		Hostname:  "node1",
+		Platform:  swarm.Platform{OS: "linux", Architecture: "x86_64"},
+		Resources: swarm.Resources{NanoCPUs: 2e9, MemoryBytes: 8 << 30},
+		Engine:    swarm.EngineDescription{EngineVersion: "0.1.0"},
 	}
-	f.Active = true
-	f.Autolock = r.AutoLockManagers
-	return "node1id", nil
+	n.Status.State = swarm.NodeStateReady
+	n.ManagerStatus = &swarm.ManagerStatus{Reachability: swarm.ReachabilityReachable, Addr: "198.51.100.1:2377"}
+	return n
 }
 
-func (f *Swarm) Join(_ context.Context, r swarm.JoinRequest) error {
-	return errdefs.ErrUnavailable.WithMessage(
-		"Timeout was reached before node joined " + strings.Join(r.RemoteAddrs, ", "))
+func ingressRecord() *cluster.Network {
+	n := &cluster.Network{}
+	n.ID, n.Spec.Name, n.Spec.Ingress = "ingressid", "ingress", true
+	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: netip.MustParsePrefix("10.255.0.0/16")}}}
+	n.DriverState.Options = map[string]string{"com.docker.network.driver.overlay.vxlanid_list": "4096"}
+	return n
 }
 
-func (f *Swarm) Leave(_ context.Context, force bool) error {
+// Put creates records.
+func (s *Swarm) Put(records ...cluster.Object) {
+	_, err := s.Store.Update(context.Background(), func(tx *store.Tx) error {
+		for _, r := range records {
+			tx.Write(store.Create(r))
+		}
+		return nil
+	})
+	must(err)
+}
+
+// Become changes the node's state.
+func (s *Swarm) Become(state State) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.state = state
+	switch state {
+	case Outside:
+		s.Control.Deactivate(control.NotInSwarm)
+	case Worker:
+		s.Control.Deactivate(control.NotManager)
+	case Locked:
+		s.Control.Deactivate(control.Locked)
+	case Manager:
+		s.Control.Activate(&control.Manager{
+			NodeID:      NodeID,
+			Store:       s.Store,
+			ReadBarrier: func(context.Context) error { return nil },
+			Leader:      func() string { return NodeID },
+		})
+	}
+}
+
+func (s *Swarm) currentState() State {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.state
+}
+
+// errMember has the daemon's words, because the client rewrites the command in them.
+var errMember = errdefs.ErrUnavailable.WithMessage(
+	`This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`)
+
+var errNoAddress = errdefs.ErrInvalidArgument.WithMessage("that is no address")
+
+// Init implements [httpapi.Swarm].
+func (s *Swarm) Init(ctx context.Context, r swarm.InitRequest) (string, error) {
+	if s.currentState() != Outside {
+		return "", errMember
+	}
+
+	s.Become(Manager)
+	record := s.Store.Snapshot().Swarm()
+	spec := record.Spec
+	spec.EncryptionConfig.AutoLockManagers = r.AutoLockManagers
+	return NodeID, s.Control.UpdateSwarm(ctx, record.Version.Index, spec, control.RotateFlags{})
+}
+
+// Join implements [httpapi.Swarm]. It always fails.
+func (*Swarm) Join(_ context.Context, r swarm.JoinRequest) error {
+	return errdefs.ErrUnavailable.WithMessage("no manager is at " + strings.Join(r.RemoteAddrs, ", "))
+}
+
+// Leave implements [httpapi.Swarm]. It needs force.
+func (s *Swarm) Leave(_ context.Context, force bool) error {
 	if !force {
-		return errdefs.ErrUnavailable.WithMessage(
-			"You are attempting to leave the swarm on a node that is participating as a manager.")
+		return errdefs.ErrUnavailable.WithMessage("the last manager leaves only by force")
 	}
-	f.Active = false
+
+	s.Become(Outside)
 	return nil
 }
 
-func (f *Swarm) Info(context.Context) swarm.Info {
-	if !f.Active {
-		return swarm.Info{}
+// Unlock implements [httpapi.Swarm].
+func (s *Swarm) Unlock(_ context.Context, r swarm.UnlockRequest) error {
+	if s.currentState() != Locked {
+		return errdefs.ErrConflict.WithMessage("swarm is not locked")
 	}
-	if f.Locked {
-		return swarm.Info{NodeID: "node1id", LocalNodeState: swarm.LocalNodeStateLocked}
+
+	key, err := pki.ParseUnlockKey(r.UnlockKey)
+	if err != nil {
+		return errdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+
+	stored, ok := store.Get[*cluster.UnlockKey](s.Store.Snapshot(), cluster.SingletonID)
+	if !ok || !bytes.Equal(key, stored.Bytes) {
+		return errdefs.ErrUnauthenticated.WithMessage("that is another swarm's key")
+	}
+
+	s.Become(Manager)
+	return nil
+}
+
+// Info implements [httpapi.Swarm].
+func (s *Swarm) Info(context.Context) swarm.Info {
+	state := s.currentState()
+	switch state {
+	case Outside:
+		return swarm.Info{}
+	case Locked:
+		return swarm.Info{NodeID: NodeID, LocalNodeState: swarm.LocalNodeStateLocked}
 	}
 
 	return swarm.Info{
-		NodeID:           "node1id",
+		NodeID:           NodeID,
 		LocalNodeState:   swarm.LocalNodeStateActive,
-		ControlAvailable: !f.Worker,
+		ControlAvailable: state == Manager,
 		Nodes:            1,
 		Managers:         1,
 	}
 }
 
-func (f *Swarm) checkManager() error {
-	if !f.Active || f.Worker {
-		return errdefs.ErrUnavailable.WithMessage(NotManager)
-	}
-	return nil
-}
-
-func (f *Swarm) Swarm(context.Context) (*swarm.Swarm, error) {
-	if err := f.checkManager(); err != nil {
-		return nil, err
-	}
-
-	info := swarm.ClusterInfo{ID: "swarm1"}
-	info.Spec.EncryptionConfig.AutoLockManagers = f.Autolock
-	return &swarm.Swarm{
-		ClusterInfo: info,
-		JoinTokens: swarm.JoinTokens{
-			Worker:  "SWMTKN-1-w",
-			Manager: "SWMTKN-1-m",
-		},
-	}, nil
-}
-
-func (f *Swarm) UpdateSwarm(_ context.Context, _ uint64, spec swarm.Spec, r httpapi.RotateFlags) error {
-	f.Rotate = r
-	f.Autolock = spec.EncryptionConfig.AutoLockManagers
-	return f.checkManager()
-}
-
-func (f *Swarm) Nodes(_ context.Context, filters map[string][]string) ([]swarm.Node, error) {
-	if err := f.checkManager(); err != nil {
-		return nil, err
-	}
-	return []swarm.Node{onlyNode()}, nil
-}
-
-// onlyNode returns the swarm's only node.
-func onlyNode() swarm.Node {
-	return swarm.Node{
-		ID:   "node1id",
-		Spec: swarm.NodeSpec{Role: swarm.NodeRoleManager, Availability: swarm.NodeAvailabilityActive},
-		Description: swarm.NodeDescription{
-			Hostname: "node1",
-			Engine:   swarm.EngineDescription{EngineVersion: "0.1.0"},
-		},
-		Status: swarm.NodeStatus{State: swarm.NodeStateReady},
-		ManagerStatus: &swarm.ManagerStatus{
-			Leader:       true,
-			Reachability: swarm.ReachabilityReachable,
-			Addr:         "198.51.100.1:2377",
-		},
-	}
-}
-
-func (f *Swarm) Node(_ context.Context, id string) (*swarm.Node, error) {
-	if err := f.checkManager(); err != nil {
-		return nil, err
-	}
-	if n := onlyNode(); id == n.ID || id == "node1" || id == "self" {
-		return &n, nil
-	}
-	return nil, errdefs.ErrNotFound.WithMessage("node " + id + " not found")
-}
-
-func (f *Swarm) UpdateNode(context.Context, string, uint64, swarm.NodeSpec) error {
-	return f.checkManager()
-}
-func (f *Swarm) RemoveNode(context.Context, string, bool) error { return f.checkManager() }
-
-func (f *Swarm) Services(_ context.Context, filters map[string][]string, status bool) ([]swarm.Service, error) {
-	if err := f.checkManager(); err != nil {
-		return nil, err
-	}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	var out []swarm.Service
-	for _, k := range slices.Sorted(maps.Keys(f.ByName)) {
-		s := f.ByName[k]
-		if status {
-			s.ServiceStatus = &swarm.ServiceStatus{RunningTasks: 1, DesiredTasks: 1}
-		}
-
-		out = append(out, s)
-	}
-
-	return out, nil
-}
-
-func (f *Swarm) Service(_ context.Context, id string, _ bool) (*swarm.Service, error) {
-	if err := f.checkManager(); err != nil {
-		return nil, err
-	}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	for _, s := range f.ByName {
-		if s.ID == id || s.Spec.Name == id {
-			return &s, nil
-		}
-	}
-
-	return nil, errdefs.ErrNotFound.WithMessage("service " + id + " not found")
-}
-
-func (f *Swarm) CreateService(
-	_ context.Context,
-	spec swarm.ServiceSpec,
-	_ string,
-	query bool,
-) (*swarm.ServiceCreateResponse, error) {
-	if err := f.checkManager(); err != nil {
-		return nil, err
-	}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	f.QueryRegistry = query
-	if _, ok := f.ByName[spec.Name]; ok {
-		return nil, errdefs.ErrAlreadyExists.WithMessage(
-			"name conflicts with an existing object: service " + spec.Name + " already exists")
-	}
-
-	if r := spec.Mode.Replicated; r != nil && r.Replicas == nil {
-		one := uint64(1)
-		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &one}
-	}
-
-	svc := swarm.Service{ID: spec.Name + "id", Spec: spec, Meta: swarm.Meta{Version: swarm.Version{Index: 7}}}
-	if spec.EndpointSpec != nil {
-		svc.Endpoint = swarm.Endpoint{Spec: *spec.EndpointSpec, Ports: spec.EndpointSpec.Ports}
-	}
-
-	f.ByName[spec.Name] = svc
-	return &swarm.ServiceCreateResponse{ID: spec.Name + "id"}, nil
-}
-
-func (f *Swarm) UpdateService(
-	ctx context.Context,
-	id string,
-	version uint64,
-	spec swarm.ServiceSpec,
-	o httpapi.UpdateOptions,
-) (*swarm.ServiceUpdateResponse, error) {
-	s, err := f.Service(ctx, id, false)
-	if err != nil {
-		return nil, err
-	}
-	if s.Version.Index != version {
-		return nil, fmt.Errorf("update out of sequence")
-	}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	f.Options = o
-	s.Spec = spec
-	f.ByName[spec.Name] = *s
-	return &swarm.ServiceUpdateResponse{}, nil
-}
-
-func (f *Swarm) RemoveService(ctx context.Context, id string) error {
-	s, err := f.Service(ctx, id, false)
+// Backup implements [httpapi.Maintenance]. It breaks off if the service [FaultyService] exists.
+func (s *Swarm) Backup(ctx context.Context, w io.Writer) error {
+	snap, err := s.Control.Snapshot(ctx)
 	if err != nil {
 		return err
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.ByName, s.Spec.Name)
+
+	if _, faulty := snap.ServiceByName(FaultyService); faulty {
+		_, _ = io.WriteString(w, "the first bytes") // the error below is the one to test
+		return errors.New("the manager stopped")
+	}
+
+	return snap.Backup(w)
+}
+
+// Restore implements [httpapi.Maintenance]. It checks the backup, but keeps the records that it has.
+func (s *Swarm) Restore(_ context.Context, r httpapi.RestoreRequest, backup io.Reader) (string, error) {
+	if s.currentState() != Outside {
+		return "", errMember
+	}
+	if strings.Contains(r.AdvertiseAddr, "/") {
+		return "", errNoAddress
+	}
+	if _, err := store.ReadBackup(backup); err != nil {
+		return "", errdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+
+	s.Become(Manager)
+	return NodeID, nil
+}
+
+// Readdress implements [httpapi.Maintenance]. It refuses an address that is empty or has a slash, and changes nothing.
+func (s *Swarm) Readdress(ctx context.Context, advertise string) error {
+	if _, err := s.Control.Snapshot(ctx); err != nil {
+		return err
+	}
+	if advertise == "" || strings.Contains(advertise, "/") {
+		return errNoAddress
+	}
 	return nil
-}
-
-func (f *Swarm) Tasks(_ context.Context, filters map[string][]string) ([]swarm.Task, error) {
-	if err := f.checkManager(); err != nil {
-		return nil, err
-	}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	var out []swarm.Task
-	for _, s := range f.ByName {
-		out = append(out, taskOf(s))
-	}
-
-	return out, nil
-}
-
-func taskOf(s swarm.Service) swarm.Task {
-	return swarm.Task{
-		ID:           s.ID + "task1",
-		ServiceID:    s.ID,
-		NodeID:       "node1id",
-		Slot:         1,
-		Spec:         s.Spec.TaskTemplate,
-		DesiredState: swarm.TaskStateRunning,
-		Status:       swarm.TaskStatus{State: swarm.TaskStateRunning, Timestamp: time.Unix(1700000000, 0)},
-	}
-}
-
-func (f *Swarm) Task(_ context.Context, id string) (*swarm.Task, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	for _, s := range f.ByName {
-		if t := taskOf(s); t.ID == id {
-			return &t, nil
-		}
-	}
-	return nil, errdefs.ErrNotFound.WithMessage("task " + id + " not found")
 }
