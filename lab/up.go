@@ -147,8 +147,14 @@ func (l *Lab) downLocked(ctx context.Context) error {
 		return err
 	}
 
+	// runRoot itself stays mounted: it is what keeps a lab apart from others.
+	runDirs, err := filepath.Glob(filepath.Join(runRoot, "*"))
+	if err != nil {
+		return err
+	}
+
 	dirs = append(dirs, l.Dir())
-	if err := unmountBelow(append(dirs, runRoot)...); err != nil {
+	if err := unmountBelow(append(runDirs, dirs...)...); err != nil {
 		return err
 	}
 
