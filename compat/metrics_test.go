@@ -19,11 +19,7 @@ import (
 func TestMonitoringStack(t *testing.T) {
 	t.Parallel()
 	l := openLab(t)
-	program, err := exec.LookPath("prometheus")
-	if err != nil {
-		skipOrFail(t, "%v (make prereqs installs prometheus)", err)
-	}
-
+	program := requireClient(t, l, "prometheus")
 	requireClient(t, l, "docker")
 	dir, shipped := t.TempDir(), filepath.Join(l.Root, "dist", "monitoring")
 	write := func(name, text string) string {
@@ -75,7 +71,7 @@ func TestMonitoringStack(t *testing.T) {
 		t.Fatalf("%v\n%s", err, metrics)
 	}
 
-	lint := exec.CommandContext(t.Context(), "promtool", "check", "metrics")
+	lint := exec.CommandContext(t.Context(), requireClient(t, l, "promtool"), "check", "metrics")
 	lint.Stdin = strings.NewReader(metrics)
 	if out, err := lint.CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)

@@ -42,11 +42,7 @@ type target struct {
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
 	l := openLab(t)
-	program, err := exec.LookPath("prometheus")
-	if err != nil {
-		skipOrFail(t, "%v (make prereqs installs prometheus)", err)
-	}
-
+	program := requireClient(t, l, "prometheus")
 	requireClient(t, l, "docker")
 	s := startSolo(t, l, nil)
 	mustDocker(t, s, "swarm", "init", "--advertise-addr", "eth0")

@@ -142,14 +142,18 @@ func (l *Lab) spawn(namespace, log string, args ...string) (<-chan error, error)
 
 // spawnWithEnv works like spawn, but adds env instead of the marker.
 func (l *Lab) spawnWithEnv(env []string, namespace, log string, args ...string) (<-chan error, error) {
+	// The process must outlive the caller, so its context is never canceled.
+	return l.detach(command(context.Background(), namespace, args...), env, log)
+}
+
+// detach starts cmd in a new session, with env added to its environment and its output appended to log.
+func (l *Lab) detach(cmd *exec.Cmd, env []string, log string) (<-chan error, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
 	}
 	defer out.Close()
 
-	// The process must outlive the caller, so its context is never canceled.
-	cmd := command(context.WithoutCancel(context.Background()), namespace, args...)
 	cmd.Dir = l.Root
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.Env = append(daemonEnv(), env...)

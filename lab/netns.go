@@ -2,6 +2,7 @@ package lab
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -32,6 +33,26 @@ func HTTPClient(namespace string, timeout time.Duration) *http.Client {
 			return Dial(ctx, namespace, network, addr)
 		},
 	}}
+}
+
+// getPage returns an error unless url responds with 200.
+func getPage(ctx context.Context, client *http.Client, url string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+
+	resp, err := client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+
+	if resp.StatusCode != http.StatusOK {
+		return errors.New(resp.Status)
+	}
+
+	return nil
 }
 
 // inNamespace calls fn in a named namespace; see [Within].

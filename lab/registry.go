@@ -2,7 +2,6 @@ package lab
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -112,22 +111,7 @@ func (l *Lab) startRegistry(ctx context.Context) error {
 		default:
 		}
 
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+Registry+"/v2/", nil)
-		if err != nil {
-			return err
-		}
-
-		resp, err := client.Do(req)
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
-
-		if resp.StatusCode != http.StatusOK {
-			return errors.New(resp.Status)
-		}
-
-		return nil
+		return getPage(ctx, client, "http://"+Registry+"/v2/")
 	})
 	if err != nil {
 		return fmt.Errorf("%w\nThe end of %s:\n%s", err, logFile, tail(logFile, 30))

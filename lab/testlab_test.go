@@ -35,6 +35,17 @@ func newTestLab(t *testing.T, nodes int) *testLab {
 func newTestLabWith(t *testing.T, o lab.Options) *testLab {
 	t.Helper()
 	o.LogLevel = "debug"
+	tl := openTestLab(t)
+	if err := tl.Up(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+
+	return tl
+}
+
+// openTestLab returns a lab without hosts, which is checked and removed when the test ends.
+func openTestLab(t *testing.T) *testLab {
+	t.Helper()
 	root, err := lab.FindRoot()
 	if err != nil {
 		t.Fatal(err)
@@ -61,9 +72,6 @@ func newTestLabWith(t *testing.T, o lab.Options) *testLab {
 			t.Error(err)
 		}
 	})
-	if err := l.Up(t.Context(), o); err != nil {
-		t.Fatal(err)
-	}
 
 	return tl
 }

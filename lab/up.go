@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -299,4 +300,24 @@ func (l *Lab) hostStatus(ctx context.Context, h Host) Status {
 	}
 
 	return Status{Host: h, State: "up", PID: pid}
+}
+
+// CheckBuilt returns an error if a build output or system tool that the lab needs is missing.
+func (l *Lab) CheckBuilt() error {
+	for _, f := range []string{
+		"bin/shoal", "bin/shoald", "bin/containerd-shim-shoal-v1", "bin/shoal-init", "bin/shoal-wireguard",
+		"bin/shoal-aws", "bin/shoal-edge", "bin/lab", "bin/images",
+	} {
+		if _, err := os.Stat(filepath.Join(l.Root, f)); err != nil {
+			return fmt.Errorf("%w (run make build images)", err)
+		}
+	}
+
+	for _, p := range []string{"ip", "nsenter", "unshare", "nft", "runc"} {
+		if _, err := exec.LookPath(p); err != nil {
+			return fmt.Errorf("%w (make prereqs installs it)", err)
+		}
+	}
+
+	return nil
 }

@@ -100,7 +100,9 @@ func commands() []command {
 		{"shell", "open a shell on a host; 0 is the outside client", shellCmd},
 		{"status", "list the hosts and their state", statusCmd},
 		{"env", "print shell commands that point shoal and docker at a host", envCmd},
-		{"quickstart", "run a first session on a new lab", quickstartCmd},
+		{"quickstart", "deploy the example on a new lab, and print its address and the console's", quickstartCmd},
+		{"console", "print a new link to the console of the first host", consoleCmd},
+		{"forward", "serve a published port on 127.0.0.1 (started by quickstart)", forwardCmd},
 		{"apart", "run a command whose labs are its own: lab apart go test ./lab -run TestEdge", apartCmd},
 		{"supervise", "be the first process of such a command (started by apart)", superviseCmd},
 		{"images", "build the registry's images as OCI layouts", imagesCmd},
@@ -225,7 +227,27 @@ func envCmd(fs *flag.FlagSet) action {
 func shellQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
 func quickstartCmd(*flag.FlagSet) action {
-	return func(ctx context.Context, l *lab.Lab) error { return l.Quickstart(ctx) }
+	return func(ctx context.Context, l *lab.Lab) error {
+		_, err := l.Quickstart(ctx)
+		return err
+	}
+}
+
+func consoleCmd(*flag.FlagSet) action {
+	return func(ctx context.Context, l *lab.Lab) error {
+		link, err := l.StartConsole(ctx)
+		if err != nil {
+			return err
+		}
+
+		fmt.Println(link)
+		return nil
+	}
+}
+
+func forwardCmd(fs *flag.FlagSet) action {
+	port := fs.String("port", "8080", "the published `port`")
+	return func(ctx context.Context, l *lab.Lab) error { return l.Forward(ctx, *port) }
 }
 
 func imagesCmd(fs *flag.FlagSet) action {
