@@ -301,16 +301,17 @@ func TestPlainHijack(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := conn.(*net.UnixConn).CloseWrite(); err != nil {
-		t.Fatal(err)
-	}
-
 	r := bufio.NewReader(conn)
 	resp, err := http.ReadResponse(r, nil)
 	if err != nil || resp.StatusCode != http.StatusOK ||
 		resp.Header.Get("Content-Type") != "application/vnd.docker.raw-stream" ||
 		resp.Header.Get("Api-Version") == "" {
 		t.Fatalf("%+v, %v", resp, err)
+	}
+
+	// Not before the response: until the takeover, net/http takes the end of the input for a client that has gone.
+	if err := conn.(*net.UnixConn).CloseWrite(); err != nil {
+		t.Fatal(err)
 	}
 
 	var out bytes.Buffer
