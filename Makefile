@@ -4,6 +4,8 @@ NODES   ?= 3
 NODE    ?= 1
 DURATION ?= 1h
 FIRST   ?= 1000
+SEED    ?=
+RUN     ?=
 VERSION ?= $(shell sh dist/version.sh)
 
 # Every directory of cmd/ but internal is a program that is built, installed and packaged.
@@ -18,10 +20,15 @@ REVIVE      = github.com/mgechev/revive@v1.17.1
 GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.9.0
 NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 
-# Prerequisites besides Go, as COMMAND-OR-FILE:DEBIAN-PACKAGE.
-PREREQS = runc:runc crun:crun nft:nftables ip:iproute2 busybox:busybox-static curl:curl docker-compose:docker-compose /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker prometheus:prometheus iptables-nft:iptables ssh:openssh-client dig:bind9-dnsutils
-PREREQS += /usr/lib/python3/dist-packages/botocore:python3-botocore zstd:zstd
-PREREQS += restic:restic sqlite3:sqlite3 psql:postgresql-client /usr/bin/xmllint:libxml2-utils
+# What the lab needs besides Go, and what the tests need besides that, as COMMAND-OR-FILE:DEBIAN-PACKAGE. None of these
+# packages starts or enables a service; those that would are unpacked into bin/ instead.
+LAB_NEEDS   = runc:runc nft:nftables ip:iproute2 busybox:busybox-static
+TEST_NEEDS  = crun:crun curl:curl iptables-nft:iptables ssh:openssh-client dig:bind9-dnsutils zstd:zstd gcc:gcc
+TEST_NEEDS += /usr/include/stdlib.h:libc6-dev docker-compose:docker-compose /usr/bin/xmllint:libxml2-utils
+TEST_NEEDS += /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker
+TEST_NEEDS += /usr/lib/python3/dist-packages/botocore:python3-botocore
+TEST_NEEDS += restic:restic sqlite3:sqlite3 psql:postgresql-client
+NEED = sh lab/install-missing.sh
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/lib/release.version=$(VERSION) \
@@ -30,63 +37,46 @@ LDFLAGS = -s -w -X shoal.dev/shoal/internal/lib/release.version=$(VERSION) \
 LAB     = bin/lab
 CRUN    = sh lab/with-crun.sh
 
-# Debian puts the network tools outside a normal user's PATH.
-export PATH := $(PATH):/usr/local/sbin:/usr/sbin:/sbin
+TESTRUN = CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/testrun
+WEB     = internal/api/console/web
+
+# Debian puts the network tools outside a normal user's PATH, and sudo drops Go's usual place from it.
+export PATH := $(PATH):/usr/local/sbin:/usr/sbin:/sbin:/usr/local/go/bin
 
 DESTDIR ?=
 PREFIX  ?= /usr/local
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help prereqs build images clients lab lab-kill lab-start lab-cut lab-heal lab-status shell down quickstart web-tools browser screenshots lint check test soak chaos churn updates volumes flood upgrades picture edge aws sites networks bench cost debian packages cross from-source install clean
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
 
-help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+help:
+	@awk -F ':.*## ' '/^##@ / { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' Makefile
 
-prereqs: ## install what is missing of runc, crun, nft, ip, busybox, curl and the tests' clients from Debian
-	@missing=; \
-	for p in $(PREREQS); do command -v $${p%%:*} >/dev/null 2>&1 || [ -e $${p%%:*} ] || missing="$$missing $${p##*:}"; done; \
-	[ -x /bin/busybox ] && ! ldd /bin/busybox >/dev/null 2>&1 || case "$$missing" in *busybox-static*) ;; *) missing="$$missing busybox-static";; esac; \
-	[ -n "$$missing" ] || exit 0; \
-	if ! command -v apt-get >/dev/null 2>&1; then \
-		echo "Missing:$$missing. This is no Debian: please install them with your own package manager." >&2; exit 1; fi; \
-	if [ "$$(id -u)" != 0 ]; then \
-		echo "Missing:$$missing. Please run: sudo apt-get install --no-install-recommends$$missing" >&2; exit 1; fi; \
-	echo "Installing$$missing"; \
-	install="env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends"; \
-	$$install $$missing >/dev/null 2>&1 || { apt-get update -qq && $$install $$missing >/dev/null; }
+root:
+	@[ "$$(id -u)" = 0 ] || { echo "This needs root, for namespaces and containers: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
 
-build: ## the programs and the lab's, into bin/
-	@mkdir -p bin
-	$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab ./dist/pack
+toolchain:
+	@command -v go >/dev/null || { echo "Go 1.26 is not in the PATH. Install it or, if sudo hides it, run:" >&2; \
+		echo '  sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
 
-# Built on its own, so that make down works even if the rest does not compile.
-$(LAB):
-	@mkdir -p bin
-	$(GOBUILD) -o $@ ./lab/cmd/lab
+##@ Try it, as root
 
-images: bin/images/.made ## hello:1, hello:2 and busybox as OCI layouts, into bin/images
+quickstart: root lab-prereqs build images ## three hosts with a site and the console, on 127.0.0.1
+	@$(LAB) quickstart
 
-bin/images/.made: $(wildcard lab/images/*.go lab/images/hello/*.go) /bin/busybox
-	@mkdir -p bin
-	$(GOBUILD) -ldflags '-s -w -X main.version=1' -o bin/hello-1 ./lab/images/hello
-	$(GOBUILD) -ldflags '-s -w -X main.version=2' -o bin/hello-2 ./lab/images/hello
-	go run -buildvcs=false ./lab/cmd/lab images
-	@touch $@
+console: $(LAB) ## print a new link to the lab's console
+	@$(LAB) console
 
-# Unpacked rather than installed, because only the lab's machines may run them.
-bin/sshd: DEBS = openssh-server libwrap0 sudo
-bin/bind9: DEBS = bind9 bind9-libs
-bin/postgres: DEBS = postgresql-$(shell ls /usr/lib/postgresql | sort -n | tail -1)
-bin/sshd bin/bind9 bin/postgres:
-	rm -rf $@.tmp && mkdir -p $@.tmp
-	cd $@.tmp && fetch='apt-get -qq download $(DEBS)' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
-	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm *.deb && chmod -R u-s .
-	find $@.tmp/usr/share -mindepth 1 -maxdepth 1 ! -name postgresql -exec rm -r {} +
-	mv $@.tmp $@
-
-lab: prereqs build images ## hosts with a shoald each and no swarm: make lab NODES=5
+lab: root lab-prereqs build images ## hosts without a swarm: make lab NODES=5
+	@$(NEED) curl:curl restic:restic
 	@$(LAB) up -nodes $(NODES)
+
+shell: $(LAB) ## a shell on a host: NODE=2; 0 is the client outside
+	@$(LAB) shell -node $(NODE)
+
+lab-status: $(LAB) ## the hosts and their state
+	@$(LAB) status
 
 lab-kill: $(LAB) ## power a host off: make lab-kill NODE=2
 	@$(LAB) kill -node $(NODE)
@@ -100,41 +90,22 @@ lab-cut: $(LAB) ## cut a host's link
 lab-heal: $(LAB) ## restore the link
 	@$(LAB) heal -node $(NODE)
 
-lab-status: $(LAB) ## the hosts and their state
-	@$(LAB) status
-
-shell: $(LAB) ## a shell on a host, or with NODE=0 on the client outside
-	@$(LAB) shell -node $(NODE)
-
 down: $(LAB) ## remove everything of the lab
 	@$(LAB) down
 
-quickstart: prereqs build images ## a first session, on a lab of three hosts
-	@$(LAB) quickstart
+##@ Test; all but the first three need root
 
-WEB = internal/api/console/web
+quick: toolchain ## vet, and the tests that need no root or browser; cached
+	CGO_ENABLED=0 go vet -trimpath ./...
+	@$(TESTRUN) -speed quick
 
-# Only the checks of the console's page need these. Building it does not.
-web-tools: $(WEB)/node_modules/.package-lock.json ## Chromium, TypeScript, Prettier and axe-core
-	@$(MAKE) -s prereqs PREREQS=chromium:chromium
-
-$(WEB)/node_modules/.package-lock.json: $(WEB)/package-lock.json
-	@command -v npm >/dev/null || $(MAKE) -s prereqs PREREQS=npm:npm
-	cd $(WEB) && npm ci --no-audit --no-fund
-
-browser: prereqs web-tools build images ## the console's pages and stories on every screen, by mouse and by keyboard
-	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./$(WEB)/... -count=1 -v -timeout 30m
-	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./lab -run TestConsoleStories -count=1 -v -timeout 30m
-
-screenshots: web-tools ## the console's pictures in docs/console
-	@$(MAKE) -s prereqs PREREQS=/usr/share/fonts/opentype/inter:fonts-inter
-	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURES=$(CURDIR)/docs/console go test ./$(WEB) -run 'TestPictures$$' -count=1
-
-lint: $(WEB)/node_modules/.package-lock.json ## format, vet, staticcheck, revive, tsc and known vulnerabilities
+lint: export CGO_ENABLED = 0
+lint: export GOFLAGS += -trimpath
+lint: toolchain $(WEB)/node_modules/.package-lock.json ## format, vet, staticcheck, revive, tsc, vulnerabilities
 	cd $(WEB) && npm run --silent lint
 	@unformatted=$$(gofmt -l $$(git ls-files -co --exclude-standard '*.go')); \
 	[ -z "$$unformatted" ] || { echo "Not formatted by gofmt:"; echo "$$unformatted"; exit 1; }
-	go vet ./...
+	go vet -tags known_faults ./...
 	go run $(STATICCHECK) ./...
 	go run $(REVIVE) -config .ci/revive.toml ./...
 	@echo "govulncheck ./..."; \
@@ -143,65 +114,69 @@ lint: $(WEB)/node_modules/.package-lock.json ## format, vet, staticcheck, revive
 			echo "skipped: the database of vulnerabilities is not reachable from here";; \
 		*) echo "$$out"; exit 1;; esac
 
-check: lint ## the same, layers and unit tests, without a lab
-	go run ./lab/cmd/testrun -short -skip ./lab
+check: lint quick ## both
 
-# Versions are pinned in go.mod, compat/compose and compat/testdata/traefik. docker/cli has no go.mod, so its language
-# version is set by hand. The first build takes some minutes.
-clients: ## the stock docker client, buildx, Compose and Traefik's provider for Swarm, into bin/clients
-	@mkdir -p bin/clients
-	CGO_ENABLED=0 go build -trimpath -buildvcs=false -gcflags=github.com/docker/cli/cmd/docker=-lang=go1.26 -o bin/clients/docker github.com/docker/cli/cmd/docker
-	GOWORK=off CGO_ENABLED=0 go build -C compat/compose -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/compose github.com/docker/compose/v2/cmd
-	GOWORK=off CGO_ENABLED=0 go build -C compat/compose -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/docker-buildx \
-		-ldflags "-X github.com/docker/buildx/version.Version=$$(GOWORK=off go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
-	GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
+test: test-tools ## the main path of every feature; RUN=TestEdge picks one
+	@$(CRUN) env $(TESTRUN) -speed test -run '$(value RUN)'
 
-test: prereqs web-tools bin/sshd bin/bind9 bin/postgres build bin/nfpm images clients ## every test, the lab's among them (they need root)
-	$(CRUN) go run ./lab/cmd/testrun -race
+# Every test at its full size. They measure time, so they run one after another.
+FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
+FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1
+FULL_SIZE += SHOAL_OLD=$(CURDIR)/bin/released SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures
 
-SEED ?=
+test-long: test-tools bin/released ## every test at its full size; RUN=TestChurn picks one
+	@mkdir -p bin/pictures
+	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -run '$(value RUN)'
 
-chaos: prereqs build images ## random faults for a swarm under load: make chaos DURATION=1h, again with SEED=number
+##@ Long tests, with their figures
+
+chaos: prereqs build images ## random faults under load: DURATION=1h, SEED=number
 	SHOAL_REQUIRE_LAB=1 SHOAL_CHAOS=$(DURATION) SHOAL_CHAOS_SEED=$(SEED) go test ./lab -run 'TestChaos$$' -count=1 -timeout 0
 
-churn: prereqs build images ## 100 tasks in and out, while shims and daemon may not grow: make churn DURATION=1h
+churn: prereqs build images ## 100 tasks in and out, and nothing may grow: DURATION=1h
 	SHOAL_REQUIRE_LAB=1 SHOAL_CHURN=$(DURATION) $(CRUN) go test ./lab -run 'TestChurn$$' -count=1 -v -timeout 0
 
-updates: prereqs build images ## fifty rolling updates under load, of which no request may fail
+updates: prereqs build images ## fifty rolling updates under load; no request may fail
 	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 $(CRUN) go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m
 
-volumes: prereqs bin/postgres build images ## SQLite and PostgreSQL under load through 50 moves and 20 lost nodes
+volumes: prereqs bin/postgres build images ## SQLite and PostgreSQL through 50 moves and 20 lost nodes
 	SHOAL_REQUIRE_LAB=1 SHOAL_VOLUMES=50,16,4 go test ./lab -run 'Test(Databases|Moves)Survive' -count=1 -v -timeout 60m
 
-upgrades: prereqs bin/sshd build images ## five nodes under load, from a built clone of a release: make upgrades OLD=../shoal-0.1
+upgrades: prereqs bin/sshd build images ## five nodes under load, from a built clone: OLD=DIR
 	SHOAL_REQUIRE_LAB=1 SHOAL_OLD=$(abspath $(or $(OLD),$(error name the clone with OLD=DIRECTORY))) go test ./lab -run 'TestUpgradeFromRelease$$' -count=1 -v
 
-picture: prereqs bin/sshd build images ## record the README's picture on the lab, and time its commands
-	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURE=$(CURDIR)/docs/up.svg go test ./lab -run 'TestPicture$$' -count=1 -v
-
-flood: prereqs build images ## a task logs 3 GB at up to 100 MB/s, and must push out no other logs
+flood: prereqs build images ## a task logs 3 GB, and must push out no other logs
 	SHOAL_REQUIRE_LAB=1 SHOAL_FLOOD=1 go test ./lab -run 'TestLogFlood$$' -count=1 -v -timeout 20m
 
-edge: prereqs build images ## fifty rolling updates, twenty upgrades of the edge, 10 GB and a memory cap: no request may fail
+edge: prereqs build images ## updates, upgrades and overload of the edge
 	SHOAL_REQUIRE_LAB=1 SHOAL_EDGE_FULL=1 go test ./internal/edge/proxy ./cmd/shoal-edge ./lab -p 1 \
 		-run 'TestEdge$$|TestLargeUpload|MemoryCap' -count=1 -v -timeout 30m
 
-bin/cfn/node_modules:
-	npm install --prefix bin/cfn --ignore-scripts --no-audit --no-fund --no-package-lock \
-		@aws/cloudformation-validate@1.17.1
-
-aws: prereqs bin/cfn/node_modules build images ## dist/aws.yaml: AWS's validator (needs Node 20), and its machines on the lab
+aws: prereqs bin/cfn/node_modules build images ## dist/aws.yaml: AWS's validator (Node 20), and its machines
 	NODE_PATH=bin/cfn/node_modules node lab/awstest/template.test.js
 	SHOAL_REQUIRE_LAB=1 SHOAL_AWS_FULL=1 go test ./lab -run TestAWS -count=1 -v -timeout 30m
 
-sites: prereqs bin/bind9 build images ## two swarms behind one name, cut off in all directions; a floating address
+sites: prereqs bin/bind9 build images ## two swarms behind one name, cut off; a floating address
 	SHOAL_REQUIRE_LAB=1 SHOAL_SITES=1 go test ./lab -run 'TestSitesUnderCuts|TestFloatingAddress' -count=1 -v -timeout 30m
 
 networks: prereqs build images ## 200 networks with 500 services, each on two of them
 	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m
 
-soak: ## more seeds of the simulated swarm than the tests run: make soak DURATION=1h FIRST=1000
+browser: prereqs web-tools build images ## the console on every screen, by mouse and by keyboard
+	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./$(WEB)/... -count=1 -v -timeout 30m
+	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./lab -run TestConsoleStories -count=1 -v -timeout 30m
+
+soak: ## more seeds of the simulated swarm: DURATION=1h FIRST=1000
 	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
+
+debian: prereqs build bin/nfpm images ## systemd, cgroup v2, AppArmor and a reboot, in an emulator
+	@command -v qemu-system-x86_64 >/dev/null && command -v debootstrap >/dev/null || apt-get install -qq --no-install-recommends qemu-system-x86 debootstrap >/dev/null
+	@sh lab/debian/run.sh
+
+from-source: ## go install of a tagged version, and go build in a clone
+	SHOAL_FROM_SOURCE=1 go test ./dist/pack -run TestInstallFromSource -count=1 -timeout 30m
+
+##@ Measure and record
 
 bench: prereqs build images clients ## the figures of bench/README.md, on the lab
 	$(CRUN) go run ./bench/cmd/bench
@@ -210,17 +185,24 @@ ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack
 RUNS     ?= 2
 RUNTIMES ?= crun,runc
 
-cost: prereqs build images clients ## what containers and tasks cost, beside another build: make cost BASE=../old/bin
+cost: prereqs build images clients ## what containers and tasks cost, beside a build: BASE=DIR
 	$(CRUN) go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
-debian: prereqs build bin/nfpm images ## what only a whole Debian shows: systemd, cgroup v2, AppArmor, WireGuard, SCTP, a reboot; in an emulator
-	@command -v qemu-system-x86_64 >/dev/null && command -v debootstrap >/dev/null || apt-get install -qq --no-install-recommends qemu-system-x86 debootstrap >/dev/null
-	@sh lab/debian/run.sh
+picture: prereqs bin/sshd build images ## record the README's picture, and time its commands
+	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURE=$(CURDIR)/docs/up.svg go test ./lab -run 'TestPicture$$' -count=1 -v
 
-bin/nfpm:
-	CGO_ENABLED=0 GOBIN=$(CURDIR)/bin go install -trimpath -ldflags '-s -w' $(NFPM)
+screenshots: web-tools ## the console's pictures in docs/console
+	@$(NEED) /usr/share/fonts/opentype/inter:fonts-inter
+	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURES=$(CURDIR)/docs/console go test ./$(WEB) -run 'TestPictures$$' -count=1
 
-packages: build bin/nfpm ## .deb, .rpm, archives and clients, into dist/out; for fewer: TARGETS=linux/amd64
+##@ Build
+
+build: toolchain ## the programs and the lab's, into bin/
+	@mkdir -p bin
+	@echo "Building the programs into bin/; the first time, that takes some minutes."
+	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab ./dist/pack
+
+packages: build bin/nfpm ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64
 	@set -e; for target in $(filter-out $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH),$(TARGETS)); do \
 		echo "Building $$target"; \
 		export GOOS=$${target%/*} GOARCH=$${target#*/}; \
@@ -234,10 +216,7 @@ packages: build bin/nfpm ## .deb, .rpm, archives and clients, into dist/out; for
 cross: ## build and vet the client for macOS and Windows
 	@sh dist/cross.sh darwin/arm64 windows/amd64
 
-from-source: ## check that go install ...@VERSION and go build in a plain clone give a client of the tagged version
-	SHOAL_FROM_SOURCE=1 go test ./dist/pack -run TestInstallFromSource -count=1 -timeout 30m
-
-install: ## programs, man pages, completion, systemd unit and a first configuration onto this machine
+install: ## programs, manuals and the systemd unit, onto this machine
 	@[ -x bin/shoald ] || { echo "Nothing to install yet: run make build first (as yourself, not as root)." >&2; exit 1; }
 	@[ ! -e $(DESTDIR)/usr/lib/systemd/system/shoal.service ] || { echo "Shoal is installed as a package. Upgrade that (make packages), or remove it" >&2; \
 		echo "first (apt remove shoal, dnf remove shoal), which keeps containers and data." >&2; exit 1; }
@@ -250,3 +229,76 @@ install: ## programs, man pages, completion, systemd unit and a first configurat
 
 clean: ## remove what was built
 	rm -rf bin dist/out
+
+##@ What the tests need; they fetch it themselves
+
+prereqs: lab-prereqs ## the Debian packages that are missing
+	@$(NEED) $(TEST_NEEDS)
+
+lab-prereqs:
+	@$(NEED) $(LAB_NEEDS)
+
+test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres build bin/nfpm images clients
+
+images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
+
+bin/images/.made: $(wildcard lab/images/*.go lab/images/hello/*.go) /bin/busybox
+	@mkdir -p bin
+	@$(GOBUILD) -ldflags '-s -w -X main.version=1' -o bin/hello-1 ./lab/images/hello
+	@$(GOBUILD) -ldflags '-s -w -X main.version=2' -o bin/hello-2 ./lab/images/hello
+	@CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/lab images
+	@touch $@
+
+# Versions are pinned in go.mod, compat/compose and compat/testdata/traefik. docker/cli has no go.mod, so its language
+# version is set by hand. The first build takes some minutes.
+clients: bin/prometheus ## Docker's client, buildx, Compose, Traefik and Prometheus
+	@echo "Building the foreign clients into bin/clients."
+	@mkdir -p bin/clients
+	@ln -sf ../prometheus/usr/bin/prometheus ../prometheus/usr/bin/promtool bin/clients
+	@CGO_ENABLED=0 go build -trimpath -buildvcs=false -gcflags=github.com/docker/cli/cmd/docker=-lang=go1.26 -o bin/clients/docker github.com/docker/cli/cmd/docker
+	@GOWORK=off CGO_ENABLED=0 go build -C compat/compose -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/compose github.com/docker/compose/v2/cmd
+	@GOWORK=off CGO_ENABLED=0 go build -C compat/compose -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/docker-buildx \
+		-ldflags "-X github.com/docker/buildx/version.Version=$$(GOWORK=off go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
+	@GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
+
+# Only the checks of the console's page need these. Building it does not.
+web-tools: $(WEB)/node_modules/.package-lock.json ## Chromium, TypeScript, Prettier and axe-core
+	@$(NEED) chromium:chromium
+
+$(WEB)/node_modules/.package-lock.json: $(WEB)/package-lock.json
+	@$(NEED) npm:npm
+	cd $(WEB) && npm ci --no-audit --no-fund
+
+# Built on its own, so that make down works even if the rest does not compile.
+$(LAB):
+	@mkdir -p bin
+	$(GOBUILD) -o $@ ./lab/cmd/lab
+
+bin/nfpm:
+	CGO_ENABLED=0 GOBIN=$(CURDIR)/bin go install -trimpath -ldflags '-s -w' $(NFPM)
+
+bin/cfn/node_modules:
+	npm install --prefix bin/cfn --ignore-scripts --no-audit --no-fund --no-package-lock \
+		@aws/cloudformation-validate@1.17.1
+
+# Unpacked rather than installed, because only the lab's machines may run them.
+bin/sshd: DEBS = openssh-server libwrap0 sudo
+bin/bind9: DEBS = bind9 bind9-libs
+bin/postgres: DEBS = postgresql-$(shell ls /usr/lib/postgresql | sort -n | tail -1)
+bin/prometheus: DEBS = prometheus
+bin/sshd bin/bind9 bin/postgres bin/prometheus:
+	rm -rf $@.tmp && mkdir -p $@.tmp
+	cd $@.tmp && fetch='apt-get -qq download $(DEBS)' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
+	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm *.deb && chmod -R u-s .
+	find $@.tmp/usr/share -mindepth 1 -maxdepth 1 ! -name postgresql -exec rm -r {} +
+	mv $@.tmp $@
+
+# The last release, from which the long tests upgrade. It gets today's versions of the modules that a proxy may refuse.
+RELEASED = c7b18bf9
+bin/released:
+	rm -rf $@.tmp && git clone -q --no-checkout . $@.tmp && git -C $@.tmp checkout -q $(RELEASED)
+	cp -r go.work go.work.sum $@.tmp && cp -r dist/rosetta $@.tmp/dist
+	for module in go.etcd.io/etcd/raft/v3 github.com/hashicorp/raft github.com/hashicorp/go-metrics; do \
+		go work edit -replace "$$module=$$(go list -m -f '{{.Path}}@{{.Version}}' $$module)" $@.tmp/go.work || exit; done
+	$(MAKE) -C $@.tmp build
+	mv $@.tmp $@

@@ -105,9 +105,10 @@ var limits = []limit{
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/crun",
 		"internal/engine/containerd/mountns", "internal/engine/containerd/shimdata"}},
 	{"dist/*", nil},
+	{"test/need", nil},
 
 	// Black-box tests and benchmarks import no internals, except those that measure one part alone.
-	{"lab/...", []string{"lab/..."}},
+	{"lab/...", []string{"lab/...", "test/need"}},
 	{"bench/scale", []string{"bench", "internal/*"}},
 	{"bench/copy", []string{"internal/volume/treecopy"}},
 	{"bench/...", []string{"lab", "bench/..."}},

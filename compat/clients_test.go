@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 // TestDockerPy tests docker-py's engine API. The assertions are in the script.
@@ -22,7 +23,7 @@ func runDockerPy(t *testing.T, l *lab.Lab, program string) {
 	t.Helper()
 	const python = "/usr/bin/python3" // the interpreter that sees Debian's docker-py
 	if out, err := exec.CommandContext(t.Context(), python, "-c", "import docker").CombinedOutput(); err != nil {
-		skipOrFail(t, "there is no docker-py (make prereqs installs python3-docker): %v %s", err, out)
+		need.Missing(t, "there is no docker-py (make prereqs installs python3-docker): %v %s", err, out)
 	}
 
 	s := startSolo(t, l, nil)
@@ -43,7 +44,7 @@ func TestCompose(t *testing.T) {
 	t.Run("v1", func(t *testing.T) {
 		program, err := exec.LookPath("docker-compose")
 		if err != nil {
-			skipOrFail(t, "%v (make prereqs installs docker-compose)", err)
+			need.Missing(t, "%v (make prereqs installs docker-compose)", err)
 		}
 
 		exerciseCompose(t, l, "_", program)

@@ -49,7 +49,7 @@ func eventually(t *testing.T, what string, cond func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := lab.Wait(ctx, what, func(context.Context) error { return cond() }); err != nil {
+	if err := lab.WaitPatiently(ctx, what, func(context.Context) error { return cond() }); err != nil {
 		t.Fatal(err)
 	}
 }

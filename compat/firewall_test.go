@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 // foreignRules installs dockerd's FORWARD chain the way dockerd does, and a table of kube-proxy.
@@ -41,7 +42,7 @@ func TestBesideDockerd(t *testing.T) {
 	t.Parallel()
 	l := openLab(t)
 	if _, err := exec.LookPath("iptables-nft"); err != nil {
-		skipOrFail(t, "%v (make prereqs installs iptables)", err)
+		need.Missing(t, "%v (make prereqs installs iptables)", err)
 	}
 
 	s := startSolo(t, l, nil)

@@ -15,31 +15,17 @@ import (
 
 	"shoal.dev/shoal/compat/transcript"
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"client": transcript.Record})
 }
 
-// skipOrFail skips a test that cannot run here, or fails it if SHOAL_REQUIRE_LAB is set.
-func skipOrFail(t *testing.T, format string, args ...any) {
-	t.Helper()
-	if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
-		t.Fatalf("SHOAL_REQUIRE_LAB is set, and "+format, args...)
-	}
-	t.Skipf(format, args...)
-}
-
 // openLab returns the clone's lab, for creating standalone hosts. It skips the test if prerequisites are missing.
 func openLab(t *testing.T) *lab.Lab {
 	t.Helper()
-	if testing.Short() {
-		skipOrFail(t, "real containers take their time, and -short was asked for")
-	}
-
-	if os.Geteuid() != 0 {
-		skipOrFail(t, "containers need root")
-	}
+	need.Root(t)
 
 	root, err := lab.FindRoot()
 	if err != nil {
@@ -52,7 +38,7 @@ func openLab(t *testing.T) *lab.Lab {
 	}
 
 	if err := l.CheckBuilt(); err != nil {
-		skipOrFail(t, "%v", err)
+		need.Missing(t, "%v", err)
 	}
 
 	return l
@@ -86,7 +72,7 @@ func requireClient(t *testing.T, l *lab.Lab, name string) string {
 	t.Helper()
 	path := filepath.Join(l.Root, "bin", "clients", name)
 	if _, err := os.Stat(path); err != nil {
-		skipOrFail(t, "%v (make clients builds it)", err)
+		need.Missing(t, "%v (make clients builds it)", err)
 	}
 	return path
 }

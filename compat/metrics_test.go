@@ -50,7 +50,7 @@ func TestMonitoringStack(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	for _, query := range dashboardQueries(t, filepath.Join(shipped, "dashboard.json")) {
-		err := lab.Wait(ctx, query+" has a value", func(context.Context) error {
+		err := lab.WaitPatiently(ctx, query+" has a value", func(context.Context) error {
 			out, err := curlOn(s, "--data-urlencode", "query="+query, "http://"+prometheusAddr+"/api/v1/query")
 			if err != nil || !strings.Contains(out, `"value":`) {
 				return fmt.Errorf("%s (%v)", out, err)

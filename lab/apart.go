@@ -32,7 +32,7 @@ func (l *Lab) RunApart(ctx context.Context, args ...string) (int, error) {
 		return 0, errNotRoot
 	}
 
-	// The pipe ends the program if this process is killed.
+	// The pipe ends the program when ctx ends or this process is killed.
 	lifeline, held, err := os.Pipe()
 	if err != nil {
 		return 0, err
@@ -44,6 +44,7 @@ func (l *Lab) RunApart(ctx context.Context, args ...string) (int, error) {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), suffixEnv+"="+suffix)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Cancel = held.Close
 	cmd.ExtraFiles = []*os.File{lifeline}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID}
 
@@ -69,6 +70,7 @@ func Supervise(args ...string) (int, error) {
 	syscall.CloseOnExec(lifeline)
 	go func() {
 		_, _ = io.Copy(io.Discard, os.NewFile(lifeline, "lifeline"))
+		killOthers()
 		os.Exit(1)
 	}()
 
@@ -93,9 +95,14 @@ func Supervise(args ...string) (int, error) {
 			code = status.ExitStatus()
 		}
 
-		// For the first process, -1 is every other one of its namespace. There may be none.
-		_ = syscall.Kill(-1, syscall.SIGKILL)
+		killOthers()
 	}
+}
+
+// killOthers kills all other processes of this PID namespace.
+func killOthers() {
+	_ = syscall.Kill(-1, syscall.SIGKILL) // there may be none
+	thaw(CgroupRoot())
 }
 
 // mountPrivateDirs hides the machine's processes, named network namespaces and labs from this mount namespace.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 // TestBackupsOutliveTheSwarm backs up a worker's volume to an SFTP server. It restores it after a mistake, and into a
@@ -17,7 +18,7 @@ import (
 func TestBackupsOutliveTheSwarm(t *testing.T) {
 	const server, manager, worker, fresh = 1, 2, 3, 4
 	if _, err := exec.LookPath("restic"); err != nil {
-		skipOrFail(t, "no restic: run make prereqs")
+		need.Missing(t, "no restic: run make prereqs")
 	}
 
 	lt := newTestLabWith(t, lab.Options{Nodes: 4, Off: true}).bootSSH(server)

@@ -22,6 +22,7 @@ import (
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/lab/images"
+	"shoal.dev/shoal/test/need"
 )
 
 // newDummyLab creates a lab under root whose hosts run this test binary as their daemon.
@@ -46,7 +47,7 @@ func newDummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 
 	program := filepath.Join(clone, "bin", "lab")
 	if _, err := os.Stat(program); err != nil {
-		skipOrFail(t, err.Error()+" (run make build)")
+		need.Missing(t, "%v (run make build)", err)
 	}
 
 	if err := os.Symlink(filepath.Join(clone, "bin"), filepath.Join(l.Root, "bin")); err != nil {
@@ -363,6 +364,11 @@ func TestLab(t *testing.T) {
 
 	t.Run("down", func(t *testing.T) {
 		pids := []int{daemonPID(t, l, 1), containerPID(t, one), containerPID(t, two)}
+		freezer := filepath.Join("/sys/fs/cgroup/freezer", lab.CgroupRoot(), "node1", "c1", "freezer.state")
+		if err := os.WriteFile(freezer, []byte("FROZEN"), 0); err != nil && !os.IsNotExist(err) { // only v1 has it
+			t.Fatal(err)
+		}
+
 		// Simulate a leftover of another, partly created lab.
 		if out, err := exec.Command("ip", "netns", "add", "shoal-node77").CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 // dummyEnv makes the test binary stand in for shoald, for tests of the lab itself.
@@ -158,29 +159,14 @@ func startDummyContainer(dir, cgroup string) error {
 // requireLab skips the test without root or with -short. If l is not nil, its binaries must also be built.
 func requireLab(t *testing.T, l *lab.Lab) {
 	t.Helper()
-	reason := ""
-	if os.Geteuid() != 0 {
-		reason = "the lab needs root"
-	} else if testing.Short() {
-		reason = "a lab takes its time, and -short was asked for"
-	} else if l != nil {
-		if err := l.CheckBuilt(); err != nil {
-			reason = err.Error()
-		}
+	need.Root(t)
+	if l == nil {
+		return
 	}
 
-	if reason != "" {
-		skipOrFail(t, reason)
+	if err := l.CheckBuilt(); err != nil {
+		need.Missing(t, "%v", err)
 	}
-}
-
-// skipOrFail skips a test that cannot run here, or fails it if SHOAL_REQUIRE_LAB is set.
-func skipOrFail(t *testing.T, reason string) {
-	t.Helper()
-	if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
-		t.Fatalf("SHOAL_REQUIRE_LAB is set, and %s", reason)
-	}
-	t.Skip(reason)
 }
 
 // eventually fails the test unless cond returns nil within timeout.
@@ -189,7 +175,7 @@ func eventually(t *testing.T, timeout time.Duration, what string, cond func(cont
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	defer logSlow(t, time.Now(), what)
-	if err := lab.Wait(ctx, what, cond); err != nil {
+	if err := lab.WaitPatiently(ctx, what, cond); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 var (
@@ -24,7 +25,6 @@ var (
 const (
 	commandTimeout = 2 * time.Minute
 	retryTimeout   = 90 * time.Second
-	retryPause     = 200 * time.Millisecond // every try starts a shell and a client
 )
 
 // TestPages follows the tutorial and each guide that has commands, from top to bottom, on a new lab of three hosts
@@ -68,33 +68,19 @@ const (
 //
 // The page gets bind9 on the client, and "terminate". See sites_test.go.
 func TestPages(t *testing.T) {
-	guides, err := filepath.Glob(filepath.Join("..", "docs", "guides", "*.md"))
+	pages, err := lab.ReadPages("..")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if len(guides) == 0 {
-		t.Fatal("docs/guides has no pages")
-	}
-
-	for _, page := range append([]string{filepath.Join("..", "docs", "tutorial.md")}, guides...) {
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Error(err)
-			continue
-		}
-
-		if !strings.Contains(string(text), "```console") {
-			continue
-		}
-
-		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
-			steps, err := parsePage(string(text))
+	for _, page := range pages {
+		t.Run(page.Name, func(t *testing.T) {
+			steps, err := parsePage(page.Text)
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			session := newPageSession(t, newPageLab(t, string(text)).Lab)
+			session := newPageSession(t, newPageLab(t, page.Text).Lab)
 			for _, step := range steps {
 				began := time.Now()
 				err := session.follow(t.Context(), step)
@@ -112,7 +98,7 @@ func newPageLab(t *testing.T, page string) *testLab {
 	t.Helper()
 	_, err := os.Stat(filepath.Join("..", "bin", "clients", "docker"))
 	if err != nil && strings.Contains(page, "$ docker ") {
-		skipOrFail(t, "make clients makes the stock client, which the page uses: "+err.Error())
+		need.Missing(t, "make clients makes the stock client, which the page uses: %v", err)
 	}
 
 	o, members := lab.Options{Nodes: 3}, 0
@@ -183,16 +169,8 @@ func (s *pageSession) follow(ctx context.Context, step pageStep) error {
 
 	ctx, cancelRetries := context.WithTimeout(ctx, retryTimeout)
 	defer cancelRetries()
-	return lab.Wait(ctx, "it answers as the page says", func(ctx context.Context) error {
-		err := s.try(ctx, step)
-		if err != nil {
-			select {
-			case <-ctx.Done():
-			case <-time.After(retryPause):
-			}
-		}
-
-		return err
+	return lab.WaitPatiently(ctx, "it answers as the page says", func(ctx context.Context) error {
+		return s.try(ctx, step)
 	})
 }
 
@@ -298,9 +276,14 @@ func cloudCommands(t *testing.T) string {
 		t.Fatal(err)
 	}
 
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	dir := t.TempDir()
 	for _, name := range []string{"boot", "terminate"} {
-		text := fmt.Sprintf("#!/bin/sh\n%s=%q exec %s %s \"$@\"\n", cloudEnv, root, os.Args[0], name)
+		text := fmt.Sprintf("#!/bin/sh\n%s=%q exec %s %s \"$@\"\n", cloudEnv, root, self, name)
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
 			t.Fatal(err)
 		}

@@ -156,9 +156,27 @@ func killAll(ctx context.Context, s processScope) error {
 		}
 
 		if len(pids) > 0 {
+			thaw(s.cgroup)
 			return fmt.Errorf("%d processes are still there, the first is %d", len(pids), pids[0])
 		}
 
+		return nil
+	})
+}
+
+// thaw thaws a cgroup and its descendants. With cgroup v1, a frozen process outlasts SIGKILL until then, and a
+// container is frozen while its volume is copied.
+func thaw(cgroup string) {
+	if cgroup == "" {
+		return // that would be the whole machine
+	}
+
+	// Ignore errors: cgroups may disappear during the walk, and v2 has no such hierarchy.
+	top := filepath.Join("/sys/fs/cgroup/freezer", cgroup)
+	_ = filepath.WalkDir(top, func(path string, _ fs.DirEntry, _ error) error {
+		if filepath.Base(path) == "freezer.state" {
+			_ = os.WriteFile(path, []byte("THAWED"), 0)
+		}
 		return nil
 	})
 }

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+
+	"shoal.dev/shoal/test/need"
 )
 
 // helperEnv makes TestScopeChecksAllThreads act as the helper process that it searches for.
@@ -69,9 +71,7 @@ func TestScopeChecksAllThreads(t *testing.T) {
 		unshareOnOtherThread()
 	}
 
-	if os.Getuid() != 0 {
-		t.Skip("namespaces need root")
-	}
+	need.Root(t)
 
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), helperEnv+"=1")
@@ -90,9 +90,7 @@ func TestScopeChecksAllThreads(t *testing.T) {
 
 // Marked processes in another PID namespace, such as a container, belong to a different lab.
 func TestAnotherMachinesLabIsLeftAlone(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("namespaces need root")
-	}
+	need.Root(t)
 
 	const mark = "the-test-of-marks"
 	for _, tt := range []struct {

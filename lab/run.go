@@ -40,12 +40,30 @@ func ip(ctx context.Context, commands ...string) error {
 // Wait polls cond every 20 ms until it returns nil. If ctx expires first, Wait returns cond's last error, prefixed
 // with what. cond can stop the wait early with [GiveUp].
 func Wait(ctx context.Context, what string, cond func(context.Context) error) error {
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
+	return poll(ctx, what, func(time.Duration) time.Duration { return minPause }, cond)
+}
 
+// WaitPatiently is [Wait] for a cond that starts a program. Its pauses grow with the time that has passed, up to half
+// a second, so it notices the end of a long wait later and costs a fraction of the CPU time.
+func WaitPatiently(ctx context.Context, what string, cond func(context.Context) error) error {
+	return poll(ctx, what, func(waited time.Duration) time.Duration {
+		return min(max(waited/4, minPause), 500*time.Millisecond)
+	}, cond)
+}
+
+const minPause = 20 * time.Millisecond
+
+// poll calls cond until it returns nil. pause returns the time from the start of one call to the next.
+func poll(
+	ctx context.Context,
+	what string,
+	pause func(waited time.Duration) time.Duration,
+	cond func(context.Context) error,
+) error {
 	start := time.Now()
 	var last error
 	for {
+		next := time.After(pause(time.Since(start)))
 		err := cond(ctx)
 		if err == nil {
 			return nil
@@ -64,7 +82,7 @@ func Wait(ctx context.Context, what string, cond func(context.Context) error) er
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%s: timed out after %s: %w", what, time.Since(start).Round(100*time.Millisecond), last)
-		case <-tick.C:
+		case <-next:
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 //go:embed testdata/sshd.sh
@@ -59,7 +60,7 @@ func (tl *testLab) bootSSH(count int) laptop {
 	tl.t.Helper()
 	sshd := filepath.Join(tl.Root, "bin", "sshd")
 	if _, err := os.Stat(sshd); err != nil {
-		skipOrFail(tl.t, "make bin/sshd fetches sshd and sudo: "+err.Error())
+		need.Missing(tl.t, "make bin/sshd fetches sshd and sudo: %v", err)
 	}
 
 	lt, dir := laptop{tl}, laptopDir(tl.Lab)

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shoal.dev/shoal/test/need"
 )
 
 // TestDatabasesSurvive moves two busy databases between two workers, and recovers them from copies after their node is
@@ -63,7 +65,7 @@ func newBank(t *testing.T) *bank {
 	b := &bank{testLab: newTestLab(t, 3), acks: t.TempDir()}
 	server := filepath.Join(b.Root, "bin/postgres")
 	if _, err := os.Stat(server); err != nil {
-		skipOrFail(t, "no PostgreSQL: run make prereqs bin/postgres")
+		need.Missing(t, "no PostgreSQL: run make prereqs bin/postgres")
 	}
 
 	b.createSwarm(3, 1)

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"shoal.dev/shoal/test/need"
 )
 
 //go:embed *.py
@@ -84,10 +86,7 @@ func Start(t *testing.T, l net.Listener, params map[string]string) *Account {
 	defer l.Close()
 
 	if err := exec.Command(python, "-c", "import botocore").Run(); err != nil {
-		if os.Getenv("SHOAL_REQUIRE_LAB") == "" {
-			t.Skip("make prereqs installs python3-botocore")
-		}
-		t.Fatal("make prereqs installs python3-botocore: ", err)
+		need.Missing(t, "make prereqs installs python3-botocore: %v", err)
 	}
 
 	a := &Account{URL: "http://" + l.Addr().String(), stack: deployStack(t, params), t: t}

@@ -18,6 +18,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 // stepTimeout is generous, because the tests share their machine.
@@ -94,16 +95,11 @@ func findTools(t *testing.T) (program string, axe []byte) {
 		t.Skip("a browser takes its time, and -short was asked for")
 	}
 
-	giveUp := t.Skipf
-	if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
-		giveUp = t.Fatalf
-	}
-
 	root, rootErr := lab.FindRoot()
 	program, programErr := exec.LookPath(cmp.Or(os.Getenv("SHOAL_BROWSER"), "chromium"))
 	axe, axeErr := os.ReadFile(filepath.Join(root, "internal/api/console/web/node_modules/axe-core/axe.min.js"))
 	if err := cmp.Or(rootErr, programErr, axeErr); err != nil {
-		giveUp("%v: run make web-tools", err)
+		need.Missing(t, "%v: run make web-tools", err)
 	}
 
 	return program, axe

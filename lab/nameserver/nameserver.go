@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 // Key is the zone's TSIG key, in the format of tsig-keygen. It may change any name but those at or below "locked".
@@ -92,10 +93,7 @@ func findBind(t *testing.T) string {
 
 	dir := filepath.Join(root, "bin", "bind9")
 	if _, err := os.Stat(dir); err != nil {
-		if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
-			t.Fatal("SHOAL_REQUIRE_LAB is set, and make bin/bind9 has not run")
-		}
-		t.Skip("make bin/bind9 fetches the name server")
+		need.Missing(t, "make bin/bind9 fetches the name server")
 	}
 
 	return dir

@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/test/sim"
 )
 
-func runVolumes(t *testing.T, seed uint64, planners []reconcile.Planner) (stats sim.Stats, err error) {
-	synctest.Test(t, func(*testing.T) { stats, err = sim.Run(seed, sim.Options{Volumes: true, Planners: planners}) })
+func runVolumes(t *testing.T, seed uint64, all []reconcile.Planner) (stats sim.Stats, err error) {
+	synctest.Test(t, func(*testing.T) { stats, err = sim.Run(seed, sim.Options{Volumes: true, Planners: all}) })
 	return stats, err
 }
 

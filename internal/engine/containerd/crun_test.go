@@ -16,13 +16,14 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/containerd/crun"
+	"shoal.dev/shoal/test/need"
 )
 
 func crunFixture(t *testing.T) *fixture {
 	t.Helper()
 	if err := crun.Check(false); err != nil {
-		if errors.Is(err, exec.ErrNotFound) && os.Getenv("SHOAL_REQUIRE_LAB") != "" {
-			t.Fatal(err)
+		if errors.Is(err, exec.ErrNotFound) {
+			need.Missing(t, "%v (make prereqs installs it)", err)
 		}
 		t.Skip(err)
 	}

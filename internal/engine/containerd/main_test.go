@@ -35,6 +35,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/enginetest"
 	netfake "shoal.dev/shoal/internal/network/fake"
+	"shoal.dev/shoal/test/need"
 )
 
 // cgroupParent returns the parent cgroup for the engine in dir. cleanUp removes it.
@@ -83,10 +84,6 @@ func TestMain(m *testing.M) {
 
 // skipReason returns why real containers cannot run here, or "".
 func skipReason() string {
-	if os.Getuid() != 0 {
-		return "containers need root"
-	}
-
 	for _, p := range []string{"runc", "/bin/busybox"} {
 		if _, err := exec.LookPath(p); err != nil {
 			return p + " is not installed"
@@ -99,9 +96,7 @@ func skipReason() string {
 // sharedFixture returns the fixture and starts it on first use.
 func sharedFixture(t testing.TB) *fixture {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("real containers are slow")
-	}
+	need.Root(t)
 
 	shared.once.Do(func() {
 		if shared.skipReason = skipReason(); shared.skipReason == "" {
@@ -109,7 +104,7 @@ func sharedFixture(t testing.TB) *fixture {
 		}
 	})
 	if shared.skipReason != "" {
-		t.Skip(shared.skipReason)
+		need.Missing(t, "%s", shared.skipReason)
 	}
 
 	if shared.startErr != nil {
@@ -152,16 +147,13 @@ func (fx *fixture) start() (stop func(), err error) {
 	}
 
 	undo = append(undo, func() { cleanUp(fx.dir) })
-	if out, err := exec.Command("go", "build", "-o", filepath.Join(fx.dir, "shim"),
-		"shoal.dev/shoal/cmd/containerd-shim-shoal-v1").CombinedOutput(); err != nil {
-		return stop, fmt.Errorf("build the shim: %w\n%s", err, out)
-	}
-
-	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(fx.dir, "init"),
-		"shoal.dev/shoal/cmd/shoal-init")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return stop, fmt.Errorf("build the init process: %w\n%s", err, out)
+	for file, program := range map[string]string{"shim": "containerd-shim-shoal-v1", "init": "shoal-init"} {
+		build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(fx.dir, file),
+			"shoal.dev/shoal/cmd/"+program)
+		build.Env = append(os.Environ(), "CGO_ENABLED=0")
+		if out, err := build.CombinedOutput(); err != nil {
+			return stop, fmt.Errorf("build %s: %w\n%s", program, err, out)
+		}
 	}
 
 	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/test/need"
 )
 
 // grepDisk returns the files below dir that contain text. It skips mounted filesystems.
@@ -170,9 +171,7 @@ func TestFilesGoWithAStartThatFails(t *testing.T) {
 
 // A daemon crash during Create leaves secrets without a container.
 func TestOrphanedSecretsAreRemoved(t *testing.T) {
-	if skipReason() != "" || testing.Short() {
-		t.Skip("mounting needs root")
-	}
+	need.Root(t)
 
 	e := &Engine{cfg: Config{State: t.TempDir()}}
 	dir := e.secretsDir("dead")

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/test/need"
 )
 
 // jail is a container root next to host files that it must not reach.
@@ -28,9 +30,7 @@ const secret = "the host's"
 
 func newJail(t *testing.T) *jail {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("owners and devices need root")
-	}
+	need.Root(t)
 
 	top := t.TempDir()
 	j := &jail{T: t, dir: filepath.Join(top, "root"), outside: filepath.Join(top, "outside")}

@@ -16,6 +16,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/volume"
+
+	"shoal.dev/shoal/test/need"
 )
 
 func openTestStore(t *testing.T, dir string) *Store {
@@ -93,9 +95,7 @@ func TestReopen(t *testing.T) {
 
 // A container that controls a volume's content cannot redirect a subpath mount outside it.
 func TestSourceStaysInside(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	need.Root(t)
 
 	dir, at := t.TempDir(), filepath.Join(t.TempDir(), "m", "0")
 	for name, target := range map[string]string{"up": "..", "abs": "/etc", "deep": "sub/../../.."} {

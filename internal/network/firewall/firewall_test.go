@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"shoal.dev/shoal/test/need"
 )
 
 // host is a network namespace with rules of other programs in it.
@@ -23,9 +25,7 @@ var hosts atomic.Int64
 
 func newHost(t *testing.T, needs ...string) *host {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root: creates network namespaces")
-	}
+	need.Root(t)
 
 	for _, p := range append(needs, "nft", "ip", "nsenter") {
 		if _, err := exec.LookPath(p); err != nil {

@@ -8,18 +8,13 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/test/need"
 )
 
 // mountPoint returns a path for a namespace that is removed with the test.
 func mountPoint(t *testing.T) string {
 	t.Helper()
-	if os.Getuid() != 0 {
-		if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
-			t.Fatal("network namespaces need root")
-		}
-
-		t.Skip("network namespaces need root")
-	}
+	need.Root(t)
 
 	path := filepath.Join(t.TempDir(), "ns")
 	t.Cleanup(func() { must(t, netns.Remove(path)) })

@@ -27,6 +27,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/test/need"
 )
 
 // lab is a few hosts and an external client on one wire, each in its own network namespace. It does not touch the
@@ -89,9 +90,7 @@ var labCount atomic.Int64
 // newLab creates a lab. It skips the test without root or nft.
 func newLab(t testing.TB, hosts int) *lab {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root: creates network namespaces")
-	}
+	need.Root(t)
 
 	if _, err := exec.LookPath("nft"); err != nil {
 		t.Skip("needs the program nft")

@@ -2,18 +2,17 @@ package sockets
 
 import (
 	"net"
-	"os"
 	"runtime"
 	"testing"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/test/need"
 )
 
 func TestListens(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("a network namespace needs root")
-	}
+	need.Root(t)
 
 	for _, tc := range []struct {
 		name, network, addr string

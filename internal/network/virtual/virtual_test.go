@@ -22,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/virtual"
+	"shoal.dev/shoal/test/need"
 )
 
 // sandbox is a container's namespace. Addresses on its loopback interface act as tasks, and respond with their
@@ -57,13 +58,7 @@ func newNamespace(t testing.TB) *netns.Namespace {
 
 func newSandbox(t *testing.T) *sandbox {
 	t.Helper()
-	if os.Getuid() != 0 {
-		if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
-			t.Fatal("network namespaces need root")
-		}
-
-		t.Skip("network namespaces need root")
-	}
+	need.Root(t)
 
 	sb := &sandbox{t: t, ns: newNamespace(t)}
 	h, err := sb.ns.Netlink(unix.NETLINK_ROUTE)

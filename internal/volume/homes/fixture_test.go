@@ -38,7 +38,7 @@ func (w world) snapshot() *store.Snapshot { return w.Store.Snapshot() }
 // deploy adds a service like db.
 func (w world) deploy(name string, options ...serviceOption) {
 	follow := func(s *cluster.Service) { s.DefaultData = cluster.DataFollow }
-	w.Service(name, 1, append([]serviceOption{follow, inStack("shop"), mounts("data")}, options...)...)
+	w.Service(name, 1, append([]serviceOption{follow, inStack("shop"), mountVolumes("data")}, options...)...)
 }
 
 func (w world) update(service string, change serviceOption) {
@@ -49,7 +49,7 @@ func inStack(name string) serviceOption {
 	return func(s *cluster.Service) { s.Spec.Labels = map[string]string{cluster.LabelStack: name} }
 }
 
-func mounts(names ...string) serviceOption {
+func mountVolumes(names ...string) serviceOption {
 	return func(s *cluster.Service) {
 		c := s.Spec.TaskTemplate.ContainerSpec
 		c.Mounts = nil

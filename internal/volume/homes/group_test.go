@@ -23,9 +23,9 @@ func textOf(err error) string {
 
 func TestVolumesThatShareTasksAreOneGroup(t *testing.T) {
 	w := newWorld(t)
-	w.update("db", mounts("data", "wal"))
-	w.deploy("archiver", mounts("wal", "archive"))
-	w.deploy("web", mounts("uploads"))
+	w.update("db", mountVolumes("data", "wal"))
+	w.deploy("archiver", mountVolumes("wal", "archive"))
+	w.deploy("web", mountVolumes("uploads"))
 	w.record("a", "data", usedBy("db", 1))
 	w.record("a", "wal", usedBy("db", 1), usedBy("archiver", 1))
 	w.record("a", "archive", usedBy("archiver", 1))
@@ -95,7 +95,7 @@ func TestCopiesMustShowOneMoment(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			w.update("db", mounts("data", "wal"))
+			w.update("db", mountVolumes("data", "wal"))
 			w.record("a", "data", usedBy("db", 1), copiedTo("b", longAgo))
 			w.record("a", "wal", usedBy("db", 1), tt.wal)
 			wantText(t, "the refusal", textOf(w.groupOf("a:data").CheckMoment("b")), tt.want)

@@ -42,7 +42,7 @@ func TestUnrecorded(t *testing.T) {
 			func(w world) {
 				w.run("db", 1, "a")
 				recordAll(w)
-				w.deploy("web", mounts("uploads"))
+				w.deploy("web", mountVolumes("uploads"))
 				w.run("web", 1, "b")
 			}, "b:uploads[web.1]", 1},
 		"a service that does not follow its data": {

@@ -142,7 +142,7 @@ func TestWhatATaskDoesAboutItsHome(t *testing.T) {
 			volumes: "a:data",
 		},
 		"not the home of the task's other volume": {
-			given:   func(w world) { w.update("db", mounts("data", "wal")); w.record("b", "wal", usedBy("db", 1)) },
+			given:   func(w world) { w.update("db", mountVolumes("data", "wal")); w.record("b", "wal", usedBy("db", 1)) },
 			volumes: "a:data b:wal",
 			wait:    "its data is on two nodes, data on a and wal on b",
 		},
@@ -198,7 +198,7 @@ func TestWhichDataATaskTakes(t *testing.T) {
 		},
 		"but first that which lies beside its own other volume": {
 			given: func(w world) {
-				w.update("db", mounts("data", "wal"))
+				w.update("db", mountVolumes("data", "wal"))
 				w.record("a", "data", lastUsedOnDay(9))
 				w.record("b", "data", lastUsedOnDay(1))
 				w.record("b", "wal", usedBy("db", 1))
@@ -298,7 +298,7 @@ func TestTwoSlotsWithOneVolume(t *testing.T) {
 		},
 		"stay if they have a second volume": {
 			given: func(w world) {
-				w.update("db", mounts("data", "wal"))
+				w.update("db", mountVolumes("data", "wal"))
 				w.record("a", "data")
 				w.record("b", "wal", usedBy("db", 1), usedBy("db", 2))
 			},

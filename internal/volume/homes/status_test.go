@@ -27,7 +27,7 @@ func TestProblems(t *testing.T) {
 	}{
 		"none":             {nothing, "", ""},
 		"lost":             {func(w world) { w.setDown("a") }, cluster.VolumeLost, "is on a, which is down"},
-		"lost, but unused": {func(w world) { w.setDown("a"); w.update("db", mounts()) }, "", ""},
+		"lost, but unused": {func(w world) { w.setDown("a"); w.update("db", mountVolumes()) }, "", ""},
 		"stuck":            {change(stuck), cluster.VolumeStuck, "cannot leave a: no node has room"},
 		"a late copy":      {copiedAgo(25 * time.Minute), "", ""},
 		"an overdue copy":  {copiedAgo(26 * time.Minute), cluster.VolumeUncopied, "was last copied to b"},

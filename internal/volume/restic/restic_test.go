@@ -17,6 +17,7 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/test/need"
 )
 
 var roomy = RestoreOptions{Room: 1 << 30, NoLock: true}
@@ -37,12 +38,8 @@ func wantError(t *testing.T, err error, text string) {
 
 func requireProgram(t *testing.T, name string) {
 	t.Helper()
-	switch _, err := exec.LookPath(name); {
-	case err == nil:
-	case os.Getenv("SHOAL_REQUIRE_LAB") != "":
-		t.Fatalf("run make prereqs: %v", err)
-	default:
-		t.Skipf("run make prereqs: %v", err)
+	if _, err := exec.LookPath(name); err != nil {
+		need.Missing(t, "run make prereqs: %v", err)
 	}
 }
 

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/test/need"
 )
 
 // TestMain runs the tests in a mount namespace of their own if it can; see newDisk.
@@ -47,11 +49,9 @@ func must(t testing.TB, errs ...error) {
 
 // newDisk mounts an empty file system in memory. Syncing it does not wait for other programs' writes.
 func newDisk(t testing.TB, fsType string) string {
+	need.Root(t)
 	if os.Getenv("TREE_TEST_UNSHARED") == "" {
-		if os.Getenv("SHOAL_REQUIRE_LAB") != "" {
-			t.Fatal("mounting a file system needs root")
-		}
-		t.Skip("mounting a file system needs root")
+		need.Missing(t, "cannot make a mount namespace")
 	}
 
 	dir := t.TempDir()

@@ -10,10 +10,16 @@ import (
 )
 
 // startAuthority starts the lab's ACME and DNS servers. Names below example.test resolve to host 2, so that a node
-// other than the first leader responds to the challenges.
+// other than the first leader responds to the challenges, or to host 1 if it is alone.
 func startAuthority(ctx context.Context, l *lab.Lab) error {
+	hosts, err := l.Hosts()
+	if err != nil {
+		return err
+	}
+
+	site := l.Host(min(len(hosts), 2))
 	addr := netip.MustParseAddrPort(lab.Authority)
-	_, err := authority.Start(ctx, authority.Options{
+	_, err = authority.Start(ctx, authority.Options{
 		Addr:       addr.Addr(),
 		Port:       addr.Port(),
 		DNSPort:    netip.MustParseAddrPort(lab.DNSServer).Port(),
@@ -25,7 +31,7 @@ func startAuthority(ctx context.Context, l *lab.Lab) error {
 			if !strings.HasSuffix("."+name, ".example.test") {
 				return ""
 			}
-			return l.Host(2).Addr
+			return site.Addr
 		},
 	})
 	return err

@@ -26,9 +26,9 @@ type event struct {
 // testKey identifies a test, or a package if test is empty.
 type testKey struct{ pkg, test string }
 
-// counter accumulates the results of all passes, which may run concurrently.
+// counter accumulates the results of all jobs, which may run concurrently.
 type counter struct {
-	mu                      sync.Mutex // guards the other fields while passes run
+	mu                      sync.Mutex // guards the other fields while jobs run
 	out                     io.Writer
 	passed, failed, skipped int
 	failures                []string // one line each
@@ -38,12 +38,14 @@ type counter struct {
 	hasFailedChild          map[testKey]bool // tests and packages with a failed descendant
 	tests                   map[string]int   // number of tests by package
 	times                   []testDuration
+	costs                   []string // one line for each job
 }
 
-// testDuration is the running time of a counted test.
+// testDuration is the running time of a test.
 type testDuration struct {
 	name string
 	took time.Duration
+	leaf bool // it has no subtests
 }
 
 func newCounter(out io.Writer) *counter {
@@ -89,6 +91,7 @@ func (c *counter) add(e event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	e.Package = strings.TrimPrefix(e.Package, "shoal.dev/shoal/")
 	k := testKey{e.Package, e.Test}
 	switch e.Action {
 	case "build-output":
@@ -132,6 +135,9 @@ func (c *counter) endTest(e event, k testKey) {
 		fmt.Fprintf(c.out, "FAIL  %s %s\n%s", e.Package, e.Test, indent(c.buffer(k).String()))
 	}
 
+	took := time.Duration(e.Elapsed * float64(time.Second))
+	c.times = append(c.times, testDuration{e.Package + " " + e.Test, took, !c.parents[k]})
+
 	// A test with subtests is counted only if it failed while they did not.
 	if c.parents[k] && (e.Action != "fail" || c.hasFailedChild[k]) {
 		c.markAncestors(e, k)
@@ -139,12 +145,11 @@ func (c *counter) endTest(e event, k testKey) {
 	}
 
 	c.tests[e.Package]++
-	c.times = append(c.times, testDuration{e.Package + " " + e.Test, time.Duration(e.Elapsed * float64(time.Second))})
 	switch e.Action {
 	case "pass":
 		c.passed++
 	case "fail":
-		c.addFailure(k)
+		c.addFailure(k, c.buffer(k).String())
 		c.markAncestors(e, k)
 	case "skip":
 		c.skipped++
@@ -171,7 +176,7 @@ func (c *counter) endPackage(e event) {
 	if e.Action == "fail" {
 		word = "FAIL"
 		if !c.hasFailedChild[k] { // it failed to build, or crashed
-			c.addFailure(k)
+			c.addFailure(k, c.buffer(k).String())
 		}
 
 		io.WriteString(c.out, indent(c.buffer(k).String()))
@@ -183,7 +188,10 @@ func (c *counter) endPackage(e event) {
 		}
 	}
 
-	fmt.Fprintf(c.out, "%s  %-60s %4d tests  %v\n", word, e.Package, c.tests[e.Package], took)
+	if e.Action != "skip" { // which means that it has no tests
+		fmt.Fprintf(c.out, "%s  %-48s %4d tests  %v\n", word, e.Package, c.tests[e.Package], took)
+	}
+
 	// The same package may run again in a later pass.
 	delete(c.hasFailedChild, k)
 	delete(c.tests, e.Package)
@@ -192,10 +200,10 @@ func (c *counter) endPackage(e event) {
 // maxFailureText limits the output that listFailed repeats for one failure.
 const maxFailureText = 400
 
-func (c *counter) addFailure(k testKey) {
+func (c *counter) addFailure(k testKey, output string) {
 	c.failed++
 
-	text := oneLine(c.buffer(k).String())
+	text := oneLine(output)
 	c.failures = append(c.failures, fmt.Sprintf("%s %s: %.*s", k.pkg, k.test, maxFailureText, text))
 }
 
@@ -215,18 +223,41 @@ func (c *counter) listSkipped() {
 
 // Limits of listSlowest: how many tests it prints, and how long they must have taken.
 const (
-	maxSlowTests  = 15
+	maxSlowTests  = 10
 	slowThreshold = 5 * time.Second
 )
 
 // listSlowest prints the slowest tests. The times of parallel tests overlap.
 func (c *counter) listSlowest() {
-	slices.SortStableFunc(c.times, func(a, b testDuration) int { return cmp.Compare(b.took, a.took) })
-	for _, t := range c.times[:min(maxSlowTests, len(c.times))] {
+	leaves := slices.DeleteFunc(c.sortTimes(), func(t testDuration) bool { return !t.leaf })
+	for _, t := range leaves[:min(maxSlowTests, len(leaves))] {
 		if t.took >= slowThreshold {
 			fmt.Fprintf(c.out, "SLOW  %6.1fs  %s\n", t.took.Seconds(), t.name)
 		}
 	}
+}
+
+func (c *counter) addCost(name string, cpu time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.costs = append(c.costs, fmt.Sprintf("%8.2f %s\n", cpu.Seconds(), name))
+}
+
+// formatDurations returns a line for each job, then for each test and subtest, the slowest first.
+func (c *counter) formatDurations() string {
+	var text strings.Builder
+	text.WriteString("CPU seconds of each package and lab:\n" + strings.Join(c.costs, ""))
+	text.WriteString("\nSeconds on the clock of each test:\n")
+	for _, t := range c.sortTimes() {
+		fmt.Fprintf(&text, "%8.2f %s\n", t.took.Seconds(), t.name)
+	}
+	return text.String()
+}
+
+func (c *counter) sortTimes() []testDuration {
+	return slices.SortedStableFunc(slices.Values(c.times), func(a, b testDuration) int {
+		return cmp.Compare(b.took, a.took)
+	})
 }
 
 // oneLine joins the messages in a test's output.

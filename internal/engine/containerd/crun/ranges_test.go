@@ -15,6 +15,8 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
+
+	"shoal.dev/shoal/test/need"
 )
 
 const loadWord = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
@@ -165,8 +167,9 @@ func FuzzMergeRanges(f *testing.F) {
 
 // compileDefaultProfile returns the filter that crun makes of Docker's default profile.
 func compileDefaultProfile(t *testing.T) []unix.SockFilter {
-	if err := Check(false); err != nil || os.Geteuid() != 0 {
-		t.Skipf("needs root and crun: %v", err)
+	need.Root(t)
+	if err := Check(false); err != nil {
+		t.Skipf("needs crun: %v", err)
 	}
 
 	check := func(err error) {

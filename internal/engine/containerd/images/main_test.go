@@ -29,6 +29,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine/containerd/inprocess"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/test/need"
 )
 
 // fixture is the containerd, image service and registry that the tests share.
@@ -54,9 +55,7 @@ func TestMain(m *testing.M) {
 // sharedFixture returns the fixture and starts it on first use.
 func sharedFixture(t *testing.T) *fixture {
 	t.Helper()
-	if testing.Short() || os.Getuid() != 0 {
-		t.Skip("unpacking images is slow and needs root")
-	}
+	need.Root(t)
 
 	shared.once.Do(func() { shared.err = shared.start() })
 	if shared.err != nil {

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"shoal.dev/shoal/test/need"
 )
 
 const regenerate = "run: go generate ./internal/api/console/web"
@@ -85,8 +87,8 @@ func TestSizeBudgets(t *testing.T) {
 // npm has checked node_modules against the hashes in package-lock.json.
 func TestLibrariesAreAsPublished(t *testing.T) {
 	t.Chdir("..")
-	if _, err := os.Stat("node_modules"); err != nil && os.Getenv("SHOAL_REQUIRE_LAB") == "" {
-		t.Skip("the published packages are missing: run make web-tools")
+	if _, err := os.Stat("node_modules"); err != nil {
+		need.Missing(t, "the published packages are missing: run make web-tools")
 	}
 
 	err := fs.WalkDir(os.DirFS("third_party"), ".", func(name string, entry fs.DirEntry, err error) error {

@@ -2,13 +2,8 @@ package main
 
 import (
 	"bytes"
-	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
-
-	"github.com/google/go-cmp/cmp"
 )
 
 func TestCount(t *testing.T) {
@@ -95,67 +90,6 @@ func TestCount(t *testing.T) {
 				if !strings.Contains(out.String(), s) {
 					t.Errorf("%q is not in the output:\n%s", s, &out)
 				}
-			}
-		})
-	}
-}
-
-func TestPlan(t *testing.T) {
-	root := t.TempDir()
-	write := func(name, content string) {
-		t.Helper()
-		f := filepath.Join(root, name)
-		if err := os.MkdirAll(filepath.Dir(f), 0o755); err != nil {
-			t.Fatal(err)
-		}
-
-		if err := os.WriteFile(f, []byte(content), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	write("a/a_test.go", "package a\nfunc TestA() {}\n")
-	write("a/bubble_test.go",
-		"//go:build !race\n\npackage a\nfunc TestBubble() {}\nfunc FuzzBubble() {}\nfunc helper() {}\n")
-	write("lab/lab_test.go", "//go:build linux && (race || !race)\n\npackage lab\nfunc TestLab() {}\n")
-	all := []pkg{
-		{Dir: filepath.Join(root, "a"), ImportPath: "m/a", TestGoFiles: []string{"a_test.go", "bubble_test.go"}},
-		{Dir: filepath.Join(root, "lab"), ImportPath: "m/lab", XTestGoFiles: []string{"lab_test.go"}},
-	}
-	tests := []struct {
-		name        string
-		race, short bool
-		skip        string
-		want        [][]string
-	}{
-		{"all", true, false, "", [][]string{
-			{"-count=1", "-timeout=45m", "-p=1", "-race", "m/lab"},
-			{"nice", "-timeout=45m", "-count=1", "-race", "-p=2", "m/a"},
-			{"nice", "-count=1", "-run", "^(TestBubble|FuzzBubble)$", "m/a"},
-		}},
-		{"no compiler", false, false, "", [][]string{
-			{"-count=1", "-timeout=45m", "-p=1", "m/lab"},
-			{"nice", "-timeout=45m", "-count=1", "-p=2", "m/a"},
-		}},
-		{"short", false, true, "./lab", [][]string{{"-timeout=45m", "-short", "-p=2", "m/a"}}},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			lab, others, err := planPasses(all, root, tt.race, tt.short, tt.skip)
-			if err != nil {
-				t.Fatal(err)
-			}
-
-			var got [][]string
-			for _, p := range slices.Concat(lab, others) {
-				if p.nice {
-					p.args = slices.Concat([]string{"nice"}, p.args)
-				}
-
-				got = append(got, p.args)
-			}
-
-			if d := cmp.Diff(tt.want, got); d != "" {
-				t.Error(d)
 			}
 		})
 	}

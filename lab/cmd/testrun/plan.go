@@ -1,0 +1,174 @@
+package main
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// The speeds of tests, named after their targets in the Makefile.
+const (
+	quick    = "quick"
+	usual    = "test"
+	thorough = "test-long"
+)
+
+const (
+	labDir    = "lab"
+	pagesTest = "TestPages"
+)
+
+// suite is what there is to run.
+type suite struct {
+	packages []pkg
+	pages    []string // the subtests of TestPages, each of which has a lab of its own
+	long     longTests
+	race     bool // the race detector is available
+}
+
+// job is one run of a package's test program.
+type job struct {
+	name      string
+	pkg       pkg
+	race      bool
+	run, skip string // as the flags of go test
+}
+
+// program returns the path of the job's test program. It is kept, so that go test links it only after a change.
+func (j job) program() string {
+	kind := "plain"
+	if j.race {
+		kind = "race"
+	}
+	return filepath.Join("bin", "tests", fmt.Sprint(kind, j.pkg.namesakes), j.pkg.base+".test")
+}
+
+func (j job) isLab() bool { return j.pkg.dir == labDir }
+
+// planJobs returns the jobs for the tests that match run, as go test's flag of that name does. The usual speed leaves
+// out the long ones, and uses the race detector only on packages with goroutines.
+func (s suite) planJobs(speed, run string) ([]job, error) {
+	top, below, _ := strings.Cut(run, "/")
+	selected, err := regexp.Compile(top)
+	if err != nil {
+		return nil, err
+	}
+
+	pagePattern, _, _ := strings.Cut(below, "/")
+	selectedPage, err := regexp.Compile(pagePattern)
+	if err != nil {
+		return nil, err
+	}
+
+	var jobs []job
+	for _, p := range s.packages {
+		var long []string
+		if speed == usual {
+			long = s.long[p.dir]
+		}
+
+		tests := filter(p.tests, func(name string) bool {
+			return selected.MatchString(name) && !slices.Contains(long, name)
+		})
+		if len(tests) == 0 {
+			continue
+		}
+
+		j := job{
+			name: p.dir,
+			pkg:  p,
+			race: s.race && (p.concurrent || speed == thorough) && !slices.Contains(long, raceOnly),
+			run:  run,
+			skip: matchExactly(filter(long, func(name string) bool { return name != raceOnly })...),
+		}
+		if j.isLab() {
+			pages := filter(s.pages, func(page string) bool {
+				return selectedPage.MatchString(page) && !slices.Contains(long, pagesTest+"/"+page)
+			})
+			jobs = append(jobs, splitLab(j, tests, below, pages)...)
+		} else {
+			jobs = append(jobs, splitByRace(j, tests, below)...)
+		}
+	}
+
+	return jobs, nil
+}
+
+// splitLab returns a job for each test of the lab and for each page. below selects among the tests' subtests.
+func splitLab(whole job, tests []string, below string, pages []string) []job {
+	var jobs []job
+	add := func(name, run string) {
+		j := whole
+		j.name, j.run = labDir+":"+name, run
+		jobs = append(jobs, j)
+	}
+
+	for _, name := range tests {
+		if name != pagesTest {
+			add(name, matchAny([]string{name}, below))
+			continue
+		}
+
+		for _, page := range pages {
+			add(name+"/"+page, matchExactly(name+"/"+page))
+		}
+	}
+
+	return jobs
+}
+
+// splitByRace gives the tests that a race build leaves out a job of their own.
+func splitByRace(whole job, tests []string, below string) []job {
+	noRace := filter(tests, func(name string) bool { return slices.Contains(whole.pkg.noRace, name) })
+	if !whole.race || len(noRace) == 0 {
+		return []job{whole}
+	}
+
+	plain := whole
+	plain.name, plain.race, plain.run = whole.name+", no race", false, matchAny(noRace, below)
+	if len(noRace) == len(tests) {
+		return []job{plain}
+	}
+
+	return []job{whole, plain}
+}
+
+// planBuilds returns the commands that make the jobs' programs, one for each of their directories.
+func planBuilds(jobs []job) [][]string {
+	var builds [][]string
+	byDir := map[string]int{}
+	for _, j := range jobs {
+		dir := filepath.Dir(j.program()) + "/"
+		if _, ok := byDir[dir]; !ok {
+			byDir[dir] = len(builds)
+			builds = append(builds,
+				[]string{"go", "test", "-c", "-vet=off", "-ldflags=-s -w", fmt.Sprint("-race=", j.race), "-o", dir})
+		}
+
+		if build := &builds[byDir[dir]]; !slices.Contains(*build, "./"+j.pkg.dir) {
+			*build = append(*build, "./"+j.pkg.dir)
+		}
+	}
+
+	return builds
+}
+
+// matchAny returns a pattern for -run that selects the named tests, and below them what below selects.
+func matchAny(names []string, below string) string {
+	return strings.TrimSuffix("^("+strings.Join(names, "|")+")$/"+below, "/")
+}
+
+// matchExactly returns a pattern for -run or -skip that selects the named tests and subtests.
+func matchExactly(names ...string) string {
+	var patterns []string
+	for _, name := range names {
+		patterns = append(patterns, "^"+strings.ReplaceAll(regexp.QuoteMeta(name), "/", "$/^")+"$")
+	}
+	return strings.Join(patterns, "|")
+}
+
+func filter(names []string, keep func(string) bool) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !keep(name) })
+}

@@ -1,0 +1,155 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func TestReadPackage(t *testing.T) {
+	tests := []struct {
+		name, source, test string
+		want               pkg
+	}{
+		{"pure", "func F() {}", "package a\nfunc TestA() {}\nfunc TestMain() {}\nfunc helper() {}",
+			pkg{tests: []string{"TestA"}}},
+		{"a go statement", "func F() { go F() }", "package a", pkg{concurrent: true}},
+		{"a lock", "var mu sync.Mutex", "package a", pkg{concurrent: true}},
+		{"a group in a test", "", "package a\nfunc f() { wg.Go(f) }", pkg{concurrent: true}},
+		{"not with the detector", "", "//go:build !race\n\npackage a\nfunc FuzzA() {}",
+			pkg{tests: []string{"FuzzA"}, noRace: []string{"FuzzA"}}},
+		{"with and without it", "", "//go:build linux && (race || !race)\n\npackage a\nfunc TestA() {}",
+			pkg{tests: []string{"TestA"}}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			tt.want.dir = t.TempDir()
+			for name, text := range map[string]string{"a.go": "package a\n" + tt.source, "a_test.go": tt.test} {
+				if err := os.WriteFile(filepath.Join(tt.want.dir, name), []byte(text), 0o644); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			got, err := readPackage(tt.want.dir, []string{"a.go", "a_test.go"})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			if d := cmp.Diff(tt.want, got, cmp.AllowUnexported(pkg{})); d != "" {
+				t.Error(d)
+			}
+		})
+	}
+}
+
+func exampleSuite(race bool) suite {
+	return suite{
+		packages: []pkg{
+			{dir: "pure", base: "pure", tests: []string{"TestPure", "TestSlow"}},
+			{dir: "a/busy", base: "busy", tests: []string{"TestBusy", "TestBubble"}, noRace: []string{"TestBubble"},
+				concurrent: true},
+			{dir: "b/busy", base: "busy", namesakes: 1, tests: []string{"TestHeavy"}, concurrent: true},
+			{dir: "lab", base: "lab", tests: []string{"TestEdge", "TestChaos", "TestPages"}, concurrent: true},
+		},
+		pages: []string{"tutorial", "zones"},
+		long: longTests{
+			"pure":   {"TestSlow"},
+			"b/busy": {raceOnly},
+			"lab":    {raceOnly, "TestChaos", "TestPages/zones"},
+		},
+		race: race,
+	}
+}
+
+func TestPlanJobs(t *testing.T) {
+	const labSkip = ` skip=^TestChaos$|^TestPages$/^zones$`
+	tests := []struct {
+		name, speed, run string
+		race             bool
+		want             []string
+	}{
+		{"usual", usual, "", true, []string{
+			"plain0/pure.test run= skip=^TestSlow$",
+			"race0/busy.test run= skip=",
+			"plain0/busy.test run=^(TestBubble)$ skip=",
+			"plain1/busy.test run= skip=",
+			"plain0/lab.test run=^(TestEdge)$" + labSkip,
+			"plain0/lab.test run=^TestPages$/^tutorial$" + labSkip,
+		}},
+		{"long", thorough, "", true, []string{
+			"race0/pure.test run= skip=",
+			"race0/busy.test run= skip=",
+			"plain0/busy.test run=^(TestBubble)$ skip=",
+			"race1/busy.test run= skip=",
+			"race0/lab.test run=^(TestEdge)$ skip=",
+			"race0/lab.test run=^(TestChaos)$ skip=",
+			"race0/lab.test run=^TestPages$/^tutorial$ skip=",
+			"race0/lab.test run=^TestPages$/^zones$ skip=",
+		}},
+		{"no compiler", thorough, "Bu", false, []string{"plain0/busy.test run=Bu skip="}},
+		{"one without the detector", usual, "Bubble", true, []string{"plain0/busy.test run=^(TestBubble)$ skip="}},
+		{"one page", thorough, "TestPages/zones", true, []string{"race0/lab.test run=^TestPages$/^zones$ skip="}},
+		{"a subtest", thorough, "Edge/http", true, []string{"race0/lab.test run=^(TestEdge)$/http skip="}},
+		{"a long one", usual, "TestChaos", true, nil},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			jobs, err := exampleSuite(tt.race).planJobs(tt.speed, tt.run)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			var got []string
+			for _, j := range jobs {
+				got = append(got, strings.TrimPrefix(j.program(), "bin/tests/")+" run="+j.run+" skip="+j.skip)
+			}
+
+			if d := cmp.Diff(tt.want, got); d != "" {
+				t.Error(d)
+			}
+		})
+	}
+}
+
+func TestPlanBuilds(t *testing.T) {
+	jobs, err := exampleSuite(true).planJobs(usual, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var got []string
+	for _, args := range planBuilds(jobs) {
+		got = append(got, strings.Join(args[slices.Index(args, "-o")-1:], " "))
+	}
+
+	want := []string{
+		"-race=false -o bin/tests/plain0/ ./pure ./a/busy ./lab",
+		"-race=true -o bin/tests/race0/ ./a/busy",
+		"-race=false -o bin/tests/plain1/ ./b/busy",
+	}
+	if d := cmp.Diff(want, got); d != "" {
+		t.Error(d)
+	}
+}
+
+func TestParseLong(t *testing.T) {
+	packages := exampleSuite(true).packages
+	long, err := parseLong("# Why.\n\nlab  TestPages/zones  # 40 s\r\npure TestPure\npure -race", packages)
+	if want := (longTests{"lab": {"TestPages/zones"}, "pure": {"TestPure", raceOnly}}); !cmp.Equal(long, want) {
+		t.Errorf("got %v, %v; want %v", long, err, want)
+	}
+
+	for line, want := range map[string]string{
+		"TestPure":      "want a directory and a test",
+		"pure TestGone": "pure has no test TestGone",
+		"gone -race":    "gone has no test",
+	} {
+		if _, err := parseLong(line, packages); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", line, err, want)
+		}
+	}
+}
