@@ -1,7 +1,7 @@
 # The site of `sudo make quickstart`. Change it, and deploy it again:
 #
 #   sudo make shell
-#   shoal stack deploy -c examples/quickstart/compose.yaml demo
+#   shoal stack deploy --wait -c examples/quickstart/compose.yaml demo
 
 services:
   web:

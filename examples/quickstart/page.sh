@@ -10,10 +10,10 @@ Cache-Control: no-store
 <meta name="color-scheme" content="light dark">
 <link rel="icon" href="data:,">
 <title>$GREETING</title>
-<body style="font: 1.1rem/1.6 system-ui, sans-serif; max-width: 36rem; margin: 4rem auto; padding: 0 1rem">
+<body style="font: 1.1rem/1.6 system-ui, sans-serif; max-width: 48rem; margin: 4rem auto; padding: 0 1rem">
 <h1>$GREETING</h1>
 <p>This page comes from the container <b>$(hostname)</b>. Reload it to reach another one.</p>
 <p>To change it, edit the files in <code>examples/quickstart</code>, and run:</p>
 <pre style="overflow: auto">sudo make shell
-shoal stack deploy -c examples/quickstart/compose.yaml demo</pre>
+shoal stack deploy --wait -c examples/quickstart/compose.yaml demo</pre>
 PAGE
