@@ -72,15 +72,22 @@ func (tr *traffic) record(begin time.Time, got helloResponse, err error) {
 func (tl *testLab) underTraffic(what string, do func()) *traffic {
 	tl.t.Helper()
 	tr := tl.startTraffic(3, requestInterval)
+	defer tr.stop()
+
 	do()
+	tl.waitFor(20*time.Second, what+": 20 requests have ended", func(context.Context) error { // do may be over at once
+		tr.mu.Lock()
+		defer tr.mu.Unlock()
+		if tr.responses < 20 && len(tr.failed) == 0 {
+			return fmt.Errorf("only %d were answered", tr.responses)
+		}
+		return nil
+	})
+
 	tr.stop()
 	if len(tr.failed) > 0 {
 		tl.t.Errorf("%s: %d requests failed and %d were answered: %q",
 			what, len(tr.failed), tr.responses, tr.failed[:min(10, len(tr.failed))])
-	}
-
-	if tr.responses < 20 {
-		tl.t.Errorf("%s: only %d requests were answered", what, tr.responses)
 	}
 
 	return tr

@@ -104,6 +104,7 @@ func (tl *testLab) hasNextVersionMarker(n int) bool {
 // TestUpgrade upgrades a swarm one manager at a time. New features must stay off until every manager has them, no
 // container may stop, and afterwards the old version must be refused as a manager.
 func TestUpgrade(t *testing.T) {
+	requireLab(t, nil)
 	next := buildNext(t)
 	current, err := filepath.Abs("../bin/shoald")
 	if err != nil {
