@@ -23,7 +23,7 @@ import (
 const module = "shoal.dev/shoal"
 
 // wings lists the folders of internal/ from the bottom up. A package may import its own wing and those before it.
-// ARCHITECTURE.md says what each is for.
+// ARCHITECTURE.md describes them.
 var wings = []string{
 	"lib", "cluster", "engine", "network", "link", "agent", "edge", "volume", "monitor", "control", "api", "node",
 }

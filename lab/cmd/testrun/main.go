@@ -1,5 +1,5 @@
 // Command testrun runs the repository's tests at one of three speeds, and counts the results. The Makefile calls it;
-// docs/internals/testing.md says what each speed covers.
+// docs/internals/testing.md describes the speeds.
 //
 // The lab's tests mostly wait. So each gets a lab of its own, and several run at once, beside the other packages. Test
 // files tagged !race get a job of their own, because large synctest bubbles crash under the race detector before
