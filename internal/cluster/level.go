@@ -10,6 +10,9 @@ package cluster
 //
 // Features that are on by default wait for the level. In an upgraded swarm only a user's request raises it. Up to
 // [Swarm.FounderLevel], the first need for such a feature does too.
+//
+// A hint is a field whose loss only brings back what the older version does. It raises no level, and is written
+// whenever all managers support it, so that what keeps data safe does not wait for the end of an upgrade.
 const (
 	// Level1 is the level of a new swarm, and of versions that report none.
 	Level1 = 1
@@ -17,6 +20,8 @@ const (
 	Level2 = 2
 	// Level3 adds alerts, the console, volumes that follow their tasks, clouds and sites.
 	Level3 = 3
+	// Level4 adds all that is new since version 0.2.0.
+	Level4 = 4
 )
 
 // FeatureLevel returns the highest feature level that the node supports.

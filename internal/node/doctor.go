@@ -110,7 +110,7 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 	}
 
 	upgraded := snap.Swarm() != nil && snap.Swarm().FounderLevel < cluster.Level
-	if upgraded && !snap.HasLevel(cluster.Level) && snap.CheckLevel(cluster.Level, "") == nil {
+	if upgraded && !snap.HasLevel(cluster.Level) && snap.ManagersSupport(cluster.Level) {
 		warn("upgrade", "the upgrade can still be undone, so this version's new defaults are off",
 			"shoal swarm finish-upgrade")
 	}

@@ -30,6 +30,9 @@ func (s *Snapshot) CheckLevel(level int, feature string) error {
 		"%s needs a newer version of Shoal on every manager: upgrade or demote %s", feature, strings.Join(old, ", ")))
 }
 
+// ManagersSupport reports whether every manager's version supports a feature level, whatever the swarm's own is.
+func (s *Snapshot) ManagersSupport(level int) bool { return s.CheckLevel(level, "") == nil }
+
 // HasLevel reports whether the swarm's records may use a feature level already. A write that no user asked for is
 // skipped until then: it must neither fail a request nor close the way back from an upgrade.
 func (s *Snapshot) HasLevel(level int) bool {
@@ -40,7 +43,7 @@ func (s *Snapshot) HasLevel(level int) bool {
 // MayTakeLevel reports whether [Tx.TakeLevel] would raise the level.
 func (s *Snapshot) MayTakeLevel(level int) bool {
 	sw := s.Swarm()
-	return sw != nil && sw.FeatureLevel() < level && sw.FounderLevel >= level && s.CheckLevel(level, "") == nil
+	return sw != nil && sw.FeatureLevel() < level && sw.FounderLevel >= level && s.ManagersSupport(level)
 }
 
 // TakeLevel raises the level for a default that is needed now, unless that would end an upgrade's way back or a
