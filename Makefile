@@ -238,15 +238,22 @@ prereqs: lab-prereqs ## the Debian packages that are missing
 lab-prereqs:
 	@$(NEED) $(LAB_NEEDS)
 
-test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres build bin/nfpm images clients
+test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres build bin/nfpm images software clients
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 
-bin/images/.made: $(wildcard lab/images/*.go lab/images/hello/*.go) /bin/busybox
+bin/images/.made: lab/images/images.go $(wildcard lab/images/hello/*.go) /bin/busybox
 	@mkdir -p bin
 	@$(GOBUILD) -ldflags '-s -w -X main.version=1' -o bin/hello-1 ./lab/images/hello
 	@$(GOBUILD) -ldflags '-s -w -X main.version=2' -o bin/hello-2 ./lab/images/hello
 	@CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/lab images
+	@touch $@
+
+software: bin/software/.made ## nginx, Redis, PostgreSQL, MariaDB, WordPress: the lab's
+
+bin/software/.made: $(filter-out %_test.go,$(wildcard lab/images/*.go)) $(shell find lab/images/software -type f)
+	@build='env CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/lab software'; \
+		$$build || { echo "Trying again with a fresh list of packages."; apt-get -qq update && $$build; }
 	@touch $@
 
 # Versions are pinned in go.mod, compat/compose and compat/testdata/traefik. docker/cli has no go.mod, so its language

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"shoal.dev/shoal/lab/images"
@@ -24,16 +26,79 @@ import (
 // through a docker.io mirror.
 func repositoryNames(image string) []string { return []string{image, "library/" + image} }
 
-// ServeRegistry serves the OCI layouts in dir over plain HTTP until ctx is canceled. Pushed images are kept only in
-// memory.
-func ServeRegistry(ctx context.Context, addr, dir string) error {
+// Software is the directory, below a lab's root, of the images that `make software` builds.
+const Software = "bin/software"
+
+// blobStore is what the registry needs of a store of blobs.
+type blobStore interface {
+	registry.BlobHandler
+	registry.BlobStatHandler
+	registry.BlobPutHandler
+	registry.BlobDeleteHandler
+}
+
+// layoutBlobs serves the layers of OCI layouts from their files, so that an image costs nothing until it is pulled.
+type layoutBlobs struct {
+	blobStore // all other blobs
+	layers    map[v1.Hash]v1.Layer
+}
+
+func newLayoutBlobs(all []images.Image) (layoutBlobs, error) {
+	b := layoutBlobs{registry.NewInMemoryBlobHandler().(blobStore), map[v1.Hash]v1.Layer{}}
+	for _, i := range all {
+		layers, err := i.Image.Layers()
+		if err != nil {
+			return b, fmt.Errorf("image %s: %w", i.Name, err)
+		}
+
+		for _, layer := range layers {
+			digest, err := layer.Digest()
+			if err != nil {
+				return b, fmt.Errorf("image %s: %w", i.Name, err)
+			}
+
+			b.layers[digest] = layer
+		}
+	}
+
+	return b, nil
+}
+
+func (b layoutBlobs) Stat(ctx context.Context, repo string, h v1.Hash) (int64, error) {
+	if layer, ok := b.layers[h]; ok {
+		return layer.Size()
+	}
+	return b.blobStore.Stat(ctx, repo, h)
+}
+
+func (b layoutBlobs) Get(ctx context.Context, repo string, h v1.Hash) (io.ReadCloser, error) {
+	if layer, ok := b.layers[h]; ok {
+		return layer.Compressed()
+	}
+	return b.blobStore.Get(ctx, repo, h)
+}
+
+// ServeRegistry serves the OCI layouts in dir, and those of [Software] if they are built, over plain HTTP until ctx
+// is canceled. Pushed images are kept only in memory.
+func (l *Lab) ServeRegistry(ctx context.Context, addr, dir string) error {
 	all, err := images.Read(dir)
 	if err != nil {
 		return err
 	}
 
+	software, err := images.Read(filepath.Join(l.Root, Software))
+	if err != nil && !errors.Is(err, images.ErrNone) {
+		return err
+	}
+
+	all = append(all, software...)
+	blobs, err := newLayoutBlobs(all)
+	if err != nil {
+		return err
+	}
+
 	quiet := log.New(io.Discard, "", 0)
-	h := registry.New(registry.Logger(quiet))
+	h := registry.New(registry.Logger(quiet), registry.WithBlobHandler(blobs))
 	for _, i := range all {
 		for _, r := range repositoryNames(i.Name) {
 			ref, err := name.ParseReference(addr+"/"+r, name.Insecure)
@@ -49,14 +114,14 @@ func ServeRegistry(ctx context.Context, addr, dir string) error {
 		}
 	}
 
-	l, err := net.Listen("tcp", addr)
+	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return err
 	}
 
 	srv := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
-	go func() { served <- srv.Serve(l) }()
+	go func() { served <- srv.Serve(listener) }()
 
 	select {
 	case err := <-served:

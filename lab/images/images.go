@@ -1,5 +1,5 @@
-// Package images builds the images that the lab's registry serves: the hello web server and the distribution's static
-// busybox. It writes OCI layouts and needs neither Docker nor a registry.
+// Package images builds the images that the lab's registry serves: the hello web server, the distribution's static
+// busybox, and real software from its packages. It writes OCI layouts and needs neither Docker nor a registry.
 //
 // Builds are reproducible: the same binary gives the same digest.
 package images
@@ -7,6 +7,7 @@ package images
 import (
 	"archive/tar"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -21,12 +22,15 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
 // epoch is the timestamp of everything in an image, so that its digest depends only on its content.
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+const usualPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // Annotations that name an image in a layout. The OCI one holds the tag and containerd's the full name.
 const (
@@ -89,7 +93,7 @@ func Busybox(program string) (Image, error) {
 
 	img, err := buildImage(entries, v1.Config{
 		Cmd: []string{"sh"},
-		Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
+		Env: []string{usualPath},
 	})
 	return Image{Name: "busybox:latest", Image: img}, err
 }
@@ -126,8 +130,31 @@ func link(path, target string) entry {
 	}}
 }
 
-// buildImage builds a single-layer image for this machine's platform.
+// buildImage builds an image of one compressed layer.
 func buildImage(entries []entry, config v1.Config) (v1.Image, error) {
+	archive, err := pack(entries)
+	if err != nil {
+		return nil, err
+	}
+
+	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
+		return io.NopCloser(bytes.NewReader(archive)), nil
+	}, tarball.WithMediaType(types.OCILayer), tarball.WithCompressedCaching)
+	if err != nil {
+		return nil, err
+	}
+
+	return assemble(config, layer)
+}
+
+// newPlainLayer returns a layer that is not compressed, which a large one's pull would spend its time on.
+func newPlainLayer(entries []entry) (v1.Layer, error) {
+	archive, err := pack(entries)
+	return static.NewLayer(archive, types.OCIUncompressedLayer), err
+}
+
+// pack returns a tar archive of the entries.
+func pack(entries []entry) ([]byte, error) {
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
 	for _, e := range entries {
@@ -141,20 +168,20 @@ func buildImage(entries []entry, config v1.Config) (v1.Image, error) {
 		}
 	}
 
-	if err := w.Close(); err != nil {
-		return nil, err
-	}
+	err := w.Close()
+	return buf.Bytes(), err
+}
 
-	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
-		return io.NopCloser(bytes.NewReader(buf.Bytes())), nil
-	}, tarball.WithMediaType(types.OCILayer), tarball.WithCompressedCaching)
-	if err != nil {
-		return nil, err
+// assemble returns an image of the layers for this machine's platform.
+func assemble(config v1.Config, layers ...v1.Layer) (v1.Image, error) {
+	var additions []mutate.Addendum
+	for _, layer := range layers {
+		additions = append(additions, mutate.Addendum{Layer: layer, History: v1.History{
+			Created: v1.Time{Time: epoch}, CreatedBy: "shoal lab images"}})
 	}
 
 	img := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
-	img, err = mutate.Append(img, mutate.Addendum{Layer: layer, History: v1.History{
-		Created: v1.Time{Time: epoch}, CreatedBy: "shoal lab images"}})
+	img, err := mutate.Append(img, additions...)
 	if err != nil {
 		return nil, err
 	}
@@ -209,6 +236,9 @@ func Write(dir string, i Image) error {
 	return os.Rename(tmp, final)
 }
 
+// ErrNone is the error of [Read] for a directory without images.
+var ErrNone = errors.New("no images")
+
 // Read reads the images that Write wrote into dir.
 func Read(dir string) ([]Image, error) {
 	indexes, err := filepath.Glob(filepath.Join(dir, "*", "index.json"))
@@ -216,7 +246,7 @@ func Read(dir string) ([]Image, error) {
 		return nil, err
 	}
 	if len(indexes) == 0 {
-		return nil, fmt.Errorf("no images in %s: run make images", dir)
+		return nil, fmt.Errorf("%w in %s: run make images", ErrNone, dir)
 	}
 
 	var images []Image

@@ -106,6 +106,7 @@ func commands() []command {
 		{"apart", "run a command whose labs are its own: lab apart go test ./lab -run TestEdge", apartCmd},
 		{"supervise", "be the first process of such a command (started by apart)", superviseCmd},
 		{"images", "build the registry's images as OCI layouts", imagesCmd},
+		{"software", "build images of nginx, Redis, PostgreSQL, MariaDB and WordPress", softwareCmd},
 		{"registry", "serve the images over HTTP (started by up)", registryCmd},
 	}
 }
@@ -279,6 +280,14 @@ func imagesCmd(fs *flag.FlagSet) action {
 	}
 }
 
+func softwareCmd(*flag.FlagSet) action {
+	return func(ctx context.Context, l *lab.Lab) error {
+		return images.WriteSoftware(ctx, filepath.Join(l.Root, lab.Software), func(image string) {
+			fmt.Println("Building the image", image)
+		})
+	}
+}
+
 func registryCmd(fs *flag.FlagSet) action {
 	addr := fs.String("listen", lab.Registry, "`address` to listen on")
 	dir := fs.String("images", filepath.Join("bin", "images"), "directory of the OCI layouts")
@@ -297,6 +306,6 @@ func registryCmd(fs *flag.FlagSet) action {
 			}
 		}
 
-		return lab.ServeRegistry(ctx, *addr, *dir)
+		return l.ServeRegistry(ctx, *addr, *dir)
 	}
 }

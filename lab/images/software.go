@@ -1,0 +1,199 @@
+package images
+
+import (
+	"archive/tar"
+	"context"
+	"embed"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+)
+
+// ownFiles has a folder for each image, with its entry point and settings at their paths in the image.
+//
+//go:embed software
+var ownFiles embed.FS
+
+// recipe says how to make an image of real software from the distribution's packages. The images take the same
+// variables, and keep their data in the same places, as those that users run under these names.
+type recipe struct {
+	name     string
+	packages []string
+	without  []string // dependencies that this image does not need
+	extra    []entry  // what the packages' scripts would have made
+	config   v1.Config
+}
+
+var base = recipe{
+	name:     "base",
+	packages: []string{"bash", "dash", "coreutils", "findutils", "grep", "hostname", "sed", "tar", "util-linux"},
+	extra: []entry{
+		dir("usr"), link("bin", "usr/bin"), link("sbin", "usr/sbin"), link("lib", "usr/lib"),
+		link("lib64", "usr/lib64"), dir("tmp", 0o1777), dir("run"), dir("var"), link("var/run", "/run"),
+	},
+}
+
+var recipes = []recipe{
+	{
+		name:     "nginx:1",
+		packages: []string{"nginx"},
+		config: v1.Config{
+			Cmd:          []string{"nginx", "-g", "daemon off;"},
+			ExposedPorts: setOf("80/tcp"),
+			StopSignal:   "SIGQUIT",
+		},
+	},
+	{
+		name:     "redis:7",
+		packages: []string{"redis-server"},
+		config: v1.Config{
+			Entrypoint:   []string{"entrypoint"},
+			Cmd:          []string{"redis-server"},
+			WorkingDir:   "/data",
+			Volumes:      setOf("/data"),
+			ExposedPorts: setOf("6379/tcp"),
+		},
+	},
+	{
+		name:     "postgres:15",
+		packages: []string{"postgresql"},
+		extra:    []entry{link("usr/local/bin/pg_isready", "psql"), link("usr/local/bin/pg_dumpall", "psql")},
+		config: v1.Config{
+			Entrypoint:   []string{"entrypoint"},
+			Cmd:          []string{"postgres"},
+			Env:          []string{"PGDATA=/var/lib/postgresql/data", "LANG=C.UTF-8"},
+			Volumes:      setOf("/var/lib/postgresql/data"),
+			ExposedPorts: setOf("5432/tcp"),
+			StopSignal:   "SIGINT",
+		},
+	},
+	{
+		name:     "mariadb:10.11",
+		packages: []string{"mariadb-server-core", "mariadb-client"},
+		config: v1.Config{
+			Entrypoint:   []string{"entrypoint"},
+			Cmd:          []string{"mariadbd"},
+			Volumes:      setOf("/var/lib/mysql"),
+			ExposedPorts: setOf("3306/tcp"),
+		},
+	},
+	{
+		name:     "wordpress:6",
+		packages: []string{"wordpress", "wordpress-theme-twentytwentythree", "libapache2-mod-php", "php-xml", "curl"},
+		without:  []string{"mariadb-client", "mariadb-client-core"},
+		extra:    []entry{file("etc/ssl/certs/ca-certificates.crt", 0o644, nil)},
+		config: v1.Config{
+			Entrypoint:   []string{"entrypoint"},
+			Cmd:          []string{"apache2-foreground"},
+			Env:          []string{"PHP_INI_SCAN_DIR=/etc/php/conf.d"},
+			WorkingDir:   "/var/www/html",
+			Volumes:      setOf("/var/www/html"),
+			ExposedPorts: setOf("80/tcp"),
+			StopSignal:   "SIGWINCH",
+		},
+	},
+}
+
+func setOf(name string) map[string]struct{} { return map[string]struct{}{name: {}} }
+
+// WriteSoftware builds nginx, Redis, PostgreSQL, MariaDB and WordPress on one base layer, and writes them to dir like
+// [Write]. It downloads their packages with apt-get, and installs nothing.
+func WriteSoftware(ctx context.Context, dir string, progress func(image string)) error {
+	inBase, err := resolvePackages(ctx, base.packages)
+	if err != nil {
+		return err
+	}
+
+	baseLayer, err := base.buildLayer(ctx, inBase)
+	if err != nil {
+		return fmt.Errorf("the base layer: %w", err)
+	}
+
+	for _, r := range recipes {
+		progress(r.name)
+		img, err := r.buildOn(ctx, baseLayer, inBase)
+		if err != nil {
+			return fmt.Errorf("image %s: %w", r.name, err)
+		}
+
+		if err := Write(dir, Image{Name: r.name, Image: img}); err != nil {
+			return fmt.Errorf("image %s: %w", r.name, err)
+		}
+	}
+
+	return nil
+}
+
+// buildOn builds the image, with the packages that the base layer lacks.
+func (r recipe) buildOn(ctx context.Context, baseLayer v1.Layer, inBase []string) (v1.Image, error) {
+	packages, err := resolvePackages(ctx, r.packages)
+	if err != nil {
+		return nil, err
+	}
+
+	packages = slices.DeleteFunc(packages, func(p string) bool {
+		return slices.Contains(inBase, p) || slices.Contains(r.without, p)
+	})
+	layer, err := r.buildLayer(ctx, packages)
+	if err != nil {
+		return nil, err
+	}
+
+	r.config.Env = append([]string{usualPath}, r.config.Env...)
+	return assemble(r.config, baseLayer, layer)
+}
+
+// buildLayer returns a layer of the packages' files and the recipe's own, which win.
+func (r recipe) buildLayer(ctx context.Context, packages []string) (v1.Layer, error) {
+	folder, _, _ := strings.Cut(r.name, ":")
+	own, err := readOwnFiles("software/" + folder)
+	if err != nil {
+		return nil, err
+	}
+
+	packaged, err := readPackages(ctx, packages)
+	if err != nil {
+		return nil, err
+	}
+
+	byName := map[string]entry{}
+	for _, e := range slices.Concat(packaged, own, r.extra) {
+		byName[strings.TrimSuffix(e.header.Name, "/")] = e
+	}
+
+	var files, hardLinks []entry
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		if e := byName[name]; e.header.Typeflag == tar.TypeLink {
+			hardLinks = append(hardLinks, e)
+		} else {
+			files = append(files, e)
+		}
+	}
+
+	return newPlainLayer(append(files, hardLinks...))
+}
+
+// readOwnFiles returns the files of a folder of ownFiles. Those in a bin are executable.
+func readOwnFiles(folder string) ([]entry, error) {
+	var entries []entry
+	err := fs.WalkDir(ownFiles, folder, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+
+		mode := int64(0o644)
+		if strings.Contains(path, "/bin/") {
+			mode = 0o755
+		}
+
+		data, err := ownFiles.ReadFile(path)
+		entries = append(entries, file(strings.TrimPrefix(path, folder+"/"), mode, data))
+		return err
+	})
+
+	return entries, err
+}
