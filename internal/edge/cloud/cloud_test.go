@@ -84,6 +84,16 @@ func TestWantedPorts(t *testing.T) {
 	}
 }
 
+func TestTheConsolesPortIsWantedWhileItIsServed(t *testing.T) {
+	for isServed, want := range map[bool]string{true: "[{9443 tcp console host}]", false: "[]"} {
+		s := plantest.New(t)
+		s.Put(&cluster.Console{ID: cluster.SingletonID, Enabled: isServed, Spec: cluster.ConsoleSpec{Port: 9443}})
+		if got := fmt.Sprint(wantedPorts(s.Store.Snapshot())); got != want {
+			t.Errorf("served: %t: got %s, want %s", isServed, got, want)
+		}
+	}
+}
+
 func TestHomeInstances(t *testing.T) {
 	s := plantest.New(t)
 	for id, instance := range map[string]string{"home": "i-1", "empty": "i-2", "ours": ""} {
@@ -237,6 +247,7 @@ func TestProblemsByService(t *testing.T) {
 
 	expect("map[web:port 1]", Port{Port: 1, Service: "web"}, Port{Port: 2, Service: "web"})
 	expect("map[:port 80]", Port{Port: 80, Service: cluster.EdgeOwner})
+	expect("map[:port 8443]", Port{Port: 8443, Service: cluster.ConsoleOwner})
 	expect("map[]")
 
 	c.jobs.Report("cloud", errors.New("broken"))

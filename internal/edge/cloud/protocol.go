@@ -34,13 +34,13 @@ type Status struct {
 	Problems []string
 }
 
-// PortErrors holds why the balancer lacks ports, by the name of their service. The edge's problems, and those of
-// ports that are no longer wanted, are under "".
+// PortErrors holds why the balancer lacks ports, by the name of their service. The problems of the edge, of the
+// console and of ports that are no longer wanted, are under "".
 type PortErrors map[string]string
 
 // Add keeps the first error of each service, since a range of ports tends to fail for one reason.
 func (e PortErrors) Add(service string, err error) {
-	if service == cluster.EdgeOwner {
+	if service == cluster.EdgeOwner || service == cluster.ConsoleOwner {
 		service = ""
 	}
 	if err != nil && e[service] == "" {

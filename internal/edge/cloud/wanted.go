@@ -22,7 +22,7 @@ type wantedState struct {
 type Port struct {
 	Port     uint32 `json:"port"`
 	Protocol string `json:"protocol"`
-	// Service is the name of the port's service, or [cluster.EdgeOwner].
+	// Service is the name of the port's service, [cluster.EdgeOwner] or [cluster.ConsoleOwner].
 	Service string `json:"service"`
 	// Mode is "ingress" if every node answers, and "host" if only some do.
 	Mode swarm.PortConfigPublishMode `json:"mode"`
@@ -43,6 +43,10 @@ func wantedPorts(snap *store.Snapshot) []Port {
 		for _, p := range cluster.EdgePorts() {
 			ports = append(ports, Port{p.Port, p.Protocol, cluster.EdgeOwner, swarm.PortConfigPublishModeHost})
 		}
+	}
+	if c := snap.Console(); c != nil {
+		p := c.Spec.HostPort()
+		ports = append(ports, Port{p.Port, p.Protocol, cluster.ConsoleOwner, swarm.PortConfigPublishModeHost})
 	}
 
 	for s := range store.List[*cluster.Service](snap) {
