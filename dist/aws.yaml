@@ -1,14 +1,14 @@
 # See docs/guides/aws.md. The swarm is named after the stack and its VPC, so that a later stack of the same name finds nothing
 # of this one.
 AWSTemplateFormatVersion: "2010-09-09"
-Description: A Shoal swarm over three availability zones, behind a network load balancer
+Description: A Shoal swarm over two or three availability zones, behind a network load balancer
 
 Parameters:
   Source:
     Type: String
     Description: URL of shoal_VERSION_ARCH.tar.zst, which every new machine downloads
-    AllowedPattern: https?://[A-Za-z0-9._~:/?&=%+@-]+
-    ConstraintDescription: must be an http or https URL
+    AllowedPattern: (?!.*shoal_0\.[12]\.[0-9]+_)https?://[A-Za-z0-9._~:/?&=%+@-]+
+    ConstraintDescription: must be an http or https URL of Shoal 0.3.0 or later
   Checksum:
     Type: String
     Description: SHA-256 of that file, from SHA256SUMS
@@ -53,10 +53,21 @@ Parameters:
     Default: ""
     AllowedPattern: (Z[A-Z0-9]+)?
     ConstraintDescription: must be empty, or an ID such as Z0123456789ABC
+  Zones:
+    Type: String
+    Description: Two or three availability zones; empty means the region's first three. Never change it later
+    Default: ""
+    AllowedPattern: ([a-z0-9-]+(,[a-z0-9-]+){1,2})?
+    ConstraintDescription: must be empty, or two or three zones such as us-west-1a,us-west-1c
 
 Conditions:
   OpensAllPorts: !Equals [!Ref OpenPorts, all]
   HasHostedZone: !Not [!Equals [!Ref HostedZone, ""]]
+  HasZones: !Not [!Equals [!Ref Zones, ""]]
+  # Commas are appended to Zones, since !Select fails beyond the end of a list.
+  HasZoneC: !Or
+    - !Equals [!Ref Zones, ""]
+    - !Not [!Equals [!Select [2, !Split [",", !Join [",", [!Ref Zones, "", ""]]]], ""]]
 
 Resources:
   Network:
@@ -79,7 +90,7 @@ Resources:
     Properties:
       VpcId: !Ref Network
       CidrBlock: 172.31.0.0/20
-      AvailabilityZone: !Select [0, !GetAZs ""]
+      AvailabilityZone: !Select [0, !If [HasZones, !Split [",", !Sub "${Zones},,"], !GetAZs ""]]
       MapPublicIpOnLaunch: true
   RoutesA:
     Type: AWS::EC2::SubnetRouteTableAssociation
@@ -89,20 +100,22 @@ Resources:
     Properties:
       VpcId: !Ref Network
       CidrBlock: 172.31.16.0/20
-      AvailabilityZone: !Select [1, !GetAZs ""]
+      AvailabilityZone: !Select [1, !If [HasZones, !Split [",", !Sub "${Zones},,"], !GetAZs ""]]
       MapPublicIpOnLaunch: true
   RoutesB:
     Type: AWS::EC2::SubnetRouteTableAssociation
     Properties: {SubnetId: !Ref ZoneB, RouteTableId: !Ref Routes}
   ZoneC:
     Type: AWS::EC2::Subnet
+    Condition: HasZoneC
     Properties:
       VpcId: !Ref Network
       CidrBlock: 172.31.32.0/20
-      AvailabilityZone: !Select [2, !GetAZs ""]
+      AvailabilityZone: !Select [2, !If [HasZones, !Split [",", !Sub "${Zones},,"], !GetAZs ""]]
       MapPublicIpOnLaunch: true
   RoutesC:
     Type: AWS::EC2::SubnetRouteTableAssociation
+    Condition: HasZoneC
     Properties: {SubnetId: !Ref ZoneC, RouteTableId: !Ref Routes}
 
   # The swarm creates the listeners. A port without one is closed, whatever the security group allows.
@@ -112,7 +125,7 @@ Resources:
     Properties:
       Type: network
       Scheme: internet-facing
-      Subnets: [!Ref ZoneA, !Ref ZoneB, !Ref ZoneC]
+      Subnets: [!Ref ZoneA, !Ref ZoneB, !If [HasZoneC, !Ref ZoneC, !Ref "AWS::NoValue"]]
       SecurityGroups: [!Ref Public]
       LoadBalancerAttributes: [{Key: load_balancing.cross_zone.enabled, Value: "true"}]
   Public:
@@ -187,6 +200,8 @@ Resources:
                 Action:
                   - autoscaling:DescribeAutoScalingGroups
                   - autoscaling:DescribeAutoScalingInstances
+                  - ec2:DescribeInternetGateways # CreateTargetGroup needs this and the next
+                  - ec2:DescribeVpcs
                   - elasticloadbalancing:DescribeListeners
                   - elasticloadbalancing:DescribeLoadBalancers
                   - elasticloadbalancing:DescribeTags
@@ -209,6 +224,7 @@ Resources:
                   - autoscaling:AttachLoadBalancerTargetGroups
                   - autoscaling:CompleteLifecycleAction
                   - autoscaling:DetachLoadBalancerTargetGroups
+                  - autoscaling:RecordLifecycleActionHeartbeat
                   - autoscaling:SetInstanceProtection
                   - elasticloadbalancing:DeleteListener
                   - elasticloadbalancing:DeleteTargetGroup
@@ -305,7 +321,8 @@ Resources:
                 cd "$(mktemp -d -p /var/cache)"
                 curl -fsSL --retry 20 --retry-all-errors -o archive '${Source}'
                 echo '${Checksum}  archive' | sha256sum --check
-                tar --zstd -xf archive bin/shoal
+                tar --zstd -xf archive bin/shoal bin/shoal-aws
+                grep -q shoal-join bin/shoal-aws || { echo 'Source must be Shoal 0.3.0 or later' >&2; exit 1; }
                 mv archive "shoal_$(bin/shoal --version | cut -d' ' -f3)_$(dpkg --print-architecture).tar.zst"
                 bin/shoal setup --from .
                 if id admin; then usermod -aG shoal admin; fi
@@ -345,7 +362,8 @@ Resources:
                 cd "$(mktemp -d -p /var/cache)"
                 curl -fsSL --retry 20 --retry-all-errors -o archive '${Source}'
                 echo '${Checksum}  archive' | sha256sum --check
-                tar --zstd -xf archive bin/shoal
+                tar --zstd -xf archive bin/shoal bin/shoal-aws
+                grep -q shoal-join bin/shoal-aws || { echo 'Source must be Shoal 0.3.0 or later' >&2; exit 1; }
                 mv archive "shoal_$(bin/shoal --version | cut -d' ' -f3)_$(dpkg --print-architecture).tar.zst"
                 bin/shoal setup --from .
                 if id admin; then usermod -aG shoal admin; fi
@@ -353,16 +371,24 @@ Resources:
 
   # The groups have no update policy: a rolling update with a wrong Source would replace every manager with a machine
   # that cannot join. A change applies to new machines only.
+  #
+  # A machine that does not complete the hook shoal-join is replaced. Shoal before 0.3.0 would join, take data and never
+  # complete it, so Source and the user data refuse such an archive.
   ManagerGroup:
     Type: AWS::AutoScaling::AutoScalingGroup
-    DependsOn: [DefaultRoute, RoutesA, RoutesB, RoutesC, SwarmPort, TunnelPort, EncryptedTunnelPort, VolumePort]
+    DependsOn: [DefaultRoute, RoutesA, RoutesB, SwarmPort, TunnelPort, EncryptedTunnelPort, VolumePort]
+    Metadata: {DependsOn: !If [HasZoneC, !Ref RoutesC, ""]} # the real DependsOn takes no condition
     Properties:
       MinSize: !Ref Managers
       MaxSize: "7"
       DesiredCapacity: !Ref Managers
       LaunchTemplate: {LaunchTemplateId: !Ref ManagerTemplate, Version: !GetAtt ManagerTemplate.LatestVersionNumber}
-      VPCZoneIdentifier: [!Ref ZoneA, !Ref ZoneB, !Ref ZoneC]
+      VPCZoneIdentifier: [!Ref ZoneA, !Ref ZoneB, !If [HasZoneC, !Ref ZoneC, !Ref "AWS::NoValue"]]
       LifecycleHookSpecificationList:
+        - LifecycleHookName: shoal-join
+          LifecycleTransition: autoscaling:EC2_INSTANCE_LAUNCHING
+          HeartbeatTimeout: 900
+          DefaultResult: ABANDON
         - LifecycleHookName: shoal-leave
           LifecycleTransition: autoscaling:EC2_INSTANCE_TERMINATING
           HeartbeatTimeout: 300
@@ -372,7 +398,8 @@ Resources:
         - {Key: shoal, Value: !Sub "${AWS::StackName}-${Network}", PropagateAtLaunch: true}
   WorkerGroup:
     Type: AWS::AutoScaling::AutoScalingGroup
-    DependsOn: [DefaultRoute, RoutesA, RoutesB, RoutesC, SwarmPort, TunnelPort, EncryptedTunnelPort, VolumePort]
+    DependsOn: [DefaultRoute, RoutesA, RoutesB, SwarmPort, TunnelPort, EncryptedTunnelPort, VolumePort]
+    Metadata: {DependsOn: !If [HasZoneC, !Ref RoutesC, ""]} # the real DependsOn takes no condition
     Properties:
       MinSize: "0"
       MaxSize: "400"
@@ -387,8 +414,12 @@ Resources:
             LaunchTemplateId: !Ref WorkerTemplate
             Version: !GetAtt WorkerTemplate.LatestVersionNumber
           Overrides: [{InstanceType: !Ref WorkerType}]
-      VPCZoneIdentifier: [!Ref ZoneA, !Ref ZoneB, !Ref ZoneC]
+      VPCZoneIdentifier: [!Ref ZoneA, !Ref ZoneB, !If [HasZoneC, !Ref ZoneC, !Ref "AWS::NoValue"]]
       LifecycleHookSpecificationList:
+        - LifecycleHookName: shoal-join
+          LifecycleTransition: autoscaling:EC2_INSTANCE_LAUNCHING
+          HeartbeatTimeout: 900
+          DefaultResult: ABANDON
         - LifecycleHookName: shoal-leave
           LifecycleTransition: autoscaling:EC2_INSTANCE_TERMINATING
           HeartbeatTimeout: 300

@@ -124,6 +124,29 @@ func (al awsLab) awaitNodes(managers []int, workers ...int) {
 	})
 }
 
+// awaitInService waits until hosts have completed the launch hook.
+func (al awsLab) awaitInService(hosts ...int) {
+	al.t.Helper()
+	for _, n := range hosts {
+		al.awaitLifecycle(n, "InService")
+	}
+}
+
+func (al awsLab) awaitLifecycle(n int, want string) {
+	al.t.Helper()
+	al.await(al.Host(n).Name+" is "+want, func() error {
+		if state := al.instance(n).Lifecycle; state != want {
+			return fmt.Errorf("it is %s", state)
+		}
+
+		return nil
+	})
+}
+
+func (al awsLab) instance(n int) *awstest.Instance {
+	return al.account.State().Instances[fmt.Sprint("i-", n)]
+}
+
 func (al awsLab) awaitPorts(want string) {
 	al.t.Helper()
 	al.await(fmt.Sprintf("the listeners are %q", want), func() error { return al.account.CheckPorts(want) })
@@ -148,13 +171,7 @@ func (al awsLab) scaleIn(hosts ...int) {
 	}
 
 	for _, n := range hosts {
-		al.await(al.Host(n).Name+" is released", func() error {
-			if state := al.account.State().Instances[fmt.Sprint("i-", n)].Lifecycle; state != "Terminating:Proceed" {
-				return fmt.Errorf("it is %s", state)
-			}
-
-			return nil
-		})
+		al.awaitLifecycle(n, "Terminating:Proceed")
 	}
 }
 
@@ -166,6 +183,7 @@ func (al awsLab) raceManagers(workers ...int) {
 	al.launch("manager", 1, 2, 3)
 	al.awaitNodes([]int{1, 2, 3}, workers...)
 	al.t.Logf("%.1f s since the user data started", time.Since(began).Seconds())
+	al.awaitInService(append([]int{1, 2, 3}, workers...)...)
 }
 
 func hostsExcept(hosts []int, n int) []int {
@@ -194,6 +212,12 @@ func TestAWS(t *testing.T) {
 		return nil
 	})
 
+	al.shoal(rest[0], "edge", "enable", "--email=admin@example.test", "--ca=https://127.0.0.1:1/directory")
+	al.shoal(rest[0], "console", "serve", "--host=console.example.test")
+	al.awaitPorts("443/TCP_UDP 80/TCP 8080/TCP 8443/TCP")
+	al.shoal(rest[0], "console", "stop")
+	al.shoal(rest[0], "edge", "disable")
+
 	// The leader begins its own retirement, and its successor finishes it and takes over the balancer.
 	al.scaleIn(leader)
 	al.awaitNodes(rest)
@@ -207,6 +231,9 @@ func TestAWSReplacements(t *testing.T) {
 	al := newAWSLab(t, 7)
 	al.launch("worker", 4)
 	al.awaitOutput(4, "waiting for the first manager", "info", "--format", "{{.Warnings}}")
+	if i := al.instance(4); i.Lifecycle != "Pending:Wait" {
+		t.Errorf("a worker that has not joined is %+v, want it pending", i)
+	}
 	al.raceManagers(4)
 
 	al.shoal(1, "service", "create", "-d", "--name=web", "--replicas=6", "-p8080:80", "--update-delay=2s", "hello:1")
@@ -245,10 +272,18 @@ func TestAWSReplacements(t *testing.T) {
 	al.launch("manager", 6, 7)
 	for _, n := range []int{6, 7} {
 		al.awaitOutput(n, "shoal swarm restore", "info", "--format", "{{.Warnings}}")
+		al.await("the waiting manager has asked for time", func() error {
+			if i := al.instance(n); i.Lifecycle != "Pending:Wait" || i.Heartbeats == 0 {
+				return fmt.Errorf("it is %+v", i)
+			}
+
+			return nil
+		})
 	}
 
 	al.shoal(6, "swarm", "restore", backup)
 	al.awaitNodes([]int{6, 7})
+	al.awaitInService(6, 7)
 	al.waitRunning(6, "web", 6, awsTimeout, 5)
 	al.awaitPorts("8080/TCP")
 
@@ -262,7 +297,7 @@ func (al awsLab) checkVolumeSurvivesScaleIn(staying, home int) {
 		"sh", "-c", "hostname >>/db/log; xargs </db/log; sleep 1d")
 	al.shoal(staying, "service", "update", "-q", "--constraint-rm", constraint, "db")
 	al.await("the volume's machine is protected", func() error {
-		if i := al.account.State().Instances[fmt.Sprint("i-", home)]; !i.Protected {
+		if i := al.instance(home); !i.Protected {
 			return fmt.Errorf("it is %+v", i)
 		}
 

@@ -48,12 +48,24 @@ def SetInstanceProtection(AutoScalingGroupName, InstanceIds, ProtectedFromScaleI
         instance['Protected'] = ProtectedFromScaleIn
 
 
+def waiting_instance(group, name, hook):
+    """Returns an instance that waits for this hook of its group."""
+    instance = state['Instances'][name]
+    transition = {'Pending:Wait': 'LAUNCHING', 'Terminating:Wait': 'TERMINATING'}.get(instance['Lifecycle'])
+    require(instance['Role'] == group, 'ValidationError')
+    require(state['Groups'][group]['Hooks'].get(f'autoscaling:EC2_INSTANCE_{transition}') == hook, 'ValidationError')
+    return instance
+
+
 def CompleteLifecycleAction(AutoScalingGroupName, InstanceId, LifecycleHookName, LifecycleActionResult):
-    instance = state['Instances'][InstanceId]
-    require(instance['Lifecycle'] == 'Terminating:Wait' and instance['Role'] == AutoScalingGroupName, 'ValidationError')
-    require(LifecycleHookName == state['Groups'][AutoScalingGroupName]['Hook'], 'ValidationError')
+    instance = waiting_instance(AutoScalingGroupName, InstanceId, LifecycleHookName)
     require(LifecycleActionResult in ('CONTINUE', 'ABANDON'), 'ValidationError')
-    instance['Lifecycle'] = 'Terminating:Proceed'
+    is_admitted = (instance['Lifecycle'], LifecycleActionResult) == ('Pending:Wait', 'CONTINUE')
+    instance['Lifecycle'] = 'InService' if is_admitted else 'Terminating:Proceed'
+
+
+def RecordLifecycleActionHeartbeat(AutoScalingGroupName, InstanceId, LifecycleHookName):
+    waiting_instance(AutoScalingGroupName, InstanceId, LifecycleHookName)['Heartbeats'] += 1
 
 
 def DescribeAutoScalingGroups(Filters, NextToken=None):

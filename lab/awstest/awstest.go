@@ -51,13 +51,15 @@ type Instance struct {
 	Lifecycle string
 	SpotEnd   string // in RFC 3339
 	Protected bool
+	// Heartbeats counts how often a lifecycle hook was extended.
+	Heartbeats int
 }
 
 // Group is an Auto Scaling group.
 type Group struct {
 	Tag      string
-	Hook     string
-	Attached []string `json:",omitempty"`
+	Hooks    map[string]string // the names of the lifecycle hooks, by transition
+	Attached []string          `json:",omitempty"`
 }
 
 // Resource is a listener or a target group.
@@ -154,9 +156,16 @@ func (a *Account) State() (state State) {
 	return state
 }
 
-// Launch adds the instance "i-N".
+// Launch adds the instance "i-N". It waits for its group's launch hook, if there is one.
 func (a *Account) Launch(n int, role string) {
-	a.Edit(func(s *State) { s.Instances[fmt.Sprint("i-", n)] = &Instance{Role: role, Lifecycle: "InService"} })
+	a.Edit(func(s *State) {
+		instance := &Instance{Role: role, Lifecycle: "InService"}
+		if s.Groups[role].Hooks["autoscaling:EC2_INSTANCE_LAUNCHING"] != "" {
+			instance.Lifecycle = "Pending:Wait"
+		}
+
+		s.Instances[fmt.Sprint("i-", n)] = instance
+	})
 }
 
 // CheckPorts returns an error unless the swarm has exactly these listeners, such as "53/UDP 80/TCP", each with a

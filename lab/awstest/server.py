@@ -16,6 +16,34 @@ from account import require, state
 SECRET = 'stand-in'
 lock = threading.Condition()
 
+# The further actions that AWS demands of an operation's caller. Each operation must be listed, so that whoever adds one
+# looks it up: in the Service Authorization Reference, and on the page "API permissions" of the user guides of Elastic
+# Load Balancing and Auto Scaling. A request with tags also needs AddTags. Parameters need no action of KMS, because
+# they are encrypted with the account's default key.
+DEPENDENT_ACTIONS = {
+    'AttachLoadBalancerTargetGroups': [],
+    'ChangeResourceRecordSets': [],
+    'CompleteLifecycleAction': [],
+    'CreateListener': [],
+    'CreateTargetGroup': ['ec2:DescribeInternetGateways', 'ec2:DescribeVpcs'],
+    'DeleteListener': [],
+    'DeleteTargetGroup': [],
+    'DescribeAutoScalingGroups': [],
+    'DescribeAutoScalingInstances': [],
+    'DescribeListeners': [],
+    'DescribeLoadBalancers': [],
+    'DescribeTags': [],
+    'DescribeTargetGroups': [],
+    'DetachLoadBalancerTargetGroups': [],
+    'GetParameter': [],
+    'ListHostedZonesByName': [],
+    'ListResourceRecordSets': [],
+    'ModifyTargetGroupAttributes': [],
+    'PutParameter': [],
+    'RecordLifecycleActionHeartbeat': [],
+    'SetInstanceProtection': [],
+}
+
 
 def read_metadata(address):
     """Returns the metadata of the instance whose number ends the address."""
@@ -55,7 +83,8 @@ def authorize(role, action, params):
 def call(key, service, operation, params):
     role, session = key.split('.')
     require(int(session) == state['Session'], 'ExpiredTokenException')
-    authorize(role, f'{service}:{operation}', params)
+    for action in [f'{service}:{operation}', *DEPENDENT_ACTIONS[operation]]:
+        authorize(role, action, params)
     if 'Tags' in params:
         authorize(role, f'{service}:AddTags', params)
 

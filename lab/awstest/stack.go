@@ -64,9 +64,14 @@ func deployStack(t *testing.T, params map[string]string) *stack {
 		}
 
 		group := resource(prefix + "Group")
+		hooks := map[string]string{}
+		for _, hook := range group.Hooks {
+			hooks[hook["LifecycleTransition"]] = hook["LifecycleHookName"]
+		}
+
 		for _, tag := range group.Tags {
 			if tag["Key"] == "shoal" {
-				s.groups[role] = &Group{Tag: tag["Value"], Hook: group.Hooks[0]["LifecycleHookName"]}
+				s.groups[role] = &Group{Tag: tag["Value"], Hooks: hooks}
 			}
 		}
 	}

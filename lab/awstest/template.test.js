@@ -24,9 +24,18 @@ function validate(text) {
 
 test("the template is valid", () => assert.deepStrictEqual(validate(template), []));
 
+for (const zones of ["us-east-1a,us-east-1c", "us-east-1a,us-east-1c,us-east-1d"]) {
+  test(`the template is valid with Zones=${zones}`, () => {
+    const changed = template.replace(/(\n  Zones:[^]*?Default: )""/, `$1"${zones}"`);
+    assert.notStrictEqual(changed, template);
+    assert.deepStrictEqual(validate(changed), []);
+  });
+}
+
 for (const [good, bad, finding] of [
   ["MapPublicIpOnLaunch", "MapPublicIPOnLaunch", /MapPublicIPOnLaunch/],
-  ["!Ref ZoneC]", "!Ref ZoneD]", /ZoneD/],
+  ["!Ref ZoneB,", "!Ref ZoneD,", /ZoneD/],
+  ['!If [HasZoneC, !Ref ZoneC, !Ref "AWS::NoValue"]', "!Ref ZoneC", /ZoneC/],
   ["HeartbeatTimeout: 300", "HeartbeatTimeout: soon", /soon/],
   ["Balancer.DNSName", "Balancer.HostName", /HostName/],
   ["${Source}", "${Origin}", /Origin/],

@@ -93,6 +93,9 @@ func TestClient(t *testing.T) {
 	pending := map[string]func(*fixture){
 		"parameters":        testParameters,
 		"credentials":       testCredentials,
+		"launches":          testLaunches,
+		"heartbeats":        testHeartbeats,
+		"dependent actions": testDependentActions,
 		"endings":           testEndings,
 		"gone":              testGone,
 		"protection":        testProtection,
@@ -181,6 +184,53 @@ func testCredentials(f *fixture) {
 	f.wantError(err, "AccessDenied")
 }
 
+func testLaunches(f *fixture) {
+	for id, c := range map[string]*aws.Client{"i-1": f.manager, "i-2": f.worker} {
+		for _, tt := range []struct {
+			before, after string
+			isOver        bool
+		}{
+			{"Pending", "Pending", false},
+			{"Pending:Wait", "InService", true},
+			{"Pending:Proceed", "Pending:Proceed", true},
+			{"InService", "InService", true}, // also in a stack without the hook
+			{"Terminating:Wait", "Terminating:Wait", true},
+		} {
+			f.Edit(func(s *awstest.State) { s.Instances[id].Lifecycle = tt.before })
+			isOver, err := c.Admit(f.Context())
+			if got := f.State().Instances[id].Lifecycle; err != nil || got != tt.after || isOver != tt.isOver {
+				f.Errorf("%s is %s, over: %t, %v; want %+v", id, got, isOver, err, tt)
+			}
+		}
+	}
+
+	f.Launch(1, "manager")
+	f.inject("CompleteLifecycleAction", "Broken")
+	if isOver, err := f.manager.Admit(f.Context()); isOver || err == nil {
+		f.Errorf("after a refusal: over: %t, %v", isOver, err)
+	}
+}
+
+func testHeartbeats(f *fixture) {
+	for _, state := range []string{"Pending", "Pending:Wait", "InService", "Terminating:Wait"} {
+		f.Edit(func(s *awstest.State) { s.Instances["i-1"].Lifecycle = state })
+		f.must(f.manager.ExtendLaunch(f.Context()))
+	}
+
+	if got := f.State().Instances["i-1"].Heartbeats; got != 1 {
+		f.Errorf("got %d heartbeats, want 1", got)
+	}
+}
+
+func testDependentActions(f *fixture) {
+	allowed := f.State().Policies["manager"]
+	for _, action := range []string{"ec2:DescribeVpcs", "ec2:DescribeInternetGateways"} {
+		deny := awstest.Statement{Effect: "Deny", Action: []string{action}}
+		f.Edit(func(s *awstest.State) { s.Policies["manager"] = append(slices.Clone(allowed), deny) })
+		f.wantError(f.balance("80/tcp"), "CreateTargetGroup", "AccessDenied")
+	}
+}
+
 func testEndings(f *fixture) {
 	for id, c := range map[string]*aws.Client{"i-1": f.manager, "i-2": f.worker} {
 		ending := func() time.Time {
@@ -227,7 +277,10 @@ func testGone(f *fixture) {
 }
 
 func testProtection(f *fixture) {
-	f.Edit(func(s *awstest.State) { s.Instances["i-3"] = &awstest.Instance{Lifecycle: "Terminating"} })
+	f.Edit(func(s *awstest.State) {
+		s.Instances["i-2"].Lifecycle = "InService"
+		s.Instances["i-3"] = &awstest.Instance{Lifecycle: "Terminating"}
+	})
 	for _, ids := range [][]string{{"i-2", "i-3", "i-4"}, {"i-2"}, nil} {
 		f.must(f.manager.Protect(f.Context(), ids))
 	}

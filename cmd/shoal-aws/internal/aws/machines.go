@@ -19,10 +19,11 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// The lifecycle hook of dist/aws.yaml, which delays a termination.
+// The lifecycle hooks of dist/aws.yaml, which delay a launch and a termination.
 const (
-	hookName    = "shoal-leave"
-	hookTimeout = 5 * time.Minute
+	joinHook     = "shoal-join"
+	leaveHook    = "shoal-leave"
+	leaveTimeout = 5 * time.Minute
 )
 
 const (
@@ -63,7 +64,7 @@ func (c *Client) Ending(ctx context.Context) (time.Time, error) {
 		return time.Time{}, err
 	}
 
-	return time.Now().Add(hookTimeout), nil
+	return time.Now().Add(leaveTimeout), nil
 }
 
 // readMetadata returns "" for an item that does not exist.
@@ -81,26 +82,71 @@ func (c *Client) readMetadata(ctx context.Context, path string) (string, error) 
 	return strings.TrimSpace(string(data)), err
 }
 
-// Release completes the lifecycle hook. It fails until the group waits for that, which follows the instance's removal
+// Admit completes the launch hook, and reports whether the launch is over. In a group without that hook it changes
+// nothing.
+func (c *Client) Admit(ctx context.Context) (bool, error) {
+	self, err := c.describeSelf(ctx)
+	if err != nil || self == nil { // a new instance may not be listed yet
+		return false, err
+	}
+
+	if state := types.LifecycleState(aws.ToString(self.LifecycleState)); state != types.LifecycleStatePendingWait {
+		return state != types.LifecycleStatePending, nil
+	}
+
+	err = c.completeHook(ctx, self, joinHook)
+	return err == nil, err
+}
+
+// ExtendLaunch restarts the timeout of the launch hook, if the group waits for it.
+func (c *Client) ExtendLaunch(ctx context.Context) error {
+	self, err := c.describeSelf(ctx)
+	if err != nil || self == nil || aws.ToString(self.LifecycleState) != string(types.LifecycleStatePendingWait) {
+		return err
+	}
+
+	_, err = c.scaling.RecordLifecycleActionHeartbeat(ctx, &autoscaling.RecordLifecycleActionHeartbeatInput{
+		AutoScalingGroupName: self.AutoScalingGroupName,
+		InstanceId:           self.InstanceId,
+		LifecycleHookName:    new(joinHook),
+	})
+	return err
+}
+
+// Release completes the termination hook. It fails until the group waits for that, which follows the instance's removal
 // from the load balancer.
 func (c *Client) Release(ctx context.Context) error {
+	self, err := c.describeSelf(ctx)
+	if err != nil || self == nil {
+		return err
+	}
+
+	return c.completeHook(ctx, self, leaveHook)
+}
+
+func (c *Client) completeHook(ctx context.Context, instance *types.AutoScalingInstanceDetails, hook string) error {
+	_, err := c.scaling.CompleteLifecycleAction(ctx, &autoscaling.CompleteLifecycleActionInput{
+		AutoScalingGroupName:  instance.AutoScalingGroupName,
+		InstanceId:            instance.InstanceId,
+		LifecycleHookName:     &hook,
+		LifecycleActionResult: new("CONTINUE"),
+	})
+	return err
+}
+
+// describeSelf returns nil if no Auto Scaling group lists this instance.
+func (c *Client) describeSelf(ctx context.Context) (*types.AutoScalingInstanceDetails, error) {
 	id, _, err := c.Self(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	instances, err := c.describeInstances(ctx, []string{id})
 	if err != nil || len(instances) == 0 {
-		return err
+		return nil, err
 	}
 
-	_, err = c.scaling.CompleteLifecycleAction(ctx, &autoscaling.CompleteLifecycleActionInput{
-		AutoScalingGroupName:  instances[0].AutoScalingGroupName,
-		InstanceId:            &id,
-		LifecycleHookName:     new(hookName),
-		LifecycleActionResult: new("CONTINUE"),
-	})
-	return err
+	return &instances[0], nil
 }
 
 // Gone returns the instances that are terminating or in no Auto Scaling group.

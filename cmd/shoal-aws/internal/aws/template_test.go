@@ -40,6 +40,28 @@ func TestSwarmPortsAreOpenOnlyBetweenMachines(t *testing.T) {
 	}
 }
 
+func TestGroupsReplaceMachinesThatDoNotJoin(t *testing.T) {
+	var template struct {
+		Resources map[string]struct {
+			Properties struct {
+				Hooks []map[string]string `yaml:"LifecycleHookSpecificationList"`
+			} `yaml:"Properties"`
+		} `yaml:"Resources"`
+	}
+	if err := yaml.Unmarshal(readFile(t, "dist/aws.yaml"), &template); err != nil {
+		t.Fatal(err)
+	}
+
+	abandons := func(hook map[string]string) bool {
+		return hook["LifecycleHookName"] == joinHook && hook["DefaultResult"] == "ABANDON"
+	}
+	for _, group := range []string{"ManagerGroup", "WorkerGroup"} {
+		if hooks := template.Resources[group].Properties.Hooks; !slices.ContainsFunc(hooks, abandons) {
+			t.Errorf("%s has the hooks %v, want %s with ABANDON", group, hooks, joinHook)
+		}
+	}
+}
+
 // readSources returns the security groups that may connect to the machines, by "PORT/PROTOCOL".
 func readSources(t *testing.T) map[string][]string {
 	var template struct {

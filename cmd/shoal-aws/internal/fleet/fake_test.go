@@ -41,6 +41,10 @@ type machine struct {
 	end      time.Time
 	isGone   bool
 	released bool
+
+	admitted   bool
+	admitErr   error
+	heartbeats int
 }
 
 func newWorld(t *testing.T) *world {
@@ -135,6 +139,26 @@ func (w *world) Gone(_ context.Context, ids []string) ([]string, error) {
 }
 
 func (m *machine) Self(context.Context) (id, addr string, _ error) { return m.node.ID, m.node.ID, nil }
+
+func (m *machine) Admit(context.Context) (bool, error) {
+	if m.misbehaves() {
+		return false, nil
+	}
+
+	defer m.lock()()
+	if m.admitted {
+		m.t.Errorf("%s is admitted twice", m.node.ID)
+	}
+
+	m.admitted = m.admitErr == nil
+	return m.admitted, m.admitErr
+}
+
+func (m *machine) ExtendLaunch(context.Context) error {
+	defer m.lock()()
+	m.heartbeats++
+	return nil
+}
 
 func (m *machine) Ending(context.Context) (time.Time, error) {
 	defer m.lock()()

@@ -1,5 +1,6 @@
 // Package fleet keeps a swarm's nodes in step with the machines that a cloud starts and ends. Each machine joins by
-// itself. The leader publishes the join tokens, and retires the nodes of machines that are ending or gone.
+// itself, and then tells the cloud that it is ready. The leader publishes the join tokens, and retires the nodes of
+// machines that are ending or gone.
 //
 // It is a client of the Engine API, and keeps no state that a restart or a new leader would miss.
 package fleet
@@ -35,6 +36,11 @@ type Parameters interface {
 type Machines interface {
 	// Self returns this machine's ID and private address.
 	Self(ctx context.Context) (id, addr string, err error)
+	// Admit tells the cloud that this machine is ready, and reports whether its launch is over. The cloud replaces a
+	// machine that is not admitted in time.
+	Admit(ctx context.Context) (bool, error)
+	// ExtendLaunch starts that time anew. It does nothing once the launch is over.
+	ExtendLaunch(ctx context.Context) error
 	// Ending returns the time at which this machine will be ended, or zero.
 	Ending(ctx context.Context) (time.Time, error)
 	// Release tells the cloud that this machine may end now.
@@ -85,8 +91,10 @@ func (m *Member) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { m.jobs.Repeat(ctx, "swarm membership", 2*pollInterval, m.tendMachine) })
 
+	launch := &launch{Config: m.cfg}
 	publisher := &publisher{Config: m.cfg}
 	retirer := &retirer{Config: m.cfg, jobs: &m.jobs}
+	wg.Go(func() { m.jobs.Repeat(ctx, "reporting the machine as ready", pollInterval, launch.report) })
 	wg.Go(func() { m.jobs.Repeat(ctx, "publishing the join tokens", pollInterval, publisher.publish) })
 	wg.Go(func() { retirer.run(ctx) })
 

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -64,6 +65,9 @@ func TestMachinesThatBootTogetherMakeOneSwarm(t *testing.T) {
 					if w.created != 1 || m.swarm != w.parameters["first-1"] {
 						w.t.Errorf("seed %d: %d swarms; %s is in %q", seed, w.created, m.node.ID, m.swarm)
 					}
+					if !m.admitted {
+						w.t.Errorf("seed %d: %s is not admitted", seed, m.node.ID)
+					}
 				}
 			})
 		})
@@ -101,6 +105,48 @@ func TestLosingAllManagersMakesNoSecondSwarm(t *testing.T) {
 
 		w.after(0, func() { delete(w.parameters, "manager") })
 		c.expect(5*time.Second, "b")
+	})
+}
+
+func TestAMachineIsAdmittedOnlyOnceItHasJoined(t *testing.T) {
+	simulate(t, func(w *world) {
+		b := w.launch("b", worker)
+		w.after(time.Hour, func() {
+			if b.admitted || b.heartbeats != 0 {
+				w.t.Errorf("a worker without a swarm: admitted: %t, %d heartbeats", b.admitted, b.heartbeats)
+			}
+			b.admitErr = errors.New("throttled")
+		})
+
+		w.found()
+		b.expect(5*time.Second, "a")
+		b.expectProblem("throttled")
+
+		w.after(0, func() { b.admitErr = nil })
+		w.after(time.Minute, func() {
+			if problems := b.member.Status().Problems; !b.admitted || len(problems) > 0 {
+				w.t.Errorf("after the join: admitted: %t, problems %q", b.admitted, problems)
+			}
+		})
+	})
+}
+
+func TestAManagerThatWaitsForALostSwarmAsksForTime(t *testing.T) {
+	simulate(t, func(w *world) {
+		w.after(0, w.found().destroy)
+		b := w.launch("b", manager)
+		w.after(time.Hour-time.Second, func() {
+			if b.admitted || b.heartbeats != 60 {
+				w.t.Errorf("while it waits: admitted: %t, %d heartbeats, want 60", b.admitted, b.heartbeats)
+			}
+		})
+
+		_, _ = b.SwarmInit(w.t.Context(), client.SwarmInitOptions{})
+		w.after(time.Hour, func() {
+			if !b.admitted || b.heartbeats != 60 {
+				w.t.Errorf("with a new swarm: admitted: %t, %d heartbeats, want 60", b.admitted, b.heartbeats)
+			}
+		})
 	})
 }
 
