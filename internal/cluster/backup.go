@@ -104,6 +104,17 @@ type Backup struct {
 	Incomplete bool
 	// Unconfirmed means that no manager confirmed that the node was still the volume's home.
 	Unconfirmed bool
+	// Needs is the room that a restore takes, which fills the holes of sparse files. It is 0 if that is unknown.
+	Needs int64 `json:",omitempty"`
+	// Unchecked means that the backup was read by its ID alone, so it may be incomplete without saying so.
+	Unchecked bool `json:",omitempty"`
+}
+
+// BackupQuery selects the backups that match either field, or all if both are empty. From a place with very many
+// backups, it selects only those that match ID, if any does.
+type BackupQuery struct {
+	// ID is the beginning of a backup's ID, and Volume the name of a volume.
+	ID, Volume string
 }
 
 // BackupRef names a backup.
@@ -148,6 +159,12 @@ type BackupState struct {
 	Answered uint64 `json:",omitempty"`
 	// ID is that of the latest backup.
 	ID string `json:",omitempty"`
+	// Paused means that no backups are made, because no task could run the command that precedes them. It is a hint of
+	// [Level4].
+	Paused bool `json:",omitempty"`
+	// Needs is set if the latest test has only read the backup: it is the room that the node lacked to restore it. It
+	// is a hint of [Level4].
+	Needs int64 `json:",omitempty"`
 
 	Saved  BackupOutcome `json:"Saved,omitzero"`
 	Tested BackupOutcome `json:"Tested,omitzero"`
