@@ -52,12 +52,13 @@ func (t *Task) NodePorts() []HostPort {
 }
 
 // MatchesService reports whether the task is up to date with the service's task template, host-mode ports and [Access].
+// The settings of its volumes do not count.
 func (t *Task) MatchesService(s *Service) bool {
 	if t.SpecVersion == s.Version.Index {
 		return true
 	}
 
-	return reflect.DeepEqual(t.Spec, s.Spec.TaskTemplate) &&
+	return reflect.DeepEqual(WithoutVolumeSettings(t.Spec), WithoutVolumeSettings(s.Spec.TaskTemplate)) &&
 		slices.Equal(t.HostPorts, HostPorts(s.Spec.EndpointSpec)) &&
 		reflect.DeepEqual(t.Access, AccessOf(s))
 }

@@ -35,11 +35,11 @@ type Volume struct {
 	// Declared holds the mounts' labels as last applied to Settings. A label overrides `volume update` only when it
 	// changes.
 	Declared map[string]string `json:",omitempty"`
-	// CopyOn lists the nodes that should keep a copy.
+	// CopyOn lists the nodes that should keep a copy. While the volume is lost, it keeps those that have left the swarm.
 	CopyOn []string `json:",omitempty"`
 	// Lease is set if the home may write only while it holds a lease. It is a new ID each time that begins.
 	Lease string `json:",omitempty"`
-	// LostAt is when the home was found down or removed, in swarm time. It is zero while the home is up.
+	// LostAt is when the home was found down, removed or without the data, in swarm time. It is zero otherwise.
 	LostAt time.Time `json:"LostAt,omitzero"`
 
 	// Moving is the move in progress, and LastMove the latest that completed or failed.
@@ -205,6 +205,16 @@ func (v *Volume) Nodes() []string {
 
 	slices.Sort(nodes)
 	return slices.Compact(nodes)
+}
+
+// FallbackNodes returns the nodes, other than the home, that have a complete copy or data that they have handed over.
+// If the volume is lost, they have all that is left of it.
+func (v *Volume) FallbackNodes() []string {
+	return slices.DeleteFunc(v.Nodes(), func(node string) bool {
+		handedOver := slices.ContainsFunc(v.Former, func(f FormerHome) bool { return f.Node == node && f.HandedOver })
+		hasCopy := slices.Contains(v.CopyOn, node) && v.Reports[node].CopyEpoch != 0
+		return node == v.Home || !hasCopy && !handedOver
+	})
 }
 
 // HomeReport returns the home's report on the current epoch, or the zero value.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,9 +130,66 @@ func SettingLabels(m mount.Mount) map[string]string {
 		return nil
 	}
 
-	labels := maps.Clone(m.VolumeOptions.Labels)
+	return OnlySettings(m.VolumeOptions.Labels)
+}
+
+// OnlySettings returns those of the labels that are [VolumeSettings].
+func OnlySettings(labels map[string]string) map[string]string {
+	labels = maps.Clone(labels)
 	maps.DeleteFunc(labels, func(key, _ string) bool { return volumeSetters[key] == nil })
 	return labels
+}
+
+// CheckVolumeLabels returns an error for an invalid setting among a volume's labels, and a warning for each label that
+// looks like a setting but is none.
+func CheckVolumeLabels(volume string, labels map[string]string) (warnings []string, err error) {
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		if volumeSetters[key] == nil && strings.HasPrefix(strings.ToLower(key), "shoal.") {
+			warnings = append(warnings,
+				fmt.Sprintf("label %q has no effect on volume %s: see shoal volume update --help", key, volume))
+		}
+	}
+
+	return warnings, new(VolumeSettings).Apply(OnlySettings(labels))
+}
+
+// WithoutVolumeSettings returns the template without the labels of its mounts that are [VolumeSettings]. They are for
+// the volume's record, and make no difference to a task.
+func WithoutVolumeSettings(spec swarm.TaskSpec) swarm.TaskSpec {
+	if spec.ContainerSpec == nil || len(spec.ContainerSpec.Mounts) == 0 {
+		return spec
+	}
+
+	container := *spec.ContainerSpec
+	container.Mounts = slices.Clone(container.Mounts)
+	for i, m := range container.Mounts {
+		container.Mounts[i].VolumeOptions = withoutSettings(m.VolumeOptions)
+	}
+
+	spec.ContainerSpec = &container
+	return spec
+}
+
+// withoutSettings returns nil for whatever is empty then, since clients differ in what they send for nothing.
+func withoutSettings(options *mount.VolumeOptions) *mount.VolumeOptions {
+	if options == nil {
+		return nil
+	}
+
+	rest := *options
+	rest.Labels = maps.Clone(rest.Labels)
+	maps.DeleteFunc(rest.Labels, func(key, _ string) bool { return volumeSetters[key] != nil })
+	if len(rest.Labels) == 0 {
+		rest.Labels = nil
+	}
+	if d := rest.DriverConfig; d != nil && d.Name == "" && len(d.Options) == 0 {
+		rest.DriverConfig = nil
+	}
+
+	if reflect.ValueOf(rest).IsZero() {
+		return nil
+	}
+	return &rest
 }
 
 // FollowsData reports whether the service's tasks go where their data is. sw may be nil.

@@ -15,7 +15,7 @@ type VolumeStatus struct {
 	Epoch  uint64
 	// Size is the last reported size in bytes, or 0.
 	Size int64
-	// UsedBy lists the slots that are bound to the volume, as SERVICE.SLOT.
+	// UsedBy lists the slots that need the volume, as SERVICE.SLOT.
 	UsedBy   []string
 	Settings VolumeSettings
 	// Lost means that the home is down, has left the swarm or no longer has the volume.
@@ -38,6 +38,9 @@ type CopyStatus struct {
 	Down   bool
 	// At is the time of the data, or zero while the first copy is incomplete.
 	At time.Time `json:"At,omitzero"`
+	// Refusal is why a lost volume cannot be recovered from this copy. Mismatch is why that needs force.
+	Refusal  string `json:",omitempty"`
+	Mismatch string `json:",omitempty"`
 }
 
 // AsideStatus describes data of an earlier epoch.
