@@ -108,6 +108,27 @@ func TestHomeInstances(t *testing.T) {
 	}
 }
 
+func TestMachinesWithWhatIsLeftOfALostVolumeAreProtected(t *testing.T) {
+	for lostAt, want := range map[time.Time]string{{}: "[home]", time.Unix(1, 0): "[copy former home]"} {
+		s := plantest.New(t)
+		for _, id := range []string{"home", "copy", "incomplete", "former"} {
+			s.Node(id, func(n *cluster.Node) { n.Description.Engine.Labels = map[string]string{LabelInstance: id} })
+		}
+		s.Put(&cluster.Volume{
+			ID:      s.NewID(),
+			Home:    "home",
+			LostAt:  lostAt,
+			CopyOn:  []string{"copy", "incomplete"},
+			Former:  []cluster.FormerHome{{Node: "former", HandedOver: true}},
+			Reports: map[string]cluster.VolumeReport{"copy": {CopyEpoch: 1}},
+		})
+
+		if got := fmt.Sprint(homeInstances(s.Store.Snapshot())); got != want {
+			t.Errorf("lost at %v: got %s, want %s", lostAt, got, want)
+		}
+	}
+}
+
 // newSwarm returns records, and a connector that reads them unless isFollower is set.
 func newSwarm(t *testing.T, isFollower *atomic.Bool) (*plantest.Swarm, *Connector) {
 	s := plantest.New(t)

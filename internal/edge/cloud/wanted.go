@@ -106,11 +106,19 @@ func readyTargets(snap *store.Snapshot) []target {
 	return targets
 }
 
-// homeInstances returns the IDs of the machines that are the home of a volume, sorted.
+// homeInstances returns the IDs of the machines that are the home of a volume, or hold what is left of one whose home
+// is lost, sorted.
 func homeInstances(snap *store.Snapshot) (ids []string) {
 	for v := range store.List[*cluster.Volume](snap) {
-		if n, ok := store.Get[*cluster.Node](snap, v.Home); ok && n.Description.Engine.Labels[LabelInstance] != "" {
-			ids = append(ids, n.Description.Engine.Labels[LabelInstance])
+		nodes := []string{v.Home}
+		if !v.LostAt.IsZero() {
+			nodes = append(nodes, v.FallbackNodes()...)
+		}
+
+		for _, id := range nodes {
+			if n, ok := store.Get[*cluster.Node](snap, id); ok && n.Description.Engine.Labels[LabelInstance] != "" {
+				ids = append(ids, n.Description.Engine.Labels[LabelInstance])
+			}
 		}
 	}
 
