@@ -24,6 +24,13 @@ function validate(text) {
 
 test("the template is valid", () => assert.deepStrictEqual(validate(template), []));
 
+test("Source refuses the releases that never complete the launch hook", () => {
+  const pattern = new RegExp(`^${template.match(/AllowedPattern: (.*https.*)/)[1]}$`);
+  const accepts = (version) => pattern.test(`https://example.org/shoal_${version}_amd64.tar.zst`);
+  const versions = ["0.1.0", "0.2.0", "0.2.1-dev.5+abc", "0.3.0", "0.12.0", "10.2.0"];
+  assert.deepStrictEqual(versions.filter(accepts), versions.slice(2));
+});
+
 for (const zones of ["us-east-1a,us-east-1c", "us-east-1a,us-east-1c,us-east-1d"]) {
   test(`the template is valid with Zones=${zones}`, () => {
     const changed = template.replace(/(\n  Zones:[^]*?Default: )""/, `$1"${zones}"`);
