@@ -109,7 +109,15 @@ func TestHomeInstances(t *testing.T) {
 }
 
 func TestMachinesWithWhatIsLeftOfALostVolumeAreProtected(t *testing.T) {
-	for lostAt, want := range map[time.Time]string{{}: "[home]", time.Unix(1, 0): "[copy former home]"} {
+	for _, tt := range []struct {
+		lostAt    time.Time
+		isMissing bool
+		want      string
+	}{
+		{want: "[home]"},
+		{lostAt: time.Unix(1, 0), want: "[copy former home]"},
+		{isMissing: true, want: "[copy former home]"},
+	} {
 		s := plantest.New(t)
 		for _, id := range []string{"home", "copy", "incomplete", "former"} {
 			s.Node(id, func(n *cluster.Node) { n.Description.Engine.Labels = map[string]string{LabelInstance: id} })
@@ -117,14 +125,14 @@ func TestMachinesWithWhatIsLeftOfALostVolumeAreProtected(t *testing.T) {
 		s.Put(&cluster.Volume{
 			ID:      s.NewID(),
 			Home:    "home",
-			LostAt:  lostAt,
+			LostAt:  tt.lostAt,
 			CopyOn:  []string{"copy", "incomplete"},
 			Former:  []cluster.FormerHome{{Node: "former", HandedOver: true}},
-			Reports: map[string]cluster.VolumeReport{"copy": {CopyEpoch: 1}},
+			Reports: map[string]cluster.VolumeReport{"copy": {CopyEpoch: 1}, "home": {Missing: tt.isMissing}},
 		})
 
-		if got := fmt.Sprint(homeInstances(s.Store.Snapshot())); got != want {
-			t.Errorf("lost at %v: got %s, want %s", lostAt, got, want)
+		if got := fmt.Sprint(homeInstances(s.Store.Snapshot())); got != tt.want {
+			t.Errorf("got %s, want %+v", got, tt)
 		}
 	}
 }

@@ -107,11 +107,11 @@ func readyTargets(snap *store.Snapshot) []target {
 }
 
 // homeInstances returns the IDs of the machines that are the home of a volume, or hold what is left of one whose home
-// is lost, sorted.
+// is down or lacks it, sorted.
 func homeInstances(snap *store.Snapshot) (ids []string) {
 	for v := range store.List[*cluster.Volume](snap) {
 		nodes := []string{v.Home}
-		if !v.LostAt.IsZero() {
+		if !v.LostAt.IsZero() || v.HomeReport().Missing {
 			nodes = append(nodes, v.FallbackNodes()...)
 		}
 
