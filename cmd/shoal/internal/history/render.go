@@ -79,7 +79,7 @@ func listKills(kills []usage.Kill, now time.Time) string {
 		fmt.Fprintf(&b, "%s  %s was killed: out of memory\n", formatTime(k.At, now), printable(victim))
 	}
 
-	return b.String()
+	return b.String() + "The peaks above are of samples, which miss a spike of a few seconds.\n"
 }
 
 func (s *section) table(now time.Time) string {

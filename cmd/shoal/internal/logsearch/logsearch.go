@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,9 +17,12 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/lib/timespec"
@@ -141,7 +145,28 @@ func (o options) run(c *cobra.Command, dockerCLI command.Cli) (err error) {
 		return err
 	}
 
-	return s.run()
+	err = s.run()
+	if status, ok := errors.AsType[cli.StatusError](err); ok && status.StatusCode == exitNoMatch {
+		for _, hint := range append(logquery.Hints(o.query...), hintAtServices(c.Context(), dockerCLI, o.query)...) {
+			fmt.Fprintln(s.err, "No match:", printable(hint))
+		}
+	}
+	return err
+}
+
+// hintAtServices says if the query's services and stacks do not exist. That is no error, for logs outlive them.
+func hintAtServices(ctx context.Context, dockerCLI command.Cli, query []string) []string {
+	q, err := logquery.Parse(query...)
+	if err != nil || q.SelectsService("", "") {
+		return nil
+	}
+
+	services, err := dockerCLI.Client().ServiceList(ctx, client.ServiceListOptions{})
+	isSelected := func(s swarm.Service) bool { return q.SelectsService(s.Spec.Name, s.Spec.Labels[cluster.LabelStack]) }
+	if err != nil || slices.ContainsFunc(services.Items, isSelected) {
+		return nil
+	}
+	return []string{"the query names no service that exists now: see 'shoal service ls'"}
 }
 
 func parseTail(s string) (int, error) {

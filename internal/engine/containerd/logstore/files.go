@@ -369,20 +369,27 @@ func readHead(r io.Reader) (head []byte, times timeRange, isAll bool) {
 	}
 }
 
-// nextEntry returns the first offset after from at which an entry of a plain file starts, or the file's size.
-func (f *logFile) nextEntry(from int64) (int64, error) {
-	var buf [4096]byte
+// nextLine returns an offset soon after from at which a line of a plain file starts, or the file's size.
+func (f *logFile) nextLine(from int64) (int64, error) {
+	buf := make([]byte, shimdata.BlockSize)
 	for ; from < f.size; from += int64(len(buf)) {
-		n, err := f.handle.ReadAt(buf[:], from)
-		if i := bytes.IndexByte(buf[:n], '\n'); i >= 0 {
-			return min(from+int64(i)+1, f.size), nil
-		}
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
+		n, err := f.handle.ReadAt(buf, from)
+		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, err
 		}
+
+		first := bytes.IndexByte(buf[:n], '\n') + 1
+		if first == 0 {
+			continue
+		}
+
+		// The entry that from lies in may be a piece of a line, which then goes on.
+		var d shimdata.Decoder
+		for i := range d.Lines(buf[first:n]) {
+			first += i + bytes.IndexByte(buf[first+i:n], '\n') + 1
+			break
+		}
+		return min(from+int64(first), f.size), nil
 	}
 
 	return f.size, nil

@@ -109,11 +109,7 @@ func newIndexer(start indexEnd) *indexer {
 // addText adds entries to the current block.
 func (x *indexer) addText(text []byte) {
 	x.end.text += int64(len(text))
-	for entry := range bytes.Lines(text) {
-		if !x.decoder.Decode(entry) {
-			continue
-		}
-
+	for range x.decoder.Lines(text) {
 		if at, ok := x.decoder.Time(); ok {
 			x.times = x.times.union(timeRange{at, at})
 			x.words = logquery.AppendWords(x.words[:0], x.decoder.Text)
@@ -185,8 +181,8 @@ func (x *indexer) addPlainBlock(f *logFile, buf []byte) error {
 		return err
 	}
 
-	if i := bytes.LastIndexByte(buf, '\n'); i >= 0 {
-		buf = buf[:i+1]
+	if end := shimdata.EndOfLines(buf); end > 0 {
+		buf = buf[:end]
 	}
 
 	x.addText(buf)

@@ -32,7 +32,7 @@ func (s *Store) packTail(f *logFile) error {
 
 	var start int64
 	for from := f.size - s.pieceSize; from > s.pieceSize/4 && start == 0; from -= s.pieceSize {
-		next, err := f.nextEntry(from)
+		next, err := f.nextLine(from)
 		if err != nil {
 			return err
 		}

@@ -69,7 +69,7 @@ func (s *scanner) findBlocks(f *logFile, times timeRange) ([]block, error) {
 	// The indexer may be gigabytes behind a flood. Estimate the times of that text from samples.
 	previous := timeRange{f.times.first, f.times.first}
 	for rest.end-rest.start > 2*sampleDistance {
-		cut, err := f.nextEntry(rest.start + sampleDistance)
+		cut, err := f.nextLine(rest.start + sampleDistance)
 		if err != nil {
 			return nil, err
 		}
@@ -120,15 +120,14 @@ func (s *scanner) scan(
 		}
 
 		lines = lines[:0]
-		for entry := range bytes.Lines(text) {
-			at, ok := s.match(entry)
-			if ok && wants(logquery.Cursor{Time: at, TaskID: f.source.TaskID, Offset: offset}) {
-				lines = append(lines, s.line(f.source, at, offset))
+		for i := range s.decoder.Lines(text) {
+			at, ok := s.match()
+			if ok && wants(logquery.Cursor{Time: at, TaskID: f.source.TaskID, Offset: offset + int64(i)}) {
+				lines = append(lines, s.line(f.source, at, offset+int64(i)))
 			}
-
-			offset += int64(len(entry))
 		}
 
+		offset += int64(len(text))
 		if len(lines) > 0 {
 			emit(lines)
 		}
@@ -142,16 +141,16 @@ func (s *scanner) scan(
 	return end, nil
 }
 
-// match returns the time of an entry if its text and stream match.
-func (s *scanner) match(entry []byte) (at int64, ok bool) {
-	if !s.decoder.Decode(entry) || !s.matcher.Matches(s.decoder.Text, s.decoder.Stderr) {
+// match returns the time of the decoded line if its text and stream match.
+func (s *scanner) match() (at int64, ok bool) {
+	if !s.matcher.Matches(s.decoder.Text, s.decoder.Stderr) {
 		return 0, false
 	}
 
 	return s.decoder.Time()
 }
 
-// line returns a copy of the entry that was matched last.
+// line returns a copy of the line that was matched last.
 func (s *scanner) line(source logquery.Source, at, offset int64) logquery.Line {
 	stream := "stdout"
 	if s.decoder.Stderr {

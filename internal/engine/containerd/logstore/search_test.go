@@ -89,6 +89,30 @@ func TestLinesAreFoundAtEveryStage(t *testing.T) {
 	}
 }
 
+func TestLongLinesAreJoinedAtEveryStage(t *testing.T) {
+	n := newTestNode(t)
+	n.pieceSize = 300 << 10
+
+	var lines []string
+	for i := range 40 {
+		start := fmt.Sprintf(`{"req":"r%d","pad":"`, i)
+		start += strings.Repeat("x", 16<<10-len(start)-4) // the next word lies across the first cut
+		lines = append(lines, fmt.Sprintf(`%s across%d %s"}`, start, i, strings.Repeat("y", i*1000)))
+	}
+
+	c := n.addTask("web")
+	for _, stage := range []func(){
+		func() { n.write(c, shimdata.Target{}, lines) }, n.settle, func() { n.removeTask(c) }, n.settle,
+	} {
+		stage()
+		n.wantLines("", lines...)
+		for i := 0; i < len(lines); i += 3 {
+			n.wantLines(fmt.Sprint("req=r", i), lines[i])
+			n.wantLines(fmt.Sprint("across", i), lines[i])
+		}
+	}
+}
+
 func TestSearchWhileFilesMove(t *testing.T) {
 	n := newTestNode(t)
 	n.searchTime = time.Hour

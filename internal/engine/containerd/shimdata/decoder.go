@@ -2,7 +2,9 @@ package shimdata
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
+	"iter"
 	"time"
 	"unicode/utf8"
 )
@@ -15,6 +17,89 @@ type Decoder struct {
 
 	buf  []byte
 	rest []byte // the entry after its text
+
+	unended [2]pieces // of stdout and stderr
+}
+
+// pieces is the start of a line that was split into several entries.
+type pieces struct {
+	text   []byte
+	last   []byte // the latest entry, or nil if there is none
+	offset int    // of that
+}
+
+// Lines decodes the lines of a block one after another, and yields the offset of each. A line that was split is joined
+// as far as its pieces are in the block, and has the offset and the time of the last.
+func (d *Decoder) Lines(block []byte) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		d.unended[0].last, d.unended[1].last = nil, nil
+
+		offset := 0
+		for entry := range bytes.Lines(block) {
+			if d.Decode(entry) && d.join(entry, offset) && !yield(offset) {
+				return
+			}
+			offset += len(entry)
+		}
+
+		for _, p := range d.unended {
+			if p.last != nil && d.Decode(p.last) {
+				d.Text = p.text
+				if !yield(p.offset) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// join reports whether the decoded entry ends a line, which is then in Text.
+func (d *Decoder) join(entry []byte, offset int) bool {
+	p := &d.unended[0]
+	if d.Stderr {
+		p = &d.unended[1]
+	}
+
+	ends := bytes.HasSuffix(d.buf, []byte("\n"))
+	if p.last == nil {
+		if ends {
+			return true
+		}
+		p.text = p.text[:0]
+	}
+
+	p.text = append(p.text, d.buf...)
+	p.last, p.offset = entry, offset
+	if ends {
+		d.Text, p.last = trimLineEnd(p.text), nil
+	}
+	return ends
+}
+
+func trimLineEnd(text []byte) []byte {
+	return bytes.TrimSuffix(bytes.TrimSuffix(text, []byte("\n")), []byte("\r"))
+}
+
+// EndOfLines returns the length of the longest start of a block that ends with an entry and cuts no line that was split
+// into pieces. If there is none, it returns the length of the block's complete entries.
+func EndOfLines(block []byte) int {
+	var (
+		d           Decoder
+		offset, end int
+	)
+	for entry := range bytes.Lines(block[:bytes.LastIndexByte(block, '\n')+1]) {
+		isCut := func() bool { return d.unended[0].last != nil || d.unended[1].last != nil }
+		if (len(entry) >= maxChunk || isCut()) && d.Decode(entry) {
+			d.join(entry, offset)
+		}
+
+		offset += len(entry)
+		if !isCut() {
+			end = offset
+		}
+	}
+
+	return cmp.Or(end, offset)
 }
 
 // Decode reads an entry with its newline. It reports false for a malformed one.
@@ -26,7 +111,7 @@ func (d *Decoder) Decode(entry []byte) bool {
 
 	d.rest, ok = bytes.CutPrefix(d.unquote(rest), []byte(`,"stream":"std`))
 	d.Stderr = bytes.HasPrefix(d.rest, []byte("err"))
-	d.Text = bytes.TrimSuffix(bytes.TrimSuffix(d.buf, []byte("\n")), []byte("\r"))
+	d.Text = trimLineEnd(d.buf)
 	return ok
 }
 
