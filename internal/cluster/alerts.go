@@ -120,7 +120,7 @@ type ReceiverSpec struct {
 	// CACert, in PEM, replaces the host's roots for reaching the server.
 	CACert string `json:",omitempty"`
 
-	// These are for mail. SMTP is HOST:PORT. From defaults to the first of To, and User to From.
+	// These are for mail. See [ParseMailServer] for SMTP. From defaults to the first of To, and User to From.
 	To             []string `json:",omitempty"`
 	From           string   `json:",omitempty"`
 	SMTP           string   `json:",omitempty"`
@@ -241,6 +241,8 @@ type AlertRuleStatus struct {
 	BuiltIn bool
 	// Condition says in words when the rule holds.
 	Condition string
+	// Warning says that the rule names nothing that exists.
+	Warning string `json:",omitempty"`
 }
 
 // ReceiverStatus is the API's description of a receiver.
@@ -250,6 +252,8 @@ type ReceiverStatus struct {
 	Delivery Delivery
 	// Queued counts the notices that have yet to reach it.
 	Queued int
+	// Warning says that its stack does not exist.
+	Warning string `json:",omitempty"`
 }
 
 // ReceiverTest is the outcome of a test message. Either Response, such as "200 OK", or Problem is set.

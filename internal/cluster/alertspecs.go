@@ -3,10 +3,8 @@ package cluster
 import (
 	"cmp"
 	"crypto/x509"
-	"net"
 	"net/mail"
 	"path"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -133,11 +131,12 @@ func (s *ReceiverSpec) validateHTTP() error {
 }
 
 func (s *ReceiverSpec) validateMail() error {
-	host, port, _ := net.SplitHostPort(s.SMTP)
-	number, err := strconv.ParseUint(port, 10, 16)
+	server, err := ParseMailServer(s.SMTP)
 	switch {
-	case host == "" || err != nil || number == 0:
-		return invalidArgument("invalid SMTP server %q: give HOST:PORT, such as smtp.example.org:587", s.SMTP)
+	case err != nil:
+		return err
+	case server.Security == MailPlain && s.PasswordSecret != "":
+		return invalidArgument("no password is sent to %s, which has no TLS: leave it out, or use TLS", s.SMTP)
 	case len(s.To) == 0 || len(s.To) > maxRecipients:
 		return invalidArgument("a mail receiver needs 1 to %d addresses, not %d", maxRecipients, len(s.To))
 	case s.URLSecret != "":
@@ -146,7 +145,10 @@ func (s *ReceiverSpec) validateMail() error {
 		return invalidArgument("user %q needs a password: give the name of a secret with --password-secret", s.User)
 	}
 
-	for _, address := range append([]string{cmp.Or(s.From, s.To[0])}, s.To...) {
+	if _, err := mail.ParseAddress(s.From); err != nil && s.From != "" {
+		return invalidArgument("invalid mail address %q: give one such as 'Swarm <ops@example.org>'", s.From)
+	}
+	for _, address := range s.To {
 		if a, err := mail.ParseAddress(address); err != nil || a.Address != address {
 			return invalidArgument("invalid mail address %q: give one such as ops@example.org", address)
 		}

@@ -43,7 +43,9 @@ func (c *Control) AlertRules(ctx context.Context) (rules []cluster.AlertRuleStat
 	}
 
 	for _, r := range alertrules.All(snap) {
-		rules = append(rules, r.AlertRuleStatus)
+		status := r.AlertRuleStatus
+		status.Warning = warnOfAlertNames(snap, cluster.SilenceSpec{Service: r.Spec.Service, Node: r.Spec.Node})
+		rules = append(rules, status)
 	}
 	return rules, nil
 }
@@ -140,7 +142,7 @@ func (c *Control) CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (
 
 	id := once.RecordID(ctx)
 	return id, c.writeAlertSettings(ctx, func(tx *store.Tx) error {
-		if err := checkSilenceNames(tx, spec); err != nil {
+		if err := checkAlertNames(tx.Snapshot, spec); err != nil {
 			return err
 		}
 		if err := checkRoom[*cluster.Silence](tx, "silences", maxSilences); err != nil {
@@ -152,20 +154,21 @@ func (c *Control) CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (
 	})
 }
 
-// checkSilenceNames refuses a name that does not exist, since a typo would go unnoticed until the pager rings.
-func checkSilenceNames(tx *store.Tx, spec cluster.SilenceSpec) error {
+// checkAlertNames returns an error if one of the names does not exist, since a typo would go unnoticed until the
+// pager rings, or fails to. A pattern with * may wait for what it matches.
+func checkAlertNames(snap *store.Snapshot, names cluster.SilenceSpec) error {
 	var rules, stacks, services, nodes []string
-	for _, r := range alertrules.All(tx.Snapshot) {
+	for _, r := range alertrules.All(snap) {
 		rules = append(rules, r.Spec.Name)
 	}
-	for s := range store.List[*cluster.Service](tx.Snapshot) {
+	for s := range store.List[*cluster.Service](snap) {
 		stack := s.Spec.Labels[cluster.LabelStack]
-		if cluster.MatchesName(spec.Stack, stack) {
+		if cluster.MatchesName(names.Stack, stack) {
 			stacks = append(stacks, stack)
 			services = append(services, s.Spec.Name)
 		}
 	}
-	for n := range store.List[*cluster.Node](tx.Snapshot) {
+	for n := range store.List[*cluster.Node](snap) {
 		nodes = append(nodes, nodeName(n))
 	}
 
@@ -177,8 +180,19 @@ func checkSilenceNames(tx *store.Tx, spec cluster.SilenceSpec) error {
 		return invalidArgument("no %s is named %s: for one that does not exist yet, give '%[2]s*'", kind, pattern)
 	}
 
-	return cmp.Or(check("rule", spec.Rule, rules), check("stack", spec.Stack, stacks),
-		check("service", spec.Service, services), check("node", spec.Node, nodes))
+	return cmp.Or(check("rule", names.Rule, rules), check("stack", names.Stack, stacks),
+		check("service", names.Service, services), check("node", names.Node, nodes))
+}
+
+// warnOfAlertNames is [checkAlertNames] for settings that may come before what they name, or outlive it.
+func warnOfAlertNames(snap *store.Snapshot, names cluster.SilenceSpec) string {
+	if names == (cluster.SilenceSpec{}) {
+		return ""
+	}
+	if err := checkAlertNames(snap, names); err != nil {
+		return err.Error()
+	}
+	return ""
 }
 
 // RemoveSilence ends a silence early.
@@ -194,8 +208,12 @@ func (c *Control) RemoveSilence(ctx context.Context, ref string) error {
 	})
 }
 
-// writeAlertSettings runs a transaction that also raises the swarm's feature level, if necessary.
+// writeAlertSettings runs a transaction that also raises the swarm's feature level to that of alerts, if necessary.
 func (c *Control) writeAlertSettings(ctx context.Context, write func(*store.Tx) error) error {
+	return c.writeAtLevel(ctx, cluster.Level3, "alerting", write)
+}
+
+func (c *Control) writeAtLevel(ctx context.Context, level int, feature string, write func(*store.Tx) error) error {
 	m, err := c.activeManager()
 	if err != nil {
 		return err
@@ -205,7 +223,7 @@ func (c *Control) writeAlertSettings(ctx context.Context, write func(*store.Tx) 
 		if err := write(tx); err != nil {
 			return err
 		}
-		return tx.RequireLevel(cluster.Level3, "alerting")
+		return tx.RequireLevel(level, feature)
 	})
 }
 

@@ -26,6 +26,7 @@ func (c *Control) Receivers(ctx context.Context) (all []cluster.ReceiverStatus, 
 			Spec:     r.Spec,
 			Delivery: r.Delivery,
 			Queued:   len(snap.Notices(r.ID)),
+			Warning:  warnOfAlertNames(snap, cluster.SilenceSpec{Stack: r.Spec.Stack}),
 		})
 	}
 
@@ -49,7 +50,7 @@ func findReceiver(snap *store.Snapshot, ref string) (*cluster.Receiver, error) {
 // CreateReceiver adds a receiver and returns its ID.
 func (c *Control) CreateReceiver(ctx context.Context, spec cluster.ReceiverSpec) (string, error) {
 	id, claim := once.RecordID(ctx), cluster.ClaimName(cluster.KindReceiver, spec.Name)
-	return id, c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+	return id, c.writeReceiver(ctx, &spec, func(tx *store.Tx) error {
 		if _, ok := store.Get[*cluster.Claim](tx.Snapshot, claim); ok {
 			return errdefs.ErrAlreadyExists.WithMessage(
 				"receiver " + spec.Name + " already exists: change it with 'shoal alert receiver update'")
@@ -66,7 +67,7 @@ func (c *Control) CreateReceiver(ctx context.Context, spec cluster.ReceiverSpec)
 
 // UpdateReceiver replaces a receiver's settings. Its queued notices are kept.
 func (c *Control) UpdateReceiver(ctx context.Context, ref string, spec cluster.ReceiverSpec) error {
-	return c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+	return c.writeReceiver(ctx, &spec, func(tx *store.Tx) error {
 		old, err := findReceiver(tx.Snapshot, ref)
 		if err != nil {
 			return err
@@ -80,6 +81,13 @@ func (c *Control) UpdateReceiver(ctx context.Context, ref string, spec cluster.R
 		tx.Write(store.PutSpec(&r))
 		return checkReceiver(tx, &spec)
 	})
+}
+
+func (c *Control) writeReceiver(ctx context.Context, spec *cluster.ReceiverSpec, write func(*store.Tx) error) error {
+	if spec.FeatureLevel() == cluster.Level3 {
+		return c.writeAlertSettings(ctx, write)
+	}
+	return c.writeAtLevel(ctx, spec.FeatureLevel(), "a mail server with a scheme, or a sender with a name,", write)
 }
 
 // checkReceiver validates the settings, and makes the transaction conflict with a removal of their secret.

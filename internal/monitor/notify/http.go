@@ -24,7 +24,7 @@ func isWebURL(text string) bool {
 		!strings.Contains(text, " ")
 }
 
-// sendHTTP needs a target that passed isWebURL. It ignores the response's body, which often repeats the secret path.
+// sendHTTP needs a target that passed isWebURL.
 func (s *Sender) sendHTTP(ctx context.Context, target string, m *message) (string, error) {
 	req, err := newRequest(ctx, target, m)
 	if err != nil {
@@ -49,16 +49,20 @@ func (s *Sender) sendHTTP(ctx context.Context, target string, m *message) (strin
 	}
 	defer resp.Body.Close()
 
-	return checkStatus(resp, m)
+	return checkStatus(resp, req, m)
 }
 
-func checkStatus(resp *http.Response, m *message) (string, error) {
+func checkStatus(resp *http.Response, req *http.Request, m *message) (string, error) {
 	status := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", http.StatusText(resp.StatusCode)))
 	switch resp.StatusCode / 100 {
 	case 2:
 		return status, nil
 	case 3:
 		return "", fmt.Errorf("the server responded %s: put the final URL into secret %s", status, m.receiver.URLSecret)
+	}
+
+	if reason := readReason(resp, req); reason != "" {
+		status += ": " + reason
 	}
 
 	err := errors.New("the server responded " + status)

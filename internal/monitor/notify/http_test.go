@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -79,6 +80,9 @@ func TestProblemsDoNotRevealTheURL(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.Handle("/moved/", http.RedirectHandler("/", http.StatusFound))
 	mux.HandleFunc("/echo/", func(w http.ResponseWriter, r *http.Request) { http.Error(w, r.URL.Path, 404) })
+	mux.HandleFunc("/why/", func(w http.ResponseWriter, r *http.Request) {
+		http.Error(w, `{"message": "Cannot send an empty message", "url": "`+url.QueryEscape(r.URL.Path)+`"}`, 400)
+	})
 	mux.HandleFunc("/broken/", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	mux.HandleFunc("/garbled/", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Location", r.URL.Path+"%zz")
@@ -98,6 +102,7 @@ func TestProblemsDoNotRevealTheURL(t *testing.T) {
 		plain.URL + "/moved":   "302 Found: put the final URL into secret key",
 		plain.URL + "/garbled": "302 Found",
 		plain.URL + "/echo":    "404 Not Found",
+		plain.URL + "/why":     `400 Bad Request: {"message": "Cannot send an empty message"`,
 		plain.URL + "/broken":  "",
 		plain.URL + "/parrot":  "is not HTTP",
 		secure.URL:             "--ca-cert",

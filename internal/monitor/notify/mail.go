@@ -16,17 +16,23 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
-const (
-	// implicitTLSPort starts with a TLS handshake (RFC 8314). All other ports use STARTTLS.
-	implicitTLSPort = "465"
-	// maxSMTPInput bounds all responses of a server, in bytes. Package smtp reads lines of any length.
-	maxSMTPInput = 1 << 20
-)
+// maxSMTPInput bounds all responses of a server, in bytes. Package smtp reads lines of any length.
+const maxSMTPInput = 1 << 20
+
+// noGreetingError is the failure of a server to greet in plain text. One that waits for TLS fails so.
+type noGreetingError struct{ error }
 
 func (s *Sender) sendMail(ctx context.Context, password string, m *message) (string, error) {
-	conn, err := s.dial(ctx, "tcp", m.receiver.SMTP)
+	server, err := cluster.ParseMailServer(m.receiver.SMTP)
+	if err != nil {
+		return "", err
+	}
+
+	conn, err := s.dial(ctx, "tcp", net.JoinHostPort(server.Host, server.Port))
 	if err != nil {
 		return "", err
 	}
@@ -35,7 +41,7 @@ func (s *Sender) sendMail(ctx context.Context, password string, m *message) (str
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
 
-	client, err := startSession(limitedConn{conn, io.LimitReader(conn, maxSMTPInput)}, m)
+	client, err := startSession(limitedConn{conn, io.LimitReader(conn, maxSMTPInput)}, server, m)
 	if err != nil {
 		return "", err
 	}
@@ -70,25 +76,29 @@ type limitedConn struct {
 
 func (c limitedConn) Read(p []byte) (int, error) { return c.limited.Read(p) }
 
-// startSession returns a client whose connection is encrypted.
-func startSession(conn net.Conn, m *message) (*smtp.Client, error) {
-	host, port, _ := net.SplitHostPort(m.receiver.SMTP)
+// startSession returns a client whose connection is as secure as the server's address says.
+func startSession(conn net.Conn, server cluster.MailServer, m *message) (*smtp.Client, error) {
 	config := newTLSConfig(m.receiver)
-	config.ServerName = host
-	if port == implicitTLSPort {
+	config.ServerName = server.Host
+	if server.Security == cluster.MailTLS {
 		conn = tls.Client(conn, config)
 	}
 
-	client, err := smtp.NewClient(conn, host)
+	client, err := smtp.NewClient(conn, server.Host)
 	if err != nil {
-		return nil, fmt.Errorf("reading the greeting of %s: %w", m.receiver.SMTP, err)
+		err = fmt.Errorf("reading the greeting of %s: %w", m.receiver.SMTP, err)
+		if server.Security != cluster.MailTLS && !errors.As(err, new(*textproto.Error)) {
+			err = noGreetingError{err}
+		}
+		return nil, err
 	}
-	if err := client.Hello(m.domain()); err != nil || port == implicitTLSPort {
+	if err := client.Hello(m.domain()); err != nil || server.Security != cluster.MailStartTLS {
 		return client, err
 	}
 
 	if ok, _ := client.Extension("STARTTLS"); !ok {
-		return nil, fmt.Errorf("%s offers no TLS, which is required: try port 587 or 465", m.receiver.SMTP)
+		return nil, fmt.Errorf("%s offers no TLS: try port 587 or 465, or put plain:// before the address of a relay "+
+			"in a network that you trust", m.receiver.SMTP)
 	}
 	return client, client.StartTLS(config)
 }
@@ -132,13 +142,15 @@ func sendContent(client *smtp.Client, m *message) error {
 	return err
 }
 
-func (m *message) from() string   { return cmp.Or(m.receiver.From, m.receiver.To[0]) }
+func (m *message) from() string   { return m.receiver.Sender().Address }
 func (m *message) domain() string { return m.from()[strings.LastIndex(m.from(), "@")+1:] }
 
 func composeMail(m *message) []byte {
 	var b bytes.Buffer
 	header := func(name, value string) { fmt.Fprintf(&b, "%s: %s\r\n", name, value) }
-	header("From", "Shoal <"+m.from()+">")
+	from := m.receiver.Sender()
+	from.Name = cmp.Or(from.Name, "Shoal")
+	header("From", from.String())
 	header("To", strings.Join(m.receiver.To, ",\r\n "))
 	header("Subject", mime.BEncoding.Encode("utf-8", m.subject()))
 	header("Date", time.Now().Format(time.RFC1123Z))

@@ -19,9 +19,12 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
+const implicitTLSPort = "465"
+
 // mailServer serves one SMTP session.
 type mailServer struct {
-	port string
+	scheme, port string
+	from         string
 	// replies holds the responses that are not 250, by a command or its first word.
 	replies map[string]string
 
@@ -32,7 +35,7 @@ type mailServer struct {
 func (s *mailServer) serve(conn net.Conn, config *tls.Config) {
 	defer conn.Close()
 	text := textproto.NewConn(conn)
-	if s.port == implicitTLSPort {
+	if s.port == implicitTLSPort || s.scheme == "smtps://" {
 		text = textproto.NewConn(tls.Server(conn, config))
 	}
 
@@ -64,14 +67,19 @@ func (s *mailServer) receive(t *testing.T) (string, error) {
 	certs := httptest.NewTLSServer(nil) // only for its certificate
 	defer certs.Close()
 
-	f := newFixture(t, cluster.ReceiverSpec{
+	spec := cluster.ReceiverSpec{
 		Type:           cluster.ReceiverMail,
 		To:             []string{"a@example.org", "b@example.org"},
-		SMTP:           "example.com:" + s.port,
+		SMTP:           s.scheme + "example.com:" + s.port,
+		From:           s.from,
 		User:           "u",
 		PasswordSecret: "key",
 		CACert:         string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certs.Certificate().Raw})),
-	}, "p \r\n")
+	}
+	if s.scheme == "plain://" {
+		spec.User, spec.PasswordSecret = "", ""
+	}
+	f := newFixture(t, spec, "p \r\n")
 
 	var wg sync.WaitGroup
 	f.sender.Dial = func(context.Context, string) (net.Conn, error) {
@@ -116,6 +124,20 @@ func TestMailWithImplicitTLSAndLogin(t *testing.T) {
 	s.replies = map[string]string{"EHLO": "250-hi\r\n250 AUTH LOGIN", "AUTH": "334 ", "dQ==": "334 ", "cCA=": "235 ok"}
 	if got, err := s.receive(t); err != nil || !strings.HasPrefix(got, "EHLO example.org|AUTH LOGIN|dQ==|cCA=|MAIL") {
 		t.Error(got, err)
+	}
+}
+
+func TestMailByScheme(t *testing.T) {
+	for scheme, want := range map[string]string{
+		"smtps://": "EHLO b.test|AUTH PLAIN AHUAcCA=|MAIL FROM:<s@b.test>",
+		"plain://": "EHLO b.test|MAIL FROM:<s@b.test>",
+	} {
+		s := &mailServer{scheme: scheme, port: "2465", from: "Swarm <s@b.test>"}
+		s.replies = map[string]string{"EHLO": "250-hi\r\n250 AUTH PLAIN", "AUTH": "235 ok"}
+		got, err := s.receive(t)
+		if err != nil || !strings.HasPrefix(got, want) || !strings.Contains(s.mail, `From: "Swarm" <s@b.test>`) {
+			t.Errorf("%s: got %q, %v and %q; want %q", scheme, got, err, s.mail, want)
+		}
 	}
 }
 

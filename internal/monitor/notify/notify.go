@@ -102,6 +102,9 @@ type contentError struct{ error }
 
 func explainFailure(ctx context.Context, err error) error {
 	switch {
+	case errors.As(err, new(noGreetingError)):
+		return errors.New("the mail server has not greeted: if it expects TLS from the start, " +
+			"put smtps:// before its address")
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("no response within %s", sendTimeout)
 	case errors.As(err, new(x509.UnknownAuthorityError)):

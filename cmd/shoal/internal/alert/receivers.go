@@ -2,6 +2,7 @@ package alert
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -35,7 +36,7 @@ func (c commands) newReceiverGroup() *cobra.Command {
 		cmd.Args = cli.ExactArgs(1)
 		cmd.Flags().StringSlice("mail", nil, "Send mail to these `addresses`")
 		addFlag(cmd, "url-secret", "The `secret` that holds the URL")
-		addFlag(cmd, "smtp", "The mail server, as `host:port`")
+		addFlag(cmd, "smtp", "The mail server, as `host:port`; after smtps:// with TLS from the start, after plain:// without")
 		addFlag(cmd, "from", "The sender's `address` (default: the first of --mail)")
 		addFlag(cmd, "user", "The mail account's `name` (default: the sender)")
 		addFlag(cmd, "password-secret", "The `secret` that holds its password")
@@ -62,25 +63,44 @@ func (c commands) createReceiver(cmd *cobra.Command, args []string) error {
 	if err := applyReceiverFlags(cmd.Flags(), &spec); err != nil {
 		return err
 	}
-	return c.change(cmd.Context(), http.MethodPost, shoalapi.PathReceivers, spec, spec.Name)
+	return c.saveReceiver(cmd.Context(), shoalapi.PathReceivers, spec)
+}
+
+// saveReceiver sends a receiver's settings, and passes on the swarm's warning about them.
+func (c commands) saveReceiver(ctx context.Context, path string, spec cluster.ReceiverSpec) error {
+	if err := c.change(ctx, http.MethodPost, path, spec, spec.Name); err != nil {
+		return err
+	}
+
+	if r, err := c.findReceiver(ctx, spec.Name); err == nil && r.Warning != "" {
+		fmt.Fprintln(c.Err(), "WARNING:", r.Warning)
+	}
+	return nil
+}
+
+func (c commands) findReceiver(ctx context.Context, ref string) (*cluster.ReceiverStatus, error) {
+	var all []cluster.ReceiverStatus
+	if _, err := c.get(ctx, shoalapi.PathReceivers, &all); err != nil {
+		return nil, err
+	}
+
+	i := slices.IndexFunc(all, func(r cluster.ReceiverStatus) bool { return r.Spec.Name == ref || r.ID == ref })
+	if i < 0 {
+		return nil, fmt.Errorf("receiver %s not found: see 'shoal alert receiver ls'", ref)
+	}
+	return &all[i], nil
 }
 
 func (c commands) updateReceiver(cmd *cobra.Command, args []string) error {
-	var all []cluster.ReceiverStatus
-	if _, err := c.get(cmd.Context(), shoalapi.PathReceivers, &all); err != nil {
+	r, err := c.findReceiver(cmd.Context(), args[0])
+	if err != nil {
 		return err
 	}
 
-	i := slices.IndexFunc(all, func(r cluster.ReceiverStatus) bool { return r.Spec.Name == args[0] || r.ID == args[0] })
-	if i < 0 {
-		return fmt.Errorf("receiver %s not found: see 'shoal alert receiver ls'", args[0])
-	}
-
-	r := all[i]
 	if err := applyReceiverFlags(cmd.Flags(), &r.Spec); err != nil {
 		return err
 	}
-	return c.change(cmd.Context(), http.MethodPost, shoalapi.PathReceiverUpdate.For(r.ID), r.Spec, r.Spec.Name)
+	return c.saveReceiver(cmd.Context(), shoalapi.PathReceiverUpdate.For(r.ID), r.Spec)
 }
 
 func applyReceiverFlags(flags *pflag.FlagSet, spec *cluster.ReceiverSpec) (err error) {
@@ -120,6 +140,9 @@ func printReceivers(w io.Writer, all []cluster.ReceiverStatus) {
 			problems = append(problems, r.Spec.Name+": "+r.Delivery.Problem)
 		case r.Delivery.SentAt.IsZero():
 			status = "nothing sent yet"
+		}
+		if r.Warning != "" {
+			problems = append(problems, r.Spec.Name+": "+r.Warning)
 		}
 		if r.Queued > 0 {
 			status += fmt.Sprintf(", %d queued", r.Queued)

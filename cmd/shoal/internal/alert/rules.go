@@ -1,6 +1,7 @@
 package alert
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -50,25 +51,45 @@ func (c commands) createRule(cmd *cobra.Command, args []string) error {
 	if err := applyRuleFlags(cmd.Flags(), &spec); err != nil {
 		return err
 	}
-	return c.change(cmd.Context(), http.MethodPost, shoalapi.PathRules, spec, spec.Name)
+	return c.saveRule(cmd.Context(), shoalapi.PathRules, spec)
+}
+
+// saveRule sends a rule's settings, and passes on the swarm's warning about them.
+func (c commands) saveRule(ctx context.Context, path string, spec cluster.AlertRuleSpec) error {
+	if err := c.change(ctx, http.MethodPost, path, spec, spec.Name); err != nil {
+		return err
+	}
+
+	if r, err := c.findRule(ctx, spec.Name); err == nil && r.Warning != "" {
+		fmt.Fprintln(c.Err(), "WARNING:", r.Warning)
+	}
+	return nil
+}
+
+func (c commands) findRule(ctx context.Context, name string) (*cluster.AlertRuleStatus, error) {
+	var rules []cluster.AlertRuleStatus
+	if _, err := c.get(ctx, shoalapi.PathRules, &rules); err != nil {
+		return nil, err
+	}
+
+	i := slices.IndexFunc(rules, func(r cluster.AlertRuleStatus) bool { return r.Spec.Name == name })
+	if i < 0 {
+		return nil, fmt.Errorf("rule %s not found: see 'shoal alert rule ls'", name)
+	}
+	return &rules[i], nil
 }
 
 func (c commands) updateRule(cmd *cobra.Command, args []string) error {
-	var rules []cluster.AlertRuleStatus
-	if _, err := c.get(cmd.Context(), shoalapi.PathRules, &rules); err != nil {
+	rule, err := c.findRule(cmd.Context(), args[0])
+	if err != nil {
 		return err
 	}
 
-	i := slices.IndexFunc(rules, func(r cluster.AlertRuleStatus) bool { return r.Spec.Name == args[0] })
-	if i < 0 {
-		return fmt.Errorf("rule %s not found: see 'shoal alert rule ls'", args[0])
-	}
-
-	spec := rules[i].Spec
+	spec := rule.Spec
 	if err := applyRuleFlags(cmd.Flags(), &spec); err != nil {
 		return err
 	}
-	return c.change(cmd.Context(), http.MethodPost, shoalapi.PathRuleUpdate.For(spec.Name), spec, spec.Name)
+	return c.saveRule(cmd.Context(), shoalapi.PathRuleUpdate.For(spec.Name), spec)
 }
 
 func applyRuleFlags(flags *pflag.FlagSet, spec *cluster.AlertRuleSpec) error {
@@ -98,7 +119,12 @@ func applyRuleFlags(flags *pflag.FlagSet, spec *cluster.AlertRuleSpec) error {
 func printRules(w io.Writer, rules []cluster.AlertRuleStatus) {
 	trimZeros := strings.NewReplacer("h0m0s", "h", "m0s", "m")
 	table := newTable(w, "NAME\tLEVEL\tFOR\tWHEN")
+	var warnings []string
 	for _, r := range rules {
+		if r.Warning != "" {
+			warnings = append(warnings, r.Spec.Name+": "+r.Warning)
+		}
+
 		level := string(r.Spec.Level)
 		if r.Spec.Off {
 			level = "off"
@@ -106,4 +132,5 @@ func printRules(w io.Writer, rules []cluster.AlertRuleStatus) {
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", r.Spec.Name, level, trimZeros.Replace(r.Spec.For.String()), r.Condition)
 	}
 	table.Flush()
+	printNotes(w, warnings)
 }
