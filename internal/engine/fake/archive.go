@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/rootfs"
 )
 
 // fileTree holds a container's files by absolute path. It does not model symlink resolution, users or mounts.
@@ -104,12 +105,17 @@ func (e *Engine) ReadFiles(_ context.Context, name, p string, open func(containe
 		return err
 	}
 
+	top, err := rootfs.TopName(p)
+	if err != nil {
+		return err
+	}
+
 	p = path.Join("/", p)
 	w, err := open(t.stat(p))
 	if err != nil {
 		return err
 	}
-	if err := t.pack(w, p, strings.TrimPrefix(path.Base(p), "/"), true); err != nil {
+	if err := t.pack(w, p, top, true); err != nil {
 		return err
 	}
 
@@ -128,8 +134,8 @@ func (t fileTree) pack(w io.Writer, p, base string, includeRoot bool) error {
 
 		f := t[fullPath]
 		h := f.header
-		h.Name = base + rest
-		if base == "" {
+		h.Name = base + strings.TrimSuffix(rest, "/")
+		if !includeRoot {
 			h.Name = strings.TrimPrefix(rest, "/")
 		}
 

@@ -12,7 +12,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine/ledger"
 )
 
 // xattrCapability is the only extended attribute that is archived, as in Docker.
@@ -21,27 +24,45 @@ const xattrCapability = "security.capability"
 // maxTrackedInodes limits how many hard-linked files are tracked. Beyond it, each link is archived as a copy.
 const maxTrackedInodes = 1 << 20
 
-// Pack writes the tree at p as a tar archive whose names start with the base name of p. It skips kernel file systems,
-// and skips /dev unless p points into it.
+// TopName returns the name with which all entries in the archive of p begin, or "" for the root. A client derives the
+// same name from p and replaces it with its destination's. Entries with another name would land beside the
+// destination, over whatever is there.
+func TopName(p string) (string, error) {
+	if path.Base(p) == "." {
+		return ".", nil
+	}
+
+	switch name := path.Base(path.Clean(p)); name {
+	case "/":
+		return "", nil
+	case "..": // no client unpacks entries of this name
+		return "", ledger.Errorf(errdefs.ErrInvalidArgument,
+			"cannot copy %q: it is above the container's root; use /", p)
+	default:
+		return name, nil
+	}
+}
+
+// Pack writes the tree at p as a tar archive whose names start with [TopName]. It skips kernel file systems, and skips
+// /dev unless p points into it.
 func (r *Root) Pack(ctx context.Context, w io.Writer, p string) error {
-	p = cleanPath(p)
-	fd, err := r.openPath(p)
+	top, err := TopName(p)
+	if err != nil {
+		return err
+	}
+
+	fd, err := r.openPath(cleanPath(p))
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-
-	base := path.Base(p)
-	if base == "/" {
-		base = ""
-	}
 
 	pk := newPacker(ctx, w)
 	pk.startPath, err = r.pathOf(fd)
 	if err != nil {
 		return err
 	}
-	if err := pk.addTree(fd, base, 0); err != nil {
+	if err := pk.addTree(fd, top, 0); err != nil {
 		return err
 	}
 

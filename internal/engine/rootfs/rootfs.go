@@ -83,10 +83,9 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 func cleanPath(p string) string {
 	abs := path.Join("/", p)
 	switch {
-	case abs == "/":
-	case p == "." || strings.HasSuffix(p, "/."):
-		abs += "/."
-	case strings.HasSuffix(p, "/"):
+	case p != "" && path.Base(p) == ".":
+		abs = strings.TrimSuffix(abs, "/") + "/."
+	case abs != "/" && strings.HasSuffix(p, "/"):
 		abs += "/"
 	}
 
