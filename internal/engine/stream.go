@@ -4,8 +4,12 @@ import (
 	"context"
 	"io"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 )
+
+// ErrExecStarted is the Conflict of starting an exec instance for a second time.
+var ErrExecStarted = errdefs.ErrConflict.WithMessage("the exec command was started before")
 
 // Execs runs additional commands in running containers. Exec instances are held in memory only, until a few minutes
 // after they exit or until their container is removed.
@@ -16,7 +20,7 @@ type Execs interface {
 	// is written. It returns early if the client disconnects, sends the detach keys, or closes the input of a
 	// terminal; the command then keeps running and its output is discarded.
 	//
-	// A second start returns Conflict. An error before o.Open is called leaves the instance unchanged.
+	// A second start returns [ErrExecStarted]. An error before o.Open is called leaves the instance unchanged.
 	StartExec(ctx context.Context, id string, o ExecStart) error
 	ResizeExec(ctx context.Context, id string, height, width uint) error
 	// InspectExec returns the state of an exec instance. The exit code is recorded before StartExec returns.

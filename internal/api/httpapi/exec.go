@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"errors"
 	"net/http"
 	"strconv"
 
@@ -71,6 +72,12 @@ func (a *api) startExec(c *call) error {
 		},
 	}
 	err := a.Containers.StartExec(c.Context(), c.pathParam, o)
+	if errors.Is(err, engine.ErrExecStarted) && !r.Detach {
+		// Docker reports this in the stream. Compose relies on it: it starts an exec to which it has attached.
+		if _, err := o.Open(); err != nil {
+			return err
+		}
+	}
 	if h == nil {
 		return err
 	}

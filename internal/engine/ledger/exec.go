@@ -166,9 +166,9 @@ func (x *Execs) Claim(l *Ledger, id string) (*Exec, error) {
 
 	switch {
 	case ex.exitCode != nil:
-		return nil, Errorf(errdefs.ErrConflict, "exec command %s has already run", ex.ID)
+		return nil, Errorf(engine.ErrExecStarted, "exec command %s has already run", ex.ID)
 	case ex.claimed:
-		return nil, Errorf(errdefs.ErrConflict, "exec command %s is already running", ex.ID)
+		return nil, Errorf(engine.ErrExecStarted, "exec command %s is already running", ex.ID)
 	case c.State.Pid != ex.Container.State.Pid: // created during an earlier run, so its settings may be stale
 		return nil, Errorf(errdefs.ErrConflict,
 			"container %s was restarted since exec command %s was created", c.ID, ex.ID)
