@@ -1,9 +1,11 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -24,18 +26,44 @@ func TestIncompleteMembershipRequests(t *testing.T) {
 	}
 }
 
-func TestALeaveOutlivesItsRequest(t *testing.T) {
-	d := newTestDaemon(t)
-	t.Cleanup(d.stop)
-	create := swarm.InitRequest{ListenAddr: d.addr, AdvertiseAddr: d.addr}
-	d.mustRequest("POST", "/swarm/init", create)
+func TestMembershipChangesEndWithoutTheirClient(t *testing.T) {
+	leader, worker := newTestDaemon(t), newTestDaemon(t)
+	t.Cleanup(leader.stop)
+	t.Cleanup(worker.stop)
 
-	ctx, cancel := context.WithCancel(t.Context())
+	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	d.api.Config.Handler.ServeHTTP(httptest.NewRecorder(),
-		httptest.NewRequestWithContext(ctx, "POST", "/swarm/leave?force=1", nil))
+	abandon := func(d *testDaemon, path string, body any) {
+		t.Helper()
+		data, err := json.Marshal(body)
+		if err != nil {
+			t.Fatal(err)
+		}
 
-	d.mustRequest("POST", "/swarm/init", create) // refused while the node is in a swarm
+		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(gone, "POST", path, bytes.NewReader(data))
+		r.Header.Set("Content-Type", "application/json")
+		d.api.Config.Handler.ServeHTTP(w, r)
+		if w.Code != http.StatusOK {
+			t.Fatalf("%s: got %d %s, want 200", path, w.Code, w.Body)
+		}
+	}
+
+	create := swarm.InitRequest{ListenAddr: leader.addr, AdvertiseAddr: leader.addr}
+	abandon(leader, "/swarm/init", create)
+
+	var sw swarm.Swarm
+	if err := json.Unmarshal([]byte(leader.mustRequest("GET", "/swarm", nil)), &sw); err != nil {
+		t.Fatal(err)
+	}
+
+	abandon(worker, "/swarm/join", swarm.JoinRequest{
+		AdvertiseAddr: worker.addr,
+		RemoteAddrs:   []string{leader.addr},
+		JoinToken:     sw.JoinTokens.Worker,
+	})
+	abandon(worker, "/swarm/leave", nil) // refused outside a swarm
+	abandon(leader, "/swarm/leave?force=1", nil)
+	leader.mustRequest("POST", "/swarm/init", create) // refused while the node is in a swarm
 }
 
 func TestJoinNeedsNoListenAddr(t *testing.T) {

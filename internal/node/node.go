@@ -77,6 +77,8 @@ type localNode struct {
 
 	// spawn runs a function in the background until the daemon stops. If it returns an error, the daemon exits.
 	spawn func(func(context.Context) error)
+	// stopping is closed when the daemon begins to stop.
+	stopping chan struct{}
 
 	mu        yieldingMutex          // held while the membership changes
 	member    atomic.Pointer[member] // nil outside a swarm and while suspended
@@ -168,6 +170,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 // run runs all parts until ctx is done. It calls ready once with the API, after resuming any saved membership.
 func (n *localNode) run(ctx context.Context, ready func(http.Handler)) error {
 	group, ctx := errgroup.WithContext(ctx)
+	context.AfterFunc(ctx, func() { close(n.stopping) })
 	n.spawn = func(f func(context.Context) error) { group.Go(func() error { return f(ctx) }) }
 	n.spawn(n.outlastMember(n.engine.Run))
 	n.spawn(n.outlastMember(n.kernel.Run))
@@ -280,6 +283,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 func (n *localNode) wireAPI(m Machine) {
 	eng := m.Engine
 	n.machine = m
+	n.stopping = make(chan struct{})
 	n.engine = eng
 	n.kernel = m.Kernel
 	n.control = control.New(eng)
@@ -317,6 +321,7 @@ func (n *localNode) wireAPI(m Machine) {
 		LogSearch:   &tasklog.Searcher{Nodes: n.control.Nodes, NodeTransport: n.reachNode},
 		DryRuns:     n.dryRuns,
 		Log:         n.log,
+		Stopping:    n.stopping,
 	})
 }
 

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -39,8 +40,16 @@ type destination struct {
 // routeToNodes proxies requests meant for other nodes and serves the rest with next.
 func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// net/http cancels a request whose client has closed its writing side, but one that attaches still reads.
+		routed := r
+		if r.Header.Get("Upgrade") != "" {
+			ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+			defer cancel()
+			routed = r.WithContext(ctx)
+		}
+
 		m := n.manager()
-		dest, err := n.findDestination(m, r)
+		dest, err := n.findDestination(m, routed)
 		switch {
 		case err != nil:
 			rpc.Respond(w, nil, err)
@@ -56,7 +65,7 @@ func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 			return
 		}
 
-		transport, err := m.Reach(r.Context(), dest.nodeID)
+		transport, err := m.Reach(routed.Context(), dest.nodeID)
 		if err != nil {
 			rpc.RespondUnavailable(w, dest.unavailableMessage(err))
 			return
@@ -67,8 +76,8 @@ func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 			rpc.RespondUnavailable(w, dest.unavailableMessage(err))
 		}
 		proxy.ModifyResponse = dest.modifyResponse
-		roles.SetHeader(r)
-		proxy.ServeHTTP(w, r)
+		roles.SetHeader(routed)
+		proxy.ServeHTTP(w, routed)
 	})
 }
 

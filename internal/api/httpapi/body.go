@@ -96,9 +96,17 @@ func (b *timedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// expiredBody returns the body of ctx's request if it did not arrive in time, and otherwise nil.
+func expiredBody(ctx context.Context) *timedBody {
+	if b, ok := ctx.Value(timedBodyKey{}).(*timedBody); ok && b.expired.Load() {
+		return b
+	}
+	return nil
+}
+
 // explainCancel returns the status and message for a request that failed with err after ctx was canceled.
 func explainCancel(ctx context.Context, err error) (status int, message string) {
-	if b, ok := ctx.Value(timedBodyKey{}).(*timedBody); ok && b.expired.Load() {
+	if b := expiredBody(ctx); b != nil {
 		return http.StatusRequestTimeout, "the rest of the request body did not arrive within " + b.timeout.String()
 	}
 

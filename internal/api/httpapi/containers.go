@@ -29,7 +29,7 @@ func (a *api) containerRoutes() []route {
 		post("/containers/{name*}/stop", with(a.stopContainer)).onThisNode().noTimeout(),
 		post("/containers/{name*}/restart", with(a.restartContainer)).onThisNode().noTimeout(),
 		post("/containers/{name*}/kill", with(a.killContainer)).onThisNode(),
-		post("/containers/{name*}/wait", with(a.waitContainer)).onThisNode().noTimeout(),
+		post("/containers/{name*}/wait", with(a.waitContainer)).onThisNode().noTimeout().endsWithClient(),
 		get("/containers/{name*}/top", with(a.topContainer)),
 		get("/containers/{name*}/stats", with(a.containerStats)).noTimeout(),
 		post("/containers/{name*}/update", with(a.updateContainer)).onThisNode(),

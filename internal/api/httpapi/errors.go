@@ -68,7 +68,7 @@ func StatusOf(err error) int {
 // handleError responds with err, or aborts the connection if the response has already started. ctx is the request's
 // context without the route's timeout.
 func (a *api) handleError(ctx context.Context, c *call, err error) {
-	if ctx.Err() != nil {
+	if ctx.Err() != nil || expiredBody(ctx) != nil {
 		// The client is gone, its body timed out, or the daemon is shutting down. Writing nothing would send 200.
 		if c.w.status == 0 {
 			status, message := explainCancel(ctx, err)

@@ -6,6 +6,8 @@
 // resource, do the work. Engine API routes that Shoal lacks respond with 501 and an explanation (unsupported.go),
 // never with an empty success.
 //
+// An operation that has begun ends without its client (outlive.go), unless its route says otherwise.
+//
 // Each route declares what it needs (route.go), such as the leader, and the daemon asks [NeedsOf]. Package shoalapi
 // has the paths and messages of the routes that Shoal adds.
 package httpapi
@@ -33,7 +35,7 @@ const (
 	// maxDrainSize is how many bytes of an oversized body are drained before it is rejected.
 	maxDrainSize = 16 * maxJSONSize
 	// requestTimeout is the default timeout of a route. Long-running routes (logs, events, wait, pull, load, stop,
-	// restart) have none and last until the client disconnects.
+	// restart) have none.
 	requestTimeout = time.Minute
 	// membershipTimeout applies to membership changes such as join and leave, which contact other nodes.
 	membershipTimeout = 3 * time.Minute
@@ -70,6 +72,8 @@ type Config struct {
 	Team        Team
 	Log         *slog.Logger // nil discards
 	Version     string       // Shoal's version, such as "0.1.0"
+	// Stopping is closed when the daemon stops. That cancels the operations that outlive their clients.
+	Stopping <-chan struct{}
 }
 
 // New returns the API handler. It is safe for concurrent use.
@@ -170,6 +174,12 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if rt == nil {
 		writeError(rw, r, http.StatusNotFound, "page not found") // also for a wrong method, as in Docker
 		return
+	}
+
+	if rt.outlivesClient {
+		ctx, cancel := a.outliveClient(r.Context())
+		defer cancel()
+		r = r.WithContext(ctx)
 	}
 
 	c := &call{

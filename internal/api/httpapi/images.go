@@ -19,13 +19,13 @@ func (a *api) imageRoutes() []route {
 	with := requireBackend(a.Images != nil, "images")
 	return []route{
 		post("/images/create", with(a.createImage)).onThisNode().upload(),
-		post("/images/{name*}/push", with(a.pushImage)).onThisNode().noTimeout(),
+		post("/images/{name*}/push", with(a.pushImage)).onThisNode().noTimeout().endsWithClient(),
 		post("/images/{name*}/tag", with(a.tagImage)).onThisNode(),
 		get("/images/{name*}/history", with(a.imageHistory)),
 		get("/images/{name*}/get", with(a.saveImage)).noTimeout(),
 		get("/images/get", with(a.saveImage)).noTimeout(),
 		post("/images/prune", with(a.pruneImages)).onThisNode().noTimeout(),
-		post("/auth", with(a.login)).onThisNode(),
+		post("/auth", with(a.login)).onThisNode().endsWithClient(),
 		post("/images/load", with(a.loadImage)).onThisNode().upload(),
 		get("/images/json", with(a.listImages)),
 		get("/images/{name*}/json", with(a.inspectImage)),

@@ -19,7 +19,9 @@ type route struct {
 	handle   handlerFunc
 	timeout  time.Duration // 0 means none
 	isUpload bool
-	needs    Needs
+	// outlivesClient means that the handler's context is not canceled when the client disconnects.
+	outlivesClient bool
+	needs          Needs
 }
 
 // Needs is what a route asks of the handlers that the daemon puts in front of this package's.
@@ -75,11 +77,23 @@ func del[P ~string](pattern P, h handlerFunc) unplacedRoute {
 // one manager, and fail only on a follower.
 type unplacedRoute struct{ route route }
 
-// onLeader returns the route of a request that writes the swarm's records.
+// onLeader returns the route of a request that writes the swarm's records. They change at once or not at all, so it
+// need not outlive its client.
 func (u unplacedRoute) onLeader() route { return u.route.onLeader() }
 
 // onThisNode returns the route of a request that writes no records, or whose backend reaches the leader by itself.
-func (u unplacedRoute) onThisNode() route { return u.route }
+// Once it has begun, it ends without its client.
+func (u unplacedRoute) onThisNode() route {
+	u.route.outlivesClient = true
+	return u.route
+}
+
+// endsWithClient returns r as a route that its client cancels by disconnecting. That suits a wait, and a transfer that
+// leaves nothing half done.
+func (r route) endsWithClient() route {
+	r.outlivesClient = false
+	return r
+}
 
 // onLeader returns r as a route that only the leader can answer.
 func (r route) onLeader() route {
@@ -90,7 +104,7 @@ func (r route) onLeader() route {
 // readOnly returns r as a route that changes nothing, although it is no GET.
 func (r route) readOnly() route {
 	r.needs.ReadOnly = true
-	return r
+	return r.endsWithClient()
 }
 
 // previewable returns r as a route of dry runs. It may use only the backends that package dryrun has for its copy.
@@ -117,5 +131,5 @@ func (r route) noTimeout() route { return r.withTimeout(0) }
 // upload returns r as a route that takes an archive of any size, for as long as it keeps arriving.
 func (r route) upload() route {
 	r.isUpload = true
-	return r.noTimeout()
+	return r.noTimeout().endsWithClient()
 }
