@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // Service labels that configure autoscaling. Meanings and defaults follow Kubernetes' HorizontalPodAutoscaler where
@@ -136,7 +138,7 @@ func (a *Autoscale) parseLabel(label, value string) error {
 	}
 
 	parseWindow := func(dst *time.Duration) error {
-		d, err := time.ParseDuration(value)
+		d, err := timespec.Duration(value)
 		if err != nil || d < 0 || d > maxScaleWindow {
 			return invalidArgument("label %s: %q: must be a duration from 0s to %s", label, value, maxScaleWindow)
 		}

@@ -2,11 +2,13 @@ package cluster
 
 import (
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/lib/cron"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // Service labels that put a job on a schedule. A schedule is configured only through labels, so that any client or
@@ -70,6 +72,9 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	if err != nil {
 		return nil, invalidArgument("label %s: %q: %s", LabelSchedule, s.Text, err)
 	}
+	if strings.Contains(s.Text, "TZ=") {
+		s.Text, s.Timezone = strings.Join(strings.Fields(s.Text)[1:], " "), s.Schedule.Zone()
+	}
 
 	switch v := spec.Labels[LabelConcurrency]; v {
 	case "", ConcurrencyForbid:
@@ -81,7 +86,7 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	}
 
 	if v, ok := spec.Labels[LabelDeadline]; ok {
-		s.Deadline, err = time.ParseDuration(v)
+		s.Deadline, err = timespec.Duration(v)
 		if err != nil || s.Deadline < time.Second || s.Deadline > maxDeadline {
 			return nil, invalidArgument("label %s: %q: must be a duration from 1s to %s", LabelDeadline, v, maxDeadline)
 		}
@@ -95,6 +100,20 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	}
 
 	return s, nil
+}
+
+// SpellingLevel returns the feature level that a leader needs to read the times in the labels of a valid spec.
+func SpellingLevel(spec *swarm.ServiceSpec) int {
+	for _, label := range []string{LabelDeadline, LabelScaleUpWindow, LabelScaleDownWindow} {
+		if value := spec.Labels[label]; timespec.Plain(value) != value {
+			return Level4
+		}
+	}
+
+	if !cron.IsPlain(spec.Labels[LabelSchedule]) {
+		return Level4
+	}
+	return Level1
 }
 
 // Scheduled reports whether spec has a schedule. It does not validate the labels.

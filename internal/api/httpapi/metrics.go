@@ -6,9 +6,9 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -40,7 +40,7 @@ func (a *api) queryMetrics(c *call) (err error) {
 		return err
 	}
 
-	q.Step, err = time.ParseDuration(cmp.Or(c.query.Get("step"), "0"))
+	q.Step, err = timespec.Duration(cmp.Or(c.query.Get("step"), "0"))
 	if err != nil {
 		return invalidArgument(`invalid value for "step": %q is not a duration, such as 5m`, c.query.Get("step"))
 	}

@@ -16,6 +16,8 @@ import (
 	_ "time/tzdata" // for hosts that have no time zones
 
 	robfig "github.com/robfig/cron/v3"
+
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 const (
@@ -33,9 +35,21 @@ type Schedule struct {
 	zone      *time.Location
 }
 
-// Parse parses a schedule. zone is an IANA time zone name, or "" for UTC. The caller should add the schedule's text
-// to an error.
+// Parse parses a schedule. zone is an IANA time zone name; if it is "", the schedule may begin with CRON_TZ=ZONE, and
+// is otherwise in UTC. The caller should add the schedule's text to an error.
 func Parse(text, zone string) (*Schedule, error) {
+	if len(text) > maxLength {
+		return nil, fmt.Errorf("it is too long: %d bytes, the limit is %d", len(text), maxLength)
+	}
+
+	fields := strings.Fields(Plain(text))
+	if len(fields) > 0 && zoneOf(fields[0]) != "" {
+		if zone != "" {
+			return nil, errors.New("the time zone is given twice")
+		}
+		zone, fields = zoneOf(fields[0]), fields[1:]
+	}
+
 	if zone == "Local" { // ambiguous across nodes
 		return nil, errors.New("unknown time zone Local")
 	}
@@ -45,12 +59,9 @@ func Parse(text, zone string) (*Schedule, error) {
 		return nil, err
 	}
 
-	fields := strings.Fields(text)
 	switch {
-	case len(text) > maxLength:
-		return nil, fmt.Errorf("it is too long: %d bytes, the limit is %d", len(text), maxLength)
-	case strings.Contains(text, "TZ="):
-		return nil, errors.New("the time zone must be set separately")
+	case strings.Contains(strings.Join(fields, " "), "TZ="):
+		return nil, errors.New("a time zone must stand first, as in CRON_TZ=Europe/Berlin 0 2 * * *")
 	case len(fields) == 0:
 		return nil, errors.New("it is empty")
 	}
@@ -64,8 +75,8 @@ func Parse(text, zone string) (*Schedule, error) {
 	switch spec := s.spec.(type) {
 	case robfig.ConstantDelaySchedule:
 		s.every = spec.Delay // whole seconds, at least one
-		if interval, err := time.ParseDuration(fields[len(fields)-1]); err != nil || interval < time.Second {
-			return nil, fmt.Errorf("the interval %s is too short: the minimum is 1s", interval)
+		if interval, err := timespec.Duration(fields[1]); err != nil || interval < time.Second {
+			return nil, fmt.Errorf("the interval %s is too short: the minimum is 1s", fields[1])
 		}
 	case *robfig.SpecSchedule:
 		hours := "*"
@@ -90,6 +101,9 @@ func Parse(text, zone string) (*Schedule, error) {
 
 	return s, nil
 }
+
+// Zone returns the name of the schedule's time zone.
+func (s *Schedule) Zone() string { return s.zone.String() }
 
 // Next returns the first firing time later than after. since is the origin for @every: when the schedule was set, or
 // any earlier firing time.

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // retirement holds the options and state of one `shoal node retire`.
@@ -46,7 +47,7 @@ machine. Running the command again continues.`,
 		DisableFlagsInUseLine: true,
 	}
 
-	cmd.Flags().DurationVar(&r.timeout, "timeout", 5*time.Minute, "Time for the tasks to move")
+	cmd.Flags().Var(timespec.NewFlag(&r.timeout, 5*time.Minute), "timeout", "Time for the tasks to move")
 	cmd.Flags().BoolVarP(&r.force, "force", "f", false, "Do not wait for tasks to run elsewhere; leave data behind")
 	return cmd
 }

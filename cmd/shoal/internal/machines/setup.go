@@ -6,6 +6,8 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 type setupOptions struct {
@@ -36,7 +38,7 @@ daemon. If a new version does not come up, the previous one is restored.`,
 	f := cmd.Flags()
 	f.StringVar(&o.from, "from", "", fromUsage)
 	f.StringVar(&o.zone, "zone", "", `Value of the engine label "zone"`)
-	f.DurationVar(&o.timeout, "timeout", defaultStartTimeout, "Time for the daemon to come up")
+	f.Var(timespec.NewFlag(&o.timeout, defaultStartTimeout), "timeout", "Time for the daemon to come up")
 	f.BoolVar(&o.force, "force", false, forceUsage)
 	f.BoolVar(&o.downgrade, "downgrade", false, "Allow a version older than the running one")
 

@@ -22,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // upgradeRun holds the options and state of one `shoal upgrade`.
@@ -55,7 +56,7 @@ stops there. Running the command again continues it.`,
 
 	f := cmd.Flags()
 	f.StringVar(&u.from, "from", "", fromUsage)
-	f.DurationVar(&u.timeout, "timeout", defaultStartTimeout, "Time for each node to come up")
+	f.Var(timespec.NewFlag(&u.timeout, defaultStartTimeout), "timeout", "Time for each node to come up")
 	f.BoolVar(&u.downgrade, "downgrade", false, "Allow a version older than a node's")
 	f.BoolVar(&u.dryRun, "dry-run", false, "List the nodes in their order without changing them")
 	return cmd
