@@ -153,7 +153,7 @@ func validateRestartPolicy(s *swarm.ServiceSpec) error {
 	switch p.Condition {
 	case "", swarm.RestartPolicyConditionNone, swarm.RestartPolicyConditionOnFailure, swarm.RestartPolicyConditionAny:
 	default:
-		return invalidArgument("invalid RestartCondition: %q", string(p.Condition))
+		return invalidArgument("invalid RestartCondition: %q: must be none, on-failure or any", string(p.Condition))
 	}
 
 	if p.Delay != nil && *p.Delay < 0 {

@@ -143,7 +143,7 @@ func TestValidateServiceSpec(t *testing.T) {
 		}, "invalid cpu reservation 2: it is more than the limit 1"},
 		{"restart condition", func(s *S) {
 			s.TaskTemplate.RestartPolicy.Condition = "sometimes"
-		}, `invalid RestartCondition: "sometimes"`},
+		}, `invalid RestartCondition: "sometimes": must be none, on-failure or any`},
 		{"restart delay", func(s *S) {
 			s.TaskTemplate.RestartPolicy.Delay = ptr(-time.Second)
 		}, "TaskSpec: restart-delay cannot be negative"},

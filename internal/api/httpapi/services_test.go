@@ -121,7 +121,7 @@ func TestServiceRefusals(t *testing.T) {
 			400,
 			"invalid argument for resource GPU"},
 		{"a restart condition", restart(swarm.RestartPolicy{Condition: "sometimes"}),
-			400, `invalid RestartCondition: "sometimes"`},
+			400, `invalid RestartCondition: "sometimes": must be none, on-failure or any`},
 		{"a negative restart delay", restart(swarm.RestartPolicy{Delay: &minus}), 400,
 			"TaskSpec: restart-delay cannot be negative"},
 		{"a negative restart window", restart(swarm.RestartPolicy{Window: &minus}), 400,

@@ -122,7 +122,11 @@ func Check(spec *swarm.ServiceSpec) error {
 		OS:           "os",
 		Architecture: "architecture",
 	})
-	return err
+	if err != nil {
+		return fmt.Errorf(`%w; a template can use .Service, .Node and .Task, and {{"{{"}} gives a literal {{`, err)
+	}
+
+	return nil
 }
 
 func expandEnv(f *facts, env []string) ([]string, error) {

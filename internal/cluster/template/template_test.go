@@ -207,3 +207,18 @@ func TestMountErrorQuotesTheTemplate(t *testing.T) {
 		}
 	}
 }
+
+func TestARefusalNamesAnEscapeThatWorks(t *testing.T) {
+	const escape = `{{"{{"}}`
+	spec := &swarm.ServiceSpec{}
+	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Env: []string{"F=a.{{ .Extension }}"}}
+	if err := template.Check(spec); err == nil || !strings.Contains(err.Error(), escape) {
+		t.Errorf("got %v, want it to name %s", err, escape)
+	}
+
+	task := &cluster.Task{}
+	task.Spec.ContainerSpec = &swarm.ContainerSpec{Env: []string{"F=a." + escape + " .Extension }}"}}
+	if c, err := template.Container(task, template.Node{}); err != nil || c.Env[0] != "F=a.{{ .Extension }}" {
+		t.Errorf("got %+v, %v; want the template as it is", c, err)
+	}
+}
