@@ -9,6 +9,8 @@ type Explanation struct {
 	ServiceName string
 	// Rebalancing is true while a rebalance requested by a user is in progress.
 	Rebalancing bool
+	// RebalanceNote says what the service's storage means for a rebalance.
+	RebalanceNote string `json:",omitempty"`
 	// Nodes lists the eligible nodes in order of preference, followed by the rejected ones.
 	Nodes []NodeVerdict
 	// Waiting groups the tasks that should run but have no node by reason, most frequent first.

@@ -44,6 +44,7 @@ type localTask struct {
 	reported swarm.TaskState
 	exitAt   time.Time // zero: never
 	volumes  []string
+	slot     string // the ID of its claim
 }
 
 // running reports whether the task's container is running.
@@ -147,6 +148,7 @@ func (a *agent) fetchAssignments() {
 				state:    swarm.TaskStateAssigned,
 				reported: swarm.TaskStateAssigned,
 				volumes:  homes.Names(t),
+				slot:     t.SlotClaim(),
 			}
 			a.tasks[id] = task
 		}
@@ -213,6 +215,10 @@ func (a *agent) advanceTask(task *localTask, now time.Time) {
 				break
 			}
 
+			if task.state == swarm.TaskStateStarting && a.isStoppingSlot(task.slot) {
+				break
+			}
+
 			if task.state == swarm.TaskStatePreparing && (task.badImage && w.faults || w.faultChance(5)) {
 				task.state = swarm.TaskStateRejected
 				break
@@ -234,6 +240,16 @@ func (a *agent) advanceTask(task *localTask, now time.Time) {
 			w.checkContainers(a, task)
 		}
 	}
+}
+
+// isStoppingSlot reports whether a container of the slot is still stopping. Like a real node, the agent waits for it.
+func (a *agent) isStoppingSlot(slot string) bool {
+	for _, task := range a.tasks {
+		if task.slot == slot && task.running() && cluster.StateBefore(swarm.TaskStateComplete, task.desired) {
+			return true
+		}
+	}
+	return false
 }
 
 // reportStatuses writes statuses as package dispatch does: only forward, and only for the node's own tasks.

@@ -115,8 +115,8 @@ func (a *agent) reportVolume(d *disk) {
 	})
 }
 
-// writeVolumes lets a running task write unless it is frozen, and checks the two invariants of volumes: no node but
-// the home writes, and every write follows the one before.
+// writeVolumes lets a running task write unless it is frozen, and checks the invariants of volumes: no node but the
+// home writes, no other task of the slot does, and every write follows the one before.
 func (a *agent) writeVolumes(task *localTask) {
 	w := a.world
 	for _, name := range task.volumes {
@@ -128,6 +128,11 @@ func (a *agent) writeVolumes(task *localTask) {
 		for v := range w.snapshot().VolumesByName(name) {
 			if v.Home != a.id {
 				w.failf("task %s writes to volume %s on %s, but its home is %s", task.id, name, a.id, v.Home)
+			}
+		}
+		for _, other := range a.tasks {
+			if other != task && other.slot == task.slot && other.running() && slices.Contains(other.volumes, name) {
+				w.failf("task %s and another of its slot both write to volume %s on %s", task.id, name, a.id)
 			}
 		}
 		if d.data != w.lastWrites[name] {

@@ -156,7 +156,7 @@ func (ck *checker) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.S
 	}
 
 	rules := updateRules(svc)
-	if rules.Order == swarm.UpdateOrderStartFirst {
+	if rules.Order == swarm.UpdateOrderStartFirst && len(t.Spec.ContainerSpec.Mounts) == 0 {
 		ck.world.failf("task %s of %s.%s was stopped before its successor runs", t.ID, t.ServiceID, slotName(t))
 	}
 

@@ -43,6 +43,11 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 		Data:        homes.Explain(snap, svc),
 	}
 
+	e.RebalanceNote = homes.DescribeRebalance(snap, svc)
+	for _, risk := range homes.OrderRisks(snap, svc) {
+		e.Data = append(e.Data, risk.String())
+	}
+
 	set := newNodeSet(snap)
 	next := homes.NextTask(svc, explainedSlot(snap, svc))
 	pl := set.newPlacer(next, now)

@@ -22,6 +22,8 @@ type planBuilder struct {
 	// retiring maps each slot in which a task from an earlier run of the job may still be running to the deadline for
 	// that task to stop.
 	retiring map[slotID]time.Time
+	// noted is set once the plan has added a note to the rollout's status.
+	noted bool
 	// claims holds the claims of the service's slots, by claim ID.
 	claims map[string]*cluster.Claim
 	// constraints caches parsed placement constraints by their text.

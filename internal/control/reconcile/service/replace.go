@@ -100,8 +100,8 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 }
 
 // findStandIn returns the task that should keep serving until the slot's current task runs, or nil. A running task
-// qualifies if the order is start-first, if it is being relocated, or if a rollback has made it up to date again. In
-// the last case the rollback's order is irrelevant, because the task needs no replacement.
+// qualifies if the order is start-first or it is being relocated, unless the two write to one volume. It also does if
+// a rollback has made it up to date again, whatever the order, because it then needs no replacement.
 func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 	cur := s.current
 	st := b.svc.UpdateStatus
@@ -121,8 +121,9 @@ func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 			continue
 		}
 
-		mayOverlap := startFirst || t.Moving || (b.isOutdated(cur) && !b.isOutdated(t))
-		if !mayOverlap {
+		mayOverlap := (startFirst || t.Moving) && !(cur.WantsToRun() && b.excludes(t, cur))
+		rolledBack := b.isOutdated(cur) && !b.isOutdated(t)
+		if !mayOverlap && !rolledBack {
 			continue
 		}
 
@@ -282,6 +283,7 @@ func (b *planBuilder) hasStoppingTask(s *slot) bool {
 
 // replaceTask atomically shuts down the slot's current task, creates t and gives it the claim.
 func (b *planBuilder) replaceTask(s *slot, t *cluster.Task, reason string) {
+	b.deferToWriters(s, t)
 	b.addGroup(s.String()+": "+reason,
 		desiredStateChange(s.current, swarm.TaskStateShutdown), store.Create(t), b.claimChange(s, t))
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // reconcileReplicated scales the service to the given number of slots and reconciles each of them.
@@ -18,7 +20,11 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 	}
 
 	if uint64(len(active)) > replicas {
-		sorted := sortForScaleDown(active)
+		sorted := active // by number
+		if !homes.KeepsLowestSlots(b.snap, b.svc) {
+			sorted = sortForScaleDown(active)
+		}
+
 		for _, s := range sorted[replicas:] {
 			for _, t := range s.tasks {
 				b.removeTask(t, "scaled down")

@@ -1,7 +1,6 @@
 package service
 
 import (
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -9,13 +8,9 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 )
 
-const (
-	// roomPollInterval is how often a rollout is replanned while a new task finds no node. Changes to other services
-	// may make room, but trigger no plan.
-	roomPollInterval = 5 * time.Second
-	// stopFirstNote is appended to the status message of a start-first rollout that had to stop a task first.
-	stopFirstNote = " (stop-first, because no node has room for a second task)"
-)
+// roomPollInterval is how often a rollout is replanned while a new task finds no node. Changes to other services may
+// make room, but trigger no plan.
+const roomPollInterval = 5 * time.Second
 
 // makeRoom falls back to stop-first in the slots whose stand-in occupies the only room for its own replacement: by a
 // host port, a reservation or the limit of replicas per node. It waits instead if another slot is about to free some.
@@ -42,17 +37,11 @@ func (b *planBuilder) makeRoom(active []*slot) {
 		return
 	}
 
-	stopped := false
 	isBlockedBy := placement.BlockedBy(b.snap, waiting[0].current, b.env.Now)
 	for _, s := range waiting {
 		if old := b.findStandIn(s); old != nil && isBlockedBy(s.current, old) {
 			b.addGroup(s.String()+" has no room for two tasks", desiredStateChange(old, swarm.TaskStateShutdown))
-			stopped = true
+			b.noteStopFirst("no node has room for a second task")
 		}
-	}
-
-	if status := *b.svc.UpdateStatus; stopped && !strings.HasSuffix(status.Message, stopFirstNote) {
-		status.Message += stopFirstNote
-		b.setUpdateStatus("the rollout falls back to stop-first", status)
 	}
 }

@@ -30,7 +30,8 @@
 //
 // [Planner.Plan] creates a planBuilder (builder.go), and branches by service mode into replicated.go, global.go or
 // job.go. Each groups the tasks into slots (slot.go), decides which slots should exist, and calls reconcileSlot
-// (replace.go) on them. update.go paces rollouts; relocate.go, room.go and takeback.go cover special cases.
+// (replace.go) on them. update.go paces rollouts; writers.go keeps two tasks of a slot off one volume; relocate.go,
+// room.go and takeback.go cover special cases.
 package service
 
 import (

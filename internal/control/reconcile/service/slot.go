@@ -168,5 +168,6 @@ func (b *planBuilder) fillSlot(s *slot) {
 		b.deferStart(t)
 	}
 
+	b.deferToWriters(s, t)
 	b.addGroup(s.String()+" has no task", store.Create(t), b.claimChange(s, t))
 }

@@ -166,25 +166,32 @@ func (b *planBuilder) isFromRollout(t *cluster.Task) bool {
 	return !b.isOutdated(t) && (status.StartedAt == nil || !t.CreatedAt.Before(*status.StartedAt))
 }
 
-// firstFailure returns the slot's first task from this rollout that terminated on its own within the monitor period,
-// or nil. A slot thus counts as one failure however often it restarts. Package reap keeps such a task.
+// firstFailure returns the slot's first task from this rollout that failed within the monitor period, or nil. A
+// slot thus counts as one failure however often it restarts. Package reap keeps such a task.
 func (b *planBuilder) firstFailure(s *slot) *cluster.Task {
 	monitor := b.rolloutConfig().Monitor
 	var first *cluster.Task
 	for _, t := range s.tasks {
-		switch t.Status.State {
-		case swarm.TaskStateFailed, swarm.TaskStateRejected, swarm.TaskStateComplete:
-		default:
-			continue
-		}
-
 		exitedEarly := t.RunningAt.IsZero() || t.EndedAt.Sub(t.RunningAt) <= monitor
-		if exitedEarly && b.isFromRollout(t) && (first == nil || t.CreatedAt.Before(first.CreatedAt)) {
+		if hasFailed(t) && exitedEarly && b.isFromRollout(t) && (first == nil || t.CreatedAt.Before(first.CreatedAt)) {
 			first = t
 		}
 	}
 
 	return first
+}
+
+// hasFailed reports whether the task has ended against its user's will. Exit code 0 counts only for a task that is
+// meant to run forever.
+func hasFailed(t *cluster.Task) bool {
+	switch t.Status.State {
+	case swarm.TaskStateFailed, swarm.TaskStateRejected:
+		return true
+	case swarm.TaskStateComplete:
+		return restartCondition(t) == swarm.RestartPolicyConditionAny
+	}
+
+	return false
 }
 
 // busyUntil returns how long the slot counts against the rollout's parallelism. starting is true while its new task
@@ -219,6 +226,7 @@ func (b *planBuilder) busyUntil(s *slot, delay time.Duration) (until time.Time, 
 // advanceRollout replaces as many serving, outdated tasks as the parallelism allows. It completes the rollout when
 // none are left and the new tasks have outlived the monitor period. missing is the number of slots without a task.
 func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
+	b.noteWriters(active)
 	b.makeRoom(active)
 
 	cfg := b.rolloutConfig()
@@ -307,11 +315,12 @@ func (b *planBuilder) completeRollout() {
 }
 
 // updateSlot replaces the slot's task with one built from the current spec. With start-first, a serving task stays as
-// a stand-in; otherwise it is stopped first.
+// a stand-in, unless both would write to one volume; otherwise it is stopped first.
 func (b *planBuilder) updateSlot(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)
-	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst {
+	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst && !b.excludes(t, cur) {
+		b.deferToWriters(s, t)
 		b.addGroup(s.String()+" is being updated (start-first)", store.Create(t), b.claimChange(s, t))
 		return
 	}

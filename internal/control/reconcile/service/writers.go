@@ -1,0 +1,53 @@
+package service
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// excludes reports whether two tasks of a slot must not run at once, because they write to one volume.
+func (b *planBuilder) excludes(t, other *cluster.Task) bool {
+	return len(homes.Contested(b.snap, b.svc, t, other)) > 0
+}
+
+// deferToWriters holds back a new task while any other of its slot may still write to one of its volumes. That need
+// not be the task that it replaces: an older one may be a stand-in, or still be stopping.
+func (b *planBuilder) deferToWriters(s *slot, t *cluster.Task) {
+	mayWrite := func(other *cluster.Task) bool { return b.mayBeRunning(other) && b.excludes(t, other) }
+	if t.DesiredState == b.targetState() && slices.ContainsFunc(s.tasks, mayWrite) {
+		b.deferStart(t)
+	}
+}
+
+// noteWriters says in the status of a start-first rollout that it has to stop a writer first, if it has to.
+func (b *planBuilder) noteWriters(active []*slot) {
+	if b.rolloutConfig().Order != swarm.UpdateOrderStartFirst {
+		return
+	}
+
+	for _, s := range active {
+		if !b.isOutdated(s.current) {
+			continue
+		}
+
+		if names := homes.Contested(b.snap, b.svc, s.current, homes.NextTask(b.svc, s.number)); len(names) > 0 {
+			b.noteStopFirst("two tasks would write to " + homes.NameVolumes(names))
+			return
+		}
+	}
+}
+
+// noteStopFirst says in the rollout's status why it does not start first. The first reason stays.
+func (b *planBuilder) noteStopFirst(reason string) {
+	const opening = " (stop-first, because "
+	if status := *b.svc.UpdateStatus; !strings.Contains(status.Message, opening) && !b.noted {
+		b.noted = true
+		status.Message += opening + reason + ")"
+		b.setUpdateStatus("the rollout falls back to stop-first", status)
+	}
+}

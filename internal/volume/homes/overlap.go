@@ -1,0 +1,140 @@
+package homes
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// LabelOverlap is the service label, a boolean, that lets several of its tasks write to one volume at once.
+const LabelOverlap = "shoal.data.overlap"
+
+// allowOverlap is the way out that messages name.
+const allowOverlap = "label " + LabelOverlap + "=true"
+
+func allowsOverlap(svc *cluster.Service) bool {
+	allowed, _ := strconv.ParseBool(svc.Spec.Labels[LabelOverlap]) // validated with the spec
+	return allowed
+}
+
+// Contested returns the volumes that keep two tasks of one slot from running at once: those to which both would
+// write, on the node to which both are bound. See ADR 31.
+func Contested(snap *store.Snapshot, svc *cluster.Service, a, b *cluster.Task) []string {
+	if !HasVolumes(&a.Spec) || !HasVolumes(&b.Spec) || allowsOverlap(svc) || !staysWithData(snap, svc) {
+		return nil
+	}
+
+	others := writtenNames(b)
+	return slices.DeleteFunc(writtenNames(a), func(name string) bool { return !slices.Contains(others, name) })
+}
+
+// staysWithData reports whether a slot's next task comes to the volumes of its last. A global one has no other node.
+func staysWithData(snap *store.Snapshot, svc *cluster.Service) bool {
+	sw := cmp.Or(snap.Swarm(), &cluster.Swarm{})
+	if svc.Spec.Mode.Global != nil {
+		return svc.DataPolicy(sw) != cluster.DataAny
+	}
+	return svc.FollowsData(sw)
+}
+
+// writtenNames returns the sorted names of the task's [Mounts] that are not read-only.
+func writtenNames(t *cluster.Task) []string {
+	var names []string
+	for name, m := range Mounts(t) {
+		if !m.ReadOnly {
+			names = append(names, name)
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// writableMounts returns the mounts through which a task may write to storage that outlasts it.
+func writableMounts(spec *swarm.TaskSpec) []mount.Mount {
+	mounts := slices.Clone(cmp.Or(spec.ContainerSpec, &swarm.ContainerSpec{}).Mounts)
+	return slices.DeleteFunc(mounts, func(m mount.Mount) bool {
+		return m.ReadOnly || m.Type == mount.TypeTmpfs || m.Type == mount.TypeImage
+	})
+}
+
+func startsFirst(c *swarm.UpdateConfig) bool {
+	return c != nil && c.Order == swarm.UpdateOrderStartFirst
+}
+
+// RelocationStopsFirst reports whether a rebalance stops the task before it starts the next. Storage that nodes share
+// cannot be told from their own, so every writable mount counts, unless the user has written start-first.
+func RelocationStopsFirst(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) bool {
+	c := svc.Spec.UpdateConfig
+	if startsFirst(c) {
+		return len(Contested(snap, svc, t, t)) > 0
+	}
+
+	return c != nil && c.Order == swarm.UpdateOrderStopFirst || len(writableMounts(&t.Spec)) > 0
+}
+
+// DescribeRebalance says what the service's storage means for a rebalance, or returns "".
+func DescribeRebalance(snap *store.Snapshot, svc *cluster.Service) string {
+	t := NextTask(svc, 1)
+	mounts := writableMounts(&t.Spec)
+	switch {
+	case Follows(snap, t):
+		return fmt.Sprintf("its tasks stay with their data (%s): see shoal volume move", strings.Join(Names(t), ", "))
+	case len(mounts) > 0 && RelocationStopsFirst(snap, svc, t):
+		return "each task stops before its replacement starts, because both would write to " + mounts[0].Target
+	}
+
+	return ""
+}
+
+// Risk is something that a service does to its data which its user may not expect.
+type Risk struct{ Text, Remedy string }
+
+func (r Risk) String() string { return r.Text + "; " + r.Remedy }
+
+// OrderRisks returns what start-first means for the service's data: it is not obeyed, or it makes two writers.
+func OrderRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
+	if !startsFirst(svc.Spec.UpdateConfig) && !startsFirst(svc.Spec.RollbackConfig) || allowsOverlap(svc) {
+		return nil
+	}
+
+	t := NextTask(svc, 1)
+	if names := Contested(snap, svc, t, t); len(names) > 0 {
+		return []Risk{{
+			Text: fmt.Sprintf("%s is updated stop-first, not start-first, because two tasks would write to %s",
+				svc.Spec.Name, NameVolumes(names)),
+			Remedy: allowOverlap + " allows that, if the program can share its files",
+		}}
+	}
+
+	var shared []string
+	for _, m := range writableMounts(&t.Spec) {
+		isOwn := m.Source == "" || strings.Contains(m.Source, ".Task.ID") || strings.Contains(m.Source, ".Task.Name")
+		if !isOwn && !strings.HasSuffix(m.Source, ".sock") {
+			shared = append(shared, m.Source)
+		}
+	}
+	if len(shared) == 0 {
+		return nil
+	}
+
+	return []Risk{{
+		Text: fmt.Sprintf("with start-first, two tasks of %s may write to %s at once, which destroys a database",
+			svc.Spec.Name, strings.Join(shared, ", ")),
+		Remedy: "use stop-first, or accept it with " + allowOverlap,
+	}}
+}
+
+// NameVolumes returns "volume a" or "volumes a, b".
+func NameVolumes(names []string) string {
+	return text.Plural(len(names), "volume") + " " + strings.Join(names, ", ")
+}
