@@ -379,10 +379,7 @@ func TestUpdateAndRollback(t *testing.T) {
 func TestTasksThatAreUpToDate(t *testing.T) {
 	c, s := newControl(t, fakeRegistry{})
 	id := mustCreate(t, c, spec("web", 2))
-	svc, err := c.Service(t.Context(), "web", false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	svc, _ := s.Snapshot().ServiceByName("web")
 
 	for i, image := range []string{"hello:1", "hello:0"} {
 		task := &cluster.Task{ServiceName: "web"}

@@ -1,11 +1,11 @@
 package control
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
@@ -30,6 +30,12 @@ func (c *Control) FinishUpgrade(ctx context.Context) error {
 func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
 	if err := checkDataLabel(s.Spec.Labels); err != nil {
 		return err
+	}
+
+	if v, ok := s.Spec.Labels[homes.LabelOverlap]; ok {
+		if _, err := strconv.ParseBool(v); err != nil {
+			return invalidArgument("invalid value %q of label %s: must be true or false", v, homes.LabelOverlap)
+		}
 	}
 
 	configured, err := checkVolumeLabels(s)
@@ -109,30 +115,6 @@ func checkVolumeLabels(s *cluster.Service) (configured bool, err error) {
 	}
 
 	return configured, nil
-}
-
-// labelWarnings names the labels that look like a volume's settings but have no effect, so that no user counts on
-// copies which are never made.
-func labelWarnings(s *cluster.Service) (warnings []string) {
-	container := s.Spec.TaskTemplate.ContainerSpec
-	for _, labels := range []map[string]string{s.Spec.Labels, container.Labels} {
-		for key := range cluster.SettingLabels(mount.Mount{VolumeOptions: &mount.VolumeOptions{Labels: labels}}) {
-			warnings = append(warnings, fmt.Sprintf("label %s has no effect on a service: put it on the volume", key))
-		}
-	}
-
-	for name, m := range homes.Mounts(homes.NextTask(s, 1)) {
-		settings := cluster.SettingLabels(m)
-		for key := range cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels {
-			if _, known := settings[key]; !known && strings.HasPrefix(strings.ToLower(key), "shoal.") {
-				warnings = append(warnings, fmt.Sprintf(
-					"label %q has no effect on volume %s: see shoal volume update --help", key, name))
-			}
-		}
-	}
-
-	slices.Sort(warnings)
-	return warnings
 }
 
 // dataWarnings tells the user where a service's volumes behave other than in Swarm, or than their labels suggest.

@@ -7,69 +7,45 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // setAllDefaults fills in unset fields with Swarm's API defaults.
 func setAllDefaults(s *swarm.ServiceSpec) {
 	t := &s.TaskTemplate
+	t.RestartPolicy = cmp.Or(t.RestartPolicy, &swarm.RestartPolicy{})
+	*t = cluster.WithShownDefaults(*t) // copies what is changed below
 	if c := t.ContainerSpec; c != nil {
-		cc := *c
-		if cc.StopGracePeriod == nil {
-			d := 10 * time.Second
-			cc.StopGracePeriod = &d
-		}
-
-		if cc.DNSConfig == nil {
-			cc.DNSConfig = &swarm.DNSConfig{}
-		}
-
-		if cc.Isolation == "" {
-			cc.Isolation = "default"
-		}
-
-		t.ContainerSpec = &cc
+		c.StopGracePeriod = cmp.Or(c.StopGracePeriod, new(10*time.Second))
+		c.DNSConfig = cmp.Or(c.DNSConfig, &swarm.DNSConfig{})
 	}
 
-	if t.Resources == nil {
-		t.Resources = &swarm.ResourceRequirements{}
-	}
+	t.Resources = cmp.Or(t.Resources, &swarm.ResourceRequirements{})
+	t.RestartPolicy.Delay = cmp.Or(t.RestartPolicy.Delay, new(5*time.Second))
+	t.Placement = cmp.Or(t.Placement, &swarm.Placement{})
 
-	r := swarm.RestartPolicy{}
-	if t.RestartPolicy != nil {
-		r = *t.RestartPolicy
-	}
-
-	if r.Condition == "" {
-		r.Condition = swarm.RestartPolicyConditionAny
-	}
-
-	if r.Delay == nil {
-		d := 5 * time.Second
-		r.Delay = &d
-	}
-
-	if r.MaxAttempts == nil {
-		r.MaxAttempts = new(uint64)
-	}
-
-	t.RestartPolicy = &r
-	if t.Placement == nil {
-		t.Placement = &swarm.Placement{}
-	}
-
-	if t.Runtime == "" {
-		t.Runtime = swarm.RuntimeContainer
-	}
-
-	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
-		if *u == nil && !isJob(s.Mode) { // jobs must not have one, and clients send this spec back
-			*u = &swarm.UpdateConfig{Parallelism: 1, Monitor: 5 * time.Second}
+	if !isJob(s.Mode) { // jobs must not have one, and clients send this spec back
+		for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
+			c := *cmp.Or(*u, &swarm.UpdateConfig{Parallelism: 1})
+			c.Monitor = cmp.Or(c.Monitor, 5*time.Second)
+			*u = &c
 		}
 	}
 
 	*s = withStoredDefaults(*s)
 	e := endpointSpec(*s)
 	s.EndpointSpec = &e
+}
+
+// showDefaults applies [cluster.WithShownDefaults] to both specs of a service that is about to be sent to a client.
+func showDefaults(s *swarm.Service) {
+	s.Spec.TaskTemplate = cluster.WithShownDefaults(s.Spec.TaskTemplate)
+	if s.PreviousSpec != nil {
+		previous := *s.PreviousSpec
+		previous.TaskTemplate = cluster.WithShownDefaults(previous.TaskTemplate)
+		s.PreviousSpec = &previous
+	}
 }
 
 // withStoredDefaults fills in the fields that Swarm stores even when the user leaves them out: the mode's counts, the

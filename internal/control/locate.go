@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // minIDPrefix is the shortest ID prefix that matches a task or container on another node. It is the length that
@@ -48,7 +49,8 @@ func NodeDisplayName(snap *store.Snapshot, id string) string {
 }
 
 // LocateTask finds the task container that ref names. ref is one of:
-//   - SERVICE.SLOT, for the slot's running task or else its latest task with a container
+//   - SERVICE.SLOT, for the slot's running task or else its latest task with a container; if that task's node is
+//     down, for its replacement
 //   - SERVICE.SLOT.TASK, the name of a task's container
 //   - a container ID or, if byTask is set, a task ID, in full or as a prefix of at least 12 characters
 //
@@ -116,7 +118,7 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 			return nil, errNotFound
 		}
 
-		return best, nil
+		return skipLostTask(snap, best), nil
 	}
 
 	if len(ref) < minIDPrefix {
@@ -141,6 +143,19 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 	}
 
 	return found, nil
+}
+
+// skipLostTask returns the task that has taken t's slot if t's node is down, and otherwise t.
+func skipLostTask(snap *store.Snapshot, t *cluster.Task) *cluster.Task {
+	claim, ok := store.Get[*cluster.Claim](snap, t.SlotClaim())
+	if !ok || homes.IsUp(snap, t.NodeID) {
+		return t
+	}
+
+	if owner, ok := store.Get[*cluster.Task](snap, claim.Owner); ok {
+		return owner
+	}
+	return t
 }
 
 // isBetterMatch reports whether t is a better match than other for a reference to their slot. A running task wins,

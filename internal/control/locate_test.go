@@ -10,6 +10,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 func TestLocateTask(t *testing.T) {
@@ -79,5 +81,26 @@ func TestLocateTask(t *testing.T) {
 		if err == nil && at.TaskID != tt.want || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s is %+v, %v; want %s", tt.ref, at, err, tt.want)
 		}
+	}
+}
+
+func TestASlotsNameSkipsATaskOnALostNode(t *testing.T) {
+	s := plantest.New(t)
+	s.Put(&cluster.Swarm{})
+	s.Node("n1", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
+	db := s.Service("db", 1)
+
+	lost, next := homes.NextTask(db, 1), homes.NextTask(db, 1)
+	lost.ID, lost.NodeID, lost.DesiredState = "lost", "n1", swarm.TaskStateShutdown
+	lost.Status.State, lost.Status.ContainerStatus = swarm.TaskStateRunning, &swarm.ContainerStatus{ContainerID: "c"}
+	next.ID, next.DesiredState = "next", swarm.TaskStateRunning
+	next.Status = swarm.TaskStatus{State: swarm.TaskStatePending, Err: "its data is on n1"}
+	s.Put(lost, next, &cluster.Claim{ID: next.SlotClaim(), Owner: next.ID})
+
+	c := control.New(nil)
+	c.Activate(&control.Manager{Store: s.Store, ReadBarrier: func(context.Context) error { return nil }})
+	const want = "task db.1.next has no container: it is pending: its data is on n1"
+	if at, err := c.LocateTask(t.Context(), "db.1", false); err == nil || err.Error() != want {
+		t.Errorf("got %+v, %v; want %q", at, err, want)
 	}
 }

@@ -45,6 +45,7 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 		}
 
 		api := s.Service // a shallow copy suffices: the list is only encoded
+		showDefaults(&api)
 		showEffectiveReplicas(&api, s)
 		showFinalStatus(&api, snap, s)
 		if status {
@@ -70,6 +71,7 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 	}
 
 	out := s.Clone().(*cluster.Service).Service
+	showDefaults(&out)
 	showEffectiveReplicas(&out, s)
 	showFinalStatus(&out, snap, s)
 	if insertDefaults {
@@ -178,7 +180,7 @@ func (c *Control) CreateService(
 		return out, err
 	}
 
-	out.Warnings = append(out.Warnings, serviceWarnings(m.Store.Snapshot(), s, true)...)
+	out.Warnings = append(out.Warnings, serviceWarnings(m.Store.Snapshot(), s, nil)...)
 	return out, nil
 }
 
@@ -446,7 +448,7 @@ func (c *Control) UpdateService(
 
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, opts.EncodedAuth)
-		warnings = append(warnings, serviceWarnings(tx.Snapshot, s, false)...)
+		warnings = append(warnings, serviceWarnings(tx.Snapshot, s, old)...)
 		return claimPorts(tx, s, old)
 	})
 }

@@ -149,6 +149,7 @@ func (c *Control) Task(ctx context.Context, ref string) (*swarm.Task, error) {
 // inspectTask returns the API representation of a task, with its networks filled in.
 func inspectTask(snap *store.Snapshot, t *cluster.Task) swarm.Task {
 	out := t.Clone().(*cluster.Task).Task
+	out.Spec = cluster.WithShownDefaults(out.Spec)
 	for i, a := range out.NetworksAttachments {
 		if n, ok := store.Get[*cluster.Network](snap, a.Network.ID); ok {
 			out.NetworksAttachments[i].Network = n.Clone().(*cluster.Network).Network

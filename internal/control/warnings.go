@@ -6,12 +6,28 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// serviceWarnings tells the user which settings of a service that was just created or updated do less than they say.
-func serviceWarnings(snap *store.Snapshot, s *cluster.Service, created bool) []string {
-	return slices.Concat(edgeWarnings(snap, s), labelWarnings(s), dataWarnings(snap, s, created),
-		dnsWarnings(snap, s), addressWarnings(snap, s))
+// serviceWarnings tells the user which settings of a service that was just created or updated do less than they say,
+// or put its data at risk. old is nil for a new service.
+func serviceWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
+	return slices.Concat(edgeWarnings(snap, s), labelWarnings(s), dataWarnings(snap, s, old == nil),
+		riskWarnings(snap, s, old), dnsWarnings(snap, s), addressWarnings(snap, s))
+}
+
+// riskWarnings tells what the service's update order and a change of its replicas mean for its data.
+func riskWarnings(snap *store.Snapshot, s, old *cluster.Service) (warnings []string) {
+	var before uint64
+	if old != nil {
+		before = old.Replicas()
+	}
+
+	for _, risk := range slices.Concat(homes.OrderRisks(snap, s), homes.ScalingRisks(snap, s, before)) {
+		warnings = append(warnings, risk.String())
+	}
+
+	return warnings
 }
 
 // addressWarnings names the labels for single ports that may leave a port open on more addresses than the user meant.

@@ -129,6 +129,13 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 			"shoal service update --data follow SERVICE, or --data any if that is intended")
 	}
 
+	data := homes.Load(snap)
+	for svc := range store.List[*cluster.Service](snap) {
+		for _, risk := range data.StandingRisks(svc) {
+			warn("volumes", risk.Text, risk.Remedy)
+		}
+	}
+
 	for v := range store.List[*cluster.Volume](snap) {
 		for _, p := range homes.Problems(snap, v, now) {
 			warn("volumes", p.Text, "shoal volume ls --swarm")

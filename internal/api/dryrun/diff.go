@@ -54,7 +54,11 @@ func diffSnapshots(before, after *store.Snapshot) ([]shoalapi.DryRunChange, erro
 // which would run again, since updating a job starts a run.
 func diffServices(before, after *store.Snapshot) ([]shoalapi.DryRunChange, error) {
 	out, err := diffRecords(before, after, "service", func(s *cluster.Service) (string, any) {
-		return s.Spec.Name, s.Spec
+		spec := s.Spec
+		if _, existed := store.Get[*cluster.Service](before, s.ID); existed { // clients send the defaults back
+			spec.TaskTemplate = cluster.WithShownDefaults(spec.TaskTemplate)
+		}
+		return spec.Name, spec
 	})
 	for s := range store.List[*cluster.Service](after) {
 		if startsJobRun(before, s) &&
