@@ -54,7 +54,7 @@ func printScale(w io.Writer, s *shoalapi.ServiceScale) {
 		percent float64
 	}{{"CPU:     ", s.CPU}, {"Memory:  ", s.Memory}} {
 		if t.percent > 0 {
-			fmt.Fprintf(w, "%s to be %g%%\n", t.name, t.percent)
+			fmt.Fprintf(w, "%s aims at %g%% for each task\n", t.name, t.percent)
 		}
 	}
 

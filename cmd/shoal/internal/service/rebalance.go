@@ -20,13 +20,15 @@ import (
 const rebalancePollInterval = 300 * time.Millisecond
 
 func newRebalanceCommand(dockerCLI command.Cli) *cobra.Command {
-	var detach bool
+	var detach, quiet bool
 	cmd := &cobra.Command{
 		Use:   "rebalance [OPTIONS] SERVICE [SERVICE...]",
 		Short: "Spread the tasks of services evenly over the nodes",
 		Long: `Move tasks of replicated services until they are spread over the nodes as new
 tasks would be. The service's update parallelism sets how many move at a time.
-Each replacement starts first, unless the update order is stop-first.
+Each replacement starts first, unless the update order is stop-first, or the
+service has a writable mount and no update order. Tasks that follow their data
+stay where it is.
 
 A service with the label shoal.rebalance=auto is rebalanced automatically when
 a node joins or comes back.`,
@@ -34,7 +36,7 @@ a node joins or comes back.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var errs []error
 			for _, name := range args {
-				if err := runRebalance(cmd.Context(), dockerCLI, name, detach); err != nil {
+				if err := runRebalance(cmd.Context(), dockerCLI, name, detach, quiet); err != nil {
 					errs = append(errs, err)
 				}
 			}
@@ -46,10 +48,11 @@ a node joins or comes back.`,
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false,
 		"Exit immediately instead of waiting for the service to be balanced")
+	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "Suppress progress output")
 	return cmd
 }
 
-func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detach bool) error {
+func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detach, quiet bool) error {
 	path := shoalapi.PathServiceRebalance.For(name)
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "", nil)
 	if err != nil {
@@ -57,6 +60,14 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 	}
 
 	resp.Body.Close()
+	e, _, err := fetchExplanation(ctx, dockerCLI, name)
+	if err != nil {
+		return err
+	}
+	if e.RebalanceNote != "" {
+		fmt.Fprintf(dockerCLI.Err(), "%s: %s\n", name, e.RebalanceNote)
+	}
+
 	if detach {
 		fmt.Fprintln(dockerCLI.Out(), name)
 		return nil
@@ -66,19 +77,9 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 	tick := time.NewTicker(rebalancePollInterval)
 	defer tick.Stop()
 
-	for {
-		e, _, err := fetchExplanation(ctx, dockerCLI, name)
-		if err != nil {
-			return err
-		}
-
-		if !e.Rebalancing {
-			fmt.Fprintf(dockerCLI.Out(), "%s balanced\n", name)
-			return nil
-		}
-
+	for e.Rebalancing {
 		// Rebalancing stalls while tasks are pending, so show the first reason whenever it changes.
-		if len(e.Waiting) > 0 && e.Waiting[0].Reason != lastReason {
+		if len(e.Waiting) > 0 && e.Waiting[0].Reason != lastReason && !quiet {
 			w := e.Waiting[0]
 			lastReason = w.Reason
 			fmt.Fprintf(dockerCLI.Err(), "%s: waiting for %s: %s\n", name, text.Count(len(w.Tasks), "task"), w.Reason)
@@ -89,5 +90,18 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+
+		e, _, err = fetchExplanation(ctx, dockerCLI, name)
+		if err != nil {
+			return err
+		}
 	}
+
+	if quiet {
+		fmt.Fprintln(dockerCLI.Out(), name)
+		return nil
+	}
+
+	fmt.Fprintf(dockerCLI.Out(), "%s balanced\n", name)
+	return nil
 }
