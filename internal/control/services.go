@@ -155,6 +155,9 @@ func (c *Control) CreateService(
 		if err := checkEdge(tx.Snapshot, s); err != nil {
 			return err
 		}
+		if err := checkSpelling(tx.Snapshot, s); err != nil {
+			return err
+		}
 		if err := applyDataPolicy(tx, s, nil); err != nil {
 			return err
 		}
@@ -427,6 +430,9 @@ func (c *Control) UpdateService(
 			return err
 		}
 		if err := checkEdge(tx.Snapshot, s); err != nil {
+			return err
+		}
+		if err := checkSpelling(tx.Snapshot, s); err != nil {
 			return err
 		}
 		if err := applyDataPolicy(tx, s, old); err != nil {
