@@ -111,7 +111,7 @@ type FormerHome struct {
 	HandedOver bool `json:",omitempty"`
 	// StoppedAt dates the data that was handed over, in swarm time.
 	StoppedAt time.Time `json:"StoppedAt,omitzero"`
-	// Lost means that the node was down, and may have taken writes that no user chose to discard.
+	// Lost means that the node was down or without its disk, and may have writes that no user chose to discard.
 	Lost bool `json:",omitempty"`
 }
 

@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -65,16 +66,25 @@ func unknownVolume(snap *store.Snapshot, name string) error {
 	return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("the swarm knows no volume %q: %s", name, hint))
 }
 
-// findVolume returns the only volume that ref refers to.
+// findVolume returns the only volume that ref refers to or, of several, the only one that a task needs.
 func findVolume(snap *store.Snapshot, ref string) (*cluster.Volume, error) {
 	found, err := findVolumes(snap, ref)
 	if err != nil {
 		return nil, err
 	}
-	if len(found) > 1 {
+	if len(found) == 1 {
+		return found[0], nil
+	}
+
+	// The name of another stack's or service's data is no choice among replicas.
+	isIdle := func(v *cluster.Volume) bool { return len(homes.Needs(snap, v)) == 0 }
+	needed := slices.DeleteFunc(slices.Clone(found), isIdle)
+	isForeign := func(v *cluster.Volume) bool { return !slices.Equal(v.Owners, found[0].Owners) }
+	if len(needed) != 1 || slices.ContainsFunc(found, isForeign) {
 		return nil, ambiguousVolume(snap, ref, found)
 	}
-	return found[0], nil
+
+	return needed[0], nil
 }
 
 func ambiguousVolume(snap *store.Snapshot, ref string, found []*cluster.Volume) error {
@@ -107,50 +117,23 @@ func (c *Control) MoveVolume(ctx context.Context, req cluster.VolumeRequest) (st
 // RecoverVolume starts to make a node's copy the data of a lost volume, along with the node's copies of the volumes
 // that share tasks with it. It returns the move's ID.
 func (c *Control) RecoverVolume(ctx context.Context, req cluster.VolumeRequest) (string, error) {
-	return c.beginMove(ctx, req, cluster.SourceCopy, func(tx *store.Tx, g *homes.Group, to *cluster.Node) error {
-		hasCopy := func(v *cluster.Volume) bool {
-			_, ok := homes.RecoverableOn(v, to.ID)
-			return ok
-		}
-
-		switch v := g.Volumes[0]; {
-		case !homes.IsLost(tx.Snapshot, v):
-			return fmt.Errorf("%s is up and has all its data; use shoal volume move",
-				homes.Hostname(tx.Snapshot, v.Home))
-		case !hasCopy(v):
-			return fmt.Errorf("%s has no complete copy", nodeName(to))
-		}
-
-		if err := checkCopiesFit(tx.Snapshot, g, to.ID); err != nil && !req.Force {
-			return err
-		}
-
-		*g = *g.Only(func(v *cluster.Volume) bool { return homes.IsLost(tx.Snapshot, v) && hasCopy(v) })
-		return g.CheckVacancy(to)
-	})
-}
-
-// checkCopiesFit returns an error, with the way out, if a recovery on the node would mix data of different moments.
-func checkCopiesFit(snap *store.Snapshot, g *homes.Group, nodeID string) error {
-	const wayOut = "A database may not survive that; --force goes on anyway"
-	for _, v := range g.Volumes {
-		if !homes.IsLost(snap, v) {
-			return fmt.Errorf("its tasks also use %s, which keeps its newer data. %s", v.Name, wayOut)
-		}
+	m, err := c.activeManager()
+	if err != nil {
+		return "", err
 	}
 
-	err := g.CheckMoment(nodeID)
-	if err == nil {
+	return c.beginMove(ctx, req, cluster.SourceCopy, func(_ *store.Tx, g *homes.Group, to *cluster.Node) error {
+		r := g.PlanRecovery(to, m.Store.Now())
+		switch {
+		case r.Refusal != "":
+			return errors.New(r.Refusal)
+		case r.Mismatch != "" && !req.Force:
+			return errors.New(r.Mismatch)
+		}
+
+		*g = *r.Group
 		return nil
-	}
-
-	for _, c := range homes.Recoverable(g.Volumes[0]) {
-		if homes.IsUp(snap, c.Node) && g.CheckMoment(c.Node) == nil {
-			return fmt.Errorf("%w. For copies of one moment, add --from %s", err, homes.Hostname(snap, c.Node))
-		}
-	}
-
-	return fmt.Errorf("%w. %s", err, wayOut)
+	})
 }
 
 // beginMove writes the first step of a requested move; the volume planner takes it from there. prepare refuses the
@@ -322,10 +305,15 @@ func (c *Control) ForgetVolume(ctx context.Context, req cluster.VolumeRequest) e
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		v, err := findVolume(tx.Snapshot, req.Volume)
+		found, err := findVolumes(tx.Snapshot, req.Volume)
 		if err != nil {
 			return err
 		}
+		if len(found) > 1 { // the one in use is hardly meant
+			return ambiguousVolume(tx.Snapshot, req.Volume, found)
+		}
+
+		v := found[0]
 		if v.Moving != nil {
 			return refusal("volume %s is moving: wait, or run shoal volume move --cancel %s", v.Name, req.Volume)
 		}
@@ -341,20 +329,29 @@ func (c *Control) ForgetVolume(ctx context.Context, req cluster.VolumeRequest) e
 	})
 }
 
-// checkHoldsNoData refuses to remove a node that is the home of volumes.
+// checkHoldsNoData refuses to remove a node that is the home of volumes, or has what is left of lost ones.
 func checkHoldsNoData(snap *store.Snapshot, n *cluster.Node) error {
-	var refs []string
-	for v := range snap.VolumesByHome(n.ID) {
-		if homes.HoldsData(v) {
-			refs = append(refs, homes.Ref(snap, v))
+	var own, copies []string
+	for v := range store.List[*cluster.Volume](snap) {
+		switch {
+		case !homes.HoldsData(v):
+		case v.Home == n.ID:
+			own = append(own, homes.Ref(snap, v))
+		case homes.IsLost(snap, v) && slices.Contains(v.FallbackNodes(), n.ID):
+			copies = append(copies, homes.Ref(snap, v))
 		}
 	}
 
-	if len(refs) == 0 {
-		return nil
+	slices.Sort(own)
+	slices.Sort(copies)
+	switch {
+	case len(copies) > 0:
+		return refusal("node %s has a copy of %s, whose home is lost: recover or forget it with shoal volume, "+
+			"or use --force", nodeName(n), strings.Join(copies, ", "))
+	case len(own) > 0:
+		return refusal("node %s has the data of %s: move, recover or forget it with shoal volume, or use --force",
+			nodeName(n), strings.Join(own, ", "))
 	}
 
-	slices.Sort(refs)
-	return refusal("node %s has the data of %s: move, recover or forget it with shoal volume, or use --force",
-		nodeName(n), strings.Join(refs, ", "))
+	return nil
 }

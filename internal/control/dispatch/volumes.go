@@ -10,7 +10,9 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -26,6 +28,8 @@ const (
 	defaultCopyPort = 7946
 	// maxVolumeReportBytes limits what one node can add to a volume's record.
 	maxVolumeReportBytes = 64 << 10
+	// asideNameCharacters are those of a volume's name, and the one before the epoch.
+	asideNameCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-@"
 )
 
 // volumeView is the volumes in a view.
@@ -79,8 +83,14 @@ func nextVolumes(old volumeView, snap *store.Snapshot, rebuild bool) volumeView 
 
 // volumeFor returns a volume as the node sees it.
 func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Volume {
-	out := protocol.Volume{Volume: *v, InUse: len(homes.Uses(snap, v)) > 0}
+	out := protocol.Volume{Volume: *v, InUse: homes.IsInUse(snap, v)}
 	out.Meta, out.StateVersion = swarm.Meta{}, 0
+
+	// The record of a lost volume keeps holders that have left. A home that returns must not admit them.
+	out.CopyOn = slices.DeleteFunc(slices.Clone(v.CopyOn), func(id string) bool {
+		_, member := store.Get[*cluster.Node](snap, id)
+		return !member
+	})
 
 	out.Reports = nil
 	if r, ok := v.Reports[node]; ok {
@@ -167,6 +177,9 @@ func checkVolumeReports(reports map[string]cluster.VolumeReport) error {
 		if err == nil {
 			err = store.Unmarshal(b, &r) // a time after the year 9999 can be written but not read
 		}
+		if err == nil {
+			err = checkReportTexts(r)
+		}
 		if err != nil {
 			return fmt.Errorf("the report on volume %s is invalid: %w", id, err)
 		}
@@ -174,6 +187,26 @@ func checkVolumeReports(reports map[string]cluster.VolumeReport) error {
 			return fmt.Errorf("the report on volume %s has %d bytes, at most %d", id, len(b), maxVolumeReportBytes)
 		}
 	}
+	return nil
+}
+
+// checkReportTexts returns an error for a text that could control a terminal, or a name that is unsafe in the commands
+// that users are told to run.
+func checkReportTexts(r cluster.VolumeReport) error {
+	for _, a := range r.Aside {
+		if a.Name == "" || a.Name[0] == '-' || strings.Trim(a.Name, asideNameCharacters) != "" {
+			return fmt.Errorf("%.80q is not the name of a volume", a.Name)
+		}
+	}
+
+	b := r.Backup
+	texts := []string{r.CopyErr, r.MoveErr, r.LaterOn, b.Place, b.ID, b.Saved.Err, b.Tested.Err, b.Pruned.Err}
+	for _, s := range texts {
+		if strings.ContainsFunc(s, func(c rune) bool { return !unicode.IsPrint(c) }) {
+			return fmt.Errorf("%.80q is not one printable line", s)
+		}
+	}
+
 	return nil
 }
 

@@ -72,6 +72,43 @@ func TestOnlyNodesWithAPartSeeAndReportAVolume(t *testing.T) {
 	})
 }
 
+func TestAReportCannotControlATerminal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newVolumeWorld(t)
+		leader := w.startLeader()
+		aside := func(name string) []cluster.AsideData { return []cluster.AsideData{{Name: name, Epoch: 1}} }
+
+		for i, r := range []cluster.VolumeReport{
+			{Aside: aside("my_data.2@1.2"), MoveErr: `cannot read "größe"`}, // the only valid one
+			{Aside: aside("data@1; reboot")},
+			{Aside: aside("--force")},
+			{Aside: aside("")},
+			{MoveErr: "\x1b[2J"},
+			{CopyErr: "two\nlines"},
+			{Backup: cluster.BackupState{Saved: cluster.BackupOutcome{Err: "\u202e"}}},
+		} {
+			reports := []protocol.NodeReport{{NodeID: "n2", Volumes: map[string]cluster.VolumeReport{"v": r}}}
+			err := protocol.Post(t.Context(), w.dial(leader, "n2"), protocol.PathStatus,
+				protocol.StatusRequest{Nodes: reports})
+			if (err == nil) != (i == 0) {
+				t.Errorf("%+v: %v", r, err)
+			}
+		}
+	})
+}
+
+func TestAHomeIsNotToldToAdmitARemovedHolder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newVolumeWorld(t)
+		w.updateVolume(func(v *cluster.Volume) { v.CopyOn = []string{"n2", "removed"} })
+
+		got := mustOpen(t, w.dial(w.startLeader(), "n1")).next().Volumes.All[0].CopyOn
+		if !slices.Equal(got, []string{"n2"}) {
+			t.Errorf("CopyOn is %q, want only n2", got)
+		}
+	})
+}
+
 func TestLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newVolumeWorld(t)

@@ -39,7 +39,11 @@ func TestVolumeRules(t *testing.T) {
 		v.Home, v.Users = "gone", []cluster.VolumeUser{{Service: "db", Slot: 1}}
 		v.Former[0].Lost = true
 	})
-	f.expect("volume-lost: was on gone", "volume-diverged: may lack writes that host-b kept as data@1")
+	const diverged = "volume-diverged: may lack writes that host-b kept as data@1"
+	f.expect(diverged) // no task needs it
+
+	plantest.Change(f.Swarm, "db", func(s *cluster.Service) { *s.Spec.Mode.Replicated.Replicas = 1 })
+	f.expect("service-down", "volume-lost: was on gone", diverged)
 }
 
 func TestBackupRule(t *testing.T) {

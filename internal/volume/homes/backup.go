@@ -30,10 +30,14 @@ func describeLackOfBackups(snap *store.Snapshot, v *cluster.Volume, now time.Tim
 		return "gets no backups: " + err.Error()
 	}
 
+	if straying := describeStraying(snap, v); straying != "" {
+		return straying
+	}
+
 	switch due, ref := v.Settings.Backup.Due(state), Ref(snap, v); {
 	case state.Saved.Err != "":
 		return fmt.Sprintf("cannot be backed up to %s. On %s: %s", state.Place, Hostname(snap, v.Home), state.Saved.Err)
-	case !due.IsZero() && now.Sub(due) > backupSlack:
+	case !state.Paused && !due.IsZero() && now.Sub(due) > backupSlack:
 		return fmt.Sprintf("still lacks the backup that was due at %s. To see why: shoal volume backup %s",
 			due.UTC().Format(time.RFC3339), ref)
 	case state.Tested.Err != "":

@@ -94,7 +94,7 @@ func (m *Map) addRecord(v *cluster.Volume) {
 func Load(snap *store.Snapshot) *Map {
 	m := newMap(snap)
 	for _, t := range m.tasks {
-		if t.WantsToRun() && (t.JobIteration == nil || t.Status.State != swarm.TaskStateComplete) {
+		if wantsData(t) {
 			m.Want(t)
 		}
 

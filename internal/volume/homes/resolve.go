@@ -244,14 +244,7 @@ func Whereabouts(snap *store.Snapshot, v *cluster.Volume) string {
 
 // DescribeLoss completes a sentence about a lost volume with what happened and the way out.
 func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
-	wayOut := "start empty: shoal volume forget " + Ref(snap, v)
-	if len(Recoverable(v)) > 0 {
-		wayOut = "go on with a copy: shoal volume recover " + Ref(snap, v)
-	} else if v.BackupState().ID != "" || awaitsRestore(v) {
-		wayOut = "go on with a backup: shoal volume restore --to NODE " + Ref(snap, v)
-	}
-
-	home := Hostname(snap, v.Home)
+	wayOut, home := describeWayOut(snap, v), Hostname(snap, v.Home)
 	namesake := findNamesake(snap, home)
 	switch _, member := store.Get[*cluster.Node](snap, v.Home); {
 	case !IsUp(snap, v.Home) && namesake != "":
@@ -262,7 +255,8 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 	case v.HomeReport().Missing && awaitsRestore(v):
 		return fmt.Sprintf("has not been restored on %s. To %s", home, wayOut)
 	case v.HomeReport().Vanished:
-		return fmt.Sprintf("has vanished from %s. Mount its disk and restart Shoal there, or %s", home, wayOut)
+		return fmt.Sprintf("has vanished from %s. Mount its disk and restart Shoal there (shoal doctor says more), "+
+			"or %s", home, wayOut)
 	case v.HomeReport().Missing:
 		return fmt.Sprintf("was removed from %s. To %s", home, wayOut)
 	}

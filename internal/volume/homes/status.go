@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -14,10 +15,17 @@ import (
 // List describes the volumes that hold data, sorted by name and home.
 func List(snap *store.Snapshot, now time.Time) []cluster.VolumeStatus {
 	all := []cluster.VolumeStatus{}
+	load := sync.OnceValue(func() *Map { return Load(snap) })
 	for v := range store.List[*cluster.Volume](snap) {
-		if HoldsData(v) {
-			all = append(all, describe(snap, v, now))
+		if !HoldsData(v) {
+			continue
 		}
+
+		s := describe(snap, v, now)
+		if s.Lost && len(s.Copies) > 0 {
+			judgeCopies(load().GroupOf(v), s.Copies, now)
+		}
+		all = append(all, s)
 	}
 
 	slices.SortStableFunc(all, func(a, b cluster.VolumeStatus) int {
@@ -61,12 +69,16 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 		Problems: Problems(snap, v, now),
 		Backup:   v.BackupState(),
 	}
-	for _, t := range Uses(snap, v) {
+	for _, t := range Needs(snap, v) {
 		s.UsedBy = append(s.UsedBy, fmt.Sprintf("%s.%d", t.ServiceName, t.Slot))
 	}
 	slices.Sort(s.UsedBy)
 
 	for _, c := range listCopies(v, s.Lost) {
+		if slices.Contains(CopyNodes(v), findSuccessor(snap, c.Node)) {
+			continue // it is listed under its machine's new ID
+		}
+
 		s.Size = cmp.Or(s.Size, v.Reports[c.Node].Size)
 		s.Copies = append(s.Copies, cluster.CopyStatus{
 			Node:   Hostname(snap, c.Node),
@@ -77,6 +89,16 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 	}
 
 	return s
+}
+
+// judgeCopies notes what stands in the way of a recovery from each copy, so that a client knows before it asks.
+func judgeCopies(g *Group, copies []cluster.CopyStatus, now time.Time) {
+	for i, c := range copies {
+		if n, member := store.Get[*cluster.Node](g.homes.snap, c.NodeID); member {
+			r := g.PlanRecovery(n, now)
+			copies[i].Refusal, copies[i].Mismatch = r.Refusal, r.Mismatch
+		}
+	}
 }
 
 func describeMove(snap *store.Snapshot, v *cluster.Volume, m *cluster.VolumeMove) *cluster.MoveStatus {
@@ -118,9 +140,10 @@ func Problems(snap *store.Snapshot, v *cluster.Volume, now time.Time) []cluster.
 		add(cluster.VolumeLost, describeLaterHome(snap, v))
 	case !IsLost(snap, v):
 		add(cluster.VolumeStuck, describeStuck(snap, v))
-		add(cluster.VolumeUncopied, cmp.Or(describeLackOfCopies(snap, v, now), describeFutileLease(snap, v)))
+		add(cluster.VolumeUncopied, cmp.Or(
+			describeLackOfCopies(snap, v, now), describeFutileCopies(snap, v), describeFutileLease(snap, v)))
 		add(cluster.VolumeUnsaved, describeLackOfBackups(snap, v, now))
-	case len(Uses(snap, v)) > 0 && v.Moving == nil:
+	case v.Moving == nil && (len(Needs(snap, v)) > 0 || isAwaited(snap, v)):
 		add(cluster.VolumeLost, DescribeLoss(snap, v))
 	}
 
@@ -149,11 +172,11 @@ func describeStuck(snap *store.Snapshot, v *cluster.Volume) string {
 	return fmt.Sprintf("cannot leave %s: %s", Hostname(snap, v.Home), reason)
 }
 
-// MustMove reports whether a drain or a constraint rules out the home for a service that uses the volume.
+// MustMove reports whether a drain or a constraint rules out the home for a slot that needs the volume.
 func MustMove(snap *store.Snapshot, v *cluster.Volume) bool {
 	return HoldsData(v) && slices.ContainsFunc(Uses(snap, v), func(t *cluster.Task) bool {
 		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
-		return mustLeave(snap, svc, v.Home)
+		return mustLeave(snap, svc, v.Home) && isSlotNeeded(snap, t)
 	})
 }
 
@@ -180,33 +203,9 @@ func describeLackOfCopies(snap *store.Snapshot, v *cluster.Volume, now time.Time
 		}
 	}
 
-	return ""
-}
-
-// describeFutileLease returns why the volume would not be recovered although its settings ask for that, or "".
-func describeFutileLease(snap *store.Snapshot, v *cluster.Volume) string {
-	const verdict = "will not recover by itself: "
-	if v.Settings.RecoverAfter == 0 {
-		return ""
+	if v.Settings.Copies > 0 && v.Settings.Backup.Place == "" { // otherwise it is a problem of the backups
+		return describeStraying(snap, v)
 	}
-
-	for _, t := range Uses(snap, v) {
-		for _, name := range Names(t) {
-			if other, ok := snap.VolumeAt(v.Home, name); ok && HoldsData(other) && other.Settings.RecoverAfter == 0 {
-				return fmt.Sprintf(verdict+"%s also uses %s, which needs --recover-after too", t.ServiceName, name)
-			}
-		}
-
-		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
-		if !slices.ContainsFunc(v.CopyOn, func(id string) bool { return !mustLeave(snap, svc, id) }) {
-			return verdict + "no node with a copy may run " + t.ServiceName
-		}
-	}
-
-	if !v.IsLeased() && len(CopyNodes(v)) > 0 {
-		return verdict + Hostname(snap, v.Home) + " has not confirmed the lease. If that lasts, see its log"
-	}
-
 	return ""
 }
 
@@ -249,8 +248,8 @@ func Explain(snap *store.Snapshot, svc *cluster.Service) []string {
 	for v := range store.List[*cluster.Volume](snap) {
 		where := fmt.Sprintf("%s on %s", v.Name, Hostname(snap, v.Home))
 		switch {
-		case !HoldsData(v):
-		case slices.ContainsFunc(Uses(snap, v), func(t *cluster.Task) bool { return t.ServiceID == svc.ID }):
+		case !HoldsData(v), !MountsVolume(svc, v) && !slices.Contains(names, v.Name):
+		case slices.ContainsFunc(Needs(snap, v), func(t *cluster.Task) bool { return t.ServiceID == svc.ID }):
 			if v.Moving != nil {
 				where += fmt.Sprintf(", moving to %s (%s)", Hostname(snap, v.Moving.To), v.Moving.Step)
 			}
@@ -258,7 +257,7 @@ func Explain(snap *store.Snapshot, svc *cluster.Service) []string {
 				where += ", " + stuck
 			}
 			lines = append(lines, where)
-		case slices.Contains(names, v.Name):
+		default:
 			lines = append(lines, where+" holds other data, which no task of this service uses")
 		}
 	}

@@ -17,6 +17,8 @@ const (
 	retryInterval = 15 * time.Second
 	// failureMemory is how long a failed move affects the choice of the next target.
 	failureMemory = 10 * time.Minute
+	// maxMovesPerNode limits the moves that copy from or to one node, each of which takes memory and room there.
+	maxMovesPerNode = 4
 )
 
 // need is a task's reason to move a volume.
@@ -58,11 +60,15 @@ func (b *planBuilder) findNeeds() []need {
 	return needs
 }
 
-// beginMoves starts the moves that are needed, and records why the others are impossible.
+// beginMoves starts the moves that are needed, a few for each node at a time, and records why others are impossible.
+// Tasks that wait come before those that still run.
 func (b *planBuilder) beginMoves(needs []need) {
+	slices.SortStableFunc(needs, func(x, y need) int { return count(x.task.NodeID != "") - count(y.task.NodeID != "") })
+
+	busy := b.countBusyMoves()
 	stuck := map[string]string{}
 	for _, n := range needs {
-		if stuck[n.volume.ID] != "" {
+		if stuck[n.volume.ID] != "" || busy[n.volume.Home] >= maxMovesPerNode && n.volume.Stuck == "" {
 			continue
 		}
 
@@ -79,8 +85,10 @@ func (b *planBuilder) beginMoves(needs []need) {
 			if n.join == nil {
 				stuck[n.volume.ID] = err.Error()
 			}
-		case b.mayRetry(n.volume):
+		case max(busy[g.Home()], busy[target]) < maxMovesPerNode && b.mayRetry(n.volume):
 			b.begin(g, target, cluster.SourceHome)
+			busy[g.Home()]++
+			busy[target]++
 		}
 	}
 
@@ -90,6 +98,27 @@ func (b *planBuilder) beginMoves(needs []need) {
 				b.edit(v.ID, func(v *cluster.Volume) { v.Stuck = reason }))
 		}
 	}
+}
+
+// countBusyMoves returns, by node ID, the planned moves from or to the node. One that has caught up and waits for its
+// turn does not count: it copies nothing, and may be waiting for a move that has yet to begin.
+func (b *planBuilder) countBusyMoves() map[string]int {
+	busy, counted := map[string]int{}, map[string]bool{}
+	for _, v := range b.volumes {
+		m := v.Moving
+		if m == nil || m.Source != cluster.SourceHome || counted[m.ID] {
+			continue
+		}
+		if r := v.Reports[m.To]; m.Step == cluster.StepCopying && r.Move == m.ID && r.Done != "" {
+			continue
+		}
+
+		counted[m.ID] = true
+		busy[v.Home]++
+		busy[m.To]++
+	}
+
+	return busy
 }
 
 func (b *planBuilder) begin(g *homes.Group, target string, source cluster.MoveSource) {
@@ -186,20 +215,28 @@ func (b *planBuilder) beginRecoveries() {
 	}
 }
 
-// mayRecoverOn reports whether the node's copies may take over without a user. Overdue ones may not:
-// they would lose far more than the interval that the user has accepted.
+// mayRecoverOn reports whether the node's copies may take over without a user. Overdue ones may not: they would lose
+// far more than the interval that the user has accepted. Nor may those for which only a hostname vouches.
 func (b *planBuilder) mayRecoverOn(g *homes.Group, nodeID string) bool {
-	isStale := func(v *cluster.Volume) bool {
+	isDoubtful := func(v *cluster.Volume) bool {
 		c, _ := homes.RecoverableOn(v, nodeID)
-		return c.Epoch != v.Epoch || homes.IsOverdue(v, c.At, v.LostAt)
+		return c.Epoch != v.Epoch || homes.IsOverdue(v, c.At, v.LostAt) ||
+			slices.Contains(homes.Rejoined(b.snap, v), nodeID)
 	}
 
 	n, ok := b.node(nodeID)
-	return ok && g.CheckMoment(nodeID) == nil && !slices.ContainsFunc(g.Volumes, isStale) && g.CheckTarget(n) == nil
+	return ok && g.CheckMoment(nodeID) == nil && !slices.ContainsFunc(g.Volumes, isDoubtful) && g.CheckTarget(n) == nil
 }
 
 // isRecoveryDue reports whether a recovery has to begin to be complete after the volume's RecoverAfter.
 func (b *planBuilder) isRecoveryDue(v *cluster.Volume) bool {
-	return v.Settings.RecoverAfter > 0 && homes.EnforcesLease(b.snap, v) && !v.LostAt.IsZero() &&
-		b.hasPassed(v.LostAt.Add(v.Settings.RecoverAfter-leaseWait)) && b.mayRetry(v)
+	if v.Settings.RecoverAfter == 0 || v.LostAt.IsZero() || !homes.IsLost(b.snap, v) {
+		return false
+	}
+
+	due := v.LostAt.Add(v.Settings.RecoverAfter)
+	if homes.IsUp(b.snap, v.Home) { // it confirms that its tasks have stopped, so no lease has to run out
+		return b.hasPassed(due) && b.mayRetry(v)
+	}
+	return homes.EnforcesLease(b.snap, v) && b.hasPassed(due.Add(-leaseWait)) && b.mayRetry(v)
 }

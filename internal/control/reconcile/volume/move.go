@@ -233,7 +233,7 @@ func (b *planBuilder) commitMove(m *move) {
 			Epoch:      v.Epoch,
 			HandedOver: m.Source == cluster.SourceHome,
 			StoppedAt:  m.Since,
-			Lost:       !homes.IsUp(b.snap, v.Home),
+			Lost:       !homes.IsUp(b.snap, v.Home) || m.Source == cluster.SourceCopy && !m.Requested,
 		})
 		if i := slices.Index(v.CopyOn, m.To); i >= 0 {
 			v.CopyOn[i] = v.Home // it has most of the data already

@@ -346,9 +346,15 @@ func TestANewHomeThatDiesLeavesTheOldData(t *testing.T) {
 
 func TestALeaseWithoutARecoveryIsAProblem(t *testing.T) {
 	for want, cause := range map[string]option{
-		"log, which needs --recover-after": mounts("data", "log"),
-		"no node with a copy may run db":   constraint("node.id==a"),
-		"a has not confirmed the lease":    mounts("data"),
+		"log, which has no copies": mounts("data", "log"),
+		"log, which needs --recover-after": func(s *cluster.Service) {
+			mounts("data", "log")(s)
+			protected("1", "")(s)
+			m := s.Spec.TaskTemplate.ContainerSpec.Mounts
+			m[1].VolumeOptions = m[0].VolumeOptions
+		},
+		"no node with a copy may run db": constraint("node.id==a"),
+		"a has not confirmed the lease":  mounts("data"),
 	} {
 		f := newDatabase(t, cause, protected("1", "10m"))
 		f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})

@@ -39,32 +39,47 @@ func markTask(t *cluster.Task, data cluster.TaskData) store.Change {
 func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 	change := func(why string, f func(*cluster.Volume)) { b.addGroup("volume "+v.Name+": "+why, b.edit(v.ID, f)) }
 	isSettled := func(f cluster.FormerHome) bool { return b.isSettled(v, f) }
-	hasLeft := func(id string) bool {
-		_, member := b.node(id)
-		return !member
-	}
 
 	uses := homes.Uses(b.snap, v)
 	labels := declaredLabels(uses, v.Name)
 	keepBackupLabels(labels, v.Declared)
-	up := homes.IsUp(b.snap, v.Home)
+	lost := homes.IsLost(b.snap, v)
 
 	switch {
 	case len(uses) > 0 && !maps.Equal(labels, v.Declared):
 		change("its labels have changed", func(v *cluster.Volume) { applyLabels(v, labels) })
 	case b.isObsolete(v, len(uses) > 0):
 		b.addGroup("volume "+v.Name+" is gone", store.Delete(v))
-	case !up && v.LostAt.IsZero():
+	case lost && v.LostAt.IsZero() && !b.isBeingFilled(v):
 		change("its home is lost", func(v *cluster.Volume) { v.LostAt = b.env.Now })
-	case up && !v.LostAt.IsZero():
+	case !lost && !v.LostAt.IsZero():
 		change("its home is back", func(v *cluster.Volume) { v.LostAt = time.Time{} })
 	case v.Moving == nil && (v.Lease != "") != (v.Settings.RecoverAfter > 0): // a recovery relies on its lease
 		change("its lease begins or ends", b.resetLease)
-	case slices.ContainsFunc(v.CopyOn, hasLeft): // even during a move, since it could still read the data
-		change("a copy's node has left", func(v *cluster.Volume) { v.CopyOn = slices.DeleteFunc(v.CopyOn, hasLeft) })
+	case lost && len(b.unaskedHolders(v)) > 0:
+		change("a machine with a copy has joined again", func(v *cluster.Volume) {
+			v.CopyOn = append(v.CopyOn, b.unaskedHolders(v)...)
+		})
+	case !lost && slices.ContainsFunc(v.CopyOn, b.hasLeft): // even during a move, since it could still read the data
+		change("a copy's node has left", func(v *cluster.Volume) { v.CopyOn = slices.DeleteFunc(v.CopyOn, b.hasLeft) })
 	case slices.ContainsFunc(v.Former, isSettled):
 		change("old data is gone", func(v *cluster.Volume) { v.Former = slices.DeleteFunc(v.Former, isSettled) })
 	}
+}
+
+func (b *planBuilder) hasLeft(nodeID string) bool {
+	_, member := b.node(nodeID)
+	return !member
+}
+
+// isBeingFilled reports whether the home lacks the volume only because a restore has yet to create it.
+func (b *planBuilder) isBeingFilled(v *cluster.Volume) bool {
+	return v.Epoch == 1 && v.Moving != nil && v.Moving.To == v.Home && homes.IsUp(b.snap, v.Home)
+}
+
+// unaskedHolders returns the nodes that may have a copy under an earlier ID. They report it once they are in CopyOn.
+func (b *planBuilder) unaskedHolders(v *cluster.Volume) []string {
+	return slices.DeleteFunc(homes.Rejoined(b.snap, v), func(id string) bool { return slices.Contains(v.CopyOn, id) })
 }
 
 func (b *planBuilder) resetLease(v *cluster.Volume) {
@@ -143,7 +158,7 @@ func (b *planBuilder) isObsolete(v *cluster.Volume, used bool) bool {
 	}
 
 	// A former home needs the record to learn that its data no longer counts.
-	unaware := func(f cluster.FormerHome) bool { return v.Reports[f.Node].Epoch <= f.Epoch }
+	unaware := func(f cluster.FormerHome) bool { return !b.hasLeft(f.Node) && v.Reports[f.Node].Epoch <= f.Epoch }
 	if homes.IsProtected(v) || v.Moving != nil || slices.ContainsFunc(v.Former, unaware) {
 		return false
 	}
@@ -158,10 +173,10 @@ func (b *planBuilder) isObsolete(v *cluster.Volume, used bool) bool {
 	})
 }
 
-// isSettled reports whether a former home has no data of that epoch left.
+// isSettled reports whether a former home has no data of that epoch left, or has left with data that is not needed.
 func (b *planBuilder) isSettled(v *cluster.Volume, f cluster.FormerHome) bool {
-	if _, member := b.node(f.Node); !member {
-		return true
+	if b.hasLeft(f.Node) {
+		return !f.HandedOver || !homes.IsLost(b.snap, v)
 	}
 
 	r := v.Reports[f.Node]

@@ -1,0 +1,23 @@
+package control
+
+import (
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// keepTemplate returns the template to store for an update. One that differs only in spelled-out defaults and in its
+// volumes' settings keeps the old form, so that no task restarts.
+func keepTemplate(old, next swarm.TaskSpec) swarm.TaskSpec {
+	switch {
+	case sameTemplate(old, next):
+		return old
+	case !sameTemplate(cluster.WithoutVolumeSettings(old), cluster.WithoutVolumeSettings(next)):
+		return next
+	}
+
+	container := *old.ContainerSpec
+	container.Mounts = next.ContainerSpec.Mounts
+	old.ContainerSpec = &container
+	return old
+}
