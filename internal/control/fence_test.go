@@ -225,6 +225,22 @@ func TestOperatorKeepsWhatAnAdminGave(t *testing.T) {
 	w.want(w.deploy(w.anna, "shop_web", given, withVolume("bank_data", shared)), "shoal.shared")
 }
 
+func TestOperatorAddsOnlyFreeNamesByTLSDomains(t *testing.T) {
+	w := newTwoStacks(t)
+	site := router("shop", "rule", "Host(`shop.test`)") + "," + router("shop", "tls", "true")
+	domain := func(option, name string) string { return router("shop", "tls.domains[0]."+option, name) }
+	w.want(w.deploy(w.anna, "shop_web", site), "")
+
+	w.want(w.deploy(w.anna, "shop_web", site, domain("main", "*.test.org")), "*.test.org")
+	w.want(w.deploy(w.anna, "shop_web", site, domain("main", "shop.test"), domain("sans", "bank.test")), "bank.test")
+	w.want(w.deploy(w.anna, "shop_web", site, domain("main", "www.shop.test")), "")
+
+	given := domain("main", "*.test.org")
+	w.want(w.deploy(w.root, "shop_web", site, given), "")
+	w.want(w.deploy(w.anna, "shop_web", site, given, domain("sans", "www.shop.test")), "")
+	w.want(w.deploy(w.anna, "shop_web", site, given, domain("sans", "*.test.net")), "*.test.net")
+}
+
 func TestOperatorCannotDropBackupSettings(t *testing.T) {
 	w := newTwoStacks(t)
 	w.put(store.Create(&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "offsite"}}))

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // firstOpenPort keeps SSH from operators, and ports 80 and 443, with which they could get any name's certificate.
@@ -34,6 +35,7 @@ func (f fence) checkAdditions(old, spec *swarm.ServiceSpec) error {
 		checkLogDriver(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver),
 		checkVolumeLabels(was.Mounts, c.Mounts),
 		checkVolumeLabelsKept(was.Mounts, c.Mounts),
+		f.checkBackupsFollowed(old, spec),
 		f.checkPorts(old, spec),
 		f.checkAliases(old, spec),
 		f.checkRoutes(old, spec),
@@ -76,6 +78,55 @@ func labelsOfVolume(mounts []mount.Mount, name string) map[string]string {
 		}
 	}
 	return labels
+}
+
+// checkBackupsFollowed refuses to let tasks run away from a volume that is backed up. Its home would go on saving data
+// that nothing writes to.
+func (f fence) checkBackupsFollowed(old, spec *swarm.ServiceSpec) error {
+	if !f.leavesData(spec) {
+		return nil
+	}
+
+	var allowed []string
+	if f.leavesData(old) {
+		allowed = f.backedUpVolumes(old)
+	}
+
+	for _, name := range f.backedUpVolumes(spec) {
+		if !slices.Contains(allowed, name) {
+			return fmt.Errorf("volume %q, which is backed up, in a service that is global or has %s=%s",
+				name, cluster.LabelData, cluster.DataAny)
+		}
+	}
+
+	return nil
+}
+
+// leavesData reports whether the spec's mode or labels keep its tasks from following their data.
+func (f fence) leavesData(spec *swarm.ServiceSpec) bool {
+	svc := &cluster.Service{DefaultData: cluster.DataFollow}
+	svc.Spec = *spec
+	return !svc.FollowsData(f.snap.Swarm())
+}
+
+// backedUpVolumes returns the names of the spec's volumes that have a backup place, by a label or in their records.
+func (f fence) backedUpVolumes(spec *swarm.ServiceSpec) (names []string) {
+	svc := &cluster.Service{}
+	svc.Spec = *spec
+	for name, m := range homes.Mounts(homes.NextTask(svc, 1)) {
+		var settings cluster.VolumeSettings
+		if settings.Apply(cluster.SettingLabels(m)) == nil && settings.Backup.Place != "" {
+			names = append(names, name)
+		}
+	}
+
+	for v := range store.List[*cluster.Volume](f.snap) {
+		if v.Settings.Backup.Place != "" && homes.MountsVolume(svc, v) {
+			names = append(names, v.Name)
+		}
+	}
+
+	return names
 }
 
 func portsOf(spec *swarm.ServiceSpec) []swarm.PortConfig {

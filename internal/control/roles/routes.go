@@ -67,20 +67,27 @@ func definitionsOf(spec *swarm.ServiceSpec) *labels.Definitions {
 	return labels.ParseRules(routeLabels(spec))
 }
 
-// newHosts returns the host names of the routers that may match more than before.
+// newHosts returns the host names of the routers that may match more than before, and those that tls.domains adds to
+// the others.
 func (f fence) newHosts(was, defs *labels.Definitions) (hosts []string, err error) {
 	for _, name := range sortedKeys(defs.Routers) {
 		r := defs.Routers[name]
-		if slices.ContainsFunc(slices.Collect(maps.Values(was.Routers)), func(o *labels.Router) bool {
-			return o.Rule == r.Rule && o.Priority == r.Priority && o.HTTP == r.HTTP && o.HTTPS == r.HTTPS
-		}) {
-			continue
+		added, isNew := slices.Clone(r.Hosts), true
+		for _, o := range was.Routers {
+			if o.Rule == r.Rule && o.Priority == r.Priority && o.HTTP == r.HTTP && o.HTTPS == r.HTTPS {
+				added = slices.DeleteFunc(added, func(host string) bool { return slices.Contains(o.Hosts, host) })
+				isNew = false
+			}
 		}
 
-		if !r.OnlyHosts || strings.Contains(strings.Join(r.Hosts, ""), "*") {
+		wildcard := slices.IndexFunc(added, func(host string) bool { return strings.Contains(host, "*") })
+		switch {
+		case isNew && (!r.OnlyHosts || strings.Contains(r.Rule, "*") && wildcard >= 0):
 			return nil, fmt.Errorf("the rule %q, which is not limited to named hosts", r.Rule)
+		case wildcard >= 0:
+			return nil, fmt.Errorf("the name %s, which is not limited to named hosts", added[wildcard])
 		}
-		hosts = append(hosts, r.Hosts...)
+		hosts = append(hosts, added...)
 	}
 
 	if c := f.snap.Console(); c != nil && slices.Contains(hosts, c.Spec.Host) {
