@@ -65,7 +65,16 @@ func runList(ctx context.Context, cli command.Cli, format string) error {
 	for i := range all {
 		values[i] = all[i]
 	}
-	return daemon.Print(cli, format, body, func(w io.Writer) { printVolumes(w, all, time.Now()) }, values...)
+
+	table := func(w io.Writer) { printVolumes(w, all, time.Now()) }
+	if err := daemon.Print(cli, format, body, table, values...); err != nil {
+		return err
+	}
+
+	if format == "" {
+		warnOfLabelsAtHomes(ctx, cli, all)
+	}
+	return nil
 }
 
 // refreshSizes asks the homes for their volumes' sizes. Where one does not respond, the recorded size stays.
@@ -104,7 +113,7 @@ func printVolumes(w io.Writer, all []cluster.VolumeStatus, now time.Time) {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n",
 			v.Name, formatSize(v.Size), formatHome(v), formatUsers(v.UsedBy), formatCopies(v.Copies, now))
 		for _, a := range v.Aside {
-			fmt.Fprintf(t, "%s\t%s\t%s\t(old data)\t-\n", a.Name, formatSize(a.Size), a.Node)
+			fmt.Fprintf(t, "%s\t%s\t%s\t(old data)\t-\n", daemon.Printable(a.Name), formatSize(a.Size), a.Node)
 		}
 	}
 	_ = t.Flush() // w is a buffer

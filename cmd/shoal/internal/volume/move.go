@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -74,6 +76,9 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 			if err != nil {
 				return err
 			}
+			if obstacle := findObstacle(source, force); obstacle != "" {
+				return fmt.Errorf("volume %s cannot go to %s:\n%s", v.Name, source.Node, obstacle)
+			}
 
 			fmt.Fprintf(dockerCLI.Out(), "%s has a copy of %s (%s).\n",
 				source.Node, source.At.Local().Format(time.DateTime), formatAge(source.At, time.Now()))
@@ -84,7 +89,12 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 			}
 
 			req := cluster.VolumeRequest{Volume: v.Ref, Node: source.NodeID, Force: force}
-			return runMove(cmd.Context(), dockerCLI, shoalapi.PathVolumeRecover, req, detach)
+			if err := runMove(cmd.Context(), dockerCLI, shoalapi.PathVolumeRecover, req, detach); err != nil {
+				return err
+			}
+
+			warnOfWhatIsLeft(cmd.Context(), dockerCLI, v)
+			return nil
 		},
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
@@ -119,6 +129,27 @@ func chooseCopy(v *cluster.VolumeStatus, from string) (cluster.CopyStatus, error
 	}
 	return cluster.CopyStatus{}, fmt.Errorf("volume %s has no usable copy (copies: %s). Bring back %s, or %s %s",
 		v.Name, copies, v.Home, wayOut, v.Ref)
+}
+
+// findObstacle returns why the managers would refuse to recover from the copy, or "".
+func findObstacle(c cluster.CopyStatus, force bool) string {
+	if force {
+		return c.Refusal
+	}
+	return cmp.Or(c.Refusal, c.Mismatch)
+}
+
+// warnOfWhatIsLeft names the lost volumes that keep the tasks of a recovered one waiting.
+func warnOfWhatIsLeft(ctx context.Context, dockerCLI command.Cli, recovered *cluster.VolumeStatus) {
+	all, _ := fetchVolumes(ctx, dockerCLI, "") // the recovery stands without this
+	for _, v := range all {
+		i := slices.IndexFunc(v.UsedBy, func(slot string) bool { return slices.Contains(recovered.UsedBy, slot) })
+		for _, p := range v.Problems {
+			if i >= 0 && p.Kind == cluster.VolumeLost {
+				fmt.Fprintf(dockerCLI.Err(), "WARNING: %s still waits:\n%s\n", v.UsedBy[i], daemon.Printable(p.Text))
+			}
+		}
+	}
 }
 
 func recoveryQuestion(v *cluster.VolumeStatus) string {
@@ -199,7 +230,8 @@ func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (d
 	names, first := strings.Join(list, ", "), volumes[0]
 	switch {
 	case isThis(first.LastMove) && first.LastMove.Err != "":
-		return true, fmt.Errorf("the data of %s stays as it was on %s (%s)", names, first.Home, first.LastMove.Err)
+		return true, fmt.Errorf("the data of %s stays as it was on %s (%s)",
+			names, first.Home, daemon.Printable(first.LastMove.Err))
 	case isThis(first.LastMove) && first.LastMove.Source == cluster.SourceBackup:
 		fmt.Fprintf(w.cli.Out(), "%s is restored on %s.\n", names, first.LastMove.Node)
 		return true, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -37,7 +38,8 @@ func addSettingFlags(update *cobra.Command, dockerCLI command.Cli) {
 	update.Short = "Change how a service's volume is protected"
 	update.Long = update.Short + `.
 
-Each option is also a label of the volume, such as shoal.copies=1.
+Each option is also a label, such as shoal.copies=1, for the volume in a Compose
+file or a service's --mount. On "volume create" such a label has no effect.
 
 --recover-after has a price. So that two nodes never write at once, the
 volume's containers freeze when their node has not reached a majority of the
@@ -136,7 +138,7 @@ its files, and "volume adopt" makes them known again. Its copies can no longer
 be recovered.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := fetchVolume(cmd.Context(), dockerCLI, args[0])
+			v, err := fetchUnambiguous(cmd.Context(), dockerCLI, args[0])
 			if err != nil {
 				return err
 			}
@@ -159,23 +161,60 @@ be recovered.`,
 	return cmd
 }
 
-// CheckVacated returns an error if the node is still the home of volumes. A drain moves only data that tasks need.
+// fetchUnambiguous is like [fetchVolume], but does not take a name of several volumes to mean the one in use.
+func fetchUnambiguous(ctx context.Context, dockerCLI command.Cli, ref string) (*cluster.VolumeStatus, error) {
+	all, err := fetchVolumes(ctx, dockerCLI, "")
+	if err != nil {
+		return nil, err
+	}
+
+	var refs []string
+	for _, v := range all {
+		if v.Name == ref {
+			refs = append(refs, v.Ref)
+		}
+	}
+
+	if len(refs) > 1 {
+		return nil, fmt.Errorf("volume %s is on %d nodes: name one of %s", ref, len(refs), strings.Join(refs, ", "))
+	}
+	return fetchVolume(ctx, dockerCLI, ref)
+}
+
+// CheckVacated returns an error if the node is still the home of volumes, or has what is left of lost ones. A drain
+// moves only data that tasks need.
 func CheckVacated(ctx context.Context, dockerCLI command.Cli, nodeID string) error {
 	all, err := fetchVolumes(ctx, dockerCLI, "")
 	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
 		return nil // this daemon keeps no track of volumes
 	}
+	if err != nil {
+		return err
+	}
+	return checkHoldsNoData(all, nodeID)
+}
 
-	var refs []string
+func checkHoldsNoData(all []cluster.VolumeStatus, nodeID string) error {
+	var own, copies []string
+	isHere := func(c cluster.CopyStatus) bool { return c.NodeID == nodeID && !c.At.IsZero() }
 	for _, v := range all {
-		if v.HomeID == nodeID {
-			refs = append(refs, v.Ref)
+		switch {
+		case v.HomeID == nodeID:
+			own = append(own, v.Ref)
+		case v.Lost && slices.ContainsFunc(v.Copies, isHere):
+			copies = append(copies, v.Ref)
 		}
 	}
 
-	if len(refs) == 0 {
-		return err
+	const force = "or add --force to leave it behind"
+	switch {
+	case len(copies) > 0:
+		return fmt.Errorf("it has a copy of %s, whose home is lost\nrun 'shoal volume recover %s', %s",
+			strings.Join(copies, ", "), copies[0], force)
+	case len(own) > 0:
+		return fmt.Errorf("it still has the data of %s\nrun 'shoal volume move %s NODE', %s",
+			strings.Join(own, ", "), own[0], force)
 	}
-	return fmt.Errorf("it still has the data of %s\nrun 'shoal volume move %s NODE', or add --force to leave it behind",
-		strings.Join(refs, ", "), refs[0])
+
+	return nil
 }

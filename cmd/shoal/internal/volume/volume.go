@@ -35,6 +35,7 @@ const (
 // AddCommands extends `volume` under root, and adds `backup`.
 func AddCommands(root *cobra.Command, cli command.Cli) {
 	root.AddCommand(newPlacesCommand(cli))
+	addLabelWarnings(root, cli)
 
 	parent, _, err := root.Find([]string{"volume"})
 	if err != nil {

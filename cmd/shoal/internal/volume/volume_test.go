@@ -51,3 +51,37 @@ func TestAMoveThatDidNotCompleteFailsTheCommand(t *testing.T) {
 		}
 	}
 }
+
+func TestRetiringStopsAtWhatIsLeftOfALostVolume(t *testing.T) {
+	copies := []cluster.CopyStatus{{NodeID: "copy", At: time.Now()}, {NodeID: "incomplete"}}
+	all := []cluster.VolumeStatus{
+		{Ref: "db", Lost: true, Copies: copies},
+		{Ref: "web", HomeID: "home", Copies: []cluster.CopyStatus{{NodeID: "spare", At: time.Now()}}},
+	}
+	for node, want := range map[string]string{
+		"copy": "shoal volume recover db", "home": "shoal volume move web", "incomplete": "<nil>", "spare": "<nil>",
+	} {
+		if got := fmt.Sprint(checkHoldsNoData(all, node)); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %s", node, got, want)
+		}
+	}
+}
+
+func TestAVolumesOwnLabelsAreNamedUntilItsSettingsAgree(t *testing.T) {
+	both := map[string]string{cluster.LabelCopies: "1", cluster.LabelBackup: "far"}
+	for _, tt := range []struct {
+		labels   map[string]string
+		settings cluster.VolumeSettings
+		want     string
+	}{
+		{both, cluster.VolumeSettings{}, "gets no copies or backups"},
+		{both, cluster.VolumeSettings{Copies: 2}, "shoal volume update --backup PLACE v"},
+		{both, cluster.VolumeSettings{Copies: 2, Backup: cluster.BackupSettings{Place: "near"}}, ""},
+		{map[string]string{cluster.LabelCopies: "0", cluster.LabelBackup: "none"}, cluster.VolumeSettings{}, ""},
+	} {
+		got := describeIdleLabels("v", tt.labels, tt.settings)
+		if !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
+			t.Errorf("%v with %+v: got %q, want %q", tt.labels, tt.settings, got, tt.want)
+		}
+	}
+}
