@@ -13,6 +13,8 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // LabelData, on a service or the swarm, chooses whether tasks go where their volumes' data is or, as in Swarm, to any
@@ -82,6 +84,9 @@ var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
 		return nil
 	},
 	LabelRecoverAfter: func(s *VolumeSettings, value string) error {
+		if strings.EqualFold(value, "never") {
+			value = ""
+		}
 		return setInterval(&s.RecoverAfter, value, LeaseDuration)
 	},
 	LabelBackup:   setBackup,
@@ -92,10 +97,10 @@ var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
 }
 
 func setInterval(into *time.Duration, value string, least time.Duration) error {
-	d, err := time.ParseDuration(cmp.Or(value, "0"))
+	d, err := timespec.Duration(cmp.Or(value, "0"))
 	switch {
 	case err != nil:
-		return errors.New("must be a duration such as 90s, 10m or 24h")
+		return errors.New("must be a duration such as 90s, 10m or 1d")
 	case d != 0 && d < least, d > maxVolumeInterval:
 		return fmt.Errorf("must be between %s and a year, or 0", least)
 	}
@@ -122,6 +127,18 @@ func (s *VolumeSettings) Apply(labels map[string]string) error {
 	}
 
 	return nil
+}
+
+// NeedsLevel4 returns a label, as KEY=VALUE, whose spelling managers below [Level4] cannot read, or "". They would
+// apply none of the volume's settings.
+func NeedsLevel4(labels map[string]string) string {
+	for _, key := range []string{LabelEvery, LabelFreeze, LabelRecoverAfter} {
+		value := strings.TrimSpace(labels[key])
+		if _, err := time.ParseDuration(cmp.Or(value, "0")); err != nil {
+			return key + "=" + value
+		}
+	}
+	return ""
 }
 
 // SettingLabels returns the labels of a mount's volume that are [VolumeSettings].

@@ -119,7 +119,8 @@ func describeFutileCopies(snap *store.Snapshot, v *cluster.Volume) string {
 
 	var obstacle *cluster.Volume
 	for _, id := range v.CopyOn {
-		if obstacle = findObstacle(snap, id, names); obstacle == nil {
+		obstacle = findObstacle(snap, id, names)
+		if obstacle == nil {
 			return ""
 		}
 	}

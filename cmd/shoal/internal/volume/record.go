@@ -23,7 +23,7 @@ var settingFlags = []struct{ label, usage string }{
 	{cluster.LabelCopies, "Keep a copy on this `number` of other nodes"},
 	{cluster.LabelEvery, "The `duration` between copies (default 5m)"},
 	{cluster.LabelFreeze, "Freeze containers for a copy for this `duration` at most (default 2s)"},
-	{cluster.LabelRecoverAfter, "Go on with a copy once the node has been down for this `duration`; 0 waits for you"},
+	{cluster.LabelRecoverAfter, "Go on with a copy once the node has been lost for this `duration` (default never)"},
 	{cluster.LabelBackup, "Back up to this `place`, or none. A schedule in UTC may follow (default 0 2 * * *)"},
 	{cluster.LabelKeep, "Keep one backup for each of these `periods`, such as 7d,4w,12m (default all)"},
 	{cluster.LabelBefore, "Run this shell `command` in the task before each backup"},
