@@ -28,7 +28,23 @@ type Versioned struct {
 	VersionOf string `json:",omitempty"`
 	// UnusedAt is when a superseded version became unused, in swarm time, or zero while it is in use.
 	UnusedAt time.Time `json:"UnusedAt,omitzero"`
+	// Lineage is set on the latest version. It is a hint of [Level4].
+	Lineage Lineage `json:",omitzero"`
 }
+
+// Lineage tells how a version of a secret or config came about. It outlives the older versions.
+type Lineage struct {
+	// MadeBy is [MadeByDeploy] or [MadeByRotate]. It is empty for a first version, and if it was not recorded.
+	MadeBy string `json:",omitempty"`
+	// Retired holds the digests of contents that a rotation has replaced, and that no deploy may bring back.
+	Retired []string `json:",omitempty"`
+}
+
+// The values of [Lineage.MadeBy].
+const (
+	MadeByDeploy = "deploy"
+	MadeByRotate = "rotate"
+)
 
 // VersionNumber returns the version number, starting at 1.
 func (v Versioned) VersionNumber() uint64 { return max(v.Number, 1) }

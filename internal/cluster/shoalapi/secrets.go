@@ -23,6 +23,8 @@ type FileVersion struct {
 	Version uint64
 	// Current marks the latest version, which holds the original name.
 	Current bool
+	// Retired marks a version that a rotation has replaced. No deploy or rollback of a stack brings it back.
+	Retired bool `json:",omitempty"`
 	swarm.Meta
 	// Services holds the names of the services that use this version.
 	Services []string
