@@ -27,6 +27,12 @@ func riskWarnings(snap *store.Snapshot, s, old *cluster.Service) (warnings []str
 		warnings = append(warnings, risk.String())
 	}
 
+	beginsAutoscaling := cluster.Autoscales(&s.Spec) && (old == nil || !cluster.Autoscales(&old.Spec))
+	if beginsAutoscaling && homes.KeepsLowestSlots(snap, s) {
+		warnings = append(warnings, fmt.Sprintf("autoscaling %s starts tasks with an empty volume, "+
+			"and leaves their data unused when it scales down", s.Spec.Name))
+	}
+
 	return warnings
 }
 

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -24,6 +26,28 @@ func TestPortLabelsWithoutEffectGetAWarning(t *testing.T) {
 		created, err := ctl.CreateService(t.Context(), web, "", false)
 		if got := strings.Join(created.Warnings, "\n"); err != nil || got != c.want {
 			t.Errorf("got %q, %v; want %q", got, err, c.want)
+		}
+	}
+}
+
+func TestRisksToDataGetAWarning(t *testing.T) {
+	for want, change := range map[string]func(*swarm.ServiceSpec){
+		"db is updated stop-first, not start-first": func(s *swarm.ServiceSpec) {
+			s.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
+		},
+		"autoscaling db starts tasks with an empty volume": func(s *swarm.ServiceSpec) {
+			s.Labels[cluster.LabelScaleMax], s.Labels["shoal.autoscale.cpu"] = "3", "50"
+			s.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{NanoCPUs: 1e9}}
+		},
+	} {
+		ctl, _ := newEdgeControl(t, cluster.Level)
+		db := specWithVolume("db", "data", nil)
+		db.Labels = map[string]string{cluster.LabelData: cluster.DataFollow}
+		change(&db)
+
+		created, err := ctl.CreateService(t.Context(), db, "", false)
+		if err != nil || !strings.Contains(strings.Join(created.Warnings, "\n"), want) {
+			t.Errorf("got %v, %v; want the warning %q", created, err, want)
 		}
 	}
 }

@@ -132,7 +132,7 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 	data := homes.Load(snap)
 	for svc := range store.List[*cluster.Service](snap) {
 		for _, risk := range data.StandingRisks(svc) {
-			warn("volumes", risk.Text, risk.Remedy)
+			warn("volumes", risk.String(), risk.Command)
 		}
 	}
 

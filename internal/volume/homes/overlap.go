@@ -97,7 +97,11 @@ func DescribeRebalance(snap *store.Snapshot, svc *cluster.Service) string {
 }
 
 // Risk is something that a service does to its data which its user may not expect.
-type Risk struct{ Text, Remedy string }
+type Risk struct {
+	Text, Remedy string
+	// Command is safe to run, and either ends the risk or shows more of it.
+	Command string
+}
 
 func (r Risk) String() string { return r.Text + "; " + r.Remedy }
 
@@ -107,12 +111,14 @@ func OrderRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 		return nil
 	}
 
+	stopFirst := "shoal service update --update-order stop-first --rollback-order stop-first " + svc.Spec.Name
 	t := NextTask(svc, 1)
 	if names := Contested(snap, svc, t, t); len(names) > 0 {
 		return []Risk{{
 			Text: fmt.Sprintf("%s is updated stop-first, not start-first, because two tasks would write to %s",
 				svc.Spec.Name, NameVolumes(names)),
-			Remedy: allowOverlap + " allows that, if the program can share its files",
+			Remedy:  allowOverlap + " allows that, if the program can share its files",
+			Command: stopFirst,
 		}}
 	}
 
@@ -130,7 +136,8 @@ func OrderRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 	return []Risk{{
 		Text: fmt.Sprintf("with start-first, two tasks of %s may write to %s at once, which destroys a database",
 			svc.Spec.Name, strings.Join(shared, ", ")),
-		Remedy: "use stop-first, or accept it with " + allowOverlap,
+		Remedy:  "use stop-first, or accept it with " + allowOverlap,
+		Command: stopFirst,
 	}}
 }
 

@@ -13,6 +13,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
+const listVolumes = "shoal volume ls --swarm"
+
 // KeepsLowestSlots reports whether the service scales down from its highest slot, whatever state its tasks are in.
 func KeepsLowestSlots(snap *store.Snapshot, svc *cluster.Service) bool {
 	return svc.FollowsData(snap.Swarm()) && len(Names(NextTask(svc, 1))) > 0
@@ -107,7 +109,8 @@ func crowdingRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 	return []Risk{{
 		Text: fmt.Sprintf("%s has %d replicas for %s, so several write to %s at once, which destroys a database",
 			svc.Spec.Name, svc.Replicas(), text.Count(nodes, "node"), NameVolumes(names)),
-		Remedy: "put {{.Task.Slot}} into a volume's name, or accept it with " + allowOverlap,
+		Remedy:  "put {{.Task.Slot}} into a volume's name, or accept it with " + allowOverlap,
+		Command: "shoal service ps " + svc.Spec.Name,
 	}}
 }
 
@@ -143,8 +146,9 @@ func (m *Map) emptyStartRisks(svc *cluster.Service) []Risk {
 	}
 
 	return []Risk{{
-		Text:   fmt.Sprintf("%s: %s %s with an empty volume", svc.Spec.Name, text.Count(empty, "task"), verb),
-		Remedy: "replicas do not see each other's files, unless these are on shared storage such as NFS",
+		Text:    fmt.Sprintf("%s: %s %s with an empty volume", svc.Spec.Name, text.Count(empty, "task"), verb),
+		Remedy:  "replicas do not see each other's files, unless these are on shared storage such as NFS",
+		Command: listVolumes,
 	}}
 }
 
@@ -179,6 +183,7 @@ func (m *Map) splitRisks(svc *cluster.Service) (risks []Risk) {
 					svc.Spec.Name, name, strings.Join(slices.Sorted(maps.Keys(hosts)), ", ")),
 				Remedy: fmt.Sprintf("use one replica or shared storage, or accept it with label %s=%s",
 					cluster.LabelData, cluster.DataFollow),
+				Command: listVolumes,
 			})
 		}
 	}
@@ -212,6 +217,7 @@ func (m *Map) leftBehindRisks(svc *cluster.Service) []Risk {
 	return []Risk{{
 		Text: fmt.Sprintf("%s: the data on %s is no longer used (%s)", svc.Spec.Name,
 			strings.Join(slices.Sorted(maps.Keys(hosts)), ", "), NameVolumes(slices.Sorted(maps.Keys(names)))),
-		Remedy: "it is kept for more replicas, until you run shoal volume rm on its node",
+		Remedy:  "it is kept for more replicas, until you run shoal volume rm on its node",
+		Command: listVolumes,
 	}}
 }
