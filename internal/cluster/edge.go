@@ -34,6 +34,10 @@ type EdgeSpec struct {
 	// Before an order, the leader checks that the name leads to the edge. DNSServer replaces the host's resolver.
 	SkipDNSCheck bool           `json:",omitempty"`
 	DNSServer    netip.AddrPort `json:"DNSServer,omitzero"`
+
+	// TraefikConfig names the config with the middlewares of Traefik's file provider. It and EntryPoints need Level4.
+	TraefikConfig string             `json:",omitempty"`
+	EntryPoints   labels.EntryPoints `json:",omitzero"`
 }
 
 // Edge holds the settings of the swarm's HTTP proxy. There is at most one. It is kept when the edge is disabled, so
@@ -116,6 +120,9 @@ func (s *EdgeSpec) RunsOn(n *Node) bool { return n.FeatureLevel() >= Level2 && s
 // maxEdgeListLen bounds the constraints and the trusted proxies, which are checked for each node and each request.
 const maxEdgeListLen = 1000
 
+// maxEntryPoints bounds the names that are compared with those of each router.
+const maxEntryPoints = 100
+
 // Validate checks the settings. Errors are InvalidArgument.
 func (s *EdgeSpec) Validate() error {
 	if a, err := mail.ParseAddress(s.Email); err != nil || a.Address != s.Email {
@@ -130,6 +137,13 @@ func (s *EdgeSpec) Validate() error {
 	if max(len(s.Constraints), len(s.TrustedProxies)) > maxEdgeListLen {
 		return invalidArgument("the edge has %d constraints and %d trusted proxies: give at most %d of each",
 			len(s.Constraints), len(s.TrustedProxies), maxEdgeListLen)
+	}
+
+	if n := len(s.EntryPoints.HTTP) + len(s.EntryPoints.HTTPS); n > maxEntryPoints {
+		return invalidArgument("the edge has %d entry points: give at most %d", n, maxEntryPoints)
+	}
+	if err := s.EntryPoints.Validate(); err != nil {
+		return invalidArgument("%s", err)
 	}
 
 	for _, expr := range s.Constraints {
@@ -147,7 +161,7 @@ func (s *Service) WantsEdge() bool { return labels.WantEdge(s.Spec.Labels) }
 // PublishesOnMesh reports whether the service publishes a port on the routing mesh.
 func (s *Service) PublishesOnMesh() bool { return publishesOnMesh(&s.Spec) }
 
-// CheckEdgeLabels returns an error if an enabled edge cannot serve the service as its labels ask.
+// CheckEdgeLabels returns an error if no edge can serve the service as its labels ask, whatever its settings.
 func CheckEdgeLabels(spec *swarm.ServiceSpec) error {
 	if labels.WantEdge(spec.Labels) && UsesNetwork(&spec.TaskTemplate, HostNetwork) {
 		return errors.New("the edge cannot reach tasks on the host's network: use another network")
@@ -155,6 +169,21 @@ func CheckEdgeLabels(spec *swarm.ServiceSpec) error {
 
 	_, err := labels.Parse(spec.Labels)
 	return err
+}
+
+// CheckLabels is like [CheckEdgeLabels], and also refuses what these settings lack.
+func (s *EdgeSpec) CheckLabels(spec *swarm.ServiceSpec) error {
+	if err := CheckEdgeLabels(spec); err != nil {
+		return err
+	}
+
+	defs, _ := labels.Parse(spec.Labels) // checked above
+	if names := defs.FileReferences(); len(names) > 0 && s.TraefikConfig == "" {
+		return fmt.Errorf("middleware %q is in Traefik's file: store that with 'shoal config create', "+
+			"and name it with 'shoal edge enable --traefik-config CONFIG'", names[0])
+	}
+
+	return defs.UseEntryPoints(s.EntryPoints)
 }
 
 // validateSites checks the label shoal.http. Traefik's labels are mere text until the edge is enabled.
@@ -175,6 +204,8 @@ type EdgeStatus struct {
 	Spec    EdgeSpec
 	Nodes   []EdgeNode
 	Routes  []EdgeRoute
+	// Warnings name the parts of Spec.TraefikConfig that have no effect.
+	Warnings []string `json:",omitempty"`
 }
 
 // EdgeNode describes a node that should serve the edge.
@@ -188,7 +219,7 @@ type EdgeNode struct {
 type EdgeRoute struct {
 	Name     string
 	Rule     string
-	Host     string // "*" if the rule names none
+	Host     string // "~" and the pattern for HostRegexp, and "*" if the rule names none
 	Path     string
 	Service  string
 	Port     uint16 // 0 if the route has no tasks behind it

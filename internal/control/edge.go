@@ -34,10 +34,11 @@ func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
 				spec.Constraints)
 		}
 
+		if err := checkEdgeSettings(tx, &spec); err != nil {
+			return err
+		}
+
 		if tx.Edge() == nil {
-			if err := checkEdgeCanStart(tx.Snapshot); err != nil {
-				return err
-			}
 			for _, p := range cluster.EdgePorts() {
 				id := cluster.ClaimPort(p.Protocol, p.Port)
 				tx.Write(store.Create(&cluster.Claim{ID: id, Owner: cluster.EdgeOwner}))
@@ -70,9 +71,38 @@ func putEdge(tx *store.Tx, spec cluster.EdgeSpec) {
 	tx.Write(write(&e))
 }
 
-// checkEdgeCanStart returns an error that lists everything in the edge's way.
-func checkEdgeCanStart(snap *store.Snapshot) error {
+// checkEdgeSettings returns an error that lists everything in the way of new settings. It passes those that change
+// neither how labels are read nor where, so that a blocked route does not stand in the way of a certificate.
+func checkEdgeSettings(tx *store.Tx, spec *cluster.EdgeSpec) error {
+	old := tx.Edge()
+	sameReading := old != nil && old.Spec.TraefikConfig == spec.TraefikConfig &&
+		slices.Equal(old.Spec.EntryPoints.HTTP, spec.EntryPoints.HTTP) &&
+		slices.Equal(old.Spec.EntryPoints.HTTPS, spec.EntryPoints.HTTPS)
+	if sameReading && slices.Equal(old.Spec.Constraints, spec.Constraints) {
+		return nil
+	}
+
 	var obstacles []string
+	heading := "cannot change the edge:\n"
+	if old == nil {
+		obstacles = findPortObstacles(tx.Snapshot)
+		heading = "cannot enable the edge:\n"
+	}
+	if !sameReading {
+		obstacles = append(obstacles, findLabelErrors(tx.Snapshot, spec)...)
+	}
+	if len(obstacles) > 0 {
+		return errdefs.ErrFailedPrecondition.WithMessage(heading + strings.Join(obstacles, "\n"))
+	}
+
+	if feature := findExtendedUse(tx.Snapshot, spec); feature != "" {
+		return requireExtendedEdge(tx, spec, feature)
+	}
+	return nil
+}
+
+// findPortObstacles describes what keeps the edge from listening, or from reaching tasks.
+func findPortObstacles(snap *store.Snapshot) (obstacles []string) {
 	if _, ok := snap.IngressNetwork(); !ok {
 		obstacles = append(obstacles, "there is no ingress network: run 'network create --driver overlay --ingress'")
 	}
@@ -86,15 +116,10 @@ func checkEdgeCanStart(snap *store.Snapshot) error {
 			obstacles = append(obstacles, fmt.Sprintf(
 				"service %s publishes port %d/%s: remove the service or the port",
 				s.Spec.Name, port.Port, port.Protocol))
-		} else if err := cluster.CheckEdgeLabels(&s.Spec); err != nil {
-			obstacles = append(obstacles, describeLabelError(s, err))
 		}
 	}
 
-	if len(obstacles) > 0 {
-		return errdefs.ErrFailedPrecondition.WithMessage("cannot enable the edge:\n" + strings.Join(obstacles, "\n"))
-	}
-	return nil
+	return obstacles
 }
 
 // findEdgePort returns a port of the edge that s publishes, in either mode.
@@ -151,7 +176,12 @@ func checkEdge(snap *store.Snapshot, s *cluster.Service) error {
 		return invalidArgument("port '%d' is already in use by the edge: "+
 			"give the service a host name with --http, or run 'shoal edge disable'", port.Port)
 	}
-	if err := cluster.CheckEdgeLabels(&s.Spec); err != nil {
+	if !s.WantsEdge() {
+		return nil
+	}
+
+	settings := &snap.Edge().Spec
+	if err := checkLabels(settings, routes.ReadTraefikConfig(snap, settings.TraefikConfig), s); err != nil {
 		return invalidArgument("%s", describeLabelError(s, err))
 	}
 	return nil
@@ -170,15 +200,19 @@ func edgeWarnings(snap *store.Snapshot, s *cluster.Service) (warnings []string) 
 		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && labels.WantEdge(c.Labels) {
 			return []string{"the edge reads no labels of containers: move them to deploy.labels, or use --label"}
 		}
-		return nil
+		return ignoredLabelWarnings(s)
 	}
 
+	warnings = ignoredLabelWarnings(s)
 	table := routes.Build(snap)
 	for _, e := range table {
 		switch {
 		case e.Service != s.Spec.Name:
 		case e.Problem != "":
 			warnings = append(warnings, fmt.Sprintf("route %q: %s", e.Route.Rule, e.Problem))
+		case len(snap.Edge().Spec.TrustedProxies) == 0 && slices.ContainsFunc(e.Route.Middlewares, needsTrustedProxy):
+			warnings = append(warnings, fmt.Sprintf("route %q refuses everyone: its ipstrategy reads X-Forwarded-For, "+
+				"which needs 'shoal edge enable --trusted-proxy'", e.Route.Rule))
 		case table.MayHaveLostTLS(e):
 			warnings = append(warnings, fmt.Sprintf("route %q serves only HTTP: "+
 				"give its router tls=true, or entrypoints=web if that is intended", e.Route.Rule))

@@ -11,12 +11,17 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/routes"
 )
 
-// anyHost stands for the hosts that a rule matches without naming them.
-const anyHost = "*"
+const (
+	// anyHost stands for the hosts that a rule matches without naming them.
+	anyHost = "*"
+	// patternMark precedes the pattern of a HostRegexp.
+	patternMark = "~"
+)
 
 // Edge describes the edge as far as the records show it.
 func (c *Control) Edge(ctx context.Context) (*cluster.EdgeStatus, error) {
@@ -34,14 +39,24 @@ func (c *Control) Edge(ctx context.Context) (*cluster.EdgeStatus, error) {
 		return out, nil
 	}
 
+	var older []string
 	for n := range store.List[*cluster.Node](snap) {
 		if out.Spec.Selects(n) {
 			out.Nodes = append(out.Nodes, describeEdgeNode(n))
 		}
+		if hasOlderEdge(&out.Spec, n) {
+			older = append(older, n.Description.Hostname)
+		}
 	}
+	slices.Sort(older)
+
 	for _, e := range routes.Build(snap) {
+		if len(older) > 0 && e.Problem == "" && e.Route.IsExtended() {
+			e.Problem = "responds with 503 on " + strings.Join(older, ", ") + ": it needs a newer version of Shoal there"
+		}
 		out.Routes = append(out.Routes, describeRoute(snap, e, m.Store.Now())...)
 	}
+	out.Warnings = routes.ReadTraefikConfig(snap, out.Spec.TraefikConfig).Warnings()
 
 	slices.SortFunc(out.Nodes, func(a, b cluster.EdgeNode) int { return cmp.Compare(a.Hostname, b.Hostname) })
 	slices.SortStableFunc(out.Routes, func(a, b cluster.EdgeRoute) int {
@@ -81,12 +96,7 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 		}
 	}
 
-	hosts := e.Router.Hosts
-	if !e.Router.OnlyHosts {
-		hosts = append([]string{anyHost}, hosts...)
-	}
-
-	for _, host := range hosts {
+	for _, host := range listHosts(e) {
 		row := base
 		row.Host = host
 		if e.Problem != "" {
@@ -102,6 +112,20 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 	return rows
 }
 
+// listHosts returns the route's host names, after what it matches without naming it.
+func listHosts(e *routes.Entry) (hosts []string) {
+	rule, _ := httproute.ParseRule(e.Route.Rule) // an entry without a rule stands for any host
+	if !rule.LimitsHosts {
+		hosts = append(hosts, anyHost)
+	}
+	if !rule.OnlyHosts {
+		for _, pattern := range rule.HostPatterns {
+			hosts = append(hosts, patternMark+pattern)
+		}
+	}
+	return append(hosts, e.Router.Hosts...)
+}
+
 // reachableTasks leaves out the tasks from before the service's first route, which have no mesh address.
 func reachableTasks(snap *store.Snapshot, svc *cluster.Service) (tasks []*cluster.Task) {
 	mesh, ok := snap.IngressNetwork()
@@ -114,7 +138,8 @@ func reachableTasks(snap *store.Snapshot, svc *cluster.Service) (tasks []*cluste
 }
 
 func describeCertificate(snap *store.Snapshot, row *cluster.EdgeRoute, name string, now time.Time) {
-	if _, err := netip.ParseAddr(row.Host); err == nil || row.Host == anyHost {
+	unnamed := row.Host == anyHost || strings.HasPrefix(row.Host, patternMark)
+	if _, err := netip.ParseAddr(row.Host); err == nil || unnamed {
 		row.Certificate = cluster.CertificateSelfSigned
 		row.Problems = append(row.Problems, "only host names in Host() or tls.domains get a certificate")
 		return

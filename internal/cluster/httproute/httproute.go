@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 )
 
 // Paths that the edge serves itself, for every host name.
@@ -77,6 +78,8 @@ type Route struct {
 	HTTPS       bool         `json:",omitempty"`
 	Middlewares []Middleware `json:",omitempty"`
 	Upstream    Upstream
+	// RawPath passes a path's empty segments on.
+	RawPath bool `json:",omitempty"`
 	// Blocked makes the route respond with 503. Leaving out a route whose login is missing would pass its requests to
 	// a broader route that has none.
 	Blocked bool `json:",omitempty"`
@@ -93,6 +96,32 @@ type Upstream struct {
 	ReplaceHost bool `json:",omitempty"`
 	// PreferExposed makes Port a fallback for tasks without an exposed port. The tasks of an update may differ.
 	PreferExposed bool `json:",omitempty"`
+
+	HealthCheck *HealthCheck `json:",omitempty"`
+	// FlushInterval is how long a part of a response may be held back: 0 for the default, and not at all if negative.
+	FlushInterval Interval `json:",omitempty"`
+}
+
+// Interval is a duration that may be zero or negative.
+type Interval time.Duration
+
+// HealthCheck describes a request by which each edge finds the tasks that should get no others. Its fields are named
+// like Traefik's options, and zero means the default.
+type HealthCheck struct {
+	Mode     string // "http" or "grpc"
+	Scheme   string
+	Port     uint16
+	Method   string
+	Path     string
+	Hostname string
+	Headers  map[string]string
+
+	Status          int // the only status that passes; by default, 200 to 399 do
+	FollowRedirects *bool
+
+	Interval          time.Duration
+	UnhealthyInterval time.Duration
+	Timeout           time.Duration
 }
 
 // PortFor returns the port of a task whose only exposed port is the given one, or 0 for none.
@@ -143,4 +172,6 @@ type Health struct {
 	Problem string `json:",omitempty"`
 	// Unreachable lists the routes none of whose tasks accepted the last connection.
 	Unreachable []string `json:",omitempty"`
+	// Unhealthy says, by route, how one of its tasks failed its last [HealthCheck].
+	Unhealthy map[string]string `json:",omitempty"`
 }

@@ -3,9 +3,7 @@ package httproute
 import (
 	"fmt"
 	"net/netip"
-	"net/textproto"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -18,6 +16,7 @@ const maxRuleBytes = 16 << 10
 type Request struct {
 	Host   string // as from [ParseHost]
 	Path   string // decoded
+	Query  string // as sent
 	Method string
 	Header map[string][]string
 	Client netip.Addr
@@ -31,6 +30,11 @@ type Rule struct {
 	Paths []string
 	// OnlyHosts means that the rule matches no host that Hosts does not cover.
 	OnlyHosts bool
+	// HostPatterns lists the arguments of HostRegexp. LimitsHosts is like OnlyHosts, but counts them too.
+	HostPatterns []string
+	LimitsHosts  bool
+	// Extended is as in [Route.IsExtended].
+	Extended bool
 }
 
 // ParseRule parses a rule in the syntax of Traefik 2 or 3, such as "Host(`a.org`) && !PathPrefix(`/admin`)".
@@ -79,26 +83,32 @@ func (p *ruleParser) parseList(operator string, parse func() (Rule, error), join
 
 func either(a, b Rule) Rule {
 	return Rule{
-		Match:     func(r *Request) bool { return a.Match(r) || b.Match(r) },
-		Hosts:     append(a.Hosts, b.Hosts...),
-		Paths:     append(a.Paths, b.Paths...),
-		OnlyHosts: a.OnlyHosts && b.OnlyHosts,
+		Match:        func(r *Request) bool { return a.Match(r) || b.Match(r) },
+		Hosts:        append(a.Hosts, b.Hosts...),
+		Paths:        append(a.Paths, b.Paths...),
+		OnlyHosts:    a.OnlyHosts && b.OnlyHosts,
+		HostPatterns: append(a.HostPatterns, b.HostPatterns...),
+		LimitsHosts:  a.LimitsHosts && b.LimitsHosts,
+		Extended:     a.Extended || b.Extended,
 	}
 }
 
 func both(a, b Rule) Rule {
 	return Rule{
-		Match:     func(r *Request) bool { return a.Match(r) && b.Match(r) },
-		Hosts:     append(a.Hosts, b.Hosts...),
-		Paths:     append(a.Paths, b.Paths...),
-		OnlyHosts: a.OnlyHosts || b.OnlyHosts,
+		Match:        func(r *Request) bool { return a.Match(r) && b.Match(r) },
+		Hosts:        append(a.Hosts, b.Hosts...),
+		Paths:        append(a.Paths, b.Paths...),
+		OnlyHosts:    a.OnlyHosts || b.OnlyHosts,
+		HostPatterns: append(a.HostPatterns, b.HostPatterns...),
+		LimitsHosts:  a.LimitsHosts || b.LimitsHosts,
+		Extended:     a.Extended || b.Extended,
 	}
 }
 
 func (p *ruleParser) parseTerm() (Rule, error) {
 	if p.accept("!") {
 		inner, err := p.parseTerm()
-		return Rule{Match: func(r *Request) bool { return !inner.Match(r) }}, err
+		return Rule{Match: func(r *Request) bool { return !inner.Match(r) }, Extended: inner.Extended}, err
 	}
 
 	if p.accept("(") {
@@ -124,8 +134,9 @@ func (p *ruleParser) parseTerm() (Rule, error) {
 
 // parseArguments parses the arguments of a matcher. Several values are alternatives, as in Traefik 2.
 func (p *ruleParser) parseArguments(matcher string) (Rule, error) {
-	if strings.EqualFold(matcher, "Header") || strings.EqualFold(matcher, "Headers") {
-		return p.parseHeader()
+	switch strings.ToLower(matcher) {
+	case "header", "headers", "headerregexp", "headersregexp", "query", "queryregexp":
+		return p.parsePair(matcher)
 	}
 
 	return p.parseList(",", func() (Rule, error) {
@@ -137,18 +148,17 @@ func (p *ruleParser) parseArguments(matcher string) (Rule, error) {
 	}, either)
 }
 
-func (p *ruleParser) parseHeader() (Rule, error) {
-	name, err := p.parseString()
-	if err != nil {
-		return Rule{}, err
-	}
-	if !p.accept(",") {
-		return Rule{}, p.expected("the header's value")
+func (p *ruleParser) parsePair(matcher string) (Rule, error) {
+	var args []string
+	for len(args) == 0 || p.accept(",") {
+		arg, err := p.parseString()
+		if err != nil {
+			return Rule{}, err
+		}
+		args = append(args, arg)
 	}
 
-	name = textproto.CanonicalMIMEHeaderKey(name)
-	value, err := p.parseString()
-	return Rule{Match: func(r *Request) bool { return slices.Contains(r.Header[name], value) }}, err
+	return newPairMatcher(matcher, args)
 }
 
 func (p *ruleParser) parseString() (string, error) {
@@ -167,7 +177,8 @@ func newMatcher(name, value string) (Rule, error) {
 		return newHostMatcher(value)
 	case "hostregexp":
 		re, err := regexp.Compile("(?i)" + expandHostTemplate(value))
-		return Rule{Match: func(r *Request) bool { return re.MatchString(r.Host) }}, err
+		match := func(r *Request) bool { return re.MatchString(r.Host) }
+		return Rule{Match: match, HostPatterns: []string{value}, LimitsHosts: true}, err
 	case "path":
 		return Rule{Match: func(r *Request) bool { return r.Path == value }, Paths: []string{value}}, checkPath(value)
 	case "pathprefix":
@@ -184,7 +195,8 @@ func newMatcher(name, value string) (Rule, error) {
 	}
 
 	return Rule{}, fmt.Errorf("the edge does not support the matcher %s: "+
-		"use Host, HostRegexp, Path, PathPrefix, PathRegexp, Method, Header or ClientIP", name)
+		"use Host, HostRegexp, Path, PathPrefix, PathRegexp, Method, Header, HeaderRegexp, Query, QueryRegexp or "+
+		"ClientIP", name)
 }
 
 func newHostMatcher(pattern string) (Rule, error) {
@@ -193,7 +205,12 @@ func newHostMatcher(pattern string) (Rule, error) {
 	if IsWildcard(host) {
 		match = func(r *Request) bool { return WildcardFor(r.Host) == host }
 	}
-	return Rule{Match: match, Hosts: []string{host}, OnlyHosts: true}, err
+	return Rule{
+		Match:       match,
+		Hosts:       []string{host},
+		OnlyHosts:   true,
+		LimitsHosts: true,
+	}, err
 }
 
 func checkPath(path string) error {

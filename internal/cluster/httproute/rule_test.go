@@ -10,6 +10,7 @@ import (
 var sampleRequest = &Request{
 	Host:   "www.example.org",
 	Path:   "/api/v1",
+	Query:  "a=1&a=x+y&fl%61g&bad=%zz",
 	Method: "GET",
 	Header: map[string][]string{"X-Beta": {"1"}},
 	Client: netip.MustParseAddr("192.0.2.7"),
@@ -33,6 +34,13 @@ var ruleMatches = map[string]bool{
 	"Headers(`x-beta`, `1`)":                              true,
 	"Header(`x-beta`, `2`)":                               false,
 	"ClientIP(`192.0.2.0/24`)":                            true,
+	"HeaderRegexp(`x-beta`, `^[0-9]$`)":                   true,
+	"HeadersRegexp(`x-other`, `.*`)":                      false,
+	"Query(`a`, `x y`) && Query(`flag`)":                  true,
+	"Query(`a`)":                                          false,
+	"Query(`a=1`, `bad=`)":                                true,
+	"Query(`a=1`, `b=`)":                                  false,
+	"QueryRegexp(`bad`, `z+$`)":                           true,
 	"ClientIP(`192.0.2.8`)":                               false,
 }
 
@@ -57,7 +65,10 @@ func TestInvalidRules(t *testing.T) {
 		"Host(`a.org`) & Path(`/`)": "expected && or ||",
 		"Path(`api`)":               "must start with /",
 		"Path(`/{id:[0-9]+}`)":      "use PathRegexp",
-		"Query(`a`)":                "matcher Query",
+		"HostSNI(`a`)":              "matcher HostSNI",
+		"Header(`a`)":               "a name and a value",
+		"Query(`a={b}`)":            "use QueryRegexp",
+		"HeaderRegexp(`a`, `(`)":    "missing closing",
 		"HostRegexp(`(`)":           "missing closing",
 		strings.Repeat("(", 1<<20):  "split the router",
 	} {
@@ -90,4 +101,27 @@ func FuzzParseRule(f *testing.F) {
 			t.Errorf("the rule matches a host outside %q", rule.Hosts)
 		}
 	})
+}
+
+func TestAnOlderEdgeBlocksAtLeastTheRequestsOfAnExtendedRoute(t *testing.T) {
+	const host = "Host(`a.org`)"
+	allow := Middleware{IPAllowList: &IPAllowList{IPStrategy: &IPStrategy{Depth: 1}}}
+	for _, tt := range []struct {
+		route Route
+		want  string // the rule of the blocked route
+	}{
+		{Route{Rule: host, Middlewares: []Middleware{{IPAllowList: &IPAllowList{}}}}, ""},
+		{Route{Rule: host + " && Header(`a`, `b`)"}, ""},
+		{Route{Rule: host, Middlewares: []Middleware{allow}}, host},
+		{Route{Rule: host, Middlewares: []Middleware{{Buffering: &Buffering{}}}}, host},
+		{Route{Rule: host, RawPath: true}, host},
+		{Route{Rule: host, Upstream: Upstream{HealthCheck: &HealthCheck{}}}, host},
+		{Route{Rule: host + " && !(Path(`/`) && Query(`a`))"}, host},
+		{Route{Rule: host + " || HeaderRegexp(`a`, `b`)"}, "PathPrefix(`/`)"},
+	} {
+		got := (&Config{Routes: []Route{tt.route}}).WithoutExtensions().Routes[0]
+		if got.IsExtended() || got.Blocked != (tt.want != "") || got.Blocked && got.Rule != tt.want {
+			t.Errorf("%+v: got %+v, want it blocked as %q", tt.route, got, tt.want)
+		}
+	}
 }

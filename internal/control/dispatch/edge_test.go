@@ -71,3 +71,30 @@ func TestTheExposedPortIsRecordedOnlyWithAnEdge(t *testing.T) {
 		})
 	}
 }
+
+func TestAnOlderEdgeGetsNoRouteThatItWouldMisread(t *testing.T) {
+	for level, wantBlocked := range map[int]bool{cluster.Level3: true, cluster.Level4: false} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, "m1", "n1")
+			site := &cluster.Service{}
+			site.ID, site.Spec.Name = "site", "site"
+			site.Spec.Labels = map[string]string{"traefik.http.routers.r.rule": "Host(`a.test`) && Query(`admin`)"}
+			w.create(site, &cluster.Edge{Enabled: true})
+
+			worker, err := openSession(t, w.dial(w.startLeader(), "n1"), protocol.SessionRequest{Level: level})
+			if err != nil {
+				t.Fatal(err)
+			}
+			worker.next()
+
+			w.update(func(tx *store.Tx) {
+				e := *tx.Edge()
+				e.Spec.Constraints = []string{"node.id==n1"}
+				tx.Write(store.PutSpec(&e))
+			})
+			if r := worker.next().Edge.Routes[0]; r.Blocked != wantBlocked || r.IsExtended() == wantBlocked {
+				t.Errorf("level %d got %+v", level, r)
+			}
+		})
+	}
+}

@@ -215,3 +215,26 @@ func TestAHungEdgeIsReplaced(t *testing.T) {
 	plain, _ := edgeURLs(s)
 	waitForToken(t, plain, "new")
 }
+
+func TestAnOlderProcessGetsNoRouteThatItWouldMisread(t *testing.T) {
+	s := NewSupervisor(must(os.Executable()), filepath.Join(t.TempDir(), "s"), quiet)
+	listener := must(net.Listen("unix", s.control))
+	defer listener.Close()
+
+	configs := make(chan *httproute.Config, 2)
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			var req request
+			if readMessage(conn, &req) == nil && req.Config != nil {
+				configs <- req.Config
+			}
+			writeMessage(conn, response{Program: must(identifyProgram(s.program))})
+			conn.Close()
+		}
+	}()
+
+	s.Apply(&httproute.Config{Routes: []httproute.Route{{Rule: "Path(`/`)", RawPath: true}}})
+	if r := (<-configs).Routes[0]; !r.Blocked {
+		t.Errorf("it got %+v", r)
+	}
+}

@@ -50,6 +50,8 @@ type response struct {
 	Error   string `json:",omitempty"`
 	Program string // see identifyProgram
 	Health  httproute.Health
+	// Extended means that the edge knows extended routes; see [httproute.Route.IsExtended].
+	Extended bool `json:",omitempty"`
 }
 
 func (r *response) err() error {

@@ -224,7 +224,7 @@ func (in *instance) serveRequests(conn *net.UnixConn) (retired bool) {
 }
 
 func (in *instance) newResponse(err error) response {
-	resp := response{Program: in.program, Health: in.proxy.Health()}
+	resp := response{Program: in.program, Health: in.proxy.Health(), Extended: true}
 	if err != nil {
 		resp.Error = err.Error()
 	}

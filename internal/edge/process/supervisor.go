@@ -164,12 +164,14 @@ func (s *Supervisor) stopEdge() error {
 }
 
 func (s *Supervisor) ensureEdge(c *httproute.Config) (httproute.Health, error) {
-	req := request{Op: opSync}
-	if c != s.applied {
-		req.Config = c
+	resp, err := s.call(request{Op: opSync})
+	if err == nil && c != s.applied {
+		req := request{Op: opSync, Config: c}
+		if !resp.Extended { // it outlives the upgrade of shoald
+			req.Config = c.WithoutExtensions()
+		}
+		resp, err = s.call(req)
 	}
-
-	resp, err := s.call(req)
 	if errors.Is(err, errNotRunning) {
 		return httproute.Health{}, s.startEdge(c)
 	}

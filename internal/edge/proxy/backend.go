@@ -38,6 +38,7 @@ type backendKey struct {
 	service string
 	addr    netip.AddrPort
 	scheme  string
+	check   string // the encoded health check, if any
 }
 
 // backend holds the connections to one port of one task.
@@ -48,8 +49,10 @@ type backend struct {
 	transport *http.Transport
 	upgrades  *http.Transport // always HTTP/1.1
 
-	connected atomic.Bool               // a connection has succeeded at some time
-	failedAt  atomic.Pointer[time.Time] // nil unless the last connection failed
+	connected  atomic.Bool               // a connection has succeeded at some time
+	failedAt   atomic.Pointer[time.Time] // nil unless the last connection failed
+	unhealthy  atomic.Pointer[string]    // why the last health check failed, or nil
+	stopChecks func()                    // nil without a health check
 
 	mu     sync.Mutex
 	idle   []*directConn // the most recently used is last
@@ -129,6 +132,10 @@ func (b *backend) roundTrip(r *http.Request) (*http.Response, error) {
 
 // close closes each connection as soon as it is unused.
 func (b *backend) close() {
+	if b.stopChecks != nil {
+		b.stopChecks()
+	}
+
 	b.transport.CloseIdleConnections()
 	b.upgrades.CloseIdleConnections()
 

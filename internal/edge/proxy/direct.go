@@ -100,7 +100,7 @@ func (b *backend) send(c *directConn, r *http.Request) (*http.Response, error) {
 	}
 
 	reusable := !resp.Close
-	resp.Body = &directBody{body: resp.Body, release: func(complete bool) {
+	resp.Body = &directBody{conn: c, body: resp.Body, release: func(complete bool) {
 		if long {
 			setAckTimeout(c.conn.Conn, unreachableTimeout)
 		}
@@ -231,9 +231,15 @@ func (b *backend) expire(c *directConn) {
 
 // directBody is a response body that releases its connection at its end.
 type directBody struct {
+	conn    *directConn
 	body    io.Reader
 	release func(complete bool)
 	err     error // set once released
+}
+
+// isPausing reports whether the next read would wait for the task.
+func (b *directBody) isPausing() bool {
+	return b.err == nil && b.body != http.NoBody && b.conn.reader.Buffered() == 0 && b.conn.conn.isQuiet()
 }
 
 func (b *directBody) Read(p []byte) (n int, err error) {

@@ -24,9 +24,13 @@ const (
 type exchange struct {
 	http.ResponseWriter
 	proxy   *Proxy
+	table   *table
+	route   *route // nil if none matches
 	request httproute.Request
 	url     url.URL // before any middleware
 	secure  bool    // the client uses HTTPS, perhaps to a trusted proxy
+	// forwardedFor is the X-Forwarded-For that a trusted proxy sent.
+	forwardedFor []string
 	// editors change the response's headers, the last one first.
 	editors []func(http.Header)
 
@@ -34,6 +38,7 @@ type exchange struct {
 	hasTLS    bool
 	chunked   bool
 	body      *timedBody // nil if there is none
+	held      []*heldBody
 	responded bool
 	written   int
 }
@@ -47,6 +52,7 @@ func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, 
 	x := &exchange{
 		ResponseWriter: w,
 		proxy:          p,
+		table:          p.table.Load(),
 		version:        r.ProtoMajor,
 		hasTLS:         r.TLS != nil,
 		chunked:        len(r.TransferEncoding) > 0,
@@ -69,6 +75,9 @@ func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, 
 func (x *exchange) finish() {
 	if x.body != nil {
 		x.body.detach()
+	}
+	for _, body := range x.held {
+		body.release()
 	}
 }
 

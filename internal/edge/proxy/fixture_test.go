@@ -32,7 +32,7 @@ func must[T any](v T, err error) T {
 // testEdge is a proxy on loopback with one route to one task.
 type testEdge struct {
 	*Proxy
-	t      *testing.T
+	t      testing.TB
 	config httproute.Config
 	plain  string
 	secure string
@@ -49,7 +49,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	w.Write(body)
 }
 
-func startTask(t *testing.T, handler http.HandlerFunc) (port uint16) {
+func startTask(t testing.TB, handler http.HandlerFunc) (port uint16) {
 	task := httptest.NewUnstartedServer(handler)
 	task.Config.Protocols = new(http.Protocols)
 	task.Config.Protocols.SetHTTP1(true)
@@ -59,7 +59,7 @@ func startTask(t *testing.T, handler http.HandlerFunc) (port uint16) {
 	return netip.MustParseAddrPort(task.Listener.Addr().String()).Port()
 }
 
-func startEdge(t *testing.T, task http.HandlerFunc, middlewares ...httproute.Middleware) *testEdge {
+func startEdge(t testing.TB, task http.HandlerFunc, middlewares ...httproute.Middleware) *testEdge {
 	plain, secure := must(net.Listen("tcp", "127.0.0.1:0")), must(net.Listen("tcp", "127.0.0.1:0"))
 	udp := must(net.ListenPacket("udp", "127.0.0.1:0"))
 	context.AfterFunc(t.Context(), func() { udp.Close() })
@@ -109,7 +109,7 @@ func (e *testEdge) expect(request string, want ...string) string {
 }
 
 // checkText checks that got contains each of want, or lacks it if it starts with "!".
-func checkText(t *testing.T, what, got string, want ...string) {
+func checkText(t testing.TB, what, got string, want ...string) {
 	t.Helper()
 	for _, w := range want {
 		if text, absent := strings.CutPrefix(w, "!"); strings.Contains(got, text) == absent {

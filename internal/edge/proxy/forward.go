@@ -3,7 +3,6 @@ package proxy
 import (
 	"io"
 	"net/http"
-	"strings"
 
 	"golang.org/x/net/http/httpguts"
 )
@@ -70,13 +69,15 @@ func copyResponseHeader(h http.Header, resp *http.Response) {
 }
 
 // copyBody copies a response's body. One of unknown length may be a stream, so it is flushed before each read.
+// Any other is flushed when the task pauses.
 func copyBody(w http.ResponseWriter, resp *http.Response) error {
 	buf := copyBuffers.Get()
 	defer copyBuffers.Put(buf)
 
-	stream := resp.ContentLength < 0 || strings.HasPrefix(resp.Header.Get("Content-Type"), "text/event-stream")
+	stream := resp.ContentLength < 0 || isEventStream(resp)
+	direct, _ := resp.Body.(*directBody)
 	for {
-		if stream {
+		if stream || direct != nil && direct.isPausing() {
 			_ = http.NewResponseController(w).Flush() // the next write fails too
 		}
 

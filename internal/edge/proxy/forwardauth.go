@@ -54,35 +54,44 @@ func (r *route) forwardAuth(spec *httproute.ForwardAuth, next http.Handler, onEr
 	}
 
 	return func(w http.ResponseWriter, req *http.Request) {
-		approved, err := server.check(w, req)
-		if err != nil {
-			onError(w, req, fmt.Errorf("forwardauth: %w", err))
-		} else if approved {
-			next.ServeHTTP(w, req)
+		var approval http.Header
+		for _, uri := range slices.Backward(requestURIs(req)) { // the server must approve each reading
+			var err error
+			approval, err = server.check(w, req, uri)
+			if err != nil {
+				onError(w, req, fmt.Errorf("forwardauth: %w", err))
+			}
+			if approval == nil {
+				return
+			}
 		}
+
+		server.applyApproval(req, approval)
+		next.ServeHTTP(w, req)
 	}, nil
 }
 
-// check reports whether the server approves r. It copies an approval's headers to r, and a refusal to w.
-func (s authServer) check(w http.ResponseWriter, r *http.Request) (bool, error) {
+// check asks the server about r with the given path and query. It returns the headers of an approval, or else nil. It
+// copies a refusal to w.
+func (s authServer) check(w http.ResponseWriter, r *http.Request, uri string) (http.Header, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), authTimeout)
 	defer cancel()
 
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.spec.Address, nil)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 
-	req.Header = s.describeRequest(r)
+	req.Header = s.describeRequest(r, uri)
 	resp, err := s.transport.RoundTrip(req)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	defer resp.Body.Close()
 
 	body, err := io.ReadAll(http.MaxBytesReader(nil, resp.Body, maxAuthBodyBytes))
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 
 	if resp.StatusCode/100 != 2 {
@@ -90,18 +99,42 @@ func (s authServer) check(w http.ResponseWriter, r *http.Request) (bool, error) 
 		maps.Copy(w.Header(), resp.Header)
 		w.WriteHeader(resp.StatusCode)
 		_, _ = w.Write(body)
-		return false, nil
+		return nil, nil
 	}
 
+	return resp.Header, nil
+}
+
+// applyApproval passes the chosen headers of an approval to the task, and its chosen cookies to the client. As in
+// Traefik, the task cannot set those cookies where the server has set any.
+func (s authServer) applyApproval(r *http.Request, approval http.Header) {
 	for _, name := range s.spec.AuthResponseHeaders {
-		replaceHeader(r.Header, name, resp.Header.Values(name)...)
+		replaceHeader(r.Header, name, approval.Values(name)...)
 	}
 
-	return true, nil
+	cookies := approval["Set-Cookie"]
+	if len(cookies) == 0 || len(s.spec.AddAuthCookiesToResponse) == 0 {
+		return
+	}
+
+	chosen := func(cookie string) bool {
+		name, _, _ := strings.Cut(cookie, "=")
+		return slices.Contains(s.spec.AddAuthCookiesToResponse, strings.TrimSpace(name))
+	}
+
+	x := exchangeOf(r)
+	x.editors = append(x.editors, func(h http.Header) {
+		h["Set-Cookie"] = slices.DeleteFunc(h["Set-Cookie"], chosen)
+		for _, cookie := range cookies {
+			if chosen(cookie) {
+				h.Add("Set-Cookie", cookie)
+			}
+		}
+	})
 }
 
 // describeRequest returns the headers from which the server learns about r.
-func (s authServer) describeRequest(r *http.Request) http.Header {
+func (s authServer) describeRequest(r *http.Request, uri string) http.Header {
 	h := r.Header.Clone()
 	dropFramingHeaders(h)
 	if wanted := s.spec.AuthRequestHeaders; len(wanted) > 0 {
@@ -115,7 +148,7 @@ func (s authServer) describeRequest(r *http.Request) http.Header {
 	h.Set("X-Forwarded-Host", r.Host)
 	h.Set("X-Forwarded-For", exchangeOf(r).request.Client.String())
 	h.Set("X-Forwarded-Method", r.Method)
-	h.Set("X-Forwarded-Uri", r.URL.RequestURI())
+	h.Set("X-Forwarded-Uri", uri)
 	return h
 }
 

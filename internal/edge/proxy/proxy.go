@@ -1,8 +1,9 @@
 // Package proxy serves an [httproute.Config] over HTTP/1.1, HTTP/2 and HTTP/3. It runs in the program shoal-edge.
 //
-// It owns the connections to clients and tasks, and stores nothing. A request passes server.go (sockets and TLS),
-// request.go (what the client may claim), proxy.go (routing), the middlewares, upstream.go (which task) and backend.go
-// (connections to it). shed.go chooses which clients to drop when memory or connections run out.
+// It owns the connections to clients and tasks, and keeps nothing beyond a request. That passes server.go (sockets and
+// TLS), request.go (what the client may claim), path.go (how its path is read), proxy.go (routing), the middlewares,
+// upstream.go (which task) and backend.go (connections to it). healthcheck.go finds the tasks to leave out, and shed.go
+// chooses which clients to drop when memory or connections run out.
 //
 // # The direct path
 //
@@ -43,6 +44,7 @@ type Proxy struct {
 	table    atomic.Pointer[table]
 	conns    connSet
 	memory   memoryGuard
+	bodies   bodySpace
 	retiring atomic.Bool // responses ask clients to reconnect
 	hasQUIC  atomic.Bool // responses advertise HTTP/3
 
@@ -69,7 +71,7 @@ type route struct {
 
 // New returns a proxy without routes.
 func New(log *slog.Logger) *Proxy {
-	p := &Proxy{log: log}
+	p := &Proxy{log: log, bodies: newBodySpace()}
 	p.table.Store(&table{config: &httproute.Config{}})
 	return p
 }
@@ -141,13 +143,18 @@ func (r *route) addUpstream(spec httproute.Upstream) *upstream {
 	return u
 }
 
-// wrap returns a handler that applies m before next.
+// wrap returns a handler that applies m before next. What concerns the task's side, it leaves to the route's upstream.
 func (r *route) wrap(m httproute.Middleware, next http.Handler, onError errorHandler) (http.Handler, error) {
 	switch {
 	case m.AddPrefix != nil:
 		return addPrefix(m.AddPrefix, next), nil
 	case m.BasicAuth != nil:
 		return basicAuth(m.BasicAuth, next), nil
+	case m.Buffering != nil:
+		if m.Buffering.MaxResponseBodyBytes > 0 {
+			r.upstreams[0].responseLimits = append(r.upstreams[0].responseLimits, m.Buffering)
+		}
+		return bufferRequest(m.Buffering, next), nil
 	case m.Compress != nil:
 		return compress(m.Compress, next)
 	case m.ForwardAuth != nil:
@@ -162,6 +169,11 @@ func (r *route) wrap(m httproute.Middleware, next http.Handler, onError errorHan
 		return redirectRegex(m.RedirectRegex, next)
 	case m.RedirectScheme != nil:
 		return redirectScheme(m.RedirectScheme, next), nil
+	case m.ReplacePathRegex != nil:
+		return replacePath(m.ReplacePathRegex, next)
+	case m.Retry != nil:
+		r.upstreams[0].retry = *m.Retry
+		return next, nil
 	case m.StripPrefix != nil:
 		return stripPrefix(m.StripPrefix, next), nil
 	}
@@ -190,7 +202,7 @@ func (t *table) assignBackends(old map[backendKey]*backend) {
 			for _, key := range u.backendKeys(t.config) {
 				b := cmp.Or(t.backends[key], old[key])
 				if b == nil {
-					b = newBackend(key)
+					b = u.newBackend(key)
 				}
 
 				t.backends[key] = b
@@ -202,12 +214,21 @@ func (t *table) assignBackends(old map[backendKey]*backend) {
 	}
 }
 
-// Health lists the routes whose tasks accept no connections.
+// Health lists the routes whose tasks accept no connections, or fail their health check.
 func (p *Proxy) Health() httproute.Health {
-	var h httproute.Health
+	h := httproute.Health{Unhealthy: map[string]string{}}
 	for _, r := range p.table.Load().routes {
-		if len(r.upstreams) > 0 && r.upstreams[0].unreachable() {
+		if len(r.upstreams) == 0 {
+			continue
+		}
+
+		if r.upstreams[0].unreachable() {
 			h.Unreachable = append(h.Unreachable, r.spec.Name)
+		}
+		for _, b := range *r.upstreams[0].backends.Load() {
+			if reason := b.unhealthy.Load(); reason != nil {
+				h.Unhealthy[r.spec.Name] = *reason
+			}
 		}
 	}
 	return h
@@ -220,36 +241,32 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer c.requests.Add(-1)
 	}
 
-	t := p.table.Load()
 	x, r := p.newExchange(w, r)
 	defer x.finish()
 
-	if !x.sanitize(r, t.config.TrustedProxies) {
+	sent := sentPath(r.URL)
+	if !x.sanitize(r, x.table.config.TrustedProxies) {
 		respond(x, http.StatusBadRequest)
 		return
 	}
 
-	if text, ok := t.wellKnown(&x.request); ok {
+	if text, ok := x.table.wellKnown(&x.request); ok {
 		_, _ = io.WriteString(x, text)
 		return
 	}
 
-	route := t.choose(x, &x.request)
-	leadsElsewhere := func(path string) bool {
-		other := x.request
-		other.Path = path
-		return t.choose(x, &other) != route
-	}
-
+	x.route = x.table.choose(x, &x.request)
 	switch {
-	case route == nil:
-		respond(x, http.StatusNotFound)
-	case slices.ContainsFunc(otherReadings(r.URL), leadsElsewhere):
+	case !x.restoreEmptySegments(r.URL, sent):
 		respond(x, http.StatusBadRequest)
-	case !x.secure && !route.spec.HTTP:
+	case x.route == nil:
+		respond(x, http.StatusNotFound)
+	case x.isAmbiguous(r.URL):
+		respond(x, http.StatusBadRequest)
+	case !x.secure && !x.route.spec.HTTP:
 		redirect(x, r, x.urlWithScheme("https", 0), true)
 	default:
-		route.handler.ServeHTTP(x, r)
+		x.route.handler.ServeHTTP(x, r)
 	}
 }
 

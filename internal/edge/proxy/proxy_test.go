@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -226,14 +225,4 @@ func TestConnectionsToTasksAreReusedOnlyWhenClean(t *testing.T) {
 	if conns.Load() != 3 {
 		t.Errorf("%d connections, want 3", conns.Load())
 	}
-}
-
-func FuzzCleanPath(f *testing.F) {
-	f.Add("/a/../%2e/b//%2F")
-	f.Fuzz(func(t *testing.T, target string) {
-		u, err := url.ParseRequestURI(target)
-		if err == nil && cleanPath(u) && strings.Contains(must(url.PathUnescape(u.EscapedPath()))+"/", "/../") {
-			t.Errorf("a task would get %s", u.EscapedPath())
-		}
-	})
 }

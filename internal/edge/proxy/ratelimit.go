@@ -65,9 +65,11 @@ func limitRate(spec *httproute.RateLimit, next http.Handler) http.Handler {
 
 	interval := cmp.Or(spec.Period, time.Second) / time.Duration(spec.Average)
 	limiters := &clientLimiters{limit: rate.Every(interval), burst: max(spec.Burst, 1)}
+	strategy := cmp.Or(spec.SourceCriterion, &httproute.SourceCriterion{}).IPStrategy
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		limiter := limiters.get(subscriber(exchangeOf(r).request.Client))
+		x := exchangeOf(r)
+		limiter := limiters.get(subscriber(cmp.Or(x.clientBy(strategy), x.request.Client)))
 		ctx, cancel := context.WithTimeout(r.Context(), min(interval/2, maxRateDelay))
 		allowed := limiter.Allow() || limiter.Wait(ctx) == nil // Wait fails at once if the deadline is too near
 		cancel()

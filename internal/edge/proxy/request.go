@@ -5,8 +5,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,6 +26,7 @@ func (x *exchange) sanitize(r *http.Request, trusted []netip.Prefix) bool {
 	x.request = httproute.Request{
 		Host:   strings.TrimSuffix(strings.ToLower(authority.Hostname()), "."),
 		Path:   collapsePath(r.URL.Path),
+		Query:  r.URL.RawQuery,
 		Method: r.Method,
 		Header: r.Header,
 	}
@@ -35,65 +34,6 @@ func (x *exchange) sanitize(r *http.Request, trusted []netip.Prefix) bool {
 	dropConnectionHeaders(r.Header)
 	x.setForwarded(r, authority.Port(), trusted)
 	return httproute.IsHost(x.request.Host) // a task may read a.org:x as a.org
-}
-
-var (
-	keepEncodedSlashes = strings.NewReplacer("%2F", "%252F", "%2f", "%252f")
-	pathParameters     = regexp.MustCompile(`;[^/]*`)
-)
-
-// otherReadings returns the paths that a task may take u's for. Some servers do not decode %2F, some drop parameters
-// such as ;v=1, and some treat a backslash as a slash.
-func otherReadings(u *url.URL) []string {
-	if !strings.ContainsAny(u.RawPath, "%;") {
-		return nil
-	}
-
-	var paths []string
-	strict, _ := url.PathUnescape(keepEncodedSlashes.Replace(u.RawPath)) // setPath has checked it
-	for _, p := range []string{strict, u.Path, strings.ReplaceAll(u.Path, `\`, "/")} {
-		paths = append(paths, p, collapsePath(p), collapsePath(pathParameters.ReplaceAllString(p, "")))
-	}
-
-	return slices.Compact(paths)
-}
-
-// cleanPath resolves dot segments and repeated slashes. It reports false if encoded dot segments remain.
-func cleanPath(u *url.URL) bool {
-	escaped := cmp.Or(u.EscapedPath(), "/")
-	return u.Opaque == "" && escaped[0] == '/' && setPath(u, collapsePath(escaped))
-}
-
-// collapsePath works like [path.Clean], but keeps a final slash.
-func collapsePath(p string) string {
-	if !strings.Contains(p, "//") && !strings.Contains(p, "/.") {
-		return p
-	}
-
-	clean := path.Clean(p)
-	if strings.HasSuffix(p, "/") && clean != "/" {
-		clean += "/"
-	}
-
-	return clean
-}
-
-// setPath sets u's path from its escaped form. It reports false if a task could resolve it to another directory,
-// which another route may protect.
-func setPath(u *url.URL, escaped string) bool {
-	decoded, err := url.PathUnescape(escaped)
-	if err != nil {
-		return false
-	}
-
-	for segment := range strings.FieldsFuncSeq(decoded, func(r rune) bool { return r == '/' || r == '\\' }) {
-		if name, _, _ := strings.Cut(segment, ";"); name == "." || name == ".." {
-			return false
-		}
-	}
-
-	u.Path, u.RawPath = decoded, escaped
-	return true
 }
 
 // dropConnectionHeaders removes the headers that Connection names. Doing so before the middlewares keeps a client from
@@ -132,8 +72,9 @@ func (x *exchange) setForwarded(r *http.Request, port string, trusted []netip.Pr
 		}
 	}
 
-	x.secure = r.TLS != nil || strings.EqualFold(h.Get("X-Forwarded-Proto"), "https")
-	x.request.Client = findClient(peer, h["X-Forwarded-For"], trusted)
+	x.secure = r.TLS != nil || isSecureProto(h.Get("X-Forwarded-Proto"))
+	x.forwardedFor = h["X-Forwarded-For"]
+	x.request.Client = findClient(peer, x.forwardedFor, trusted)
 
 	client := x.request.Client.String()
 	h["X-Real-Ip"] = []string{client}
@@ -146,6 +87,13 @@ func (x *exchange) setForwarded(r *http.Request, port string, trusted []netip.Pr
 		client = `"[` + client + `]"`
 	}
 	h["Forwarded"] = []string{"for=" + client + `;host="` + r.Host + `";proto=` + x.scheme()}
+}
+
+// isSecureProto reports whether the first proxy in an X-Forwarded-Proto had a connection with TLS.
+func isSecureProto(list string) bool {
+	first, _, _ := strings.Cut(list, ",")
+	first = strings.TrimSpace(first)
+	return strings.EqualFold(first, "https") || strings.EqualFold(first, "wss")
 }
 
 // normalizeHeaderName returns a canonical header name as CGI-style servers see it, which confuse _ and . with -.
@@ -177,18 +125,54 @@ func findClient(peer netip.Addr, forwardedFor []string, trusted []netip.Prefix) 
 	}
 
 	client := peer
-	for _, hop := range slices.Backward(strings.Split(strings.Join(forwardedFor, ","), ",")) {
+	for _, hop := range slices.Backward(splitHops(forwardedFor)) {
 		if !httproute.InSubnets(trusted, client) {
 			break
 		}
 
-		hop = strings.TrimSpace(hop)
-		addr, _ := netip.ParseAddr(hop)
-		withPort, _ := netip.ParseAddrPort(hop)
-		client = cmp.Or(addr, withPort.Addr(), netip.IPv4Unspecified()).Unmap().WithZone("")
+		client = cmp.Or(parseHop(hop), netip.IPv4Unspecified())
 	}
 
 	return client
+}
+
+func splitHops(forwardedFor []string) []string {
+	return strings.Split(strings.Join(forwardedFor, ","), ",")
+}
+
+// parseHop returns the address in an element of X-Forwarded-For, or the zero address.
+func parseHop(hop string) netip.Addr {
+	hop = strings.TrimSpace(hop)
+	addr, _ := netip.ParseAddr(hop)
+	withPort, _ := netip.ParseAddrPort(hop)
+	return cmp.Or(addr, withPort.Addr()).Unmap().WithZone("")
+}
+
+// clientBy returns the client as an optional strategy finds it, or the zero address if that finds none.
+func (x *exchange) clientBy(s *httproute.IPStrategy) netip.Addr {
+	if s == nil {
+		return x.request.Client
+	}
+
+	client := x.request.Client
+	if s.Depth > 0 || len(s.ExcludedIPs) > 0 {
+		client = pickHop(s, splitHops(x.forwardedFor))
+	}
+	if s.IPv6Subnet > 0 && client.Is6() {
+		return netip.PrefixFrom(client, s.IPv6Subnet).Masked().Addr()
+	}
+
+	return client
+}
+
+func pickHop(s *httproute.IPStrategy, hops []string) netip.Addr {
+	for i, hop := range slices.Backward(hops) {
+		addr := parseHop(hop)
+		if len(hops)-i == s.Depth || s.Depth == 0 && !httproute.InSubnets(s.ExcludedIPs, addr) {
+			return addr
+		}
+	}
+	return netip.Addr{}
 }
 
 func (x *exchange) scheme() string {

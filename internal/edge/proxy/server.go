@@ -47,8 +47,14 @@ const (
 
 // ServeTCP serves HTTP and HTTPS until ctx is done. It then closes the listeners and waits for open connections.
 func (p *Proxy) ServeTCP(ctx context.Context, plain, secure net.Listener) error {
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true)
+	protocols.SetHTTP2(true)
+	protocols.SetUnencryptedHTTP2(true)
+
 	server := &http.Server{
 		Handler:           p,
+		Protocols:         protocols,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,

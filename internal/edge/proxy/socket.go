@@ -17,6 +17,10 @@ type socket struct {
 	net.Conn
 	raw     syscall.RawConn
 	in, out transfer
+	peek    struct {
+		probe func(fd uintptr) // sets quiet
+		quiet bool
+	}
 }
 
 // transfer is the read or write in progress on a socket.
@@ -35,6 +39,7 @@ func newSocket(conn *net.TCPConn) *socket {
 	s.raw, _ = conn.SyscallConn() // fails only for nil
 	s.in = transfer{trap: unix.SYS_RECVFROM, attempt: s.in.try}
 	s.out = transfer{trap: unix.SYS_SENDTO, flags: unix.MSG_NOSIGNAL, attempt: s.out.try}
+	s.peek.probe = func(fd uintptr) { s.peek.quiet = isQuiet(fd) }
 	return s
 }
 
@@ -88,4 +93,11 @@ func (t *transfer) try(fd uintptr) bool {
 func isQuiet(fd uintptr) bool {
 	probe := transfer{trap: unix.SYS_RECVFROM, flags: unix.MSG_PEEK, buf: make([]byte, 1)}
 	return !probe.try(fd)
+}
+
+// isQuiet reports whether a read would wait. It allocates nothing.
+func (s *socket) isQuiet() bool {
+	s.peek.quiet = false
+	_ = s.raw.Control(s.peek.probe) // on a closed connection, a read does not wait
+	return s.peek.quiet
 }

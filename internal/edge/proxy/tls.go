@@ -39,7 +39,8 @@ func parseKeyPair(pair httproute.KeyPair) (*tls.Certificate, error) {
 }
 
 func (p *Proxy) tlsConfig() *tls.Config {
-	return &tls.Config{GetCertificate: p.certificateFor, NextProtos: []string{"h2", "http/1.1", challengeProtocol}}
+	protocols := []string{"h2", "http/1.1", "http/1.0", challengeProtocol}
+	return &tls.Config{GetCertificate: p.certificateFor, NextProtos: protocols}
 }
 
 func (p *Proxy) certificateFor(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {

@@ -2,6 +2,8 @@ package proxy
 
 import (
 	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"log"
@@ -10,6 +12,7 @@ import (
 	"net/http/httputil"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,12 +25,17 @@ import (
 const (
 	// maxAttempts limits how many tasks one request is tried on.
 	maxAttempts = 4
+	// maxRetries and maxRetryPause limit what the middleware retry adds to that.
+	maxRetries    = 30
+	maxRetryPause = 10 * time.Second
+	// defaultFlushInterval is how long the general path holds back a part of a response, as in Traefik.
+	defaultFlushInterval = 100 * time.Millisecond
 	// errorLogInterval is how often a route logs a failed request at most.
 	errorLogInterval = 10 * time.Second
 	copyBufferBytes  = 32 << 10
 )
 
-var errNoTasks = errors.New("the service has no running task")
+var errNoTasks = errors.New("the service has no running, healthy task")
 
 // quietLog discards what net/http logs about misbehaving clients, with which anyone could fill the disk.
 var quietLog = log.New(io.Discard, "", 0)
@@ -37,17 +45,34 @@ type upstream struct {
 	spec     httproute.Upstream
 	backends atomic.Pointer[[]*backend]
 	turn     atomic.Uint64
+
+	// These are set by the route's middlewares.
+	retry          httproute.Retry
+	responseLimits []*httproute.Buffering
 }
 
 func (u *upstream) backendKeys(c *httproute.Config) []backendKey {
+	var check []byte
+	if u.spec.HealthCheck != nil {
+		check, _ = json.Marshal(u.spec.HealthCheck) // plain data
+	}
+
 	var keys []backendKey
 	for _, service := range u.spec.Services {
 		for _, addr := range c.Backends[service] {
 			port := u.spec.PortFor(c.ExposedPorts[addr])
-			keys = append(keys, backendKey{service, netip.AddrPortFrom(addr, port), u.spec.Scheme})
+			keys = append(keys, backendKey{service, netip.AddrPortFrom(addr, port), u.spec.Scheme, string(check)})
 		}
 	}
 	return keys
+}
+
+func (u *upstream) newBackend(key backendKey) *backend {
+	b := newBackend(key)
+	if u.spec.HealthCheck != nil {
+		b.startChecks(newHealthChecker(key, u.spec.HealthCheck))
+	}
+	return b
 }
 
 func (u *upstream) handler(onError errorHandler) http.Handler {
@@ -56,11 +81,13 @@ func (u *upstream) handler(onError errorHandler) http.Handler {
 	}
 
 	general := &httputil.ReverseProxy{
-		Rewrite:      u.rewrite,
-		Transport:    u,
-		BufferPool:   &copyBuffers,
-		ErrorHandler: onError,
-		ErrorLog:     quietLog,
+		Rewrite:        u.rewrite,
+		ModifyResponse: respellUpgradeResponse,
+		FlushInterval:  cmp.Or(time.Duration(u.spec.FlushInterval), defaultFlushInterval),
+		Transport:      u,
+		BufferPool:     &copyBuffers,
+		ErrorHandler:   onError,
+		ErrorLog:       quietLog,
 	}
 	if u.spec.Scheme != "http" {
 		return general
@@ -83,6 +110,10 @@ func (u *upstream) rewrite(r *httputil.ProxyRequest) {
 		}
 	}
 
+	if r.Out.Header["Upgrade"] != nil {
+		moveWebSocketHeaders(r.Out.Header, r.Out.Header)
+	}
+
 	r.Out.URL.RawQuery = r.In.URL.RawQuery
 	if u.spec.ReplaceHost {
 		r.Out.Host = ""
@@ -92,9 +123,63 @@ func (u *upstream) rewrite(r *httputil.ProxyRequest) {
 	}
 }
 
-// RoundTrip sends r to a task. It tries another if the first cannot have acted on it: because no connection was
-// established, or because the request is safe and got no response.
+// moveWebSocketHeaders gives headers the spelling of RFC 6455, which net/http has changed and some programs insist on.
+func moveWebSocketHeaders(to, from http.Header) {
+	for name, values := range from {
+		if rest, ok := strings.CutPrefix(name, "Sec-Websocket-"); ok {
+			delete(from, name)
+			to["Sec-WebSocket-"+rest] = values
+		}
+	}
+}
+
+// respellUpgradeResponse sets the headers past ReverseProxy, which would change their spelling back.
+func respellUpgradeResponse(resp *http.Response) error {
+	if resp.StatusCode == http.StatusSwitchingProtocols {
+		moveWebSocketHeaders(exchangeOf(resp.Request).Header(), resp.Header)
+	}
+	return nil
+}
+
+// RoundTrip sends r to a task. While none accepts a connection, it tries again as the middleware retry asks. Such a
+// request's body is unread, so nothing needs to be kept for that.
 func (u *upstream) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := u.tryTasks(r)
+	retries := min(u.retry.Attempts-1, maxRetries)
+	for i := 0; i < retries && errors.Is(err, errNotConnected); i++ {
+		first := min(time.Duration(u.retry.InitialInterval), maxRetryPause/2)
+		if !pauseFor(r.Context(), first+first*time.Duration(i)/time.Duration(retries)) {
+			break
+		}
+		resp, err = u.tryTasks(r)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	for _, spec := range u.responseLimits {
+		if err := limitResponse(spec, r, resp); err != nil {
+			resp.Body.Close()
+			return nil, err
+		}
+	}
+
+	return resp, nil
+}
+
+// pauseFor waits for d, and reports false if ctx is done first.
+func pauseFor(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// tryTasks sends r to a task. It tries another if the first cannot have acted on it: because no connection was
+// established, or because the request is safe and got no response.
+func (u *upstream) tryTasks(r *http.Request) (*http.Response, error) {
 	preferred := ""
 	if u.spec.Sticky != nil {
 		if cookie, err := r.Cookie(u.spec.Sticky.Name); err == nil {
@@ -134,12 +219,12 @@ func isSafe(method string) bool { return method == http.MethodGet || method == h
 func isRepeatable(r *http.Request) bool { return r.Body == nil && isSafe(r.Method) }
 
 // pick returns the preferred backend or the next in turn. Backends that failed recently come last. It returns nil if
-// all were tried.
+// all were tried or are unhealthy.
 func (u *upstream) pick(preferred string, tried []*backend) *backend {
 	all := *u.backends.Load()
 	if preferred != "" && len(tried) == 0 {
 		for _, b := range all {
-			if b.id == preferred && !b.suspect() {
+			if b.id == preferred && !b.suspect() && b.unhealthy.Load() == nil {
 				return b
 			}
 		}
@@ -149,7 +234,7 @@ func (u *upstream) pick(preferred string, tried []*backend) *backend {
 	turn := u.turn.Add(1)
 	for i := range uint64(len(all)) {
 		b := all[(turn+i)%uint64(len(all))]
-		if slices.Contains(tried, b) {
+		if slices.Contains(tried, b) || b.unhealthy.Load() != nil {
 			continue
 		}
 		if !b.suspect() {
@@ -200,12 +285,16 @@ func newErrorHandler(logger *slog.Logger) errorHandler {
 			sometimes.Do(func() { logger.Warn("the edge cannot forward a request", "error", err) })
 		}
 
-		if errors.Is(err, errNoTasks) {
+		switch {
+		case errors.Is(err, errNoTasks):
 			respond(w, http.StatusServiceUnavailable)
-			return
+		case errors.Is(err, errRequestTooLarge):
+			respond(w, http.StatusRequestEntityTooLarge)
+		case errors.Is(err, errResponseTooLarge):
+			respond(w, http.StatusInternalServerError)
+		default:
+			respond(w, http.StatusBadGateway)
 		}
-
-		respond(w, http.StatusBadGateway)
 	}
 }
 

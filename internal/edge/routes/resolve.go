@@ -39,6 +39,7 @@ type source struct {
 type resolver struct {
 	snap            *store.Snapshot
 	sources         []source
+	config          *TraefikConfig
 	middlewareBytes int // of the current service's routes
 }
 
@@ -46,10 +47,11 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 	router := src.defs.Routers[name]
 	e := &Entry{Router: *router, Service: src.service.Spec.Name}
 	e.Route = httproute.Route{
-		Name:  e.Service + "/" + name,
-		Rule:  router.Rule,
-		HTTP:  router.HTTP,
-		HTTPS: router.HTTPS,
+		Name:    e.Service + "/" + name,
+		Rule:    router.Rule,
+		HTTP:    router.HTTP,
+		HTTPS:   router.HTTPS,
+		RawPath: src.defs.RawPath,
 	}
 
 	err := cmp.Or(src.err,
@@ -110,6 +112,7 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, name string)
 		Port:        cmp.Or(balancer.Server.Port, defaultPort(owners[0].service)),
 		Scheme:      cmp.Or(balancer.Server.Scheme, "http"),
 		ReplaceHost: balancer.PassHostHeader != nil && !*balancer.PassHostHeader,
+		HealthCheck: balancer.HealthCheck,
 		// Tasks with a published port may predate the edge, and then have no exposed port on record.
 		PreferExposed: balancer.Server.Port == 0 && !owners[0].service.PublishesOnMesh(),
 	}
@@ -117,6 +120,9 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, name string)
 		route.Upstream.Services = append(route.Upstream.Services, owner.service.Spec.Name)
 	}
 
+	if balancer.ResponseForwarding != nil {
+		route.Upstream.FlushInterval = balancer.ResponseForwarding.FlushInterval
+	}
 	if balancer.Sticky != nil {
 		cookie := *cmp.Or(balancer.Sticky.Cookie, &httproute.Cookie{})
 		cookie.Name = cmp.Or(cookie.Name, fmt.Sprintf("_%08x", crc32.ChecksumIEEE([]byte(name))))
@@ -142,31 +148,46 @@ func (r *resolver) addMiddlewares(route *httproute.Route, from source, names []s
 				maxMiddlewares, name)
 		}
 
-		get := func(d *labels.Definitions) *httproute.Middleware { return d.Middlewares[name] }
-		owners, err := findDefinition(r, from, fmt.Sprintf("middleware %q", name), get)
+		found, owner, err := r.findMiddleware(from, name)
 		if err != nil {
 			return err
 		}
 
-		m := *get(owners[0].defs)
+		m := *found
 		if !r.fits(m) {
 			return errTooLarge
 		}
 
 		if m.ForwardAuth != nil {
 			m.ForwardAuth = new(*m.ForwardAuth)
-			m.ForwardAuth.Service, err = r.findAuthService(owners[0].service, m.ForwardAuth.Address)
+			m.ForwardAuth.Service, err = r.findAuthService(owner.service, m.ForwardAuth.Address)
 		}
 
 		route.Middlewares = append(route.Middlewares, m)
 		if m.Chain != nil {
-			err = r.addMiddlewares(route, owners[0], m.Chain.Middlewares)
+			err = r.addMiddlewares(route, owner, m.Chain.Middlewares)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// findMiddleware returns the middleware that a name in from refers to, and where it is defined.
+func (r *resolver) findMiddleware(from source, name string) (*httproute.Middleware, source, error) {
+	if strings.HasSuffix(name, labels.FileSuffix) {
+		m, err := r.config.find(name)
+		return m, r.config.source(), err
+	}
+
+	get := func(d *labels.Definitions) *httproute.Middleware { return d.Middlewares[name] }
+	owners, err := findDefinition(r, from, fmt.Sprintf("middleware %q", name), get)
+	if err != nil {
+		return nil, source{}, err
+	}
+
+	return get(owners[0].defs), owners[0], nil
 }
 
 // fits counts m toward the current service's limit, and reports whether it is within it.

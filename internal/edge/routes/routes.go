@@ -20,7 +20,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// Table lists the routes of a swarm in order of precedence. It depends on the services' and console's specs.
+// Table lists the routes of a swarm in order of precedence. It depends on the specs of the services, the edge and the
+// console, and on the [TraefikConfig].
 type Table []*Entry
 
 // Entry is a route with its origin. For a service without a readable rule, only Service and Problem are set.
@@ -38,14 +39,22 @@ type Entry struct {
 
 // Build returns the routing table for the services in snap.
 func Build(snap *store.Snapshot) Table {
+	var settings cluster.EdgeSpec
+	if e, ok := store.Get[*cluster.Edge](snap, cluster.SingletonID); ok {
+		settings = e.Spec
+	}
+
 	var table Table
-	r := &resolver{snap: snap}
+	r := &resolver{snap: snap, config: ReadTraefikConfig(snap, settings.TraefikConfig)}
 	for svc := range store.List[*cluster.Service](snap) {
 		if !labels.WantEdge(svc.Spec.Labels) {
 			continue
 		}
 
 		defs, err := labels.Parse(svc.Spec.Labels)
+		if err == nil {
+			err = defs.UseEntryPoints(settings.EntryPoints)
+		}
 		if err != nil { // an automatic rollback may restore a spec from before the edge
 			defs = labels.ParseRules(svc.Spec.Labels)
 			if len(defs.Routers) == 0 {
@@ -205,6 +214,9 @@ func addExposedPorts(c *httproute.Config, snap *store.Snapshot, svc *cluster.Ser
 func Outdates(e store.Event) bool {
 	if e.Kind == cluster.KindService || e.Kind == cluster.KindDNSZone {
 		return e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version
+	}
+	if config, ok := e.New.(*cluster.Config); ok {
+		return config.Number > 1 // the edge's config exists before it is named, so only a new version changes it
 	}
 	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole
 }

@@ -11,9 +11,15 @@ import (
 )
 
 // tableFor returns the table for services given as "NAME LABEL...". A leading dot stands for traefik.http.
-func tableFor(t *testing.T, services []string) Table {
+func tableFor(t *testing.T, services []string, more ...cluster.Object) Table {
 	s := store.New()
 	s.SetProposer(store.NewLocal(s))
+	for _, o := range more {
+		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(o)); return nil }); err != nil {
+			t.Fatal(err)
+		}
+	}
+
 	for _, text := range services {
 		fields := strings.Fields(strings.ReplaceAll(text, " .", " traefik.http."))
 		svc := &cluster.Service{}
@@ -92,10 +98,15 @@ func TestBuild(t *testing.T) {
 			[]string{"blocked; more than 64"}},
 		"auth in the stack": {[]string{auth + "http://sso:1", "s_sso shoal.edge=true"},
 			[]string{"[a]:80 auth=s_sso;"}},
-		"auth outside":      {[]string{auth + "https://sso.test"}, []string{"[a]:80 auth=;"}},
-		"auth off the mesh": {[]string{auth + "http://sso", "sso"}, []string{"blocked; forwardauth cannot reach"}},
-		"auth missing":      {[]string{auth + "http://sso"}, []string{"blocked; forwardauth names"}},
-		"unreadable":        {[]string{"a traefik.port=1"}, []string{`[]:0; label "traefik.port"`}},
+		"auth outside":        {[]string{auth + "https://sso.test"}, []string{"[a]:80 auth=;"}},
+		"auth off the mesh":   {[]string{auth + "http://sso", "sso"}, []string{"blocked; forwardauth cannot reach"}},
+		"auth missing":        {[]string{auth + "http://sso"}, []string{"blocked; forwardauth names"}},
+		"unreadable":          {[]string{"a traefik.tcp.x=1"}, []string{`[]:0; label "traefik.tcp.x"`}},
+		"unknown entry point": {[]string{router + " .routers.r.entrypoints=internal"}, []string{"blocked; labels"}},
+		"no label stands in for the file": {
+			[]string{router + " .routers.r.middlewares=m@file .middlewares.m@file.addprefix.prefix=/a"},
+			[]string{`blocked; middleware "m@file" needs`},
+		},
 	} {
 		var got []string
 		for _, e := range tableFor(t, tt.services) {

@@ -34,13 +34,17 @@ func (m *Manager) AddEdgeHealth(ctx context.Context, status *cluster.EdgeStatus)
 	for i, route := range status.Routes {
 		var nodes []string
 		for j, report := range reports {
+			if reason, ok := report.Unhealthy[route.Name]; ok {
+				status.Routes[i].Problems = append(status.Routes[i].Problems, fmt.Sprintf(
+					"a task fails its healthcheck from %s and gets no requests: %s", status.Nodes[j].Hostname, reason))
+			}
 			if slices.Contains(report.Unreachable, route.Name) {
 				nodes = append(nodes, status.Nodes[j].Hostname)
 			}
 		}
 
 		if len(nodes) > 0 {
-			status.Routes[i].Problems = append(route.Problems, fmt.Sprintf(
+			status.Routes[i].Problems = append(status.Routes[i].Problems, fmt.Sprintf(
 				"%s could not connect to port %d of %s: if it listens on another, use --http HOST=PORT or the label "+
 					"loadbalancer.server.port", strings.Join(nodes, ", "), route.Port, route.Service))
 		}

@@ -24,7 +24,7 @@ const (
 	// checkPath also asks the nodes.
 	checkPath      = shoalapi.PathEdge + "?check=1"
 	maxStatusBytes = 64 << 20
-	// lookupTimeout bounds [IsEnabled], whose callers also work without a daemon.
+	// lookupTimeout bounds [Settings], whose callers also work without a daemon.
 	lookupTimeout = 5 * time.Second
 )
 
@@ -48,11 +48,20 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 
 // IsEnabled reports whether the daemon is a manager of a swarm with the edge enabled.
 func IsEnabled(ctx context.Context, dockerCLI command.Cli) bool {
+	return Settings(ctx, dockerCLI) != nil
+}
+
+// Settings returns the edge's settings, or nil unless the daemon is a manager of a swarm with the edge enabled.
+func Settings(ctx context.Context, dockerCLI command.Cli) *cluster.EdgeSpec {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 
 	status, _, err := fetchStatus(ctx, dockerCLI, shoalapi.PathEdge)
-	return err == nil && status.Enabled
+	if err != nil || !status.Enabled {
+		return nil
+	}
+
+	return &status.Spec
 }
 
 func fetchStatus(ctx context.Context, dockerCLI command.Cli, path string) (*cluster.EdgeStatus, []byte, error) {

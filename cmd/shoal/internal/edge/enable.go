@@ -55,6 +55,9 @@ options keep their values, and "" resets one.`,
 	flags.String("ca-cert", "", "PEM `file` with the root of a private authority's server")
 	flags.StringArray("constraint", nil, "Serve on the nodes that meet this `rule` instead of the managers")
 	flags.StringSlice("trusted-proxy", nil, "Accept X-Forwarded-* and the PROXY protocol from these `subnets`")
+	flags.String("traefik-config", "", "Read the middlewares NAME@file from this `config` of the swarm")
+	flags.StringSlice("http-entrypoint", nil, "More `names` of Traefik's entry points for port 80")
+	flags.StringSlice("https-entrypoint", nil, "More `names` of Traefik's entry points for port 443")
 	flags.String("dns-server", "", "Check names with the DNS server at this `address`")
 	flags.Bool("skip-dns-check", false, "Order without checking that a name leads to the edge")
 	return cmd
@@ -83,7 +86,7 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 	}
 	resp.Body.Close()
 
-	return reportStart(ctx, dockerCLI)
+	return reportStart(ctx, dockerCLI, spec)
 }
 
 // applyFlags returns spec with the options that the user gave.
@@ -115,6 +118,12 @@ func applyFlag(spec *cluster.EdgeSpec, f *pflag.Flag) (err error) {
 		spec.Constraints = listOf(f)
 	case "trusted-proxy":
 		spec.TrustedProxies, err = parseSubnets(listOf(f))
+	case "traefik-config":
+		spec.TraefikConfig = value
+	case "http-entrypoint":
+		spec.EntryPoints.HTTP = listOf(f)
+	case "https-entrypoint":
+		spec.EntryPoints.HTTPS = listOf(f)
 	case "dns-server":
 		spec.DNSServer, err = parseDNSServer(value)
 	case "skip-dns-check":
@@ -152,10 +161,19 @@ func parseDNSServer(text string) (netip.AddrPort, error) {
 }
 
 // reportStart waits for the nodes, and prints which of them serve. It fails if any does not.
-func reportStart(ctx context.Context, dockerCLI command.Cli) error {
+func reportStart(ctx context.Context, dockerCLI command.Cli, sent cluster.EdgeSpec) error {
 	status, err := waitForNodes(ctx, dockerCLI)
 	if err != nil {
 		return fmt.Errorf("the edge is enabled, but its state is unknown: %w", err)
+	}
+
+	if sent.TraefikConfig != "" && status.Spec.TraefikConfig == "" ||
+		!sent.EntryPoints.IsZero() && status.Spec.EntryPoints.IsZero() {
+		return errors.New("the edge is enabled, but the leader's version has dropped --traefik-config and " +
+			"the entry points: upgrade all managers, and run this again")
+	}
+	for _, warning := range status.Warnings {
+		fmt.Fprintln(dockerCLI.Err(), daemon.Printable(warning))
 	}
 
 	var serving []string

@@ -57,7 +57,7 @@ func printStatus(w io.Writer, status *cluster.EdgeStatus) {
 			tasks = fmt.Sprintf("%d/%d", r.Running, r.Desired)
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n",
-			r.Host, daemon.Printable(r.Path), service, tasks, describeCertificate(r))
+			daemon.Printable(r.Host), daemon.Printable(r.Path), service, tasks, describeCertificate(r))
 
 		for _, problem := range r.Problems {
 			if line := daemon.Printable(r.Host + " (" + r.Service + "): " + problem); !slices.Contains(problems, line) {
@@ -67,6 +67,9 @@ func printStatus(w io.Writer, status *cluster.EdgeStatus) {
 	}
 	table.Flush()
 
+	for _, warning := range status.Warnings {
+		problems = append(problems, daemon.Printable(warning))
+	}
 	if len(problems) > 0 {
 		fmt.Fprintf(w, "\n%s\n", strings.Join(problems, "\n"))
 	}

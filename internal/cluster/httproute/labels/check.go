@@ -31,7 +31,11 @@ func (d *Definitions) completeRouter(r *Router) error {
 	r.Priority = cmp.Or(r.Priority, defaultPriority(r.Rule, rule.Hosts...))
 	r.Paths = rule.Paths
 	r.OnlyHosts = rule.OnlyHosts
-	return cmp.Or(r.setHosts(rule.Hosts), r.setSchemes(), d.setService(r), trimProviders(r.Middlewares))
+	if err := r.setSchemes(EntryPoints{}); err != nil && !errors.Is(err, errEntryPoint) {
+		return err
+	}
+
+	return cmp.Or(r.setHosts(rule.Hosts), d.setService(r), trimProviders(r.Middlewares))
 }
 
 // wildcardPenalty exceeds the length of any rule.
@@ -68,30 +72,6 @@ func (r *Router) setHosts(hosts []string) error {
 	return nil
 }
 
-// setSchemes interprets entry points by their customary names. As in Traefik, a router with TLS never serves HTTP.
-func (r *Router) setSchemes() error {
-	for _, name := range r.EntryPoints {
-		switch strings.ToLower(name) {
-		case "web", "http":
-			r.HTTP = r.TLS == nil
-		case "websecure", "web-secure", "https":
-			r.HTTPS = true
-		default:
-			return fmt.Errorf("the edge has no entry point %q: use web or http (80), websecure or https (443)", name)
-		}
-	}
-
-	if len(r.EntryPoints) == 0 {
-		r.HTTP = r.TLS == nil
-		r.HTTPS = r.TLS != nil
-	}
-	if !r.HTTP && !r.HTTPS {
-		return errors.New("tls needs the entry point websecure")
-	}
-
-	return nil
-}
-
 func (d *Definitions) setService(r *Router) (err error) {
 	if r.Service == NoService || d.Services[r.Service] != nil {
 		return nil
@@ -119,8 +99,14 @@ func trimProvider(reference string) (string, error) {
 	return name, nil
 }
 
+// trimProviders turns references to middlewares into keys of [Definitions] or of a [File].
 func trimProviders(references []string) (err error) {
 	for i := range references {
+		references[i] = strings.ToLower(references[i])
+		if strings.HasSuffix(references[i], FileSuffix) {
+			continue
+		}
+
 		references[i], err = trimProvider(references[i])
 		if err != nil {
 			return err
@@ -136,6 +122,12 @@ func checkService(s *Service) error {
 		return fmt.Errorf("scheme %q must be http, https or h2c", server.Scheme)
 	}
 
+	if check := s.LoadBalancer.HealthCheck; check != nil {
+		if err := checkHealthCheck(check); err != nil {
+			return fmt.Errorf("healthcheck: %w", err)
+		}
+	}
+
 	sticky := s.LoadBalancer.Sticky
 	if sticky == nil || sticky.Cookie == nil {
 		return nil
@@ -148,6 +140,32 @@ func checkService(s *Service) error {
 	}
 
 	return checkNames(cookie.Name)
+}
+
+func checkHealthCheck(c *httproute.HealthCheck) error {
+	c.Mode = strings.ToLower(c.Mode)
+	c.Scheme = strings.ToLower(c.Scheme)
+	c.Method = strings.ToUpper(c.Method)
+	target, err := url.Parse(c.Path)
+
+	switch {
+	case !slices.Contains([]string{"", "http", "grpc"}, c.Mode):
+		return fmt.Errorf("mode %q must be http or grpc", c.Mode)
+	case !slices.Contains([]string{"", "http", "https", "h2c"}, c.Scheme):
+		return fmt.Errorf("scheme %q must be http, https or h2c", c.Scheme)
+	case err != nil || target.Scheme != "" || target.Host != "" || c.Path == "" && c.Mode != "grpc":
+		return fmt.Errorf("path %q is not a path such as /health", c.Path)
+	case !httpguts.ValidHostHeader(c.Hostname):
+		return fmt.Errorf("hostname %q is not a host name", c.Hostname)
+	case c.Status != 0 && (c.Status < 200 || c.Status > 599):
+		return fmt.Errorf("status %d must be from 200 to 599", c.Status)
+	}
+	return cmp.Or(checkNames(c.Method), checkHeaders(c.Headers))
+}
+
+func checkIPStrategy(s *httproute.IPStrategy) error {
+	return require(s == nil || s.Depth >= 0 && s.IPv6Subnet >= 0 && s.IPv6Subnet <= 128,
+		"ipstrategy needs a depth that is not negative, and an ipv6subnet of at most 128")
 }
 
 func checkMiddleware(m *httproute.Middleware) error {
@@ -175,11 +193,24 @@ func checkMiddleware(m *httproute.Middleware) error {
 		members := m.Chain.Middlewares
 		return cmp.Or(require(len(members) > 0, "chain needs middlewares"), trimProviders(members))
 	case m.IPAllowList != nil:
-		return require(len(m.IPAllowList.SourceRange) > 0, "ipallowlist needs a sourcerange")
+		list := m.IPAllowList
+		return cmp.Or(require(len(list.SourceRange) > 0, "ipallowlist needs a sourcerange"),
+			checkIPStrategy(list.IPStrategy))
+	case m.Buffering != nil:
+		b := m.Buffering
+		return require(min(b.MaxRequestBodyBytes, b.MemRequestBodyBytes, b.MaxResponseBodyBytes,
+			b.MemResponseBodyBytes) >= 0, "the sizes of buffering must not be negative")
+	case m.Retry != nil:
+		return require(m.Retry.Attempts > 0, "retry needs attempts, such as 4")
+	case m.ReplacePathRegex != nil:
+		_, err := regexp.Compile(m.ReplacePathRegex.Regex)
+		return cmp.Or(err, require(m.ReplacePathRegex.Regex != "", "replacepathregex needs a regex"))
 	case m.Compress != nil:
 		return require(m.Compress.MinResponseBodyBytes >= 0, "minresponsebodybytes must not be negative")
 	case m.RateLimit != nil:
-		return require(m.RateLimit.Average >= 0 && m.RateLimit.Burst >= 0, "average and burst must not be negative")
+		limit := m.RateLimit
+		return cmp.Or(require(limit.Average >= 0 && limit.Burst >= 0, "average and burst must not be negative"),
+			checkIPStrategy(cmp.Or(limit.SourceCriterion, &httproute.SourceCriterion{}).IPStrategy))
 	case m.RedirectScheme != nil:
 		scheme := strings.ToLower(m.RedirectScheme.Scheme)
 		m.RedirectScheme.Scheme = scheme
@@ -234,7 +265,7 @@ func checkForwardAuth(f *httproute.ForwardAuth) error {
 		}
 	}
 
-	return checkNames(slices.Concat(f.AuthRequestHeaders, f.AuthResponseHeaders)...)
+	return checkNames(slices.Concat(f.AuthRequestHeaders, f.AuthResponseHeaders, f.AddAuthCookiesToResponse)...)
 }
 
 func checkHeaders(headers map[string]string) error {

@@ -114,6 +114,8 @@ func decodeValue(v reflect.Value, value string) (err error) {
 		*dst, err = httproute.ParseSubnet(value)
 	case *time.Duration:
 		*dst, err = parseDuration(value)
+	case *httproute.Interval:
+		*dst, err = parseInterval(value)
 	case *int:
 		*dst, err = strconv.Atoi(value)
 		if err != nil {
@@ -156,16 +158,25 @@ func parseBool(value string) (bool, error) {
 	return on, nil
 }
 
-// parseDuration parses a positive duration. As in Traefik, a bare number means seconds.
-func parseDuration(value string) (time.Duration, error) {
+// parseInterval parses a duration. As in Traefik, a bare number means seconds.
+func parseInterval(value string) (httproute.Interval, error) {
 	if _, err := strconv.Atoi(value); err == nil {
 		value += "s"
 	}
 
 	d, err := time.ParseDuration(value)
-	if err != nil || d <= 0 {
+	if err != nil {
 		return 0, fmt.Errorf("%q is not a duration such as 30s or 1m", value)
 	}
 
-	return d, nil
+	return httproute.Interval(d), nil
+}
+
+// parseDuration parses a positive duration.
+func parseDuration(value string) (time.Duration, error) {
+	d, err := parseInterval(value)
+	if err == nil && d <= 0 {
+		err = fmt.Errorf("%q is not a duration above zero, such as 30s or 1m", value)
+	}
+	return time.Duration(d), err
 }

@@ -1,7 +1,8 @@
 // Package labels reads the routes that one service's labels define: shoal.http and a subset of Traefik's. It is pure.
 //
 // It refuses every Traefik label that the edge does not implement, because a login that is silently missing is worse
-// than no route. References to other services' definitions are left to package routes.
+// than no route; ignored.go has the exceptions. It reads the middlewares of Traefik's file provider by the same rules.
+// References to these and to other services' definitions are left to package routes.
 package labels
 
 import (
@@ -20,6 +21,8 @@ import (
 const (
 	// HTTP is the label that lists a service's sites, each as HOST[/PATH][=PORT].
 	HTTP = "shoal.http"
+	// RawPath is the label that lets empty path segments pass on a service's routes.
+	RawPath = "shoal.http.raw-path"
 	// Edge is the label that overrides whether the edge reads a service's labels and reaches its tasks.
 	Edge = "shoal.edge"
 
@@ -36,17 +39,17 @@ const (
 	maxHosts   = 1000
 )
 
-// ignored lists the labels that only help Traefik to find tasks, which the edge reaches over the routing mesh.
-var ignored = []string{
-	"traefik.docker.network", "traefik.swarm.network", "traefik.docker.lbswarm", "traefik.swarm.lbswarm",
-	"traefik.constraint-label", "traefik.constraint-label-stack", "traefik.tags",
-}
+var errNotHTTP = errors.New("the edge routes only HTTP: publish the port instead")
 
 // Definitions holds what a service's labels define, by name. Its fields mirror the labels below traefik.http.
 type Definitions struct {
 	Routers     map[string]*Router
 	Services    map[string]*Service
 	Middlewares map[string]*httproute.Middleware
+
+	RawPath bool `label:"-"`
+	// Ignored lists the labels that have no effect.
+	Ignored []string `label:"-"`
 }
 
 // Router holds the labels below traefik.http.routers.NAME.
@@ -79,8 +82,10 @@ type Service struct {
 			Port   uint16
 			Scheme string
 		}
-		Sticky         *struct{ Cookie *httproute.Cookie }
-		PassHostHeader *bool
+		Sticky             *struct{ Cookie *httproute.Cookie }
+		PassHostHeader     *bool
+		HealthCheck        *httproute.HealthCheck
+		ResponseForwarding *struct{ FlushInterval httproute.Interval }
 	}
 }
 
@@ -100,7 +105,7 @@ func wantTraefik(labels map[string]string) bool {
 		if strings.EqualFold(key, enableLabel) {
 			return !isFalse(value)
 		}
-		found = found || hasPrefixFold(key, traefikPrefix) && !slices.Contains(ignored, strings.ToLower(key))
+		found = found || hasPrefixFold(key, traefikPrefix) && !slices.Contains(discovery, strings.ToLower(key))
 	}
 	return found
 }
@@ -114,7 +119,8 @@ func hasPrefixFold(s, prefix string) bool {
 	return len(s) >= len(prefix) && strings.EqualFold(s[:len(prefix)], prefix)
 }
 
-// Parse reads and validates a service's labels. The error names each label that it refuses.
+// Parse reads and validates a service's labels. The error names each label that it refuses. Whoever serves the routes
+// must also call [Definitions.UseEntryPoints].
 func Parse(labels map[string]string) (*Definitions, error) {
 	d := &Definitions{Routers: map[string]*Router{}, Services: map[string]*Service{}}
 	if !WantEdge(labels) {
@@ -124,7 +130,7 @@ func Parse(labels map[string]string) (*Definitions, error) {
 	var errs []error
 	traefik := wantTraefik(labels)
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		if key != Edge && !(traefik && hasPrefixFold(key, traefikPrefix)) {
+		if key != Edge && key != RawPath && !(traefik && hasPrefixFold(key, traefikPrefix)) {
 			continue
 		}
 		if err := d.setLabel(key, strings.TrimSpace(labels[key])); err != nil {
@@ -177,7 +183,9 @@ func ParseRules(labels map[string]string) *Definitions {
 	d := &Definitions{Routers: map[string]*Router{}, Services: map[string]*Service{}}
 	if wantTraefik(labels) {
 		for _, key := range slices.Sorted(maps.Keys(labels)) {
-			_ = d.setLabel(key, strings.TrimSpace(labels[key]))
+			if hasPrefixFold(key, httpPrefix) {
+				_ = d.setLabel(key, strings.TrimSpace(labels[key]))
+			}
 		}
 	}
 	for site := range strings.SplitSeq(labels[HTTP], ",") {
@@ -193,7 +201,7 @@ func ParseRules(labels map[string]string) *Definitions {
 		}
 
 		bare := &Router{Rule: rule, Priority: r.Priority, EntryPoints: []string{"http", "https"}}
-		if r.setSchemes() == nil {
+		if r.setSchemes(EntryPoints{}) == nil {
 			bare.EntryPoints = r.EntryPoints
 			bare.TLS = r.TLS
 		}
@@ -231,12 +239,17 @@ func (d *Definitions) setLabel(key, value string) error {
 	case lower == enableLabel, key == Edge:
 		_, err := parseBool(value)
 		return err
-	case slices.Contains(ignored, lower):
+	case key == RawPath:
+		return decode(reflect.ValueOf(&d.RawPath), nil, value)
+	case slices.Contains(discovery, lower):
+		return nil
+	case isForeign(lower), isTuning(strings.Split(key, ".")[1:]):
+		d.Ignored = append(d.Ignored, key)
 		return nil
 	case hasPrefixFold(key, httpPrefix):
 		return decode(reflect.ValueOf(d), strings.Split(key[len(httpPrefix):], "."), value)
 	case strings.HasPrefix(lower, "traefik.tcp."), strings.HasPrefix(lower, "traefik.udp."):
-		return errors.New("the edge routes only HTTP: publish the port instead")
+		return errNotHTTP
 	}
 	return errors.New("the edge supports only the labels of Traefik 2 and 3 below traefik.http")
 }

@@ -85,13 +85,23 @@ func TestRefusals(t *testing.T) {
 		{rule + ".routers.r.tls.options=x", `"options"`},
 		{rule + ".routers.r.tls.domains[0].sans=*.*.a.test", "not a wildcard"},
 		{rule + ".routers.r.tls.domains[999999999].main=a.test", "invalid index"},
-		{rule + ".routers.r.entrypoints=internal", `no entry point "internal"`},
-		{rule + ".routers.r.middlewares=auth@file", "only in Traefik"},
+		{rule + ".routers.r.middlewares=auth@consul", "only in Traefik"},
+		{rule + ".routers.r.service=app@file", "only in Traefik"},
+		{".middlewares.m.retry=true", "needs attempts"},
+		{".middlewares.m.buffering.maxrequestbodybytes=-1", "not be negative"},
+		{".middlewares.m.ipallowlist.sourcerange=::1\n.middlewares.m.ipallowlist.ipstrategy.depth=-1", "depth"},
+		{".middlewares.m.replacepathregex.replacement=/", "needs a regex"},
+		{".services.s.loadbalancer.healthcheck.interval=1s", "such as /health"},
+		{".services.s.loadbalancer.healthcheck.path=//other.test/", "such as /health"},
+		{".services.s.loadbalancer.serverstransport=mtls@file", `"serverstransport"`},
+		{"traefik.tls.options.default.clientauth.cafiles=/ca", "Traefik 2 and 3"},
+		{"traefik.https.routers.r.middlewares=auth", "Traefik 2 and 3"},
+		{rule + "shoal.http.raw-path=yes", "true or false"},
 		{rule + ".routers.r.service=api@internal", "only in Traefik"},
 		{rule + ".services.a.loadbalancer.server.port=1\n.services.b.loadbalancer.server.port=2",
 			"must name its service"},
 		{"traefik.tcp.routers.r.rule=x", "publish the port"},
-		{"traefik.frontend.rule=Host:a.test", "Traefik 2 and 3"},
+		{"traefik.web.frontend.auth.basic=x", "Traefik 2 and 3"},
 		{"traefik.enable=no", "true or false"},
 		{"shoal.edge=off", "true or false"},
 		{"shoal.http=", "not a host name"},
@@ -110,11 +120,11 @@ func TestRefusals(t *testing.T) {
 
 func TestAnUnsupportedRuleKeepsItsRequests(t *testing.T) {
 	for text, want := range map[string]string{
-		"Host(`a.test`)&&Path(`/a`)&&!Query(`b`, `)`)": "Host(`a.test`)&&Path(`/a`)&&PathPrefix(`/`)",
-		"(Host(`a`)||Host(`b`))&&Path(`/{id}`)":        "(Host(`a`)||Host(`b`))&&PathPrefix(`/`)",
-		"PathPrefix(`/`)":                              "PathPrefix(`/`)",
-		"Host(`a.test`)||Query(`b`)":                   "",
-		"Host(`a.test`":                                "",
+		"Host(`a.test`)&&Path(`/a`)&&!Cookie(`b`, `)`)": "Host(`a.test`)&&Path(`/a`)&&PathPrefix(`/`)",
+		"(Host(`a`)||Host(`b`))&&Path(`/{id}`)":         "(Host(`a`)||Host(`b`))&&PathPrefix(`/`)",
+		"PathPrefix(`/`)":                               "PathPrefix(`/`)",
+		"Host(`a.test`)||Cookie(`b`)":                   "",
+		"Host(`a.test`":                                 "",
 	} {
 		r := ParseRules(split(".routers.r.rule=" + text)).Routers["r"]
 		if (r == nil) != (want == "") || r != nil && (r.Rule != want || r.Priority != len(text)) {
@@ -150,6 +160,9 @@ func FuzzParse(f *testing.F) {
 	}
 
 	f.Add("shoal.http=a.test/b=81")
+	for _, text := range extendedLabels {
+		f.Add(rule + text)
+	}
 	for line := range strings.Lines(string(forms)) {
 		f.Add(rule + line)
 	}
@@ -166,4 +179,69 @@ func FuzzParse(f *testing.F) {
 			}
 		}
 	})
+}
+
+var extendedLabels = []string{
+	"shoal.http.raw-path=true",
+	"traefik.my-own=1",
+	".routers.q.rule=Query(`a`)",
+	".routers.r.entrypoints=public",
+	".routers.r.middlewares=Auth@File",
+	".routers.r.observability.metrics=false",
+	".middlewares.m.chain.middlewares=auth@file",
+	".middlewares.m.buffering.maxRequestBodyBytes=1",
+	".middlewares.m.retry.attempts=2\n.middlewares.m.retry.initialInterval=100ms",
+	".middlewares.m.replacepathregex.regex=^/a",
+	".middlewares.m.ratelimit.sourcecriterion.ipstrategy.excludedips=10.0.0.0/8",
+	".middlewares.m.forwardauth.address=http://a\n.middlewares.m.forwardauth.addAuthCookiesToResponse=s",
+	".services.s.loadbalancer.healthcheck.path=/health",
+	".services.s.loadbalancer.responseforwarding.flushinterval=-1",
+}
+
+func TestWhatAnOlderVersionRefusesIsExtended(t *testing.T) {
+	for _, text := range extendedLabels {
+		if d, err := Parse(split(rule + text)); err != nil || !d.IsExtended() {
+			t.Errorf("%s: %+v, %v, want it extended", text, d, err)
+		}
+	}
+
+	forms, _ := os.ReadFile("testdata/forms.labels")
+	if d, err := Parse(split(string(forms))); err != nil || d.IsExtended() {
+		t.Errorf("the labels of 0.2.0 are extended, or %v", err)
+	}
+}
+
+func TestLabelsWithoutEffectAreListed(t *testing.T) {
+	want := []string{"traefik.backend", "traefik.http.routers.other.ruleSyntax", "traefik.my/own"}
+	d, err := Parse(split(rule + "traefik.docker.network=n\n" + strings.Join(want, "=v2\n") + "=1"))
+	if err != nil || !slices.Equal(d.Ignored, want) || len(d.Routers) != 1 {
+		t.Errorf("%+v, %v, want %q ignored", d, err, want)
+	}
+}
+
+func TestTheSwarmsOwnEntryPoints(t *testing.T) {
+	names := EntryPoints{HTTP: []string{"plain"}, HTTPS: []string{"Public"}}
+	for text, want := range map[string]string{
+		"plain":                      "true false <nil>",
+		"public":                     "false true <nil>",
+		"web,public":                 "true true <nil>",
+		"public,internal":            `no entry point "internal"`,
+		"plain\n.routers.r.tls=true": "tls needs",
+	} {
+		d, err := Parse(split(rule + ".routers.r.entrypoints=" + text))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		err = d.UseEntryPoints(names)
+		if got := fmt.Sprint(d.Routers["r"].HTTP, d.Routers["r"].HTTPS, err); !strings.Contains(got, want) {
+			t.Errorf("%s: %s, want %s", text, got, want)
+		}
+	}
+
+	for _, name := range []string{"https", "a:80", ""} {
+		if (EntryPoints{HTTP: []string{name}}).Validate() == nil {
+			t.Errorf("%q passes as a name of port 80", name)
+		}
+	}
 }
