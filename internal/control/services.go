@@ -443,9 +443,7 @@ func (c *Control) UpdateService(
 		}
 
 		warnings = append(warnings, warnChangedVolumes(&old.Spec, &s.Spec)...)
-		if sameTemplate(s.Spec.TaskTemplate, old.Spec.TaskTemplate) {
-			s.Spec.TaskTemplate = old.Spec.TaskTemplate // an equivalent template must not restart tasks
-		}
+		s.Spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate)
 
 		// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.
 		if rollback || old.PreviousSpec == nil || !sameSpec(s.Spec, prev) {
