@@ -96,7 +96,7 @@ func describeStraying(snap *store.Snapshot, v *cluster.Volume) string {
 
 // describeFutileCopies returns why no copy could take over from the home without force, or "".
 func describeFutileCopies(snap *store.Snapshot, v *cluster.Volume) string {
-	const verdict = "could not be recovered: "
+	const verdict = "is not ready for a recovery: "
 	if v.Settings.Copies == 0 || len(v.CopyOn) == 0 {
 		return ""
 	}

@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -54,110 +53,6 @@ If several nodes have a volume of that name, write HOME:VOLUME.`,
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "Cancel the volume's move; takes no NODE")
 	return cmd
-}
-
-func newRecoverCommand(dockerCLI command.Cli) *cobra.Command {
-	var detach, yes, force bool
-	var from string
-	cmd := &cobra.Command{
-		Use:   "recover [OPTIONS] VOLUME",
-		Short: "Go on with a copy of a volume whose node is lost",
-		Long: `Go on with the newest copy of a volume whose node is lost, and with that node's
-copies of its tasks' other volumes. Writes since the copy are missing. If the
-lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
-		Args: cli.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := fetchVolume(cmd.Context(), dockerCLI, args[0])
-			if err != nil {
-				return err
-			}
-
-			source, err := chooseCopy(v, from)
-			if err != nil {
-				return err
-			}
-			if obstacle := findObstacle(source, force); obstacle != "" {
-				return fmt.Errorf("volume %s cannot go to %s:\n%s", v.Name, source.Node, obstacle)
-			}
-
-			fmt.Fprintf(dockerCLI.Out(), "%s has a copy of %s (%s).\n",
-				source.Node, source.At.Local().Format(time.DateTime), formatAge(source.At, time.Now()))
-			if !yes {
-				if err := confirm(dockerCLI, recoveryQuestion(v)); err != nil {
-					return err
-				}
-			}
-
-			req := cluster.VolumeRequest{Volume: v.Ref, Node: source.NodeID, Force: force}
-			if err := runMove(cmd.Context(), dockerCLI, shoalapi.PathVolumeRecover, req, detach); err != nil {
-				return err
-			}
-
-			warnOfWhatIsLeft(cmd.Context(), dockerCLI, v)
-			return nil
-		},
-	}
-	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Go on even if the volumes of a task do not fit together")
-	cmd.Flags().StringVar(&from, "from", "", "Use the copy on this node")
-	return cmd
-}
-
-// chooseCopy returns the newest usable copy of a lost volume, or the one on the node from.
-func chooseCopy(v *cluster.VolumeStatus, from string) (cluster.CopyStatus, error) {
-	if !v.Lost {
-		return cluster.CopyStatus{}, fmt.Errorf(
-			"volume %s is not lost: %s is up. To change nodes: shoal volume move %s NODE",
-			v.Name, v.Home, v.Ref)
-	}
-
-	for _, c := range v.Copies {
-		if !c.Down && !c.At.IsZero() && slices.Contains([]string{"", c.Node, c.NodeID}, from) {
-			return c, nil
-		}
-	}
-
-	copies := formatCopies(v.Copies, time.Now())
-	if from != "" {
-		return cluster.CopyStatus{}, fmt.Errorf("%s has no usable copy of volume %s (copies: %s)", from, v.Name, copies)
-	}
-
-	wayOut := "start empty: shoal volume forget"
-	if v.Backup.ID != "" {
-		wayOut = "use a backup: shoal volume restore --to NODE"
-	}
-	return cluster.CopyStatus{}, fmt.Errorf("volume %s has no usable copy (copies: %s). Bring back %s, or %s %s",
-		v.Name, copies, v.Home, wayOut, v.Ref)
-}
-
-// findObstacle returns why the managers would refuse to recover from the copy, or "".
-func findObstacle(c cluster.CopyStatus, force bool) string {
-	if force {
-		return c.Refusal
-	}
-	return cmp.Or(c.Refusal, c.Mismatch)
-}
-
-// warnOfWhatIsLeft names the lost volumes that keep the tasks of a recovered one waiting.
-func warnOfWhatIsLeft(ctx context.Context, dockerCLI command.Cli, recovered *cluster.VolumeStatus) {
-	all, _ := fetchVolumes(ctx, dockerCLI, "") // the recovery stands without this
-	for _, v := range all {
-		i := slices.IndexFunc(v.UsedBy, func(slot string) bool { return slices.Contains(recovered.UsedBy, slot) })
-		for _, p := range v.Problems {
-			if i >= 0 && p.Kind == cluster.VolumeLost {
-				fmt.Fprintf(dockerCLI.Err(), "WARNING: %s still waits:\n%s\n", v.UsedBy[i], daemon.Printable(p.Text))
-			}
-		}
-	}
-}
-
-func recoveryQuestion(v *cluster.VolumeStatus) string {
-	if !v.MayWrite {
-		return "Later writes will be missing. Go on?"
-	}
-	return fmt.Sprintf("Later writes will be missing. If %[1]s still runs, two nodes take writes.\n"+
-		"Is %[1]s switched off?", v.Home)
 }
 
 // runMove starts a move of any source and, unless detach is set, follows it to its end.

@@ -85,3 +85,29 @@ func TestAVolumesOwnLabelsAreNamedUntilItsSettingsAgree(t *testing.T) {
 		}
 	}
 }
+
+func TestRecoveringOneVolumeDoesNotSilentlyAgeAnother(t *testing.T) {
+	fresh := cluster.CopyStatus{Node: "b", NodeID: "b", At: time.Now()}
+	old := cluster.CopyStatus{Node: "c", NodeID: "c", At: fresh.At.Add(-23 * time.Hour)}
+	lost := func(name, slot string, copies ...cluster.CopyStatus) cluster.VolumeStatus {
+		v := cluster.VolumeStatus{Name: name, Ref: name, Lost: true}
+		v.UsedBy, v.Copies = []string{slot}, copies
+		return v
+	}
+
+	dump := lost("dump", "db.1", old)
+	for _, tt := range []struct {
+		other cluster.VolumeStatus
+		want  string
+	}{
+		{lost("data", "db.1", fresh, old), "data would go back to its data on c (23 hours ago)"},
+		{lost("data", "db.1", old), "<nil>"},
+		{lost("data", "db.1", fresh), "<nil>"},
+		{lost("data", "web.1", fresh, old), "<nil>"},
+	} {
+		got := fmt.Sprint(checkCompanions([]cluster.VolumeStatus{dump, tt.other}, &dump, old))
+		if !strings.Contains(got, tt.want) {
+			t.Errorf("with %+v: got %s, want %s", tt.other, got, tt.want)
+		}
+	}
+}
