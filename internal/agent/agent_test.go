@@ -96,7 +96,7 @@ func TestImages(t *testing.T) {
 		{"a digest that is here", pinnedImage, true, false, 0, swarm.TaskStateRunning, "", "started"},
 		{"a digest that is not here", pinnedImage, false, true, 1, swarm.TaskStateRunning, "", "started"},
 		{"nowhere", "gone:1", false, false, 1, swarm.TaskStateRejected,
-			"No such image: gone:1: manifest unknown", "preparing: manifest unknown"},
+			"manifest unknown", "preparing"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

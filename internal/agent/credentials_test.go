@@ -36,8 +36,7 @@ func TestATaskIsPulledWithItsServicesCredentials(t *testing.T) {
 		one.Spec.ContainerSpec.Image = "r.example/team/app:1"
 		f.createTasks(one)
 		st := f.waitForState("a", swarm.TaskStateRejected)
-		if !strings.HasPrefix(st.Err, "No such image: r.example/team/app:1") ||
-			!strings.Contains(st.Message, "no basic auth credentials") {
+		if !strings.Contains(st.Err, "no basic auth credentials") {
 			t.Errorf("without credentials: %+v", st)
 		}
 

@@ -48,7 +48,7 @@ func (r *runner) ensureImage(taskCtx context.Context, t *cluster.Task) error {
 		return err
 	}
 
-	return &dockerError{fmt.Sprintf("No such image: %s: %s", ref, r.pullErr), r.pullErr}
+	return r.pullErr
 }
 
 // FetchImage pulls an image for a task that is yet to come, unless the node has it.

@@ -275,14 +275,8 @@ func (r *runner) reportFailure(err error) {
 		c = &swarm.ContainerStatus{ContainerID: r.containerID, ExitCode: exit.code}
 	}
 
-	var cause *dockerError
-	message := r.message()
-	if errors.As(err, &cause) {
-		message += ": " + cause.cause.Error()
-	}
-
 	r.log.Info("task ended", "state", state, "error", err)
-	r.report(state, message, err.Error(), c)
+	r.report(state, r.message(), err.Error(), c)
 }
 
 func (r *runner) message() string {
@@ -309,12 +303,3 @@ func (e *exitError) Error() string {
 
 	return s
 }
-
-// dockerError presents Docker's error text while wrapping the underlying cause.
-type dockerError struct {
-	text  string
-	cause error
-}
-
-func (e *dockerError) Error() string { return e.text }
-func (e *dockerError) Unwrap() error { return e.cause }

@@ -39,7 +39,7 @@ func TestOnConformingEngine(t *testing.T) {
 		none.Spec.ContainerSpec.Image = "gone:1"
 		f.createTasks(none)
 		st := f.waitForState("none", swarm.TaskStateRejected)
-		if st.Err != "No such image: gone:1: manifest for gone:1 not found: manifest unknown" {
+		if st.Err != "manifest for gone:1 not found: manifest unknown" {
 			t.Errorf("none: %+v", st)
 		}
 
