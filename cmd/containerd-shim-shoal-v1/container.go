@@ -123,7 +123,9 @@ func (c *container) update(ctx context.Context, limits []byte) error {
 	if err != nil {
 		return err
 	}
-	return c.runtime.update(ctx, limits)
+
+	pid, _, _ := c.main.status()
+	return c.runtime.update(ctx, pid, limits)
 }
 
 // signal signals the main process, or with all set, every process.

@@ -10,6 +10,8 @@ import (
 
 	"github.com/containerd/log"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 )
 
 // readCrunState reads crun's directory of a container. It returns nil if only crun can handle that container.
@@ -57,6 +59,26 @@ func setOOMScore(pid int, score *int) error {
 		value = *score
 	}
 	return os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(strconv.Itoa(value)), 0)
+}
+
+// liftLimits removes limits from the cgroups of the container whose main process is pid.
+func liftLimits(pid int, lifts []crun.Lift) error {
+	for _, lift := range lifts {
+		group := findOwnCgroup(pid, lift.Controller)
+		if group.dir == "" {
+			continue
+		}
+
+		value := lift.V2
+		if group.v1 {
+			value = lift.V1
+		}
+		if err := os.WriteFile(filepath.Join(group.dir, value.File), []byte(value.Text), 0); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // execWithCrun runs `crun exec` with the OOM score of its process. crun reads the process's spec from a pipe, at which

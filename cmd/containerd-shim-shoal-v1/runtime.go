@@ -91,9 +91,10 @@ func (r *ociRuntime) spawnExec(ctx context.Context, cmd command, s *streams) (*c
 
 // update changes the container's limits, given as JSON. They are adapted to crun here, because after a downgrade the
 // daemon does not.
-func (r *ociRuntime) update(ctx context.Context, limits []byte) (err error) {
+func (r *ociRuntime) update(ctx context.Context, pid int, limits []byte) (err error) {
+	var lifts []crun.Lift
 	if r.isCrun() {
-		limits, err = crun.AdaptUpdate(limits)
+		limits, lifts, err = crun.AdaptUpdate(limits)
 		if err != nil {
 			return err
 		}
@@ -108,7 +109,11 @@ func (r *ociRuntime) update(ctx context.Context, limits []byte) (err error) {
 	if _, err := input.WriteAt(limits, 0); err != nil {
 		return err
 	}
-	return r.run(ctx, command{args: []string{"update", "--resources=-", r.id}, stdin: input})
+	if err := r.run(ctx, command{args: []string{"update", "--resources=-", r.id}, stdin: input}); err != nil {
+		return err
+	}
+
+	return liftLimits(pid, lifts)
 }
 
 // listPids returns all processes of the container.

@@ -137,6 +137,9 @@ func ApplyUpdate(c *Container, u container.UpdateConfig) (*Container, error) {
 	setIfNonZero(&h.MemoryReservation, u.MemoryReservation)
 	setIfNonZero(&h.BlkioWeight, u.BlkioWeight)
 	setIfNonZero(&h.PidsLimit, u.PidsLimit)
+	if u.PidsLimit != nil && *u.PidsLimit < 0 {
+		h.PidsLimit = new(int64(0)) // how Docker shows "no limit"
+	}
 
 	for _, limit := range []struct {
 		name    string

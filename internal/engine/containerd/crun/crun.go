@@ -108,6 +108,7 @@ func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
 			adapted.Annotations = map[string]string{"org.systemd.property.TasksMax": fmt.Sprint("uint64 ", maxPids)}
 		}
 	}
+	limits.CPU = withoutUnlimitedQuota(limits.CPU)
 	limits.Devices = append(slices.Clip(limits.Devices), tun)
 	adapted.Linux.Resources = &limits
 
@@ -126,17 +127,46 @@ func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
 	return adapted
 }
 
-// AdaptUpdate changes the new limits of a running container, in JSON, into ones that crun accepts.
-func AdaptUpdate(data []byte) ([]byte, error) {
+// AdaptUpdate changes the new limits of a running container, in JSON, into ones that crun accepts. crun 1.8 cannot
+// lift every limit, so the caller must write lifts itself.
+func AdaptUpdate(data []byte) (adapted []byte, lifts []Lift, err error) {
 	var limits specs.LinuxResources
 	if err := json.Unmarshal(data, &limits); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	if isUnlimited(limits.Pids) {
 		limits.Pids = &specs.LinuxPids{Limit: new(maxPids)}
+		lifts = append(lifts, Lift{"pids", CgroupValue{"pids.max", "max"}, CgroupValue{"pids.max", "max"}})
 	}
-	return json.Marshal(limits)
+
+	if cpu := withoutUnlimitedQuota(limits.CPU); cpu != limits.CPU {
+		limits.CPU = cpu
+		lifts = append(lifts, Lift{"cpu", CgroupValue{"cpu.cfs_quota_us", "-1"}, CgroupValue{"cpu.max", "max"}})
+	}
+
+	adapted, err = json.Marshal(limits)
+	return adapted, lifts, err
+}
+
+// Lift says how to remove a limit from a cgroup of version 1 or 2.
+type Lift struct {
+	Controller string
+	V1, V2     CgroupValue
+}
+
+// CgroupValue is the content of a file in a cgroup.
+type CgroupValue struct{ File, Text string }
+
+// withoutUnlimitedQuota returns a copy of cpu without its quota if that is negative, and otherwise cpu itself.
+func withoutUnlimitedQuota(cpu *specs.LinuxCPU) *specs.LinuxCPU {
+	if cpu == nil || cpu.Quota == nil || *cpu.Quota >= 0 {
+		return cpu
+	}
+
+	unlimited := *cpu
+	unlimited.Quota = nil
+	return &unlimited
 }
 
 func isUnlimited(p *specs.LinuxPids) bool { return p != nil && p.Limit != nil && *p.Limit < 0 }
