@@ -111,3 +111,68 @@ func TestBinds(t *testing.T) {
 		}
 	}
 }
+
+// mountTmpfs mounts a tmpfs with the given propagation at dir until the test ends.
+func mountTmpfs(t *testing.T, dir string, propagation uintptr) {
+	t.Helper()
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mount("t", dir, "tmpfs", 0, ""); err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+	if err := unix.Mount("", dir, "", propagation, ""); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestPropagationOfBinds(t *testing.T) {
+	fx := sharedFixture(t)
+	stacked, root := filepath.Join(fx.dir, "stacked"), fx.engine.cfg.Root
+	mountTmpfs(t, filepath.Join(stacked, "hidden"), unix.MS_PRIVATE)
+	mountTmpfs(t, stacked, unix.MS_PRIVATE)
+	mountTmpfs(t, stacked, unix.MS_SHARED)
+	mountTmpfs(t, filepath.Join(root, "private"), unix.MS_PRIVATE)
+	if err := os.Mkdir(filepath.Join(stacked, "hidden"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	for bind, want := range map[string]mount.Propagation{
+		"/:/b:ro":                     "rslave",
+		root + "/containers/:/b:ro":   "rslave",
+		root + "/private:/b":          "rslave", // starts although nothing can propagate
+		root + "-not:/b":              "rprivate",
+		root + ":/b:ro,rprivate":      "rprivate",
+		stacked + ":/b:shared":        "shared",
+		stacked + "/hidden:/b:shared": "shared",
+	} {
+		id, out, code := fx.runShell(t, "busybox:test", "true", &container.HostConfig{Binds: []string{bind}})
+		if code != 0 {
+			t.Errorf("%s: exit code %d: %s", bind, code, out)
+		}
+		if got := must(fx.engine.Inspect(t.Context(), id)).Mounts[0].Propagation; got != want {
+			t.Errorf("%s: got %s, want %s", bind, got, want)
+		}
+	}
+}
+
+func TestAUsersDevHasNoDefaultMounts(t *testing.T) {
+	fx := sharedFixture(t)
+	dev := t.TempDir()
+	if err := os.MkdirAll(filepath.Join(dev, "shm", "mine"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mknod(filepath.Join(dev, "null"), unix.S_IFCHR|0o666, int(unix.Mkdev(1, 3))); err != nil {
+		t.Fatal(err)
+	}
+
+	_, out := fx.runToExit(t, engine.Spec{
+		Config:     &container.Config{Cmd: []string{"sh", "-c", "ls /dev/shm; grep -c ' /dev/' /proc/mounts"}},
+		HostConfig: &container.HostConfig{Binds: []string{dev + ":/dev:ro"}, MaskedPaths: []string{}},
+	})
+	if out != "mine\n0\n" {
+		t.Errorf("got %q, want the folder's own shm and no mount below /dev", out)
+	}
+}

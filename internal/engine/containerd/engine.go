@@ -24,6 +24,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -56,6 +57,8 @@ import (
 type Config struct {
 	Root  string // persistent data: images, containers, logs
 	State string // sockets and other data that need not survive a reboot; at most maxStatePathLen characters
+	// DataRoot holds Root and the daemon's other data. Empty means Root.
+	DataRoot string
 
 	// Namespace is the containerd namespace. It appears in no user-visible path. Engines that share a containerd root
 	// would need one each.
@@ -81,6 +84,8 @@ type Config struct {
 	CgroupParent  string
 	SystemdCgroup bool
 	Sandboxes     engine.Sandboxes // if nil, only the host and none networks work
+	// HostGateways, if set, are the addresses that "host-gateway" stands for in --add-host.
+	HostGateways []netip.Addr
 
 	// InsecureRegistries lists HOST[:PORT] names and CIDR networks that need no verified TLS. Loopback addresses are
 	// always included.

@@ -1,6 +1,7 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/errdefs"
@@ -54,9 +56,17 @@ func clearMounts(dir string) error {
 // planMounts validates and resolves the mounts of a new container.
 func (e *Engine) planMounts(cfg *container.Config, h *container.HostConfig) ([]volume.Mount, error) {
 	return volume.PlanMounts(cfg, h, volume.Host{
-		Exists:    func(path string) bool { return exists(e.resolveBindSource(path)) },
-		Container: e.ledger.Find,
+		Exists:           func(path string) bool { return exists(e.resolveBindSource(path)) },
+		Container:        e.ledger.Find,
+		OverlapsDataRoot: e.overlapsDataRoot,
 	})
+}
+
+// overlapsDataRoot reports whether a bind of source contains the daemon's data or lies in it.
+func (e *Engine) overlapsDataRoot(source string) bool {
+	asDir := func(p string) string { return strings.TrimSuffix(filepath.Clean(p), "/") + "/" }
+	bound, root := asDir(e.resolveBindSource(source)), asDir(cmp.Or(e.cfg.DataRoot, e.cfg.Root))
+	return strings.HasPrefix(bound, root) || strings.HasPrefix(root, bound)
 }
 
 // populateVolumes copies the image's files into the container's new volumes.

@@ -51,7 +51,7 @@ func testJoin(s *suite) {
 	for _, h := range []container.HostConfig{{PidMode: "container:nobody"}, {IpcMode: "container:nobody"}} {
 		h.NetworkMode = "none"
 		_, _, err := s.Engine.Create(s.ctx, engine.Spec{Config: &container.Config{Image: s.Image}, HostConfig: &h})
-		s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
+		s.wantErr(err, errdefs.IsInvalidArgument, "No such container: nobody")
 	}
 
 	orphan := guest(container.HostConfig{NetworkMode: "container:nobody"})

@@ -209,7 +209,7 @@ func testVolumesFrom(s *suite) {
 
 	_, _, err := s.Engine.Create(s.ctx, engine.Spec{Config: &container.Config{Image: s.Image, Cmd: []string{"x"}},
 		HostConfig: &container.HostConfig{NetworkMode: "none", VolumesFrom: []string{"nobody"}}})
-	s.wantErr(err, errdefs.IsNotFound, "No such container: nobody")
+	s.wantErr(err, errdefs.IsInvalidArgument, "No such container: nobody")
 }
 
 func testVolumesPrune(s *suite) {

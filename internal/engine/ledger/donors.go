@@ -11,8 +11,8 @@ func (l *Ledger) ResolveDonors(h *container.HostConfig) (*container.HostConfig, 
 	resolved := *h
 	if resolved.PidMode.IsContainer() {
 		c, err := l.Find(resolved.PidMode.Container())
-		if err != nil {
-			return nil, err
+		if err != nil { // not NotFound, which would make clients pull the image
+			return nil, Errorf(errdefs.ErrInvalidArgument, "%s", err)
 		}
 
 		resolved.PidMode = container.PidMode("container:" + c.ID)
@@ -21,7 +21,7 @@ func (l *Ledger) ResolveDonors(h *container.HostConfig) (*container.HostConfig, 
 	if resolved.IpcMode.IsContainer() {
 		c, err := l.Find(resolved.IpcMode.Container())
 		if err != nil {
-			return nil, err
+			return nil, Errorf(errdefs.ErrInvalidArgument, "%s", err)
 		}
 
 		resolved.IpcMode = container.IpcMode("container:" + c.ID)

@@ -53,7 +53,7 @@ func TestPowerCutAtEveryWrite(t *testing.T) {
 	s := openTestStore(t, root)
 	e, err := s.getOrCreate(t.Context(), volume.CreateRequest{Name: "data"}, "")
 	survives("empty", err)
-	survives("seeded", s.seed(e, image))
+	survives("seeded", s.seed(t.Context(), e.Name, "", image))
 	survives("missing", s.Remove(t.Context(), "data", false))
 
 	for _, dir := range disk.AllCuts() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -13,7 +12,6 @@ import (
 	"strings"
 
 	ctrmount "github.com/containerd/containerd/v2/core/mount"
-	"github.com/containerd/continuity/fs"
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
@@ -22,7 +20,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/lib/durable"
 )
 
 // Claim creates the volumes that mounts need and marks them as used by container id until [Store.Release]. It returns
@@ -390,145 +387,12 @@ func isMounted(dir string) (bool, error) {
 	return len(mounts) > 0, err
 }
 
-// Populate seeds empty volumes with the image's content at their destinations, preserving owners, modes and links. It
-// calls withRootfs at most once to get access to the image's files.
-func (s *Store) Populate(
-	ctx context.Context,
-	id string,
-	mounts []Mount,
-	points []container.MountPoint,
-	withRootfs func(func(root string) error) error,
-) error {
-	if s.dir == "" {
-		return nil
-	}
-
-	var todo []container.MountPoint
-	for i, m := range mounts {
-		whole := m.Options == nil || m.Options.Subpath == ""
-		if m.Type == mount.TypeVolume && !m.nocopy && whole {
-			if empty, err := isEmpty(s.dataDir(points[i].Name)); err != nil || empty {
-				todo = append(todo, points[i])
-			}
-		}
-	}
-
-	if len(todo) == 0 {
-		return nil
-	}
-
-	return withRootfs(func(root string) error {
-		for _, p := range todo {
-			src, err := fs.RootPath(root, p.Destination)
-			if err != nil {
-				return err
-			}
-			if st, err := os.Stat(src); err != nil || !st.IsDir() {
-				continue // the image has nothing there
-			}
-			if err := s.mountOne(ctx, id, p); err != nil {
-				return err
-			}
-
-			e, err := s.find(p.Name)
-			if err == nil {
-				err = s.seed(e, src)
-			}
-
-			err = errors.Join(err, s.Unmount(id, []container.MountPoint{p}))
-			if err != nil {
-				return fmt.Errorf("copy the image's %s into volume %s: %w", p.Destination, p.Name, err)
-			}
-		}
-
-		return nil
-	})
-}
-
-// seed copies src into the volume if it is empty and no other container has it mounted. It stages the copy and
-// renames it into place, so that a crash leaves the volume empty or complete, and no container can redirect the
-// writes with a symlink.
-func (s *Store) seed(e *entry, src string) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-
-	if len(e.mountedBy) > 1 {
-		return nil
-	}
-
-	data := s.dataDir(e.Name)
-	if empty, err := isEmpty(data); err != nil || !empty {
-		return err
-	}
-	if e.hasBacking() { // cannot rename across file systems
-		return copyTree(data, src)
-	}
-
-	tmp, err := os.MkdirTemp(s.dir, ".copy-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(tmp)
-
-	staged := filepath.Join(tmp, dataDirName)
-	if err := errors.Join(os.Mkdir(staged, 0o755), SetQuota(staged, e.Options[optionSize])); err != nil {
-		return err
-	}
-	if err := copyTree(staged, src); err != nil {
-		return err
-	}
-
-	err = durable.Rename(staged, data)
-	if errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EEXIST) {
-		return nil // filled meanwhile
-	}
-
-	return err
-}
-
-// copyTree copies the directory src to dst and waits until its files are on the disk.
-func copyTree(dst, src string) error {
-	if err := fs.CopyDir(dst, src); err != nil {
-		return err
-	}
-	if empty, err := isEmpty(dst); err != nil || empty { // the usual case, and not worth a sync
-		return err
-	}
-
-	return durable.SyncTree(dst)
-}
-
-func isEmpty(dir string) (bool, error) {
-	d, err := os.Open(dir)
-	if err != nil {
-		return false, err
-	}
-	defer d.Close()
-
-	_, err = d.Readdirnames(1)
-	if errors.Is(err, io.EOF) {
-		return true, nil
-	}
-
-	return false, err
-}
-
 // BindSubpath bind mounts subpath of the volume at dir onto target, which it creates. Until cleanup is called, target
 // refers to the same file no matter how containers change the volume.
 func BindSubpath(dir, subpath, target string) (cleanup func() error, err error) {
-	base, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	fd, err := openSubpath(dir, subpath)
 	if err != nil {
-		return nil, &os.PathError{Op: "open", Path: dir, Err: err}
-	}
-	defer unix.Close(base)
-
-	fd, err := unix.Openat2(base, subpath, &unix.OpenHow{
-		Flags:   unix.O_PATH | unix.O_CLOEXEC,
-		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
-	})
-	if err != nil {
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument,
-			"cannot access path %s: %s", filepath.Join(dir, subpath), err)
+		return nil, err
 	}
 	defer unix.Close(fd)
 
@@ -553,4 +417,27 @@ func BindSubpath(dir, subpath, target string) (cleanup func() error, err error) 
 	}
 
 	return func() error { return errors.Join(unix.Unmount(target, unix.MNT_DETACH), os.Remove(target)) }, nil
+}
+
+// openSubpath returns an O_PATH descriptor for subpath of the volume at dir. No symlink leads it out of the volume.
+func openSubpath(dir, subpath string) (int, error) {
+	base, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return -1, &os.PathError{Op: "open", Path: dir, Err: err}
+	}
+	defer unix.Close(base)
+
+	fd, err := unix.Openat2(base, subpath, &unix.OpenHow{
+		Flags:   unix.O_PATH | unix.O_CLOEXEC,
+		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
+	})
+	if errors.Is(err, unix.EXDEV) {
+		err = errors.New("path concatenation escapes the base directory")
+	}
+	if err != nil {
+		return -1, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"cannot access path %s: %s", filepath.Join(dir, subpath), err)
+	}
+
+	return fd, nil
 }

@@ -28,6 +28,17 @@ type Host struct {
 	Exists func(path string) bool
 	// Container looks up a container for --volumes-from.
 	Container func(name string) (*ledger.Container, error)
+	// OverlapsDataRoot reports whether a host path contains the daemon's data or lies in it. If nil, none does.
+	OverlapsDataRoot func(path string) bool
+}
+
+// defaultPropagation returns the propagation of a bind that names none. As in Docker, one that overlaps the daemon's
+// data follows the host: it would otherwise keep the file systems of removed containers mounted, and miss new ones.
+func (h Host) defaultPropagation(source string) mount.Propagation {
+	if h.OverlapsDataRoot != nil && h.OverlapsDataRoot(source) {
+		return mount.PropagationRSlave
+	}
+	return mount.PropagationRPrivate
 }
 
 // PlanMounts validates a container's mount settings and returns its mounts, applying Docker's order of precedence.
@@ -45,7 +56,7 @@ func PlanMounts(cfg *container.Config, h *container.HostConfig, host Host) ([]Mo
 
 	var own []Mount
 	for _, b := range h.Binds {
-		m, err := parseBind(b)
+		m, err := parseBind(b, host)
 		if err != nil {
 			return nil, err
 		}
@@ -122,8 +133,8 @@ func inheritedMounts(names []string, host Host) ([]Mount, error) {
 		}
 
 		c, err := host.Container(name)
-		if err != nil {
-			return nil, err
+		if err != nil { // not NotFound, which would make clients pull the image
+			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
 		}
 
 		for _, m := range c.Mounts {
@@ -192,7 +203,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 			return invalid("bind source path does not exist: %s", m.Source)
 		}
 
-		p.Propagation = mount.PropagationRPrivate
+		p.Propagation = host.defaultPropagation(m.Source)
 		if m.BindOptions != nil && m.BindOptions.Propagation != "" {
 			p.Propagation = m.BindOptions.Propagation
 			if !slices.Contains(mount.Propagations, p.Propagation) {
@@ -276,7 +287,7 @@ func invalidSubpath(sub string) bool {
 }
 
 // parseBind parses the short form of --volume: SOURCE:TARGET[:OPTIONS], where SOURCE is a path or a volume name.
-func parseBind(b string) (Mount, error) {
+func parseBind(b string, host Host) (Mount, error) {
 	f := strings.Split(b, ":")
 	if len(f) < 2 || len(f) > 3 || f[0] == "" || f[1] == "" {
 		return Mount{}, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid volume specification: '%s'", b)
@@ -301,7 +312,7 @@ func parseBind(b string) (Mount, error) {
 		m.Driver = driverName
 		m.Mode = "z"
 	} else {
-		m.Propagation = mount.PropagationRPrivate
+		m.Propagation = host.defaultPropagation(m.Source)
 	}
 
 	if !path.IsAbs(f[1]) || path.Clean(f[1]) == "/" {

@@ -65,7 +65,7 @@ func TestDataAsideThatWasMountedStays(t *testing.T) {
 	installAndPutAside(t, s, dir)
 	before := s.Stamped()[0]
 
-	m, parseErr := parseBind("db@2:/old")
+	m, parseErr := parseBind("db@2:/old", Host{})
 	points, err := s.Claim(t.Context(), "c", []Mount{m})
 	err = errors.Join(parseErr, err, s.Mount(t.Context(), "c", points), s.Release(t.Context(), "c", points, false))
 	if err != nil {

@@ -169,7 +169,7 @@ func TestFillIsAllOrNothing(t *testing.T) {
 			}
 
 			test.before(e)
-			if err := s.seed(e, src); err != nil {
+			if err := s.seed(t.Context(), e.Name, "", src); err != nil {
 				t.Fatal(err)
 			}
 
@@ -197,7 +197,7 @@ func FuzzParseBind(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, s string) {
-		m, err := parseBind(s)
+		m, err := parseBind(s, Host{})
 		if err != nil {
 			return
 		}

@@ -1,18 +1,20 @@
 package ocispec
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	mounttypes "github.com/moby/moby/api/types/mount"
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -76,50 +78,68 @@ func probeRecursiveReadOnly(runtimePath string) error {
 }
 
 // rootPropagation returns the rootfs propagation that c's binds require, or "" for the runtime's default. It rejects
-// a shared or slave bind whose host mount does not propagate.
-func rootPropagation(c *ledger.Container) (string, error) {
+// a bind that asks to be shared or a slave if its host mount does not propagate.
+func rootPropagation(c *ledger.Container, paths Paths) (string, error) {
 	root := ""
 	for _, m := range c.Mounts {
-		if m.Type != mounttypes.TypeBind {
-			continue
-		}
-
 		mode := strings.TrimPrefix(string(m.Propagation), "r")
-		var needs []string
-		switch mode {
-		case "shared":
-			needs = []string{"shared:"}
-		case "slave":
-			needs = []string{"shared:", "master:"}
-		default:
+		if m.Type != mounttypes.TypeBind || mode != "shared" && mode != "slave" {
 			continue
 		}
 
-		resolved, err := filepath.EvalSymlinks(m.Source)
+		info, err := findMount(paths.Bind(m.Source))
 		if err != nil {
-			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
+			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "find the mount of %s: %s", m.Source, err)
 		}
 
-		info, err := mount.Lookup(resolved)
-		if err != nil {
-			return "", fmt.Errorf("find the mount of %s: %w", m.Source, err)
-		}
-
-		matches := func(o string) bool {
-			return slices.ContainsFunc(needs, func(n string) bool { return strings.HasPrefix(o, n) })
-		}
-		if !slices.ContainsFunc(strings.Fields(info.Optional), matches) {
+		isShared, isSlave := strings.Contains(info.Optional, "shared:"), strings.Contains(info.Optional, "master:")
+		switch {
+		case mode == "shared" && isShared:
+			root = "shared"
+		case mode == "slave" && (isShared || isSlave):
+			root = cmp.Or(root, "rslave")
+		case mode == "slave" && !asksForSlave(c.HostConfig, m): // only a default
+		default:
 			what := map[string]string{"shared": "a shared", "slave": "a shared or slave"}[mode]
 			return "", ledger.Errorf(errdefs.ErrInvalidArgument,
 				"path %s is mounted on %s but it is not %s mount", m.Source, info.Mountpoint, what)
 		}
-
-		if mode == "shared" {
-			root = "shared"
-		} else if root == "" {
-			root = "rslave"
-		}
 	}
 
 	return root, nil
+}
+
+// asksForSlave reports whether the user chose the propagation of the slave bind m.
+func asksForSlave(h *container.HostConfig, m container.MountPoint) bool {
+	return strings.Contains(m.Mode, "slave") || slices.ContainsFunc(h.Mounts, func(o mounttypes.Mount) bool {
+		return filepath.Clean(o.Target) == m.Destination && o.BindOptions != nil && o.BindOptions.Propagation != ""
+	})
+}
+
+// findMount returns the mount on which path lies. It asks the kernel, because the list of mounts also has those that
+// later ones hide.
+func findMount(path string) (*mountinfo.Info, error) {
+	fd, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer unix.Close(fd)
+
+	fdinfo, err := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", fd))
+	if err != nil {
+		return nil, err
+	}
+
+	mounts, err := mountinfo.GetMounts(nil)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, m := range mounts {
+		if strings.Contains(string(fdinfo), fmt.Sprintf("\nmnt_id:\t%d\n", m.ID)) {
+			return m, nil
+		}
+	}
+
+	return &mountinfo.Info{Mountpoint: "/"}, nil // a chroot's own mount is not listed
 }

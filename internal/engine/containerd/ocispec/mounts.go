@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 	mounttypes "github.com/moby/moby/api/types/mount"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
@@ -61,6 +62,14 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 		},
 	}
 
+	// A /dev of the user's brings its own. Only a /dev/shm that is shared with other containers goes on top.
+	ownDev := slices.ContainsFunc(c.Mounts, func(m container.MountPoint) bool {
+		return m.Destination == "/dev" && m.Type != mounttypes.TypeTmpfs
+	})
+	if ownDev {
+		list = slices.DeleteFunc(list, func(m specs.Mount) bool { return strings.HasPrefix(m.Destination, "/dev/") })
+	}
+
 	switch {
 	case paths.Shm != "":
 		list = append(list, specs.Mount{
@@ -69,7 +78,7 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 			Source:      paths.Shm,
 			Options:     []string{"rbind", "rprivate", "rw"},
 		})
-	case !h.IpcMode.IsNone():
+	case !h.IpcMode.IsNone() && !ownDev:
 		list = append(list, specs.Mount{
 			Destination: "/dev/shm",
 			Type:        "tmpfs",

@@ -121,7 +121,7 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 		return nil, err
 	}
 
-	s.Linux.RootfsPropagation, err = rootPropagation(c)
+	s.Linux.RootfsPropagation, err = rootPropagation(c, paths)
 	if err != nil {
 		return nil, err
 	}

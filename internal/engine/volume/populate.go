@@ -1,0 +1,207 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+
+	"github.com/containerd/continuity/fs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine/rootfs"
+	"shoal.dev/shoal/internal/lib/durable"
+)
+
+// Populate seeds empty volumes and subpaths with the image's content at their destinations, preserving owners, modes
+// and links. It calls withRootfs at most once to get access to the image's files.
+func (s *Store) Populate(
+	ctx context.Context,
+	id string,
+	mounts []Mount,
+	points []container.MountPoint,
+	withRootfs func(func(root string) error) error,
+) error {
+	if s.dir == "" {
+		return nil
+	}
+
+	subpaths := Subpaths(mounts)
+	var todo []container.MountPoint
+	for i, m := range mounts {
+		if m.Type == mount.TypeVolume && !m.nocopy {
+			if empty, err := isEmpty(s.dataDir(points[i].Name)); err != nil || empty || subpaths[m.Destination] != "" {
+				todo = append(todo, points[i])
+			}
+		}
+	}
+
+	if len(todo) == 0 {
+		return nil
+	}
+
+	return withRootfs(func(root string) error {
+		for _, p := range todo {
+			src, err := fs.RootPath(root, p.Destination)
+			if err != nil {
+				return err
+			}
+			if st, err := os.Stat(src); err != nil || !st.IsDir() {
+				continue // the image has nothing there
+			}
+			if err := s.mountOne(ctx, id, p); err != nil {
+				return err
+			}
+
+			err = s.seed(ctx, p.Name, subpaths[p.Destination], src)
+			err = errors.Join(err, s.Unmount(id, []container.MountPoint{p}))
+			if err != nil {
+				return fmt.Errorf("copy the image's %s into volume %s: %w", p.Destination, p.Name, err)
+			}
+		}
+
+		return nil
+	})
+}
+
+// seed copies src into the volume if it is empty and no other container has it mounted. It stages the copy and
+// renames it into place, so that a crash leaves the volume empty or complete, and no container can redirect the
+// writes with a symlink.
+func (s *Store) seed(ctx context.Context, name, subpath, src string) error {
+	e, err := s.find(name)
+	if err != nil {
+		return err
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	if subpath != "" {
+		return seedSubpath(ctx, s.dataDir(name), subpath, src)
+	}
+	if len(e.mountedBy) > 1 {
+		return nil
+	}
+
+	data := s.dataDir(e.Name)
+	if empty, err := isEmpty(data); err != nil || !empty {
+		return err
+	}
+	if e.hasBacking() { // cannot rename across file systems
+		return copyTree(data, src)
+	}
+
+	tmp, err := os.MkdirTemp(s.dir, ".copy-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(tmp)
+
+	staged := filepath.Join(tmp, dataDirName)
+	if err := errors.Join(os.Mkdir(staged, 0o755), SetQuota(staged, e.Options[optionSize])); err != nil {
+		return err
+	}
+	if err := copyTree(staged, src); err != nil {
+		return err
+	}
+
+	err = durable.Rename(staged, data)
+	if errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EEXIST) {
+		return nil // filled meanwhile
+	}
+
+	return err
+}
+
+// seedSubpath copies src into a subpath of the volume at dir, if that is an empty directory. Other containers may have
+// it mounted, so it is filled in place, and in a way that their symlinks cannot redirect.
+func seedSubpath(ctx context.Context, dir, subpath, src string) error {
+	fd, err := openSubpath(dir, subpath)
+	if err != nil {
+		return nil // it may exist by the start, which reports it otherwise
+	}
+
+	target := rootfs.New(os.NewFile(uintptr(fd), subpath))
+	defer target.Close()
+
+	opened := fmt.Sprintf("/proc/self/fd/%d/", fd) // with the slash, only a directory opens
+	if empty, err := isEmpty(opened); err != nil || !empty {
+		return nil
+	}
+	if err := copyInto(ctx, target, src); err != nil {
+		return err
+	}
+
+	st, err := os.Stat(src)
+	if err != nil {
+		return err
+	}
+
+	owner := st.Sys().(*syscall.Stat_t)
+	if err := os.Chown(opened, int(owner.Uid), int(owner.Gid)); err != nil {
+		return err
+	}
+	if err := os.Chmod(opened, st.Mode()); err != nil {
+		return err
+	}
+
+	return durable.SyncTree(opened)
+}
+
+// copyInto copies the contents of the directory src into target.
+func copyInto(ctx context.Context, target *rootfs.Root, src string) error {
+	f, err := os.Open(src)
+	if err != nil {
+		return err
+	}
+
+	source := rootfs.New(f)
+	defer source.Close()
+
+	dir, err := target.OpenDir("/")
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+
+	r, w := io.Pipe()
+	var packer sync.WaitGroup
+	packer.Go(func() { w.CloseWithError(source.Export(ctx, w)) })
+	defer packer.Wait()
+	defer r.Close()
+
+	return dir.Unpack(ctx, r, rootfs.UnpackOptions{KeepKinds: true})
+}
+
+// copyTree copies the directory src to dst and waits until its files are on the disk.
+func copyTree(dst, src string) error {
+	if err := fs.CopyDir(dst, src); err != nil {
+		return err
+	}
+	if empty, err := isEmpty(dst); err != nil || empty { // the usual case, and not worth a sync
+		return err
+	}
+
+	return durable.SyncTree(dst)
+}
+
+func isEmpty(dir string) (bool, error) {
+	d, err := os.Open(dir)
+	if err != nil {
+		return false, err
+	}
+	defer d.Close()
+
+	_, err = d.Readdirnames(1)
+	if errors.Is(err, io.EOF) {
+		return true, nil
+	}
+
+	return false, err
+}
