@@ -99,6 +99,7 @@ type ImportOptions struct {
 type ImageListOptions struct {
 	All        bool
 	SharedSize bool // compute each image's SharedSize instead of reporting -1
+	Identity   bool // report where each manifest was pulled from
 	Filters    map[string][]string
 }
 

@@ -64,9 +64,13 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		info.CgroupDriver = "systemd"
 	}
 
-	mirrors := append([]string{}, n.currentConfig().RegistryMirrors...) // never null
+	mirrors := []string{} // never null
+	for _, m := range n.currentConfig().RegistryMirrors {
+		mirrors = append(mirrors, strings.TrimSuffix(m, "/")+"/") // as Docker shows them
+	}
+
 	info.RegistryConfig = &registry.ServiceConfig{
-		InsecureRegistryCIDRs: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
+		InsecureRegistryCIDRs: []netip.Prefix{netip.MustParsePrefix("::1/128"), netip.MustParsePrefix("127.0.0.0/8")},
 		IndexConfigs: map[string]*registry.IndexInfo{"docker.io": {
 			Name:     "docker.io",
 			Mirrors:  mirrors,

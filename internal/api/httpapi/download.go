@@ -54,8 +54,12 @@ func download(ctx context.Context, src string, stallTimeout time.Duration) (io.R
 	r.body = resp.Body
 	if resp.StatusCode >= http.StatusBadRequest {
 		_ = r.Close()
-		return nil, errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(
-			"failed to GET %s with status %s", u.Redacted(), resp.Status))
+		text := fmt.Sprintf("failed to GET %s with status %s", u.Redacted(), resp.Status)
+		if resp.StatusCode == http.StatusNotFound {
+			return nil, errdefs.ErrNotFound.WithMessage(text)
+		}
+
+		return nil, errdefs.ErrUnavailable.WithMessage(text)
 	}
 
 	return r, nil

@@ -48,6 +48,10 @@ func TestDownload(t *testing.T) {
 				r.Close()
 			}
 
+			if isGone := strings.HasSuffix(c.src, "/gone"); isGone != (StatusOf(err) == http.StatusNotFound) {
+				t.Errorf("status %d for %v", StatusOf(err), err)
+			}
+
 			if string(got) != c.want || c.err == "" && err != nil ||
 				c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
 				t.Errorf("%q, %v", got, err)

@@ -154,6 +154,7 @@ func (a *api) listImages(c *call) error {
 	images, err := a.Images.Images(c.Context(), engine.ImageListOptions{
 		All:        c.queryBool("all"),
 		SharedSize: c.versionAtLeast(42) && c.queryBool("shared-size"),
+		Identity:   c.versionAtLeast(54) && c.queryBool("identity"),
 		Filters:    filters,
 	})
 	if err != nil {

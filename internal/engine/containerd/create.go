@@ -95,6 +95,12 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
+	mounted, releaseMounted, err := e.acquireMountedImages(ctx, mounts)
+	if err != nil {
+		return "", nil, err
+	}
+	defer releaseMounted()
+
 	name, err := e.ledger.Reserve(s.Name, id)
 	if err != nil {
 		return "", nil, err
@@ -129,6 +135,9 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		Files:      engine.FileTargets(s.Files),
 		State:      ledger.State{Status: container.StateCreated},
 	}
+	for _, m := range mounted {
+		c.MountedImages = append(c.MountedImages, m.ID)
+	}
 
 	undo := func() {
 		// Clean up even if ctx was canceled.
@@ -156,7 +165,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	if err := e.prepareImageMounts(ctx, id, c.Mounts); err != nil {
+	if err := e.prepareImageMounts(ctx, id, mounted); err != nil {
 		undo()
 		return "", nil, err
 	}

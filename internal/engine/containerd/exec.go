@@ -23,6 +23,13 @@ import (
 
 // CreateExec implements engine.Execs.
 func (e *Engine) CreateExec(_ context.Context, name string, r container.ExecCreateRequest) (string, error) {
+	if c, err := e.ledger.Find(name); err == nil && c.Running() && r.User != "" {
+		// The start reports other errors, such as an exit of the container.
+		if err := ocispec.CheckExecUser(c, r.User); errdefs.IsInvalidArgument(err) {
+			return "", err
+		}
+	}
+
 	ex, err := e.execs.Add(e.ledger, name, r)
 	if err != nil {
 		return "", err

@@ -7,7 +7,6 @@ import (
 	"os"
 
 	"github.com/containerd/containerd/v2/core/mount"
-	"github.com/moby/moby/api/types/container"
 	mounttypes "github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
 
@@ -31,21 +30,41 @@ func imageGCLabels(c *ledger.Container) map[string]string {
 	return refs
 }
 
-// prepareImageMounts creates a snapshot for each image mount.
-func (e *Engine) prepareImageMounts(ctx context.Context, id string, mounts []container.MountPoint) error {
+// acquireMountedImages returns the images of mounts by the mount's index, and protects them until release is called.
+func (e *Engine) acquireMountedImages(
+	ctx context.Context,
+	mounts []volume.Mount,
+) (mounted map[int]*images.Image, release func(), err error) {
+	var releases []func()
+	release = func() {
+		for _, f := range releases {
+			f()
+		}
+	}
+
+	mounted = map[int]*images.Image{}
 	for i, m := range mounts {
 		if m.Type != mounttypes.TypeImage {
 			continue
 		}
 
-		img, release, err := e.images.Acquire(ctx, m.Source, "")
+		img, releaseOne, err := e.images.Acquire(ctx, m.Source, "")
 		if err != nil {
-			return err
+			release()
+			return nil, nil, err
 		}
 
-		err = e.images.PrepareSnapshot(ctx, imageSnapshotKey(id, i), img)
-		release()
-		if err != nil {
+		mounted[i] = img
+		releases = append(releases, releaseOne)
+	}
+
+	return mounted, release, nil
+}
+
+// prepareImageMounts creates a snapshot for each mounted image.
+func (e *Engine) prepareImageMounts(ctx context.Context, id string, mounted map[int]*images.Image) error {
+	for i, img := range mounted {
+		if err := e.images.PrepareSnapshot(ctx, imageSnapshotKey(id, i), img); err != nil {
 			return err
 		}
 	}

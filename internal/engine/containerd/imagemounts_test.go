@@ -41,7 +41,11 @@ func TestMountedImages(t *testing.T) {
 		t.Errorf("exit code %d, output:\n%s", code, out)
 	}
 
-	if _, err := fx.engine.RemoveImage(ctx, names[0], true); err != nil {
+	if _, err := fx.engine.RemoveImage(ctx, names[0], false); !errdefs.IsConflict(err) {
+		t.Errorf("removing a mounted image: got %v, want a conflict", err)
+	}
+
+	if _, err := fx.engine.RemoveImage(ctx, must(fx.engine.InspectImage(ctx, names[0], nil)).ID, true); err != nil {
 		t.Fatal(err)
 	}
 

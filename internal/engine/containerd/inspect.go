@@ -14,7 +14,7 @@ import (
 
 // Inspect implements engine.Containers.
 func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResponse, error) {
-	c, err := e.ledger.Find(name)
+	c, err := e.ledger.FindOrLinked(name)
 	if err != nil {
 		return nil, err
 	}

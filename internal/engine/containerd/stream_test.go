@@ -133,10 +133,6 @@ func TestExecSettings(t *testing.T) {
 			Cmd:  []string{"sh", "-c", "id -u; id -g"},
 			User: "7:8",
 		}, engine.ExecStart{}, "7\n8\n", 0},
-		{"nobody", container.ExecCreateRequest{
-			Cmd:  []string{"id"},
-			User: "shark",
-		}, engine.ExecStart{}, "unable to find user shark: no matching entries in passwd file\n", 126},
 		{"no capabilities without root", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}},
 			engine.ExecStart{}, strings.Replace(ordinary, "a80425fb", "00000000", 1), 0},
 		{"root's", container.ExecCreateRequest{Cmd: []string{"sh", "-c", caps}, User: "0"},
@@ -166,6 +162,11 @@ func TestExecSettings(t *testing.T) {
 				t.Errorf("%q, %d; want %q, %d", out, code, c.want, c.code)
 			}
 		})
+	}
+
+	_, err := fx.engine.CreateExec(t.Context(), id, container.ExecCreateRequest{Cmd: []string{"id"}, User: "shark"})
+	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "unable to find user shark") {
+		t.Errorf("an unknown user: got %v, want InvalidArgument from the create", err)
 	}
 
 	out, code := fx.exec(t, id, container.ExecCreateRequest{
@@ -203,10 +204,12 @@ func TestExecUserFromInside(t *testing.T) {
 				t.Fatal("it is not ready")
 			}
 
-			if out, code := fx.exec(t, id, container.ExecCreateRequest{
-				Cmd:  []string{"id"},
-				User: "spy",
-			}, engine.ExecStart{}, nil); code != 126 || strings.Contains(out, "4321") {
+			request := container.ExecCreateRequest{Cmd: []string{"id"}, User: "spy"}
+			if _, err := fx.engine.CreateExec(t.Context(), id, request); errdefs.IsInvalidArgument(err) {
+				return // refused before the start
+			}
+
+			if out, code := fx.exec(t, id, request, engine.ExecStart{}, nil); code != 126 || strings.Contains(out, "4321") {
 				t.Errorf("%q, %d", out, code)
 			}
 		})

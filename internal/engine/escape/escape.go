@@ -1,7 +1,7 @@
 // Package escape detects the detach key sequence in terminal input.
 //
-// Sequences use Docker's notation: a comma-separated list of keys, each a letter, or ctrl- followed by a letter or
-// one of @ [ \ ] ^ _. The package holds no resources.
+// Sequences use Docker's notation: a comma-separated list of keys, each a letter, DEL, or ctrl- followed by a small
+// letter or one of @ [ \ ] ^ _. The package holds no resources.
 package escape
 
 import (
@@ -26,7 +26,7 @@ func Parse(keys string) ([]byte, error) {
 
 	var out []byte
 	for key := range strings.SplitSeq(keys, ",") {
-		name, ctrl := strings.CutPrefix(strings.ToLower(key), "ctrl-")
+		name, ctrl := strings.CutPrefix(key, "ctrl-")
 		switch {
 		case !ctrl && len(key) == 1:
 			out = append(out, key[0])
@@ -34,6 +34,8 @@ func Parse(keys string) ([]byte, error) {
 			out = append(out, name[0]-'a'+1)
 		case ctrl && len(name) == 1 && strings.Contains(`[\]^_`, name):
 			out = append(out, name[0]-'['+27)
+		case key == "DEL":
+			out = append(out, 127)
 		case ctrl && name == "@":
 			out = append(out, 0)
 		default:

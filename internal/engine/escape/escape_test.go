@@ -11,7 +11,7 @@ import (
 
 func TestParse(t *testing.T) {
 	for in, want := range map[string]string{
-		"": "\x10\x11", "ctrl-p,ctrl-q": "\x10\x11", "a": "a", "a,b,c": "abc", "ctrl-A,Z": "\x01Z", "ctrl-@": "\x00",
+		"": "\x10\x11", "ctrl-p,ctrl-q": "\x10\x11", "a": "a", "a,b,c": "abc", "ctrl-a,Z,DEL": "\x01Z\x7f", "ctrl-@": "\x00",
 		"ctrl-[,ctrl-\\,ctrl-],ctrl-^,ctrl-_": "\x1b\x1c\x1d\x1e\x1f",
 	} {
 		if got, err := Parse(in); err != nil || string(got) != want {
@@ -19,7 +19,7 @@ func TestParse(t *testing.T) {
 		}
 	}
 
-	for _, in := range []string{",", "ab", "ctrl-", "ctrl-1", "ctrl-aa", "a,", "é"} {
+	for _, in := range []string{",", "ab", "ctrl-", "ctrl-1", "ctrl-A,a", "ctrl-aa", "a,", "é"} {
 		if got, err := Parse(in); err == nil {
 			t.Errorf("Parse(%q) = %q", in, got)
 		}

@@ -193,14 +193,17 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 		return "", nil, err
 	}
 
+	var mountedImages []string
 	for _, m := range mounts {
 		if m.Type == mount.TypeImage {
 			e.mu.Lock()
-			_, err := e.findImageForPlatform(m.Source, nil)
+			imageID, err := e.findImageForPlatform(m.Source, nil)
 			e.mu.Unlock()
 			if err != nil {
 				return "", nil, err
 			}
+
+			mountedImages = append(mountedImages, imageID)
 		}
 	}
 
@@ -232,18 +235,19 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 	}
 
 	e.ledger.Add(&ledger.Container{
-		ID:         id,
-		Name:       name,
-		Created:    time.Now(),
-		Config:     cfg,
-		HostConfig: &h,
-		ImageID:    image,
-		Ingress:    s.Ingress,
-		Networks:   networks,
-		Mounts:     points,
-		Subpaths:   volume.Subpaths(mounts),
-		Files:      engine.FileTargets(s.Files),
-		State:      ledger.State{Status: container.StateCreated},
+		ID:            id,
+		Name:          name,
+		Created:       time.Now(),
+		Config:        cfg,
+		HostConfig:    &h,
+		ImageID:       image,
+		Ingress:       s.Ingress,
+		Networks:      networks,
+		MountedImages: mountedImages,
+		Mounts:        points,
+		Subpaths:      volume.Subpaths(mounts),
+		Files:         engine.FileTargets(s.Files),
+		State:         ledger.State{Status: container.StateCreated},
 	}, "create")
 	if len(s.Files) > 0 {
 		e.mu.Lock()
@@ -299,7 +303,7 @@ func (e *Engine) Wait(ctx context.Context, name string, on container.WaitConditi
 
 // Inspect implements engine.Containers.
 func (e *Engine) Inspect(_ context.Context, name string) (*container.InspectResponse, error) {
-	c, err := e.ledger.Find(name)
+	c, err := e.ledger.FindOrLinked(name)
 	if err != nil {
 		return nil, err
 	}

@@ -146,15 +146,6 @@ func (e *Engine) imageFacts(id string) ledger.ImageFacts {
 	}
 }
 
-// containersByImage groups all containers by image ID.
-func (e *Engine) containersByImage() map[string][]*ledger.Container {
-	m := map[string][]*ledger.Container{}
-	for _, c := range e.ledger.All() {
-		m[c.ImageID] = append(m[c.ImageID], c)
-	}
-	return m
-}
-
 // Images implements engine.LocalImages.
 func (e *Engine) Images(_ context.Context, o engine.ImageListOptions) ([]image.Summary, error) {
 	e.mu.Lock()
@@ -173,7 +164,7 @@ func (e *Engine) Images(_ context.Context, o engine.ImageListOptions) ([]image.S
 	}
 
 	seen := map[string]bool{}
-	users := e.containersByImage()
+	users := e.ledger.ContainersByImage()
 	list := []image.Summary{}
 	for _, id := range e.local {
 		if seen[id] {
@@ -310,7 +301,7 @@ func (e *Engine) RemoveImage(_ context.Context, ref string, force bool) ([]image
 	}
 
 	byID := strings.HasPrefix(strings.TrimPrefix(id, "sha256:"), strings.TrimPrefix(ref, "sha256:"))
-	plan, err := ledger.PlanRemoval(ref, id, !byID, e.imageNames(id), e.containersByImage()[id], force)
+	plan, err := ledger.PlanRemoval(ref, id, !byID, e.imageNames(id), e.ledger.ContainersByImage()[id], force)
 	if err != nil {
 		return nil, err
 	}
@@ -378,7 +369,7 @@ func (e *Engine) PruneImages(_ context.Context, filters map[string][]string) (*i
 	}
 
 	r := &image.PruneReport{ImagesDeleted: []image.DeleteResponse{}}
-	drop := ledger.PlanPrune(all, e.containersByImage(), danglingOnly, func(n ledger.ImageName) bool {
+	drop := ledger.PlanPrune(all, e.ledger.ContainersByImage(), danglingOnly, func(n ledger.ImageName) bool {
 		return pass(e.imageFacts(n.ID))
 	})
 	for _, n := range drop {

@@ -3,6 +3,7 @@ package ledger
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -90,7 +91,7 @@ type Removal struct {
 }
 
 // PlanRemoval plans the removal of ref, which resolves to image id. byName is true if ref is a name rather than an
-// ID. names holds all of the image's names, and users the containers created from it.
+// ID. names holds all of the image's names, and users the containers that need it.
 func PlanRemoval(ref, id string, byName bool, names []string, users []*Container, force bool) (*Removal, error) {
 	short := id[7:19]
 	refuse := func(target, forceHint, format string, args ...any) (*Removal, error) {
@@ -172,6 +173,20 @@ func sameReferences(named reference.Named, names []string) []string {
 	}
 
 	return same
+}
+
+// ContainersByImage returns the containers that were created from each image or mount it, by image ID.
+func (l *Ledger) ContainersByImage() map[string][]*Container {
+	users := map[string][]*Container{}
+	for _, c := range l.All() {
+		ids := append([]string{c.ImageID}, c.MountedImages...)
+		slices.Sort(ids)
+		for _, id := range slices.Compact(ids) {
+			users[id] = append(users[id], c)
+		}
+	}
+
+	return users
 }
 
 // PlanPrune returns the sorted names to prune: the eligible ones that no container needs, limited to dangling images
@@ -326,10 +341,7 @@ func compileImageFilter(
 
 		nameChecks = append(nameChecks, func(n string) bool {
 			ref, err := reference.ParseNormalizedNamed(n)
-			return err == nil && slices.ContainsFunc(patterns, func(p string) bool {
-				ok, err := reference.FamiliarMatch(p, ref)
-				return ok && err == nil
-			})
+			return err == nil && slices.ContainsFunc(patterns, func(p string) bool { return matchReference(p, ref) })
 		})
 	}
 
@@ -344,6 +356,15 @@ func compileImageFilter(
 			return slices.ContainsFunc(nameChecks, func(f func(string) bool) bool { return !f(n) })
 		})
 	}, nil
+}
+
+// matchReference reports whether a valid pattern matches ref in its familiar or its full form, with or without its tag.
+func matchReference(pattern string, ref reference.Named) bool {
+	forms := []string{reference.FamiliarString(ref), reference.FamiliarName(ref), ref.String(), ref.Name()}
+	return slices.ContainsFunc(forms, func(form string) bool {
+		ok, _ := path.Match(pattern, form)
+		return ok
+	})
 }
 
 // sampleName is matched against patterns to check their syntax.

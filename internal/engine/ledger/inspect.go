@@ -49,14 +49,17 @@ func (l *Ledger) summaries(all []*Container) []container.Summary {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
+	linkNames := l.linkNamesLocked()
 	for i, c := range all {
 		e := l.byID[c.ID]
 		if e == nil { // removed meanwhile
 			e = &entry{}
 		}
 
-		if e.cached.record != c { // records are immutable, so any change yields a new pointer
-			e.cached = cachedSummary{c, buildSummary(c)}
+		// Records are immutable, so any change yields a new pointer.
+		if e.cached.record != c || !slices.Equal(e.cached.summary.Names[1:], linkNames[c.ID]) {
+			e.cached = cachedSummary{c, buildSummary(c, linkNames[c.ID])}
 		}
 
 		list[i] = e.cached.summary
@@ -66,10 +69,10 @@ func (l *Ledger) summaries(all []*Container) []container.Summary {
 	return list
 }
 
-func buildSummary(c *Container) container.Summary {
+func buildSummary(c *Container, linkNames []string) container.Summary {
 	s := container.Summary{
 		ID:              c.ID,
-		Names:           []string{"/" + c.Name},
+		Names:           append([]string{"/" + c.Name}, linkNames...),
 		Image:           c.Config.Image,
 		ImageID:         c.ImageID,
 		Command:         formatCommand(c.Argv()),
@@ -108,6 +111,11 @@ func inspectResponse(c *Container) *container.InspectResponse {
 		mounts = []container.MountPoint{}
 	}
 
+	sandboxID := ""
+	if c.State.Sandbox.NetNS != "" {
+		sandboxID = c.ID // a sandbox is known by its container
+	}
+
 	return &container.InspectResponse{
 		ID:      c.ID,
 		Created: c.Created.UTC().Format(time.RFC3339Nano),
@@ -137,6 +145,7 @@ func inspectResponse(c *Container) *container.InspectResponse {
 		Config:                  c.Config,
 		ImageManifestDescriptor: c.Manifest,
 		NetworkSettings: &container.NetworkSettings{
+			SandboxID:  sandboxID,
 			SandboxKey: c.State.Sandbox.NetNS,
 			Ports:      portMap(c),
 			Networks:   endpointSettings(c),

@@ -11,6 +11,7 @@ import (
 	"encoding/hex"
 	"maps"
 	"net/netip"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -42,6 +43,8 @@ type Container struct {
 	Networks map[string]*network.EndpointSettings `json:",omitempty"`
 
 	Mounts []container.MountPoint
+	// MountedImages holds the IDs of the images among Mounts.
+	MountedImages []string `json:",omitempty"`
 
 	Subpaths map[string]string `json:",omitempty"` // volume subpaths, keyed by mount destination
 	Files    []string          `json:",omitempty"` // targets of the injected files, in order; see engine.File
@@ -382,6 +385,8 @@ func MergeConfig(c *container.Config, img *container.Config) (*container.Config,
 
 	if m.WorkingDir == "" {
 		m.WorkingDir = img.WorkingDir
+	} else {
+		m.WorkingDir = path.Clean(m.WorkingDir)
 	}
 
 	if m.StopSignal == "" {

@@ -122,6 +122,38 @@ func (l *Ledger) linkTargets(c *Container) map[string]*Container {
 	return all
 }
 
+// linkNamesLocked returns the sorted names that links give to containers, such as /web/db, by container ID.
+func (l *Ledger) linkNamesLocked() map[string][]string {
+	names := map[string][]string{}
+	for _, e := range l.byID {
+		if !hasLegacyLinks(e.record.HostConfig) {
+			continue
+		}
+
+		for _, s := range e.record.HostConfig.Links {
+			target, alias := parseLink(s)
+			names[target] = append(names[target], "/"+e.record.Name+"/"+alias)
+			slices.Sort(names[target])
+		}
+	}
+
+	return names
+}
+
+// FindOrLinked is [Ledger.Find] that also takes the name of a link, such as web/db. It is for reading: a `rm web/db`
+// that lacks its --link must not remove db.
+func (l *Ledger) FindOrLinked(name string) (*Container, error) {
+	if from, alias, ok := strings.Cut(strings.TrimPrefix(name, "/"), "/"); ok {
+		if c, err := l.Find(from); err == nil {
+			if target := l.linkTargets(c)[alias]; target != nil {
+				return target, nil
+			}
+		}
+	}
+
+	return l.Find(name)
+}
+
 // checkLinks returns an error unless all of c's link targets are running on the default bridge network.
 func (l *Ledger) checkLinks(c *Container) error {
 	for alias, target := range l.linkTargets(c) {

@@ -27,11 +27,20 @@ type Image struct {
 	info   *variant
 }
 
+// descriptor returns v's descriptor with its platform, which otherwise only an index would supply.
+func (v *variant) descriptor() ocispec.Descriptor {
+	desc := v.desc
+	if desc.Platform == nil && v.platform.OS != "" {
+		desc.Platform = new(v.platform)
+	}
+	return desc
+}
+
 func resolvedImage(record c8dimages.Image, info *variant) *Image {
 	return &Image{
 		ID:           record.Target.Digest.String(),
 		Name:         record.Name,
-		Manifest:     &info.desc,
+		Manifest:     new(info.descriptor()),
 		Platform:     info.platform,
 		Config:       info.config,
 		UnpackedSize: info.unpackedSize,

@@ -89,7 +89,7 @@ func (s *Service) Images(ctx context.Context, o engine.ImageListOptions) ([]imag
 		return nil, err
 	}
 
-	users := s.containersByImage()
+	users := s.ledger.ContainersByImage()
 	list := []image.Summary{}
 	layers := layerCount{}
 	variantsByID := map[string][]*variant{}
@@ -122,6 +122,12 @@ func (s *Service) Images(ctx context.Context, o engine.ImageListOptions) ([]imag
 		}
 		summary.RepoTags, summary.RepoDigests = ledger.ImageTags(summary.ID, names)
 		summary.Manifests, summary.Size = summarizeManifests(variants, users[summary.ID])
+		for _, m := range summary.Manifests {
+			if o.Identity && m.ImageData != nil {
+				m.ImageData.Identity = s.pullIdentity(ctx, id)
+			}
+		}
+
 		variantsByID[summary.ID] = variants
 		list = append(list, summary)
 	}
@@ -178,7 +184,7 @@ func summarizeManifests(variants []*variant, users []*ledger.Container) (list []
 	for _, v := range variants {
 		m := image.ManifestSummary{
 			ID:         v.desc.Digest.String(),
-			Descriptor: v.desc,
+			Descriptor: v.descriptor(),
 			Available:  v.available,
 			Kind:       image.ManifestKindImage,
 		}
@@ -202,15 +208,6 @@ func summarizeManifests(variants []*variant, users []*ledger.Container) (list []
 	}
 
 	return list, size
-}
-
-// containersByImage returns all containers, by image ID.
-func (s *Service) containersByImage() map[string][]*ledger.Container {
-	m := map[string][]*ledger.Container{}
-	for _, c := range s.ledger.All() {
-		m[c.ImageID] = append(m[c.ImageID], c)
-	}
-	return m
 }
 
 // InspectImage implements engine.LocalImages.
@@ -251,9 +248,10 @@ func (s *Service) InspectImage(
 		Identity:     s.pullIdentity(ctx, img.Target.Digest),
 	}
 	r.RepoTags, r.RepoDigests = ledger.ImageTags(id, group.names)
-	r.Manifests, r.Size = summarizeManifests(variants, s.containersByImage()[id])
+	r.Manifests, r.Size = summarizeManifests(variants, s.ledger.ContainersByImage()[id])
 	if platform != nil {
 		r.Size = info.size + info.unpackedSize
+		r.Descriptor = new(info.descriptor())
 	}
 
 	for _, d := range info.image.RootFS.DiffIDs {

@@ -50,7 +50,7 @@ func (s *Service) removeNames(
 	}
 
 	id := img.Target.Digest
-	users := s.containersByImage()[id.String()]
+	users := s.ledger.ContainersByImage()[id.String()]
 	plan, err := ledger.PlanRemoval(ref, id.String(), !isID(id, ref), group.names, users, force)
 	if err != nil {
 		return nil, false, err
@@ -252,7 +252,7 @@ func (s *Service) pruneNames(
 		}
 	}
 
-	drop := ledger.PlanPrune(names, s.containersByImage(), danglingOnly, func(n ledger.ImageName) bool {
+	drop := ledger.PlanPrune(names, s.ledger.ContainersByImage(), danglingOnly, func(n ledger.ImageName) bool {
 		return prunable[n.ID]
 	})
 

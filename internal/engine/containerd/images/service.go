@@ -30,6 +30,8 @@ const Snapshotter = "overlayfs"
 type Ledger interface {
 	// All returns all containers, running or not.
 	All() []*ledger.Container
+	// ContainersByImage returns the containers that need each image, by its ID.
+	ContainersByImage() map[string][]*ledger.Container
 	// ReportImage publishes an image event.
 	ReportImage(id, name, action string, labels map[string]string)
 	// ReportImagePrune publishes a prune event with the number of bytes freed.

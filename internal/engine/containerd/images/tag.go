@@ -121,5 +121,11 @@ func (s *Service) TagBuilt(ctx context.Context, name string, target ocispec.Desc
 
 	s.namesMu.Lock()
 	defer s.namesMu.Unlock()
-	return s.setName(s.withNamespace(ctx), name, target, "tag")
+
+	ctx = s.withNamespace(ctx)
+	if _, err := s.findGroup(ctx, c8dimages.Image{Target: target}); errdefs.IsNotFound(err) {
+		s.ledger.ReportImage(target.Digest.String(), target.Digest.String(), "create", s.imageLabels(ctx, target))
+	}
+
+	return s.setName(ctx, name, target, "tag")
 }

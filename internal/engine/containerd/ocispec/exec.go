@@ -72,6 +72,12 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 	return p, nil
 }
 
+// CheckExecUser returns InvalidArgument if the running container c does not know the user.
+func CheckExecUser(c *ledger.Container, name string) error {
+	_, _, err := lookupExecUser(c.State.Pid, name, specs.User{})
+	return err
+}
+
 // lookupExecUser resolves a user name in the running container whose main process is pid. It keeps the umask of base,
 // and reports whether the user lacks a home directory.
 func lookupExecUser(pid int, name string, base specs.User) (_ specs.User, homeless bool, _ error) {
