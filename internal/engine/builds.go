@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"net/http"
 	"time"
 
 	"github.com/moby/moby/api/types/build"
@@ -19,6 +20,8 @@ type Builder interface {
 	Build(ctx context.Context, archive io.Reader, o BuildOptions, report io.Writer) (id string, err error)
 	// ServeBuildKit serves BuildKit's native protocol, which buildx uses, until conn closes.
 	ServeBuildKit(ctx context.Context, conn net.Conn) error
+	// ServeGRPC serves one call of the same protocol that arrived as an HTTP/2 request.
+	ServeGRPC(w http.ResponseWriter, r *http.Request) error
 	// ServeSession lets a build request files, secrets and credentials from its client until conn closes. header is
 	// the client's request header, which identifies the session.
 	ServeSession(ctx context.Context, conn net.Conn, header map[string][]string) error
@@ -47,6 +50,23 @@ type BuildOptions struct {
 	Pull      bool // check the registry even for images that exist locally
 	// Auth holds credentials, keyed by registry.
 	Auth map[string]registry.AuthConfig
+
+	// Session is the ID of a session that the client serves with ServeSession. It supplies credentials in place of
+	// Auth, secrets and, if Remote is [RemoteSession], the context.
+	Session string
+	// Output, if set, replaces the image as the result. Build then may return no ID.
+	Output *BuildOutput
+	// Trace, if set, receives the progress as BuildKit's encoded StatusResponse, and report receives nothing.
+	Trace func(status []byte)
+}
+
+// RemoteSession is the BuildOptions.Remote of a context that the client's session serves.
+const RemoteSession = "client-session"
+
+// BuildOutput names one of BuildKit's exporters, such as "local" or "tar", or "cacheonly" for none.
+type BuildOutput struct {
+	Type  string
+	Attrs map[string]string
 }
 
 // PruneBuildOptions selects the build cache records to remove.

@@ -14,8 +14,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"shoal.dev/shoal/internal/api/httpapi"
 )
 
 // headerTimeout bounds how long a client may take to send its request headers.
@@ -97,8 +95,13 @@ func listenUnix(path, group string) (net.Listener, error) {
 
 // serveAPI serves h until ctx is done, then gives open requests a second to finish.
 func serveAPI(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
+	var protocols http.Protocols
+	protocols.SetHTTP1(true)
+	protocols.SetUnencryptedHTTP2(true) // for gRPC
+
 	s := &http.Server{
-		Handler:           httpapi.LimitBodyTime(h),
+		Handler:           h,
+		Protocols:         &protocols,
 		ReadHeaderTimeout: headerTimeout,
 		MaxHeaderBytes:    1 << 20,
 		BaseContext:       func(net.Listener) context.Context { return ctx },

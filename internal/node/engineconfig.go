@@ -41,11 +41,18 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		return containerd.Config{}, err
 	}
 
+	hostGateways, err := cfg.HostGateways()
+	if err != nil {
+		return containerd.Config{}, err
+	}
+
 	buildCache, _ := cfg.BuildCachePolicy() // Run logs the warnings
 
 	return containerd.Config{
 		Root:               filepath.Join(cfg.DataRoot, "engine"),
 		State:              filepath.Join(cfg.ExecRoot, "c"),
+		DataRoot:           cfg.DataRoot,
+		HostGateways:       hostGateways,
 		Namespace:          containerdNamespace,
 		ShimPath:           cfg.Shim,
 		ContainersPerShim:  cfg.ContainersPerShim,

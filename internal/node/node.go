@@ -153,6 +153,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		n.spawn(n.firewall.Run)
 		n.spawn(serveMetrics)
 		n.spawn(func(ctx context.Context) error { return n.runReloads(ctx, reload) })
+		api = httpapi.WithGRPC(n.machine.Builder, httpapi.LimitBodyTime(api))
 		for _, l := range listeners {
 			n.spawn(func(ctx context.Context) error { return serveAPI(ctx, l, api, log) })
 		}

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -105,22 +106,28 @@ func (a *api) buildImage(c *call) error {
 		report = io.Discard
 	}
 
+	isBuildKit := c.asksForBuildKit()
+	if isBuildKit && !quiet {
+		o.Trace = func(status []byte) { out.sendAux("moby.buildkit.trace", status) }
+	}
+
 	id, err := a.Builder.Build(ctx, c.Body, *o, report)
 	if err != nil {
 		return out.finish(err)
 	}
 
-	if quiet {
+	switch {
+	case id == "": // the output is no image
+		return nil
+	case quiet:
 		out.send(jsonstream.Message{Stream: id + "\n"})
+		return nil
+	case isBuildKit:
+		out.sendAux("moby.image.id", build.Result{ID: id})
 		return nil
 	}
 
-	result, err := json.Marshal(build.Result{ID: id})
-	if err != nil {
-		return err
-	}
-
-	out.send(jsonstream.Message{Aux: (*json.RawMessage)(&result)})
+	out.sendAux("", build.Result{ID: id})
 	// Clients parse these messages of Docker's classic builder; docker-py finds the image by them.
 	out.send(jsonstream.Message{Stream: "Successfully built " + shortID(id) + "\n"})
 	for _, n := range o.Names {
@@ -128,6 +135,18 @@ func (a *api) buildImage(c *call) error {
 	}
 
 	return nil
+}
+
+// sendAux sends a value for the client's program rather than its user.
+func (p *progressWriter) sendAux(id string, value any) {
+	if encoded, err := json.Marshal(value); err == nil { // bytes and results always encode
+		p.send(jsonstream.Message{ID: id, Aux: (*json.RawMessage)(&encoded)})
+	}
+}
+
+// asksForBuildKit reports whether the client of a build understands BuildKit's sessions, outputs and progress.
+func (c *call) asksForBuildKit() bool {
+	return build.BuilderVersion(c.query.Get("version")) == build.BuilderBuildKit
 }
 
 // shortID returns the first 12 hex digits of an image ID.
@@ -158,6 +177,10 @@ func parseBuildOptions(c *call) (*engine.BuildOptions, error) {
 		Pull:       c.queryBool("pull"),
 	}
 	if err := checkUnusedBuildOptions(c); err != nil {
+		return nil, err
+	}
+
+	if err := parseBuildKitOptions(c, o); err != nil {
 		return nil, err
 	}
 
@@ -219,10 +242,7 @@ func checkUnusedBuildOptions(c *call) error {
 	case c.queryBool("squash"):
 		return notImplemented(
 			"squashing an image is not supported: build it in several stages and copy the result into the last")
-	case version == build.BuilderBuildKit:
-		return notImplemented(
-			"BuildKit builds over POST /build are not supported: install buildx, or build with DOCKER_BUILDKIT=0")
-	case version != "" && version != build.BuilderV1:
+	case version != "" && version != build.BuilderV1 && version != build.BuilderBuildKit:
 		return invalidArgument("invalid version %q", version)
 	case c.query.Has("securityopt"):
 		return invalidArgument("security options are not supported on linux")
@@ -230,14 +250,32 @@ func checkUnusedBuildOptions(c *call) error {
 		return invalidArgument("unsupported isolation: %q", isolation)
 	}
 
+	return nil
+}
+
+// parseBuildKitOptions adds the session and the output to o, if the client asks for BuildKit.
+func parseBuildKitOptions(c *call, o *engine.BuildOptions) error {
+	var outputs []engine.BuildOutput
 	if v := c.query.Get("outputs"); v != "" && c.versionAtLeast(40) {
-		var outputs []struct {
-			Type  string
-			Attrs map[string]string
-		}
 		if err := json.Unmarshal([]byte(v), &outputs); err != nil {
 			return invalidArgument("invalid outputs specified: %s", err)
 		}
+	}
+
+	if !c.asksForBuildKit() {
+		return nil
+	}
+
+	o.Session = c.query.Get("session")
+	switch {
+	case o.Remote == "upload-request":
+		return notImplemented("a build context in a second request is not supported: send it as the body of the build")
+	case o.Remote == engine.RemoteSession && o.Session == "":
+		return invalidArgument("remote=%s needs a session", o.Remote)
+	case len(outputs) > 1:
+		return invalidArgument("multiple outputs not supported: build with buildx")
+	case len(outputs) == 1:
+		o.Output = &outputs[0]
 	}
 
 	return nil
@@ -296,6 +334,19 @@ func (a *api) pruneBuilds(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusOK, report)
+}
+
+// WithGRPC serves BuildKit's gRPC calls, which its own clients send over HTTP/2 without an upgrade. It passes all other
+// requests to next. builder may be nil.
+func WithGRPC(builder Builder, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		isGRPC := r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
+		if !isGRPC || builder == nil {
+			next.ServeHTTP(w, r)
+		} else if err := builder.ServeGRPC(w, r); err != nil {
+			writeError(&statusWriter{ResponseWriter: w}, r, StatusOf(err), err.Error())
+		}
+	})
 }
 
 // upgradeH2C upgrades the connection to cleartext HTTP/2, passes it to serve and closes it afterwards.

@@ -119,16 +119,18 @@ func TestBuild(t *testing.T) {
 // TestBuildQuery sends invalid and unsupported build options.
 func TestBuildQuery(t *testing.T) {
 	for query, want := range map[string]string{
-		"squash=1":           "squashing an image is not supported",
-		"version=2":          "BuildKit builds over POST /build are not supported",
-		"version=x":          `invalid version "x"`,
-		"outputs=x":          "invalid outputs specified",
-		"securityopt=x":      "security options are not supported",
-		"isolation=x":        `unsupported isolation: "x"`,
-		"t=UPPER":            "invalid reference format",
-		"buildargs=7":        "error reading build args: buildargs",
-		"shmsize=x":          `invalid shmsize "x"`,
-		"platform=a/b/c/d/e": "",
+		"squash=1":                        "squashing an image is not supported",
+		"version=2&remote=upload-request": "a build context in a second request is not supported",
+		"version=2&remote=client-session": "remote=client-session needs a session",
+		"version=2&outputs=[{},{}]":       "multiple outputs not supported",
+		"version=x":                       `invalid version "x"`,
+		"outputs=x":                       "invalid outputs specified",
+		"securityopt=x":                   "security options are not supported",
+		"isolation=x":                     `unsupported isolation: "x"`,
+		"t=UPPER":                         "invalid reference format",
+		"buildargs=7":                     "error reading build args: buildargs",
+		"shmsize=x":                       `invalid shmsize "x"`,
+		"platform=a/b/c/d/e":              "",
 	} {
 		w := request(t, newBuildHandler(&apitest.Builder{}), "POST", "/build?"+query, "application/x-tar", "x")
 		if got := errorMessage(t, w); w.Code/100 == 2 || !strings.Contains(got, want) {

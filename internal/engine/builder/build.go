@@ -11,17 +11,20 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 	"github.com/docker/cli/cli/config/types"
+	controlapi "github.com/moby/buildkit/api/services/control"
 	buildkit "github.com/moby/buildkit/client"
 	"github.com/moby/buildkit/exporter/containerimage/exptypes"
+	"github.com/moby/buildkit/identity"
 	"github.com/moby/buildkit/session"
 	"github.com/moby/buildkit/session/auth/authprovider"
 	"github.com/moby/buildkit/util/entitlements"
-	"github.com/moby/buildkit/util/progress/progressui"
-	"golang.org/x/sync/errgroup"
+	"github.com/moby/buildkit/util/grpcerrors"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -44,7 +47,7 @@ func (b *Builder) Build(
 		names = append(names, ref.String())
 	}
 
-	attrs, err := frontendAttrs(&o, ledger.HostGateway(b.cfg.Sandboxes))
+	attrs, err := frontendAttrs(&o, b.hostGateways())
 	if err != nil {
 		return "", err
 	}
@@ -60,47 +63,36 @@ func (b *Builder) Build(
 		defer done()
 	}
 
-	auth := authprovider.DockerAuthProviderConfig{AuthConfigProvider: newAuthProvider(&o)}
-	opt := buildkit.SolveOpt{
+	request := &controlapi.SolveRequest{
+		Ref:           identity.NewID(),
+		Session:       o.Session,
 		Frontend:      "dockerfile.v0",
 		FrontendAttrs: attrs,
-		Exports: []buildkit.ExportEntry{{
-			Type:  buildkit.ExporterImage,
-			Attrs: map[string]string{string(exptypes.OptKeyName): strings.Join(names, ",")},
-		}},
-		Session: []session.Attachable{authprovider.NewDockerAuthProvider(auth)},
+		Exporters:     exporters(o.Output, names),
+		Cache:         &controlapi.CacheOptions{},
 	}
-	for _, from := range o.CacheFrom {
-		opt.CacheImports = append(opt.CacheImports, buildkit.CacheOptionsEntry{
-			Type:  "registry",
-			Attrs: map[string]string{"ref": from},
-		})
-	}
-
 	if o.Network == "host" {
-		opt.AllowedEntitlements = []string{string(entitlements.EntitlementNetworkHost)}
+		request.Entitlements = []string{string(entitlements.EntitlementNetworkHost)}
 	}
 
-	display, err := progressui.NewDisplay(report, progressui.PlainMode)
+	if request.Session == "" {
+		s, err := bk.startAuthSession(ctx, &o)
+		if err != nil {
+			return "", err
+		}
+		defer s.Close()
+
+		request.Session = s.ID()
+	}
+
+	onStatus, finish, err := newStatusWriter(ctx, o.Trace, report)
 	if err != nil {
 		return "", err
 	}
+	defer finish()
 
-	var (
-		status      = make(chan *buildkit.SolveStatus)
-		result      *buildkit.SolveResponse
-		g, groupCtx = errgroup.WithContext(ctx)
-	)
-	g.Go(func() (err error) {
-		result, err = bk.client.Solve(groupCtx, nil, opt, status)
-		return err
-	})
-	g.Go(func() error {
-		_, err := display.UpdateFrom(context.WithoutCancel(ctx), status) // until Solve closes it
-		return err
-	})
-
-	if err := g.Wait(); err != nil {
+	result, err := bk.solve(ctx, request, onStatus)
+	if err != nil {
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)
 		}
@@ -111,20 +103,96 @@ func (b *Builder) Build(
 	return result.ExporterResponse[exptypes.ExporterImageDigestKey], nil
 }
 
-// buildError strips BuildKit's prefix from err and classifies it as Unknown.
+// exporters returns where the result of a build goes: by default, to an image with the given names.
+func exporters(output *engine.BuildOutput, names []string) []*controlapi.Exporter {
+	if output == nil {
+		output = &engine.BuildOutput{Type: buildkit.ExporterImage}
+	}
+	if output.Type == "cacheonly" {
+		return nil
+	}
+
+	attrs := map[string]string{}
+	maps.Copy(attrs, output.Attrs)
+	if len(names) > 0 {
+		attrs[string(exptypes.OptKeyName)] = strings.Join(names, ",")
+	}
+
+	return []*controlapi.Exporter{{Type: output.Type, Attrs: attrs}}
+}
+
+// startAuthSession starts a session that serves the credentials of o. The caller must close it.
+func (bk *instance) startAuthSession(ctx context.Context, o *engine.BuildOptions) (*session.Session, error) {
+	s, err := session.NewSession(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+
+	auth := authprovider.DockerAuthProviderConfig{AuthConfigProvider: newAuthProvider(o)}
+	s.Allow(authprovider.NewDockerAuthProvider(auth))
+	go func() { _ = s.Run(ctx, bk.dialSession) }() // until Close; a build that misses it fails by itself
+	return s, nil
+}
+
+// lastStatusTimeout is how long the rest of a build's progress may take to arrive after its end.
+const lastStatusTimeout = 3 * time.Second
+
+// solve runs a build, and passes its progress to onStatus until it returns.
+func (bk *instance) solve(
+	ctx context.Context,
+	request *controlapi.SolveRequest,
+	onStatus func(*controlapi.StatusResponse),
+) (*controlapi.SolveResponse, error) {
+	statusCtx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // a canceled build reports its end too
+	defer cancel()
+
+	stream, err := bk.client.ControlClient().Status(statusCtx, &controlapi.StatusRequest{Ref: request.Ref})
+	if err != nil {
+		return nil, err
+	}
+
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for status, err := stream.Recv(); err == nil; status, err = stream.Recv() {
+			onStatus(status)
+		}
+	})
+
+	result, err := bk.client.ControlClient().Solve(ctx, request)
+	timer := time.AfterFunc(lastStatusTimeout, cancel)
+	defer timer.Stop()
+
+	watcher.Wait()
+	return result, err
+}
+
+// hostGateways returns the addresses that "host-gateway" stands for.
+func (b *Builder) hostGateways() []string {
+	var list []string
+	for _, addr := range ledger.HostGateways(b.cfg.HostGateways, b.cfg.Sandboxes) {
+		list = append(list, addr.String())
+	}
+	return list
+}
+
+// buildError strips gRPC's prefix from err and classifies it as Unknown.
 func buildError(err error) error {
-	text := strings.TrimPrefix(err.Error(), "failed to solve: ")
-	return ledger.Errorf(errdefs.ErrUnknown, "%s", text)
+	return ledger.Errorf(errdefs.ErrUnknown, "%s", grpcerrors.FromGRPC(err))
 }
 
 // frontendAttrs translates build options to the attributes of BuildKit's frontend/dockerfile.
-func frontendAttrs(o *engine.BuildOptions, hostGateway string) (map[string]string, error) {
+func frontendAttrs(o *engine.BuildOptions, hostGateways []string) (map[string]string, error) {
 	attrs := map[string]string{"image-resolve-mode": "local"}
 	if o.Pull {
 		attrs["image-resolve-mode"] = "pull"
 	}
 
-	for key, value := range map[string]string{"context": o.Remote, "filename": o.Dockerfile, "target": o.Target} {
+	if o.Remote != "" && o.Remote != engine.RemoteSession {
+		attrs["context"] = o.Remote
+	}
+
+	cacheFrom := strings.Join(o.CacheFrom, ",")
+	for key, value := range map[string]string{"filename": o.Dockerfile, "target": o.Target, "cache-from": cacheFrom} {
 		if value != "" {
 			attrs[key] = value
 		}
@@ -168,11 +236,14 @@ func frontendAttrs(o *engine.BuildOptions, hostGateway string) (map[string]strin
 			return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "bad format for add-host: %q", h)
 		}
 
-		if addr == ledger.HostGatewayName && hostGateway != "" {
-			addr = hostGateway
+		addrs := []string{strings.Trim(addr, "[]")}
+		if addr == ledger.HostGatewayName && len(hostGateways) > 0 {
+			addrs = hostGateways
 		}
 
-		hosts = append(hosts, name+"="+strings.Trim(addr, "[]"))
+		for _, a := range addrs {
+			hosts = append(hosts, name+"="+a)
+		}
 	}
 
 	for _, u := range o.Ulimits {

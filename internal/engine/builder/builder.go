@@ -11,6 +11,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
+	"net/netip"
 	"os"
 	"sync"
 
@@ -41,7 +43,8 @@ type Config struct {
 	Name func(ctx context.Context, name string, target ocispec.Descriptor) error
 	// Sandboxes provides networking for build steps. If nil, they have none.
 	Sandboxes    engine.Sandboxes
-	Runtime      string // the runc binary
+	HostGateways []netip.Addr // see ledger.HostGateways
+	Runtime      string       // the runc binary
 	CgroupParent string
 	// AppArmor loads the profile for build steps and returns its name, or "" for none.
 	AppArmor func() (string, error)
@@ -142,12 +145,7 @@ func (b *Builder) ensureStarted() (*instance, error) {
 	go func() { _ = bk.server.Serve(bk.listener) }() // until Close
 
 	dial := func(context.Context, string) (net.Conn, error) { return bk.listener.dial() }
-	dialSession := func(_ context.Context, _ string, header map[string][]string) (net.Conn, error) {
-		ours, theirs := net.Pipe()
-		go func() { _ = bk.serveSession(ctx, theirs, header) }() // until the client closes its end
-		return ours, nil
-	}
-	bk.client, err = buildkit.New(ctx, "", buildkit.WithContextDialer(dial), buildkit.WithSessionDialer(dialSession))
+	bk.client, err = buildkit.New(ctx, "", buildkit.WithContextDialer(dial))
 	if err != nil {
 		stop()
 		bk.server.Stop()
@@ -167,6 +165,17 @@ func (b *Builder) ServeBuildKit(ctx context.Context, conn net.Conn) error {
 	return bk.listener.serve(ctx, conn)
 }
 
+// ServeGRPC implements engine.Builder.
+func (b *Builder) ServeGRPC(w http.ResponseWriter, r *http.Request) error {
+	bk, err := b.ensureStarted()
+	if err != nil {
+		return err
+	}
+
+	bk.server.ServeHTTP(w, r)
+	return nil
+}
+
 // ServeSession implements engine.Builder.
 func (b *Builder) ServeSession(ctx context.Context, conn net.Conn, header map[string][]string) error {
 	bk, err := b.ensureStarted()
@@ -174,6 +183,13 @@ func (b *Builder) ServeSession(ctx context.Context, conn net.Conn, header map[st
 		return err
 	}
 	return bk.serveSession(ctx, conn, header)
+}
+
+// dialSession connects a session of this process to BuildKit.
+func (bk *instance) dialSession(ctx context.Context, _ string, header map[string][]string) (net.Conn, error) {
+	ours, theirs := net.Pipe()
+	go func() { _ = bk.serveSession(ctx, theirs, header) }() // until the session closes its end
+	return ours, nil
 }
 
 // serveSession serves a session until conn closes. On its own, BuildKit would notice that only after several seconds,

@@ -208,7 +208,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 		label.Executor:    "oci",
 		label.Snapshotter: b.cfg.Snapshotter,
 		label.Hostname:    host,
-		labelHostGateway:  ledger.HostGateway(b.cfg.Sandboxes),
+		labelHostGateway:  strings.Join(b.hostGateways(), ","),
 	}
 	differ := &namespacedDiffer{c.DiffService(), b.cfg.Namespace}
 

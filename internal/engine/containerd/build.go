@@ -20,6 +20,7 @@ func (e *Engine) builderConfig(root string) builder.Config {
 		Registries:   e.images.RegistryHosts,
 		Name:         e.images.TagBuilt,
 		Sandboxes:    e.cfg.Sandboxes,
+		HostGateways: e.cfg.HostGateways,
 		Runtime:      e.cfg.Runtime,
 		CgroupParent: e.cfg.CgroupParent,
 		AppArmor:     e.host.LoadDefaultAppArmor,

@@ -332,3 +332,14 @@ func TestHostGateway(t *testing.T) {
 		t.Errorf("container: want %q in\n%s", want, out)
 	}
 }
+
+// Only an error without any output can be an HTTP error.
+func TestABadDockerfileFailsWithoutOutput(t *testing.T) {
+	fx := sharedFixture(t)
+	for _, text := range []string{"", "# nothing", "FORM busybox:test"} {
+		_, out, err := fx.build(t, engine.BuildOptions{}, map[string]string{"Dockerfile": text})
+		if err == nil || out != "" {
+			t.Errorf("%q: got %v and the output %q, want only an error", text, err, out)
+		}
+	}
+}

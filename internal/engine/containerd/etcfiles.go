@@ -85,6 +85,20 @@ func (e *Engine) updateLinkedHosts(ctx context.Context, id string) {
 	}
 }
 
+// hostGateways returns the addresses that "host-gateway" stands for in c.
+func (e *Engine) hostGateways(c *ledger.Container) []netip.Addr {
+	if len(e.cfg.HostGateways) == 0 {
+		if gw := c.State.Sandbox.Gateway(); gw != nil {
+			return []netip.Addr{gw.Gateway}
+		}
+		if gw := c.State.Sandbox.Gateway6(); gw != nil {
+			return []netip.Addr{gw.Gateway6}
+		}
+	}
+
+	return ledger.HostGateways(e.cfg.HostGateways, e.cfg.Sandboxes)
+}
+
 // renderHosts returns a container's /etc/hosts. linked holds the names of linked containers by address.
 func (e *Engine) renderHosts(c *ledger.Container, linked map[netip.Addr][]string) ([]byte, error) {
 	var b bytes.Buffer
@@ -103,12 +117,12 @@ func (e *Engine) renderHosts(c *ledger.Container, linked map[netip.Addr][]string
 	for _, h := range c.HostConfig.ExtraHosts {
 		name, ip, ok := strings.Cut(h, ":")
 		if ok && ip == ledger.HostGatewayName {
-			if gw := c.State.Sandbox.Gateway(); gw != nil {
-				ip = gw.Gateway.String()
-			} else if gw := c.State.Sandbox.Gateway6(); gw != nil {
-				ip = gw.Gateway6.String()
-			} else if addr := ledger.HostGateway(e.cfg.Sandboxes); addr != "" {
-				ip = addr
+			gateways := e.hostGateways(c)
+			for _, addr := range gateways {
+				fmt.Fprintf(&b, "%s\t%s\n", addr, name)
+			}
+			if len(gateways) > 0 {
+				continue
 			}
 		}
 

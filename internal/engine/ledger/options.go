@@ -149,24 +149,25 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 // HostGatewayName stands for the host's address in an --add-host value.
 const HostGatewayName = "host-gateway"
 
-// HostGateway returns the host's IPv4 address on the default bridge network, or "" if it has none. networks may be nil.
-func HostGateway(networks engine.LocalNetworks) string {
-	if networks == nil {
-		return ""
+// HostGateways returns the configured addresses of the host, or else its IPv4 address on the default bridge network if
+// it has one. networks may be nil.
+func HostGateways(configured []netip.Addr, networks engine.LocalNetworks) []netip.Addr {
+	if len(configured) > 0 || networks == nil {
+		return configured
 	}
 
 	bridge, err := networks.FindNetwork(network.NetworkBridge)
 	if err != nil {
-		return ""
+		return nil
 	}
 
 	for _, subnet := range bridge.IPAM.Config {
 		if subnet.Gateway.Is4() {
-			return subnet.Gateway.String()
+			return []netip.Addr{subnet.Gateway}
 		}
 	}
 
-	return ""
+	return nil
 }
 
 // checkExtraHost validates an --add-host value of the form NAME:ADDRESS.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -29,6 +30,9 @@ type ContainerDefaults struct {
 	DNSSearch       []string                     `json:"dns-search"`
 	DNSOptions      []string                     `json:"dns-opts"`
 	NoNewPrivileges bool                         `json:"no-new-privileges"`
+	// HostGatewayIPs are what "host-gateway" stands for in --add-host. HostGatewayIP is Docker's older key for one.
+	HostGatewayIPs []netip.Addr `json:"host-gateway-ips"`
+	HostGatewayIP  string       `json:"host-gateway-ip"`
 	// SeccompProfile is "builtin", "unconfined" or the path of a profile.
 	SeccompProfile string `json:"seccomp-profile"`
 	// CDISpecDirs lists directories of Container Device Interface specs, which describe GPUs and other devices.
@@ -50,6 +54,30 @@ func (d *ContainerDefaults) RuntimeCommands() (map[string][]string, error) {
 	}
 
 	return all, nil
+}
+
+// HostGateways returns the configured addresses of "host-gateway": at most one of each family.
+func (d *ContainerDefaults) HostGateways() ([]netip.Addr, error) {
+	addrs := d.HostGatewayIPs
+	if d.HostGatewayIP != "" {
+		if len(addrs) > 0 {
+			return nil, errors.New("host-gateway-ip and host-gateway-ips must not both be specified: remove the first")
+		}
+
+		addr, err := netip.ParseAddr(d.HostGatewayIP)
+		if err != nil {
+			return nil, fmt.Errorf("host-gateway-ip: %q: give an IP address", d.HostGatewayIP)
+		}
+
+		addrs = []netip.Addr{addr}
+	}
+
+	sameFamily := len(addrs) > 2 || len(addrs) == 2 && addrs[0].Is4() == addrs[1].Is4()
+	if sameFamily || slices.Contains(addrs, netip.Addr{}) {
+		return nil, fmt.Errorf("host-gateway-ips: %v: give one IPv4 address, one IPv6 address, or both", addrs)
+	}
+
+	return addrs, nil
 }
 
 // HostConfig returns the defaults that map to a container's HostConfig. It reads the seccomp profile from disk.

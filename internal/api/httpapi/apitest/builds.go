@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/http"
 	"sync"
 
 	"github.com/moby/moby/api/types/build"
@@ -63,6 +64,12 @@ func (b *Builder) Build(
 // ServeBuildKit implements engine.Builder by echoing its input.
 func (b *Builder) ServeBuildKit(_ context.Context, conn net.Conn) error {
 	_, err := io.Copy(conn, conn)
+	return err
+}
+
+// ServeGRPC implements engine.Builder by echoing the request's body.
+func (b *Builder) ServeGRPC(w http.ResponseWriter, r *http.Request) error {
+	_, err := io.Copy(w, r.Body)
 	return err
 }
 
