@@ -31,7 +31,11 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 		return nil, err
 	}
 
-	services := resolveIDs(snap, filter["service"], "service", serviceName)
+	services, err := resolveIDs(snap, filter["service"], "service", serviceName)
+	if err != nil {
+		return nil, err
+	}
+
 	for i, n := range filter["node"] {
 		if n == "self" {
 			filter["node"] = slices.Clone(filter["node"])
@@ -39,7 +43,11 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 		}
 	}
 
-	nodes := resolveIDs(snap, filter["node"], "node", nodeName)
+	nodes, err := resolveIDs(snap, filter["node"], "node", nodeName)
+	if err != nil {
+		return nil, err
+	}
+
 	upToDate, err := filter.boolValue("_up-to-date")
 	if err != nil {
 		return nil, err
@@ -99,23 +107,24 @@ func isUpToDate(snap *store.Snapshot, t *cluster.Task) bool {
 	return ok && t.MatchesService(s)
 }
 
-// resolveIDs returns the IDs of the records that refs name. A reference that does not resolve is kept as an ID.
+// resolveIDs returns the IDs of the records that refs name. As in Docker, each must exist.
 func resolveIDs[T cluster.Object](
 	snap *store.Snapshot,
 	refs []string,
 	kind string,
 	name func(T) string,
-) map[string]bool {
+) (map[string]bool, error) {
 	ids := map[string]bool{}
 	for _, r := range refs {
-		if o, err := findRecord(snap, kind, r, name); err == nil {
-			ids[o.Key()] = true
-		} else {
-			ids[r] = true // tasks outlive their service and node
+		o, err := findRecord(snap, kind, r, name)
+		if err != nil {
+			return nil, err
 		}
+
+		ids[o.Key()] = true
 	}
 
-	return ids
+	return ids, nil
 }
 
 // desiredStateForFilter returns the value that the desired-state filter compares. A task waiting out its restart

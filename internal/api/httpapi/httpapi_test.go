@@ -99,6 +99,8 @@ func TestBadInput(t *testing.T) {
 		{"filters of another shape", "GET", `/nodes?filters={"a":7}`, "", "", 400, "invalid filter"},
 		{"an unknown filter", "GET", `/containers/json?filters={"x":{"y":true}}`, "", "", 400, "invalid filter 'x'"},
 		{"an unknown filter of events", "GET", `/events?filters={"x":["y"]}`, "", "", 400, "invalid filter 'x'"},
+		{"tasks of no service", "GET", `/tasks?filters={"service":["gone"]}`, "", "", 404, "service gone not found"},
+		{"tasks of no node", "GET", `/tasks?filters={"node":["gone"]}`, "", "", 404, "node gone not found"},
 		{"a limit that is no number", "GET", "/containers/json?limit=x", "", "", 400, "invalid value for limit: x"},
 		{"status that is no bool", "GET", "/services?status=x", "", "", 400, "invalid value for status: x"},
 		{"no version of a service", "POST", "/services/a/update", jsonType, `{}`, 400, "invalid service version ''"},
