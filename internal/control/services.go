@@ -155,6 +155,9 @@ func (c *Control) CreateService(
 		if err := checkEdge(tx.Snapshot, s); err != nil {
 			return err
 		}
+		if err := requireEdgeLevel(tx, s); err != nil {
+			return err
+		}
 		if err := checkSpelling(tx.Snapshot, s); err != nil {
 			return err
 		}
@@ -430,6 +433,9 @@ func (c *Control) UpdateService(
 			return err
 		}
 		if err := checkEdge(tx.Snapshot, s); err != nil {
+			return err
+		}
+		if err := requireEdgeLevel(tx, s); err != nil {
 			return err
 		}
 		if err := checkSpelling(tx.Snapshot, s); err != nil {
