@@ -93,6 +93,9 @@ func (f fence) checkRecord(e store.Event) error {
 		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels, cmp.Or(old, o).Spec.Labels))
 	case *cluster.Config:
 		old, _ := e.Old.(*cluster.Config)
+		if err := f.checkNotTraefikConfig(cmp.Or(old, o)); err != nil {
+			return err
+		}
 		if e.New != nil && o.Spec.Labels[cluster.LabelRevision] != "" {
 			if err := f.checkRevision(o.Spec.Data); err != nil {
 				return err

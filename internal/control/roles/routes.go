@@ -27,6 +27,10 @@ func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
 	}
 
 	was := definitionsOf(old)
+	if err := f.checkTraefikConfig(was, defs); err != nil {
+		return err
+	}
+
 	for _, name := range sortedKeys(defs.Middlewares) {
 		if m := defs.Middlewares[name]; m.ForwardAuth != nil && !reflect.DeepEqual(m, was.Middlewares[name]) {
 			return fmt.Errorf("middleware %q, since forwardauth sends requests from the node's own network", name)
