@@ -129,16 +129,18 @@ func (s *VolumeSettings) Apply(labels map[string]string) error {
 	return nil
 }
 
-// NeedsLevel4 returns a label, as KEY=VALUE, whose spelling managers below [Level4] cannot read, or "". They would
-// apply none of the volume's settings.
-func NeedsLevel4(labels map[string]string) string {
-	for _, key := range []string{LabelEvery, LabelFreeze, LabelRecoverAfter} {
-		value := strings.TrimSpace(labels[key])
-		if _, err := time.ParseDuration(cmp.Or(value, "0")); err != nil {
-			return key + "=" + value
+// hasNewSpelling reports whether a mount of the spec has a duration that managers below [Level4] cannot read. They
+// would apply none of that volume's settings.
+func hasNewSpelling(spec *swarm.ServiceSpec) bool {
+	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+		labels := SettingLabels(m)
+		for _, key := range []string{LabelEvery, LabelFreeze, LabelRecoverAfter} {
+			if _, err := time.ParseDuration(cmp.Or(strings.TrimSpace(labels[key]), "0")); err != nil {
+				return true
+			}
 		}
 	}
-	return ""
+	return false
 }
 
 // SettingLabels returns the labels of a mount's volume that are [VolumeSettings].
@@ -160,14 +162,7 @@ func OnlySettings(labels map[string]string) map[string]string {
 // CheckVolumeLabels returns an error for an invalid setting among a volume's labels, and a warning for each label that
 // looks like a setting but is none.
 func CheckVolumeLabels(volume string, labels map[string]string) (warnings []string, err error) {
-	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		if volumeSetters[key] == nil && strings.HasPrefix(strings.ToLower(key), "shoal.") {
-			warnings = append(warnings,
-				fmt.Sprintf("label %q has no effect on volume %s: see shoal volume update --help", key, volume))
-		}
-	}
-
-	return warnings, new(VolumeSettings).Apply(OnlySettings(labels))
+	return LabelWarnings(labels, OnVolume, "volume "+volume), new(VolumeSettings).Apply(OnlySettings(labels))
 }
 
 // WithoutVolumeSettings returns the template without the labels of its mounts that are [VolumeSettings]. They are for

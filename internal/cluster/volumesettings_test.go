@@ -72,20 +72,16 @@ func TestVolumeDurations(t *testing.T) {
 	for _, tt := range []struct {
 		key, value string
 		want       time.Duration
-		isNew      bool
 	}{
-		{cluster.LabelEvery, "90s", 90 * time.Second, false},
-		{cluster.LabelEvery, "1d", 24 * time.Hour, true},
-		{cluster.LabelRecoverAfter, "0", 0, false},
-		{cluster.LabelRecoverAfter, "Never", 0, true},
+		{cluster.LabelEvery, "90s", 90 * time.Second},
+		{cluster.LabelEvery, "1d", 24 * time.Hour},
+		{cluster.LabelRecoverAfter, "0", 0},
+		{cluster.LabelRecoverAfter, "Never", 0},
 	} {
 		var s cluster.VolumeSettings
 		labels := map[string]string{tt.key: tt.value}
 		if err := s.Apply(labels); err != nil || s.Every+s.RecoverAfter != tt.want {
 			t.Errorf("%v: got %+v, %v, want %s", labels, s, err, tt.want)
-		}
-		if got := cluster.NeedsLevel4(labels); (got != "") != tt.isNew {
-			t.Errorf("%v: %q needs level 4, want one: %v", labels, got, tt.isNew)
 		}
 	}
 }

@@ -1,6 +1,8 @@
 package control
 
 import (
+	"slices"
+
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -17,7 +19,11 @@ func keepTemplate(old, next swarm.TaskSpec) swarm.TaskSpec {
 	}
 
 	container := *old.ContainerSpec
-	container.Mounts = next.ContainerSpec.Mounts
+	container.Mounts = slices.Clone(container.Mounts)
+	for i, m := range next.ContainerSpec.Mounts {
+		container.Mounts[i].VolumeOptions = m.VolumeOptions
+	}
+
 	old.ContainerSpec = &container
 	return old
 }

@@ -22,16 +22,30 @@ import (
 // addLabelWarnings makes commands warn of settings among the labels of a volume that was made by hand. The managers
 // read settings only from services: a node must not choose the backup place whose key it gets.
 func addLabelWarnings(root *cobra.Command, cli command.Cli) {
-	after := func(path string, warn func(*cobra.Command)) {
+	after := func(path string, warn func(cmd *cobra.Command, args []string)) {
 		if cmd, rest, err := root.Find(strings.Fields(path)); err == nil && len(rest) == 0 {
-			cmd.PostRun = func(cmd *cobra.Command, _ []string) { warn(cmd) }
+			cmd.PostRun = warn
 		}
 	}
 
-	after("volume create", func(cmd *cobra.Command) { warnOfLabelFlags(cli, cmd) })
-	for _, path := range []string{"service create", "service update", "stack deploy"} {
-		after(path, func(cmd *cobra.Command) { warnOfMountedLabels(cmd.Context(), cli) })
-	}
+	after("volume create", func(cmd *cobra.Command, _ []string) { warnOfLabelFlags(cli, cmd) })
+	after("service create", func(cmd *cobra.Command, _ []string) {
+		if name, _ := cmd.Flags().GetString("name"); cmd.Flags().Changed("mount") {
+			warnOfMountedLabels(cmd.Context(), cli, func(s swarm.Service) bool {
+				return name == "" || s.Spec.Name == name
+			})
+		}
+	})
+	after("service update", func(cmd *cobra.Command, args []string) {
+		warnOfMountedLabels(cmd.Context(), cli, func(s swarm.Service) bool {
+			return s.Spec.Name == args[0] || strings.HasPrefix(s.ID, args[0])
+		})
+	})
+	after("stack deploy", func(cmd *cobra.Command, args []string) {
+		warnOfMountedLabels(cmd.Context(), cli, func(s swarm.Service) bool {
+			return slices.Contains(args, s.Spec.Labels[cluster.LabelStack])
+		})
+	})
 }
 
 // warnOfLabelFlags warns if `volume create` was given labels of Shoal's.
@@ -55,8 +69,8 @@ func warnOfLabelFlags(cli command.Cli, cmd *cobra.Command) {
 	}
 }
 
-// warnOfMountedLabels warns of this node's volumes whose labels promise what the services that mount them do not.
-func warnOfMountedLabels(ctx context.Context, cli command.Cli) {
+// warnOfMountedLabels warns of this node's volumes whose labels promise what the deployed services' mounts do not.
+func warnOfMountedLabels(ctx context.Context, cli command.Cli, isDeployed func(swarm.Service) bool) {
 	labeled := fetchLabeled(ctx, cli)
 	if len(labeled) == 0 {
 		return
@@ -66,9 +80,10 @@ func warnOfMountedLabels(ctx context.Context, cli command.Cli) {
 	defer cancel()
 
 	services, _ := cli.Client().ServiceList(ctx, client.ServiceListOptions{}) // the deploy stands without a warning
+	deployed := slices.DeleteFunc(services.Items, func(s swarm.Service) bool { return !isDeployed(s) })
 	known, _ := fetchVolumes(ctx, cli, "")
 	for _, name := range slices.Sorted(maps.Keys(labeled)) {
-		settings, mounted := mountSettings(services.Items, name)
+		settings, mounted := mountSettings(deployed, name)
 		for _, v := range known {
 			if v.Name == name && v.Settings != (cluster.VolumeSettings{}) {
 				settings = v.Settings
