@@ -25,8 +25,9 @@ type Pass struct {
 // applier decodes a pass and applies it to a tree that nothing else changes.
 type applier struct {
 	in      *decoder
-	root    *root // nil to check the pass only
-	changed bool  // the tree may have changed
+	root    *root        // nil to check the pass only
+	room    func() int64 // see [Copy.Room]
+	changed bool         // the tree may have changed
 }
 
 func (a *applier) run(ctx context.Context, r io.Reader) (Pass, error) {
@@ -95,6 +96,9 @@ func (a *applier) applyFile(h *header, open func(*header) (int, error)) {
 			const punch = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
 			length := a.in.int()
 			a.change(h.path, func() error { return unix.Fallocate(f.fd, punch, offset, length) })
+		case f.regular && op == opAllocate:
+			room := extent{offset, int64(a.in.upTo(uint64(h.size - offset)))}
+			a.change(h.path, func() error { return a.allocate(f.fd, room) })
 		default:
 			a.in.fail(fmt.Errorf("unexpected operation %q in %q", op, h.path))
 		}

@@ -31,6 +31,8 @@ type Version struct {
 	Epoch uint64
 	At    time.Time
 	Size  int64
+	// Node is the ID under which the machine has made the copy. Version 0.2.0 wrote none.
+	Node string `json:",omitempty"`
 	// Move and Next are set if this state is final: it begins the epoch Next if that move completes.
 	Move string `json:",omitempty"`
 	Next uint64 `json:",omitempty"`
@@ -46,6 +48,9 @@ type record struct {
 // Copy is a directory that receives passes. Once it holds a version, it collects further passes in a journal, so that
 // any failure or crash leaves that version or the next. It is not safe for concurrent use.
 type Copy struct {
+	// Room, if set, returns how many bytes may still be allocated for files that have reserved room.
+	Room func() int64
+
 	dir string
 	record
 
@@ -76,6 +81,15 @@ func OpenCopy(dir string) (*Copy, error) {
 	}
 
 	return c, c.Rollback()
+}
+
+// ReadVersion returns the version of the copy in dir, or nil if it has none that can be read. It changes nothing.
+func ReadVersion(dir string) *Version {
+	var r record
+	if recordFormat.Read(filepath.Join(dir, recordFileName), &r) != nil {
+		return nil
+	}
+	return r.Version
 }
 
 // Dir returns the directory of the tree. It holds the copy's version after [Copy.Settle] has succeeded.
@@ -122,7 +136,7 @@ func (c *Copy) Pull(ctx context.Context, fetch Fetch) (Pass, error) {
 
 func (c *Copy) request(ctx context.Context, fetch Fetch) (io.ReadCloser, error) {
 	if c.last.index != "" {
-		stream, err := fetch(ctx, Base{Index: c.last.index, Keep: c.Index})
+		stream, err := fetch(ctx, Base{Index: c.last.index, Keep: c.Index, Allocates: true})
 		if !errors.Is(err, ErrUnknownBase) {
 			return stream, err
 		}
@@ -137,7 +151,7 @@ func (c *Copy) request(ctx context.Context, fetch Fetch) (io.ReadCloser, error) 
 		return nil, err
 	}
 
-	return fetch(ctx, Base{Survey: &index})
+	return fetch(ctx, Base{Survey: &index, Allocates: true})
 }
 
 func (c *Copy) applyPass(ctx context.Context, stream io.Reader) (Pass, error) {
@@ -147,7 +161,7 @@ func (c *Copy) applyPass(ctx context.Context, stream io.Reader) (Pass, error) {
 	}
 	defer r.close()
 
-	a := applier{root: r}
+	a := applier{root: r, room: c.Room}
 	p, err := a.run(ctx, stream)
 	if err == nil && a.changed {
 		err = durable.SyncTree(c.Dir())
@@ -304,6 +318,8 @@ func survey(ctx context.Context, dir string, w io.Writer) error {
 	defer r.close()
 
 	x := newIndex(rand.Uint64())
+	defer x.release()
+
 	if _, err := scan(ctx, r, x); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -18,6 +19,26 @@ const (
 )
 
 var errTooLarge = errors.New("the index of these files would take more than an eighth of the machine's memory")
+
+// ErrBusy means that other passes have taken the memory that this one needs. It can be tried again.
+const ErrBusy = SourceError("other volumes' copies are using the node's memory for copying")
+
+// memory is what the indexes of all passes and surveys may take together: a quarter of the machine's. A pass holds two
+// of at most half as much, so one that runs alone always fits. None waits for memory, since all might wait for each
+// other.
+var memory = newBudget()
+
+// budget is a number of bytes, and how many of them are in use.
+type budget struct {
+	total int64
+	used  atomic.Int64
+}
+
+func newBudget() *budget {
+	var info unix.Sysinfo_t
+	_ = unix.Sysinfo(&info) // fails only for a bad pointer
+	return &budget{total: int64(info.Totalram) * int64(info.Unit) / 4}
+}
 
 // entry describes a file of any kind as a pass has left it in the copy.
 type entry struct {
@@ -77,21 +98,32 @@ type index struct {
 	entries []*entry // directories before their content
 	byPath  map[string]*entry
 	room    int64 // bytes of memory that it may still take
+	taken   int64
 }
 
+// newIndex returns an empty index, which the caller must release.
 func newIndex(seed uint64) *index {
-	var info unix.Sysinfo_t
-	_ = unix.Sysinfo(&info) // fails only for a bad pointer
-
-	return &index{seed: seed, byPath: map[string]*entry{}, room: int64(info.Totalram) * int64(info.Unit) / 8}
+	return &index{seed: seed, byPath: map[string]*entry{}, room: memory.total / 2}
 }
 
+// reserve counts bytes against the index's own limit and against the memory of all passes.
 func (x *index) reserve(bytes int) error {
 	x.room -= int64(bytes)
-	if x.room < 0 {
+	x.taken += int64(bytes)
+	switch used := memory.used.Add(int64(bytes)); {
+	case x.room < 0:
 		return errTooLarge
+	case used > memory.total:
+		return ErrBusy
 	}
+
 	return nil
+}
+
+// release gives the index's memory back to other passes.
+func (x *index) release() {
+	memory.used.Add(-x.taken)
+	x.taken = 0
 }
 
 func (x *index) add(e *entry) error {
@@ -130,6 +162,7 @@ func (x *index) write(w io.Writer) error {
 	return out.Flush()
 }
 
+// readIndex returns an index, which the caller must release.
 func readIndex(r io.Reader) (*index, error) {
 	in := newDecoder(r)
 	in.expect(indexMagic)
@@ -154,5 +187,10 @@ func readIndex(r io.Reader) (*index, error) {
 		in.fail(x.add(e))
 	}
 
-	return x, in.err
+	if in.err != nil {
+		x.release()
+		return nil, in.err
+	}
+
+	return x, nil
 }

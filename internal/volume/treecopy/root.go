@@ -1,5 +1,6 @@
 // Package treecopy copies a directory tree to another machine in passes, each of which carries what changed since an
-// earlier one. Owners, modes, modification times, hard links, holes, devices and extended attributes are kept.
+// earlier one. Owners, modes, modification times, hard links, holes, preallocated room, devices and extended
+// attributes are kept.
 //
 // A [Source] writes passes. For each it keeps an index: the stat of every file and a hash of every block. A [Copy]
 // applies them, and reads its own files only if the source has no index that describes them.

@@ -34,7 +34,9 @@ func Size(ctx context.Context, dir string) (int64, error) {
 	}
 	defer r.close()
 
-	return scan(ctx, r, newIndex(0))
+	x := newIndex(0)
+	defer x.release()
+	return scan(ctx, r, x)
 }
 
 // scan fills an empty index with entries that have no hashes yet, and returns the size of the tree.

@@ -27,6 +27,8 @@ type sender struct {
 	old, new *index
 	size     int64
 
+	allocates bool // the receiver knows opAllocate
+
 	still   bool // nothing writes to the tree
 	synced  bool
 	changed bool // the pass has operations
@@ -41,6 +43,7 @@ type clone struct {
 	entry   *entry
 	header  *header
 	old     blockSums
+	room    []extent
 }
 
 func newSender(r *root, out encoder, old *index) *sender {
@@ -51,6 +54,7 @@ func newSender(r *root, out encoder, old *index) *sender {
 }
 
 func (s *sender) close() {
+	s.new.release()
 	for _, c := range s.clones {
 		c.content.Close()
 	}
@@ -178,7 +182,7 @@ func (s *sender) sendFile(ctx context.Context, e, old *entry) error {
 	}
 
 	if f.regular {
-		if err := s.sendContent(ctx, f, e, h, old.sums); err != nil {
+		if err := s.sendContent(ctx, f, e, h, old.sums, s.findRoom(f, &st, e.size)); err != nil {
 			return err
 		}
 	}
@@ -214,7 +218,9 @@ func (s *sender) readHeader(e *entry, f file, st *unix.Stat_t) (h *header, err e
 	return h, err
 }
 
-func (s *sender) sendContent(ctx context.Context, f file, e *entry, h *header, old blockSums) (err error) {
+func (s *sender) sendContent(
+	ctx context.Context, f file, e *entry, h *header, old blockSums, room []extent,
+) (err error) {
 	// A write to a mapped page sets the file's times only if the page was clean. So the stat shows later writes only
 	// if a sync lies between the scan and the read. A still pass has no time for one; the next reads the file again.
 	e.settled = e.settled && !s.still
@@ -226,11 +232,12 @@ func (s *sender) sendContent(ctx context.Context, f file, e *entry, h *header, o
 	}
 
 	if content := s.tryClone(f, e.size); content != nil {
-		s.clones = append(s.clones, clone{content, e, h, old})
+		s.clones = append(s.clones, clone{content, e, h, old, room})
 		return nil
 	}
 
 	e.sums, err = s.differ.diff(ctx, f.fd, e.size, old)
+	s.sendRoom(room)
 	return err
 }
 
@@ -262,6 +269,7 @@ func (s *sender) sendClones(ctx context.Context) (err error) {
 			return fmt.Errorf("copying %q: %w", c.entry.path, err)
 		}
 
+		s.sendRoom(c.room)
 		s.out.op(opClose)
 	}
 

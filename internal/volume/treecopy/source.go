@@ -30,6 +30,8 @@ type Base struct {
 	Survey io.Reader
 	// Keep names another index that the source should keep, because the copy may roll back to it.
 	Keep string
+	// Allocates asks for the room that files have reserved. The copies of version 0.2.0 would refuse such a pass.
+	Allocates bool
 }
 
 // Source writes the passes for one copy of a tree, one at a time.
@@ -56,7 +58,12 @@ func (src Source) Send(ctx context.Context, w io.Writer, base Base) error {
 	out := newEncoder(w)
 	out.string(passMagic)
 	if err == nil {
+		defer old.release()
 		err = src.sendPass(ctx, out, old, base)
+	}
+
+	if errors.Is(err, ErrBusy) {
+		err = ErrBusy // the receiver knows it by its whole text
 	}
 
 	if err != nil {
@@ -79,11 +86,11 @@ func (src Source) loadIndex(base Base) (*index, error) {
 	defer f.Close()
 
 	x, err := readIndex(f)
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrBusy) {
 		return nil, ErrUnknownBase
 	}
 
-	return x, nil
+	return x, err
 }
 
 func (src Source) sendPass(ctx context.Context, out encoder, old *index, base Base) error {
@@ -100,6 +107,7 @@ func (src Source) sendPass(ctx context.Context, out encoder, old *index, base Ba
 	s := newSender(r, out, old)
 	defer s.close()
 
+	s.allocates = base.Allocates
 	s.still = src.Still || src.Freeze != nil
 	if src.Freeze != nil {
 		err = src.sendFrozen(ctx, s)

@@ -25,6 +25,8 @@ const (
 	opTime   = 'T' // path, modification time
 	opFail   = '!' // message; may stand for any other operation
 	opEnd    = 'Z' // index ID, size of the tree, whether the result is consistent
+
+	opAllocate = 'A' // content: offset, length; only if the base asks for it
 )
 
 const (
