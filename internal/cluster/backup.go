@@ -123,7 +123,7 @@ type BackupRef struct{ Place, ID string }
 // BackupSettings holds a user's choices for a volume's backups. Without a place there are none.
 type BackupSettings struct {
 	Place string `json:",omitempty"`
-	// Schedule is a cron expression in UTC.
+	// Schedule is a cron expression, in UTC unless it begins with CRON_TZ=ZONE.
 	Schedule string    `json:",omitempty"`
 	Keep     Retention `json:"Keep,omitzero"`
 	// Before is a shell command to run first, in a container of the service BeforeIn or of the volume's only one.
@@ -230,10 +230,10 @@ func setBackup(s *VolumeSettings, value string) error {
 
 	schedule := cmp.Or(strings.Join(words[1:], " "), defaultBackupSchedule)
 	if _, err := cron.Parse(schedule, ""); err != nil {
-		return fmt.Errorf("the place must be followed by a schedule in UTC, such as '0 2 * * *' or @hourly: %w", err)
+		return fmt.Errorf("the place must be followed by a schedule, such as '0 2 * * *' or @hourly: %w", err)
 	}
 
-	s.Backup.Place, s.Backup.Schedule = words[0], schedule
+	s.Backup.Place, s.Backup.Schedule = words[0], cron.Plain(schedule)
 	return nil
 }
 

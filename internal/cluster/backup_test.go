@@ -24,6 +24,19 @@ func TestKeep(t *testing.T) {
 	}
 }
 
+func TestSchedulesAreStoredForOlderNodes(t *testing.T) {
+	for text, want := range map[string]string{
+		"offsite":           "0 2 * * *",
+		"offsite 0 2 * * 7": "0 2 * * 0",
+		"offsite CRON_TZ=Europe/Berlin 0 2 * * *": "CRON_TZ=Europe/Berlin 0 2 * * *",
+	} {
+		var s VolumeSettings
+		if err := s.Apply(map[string]string{LabelBackup: text}); err != nil || s.Backup.Schedule != want {
+			t.Errorf("%q: got %q, %v; want %q", text, s.Backup.Schedule, err, want)
+		}
+	}
+}
+
 func FuzzBackupSettings(f *testing.F) {
 	f.Add("offsite 0 2 * * *", "7d,4w")
 	f.Add("offsite", "")
