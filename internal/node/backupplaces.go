@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"path/filepath"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -25,10 +26,12 @@ const (
 type backupBackend struct {
 	*control.Control
 	running chan struct{}
+	// cacheDir is restic's, so that a listing reads only the snapshots that are new.
+	cacheDir string
 }
 
-func newBackupBackend(c *control.Control) backupBackend {
-	return backupBackend{c, make(chan struct{}, maxPlaceRequests)}
+func newBackupBackend(c *control.Control, dataRoot string) backupBackend {
+	return backupBackend{c, make(chan struct{}, maxPlaceRequests), filepath.Join(dataRoot, "restic-cache")}
 }
 
 // contact runs work on a place within the limits above.
@@ -65,20 +68,27 @@ func (b backupBackend) SetBackupPlace(
 	return b.PutBackupPlace(ctx, req, create, prepare)
 }
 
-func (b backupBackend) ListBackups(ctx context.Context, place string) (all []cluster.Backup, err error) {
+func (b backupBackend) ListBackups(
+	ctx context.Context, place string, q cluster.BackupQuery,
+) (all []cluster.Backup, err error) {
 	access, err := b.BackupAccess(ctx, place)
 	if err != nil {
 		return nil, err
 	}
 
 	err = b.contact(ctx, place, func(ctx context.Context) error {
-		repo, err := restic.Open(access, "")
+		repo, err := restic.Open(access, b.cacheDir)
 		if err != nil {
 			return err
 		}
 		defer repo.Close()
 
-		all, err = repo.List(ctx)
+		all, err = repo.List(ctx, q)
+		if err != nil && ctx.Err() != nil {
+			return fmt.Errorf("listing its backups takes more than %s. Repeat the command: it goes on from there",
+				placeTimeout)
+		}
+
 		return err
 	})
 

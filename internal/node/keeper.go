@@ -85,7 +85,8 @@ func (n *localNode) releaseVolumes(ctx context.Context) error {
 	return keeper.Release(ctx, n.machine.Volumes)
 }
 
-// copyFindings returns a warning for each node whose volumes this one has to pull through the managers.
+// copyFindings returns a warning for each node whose volumes this one has to pull through the managers, and
+// those of the keeper.
 func (n *localNode) copyFindings() (findings []doctor.Finding) {
 	k := n.keeper()
 	if k == nil {
@@ -99,6 +100,10 @@ func (n *localNode) copyFindings() (findings []doctor.Finding) {
 			Found: fmt.Sprintf("%s/tcp does not answer, so volumes come through the managers, at 10 MB/s at most: "+
 				"open that port between the nodes", addr),
 		})
+	}
+
+	for _, warning := range k.Warnings() {
+		findings = append(findings, doctor.Finding{Check: "volumes", Level: doctor.Warning, Found: warning})
 	}
 
 	return findings

@@ -311,7 +311,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Control:     n.control,
 		Networks:    networkBackend{n},
 		Edge:        edgeBackend{n.control, n},
-		Backups:     newBackupBackend(n.control),
+		Backups:     newBackupBackend(n.control, n.cfg.DataRoot),
 		Homes:       n.control,
 		Upgrades:    n.control,
 		DNS:         n.control,

@@ -12,7 +12,7 @@ import (
 type Backups interface {
 	backupPlaces
 	// ListBackups returns the backups of volumes in a place, the oldest first.
-	ListBackups(ctx context.Context, place string) ([]cluster.Backup, error)
+	ListBackups(ctx context.Context, place string, q cluster.BackupQuery) ([]cluster.Backup, error)
 	// BackUpSwarm stores the swarm's records in a place.
 	BackUpSwarm(ctx context.Context, place string) (id string, err error)
 }
@@ -70,7 +70,8 @@ func (a *api) removeBackupPlace(c *call) error {
 }
 
 func (a *api) listBackups(c *call) error {
-	all, err := a.Backups.ListBackups(c.Context(), c.pathParam)
+	q := cluster.BackupQuery{ID: c.query.Get("id"), Volume: c.query.Get("volume")}
+	all, err := a.Backups.ListBackups(c.Context(), c.pathParam, q)
 	if err != nil {
 		return err
 	}

@@ -159,7 +159,7 @@ func (s *Store) admit(e *entry) error {
 		return s.saveStamp(e, stamp)
 	}
 
-	return nil
+	return s.admitDisk(e)
 }
 
 // SetLease records when a volume's lease ends; zero means that it needs none. The engine enforces it on the containers

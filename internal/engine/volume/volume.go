@@ -410,6 +410,7 @@ func (s *Store) removeLocked(e *entry) error {
 		return fmt.Errorf("remove %s: %w", e.Name, err)
 	}
 
+	s.noteRemoval(e)
 	e.removed = true
 	s.dropEntry(e)
 	s.report(e.Name, "destroy", map[string]string{"driver": driverName})

@@ -148,6 +148,7 @@ func (a *assignment) reconcile(ctx context.Context) error {
 		local, claimErr = a.home.claimData(ctx)
 	}
 
+	a.logVanished(claimErr)
 	a.reportLaterHome(ctx, claimErr)
 	if claimErr != nil && !errors.Is(claimErr, errMissing) {
 		return claimErr
@@ -174,6 +175,13 @@ func (a *assignment) reconcile(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// logVanished logs why the home's data counts as vanished, unless that is reported already.
+func (a *assignment) logVanished(claimErr error) {
+	if errors.Is(claimErr, errVanished) && !a.state.currentReport().Vanished {
+		a.state.log.Warn("the volume has vanished", "error", claimErr)
+	}
 }
 
 // dropEarlierOutcomes clears what a report says about a lease, a move or a copy that the orders no longer have.

@@ -37,21 +37,23 @@ type Repository interface {
 	Close()
 }
 
-// retry spaces out the attempts at a step that fails.
+// retry spaces out the attempts at a step that fails. Its times are uptimes, which no jump of a clock moves.
 type retry struct {
 	delay time.Duration
-	at    time.Time
+	at    time.Duration
 }
 
 // schedule sets the time of the next attempt, after one that has ended with err.
-func (t *retry) schedule(err error, now time.Time) {
-	if err == nil {
+func (t *retry) schedule(err error, now time.Duration) {
+	switch {
+	case err == nil:
 		*t = retry{}
-		return
+	case errors.Is(err, errPutOff):
+		t.at = now + putOffDelay
+	default:
+		t.delay = min(max(2*t.delay, minRetryDelay), maxRetryDelay)
+		t.at = now + t.delay
 	}
-
-	t.delay = min(max(2*t.delay, minRetryDelay), maxRetryDelay)
-	t.at = now.Add(t.delay)
 }
 
 // backupMaker makes, tests and prunes the backups of a volume on its home.
@@ -64,6 +66,9 @@ type backupMaker struct {
 	// backupStateWith is [cluster.Volume.BackupStateWith]. Of the record, it reads only the orders and FormerBackup,
 	// which changes only with the epoch.
 	backupStateWith backupStateFunc
+
+	// beforeFailing is the uptime at which the first of the --before commands began that have failed in a row, or 0.
+	beforeFailing time.Duration
 }
 
 func newBackupMaker(a *assignment, backupStateWith backupStateFunc) *backupMaker {
@@ -83,24 +88,33 @@ type backupStateFunc func(cluster.VolumeReport) cluster.BackupState
 func (b *backupMaker) keepSchedule(ctx context.Context) {
 	var saving, pruning retry
 	for {
-		state, now := b.backupState(), b.keeper.cfg.Now()
-		asked := b.keeper.latestRecords()[b.orders.ID].BackupRequests
-		scheduled := !now.Before(b.orders.Settings.Backup.Due(state))
-		due := scheduled || state.Saved.Err != "" || isFarAhead(state.Saved.At, now)
+		paused := b.isPaused(ctx)
+		if b.backupState().Paused != paused {
+			b.updateBackupState(func(s *cluster.BackupState) { s.Paused = paused })
+		}
 
+		state, uptime := b.backupState(), b.keeper.cfg.Uptime()
+		asked := b.keeper.latestRecords()[b.orders.ID].BackupRequests
 		switch {
-		case asked.Count > state.Answered, due && now.After(saving.at):
+		case asked.Count > state.Answered, !paused && b.isDue(state) && uptime >= saving.at:
 			err := b.backUp(ctx, asked)
-			saving.schedule(err, b.keeper.cfg.Now())
-		case state.Tested.Err == "" && !state.Pruned.At.Equal(state.Tested.At) && now.After(pruning.at):
+			saving.schedule(err, b.keeper.cfg.Uptime())
+		case state.Tested.Err == "" && !state.Pruned.At.Equal(state.Tested.At) && uptime >= pruning.at:
 			err := b.prune(ctx, state.Tested.At)
-			pruning.schedule(err, b.keeper.cfg.Now())
+			pruning.schedule(err, b.keeper.cfg.Uptime())
 		}
 
 		if wait.Sleep(ctx, checkInterval) != nil {
 			return
 		}
 	}
+}
+
+// isDue reports whether the schedule, a failure or a clock that was set back calls for a backup.
+func (b *backupMaker) isDue(state cluster.BackupState) bool {
+	now := b.keeper.cfg.Now()
+	scheduled := !now.Before(b.orders.Settings.Backup.Due(state))
+	return scheduled || state.Saved.At.IsZero() || state.Saved.Err != "" || isFarAhead(state.Saved.At, now)
 }
 
 // isFarAhead reports whether a time stems from a clock that has since been set back.
@@ -130,14 +144,19 @@ func setOutcome(ctx context.Context, o *cluster.BackupOutcome, at time.Time, err
 // backUp makes a backup, tests it if that is due, and reports both. It returns the error of the first.
 func (b *backupMaker) backUp(ctx context.Context, asked cluster.BackupRequests) error {
 	state, now := b.backupState(), b.keeper.cfg.Now().UTC()
-	if state.Since.IsZero() {
+	if state.Since.IsZero() || isFarAhead(state.Since, now) {
 		b.updateBackupState(func(s *cluster.BackupState) { s.Since = now })
 	}
 
 	test := asked.LastTest > state.Answered || state.Tested.Err != "" || now.Sub(state.Tested.At).Abs() > testInterval
 	made, err := b.save(ctx, test)
+	if b.mayPutOff(err) && asked.Count <= state.Answered {
+		b.state.log.Debug("a backup is put off", "error", err)
+		return errPutOff
+	}
+
 	b.updateBackupState(func(s *cluster.BackupState) {
-		setOutcome(ctx, &s.Saved, made.At, err)
+		setOutcome(ctx, &s.Saved, made.savedAt, err)
 		if err == nil {
 			s.ID = made.ID
 		}
@@ -145,8 +164,14 @@ func (b *backupMaker) backUp(ctx context.Context, asked cluster.BackupRequests) 
 
 	var testErr error
 	if err == nil && test {
-		testErr = b.testRestore(ctx, made)
-		b.updateBackupState(func(s *cluster.BackupState) { setOutcome(ctx, &s.Tested, made.At, testErr) })
+		var lacked int64
+		lacked, testErr = b.testRestore(ctx, made)
+		b.updateBackupState(func(s *cluster.BackupState) {
+			setOutcome(ctx, &s.Tested, made.savedAt, testErr)
+			if testErr == nil {
+				s.Needs = lacked
+			}
+		})
 	}
 	if ctx.Err() != nil {
 		return err
@@ -190,13 +215,13 @@ func (k *Keeper) openRepository(volumeID, place, cacheDir string) (Repository, e
 	return k.cfg.OpenRepository(access, cacheDir)
 }
 
-func (b *backupMaker) cacheDir() string {
-	return filepath.Join(b.keeper.store.CopiesDir(), cacheDirName)
-}
+func (k *Keeper) cacheDir() string { return filepath.Join(k.store.CopiesDir(), cacheDirName) }
 
 // madeBackup holds a new backup and, for a test, the manifest of its source.
 type madeBackup struct {
-	cluster.Backup
+	cluster.Backup // its date leaves the swarm, so it is the machine's
+
+	savedAt  time.Time // the same moment in swarm time
 	manifest *restic.Manifest
 }
 
@@ -209,7 +234,7 @@ func (b *backupMaker) save(ctx context.Context, forTest bool) (made madeBackup, 
 		Slot:     b.keeper.latestRecords()[b.orders.ID].Slot,
 	}
 
-	err = b.withRepository(ctx, b.cacheDir(), func(ctx context.Context, repo Repository) error {
+	err = b.withRepository(ctx, b.keeper.cacheDir(), func(ctx context.Context, repo Repository) error {
 		local, err := b.keeper.findData(b.orders)
 		if err != nil {
 			return err
@@ -219,7 +244,7 @@ func (b *backupMaker) save(ctx context.Context, forTest bool) (made madeBackup, 
 		}
 
 		return b.readData(ctx, func(dir string, v treecopy.Version) (err error) {
-			made.At, made.Size = v.At, v.Size
+			made.At, made.savedAt, made.Size = v.At, b.keeper.cfg.Now().UTC().Add(-time.Since(v.At)), v.Size
 			made.Unconfirmed = b.home.askManagers(ctx) != nil
 			made.ID, err = repo.Save(ctx, dir, made.Backup, local.Settings)
 			if err == nil && forTest && !b.orders.Settings.Backup.Live {
@@ -233,11 +258,20 @@ func (b *backupMaker) save(ctx context.Context, forTest bool) (made madeBackup, 
 }
 
 // testRestore restores a backup beside the volume and compares it. If the disk has no room for that, it only reads the
-// backup. It uses no cache, which could hide what the place has lost.
-func (b *backupMaker) testRestore(ctx context.Context, made madeBackup) error {
-	return b.withRepository(ctx, "", func(ctx context.Context, repo Repository) error {
+// backup, and returns the room that it lacked. It uses no cache, which could hide what the place has lost.
+func (b *backupMaker) testRestore(ctx context.Context, made madeBackup) (lacked int64, err error) {
+	err = b.withRepository(ctx, "", func(ctx context.Context, repo Repository) error {
+		defer b.state.releaseRoom()
+		reserve := func(size int64) error {
+			if !b.state.reserveRoom(size) {
+				lacked = max(size, 1)
+				return errNoRoom
+			}
+			return nil
+		}
+
 		err := b.state.withRestoreDir(func(dir string) error {
-			if err := repo.Restore(ctx, made.ID, dir, restic.RestoreOptions{Room: b.state.room()}); err != nil {
+			if err := repo.Restore(ctx, made.ID, dir, restic.RestoreOptions{Reserve: reserve}); err != nil {
 				return err
 			}
 			if made.manifest == nil {
@@ -245,17 +279,19 @@ func (b *backupMaker) testRestore(ctx context.Context, made madeBackup) error {
 			}
 			return made.manifest.Compare(ctx, dir)
 		})
-		if errors.Is(err, restic.ErrNoRoom) {
+		if lacked > 0 {
 			return repo.ReadBack(ctx, made.ID)
 		}
 
 		return err
 	})
+
+	return lacked, err
 }
 
 // prune deletes old backups on the strength of the test of that time.
 func (b *backupMaker) prune(ctx context.Context, tested time.Time) error {
-	err := b.withRepository(ctx, b.cacheDir(), func(ctx context.Context, repo Repository) error {
+	err := b.withRepository(ctx, b.keeper.cacheDir(), func(ctx context.Context, repo Repository) error {
 		if b.orders.Settings.Backup.Keep == (cluster.Retention{}) {
 			return nil
 		}
@@ -265,7 +301,7 @@ func (b *backupMaker) prune(ctx context.Context, tested time.Time) error {
 		return repo.Prune(ctx, b.orders.ID, b.orders.Settings.Backup.Keep)
 	})
 
-	if !errors.Is(err, restic.ErrLocked) || b.keeper.cfg.Now().Sub(tested) > lockPatience {
+	if !errors.Is(err, restic.ErrLocked) || b.keeper.cfg.Now().Sub(tested).Abs() > lockPatience {
 		b.updateBackupState(func(s *cluster.BackupState) { setOutcome(ctx, &s.Pruned, tested, err) })
 	}
 

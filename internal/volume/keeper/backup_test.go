@@ -30,7 +30,7 @@ type testPlace struct {
 	saved, unconfirmed, pruned, readBack  atomic.Int32
 	down, rotten, noRoom, hanging, ending atomic.Bool
 	exitCode                              atomic.Int32
-	settings                              atomic.Value // of the latest backup
+	settings, date                        atomic.Value // of the latest backup
 }
 
 func newPlace(t *testing.T) *testPlace {
@@ -50,6 +50,7 @@ func newPlace(t *testing.T) *testPlace {
 
 func (p *testPlace) Save(_ context.Context, dir string, b cluster.Backup, settings any) (string, error) {
 	p.settings.Store(settings)
+	p.date.Store(b.At)
 	if b.Unconfirmed {
 		p.unconfirmed.Add(1)
 	}
@@ -64,9 +65,9 @@ func (p *testPlace) ReadSettings(_ context.Context, _ string, into any) error {
 	return nil
 }
 
-func (p *testPlace) Restore(_ context.Context, id, dir string, _ restic.RestoreOptions) error {
+func (p *testPlace) Restore(_ context.Context, id, dir string, o restic.RestoreOptions) error {
 	if p.noRoom.Load() {
-		return restic.ErrNoRoom
+		return o.Reserve(1 << 60)
 	}
 
 	err := exec.Command("cp", "-aT", p.dir+"/"+id, dir).Run()
@@ -166,9 +167,10 @@ func TestPruningNeedsATestAndTheManagers(t *testing.T) {
 func TestALiveBackupNeedsNoRoom(t *testing.T) {
 	p := newPlace(t)
 	p.noRoom.Store(true)
-	p.wantBackup(p.backUp(cluster.BackupSettings{Live: true}), "written meanwhile")
-	if p.readBack.Load() != 1 {
-		t.Error("the backup was not read back")
+	s := p.backUp(cluster.BackupSettings{Live: true})
+	p.wantBackup(s, "written meanwhile")
+	if p.readBack.Load() != 1 || s.Needs != 1<<60 {
+		t.Errorf("read back %d times, want once and the room that it needs: %+v", p.readBack.Load(), s)
 	}
 }
 
@@ -266,4 +268,86 @@ func TestABackupThatIsSlowToEndCostsNoLease(t *testing.T) {
 	s.update(func(v *cluster.Volume) { v.Settings.Backup.Place = "" })
 	s.noLease.Store(false)
 	s.a.waitReport("the lease is renewed", func(r report) bool { return r.Lease == "one" })
+}
+
+const year = 365 * 24 * time.Hour
+
+func TestAFailedDumpIsNotBackedUpAfterStackRm(t *testing.T) {
+	p, settings := newPlace(t), cluster.BackupSettings{Before: "dump"}
+	must(t, p.a.run("pg", "db"))
+	good := p.backUp(settings)
+
+	p.exitCode.Store(1)
+	failed := p.backUp(settings)
+	must(t, p.a.Stop(t.Context(), "pg", engine.StopOptions{}))
+	p.change(func() { p.unused = true })
+	p.ahead.Add(int64(48 * time.Hour))
+	p.a.waitReport("they pause, and keep the error", func(r report) bool {
+		return r.Backup.Paused && r.Backup.Saved.Err == failed.Saved.Err
+	})
+
+	if s := p.backUp(settings); s.ID != good.ID || s.Saved.Err == "" || p.saved.Load() != 1 {
+		t.Errorf("got %+v, want no backup after %s", s, good.ID)
+	}
+
+	p.exitCode.Store(0)
+	must(t, p.a.run("pg", "db"))
+	p.change(func() { p.unused = false })
+	p.a.waitReport("they go on", func(r report) bool {
+		return !r.Backup.Paused && r.Backup.ID != good.ID && r.Backup.Saved.Err == ""
+	})
+}
+
+func TestATaskThatIsStartingFailsNoBackup(t *testing.T) {
+	p := newPlace(t)
+	p.a.stop()
+	record := p.a.keeper.latestRecords()["db"]
+	record.Settings.Backup = cluster.BackupSettings{Place: "offsite", Before: "dump"}
+	a := newAssignment(t.Context(), p.a.keeper, newVolumeState(p.a.keeper, record), record)
+
+	attempt := func(after time.Duration, wantErr string) {
+		t.Helper()
+		p.ahead.Add(int64(after))
+		err := a.backups.backUp(t.Context(), cluster.BackupRequests{})
+		got := a.backups.backupState().Saved.Err
+		if !strings.Contains(got, wantErr) || errors.Is(err, errPutOff) != (wantErr == "") || p.saved.Load() > 0 {
+			t.Errorf("got %v and the report %q, want %q", err, got, wantErr)
+		}
+	}
+
+	attempt(0, "") // no task runs
+	must(t, p.a.run("pg", "db"))
+	p.exitCode.Store(1)
+	attempt(putOffDelay, "")
+
+	p.a.starting.Store(true)
+	attempt(beforePatience, "")
+	p.a.starting.Store(false)
+	attempt(putOffDelay, "exit code 1")
+}
+
+func TestABackupWhoseFreezeIsTooShortNamesLive(t *testing.T) {
+	p := newPlace(t)
+	p.a.readTime.Store(int64(time.Minute))
+	if got := p.backUp(cluster.BackupSettings{}).Saved.Err; !strings.Contains(got, "--live") {
+		t.Errorf("got %q, want it to name --live", got)
+	}
+}
+
+func TestAJumpOfSwarmTimeStopsNoBackups(t *testing.T) {
+	p := newPlace(t)
+	p.jump.Store(int64(year))
+	p.backUp(cluster.BackupSettings{})
+	if date := p.date.Load().(time.Time); date.After(time.Now()) {
+		t.Errorf("the backup is dated %s, want the machine's time", date)
+	}
+
+	p.down.Store(true)
+	p.backUp(cluster.BackupSettings{})
+	p.down.Store(false)
+	p.jump.Store(int64(-year))
+	waitFor(t, "it is tried again", func() bool {
+		p.ahead.Add(int64(time.Second))
+		return p.saved.Load() > 1
+	})
 }

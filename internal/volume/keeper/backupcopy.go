@@ -9,12 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
 // readData calls read with the home's data for a backup. Unless that is live, it is a copy of one moment, which is made
-// for the call.
+// for the call. The version's time is the machine's, not the swarm's.
 func (b *backupMaker) readData(ctx context.Context, read func(dir string, v treecopy.Version) error) error {
 	local, err := b.keeper.findData(b.orders)
 	if err != nil {
@@ -31,7 +32,7 @@ func (b *backupMaker) readData(ctx context.Context, read func(dir string, v tree
 	defer unpin()
 
 	if b.orders.Settings.Backup.Live {
-		return read(local.Dir, treecopy.Version{At: b.keeper.cfg.Now().UTC(), Size: b.home.measure(ctx)})
+		return read(local.Dir, treecopy.Version{At: time.Now(), Size: b.home.measure(ctx)})
 	}
 	return b.readLocalCopy(ctx, local.Dir, read)
 }
@@ -50,7 +51,7 @@ func (b *backupMaker) readLocalCopy(
 	}()
 
 	err = b.copyLocally(ctx, from)
-	if isFull(err) {
+	if isFull(err) || errors.Is(err, errFreezeTooShort) {
 		return fmt.Errorf("%w; --live backs up without a copy, but is not safe for a database's files", err)
 	}
 	if err != nil {
@@ -75,9 +76,9 @@ func (b *backupMaker) copyLocally(ctx context.Context, from string) error {
 	}
 
 	src := treecopy.Source{Dir: from, IndexDir: filepath.Join(b.state.dir, indexesDirName, b.orders.Home)}
-	version := treecopy.Version{Epoch: b.orders.Epoch}
+	version := treecopy.Version{Epoch: b.orders.Epoch, Node: b.orders.Node}
 	pull := func() error {
-		version.At = b.keeper.cfg.Now().UTC()
+		version.At = time.Now()
 		p, err := b.pullLocally(ctx, src)
 		version.Size = p.Size
 		return err
@@ -103,6 +104,7 @@ func (b *backupMaker) pullLocally(ctx context.Context, src treecopy.Source) (tre
 	defer senders.Wait()
 
 	return b.state.copy.Pull(ctx, func(ctx context.Context, base treecopy.Base) (io.ReadCloser, error) {
+		base.Allocates = false // a backup does not record which room a file has reserved
 		pipe, w := io.Pipe()
 		senders.Go(func() { w.CloseWithError(src.Send(ctx, w, base)) })
 

@@ -10,7 +10,8 @@
 //   - An epoch lasts from one move to the next. Data of an earlier one is old data, and is put aside as NAME@EPOCH.
 //   - Orders are the fields of the record that say what the node has to do. An assignment is the work under one set of
 //     orders. New orders cancel it, and the next assignment starts from what is on the disk.
-//   - The stamp is kept with a volume by the engine. It has the epoch, and says whether containers may start.
+//   - The stamp is kept with a volume by the engine. It has the epoch, and says whether containers may start. The
+//     engine also notes which directory holds the data, so that a disk which is not mounted counts as vanished.
 //   - Notes are what the node remembers of a volume even when it has none of its data.
 //   - Holders and targets are pullers: they ask the home for passes, each with the changes since the one before.
 //     A round pulls the passes of companions, volumes that share tasks, so that their copies show one moment.
@@ -25,7 +26,7 @@
 //     target marks its copy as final for this move, and reports the step as done.
 //  4. The managers make the target the home of a new epoch. It turns its copy into the volume by one rename, and tasks
 //     may start. The former home puts its data aside. Having handed it over, it reuses it as its copy, or deletes it
-//     after a day.
+//     after a day in which the volume was not lost.
 //
 // Until step 4, an error in the report of the home or the target ends the move, and the data stays where it was. A
 // recovery is a move whose target marks the copy that it has as final. In a restore, it fills the copy from a backup.
@@ -44,6 +45,12 @@
 //
 // When one is due or asked for, the home runs the --before command, makes a copy of one moment on its own disk, and
 // saves that with restic. Once a week it restores the new backup as a test, and only then prunes old ones.
+// Without a task for the command, backups pause.
+//
+// # Clocks
+//
+// Swarm time dates the reports and drives the schedules. A backup's own date is the machine's. Delays and whatever ends
+// in a deletion go by the uptime, which does not jump.
 //
 // # Files, in reading order
 //
@@ -57,9 +64,9 @@
 //	target.go      the target's steps; restore.go has those of a restore
 //	holder.go      the holder's schedule
 //	pull.go        a puller's requests; round.go makes rounds of them
-//	olddata.go     data of earlier epochs
+//	olddata.go     data of earlier epochs; asideindex.go finds it
 //	backup.go      the schedule of backups; before.go runs the command, and backupcopy.go makes the copy
-//	room.go        full disks
+//	room.go        full disks, and room that is reserved
 //	outdated.go    records that are older than the disk
 //	release.go     volumes in which the node no longer has a part
 package keeper

@@ -56,11 +56,13 @@ func waitFor(t *testing.T, what string, done func() bool) {
 type testSwarm struct {
 	t       *testing.T
 	a, b    *testNode
-	addrs   sync.Map // node ID to the address of its listener
-	ahead   atomic.Int64
+	addrs   sync.Map     // node ID to the address of its listener
+	ahead   atomic.Int64 // time that has passed on top of the real one
+	jump    atomic.Int64 // by which swarm time is wrong
 	noLease atomic.Bool
 
 	mu      sync.Mutex
+	unused  bool                       // no service mounts the volumes
 	images  []protocol.Image           // which no node can pull
 	records map[string]*cluster.Volume // by ID, which is also the name
 }
@@ -78,6 +80,8 @@ type testNode struct {
 	cut     bool     // from the managers; guarded by swarm.mu
 	running sync.Map // container name to its mount points
 
+	starting atomic.Bool  // containers have not passed their health check
+	refusing atomic.Bool  // the managers take no reports
 	readTime atomic.Int64 // how long a freeze has to last
 	onFreeze atomic.Pointer[func(names []string) error]
 }
@@ -114,7 +118,7 @@ func (s *testSwarm) newNode(ca *cluster.Authority, id string) *testNode {
 	must(s.t, err)
 	s.t.Cleanup(func() { os.RemoveAll(dir) })
 
-	n := &testNode{swarm: s, dir: dir}
+	n, began := &testNode{swarm: s, dir: dir}, time.Now()
 	s.addrs.Store(id, "")
 	n.cfg = Config{
 		NodeID:   id,
@@ -133,7 +137,8 @@ func (s *testSwarm) newNode(ca *cluster.Authority, id string) *testNode {
 			return net.Dial("tcp", addr.(string))
 		},
 		FetchImage: func(context.Context, protocol.Image) error { return errdefs.ErrNotFound },
-		Now:        func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) },
+		Now:        func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load() + s.jump.Load())) },
+		Uptime:     func() time.Duration { return time.Since(began) + time.Duration(s.ahead.Load()) },
 		Log:        slog.New(slog.DiscardHandler),
 	}
 
@@ -172,7 +177,7 @@ func (s *testSwarm) change(f func()) {
 				list = append(list, protocol.Volume{
 					Volume:   *v.Clone().(*cluster.Volume),
 					HomeAddr: v.Home,
-					InUse:    true,
+					InUse:    !s.unused,
 					Images:   s.images,
 				})
 				list[len(list)-1].Place.Name = "offsite"
@@ -296,7 +301,11 @@ func (n *testNode) Inspect(_ context.Context, name string) (*container.InspectRe
 		return nil, errdefs.ErrNotFound
 	}
 
-	c := &container.InspectResponse{Name: "/" + name, State: &container.State{Running: true}}
+	c := &container.InspectResponse{ID: name, Name: "/" + name, State: &container.State{Running: true}}
+	if n.starting.Load() {
+		c.State.Health = &container.Health{Status: container.Starting}
+	}
+
 	c.Config = &container.Config{}
 	if name != "plain" {
 		c.Config.Labels = map[string]string{labelTaskID: name, labelServiceName: name}
@@ -329,7 +338,7 @@ func (n *testNode) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	var req protocol.StatusRequest
-	if r.URL.Path != protocol.PathStatus || protocol.DecodeRequest(w, r, &req) != nil {
+	if r.URL.Path != protocol.PathStatus || n.refusing.Load() || protocol.DecodeRequest(w, r, &req) != nil {
 		return nil, errors.New("refused")
 	}
 

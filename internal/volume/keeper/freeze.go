@@ -32,21 +32,28 @@ type pendingFreezes struct {
 type sharedFreeze struct {
 	reads []frozenRead
 	done  chan struct{}
-	err   error // set before done is closed
+
+	// These are set before done is closed.
+	took time.Duration
+	err  error
 }
 
 // freezeTogether waits until it has been called members times for a round, and does all reads in one freeze. If one
-// caller gives up before that, all fail.
-func (k *Keeper) freezeTogether(ctx context.Context, round string, members int, read frozenRead) error {
+// caller gives up before that, all fail. It returns how long the freeze took.
+func (k *Keeper) freezeTogether(
+	ctx context.Context, round string, members int, read frozenRead,
+) (time.Duration, error) {
 	shared, complete := k.freezes.join(round, members, read)
 	if complete {
+		began := k.cfg.Uptime()
 		shared.err = k.freeze(ctx, shared.reads...)
+		shared.took = k.cfg.Uptime() - began
 		close(shared.done)
 	}
 
 	defer context.AfterFunc(ctx, func() { k.freezes.abandon(round, shared) })()
 	<-shared.done
-	return shared.err
+	return shared.took, shared.err
 }
 
 // freeze does the reads in one freeze, within the longest of their limits.

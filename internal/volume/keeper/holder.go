@@ -18,7 +18,7 @@ const quietFailures = 2
 
 const (
 	maxParallelCopies = 4
-	// After a freeze that was too short, containers run for at least restFactor times as long.
+	// After a freeze for a holder, containers run for at least restFactor times as long.
 	restFactor = 5
 )
 

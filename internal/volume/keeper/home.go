@@ -25,6 +25,11 @@ var (
 	errVanished = fmt.Errorf("%w; no user removed it", errMissing)
 )
 
+// missingDiskError is [errVanished] for a volume whose stamp is there, but not its data.
+type missingDiskError struct{ error }
+
+func (missingDiskError) Unwrap() error { return errVanished }
+
 // volumeHome does the part of a volume's home: it guards the data, and serves it to pullers.
 type volumeHome struct {
 	keeper *Keeper
@@ -56,12 +61,16 @@ func (h *volumeHome) claimData(ctx context.Context) (volume.Info, error) {
 		Wanted: h.orders.InUse || h.orders.Moving != nil,
 	}
 
-	local, err := h.keeper.findData(h.orders)
+	local, err := h.keeper.findStamped(h.orders)
 	if errors.Is(err, errMissing) {
 		local, err = h.obtainData(ctx, stamp)
 	}
 	if err == nil {
 		err = h.keeper.restamp(ctx, local, stamp)
+	}
+	if err == nil {
+		local.Stamp = stamp
+		err = h.keeper.checkDisk(local)
 	}
 	if err != nil || h.epochNoted {
 		return local, err
@@ -91,7 +100,8 @@ func (k *Keeper) restamp(ctx context.Context, local volume.Info, stamp volume.St
 // move has brought. A volume that was removed and created again does not count.
 func (h *volumeHome) obtainData(ctx context.Context, stamp volume.Stamp) (volume.Info, error) {
 	last := h.state.currentReport()
-	hadData := last.Epoch == h.orders.Epoch && (!last.Missing || last.Vanished)
+	reported := last.Epoch == h.orders.Epoch
+	hadData := reported && (!last.Missing || last.Vanished)
 
 	n, err := h.state.readNotes()
 	switch {
@@ -99,9 +109,9 @@ func (h *volumeHome) obtainData(ctx context.Context, stamp volume.Stamp) (volume
 		return volume.Info{}, err
 	case n.Left >= h.orders.Epoch:
 		return volume.Info{}, errMovedOn
-	case n.Held == h.orders.Epoch:
+	case n.Held == h.orders.Epoch && (h.keeper.store.WasRemoved(stamp) || reported && !hadData):
 		return volume.Info{}, errMissing
-	case hadData: // a removal would have left the notes
+	case n.Held == h.orders.Epoch, hadData:
 		return volume.Info{}, errVanished
 	case h.orders.Epoch > 1:
 		if err := h.installCopy(ctx, n.Settings, stamp); err != nil {
@@ -138,7 +148,7 @@ func (h *volumeHome) installCopy(ctx context.Context, settings volume.Settings, 
 
 	store := h.keeper.store
 	if other, err := store.Describe(h.orders.Name); err == nil {
-		name, err := store.PutAside(other, time.Time{})
+		name, err := h.keeper.aside.put(other, time.Time{})
 		if err != nil {
 			return err
 		}

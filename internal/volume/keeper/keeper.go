@@ -63,7 +63,9 @@ type Config struct {
 	OpenRepository func(access cluster.BackupAccess, cacheDir string) (Repository, error)
 	// Now returns the swarm time.
 	Now func() time.Time
-	Log *slog.Logger
+	// Uptime reads a clock that never jumps. It is nil except in tests.
+	Uptime func() time.Duration
+	Log    *slog.Logger
 }
 
 // Keeper keeps a node's volumes and copies. It is safe for concurrent use.
@@ -73,6 +75,7 @@ type Keeper struct {
 	freezes   pendingFreezes
 	copying   semaphore // bounds the memory and the load of periodic copies
 	backingUp semaphore
+	aside     *asideIndex
 
 	reassigned chan struct{} // capacity 1
 	reportDue  chan struct{} // capacity 1
@@ -85,12 +88,18 @@ type Keeper struct {
 
 // New returns a keeper. Call [Keeper.Run] to start it.
 func New(cfg Config) *Keeper {
+	if cfg.Uptime == nil {
+		began := time.Now()
+		cfg.Uptime = func() time.Duration { return time.Since(began) }
+	}
+
 	return &Keeper{
 		cfg:        cfg,
 		store:      cfg.Engine.VolumeStore(),
 		freezes:    pendingFreezes{byRound: map[string]*sharedFreeze{}},
 		copying:    make(semaphore, maxParallelCopies),
 		backingUp:  make(semaphore, 1),
+		aside:      newAsideIndex(cfg.Engine.VolumeStore()),
 		reassigned: make(chan struct{}, 1),
 		reportDue:  make(chan struct{}, 1),
 		volumes:    map[string]*volumeState{},
@@ -128,7 +137,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	server := server{keeper: k}
 	defer server.stop()
 
-	unused := map[string]time.Time{}
+	unused := map[string]time.Duration{}
 	var again <-chan time.Time
 	for {
 		select {
@@ -225,6 +234,27 @@ func (k *Keeper) currentAssignment(id string) (*assignment, error) {
 
 // findData returns the node's volume if it holds the data of the orders' epoch, or of a later one.
 func (k *Keeper) findData(o orders) (volume.Info, error) {
+	local, err := k.findStamped(o)
+	if err != nil {
+		return local, err
+	}
+	return local, k.checkDisk(local)
+}
+
+// checkDisk returns [errVanished], with the reason and the way out, if a volume's disk is not there.
+func (k *Keeper) checkDisk(local volume.Info) error {
+	switch err := k.store.CheckDisk(local); {
+	case errdefs.IsNotFound(err):
+		return errNotReady // it was removed this moment
+	case err != nil:
+		return missingDiskError{err}
+	}
+
+	return nil
+}
+
+// findStamped is like findData, but goes by the stamp alone.
+func (k *Keeper) findStamped(o orders) (volume.Info, error) {
 	local, err := k.store.Describe(o.Name)
 	if errdefs.IsNotFound(err) || err == nil && (local.ID != o.ID || local.Epoch < o.Epoch) {
 		return volume.Info{}, errMissing

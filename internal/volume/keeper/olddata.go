@@ -15,6 +15,7 @@ import (
 )
 
 // keepTime is how long a node keeps data that it has handed over, and a copy that it is no longer asked for.
+// It is measured in uptime, so that no jump of a clock shortens it.
 const keepTime = 24 * time.Hour
 
 // oldData looks after what a node has of a volume's earlier epochs.
@@ -69,32 +70,25 @@ func (d *oldData) putAside(ctx context.Context) error {
 		handedOver = d.keeper.cfg.Now().UTC()
 	}
 
-	name, err := store.PutAside(local, handedOver)
+	name, err := d.keeper.aside.put(local, handedOver)
 	if err != nil {
 		return err
 	}
 
 	d.state.log.Info("put the data of an earlier epoch aside", "as", name, "handed-over", !handedOver.IsZero())
+	delete(d.state.keepUntil, name)
 	return d.state.freeSpace()
 }
 
-// listAside returns the volume's data of earlier epochs on this node.
-func (d *oldData) listAside() []volume.Info {
-	return slices.DeleteFunc(d.keeper.store.Stamped(), func(v volume.Info) bool {
-		return v.ID != d.orders.ID || !v.Aside()
-	})
-}
-
-// expireAndDescribe deletes handed-over data whose time is up, unless the home is lost, and describes the rest.
+// expireAndDescribe deletes handed-over data whose time is up, and describes the rest.
 func (d *oldData) expireAndDescribe(ctx context.Context) (list []cluster.AsideData) {
 	if len(d.former) == 0 {
 		return nil
 	}
 
 	known := d.state.currentReport().Aside
-	for _, v := range d.listAside() {
-		expired := !v.HandedOver.IsZero() && d.keeper.cfg.Now().Sub(v.HandedOver) > keepTime
-		if expired && d.orders.LostAt.IsZero() && d.keeper.store.Discard(v, "") == nil {
+	for _, v := range d.keeper.aside.list(d.orders.ID) {
+		if !v.HandedOver.IsZero() && d.expire(ctx, v) {
 			continue
 		}
 
@@ -111,10 +105,38 @@ func (d *oldData) expireAndDescribe(ctx context.Context) (list []cluster.AsideDa
 	return list
 }
 
+// expire deletes handed-over data once the volume has not been lost for keepTime, and reports whether it did. While the
+// volume is lost, this may be the last of its data, so a prune spares it too.
+func (d *oldData) expire(ctx context.Context, v volume.Info) bool {
+	k, lost := d.keeper, !d.orders.LostAt.IsZero()
+	now, until := k.cfg.Uptime(), d.state.keepUntil[v.Name]
+	switch {
+	case lost != v.Wanted:
+		stamp := v.Stamp
+		stamp.Wanted = lost
+		_ = k.store.SetStamp(v, stamp) // the next check tries again
+		fallthrough
+	case lost, until == 0:
+		d.state.keepUntil[v.Name] = now + keepTime
+		return false
+	case now < until:
+		return false
+	}
+
+	// A node that is cut off would not have heard of a loss.
+	d.state.keepUntil[v.Name] = now + sweepInterval
+	if k.postReports(ctx, nil) != nil || ctx.Err() != nil || k.store.Discard(v, "") != nil {
+		return false
+	}
+
+	delete(d.state.keepUntil, v.Name)
+	return true
+}
+
 // reuseAsCopy turns handed-over data into the node's copy if it has none, so that only changes have to travel. The
 // copy must be locked.
 func (d *oldData) reuseAsCopy() error {
-	for _, v := range d.listAside() {
+	for _, v := range d.keeper.aside.list(d.orders.ID) {
 		if d.state.copy.Version != nil || v.HandedOver.IsZero() {
 			continue
 		}
@@ -122,7 +144,7 @@ func (d *oldData) reuseAsCopy() error {
 			return err
 		}
 
-		version := treecopy.Version{Epoch: v.Epoch, At: v.HandedOver}
+		version := treecopy.Version{Epoch: v.Epoch, At: v.HandedOver, Node: d.orders.Node}
 		for _, f := range d.former {
 			if f.Epoch == v.Epoch { // the node may have heard of the move days later
 				version.At = cmp.Or(f.StoppedAt, version.At)

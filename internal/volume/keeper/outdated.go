@@ -14,7 +14,7 @@ var errMovedOn = errors.New("its data has moved to another node since the swarm'
 
 // hasLaterData reports whether the node has data of an epoch after that of the orders, without being its home.
 func (k *Keeper) hasLaterData(o orders) bool {
-	local, _ := k.findData(o) // missing data has no epoch
+	local, _ := k.findStamped(o) // missing data has no epoch
 	return !o.isHome() && local.Epoch > o.Epoch
 }
 

@@ -172,7 +172,7 @@ func (p *puller) checkRoom(ctx context.Context, conn http.RoundTripper) error {
 // pull receives one pass. The copy must be locked.
 func (p *puller) pull(ctx context.Context, conn http.RoundTripper, req request) (treecopy.Pass, error) {
 	return p.state.copy.Pull(ctx, func(ctx context.Context, base treecopy.Base) (io.ReadCloser, error) {
-		req.Index, req.Keep = base.Index, base.Keep
+		req.Index, req.Keep, req.Allocates = base.Index, base.Keep, base.Allocates
 		body, err := p.call(ctx, conn, req, base.Survey)
 		return &meteredPass{body: body, Closer: body, state: p.state}, err
 	})

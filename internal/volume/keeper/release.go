@@ -3,12 +3,15 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
 const sweepInterval = time.Hour
@@ -24,7 +27,7 @@ func (k *Keeper) releaseOthers(ctx context.Context, assigned map[string]*volumeS
 	var errs []error
 	for _, v := range k.store.Stamped() {
 		if assigned[v.ID] == nil && !v.Aside() {
-			errs = append(errs, k.restamp(ctx, v, volume.Stamp{ID: v.ID, Epoch: v.Epoch}))
+			errs = append(errs, k.restamp(ctx, v, volume.Stamp{ID: v.ID, Epoch: v.Epoch}), k.store.ForgetDisk(v))
 		}
 	}
 
@@ -32,18 +35,18 @@ func (k *Keeper) releaseOthers(ctx context.Context, assigned map[string]*volumeS
 }
 
 // sweep removes the copies and indexes of volumes in which the node has had no part for keepTime. It records in unused
-// since when that is so.
-func (k *Keeper) sweep(assigned map[string]*volumeState, unused map[string]time.Time) error {
-	maps.DeleteFunc(unused, func(id string, _ time.Time) bool { return assigned[id] != nil })
+// the uptime at which each may go.
+func (k *Keeper) sweep(assigned map[string]*volumeState, unused map[string]time.Duration) error {
+	maps.DeleteFunc(unused, func(id string, _ time.Duration) bool { return assigned[id] != nil })
 
 	var errs []error
 	dirs, _ := os.ReadDir(k.store.CopiesDir()) // most nodes have none
 	for _, d := range dirs {
 		switch id := d.Name(); {
 		case assigned[id] != nil, id == cacheDirName && len(assigned) > 0:
-		case unused[id].IsZero():
-			unused[id] = time.Now()
-		case time.Since(unused[id]) > keepTime:
+		case unused[id] == 0:
+			unused[id] = k.cfg.Uptime() + keepTime
+		case k.cfg.Uptime() > unused[id] && k.strandedCopy(id) == nil:
 			delete(unused, id)
 			state := volumeState{dir: filepath.Join(k.store.CopiesDir(), id)}
 			errs = append(errs, state.removeFiles())
@@ -51,6 +54,44 @@ func (k *Keeper) sweep(assigned map[string]*volumeState, unused map[string]time.
 	}
 
 	return errors.Join(errs...)
+}
+
+// strandedCopy returns the version of a complete copy that the machine has made as another node, or nil. No manager has
+// decided that such a copy can go: it may be the last of a lost volume. One that names no node may be of that kind.
+func (k *Keeper) strandedCopy(id string) *treecopy.Version {
+	v := treecopy.ReadVersion(filepath.Join(k.store.CopiesDir(), id, copyDirName))
+	if v == nil || v.Epoch == 0 || v.Node == k.cfg.NodeID {
+		return nil
+	}
+	return v
+}
+
+// Warnings returns what a person has to look at on this node: volumes whose disk is missing, and copies that no sweep
+// removes.
+func (k *Keeper) Warnings() (warnings []string) {
+	records := k.latestRecords()
+	for _, id := range slices.Sorted(maps.Keys(records)) {
+		if o := ordersFor(k.cfg.NodeID, records[id]); o.isHome() {
+			if _, err := k.findData(o); errors.Is(err, errVanished) {
+				warnings = append(warnings, err.Error())
+			}
+		}
+	}
+
+	dirs, _ := os.ReadDir(k.store.CopiesDir()) // most nodes have none
+	for _, d := range dirs {
+		if _, assigned := records[d.Name()]; assigned {
+			continue
+		}
+
+		if v := k.strandedCopy(d.Name()); v != nil {
+			warnings = append(warnings, fmt.Sprintf("%s holds a volume's copy of %s, from before this node last "+
+				"joined or was upgraded. If shoal volume ls --swarm shows no lost volume, you can remove it",
+				filepath.Join(k.store.CopiesDir(), d.Name()), v.At.UTC().Format(time.RFC3339)))
+		}
+	}
+
+	return warnings
 }
 
 // removeFiles removes the state's directory, but for a note that its data has left.

@@ -55,8 +55,7 @@ func (k *Keeper) sendReports(ctx context.Context) {
 			continue
 		}
 
-		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: k.cfg.NodeID, Volumes: reports}}}
-		if err := k.post(ctx, protocol.PathStatus, req); err != nil {
+		if err := k.postReports(ctx, reports); err != nil {
 			k.cfg.Log.Debug("cannot report on volumes", "error", err)
 			_ = wait.Sleep(ctx, checkInterval) // the loop ends with ctx
 			signal(k.reportDue)
@@ -76,6 +75,11 @@ func (k *Keeper) unrecordedReports() map[string]cluster.VolumeReport {
 	}
 
 	return reports
+}
+
+func (k *Keeper) postReports(ctx context.Context, reports map[string]cluster.VolumeReport) error {
+	req := protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: k.cfg.NodeID, Volumes: reports}}}
+	return k.post(ctx, protocol.PathStatus, req)
 }
 
 func (k *Keeper) post(ctx context.Context, path string, msg any) error {

@@ -2,9 +2,12 @@ package keeper
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/docker/go-units"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
@@ -13,7 +16,11 @@ import (
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
-const restoreTimeout = 7 * 24 * time.Hour
+const (
+	restoreTimeout = 7 * 24 * time.Hour
+	// settingsTimeout limits the search for a backup's receipt, which takes longer the more backups a place has.
+	settingsTimeout = 2 * time.Minute
+)
 
 // restoreCopy fills the locked copy from a backup. A copy of the home's data stays until that has succeeded.
 func (t *moveTarget) restoreCopy(ctx context.Context, backup cluster.BackupRef) error {
@@ -26,14 +33,14 @@ func (t *moveTarget) restoreCopy(ctx context.Context, backup cluster.BackupRef) 
 	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
 	defer cancel()
 
-	if err := t.restoreSettings(ctx, repo, backup.ID); err != nil {
+	if err := t.restoreSettings(ctx, backup); err != nil {
 		return err
 	}
 
 	return t.state.withRestoreDir(func(restored string) error {
 		_ = t.state.prepareQuota(restored) // see installCopy
 
-		options := restic.RestoreOptions{Room: t.state.room(), NoLock: true}
+		options := restic.RestoreOptions{Reserve: t.reserveRoom, NoLock: true}
 		if err := repo.Restore(ctx, backup.ID, restored, options); err != nil {
 			return err
 		}
@@ -44,14 +51,32 @@ func (t *moveTarget) restoreCopy(ctx context.Context, backup cluster.BackupRef) 
 	})
 }
 
+// reserveRoom reserves the room for a backup of that size, until the copy is unlocked.
+func (t *moveTarget) reserveRoom(size int64) error {
+	if !t.state.reserveRoom(size) {
+		return fmt.Errorf(`the node's disk would be fuller than "disk-full" in its daemon.json allows: `+
+			"the backup takes %s", units.HumanSize(float64(size)))
+	}
+	return nil
+}
+
 // restoreSettings notes the labels and the quota for a restored volume: the present ones, or else the backup's.
-func (t *moveTarget) restoreSettings(ctx context.Context, repo Repository, backupID string) error {
-	if local, err := t.keeper.findData(t.orders); err == nil {
+func (t *moveTarget) restoreSettings(ctx context.Context, backup cluster.BackupRef) error {
+	if local, err := t.keeper.findStamped(t.orders); err == nil {
 		return t.state.saveSettings(local.Settings)
 	}
 
+	repo, err := t.keeper.openRepository(t.orders.ID, backup.Place, t.keeper.cacheDir())
+	if err != nil {
+		return err
+	}
+	defer repo.Close()
+
+	ctx, cancel := context.WithTimeout(ctx, settingsTimeout)
+	defer cancel()
+
 	var saved volume.Settings
-	if err := repo.ReadSettings(ctx, backupID, &saved); err != nil { // the data matters more
+	if err := repo.ReadSettings(ctx, backup.ID, &saved); err != nil { // the data matters more
 		t.state.log.Warn("cannot read the labels and the size limit of a backup", "error", err)
 		return nil
 	}

@@ -42,16 +42,40 @@ func (s *volumeState) freeSpace() error {
 	return errors.Join(reserveErr, indexesErr)
 }
 
-// checkRoomFor returns errNoRoom unless the locked copy can grow to size and a fifth more.
+// checkRoomFor reserves the room for the locked copy to grow to size and a fifth more, or returns errNoRoom. unlockCopy
+// releases it.
 func (s *volumeState) checkRoomFor(ctx context.Context, size int64) error {
 	present, err := treecopy.Size(ctx, s.copy.Dir())
-	if room := s.room() + present; err == nil && room < size+size/5 {
+	if err == nil && !s.reserveRoom(size+size/5-present) {
 		return fmt.Errorf("%w: volume %s has %s, and needs a fifth more",
 			errNoRoom, s.name, units.HumanSize(float64(size)))
 	}
 
 	return err
 }
+
+// reserveRoom reports whether the disk has room for bytes beside what other volumes have reserved and not received
+// yet. If so, it reserves them until releaseRoom is called.
+func (s *volumeState) reserveRoom(bytes int64) bool {
+	room := s.room()
+
+	s.keeper.mu.Lock()
+	defer s.keeper.mu.Unlock()
+
+	for _, other := range s.keeper.volumes {
+		if other != s {
+			room -= max(0, other.reserved.Load())
+		}
+	}
+	if room < bytes {
+		return false
+	}
+
+	s.reserved.Store(bytes)
+	return true
+}
+
+func (s *volumeState) releaseRoom() { s.reserved.Store(0) }
 
 // room returns how many bytes can be written before the disk reaches its limit.
 func (s *volumeState) room() int64 {
@@ -92,5 +116,6 @@ func (m *meteredPass) Read(b []byte) (int, error) {
 	n, err := m.body.Read(b)
 	m.read += int64(n)
 	m.state.received.Add(int64(n))
+	m.state.reserved.Add(-int64(n))
 	return n, err
 }

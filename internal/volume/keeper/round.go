@@ -88,7 +88,12 @@ func (rd *round) copyStopped(ctx context.Context) error {
 // fit together.
 func (rd *round) commit(ctx context.Context) error {
 	for i, m := range rd.members {
-		v := treecopy.Version{Epoch: m.orders.Epoch, At: rd.at, Size: rd.passes[i].Size}
+		v := treecopy.Version{
+			Epoch: m.orders.Epoch,
+			At:    rd.at,
+			Size:  rd.passes[i].Size,
+			Node:  m.orders.Node,
+		}
 		if m.orders.isTarget() {
 			v = m.orders.finalVersion(v)
 		}

@@ -9,9 +9,11 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
@@ -45,8 +47,9 @@ type request struct {
 	Move string `json:",omitempty"`
 	// WithSize asks for the size in the description.
 	WithSize bool `json:",omitempty"`
-	// Index and Keep are those of a [treecopy.Base].
+	// Index, Keep and Allocates are those of a [treecopy.Base].
 	Index, Keep string
+	Allocates   bool `json:",omitempty"`
 	// Round is shared by the requests for frozen passes of the same moment, and Members is their number.
 	Round   string `json:",omitempty"`
 	Members int    `json:",omitempty"`
@@ -193,6 +196,12 @@ func (h *volumeHome) serve(w http.ResponseWriter, hr *http.Request, pullerID str
 		return nil
 	}
 
+	turn := h.state.turnOf(pullerID)
+	if err := turn.take(ctx, req.Kind == kindFrozen); err != nil {
+		return err
+	}
+	defer turn.mu.unlock()
+
 	unpin, err := h.keeper.store.Pin(local, fmt.Sprintf("copy %.6s to node %s", rand.Text(), pullerID))
 	if err != nil {
 		return err
@@ -207,16 +216,52 @@ func (h *volumeHome) serve(w http.ResponseWriter, hr *http.Request, pullerID str
 	if req.Kind == kindFrozen {
 		src.Freeze = func(ctx context.Context, read func(context.Context) error) error {
 			part := frozenRead{h.orders.Name, h.orders.Settings.FreezeLimit(), read}
-			return h.keeper.freezeTogether(ctx, pullerID+"/"+req.Round, req.Members, part)
+			took, err := h.keeper.freezeTogether(ctx, pullerID+"/"+req.Round, req.Members, part)
+			turn.restUntil = time.Now().Add(restFactor * took)
+			return err
 		}
 	}
 
-	err = src.Send(ctx, w, treecopy.Base{Index: req.Index, Keep: req.Keep, Survey: hr.Body})
+	err = src.Send(ctx, w, treecopy.Base{
+		Index:     req.Index,
+		Keep:      req.Keep,
+		Survey:    hr.Body,
+		Allocates: req.Allocates,
+	})
 	if errors.Is(err, treecopy.ErrUnknownBase) {
 		return err
 	}
 
 	return nil // the pass carries any other error
+}
+
+// pullerTurn bounds what one node can ask of a volume's home: one pass at a time, and a rest after each freeze.
+type pullerTurn struct {
+	mu        semaphore
+	restUntil time.Time
+}
+
+func (s *volumeState) turnOf(pullerID string) *pullerTurn {
+	s.keeper.mu.Lock()
+	defer s.keeper.mu.Unlock()
+
+	if s.turns[pullerID] == nil {
+		s.turns[pullerID] = &pullerTurn{mu: make(semaphore, 1)}
+	}
+	return s.turns[pullerID]
+}
+
+// take waits for the node's last pass to end and, if the next one freezes, for the rest. The caller must unlock mu.
+func (t *pullerTurn) take(ctx context.Context, freezes bool) error {
+	if err := t.mu.lock(ctx); err != nil || !freezes {
+		return err
+	}
+
+	err := wait.Sleep(ctx, time.Until(t.restUntil))
+	if err != nil {
+		t.mu.unlock()
+	}
+	return err
 }
 
 // checkRequest returns the volume if the orders allow the request.
@@ -227,6 +272,10 @@ func (h *volumeHome) checkRequest(ctx context.Context, pullerID string, req requ
 	switch {
 	case req.Epoch != h.orders.Epoch || !slices.Contains(h.orders.Pullers, pullerID):
 		return local, noSuchEpoch(req.Epoch, pullerID)
+	case req.Members > len(h.keeper.latestRecords()):
+		return local, fmt.Errorf("a round of %d volumes is more than this node has", req.Members)
+	case errors.Is(err, errVanished):
+		return local, fmt.Errorf("volume %s has vanished from its home", h.orders.Name)
 	case err != nil:
 		return local, fmt.Errorf("volume %s was removed from its home, or is damaged", h.orders.Name)
 	case local.External:

@@ -59,11 +59,16 @@ type volumeState struct {
 	sizeExpires time.Time
 
 	received atomic.Int64 // bytes, since the last move began
+	reserved atomic.Int64 // bytes that are still to be written; see reserveRoom
 	lastExec string       // the latest command before a backup
+
+	// keepUntil holds the uptime at which each handed-over volume may go, by name. Only [oldData] uses it.
+	keepUntil map[string]time.Duration
 
 	// Keeper.mu guards the rest.
 	assignment *assignment // the latest, which may be canceled
 	report     cluster.VolumeReport
+	turns      map[string]*pullerTurn // by node ID
 }
 
 func newVolumeState(k *Keeper, record protocol.Volume) *volumeState {
@@ -76,6 +81,9 @@ func newVolumeState(k *Keeper, record protocol.Volume) *volumeState {
 		copyMu: make(semaphore, 1),
 		sizeMu: make(semaphore, 1),
 		report: record.Reports[k.cfg.NodeID],
+
+		turns:     map[string]*pullerTurn{},
+		keepUntil: map[string]time.Duration{},
 	}
 }
 
@@ -136,6 +144,7 @@ func (s *volumeState) lockCopy(ctx context.Context) (err error) {
 		return fmt.Errorf("cannot open the copy, which is made again if you remove it: %w", err)
 	}
 
+	s.copy.Room = s.room
 	return nil
 }
 
@@ -143,6 +152,7 @@ func (s *volumeState) lockCopy(ctx context.Context) (err error) {
 // a restore.
 func (s *volumeState) unlockCopy(o orders) {
 	defer s.copyMu.unlock()
+	s.releaseRoom()
 
 	var v treecopy.Version
 	if s.copy != nil && s.copy.Version != nil && !o.isHome() {

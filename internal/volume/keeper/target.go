@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
 // maxMoveAttempts is how often a target tries a step. With the backoff, that outlasts a restart of the home's daemon.
@@ -58,6 +59,9 @@ func (t *moveTarget) receiveStep(ctx context.Context) error {
 	for attempt := 1; ; attempt++ {
 		err := t.tryStep(ctx, *move)
 		lasting := isFull(err) || errdefs.IsInvalidArgument(err) || move.Source != cluster.SourceHome
+		if errors.Is(err, treecopy.ErrBusy) { // other passes end, however long they take
+			attempt = min(attempt, maxMoveAttempts-1)
+		}
 		if err == nil || lasting || attempt == maxMoveAttempts {
 			return err
 		}

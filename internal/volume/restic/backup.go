@@ -150,7 +150,7 @@ func SaveSwarm(ctx context.Context, access cluster.BackupAccess, swarmID string,
 		return "", err
 	}
 
-	id, err := r.writeSnapshot(ctx, command{
+	made, err := r.writeSnapshot(ctx, command{
 		args:     []string{"--host=" + swarmID, "--stdin", "--stdin-filename=" + swarmFileName},
 		stdin:    bytes.NewReader(records),
 		lockWait: time.Minute,
@@ -159,7 +159,7 @@ func SaveSwarm(ctx context.Context, access cluster.BackupAccess, swarmID string,
 		return "", err
 	}
 
-	stored := &Tail{Limit: len(records) + 1}
+	id, stored := made.ID, &Tail{Limit: len(records) + 1}
 	err = r.run(ctx, command{args: []string{"dump", "--no-lock", id, "/" + swarmFileName}, stdout: stored})
 	if err == nil && !bytes.Equal(stored.kept, records) {
 		err = fmt.Errorf("backup %s differs from what was sent", id)

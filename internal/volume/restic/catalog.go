@@ -1,11 +1,12 @@
 package restic
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
+	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,8 +26,11 @@ const (
 	receiptFileName = "volume.json"
 
 	unconfirmedSuffix = "-unconfirmed"
-	// maxIDsPerCall keeps a command line within the kernel's limit.
-	maxIDsPerCall = 10000
+
+	// largePlace is the number of snapshots from which a restore does not wait for all to be read, one request each.
+	largePlace = 500
+	// maxSnapshots bounds the memory of a listing.
+	maxSnapshots = 1 << 20
 )
 
 // shortID returns as much of a snapshot's ID as restic 0.14 reports after a backup.
@@ -65,34 +69,129 @@ func (s snapshot) asBackup(hasReceipt bool) cluster.Backup {
 	return b
 }
 
-// catalog holds a repository's backups and receipts.
+// catalog holds some of a repository's snapshots.
 type catalog struct {
-	backups  []cluster.Backup  // the oldest first
-	receipts map[string]string // their IDs, by the short ID of the backup
+	backups  []cluster.Backup    // the oldest first
+	receipts map[string]snapshot // by the short ID of the backup
+	marks    []snapshot          // see [tagPruned]
 }
 
-// readCatalog lists the snapshots that match any of the filters.
-func (r *Repository) readCatalog(ctx context.Context, filters ...string) (catalog, error) {
-	var all []snapshot
-	if err := r.query(ctx, &all, append([]string{"snapshots", "--no-lock"}, filters...)...); err != nil {
-		return catalog{}, err
-	}
+// readCatalog lists the snapshots that the arguments of `restic snapshots` select. For any filter, restic reads all
+// snapshots that are not in its cache; for IDs, only those.
+func (r *Repository) readCatalog(ctx context.Context, args ...string) (catalog, error) {
+	c := catalog{backups: []cluster.Backup{}, receipts: map[string]snapshot{}}
+	var backups []snapshot
+	err := r.stream(ctx, append([]string{"snapshots", "--no-lock", "--json"}, args...), func(out io.Reader) error {
+		return decodeSnapshots(out, func(s snapshot) {
+			switch {
+			case slices.Contains(s.Tags, tagReceipt):
+				c.receipts[s.tag("of")] = s
+			case slices.Contains(s.Tags, tagBackup):
+				backups = append(backups, s)
+			case slices.Contains(s.Tags, tagPruned):
+				c.marks = append(c.marks, s)
+			}
+		})
+	})
 
-	c := catalog{backups: []cluster.Backup{}, receipts: map[string]string{}}
-	for _, s := range all {
-		if slices.Contains(s.Tags, tagReceipt) {
-			c.receipts[s.tag("of")] = s.ID
-		}
-	}
-
-	for _, s := range all {
-		if slices.Contains(s.Tags, tagBackup) {
-			c.backups = append(c.backups, s.asBackup(c.receipts[shortID(s.ID)] != ""))
-		}
+	for _, s := range backups {
+		receipt := c.receipts[shortID(s.ID)]
+		b := s.asBackup(receipt.ID != "")
+		b.Needs, _ = strconv.ParseInt(receipt.tag("needs"), 10, 64) // 0 stands for unknown
+		c.backups = append(c.backups, b)
 	}
 
 	slices.SortStableFunc(c.backups, func(a, b cluster.Backup) int { return a.At.Compare(b.At) })
-	return c, nil
+	return c, err
+}
+
+// decodeSnapshots calls visit for each element of a JSON list, which is never held as a whole.
+func decodeSnapshots(r io.Reader, visit func(snapshot)) error {
+	list := json.NewDecoder(r)
+	if open, err := list.Token(); err != nil || open == nil { // restic writes null for none
+		return err
+	}
+
+	for n := 0; list.More(); n++ {
+		if n == maxSnapshots {
+			return fmt.Errorf("there are more than %d snapshots: delete some with restic forget", maxSnapshots)
+		}
+
+		var s snapshot
+		if err := list.Decode(&s); err != nil {
+			return err
+		}
+
+		visit(s)
+	}
+
+	_, err := list.Token()
+	return err
+}
+
+// stream runs a command that takes no lock, and lets read parse its output.
+func (r *Repository) stream(ctx context.Context, args []string, read func(io.Reader) error) error {
+	out, w := io.Pipe()
+	parsed := make(chan error, 1)
+	go func() {
+		parsed <- read(out)
+		_, _ = io.Copy(io.Discard, out) // fails only if the pipe is closed with an error
+	}()
+
+	err := r.runOnce(ctx, command{args: args, stdout: w})
+	w.Close()
+	if parseErr := <-parsed; err == nil && parseErr != nil {
+		return fmt.Errorf("reading the output of restic %s: %w", args[0], parseErr)
+	}
+
+	return err
+}
+
+// List returns the backups that q selects, the oldest first.
+func (r *Repository) List(ctx context.Context, q cluster.BackupQuery) ([]cluster.Backup, error) {
+	if q.ID != "" {
+		found, large, err := r.findInLargePlace(ctx, q.ID)
+		if err != nil || large && (len(found) > 0 || q.Volume == "") {
+			return found, err
+		}
+	}
+
+	c, err := r.readCatalog(ctx, "--tag="+tagBackup, "--tag="+tagReceipt)
+	if err != nil || q == (cluster.BackupQuery{}) {
+		return c.backups, err
+	}
+
+	return slices.DeleteFunc(c.backups, func(b cluster.Backup) bool {
+		return (q.ID == "" || !strings.HasPrefix(b.ID, q.ID)) && (q.Volume == "" || b.Volume != q.Volume)
+	}), nil
+}
+
+// findInLargePlace returns the backups whose IDs have the prefix, if the place has too many snapshots to read them all.
+// It reads no other snapshot, and so no receipt.
+func (r *Repository) findInLargePlace(ctx context.Context, prefix string) (_ []cluster.Backup, large bool, _ error) {
+	var ids []string
+	count := 0
+	err := r.stream(ctx, []string{"list", "--no-lock", "snapshots"}, func(out io.Reader) error {
+		lines := bufio.NewScanner(out)
+		for ; lines.Scan(); count++ {
+			if strings.HasPrefix(lines.Text(), prefix) && len(ids) < largePlace {
+				ids = append(ids, lines.Text())
+			}
+		}
+		return lines.Err()
+	})
+
+	large = count > largePlace
+	if err != nil || !large || len(ids) == 0 {
+		return []cluster.Backup{}, large, err
+	}
+
+	c, err := r.readCatalog(ctx, ids...)
+	for i, b := range c.backups {
+		c.backups[i].Unchecked, c.backups[i].Incomplete = true, b.VolumeID == ""
+	}
+
+	return c.backups, true, err
 }
 
 func (r *Repository) writeReceipt(ctx context.Context, b cluster.Backup, settings any) error {
@@ -103,7 +202,8 @@ func (r *Repository) writeReceipt(ctx context.Context, b cluster.Backup, setting
 
 	_, err = r.writeSnapshot(ctx, command{
 		args: []string{
-			"--host=" + b.VolumeID, fmt.Sprintf("--tag=%s,id=%s,of=%s", tagReceipt, b.VolumeID, shortID(b.ID)),
+			"--host=" + b.VolumeID,
+			fmt.Sprintf("--tag=%s,id=%s,of=%s,needs=%d", tagReceipt, b.VolumeID, shortID(b.ID), b.Needs),
 			timeOption(b.At.Add(-time.Millisecond)), // restic's "latest" is never a receipt
 			"--stdin", "--stdin-filename=" + receiptFileName,
 		},
@@ -116,36 +216,4 @@ func (r *Repository) writeReceipt(ctx context.Context, b cluster.Backup, setting
 // ReadSettings decodes the settings that were saved with a backup. An incomplete one has none, which is an error.
 func (r *Repository) ReadSettings(ctx context.Context, id string, into any) error {
 	return r.query(ctx, into, "dump", "--no-lock", "--tag=of="+shortID(id), "latest", "/"+receiptFileName)
-}
-
-// settleReceipts prepares a prune. It takes a volume's incomplete backups out of its series, where they could displace
-// whole ones, and forgets the receipts whose backups are gone.
-func (r *Repository) settleReceipts(ctx context.Context, volumeID string) error {
-	c, err := r.readCatalog(ctx, "--tag=id="+volumeID)
-	if err != nil {
-		return err
-	}
-
-	var incomplete []string
-	for _, b := range c.backups {
-		delete(c.receipts, shortID(b.ID))
-		if b.Incomplete {
-			incomplete = append(incomplete, b.ID)
-		}
-	}
-
-	if err := r.runOn(ctx, incomplete, "tag", "--remove=id="+volumeID); err != nil {
-		return err
-	}
-	return r.runOn(ctx, slices.Collect(maps.Values(c.receipts)), "forget")
-}
-
-// runOn runs a command on snapshots. Without any it does nothing, where restic would take all.
-func (r *Repository) runOn(ctx context.Context, ids []string, args ...string) error {
-	for some := range slices.Chunk(ids, maxIDsPerCall) {
-		if err := r.run(ctx, command{args: slices.Concat(args, some)}); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/test/need"
 )
 
-var roomy = RestoreOptions{Room: 1 << 30, NoLock: true}
+var roomy = RestoreOptions{NoLock: true}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -148,8 +148,7 @@ func TestPruneTouchesOnlyItsOwnSeries(t *testing.T) {
 
 	must(t, r.Prune(t.Context(), "v", cluster.Retention{}))
 	must(t, r.Prune(t.Context(), "v", cluster.Retention{Days: 2}))
-	must(t, r.settleReceipts(t.Context(), "v"))
-	left, err := r.List(t.Context())
+	left, err := r.List(t.Context(), cluster.BackupQuery{})
 	must(t, err)
 
 	same := func(b cluster.Backup, id string) bool {
@@ -158,8 +157,8 @@ func TestPruneTouchesOnlyItsOwnSeries(t *testing.T) {
 	if !slices.EqualFunc(left, want, same) {
 		t.Errorf("left %+v, want %v", left, want)
 	}
-	if n := shell(t, r.access.Address, "ls snapshots | wc -l"); n != "14" {
-		t.Errorf("7 backups take %s snapshots", n)
+	if n := shell(t, r.access.Address, "ls snapshots | wc -l"); n != "15" {
+		t.Errorf("7 backups and the mark of a prune take %s snapshots", n)
 	}
 
 	var settings float64
@@ -173,7 +172,8 @@ func TestFaultsOfAPlace(t *testing.T) {
 	id := save(t, r, sampleTree(t), "v", 0, true)
 	must(t, r.ReadBack(ctx, id))
 
-	wantError(t, r.Restore(ctx, id, emptyTree(t), RestoreOptions{Room: 1000}), "disk-full")
+	noRoom := RestoreOptions{Reserve: func(int64) error { return errors.New("no room") }}
+	wantError(t, r.Restore(ctx, id, emptyTree(t), noRoom), "no room")
 	wantError(t, r.Restore(ctx, "deadbeef", emptyTree(t), roomy), "deadbeef")
 
 	_, err := Prepare(ctx, r.access.ForNodes(), true)
@@ -209,7 +209,8 @@ func TestAnIncompleteBackupDisplacesNoWholeOne(t *testing.T) {
 	wantError(t, err, errIncomplete.Error())
 
 	must(t, r.Prune(t.Context(), "v", cluster.Retention{Days: 1}))
-	if all, err := r.List(t.Context()); len(all) != 2 || all[0].Incomplete || !all[1].Incomplete {
+	all, err := r.List(t.Context(), cluster.BackupQuery{})
+	if len(all) != 2 || all[0].Incomplete || !all[1].Incomplete {
 		t.Errorf("got %+v, %v", all, err)
 	}
 }

@@ -9,32 +9,29 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/docker/go-units"
-
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// DataDir is the name of every directory that is saved or restored. A backup holds the directory itself, and with it
-// its owner and mode.
+// DataDir is the name of the directory that is saved or restored. A backup holds the directory itself, and with it its
+// owner and mode. If it is a link, the backup holds the link's target, under that one's name.
 const DataDir = "_data"
 
-const (
-	// lockWait outlasts both a usual prune and the lock of a node that died in one.
-	lockWait = 2 * staleLockAge
-	// keepAllWithin keeps a backup that is made just after a mistake from displacing the one before it.
-	keepAllWithin = "2d"
-	// pruneGrace is how long a canceled prune goes on. If restic is interrupted while it takes its lock, it leaves that
-	// behind, and all nodes wait for it to go stale.
-	pruneGrace = 5 * time.Second
-)
+// lockWait outlasts both a usual prune and the lock of a node that died in one.
+const lockWait = 2 * staleLockAge
 
 // Save backs up dir as b, and returns the backup's ID. settings is kept as JSON for [Repository.ReadSettings]. An
 // unconfirmed backup goes to a series of its own, so that it displaces none of the true home's.
 func (r *Repository) Save(ctx context.Context, dir string, b cluster.Backup, settings any) (id string, err error) {
+	dir, err = filepath.EvalSymlinks(dir) // restic would save the link
+	if err != nil {
+		return "", err
+	}
+
 	series := b.VolumeID
 	if b.Unconfirmed {
 		series += unconfirmedSuffix
@@ -42,8 +39,8 @@ func (r *Repository) Save(ctx context.Context, dir string, b cluster.Backup, set
 
 	tags := fmt.Sprintf("%s,%s,id=%s,volume=%s,slot=%s,epoch=%d,size=%d",
 		tagBackup, tagNeedsReceipt, b.VolumeID, b.Volume, b.Slot, b.Epoch, b.Size)
-	b.ID, err = r.writeSnapshot(ctx, command{
-		args:       []string{"--host=" + series, "--tag=" + tags, timeOption(b.At), filepath.Base(dir)},
+	made, err := r.writeSnapshot(ctx, command{
+		args:       []string{"--host=" + series, "--tag=" + tags, timeOption(b.At), "--", filepath.Base(dir)},
 		dir:        filepath.Dir(dir),
 		lockWait:   lockWait,
 		background: true,
@@ -56,29 +53,35 @@ func (r *Repository) Save(ctx context.Context, dir string, b cluster.Backup, set
 		return "", err
 	}
 
+	b.ID, b.Needs = made.ID, made.Bytes
 	return b.ID, r.writeReceipt(ctx, b, settings)
 }
 
 func timeOption(t time.Time) string { return "--time=" + t.UTC().Format(time.DateTime+".000") }
 
-// writeSnapshot runs `restic backup`, and returns the snapshot's ID.
-func (r *Repository) writeSnapshot(ctx context.Context, c command) (string, error) {
+// summary is the last line of `restic backup`.
+type summary struct {
+	ID string `json:"snapshot_id"`
+	// Bytes is the sum of the files' lengths.
+	Bytes int64 `json:"total_bytes_processed"`
+}
+
+// writeSnapshot runs `restic backup`.
+func (r *Repository) writeSnapshot(ctx context.Context, c command) (summary, error) {
 	out := &Tail{Limit: maxStderrBytes}
 	c.args, c.stdout = append([]string{"backup", "--json"}, c.args...), out
 	if err := r.run(ctx, c); err != nil {
-		return "", err
+		return summary{}, err
 	}
 
 	for line := range strings.Lines(out.String()) {
-		var summary struct {
-			ID string `json:"snapshot_id"`
-		}
-		if json.Unmarshal([]byte(line), &summary) == nil && summary.ID != "" {
-			return summary.ID, nil
+		var s summary
+		if json.Unmarshal([]byte(line), &s) == nil && s.ID != "" {
+			return s, nil
 		}
 	}
 
-	return "", errors.New("restic has reported no snapshot")
+	return summary{}, errors.New("restic has reported no snapshot")
 }
 
 // query decodes the output of a command.
@@ -93,19 +96,11 @@ func (r *Repository) query(ctx context.Context, into any, args ...string) error 
 	return nil
 }
 
-// List returns the backups of all volumes, the oldest first.
-func (r *Repository) List(ctx context.Context) ([]cluster.Backup, error) {
-	c, err := r.readCatalog(ctx, "--tag="+tagBackup, "--tag="+tagReceipt)
-	return c.backups, err
-}
-
-// ErrNoRoom means that a backup is larger than [RestoreOptions.Room].
-var ErrNoRoom = errors.New(`the node's disk would be fuller than "disk-full" in its daemon.json allows`)
-
 // RestoreOptions holds the parameters of a restore.
 type RestoreOptions struct {
-	// Room is how many bytes may be written. Holes in files count, since restic fills them.
-	Room int64
+	// Reserve, if set, is told how many bytes will be written, and its error ends the restore. Holes in files count,
+	// since restic fills them.
+	Reserve func(size int64) error
 	// NoLock works on a place that is full, read-only or locked by a dead node. A prune can then make the restore fail,
 	// but not return wrong data.
 	NoLock bool
@@ -120,55 +115,46 @@ func (r *Repository) Restore(ctx context.Context, id, dir string, o RestoreOptio
 	if err := r.query(ctx, &stats, "stats", locking, "--mode=restore-size", id); err != nil {
 		return err
 	}
-	if stats.Size > o.Room {
-		return fmt.Errorf("%w: the backup takes %s", ErrNoRoom, units.HumanSize(float64(stats.Size)))
+	if o.Reserve != nil {
+		if err := o.Reserve(stats.Size); err != nil {
+			return err
+		}
 	}
 
-	parent := filepath.Dir(dir)
-	args := []string{"restore", locking, "--verify", "--target=" + parent, id}
+	args := []string{"restore", locking, "--verify", "--target=" + filepath.Dir(dir), id}
 	if err := r.run(ctx, command{args: args, lockWait: lockWait}); err != nil {
 		return err
 	}
 
-	entries, err := os.ReadDir(parent)
-	if err == nil && (len(entries) != 1 || entries[0].Name() != filepath.Base(dir) || !entries[0].IsDir()) {
+	return claimRestored(id, dir)
+}
+
+// claimRestored makes dir the one directory that a restore has written into its parent, under whatever name.
+func claimRestored(id, dir string) error {
+	entries, err := os.ReadDir(filepath.Dir(dir))
+	if err != nil {
+		return err
+	}
+
+	if len(entries) == 2 && os.Remove(dir) == nil { // it is still empty
+		entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return e.Name() == filepath.Base(dir) })
+	}
+	if len(entries) != 1 || !entries[0].IsDir() {
 		return fmt.Errorf("%.8s is no backup of a volume", id)
 	}
-	return err
+	if name := entries[0].Name(); name != filepath.Base(dir) {
+		return os.Rename(filepath.Join(filepath.Dir(dir), name), dir)
+	}
+
+	return nil
 }
 
 // ReadBack fetches all of a backup and checks it against its hashes, without writing it anywhere.
 func (r *Repository) ReadBack(ctx context.Context, id string) error {
 	return r.run(ctx, command{
-		args:       []string{"dump", id, "/" + DataDir},
+		args:       []string{"dump", id, "/"},
 		stdout:     io.Discard,
 		lockWait:   lockWait,
 		background: true,
 	})
-}
-
-// Prune deletes the backups of one volume that keep does not cover. It goes by the ID, since a replica or a new, empty
-// volume may have the same name. It returns [ErrLocked] rather than wait for other nodes.
-func (r *Repository) Prune(ctx context.Context, volumeID string, keep cluster.Retention) error {
-	if keep == (cluster.Retention{}) || ctx.Err() != nil {
-		return ctx.Err()
-	}
-
-	graceful, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(pruneGrace, cancel) })()
-
-	if err := r.settleReceipts(graceful, volumeID); err != nil {
-		return err
-	}
-
-	return r.run(graceful, command{background: true, args: []string{
-		"forget", "--prune", "--tag=" + tagBackup + ",id=" + volumeID, "--group-by=host",
-		"--keep-within=" + keepAllWithin,
-		"--keep-hourly=" + strconv.Itoa(keep.Hours),
-		"--keep-daily=" + strconv.Itoa(keep.Days),
-		"--keep-weekly=" + strconv.Itoa(keep.Weeks),
-		"--keep-monthly=" + strconv.Itoa(keep.Months),
-		"--keep-yearly=" + strconv.Itoa(keep.Years),
-	}})
 }
