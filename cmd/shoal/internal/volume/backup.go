@@ -42,6 +42,10 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeReq
 	if err != nil {
 		return err
 	}
+	if v.Backup.Paused {
+		return fmt.Errorf("the backups of %s are paused: no service uses it, so its --before command cannot run. "+
+			"To save it as it is: shoal volume update --before '' %s", v.Name, v.Ref)
+	}
 
 	var out shoalapi.BackupRequested
 	if err := postJSON(ctx, dockerCLI, shoalapi.PathVolumeBackup, req, &out); err != nil {
@@ -71,6 +75,8 @@ func reportBackup(w io.Writer, s cluster.BackupState) error {
 		return fmt.Errorf("no backup was made: %s", daemon.Printable(s.Saved.Err))
 	case s.Tested.Err != "":
 		return fmt.Errorf("backup %.8s failed its restore test: %s", id, daemon.Printable(s.Tested.Err))
+	case s.Tested.At.Equal(s.Saved.At) && s.Needs > 0:
+		fmt.Fprintf(w, "Backup %.8s is saved. It was %s,\nwhich its node's disk does not have.\n", id, describeRead(s))
 	case s.Tested.At.Equal(s.Saved.At):
 		fmt.Fprintf(w, "Backup %.8s is saved and has passed a restore test.\n", id)
 	default:
@@ -79,13 +85,21 @@ func reportBackup(w io.Writer, s cluster.BackupState) error {
 	return nil
 }
 
+// describeRead describes a test for whose restore the node had no room.
+func describeRead(s cluster.BackupState) string {
+	return "read, not restored: needs " + formatSize(s.Needs)
+}
+
 func printBackups(w io.Writer, all []cluster.Backup) {
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "ID\tTIME\tVOLUME\tUSED BY\tSIZE")
 	for _, b := range all {
 		size := formatSize(b.Size)
-		if b.Incomplete {
+		switch {
+		case b.Incomplete:
 			size = "incomplete"
+		case b.Needs > b.Size+b.Size/5: // sparse files
+			size += " (restoring needs " + formatSize(b.Needs) + ")"
 		}
 
 		fmt.Fprintf(t, "%.8s\t%s\t%s\t%s\t%s\n", b.ID, b.At.Local().Format(time.DateTime),
@@ -100,8 +114,15 @@ func printBackupStates(w io.Writer, all []cluster.VolumeStatus, now time.Time) {
 	heading := "\nVOLUME\tBACKUP\tLATEST\tRESTORE TESTED\n"
 	for _, v := range all {
 		if s := v.Settings.Backup; s.Place != "" {
-			fmt.Fprintf(t, "%s%s\t%s %s\t%s\t%s\n", heading, v.Ref, s.Place, s.Schedule,
-				formatOutcome(v.Backup.Saved, now), formatOutcome(v.Backup.Tested, now))
+			latest, tested := formatOutcome(v.Backup.Saved, now), formatOutcome(v.Backup.Tested, now)
+			if v.Backup.Paused {
+				latest += ", paused"
+			}
+			if v.Backup.Needs > 0 && v.Backup.Tested.Err == "" {
+				tested = describeRead(v.Backup)
+			}
+
+			fmt.Fprintf(t, "%s%s\t%s %s\t%s\t%s\n", heading, v.Ref, s.Place, s.Schedule, latest, tested)
 			heading = ""
 		}
 	}

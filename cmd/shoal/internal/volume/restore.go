@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -33,7 +34,7 @@ func newRestoreCommand(dockerCLI command.Cli) *cobra.Command {
 		Short: "Replace a volume's data with a backup",
 		Long: `Replace a volume's data with a backup, by default the newest. Its tasks restart
 once the backup is fetched and verified. The present data stays on its node as
-VOLUME@NUMBER until you remove it.
+VOLUME@NUMBER until you remove it. The command ends when the tasks run again.
 
 A volume that the swarm does not know is created on the node of --to. With --id
 it can have any name, so you can look at a backup without stopping anything.`,
@@ -86,6 +87,9 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 	if b.Incomplete {
 		fmt.Fprintln(dockerCLI.Err(), "WARNING: it is incomplete, so files may be missing")
 	}
+	if b.Unchecked {
+		fmt.Fprintln(dockerCLI.Err(), describeUnchecked(b, v, place.Name))
+	}
 	if v.Settings.Backup.Place == "" {
 		fmt.Fprintln(dockerCLI.Err(), "New backups need the label shoal.backup, or shoal volume update --backup.")
 	}
@@ -95,12 +99,43 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 		}
 	}
 
-	return runMove(ctx, dockerCLI, shoalapi.PathVolumeRestore, cluster.VolumeRequest{
+	err = runMove(ctx, dockerCLI, shoalapi.PathVolumeRestore, cluster.VolumeRequest{
 		Volume: ref,
 		Node:   cmp.Or(o.to, v.HomeID),
 		Backup: cluster.BackupRef{Place: place.Name, ID: b.ID},
 		New:    isNew,
 	}, o.detach)
+	if err != nil || o.detach || isNew {
+		return err
+	}
+
+	return awaitTasks(ctx, dockerCLI, v.ID)
+}
+
+// describeUnchecked says what is unknown of a backup that was taken from a large place without listing it.
+func describeUnchecked(b cluster.Backup, v *cluster.VolumeStatus, place string) string {
+	if isRecorded(b, v) {
+		return "It is the volume's last on record. For others: shoal backup ls " + place
+	}
+	return "To see whether it is complete: shoal backup ls " + place
+}
+
+// isRecorded reports whether b is the latest backup that the volume's home has reported.
+func isRecorded(b cluster.Backup, v *cluster.VolumeStatus) bool {
+	return v.Backup.ID != "" && strings.HasPrefix(b.ID, v.Backup.ID)
+}
+
+// withoutMisdated drops those of the volume's backups that only a wrong clock makes newer than the one on record. Truly
+// newer ones are those that the home has made without a manager, or since the swarm's records were saved.
+func withoutMisdated(all []cluster.Backup, v *cluster.VolumeStatus, now time.Time) []cluster.Backup {
+	if !slices.ContainsFunc(all, func(b cluster.Backup) bool { return isRecorded(b, v) }) {
+		return all
+	}
+
+	return slices.DeleteFunc(all, func(b cluster.Backup) bool {
+		newer := b.At.After(v.Backup.Saved.At) && b.At.Before(now.Add(time.Hour))
+		return b.VolumeID == v.ID && !isRecorded(b, v) && !newer
+	})
 }
 
 func restoreQuestion(v *cluster.VolumeStatus) string {
@@ -130,10 +165,22 @@ func findBackup(
 		return none, err
 	}
 
+	query := url.Values{"volume": {v.Name}}
+	switch {
+	case o.id != "":
+		query = url.Values{"id": {strings.ToLower(o.id)}}
+	case o.at == "" && v.Backup.Place == place:
+		query.Set("id", v.Backup.ID)
+	}
+
 	var all []cluster.Backup
-	path := shoalapi.PathPlaceBackups.For(place)
+	path := shoalapi.PathPlaceBackups.For(place) + "?" + query.Encode()
 	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxListSize, &all); err != nil {
 		return none, err
+	}
+
+	if o.id == "" && o.at == "" {
+		all = withoutMisdated(all, v, time.Now())
 	}
 
 	found, wanted := latestBackups(all, v, known, end), "of "+v.Name

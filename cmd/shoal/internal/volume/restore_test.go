@@ -1,8 +1,12 @@
 package volume
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 )
@@ -52,6 +56,82 @@ func TestWhichBackupIsRestored(t *testing.T) {
 	for _, at := range []string{" ", "17.12.2026", "2026-02-30", "2026", "yesterday"} {
 		if end, err := parseEnd(at, zone); err == nil {
 			t.Errorf("%q was read as %s", at, end)
+		}
+	}
+}
+
+func TestAWrongClockDoesNotChooseTheBackup(t *testing.T) {
+	now := time.Date(2026, 12, 20, 0, 0, 0, 0, time.UTC)
+	v := &cluster.VolumeStatus{ID: "own", Name: "db"}
+	v.Backup.ID, v.Backup.Saved.At = "recorded", now.AddDate(0, 0, -2)
+
+	for name, c := range map[string]struct {
+		recorded, other int // days from now
+		want            string
+	}{
+		"an earlier one is dated a year ahead": {-2, 365, "recorded"},
+		"the last is dated a year back":        {-365, -3, "recorded"},
+		"one was made without a manager":       {-2, -1, "other"},
+	} {
+		all := []cluster.Backup{
+			{ID: "recorded", Volume: "db", VolumeID: "own", At: now.AddDate(0, 0, c.recorded)},
+			{ID: "other", Volume: "db", VolumeID: "own", At: now.AddDate(0, 0, c.other)},
+		}
+		slices.SortFunc(all, func(a, b cluster.Backup) int { return a.At.Compare(b.At) })
+
+		got := latestBackups(withoutMisdated(all, v, now), v, nil, time.Time{})
+		if len(got) != 1 || got[0].ID != c.want {
+			t.Errorf("%s: got %+v, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyARestoredBackupIsCalledTested(t *testing.T) {
+	now := time.Now()
+	v := cluster.VolumeStatus{Ref: "db"}
+	v.Settings.Backup.Place = "offsite"
+	v.Backup = cluster.BackupState{Needs: 629e6, Saved: cluster.BackupOutcome{At: now}}
+	v.Backup.Tested.At = now
+
+	var report, table, list strings.Builder
+	if err := reportBackup(&report, v.Backup); err != nil {
+		t.Fatal(err)
+	}
+	printBackupStates(&table, []cluster.VolumeStatus{v}, now)
+	printBackups(&list, []cluster.Backup{{Size: 4096, Needs: 629e6}})
+
+	for got, want := range map[string]string{
+		report.String(): "read, not restored: needs 629MB",
+		table.String():  "read, not restored: needs 629MB",
+		list.String():   "needs 629MB",
+	} {
+		if !strings.Contains(got, want) || strings.Contains(got, "passed") {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestARestoreWaitsForItsSlot(t *testing.T) {
+	arrived := time.Unix(1e9, 0)
+	task := func(desired, state swarm.TaskState, after time.Duration) swarm.Task {
+		return swarm.Task{DesiredState: desired, Status: swarm.TaskStatus{State: state, Timestamp: arrived.Add(after)}}
+	}
+	old, oldFailure := task("shutdown", "running", -time.Hour), task("shutdown", "failed", -time.Hour)
+	failure, starting := task("shutdown", "failed", time.Second), task("running", "starting", time.Second)
+
+	for name, c := range map[string]struct {
+		tasks   []swarm.Task
+		reason  string
+		failing bool
+	}{
+		"scaled to 0":       {nil, "", false},
+		"not healthy yet":   {[]swarm.Task{old, starting}, "it is starting", false},
+		"failed before":     {[]swarm.Task{oldFailure, oldFailure, oldFailure, starting}, "it is starting", false},
+		"fails with it":     {[]swarm.Task{failure, failure, failure, starting}, "failed", true},
+		"runs at a 2nd try": {[]swarm.Task{failure, task("running", "running", time.Minute)}, "", false},
+	} {
+		if reason, failing := judgeSlot(c.tasks, arrived); reason != c.reason || failing != c.failing {
+			t.Errorf("%s: got %q, %v; want %q, %v", name, reason, failing, c.reason, c.failing)
 		}
 	}
 }
