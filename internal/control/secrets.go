@@ -180,7 +180,7 @@ func errOnlyLabels() error { return invalidArgument("only updates to Labels are 
 // UpdateSecret replaces a secret's labels if version is current. A spec without data leaves the payload unchanged.
 //
 // As in Docker, a different payload is rejected, with one exception: redeploying the secret's own stack creates a new
-// version. The deploy then updates the services itself.
+// version, unless a rotation has replaced that payload. The deploy then updates the services itself.
 func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, spec swarm.SecretSpec) error {
 	m, err := c.activeManager()
 	if err != nil {
@@ -202,15 +202,17 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 			return errOnlyLabels()
 		case spec.Data != nil && (data == nil || !bytes.Equal(spec.Data, data.Data)),
 			spec.Driver != nil && !reflect.DeepEqual(spec.Driver, old.Spec.Driver):
-			if !isStackRedeploy(old.Spec.Labels, spec.Labels, old.Versioned) {
-				return errOnlyLabels()
+			err := secretVersion(tx.Snapshot, old).checkRedeploy(tx.Snapshot, old.Spec.Labels, spec.Labels, spec.Data)
+			if err != nil {
+				return err
 			}
 
-			return createSecretVersion(tx, old, spec, newID)
+			return createSecretVersion(tx, old, spec, newID, cluster.MadeByDeploy)
 		}
 
 		s := old.Clone().(*cluster.Secret)
 		s.Spec.Labels = spec.Labels
+		confirmByDeploy(&s.Lineage, spec.Labels, spec.Data)
 		tx.Write(store.PutSpec(s))
 		return nil
 	})
@@ -236,15 +238,17 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 		case spec.Name != old.Spec.Name:
 			return errOnlyLabels()
 		case spec.Data != nil && !bytes.Equal(spec.Data, old.Spec.Data):
-			if !isStackRedeploy(old.Spec.Labels, spec.Labels, old.Versioned) {
-				return errOnlyLabels()
+			err := configVersion(old).checkRedeploy(tx.Snapshot, old.Spec.Labels, spec.Labels, spec.Data)
+			if err != nil {
+				return err
 			}
 
-			return createConfigVersion(tx, old, spec, newID)
+			return createConfigVersion(tx, old, spec, newID, cluster.MadeByDeploy)
 		}
 
 		n := old.Clone().(*cluster.Config)
 		n.Spec.Labels = spec.Labels
+		confirmByDeploy(&n.Lineage, spec.Labels, spec.Data)
 		tx.Write(store.PutSpec(n))
 		return nil
 	})

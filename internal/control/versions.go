@@ -32,7 +32,7 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*s
 
 		spec := old.Clone().(*cluster.Secret).Spec
 		spec.Data = data
-		if err := createSecretVersion(tx, old, spec, id); err != nil {
+		if err := createSecretVersion(tx, old, spec, id, cluster.MadeByRotate); err != nil {
 			return nil, err
 		}
 
@@ -71,7 +71,7 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*s
 
 		spec := old.Clone().(*cluster.Config).Spec
 		spec.Data = data
-		if err := createConfigVersion(tx, old, spec, id); err != nil {
+		if err := createConfigVersion(tx, old, spec, id, cluster.MadeByRotate); err != nil {
 			return nil, err
 		}
 
@@ -151,7 +151,7 @@ func isStackRedeploy(oldLabels, newLabels map[string]string, v cluster.Versioned
 }
 
 // createSecretVersion creates a secret that supersedes old and takes over its name.
-func createSecretVersion(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpec, id string) error {
+func createSecretVersion(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpec, id, madeBy string) error {
 	if err := cluster.ValidateSecretSpec(spec); err != nil {
 		return err
 	}
@@ -165,6 +165,7 @@ func createSecretVersion(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpe
 	next.ID = id
 	next.Spec = spec
 	next.Number = prior.Number + 1
+	next.Lineage = secretVersion(tx.Snapshot, old).nextLineage(tx.Snapshot, madeBy, spec.Data)
 	next.Spec.Data = nil
 
 	tx.Write(store.PutSpec(prior))
@@ -179,7 +180,7 @@ func createSecretVersion(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpe
 }
 
 // createConfigVersion creates a config that supersedes old and takes over its name.
-func createConfigVersion(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpec, id string) error {
+func createConfigVersion(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpec, id, madeBy string) error {
 	if err := cluster.ValidateConfigSpec(spec); err != nil {
 		return err
 	}
@@ -193,6 +194,7 @@ func createConfigVersion(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpe
 	next.ID = id
 	next.Spec = spec
 	next.Number = prior.Number + 1
+	next.Lineage = configVersion(old).nextLineage(tx.Snapshot, madeBy, spec.Data)
 
 	tx.Write(store.PutSpec(prior))
 	tx.Write(store.Create(next))
@@ -304,10 +306,11 @@ func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]shoalapi.Fi
 	return annotateVersions(snap, out), nil
 }
 
-// annotateVersions sorts list newest first and fills in the services that use each version.
+// annotateVersions sorts list newest first and fills in which versions are retired, and the services that use each.
 func annotateVersions(snap *store.Snapshot, list []shoalapi.FileVersion) []shoalapi.FileVersion {
 	slices.SortFunc(list, func(a, b shoalapi.FileVersion) int { return int(b.Version) - int(a.Version) })
 	for i := range list {
+		list[i].Retired = findVersion(snap, list[0].ID).hasRetired(snap, findVersion(snap, list[i].ID).data)
 		list[i].Services = []string{}
 		for s := range store.List[*cluster.Service](snap) {
 			for id := range cluster.SecretAndConfigIDs(&s.Spec.TaskTemplate) {

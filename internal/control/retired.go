@@ -1,0 +1,127 @@
+package control
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// maxRetired is the number of replaced contents that a secret or config remembers.
+const maxRetired = 32
+
+// fileVersion is what versions of secrets and of configs have in common.
+type fileVersion struct {
+	cluster.Versioned
+	kind, id, name string
+	data           []byte // nil for a secret that a driver provides
+}
+
+func secretVersion(snap *store.Snapshot, s *cluster.Secret) fileVersion {
+	v := fileVersion{Versioned: s.Versioned, kind: "secret"}
+	v.id, v.name = s.ID, s.BaseName(s.Spec.Name)
+	if stored, ok := store.Get[*cluster.SecretData](snap, s.ID); ok {
+		v.data = stored.Data
+	}
+	return v
+}
+
+func configVersion(c *cluster.Config) fileVersion {
+	v := fileVersion{Versioned: c.Versioned, kind: "config"}
+	v.id, v.name, v.data = c.ID, c.BaseName(c.Spec.Name), c.Spec.Data
+	return v
+}
+
+// digest identifies a content of v. With the name in it, equal values of two secrets do not show.
+func (v fileVersion) digest(data []byte) string {
+	sum := sha256.Sum256(slices.Concat([]byte(v.name+"\x00"), data))
+	return hex.EncodeToString(sum[:16])
+}
+
+// nextLineage returns the lineage of the version with the given content that supersedes v.
+func (v fileVersion) nextLineage(snap *store.Snapshot, madeBy string, data []byte) cluster.Lineage {
+	if !snap.ManagersSupport(cluster.Level4) {
+		return cluster.Lineage{}
+	}
+
+	retired := v.retiredDigests(snap)
+	if madeBy == cluster.MadeByRotate {
+		// What a stack's file had stays in front, so that no number of rotations pushes it out.
+		at := 0
+		if v.Lineage.MadeBy == cluster.MadeByRotate {
+			at = min(1, len(retired))
+		}
+
+		retired = slices.Insert(retired, at, v.digest(v.data))
+	}
+
+	next := v.digest(data)
+	retired = slices.DeleteFunc(retired, func(d string) bool { return d == next })
+	return cluster.Lineage{MadeBy: madeBy, Retired: retired[:min(len(retired), maxRetired)]}
+}
+
+// confirmByDeploy notes that a stack's file has caught up with a rotation, if an update with unchanged data says so.
+func confirmByDeploy(l *cluster.Lineage, labels map[string]string, data []byte) {
+	if l.MadeBy == cluster.MadeByRotate && labels[cluster.LabelStack] != "" && data != nil {
+		l.MadeBy = cluster.MadeByDeploy
+	}
+}
+
+// retiredDigests returns the digests of the contents that rotations have replaced, up to the latest version v.
+func (v fileVersion) retiredDigests(snap *store.Snapshot) []string {
+	if v.Lineage.MadeBy != "" || v.VersionNumber() == 1 {
+		return slices.Clone(v.Lineage.Retired)
+	}
+
+	// Without a lineage, the revisions of its stack tell: a deploy would have saved one that keeps v.
+	var deployed fileVersion
+	for c := range store.List[*cluster.Config](snap) {
+		for id := range c.KeptIDs() {
+			kept := findVersion(snap, id)
+			if kept.kind == v.kind && kept.name == v.name && kept.Number >= deployed.Number {
+				deployed = kept
+			}
+		}
+	}
+	if deployed.id == "" || bytes.Equal(deployed.data, v.data) {
+		return nil
+	}
+
+	return []string{v.digest(deployed.data)}
+}
+
+// findVersion returns the secret or config with the given ID, or the zero value.
+func findVersion(snap *store.Snapshot, id string) fileVersion {
+	if s, ok := store.Get[*cluster.Secret](snap, id); ok {
+		return secretVersion(snap, s)
+	}
+	if c, ok := store.Get[*cluster.Config](snap, id); ok {
+		return configVersion(c)
+	}
+	return fileVersion{}
+}
+
+// hasRetired reports whether a rotation has replaced the content, up to the latest version v.
+func (v fileVersion) hasRetired(snap *store.Snapshot, data []byte) bool {
+	return data != nil && slices.Contains(v.retiredDigests(snap), v.digest(data))
+}
+
+// checkRedeploy returns an error unless an update with these labels and content may supersede v, which has oldLabels.
+func (v fileVersion) checkRedeploy(snap *store.Snapshot, oldLabels, labels map[string]string, data []byte) error {
+	if !isStackRedeploy(oldLabels, labels, v.Versioned) {
+		return errOnlyLabels()
+	}
+	if !v.hasRetired(snap, data) {
+		return nil
+	}
+
+	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+		"the stack has a value of %[1]s %[2]s that '%[1]s rotate' has replaced: put the current value into its file, "+
+			"or go back to the old one with 'shoal %[1]s rotate %[2]s FILE'", v.kind, v.name))
+}
