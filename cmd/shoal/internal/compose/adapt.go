@@ -6,9 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/docker/cli/cli/compose/template"
-	"github.com/docker/cli/cli/compose/types"
 )
 
 // These service labels carry Compose settings that docker/cli ignores; see internal/cluster.
@@ -27,10 +24,16 @@ type adapter struct {
 	dir     string            // base directory of relative paths
 	dotEnv  map[string]string // variables of the .env file
 	sources []sourceFile
-	files   []map[string]any // the content of sources, if all are well-formed
+	// files is what gets rewritten: the one document that resolve makes, or one for each source in the former reading.
+	// It is empty if a source is malformed.
+	files    []map[string]any
+	resolved map[string]any       // that document before any rewriting
+	order    map[string]listOrder // by service
+	former   bool
 
-	findings []finding
-	probes   int // counts towards maxProbes
+	findings         []finding
+	variableFindings []variableFinding
+	probes           int // counts towards maxProbes
 
 	disabled map[string][]string     // profiles of each service that has no active profile
 	deps     map[string][]dependency // by dependent service
@@ -51,6 +54,7 @@ func newAdapter(opts Options, dir string) *adapter {
 	return &adapter{
 		Options:  opts,
 		dir:      dir,
+		order:    map[string]listOrder{},
 		disabled: map[string][]string{},
 		deps:     map[string][]dependency{},
 		extras:   map[string]*extras{},
@@ -59,19 +63,12 @@ func newAdapter(opts Options, dir string) *adapter {
 	}
 }
 
-// adapt rewrites the sources in place. It converts the keys that docker/cli ignores or rejects but a swarm supports.
+// adapt rewrites a.files in place. It converts the keys that docker/cli ignores or rejects but a swarm supports.
 func (a *adapter) adapt() {
-	for _, s := range a.sources {
-		a.files = append(a.files, s.dict)
-		a.warnRespelled(s)
-	}
-
-	a.readDotEnv()
 	a.applyProfiles()
-	if !a.SkipInterpolation {
-		for _, s := range a.sources {
-			a.warnUnset(s, s.dict)
-		}
+	if !a.reportVariables() {
+		a.files = nil // further errors would only follow from the missing values
+		return
 	}
 
 	a.convertComposeSpec()
@@ -88,26 +85,6 @@ func (a *adapter) adapt() {
 
 	a.refuseCycles()
 	a.labelDependencies()
-}
-
-// checkKeys reports the remaining keys of a service that a deploy rejects or ignores.
-func (a *adapter) checkKeys(name string) {
-	for s := range a.definitions(name) {
-		for key := range s {
-			path := "services." + name + "." + key
-			switch {
-			case types.ForbiddenProperties[key] != "":
-				a.refuse(path+" is refused: "+types.ForbiddenProperties[key], name, key)
-				delete(s, key)
-			case slices.Contains(types.UnsupportedProperties, key), slices.Contains(composeOnlyKeys, key):
-				a.warn(path+" is ignored: a service has no such setting", name, key)
-			case types.DeprecatedProperties[key] != "":
-				a.warn(path+" is ignored: "+types.DeprecatedProperties[key], name, key)
-			}
-		}
-
-		dropKeys(s, composeOnlyKeys...)
-	}
 }
 
 // definitions yields the service's definition from each file that has one.
@@ -168,21 +145,11 @@ func (a *adapter) hasKey(name, key string) bool {
 
 // parseBool returns the boolean v, which is at path.
 func (a *adapter) parseBool(v any, path ...string) bool {
-	on, err := strconv.ParseBool(a.interpolate(v))
+	on, err := strconv.ParseBool(a.text(v))
 	if err != nil {
 		a.record(finding{text: strings.Join(path, ".") + " must be true or false", fatal: true}, a.sources, path...)
 	}
 	return on
-}
-
-// interpolate formats a scalar and substitutes its variables.
-func (a *adapter) interpolate(v any) string {
-	s := fmt.Sprint(v)
-	out, err := template.Substitute(s, a.lookup)
-	if err != nil {
-		return s // the error surfaces when the value is validated
-	}
-	return out
 }
 
 // applyProfiles removes the services whose profiles are all inactive.
@@ -196,7 +163,7 @@ func (a *adapter) applyProfiles() {
 	for _, name := range a.serviceNames() {
 		var profiles []string
 		for _, p := range a.takeList(name, "profiles") {
-			profiles = append(profiles, a.interpolate(p))
+			profiles = append(profiles, a.text(p))
 		}
 
 		isActive := func(profile string) bool { return slices.Contains(active, profile) }
@@ -239,7 +206,7 @@ func (a *adapter) readDependencies(name string) {
 		switch v := v.(type) {
 		case []any:
 			for _, target := range v {
-				all = append(all, dependency{a.interpolate(target), conditions[0], true})
+				all = append(all, dependency{a.text(target), conditions[0], true})
 			}
 		case map[string]any:
 			for _, target := range slices.Sorted(maps.Keys(v)) {
@@ -251,7 +218,7 @@ func (a *adapter) readDependencies(name string) {
 				}
 
 				if c, ok := long["condition"]; ok {
-					dep.condition = a.interpolate(c)
+					dep.condition = a.text(c)
 				}
 
 				if r, ok := long["required"].(bool); ok {
@@ -361,7 +328,7 @@ func (a *adapter) convertRestart(name string) {
 		last = s
 	}
 
-	text := a.interpolate(values[len(values)-1])
+	text := a.text(values[len(values)-1])
 	kind, count, hasCount := strings.Cut(text, ":")
 	policy := map[string]any{}
 	switch {
@@ -405,6 +372,8 @@ func ensureDeploy(s map[string]any) map[string]any {
 // labelDependencies stores each service's dependencies in a label.
 func (a *adapter) labelDependencies() {
 	for name, deps := range a.deps {
+		a.order[name].sortDependencies(deps)
+
 		var terms []string
 		for _, dep := range deps {
 			terms = append(terms, dep.service+":"+dep.condition)

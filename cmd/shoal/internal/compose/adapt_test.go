@@ -33,8 +33,7 @@ func TestAdapt(t *testing.T) {
 			files: []string{"services: {a: {depends_on: [b]}, b: {}, c: {}}",
 				"services: {a: {depends_on: {b: {condition: service_healthy}, c: {}}}}"},
 			want: []string{
-				"services: {a: {}, b: {}, c: {}}",
-				"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,c:service_started'}}}}",
+				"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,c:service_started'}}}, b: {}, c: {}}",
 			},
 		},
 		"access": {
@@ -43,7 +42,7 @@ func TestAdapt(t *testing.T) {
 		},
 		"access withdrawn": {
 			files: []string{"services: {a: {privileged: true}}", "services: {a: {privileged: false}}"},
-			want:  []string{"services: {a: {}}", "services: {a: {}}"},
+			want:  []string{"services: {a: {}}"},
 		},
 		"restart": {
 			files: []string{
@@ -62,7 +61,7 @@ func TestAdapt(t *testing.T) {
 		},
 		"versions that differ": {
 			files: []string{"{version: '3.8', services: {a: {}}}", "services: {a: {}}"},
-			want:  []string{"services: {a: {}}", "services: {a: {}}"},
+			want:  []string{"services: {a: {}}"},
 		},
 		"contents": {
 			files: []string{"{services: {}, secrets: {s: {environment: RESTART}}, configs: {c: {content: '${RESTART}!'}, d: {external: true}}}"},

@@ -1,12 +1,14 @@
 // Package compose reads Compose files into swarm objects (see [Load]) and adds `compose validate`. Every command that
 // takes such files reads them here, so all report the same errors and warnings, with line numbers.
 //
-// Files are parsed once, adapted in memory to docker/cli's schema, loaded and converted by docker/cli, and checked
-// with the managers' own validation. None of this needs a daemon.
+// Files are parsed once (yaml.go), resolved into one document by the Compose specification (resolve.go), adapted in
+// memory to docker/cli's schema (adapt.go), loaded and converted by docker/cli (load.go, stack.go), and checked with
+// the managers' own validation. None of this needs a daemon.
 package compose
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/docker/cli/cli"
@@ -29,20 +31,22 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 		DisableFlagsInUseLine: true,
 	}
 
-	var profiles []string
+	var files, profiles []string
 	check := &cobra.Command{
-		Use:   "validate [OPTIONS] FILE [FILE...]",
+		Use:   "validate [OPTIONS] [FILE...]",
 		Short: "Check Compose files for errors and ignored keys",
 		Long: `Check Compose files as 'stack deploy' reads them, and report errors and ignored
 keys with their line numbers.
 
 The exit code is 1 if a deploy of the files would be refused. Ignored keys are
 only warnings.`,
-		Args:                  cli.RequiresMinArgs(1),
+		Args: func(cmd *cobra.Command, args []string) error {
+			return cli.RequiresMinArgs(1)(cmd, slices.Concat(files, args))
+		},
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, found, err := validate(anyStack, Options{
-				Files:       args,
+				Files:       slices.Concat(files, args),
 				Stdin:       dockerCLI.In(),
 				Profiles:    profiles,
 				Env:         Environment(),
@@ -71,6 +75,7 @@ only warnings.`,
 		},
 	}
 
+	check.Flags().StringSliceVarP(&files, "compose-file", "c", nil, `Path to a Compose file, or "-" to read from stdin`)
 	check.Flags().StringArrayVar(&profiles, "profile", nil, `Also check the services of this profile ("*" for all)`)
 	parent.AddCommand(check)
 	root.AddCommand(parent)

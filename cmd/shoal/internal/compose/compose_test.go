@@ -191,6 +191,17 @@ func TestValidate(t *testing.T) {
 			text: "services:\n  a:\n    image: x\n    ports: ['127.0.0.1::80', '81:81']\n",
 			want: []string{":4: warning: services.a.ports: a port without a published number is published on every"},
 		},
+		"labels of volumes": {
+			text: "services:\n  a: {image: x, volumes: ['one:/a', 'two:/b']}\nvolumes:\n  one:\n    labels:\n" +
+				"      shoal.backups: loc\n      shoal.copies: one\n  two:\n    labels:\n      - a=b\n      - shoal.keep=30\n" +
+				"  unused:\n    labels: {shoal.copies: 1}\n",
+			want: []string{
+				`:6: warning: label "shoal.backups" has no effect`,
+				":7: error: volume one: ",
+				":11: error: volume two: ",
+				":13: warning: volumes.unused.labels is ignored",
+			},
+		},
 		"a variable": {
 			text: "services:\n  a:\n    image: ${IMAGE:?is wanted}\n",
 			want: []string{":3: error: "},

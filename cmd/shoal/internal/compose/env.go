@@ -1,14 +1,12 @@
 package compose
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -201,12 +199,12 @@ func (a *adapter) convertEnvFiles(name string, s map[string]any) {
 			entry = long["path"]
 		}
 
-		warning, err := a.loadEnvFile(a.interpolate(entry), long["format"] == "raw", s["environment"], vars)
+		warning, err := a.loadEnvFile(a.text(entry), long["format"] == "raw", s["environment"], vars)
 		if warning != "" {
 			a.warn(fmt.Sprintf("services.%s.env_file: %s", name, warning), name, "env_file", strconv.Itoa(i))
 		}
 
-		optional := a.interpolate(long["required"]) == "false"
+		optional := a.text(long["required"]) == "false"
 		if err != nil && (!optional || !errors.Is(err, fs.ErrNotExist)) {
 			a.refuse(fmt.Sprintf("services.%s.env_file: %s", name, err), name, "env_file", strconv.Itoa(i))
 		}
@@ -214,37 +212,13 @@ func (a *adapter) convertEnvFiles(name string, s map[string]any) {
 
 	delete(s, "env_file")
 	for _, key := range slices.Sorted(maps.Keys(vars)) {
+		value := vars[key]
+		if a.SkipInterpolation {
+			value = strings.ReplaceAll(value, "$", "$$") // as the file's other values are written
+		}
+
 		if !hasEntry(s["environment"], key) {
-			setEntry(s, "environment", key, strings.ReplaceAll(vars[key], "$", "$$")) // the loader interpolates
-		}
-	}
-}
-
-// variable matches what the loader substitutes. A group holds the name only if the reference has no default.
-var variable = regexp.MustCompile(`(?i)\$(?:\$|\{?[_a-z]\w*:?[-?][^}]*|([_a-z]\w*)|\{([_a-z]\w*)\})`)
-
-// warnUnset warns about each unset variable under v, which is at path in file.
-func (a *adapter) warnUnset(file sourceFile, v any, path ...string) {
-	switch v := v.(type) {
-	case map[string]any:
-		for key, e := range v {
-			a.warnUnset(file, e, append(path, key)...)
-		}
-	case []any:
-		for i, e := range v {
-			a.warnUnset(file, e, append(path, strconv.Itoa(i))...)
-		}
-	case string:
-		for _, m := range variable.FindAllStringSubmatch(v, -1) {
-			name := cmp.Or(m[1], m[2])
-			if _, set := a.lookup(name); name != "" && !set {
-				msg := fmt.Sprintf("variable %s is not set and becomes empty: set it, or write $$ for a plain $", name)
-				if a.bundle != nil {
-					msg = fmt.Sprintf("variable %s is not set: set it in .env, or write $$ for a plain $", name)
-				}
-
-				a.record(finding{text: msg, fatal: a.bundle != nil}, []sourceFile{file}, path...)
-			}
+			setEntry(s, "environment", key, value)
 		}
 	}
 }

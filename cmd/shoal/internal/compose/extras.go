@@ -48,14 +48,14 @@ func (e *extras) apply(task *swarm.TaskSpec) {
 func (a *adapter) takeExtras(name string) {
 	e := a.extrasOf(name)
 	for _, v := range a.takeList(name, "group_add") {
-		if group := a.interpolate(v); group != "" && !slices.Contains(e.groups, group) {
+		if group := a.text(v); group != "" && !slices.Contains(e.groups, group) {
 			e.groups = append(e.groups, group)
 		}
 	}
 
 	for _, v := range a.takeKey(name, "platform") {
 		e.platform = nil
-		text := a.interpolate(v)
+		text := a.text(v)
 		if text == "" {
 			continue
 		}
@@ -90,7 +90,7 @@ func (a *adapter) parseMode(mode any, path ...string) int {
 		return n
 	}
 
-	text := a.interpolate(mode)
+	text := a.text(mode)
 	n, err := strconv.ParseUint(strings.TrimPrefix(text, "0o"), 8, 31)
 	if err != nil {
 		n, err = strconv.ParseUint(text, 0, 31) // Docker reads a variable such as 288 as decimal

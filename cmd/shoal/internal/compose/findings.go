@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -75,6 +76,10 @@ func (a *adapter) warn(text string, path ...string) {
 
 // record adds f at the longest prefix of path that exists in one of the files. On a tie, the later file wins.
 func (a *adapter) record(f finding, files []sourceFile, path ...string) {
+	if len(files) > 1 {
+		files, path = a.traceElement(files, path)
+	}
+
 	f.file = files[0].name
 	depth := 0
 	for _, s := range files {
@@ -95,11 +100,37 @@ func (a *adapter) record(f finding, files []sourceFile, path ...string) {
 	a.findings = append(a.findings, f)
 }
 
+// traceElement translates a path through a merged list to the file, and the path there, that its element comes from.
+// It returns other paths as they are.
+func (a *adapter) traceElement(files []sourceFile, path []string) ([]sourceFile, []string) {
+	for i := 1; i < len(path); i++ {
+		listIn := func(doc map[string]any) any { return mappingAt(doc, path[:i-1]...)[path[i-1]] }
+		list, _ := listIn(a.resolved).([]any)
+		index, err := strconv.Atoi(path[i])
+		if err != nil || index < 0 || index >= len(list) {
+			continue
+		}
+
+		key, _, _ := strings.Cut(fmt.Sprint(list[index]), "=") // the merge turns mappings into such lines
+		for j, s := range slices.Backward(files) {
+			own := listIn(tidy(cloneValue(s.dict), "").(map[string]any))
+			at := slices.IndexFunc(asList(own), func(e any) bool { return reflect.DeepEqual(e, list[index]) })
+			if at >= 0 {
+				return files[j : j+1], slices.Concat(path[:i], []string{strconv.Itoa(at)}, path[i+1:])
+			}
+			if _, ok := mappingOf(own)[key]; ok {
+				return files[j : j+1], slices.Concat(path[:i], []string{key})
+			}
+		}
+	}
+
+	return files, path
+}
+
 // failure is an error of docker/cli or of the swarm's validation, neither of which knows about lines.
 type failure struct {
 	err           error
 	section, name string       // the object at fault; name is empty if it is the whole section
-	files         []sourceFile // where to look for it
 	retry         func() error // repeats the failed step on the files as they are now; may be nil
 }
 
@@ -107,7 +138,7 @@ type failure struct {
 // records that, removes its cause from the files and starts over.
 func (a *adapter) collectFailures(check func(*types.Config) *failure) {
 	if len(a.files) == 0 {
-		return // malformed YAML
+		return // the findings say why
 	}
 
 	for range maxFailures {
@@ -121,9 +152,9 @@ func (a *adapter) collectFailures(check func(*types.Config) *failure) {
 			return
 		}
 
-		files, path := a.findCause(f)
+		path := a.findCause(f)
 		text := strings.Join(strings.Fields(decodePrefix.ReplaceAllString(f.err.Error(), "")), " ")
-		a.record(finding{text: text, fatal: true}, files, append([]string{f.section, f.name}, path...)...)
+		a.record(finding{text: text, fatal: true}, a.sources, append([]string{f.section, f.name}, path...)...)
 		if f.name == "" {
 			return
 		}
@@ -134,9 +165,9 @@ func (a *adapter) collectFailures(check func(*types.Config) *failure) {
 
 // isolateFailure finds the object behind a loader error by loading each one alone.
 func (a *adapter) isolateFailure(err error) *failure {
-	for i, file := range a.files {
+	for _, file := range a.files {
 		try := func(section, name string, content any) *failure {
-			f := &failure{section: section, name: name, files: a.sources[i : i+1]}
+			f := &failure{section: section, name: name}
 			f.retry = func() error {
 				_, err := a.runLoader(map[string]any{section: content})
 				return err
@@ -165,7 +196,7 @@ func (a *adapter) isolateFailure(err error) *failure {
 		}
 	}
 
-	return &failure{err: err, files: a.sources}
+	return &failure{err: err}
 }
 
 var (
@@ -173,8 +204,8 @@ var (
 	decodePrefix = regexp.MustCompile(`decoding failed due to the following error\(s\):`)
 )
 
-// findCause returns the path, within the failed object, of the value that causes the failure, and its files.
-func (a *adapter) findCause(f *failure) ([]sourceFile, []string) {
+// findCause returns the path, within the failed object, of the value that causes the failure.
+func (a *adapter) findCause(f *failure) []string {
 	text := f.err.Error()
 	inText := regexp.MustCompile(regexp.QuoteMeta(f.section+"."+strings.ToValidUTF8(f.name, "")) + `(\.[^ :\[]+)?:`)
 	if m := inText.FindStringSubmatch(text); m != nil {
@@ -183,16 +214,16 @@ func (a *adapter) findCause(f *failure) ([]sourceFile, []string) {
 			path = append(path, extra[1])
 		}
 
-		return f.files, path
+		return path
 	}
 
 	switch {
 	case errors.Is(f.err, errImage):
-		return f.files, []string{"image"}
+		return []string{"image"}
 	case errors.Is(f.err, errPortInUse):
-		return f.files, []string{"ports"}
+		return []string{"ports"}
 	case f.retry == nil: // a secret or config
-		return f.files, []string{"file"}
+		return []string{"file"}
 	}
 
 	cured := func() bool {
@@ -204,13 +235,13 @@ func (a *adapter) findCause(f *failure) ([]sourceFile, []string) {
 		err := f.retry()
 		return err == nil || err.Error() != text && !errors.Is(err, errImage)
 	}
-	for i, s := range slices.Backward(f.files) {
-		if path := probe(mappingAt(s.dict, f.section, f.name), cured); path != nil {
-			return f.files[i : i+1], path
+	for _, file := range slices.Backward(a.files) {
+		if path := probe(mappingAt(file, f.section, f.name), cured); path != nil {
+			return path
 		}
 	}
 
-	return f.files, nil
+	return nil
 }
 
 // probe returns the path of the innermost entry of m without which cured reports true, or nil. It restores m.

@@ -47,15 +47,20 @@ func validate(name string, opts Options) (*Stack, []finding, error) {
 		return nil, nil, err
 	}
 
-	var stack *Stack
+	stack := a.buildStack(name)
+	return stack, a.sortedFindings(), nil
+}
+
+// buildStack converts the adapted files, less what it records as errors. It returns nil if they cannot be loaded.
+func (a *adapter) buildStack(name string) (stack *Stack) {
 	a.collectFailures(func(cfg *types.Config) *failure {
 		stack = a.newStack(name, cfg)
 		return stack.convertObjects()
 	})
-	return stack, a.sortedFindings(), nil
+	return stack
 }
 
-// readFiles parses the files and, if all are well-formed, adapts them.
+// readFiles parses the files and, if all are well-formed, resolves and adapts them.
 func readFiles(opts Options) (*adapter, error) {
 	if len(opts.Files) == 0 {
 		return nil, errors.New("specify a Compose file (with --compose-file)")
@@ -85,10 +90,17 @@ func readFiles(opts Options) (*adapter, error) {
 		a.sources = append(a.sources, s)
 	}
 
-	if len(a.findings) == 0 {
-		a.adapt()
+	if len(a.findings) > 0 {
+		return a, nil
 	}
 
+	for _, s := range a.sources {
+		a.warnRespelled(s)
+	}
+
+	a.readDotEnv()
+	a.resolve()
+	a.adapt()
 	return a, nil
 }
 
@@ -126,19 +138,23 @@ func (a *adapter) runLoader(files ...map[string]any) (cfg *types.Config, err err
 		}
 	}()
 
-	// The loader fills even explicitly empty variables from Environment, so that must not include the .env file.
-	details := types.ConfigDetails{Version: schema.Version(nil), WorkingDir: a.dir, Environment: a.Env}
+	// The loader fills even explicitly empty variables from Environment, so it gets only what it needs for a ~.
+	details := types.ConfigDetails{Version: schema.Version(nil), WorkingDir: a.dir}
+	if home, ok := a.Env["HOME"]; ok {
+		details.Environment = map[string]string{"HOME": home}
+	}
+	if a.former {
+		details.Environment = a.Env
+	}
+
 	for _, f := range files {
 		details.ConfigFiles = append(details.ConfigFiles, types.ConfigFile{Config: f})
 	}
 
-	return loader.Load(details, func(o *loader.Options) {
-		o.SkipInterpolation = a.SkipInterpolation
-		o.Interpolate.LookupValue = a.lookup
-	})
+	return loader.Load(details, func(o *loader.Options) { o.SkipInterpolation = true })
 }
 
-// loadConfig loads and merges the adapted files. The services are sorted by name.
+// loadConfig loads the adapted files. The services are sorted by name.
 func (a *adapter) loadConfig() (*types.Config, error) {
 	cfg, err := a.runLoader(a.files...)
 	if err != nil {
@@ -147,8 +163,9 @@ func (a *adapter) loadConfig() (*types.Config, error) {
 
 	slices.SortFunc(cfg.Services, func(a, b types.ServiceConfig) int { return cmp.Compare(a.Name, b.Name) })
 	for _, s := range cfg.Services {
+		a.order[s.Name].sortMounts(s.Volumes)
 		for name := range s.Environment {
-			if value, ok := a.dotEnv[name]; ok && s.Environment[name] == nil {
+			if value, ok := a.lookup(name); ok && s.Environment[name] == nil {
 				s.Environment[name] = &value
 			}
 		}
@@ -158,43 +175,5 @@ func (a *adapter) loadConfig() (*types.Config, error) {
 		return cfg, nil
 	}
 
-	return cfg, a.mergeLists(cfg)
-}
-
-// mergeLists redoes the merge of ports, secrets and configs. The loader keeps one entry per published port
-// number and per source, and so loses a second protocol, ports without a number and a secret's second target.
-func (a *adapter) mergeLists(cfg *types.Config) error {
-	merged := map[string]types.ServiceConfig{}
-	for _, f := range a.files {
-		one, err := a.runLoader(f)
-		if err != nil {
-			return err
-		}
-
-		for _, s := range one.Services {
-			base := merged[s.Name]
-			s.Ports = override(base.Ports, s.Ports, portKeyOf)
-			s.Secrets = override(base.Secrets, s.Secrets, func(r types.ServiceSecretConfig) string { return r.Source })
-			s.Configs = override(base.Configs, s.Configs, func(r types.ServiceConfigObjConfig) string {
-				return r.Source
-			})
-			merged[s.Name] = s
-		}
-	}
-
-	for i := range cfg.Services {
-		s := &cfg.Services[i]
-		s.Ports, s.Secrets, s.Configs = merged[s.Name].Ports, merged[s.Name].Secrets, merged[s.Name].Configs
-	}
-
-	return nil
-}
-
-// override returns the entries of base whose key does not occur in later, followed by later.
-func override[T any, K comparable](base, later []T, key func(T) K) []T {
-	replaced := map[K]bool{}
-	for _, e := range later {
-		replaced[key(e)] = true
-	}
-	return append(slices.DeleteFunc(base, func(e T) bool { return replaced[key(e)] }), later...)
+	return cfg, a.mergeListsFormerly(cfg)
 }

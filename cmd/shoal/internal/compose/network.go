@@ -12,7 +12,7 @@ func (a *adapter) convertNetworkMode(name string) {
 		return
 	}
 
-	if a.interpolate(values[len(values)-1]) != "host" || a.hasKey(name, "networks") {
+	if a.text(values[len(values)-1]) != "host" || a.hasKey(name, "networks") {
 		msg := fmt.Sprintf("services.%s.network_mode is ignored: only `host` without `networks` is supported", name)
 		a.warn(msg, name, "network_mode")
 		return

@@ -117,7 +117,9 @@ func (a *adapter) takeAddresses(name string, s map[string]any) map[portKey][]str
 	addresses := map[portKey][]string{}
 	kept := []any{}
 	for i, entry := range entries {
-		host, port := a.splitAddress(entry)
+		entry = a.portText(entry)
+		_, parsed := parsePorts(entry)
+		host, port := splitAddress(entry)
 		addr, err := netip.ParseAddr(cmp.Or(strings.Trim(host, "[]"), "::"))
 		if err != nil {
 			msg := fmt.Sprintf("services.%s.ports: invalid IP address: %s", name, host)
@@ -134,12 +136,6 @@ func (a *adapter) takeAddresses(name string, s map[string]any) map[portKey][]str
 			kept = append(kept, port)
 		}
 
-		if text, ok := port.(string); ok {
-			port = a.interpolate(text)
-		}
-
-		var parsed []types.ServicePortConfig
-		_ = loader.Transform([]any{port}, &parsed) // the loader reports the error
 		for _, p := range parsed {
 			addresses[portKeyOf(p)] = append(addresses[portKeyOf(p)], host)
 		}
@@ -152,23 +148,51 @@ func (a *adapter) takeAddresses(name string, s map[string]any) map[portKey][]str
 // addressedPort matches ADDRESS:[PUBLISHED]:TARGET.
 var addressedPort = regexp.MustCompile(`^(.*):([^:]*:[^:]*)$`)
 
+// portText returns an entry of ports with the values of its variables, even if others stay as written.
+func (a *adapter) portText(entry any) any {
+	if short, ok := entry.(string); ok && addressedPort.MatchString(a.text(short)) {
+		return a.text(short)
+	}
+
+	long := mappingOf(entry)
+	for _, key := range []string{"host_ip", "published", "target"} {
+		if text, ok := long[key].(string); ok {
+			long[key] = a.text(text)
+		}
+	}
+
+	return entry
+}
+
 // splitAddress splits an entry of ports into its address, if any, and an entry that the loader accepts.
-func (a *adapter) splitAddress(entry any) (host string, port any) {
+func splitAddress(entry any) (host string, port any) {
 	switch entry := entry.(type) {
 	case string:
-		text := a.interpolate(entry)
-		if m := addressedPort.FindStringSubmatch(text); m != nil && !strings.Contains(text, "$") {
+		if m := addressedPort.FindStringSubmatch(entry); m != nil && !strings.Contains(entry, "$") {
 			return m[1], strings.TrimPrefix(m[2], ":")
 		}
 	case map[string]any:
 		if v := entry["host_ip"]; v != nil {
-			host = a.interpolate(v)
+			host = fmt.Sprint(v)
 		}
 
-		dropKeys(entry, "host_ip", "name", "app_protocol")
-		a.convertToInt(entry, "published")
-		a.convertToInt(entry, "target")
+		long := maps.Clone(entry)
+		dropKeys(long, "host_ip", "name", "app_protocol")
+		for _, key := range []string{"published", "target"} {
+			if long[key] != nil {
+				long[key] = castValue(long[key], asInt)
+			}
+		}
+
+		return host, long
 	}
 
 	return host, entry
+}
+
+// parsePorts returns the address and the ports of an entry of ports. A malformed entry has none.
+func parsePorts(entry any) (host string, ports []types.ServicePortConfig) {
+	host, port := splitAddress(entry)
+	_ = loader.Transform([]any{port}, &ports) // the loader reports the error
+	return host, ports
 }

@@ -50,6 +50,9 @@ const (
 // opaqueKeys are ignored or refused as a whole, so the page omits the keys below them.
 var opaqueKeys = []string{"build", "credential_spec", "x-cluster-spec"}
 
+// harmlessKeys may go without both an effect and a warning. They describe, or ask for what a swarm does anyway.
+var harmlessKeys = []string{"version", "name", "expose", "app_protocol"}
+
 // example is a row of the page.
 type example struct {
 	text, support string
@@ -101,21 +104,51 @@ func (e example) findSupport(t *testing.T) (string, []finding) {
 	case slices.ContainsFunc(found, func(f finding) bool { return f.fatal }):
 		return "refused", found
 	case len(found) > 0:
+		e.checkWarnings(t, e.keys, objects, found)
 		return "warning", found
 	}
 
+	support := "yes"
 	for _, m := range allMappings(e.keys) {
 		for key, value := range maps.Clone(m) {
 			delete(m, key)
 			without, found := e.load(t)
 			m[key] = value
-			if without == objects && len(found) == 0 {
-				return "no effect", nil
+			if without != objects || len(found) > 0 {
+				continue
 			}
+			if !slices.Contains(harmlessKeys, key) {
+				t.Errorf("%s: %s is accepted, but has neither an effect nor a warning", e.text, key)
+			}
+
+			support = "no effect"
 		}
 	}
 
-	return "yes", nil
+	return support, nil
+}
+
+// checkWarnings fails the test for a key of the example that has no effect, unless a warning names it or its parent.
+func (e example) checkWarnings(t *testing.T, keys map[string]any, objects string, found []finding) {
+	t.Helper()
+	for key, value := range maps.Clone(keys) {
+		if slices.ContainsFunc(found, func(f finding) bool {
+			return strings.Contains(f.text, key+" is ignored") || strings.Contains(f.text, ": "+key+" ")
+		}) {
+			continue
+		}
+
+		delete(keys, key)
+		without, foundWithout := e.load(t)
+		keys[key] = value
+		if without == objects && len(foundWithout) == len(found) {
+			t.Errorf("%s: %s has no effect, and no warning names it", e.text, key)
+		}
+
+		for _, m := range append(mappings(value), mappingOf(value)) {
+			e.checkWarnings(t, m, objects, found)
+		}
+	}
 }
 
 // load returns the swarm objects of a file with the example, as JSON, and its findings.

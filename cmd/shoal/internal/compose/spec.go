@@ -5,7 +5,10 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
+	"strings"
+
+	"github.com/docker/cli/opts"
+	"github.com/docker/go-units"
 )
 
 // v2Limits maps the limits of Compose file version 2, which Compose still accepts, to their path under
@@ -24,17 +27,14 @@ var composeOnlyKeys = []string{"attach", "develop", "pull_policy"}
 // written for Compose, and the output of `docker compose config`, can be deployed.
 func (a *adapter) convertComposeSpec() {
 	for _, f := range a.files {
-		delete(f, "version") // Compose ignores it too; the loader's newest schema is a superset
-		dropProjectName(f)
+		a.checkObjectKeys(f)
 		a.takeIPv6(f)
 		a.takeInlineContents(f, "secret")
 		a.takeInlineContents(f, "config")
-		convertSections(f)
 	}
 
 	for _, name := range a.serviceNames() {
 		for s := range a.definitions(name) {
-			maps.DeleteFunc(s, func(_ string, v any) bool { return v == nil })
 			a.convertTmpfs(name, s)
 			a.convertEnvFiles(name, s)
 			a.convertFileModes(name, s, "secrets")
@@ -97,7 +97,7 @@ func (a *adapter) takeInlineContents(f map[string]any, kind string) {
 	for name := range mappingAt(f, kind+"s") {
 		o := mappingAt(f, kind+"s", name)
 		if v, ok := o["environment"]; ok {
-			variable := a.interpolate(v)
+			variable := a.text(v)
 			data, found := a.lookup(variable)
 			if !found && a.bundle == nil {
 				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", variable, kind, name)
@@ -107,7 +107,8 @@ func (a *adapter) takeInlineContents(f map[string]any, kind string) {
 
 			a.inline[kind+"/"+name] = inlineContent{"environment", variable, data, !found && a.bundle != nil}
 		} else if v, ok := o["content"]; ok && kind == "config" {
-			a.inline[kind+"/"+name] = inlineContent{"content", fmt.Sprint(v), a.interpolate(v), false}
+			written := mappingAt(a.lastWritten(kind+"s", name, "content"), kind+"s", name)["content"]
+			a.inline[kind+"/"+name] = inlineContent{"content", fmt.Sprint(written), a.text(v), false}
 		} else {
 			continue
 		}
@@ -115,6 +116,16 @@ func (a *adapter) takeInlineContents(f map[string]any, kind string) {
 		dropKeys(o, "environment", "content")
 		o["file"] = os.DevNull
 	}
+}
+
+// lastWritten returns the last source that sets a key of an object, as it is written.
+func (a *adapter) lastWritten(section, name, key string) map[string]any {
+	for _, s := range slices.Backward(a.sources) {
+		if mappingAt(s.written, section, name)[key] != nil {
+			return s.written
+		}
+	}
+	return nil
 }
 
 // convertScale turns scale into deploy.replicas, unless that is already set.
@@ -126,17 +137,17 @@ func (a *adapter) convertScale(name string) {
 	a.setDeployDefault(name, values[len(values)-1], "replicas")
 }
 
-// convertLimits moves version 2 limits to deploy.resources, unless already set there. It also turns numeric CPU
-// counts into the strings that the schema requires.
+// convertLimits moves version 2 limits to deploy.resources, unless already set there. It removes and reports
+// quantities that cannot be read.
 func (a *adapter) convertLimits(name string) {
 	for s := range a.definitions(name) {
-		deploy, _ := s["deploy"].(map[string]any)
-		resources, _ := deploy["resources"].(map[string]any)
-		for _, part := range resources {
-			if m, ok := part.(map[string]any); ok && m["cpus"] != nil {
-				if _, text := m["cpus"].(string); !text {
-					m["cpus"] = fmt.Sprint(m["cpus"])
-				}
+		for key, target := range v2Limits {
+			a.checkQuantity(s, target[1], name, key)
+		}
+
+		for _, part := range []string{"limits", "reservations"} {
+			for _, key := range []string{"cpus", "memory"} {
+				a.checkQuantity(mappingAt(s, "deploy", "resources", part), key, name, "deploy", "resources", part, key)
 			}
 		}
 	}
@@ -150,6 +161,30 @@ func (a *adapter) convertLimits(name string) {
 
 			a.setDeployDefault(name, v, "resources", v2Limits[key][0], v2Limits[key][1])
 		}
+	}
+}
+
+// checkQuantity removes and reports an unreadable amount of a resource. It is in parent, under the last key of path.
+func (a *adapter) checkQuantity(parent map[string]any, resource string, path ...string) {
+	key := path[len(path)-1]
+	if parent[key] == nil {
+		return
+	}
+
+	var err error
+	text, want := a.text(parent[key]), ""
+	switch {
+	case resource == "memory":
+		_, err = units.RAMInBytes(text)
+		want = "a size such as 512M or 1.5G"
+	case resource == "cpus" && text != "":
+		_, err = opts.ParseCPUs(text)
+		want = "a number of CPUs such as 0.5"
+	}
+
+	if err != nil {
+		a.refuse(fmt.Sprintf("services.%s: %q is not %s", strings.Join(path, "."), text, want), path...)
+		delete(parent, key)
 	}
 }
 
@@ -186,15 +221,6 @@ func (a *adapter) setDeployDefault(name string, v any, path ...string) {
 func dropKeys(from map[string]any, keys ...string) {
 	for _, key := range keys {
 		delete(from, key)
-	}
-}
-
-// convertToInt replaces in[key] with an int if it is a string that holds a number.
-func (a *adapter) convertToInt(in map[string]any, key string) {
-	if text, ok := in[key].(string); ok {
-		if n, err := strconv.ParseUint(a.interpolate(text), 10, 63); err == nil {
-			in[key] = int(n)
-		}
 	}
 }
 

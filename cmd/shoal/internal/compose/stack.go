@@ -56,16 +56,23 @@ func (a *adapter) newStack(name string, cfg *types.Config) *Stack {
 
 // convertObjects fills s from its config. It checks each object with the functions that a manager uses.
 func (s *Stack) convertObjects() *failure {
-	var services []string
+	var services, volumes []string
 	networks := map[string]*types.ServiceNetworkConfig{}
 	for _, svc := range s.config.Services {
 		services = append(services, svc.Name)
+		for _, v := range svc.Volumes {
+			if v.Type == "volume" && v.Source != "" {
+				volumes = append(volumes, v.Source)
+			}
+		}
+
 		maps.Copy(networks, svc.Networks)
 		if len(svc.Networks) == 0 {
 			networks["default"] = nil
 		}
 	}
 
+	s.checkVolumeLabels(volumes)
 	for _, kind := range []struct {
 		section   string
 		names     []string
@@ -78,7 +85,7 @@ func (s *Stack) convertObjects() *failure {
 		{"configs", slices.Sorted(maps.Keys(s.config.Configs)), (*Stack).addConfig, true},
 	} {
 		for _, name := range kind.names {
-			f := &failure{section: kind.section, name: name, files: s.adapter.sources}
+			f := &failure{section: kind.section, name: name}
 			f.err = kind.add(s, name)
 			if f.err == nil {
 				continue
@@ -99,6 +106,37 @@ func (s *Stack) convertObjects() *failure {
 	}
 
 	return nil
+}
+
+// checkVolumeLabels records the errors and warnings about the labels of volumes. Only a mount takes them to the swarm.
+func (s *Stack) checkVolumeLabels(mounted []string) {
+	a := s.adapter
+	for name, volume := range s.config.Volumes {
+		if !slices.Contains(mounted, name) {
+			if len(cluster.OnlySettings(volume.Labels)) > 0 && len(a.disabled) == 0 {
+				a.warnIgnored("no service mounts the volume", "volumes", name, "labels")
+			}
+
+			continue
+		}
+
+		_, err := cluster.CheckVolumeLabels(name, volume.Labels)
+		badKey := ""
+		for key, value := range volume.Labels {
+			warnings, ownErr := cluster.CheckVolumeLabels(name, map[string]string{key: value})
+			if err != nil && ownErr != nil && ownErr.Error() == err.Error() {
+				badKey = key
+			}
+			if len(warnings) > 0 && a.IsDeployed == nil { // in a deploy, the manager warns
+				a.record(finding{text: warnings[0]}, a.sources, "volumes", name, "labels", key)
+			}
+		}
+
+		if err != nil {
+			f := finding{text: objectError("volume", name, err).Error(), fatal: true}
+			a.record(f, a.sources, "volumes", name, "labels", badKey)
+		}
+	}
 }
 
 // objectError prefixes err, unless it is nil, with the object it is about.
@@ -199,6 +237,7 @@ func (s *Stack) addService(name string) error {
 		return err
 	}
 
+	s.warnAboutSubpaths(svc)
 	portErr := s.claimPorts(name, spec.EndpointSpec.Ports)
 	s.Services = append(s.Services, spec)
 	err = cmp.Or(cluster.ValidateServiceSpec(spec), template.Check(&spec), cluster.CheckServiceSupported(spec))

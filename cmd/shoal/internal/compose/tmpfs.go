@@ -35,12 +35,12 @@ func (a *adapter) convertTmpfs(name string, s map[string]any) {
 
 	if v := s["tmpfs"]; v != nil {
 		for i, entry := range asList(v) {
-			mount(a.interpolate(entry), name, "tmpfs", strconv.Itoa(i))
+			mount(a.text(entry), name, "tmpfs", strconv.Itoa(i))
 		}
 	}
 
 	if v := s["shm_size"]; v != nil {
-		mount("/dev/shm:size="+a.interpolate(v), name, "shm_size")
+		mount("/dev/shm:size="+a.text(v), name, "shm_size")
 	}
 
 	dropKeys(s, "tmpfs", "shm_size")
@@ -52,7 +52,7 @@ func (a *adapter) convertTmpfsOptions(volume map[string]any, path ...string) {
 	options := mappingAt(volume, "tmpfs")
 	where := "services." + strings.Join(path, ".")
 	if text, ok := options["size"].(string); ok {
-		size, err := units.RAMInBytes(a.interpolate(text))
+		size, err := units.RAMInBytes(a.text(text))
 		if err != nil {
 			a.refuse(where+": "+err.Error(), path...)
 		}
@@ -67,7 +67,7 @@ func (a *adapter) convertTmpfsOptions(volume map[string]any, path ...string) {
 		mode = fmt.Sprint(mode)
 	}
 
-	a.extrasOf(path[0]).tmpfsModes[a.interpolate(volume["target"])] = a.parseMode(mode, path...)
+	a.extrasOf(path[0]).tmpfsModes[a.text(volume["target"])] = a.parseMode(mode, path...)
 	delete(options, "mode")
 }
 

@@ -15,8 +15,9 @@ import (
 // sourceFile is a parsed Compose file.
 type sourceFile struct {
 	name string
-	root *yaml.Node     // syntax tree, for line numbers
-	dict map[string]any // decoded content, for the loader
+	root *yaml.Node // syntax tree, for line numbers and tags
+	// written is the decoded content. dict starts as a copy, in which variables are then substituted.
+	written, dict map[string]any
 
 	// respelled holds what the Docker CLI makes of numbers such as 1.10 or 022, by their path joined with slashes.
 	respelled map[string]string
@@ -146,6 +147,7 @@ func (s *sourceFile) decode(nodes []*yaml.Node) error {
 	}
 
 	s.restoreText(s.dict, spelled, "")
+	s.written = cloneValue(s.dict)
 	return nil
 }
 

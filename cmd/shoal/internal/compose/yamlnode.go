@@ -3,6 +3,7 @@ package compose
 import (
 	"iter"
 	"strconv"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -23,8 +24,8 @@ func resolveNode(n *yaml.Node) *yaml.Node {
 	return nil
 }
 
-// mappingPairs yields the keys and values of a mapping, including those merged in with "<<". It yields nothing for
-// other kinds of node.
+// mappingPairs yields the keys and values of a mapping, and then those merged in with "<<", which they override. It
+// yields nothing for other kinds of node.
 func mappingPairs(n *yaml.Node) iter.Seq2[*yaml.Node, *yaml.Node] {
 	return func(yield func(*yaml.Node, *yaml.Node) bool) { walkMapping(resolveNode(n), 0, yield) }
 }
@@ -37,24 +38,23 @@ func walkMapping(n *yaml.Node, depth int, yield func(*yaml.Node, *yaml.Node) boo
 		return true
 	}
 
+	var merged []*yaml.Node
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		k, v := n.Content[i], n.Content[i+1]
-		if k.Tag == "!!merge" {
-			merged := []*yaml.Node{resolveNode(v)}
-			if merged[0] != nil && merged[0].Kind == yaml.SequenceNode {
-				merged = merged[0].Content
+		switch target := resolveNode(v); {
+		case k.Tag != "!!merge":
+			if !yield(k, v) {
+				return false
 			}
-
-			for _, m := range merged {
-				if !walkMapping(resolveNode(m), depth+1, yield) {
-					return false
-				}
-			}
-
-			continue
+		case target != nil && target.Kind == yaml.SequenceNode:
+			merged = append(merged, target.Content...)
+		default:
+			merged = append(merged, target)
 		}
+	}
 
-		if !yield(k, v) {
+	for _, m := range merged {
+		if !walkMapping(resolveNode(m), depth+1, yield) {
 			return false
 		}
 	}
@@ -62,8 +62,8 @@ func walkMapping(n *yaml.Node, depth int, yield func(*yaml.Node, *yaml.Node) boo
 	return true
 }
 
-// findEntry returns the key and value nodes for key in a mapping. In a sequence, key is an index or an element's
-// text, and the element is returned as both. It returns nil, nil if there is no match.
+// findEntry returns the key and value nodes for key in a mapping. In a sequence, key is an index, an element's
+// text or the name in its NAME=value, and the element is returned as both. It returns nil, nil for no match.
 func findEntry(n *yaml.Node, key string) (k, v *yaml.Node) {
 	n = resolveNode(n)
 	if n != nil && n.Kind == yaml.SequenceNode {
@@ -73,7 +73,7 @@ func findEntry(n *yaml.Node, key string) (k, v *yaml.Node) {
 
 		for _, v := range n.Content {
 			v = resolveNode(v)
-			if v != nil && v.Kind == yaml.ScalarNode && v.Value == key {
+			if v != nil && v.Kind == yaml.ScalarNode && (v.Value == key || strings.HasPrefix(v.Value, key+"=")) {
 				return v, v
 			}
 		}

@@ -1,0 +1,142 @@
+package compose
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/template"
+)
+
+// substitution replaces the variables in a text. Its findings have no place yet.
+type substitution func(text string) (string, []finding)
+
+// variableFinding is a finding that waits until it is known whether its value is deployed.
+type variableFinding struct {
+	finding
+	source sourceFile
+	path   []string
+}
+
+// substituteAll returns v, which is at path in file, with its variables replaced.
+func (a *adapter) substituteAll(file sourceFile, v any, substitute substitution, path ...string) any {
+	switch v := v.(type) {
+	case map[string]any:
+		for key, e := range v {
+			v[key] = a.substituteAll(file, e, substitute, append(path, key)...)
+		}
+	case []any:
+		for i, e := range v {
+			v[i] = a.substituteAll(file, e, substitute, append(path, strconv.Itoa(i))...)
+		}
+	case string:
+		text, found := substitute(v)
+		for _, f := range found {
+			a.variableFindings = append(a.variableFindings, variableFinding{f, file, slices.Clone(path)})
+		}
+
+		return text
+	}
+
+	return v
+}
+
+var (
+	// referenceForm matches $$ and the references that can lack a value: $A, ${A}, ${A?reason} and ${A:?reason}.
+	referenceForm = regexp.MustCompile(`(?i)\$(?:\$|([_a-z]\w*)|\{([_a-z]\w*)(?:(:?\?)([^{}$]*))?\})`)
+	// mark stands for a reference without a value, by its number.
+	mark = regexp.MustCompile("\x00[0-9]+\x00")
+)
+
+// substitute replaces the variables in text. A reference without a value is reported only if the result depends on
+// it, which in ${A:-$B} it may not. So such references go through the template as marks.
+func (a *adapter) substitute(text string) (string, []finding) {
+	if !strings.Contains(text, "$") {
+		return text, nil
+	}
+
+	missing := map[string]finding{}
+	marked := referenceForm.ReplaceAllStringFunc(text, func(ref string) string {
+		m := referenceForm.FindStringSubmatch(ref)
+		name, operator, reason := cmp.Or(m[1], m[2]), m[3], m[4]
+		if value, set := a.lookup(name); name == "" || set && (value != "" || operator != ":?") {
+			return ref
+		}
+
+		id := fmt.Sprintf("\x00%d\x00", len(missing))
+		missing[id] = a.unsetVariable(name)
+		if operator != "" {
+			missing[id] = requiredVariable(name, reason)
+		}
+
+		return id
+	})
+
+	out, err := template.SubstituteWithOptions(marked, a.lookup, template.WithoutLogging)
+	if required, ok := errors.AsType[*template.MissingRequiredError](err); ok {
+		return "", []finding{requiredVariable(required.Variable, mark.ReplaceAllString(required.Reason, ""))}
+	}
+	if err != nil { // its text has the value, which may be a password
+		const msg = "invalid ${...}: write ${NAME}, ${NAME:-default} or ${NAME:?message}, or $$ for a plain $"
+		return "", []finding{{text: msg, fatal: true}}
+	}
+
+	var found []finding
+	out = mark.ReplaceAllStringFunc(out, func(id string) string {
+		f, ok := missing[id]
+		if !ok {
+			return id
+		}
+
+		found = append(found, f)
+		return ""
+	})
+	return out, found
+}
+
+func (a *adapter) unsetVariable(name string) finding {
+	if a.bundle != nil {
+		const msg = "variable %s is not set: set it in .env, or write $$ for a plain $"
+		return finding{text: fmt.Sprintf(msg, name), fatal: true}
+	}
+
+	const msg = "variable %s is not set and becomes empty: set it, or write $$ for a plain $"
+	return finding{text: fmt.Sprintf(msg, name)}
+}
+
+func requiredVariable(name, reason string) finding {
+	reason = cmp.Or(reason, "set it in the environment or in .env")
+	return finding{text: fmt.Sprintf("variable %s is required: %s", name, reason), fatal: true}
+}
+
+// reportVariables records the findings about variables, except in what is not deployed. It reports whether all values
+// are known.
+func (a *adapter) reportVariables() (ok bool) {
+	ok = true
+	for _, f := range a.variableFindings {
+		if len(f.path) > 2 && f.path[0] == "services" {
+			_, disabled := a.disabled[f.path[1]]
+			if disabled || f.path[2] == "build" || slices.Contains(composeOnlyKeys, f.path[2]) {
+				continue
+			}
+		}
+
+		a.record(f.finding, []sourceFile{f.source}, f.path...)
+		ok = ok && !f.fatal
+	}
+
+	return ok
+}
+
+// text formats a scalar whose value the adapter needs, even if the files' variables are to stay as written.
+func (a *adapter) text(v any) string {
+	text := fmt.Sprint(v)
+	if a.SkipInterpolation {
+		text, _ = a.substitute(text)
+	}
+	return text
+}
