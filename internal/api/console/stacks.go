@@ -41,7 +41,8 @@ func deployStack(ctx context.Context, c *call) (string, error) {
 
 	// An edit of one service must not move the others to whatever their tags point to by now.
 	err = c.runStackCommand(ctx, bundle,
-		"deploy", "--bundle", "--detach", "--resolve-image=changed", fmt.Sprint("--prune=", in.Prune))
+		"deploy", "--bundle", "--detach", "--resolve-image=changed", fmt.Sprint("--prune=", in.Prune),
+		fmt.Sprint("--accept-corrections=", in.AcceptCorrections))
 	return "Deploying " + c.target.name, err
 }
 
@@ -75,6 +76,11 @@ func rotate(kind string, pattern shoalapi.Pattern) func(context.Context, *call) 
 	return func(ctx context.Context, c *call) (string, error) {
 		request := shoalapi.RotateRequest{Data: []byte(c.input.Data)}
 		err := c.api.do(ctx, http.MethodPost, pattern.For(c.target.id), request, nil)
-		return "Rotated " + kind + " " + c.target.name, err
+		message := "Rotated " + kind + " " + c.target.name
+		if c.target.stack != "" {
+			message += ". The files of stack " + c.target.stack + " may still have the old value"
+		}
+
+		return message, err
 	}
 }

@@ -19,12 +19,14 @@ import (
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/docker/cli/cli/command/service"
+	"github.com/docker/cli/cli/compose/convert"
 	"github.com/docker/go-units"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/stack"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -60,7 +62,10 @@ use it.
 
 The new version takes over the name. Each service follows its own update
 policy, and 'service rollback' returns it to the previous version. If the
-content is unchanged, nothing is updated. Unused versions are removed.`,
+content is unchanged, nothing is updated. Unused versions are removed.
+
+No deploy or rollback of a stack brings the replaced value back. To return to
+it, rotate again.`,
 		Args:                  cli.ExactArgs(2),
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
@@ -70,25 +75,22 @@ content is unchanged, nothing is updated. Unused versions are removed.`,
 				return err
 			}
 
-			r, err := requestRotation(cmd.Context(), dockerCLI, pattern.For(args[0]), data)
-			if err != nil {
-				return err
-			}
+			var r *shoalapi.Rotation
+			err = daemon.Finish(cmd.Context(), dockerCLI, func(ctx context.Context) (err error) {
+				r, err = requestRotation(ctx, dockerCLI, pattern.For(args[0]), data)
+				if err == nil {
+					printRotation(ctx, dockerCLI, kind, args[0], r)
+				}
 
-			if !r.Updated {
-				_, err := fmt.Fprintf(dockerCLI.Out(), "%s: no update: it has this content already (version %d)\n",
-					args[0], r.Version)
 				return err
-			}
-
-			fmt.Fprintf(dockerCLI.Out(), "%s: version %d, services updated: %d\n", args[0], r.Version, len(r.Services))
-			if detach {
-				return nil
+			})
+			if err != nil || detach {
+				return err
 			}
 
 			var errs []error
 			for _, id := range r.Services {
-				if err := service.WaitOnService(cmd.Context(), dockerCLI, id, quiet); err != nil {
+				if err := stack.WaitOnService(cmd.Context(), dockerCLI, id, quiet); err != nil {
 					errs = append(errs, err)
 				}
 			}
@@ -101,6 +103,31 @@ content is unchanged, nothing is updated. Unused versions are removed.`,
 		"Exit immediately instead of waiting for the services to converge")
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "Suppress progress output")
 	return cmd
+}
+
+// printRotation prints the result, and warns if a stack's file is where the old value came from.
+func printRotation(ctx context.Context, dockerCLI command.Cli, kind, name string, r *shoalapi.Rotation) {
+	if !r.Updated {
+		fmt.Fprintf(dockerCLI.Out(), "%s: no update: it has this content already (version %d)\n", name, r.Version)
+		return
+	}
+
+	fmt.Fprintf(dockerCLI.Out(), "%s: version %d, services updated: %d\n", name, r.Version, len(r.Services))
+	if owner := labelsOf(ctx, dockerCLI.Client(), kind, r.ID)[convert.LabelNamespace]; owner != "" {
+		fmt.Fprintf(dockerCLI.Err(), "WARNING: the files of stack %s may still have the old value: put the new one\n"+
+			"there before the next deploy.\n", owner)
+	}
+}
+
+// labelsOf returns the labels of a secret or config, or nil if they cannot be read.
+func labelsOf(ctx context.Context, api client.APIClient, kind, id string) map[string]string {
+	if kind == "secret" {
+		found, _ := api.SecretInspect(ctx, id, client.SecretInspectOptions{})
+		return found.Secret.Spec.Labels
+	}
+
+	found, _ := api.ConfigInspect(ctx, id, client.ConfigInspectOptions{})
+	return found.Config.Spec.Labels
 }
 
 func requestRotation(ctx context.Context, dockerCLI command.Cli, path string, data []byte) (*shoalapi.Rotation, error) {

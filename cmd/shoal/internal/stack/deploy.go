@@ -1,19 +1,21 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/docker/cli/cli/command"
-	servicecli "github.com/docker/cli/cli/command/service"
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
@@ -65,6 +67,7 @@ func replaceConfig(config *cobra.Command, cli command.Cli) {
 // does a dry run first, so that a refused deploy changes nothing. Docker leaves such a deploy half applied.
 func replaceDeploy(deploy *cobra.Command, cli *dryrun.Cli) {
 	options := addFileOptions(deploy, cli)
+	deploy.Flags().Bool(acceptFlag, false, "Also change values that an older client misread")
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
 		if strings.Trim(args[0], " \t\r\n\"'") == "" {
 			return fmt.Errorf("invalid stack name: %q", args[0])
@@ -80,9 +83,13 @@ func replaceDeploy(deploy *cobra.Command, cli *dryrun.Cli) {
 			return err
 		}
 
-		apply := func(cmd *cobra.Command, _ []string) error {
-			return (&deployment{cli: cli, flags: cmd.Flags(), stack: stack}).apply(cmd.Context())
+		d := &deployment{
+			cli:    cli,
+			flags:  cmd.Flags(),
+			stack:  stack,
+			former: sync.OnceValue(stack.Former),
 		}
+		apply := func(cmd *cobra.Command, _ []string) error { return d.apply(cmd.Context()) }
 		if !cli.InDryRun() {
 			if err := cli.Preflight(cmd, args, apply); err != nil {
 				return err
@@ -95,7 +102,17 @@ func replaceDeploy(deploy *cobra.Command, cli *dryrun.Cli) {
 			fmt.Fprintln(cli.Err(), "In a future release, --detach=false will become the default.")
 		}
 
-		return apply(cmd, args)
+		if cli.InDryRun() {
+			return apply(cmd, args)
+		}
+
+		files := readDeployedFiles(cmd)
+		err = daemon.Finish(cmd.Context(), cli, func(ctx context.Context) error { return d.applyAndRecord(ctx, files) })
+		if err != nil {
+			return err
+		}
+
+		return d.wait(cmd.Context())
 	}
 }
 
@@ -104,7 +121,55 @@ type deployment struct {
 	cli     command.Cli
 	flags   *pflag.FlagSet
 	stack   *compose.Stack
+	former  func() *compose.Stack
 	current map[string]swarm.Service // the stack's services before the deploy, by name
+	ids     []string                 // of the services that the deploy has created or updated
+}
+
+// applyAndRecord applies the stack and saves a revision. If the stack exists but has no revisions, its state before
+// the deploy is saved first.
+func (d *deployment) applyAndRecord(ctx context.Context, files []compose.File) error {
+	api, name := d.cli.Client(), d.stack.Name
+
+	// If the stack cannot be read, apply reports the error.
+	var corrected []string
+	services, _ := listServices(ctx, api, name)
+	if all, err := listRevisions(ctx, api, name); len(all) > 0 {
+		corrected = all[len(all)-1].Corrected
+	} else if err == nil && len(services) > 0 {
+		if err := saveRevision(ctx, api, name, revision{}); err != nil {
+			return err
+		}
+	}
+
+	if err := d.apply(ctx); err != nil {
+		return err
+	}
+
+	for _, spec := range d.stack.Services {
+		corrected = append(corrected, spec.Name)
+	}
+
+	return saveRevision(ctx, api, name, revision{Files: files, Corrected: corrected})
+}
+
+// wait waits for the deployed services, unless the deploy is detached.
+func (d *deployment) wait(ctx context.Context) error {
+	if isSet(d.flags, "detach") {
+		return nil
+	}
+
+	var errs []error
+	for _, id := range d.ids {
+		if err := WaitOnService(ctx, d.cli, id, isSet(d.flags, "quiet")); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", id, err))
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+
+	return errors.Join(errs...)
 }
 
 func (d *deployment) apply(ctx context.Context) error {
@@ -119,6 +184,9 @@ func (d *deployment) apply(ctx context.Context) error {
 
 	d.current, err = listServices(ctx, d.cli.Client(), d.stack.Name)
 	if err != nil {
+		return err
+	}
+	if err := d.checkCorrections(ctx); err != nil {
 		return err
 	}
 	if err := checkVolumes(d.current, d.stack.Services); err != nil {
@@ -195,9 +263,8 @@ func (d *deployment) createNetworks(ctx context.Context) error {
 
 	missing := maps.Clone(d.stack.Networks)
 	for _, n := range existing.Items {
-		if want := missing[n.Name].EnableIPv6; want != nil && *want != n.EnableIPv6 {
-			fmt.Fprintf(d.cli.Err(), "WARNING: network %s keeps enable_ipv6: %t, which cannot change in place: "+
-				"give the network a new name\n", n.Name, n.EnableIPv6)
+		if want, ok := missing[n.Name]; ok {
+			d.warnAboutNetwork(n.Network, want)
 		}
 
 		delete(missing, n.Name)
@@ -213,6 +280,23 @@ func (d *deployment) createNetworks(ctx context.Context) error {
 	return nil
 }
 
+// warnAboutNetwork names the settings that an existing network keeps, although the files give others.
+func (d *deployment) warnAboutNetwork(n network.Network, want client.NetworkCreateOptions) {
+	for _, setting := range []struct {
+		key        string
+		have, want bool
+	}{
+		{"enable_ipv6", n.EnableIPv6, *cmp.Or(want.EnableIPv6, &n.EnableIPv6)},
+		{"internal", n.Internal, want.Internal},
+		{"attachable", n.Attachable, want.Attachable},
+	} {
+		if setting.have != setting.want {
+			fmt.Fprintf(d.cli.Err(), "WARNING: network %s keeps %s: %t, which cannot change in place: "+
+				"give the network a new name\n", n.Name, setting.key, setting.have)
+		}
+	}
+}
+
 func (d *deployment) storeSecrets(ctx context.Context) error {
 	api := d.cli.Client()
 	for _, spec := range d.stack.Secrets {
@@ -221,6 +305,10 @@ func (d *deployment) storeSecrets(ctx context.Context) error {
 		if err == nil {
 			update := client.SecretUpdateOptions{Version: old.Secret.Version, Spec: spec}
 			_, err = api.SecretUpdate(ctx, old.Secret.ID, update)
+			latest, _ := api.SecretInspect(ctx, spec.Name, client.SecretInspectOptions{}) // only for the message
+			if err == nil && latest.Secret.ID != "" && latest.Secret.ID != old.Secret.ID {
+				fmt.Fprintln(d.cli.Out(), "Rotating secret", spec.Name)
+			}
 		} else if errdefs.IsNotFound(err) {
 			action = "create secret"
 			fmt.Fprintln(d.cli.Out(), "Creating secret", spec.Name)
@@ -242,6 +330,10 @@ func (d *deployment) storeConfigs(ctx context.Context) error {
 		if err == nil {
 			update := client.ConfigUpdateOptions{Version: old.Config.Version, Spec: spec}
 			_, err = api.ConfigUpdate(ctx, old.Config.ID, update)
+			latest, _ := api.ConfigInspect(ctx, spec.Name, client.ConfigInspectOptions{}) // only for the message
+			if err == nil && latest.Config.ID != "" && latest.Config.ID != old.Config.ID {
+				fmt.Fprintln(d.cli.Out(), "Rotating config", spec.Name)
+			}
 		} else if errdefs.IsNotFound(err) {
 			action = "create config"
 			fmt.Fprintln(d.cli.Out(), "Creating config", spec.Name)
@@ -267,26 +359,15 @@ func (d *deployment) deployServices(ctx context.Context) error {
 		return err
 	}
 
-	ids := make([]string, len(specs))
+	d.ids = make([]string, len(specs))
 	for i, spec := range specs {
-		ids[i], err = d.deployService(ctx, spec)
+		d.ids[i], err = d.deployService(ctx, spec)
 		if err != nil {
 			return err
 		}
 	}
 
-	if isSet(d.flags, "detach") {
-		return nil
-	}
-
-	var errs []error
-	for _, id := range ids {
-		if err := servicecli.WaitOnService(ctx, d.cli, id, isSet(d.flags, "quiet")); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", id, err))
-		}
-	}
-
-	return errors.Join(errs...)
+	return nil
 }
 
 // deployService creates or updates a service and returns its ID.

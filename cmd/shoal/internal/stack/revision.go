@@ -24,7 +24,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
-	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 const (
@@ -41,6 +41,8 @@ const (
 type revision struct {
 	Files    []compose.File `json:",omitempty"`
 	Services map[string]swarm.ServiceSpec
+	// Corrected names the services whose files were read by the Compose specification; see ADR 36.
+	Corrected []string `json:",omitempty"`
 
 	number  int
 	id      string // ID of the config
@@ -109,9 +111,9 @@ func portableSpec(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpe
 	return s
 }
 
-// saveRevision stores the stack's current state as a new revision, unless it equals the latest one. It then removes
-// the oldest revisions beyond maxRevisions.
-func saveRevision(ctx context.Context, api client.APIClient, stack string, files []compose.File) error {
+// saveRevision stores the stack's current services in r as a new revision, unless they equal the latest one's. It
+// then removes the oldest revisions beyond maxRevisions.
+func saveRevision(ctx context.Context, api client.APIClient, stack string, r revision) error {
 	all, err := listRevisions(ctx, api, stack)
 	if err != nil {
 		return err
@@ -132,7 +134,11 @@ func saveRevision(ctx context.Context, api client.APIClient, stack string, files
 		next = last.number + 1
 	}
 
-	data, err := json.Marshal(revision{Files: files, Services: specs})
+	r.Services = specs
+	r.Corrected = slices.DeleteFunc(slices.Sorted(maps.Keys(specs)), func(name string) bool {
+		return !slices.Contains(r.Corrected, name)
+	})
+	data, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
@@ -161,47 +167,21 @@ func saveRevision(ctx context.Context, api client.APIClient, stack string, files
 
 // equalSpecs compares specs by their JSON form, in which omitted and empty fields are equal.
 func equalSpecs(a, b map[string]swarm.ServiceSpec) bool {
-	one, err1 := roundTripJSON(a)
-	other, err2 := roundTripJSON(b)
-	return err1 == nil && err2 == nil && reflect.DeepEqual(one, other)
+	return maps.EqualFunc(a, b, func(a, b swarm.ServiceSpec) bool {
+		one, err1 := comparableForm(a)
+		other, err2 := comparableForm(b)
+		return err1 == nil && err2 == nil && reflect.DeepEqual(one, other)
+	})
 }
 
-func roundTripJSON(v any) (out any, err error) {
-	text, err := json.Marshal(v)
+// comparableForm returns a spec as decoded JSON, with the defaults that a daemon shows but files and revisions may lack.
+func comparableForm(spec swarm.ServiceSpec) (out any, err error) {
+	spec.TaskTemplate = cluster.WithShownDefaults(spec.TaskTemplate)
+	text, err := json.Marshal(spec)
 	if err == nil {
 		err = json.Unmarshal(text, &out)
 	}
 	return out, err
-}
-
-// recordDeploys makes every successful deploy save a revision. If the stack exists but has no revisions, its state
-// before the deploy is saved first.
-func recordDeploys(deploy *cobra.Command, dockerCLI *dryrun.Cli) {
-	run := deploy.RunE
-	deploy.RunE = func(cmd *cobra.Command, args []string) error {
-		if dockerCLI.InDryRun() {
-			return run(cmd, args)
-		}
-
-		ctx := cmd.Context()
-		api := dockerCLI.Client()
-		stack := args[0]
-
-		// If the stack cannot be read, the deploy itself reports the error.
-		if services, err := listServices(ctx, api, stack); err == nil && len(services) > 0 {
-			if all, err := listRevisions(ctx, api, stack); err == nil && len(all) == 0 {
-				if err := saveRevision(ctx, api, stack, nil); err != nil {
-					return err
-				}
-			}
-		}
-
-		if err := run(cmd, args); err != nil {
-			return err
-		}
-
-		return saveRevision(ctx, api, stack, readDeployedFiles(cmd))
-	}
 }
 
 // readDeployedFiles rereads the deploy's Compose files. It skips standard input, which is already consumed.
@@ -296,8 +276,8 @@ func findRevision(stack string, all []revision, number int) (revision, error) {
 }
 
 // applyRevision updates, creates and removes services until the stack matches r. The networks, secrets and configs
-// they use must exist.
-func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r revision) error {
+// they use must exist. choose picks their versions.
+func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r revision, choose versionChoice) error {
 	api := dockerCLI.Client()
 	services, err := listServices(ctx, api, stack)
 	if err != nil {
@@ -306,7 +286,7 @@ func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r r
 
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(r.Services)) {
-		spec, err := resolveReferences(ctx, dockerCLI, r.Services[name])
+		spec, err := resolveReferences(ctx, r.Services[name], choose)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("service %s: %w", name, err))
 			continue

@@ -1,12 +1,14 @@
 package stack
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
 	"github.com/docker/cli/cli"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -20,7 +22,8 @@ func newRollbackCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 each by its own update policy. The result is a new revision, so a rollback can
 itself be rolled back.
 
-The networks, secrets and configs that the revision uses must still exist.`,
+The networks, secrets and configs that the revision uses must still exist. A
+value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := cmd.Context()
@@ -43,14 +46,15 @@ The networks, secrets and configs that the revision uses must still exist.`,
 			if err != nil {
 				return err
 			}
-			if err := applyRevision(ctx, dockerCLI, stack, r); err != nil {
-				return err
-			}
-			if dockerCLI.InDryRun() {
-				return nil
-			}
 
-			return saveRevision(ctx, dockerCLI.Client(), stack, r.Files)
+			return daemon.Finish(ctx, dockerCLI, func(ctx context.Context) error {
+				err := applyRevision(ctx, dockerCLI, stack, r, unretiredVersions(dockerCLI))
+				if err != nil || dockerCLI.InDryRun() {
+					return err
+				}
+
+				return saveRevision(ctx, dockerCLI.Client(), stack, r)
+			})
 		},
 	})
 	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
@@ -92,7 +96,7 @@ The exit code is 0 if nothing has changed, and 2 if something has.`,
 
 			// The diff is the inverse of a dry-run rollback to the revision.
 			changes, err := dockerCLI.DryRun(cmd, args, func(cmd *cobra.Command, _ []string) error {
-				return applyRevision(cmd.Context(), dockerCLI, stack, r)
+				return applyRevision(cmd.Context(), dockerCLI, stack, r, existingVersions(dockerCLI))
 			})
 			if err != nil {
 				return err

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -35,14 +36,28 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 				replaceConfig(sub, cli)
 			case "deploy":
 				replaceDeploy(sub, cli)
-				recordDeploys(sub, cli)
 				addDeployWait(sub, cli)
 			case "rm":
+				finishRemove(sub, cli)
 				addRemoveWait(sub, cli)
 			}
 		}
 
 		c.AddCommand(newHistoryCommand(cli), newRollbackCommand(cli), newDiffCommand(cli), newLogsCommand(cli))
+	}
+}
+
+// finishRemove makes `stack rm` go on after an interrupt.
+func finishRemove(rm *cobra.Command, cli command.Cli) {
+	run := rm.RunE
+	rm.RunE = func(cmd *cobra.Command, args []string) error {
+		outer := cmd.Context()
+		defer cmd.SetContext(outer)
+
+		return daemon.Finish(outer, cli, func(ctx context.Context) error {
+			cmd.SetContext(ctx)
+			return run(cmd, args)
+		})
 	}
 }
 

@@ -9,16 +9,18 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/docker/cli/cli/command"
+	servicecli "github.com/docker/cli/cli/command/service"
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 const (
@@ -34,7 +36,8 @@ const (
 // addWaitFlags adds --wait and --timeout to cmd.
 func addWaitFlags(cmd *cobra.Command, usage string) (wait *bool, timeout *time.Duration) {
 	wait = cmd.Flags().Bool("wait", false, usage)
-	timeout = cmd.Flags().Duration("timeout", defaultTimeout, "Maximum time to wait with --wait")
+	timeout = new(time.Duration)
+	cmd.Flags().Var(timespec.NewFlag(timeout, defaultTimeout), "timeout", "Maximum time to wait with --wait")
 	return wait, timeout
 }
 
@@ -70,115 +73,62 @@ func addDeployWait(deploy *cobra.Command, cli *dryrun.Cli) {
 			return err
 		}
 
-		err = poll(ctx, pollInterval, func() (bool, error) {
-			pending, err := pendingServices(ctx, cli.Client(), args[0])
-			return len(pending) == 0, err
-		})
-		if err == nil {
-			return nil
+		if err := awaitServices(ctx, cli, stackFilter(args[0])); err != nil {
+			return fmt.Errorf("stack %s did not converge: %w", args[0], err)
 		}
 
-		reportCtx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), reportTimeout)
+		return nil
+	}
+}
+
+// awaitServices waits until the services that match the filter have converged, and explains why if they do not.
+func awaitServices(ctx context.Context, cli command.Cli, services client.Filters) error {
+	w := newWatch(ctx, cli.Client(), services)
+	var pending map[string]pendingService
+	err := poll(ctx, pollInterval, func() (bool, error) {
+		found, err := w.look(ctx)
+		if found != nil { // the last look may be cut short
+			pending = found
+		}
+
+		return len(found) == 0, err
+	})
+
+	switch {
+	case err == nil:
+	case errors.Is(ctx.Err(), context.Canceled):
+		fmt.Fprintln(cli.Err(), "Interrupted: the swarm has all changes, and goes on rolling them out.")
+	default:
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
 		defer cancel()
 
-		pending, _ := pendingServices(reportCtx, cli.Client(), args[0]) // the last poll may have been cut short
-		explainPending(reportCtx, cli.Err(), cli.Client(), pending)
-		return fmt.Errorf("stack %s did not converge: %w", args[0], err)
+		explainPending(ctx, cli.Err(), cli.Client(), pending)
 	}
+
+	return err
 }
 
-// pendingServices returns the stack's services that have not converged. If an update was paused or rolled back, it
-// also returns an error, and omits services that are merely mid-update with all their tasks running.
-func pendingServices(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.Service, error) {
-	pending, err := listServices(ctx, api, stack)
-	if err != nil {
-		return nil, err
+// WaitOnService waits for a service as Docker does, unless its tasks may complete for good. Docker would wait for them
+// to run again.
+func WaitOnService(ctx context.Context, cli command.Cli, id string, quiet bool) error {
+	found, err := cli.Client().ServiceInspect(ctx, id, client.ServiceInspectOptions{})
+	if s := &found.Service; err != nil || isJob(s) || restartsAlways(s) {
+		return servicecli.WaitOnService(ctx, cli, id, quiet)
 	}
 
-	var failed []error
-	for name, s := range pending {
-		done, err := hasConverged(ctx, api, &s)
-		if err != nil {
-			return pending, err
-		}
-
-		switch {
-		case updateFailed(&s):
-			update := s.UpdateStatus
-			failed = append(failed, fmt.Errorf("service %s: %s: %s", name, update.State, update.Message))
-		case done:
-			delete(pending, name)
-		}
-	}
-
-	if len(failed) > 0 {
-		maps.DeleteFunc(pending, func(_ string, s swarm.Service) bool {
-			st := s.ServiceStatus
-			return isUpdating(&s) && st != nil && st.RunningTasks == st.DesiredTasks
-		})
-	}
-
-	return pending, errors.Join(failed...)
-}
-
-// hasConverged reports whether all of the service's desired tasks are running or, for a job, have completed.
-func hasConverged(ctx context.Context, api client.APIClient, s *swarm.Service) (bool, error) {
-	st := s.ServiceStatus
-	if st == nil || isUpdating(s) {
-		return false, nil
-	}
-	if s.Spec.Mode.ReplicatedJob != nil && s.Spec.Mode.ReplicatedJob.TotalCompletions != nil {
-		return st.CompletedTasks >= *s.Spec.Mode.ReplicatedJob.TotalCompletions, nil
-	}
-	if s.Spec.Mode.ReplicatedJob != nil || s.Spec.Mode.GlobalJob != nil {
-		return st.RunningTasks == 0 && st.CompletedTasks > 0, nil
-	}
-
-	policy := s.Spec.TaskTemplate.RestartPolicy
-	alwaysRestarts := policy == nil || policy.Condition == swarm.RestartPolicyConditionAny
-	if st.RunningTasks == st.DesiredTasks || alwaysRestarts {
-		return st.RunningTasks == st.DesiredTasks, nil
-	}
-
-	// Under this restart policy a completed task is not replaced, so it fills its slot too.
-	filters := make(client.Filters).Add("service", s.ID).Add("_up-to-date", "true")
-	list, err := api.TaskList(ctx, client.TaskListOptions{Filters: filters})
-	filledSlots := map[string]bool{}
-	for _, t := range list.Items {
-		running := t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning
-		switch {
-		case !running && t.Status.State != swarm.TaskStateComplete:
-		case s.Spec.Mode.Global == nil:
-			filledSlots[strconv.Itoa(t.Slot)] = true
-		case t.DesiredState == swarm.TaskStateRunning: // DesiredTasks counts only these
-			filledSlots[t.NodeID] = true
-		}
-	}
-
-	return uint64(len(filledSlots)) == st.DesiredTasks, err
-}
-
-func isUpdating(s *swarm.Service) bool {
-	return hasUpdateState(s, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
-}
-
-// updateFailed reports whether the service's last update was paused or rolled back.
-func updateFailed(s *swarm.Service) bool {
-	return hasUpdateState(s,
-		swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
-}
-
-func hasUpdateState(s *swarm.Service, states ...swarm.UpdateState) bool {
-	return s.UpdateStatus != nil && slices.Contains(states, s.UpdateStatus.State)
+	return awaitServices(ctx, cli, make(client.Filters).Add("id", id))
 }
 
 // explainPending prints the task errors and last log lines of services that have not converged. It skips whatever it
 // cannot read, because the caller is already reporting an error.
-func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pending map[string]swarm.Service) {
+func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pending map[string]pendingService) {
 	for _, name := range slices.Sorted(maps.Keys(pending)) {
 		s := pending[name]
 		if st := s.ServiceStatus; st != nil {
 			fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, st.RunningTasks, st.DesiredTasks)
+		}
+		if s.young > 0 {
+			fmt.Fprintf(w, "  %d of them for less than the monitor period of %s\n", s.young, monitorPeriod(&s.Service))
 		}
 
 		list, err := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID)})
@@ -194,6 +144,9 @@ func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pend
 			expected := t.Status.State == swarm.TaskStateRunning || t.Status.State == swarm.TaskStateComplete ||
 				t.DesiredState == swarm.TaskStateShutdown
 			uninformative := t.Status.Err == "" && (expected || failed)
+			if hasExited(&s.Service, t) {
+				text, uninformative = describeExit(t), false
+			}
 			if uninformative || seen[text] {
 				continue
 			}

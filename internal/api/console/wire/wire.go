@@ -65,6 +65,8 @@ type Input struct {
 	// Attachments are the files that Files refer to, such as ".env" for variables. They are not stored (deploy).
 	Attachments []File `json:",omitempty"`
 	Prune       bool   `json:",omitempty"` // deploy: remove the services that Files lack
+	// AcceptCorrections is --accept-corrections (deploy).
+	AcceptCorrections bool `json:",omitempty"`
 
 	Silence cluster.SilenceSpec   `json:",omitzero"` // silence
 	Rule    cluster.AlertRuleSpec `json:",omitzero"` // add-rule, update-rule

@@ -36,6 +36,7 @@ export interface AlertRuleStatus {
   Spec: AlertRuleSpec;
   BuiltIn: boolean;
   Condition: string;
+  Warning?: string;
 }
 
 export interface AlertStatus {
@@ -99,6 +100,7 @@ export interface Explanation {
   ServiceID: string;
   ServiceName: string;
   Rebalancing: boolean;
+  RebalanceNote?: string;
   Nodes?: NodeVerdict[] | null;
   Waiting?: WaitingTasks[] | null;
   Failures?: TaskFailures[] | null;
@@ -134,6 +136,7 @@ export interface Input {
   Files?: File[];
   Attachments?: File[];
   Prune?: boolean;
+  AcceptCorrections?: boolean;
   Silence?: SilenceSpec;
   Rule?: AlertRuleSpec;
   Receiver?: ReceiverSpec;
@@ -286,6 +289,7 @@ export interface ReceiverStatus {
   Spec: ReceiverSpec;
   Delivery: Delivery;
   Queued: number;
+  Warning?: string;
 }
 
 export interface Revision {

@@ -23,6 +23,7 @@ interface Draft {
   variables: string;
   attachments: TextFile[];
   prune: boolean;
+  acceptCorrections: boolean;
 }
 
 interface DraftProps {
@@ -43,10 +44,10 @@ const baseName = (path: string) => path.split(/[/\\]/).at(-1)!;
 
 function newDraft(name: string, base: Source): Draft {
   const files = base.Files?.length ? filesOf(base) : [{ Name: "compose.yaml", Text: name ? "" : example }];
-  return { base, name, files, variables: "", attachments: [], prune: false };
+  return { base, name, files, variables: "", attachments: [], prune: false, acceptCorrections: false };
 }
 
-function toInput({ base, name, files, variables, attachments, prune }: Draft): Input {
+function toInput({ base, name, files, variables, attachments, prune, acceptCorrections }: Draft): Input {
   if (!name.trim()) throw new Failure("Give the stack a name.");
 
   const env = variables ? [{ Name: ".env", Text: variables }] : [];
@@ -56,6 +57,7 @@ function toInput({ base, name, files, variables, attachments, prune }: Draft): I
     Files: files,
     Attachments: [...attachments, ...env],
     Prune: prune,
+    AcceptCorrections: acceptCorrections,
   };
 }
 
@@ -233,6 +235,16 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
           >
             <Diffs from={filesOf(draft.base)} to={draft.files} />
             <PlanView plan={plan} />
+            {(draft.acceptCorrections || plan.error?.message.includes("--accept-corrections")) && (
+              <label class="check">
+                <input
+                  type="checkbox"
+                  checked={draft.acceptCorrections}
+                  onChange={(event) => update({ acceptCorrections: event.currentTarget.checked })}
+                />
+                Accept the corrections
+              </label>
+            )}
             {button ? (
               <div class="controls end">{button}</div>
             ) : (

@@ -1,0 +1,278 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
+const (
+	// defaultMonitor is the time for which a task must stay up, unless update_config says otherwise.
+	defaultMonitor = 5 * time.Second
+	// crashLoopExits is the number of exits in one slot after which a wait gives up. Exits count only while no other
+	// service is still starting, since many programs exit until their database is there.
+	crashLoopExits = 5
+	// labelDependsOn lists the services that a service waits for; see internal/cluster.
+	labelDependsOn = "shoal.depends-on"
+)
+
+// watch follows services until they have converged: each slot has a task that has stayed up for the monitor period,
+// has passed a health check, or has completed and is not to restart.
+type watch struct {
+	api      client.APIClient
+	services client.Filters
+	now      func() time.Time // by the daemon's clock
+
+	upSince map[string]time.Time // by task
+	exited  map[string]bool      // by task
+	// exits counts the recent exits by slot, since the swarm keeps only a few tasks. It is nil before the first look.
+	exits map[string]int
+}
+
+// pendingService is a service that has not converged.
+type pendingService struct {
+	swarm.Service
+	young int // running tasks that have yet to stay up for the monitor period
+}
+
+func newWatch(ctx context.Context, api client.APIClient, services client.Filters) *watch {
+	w := &watch{
+		api:      api,
+		services: services,
+		now:      time.Now,
+		upSince:  map[string]time.Time{},
+		exited:   map[string]bool{},
+	}
+
+	info, _ := api.Info(ctx, client.InfoOptions{}) // the first look reports the error
+	if daemonTime, err := time.Parse(time.RFC3339Nano, info.Info.SystemTime); err == nil {
+		start := time.Now()
+		w.now = func() time.Time { return daemonTime.Add(time.Since(start)) }
+	}
+
+	return w
+}
+
+// look returns the services that have not converged, by name. If one never will, it also returns an error, and omits
+// services that are merely on their way with all their tasks running.
+func (w *watch) look(ctx context.Context) (map[string]pendingService, error) {
+	list, err := w.api.ServiceList(ctx, client.ServiceListOptions{Filters: w.services, Status: true})
+	if err != nil {
+		return nil, err
+	}
+
+	tasks, err := w.listTasks(ctx, list.Items)
+	if err != nil {
+		return nil, err
+	}
+
+	pending := map[string]pendingService{}
+	starting := w.exits == nil
+	for _, s := range list.Items {
+		done, young := w.hasConverged(&s, tasks[s.ID])
+		if !done || updateFailed(&s) {
+			pending[s.Spec.Name] = pendingService{s, young}
+			hasExits := slices.ContainsFunc(tasks[s.ID], func(t swarm.Task) bool { return hasExited(&s, t) })
+			starting = starting || !hasExits && !isGated(&s)
+		}
+	}
+
+	w.countExits(list.Items, tasks)
+	if starting {
+		clear(w.exits)
+	}
+
+	failed := map[string]error{}
+	for name, s := range pending {
+		if err := w.findFailure(&s.Service, tasks[s.ID]); err != nil {
+			failed[name] = fmt.Errorf("service %s: %w", name, err)
+		}
+	}
+
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(pending)) {
+		st := pending[name].ServiceStatus
+		errs = append(errs, failed[name])
+		if len(failed) > 0 && failed[name] == nil && st != nil && st.RunningTasks == st.DesiredTasks {
+			delete(pending, name)
+		}
+	}
+
+	return pending, errors.Join(errs...)
+}
+
+// listTasks returns the tasks that have their service's current spec, by service ID.
+func (w *watch) listTasks(ctx context.Context, services []swarm.Service) (map[string][]swarm.Task, error) {
+	if len(services) == 0 {
+		return nil, nil
+	}
+
+	filters := make(client.Filters).Add("_up-to-date", "true")
+	for _, s := range services {
+		filters.Add("service", s.ID)
+	}
+
+	list, err := w.api.TaskList(ctx, client.TaskListOptions{Filters: filters})
+	tasks := map[string][]swarm.Task{}
+	for _, t := range list.Items {
+		tasks[t.ServiceID] = append(tasks[t.ServiceID], t)
+	}
+
+	return tasks, err
+}
+
+// hasConverged reports whether all slots of a service are filled or, for a job, whether it has completed. It also
+// returns the number of tasks that run but have not yet shown that they stay up.
+func (w *watch) hasConverged(s *swarm.Service, tasks []swarm.Task) (done bool, young int) {
+	st := s.ServiceStatus
+	switch mode := s.Spec.Mode; {
+	case st == nil, isUpdating(s):
+		return false, 0
+	case mode.ReplicatedJob != nil && mode.ReplicatedJob.TotalCompletions != nil:
+		return st.CompletedTasks >= *mode.ReplicatedJob.TotalCompletions, 0
+	case isJob(s):
+		return st.RunningTasks == 0 && st.CompletedTasks > 0, 0
+	}
+
+	// A task with a health check runs only once it has passed. That says little after others have passed and exited.
+	proven := hasHealthCheck(s) && !slices.ContainsFunc(tasks, func(t swarm.Task) bool { return hasExited(s, t) })
+	filled := map[string]bool{}
+	for _, t := range tasks {
+		wanted := t.DesiredState == swarm.TaskStateRunning
+		switch {
+		case t.Status.State == swarm.TaskStateComplete && !restartsAlways(s):
+			if wanted || s.Spec.Mode.Global == nil { // DesiredTasks of a global service counts only the wanted
+				filled[slotOf(t)] = true
+			}
+		case t.Status.State != swarm.TaskStateRunning, !wanted:
+		case proven, w.uptime(t) >= monitorPeriod(s):
+			filled[slotOf(t)] = true
+		default:
+			young++
+		}
+	}
+
+	return young == 0 && uint64(len(filled)) >= st.DesiredTasks && st.RunningTasks <= st.DesiredTasks, young
+}
+
+// uptime returns for how long a task has been running. Its node's clock may be ahead, so the first sight counts too.
+func (w *watch) uptime(t swarm.Task) time.Duration {
+	now := w.now()
+	if _, seen := w.upSince[t.ID]; !seen {
+		w.upSince[t.ID] = slices.MinFunc([]time.Time{now, t.Status.Timestamp}, time.Time.Compare)
+	}
+	return now.Sub(w.upSince[t.ID])
+}
+
+// countExits adds the tasks that have exited since the last look to w.exits.
+func (w *watch) countExits(services []swarm.Service, tasks map[string][]swarm.Task) {
+	if w.exits == nil {
+		w.exits = map[string]int{}
+	}
+
+	for _, s := range services {
+		for _, t := range tasks[s.ID] {
+			if hasExited(&s, t) && !w.exited[t.ID] {
+				w.exited[t.ID] = true
+				w.exits[slotOf(t)]++
+			}
+		}
+	}
+}
+
+// findFailure returns an error if waiting longer for a pending service is of no use.
+func (w *watch) findFailure(s *swarm.Service, tasks []swarm.Task) error {
+	if updateFailed(s) {
+		return fmt.Errorf("%s: %s", s.UpdateStatus.State, s.UpdateStatus.Message)
+	}
+	if isJob(s) || isUpdating(s) { // these have their own policy for failures
+		return nil
+	}
+
+	latest := map[string]swarm.Task{}
+	for _, t := range tasks {
+		if !t.CreatedAt.Before(latest[slotOf(t)].CreatedAt) {
+			latest[slotOf(t)] = t
+		}
+	}
+
+	for _, t := range tasks {
+		switch slot := slotOf(t); {
+		case !hasExited(s, t):
+		case w.exits[slot] >= crashLoopExits:
+			return fmt.Errorf("its tasks keep exiting: %s", describeExit(t))
+		case latest[slot].ID == t.ID && restartCondition(s) == swarm.RestartPolicyConditionNone:
+			return fmt.Errorf("its task has failed, and is not to restart: %s", describeExit(t))
+		}
+	}
+
+	return nil
+}
+
+// hasExited reports whether a task's program has ended although it should not have.
+func hasExited(s *swarm.Service, t swarm.Task) bool {
+	return t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateComplete && restartsAlways(s)
+}
+
+func describeExit(t swarm.Task) string {
+	return cmp.Or(t.Status.Err, `exit 0; if it is to run once, set restart: "no"`)
+}
+
+// slotOf identifies a task's slot among all services. The tasks of a global service all have slot 0.
+func slotOf(t swarm.Task) string {
+	if t.Slot == 0 {
+		return t.ServiceID + "." + t.NodeID
+	}
+	return t.ServiceID + "." + strconv.Itoa(t.Slot)
+}
+
+func isJob(s *swarm.Service) bool {
+	return s.Spec.Mode.ReplicatedJob != nil || s.Spec.Mode.GlobalJob != nil
+}
+
+func restartCondition(s *swarm.Service) swarm.RestartPolicyCondition {
+	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	return cmp.Or(policy.Condition, swarm.RestartPolicyConditionAny)
+}
+
+// restartsAlways reports whether a task of the service is replaced even after it has exited with 0.
+func restartsAlways(s *swarm.Service) bool {
+	return !isJob(s) && restartCondition(s) == swarm.RestartPolicyConditionAny
+}
+
+func monitorPeriod(s *swarm.Service) time.Duration {
+	return cmp.Or(cmp.Or(s.Spec.UpdateConfig, &swarm.UpdateConfig{}).Monitor, defaultMonitor)
+}
+
+// hasHealthCheck reports whether the spec has a health check. That of an image cannot be seen from here.
+func hasHealthCheck(s *swarm.Service) bool {
+	c := s.Spec.TaskTemplate.ContainerSpec
+	return c != nil && c.Healthcheck != nil && len(c.Healthcheck.Test) > 0 && c.Healthcheck.Test[0] != "NONE"
+}
+
+// isGated reports whether a service has started no task because it may be waiting for others.
+func isGated(s *swarm.Service) bool {
+	return s.Spec.Labels[labelDependsOn] != "" && s.ServiceStatus != nil && s.ServiceStatus.RunningTasks == 0
+}
+
+func isUpdating(s *swarm.Service) bool {
+	return hasUpdateState(s, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
+}
+
+// updateFailed reports whether the service's last update was paused or rolled back.
+func updateFailed(s *swarm.Service) bool {
+	return hasUpdateState(s,
+		swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
+}
+
+func hasUpdateState(s *swarm.Service, states ...swarm.UpdateState) bool {
+	return s.UpdateStatus != nil && slices.Contains(states, s.UpdateStatus.State)
+}
