@@ -23,8 +23,8 @@ const (
 	labelServiceName = "com.docker.swarm.service.name"
 
 	beforeTimeout = 4 * time.Hour
-	// A scheduled backup whose command fails is tried again after putOffDelay. It counts as failed once that has gone on
-	// for beforePatience, or for startingPatience if the task is still starting.
+	// A scheduled backup whose command fails is tried again after putOffDelay. It counts as failed once that has gone
+	// on for beforePatience, or for startingPatience if the task is still starting.
 	putOffDelay      = 10 * time.Second
 	beforePatience   = 2 * time.Minute
 	startingPatience = 30 * time.Minute

@@ -114,8 +114,8 @@ func TestAPlaceIsPrunedOnceForAllVolumes(t *testing.T) {
 	r, keep := openFolder(t), cluster.Retention{Days: 1}
 	must(t, r.Prune(t.Context(), "v", keep))
 
-	const plant = `mkdir -p data/00; echo x >data/00/$(printf %064d 0)` // restic's prune deletes a pack that no index has
-	shell(t, r.access.Address, plant)
+	// restic's prune deletes a pack that no index has.
+	shell(t, r.access.Address, `mkdir -p data/00; echo x >data/00/$(printf %064d 0)`)
 	must(t, r.Prune(t.Context(), "v2", keep))
 	if left := shell(t, r.access.Address, "ls data/00"); !strings.Contains(left, "00000000") {
 		t.Error("the second volume has pruned the place again")

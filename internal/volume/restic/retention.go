@@ -91,6 +91,7 @@ func findUncovered(series []cluster.Backup, keep cluster.Retention) (uncovered [
 func periodsOf(t time.Time) [5]string {
 	year, week := t.ISOWeek()
 	return [...]string{
-		t.Format("2006-01-02 15"), t.Format(time.DateOnly), fmt.Sprint(year, week), t.Format("2006-01"), t.Format("2006"),
+		t.Format("2006-01-02 15"), t.Format(time.DateOnly), fmt.Sprint(year, week),
+		t.Format("2006-01"), t.Format("2006"),
 	}
 }
