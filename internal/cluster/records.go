@@ -46,6 +46,8 @@ type Node struct {
 	Encryption Encryption `json:"Encryption,omitzero"`
 	// Addrs holds the host's IPv4 and IPv6 addresses, sorted. It includes ::1 if the host has IPv6.
 	Addrs []netip.Addr `json:",omitempty"`
+	// Stop is set while [Node.IsStopped]. It is a hint of [Level4].
+	Stop NodeStop `json:"Stop,omitzero"`
 }
 
 // Service is a workload that a user wants to run. Spec, PreviousSpec and DefaultData are its spec part; the rest is
@@ -192,6 +194,7 @@ func (n *Node) MergeState(from Object) {
 	n.DiskFull = f.DiskFull
 	n.Encryption = f.Encryption
 	n.Addrs = f.Addrs
+	n.Stop = f.Stop
 }
 
 // MergeState implements [Object].

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/node/manager"
@@ -148,6 +149,17 @@ func (m *member) runRenewals(ctx context.Context, n *localNode) error {
 			}
 		}
 	}
+}
+
+// renewIfPostdated requests a renewal whenever the certificate is not valid yet, until ctx is done. Such a one was
+// signed while the clock was ahead, and its own renewal lies as far in the future.
+func (m *member) renewIfPostdated(ctx context.Context, n *localNode) error {
+	for wait.Sleep(ctx, clockPollInterval) == nil {
+		if m.identity.Get().NotBefore().Sub(n.machine.now()) > pki.Leeway {
+			m.requestRenewal()
+		}
+	}
+	return nil
 }
 
 // renewCertificate requests and installs a new certificate. It returns the role that the certificate grants.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -136,7 +137,7 @@ func clearSwarmDir(dir string) error {
 }
 
 const (
-	// goodbyeTimeout bounds notifying the managers that the node has left.
+	// goodbyeTimeout bounds notifying the managers that the node has left, or that its daemon stops.
 	goodbyeTimeout   = 2 * time.Second
 	maxParallelKills = 8
 )
@@ -149,9 +150,21 @@ func (m *member) announceLeave(ctx context.Context, n *localNode) error {
 		return err
 	}
 
+	return m.sayFarewell(ctx, n, protocol.PathGoodbye)
+}
+
+// sayFarewell posts the node's last message to another manager, if there is one.
+func (m *member) sayFarewell(ctx context.Context, n *localNode, path string) error {
 	addrs := m.otherManagerAddrs()
 	if len(addrs) == 0 {
 		return nil
+	}
+
+	// Through another manager than its own, the message could overtake the last heartbeat.
+	if last := m.link.Load(); last != nil {
+		if i := slices.Index(addrs, last.RemoteAddr().String()); i > 0 {
+			addrs[0], addrs[i] = addrs[i], addrs[0]
+		}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
@@ -164,7 +177,7 @@ func (m *member) announceLeave(ctx context.Context, n *localNode) error {
 		return err
 	}
 
-	return errors.Join(protocol.Post(ctx, l, protocol.PathGoodbye, struct{}{}), l.Close())
+	return errors.Join(protocol.Post(ctx, l, path, struct{}{}), l.Close())
 }
 
 // killTasks sends SIGKILL to all running task containers.

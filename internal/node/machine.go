@@ -58,6 +58,8 @@ type Machine struct {
 	Listen func(addr string) (net.Listener, error)
 	// Clock replaces time.Now for the timestamps of log entries and for certificate renewal. It may jump.
 	Clock func() time.Time
+	// ShuttingDown replaces asking the init system whether the machine is going down.
+	ShuttingDown func() bool
 	// Probe observes a manager's Raft log.
 	Probe consensus.Probe
 }
@@ -164,6 +166,10 @@ func RunOn(ctx context.Context, m Machine, cfg config.Config, log *slog.Logger, 
 	id, err := loadOrCreateEngineID(cfg.DataRoot, nil)
 	if err != nil {
 		return err
+	}
+
+	if m.ShuttingDown == nil {
+		m.ShuttingDown = func() bool { return false }
 	}
 
 	n := &localNode{

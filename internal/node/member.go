@@ -181,6 +181,10 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 			}
 
 			m.stop()
+			if err := m.announceStop(n); err != nil {
+				n.log.Warn("no manager was told that this daemon stops: its tasks are replaced in seconds", "error", err)
+			}
+
 			return nil
 		case <-m.done:
 		}
@@ -246,6 +250,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 	m.agent.Store(a)
 	group.Go(func() error { return a.Run(ctx) })
 	group.Go(func() error { return m.runRenewals(ctx, n) })
+	group.Go(func() error { return m.renewIfPostdated(ctx, n) })
 	group.Go(func() error { return m.persistNodeAddrs(ctx, n) })
 
 	return group.Wait()

@@ -50,7 +50,7 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 	deltas := loadDeltas{}
 
 	var last *Result
-	var at time.Time
+	redated := false
 	changes := 0
 	for _, e := range decoded {
 		if e != nil {
@@ -70,6 +70,11 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 		if s.haltErr != nil {
 			results[i].Err = s.haltErr
 			continue
+		}
+
+		if s.clock.observe(e.At) {
+			redateRecords(t, e.At)
+			redated = true
 		}
 
 		last = results[i]
@@ -95,19 +100,19 @@ func (s *Store) ApplyAll(entries []Entry) []*Result {
 		if e.Request != "" && !slices.ContainsFunc(last.Groups, func(err error) bool { return err != nil }) {
 			s.requests.Record(last.Index, e.Request)
 		}
-
-		if e.At.After(at) {
-			at = e.At
-		}
 	}
 
 	if last == nil {
 		return results
 	}
 
+	if redated {
+		events = []Event{{Reset: true}}
+	}
+
 	deltas.applyTo(t)
 	s.tables = t
-	s.advanceLocked(last.Index, at)
+	s.advanceLocked(last.Index)
 	s.notifyLocked(last.Index, events)
 	return results
 }
@@ -163,16 +168,12 @@ func (s *Store) Advance(index uint64) {
 	defer s.mu.Unlock()
 
 	if index > s.index && s.haltErr == nil {
-		s.advanceLocked(index, s.entryTime)
+		s.advanceLocked(index)
 	}
 }
 
-func (s *Store) advanceLocked(index uint64, at time.Time) {
+func (s *Store) advanceLocked(index uint64) {
 	s.index = index
-	if at.After(s.entryTime) {
-		s.entryTime, s.appliedAt = at, time.Now()
-	}
-
 	close(s.changed)
 	s.changed = make(chan struct{})
 }

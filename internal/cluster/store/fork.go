@@ -1,10 +1,6 @@
 package store
 
-import (
-	"time"
-
-	"shoal.dev/shoal/internal/cluster/once"
-)
+import "shoal.dev/shoal/internal/cluster/once"
 
 // Fork returns an independent copy of the store, for dry runs. The copy costs nothing until it is written to. Later
 // writes to either store are invisible to the other.
@@ -20,12 +16,8 @@ func (s *Store) Fork() *Store {
 	s.mu.Lock()
 	f.tables = s.tables.publish()
 	f.index = s.index
-	f.entryTime = s.entryTime
-	f.appliedAt = time.Now()
 	f.requests = once.HistoryAfter(s.index)
-	if !s.entryTime.IsZero() {
-		f.entryTime = s.nowLocked()
-	}
+	f.clock = s.clock
 	s.mu.Unlock()
 
 	NewLocal(f)

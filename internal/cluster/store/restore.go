@@ -98,9 +98,9 @@ func (s *Store) Restore(r io.Reader) error {
 
 	deltas.applyTo(t)
 	s.tables = t
-	s.entryTime = time.Time{}
+	s.clock.entryTime, s.clock.appliedAt = header.At, time.Now()
 	s.requests = once.HistoryAfter(header.Index)
-	s.advanceLocked(header.Index, header.At)
+	s.advanceLocked(header.Index)
 	s.notifyLocked(header.Index, []Event{{Reset: true}})
 	return nil
 }

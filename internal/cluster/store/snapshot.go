@@ -186,7 +186,7 @@ func (s *Store) beginTx() *Tx {
 	defer s.mu.Unlock()
 
 	base := s.snapshotLocked()
-	return &Tx{Snapshot: &Snapshot{tables: base.tables.fork(), index: s.index, entryTime: s.entryTime}, base: base}
+	return &Tx{Snapshot: &Snapshot{tables: base.tables.fork(), index: s.index, entryTime: base.entryTime}, base: base}
 }
 
 // Events describes the writes so far, each relative to the records before the transaction.

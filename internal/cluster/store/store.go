@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
@@ -41,15 +40,13 @@ const maxEntryBytes = 4 << 20
 
 // Store is one manager's replica.
 type Store struct {
-	mu        sync.Mutex       // guards the fields below and serializes Apply and Restore
-	tables    *tables          // as of the last applied entry
-	index     uint64           // last applied entry
-	entryTime time.Time        // the latest time of any applied entry
-	appliedAt time.Time        // when entryTime was set, with a monotonic reading
-	wallClock func() time.Time // nil means time.Now
-	changed   chan struct{}    // closed and replaced when index changes
-	haltErr   error            // see Err
-	halted    chan struct{}    // closed when haltErr is set
+	mu        sync.Mutex // guards the fields below and serializes Apply and Restore
+	tables    *tables    // as of the last applied entry
+	index     uint64     // last applied entry
+	clock     swarmClock
+	changed   chan struct{} // closed and replaced when index changes
+	haltErr   error         // see Err
+	halted    chan struct{} // closed when haltErr is set
 	watchers  map[*Watcher]struct{}
 	requests  once.History
 	interner  *interner      // has its own lock
@@ -85,45 +82,6 @@ func (s *Store) Index() uint64 {
 	return s.index
 }
 
-// slewDivisor slows swarm time by a tenth while it is ahead of the wall clock, as it is after a leader with a fast
-// clock. A lead of ten minutes is gone after a hundred, and timers run only slightly long.
-const slewDivisor = 10
-
-// Now returns swarm time, the clock that stamps log entries. It normally equals the wall clock, but never goes
-// backward on one manager, and a new leader continues from its predecessor's last entry even if its own clock is
-// behind. Swarm time then runs slow until the wall clock catches up.
-func (s *Store) Now() time.Time {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.nowLocked()
-}
-
-func (s *Store) nowLocked() time.Time {
-	now := time.Now()
-	wall := now
-	if s.wallClock != nil {
-		wall = s.wallClock()
-	}
-
-	if s.entryTime.IsZero() {
-		return wall.UTC().Round(0)
-	}
-
-	elapsed := now.Sub(s.appliedAt)
-	if t := s.entryTime.Add(elapsed - elapsed/slewDivisor); t.After(wall) {
-		return t.UTC().Round(0)
-	}
-
-	return wall.UTC().Round(0)
-}
-
-// SetClock replaces the wall clock. The simulator uses it to make the clock jump.
-func (s *Store) SetClock(wall func() time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.wallClock = wall
-}
-
 // WaitIndex waits until the store has applied the entry at index.
 func (s *Store) WaitIndex(ctx context.Context, index uint64) error {
 	for {
@@ -152,7 +110,7 @@ func (s *Store) Snapshot() *Snapshot {
 }
 
 func (s *Store) snapshotLocked() *Snapshot {
-	return &Snapshot{tables: s.tables.publish(), index: s.index, entryTime: s.entryTime}
+	return &Snapshot{tables: s.tables.publish(), index: s.index, entryTime: s.clock.entryTime}
 }
 
 // Update runs fn in a transaction and commits its writes as one group. After a conflict it runs fn again on the

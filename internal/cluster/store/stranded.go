@@ -15,7 +15,7 @@ func (s *Snapshot) IsStranded(t *cluster.Task) bool {
 	if t.Data == cluster.DataSuperseded {
 		return false
 	}
-	if n, ok := Get[*cluster.Node](s, t.NodeID); !ok || n.Status.State != swarm.NodeStateDown {
+	if n, ok := Get[*cluster.Node](s, t.NodeID); !ok || !n.IsDownFor(t.ID) {
 		return false
 	}
 

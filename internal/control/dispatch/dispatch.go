@@ -117,7 +117,8 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("POST "+protocol.PathHeartbeat, s.serveHeartbeat)
 	mux.HandleFunc("POST "+protocol.PathLiveness, s.serveLiveness)
 	mux.HandleFunc("POST "+protocol.PathUsage, s.serveUsage)
-	mux.HandleFunc("POST "+protocol.PathGoodbye, s.serveGoodbye)
+	mux.HandleFunc("POST "+protocol.PathGoodbye, s.serveFarewell(farewellLeft))
+	mux.HandleFunc("POST "+protocol.PathStopped, s.serveFarewell(farewellStopped))
 	mux.HandleFunc("POST "+protocol.PathLease, s.serveLease)
 	return mux
 }

@@ -48,7 +48,26 @@ type nodeContact struct {
 	applied     uint64        // store version that its kernel has applied
 	local       bool          // received directly, not through another manager
 	clockOffset time.Duration // how far its clock is ahead
-	left        bool          // it announced that it is leaving the swarm
+	farewell    farewell
+}
+
+// farewell is what a node's last message said about the silence that follows.
+type farewell int
+
+const (
+	farewellNone    farewell = iota
+	farewellLeft             // it is leaving the swarm
+	farewellStopped          // its daemon stops, and its tasks go on
+)
+
+func farewellOf(c protocol.NodeContact) farewell {
+	switch {
+	case c.Gone:
+		return farewellLeft
+	case c.Stopped:
+		return farewellStopped
+	}
+	return farewellNone
 }
 
 func newLivenessTracker() livenessTracker {
@@ -64,7 +83,7 @@ func (l *livenessTracker) reportNow() {
 }
 
 // record notes a contact with a node, unless a later one is known. It returns how long the node had been silent.
-func (l *livenessTracker) record(node string, at time.Time, applied *uint64, local, left bool) time.Duration {
+func (l *livenessTracker) record(node string, at time.Time, applied *uint64, local bool, f farewell) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -81,7 +100,7 @@ func (l *livenessTracker) record(node string, at time.Time, applied *uint64, loc
 	silence := at.Sub(contact.at)
 	contact.at = at
 	contact.local = local
-	contact.left = left
+	contact.farewell = f
 	if applied != nil {
 		contact.applied = *applied
 	}
@@ -103,7 +122,7 @@ func (l *livenessTracker) age(node string) (time.Duration, bool) {
 
 // recordContact notes a request from a node to this manager. applied is nil if the request does not include it.
 func (s *Server) recordContact(node string, applied *uint64, newSession bool) {
-	silence := s.liveness.record(node, time.Now(), applied, true, false)
+	silence := s.liveness.record(node, time.Now(), applied, true, farewellNone)
 	if newSession || silence > missedPeriods*heartbeatPeriod(s.cfg.Store.Snapshot()) {
 		s.liveness.reportNow()
 		s.cfg.Notify(node)
@@ -153,26 +172,47 @@ func (s *Server) Applied(nodeID string) uint64 {
 	return 0
 }
 
-// Gone reports whether the node's last message announced that it is leaving the swarm.
-func (s *Server) Gone(nodeID string) bool {
-	s.liveness.mu.Lock()
-	defer s.liveness.mu.Unlock()
+// lastFarewell returns the farewell in a node's last message, and that message's age.
+func (l *livenessTracker) lastFarewell(node string) (farewell, time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	contact := s.liveness.nodes[nodeID]
-	return contact != nil && contact.left
+	contact := l.nodes[node]
+	if contact == nil {
+		return farewellNone, 0
+	}
+	return contact.farewell, time.Since(contact.at)
 }
 
-func (s *Server) serveGoodbye(w http.ResponseWriter, r *http.Request) {
-	peer, ok := link.PeerFrom(r.Context())
-	if !ok || !isMember(s.cfg.Store.Snapshot(), peer.NodeID) {
-		writeError(w, http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", peer.NodeID))
-		return
-	}
+// Gone reports whether the node's last message announced that it is leaving the swarm.
+func (s *Server) Gone(nodeID string) bool {
+	f, _ := s.liveness.lastFarewell(nodeID)
+	return f == farewellLeft
+}
 
-	s.liveness.record(peer.NodeID, time.Now(), nil, true, true)
-	s.liveness.reportNow()
-	s.cfg.Notify(peer.NodeID)
-	w.WriteHeader(http.StatusNoContent)
+// StoppedAt returns when, in swarm time, the node announced that its daemon stops. ok is false unless that was its
+// last message. It may predate this term, since a leader hands over before it stops.
+func (s *Server) StoppedAt(nodeID string) (at time.Time, ok bool) {
+	f, age := s.liveness.lastFarewell(nodeID)
+	if f != farewellStopped {
+		return time.Time{}, false
+	}
+	return s.cfg.Store.Now().Add(-age), true
+}
+
+func (s *Server) serveFarewell(f farewell) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		peer, ok := link.PeerFrom(r.Context())
+		if !ok || !isMember(s.cfg.Store.Snapshot(), peer.NodeID) {
+			writeError(w, http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", peer.NodeID))
+			return
+		}
+
+		s.liveness.record(peer.NodeID, time.Now(), nil, true, f)
+		s.liveness.reportNow()
+		s.cfg.Notify(peer.NodeID)
+		w.WriteHeader(http.StatusNoContent)
+	}
 }
 
 func (s *Server) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
@@ -266,9 +306,10 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 		}
 
 		advanced := contact.Applied > s.Applied(contact.NodeID)
-		justLeft := contact.Gone && !s.Gone(contact.NodeID)
-		silence := s.liveness.record(contact.NodeID, now.Add(-contact.Age), &contact.Applied, false, contact.Gone)
-		if silence > missedPeriods*period || advanced || justLeft {
+		known, _ := s.liveness.lastFarewell(contact.NodeID)
+		said := farewellOf(contact)
+		silence := s.liveness.record(contact.NodeID, now.Add(-contact.Age), &contact.Applied, false, said)
+		if silence > missedPeriods*period || advanced || said != farewellNone && said != known {
 			s.cfg.Notify(contact.NodeID)
 		}
 
@@ -353,7 +394,8 @@ func (l *livenessTracker) buildReport() protocol.LivenessRequest {
 				Age:         age,
 				Applied:     contact.applied,
 				ClockOffset: contact.clockOffset,
-				Gone:        contact.left,
+				Gone:        contact.farewell == farewellLeft,
+				Stopped:     contact.farewell == farewellStopped,
 			})
 		}
 	}

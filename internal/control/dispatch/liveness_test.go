@@ -9,7 +9,6 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/link/protocol"
@@ -154,24 +153,8 @@ func TestAJumpOfTimeMakesNobodySilent(t *testing.T) {
 		heartbeat(t, w.dial(s, "n1"), 0)
 		time.Sleep(time.Second)
 
-		// An entry from a manager whose clock is an hour fast moves swarm time forward.
 		before := w.store.Now()
-		type entry struct {
-			At     time.Time
-			Groups []store.Group
-		}
-		data, err := store.Marshal(struct {
-			Format int
-			Entry  entry
-		}{1, entry{At: before.Add(time.Hour)}})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		if r := w.store.Apply(w.store.Index()+1, data); r.Err != nil {
-			t.Fatal(r.Err)
-		}
-
+		w.store.SetClock(func() time.Time { return time.Now().Add(time.Hour) })
 		if d := w.store.Now().Sub(before); d < time.Hour {
 			t.Fatalf("swarm time went on by %s only", d)
 		}

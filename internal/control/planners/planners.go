@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/alert"
 	"shoal.dev/shoal/internal/control/reconcile/authority"
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
+	"shoal.dev/shoal/internal/control/reconcile/clock"
 	"shoal.dev/shoal/internal/control/reconcile/gate"
 	"shoal.dev/shoal/internal/control/reconcile/level"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
@@ -22,6 +23,7 @@ import (
 // All returns the leader's planners in the order in which they run.
 func All() []reconcile.Planner {
 	return []reconcile.Planner{
+		clock.Planner{},
 		liveness.Planner{},
 		schedule.Planner{},
 		autoscale.Planner{},

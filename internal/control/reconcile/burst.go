@@ -30,7 +30,7 @@ func (b *burst) admit(events []store.Event, now time.Time) (due []store.Event) {
 		}
 
 		switch {
-		case now.Sub(b.last) >= b.gap:
+		case now.Sub(b.last).Abs() >= b.gap:
 			due = append(due, e)
 		case len(b.held) == 0:
 			b.held, b.heldSince = []store.Event{e}, now

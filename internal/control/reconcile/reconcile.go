@@ -35,12 +35,26 @@ type Planner interface {
 type Env struct {
 	// Now is the current swarm time: the leader's clock, continued monotonically from the Raft log.
 	Now time.Time
+	// Jump is the latest jump of the leader's clock; see [Env.DeletionTime].
+	Jump store.ClockJump
 	// NewID returns an ID for a new record.
 	NewID func() string
 	// Observed provides the state that is not in the store.
 	Observed Observed
 	// drafts holds the tasks created earlier in this round; see WaitingTasks.
 	drafts []*cluster.Task
+}
+
+// jumpHold is how long a forward jump of the clock must stand before records are deleted because of it.
+const jumpHold = 24 * time.Hour
+
+// DeletionTime returns when to delete a record that expires at the given time. That is later if the clock has just
+// jumped over the expiry, and may yet be corrected.
+func (e Env) DeletionTime(expiry time.Time) time.Time {
+	if expiry.After(e.Jump.At.Add(-e.Jump.By)) && expiry.Before(e.Jump.At) {
+		return e.Jump.At.Add(jumpHold)
+	}
+	return expiry
 }
 
 // Observed provides volatile information about nodes that never goes through Raft. It is safe for concurrent use.
@@ -72,6 +86,14 @@ type DepartureObserver interface {
 	Gone(nodeID string) bool
 }
 
+// StopObserver is an optional interface of an [Observed].
+type StopObserver interface {
+	// StoppedAt returns when the node announced that its daemon stops. ok is false if it has been heard from since.
+	StoppedAt(nodeID string) (at time.Time, ok bool)
+	// MachineLost reports whether the machine of a stopped daemon has ceased to answer.
+	MachineLost(nodeID string) bool
+}
+
 // LeaseObserver is an optional interface of an [Observed].
 type LeaseObserver interface {
 	// RefusedFor returns a lower bound of how long the volumes of a move have been refusing leases. Unlike swarm time,
@@ -85,6 +107,8 @@ type Plan struct {
 	Groups []store.Group
 	// ReplanAt is when to replan the key even if nothing changes. Zero means never.
 	ReplanAt time.Time
+	// ReplanAll makes every planner plan all its keys in the next round. It is for changes that their Keys ignore.
+	ReplanAll bool
 	// Reasons explains why desired changes could not be planned.
 	Reasons []string
 }

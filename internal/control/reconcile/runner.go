@@ -49,6 +49,7 @@ type Runner struct {
 	pokes   []poke
 
 	progress progress
+	lastStep time.Time // swarm time of the previous round
 
 	outcomesMu sync.Mutex // guards the outcomes of a round while it commits
 
@@ -121,6 +122,7 @@ func (r *Runner) startWatch() {
 
 func (r *Runner) markAllDirty(snap *store.Snapshot) {
 	for _, q := range r.queues {
+		clear(q.notBefore)
 		q.markDirty(q.planner.AllKeys(snap)...)
 	}
 }
@@ -157,7 +159,7 @@ func (r *Runner) waitToRetry(ctx context.Context, d time.Duration, err error) er
 func (r *Runner) waitForWork(ctx context.Context, next time.Time) error {
 	d := maxIdle
 	if !next.IsZero() {
-		d = min(d, next.Sub(r.cfg.Store.Now()))
+		d = min(d, next.Sub(r.cfg.Store.Now()), next.Sub(r.lastStep)) // the clock may just have been set back
 	}
 
 	if d <= 0 {
@@ -204,6 +206,10 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 		r.startWatch()
 	}
 
+	if err := r.followClock(ctx, now); err != nil {
+		return time.Time{}, err
+	}
+
 	events, _ := r.watcher.Take()
 	snap := r.cfg.Store.Snapshot()
 	r.collectDirty(snap, r.burst.admit(events, now))
@@ -211,9 +217,15 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 	r.progress.setStarted(time.Now())
 	defer r.progress.setStarted(time.Time{})
 
-	env := Env{Now: now, NewID: r.cfg.NewID, Observed: r.cfg.Observed}
+	env := Env{
+		Now:      now,
+		Jump:     r.cfg.Store.LastClockJump(),
+		NewID:    r.cfg.NewID,
+		Observed: r.cfg.Observed,
+	}
 	commits := newCommitter(ctx, r)
 	var outcomes []*outcome
+	replanAll := false
 
 	for _, q := range r.queues {
 		// Tasks drafted by earlier planners have caused no store event yet.
@@ -226,6 +238,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 			env.drafts = commits.tasks
 			p := q.planner.Plan(snap, key, env)
 			q.setTimer(key, p.ReplanAt)
+			replanAll = replanAll || p.ReplanAll
 			r.setReasons(q.planner.Name(), key, p.Reasons)
 			o := &outcome{queue: q, key: key}
 			outcomes = append(outcomes, o)
@@ -238,6 +251,10 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 		return time.Time{}, err
 	}
 
+	if replanAll {
+		r.markAllDirty(r.cfg.Store.Snapshot())
+	}
+
 	for _, o := range outcomes {
 		o.queue.recordOutcome(o.key, o.committed, o.failed, now)
 	}
@@ -248,6 +265,26 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 	}
 
 	return next, nil
+}
+
+// followClock starts afresh if swarm time was set back, which leaves all timers in the future. Its empty entry takes
+// the corrected time to every manager; if that fails, the next entry does.
+func (r *Runner) followClock(ctx context.Context, now time.Time) error {
+	setBack := r.lastStep.Sub(now) > store.MaxLead/2
+	r.lastStep = now
+	if !setBack {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
+	defer cancel()
+
+	if _, _, err := r.cfg.Store.Propose(ctx, nil); errors.Is(err, store.ErrNotLeader) {
+		return err
+	}
+
+	r.markAllDirty(r.cfg.Store.Snapshot())
+	return nil
 }
 
 // collectDirty marks the keys affected by events and by calls of Poke.

@@ -111,7 +111,11 @@ func (is *issuer) run(ctx context.Context, watcher *store.Watcher) {
 // deleteUnused deletes the records of names without a route. It keeps valid certificates and running backoffs, so that
 // deploying a service again costs no order.
 func (is *issuer) deleteUnused(ctx context.Context, wanted map[string]bool) {
-	now := is.Store.Now()
+	now := is.Store.WallClock()
+	if jump := is.Store.LastClockJump(); now.Sub(jump.At).Abs() < 24*time.Hour {
+		return // the date may be false
+	}
+
 	_, err := is.update(ctx, func(tx *store.Tx) error {
 		for cert := range store.List[*cluster.Certificate](tx.Snapshot) {
 			if !wanted[cert.ID] && now.After(cert.NotAfter) && now.After(cert.RetryAt) {

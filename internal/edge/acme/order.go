@@ -132,7 +132,7 @@ func (is *issuer) newRecord(host string, chain []byte, key *ecdsa.PrivateKey) (*
 
 	// Accepting a certificate that is already due would order the next at once.
 	renewAt := leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3)
-	if renewAt.Before(is.Store.Now()) {
+	if renewAt.Before(is.Store.WallClock()) {
 		return nil, fmt.Errorf("the new certificate expires at %s: check the leader's clock", leaf.NotAfter)
 	}
 

@@ -43,11 +43,11 @@ func recordFailure(cert *cluster.Certificate, problem string, now time.Time) {
 
 // maintain keeps one host's certificate valid until ctx is done.
 func (is *issuer) maintain(ctx context.Context, host string) {
-	var nextAdvice time.Time
+	var advisedAt time.Time
 	probeDelay := minProbeDelay
 
 	for ctx.Err() == nil {
-		cert, now := recordOf(is.Store.Snapshot(), host), is.Store.Now()
+		cert, now := recordOf(is.Store.Snapshot(), host), is.Store.WallClock()
 		delay := nextOrder(cert, is.settings.Spec.CA).Sub(now)
 
 		var err error
@@ -56,10 +56,10 @@ func (is *issuer) maintain(ctx context.Context, host string) {
 			err = is.obtain(ctx, cert)
 			delay = probeDelay
 			probeDelay = min(2*probeDelay, maxProbeDelay)
-		case cert.CA == is.settings.Spec.CA && now.After(nextAdvice):
+		case cert.CA == is.settings.Spec.CA && now.Sub(advisedAt).Abs() > adviceInterval:
 			err = is.followAdvice(ctx, cert)
 			delay = 0
-			nextAdvice = now.Add(adviceInterval)
+			advisedAt = now
 		}
 
 		if err != nil && ctx.Err() == nil {
@@ -92,7 +92,7 @@ func (is *issuer) obtain(ctx context.Context, old *cluster.Certificate) error {
 
 		is.Log.Warn("cannot obtain a certificate", "host", host, "error", orderErr)
 		return is.saveOutcome(ctx, host, func(c *cluster.Certificate) {
-			recordFailure(c, explainOrderError(orderErr), is.Store.Now())
+			recordFailure(c, explainOrderError(orderErr), is.Store.WallClock())
 		})
 	}
 

@@ -34,6 +34,7 @@ const (
 	PathLiveness  = "/dispatch/v1/heard"     // POST LivenessRequest, from managers only
 	PathUsage     = "/dispatch/v1/usage"     // POST UsageRequest
 	PathGoodbye   = "/dispatch/v1/goodbye"   // POST, from a leaving node that has stopped its tasks
+	PathStopped   = "/dispatch/v1/stopped"   // POST, from a daemon that stops and leaves its tasks running; level 4
 )
 
 // DefaultHeartbeatPeriod is the heartbeat period if the swarm's settings specify none.
@@ -282,6 +283,8 @@ type NodeContact struct {
 	ClockOffset time.Duration `json:",omitempty"`
 	// Gone means that the node announced it is leaving the swarm.
 	Gone bool `json:",omitempty"`
+	// Stopped means that the node announced that its daemon stops. Managers below level 4 ignore it.
+	Stopped bool `json:",omitempty"`
 }
 
 // EncodeFrame encodes a frame for [ReadFrame], prefixed with its length as four big-endian bytes.

@@ -30,6 +30,7 @@ func builtIns() []Rule {
 		builtIn("node-disk", warning, 5*minute, "a disk is over 85 % full", eachNode(nodeDisk)),
 		builtIn("node-memory", warning, 5*minute, "under 5 % of memory is available", eachNode(nodeMemory)),
 		builtIn("clock", warning, 10*minute, "a node's clock is over 30 s off", eachNode(nodeClock)),
+		builtIn("clock-jump", warning, atOnce, "the leader's clock jumped over 10 min", clockJumped),
 		builtIn("certificate", warning, 10*minute, "a node's certificate expires soon", eachNode(nodeCertificate)),
 		builtIn("service-down", critical, minute/2, "no task of a service runs", eachService(serviceDown)),
 		builtIn("service-short", warning, 2*minute, "fewer tasks run than should", eachService(serviceShort)),

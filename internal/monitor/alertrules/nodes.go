@@ -2,11 +2,13 @@ package alertrules
 
 import (
 	"fmt"
+	"iter"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -16,14 +18,18 @@ const (
 	// expiryWarning is how long before its end a certificate that was not renewed becomes a problem.
 	expiryWarning = 7 * 24 * time.Hour
 	expiryLayout  = "2006-01-02 15:04 MST"
+	// clockJumpWarning is how long a jump of the leader's clock stays a problem.
+	clockJumpWarning = time.Hour
 )
 
 func nodeDown(_ *World, n *cluster.Node) Verdict {
 	switch {
-	case n.Status.State != swarm.NodeStateDown:
+	case n.Status.State != swarm.NodeStateDown && !n.IsStopped():
 		return fine("is up again")
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return fine("is drained")
+	case n.IsStopped():
+		return problem("has a stopped daemon").because("start it within two minutes, or its tasks are replaced")
 	}
 	return problem("is down").because("it sends no heartbeats: bring it back, or drain or remove it")
 }
@@ -97,6 +103,26 @@ func nodeClock(w *World, n *cluster.Node) Verdict {
 		return fine("has the right time again")
 	}
 	return problem("has a clock that is %s off", offset.Abs().Round(time.Second)).because("set all clocks by NTP")
+}
+
+// clockJumped watches the leader's clock, which no other may be there to compare with.
+func clockJumped(w *World) iter.Seq2[cluster.AlertSubject, Verdict] {
+	jump := w.signals.ClockJump
+	by := timespec.Approximate(jump.By.Abs())
+
+	var verdict Verdict
+	switch {
+	case w.now.Sub(jump.At).Abs() > clockJumpWarning:
+		verdict = fine("has not jumped for an hour")
+	case jump.By > 0:
+		verdict = problem("jumped ahead by %s", by).because("if the date is wrong, set the leader's clock by NTP")
+	default:
+		verdict = problem("was set back by %s", by).because("check the leader's clock, and what was scheduled meanwhile")
+	}
+
+	return func(yield func(cluster.AlertSubject, Verdict) bool) {
+		yield(cluster.AlertSubject{Kind: cluster.KindSwarm, ID: "clock", Name: "clock"}, verdict)
+	}
 }
 
 func nodeCertificate(w *World, n *cluster.Node) Verdict {

@@ -22,6 +22,8 @@ type Signals struct {
 	Voters map[string]bool
 	// ClockOffsets has an entry for each node whose clock is too far off.
 	ClockOffsets map[string]time.Duration
+	// ClockJump is the latest jump of this manager's clock.
+	ClockJump store.ClockJump
 
 	Outside Outside
 }

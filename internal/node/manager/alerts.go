@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/dispatch"
+	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/alert"
 	"shoal.dev/shoal/internal/monitor/alertrules"
 	"shoal.dev/shoal/internal/monitor/notify"
@@ -26,10 +27,14 @@ func (m *Manager) Sender() *notify.Sender {
 // observer provides the planners with the state that is not in the records.
 type observer struct {
 	*dispatch.Server
+	*machineProbes
 	manager *Manager
 }
 
-var _ alert.SignalObserver = observer{}
+var (
+	_ alert.SignalObserver   = observer{}
+	_ reconcile.StopObserver = observer{}
+)
 
 func (o observer) Signals() alertrules.Signals {
 	m := o.manager
@@ -40,6 +45,7 @@ func (o observer) Signals() alertrules.Signals {
 		}
 	}
 
+	s.ClockJump = m.store.LastClockJump()
 	s.Reports = m.UsageReports()
 	if s.Reports != nil {
 		s.Voters = m.reachableVoters()

@@ -108,9 +108,17 @@ func (m *Manager) takeOver(ctx context.Context) error {
 
 // runPlanners runs the planners until ctx is done or this manager has lost leadership.
 func (m *Manager) runPlanners(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	var probing sync.WaitGroup
+	defer probing.Wait()
+	defer cancel()
+
+	probes := &machineProbes{store: m.store, dial: m.cfg.Dial}
+	probing.Go(func() { probes.run(ctx) })
+
 	runner := reconcile.NewRunner(reconcile.Config{
 		Store:    m.store,
-		Observed: observer{m.dispatch, m},
+		Observed: observer{m.dispatch, probes, m},
 		NewID:    cluster.NewID,
 		BurstGap: burstGap,
 		Log:      m.log,

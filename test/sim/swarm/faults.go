@@ -30,7 +30,8 @@ func (w *world) injectFaults(faults []fault) {
 // injectFault applies one fault and returns when it is over.
 func (w *world) injectFault(f fault, rng *rand.Rand) {
 	h := w.hosts[f.host]
-	if leader := w.leader(); leader != nil && slices.Contains([]string{killLeader, cutLeader, demoteLeader}, f.kind) {
+	onLeader := slices.Contains([]string{killLeader, cutLeader, demoteLeader, jumpClock}, f.kind)
+	if leader := w.leader(); leader != nil && onLeader {
 		h = leader
 		w.tracef("%s leads", h.name)
 	}
@@ -81,8 +82,9 @@ func (w *world) injectFault(f fault, rng *rand.Rand) {
 		w.downFor(f.duration, true, h)
 	case blackout:
 		w.downFor(f.duration, true, w.hosts...)
-	case restart:
+	case restart, stopDaemon:
 		h.stop()
+		time.Sleep(f.duration)
 		h.start()
 	case crashInWrite:
 		h.crashAt.Store(f.amount)
@@ -99,6 +101,10 @@ func (w *world) injectFault(f fault, rng *rand.Rand) {
 		h.diskFull.Store(false)
 	case setClock:
 		h.clockOffset.Store(f.amount * int64(time.Second))
+	case jumpClock:
+		h.clockOffset.Store(int64(year))
+		time.Sleep(f.duration)
+		h.clockOffset.Store(0)
 	case promote:
 		w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
 	case demote, demoteLeader:

@@ -49,9 +49,10 @@ type host struct {
 	crashAt atomic.Int64
 	diskLag atomic.Int64 // nanoseconds that a write takes
 	// entryLag is the extra latency of log appends, in nanoseconds. It slows commits but not elections.
-	entryLag    atomic.Int64
-	diskFull    atomic.Bool  // entries cannot be written
-	clockOffset atomic.Int64 // nanoseconds that the host's clock is ahead
+	entryLag     atomic.Int64
+	diskFull     atomic.Bool  // entries cannot be written
+	clockOffset  atomic.Int64 // nanoseconds that the host's clock is ahead
+	shuttingDown atomic.Bool  // a daemon that stops is told that the machine goes down too
 }
 
 // process is one run of a daemon.
@@ -143,6 +144,8 @@ func (h *host) start() {
 		Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return h.world.net.dial(ctx, proc, addr) },
 		Listen: func(addr string) (net.Listener, error) { return h.world.net.listen(proc, addr) },
 		Clock:  func() time.Time { return time.Now().Add(time.Duration(h.clockOffset.Load())) },
+
+		ShuttingDown: h.shuttingDown.Load,
 	}
 
 	disk := h.disk
@@ -178,12 +181,12 @@ func (h *host) stop() {
 	h.mu.Lock()
 	h.proc = nil
 	h.mu.Unlock()
+	proc.cancel()
+	<-proc.done
 	proc.once.Do(func() {
 		close(proc.dead)
 		close(proc.diskSaved)
 	})
-	proc.cancel()
-	<-proc.done
 	h.world.net.closeSockets(proc)
 }
 

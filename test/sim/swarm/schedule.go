@@ -76,6 +76,8 @@ const (
 	leave        = "leaves, is removed and joins again"
 	crashTask    = "has a container that fails"
 	setClock     = "has a skewed clock,"
+	jumpClock    = "(the leader) has a clock that is a year ahead"
+	stopDaemon   = "has its daemon stopped"
 	replace      = "dies for good, is removed at once and replaced"
 )
 
@@ -165,6 +167,18 @@ func newSchedule(seed uint64, length time.Duration) schedule {
 		})
 	}
 
+	rng = rand.New(rand.NewPCG(seed, 0x7ea2))
+	for _, kind := range []string{jumpClock, stopDaemon} {
+		if rng.IntN(3) == 0 {
+			s.faults = append(s.faults, fault{
+				at:       randomDuration(rng, 0, length),
+				kind:     kind,
+				host:     rng.IntN(hosts),
+				duration: randomDuration(rng, time.Second, 20*time.Second),
+			})
+		}
+	}
+
 	rng = rand.New(rand.NewPCG(seed, 0xdead))
 	for range rng.IntN(3) {
 		at := randomDuration(rng, 0, length)
@@ -174,6 +188,8 @@ func newSchedule(seed uint64, length time.Duration) schedule {
 	slices.SortStableFunc(s.faults, func(a, b fault) int { return cmp.Compare(a.at, b.at) })
 	return s
 }
+
+const year = 365 * 24 * time.Hour
 
 // maxClockSkew is the largest clock error that a swarm tolerates, in seconds.
 const maxClockSkew = 600

@@ -162,12 +162,18 @@ func newProblem(a *cluster.AlertInfo) wire.Problem {
 func (s *Swarm) brokenNodes() (broken []cluster.AlertInfo) {
 	for n := range store.List[*cluster.Node](s.Records) {
 		row := s.counted().nodes[n.ID]
-		if isDown(row) && n.Spec.Availability != swarm.NodeAvailabilityDrain && !cluster.AlertsOff(n.Spec.Labels) {
+		what := " is down"
+		if n.IsStopped() {
+			what = " has a stopped daemon"
+		}
+
+		watched := n.Spec.Availability != swarm.NodeAvailabilityDrain && !cluster.AlertsOff(n.Spec.Labels)
+		if watched && (isDown(row) || n.IsStopped()) {
 			broken = append(broken, cluster.AlertInfo{
 				Rule:    "node-down",
 				Subject: cluster.AlertSubject{Kind: cluster.KindNode, ID: n.ID},
 				Level:   cluster.AlertCritical,
-				What:    row.Name + " is down",
+				What:    row.Name + what,
 				Why:     n.Status.Message,
 			})
 		}

@@ -117,12 +117,12 @@ func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 // reconnecting, with stale routes, and about to become ready.
 const rejoinWindow = time.Minute
 
-// minAppliedVersion returns the lowest network version applied by any ready node and, optionally, by any node heard
-// within rejoinWindow. A node that was away for longer receives the full state before it takes part again.
+// minAppliedVersion returns the lowest network version applied by any ready node and, optionally, by any node that is
+// stopped or was heard within rejoinWindow. One that was away for longer receives the full state before it takes part.
 func minAppliedVersion(snap *store.Snapshot, env reconcile.Env, includeRejoining bool) uint64 {
 	lowest := snap.Index()
 	for n := range store.List[*cluster.Node](snap) {
-		wait := n.Status.State == swarm.NodeStateReady
+		wait := n.Status.State == swarm.NodeStateReady || includeRejoining && n.IsStopped()
 		if at, ok := env.Observed.LastHeard(n.ID); includeRejoining && ok && env.Now.Sub(at) < rejoinWindow {
 			wait = true
 		}

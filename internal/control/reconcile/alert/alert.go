@@ -126,7 +126,7 @@ func listAlerts(snap *store.Snapshot) (open map[string]bySubject, cleared []*clu
 // tidy deletes the records that are no longer needed, and adds the notices of cleared alerts that found no room before.
 func (b *planBuilder) tidy(cleared []*cluster.Alert) {
 	for s := range store.List[*cluster.Silence](b.snap) {
-		if !b.env.Now.Before(s.Until) {
+		if !b.env.Now.Before(b.env.DeletionTime(s.Until)) {
 			b.remove(s)
 		}
 	}
@@ -138,7 +138,7 @@ func (b *planBuilder) tidy(cleared []*cluster.Alert) {
 	}
 
 	for i, a := range cleared {
-		if i >= maxCleared || b.env.Now.Sub(a.ClearedAt) > maxClearedAge {
+		if i >= maxCleared || b.env.Now.After(b.env.DeletionTime(a.ClearedAt.Add(maxClearedAge))) {
 			b.remove(a)
 		} else if len(a.Notified) > 0 {
 			b.save(a, a.AlertInfo)

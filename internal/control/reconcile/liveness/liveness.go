@@ -2,6 +2,9 @@
 //
 // It writes the state and message of a node's status. It does not contact nodes. Package service evicts the tasks of a
 // node that is down, and chooses those to take back when it returns.
+//
+// A daemon that announces a clean stop makes its node disconnected: the node keeps its tasks and gets no new ones. It
+// is down after [cluster.StopAllowance], or sooner if it is drained or its machine is lost (stop.go).
 package liveness
 
 import (
@@ -99,6 +102,12 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	deadline := since.Add(HeartbeatTimeout(heartbeatPeriod(snap.Swarm())))
+	if stop, ok := currentStop(snap, n, env); ok {
+		plan := planStop(snap, n, stop, env)
+		plan.ReplanAt = env.Now.Add(pollInterval)
+		return plan
+	}
+
 	departures, _ := env.Observed.(reconcile.DepartureObserver)
 	switch {
 	case heard && departures != nil && departures.Gone(n.ID):
@@ -111,7 +120,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return plan
 	case heard:
 		plan := planStatus(n, swarm.NodeStateReady, clockSkewMessage(n, env.Observed), "heard")
-		if n.Status.State == swarm.NodeStateDown {
+		if n.Status.State == swarm.NodeStateDown || len(n.Stop.Lost) > 0 {
 			plan.Groups = append(service.TakeBackTasks(snap, n, env), plan.Groups...)
 		}
 
@@ -132,5 +141,6 @@ func planStatus(n *cluster.Node, s swarm.NodeState, message, why string) reconci
 
 	c := n.Clone().(*cluster.Node)
 	c.Status.State, c.Status.Message = s, message
+	c.Stop = cluster.NodeStop{}
 	return reconcile.Plan{Groups: []store.Group{{Why: why, Changes: []store.Change{store.PutState(c)}}}}
 }

@@ -148,7 +148,7 @@ func planTombstone(snap *store.Snapshot, id string, env reconcile.Env) reconcile
 	if !ok || s == nil {
 		return reconcile.Plan{}
 	}
-	if expiry := s.CertsExpiredAt(c.CreatedAt); env.Now.Before(expiry) {
+	if expiry := env.DeletionTime(s.CertsExpiredAt(c.CreatedAt)); env.Now.Before(expiry) {
 		return reconcile.Plan{ReplanAt: expiry}
 	}
 

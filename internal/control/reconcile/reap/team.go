@@ -51,7 +51,7 @@ func planAudit(snap *store.Snapshot) reconcile.Plan {
 // planSessions deletes expired sessions. They are useless already, and can wait for the next sign-in.
 func planSessions(snap *store.Snapshot, env reconcile.Env) (plan reconcile.Plan) {
 	for s := range store.List[*cluster.Session](snap) {
-		if !env.Now.Before(s.EndsAt) {
+		if !env.Now.Before(env.DeletionTime(s.EndsAt)) {
 			group := store.Group{Why: "the session has expired", Changes: []store.Change{store.Delete(s)}}
 			plan.Groups = append(plan.Groups, group)
 		}

@@ -87,8 +87,8 @@ func planVersion(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 	unusedAt := versioned(o).UnusedAt
 	markIsCurrent := isReferenced(snap, id) == unusedAt.IsZero() // UnusedAt should be zero exactly while it is in use
 	if markIsCurrent {
-		if unusedAt.IsZero() || env.Now.Before(unusedAt.Add(unusedRetention)) {
-			return reconcile.Plan{ReplanAt: deletionTime(unusedAt)}
+		if unusedAt.IsZero() || env.Now.Before(deletionTime(unusedAt, env)) {
+			return reconcile.Plan{ReplanAt: deletionTime(unusedAt, env)}
 		}
 
 		return reconcile.Plan{Groups: []store.Group{{
@@ -109,16 +109,16 @@ func planVersion(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 
 	return reconcile.Plan{
 		Groups:   []store.Group{{Why: why, Changes: []store.Change{store.PutSpec(o)}}},
-		ReplanAt: deletionTime(v.UnusedAt),
+		ReplanAt: deletionTime(v.UnusedAt, env),
 	}
 }
 
 // deletionTime returns when to delete a version that became unused at the given time, or zero if that is zero.
-func deletionTime(unusedAt time.Time) time.Time {
+func deletionTime(unusedAt time.Time, env reconcile.Env) time.Time {
 	if unusedAt.IsZero() {
 		return unusedAt
 	}
-	return unusedAt.Add(unusedRetention)
+	return env.DeletionTime(unusedAt.Add(unusedRetention))
 }
 
 func versioned(o cluster.Object) *cluster.Versioned {

@@ -1,7 +1,3 @@
-//go:build known_faults
-
-// These tests assert what the product should do and does not yet. Move each to the other tests once it passes.
-
 package acme
 
 import (
@@ -11,8 +7,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// The leader's clock is a year ahead for one write, and then right again. Swarm time keeps the lead, so every new
-// certificate seems to have expired.
+// The leader's clock is a year ahead for one write, and then right again. New certificates must not seem to have
+// expired.
 func TestCertificatesAreIssuedAfterAClockJump(t *testing.T) {
 	w := newWorld(t, true)
 	w.Store.SetClock(func() time.Time { return time.Now().AddDate(1, 0, 0) })
