@@ -26,7 +26,8 @@ type Input struct {
 //
 //   - A node is on the mesh once it has an index, a mesh address, an underlay address and, if the mesh is encrypted,
 //     a public key.
-//   - A task has an endpoint from its assignment until it exits, so that its connections can drain.
+//   - A task has an endpoint from its assignment until it exits, so that its connections can drain. The endpoint
+//     is lost while its node is down.
 //   - A task is a backend while its observed and desired states are running, and its node is on the mesh, not down
 //     and able to encrypt if required.
 //   - A published port is listed even if it has no backends.
@@ -58,8 +59,10 @@ func deriveMesh(in Input) (*Ingress, map[string][]netip.Addr) {
 		Encrypted: in.Network.Encrypted(),
 	}
 
-	reachable := make(map[string]bool, len(in.Nodes)) // by node ID: may take new connections
+	reachable := make(map[string]bool, len(in.Nodes)) // by node ID: has working tunnels
+	nodes := make(map[string]*cluster.Node, len(in.Nodes))
 	for _, n := range in.Nodes {
+		nodes[n.ID] = n
 		underlay := underlayAddr(n)
 		if n.Index == 0 || !subnet.Contains(n.IngressAddr) || !underlay.IsValid() {
 			continue
@@ -86,7 +89,7 @@ func deriveMesh(in Input) (*Ingress, map[string][]netip.Addr) {
 			}
 		}
 
-		reachable[n.ID] = n.Status.State != swarm.NodeStateDown && (!ing.Encrypted || n.Encryption.Available())
+		reachable[n.ID] = !ing.Encrypted || n.Encryption.Available()
 	}
 
 	slices.SortFunc(ing.Nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
@@ -103,8 +106,9 @@ func deriveMesh(in Input) (*Ingress, map[string][]netip.Addr) {
 		}
 
 		taken[a] = true
-		ing.Endpoints = append(ing.Endpoints, Endpoint{Addr: a, NodeID: t.NodeID})
-		if t.Status.State == swarm.TaskStateRunning && t.WantsToRun() && reachable[t.NodeID] {
+		lost := nodes[t.NodeID] != nil && nodes[t.NodeID].IsDownFor(t.ID)
+		ing.Endpoints = append(ing.Endpoints, Endpoint{Addr: a, NodeID: t.NodeID, Lost: lost})
+		if t.Status.State == swarm.TaskStateRunning && t.WantsToRun() && reachable[t.NodeID] && !lost {
 			byService[t.ServiceID] = append(byService[t.ServiceID], a)
 		}
 	}

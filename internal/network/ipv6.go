@@ -35,7 +35,7 @@ func (i *Ingress) IPv6() *Ingress {
 		if hasIPv6[e.NodeID] {
 			a := MapToSubnet(e.Addr, i.Subnet, i.Subnet6)
 			mapped[e.Addr] = a
-			out.Endpoints = append(out.Endpoints, Endpoint{Addr: a, NodeID: e.NodeID})
+			out.Endpoints = append(out.Endpoints, Endpoint{Addr: a, NodeID: e.NodeID, Lost: e.Lost})
 		}
 	}
 

@@ -78,7 +78,13 @@ type Endpoint struct {
 	Addr   netip.Addr
 	Addr6  netip.Addr `json:",omitzero"` // set on IPv6 networks; shares the MAC address of Addr
 	NodeID string
+	// Lost means that the task's node is down, so that other nodes reset their connections to it. Nodes below
+	// [cluster.Level4] ignore it.
+	Lost bool `json:",omitempty"`
 }
+
+// IsLostFor reports whether a node resets its connections to the endpoint. One that returns keeps those to its own.
+func (e Endpoint) IsLostFor(nodeID string) bool { return e.Lost && e.NodeID != nodeID }
 
 // String implements [fmt.Stringer].
 func (e Endpoint) String() string {

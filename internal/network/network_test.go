@@ -129,7 +129,7 @@ func TestDerive(t *testing.T) {
 		Endpoints: []Endpoint{
 			{Addr: addr("10.0.0.10"), NodeID: "n3"},
 			{Addr: addr("10.0.0.11"), NodeID: "n1"},
-			{Addr: addr("10.0.0.12"), NodeID: "n2"},
+			{Addr: addr("10.0.0.12"), NodeID: "n2", Lost: true},
 			{Addr: addr("10.0.0.13"), NodeID: "n1"},
 			{Addr: addr("10.0.0.14"), NodeID: "n1"},
 			{Addr: addr("10.0.0.15"), NodeID: "n1"},

@@ -176,7 +176,6 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 			d.nodes[n.ID] = peerState{
 				peer:      Peer{NodeID: n.ID, Underlay: u},
 				wireGuard: wireGuardIdentityOf(n),
-				reachable: n.Status.State != swarm.NodeStateDown,
 				record:    n,
 			}
 		}
@@ -214,7 +213,6 @@ type derivation struct {
 type peerState struct {
 	peer      Peer
 	wireGuard WireGuardIdentity // zero if the node cannot encrypt
-	reachable bool
 	record    *cluster.Node
 }
 
@@ -253,6 +251,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 		return
 	}
 
+	lost := n.record.IsDownFor(t.ID)
 	for _, a := range t.NetworksAttachments {
 		ob := d.networks[a.Network.ID]
 		addr := t.Address(a.Network.ID)
@@ -273,9 +272,14 @@ func (d *derivation) addTask(t *cluster.Task) {
 			addrs = append(addrs, addr6)
 		}
 
-		ob.overlay.Endpoints = append(ob.overlay.Endpoints, Endpoint{Addr: addr, Addr6: addr6, NodeID: t.NodeID})
+		ob.overlay.Endpoints = append(ob.overlay.Endpoints, Endpoint{
+			Addr:   addr,
+			Addr6:  addr6,
+			NodeID: t.NodeID,
+			Lost:   lost,
+		})
 		ob.peers[t.NodeID] = peer
-		if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() || !n.reachable {
+		if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() || lost {
 			continue
 		}
 

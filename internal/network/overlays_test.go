@@ -91,7 +91,7 @@ func TestDeriveOverlays(t *testing.T) {
 			{Addr: netip.MustParseAddr("10.1.0.10"), NodeID: "n2"},
 			{Addr: netip.MustParseAddr("10.1.0.11"), NodeID: "n1"},
 			{Addr: netip.MustParseAddr("10.1.0.12"), NodeID: "n2"},
-			{Addr: netip.MustParseAddr("10.1.0.13"), NodeID: "down"},
+			{Addr: netip.MustParseAddr("10.1.0.13"), NodeID: "down", Lost: true},
 			{Addr: netip.MustParseAddr("10.1.0.15"), NodeID: "n1"},
 			{Addr: netip.MustParseAddr("10.1.0.20"), NodeID: "n1"},
 			{Addr: netip.MustParseAddr("10.1.0.30"), NodeID: "n2"},

@@ -39,6 +39,15 @@ var anycast = [6]byte{0x02, 's', 'h', 'o', 'a', 'l'}
 // MAC address of the right node.
 func AnycastMAC() []byte { return anycast[:] }
 
+// AnycastHop returns a next hop that belongs to no node and resolves to [AnycastMAC]. Replies that are routed to it
+// return to the node that they belong to. Requests are refused, since their task has ended or is lost.
+func AnycastHop(f network.Family) netip.Addr {
+	if f == network.IPv6 {
+		return netip.MustParseAddr("fe80::a9fe:5353")
+	}
+	return netip.MustParseAddr("169.254.83.83")
+}
+
 // State describes the desired ruleset.
 type State struct {
 	Bridge string // name of the default bridge, to which tasks are attached

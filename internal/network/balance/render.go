@@ -255,7 +255,11 @@ func render(s State, ipv6 bool) string {
 func writeMesh(b *strings.Builder, f family, s State, e familyElements) {
 	subnet := s.mesh(f.Family).Subnet.Masked().String()
 	table := f.ip + " " + tableName
-	placeholders := strings.NewReplacer("$MESH", subnet, "$MSS", strconv.Itoa(s.MTU-f.tcpOverhead))
+	placeholders := strings.NewReplacer(
+		"$MESH", subnet,
+		"$MSS", strconv.Itoa(s.MTU-f.tcpOverhead),
+		"$NOWHERE", AnycastHop(f.Family).String(),
+	)
 	b.WriteString(placeholders.Replace(f.expand(meshText)))
 
 	fmt.Fprintf(b, "table %s {\n", table)

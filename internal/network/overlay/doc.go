@@ -49,7 +49,7 @@
 //  2. attach.go, sandbox.go, endpoint.go, sandbox_setup.go, sandbox_repair.go: the life of a container's network.
 //  3. networks.go, bridge.go, macvlan.go, publish.go, dns.go: local networks, host ports and names.
 //  4. mesh.go, mesh_routes.go, mesh_read.go: the routing mesh.
-//  5. overlays.go, segment.go, neighbors.go, antispoof.go: overlay networks.
+//  5. overlays.go, segment.go, neighbors.go, antispoof.go, reset.go: overlay networks.
 //  6. transport.go, encryption.go: how tunnels reach other nodes.
 //
 // Functions named ensureX are idempotent and serve for both setup and repair. Variables named want and have hold

@@ -16,13 +16,9 @@ const (
 	routeProtocol = 83  // tags our routes; see /etc/iproute2/rt_protos
 	replyTable    = 200 // routes replies back through the node that the client connected to
 	rulePriority  = 200 // of the rule for replyTable; the main table's rule has 32766
-	// fallbackMetric lets any other route to the mesh subnet win over our unreachable route.
+	// fallbackMetric lets any other route to the mesh subnet win over our fallback route.
 	fallbackMetric = 1 << 30
 )
-
-// anycastAddr is the next hop of replies. It belongs to no node: it resolves to [balance.AnycastMAC], which nftables
-// then replaces with the MAC address of the right node.
-var anycastAddr = netip.AddrFrom4([4]byte{169, 254, 83, 83})
 
 // nextHop returns the next hop in family f for the node with mesh address a. For IPv6 that is a link-local address
 // that ends in a. The zero address maps to itself.
@@ -53,8 +49,8 @@ type mesh struct {
 	routes map[netip.Addr]netip.Addr
 	// peers maps the next hop of each other node to its tunnel address. IPv6 next hops map to the zero address.
 	peers map[netip.Addr]netip.Addr
-	// fallback holds the subnets with an unreachable route. It keeps packets for unused mesh addresses from leaving
-	// by the default route.
+	// fallback holds the subnets with a route for the addresses that have none of their own: those of no task, or of a
+	// lost one. It keeps packets from leaving by the default route, and leads them to the rule that refuses them.
 	fallback  map[netip.Prefix]bool
 	replyPath bool            // whether the rule, route and neighbor for replies exist
 	stray     []netlink.Route // routes with our protocol number that must be deleted
@@ -110,7 +106,7 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) *mesh {
 	}
 
 	for _, e := range d.Ingress.Endpoints {
-		if hop, ok := hops[e.NodeID]; ok && e.Addr.Is4() {
+		if hop, ok := hops[e.NodeID]; ok && e.Addr.Is4() && !e.IsLostFor(d.Self) {
 			m.routes[e.Addr] = hop
 		}
 	}
@@ -158,7 +154,9 @@ func (m *mesh) addIPv6(hops map[string]netip.Addr) {
 	}
 
 	for _, e := range m.ingress6.Endpoints {
-		m.routes[e.Addr] = nextHop(network.IPv6, hops[e.NodeID])
+		if !e.IsLostFor(m.self.ID) {
+			m.routes[e.Addr] = nextHop(network.IPv6, hops[e.NodeID])
+		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/balance"
 )
 
 // readMesh reads the observed mesh from the kernel, including leftovers of an older one. It leaves links zero, so
@@ -56,12 +57,12 @@ func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 			return nil, err
 		}
 
-		_, anycast := m.peers[nextHop(f, anycastAddr)]
+		_, anycast := m.peers[balance.AnycastHop(f)]
 		m.replyPath = m.replyPath && ok && anycast
 	}
 
 	for _, f := range network.Families {
-		delete(m.peers, nextHop(f, anycastAddr))
+		delete(m.peers, balance.AnycastHop(f))
 	}
 
 	return m, nil
@@ -87,7 +88,7 @@ func (k *Kernel) classifyRoute(m *mesh, r netlink.Route, links meshLinks) {
 	}
 
 	switch {
-	case r.Type == unix.RTN_UNREACHABLE && dst.IsValid():
+	case r.Priority == fallbackMetric && r.LinkIndex == links.tunnel && r.Gw != nil && dst.IsValid():
 		m.fallback[dst] = true
 	case dst.IsSingleIP() && r.LinkIndex == links.bridge && r.Gw == nil:
 		m.routes[dst.Addr()] = netip.Addr{}
@@ -126,7 +127,7 @@ func (k *Kernel) readMeshPeers(tunnel int) (map[netip.Addr]netip.Addr, error) {
 
 		if a.Is4() {
 			byMAC[n.HardwareAddr.String()] = a
-		} else if a != nextHop(network.IPv6, anycastAddr) && n.HardwareAddr.String() != nextHopMAC(a).String() {
+		} else if a != balance.AnycastHop(network.IPv6) && n.HardwareAddr.String() != nextHopMAC(a).String() {
 			continue // wrong MAC address; treat the entry as missing
 		}
 

@@ -34,7 +34,7 @@ func (k *Kernel) addMeshRoutes(have, want *mesh) error {
 		}
 
 		k.recordChange("route %s", p)
-		if err := k.nl.RouteReplace(fallbackRoute(p)); err != nil {
+		if err := k.nl.RouteReplace(fallbackRoute(p, links.tunnel)); err != nil {
 			return fmt.Errorf("route to %s: %w", p, err)
 		}
 	}
@@ -66,7 +66,7 @@ func (k *Kernel) addMeshRoutes(have, want *mesh) error {
 
 // ensureReplyPath routes the replies that nftables has marked into the tunnel.
 func (k *Kernel) ensureReplyPath(f network.Family, links meshLinks) error {
-	hop := nextHop(f, anycastAddr)
+	hop := balance.AnycastHop(f)
 	anycast := &netlink.Neigh{
 		LinkIndex:    links.tunnel,
 		Family:       int(f),
@@ -121,7 +121,7 @@ func (k *Kernel) pruneMeshRoutes(have, want *mesh) error {
 
 	for p := range have.fallback {
 		if !want.fallback[p] {
-			have.stray = append(have.stray, *fallbackRoute(p))
+			have.stray = append(have.stray, *fallbackRoute(p, links.tunnel))
 		}
 	}
 
@@ -224,19 +224,23 @@ func taskRoute(links meshLinks, a, hop netip.Addr) *netlink.Route {
 	return r
 }
 
-func fallbackRoute(subnet netip.Prefix) *netlink.Route {
+// fallbackRoute returns the route by whose next hop the ruleset knows which packets to refuse. An unreachable route
+// would only send ICMP errors, which an established TCP connection ignores.
+func fallbackRoute(subnet netip.Prefix, tunnel int) *netlink.Route {
 	return &netlink.Route{
-		Dst:      ipNet(subnet),
-		Type:     unix.RTN_UNREACHABLE,
-		Priority: fallbackMetric,
-		Protocol: routeProtocol,
+		LinkIndex: tunnel,
+		Dst:       ipNet(subnet),
+		Gw:        balance.AnycastHop(network.FamilyOf(subnet.Addr())).AsSlice(),
+		Flags:     int(netlink.FLAG_ONLINK),
+		Priority:  fallbackMetric,
+		Protocol:  routeProtocol,
 	}
 }
 
 func replyRoute(f network.Family, tunnel int) *netlink.Route {
 	return &netlink.Route{
 		LinkIndex: tunnel,
-		Gw:        nextHop(f, anycastAddr).AsSlice(),
+		Gw:        balance.AnycastHop(f).AsSlice(),
 		Table:     replyTable,
 		Flags:     int(netlink.FLAG_ONLINK),
 		Protocol:  routeProtocol,

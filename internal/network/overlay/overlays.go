@@ -161,7 +161,9 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	same := seg.overlay == o
 	seg.mtu = mtu
 	postponed := !reread && !reset && o.KeepsBackendsOf(seg.overlay) && k.sandboxes.batcher.postpone()
+	lostNow := false
 	if !same {
+		lostNow = seg.noteDepartures(o, k.want.Self)
 		seg.overlay = o
 		seg.vips = virtual.Arrange(seg.vips, o.VIPs)
 		seg.names = dnsNamesOf(o)
@@ -174,6 +176,10 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 
 	if !postponed {
 		k.sandboxes.updateAttached(o.ID, links, k.recordChange)
+	}
+
+	if full || lostNow {
+		k.resetConnections(seg)
 	}
 
 	if full {
@@ -296,15 +302,6 @@ func (set *sandboxSet) overlayNetworks() []local.Network {
 // also reattaches the sandboxes whose veth is missing, as happens when a segment is recreated. Failures go to
 // set.failures.
 func (set *sandboxSet) updateAttached(networkID string, links linkMap, record recordFunc) {
-	set.mu.Lock()
-	var attached []*sandbox
-	for _, sb := range set.byID {
-		if sb.endpointOn(networkID) != nil {
-			attached = append(attached, sb)
-		}
-	}
-	set.mu.Unlock()
-
 	var recordMu sync.Mutex
 	recordSafely := func(format string, args ...any) {
 		recordMu.Lock()
@@ -314,7 +311,7 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record re
 
 	var group errgroup.Group
 	group.SetLimit(maxParallelUpdates)
-	for _, sb := range attached {
+	for _, sb := range set.attachedTo(networkID) {
 		group.Go(func() error {
 			key := failureKey{overlay: networkID, object: sb.ID}
 			update := func(record recordFunc) error { return set.updateSandbox(sb, networkID, links, record) }
@@ -324,6 +321,19 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record re
 	}
 
 	_ = group.Wait()
+}
+
+// attachedTo returns the sandboxes on a network.
+func (set *sandboxSet) attachedTo(networkID string) (attached []*sandbox) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+
+	for _, sb := range set.byID {
+		if sb.endpointOn(networkID) != nil {
+			attached = append(attached, sb)
+		}
+	}
+	return attached
 }
 
 // maxParallelUpdates limits how many sandboxes are updated at once. Each mostly waits about 15 ms for the kernel.

@@ -42,6 +42,7 @@ type segment struct {
 	vips      []network.VIP           // the overlay's VIPs, in the backend order that sandboxes use
 	names     *dns.Names              // the overlay's DNS names
 	neighbors map[netip.Addr]neighbor // as last applied; nil if unknown
+	departed  map[netip.Addr]bool     // whose connections are yet to be reset; true if lost, false if ended
 
 	antiSpoofMu   sync.Mutex               // guards the fields below; held while the rules are written
 	sources       map[string]allowedSource // by the name of the bridge port

@@ -45,7 +45,7 @@ func (w *writer) addUDPTrackingRule(chain *nftables.Chain) {
 }
 
 // flushStaleFlows deletes the conntrack entries of UDP flows to vips that do not end at a current backend. newTable
-// means that the table was just recreated, so datagramsSet misses older flows and must be refilled.
+// means that the table was just recreated, so its dynamic sets miss older flows and must be refilled.
 func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTable bool) error {
 	if len(vips) == 0 {
 		return nil
@@ -77,7 +77,11 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 	}
 	defer func() { go h.Close() }() // see writer.close
 
-	f := staleFlowFilter{backends: map[netip.Addr][]netip.Addr{}, active: map[netip.Addr]bool{}}
+	f := staleFlowFilter{
+		backends:  map[netip.Addr][]netip.Addr{},
+		active:    map[netip.Addr]bool{},
+		contacted: map[netip.Addr]bool{},
+	}
 	for _, v := range vips {
 		f.backends[v.Addr] = v.Backends
 	}
@@ -85,38 +89,41 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 	if _, err := h.DeleteFlows(int(w.Family), f); err != nil {
 		return fmt.Errorf("move UDP flows: %w", err)
 	}
-	if !newTable || len(f.active) == 0 {
+	if !newTable || len(f.active)+len(f.contacted) == 0 {
 		return nil
 	}
 
-	var active []nftables.SetElement
-	for a := range f.active {
-		active = append(active, nftables.SetElement{Key: a.AsSlice()})
+	w.fillSet(datagramsSet, f.active)
+	w.fillSet(contactedSet, f.contacted)
+	return w.flush()
+}
+
+// fillSet queues the addition of addresses to the named set.
+func (w *writer) fillSet(name string, addrs map[netip.Addr]bool) {
+	var elements []nftables.SetElement
+	for a := range addrs {
+		elements = append(elements, nftables.SetElement{Key: a.AsSlice()})
 	}
 
-	set := &nftables.Set{Table: w.table, Name: datagramsSet, KeyType: w.addrType}
-	w.keepErr(ruleset.AddElements(w.conn, set, active))
-	return w.flush()
+	set := &nftables.Set{Table: w.table, Name: name, KeyType: w.addrType}
+	w.keepErr(ruleset.AddElements(w.conn, set, elements))
 }
 
 // staleFlowFilter matches UDP flows to a VIP that do not end at one of its backends.
 type staleFlowFilter struct {
-	backends map[netip.Addr][]netip.Addr
-	active   map[netip.Addr]bool // collects the VIPs that still have valid flows
+	backends  map[netip.Addr][]netip.Addr
+	active    map[netip.Addr]bool // collects the VIPs that still have valid flows
+	contacted map[netip.Addr]bool // collects the backends that have TCP connections
 }
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter].
 func (f staleFlowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
-	if flow.Forward.Protocol != unix.IPPROTO_UDP {
-		return false
-	}
-
-	dst, _ := netip.AddrFromSlice(flow.Forward.DstIP)
-	src, _ := netip.AddrFromSlice(flow.Reverse.SrcIP)
-	dst = dst.Unmap()
-	src = src.Unmap()
+	dst, src := addrOf(flow.Forward.DstIP), addrOf(flow.Reverse.SrcIP)
 	backends, ours := f.backends[dst]
-	if !ours {
+	if ours && flow.Forward.Protocol == unix.IPPROTO_TCP {
+		f.contacted[src] = true
+	}
+	if !ours || flow.Forward.Protocol != unix.IPPROTO_UDP {
 		return false
 	}
 

@@ -3,6 +3,7 @@
 //
 // A new connection of any protocol goes to a random backend, or to a fixed one if the service is sticky. An
 // established connection stays with its backend even after that is removed; a UDP flow moves with its next datagram.
+// [ResetConnections] ends the TCP connections to a backend that is gone.
 // If a service has no backends, connections are refused instead of timing out.
 //
 // The package owns the tables named shoal_vip, touches no others, and keeps no state in memory.
@@ -31,7 +32,8 @@ const tableName = "shoal_vip"
 func Tables() []ruleset.Table {
 	var out []ruleset.Table
 	for _, f := range families {
-		out = append(out, ruleset.Table{Family: byte(f.nft), Name: tableName, DynamicSets: []string{datagramsSet}})
+		dynamic := []string{datagramsSet, contactedSet}
+		out = append(out, ruleset.Table{Family: byte(f.nft), Name: tableName, DynamicSets: dynamic})
 	}
 	return out
 }
@@ -220,6 +222,7 @@ func (w *writer) addRuleset(vips []network.VIP) {
 	w.conn.AddChain(refuse)
 	w.keepErr(w.conn.AddSet(w.datagrams(), nil))
 	w.keepErr(w.conn.AddSet(w.idle(), nil))
+	w.addContactTracking()
 
 	w.addRule(refuse,
 		w.loadDestination(),
