@@ -115,6 +115,13 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 			"shoal swarm finish-upgrade")
 	}
 
+	for n := range store.List[*cluster.Node](snap) {
+		if n.IsStopped() {
+			warn("nodes", "the daemon of "+n.Description.Hostname+" is stopped",
+				"start it within two minutes, or its tasks are replaced")
+		}
+	}
+
 	var unfollowed []string
 	for svc := range store.List[*cluster.Service](snap) {
 		if len(homes.Unfollowed(snap, svc)) > 0 {

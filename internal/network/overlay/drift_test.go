@@ -18,7 +18,7 @@ import (
 )
 
 // unstable matches the parts of a dump that change when an object is recreated: indexes, handles and random names.
-var unstable = regexp.MustCompile(`(?m)^(?:[0-9a-f]{2}:){5}[0-9a-f]{2} dev (?:shoal-[0-9a-f]{8}|vxlan0 master br0 permanent).*\n|^\d+: |@if\d+|link-netnsid \d+|shoal-[0-9a-f]{8}\b| # handle \d+|udp dport 53 .*|tcp dport 53 .*|link-netns \S+`)
+var unstable = regexp.MustCompile(`(?m)^(?:[0-9a-f]{2}:){5}[0-9a-f]{2} dev (?:shoal-[0-9a-f]{8}|vxlan0 master br0 permanent).*\n|^\d+: |@if\d+|link-netnsid \d+|shoal-[0-9a-f]{8}\b| # handle \d+|udp dport 53 .*|tcp dport 53 .*|link-netns \S+|set contacted \{(?s:.*?)\n\t\}`)
 
 // transient matches state that the kernel updates asynchronously: carrier flags and learned bridge entries.
 var transient = regexp.MustCompile(`(?m)^.* master \S+ \n|linkdown `)

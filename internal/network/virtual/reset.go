@@ -18,8 +18,8 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// contactedSet records the backends to which the container has opened a connection through a VIP. Like datagramsSet,
-// it saves most scans of conntrack.
+// contactedSet records the backends to which the container has opened a TCP connection through a VIP. Like
+// datagramsSet, it saves most scans of conntrack.
 const contactedSet = "contacted"
 
 const (
@@ -47,6 +47,8 @@ func (w *writer) addContactTracking() {
 
 	zero := make([]byte, 4)
 	w.addRule(chain,
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{unix.IPPROTO_TCP}},
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: reg1},
 		&expr.Bitwise{
 			SourceRegister: reg1,

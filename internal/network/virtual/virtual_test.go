@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -486,10 +487,13 @@ func (sb *sandbox) ruleset() []string {
 	if err != nil {
 		sb.t.Fatal(err)
 	}
-	lines := strings.Split(string(out), "\n")
+	lines := strings.Split(contacted.ReplaceAllString(string(out), ""), "\n")
 	slices.Sort(lines)
 	return lines
 }
+
+// contacted matches the set that connections fill.
+var contacted = regexp.MustCompile(`(?s)set contacted \{.*?\n\t\}`)
 
 // BenchmarkApply replaces a namespace's 50 services of 10 tasks.
 func BenchmarkApply(b *testing.B) {

@@ -55,7 +55,7 @@ func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 		return
 	}
 
-	if cur.Moving && b.isServing(cur) && !rolling && !b.isOutdated(cur) {
+	if cur.Moving && b.isServing(cur) && !rolling && !b.isOutdated(cur) && !homes.IsStopped(b.snap, cur.NodeID) {
 		b.relocateTask(s)
 	}
 }
@@ -154,7 +154,7 @@ func (b *planBuilder) evictionReason(t *cluster.Task) string {
 	switch {
 	case !ok:
 		return "its node is gone"
-	case n.Status.State == swarm.NodeStateDown:
+	case n.IsDownFor(t.ID):
 		return "its node is down"
 	case homes.StopsForMove(b.snap, t):
 		return "its data moves"
@@ -321,7 +321,7 @@ func (b *planBuilder) mayBeRunning(t *cluster.Task) bool {
 	}
 
 	n, ok := store.Get[*cluster.Node](b.snap, t.NodeID)
-	return ok && n.Status.State != swarm.NodeStateDown
+	return ok && !n.IsDownFor(t.ID)
 }
 
 func restartCondition(t *cluster.Task) swarm.RestartPolicyCondition {

@@ -273,6 +273,9 @@ func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 		if homes.StaysForCopy(b.snap, b.svc, s.current) {
 			continue // it is replaced when its data has been copied
 		}
+		if homes.IsStopped(b.snap, s.current.NodeID) {
+			continue // nothing could stop it, so it serves until its daemon is back or its node is down
+		}
 
 		b.updateSlot(s)
 		inProgress++
