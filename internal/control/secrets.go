@@ -306,6 +306,9 @@ func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 		if err != nil {
 			return err
 		}
+		if err := checkEdgeConfigUnused(tx.Snapshot, cfg.Spec.Name); err != nil {
+			return err
+		}
 		if err := checkUnused(tx.Snapshot, "config", cfg.Spec.Name, func(c *swarm.ContainerSpec) bool {
 			return slices.ContainsFunc(c.Configs, func(r *swarm.ConfigReference) bool { return r.ConfigID == cfg.ID })
 		}); err != nil {

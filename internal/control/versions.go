@@ -199,7 +199,7 @@ func createConfigVersion(tx *store.Tx, old *cluster.Config, spec swarm.ConfigSpe
 	tx.Write(store.PutSpec(prior))
 	tx.Write(store.Create(next))
 	transferName(tx, cluster.KindConfig, spec.Name, id, prior.Spec.Name, old.ID)
-	return nil
+	return checkEdgeConfigVersion(tx.Snapshot, spec.Name)
 }
 
 // supersededIdentity returns the version number and name for a version that is being superseded. It skips numbers

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // anyStack stands in for the name of the stack. It is short, so that it makes no object's name too long.
@@ -46,11 +47,11 @@ only warnings.`,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, found, err := validate(anyStack, Options{
-				Files:       slices.Concat(files, args),
-				Stdin:       dockerCLI.In(),
-				Profiles:    profiles,
-				Env:         Environment(),
-				EdgeEnabled: sync.OnceValue(func() bool { return edge.IsEnabled(cmd.Context(), dockerCLI) }),
+				Files:    slices.Concat(files, args),
+				Stdin:    dockerCLI.In(),
+				Profiles: profiles,
+				Env:      Environment(),
+				Edge:     sync.OnceValue(func() *cluster.EdgeSpec { return edge.Settings(cmd.Context(), dockerCLI) }),
 			})
 			if err != nil {
 				return err

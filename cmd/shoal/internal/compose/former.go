@@ -16,7 +16,7 @@ import (
 func (s *Stack) Former() *Stack {
 	a := newAdapter(s.adapter.Options, s.adapter.dir)
 	a.former = true
-	a.EdgeEnabled = nil
+	a.Edge = nil
 	a.dotEnv = s.adapter.dotEnv
 	for _, file := range s.adapter.sources {
 		file.dict = cloneValue(file.written)

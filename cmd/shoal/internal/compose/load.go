@@ -12,6 +12,8 @@ import (
 	"github.com/docker/cli/cli/compose/loader"
 	"github.com/docker/cli/cli/compose/schema"
 	"github.com/docker/cli/cli/compose/types"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // maxFileSize is the size limit of a Compose or environment file, in bytes.
@@ -24,8 +26,8 @@ type Options struct {
 	Profiles          []string          // active profiles, in addition to COMPOSE_PROFILES
 	Env               map[string]string // variables, which override those of the .env file
 	SkipInterpolation bool
-	// EdgeEnabled, if set, is called to decide whether labels that the edge does not support are errors.
-	EdgeEnabled func() bool
+	// Edge, if set, returns the settings by which the edge reads labels, or nil while it is disabled.
+	Edge func() *cluster.EdgeSpec
 	// IsDeployed, if set, is called for a service with settings that only an existing one may keep.
 	IsDeployed func(service string) bool
 

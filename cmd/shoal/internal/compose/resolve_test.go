@@ -130,7 +130,7 @@ func TestFilesMergeByTheSpecification(t *testing.T) {
 			"x-a: &a {dns: !override [192.0.2.2]}\nservices: {a: {<<: *a}}"},
 		"a service that is reset": {"services: {a: {image: x}, b: {image: x}}", "services: {b: !reset null}"},
 		"lists": {
-			service("dns: 192.0.2.1, cap_add: [CHOWN], extra_hosts: ['a:192.0.2.1'], sysctls: {net.a: 1}, " +
+			service("dns: 192.0.2.1, cap_add: [CHOWN], extra_hosts: ['a:192.0.2.1'], sysctls: {net.a: 1}, "+
 				"networks: {default: {aliases: [one]}}, logging: {driver: local}") + "networks: {default: }",
 			service("dns: [192.0.2.2, 192.0.2.1], cap_add: [CHOWN, KILL], extra_hosts: {b: 192.0.2.2}, sysctls: [net.b=2], " +
 				"networks: {default: {aliases: [two]}}, logging: {options: {max-size: 1m}}"),

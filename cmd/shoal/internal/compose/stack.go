@@ -255,15 +255,12 @@ func (s *Stack) checkRunnable(spec *swarm.ServiceSpec) error {
 	return err
 }
 
-// checkEdgeLabels asks whether the edge is enabled only if it would refuse the service.
+// checkEdgeLabels asks for the edge's settings only if the default ones would refuse the service.
 func (s *Stack) checkEdgeLabels(spec *swarm.ServiceSpec) error {
-	if s.adapter.EdgeEnabled == nil {
+	if s.adapter.Edge == nil || new(cluster.EdgeSpec).CheckLabels(spec) == nil || s.adapter.Edge() == nil {
 		return nil
 	}
-	if err := cluster.CheckEdgeLabels(spec); err != nil && s.adapter.EdgeEnabled() {
-		return err
-	}
-	return nil
+	return s.adapter.Edge().CheckLabels(spec)
 }
 
 // claimPorts returns errPortInUse if an earlier service publishes one of the ports in the routing mesh too.

@@ -19,6 +19,7 @@ import (
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/command/service"
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/docker/go-units"
 	"github.com/moby/moby/client"
@@ -26,7 +27,6 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
-	"shoal.dev/shoal/cmd/shoal/internal/stack"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -90,7 +90,7 @@ it, rotate again.`,
 
 			var errs []error
 			for _, id := range r.Services {
-				if err := stack.WaitOnService(cmd.Context(), dockerCLI, id, quiet); err != nil {
+				if err := service.WaitOnService(cmd.Context(), dockerCLI, id, quiet); err != nil {
 					errs = append(errs, err)
 				}
 			}

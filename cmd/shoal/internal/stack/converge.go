@@ -24,12 +24,12 @@ const (
 	labelDependsOn = "shoal.depends-on"
 )
 
-// watch follows services until they have converged: each slot has a task that has stayed up for the monitor period,
+// watch follows a stack until it has converged: each slot has a task that has stayed up for the monitor period,
 // has passed a health check, or has completed and is not to restart.
 type watch struct {
-	api      client.APIClient
-	services client.Filters
-	now      func() time.Time // by the daemon's clock
+	api   client.APIClient
+	stack string
+	now   func() time.Time // by the daemon's clock
 
 	upSince map[string]time.Time // by task
 	exited  map[string]bool      // by task
@@ -43,13 +43,13 @@ type pendingService struct {
 	young int // running tasks that have yet to stay up for the monitor period
 }
 
-func newWatch(ctx context.Context, api client.APIClient, services client.Filters) *watch {
+func newWatch(ctx context.Context, api client.APIClient, stack string) *watch {
 	w := &watch{
-		api:      api,
-		services: services,
-		now:      time.Now,
-		upSince:  map[string]time.Time{},
-		exited:   map[string]bool{},
+		api:     api,
+		stack:   stack,
+		now:     time.Now,
+		upSince: map[string]time.Time{},
+		exited:  map[string]bool{},
 	}
 
 	info, _ := api.Info(ctx, client.InfoOptions{}) // the first look reports the error
@@ -64,7 +64,7 @@ func newWatch(ctx context.Context, api client.APIClient, services client.Filters
 // look returns the services that have not converged, by name. If one never will, it also returns an error, and omits
 // services that are merely on their way with all their tasks running.
 func (w *watch) look(ctx context.Context) (map[string]pendingService, error) {
-	list, err := w.api.ServiceList(ctx, client.ServiceListOptions{Filters: w.services, Status: true})
+	list, err := w.api.ServiceList(ctx, client.ServiceListOptions{Filters: stackFilter(w.stack), Status: true})
 	if err != nil {
 		return nil, err
 	}
@@ -139,12 +139,15 @@ func (w *watch) hasConverged(s *swarm.Service, tasks []swarm.Task) (done bool, y
 	case mode.ReplicatedJob != nil && mode.ReplicatedJob.TotalCompletions != nil:
 		return st.CompletedTasks >= *mode.ReplicatedJob.TotalCompletions, 0
 	case isJob(s):
-		return st.RunningTasks == 0 && st.CompletedTasks > 0, 0
+		unfinished := mode.GlobalJob != nil && st.DesiredTasks > 0
+		return st.RunningTasks == 0 && st.CompletedTasks > 0 && !unfinished, 0
+	case mode.Global != nil && st.DesiredTasks == 0: // its tasks may not have been created yet
+		return w.now().Sub(s.CreatedAt) >= defaultMonitor, 0
 	}
 
 	// A task with a health check runs only once it has passed. That says little after others have passed and exited.
 	proven := hasHealthCheck(s) && !slices.ContainsFunc(tasks, func(t swarm.Task) bool { return hasExited(s, t) })
-	filled := map[string]bool{}
+	filled, steady := map[string]bool{}, uint64(0)
 	for _, t := range tasks {
 		wanted := t.DesiredState == swarm.TaskStateRunning
 		switch {
@@ -155,12 +158,15 @@ func (w *watch) hasConverged(s *swarm.Service, tasks []swarm.Task) (done bool, y
 		case t.Status.State != swarm.TaskStateRunning, !wanted:
 		case proven, w.uptime(t) >= monitorPeriod(s):
 			filled[slotOf(t)] = true
+			steady++
 		default:
 			young++
 		}
 	}
 
-	return young == 0 && uint64(len(filled)) >= st.DesiredTasks && st.RunningTasks <= st.DesiredTasks, young
+	// RunningTasks leaves out the tasks of nodes that are down, and has those of an earlier spec.
+	settled := young == 0 && st.RunningTasks == steady && steady <= st.DesiredTasks
+	return settled && uint64(len(filled)) >= st.DesiredTasks, young
 }
 
 // uptime returns for how long a task has been running. Its node's clock may be ahead, so the first sight counts too.
@@ -190,27 +196,16 @@ func (w *watch) countExits(services []swarm.Service, tasks map[string][]swarm.Ta
 
 // findFailure returns an error if waiting longer for a pending service is of no use.
 func (w *watch) findFailure(s *swarm.Service, tasks []swarm.Task) error {
-	if updateFailed(s) {
+	if updateFailed(s) { // the daemon reports a task that has failed for good in the same way
 		return fmt.Errorf("%s: %s", s.UpdateStatus.State, s.UpdateStatus.Message)
 	}
 	if isJob(s) || isUpdating(s) { // these have their own policy for failures
 		return nil
 	}
 
-	latest := map[string]swarm.Task{}
 	for _, t := range tasks {
-		if !t.CreatedAt.Before(latest[slotOf(t)].CreatedAt) {
-			latest[slotOf(t)] = t
-		}
-	}
-
-	for _, t := range tasks {
-		switch slot := slotOf(t); {
-		case !hasExited(s, t):
-		case w.exits[slot] >= crashLoopExits:
+		if hasExited(s, t) && w.exits[slotOf(t)] >= crashLoopExits {
 			return fmt.Errorf("its tasks keep exiting: %s", describeExit(t))
-		case latest[slot].ID == t.ID && restartCondition(s) == swarm.RestartPolicyConditionNone:
-			return fmt.Errorf("its task has failed, and is not to restart: %s", describeExit(t))
 		}
 	}
 
@@ -238,14 +233,10 @@ func isJob(s *swarm.Service) bool {
 	return s.Spec.Mode.ReplicatedJob != nil || s.Spec.Mode.GlobalJob != nil
 }
 
-func restartCondition(s *swarm.Service) swarm.RestartPolicyCondition {
-	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
-	return cmp.Or(policy.Condition, swarm.RestartPolicyConditionAny)
-}
-
 // restartsAlways reports whether a task of the service is replaced even after it has exited with 0.
 func restartsAlways(s *swarm.Service) bool {
-	return !isJob(s) && restartCondition(s) == swarm.RestartPolicyConditionAny
+	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	return !isJob(s) && (policy.Condition == "" || policy.Condition == swarm.RestartPolicyConditionAny)
 }
 
 func monitorPeriod(s *swarm.Service) time.Duration {

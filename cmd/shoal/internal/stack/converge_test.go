@@ -70,7 +70,7 @@ func (f *fakeSwarm) addTask(service string, state swarm.TaskState, age time.Dura
 // startWatch returns an empty swarm, and a function that looks at it and expects pending services and an error.
 func startWatch(t *testing.T) (*fakeSwarm, func(pending, failure string)) {
 	f := &fakeSwarm{now: time.Unix(1e9, 0)}
-	w := newWatch(t.Context(), f, nil)
+	w := newWatch(t.Context(), f, "s")
 	w.now = func() time.Time { return f.now }
 	return f, func(pending, failure string) {
 		t.Helper()
@@ -129,18 +129,14 @@ func TestCrashLoopEndsTheWaitOnceOthersHaveStarted(t *testing.T) {
 	}
 }
 
-func TestFailureThatNothingMendsEndsTheWait(t *testing.T) {
+func TestPausedUpdateEndsTheWait(t *testing.T) {
 	f, expect := startWatch(t)
 	f.addService("rolling", "").UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating}
 	f.addTask("rolling", swarm.TaskStateRunning, time.Hour)
 	expect("rolling", "")
 
-	f.addService("migration", swarm.RestartPolicyConditionNone)
-	f.addTask("migration", swarm.TaskStateFailed, 0)
-	expect("migration", "service migration: its task has failed, and is not to restart: exit 1")
-
 	f.addService("web", "").UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, Message: "a reason"}
-	expect("migration web", "service web: paused: a reason")
+	expect("web", "service web: paused: a reason")
 }
 
 func TestCompletedGlobalServiceHasConverged(t *testing.T) {
@@ -153,5 +149,15 @@ func TestCompletedGlobalServiceHasConverged(t *testing.T) {
 		task.Slot, task.NodeID = 0, node
 	}
 
+	expect("", "")
+}
+
+func TestGlobalServiceWithoutTasksMayStillGetThem(t *testing.T) {
+	f, expect := startWatch(t)
+	s := f.addService("a", "")
+	s.Spec.Mode.Global, s.ServiceStatus.DesiredTasks, s.CreatedAt = &swarm.GlobalService{}, 0, f.now
+	expect("a", "")
+
+	f.now = f.now.Add(defaultMonitor)
 	expect("", "")
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/docker/cli/cli/command"
+	servicecli "github.com/docker/cli/cli/command/service"
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
@@ -161,7 +162,7 @@ func (d *deployment) wait(ctx context.Context) error {
 
 	var errs []error
 	for _, id := range d.ids {
-		if err := WaitOnService(ctx, d.cli, id, isSet(d.flags, "quiet")); err != nil {
+		if err := servicecli.WaitOnService(ctx, d.cli, id, isSet(d.flags, "quiet")); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", id, err))
 		}
 		if ctx.Err() != nil {

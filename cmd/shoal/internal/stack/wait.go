@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/docker/cli/cli/command"
-	servicecli "github.com/docker/cli/cli/command/service"
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -73,7 +72,7 @@ func addDeployWait(deploy *cobra.Command, cli *dryrun.Cli) {
 			return err
 		}
 
-		if err := awaitServices(ctx, cli, stackFilter(args[0])); err != nil {
+		if err := awaitStack(ctx, cli, args[0]); err != nil {
 			return fmt.Errorf("stack %s did not converge: %w", args[0], err)
 		}
 
@@ -81,9 +80,9 @@ func addDeployWait(deploy *cobra.Command, cli *dryrun.Cli) {
 	}
 }
 
-// awaitServices waits until the services that match the filter have converged, and explains why if they do not.
-func awaitServices(ctx context.Context, cli command.Cli, services client.Filters) error {
-	w := newWatch(ctx, cli.Client(), services)
+// awaitStack waits until the services of a stack have converged, and explains why if they do not.
+func awaitStack(ctx context.Context, cli command.Cli, stack string) error {
+	w := newWatch(ctx, cli.Client(), stack)
 	var pending map[string]pendingService
 	err := poll(ctx, pollInterval, func() (bool, error) {
 		found, err := w.look(ctx)
@@ -106,17 +105,6 @@ func awaitServices(ctx context.Context, cli command.Cli, services client.Filters
 	}
 
 	return err
-}
-
-// WaitOnService waits for a service as Docker does, unless its tasks may complete for good. Docker would wait for them
-// to run again.
-func WaitOnService(ctx context.Context, cli command.Cli, id string, quiet bool) error {
-	found, err := cli.Client().ServiceInspect(ctx, id, client.ServiceInspectOptions{})
-	if s := &found.Service; err != nil || isJob(s) || restartsAlways(s) {
-		return servicecli.WaitOnService(ctx, cli, id, quiet)
-	}
-
-	return awaitServices(ctx, cli, make(client.Filters).Add("id", id))
 }
 
 // explainPending prints the task errors and last log lines of services that have not converged. It skips whatever it
