@@ -30,6 +30,9 @@ const (
 	statusUnknownBase = http.StatusPreconditionFailed
 )
 
+// surveyTimeout is how long a puller has to send its survey, which it has made before it asks.
+const surveyTimeout = 30 * time.Minute
+
 // requestKind selects the response to a request.
 type requestKind string
 
@@ -201,6 +204,9 @@ func (h *volumeHome) serve(w http.ResponseWriter, hr *http.Request, pullerID str
 		return err
 	}
 	defer turn.mu.unlock()
+
+	// A survey that never ends would keep its memory. Closing one that has been read changes nothing.
+	defer time.AfterFunc(surveyTimeout, func() { hr.Body.Close() }).Stop()
 
 	unpin, err := h.keeper.store.Pin(local, fmt.Sprintf("copy %.6s to node %s", rand.Text(), pullerID))
 	if err != nil {
