@@ -148,7 +148,24 @@ func (x *exchange) isAmbiguous(u *url.URL) bool {
 	if strings.Contains(query, ";") && x.routeFor(x.request.Path, strings.ReplaceAll(query, ";", "&")) != x.route {
 		return true
 	}
-	return slices.ContainsFunc(otherReadings(u), func(p string) bool { return x.routeFor(p, query) != x.route })
+	return x.leaveRoute(otherReadings(u)...) || x.hostHidesRoute("", u.RawPath)
+}
+
+// leaveRoute reports whether one of the decoded paths belongs to another route.
+func (x *exchange) leaveRoute(paths ...string) bool {
+	return slices.ContainsFunc(paths, func(p string) bool { return x.routeFor(p, x.request.Query) != x.route })
+}
+
+// hostHidesRoute reports whether a task that reads //a/b as the path /b of a host would get to another route's path,
+// which is below stripped. Both arguments are escaped.
+func (x *exchange) hostHidesRoute(stripped, passed string) bool {
+	if !strings.HasPrefix(passed, "//") {
+		return false
+	}
+
+	_, rest, _ := strings.Cut(strings.TrimLeft(passed, "/"), "/")
+	var u url.URL
+	return !setPath(&u, collapsePath(stripped+"/"+rest)) || x.leaveRoute(append(otherReadings(&u), u.Path)...)
 }
 
 var (
@@ -157,9 +174,9 @@ var (
 )
 
 // otherReadings returns the paths that a task may take u's for. Some servers do not decode %2F, some drop parameters
-// such as ;v=1, some treat a backslash as a slash, and some read //a/b as the path /b of a host.
+// such as ;v=1, and some treat a backslash as a slash.
 func otherReadings(u *url.URL) []string {
-	if !strings.ContainsAny(u.RawPath, "%;") && !strings.HasPrefix(u.RawPath, "//") {
+	if !strings.ContainsAny(u.RawPath, "%;") {
 		return nil
 	}
 
@@ -168,20 +185,8 @@ func otherReadings(u *url.URL) []string {
 	for _, p := range []string{strict, u.Path, strings.ReplaceAll(u.Path, `\`, "/")} {
 		paths = append(paths, p, collapsePath(p), collapsePath(pathParameters.ReplaceAllString(p, "")))
 	}
-	if strings.HasPrefix(u.RawPath, "//") {
-		paths = append(paths, otherReadings(withoutAuthority(u.RawPath))...)
-		paths = append(paths, collapsePath(withoutAuthority(u.RawPath).Path))
-	}
 
 	return slices.Compact(paths)
-}
-
-// withoutAuthority returns what is left of an escaped path that starts with // if its first name is taken for a host.
-func withoutAuthority(escaped string) *url.URL {
-	_, rest, _ := strings.Cut(strings.TrimLeft(escaped, "/"), "/")
-	u := &url.URL{}
-	setPath(u, "/"+strings.TrimLeft(rest, "/")) // the whole has passed
-	return u
 }
 
 // serveAtPath passes r to next with another escaped path.
@@ -231,8 +236,7 @@ func stripPrefix(spec *httproute.StripPrefix, next http.Handler) http.HandlerFun
 
 		// So might /api//x/admin, as //x/admin.
 		rest = "/" + strings.TrimPrefix(rest, "/")
-		if strings.HasPrefix(rest, "//") &&
-			x.routeFor(collapsePath(prefix+withoutAuthority(rest).Path), x.request.Query) != x.route {
+		if x.hostHidesRoute(escapePath(prefix), rest) {
 			respond(w, http.StatusBadRequest)
 			return
 		}

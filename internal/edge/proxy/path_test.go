@@ -86,16 +86,19 @@ func TestLoginsAndRedirectsSeeBothReadings(t *testing.T) {
 	e.expect("GET /a//b", "> GET /a//b\n")
 }
 
-// FuzzPaths checks that the open route passes on no path that a task could read as one of the protected route.
-func FuzzPaths(f *testing.F) {
-	for _, target := range []string{
-		"/a/../%2e/b//%2F", "//admin/", "/api//x/admin/", "/a//./", "/a//.", "/%2F|/../admin/", `/;x//admin\`, "//x/%61dmin/",
-	} {
-		f.Add(target, true)
-		f.Add(target, false)
-	}
+// newPathChecker returns a function that sends a target to an open route beside a protected one. It fails the test if
+// the open route passes on a path that a task could read as a protected one.
+func newPathChecker(t *testing.T, raw bool) func(target string) {
+	p := New(slog.New(slog.DiscardHandler))
+	p.Configure(&httproute.Config{Routes: []httproute.Route{
+		{Name: "admin", Rule: "PathPrefix(`/admin/`, `/api/admin/`)", HTTP: true, Blocked: true},
+		{Name: "open", Rule: "PathPrefix(`/`)", HTTP: true, RawPath: raw},
+	}})
 
-	f.Fuzz(func(t *testing.T, target string, raw bool) {
+	task := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { checkPassedPath(t, r.URL) })
+	p.table.Load().routes[1].handler = stripPrefix(&httproute.StripPrefix{Prefixes: []string{"/api"}}, task)
+
+	return func(target string) {
 		u, err := url.ParseRequestURI(target)
 		if err != nil {
 			return
@@ -104,16 +107,31 @@ func FuzzPaths(f *testing.F) {
 			t.Errorf("the readings %s and %s differ by more than empty segments", resolveDots(sent), collapsePath(sent))
 		}
 
-		p := New(slog.New(slog.DiscardHandler))
-		p.Configure(&httproute.Config{Routes: []httproute.Route{
-			{Name: "admin", Rule: "PathPrefix(`/admin/`, `/api/admin/`)", HTTP: true, Blocked: true},
-			{Name: "open", Rule: "PathPrefix(`/`)", HTTP: true, RawPath: raw},
-		}})
-
-		task := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { checkPassedPath(t, r.URL) })
-		p.table.Load().routes[1].handler = stripPrefix(&httproute.StripPrefix{Prefixes: []string{"/api"}}, task)
 		p.ServeHTTP(httptest.NewRecorder(), &http.Request{Method: "GET", URL: u, Host: "a.test", Header: http.Header{}})
-	})
+	}
+}
+
+func TestNoShortPathAvoidsAProtectedRoute(t *testing.T) {
+	segments := []string{"", ".", "..", "api", "admin", "%61dmin;v", ";v", "%2F", `admin\|`}
+	for _, raw := range []bool{false, true} {
+		check := newPathChecker(t, raw)
+		var extend func(prefix string, depth int)
+		extend = func(prefix string, depth int) {
+			check(prefix + "/x")
+			for i := 0; depth > 0 && i < len(segments); i++ {
+				extend(prefix+"/"+segments[i], depth-1)
+			}
+		}
+		extend("", 4)
+	}
+}
+
+func FuzzPaths(f *testing.F) {
+	for _, target := range []string{"/a/../%2e/b//%2F", "/api//x/admin;/", "/a//./", "/a//.", "/%2F|/../admin/"} {
+		f.Add(target, true)
+		f.Add(target, false)
+	}
+	f.Fuzz(func(t *testing.T, target string, raw bool) { newPathChecker(t, raw)(target) })
 }
 
 func checkPassedPath(t *testing.T, u *url.URL) {

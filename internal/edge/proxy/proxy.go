@@ -177,6 +177,7 @@ func (r *route) wrap(m httproute.Middleware, next http.Handler, onError errorHan
 	case m.StripPrefix != nil:
 		return stripPrefix(m.StripPrefix, next), nil
 	}
+
 	return nil, errors.New("unknown middleware: upgrade shoal-edge")
 }
 

@@ -215,8 +215,8 @@ func Outdates(e store.Event) bool {
 	if e.Kind == cluster.KindService || e.Kind == cluster.KindDNSZone {
 		return e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version
 	}
-	if config, ok := e.New.(*cluster.Config); ok {
-		return config.Number > 1 // the edge's config exists before it is named, so only a new version changes it
+	if e.Kind == cluster.KindConfig {
+		return e.Old != nil && e.New != nil // the edge's is neither new nor removed, and a rotation renames it
 	}
 	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole
 }
