@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"reflect"
+	"sync"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -15,9 +16,10 @@ import (
 type edgeView struct {
 	table  routes.Table
 	config *httproute.Config // keeps its pointer while it is unchanged
-	older  *httproute.Config // config for the nodes below Level4; nil until one needs it
-	// nodes holds the configurations of the nodes that serve, and thus may have the certificates' keys.
-	nodes map[string]*httproute.Config
+	nodes  map[string]bool   // the nodes that serve, and thus may have the certificates' keys
+
+	// older returns config for the nodes below Level4, always with the same pointer.
+	older func() *httproute.Config
 }
 
 // nextEdge derives the edge from snap. It reuses the table of old unless rebuild is set.
@@ -27,26 +29,20 @@ func nextEdge(old edgeView, snap *store.Snapshot, in network.Input, rebuild bool
 		return edgeView{}
 	}
 
-	next := edgeView{table: old.table, nodes: map[string]*httproute.Config{}}
+	next := edgeView{table: old.table, nodes: map[string]bool{}}
 	if rebuild || old.config == nil {
 		next.table = routes.Build(snap)
 	}
 
 	next.config = next.table.Config(snap, network.DeriveBackends(in))
+	next.older = sync.OnceValue(next.config.WithoutExtensions)
 	if reflect.DeepEqual(next.config, old.config) {
 		next.config, next.older = old.config, old.older
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
-		switch {
-		case !settings.Spec.RunsOn(n):
-		case n.FeatureLevel() >= cluster.Level4:
-			next.nodes[n.ID] = next.config
-		default:
-			if next.older == nil {
-				next.older = next.config.WithoutExtensions()
-			}
-			next.nodes[n.ID] = next.older
+		if settings.Spec.RunsOn(n) {
+			next.nodes[n.ID] = true
 		}
 	}
 
@@ -54,11 +50,21 @@ func nextEdge(old edgeView, snap *store.Snapshot, in network.Input, rebuild bool
 }
 
 // configFor returns a node's configuration, or nil if it does not serve the edge.
-func (v edgeView) configFor(node string) *httproute.Config { return v.nodes[node] }
+func (v edgeView) configFor(node string) *httproute.Config {
+	if !v.nodes[node] {
+		return nil
+	}
+	return v.config
+}
 
 // addEdgeChange adds any change of the node's edge to f and marks it as sent.
 func (sess *session) addEdgeChange(v *view, f *protocol.Frame) {
-	if config := v.edge.configFor(sess.node); config != sess.edge {
+	config := v.edge.configFor(sess.node)
+	if config != nil && sess.level < cluster.Level4 { // the node's record may predate a downgrade
+		config = v.edge.older()
+	}
+
+	if config != sess.edge {
 		f.Edge = config
 		f.EdgeGone = config == nil
 		sess.edge = config
@@ -67,7 +73,7 @@ func (sess *session) addEdgeChange(v *view, f *protocol.Frame) {
 
 // notifyEdgesLocked wakes the sessions of the nodes whose edge has changed. The caller must hold s.mu.
 func (s *Server) notifyEdgesLocked(old, next edgeView) {
-	for _, nodes := range []map[string]*httproute.Config{old.nodes, next.nodes} {
+	for _, nodes := range []map[string]bool{old.nodes, next.nodes} {
 		for node := range nodes {
 			if sess := s.sessions[node]; sess != nil && old.configFor(node) != next.configFor(node) {
 				sess.notify()

@@ -79,19 +79,20 @@ func TestAnOlderEdgeGetsNoRouteThatItWouldMisread(t *testing.T) {
 			site := &cluster.Service{}
 			site.ID, site.Spec.Name = "site", "site"
 			site.Spec.Labels = map[string]string{"traefik.http.routers.r.rule": "Host(`a.test`) && Query(`admin`)"}
-			w.create(site, &cluster.Edge{Enabled: true})
+			w.create(site, &cluster.Edge{Enabled: true, Spec: cluster.EdgeSpec{Constraints: []string{"node.id==n1"}}})
 
-			worker, err := openSession(t, w.dial(w.startLeader(), "n1"), protocol.SessionRequest{Level: level})
-			if err != nil {
-				t.Fatal(err)
+			// The node's record has the highest level when the second session begins.
+			leader := w.startLeader()
+			var worker *stream
+			for _, level := range []int{cluster.Level4, level} {
+				var err error
+				worker, err = openSession(t, w.dial(leader, "n1"), protocol.SessionRequest{Level: level})
+				if err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
 			}
-			worker.next()
 
-			w.update(func(tx *store.Tx) {
-				e := *tx.Edge()
-				e.Spec.Constraints = []string{"node.id==n1"}
-				tx.Write(store.PutSpec(&e))
-			})
 			if r := worker.next().Edge.Routes[0]; r.Blocked != wantBlocked || r.IsExtended() == wantBlocked {
 				t.Errorf("level %d got %+v", level, r)
 			}

@@ -42,6 +42,7 @@ var (
 // session's goroutine uses them.
 type session struct {
 	node   string
+	level  int           // the feature level that the agent has reported
 	wake   chan struct{} // capacity 1
 	cancel context.CancelCauseFunc
 	dirty  map[string]struct{} // tasks that may have changed; guarded by Server.mu
@@ -95,6 +96,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	sess := &session{
 		node:   peer.NodeID,
+		level:  req.Level,
 		wake:   make(chan struct{}, 1),
 		cancel: cancel,
 		sent:   map[string]uint64{},
