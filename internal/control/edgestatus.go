@@ -52,7 +52,7 @@ func (c *Control) Edge(ctx context.Context) (*cluster.EdgeStatus, error) {
 
 	for _, e := range routes.Build(snap) {
 		if len(older) > 0 && e.Problem == "" && e.Route.IsExtended() {
-			e.Problem = "responds with 503 on " + strings.Join(older, ", ") + ": it needs a newer version of Shoal there"
+			e.Problem = "responds with 503 on " + strings.Join(older, ", ") + ": upgrade Shoal there"
 		}
 		out.Routes = append(out.Routes, describeRoute(snap, e, m.Store.Now())...)
 	}

@@ -52,7 +52,8 @@ func TestEmptySegmentsPassOnARouteWithRawPath(t *testing.T) {
 
 func TestReplacePathRegex(t *testing.T) {
 	replace := func(regex, replacement string) httproute.Middleware {
-		return httproute.Middleware{ReplacePathRegex: &httproute.ReplacePathRegex{Regex: regex, Replacement: replacement}}
+		spec := &httproute.ReplacePathRegex{Regex: regex, Replacement: replacement}
+		return httproute.Middleware{ReplacePathRegex: spec}
 	}
 
 	e := startEdge(t, echo, replace("^/admin/.*", "/no entry"), replace("^/api(.*)", "/$1"))
@@ -148,7 +149,8 @@ func checkPassedPath(t *testing.T, u *url.URL) {
 
 	for _, reading := range readings {
 		decoded := must(url.PathUnescape(reading))
-		for _, p := range []string{decoded, strings.ReplaceAll(decoded, `\`, "/"), pathParameters.ReplaceAllString(decoded, "")} {
+		bare := pathParameters.ReplaceAllString(decoded, "")
+		for _, p := range []string{decoded, strings.ReplaceAll(decoded, `\`, "/"), bare} {
 			if strings.HasPrefix(path.Clean(p+"x"), "/admin/") || strings.Contains(p+"/", "/../") {
 				t.Errorf("a task may read %s as %s", passed, p)
 			}

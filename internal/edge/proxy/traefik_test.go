@@ -103,8 +103,8 @@ func TestCompressKeepsWhatMustNotChange(t *testing.T) {
 	e.expect("GET /"+gzip, "Encoding: gzip", `Etag: W/"1"`)
 	e.expect("GET /"+gzip+"\nIf-None-Match: W/\"1\"", "304 Not")
 	for _, request := range []string{
-		"GET /?cache=public,no-transform" + gzip, "GET /\nCache-Control: no-transform" + gzip, "GET /?cache=no-transform",
-		"GET /\nRange: bytes=0-2000,4000-6000" + gzip, "GET /?encoding=br" + gzip,
+		"GET /?cache=public,no-transform" + gzip, "GET /\nCache-Control: no-transform" + gzip,
+		"GET /?cache=no-transform", "GET /\nRange: bytes=0-2000,4000-6000" + gzip, "GET /?encoding=br" + gzip,
 	} {
 		e.expect(request, "!gzip", "!Gzip", `Etag: "1"`, "xxxxxxxx")
 	}
@@ -145,7 +145,8 @@ func TestBufferingOfRequests(t *testing.T) {
 
 func TestAHeldBodyStaysWithinItsRoomAndKeepsItsOrder(t *testing.T) {
 	for _, dir := range []string{t.TempDir(), "/nonexistent"} {
-		h := &heldBody{space: bodySpace{semaphore.NewWeighted(3), semaphore.NewWeighted(4), dir}, maxMemory: 9, useDisk: true}
+		space := bodySpace{semaphore.NewWeighted(3), semaphore.NewWeighted(4), dir}
+		h := &heldBody{space: space, maxMemory: 9, useDisk: true}
 		var parts []io.Reader
 		for _, part := range []string{"ab", "cd", "e", "fg", "h"} {
 			parts = append(parts, strings.NewReader(part))
@@ -244,8 +245,9 @@ func TestOnlyTheNamedCookiesOfAnApprovalReachTheClient(t *testing.T) {
 		return func(w http.ResponseWriter, _ *http.Request) { w.Header()["Set-Cookie"] = cookies }
 	}
 
+	port := startTask(t, setCookies("session=new; Secure", "inner=1"))
 	e := startEdge(t, setCookies("session=task", "cart=1"), httproute.Middleware{ForwardAuth: &httproute.ForwardAuth{
-		Address:                  fmt.Sprint("http://127.0.0.1:", startTask(t, setCookies("session=new; Secure", "inner=1"))),
+		Address:                  fmt.Sprint("http://127.0.0.1:", port),
 		AddAuthCookiesToResponse: []string{"session"},
 	}})
 	e.expect("GET /", "Set-Cookie: session=new; Secure\n", "Set-Cookie: cart=1\n", "!=task", "!inner")
@@ -283,7 +285,8 @@ func TestHealthChecks(t *testing.T) {
 
 	check(httproute.HealthCheck{Path: "ok"}, nil)
 	check(httproute.HealthCheck{Path: "/ok", Status: 204}, errors.New("status 200"))
-	check(httproute.HealthCheck{Path: "/", Method: "HEAD", Hostname: "a.test", Headers: map[string]string{"x-key": "1"}}, nil)
+	headers := map[string]string{"x-key": "1"}
+	check(httproute.HealthCheck{Path: "/", Method: "HEAD", Hostname: "a.test", Headers: headers}, nil)
 	check(httproute.HealthCheck{Path: "/moved?to=/gone"}, errors.New("status 404"))
 	check(httproute.HealthCheck{Path: "/moved?to=/gone", FollowRedirects: new(false)}, nil)
 	check(httproute.HealthCheck{Path: "/moved?to=" + other.URL}, nil)

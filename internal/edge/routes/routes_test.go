@@ -15,7 +15,8 @@ func tableFor(t *testing.T, services []string, more ...cluster.Object) Table {
 	s := store.New()
 	s.SetProposer(store.NewLocal(s))
 	for _, o := range more {
-		if _, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(o)); return nil }); err != nil {
+		_, err := s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(o)); return nil })
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

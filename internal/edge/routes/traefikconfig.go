@@ -133,7 +133,7 @@ func (c *TraefikConfig) Warnings() (warnings []string) {
 	}
 
 	if len(c.Ignored) > 0 {
-		warnings = append(warnings, fmt.Sprintf("config %s: the edge ignores %s", c.name, strings.Join(c.Ignored, ", ")))
+		warnings = []string{fmt.Sprintf("config %s: the edge ignores %s", c.name, strings.Join(c.Ignored, ", "))}
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.Refused)) {
 		warnings = append(warnings, fmt.Sprintf("config %s: no route can use %q: %s", c.name, name, c.Refused[name]))

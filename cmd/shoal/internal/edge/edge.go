@@ -46,11 +46,6 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	root.AddCommand(parent)
 }
 
-// IsEnabled reports whether the daemon is a manager of a swarm with the edge enabled.
-func IsEnabled(ctx context.Context, dockerCLI command.Cli) bool {
-	return Settings(ctx, dockerCLI) != nil
-}
-
 // Settings returns the edge's settings, or nil unless the daemon is a manager of a swarm with the edge enabled.
 func Settings(ctx context.Context, dockerCLI command.Cli) *cluster.EdgeSpec {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
